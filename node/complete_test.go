@@ -191,7 +191,7 @@ var changes = map[string]func(c *replicated, i int){
 	},
 }
 
-func TestEntriesAreAtAllTheirHoldersOnceTheMembersSaySo(t *testing.T) {
+func TestCompleteMeansThatEntriesAreAtAllTheirHolders(t *testing.T) {
 	for name, change := range changes {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(_ *testing.T, s simulation) {
@@ -203,7 +203,7 @@ func TestEntriesAreAtAllTheirHoldersOnceTheMembersSaySo(t *testing.T) {
 	}
 }
 
-func TestChangesThatEachWaitUntilEntriesAreCompleteLoseNothing(t *testing.T) {
+func TestCompleteEntriesBeforeEachChangeMeanThatNothingIsLost(t *testing.T) {
 	skipIfShort(t)
 	simulate(t, func(_ *testing.T, s simulation) {
 		c := s.replicated(4, 2+rand.N(2))
@@ -214,7 +214,7 @@ func TestChangesThatEachWaitUntilEntriesAreCompleteLoseNothing(t *testing.T) {
 	})
 }
 
-func TestAMemberThatHasLostItsSnapshotGetsItsReplicasBack(t *testing.T) {
+func TestReplicasReturnToAMemberThatHasLostItsSnapshot(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := s.replicated(3, 2)
 		left := make(chan error)
@@ -244,7 +244,7 @@ func TestAMemberThatHasLostItsSnapshotGetsItsReplicasBack(t *testing.T) {
 	})
 }
 
-func TestAMemberThatRestartsOnAStaticListGetsItsReplicasBack(t *testing.T) {
+func TestReplicasReturnToAMemberThatRestartsOnAStaticList(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := &replicated{simulation: s, cfg: node.GroupConfig{Replicas: 2}, keys: testKeys(200)}
 		listeners := []net.Listener{s.listen(), s.listen(), s.listen()}
@@ -281,7 +281,7 @@ func TestAMemberThatRestartsOnAStaticListGetsItsReplicasBack(t *testing.T) {
 	})
 }
 
-func TestTheOnlyHolderOfAGroupWithReplicasIsNotComplete(t *testing.T) {
+func TestCompleteIsNotReportedByTheOnlyHolderOfAGroupWithReplicas(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := s.replicated(2, 2)
 		c.crash(1)

@@ -152,7 +152,7 @@ func TestMissedWritesMemberThatAWriteHasMissedGetsTheJournal(t *testing.T) {
 	})
 }
 
-func TestAClusterBroadcastsWhileItHasAMemberOfAnEarlierRelease(t *testing.T) {
+func TestWriteIsBroadcastWhileTheClusterHasAMemberOfAnEarlierRelease(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4, func(i int, cfg *node.Config) { cfg.Machine().SeemsOld = i == 3 })
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})

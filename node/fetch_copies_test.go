@@ -20,7 +20,7 @@ import (
 // lease is for how long copies are served without a word from their owner.
 const lease = 500 * time.Millisecond
 
-func TestAWriteRevokesTheCopiesThatThereAre(t *testing.T) {
+func TestCopyIsRevokedByAWriteWhereverThereIsOne(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(5)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -46,7 +46,7 @@ func TestAWriteRevokesTheCopiesThatThereAre(t *testing.T) {
 	})
 }
 
-func TestAWriterThatHasACopyGetsTheNewOneWithTheReply(t *testing.T) {
+func TestCopyOfAWriterIsReplacedWithTheReply(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -87,7 +87,7 @@ func TestAWriterThatHasACopyGetsTheNewOneWithTheReply(t *testing.T) {
 	})
 }
 
-func TestAGetDuringAWriteOfItsMemberSharesTheReplyOrFetches(t *testing.T) {
+func TestGetDuringAWriteOfItsMemberSharesTheReplyOrFetches(t *testing.T) {
 	for _, test := range []struct {
 		op      node.UpdateOp
 		want    string
@@ -112,7 +112,7 @@ func TestAGetDuringAWriteOfItsMemberSharesTheReplyOrFetches(t *testing.T) {
 }
 
 // The write waits for a silent borrower, while the owner goes on answering Gets.
-func TestAGetDoesNotWaitLongForAWriteOfItsMember(t *testing.T) {
+func TestGetDoesNotWaitLongForAWriteOfItsMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -133,7 +133,7 @@ func TestAGetDoesNotWaitLongForAWriteOfItsMember(t *testing.T) {
 	})
 }
 
-func TestACopyLivesAsLongAsItsValueAndTellsItsLife(t *testing.T) {
+func TestCopyLivesAsLongAsItsValueAndTellsItsTTL(t *testing.T) {
 	for _, test := range []struct {
 		hotTTL, ttl, left time.Duration
 		fetches           uint64
@@ -163,7 +163,7 @@ func TestACopyLivesAsLongAsItsValueAndTellsItsLife(t *testing.T) {
 }
 
 // The owner reads the keys that it holds at once, and replies when it has loaded the others.
-func TestACopyFromASlowReplyEndsWithItsValue(t *testing.T) {
+func TestCopyFromASlowReplyEndsWithItsValue(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		const loadTime = 5 * time.Second
 		nodes := s.start(2)
@@ -194,7 +194,7 @@ func TestACopyFromASlowReplyEndsWithItsValue(t *testing.T) {
 	})
 }
 
-func TestACopyTellsTheLifeOfAValueThatIsNeverServedStale(t *testing.T) {
+func TestCopyTellsTheTTLOfAValueThatIsNeverServedStale(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{StaleFor: time.Hour, Load: func(ctx context.Context, key string) (node.Value, error) {
@@ -211,7 +211,7 @@ func TestACopyTellsTheLifeOfAValueThatIsNeverServedStale(t *testing.T) {
 	})
 }
 
-func TestAValueThatHasExpiredOnArrivalIsNotCopied(t *testing.T) {
+func TestCopyIsNotMadeOfAValueThatHasExpiredOnArrival(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{TTL: time.Nanosecond, Load: echo().load})
@@ -241,7 +241,7 @@ func TestGetManyBorrowsEachKey(t *testing.T) {
 	})
 }
 
-func TestAHitOfACopyAllocatesNothing(t *testing.T) {
+func TestCopyIsServedWithoutAllocating(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
@@ -254,7 +254,7 @@ func TestAHitOfACopyAllocatesNothing(t *testing.T) {
 	})
 }
 
-func TestASilentBorrowerDelaysItsKeysOnceAndServesNothingOld(t *testing.T) {
+func TestCopyOfASilentBorrowerDelaysItsKeyOnceAndIsNotServedStale(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -285,7 +285,7 @@ func TestASilentBorrowerDelaysItsKeysOnceAndServesNothingOld(t *testing.T) {
 	})
 }
 
-func TestAKeyThatIsWrittenMoreOftenThanReadIsHardlyLent(t *testing.T) {
+func TestCopyIsRarelyMadeOfAKeyThatIsWrittenMoreOftenThanRead(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -303,7 +303,7 @@ func TestAKeyThatIsWrittenMoreOftenThanReadIsHardlyLent(t *testing.T) {
 }
 
 // The reply to the first Get is on its way while the key is written, and the second Get begins.
-func TestALateCallerDoesNotShareAnOldReply(t *testing.T) {
+func TestFetchDoesNotShareAnOldReplyWithALateCaller(t *testing.T) {
 	const delay = 100 * time.Millisecond
 	for name, get := range map[string]func(*testing.T, *node.Group, string) string{
 		"Get": func(t *testing.T, g *node.Group, key string) string {
@@ -337,7 +337,7 @@ func TestALateCallerDoesNotShareAnOldReply(t *testing.T) {
 	}
 }
 
-func TestCallersThatComeDuringALoadShareItThoughNothingIsKept(t *testing.T) {
+func TestFetchSharesALoadWithCallersThatComeDuringItThoughNothingIsKept(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		o := &origin{answer: func(ctx context.Context, _ string) (node.Value, error) {
@@ -356,7 +356,7 @@ func TestCallersThatComeDuringALoadShareItThoughNothingIsKept(t *testing.T) {
 	})
 }
 
-func TestAKeyThatOnlyBorrowersReadIsRefreshedAhead(t *testing.T) {
+func TestCopyHitsAloneGetAKeyRefreshedAhead(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		const loadTime = 100 * time.Millisecond
@@ -379,7 +379,7 @@ func TestAKeyThatOnlyBorrowersReadIsRefreshedAhead(t *testing.T) {
 	})
 }
 
-func TestAnOwnerEvictsOtherKeysThanThoseThatBorrowersRead(t *testing.T) {
+func TestCopyHitsMakeTheOwnerEvictOtherKeys(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, MaxBytes: 256 << 10})
@@ -402,7 +402,7 @@ func TestAnOwnerEvictsOtherKeysThanThoseThatBorrowersRead(t *testing.T) {
 	})
 }
 
-func TestNoCopyIsServedOnceItsKeyWasFoundMissing(t *testing.T) {
+func TestCopyIsNotServedOnceItsKeyWasFoundMissing(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{MaxBytes: 64 << 10})
@@ -419,7 +419,7 @@ func TestNoCopyIsServedOnceItsKeyWasFoundMissing(t *testing.T) {
 	})
 }
 
-func TestNoCopyIsServedOnceItsOwnerHasMadeAPurge(t *testing.T) {
+func TestCopyIsNotServedOnceItsOwnerHasMadeAPurge(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -437,7 +437,7 @@ func TestNoCopyIsServedOnceItsOwnerHasMadeAPurge(t *testing.T) {
 	})
 }
 
-func TestARemovalByPrefixRevokesTheCopiesOfAMemberThatTheRemoverDoesNotKnow(t *testing.T) {
+func TestCopyIsRevokedByARemovalByPrefixThoughTheRemoverDoesNotKnowItsMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -456,7 +456,7 @@ func TestARemovalByPrefixRevokesTheCopiesOfAMemberThatTheRemoverDoesNotKnow(t *t
 
 // All keys are equally popular, which is the worst case for copies. The hit ratio is then the share
 // of the keys that their owners hold, and that varies less than a count of hits.
-func TestCopiesHardlyLowerTheHitRatioOfAFullCluster(t *testing.T) {
+func TestCopyingHardlyLowersTheHitRatioOfAFullCluster(t *testing.T) {
 	skipIfShort(t)
 	scale := testenv.Size(4, 1)
 	keys, calls, maxBytes := scale*6000, scale*125, int64(scale*192<<10)
@@ -486,7 +486,7 @@ func TestCopiesHardlyLowerTheHitRatioOfAFullCluster(t *testing.T) {
 	}
 }
 
-func TestTheOwnerOfAHotKeyServesLittleOfIt(t *testing.T) {
+func TestCopyingAHotKeyLeavesItsOwnerLittleToServe(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(5)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: time.Minute})
@@ -538,9 +538,9 @@ func TestGetManyKeepsCopiesOfTheHotKeysAlone(t *testing.T) {
 	})
 }
 
-var scanned = flag.Int("scan", 20_000, "how many keys TestAScanLeavesFewCopiesInAFullCache reads")
+var scanned = flag.Int("scan", 20_000, "how many keys TestCopyIsRarelyKeptOfAScanInAFullCache reads")
 
-func TestAScanLeavesFewCopiesInAFullCache(t *testing.T) {
+func TestCopyIsRarelyKeptOfAScanInAFullCache(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		const maxBytes = 256 << 10
@@ -556,7 +556,7 @@ func TestAScanLeavesFewCopiesInAFullCache(t *testing.T) {
 	})
 }
 
-func TestAMissingKeyIsLoadedOnceForAllNodes(t *testing.T) {
+func TestFetchLoadsAMissingKeyOnceForAllNodes(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(5)
 		o := &origin{answer: nothing}
@@ -578,7 +578,7 @@ func TestAMissingKeyIsLoadedOnceForAllNodes(t *testing.T) {
 	})
 }
 
-func TestOnlyHotKeysAreCopiedWithoutALease(t *testing.T) {
+func TestCopyWithoutALeaseIsMadeOnlyOfAHotKey(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2, broadcasting)
 		o := echo()

@@ -13,7 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestAStoppedPeerCostsOneAttemptAndItsKeysOneLoad(t *testing.T) {
+func TestFetchTriesAStoppedPeerOnceAndLoadsItsKeysOnce(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stopped := s.fixedPeers(4)
 		o := echo()
@@ -44,7 +44,7 @@ func TestAStoppedPeerCostsOneAttemptAndItsKeysOneLoad(t *testing.T) {
 	})
 }
 
-func TestCopiesAnswerForAStoppedOwner(t *testing.T) {
+func TestFetchIsAnsweredByReplicasForAStoppedOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stopped := s.fixedPeers(3)
 		o := echo()
@@ -73,7 +73,7 @@ func TestCopiesAnswerForAStoppedOwner(t *testing.T) {
 	})
 }
 
-func TestANodeThatIsCutOffKeepsNothingInPlaceOfTheOthers(t *testing.T) {
+func TestFetchOnANodeThatIsCutOffKeepsNothingInPlaceOfTheOthers(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.stoppablePeers(4)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
@@ -98,7 +98,7 @@ func TestANodeThatIsCutOffKeepsNothingInPlaceOfTheOthers(t *testing.T) {
 	})
 }
 
-func TestHedgesAddFewRequests(t *testing.T) {
+func TestFetchHedgesWithFewExtraRequests(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.stoppablePeers(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: -1, Replicas: 2})
@@ -129,7 +129,7 @@ func TestHedgesAddFewRequests(t *testing.T) {
 	})
 }
 
-func TestWhatWasKeptForAPeerIsGivenToItWhenItAnswersAgain(t *testing.T) {
+func TestFetchKeepsValuesForAPeerThatGetsThemWhenItAnswersAgain(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stopped := s.fixedPeers(3)
 		o := echo()
@@ -161,7 +161,7 @@ func TestWhatWasKeptForAPeerIsGivenToItWhenItAnswersAgain(t *testing.T) {
 	})
 }
 
-func TestAPeerThatIsSlowIsStillAsked(t *testing.T) {
+func TestFetchStillAsksAPeerThatIsSlow(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, peer := s.fixedPeers(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
@@ -187,7 +187,7 @@ func TestAPeerThatIsSlowIsStillAsked(t *testing.T) {
 	})
 }
 
-func TestWhenAnOwnerDiesItsKeysAreLoadedOnceAndNoGetFails(t *testing.T) {
+func TestFetchLoadsTheKeysOfAnOwnerThatDiesOnceAndNoGetFails(t *testing.T) {
 	for _, replicas := range []int{1, 2} {
 		t.Run(fmt.Sprintf("replicas=%d", replicas), func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -221,7 +221,7 @@ func TestWhenAnOwnerDiesItsKeysAreLoadedOnceAndNoGetFails(t *testing.T) {
 	}
 }
 
-func TestWhatIsLoadedInPlaceOfAnOwnerThatLivesOnExpires(t *testing.T) {
+func TestFetchLetsAValueExpireThatItLoadsInPlaceOfALiveOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(2)
 		var state atomic.Value

@@ -16,7 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestAKeyIsLoadedOnceInTheWholeCluster(t *testing.T) {
+func TestGetLoadsAKeyOnceInTheWholeCluster(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		o := &origin{answer: func(ctx context.Context, key string) (node.Value, error) {
@@ -45,7 +45,7 @@ func TestAKeyIsLoadedOnceInTheWholeCluster(t *testing.T) {
 	})
 }
 
-func TestAMemberWithoutTheGroupIsPassedOver(t *testing.T) {
+func TestFetchPassesOverAMemberWithoutTheGroup(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		o := echo()
@@ -56,7 +56,7 @@ func TestAMemberWithoutTheGroupIsPassedOver(t *testing.T) {
 	})
 }
 
-func TestNodesWhoseRingsDifferNeitherHangNorForwardTwice(t *testing.T) {
+func TestFetchNeitherHangsNorIsForwardedTwiceIfRingsDiffer(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		o := &origin{answer: func(ctx context.Context, key string) (node.Value, error) {
@@ -112,7 +112,7 @@ func TestNodesWhoseRingsDifferNeitherHangNorForwardTwice(t *testing.T) {
 }
 
 // The caller that began the fetch gives up. The others still get the value, and it is loaded once.
-func TestAFetchGoesOnForThoseWhoStay(t *testing.T) {
+func TestFetchGoesOnForThoseWhoStay(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		var loads atomic.Int32
@@ -155,7 +155,7 @@ func TestAFetchGoesOnForThoseWhoStay(t *testing.T) {
 }
 
 // The key is written so often that each reply of its owner is outdated when it arrives.
-func TestAGetOverASlowNetworkIsAnsweredThoughTheKeyIsWrittenAllTheTime(t *testing.T) {
+func TestGetOverASlowNetworkIsAnsweredThoughTheKeyIsWrittenAllTheTime(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, LoadTimeout: 4 * time.Second, HotTTL: -1})

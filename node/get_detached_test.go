@@ -11,7 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestAGetAfterAWriteDoesNotWaitForTheLoadBeforeIt(t *testing.T) {
+func TestGetAfterAWriteDoesNotWaitForTheLoadBeforeIt(t *testing.T) {
 	type write = func(g *node.Group, ctx context.Context, key string) error
 	remove := func(g *node.Group, ctx context.Context, key string) error { return g.Remove(ctx, key) }
 	set := func(g *node.Group, ctx context.Context, key string) error {
@@ -55,7 +55,7 @@ func TestAGetAfterAWriteDoesNotWaitForTheLoadBeforeIt(t *testing.T) {
 	}
 }
 
-func TestAKeyThatIsRemovedAllTheTimeIsAnsweredByItsFirstLoad(t *testing.T) {
+func TestGetOfAKeyThatIsRemovedAllTheTimeIsAnsweredByItsFirstLoad(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		o := &origin{answer: func(ctx context.Context, key string) (node.Value, error) {

@@ -11,7 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestWithoutAnOriginNothingIsLoadedAhead(t *testing.T) {
+func TestGetWithoutAnOriginLoadsNothingAhead(t *testing.T) {
 	for name, stale := range map[string]time.Duration{"": 0, "stale": time.Second} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -27,7 +27,7 @@ func TestWithoutAnOriginNothingIsLoadedAhead(t *testing.T) {
 	}
 }
 
-func TestWithoutAnOriginWhatIsHeldIsServedIfNobodyKnowsBetter(t *testing.T) {
+func TestGetWithoutAnOriginServesWhatIsHeldIfNobodyKnowsBetter(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		first := stoppable(s.listen())
 		nodes := s.start(2, func(i int, cfg *node.Config) {
@@ -48,7 +48,7 @@ func TestWithoutAnOriginWhatIsHeldIsServedIfNobodyKnowsBetter(t *testing.T) {
 }
 
 // A peer may get no processor for a moment. Its keys must not be taken for absent.
-func TestWithoutAnOriginASlowPeerIsWaitedFor(t *testing.T) {
+func TestGetWithoutAnOriginWaitsForASlowPeer(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, slow := s.fixedPeers(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -74,7 +74,7 @@ func TestWithoutAnOriginASlowPeerIsWaitedFor(t *testing.T) {
 }
 
 // If gossip is lost, a member can be taken for dead that still answers requests.
-func TestWithoutAnOriginWhatTheOnlyOtherMemberHoldsIsFoundThoughItSeemsDead(t *testing.T) {
+func TestGetWithoutAnOriginFindsWhatTheOnlyOtherMemberHoldsThoughItSeemsDead(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -85,7 +85,7 @@ func TestWithoutAnOriginWhatTheOnlyOtherMemberHoldsIsFoundThoughItSeemsDead(t *t
 	})
 }
 
-func TestWithoutAnOriginWhatIsSetMeanwhileIsFound(t *testing.T) {
+func TestGetWithoutAnOriginFindsWhatIsSetMeanwhile(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, slow := s.fixedPeers(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -112,7 +112,7 @@ func TestWithoutAnOriginWhatIsSetMeanwhileIsFound(t *testing.T) {
 	})
 }
 
-func TestAMemberThatIsLeavingConfirmsWhatItHolds(t *testing.T) {
+func TestGetIsConfirmedByALeavingMemberThatHoldsTheKey(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2, HotTTL: -1})
@@ -127,7 +127,7 @@ func TestAMemberThatIsLeavingConfirmsWhatItHolds(t *testing.T) {
 }
 
 // After a member has joined, it may own keys that a leaving member still holds.
-func TestWithoutAnOriginWhatALeavingMemberHoldsIsFound(t *testing.T) {
+func TestGetWithoutAnOriginFindsWhatALeavingMemberHolds(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -150,7 +150,7 @@ func TestWithoutAnOriginWhatALeavingMemberHoldsIsFound(t *testing.T) {
 	})
 }
 
-func TestWithoutAnOriginWhatIsHandedOverDuringAPeekIsFound(t *testing.T) {
+func TestGetWithoutAnOriginFindsWhatIsHandedOverDuringAPeek(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, slow := s.fixedPeers(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -167,7 +167,7 @@ func TestWithoutAnOriginWhatIsHandedOverDuringAPeekIsFound(t *testing.T) {
 }
 
 // A peer that has just answered again may still count as one that does not.
-func TestWithoutAnOriginAPeerIsAskedThoughItDidNotAnswerLately(t *testing.T) {
+func TestGetWithoutAnOriginAsksAPeerThoughItDidNotAnswerLately(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, owner := s.fixedPeers(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -199,7 +199,7 @@ func TestWithoutAnOriginAPeerIsAskedThoughItDidNotAnswerLately(t *testing.T) {
 
 // A member that a removal has missed hears of it from the others, when a key is asked for or soon
 // after the gap. It must remember that when these are gone.
-func TestWithoutAnOriginWhatWasRemovedDoesNotComeBack(t *testing.T) {
+func TestGetWithoutAnOriginDoesNotBringBackWhatWasRemoved(t *testing.T) {
 	for name, hear := range map[string]func(*testing.T, *node.Group, string){
 		"asked for": mustMiss,
 		"swept":     func(*testing.T, *node.Group, string) { pauseFor(15 * time.Second) },

@@ -74,7 +74,7 @@ func check(t *testing.T, key string, v node.Value, found bool, least int64) {
 	}
 }
 
-func TestNothingOldIsLeftOnceTheOriginHasCaughtUp(t *testing.T) {
+func TestGetReturnsNothingOldOnceTheOriginHasCaughtUp(t *testing.T) {
 	const keys, lag = 20, 50 * time.Millisecond
 	removals := 500
 	if testing.Short() {
@@ -139,7 +139,7 @@ func readRows(t *testing.T, g *node.Group, l *laggingTable) {
 	}
 }
 
-func TestWhatIsLoadedShortlyAfterAWriteExpiresWhenTheLagEnds(t *testing.T) {
+func TestGetShortlyAfterAWriteLoadsAValueThatExpiresWhenTheLagEnds(t *testing.T) {
 	for name, write := range map[string]func(*node.Group) error{
 		"a removal": func(g *node.Group) error { return g.Remove(context.Background(), "Tom") },
 		"a purge":   func(g *node.Group) error { return g.Purge(context.Background()) },
@@ -168,7 +168,7 @@ func TestWhatIsLoadedShortlyAfterAWriteExpiresWhenTheLagEnds(t *testing.T) {
 }
 
 // Another member may have written the key just before this one made the group.
-func TestWhatIsLoadedShortlyAfterTheGroupIsMadeExpiresWhenTheLagEnds(t *testing.T) {
+func TestGetShortlyAfterTheGroupIsMadeLoadsAValueThatExpiresWhenTheLagEnds(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		g := nodetest.Group(t, s.start(1), "scores", node.GroupConfig{Load: numbered().load, OriginLag: time.Second})[0]
 		mustGet(t, g, "Tom", "1")
@@ -181,7 +181,7 @@ func TestWhatIsLoadedShortlyAfterTheGroupIsMadeExpiresWhenTheLagEnds(t *testing.
 	})
 }
 
-func TestWhatWasSetOutlivesTheLag(t *testing.T) {
+func TestGetFindsWhatWasSetAfterTheLagHasEnded(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		o := numbered()
 		groups := nodetest.Group(t, s.start(3), "users", node.GroupConfig{Load: o.load, OriginLag: time.Second})

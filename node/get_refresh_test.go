@@ -91,7 +91,7 @@ func readFor(b *testing.B, g *node.Group, keys []string, d time.Duration) time.D
 	return times[len(times)*99/100]
 }
 
-func TestKeysThatExpireAtOnceAreNotLoadedAllAtOnce(t *testing.T) {
+func TestGetKeepsToMaxLoadsThoughManyKeysExpireAtOnce(t *testing.T) {
 	const most = 8
 	var running, peak atomic.Int64
 	g := single(t, node.GroupConfig{
@@ -124,7 +124,7 @@ func TestKeysThatExpireAtOnceAreNotLoadedAllAtOnce(t *testing.T) {
 	}
 }
 
-func TestAHotKeyIsLoadedAheadSoThatNobodyWaits(t *testing.T) {
+func TestGetLoadsAHotKeyAheadSoThatNobodyWaits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{}
 		o.answer = func(ctx context.Context, _ string) (node.Value, error) {
@@ -146,7 +146,7 @@ func TestAHotKeyIsLoadedAheadSoThatNobodyWaits(t *testing.T) {
 	})
 }
 
-func TestAHotKeyIsLoadedAheadThoughAPeersClockIsAhead(t *testing.T) {
+func TestGetLoadsAHotKeyAheadThoughAPeersClockIsAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{answer: func(ctx context.Context, _ string) (node.Value, error) {
 			return node.Value{Data: []byte("v")}, sleep(ctx, 100*time.Millisecond)
@@ -172,7 +172,7 @@ func TestAHotKeyIsLoadedAheadThoughAPeersClockIsAhead(t *testing.T) {
 	})
 }
 
-func TestAHotValueThatOutlivesTheGroupsTTLIsLoadedAheadInTime(t *testing.T) {
+func TestGetLoadsAHotValueAheadInTimeThoughItOutlivesTheGroupsTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{answer: func(ctx context.Context, _ string) (node.Value, error) {
 			return node.Value{Data: []byte("v"), TTL: 10 * time.Minute}, sleep(ctx, 3*time.Second)
@@ -192,7 +192,7 @@ func TestAHotValueThatOutlivesTheGroupsTTLIsLoadedAheadInTime(t *testing.T) {
 	})
 }
 
-func TestWhatPeersAndClientsAskForIsLoadedAheadAsWell(t *testing.T) {
+func TestGetOfAPeerOrAClientLoadsAheadAsWell(t *testing.T) {
 	for who, hop := range map[string]string{"peers": "1", "clients": ""} {
 		synctest.Test(t, func(t *testing.T) {
 			o := numbered()
@@ -224,7 +224,7 @@ func TestWhatPeersAndClientsAskForIsLoadedAheadAsWell(t *testing.T) {
 	}
 }
 
-func TestAColdKeyIsNotLoadedAhead(t *testing.T) {
+func TestGetDoesNotLoadAColdKeyAhead(t *testing.T) {
 	for name, cfg := range map[string]node.GroupConfig{
 		"cold": {TTL: 10 * time.Second},
 		"off":  {TTL: 10 * time.Second, RefreshAhead: -1},
@@ -252,7 +252,7 @@ func TestAColdKeyIsNotLoadedAhead(t *testing.T) {
 	}
 }
 
-func TestALoadAheadThatFailsHoldsNobodyUp(t *testing.T) {
+func TestGetIsNotHeldUpByALoadAheadThatFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{}
 		o.answer = func(context.Context, string) (node.Value, error) {
@@ -273,7 +273,7 @@ func TestALoadAheadThatFailsHoldsNobodyUp(t *testing.T) {
 	})
 }
 
-func TestAStaleValueIsServedAtOnceWhileItIsRefreshedOnce(t *testing.T) {
+func TestGetServesAStaleValueAtOnceAndRefreshesItOnce(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{}
 		failing := false
@@ -311,7 +311,7 @@ func TestAStaleValueIsServedAtOnceWhileItIsRefreshedOnce(t *testing.T) {
 	})
 }
 
-func TestAStaleValueGoesWithItsKey(t *testing.T) {
+func TestGetServesNoStaleValueOnceTheOriginHasLostItsKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{}
 		o.answer = func(context.Context, string) (node.Value, error) {
@@ -331,7 +331,7 @@ func TestAStaleValueGoesWithItsKey(t *testing.T) {
 	})
 }
 
-func TestARefreshThatFailsPauses(t *testing.T) {
+func TestGetPausesRefreshesAfterOneFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{}
 		o.answer = func(context.Context, string) (node.Value, error) {
@@ -353,7 +353,7 @@ func TestARefreshThatFailsPauses(t *testing.T) {
 	})
 }
 
-func TestRefreshesHaveTheContextOfTheirGetAndShareItsCalls(t *testing.T) {
+func TestGetSharesItsContextAndItsCallsWithItsRefreshes(t *testing.T) {
 	for name, wait := range map[string]time.Duration{"stale": 2 * time.Minute, "ahead": 55 * time.Second} {
 		simulate(t, func(t *testing.T, s simulation) {
 			var calls atomic.Int64
@@ -392,7 +392,7 @@ func TestRefreshesHaveTheContextOfTheirGetAndShareItsCalls(t *testing.T) {
 	}
 }
 
-func TestARefreshThatPanicsPauses(t *testing.T) {
+func TestGetPausesRefreshesAfterOnePanics(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var o origin
 		o.answer = func(_ context.Context, key string) (node.Value, error) {
@@ -414,7 +414,7 @@ func TestARefreshThatPanicsPauses(t *testing.T) {
 	})
 }
 
-func TestAWrittenValueIsNotRefreshedBeforeItsTTL(t *testing.T) {
+func TestGetDoesNotRefreshAWrittenValueBeforeItsTTL(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, o := s.start(2), &origin{answer: nothing}
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, TTL: 10 * time.Second})

@@ -14,7 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestLifeOfValues(t *testing.T) {
+func TestGetKeepsAValueForItsTTL(t *testing.T) {
 	loadedWith := func(ttl time.Duration) func(context.Context, string) (node.Value, error) {
 		return func(context.Context, string) (node.Value, error) { return node.Value{Data: []byte("v"), TTL: ttl}, nil }
 	}
@@ -61,7 +61,7 @@ func TestGetTellsTheTimeLeft(t *testing.T) {
 	})
 }
 
-func TestAnAbsentKeyMayHaveItsOwnTTL(t *testing.T) {
+func TestGetLetsAnAbsentKeyHaveItsOwnTTL(t *testing.T) {
 	for ttl, want := range map[time.Duration]int{0: 5, time.Minute: 1, -1: 10} { // loads in ten seconds
 		synctest.Test(t, func(t *testing.T) {
 			loads := 0
@@ -82,7 +82,7 @@ func TestAnAbsentKeyMayHaveItsOwnTTL(t *testing.T) {
 	}
 }
 
-func TestAnAbsentKeyIsRememberedForNegativeTTL(t *testing.T) {
+func TestGetRemembersAnAbsentKeyForNegativeTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{answer: func(context.Context, string) (node.Value, error) {
 			return node.Value{}, fmt.Errorf("select: %w", node.ErrNotFound)
@@ -115,7 +115,7 @@ func TestAnAbsentKeyIsRememberedForNegativeTTL(t *testing.T) {
 	})
 }
 
-func TestLivesMayBeOfAnyLength(t *testing.T) {
+func TestGetWorksWithTTLsOfAnyLength(t *testing.T) {
 	for _, ttl := range []time.Duration{1, time.Nanosecond * 1000, time.Hour, math.MaxInt64} {
 		for _, staleFor := range []time.Duration{0, 1, math.MaxInt64} {
 			synctest.Test(t, func(t *testing.T) {
@@ -131,7 +131,7 @@ func TestLivesMayBeOfAnyLength(t *testing.T) {
 
 // Without an origin, nobody else is asked after a peek. So peeks must go on, even after many in
 // vain.
-func TestWithoutAnOriginWhatAPreviousOwnerHoldsIsFound(t *testing.T) {
+func TestGetWithoutAnOriginFindsWhatAPreviousOwnerHolds(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(5)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -162,7 +162,7 @@ func TestWithoutAnOriginWhatAPreviousOwnerHoldsIsFound(t *testing.T) {
 
 // A member needs minutes to hand over gigabytes, and those of early releases do not say when they
 // are done.
-func TestPreviousOwnersAreAskedAsLongAsTheyMayHandOver(t *testing.T) {
+func TestGetAsksPreviousOwnersAsLongAsTheyMayHandOver(t *testing.T) {
 	for size, asked := range map[int64]bool{64 << 20: false, 4 << 30: true} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(2, broadcasting)
@@ -182,7 +182,7 @@ func TestPreviousOwnersAreAskedAsLongAsTheyMayHandOver(t *testing.T) {
 	}
 }
 
-func TestAJoiningNodeAsksThePreviousOwnersBeforeTheOrigin(t *testing.T) {
+func TestGetOnAJoiningNodeAsksThePreviousOwnersBeforeTheOrigin(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		o, keys := echo(), testKeys(300)
 		nodes, groups, cfg := s.loaded(2, o, keys)
@@ -204,7 +204,7 @@ func TestAJoiningNodeAsksThePreviousOwnersBeforeTheOrigin(t *testing.T) {
 	})
 }
 
-func TestWithoutALoaderWhatWasSetIsFound(t *testing.T) {
+func TestGetWithoutALoaderFindsWhatWasSet(t *testing.T) {
 	g := single(t, node.GroupConfig{})
 	if _, err := g.Get(t.Context(), "Tom"); !errors.Is(err, node.ErrNotFound) {
 		t.Errorf("got %v, want ErrNotFound", err)

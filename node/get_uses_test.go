@@ -12,7 +12,7 @@ import (
 
 // The hot set takes a quarter of the cluster's memory, and the scan three times that memory. A key
 // of the scan that is read twice was used once since its load, which does not make it popular.
-func TestAScanLeavesTheHotSetOfAClusterAlone(t *testing.T) {
+func TestGetsOfAScanLeaveTheHotSetOfAClusterAlone(t *testing.T) {
 	const members, valueBytes, valuesPerMember = 3, 16 << 10, 64
 	for _, c := range []struct {
 		name                     string

@@ -180,7 +180,7 @@ func TestGetManyAsksEachOwnerOnce(t *testing.T) {
 	})
 }
 
-func TestKeysThatAReplyHasNoRoomForAreAskedForTogether(t *testing.T) {
+func TestGetManyAsksTogetherForKeysThatAReplyHasNoRoomFor(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})

@@ -16,7 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestEachWayToAHitTellsTheSameTTL(t *testing.T) {
+func TestGetManyTellsTheSameTTLAsEachOtherWayToAHit(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, TTL: time.Minute, StaleFor: time.Hour, HotTTL: -1})
@@ -197,7 +197,7 @@ func TestGetManyOfTenThousandKeys(t *testing.T) {
 	})
 }
 
-func TestWhatFailsInGetManyFailsAlone(t *testing.T) {
+func TestGetManyLetsEachKeyFailAlone(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{
@@ -300,7 +300,7 @@ func TestGetManyAfterARemoveReturnsNothingOld(t *testing.T) {
 	})
 }
 
-func TestASlowKeyDoesNotKeepItsOwnersOtherValuesFromACallerWithADeadline(t *testing.T) {
+func TestGetManyWithADeadlineReturnsAnOwnersOtherValuesThoughOneKeyIsSlow(t *testing.T) {
 	for _, many := range []bool{false, true} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(2)

@@ -35,7 +35,7 @@ func TestLacksAsksEachOwnerOnceAndLoadsNothing(t *testing.T) {
 	})
 }
 
-func TestTheKeysOfAStoppedOwnerAreLackingAfterASecond(t *testing.T) {
+func TestLacksReportsTheKeysOfAStoppedOwnerAfterASecond(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, owner := s.fixedPeers(3)
 		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: -1})[0]

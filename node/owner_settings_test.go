@@ -38,7 +38,7 @@ func wantHeldByOwnReplicas(t *testing.T, nodes []*node.Node, groups []*node.Grou
 	}
 }
 
-func TestMembersWithOtherReplicasServeNothingOld(t *testing.T) {
+func TestReplicasMayDifferBetweenMembersAndNothingOldIsServed(t *testing.T) {
 	for _, replicas := range [][]int{{1, 2, 2}, {2, 1, 1}, {1, 3, 1, 2}} {
 		t.Run(fmt.Sprint(replicas), func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -63,7 +63,7 @@ func TestMembersWithOtherReplicasServeNothingOld(t *testing.T) {
 	}
 }
 
-func TestARollingRestartChangesTheReplicas(t *testing.T) {
+func TestReplicasAreChangedByARollingRestart(t *testing.T) {
 	for _, change := range []struct{ from, to int }{{2, 1}, {1, 2}, {3, 1}, {1, 3}} {
 		t.Run(fmt.Sprint(change), func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -97,7 +97,7 @@ func TestARollingRestartChangesTheReplicas(t *testing.T) {
 	}
 }
 
-func TestAGroupThatIsMadeAgainTellsItsNewReplicas(t *testing.T) {
+func TestReplicasOfAGroupThatIsMadeAgainAreToldToTheOthers(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(3), testKeys(30)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -144,7 +144,7 @@ func mustNotServe(t *testing.T, g *node.Group, key, value string) {
 	}
 }
 
-func TestALeaseLastsAsLongAsItsOwnerSays(t *testing.T) {
+func TestCopyIsLeasedForAsLongAsItsOwnerSays(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, groups, stoppers := s.startSlow(1)
 		key := ownedBy(nodes[0], "scores", 1)[0]
@@ -188,7 +188,7 @@ func TestOwnershipSilentMemberIsWaitedForByItsOwnTerm(t *testing.T) {
 	})
 }
 
-func TestAnEntryThatItsNewOwnerDeclinesIsDropped(t *testing.T) {
+func TestOwnershipChangeDropsAnEntryThatTheNewOwnerDeclines(t *testing.T) {
 	for name, test := range map[string]struct {
 		small    node.GroupConfig
 		keyBytes int
@@ -216,7 +216,7 @@ func TestAnEntryThatItsNewOwnerDeclinesIsDropped(t *testing.T) {
 	}
 }
 
-func TestAKeyIsRemovedThroughMembersThatAllowOnlyShorterOnes(t *testing.T) {
+func TestRemoveWorksThroughMembersThatAllowOnlyShorterKeys(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := groupsWith(t, nodes, node.GroupConfig{Replicas: 2}, node.GroupConfig{Replicas: 2, MaxKeyBytes: 3})
@@ -231,7 +231,7 @@ func TestAKeyIsRemovedThroughMembersThatAllowOnlyShorterOnes(t *testing.T) {
 	})
 }
 
-func TestAStoppedMemberDelaysNoMissOfAKeyThatItDoesNotHold(t *testing.T) {
+func TestGetOfAMissingKeyIsNotDelayedByAStoppedMemberThatDoesNotHoldIt(t *testing.T) {
 	for name, cfg := range map[string]node.GroupConfig{
 		"no origin": {}, "replicas": {Replicas: 2}, "origin": {Load: nothing}, "origin and replicas": {Load: nothing, Replicas: 2},
 	} {

@@ -65,7 +65,7 @@ func TestOwnershipMemberThatMakesAGroupLateTakesItsKeysOverAndLosesNone(t *testi
 	})
 }
 
-func TestALeavingMemberHandsOverToOneThatHasJustMadeTheGroup(t *testing.T) {
+func TestLeaveHandsOverToAMemberThatHasJustMadeTheGroup(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(2), testKeys(20)
 		first := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})[0]
@@ -83,7 +83,7 @@ func TestALeavingMemberHandsOverToOneThatHasJustMadeTheGroup(t *testing.T) {
 	})
 }
 
-func TestARemovalTakesEffectOnceThoughAMemberMakesTheGroupMeanwhile(t *testing.T) {
+func TestRemoveAppliesARemovalOnceThoughAMemberMakesTheGroupMeanwhile(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		g := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})[0]
@@ -129,7 +129,7 @@ func TestSetAndRemoveReachAllThoughStaticListsDiffer(t *testing.T) {
 	})
 }
 
-func TestAValueHasAllReplicasThoughAnOwnerLacksTheGroup(t *testing.T) {
+func TestReplicasOfAValueAllExistThoughAnOwnerLacksTheGroup(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2, HotTTL: -1})
@@ -148,7 +148,7 @@ func TestAValueHasAllReplicasThoughAnOwnerLacksTheGroup(t *testing.T) {
 
 // The former owner has not heard of the new one yet, when somebody who has writes the key. The
 // members broadcast, because otherwise a former owner without strays is not told of the write.
-func TestAFormerOwnerFindsWhatWasSetWhileAnotherMemberJoined(t *testing.T) {
+func TestGetOnAFormerOwnerFindsWhatWasSetWhileAnotherMemberJoined(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2, broadcasting)
 		nodes = append(nodes, s.restart("third", nodes[1].Self().GossipAddr))
@@ -251,7 +251,7 @@ func TestOwnershipMemberThatSeesAnotherRingDoesNotStopTheOthers(t *testing.T) {
 }
 
 // Here the owner cannot order the key, because a member sees another ring.
-func TestAWriteThatWasGivenUpWhileItWaitedIsNotMade(t *testing.T) {
+func TestWriteThatWasGivenUpWhileItWaitedIsNotMade(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4)
 		seeRing(nodes[3], nodes[3]) // first, or it would confirm the group
@@ -272,7 +272,7 @@ func TestAWriteThatWasGivenUpWhileItWaitedIsNotMade(t *testing.T) {
 
 // On the ring of all, the zone of the first member makes the last one its replica. The last one has
 // no reason to ask the first one, so it never learns that this lacks the group.
-func TestAWriteReachesAMemberThatTakesItselfForAReplicaInAnotherZone(t *testing.T) {
+func TestWriteReachesAMemberThatTakesItselfForAReplicaInAnotherZone(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4, func(i int, cfg *node.Config) { cfg.Zone = []string{"a", "", "", "b"}[i] })
 		var members []hashring.Member

@@ -12,9 +12,9 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// TestAWriteThatComesLateDoesNotOvertakeLaterOnes sends writes that the network has delayed until
+// TestServeLetsNoLateWriteOvertakeLaterOnes sends writes that the network has delayed until
 // after another write.
-func TestAWriteThatComesLateDoesNotOvertakeLaterOnes(t *testing.T) {
+func TestServeLetsNoLateWriteOvertakeLaterOnes(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -49,7 +49,7 @@ func TestAWriteThatComesLateDoesNotOvertakeLaterOnes(t *testing.T) {
 }
 
 // A member takes the key's owner for dead while a write is on its way there, and removes the key.
-func TestAWriteThatComesLateDoesNotOvertakeOneThatTheOwnerHasMissed(t *testing.T) {
+func TestServeLetsNoLateWriteOvertakeOneThatTheOwnerHasMissed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -66,7 +66,7 @@ func TestAWriteThatComesLateDoesNotOvertakeOneThatTheOwnerHasMissed(t *testing.T
 	})
 }
 
-func TestAMemberOffTheRingTakesNoSetOfOthers(t *testing.T) {
+func TestServeTakesNoSetOfOthersWhileOffTheRing(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(1)
 		nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -90,7 +90,7 @@ func TestAMemberOffTheRingTakesNoSetOfOthers(t *testing.T) {
 }
 
 // A paused node gets a write, and then its cancellation, once it goes on.
-func TestAWriteThatWasGivenUpDuringAPauseIsNotMade(t *testing.T) {
+func TestServeDoesNotMakeAWriteThatWasGivenUpDuringAPause(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -112,7 +112,7 @@ func TestAWriteThatWasGivenUpDuringAPauseIsNotMade(t *testing.T) {
 	})
 }
 
-func TestASetIsNotKeptIfALaterWriteCameBeforeTheGroupWasMade(t *testing.T) {
+func TestServeKeepsNoSetIfALaterWriteCameBeforeTheGroupWasMade(t *testing.T) {
 	for _, later := range []transport.Op{transport.Remove, transport.Set} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(1)
@@ -136,7 +136,7 @@ func TestASetIsNotKeptIfALaterWriteCameBeforeTheGroupWasMade(t *testing.T) {
 	}
 }
 
-func TestAHandOverIsNotKeptIfItsRemovalCameBeforeTheGroupWasMade(t *testing.T) {
+func TestServeKeepsNoHandoffIfItsRemovalCameBeforeTheGroupWasMade(t *testing.T) {
 	for op, removed := range map[transport.Op]string{transport.Remove: "a/old", transport.RemovePrefix: "a/", transport.Purge: ""} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(1)
@@ -157,7 +157,7 @@ func TestAHandOverIsNotKeptIfItsRemovalCameBeforeTheGroupWasMade(t *testing.T) {
 }
 
 // A member of an earlier release takes a second refusal of a late update for success.
-func TestAnOldMembersUpdateIsMadeHoweverLateItSeems(t *testing.T) {
+func TestServeMakesAnOldMembersUpdateHoweverLateItSeems(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -174,7 +174,7 @@ func TestAnOldMembersUpdateIsMadeHoweverLateItSeems(t *testing.T) {
 	})
 }
 
-func TestAnUpdateWithoutAnIDIsRefused(t *testing.T) {
+func TestServeRefusesAnUpdateWithoutAnID(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		n := s.start(1)[0]
 		nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})

@@ -16,7 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestHeldClientsWaitUntilTheyAreLetIn(t *testing.T) {
+func TestServeHoldsClientsUntilTheyAreLetIn(t *testing.T) {
 	t.Parallel()
 	hold := make(chan struct{})
 	n, err := node.New(node.Config{Listen: "127.0.0.1:0", ClientListen: "127.0.0.1:0", HoldClients: hold})
@@ -59,7 +59,7 @@ func statusLater(t *testing.T, method, url string) <-chan int {
 	return status
 }
 
-func TestHeldRequestsWaitForTheirGroupWhileTheFallbackAnswers(t *testing.T) {
+func TestServeHoldsRequestsForTheirGroupWhileTheFallbackAnswers(t *testing.T) {
 	t.Parallel()
 	hold := make(chan struct{})
 	n, err := node.New(node.Config{Listen: "127.0.0.1:0", HoldRequests: hold, Fallback: http.NotFoundHandler()})
@@ -142,7 +142,7 @@ func wantClientsHeld(t *testing.T, addr string) {
 	}
 }
 
-func TestAClientThatWantsOnlyWhatIsHeldCausesNoLoads(t *testing.T) {
+func TestServeLoadsNothingForAClientThatWantsOnlyWhatIsHeld(t *testing.T) {
 	n := nodetest.Start(t, 1)[0]
 	o := echo()
 	g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: o.load})[0]
@@ -169,7 +169,7 @@ func TestAClientThatWantsOnlyWhatIsHeldCausesNoLoads(t *testing.T) {
 	}
 }
 
-func TestAGetManyLoadsNoMoreThanItsReplyHasRoomFor(t *testing.T) {
+func TestServeLoadsNoMoreForAGetManyThanItsReplyHasRoomFor(t *testing.T) {
 	for what, test := range map[string]struct {
 		peer   bool
 		owners []int
@@ -227,7 +227,7 @@ func byCode(items []transport.Response) map[transport.Code]int {
 	return counts
 }
 
-func TestAGetManyOfSmallValuesIsAnsweredAsAWholeAfterLargeOnes(t *testing.T) {
+func TestServeAnswersAGetManyOfSmallValuesAsAWholeAfterLargeOnes(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
 		if key[0] == 'l' {
@@ -247,7 +247,7 @@ func TestAGetManyOfSmallValuesIsAnsweredAsAWholeAfterLargeOnes(t *testing.T) {
 	}
 }
 
-func TestAGetManyOfAbsentKeysIsAnsweredAsAWhole(t *testing.T) {
+func TestServeAnswersAGetManyOfAbsentKeysAsAWhole(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: nothing})
 	for _, peer := range []bool{true, false} {
@@ -257,7 +257,7 @@ func TestAGetManyOfAbsentKeysIsAnsweredAsAWhole(t *testing.T) {
 	}
 }
 
-func TestAClientGetsAllOfManyLargeValues(t *testing.T) {
+func TestServeGivesAClientAllOfManyLargeValues(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	o := &origin{answer: func(context.Context, string) (node.Value, error) {
 		return node.Value{Data: make([]byte, 1<<20)}, nil
@@ -274,7 +274,7 @@ func TestAClientGetsAllOfManyLargeValues(t *testing.T) {
 	}
 }
 
-func TestPathsOutsideTheProtocolAreTheFallbacks(t *testing.T) {
+func TestServeLeavesPathsOutsideTheProtocolToTheFallback(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -302,7 +302,7 @@ func TestPathsOutsideTheProtocolAreTheFallbacks(t *testing.T) {
 }
 
 // The sender has met the member first, and a third one may hold the key.
-func TestAMemberThatKnowsNoOtherOneTellsNoPeerThatAKeyIsMissing(t *testing.T) {
+func TestServeTellsNoPeerThatAKeyIsMissingWhileItKnowsNoOtherMember(t *testing.T) {
 	nodes := nodetest.Start(t, 1)
 	g := nodetest.Group(t, nodes, "locks", node.GroupConfig{})[0]
 	mustSet(t, g, "other", "v") // so that it has taken over its keys

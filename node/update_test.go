@@ -19,7 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestOfManyAddsOneSucceeds(t *testing.T) {
+func TestUpdateLetsOneOfManyAddsSucceed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		groups := nodetest.Group(t, s.start(3), "scores", node.GroupConfig{})
 		for _, key := range testKeys(10) {
@@ -46,7 +46,7 @@ func TestOfManyAddsOneSucceeds(t *testing.T) {
 	})
 }
 
-func TestNoIncrementIsLost(t *testing.T) {
+func TestUpdateLosesNoIncrement(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		groups := nodetest.Group(t, s.start(3), "scores", node.GroupConfig{})
 		increment(t, groups, "Tom", 1000)
@@ -56,7 +56,7 @@ func TestNoIncrementIsLost(t *testing.T) {
 	})
 }
 
-func TestNoIncrementIsLostWhileMembersComeAndGo(t *testing.T) {
+func TestUpdateLosesNoIncrementWhileMembersComeAndGo(t *testing.T) {
 	for _, cfg := range []node.GroupConfig{{}, {Replicas: 2}, {Load: nothing}} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(3)
@@ -100,7 +100,7 @@ func isOpen(c <-chan struct{}) bool {
 	}
 }
 
-func TestAnUpdateTellsItsResultThoughAMemberIsDead(t *testing.T) {
+func TestUpdateTellsItsResultThoughAMemberIsDead(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, _ := s.fixedPeers(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -205,7 +205,7 @@ func mustHold(t testing.TB, groups []*node.Group, want map[string]node.Item) {
 	}
 }
 
-func TestFlagsAndCASNumbersAreTheSameEverywhere(t *testing.T) {
+func TestUpdateLeavesTheSameFlagsAndCASNumbersEverywhere(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		cfg := node.GroupConfig{Replicas: 2}
@@ -244,7 +244,7 @@ func TestFlagsAndCASNumbersAreTheSameEverywhere(t *testing.T) {
 	})
 }
 
-func TestAnUpdateIsMadeOnceThoughItsReplyIsLost(t *testing.T) {
+func TestUpdateIsMadeOnceThoughItsReplyIsLost(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var lose atomic.Bool
 		nodes := s.start(2, func(i int, cfg *node.Config) {
@@ -294,7 +294,7 @@ func (c lossyConn) Write(b []byte) (int, error) {
 }
 
 // Here each request takes so long that others have written the key since.
-func TestManyMembersPutTheSameKeyOverASlowNetwork(t *testing.T) {
+func TestUpdateLetsManyMembersPutTheSameKeyOverASlowNetwork(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -319,9 +319,9 @@ func TestManyMembersPutTheSameKeyOverASlowNetwork(t *testing.T) {
 	})
 }
 
-// TestAnUpdateThatMayBeForgottenIsNotMadeAgain repeats an update after so many others that the
+// TestUpdateThatMayBeForgottenIsNotMadeAgain repeats an update after so many others that the
 // answer to the first one is forgotten.
-func TestAnUpdateThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
+func TestUpdateThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -351,7 +351,7 @@ func TestAnUpdateThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
 	})
 }
 
-func TestAnUpdateSeesAllWritesBeforeIt(t *testing.T) {
+func TestUpdateSeesAllWritesBeforeIt(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		groups := nodetest.Group(t, s.start(3), "scores", node.GroupConfig{})
 		for i, g := range groups {
@@ -366,9 +366,9 @@ func TestAnUpdateSeesAllWritesBeforeIt(t *testing.T) {
 	})
 }
 
-// TestNoSetIsUndoneByAnUpdate sets values while others append to them. Each value must be the last
+// TestUpdateUndoesNoSet sets values while others append to them. Each value must be the last
 // one that was set, with what was appended since.
-func TestNoSetIsUndoneByAnUpdate(t *testing.T) {
+func TestUpdateUndoesNoSet(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		groups := nodetest.Group(t, s.start(3), "scores", node.GroupConfig{})
 		for i := range 200 {
@@ -389,7 +389,7 @@ func TestNoSetIsUndoneByAnUpdate(t *testing.T) {
 }
 
 // The owner tells the members that it can reach. The writer is none of them.
-func TestAMemberForgetsWhatItHasUpdatedThoughTheOwnerDoesNotTellIt(t *testing.T) {
+func TestUpdateMakesItsMemberForgetTheKeyThoughTheOwnerDoesNotTellIt(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -408,7 +408,7 @@ func TestAMemberForgetsWhatItHasUpdatedThoughTheOwnerDoesNotTellIt(t *testing.T)
 	})
 }
 
-func TestATouchKeepsTheCASNumberOnEveryMemberAndThroughAHandOver(t *testing.T) {
+func TestUpdateByTouchKeepsTheCASNumberOnEveryMemberAndThroughAHandoff(t *testing.T) {
 	for _, cfg := range []node.GroupConfig{{Replicas: 2}, {Load: echo().load}} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(3)
@@ -439,7 +439,7 @@ func TestATouchKeepsTheCASNumberOnEveryMemberAndThroughAHandOver(t *testing.T) {
 }
 
 // One owner does not answer for a while, and another one leaves.
-func TestEachOfManyUpdatesTakesEffectOnce(t *testing.T) {
+func TestUpdatesEachTakeEffectOnce(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(4)
 		groups, keys := nodetest.Group(t, nodes, "counters", node.GroupConfig{}), testKeys(100)

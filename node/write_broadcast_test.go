@@ -15,7 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestAWriteIsPassedOnToMembersThatHaveJustCome(t *testing.T) {
+func TestWriteIsPassedOnToMembersThatHaveJustCome(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -33,7 +33,7 @@ func TestAWriteIsPassedOnToMembersThatHaveJustCome(t *testing.T) {
 	})
 }
 
-func TestAMemberThatSeemsDeadIsToldOfWrites(t *testing.T) {
+func TestWriteIsToldToAMemberThatSeemsDead(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		_, groups, key := removeAt(t, s, func(first, second, third *node.Node) {
 			seeFailed(first, third)
@@ -43,7 +43,7 @@ func TestAMemberThatSeemsDeadIsToldOfWrites(t *testing.T) {
 	})
 }
 
-func TestWhatWasAbsentBeforeAWriteIsNotBelievedAfterIt(t *testing.T) {
+func TestWriteOutdatesEarlierAnswersThatItsKeyIsAbsent(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3, broadcasting)
 		var there atomic.Bool
@@ -64,7 +64,7 @@ func TestWhatWasAbsentBeforeAWriteIsNotBelievedAfterIt(t *testing.T) {
 	})
 }
 
-func TestAMemberThatAPurgeHasMissedHearsOfItByGossip(t *testing.T) {
+func TestPurgeReachesAMemberByGossipThatItHasMissed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		o := numbered()
@@ -84,7 +84,7 @@ func TestAMemberThatAPurgeHasMissedHearsOfItByGossip(t *testing.T) {
 	})
 }
 
-func TestASlowSetGivesNoValueToAMemberThatStartsAfterItsRemoval(t *testing.T) {
+func TestSetThatIsSlowGivesNoValueToAMemberThatStartsAfterItsRemoval(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, cfg := s.start(4), node.GroupConfig{Replicas: 4}
 		groups := nodetest.Group(t, nodes, "scores", cfg)
@@ -118,7 +118,7 @@ func TestASlowSetGivesNoValueToAMemberThatStartsAfterItsRemoval(t *testing.T) {
 	})
 }
 
-func TestWritersWithoutTimeDoNotMakeALostMemberCountAsSilent(t *testing.T) {
+func TestWriteWithoutTimeDoesNotMakeALostMemberCountAsSilent(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		third := stoppable(s.listen())
 		nodes := s.start(3, broadcasting, func(i int, cfg *node.Config) {
@@ -156,7 +156,7 @@ func TestWritersWithoutTimeDoNotMakeALostMemberCountAsSilent(t *testing.T) {
 	})
 }
 
-func TestALostMemberIsNotConnectedToForLong(t *testing.T) {
+func TestWriteKeepsNoConnectionToALostMemberForLong(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		third := &countingListener{Listener: s.listen()}
 		nodes := s.start(3, broadcasting, func(i int, cfg *node.Config) {

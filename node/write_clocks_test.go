@@ -30,7 +30,7 @@ type crossing struct {
 	met time.Duration // how long ago the members have met
 }
 
-func TestAWriteIsFinalThoughAClockIsAhead(t *testing.T) {
+func TestWriteIsFinalThoughAClockIsAhead(t *testing.T) {
 	for name, c := range map[string]crossing{
 		"Remove, and a hand-over":               {false, 1, true, "old", aWhile},
 		"Remove with replicas":                  {false, 2, true, "old", aWhile},
@@ -127,7 +127,7 @@ func (s simulation) giveOld(to *node.Node, key string) {
 	}
 }
 
-func TestAPurgeThatIsHeardOfLateLeavesWhatWasSetSince(t *testing.T) {
+func TestPurgeThatIsHeardOfLateLeavesWhatWasSetSince(t *testing.T) {
 	for name, ahead := range map[string]time.Duration{"": 0, "though a clock is ahead": time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -154,7 +154,7 @@ func TestAPurgeThatIsHeardOfLateLeavesWhatWasSetSince(t *testing.T) {
 	}
 }
 
-func TestAPurgeIsFinalThoughAClockIsAhead(t *testing.T) {
+func TestPurgeIsFinalThoughAClockIsAhead(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -177,9 +177,9 @@ func TestAPurgeIsFinalThoughAClockIsAhead(t *testing.T) {
 	})
 }
 
-// TestASetIsNewerThanAllBeforeItThoughTheOwnersClockIsBehind sets keys that were removed. They now
+// TestSetIsNewerThanAllBeforeItThoughTheOwnersClockIsBehind sets keys that were removed. They now
 // belong to a member that has just joined, has seen no write yet, and has a clock that is behind.
-func TestASetIsNewerThanAllBeforeItThoughTheOwnersClockIsBehind(t *testing.T) {
+func TestSetIsNewerThanAllBeforeItThoughTheOwnersClockIsBehind(t *testing.T) {
 	for _, test := range []struct {
 		through  string
 		writer   int
@@ -223,7 +223,7 @@ func TestASetIsNewerThanAllBeforeItThoughTheOwnersClockIsBehind(t *testing.T) {
 
 // A member that nobody can reach may know of earlier writes. If it then gets a value with an older
 // version, it has the value's owner forget that.
-func TestAMemberKnowsTheOthersVersionsWhenItIsOnTheRing(t *testing.T) {
+func TestWriteVersionsOfTheOthersAreKnownToAMemberWhenItIsOnTheRing(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		behind := s.behind(10 * time.Minute)
@@ -239,7 +239,7 @@ func TestAMemberKnowsTheOthersVersionsWhenItIsOnTheRing(t *testing.T) {
 
 // Here the clock of a writer is behind. The owner takes the writes for late, but the writer still
 // waits for the reply.
-func TestAWriteThatSeemsLateIsMade(t *testing.T) {
+func TestWriteThatSeemsLateIsMade(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		behind := s.behind(40 * time.Millisecond)

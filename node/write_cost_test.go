@@ -9,7 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestACallForAPeersKeyAllocatesLittleOnBothNodes(t *testing.T) {
+func TestWriteOrGetOfAPeersKeyAllocatesLittleOnBothNodes(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	g := nodetest.Group(t, nodes, "scores", node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1})[0] // without copies
 	ctx, keys, value := context.Background(), ownedBy(nodes[1], "scores", 2), make([]byte, 100)

@@ -15,7 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestAPrefixIsRemovedEverywhere(t *testing.T) {
+func TestRemovePrefixTakesEffectEverywhere(t *testing.T) {
 	nodes := nodetest.Start(t, 3)
 	o := echo()
 	groups := nodetest.Group(t, nodes, "users", node.GroupConfig{Load: o.load})
@@ -43,9 +43,9 @@ func TestAPrefixIsRemovedEverywhere(t *testing.T) {
 	}
 }
 
-// TestNothingOldIsServedAfterARemovalByPrefix removes a prefix again and again while others read
-// and the store is full, so that the scans take a while.
-func TestNothingOldIsServedAfterARemovalByPrefix(t *testing.T) {
+// TestRemovePrefixLeavesNothingOldToServeAfterTheRemoval removes a prefix again and again while
+// others read and the store is full, so that the scans take a while.
+func TestRemovePrefixLeavesNothingOldToServeAfterTheRemoval(t *testing.T) {
 	nodes := nodetest.Start(t, 3)
 	var current atomic.Int64 // the state of all keys at the origin
 	groups := nodetest.Group(t, nodes, "states", node.GroupConfig{Load: func(context.Context, string) (node.Value, error) {
@@ -71,7 +71,7 @@ func TestNothingOldIsServedAfterARemovalByPrefix(t *testing.T) {
 	mustGet(t, groups[1], "other7", "x")
 }
 
-func TestTooManyRemovalsByPrefixWaitAndRemoveNothingElse(t *testing.T) {
+func TestRemovePrefixWaitsAfterTooManyRemovalsAndRemovesNothingElse(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		groups := nodetest.Group(t, s.start(2), "sessions", node.GroupConfig{})
 		keys := testKeys(20)
@@ -115,7 +115,7 @@ func (e *earlier) Serve(_ context.Context, r transport.Request) transport.Respon
 	return transport.Response{Version: r.Version}
 }
 
-func TestMembersThatDoNotKnowPrefixesPurgeOnlyWhatCanBeLoadedAgain(t *testing.T) {
+func TestRemovePrefixMakesOlderMembersPurgeOnlyWhatCanBeLoadedAgain(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -143,7 +143,7 @@ func TestMembersThatDoNotKnowPrefixesPurgeOnlyWhatCanBeLoadedAgain(t *testing.T)
 	}
 }
 
-func TestClientsRemovePrefixes(t *testing.T) {
+func TestRemovePrefixWorksForClients(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	groups := nodetest.Group(t, nodes, "users", node.GroupConfig{})
 	for _, key := range []string{"a/1", "a+b", "b"} {

@@ -96,7 +96,7 @@ func forEachRemoval(t *testing.T, test func(t *testing.T, s simulation, remove f
 	}
 }
 
-func TestARemovalGoesOnAfterItsContextAndTheDeathOfTheOwner(t *testing.T) {
+func TestRemoveRetriesARemovalAfterItsContextAndTheDeathOfTheOwner(t *testing.T) {
 	forEachRemoval(t, func(t *testing.T, s simulation, remove func(*node.Group, string) error) {
 		nodes := s.start(3)
 		key := ownedInOrder(nodes, "rows")
@@ -116,7 +116,7 @@ func TestARemovalGoesOnAfterItsContextAndTheDeathOfTheOwner(t *testing.T) {
 	})
 }
 
-func TestALaterWriteWaitsBehindAPendingRemoval(t *testing.T) {
+func TestWriteWaitsBehindAnEarlierPendingRemoval(t *testing.T) {
 	forEachRemoval(t, func(t *testing.T, s simulation, remove func(*node.Group, string) error) {
 		nodes := s.start(2)
 		key := ownedBy(nodes[1], "rows", 1)[0]
@@ -142,7 +142,7 @@ func TestALaterWriteWaitsBehindAPendingRemoval(t *testing.T) {
 	})
 }
 
-func TestAllKeysOfARemoveGoOn(t *testing.T) {
+func TestRemoveGoesOnForAllItsKeys(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		keys := testKeys(300)
 		groups := outdated(t, s.start(3), 1, keys...)
@@ -154,7 +154,7 @@ func TestAllKeysOfARemoveGoOn(t *testing.T) {
 	})
 }
 
-func TestARemovalReachesAReplicaThatItsDeadOwnerHasMissed(t *testing.T) {
+func TestRemoveTakesARemovalToAReplicaThatItsDeadOwnerHasMissed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		key := ownedInOrder(nodes, "rows")
@@ -170,7 +170,7 @@ func TestARemovalReachesAReplicaThatItsDeadOwnerHasMissed(t *testing.T) {
 	})
 }
 
-func TestARemovalThatWasMadeHoldsUpNoWrite(t *testing.T) {
+func TestWriteIsNotHeldUpByARemovalThatWasMade(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, _ := s.fixedPeers(3)
 		key := ownedBy(nodes[1], "rows", 1)[0]
@@ -185,7 +185,7 @@ func TestARemovalThatWasMadeHoldsUpNoWrite(t *testing.T) {
 	})
 }
 
-func TestTheRemovalOfAPrefixReachesAMemberThatItHasMissed(t *testing.T) {
+func TestRemovePrefixTakesARemovalToAMemberThatItHasMissed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		key := ownedBy(nodes[1], "rows", 1)[0]
@@ -201,7 +201,7 @@ func TestTheRemovalOfAPrefixReachesAMemberThatItHasMissed(t *testing.T) {
 	})
 }
 
-func TestWithoutAnOriginARemovalEndsWithItsContext(t *testing.T) {
+func TestRemoveWithoutAnOriginEndsTheRemovalWithItsContext(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		g, key := nodetest.Group(t, nodes, "locks", node.GroupConfig{})[0], ownedBy(nodes[1], "locks", 1)[0]
@@ -227,7 +227,7 @@ func stuck(t *testing.T, s simulation, keys int) (*node.Node, *node.Group, []str
 	return nodes[0], g, owned, log
 }
 
-func TestPendingRemovalsAreBounded(t *testing.T) {
+func TestRemoveBoundsThePendingRemovals(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		_, g, keys, log := stuck(t, s, 1)
 		for range 1000 {
@@ -254,7 +254,7 @@ func TestPendingRemovalsAreBounded(t *testing.T) {
 	})
 }
 
-func TestRemovalsWithoutRoomAreWidenedToTheirCommonPrefix(t *testing.T) {
+func TestRemoveWidensRemovalsWithoutRoomToTheirCommonPrefix(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		keys := make([]string, 18000) // the other member's half takes 36 MB
@@ -318,7 +318,7 @@ func TestLeaveWaitsForPendingRemovals(t *testing.T) {
 	}
 }
 
-func TestADeleteGoesOnIfItsClientHangsUpWhileClientsAreHeld(t *testing.T) {
+func TestRemoveGoesOnIfItsClientHangsUpWhileClientsAreHeld(t *testing.T) {
 	for _, path := range []string{"/rows/key", "/rows?prefix=k", "/rows"} {
 		simulate(t, func(t *testing.T, s simulation) {
 			held := make(chan struct{})
@@ -337,7 +337,7 @@ func TestADeleteGoesOnIfItsClientHangsUpWhileClientsAreHeld(t *testing.T) {
 	}
 }
 
-func TestADeleteIsAnsweredByItsDeadlineAndGoesOn(t *testing.T) {
+func TestRemoveOfAClientIsAnsweredByItsDeadlineAndGoesOn(t *testing.T) {
 	for _, path := range []string{"/rows/KEY", "/rows?prefix=KEY", "/rows"} {
 		simulate(t, func(t *testing.T, s simulation) {
 			n, g, keys, _ := stuck(t, s, 1)

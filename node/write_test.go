@@ -86,7 +86,7 @@ func TestRemoveNamesTheMembersItCouldNotTell(t *testing.T) {
 	})
 }
 
-func TestAWriteWhoseOwnerIsDeadWaitsForTheNextOne(t *testing.T) {
+func TestWriteWhoseOwnerIsDeadWaitsForTheNextOne(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
@@ -101,7 +101,7 @@ func TestAWriteWhoseOwnerIsDeadWaitsForTheNextOne(t *testing.T) {
 }
 
 // Large values on their way to an owner must leave memory for those that owners send to replicas.
-func TestManyLargeSetsAtOnceDoNotWaitForEachOthersMemory(t *testing.T) {
+func TestSetsOfManyLargeValuesAtOnceDoNotWaitForEachOthersMemory(t *testing.T) {
 	limit := debug.SetMemoryLimit(192 << 20) // so that the values in transit may take 16 MiB
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
@@ -119,7 +119,7 @@ func TestManyLargeSetsAtOnceDoNotWaitForEachOthersMemory(t *testing.T) {
 	})
 }
 
-func TestWhatAnEarlierLoadBringsIsNotStoredAfterARemoveOrASet(t *testing.T) {
+func TestWriteKeepsTheValueOfAnEarlierLoadFromBeingStored(t *testing.T) {
 	for name, write := range map[string]func(*node.Group) error{
 		"Remove": func(g *node.Group) error { return g.Remove(t.Context(), "Tom") },
 		"Purge":  func(g *node.Group) error { return g.Purge(t.Context()) },
@@ -170,9 +170,9 @@ func TestRemoveDuringLoadsLeavesNothingOld(t *testing.T) {
 	}
 }
 
-// TestAfterARemoveNoNodeServesWhatWasBefore removes keys while all nodes read them, with hot copies
+// TestRemoveLetsNoNodeServeWhatWasBefore removes keys while all nodes read them, with hot copies
 // and loads under way. The ring has just changed, so that previous owners are asked too.
-func TestAfterARemoveNoNodeServesWhatWasBefore(t *testing.T) {
+func TestRemoveLetsNoNodeServeWhatWasBefore(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		const rounds, keys = 300, 4
 		nodes := s.start(3)
@@ -235,9 +235,9 @@ func TestSetsAtOnceEndAlikeOnAllReplicas(t *testing.T) {
 	})
 }
 
-// TestWhatComesLateIsNotKept sends a member copies from before a write that the member knows of, as
-// another member would.
-func TestWhatComesLateIsNotKept(t *testing.T) {
+// TestWriteKeepsOutOlderValuesThatComeLate sends a member copies from before a write that the
+// member knows of, as another member would.
+func TestWriteKeepsOutOlderValuesThatComeLate(t *testing.T) {
 	n := nodetest.Start(t, 1)[0]
 	g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})[0]
 	member := transport.NewClient(transport.ClientConfig{Addr: n.Self().HTTPAddr})
@@ -282,7 +282,7 @@ func TestWhatComesLateIsNotKept(t *testing.T) {
 	}
 }
 
-func TestAGetThatCrossesASetIsAnswered(t *testing.T) {
+func TestGetThatCrossesASetIsAnswered(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -314,7 +314,7 @@ func TestAGetThatCrossesASetIsAnswered(t *testing.T) {
 	})
 }
 
-func TestASetThatDoesNotFitLeavesWhatWasThere(t *testing.T) {
+func TestSetThatDoesNotFitLeavesWhatWasThere(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{MaxBytes: 1 << 20})
@@ -338,12 +338,12 @@ func allRequests(groups []*node.Group) (sum uint64) {
 	return sum
 }
 
-var costSizes = flag.String("members", "3,12", "numbers of members for TestAWriteCostsTheSameInAnyCluster, with commas")
+var costSizes = flag.String("members", "3,12", "numbers of members for TestWriteCostsTheSameInAnyCluster, with commas")
 
 // A run with 200 members takes four minutes and 9 GB:
 //
 //	go test -run WriteCostsTheSame -v ./node -args -members 200
-func TestAWriteCostsTheSameInAnyCluster(t *testing.T) {
+func TestWriteCostsTheSameInAnyCluster(t *testing.T) {
 	for size := range strings.SplitSeq(*costSizes, ",") {
 		members, err := strconv.Atoi(size)
 		if err != nil {
@@ -368,7 +368,7 @@ func TestAWriteCostsTheSameInAnyCluster(t *testing.T) {
 	}
 }
 
-func TestASetThatDoesNotFitIsAnError(t *testing.T) {
+func TestSetThatDoesNotFitIsAnError(t *testing.T) {
 	g := single(t, node.GroupConfig{MaxBytes: 2 << 10})
 	if err := g.Set(t.Context(), "Tom", node.Value{Data: make([]byte, 2<<10)}); !errors.Is(err, node.ErrTooLarge) {
 		t.Errorf("got %v, want ErrTooLarge", err)

@@ -11,10 +11,11 @@ readonly large=(
   TestAPartitionHealsWithoutASeedWhenManyHaveDied
   TestARollingRestartThatChangesASettingKeepsThePromises
   TestClusterSizes
+  TestGetReturnsNothingOldOnceTheOriginHasCaughtUp
+  TestJournalWhatAMemberDropsGrowsWithWhatItHasMissed
   TestManySignersLockOutNobody
   TestMembersFindALostOneThatCameBackAndKnowsNobody
   TestMoreThanIsRememberedToBeRefusedIsHandedOver
-  TestNothingOldIsLeftOnceTheOriginHasCaughtUp
   TestScale
   TestTenThousandConnections
   TestTheMemoryOfSessionsIsBounded
@@ -22,7 +23,6 @@ readonly large=(
   TestThirtyJoinBackToBack
   TestThreeMembersBecomeSixtyAndThreeAgain
   TestUnusedTagsDoNotEvictThoseInUse
-  TestJournalWhatAMemberDropsGrowsWithWhatItHasMissed
 )
 
 # These need the programs of the releases.

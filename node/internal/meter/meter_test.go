@@ -33,7 +33,7 @@ func TestSamplesStandForAllHits(t *testing.T) {
 	}
 }
 
-func TestAPeersLoadIsTimedAsAGetFromThePeer(t *testing.T) {
+func TestGroupTimesAPeersLoadAsAGetFromThePeer(t *testing.T) {
 	var g meter.Group
 	g.Init("scores", new(meter.TopKeys), nil)
 	g.CountMiss(keystate.FromPeerLoad, "a", time.Millisecond)

@@ -7,7 +7,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
-func TestNoMoreValuesAreOnTheirWayThanFit(t *testing.T) {
+func TestRoomAdmitsNoMoreValuesThanFit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var sizes meter.Sizes
 		sizes.Note(1, 400)
@@ -28,7 +28,7 @@ func TestNoMoreValuesAreOnTheirWayThanFit(t *testing.T) {
 	})
 }
 
-func TestAnEmptyReplyHasRoomForAnyValue(t *testing.T) {
+func TestRoomOfAnEmptyReplyFitsAnyValue(t *testing.T) {
 	if room := meter.NewRoom(new(meter.Sizes), 10); room.Fit() != 1 || !room.Take(1<<30) || room.Take(1) {
 		t.Error("it has room for no value, or for two")
 	}

@@ -6,7 +6,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
-func TestAShortValueIsExpectedToStayShortAmongLongOnes(t *testing.T) {
+func TestSizesExpectAShortValueToStayShortAmongLongOnes(t *testing.T) {
 	var s meter.Sizes
 	if bytes, known := s.Bytes(); known || bytes < 1<<20 {
 		t.Errorf("without any value, %d bytes are expected; known: %v", bytes, known)

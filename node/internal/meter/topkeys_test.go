@@ -15,8 +15,8 @@ import (
 
 func key(i int) meter.Key { return meter.Key{Group: "g", Key: fmt.Sprint("key", i)} }
 
-// TestTheMostRequestedKeysAreFoundAmongMany compares a Counter with a map that counts all keys.
-func TestTheMostRequestedKeysAreFoundAmongMany(t *testing.T) {
+// TestTopKeysFindsTheMostRequestedKeysAmongMany compares a Counter with a map that counts all keys.
+func TestTopKeysFindsTheMostRequestedKeysAmongMany(t *testing.T) {
 	var c meter.TopKeys
 	exact := map[meter.Key]uint64{}
 	random := rand.New(rand.NewPCG(1, 2))
@@ -41,7 +41,7 @@ func TestTheMostRequestedKeysAreFoundAmongMany(t *testing.T) {
 	}
 }
 
-func TestKeysThatAreNoLongerRequestedAreForgotten(t *testing.T) {
+func TestTopKeysForgetsKeysThatAreNoLongerRequested(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var c meter.TopKeys
 		want := func(counted time.Duration, gets ...uint64) {

@@ -15,7 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestConcurrentWritesOfAKeyTakeTurnsAndDoNotWaitForEachOthersBroadcasts(t *testing.T) {
+func TestOwnerLetsConcurrentWritesOfAKeyTakeTurnsWithoutWaitingForBroadcasts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const writes = 100
 		writer, owner := pair(t)
@@ -38,7 +38,7 @@ func TestConcurrentWritesOfAKeyTakeTurnsAndDoNotWaitForEachOthersBroadcasts(t *t
 	})
 }
 
-func TestTheAnswersForASmallGroupTakeLittleMemory(t *testing.T) {
+func TestOwnerKeepsTheAnswersForASmallGroupInLittleMemory(t *testing.T) {
 	liveHeap := func() int64 {
 		runtime.GC()
 		var m runtime.MemStats
@@ -65,7 +65,7 @@ func TestTheAnswersForASmallGroupTakeLittleMemory(t *testing.T) {
 	})
 }
 
-func TestATouchKeepsTheCASNumberAndGetsAHigherVersion(t *testing.T) {
+func TestOwnerGivesATouchTheSameCASNumberAndAHigherVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		first := writer.must(t, set("v"))
@@ -85,7 +85,7 @@ func TestATouchKeepsTheCASNumberAndGetsAHigherVersion(t *testing.T) {
 	})
 }
 
-func TestADeleteOfAMissingKeyIsToldToTheOthers(t *testing.T) {
+func TestOwnerTellsTheOthersOfADeleteOfAMissingKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner := newMember(t, "owner")
 		_, err := owner.write(t.Context(), key, &message.Change{Op: message.Delete})
@@ -95,7 +95,7 @@ func TestADeleteOfAMissingKeyIsToldToTheOthers(t *testing.T) {
 	})
 }
 
-func TestAWriteIsToldToAllThoughItsCallerHasGivenUp(t *testing.T) {
+func TestOwnerTellsAllOfAWriteThoughItsCallerHasGivenUp(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, told := newMember(t, "owner"), make(chan string)
 		owner.tell = func(r message.Propagation) uint64 { time.Sleep(time.Second); told <- string(r.Data); return r.Version }
@@ -113,7 +113,7 @@ func TestAWriteIsToldToAllThoughItsCallerHasGivenUp(t *testing.T) {
 }
 
 // Another member has loaded the key, and its clock is a minute ahead.
-func TestAVersionIsRaisedOnlyIfThatReplacesNoLaterWrite(t *testing.T) {
+func TestOwnerRaisesAVersionOnlyIfThatReplacesNoLaterWrite(t *testing.T) {
 	for name, test := range map[string]struct {
 		change    message.Change
 		meanwhile func(t *testing.T, owner *member)
@@ -146,7 +146,7 @@ func TestAVersionIsRaisedOnlyIfThatReplacesNoLaterWrite(t *testing.T) {
 	}
 }
 
-func TestARemovalOfManyKeysComesBetweenTwoWrites(t *testing.T) {
+func TestOwnerPutsARemovalOfManyKeysBetweenTwoWrites(t *testing.T) {
 	for _, prefix := range []string{"", "user/"} {
 		synctest.Test(t, func(t *testing.T) {
 			writer, owner := pair(t)
@@ -176,7 +176,7 @@ func TestARemovalOfManyKeysComesBetweenTwoWrites(t *testing.T) {
 	}
 }
 
-func TestAHoldSparesOtherKeysAndEndsIfItsRemoverDies(t *testing.T) {
+func TestOwnerSparesOtherKeysDuringAHoldAndEndsItIfItsRemoverDies(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		began := time.Now()
@@ -192,7 +192,7 @@ func TestAHoldSparesOtherKeysAndEndsIfItsRemoverDies(t *testing.T) {
 	})
 }
 
-func TestWritesThatWaitTakeNoGoroutineAndKeepTheirOrder(t *testing.T) {
+func TestOwnerKeepsWaitingWritesInOrderWithoutGoroutines(t *testing.T) {
 	for name, test := range map[string]struct {
 		wait time.Duration
 		want transport.Code
@@ -232,7 +232,7 @@ func TestWritesThatWaitTakeNoGoroutineAndKeepTheirOrder(t *testing.T) {
 }
 
 // Refusals, and updates of an item that is not sure, go on with a goroutine.
-func TestUpdatesThatWaitBuildOnEachOtherInTheirOrder(t *testing.T) {
+func TestOwnerBuildsWaitingUpdatesOnEachOtherInTheirOrder(t *testing.T) {
 	for _, flags := range []uint32{0, unsure} {
 		synctest.Test(t, func(t *testing.T) {
 			owner, answers := newMember(t, "owner"), make(replies, 6)
@@ -288,7 +288,7 @@ func (m *member) startChange(t *testing.T, c message.Change) *open {
 	return o
 }
 
-func TestAWriteThatWaitsEndsWhenItIsCancelled(t *testing.T) {
+func TestOwnerEndsAWaitingWriteWhenItIsCancelled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, began := newMember(t, "owner"), time.Now()
 		owner.store.KeyState.Holds.Add("", "", 1)
@@ -306,7 +306,7 @@ func TestAWriteThatWaitsEndsWhenItIsCancelled(t *testing.T) {
 	})
 }
 
-func TestACancelledUpdateWaitsForNoOtherMember(t *testing.T) {
+func TestOwnerWaitsForNoOtherMemberForACancelledUpdate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, began := newMember(t, "owner"), time.Now()
 		<-owner.startChange(t, message.Change{Op: message.Put, Data: []byte("kept"), Flags: unsure}).replies
@@ -320,7 +320,7 @@ func TestACancelledUpdateWaitsForNoOtherMember(t *testing.T) {
 	})
 }
 
-func TestTheVersionOfACancelledWriteIsNotRaised(t *testing.T) {
+func TestOwnerDoesNotRaiseTheVersionOfACancelledWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, ahead := newMember(t, "owner"), uint64(time.Now().Add(time.Minute).UnixNano())
 		owner.tell = func(message.Propagation) uint64 {
@@ -336,7 +336,7 @@ func TestTheVersionOfACancelledWriteIsNotRaised(t *testing.T) {
 	})
 }
 
-func TestAPanicInAResumedWriteEndsOnlyThatWrite(t *testing.T) {
+func TestOwnerEndsOnlyTheResumedWriteThatPanics(t *testing.T) {
 	for value, kept := range map[string]transport.Code{
 		"panics when it is resumed": transport.Internal,
 		"panics when it is told":    transport.Internal,

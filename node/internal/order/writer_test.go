@@ -31,7 +31,7 @@ func losing(after bool, err error, between func()) link {
 	}
 }
 
-func TestAWriteIsMadeOnceThoughItsRequestOrItsReplyIsLost(t *testing.T) {
+func TestWriteIsMadeOnceThoughItsRequestOrItsReplyIsLost(t *testing.T) {
 	for _, delivered := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			writer, owner := pair(t)
@@ -44,7 +44,7 @@ func TestAWriteIsMadeOnceThoughItsRequestOrItsReplyIsLost(t *testing.T) {
 	}
 }
 
-func TestARepeatedSetDoesNotReplaceALaterWriteEvenIfTheKeyHasMoved(t *testing.T) {
+func TestWriteIsNotReplacedByTheRepetitionOfAnEarlierSetEvenIfTheKeyHasMoved(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		writer.link = losing(true, io.EOF, func() {
@@ -56,7 +56,7 @@ func TestARepeatedSetDoesNotReplaceALaterWriteEvenIfTheKeyHasMoved(t *testing.T)
 	})
 }
 
-func TestARequestKeepsItsRefusal(t *testing.T) {
+func TestWriteRequestKeepsItsRefusal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		next := newMember(t, "next")
@@ -74,7 +74,7 @@ func TestARequestKeepsItsRefusal(t *testing.T) {
 	})
 }
 
-func TestAWriteGoesToTheNextOwnerOnlyIfTheFirstCannotHaveIt(t *testing.T) {
+func TestWriteGoesToTheNextOwnerOnlyIfTheFirstCannotHaveIt(t *testing.T) {
 	for name, test := range map[string]struct {
 		err  error
 		want string // at the next owner
@@ -105,7 +105,7 @@ func TestAWriteGoesToTheNextOwnerOnlyIfTheFirstCannotHaveIt(t *testing.T) {
 	}
 }
 
-func TestARequestThatArrivesAfterItsDeadlineIsNotApplied(t *testing.T) {
+func TestWriteThatArrivesAfterItsDeadlineIsNotApplied(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		time.Sleep(time.Hour)
@@ -127,7 +127,7 @@ func TestARequestThatArrivesAfterItsDeadlineIsNotApplied(t *testing.T) {
 	})
 }
 
-func TestAWriteIsMadeOverALinkThatIsSlowerThanItsFirstValidity(t *testing.T) {
+func TestWriteIsMadeOverALinkThatIsSlowerThanItsFirstValidity(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		writer.link = func(_ context.Context, _ *transport.Request, deliver func() transport.Response) (transport.Response, error) {
@@ -139,7 +139,7 @@ func TestAWriteIsMadeOverALinkThatIsSlowerThanItsFirstValidity(t *testing.T) {
 	})
 }
 
-func TestAWriteThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
+func TestWriteThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		other := newMember(t, "other")
@@ -160,7 +160,7 @@ func TestAWriteThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
 	})
 }
 
-func TestAnotherProcessAtTheOwnersAddressDoesNotMakeARepeatedWrite(t *testing.T) {
+func TestWriteThatIsRepeatedIsNotMadeByAnotherProcessAtTheOwnersAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, _ := pair(t)
 		restarted := newMember(t, "owner")
@@ -179,7 +179,7 @@ func TestAnotherProcessAtTheOwnersAddressDoesNotMakeARepeatedWrite(t *testing.T)
 	})
 }
 
-func TestAWriterGivesUpIfNobodyOrdersTheKey(t *testing.T) {
+func TestWriterGivesUpIfNobodyOrdersTheKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		owner.refuse = &message.Refusal{Code: message.NotNow, Text: "it is joining"}
@@ -192,7 +192,7 @@ func TestAWriterGivesUpIfNobodyOrdersTheKey(t *testing.T) {
 	})
 }
 
-func TestWithAStaticListTheWriterOrdersASetThatTheOwnerDoesNotTake(t *testing.T) {
+func TestWriterWithAStaticListOrdersASetThatTheOwnerDoesNotTake(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		writer.static, owner.refuse = true, &message.Refusal{Code: message.NotOwner}
@@ -210,7 +210,7 @@ type constant string
 
 func (c constant) Next() []byte { return []byte(c) }
 
-func TestOnlyAnOwnerTurnsARemoveIntoASetOfTheNextValue(t *testing.T) {
+func TestOwnerAloneTurnsARemoveIntoASetOfTheNextValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMember(t, "writer", func(cfg *order.Config) { cfg.Generator = constant("next") })
 		m.must(t, set("1"))
@@ -225,7 +225,7 @@ func TestOnlyAnOwnerTurnsARemoveIntoASetOfTheNextValue(t *testing.T) {
 	})
 }
 
-func TestAnOwnerThatDoesNotKnowOrdersGetsOneAndThenTheOldRequests(t *testing.T) {
+func TestWriterSendsOneOrderAndThenTheOldRequestsToAnOwnerThatDoesNotKnowOrders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, _ := pair(t)
 		orders := 0
@@ -252,7 +252,7 @@ func flood(ctx context.Context, t *testing.T, writer *member) {
 	}
 }
 
-func TestARepeatedWriteThatExpiresLateHoldsUpNoOtherWrite(t *testing.T) {
+func TestWriteThatIsRepeatedAndExpiresLateHoldsUpNoOtherWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		if err := owner.store.Cache.Resize(64 << 20); err != nil {
@@ -280,7 +280,7 @@ func TestARepeatedWriteThatExpiresLateHoldsUpNoOtherWrite(t *testing.T) {
 	})
 }
 
-func TestAFirstRequestThatComesLongAfterItsRepetitionIsRefused(t *testing.T) {
+func TestWriteRequestThatComesLongAfterItsRepetitionIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		var late func() transport.Response
@@ -298,7 +298,7 @@ func TestAFirstRequestThatComesLongAfterItsRepetitionIsRefused(t *testing.T) {
 	})
 }
 
-func TestLongAnswersToOneClientDoNotPushOutThoseToOthers(t *testing.T) {
+func TestOwnerLetsNoLongAnswersToOneClientPushOutThoseToOthers(t *testing.T) {
 	owner, made := newMember(t, "owner"), 0
 	update := func(id uint64, reply []byte) transport.Response {
 		result := owner.ServeUpdate(t.Context(), &message.Update{Key: key, ID: id}, func() message.Result {
