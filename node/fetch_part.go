@@ -9,10 +9,10 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// wholePause is how long a group stops requesting ranges after a member has answered with a whole
+// wholeFor is how long a group stops requesting ranges after a member has answered with a whole
 // value. Ordinary fetches are cheaper then, because callers share them and the store may keep a
 // copy.
-const wholePause = time.Minute
+const wholeFor = time.Minute
 
 // fetchPart asks a key's owner for the part of the value that a client's request needs. It bypasses
 // singleflight, and stores nothing. It returns false if an ordinary Get is needed.
@@ -41,7 +41,7 @@ func (r clientRequest) fetchPart(ctx context.Context) (transport.Response, bool)
 	default:
 		g.takeReply(hash, &reply, &out)
 		if len(reply.Data) >= transport.MinCutValue {
-			g.wholeUntil.Store(now.Add(wholePause).UnixNano())
+			g.wholeUntil.Store(now.Add(wholeFor).UnixNano())
 		}
 	}
 	g.meter.CountMiss(out.From, r.Key, time.Since(now))

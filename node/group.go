@@ -51,7 +51,7 @@ type Group struct {
 	multiGets sync.Pool   // of *multiGet, to reuse their memory
 	splitting atomic.Bool // a GetMany is being fetched in parts: see splitBatches
 
-	wholeUntil atomic.Int64 // in Unix ns: see wholePause
+	wholeUntil atomic.Int64 // in Unix ns: see wholeFor
 
 	// A write goes through these: see write.go.
 	tenure    *tenure.Group

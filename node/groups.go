@@ -260,7 +260,7 @@ func (g *Group) initWrites() {
 		GroupTenure: g.tenure, Near: g.near,
 		Snapshot: &g.snapshot, Everyone: g.legacy, RefusedUntil: n.refused.Load(),
 	}
-	g.retries.Init(&g.broadcast, &n.tasks, &n.log, func(version uint64) { n.spreadPurge(g.name, version) })
+	g.retries.Init(&g.broadcast, &n.tasks, &n.log, func(version uint64) { n.gossipPurge(g.name, version) })
 	generator := g.options.Generator
 	if g.cfg.OriginLag > 0 { // a value must expire when the lag is over, and only a loaded one does
 		generator = nil

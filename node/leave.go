@@ -15,10 +15,10 @@ import (
 // requests, even if the handoff is incomplete.
 const finalShare = 10
 
-// Leave first waits for pending invalidations, for up to 1/removalShare of the drain timeout.
+// Leave first waits for pending invalidations, for up to 1/invalidationShare of the drain timeout.
 // At that stage the node still learns which members die, and it has not yet saved a value that is
 // to be invalidated.
-const removalShare = 3
+const invalidationShare = 3
 
 // Leave shuts the node down gracefully. The node announces its departure, hands off its entries to
 // their next owners, leaves the cluster, waits for open requests, and closes. With
@@ -53,9 +53,9 @@ func (n *Node) leave(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout)
 	defer cancel()
 	end, _ := ctx.Deadline()
-	early, cancelEarly := context.WithTimeout(ctx, time.Until(end)/removalShare)
+	early, cancelEarly := context.WithTimeout(ctx, time.Until(end)/invalidationShare)
 	defer cancelEarly()
-	n.awaitRemovals(early)
+	n.awaitInvalidations(early)
 	saver := n.snapshots.BeginLeave(early)
 	n.handoff.Stop()
 	n.saveIfAlone(ctx, saver)
@@ -75,7 +75,7 @@ func (n *Node) leave(ctx context.Context) error {
 	}
 	close(n.shuttingDown)
 	errs = append(errs, n.server.Shutdown(ctx))
-	n.awaitRemovals(ctx)
+	n.awaitInvalidations(ctx)
 	closed := n.ctx.Err() != nil // Close was called before Leave was done
 	errs = append(errs, n.Close())
 	saver.Commit()
@@ -104,8 +104,8 @@ func (n *Node) drain(ctx context.Context) {
 	n.peers.DrainSelf()
 }
 
-// awaitRemovals waits for the invalidations that are pending now, or until ctx ends.
-func (n *Node) awaitRemovals(ctx context.Context) {
+// awaitInvalidations waits for the invalidations that are pending now, or until ctx ends.
+func (n *Node) awaitInvalidations(ctx context.Context) {
 	for _, g := range n.groups.all() {
 		g.retries.Wait(ctx)
 	}

@@ -87,7 +87,7 @@ func (g *Group) removeKeys(ctx context.Context, keys []string) error {
 		return err
 	}
 	var errs []error
-	for some := range slices.Chunk(keys, removalsAtOnce) {
+	for some := range slices.Chunk(keys, writesAtOnce) {
 		writes := make([]order.One, len(some))
 		for i, key := range some {
 			writes[i] = order.One{Key: key, Change: message.Change{Op: message.Remove}}
@@ -100,9 +100,9 @@ func (g *Group) removeKeys(ctx context.Context, keys []string) error {
 	return g.writeError(message.Merge(errs...))
 }
 
-// removalsAtOnce bounds the writes of one Remove that are in progress. Each key that this node
+// writesAtOnce bounds the writes of one Remove that are in progress. Each key that this node
 // owns takes a goroutine.
-const removalsAtOnce = 1024
+const writesAtOnce = 1024
 
 // write has the owner of a key apply a change. It waits up to patience for an owner that takes it.
 func (g *Group) write(ctx context.Context, key string, c *message.Change, patience time.Duration) (message.Item, error) {
@@ -210,9 +210,9 @@ func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 // prefix.
 func (g *Group) Purge(ctx context.Context) error { return g.RemovePrefix(ctx, "") }
 
-// spreadPurge gossips the version of a purge, as the group's epoch. So a member that the purge did
+// gossipPurge gossips the version of a purge, as the group's epoch. So a member that the purge did
 // not reach learns of it later, even if it was away.
-func (n *Node) spreadPurge(group string, version uint64) {
+func (n *Node) gossipPurge(group string, version uint64) {
 	if n.cluster == nil {
 		return
 	}

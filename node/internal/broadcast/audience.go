@@ -107,7 +107,7 @@ func (g *Group) awareWithStrays(v *peers.View, hash uint64) []string {
 // have sent the old value to a holder that the owner does not know.
 func (g *Group) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withValue []*peers.Peer) {
 	hadStray := held && !v.Holds(hash, g.Cache.Replicas) && !g.Cache.NeedsBackup(hash)
-	if hadStray || g.Cache.IsHandingOver() {
+	if hadStray || g.Cache.IsHandingOff() {
 		members = peers.WithoutSelf(v.Holders(hash, g.Cache.Replicas))
 	}
 	if v.Holds(hash, v.MostReplicas(g.Cache.Replicas)) || g.Tenure.IsJoining() || len(g.GroupTenure.Unaware()) > 0 {

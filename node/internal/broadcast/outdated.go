@@ -39,7 +39,7 @@ func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loade
 	}
 	if held > 0 || (owns && g.mayBeElsewhere(ctx, hash, &r)) {
 		g.Store.KeyState.DropOlder(hash, key, r.Version)
-		g.Store.Log(key, r.Version, false)
+		g.Store.Record(key, r.Version, false)
 		g.propagateOutdated(ctx, hash, r)
 	}
 	g.Near.RevokeIfLent(ctx, key)

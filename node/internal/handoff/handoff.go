@@ -63,15 +63,15 @@ func (g *Group) Init() {
 const ringsAgreeWithin = 5 * time.Second
 
 // mayOffer reports whether an entry that was read a while ago may be handed over. A write that
-// comes later finds IsHandingOver true.
+// comes later finds IsHandingOff true.
 func (g *Group) mayOffer(ctx context.Context, h held) bool {
 	g.offered.Note()
-	return g.MayHandOver(ctx, h.key, h.entry.Version)
+	return g.MayHandOff(ctx, h.key, h.entry.Version)
 }
 
-// IsHandingOver reports whether the holders of a key may have got an entry from this node that the
+// IsHandingOff reports whether the holders of a key may have got an entry from this node that the
 // key's owner knows nothing of.
-func (g *Group) IsHandingOver() bool { return g.offered.IsWithin(ringsAgreeWithin) }
+func (g *Group) IsHandingOff() bool { return g.offered.IsWithin(ringsAgreeWithin) }
 
 // hasMovedFrom reports whether keys may have other holders now than in v.
 func (g *Group) hasMovedFrom(v *peers.View) bool {

@@ -199,14 +199,14 @@ func TestAHandOverIsDoneOnceTheNewOwnerHasAnswered(t *testing.T) {
 func TestAMemberIsHandingOverForFiveSecondsAfterItsLastOffer(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.loads(peerstest.KeyOf("abc", "ca"))
-		if m.sees("ab"); m.group.IsHandingOver() {
+		if m.sees("ab"); m.group.IsHandingOff() {
 			t.Error("handing over, though no key has moved")
 		}
 		m.sees("abc")
-		if pass(4 * time.Second); !m.group.IsHandingOver() {
+		if pass(4 * time.Second); !m.group.IsHandingOff() {
 			t.Error("not handing over 4 s after an offer")
 		}
-		if pass(time.Second); m.group.IsHandingOver() {
+		if pass(time.Second); m.group.IsHandingOff() {
 			t.Error("still handing over after 5 s")
 		}
 	})

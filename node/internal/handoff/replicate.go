@@ -110,7 +110,7 @@ func (r *Replicator) read(ctx context.Context, key string) (held, bool) {
 	e, ok := g.Peek(key)
 	h := held{key, e, time.Now()}
 	isValue := ok && e.Kind == lru.Owned && !e.Absent
-	return h, isValue && !g.Expiry.LifeOf(&e).IsOnlyForPrevious() && g.MayHandOver(ctx, key, e.Version)
+	return h, isValue && !g.Expiry.LifeOf(&e).IsOnlyForPrevious() && g.MayHandOff(ctx, key, e.Version)
 }
 
 func (r *Replicator) enqueue(p *peers.Peer, e queued) {

@@ -212,7 +212,7 @@ func (j *job) applied() {
 // record gives the item the version with which it was stored, and adds the write to the journal.
 func (j *job) record() {
 	j.item.Version = j.Version
-	j.group.cfg.Store.Log(j.Key, j.Version, false)
+	j.group.cfg.Store.Record(j.Key, j.Version, false)
 }
 
 // expire ends a job that has timed out, or was cancelled.

@@ -37,9 +37,9 @@ type Store struct {
 // Hash returns the hash of a key.
 func (s *Store) Hash(key string) uint64 { return s.KeyState.Hash(key) }
 
-// Log adds a write to the journal, when it is applied for the first time. prefix says that it has
+// Record adds a write to the journal, when it is applied for the first time. prefix says that it has
 // removed all keys that begin with key.
-func (s *Store) Log(key string, version uint64, prefix bool) {
+func (s *Store) Record(key string, version uint64, prefix bool) {
 	if s.Tenure != nil {
 		s.Tenure.Record(tenure.Write{Key: key, Version: version, Prefix: prefix})
 	}
@@ -97,7 +97,7 @@ func (s *Store) Set(hash uint64, w *message.Propagation) (version uint64, first 
 			return 0, false, err
 		}
 		if w.FromOwner {
-			s.Log(w.Key, w.Version, false)
+			s.Record(w.Key, w.Version, false)
 		}
 		return w.Version, true, nil
 	}
@@ -106,7 +106,7 @@ func (s *Store) Set(hash uint64, w *message.Propagation) (version uint64, first 
 		return 0, false, err
 	}
 	version, first = s.KeyState.Set(hash, w.Key, e)
-	s.Log(w.Key, version, false)
+	s.Record(w.Key, version, false)
 	return version, first, nil
 }
 
@@ -123,7 +123,7 @@ func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 		}
 	})
 	if first {
-		s.Log(key, cmp.Or(version, issued), false)
+		s.Record(key, cmp.Or(version, issued), false)
 	}
 	return issued, first
 }
@@ -132,7 +132,7 @@ func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 func (s *Store) Learn(key string, version uint64) bool {
 	first := s.KeyState.Learn(s.Hash(key), key, version)
 	if first {
-		s.Log(key, version, false)
+		s.Record(key, version, false)
 	}
 	return first
 }
@@ -143,7 +143,7 @@ func (s *Store) Learn(key string, version uint64) bool {
 func (s *Store) Purge(version uint64) (uint64, bool) {
 	first, overtaken := s.KeyState.InvalidateAll(version, s.Cache.Purge)
 	if first {
-		s.Log("", version, true)
+		s.Record("", version, true)
 	}
 	if !overtaken {
 		return version, first
@@ -161,7 +161,7 @@ func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64)
 	for {
 		if first, ok := s.KeyState.Prefixes.Invalidate(prefix, version); ok {
 			if first {
-				s.Log(prefix, version, true)
+				s.Record(prefix, version, true)
 			}
 			return s.Clock.NowWrite(), first, nil
 		}
@@ -171,14 +171,14 @@ func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64)
 	}
 }
 
-// roomPause is how often an invalidation by prefix checks whether there is room for it.
-const roomPause = 250 * time.Millisecond
+// roomCheckEvery is how often an invalidation by prefix checks whether there is room for it.
+const roomCheckEvery = 250 * time.Millisecond
 
 // AwaitRoom waits until the member can remember one more invalidation by prefix. It fails if ctx
 // ends first, or the member closes.
 func (s *Store) AwaitRoom(ctx context.Context, prefix string) error {
 	for !s.KeyState.Prefixes.HasRoomFor(prefix) {
-		task.Sleep(ctx, roomPause)
+		task.Sleep(ctx, roomCheckEvery)
 		switch {
 		case s.KeyState.IsSealed():
 			return errClosed

@@ -121,9 +121,9 @@ func (s *Store) InsteadOfError(key string, failed expiry.Mark) (a keystate.Answe
 	return a, true
 }
 
-// MayHandOver reports whether an entry that was read from the store a while ago may be given to
+// MayHandOff reports whether an entry that was read from the store a while ago may be given to
 // others. It must still be there: a log may have removed it since.
-func (s *Store) MayHandOver(ctx context.Context, key string, version uint64) bool {
+func (s *Store) MayHandOff(ctx context.Context, key string, version uint64) bool {
 	if !s.Tenure.MayHandOff(ctx, version) || s.Standing.IsLongOffRing() || s.KeyState.Prefixes.Hides(key, version) {
 		return false
 	}
@@ -131,7 +131,7 @@ func (s *Store) MayHandOver(ctx context.Context, key string, version uint64) boo
 	return ok && held.Version == version
 }
 
-// MaySave is MayHandOver for a snapshot, which has the log of the writes that come meanwhile.
+// MaySave is MayHandOff for a snapshot, which has the journal of the writes that come meanwhile.
 func (s *Store) MaySave(ctx context.Context, key string, version uint64) bool {
 	return s.Tenure.MayHandOff(ctx, version) && !s.Standing.IsLongOffRing() && !s.IsHidden(key, version)
 }
