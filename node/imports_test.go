@@ -134,11 +134,11 @@ func TestInnerPackagesImportOnlyWhatTheyMay(t *testing.T) {
 // askForMode lists the files that ask whether the cluster lends, broadcasts or is static, or which
 // release a member runs. New code for such clusters belongs in package legacy.
 const askForMode = `
-	view.go internal/broadcast/audience.go internal/nearcache/copies.go internal/nearcache/network.go
+	view.go owner.go internal/broadcast/audience.go internal/nearcache/copies.go internal/nearcache/network.go
 	internal/nearcache/owner.go internal/nearcache/write.go
 	internal/legacy/legacy.go
 	internal/order/writer.go internal/peers/modes.go internal/snapshot/cover.go
-	internal/tenure/modes.go internal/tenure/missed/modes.go internal/tenure/strays/strays.go`
+	internal/tenure/modes.go internal/tenure/missed/modes.go internal/tenure/missed/vouch.go internal/tenure/strays/strays.go`
 
 func TestOnlyTheListedFilesAskForTheMode(t *testing.T) {
 	asks := regexp.MustCompile(`(?m)^[^/\n]*\.(Lends|Broadcasts|[sS]tatic|IsStatic|Old|Speaks|Protocol|FirstRelease)\b`)

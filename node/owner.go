@@ -45,7 +45,11 @@ func (o *owners) Begin(ctx context.Context, hash uint64, op message.Op) (none te
 	case n.standing.IsOffRing():
 		return none, notNow(n.name + " is not known to the others yet")
 	}
-	r, err := o.legacy.Begin(ctx, v, hash, op)
+	begin := o.tenure.Begin
+	if o.IsStatic() && op.IsPlain() {
+		begin = o.legacy.BeginOnStaticList
+	}
+	r, err := begin(ctx, v.Serial, hash)
 	if err != nil {
 		return none, notNow(err.Error())
 	}
@@ -74,6 +78,9 @@ func (o *owners) TryBegin(hash uint64) (r tenure.Running, ok bool) {
 	}
 	return r, ok
 }
+
+// IsStatic implements order.Cluster.
+func (o *owners) IsStatic() bool { return o.node.peers.View().Static }
 
 func notNow(why string) error { return &message.Refusal{Code: message.NotNow, Text: why} }
 

@@ -14,8 +14,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// This file acts on the view of the cluster. It is the only one of the package that asks whether
-// the cluster lends, broadcasts or is static: see package legacy.
+// This file acts on the view of the cluster. Only it and owner.go ask whether the cluster lends,
+// broadcasts or is static: see package legacy.
 
 // onViewChange is called with each new view of the cluster.
 func (n *Node) onViewChange(v *peers.View) {
@@ -120,9 +120,6 @@ func later(a, b time.Time) time.Time {
 	}
 	return a
 }
-
-// IsStatic implements order.Cluster.
-func (o *owners) IsStatic() bool { return o.node.peers.View().Static }
 
 // forPeer returns how this node loads a key that a peer has asked it for.
 func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {

@@ -24,9 +24,9 @@ import (
 // writePatience is how long a Set or Remove waits for an owner that takes it.
 const writePatience = 10 * time.Second
 
-// Set stores a value on the key's owner and replicas, and invalidates the key on every other
-// member. It does not write to the origin. If v.TTL is 0, the group's TTL applies; a negative TTL
-// is an error.
+// Set stores a value on the key's owner and replicas, and revokes the near-cache copies of the key.
+// It does not write to the origin. If v.TTL is 0, the group's TTL applies; a negative TTL is an
+// error.
 //
 // The owner serializes the writes of a key. If Set returns nil, it was applied exactly once. After
 // an [*UnreachableError], it was applied at most once. If the owner does not respond, Set waits up

@@ -131,15 +131,12 @@ func Adapt(cfg *transport.ClientConfig, as peers.Process, static bool) {
 // Such lists may differ for ever, or name members that are dead.
 const staticPatience = 250 * time.Millisecond
 
-// Begin is tenure.Group.Begin, except for a Set or Remove on a static list.
-func (g Group) Begin(ctx context.Context, v *peers.View, hash uint64, op message.Op) (tenure.Running, error) {
-	if !v.Static || !op.IsPlain() {
-		return g.GroupTenure.Begin(ctx, v.Serial, hash)
-	}
-	since := slices.MaxFunc([]time.Time{v.Since, g.GroupTenure.Opened()}, time.Time.Compare)
+// BeginOnStaticList is tenure.Group.Begin for a Set or Remove, which then proceeds unconfirmed.
+func (g Group) BeginOnStaticList(ctx context.Context, serial, hash uint64) (tenure.Running, error) {
+	since := slices.MaxFunc([]time.Time{g.Cache.Members.View().Since, g.GroupTenure.Opened()}, time.Time.Compare)
 	ctx, cancel := context.WithDeadline(ctx, since.Add(staticPatience))
 	defer cancel()
-	r, err := g.GroupTenure.Begin(ctx, v.Serial, hash)
+	r, err := g.GroupTenure.Begin(ctx, serial, hash)
 	if errors.Is(err, tenure.ErrUnconfirmed) {
 		return g.Tenure.Begin(), nil
 	}

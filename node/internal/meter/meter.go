@@ -48,7 +48,8 @@ func (g *Group) Init(name string, top *TopKeys, lookUp func(key string)) {
 }
 
 // Each Get of this member's callers is counted by exactly one of CountHit, CountMiss and
-// CountMisses. A new metric about Gets needs these, Group.Stats in package node, and its exporter.
+// CountMisses. A new metric about Gets needs this file, node/stats.go, and
+// internal/metrics/metrics.go at the top of the repository.
 
 // CountHit counts a Get that the store has answered.
 func (g *Group) CountHit(from keystate.Source, key string) {

@@ -15,18 +15,18 @@ import (
 // of its Loan. To drop all of them, the group forgets the Loan, and the store evicts them later.
 type Loan struct {
 	number uint32
-	lender *lender // nil if the copies need no lease
-	group  string  // in whose statistics its heartbeats are counted
+	lender *remoteLender // nil if the copies need no lease
+	group  string        // in whose statistics its heartbeats are counted
 	ended  atomic.Bool
 }
 
 // loans is an immutable snapshot of a group's loans.
 type loans struct {
 	byNumber map[uint32]*Loan
-	byLender map[*lender]*Loan
+	byLender map[*remoteLender]*Loan
 }
 
-var noLoans = &loans{map[uint32]*Loan{}, map[*lender]*Loan{}}
+var noLoans = &loans{map[uint32]*Loan{}, map[*remoteLender]*Loan{}}
 
 func (l *loans) clone() *loans { return &loans{maps.Clone(l.byNumber), maps.Clone(l.byLender)} }
 
@@ -76,7 +76,7 @@ func (g *Group) Unleased() *Loan { return g.loanOf(nil) }
 // EndUnleased drops the copies that need no lease.
 func (g *Group) EndUnleased() { g.endLoan(nil) }
 
-func (g *Group) loanOf(l *lender) *Loan {
+func (g *Group) loanOf(l *remoteLender) *Loan {
 	if loan := g.loans.Load().byLender[l]; loan != nil {
 		return loan
 	}
@@ -97,7 +97,7 @@ func (g *Group) loanOf(l *lender) *Loan {
 	return loan
 }
 
-func (g *Group) endLoan(l *lender) {
+func (g *Group) endLoan(l *remoteLender) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	old := g.loans.Load()
@@ -194,8 +194,8 @@ const (
 	maxHitBytes = 64 << 10
 )
 
-// lender is what a borrower knows of a member that owns keys.
-type lender struct {
+// remoteLender is what a borrower knows of a member that owns keys.
+type remoteLender struct {
 	Member
 	node *Node
 
@@ -219,7 +219,7 @@ type lender struct {
 
 // use counts a hit, and returns what is left of the lease. Heartbeats are counted in the statistics
 // of group.
-func (l *lender) use(group string) (left time.Duration) {
+func (l *remoteLender) use(group string) (left time.Duration) {
 	left = l.left()
 	leased := left > 0
 	if leased && l.credit.Load() < maxCredit { // so frequent hits only read
@@ -231,15 +231,15 @@ func (l *lender) use(group string) (left time.Duration) {
 	return left
 }
 
-func (l *lender) left() time.Duration {
+func (l *remoteLender) left() time.Duration {
 	now := l.node.now()
 	return time.Duration(l.until.Load()) - now
 }
 
-func (l *lender) hasCredit() bool { return l.credit.Load() >= heartbeatCost }
+func (l *remoteLender) hasCredit() bool { return l.credit.Load() >= heartbeatCost }
 
 // keepRenewing sends the heartbeat that is due, and further ones for as long as there is credit.
-func (l *lender) keepRenewing(group string) {
+func (l *remoteLender) keepRenewing(group string) {
 	defer l.renewing.Store(false)
 	for {
 		request, wait := l.nextHeartbeat()
@@ -254,14 +254,14 @@ func (l *lender) keepRenewing(group string) {
 	}
 }
 
-func (l *lender) isAwaited() bool {
+func (l *remoteLender) isAwaited() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.heartbeat != nil && !l.closed
 }
 
 // nextHeartbeat returns the heartbeat that is due, or else when to look again.
-func (l *lender) nextHeartbeat() (request []byte, wait time.Duration) {
+func (l *remoteLender) nextHeartbeat() (request []byte, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	now := l.node.now()
@@ -281,7 +281,7 @@ func (l *lender) nextHeartbeat() (request []byte, wait time.Duration) {
 }
 
 // sendHeartbeat returns how long to wait at least before the next one.
-func (l *lender) sendHeartbeat(group string, request []byte) time.Duration {
+func (l *remoteLender) sendHeartbeat(group string, request []byte) time.Duration {
 	n := l.node
 	ctx, cancel := context.WithTimeout(n.cfg.Context, l.Lease)
 	defer cancel()
@@ -306,7 +306,7 @@ func (l *lender) sendHeartbeat(group string, request []byte) time.Duration {
 
 // awaitHeartbeat waits for the heartbeat that use has caused. It does not wait long, and not at all
 // if the last one has failed: the caller can still fetch the key.
-func (l *lender) awaitHeartbeat(ctx context.Context) {
+func (l *remoteLender) awaitHeartbeat(ctx context.Context) {
 	l.mu.Lock()
 	if l.failed || l.left() > 0 {
 		l.mu.Unlock()
@@ -325,7 +325,7 @@ func (l *lender) awaitHeartbeat(ctx context.Context) {
 }
 
 // take notes the Receipt in a reply. It reports whether the value is lent, and the lease renewed.
-func (l *lender) take(r Receipt, asked time.Duration) (lent, renewed bool) {
+func (l *remoteLender) take(r Receipt, asked time.Duration) (lent, renewed bool) {
 	if r == 0 {
 		return false, false
 	}
@@ -336,7 +336,7 @@ func (l *lender) take(r Receipt, asked time.Duration) (lent, renewed bool) {
 }
 
 // extendLocked renews the lease, unless that was asked for before a pause.
-func (l *lender) extendLocked(asked time.Duration) bool {
+func (l *remoteLender) extendLocked(asked time.Duration) bool {
 	if asked < l.resumed {
 		return false
 	}
@@ -350,7 +350,7 @@ func (l *lender) extendLocked(asked time.Duration) bool {
 
 // endLease ends the lease after a pause. If the clock has stopped, unread replies may be older than
 // they seem, so they must not renew the lease.
-func (l *lender) endLease() {
+func (l *remoteLender) endLease() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.resumed = l.node.now() + 1
@@ -359,7 +359,7 @@ func (l *lender) endLease() {
 
 // acceptGenerationLocked reports whether a message of this generation is valid. A new generation
 // drops all copies.
-func (l *lender) acceptGenerationLocked(generation uint64) bool {
+func (l *remoteLender) acceptGenerationLocked(generation uint64) bool {
 	if l.closed || generation == 0 || generation < l.generation {
 		return false
 	}
@@ -370,7 +370,7 @@ func (l *lender) acceptGenerationLocked(generation uint64) bool {
 	return true
 }
 
-func (l *lender) endLoansLocked() (leasedUntil time.Duration) {
+func (l *remoteLender) endLoansLocked() (leasedUntil time.Duration) {
 	leasedUntil = time.Duration(l.until.Swap(0))
 	l.applied = 0
 	for g := range l.node.allGroups {
@@ -380,14 +380,14 @@ func (l *lender) endLoansLocked() (leasedUntil time.Duration) {
 }
 
 // close drops all copies, and takes no more. It returns when the lease would have ended.
-func (l *lender) close() (leasedUntil time.Duration) {
+func (l *remoteLender) close() (leasedUntil time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.closed = true
 	return l.endLoansLocked()
 }
 
-func (l *lender) noteHit(group uint64, key string) {
+func (l *remoteLender) noteHit(group uint64, key string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.hits.size()+keyBytes+len(key) <= maxHitBytes {

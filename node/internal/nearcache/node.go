@@ -59,12 +59,12 @@ type Node struct {
 // members is an immutable snapshot of the other members.
 type members struct {
 	self      ID
-	lenders   map[ID]*lender
-	borrowers map[ID]*borrower
+	lenders   map[ID]*remoteLender
+	borrowers map[ID]*remoteBorrower
 
 	// bySlot also has borrowers that have left the cluster, but may still have a lease. A free slot
 	// is nil.
-	bySlot []*borrower
+	bySlot []*remoteBorrower
 }
 
 // Init prepares a Node that knows no other member.
@@ -91,7 +91,7 @@ func (n *Node) SetMembers(self ID, others []Member) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	old := n.members.Load()
-	next := &members{self: self, lenders: make(map[ID]*lender, len(others)), borrowers: make(map[ID]*borrower, len(others))}
+	next := &members{self: self, lenders: make(map[ID]*remoteLender, len(others)), borrowers: make(map[ID]*remoteBorrower, len(others))}
 	for _, m := range others {
 		next.lenders[m.ID], next.borrowers[m.ID] = old.lenders[m.ID], old.borrowers[m.ID]
 	}
@@ -122,9 +122,9 @@ func (all *members) add(n *Node, m Member) {
 		all.bySlot = append(all.bySlot, nil)
 	}
 	m.Lease = cmp.Or(m.Lease, n.cfg.Lease)
-	b := &borrower{Member: m, node: n, slot: slot, generation: n.generations.Add(1)}
+	b := &remoteBorrower{Member: m, node: n, slot: slot, generation: n.generations.Add(1)}
 	b.onAnswer = b.endPost // only once, because a method value allocates
-	all.lenders[m.ID] = &lender{Member: m, node: n}
+	all.lenders[m.ID] = &remoteLender{Member: m, node: n}
 	all.borrowers[m.ID] = b
 	all.bySlot[slot] = b
 }
@@ -143,7 +143,7 @@ func (n *Node) EndLeases() {
 func (n *Node) Leave(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Lease)
 	defer cancel()
-	var leased []*lender
+	var leased []*remoteLender
 	for _, l := range n.members.Load().lenders {
 		// The lease ends later at the owner.
 		if until := l.close(); until != 0 && n.now() < until+l.Lease {

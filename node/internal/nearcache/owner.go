@@ -138,8 +138,8 @@ type Receipt uint64
 func (r Receipt) generation() uint64 { return uint64(r >> 1) }
 func (r Receipt) renews() bool       { return r&1 == 1 }
 
-// borrower is what an owner knows of a member that may have copies of its keys.
-type borrower struct {
+// remoteBorrower is what an owner knows of a member that may have copies of its keys.
+type remoteBorrower struct {
 	Member
 	node *Node
 	slot int
@@ -166,7 +166,7 @@ type borrower struct {
 
 // grant returns the Receipt for a loan, or 0 if the borrower gets none. A reply to a Get has no
 // room for revocations, so it renews the lease only if none is open.
-func (b *borrower) grant(sent uint64) Receipt {
+func (b *remoteBorrower) grant(sent uint64) Receipt {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	now := b.node.now()
@@ -182,12 +182,12 @@ func (b *borrower) grant(sent uint64) Receipt {
 	return Receipt(b.generation<<1 | 1)
 }
 
-func (b *borrower) mayBorrowLocked(now time.Duration) bool {
+func (b *remoteBorrower) mayBorrowLocked(now time.Duration) bool {
 	return !b.dismissed && now >= b.barredUntil && b.node.cfg.Standing.IsCurrent()
 }
 
 // renew answers a heartbeat.
-func (b *borrower) renew() (reply []byte) {
+func (b *remoteBorrower) renew() (reply []byte) {
 	b.mu.Lock()
 	m := b.payloadLocked()
 	now := b.node.now()
@@ -201,20 +201,20 @@ func (b *borrower) renew() (reply []byte) {
 }
 
 // payloadLocked returns the open revocations. They must be encoded before mu is unlocked.
-func (b *borrower) payloadLocked() payload {
+func (b *remoteBorrower) payloadLocked() payload {
 	return payload{kind: kindRevoke, generation: b.generation, revoked: b.open, last: b.issued}
 }
 
 // beginGenerationLocked revokes all copies. That counts as one revocation, which replaces the open
 // ones.
-func (b *borrower) beginGenerationLocked() {
+func (b *remoteBorrower) beginGenerationLocked() {
 	b.issued++
 	b.generation = b.node.generations.Add(1)
 	b.hasCopies = false
 	b.open = keys{}
 }
 
-func (b *borrower) bar() {
+func (b *remoteBorrower) bar() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.barredUntil = b.node.now() + barredLeases*b.node.cfg.Lease
@@ -224,7 +224,7 @@ func (b *borrower) bar() {
 }
 
 // release notes that the borrower will never serve a copy again.
-func (b *borrower) release() {
+func (b *remoteBorrower) release() {
 	b.mu.Lock()
 	b.dismissed = true
 	b.hasCopies = false
@@ -236,7 +236,7 @@ func (b *borrower) release() {
 //
 // Its last generation begins now, not later. If the member comes back, it gets a new borrower with
 // a higher generation. A still higher one from this borrower would make it ignore the new one.
-func (b *borrower) dismiss() (leased bool) {
+func (b *remoteBorrower) dismiss() (leased bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.dismissed = true

@@ -184,7 +184,7 @@ func (g *Group) revoke(borrowers keystate.Slots, writer Request, key string, all
 
 // hasReturned reports whether a write is the borrower's own, and has left it no copy of the key. A
 // request that it has sent later may have overtaken the write, and borrowed the key again.
-func (b *borrower) hasReturned(write Request) bool {
+func (b *remoteBorrower) hasReturned(write Request) bool {
 	if write.From != b.ID {
 		return false
 	}
@@ -195,7 +195,7 @@ func (b *borrower) hasReturned(write Request) bool {
 
 // ticket identifies a revocation, so that a write can wait for it.
 type ticket struct {
-	borrower *borrower
+	borrower *remoteBorrower
 	number   uint64
 	until    time.Duration // the end of the last lease that was granted without it
 	awaited  bool          // a write has had to wait for it
@@ -203,7 +203,7 @@ type ticket struct {
 
 // revoke revokes a copy. It reports whether the borrower may have had one. A borrower without a
 // lease gets no request: it must ask for a lease first, and gets the revocation with that.
-func (b *borrower) revoke(g *Group, key string, all bool) (t ticket, revoked bool) {
+func (b *remoteBorrower) revoke(g *Group, key string, all bool) (t ticket, revoked bool) {
 	b.mu.Lock()
 	revoked = b.hasCopies
 	if revoked {
@@ -249,7 +249,7 @@ type waiter struct {
 // unlockAndPost sends the open revocations, unless a request is under way. Revocations that are
 // issued during a request are batched into the next one. The goroutine that reads the answer
 // resumes the writes.
-func (b *borrower) unlockAndPost(now time.Duration) {
+func (b *remoteBorrower) unlockAndPost(now time.Duration) {
 	if b.sending || !b.beginRequestLocked(now) {
 		b.mu.Unlock()
 		return
@@ -264,7 +264,7 @@ func (b *borrower) unlockAndPost(now time.Duration) {
 }
 
 // endPost is called when the request of unlockAndPost was answered or has failed.
-func (b *borrower) endPost(answered bool) {
+func (b *remoteBorrower) endPost(answered bool) {
 	n := b.node
 	if n.now()-b.post.sent > n.cfg.Lease/2 {
 		b.bar()
@@ -281,7 +281,7 @@ func (b *borrower) endPost(answered bool) {
 }
 
 // beginRequestLocked reports whether revocations must be sent. Then the caller is the sender.
-func (b *borrower) beginRequestLocked(now time.Duration) bool {
+func (b *remoteBorrower) beginRequestLocked(now time.Duration) bool {
 	b.sending = b.answered < b.issued && now < b.until
 	if !b.sending && now >= b.until {
 		b.waiters = nil // the lease has ended, so their timers have already woken them
@@ -291,7 +291,7 @@ func (b *borrower) beginRequestLocked(now time.Duration) bool {
 
 // sendOpen sends the open revocations until all are answered, or the lease has ended. It is for a
 // connection that has failed or has yet to be made.
-func (b *borrower) sendOpen() {
+func (b *remoteBorrower) sendOpen() {
 	n := b.node
 	for request, last, group := b.nextRequest(); request != nil; request, last, group = b.nextRequest() {
 		sent := n.now()
@@ -310,7 +310,7 @@ func (b *borrower) sendOpen() {
 }
 
 // nextRequest returns what sendOpen sends next. If that is nil, sendOpen must end.
-func (b *borrower) nextRequest() (request []byte, last uint64, group string) {
+func (b *remoteBorrower) nextRequest() (request []byte, last uint64, group string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.beginRequestLocked(b.node.now()) {
@@ -319,13 +319,13 @@ func (b *borrower) nextRequest() (request []byte, last uint64, group string) {
 	return b.node.encode(nil, b.payloadLocked()), b.issued, b.group
 }
 
-func (b *borrower) noteAnswer(last uint64) {
+func (b *remoteBorrower) noteAnswer(last uint64) {
 	b.mu.Lock()
 	b.unlockAndAnswer(last)
 }
 
 // unlockAndAnswer notes the answer to all revocations up to a number, and resumes their writes.
-func (b *borrower) unlockAndAnswer(last uint64) {
+func (b *remoteBorrower) unlockAndAnswer(last uint64) {
 	b.answered = max(b.answered, last)
 	b.open.keepLast(b.issued - b.answered)
 	waiters := b.waiters
@@ -338,7 +338,7 @@ func (b *borrower) unlockAndAnswer(last uint64) {
 
 // applyRevocations drops the copies that a message revokes. If the message renews the lease, the
 // lease counts from asked.
-func (l *lender) applyRevocations(m *payload, asked time.Duration) {
+func (l *remoteLender) applyRevocations(m *payload, asked time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if !l.acceptGenerationLocked(m.generation) {
@@ -359,7 +359,7 @@ func (l *lender) applyRevocations(m *payload, asked time.Duration) {
 }
 
 // drop applies a revocation.
-func (g *Group) drop(from *lender, revoked groupKey) {
+func (g *Group) drop(from *remoteLender, revoked groupKey) {
 	if revoked.all {
 		g.endLoan(from)
 		return

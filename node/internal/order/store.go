@@ -37,8 +37,8 @@ type Store struct {
 // Hash returns the hash of a key.
 func (s *Store) Hash(key string) uint64 { return s.KeyState.Hash(key) }
 
-// Record adds a write to the journal, when it is applied for the first time. prefix says that it has
-// removed all keys that begin with key.
+// Record adds a write to the journal, when it is applied for the first time. prefix says that it
+// has invalidated all keys that begin with key.
 func (s *Store) Record(key string, version uint64, prefix bool) {
 	if s.Tenure != nil {
 		s.Tenure.Record(tenure.Write{Key: key, Version: version, Prefix: prefix})

@@ -57,7 +57,7 @@ func (n *Node) ask(q question) {
 	complete := true
 	if parts := append(a.Logs, a.EarlierLogs...); len(parts) > 0 {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
-		complete = n.learn(parts, q.WasAlone && !q.Inherited)
+		complete = n.learn(q.to.Name, parts, q.WasAlone && !q.Inherited)
 		n.keepWrites(a.EarlierLogs)
 	}
 	n.update(func(s *state, now time.Time) {
@@ -88,9 +88,9 @@ func parse(b []byte) (*pb.Message, error) {
 	return m, nil
 }
 
-// learn applies journals, and reports whether they are complete. If the member was alone, only what
-// it got alone can be old, and not what others hand off to it.
-func (n *Node) learn(parts []*pb.Log, wasAlone bool) (complete bool) {
+// learn applies the journals that a member has sent, and reports whether they are complete. If this
+// member was alone, only what it got alone can be stale, and not what others hand off to it.
+func (n *Node) learn(from string, parts []*pb.Log, wasAlone bool) (complete bool) {
 	complete = true
 	var kept uint64 // entries with a lower version survive an incomplete journal
 	if wasAlone {
@@ -112,6 +112,7 @@ func (n *Node) learn(parts []*pb.Log, wasAlone bool) (complete bool) {
 			}
 		}
 		g.cfg.Store.Learn(n.cfg.Context, writes)
+		n.reporter.reportJournal(from, g.cfg.Name, len(writes))
 	}
 	return complete
 }
@@ -184,7 +185,7 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 		n.noteGroups(q)
 	}
 	if q.PushesLog {
-		n.learn(q.Logs, false)
+		n.learn("(unreached)", q.Logs, false)
 	}
 	var a draft
 	n.update(func(s *state, now time.Time) { a = s.answer(q, now) })

@@ -10,6 +10,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/tenure/missed"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/ownership"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
 const (
@@ -26,10 +27,10 @@ const (
 // leftOut is a peer that this member has stopped waiting for.
 type leftOut struct{ member, why string }
 
-// reporter logs what the state machines do. Node.mu guards it.
+// reporter logs what the state machines do. Node.mu guards it, except for reportJournal.
 type reporter struct {
-	logger                      zerolog.Logger
-	ownershipLines, missedLines *rate.Limiter
+	logger                                    zerolog.Logger
+	ownershipLines, missedLines, journalLines *rate.Limiter
 
 	ownership        ownership.State     // as last logged
 	awaitsLargerSide bool                // as last logged
@@ -43,6 +44,7 @@ func newReporter(logger zerolog.Logger) reporter {
 		logger:         logger,
 		ownershipLines: rate.NewLimiter(1, burstLines),
 		missedLines:    rate.NewLimiter(1, burstLines),
+		journalLines:   rate.NewLimiter(1, burstLines),
 	}
 }
 
@@ -68,6 +70,14 @@ func (r *reporter) report(s *state, now time.Time) {
 		line := r.logger.Info().Stringer("ownership", present).Stringer("missed_writes", s.missed.State())
 		addDelays(addAbsence(line, s), s, now).Dur("for_ms", now.Sub(r.changed)).Msg("still waiting for other members")
 		r.remindAt = now.Add(max(now.Sub(r.changed), firstReminder))
+	}
+}
+
+// reportJournal logs that this member has applied the writes in another one's journal of a group.
+func (r *reporter) reportJournal(member, group string, writes int) {
+	if writes > 0 && r.journalLines.Allow() {
+		r.logger.Info().Str("member", member).Str("group", group).Int("writes", writes).
+			Msg("missed writes: applied a journal, and dropped the older entries of its keys")
 	}
 }
 
@@ -128,7 +138,11 @@ func addDelays(line *zerolog.Event, s *state, now time.Time) *zerolog.Event {
 		waited := now.Sub(d.Since).Round(time.Millisecond)
 		delays = append(delays, fmt.Sprintf("%s (%v for %v)", d.Peer.Label(), d.Wait, waited))
 	}
-	return addNames(line, "waiting_for", delays)
+	if len(delays) == 0 {
+		return line
+	}
+	// The death of a peer in gossip does not end a wait: it may only be cut off.
+	return addNames(line, "waiting_for", delays).Dur("silence_timeout_ms", roster.SilentTerms*s.roster.Term)
 }
 
 // addAbsence adds the journals that this member needs, and from when on, to a line.

@@ -29,10 +29,10 @@ func TestMissedWritesLogExplainsAPause(t *testing.T) {
 	c.show(all, all...)
 	c.runLogging(10*term, report)
 
-	since := `"absent_since":"` + began.Format(time.RFC3339) + `","missing_journals":["m2 (present, duplicated)"]`
+	since := `"absent_since":"` + began.Format(time.RFC3339) + `","missing_journals":["m2 (present, inSecondJournal)"]`
 	want := []string{
 		`"from":"current","to":"behind","hides":"all entries","reason":"the process was paused",` + since +
-			`,"waiting_for":["m2 (awaitingAgreement for 0s)"]`,
+			`,"waiting_for":["m2 (awaitingAgreement for 0s)"],"silence_timeout_ms":2000`,
 		`"from":"settled","to":"takingOverAll","reason":"the process was paused"`,
 		`"member":"m2","reason":"it did not answer"`,
 		`"from":"behind","to":"doubting","hides":"older entries"`,

@@ -52,15 +52,15 @@ type Loss struct {
 type need uint8
 
 const (
-	notNeeded  need = iota
-	duplicated      // it may have replaced this member; a second journal has those writes
-	oldRelease      // the same, but it runs a release without journals
-	newcomer        // it has joined meanwhile; it keeps its keys, so no second journal has them
-	strayOwner      // it owns keys of this member's strays; no second journal has those
+	notNeeded       need = iota
+	inSecondJournal      // it may have replaced this member; a second journal has those writes
+	oldRelease           // the same, but it runs a release without journals
+	newcomer             // it has joined meanwhile; it keeps its keys, so no second journal has them
+	strayOwner           // it owns keys of this member's strays; no second journal has those
 )
 
 func (n need) String() string {
-	return [...]string{"notNeeded", "duplicated", "oldRelease", "newcomer", "strayOwner"}[n]
+	return [...]string{"notNeeded", "inSecondJournal", "oldRelease", "newcomer", "strayOwner"}[n]
 }
 
 // absence is the last time in which writes may have missed this member. Absences that follow each
@@ -74,9 +74,12 @@ type absence struct {
 	pausedAt  time.Time // when its first long pause began; zero if there was none
 	from, to  time.Time // of the last part; equal if this member does not know when it began
 
-	replaced  bool // a peer has said that it took over this member's keys
-	vouched   bool // for the last part
-	witnessed bool // a witness has answered, or a peer that has never lost sight of this member
+	replaced bool // a peer has said that it took over this member's keys
+
+	// These are names of peers, or empty. With a voucher, one journal may be missing. With a witness,
+	// any number may: it has all writes, or has had this member in its view throughout.
+	voucher string // for the last part
+	witness string
 
 	doubtsSince time.Time // when it last became Doubting; zero once the doubt is resolved
 	hopelessAt  time.Time // when it found that a journal which it cannot do without is gone
@@ -104,10 +107,10 @@ func (m *Machine) beginAbsence(from, now time.Time, why string) {
 	if !continues {
 		a.noticedAt = now
 	}
-	if a.witnessed || !continues {
+	if a.witness != "" || !continues {
 		*a = absence{noticedAt: a.noticedAt, doubtsSince: a.doubtsSince, hopelessAt: a.hopelessAt}
 	}
-	a.vouched = false
+	a.voucher = ""
 	a.from, a.to = from, now
 	if a.pausedAt.IsZero() && now.Sub(from) >= longPauses*m.r.Pause {
 		a.pausedAt = from
@@ -123,7 +126,7 @@ func (m *Machine) beginAbsence(from, now time.Time, why string) {
 		switch {
 		case p.LeftOut || endedLongBefore:
 		case !p.InView() || !m.hasStrays(p.ID):
-			m.needJournal(p, duplicated)
+			m.needJournal(p, inSecondJournal)
 		case p.Arrived.After(a.noticedAt): // its keys were no strays then
 			m.needJournal(p, newcomer)
 		default:
@@ -206,7 +209,7 @@ func (m *Machine) HearOfEnded(from roster.ID, answer *pb.Message, now time.Time)
 		case p.HasAnswered && p.IsGone() && p.LastSeen.Before(a.from): // the sender has noticed late
 		case !named.LogLost || p.InView() || !p.LeftOut || a.needed[p.ID] != notNeeded:
 		case p.HasAnswered:
-			m.needJournal(p, duplicated)
+			m.needJournal(p, inSecondJournal)
 		default:
 			m.needJournal(p, newcomer)
 		}
@@ -242,14 +245,16 @@ func (a *absence) mayLack(needs []need, vouched bool) bool {
 	if slices.Contains(needs, newcomer) || slices.Contains(needs, strayOwner) {
 		return false
 	}
-	return len(needs) == 0 || a.witnessed || (vouched && len(needs) == 1)
+	return len(needs) == 0 || a.witness != "" || (vouched && len(needs) == 1)
 }
 
-func (a *absence) lacksNothing() bool { return a.mayLack(a.lacking(anyPeer), a.vouched) }
+func (a *absence) isVouchedFor() bool { return a.voucher != "" }
+
+func (a *absence) lacksNothing() bool { return a.mayLack(a.lacking(anyPeer), a.isVouchedFor()) }
 
 // costOf returns what this member must drop if it lacks journals that it cannot do without.
 func (a *absence) costOf(needs []need) Values {
-	if a.vouched && slices.Equal(needs, []need{strayOwner}) {
+	if a.isVouchedFor() && slices.Equal(needs, []need{strayOwner}) {
 		return Strays
 	}
 	return All
@@ -275,8 +280,10 @@ func (m *Machine) catchUp(now time.Time) bool {
 	why := "all members have sent their journals, or are left out"
 	switch {
 	case a.lacksNothing():
-		if len(a.needed) > 0 {
-			why = fmt.Sprintf("a member vouches for the missing journals of %v", m.Missing())
+		if len(a.needed) > 0 && a.witness != "" {
+			why = fmt.Sprintf("%s has witnessed the whole absence, so the journals of %v are not needed", a.witness, m.Missing())
+		} else if len(a.needed) > 0 {
+			why = fmt.Sprintf("%s vouches that other journals have all writes of %v", a.voucher, m.Missing())
 		}
 		clear(a.needed)
 	case a.replaced || (wasPaused && m.local.Suspected().After(a.pausedAt)):
@@ -310,7 +317,7 @@ func (m *Machine) resolveDoubt(now time.Time) {
 	switch {
 	case a.lacksNothing():
 		m.endDoubt(0, "the missing journals have come, or a member vouches for them", now)
-	case !a.mayLack(gone, a.vouched):
+	case !a.mayLack(gone, a.isVouchedFor()):
 		if !m.mayBeSaved(gone, someAreSilent, timedOut, now) {
 			why := fmt.Sprintf("dropping older entries: the members are gone, or were silent for %v", doubtFor)
 			m.endDoubt(a.costOf(a.lacking(anyPeer)), why, now)

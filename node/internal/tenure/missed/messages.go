@@ -174,14 +174,16 @@ func (m *Machine) Answered(id roster.ID, q Question, answer *pb.Message, inRound
 		m.completeSince = earlier(m.completeSince, now.Add(-pb.Duration(answer.CompleteMs)))
 	}
 	a.discountVouching(id, answer)
-	a.vouched = a.vouched || answer.Vouches
+	if answer.Vouches {
+		a.voucher = p.Label()
+	}
 	if inRound || answer.Witness { // a witness does not send this journal again
 		m.NeedsNoJournal(id)
 	}
 	// If any member had declared this one dead during its pause, gossip would have told the peer.
 	wasNeverDead := !a.replaced && !a.pausedAt.IsZero() && pb.Duration(answer.InViewMs) > now.Sub(a.pausedAt)
 	if answer.Witness || (inRound && wasNeverDead) {
-		a.witnessed = true
+		a.witness = p.Label()
 		m.outnumbered = false
 	}
 }

@@ -9,8 +9,9 @@
 //
 // A member that was paused is Behind: it hides all entries until every peer has sent its journal or
 // is left out. So is a member that is told that a peer has replaced it, because its clock may have
-// been suspended. If journals are then missing, it is Doubting: it hides its older entries, and
-// drops them if the journals do not come.
+// been suspended. One journal may then be missing if a peer vouches that other journals have the
+// same writes. Otherwise the member is Doubting: it hides its older entries, and drops them if the
+// journals do not come.
 //
 // After a partition, both sides fetch journals. The smaller side hides its entries until then,
 // because the larger side asks it for keys again.
@@ -20,7 +21,8 @@
 //	messages.go  what questions and answers say about all that
 //	misses.go    what the peers have missed of this member's journal
 //	gaps.go      what this member's entries may lack, and to whom they may move
-//	modes.go     vouching, passing a journal on, and all else that depends on the kind of cluster
+//	vouch.go     when a member vouches, and how a leaving one passes its journal on
+//	modes.go     the other rules that depend on the kind of cluster
 package missed
 
 import (

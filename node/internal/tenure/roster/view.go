@@ -47,7 +47,8 @@ type View struct {
 	Restoring bool // a group waits for its snapshot
 }
 
-// Timing has the times that depend on the gossip profile.
+// Timing has the times that depend on the gossip profile. With the default profile, Pause is
+// 750 ms and Term is 1 s: see timingOf in package node.
 type Timing struct {
 	Pause time.Duration // gossip may declare a member dead that is silent for longer
 	Term  time.Duration // the unit of all waits; at least Pause

@@ -1,0 +1,144 @@
+package missed
+
+import (
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
+)
+
+// This file keeps the writes of a journal available after its member has gone. Where members lend,
+// a write reaches only those that need it, so each write that a peer misses goes into two journals.
+// Where they broadcast, each journal has all writes.
+
+// vouch adds to an answer how far the asker can rely on this member's journal.
+func (m *Machine) vouch(p *peer, answer *pb.Message, now time.Time) {
+	answer.HasPassedLogs = m.coversMiss(p, now)
+	answer.Vouches = m.mayVouch(p, now)
+	answer.Witness = answer.Vouches && !m.r.View.Lends && m.lentAt.Before(p.miss.began)
+}
+
+// mayVouch reports whether this member was there all the while that a peer has missed writes, and
+// each of these went into two journals.
+func (m *Machine) mayVouch(p *peer, now time.Time) bool {
+	return m.state == Current && m.coversMiss(p, now)
+}
+
+// coversMiss reports whether this member's journal goes back to the first write that a peer missed.
+func (m *Machine) coversMiss(p *peer, now time.Time) bool {
+	wasThere := p.miss.unmet == 0 && !m.state.IsJoining() && !m.completeFor(p.ID).After(p.miss.began)
+	hasSecondJournals := !m.r.View.Lends || now.Sub(p.miss.began) < mayReturnFor
+	return p.miss.number != 0 && wasThere && hasSecondJournals
+}
+
+// passOn returns the writes that a leaving member passes on to the sender of a question, and adds
+// to the answer what has become of the journals of others. Otherwise a rolling restart would lose
+// all journals that an absent member needs.
+func (m *Machine) passOn(p *peer, q, answer *pb.Message, now time.Time) journal.Window {
+	v := &m.r.View
+	isOffRing := !v.Self.OnRing
+	p.tookOurJournal = isOffRing
+	answer.PassesLog = isOffRing && v.Lends && !v.Unreached
+	var w journal.Window
+	// Two unreached members would journal each other's journals again with every answer.
+	if isOffRing && q.CompleteMs != 0 && (!v.Unreached || !q.Unreached) {
+		w = m.windowForAbsent(q, answer, now)
+	}
+	if v.Lends {
+		awaySince := now.Add(-pb.Duration(q.PausedMs))
+		if p.miss.number != 0 {
+			awaySince = earlier(awaySince, p.miss.since)
+		}
+		answer.Members = append(answer.Members, m.describeEnded(awaySince, !w.From.IsZero(), now)...)
+	}
+	if isOffRing && m.keepsJournalForUnreached() {
+		return w.Join(m.windowForUnreached(now))
+	}
+	return w
+}
+
+// windowForAbsent returns the writes that absent peers need. Where members broadcast, the asker has
+// those from its own join on. If it can vouch with the window, the answer says so.
+func (m *Machine) windowForAbsent(q, answer *pb.Message, now time.Time) journal.Window {
+	since := now
+	if !m.r.View.Lends {
+		since = now.Add(-pb.Duration(q.CompleteMs))
+	}
+	var first *peer
+	for _, p := range m.peers {
+		if m.wouldMissJournal(p, now) && p.miss.since.Before(since) {
+			first, since = p, p.miss.since
+		}
+	}
+	if first == nil {
+		return journal.Window{}
+	}
+	w := m.Misses.windowSince(since)
+	if m.mayVouch(first, now) && !m.completeSince.After(first.miss.began) { // the asker vouches to all
+		answer.CompleteMs = pb.Millis(now.Sub(w.From))
+	}
+	return w
+}
+
+// wouldMissJournal reports whether an absent peer needs this member's journal.
+func (m *Machine) wouldMissJournal(p *peer, now time.Time) bool {
+	if m.r.View.Lends {
+		return !p.InView() && p.awaitsJournal(now)
+	}
+	return p.mayReturn(now) && m.mayVouch(p, now)
+}
+
+// keepsJournalForUnreached reports whether an unreached peer may hold entries. It counts as gone,
+// but it fetches the journals of those that remain before it hands off its entries.
+func (m *Machine) keepsJournalForUnreached() bool {
+	v := &m.r.View
+	return v.Lends && !v.Unreached && len(v.Off) > 0
+}
+
+// windowForUnreached returns the writes that the unreached peers have missed.
+func (m *Machine) windowForUnreached(now time.Time) journal.Window {
+	since := now
+	for _, id := range m.r.View.Off {
+		missedSince := m.started // it may have been unreached before this member joined
+		if p := m.peers[id]; p != nil && p.miss.number != 0 && p.miss.unmet == 0 {
+			missedSince = m.Misses.windowSince(p.miss.since).From
+		}
+		since = earlier(since, missedSince)
+	}
+	return m.Misses.bestEffortSince(since, now)
+}
+
+// describeEnded says what has become of the journals of the peers that have left the view since a
+// time. If this member passes its journal on, it also names all those whose journals are in it.
+func (m *Machine) describeEnded(since time.Time, isPassingOn bool, now time.Time) (named []*pb.Member) {
+	for id, p := range m.peers {
+		if (!p.InView() && p.absentSince().After(since)) || (isPassingOn && p.journalIsHere) {
+			named = append(named, &pb.Member{
+				Id: uint64(id), LogPassed: p.journalIsHere, LogLost: !p.journalIsHere, AbsentMs: p.absentMs(now),
+			})
+		}
+	}
+	return named
+}
+
+// MustRememberGone reports whether a peer may still ask what has become of those that are gone.
+func (m *Machine) MustRememberGone(now time.Time) bool {
+	return m.r.View.Lends && roster.Any(m.peers, func(p *peer) bool { return p.awaitsJournal(now) })
+}
+
+// HasPassedOn reports whether a leaving member may stop: nobody needs its journal, or all peers on
+// the ring have taken it.
+func (m *Machine) HasPassedOn(now time.Time) bool {
+	wouldMiss := func(p *peer) bool { return m.wouldMissJournal(p, now) }
+	isNeeded := m.keepsJournalForUnreached() || roster.Any(m.peers, wouldMiss)
+	return !isNeeded || !roster.Any(m.peers, func(p *peer) bool { return p.IsOnRing() && !p.tookOurJournal })
+}
+
+// LosesJournal reports whether a leaving member has writes that an absent peer needs, and that no
+// other peer has taken.
+func (m *Machine) LosesJournal(now time.Time) bool {
+	isNeeded := roster.Any(m.peers, func(p *peer) bool { return !p.InView() && p.awaitsJournal(now) })
+	isTaken := roster.Any(m.peers, func(p *peer) bool { return p.IsOnRing() && p.tookOurJournal })
+	return isNeeded && !isTaken && m.local.HasWritten()
+}
