@@ -237,7 +237,7 @@ func (g *Group) initWrites() {
 			g.members.NoteHas(name)
 			g.noteView()
 		},
-		Yield:    g.yield(),
+		Yield: g.yield(),
 	})
 	g.tenure.NoteView(g.lastView.view)
 	g.near = n.near.NewGroup(nearcache.GroupConfig{
