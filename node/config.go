@@ -202,8 +202,8 @@ type Config struct {
 
 	logs *asynclog.Log // between the node and the Logger that it was given
 
-	withMachine
-	withPool
+	withMachine //nolint:unused // read through machine.Of
+	withPool    //nolint:unused // read through pool.Hosts
 }
 
 // Default values for [Config].

@@ -165,7 +165,7 @@ type GroupConfig struct {
 	// "size". An error from another member uses that member's names.
 	FieldNames map[string]string
 
-	withOptions
+	withOptions //nolint:unused // read through inner.OptionsOf
 }
 
 // Times holds the fields of [GroupConfig] that [Group.SetTimes] can change at run time. Zero values

@@ -15,6 +15,8 @@ import (
 
 // Other packages of this module reach into a node through these embedded types. The aliases keep
 // the names of the fields unexported.
+//
+//nolint:unused // the linter does not see their promoted methods
 type (
 	withMachine = machine.Setting // in Config: see machine.Use
 	withPool    = pool.Setting    // in Config: see pool.Use
