@@ -76,7 +76,27 @@ func (g *Group) ServeHandoff(ctx context.Context, m *message.Handoff) message.Ac
 	if waited := time.Since(arrived); waited >= time.Millisecond {
 		w.Sent = w.Aged(waited)
 	}
-	return message.Ack{Version: m.Version, Err: g.store(ctx, hash, &w)}
+	before := g.Store.KeyState.State(hash, m.Key)
+	err := g.store(ctx, hash, &w)
+	if before.IsAfter(m.Version) && g.Store.KeyState.State(hash, m.Key) != before {
+		g.replicateLateValue(hash, m.Key)
+	}
+	return message.Ack{Version: m.Version, Err: err}
+}
+
+// replicateLateValue adds hints for the other holders of a value whose write this member knew only
+// from a journal. An unreached member may have accepted that write while it was alone. It hands the
+// value off only to the holders that it has met again so far, and then drops it.
+func (g *Group) replicateLateValue(hash uint64, key string) {
+	v := g.view()
+	if len(v.Unreached) == 0 || !v.Holds(hash, g.Cache.Replicas) {
+		return
+	}
+	for _, p := range v.Holders(hash, g.Cache.Replicas) {
+		if !p.IsSelf() {
+			g.Handoff.Missed(g.Cache, p, key)
+		}
+	}
 }
 
 var errLeaving = &message.Refusal{Code: message.ErrLeft.Code, Text: "this member is leaving"}

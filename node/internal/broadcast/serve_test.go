@@ -4,6 +4,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -76,5 +78,41 @@ func TestHandoffValueAgesWhileItWaits(t *testing.T) {
 				}
 			})
 		}
+	}
+}
+
+// An unreached member pushes its journal, and then hands off to the holders that it knows.
+func TestHandoffOfAWriteFromAnUnreachedMemberReachesAllHolders(t *testing.T) {
+	for name, c := range map[string]struct {
+		unreached, journaled bool
+		want                 string
+	}{
+		"after its journal":   {unreached: true, journaled: true, want: "b:set c:set"},
+		"without a journal":   {unreached: true},
+		"nobody is unreached": {journaled: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			asMember(t, 3, func(t *testing.T, m *member) {
+				if c.unreached {
+					m.peers['e'].Reach = membership.Unreached
+					m.peers['e'].Draining = true
+					m.sees(everyone)
+				}
+				m.Handoff.Add(m.Cache)
+				m.Handoff.Start(handoff.Config{Context: t.Context(), Tasks: m.Tasks, Tenure: m.Tenure})
+				w := m.set(peerstest.KeyOf(everyone, "bac"))
+				if c.journaled {
+					m.Learn(t.Context(), []tenure.Write{{Key: w.Key, Version: w.Version}})
+				}
+				// The second handoff is that of another holder, and must not be passed on again.
+				for _, want := range []string{c.want, ""} {
+					if ack := m.ServeHandoff(t.Context(), &message.Handoff{Key: w.Key, Entry: w.Entry}); ack.Err != nil {
+						t.Fatal(ack.Err)
+					}
+					pass(settled)
+					m.hasSent(want)
+				}
+			})
+		})
 	}
 }
