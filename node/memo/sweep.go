@@ -115,7 +115,7 @@ func (t *Tags) usesKeys() []string {
 	for try := 0; try < triesPerMember*members && len(byOwner) < members; try++ {
 		key := fmt.Sprintf("%s%0*x%s", usesPrefix, usesNonceLength, first+uint64(try), view.Me.Name)
 		name := view.Me.Name
-		if owner := view.Owner(t.store.Space.Hash(key)); owner != nil {
+		if owner := view.Owner(t.store.Space.Hash(key)); !owner.IsSelf() {
 			name = owner.Name
 		}
 		byOwner[name] = key
@@ -210,7 +210,7 @@ func (u *users) scan(tags *visibility.Store) (byHolder map[string][]uint32) {
 	for hash := range hashes {
 		for _, holder := range view.First(hash, view.MostReplicas(tags.Replicas)) {
 			name := view.Me.Name
-			if holder != nil {
+			if !holder.IsSelf() {
 				name = holder.Name
 			}
 			byHolder[name] = append(byHolder[name], uint32(hash))
