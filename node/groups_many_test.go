@@ -89,6 +89,7 @@ func TestANewOriginForManyGroupsIsToldInFewMessages(t *testing.T) {
 			groups = append(groups, nodetest.Group(t, []*node.Node{all[0].Node}, strconv.Itoa(i), cfg)...)
 		}
 		time.Sleep(time.Second)
+		s.delayRequestsTo(all[1].Node, time.Millisecond) // else the scheduler decides how many round trips fit
 		bytes := allocatedBy(func() {
 			for _, g := range append(groups, all[0].g) {
 				g.SetOriginID("new")
