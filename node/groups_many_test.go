@@ -92,7 +92,7 @@ func TestANewOriginForManyGroupsIsToldInFewMessages(t *testing.T) {
 		time.Sleep(time.Second)
 		s.delayRequestsTo(all[1].Node, time.Millisecond) // else the scheduler decides how many round trips fit
 
-		// The first handoff allocates the shards of all groups, maybe meanwhile. So the least counts.
+		// The first handoff may allocate the shards of all groups meanwhile, so the least counts.
 		bytes := uint64(math.MaxUint64)
 		for try := range 4 {
 			took := allocatedBy(func() {

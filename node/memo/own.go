@@ -213,8 +213,8 @@ func (c *Cache[K, V]) refresh(values context.Context, all []*lookup[K, V]) {
 	}
 }
 
-// staleValues has the expired entries that may replace the loads of one Get. Their stamps were current
-// during that Get.
+// staleValues has the expired entries that may replace the loads of one Get. Their stamps were
+// current during that Get.
 type staleValues[V any] struct {
 	store *visibility.Store
 	byKey map[string]*entry[V]

@@ -115,7 +115,7 @@ func (i *Item) decodeItem(resp *transport.Response) {
 //	Err                Item       the change
 //	nil                the new    was applied, and has reached all members that need it
 //	*UnreachableError  the new    was applied, but has not reached some of them
-//	*UnreachableError  zero       was applied once or never
+//	*UnreachableError  zero       was applied at most once
 //	*Refusal           zero       was not applied
 type Result struct {
 	Item

@@ -145,7 +145,7 @@ func (n *Node) Init(cfg Config) {
 	}
 }
 
-// now returns the wall clock, because only that goes on between two processes.
+// now returns the wall clock, because only that is comparable between two processes.
 func now() int64 { return time.Now().UnixNano() }
 
 func since(t int64) time.Duration { return time.Duration(now() - t) }

@@ -76,8 +76,8 @@ type absence struct {
 
 	replaced bool // a peer has said that it took over this member's keys
 
-	// These are names of peers, or empty. With a voucher, one journal may be missing. With a witness,
-	// any number may: it has all writes, or has had this member in its view throughout.
+	// These are names of peers, or empty. With a voucher, one journal may be missing. With a
+	// witness, any number may: it has all writes, or has had this member in its view throughout.
 	voucher string // for the last part
 	witness string
 

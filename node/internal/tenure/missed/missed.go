@@ -286,7 +286,7 @@ func (m *Machine) Expected(now time.Time) (names []string) {
 
 // AwaitsLargerSide reports whether this member was on the smaller side of a partition, and expects
 // a journal of the other side. It hides all its entries meanwhile. Unlike a member that is Behind,
-// it goes on ordering writes and vouching.
+// it keeps ordering writes and vouching.
 func (m *Machine) AwaitsLargerSide(now time.Time) bool {
 	return now.Sub(m.metLargerSide) < roster.ObjectingTerms*m.r.Term && m.ExpectsJournal(now)
 }

@@ -170,7 +170,7 @@ func (m *Machine) Answered(id roster.ID, verdict pb.Verdict) {
 	}
 }
 
-// LeaveOut goes on without the confirmation of a peer.
+// LeaveOut stops waiting for the confirmation of a peer.
 func (m *Machine) LeaveOut(id roster.ID) {
 	p := m.peers[id]
 	p.LeftOut = true
