@@ -93,11 +93,14 @@ func CheckPeer(url string, tls bool) error {
 // Every member has weight 1.
 //
 // With a static list, each write is sent to all members, and only hot keys are kept in the near
-// cache: see [GroupConfig.HotTTL].
+// cache: see [GroupConfig.HotTTL]. SetPeers fails if [Config.MinMembers] is set.
 func (n *Node) SetPeers(urls ...string) error {
 	if n.httpAddr == "" {
 		return fmt.Errorf("node: set peers: nobody can reach this node: set %s or %s",
 			n.cfg.nameOf("Config.Listen"), n.cfg.nameOf("Config.Advertise"))
+	}
+	if n.cfg.MinMembers > 1 {
+		return fmt.Errorf("node: set peers: %s requires gossip, not a static member list", n.cfg.nameOf("Config.MinMembers"))
 	}
 	all := map[string]membership.Member{}
 	for _, u := range urls {

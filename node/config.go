@@ -71,6 +71,17 @@ type Config struct {
 	// your own values. Each field that is zero takes its value from GossipLAN.
 	GossipProfile GossipProfile
 
+	// MinMembers is the quorum: the node serves cached entries and accepts writes only while this
+	// many members, itself included, have granted it a lease. If it is more than half of the most
+	// members that ever run at once, a network partition causes no stale reads. Count the extra
+	// members of a deploy, and those that are still leaving.
+	//
+	// Without a quorum, Gets call the Loader and cache nothing. Writes, and Gets in a group without
+	// an origin, fail with ErrNoQuorum. The guarantee begins when all members have the setting.
+	// Members without it grant leases too, but those of earlier releases do not. It requires
+	// Gossip. If zero or 1, each side of a partition keeps serving.
+	MinMembers int
+
 	// MaxMembers limits the size of the cluster. Further members are refused. If zero, it is the
 	// constant MaxMembers. Raise it on all members before the cluster grows beyond it.
 	MaxMembers int
@@ -265,6 +276,9 @@ func (c Config) validate() error {
 	if err := checkBasePath(c.BasePath); err != nil {
 		errs = append(errs, fmt.Errorf("config: %s: %w", c.nameOf("BasePath"), err))
 	}
+	if err := c.checkMinMembers(); err != nil {
+		errs = append(errs, fmt.Errorf("config: %w", err))
+	}
 	if c.SnapshotMaxAge < 0 {
 		errs = append(errs, fmt.Errorf("config: %s is %v: want a positive duration", c.nameOf("SnapshotMaxAge"), c.SnapshotMaxAge))
 	}
@@ -272,6 +286,19 @@ func (c Config) validate() error {
 		errs = append(errs, fmt.Errorf("config: %s is %v: want a positive duration", c.nameOf("DrainTimeout"), c.DrainTimeout))
 	}
 	return errors.Join(errs...)
+}
+
+func (c Config) checkMinMembers() error {
+	name, most := c.nameOf("MinMembers"), cmp.Or(c.MaxMembers, MaxMembers)
+	switch {
+	case c.MinMembers < 0:
+		return fmt.Errorf("%s must not be negative, got %d", name, c.MinMembers)
+	case c.MinMembers > max(most, 0):
+		return fmt.Errorf("%s must not exceed %s (%d), got %d", name, c.nameOf("MaxMembers"), most, c.MinMembers)
+	case c.MinMembers > 1 && c.Gossip == "":
+		return fmt.Errorf("%s requires gossip: set %s", name, c.nameOf("Gossip"))
+	}
+	return nil
 }
 
 // checkBasePath refuses paths that are not written as they are sent.

@@ -40,6 +40,11 @@ var (
 
 	// ErrTooLarge means that a key or a value is longer than its limit.
 	ErrTooLarge = origin.ErrTooLarge
+
+	// ErrNoQuorum means that a member is in contact with fewer than [Config.MinMembers] members.
+	// Writes fail with it, and so do Gets in a group without an origin. It is always wrapped in an
+	// [*UnreachableError].
+	ErrNoQuorum = message.ErrNoQuorum
 )
 
 // These errors are returned, possibly wrapped, by [Group.Update] and [Client.Update].
@@ -232,7 +237,7 @@ func errorOf(r message.Failure, known ...error) error {
 	case transport.Unavailable:
 		return ErrClosed
 	case transport.Unreachable:
-		return &UnreachableError{Err: errors.New(r.Text)}
+		return &UnreachableError{Err: message.ErrorOfText(r.Text)}
 	case transport.Exists:
 		return ErrExists
 	case transport.Conflict:

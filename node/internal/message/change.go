@@ -153,7 +153,7 @@ func DecodeResult(c *Change, resp *transport.Response) (r Result) {
 	case transport.OK:
 	case transport.Unreachable:
 		lines := strings.Split(resp.Text, "\n")
-		r.Err = &UnreachableError{Members: lines[1:], Err: errors.New(lines[0])}
+		r.Err = &UnreachableError{Members: lines[1:], Err: ErrorOfText(lines[0])}
 	case transport.Internal: // the member may have panicked at any point
 		return Result{Err: &UnreachableError{Err: errors.New(resp.Text)}}
 	default:

@@ -44,7 +44,20 @@ var (
 
 	// ErrOldRelease means that a member runs a release that does not know the request.
 	ErrOldRelease = errors.New("the member runs an earlier release")
+
+	// ErrNoQuorum is the error of that name in package node. Its text is part of the protocol: a
+	// code of its own would be unknown to earlier releases and their clients.
+	ErrNoQuorum = errors.New("no quorum of members")
 )
+
+// ErrorOfText returns the error for the text of a reply. It wraps ErrNoQuorum if the sender's did.
+func ErrorOfText(text string) error {
+	before, after, found := strings.Cut(text, ErrNoQuorum.Error())
+	if !found {
+		return errors.New(text)
+	}
+	return fmt.Errorf("%s%w%s", before, ErrNoQuorum, after)
+}
 
 // UnreachableError says that a write has not reached some members, or that its outcome is unknown.
 // Package node exports it.

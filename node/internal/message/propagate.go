@@ -83,7 +83,7 @@ func (m *Propagation) Send(ctx context.Context, to *peers.Peer, group string) (A
 	case transport.OK:
 		return Ack{Version: resp.Version}, nil
 	case transport.Unreachable:
-		return Ack{Version: resp.Version, Err: &UnreachableError{Err: errors.New(resp.Text)}}, nil
+		return Ack{Version: resp.Version, Err: &UnreachableError{Err: ErrorOfText(resp.Text)}}, nil
 	case transport.Superseded, transport.TooLarge:
 		return Ack{Err: &Refusal{Code: resp.Code, Text: resp.Text}}, nil
 	case transport.UnknownGroup:

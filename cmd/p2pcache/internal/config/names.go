@@ -13,6 +13,7 @@ var flagOfField = map[string]string{
 	"Listen": "--listen", "Gossip": "--gossip", "Advertise": "--advertise", "BasePath": "--base-path",
 	"Weight": "--weight", "DrainTimeout": "--drain-timeout", "SnapshotMaxAge": "--snapshot-max-age",
 	"Secret": "--secret-file", "ClientToken": "--client-token-file", "RequireAuth": "--require-auth", "Insecure": "--insecure",
+	"MinMembers": "--min-members", "MaxMembers": "--max-members",
 }
 
 // optionOfField is flagOfField for node.GroupConfig.

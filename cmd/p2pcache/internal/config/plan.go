@@ -95,6 +95,8 @@ func (s Settings) validated() (Settings, error) {
 		errs = append(errs, mistake.Errorf("%s and %s: give one, the members by hand or a seed to find them by", s.source("peers"), s.source("join")))
 	case len(s.Peers) > 0 && s.Weight != node.DefaultWeight:
 		errs = append(errs, mistake.Errorf("%s with %s: take it out, all members that are set by hand weigh the same", s.source("peers"), s.source("weight")))
+	case len(s.Peers) > 0 && s.MinMembers > 1:
+		errs = append(errs, mistake.Errorf("%s requires gossip: use --join instead of %s", s.source("min-members"), s.source("peers")))
 	case s.Gossip == NoGossip && len(s.Join) > 0:
 		errs = append(errs, mistake.Errorf("%s needs gossip: take %s %s out, or name all members with --peers", s.source("join"), s.source("gossip"), NoGossip))
 	}

@@ -3,6 +3,7 @@
 package config
 
 import (
+	"fmt"
 	"strconv"
 
 	"github.com/rs/zerolog"
@@ -106,6 +107,8 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 	AddText(flags, &s.Cluster, "cluster", "cluster `LABEL`, the same on all members; gossip with a different label is rejected")
 	flags.Var(ParsedVar(&s.GossipProfile, "lan", "PROFILE", parseGossipProfile), "gossip-profile",
 		"failure detection timing: lan, wan or local, with optional overrides, as in wan,probe-interval=2s")
+	flags.Var(ParsedVar(&s.MinMembers, "0", "N", parseMinMembers), "min-members",
+		"quorum: serve cached entries and accept writes only while in contact with this many members; more than half prevents split brain")
 	flags.Var(ParsedVar(&s.MaxMembers, strconv.Itoa(node.MaxMembers), "N", ParseCount(node.MaxMembers)), "max-members",
 		"maximum cluster size; further members are rejected")
 	AddText(flags, &s.Zone, "zone", "this member's `ZONE`, such as a rack or data centre; a key's first replica is placed in a different zone than its owner")
@@ -115,6 +118,14 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 	AddText(flags, &s.SnapshotDir, "snapshot-dir", "`DIR` in which a stopping member saves the entries that it cannot hand off; one per member (default: none)")
 	flags.Var(ParsedVar(&s.SnapshotMaxAge, node.DefaultSnapshotMaxAge.String(), "DURATION", ParsePositiveDuration), "snapshot-max-age",
 		"do not restore a snapshot older than this")
+}
+
+func parseMinMembers(text string) (int, error) {
+	n, err := strconv.Atoi(text)
+	if err != nil || n < 0 || n > node.MaxMembers {
+		return 0, fmt.Errorf("want a whole number from 0 to %d", node.MaxMembers)
+	}
+	return n, nil
 }
 
 func (s *Settings) addGroupFlags(flags *pflag.FlagSet) {
