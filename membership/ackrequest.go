@@ -17,19 +17,24 @@ func (c *Cluster) ackLoop() {
 	for c.await(c.ackRequests.wake) {
 		self := c.Self()
 		for _, m := range c.ackRequests.takeAnswerable() {
-			news := &pb.News{Answers: []*pb.Answer{{
+			answer := &pb.Answer{
 				Name: []byte(self.Name), Boot: self.Boot, Knows: m.Boot, ForMs: uint64(time.Since(m.since).Milliseconds()),
 				Number: m.request.round,
-			}}}
-			c.sendNews(m.Member, news)
+			}
+			c.sendNews(m.Member, &pb.News{Answers: []*pb.Answer{answer}})
+			c.answerIndirectly(m.Member, answer, m.request.via)
 		}
 	}
 }
 
 // requestAck asks m to acknowledge this member in the given round.
 func (c *Cluster) requestAck(m Member, round uint64) {
+	c.sendNews(m, &pb.News{Greetings: []*pb.Greeting{c.greeting(round)}})
+}
+
+func (c *Cluster) greeting(round uint64) *pb.Greeting {
 	self := c.Self()
-	c.sendNews(m, &pb.News{Greetings: []*pb.Greeting{{Name: []byte(self.Name), Boot: self.Boot, Number: round}}})
+	return &pb.Greeting{Name: []byte(self.Name), Boot: self.Boot, Number: round}
 }
 
 // sendNews sends a packet to one member. It may get lost.
@@ -49,8 +54,12 @@ type ackRequests struct {
 	seenOthers bool                  // OnSnapshot has seen other members
 }
 
-// ackRequest has the boot ID of the member that asks, and the number of its round.
-type ackRequest struct{ boot, round uint64 }
+// ackRequest is the request of another member.
+type ackRequest struct {
+	boot  uint64 // of the member that asks
+	round uint64
+	via   string // the member that has forwarded the request; empty if none has
+}
 
 // seenMember is a member that OnSnapshot has seen, and since when. For the first others that it
 // saw, since is zero: this member has not told anybody anything before, so they have missed
@@ -69,7 +78,7 @@ func newAckRequests() *ackRequests {
 func (r *ackRequests) add(name string, request ackRequest) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if len(name) <= maxNameBytes && len(r.pending) < maxAckRequests {
+	if max(len(name), len(request.via)) <= maxNameBytes && len(r.pending) < maxAckRequests {
 		r.pending[name] = request
 		signal(r.wake)
 	}

@@ -29,7 +29,7 @@ var ErrClosed = errors.New("membership: closed")
 //     holds its lock meanwhile, so the delegate must not call memberlist or wait.
 //   - publishLoop turns the table into snapshots, and notifyLoop passes them to Config.OnSnapshot.
 //   - announceLoop asks the other members to acknowledge this one: see Standing. ackLoop
-//     acknowledges others.
+//     acknowledges others, and forwardLoop passes both on for members whose link is cut.
 //   - rejoinLoop contacts seeds and failed members.
 //   - With Config.Connect, reachLoop asks others to connect to this member, and puts it on the ring
 //     or takes it off: see Reach. connectLoop connects to others on request. ownAddrLoop finds out
@@ -109,6 +109,7 @@ func start(cfg Config) (*Cluster, error) {
 	c.wg.Go(c.rejoinLoop)
 	c.wg.Go(c.announceLoop)
 	c.wg.Go(c.ackLoop)
+	c.wg.Go(c.forwardLoop)
 	if cfg.Connect != nil {
 		c.wg.Go(c.reachLoop)
 		c.wg.Go(c.connectLoop)

@@ -105,6 +105,15 @@ type Config struct {
 	// checks.
 	Connect func(ctx context.Context, m Member) error
 
+	// OnNotReached is called with the name of a member that was asked to connect to this one, and
+	// has failed or not answered. The link between the two may be cut. It must be fast. May be nil.
+	OnNotReached func(name string)
+
+	// CutOffFrom returns the name of a member on the ring that cannot work while this one is on the
+	// ring, because the link between them is cut. This member then stays off the ring until the
+	// result is empty. It is called about once a second if Connect is set. May be nil.
+	CutOffFrom func() (name string)
+
 	// OnSnapshot is called with each new snapshot, starting with the one that contains only this
 	// member. Calls come from one goroutine, one at a time, and none begins after Close has
 	// returned. A slow call does not delay gossip, but the next call gets the newest snapshot and

@@ -34,6 +34,7 @@ type state struct {
 	epochs       *epochs
 	broadcasts   *broadcasts
 	ackRequests  *ackRequests
+	forwards     *forwards
 	reports      *reachReports
 	connectQueue *connectQueue
 	ownAddr      *ownAddrCheck
@@ -54,6 +55,7 @@ func newState(cfg Config, self Member, id *identity) *state {
 		log:          newBoundedLog(cfg.Logger),
 		table:        newTable(self, cfg.MaxMembers),
 		ackRequests:  newAckRequests(),
+		forwards:     newForwards(),
 		reports:      newReachReports(),
 		connectQueue: newConnectQueue(),
 		ownAddr:      newOwnAddrCheck(cfg.Connect != nil),
@@ -224,7 +226,10 @@ func (d *delegate) handleNews(b []byte) error {
 		}
 	}
 	for _, request := range news.Greetings {
-		d.ackRequests.add(string(request.GetName()), ackRequest{request.GetBoot(), request.GetNumber()})
+		d.ackRequests.add(string(request.GetName()), ackRequest{request.GetBoot(), request.GetNumber(), string(request.GetVia())})
+	}
+	for _, message := range news.Forwards {
+		d.forwards.add(message)
 	}
 	for _, ack := range news.Answers {
 		d.table.handleAck(ack)

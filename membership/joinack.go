@@ -189,10 +189,14 @@ func (a announcement) askAll(unacked []Member, round uint64, attempt int) {
 		if !a.asked[m.Name] || !a.repeats.Allow() {
 			continue
 		}
-		if attempt > quickAttempts && !a.c.lag.IsHigh() {
+		mayBeCutOff := attempt > quickAttempts && !a.c.lag.IsHigh()
+		if mayBeCutOff {
 			a.c.tunnelTo(m)
 		}
 		a.c.requestAck(m, round)
+		if mayBeCutOff {
+			a.c.requestAckIndirectly(m, round)
+		}
 	}
 	a.askNew(unacked, round)
 }

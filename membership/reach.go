@@ -93,8 +93,12 @@ type reachWatcher struct {
 func (c *Cluster) reachLoop() {
 	w := reachWatcher{c: c, repeats: rate.NewLimiter(reachRepeatRate, reachRepeatBurst)}
 	for pause := time.Duration(0); w.sleep(pause); {
-		switch self, exempt := c.table.reachState(); {
+		self, exempt := c.table.reachState()
+		switch blocked := c.cutOffFrom(); {
 		case exempt:
+			pause = reachInterval
+		case blocked != "":
+			w.stayOffRing(self, blocked)
 			pause = reachInterval
 		case self.Reach == Unreached:
 			pause = w.tryEnterRing(self)
@@ -102,6 +106,26 @@ func (c *Cluster) reachLoop() {
 			pause = w.confirmReach()
 		}
 	}
+}
+
+func (c *Cluster) cutOffFrom() string {
+	if c.cfg.CutOffFrom == nil {
+		return ""
+	}
+	return c.cfg.CutOffFrom()
+}
+
+// stayOffRing takes this member off the ring for the sake of another one: see Config.CutOffFrom.
+func (w *reachWatcher) stayOffRing(self Member, blocked string) {
+	if !self.onRing() || !w.leaveRing() {
+		return
+	}
+	w.logged = true
+	w.c.log.line(zerolog.ErrorLevel, "link cut", fewLines, func(e *zerolog.Event) {
+		e.Str("member", blocked).
+			Msgf("the link between %s and %s is cut, and %[2]s cannot use a relay; this member is off the ring and caches "+
+				"nothing; repair the link or upgrade %[2]s", self.Name, blocked)
+	})
 }
 
 // sleep waits for d, which the lag extends. A member off the ring wakes up early when it hears of
@@ -140,7 +164,9 @@ func (w *reachWatcher) tryEnterRing(self Member) time.Duration {
 	if off := time.Until(w.offUntil); off > 0 {
 		return off
 	}
-	others = toAsk(others, w.failures)
+	if w.timesOffRing == 0 { // else a small sample would soon let it in by chance, and it would flap
+		others = toAsk(others, w.failures)
+	}
 	if ring == 0 {
 		w.connectUnasked(others)
 		if wait := w.c.table.untilOlderEntered(self, others); wait > 0 {
@@ -208,6 +234,9 @@ func (w *reachWatcher) confirmReach() time.Duration {
 	if result := w.checkReach(others[:1], reachTimeout/2); result.isEnough() || result.slow {
 		return jitter(reachInterval)
 	}
+	if w.c.cfg.OnNotReached != nil {
+		w.c.cfg.OnNotReached(others[0].Name)
+	}
 	limit := max(maxUnreachedTime, 4*w.c.Patience())
 	for since, failures := time.Now(), 0; ; failures++ {
 		result := w.checkReach(toAsk(w.c.table.candidatesOnRing(), failures), reachTimeout)
@@ -216,7 +245,9 @@ func (w *reachWatcher) confirmReach() time.Duration {
 			return jitter(reachInterval)
 		// Members that do not answer at all may be dead. That is noticed sooner than this limit.
 		case took >= 4*limit, took >= limit && result.cause != "":
-			w.leaveRing(result)
+			if w.leaveRing() {
+				w.logUnreached(result, true)
+			}
 			return minReachRetry
 		}
 		if !w.sleep(jitter(minReachRetry)) {
@@ -225,10 +256,11 @@ func (w *reachWatcher) confirmReach() time.Duration {
 	}
 }
 
-// leaveRing takes this member off the ring, for longer each time.
-func (w *reachWatcher) leaveRing(result reachResult) {
+// leaveRing takes this member off the ring, for longer each time. It returns false if the member
+// must stay.
+func (w *reachWatcher) leaveRing() bool {
 	if !w.c.table.leaveRing() {
-		return
+		return false
 	}
 	if time.Since(w.enteredAt) > 2*maxOffRing {
 		w.timesOffRing = 0
@@ -236,7 +268,7 @@ func (w *reachWatcher) leaveRing(result reachResult) {
 	w.timesOffRing++
 	w.offUntil = time.Now().Add(min(maxReachRetry<<min(w.timesOffRing-1, 10), maxOffRing))
 	w.announceReach()
-	w.logUnreached(result, true)
+	return true
 }
 
 // announceReach gossips that this member has entered or left the ring. If UDP may be blocked, it

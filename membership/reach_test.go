@@ -356,3 +356,21 @@ func TestManyMembersThatStartAtOnceConnectToAFewEach(t *testing.T) {
 		}
 	})
 }
+
+// Some samples of four members have enough that reach it.
+func TestAMemberThatMostCannotReachDoesNotFlap(t *testing.T) {
+	t.Parallel()
+	simulateReach(t, func(r *reaching) {
+		for i := range 9 {
+			r.start(i, 0)
+		}
+		r.ringIs(time.Second, r.numbers()...)
+		r.refuses(func(from int, to netip.Addr) bool { return from >= 3 && to == ipOf(8) })
+		r.ringIs(2*time.Minute, 0, 1, 2, 3, 4, 5, 6, 7)
+		boot := r.members[8].Self().Boot
+		time.Sleep(30 * time.Second)
+		if r.members[8].Self().Boot != boot {
+			r.t.Error("it has entered the ring again")
+		}
+	})
+}

@@ -9,11 +9,12 @@
 package pb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -36,7 +37,9 @@ type News struct {
 	ReachReports  []*ReachReport  `protobuf:"bytes,6,rep,name=reach_reports,json=reachReports,proto3" json:"reach_reports,omitempty"`
 	// The ID of the sender's cluster; only in the full state. The receiver keeps the smaller one of
 	// this and its own. It is 0 in earlier releases.
-	Cluster       uint64 `protobuf:"fixed64,7,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	Cluster uint64 `protobuf:"fixed64,7,opt,name=cluster,proto3" json:"cluster,omitempty"`
+	// These are for one member, which passes their content on to another one.
+	Forwards      []*Forward `protobuf:"bytes,8,rep,name=forwards,proto3" json:"forwards,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -118,6 +121,13 @@ func (x *News) GetCluster() uint64 {
 		return x.Cluster
 	}
 	return 0
+}
+
+func (x *News) GetForwards() []*Forward {
+	if x != nil {
+		return x.Forwards
+	}
+	return nil
 }
 
 // Epoch is a number that only grows.
@@ -246,7 +256,9 @@ type Greeting struct {
 	Name []byte `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
 	Boot uint64 `protobuf:"fixed64,2,opt,name=boot,proto3" json:"boot,omitempty"`
 	// The number of this greeting, which its answer repeats.
-	Number        uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	Number uint64 `protobuf:"varint,3,opt,name=number,proto3" json:"number,omitempty"`
+	// The member that has forwarded it, and forwards the answer; empty if it came directly.
+	Via           []byte `protobuf:"bytes,4,opt,name=via,proto3" json:"via,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -300,6 +312,13 @@ func (x *Greeting) GetNumber() uint64 {
 		return x.Number
 	}
 	return 0
+}
+
+func (x *Greeting) GetVia() []byte {
+	if x != nil {
+		return x.Via
+	}
+	return nil
 }
 
 // Answer tells the sender of a Greeting that it is known.
@@ -383,6 +402,69 @@ func (x *Answer) GetNumber() uint64 {
 	return 0
 }
 
+// Forward asks a member to pass a message on to one that the sender may not reach.
+type Forward struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The member that the message is for.
+	To []byte `protobuf:"bytes,1,opt,name=to,proto3" json:"to,omitempty"`
+	// One of these.
+	Greeting      *Greeting `protobuf:"bytes,2,opt,name=greeting,proto3" json:"greeting,omitempty"`
+	Answer        *Answer   `protobuf:"bytes,3,opt,name=answer,proto3" json:"answer,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Forward) Reset() {
+	*x = Forward{}
+	mi := &file_news_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Forward) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Forward) ProtoMessage() {}
+
+func (x *Forward) ProtoReflect() protoreflect.Message {
+	mi := &file_news_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Forward.ProtoReflect.Descriptor instead.
+func (*Forward) Descriptor() ([]byte, []int) {
+	return file_news_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Forward) GetTo() []byte {
+	if x != nil {
+		return x.To
+	}
+	return nil
+}
+
+func (x *Forward) GetGreeting() *Greeting {
+	if x != nil {
+		return x.Greeting
+	}
+	return nil
+}
+
+func (x *Forward) GetAnswer() *Answer {
+	if x != nil {
+		return x.Answer
+	}
+	return nil
+}
+
 // ReachRequest asks a member to connect to the sender at the addresses in its metadata.
 type ReachRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -399,7 +481,7 @@ type ReachRequest struct {
 
 func (x *ReachRequest) Reset() {
 	*x = ReachRequest{}
-	mi := &file_news_proto_msgTypes[5]
+	mi := &file_news_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -411,7 +493,7 @@ func (x *ReachRequest) String() string {
 func (*ReachRequest) ProtoMessage() {}
 
 func (x *ReachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_news_proto_msgTypes[5]
+	mi := &file_news_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -424,7 +506,7 @@ func (x *ReachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReachRequest.ProtoReflect.Descriptor instead.
 func (*ReachRequest) Descriptor() ([]byte, []int) {
-	return file_news_proto_rawDescGZIP(), []int{5}
+	return file_news_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReachRequest) GetName() []byte {
@@ -473,7 +555,7 @@ type ReachReport struct {
 
 func (x *ReachReport) Reset() {
 	*x = ReachReport{}
-	mi := &file_news_proto_msgTypes[6]
+	mi := &file_news_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -485,7 +567,7 @@ func (x *ReachReport) String() string {
 func (*ReachReport) ProtoMessage() {}
 
 func (x *ReachReport) ProtoReflect() protoreflect.Message {
-	mi := &file_news_proto_msgTypes[6]
+	mi := &file_news_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -498,7 +580,7 @@ func (x *ReachReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReachReport.ProtoReflect.Descriptor instead.
 func (*ReachReport) Descriptor() ([]byte, []int) {
-	return file_news_proto_rawDescGZIP(), []int{6}
+	return file_news_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *ReachReport) GetName() []byte {
@@ -534,7 +616,7 @@ var File_news_proto protoreflect.FileDescriptor
 const file_news_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"news.proto\x12\x13p2pcache.membership\"\x99\x03\n" +
+	"news.proto\x12\x13p2pcache.membership\"\xd3\x03\n" +
 	"\x04News\x122\n" +
 	"\x06epochs\x18\x01 \x03(\v2\x1a.p2pcache.membership.EpochR\x06epochs\x12>\n" +
 	"\n" +
@@ -544,24 +626,30 @@ const file_news_proto_rawDesc = "" +
 	"\aanswers\x18\x04 \x03(\v2\x1b.p2pcache.membership.AnswerR\aanswers\x12H\n" +
 	"\x0ereach_requests\x18\x05 \x03(\v2!.p2pcache.membership.ReachRequestR\rreachRequests\x12E\n" +
 	"\rreach_reports\x18\x06 \x03(\v2 .p2pcache.membership.ReachReportR\freachReports\x12\x18\n" +
-	"\acluster\x18\a \x01(\x06R\acluster\"3\n" +
+	"\acluster\x18\a \x01(\x06R\acluster\x128\n" +
+	"\bforwards\x18\b \x03(\v2\x1c.p2pcache.membership.ForwardR\bforwards\"3\n" +
 	"\x05Epoch\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x16\n" +
 	"\x06number\x18\x02 \x01(\x04R\x06number\"G\n" +
 	"\tDeparture\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\x06R\x04boot\x12\x12\n" +
-	"\x04left\x18\x03 \x01(\bR\x04left\"J\n" +
+	"\x04left\x18\x03 \x01(\bR\x04left\"\\\n" +
 	"\bGreeting\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\x06R\x04boot\x12\x16\n" +
-	"\x06number\x18\x03 \x01(\x04R\x06number\"u\n" +
+	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x10\n" +
+	"\x03via\x18\x04 \x01(\fR\x03via\"u\n" +
 	"\x06Answer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\x06R\x04boot\x12\x14\n" +
 	"\x05knows\x18\x03 \x01(\x06R\x05knows\x12\x15\n" +
 	"\x06for_ms\x18\x04 \x01(\x04R\x05forMs\x12\x16\n" +
-	"\x06number\x18\x05 \x01(\x04R\x06number\"n\n" +
+	"\x06number\x18\x05 \x01(\x04R\x06number\"\x89\x01\n" +
+	"\aForward\x12\x0e\n" +
+	"\x02to\x18\x01 \x01(\fR\x02to\x129\n" +
+	"\bgreeting\x18\x02 \x01(\v2\x1d.p2pcache.membership.GreetingR\bgreeting\x123\n" +
+	"\x06answer\x18\x03 \x01(\v2\x1b.p2pcache.membership.AnswerR\x06answer\"n\n" +
 	"\fReachRequest\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\x06R\x04boot\x12\x16\n" +
@@ -587,28 +675,32 @@ func file_news_proto_rawDescGZIP() []byte {
 	return file_news_proto_rawDescData
 }
 
-var file_news_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_news_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_news_proto_goTypes = []any{
 	(*News)(nil),         // 0: p2pcache.membership.News
 	(*Epoch)(nil),        // 1: p2pcache.membership.Epoch
 	(*Departure)(nil),    // 2: p2pcache.membership.Departure
 	(*Greeting)(nil),     // 3: p2pcache.membership.Greeting
 	(*Answer)(nil),       // 4: p2pcache.membership.Answer
-	(*ReachRequest)(nil), // 5: p2pcache.membership.ReachRequest
-	(*ReachReport)(nil),  // 6: p2pcache.membership.ReachReport
+	(*Forward)(nil),      // 5: p2pcache.membership.Forward
+	(*ReachRequest)(nil), // 6: p2pcache.membership.ReachRequest
+	(*ReachReport)(nil),  // 7: p2pcache.membership.ReachReport
 }
 var file_news_proto_depIdxs = []int32{
 	1, // 0: p2pcache.membership.News.epochs:type_name -> p2pcache.membership.Epoch
 	2, // 1: p2pcache.membership.News.departures:type_name -> p2pcache.membership.Departure
 	3, // 2: p2pcache.membership.News.greetings:type_name -> p2pcache.membership.Greeting
 	4, // 3: p2pcache.membership.News.answers:type_name -> p2pcache.membership.Answer
-	5, // 4: p2pcache.membership.News.reach_requests:type_name -> p2pcache.membership.ReachRequest
-	6, // 5: p2pcache.membership.News.reach_reports:type_name -> p2pcache.membership.ReachReport
-	6, // [6:6] is the sub-list for method output_type
-	6, // [6:6] is the sub-list for method input_type
-	6, // [6:6] is the sub-list for extension type_name
-	6, // [6:6] is the sub-list for extension extendee
-	0, // [0:6] is the sub-list for field type_name
+	6, // 4: p2pcache.membership.News.reach_requests:type_name -> p2pcache.membership.ReachRequest
+	7, // 5: p2pcache.membership.News.reach_reports:type_name -> p2pcache.membership.ReachReport
+	5, // 6: p2pcache.membership.News.forwards:type_name -> p2pcache.membership.Forward
+	3, // 7: p2pcache.membership.Forward.greeting:type_name -> p2pcache.membership.Greeting
+	4, // 8: p2pcache.membership.Forward.answer:type_name -> p2pcache.membership.Answer
+	9, // [9:9] is the sub-list for method output_type
+	9, // [9:9] is the sub-list for method input_type
+	9, // [9:9] is the sub-list for extension type_name
+	9, // [9:9] is the sub-list for extension extendee
+	0, // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_news_proto_init() }
@@ -622,7 +714,7 @@ func file_news_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_news_proto_rawDesc), len(file_news_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
