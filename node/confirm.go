@@ -25,7 +25,11 @@ import (
 func (n *Node) connect(ctx context.Context, m membership.Member) error {
 	client, done := n.peers.ClientOf(m)
 	defer done()
-	return message.Identify(ctx, client, m.Name, &n.clock)
+	err := message.Identify(ctx, client, m.Name, &n.clock)
+	if err != nil {
+		n.peers.SuspectLink(m.Name)
+	}
+	return err
 }
 
 // identify answers another member that asks which member is at this address.

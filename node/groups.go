@@ -22,6 +22,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
+	"github.com/p2pcache/p2pcache/node/internal/relay"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
@@ -158,7 +159,7 @@ func checkGroupName(name string) error {
 	if name == "" || len(name) > maxGroupName || !utf8.ValidString(name) {
 		return fmt.Errorf("node: group %q: want a name of 1 to %d bytes of UTF-8", name, maxGroupName)
 	}
-	if message.IsService(name) {
+	if message.IsService(name) || relay.IsReserved(name) {
 		return fmt.Errorf("node: group %q: the name is reserved for requests between members", name)
 	}
 	return nil

@@ -10,6 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
+	"github.com/p2pcache/p2pcache/node/internal/relay"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
@@ -29,6 +30,9 @@ type handler Node
 func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Response {
 	if !r.Peer {
 		return h.serveClient(ctx, &r)
+	}
+	if h.isForRelay(r.Group) {
+		return h.peers.Router().Serve(ctx, &r)
 	}
 	if failure, ok := h.admit(&r); !ok {
 		return failure.Response()
@@ -234,6 +238,21 @@ func isTooLong(v *visibility.Verdict, maxReply int) bool {
 
 // MaxValueBytes implements transport.Handler.
 func (h *handler) MaxValueBytes(group string) (int, bool) {
+	if most, ok := serviceBytes(group); ok {
+		return most, true
+	}
+	if g, ok := h.groups.find(group); ok {
+		return g.cfg.MaxValueBytes, true
+	}
+	if inner, ok := relay.GroupIn(group); ok {
+		return h.maxRelayedBytes(inner), true
+	}
+	h.refused.Store(h.clock.Now())
+	return DefaultMaxValueBytes, h.holdsClients() // the group may exist by the time that clients are served
+}
+
+// serviceBytes is MaxValueBytes for the services whose requests have a payload.
+func serviceBytes(group string) (int, bool) {
 	switch group {
 	case message.ConfirmationGroup:
 		return tenure.MaxQuestionBytes, true
@@ -242,11 +261,7 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 	case message.LeaseGroup:
 		return nearcache.MaxMessageBytes, true
 	}
-	if g, ok := h.groups.find(group); ok {
-		return g.cfg.MaxValueBytes, true
-	}
-	h.refused.Store(h.clock.Now())
-	return DefaultMaxValueBytes, h.holdsClients() // the group may exist by the time that clients are served
+	return 0, false
 }
 
 // MaxKeyBytes implements transport.KeyLimiter.

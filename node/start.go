@@ -170,6 +170,7 @@ func (n *Node) initPeers() {
 		OnChange:   n.onViewChange,
 		OnUp:       n.handoff.PeerAnswers,
 		Groupcache: n.cfg.GroupcacheCompat,
+		NoRelays:   machine.Of(&n.cfg).LacksRelays,
 	})
 }
 
@@ -220,6 +221,8 @@ func (n *Node) gossip() error {
 	config := n.cfg.membership(n.name, n.httpAddr, keys)
 	config.Term = timingOf(n.cfg.GossipProfile).Term
 	config.Connect = n.connect
+	config.OnNotReached = n.peers.SuspectLink
+	config.CutOffFrom = n.blockedMember
 	config.OnSnapshot = n.peers.Apply
 	config.OnEpoch = n.catchUp
 	cluster, err := membership.Start(config)

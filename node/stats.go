@@ -49,6 +49,9 @@ type Stats struct {
 	// sorted by name. The length of the list is bounded.
 	SlowWrites []SlowWrites
 
+	// CutLinks lists the members that this node reaches only through another one, sorted by name.
+	CutLinks []CutLink
+
 	// Groups are sorted by name.
 	Groups []GroupStats
 }

@@ -166,6 +166,7 @@ func (n *Node) Stats() Stats {
 	for _, g := range n.groups.allWithLocal() {
 		s.Groups = append(s.Groups, g.Stats())
 	}
+	s.CutLinks = n.cutLinks()
 	s.Incomplete = n.incomplete(v, &s)
 	return s
 }

@@ -33,6 +33,9 @@ type Machine struct {
 
 	// SeemsOld has the node gossip that it is of an earlier release, so that all broadcast.
 	SeemsOld bool
+
+	// LacksRelays has the node neither use nor be a relay, like release 5.
+	LacksRelays bool
 }
 
 // Setting is embedded in node.Config. It has no exported name, so it adds nothing to that API.

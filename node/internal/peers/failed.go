@@ -119,13 +119,13 @@ func (s *Set) failedLocked(old, v *View) []*Failed {
 // close it, may be days away.
 func (s *Set) newFailedLocked(m Member, as Process, until time.Time) *Failed {
 	p := s.newPeerLocked(m, as)
-	expiry := time.AfterFunc(time.Until(until), func() { s.cfg.Tasks.Go(p.client.Close) })
+	expiry := time.AfterFunc(time.Until(until), func() { s.cfg.Tasks.Go(p.link.Close) })
 	return &Failed{Peer: p, until: until, expiry: expiry}
 }
 
 func (p *Failed) close() {
 	p.expiry.Stop()
-	p.client.Close()
+	p.link.Close()
 }
 
 // processKey tells a process from its predecessors with the same name. They may count as failed

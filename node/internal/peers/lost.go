@@ -100,7 +100,7 @@ func (s *Set) explainLocked(p *Failed) {
 			defer cancel()
 			r := PeekRequest("", p.Name, 0)
 			r.Rare = true
-			_, err := p.client.Do(ctx, *r)
+			_, err := p.link.Direct().Do(ctx, *r)
 			s.noteReason(p, err)
 		})
 	})

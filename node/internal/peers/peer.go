@@ -13,6 +13,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/relay"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -41,7 +42,7 @@ type state struct {
 	Process
 	joinedAt time.Time // when the peer came into the view
 
-	client  *transport.Client
+	link    *relay.Link
 	breaker breaker
 	latency latency
 
@@ -144,13 +145,13 @@ func (p *state) DoInto(ctx context.Context, r *transport.Request, resp *transpor
 		at = time.Now()
 	}
 	replies := p.breaker.replies.Load()
-	return p.note(r, resp, withoutCause(ctx, p.client.Exchange(ctx, r, resp)), at, replies)
+	return p.note(r, resp, withoutCause(ctx, p.link.Exchange(ctx, r, resp)), at, replies)
 }
 
 // DoAll is Do for requests that are sent together: see transport.Client.ExchangeAll.
 func (p *state) DoAll(ctx context.Context, calls []transport.Call) {
 	at, replies := time.Now(), p.breaker.replies.Load()
-	p.client.ExchangeAll(ctx, calls)
+	p.link.ExchangeAll(ctx, calls)
 	for i := range calls {
 		if c := &calls[i]; c.Sent {
 			c.Err = p.note(&c.Request, &c.Response, withoutCause(ctx, c.Err), at, replies)
@@ -202,12 +203,15 @@ func (p *state) note(r *transport.Request, resp *transport.Response, err error, 
 // Send sends a request whose outcome does not count for the peer. Unlike Do, it also reaches a peer
 // that is no longer a member.
 func (p *Peer) Send(ctx context.Context, r transport.Request) (transport.Response, error) {
-	client := p.client
-	if !p.set.View().has(p) {
-		client = p.set.connect(p.Member, p.Process)
+	var resp transport.Response
+	var err error
+	if p.set.View().has(p) {
+		err = p.link.Exchange(ctx, &r, &resp)
+	} else {
+		client := p.set.connect(p.Member, p.Process)
 		defer client.Close()
+		err = client.Exchange(ctx, &r, &resp)
 	}
-	resp, err := client.Do(ctx, r)
 	err = withoutCause(ctx, err)
 	p.noteRefusal(err)
 	p.Observe(&resp)
@@ -216,7 +220,10 @@ func (p *Peer) Send(ctx context.Context, r transport.Request) (transport.Respons
 
 // Post is Send without a goroutine: see transport.Client.Post. It counts the request for a group.
 func (p *Peer) Post(group string, r *transport.Request, done func(answered bool)) bool {
-	return p.client.Post(r, func(resp transport.Response, err error) {
+	return p.link.Post(r, func(resp transport.Response, err error) {
+		if err != nil {
+			p.link.Suspect()
+		}
 		p.noteRefusal(err)
 		p.Count(group, &resp, err)
 		done(err == nil && resp.Code == transport.OK)

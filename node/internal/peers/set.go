@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/relay"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -40,6 +41,9 @@ type Config struct {
 	// Groupcache says that members of a static list may run golang/groupcache.
 	Groupcache bool
 
+	// NoRelays keeps the Set from looking for relays. Only tests set it.
+	NoRelays bool
+
 	// OnUp is called after a peer has answered that did not answer before.
 	OnUp func()
 }
@@ -49,6 +53,7 @@ type Set struct {
 	cfg     Config
 	view    atomic.Pointer[View]
 	cluster atomic.Pointer[membership.Cluster]
+	router  relay.Router
 
 	groups sync.Map // name to *Group
 
@@ -77,6 +82,7 @@ type Set struct {
 func (s *Set) Init(cfg Config) {
 	s.cfg, s.changed = cfg, make(chan struct{})
 	s.failures, s.unreached = make(map[string]failure), make(map[processKey]time.Time)
+	s.initRouter()
 	ring := hashring.New(hashring.Member{Name: cfg.Self.Name, Weight: cfg.Self.Weight, Zone: cfg.Self.Zone})
 	s.view.Store(&View{Me: cfg.Self, Members: []Member{cfg.Self}, Ring: ring, owners: []*Peer{Self}})
 }
@@ -151,7 +157,7 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 	s.cfg.OnChange(v)
 	for _, p := range old.Others {
 		if !v.has(p) { // requests that wait for a stopped process fail, and go to the next owner
-			s.deferred = append(s.deferred, p.client.Close)
+			s.deferred = append(s.deferred, p.link.Close)
 		}
 	}
 	close(s.changed)
@@ -179,16 +185,17 @@ func (s *Set) peerLocked(m membership.Member) *Peer {
 
 // newPeerLocked connects to a process of a member.
 func (s *Set) newPeerLocked(m Member, as Process) *Peer {
-	p := &Peer{m, &state{set: s, name: m.Name, Process: as, joinedAt: time.Now(), client: s.connectLocked(m, as)}}
+	p := &Peer{m, &state{set: s, name: m.Name, Process: as, joinedAt: time.Now()}}
+	p.link = s.router.NewLink(relay.Target{Name: m.Name, Process: as.Gossiped}, s.connectLocked(m, as), p.onRoute)
 	p.NoteSpeaks(Current)
 	return p
 }
 
-// ClientOf returns the client for a member: the peer's, if the member is one, or a new one. Call
-// done after use.
+// ClientOf returns a client that connects to a member without a relay: the peer's, if the member is
+// one, or a new one. Call done after use.
 func (s *Set) ClientOf(m membership.Member) (client *transport.Client, done func()) {
 	if p := s.find(m); p != nil {
-		return p.client, func() {}
+		return p.link.Direct(), func() {}
 	}
 	client = s.connect(memberOf(m), processOf(m))
 	return client, client.Close
@@ -222,7 +229,7 @@ func (s *Set) Close() {
 	defer s.unlock()
 	s.closed = true
 	for _, p := range s.View().Others {
-		s.deferred = append(s.deferred, p.client.Close)
+		s.deferred = append(s.deferred, p.link.Close)
 	}
 	for _, p := range s.View().failed {
 		s.deferred = append(s.deferred, p.close)
@@ -241,10 +248,10 @@ func (s *Set) ChangeKeys(change func() error, give func(*transport.Client)) (ok 
 		return true, err
 	}
 	for _, p := range s.View().Others {
-		give(p.client)
+		give(p.link.Direct())
 	}
 	for _, p := range s.View().failed {
-		give(p.client)
+		give(p.link.Direct())
 	}
 	return true, nil
 }

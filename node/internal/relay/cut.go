@@ -1,0 +1,163 @@
+package relay
+
+import (
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/task"
+)
+
+const (
+	// checkEvery is the pause between two checks of a link that has needed a relay.
+	checkEvery = 2 * time.Second
+
+	// A link returns to the direct route once that has worked for minHold. Each further cut doubles
+	// that time, up to maxHold, so that a cut that comes and goes fails few requests. Cuts are
+	// forgotten after forgetAfter without one.
+	minHold     = 5 * time.Second
+	maxHold     = 2 * time.Minute
+	forgetAfter = 10 * time.Minute
+
+	// lastingChecks is after how many checks a cut counts as lasting. That takes longer than it
+	// takes a member that most others cannot reach to leave the ring.
+	lastingChecks = 5
+)
+
+// cut is what a link knows about the failures of its direct route.
+//
+// A search may choose a relay by chance, if the target resumes after a pause at that moment. So a
+// cut is reported only after a check has confirmed it: the target has answered through the relay,
+// but not directly at the same time. A dead, paused or overloaded target confirms nothing.
+type cut struct {
+	since      time.Time // when a relay was first needed; zero if the link is not being checked
+	confirmed  int       // checks that have confirmed the cut
+	isOld      bool      // the target runs a release without relays
+	worksSince time.Time // since when all direct probes have succeeded; zero if the last has failed
+
+	recent  int // cuts that are not forgotten, including this one
+	endedAt time.Time
+}
+
+// hold returns for how long the direct route must work before it is used again.
+func (c *cut) hold() time.Duration {
+	if c.confirmed == 0 && c.recent == 1 {
+		return 0
+	}
+	return min(minHold<<min(c.recent-1, 8), maxHold)
+}
+
+// Cut describes a link whose direct route has failed while its target is alive.
+type Cut struct {
+	Member string // the target
+	Via    string // the relay
+	Since  time.Time
+
+	// Blocks says that the cut is lasting, and that the target runs a release without relays. Its
+	// requests then fail until this member leaves the ring.
+	Blocks bool
+}
+
+// Cuts returns the confirmed cuts, in the order of Links.
+func (r *Router) Cuts() (cuts []Cut) {
+	for _, l := range r.Links() {
+		via := l.via.Load()
+		if via == nil {
+			continue
+		}
+		l.mu.Lock()
+		c := l.cut
+		l.mu.Unlock()
+		if c.confirmed > 0 {
+			blocks := c.isOld && c.confirmed >= lastingChecks
+			cuts = append(cuts, Cut{Member: l.target.Name, Via: via.target.Name, Since: c.since, Blocks: blocks})
+		}
+	}
+	return cuts
+}
+
+// setRoute sends further requests through a relay, or directly if via is nil.
+func (l *Link) setRoute(via *Link) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.via.Store(via)
+	c := &l.cut
+	c.worksSince = time.Time{}
+	if via == nil || !c.since.IsZero() {
+		return
+	}
+	if time.Since(c.endedAt) > forgetAfter {
+		c.recent = 0
+	}
+	c.recent++
+	c.since = time.Now()
+	l.router.Tasks.Go(l.watchCut)
+}
+
+// watchCut checks both routes until the link has returned to the direct one, or is closed.
+func (l *Link) watchCut() {
+	for task.Sleep(l.ctx, checkEvery) {
+		via := l.via.Load()
+		var isOld bool
+		var directErr, relayErr error
+		task.Each(2, func(i int) {
+			if i == 0 {
+				_, directErr = l.probe(l.ctx, nil)
+			} else if via != nil {
+				isOld, relayErr = l.probe(l.ctx, via)
+			}
+		})
+		switch {
+		case directErr == nil && l.endCutAfterHold():
+			return
+		case directErr != nil && via != nil && relayErr == nil:
+			l.confirmCut(via, isOld, directErr)
+		case directErr != nil:
+			l.restartHold()
+			l.Suspect()
+		case relayErr != nil:
+			l.Suspect()
+		}
+	}
+}
+
+func (l *Link) restartHold() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.cut.worksSince = time.Time{}
+}
+
+// confirmCut notes that the target has answered only through a relay. cause is the error of the
+// direct route.
+func (l *Link) confirmCut(via *Link, isOld bool, cause error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := &l.cut
+	c.confirmed++
+	c.isOld = isOld
+	c.worksSince = time.Time{}
+	if c.confirmed == 1 {
+		l.router.Logger.Warn().Str("member", l.target.Name).Str("via", via.target.Name).Err(cause).
+			Msgf("the link from %s to %s is cut; relaying requests through %s; check firewalls, routes and secrets",
+				l.router.Self, l.target.Name, via.target.Name)
+	}
+}
+
+// endCutAfterHold notes that the target has answered directly. If it has done so for long enough,
+// the link returns to the direct route, and endCutAfterHold returns true.
+func (l *Link) endCutAfterHold() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	c := &l.cut
+	if c.worksSince.IsZero() {
+		c.worksSince = time.Now()
+	}
+	if time.Since(c.worksSince) < c.hold() {
+		return false
+	}
+	if c.confirmed > 0 {
+		l.router.Logger.Info().Str("member", l.target.Name).
+			Msgf("the link from %s to %s works again; sending requests directly", l.router.Self, l.target.Name)
+	}
+	*c = cut{recent: c.recent, endedAt: time.Now()}
+	l.via.Store(nil)
+	return true
+}
