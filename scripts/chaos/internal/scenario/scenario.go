@@ -83,7 +83,7 @@ const (
 func All() []Scenario {
 	return slices.Concat(
 		crashes(), pauses(), overloads(), sickMembers(), deploys(), outages(), networkFaults(),
-		keyFaults(), concurrentWrites(), clientFaults(), randomFaults(),
+		cutLinks(), keyFaults(), concurrentWrites(), clientFaults(), randomFaults(),
 	)
 }
 
