@@ -30,6 +30,7 @@ type Stats struct {
 	Broadcasting
 
 	SlowWrites []SlowWrites `json:"slow_writes,omitempty"` // sorted by name
+	CutLinks   []CutLink    `json:"cut_links,omitempty"`   // sorted by name
 
 	Groups []GroupStats `json:"groups"` // sorted by name
 }
@@ -172,6 +173,7 @@ func (p *Pages) stats(n Node) Stats {
 	now := n.Stats()
 	s.Broadcasts, s.BroadcastsFor = now.Broadcasts, now.BroadcastsFor
 	s.SlowWrites = slowWrites(now.SlowWrites)
+	s.CutLinks = cutLinks(now.CutLinks)
 	if h := now.HandOver; h.Running {
 		s.HandOver = &HandOver{Leaving: h.Leaving, Entries: h.Entries, Seen: h.Seen, Given: h.Given, Bytes: h.Bytes}
 	}

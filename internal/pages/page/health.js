@@ -52,6 +52,12 @@ function differenceOf(g) {
   return {state: 'warn', name: 'Group ' + g.name, text: texts.filter(Boolean).join(', and ')};
 }
 
+// cutLinksOf lists the links whose requests go through a relay.
+function cutLinksOf(cluster) {
+  return (cluster?.members || []).flatMap(m => (m.stats?.cut_links || []).map(link => (
+    {state: 'warn', name: m.name, text: `cannot reach ${link.member}, and relays its requests through ${link.via}`})));
+}
+
 // smallZonesOf lists the zones that any member finds too small for the replicas of a group.
 function smallZonesOf(cluster) {
   const zones = new Map();
@@ -95,6 +101,7 @@ const inWords = new Intl.ListFormat('en');
 function showHealth(doc, cluster, silent, differing, now) {
   const failures = failuresOf(lately());
   const problems = [...problemsOf(doc, silent, now), ...failures, ...slowWritesProblem(cluster), ...smallZonesOf(cluster), ...differing.map(differenceOf)];
+  problems.unshift(...cutLinksOf(cluster)); // before the timeouts that they cause
   const snapshots = recentSnapshots(cluster), news = snapshots.map(describeSnapshots);
   problems.unshift(...news.filter(p => p.state !== 'good')); // first, or many lost members hide them
   const all = doc.members.length + (doc.lost || []).length;
