@@ -18,6 +18,8 @@ func (n *Node) incomplete(v *peers.View, s *Stats) string {
 		return "is leaving"
 	case v.OffRing:
 		return "is not on the ring, because others have not reached it"
+	case s.NoQuorum:
+		return fmt.Sprintf("has no quorum of %d members", n.cfg.MinMembers)
 	case !s.Settled || n.standing.IsJoining():
 		return "is joining"
 	case !n.tenure.Trusts(0):

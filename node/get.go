@@ -149,6 +149,10 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
 	g.node.tenure.CheckPause(now)
 	g.node.awaitJoined(ctx)
+	if g.cfg.Load == nil && g.node.standing.LacksQuorum() {
+		*a = keystate.Answer{From: keystate.FromLocal}
+		return g.writeError(g.node.tenure.Quorum.Err())
+	}
 	if v := g.members.View(); v.Owns(hash) {
 		if missing, ok := g.loader.Missing(hash, key); ok {
 			*a = missing
@@ -172,6 +176,8 @@ func (g *Group) unsure(ctx context.Context) error {
 		return ErrClosed
 	case ctx.Err() != nil: // not all who may hold the key have answered
 		return g.loadError(ctx.Err())
+	case g.node.tenure.Quorum.IsRequired() && g.node.tenure.Quorum.ServesFor() <= 0:
+		return g.writeError(g.node.tenure.Quorum.Err())
 	}
 	return nil
 }

@@ -147,6 +147,10 @@ func (l *multiGet) run(ctx context.Context) {
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
 	g.node.tenure.CheckPause(l.now)
 	g.node.awaitJoined(ctx)
+	if g.cfg.Load == nil && g.node.standing.LacksQuorum() {
+		l.failMissing(g.writeError(g.node.tenure.Quorum.Err()))
+		return
+	}
 	again := g.node.standing.MayMissWrites()
 	l.view = g.members.View()
 	l.mode |= keystate.InBatch | keystate.ModeOf(ctx)
@@ -296,13 +300,16 @@ func (l *multiGet) answerHits(ctx context.Context) {
 // isOver reports whether ctx has ended, or the group is closed. Then the missing keys fail.
 func (l *multiGet) isOver(ctx context.Context) bool {
 	err := cmp.Or(ctx.Err(), l.group.closed())
-	if err == nil {
-		return false
+	if err != nil {
+		l.failMissing(err)
 	}
+	return err != nil
+}
+
+func (l *multiGet) failMissing(err error) {
 	for _, i := range l.missing {
 		l.results[i] = keystate.Outcome{Answer: keystate.Answer{From: keystate.FromLocal}, Err: err}
 	}
-	return true
 }
 
 // isFull reports whether the reply is full. Then the missing keys are omitted.

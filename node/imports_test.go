@@ -80,13 +80,14 @@ var innerImports = map[string]string{
 	"relay":        "task transport",
 	"snapshot":     "expiry handoff hlc keystate lru message meter pb peers task tenure visibility",
 	"standing":     "membership peers",
-	"tenure":       "hashring hlc journal lru machine membership missed ownership pb peers recheck roster slow standing strays task",
+	"tenure":       "hashring hlc journal lru machine membership message missed ownership pb peers quorum recheck roster slow standing strays task",
 	"visibility":   "changes cpu expiry hashring hlc keystate lru meter nearcache peers recheck standing task tenure",
 
 	// The state machines of package tenure know nothing of each other.
 	"journal":   "pb",
 	"missed":    "journal pb roster",
 	"ownership": "hashring pb roster",
+	"quorum":    "pb roster",
 	"roster":    "hashring",
 	"strays":    "hashring pb peers roster",
 }

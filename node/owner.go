@@ -79,6 +79,9 @@ func (o *owners) TryBegin(hash uint64) (r tenure.Running, ok bool) {
 	return r, ok
 }
 
+// CheckQuorum implements order.Cluster.
+func (o *owners) CheckQuorum() error { return o.node.checkQuorum() }
+
 // IsStatic implements order.Cluster.
 func (o *owners) IsStatic() bool { return o.node.peers.View().Static }
 

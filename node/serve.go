@@ -158,6 +158,9 @@ func (h *handler) serveService(ctx context.Context, kind message.Kind, r *transp
 	case message.KindSnapshot:
 		answer, err := n.snapshots.Answer(message.Payload(r))
 		return message.Answer{Data: answer, Version: n.clock.NowWrite(), Err: err}.Encode()
+	case message.KindPoll:
+		reply, err := n.tenure.Quorum.Answer(message.Payload(r))
+		return message.Answer{Data: reply, Err: err}.Encode()
 	case message.KindLease:
 		return message.LeaseReply(n.near.Serve(message.Payload(r)))
 	case message.KindOldRing:
@@ -254,7 +257,7 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 // serviceBytes is MaxValueBytes for the services whose requests have a payload.
 func serviceBytes(group string) (int, bool) {
 	switch group {
-	case message.ConfirmationGroup:
+	case message.ConfirmationGroup, message.QuorumGroup:
 		return tenure.MaxQuestionBytes, true
 	case message.SnapshotGroup:
 		return snapshot.MaxQuestionBytes, true

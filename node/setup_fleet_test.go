@@ -22,6 +22,7 @@ type fleet struct {
 	t      *testing.T
 	net    *simnet.Network
 	groups map[string]node.GroupConfig // of each pod
+	quorum int                         // MinMembers of the pods that start next
 	dialed atomic.Int64                // open connections, without those of gossip
 
 	mu      sync.Mutex // guards following
@@ -86,6 +87,7 @@ func (f *fleet) start() *pod {
 	}
 	crashed := new(atomic.Bool)
 	cfg := node.Config{Name: podName(number), Listener: mortalListener{listener, crashed}, Gossip: ip.String() + ":7946", Insecure: true}
+	cfg.MinMembers = f.quorum
 	cfg.Machine().Gossip = host
 	cfg.Machine().Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
 		conn, err := host.Dial(ctx, netip.MustParseAddrPort(addr))

@@ -49,6 +49,14 @@ func (n *Node) awaitRing(ctx context.Context, limit time.Time) {
 	}
 }
 
+// checkQuorum returns a *message.UnreachableError if calls must fail for lack of a quorum.
+func (n *Node) checkQuorum() error {
+	if n.standing.LacksQuorum() {
+		return n.tenure.Quorum.Err()
+	}
+	return nil
+}
+
 // Members connect to each other to find out whether they can reach the addresses that they
 // advertise: see package membership. A member that others cannot reach is off the ring, and must
 // not harm the others. It still reads and writes through the members on the ring. But it stores

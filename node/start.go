@@ -152,6 +152,7 @@ func (n *Node) initTenure() {
 	cfg := tenure.Config{
 		Context: n.ctx, Tasks: &n.tasks, Clock: &n.clock, Logger: n.log, Timing: timingOf(n.cfg.GossipProfile),
 		Machine: *machine.Of(&n.cfg), Leases: &n.near, Recheck: &n.recheck, Slow: n.slow,
+		MinMembers: n.cfg.MinMembers, Serial: func() uint64 { return n.peers.View().Serial },
 	}
 	n.tenure.Init(cfg)
 	n.near.Init(nearcache.Config{

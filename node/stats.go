@@ -21,6 +21,9 @@ type Stats struct {
 	// the node might not cache what it loads.
 	Settled bool
 
+	// NoQuorum is true while calls fail with ErrNoQuorum: see Config.MinMembers.
+	NoQuorum bool
+
 	// RingHash is a fingerprint of the ring: members that agree on the ring have the same one. It
 	// has at most 53 bits, so it fits in a float64.
 	RingHash uint64

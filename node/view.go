@@ -9,6 +9,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -54,6 +55,7 @@ func (n *Node) tenureView(v *peers.View) tenure.View {
 		view.Others = append(view.Others, tenure.Member{
 			ID: tenure.ID(p.ID), Name: p.Name, Addr: p.HTTPAddr, Weight: p.Weight, Term: p.Term, OnRing: v.IsOnRing(p),
 			Ask:      func(ctx context.Context, question []byte) ([]byte, error) { return n.askToConfirm(ctx, p, question) },
+			Poll:     func(ctx context.Context, request []byte) ([]byte, error) { return message.Poll(ctx, p, request) },
 			Refusing: p.Refusing, HasLeft: p.HasLeft, Entered: p.Entered(),
 		})
 	}
@@ -158,6 +160,7 @@ func (n *Node) Stats() Stats {
 		Members: v.Reached(), RingHash: v.Ring.Fingerprint(),
 		Settled:    n.cluster == nil || n.cluster.IsSettled() && !n.tenure.IsJoining(),
 		Broadcasts: v.Broadcasts(), BroadcastsFor: slices.Clone(v.Old),
+		NoQuorum:      n.standing.LacksQuorum(),
 		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
 	}
 	for _, waits := range n.slow.Recent() {

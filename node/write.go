@@ -149,8 +149,11 @@ func (g *Group) writeAll(ctx context.Context, writes []order.One, patience time.
 // writeAfterPending waits for the pending invalidations of a key, which would otherwise remove the
 // result of this write.
 func (g *Group) writeAfterPending(ctx context.Context, key string, c *message.Change, until time.Time) message.Result {
-	if err := g.retries.AwaitEarlier(ctx, key, c.Op, until); err != nil {
+	if err := g.node.checkQuorum(); err != nil {
 		return message.Result{Err: err}
+	}
+	if err := g.retries.AwaitEarlier(ctx, key, c.Op, until); err != nil {
+		return message.Result{Err: cmp.Or(g.node.checkQuorum(), err)}
 	}
 	now := time.Now()
 	return g.order.Write(ctx, key, c, now, until.Sub(now))

@@ -88,6 +88,8 @@ type Group struct {
 
 	Dropped   task.Moment // when Drop was last called
 	otherRing task.Moment // when a hold last came from a member with a different ring
+
+	otherRingOffRing task.Moment // the same, if that member was not in the view
 }
 
 // Propagate sends a write of a key that this member has applied to the others that need it. It

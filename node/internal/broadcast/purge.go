@@ -38,14 +38,20 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 		}
 		return nil, &message.UnreachableError{Err: ctx.Err()}
 	}
+	if err := g.awaitQuorum(ctx); err != nil {
+		return nil, err
+	}
 	// A member that joins later holds no write back. It must not become an owner before the
 	// invalidation is over.
 	r := &Invalidation{done: make(chan struct{})}
-	end := g.Tenure.Begin().End
+	running := g.Tenure.Begin()
 	run := func(ctx context.Context) {
 		defer close(r.done)
 		version, err := g.removeAll(ctx, prefix)
-		end()
+		if err == nil && g.needsLease() {
+			err = running.AwaitQuorum(ctx)
+		}
+		running.End()
 		ended(version)
 		r.err = err
 		r.applied = err == nil || (message.IsUnreachable(err) && g.hasReadableJournal())
@@ -155,6 +161,8 @@ func (g *Group) ServeHold(m message.Hold) message.Ack {
 	var initiator string
 	if i := slices.IndexFunc(v.Others, func(p *peers.Peer) bool { return p.ID == m.From }); i >= 0 {
 		initiator = v.Others[i].Name
+	} else if m.Ring != v.Ring.Fingerprint() {
+		g.otherRingOffRing.Note()
 	}
 	return message.Ack{Version: g.Store.KeyState.Holds.Add(initiator, m.Prefix, m.ID)}
 }

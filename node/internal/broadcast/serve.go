@@ -12,6 +12,14 @@ import (
 
 // Serve applies a write that another member has ordered.
 func (g *Group) Serve(ctx context.Context, w message.Propagation) message.Ack {
+	ack := g.applyAndForward(ctx, w)
+	if ack.Err == nil {
+		ack.Err = g.checkForwarded(ctx, w.Action)
+	}
+	return ack
+}
+
+func (g *Group) applyAndForward(ctx context.Context, w message.Propagation) message.Ack {
 	hash := g.Store.Hash(w.Key)
 	switch {
 	case w.Action != message.StoreKey:
@@ -69,6 +77,9 @@ func (g *Group) ServeHandoff(ctx context.Context, m *message.Handoff) message.Ac
 	}
 	g.Handoff.ExpectStray(g.Cache.Store, hash)
 	g.Cache.AwaitHolders(ctx, hash)
+	if err := g.checkHandoff(ctx, hash); err != nil {
+		return message.Ack{Err: err}
+	}
 	if g.view().IsDraining() { // the next owners may already have peeked here, and found nothing
 		return message.Ack{Err: errLeaving}
 	}

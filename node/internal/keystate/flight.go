@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"runtime/debug"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/querykey"
@@ -21,6 +22,7 @@ type Answer struct {
 	Due     bool          // it was read from the store shortly before the end of its TTL
 	NoStore bool          // the origin forbids caching it
 	Private bool          // only the caller that began its flight may get it
+	Unsafe  bool          // writes may have missed its load: see Run.MarkUnsafe
 	From    Source
 	Flags   uint32 // of a value that was written: see FlagsOf
 	Touched uint32 // see transport.Response
@@ -137,6 +139,7 @@ type shared struct {
 	joined  time.Time     // when the first other caller joined a fetch
 	done    chan struct{} // closed when the flight has ended
 	outcome Outcome       // set before done is closed
+	unsafe  atomic.Bool   // see Run.MarkUnsafe
 
 	// detached is closed if a load is detached before its end. It is nil unless somebody waits for
 	// that. The shard's mu guards the field.
@@ -266,8 +269,13 @@ func (t *Table) endLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
 	attached := s.underway[f.kind].remove(f)
 	if f.kind == load {
 		out.Until = time.Unix(0, 0)
-		if attached {
+		if attached && !f.unsafe.Load() {
 			out.Until = time.Now()
+		}
+		if f.unsafe.Load() {
+			out.Unsafe = true
+			out.Keep = nil
+			out.Reloaded = false
 		}
 	}
 	if !attached {

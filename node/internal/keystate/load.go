@@ -50,14 +50,15 @@ func (c *Caller) do(
 	ctx context.Context, hash uint64, key string, load Load, await func(context.Context, loadWait) (Answer, error),
 ) (Answer, error) {
 	mayMissWrites := c.Loads.mayMissWrites()
+	isFirst := true
 	for ctx.Err() == nil {
 		w := c.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
 		switch a, err := await(ctx, w); {
 		case errors.Is(err, errPrivate) && ctx.Err() == nil:
 			return c.loadUnshared(ctx, Key{hash, key}, load)
 		case errors.Is(err, ErrAlone):
-		case err == nil && mayMissWrites && w.joined:
-			mayMissWrites = false
+		case err == nil && isFirst && w.joined && (mayMissWrites || c.Loads.isUnsafe(&a)):
+			isFirst = false
 		default:
 			return a, err
 		}
@@ -69,6 +70,8 @@ func (c *Caller) do(
 func (ls *Loads) mayMissWrites() bool {
 	return ls.table.cfg.Standing.MayMissWrites() && !ls.table.cfg.SelfValidating
 }
+
+func (ls *Loads) isUnsafe(a *Answer) bool { return a.Unsafe && !ls.table.cfg.SelfValidating }
 
 func (load Load) ofMany(ctx context.Context, _ []Key, finish func(int, Outcome)) {
 	finish(0, load(ctx))

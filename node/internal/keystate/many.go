@@ -33,7 +33,7 @@ func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) 
 	for i, w := range c.start(ctx, keys, most, true, run) {
 		r := &results[i]
 		r.Answer, r.Err = c.awaitLoad(ctx, w)
-		mayHaveMissedWrite := mayMissWrites && w.joined && r.Err == nil // see Do
+		mayHaveMissedWrite := w.joined && r.Err == nil && (mayMissWrites || c.Loads.isUnsafe(&r.Answer)) // see Do
 		if mayHaveMissedWrite || errors.Is(r.Err, errSuperseded) {
 			joined = append(joined, i)
 			second = append(second, keys[i])

@@ -159,6 +159,17 @@ func (r *Run) Value(key any) any {
 // Version returns the version of what the Run loads for its key with an index.
 func (r *Run) Version(i int) uint64 { return r.flights[i].version }
 
+// MarkUnsafe notes that the writes of one of the Run's keys may not detach its load. The outcome is
+// then not stored, and callers that have joined the load wait for the next one. Call it before that
+// load ends.
+func (r *Run) MarkUnsafe(hash uint64) {
+	for _, f := range r.flights {
+		if f.hash == hash {
+			f.unsafe.Store(true)
+		}
+	}
+}
+
 // timeLeft returns the time until the Run ends, if it makes no progress.
 func (r *Run) timeLeft() time.Duration {
 	end, _ := r.Deadline()

@@ -168,10 +168,15 @@ func (l *Loader) Find(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
 	l.awaitSnapshot(ctx, key, waits)
+	if !l.HasOrigin {
+		_ = l.Tenure.Quorum.AwaitServing(ctx) // Unsure reports that there is no quorum
+	}
 	if v := l.Members.View(); v.Holds(hash, l.Replicas) {
 		l.Takeover.AwaitTakeover(ctx, v.Serial, hash)
 	}
-	if !l.Standing.StoresNothing() { // else the load stores nothing either
+	if waits == nil && !l.checkCaching(ctx, hash) {
+		kind = lru.Hot // so that the search stores no stale value either
+	} else if !l.Standing.StoresNothing() { // else the load stores nothing either
 		l.Handoff.ExpectStray(l.Store, hash)
 	}
 	out, ok := l.search(ctx, hash, key, kind, holders, waits)
@@ -182,6 +187,17 @@ func (l *Loader) Find(
 		out.Answer, ok = l.Lookup(key)
 	}
 	return out, ok
+}
+
+// checkCaching reports whether the load with ctx may store what it finds for the keys with hash, and
+// otherwise keeps it from doing so. With a quorum, only their acting owner may. Call it before the
+// origin or a peer is asked.
+func (l *Loader) checkCaching(ctx context.Context, hash uint64) bool {
+	if l.Takeover.MayCache(l.Members.View(), hash) {
+		return true
+	}
+	keystate.RunOf(ctx).MarkUnsafe(hash)
+	return false
 }
 
 // awaitSnapshot waits while a key may be about to be restored.

@@ -29,6 +29,7 @@ func (l *Loader) Refresh(values context.Context, keys ...string) {
 func (l *Loader) refresh(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 	done := make([]bool, len(keys))
 	for i, k := range keys {
+		l.checkCaching(ctx, k.Hash)
 		if a, ok := l.Lookup(k.Name); ok && (!a.MayNeedRefresh() || l.KeyState.Loads.Failure(k.Hash, k.Name).IsBackingOff()) {
 			done[i] = true
 			finish(i, keystate.Outcome{Answer: a})

@@ -112,6 +112,7 @@ func (l *Loader) reload(byName map[string]Unusable) keystate.LoadMany {
 		for i, k := range flights {
 			u := byName[k.Name]
 			keys[i].Name = u.Key
+			l.checkCaching(ctx, k.Hash)
 			if a, ok := l.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
 				done[i] = true
 				finish(i, keystate.Outcome{Answer: a})

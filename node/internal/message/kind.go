@@ -47,6 +47,7 @@ const (
 	KindIdentity     // see Identify
 	KindConfirmation // ReadConfirmation
 	KindSnapshot     // see AskAboutSnapshot
+	KindPoll         // see Poll
 	KindLease        // see SendLease
 	KindOldRing      // see RingGroup
 )

@@ -19,6 +19,7 @@ const (
 	ConfirmationGroup = "\x00tenure"
 	SnapshotGroup     = "\x00snapshot"
 	LeaseGroup        = "\x00lend"
+	QuorumGroup       = "\x00quorum"
 	RingGroup         = "\x00ring" // see package legacy
 )
 
@@ -28,7 +29,7 @@ func IsService(group string) bool {
 		return false
 	}
 	switch group {
-	case identityGroup, ConfirmationGroup, SnapshotGroup, LeaseGroup, RingGroup:
+	case identityGroup, ConfirmationGroup, SnapshotGroup, LeaseGroup, QuorumGroup, RingGroup:
 		return true
 	}
 	return false
@@ -44,6 +45,8 @@ func kindOfService(r *transport.Request) Kind {
 		return KindUnknown
 	case r.Group == SnapshotGroup:
 		return KindSnapshot
+	case r.Group == QuorumGroup:
+		return KindPoll
 	case r.Group == ConfirmationGroup && Op(r.Change.Op) == opQuestion:
 		return KindConfirmation
 	case r.Group == LeaseGroup && Op(r.Change.Op) == opLease:
@@ -52,7 +55,8 @@ func kindOfService(r *transport.Request) Kind {
 	return KindUnknown
 }
 
-// Payload returns the payload of a request of KindSnapshot, KindLease or KindHandoffBatch.
+// Payload returns the payload of a request of KindSnapshot, KindPoll, KindLease or
+// KindHandoffBatch.
 func Payload(r *transport.Request) []byte { return r.Change.Data }
 
 // Answer is the reply of a service.
@@ -139,6 +143,22 @@ func AskAboutSnapshot(ctx context.Context, to *peers.Peer, question []byte, vers
 	case err != nil:
 		return nil, err
 	case resp.Code == transport.UnknownGroup, resp.Code == transport.BadRequest, resp.Code == transport.TooLarge:
+		return nil, ErrOldRelease
+	case resp.Code != transport.OK:
+		return nil, unexpected(&resp)
+	}
+	return resp.Value, nil
+}
+
+// Poll asks a peer for a quorum lease, and returns the reply. It may fail with ErrOldRelease.
+func Poll(ctx context.Context, to *peers.Peer, request []byte) ([]byte, error) {
+	resp, err := to.Send(ctx, transport.Request{
+		Op: transport.Order, Group: QuorumGroup, Peer: true, Change: &transport.Change{Op: uint8(opQuestion), Data: request},
+	})
+	switch {
+	case err != nil:
+		return nil, err
+	case resp.Code == transport.UnknownGroup:
 		return nil, ErrOldRelease
 	case resp.Code != transport.OK:
 		return nil, unexpected(&resp)

@@ -211,6 +211,8 @@ func (m *member) write(ctx context.Context, key string, c *message.Change) (mess
 
 func (m *member) IsStatic() bool { return m.static }
 
+func (m *member) CheckQuorum() error { return nil }
+
 func (m *member) tellOthers(_ context.Context, applied message.Propagation) (uint64, error) {
 	var tell func(message.Propagation) uint64
 	if m.set(func() { m.told, tell = append(m.told, applied), m.tell }); tell == nil {

@@ -202,7 +202,7 @@ func (j *job) applied() {
 	if j.usesOld {
 		g.cfg.Store.Cache.Get(j.Key) // counts as a use for eviction
 	}
-	if g.cfg.MustPropagate(j.Hash) {
+	if g.cfg.MustPropagate(j.Hash) || !j.running.MayComplete() {
 		j.step = stepPropagate
 	} else {
 		j.end()

@@ -45,15 +45,24 @@ func (j *job) propagateWithin(ctx context.Context) (message.Item, error) {
 
 // propagate sends a write that was applied here to the other members, and ends the job. Once the
 // context writer has ended, or the job has expired, the writer may have given up.
-//
-// If a clock is ahead, a member may have loaded the key with a higher version than the write's.
-// Others may have fetched that value since, and taken it for newer. Then propagate raises the
-// version of the item, and sends it again. It does not if the key was written since, because that
-// write does the same.
 func (j *job) propagate(writer context.Context, item message.Item) (message.Item, error) {
 	defer j.end()
 	ctx, cancel := context.WithTimeout(j.group.cfg.Context, PropagationTimeout)
 	defer cancel()
+	item, err := j.sendToOthers(ctx, writer, item)
+	if err != nil {
+		return item, err
+	}
+	return item, j.running.AwaitQuorum(ctx)
+}
+
+// sendToOthers returns the item with its final version.
+//
+// If a clock is ahead, a member may have loaded the key with a higher version than the write's.
+// Others may have fetched that value since, and taken it for newer. Then the version of the item is
+// raised, and it is sent again. That is needless if the key was written since, because that write
+// does the same.
+func (j *job) sendToOthers(ctx, writer context.Context, item message.Item) (message.Item, error) {
 	for {
 		newest, err := j.group.cfg.Propagate(ctx, j.propagationOf(&item))
 		if newest <= item.Version || j.change.Op == message.Touch { // a Touch must not bring an old value back

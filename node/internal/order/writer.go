@@ -91,7 +91,7 @@ func (w *write) retry(ctx context.Context, owner Member, result message.Result) 
 		}
 		task.Sleep(ctx, backoff)
 		if w.hasGivenUp(ctx) {
-			cause := fmt.Errorf("nobody orders the writes of the key: %s", refused.Text)
+			cause := fmt.Errorf("nobody orders the writes of the key: %w", message.ErrorOfText(refused.Text))
 			return message.Result{Err: unanswered(ctx, &owner, cause)}
 		}
 		w.now = time.Now()
@@ -102,6 +102,9 @@ func (w *write) retry(ctx context.Context, owner Member, result message.Result) 
 // attempt sends the write to the key's present owner, under a new ID.
 func (w *write) attempt(ctx context.Context) (Member, message.Result) {
 	g := w.group
+	if err := g.cfg.Cluster.CheckQuorum(); err != nil {
+		return Member{}, message.Result{Err: err}
+	}
 	owner, err := g.cfg.Cluster.Owner(w.hash)
 	switch {
 	case err != nil:
@@ -294,7 +297,8 @@ func unanswered(ctx context.Context, owner *Member, cause error) *message.Unreac
 		err.Members = []string{owner.Name}
 	}
 	if isOver(ctx) {
-		err.Err = fmt.Errorf("%w: %v", cmp.Or(ctx.Err(), context.DeadlineExceeded), cause) //nolint:errorlint // the cause is only text
+		// The cause may be a timeout or a cancellation of another context, so only its text is kept.
+		err.Err = fmt.Errorf("%w: %w", cmp.Or(ctx.Err(), context.DeadlineExceeded), message.ErrorOfText(cause.Error()))
 	}
 	return err
 }

@@ -18,6 +18,8 @@ const DropAfter = peers.FailedFor / 2
 type Phase struct {
 	Behind  atomic.Bool // it has yet to read of writes that it has missed
 	Joining atomic.Bool // other members may not know it yet
+
+	NoQuorum atomic.Bool // it needs a quorum lease, has none, and does not expect one soon
 }
 
 // Node is the standing of one node. The zero value is a node that is alone and misses no write. Its
@@ -97,3 +99,9 @@ func (n *Node) MayMissWrites() bool { return n.IsBehind() || n.IsJoining() }
 
 // StoresNothing reports whether this node must store nothing, because writes may not reach it.
 func (n *Node) StoresNothing() bool { return n.IsSealed() || n.IsJoining() }
+
+// LacksQuorum reports whether calls on this node must fail for lack of a quorum. A node that is off
+// the ring or has left needs none: it calls the owners, and stores nothing.
+func (n *Node) LacksQuorum() bool {
+	return n.Phase != nil && n.Phase.NoQuorum.Load() && !n.IsOffRing() && !n.IsSealed()
+}

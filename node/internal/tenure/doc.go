@@ -4,7 +4,8 @@
 //	ownership  the state machine for the first question: rounds, confirmations and fences
 //	missed     the state machine for the second one: absences, gaps and vouching
 //	strays     who needs the writes of a key besides its holders
-//	roster     the other processes, and when each may be asked; shared by the three above
+//	quorum     the state machine for MinMembers: leases, and the consent to exclude a member
+//	roster     the other processes, and when each may be asked; shared by the four above
 //	journal    the record of a group's recent writes
 //
 // Members talk in questions and answers, which are the same message. One question carries all that
@@ -15,6 +16,7 @@
 //	state.go     time passes, or the process was paused
 //	view.go      members come and go
 //	messages.go  a question or an answer is sent, or arrives
+//	polls.go     a quorum lease lapses or begins
 //	sides.go     which side drops its generated values when two meet
 //
 // Node and Group run that, and show the result to the other packages:
@@ -22,6 +24,7 @@
 //	node.go      the lock and the timer; which entries are hidden, and when they are dropped
 //	local.go     what the state machines ask of the stores and of gossip
 //	exchange.go  sending and answering, with the journals
+//	quorum.go    sending and answering polls, and what calls may do without a quorum
 //	report.go    the log lines for each transition
 //	group.go     a group's journal and round
 //	running.go   the start and the end of a write

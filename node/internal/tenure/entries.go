@@ -32,7 +32,7 @@ func (n *Node) MayHandOff(ctx context.Context, version uint64) (may bool) {
 		hasJournals := !s.missed.State().IsBehind() && !n.expects.Load()
 		doubtsOlder := s.missed.State() == missed.Doubting || n.dropping > 0
 		may = hasJournals && (version >= n.doubted || !doubtsOlder)
-		return hasJournals
+		return hasJournals || s.isLeavingWithoutQuorum()
 	})
 	return may
 }

@@ -53,7 +53,7 @@ const (
 
 func NewState(timing Timing, now time.Time) *State {
 	s := &State{audience: new(Audience)}
-	s.s = newState(timing, fakeLocal{s}, now)
+	s.s = newState(timing, 0, fakeLocal{s}, now)
 	return s
 }
 

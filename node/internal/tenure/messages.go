@@ -33,7 +33,7 @@ func (s *state) questions(now time.Time) (all []question, next time.Time) {
 	for id, p := range s.roster.Peers {
 		switch {
 		case p.Ask == nil || p.Progress != roster.Idle:
-		case s.ownership.IsAwaited(id):
+		case s.isAwaited(id):
 			awaited = append(awaited, p)
 		case s.strays.NeedsQuestion(id) || s.missed.NeedsQuestion(id, now):
 			others = append(others, p)
@@ -46,6 +46,11 @@ func (s *state) questions(now time.Time) (all []question, next time.Time) {
 	return all, next
 }
 
+// isAwaited reports whether keys wait for the answer of a peer.
+func (s *state) isAwaited(id ID) bool {
+	return s.ownership.IsAwaited(id) || (s.quorum.IsBypassed(id) && s.roster.Peers[id].InView())
+}
+
 func (s *state) newQuestion(p *roster.Peer, now time.Time) question {
 	q := s.newMessage(p.ID)
 	q.Unreached = s.roster.View.Unreached
@@ -54,7 +59,9 @@ func (s *state) newQuestion(p *roster.Peer, now time.Time) question {
 		q.StraysMs = pb.Age(since.Add(-s.roster.Term), now) // with the time that the question takes
 	}
 	s.ownership.Ask(p.ID, q)
-	return question{s.missed.Ask(p.ID, q, now), p.Member}
+	asked := s.missed.Ask(p.ID, q, now)
+	s.hideBypass(p.ID, q)
+	return question{asked, p.Member}
 }
 
 // newMessage begins a question or an answer for a process.
@@ -73,6 +80,7 @@ func (s *state) hear(p *roster.Peer, message *pb.Message, isQuestion bool, now t
 	p.Hear(now)
 	s.ownership.Heard(p.ID)
 	s.strays.Hear(p.ID, message)
+	s.hearOfExclusion(message, now)
 	if s.missed.Hear(p.ID, message, isQuestion, now) {
 		s.ownership.TakeOverAll(p.Label()+" has taken over the keys of this member", now)
 	}
@@ -87,14 +95,19 @@ type draft struct {
 
 // answer answers a question. Its sender may be unknown, because only gossip brings addresses.
 func (s *state) answer(q *pb.Message, now time.Time) draft {
-	if p := s.roster.Peers[ID(q.From)]; p != nil {
+	p := s.roster.Peers[ID(q.From)]
+	if p != nil {
 		s.hear(p, q, true, now)
 		s.advance(now)
 	}
 	a := draft{Message: s.newMessage(ID(q.From))}
 	a.Reply = s.missed.Answer(q, a.Message, now)
+	s.hideBypass(ID(q.From), a.Message)
 	s.askAgain(a.AskAgain, now)
 	a.Verdict, a.cohort = s.ownership.Verdict(q)
+	if p != nil && p.InView() && q.Round != 0 && a.Verdict != pb.Verdict_OBJECTS {
+		s.quorum.Confirmed(p.ID, now)
+	}
 	a.Members = append(s.named(q.ViewSum != s.roster.Sum, now), a.Members...)
 	if q.Round != 0 { // gossip reports a graceful shutdown only to those that have known the process
 		a.Left = s.roster.Left()
@@ -134,7 +147,7 @@ func (s *state) reading(q question) {
 
 // finish ends a question. It returns the receiver, or nil if that was forgotten meanwhile.
 func (s *state) finish(q question, failed bool, now time.Time) *roster.Peer {
-	isUrgent := s.ownership.IsAwaited(q.to.ID) || (!failed && s.missed.Gaps.IsCatchingUp(q.to.ID))
+	isUrgent := s.isAwaited(q.to.ID) || (!failed && s.missed.Gaps.IsCatchingUp(q.to.ID))
 	return s.roster.Finish(q.to.ID, failed, isUrgent, now)
 }
 

@@ -37,7 +37,7 @@ func (s *state) emptiedByStart(groups []uint64) []uint64 {
 
 // mayLoad reports whether this member may load a key that it holds by its ring.
 func (s *state) mayLoad(round, hash uint64) bool {
-	return !s.roster.View.Lends || s.ownership.MayLoad(round, hash)
+	return !s.roster.View.Lends || (s.ownership.MayLoad(round, hash) && !s.awaitsFirstLease())
 }
 
 // loadUnconfirmed notes that this member loads a key, maybe without some confirmations. Those peers

@@ -18,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/missed"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/quorum"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
@@ -40,11 +41,16 @@ type Config struct {
 	Leases  interface{ EndLeases() } // they end with a pause of the process
 	Recheck *recheck.Signal          // is told when more values are hidden, or fewer
 	Slow    *slow.Watch              // Run advances its clock
+
+	MinMembers int           // the size of a quorum; with 0 or 1, the member needs none
+	Serial     func() uint64 // of the view by which writes are sent; SetView may be yet to come
 }
 
 // Node runs the state machines of a member. Call Init before any other method. The methods may be
 // called concurrently.
 type Node struct {
+	Quorum Quorum
+
 	cfg     Config
 	gossip  *membership.Cluster // read only by Run, and after a pause, which needs lastTick
 	started atomic.Uint64       // no entry has a lower version; 0 after a restore
@@ -93,7 +99,12 @@ func (n *Node) Init(cfg Config) {
 	n.reporter = newReporter(cfg.Logger)
 	n.started.Store(cfg.Clock.Now())
 	n.decoding = make(chan struct{}, 1)
-	n.state = newState(cfg.Timing, localNode{n}, n.now())
+	n.state = newState(cfg.Timing, cfg.MinMembers, localNode{n}, n.now())
+	n.Quorum.init(n)
+	if n.Quorum.isRequired {
+		n.floor.Store(hidesAll)
+		n.shown.Behind.Store(true)
+	}
 	n.term.Store(int64(cfg.Timing.Term))
 	n.audience.Store(new(Audience))
 	n.newcomers.Store(new(Newcomers))
@@ -120,7 +131,10 @@ func (n *Node) Run(gossip *membership.Cluster) {
 			n.cfg.Machine.Running()
 		}
 		n.cfg.Slow.Tick()
-		due, wait := n.step(interval)
+		due, poll, wait := n.step(interval)
+		if poll != nil {
+			n.Quorum.send(poll)
+		}
 		for _, q := range due {
 			n.cfg.Tasks.Go(func() { n.ask(q) })
 		}
@@ -128,8 +142,8 @@ func (n *Node) Run(gossip *membership.Cluster) {
 	}
 }
 
-// step returns the questions that are due, and how long to wait for the next step.
-func (n *Node) step(longest time.Duration) (due []question, wait time.Duration) {
+// step returns the questions and the poll that are due, and how long to wait for the next step.
+func (n *Node) step(longest time.Duration) (due []question, poll *quorum.Poll, wait time.Duration) {
 	n.change(func(s *state, now time.Time) {
 		s.tick(now)
 		var next time.Time
@@ -140,9 +154,13 @@ func (n *Node) step(longest time.Duration) (due []question, wait time.Duration) 
 		if !next.IsZero() {
 			longest = min(longest, next.Sub(now))
 		}
+		poll, next = s.quorum.NextPoll(now)
+		if !next.IsZero() {
+			longest = min(longest, next.Sub(now))
+		}
 		wait = s.ownership.UntilFenceExpires(longest, now)
 	})
-	return due, wait
+	return due, poll, wait
 }
 
 func (n *Node) now() time.Time { return n.clockAt(time.Now()) }
@@ -174,7 +192,9 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.admits.Store(0)
+	n.Quorum.actsIn.Store(0)
 	now := n.now()
+	n.state.expireLease(now)
 	if paused := n.pausedFor(now); paused > 0 {
 		n.state.paused(now.Add(-paused), now)
 		n.cfg.Leases.EndLeases()
@@ -226,7 +246,7 @@ func (n *Node) publishPeersLocked(now time.Time) {
 func (n *Node) publishLocked(now time.Time) {
 	s, present := n.state, n.state.missed.State()
 	n.applyLossLocked()
-	awaitsJournals := present.IsBehind() || s.missed.AwaitsLargerSide(now)
+	awaitsJournals := present.IsBehind() || s.missed.AwaitsLargerSide(now) || s.quorum.State() != quorum.Serving
 	floor := uint64(0)
 	switch {
 	case awaitsJournals || s.roster.View.Unreached:
@@ -249,6 +269,7 @@ func (n *Node) publishLocked(now time.Time) {
 	}
 	n.shown.Joining.Store(present.IsJoining())
 	n.publishSettledLocked()
+	n.Quorum.publishLocked()
 	if floor < was {
 		signal(n.resumed)
 	}
@@ -387,7 +408,8 @@ func (n *Node) Resumed() <-chan struct{} { return n.resumed }
 // Phase returns what IsBehind and IsJoining read, for the packages below this one.
 func (n *Node) Phase() *standing.Phase { return &n.shown }
 
-// IsBehind reports whether the member hides all its entries until journals have come.
+// IsBehind reports whether the member hides all its entries until journals have come, or until it
+// has a quorum.
 func (n *Node) IsBehind() bool { return n.shown.Behind.Load() }
 
 // IsJoining reports whether other members may not know this one yet.
@@ -452,10 +474,14 @@ func (n *Node) IsLeftOut(id ID) bool {
 	return n.state.isLeftOut(n.state.roster.Peers[id])
 }
 
-// AwaitJournals waits until IsBehind and IsJoining are false. It returns false if ctx ends first.
+// AwaitJournals waits until IsBehind and IsJoining are false, or the quorum is lost. It returns
+// false if ctx ends first.
 func (n *Node) AwaitJournals(ctx context.Context) bool { return n.await(ctx, n.hasJournals) }
 
 func (n *Node) hasJournals(s *state) bool {
+	if s.quorum.State() == quorum.Lost { // an unreached member needs no lease to catch up
+		return !s.roster.View.Unreached || !s.missed.State().IsBehind()
+	}
 	return !n.shown.Behind.Load() && !s.missed.State().IsJoining()
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/tenure/missed"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/ownership"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/quorum"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
@@ -31,8 +32,10 @@ type leftOut struct{ member, why string }
 type reporter struct {
 	logger                                    zerolog.Logger
 	ownershipLines, missedLines, journalLines *rate.Limiter
+	quorumLines                               *rate.Limiter
 
 	ownership        ownership.State     // as last logged
+	quorum           quorum.State        // as last logged
 	awaitsLargerSide bool                // as last logged
 	transitions      []missed.Transition // that wait for missedLines; at most burstLines
 
@@ -45,6 +48,8 @@ func newReporter(logger zerolog.Logger) reporter {
 		ownershipLines: rate.NewLimiter(1, burstLines),
 		missedLines:    rate.NewLimiter(1, burstLines),
 		journalLines:   rate.NewLimiter(1, burstLines),
+		quorumLines:    rate.NewLimiter(1, burstLines),
+		quorum:         quorum.Serving,
 	}
 }
 
@@ -57,6 +62,7 @@ func (r *reporter) report(s *state, now time.Time) {
 		}
 	}
 	s.leftOut = nil
+	r.reportQuorum(s, now)
 	r.reportMissed(s, now)
 	present, why := s.ownership.State()
 	if present != r.ownership && r.ownershipLines.AllowN(now, 1) {
@@ -65,10 +71,10 @@ func (r *reporter) report(s *state, now time.Time) {
 		r.ownership = present
 		r.noteChange(now)
 	}
-	isWaiting := present != ownership.Settled || s.missed.State() != missed.Current
+	isWaiting := present != ownership.Settled || s.missed.State() != missed.Current || !s.quorum.MayAct()
 	if isWaiting && now.After(r.remindAt) {
 		line := r.logger.Info().Stringer("ownership", present).Stringer("missed_writes", s.missed.State())
-		addDelays(addAbsence(line, s), s, now).Dur("for_ms", now.Sub(r.changed)).Msg("still waiting for other members")
+		addDelays(addAbsence(addQuorum(line, s), s), s, now).Dur("for_ms", now.Sub(r.changed)).Msg("still waiting for other members")
 		r.remindAt = now.Add(max(now.Sub(r.changed), firstReminder))
 	}
 }
@@ -115,6 +121,40 @@ func (r *reporter) reportMissed(s *state, now time.Time) {
 	} else {
 		r.logger.Info().Msg("missed writes: no longer waiting for the larger side of a partition")
 	}
+}
+
+var quorumMessages = [...]string{
+	quorum.Lost:      "quorum: too few members grant a lease; caching nothing and rejecting writes",
+	quorum.Expecting: "quorum: waiting for a lease; hiding all entries",
+	quorum.Rejoining: "quorum: got a new lease; hiding all entries until the other members have confirmed",
+	quorum.Serving:   "quorum: serving entries and accepting writes",
+}
+
+func (r *reporter) reportQuorum(s *state, now time.Time) {
+	if len(s.excluded) > 0 && r.quorumLines.AllowN(now, 1) {
+		addNames(r.logger.Info(), "members", s.excluded).Msg("quorum: excluded members whose leases have ended")
+	}
+	s.excluded = nil
+	present := s.quorum.State()
+	if present == r.quorum || !r.quorumLines.AllowN(now, 1) {
+		return
+	}
+	level := zerolog.InfoLevel
+	if leases, _ := s.quorum.Lease(); present == quorum.Lost && leases > 0 {
+		level = zerolog.WarnLevel
+	}
+	addQuorum(r.logger.WithLevel(level), s).Msg(quorumMessages[present])
+	r.quorum = present
+	r.noteChange(now)
+}
+
+// addQuorum adds the state of the quorum to a line, if this member needs one.
+func addQuorum(line *zerolog.Event, s *state) *zerolog.Event {
+	if !s.quorum.IsRequired() {
+		return line
+	}
+	line = line.Stringer("quorum", s.quorum.State()).Int("min_members", s.quorum.Size())
+	return addNames(line.Int("known_members", 1+len(s.roster.View.Others)), "awaiting_exclusion", s.quorum.Bypassed())
 }
 
 // hiddenIn says which entries a member hides in a state. Node.publishLocked does the hiding.

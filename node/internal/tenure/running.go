@@ -3,11 +3,14 @@ package tenure
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/ownership"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/quorum"
 )
 
 // Running is a write that has begun. No other member is confirmed for its keys until it ends.
@@ -15,10 +18,11 @@ type Running struct {
 	node   *Node
 	cohort *ownership.Cohort
 	group  *Group // nil if Resign does not wait for it
+	lease  uint64 // the number of the quorum lease under which it began
 }
 
 func (n *Node) count(g *Group) Running {
-	r := Running{n, n.state.ownership.Writes.Current(), g}
+	r := Running{n, n.state.ownership.Writes.Current(), g, n.Quorum.lease.Load()}
 	r.cohort.Running.Add(1)
 	if g != nil {
 		g.running.Add(1)
@@ -27,6 +31,27 @@ func (n *Node) count(g *Group) Running {
 }
 
 func (r Running) isOfCurrentCohort() bool { return r.node.state.ownership.Writes.Current() == r.cohort }
+
+// MayComplete is AwaitQuorum without a wait or a lock. If it returns false, only that can tell.
+func (r Running) MayComplete() bool { return r.node == nil || r.node.Quorum.mayAct(r.lease) }
+
+var errExcluded = fmt.Errorf("%w: it was lost during the write", message.ErrNoQuorum)
+
+// AwaitQuorum returns nil if no member that the write has missed may serve the older value. Call it
+// after the write was sent to the others. It fails with a *message.UnreachableError.
+func (r Running) AwaitQuorum(ctx context.Context) error {
+	if r.MayComplete() {
+		return nil
+	}
+	q := &r.node.Quorum
+	if err := q.Await(ctx); err != nil {
+		return err
+	}
+	if q.lease.Load() != r.lease { // others may have taken over the key meanwhile
+		return &message.UnreachableError{Err: errExcluded}
+	}
+	return nil
+}
 
 // End ends the write. Call it once. For the zero value, it does nothing.
 func (r Running) End() {
@@ -68,8 +93,8 @@ func (g *Group) TryBegin(serial uint64) (Running, bool) {
 }
 
 // Begin returns once the member may order a write of the keys with hash, which it owns in the View
-// with a serial. It fails with ErrChanged if there is another View by then, and with ErrUnconfirmed
-// if ctx ends first.
+// with a serial. It fails with ErrChanged if there is another View by then, and with
+// message.ErrNoQuorum if the quorum is lost. If ctx ends first, the error says what it has awaited.
 func (g *Group) Begin(ctx context.Context, serial, hash uint64) (Running, error) {
 	r, ok := g.TryBegin(serial)
 	if ok {
@@ -80,10 +105,14 @@ func (g *Group) Begin(ctx context.Context, serial, hash uint64) (Running, error)
 		switch {
 		case s.roster.View.Serial != serial || g.round == 0:
 			err = ErrChanged
-		case s.ownership.MayOrder(g.round, hash):
+		case s.mayOrder(g.round, hash):
 			r = g.node.count(g)
 			err = nil
+		case !s.quorum.BypassesNobody():
+			err = g.node.Quorum.errLocked()
+			return s.quorum.State() == quorum.Lost
 		default:
+			err = ErrUnconfirmed
 			return false
 		}
 		return true
@@ -108,6 +137,9 @@ func (n *Node) awaitForWrite(ctx context.Context, done func(*state) bool, delays
 		if wait.Lap() {
 			for d := range delays() {
 				wait.Blame(d.Peer.Label(), slowReasons[d.Wait])
+			}
+			for _, name := range s.quorum.Bypassed() {
+				wait.Blame(name, slow.Unconfirmed)
 			}
 		}
 		return false

@@ -5,6 +5,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/tenure/missed"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/ownership"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/quorum"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/strays"
 )
@@ -15,10 +16,12 @@ type state struct {
 	ownership *ownership.Machine
 	missed    *missed.Machine
 	strays    *strays.Tracker
+	quorum    *quorum.Machine
 	sides     sides
 	local     local
 
-	leftOut []leftOut // since the last report
+	leftOut  []leftOut // since the last report
+	excluded []string  // likewise
 }
 
 // local is what the state machines ask of the stores and the gossip of their member.
@@ -28,10 +31,11 @@ type local interface {
 	Lags() bool // its timers or the answers of others are very late
 }
 
-func newState(timing Timing, l local, now time.Time) *state {
+func newState(timing Timing, minMembers int, l local, now time.Time) *state {
 	r := roster.New(timing, now)
 	s := &state{roster: r, ownership: ownership.New(r), strays: strays.New(r, l), local: l}
 	s.missed = missed.New(r, l, s.strays.HasStraysOf, now)
+	s.quorum = quorum.New(r, minMembers, now)
 	s.sides = sides{r: r, cutOff: make(map[ID]time.Time)}
 	return s
 }
@@ -41,12 +45,16 @@ func newState(timing Timing, l local, now time.Time) *state {
 // The round after a join or an absence also fetches the journals. It ends only once this member has
 // caught up, so that it orders no write before.
 func (s *state) advance(now time.Time) {
+	s.expireLease(now)
+	s.quorum.IncludeReturned(s.missed.Misses.HasCaughtUp)
+	s.quorum.Advance(s.isConfirmed(), now)
 	for {
 		s.ownership.BeginNextRound(now)
-		if !s.missed.Advance(s.ownership.AllAgree(), now) || !s.ownership.EndRound() {
-			return
+		if !s.missed.Advance(s.hasAllAnswers(), now) || !s.ownership.EndRound() {
+			break
 		}
 	}
+	s.quorum.Advance(s.isConfirmed(), now)
 }
 
 // paused notes that the process did not run from a time until now.
@@ -54,6 +62,7 @@ func (s *state) paused(from, now time.Time) {
 	isLong := s.missed.Paused(from, now)
 	s.roster.Ticked = now
 	s.ownership.Paused()
+	s.quorum.EndLease(now)
 	s.ownership.TakeOverAll("the process was paused", now)
 	// Peers that were left out may have come back during the pause, and have left out this member
 	// in turn. Most of them are dead, so a full wait would mostly be in vain.
@@ -76,10 +85,14 @@ func (s *state) tick(now time.Time) {
 	for _, p := range objecting {
 		s.giveUpOn(p, "it answered, but did not confirm", now)
 	}
-	keepsGone := s.missed.MustRememberGone(now)
+	keepsGone := s.missed.MustRememberGone(now) || !s.quorum.BypassesNobody()
 	for _, p := range s.roster.Expire(s.ownership.IsAwaited, keepsGone, now) {
-		s.forget(p.ID)
+		s.forget(p.ID, now)
 	}
+	if poll := s.quorum.Undecided(); poll != nil {
+		s.decide(poll, now)
+	}
+	s.quorum.Grantor.Expire(now)
 	s.missed.Gaps.Expire(now)
 	s.strays.Tick(now)
 	s.advance(now)
@@ -96,6 +109,7 @@ func (s *state) addGroup(now time.Time) (round uint64) {
 func (s *state) leaveOut(p *roster.Peer, since time.Time) {
 	s.ownership.LeaveOut(p.ID)
 	s.missed.LeftOut(p.ID, since)
+	s.quorum.Bypass(p.ID)
 }
 
 // giveUpOn is leaveOut after a fault. It has that logged, unless the peer was left out before.
@@ -114,7 +128,7 @@ func (s *state) isLeftOut(p *roster.Peer) bool {
 // isSettled reports whether this member may order the writes of all its keys.
 func (s *state) isSettled() bool {
 	present, _ := s.ownership.State()
-	return present == ownership.Settled
+	return present == ownership.Settled && s.quorum.MayAct()
 }
 
 // audience returns the present Audience, which may be the last one.

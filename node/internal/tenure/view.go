@@ -13,6 +13,8 @@ func (s *state) setView(v View, now time.Time) (mustYield bool) {
 	old, oldSum := s.roster.View, s.roster.Sum
 	s.roster.SetView(v, now)
 	s.missed.ViewChanged(old, now)
+	s.quorum.ViewChanged(old, now)
+	s.expireLease(now)
 	isFirst := s.missed.BeginFirstRound(now)
 	var arrived []*roster.Peer
 	for _, m := range v.Others {
@@ -112,6 +114,7 @@ func (s *state) depart(p *roster.Peer, isUnreached bool, now time.Time) {
 	isCutOff := !isUnreached && p.OnRing && !s.roster.HasLeft(p.ID) && !p.SaidItHasLeft()
 	p.Depart(isCutOff, now)
 	s.missed.Departed(p.ID, now)
+	s.quorum.Bypass(p.ID)
 	if isCutOff { // it may be alive, and go on as the owner
 		s.strays.Announce(p.ID, now)
 		s.ownership.LeftRing(p.ID, now)
@@ -146,6 +149,7 @@ func (s *state) noteLeft(id ID, now time.Time) {
 		return
 	}
 	s.ownership.Unfence(id)
+	s.quorum.Left(id)
 	if s.ownership.IsAwaited(id) {
 		s.noteGone(p, now)
 		s.leaveOut(p, now)
@@ -168,12 +172,14 @@ func (s *state) add(p *roster.Peer) {
 	s.ownership.Add(p)
 	s.missed.Add(p)
 	s.strays.Add(p)
+	s.quorum.Add(p)
 }
 
-func (s *state) forget(id ID) {
+func (s *state) forget(id ID, now time.Time) {
 	delete(s.roster.Peers, id)
 	s.ownership.Forget(id)
 	s.missed.Forget(id)
 	s.strays.Forget(id)
+	s.quorum.Forget(id, now)
 	delete(s.sides.cutOff, id)
 }

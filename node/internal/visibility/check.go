@@ -37,10 +37,16 @@ func (s *Store) check(key string, v *Verdict) bool {
 	if !s.Tenure.Trusts(e.Version) || (s.KeyState.Prefixes.MayHide(e.Version) && s.KeyState.Prefixes.Hides(key, e.Version)) {
 		return false
 	}
+	leased := time.Duration(expiry.MaxLife)
+	if s.Tenure.Quorum.IsRequired() {
+		if leased = s.Tenure.Quorum.ServesFor(); leased <= 0 {
+			return false
+		}
+	}
 	if nearcache.IsCopy(e) {
 		v.Loan = s.Near.LoanOf(key, nearcache.Tag(e.Tag))
 		v.Visible, v.Stage, v.From = v.Loan != nil, expiry.Fresh, keystate.FromCopy
-		v.TTL, v.Lasts = nearcache.ValueTTL(e), expiry.OrMaxLife(e.TTL)
+		v.TTL, v.Lasts = nearcache.ValueTTL(e), min(expiry.OrMaxLife(e.TTL), leased)
 		return v.Visible
 	}
 	if s.MayHaveStrays() {
@@ -51,6 +57,7 @@ func (s *Store) check(key string, v *Verdict) bool {
 	}
 	v.Visible, v.From = true, keystate.FromLocal
 	v.Stage, v.TTL, v.Lasts = s.Expiry.StageOf(e)
+	v.Lasts = min(v.Lasts, leased)
 	switch {
 	case e.Kind == lru.Hot: // it was loaded in place of its owner
 		v.From = keystate.FromCopy

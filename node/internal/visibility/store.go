@@ -47,7 +47,7 @@ type Store struct {
 	Standing  *standing.Node
 
 	// Each of these may hide an entry.
-	Tenure   *tenure.Node     // the member may have missed writes
+	Tenure   *tenure.Node     // the member may have missed writes, or has no quorum
 	KeyState *keystate.Table  // its prefix was removed
 	Members  *peers.Group     // it was loaded in place of its owner, long ago
 	Near     *nearcache.Group // it is a copy without a lease
@@ -124,6 +124,9 @@ func (s *Store) InsteadOfError(key string, failed expiry.Mark) (a keystate.Answe
 // MayHandOff reports whether an entry that was read from the store a while ago may be given to
 // others. It must still be there: a log may have removed it since.
 func (s *Store) MayHandOff(ctx context.Context, key string, version uint64) bool {
+	if !s.Tenure.Quorum.MayHandOff(ctx, s.HasOrigin) {
+		return false
+	}
 	if !s.Tenure.MayHandOff(ctx, version) || s.Standing.IsLongOffRing() || s.KeyState.Prefixes.Hides(key, version) {
 		return false
 	}
@@ -132,8 +135,12 @@ func (s *Store) MayHandOff(ctx context.Context, key string, version uint64) bool
 }
 
 // MaySave is MayHandOff for a snapshot, which has the journal of the writes that come meanwhile.
+// It needs no quorum, because a restore waits for the journals of all members.
 func (s *Store) MaySave(ctx context.Context, key string, version uint64) bool {
-	return s.Tenure.MayHandOff(ctx, version) && !s.Standing.IsLongOffRing() && !s.IsHidden(key, version)
+	if !s.Tenure.MayHandOff(ctx, version) || s.Members.View().OffRing {
+		return false
+	}
+	return !s.KeyState.Prefixes.Hides(key, version) && !s.IsOutlived(key, version)
 }
 
 // LifeForPeek returns the Life with which a member that peeks may get a visible value, even an

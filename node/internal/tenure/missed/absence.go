@@ -75,6 +75,7 @@ type absence struct {
 	from, to  time.Time // of the last part; equal if this member does not know when it began
 
 	replaced bool // a peer has said that it took over this member's keys
+	excluded bool // see Machine.IsExcluded
 
 	// These are names of peers, or empty. With a voucher, one journal may be missing. With a
 	// witness, any number may: it has all writes, or has had this member in its view throughout.
@@ -294,6 +295,7 @@ func (m *Machine) catchUp(now time.Time) bool {
 	default:
 		why = fmt.Sprintf("nobody seems to have noticed the absence, though %v did not answer", m.Missing())
 	}
+	a.excluded = false
 	if m.state.IsJoining() {
 		m.completeSince = now
 	}

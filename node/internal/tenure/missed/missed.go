@@ -22,6 +22,7 @@
 //	misses.go    what the peers have missed of this member's journal
 //	gaps.go      what this member's entries may lack, and to whom they may move
 //	vouch.go     when a member vouches, and how a leaving one passes its journal on
+//	exclusion.go the absence of a member that has lost its quorum
 //	modes.go     the other rules that depend on the kind of cluster
 package missed
 
@@ -109,6 +110,8 @@ type peer struct {
 
 	inherited bool // this member has inherited its gaps since it arrived: entries may come from it
 	refuses   bool // its last message said that no entries may go to it
+
+	ifExcluded need // of its journal, should this member turn out to be excluded
 
 	ofLargerSide bool      // it has left the view together with most peers, and is not back
 	givenUp      bool      // an operator has said that it is gone, and it is not back
@@ -214,6 +217,7 @@ func (m *Machine) Forget(id roster.ID) { delete(m.peers, id) }
 // Discovered notes a new peer that may be running. inRound says that a round is under way.
 func (m *Machine) Discovered(id roster.ID, inRound bool, now time.Time) {
 	p := m.peers[id]
+	p.ifExcluded = newcomer
 	if inRound {
 		m.needJournal(p, newcomer)
 	}

@@ -24,6 +24,9 @@ type Member struct {
 	// the View. It may fail with tenure.ErrGone or a *tenure.OldError.
 	Ask func(ctx context.Context, question []byte) (answer []byte, err error)
 
+	// Poll sends a request of package quorum, and returns the reply.
+	Poll func(ctx context.Context, request []byte) (reply []byte, err error)
+
 	// Refusing returns for how long its address has refused connections. It may be nil.
 	Refusing func() time.Duration
 

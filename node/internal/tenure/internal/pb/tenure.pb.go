@@ -9,11 +9,12 @@
 package pb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -924,6 +925,143 @@ func (x *Write) GetPrefix() bool {
 	return false
 }
 
+// LeaseRequest asks a member for a quorum lease, and for its consent to exclude others.
+type LeaseRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	From  uint64                 `protobuf:"fixed64,1,opt,name=from,proto3" json:"from,omitempty"`
+	// The sender's term. The grant lasts for quorum.GrantOf that.
+	TermMs uint32 `protobuf:"varint,2,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`
+	// The sender has no valid lease. The reply then has the grantees.
+	Lapsed bool `protobuf:"varint,3,opt,name=lapsed,proto3" json:"lapsed,omitempty"`
+	// The processes that the sender wants to exclude. Only id and term_ms are set.
+	Exclude       []*Member `protobuf:"bytes,4,rep,name=exclude,proto3" json:"exclude,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaseRequest) Reset() {
+	*x = LeaseRequest{}
+	mi := &file_tenure_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseRequest) ProtoMessage() {}
+
+func (x *LeaseRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_tenure_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseRequest.ProtoReflect.Descriptor instead.
+func (*LeaseRequest) Descriptor() ([]byte, []int) {
+	return file_tenure_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *LeaseRequest) GetFrom() uint64 {
+	if x != nil {
+		return x.From
+	}
+	return 0
+}
+
+func (x *LeaseRequest) GetTermMs() uint32 {
+	if x != nil {
+		return x.TermMs
+	}
+	return 0
+}
+
+func (x *LeaseRequest) GetLapsed() bool {
+	if x != nil {
+		return x.Lapsed
+	}
+	return false
+}
+
+func (x *LeaseRequest) GetExclude() []*Member {
+	if x != nil {
+		return x.Exclude
+	}
+	return nil
+}
+
+// LeaseReply answers a LeaseRequest.
+type LeaseReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 0 if the lease is refused. Otherwise it is the same as in the previous grant, unless the sender
+	// has consented to the asker's exclusion since. Then it is higher.
+	Streak uint64 `protobuf:"varint,1,opt,name=streak,proto3" json:"streak,omitempty"`
+	// The processes whose grants from the sender have not ended. Only id and term_ms are set.
+	Grantees []*Member `protobuf:"bytes,2,rep,name=grantees,proto3" json:"grantees,omitempty"`
+	// Those of LeaseRequest.exclude that have no grant from the sender, and get none for a second.
+	Excluded      []uint64 `protobuf:"fixed64,3,rep,packed,name=excluded,proto3" json:"excluded,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *LeaseReply) Reset() {
+	*x = LeaseReply{}
+	mi := &file_tenure_proto_msgTypes[8]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *LeaseReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*LeaseReply) ProtoMessage() {}
+
+func (x *LeaseReply) ProtoReflect() protoreflect.Message {
+	mi := &file_tenure_proto_msgTypes[8]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use LeaseReply.ProtoReflect.Descriptor instead.
+func (*LeaseReply) Descriptor() ([]byte, []int) {
+	return file_tenure_proto_rawDescGZIP(), []int{8}
+}
+
+func (x *LeaseReply) GetStreak() uint64 {
+	if x != nil {
+		return x.Streak
+	}
+	return 0
+}
+
+func (x *LeaseReply) GetGrantees() []*Member {
+	if x != nil {
+		return x.Grantees
+	}
+	return nil
+}
+
+func (x *LeaseReply) GetExcluded() []uint64 {
+	if x != nil {
+		return x.Excluded
+	}
+	return nil
+}
+
 var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
@@ -1011,7 +1149,17 @@ const file_tenure_proto_rawDesc = "" +
 	"\x05Write\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x06R\aversion\x12\x16\n" +
-	"\x06prefix\x18\x03 \x01(\bR\x06prefix*.\n" +
+	"\x06prefix\x18\x03 \x01(\bR\x06prefix\"\x86\x01\n" +
+	"\fLeaseRequest\x12\x12\n" +
+	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x17\n" +
+	"\aterm_ms\x18\x02 \x01(\rR\x06termMs\x12\x16\n" +
+	"\x06lapsed\x18\x03 \x01(\bR\x06lapsed\x121\n" +
+	"\aexclude\x18\x04 \x03(\v2\x17.p2pcache.tenure.MemberR\aexclude\"u\n" +
+	"\n" +
+	"LeaseReply\x12\x16\n" +
+	"\x06streak\x18\x01 \x01(\x04R\x06streak\x123\n" +
+	"\bgrantees\x18\x02 \x03(\v2\x17.p2pcache.tenure.MemberR\bgrantees\x12\x1a\n" +
+	"\bexcluded\x18\x03 \x03(\x06R\bexcluded*.\n" +
 	"\aVerdict\x12\v\n" +
 	"\aOBJECTS\x10\x00\x12\b\n" +
 	"\x04BUSY\x10\x01\x12\f\n" +
@@ -1030,32 +1178,36 @@ func file_tenure_proto_rawDescGZIP() []byte {
 }
 
 var file_tenure_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tenure_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_tenure_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_tenure_proto_goTypes = []any{
-	(Verdict)(0),    // 0: p2pcache.tenure.Verdict
-	(*Message)(nil), // 1: p2pcache.tenure.Message
-	(*Gaps)(nil),    // 2: p2pcache.tenure.Gaps
-	(*Gap)(nil),     // 3: p2pcache.tenure.Gap
-	(*Member)(nil),  // 4: p2pcache.tenure.Member
-	(*Log)(nil),     // 5: p2pcache.tenure.Log
-	(*Filter)(nil),  // 6: p2pcache.tenure.Filter
-	(*Write)(nil),   // 7: p2pcache.tenure.Write
+	(Verdict)(0),         // 0: p2pcache.tenure.Verdict
+	(*Message)(nil),      // 1: p2pcache.tenure.Message
+	(*Gaps)(nil),         // 2: p2pcache.tenure.Gaps
+	(*Gap)(nil),          // 3: p2pcache.tenure.Gap
+	(*Member)(nil),       // 4: p2pcache.tenure.Member
+	(*Log)(nil),          // 5: p2pcache.tenure.Log
+	(*Filter)(nil),       // 6: p2pcache.tenure.Filter
+	(*Write)(nil),        // 7: p2pcache.tenure.Write
+	(*LeaseRequest)(nil), // 8: p2pcache.tenure.LeaseRequest
+	(*LeaseReply)(nil),   // 9: p2pcache.tenure.LeaseReply
 }
 var file_tenure_proto_depIdxs = []int32{
-	2, // 0: p2pcache.tenure.Message.gaps:type_name -> p2pcache.tenure.Gaps
-	0, // 1: p2pcache.tenure.Message.verdict:type_name -> p2pcache.tenure.Verdict
-	4, // 2: p2pcache.tenure.Message.members:type_name -> p2pcache.tenure.Member
-	5, // 3: p2pcache.tenure.Message.logs:type_name -> p2pcache.tenure.Log
-	5, // 4: p2pcache.tenure.Message.earlier_logs:type_name -> p2pcache.tenure.Log
-	3, // 5: p2pcache.tenure.Gaps.open:type_name -> p2pcache.tenure.Gap
-	3, // 6: p2pcache.tenure.Gaps.missed:type_name -> p2pcache.tenure.Gap
-	7, // 7: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
-	6, // 8: p2pcache.tenure.Log.filter:type_name -> p2pcache.tenure.Filter
-	9, // [9:9] is the sub-list for method output_type
-	9, // [9:9] is the sub-list for method input_type
-	9, // [9:9] is the sub-list for extension type_name
-	9, // [9:9] is the sub-list for extension extendee
-	0, // [0:9] is the sub-list for field type_name
+	2,  // 0: p2pcache.tenure.Message.gaps:type_name -> p2pcache.tenure.Gaps
+	0,  // 1: p2pcache.tenure.Message.verdict:type_name -> p2pcache.tenure.Verdict
+	4,  // 2: p2pcache.tenure.Message.members:type_name -> p2pcache.tenure.Member
+	5,  // 3: p2pcache.tenure.Message.logs:type_name -> p2pcache.tenure.Log
+	5,  // 4: p2pcache.tenure.Message.earlier_logs:type_name -> p2pcache.tenure.Log
+	3,  // 5: p2pcache.tenure.Gaps.open:type_name -> p2pcache.tenure.Gap
+	3,  // 6: p2pcache.tenure.Gaps.missed:type_name -> p2pcache.tenure.Gap
+	7,  // 7: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
+	6,  // 8: p2pcache.tenure.Log.filter:type_name -> p2pcache.tenure.Filter
+	4,  // 9: p2pcache.tenure.LeaseRequest.exclude:type_name -> p2pcache.tenure.Member
+	4,  // 10: p2pcache.tenure.LeaseReply.grantees:type_name -> p2pcache.tenure.Member
+	11, // [11:11] is the sub-list for method output_type
+	11, // [11:11] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_tenure_proto_init() }
@@ -1069,7 +1221,7 @@ func file_tenure_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tenure_proto_rawDesc), len(file_tenure_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

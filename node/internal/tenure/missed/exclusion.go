@@ -1,0 +1,65 @@
+package missed
+
+import (
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
+)
+
+// With a quorum, a partition is an absence of the members that have no lease: see package quorum.
+// They learn of it only when it is over. By then they have left out the others, so they note at the
+// lapse of the lease whose journals they may need.
+
+// LeaseLapsed notes that writes may miss this member from now on. mayWrite reports whether a peer
+// could complete any at this moment.
+func (m *Machine) LeaseLapsed(mayWrite func(roster.ID) bool) {
+	m.absence.voucher = ""
+	for id, p := range m.peers {
+		switch {
+		case !mayWrite(id):
+			p.ifExcluded = notNeeded
+		case p.InView() && m.hasStrays(id):
+			p.ifExcluded = strayOwner
+		default:
+			p.ifExcluded = inSecondJournal
+		}
+	}
+}
+
+// MayHaveWritten notes that a peer has had a lease while this member had none.
+func (m *Machine) MayHaveWritten(id roster.ID) {
+	if p := m.peers[id]; p.ifExcluded == notNeeded {
+		p.ifExcluded = newcomer
+	}
+}
+
+// Excluded notes that others may have excluded this member since its lease lapsed at a time. The
+// caller must begin a round.
+func (m *Machine) Excluded(lapsed, now time.Time) {
+	if m.Gaps.isNew() || !m.local.HoldsValues() {
+		return
+	}
+	a := &m.absence
+	if !m.IsExcluded() {
+		m.beginAbsence(lapsed, now, "this member had no quorum, and others may have taken over its keys")
+	}
+	a.excluded = true
+	a.replaced = true
+	if a.pausedAt.IsZero() || lapsed.Before(a.pausedAt) {
+		a.pausedAt = lapsed
+	}
+	for id, p := range m.peers {
+		if p.ifExcluded != notNeeded {
+			m.needJournal(p, p.ifExcluded)
+		}
+		if p.IsGone() && a.goneAt[id] == 0 {
+			m.FoundGone(id)
+		}
+	}
+}
+
+// IsExcluded reports whether this member has yet to catch up after a call of Excluded.
+func (m *Machine) IsExcluded() bool { return m.absence.excluded }
+
+// HasCaughtUp reports whether a peer has acknowledged all writes that it has missed.
+func (ms *Misses) HasCaughtUp(id roster.ID) bool { return !ms.peers[id].miss.isNoted() }

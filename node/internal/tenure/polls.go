@@ -1,0 +1,91 @@
+package tenure
+
+import (
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/ownership"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/quorum"
+)
+
+// This file connects package quorum to the other state machines.
+
+// expireLease begins each event, so that the lapse of a lease is noted before its consequences.
+func (s *state) expireLease(now time.Time) {
+	if s.quorum.Expire(now) {
+		s.missed.LeaseLapsed(s.quorum.MayWrite)
+	}
+}
+
+// decide acts on the replies to a poll.
+func (s *state) decide(poll *quorum.Poll, now time.Time) {
+	_, lapsed := s.quorum.Lease()
+	d := s.quorum.Decide(poll, now)
+	for _, p := range d.Excluded {
+		s.excluded = append(s.excluded, p.Label())
+	}
+	if d.IsNewLease {
+		s.discoverGrantees(d.Grantees, now)
+		s.missed.Excluded(lapsed, now)
+		s.ownership.TakeOverAll("this member has a quorum", now)
+	}
+	s.advance(now)
+}
+
+func (s *state) discoverGrantees(grantees []*pb.Member, now time.Time) {
+	for _, other := range grantees {
+		id := ID(other.Id)
+		if s.roster.IsNews(id) && !s.roster.HasLeft(id) {
+			s.discover(id, now).Term = pb.Duration(uint64(other.TermMs))
+		}
+		if s.roster.Peers[id] != nil && !s.roster.HasLeft(id) {
+			s.missed.MayHaveWritten(id)
+		}
+	}
+}
+
+// hearOfExclusion begins the absence of a member without a lease as soon as a peer reports it. A
+// peer vouches only as long as the member has not acknowledged its journal, which may be before the
+// next poll.
+func (s *state) hearOfExclusion(message *pb.Message, now time.Time) {
+	number, lapsed := s.quorum.Lease()
+	hasLapsed := number > 0 && !s.quorum.HasLease() && !s.roster.View.Unreached
+	if !hasLapsed || !message.Replaced || s.missed.IsExcluded() {
+		return
+	}
+	s.missed.Excluded(lapsed, now)
+	if s.missed.IsExcluded() {
+		s.ownership.TakeOverAll("others have excluded this member", now)
+	}
+}
+
+// hideBypass corrects a message for a peer that is left out. This member has not replaced the peer
+// as long as that is only bypassed.
+func (s *state) hideBypass(to ID, message *pb.Message) {
+	message.Replaced = message.Replaced && !s.quorum.IsBypassed(to)
+}
+
+// hasAllAnswers reports whether each peer has sent its journal in the present round, or is left
+// out. After an exclusion, those that are left out must have no lease.
+func (s *state) hasAllAnswers() bool {
+	awaitsQuorum := s.missed.IsExcluded() && !s.quorum.BypassesNobody() && !s.roster.View.Unreached
+	return s.ownership.AllAgree() && !awaitsQuorum
+}
+
+// isConfirmed reports whether the round is over that all keys wait for.
+func (s *state) isConfirmed() bool {
+	present, _ := s.ownership.State()
+	return present != ownership.TakingOverAll
+}
+
+// mayOrder reports whether this member may order a write of the keys with hash, which it owns by
+// its ring. round is that of their group.
+func (s *state) mayOrder(round, hash uint64) bool {
+	return s.quorum.MayAct() && s.ownership.MayOrder(round, hash)
+}
+
+// awaitsFirstLease reports whether this member has just joined, and will soon have a quorum.
+func (s *state) awaitsFirstLease() bool {
+	number, _ := s.quorum.Lease()
+	return number == 0 && s.quorum.State() == quorum.Expecting
+}

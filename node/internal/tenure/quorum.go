@@ -1,0 +1,215 @@
+package tenure
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/quorum"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
+)
+
+// Quorum sends and answers the polls of package quorum, and shows their result. If the member needs
+// no quorum, it allows everything. Its methods may be called concurrently.
+type Quorum struct {
+	node       *Node
+	isRequired bool
+	started    time.Time
+
+	// These show the state to callers that must take no lock. They change while Node.mu is held.
+	servesFor atomic.Int64  // the end of the lease, counted from started; 0 unless it is Serving
+	lease     atomic.Uint64 // its number
+	actsIn    atomic.Uint64 // the serial of the view if MayAct is true; 0 during an event
+
+	hadLeaseOnRing bool // it was Serving when it was last on the ring; Node.mu guards it
+}
+
+func (q *Quorum) init(n *Node) {
+	q.node = n
+	q.isRequired = n.state.quorum.IsRequired()
+	q.started = n.now()
+	n.shown.NoQuorum.Store(q.isRequired)
+}
+
+func (q *Quorum) publishLocked() {
+	if !q.isRequired {
+		return
+	}
+	m, v := q.node.state.quorum, &q.node.state.roster.View
+	number, until := m.Lease()
+	q.lease.Store(number)
+	q.node.shown.NoQuorum.Store(m.State() == quorum.Lost)
+	if m.State() == quorum.Serving {
+		q.servesFor.Store(int64(until.Sub(q.started)))
+	} else {
+		q.servesFor.Store(0)
+	}
+	if m.MayAct() {
+		q.actsIn.Store(v.Serial)
+	}
+	if !v.Unreached {
+		q.hadLeaseOnRing = m.State() == quorum.Serving
+	}
+}
+
+// send sends a poll to each member.
+func (q *Quorum) send(poll *quorum.Poll) {
+	request, _ := proto.Marshal(poll.Request) // cannot fail: a LeaseRequest has no strings
+	for _, to := range poll.To {
+		q.node.cfg.Tasks.Go(func() { q.ask(poll, to, request) })
+	}
+}
+
+func (q *Quorum) ask(poll *quorum.Poll, to Member, request []byte) {
+	n := q.node
+	reply, err := q.exchange(to, request)
+	// Most replies decide nothing. An event for each would cost time in proportion to the members.
+	n.mu.Lock()
+	if errors.Is(err, message.ErrOldRelease) {
+		n.state.quorum.NoteOld(to.ID)
+	}
+	mayDecide := n.state.quorum.Tally(poll, to.ID, reply)
+	n.mu.Unlock()
+	if mayDecide {
+		n.update(func(s *state, now time.Time) { s.decide(poll, now) })
+	}
+}
+
+func (q *Quorum) exchange(to Member, request []byte) (*pb.LeaseReply, error) {
+	ctx, cancel := context.WithTimeout(q.node.cfg.Context, q.node.cfg.Timing.Term)
+	defer cancel()
+	encoded, err := to.Poll(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	reply := new(pb.LeaseReply)
+	if err := proto.Unmarshal(encoded, reply); err != nil {
+		return nil, fmt.Errorf("malformed lease reply: %w", err)
+	}
+	return reply, nil
+}
+
+// Answer answers the poll of another member.
+func (q *Quorum) Answer(encoded []byte) ([]byte, error) {
+	request := new(pb.LeaseRequest)
+	if err := proto.Unmarshal(encoded, request); err != nil {
+		return nil, fmt.Errorf("malformed lease request: %w", err)
+	}
+	n := q.node
+	n.mu.Lock()
+	reply := n.state.quorum.Grantor.Answer(request, n.now())
+	n.mu.Unlock()
+	return proto.Marshal(reply)
+}
+
+// IsRequired reports whether the member needs a quorum.
+func (q *Quorum) IsRequired() bool { return q.isRequired }
+
+// ServesFor returns for how long the member may serve its entries, unless its lease is extended.
+// It reads the clock, so it is right even at the end of a pause. Call it only if IsRequired is true.
+func (q *Quorum) ServesFor() time.Duration {
+	until := time.Duration(q.servesFor.Load())
+	return until - q.node.now().Sub(q.started)
+}
+
+// Err returns the *message.UnreachableError for a call that fails for lack of a quorum.
+func (q *Quorum) Err() error {
+	n := q.node
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return &message.UnreachableError{Err: q.errLocked()}
+}
+
+func (q *Quorum) errLocked() error {
+	s := q.node.state
+	name, size, known := s.roster.View.Self.Name, s.quorum.Size(), 1+len(s.roster.View.Others)
+	switch {
+	case s.quorum.BypassesNobody():
+		return fmt.Errorf("%s has just got a quorum, and waits for the confirmations of the other members", name)
+	case s.quorum.HasLease():
+		bypassed := slices.Sorted(slices.Values(s.quorum.Bypassed()))
+		return fmt.Errorf("%s cannot reach %s, which may still have a quorum", name, strings.Join(bypassed, ", "))
+	case known < size:
+		return fmt.Errorf("%w: %s needs %d, and knows %d", message.ErrNoQuorum, name, size, known)
+	}
+	return fmt.Errorf("%w: %s needs %d, and too few of the %d that it knows grant it a lease", message.ErrNoQuorum, name, size, known)
+}
+
+// mayAct reports without a lock whether the member has its lease with a number, and bypasses nobody
+// in its present view. It may return false although that is so.
+func (q *Quorum) mayAct(lease uint64) bool {
+	if !q.isRequired {
+		return true
+	}
+	serial := q.actsIn.Load()
+	return serial != 0 && serial == q.node.cfg.Serial() && q.ServesFor() > 0 && q.lease.Load() == lease
+}
+
+// Await returns nil once the member has a lease, and each other member is either sent its writes or
+// has none. It waits briefly, or until ctx ends. Call it after a write was forwarded, and before
+// that is acknowledged.
+func (q *Quorum) Await(ctx context.Context) error {
+	return q.await(ctx, (*quorum.Machine).BypassesNobody)
+}
+
+// AwaitServing is Await, but also waits until the others have confirmed a new lease.
+func (q *Quorum) AwaitServing(ctx context.Context) error {
+	return q.await(ctx, (*quorum.Machine).MayAct)
+}
+
+// awaitTerms bounds a wait for the quorum. It allows for a member to be left out, and excluded.
+const awaitTerms = roster.SilentTerms + 2
+
+func (q *Quorum) await(ctx context.Context, isReady func(*quorum.Machine) bool) (err error) {
+	if q.mayAct(q.lease.Load()) {
+		return nil
+	}
+	n := q.node
+	n.update(func(*state, time.Time) {}) // the lease may have ended a moment ago
+	ctx, cancel := context.WithTimeout(ctx, awaitTerms*n.Term())
+	defer cancel()
+	isDone := false
+	n.await(ctx, func(s *state) bool {
+		isDone = isReady(s.quorum) && s.roster.View.Serial == n.cfg.Serial()
+		return isDone || s.quorum.State() == quorum.Lost
+	})
+	if isDone {
+		return nil
+	}
+	return q.Err()
+}
+
+// MayHandOff reports whether others may get the member's entries, as far as the quorum is
+// concerned. If the member has no lease, it waits for one, unless the member is off the ring.
+//
+// An unreached member has no lease. It still hands off the entries that were current when it left
+// the ring, if no origin can load them again.
+func (q *Quorum) MayHandOff(ctx context.Context, hasOrigin bool) (may bool) {
+	if !q.isRequired || q.ServesFor() > 0 {
+		return true
+	}
+	q.node.await(ctx, func(s *state) bool {
+		if s.roster.View.Unreached {
+			may = q.hadLeaseOnRing && !hasOrigin
+			return true
+		}
+		may = s.quorum.State() == quorum.Serving
+		return may || s.isLeavingWithoutQuorum()
+	})
+	return may
+}
+
+// isLeavingWithoutQuorum reports whether this member must not wait for a quorum, or for journals
+// that it would get only with one.
+func (s *state) isLeavingWithoutQuorum() bool {
+	v := &s.roster.View
+	return s.quorum.State() == quorum.Lost && !v.Self.OnRing && !v.Unreached
+}
