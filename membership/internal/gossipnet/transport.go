@@ -157,7 +157,7 @@ func (t *Transport) receiveLoop() {
 			}
 			continue
 		}
-		t.tunnels.receivedByUDP(netip.AddrPortFrom(from.Addr().Unmap(), from.Port()))
+		t.tunnels.receivedByUDP(netip.AddrPortFrom(from.Addr().Unmap(), from.Port()), packet)
 		t.deliverPacket(from, bytes.Clone(packet))
 	}
 }

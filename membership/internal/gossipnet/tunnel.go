@@ -62,6 +62,8 @@ type tunnels struct {
 	hasAny atomic.Bool               // allows a quick check without mu
 	udpAt  atomic.Pointer[time.Time] // when a packet last arrived over UDP; nil if none has
 
+	translated translatedPackets
+
 	mu         sync.Mutex // guards the fields below, and those of the tunnels
 	open       map[netip.AddrPort]*tunnel
 	udpBlocked bool
@@ -175,11 +177,19 @@ func (t *Transport) NeedsTunnels() bool {
 }
 
 // receivedByUDP is called for each packet that has arrived over UDP.
-func (s *tunnels) receivedByUDP(from netip.AddrPort) {
+func (s *tunnels) receivedByUDP(from netip.AddrPort, packet []byte) {
 	s.udpAt.Store(new(time.Now()))
 	if !s.hasAny.Load() {
 		return
 	}
+	if !s.transport.cfg.IsMember(from) {
+		s.translated.add(packet)
+	}
+	s.noteUDPFrom(from)
+}
+
+// noteUDPFrom records that a member's packets arrive over UDP.
+func (s *tunnels) noteUDPFrom(from netip.AddrPort) {
 	s.mu.Lock()
 	n, was := s.open[from], s.udpBlocked
 	if n != nil {
@@ -353,6 +363,9 @@ func (t *Transport) receiveTunnelled(st *stream) error {
 		}
 		if err := t.streams.advance(st, stageTrusted); err != nil {
 			return err
+		}
+		if t.tunnels.translated.take(packet) {
+			t.tunnels.noteUDPFrom(from)
 		}
 		if t.tunnels.receivedByTunnel(from, head[0] == 1, time.Now()) {
 			t.cfg.OnUDPChange(from, true)
