@@ -69,6 +69,11 @@ type Config struct {
 	// Bind has 0.0.0.0 or [::].
 	Advertise string
 
+	// AdvertisePort is the port at which others reach this member, if that is mapped to the port of
+	// Bind, as for a container. If it is mapped only for TCP, all gossip goes over TCP, which
+	// requires Connect. If zero, the port of Bind.
+	AdvertisePort uint16
+
 	// Label separates clusters: members with different labels ignore each other. If empty,
 	// DefaultLabel. At most 255 bytes.
 	Label string
@@ -134,6 +139,10 @@ type Config struct {
 	// Logger receives log lines about members and rejected gossip. If it blocks, lines are dropped
 	// and counted, and gossip is not delayed. If zero, nothing is logged.
 	Logger zerolog.Logger
+
+	// AdvertiseSetting is the name of the setting with which your program's users set Advertise and
+	// AdvertisePort. Errors and log lines name it as a remedy. If empty, "AdvertisePort".
+	AdvertiseSetting string
 }
 
 // endpoint says where a member gossips.
@@ -145,6 +154,7 @@ type endpoint struct {
 func (c Config) withDefaults() Config {
 	c.Weight = cmp.Or(c.Weight, DefaultWeight)
 	c.Label = cmp.Or(c.Label, DefaultLabel)
+	c.AdvertiseSetting = cmp.Or(c.AdvertiseSetting, "AdvertisePort")
 	c.MaxMembers = cmp.Or(c.MaxMembers, DefaultMaxMembers)
 	if c.Network == nil {
 		c.Network = IPNetwork{}
@@ -184,6 +194,11 @@ func (c Config) validate() (endpoint, error) {
 		return endpoint{}, fmt.Errorf("profile: %w", err)
 	}
 	return at, c.member(netip.AddrPortFrom(at.advertise, at.bind.Port())).validate(c.AllowForeignHTTP)
+}
+
+// mappedPortRemedy ends messages about a gossip address at which nobody answers.
+func (c Config) mappedPortRemedy() string {
+	return "if a member's gossip port is mapped to another address, set its " + c.AdvertiseSetting
 }
 
 // member returns the Member that c describes, if it gossips at addr.

@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/p2pcache/p2pcache/membership/internal/filter"
 	"github.com/p2pcache/p2pcache/membership/internal/gossipnet"
 )
@@ -34,13 +36,25 @@ const (
 // each attempt, and all of their addresses are tried. Seeds that refer to this member are ignored,
 // and if there are no others, Join returns nil.
 //
+// A name may also have SRV records, which give each member its own port:
+//
+//	_gossip._tcp.example.com   SRV and address records
+//	cache.service.consul       the same, for a name with the label "service" or "query"
+//	cache.example.com          SRV records only if the name has no address
+//	dnssrv+cache.example.com   only SRV records; dnssrvnoa+ means the same
+//	dns+cache.service.consul   only address records
+//
+// A port after the first and the fourth form replaces those of the records. With a port, the other
+// forms use only address records.
+//
 // Even if Join fails, c remembers the seeds, and keeps retrying those that are not members until it
 // is closed. The exception is a seed that cannot be parsed: Join then returns an error and
 // remembers none of them.
 //
 // Other errors are [ErrClosed], ctx's error, the reason why no seed was reached, such as
 // [ErrSpeaksHTTP], and a [*NameTakenError] if another live member has this member's name. Join also
-// fails if the only other member has the address that this one advertises.
+// fails if the only other member has the address that this one advertises, or if a seed answers but
+// no cluster forms because nobody answers at the advertised addresses: see [Config.AdvertisePort].
 func (c *Cluster) Join(ctx context.Context, seeds ...string) error {
 	return callError("join", c.join(ctx, seeds))
 }
@@ -69,8 +83,12 @@ func (c *Cluster) join(ctx context.Context, texts []string) error {
 	if err := c.checkName(ctx); err != nil {
 		return err
 	}
+	contact := newFirstContact(c)
 	c.awaitSettled(ctx)
-	return c.checkNotAloneAtTakenAddr()
+	if err := c.checkNotAloneAtTakenAddr(); err != nil {
+		return err
+	}
+	return contact.check(ctx)
 }
 
 // untilClosed returns a copy of ctx that also ends at Close, with ErrClosed as its cause.
@@ -96,7 +114,17 @@ func (c *Cluster) awaitSettled(ctx context.Context) {
 // joinSeed returns nil once it has reached a member at an address of s. It may still be trying
 // other addresses then.
 func (c *Cluster) joinSeed(ctx context.Context, s seed) error {
-	addrs, err := s.resolve(ctx)
+	found, err := s.resolve(ctx)
+	if err != nil {
+		return err
+	}
+	if found.targetErr != nil && ctx.Err() == nil {
+		c.log.once("targets "+s.String(), logEvent{
+			level: zerolog.WarnLevel, text: "cannot resolve some SRV targets of a seed; using the others", err: found.targetErr,
+			fields: func(e *zerolog.Event) { e.Stringer("seed", s) },
+		})
+	}
+	addrs, err := found.choose(ctx, c)
 	if err != nil {
 		return err
 	}
@@ -106,14 +134,20 @@ func (c *Cluster) joinSeed(ctx context.Context, s seed) error {
 	}
 	c.addressBook.setResolved(s, others)
 	if len(others) == 0 {
-		return errSelf
+		return cmp.Or(found.targetErr, errSelf)
 	}
 	unknown, known := c.unknownAddrs(others)
-	results := c.pushPull(ctx, anyMember, unknown...)
+	results := c.forEach(len(unknown), func(i int) error { return contactSeed(ctx, c, unknown[i]) })
 	if known {
 		return nil
 	}
-	return firstSuccess(ctx, results, len(unknown))
+	if err := firstSuccess(ctx, results, len(unknown)); err != nil {
+		return err
+	}
+	if !hasAnswerOfOther(c) {
+		return errSelf
+	}
+	return nil
 }
 
 // errSelf says that a seed stands for this member alone.
@@ -126,12 +160,10 @@ func (c *Cluster) otherAddrs(ctx context.Context, addrs []netip.AddrPort) ([]net
 	if len(others) > 0 || advertised == c.transport.Bound() || !slices.Contains(addrs, advertised) {
 		return others, nil
 	}
-	select {
-	case <-c.ownAddr.checked:
-		return c.withoutOwnAddrs(addrs), nil
-	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+	if _, err := c.ownAddr.await(ctx); err != nil {
+		return nil, err
 	}
+	return c.withoutOwnAddrs(addrs), nil
 }
 
 // withoutOwnAddrs returns those addresses of a seed that do not lead to this member. A name such as

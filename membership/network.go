@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -82,5 +83,7 @@ func (c Config) listen(at endpoint) (*gossipnet.Transport, error) {
 	}
 	sockets := gossipnet.Sockets{Packets: conn, Listener: listener, Dial: c.Network.Dial}
 	port := portOf(listener)
-	return gossipnet.New(sockets, netip.AddrPortFrom(at.bind.Addr(), port), netip.AddrPortFrom(at.advertise, port)), nil
+	bound := netip.AddrPortFrom(at.bind.Addr(), port)
+	advertised := netip.AddrPortFrom(at.advertise, cmp.Or(c.AdvertisePort, port))
+	return gossipnet.New(sockets, bound, advertised), nil
 }

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -131,6 +132,16 @@ func (a *ownAddrCheck) stateFor(m Member) int32 {
 	return state
 }
 
+// await returns the state once the first check has ended, or ctx's cause.
+func (a *ownAddrCheck) await(ctx context.Context) (state int32, err error) {
+	select {
+	case <-a.checked:
+		return a.state.Load(), nil
+	case <-ctx.Done():
+		return ownAddrUnknown, context.Cause(ctx)
+	}
+}
+
 // setState notes the result of a check. It is not called concurrently.
 func (a *ownAddrCheck) setState(state int32) {
 	first := a.checkedAt.Swap(time.Now().UnixNano()) == 0
@@ -191,7 +202,8 @@ func (c *Cluster) checkNotAloneAtTakenAddr() error {
 	}
 	for _, m := range t.others {
 		if m.GossipAddr == t.self.GossipAddr {
-			return fmt.Errorf("this member advertises %s, but %q answers there: advertise another address", m.GossipAddr, m.Name)
+			return fmt.Errorf("this member advertises %s, but %q answers there: advertise another address; %s",
+				m.GossipAddr, m.Name, c.cfg.mappedPortRemedy())
 		}
 	}
 	return nil

@@ -304,7 +304,7 @@ func (w *reachWatcher) logUnreached(result reachResult, proven bool) {
 		e.Str("gossip", self.GossipAddr).
 			Int("reached_by", result.reached).Int("asked", result.asked).Str("cause", printable(cause, maxLoggedError)).
 			Msgf("others cannot reach me at %s: this member is off the ring and caches nothing until they can; "+
-				"check the address that it advertises, and firewalls", addr)
+				"check the address that it advertises, and firewalls; %s", addr, w.c.cfg.mappedPortRemedy())
 	})
 }
 

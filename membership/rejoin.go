@@ -9,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -69,18 +70,24 @@ func (c *Cluster) rejoinOnce() {
 	}
 	fromSeeds := c.forEach(len(seeds), func(i int) error { return c.joinSeed(ctx, seeds[i]) })
 	fromFailed := c.pushPull(ctx, knownMember, failed...)
-	c.awaitPushPulls(fromSeeds, len(seeds))
+	if c.awaitPushPulls(fromSeeds, len(seeds)) {
+		newFirstContact(c).logFailure(ctx)
+	}
 	c.awaitPushPulls(fromFailed, len(failed))
 }
 
-// awaitPushPulls waits for n results and logs errors. Later attempts include members that were not
-// reached.
-func (c *Cluster) awaitPushPulls(results <-chan error, n int) {
+// awaitPushPulls waits for n results, logs errors, and reports whether a member has answered. Later
+// attempts include members that were not reached.
+func (c *Cluster) awaitPushPulls(results <-chan error, n int) (answered bool) {
 	for range n {
-		if err := <-results; err != nil && !errors.Is(err, errSelf) {
+		switch err := <-results; {
+		case err == nil:
+			answered = true
+		case !errors.Is(err, errSelf):
 			c.log.line(zerolog.DebugLevel, "not reached", manyLines, func(e *zerolog.Event) { e.Err(printableError(err)).Msg("not reached") })
 		}
 	}
+	return answered
 }
 
 // sampleFailed returns addresses of failed members at which no member gossips now.
@@ -115,6 +122,9 @@ const (
 type addressBook struct {
 	// wake has an element after a seed or a failed member was added.
 	wake chan struct{}
+
+	// seedIsAsAdvertised is set once a seed has answered at an address that a member advertises.
+	seedIsAsAdvertised atomic.Bool
 
 	mu       sync.Mutex // guards the fields below
 	seeds    []seed

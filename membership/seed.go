@@ -1,7 +1,7 @@
 package membership
 
 import (
-	"context"
+	"cmp"
 	"fmt"
 	"net"
 	"net/netip"
@@ -13,13 +13,54 @@ import (
 )
 
 // seed is an address at which there may be members. The host is an IP, or a DNS name with any
-// number of IPs.
+// number of IPs or SRV records.
 type seed struct {
-	host string
-	port uint16
+	host    string
+	port    uint16 // if 0, that of each SRV record, or else DefaultPort
+	records records
 }
 
-func (s seed) String() string { return net.JoinHostPort(s.host, strconv.Itoa(int(s.port))) }
+// records says which DNS records of a seed are used.
+type records uint8
+
+const (
+	// onlyIPs uses the A and AAAA records.
+	onlyIPs records = iota
+
+	// onlySRV uses the SRV records.
+	onlySRV
+
+	// ipsOrSRV uses SRV records only if the name has no IP. Kubernetes has both for the name of a
+	// service, and its SRV records list all ports, not only that of gossip.
+	ipsOrSRV
+
+	// ipsAndSRV looks up both. Consul has both for the name of a service, which may be registered
+	// with its gossip port or with another one: see seedAddrs.choose.
+	ipsAndSRV
+)
+
+// The prefixes of Thanos, Loki and Mimir. Gossip needs IPs, so the targets of SRV records are
+// resolved with either of their prefixes.
+const (
+	prefixIPs          = "dns+"
+	prefixSRV          = "dnssrv+"
+	prefixSRVWithoutIP = "dnssrvnoa+"
+)
+
+// String returns the seed in a form that parseSeed accepts.
+func (s seed) String() string {
+	text := s.host
+	if s.port != 0 {
+		text = net.JoinHostPort(s.host, strconv.Itoa(int(s.port)))
+	}
+	switch {
+	case s.records == onlySRV:
+		return prefixSRV + text
+	case s.records == onlyIPs && isSRVName(s.host):
+		return prefixIPs + text
+	}
+	return text
+}
 
 // CheckSeed returns an error if [Cluster.Join] would reject text as a seed. It does no DNS lookup.
 func CheckSeed(text string) error {
@@ -43,30 +84,33 @@ func parseSeeds(texts []string) ([]seed, error) {
 	return seeds, nil
 }
 
-// parseSeed accepts host:port, host, IP:port, IP and [IPv6]:port.
+// parseSeed accepts host:port, host, IP:port, IP and [IPv6]:port, each with or without a prefix.
 func parseSeed(text string) (seed, error) {
-	host, port, err := splitSeed(text)
+	prefix, addr := cutSeedPrefix(strings.ToLower(text))
+	host, port, err := splitSeed(addr)
 	if err != nil {
 		return seed{}, fmt.Errorf("seed %q must be host:port: %w", text, err)
 	}
-	if ip, err := netip.ParseAddr(host); err == nil {
-		if err := checkIP(ip); err != nil {
-			return seed{}, fmt.Errorf("seed %q: %w", text, err)
-		}
-		return seed{ip.Unmap().String(), port}, nil
-	}
-	if err := checkHostName(host); err != nil {
+	s, err := newSeed(prefix, host, port)
+	if err != nil {
 		return seed{}, fmt.Errorf("seed %q: %w", text, err)
 	}
-	return seed{strings.ToLower(host), port}, nil
+	return s, nil
 }
 
+// cutSeedPrefix splits text after the first plus sign, if there is one.
+func cutSeedPrefix(text string) (prefix, addr string) {
+	end := strings.IndexByte(text, '+') + 1
+	return text[:end], text[end:]
+}
+
+// splitSeed returns port 0 if text has none.
 func splitSeed(text string) (host string, port uint16, err error) {
 	if !strings.Contains(text, ":") {
-		return text, DefaultPort, nil
+		return text, 0, nil
 	}
 	if _, err := netip.ParseAddr(text); err == nil { // an IPv6 address without a port
-		return text, DefaultPort, nil
+		return text, 0, nil
 	}
 	host, digits, err := net.SplitHostPort(text)
 	if err != nil {
@@ -79,25 +123,45 @@ func splitSeed(text string) (host string, port uint16, err error) {
 	return host, uint16(n), nil
 }
 
-// resolve returns the current addresses of s.
-func (s seed) resolve(ctx context.Context) ([]netip.AddrPort, error) {
-	if ip, err := netip.ParseAddr(s.host); err == nil {
-		return []netip.AddrPort{netip.AddrPortFrom(ip, s.port)}, nil
+func newSeed(prefix, host string, port uint16) (seed, error) {
+	wantsSRV := prefix == prefixSRV || prefix == prefixSRVWithoutIP
+	if !wantsSRV && prefix != prefixIPs && prefix != "" {
+		return seed{}, fmt.Errorf("unknown prefix %q: want %s, %s or %s", prefix, prefixIPs, prefixSRV, prefixSRVWithoutIP)
 	}
-	ips, err := net.DefaultResolver.LookupNetIP(ctx, "ip", s.host)
-	if err != nil {
-		return nil, err
-	}
-	var addrs []netip.AddrPort
-	for _, ip := range ips {
-		if checkIP(ip) == nil {
-			addrs = append(addrs, netip.AddrPortFrom(ip.Unmap(), s.port))
+	if ip, err := netip.ParseAddr(host); err == nil {
+		if wantsSRV {
+			return seed{}, fmt.Errorf("an IP has no SRV records: remove %s", prefix)
 		}
+		return seed{ip.Unmap().String(), cmp.Or(port, DefaultPort), onlyIPs}, checkIP(ip)
 	}
-	if len(addrs) == 0 {
-		return nil, fmt.Errorf("%s has no usable address", s.host)
+	if err := checkHostName(host); err != nil {
+		return seed{}, err
 	}
-	return addrs, nil
+	switch {
+	case wantsSRV:
+		return seed{host, port, onlySRV}, nil
+	case prefix == prefixIPs:
+		return seed{host, cmp.Or(port, DefaultPort), onlyIPs}, nil
+	case isSRVName(host):
+		return seed{host, port, ipsAndSRV}, nil
+	case port != 0:
+		return seed{host, port, onlyIPs}, nil
+	case isConsulName(host):
+		return seed{host, 0, ipsAndSRV}, nil
+	}
+	return seed{host, 0, ipsOrSRV}, nil
+}
+
+// isSRVName reports whether name has the form of RFC 2782, _service._proto.name.
+func isSRVName(name string) bool {
+	_, rest, _ := strings.Cut(name, ".")
+	return strings.HasPrefix(name, "_") && strings.HasPrefix(rest, "_")
+}
+
+// isConsulName reports whether name has the form of Consul's services and prepared queries, such as
+// cache.service.consul or cache.service.dc1.consul. Consul's domain is configurable.
+func isConsulName(name string) bool {
+	return strings.Contains(name, ".service.") || strings.Contains(name, ".query.")
 }
 
 // maxSeedAddrs limits the addresses of one seed that are tried at a time.

@@ -1,14 +1,8 @@
 package membership_test
 
 import (
-	"bytes"
-	"context"
-	"encoding/binary"
-	"io"
-	"net"
 	"net/netip"
 	"strings"
-	"sync/atomic"
 	"testing"
 
 	"github.com/rs/zerolog"
@@ -26,8 +20,18 @@ func TestSeedSyntax(t *testing.T) {
 		"::1":                     "[::1]:7946",
 		"::ffff:127.0.0.1":        "127.0.0.1:7946",
 		"Cache.Example.com:80":    "cache.example.com:80",
-		"cache":                   "cache:7946",
-		"_gossip._tcp.example.":   "_gossip._tcp.example.:7946",
+		"cache":                   "cache",
+		"dns+cache":               "cache:7946",
+		"dns+cache:80":            "cache:80",
+		"dns+_a._tcp.b":           "dns+_a._tcp.b:7946",
+		"dns+10.0.0.1":            "10.0.0.1:7946",
+		"DNSSRV+Cache.":           "dnssrv+cache.",
+		"dnssrvnoa+cache:80":      "dnssrv+cache:80",
+		"dnssrv+10.0.0.1":         "",
+		"dnssrv+":                 "",
+		"dnssrv+dns+cache":        "",
+		"srv+cache":               "",
+		"_gossip._tcp.example.":   "_gossip._tcp.example.",
 		"":                        "",
 		":80":                     "",
 		"cache:":                  "",
@@ -80,7 +84,11 @@ func TestTooManySeedsAreRefusedWhole(t *testing.T) {
 
 func TestAMemberIsFoundThoughItsNameHasTooManyAddresses(t *testing.T) {
 	const addresses = 300
-	answerWithMany(t, addresses)
+	var ips []netip.Addr
+	for i := range addresses {
+		ips = append(ips, wideAddr(i))
+	}
+	publish(t, "many.test", dnsName{ips: ips})
 	network, logs := simnet.New(simnet.Config{}), new(logBuffer)
 	member := func(name string, ip netip.Addr) *membership.Cluster {
 		return start(t, membership.Config{
@@ -92,7 +100,7 @@ func TestAMemberIsFoundThoughItsNameHasTooManyAddresses(t *testing.T) {
 	_ = asks.Join(t.Context(), "many.test") // it may pick other addresses first
 	eventually(t, "the member is found", func() bool { return len(asks.Snapshot().Members) == 2 })
 	eventually(t, "it is logged", func() bool { return logs.has("many.test", "tried") })
-	if said := strings.Join(logs.lines(), "\n"); strings.Count(said, `"seed":"many.test:7946","addresses":300,"tried":256`) != 1 {
+	if said := strings.Join(logs.lines(), "\n"); strings.Count(said, `"seed":"many.test","addresses":300,"tried":256`) != 1 {
 		t.Errorf("want one line that tells how many addresses are tried:\n%s", said)
 	}
 }
@@ -100,50 +108,4 @@ func TestAMemberIsFoundThoughItsNameHasTooManyAddresses(t *testing.T) {
 // wideAddr returns the i-th address of a name with many addresses.
 func wideAddr(i int) netip.Addr {
 	return netip.AddrFrom4([4]byte{10, 1, byte(i / 250), byte(i%250 + 1)})
-}
-
-// answers is how many addresses each name has in DNS.
-var answers atomic.Int32
-
-// answerWithMany makes all names resolve to n addresses in this process, until the test ends.
-func answerWithMany(t *testing.T, n int32) {
-	answers.Store(n)
-	t.Cleanup(func() { answers.Store(0) })
-}
-
-// replaceResolver makes serveNames the name server of this process. It must be called before the
-// first test: each dial reads the resolver, also one of memberlist that outlasts its test.
-func replaceResolver() {
-	net.DefaultResolver = &net.Resolver{PreferGo: true, Dial: func(context.Context, string, string) (net.Conn, error) {
-		ours, theirs := net.Pipe()
-		go serveNames(theirs, int(answers.Load())) // ends when the resolver closes its end
-		return ours, nil
-	}}
-}
-
-// serveNames answers DNS queries for IPv4 addresses, in the format for streams (RFC 1035).
-func serveNames(conn net.Conn, n int) {
-	defer conn.Close()
-	for {
-		var length uint16
-		if binary.Read(conn, binary.BigEndian, &length) != nil {
-			return
-		}
-		query := make([]byte, length)
-		if _, err := io.ReadFull(conn, query); err != nil {
-			return
-		}
-		end := 12 + bytes.IndexByte(query[12:], 0) + 5 // after the question
-		if query[end-3] != 1 {
-			n = 0 // not for IPv4
-		}
-		reply := append([]byte{query[0], query[1], 0x81, 0x80, 0, 1, byte(n >> 8), byte(n), 0, 0, 0, 0}, query[12:end]...)
-		for i := range n {
-			ip := wideAddr(i).As4()
-			reply = append(reply, 0xc0, 12, 0, 1, 0, 1, 0, 0, 0, 0, 0, 4, ip[0], ip[1], ip[2], ip[3])
-		}
-		if _, err := conn.Write(append(binary.BigEndian.AppendUint16(nil, uint16(len(reply))), reply...)); err != nil {
-			return
-		}
-	}
 }

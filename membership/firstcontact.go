@@ -1,0 +1,107 @@
+package membership
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+
+	"github.com/rs/zerolog"
+)
+
+// A seed may answer at an address that it does not advertise: behind a load balancer, or behind a
+// mapped port that it does not know of. In the second case the push-pull succeeds, and nothing else
+// arrives. If that holds for all members, none enters the ring, and none can tell from the reports
+// of others what is wrong. This file detects that.
+
+// contactSeed does a push-pull with an address of a seed. It returns errSelf if only this member
+// itself can have answered, as it does at its own mapped port.
+func contactSeed(ctx context.Context, c *Cluster, addr netip.AddrPort) error {
+	if err := <-c.pushPull(ctx, anyMember, addr); err != nil {
+		return err
+	}
+	if !hasAnswerOfOther(c) {
+		return errSelf
+	}
+	if c.table.isMemberAddr(addr) {
+		c.addressBook.seedIsAsAdvertised.Store(true)
+	}
+	return nil
+}
+
+// hasAnswerOfOther reports whether c has ever heard of another member, under any name.
+func hasAnswerOfOther(c *Cluster) bool {
+	_, contested, _ := c.table.nameConflict()
+	return contested || c.table.hasMetOthers() || c.ownAddr.claimant.Load() != nil
+}
+
+// maxContactAddrs limits the members that a firstContact tries.
+const maxContactAddrs = 4
+
+// firstContact has members that this one has met through a seed while nobody is on the ring. It
+// keeps their addresses, because the table drops members that do not answer.
+type firstContact struct {
+	c     *Cluster
+	addrs []netip.AddrPort // that they advertise; empty if there is nothing to check
+}
+
+// newFirstContact must be called just after a seed has answered.
+func newFirstContact(c *Cluster) firstContact {
+	t := c.table
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	f := firstContact{c: c}
+	if !t.hasNoRingLocked() {
+		return f
+	}
+	for _, m := range t.others {
+		if len(f.addrs) < maxContactAddrs {
+			f.addrs = append(f.addrs, m.addr())
+		}
+	}
+	return f
+}
+
+// check returns an error if there is still no ring, and none of the members answers at the address
+// that it advertises. It returns nil if that is not known before ctx ends.
+func (f firstContact) check(ctx context.Context) error {
+	if !f.isInDoubt() || f.c.table.mayEnterRing() {
+		return nil
+	}
+	// At this member's own address, an answer would prove nothing.
+	addrs := slices.DeleteFunc(slices.Clone(f.addrs), f.c.isOwnAddr)
+	if len(addrs) > 0 && firstSuccess(ctx, f.c.pushPull(ctx, knownMember, addrs...), len(addrs)) == nil {
+		return nil
+	}
+	if ctx.Err() != nil || !f.isInDoubt() {
+		return nil //nolint:nilerr // a seed has answered, and rejoinLoop checks again
+	}
+	return fmt.Errorf("a seed has answered, but no member is reachable at its advertised gossip address, such as %s: %s",
+		f.addrs[0], f.c.cfg.mappedPortRemedy())
+}
+
+// logFailure is check for members that were met in the background.
+func (f firstContact) logFailure(ctx context.Context) {
+	if !f.isInDoubt() {
+		return
+	}
+	f.c.awaitSettled(ctx)
+	if err := f.check(ctx); err != nil {
+		f.c.log.once("no cluster", logEvent{level: zerolog.ErrorLevel, text: "no cluster forms; serving standalone and retrying", err: err})
+	}
+}
+
+func (f firstContact) isInDoubt() bool {
+	if len(f.addrs) == 0 || f.c.addressBook.seedIsAsAdvertised.Load() {
+		return false
+	}
+	t := f.c.table
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.hasNoRingLocked()
+}
+
+// hasNoRingLocked reports whether this member waits to enter the ring, and no other one is on it.
+func (t *table) hasNoRingLocked() bool {
+	return t.self.Reach == Unreached && !t.leaving && !t.nameTaken && t.othersOnRing == 0
+}
