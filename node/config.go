@@ -54,6 +54,13 @@ type Config struct {
 	// address or, if it has none, its only other address.
 	Advertise string
 
+	// AdvertiseGossip is the host:port at which other members reach Gossip, if a container or a NAT
+	// maps another port to it. Map both TCP and UDP; with TCP alone, all gossip goes over TCP. The
+	// host defaults to that of Advertise, as in ":17946", and the port to that of Gossip. New
+	// resolves a host name once. The host is also the default of Advertise, and must have the same
+	// IP unless AllowForeignHTTP is set. If empty, both defaults apply.
+	AdvertiseGossip string
+
 	// Zone names the node's failure domain, such as a rack or an availability zone. If the cluster
 	// spans several zones, a key's first replica is placed outside its owner's zone. If empty, the
 	// node has no zone.
@@ -211,7 +218,8 @@ type Config struct {
 	// keep their Go names. The map must not be modified afterwards.
 	FieldNames map[string]string
 
-	logs *asynclog.Log // between the node and the Logger that it was given
+	logs       *asynclog.Log        // between the node and the Logger that it was given
+	gossipAddr advertise.GossipAddr // AdvertiseGossip, resolved
 
 	withMachine //nolint:unused // read through machine.Of
 	withPool    //nolint:unused // read through pool.Hosts
@@ -327,10 +335,11 @@ func (c Config) check() error {
 	if err := c.validate(); err != nil {
 		return err
 	}
-	addr, err := c.expectedAddress()
+	addr, gossip, err := c.expectedAddresses()
 	if err != nil {
 		return err
 	}
+	c.gossipAddr = gossip
 	keys, err := secrets.NewKeyring(c.Secret, c.AcceptSecrets)
 	if err != nil {
 		return err
@@ -344,25 +353,29 @@ func (c Config) check() error {
 	return c.membership(cmp.Or(c.Name, addr), addr, keys).Check()
 }
 
-// expectedAddress returns the HTTP address that the node will advertise. If that depends on the
-// machine, it returns one of the same form.
-func (c Config) expectedAddress() (addr string, err error) {
+// expectedAddresses returns the addresses that the node will advertise. If they depend on the
+// machine, it returns some of the same form.
+func (c Config) expectedAddresses() (httpAddr string, gossip advertise.GossipAddr, err error) {
 	at := c.addresses()
 	if c.Listen != "" {
 		if at.Bound, err = advertise.WouldBind(c.Listen); err != nil {
-			return "", err
+			return "", gossip, err
 		}
 	}
 	if err := c.requireSecret(at.Bound); err != nil {
-		return "", err
+		return "", gossip, err
 	}
-	return advertise.Guess(at)
+	if at.AdvertiseGossip, err = advertise.GuessGossip(at, c.AdvertiseGossip); err != nil {
+		return "", gossip, err
+	}
+	httpAddr, err = advertise.Guess(at)
+	return httpAddr, at.AdvertiseGossip, err
 }
 
 func (c Config) addresses() advertise.Config {
 	return advertise.Config{
 		Listen: c.Listen, Bound: addrOf(c.Listener), Gossip: c.Gossip, Advertise: c.Advertise, AllowForeignHTTP: c.AllowForeignHTTP,
-		Names: c.FieldNames,
+		AdvertiseGossip: c.gossipAddr, Names: c.FieldNames,
 	}
 }
 
@@ -395,6 +408,7 @@ func (c Config) membership(name, httpAddr string, keys secrets.Keyring) membersh
 	return membership.Config{
 		Name: name, HTTPAddr: httpAddr, Zone: c.Zone, Weight: c.Weight, AuthVersion: peers.AuthVersion, Protocol: uint32(protocol),
 		Bind: c.Gossip, Advertise: advertise.GossipIP(c.addresses(), httpAddr),
+		AdvertisePort: c.gossipAddr.Port, AdvertiseSetting: c.nameOf("AdvertiseGossip"),
 		Label: c.Cluster, Key: keys.Use().Gossip, Profile: c.GossipProfile,
 		MaxMembers: c.MaxMembers, AllowForeignHTTP: c.AllowForeignHTTP,
 		Logger: c.Logger, Network: machine.Of(&c).Gossip,

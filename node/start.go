@@ -89,10 +89,15 @@ func startOn(cfg Config, listener net.Listener) (*Node, error) {
 
 // newNode returns a node that knows no other member yet.
 func newNode(cfg Config) (*Node, error) {
-	at := cfg.addresses()
-	if err := cfg.requireSecret(at.Bound); err != nil {
+	if err := cfg.requireSecret(addrOf(cfg.Listener)); err != nil {
 		return nil, err
 	}
+	gossipAddr, err := advertise.ResolveGossip(context.Background(), cfg.addresses(), cfg.AdvertiseGossip)
+	if err != nil {
+		return nil, err
+	}
+	cfg.gossipAddr = gossipAddr
+	at := cfg.addresses()
 	addr, err := advertise.HTTPAddr(at)
 	if err != nil {
 		return nil, err

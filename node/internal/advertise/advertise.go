@@ -1,6 +1,7 @@
 // Package advertise finds the address at which other members reach a node:
 //
 //	advertise.go  which address that is
+//	gossip.go     which address its gossip has behind a mapped port
 //	bindings.go   whether what others send there arrives
 //	machine.go    whether the machine still has it, and which name on a list means this node
 package advertise
@@ -19,6 +20,7 @@ import (
 type Config struct {
 	Listen, Gossip, Advertise string
 	AllowForeignHTTP          bool
+	AdvertiseGossip           GossipAddr // from ResolveGossip or GuessGossip
 
 	Bound string      // the address of the node's listener; empty if it has none
 	Names field.Names // for messages
@@ -27,6 +29,7 @@ type Config struct {
 // HTTPAddr returns the host:port at which others reach the node over HTTP. It is empty if they
 // cannot.
 func HTTPAddr(cfg Config) (string, error) {
+	cfg = cfg.withGossipIP()
 	if _, _, err := net.SplitHostPort(cfg.Advertise); err == nil {
 		return cfg.Advertise, CheckHostPort(cfg.Advertise)
 	}
@@ -111,10 +114,13 @@ func (c Config) ownAddress(addrs []net.Addr) (string, error) {
 		strings.Join(found, ", "), c.Names.Of("Advertise"))
 }
 
-// GossipIP returns the IP at which others reach the node's gossip. It is the IP of the HTTP address
-// if Advertise is set, or if the node gossips on all addresses of the machine. If empty, it is the
-// IP on which the node gossips.
+// GossipIP returns the IP at which others reach the node's gossip. Unless AdvertiseGossip has one,
+// it is the IP of the HTTP address if Advertise is set, or if the node gossips on all addresses of
+// the machine. If empty, it is the IP on which the node gossips.
 func GossipIP(c Config, httpAddr string) string {
+	if c.AdvertiseGossip.IP.IsValid() {
+		return c.AdvertiseGossip.IP.String()
+	}
 	if c.Advertise == "" && !isEvery(Host(c.Gossip)) {
 		return ""
 	}
@@ -154,6 +160,7 @@ func splitListen(listen string) (host, number string, err error) {
 // Guess is HTTPAddr for a node on any machine, with a Bound from WouldBind. If the address depends
 // on the machine, Guess returns one of the same form.
 func Guess(cfg Config) (string, error) {
+	cfg = cfg.withGossipIP()
 	isName := cfg.Listen != "" && cfg.Bound == ""
 	if cfg.Advertise == "" && (isName || isEvery(Host(cfg.Bound))) && (cfg.Gossip == "" || isEvery(Host(cfg.Gossip))) {
 		cfg.Advertise = someIP

@@ -12,8 +12,8 @@ import (
 
 // checkReach returns an error if other members could not reach the node at the IP that it
 // advertises. For example, members that advertise a loopback address to each other would send each
-// other's requests to themselves. An Advertise with a port is not checked, because something else
-// forwards it to the node.
+// other's requests to themselves. An advertised address with a port is not checked, because
+// something else forwards it to the node.
 func checkReach(cfg Config, advertised string) error {
 	ip, err := netip.ParseAddr(advertised)
 	if err != nil {
@@ -21,8 +21,14 @@ func checkReach(cfg Config, advertised string) error {
 	}
 	listen, gossip := bindingsOf(cfg)
 	switch {
+	case cfg.Advertise != "" && cfg.AdvertiseGossip.Port != 0:
+		return listen.check(ip)
 	case cfg.Advertise != "":
-		return cmp.Or(listen.check(ip), gossip.check(ip))
+		return cmp.Or(listen.check(ip), gossip.check(cmp.Or(cfg.AdvertiseGossip.IP, ip)))
+	case cfg.AdvertiseGossip.IP.IsValid() && cfg.AdvertiseGossip.Port == 0: // the two IPs may differ
+		return gossip.check(cfg.AdvertiseGossip.IP)
+	case cfg.AdvertiseGossip.IP.IsValid():
+		return nil
 	case !gossip.ip.IsValid():
 		return nil
 	case listen.ip.IsLoopback() && !gossip.ip.IsLoopback() && (!gossip.ip.IsUnspecified() || listen.name != ""):
@@ -36,11 +42,18 @@ func checkReach(cfg Config, advertised string) error {
 	return nil
 }
 
-// Warn logs settings that are right only in some environments. One is a node that gossips on
-// every address and serves HTTP on loopback only. The other is a node that advertises an IP of this
-// machine that it does not bind.
+// Warn logs settings that are right only in some environments. A node may gossip on every address
+// and serve HTTP on loopback only, or advertise an IP of this machine that it does not bind, or
+// have a gossip port mapped to loopback.
 func Warn(cfg Config, log zerolog.Logger) {
+	cfg = cfg.withGossipIP()
 	listen, gossip := bindingsOf(cfg)
+	mapped := cfg.AdvertiseGossip
+	if ip := cmp.Or(mapped.IP, cfg.advertisedIP()); mapped.Port != 0 && ip.IsValid() && gossip.check(ip) != nil {
+		log.Warn().Stringer("advertise", netip.AddrPortFrom(ip, mapped.Port)).Str("bound", gossip.addr).
+			Msgf("gossip binds only loopback, which a container's mapped port does not reach: set %s to %s",
+				gossip.field, net.JoinHostPort("0.0.0.0", port(gossip.addr)))
+	}
 	if cfg.Advertise == "" && listen.ip.IsLoopback() && gossip.ip.IsValid() && gossip.ip.IsUnspecified() {
 		log.Warn().Str("listen", listen.addr).Str("gossip", gossip.addr).
 			Msg("only members on this machine can join, as others cannot reach the HTTP port: listen on every address to let them in")
@@ -49,7 +62,11 @@ func Warn(cfg Config, log zerolog.Logger) {
 	if err != nil {
 		return // it is not set, or has a port
 	}
-	for _, b := range []binding{listen, gossip} {
+	bindings := []binding{listen}
+	if mapped == (GossipAddr{}) {
+		bindings = append(bindings, gossip)
+	}
+	for _, b := range bindings {
 		if !b.binds(advertised.Unmap()) && (advertised.IsLoopback() || slices.Contains(interfaceIPs(nil), advertised.Unmap())) {
 			log.Warn().Str("advertise", cfg.Advertise).Str("bound", b.addr).
 				Msgf("unless something forwards it, what others send does not arrive: %s", b.instead(advertised.Unmap()))

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net"
@@ -154,9 +155,10 @@ func (p Plan) Open(flag, addr string) (net.Listener, error) {
 // reachedByIPv6 reports whether others reach the node by IPv6. That is so if it advertises an IPv6
 // address, or if this machine has no other address.
 func (p Plan) reachedByIPv6() bool {
-	host, _, err := net.SplitHostPort(p.Advertise)
+	advertised := cmp.Or(p.Advertise, p.AdvertiseGossip)
+	host, _, err := net.SplitHostPort(advertised)
 	if err != nil {
-		host = p.Advertise
+		host = strings.Trim(advertised, "[]")
 	}
 	if host != "" {
 		ip := net.ParseIP(host)

@@ -11,6 +11,7 @@ import (
 // flagOfField has the names by which the node's messages call the fields of node.Config.
 var flagOfField = map[string]string{
 	"Listen": "--listen", "Gossip": "--gossip", "Advertise": "--advertise", "BasePath": "--base-path",
+	"AdvertiseGossip": "--advertise-gossip", "AllowForeignHTTP": "--allow-foreign-http",
 	"Weight": "--weight", "DrainTimeout": "--drain-timeout", "SnapshotMaxAge": "--snapshot-max-age",
 	"Secret": "--secret-file", "ClientToken": "--client-token-file", "RequireAuth": "--require-auth", "Insecure": "--insecure",
 	"MinMembers": "--min-members", "MaxMembers": "--max-members",

@@ -101,8 +101,9 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 	AddText(flags, &s.Admin, "admin", "serve the admin dashboard and metrics on `HOST:PORT` instead of --listen, and add pprof profiles (default: no profiles)")
 	AddText(flags, &s.Gossip, "gossip", "`IP:PORT` for gossip, over UDP and TCP; port 0 picks a free port; off disables gossip", NoGossip)
 	AddText(flags, &s.Advertise, "advertise", "`IP`, or HOST:PORT, at which other members reach this one (default: the bound address)")
+	AddText(flags, &s.AdvertiseGossip, "advertise-gossip", "`HOST:PORT` at which other members reach --gossip, if its port is mapped; either part may be omitted (default: the IP of --advertise, the port of --gossip)")
 	AddText(flags, &s.BasePath, "base-path", "URL `PATH` for requests between members (default: /_gocache/, which is always served too)")
-	flags.Var(textList{&s.Join}, "join", "seeds: the gossip addresses, `HOST:PORT,...`, of one or more members")
+	flags.Var(textList{&s.Join}, "join", "seeds: the gossip addresses, `HOST:PORT,...`, of one or more members, or DNS names with their addresses or SRV records")
 	flags.Var(textList{&s.Peers}, "peers", "static list of all members, `http://HOST:PORT,...`, instead of gossip; members are named by their addresses")
 	AddText(flags, &s.Cluster, "cluster", "cluster `LABEL`, the same on all members; gossip with a different label is rejected")
 	flags.Var(ParsedVar(&s.GossipProfile, "lan", "PROFILE", parseGossipProfile), "gossip-profile",
