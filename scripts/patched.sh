@@ -6,9 +6,11 @@
 field() { sed -n "s/^$2: //p" "$1"; }
 
 # patched copies the tree to a folder and applies a patch there, at the place that it was made for.
+# If the variable check is set, the copy has only the files that the patch changes.
 patched() {
-  local patch=$1 copy=$2
-  git ls-files -z --cached --others --exclude-standard | tar -c --null -T - -f - | tar -x -f - -C "$copy"
+  local patch=$1 copy=$2 files=(.)
+  if [ -n "${check:-}" ]; then mapfile -t files < <(sed -n 's|^+++ b/||p' "$patch"); fi
+  git ls-files -z --cached --others --exclude-standard -- "${files[@]}" | tar -c --null -T - -f - | tar -x -f - -C "$copy"
   if ! patch -d "$copy" -p1 --fuzz=0 --quiet <"$patch"; then
     say "$patch does not apply any more: make it again"
     return 1
