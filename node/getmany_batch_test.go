@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -68,7 +69,7 @@ func TestGetManyWhoseCallersLeaveUsesNoMemoryOfThoseWhoStay(t *testing.T) {
 		for i := range 24 {
 			callers.Go(func() {
 				g := groups[i%len(groups)]
-				for round := range 30 {
+				for round := range testenv.Size(30, 7) {
 					ctx, cancel := t.Context(), context.CancelFunc(func() {})
 					leaves := (i+round)%3 == 0
 					if leaves {

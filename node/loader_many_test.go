@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -122,7 +123,7 @@ func TestTwoBatchesDoNotWaitForEachOther(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		o := &table{takes: 10 * time.Millisecond}
 		groups := nodetest.Group(t, s.start(3), "users", node.GroupConfig{LoadMany: o.loadMany})
-		for round := range 100 {
+		for round := range testenv.Size(100, 15) {
 			var all sync.WaitGroup
 			keys := testKeys(40)
 			for i := range keys {

@@ -16,6 +16,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/transport"
@@ -110,7 +111,7 @@ func TestSetsOfManyLargeValuesAtOnceDoNotWaitForEachOthersMemory(t *testing.T) {
 		value := strings.Repeat("v", 4<<20)
 		var all sync.WaitGroup
 		began := time.Now()
-		for i, key := range testKeys(48) {
+		for i, key := range testKeys(testenv.Size(48, 15)) {
 			all.Go(func() { mustSet(t, groups[i%3], key, value) })
 		}
 		if all.Wait(); time.Since(began) > time.Second {
@@ -156,7 +157,7 @@ func TestRemoveDuringLoadsLeavesNothingOld(t *testing.T) {
 		}
 		return node.Value{Data: []byte(strconv.FormatInt(v, 10))}, nil
 	}})
-	for round := int64(1); round <= 10_000; round++ {
+	for round := int64(1); round <= int64(testenv.Size(10_000, 2000)); round++ {
 		var others sync.WaitGroup
 		for range 2 {
 			others.Go(func() { g.Get(t.Context(), "Tom") })

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -25,7 +26,7 @@ func TestNoPageIsOlderThanAFinishedUpdateWhileUpdatesNeverStop(t *testing.T) {
 			c.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: time.Millisecond} })
 			var finished, gets atomic.Int64
 			var callers sync.WaitGroup
-			const updates = 100
+			updates := int64(testenv.Size(100, 20))
 			for i := range 12 {
 				callers.Go(func() {
 					for least := finished.Load(); least < updates; least = finished.Load() {
@@ -39,7 +40,7 @@ func TestNoPageIsOlderThanAFinishedUpdateWhileUpdatesNeverStop(t *testing.T) {
 					}
 				})
 			}
-			for n := range updates {
+			for n := range int(updates) {
 				s.update(1, n+1)
 				finished.Add(1)
 				time.Sleep(time.Duration(n%20) * time.Millisecond)
@@ -279,7 +280,7 @@ func TestAValueThatCannotBeDecodedIsReplaced(t *testing.T) {
 func TestAValueThatWasLoadedDuringARemovalIsNotServedAfterIt(t *testing.T) {
 	inCluster(t, node.GroupConfig{Replicas: 2}, func(t *testing.T, c *cluster) {
 		s := c.shop(defaults, defaults)
-		for id := range 120 {
+		for id := range testenv.Size(120, 24) {
 			from, to, key := id%3, (id%3+1+id/3%2)%3, span{id, id + 1}
 			s.wantPage(key, "1")
 			time.Sleep(10 * time.Millisecond) // so that the replicas have the tags

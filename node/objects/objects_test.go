@@ -17,6 +17,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/objects"
@@ -233,7 +234,8 @@ func TestRemoveIsFinalEvenIfTheVersionStays(t *testing.T) {
 
 // Writers, removers, a purge and readers share one key in a cache that has no room for it.
 func TestNoReaderGetsTwoVersionsOrOneThatWasRemoved(t *testing.T) {
-	const versions, size = 25, 100 * chunk
+	const size = 100 * chunk
+	versions := testenv.Size(25, 6)
 	var b bucket
 	cfg := b.config()
 	cfg.MaxBytes = 64 << 10
