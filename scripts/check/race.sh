@@ -1,20 +1,25 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2034 # for the scripts that source this file
-# What the step race leaves out. scripts/test.sh runs all of it, without the race detector.
-# Source this file after gotest.sh.
+# What the steps race and postgres leave out. scripts/test.sh runs all of it, without the race
+# detector. Source this file after gotest.sh.
 
 # The detector finds nothing in packages whose tests have one goroutine. What runs concurrently in a
 # simulated history also does in the tests of node.
 readonly sequential_packages=(
-  cmd/p2pcache/internal/{config,descriptors,figure,sanitize,summary,top,units,variables,yamldoc}
+  cmd/p2pcache/internal/{config,descriptors,figure,sanitize,summary,top,units,unixsocket,variables,yamldoc}
   hashring
+  internal/testenv
   lru
+  node/groupcache/groupcachepb
+  node/internal/tenure/{journal,ownership}
+  node/memo/internal/introspect
   node/simulation
+  transport/internal/wire
 )
 
 # Each of these takes several seconds of CPU time under the detector: it has many members, cases or
-# keys, or simulates a long time, or runs the Go command. Add a test only if a shorter one runs the
-# same goroutines.
+# keys, or simulates a long time, or runs the Go command, or reads the source, or measures a server
+# that is built without the detector. Add a test only if a shorter one runs the same goroutines.
 readonly too_slow_for_race=(
   # cmd/p2pcache
   TestAFileHasRoomForTenThousandGroups
@@ -26,10 +31,14 @@ readonly too_slow_for_race=(
   TestMembersRestoreWithoutOneThatNeverComesBack
   TestMemoryStaysBoundedUnderLargeValuesAndSlowReaders
   TestNodesNeverTellTheirOriginsPasswords
+  TestSlowDownloadsOfStoredValuesDoNotDisplaceEachOther
+  TestStrangersTakeLittleMemory
   TestTheClusterScriptOutlivesANodeAndEndsBySignals
   TestTheClusterScriptRunsUntilCtrlC
 
   # cmd/p2pcache/internal/memcached
+  TestAClientMayWriteALongGetBeforeItReads
+  TestAHitAllocatesNothing
   TestTenThousandIdleConnectionsTakeNoMoreThanDocumented
 
   # cmd/p2pcache/internal/origin
@@ -41,16 +50,19 @@ readonly too_slow_for_race=(
   TestAMemberAsksThoseItHearsOfLater
   TestAMemberThatHangsIsNoticedSoonAfterTheLagHasEnded
   TestATunnelCarriesNoOldNews
+  TestAllStartAtOnce
   TestManyMembersThatStartAtOnceConnectToAFewEach
   TestMembersThatAllPauseStayOnTheRing
   TestSilentMembersGetFewTunnelsWhileUDPWorks
   TestSlowMembersAgreeAgain
+  TestTunnelsLastAsLongAsUDPIsBlocked
 
   # node
   FuzzAnyKey
   TestACopyDoesNotReplaceABackup
   TestAFastCrashLoopCostsNoReplicatedValue
   TestAFullClusterKeepsReplicasOfTheNewestValues
+  TestAFullDiskCostsOnlyTheValuesThatDoNotFit
   TestAFullGroupKeepsWhatWasWrittenOnAllReplicas
   TestAGroupCostsTheSameHoweverManyThereAre
   TestAGroupKeepsToMaxBytesAfterManyWrites
@@ -59,49 +71,85 @@ readonly too_slow_for_race=(
   TestALoadThatLeavesNothingToKeepDropsTheOldValueEverywhere
   TestAMemberInASmallZoneCostsNoValues
   TestAMemberThatDiffersInWhatMustBeEqualIsRefusedAndLogged
+  TestANewOriginForManyGroupsIsToldInFewMessages
   TestANodeThatNobodyReachesHarmsNobody
+  TestAReplicaDropsItsValueIfTheNextOneIsTooLargeForIt
   TestARollOfAllNodesOneRightAfterTheOtherLoadsHardlyAnything
   TestARollingStartOfNearlyEvenZonesIsNotReported
+  TestAShrunkGroupKeepsItsUsedEntries
   TestASmallZoneIsReportedOnce
   TestAStrangerAtADeadMembersAddressIsBelievedNothing
   TestAnExpiredValueIsKeptForItsLoader
   TestAnOwnerNamesTheMemberThatItWaitsFor
+  TestBackupsGoWithoutBeingSentAgainOnceTheNewcomersHaveRunForAWhile
   TestCompleteEntriesBeforeEachChangeMeanThatNothingIsLost
   TestCompleteMeansThatEntriesAreAtAllTheirHolders
   TestCopyHitsMakeTheOwnerEvictOtherKeys
+  TestCopyIsNotServedOnceItsKeyWasFoundMissing
   TestCopyIsRarelyKeptOfAScanInAFullCache
+  TestCopyIsServedWithoutAllocating
   TestCopyLivesAsLongAsItsValueAndTellsItsTTL
+  TestCopyWithoutALeaseIsMadeOnlyOfAHotKey
   TestCopyingHardlyLowersTheHitRatioOfAFullCluster
+  TestEachGetIsLookedAtWhileThereAreFew
   TestEachKindOfWriteNamesAPausedOwner
   TestForeignTypesStayInTheirPackages
   TestGetAsksPreviousOwnersAsLongAsTheyMayHandOver
+  TestGetFindsWhatWasSetAfterTheLagHasEnded
+  TestGetKeepsAValueForItsTTL
+  TestGetManyOfKeysWhoseLoadersGetEachOther
+  TestGetManyOfMoreThanMayBeLoadedAtOnce
   TestGetManyOfTenThousandKeys
   TestGetManySplitsLargeValuesIntoSeveralRequests
   TestGetOfAMissingKeyIsNotDelayedByAStoppedMemberThatDoesNotHoldIt
+  TestGetSharesItsContextAndItsCallsWithItsRefreshes
+  TestGetShortlyAfterTheGroupIsMadeLoadsAValueThatExpiresWhenTheLagEnds
   TestGetsOfAScanLeaveTheHotSetOfAClusterAlone
   TestImportsRegisterNothingOnTheDefaultMux
+  TestInOverloadTheOriginWorksForCallersThatStillWait
+  TestInnerPackagesImportOnlyWhatTheyMay
   TestJournalClosedGroupCostsAMemberItsValuesOnlyIfThatHasMissedWrites
+  TestJournalMemberThatHasMissedMoreThanAJournalHoldsKeepsOtherKeys
+  TestKeysThatAreAlwaysRequestedTogetherAreCountedAlike
+  TestKeysThatNeverExistedCostAStoppedReplicaNothing
+  TestLinksInTheDocsLeadSomewhere
+  TestMembersThatLackAGroupDoNotCountAsItsBackups
   TestNoWriteWaitsForATimeoutInASurgeDeploy
+  TestOnlyTheListedFilesAskForTheMode
+  TestOnlyThePageOnArchitectureNeedsItsGlossary
   TestOwnershipChangeDropsAnEntryThatTheNewOwnerDeclines
   TestOwnershipMemberThatMakesAGroupLateTakesItsKeysOverAndLosesNone
+  TestOwnershipOnlyMembersThatHaveAGroupOwnItsKeys
   TestPackagesImportOnlyWhatTheyMay
   TestPodsInACrashLoopCostNoReplicatedValue
   TestReleasesWithOtherCodecsLoadManyKeysAgainTogether
   TestReleasesWithOtherCodecsServeSideBySide
+  TestRemovePrefixWaitsAfterTooManyRemovalsAndRemovesNothingElse
+  TestRemoveWidensRemovalsWithoutRoomToTheirCommonPrefix
   TestReplicasAreChangedByARollingRestart
   TestServeAnswersAGetManyOfAbsentKeysAsAWhole
   TestServeAnswersAGetManyOfSmallValuesAsAWholeAfterLargeOnes
   TestServeGivesAClientAllOfManyLargeValues
   TestServeLoadsNoMoreForAGetManyThanItsReplyHasRoomFor
+  TestSnapshotMembersOfAStaticListWithFullGroupsLoseNothingIfTheyStopInTurn
+  TestSnapshotMembersThatStopOneByOneLoseNothing
   TestSnapshotMembersThatStopTogetherLoseOnlyWhatWasWrittenMeanwhile
   TestSnapshotMembersWithFullGroupsLoseNothingIfTheyStopInTurn
   TestSnapshotOnlyAnOrderlyStopKeepsASnapshotThatIsNotRestored
+  TestSnapshotRemovalsOfMembersThatHaveRunApartHoldOnceTheyAreBack
   TestSnapshotShowsWhyItIsNotRestored
+  TestSnapshotSmallerGroupGetsTheHottestEntries
   TestSnapshotWaitsForAMemberThatComesLate
+  TestStyleAnIfHeaderHasOnlyWhatItsConditionNeeds
+  TestStyleNoTypeHasTooManyMethods
+  TestTheCommandUsesNodeAlone
+  TestTheCommandsInTheManualRunTests
+  TestTheLongestDurationMeansVeryLongInEachSetting
   TestTheMemoryOfAGroupGrowsWithItsUse
   TestTheSnapshotsOfAReleasedClusterAreRestoredWhole
   TestTheTimeoutOfACycleAcrossMembersSaysThatItMayBeOne
   TestThreeMembersBecomeFifteenAndThreeAgain
+  TestWavesOfJoinsAndLeavesOverlap
   TestWhatAGroupThatIsMadeLateShouldHoldIsFoundAndHandedOver
   TestWhatIsRefusedIsNeverCountedAsLessThanNothing
   TestWriteCostsTheSameInAnyCluster
@@ -118,6 +166,7 @@ readonly too_slow_for_race=(
   TestKeysForWhichThereIsNoRoomInTheHintsAreSentLater
 
   # node/internal/keystate
+  TestHandoffRecordsWhatArrivesInBoundedMemory
   TestPrefixIsNotForgottenBeforeItsScan
   TestPrefixesAreForgottenAfterAMinute
 
@@ -125,7 +174,9 @@ readonly too_slow_for_race=(
   TestTopKeysFindsTheMostRequestedKeysAmongMany
 
   # node/internal/order
+  TestOwnerKeepsTheAnswersForASmallGroupInLittleMemory
   TestWriteRequestThatComesLongAfterItsRepetitionIsRefused
+  TestWriteThatMayBeForgottenIsNotMadeAgain
 
   # node/internal/secrets
   TestWhatToolsPrintIsASecret
@@ -135,35 +186,49 @@ readonly too_slow_for_race=(
   TestJournalClosedJournalCountsAsLostEvenIfItsNameIsForgotten
   TestMessagesGrowNoFasterThanTheMembers
 
-  # node/internal/tenure/journal
-  FuzzJournalForgetsNoWrite
-
   # node/internal/visibility
   TestAWatchKeepsItsEntriesInAStoreThatEvictsMuch
 
   # node/memo
   TestABulkRemovalTakesFewRequestsAndSparesOtherCaches
+  TestABusyTagCostsAGetTwoLoadsInARowAndAKeyTwoAtATime
   TestAClientInvalidatesAKeyByItsText
+  TestAFailedLoadCanForbidTheStaleValue
+  TestAHealedPartitionCostsTheLargerOrOlderSideNoStamp
   TestAHitReadsNoTagAndCountsOnce
+  TestALocalValueIsServedStaleUnlessItWasRemoved
+  TestAMemberThatHasReadAloneCostsTheClusterNoStamp
+  TestAMissingKeyIsADependency
   TestARemovalOfManyTagsEndsHits
+  TestARestartedClusterKeepsTheStampsOfItsSnapshots
+  TestAScanAndExpiredValuesDisplaceNoLocalValueInUse
+  TestAStaleValueStandsInUnlessItWasRemoved
+  TestAValueExpiresWithThoseThatItWasMadeOf
   TestAnUpdateCostsFewRequests
   TestColdKeysShareRequests
   TestDecodedValuesStayWithinMaxBytesOfHeap
+  TestEachGetCountsOnceAndEachMissHasItsCause
   TestMaxTagsLimitsEachValueOfDependEachAndNotTheirSum
+  TestMembersOfOneTypeShareTheirLoads
   TestNestedBatchesTakeLinearMemory
+  TestOptionalTagsEndAtHalfOfTheLimitAndFailNoOuterValue
   TestPartsThatFailToReloadEarlyStillStandIn
   TestSetTTLReplacesTheCachesTTLButNotThatOfAPart
+  TestStaleTimesOfNestedCachesDoNotAddUp
+  TestTagsThatDoNotFitAreLoggedAndCostAGetOneLoad
+  TestTheLimitOfTagsIsThatOfEachValue
+  TestTheValuesOfAReleaseAreRestoredWithTheirTagsAndTTLs
   TestValuesThatTheLastOldMemberHandsOverAreReplacedOnce
   TestWatchedHitsKeepTheirValueInAFullCache
-
-  # node/memo/internal/introspect
-  TestSizesAreCloseToTheHeap
 
   # node/objects
   TestADeliveredObjectMustFit
   TestAReplyThatLacksAChunkBeginsOnlyWithTheCurrentVersion
   TestChunksOutliveTheirInfoOnlyIfTheyHaveAVersion
   TestStalledDownloadsKeepNobodyWaitingAndCanGoOn
+
+  # node/pgmemo
+  TestABrokenFollowerFailsTheComparison
 
   # transport
   TestACrowdOfStrangersKeepsNobodyFromBeingServed
