@@ -22,8 +22,8 @@ tool_package() {
 }
 
 # Large dependencies whose speed no test depends on. They compile twice as fast without inlining.
-readonly not_inlined=(github.com/aws github.com/moby go.opentelemetry.io google.golang.org/grpc
-  k8s.io modernc.org)
+readonly not_inlined=(charm.land github.com/{aws,charmbracelet,compose-spec,miekg,moby,redis}
+  go.opentelemetry.io google.golang.org/grpc k8s.io modernc.org)
 
 # compile_faster saves CPU time of the compiler, which is half of a check with empty caches. It
 # leaves out the debug information, and has the compiler collect garbage less often. An exported
