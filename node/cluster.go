@@ -50,12 +50,12 @@ var ErrSeedSpeaksHTTP = membership.ErrSpeaksHTTP
 // Join connects the node to a cluster through seeds, which are the gossip addresses of other
 // members. A seed is a host:port, or a DNS name that may resolve to several addresses. Join returns
 // an error if it has reached no seed by the time ctx ends. It fails immediately if a seed is
-// malformed or [Config.Gossip] is empty. It also fails if a seed answers, but no member is reachable
-// at the address that it advertises: see [Config.AdvertiseGossip].
+// malformed or [Config.Gossip] is empty. It also fails if a seed answers, but no member is
+// reachable at the address that it advertises: see [Config.AdvertiseGossip].
 //
 // A name may have SRV records, which give each member its own port: _gossip._tcp.example.com,
-// Consul's cache.service.consul, or any name after the prefix dnssrv+. [membership.Cluster.Join] has
-// the rules.
+// Consul's cache.service.consul, or any name after the prefix dnssrv+. The rules are those of
+// [membership.Cluster.Join].
 //
 // After success, and after any other error, the node keeps trying the seeds in the background until
 // it is closed. It therefore finds a seed that starts later, and the cluster merges again after a
