@@ -170,9 +170,9 @@ func (c *Cache) withinHotShare(extra int64) bool {
 		c.hotBytes()+extra <= c.maxHotBytes.Load()
 }
 
-// hotBytes returns how much of the budget hot copies take.
+// hotBytes returns how much of the budget hot copies take, except for the popular ones.
 func (c *Cache) hotBytes() int64 {
-	return c.queues[hotQueue].bytes.Load() + c.hotEntries.Load()*EntryOverhead
+	return c.queues[hotQueue].bytes.Load() + (c.hotEntries.Load()-c.popularEntries.Load())*EntryOverhead
 }
 
 // enforceHotShare evicts hot copies until extra more bytes are within their share.
@@ -193,7 +193,13 @@ func (c *Cache) enforceBudget(hotBytes, now int64) {
 		if c.anyTTL.Load() && c.sweep(now) {
 			continue
 		}
-		emptied := c.evict(hotBytes, now, evicted < maxSelectiveBytes)
+		var emptied int64
+		if evicted < maxCheckedBytes {
+			emptied = c.evictPopularIfDue(now)
+		}
+		if emptied == 0 {
+			emptied = c.evict(hotBytes, now, evicted < maxSelectiveBytes)
+		}
 		if emptied == 0 {
 			return
 		}
@@ -206,6 +212,11 @@ func (c *Cache) enforceBudget(hotBytes, now int64) {
 func (c *Cache) evict(hotBytes, now int64, selective bool) int64 {
 	if !c.full.Load() { // a store would take the cache line from all readers
 		c.full.Store(true)
+	}
+	if c.popularGoesFirst(hotBytes) {
+		if emptied := c.evictOldest(popularQueue, now, selective); emptied > 0 {
+			return emptied
+		}
 	}
 	if c.hotFillsFree && c.hotBytes()+hotBytes > c.maxHotBytes.Load() {
 		if emptied := c.evictOldest(hotQueue, now, selective); emptied > 0 {
@@ -227,9 +238,9 @@ func (c *Cache) evict(hotBytes, now int64, selective bool) int64 {
 		// one of these, it would need a new chunk, and evict the next one for that.
 		minSmallBytes = 2 * activeBytes
 	}
-	order := [...]int{demotedQueue, mainQueue, smallQueue, replicaQueue, hotQueue, protectedQueue}
+	order := [...]int{demotedQueue, mainQueue, smallQueue, replicaQueue, hotQueue, popularQueue, protectedQueue}
 	if smallBytes > minSmallBytes {
-		order = [...]int{demotedQueue, smallQueue, mainQueue, replicaQueue, hotQueue, protectedQueue}
+		order = [...]int{demotedQueue, smallQueue, mainQueue, replicaQueue, hotQueue, popularQueue, protectedQueue}
 	}
 	for _, queue := range order {
 		if emptied := c.evictOldest(queue, now, selective); emptied > 0 {
@@ -257,6 +268,8 @@ func (c *Cache) evictOldest(queue int, now int64, selective bool) int64 {
 		sh.evictSmallLocked(ch, c.simulations.Best(), now, selective)
 	case replicaQueue:
 		sh.evictReplicasLocked(ch, c.simulations.Best(), now, selective)
+	case popularQueue:
+		sh.evictPopularLocked(ch, now, selective)
 	default:
 		spares := queue == mainQueue || queue == hotQueue
 		sh.evictUnusedLocked(ch, c.simulations.Best(), now, selective && spares)

@@ -52,6 +52,7 @@ func newCluster(t *testing.T, count int, skew float64, copies bool) *cluster {
 		// So small a cache chooses its policy from a hundred keys. That alone would make the hit
 		// ratios of two runs differ by up to a point.
 		c.caches[i].KeepFirstPolicy()
+		c.caches[i].LetCopiesCompete(func() bool { return true })
 	}
 	sum := 0.0
 	for i := range count {
@@ -163,6 +164,9 @@ func TestCopiesCostLessThanAPointOfHitsIfOwnedKeysDoNotFit(t *testing.T) {
 				}
 				if got.localPercent() < 0.85*best {
 					t.Error("the most popular keys are not copied")
+				}
+				if skew >= 1 && got.localPercent() < without.localPercent()+22 {
+					t.Error("popular copies get too little memory")
 				}
 				if got.copiedPercent() > 10 {
 					t.Error("cold keys are copied")

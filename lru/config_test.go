@@ -44,3 +44,12 @@ func TestNewAcceptsGoodAndRefusesBadConfiguration(t *testing.T) {
 		})
 	}
 }
+
+// The padding of a shard depends on the allocator, which another release of Go may change.
+func TestAShardBeginsACacheLine(t *testing.T) {
+	for range 10 {
+		if at := newCache(t, lru.Config{}).ShardAddress(); at%64 != 0 {
+			t.Fatalf("a shard is at %#x", at)
+		}
+	}
+}

@@ -12,19 +12,25 @@ const (
 
 	// minRecentMisses is how many misses a shard remembers even if it has space for fewer copies.
 	minRecentMisses = 16
+
+	// placeBytes is the memory for remembering one missed key.
+	placeBytes = 4
 )
 
 // WantsCopy reports whether a hot copy of key is worth storing. While there is free memory for
 // copies, it returns true for every key. After that, it returns true only for a key that has also
 // missed recently: the cache remembers about as many missed keys as it holds copies.
 //
+// After [Cache.LetCopiesCompete], it also returns true for a key that is missed often enough to
+// displace owned entries.
+//
 // Call it once after each miss, before fetching the key from its owner. It does not allocate or
-// lock.
+// lock, except once to make the table of LetCopiesCompete.
 func (c *Cache) WantsCopy(key string) bool {
-	if c.hasRoom() {
+	hash := c.index.hash(key)
+	if c.mayBePopular(hash, key) || c.hasRoom() {
 		return true
 	}
-	hash := c.index.hash(key)
 	misses := c.shard(hash).misses.Load()
 	return misses == nil || misses.note(hash)
 }
@@ -45,7 +51,8 @@ func (c *Cache) hasRoom() bool {
 }
 
 // IsShort reports whether the cache is too small for its owned entries: it is full, and hot copies
-// take at most twice [Config.HotShare]. It does not lock.
+// take at most twice [Config.HotShare], not counting those that have displaced owned entries. It
+// does not lock.
 func (c *Cache) IsShort() bool {
 	return c.full.Load() && c.hotBytes() <= 2*c.maxHotBytes.Load() && c.bytes() > c.evictAbove.Load()-c.maxBytes.Load()/roomDivisor
 }
@@ -72,8 +79,9 @@ func (c *Cache) RemoveCopy(key string) (removed, used bool) {
 		return false, false
 	}
 	now := c.now()
+	sh.keepPopularLocked(hash, m.chunk, m.slot)
 	sh.removeLocked(hash, &m, now)
-	used = m.slot.uses() > 0 || m.slot.frequency() > 0
+	used = m.slot.wasUsed()
 	if misses := sh.misses.Load(); used && misses != nil {
 		misses.note(hash) // the key has proved itself, so its next miss is enough
 	}
@@ -100,20 +108,21 @@ func (m *recentMisses) len() int {
 }
 
 // resizeMissesLocked gives the recent misses a place for each copy that the shard holds, or that
-// its share could hold. Copies leave no ghosts, so the places fit into their EntryOverhead.
+// its share could hold. Popular copies do not count, because these misses do not replace them.
+// Copies leave no ghosts, so the places fit into their EntryOverhead.
 func (sh *shard) resizeMissesLocked() {
 	share := int(sh.cache.hotShare * float64(sh.owned.Entries))
 	if !sh.cache.hotFillsFree {
 		share = 0 // most of these caches never hold a copy
 	}
-	n := max(sh.hot.Entries, share, minRecentMisses)
+	popular := int(sh.cache.popularEntries.Load()) / len(sh.cache.shards)
+	n := max(sh.hot.Entries-popular, share, minRecentMisses)
 	if old := sh.misses.Load().len(); n*4 > old*5 || n*4 < old*3 {
 		sh.replaceMissesLocked(&recentMisses{make([]atomic.Uint32, n)})
 	}
 }
 
 func (sh *shard) replaceMissesLocked(misses *recentMisses) {
-	const placeBytes = 4
 	old := sh.misses.Swap(misses)
 	sh.cache.ghostBytes.Add(placeBytes * int64(misses.len()-old.len()))
 }

@@ -161,6 +161,7 @@ func TestReservedBytesCountTowardsTheBudget(t *testing.T) {
 
 func TestCopiesAndReservedBytesKeepToTheBudgetConcurrently(t *testing.T) {
 	c := newCache(t, lru.Config{MaxBytes: 4 << 20, HotFillsFree: true})
+	c.LetCopiesCompete(func() bool { return true })
 	var workers sync.WaitGroup
 	for worker := range 4 {
 		workers.Go(func() {

@@ -34,7 +34,8 @@
 // that this process is responsible for. [Hot] entries, or hot copies, form a near cache of entries
 // that other members own. They are limited to [Config.HotShare] of the budget, or with
 // [Config.HotFillsFree] may also use whatever the owned entries leave free. [Cache.WantsCopy] is
-// their admission policy. The package itself knows nothing about members.
+// their admission policy. [Cache.LetCopiesCompete] lets frequently read copies displace owned
+// entries. The package itself knows nothing about members.
 package lru
 
 // Implementation notes
@@ -92,7 +93,8 @@ package lru
 //
 // A lost copy costs a request to the owner, and a lost owned entry costs a load. So with
 // [Config.HotFillsFree], a full cache evicts copies before any owned entry, until they are within
-// their share. Among copies, those that were not used in the last round go first.
+// their share. Among copies, those that were not used in the last round go first. Popular
+// copies are the exception: popular.go and cost.go have their rules.
 //
 // A copy that is never read is wasted work for its owner, too. [Cache.WantsCopy] tells the user
 // which copies to ask for. While there is room, it wants all. A full cache remembers about as many

@@ -9,9 +9,10 @@ import (
 )
 
 // evictUnusedLocked evicts the unused records in the next step of a log's oldest chunk. Used
-// records stay for another round.
-func (sh *shard) evictUnusedLocked(ch *chunk, best *policy.Policy, now int64, selective bool) {
+// records stay for another round. It returns how many live records the step had.
+func (sh *shard) evictUnusedLocked(ch *chunk, best *policy.Policy, now int64, selective bool) (records int) {
 	for r := range sh.stepLocked(ch.log) {
+		records++
 		s := slot(r.word.Load())
 		if selective && s.uses() > 0 && !r.expired(now) {
 			if r.kind() == Owned { // many copies must not make the frequencies of owned entries fade
@@ -25,17 +26,23 @@ func (sh *shard) evictUnusedLocked(ch *chunk, best *policy.Policy, now int64, se
 	if ch.log.emptied == ch.fill {
 		sh.rotateLocked(ch)
 	}
+	return records
 }
 
 // evictLocked removes a record from the index. If the record has expired, it does not count as
 // evicted.
 func (sh *shard) evictLocked(r *record, now int64) {
+	s := slot(r.word.Load())
 	sh.unlinkLocked(r.hash, r.word)
 	sh.countDroppedLocked(r.recordRef, r.off, now)
 	if r.expired(now) {
+		sh.keepPopularLocked(r.hash, r.chunk, s)
 		return
 	}
 	sh.evictions++
+	if r.kind() == Owned {
+		sh.cache.countEviction(r.hash)
+	}
 	if evicted := sh.cache.onEvict.Load(); evicted != nil {
 		var e Entry
 		if sh.cache.decode(&e, r.recordRef) {
@@ -121,12 +128,15 @@ func (sh *shard) copyLocked(r *record, to *chunk) {
 }
 
 // countAddedLocked counts a record that was added to the index.
-func (sh *shard) countAddedLocked(d *draft) {
+func (sh *shard) countAddedLocked(d *draft, ch *chunk) {
 	bytes := sh.cache.entryBytes(d.length, d.payload())
 	sh.usageLocked(d.kind()).add(bytes)
 	sh.cache.countPayload(bytes)
 	if d.kind() == Hot {
 		sh.cache.hotEntries.Add(1)
+	}
+	if ch.log == &sh.logs[popularQueue] {
+		sh.cache.popularEntries.Add(1)
 	}
 }
 
@@ -141,6 +151,9 @@ func (sh *shard) countDroppedLocked(r recordRef, off uint32, now int64) {
 	sh.cache.countPayload(-bytes)
 	if r.kind() == Hot {
 		sh.cache.hotEntries.Add(-1)
+	}
+	if r.chunk.log == &sh.logs[popularQueue] {
+		sh.cache.popularEntries.Add(-1)
 	}
 	if r.expired(now) {
 		sh.expirations++
@@ -399,17 +412,23 @@ func (sh *shard) countUsesLocked(uses int) {
 	}
 	sh.usesSinceAging = 0
 	sh.agedBanks++
-	sh.cache.index.age(sh.bank(sh.agedBanks), &sh.logs[hotQueue])
+	sh.ageLocked(sh.bank(sh.agedBanks))
 	sh.ghosts.Age(sh.ghosts.Buckets()/sh.banks + 1)
 }
 
-// age halves the frequencies of all slots in a bank. That of a hot copy stays above 0, because it
-// tells RemoveCopy that the copy was used. The caller holds shard.mu.
-func (x *index) age(bk *bank, hot *log) {
+// ageLocked halves the frequencies of all slots in a bank. That of a hot copy stays above 0,
+// because it tells RemoveCopy that the copy was used.
+func (sh *shard) ageLocked(bk *bank) {
 	for word := range bk.table().words() {
 		s := slot(word.Load())
-		if s.frequency() > 1 || s.frequency() == 1 && x.chunks.get(s.id()).log != hot {
+		if s.frequency() > 1 || (s.frequency() == 1 && !sh.isCopyLocked(s)) {
 			word.Store(uint64(s.withFrequency(s.frequency() / 2)))
 		}
 	}
+}
+
+// isCopyLocked reports whether a slot is that of a hot copy. It does not read the record.
+func (sh *shard) isCopyLocked(s slot) bool {
+	l := sh.cache.index.chunks.get(s.id()).log
+	return l == &sh.logs[hotQueue] || l == &sh.logs[popularQueue]
 }

@@ -52,7 +52,7 @@ func (sh *shard) resizeSimulationsLocked() {
 	if c.ignoreOverhead {
 		hotBytes = 0 // they include overhead, so they may be more than the whole budget
 	}
-	outside := c.outsideBytes.Load()
+	outside := c.outsideBytes.Load() + c.queues[popularQueue].bytes.Load()
 	owned := max(c.bytes()-outside-hotBytes, 1)
 	room := c.maxBytes.Load() - outside - min(hotBytes, c.maxHotBytes.Load())
 	c.simulations.Resize(int(float64(entries)/float64(owned)*float64(room)), c.protectedShare())

@@ -41,15 +41,17 @@ type Cache struct {
 	simulations policy.Simulations
 	shards      []*shard
 
-	queues       [queueCount]queue
-	hotEntries   atomic.Int64
-	ghostBytes   atomic.Int64 // of the ghosts and the recent misses of all shards
-	outsideBytes atomic.Int64 // the sum of all calls of Reserve
-	payload      atomic.Int64 // bytes of keys and values; counted only with ignoreOverhead
-	reservations reservations
+	queues         [queueCount]queue
+	hotEntries     atomic.Int64 // including the popular ones
+	popularEntries atomic.Int64
+	ghostBytes     atomic.Int64 // of the ghosts and the recent misses of all shards
+	outsideBytes   atomic.Int64 // the sum of all calls of Reserve, and the missCounts
+	payload        atomic.Int64 // bytes of keys and values; counted only with ignoreOverhead
+	reservations   reservations
 
-	onEvict  atomic.Pointer[func(key string, e Entry)]
-	replicas atomic.Pointer[replicaRule] // nil if no entry is a replica
+	onEvict     atomic.Pointer[func(key string, e Entry)]
+	replicas    atomic.Pointer[replicaRule] // nil if no entry is a replica
+	competition atomic.Pointer[competition] // nil unless copies compete; never replaced
 
 	changes *changes.Table // mostly nil; set while the mutexes of all shards are held
 }
@@ -74,6 +76,7 @@ func New(config Config) (*Cache, error) {
 	c.evictAbove.Store(c.usable(config.MaxBytes))
 	if c.hotFillsFree {
 		c.queues[hotQueue].minChunks = minHotChunksPerShard * len(c.shards)
+		c.queues[popularQueue].minChunks = minHotChunksPerShard * len(c.shards)
 	}
 	for i := range c.shards {
 		c.shards[i] = newShard(c, i)
@@ -123,7 +126,9 @@ func (c *Cache) Set(key string, e Entry) bool { return c.set(key, &e, false) }
 func (c *Cache) SetProtected(key string, e Entry) bool { return c.set(key, &e, e.Kind == Owned) }
 
 func (c *Cache) set(key string, e *Entry, protected bool) bool {
-	if e.TTL < 0 || !c.fits(key, e) || e.Kind == Hot && !c.copyFits(key, e) {
+	popular := e.Kind == Hot && c.takePopular(key, e)
+	lacksRoom := e.Kind == Hot && !popular && !c.copyFits(key, e)
+	if e.TTL < 0 || !c.fits(key, e) || lacksRoom {
 		c.Remove(key)
 		return false
 	}
@@ -136,6 +141,7 @@ func (c *Cache) set(key string, e *Entry, protected bool) bool {
 	var d draft
 	d.init(key, e, now, c.versionBase)
 	d.protected = protected
+	d.popular = popular
 	size := c.entryBytes(d.length, d.payload())
 	if d.kind() == Owned {
 		c.advanceProtection(size, protected)
@@ -211,6 +217,7 @@ func (c *Cache) Purge() {
 		c.shards[i].purge()
 	}
 	c.simulations.Clear()
+	c.dropMissCounts()
 	c.full.Store(false)
 }
 
@@ -273,7 +280,8 @@ type Config struct {
 
 	// HotFillsFree lets hot copies use all memory that owned entries do not need, and be as large
 	// as owned entries. Under memory pressure, copies are evicted first, until only the most useful
-	// ones remain within HotShare. It cannot be combined with IgnoreOverhead.
+	// ones remain within HotShare, unless [Cache.LetCopiesCompete] was called. It cannot be combined
+	// with IgnoreOverhead.
 	HotFillsFree bool
 
 	// IgnoreOverhead counts only keys and values against MaxBytes and in Stats and Bytes, as

@@ -27,7 +27,8 @@ type record struct {
 	deadline time.Time // zero if it never expires
 }
 
-// newModel returns a model of a cache. If the budget is odd, copies fill its free memory.
+// newModel returns a model of a cache. If the budget is odd, copies fill its free memory, and
+// compete with owned entries.
 func newModel(t *testing.T, maxBytes int64) *model {
 	config := lru.Config{MaxBytes: maxBytes, HotFillsFree: maxBytes%2 == 1}
 	m := &model{
@@ -40,6 +41,7 @@ func newModel(t *testing.T, maxBytes int64) *model {
 	if config.HotFillsFree {
 		m.hotMax = maxBytes
 	}
+	m.cache.LetCopiesCompete(func() bool { return true })
 	return m
 }
 
@@ -47,6 +49,11 @@ func (m *model) set(key string, e lru.Entry) {
 	store := m.cache.Set
 	if len(e.Value)%3 == 1 {
 		store = m.cache.SetProtected
+	}
+	if e.Kind == lru.Hot {
+		for range len(e.Value) % 5 { // three misses may make the copy popular
+			m.cache.WantsCopy(key)
+		}
 	}
 	mayRefuse := m.mayRefuse(e)
 	stored := store(key, e)

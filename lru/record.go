@@ -205,6 +205,7 @@ type draft struct {
 	flags     byte
 	protected bool // is not a part of the record
 	replica   bool // nor is this
+	popular   bool // nor this
 	length    int  // of the record
 	key       string
 	value     []byte
@@ -363,6 +364,9 @@ func (s slot) uses() uint8       { return uint8(s & policy.MaxUses) }
 func (s slot) frequency() uint8  { return uint8(s>>freqShift) & policy.MaxFrequency }
 func (s slot) address() slot     { return s & addressMask }
 func (s slot) withoutUses() slot { return s &^ policy.MaxUses }
+
+// wasUsed reports whether a hot copy was read since it was stored.
+func (s slot) wasUsed() bool { return s.uses() > 0 || s.frequency() > 0 }
 
 // foldUses adds the uses to the frequency, and sets the uses to left.
 func (s slot) foldUses(left uint8) slot {

@@ -24,6 +24,7 @@ func (c *Cache) Resize(maxBytes int64) error {
 	for size := c.bytes(); ; {
 		size = max(maxBytes, size/4*3)
 		c.adapt(size)
+		c.dropMissCounts()
 		c.evictDownTo(c.usable(size))
 		if size == maxBytes {
 			return nil

@@ -34,11 +34,15 @@ func (sh *shard) set(hash uint64, key string, d *draft, now int64) {
 	if d.replica {
 		into = &sh.logs[replicaQueue]
 	}
+	if d.popular {
+		into = &sh.logs[popularQueue]
+	}
 	var indexBytes int64
 	if !known {
 		indexBytes = c.index.insertBytes(hash)
 		if d.kind() != Hot {
 			c.simulations.Store(hash)
+			sh.countLoadLocked(hash)
 		}
 	}
 	generation := sh.generation
@@ -107,6 +111,9 @@ func (sh *shard) requeue(hash uint64, key string, into *log, ttl time.Duration) 
 // already has.
 func (sh *shard) placementLocked(hash uint64, kind Kind, old *match, known bool) (*log, slot) {
 	if kind == Hot {
+		if known && old.chunk.log == &sh.logs[popularQueue] {
+			return old.chunk.log, 0
+		}
 		return &sh.logs[hotQueue], 0
 	}
 	if known && old.kind() == kind && old.chunk.log != &sh.logs[demotedQueue] {
@@ -131,7 +138,7 @@ func (sh *shard) storeLocked(ch *chunk, hash uint64, d *draft, s slot, old *matc
 	s |= newSlot(hash, ch.id, ch.fill)
 	d.appendTo(ch.data[:ch.fill])
 	ch.appendedLocked(size, d.expire)
-	sh.countAddedLocked(d)
+	sh.countAddedLocked(d, ch)
 	sh.cache.changes.Stored(size)
 	if old.word == nil {
 		sh.cache.index.insert(hash, s)

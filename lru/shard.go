@@ -24,6 +24,7 @@ const (
 	demotedQueue   // owned entries that are evicted before all others
 	protectedQueue // owned entries that are evicted after all others: see protect.go
 	replicaQueue   // owned entries that must not displace the others: see replicas.go
+	popularQueue   // hot copies that may displace owned entries: see popular.go
 	queueCount
 )
 
@@ -57,10 +58,12 @@ type shard struct {
 	banks  int // how many banks of the index belong to it; guarded by mu
 }
 
-// An alignedShard has a size that the allocator aligns to cache lines.
+// An alignedShard fills ten cache lines, of which the shard begins the second. The allocator aligns
+// objects of that size, and puts a header of 8 bytes before them.
 type alignedShard struct {
+	_ [64 - 8]byte
 	shard
-	_ [512 - unsafe.Sizeof(shard{})]byte
+	_ [9*64 - unsafe.Sizeof(shard{})]byte
 }
 
 // shardsFor returns the number of shards for a budget. It is a power of two.
@@ -89,6 +92,9 @@ func (sh *shard) purge() {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	sh.unlinkAllLocked()
+	for ch := range sh.logs[popularQueue].chunks() {
+		sh.cache.popularEntries.Add(-int64(ch.live))
+	}
 	for queue := range sh.logs {
 		for ch := range sh.logs[queue].chunks() {
 			sh.dropChunkLocked(ch)
