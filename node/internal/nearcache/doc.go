@@ -39,8 +39,10 @@
 // # Which keys are borrowed
 //
 // A member borrows each key that it reads while it has free memory. After that, it borrows keys
-// that it has missed twice lately. It stops borrowing a key whose copies are mostly revoked unused,
-// until fetches find it unchanged. Missing keys are not lent.
+// that it has missed twice lately. In a group with an origin, it also borrows keys that it misses
+// often enough to displace its own: see [lru.Cache.LetCopiesCompete]. It stops borrowing a key
+// whose copies are mostly revoked unused, until fetches find it unchanged. Missing keys are not
+// lent.
 //
 // Hits of copies are sampled, and reported with the heartbeats. Otherwise an owner would evict its
 // most requested keys. A copy expires when its value is due for a refresh, so that the owner sees

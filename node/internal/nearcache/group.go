@@ -43,7 +43,8 @@ type Group struct {
 	hash uint64 // of the name
 	open atomic.Bool
 
-	emptying                atomic.Bool // all copies are being revoked, because the directory is full
+	emptying                atomic.Bool   // all copies are being revoked, because the directory is full
+	emptiedAtCost           atomic.Uint64 // the bits of the store's ByteCost when that last began
 	revocations, leaseWaits atomic.Uint64
 
 	loans  atomic.Pointer[loans]

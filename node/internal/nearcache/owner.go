@@ -2,6 +2,7 @@ package nearcache
 
 import (
 	"context"
+	"math"
 	"sync"
 	"time"
 
@@ -60,28 +61,42 @@ func (g *Group) Lend(r Request, key string, stillOwns func() bool) Receipt {
 
 // The directory of a group may take 1/roomyShare of its memory. If the store is too small for the
 // keys that the member owns, the directory would evict them, so it gets only 1/shortShare.
+// Where copies compete with owned entries, it may grow to 1/competingShare while that is worth it.
 const (
-	roomyShare = 8
-	shortShare = 512
+	roomyShare     = 8
+	competingShare = 16
+	shortShare     = 512
 )
 
 // hasRoom reports whether the directory may grow. If not, it begins to empty it. Most of its keys
 // have long been evicted by their borrowers, and the others are soon lent again.
 func (g *Group) hasRoom() bool {
-	share := int64(roomyShare)
-	if g.cfg.Cache.IsShort() {
-		share = shortShare
-	}
-	if g.cfg.KeyState.Directory.Bytes() < max(g.cfg.Cache.MaxBytes()/share, g.cfg.MinDirectoryBytes) {
+	if g.cfg.KeyState.Directory.Bytes() < max(g.cfg.Cache.MaxBytes()/g.directoryShare(), g.cfg.MinDirectoryBytes) {
 		return true
 	}
 	if g.emptying.CompareAndSwap(false, true) {
+		cost, _ := g.cfg.Cache.ByteCost()
+		g.emptiedAtCost.Store(math.Float64bits(cost))
 		g.node.cfg.Tasks.Go(func() {
 			defer g.emptying.Store(false)
 			g.RevokeAll()()
 		})
 	}
 	return false
+}
+
+// directoryShare returns the divisor of the memory that the directory may take now. Emptying it
+// costs up to a fetch for each key. So it is worth its memory until an entry has cost as much.
+func (g *Group) directoryShare() int64 {
+	if !g.cfg.Cache.IsShort() {
+		return roomyShare
+	}
+	cost, compete := g.cfg.Cache.ByteCost()
+	sinceEmptied := math.Abs(cost - math.Float64frombits(g.emptiedAtCost.Load())) // cost may restart at 0
+	if compete && sinceEmptied*keystate.DirectoryEntryBytes < 1 {
+		return competingShare
+	}
+	return shortShare
 }
 
 // Shrink revokes all copies if the directory exceeds its share of maxBytes. Call it before the
