@@ -5,8 +5,8 @@ import "sync/atomic"
 // Memory that owned entries lack costs loads, and a copy saves a fetch with each hit. To compare
 // the two, the cache measures what one byte has cost so far, in fetches. It adds two estimates:
 //
-//   - Each new owned entry of a full cache counts as a load that is shared by all bytes of the
-//     budget. That covers keys that come back long after their eviction, as in a loop.
+//   - Each new owned entry of a nearly full cache counts as a load that all bytes of the budget
+//     share. That covers keys that come back long after their eviction, as in a loop.
 //   - If one of the last evicted entries is stored again, that is a load that their bytes alone
 //     would have saved. This covers a cache whose entries nearly fit. It has few loads, but each
 //     byte less causes more.
@@ -63,7 +63,7 @@ func (c *Cache) countEviction(hash uint64) {
 func (sh *shard) countLoadLocked(hash uint64) {
 	c := sh.cache
 	comp := c.competition.Load()
-	if comp == nil || !c.full.Load() {
+	if comp == nil || !c.isNearlyFull() {
 		return
 	}
 	perByte := breakEven(c.maxBytes.Load())

@@ -280,8 +280,8 @@ type Config struct {
 
 	// HotFillsFree lets hot copies use all memory that owned entries do not need, and be as large
 	// as owned entries. Under memory pressure, copies are evicted first, until only the most useful
-	// ones remain within HotShare, unless [Cache.LetCopiesCompete] was called. It cannot be combined
-	// with IgnoreOverhead.
+	// ones remain within HotShare, unless [Cache.LetCopiesCompete] was called. It cannot be
+	// combined with IgnoreOverhead.
 	HotFillsFree bool
 
 	// IgnoreOverhead counts only keys and values against MaxBytes and in Stats and Bytes, as

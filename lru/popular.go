@@ -95,9 +95,12 @@ func (c *Cache) makeMissCounts(comp *competition) {
 
 // copiesLackMemory reports whether a copy might need the memory of owned entries, and may have it.
 func (c *Cache) copiesLackMemory() bool {
-	maxBytes := c.maxBytes.Load()
-	nearlyFull := c.bytes() > c.evictAbove.Load()-maxBytes/popularEntryDivisor
-	return nearlyFull && c.hotBytes() < maxBytes/competingDivisor
+	return c.isNearlyFull() && c.hotBytes() < c.maxBytes.Load()/competingDivisor
+}
+
+// isNearlyFull reports whether the largest popular copy would evict entries.
+func (c *Cache) isNearlyFull() bool {
+	return c.bytes() > c.evictAbove.Load()-c.maxBytes.Load()/popularEntryDivisor
 }
 
 // averageCopyBytes estimates the size of a copy that is not fetched yet.

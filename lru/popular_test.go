@@ -194,3 +194,15 @@ func TestPopularCopiesLeaveNothingAfterConcurrentUseAndAPurge(t *testing.T) {
 		t.Errorf("%d bytes are left, %d of them popular; want %d", b.Bytes(), b.PopularBytes(), empty.Bytes())
 	}
 }
+
+// The eviction of one such entry leaves so much free that WantsCopy sees room after each load.
+func TestPopularCopiesPayForLoadsInACacheOfFewLargeEntries(t *testing.T) {
+	b := newBorrower(t, 1<<20, 100_000, 100_000)
+	for range 20 {
+		b.loop("warm", 2, 1)
+		b.load(1)
+	}
+	if got := b.PopularBytes(); got != 0 {
+		t.Errorf("popular copies take %d bytes", got)
+	}
+}
