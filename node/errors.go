@@ -87,18 +87,23 @@ func (e *OriginError) Error() string { return fmt.Sprintf("origin: %v", e.Err) }
 // Unwrap returns Err.
 func (e *OriginError) Unwrap() error { return e.Err }
 
-// UnreachableError reports that the outcome of a write is unknown, because a member did not
-// respond.
+// UnreachableError reports that the outcome of a write or a Get is unknown, because a member did
+// not respond.
 //
-// If that member is the key's owner, the write was applied at most once. Otherwise the write was
+// If that member is the key's owner, a write was applied at most once. Otherwise the write was
 // applied, but did not reach a member that holds the key, such as a replica. That member may serve
 // the stale value until it hears from the owner again. To be sure that the stale value is gone,
 // retry the call. In a group with an origin, a failed invalidation is retried automatically: see
 // [Group.Remove].
+//
+// A Get fails with it only in a group with replicas and without an origin, if the key may exist:
+// the members that may have it are on the ring but do not respond, or one hides its entry because
+// it may have missed writes, or has yet to restore it from a snapshot. Retry later. Once these
+// members have left the ring, the key is reported as not found.
 type UnreachableError struct {
 	// Members are the sorted names of the members that did not respond. It may be empty, for
-	// example if no member could accept the write. In an error from a Client, the names appear only
-	// in the text.
+	// example if no member could accept the write. In an error from a Client, or of a Get that
+	// another member has answered, the names appear only in the text.
 	Members []string
 
 	// Err is the first failure.

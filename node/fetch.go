@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -33,6 +34,7 @@ type fetch struct {
 	view   *peers.View // that the holders are from
 	passed int         // how many of them have not answered
 	asked  bool        // a request was sent, so Began is no longer the present time
+	doubts doubts
 }
 
 // fetch asks the key's owner. If that does not answer, it asks the next holder on the ring, and
@@ -40,6 +42,7 @@ type fetch struct {
 // request: see peers.Peer.Ask.
 func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
 	f := fetch{Fetch: of, group: g}
+	defer f.rejectMiss()
 	if f.findCopy(ctx) {
 		return
 	}
@@ -143,6 +146,7 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 		borrowing := g.near.Borrow(holder, v.inPlace, &v.request)
 		sent := g.instant()
 		f.send(ctx, holder, replica, &v)
+		f.doubts.note(holder, &v.reply)
 		var x exchange
 		f.describe(ctx, holder, &v, &x)
 		switch nextStep(&x) {
@@ -260,7 +264,8 @@ func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keyst
 		if next != awaitRing {
 			f.Keep = nil
 			f.Until = time.Time{}
-			return f.Outcome, next == accept
+			f.Err = cmp.Or(f.Err, f.doubts.replied)
+			return f.Outcome, next == accept || f.doubts.replied != nil
 		}
 	}
 	return keystate.Outcome{}, false

@@ -44,7 +44,8 @@ func (r clientRequest) fetchPart(ctx context.Context) (transport.Response, bool)
 			g.wholeUntil.Store(now.Add(wholeFor).UnixNano())
 		}
 	}
-	g.meter.CountMiss(out.From, r.Key, time.Since(now))
+	out.Err = checkMiss(ctx, g, now, r.Key, &out.Answer, out.Err)
+	countMiss(g, out.From, r.Key, time.Since(now), out.Err)
 	resp := r.response(out.Answer, out.Err)
 	if resp.Code == transport.OK {
 		resp.Whole = whole

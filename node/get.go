@@ -33,6 +33,9 @@ import (
 // If ctx ends first, Get returns its error, and a load that has started continues for the benefit
 // of later Gets. If the load fails or is slow, Get may return an expired value instead: see
 // [GroupConfig.StaleIfError].
+//
+// In a group with replicas and without an origin, Get fails with an [*UnreachableError] instead of
+// ErrNotFound if the key may exist but cannot be read at the moment.
 func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 	var v visibility.Verdict
 	found := g.store.ReadChecked(key, &v)
@@ -75,7 +78,7 @@ func (g *Group) answer(ctx context.Context, key string, found bool, v *visibilit
 	}
 	started := time.Now()
 	err := g.answerMiss(ctx, started, started, key, a)
-	g.meter.CountMiss(a.From, key, time.Since(started))
+	countMiss(g, a.From, key, time.Since(started), err)
 	return err
 }
 
@@ -85,6 +88,7 @@ func (g *Group) answerMiss(ctx context.Context, since, now time.Time, key string
 	} else {
 		err = g.miss(ctx, since, now, g.space.Hash(key), key, a)
 	}
+	err = checkMiss(ctx, g, since, key, a, err)
 	if err != nil {
 		return err
 	}
@@ -190,7 +194,8 @@ func (g *Group) Held(key string) (Held, bool) {
 	}
 	a, ok := g.store.Lookup(key)
 	if !ok {
-		return Held{}, false
+		withheld := g.loader.ReportsUnknown() && g.loader.Withheld(g.space.Hash(key), key) != nil
+		return Held{Withheld: withheld}, false
 	}
 	return Held{From: sources[a.From], Absent: a.Absent, Bytes: len(a.Data), TTL: a.TTL}, true
 }
@@ -201,4 +206,8 @@ type Held struct {
 	Absent bool          // a negative entry: the origin does not have the key
 	Bytes  int           // the length of the value
 	TTL    time.Duration // the remaining time to live; 0: it does not expire
+
+	// Withheld is set only if Group.Held returns false, in a group with replicas and without an
+	// origin. The node may have an entry, but cannot serve it yet: see UnreachableError.
+	Withheld bool
 }

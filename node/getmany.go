@@ -86,6 +86,10 @@ func (g *Group) getChunk(ctx context.Context, call *manyCall, keys []string, eac
 	} else {
 		l.run(ctx)
 	}
+	for _, i := range l.missing {
+		r := &l.results[i]
+		r.Err = checkMiss(ctx, g, l.now, keys[i], &r.Answer, r.Err)
+	}
 	l.countMisses()
 	for i := range l.results {
 		r := &l.results[i]
@@ -369,6 +373,11 @@ func (l *multiGet) countMisses() {
 	}
 	if l.room != nil {
 		l.missing = slices.DeleteFunc(l.missing, func(i int) bool { return errors.Is(l.results[i].Err, errOmitted) })
+	}
+	all := len(l.missing)
+	l.missing = slices.DeleteFunc(l.missing, func(i int) bool { return isUnknown(l.results[i].Err) })
+	if unknown := all - len(l.missing); unknown > 0 {
+		l.group.meter.UnavailableGets.Add(uint64(unknown))
 	}
 	l.group.meter.CountMisses(l.keys, l.results, l.missing, time.Since(l.now))
 }

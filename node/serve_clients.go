@@ -233,7 +233,8 @@ func (r clientRequest) getHere(ctx context.Context) (a keystate.Answer, err erro
 	}
 	started := time.Now()
 	a, err = g.loader.One(ctx, started, g.space.Hash(key), key, load.Plan{Kind: lru.Owned})
-	g.meter.CountMiss(a.From, key, time.Since(started))
+	err = unknownError(g, err)
+	countMiss(g, a.From, key, time.Since(started), err)
 	return a, err
 }
 

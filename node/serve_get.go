@@ -204,7 +204,7 @@ func (p *peerGet) replyWith(hash uint64, key string, rate float64, a *keystate.A
 	case err == context.DeadlineExceeded: //nolint:errorlint // the request's own, and not a Loader's
 		reply = p.decline(errOwnerLate)
 	case err != nil:
-		reply = p.decline(err)
+		reply = p.decline(unknownError(g, err))
 	case a.Absent && g.cfg.Load == nil:
 		reply.Status = message.StatusNoOrigin
 	case a.Absent:

@@ -33,12 +33,21 @@ func (p peerPeek) serveCached(key string, maxReply int, resp *transport.Response
 
 func (p peerPeek) serve(ctx context.Context, key string) transport.Response {
 	awaitHidden(ctx, p.group, key)
+	wasWithheld := p.isWithheld(key) // the entry may become visible just after the lookup
 	var v visibility.Verdict
 	p.group.store.PeekChecked(key, &v)
 	if e, found := p.entryOf(key, &v); found {
 		return e.PeekReply()
 	}
+	if wasWithheld || p.isWithheld(key) {
+		return message.Withheld()
+	}
 	return message.NotHeld()
+}
+
+func (p peerPeek) isWithheld(key string) bool {
+	g := p.group
+	return g.cfg.Load == nil && g.loader.Withheld(g.space.Hash(key), key) != nil
 }
 
 // entryOf returns the store's entry as the peer gets it, and false if the peer must not get it.

@@ -64,10 +64,14 @@ type Stats struct {
 type GroupStats struct {
 	Name string
 
-	// Gets counts the Gets on this node by source, including failed ones. Requests from other
-	// members are counted by those members. A stale value counts as SourceStale, even if it came
-	// from another member.
+	// Gets counts the Gets on this node by source, including failed ones other than
+	// UnavailableGets. Requests from other members are counted by those members. A stale value
+	// counts as SourceStale, even if it came from another member.
 	Gets map[Source]uint64
+
+	// UnavailableGets is the number of Gets in a group without an origin that failed because the
+	// cluster could not tell whether the key exists. They are neither hits nor misses.
+	UnavailableGets uint64
 
 	// PeerLoads is how many of the Gets from SourcePeer needed a load on the other member, or
 	// failed. The rest were hits on that member.
@@ -256,6 +260,7 @@ func (g *Group) Stats() GroupStats {
 		Name:              g.name,
 		Gets:              make(map[Source]uint64, len(sources)),
 		Served:            c.Served(),
+		UnavailableGets:   c.UnavailableGets.Load(),
 		OriginErrors:      c.LoadErrors.Load(),
 		Owned:             Holding(held.Owned),
 		Hot:               Holding(held.Hot),

@@ -68,7 +68,9 @@ func (u *Update) change() message.Change {
 // An [*UnreachableError] has one of two meanings. If the update was applied but did not reach every
 // member, the Item is returned with the error. If the owner did not report the outcome, the Item is
 // empty, and the update was applied at most once. In a group with an origin, a Delete without a CAS
-// number is then retried in the background, like [Group.Remove].
+// number is then retried in the background, like [Group.Remove]. Where [Group.Get] would fail with
+// an UnreachableError, an update that depends on the old value waits for up to LoadTimeout, and
+// then fails with one too.
 func (g *Group) Update(ctx context.Context, key string, u Update) (Item, error) {
 	c, err := u.changeFor(g, key)
 	if err != nil {

@@ -79,7 +79,7 @@ const (
 	Origin       = wire.Origin       // the origin failed
 	Timeout      = wire.Timeout      // the origin took too long, or the request's own deadline passed
 	Overloaded   = wire.Overloaded   // too many loads are queued: retry later, but not at another member
-	Unreachable  = wire.Unreachable  // the write was applied here, but did not reach every member
+	Unreachable  = wire.Unreachable  // a member that the write or the read needs did not respond
 	Unavailable  = wire.Unavailable  // the member is closing
 	Internal     = wire.Internal     // a bug
 	Omitted      = wire.Omitted      // an item of GetMany whose value did not fit into the response

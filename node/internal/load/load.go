@@ -4,6 +4,7 @@
 //
 //	load.go     one key: where to look, when to ask the origin, and when to serve a stale value
 //	peek.go     which peers to ask for their cached value, and whether that is worthwhile
+//	unknown.go  when a key that was not found may still exist
 //	many.go     loads of many keys that share calls of the origin
 //	refresh.go  background loads of keys that the store has
 //	reload.go   loads of keys whose values a reader cannot decode
@@ -126,8 +127,11 @@ func (l *Loader) One(ctx context.Context, since time.Time, hash uint64, key stri
 			return out
 		}
 		if l.Origin == nil { // a hidden entry stays: a journal may still show that it is current
-			err := l.Unsure(ctx)
-			return keystate.Outcome{Answer: keystate.Answer{Absent: err == nil, From: keystate.FromOrigin}, Err: err}
+			a, unknown := l.confirmAbsence(ctx, hash, key)
+			if err := cmp.Or(l.Unsure(ctx), unknown); err != nil {
+				return keystate.Outcome{Answer: keystate.Answer{From: keystate.FromOrigin}, Err: err}
+			}
+			return keystate.Outcome{Answer: a}
 		}
 		a, err := l.askOrigin(ctx, hash, key)
 		out := l.outcome(a, err, p.Kind)

@@ -96,8 +96,8 @@ func (l *Loader) isWarming(v *peers.View) bool {
 }
 
 // Newest returns the newest of what the members hold of a key that this node owns. It returns false
-// if the key is missing.
-func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (message.Item, bool) {
+// if the key is missing, and a *message.UnreachableError too if that is not certain.
+func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (_ message.Item, found bool, unknown error) {
 	out, ok := l.Find(ctx, hash, key, lru.Owned, nil, l.Slow)
 	a := out.Answer
 	ok = ok && a.From != keystate.FromStale
@@ -121,7 +121,11 @@ func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (message.I
 			a = out.Answer
 		}
 	}
-	return itemOf(&a), ok && !a.Absent && a.Version >= l.KeyState.MinVersion(hash, key)
+	if !ok {
+		a, unknown = l.confirmAbsence(ctx, hash, key)
+		ok = unknown == nil && a.From != keystate.FromStale
+	}
+	return itemOf(&a), ok && !a.Absent && a.Version >= l.KeyState.MinVersion(hash, key), unknown
 }
 
 // NewestHere is Newest without a wait, for a member that has begun to order a write of the key. If
@@ -185,11 +189,11 @@ func (l *Loader) peekAt(
 	some := false
 	defer func() { l.peekBudget.note(some) }()
 	for _, p := range holders {
-		held, ok := l.peek(ctx, hash, key, p)
-		some = some || ok
-		if !ok {
+		held, err := l.peek(ctx, hash, key, p)
+		if err != nil {
 			continue
 		}
+		some = true
 		if !held.life.IsStale() {
 			return l.outcomeOf(&held, kind), true
 		}
@@ -209,29 +213,35 @@ func (l *Loader) keepStale(hash uint64, key string, kind lru.Kind, minVersion ui
 
 // peekFresh is peek without stale values.
 func (l *Loader) peekFresh(ctx context.Context, hash uint64, key string, p *peers.Peer) (keystate.Answer, bool) {
-	held, ok := l.peek(ctx, hash, key, p)
-	return held.Answer, ok && !held.life.IsStale()
+	held, err := l.peek(ctx, hash, key, p)
+	return held.Answer, err == nil && !held.life.IsStale()
 }
 
-// peek asks one peer for what it holds of a key. It returns false if the peer has no value, or one
-// that is older than a known write.
-func (l *Loader) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, bool) {
+// peek asks one peer for what it holds of a key. It fails with message.ErrNotHeld if the peer has
+// no value, or one that is older than a known write. After any other error, the peer may have one.
+func (l *Loader) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, error) {
 	if !l.mayTakeFrom(ctx, p) {
-		return found{}, false
+		return found{}, errNotAsked
 	}
 	// Without an origin, even a slow peer is asked: nobody else may have the key.
-	e, ok := message.Peek{AcceptsStale: true, Insist: !l.HasOrigin}.Send(ctx, p, l.Name, key)
-	if !ok || !l.KeyState.Accepts(hash, key, e.Version) || l.KeyState.Lagged(hash, key, e.Version) {
-		return found{}, false
+	e, err := message.Peek{AcceptsStale: true, Insist: !l.HasOrigin}.Send(ctx, p, l.Name, key)
+	if err != nil {
+		return found{}, err
+	}
+	if !l.KeyState.Accepts(hash, key, e.Version) || l.KeyState.Lagged(hash, key, e.Version) {
+		return found{}, message.ErrNotHeld
 	}
 	if l.SelfValidating && e.Version > 0 && e.Version <= l.Outdated(ctx, key) {
-		return found{}, false
+		return found{}, message.ErrNotHeld
 	}
 	life, ok := l.Expiry.Receive(e.Sent, e.Version)
+	if !ok {
+		return found{}, message.ErrNotHeld
+	}
 	return found{keystate.Answer{
 		Data: keystate.Share(e.Data), TTL: max(life.Fresh, 0), From: keystate.FromPeer,
 		Flags: life.Flags, Touched: life.Touched, Version: e.Version,
-	}, life}, ok
+	}, life}, nil
 }
 
 // mayTakeFrom reports whether the entries of a peer may be stored. A member that has just come back
@@ -343,10 +353,10 @@ func (l *Loader) peekAtOnce(
 		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		held, isHeld := l.peek(ctx, hash, key, members[i])
+		held, err := l.peek(ctx, hash, key, members[i])
 		mu.Lock()
 		defer mu.Unlock()
-		if isHeld && (!ok || held.isBetterThan(&best)) {
+		if err == nil && (!ok || held.isBetterThan(&best)) {
 			best, ok = held, true
 		}
 	})

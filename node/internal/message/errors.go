@@ -59,8 +59,8 @@ func ErrorOfText(text string) error {
 	return fmt.Errorf("%s%w%s", before, ErrNoQuorum, after)
 }
 
-// UnreachableError says that a write has not reached some members, or that its outcome is unknown.
-// Package node exports it.
+// UnreachableError says that a write has not reached some members, or that the outcome of a write
+// or a read is unknown. Package node exports it.
 type UnreachableError struct {
 	Members []string
 	Err     error

@@ -2,6 +2,7 @@ package message
 
 import (
 	"context"
+	"errors"
 	"math"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
@@ -30,8 +31,14 @@ type Peek struct {
 // ReadPeek returns the Peek in a request.
 func ReadPeek(r *transport.Request) Peek { return Peek{AcceptsStale: r.Stale} }
 
-// Send returns a peer's entry of a key. It returns false if the peer has none, or does not answer.
-func (m Peek) Send(ctx context.Context, to *peers.Peer, group, key string) (Entry, bool) {
+// ErrNotHeld means that a peer has replied that it has no entry of a key.
+var ErrNotHeld = errors.New("the member has no entry")
+
+var errWithheld = errors.New("the member may have an entry, but cannot serve it yet")
+
+// Send returns a peer's entry of a key. It fails with ErrNotHeld if the peer has none, and with
+// ErrLeft if the peer is closed. After any other error, the peer may have an entry.
+func (m Peek) Send(ctx context.Context, to *peers.Peer, group, key string) (Entry, error) {
 	r := peers.PeekRequest(group, key, transport.MaxValueBytes)
 	r.Stale = m.AcceptsStale
 	ask := to.Ask
@@ -39,12 +46,21 @@ func (m Peek) Send(ctx context.Context, to *peers.Peer, group, key string) (Entr
 		ask = to.AskAnyway
 	}
 	resp, err := ask(ctx, r)
-	if err != nil || resp.Code != transport.OK {
-		return Entry{}, false
+	switch {
+	case err != nil:
+		return Entry{}, err
+	case resp.Code == transport.NotCached && resp.Text == withheldText:
+		return Entry{}, errWithheld
+	case resp.Code == transport.NotCached, resp.Code == transport.UnknownGroup, resp.Code == transport.TooLarge:
+		return Entry{}, ErrNotHeld
+	case resp.Code == transport.Unavailable:
+		return Entry{}, ErrLeft
+	case resp.Code != transport.OK:
+		return Entry{}, unexpected(&resp)
 	}
 	// A reply with a Life may be stale, so its TTL never counts.
 	sent := expiry.Sent{TTL: resp.TTL, Flags: resp.Flags, Touched: resp.Touched, Life: resp.Life, Stale: resp.Life != ""}
-	return Entry{Data: resp.Value, Version: resp.Version, Sent: sent}, true
+	return Entry{Data: resp.Value, Version: resp.Version, Sent: sent}, nil
 }
 
 // PeekReply returns the reply to a Peek that has found an entry.
@@ -59,6 +75,15 @@ func (e *Entry) PeekReply() transport.Response {
 // version: earlier releases take one for the promise that the key was not written since.
 func NotHeld() transport.Response {
 	return transport.Response{Code: transport.NotCached, Text: "not cached"}
+}
+
+// withheldText distinguishes Withheld from NotHeld. They have the same code, so earlier releases
+// treat them alike.
+const withheldText = "withheld"
+
+// Withheld returns the reply to a Peek of a member that may have an entry, but cannot serve it yet.
+func Withheld() transport.Response {
+	return transport.Response{Code: transport.NotCached, Text: withheldText}
 }
 
 // HasValue asks whether a peer has stored any value for a key, even a hidden or an expired one. The

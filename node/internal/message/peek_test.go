@@ -1,6 +1,7 @@
 package message_test
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -20,16 +21,22 @@ func TestPeekRepliesSurviveTheWire(t *testing.T) {
 			wantEqual(t, "encoded", held.PeekReply(), wire)
 
 			m.replyWith(wire)
-			got, found := message.Peek{AcceptsStale: true}.Send(t.Context(), m.peer, "g", "k")
+			got, err := message.Peek{AcceptsStale: true}.Send(t.Context(), m.peer, "g", "k")
 			held.Stale = life != ""
-			wantEqual(t, "found", found, true)
+			wantEqual(t, "found", err == nil, true)
 			wantEqual(t, "decoded", got, held)
 		}
 		for _, code := range errorCodes() {
 			m.failWith(code)
-			_, found := message.Peek{}.Send(t.Context(), m.peer, "g", "k")
-			wantEqual(t, code, found, false)
+			_, err := message.Peek{}.Send(t.Context(), m.peer, "g", "k")
+			wantEqual(t, code, err == nil, false)
+			hasNone := code == transport.NotCached || code == transport.UnknownGroup || code == transport.TooLarge
+			wantEqual(t, code, errors.Is(err, message.ErrNotHeld), hasNone)
 		}
+		wantEqual(t, "withheld", message.Withheld(), transport.Response{Code: transport.NotCached, Text: "withheld"})
+		m.replyWith(message.Withheld())
+		_, err := message.Peek{}.Send(t.Context(), m.peer, "g", "k")
+		wantEqual(t, "a withheld entry may exist", err != nil && !errors.Is(err, message.ErrNotHeld), true)
 	})
 }
 

@@ -33,6 +33,8 @@ type Group struct {
 	LoadSeconds, WriteSeconds Histogram
 	LoadErrors, WriteErrors   atomic.Uint64
 
+	UnavailableGets atomic.Uint64 // that could not tell whether their key exists
+
 	Causes [NumCauses]atomic.Uint64 // only with inner.Options.CountsOwnGets
 
 	gets   stripes // answered on this node
@@ -47,8 +49,8 @@ func (g *Group) Init(name string, top *TopKeys, lookUp func(key string)) {
 	g.lookUp = lookUp
 }
 
-// Each Get of this member's callers is counted by exactly one of CountHit, CountMiss and
-// CountMisses. A new metric about Gets needs this file, node/stats.go, and
+// Each Get of this member's callers is counted by exactly one of CountHit, CountMiss, CountMisses
+// and UnavailableGets. A new metric about Gets needs this file, node/stats.go, and
 // internal/metrics/metrics.go at the top of the repository.
 
 // CountHit counts a Get that the store has answered.

@@ -50,8 +50,8 @@ type Config struct {
 	Generator Generator // usually nil
 
 	// Find returns the newest item that any member has for a key that this member owns. It returns
-	// false if the key is missing.
-	Find func(ctx context.Context, hash uint64, key string) (message.Item, bool)
+	// false if the key is missing, and a *message.UnreachableError too if that is not certain.
+	Find func(ctx context.Context, hash uint64, key string) (item message.Item, found bool, unknown error)
 
 	// FindHere is Find without a wait. If sure is false, only Find can tell.
 	FindHere func(hash uint64, key string) (item message.Item, found, sure bool)

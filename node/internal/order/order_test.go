@@ -82,12 +82,12 @@ func newMember(t *testing.T, name string, configure ...func(*order.Config)) *mem
 	loans := new(nearcache.Node).NewGroup(nearcache.GroupConfig{KeyState: m.store.KeyState})
 	cfg := order.Config{
 		Name: "users", Context: t.Context(), Tasks: new(task.Group), Node: node, Store: &m.store, Cluster: m,
-		Find: func(ctx context.Context, _ uint64, key string) (message.Item, bool) {
+		Find: func(ctx context.Context, _ uint64, key string) (message.Item, bool, error) {
 			item, found := m.item(key)
 			if item.Flags == unsure {
 				task.Sleep(ctx, time.Second)
 			}
-			return item, found
+			return item, found, nil
 		},
 		FindHere: func(_ uint64, key string) (message.Item, bool, bool) {
 			item, found := m.item(key)

@@ -149,12 +149,18 @@ func (j *job) read() {
 
 // find is stepFind.
 func (j *job) find(ctx context.Context) {
-	old, found := j.group.cfg.Find(ctx, j.Hash, j.Key)
-	if isOver(ctx) { // some holders of the key may not have answered
+	old, found, unknown := j.group.cfg.Find(ctx, j.Hash, j.Key)
+	switch {
+	case isOver(ctx): // some holders of the key may not have answered
 		j.refuse(errExpired)
-		return
+	case unknown == nil:
+		j.decide(old, found)
+	case j.change.IsInvalidation(): // it is applied anyway, but must not report the key as missing
+		j.decide(old, false)
+		j.refused = unknown
+	default:
+		j.refuse(&message.Refusal{Code: message.NotNow, Text: "the key may exist: " + unknown.Error()})
 	}
-	j.decide(old, found)
 }
 
 // decide derives the new item from the old one, and prepares stepApply.

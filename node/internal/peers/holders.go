@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"maps"
 	"slices"
+
+	"github.com/p2pcache/p2pcache/hashring"
 )
 
 // The ring puts the members in an order for each key, and the first one is the owner. A member
@@ -80,6 +82,15 @@ func (v *View) HeldBefore(hash uint64, p *Peer, replicas int) bool {
 		}
 	}
 	return slices.Contains(v.Ring.Owners(nil, hash, count+1), v.Ring.Index(p.Name))
+}
+
+// HasAlwaysHeld reports whether this node has held the keys with hash on all previous rings that it
+// was on.
+func (v *View) HasAlwaysHeld(hash uint64, replicas int) bool {
+	return !slices.ContainsFunc(v.previousRings, func(ring *hashring.Ring) bool {
+		self := ring.Index(v.Me.Name)
+		return self >= 0 && !slices.Contains(ring.Owners(nil, hash, replicas), self)
+	})
 }
 
 // NoteReplicas notes how many replicas a process has. It need not be a member yet.

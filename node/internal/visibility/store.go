@@ -90,6 +90,19 @@ func (s *Store) Has(key string) bool {
 	return ok
 }
 
+// Withholds reports whether the store has a value of its own for a key, which is hidden because the
+// member may have missed a write. A member that is off the ring for long will never serve it.
+func (s *Store) Withholds(key string) bool {
+	if s.Tenure.Trusts(0) || s.Standing.IsLongOffRing() {
+		return false
+	}
+	e, ok := s.Peek(key)
+	if !ok || e.Absent || nearcache.IsCopy(&e) {
+		return false
+	}
+	return !s.Tenure.Trusts(e.Version) && !s.KeyState.Prefixes.Hides(key, e.Version)
+}
+
 // AwaitJournals waits for up to patience if the store's entry for a key is hidden until the
 // other members have sent their journals.
 func (s *Store) AwaitJournals(ctx context.Context, key string, patience time.Duration) {

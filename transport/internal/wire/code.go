@@ -18,7 +18,7 @@ const (
 	Origin            // the origin failed
 	Timeout           // the origin took too long, or the request's own deadline passed
 	Overloaded        // too many loads wait already: try again later, but not at another member
-	Unreachable       // the write was carried out here, but not every member could be told
+	Unreachable       // a member that the write or the read needs did not respond
 	Unavailable       // the member is closing
 	Internal          // a bug
 	Omitted           // an item of GetMany: the reply has no room for its value

@@ -43,6 +43,22 @@ func (a *Audience) FormerHolders(hash uint64, replicas int) []string {
 	return a.appendWithinRings(slices.Clip(a.answering), hash, replicas)
 }
 
+// YetToHandOff returns the members that have held the keys with hash on their former ring, and have
+// not said that they have handed them off.
+func (a *Audience) YetToHandOff(hash uint64, replicas int) (names []string) {
+	for _, f := range a.former {
+		for _, name := range f.holders(hash, replicas) {
+			if c := f.claims[name]; c.some && !c.onlyBackups {
+				names = append(names, name)
+			}
+		}
+	}
+	return names
+}
+
+// MayHaveAnyKey reports whether a member is one of the Strays.
+func (a *Audience) MayHaveAnyKey(name string) bool { return slices.Contains(a.Strays, name) }
+
 // RulesOut reports whether a member has strays, but has said that none is of the keys with hash.
 func (a *Audience) RulesOut(name string, hash uint64, replicas int) bool {
 	isLimited := slices.ContainsFunc(a.former, func(f *formerRing) bool { return f.claims[name].withinFormerRing })

@@ -1,0 +1,173 @@
+package load
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+// A replicated group without an origin has the only copies of its values, such as sessions. Its
+// callers must be able to tell a key that is gone from one that cannot be read at the moment. So
+// after a search has found nothing, the key is absent only if:
+//
+//   - this member hides no entry of it, and
+//   - each member that may have an entry which this one lacks has said that it has none.
+//
+// A holder that has had all entries of its keys for a while needs no other member. Nor is one needed
+// that has left the cluster or was declared failed, so the errors end with the fault.
+
+var (
+	errHidden   = errors.New("the member hides its entry until it knows which writes it has missed")
+	errOnDisk   = errors.New("the member has not restored its snapshot yet")
+	errNotAsked = errors.New("the member has yet to catch up on missed writes")
+)
+
+// ReportsUnknown reports whether the group fails a read instead of taking a key for absent that may
+// exist.
+func (l *Loader) ReportsUnknown() bool {
+	return !l.HasOrigin && l.Members.View().MostReplicas(l.Replicas) > 1
+}
+
+// Withheld returns why this member does not serve an entry that it may have for a key, or nil.
+func (l *Loader) Withheld(hash uint64, key string) error {
+	switch {
+	case l.Withholds(key):
+		return errHidden
+	case l.Snapshot.Withholds(key) && l.KeyState.MinVersion(hash, key) == 0: // a write replaces the saved entry
+		return errOnDisk
+	}
+	return nil
+}
+
+// confirmAbsence is called after a search has not found a key. It returns an answer that is Absent,
+// or the value if that turns up after all. It fails with a *message.UnreachableError if the key may
+// exist.
+func (l *Loader) confirmAbsence(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
+	absent := keystate.Answer{Absent: true, From: keystate.FromOrigin}
+	if !l.ReportsUnknown() {
+		return absent, nil
+	}
+	withheld := l.Withheld(hash, key)
+	a, ok, silent := l.askWitnesses(ctx, hash, key)
+	if !ok { // the entry may have been handed off to this member, or have become visible
+		a, ok = l.Lookup(key)
+	}
+	withheld = cmp.Or(withheld, l.Withheld(hash, key))
+	switch {
+	case ok:
+		return a, nil
+	case withheld != nil:
+		return keystate.Answer{From: keystate.FromOrigin}, l.unreachableHere(withheld)
+	case silent != nil:
+		return keystate.Answer{From: keystate.FromOrigin}, silent
+	}
+	return absent, nil
+}
+
+// CheckMiss is called with an answer that is Absent, perhaps from another member. It fails with a
+// *message.UnreachableError if this member hides an entry of the key. It waits for the journals
+// until half a term after since, and replaces the answer if they show that the entry is current.
+func (l *Loader) CheckMiss(ctx context.Context, since time.Time, key string, a *keystate.Answer) error {
+	if !l.Withholds(key) || !l.ReportsUnknown() {
+		return nil
+	}
+	l.AwaitJournals(ctx, key, l.Tenure.Term()/2-time.Since(since))
+	if l.Withholds(key) {
+		return l.unreachableHere(errHidden)
+	}
+	if held, ok := l.Fresh(key); ok && !l.IsElsewhere(l.Space.Hash(key)) {
+		*a = held
+	}
+	return nil
+}
+
+func (l *Loader) unreachableHere(why error) error {
+	return &message.UnreachableError{Members: []string{l.Members.View().Me.Name}, Err: why}
+}
+
+// askWitnesses returns the newest value of a key that its witnesses have. The error names those
+// that have not said whether they have one.
+func (l *Loader) askWitnesses(ctx context.Context, hash uint64, key string) (_ keystate.Answer, ok bool, _ error) {
+	members := l.witnesses(l.Members.View(), hash)
+	if len(members) == 0 {
+		return keystate.Answer{}, false, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, lonePeekTimeout)
+	defer cancel()
+	errs := make([]error, len(members))
+	var mu sync.Mutex // guards best and ok
+	var best found
+	task.Each(len(members), func(i int) {
+		held, err := l.peek(ctx, hash, key, members[i])
+		if err != nil && !errors.Is(err, message.ErrNotHeld) && l.mayReturn(members[i], err) {
+			// Only the text is kept: callers must not take the timeout of a peek for their own.
+			errs[i] = &message.UnreachableError{Members: []string{members[i].Name}, Err: errors.New(err.Error())}
+		}
+		mu.Lock()
+		defer mu.Unlock()
+		if err == nil && !held.life.IsStale() && (!ok || held.isBetterThan(&best)) {
+			best, ok = held, true
+		}
+	})
+	return best.Answer, ok, message.Merge(errs...)
+}
+
+// witnesses returns the peers that may have an entry of the keys with hash which this member lacks.
+func (l *Loader) witnesses(v *peers.View, hash uint64) []*peers.Peer {
+	replicas := v.MostReplicas(l.Replicas)
+	names := l.Tenure.Audience().YetToHandOff(hash, replicas)
+	isNewcomer := l.isRecent(l.Made) || l.isRecent(l.Tenure.Joined())
+	mayLack := l.mayLackEntries(v, hash)
+	for _, p := range nearby(v, hash) {
+		id := tenure.ID(p.ID)
+		switch {
+		case l.Tenure.Audience().MayHaveAnyKey(p.Name):
+		case isNewcomer && l.Tenure.MustCatchUp(id): // it has not said what it has
+		case mayLack && !v.IsOnRing(p) && v.HeldBefore(hash, p, l.Replicas):
+		default:
+			continue
+		}
+		names = append(names, p.Name)
+	}
+	if mayLack {
+		for _, p := range peers.WithoutSelf(v.Holders(hash, l.Replicas)) {
+			names = append(names, p.Name)
+		}
+	}
+	return v.FindAll(names)
+}
+
+// mayLackEntries reports whether other holders of the keys with hash may have entries that this
+// member has not got. After a join, they announce that instead: see tenure.Audience.
+func (l *Loader) mayLackEntries(v *peers.View, hash uint64) bool {
+	hasMissedWrites := l.Standing.MayMissWrites() || !l.Tenure.Trusts(0) || l.isRecent(l.MissedWrite.Time())
+	replacesHolder := l.isRecent(l.LostMember.Time()) && !v.HasAlwaysHeld(hash, l.Replicas)
+	return !v.Holds(hash, l.Replicas) || hasMissedWrites || replacesHolder || l.Snapshot.IsRestoring()
+}
+
+// isRecent reports whether entries may still be on their way after an event.
+func (l *Loader) isRecent(event time.Time) bool {
+	return time.Since(event) < peers.WarmFor+l.Handoff.Longest()
+}
+
+// mayReturn reports whether a peer whose peek has failed with err may still serve its entries.
+func (l *Loader) mayReturn(p *peers.Peer, err error) bool {
+	v := l.Members.View()
+	if slices.Contains(v.Unreached, p.ID) { // it has just left the ring, and hands off what it has
+		return true
+	}
+	if now := v.Find(p.Name); now == nil || now.ID != p.ID || v.Lacks(now) || p.HasLeft() {
+		return false
+	}
+	hasStopped := p.Refusing() > 0 || errors.Is(err, message.ErrLeft)
+	return v.IsOnRing(p) || !hasStopped
+}
