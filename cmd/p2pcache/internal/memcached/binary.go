@@ -288,6 +288,7 @@ type response struct {
 // respondNow responds after all earlier commands have ended.
 func (c *conn) respondNow(cmd *command, r response) {
 	if c.runQueued(); !c.over {
+		c.reportDeferred()
 		c.respond(cmd, r)
 		c.flushIfFull()
 	}

@@ -65,7 +65,7 @@ func (cmd *command) isGet() bool { return cmd.verb == verbGet || cmd.verb == ver
 //
 // A quiet get also hides that the cache has failed for its key. Clients send one for each key of a
 // multi-get, and some take an error for the end of the replies. They would then take the remaining
-// values for those of later gets.
+// values for those of later gets. If the key may exist, the error comes later: see unknown.go.
 func (cmd *command) isSilent() bool {
 	switch err := cmd.err; {
 	case !cmd.quiet:
@@ -237,6 +237,8 @@ func forClient(item node.Item, err error) (node.Item, error) {
 	switch {
 	case !isUnanswered(err):
 		return item, err
+	case errors.Is(err, node.ErrNoQuorum): // even if it was made here, the majority may not have it
+		return node.Item{}, errWriteWithoutQuorum
 	case item.CAS != 0: // the update was made
 		return item, nil
 	}

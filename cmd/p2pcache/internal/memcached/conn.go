@@ -62,6 +62,8 @@ type conn struct {
 	socket *socket // nil with TLS
 	*counts
 
+	deferred *command // a quiet get whose error is yet to be reported; usually nil
+
 	// waitingSince is the Unix time in ns since which the connection is idle. It is 0 while there
 	// is something to do.
 	waitingSince atomic.Int64

@@ -45,6 +45,10 @@ var (
 	// errUnknownOutcome means that a write took effect once or never.
 	errUnknownOutcome = &failure{statusInternal, "the outcome is unknown: the change may have been made"}
 
+	// errWriteWithoutQuorum is an errUnknownOutcome, because the quorum may be lost during a write.
+	errWriteWithoutQuorum = errors.Join(&failure{statusInternal, "the outcome is unknown: no quorum of members"}, errUnknownOutcome)
+
+	errNoQuorum  = &failure{statusInternal, "no quorum of members: try again later, or use another member"}
 	errContended = &failure{statusBusy, "the key is written too often: try again later"}
 )
 
@@ -62,6 +66,10 @@ func failureOf(err error) *failure {
 		return errNotNumber
 	case errors.Is(err, node.ErrOverloaded):
 		return &failure{statusBusy, "overloaded: try again later"}
+	case errors.Is(err, node.ErrNoQuorum):
+		return errNoQuorum
+	case isUnknown(err):
+		return errUnknownKey
 	case ofOrigin:
 		return &failure{statusInternal, "the origin failed"}
 	case errors.Is(err, errors.ErrUnsupported):

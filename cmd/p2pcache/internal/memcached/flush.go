@@ -66,6 +66,8 @@ func (s *Server) purge() error {
 	err := s.cfg.Cache.Purge(s.ctx)
 	missed, ok := errors.AsType[*node.UnreachableError](err)
 	switch {
+	case errors.Is(err, node.ErrNoQuorum):
+		return errWriteWithoutQuorum
 	case ok && len(missed.Members) == 1 && errors.Is(missed, syscall.ECONNREFUSED): // it has only one cause
 		return nil
 	case isUnanswered(err):

@@ -199,6 +199,11 @@ func (c *conn) finish(cmd *command) {
 		c.over = true // the client may ask another member
 	}
 	if !c.over {
+		if cmd.quiet && cmd.isGet() {
+			c.deferError(cmd)
+		} else {
+			c.reportDeferred()
+		}
 		cmd.reply(c, cmd)
 	}
 	c.flushIfFull()

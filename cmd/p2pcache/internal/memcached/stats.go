@@ -22,6 +22,7 @@ type counter uint8
 const (
 	getHits counter = iota
 	getMisses
+	getsUnavailable
 	stores
 	casHits
 	casMisses
@@ -40,9 +41,10 @@ const (
 	numCounters
 )
 
-// counterNames are memcached's.
+// counterNames are memcached's, except for get_unavailable.
 var counterNames = [numCounters]string{
-	"get_hits", "get_misses", "cmd_set", "cas_hits", "cas_misses", "cas_badval", "cmd_touch", "touch_hits", "touch_misses",
+	"get_hits", "get_misses", "get_unavailable",
+	"cmd_set", "cas_hits", "cas_misses", "cas_badval", "cmd_touch", "touch_hits", "touch_misses",
 	"delete_hits", "delete_misses", "incr_hits", "incr_misses", "decr_hits", "decr_misses", "cmd_flush", "bytes_written",
 }
 
@@ -63,9 +65,9 @@ func (c *counts) countCommand(cmd *command) {
 	switch cmd.verb {
 	case verbGetAndTouch:
 		c.add(touches, 1)
-		c.countHit(getHits, cmd.err)
+		c.countGet(cmd.err)
 	case verbGet:
-		c.countHit(getHits, cmd.err)
+		c.countGet(cmd.err)
 	case verbStore:
 		c.countStore(cmd)
 	case verbTouch:
@@ -81,6 +83,14 @@ func (c *counts) countCommand(cmd *command) {
 		}
 	case verbFlush:
 		c.add(flushes, 1)
+	}
+}
+
+func (c *counts) countGet(err error) {
+	if err != nil && isUnknown(err) {
+		c.add(getsUnavailable, 1)
+	} else {
+		c.countHit(getHits, err)
 	}
 }
 
@@ -150,7 +160,7 @@ func (s *Server) generalStats() []stat {
 		newStat("curr_connections", open),
 		newStat("total_connections", accepted),
 		newStat("rejected_connections", refused),
-		newStat("cmd_get", s.total(getHits)+s.total(getMisses)),
+		newStat("cmd_get", s.total(getHits)+s.total(getMisses)+s.total(getsUnavailable)),
 	}
 	for which, name := range counterNames {
 		stats = append(stats, newStat(name, s.total(counter(which))))

@@ -104,6 +104,7 @@ func isHTTP(line []byte) bool { return bytes.Contains(line, []byte(" HTTP/")) }
 // say replies with a line, after all earlier commands have ended.
 func (c *conn) say(line string) {
 	if c.runQueued(); !c.over {
+		c.reportDeferred()
 		c.addLine(line)
 		c.flushIfFull()
 	}
@@ -187,7 +188,8 @@ type itemsReply struct {
 }
 
 // replyItem replies for one key of a get. If only some keys cannot be had, they are missing from
-// the reply, because an error would also cost the client the values of the others.
+// the reply, because an error would also cost the client the values of the others. For the
+// exception, see unknown.go.
 func (c *conn) replyItem(cmd *command) {
 	r := &c.items
 	switch {
@@ -196,7 +198,7 @@ func (c *conn) replyItem(cmd *command) {
 		c.addItem(cmd)
 	case errors.Is(cmd.err, errUnknownOutcome): // the client would take a missing key for untouched
 		*r, cmd.isLast = itemsReply{err: cmd.err}, true
-	case !isMissing(cmd.err):
+	case !isMissing(cmd.err) && !isUnknown(r.err):
 		r.err = cmd.err
 	}
 	if cmd.isLast {
@@ -207,7 +209,7 @@ func (c *conn) replyItem(cmd *command) {
 // endItems ends the reply to a get.
 func (c *conn) endItems() {
 	r := &c.items
-	if r.err != nil && !r.hasItem {
+	if r.err != nil && (!r.hasItem || isUnknown(r.err)) {
 		c.addLine(failureOf(r.err).line())
 	} else {
 		c.addLine("END")
