@@ -117,6 +117,9 @@ func (s *session) held(ctx context.Context, key string) (*pages.HeldBy, error) {
 			found = &doc.Held[i]
 		}
 	}
+	if found == nil && len(doc.Withheld) > 0 {
+		return nil, fmt.Errorf("not known: %s may have an entry, but cannot serve it yet", strings.Join(doc.Withheld, ", "))
+	}
 	if found == nil && len(doc.Silent) > 0 {
 		return nil, fmt.Errorf("not known: no answer from %s", strings.Join(doc.Silent, ", "))
 	}

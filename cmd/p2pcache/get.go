@@ -17,7 +17,7 @@ import (
 
 const getHelp = `Print the value of a key, loading it from the origin on a miss. A file or a pipe gets the exact bytes, with no trailing newline.
 With several keys, a newline follows each value, and missing keys are reported on standard error. The exit code is 4 if a key does
-not exist.
+not exist, and 1 if that is unknown because its holders are unavailable.
 
 On a terminal, a newline is added, and control characters and invalid UTF-8 are escaped as in redis-cli, such as \x1b and \xff. To
 see the raw bytes, append "| cat".

@@ -31,7 +31,7 @@ func All() []*Desc {
 		getsTotal, peerGetsTotal, servedTotal, originLoadsTotal, originErrorsTotal, peerRequestsTotal, cacheBytes, cacheEntries,
 		cacheMaxBytes, evictionsTotal, membersCount, ringHash, gossipRefusedTotal, getSeconds, originLoadSeconds,
 		writesTotal, writeErrorsTotal, writeSeconds, revocationsTotal, leaseWaitsTotal,
-		pendingRemovals, abandonedRemovalsTotal, downloadBytesTotal, downloadErrorsTotal,
+		pendingRemovals, abandonedRemovalsTotal, downloadBytesTotal, downloadErrorsTotal, unavailableGetsTotal,
 		broadcasting, broadcastingFor, entriesComplete, snapshotState, snapshotWaitingFor, memoMissesTotal,
 	}
 }
@@ -99,6 +99,7 @@ func (m reporter) group(g node.GroupStats) {
 		m.counter(downloadBytesTotal, d.Bytes, g.Name)
 		m.counter(downloadErrorsTotal, d.Failures, g.Name)
 	}
+	m.counter(unavailableGetsTotal, g.UnavailableGets, g.Name)
 	m.counter(servedTotal, g.Served, g.Name)
 	m.counter(originLoadsTotal, g.OriginLoads, g.Name)
 	m.counter(originErrorsTotal, g.OriginErrors, g.Name)
@@ -172,6 +173,8 @@ var (
 		"Bytes of objects sent to clients by this member.", "group")
 	downloadErrorsTotal = desc("p2pcache_download_errors_total",
 		"Object downloads that failed or were aborted, excluding missing objects and client disconnects.", "group")
+	unavailableGetsTotal = desc("p2pcache_unavailable_gets_total",
+		"Gets in a group without an origin that failed because it was unknown whether the key exists.", "group")
 	servedTotal = desc("p2pcache_served_total",
 		"Gets served to other members.", "group")
 	originLoadsTotal = desc("p2pcache_origin_loads_total",

@@ -33,8 +33,11 @@ type Key struct {
 	// Held lists the members that hold the key.
 	Held []HeldBy `json:"held"`
 
-	// Silent lists the members that did not answer.
+	// Silent lists the members that did not answer, or that are in Withheld.
 	Silent []string `json:"silent,omitempty"`
+
+	// Withheld lists the members that may have an entry, but cannot serve it yet.
+	Withheld []string `json:"withheld,omitempty"`
 }
 
 // Held describes what one member holds of a key.
@@ -54,6 +57,9 @@ type HeldBy struct {
 // Seconds returns d in seconds for JSON, rounded to milliseconds.
 func Seconds(d time.Duration) float64 { return math.Round(d.Seconds()*1e3) / 1e3 }
 
+// errWithheld is sent with the status 503, so earlier releases list its member as silent.
+var errWithheld = errors.New("the member may have an entry, but cannot serve it yet")
+
 // heldHere returns what n itself holds of a key, or nil if it holds nothing.
 func heldHere(n Node, group, key string) (*Held, error) {
 	g, ok := n.Group(group)
@@ -61,6 +67,9 @@ func heldHere(n Node, group, key string) (*Held, error) {
 		return nil, fmt.Errorf("%w %q", node.ErrUnknownGroup, group)
 	}
 	h, ok := g.Held(key)
+	if h.Withheld {
+		return nil, errWithheld
+	}
 	if !ok {
 		return nil, nil
 	}
@@ -83,12 +92,14 @@ func serveHeld(n Node) http.HandlerFunc {
 			http.Error(w, err.Error(), http.StatusBadRequest)
 			return
 		}
-		held, err := heldHere(n, group, key)
-		if err != nil {
+		switch held, err := heldHere(n, group, key); {
+		case errors.Is(err, errWithheld):
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		case err != nil:
 			http.Error(w, err.Error(), http.StatusNotFound)
-			return
+		default:
+			writeJSON(w, held)
 		}
-		writeJSON(w, held)
 	}
 }
 
@@ -99,22 +110,29 @@ func (c *cluster) serveKey(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	n := c.shown.node
-	own, err := heldHere(n, group, key)
-	if err != nil {
-		http.Error(w, err.Error(), http.StatusNotFound)
+	own, ownErr := heldHere(n, group, key)
+	if errors.Is(ownErr, node.ErrUnknownGroup) {
+		http.Error(w, ownErr.Error(), http.StatusNotFound)
 		return
 	}
 	all := n.Members()
 	doc := Key{Position: n.Position(group, key), Owners: members(n.Owners(group, key, len(all))), Held: []HeldBy{}}
 	var mu sync.Mutex // guards doc
 	c.askMembers(r.Context(), all, heldPath, url.Values{"group": {group}, "key": {key}}, func(i int, page []byte, err error) {
-		held := own
-		if all[i].Name != n.Self().Name && err == nil {
-			held = nil
+		var held *Held
+		switch {
+		case all[i].Name == n.Self().Name:
+			held, err = own, ownErr
+		case err == nil:
 			err = json.Unmarshal(page, &held)
+		case strings.TrimSpace(string(page)) == errWithheld.Error():
+			err = errWithheld
 		}
 		mu.Lock()
 		defer mu.Unlock()
+		if errors.Is(err, errWithheld) {
+			doc.Withheld = append(doc.Withheld, all[i].Name)
+		}
 		switch {
 		case err != nil:
 			doc.Silent = append(doc.Silent, all[i].Name)
@@ -124,5 +142,6 @@ func (c *cluster) serveKey(w http.ResponseWriter, r *http.Request) {
 	})
 	slices.SortFunc(doc.Held, func(a, b HeldBy) int { return strings.Compare(a.Member, b.Member) })
 	slices.Sort(doc.Silent)
+	slices.Sort(doc.Withheld)
 	writeJSON(w, doc)
 }

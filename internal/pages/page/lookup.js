@@ -45,8 +45,10 @@ async function lookUp() {
   fact(list, 'Owner', owner ? member(owner.name, owner.http_addr) : 'none');
   fact(list, 'Next owners', ...(next.length ? next.slice(0, 2).map(m => member(m.name)) : ['none: there is no other member']));
   fact(list, 'Cached on', ...(doc.held.length ? doc.held.map(h => member(h.member, h.absent ? 'cached as not found' :
-    `${heldText[h.from] || plain(h.from)}, ${bytes(h.bytes)}, ${lifeLeft(h.ttl_seconds)}`)) : ['no member: the next Get is a miss']));
-  if (doc.silent) fact(list, 'No response', ...doc.silent.map(name => member(name)));
+    `${heldText[h.from] || plain(h.from)}, ${bytes(h.bytes)}, ${lifeLeft(h.ttl_seconds)}`)) : [doc.silent ? 'unknown: not all members can tell' : 'no member: the next Get is a miss']));
+  const withheld = doc.withheld || [], silent = (doc.silent || []).filter(name => !withheld.includes(name));
+  if (withheld.length) fact(list, 'Hidden on', ...withheld.map(name => member(name, 'may have missed writes, or awaits its snapshot')));
+  if (silent.length) fact(list, 'No response', ...silent.map(name => member(name)));
   found(list);
 }
 
