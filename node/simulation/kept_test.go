@@ -92,7 +92,7 @@ func (s *simulation) whyGone(st *state, c call) excuse {
 	why := cmp.Or(
 		when(s.holdersMayHaveCrashed(g, st), "crashes"),
 		when(s.any(unsettled, c.ended, func(t *trouble) bool { return t.apart && !t.pauses() }), "partition"),
-		when(s.wasApart(unsettled, c.ended), "pause"),
+		when(s.wasApart(unsettled, c.ended) && !s.waitsForPaused(st, c), "pause"),
 		when(overflowed && s.troubled(s.unsettledSince(st.told), c.ended), "journal overflow"),
 	)
 	return when(why != none && !s.isAtHand(st, c), why)
