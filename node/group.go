@@ -10,6 +10,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/delegate"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/inner"
@@ -46,6 +47,7 @@ type Group struct {
 	keyState keystate.Table
 	near     *nearcache.Group
 	loader   load.Loader
+	delegate delegate.Group
 	own      *load.Own // nil without options.Own
 
 	multiGets sync.Pool   // of *multiGet, to reuse their memory

@@ -31,8 +31,8 @@ import (
 // NewGroup creates a group on this node. Groups with the same name on different members form one
 // distributed cache, and only members that have the group own its keys. The name must be 1 to 255
 // bytes of UTF-8, and unique on this node. The names "\x00member", "\x00tenure", "\x00snapshot",
-// "\x00quorum", "\x00lend" and "\x00ring" are reserved for requests between members. NewGroup fails
-// with [ErrClosed] if the node is closed.
+// "\x00quorum", "\x00lend", "\x00load" and "\x00ring" are reserved for requests between members.
+// NewGroup fails with [ErrClosed] if the node is closed.
 func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	if err := checkGroupName(name); err != nil {
 		return nil, err
@@ -309,7 +309,7 @@ func (g *Group) initLoads() {
 	if cfg.Load == nil {
 		return
 	}
-	g.loader.Origin = origin.New(origin.Config{
+	g.loader.Origin = newOrigin(g, origin.Config{
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
 		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes, ExactTTLs: g.options.ExactTTLs,
 		Expiry: &g.expiry, KeyState: &g.keyState, Meter: &g.meter, Sizes: &g.sizes, Space: g.space, Error: g.loadError,

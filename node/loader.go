@@ -37,9 +37,15 @@ import (
 // first has timed out, if a Loader Gets a key of a LoadMany that is itself waiting for a Get, or
 // after [SetPrivate].
 //
+// If a member's loads keep failing or hanging, as with a wrong password, other members call their
+// Loaders for it. It stays the owner of its keys. A load that has failed is not repeated, so the
+// first few Gets fail. To find out whether its own origin works, the member also calls its Loader
+// for a key that another member has just loaded, at most once a second while that fails, and
+// discards the result. See [GroupStats.OriginBroken].
+//
 // ctx carries the values of the context of the Get that triggered the load or refresh, such as its
-// trace, but not its deadline or cancellation. If that Get came from another process, the values
-// are those from [Config.RequestContext].
+// trace, but not its deadline or cancellation. If that Get came from another process, or the load
+// runs for another member, the values are those from [Config.RequestContext].
 type Loader func(ctx context.Context, key string) (Value, error)
 
 // KeyErrors is an error with which [GroupConfig.LoadMany] fails individual keys. The values that it
@@ -66,7 +72,8 @@ func (e KeyErrors) Error() string {
 //
 // Previous returns false if this node no longer has the value. An expired value is kept as long as
 // it may be served stale, and longer after [KeepForPrevious]. Previous also returns false if the
-// key has since been Set or invalidated, and in a LoadMany that was called for a GetMany.
+// key has since been Set or invalidated, in a LoadMany that was called for a GetMany, and for a
+// value above 128 KiB in a load for another member.
 func Previous(ctx context.Context) (Value, bool) {
 	data, ok := origin.CallOf(ctx).Previous()
 	return Value{Data: data}, ok

@@ -163,6 +163,8 @@ func (h *handler) serveService(ctx context.Context, kind message.Kind, r *transp
 		return message.Answer{Data: reply, Err: err}.Encode()
 	case message.KindLease:
 		return message.LeaseReply(n.near.Serve(message.Payload(r)))
+	case message.KindLoad:
+		return h.serveLoad(ctx, r)
 	case message.KindOldRing:
 		return legacy.TellRing(ctx, n.peers.View(), &n.tenure, &n.clock)
 	default:
@@ -263,6 +265,8 @@ func serviceBytes(group string) (int, bool) {
 		return snapshot.MaxQuestionBytes, true
 	case message.LeaseGroup:
 		return nearcache.MaxMessageBytes, true
+	case message.LoadGroup:
+		return message.MaxLoadBytes, true
 	}
 	return 0, false
 }

@@ -94,6 +94,12 @@ type GroupStats struct {
 	// its place.
 	OriginLoads, OriginErrors uint64
 
+	// OriginBroken is true if the origin fails on this node but works on other members, which then
+	// run its loads: see Loader. DelegatedLoads is how many loads they have run for this node. Those
+	// count as their OriginLoads.
+	OriginBroken   bool
+	DelegatedLoads uint64
+
 	// Writes is the number of Sets, Updates and invalidations that were called on this node, one
 	// for each key or prefix. WriteErrors is how many of them had an unknown outcome.
 	Writes, WriteErrors uint64
@@ -262,6 +268,8 @@ func (g *Group) Stats() GroupStats {
 		Served:            c.Served(),
 		UnavailableGets:   c.UnavailableGets.Load(),
 		OriginErrors:      c.LoadErrors.Load(),
+		OriginBroken:      g.loader.Origin.IsBroken(),
+		DelegatedLoads:    g.delegate.Delegated(),
 		Owned:             Holding(held.Owned),
 		Hot:               Holding(held.Hot),
 		Evictions:         held.Evictions,

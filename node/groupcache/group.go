@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/inner"
 )
 
 // A Getter loads the value of a key.
@@ -129,6 +130,7 @@ func (g *Group) config(bytes int64, load node.Loader) node.GroupConfig {
 	if !g.keeps {
 		cfg.HotTTL = -1
 	}
+	inner.Use(&cfg, inner.Options{LoadsHere: true}) // a caller asks its own Getter if the owner's fails
 	return cfg
 }
 

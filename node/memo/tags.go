@@ -68,7 +68,8 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	cfg.HandOverFirst = true // a lost tag invalidates each value that depends on it
 	cfg.MaxKeyBytes = max(cfg.MaxKeyBytes, maxClientTagBytes)
 	options := inner.Options{Made: t.attach, Watched: true, Generator: stampGenerator{}, BeforeRemoval: t.removeShortened}
-	options.Yields = true // a stamp that was made apart would replace the cluster's
+	options.Yields = true    // a stamp that was made apart would replace the cluster's
+	options.LoadsHere = true // the Loader has no origin, and answers questions about this member
 	inner.Use(&cfg, options)
 	if _, err := n.NewGroup(TagsGroup, cfg); err != nil {
 		return nil, fmt.Errorf("memo: %w", err)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
 )
 
 // An Info may be older than the origin's object. Two kinds of request must not rely on it: one that
@@ -137,6 +138,7 @@ func (g *Group) loadConfirmation(ctx context.Context, key string) (v node.Value,
 			outcome = answered
 		}
 	}
+	origin.CallOf(ctx).SetInconclusive() // a failure of the origin is a value too
 	node.SetStale(ctx, node.Stale{})
 	node.KeepForPrevious(ctx)
 	v.Data, err = last.MarshalBinary()

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
 )
 
 // load is the Loader of the parts.
@@ -139,6 +140,7 @@ func SetTTL(ctx context.Context, ttl time.Duration) { statOf(ctx).made.life = tt
 
 func (g *Group) loadChunk(ctx context.Context, key string, c chunk) (v node.Value, err error) {
 	if data, ok := ctx.Value(firstChunkKey{g, key, c}).([]byte); ok {
+		origin.CallOf(ctx).SetInconclusive()
 		return node.Value{Data: data}, nil
 	}
 	if c.mark.is(delivered) {
@@ -148,6 +150,7 @@ func (g *Group) loadChunk(ctx context.Context, key string, c chunk) (v node.Valu
 		err = g.cfg.Read(ctx, key, c.version, v.Data, c.offset)
 	}
 	if errors.Is(err, ErrChanged) || isMissing(err) {
+		origin.CallOf(ctx).SetInconclusive() // all chunks of the version fail alike, on any member
 		g.forget(ctx, key, c.source)
 		return node.Value{}, ErrChanged
 	}

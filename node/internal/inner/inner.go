@@ -46,6 +46,9 @@ type Options struct {
 	// group, and a removal only calls BeforeRemoval.
 	Local bool
 
+	// LoadsHere keeps the group's loads from being delegated to other members.
+	LoadsHere bool
+
 	// ExactTTLs leaves the group's TTL and Jitter to the Loader. A TTL of 0 never ends.
 	ExactTTLs bool
 

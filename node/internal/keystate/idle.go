@@ -110,6 +110,14 @@ func (r *Run) noteActivity(waits int) {
 	s.waits += waits
 }
 
+// SilentSince returns for how long after a time the Run has shown no progress.
+func (r *Run) SilentSince(t time.Time) time.Duration {
+	if r == nil || r.idle == nil {
+		return time.Since(t)
+	}
+	return min(time.Since(t), r.idle.timeout-r.idle.left())
+}
+
 // Limit returns ctx with the deadline that the Run has if it stays idle. Some waits take a fraction
 // of their context's remaining time, and that must not be a fraction of Config.MaxTime.
 func (r *Run) Limit(ctx context.Context) (context.Context, context.CancelFunc) {

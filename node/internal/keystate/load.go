@@ -249,6 +249,8 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 	switch a, ok := c.await(ctx, w, w.ctx.Done(), nil); {
 	case ok:
 		return a, nil
+	case w.mustStartOver() && ctx.Err() == nil:
+		return Answer{From: FromOrigin}, ErrAlone
 	case w.isDone(): // even if ctx has ended too: GetMany waits for its flights one by one
 		return w.outcome.Answer, w.outcome.Err
 	case ctx.Err() != nil:

@@ -36,6 +36,8 @@ type Run struct {
 	nests    atomic.Bool  // its Loader has waited for a Get
 	returned atomic.Bool  // its Loader has returned
 
+	restarted atomic.Bool // see Loads.Restart
+
 	review     atomic.Pointer[Review] // nil until the Loader sets one
 	isReviewed atomic.Bool            // a goroutine reviews the Run until it ends
 

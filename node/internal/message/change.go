@@ -36,6 +36,7 @@ const (
 	opQuestion     Op = 21
 	opLease        Op = 22
 	opHandoffBatch Op = 23
+	opLoad         Op = 24
 )
 
 // IsUpdate reports whether op is one of the updates.

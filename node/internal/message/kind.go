@@ -9,6 +9,7 @@
 //	peek.go       Peek, HasValue, WhichHeld: ask what a member has stored
 //	write.go      Write: have the owner of a key order a Change (change.go)
 //	propagate.go  Propagation, Handoff, Hold: pass on what an owner has applied
+//	load.go       Load: have another member call its Loader
 //	services.go   requests that are about no key
 //	errors.go     why a write has failed
 //
@@ -50,6 +51,7 @@ const (
 	KindPoll         // see Poll
 	KindLease        // see SendLease
 	KindOldRing      // see RingGroup
+	KindLoad         // ParseLoad
 )
 
 // IsForGroup reports whether a request of this kind names a cache group.

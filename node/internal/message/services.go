@@ -19,6 +19,7 @@ const (
 	ConfirmationGroup = "\x00tenure"
 	SnapshotGroup     = "\x00snapshot"
 	LeaseGroup        = "\x00lend"
+	LoadGroup         = "\x00load"
 	QuorumGroup       = "\x00quorum"
 	RingGroup         = "\x00ring" // see package legacy
 )
@@ -29,7 +30,7 @@ func IsService(group string) bool {
 		return false
 	}
 	switch group {
-	case identityGroup, ConfirmationGroup, SnapshotGroup, LeaseGroup, QuorumGroup, RingGroup:
+	case identityGroup, ConfirmationGroup, SnapshotGroup, LeaseGroup, LoadGroup, QuorumGroup, RingGroup:
 		return true
 	}
 	return false
@@ -51,11 +52,13 @@ func kindOfService(r *transport.Request) Kind {
 		return KindConfirmation
 	case r.Group == LeaseGroup && Op(r.Change.Op) == opLease:
 		return KindLease
+	case r.Group == LoadGroup && Op(r.Change.Op) == opLoad:
+		return KindLoad
 	}
 	return KindUnknown
 }
 
-// Payload returns the payload of a request of KindSnapshot, KindPoll, KindLease or
+// Payload returns the payload of a request of KindSnapshot, KindPoll, KindLease, KindLoad or
 // KindHandoffBatch.
 func Payload(r *transport.Request) []byte { return r.Change.Data }
 

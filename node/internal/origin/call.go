@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"sync/atomic"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -23,6 +24,14 @@ type Call struct {
 	mark     atomic.Uint64 // an expiry.Mark
 	private  atomic.Bool
 
+	// These are for the Origin's health.
+	role         role
+	key          string // the first one
+	queuedAt     time.Time
+	watched      place // the health's lock guards it
+	inconclusive atomic.Bool
+	hasValues    bool // a LoadMany has returned some, so its error is that of single keys
+
 	server *transport.Server
 	memory atomic.Pointer[transport.LoadMemory] // nil until Reserve is called
 
@@ -33,6 +42,8 @@ type Call struct {
 	background bool  // nobody has waited for it when it asked for a slot
 	gets       int   // how many Gets the Loader waits for
 	unwanted   place // in a list of the limiter
+
+	heldAt time.Time // when it has last got a slot; the limiter's lock guards it too
 }
 
 // callKey is the key of the *Call in a Loader's context.
@@ -84,6 +95,14 @@ func (c *Call) SetPrivate() {
 
 // IsPrivate reports whether SetPrivate was called.
 func (c *Call) IsPrivate() bool { return c != nil && c.private.Load() }
+
+// SetInconclusive says that the call's result does not show whether the origin works, for example
+// because the Loader has not asked it.
+func (c *Call) SetInconclusive() {
+	if c != nil {
+		c.inconclusive.Store(true)
+	}
+}
 
 // settings are what a call adds to each of its answers.
 type settings struct {

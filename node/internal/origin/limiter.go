@@ -169,6 +169,7 @@ func (l *limiter) awaitSlotLocked(ctx context.Context, queue *list.List, c *Call
 // holdLocked gives a call the slot that it has waited for.
 func (l *limiter) holdLocked(c *Call) {
 	c.held = true
+	c.heldAt = time.Now()
 	if !c.run.IsWanted() {
 		l.markUnwantedLocked(c)
 	}

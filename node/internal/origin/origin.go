@@ -4,6 +4,8 @@
 //	split.go    what the error of a LoadMany means for each of its keys
 //	limiter.go  how many calls run at once, which one is next, and which ones are refused
 //	call.go     what a Loader finds in its context
+//	health.go   whether the origin fails only on this member
+//	job.go      the calls that members make for each other then
 //
 // A load belongs to no caller. If nobody waits for it any more, it keeps its slot until another
 // load needs one. If it has no slot yet, it is dropped.
@@ -18,8 +20,11 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"sync/atomic"
 	"time"
+
+	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
@@ -64,20 +69,29 @@ type Config struct {
 
 	// Error turns the error of a Loader, or ErrOverloaded, into one for the callers of Get.
 	Error func(error) error
+
+	// Delegate has another member run a Job, and returns false if none has. If nil, all calls run
+	// here, and the fields below are not needed.
+	Delegate func(context.Context, Job) (Output, bool)
+
+	Log           *zerolog.Logger // must not block
+	Group, Member string          // their names
 }
 
 // Origin calls the Loader of one cache group. Its methods may be called concurrently.
 type Origin struct {
 	limiter
-	cfg   Config
-	last  atomic.Pointer[lastCall] // never nil
-	turns chan struct{}            // has an element for each shared turn that is taken: see Turns
+	cfg    Config
+	health health
+	last   atomic.Pointer[lastCall] // never nil
+	turns  chan struct{}            // has an element for each shared turn that is taken: see Turns
 }
 
 // New returns an Origin.
 func New(cfg Config) *Origin {
 	turns := make(chan struct{}, min(cfg.MaxLoads, math.MaxInt32/turnsPerSlot)*turnsPerSlot)
 	o := &Origin{limiter: limiter{slots: cfg.MaxLoads, expiry: cfg.Expiry, refusals: cfg.Refusals}, cfg: cfg, turns: turns}
+	o.health = health{cfg: &o.cfg, slots: &o.limiter}
 	o.last.Store(&lastCall{})
 	return o
 }
@@ -136,11 +150,8 @@ type Previous struct {
 // written while the Loader ran, its answer may be about what was there before, so it is asked
 // again.
 func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (keystate.Answer, error) {
-	var v Value
-	set, err := o.call(ctx, previous, func(ctx context.Context) (err error) {
-		v, err = o.cfg.Load(ctx, key)
-		return err
-	})
+	r, set := o.loadOne(ctx, key, previous)
+	v, err := r.Value, r.Err
 	if previous != nil && errors.Is(err, ErrUnchanged) {
 		if o.cfg.KeyState.MinVersion(o.cfg.Space.Hash(key), key) != previous.MinVersion {
 			return o.Load(ctx, key, nil)
@@ -150,19 +161,56 @@ func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (keys
 	return o.answer(ctx, key, v, set, err)
 }
 
+// loadOne calls the Loader for a key, on this member or on another one.
+func (o *Origin) loadOne(ctx context.Context, key string, previous *Previous) (Result, settings) {
+	if o.mayDelegate(key) {
+		if results, set := o.delegate(ctx, Job{Keys: []string{key}, Previous: previous}); results != nil {
+			return results[0], set
+		}
+	}
+	return o.callOne(ctx, o.newCall(ctx, key, previous))
+}
+
+func (o *Origin) callOne(ctx context.Context, c *Call) (r Result, set settings) {
+	set, r.Err = o.call(ctx, c, func(ctx context.Context) (err error) {
+		r.Value, err = o.cfg.Load(ctx, c.key)
+		return err
+	})
+	return r, set
+}
+
+// loadMany is loadOne for many keys.
+func (o *Origin) loadMany(ctx context.Context, keys []string) ([]Result, settings) {
+	if o.mayDelegate(keys[0]) {
+		if results, set := o.delegate(ctx, Job{Keys: keys, Many: true}); results != nil {
+			return results, set
+		}
+	}
+	return o.callMany(ctx, o.newCall(ctx, keys[0], nil), keys)
+}
+
+func (o *Origin) callMany(ctx context.Context, c *Call, keys []string) ([]Result, settings) {
+	var results []Result
+	set, refused := o.call(ctx, c, func(ctx context.Context) error {
+		results = o.cfg.LoadMany(ctx, keys)
+		c.hasValues = slices.ContainsFunc(results, func(r Result) bool { return r.Err == nil })
+		if err := firstFailure(results); err != nil || c.hasValues {
+			return err
+		}
+		return ErrNotFound
+	})
+	if results == nil {
+		results = Job{Keys: keys}.Failed(refused).Results
+	}
+	return results, set
+}
+
 // LoadMany calls the Loader for many keys once, and then each with the answer for each key. The
 // error for a key may be keystate.ErrAlone.
 func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a keystate.Answer, err error)) {
-	var results []Result
-	set, refused := o.call(ctx, nil, func(ctx context.Context) error {
-		results = o.cfg.LoadMany(ctx, keys)
-		return firstFailure(results)
-	})
+	results, set := o.loadMany(ctx, keys)
 	for i, key := range keys {
-		r := Result{Err: refused}
-		if results != nil {
-			r = results[i]
-		}
+		r := results[i]
 		if r.Unsure {
 			each(i, keystate.Answer{From: keystate.FromOrigin}, keystate.ErrAlone)
 			continue
@@ -177,7 +225,9 @@ func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a
 func (o *Origin) LoadOwn(ctx context.Context, keys []string, load OwnLoader) []keystate.Result {
 	results := make([]keystate.Result, len(keys))
 	isCalled := false
-	set, refused := o.call(ctx, nil, func(ctx context.Context) (first error) {
+	c := o.newCall(ctx, "", nil)
+	c.role = unwatched
+	set, refused := o.call(ctx, c, func(ctx context.Context) (first error) {
 		isCalled = true
 		load(ctx, keys, func(i int, value any, err error) {
 			results[i].Decoded, results[i].Err = value, err
@@ -202,10 +252,22 @@ func (o *Origin) LoadOwn(ctx context.Context, keys []string, load OwnLoader) []k
 // OwnLoader loads keys for this member, and calls each with the value or the error of each.
 type OwnLoader func(ctx context.Context, keys []string, each func(i int, value any, err error))
 
+// newCall returns the Call for a key, or for a batch that begins with it.
+func (o *Origin) newCall(ctx context.Context, key string, previous *Previous) *Call {
+	c := &Call{slots: &o.limiter, run: keystate.RunOf(ctx), key: key, previous: previous, server: o.cfg.Server}
+	if o.cfg.Delegate != nil {
+		c.role = ordinary
+	}
+	return c
+}
+
 // call runs load, which calls a Loader, once it has a slot for that. It counts the call even if the
 // Loader panics. It returns what the Loader has set with its context.
-func (o *Origin) call(ctx context.Context, previous *Previous, load func(context.Context) error) (_ settings, err error) {
-	c := &Call{slots: &o.limiter, run: keystate.RunOf(ctx), previous: previous, server: o.cfg.Server}
+func (o *Origin) call(ctx context.Context, c *Call, load func(context.Context) error) (_ settings, err error) {
+	if c.role == ordinary {
+		o.health.watch(c)
+		defer o.health.unwatch(c)
+	}
 	if err := o.acquire(ctx, c); err != nil {
 		return settings{}, err
 	}
@@ -214,11 +276,14 @@ func (o *Origin) call(ctx context.Context, previous *Previous, load func(context
 	started := time.Now()
 	err = keystate.ErrGoexit
 	defer func() {
-		answered := err == nil || errors.Is(err, ErrNotFound) || previous != nil && errors.Is(err, ErrUnchanged)
+		answered := err == nil || errors.Is(err, ErrNotFound) || (c.previous != nil && errors.Is(err, ErrUnchanged))
 		failed := !answered && !c.run.IsDropped()
 		o.cfg.Meter.Load(time.Since(started), failed)
 		if answered || failed {
 			o.last.Store(&lastCall{time.Now(), failed})
+		}
+		if c.role != unwatched {
+			o.health.note(ctx, c, err)
 		}
 		if err != nil { // there is no value that the store must copy
 			c.releaseMemory()

@@ -14,6 +14,11 @@ type Result struct {
 	Unsure bool // the key is missing, but the Loader may have stopped before it
 }
 
+// IsAnswer reports whether a Result shows that the origin works.
+func (r Result) IsAnswer() bool {
+	return r.Err == nil || errors.Is(r.Err, ErrNotFound) || errors.Is(r.Err, ErrUnchanged) || errors.Is(r.Err, ErrTooLarge)
+}
+
 // Split returns the Result for each key of a call of LoadMany. K is the type of node.KeyErrors, and
 // V that of node.Value.
 //

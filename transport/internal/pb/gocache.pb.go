@@ -46,6 +46,7 @@ const (
 	UpdateOp_ORDER_CONFIRM UpdateOp = 21 // data and the value in the reply are messages of tenure.proto
 	UpdateOp_ORDER_LEND    UpdateOp = 22 // the same for lend.proto
 	UpdateOp_ORDER_BATCH   UpdateOp = 23 // data is a Batch of handoff.proto
+	UpdateOp_ORDER_LOAD    UpdateOp = 24 // data and the value in the reply are described in node/internal/message/load.go
 )
 
 // Enum value maps for UpdateOp.
@@ -69,6 +70,7 @@ var (
 		21: "ORDER_CONFIRM",
 		22: "ORDER_LEND",
 		23: "ORDER_BATCH",
+		24: "ORDER_LOAD",
 	}
 	UpdateOp_value = map[string]int32{
 		"READ":          0,
@@ -89,6 +91,7 @@ var (
 		"ORDER_CONFIRM": 21,
 		"ORDER_LEND":    22,
 		"ORDER_BATCH":   23,
+		"ORDER_LOAD":    24,
 	}
 )
 
@@ -1229,7 +1232,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\x06Signal\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\"\x19\n" +
 	"\x05Proof\x12\x10\n" +
-	"\x03mac\x18\x01 \x01(\fR\x03mac*\x87\x02\n" +
+	"\x03mac\x18\x01 \x01(\fR\x03mac*\x97\x02\n" +
 	"\bUpdateOp\x12\b\n" +
 	"\x04READ\x10\x00\x12\a\n" +
 	"\x03PUT\x10\x01\x12\a\n" +
@@ -1253,7 +1256,9 @@ const file_gocache_proto_rawDesc = "" +
 	"\rORDER_CONFIRM\x10\x15\x12\x0e\n" +
 	"\n" +
 	"ORDER_LEND\x10\x16\x12\x0f\n" +
-	"\vORDER_BATCH\x10\x17*t\n" +
+	"\vORDER_BATCH\x10\x17\x12\x0e\n" +
+	"\n" +
+	"ORDER_LOAD\x10\x18*t\n" +
 	"\x02Op\x12\a\n" +
 	"\x03GET\x10\x00\x12\a\n" +
 	"\x03SET\x10\x01\x12\n" +

@@ -50,6 +50,9 @@
 //     replies unknown-group or bad-request, nothing is restored.
 //   - ORDER_LEND for the group %00lend carries a revocation or a lease. The field data and the
 //     reply's value are a Message of package nearcache.
+//   - ORDER_LOAD for the group %00load asks a member to call its loader for one whose origin fails.
+//     The field data and the reply's value are described in node/internal/message/load.go. An older
+//     member replies unknown-group or bad-request.
 //   - ORDER_BATCH gives a replica many loaded entries. The field data is a handoff Batch.
 //     After any other code than ok, the sender makes a SET for each entry.
 //

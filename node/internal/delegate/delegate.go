@@ -1,0 +1,217 @@
+// Package delegate has other members call the Loader for a member whose origin fails, for example
+// because it has a wrong password. Package origin decides when: see its health.go.
+//
+//	delegate.go  sending a load, and probing this member's origin afterwards
+//	helpers.go   which member is asked
+//	serve.go     running a load for another member
+//
+// The member stays the owner of its keys. Its flight issues the version before the request is sent,
+// and a write detaches it as usual. The helper only calls its Loader, within its own MaxLoads. It
+// stores nothing, shares the call with nobody, and never passes it on. So the order of loads and
+// writes is unchanged, and requests cannot form a loop.
+//
+// A load runs on one member. Another one is asked only if the helper has declined the load, or has
+// not replied.
+package delegate
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+	"golang.org/x/time/rate"
+
+	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/origin"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+)
+
+const (
+	// maxPreviousBytes is the longest previous value that is sent along. It has room for the Info
+	// of an object. Sending a longer one may cost more than its revalidation saves.
+	maxPreviousBytes = 128 << 10
+
+	// probePause is the time from a probe without an answer to the next one.
+	probePause = time.Second
+)
+
+// Group delegates the loads of one cache group, and runs those of other members. Set the exported
+// fields before the first use. The methods may be called concurrently.
+type Group struct {
+	Name, Member string          // of the group, and of this member
+	Context      context.Context // ends when the group is closed
+	Tasks        *task.Group
+	Log          *zerolog.Logger
+
+	Origin   *origin.Origin // nil if the group's loads cannot be delegated
+	KeyState *keystate.Table
+	Members  *peers.Group
+	Space    hashring.Namespace
+
+	MaxKeyBytes int
+	MaxLoadKeys int // 0 if the group has no LoadMany
+
+	// Encode and Decode convert the error of a Loader for the wire, and back.
+	Encode func(error) (text, causes string)
+	Decode func(text, causes string) error
+
+	// Trace is node.Config.TraceParent. It may be nil.
+	Trace func(context.Context) string
+
+	helpers   helpers
+	delegated atomic.Uint64
+	flights   atomic.Uint64 // numbers those of runUnshared
+	warnings  rate.Sometimes
+
+	mu        sync.Mutex // guards following
+	nextProbe time.Time
+}
+
+// Init must be called after the exported fields are set.
+func (g *Group) Init() { g.warnings.Interval = time.Minute }
+
+// Delegated returns how many loads other members have run for this one.
+func (g *Group) Delegated() uint64 { return g.delegated.Load() }
+
+// Load implements origin.Config.Delegate.
+func (g *Group) Load(ctx context.Context, job origin.Job) (origin.Output, bool) {
+	if len(job.Keys) > message.MaxLoadKeys {
+		return oneByOne(job), true
+	}
+	isBroken := g.Origin.State() == origin.Unusable
+	candidates := peers.WithoutSelf(g.Members.View().First(g.Space.Hash(g.Member), maxHelpers+1))
+	for range maxRequests {
+		helper, expected := g.helpers.choose(candidates, isBroken)
+		if helper == nil {
+			break
+		}
+		began := time.Now()
+		reply, err := g.send(ctx, helper, g.request(ctx, job, expected, isBroken))
+		switch {
+		case err != nil && hasEnded(ctx):
+			<-ctx.Done() // its timer may fire after that of the request
+			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
+				g.helpers.noteLoad(helper, origin.Failing, false)
+			}
+			return job.Failed(ctx.Err()), true
+		case err != nil:
+			g.helpers.noteState(helper, origin.Unusable)
+			if !isBroken && !errors.Is(err, message.ErrOldRelease) { // the time may be needed here
+				return origin.Output{}, false
+			}
+		case reply.IsBusy && keystate.RunOf(ctx).Drop():
+			return job.Failed(origin.ErrOverloaded), true
+		case reply.IsBusy: // a caller has joined the load, so the next request may queue
+		case len(reply.Items) == 0:
+			g.helpers.noteState(helper, origin.State(reply.State))
+		default:
+			out := g.outputOf(&reply)
+			g.delegated.Add(1)
+			g.helpers.noteLoad(helper, origin.State(reply.State), slices.ContainsFunc(out.Results, origin.Result.IsAnswer))
+			g.probeIfDue(ctx, job, out, time.Since(began))
+			return out, true
+		}
+	}
+	return origin.Output{}, false
+}
+
+func hasEnded(ctx context.Context) bool {
+	end, limited := ctx.Deadline()
+	return ctx.Err() != nil || (limited && time.Until(end) <= 0)
+}
+
+// oneByOne returns the Output after which each key of a batch is loaded by itself.
+func oneByOne(job origin.Job) origin.Output {
+	return origin.Output{Results: slices.Repeat([]origin.Result{{Err: origin.ErrNotFound, Unsure: true}}, len(job.Keys))}
+}
+
+func (g *Group) request(ctx context.Context, job origin.Job, expected origin.State, isBroken bool) *message.Load {
+	run := keystate.RunOf(ctx)
+	m := &message.Load{
+		From: g.Member, Group: g.Name, Keys: job.Keys, Many: job.Many, Hint: run.Hint(),
+		Expected: uint8(expected), IsBackground: !run.IsWanted(), IsBroken: isBroken,
+	}
+	if job.Previous != nil && len(job.Previous.Data) <= maxPreviousBytes {
+		m.Previous = keystate.Share(job.Previous.Data)
+	}
+	return m
+}
+
+// send sends a request, and waits for the reply in place of the Loader.
+func (g *Group) send(ctx context.Context, to *peers.Peer, m *message.Load) (message.LoadReply, error) {
+	run := keystate.RunOf(ctx)
+	run.NoteGet()   // the helper's Loader may Get another key of this batch
+	run.BeginWait() // the helper applies the idle timeout
+	defer run.EndWait()
+	defer context.AfterFunc(g.Context, func() { dropWhenUnwanted(run) })()
+	var trace string
+	if g.Trace != nil {
+		trace = g.Trace(ctx)
+	}
+	return m.Send(ctx, to, trace)
+}
+
+func dropWhenUnwanted(run *keystate.Run) {
+	run.OnUnwanted(func() { run.Drop() })
+	run.Drop()
+}
+
+func (g *Group) outputOf(reply *message.LoadReply) origin.Output {
+	out := origin.Output{Results: make([]origin.Result, len(reply.Items)), Mark: expiry.Mark(reply.Mark), Private: reply.Private}
+	for i, item := range reply.Items {
+		r := &out.Results[i]
+		r.Value = origin.Value{Data: item.Data, TTL: item.TTL}
+		r.Unsure = item.Unsure
+		if item.Failed {
+			r.Err = g.Decode(item.Text, item.Causes)
+		}
+	}
+	return out
+}
+
+// probeIfDue takes a key for which a helper has returned a value in the time took, and loads it on
+// this member too, in the background. A missing key would prove nothing, because a Loader may
+// report that without asking its origin.
+func (g *Group) probeIfDue(ctx context.Context, job origin.Job, out origin.Output, took time.Duration) {
+	hasValue := func(r origin.Result) bool { return r.Err == nil || errors.Is(r.Err, origin.ErrUnchanged) }
+	i := slices.IndexFunc(out.Results, hasValue)
+	if i < 0 || !g.Origin.Doubts(job.Keys[0]) || !g.beginProbe() {
+		return
+	}
+	probe := origin.Job{Keys: []string{job.Keys[i]}, Many: job.Many}
+	values := keystate.WithHint(keystate.Detached(ctx), keystate.RunOf(ctx).Hint())
+	g.Tasks.Go(func() {
+		a, _ := g.runUnshared(values, probe.Keys[0], func(ctx context.Context) any { return g.Origin.Probe(ctx, probe, took) })
+		isAnswered, _ := a.(bool)
+		g.endProbe(isAnswered)
+	})
+}
+
+// beginProbe reports whether a probe may begin. Until endProbe, no other one may.
+func (g *Group) beginProbe() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	now := time.Now()
+	if now.Before(g.nextProbe) {
+		return false
+	}
+	g.nextProbe = now.Add(expiry.MaxLife)
+	return true
+}
+
+func (g *Group) endProbe(isAnswered bool) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.nextProbe = time.Now()
+	if !isAnswered {
+		g.nextProbe = g.nextProbe.Add(probePause)
+	}
+}
