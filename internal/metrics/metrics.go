@@ -33,6 +33,7 @@ func All() []*Desc {
 		writesTotal, writeErrorsTotal, writeSeconds, revocationsTotal, leaseWaitsTotal,
 		pendingRemovals, abandonedRemovalsTotal, downloadBytesTotal, downloadErrorsTotal, unavailableGetsTotal,
 		broadcasting, broadcastingFor, entriesComplete, snapshotState, snapshotWaitingFor, memoMissesTotal,
+		originBroken, delegatedLoadsTotal,
 	}
 }
 
@@ -103,6 +104,8 @@ func (m reporter) group(g node.GroupStats) {
 	m.counter(servedTotal, g.Served, g.Name)
 	m.counter(originLoadsTotal, g.OriginLoads, g.Name)
 	m.counter(originErrorsTotal, g.OriginErrors, g.Name)
+	m.flag(originBroken, g.OriginBroken, g.Name)
+	m.counter(delegatedLoadsTotal, g.DelegatedLoads, g.Name)
 	m.histogram(originLoadSeconds, g.OriginLoadSeconds, g.Name)
 	for _, r := range g.PeerRequests {
 		m.counter(peerRequestsTotal, r.Count, g.Name, r.Peer, r.Code)
@@ -140,11 +143,11 @@ func (m reporter) counter(d *Desc, n uint64, labels ...string) {
 
 func (m reporter) gauge(d *Desc, v float64, labels ...string) { m.out.Gauge(d, v, valid(labels)...) }
 
-func (m reporter) flag(d *Desc, on bool) {
+func (m reporter) flag(d *Desc, on bool, labels ...string) {
 	if on {
-		m.gauge(d, 1)
+		m.gauge(d, 1, labels...)
 	} else {
-		m.gauge(d, 0)
+		m.gauge(d, 0, labels...)
 	}
 }
 
@@ -181,6 +184,10 @@ var (
 		"Loads from the origin.", "group")
 	originErrorsTotal = desc("p2pcache_origin_errors_total",
 		"Failed loads from the origin, excluding keys that were not found.", "group")
+	originBroken = desc("p2pcache_origin_broken",
+		"1 if the origin fails on this member but works on others, which run its loads.", "group")
+	delegatedLoadsTotal = desc("p2pcache_delegated_loads_total",
+		"Loads that other members ran for this member, because its own had failed.", "group")
 	peerRequestsTotal = desc("p2pcache_peer_requests_total",
 		"Requests sent to other members, by peer and result code.", "group", "peer", "code")
 	cacheBytes = desc("p2pcache_cache_bytes",

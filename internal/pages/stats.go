@@ -79,6 +79,9 @@ type GroupStats struct {
 	Snapshot  *Snapshot  `json:"snapshot,omitempty"`  // only in a group that had one
 
 	SmallZones []SmallZone `json:"small_zones,omitempty"` // sorted by name
+
+	OriginBroken   bool   `json:"origin_broken,omitempty"` // the origin fails only on this member
+	DelegatedLoads uint64 `json:"delegated_loads,omitempty"`
 }
 
 // Downloads has the fields of node.DownloadStats.
@@ -194,6 +197,7 @@ func groupStats(g node.GroupStats) GroupStats {
 		Writes: g.Writes, WriteErrors: g.WriteErrors, WriteSeconds: histogram(g.WriteSeconds),
 		Revocations: g.Revocations, LeaseWaits: g.LeaseWaits, Downloads: (*Downloads)(g.Downloads),
 		Snapshot: snapshot(g.Snapshot), SmallZones: smallZones(g.SmallZones), Misses: g.Misses,
+		OriginBroken: g.OriginBroken, DelegatedLoads: g.DelegatedLoads,
 	}
 	for source, h := range g.GetSeconds {
 		s.GetSeconds[source] = histogram(h)

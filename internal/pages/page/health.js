@@ -76,6 +76,17 @@ function smallZonesOf(cluster) {
   });
 }
 
+// brokenOriginsOf lists the members whose origin fails while that of others works.
+function brokenOriginsOf(cluster) {
+  return (cluster?.members || []).flatMap(m => {
+    const names = (m.stats?.groups || []).filter(g => g.origin_broken).map(g => g.name).toSorted(byName), most = 3;
+    const more = names.length > most ? ` and ${names.length - most} more` : '';
+    const text = `cannot load from the origin of ${names.slice(0, most).join(', ')}${more}, so other members load for it. ` +
+      'Check its credentials and network';
+    return names.length ? [{state: 'warn', name: m.name, text}] : [];
+  });
+}
+
 // failuresOf lists the requests that have lately failed as problems. Each has a clause for the
 // headline, because members that serve may still fail every request.
 function failuresOf({loads, errors, writes, unknown, failedDownloads}) {
@@ -100,7 +111,7 @@ const inWords = new Intl.ListFormat('en');
 // showHealth shows the members in doc. cluster is the last answer with their counters, if any.
 function showHealth(doc, cluster, silent, differing, now) {
   const failures = failuresOf(lately());
-  const problems = [...problemsOf(doc, silent, now), ...failures, ...slowWritesProblem(cluster), ...smallZonesOf(cluster), ...differing.map(differenceOf)];
+  const problems = [...problemsOf(doc, silent, now), ...brokenOriginsOf(cluster), ...failures, ...slowWritesProblem(cluster), ...smallZonesOf(cluster), ...differing.map(differenceOf)];
   problems.unshift(...cutLinksOf(cluster)); // before the timeouts that they cause
   const snapshots = recentSnapshots(cluster), news = snapshots.map(describeSnapshots);
   problems.unshift(...news.filter(p => p.state !== 'good')); // first, or many lost members hide them
