@@ -22,6 +22,8 @@ func listErrors(*node.GroupConfig, ...error) {}
 
 func keepForPrevious(context.Context) {}
 
+func isOriginBroken(*node.Group) bool { return false }
+
 func resize(*node.Group, int64) error { return nil }
 
 func setHotTTL(*node.Group, time.Duration) error { return nil }

@@ -22,6 +22,8 @@ func listErrors(cfg *node.GroupConfig, errs ...error) { cfg.Errors = errs }
 
 func keepForPrevious(ctx context.Context) { node.KeepForPrevious(ctx) }
 
+func isOriginBroken(g *node.Group) bool { return g.Stats().OriginBroken }
+
 func resize(g *node.Group, maxBytes int64) error { return g.Resize(maxBytes) }
 
 func setHotTTL(g *node.Group, ttl time.Duration) error {

@@ -37,6 +37,7 @@ type group struct {
 	listed bool        // the origin's errors are in GroupConfig.Errors
 	layer  layer       // what callers use in place of the group; or nil
 	slots  slots
+	doubts doubts
 	keys   []*key
 	mood   atomic.Int32 // of the origin
 
@@ -67,10 +68,11 @@ const (
 	slow
 	failing
 	panicking
-	lagging // it reads from a replica that is too far behind
-	partial // some keys fail, and absent ones are reported by errors
-	down    // each load fails at once
-	hanging // loads wait until the mood is over
+	lagging  // it reads from a replica that is too far behind
+	partial  // some keys fail, and absent ones are reported by errors
+	down     // each load fails at once
+	hanging  // loads wait until the mood is over
+	refusing // it fails or hangs only for some members: see broken_origin_test.go
 	moods
 )
 
@@ -80,7 +82,7 @@ type spell struct {
 	from, until time.Duration // until is 0 while it goes on
 }
 
-var moodNames = [moods]string{"healthy", "slow", "failing", "panicking", "lagging", "failing in part", "down", "hanging"}
+var moodNames = [moods]string{"healthy", "slow", "failing", "panicking", "lagging", "failing in part", "down", "hanging", "refusing some members"}
 
 func newGroup(s *simulation, index int, random *rand.Rand) *group {
 	g := &group{s: s, name: "g" + strconv.Itoa(index), index: index, random: random, origin: random.IntN(3) > 0}
@@ -202,7 +204,8 @@ func (g *group) failed(from, until time.Duration) bool {
 
 // hung reports whether the origin hung at any moment of a time, or one that the Loader needs.
 func (g *group) hung(from, until time.Duration) bool {
-	return g.was(hanging, from, until) || g.needs != nil && g.needs != g && g.needs.hung(from, until)
+	needsOther := g.needs != nil && g.needs != g
+	return g.was(hanging, from, until) || g.was(refusing, from, until) || (needsOther && g.needs.hung(from, until))
 }
 
 // was reports whether the origin was in a mood at any moment of a time.

@@ -39,6 +39,8 @@ type member struct {
 	ending  atomic.Bool  // it leaves, or was killed
 	killed  atomic.Bool  // it has ended without leaving
 
+	originMood atomic.Int32 // what an origin that is refusing does with its loads
+
 	nameTaken bool // it was given the name of another member
 	inWave    bool // see launch
 

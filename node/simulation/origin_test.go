@@ -50,12 +50,13 @@ func (g *group) loadMany(ctx context.Context, m *member, names []string) (map[st
 		keepForPrevious(ctx)
 	}
 	g.s.counts.loads.Add(int64(len(names)))
-	b := &batch{g: g, at: m, names: names, loads: make([]load, len(names)), mood: g.mood.Load()}
+	b := &batch{g: g, at: m, names: names, loads: make([]load, len(names)), mood: g.moodFor(m)}
 	for i, name := range names {
 		b.loads[i] = load{at: m, with: names, began: g.s.now()}
 		defer func() { g.key(name).addLoad(&b.loads[i], g.s.now()) }()
 		defer g.key(name).beginRead(&b.loads[i])()
 	}
+	defer g.doubts.watch(b)()
 	g.slots.take(m, g.s.now())
 	defer func() { g.slots.free(m, g.s.now()) }()
 	delay := time.Duration(g.below(4000)) * time.Microsecond
@@ -63,7 +64,7 @@ func (g *group) loadMany(ctx context.Context, m *member, names []string) (map[st
 	case b.mood == slow:
 		delay += time.Duration(g.below(300)) * time.Millisecond
 	case b.mood == hanging:
-		for g.mood.Load() == hanging && ctx.Err() == nil {
+		for g.moodFor(m) == hanging && ctx.Err() == nil {
 			sleep(ctx, 250*time.Millisecond)
 		}
 	case b.mood == down, b.mood == failing && g.below(2) == 0:

@@ -1,0 +1,191 @@
+package simulation_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// In this part of a history, the origin fails or hangs for some members, as with a wrong password
+// or a firewall, and works for the others.
+
+const (
+	// loadsToSettle is how many LoadTimeouts members have to find out whose origin fails. Few keys
+	// are asked for, so each of three members that hang may have to time out in turn.
+	loadsToSettle = 4
+
+	// mostProbes is how many values a member may load a second time after a failure.
+	mostProbes = 3
+)
+
+// moodFor returns the origin's mood towards a member.
+func (g *group) moodFor(m *member) int32 {
+	if mood := g.mood.Load(); mood != refusing {
+		return mood
+	}
+	return m.originMood.Load()
+}
+
+// runBrokenOrigin runs the part of a history in which members must load for each other.
+func (s *simulation) runBrokenOrigin() {
+	random := s.random(3100)
+	groups := slices.DeleteFunc(slices.Clone(s.groups), func(g *group) bool { return !g.origin })
+	if len(groups) == 0 {
+		return
+	}
+	for i := range 2 + random.IntN(3) {
+		s.start(launch{name: fmt.Sprintf("n%d", i), ip: ipOf(i), clockError: s.clockError(random)})
+	}
+	s.agree(30 * time.Second)
+	time.Sleep(s.settling)
+	if random.IntN(2) == 0 { // otherwise the broken members have never had an answer
+		s.getAll()
+	}
+	var settle time.Duration
+	for _, g := range groups {
+		settle = max(settle, loadsToSettle*g.longestLoad())
+	}
+	working := s.breakOrigins(random, groups)
+	s.loadAgain(random, groups, working, settle, nil)
+	s.loadAgain(random, groups, working, 10*time.Second, wrongBesideBrokenOrigin)
+	s.calm()
+	s.loadAgain(random, groups, s.running(), settle/2, nil)
+	s.checkRecovered(groups)
+	s.breakOriginsAtRandom(random, groups)
+	s.stopAll()
+}
+
+// breakOrigins has the origins refuse some of the members, and returns the others.
+func (s *simulation) breakOrigins(random *rand.Rand, groups []*group) (working []*member) {
+	members := s.running()
+	random.Shuffle(len(members), func(i, j int) { members[i], members[j] = members[j], members[i] })
+	count := 1 + random.IntN(max(len(members)-1, 1))
+	for i, m := range members {
+		mood := healthy
+		if i >= count {
+			mood = oneOf(random, down, hanging)
+		}
+		m.originMood.Store(mood)
+		s.timeline.add(s, "for %s, the origins are %s", m.name, moodNames[mood])
+	}
+	for _, g := range groups {
+		g.setMood(refusing)
+	}
+	return members[:count]
+}
+
+// loadAgain purges some groups and gets their keys on some members, twice a second for a time. also
+// is call.also.
+func (s *simulation) loadAgain(random *rand.Rand, groups []*group, at []*member, lasts time.Duration, also func(call, error) error) {
+	var callers sync.WaitGroup
+	defer callers.Wait()
+	for end := s.now() + lasts; s.now() < end && !s.t.Failed(); time.Sleep(500 * time.Millisecond) {
+		for _, g := range groups {
+			s.purge(random, g)
+			c := call{key: oneOf(random, g.keys...), at: oneOf(random, at...), patience: patience, also: also}
+			isMany := random.IntN(2) == 0
+			callers.Go(func() {
+				ctx, cancel := context.WithTimeout(s.t.Context(), patience)
+				defer cancel()
+				if isMany {
+					s.callGetMany(ctx, c, g.keys)
+				} else {
+					_ = s.callGet(ctx, c)
+				}
+			})
+		}
+	}
+}
+
+// wrongBesideBrokenOrigin says what is wrong with the answer on a member whose origin works.
+func wrongBesideBrokenOrigin(c call, err error) error {
+	if err == nil || errors.Is(err, node.ErrNotFound) {
+		return nil
+	}
+	return fmt.Errorf("the origin works for %s, and the others have had time to find that out", c.at.name)
+}
+
+// checkRecovered checks that no member that has loads takes its origin for broken any more.
+func (s *simulation) checkRecovered(groups []*group) {
+	for _, m := range s.running() {
+		for _, g := range groups {
+			owns := func(k *key) bool { return m.Owners(g.name, k.name, 1)[0].Name == m.name }
+			if slices.ContainsFunc(g.keys, owns) && isOriginBroken(m.groups[g.index].Load()) {
+				s.broken("the origin of %s works again, and %s still has others load for it", g.name, m.name)
+			}
+		}
+	}
+}
+
+// breakOriginsAtRandom changes whom the origins refuse, while all other faults go on.
+func (s *simulation) breakOriginsAtRandom(random *rand.Rand, groups []*group) {
+	ctx, cancel := context.WithTimeout(s.t.Context(), 40*time.Second)
+	defer cancel()
+	var all sync.WaitGroup
+	for range users {
+		own := fork(random)
+		all.Go(func() { s.use(ctx, own) })
+	}
+	breaks := fork(random)
+	all.Go(func() {
+		for ctx.Err() == nil {
+			if len(s.running()) > 0 {
+				s.breakOrigins(breaks, groups)
+			}
+			sleep(ctx, time.Duration(2+breaks.IntN(15))*time.Second)
+		}
+	})
+	s.disturb(ctx, random)
+	all.Wait()
+	s.calm()
+	s.agree(2 * time.Minute)
+	s.getAll()
+}
+
+// doubts knows which members may doubt their access to an origin, from the outcomes of their loads.
+type doubts struct {
+	mu     sync.Mutex
+	probes map[*member]int // guarded by mu; how many more values may be probes; never 0
+}
+
+// watch marks the loads of a call of the Loader, and returns what must be called at its end.
+func (d *doubts) watch(b *batch) (end func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.probes == nil {
+		d.probes = make(map[*member]int)
+	}
+	if b.mood == hanging {
+		d.probes[b.at] = mostProbes
+	}
+	b.mark(func(l *load) {
+		l.mayProbe = d.probes[b.at] > 0 && len(b.names) == 1
+		l.mayHelp = len(d.probes) > 0
+	})
+	return func() {
+		d.mu.Lock()
+		defer d.mu.Unlock()
+		switch {
+		case slices.ContainsFunc(b.loads, func(l load) bool { return l.ok && !l.absent }):
+			d.probes[b.at]--
+		case slices.ContainsFunc(b.loads, func(l load) bool { return !l.ok && (!l.cancelled || b.mood == hanging) }):
+			d.probes[b.at] = mostProbes
+		}
+		if d.probes[b.at] <= 0 {
+			delete(d.probes, b.at)
+		}
+	}
+}
+
+// mayHaveLostOwner reports whether a load may have been cancelled because it was made for another
+// member, which has stopped waiting, or because it hung and was made again on another member.
+func (g *group) mayHaveLostOwner(l *load) bool {
+	s := g.s
+	return l.mayHelp && (g.failed(l.began, l.ended) || s.troubled(l.began-s.settling, l.ended) || s.lostMember(l.began, l.ended))
+}
