@@ -28,7 +28,7 @@ func TestEveryScenarioIsListed(t *testing.T) {
 		"join", "join-replicas", "scalein", "scalein-replicas", "partition10", "partition60", "oneway", "gossip5", "gossip30", "noudp", "unreachable",
 		"unreachable-silent", "unreachable-gossip", "unreachable-http", "readdress", "blackout", "seed", "restart", "herd", "hotkey", "remove-loading",
 		"remove-flapping", "remove-lost", "hostile", "strangers", "memory", "authority", "disagree", "handover", "random",
-		"order", "order-replicas", "lock", "lock-replicas", "pause-all", "starve", "sick", "restart-all", "autoscale",
+		"order", "order-replicas", "lock", "lock-replicas", "pause-all", "starve", "sick", "broken-origin", "restart-all", "autoscale",
 	} {
 		if !strings.Contains(out.String(), "\n"+name+" ") && !strings.HasPrefix(out.String(), name+" ") {
 			t.Errorf("%s is not listed", name)

@@ -82,7 +82,7 @@ const (
 // All returns all scenarios.
 func All() []Scenario {
 	return slices.Concat(
-		crashes(), pauses(), overloads(), sickMembers(), deploys(), outages(), networkFaults(),
+		crashes(), pauses(), overloads(), sickMembers(), brokenOrigins(), deploys(), outages(), networkFaults(),
 		cutLinks(), keyFaults(), concurrentWrites(), clientFaults(), randomFaults(),
 	)
 }
