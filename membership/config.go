@@ -114,6 +114,10 @@ type Config struct {
 	// has failed or not answered. The link between the two may be cut. It must be fast. May be nil.
 	OnNotReached func(name string)
 
+	// HasCutLinks reports whether this member has lately reached another one only through a third.
+	// It then asks more members to probe one that does not answer. It must be fast. May be nil.
+	HasCutLinks func() bool
+
 	// CutOffFrom returns the name of a member on the ring that cannot work while this one is on the
 	// ring, because the link between them is cut. This member then stays off the ring until the
 	// result is empty. It is called about once a second if Connect is set. May be nil.

@@ -47,6 +47,10 @@ const (
 	// only indirectProbesInLag are asked while there is a lag.
 	indirectProbes      = 3
 	indirectProbesInLag = 1
+
+	// If a member is cut off from most others, three random ones may all fail to reach it, and it
+	// would take healthy members for dead in turn. So the ends of cut links ask many more.
+	indirectProbesIfCut = 32
 )
 
 // memberlistConfig returns the configuration of memberlist for this member.
@@ -60,7 +64,7 @@ func (c *Cluster) memberlistConfig() *memberlist.Config {
 	l.BindAddr, l.BindPort = t.Bound().Addr().String(), int(t.Bound().Port())
 	l.ProtocolVersion = protocolVersion
 	l.Delegate, l.Events, l.Alive, l.Conflict = d, d, d, d
-	probes := probeWatcher{l, d.lag}
+	probes := probeWatcher{l, d.lag, c.cfg.HasCutLinks}
 	l.Ping, l.DisableTcpPingsForNode = probes, probes.onLateProbe
 	l.Logger = log.New(c.gossipLog, "", 0)
 	// MetricLabels must stay nil: memberlist appends to it from many goroutines at once.
@@ -87,8 +91,9 @@ func (c *Cluster) memberlistConfig() *memberlist.Config {
 // memberlist has no call that changes its configuration. But only its goroutine for probes reads
 // IndirectChecks, and that goroutine calls NotifyPingComplete and onLateProbe.
 type probeWatcher struct {
-	config *memberlist.Config
-	lag    *lag.Meter
+	config      *memberlist.Config
+	lag         *lag.Meter
+	hasCutLinks func() bool // may be nil
 }
 
 // AckPayload returns what this member adds to its answer to a probe: nothing.
@@ -107,9 +112,13 @@ func (w probeWatcher) onLateProbe(string) (skipTCP bool) {
 }
 
 func (w probeWatcher) adaptNextProbe() {
-	w.config.IndirectChecks = indirectProbes
-	if w.lag.IsNoticeable() {
+	switch {
+	case w.hasCutLinks != nil && w.hasCutLinks():
+		w.config.IndirectChecks = indirectProbesIfCut
+	case w.lag.IsNoticeable():
 		w.config.IndirectChecks = indirectProbesInLag
+	default:
+		w.config.IndirectChecks = indirectProbes
 	}
 }
 

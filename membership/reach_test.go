@@ -374,3 +374,23 @@ func TestAMemberThatMostCannotReachDoesNotFlap(t *testing.T) {
 		}
 	})
 }
+
+func TestAMemberWithCutLinksTakesNobodyForDead(t *testing.T) {
+	t.Parallel()
+	simulateReach(t, func(r *reaching) {
+		for i := range 11 {
+			r.startWith(i, func(cfg *membership.Config) { cfg.HasCutLinks = func() bool { return true } }, 0)
+		}
+		r.ringIs(time.Second, r.numbers()...)
+		time.Sleep(time.Second)
+		r.net.Cut(func(from, to netip.Addr) bool {
+			return (from == ipOf(10) || to == ipOf(10)) && from != ipOf(0) && to != ipOf(0)
+		})
+		r.ringIs(time.Minute, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
+		for i, logs := range r.logs {
+			if logs.has("member died") {
+				r.t.Errorf("%d has taken a member for dead", i)
+			}
+		}
+	})
+}

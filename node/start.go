@@ -228,6 +228,7 @@ func (n *Node) gossip() error {
 	config.Term = timingOf(n.cfg.GossipProfile).Term
 	config.Connect = n.connect
 	config.OnNotReached = n.peers.SuspectLink
+	config.HasCutLinks = n.peers.Router().HadCutLately
 	config.CutOffFrom = n.blockedMember
 	config.OnSnapshot = n.peers.Apply
 	config.OnEpoch = n.catchUp

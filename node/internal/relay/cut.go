@@ -17,6 +17,9 @@ const (
 	maxHold     = 2 * time.Minute
 	forgetAfter = 10 * time.Minute
 
+	// lately is how long a cut counts for HadCutLately. Its target may seem dead in between.
+	lately = time.Minute
+
 	// lastingChecks is after how many checks a cut counts as lasting. That takes longer than it
 	// takes a member that most others cannot reach to leave the ring.
 	lastingChecks = 5
@@ -73,6 +76,9 @@ func (r *Router) Cuts() (cuts []Cut) {
 	}
 	return cuts
 }
+
+// HadCutLately reports whether a cut was confirmed within the last minute.
+func (r *Router) HadCutLately() bool { return r.cutSeen.IsWithin(lately) }
 
 // setRoute sends further requests through a relay, or directly if via is nil.
 func (l *Link) setRoute(via *Link) {
@@ -131,6 +137,7 @@ func (l *Link) confirmCut(via *Link, isOld bool, cause error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := &l.cut
+	l.router.cutSeen.Note()
 	c.confirmed++
 	c.isOld = isOld
 	c.worksSince = time.Time{}

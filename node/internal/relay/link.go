@@ -28,8 +28,8 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Router has what the links of one member share. Its fields must not change after the first link
-// is made.
+// Router has what the links of one member share. Its exported fields must not change after the
+// first link is made.
 type Router struct {
 	Self   string // the member's name
 	Tasks  *task.Group
@@ -39,6 +39,8 @@ type Router struct {
 	// these members are relays, and only they get relayed requests. Find returns one, or nil.
 	Links func() []*Link
 	Find  func(name string) *Link
+
+	cutSeen task.Moment // when a check last confirmed a cut
 }
 
 // Target identifies the process at the other end of a link.
