@@ -40,7 +40,7 @@ func (h *handler) isForRelay(group string) bool {
 }
 
 // maxRelayedBytes limits the value of a request that this node relays for a group. The target
-// checks its own limit. This one keeps a sender from claiming more memory than it could otherwise.
+// checks its own limit, which may be higher than this node's. This node may also lack the group.
 func (h *handler) maxRelayedBytes(group string) int {
 	most, _ := serviceBytes(group)
 	if g, ok := h.groups.find(group); ok {
