@@ -22,8 +22,8 @@ import (
 //   - this member hides no entry of it, and
 //   - each member that may have an entry which this one lacks has said that it has none.
 //
-// A holder that has had all entries of its keys for a while needs no other member. Nor is one needed
-// that has left the cluster or was declared failed, so the errors end with the fault.
+// A holder that has had all entries of its keys for a while needs no other member. Members that
+// have left the cluster or were declared failed are not needed, so the errors end with the fault.
 
 var (
 	errHidden   = errors.New("the member hides its entry until it knows which writes it has missed")
