@@ -296,6 +296,7 @@ func (g *Group) initLoads() {
 	g.snapshot = snapshot.Group{
 		Node: &n.snapshots, Name: g.name, Context: g.ctx, Store: &g.store, Handoff: &g.handoff, Tenure: g.tenure,
 		MaxKeyBytes: cfg.MaxKeyBytes, MaxValueBytes: cfg.MaxValueBytes, TTLOf: g.ttlOf, Refusals: &g.refusals,
+		Zones: &g.zones, Dropped: &g.broadcast.Dropped,
 	}
 	g.snapshot.SetOriginID(cfg.OriginID)
 	g.loader = load.Loader{

@@ -267,39 +267,6 @@ func (m *Manager) handOffChange(ctx context.Context, all bool) {
 	}
 }
 
-// Redistribute hands over the entries of a group that this node should not hold, whatever the ring
-// was before. If toAll is set, it also sends the others to their other holders. It returns when
-// that is done, or ctx ends.
-func (m *Manager) Redistribute(ctx context.Context, g *Group, toAll bool) {
-	done := make(chan struct{})
-	do := func(ctx context.Context) {
-		defer close(done)
-		m.progress.begin([]*Group{g}, false)
-		defer m.progress.end()
-		v := g.Members.View()
-		t := &transfer{
-			manager: m, group: g, change: peers.RingDiff{From: v, To: v},
-			current: func() bool { return ctx.Err() == nil }, rate: m.servingRate(), workers: servingWorkers, again: true,
-		}
-		if toAll {
-			t.refills = map[string]bool{Everyone: true}
-		}
-		g.KeyState.BeginHandoff()
-		defer g.KeyState.EndHandoff()
-		t.run(ctx)
-		t.runStale(ctx)
-		if !g.hasMovedFrom(v) {
-			t.demote()
-		}
-	}
-	select {
-	case m.asked <- do:
-		<-done
-	case <-m.done:
-	case <-ctx.Done():
-	}
-}
-
 // handOffGroup hands over what a group's ring has given to other members since the last complete
 // hand-over. If the ring has changed several times since then, entries may have come under any of
 // the rings in between. It returns false if the ring has changed meanwhile.

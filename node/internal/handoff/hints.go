@@ -175,11 +175,8 @@ func (m *Manager) replayHints(ctx context.Context) {
 		for name, missed := range g.hints.take() {
 			sent = append(sent, m.replayTo(ctx, pace, g, name, missed)...)
 		}
-		v := g.Members.View()
-		for _, s := range sent {
-			if !v.Holds(g.Space.Hash(s.key), g.Replicas) && !g.hints.has(s.key) {
-				g.demote(s.key, s.entry.Version)
-			}
+		for _, h := range sent {
+			g.demoteIfDelivered(h)
 		}
 		m.refill(ctx, g, pace)
 		g.KeyState.EndHandoff()

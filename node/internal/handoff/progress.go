@@ -39,11 +39,20 @@ func (p *progress) update(change func(*progress)) {
 }
 
 func (p *progress) begin(groups []*Group, leaving bool) {
-	first := Progress{Running: true, Leaving: leaving}
+	first := Progress{Leaving: leaving}
 	for _, g := range groups {
 		first.Entries += int64(g.Stats().Owned.Entries)
 	}
-	p.update(func(p *progress) { p.Progress, p.started = first, time.Now() })
+	p.resume(first)
+}
+
+// resume continues a hand-over that has come so far.
+func (p *progress) resume(from Progress) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.Progress = from
+	p.Running = true
+	p.started = time.Now().Add(-from.Took)
 }
 
 func (p *progress) end() {

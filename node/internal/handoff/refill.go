@@ -16,9 +16,6 @@ import (
 // static list. If the key is known, the holder gets a hint. Otherwise it gets a refill: all entries
 // that it should hold. If it still lacks the group, its first reply changes the group's ring.
 
-// Everyone is the name that stands for all members in Refill.
-const Everyone = ""
-
 // Missed notes that a holder of a key has not taken its new value.
 func (m *Manager) Missed(g *Group, p *peers.Peer, key string) {
 	if !m.hint(g, p, key) {
@@ -58,7 +55,7 @@ func (m *Manager) refill(ctx context.Context, g *Group, pace *rate.Limiter) {
 // them, it returns all holders, because the entry is demoted once it was sent.
 func (t *transfer) refilled(hash uint64) []*peers.Peer {
 	holders := t.change.To.Holders(hash, t.group.Replicas)
-	all := t.refills[Everyone] || !slices.Contains(holders, peers.Self)
+	all := !slices.Contains(holders, peers.Self)
 	return slices.DeleteFunc(holders, func(p *peers.Peer) bool { return p.IsSelf() || (!all && !t.refills[p.Name]) })
 }
 

@@ -133,6 +133,14 @@ func (g *Group) demote(key string, version uint64) {
 	}
 }
 
+// demoteIfDelivered demotes an entry that was sent, unless this node holds its key, or a holder
+// still lacks it.
+func (g *Group) demoteIfDelivered(h held) {
+	if !g.Members.View().Holds(g.Space.Hash(h.key), g.Replicas) && !g.hints.has(h.key) {
+		g.demote(h.key, h.entry.Version)
+	}
+}
+
 // KeepAsBackup reports whether the store's entry of a key is needed as a backup. It is then the
 // first to be evicted, so that backups do not displace other entries.
 func (g *Group) KeepAsBackup(hash uint64, key string) bool {

@@ -180,10 +180,15 @@ func (t *transfer) send(ctx context.Context, h held) {
 	if result == taken || result != postponed && !t.isLeaving() {
 		t.markMoved(h)
 	}
+	t.manager.count(t.group, h, result)
+}
+
+// count adds what has become of an entry to the progress.
+func (m *Manager) count(g *Group, h held, result sendResult) {
 	if result == taken {
-		t.manager.progress.update(func(p *progress) { p.Given, p.Bytes = p.Given+1, p.Bytes+int64(h.size()) })
-	} else if _, lives := t.group.lifeOf(h); lives && result != needless {
-		t.manager.progress.update(func(p *progress) { p.Refused++ })
+		m.progress.update(func(p *progress) { p.Given, p.Bytes = p.Given+1, p.Bytes+int64(h.size()) })
+	} else if _, lives := g.lifeOf(h); lives && result != needless {
+		m.progress.update(func(p *progress) { p.Refused++ })
 	}
 }
 
@@ -192,25 +197,24 @@ func (t *transfer) offer(ctx context.Context, h held) sendResult {
 	current := t.group.mayOffer(ctx, h)
 	switch {
 	case !t.isLeaving():
-		return t.sendToNewOwners(ctx, h, current)
+		return t.manager.deliverToAll(ctx, t.group, t.receivers(t.group.Space.Hash(h.key)), h, current)
 	case !current:
 		return postponed
 	}
 	return t.departure.place(ctx, t, h)
 }
 
-// sendToNewOwners sends an entry to the peers that hold its key since the change of the ring, and
-// returns the worst result. If that is postponed, some get the entry later. So do all if the entry
-// is not known to be current.
-func (t *transfer) sendToNewOwners(ctx context.Context, h held, current bool) (worst sendResult) {
-	for _, p := range t.receivers(t.group.Space.Hash(h.key)) {
+// deliverToAll sends an entry to some holders of its key, and returns the worst result. If that is
+// postponed, some get the entry later. So do all if the entry is not known to be current.
+func (m *Manager) deliverToAll(ctx context.Context, g *Group, holders []*peers.Peer, h held, current bool) (worst sendResult) {
+	for _, p := range holders {
 		result := postponed
 		if current {
-			result = t.group.deliver(ctx, p, h)
+			result = g.deliver(ctx, p, h)
 		}
 		worst = max(worst, result)
 		if result == postponed {
-			t.manager.hint(t.group, p, h.key)
+			m.hint(g, p, h.key)
 		}
 	}
 	return worst

@@ -44,6 +44,7 @@ func (r *restore) askAll(ctx context.Context, wantsWrites bool) ([]*pb.Answer, e
 	}
 	q := &pb.Question{
 		Group: r.section.Group, StoppedId: r.writer.Self.GetId(), StoppedNsAgo: int64(since(r.index.Stopped)), Static: v.Static, WantsWrites: wantsWrites,
+		Sending: wantsWrites && len(v.Others) > 0,
 	}
 	answers, errs := make([]*pb.Answer, len(v.Others)), make([]error, len(v.Others))
 	own := n.answer(q)
@@ -166,6 +167,9 @@ func (n *Node) Answer(question []byte) ([]byte, error) {
 
 func (n *Node) answer(q *pb.Question) *pb.Answer {
 	g := n.group(q.Group)
+	if g != nil && q.Sending {
+		g.Zones.PreferOwned(preferOwnedFor)
+	}
 	own, before := n.current()
 	stopped := now() - q.StoppedNsAgo
 	restores := n.restores[string(q.Group)]

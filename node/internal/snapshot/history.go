@@ -83,6 +83,7 @@ func (n *Node) SetView(self uint64, v *peers.View) {
 			s.stop()
 		}
 	}
+	n.noteLeaversLocked(v)
 }
 
 // Add must be called before a group takes writes.

@@ -26,58 +26,58 @@ const (
 // putter stores the entries of a restore whose keys were not written.
 type putter struct {
 	*restore
-	group   *Group
-	written *writes
+	group *Group
+	began time.Time     // before it asked for the writes
+	age   time.Duration // of the file
 
-	learned int64         // when written last got the member's own journal
-	age     time.Duration // of the file
+	written       *writes
+	learned       int64 // when written last got the member's own journal
+	hasLostWrites bool  // that journal had forgotten some by then
 
-	ofOtherOrigin, expired, unfit int64 // entries that are left out
+	strays     []int64 // the offsets of the entries that only other members hold, ascending
+	hasReadAll bool    // strays is complete
+
+	leftOut leftOut
 }
 
-// putAll stores all entries. If the group has become smaller, it leaves out those that would cause
-// an eviction: that would take the hottest ones, which come first.
+// leftOut counts the entries that are not stored, by the cause.
+type leftOut struct{ ofOtherOrigin, expired, unfit int64 }
+
+// putAll stores the entries that this member holds, and sends the others to their holders. A spill
+// may have more than fits, so its strays pass through the store while that still has room.
 func (p *putter) putAll() error {
-	store, length := p.group.Store, p.section.End-p.section.Begin
-	isSmaller, room := store.MaxBytes() < cmp.Or(p.section.MaxBytes, length), float64(min(store.MaxBytes(), length))
+	first, second := p.putHeld, p.sendStrays
+	if p.index.Spilled {
+		first, second = second, first
+	}
+	if err := first(); err != nil {
+		return err
+	}
+	return second()
+}
+
+// putHeld stores the entries that this member holds. If the group has become smaller, it leaves out
+// those that would cause an eviction: that would take the hottest ones, which come first.
+func (p *putter) putHeld() error {
+	isSmaller := p.isSmaller()
+	room := float64(min(p.group.Store.MaxBytes(), p.section.End-p.section.Begin))
 	return p.each(func(key string, e *entry, offset int64) bool {
-		if isSmaller && !p.hasRoomFor(key, e) {
-			p.unfit++
+		switch {
+		case p.isStray(key, offset):
+			return true
+		case p.index.Spilled: // these were evicted, so none is hot
+			return p.put(key, e, 1)
+		case isSmaller && !p.hasRoomFor(key, e):
+			p.leftOut.unfit++
 			return true
 		}
 		return p.put(key, e, float64(offset)/room)
 	})
 }
 
-// putSpilled stores the entries of a spill, which may be more than the group holds. Those of other
-// members come first, and are handed off whenever the store is full.
-func (p *putter) putSpilled() error {
-	h, batch := p.group.Handoff, 0
-	isOwn := func(key string) bool { return h.Members.View().Holds(h.Space.Hash(key), h.Replicas) }
-	handOff := func() {
-		p.node.cfg.Handoff.Redistribute(p.group.Context, h, false)
-		batch = 0
-	}
-	var later []int64 // the offsets of the others: by then, their keys may have other holders
-	err := p.each(func(key string, e *entry, offset int64) bool {
-		if isOwn(key) {
-			later = append(later, offset)
-			return true
-		}
-		if !p.hasRoomFor(key, e) && int64(batch) > h.MaxBytes()/spareShare/2 {
-			handOff()
-		}
-		batch += len(key) + len(e.value) + lru.EntryOverhead
-		return p.put(key, e, 1)
-	})
-	handOff()
-	if err != nil {
-		return err
-	}
-	return p.each(func(key string, e *entry, offset int64) bool {
-		_, isLeft := slices.BinarySearch(later, offset)
-		return !isLeft || p.put(key, e, 1)
-	})
+// isSmaller reports whether the group is smaller than when the entries were saved.
+func (p *putter) isSmaller() bool {
+	return p.group.Store.MaxBytes() < cmp.Or(p.section.MaxBytes, p.section.End-p.section.Begin)
 }
 
 func (p *putter) hasRoomFor(key string, e *entry) bool {
@@ -93,8 +93,8 @@ func (p *putter) each(do func(key string, e *entry, offset int64) bool) error {
 	err := p.entries(p.section, func(key []byte, e *entry) bool {
 		offset += int64(len(key) + len(e.value) + 1)
 		if offset >= checkAt {
-			checkAt, p.age = offset+checkBytes, max(since(p.index.Saved), 0)
-			p.relearn()
+			checkAt = offset + checkBytes
+			p.noteTime()
 		}
 		goesOn = p.group.Context.Err() == nil && do(string(key), e, offset)
 		return goesOn
@@ -102,28 +102,33 @@ func (p *putter) each(do func(key string, e *entry, offset int64) bool) error {
 	if !goesOn {
 		return errStopped
 	}
+	p.hasReadAll = true
 	return err
 }
 
-// relearn adds the writes that have come while entries were stored.
-func (p *putter) relearn() {
-	if since(p.learned) > relearnEvery {
-		from := p.learned - int64(relearnEvery)
-		p.learned = now()
-		p.written.add(p.node.journalSince(p.group, from).Writes)
+// noteTime updates the age of the file, and adds the writes that have come meanwhile.
+func (p *putter) noteTime() {
+	p.age = max(since(p.index.Saved), 0)
+	if since(p.learned) < relearnEvery {
+		return
 	}
+	from := p.learned - int64(relearnEvery)
+	p.learned = now()
+	journal := p.node.journalSince(p.group, from)
+	p.written.add(journal.Writes)
+	p.hasLostWrites = p.hasLostWrites || journal.CompleteAfter >= from
 }
 
 // put stores an entry, unless it has expired or may have been replaced. Its place in the file is
 // from 0 to 1. put returns false if the member is leaving.
 func (p *putter) put(key string, saved *entry, place float64) bool {
 	g, hash := p.group, p.group.Store.Space.Hash(key)
-	e, ok := p.revive(key, saved)
+	e, ok := p.revive(key, saved, &p.leftOut)
 	if !ok || p.written.replace(hash, key, e.Version) {
 		return true
 	}
 	if !g.allows(key, e.Value) {
-		p.unfit++
+		p.leftOut.unfit++
 		return true
 	}
 	return p.node.cfg.Handoff.Accept(func() {
@@ -147,11 +152,17 @@ func (g *Group) allows(key string, value []byte) bool {
 	return false
 }
 
-// revive returns what the store keeps of a saved entry, and false if that is nothing.
-func (p *putter) revive(key string, saved *entry) (lru.Entry, bool) {
+// isWithinLimits is allows without the log.
+func (g *Group) isWithinLimits(key string, value []byte) bool {
+	return len(key) <= g.MaxKeyBytes && len(value) <= g.MaxValueBytes
+}
+
+// revive returns what the store keeps of a saved entry. If that is nothing, it counts the entry in
+// left, and returns false.
+func (p *putter) revive(key string, saved *entry, left *leftOut) (lru.Entry, bool) {
 	g, e, isLoaded := p.group, lru.Entry{Value: saved.value, Version: saved.version}, !hlc.IsWrite(saved.version)
 	if isLoaded && p.isOfOtherOrigin(g) {
-		p.ofOtherOrigin++
+		left.ofOtherOrigin++
 		return e, false
 	}
 	policy, life := g.Store.Expiry, saved.life
@@ -164,7 +175,7 @@ func (p *putter) revive(key string, saved *entry) (lru.Entry, bool) {
 		life = policy.NewLife(policy.Jittered(g.TTLOf(key)), 0)
 	}
 	if !ok || !policy.Apply(life, &e) {
-		p.expired++
+		left.expired++
 	}
 	return e, ok
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
@@ -247,7 +248,7 @@ func (r *restore) awaitOthers(ctx context.Context, isBusy func(*pb.Answer) bool)
 	}
 }
 
-// restore calls finish unless it fails.
+// restore sets finished unless it fails.
 func (r *restore) restore(ctx context.Context, g *Group) error {
 	n, began := r.node, time.Now()
 	if err := r.check(ctx); err != nil {
@@ -272,42 +273,62 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	}
 	// From here on, others tell this member of the writes of all keys, not only of those that it
 	// holds.
-	defer g.Handoff.HoldStrays()()
+	releaseStrays := g.Handoff.HoldStrays()
 	n.cfg.Tenure.HoldsSince(since(r.index.Stopped - n.slack()))
-	p := &putter{restore: r, group: g, learned: now()}
-	err := p.collectWrites(ctx)
-	waited := time.Since(began)
-	switch {
-	case err != nil:
-	case r.index.Spilled:
-		err = p.putSpilled()
-	default:
-		err = p.putAll()
-	}
-	if err != nil {
+	p := &putter{restore: r, group: g, began: time.Now(), learned: now()}
+	if err := p.collectWrites(ctx); err != nil {
+		releaseStrays()
 		return err
 	}
-	r.finish()
-	p.logResult(waited, time.Since(began)-waited)
-	if v := g.Store.Members.View(); len(v.Others) > 0 {
-		hasMoreReplicas := g.Store.Replicas > int(r.section.Replicas)
-		toAll := hasMoreReplicas || !r.hasSameMembers(v)
-		n.cfg.Handoff.Redistribute(g.Context, g.Handoff, toAll)
-		if !toAll {
-			// The other holders usually restore the same entries, so no Get waits for this.
-			n.cfg.Handoff.Refill(g.Handoff, handoff.Everyone)
-		}
+	stopAnnouncing := p.announce()
+	end := func() {
+		stopAnnouncing()
+		releaseStrays()
+	}
+	isSent, err := p.place(time.Since(began))
+	if err != nil {
+		end()
+		return err
 	}
 	p.showResult()
+	r.finished.Store(true)
+	sendRest := func() {
+		// The other holders usually restore the same entries, so no Get waits for this. But their
+		// files may be lost, or lack entries that they had evicted.
+		if !isSent && task.Sleep(g.Context, replicatePause) {
+			_ = p.sendHeld() // after a failure, some entries only lack replicas
+		}
+		r.doneReading()
+		end()
+	}
+	if isSent || !n.cfg.Tasks.Go(sendRest) {
+		sendRest()
+	}
 	return nil
+}
+
+// place stores the entries, and sends those that Gets may wait for. It reports whether no others
+// are left to send.
+func (p *putter) place(waited time.Duration) (isSent bool, err error) {
+	began := time.Now()
+	before := p.group.Store.Members.View()
+	if err := p.putAll(); err != nil {
+		return false, err
+	}
+	p.logResult(waited, time.Since(began))
+	if p.othersLackHeld(before) {
+		return true, p.sendHeld()
+	}
+	return !p.hasReplicas(), nil
 }
 
 func (p *putter) logResult(waited, took time.Duration) {
 	log, stored := p.node.cfg.Logger, p.stored.Load()
 	log.Info().Str("group", p.group.Name).Int64("entries", stored).Int64("dropped", p.section.Entries-stored).
 		Dur("waited_ms", waited).Dur("took_ms", took).Msg("restored the snapshot")
-	if p.ofOtherOrigin > 0 {
-		log.Warn().Str("group", p.group.Name).Int64("entries", p.ofOtherOrigin).Msg("the group has another origin now: its loaded values are not restored")
+	if p.leftOut.ofOtherOrigin > 0 {
+		log.Warn().Str("group", p.group.Name).Int64("entries", p.leftOut.ofOtherOrigin).
+			Msg("the group has another origin now: its loaded values are not restored")
 	}
 }
 

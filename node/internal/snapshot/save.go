@@ -109,6 +109,7 @@ func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 		}
 	}
 	section.End = s.w.endBlock(nil)
+	g.spillEvicted()
 	if outdated > 0 {
 		s.node.cfg.Logger.Warn().Str("group", g.Name).Int("entries", outdated).Msg("a member has got another origin: values that were loaded before are not saved")
 	}

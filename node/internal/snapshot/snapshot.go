@@ -34,19 +34,20 @@
 //
 // A snapshot is one or more files, and each of them is restored by these rules.
 //
-//	snapshot.go  a process's start and end
-//	dir.go       the files of the directory, and why a crash voids them
-//	lock_dir.go  how other nodes are kept out of it
-//	file.go      the format
-//	save.go      what a member that leaves writes
-//	spill.go     what a member evicts for the entries of one that leaves
-//	history.go   what a process answers
-//	past.go      the writes of processes that a cluster has never met
-//	origin.go    which values may be of a former origin
-//	restore.go   when a group is restored, and which Gets wait for that
-//	cover.go     whose journals a restore needs
-//	put.go       which entries it stores
-//	status.go    what an operator is told of all that
+//	snapshot.go    a process's start and end
+//	dir.go         the files of the directory, and why a crash voids them
+//	lock_dir.go    how other nodes are kept out of it
+//	file.go        the format
+//	save.go        what a member that leaves writes
+//	spill.go       what a member evicts for the entries of one that leaves
+//	history.go     what a process answers
+//	past.go        the writes of processes that a cluster has never met
+//	origin.go      which values may be of a former origin
+//	restore.go     when a group is restored, and which Gets wait for that
+//	cover.go       whose journals a restore needs
+//	put.go         which entries it stores
+//	distribute.go  how they reach their holders, even if those are full
+//	status.go      what an operator is told of all that
 package snapshot
 
 import (
@@ -106,6 +107,8 @@ type Node struct {
 	without  map[string]bool   // the names of the members that no restore waits for
 	saving   bool              // a Saver will release the directory
 	closed   bool
+
+	watchesLeavers bool // the task of noteLeaversLocked is running
 }
 
 // Group is what snapshots need of a cache group. Set the exported fields before the first use.
@@ -116,6 +119,8 @@ type Group struct {
 	Store   *visibility.Store
 	Handoff *handoff.Group
 	Tenure  *tenure.Group
+	Zones   *visibility.Zones
+	Dropped *task.Moment // when entries were last dropped because a journal was missing
 
 	MaxKeyBytes, MaxValueBytes int // they may be lower than when the snapshot was saved
 	Refusals                   *meter.Refusals

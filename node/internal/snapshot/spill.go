@@ -3,11 +3,15 @@ package snapshot
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // A member that leaves does not know whether the others will stop too. So it hands off its
@@ -15,11 +19,15 @@ import (
 // That is a snapshot of these entries, as of when it was begun. If a member joins, the cluster is
 // not being stopped, and the file is removed.
 
-// evicted collects what a group evicts while it stores the entries of a member that leaves.
+// spillEvery is how often a member writes what it has evicted while another one leaves.
+const spillEvery = 100 * time.Millisecond
+
+// evicted collects what a group evicts while another member leaves.
 type evicted struct {
 	mu       sync.Mutex // guards following; taken after the store's locks
 	watchers int
 	entries  []evictedEntry
+	bytes    int64 // of entries
 
 	writing sync.Mutex // guards spill, and is held during its I/O
 	spill   *spill
@@ -27,6 +35,7 @@ type evicted struct {
 
 type evictedEntry struct {
 	key string
+	at  int64 // when it was evicted; its life counts from then
 	*entry
 }
 
@@ -42,32 +51,47 @@ type spill struct {
 	section *pb.Section
 }
 
+// noteLeaversLocked spills all evictions while the view has a member that leaves. Its journal and
+// tombstones need room too, and not only its entries.
+func (n *Node) noteLeaversLocked(v *peers.View) {
+	if n.cfg.Dir == "" || len(v.Leaving()) == 0 || n.watchesLeavers {
+		return
+	}
+	groups := slices.Collect(maps.Values(n.groups))
+	for _, g := range groups {
+		g.watchEvictions()
+	}
+	n.watchesLeavers = true
+	n.cfg.Tasks.Go(func() {
+		for task.Sleep(n.cfg.Context, spillEvery) && n.hasLeavers() {
+			for _, g := range groups {
+				g.spillEvicted()
+			}
+		}
+		for _, g := range groups {
+			g.unwatchEvictions()
+		}
+	})
+}
+
+// hasLeavers reports whether the task of noteLeaversLocked must go on.
+func (n *Node) hasLeavers() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.watchesLeavers = len(n.cfg.Peers.View().Leaving()) > 0
+	return n.watchesLeavers
+}
+
 // Receive calls store, which stores an entry with a hash that another member hands off. If that
 // member may be leaving, it spills what the group evicts meanwhile.
 func (g *Group) Receive(hash uint64, store func()) {
-	n, e := g.Node, &g.evicted
-	if n.cfg.Dir == "" || !g.mayBeFromLeaver(hash) {
+	if g.Node.cfg.Dir == "" || !g.mayBeFromLeaver(hash) {
 		store()
 		return
 	}
-	e.mu.Lock()
-	e.watchers++
-	if e.watchers == 1 {
-		g.Store.OnEvict(g.noteEvicted)
-	}
-	e.mu.Unlock()
+	g.watchEvictions()
 	store()
-	e.mu.Lock()
-	e.watchers--
-	if e.watchers == 0 {
-		g.Store.OnEvict(nil)
-	}
-	entries := e.entries
-	e.entries = nil
-	e.mu.Unlock()
-	if len(entries) > 0 {
-		n.spill(g, entries) // before the reply, so that the sender waits for a slow disk
-	}
+	g.unwatchEvictions() // before the reply, so that the sender waits for a slow disk
 }
 
 func (g *Group) mayBeFromLeaver(hash uint64) bool {
@@ -75,14 +99,54 @@ func (g *Group) mayBeFromLeaver(hash uint64) bool {
 	return len(v.Leaving()) > 0 || !v.Holds(hash, g.Store.Replicas)
 }
 
-func (g *Group) noteEvicted(key string, e lru.Entry) {
-	if !isOwnValue(&e) || g.mayBeOfFormerOrigin(&e) {
+func (g *Group) watchEvictions() {
+	e := &g.evicted
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.watchers++
+	if e.watchers == 1 {
+		g.Store.OnEvict(g.noteEvicted)
+	}
+}
+
+// unwatchEvictions undoes a call of watchEvictions, and spills what was evicted.
+func (g *Group) unwatchEvictions() {
+	e := &g.evicted
+	e.mu.Lock()
+	e.watchers--
+	if e.watchers == 0 {
+		g.Store.OnEvict(nil)
+	}
+	e.mu.Unlock()
+	g.spillEvicted()
+}
+
+func (g *Group) noteEvicted(key string, held lru.Entry) {
+	// By the time of the spill, the member may have dropped doubted entries, and trust all again.
+	if !isOwnValue(&held) || g.mayBeOfFormerOrigin(&held) || !g.Store.Tenure.Trusts(held.Version) {
 		return
 	}
-	g.evicted.mu.Lock()
-	defer g.evicted.mu.Unlock()
-	if g.evicted.watchers > 0 {
-		g.evicted.entries = append(g.evicted.entries, evictedEntry{key, &entry{e.Value, e.Version, g.Store.Expiry.LifeOf(&e)}})
+	e := &g.evicted
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	// Loads and writes do not wait for a slow disk, so what they evict needs a bound.
+	if e.watchers > 0 && e.bytes < g.Store.MaxBytes()/2 {
+		saved := &entry{held.Value, held.Version, g.Store.Expiry.LifeOf(&held)}
+		e.entries = append(e.entries, evictedEntry{key: key, at: now(), entry: saved})
+		e.bytes += int64(len(key) + len(held.Value))
+	}
+}
+
+// spillEvicted writes the entries that were collected.
+func (g *Group) spillEvicted() {
+	e := &g.evicted
+	e.mu.Lock()
+	entries := e.entries
+	e.entries = nil
+	e.bytes = 0
+	e.mu.Unlock()
+	if len(entries) > 0 {
+		g.Node.spill(g, entries)
 	}
 }
 
@@ -92,6 +156,7 @@ const spillShare = 4
 
 // spill writes entries that were evicted a moment ago.
 func (n *Node) spill(g *Group, entries []evictedEntry) {
+	began := entries[0].at // the restore needs the writes from then on
 	entries = slices.DeleteFunc(entries, func(e evictedEntry) bool {
 		return g.Store.IsHidden(e.key, e.version) || g.Store.Standing.IsLongOffRing()
 	})
@@ -99,15 +164,15 @@ func (n *Node) spill(g *Group, entries []evictedEntry) {
 	e.writing.Lock()
 	defer e.writing.Unlock()
 	if s := e.spill; s == nil || since(s.began) > n.cfg.MaxAge/spillShare || s.section.Origin != g.origin.Load() || !s.add(entries) {
-		e.spill = n.newSpill(g)
+		e.spill = n.newSpill(g, began)
 		e.spill.add(entries)
 	}
 }
 
 // newSpill begins a spill. If the file cannot be made, the spill drops all that it gets.
-func (n *Node) newSpill(g *Group) *spill {
+func (n *Node) newSpill(g *Group, began int64) *spill {
 	ctx, cancel := context.WithTimeout(n.cfg.Context, n.cfg.MaxAge)
-	s := &spill{node: n, began: now(), stop: cancel}
+	s := &spill{node: n, began: began, stop: cancel}
 	s.file, s.w = n.dir.newFile()
 	s.section = g.newSection(s.w)
 	n.mu.Lock()
@@ -135,9 +200,12 @@ func (s *spill) add(entries []evictedEntry) bool {
 		return false
 	}
 	for _, e := range entries {
+		var lives bool
+		if e.life, lives = e.life.Aged(time.Duration(s.began - e.at)); !lives {
+			continue
+		}
 		s.section.Entries++
 		if s.w.err == nil {
-			e.life, _ = e.life.Aged(-since(s.began))
 			s.w.add(e.key, e.entry)
 		}
 	}

@@ -171,15 +171,16 @@ func (r *restore) showStop() {
 // showResult shows that the entries are at their holders, and why some are not.
 func (p *putter) showResult() {
 	stored := p.stored.Load()
+	left := p.leftOut
 	var causes []string
 	for _, c := range []struct {
 		entries int64
 		cause   string
 	}{
-		{p.ofOtherOrigin, "loaded from another origin"},
-		{p.expired, "expired"},
-		{p.unfit, "too large for the group as it is now"},
-		{p.section.Entries - stored - p.ofOtherOrigin - p.expired - p.unfit, "removed, replaced or here already"},
+		{left.ofOtherOrigin, "loaded from another origin"},
+		{left.expired, "expired"},
+		{left.unfit, "too large for the group as it is now"},
+		{p.section.Entries - stored - left.ofOtherOrigin - left.expired - left.unfit, "removed, replaced or here already"},
 	} {
 		if c.entries > 0 {
 			causes = append(causes, fmt.Sprint(c.entries, " ", c.cause))
@@ -189,7 +190,7 @@ func (p *putter) showResult() {
 	switch {
 	case len(causes) == 0:
 		p.show(Restored, "")
-	case stored == 0 && p.ofOtherOrigin > 0:
+	case stored == 0 && left.ofOtherOrigin > 0:
 		p.show(Dropped, reason)
 	default:
 		p.show(Restored, reason)

@@ -60,6 +60,8 @@ type Zones struct {
 	small    []SmallZone // on that ring
 	reported []SmallZone // on the last ring that has stayed for reportAfter
 	waiting  bool        // report is running
+
+	preferOwnedUntil time.Time // zero unless endPreference is running
 }
 
 // NoteView must be called with the group's first view, and after each change of its ring.
@@ -71,22 +73,58 @@ func (z *Zones) NoteView(v *peers.View) {
 	}
 	z.ring, z.changed = v.Ring.Fingerprint(), time.Now()
 	loads := v.Ring.ZoneLoads(z.Store.Replicas)
-	z.limitReplicas(v, loads)
+	z.limitReplicasLocked(v, loads)
 	z.small = smallZones(loads)
 	if !z.waiting && len(z.small)+len(z.reported) > 0 {
 		z.waiting = z.Tasks.Go(z.report)
 	}
 }
 
-// limitReplicas limits the Store's replicas if this member's zone gets more of them than another.
-func (z *Zones) limitReplicas(v *peers.View, loads []hashring.ZoneLoad) {
-	own := slices.IndexFunc(loads, func(l hashring.ZoneLoad) bool { return l.Zone == v.Me.Zone })
-	if own < 0 || !v.IsOnRing(peers.Self) || loads[own].Load <= evenLoad*leastLoad(loads) {
-		z.Store.LimitReplicas(0, nil)
-		return
+// PreferOwned makes the Store evict the entries of other owners before any of its own keys, for
+// some time from now.
+func (z *Zones) PreferOwned(d time.Duration) {
+	z.mu.Lock()
+	defer z.mu.Unlock()
+	isPreferring := !z.preferOwnedUntil.IsZero()
+	z.preferOwnedUntil = time.Now().Add(d)
+	if !isPreferring && z.Tasks.Go(func() { z.endPreference(d) }) {
+		z.renewLimitLocked()
 	}
-	share := max(1-1/leastLoad(loads), minReplicaShare)
-	z.Store.LimitReplicas(share, func(key string) bool { return !v.Owns(z.Store.Space.Hash(key)) })
+}
+
+// endPreference undoes PreferOwned once its time is over, and after wait at the earliest.
+func (z *Zones) endPreference(wait time.Duration) {
+	for wait > 0 && task.Sleep(z.Context, wait) {
+		z.mu.Lock()
+		wait = time.Until(z.preferOwnedUntil)
+		if wait <= 0 {
+			z.preferOwnedUntil = time.Time{}
+			z.renewLimitLocked()
+		}
+		z.mu.Unlock()
+	}
+}
+
+func (z *Zones) renewLimitLocked() {
+	v := z.Store.Members.View()
+	z.limitReplicasLocked(v, v.Ring.ZoneLoads(z.Store.Replicas))
+}
+
+// limitReplicasLocked limits the Store's replicas during PreferOwned, or if this member's zone gets
+// more of them than another.
+func (z *Zones) limitReplicasLocked(v *peers.View, loads []hashring.ZoneLoad) {
+	isReplica := func(key string) bool { return !v.Owns(z.Store.Space.Hash(key)) }
+	own := slices.IndexFunc(loads, func(l hashring.ZoneLoad) bool { return l.Zone == v.Me.Zone })
+	switch {
+	case !v.IsOnRing(peers.Self):
+		z.Store.LimitReplicas(0, nil)
+	case !z.preferOwnedUntil.IsZero():
+		z.Store.LimitReplicas(0, isReplica)
+	case own < 0 || loads[own].Load <= evenLoad*leastLoad(loads):
+		z.Store.LimitReplicas(0, nil)
+	default:
+		z.Store.LimitReplicas(max(1-1/leastLoad(loads), minReplicaShare), isReplica)
+	}
 }
 
 // leastLoad returns the load of the least loaded zone. There must be one.

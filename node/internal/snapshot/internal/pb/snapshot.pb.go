@@ -10,11 +10,12 @@
 package pb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -703,6 +704,7 @@ type Question struct {
 	// If this is set, the question is about processes that the asker has never met instead. Without a
 	// group, it is about all groups.
 	Meeting       *Meeting `protobuf:"bytes,6,opt,name=meeting,proto3" json:"meeting,omitempty"`
+	Sending       bool     `protobuf:"varint,7,opt,name=sending,proto3" json:"sending,omitempty"` // the asker sends entries of the group from its snapshot, or is about to
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -777,6 +779,13 @@ func (x *Question) GetMeeting() *Meeting {
 		return x.Meeting
 	}
 	return nil
+}
+
+func (x *Question) GetSending() bool {
+	if x != nil {
+		return x.Sending
+	}
+	return false
 }
 
 type Meeting struct {
@@ -1084,7 +1093,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\x06R\aversion\x12\x16\n" +
 	"\x06prefix\x18\x03 \x01(\bR\x06prefix\x12\x0e\n" +
 	"\x02at\x18\x04 \x01(\x10R\x02at\x12\x18\n" +
-	"\alearned\x18\x05 \x01(\bR\alearned\"\xd6\x01\n" +
+	"\alearned\x18\x05 \x01(\bR\alearned\"\xf0\x01\n" +
 	"\bQuestion\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x12\x1d\n" +
 	"\n" +
@@ -1092,7 +1101,8 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x0estopped_ns_ago\x18\x03 \x01(\x03R\fstoppedNsAgo\x12\x16\n" +
 	"\x06static\x18\x04 \x01(\bR\x06static\x12!\n" +
 	"\fwants_writes\x18\x05 \x01(\bR\vwantsWrites\x124\n" +
-	"\ameeting\x18\x06 \x01(\v2\x1a.p2pcache.snapshot.MeetingR\ameeting\"\xcc\x01\n" +
+	"\ameeting\x18\x06 \x01(\v2\x1a.p2pcache.snapshot.MeetingR\ameeting\x12\x18\n" +
+	"\asending\x18\a \x01(\bR\asending\"\xcc\x01\n" +
 	"\aMeeting\x12+\n" +
 	"\x04past\x18\x01 \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x12\x19\n" +
 	"\basker_id\x18\x02 \x01(\x06R\aaskerId\x121\n" +

@@ -1,0 +1,136 @@
+package handoff
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/time/rate"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+)
+
+// turnTime is for how long a distribution keeps other handoffs waiting.
+const turnTime = time.Second
+
+// Source is a sequence of entries that may be larger than the store.
+type Source struct {
+	// Keys yields each key right after it has stored the entry. The entry may be evicted once the
+	// loop body has returned.
+	Keys iter.Seq[string]
+
+	Len int64 // at most so many keys are yielded
+
+	// The rate is that for so many entries with so many bytes. They may include other sources.
+	Entries, Bytes int64
+}
+
+// Distribute sends each entry of a source to all other holders of its key, and demotes it if this
+// node is none of them. It returns false if ctx ends, or Stop is called, before the source ends.
+func (m *Manager) Distribute(ctx context.Context, g *Group, source Source) bool {
+	bytes := max(m.heldBytes(), float64(source.Bytes+source.Entries*entryCost))
+	d := &distribution{
+		manager: m, group: g, rate: newRate(rateFor(bytes, shareTime)),
+		workers:  make(chan struct{}, servingWorkers),
+		progress: Progress{Entries: source.Len},
+	}
+	if !d.beginTurn(ctx) {
+		return false
+	}
+	for key := range source.Keys {
+		d.offer(d.turn.ctx, key)
+		if d.turn.ctx.Err() == nil && time.Since(d.turn.began) < turnTime {
+			continue
+		}
+		d.endTurn()
+		if !d.beginTurn(ctx) {
+			return false
+		}
+	}
+	d.endTurn()
+	return true
+}
+
+// distribution is a call of Distribute. It works in turns, during which Manager.run waits.
+type distribution struct {
+	manager  *Manager
+	group    *Group
+	rate     *rate.Limiter
+	workers  chan struct{} // holds an element for each entry that is being sent, or stored next
+	sending  sync.WaitGroup
+	progress Progress // as of the end of the last turn
+	turn     turn
+}
+
+// turn is a time in which a distribution may use the fields that are otherwise for run alone.
+type turn struct {
+	ctx   context.Context // that of run
+	began time.Time
+	ended chan struct{}
+}
+
+// beginTurn waits for a turn, and reports whether it has got one.
+func (d *distribution) beginTurn(ctx context.Context) bool {
+	m := d.manager
+	granted := make(chan turn)
+	grant := func(running context.Context) {
+		ended := make(chan struct{})
+		granted <- turn{ctx: running, began: time.Now(), ended: ended}
+		<-ended
+	}
+	select {
+	case m.asked <- grant:
+		d.turn = <-granted
+	case <-m.done:
+		return false
+	case <-ctx.Done():
+		return false
+	}
+	if d.turn.ctx.Err() != nil {
+		close(d.turn.ended)
+		return false
+	}
+	m.progress.resume(d.progress)
+	d.group.KeyState.BeginHandoff()
+	d.workers <- struct{}{}
+	return true
+}
+
+func (d *distribution) endTurn() {
+	<-d.workers
+	d.sending.Wait()
+	d.group.KeyState.EndHandoff()
+	d.manager.progress.end()
+	d.progress = d.manager.Progress()
+	close(d.turn.ended)
+}
+
+// offer begins to send the store's entry of a key. Only then does it wait for the rate and for a
+// free worker: during a wait, an entry that was not read yet could be evicted.
+func (d *distribution) offer(ctx context.Context, key string) {
+	g := d.group
+	d.manager.progress.update(func(p *progress) { p.Seen++ })
+	e, ok := g.Peek(key)
+	if !ok || e.Kind != lru.Owned || e.Absent {
+		return
+	}
+	receivers := slices.DeleteFunc(g.Members.View().Holders(g.Space.Hash(key), g.Replicas), (*peers.Peer).IsSelf)
+	if len(receivers) == 0 {
+		return
+	}
+	h := held{key, e, time.Now()}
+	current := g.mayOffer(ctx, h)
+	d.sending.Go(func() {
+		defer func() { <-d.workers }()
+		result := d.manager.deliverToAll(ctx, g, receivers, h, current)
+		d.manager.count(g, h, result)
+		if result != postponed {
+			g.demoteIfDelivered(h)
+		}
+	})
+	waitFor(ctx, d.rate, h)
+	d.workers <- struct{}{}
+}
