@@ -42,7 +42,9 @@ var usualCases = []string{
 func TestEnumeration(t *testing.T) {
 	if *listsCases {
 		for _, c := range slices.Concat(enumerate(enumeratedSteps), sampleCases(*firstSeed)) {
-			fmt.Println("case", c)
+			if !*forcesQuorum || c.size > 2 {
+				fmt.Println("case", c)
+			}
 		}
 		return
 	}
@@ -77,6 +79,9 @@ func (c smallCase) run(s *simulation) {
 // play takes the steps of a case, with writes after each, and ends the faults. All enumerated cases
 // have the same settings, so that none misses a fault by chance. Longer ones vary.
 func (c smallCase) play(s *simulation) *caseRun {
+	if *forcesQuorum {
+		s.useQuorum(c.quorum())
+	}
 	r := startCase(s, c.size, len(c.steps) > enumeratedSteps)
 	for i, step := range c.steps {
 		lasts := stepTime
@@ -88,11 +93,15 @@ func (c smallCase) play(s *simulation) *caseRun {
 		over := time.After(lasts)
 		r.take(step)
 		<-over
+		if lasts >= stepTime {
+			r.checkSides()
+		}
 	}
 	for i := range r.members {
 		r.endPause(i)
 	}
 	s.calm()
+	s.restoreQuorum()
 	return r
 }
 

@@ -26,7 +26,7 @@ func (c *convergence) evidence() evidence { return evidence{&c.rings, c.s, c.s.e
 
 // excusesStale reports whether a probe may keep its old value although its write was confirmed.
 func (e evidence) excusesStale(p *probe) bool {
-	if !p.confirmed {
+	if !p.confirmed || e.s.isQuorate(p.began, p.ended) {
 		return false
 	}
 	return e.tookName(p) || (e.wasOnOneSide(p) && (e.holdersDied(p) || e.clockWasBehind(p)))
@@ -181,6 +181,9 @@ func (e evidence) successors(m *member, p *probe) (successors []*member) {
 		return nil
 	}
 	gone := e.goneAt(m)
+	if e.s.mayLackQuorum(m, left, gone) {
+		return nil
+	}
 	for _, name := range spans[len(spans)-1].owners[p.index] {
 		if name == m.name {
 			continue
@@ -247,7 +250,7 @@ func (e evidence) lostHolders(p *probe, from time.Duration, holders int) bool {
 			switch ended := m.endedAt() < until; {
 			case ended && len(e.successors(m, p)) == 0:
 				crashed++
-			case e.lostJournal(m, from, until), ended && e.leftWithoutJournal(m):
+			case e.lostJournal(m, from, until), e.lostJournalWithQuorum(m, from, until), ended && e.leftWithoutJournal(m):
 				dropped++
 			case ended && len(e.successors(m, p)) < p.group.replicas:
 				left++ // no member was there to take its place

@@ -101,6 +101,9 @@ func (in *inspector) insides(groupOf func(*member) *node.Group) (all []inside) {
 // check returns the first invariant that is broken for a key.
 func (in *inspector) check(all []inside, group, key string) error {
 	owners := slices.DeleteFunc(slices.Clone(all), func(m inside) bool { return !m.Orders(key) })
+	if err := in.checkExclusions(all, owners, key); err != nil {
+		return err
+	}
 	for i, a := range owners {
 		for _, b := range owners[:i] {
 			if in.inTouch(a, b) {
@@ -121,6 +124,28 @@ func (in *inspector) check(all []inside, group, key string) error {
 		}
 		if err != nil {
 			return err
+		}
+	}
+	return nil
+}
+
+// checkExclusions checks what a quorum promises in any partition. A paused member learns of the end
+// of its lease only when it runs again, and so seems to order writes.
+func (in *inspector) checkExclusions(all, owners []inside, key string) error {
+	if now := in.now(); !in.isQuorate(now, now) {
+		return nil
+	}
+	for _, owner := range owners {
+		for _, m := range all {
+			if m.member == owner.member || owner.pausing.Load() || m.pausing.Load() || m.ending.Load() {
+				continue
+			}
+			if m.Orders(key) {
+				return fmt.Errorf("%s and %s both order its writes, with a quorum", owner.name, m.name)
+			}
+			if kind, _ := m.Entry(key); kind != inspect.None && !owner.knows(m.member) {
+				return fmt.Errorf("%s may serve it, and its owner %s has gone on without that member", m.name, owner.name)
+			}
 		}
 	}
 	return nil

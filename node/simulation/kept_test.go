@@ -17,7 +17,7 @@ import (
 // it. It does not if it is on the larger side, and no journal is lost.
 func (k *key) keeps(m *member, stored time.Duration) bool {
 	s := k.group.s
-	if m == nil || k.ownedSince(m) > stored {
+	if m == nil || k.ownedSince(m) > stored || s.mayLackQuorum(m, stored, s.now()) {
 		return false
 	}
 	s.observeRing(m)
@@ -94,6 +94,7 @@ func (s *simulation) whyGone(st *state, c call) excuse {
 		when(s.any(unsettled, c.ended, func(t *trouble) bool { return t.apart && !t.pauses() }), "partition"),
 		when(s.wasApart(unsettled, c.ended) && !s.waitsForPaused(st, c), "pause"),
 		when(overflowed && s.troubled(s.unsettledSince(st.told), c.ended), "journal overflow"),
+		when(s.mayHaveDroppedAll(s.unsettledSince(st.told), c.ended), "no quorum, and a crash"),
 	)
 	return when(why != none && !s.isAtHand(st, c), why)
 }
@@ -140,7 +141,7 @@ func (s *simulation) crashesWithin(from, until time.Duration) (count int) {
 // k.mu is held.
 func (k *key) keptLoad(m *member) *load {
 	s, last := k.group.s, k.lastLoad()
-	if last == nil || last.at != m {
+	if last == nil || last.at != m || s.mayAwaitExclusion(last.began, s.now()) {
 		return nil
 	}
 	from := last.began - s.notice

@@ -70,7 +70,8 @@ func (s *simulation) runCutLinks() {
 	defer s.stopAll()
 	random := s.random(3100)
 	probes := s.addConvergence(probesOfCase)
-	members := 3 + random.IntN(3)
+	s.drawQuorum()
+	members := s.quorum.fit(3 + random.IntN(3))
 	for i := range members {
 		s.start(launch{name: fmt.Sprintf("n%d", i), ip: ipOf(i), clockError: s.clockError(random)})
 	}
@@ -104,6 +105,7 @@ func (s *simulation) runCutLinks() {
 	s.timeline.add(s, "the links are repaired")
 	s.net.Shape(s.link)
 	s.calm()
+	s.restoreQuorum()
 	time.Sleep(15 * time.Second)
 	stopUsers()
 	all.Wait()

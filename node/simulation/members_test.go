@@ -181,6 +181,7 @@ func (s *simulation) start(how launch) *member {
 		Logger: zerolog.New(memberLog{s, name}).Level(zerolog.WarnLevel),
 	}
 	s.drawConfig(&cfg)
+	s.requireQuorum(&cfg)
 	if m.process.seemsOld = s.drawOld(); m.process.seemsOld {
 		s.timeline.add(s, "%s seems to be of an earlier release", name)
 	}
@@ -310,6 +311,7 @@ func (s *simulation) join(m *member) {
 	}
 	if len(seeds) == 0 {
 		m.hasJoined(s.now())
+		s.countMembers()
 		s.noteBack(m, 0)
 		return
 	}
@@ -319,6 +321,7 @@ func (s *simulation) join(m *member) {
 	switch err := m.Join(ctx, seeds...); {
 	case err == nil, m.wrong != "" && errors.As(err, &taken): // it is used all the same
 		m.hasJoined(s.now())
+		s.countMembers()
 		s.noteBack(m, s.inTerms(meeting))
 	case !m.ending.Load():
 		s.timeline.add(s, "%s does not join yet: %v", m.name, err)
@@ -419,6 +422,7 @@ func (s *simulation) kill(m *member) {
 	s.noteCrash(m)
 	s.begin(&trouble{what: m.name + " is killed", members: []netip.Addr{m.process.ip}, ends: true})()
 	m.process.kill()
+	s.countMembers()
 	s.closing.Go(m.close)
 }
 
@@ -449,6 +453,7 @@ func (s *simulation) stop(m *member) {
 		s.broken("%s was closed and still has %s", m.name, strings.Join(left, ", "))
 	}
 	m.process.kill()
+	s.countMembers()
 }
 
 func (m *member) close() {

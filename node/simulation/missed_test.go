@@ -18,6 +18,9 @@ func (s *simulation) whyMissed(st *state, c call, found int) excuse {
 	if s.originLags(st, c, found) {
 		return "OriginLag"
 	}
+	if s.isQuorate(st.told, st.acked) {
+		return s.whyMissedWithQuorum(st, c, found)
+	}
 	if why := s.whyUnknown(st, c, found); why != none {
 		return why
 	}
@@ -262,7 +265,7 @@ func (s *simulation) diedWithHolders(st *state, c call, number int) bool {
 // nothing tells which of them was the last one. A write may have been made just before it
 // returned. An unreached member that serves alone is a side, too.
 func (s *simulation) tied(a, b *state) bool {
-	return b.acked > 0 && slices.ContainsFunc(a.tries, func(t try) bool {
+	return b.acked > 0 && !s.isQuorate(b.told, b.acked) && slices.ContainsFunc(a.tries, func(t try) bool {
 		if b.told-t.ended >= time.Microsecond {
 			return false
 		}

@@ -52,10 +52,12 @@ func (s *simulation) awaitDirectory(dir string) {
 func (s *simulation) runRestarts() {
 	random := s.random(600)
 	s.snapshots = s.t.TempDir()
-	// A member that draws another weight may get more keys than fit.
-	s.fills = !s.differs && !s.mixed && random.IntN(4) > 0
+	s.drawQuorum()
+	// A member that draws another weight may get more keys than fit. With a quorum, the last members
+	// to stop take no writes.
+	s.fills = !s.differs && !s.mixed && s.quorum.size == 0 && random.IntN(4) > 0
 	stopMute := s.openMuteHost()
-	for i := range 1 + max(random.IntN(min(s.plan.members, 5)), random.IntN(3)) {
+	for i := range s.quorum.fit(1 + max(random.IntN(min(s.plan.members, 5)), random.IntN(3))) {
 		s.start(launch{name: fmt.Sprintf("n%d", i), ip: ipOf(i), clockError: s.clockError(random)})
 	}
 	s.agree(30 * time.Second)
@@ -78,6 +80,7 @@ func (s *simulation) runRestarts() {
 	s.whileUsed(random, 1+random.IntN(users/2), func() { s.disturb(ctx, random) })
 	closes.Wait()
 	s.calm()
+	s.restoreQuorum()
 	calm := s.now()
 	s.agree(2 * time.Minute)
 	s.healed = s.now() - calm

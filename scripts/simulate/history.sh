@@ -6,7 +6,7 @@
 #   scripts/simulate/history.sh BINARY DIR memo SEED
 #   scripts/simulate/history.sh BINARY DIR case NAME
 #
-# Prints one line:
+# With "+quorum" after the kind, as in seed+quorum, the members have a quorum. Prints one line:
 #
 #   NAME FINDINGS SECONDS HASH STALE GETS LOST GETS RELOAD GETS
 #
@@ -21,11 +21,12 @@ binary=$1 dir=$2 kind=$3 name=$4
 readonly limit=180 # seconds of real time; most histories take two, and some ten
 readonly memory=4 # GiB; a history runs without garbage collection, and most need at most 1
 
-case $kind in
+case ${kind%+quorum} in
   seed) flags=(-test.run '^TestHistories$' -seed "$name" -histories 1) ;;
   memo) flags=(-test.run '^TestHistories$' -seed "$name" -histories 1 -memo) ;;
   case) flags=(-test.run '^TestEnumeration$' -case "$name") ;;
 esac
+if [[ $kind == *+quorum ]]; then flags+=(-quorum); fi
 
 # A search and a replay must run the same history, so the caller's environment has no say. The
 # garbage collector would reorder goroutines, and GOMEMLIMIT also sets a budget of the nodes.

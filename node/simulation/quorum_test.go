@@ -1,0 +1,256 @@
+package simulation_test
+
+import (
+	"cmp"
+	"context"
+	"flag"
+	"math/rand/v2"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// This file gives a history a quorum, and has the rules of the model that differ then.
+// quorum_faults_test.go has its faults.
+
+var forcesQuorum = flag.Bool("quorum", false, "give each history or case a quorum, and skip the parts that cannot have one")
+
+// quorum is MinMembers of all members of a history. The zero value is no quorum.
+type quorum struct {
+	size   int
+	random *rand.Rand // for disturbQuorum
+
+	mu        sync.Mutex
+	endTooFew func() // guarded by mu; nil unless fewer than size members run
+}
+
+// most returns how many processes may run at once.
+func (q *quorum) most() int {
+	if q.size == 0 {
+		return mostMembers
+	}
+	return 2*q.size - 1
+}
+
+// fit returns the size of a cluster that is closest to a drawn one, and fits the quorum.
+func (q *quorum) fit(members int) int { return min(max(members, q.size), q.most()) }
+
+// minMembersOf returns Config.MinMembers. It is not valid with the nodes of a release that lacks it.
+func minMembersOf(cfg *node.Config) reflect.Value {
+	return reflect.ValueOf(cfg).Elem().FieldByName("MinMembers")
+}
+
+// isNoQuorum is errors.Is(err, node.ErrNoQuorum), which no release has.
+func isNoQuorum(err error) bool { return strings.Contains(err.Error(), "no quorum") }
+
+// drawQuorum gives a quarter of the histories a quorum. Call it before a member starts.
+func (s *simulation) drawQuorum() {
+	random := s.random(3200)
+	isDrawn := random.IntN(4) == 0 && !hasFailedOnce(s.seed) && minMembersOf(&node.Config{}).IsValid()
+	if isDrawn || *forcesQuorum {
+		s.useQuorum(oneOf(random, 2, 2, 3))
+	}
+}
+
+// hasFailedOnce reports whether a seed must keep the history that it had without a quorum.
+func hasFailedOnce(seed uint64) bool {
+	for _, seeds := range failedOnce {
+		if slices.Contains(seeds, seed) {
+			return true
+		}
+	}
+	return false
+}
+
+// useQuorum gives all members a quorum. Members of earlier releases would grant no leases.
+func (s *simulation) useQuorum(size int) {
+	if !minMembersOf(&node.Config{}).IsValid() {
+		s.t.Fatal("the release has no MinMembers")
+	}
+	s.quorum.size = size
+	s.quorum.random = s.random(3201)
+	s.plan.members = s.quorum.most()
+	s.mixed = false
+}
+
+// requireQuorum sets MinMembers for a process that is about to start.
+func (s *simulation) requireQuorum(cfg *node.Config) {
+	if s.quorum.size == 0 {
+		return
+	}
+	if len(s.running()) >= s.quorum.most() {
+		s.broken("the history starts %s, and so has too many processes for its quorum", cfg.Name)
+	}
+	minMembersOf(cfg).SetInt(int64(s.quorum.size))
+}
+
+// room returns how many more processes may start. No member may be leaving.
+func (s *simulation) room() int { return s.quorum.most() - len(s.running()) }
+
+// isFull reports whether another process would make the quorum too small.
+func (s *simulation) isFull() bool { return s.quorum.size > 0 && s.room() <= 0 }
+
+// countMembers makes it a trouble while fewer members run than the quorum needs. Call it when a
+// member has joined, and when its process has ended.
+func (s *simulation) countMembers() {
+	q := &s.quorum
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	granting := slices.DeleteFunc(s.everyone(), func(m *member) bool {
+		return m.wrong != "" || m.met.Load() == 0 || m.process.isDead()
+	})
+	switch tooFew := len(granting) < q.size; {
+	case tooFew && q.endTooFew == nil:
+		q.endTooFew = s.begin(&trouble{what: "too few members for a quorum", tooFew: true})
+	case !tooFew && q.endTooFew != nil:
+		q.endTooFew()
+		q.endTooFew = nil
+	}
+}
+
+// isQuorate reports whether a quorum protects the writes of a time. It does not if a clock has
+// stood still, because that member's lease outlasts its grants.
+func (s *simulation) isQuorate(from, until time.Duration) bool {
+	return s.quorum.size > 0 && !s.any(from-s.notice, until, func(t *trouble) bool { return t.pauses() && t.pause.frozen })
+}
+
+// whyMissedWithQuorum replaces the excuses of whyMissed for partitions, pauses and crashes.
+func (s *simulation) whyMissedWithQuorum(st *state, c call, found int) excuse {
+	return when(s.tookUnknown(st, c, found), "last to stop were down")
+}
+
+// mayLackQuorum reports whether a member may have had no lease at any moment of a time. It has one
+// while enough members run that it reaches without a fault.
+func (s *simulation) mayLackQuorum(m *member, from, until time.Duration) bool {
+	if s.quorum.size == 0 {
+		return false
+	}
+	from -= s.notice
+	if m.wrong != "" || s.any(from, until, func(t *trouble) bool { return t.tooFew || t.lossy || t.mutual }) {
+		return true
+	}
+	others := slices.DeleteFunc(s.everyone(), func(other *member) bool {
+		isThere := other.wrong == "" && !s.isAlone(other, from) && other.endedAt() > until
+		return other == m || !isThere || s.any(from, until, func(t *trouble) bool { return separates(t, m, other) })
+	})
+	return 1+len(others) < s.quorum.size
+}
+
+// mayAwaitExclusion reports whether members with a lease may have waited for the exclusion of
+// another one within a time. They take no writes then, and cache nothing.
+func (s *simulation) mayAwaitExclusion(from, until time.Duration) bool {
+	from -= s.settling
+	return s.quorum.size > 0 && s.any(from, until, func(t *trouble) bool { return !t.total || !t.steady(from, until) })
+}
+
+// isInMajority reports whether nothing has long been wrong for a member but that a minority is cut
+// off. All its calls must succeed.
+func (s *simulation) isInMajority(m *member, from, until time.Duration) bool {
+	if s.quorum.size == 0 || s.mayLackQuorum(m, from, until) || s.mayAwaitExclusion(from, until) {
+		return false
+	}
+	return !s.any(from, until, func(t *trouble) bool { return t.concerns(m.process.ip) })
+}
+
+// mayLoadUncached reports whether the lack of a lease or of an exclusion explains a second load.
+// Faults that begin or end explain it without a quorum too.
+func (s *simulation) mayLoadUncached(last, again *load) bool {
+	from, until := last.began, again.began
+	if s.mayLackQuorum(last.at, from, until) || s.mayLackQuorum(again.at, from, until) {
+		return true
+	}
+	return s.quorum.size > 0 && s.any(from, until, func(t *trouble) bool { return t.apart && !t.total })
+}
+
+// mayHaveDroppedAll reports whether a member may have lost its quorum within a time in which a
+// journal was lost. It then drops its older entries, as after a pause.
+func (s *simulation) mayHaveDroppedAll(from, until time.Duration) bool {
+	endsLease := func(t *trouble) bool { return t.tooFew || t.lossy || t.apart }
+	return s.quorum.size > 0 && s.any(from, until, endsLease) && s.crashesWithin(from-s.notice, until) > 0
+}
+
+// lostJournalWithQuorum is lostJournal for a member whose absence is a time without a quorum. Only
+// a member that has kept its quorum can vouch for a missing journal.
+func (e evidence) lostJournalWithQuorum(m *member, from, until time.Duration) bool {
+	from = lastBefore(e.settled, from+1)
+	until = min(until, e.s.now())
+	if !e.s.mayLackQuorum(m, from, until) {
+		return false
+	}
+	gone := slices.DeleteFunc(slices.Clone(e.members), func(other *member) bool {
+		return other == m || other.endedAt() < from-e.s.notice || other.endedAt() >= until || !e.disappeared(other)
+	})
+	if len(gone) != 1 {
+		return len(gone) > 1
+	}
+	isWitness := func(w *member) bool {
+		return w.from < from && w.endedAt() >= until && !e.s.mayLackQuorum(w, from, until)
+	}
+	return !slices.ContainsFunc(e.members, isWitness) || e.wasOffRing(m, from, until)
+}
+
+// wasOffRing reports whether a member may have been unreached within a time. Its keys' writes then
+// go into one journal only.
+func (e evidence) wasOffRing(m *member, from, until time.Duration) bool {
+	return slices.ContainsFunc(e.during(m, from, until), func(r *ring) bool { return !slices.Contains(r.names, m.name) })
+}
+
+// knows reports whether a member has another one in its view.
+func (m *member) knows(other *member) bool {
+	addr := other.Self().GossipAddr
+	return slices.ContainsFunc(m.Members(), func(known node.Member) bool { return known.GossipAddr == addr })
+}
+
+// quorum returns the smallest quorum that is more than half of the case's members at all times.
+func (c smallCase) quorum() int {
+	most := c.size
+	for i := range c.steps {
+		most = max(most, len(smallCase{c.size, c.steps[:i+1]}.layout().live()))
+	}
+	return most/2 + 1
+}
+
+// checkSides checks that a side with a quorum stores and serves values, and that no other one
+// does. Call it when the members have had the time to notice the last step.
+func (r *caseRun) checkSides() {
+	if r.quorum.size == 0 {
+		return
+	}
+	running := make(map[int]int) // by side
+	for _, p := range r.layout {
+		running[p.side] += oneIf(p.status == runs)
+	}
+	var checks sync.WaitGroup
+	for i, p := range r.layout {
+		if p.status != runs {
+			continue
+		}
+		checks.Go(func() {
+			err := r.storeAndRead(r.members[i])
+			if hasQuorum := running[p.side] >= r.quorum.size; hasQuorum != (err == nil) {
+				r.broken("at %.4f, %d members run on the side of %s, and its calls return %v", r.now().Seconds(), running[p.side], letter(i), err)
+			}
+		})
+	}
+	checks.Wait()
+}
+
+// storeAndRead sets and gets some keys of a group without an origin through a member.
+func (r *caseRun) storeAndRead(m *member) error {
+	ctx, cancel := context.WithTimeout(r.t.Context(), patience)
+	defer cancel()
+	g, _ := m.Group(r.probes.groups[0].name)
+	for _, suffix := range "abcdef" {
+		key := m.name + "/" + string(suffix)
+		err := g.Set(ctx, key, node.Value{})
+		_, missed := g.Get(ctx, key)
+		if err := cmp.Or(err, missed); err != nil {
+			return err
+		}
+	}
+	return nil
+}
