@@ -56,7 +56,7 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 func (g *Group) Drop(kept, lost uint64, written func(key string) bool) {
 	g.Cache.MissedWrite.Note()
 	g.Dropped.Note()
-	g.Store.KeyState.InvalidateAll(0, func() {}) // so that no load under way is stored
+	g.DetachFlights()
 	g.dropAll(func(key string, version uint64) bool {
 		return version >= kept && (version <= lost || !hlc.IsWrite(version)) && written(key)
 	})
@@ -71,7 +71,7 @@ func (g *Group) Yield(parted uint64) {
 		return
 	}
 	saved := g.Snapshot.SavedByCluster()
-	g.Store.KeyState.InvalidateAll(0, func() {}) // so that no load under way is stored
+	g.DetachFlights()
 	g.dropAll(func(key string, version uint64) bool {
 		if hlc.IsWrite(version) || version <= saved {
 			return false
@@ -91,3 +91,6 @@ func (g *Group) dropAll(shouldDrop func(key string, version uint64) bool) {
 
 // Refill implements tenure.Store.
 func (g *Group) Refill(member string) { g.Handoff.Refill(g.Cache, member) }
+
+// DetachFlights implements tenure.Store.
+func (g *Group) DetachFlights() { g.Store.KeyState.InvalidateAll(0, func() {}) }

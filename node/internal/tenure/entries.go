@@ -21,20 +21,50 @@ func (n *Node) HoldsSince(ago time.Duration) {
 // IsCatchingUp reports whether the member and another one have yet to exchange journals or gaps.
 func (n *Node) IsCatchingUp() bool { return n.catchesUp.Load() }
 
-// MayHandOff reports whether others may get a value with a version. Unlike Trusts, it waits for
-// the journals, and is also true for a member that others cannot reach.
-func (n *Node) MayHandOff(ctx context.Context, version uint64) (may bool) {
-	n.CheckPause(time.Now())
-	if n.Trusts(version) && !n.expects.Load() {
+// MaySave reports whether a value with a version may be saved in a snapshot. Unlike Trusts, it
+// waits for the journals, and is also true for a member that others cannot reach.
+func (n *Node) MaySave(ctx context.Context, version uint64) (may bool) {
+	if n.mayPassOnAtOnce(version) {
 		return true
 	}
-	n.await(ctx, func(s *state) bool {
-		hasJournals := !s.missed.State().IsBehind() && !n.expects.Load()
-		doubtsOlder := s.missed.State() == missed.Doubting || n.dropping > 0
-		may = hasJournals && (version >= n.doubted || !doubtsOlder)
-		return hasJournals || s.isLeavingWithoutQuorum()
+	n.await(ctx, func(*state) (isKnown bool) {
+		may, isKnown = n.mayPassOnLocked(version)
+		return isKnown
 	})
 	return may
+}
+
+// MayHandOff is MaySave for a value that others get. That also needs the quorum.
+func (n *Node) MayHandOff(ctx context.Context, version uint64, hasOrigin bool) (may bool) {
+	q := &n.Quorum
+	if !q.isRequired {
+		return n.MaySave(ctx, version)
+	}
+	if n.mayPassOnAtOnce(version) && q.ServesFor() > 0 {
+		return true
+	}
+	n.await(ctx, func(*state) bool {
+		isCurrent, isKnown := n.mayPassOnLocked(version)
+		isAllowed, isDecided := q.mayHandOffLocked(hasOrigin)
+		may = isCurrent && isAllowed
+		return isKnown && isDecided
+	})
+	return may
+}
+
+func (n *Node) mayPassOnAtOnce(version uint64) bool {
+	n.CheckPause(time.Now())
+	return n.Trusts(version) && !n.expects.Load()
+}
+
+// mayPassOnLocked reports whether a value has missed no write in a journal. If isKnown is false,
+// the caller should wait.
+func (n *Node) mayPassOnLocked(version uint64) (may, isKnown bool) {
+	s := n.state
+	hasJournals := !s.missed.State().IsBehind() && !n.expects.Load()
+	doubtsOlder := s.missed.State() == missed.Doubting || n.dropping > 0
+	may = hasJournals && (version >= n.doubted || !doubtsOlder)
+	return may, hasJournals || s.isLeavingWithoutQuorum()
 }
 
 // MayGiveTo reports whether another member may be sent entries: it has inherited their gaps.

@@ -103,6 +103,7 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 	a := draft{Message: s.newMessage(ID(q.From))}
 	a.Reply = s.missed.Answer(q, a.Message, now)
 	s.hideBypass(ID(q.From), a.Message)
+	s.limitVouching(ID(q.From), a.Message)
 	s.askAgain(a.AskAgain, now)
 	a.Verdict, a.cohort = s.ownership.Verdict(q)
 	if p != nil && p.InView() && q.Round != 0 && a.Verdict != pb.Verdict_OBJECTS {

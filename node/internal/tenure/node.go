@@ -326,6 +326,9 @@ func (n *Node) applyLossLocked() {
 	caughtUp := n.lastState.IsBehind() && !m.State().IsBehind()
 	if caughtUp || (loss.Values != 0 && n.lastState != missed.Doubting) {
 		n.doubted = n.cfg.Clock.Now()
+		if m.State() == missed.Doubting || loss.Values != 0 {
+			n.detachFlights()
+		}
 	}
 	n.lastState = m.State()
 	if _, noticed := m.Absence(); !noticed.Equal(n.lastAbsence) {
@@ -343,6 +346,14 @@ func (n *Node) applyLossLocked() {
 	m.ClearLoss()
 	n.dropping++
 	n.cfg.Tasks.Go(func() { n.drop(loss) })
+}
+
+// detachFlights keeps Gets from joining the loads that began before an absence. Their results are
+// in doubt like the entries.
+func (n *Node) detachFlights() {
+	for g := range n.allGroups {
+		g.cfg.Store.DetachFlights()
+	}
 }
 
 // drop drops the entries of a loss.

@@ -6,6 +6,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/ownership"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/quorum"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
 // This file connects package quorum to the other state machines.
@@ -63,6 +64,30 @@ func (s *state) hearOfExclusion(message *pb.Message, now time.Time) {
 // as long as that is only bypassed.
 func (s *state) hideBypass(to ID, message *pb.Message) {
 	message.Replaced = message.Replaced && !s.quorum.IsBypassed(to)
+}
+
+// limitVouching corrects an answer that vouches for more than a quorum allows.
+//
+// A member that has lost its lease before it could exclude the asker may be excluded itself. The
+// quorum may then have had members that neither of the two knows. And while the asker seemed to be
+// gone, the writes of its keys went into one journal only.
+func (s *state) limitVouching(to ID, answer *pb.Message) {
+	if !s.quorum.IsRequired() || !answer.Vouches {
+		return
+	}
+	mayBeExcluded := s.quorum.State() != quorum.Serving && s.quorum.IsBypassed(to)
+	answer.Vouches = !mayBeExcluded && !s.missed.Misses.SeemedGone(to)
+}
+
+// hasLostPeer reports whether a peer is silent or has disappeared, and may have completed writes
+// that this member does not know.
+func (s *state) hasLostPeer() bool {
+	return roster.Any(s.roster.Peers, func(p *roster.Peer) bool {
+		if p.InView() {
+			return p.Failed || p.LeftOut
+		}
+		return s.quorum.IsBypassed(p.ID)
+	})
 }
 
 // hasAllAnswers reports whether each peer has sent its journal in the present round, or is left

@@ -76,7 +76,7 @@ func (q *Quorum) ask(poll *quorum.Poll, to Member, request []byte) {
 	if errors.Is(err, message.ErrOldRelease) {
 		n.state.quorum.NoteOld(to.ID)
 	}
-	mayDecide := n.state.quorum.Tally(poll, to.ID, reply)
+	mayDecide := n.state.quorum.Tally(poll, to.ID, reply, n.now())
 	n.mu.Unlock()
 	if mayDecide {
 		n.update(func(s *state, now time.Time) { s.decide(poll, now) })
@@ -187,24 +187,19 @@ func (q *Quorum) await(ctx context.Context, isReady func(*quorum.Machine) bool) 
 	return q.Err()
 }
 
-// MayHandOff reports whether others may get the member's entries, as far as the quorum is
-// concerned. If the member has no lease, it waits for one, unless the member is off the ring.
+// mayHandOffLocked reports whether others may get the member's entries, as far as the quorum is
+// concerned. If isDecided is false, the caller should wait for a lease.
 //
 // An unreached member has no lease. It still hands off the entries that were current when it left
-// the ring, if no origin can load them again.
-func (q *Quorum) MayHandOff(ctx context.Context, hasOrigin bool) (may bool) {
-	if !q.isRequired || q.ServesFor() > 0 {
-		return true
+// the ring, if no origin can load them again. For that, it must get the journals of all members
+// that may have replaced them since.
+func (q *Quorum) mayHandOffLocked(hasOrigin bool) (may, isDecided bool) {
+	s := q.node.state
+	if s.roster.View.Unreached {
+		return q.hadLeaseOnRing && !hasOrigin && !s.hasLostPeer(), true
 	}
-	q.node.await(ctx, func(s *state) bool {
-		if s.roster.View.Unreached {
-			may = q.hadLeaseOnRing && !hasOrigin
-			return true
-		}
-		may = s.quorum.State() == quorum.Serving
-		return may || s.isLeavingWithoutQuorum()
-	})
-	return may
+	may = q.ServesFor() > 0
+	return may, may || s.isLeavingWithoutQuorum()
 }
 
 // isLeavingWithoutQuorum reports whether this member must not wait for a quorum, or for journals

@@ -137,10 +137,7 @@ func (s *Store) InsteadOfError(key string, failed expiry.Mark) (a keystate.Answe
 // MayHandOff reports whether an entry that was read from the store a while ago may be given to
 // others. It must still be there: a log may have removed it since.
 func (s *Store) MayHandOff(ctx context.Context, key string, version uint64) bool {
-	if !s.Tenure.Quorum.MayHandOff(ctx, s.HasOrigin) {
-		return false
-	}
-	if !s.Tenure.MayHandOff(ctx, version) || s.Standing.IsLongOffRing() || s.KeyState.Prefixes.Hides(key, version) {
+	if !s.Tenure.MayHandOff(ctx, version, s.HasOrigin) || s.Standing.IsLongOffRing() || s.KeyState.Prefixes.Hides(key, version) {
 		return false
 	}
 	held, ok := s.Peek(key)
@@ -150,7 +147,7 @@ func (s *Store) MayHandOff(ctx context.Context, key string, version uint64) bool
 // MaySave is MayHandOff for a snapshot, which has the journal of the writes that come meanwhile.
 // It needs no quorum, because a restore waits for the journals of all members.
 func (s *Store) MaySave(ctx context.Context, key string, version uint64) bool {
-	if !s.Tenure.MayHandOff(ctx, version) || s.Members.View().OffRing {
+	if !s.Tenure.MaySave(ctx, version) || s.Members.View().OffRing {
 		return false
 	}
 	return !s.KeyState.Prefixes.Hides(key, version) && !s.IsOutlived(key, version)

@@ -166,6 +166,7 @@ func (m *Machine) NeedsNoJournal(id roster.ID) { delete(m.absence.needed, id) }
 
 // FoundGone notes that a peer cannot answer any more.
 func (m *Machine) FoundGone(id roster.ID) {
+	m.peers[id].miss.wasGone = true
 	if m.absence.needed[id] != notNeeded {
 		m.absence.goneAt[id] = m.local.Version()
 	}

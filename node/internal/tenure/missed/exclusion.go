@@ -63,3 +63,7 @@ func (m *Machine) IsExcluded() bool { return m.absence.excluded }
 
 // HasCaughtUp reports whether a peer has acknowledged all writes that it has missed.
 func (ms *Misses) HasCaughtUp(id roster.ID) bool { return !ms.peers[id].miss.isNoted() }
+
+// SeemedGone reports whether a peer was unreached, or has refused connections, while it missed
+// writes.
+func (ms *Misses) SeemedGone(id roster.ID) bool { return ms.peers[id].miss.wasGone }

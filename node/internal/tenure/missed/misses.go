@@ -29,6 +29,7 @@ type miss struct {
 	began    time.Time // of the first one
 	since    time.Time // of the first one that it has not acknowledged; not before began
 	replaced bool      // this member has acted as the owner of its keys
+	wasGone  bool      // it has seemed to be gone meanwhile
 
 	// unmet is not 0 if this member had writes before it heard of the peer. Only the peer knows
 	// which of those it needs. It is the number that the miss had then.
@@ -58,6 +59,7 @@ func (ms *Misses) Note(id roster.ID, at time.Time) {
 	}
 	if p.miss.number == 0 {
 		p.miss.began, p.miss.since = at, at
+		p.miss.wasGone = p.IsGone()
 		p.ResetBackoff()
 	}
 	p.miss.number = ms.r.NextNumber()
@@ -84,7 +86,7 @@ func (ms *Misses) acknowledged(p *peer, number uint64, now time.Time) {
 	default:
 		p.miss = miss{
 			number: ms.r.NextNumber(), began: last.began, since: last.sent.at,
-			replaced: last.replaced && !last.sent.inView,
+			replaced: last.replaced && !last.sent.inView, wasGone: last.wasGone,
 		}
 	}
 }

@@ -146,8 +146,13 @@ func termMs(term time.Duration) uint32 { return uint32(term.Milliseconds()) }
 
 // Tally notes the reply of a peer to a poll, which is nil if the request has failed. It reports
 // whether the caller must pass the poll to Decide.
-func (m *Machine) Tally(poll *Poll, from roster.ID, reply *pb.LeaseReply) (mayDecide bool) {
+//
+// A reply counts only within a term. A later one may have a streak that began after an exclusion.
+func (m *Machine) Tally(poll *Poll, from roster.ID, reply *pb.LeaseReply, now time.Time) (mayDecide bool) {
 	delete(poll.awaited, from)
+	if now.Sub(poll.sent) >= m.r.OwnTerm {
+		return false
+	}
 	for _, id := range reply.GetExcluded() {
 		if count, ok := poll.consents[roster.ID(id)]; ok {
 			poll.consents[roster.ID(id)] = count + 1

@@ -1,0 +1,203 @@
+package simulation_test
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"slices"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// These histories test rules of a quorum that random ones hardly reach.
+
+// quorate is a cluster with a quorum, whose members have one group.
+type quorate struct {
+	*simulation
+	cfg node.GroupConfig
+}
+
+func withQuorum(t *testing.T, size int, run func(*quorate)) {
+	t.Helper()
+	if !minMembersOf(&node.Config{}).IsValid() {
+		t.Skip("the release has no MinMembers")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		q := &quorate{simulation: newSimulation(t, 1)}
+		q.useDefaults()
+		q.useQuorum(size)
+		defer q.stopAll()
+		run(q)
+	})
+}
+
+// add starts a member on a new host. change may change how.
+func (q *quorate) add(change ...func(*launch)) *member {
+	how := q.newHost()
+	for _, f := range change {
+		f(&how)
+	}
+	m := q.start(how)
+	if _, err := m.NewGroup("g", q.cfg); err != nil {
+		q.t.Fatal(err)
+	}
+	return m
+}
+
+// growTo adds members, and waits until none counts as just joined.
+func (q *quorate) growTo(size int) []*member {
+	for len(q.running()) < size {
+		q.add()
+	}
+	time.Sleep(long)
+	return q.running()
+}
+
+func groupOf(m *member) *node.Group {
+	g, _ := m.Group("g")
+	return g
+}
+
+// keyOf returns a key that some members own in their order.
+func keyOf(members ...*member) string {
+	for i := 0; ; i++ {
+		key := fmt.Sprint("key/", i)
+		owners := members[0].Owners("g", key, len(members))
+		if slices.EqualFunc(owners, members, func(o node.Member, m *member) bool { return o.Name == m.name }) {
+			return key
+		}
+	}
+}
+
+func (q *quorate) set(at *member, key, value string) {
+	q.t.Helper()
+	ctx, cancel := context.WithTimeout(q.t.Context(), patience)
+	defer cancel()
+	if err := groupOf(at).Set(ctx, key, node.Value{Data: []byte(value)}); err != nil {
+		q.t.Fatal(err)
+	}
+}
+
+// wantNoOldValue has all members get a key for some time. They may fail, or find nothing.
+func (q *quorate) wantNoOldValue(key string) {
+	q.t.Helper()
+	for end := q.now() + settling; q.now() < end; time.Sleep(200 * time.Millisecond) {
+		for _, m := range q.running() {
+			ctx, cancel := context.WithTimeout(q.t.Context(), time.Second)
+			v, _ := groupOf(m).Get(ctx, key)
+			cancel()
+			if v.String() == oldValue {
+				q.t.Fatalf("%s returns the old value at %v", m.name, q.now())
+			}
+		}
+	}
+}
+
+func (q *quorate) cut(isCut func(simnet.Path) bool) (heal func()) {
+	return q.begin(cutWhere(&trouble{what: "a cut"}, isCut))
+}
+
+func (q *quorate) cutOff(members ...*member) (heal func()) {
+	hosts := hostsOf(members)
+	return q.cut(func(p simnet.Path) bool { return crosses(p, hosts) })
+}
+
+// The checks of reachability keep the versions of all members close.
+func TestAWriteInTheMajorityWinsAgainstAnEarlierOneWithAFastClock(t *testing.T) {
+	withQuorum(t, 2, func(q *quorate) {
+		fast := q.add(func(how *launch) { how.clockError = 10 * time.Minute })
+		members := q.growTo(3)
+		key := keyOf(fast)
+		q.set(fast, key, oldValue)
+		heal := q.cutOff(fast)
+		time.Sleep(notice)
+		q.set(members[1], key, newValue)
+		heal()
+		q.wantNoOldValue(key)
+	})
+}
+
+// The two members lack only one journal of a member that they know. But that one has formed a
+// quorum with two others.
+func TestMembersWithoutAQuorumDoNotVouchForEachOther(t *testing.T) {
+	withQuorum(t, 3, func(q *quorate) {
+		members := q.growTo(3)
+		a, b, writer := members[0], members[1], members[2]
+		keys := []string{keyOf(a), keyOf(b)}
+		for _, key := range keys {
+			q.set(writer, key, oldValue)
+		}
+		healA, healB := q.cutOff(a), q.cutOff(b)
+		time.Sleep(notice)
+		majority := []*member{writer, q.add(), q.add()}
+		time.Sleep(2 * notice)
+		for _, key := range keys {
+			q.set(writer, key, newValue)
+		}
+		for _, m := range majority {
+			q.kill(m)
+		}
+		healA()
+		q.add()
+		healB()
+		for _, key := range keys {
+			q.wantNoOldValue(key)
+		}
+	})
+}
+
+// No second journal has the writes of the keys of a member that is off the ring.
+func TestAnUnreachedMemberDoesNotBringBackWhatACrashedOwnerHasReplaced(t *testing.T) {
+	for name, lasts := range map[string]time.Duration{"it hands off": 3 * time.Second, "it returns": long} {
+		t.Run(name, func(t *testing.T) {
+			withQuorum(t, 3, func(q *quorate) {
+				members := q.growTo(5)
+				m, next := members[0], members[1]
+				key, hosts := keyOf(m, next), []netip.Addr{m.process.ip}
+				q.set(m, key, oldValue)
+				heal := q.cut(func(p simnet.Path) bool { return p.Port == httpPort && crosses(p, hosts) })
+				for end := q.now() + long; next.Owners("g", key, 1)[0].Name != next.name && q.now() < end; {
+					time.Sleep(ringsEvery)
+				}
+				q.set(next, key, newValue)
+				q.kill(next)
+				time.Sleep(lasts)
+				heal()
+				q.wantNoOldValue(key)
+			})
+		})
+	}
+}
+
+// Two members are silent, so the owner doubts its entries. It has begun the load before its
+// exclusion.
+func TestAGetDoesNotJoinALoadFromBeforeAnExclusion(t *testing.T) {
+	withQuorum(t, 3, func(q *quorate) {
+		var isLoading atomic.Bool
+		q.cfg.LoadTimeout = time.Minute
+		q.cfg.Load = func(ctx context.Context, _ string) (node.Value, error) {
+			if isLoading.Swap(true) {
+				return node.Value{Data: []byte(newValue)}, nil
+			}
+			sleep(ctx, 25*time.Second)
+			return node.Value{Data: []byte(oldValue)}, nil
+		}
+		members := q.growTo(5)
+		owner, key := members[0], keyOf(members[:3]...)
+		q.closing.Go(func() { _, _ = groupOf(owner).Get(q.t.Context(), key) })
+		heal := q.cutOff(owner)
+		time.Sleep(notice)
+		q.set(members[1], key, newValue)
+		q.cutOff(members[1:3]...)
+		heal()
+		time.Sleep(3 * notice)
+		if v, err := groupOf(owner).Get(q.t.Context(), key); v.String() != newValue {
+			t.Errorf("got %q, %v; want the new value", v, err)
+		}
+	})
+}
