@@ -131,10 +131,10 @@
 // replica are lost. Writes that needed the member wait for the next owner, or fail with an
 // [*UnreachableError].
 //
-// There is no consensus protocol. In a network partition, both sides keep serving reads and
-// accepting writes (split brain), so reads can be stale until it heals. A member that was
-// partitioned or paused then drops the keys that were written in the meantime, and normally keeps
-// the rest. The [guarantees] page lists each guarantee with its exceptions.
+// By default, both sides of a network partition keep serving reads and accepting writes (split
+// brain), so reads can be stale until it heals. [Config.MinMembers] prevents that with a quorum. A
+// member that was partitioned or paused then drops the keys that were written in the meantime, and
+// normally keeps the rest. The [guarantees] page lists each guarantee with its exceptions.
 //
 // # Shutdown
 //
