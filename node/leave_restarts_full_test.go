@@ -97,21 +97,46 @@ func TestSnapshotReplicasGetTheirShareAgainAfterARestore(t *testing.T) {
 	})
 }
 
-func TestSnapshotValuesThatTheJournalEvictsWhileAMemberLeavesAreRestored(t *testing.T) {
+func TestSnapshotValuesThatTheJournalEvictsAroundAShutdownAreRestored(t *testing.T) {
+	for name, hasLeft := range map[string]bool{"while the member leaves": false, "right after": true} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				all := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1})
+				keys := testKeys(1400)
+				all[0].fillWith(keys[:800], 2000)
+				var leaving sync.WaitGroup
+				leaving.Go(func() { stopAll(all[0]) })
+				waitFor(t, "an eviction", func() bool { return all[1].g.Stats().Evictions > 0 })
+				if hasLeft {
+					leaving.Wait()
+					time.Sleep(500 * time.Millisecond)
+				}
+				all[1].remove(keys[800:])
+				leaving.Wait()
+				stopAll(all[1])
+				startAll(all...)
+				time.Sleep(3 * time.Second)
+				if held := heldKeys(all, keys, 1); len(held) != 800 {
+					t.Errorf("%d of 800 values are back", len(held))
+				}
+			})
+		})
+	}
+}
+
+// After a restore, both members forward writes to each other. A small group soon forgets which
+// writes it has seen.
+func TestRemoveOfManyKeysAfterARestoreIsNotForwardedInCircles(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		all := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1})
-		keys := testKeys(1400)
-		all[0].fillWith(keys[:800], 2000)
-		var leaving sync.WaitGroup
-		leaving.Go(func() { stopAll(all[0]) })
-		waitFor(t, "an eviction", func() bool { return all[1].g.Stats().Evictions > 0 })
-		all[1].remove(keys[800:])
-		leaving.Wait()
-		stopAll(all[1])
+		all := s.machines(2, node.GroupConfig{MaxBytes: 256 << 10, Replicas: 2})
+		keys := testKeys(1500)
+		all[0].fill(keys[:50])
+		stopAll(all...)
 		startAll(all...)
-		time.Sleep(3 * time.Second)
-		if held := heldKeys(all, keys, 1); len(held) != 800 {
-			t.Errorf("%d of 800 values are back", len(held))
+		waitFor(t, "all is restored", func() bool { return len(heldKeys(all, keys[:50], 2)) == 50 })
+		began := time.Now()
+		if err := all[0].g.Remove(t.Context(), keys...); err != nil || time.Since(began) > time.Second {
+			t.Errorf("Remove returned %v after %v", err, time.Since(began))
 		}
 	})
 }

@@ -42,6 +42,7 @@ import (
 	"errors"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
@@ -90,6 +91,8 @@ type Group struct {
 	otherRing task.Moment // when a hold last came from a member with a different ring
 
 	otherRingOffRing task.Moment // the same, if that member was not in the view
+
+	forwarding sync.Map // has a key of the type forwarded for each running Forward
 }
 
 // Propagate sends a write of a key that this member has applied to the others that need it. It

@@ -36,7 +36,7 @@ func (g *Group) applyAndForward(ctx context.Context, w message.Propagation) mess
 	version, first, err := g.Apply(ctx, &w)
 	switch {
 	case err != nil:
-	case first:
+	case first && (w.FromOwner || !g.isForwarding(hash, w.Version)):
 		version, err = g.Forward(ctx, w, version, held, true)
 	case w.FromOwner:
 		// The version may be from a member that has seen no write yet.
@@ -180,6 +180,10 @@ func (g *Group) Forward(ctx context.Context, r message.Propagation, version uint
 	if len(unknown) == 0 {
 		return version, nil
 	}
+	id := forwarded{hash: g.Store.Hash(r.Key), version: r.Version}
+	if _, isRunning := g.forwarding.LoadOrStore(id, struct{}{}); !isRunning {
+		defer g.forwarding.Delete(id)
+	}
 	r.FromOwner, r.IfHolder, r.Hold = false, false, 0 // they were meant for this member
 	newest, err := g.sendEach(unknown, slow.Told, func(p *peers.Peer) (uint64, error) {
 		if r.Action == message.StoreKey && !slices.Contains(withValue, p) {
@@ -188,4 +192,14 @@ func (g *Group) Forward(ctx context.Context, r message.Propagation, version uint
 		return g.SendOrRemove(ctx, p, r)
 	})
 	return max(newest, version), err
+}
+
+// forwarded identifies a write that this member forwards.
+type forwarded struct{ hash, version uint64 }
+
+// isForwarding reports whether a write may have come back in a cycle of members that forward it. A
+// burst of writes can make this member forget its minimum version, so that it seems to be new.
+func (g *Group) isForwarding(hash, version uint64) bool {
+	_, ok := g.forwarding.Load(forwarded{hash: hash, version: version})
+	return ok
 }

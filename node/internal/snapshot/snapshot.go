@@ -108,7 +108,8 @@ type Node struct {
 	saving   bool              // a Saver will release the directory
 	closed   bool
 
-	watchesLeavers bool // the task of noteLeaversLocked is running
+	watchesLeavers bool      // the task of noteLeaversLocked is running
+	sawLeaver      time.Time // when the view last had a member that leaves
 }
 
 // Group is what snapshots need of a cache group. Set the exported fields before the first use.

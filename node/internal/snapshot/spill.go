@@ -51,10 +51,18 @@ type spill struct {
 	section *pb.Section
 }
 
-// noteLeaversLocked spills all evictions while the view has a member that leaves. Its journal and
-// tombstones need room too, and not only its entries.
+// lingerTerms is how long evictions are still spilled after the last member has left. The others
+// exchange journals then, which need room too.
+const lingerTerms = 2
+
+// noteLeaversLocked spills all evictions while the view has a member that leaves, and shortly
+// afterwards. Its journal and tombstones need room too, and not only its entries.
 func (n *Node) noteLeaversLocked(v *peers.View) {
-	if n.cfg.Dir == "" || len(v.Leaving()) == 0 || n.watchesLeavers {
+	if n.cfg.Dir == "" || len(v.Leaving()) == 0 {
+		return
+	}
+	n.sawLeaver = time.Now()
+	if n.watchesLeavers {
 		return
 	}
 	groups := slices.Collect(maps.Values(n.groups))
@@ -74,11 +82,14 @@ func (n *Node) noteLeaversLocked(v *peers.View) {
 	})
 }
 
-// hasLeavers reports whether the task of noteLeaversLocked must go on.
+// hasLeavers reports whether the task of noteLeaversLocked must continue.
 func (n *Node) hasLeavers() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.watchesLeavers = len(n.cfg.Peers.View().Leaving()) > 0
+	if len(n.cfg.Peers.View().Leaving()) > 0 {
+		n.sawLeaver = time.Now()
+	}
+	n.watchesLeavers = time.Since(n.sawLeaver) < lingerTerms*n.cfg.Tenure.Term()
 	return n.watchesLeavers
 }
 
