@@ -304,14 +304,16 @@ func (e evidence) isOnLastRing(m, ended *member) bool {
 }
 
 // leftWithoutJournal reports whether a member has left while it could not reach another one, which
-// it had not reached since a pause either. It hands over no values that it hides.
+// it had not reached since a pause or a time without a quorum either. It hands over no values that
+// it hides.
 func (e evidence) leftWithoutJournal(m *member) bool {
 	left := m.endedAt()
 	return slices.ContainsFunc(e.troublesDuring(left, left), func(t *trouble) bool {
 		isCutFrom := func(other *member) bool {
 			return other.from <= left && other.endedAt() > left && separates(t, m, other)
 		}
-		return slices.ContainsFunc(e.members, isCutFrom) && e.wasPaused(m, t.from, left)
+		wasAway := e.wasPaused(m, t.from, left) || e.s.mayLackQuorum(m, t.from, left)
+		return wasAway && slices.ContainsFunc(e.members, isCutFrom)
 	})
 }
 

@@ -181,16 +181,21 @@ func (e evidence) lostJournalWithQuorum(m *member, from, until time.Duration) bo
 	if !e.s.mayLackQuorum(m, from, until) {
 		return false
 	}
-	gone := slices.DeleteFunc(slices.Clone(e.members), func(other *member) bool {
-		return other == m || other.endedAt() < from-e.s.notice || other.endedAt() >= until || !e.disappeared(other)
-	})
-	if len(gone) != 1 {
-		return len(gone) > 1
+	var disappeared, leftUnseen int
+	for _, other := range e.members {
+		switch ended := other.endedAt(); {
+		case other == m || ended < from-e.s.notice || ended >= until:
+		case e.disappeared(other):
+			disappeared++
+		case e.wereApart(m, other, ended, ended): // those that have its journal may stay out of reach
+			leftUnseen++
+		}
 	}
 	isWitness := func(w *member) bool {
 		return w.from < from && w.endedAt() >= until && !e.s.mayLackQuorum(w, from, until)
 	}
-	return !slices.ContainsFunc(e.members, isWitness) || e.wasOffRing(m, from, until)
+	isVouchedFor := slices.ContainsFunc(e.members, isWitness) && !e.wasOffRing(m, from, until)
+	return disappeared > 1 || (disappeared+leftUnseen > 0 && !isVouchedFor)
 }
 
 // wasOffRing reports whether a member may have been unreached within a time. Its keys' writes then
