@@ -201,3 +201,27 @@ func TestAGetDoesNotJoinALoadFromBeforeAnExclusion(t *testing.T) {
 		}
 	})
 }
+
+// The newcomer has only a load under way, so it does not need the journal of the lost member.
+func TestAMemberThatIsUsedBeforeItJoinsDoubtsNothing(t *testing.T) {
+	withQuorum(t, 3, func(q *quorate) {
+		q.cfg.LoadTimeout = time.Minute
+		q.cfg.Load = func(ctx context.Context, _ string) (node.Value, error) {
+			sleep(ctx, 30*time.Second)
+			return node.Value{}, nil
+		}
+		lost := q.growTo(4)[3]
+		hosts := []netip.Addr{ipOf(0)}
+		heal := q.cut(func(p simnet.Path) bool { return crosses(p, hosts) })
+		newcomer := q.add(func(how *launch) { how.ip = hosts[0] })
+		q.closing.Go(func() { _, _ = groupOf(newcomer).Get(q.t.Context(), "key") })
+		q.cutOff(lost)
+		q.kill(lost)
+		time.Sleep(notice)
+		heal()
+		time.Sleep(settling)
+		if why := incomplete(newcomer.Stats()); why != "" {
+			t.Errorf("the newcomer %s", why)
+		}
+	})
+}

@@ -12,6 +12,10 @@ func (l localNode) HoldsValues() bool {
 	return l.anyGroup(func(g *Group) bool { return !g.cfg.Store.IsEmpty() })
 }
 
+func (l localNode) HoldsEntries() bool {
+	return l.anyGroup(func(g *Group) bool { return g.cfg.Cache.Len() > 0 })
+}
+
 func (l localNode) HasWritten() bool {
 	return l.anyGroup(func(g *Group) bool { return !g.journal.IsEmpty() }) || !l.n.closed.IsEmpty()
 }

@@ -20,14 +20,16 @@ func (s *state) expireLease(now time.Time) {
 
 // decide acts on the replies to a poll.
 func (s *state) decide(poll *quorum.Poll, now time.Time) {
-	_, lapsed := s.quorum.Lease()
+	last, lapsed := s.quorum.Lease()
 	d := s.quorum.Decide(poll, now)
 	for _, p := range d.Excluded {
 		s.excluded = append(s.excluded, p.Label())
 	}
 	if d.IsNewLease {
 		s.discoverGrantees(d.Grantees, now)
-		s.missed.Excluded(lapsed, now)
+		if last > 0 || s.local.HoldsEntries() { // the loads from before the first lease store nothing
+			s.missed.Excluded(lapsed, now)
+		}
 		s.ownership.TakeOverAll("this member has a quorum", now)
 	}
 	s.advance(now)

@@ -28,7 +28,8 @@ type state struct {
 type local interface {
 	missed.Local
 	strays.Local
-	Lags() bool // its timers or the answers of others are very late
+	HoldsEntries() bool // unlike HoldsValues, it does not count loads
+	Lags() bool         // its timers or the answers of others are very late
 }
 
 func newState(timing Timing, minMembers int, l local, now time.Time) *state {

@@ -33,6 +33,13 @@ func (m *Machine) MayHaveWritten(id roster.ID) {
 	}
 }
 
+// HeardOfAbsent notes that a new peer is one that another has left out. Its journal is needed only
+// if an answer says that it has disappeared during an absence: see HearOfEnded.
+func (m *Machine) HeardOfAbsent(id roster.ID) {
+	m.NeedsNoJournal(id)
+	m.peers[id].ifExcluded = notNeeded
+}
+
 // Excluded notes that others may have excluded this member since its lease lapsed at a time. The
 // caller must begin a round.
 func (m *Machine) Excluded(lapsed, now time.Time) {
