@@ -20,10 +20,15 @@ const finalShare = 10
 // to be invalidated.
 const invalidationShare = 3
 
+// Without a quorum, no invalidation can succeed. Leave waits for them only once, for
+// 1/noQuorumShare of the drain timeout, in case the quorum is about to return.
+const noQuorumShare = 10
+
 // Leave shuts the node down gracefully. The node announces its departure, hands off its entries to
 // their next owners, leaves the cluster, waits for open requests, and closes. With
 // [Config.SnapshotDir], it saves the entries that no member accepted. It waits for pending
-// invalidations both before the handoff and before it closes: see [Group.Remove].
+// invalidations both before the handoff and before it closes: see [Group.Remove]. Without a
+// quorum, it waits for them only briefly.
 //
 // [Config.DrainTimeout] and ctx limit the total time. If that runs out, Leave skips the remaining
 // work and returns an error. The node is closed either way. Additional calls wait for the first
@@ -55,7 +60,14 @@ func (n *Node) leave(ctx context.Context) error {
 	end, _ := ctx.Deadline()
 	early, cancelEarly := context.WithTimeout(ctx, time.Until(end)/invalidationShare)
 	defer cancelEarly()
-	n.awaitInvalidations(early)
+	lacksQuorum := n.standing.LacksQuorum()
+	if lacksQuorum {
+		brief, cancelBrief := context.WithTimeout(early, time.Until(end)/noQuorumShare)
+		n.awaitInvalidations(brief)
+		cancelBrief()
+	} else {
+		n.awaitInvalidations(early)
+	}
 	saver := n.snapshots.BeginLeave(early)
 	n.handoff.Stop()
 	n.saveIfAlone(ctx, saver)
@@ -75,7 +87,9 @@ func (n *Node) leave(ctx context.Context) error {
 	}
 	close(n.shuttingDown)
 	errs = append(errs, n.server.Shutdown(ctx))
-	n.awaitInvalidations(ctx)
+	if !lacksQuorum {
+		n.awaitInvalidations(ctx)
+	}
 	closed := n.ctx.Err() != nil // Close was called before Leave was done
 	errs = append(errs, n.Close())
 	saver.Commit()

@@ -49,6 +49,10 @@ func (n *Node) awaitRing(ctx context.Context, limit time.Time) {
 	}
 }
 
+// LackedQuorum reports whether the node has been without a quorum at any time from since until now:
+// see [Config.MinMembers]. With [time.Now], it is a cheap way to read [Stats.NoQuorum].
+func (n *Node) LackedQuorum(since time.Time) bool { return n.standing.LackedQuorum(since) }
+
 // checkQuorum returns a *message.UnreachableError if calls must fail for lack of a quorum.
 func (n *Node) checkQuorum() error {
 	if n.standing.LacksQuorum() {

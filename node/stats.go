@@ -21,8 +21,9 @@ type Stats struct {
 	// the node might not cache what it loads.
 	Settled bool
 
-	// NoQuorum is true while calls fail with ErrNoQuorum: see Config.MinMembers.
-	NoQuorum bool
+	// NoQuorum is true while calls fail with ErrNoQuorum. MinMembers is that of the Config.
+	NoQuorum   bool
+	MinMembers int
 
 	// RingHash is a fingerprint of the ring: members that agree on the ring have the same one. It
 	// has at most 53 bits, so it fits in a float64.

@@ -62,7 +62,8 @@ func Start(t testing.TB, n int, edit ...func(i int, cfg *node.Config)) []*node.N
 }
 
 // WaitAgreed waits until the cluster has converged: its members are exactly the given nodes, they
-// have acknowledged each other, and they have the same ring. It fails the test after two minutes.
+// have acknowledged each other, and they have the same ring. If they are enough for their
+// [node.Config.MinMembers], it also waits for the quorum. It fails the test after two minutes.
 func WaitAgreed(t testing.TB, nodes ...*node.Node) {
 	t.Helper()
 	deadline := time.Now().Add(agreeWithin)
@@ -82,6 +83,9 @@ func agreed(nodes []*node.Node) bool {
 	for _, n := range nodes {
 		s := n.Stats()
 		if len(members) != len(nodes) || !s.Settled || s.RingHash != ring || !slices.Equal(n.Members(), members) {
+			return false
+		}
+		if s.NoQuorum && len(nodes) >= s.MinMembers {
 			return false
 		}
 	}

@@ -19,7 +19,16 @@ type Phase struct {
 	Behind  atomic.Bool // it has yet to read of writes that it has missed
 	Joining atomic.Bool // other members may not know it yet
 
-	NoQuorum atomic.Bool // it needs a quorum lease, has none, and does not expect one soon
+	NoQuorum    atomic.Bool               // it needs a quorum lease, has none, and expects none soon
+	quorumFound atomic.Pointer[time.Time] // when NoQuorum last became false; or nil
+}
+
+// SetNoQuorum changes NoQuorum. Calls must not overlap.
+func (p *Phase) SetNoQuorum(lacks bool) {
+	if !lacks && p.NoQuorum.Load() {
+		p.quorumFound.Store(new(time.Now()))
+	}
+	p.NoQuorum.Store(lacks)
 }
 
 // Node is the standing of one node. The zero value is a node that is alone and misses no write. Its
@@ -104,4 +113,16 @@ func (n *Node) StoresNothing() bool { return n.IsSealed() || n.IsJoining() }
 // the ring or has left needs none: it calls the owners, and stores nothing.
 func (n *Node) LacksQuorum() bool {
 	return n.Phase != nil && n.Phase.NoQuorum.Load() && !n.IsOffRing() && !n.IsSealed()
+}
+
+// LackedQuorum reports whether the node lacks a quorum, or has found one only after a time.
+func (n *Node) LackedQuorum(since time.Time) bool {
+	if n.Phase == nil {
+		return false
+	}
+	if n.LacksQuorum() { // first: SetNoQuorum changes it last
+		return true
+	}
+	found := n.Phase.quorumFound.Load()
+	return found != nil && found.After(since)
 }

@@ -46,7 +46,7 @@ func (q *Quorum) publishLocked() {
 	m, v := q.node.state.quorum, &q.node.state.roster.View
 	number, until := m.Lease()
 	q.lease.Store(number)
-	q.node.shown.NoQuorum.Store(m.State() == quorum.Lost)
+	q.node.shown.SetNoQuorum(m.State() == quorum.Lost)
 	if m.State() == quorum.Serving {
 		q.servesFor.Store(int64(until.Sub(q.started)))
 	} else {
