@@ -57,7 +57,7 @@ func (c *Cache[K, V]) loadHere(ctx context.Context, by *caller, all []*lookup[K,
 			l.life = l.entry.lifeAt(now)
 		}
 		if l.entry != nil && c.keys.needsText { // the load may have kept it under a key that is not ==
-			c.decoded.put(l.key, l.entry)
+			c.keepOwn(l.key, l.entry)
 		}
 		l.noteRead(now)
 	}
@@ -96,7 +96,7 @@ func (c ownEntries[K, V]) Load(ctx context.Context, keys []string, each func(i i
 		}
 		e := c.entryOf(l)
 		c.makeOwn(e, began, l.head.life, call.Stale())
-		c.decoded.put(key, e)
+		c.keepOwn(key, e)
 		each(i, e, nil)
 	}
 }
@@ -106,6 +106,14 @@ func (c ownEntries[K, V]) Usage() (entries int, bytes int64, evictions uint64) {
 }
 func (c ownEntries[K, V]) Trim()  { c.decoded.trim() }
 func (c ownEntries[K, V]) Close() { c.decoded.close() }
+
+// keepOwn keeps the entry of a load. Without a quorum, its stamps are never current, while those of
+// the entry that it would replace may be again.
+func (c *Cache[K, V]) keepOwn(key K, e *entry[V]) {
+	if !c.store.Standing.LacksQuorum() {
+		c.decoded.put(key, e)
+	}
+}
 
 // keptKey returns the key under which the entry with a name is kept, or else key.
 func (c *Cache[K, V]) keptKey(name string, key K) K {

@@ -18,6 +18,9 @@ import (
 // outdated while it runs, the Get does not wait for it at all: see keystate.Review.
 //
 // If the owner cannot give a value that this member may use, the member loads it: see own.go.
+//
+// Without a quorum, no stamp is stored, so each read of a tag makes a new one. A Get then returns
+// only a value whose load began after it, by the same rule.
 
 // maxRejections is how many outdated values a Get takes from the owner. Only a value that is loaded
 // and invalidated again within each round trip needs that many, and such a load is cheap.
@@ -62,7 +65,7 @@ func (c *Cache[K, V]) read(ctx context.Context, by *caller, all []*lookup[K, V])
 			outdated[l.asked] = l.outdated
 		}
 	}
-	if outdated != nil {
+	if outdated != nil && !c.store.Standing.LacksQuorum() { // else it would evict only a hidden value
 		ctx = c.inner.WantNewer(ctx, outdated)
 	}
 	switch len(keys) {
@@ -97,7 +100,12 @@ func (c *Cache[K, V]) check(ctx context.Context, by *caller, all []*lookup[K, V]
 		case l.entry == nil:
 			return false
 		case l.isLoadedAfter(by):
+			l.isExempt = c.isBehindForQuorum(l.entry, by)
 			return !c.disagrees(by, l, now) && c.accept(l)
+		case c.isBehindForQuorum(l.entry, by): // the owner keeps its value for the other members
+			l.source = fromHere
+			l.discard()
+			return false
 		}
 		return c.compare(l, now, err) && (l.err != nil || c.accept(l))
 	})
@@ -159,11 +167,17 @@ func (l *lookup[K, V]) reject() {
 	if l.rejections >= maxRejections {
 		l.source = fromHere
 	}
+	l.discard()
+}
+
+// discard makes a lookup do without its entry.
+func (l *lookup[K, V]) discard() {
 	if l.staleValue == l.entry {
 		l.staleValue = nil
 	}
 	l.seen = max(l.seen, l.entry.kept)
 	l.entry, l.unconfirmed = nil, nil
+	l.isExempt = false
 }
 
 // accept is called for an entry whose stamps allow the Get to return it. It reports whether the

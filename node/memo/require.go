@@ -29,14 +29,19 @@ var (
 // deadline. A cache with StaleIfError keeps serving the value for that much longer. Other values
 // are still served, but while any deadline is overdue, the latency of a hit grows with the number
 // of its tags.
+//
+// A member without a quorum cannot invalidate, so its consumer cannot catch up: see
+// [node.Config.MinMembers]. If the member has lacked a quorum since the last call, a Get loads the
+// value instead of failing.
 func (t *Tags) Require(tag string, deadline time.Time) {
-	t.deadlines.set(tagDeadline{key: userTag(tag), at: max(deadline.Sub(t.store.Started), 0)})
+	t.deadlines.set(tagDeadline{key: userTag(tag), at: max(deadline.Sub(t.store.Started), 0), called: time.Now()})
 }
 
 // tagDeadline is a call of Require.
 type tagDeadline struct {
-	key string        // of the tag
-	at  time.Duration // by the clock of the watches
+	key    string        // of the tag
+	at     time.Duration // by the clock of the watches
+	called time.Time
 }
 
 // deadlines is safe for concurrent use.
@@ -76,10 +81,25 @@ func countPassed(sorted []tagDeadline, now time.Duration) (count int) {
 // isBehind reports whether a Get must not return an entry because of a deadline.
 func (c *Cache[K, V]) isBehind(e *entry[V], by *caller) bool {
 	for _, d := range by.passed {
-		isTooLate := by.began-d.at >= c.store.Expiry.Times().StaleIfError
-		if isTooLate && slices.ContainsFunc(e.stamps, func(s stamp) bool { return s.Key == d.key }) {
+		if c.forbids(d, e, by) {
 			return true
 		}
 	}
 	return false
+}
+
+// isBehindForQuorum reports whether an entry is behind a deadline that could not move for lack of a
+// quorum. The Get may then return only a value whose load began after it.
+func (c *Cache[K, V]) isBehindForQuorum(e *entry[V], by *caller) bool {
+	for _, d := range by.passed {
+		if c.store.Standing.LackedQuorum(d.called) && c.forbids(d, e, by) {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *Cache[K, V]) forbids(d tagDeadline, e *entry[V], by *caller) bool {
+	isTooLate := by.began-d.at >= c.store.Expiry.Times().StaleIfError
+	return isTooLate && slices.ContainsFunc(e.stamps, func(s stamp) bool { return s.Key == d.key })
 }

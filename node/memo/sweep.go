@@ -49,6 +49,9 @@ type sweeps struct {
 
 // noteNewTags starts a sweep in the background if one may be needed.
 func (t *Tags) noteNewTags(tags []string) {
+	if t.store.Standing.LacksQuorum() { // they are not stored, and most members could not be asked
+		return
+	}
 	size := 0
 	for _, tag := range tags {
 		size += len(tag) + tagOverhead
