@@ -109,6 +109,9 @@ func newDB(n *node.Node, pool *pgxpool.Pool, cfg Config) *DB {
 // member calls it before its first Get. Call it after [node.Node.Join]: a member that is alone
 // cannot know the position of the others, so it may invalidate all values when it meets them.
 //
+// On a member without a quorum, Follow returns at once, and catches up when there is one: see
+// [node.Config.MinMembers]. Until then, each Get queries the database.
+//
 // It fails if the server is a standby or is older than version 15, or if the database lacks
 // [Schema]. If that is of an earlier release, Follow upgrades it, or fails if its role may not. It
 // opens one more connection with the pool's configuration. The node gets two small groups,
@@ -140,7 +143,7 @@ func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Po
 	if db.follower, err = startFollower(n, tags, pool, db.names, cfg); err != nil {
 		return nil, fmt.Errorf("pgmemo: %w", err)
 	}
-	if err := db.Sync(ctx); err != nil {
+	if err := db.Sync(ctx); err != nil && !errors.Is(err, errNoQuorum) {
 		return nil, errors.Join(err, db.Close())
 	}
 	return db, nil
@@ -151,7 +154,8 @@ func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Po
 // one poll.
 //
 // It retries until ctx ends, and then also returns the last error. After Close, it fails with
-// [node.ErrClosed].
+// [node.ErrClosed]. On a member without a quorum, it fails at once with [node.ErrNoQuorum]. That
+// member serves no cached value, and those with a quorum invalidate the commit by their own polls.
 func (db *DB) Sync(ctx context.Context) error {
 	if err := db.follower.sync(ctx); err != nil {
 		return fmt.Errorf("pgmemo: sync: %w", err)

@@ -98,15 +98,15 @@ func (f *follower) pollForPeer(ctx context.Context, kind pollKind) progress {
 	return progress{}
 }
 
-// sync waits for a syncPoll that begins after the call, and succeeds.
+// sync waits for a syncPoll that begins after the call, and succeeds. It fails without a quorum.
 func (f *follower) sync(ctx context.Context) error {
 	var last error
 	for f.life.Err() == nil {
 		r := f.requestRound(syncPoll)
 		select {
 		case <-r.done:
-			if r.err == nil {
-				return nil
+			if r.err == nil || errors.Is(r.err, errNoQuorum) {
+				return r.err
 			}
 			last = r.err
 		case <-ctx.Done():
@@ -188,6 +188,10 @@ func (f *follower) nextPoll(s schedule, isLeader bool) pollKind {
 func (f *follower) run() {
 	var s schedule
 	for f.pause(f.interval(), f.wake) {
+		if f.node.LackedQuorum(time.Now()) {
+			f.skipPoll()
+			continue
+		}
 		r, isLeader := f.takeRound(), f.poller.cursors.isOwner()
 		kind := f.nextPoll(s, isLeader)
 		var err error
@@ -311,10 +315,11 @@ func (f *follower) readStats() Stats {
 	return s
 }
 
-// check returns ErrBehind, with the cause, if the member has not caught up for MaxLag.
+// check returns ErrBehind, with the cause, if the member has not caught up for MaxLag. If it had
+// no quorum meanwhile, its Gets load each value instead: see memo.Tags.Require.
 func (f *follower) check() error {
 	s := f.readStats()
-	if s.Lag < f.cfg.MaxLag {
+	if s.Lag < f.cfg.MaxLag || f.lackedQuorum() {
 		return nil
 	}
 	err := fmt.Errorf("%w by %v", ErrBehind, s.Lag.Round(time.Millisecond))

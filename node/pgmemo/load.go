@@ -49,6 +49,9 @@ func (db *DB) send(ctx context.Context, stamp string, queries []*pgx.QueuedQuery
 	if err := db.follower.check(); err != nil {
 		return nil, fmt.Errorf("pgmemo: %w", err)
 	}
+	if db.cannotCache(ctx, stamp) {
+		return db.sendUntracked(ctx, queries)
+	}
 	if !db.hasSessionHook {
 		results, err := db.sendAssuming(ctx, validity{stamp, *db.lastSession.Load()}, queries)
 		if !errors.Is(err, errUnknownSession) {
@@ -145,16 +148,23 @@ func (db *DB) sendTracked(ctx context.Context, r route, queries []*pgx.QueuedQue
 // askSession returns the session of a connection, unless its queries cannot be tracked at all.
 func (db *DB) askSession(ctx context.Context, conn *pgx.Conn) (analysis.Session, error) {
 	session, err := analysis.ScanSession(conn.QueryRow(ctx, analysis.SessionSQL))
-	switch {
-	case err != nil:
-		return session, err
-	case session.Database != db.database:
-		return session, fmt.Errorf("pgmemo: %w: the pool has connections to the databases %q and %q: use a pool and a Config.Name for each", ErrUntracked, db.database, session.Database)
-	case session.IsStandby:
-		return session, fmt.Errorf("pgmemo: %w: the pool has a connection to a standby: add target_session_attrs=read-write", ErrUntracked)
+	if err == nil {
+		err = db.checkSession(session)
 	}
-	db.lastSession.Store(&session)
-	return session, nil
+	if err == nil {
+		db.lastSession.Store(&session)
+	}
+	return session, err
+}
+
+func (db *DB) checkSession(session analysis.Session) error {
+	switch {
+	case session.Database != db.database:
+		return fmt.Errorf("pgmemo: %w: the pool has connections to the databases %q and %q: use a pool and a Config.Name for each", ErrUntracked, db.database, session.Database)
+	case session.IsStandby:
+		return fmt.Errorf("pgmemo: %w: the pool has a connection to a standby: add target_session_attrs=read-write", ErrUntracked)
+	}
+	return nil
 }
 
 // trackedBatch is a batch on whose tags the Load depends. Its first query selects the session.

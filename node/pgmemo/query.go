@@ -18,7 +18,8 @@ import (
 // With the context of a Load, it makes the value depend on what the query reads, or fails with
 // [ErrUntracked] or [ErrBehind]. The arguments may be [pgx.NamedArgs], but no other options. If the
 // query fails and the Load returns a value all the same, that is not cached. Nor is it if a watched
-// table has lost its triggers, or if the query has run on another server than the polls.
+// table has lost its triggers, or if the query has run on another server than the polls. On a
+// member without a quorum, nothing is cached, so the query is neither analyzed nor refused.
 func (db *DB) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
 	results, isLoad := db.sendInLoad(ctx, &pgx.QueuedQuery{SQL: sql, Arguments: args})
 	if !isLoad {

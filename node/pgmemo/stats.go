@@ -33,8 +33,8 @@ type Stats struct {
 	LastResetAt time.Time
 
 	// Uncached counts the queries of loads whose values could not be cached, because a watched table
-	// had lost its triggers, or because they ran on another server than the polls. A batch counts
-	// once. The log and [DB.Queries] name the cause.
+	// had lost its triggers, because they ran on another server than the polls, or because the
+	// member had no quorum. A batch counts once. The log and [DB.Queries] name the cause.
 	Uncached uint64
 
 	// Analyses counts how often a query was analyzed. If it keeps growing without resets or DDL,
