@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"time"
@@ -29,6 +30,9 @@ const keepUnwanted = 10 * time.Minute
 //
 // Read is never called for a delivered object: if one of its chunks is lost, Stat is called again.
 // Deliveries of more than one chunk take turns, so that they do not evict each other.
+//
+// A member without a quorum can store no chunks: see [node.Config.MinMembers]. It keeps the object
+// in its readers' memory, and fails with [node.ErrNoQuorum] if that is larger than [MaxWholeBytes].
 func Deliver(ctx context.Context, content io.Reader, expected int64) (size int64, err error) {
 	s := statOf(ctx)
 	if s.group == nil {
@@ -42,7 +46,12 @@ func Deliver(ctx context.Context, content io.Reader, expected int64) (size int64
 		return 0, ErrDoesNotFit
 	}
 	r.mark, r.head, s.first = delivered.unique(), nil, nil
-	size, err = s.storeAll(ctx, io.TeeReader(content, sum), expected, room)
+	content = io.TeeReader(content, sum)
+	if s.group.lacksQuorum() {
+		size, err = s.keepAsHead(ctx, content, expected)
+	} else {
+		size, err = s.storeAll(ctx, content, expected, room)
+	}
 	if err == nil && size > room/2 && s.hasLostChunk(ctx) {
 		err = ErrDoesNotFit
 	}
@@ -85,6 +94,33 @@ func (s *stat) storeAll(ctx context.Context, content io.Reader, expected, room i
 		}
 	}
 }
+
+var errTooLargeWithoutQuorum = fmt.Errorf("%w: the origin sends this object only whole, and it has more than %d bytes",
+	node.ErrNoQuorum, MaxWholeBytes)
+
+// keepAsHead puts a whole delivery into its record, which the readers get from the load itself.
+func (s *stat) keepAsHead(ctx context.Context, content io.Reader, expected int64) (size int64, err error) {
+	if expected > MaxWholeBytes {
+		return 0, errTooLargeWithoutQuorum
+	}
+	if expected < 0 {
+		expected = MaxWholeBytes
+	}
+	if err := node.Reserve(ctx, int(expected)); err != nil {
+		return 0, err
+	}
+	data, err := readUpTo(ctx, content, nil, MaxWholeBytes+1)
+	switch {
+	case err != nil:
+		return 0, err
+	case len(data) > MaxWholeBytes:
+		return 0, errTooLargeWithoutQuorum
+	}
+	s.made.head = data
+	return int64(len(data)), nil
+}
+
+func (g *Group) lacksQuorum() bool { return g.node.LackedQuorum(time.Now()) }
 
 // readUpTo appends to b until it has a length, or r ends. Unlike io.ReadFull, it tells the end from
 // a reader that fails with io.ErrUnexpectedEOF, and allocates little for a small object.

@@ -62,6 +62,10 @@ func (s *stat) keepFirst(ctx context.Context) {
 	if s.first == nil || int64(len(s.first)) != min(r.Size, r.chunkBytes) || r.mark.is(notKept) {
 		return
 	}
+	if g.lacksQuorum() && len(s.first) <= MaxWholeBytes { // the chunk would not be stored, and Read would load it again
+		r.head = s.first
+		return
+	}
 	c := chunk{length: len(s.first)}
 	key, isLocal := g.localKey(func() string {
 		c.source = source{fromStat.unique(), r.Version}
