@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net"
 	"regexp"
+	"slices"
 	"strconv"
 
 	"github.com/spf13/cobra"
@@ -74,8 +75,9 @@ func (s *session) listMembers(ctx context.Context, safety func(context.Context) 
 		return fmt.Errorf("members: %w", err)
 	}
 	versions := s.versions(ctx)
+	verdict := safety(ctx)
 	if s.json {
-		doc := membersJSON{Ring: ring, Safety: safety(ctx)}
+		doc := membersJSON{Ring: ring, Safety: verdict}
 		for _, m := range ring.Members {
 			doc.Members = append(doc.Members, versionedMember{m, versions[m.Name]})
 		}
@@ -84,7 +86,8 @@ func (s *session) listMembers(ctx context.Context, safety func(context.Context) 
 	rows := make([][]string, len(ring.Members))
 	for i, m := range ring.Members {
 		rows[i] = []string{
-			m.Name, m.HTTPAddr, gossipAddr(m), orDash(m.Zone), strconv.Itoa(m.Weight), state(m, ring.Self), shortVersion(versions[m.Name]),
+			m.Name, m.HTTPAddr, gossipAddr(m), orDash(m.Zone), strconv.Itoa(m.Weight),
+			state(m, ring.Self, verdict), shortVersion(versions[m.Name]),
 		}
 	}
 	if err := s.printTable("NAME\tHTTP\tGOSSIP\tZONE\tWEIGHT\tSTATE\tVERSION", rows); err != nil {
@@ -93,7 +96,7 @@ func (s *session) listMembers(ctx context.Context, safety func(context.Context) 
 	if err := s.printLost(ring.Lost); err != nil {
 		return err
 	}
-	s.printSafety(safety(ctx))
+	s.printSafety(verdict)
 	return nil
 }
 
@@ -107,14 +110,16 @@ func gossipAddr(m pages.Member) string {
 	return orDash(m.GossipAddr)
 }
 
-// state returns the state of a member, and marks the member that was asked.
-func state(m pages.Member, self string) string {
+// state returns the state of a member, and marks the member that was asked. safety may be nil.
+func state(m pages.Member, self string, safety *pages.Safety) string {
 	s := "serving"
 	switch {
 	case m.Unreached:
 		s = "unreached"
 	case m.Draining:
 		s = "draining"
+	case safety != nil && slices.Contains(safety.NoQuorum, m.Name):
+		s = "no-quorum"
 	}
 	if m.Name == self {
 		s += " (asked)"

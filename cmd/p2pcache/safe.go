@@ -120,6 +120,9 @@ func (s *session) printSafety(doc *pages.Safety) {
 	case len(doc.Unreplicated) > 0:
 		lines = append(lines, "A crash still loses entries of groups without replicas: "+firstOf(doc.Unreplicated, ", ")+".")
 	}
+	if doc != nil && doc.Safe && doc.MinMembers > 1 && doc.Members <= doc.MinMembers {
+		lines = append(lines, fmt.Sprintf("The others would lose their quorum of %d members (--min-members).", doc.MinMembers))
+	}
 	fmt.Fprintln(s.cmd.ErrOrStderr())
 	for _, line := range lines {
 		fmt.Fprintln(s.cmd.ErrOrStderr(), sanitize.Line(line))

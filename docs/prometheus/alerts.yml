@@ -36,6 +36,23 @@ groups:
           summary: A node knows fewer members than there were in the last hour
           description: This is expected after a scale-in. Otherwise a member has crashed and not returned, or the network is partitioned.
 
+      - alert: P2pcacheQuorumLost
+        expr: p2pcache_quorum_lost{job="p2pcache"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has no quorum'
+          description: It sends every Get to the origin and rejects writes. Start the missing members, or repair the network.
+
+      - alert: P2pcacheQuorumTooSmall
+        # A deploy adds members for a while, and a partition then may cause stale reads too.
+        expr: 2 * (p2pcache_min_members{job="p2pcache"} > 1) <= p2pcache_members{job="p2pcache"}
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'The quorum of {{ $labels.instance }} is not a majority'
+          description: Both sides of a partition could serve. Raise --min-members above half of the members.
+
       - alert: P2pcacheEntriesIncomplete
         expr: p2pcache_entries_complete{job="p2pcache"} == 0
         for: 15m

@@ -142,6 +142,31 @@ tests:
               summary: 'Entries of a have not reached all their owners and replicas'
               description: Do not stop a member now, or values may be lost. Run p2pcache members, which says why.
   - interval: 1m
+    name: a quorum is lost, or the cluster outgrows it
+    input_series:
+      - {series: 'p2pcache_quorum_lost{job="p2pcache", instance="a"}', values: '1 0x8 1x30'} # it starts first
+      - {series: 'p2pcache_min_members{job="p2pcache", instance="b"}', values: '2x40'}
+      - {series: 'p2pcache_members{job="p2pcache", instance="b"}', values: '3x20 4x20'}
+      - {series: 'p2pcache_min_members{job="p2pcache", instance="c"}', values: '0x40'}
+      - {series: 'p2pcache_members{job="p2pcache", instance="c"}', values: '4x40'}
+    alert_rule_test:
+      - {eval_time: 2m, alertname: P2pcacheQuorumLost}
+      - {eval_time: 20m, alertname: P2pcacheQuorumTooSmall}
+      - eval_time: 13m
+        alertname: P2pcacheQuorumLost
+        exp_alerts:
+          - exp_labels: {severity: critical, job: p2pcache, instance: a}
+            exp_annotations:
+              summary: a has no quorum
+              description: It sends every Get to the origin and rejects writes. Start the missing members, or repair the network.
+      - eval_time: 38m
+        alertname: P2pcacheQuorumTooSmall
+        exp_alerts:
+          - exp_labels: {severity: warning, job: p2pcache, instance: b}
+            exp_annotations:
+              summary: The quorum of b is not a majority
+              description: Both sides of a partition could serve. Raise --min-members above half of the members.
+  - interval: 1m
     name: a healthy cluster raises nothing
     input_series:
       - {series: 'up{job="p2pcache", instance="a"}', values: '1x90'}

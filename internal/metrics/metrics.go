@@ -30,6 +30,7 @@ func All() []*Desc {
 	return []*Desc{
 		getsTotal, peerGetsTotal, servedTotal, originLoadsTotal, originErrorsTotal, peerRequestsTotal, cacheBytes, cacheEntries,
 		cacheMaxBytes, evictionsTotal, membersCount, ringHash, gossipRefusedTotal, getSeconds, originLoadSeconds,
+		minMembers, quorumLost,
 		writesTotal, writeErrorsTotal, writeSeconds, revocationsTotal, leaseWaitsTotal,
 		pendingRemovals, abandonedRemovalsTotal, downloadBytesTotal, downloadErrorsTotal, unavailableGetsTotal,
 		broadcasting, broadcastingFor, entriesComplete, snapshotState, snapshotWaitingFor, memoMissesTotal,
@@ -41,6 +42,8 @@ func All() []*Desc {
 func Report(stats node.Stats, out Sink) {
 	m := reporter{out}
 	m.gauge(membersCount, float64(stats.Members))
+	m.gauge(minMembers, float64(stats.MinMembers))
+	m.flag(quorumLost, stats.NoQuorum)
 	m.gauge(ringHash, float64(stats.RingHash))
 	m.gossip(stats.GossipRefused)
 	m.broadcasts(stats.Broadcasts, stats.BroadcastsFor)
@@ -200,6 +203,10 @@ var (
 		"Entries evicted to stay within the memory limit.", "group")
 	membersCount = desc("p2pcache_members",
 		"Number of reachable members known to this member, including itself.")
+	minMembers = desc("p2pcache_min_members",
+		"Number of members that this member needs for a quorum; 0 if it is not configured.")
+	quorumLost = desc("p2pcache_quorum_lost",
+		"1 if this member has no quorum, so it caches nothing and rejects writes.")
 	ringHash = desc("p2pcache_ring_hash",
 		"Hash of this member's view of the ring. Members that agree on the ring report the same value.")
 	gossipRefusedTotal = desc("p2pcache_gossip_refused_total",

@@ -35,6 +35,10 @@ type Safety struct {
 	// Unreplicated names groups that have no replicas on some member. An orderly stop hands their
 	// entries over, but a crash loses them.
 	Unreplicated []string `json:"unreplicated,omitempty"`
+
+	// MinMembers is the largest quorum that a member needs. NoQuorum names those without one.
+	MinMembers int      `json:"min_members,omitempty"`
+	NoQuorum   []string `json:"no_quorum,omitempty"`
 }
 
 // Reason is why a member makes it unsafe to stop another one. Text follows the member's name.
@@ -48,6 +52,8 @@ type ownSafety struct {
 	Name       string `json:"name"`
 	RingHash   uint64 `json:"ring_hash"`
 	Incomplete string `json:"incomplete,omitempty"`
+	MinMembers int    `json:"min_members,omitempty"`
+	NoQuorum   bool   `json:"no_quorum,omitempty"`
 
 	Unreplicated []string `json:"unreplicated,omitempty"`
 }
@@ -56,6 +62,7 @@ func (p *Pages) ownSafety() ownSafety {
 	n := p.shown.Load().node
 	stats := n.Stats()
 	own := ownSafety{Name: n.Self().Name, RingHash: stats.RingHash, Incomplete: stats.Incomplete}
+	own.MinMembers, own.NoQuorum = stats.MinMembers, stats.NoQuorum
 	if state := p.state(); state != "ready" && own.Incomplete == "" {
 		own.Incomplete = "is " + state
 	}
@@ -112,6 +119,10 @@ func (s *safety) askAll() Safety {
 	doc := Safety{Members: len(members)}
 	for i, m := range members {
 		doc.Unreplicated = append(doc.Unreplicated, answers[i].Unreplicated...)
+		doc.MinMembers = max(doc.MinMembers, answers[i].MinMembers)
+		if answers[i].NoQuorum {
+			doc.NoQuorum = append(doc.NoQuorum, m.Name)
+		}
 		if text := whyUnsafe(m, answers[i], errs[i], own); text != "" {
 			doc.Reasons = append(doc.Reasons, Reason{m.Name, text})
 		}

@@ -29,6 +29,9 @@ type Stats struct {
 
 	Broadcasting
 
+	MinMembers int  `json:"min_members,omitempty"`
+	NoQuorum   bool `json:"no_quorum,omitempty"`
+
 	SlowWrites []SlowWrites `json:"slow_writes,omitempty"` // sorted by name
 	CutLinks   []CutLink    `json:"cut_links,omitempty"`   // sorted by name
 
@@ -175,6 +178,7 @@ func (p *Pages) stats(n Node) Stats {
 	s.MemoryBytes, s.Goroutines = process()
 	now := n.Stats()
 	s.Broadcasts, s.BroadcastsFor = now.Broadcasts, now.BroadcastsFor
+	s.MinMembers, s.NoQuorum = now.MinMembers, now.NoQuorum
 	s.SlowWrites = slowWrites(now.SlowWrites)
 	s.CutLinks = cutLinks(now.CutLinks)
 	if h := now.HandOver; h.Running {

@@ -16,6 +16,12 @@ function problemsOf(doc, silent, now) {
   return [...lost, ...cut, ...mute, ...leaving];
 }
 
+// lostQuorumsOf lists the members that have no quorum.
+function lostQuorumsOf(cluster) {
+  return (cluster?.members || []).filter(m => m.stats?.no_quorum).map(m => (
+    {state: 'bad', name: m.name, text: `has no quorum of ${m.stats.min_members} members, so it caches nothing and rejects writes`}));
+}
+
 // setItems shows about the first most of items in a list. An item is {name, text}, and may have
 // further lines in details. Lines that have not changed stay, so that they can be copied.
 function setItems(id, items, most) {
@@ -115,11 +121,14 @@ function showHealth(doc, cluster, silent, differing, now) {
   problems.unshift(...cutLinksOf(cluster)); // before the timeouts that they cause
   const snapshots = recentSnapshots(cluster), news = snapshots.map(describeSnapshots);
   problems.unshift(...news.filter(p => p.state !== 'good')); // first, or many lost members hide them
+  const lostQuorums = lostQuorumsOf(cluster);
+  problems.unshift(...lostQuorums);
   const all = doc.members.length + (doc.lost || []).length;
   const serving = doc.members.filter(m => !m.draining && !silent.has(m.name)).length;
   const state = problems.some(p => p.state === 'bad') ? 'bad' : problems.length ? 'warn' : 'good';
   const text = serving < all ? `${serving} of ${all} members are up` : all === 1 ? 'The only member is up' : `All ${all} members are up`;
   const clauses = failures.map(f => f.clause);
+  if (lostQuorums.length) clauses.unshift('the quorum is lost');
   if (snapshots.some(s => s.state === 'waiting')) clauses.push('snapshots are not restored yet');
   const but = clauses.length ? ', but ' + inWords.format(clauses) : '';
   // Without the counters, it is not known yet whether snapshots wait.
