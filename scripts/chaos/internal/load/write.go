@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"strings"
 	"sync"
 	"time"
 
@@ -81,10 +82,15 @@ func (l *Load) change(to Target, key int, set bool) bool {
 	err := l.tryChange(to, key, set)
 	if err != nil && to.Alive.Err() == nil {
 		l.refused.Add(1)
-		l.cfg.Timeline.Complain("%s: %v", to.Name, err)
+		if !IsNoQuorum(err) { // a minority refuses so many that no other failure would be printed
+			l.cfg.Timeline.Complain("%s: %v", to.Name, err)
+		}
 	}
 	return err == nil
 }
+
+// IsNoQuorum reports whether a node has refused a request for lack of a quorum.
+func IsNoQuorum(err error) bool { return err != nil && strings.Contains(err.Error(), "no quorum") }
 
 // tryChange gives a key a new value at the origin, and then sets or removes it in the cluster. It
 // returns nil if the cluster has confirmed that. From then on no Get may return the old value.

@@ -83,7 +83,7 @@ const (
 func All() []Scenario {
 	return slices.Concat(
 		crashes(), pauses(), overloads(), sickMembers(), brokenOrigins(), deploys(), outages(), networkFaults(),
-		cutLinks(), keyFaults(), concurrentWrites(), clientFaults(), randomFaults(),
+		cutLinks(), quorums(), keyFaults(), concurrentWrites(), clientFaults(), randomFaults(),
 	)
 }
 
