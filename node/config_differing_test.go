@@ -34,6 +34,7 @@ var mayDiffer = map[string]edit{
 	"Name":               func(_ *deploy, s *settings) { s.Name += "-renamed" },
 	"Zone":               func(_ *deploy, s *settings) { s.Zone = fmt.Sprint("zone", s.index%2) },
 	"Weight":             func(_ *deploy, s *settings) { s.Weight = 5 },
+	"MinMembers":         func(_ *deploy, s *settings) { s.MinMembers = 2 },
 	"MaxMembers":         func(_ *deploy, s *settings) { s.MaxMembers = deployed },
 	"AllowForeignHTTP":   func(_ *deploy, s *settings) { s.AllowForeignHTTP = true },
 	"AcceptSecrets":      func(_ *deploy, s *settings) { s.AcceptSecrets = [][]byte{[]byte("the next secret")} },
@@ -86,7 +87,7 @@ var mustBeEqual = map[string]struct {
 // command refuses a member that differs in Gateway. Replicas and GossipProfile have their own
 // tests.
 var notCompared = strings.Fields(`
-	Listen Listener Gossip Advertise Insecure ClientListen HoldClients HoldRequests
+	Listen Listener Gossip Advertise AdvertiseGossip Insecure ClientListen HoldClients HoldRequests
 	RequestContext TraceParent Fallback Logger BeforeClose FieldNames
 	Gateway Replicas GossipProfile`)
 

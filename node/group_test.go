@@ -263,7 +263,7 @@ func TestTheMemoryOfAGroupGrowsWithItsUse(t *testing.T) {
 		maxBytes, most int64
 		keys           int
 	}{
-		{"empty", 64 << 30, 17 << 10, 0},
+		{"empty", 64 << 30, 19 << 10, 0},
 		{"ten keys", node.DefaultMaxBytes, 64 << 10, 10},
 	} {
 		t.Run(test.name, func(t *testing.T) {

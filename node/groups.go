@@ -318,7 +318,7 @@ func (g *Group) initLoads() {
 	})
 	g.local.Origin = g.loader.Origin
 	if g.options.Generator == nil { // a made-up value cannot be reloaded: its next load makes another
-		g.store.Cache.LetCopiesCompete(func() bool { return !g.loader.Origin.Fails() })
+		g.store.LetCopiesCompete(func() bool { return !g.loader.Origin.Fails() })
 	}
 	if g.options.Own != nil {
 		g.own = &load.Own{Loader: &g.loader, Source: g.options.Own}
