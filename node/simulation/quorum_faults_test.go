@@ -21,17 +21,17 @@ func (s *simulation) disturbQuorum(ctx context.Context) bool {
 	random := fork(s.quorum.random)
 	lasts := time.Duration(1+random.IntN(40)) * time.Second
 	switch n := random.IntN(20); {
-	case len(s.healthy()) < s.quorum.size && n < 12:
-		s.restoreQuorum()
+	case len(s.healthy()) <= s.quorum.size && !s.isFull() && n >= 8: // else nobody can be excluded
+		s.replenish(s.quorum.size + 1)
 	case n == 0:
 		time.AfterFunc(lasts, s.begin(s.cutInbound(random)))
 	case n == 1:
 		time.AfterFunc(lasts, s.begin(s.bridge(random)))
 	case n == 2:
 		time.AfterFunc(lasts, s.begin(s.cutAnyLinks(random)))
-	case n == 3:
+	case n == 3, n == 4:
 		s.cutGossipFirst(ctx, random, lasts)
-	case n == 4:
+	case n == 5:
 		s.crashMajority(ctx, random)
 	default:
 		return false
@@ -40,8 +40,11 @@ func (s *simulation) disturbQuorum(ctx context.Context) bool {
 }
 
 // restoreQuorum starts new members until a quorum runs.
-func (s *simulation) restoreQuorum() {
-	for len(s.healthy()) < s.quorum.size && !s.t.Failed() {
+func (s *simulation) restoreQuorum() { s.replenish(s.quorum.size) }
+
+// replenish starts new members until so many are healthy, as far as there is room.
+func (s *simulation) replenish(members int) {
+	for len(s.healthy()) < members && !s.isFull() && !s.t.Failed() {
 		s.start(s.newHost())
 	}
 }
