@@ -221,6 +221,10 @@ func (w *write) finish(ctx context.Context, a *attempt, reply *message.WriteRepl
 // abandon ends an attempt that has returned no new value.
 func (w *write) abandon(a *attempt) { w.group.cfg.Copies.EndReborrow(a.reborrow, message.Item{}, 0) }
 
+// errLeftRing replaces transport.ErrClosed, which reads as if the caller had closed something. A
+// member's client is closed when that member leaves the ring.
+var errLeftRing = errors.New("it left the ring before it answered")
+
 // repeat sends a request again that has failed with err, until the owner answers it. The owner may
 // have applied the change, so the request goes to no other member. repeat fails with a
 // *message.Refusal only if the request was never sent.
@@ -234,6 +238,9 @@ func (w *write) repeat(ctx context.Context, a *attempt, reply *message.WriteRepl
 	for backoff := firstBackoff; err != nil; backoff = min(2*backoff, longestBackoff) {
 		task.Sleep(ctx, backoff)
 		if w.hasGivenUp(ctx) || isGone(err, time.Now().After(a.expires), cfg.Cluster.IsStatic()) {
+			if errors.Is(err, transport.ErrClosed) && cfg.Context.Err() == nil {
+				err = errLeftRing
+			}
 			missed := unanswered(ctx, &a.owner, err)
 			if w.change.Op.Removes() && time.Now().Before(a.expires) {
 				missed.Err = &OpenRequest{error: missed.Err, attempt: *a, group: w.group}
@@ -296,9 +303,14 @@ func unanswered(ctx context.Context, owner *Member, cause error) *message.Unreac
 	if !owner.isSelf() {
 		err.Members = []string{owner.Name}
 	}
-	if isOver(ctx) {
+	if !isOver(ctx) {
+		return err
+	}
+	over := cmp.Or(ctx.Err(), context.DeadlineExceeded)
+	err.Err = over
+	if cause.Error() != over.Error() {
 		// The cause may be a timeout or a cancellation of another context, so only its text is kept.
-		err.Err = fmt.Errorf("%w: %w", cmp.Or(ctx.Err(), context.DeadlineExceeded), message.ErrorOfText(cause.Error()))
+		err.Err = fmt.Errorf("%w: %w", over, message.ErrorOfText(cause.Error()))
 	}
 	return err
 }

@@ -316,3 +316,23 @@ func TestOwnerLetsNoLongAnswersToOneClientPushOutThoseToOthers(t *testing.T) {
 		t.Errorf("%d updates were made; the repetitions got %q and %v", made, short.Value, long.Code)
 	}
 }
+
+func TestUnansweredWriteSaysWhyItHasFailed(t *testing.T) {
+	for cause, want := range map[error]string{
+		transport.ErrClosed:      "could not reach owner: it left the ring before it answered",
+		context.DeadlineExceeded: "could not reach owner: context deadline exceeded",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			writer, _ := pair(t)
+			writer.link = func(context.Context, *transport.Request, func() transport.Response) (transport.Response, error) {
+				return transport.Response{}, cause
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			defer cancel()
+			c := set("v")
+			if _, err := writer.write(ctx, key, &c); err == nil || err.Error() != want {
+				t.Errorf("got %q, want %q", err, want)
+			}
+		})
+	}
+}
