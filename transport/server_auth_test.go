@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -298,5 +299,22 @@ func TestLargeFramesOfAStrangerThatProvesNothing(t *testing.T) {
 		if !bytes.Equal(r.Value, value) {
 			t.Errorf("a value of %d bytes came as another", len(value))
 		}
+	}
+}
+
+// A member that was paused finds many such connections, whose clients have timed out.
+func TestAnAbandonedHandshakeIsNotLoggedAsARefusal(t *testing.T) {
+	var log lines
+	cfg := transport.ServerConfig{Handler: &handler{}, Key: []byte("k"), Logger: zerolog.New(&log)}
+	inBubble(t, cfg, func(t *testing.T, _ *transport.Client, l *pipes) {
+		conn, _ := l.dial(t.Context(), "", "")
+		io.WriteString(conn, "GET /_gocache/ HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\n"+
+			"Upgrade: gocache\r\nGocache-Frames: 1\r\nGocache-Nonce: n\r\n\r\n")
+		conn.Read(make([]byte, 4096))
+		conn.Close()
+		synctest.Wait()
+	})
+	if got := log.String(); strings.Contains(got, "refused") || !strings.Contains(got, "timed out") {
+		t.Errorf("the log says %s", got)
 	}
 }

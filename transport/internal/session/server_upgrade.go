@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"net/http"
 	"time"
@@ -146,6 +147,9 @@ func (c *upgradedConn) run(joined *serverSession) {
 		err = c.conn.SetWriteDeadline(time.Time{})
 	}
 	switch {
+	case errors.Is(err, io.EOF):
+		c.server.Refused.Warn().Stringer("from", c.conn.RemoteAddr()).
+			Msg("a peer closed its connection during the handshake: it timed out, or has a different secret")
 	case err != nil:
 		c.server.Refused.Warn().Stringer("from", c.conn.RemoteAddr()).Err(err).Msg("connection refused")
 	case joined == nil:
