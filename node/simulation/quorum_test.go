@@ -39,7 +39,7 @@ func (q *quorum) most() int {
 // fit returns the size of a cluster that is closest to a drawn one, and fits the quorum.
 func (q *quorum) fit(members int) int { return min(max(members, q.size), q.most()) }
 
-// minMembersOf returns Config.MinMembers. It is not valid with the nodes of a release that lacks it.
+// minMembersOf returns Config.MinMembers. It is not valid with a release that lacks it.
 func minMembersOf(cfg *node.Config) reflect.Value {
 	return reflect.ValueOf(cfg).Elem().FieldByName("MinMembers")
 }

@@ -59,8 +59,7 @@ func NewState(timing Timing, now time.Time) *State {
 
 type fakeLocal struct{ *State }
 
-func (l fakeLocal) HoldsEntries() bool { return l.Holds }
-
+func (s fakeLocal) HoldsEntries() bool   { return s.Holds }
 func (s fakeLocal) HoldsValues() bool    { return s.Holds }
 func (s fakeLocal) HasWritten() bool     { return s.Wrote }
 func (s fakeLocal) HasReplicas() bool    { return s.Replicates }

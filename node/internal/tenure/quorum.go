@@ -114,7 +114,7 @@ func (q *Quorum) Answer(encoded []byte) ([]byte, error) {
 func (q *Quorum) IsRequired() bool { return q.isRequired }
 
 // ServesFor returns for how long the member may serve its entries, unless its lease is extended.
-// It reads the clock, so it is right even at the end of a pause. Call it only if IsRequired is true.
+// It reads the clock, so it is right even at the end of a pause. IsRequired must be true.
 func (q *Quorum) ServesFor() time.Duration {
 	until := time.Duration(q.servesFor.Load())
 	return until - q.node.now().Sub(q.started)
