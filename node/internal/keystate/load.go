@@ -55,7 +55,10 @@ func (c *Caller) do(
 		w := c.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
 		switch a, err := await(ctx, w); {
 		case errors.Is(err, errPrivate) && ctx.Err() == nil:
-			return c.loadUnshared(ctx, Key{hash, key}, load)
+			a, err = c.loadUnshared(ctx, Key{hash, key}, load)
+			if !errors.Is(err, ErrAlone) { // else it was restarted
+				return a, err
+			}
 		case errors.Is(err, ErrAlone):
 		case err == nil && isFirst && w.joined && (mayMissWrites || c.Loads.isUnsafe(&a)):
 			isFirst = false
