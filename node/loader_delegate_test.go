@@ -236,9 +236,12 @@ func TestDelegationEndsWhenTheOriginWorksAgain(t *testing.T) {
 			p.set(granted, 3)
 			p.failures(15, time.Second, 3)
 			p.wantBroken()
-			all, own := p.allCalls(), p.calls[3].Load()
+			allBefore := p.allCalls()
+			ownBefore := p.calls[3].Load()
 			p.failures(10, time.Second, 3)
-			if all, own = p.allCalls()-all, p.calls[3].Load()-own; all != 10 || own != 10 {
+			all := p.allCalls() - allBefore
+			own := p.calls[3].Load() - ownBefore
+			if all != 10 || own != 10 {
 				t.Errorf("10 keys have cost %d loads, %d of them on their owner", all, own)
 			}
 		})
@@ -263,6 +266,41 @@ func TestDelegationRescuesTheGetsThatWaitForAHangingOrigin(t *testing.T) {
 		}
 		if err := p.groups[3].Close(); err != nil || time.Since(began) > 3*time.Second {
 			t.Errorf("with a probe that hangs, Close took %v: %v", time.Since(began), err)
+		}
+	})
+}
+
+func TestDelegationRescuesAGetWhoseOwnLoadOfAPrivateValueHangs(t *testing.T) {
+	withPods(t, nil, func(t *testing.T, p *pods) {
+		private := p.newKey(3)
+		p.answer = func(ctx context.Context, _ int, key string) (node.Value, error) {
+			if key == private {
+				node.SetPrivate(ctx)
+				time.Sleep(10 * time.Millisecond) // so that the second Get joins the load
+				p.set(dropped, 3)
+			}
+			return node.Value{Data: []byte(key)}, nil
+		}
+		var callers sync.WaitGroup
+		for range 2 {
+			callers.Go(func() { wantGet(t, p.groups[3], private, private) })
+		}
+		for range 40 {
+			time.Sleep(100 * time.Millisecond)
+			key := p.newKey(3)
+			callers.Go(func() { wantGet(t, p.groups[3], key, key) })
+		}
+		callers.Wait()
+	})
+}
+
+func TestDelegatedLoadsThatTimeOutSuggestNoCycle(t *testing.T) {
+	withPods(t, nil, func(t *testing.T, p *pods) {
+		p.breakLast()
+		p.set(dropped, 0, 1, 2)
+		_, err := p.groups[3].Get(t.Context(), p.newKey(3))
+		if !errors.Is(err, context.DeadlineExceeded) || strings.Contains(err.Error(), "cycle") {
+			t.Errorf("got %v, want only a timeout", err)
 		}
 	})
 }

@@ -2,7 +2,7 @@
 // because it has a wrong password. Package origin decides when: see its health.go.
 //
 //	delegate.go  sending a load, and probing this member's origin afterwards
-//	helpers.go   which member is asked
+//	choose.go    which member is asked
 //	serve.go     running a load for another member
 //
 // The member stays the owner of its keys. Its flight issues the version before the request is sent,
@@ -68,7 +68,7 @@ type Group struct {
 
 	helpers   helpers
 	delegated atomic.Uint64
-	flights   atomic.Uint64 // numbers those of runUnshared
+	flights   atomic.Uint64 // counts the flights of runUnshared, to give each a unique key
 	warnings  rate.Sometimes
 
 	mu        sync.Mutex // guards following
@@ -148,7 +148,7 @@ func (g *Group) request(ctx context.Context, job origin.Job, expected origin.Sta
 // send sends a request, and waits for the reply in place of the Loader.
 func (g *Group) send(ctx context.Context, to *peers.Peer, m *message.Load) (message.LoadReply, error) {
 	run := keystate.RunOf(ctx)
-	run.NoteGet()   // the helper's Loader may Get another key of this batch
+	run.NoteMayGet()
 	run.BeginWait() // the helper applies the idle timeout
 	defer run.EndWait()
 	defer context.AfterFunc(g.Context, func() { dropWhenUnwanted(run) })()

@@ -34,6 +34,7 @@ type Run struct {
 	kept     atomic.Bool  // one waiter was added by keep
 	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
 	nests    atomic.Bool  // its Loader has waited for a Get
+	mayNest  atomic.Bool  // that, or another member has been asked to run its Loader
 	returned atomic.Bool  // its Loader has returned
 
 	restarted atomic.Bool // see Loads.Restart
@@ -41,7 +42,7 @@ type Run struct {
 	review     atomic.Pointer[Review] // nil until the Loader sets one
 	isReviewed atomic.Bool            // a goroutine reviews the Run until it ends
 
-	// nesting is closed when nests is set. It is nil if the Run was begun for one key.
+	// nesting is closed when mayNest is set. It is nil if the Run was begun for one key.
 	nesting chan struct{}
 
 	mu         sync.Mutex // guards following
@@ -263,7 +264,16 @@ var ErrAlone = errors.New("the key must be loaded by itself")
 
 // NoteGet must be called before the Run's Loader waits for a Get.
 func (r *Run) NoteGet() {
-	if r != nil && !r.nests.Swap(true) && r.nesting != nil {
+	if r != nil {
+		r.nests.Store(true)
+		r.NoteMayGet()
+	}
+}
+
+// NoteMayGet must be called before another member runs the Run's Loader. That may Get another key
+// of the same batch, without a call of NoteGet on this member.
+func (r *Run) NoteMayGet() {
+	if !r.mayNest.Swap(true) && r.nesting != nil {
 		close(r.nesting)
 	}
 }
