@@ -178,6 +178,12 @@ func (l *Link) probe(ctx context.Context, via *Link) (isOld bool, err error) {
 	defer cancel()
 	r := transport.Request{Op: transport.Get, Group: probeGroup, Key: l.router.Self, Peer: true, CachedOnly: true, Rare: true}
 	var resp transport.Response
-	err = l.send(ctx, via, &r, &resp)
-	return err == nil && resp.Code == transport.UnknownGroup, err
+	if err := l.send(ctx, via, &r, &resp); err != nil {
+		return false, err
+	}
+	// If the target runs golang/groupcache, the relay's client gives this reply without asking it.
+	if via != nil && resp.Code == transport.Unavailable {
+		return false, errors.New(resp.Text)
+	}
+	return resp.Code == transport.UnknownGroup, nil
 }
