@@ -497,3 +497,57 @@ func TestACutLinkIsNotReportedForAMemberThatStalls(t *testing.T) {
 		}
 	})
 }
+
+// Only c has access to the origin, and b reaches c only through a. The members need a quorum.
+func TestACutLinkCarriesDelegatedLoadsAndQuorumPolls(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		m := newMesh(s, func(_ int, cfg *node.Config) { cfg.MinMembers = 3 })
+		var rows []*node.Group
+		for i := range 3 {
+			m.add()
+			load := func(ctx context.Context, key string) (node.Value, error) {
+				if i != 2 {
+					return node.Value{}, errPassword
+				}
+				return m.load(ctx, key)
+			}
+			rows = append(rows, nodetest.Group(t, m.nodes[i:], "rows", node.GroupConfig{Load: load})...)
+		}
+		nodetest.WaitAgreed(t, m.nodes...)
+		m.cut(dropsAll, "bc")
+		time.Sleep(10 * time.Second)
+		keys := ownedBy(m.nodes[1], "rows", 10)
+		for _, key := range keys {
+			_, _ = rows[1].Get(t.Context(), key)
+		}
+		for writer := range rows {
+			want := fmt.Sprint(m.row.Add(1))
+			m.check(rows[writer].Remove(t.Context(), keys...))
+			for _, key := range keys {
+				for _, g := range rows {
+					mustGet(t, g, key, want)
+				}
+			}
+		}
+		if got := rows[1].Stats().Owned.Entries; got != len(keys) {
+			t.Errorf("b has cached %d of its %d keys", got, len(keys))
+		}
+		m.wantRelayed("bc", "cb")
+	})
+}
+
+// A relay signs what it forwards, so it must forward nothing for a client.
+func TestARelayServesNoClient(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, _ := s.stoppablePeers(2) // on a static list, the ID of each process is 0
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
+		mustSet(t, groups[0], "Tom", "630")
+		client := s.client(node.ClientConfig{Server: nodes[0].Self().HTTPAddr})
+		envelope := "\x00relay\x00" + nodes[1].Self().Name + "\x000\x00\x00scores"
+		_, getErr := client.Get(t.Context(), envelope, "Tom")
+		setErr := client.Set(t.Context(), envelope, "Tom", node.Value{Data: []byte("0")})
+		if !errors.Is(getErr, node.ErrUnknownGroup) || !errors.Is(setErr, node.ErrUnknownGroup) {
+			t.Errorf("Get: %v, Set: %v, want ErrUnknownGroup", getErr, setErr)
+		}
+	})
+}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -98,7 +99,7 @@ func (q *quorate) wantSessions(value string, pods ...*pod) {
 }
 
 // checkReads has some pods invalidate each key all the time, and all pods read it, until stop. No
-// Get may return a number from before an invalidation that has succeeded. stop returns how many have.
+// Get may return a number from before an invalidation that has succeeded. stop counts those.
 func (q *quorate) checkReads(writers ...*pod) (stop func() (invalidations int64)) {
 	var succeeded atomic.Int64
 	least := make([]atomic.Int64, len(q.keys))
@@ -112,7 +113,8 @@ func (q *quorate) checkReads(writers ...*pod) (stop func() (invalidations int64)
 		}
 	})
 	pods := q.pods()
-	stopReads := every(90*time.Millisecond, func() {
+	readPause := time.Duration(testenv.Size(130, 400)) * time.Millisecond
+	stopReads := every(readPause, func() {
 		inParallel(pods, func(p *pod) {
 			wants := make([]int64, len(q.keys))
 			for i := range wants {
@@ -271,7 +273,7 @@ func TestQuorumKeepsTheEntriesThatNobodyHasWritten(t *testing.T) {
 				pods := q.pods()
 				q.wantRows(pods...)
 				q.setSessions(pods[0], "old")
-				time.Sleep(time.Minute) // longer than the probation of new members
+				time.Sleep(35 * time.Second) // longer than the probation of new members
 				fault(q, pods)
 				time.Sleep(10 * time.Second)
 				q.net.Cut(nil)
@@ -349,7 +351,8 @@ func TestQuorumCanBeChangedByARollingRestart(t *testing.T) {
 				}
 			})
 		})
-		for _, q.quorum = range []int{3, 0} {
+		for _, quorum := range []int{3, 0} {
+			q.quorum = quorum
 			for _, old := range q.pods() {
 				q.add(1)
 				q.awaitComplete()
