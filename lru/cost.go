@@ -38,7 +38,7 @@ type costMeter struct {
 func (m *costMeter) read() cost { return cost(m.total.Load()) }
 
 func (m *costMeter) placeOf(hash uint64) (place *atomic.Uint32, mark uint32) {
-	return &m.victims[hash>>32%watchedVictims], uint32(hash) | 1 // 0 is an empty place
+	return &m.victims[(hash>>32)%watchedVictims], uint32(hash) | 1 // 0 is an empty place
 }
 
 // countVictims returns how many of the last evicted entries have not been stored again.

@@ -11,7 +11,7 @@ const (
 	popularMisses = 3
 
 	// There is a place for each budgetPerPlace bytes of the budget, and at most maxPlaces.
-	budgetPerPlace = 2 << 10
+	budgetPerPlace = MinMaxBytes // so that each cache has one
 	maxPlaces      = 1 << 20
 
 	// A key takes the place of another that may still become popular in one of replaceOneIn cases.
@@ -48,7 +48,8 @@ func (m missCount) isOf(hash uint64) bool { return m != 0 && (m^missCount(hash))
 // isRecent reports whether a copy of this size, had it been stored at the first miss, would have
 // cost less than the fetches that it saves until the key is popular.
 func (m missCount) isRecent(now cost, size int64) bool {
-	elapsed := (newMissCount(0, now, 0) - m>>missTimeShift<<missTimeShift) >> missTimeShift
+	first := m &^ (missMarkMask | missCountMask)
+	elapsed := (newMissCount(0, now, 0) - first) >> missTimeShift
 	return cost(elapsed)<<missCostShift < (popularMisses-1)*breakEven(max(size, minCountedBytes))
 }
 

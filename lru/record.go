@@ -203,9 +203,9 @@ func (ch *chunk) shortVersion(key uint32) uint64 { return uint64(int64(ch.load(k
 // A draft is an entry that is about to be written as a record.
 type draft struct {
 	flags     byte
-	protected bool // is not a part of the record
-	replica   bool // nor is this
-	popular   bool // nor this
+	protected bool // for protectedQueue; not stored in the record
+	replica   bool // for replicaQueue; not stored in the record
+	popular   bool // for popularQueue; not stored in the record
 	length    int  // of the record
 	key       string
 	value     []byte

@@ -42,7 +42,8 @@ func unknownError(g *Group, err error) error {
 	return err
 }
 
-var errHoldersLate = fmt.Errorf("the key may exist: its holders have not answered within the load timeout: %w", context.DeadlineExceeded)
+var errHoldersLate = fmt.Errorf("the key may exist: its holders have not answered within the load timeout: %w",
+	context.DeadlineExceeded)
 
 // isUnknown reports whether a Get has failed because the cluster cannot tell whether its key
 // exists. Such a Get is neither a hit nor a miss.

@@ -12,12 +12,16 @@ import (
 )
 
 // With a quorum, a write succeeds only if each member that it has missed is known to have no lease:
-// see package quorum. An owner relies on the recipients of a write to forward it, so they check that
-// too. Without a quorum, the checks in this file always pass.
+// see package quorum. An owner relies on the recipients of a write to forward it, so they check
+// that too. Without a quorum, the checks in this file always pass.
 
 var (
-	errOtherRing = &message.UnreachableError{Err: errors.New("the invalidation comes from a member that is off the ring, and may not know all others")}
-	errUnheard   = &message.UnreachableError{Err: errors.New("the holders of the key do not know that this member would have it")}
+	errOtherRing = &message.UnreachableError{
+		Err: errors.New("the invalidation comes from a member that is off the ring, and may not know all others"),
+	}
+	errUnheard = &message.UnreachableError{
+		Err: errors.New("the holders of the key do not know that this member would have it"),
+	}
 )
 
 // needsLease is false for a member that is off the ring or has left. It gets no lease, and no owner

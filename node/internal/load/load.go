@@ -193,9 +193,9 @@ func (l *Loader) Find(
 	return out, ok
 }
 
-// checkCaching reports whether the load with ctx may store what it finds for the keys with hash, and
-// otherwise keeps it from doing so. With a quorum, only their acting owner may. Call it before the
-// origin or a peer is asked.
+// checkCaching reports whether the load with ctx may store what it finds for the keys with hash,
+// and otherwise keeps it from doing so. With a quorum, only their acting owner may. Call it before
+// the origin or a peer is asked.
 func (l *Loader) checkCaching(ctx context.Context, hash uint64) bool {
 	if l.Takeover.MayCache(l.Members.View(), hash) {
 		return true
