@@ -153,7 +153,7 @@ func (s seed) lookUpTargets(ctx context.Context) (srvTargets, error) {
 }
 
 // lookUpSRV returns when ctx ends, which net.Resolver.LookupSRV does not if ctx is canceled. The
-// query then goes on until the resolver's timeout, as those for IPs do.
+// query then continues until the resolver's timeout, as those for IPs do.
 func lookUpSRV(ctx context.Context, name string) ([]*net.SRV, error) {
 	type answer struct {
 		records []*net.SRV

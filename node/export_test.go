@@ -41,3 +41,8 @@ func (g *Group) InvalidateHere(key string) { g.local.Remove(g.space.Hash(key), k
 
 // Evict drops a key from this node's store, as if it needed the room.
 func (g *Group) Evict(key string) { g.store.Remove(key) }
+
+// NoteMissed notes that another member has missed a write.
+func (g *Group) NoteMissed(member *Node) {
+	g.tenure.Missed(tenure.ID(member.standing.ID()), tenure.Write{Key: "missed", Version: g.node.clock.NowWrite()})
+}

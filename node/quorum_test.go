@@ -407,3 +407,20 @@ func TestQuorumSettingIsChecked(t *testing.T) {
 		}
 	})
 }
+
+// A member notes a new miss with each write that fails to reach a peer, so the peer never has
+// acknowledged all of them.
+func TestQuorumIncludesAReturningMemberThatKeepsMissingWrites(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		q := newQuorate(s, 3, 2)
+		pods := q.pods()
+		q.isolate(pods[0])
+		time.Sleep(5 * time.Second)
+		stop := every(time.Millisecond, func() { pods[0].group("rows").NoteMissed(pods[1].Node) })
+		defer stop()
+		q.net.Cut(nil)
+		waitFor(t, "all have met", func() bool { return pods[0].Stats().Members == 3 })
+		time.Sleep(3 * time.Second)
+		q.setSessions(pods[0], "back")
+	})
+}

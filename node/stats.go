@@ -96,8 +96,8 @@ type GroupStats struct {
 	OriginLoads, OriginErrors uint64
 
 	// OriginBroken is true if the origin fails on this node but works on other members, which then
-	// run its loads: see Loader. DelegatedLoads is how many loads they have run for this node. Those
-	// count as their OriginLoads.
+	// run its loads: see Loader. DelegatedLoads is how many loads they have run for this node.
+	// Those count as their OriginLoads.
 	OriginBroken   bool
 	DelegatedLoads uint64
 

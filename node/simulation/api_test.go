@@ -4,6 +4,7 @@ package simulation_test
 
 import (
 	"context"
+	"reflect"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -22,7 +23,11 @@ func listErrors(cfg *node.GroupConfig, errs ...error) { cfg.Errors = errs }
 
 func keepForPrevious(ctx context.Context) { node.KeepForPrevious(ctx) }
 
-func isOriginBroken(g *node.Group) bool { return g.Stats().OriginBroken }
+// isOriginBroken uses reflection, because this file is also built with release 5.
+func isOriginBroken(g *node.Group) bool {
+	field := reflect.ValueOf(g.Stats()).FieldByName("OriginBroken")
+	return field.IsValid() && field.Bool()
+}
 
 func resize(g *node.Group, maxBytes int64) error { return g.Resize(maxBytes) }
 

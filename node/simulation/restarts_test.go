@@ -53,8 +53,8 @@ func (s *simulation) runRestarts() {
 	random := s.random(600)
 	s.snapshots = s.t.TempDir()
 	s.drawQuorum()
-	// A member that draws another weight may get more keys than fit. With a quorum, the last members
-	// to stop take no writes.
+	// A member that draws another weight may get more keys than fit. With a quorum, the last
+	// members to stop take no writes.
 	s.fills = !s.differs && !s.mixed && s.quorum.size == 0 && random.IntN(4) > 0
 	stopMute := s.openMuteHost()
 	for i := range s.quorum.fit(1 + max(random.IntN(min(s.plan.members, 5)), random.IntN(3))) {

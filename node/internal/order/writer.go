@@ -309,7 +309,7 @@ func unanswered(ctx context.Context, owner *Member, cause error) *message.Unreac
 	over := cmp.Or(ctx.Err(), context.DeadlineExceeded)
 	err.Err = over
 	if cause.Error() != over.Error() {
-		// The cause may be a timeout or a cancellation of another context, so only its text is kept.
+		// The cause may be the end of another context, so only its text is kept.
 		err.Err = fmt.Errorf("%w: %w", over, message.ErrorOfText(cause.Error()))
 	}
 	return err

@@ -26,7 +26,7 @@ const (
 	minPause = 50 * time.Millisecond
 	maxPause = 2 * time.Second
 
-	// searchFor is how long a search without success goes on after the last failed request.
+	// searchFor is how long a search without success continues after the last failed request.
 	searchFor = 15 * time.Second
 )
 

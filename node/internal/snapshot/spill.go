@@ -211,10 +211,11 @@ func (s *spill) add(entries []evictedEntry) bool {
 		return false
 	}
 	for _, e := range entries {
-		var lives bool
-		if e.life, lives = e.life.Aged(time.Duration(s.began - e.at)); !lives {
+		life, lives := e.life.Aged(time.Duration(s.began - e.at))
+		if !lives {
 			continue
 		}
+		e.life = life
 		s.section.Entries++
 		if s.w.err == nil {
 			s.w.add(e.key, e.entry)

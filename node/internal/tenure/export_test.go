@@ -59,16 +59,16 @@ func NewState(timing Timing, now time.Time) *State {
 
 type fakeLocal struct{ *State }
 
-func (s fakeLocal) HoldsEntries() bool   { return s.Holds }
-func (s fakeLocal) HoldsValues() bool    { return s.Holds }
-func (s fakeLocal) HasWritten() bool     { return s.Wrote }
-func (s fakeLocal) HasReplicas() bool    { return s.Replicates }
-func (s fakeLocal) Version() uint64      { return s.State.Version }
-func (s fakeLocal) IsDropping() bool     { return false }
-func (s fakeLocal) Lags() bool           { return s.State.Lags }
-func (s fakeLocal) Suspected() time.Time { return s.SuspectedAt }
+func (l fakeLocal) HoldsEntries() bool   { return l.Holds }
+func (l fakeLocal) HoldsValues() bool    { return l.Holds }
+func (l fakeLocal) HasWritten() bool     { return l.Wrote }
+func (l fakeLocal) HasReplicas() bool    { return l.Replicates }
+func (l fakeLocal) Version() uint64      { return l.State.Version }
+func (l fakeLocal) IsDropping() bool     { return false }
+func (l fakeLocal) Lags() bool           { return l.State.Lags }
+func (l fakeLocal) Suspected() time.Time { return l.SuspectedAt }
 
-func (s fakeLocal) Lacking() []string { return nil }
+func (l fakeLocal) Lacking() []string { return nil }
 
 func (s *State) SetView(v View, now time.Time) { s.s.setView(v, now) }
 func (s *State) Paused(from, now time.Time)    { s.s.paused(from, now) }

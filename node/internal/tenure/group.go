@@ -45,8 +45,8 @@ type Store interface {
 	// those with a version below kept, and those of keys for which written is false.
 	Drop(kept, lost uint64, written func(key string) bool)
 
-	// DetachFlights keeps further callers from joining the loads and fetches that are under way, and
-	// these from storing their results.
+	// DetachFlights keeps further callers from joining the loads and fetches that are under way,
+	// and these from storing their results.
 	DetachFlights()
 
 	// Refill sends another member all entries that it should hold. It does not block.

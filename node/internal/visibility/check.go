@@ -39,7 +39,8 @@ func (s *Store) check(key string, v *Verdict) bool {
 	}
 	leased := time.Duration(expiry.MaxLife)
 	if s.Tenure.Quorum.IsRequired() {
-		if leased = s.Tenure.Quorum.ServesFor(); leased <= 0 {
+		leased = s.Tenure.Quorum.ServesFor()
+		if leased <= 0 {
 			return false
 		}
 	}

@@ -68,8 +68,18 @@ func (m *Machine) Excluded(lapsed, now time.Time) {
 // IsExcluded reports whether this member has yet to catch up after a call of Excluded.
 func (m *Machine) IsExcluded() bool { return m.absence.excluded }
 
-// HasCaughtUp reports whether a peer has acknowledged all writes that it has missed.
-func (ms *Misses) HasCaughtUp(id roster.ID) bool { return !ms.peers[id].miss.isNoted() }
+// HasCaughtUp reports whether a peer has acknowledged the writes that it has missed because it was
+// outside the view or left out. Later misses do not count: those writes have failed, and more may
+// fail all the time.
+func (ms *Misses) HasCaughtUp(id roster.ID) bool {
+	p := ms.peers[id]
+	return p.caughtUp || !p.miss.isNoted()
+}
+
+func (p *peer) noteBypass() {
+	p.caughtUp = false
+	p.miss.sent.included = false
+}
 
 // SeemedGone reports whether a peer was unreached, or has refused connections, while it missed
 // writes.

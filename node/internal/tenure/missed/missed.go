@@ -107,6 +107,7 @@ type peer struct {
 
 	miss     miss   // of this member's journal
 	lastMiss period // the last one that it has acknowledged
+	caughtUp bool   // see Misses.HasCaughtUp
 
 	inherited bool // this member has inherited its gaps since it arrived: entries may come from it
 	refuses   bool // its last message said that no entries may go to it
@@ -245,6 +246,7 @@ func (m *Machine) Arrived(id roster.ID, wasKnown bool, now time.Time) {
 // Departed notes that a peer has left the view, so that each misses the writes of the other.
 func (m *Machine) Departed(id roster.ID, now time.Time) {
 	m.peers[id].inherited = false
+	m.peers[id].noteBypass()
 	m.Misses.Note(id, now)
 	m.Gaps.open(id, now)
 }
@@ -252,6 +254,7 @@ func (m *Machine) Departed(id roster.ID, now time.Time) {
 // LeftOut notes that this member has gone on without the confirmation of a peer since a time.
 func (m *Machine) LeftOut(id roster.ID, since time.Time) {
 	p := m.peers[id]
+	p.noteBypass()
 	m.Misses.Note(id, since)
 	if !p.IsOnRing() {
 		p.miss.replaced = true

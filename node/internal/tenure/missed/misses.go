@@ -43,6 +43,8 @@ type sent struct {
 	number uint64
 	at     time.Time
 	inView bool // so the peer is sent all later writes
+
+	included bool // inView, and the peer was not left out; reset if it is bypassed afterwards
 }
 
 // period is a span of time.
@@ -70,7 +72,7 @@ func (ms *Misses) Note(id roster.ID, at time.Time) {
 // noteSent notes that a message has the journal for all that the peer has missed so far.
 func (p *peer) noteSent(now time.Time) {
 	if p.miss.number != 0 && p.miss.sent.number != p.miss.number {
-		p.miss.sent = sent{number: p.miss.number, at: now, inView: p.InView()}
+		p.miss.sent = sent{number: p.miss.number, at: now, inView: p.InView(), included: p.InView() && !p.LeftOut}
 	}
 }
 
@@ -78,6 +80,9 @@ func (p *peer) noteSent(now time.Time) {
 // is outside the view or left out keeps missing writes, so its miss only begins later.
 func (ms *Misses) acknowledged(p *peer, number uint64, now time.Time) {
 	last := p.miss
+	if number == last.sent.number && last.sent.included {
+		p.caughtUp = true
+	}
 	switch {
 	case number == 0 || number != last.sent.number:
 	case number == last.number && p.InView() && !p.LeftOut:
