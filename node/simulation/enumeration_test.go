@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 var (
@@ -42,7 +43,7 @@ var usualCases = []string{
 func TestEnumeration(t *testing.T) {
 	if *listsCases {
 		for _, c := range slices.Concat(enumerate(enumeratedSteps), sampleCases(*firstSeed)) {
-			if !*forcesQuorum || c.size > 2 {
+			if !*forcesQuorum || (c.size > 2 && c.size >= c.quorum()) { // else it cannot store the probes
 				fmt.Println("case", c)
 			}
 		}
@@ -61,6 +62,27 @@ func TestEnumeration(t *testing.T) {
 		total.run(t, "case="+name, func(t *testing.T) time.Duration { return runPart(t, c.seed(), c.run) })
 	}
 	total.report()
+}
+
+func TestCasesThatHaveFailedWithAQuorum(t *testing.T) {
+	if !minMembersOf(&node.Config{}).IsValid() {
+		t.Skip("the release has no MinMembers")
+	}
+	for _, name := range []string{
+		"3.partition-a.join-b.partition-bc", // a took the newcomer for gone, and dropped its entries
+		"3.pause-a.partition-ab.heal",       // an old circuit breaker failed the Get of a missing key
+	} {
+		c, err := parseCase(name)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Run(name, func(t *testing.T) {
+			runPart(t, c.seed(), func(s *simulation) {
+				s.useQuorum(c.quorum())
+				c.run(s)
+			})
+		})
+	}
 }
 
 // seed decides all that the steps of a case leave open.

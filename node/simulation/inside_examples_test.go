@@ -1,4 +1,4 @@
-//go:build !noinspect && !nonearcache
+//go:build !noinspect && !nowrites
 
 package simulation_test
 

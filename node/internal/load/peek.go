@@ -220,11 +220,15 @@ func (l *Loader) peekFresh(ctx context.Context, hash uint64, key string, p *peer
 // peek asks one peer for what it holds of a key. It fails with message.ErrNotHeld if the peer has
 // no value, or one that is older than a known write. After any other error, the peer may have one.
 func (l *Loader) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, error) {
+	// Without an origin, even a slow peer is asked: nobody else may have the key.
+	return l.sendPeek(ctx, message.Peek{AcceptsStale: true, Insist: !l.HasOrigin}, hash, key, p)
+}
+
+func (l *Loader) sendPeek(ctx context.Context, m message.Peek, hash uint64, key string, p *peers.Peer) (found, error) {
 	if !l.mayTakeFrom(ctx, p) {
 		return found{}, errNotAsked
 	}
-	// Without an origin, even a slow peer is asked: nobody else may have the key.
-	e, err := message.Peek{AcceptsStale: true, Insist: !l.HasOrigin}.Send(ctx, p, l.Name, key)
+	e, err := m.Send(ctx, p, l.Name, key)
 	if err != nil {
 		return found{}, err
 	}

@@ -107,7 +107,7 @@ func (l *Loader) askWitnesses(ctx context.Context, hash uint64, key string) (_ k
 	var mu sync.Mutex // guards best and ok
 	var best found
 	task.Each(len(members), func(i int) {
-		held, err := l.peek(ctx, hash, key, members[i])
+		held, err := l.sendPeek(ctx, message.Peek{AcceptsStale: true, IsLastResort: true}, hash, key, members[i])
 		if err != nil && !errors.Is(err, message.ErrNotHeld) && l.mayReturn(members[i], err) {
 			// Only the text is kept: callers must not take the timeout of a peek for their own.
 			errs[i] = &message.UnreachableError{Members: []string{members[i].Name}, Err: errors.New(err.Error())}

@@ -26,6 +26,10 @@ type Peek struct {
 
 	// Insist sends the Peek even if the peer has been slow lately.
 	Insist bool
+
+	// IsLastResort also sends it if the peer's circuit breaker is open, which it may be long after
+	// a fault.
+	IsLastResort bool
 }
 
 // ReadPeek returns the Peek in a request.
@@ -42,7 +46,10 @@ func (m Peek) Send(ctx context.Context, to *peers.Peer, group, key string) (Entr
 	r := peers.PeekRequest(group, key, transport.MaxValueBytes)
 	r.Stale = m.AcceptsStale
 	ask := to.Ask
-	if m.Insist {
+	switch {
+	case m.IsLastResort:
+		ask = to.Do
+	case m.Insist:
 		ask = to.AskAnyway
 	}
 	resp, err := ask(ctx, r)

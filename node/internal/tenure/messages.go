@@ -2,6 +2,7 @@ package tenure
 
 import (
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
@@ -208,13 +209,22 @@ func (s *state) hearOfOthers(named []*pb.Member, now time.Time) {
 }
 
 // addEnded adds the processes that an answer names because of their journals.
+//
+// With a quorum, one that the sender expects back counts as away, so that a member which was
+// excluded waits for its journal instead of dropping its entries.
 func (s *state) addEnded(named []*pb.Member, now time.Time) {
 	for _, other := range named {
-		if id := ID(other.Id); (other.LogPassed || other.LogLost) && s.roster.IsNews(id) {
-			lastSeen := now.Add(-pb.Duration(other.AbsentMs))
-			s.add(&roster.Peer{Member: Member{ID: id}, Presence: roster.Gone, LastSeen: lastSeen})
-			s.ownership.LeaveOut(id)
+		id := ID(other.Id)
+		if (!other.LogPassed && !other.LogLost) || !s.roster.IsNews(id) {
+			continue
 		}
+		p := &roster.Peer{Member: Member{ID: id}, Presence: roster.Gone, LastSeen: now.Add(-pb.Duration(other.AbsentMs))}
+		mayReturn := func(same *pb.Member) bool { return same.Id == other.Id && same.MissedMs > 0 }
+		if s.quorum.IsRequired() && slices.ContainsFunc(named, mayReturn) {
+			p.Presence = roster.Away
+		}
+		s.add(p)
+		s.ownership.LeaveOut(id)
 	}
 }
 
