@@ -299,7 +299,7 @@ func (c *convergence) judgeAll() (result convergenceResult, findings []wrongProb
 		case worst == probeCurrent:
 		case worst == probeStale && mayBeStale:
 			result.stale++
-		case worst == probeLost && mayBeLost:
+		case worst == probeLost && mayBeLost, worst == probeHidden && mayBeLost && isAnyInDoubt(members):
 			result.lost++
 		default:
 			findings = append(findings, wrongProbe{p, worst, answers})
@@ -308,17 +308,26 @@ func (c *convergence) judgeAll() (result convergenceResult, findings []wrongProb
 	return result, findings
 }
 
+// isAnyInDoubt reports whether a member hides entries, which it drops unless a missing journal
+// arrives within 5 minutes.
+func isAnyInDoubt(members []*member) bool {
+	return slices.ContainsFunc(members, func(m *member) bool { return m.Stats().Incomplete == "may have missed writes" })
+}
+
 // verdict says how wrong an answer is. A higher one is worse.
 type verdict int
 
 const (
 	probeCurrent verdict = iota
 	probeLost
+	probeHidden
 	probeStale
 	probeUnreadable
 )
 
-func (v verdict) String() string { return [...]string{"current", "lost", "stale", "unreadable"}[v] }
+func (v verdict) String() string {
+	return [...]string{"current", "lost", "hidden", "stale", "unreadable"}[v]
+}
 
 // readEverywhere returns the worst verdict of a probe's answers, and a list of these.
 func (c *convergence) readEverywhere(p *probe, members []*member) (worst verdict, answers string) {
@@ -343,6 +352,8 @@ func (p *probe) judge(value string) verdict {
 		return probeCurrent
 	case value == noValue && !p.group.origin:
 		return probeLost
+	case strings.Contains(value, "the key may exist") && !p.group.origin:
+		return probeHidden
 	default:
 		return probeUnreadable
 	}
