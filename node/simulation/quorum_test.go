@@ -181,10 +181,15 @@ func (e evidence) lostJournalWithQuorum(m *member, from, until time.Duration) bo
 	if !e.s.mayLackQuorum(m, from, until) {
 		return false
 	}
+	// A member whose clock was suspended reports an earlier crash as a recent one.
+	earliest := from - e.s.notice
+	if !e.s.isQuorate(0, until) {
+		earliest = 0
+	}
 	var disappeared, leftUnseen int
 	for _, other := range e.members {
 		switch ended := other.endedAt(); {
-		case other == m || ended < from-e.s.notice || ended >= until:
+		case other == m || ended < earliest || ended >= until:
 		case e.disappeared(other):
 			disappeared++
 		case e.wereApart(m, other, ended, ended): // those that have its journal may stay out of reach

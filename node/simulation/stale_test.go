@@ -202,8 +202,9 @@ func (s *simulation) lastStored(c call, number int) time.Duration {
 	return last + slack/4
 }
 
-// delays reports whether a trouble keeps messages from being answered at once.
-func (t *trouble) delays() bool { return t.link != nil || t.pauses() || t.slow }
+// delays reports whether a trouble keeps messages from being answered at once. A cut link does so
+// until its ends have found a relay.
+func (t *trouble) delays() bool { return t.link != nil || t.mutual || t.pauses() || t.slow }
 
 // mayStandIn reports whether a load of a key may lately have failed, or have taken SoftTimeout.
 // That includes its waits for a slot and for other members. These come before the Loader is called,
