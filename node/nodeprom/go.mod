@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20261231155213-0cc3c9569335
+	github.com/p2pcache/p2pcache v0.0.0-20261231190951-eabf50a1661f
 	github.com/prometheus/client_golang v1.24.1
 )
 
