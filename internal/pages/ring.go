@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"net/http"
 	"net/url"
+	"slices"
 	"strconv"
 	"time"
 
@@ -58,7 +59,11 @@ type LostMember struct {
 // them.
 func serveRing(n Node) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		doc := Ring{Self: n.Self().Name, RingHash: n.Stats().RingHash, Members: members(n.Members()), Lost: lost(n)}
+		doc := Ring{Self: n.Self().Name, RingHash: n.Stats().RingHash, Members: members(n.Members())}
+		// A member may be lost between the two calls.
+		doc.Lost = slices.DeleteFunc(lost(n), func(l LostMember) bool {
+			return slices.ContainsFunc(doc.Members, func(m Member) bool { return m.Name == l.Name })
+		})
 		q, err := url.ParseQuery(r.URL.RawQuery)
 		if err != nil {
 			http.Error(w, err.Error(), http.StatusBadRequest)
