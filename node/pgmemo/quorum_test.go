@@ -19,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
@@ -93,9 +94,26 @@ func (f *cached) awaitCaching(t *testing.T, want string) {
 	t.Helper()
 	eventually(t, "the value is cached", func() bool {
 		before := f.loads.Load()
-		f.is(t, want)
-		return f.loads.Load() == before
+		isServed := true
+		for _, m := range f.cluster.members {
+			isServed = f.isUnlessBehind(t, m, want) && isServed
+		}
+		return isServed && f.loads.Load() == before
 	})
+}
+
+// isUnlessBehind checks the value on a member. It returns false if the member has exceeded
+// shortLag, as it may on a busy machine.
+func (f *cached) isUnlessBehind(t *testing.T, m *member, want string) bool {
+	t.Helper()
+	got, err := m.cache.Get(within(t), f.number)
+	if errors.Is(err, memo.ErrBehind) {
+		return false
+	}
+	if got != want || err != nil {
+		t.Fatalf("got %q, %v; want %q", got, err, want)
+	}
+	return true
 }
 
 // wantNoCaching checks that a member without a quorum runs one query for a Get, and nothing else.
@@ -129,7 +147,7 @@ func TestQuorumIsNotNeededToFollowAndToLoad(t *testing.T) {
 	team.awaitCaching(t, "v2")
 	name := q.rename(t, 3)
 	q.sync(t)
-	team.is(t, name)
+	team.awaitCaching(t, name)
 }
 
 func TestQuorumKeepsFollowingWhileTheLeaderIsCutOff(t *testing.T) {
@@ -166,13 +184,10 @@ func TestQuorumKeepsFollowingWhileTheLeaderIsCutOff(t *testing.T) {
 
 	q.net.Cut(nil)
 	eventually(t, "the leader has caught up", func() bool {
-		if got, err := leader.cache.Get(within(t), team.number); got != name || err != nil {
-			t.Fatalf("got %q, %v while the quorum returns; want %q", got, err, name)
-		}
-		return !leader.node.Stats().NoQuorum && leader.db.Stats().Lag < shortLag
+		return team.isUnlessBehind(t, leader, name) && !leader.node.Stats().NoQuorum && leader.db.Stats().Lag < shortLag
 	})
 	team.awaitCaching(t, name)
 	name = q.rename(t, 3)
 	check(t, leader.db.Sync(within(t)))
-	team.is(t, name)
+	team.awaitCaching(t, name)
 }

@@ -11,7 +11,7 @@ readonly sequential_packages=(
   internal/testenv
   lru
   node/groupcache/groupcachepb
-  node/internal/tenure/{journal,ownership}
+  node/internal/tenure/{journal,ownership,quorum}
   node/memo/internal/introspect
   node/simulation
   transport/internal/wire
@@ -49,9 +49,12 @@ readonly too_slow_for_race=(
   TestAKillAndAJoinAreSeenSoon
   TestAMemberAsksThoseItHearsOfLater
   TestAMemberThatHangsIsNoticedSoonAfterTheLagHasEnded
+  TestAMemberThatMostCannotReachDoesNotFlap
+  TestAMemberWithCutLinksTakesNobodyForDead
   TestATunnelCarriesNoOldNews
   TestAllStartAtOnce
   TestManyMembersThatStartAtOnceConnectToAFewEach
+  TestMappedPortThatIsNotAdvertisedIsLoggedInACluster
   TestMembersThatAllPauseStayOnTheRing
   TestSilentMembersGetFewTunnelsWhileUDPWorks
   TestSlowMembersAgreeAgain
@@ -60,6 +63,9 @@ readonly too_slow_for_race=(
   # node
   FuzzAnyKey
   TestACopyDoesNotReplaceABackup
+  TestACutLinkIsRelayedUntilItIsRepaired
+  TestACutLinkThatComesAndGoesStaysRelayed
+  TestACutLinkToAnEarlierReleaseTakesTheOtherEndOffTheRing
   TestAFastCrashLoopCostsNoReplicatedValue
   TestAFullClusterKeepsReplicasOfTheNewestValues
   TestAFullDiskCostsOnlyTheValuesThatDoNotFit
@@ -91,6 +97,7 @@ readonly too_slow_for_race=(
   TestCopyLivesAsLongAsItsValueAndTellsItsTTL
   TestCopyWithoutALeaseIsMadeOnlyOfAHotKey
   TestCopyingHardlyLowersTheHitRatioOfAFullCluster
+  TestDelegationAddsNoLoadsInAnOutage
   TestEachGetIsLookedAtWhileThereAreFew
   TestEachKindOfWriteNamesAPausedOwner
   TestForeignTypesStayInTheirPackages
@@ -122,8 +129,12 @@ readonly too_slow_for_race=(
   TestOwnershipOnlyMembersThatHaveAGroupOwnItsKeys
   TestPackagesImportOnlyWhatTheyMay
   TestPodsInACrashLoopCostNoReplicatedValue
+  TestQuorumKeepsTheEntriesThatNobodyHasWritten
+  TestQuorumPreventsStaleReadsInAnyPartition
+  TestQuorumSurvivesRestartsOfAllMembersFromSnapshots
   TestReleasesWithOtherCodecsLoadManyKeysAgainTogether
   TestReleasesWithOtherCodecsServeSideBySide
+  TestRemoveOfManyKeysAfterARestoreIsNotForwardedInCircles
   TestRemovePrefixWaitsAfterTooManyRemovalsAndRemovesNothingElse
   TestRemoveWidensRemovalsWithoutRoomToTheirCommonPrefix
   TestReplicasAreChangedByARollingRestart
@@ -131,6 +142,7 @@ readonly too_slow_for_race=(
   TestServeAnswersAGetManyOfSmallValuesAsAWholeAfterLargeOnes
   TestServeGivesAClientAllOfManyLargeValues
   TestServeLoadsNoMoreForAGetManyThanItsReplyHasRoomFor
+  TestSeveralCutLinksSettle
   TestSnapshotMembersOfAStaticListWithFullGroupsLoseNothingIfTheyStopInTurn
   TestSnapshotMembersThatStopOneByOneLoseNothing
   TestSnapshotMembersThatStopTogetherLoseOnlyWhatWasWrittenMeanwhile
@@ -139,6 +151,7 @@ readonly too_slow_for_race=(
   TestSnapshotRemovalsOfMembersThatHaveRunApartHoldOnceTheyAreBack
   TestSnapshotShowsWhyItIsNotRestored
   TestSnapshotSmallerGroupGetsTheHottestEntries
+  TestSnapshotValuesThatTheJournalEvictsAroundAShutdownAreRestored
   TestSnapshotWaitsForAMemberThatComesLate
   TestStyleAnIfHeaderHasOnlyWhatItsConditionNeeds
   TestStyleNoTypeHasTooManyMethods
@@ -213,6 +226,10 @@ readonly too_slow_for_race=(
   TestNestedBatchesTakeLinearMemory
   TestOptionalTagsEndAtHalfOfTheLimitAndFailNoOuterValue
   TestPartsThatFailToReloadEarlyStillStandIn
+  TestQuorumLossLoadsOnceForEachGetAndKeepsTheCachedValues
+  TestQuorumLossServesNoStaleValueAndRepeatsNoFailedLoad
+  TestQuorumLossTurnsAMissedDeadlineIntoLoads
+  TestQuorumPreventsStaleValuesWhileAPartitionBeginsAndEnds
   TestSetTTLReplacesTheCachesTTLButNotThatOfAPart
   TestStaleTimesOfNestedCachesDoNotAddUp
   TestTagsThatDoNotFitAreLoggedAndCostAGetOneLoad
@@ -229,6 +246,7 @@ readonly too_slow_for_race=(
 
   # node/pgmemo
   TestABrokenFollowerFailsTheComparison
+  TestQuorumKeepsFollowingWhileTheLeaderIsCutOff
 
   # transport
   TestACrowdOfStrangersKeepsNobodyFromBeingServed
