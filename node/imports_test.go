@@ -25,7 +25,9 @@ var (
 	}
 	inStore      = []string{"lru", "lru/internal/policy", "internal/changes", "internal/cpu"}
 	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/lag", "membership/internal/pb"}
-	inNode       = slices.Concat([]string{"node", "node/internal/", "hashring", "internal/logqueue", "internal/querykey"}, inStore, inTransport, inMembership)
+	inNode       = slices.Concat(inStore, inTransport, inMembership, []string{
+		"node", "node/internal/", "hashring", "internal/certfile", "internal/logqueue", "internal/querykey", "internal/textfile",
+	})
 )
 
 // mayImport lists the packages of this module that each package may import, directly or indirectly.
@@ -43,6 +45,7 @@ var mayImport = map[string][]string{
 	"node/pgmemo":         append([]string{"node/pgmemo/internal/", "node/memo", "node/memo/internal/"}, inNode...),
 	"node/nodeadmin":      append([]string{"internal/metrics", "internal/pages"}, inNode...),
 	"internal/access":     {},
+	"internal/certfile":   {"internal/textfile"},
 	"internal/changes":    {},
 	"internal/cpu":        {},
 	"internal/workers":    {},
@@ -79,6 +82,7 @@ var innerImports = map[string]string{
 	"peers":        "hashring hlc membership relay task transport",
 	"peerstest":    "hashring membership peers transport",
 	"relay":        "task transport",
+	"secrets":      "certfile textfile",
 	"snapshot":     "expiry handoff hlc keystate lru message meter pb peers task tenure visibility",
 	"standing":     "membership peers",
 	"tenure":       "hashring hlc journal lru machine membership message missed ownership pb peers quorum recheck roster slow standing strays task",
@@ -171,11 +175,11 @@ func TestPgmemoImportsOnlyExportedAPI(t *testing.T) {
 }
 
 // The command can do no more than any program that embeds a node. It shares the pages for operators
-// with package nodeadmin. Package logqueue knows nothing of a node: see mayImport.
+// with package nodeadmin. Packages certfile and logqueue know nothing of a node: see mayImport.
 func TestTheCommandUsesNodeAlone(t *testing.T) {
 	shared := []string{
 		"node", "node/nodeadmin", "node/nodeprom", "node/objects",
-		"internal/access", "internal/logqueue", "internal/pages", "internal/pages/command",
+		"internal/access", "internal/certfile", "internal/logqueue", "internal/pages", "internal/pages/command",
 	}
 	for _, line := range goList(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "../cmd/p2pcache/...") {
 		for _, imported := range strings.Fields(line)[1:] {

@@ -3,7 +3,6 @@ package secrets
 import (
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/pem"
 	"errors"
 	"fmt"
 	"os"
@@ -12,6 +11,8 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/internal/certfile"
 )
 
 // Files is TLSFiles of package node.
@@ -39,11 +40,11 @@ func (f Files) Config() (*tls.Config, error) {
 
 // pair returns the certificate with its private key.
 func (f Files) pair() (tls.Certificate, error) {
-	cert, err := readPEM(f.Cert)
+	cert, err := certfile.ReadPEM(f.Cert)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	key, err := readPEM(f.Key)
+	key, err := certfile.ReadPEM(f.Key)
 	if err != nil {
 		return tls.Certificate{}, err
 	}
@@ -59,7 +60,7 @@ func (f Files) trust(config *tls.Config) error {
 	if f.CA == "" {
 		return nil
 	}
-	text, err := readPEM(f.CA)
+	text, err := certfile.ReadPEM(f.CA)
 	if err != nil {
 		return err
 	}
@@ -70,23 +71,6 @@ func (f Files) trust(config *tls.Config) error {
 	config.MinVersion = tls.VersionTLS13 // every member supports it
 	config.RootCAs, config.ClientCAs, config.ClientAuth = authorities, authorities, tls.RequireAndVerifyClientCert
 	return nil
-}
-
-// readPEM returns the text of a PEM file, without byte order marks. Package pem would skip a block
-// after such a mark without an error, and one of several authorities would be missing.
-func readPEM(path string) ([]byte, error) {
-	raw, err := os.ReadFile(path)
-	if err != nil {
-		return nil, err
-	}
-	text, err := decodeText(raw)
-	if err != nil {
-		return nil, fmt.Errorf("%s is not in PEM: %w", path, err)
-	}
-	if block, _ := pem.Decode(text); block == nil {
-		return nil, fmt.Errorf("%s is not in PEM: want text with a line -----BEGIN …-----", path)
-	}
-	return text, nil
 }
 
 // Certificates is the current content of Files. Its methods may be called concurrently.

@@ -9,12 +9,12 @@ import (
 	"strings"
 	"unicode"
 
-	utf "golang.org/x/text/encoding/unicode"
+	"github.com/p2pcache/p2pcache/internal/textfile"
 )
 
 // Parse is ParseSecrets of package node.
 func Parse(text []byte) ([][]byte, error) {
-	text, err := decodeText(text)
+	text, err := textfile.Decode(text)
 	if err != nil {
 		return nil, err
 	}
@@ -99,47 +99,3 @@ func isBase64(line string) bool {
 func isSign(r rune) bool {
 	return !unicode.IsLetter(r) && !unicode.IsDigit(r) && !strings.ContainsRune("+/-_.=", r)
 }
-
-// decodeText returns the text of a file as UTF-8, without byte order marks. Editors on Windows
-// write them, and they may be in the middle if files were joined.
-func decodeText(raw []byte) (text []byte, err error) {
-	switch {
-	case bytes.HasPrefix(raw, []byte{0xff, 0xfe}), isASCIIIn16(raw, 0):
-		raw, err = fromUTF16(raw, utf.LittleEndian)
-	case bytes.HasPrefix(raw, []byte{0xfe, 0xff}), isASCIIIn16(raw, 1):
-		raw, err = fromUTF16(raw, utf.BigEndian)
-	}
-	if bytes.IndexByte(raw, 0) >= 0 {
-		return nil, errors.New("it has NUL bytes: want text, saved as UTF-8")
-	}
-	return bytes.ReplaceAll(raw, []byte("\uFEFF"), nil), err
-}
-
-func fromUTF16(raw []byte, order utf.Endianness) ([]byte, error) {
-	text, err := utf.UTF16(order, utf.IgnoreBOM).NewDecoder().Bytes(raw)
-	switch {
-	case len(raw)%2 != 0:
-		return nil, errors.New("it is UTF-16 and ends within a character: save it again, as UTF-8")
-	case err != nil || bytes.ContainsRune(text, unicode.ReplacementChar):
-		return nil, errors.New("it begins as UTF-16 and is not: save it again, as UTF-8")
-	}
-	return text, nil
-}
-
-// isASCIIIn16 reports whether raw is ASCII text in UTF-16 without a byte order mark. at is 0 if the
-// letters are at even offsets, and 1 if they are at odd ones. All other bytes are 0.
-func isASCIIIn16(raw []byte, at int) bool {
-	if len(raw) < surelyUTF16 || len(raw)%2 != 0 {
-		return false
-	}
-	for i := 0; i < len(raw); i += 2 {
-		if raw[i+at] == 0 || raw[i+at] > 127 || raw[i+1-at] != 0 {
-			return false
-		}
-	}
-	return true
-}
-
-// surelyUTF16 is how many bytes a text without a byte order mark must have to be taken for UTF-16.
-// In a shorter one, there may be a NUL byte by accident.
-const surelyUTF16 = 8
