@@ -66,8 +66,8 @@ func write(t testing.TB, path, kind string, der []byte) {
 }
 
 // Issue creates a certificate for 127.0.0.1. It writes the certificate, its key and its authority
-// to files in dir.
-func (a Authority) Issue(t testing.TB, dir string, serial int64) node.TLSFiles {
+// to files in dir. Edits change the certificate before it is signed.
+func (a Authority) Issue(t testing.TB, dir string, serial int64, edits ...func(*x509.Certificate)) node.TLSFiles {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -77,6 +77,9 @@ func (a Authority) Issue(t testing.TB, dir string, serial int64) node.TLSFiles {
 		SerialNumber: big.NewInt(serial), Subject: pkix.Name{CommonName: "node"}, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(100 * time.Hour),
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
+	}
+	for _, edit := range edits {
+		edit(template)
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, &key.PublicKey, a.key)
 	if err != nil {

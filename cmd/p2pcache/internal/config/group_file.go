@@ -27,7 +27,7 @@ const (
 
 // originOptions lists the keys of an origin's mapping, for messages.
 const originOptions = "url, headers, timeout, retries, retry-budget, revalidate, heuristic, proxy, redirect-hosts, not-found, slashes, query, " +
-	"endpoint, region, path-style"
+	"tls-ca, tls-cert, tls-key, tls-server-name, endpoint, region, path-style"
 
 // fillGroups reads groups, which maps names to mappings of options. If a flag or a variable gives
 // groups, they replace all of these.
@@ -241,12 +241,20 @@ func (r *fileReader) origin(e entry) (c origin.Config) {
 		switch key := option.ownKey(e); {
 		case key == "url":
 			r.spec(option, &c)
-		case key == "proxy": // the origin fills in the variables of proxy, endpoint and headers
+		case key == "proxy": // the origin fills in the variables of proxy, endpoint, headers and tls-*
 			c.Proxy, _ = r.scalar(option)
 		case key == "endpoint":
 			c.Endpoint, _ = r.scalar(option)
 		case key == "headers":
 			c.Headers = r.headers(option)
+		case key == "tls-ca":
+			c.TLS.CA = r.tlsOption(option)
+		case key == "tls-cert":
+			c.TLS.Cert = r.tlsOption(option)
+		case key == "tls-key":
+			c.TLS.Key = r.tlsOption(option)
+		case key == "tls-server-name":
+			c.TLS.ServerName = r.tlsOption(option)
 		case key == "redirect-hosts":
 			c.RedirectHosts = r.hosts(option)
 		case key == "not-found":
@@ -263,6 +271,19 @@ func (r *fileReader) origin(e entry) (c origin.Config) {
 		r.fail(e, errors.New("no url: say where values come from: "+origin.Specs))
 	}
 	return c
+}
+
+// tlsOption reads a field of origin.TLS. An empty one would turn a protection off.
+func (r *fileReader) tlsOption(e entry) string {
+	text, ok := r.scalar(e)
+	if !ok {
+		return ""
+	}
+	if err := origin.CheckTLSOption(text); err != nil {
+		r.fail(e, err)
+		return ""
+	}
+	return text
 }
 
 func (r *fileReader) headers(e entry) map[string]string {

@@ -59,6 +59,7 @@ func (o *origins) connect(g *PlannedGroup) error {
 		return mistake.Errorf("%s: query: %s is only for objects: give group %s the option chunk, or take it out", place, query, g.Name)
 	}
 	g.Config.OriginID = from.ID(g.Name)
+	g.OriginTLS = from.TLSFiles()
 	if g.Chunk > 0 {
 		g.Objects, err = from.Objects(g.Name)
 	} else {

@@ -28,6 +28,9 @@ type PlannedGroup struct {
 	Objects origin.Objects // nil unless it is a group of objects
 	From    origin.Config
 
+	// OriginTLS are the files that Load or Objects use, or nil. Groups with one origin share them.
+	OriginTLS *origin.TLSFiles
+
 	place string // where the group was given, unless its texts say so
 }
 

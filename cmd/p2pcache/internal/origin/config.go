@@ -74,6 +74,9 @@ type Config struct {
 	// the form [SCHEME://][*.]HOST[:PORT]. They never get the origin's credentials or Headers.
 	RedirectHosts []string
 
+	// TLS has the options of an HTTPS service, or of an S3 store that is reached by HTTPS.
+	TLS TLS
+
 	// NotFound are the statuses that mean that a key does not exist. If empty, 404 and 410.
 	NotFound []int
 
@@ -145,6 +148,8 @@ func (c Config) validate() error {
 		return errors.New("endpoint, region and path-style are only for s3://BUCKET/PREFIX: take them out")
 	case !c.isHTTP() && len(c.RedirectHosts) > 0:
 		return errors.New("redirect-hosts is only for HTTP origins, because no other one follows redirects: take it out")
+	case !c.isHTTP() && !c.isS3() && c.TLS != TLS{}:
+		return errNotHTTPS
 	}
 	for _, status := range c.NotFound {
 		if status/100 != 4 || slices.Contains(neverNotFound, status) {

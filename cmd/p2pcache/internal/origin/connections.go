@@ -1,7 +1,6 @@
 package origin
 
 import (
-	"crypto/tls"
 	"crypto/x509"
 	"net"
 	"net/http"
@@ -38,21 +37,22 @@ const (
 	maxSilence = 3 * time.Second
 )
 
-// transport sends requests over connections that it replaces after age. Running requests keep their
-// connections.
+// transport sends requests over connections that it replaces after age, and when the TLS files
+// change. Running requests keep their connections.
 type transport struct {
 	age   time.Duration
 	proxy func(*http.Request) (*url.URL, error)
-	roots *x509.CertPool // if nil, those of the system
+	roots *x509.CertPool // if nil, those of the system; the option tls-ca overrides them
+	tls   tlsClient
 
 	mu      sync.Mutex // guards the fields below
-	current *http.Transport
+	current *pools
 	began   time.Time // when current was made
 	replied time.Time // when the last reply began
 }
 
 func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
-	reply, err := t.currentTransport().RoundTrip(r)
+	reply, err := t.currentPools().poolFor(r).send(r)
 	if err == nil {
 		t.mu.Lock()
 		defer t.mu.Unlock()
@@ -61,10 +61,11 @@ func (t *transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	return reply, err
 }
 
-func (t *transport) currentTransport() *http.Transport {
+func (t *transport) currentPools() *pools {
+	t.tls.files.Follow()
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.current == nil || time.Since(t.began) >= t.age {
+	if t.current == nil || time.Since(t.began) >= t.age || t.current.content != t.tls.files.content() {
 		t.replaceLocked()
 	}
 	return t.current
@@ -83,23 +84,24 @@ func (t *transport) replaceSilent(since time.Time) {
 
 func (t *transport) replaceLocked() {
 	if t.current != nil {
-		t.current.CloseIdleConnections()
+		t.current.closeIdleConnections()
 	}
-	t.current, t.began = newTransport(t.proxy), time.Now()
-	if t.roots != nil {
-		t.current.TLSClientConfig = &tls.Config{RootCAs: t.roots}
-	}
+	t.current = t.newPools(t.tls.files.content())
+	t.began = time.Now()
 }
 
-func newTransport(proxy func(*http.Request) (*url.URL, error)) *http.Transport {
-	dialer := net.Dialer{
+func newDialer() *net.Dialer {
+	return &net.Dialer{
 		Timeout:         connectTimeout,
 		KeepAliveConfig: net.KeepAliveConfig{Enable: true, Idle: maxSilence, Interval: time.Second, Count: 3},
 		Control:         limitSilence,
 	}
+}
+
+func newTransport(proxy func(*http.Request) (*url.URL, error)) *http.Transport {
 	return &http.Transport{
 		Proxy:               proxy,
-		DialContext:         dialer.DialContext,
+		DialContext:         newDialer().DialContext,
 		TLSHandshakeTimeout: connectTimeout,
 		MaxIdleConnsPerHost: idleConnections,
 		MaxConnsPerHost:     descriptors.Origin(), // further requests wait

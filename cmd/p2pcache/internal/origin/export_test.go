@@ -94,3 +94,11 @@ func URL(text, group, key string) (string, bool, error) {
 func SlowChunks(from Objects) *atomic.Int64 {
 	return &from.(loggingObjects).from.(httpObjects).link.slow
 }
+
+// AgeTLSFiles makes the next request check an origin's TLS files.
+func AgeTLSFiles(from Origin) {
+	f := from.TLSFiles()
+	f.reading.Lock()
+	defer f.reading.Unlock()
+	f.checked = time.Now().Add(-tlsCheckInterval)
+}

@@ -36,6 +36,8 @@ func (h hidingOrigin) Objects(group string) (Objects, error) {
 
 func (h hidingOrigin) ID(group string) string { return h.from.ID(group) }
 
+func (h hidingOrigin) TLSFiles() *TLSFiles { return h.from.TLSFiles() }
+
 type hidingObjects struct {
 	from Objects
 	used variables.Used

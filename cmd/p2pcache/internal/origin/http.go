@@ -58,7 +58,11 @@ func newService(c Config, urlTemplate string) (service, error) {
 	if err != nil {
 		return service{}, err
 	}
-	connections := &transport{age: connectionAge, proxy: proxy}
+	secured, err := newTLSClient(c.TLS, t.home, header)
+	if err != nil {
+		return service{}, err
+	}
+	connections := &transport{age: connectionAge, proxy: proxy, tls: secured}
 	client := &http.Client{Transport: connections, CheckRedirect: hosts.checkRedirect}
 	return service{cfg: c, url: t, id: t.id(c.Variables), header: header, client: client, connections: connections}, nil
 }
@@ -176,7 +180,9 @@ func (g groupService) request(ctx context.Context, target string) (*http.Request
 
 // requestError returns the error of a request that got no reply.
 func requestError(err error) error {
-	if _, ofS3 := errors.AsType[s3Error](err); ofS3 || errors.Is(err, errRedirect) {
+	_, ofS3 := errors.AsType[s3Error](err)
+	_, ofHandshake := errors.AsType[handshakeError](err)
+	if ofS3 || ofHandshake || errors.Is(err, errRedirect) {
 		return err
 	}
 	return transportError{err}

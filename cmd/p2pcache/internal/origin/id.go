@@ -57,6 +57,9 @@ func (c Config) CurrentID(group, firstID string) (id string, known bool) {
 // ID implements Origin.
 func (s service) ID(group string) string {
 	text := strings.ReplaceAll(s.id, groupPlaceholder, percentEncode(group))
+	if name := s.connections.tls.id; name != "" {
+		text += "\n" + name
+	}
 	return strings.Join(append([]string{text}, choosingFields(s.cfg.Headers, s.header)...), "\n")
 }
 
@@ -82,12 +85,15 @@ func (t template) id(used variables.Used) string {
 }
 
 // hostID returns the scheme, the host and the port of u in one spelling.
-func hostID(u *url.URL) string {
-	host := strings.TrimSuffix(strings.ToLower(u.Hostname()), ".")
+func hostID(u *url.URL) string { return u.Scheme + "://" + plainHost(u.Hostname()) + ":" + portOf(u) }
+
+// plainHost returns a host name or an IP address in one spelling.
+func plainHost(host string) string {
+	host = strings.TrimSuffix(strings.ToLower(host), ".")
 	if ip, err := netip.ParseAddr(host); err == nil {
-		host = ip.String()
+		return ip.String()
 	}
-	return u.Scheme + "://" + host + ":" + portOf(u)
+	return host
 }
 
 // amazonHost matches the hosts of S3 itself. Its group tells China from the other regions.

@@ -26,6 +26,9 @@ type Origin interface {
 	// ID returns a group's node.GroupConfig.OriginID, which is never empty. It stays the same with
 	// other credentials, other tuning, and another spelling of the same origin.
 	ID(group string) string
+
+	// TLSFiles returns the files of the options tls-ca, tls-cert and tls-key, or nil without any.
+	TLSFiles() *TLSFiles
 }
 
 // Specs lists the forms that New accepts, for messages and help.
@@ -36,6 +39,9 @@ func New(c Config, log zerolog.Logger) (Origin, error) {
 	from, err := parse(c, log)
 	if err != nil {
 		return nil, c.Variables.HideError(err)
+	}
+	if files := from.TLSFiles(); files != nil {
+		files.log = log.With().Str("origin", c.Shown()).Logger()
 	}
 	if len(c.Variables) > 0 {
 		from = hidingOrigin{from, c.Variables}

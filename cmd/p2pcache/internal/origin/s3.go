@@ -183,10 +183,7 @@ func trustedRoots(cfg aws.Config) (*x509.CertPool, error) {
 	if err != nil {
 		return nil, fmt.Errorf("AWS settings: %w", err)
 	}
-	roots, err := x509.SystemCertPool()
-	if err != nil {
-		roots = x509.NewCertPool()
-	}
+	roots := systemRoots()
 	roots.AppendCertsFromPEM(bundle) // the SDK has refused a bundle without certificates
 	return roots, nil
 }

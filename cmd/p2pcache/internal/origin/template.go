@@ -18,7 +18,8 @@ const (
 // template is a URL with placeholders for the group and the key.
 type template struct {
 	text        string
-	keepSlashes bool // a / in a key is not encoded
+	home        *url.URL // the scheme, the host and the port
+	keepSlashes bool     // a / in a key is not encoded
 }
 
 // parseTemplate refuses a text that does not give a valid URL. It also refuses placeholders in the
@@ -44,7 +45,7 @@ func parseTemplate(text string) (template, error) {
 	case u.Fragment != "":
 		return template{}, errors.New("fragment in it: what follows # never reaches a server")
 	}
-	return template{text: text}, nil
+	return template{text: text, home: &url.URL{Scheme: u.Scheme, Host: u.Host}}, nil
 }
 
 // encodeSpaces encodes the spaces in the path and the query of a URL, and leaves out those around

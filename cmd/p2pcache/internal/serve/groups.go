@@ -182,6 +182,10 @@ func (s *server) applyGroup(plan config.PlannedGroup) (done []string, err error)
 		done = append(done, "origin of "+name)
 	} else {
 		plan.Load, plan.Objects = was.Load, was.Objects // they keep their connections
+		plan.OriginTLS = was.OriginTLS
+		if plan.OriginTLS.Reload() {
+			done = append(done, "TLS files of the origin of "+name)
+		}
 	}
 	g.plan.Store(&plan)
 	g.checkOrigin() // afterwards, so that no value of the old origin counts as one of the new

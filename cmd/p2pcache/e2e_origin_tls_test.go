@@ -1,0 +1,80 @@
+package main_test
+
+import (
+	"crypto/x509"
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/certstest"
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// mutualTLSConfig returns a configuration whose groups of values and of objects share an origin.
+func mutualTLSConfig(url string, f node.TLSFiles) string {
+	return fmt.Sprintf(`origin: {url: '%s/{key}', tls-ca: %s, tls-cert: %s, tls-key: %s, tls-server-name: api.test}
+groups: {values: 16MiB, files: {size: 16MiB, chunk: 1MiB}}`, url, f.CA, f.Cert, f.Key)
+}
+
+func TestHUPRenewsTheClientCertificateOfAnOriginAndKeepsItsValues(t *testing.T) {
+	t.Parallel()
+	authority := certstest.NewAuthority(t)
+	from := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		io.WriteString(w, r.TLS.PeerCertificates[0].SerialNumber.String())
+	}))
+	ofServer, err := authority.Issue(t, t.TempDir(), 1, func(c *x509.Certificate) { c.DNSNames = []string{"api.test"} }).Config()
+	if err != nil {
+		t.Fatal(err)
+	}
+	from.TLS = ofServer
+	from.StartTLS()
+	defer from.Close()
+
+	dir := t.TempDir()
+	path := file(t, "p2pcache.yaml", mutualTLSConfig(from.URL, authority.Issue(t, dir, 2)))
+	p := serve(t, "--config", path)
+	wantSerial := func(key, serial string) {
+		t.Helper()
+		p.want(value("values", key), reply{http.StatusOK, serial})
+		p.want(value("files", key), reply{http.StatusOK, serial})
+	}
+	wantSerial("first", "2")
+	p.reload("reloaded=[]")
+
+	authority.Issue(t, dir, 3)
+	p.reload("TLS files of the origin of group")
+	wantSerial("renewed", "3")
+
+	authority.Issue(t, dir, 4, func(c *x509.Certificate) { c.NotAfter = time.Now().Add(-time.Minute) })
+	p.reload("cert.pem expired at")
+	wantSerial("expired", "3")
+
+	moved := authority.Issue(t, t.TempDir(), 5)
+	p.reloadWith(path, mutualTLSConfig(from.URL, moved), "origin of group files")
+	wantSerial("moved", "5")
+	wantSerial("first", "2")
+	if shown := tool(t, "config", "show", "--server", p.listen).out; !strings.Contains(shown, moved.Cert) {
+		t.Errorf("config show lacks %s:\n%s", moved.Cert, shown)
+	}
+}
+
+func TestConfigCheckReadsTheTLSOptionsOfAnOrigin(t *testing.T) {
+	files := certstest.NewAuthority(t).Issue(t, t.TempDir(), 1)
+	const secure = "url: 'https://127.0.0.1/{key}', "
+	for options, want := range map[string]string{
+		secure + "tls-cert: " + files.Cert + ", tls-key: " + files.Key: "",
+		secure + "tls-ca: ''":                               "tls-ca: it is empty",
+		secure + "tls-ca: missing.pem":                      "tls-ca: open missing.pem",
+		secure + "tls-key: '-----BEGIN hunter2'":            "not the file's content",
+		"url: 'http://127.0.0.1/{key}', tls-server-name: a": "only for HTTPS",
+	} {
+		r := p2p("", "config", "check", file(t, "p2pcache.yaml", "groups: {g: {size: 1MiB, origin: {"+options+"}}}"))
+		if (r.code == 0) != (want == "") || !strings.Contains(r.err, want) || strings.Contains(r.out+r.err, "hunter2") {
+			t.Errorf("%s: exit %d, %s%s; want %q", options, r.code, r.out, r.err, want)
+		}
+	}
+}
