@@ -7,6 +7,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
+
+	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
@@ -19,9 +22,16 @@ import (
 type ClientConfig struct {
 	Addr string      // host:port
 	TLS  *tls.Config // if nil, plain HTTP, unless TLSNow is set
-	// Key is the shared secret that signs requests and authenticates both sides. If empty, requests
-	// are not signed and the server is not authenticated.
+	// Key is the shared secret that authenticates both sides and encrypts their connections. If
+	// empty, requests are not signed and the server is not authenticated.
 	Key []byte
+
+	// Encryption says when connections are encrypted with the Key. If zero, EncryptionAuto.
+	Encryption Encryption
+
+	// MemberEncrypts says that the member is known to have EncryptionAuto or EncryptionRequired.
+	// The Client then takes a server that declines to encrypt for another one, and refuses it.
+	MemberEncrypts bool
 
 	// TLSNow returns the TLS configuration for each new connection, which allows certificate
 	// rotation. If nil, the field TLS applies.
@@ -47,8 +57,8 @@ type ClientConfig struct {
 	// Dial opens a connection to a host:port. If nil, TCP is used.
 	Dial func(ctx context.Context, network, addr string) (net.Conn, error)
 
-	// Plain sends every request as plain HTTP. If false, the Client uses frames if the server
-	// supports them.
+	// Plain sends every request as plain HTTP, which the Key encrypts only with EncryptionRequired.
+	// If false, the Client uses frames if the server supports them.
 	Plain bool
 
 	// BasePath is the path under which the member is served. If empty, it is Prefix.
@@ -65,6 +75,10 @@ type ClientConfig struct {
 
 	// Rounds is shared by the clients and the server of a process. If nil, the Client has its own.
 	Rounds *Rounds
+
+	// Logger receives a line whenever connections stop or begin to be encrypted, and if one was
+	// altered in transit. The zero value is silent.
+	Logger zerolog.Logger
 }
 
 // Rounds coalesces the socket writes of a process's clients and server while several calls are in
@@ -76,7 +90,8 @@ type Rounds = session.Rounds
 type Client struct {
 	endpoint *endpoint.Endpoint
 	sessions *session.Client // nil if all requests go in plain HTTP
-	plain    *plainhttp.Client
+	plain    *plainhttp.Sender
+	direct   bool // requests in HTTP never try a tunnel
 	end      context.CancelCauseFunc
 }
 
@@ -89,8 +104,10 @@ func NewClient(cfg ClientConfig) *Client {
 	e := endpoint.New(ctx, endpoint.Config{
 		Addr: cfg.Addr, Member: cfg.Member, Token: cfg.Token, Keys: auth.NewKeyring(cfg.Key), TLS: cfg.TLSNow, Dial: cfg.Dial,
 		Process: cfg.Process, Path: cmp.Or(cfg.BasePath, Prefix), MayUsePrefix: cfg.MayUsePrefix, GroupcacheCompat: cfg.GroupcacheCompat,
+		Encryption: cfg.Encryption, MemberEncrypts: cfg.MemberEncrypts, Logger: cfg.Logger,
 	})
-	c := &Client{endpoint: e, plain: plainhttp.NewClient(e, cfg.Unsigned), end: end}
+	c := &Client{endpoint: e, plain: plainhttp.NewSender(e, cfg.Unsigned), end: end}
+	c.direct = cfg.Plain && cfg.Encryption != EncryptionRequired
 	if !cfg.Plain {
 		c.sessions = session.NewClient(e, cmp.Or(cfg.Rounds, new(Rounds)))
 	}
@@ -102,6 +119,7 @@ func NewClient(cfg ClientConfig) *Client {
 // requests are not signed.
 func (c *Client) SetKeys(use []byte, accept ...[]byte) {
 	c.endpoint.Keys.Set(use, accept)
+	c.plain.ChangeKeys()
 	if c.sessions != nil {
 		c.sessions.ChangeKeys()
 	}
@@ -138,7 +156,7 @@ func (c *Client) Exchange(ctx context.Context, r *Request, resp *Response) error
 		return fmt.Errorf("transport: %w: %d", wire.ErrNoOp, r.Op)
 	}
 	if c.sessions != nil && len(r.Group)+len(r.Key) <= wire.MaxFrameKey {
-		if err := c.sessions.Do(ctx, r, resp); err == nil || !errors.Is(err, session.ErrNoUpgrade) {
+		if err := c.sessions.Do(ctx, r, resp); err == nil || !errors.Is(err, endpoint.ErrNoUpgrade) {
 			return err
 		}
 	}
@@ -168,6 +186,28 @@ func (c *Client) Post(r *Request, receive func(Response, error)) bool {
 //
 //go:noinline
 func (c *Client) doPlain(ctx context.Context, r *Request, resp *Response) (err error) {
-	*resp, err = c.plain.Do(ctx, *r)
+	if c.direct && !r.EncryptedOnly {
+		*resp, err = c.plain.Direct.Do(ctx, *r)
+	} else {
+		*resp, err = c.plain.Do(ctx, *r)
+	}
 	return err
 }
+
+// RoundTrip implements [net/http.RoundTripper] for requests to the server's Fallback. They are
+// encrypted like the Client's other requests, but RoundTrip does not sign them. r must have no
+// body, and goes to the Client's Addr whichever host its URL names.
+func (c *Client) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Body != nil && r.Body != http.NoBody {
+		r.Body.Close()
+		return nil, errors.New("transport: the request must not have a body")
+	}
+	r = r.Clone(r.Context())
+	r.URL.Scheme, r.URL.Host = c.endpoint.Base.Scheme, c.endpoint.Base.Host
+	return c.plain.RoundTrip(r)
+}
+
+// Unencrypted returns why the latest connection could not be encrypted with the Key, as an error
+// that wraps [ErrNotEncrypted]. It returns nil if it was encrypted or there has been none, and for
+// a Client with TLS, with EncryptionOff or without a Key.
+func (c *Client) Unencrypted() error { return c.endpoint.Unencrypted() }

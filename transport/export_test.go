@@ -14,7 +14,7 @@ func (c *Client) DialWith(dial func(context.Context, string, string) (net.Conn, 
 // WaitFor sets how long a member may take to give a sign of life.
 func (c *Client) WaitFor(d time.Duration) {
 	c.endpoint.Liveness.Timeout, c.endpoint.Liveness.Pool.TLSHandshakeTimeout = d, d
-	c.plain.Pool.TLSHandshakeTimeout = d
+	c.plain.Direct.Pool.TLSHandshakeTimeout = d
 }
 
 // LimitTransit sets the budget for values in transit, in bytes.

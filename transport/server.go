@@ -23,7 +23,8 @@ type ServerConfig struct {
 	// Handler answers the requests under Prefix.
 	Handler Handler
 
-	// Fallback serves all other paths. If nil, they get a 404.
+	// Fallback serves all other paths. If nil, they get a 404. Holders of the Key also reach it
+	// through Prefix: see [Client.RoundTrip].
 	Fallback http.Handler
 
 	// Hold delays requests for the Handler until the channel is closed. Shutdown and Close reject
@@ -38,6 +39,11 @@ type ServerConfig struct {
 	// Key is the shared secret with which members sign requests. If empty, requests need no
 	// signature.
 	Key []byte
+
+	// Encryption says when connections are encrypted with the Key. If zero, EncryptionAuto.
+	// Whatever it says, a connection with TLS counts as encrypted, and clients without the Key are
+	// served unencrypted.
+	Encryption Encryption
 
 	// Token is a bearer token that clients outside the cluster may send instead of a signature.
 	// Without a Key, clients on other machines must send it, but anyone can impersonate a member.
@@ -112,6 +118,7 @@ func NewServer(cfg ServerConfig) *Server {
 	v.SetTokens(append([]string{cfg.Token}, cfg.AcceptTokens...))
 	v.RequireAuth, v.Member = cfg.RequireAuth, auth.EscapedName(cfg.Member)
 	v.Process, v.IsMemberHost, v.GuardWrites, v.Groupcached = cfg.Process, cfg.IsMemberHost, cfg.GuardWrites, cfg.GroupcacheCompat
+	v.Encryption = cfg.Encryption
 	ctx, end := context.WithCancel(context.Background())
 	s := &Server{cfg: cfg, end: end, service: service.New(cfg.Handler, v, cfg.RequestContext, cfg.Logger), conns: limits.NewConns(cfg.MaxConns, service.OncePerSecond(cfg.Logger))}
 	s.sessions = session.NewServer(ctx, s.service, s.conns, cmp.Or(cfg.Rounds, new(Rounds)))

@@ -3,6 +3,7 @@ package transport
 import (
 	"math"
 
+	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
@@ -128,6 +129,28 @@ type (
 	// KeyLimiter is a Handler that limits the length of keys.
 	KeyLimiter = wire.KeyLimiter
 )
+
+// Encryption says when a Client or a Server encrypts connections with its key. A connection is
+// encrypted if both sides have EncryptionAuto, or if either has EncryptionRequired. As text, it is
+// "auto", "required" or "off".
+type Encryption = auth.Encryption
+
+// The settings of [Encryption].
+const (
+	// EncryptionAuto encrypts, unless the other side has EncryptionOff or runs an earlier release,
+	// or HTTP upgrades are blocked on the way.
+	EncryptionAuto = auth.Auto
+
+	// EncryptionRequired refuses connections that cannot be encrypted.
+	EncryptionRequired = auth.Required
+
+	// EncryptionOff encrypts only if the other side requires it.
+	EncryptionOff = auth.Off
+)
+
+// ErrNotEncrypted is wrapped in the error from [Client.Do] if a request was not sent because its
+// connection could not be encrypted.
+var ErrNotEncrypted = endpoint.ErrNotEncrypted
 
 // ErrClosed is returned by [Client.Do] after the Client was closed.
 var ErrClosed = endpoint.ErrClosed

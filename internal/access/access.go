@@ -144,6 +144,12 @@ func (k *Keys) Allow(r *http.Request, local bool) error {
 	return nil
 }
 
+// IsSigned reports whether r claims to be signed for a page.
+func IsSigned(r *http.Request) bool {
+	_, signed := signature(r)
+	return signed
+}
+
 // signature returns the Authorization header without the scheme, and whether the scheme is ours.
 // The scheme is not case-sensitive (RFC 9110, section 11.1).
 func signature(r *http.Request) (string, bool) {

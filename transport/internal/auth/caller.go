@@ -24,7 +24,8 @@ type Caller struct {
 // why r must be refused: it shows a wrong token, or a browser on this machine sent it for a foreign
 // web page.
 func Identify(r *http.Request, tokens access.Tokens) (Caller, error) {
-	c := Caller{forwarded: access.IsForwarded(r.Header)}
+	// A proxy cannot mark the requests inside a tunnel, so all of them count as forwarded.
+	c := Caller{forwarded: access.IsForwarded(r.Header) || TunnelKey(r) != nil}
 	shown, ok := tokenOf(r)
 	if ok {
 		c.token = tokens.Match(shown)

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"io"
+	"net/http"
 	"strconv"
 	"strings"
 	"time"
@@ -39,17 +40,31 @@ type Handshake struct {
 	Process uint64
 }
 
-// Proof returns the proof that a side knows the key. Each part ends with a line feed, which no part
-// can contain.
+// HandshakeOf returns the client's part of a handshake, from its request for an upgrade.
+func HandshakeOf(r *http.Request) *Handshake {
+	process, _ := wire.ParseVersion(r.Header, wire.HeaderProcess) // IsForMember refuses an invalid one
+	return &Handshake{
+		Host: r.Host, Member: r.Header.Get(wire.HeaderMember), Session: r.Header.Get(wire.HeaderSession),
+		ClientNonce: r.Header.Get(wire.HeaderNonce), Process: process,
+	}
+}
+
+// Proof returns the proof that a side knows the key.
 func (h *Handshake) Proof(key []byte, side string) []byte {
 	mac := hmac.New(sha256.New, key)
+	h.writeTranscript(mac, side)
+	return mac.Sum(nil)
+}
+
+// writeTranscript writes what a proof covers. Each part ends with a line feed, which no part can
+// contain.
+func (h *Handshake) writeTranscript(w io.Writer, side string) {
 	for _, part := range []string{"gocache frames", wire.FramesVersion, side, h.Host, h.Session, h.ClientNonce, h.ServerNonce} {
-		io.WriteString(mac, part+"\n")
+		io.WriteString(w, part+"\n")
 	}
 	if h.Member != "" {
-		io.WriteString(mac, memberLine(h.Member))
+		io.WriteString(w, memberLine(h.Member))
 	}
-	return mac.Sum(nil)
 }
 
 // Proven returns the key that proof was made with, or nil if it is none of keys.

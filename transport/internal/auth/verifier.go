@@ -5,6 +5,7 @@ import (
 	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
+	"crypto/tls"
 	"encoding/hex"
 	"errors"
 	"io"
@@ -14,6 +15,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -150,6 +152,7 @@ type Verifier struct {
 	receiver    string // this verifier's name, new with each start
 	Member      string // this server's member name, escaped as in Gocache-Member
 	RequireAuth bool   // clients on this machine need a signature or the token too
+	Encryption  Encryption
 	replays     *replays
 	tokens      atomic.Pointer[access.Tokens] // for outside clients
 
@@ -311,6 +314,8 @@ type Keyring struct{ keys atomic.Pointer[Keys] }
 type Keys struct {
 	Use    []byte // if empty, nothing is signed and every request is accepted
 	Accept [][]byte
+
+	certificate func() (tls.Certificate, error) // for Use
 }
 
 // NewKeyring returns a Keyring with one key. If use is empty, it has none.
@@ -326,6 +331,7 @@ func (r *Keyring) Current() *Keys { return r.keys.Load() }
 // Set replaces the keys. use is always accepted too.
 func (r *Keyring) Set(use []byte, accept [][]byte) {
 	k := &Keys{Use: bytes.Clone(use)}
+	k.certificate = sync.OnceValues(func() (tls.Certificate, error) { return newCertificate(k.Use) })
 	if len(use) > 0 {
 		k.Accept = append(k.Accept, k.Use)
 	}
@@ -339,6 +345,11 @@ func (r *Keyring) Set(use []byte, accept [][]byte) {
 
 // Required reports whether requests must be signed.
 func (k *Keys) Required() bool { return len(k.Use) > 0 }
+
+// Accepts reports whether key is one of the accepted keys.
+func (k *Keys) Accepts(key []byte) bool {
+	return slices.ContainsFunc(k.Accept, func(accepted []byte) bool { return bytes.Equal(accepted, key) })
+}
 
 // A client that knows its member's name sends it in Gocache-Member, and the proofs and signatures
 // of both sides cover it. So no other member can answer instead, and nobody can forward the request

@@ -11,6 +11,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
@@ -47,6 +49,10 @@ type Config struct {
 
 	MayUsePrefix     bool // the member may be served under wire.Prefix instead of Path
 	GroupcacheCompat bool // the member may run golang/groupcache
+
+	Encryption     auth.Encryption
+	MemberEncrypts bool // it is known that the member does not decline an offer of Auto
+	Logger         zerolog.Logger
 }
 
 // Endpoint is one member, as its client reaches it.
@@ -66,6 +72,12 @@ type Endpoint struct {
 
 	GroupcacheCompat bool
 	IsGroupcache     atomic.Bool // the member runs golang/groupcache, as far as is known
+
+	encryption     auth.Encryption
+	memberEncrypts bool
+	state          encryptionState
+	log            zerolog.Logger
+	corrupt        zerolog.Logger // log, with a limit
 }
 
 // New returns the member that cfg describes. ctx ends with the client.
@@ -73,6 +85,8 @@ func New(ctx context.Context, cfg Config) *Endpoint {
 	e := &Endpoint{
 		Base: url.URL{Scheme: "http", Host: cfg.Addr, Path: cfg.Path}, Member: auth.EscapedName(cfg.Member), Token: cfg.Token, Keys: cfg.Keys,
 		Process: cfg.Process, Dial: cfg.Dial, Ctx: ctx, MayUsePrefix: cfg.MayUsePrefix, GroupcacheCompat: cfg.GroupcacheCompat,
+		encryption: cfg.Encryption, memberEncrypts: cfg.MemberEncrypts,
+		log: cfg.Logger, corrupt: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Second}),
 	}
 	if cfg.TLS != nil {
 		e.Base.Scheme = "https"
@@ -131,13 +145,18 @@ func (e *Endpoint) CheckReachable() error {
 	return nil
 }
 
-// DialHTTP opens a connection for plain HTTP, and closes it when the client closes. It also stops
-// dialing then: net/http would go on dialing after its request has ended, and keep the connection.
+// DialHTTP opens a connection for plain HTTP.
 func (e *Endpoint) DialHTTP(ctx context.Context, network, addr string) (net.Conn, error) {
+	return e.bind(ctx, func(ctx context.Context) (net.Conn, error) { return e.Dial(ctx, network, addr) })
+}
+
+// bind calls dial, and closes the connection when the client closes. It also stops dialing then:
+// net/http would continue to dial after its request has ended, and keep the connection.
+func (e *Endpoint) bind(ctx context.Context, dial func(context.Context) (net.Conn, error)) (net.Conn, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(e.Ctx, func() { cancel(ErrClosed) })()
-	conn, err := e.Dial(ctx, network, addr)
+	conn, err := dial(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -25,16 +25,32 @@ type Client struct {
 	signer   *auth.Signer
 	receiver receiver
 	unsigned bool // accept replies without a signature
+	tunneled bool // Pool has tunnels
 }
 
 // NewClient returns a Client of a member. With unsigned it accepts replies without a signature.
 func NewClient(e *endpoint.Endpoint, unsigned bool) *Client {
-	p := &Client{Endpoint: e, Pool: e.NewPool(), signer: auth.NewSigner(e.Keys), unsigned: unsigned}
+	p := newClient(e, e.NewPool(), unsigned)
 	p.Pool.DialContext, p.Pool.DialTLSContext = p.verifiedDial(e.DialHTTP), p.verifiedDial(e.DialHTTPS)
+	return p
+}
+
+func newClient(e *endpoint.Endpoint, pool *http.Transport, unsigned bool) *Client {
+	p := &Client{Endpoint: e, Pool: pool, signer: auth.NewSigner(e.Keys), unsigned: unsigned}
 	p.http = &http.Client{Transport: p.Pool, CheckRedirect: func(*http.Request, []*http.Request) error {
 		return http.ErrUseLastResponse
 	}}
 	return p
+}
+
+// URL returns the URL for the protocol's requests. A tunnel ends in the member's own server, which
+// serves Prefix wherever the member is mounted.
+func (p *Client) URL() url.URL {
+	u := p.Endpoint.URL()
+	if p.tunneled {
+		u.Path = wire.Prefix
+	}
+	return u
 }
 
 // Do sends r and returns the reply.
@@ -76,7 +92,8 @@ func (p *Client) do(ctx context.Context, r wire.Request, sent *atomic.Bool) (wir
 }
 
 func (p *Client) exchange(ctx context.Context, r wire.Request, sent *atomic.Bool) (wire.Response, error) {
-	if p.IsGroupcache.Load() && (r.Op != wire.Get || r.CachedOnly) {
+	mayBeGroupcache := p.GroupcacheCompat && !p.tunneled
+	if mayBeGroupcache && p.IsGroupcache.Load() && (r.Op != wire.Get || r.CachedOnly) {
 		return wire.Response{Code: wire.Unavailable, Text: "golang/groupcache's server would take this for a Get"}, nil
 	}
 	reply, err := p.send(ctx, r, sent)
@@ -85,7 +102,7 @@ func (p *Client) exchange(ctx context.Context, r wire.Request, sent *atomic.Bool
 	}
 	defer reply.Body.Close()
 	p.Liveness.MarkAlive()
-	if p.GroupcacheCompat && r.Op == wire.Get {
+	if mayBeGroupcache && r.Op == wire.Get {
 		if !isMemberReply(reply) {
 			return readGroupcache(reply, r)
 		}

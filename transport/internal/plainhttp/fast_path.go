@@ -163,9 +163,9 @@ func (c *fastConn) httpReplied() {
 	}
 }
 
-// WithoutFastPath returns the connection that c wraps. An upgraded connection needs no fast path.
+// WithoutHTTP returns the connection that c wraps. An upgraded connection needs no fast path.
 // The name is one that the connections of another server do not have.
-func (c *fastConn) WithoutFastPath() net.Conn { return c.Conn }
+func (c *fastConn) WithoutHTTP() net.Conn { return c.Conn }
 
 // CloseWrite lets net/http close one direction only, so that a client whose body was refused can
 // still read the reply.

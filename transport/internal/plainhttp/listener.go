@@ -114,6 +114,9 @@ type secureConn struct {
 
 func (c *secureConn) headerCounter() *headerCounter { return &c.counter }
 
+// WithoutHTTP returns the connection that c wraps, for an upgrade.
+func (c *secureConn) WithoutHTTP() net.Conn { return c.Conn }
+
 // Read implements net.Conn.
 func (c *secureConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)

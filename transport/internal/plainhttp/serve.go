@@ -31,6 +31,11 @@ func (s *Server) serveRequest(w http.ResponseWriter, r *http.Request, escaped st
 		s.refuse(w, r, s.Unauthorized(r, auth.ErrOtherMember))
 		return
 	}
+	// Before the path: a client asks for the bare prefix before it sends any key or value.
+	if err := s.Verifier.CheckEncrypted(r); err != nil {
+		s.refuseEarly(w, r, s.Unauthorized(r, err))
+		return
+	}
 	t, err := wire.ParsePath(escaped, s.Groupcached)
 	if err == nil {
 		err = t.ParseQuery(r.URL)

@@ -18,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
 	"github.com/p2pcache/p2pcache/transport/internal/service"
+	"github.com/p2pcache/p2pcache/transport/internal/tlsconn"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
@@ -117,8 +118,11 @@ func (s *Server) addPending(conn net.Conn, bytes int) {
 
 // baseContext returns the context for requests that arrive at l.
 func (s *Server) baseContext(l net.Listener) context.Context {
-	if _, ok := l.(clientsListener); ok {
+	switch l := l.(type) {
+	case clientsListener:
 		return auth.WithClientsOnly(s.ctx)
+	case *tunnelListener:
+		return l.ctx
 	}
 	return s.ctx
 }
@@ -130,7 +134,7 @@ type clientsListener struct{ net.Listener }
 // not served there.
 func (s *Server) Start(l net.Listener, cfg *tls.Config, clientsOnly bool) {
 	if cfg != nil {
-		l = tls.NewListener(l, wire.HTTP1TLS(cfg))
+		l = tls.NewListener(tlsconn.Listener{Listener: l}, wire.HTTP1TLS(cfg))
 	}
 	l = serverListener{l, s}
 	if clientsOnly {
@@ -163,12 +167,16 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if !found && s.BasePath != "" {
 		escaped, found = strings.CutPrefix(path, s.BasePath)
 	}
+	isUpgrade := escaped == "" && wire.WantsUpgrade(r)
+	s.endRevokedTunnel(w, r)
 	switch {
 	case !found:
-		s.Fallback.ServeHTTP(w, r)
+		s.serveFallback(w, r)
+	case isUpgrade && auth.HandshakeOf(r).WantsTunnel(): // it may carry requests that are not held
+		s.serveUpgrade(w, r, s.serveTunnel)
 	case !s.awaitRelease(w, r):
-	case escaped == "" && wire.WantsUpgrade(r):
-		s.serveUpgrade(w, r)
+	case isUpgrade:
+		s.serveUpgrade(w, r, s.Upgrade)
 	default:
 		w, done := s.Verifier.SignedWriter(&pacedWriter{ResponseWriter: w}, r)
 		defer done()
@@ -176,8 +184,17 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// serveUpgrade upgrades the connection to frames.
-func (s *Server) serveUpgrade(w http.ResponseWriter, r *http.Request) {
+// serveFallback serves a path outside of the protocol.
+func (s *Server) serveFallback(w http.ResponseWriter, r *http.Request) {
+	if err := s.Verifier.CheckEncrypted(r); err != nil {
+		s.refuseEarly(w, r, s.Unauthorized(r, err))
+		return
+	}
+	s.Fallback.ServeHTTP(w, r)
+}
+
+// serveUpgrade checks a request for an upgrade, and passes it on.
+func (s *Server) serveUpgrade(w http.ResponseWriter, r *http.Request, upgrade func(http.ResponseWriter, *http.Request) *wire.Response) {
 	if _, err := auth.Identify(r, s.Verifier.Tokens()); err != nil {
 		s.refuseEarly(w, r, s.Unauthorized(r, err))
 		return
@@ -192,7 +209,7 @@ func (s *Server) serveUpgrade(w http.ResponseWriter, r *http.Request) {
 			writeError(w, r, http.StatusUpgradeRequired, wire.Refusal(wire.BadRequest, errNoFrames))
 			return
 		}
-		if refused := s.Upgrade(w, r); refused != nil {
+		if refused := upgrade(w, r); refused != nil {
 			s.refuse(w, r, refused)
 		}
 	})

@@ -1,12 +1,10 @@
 package session
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,9 +29,6 @@ const (
 	maxSessionTries = 4
 )
 
-// ErrNoUpgrade means that the server answered, but does not speak frames.
-var ErrNoUpgrade = errors.New("transport: the member does not support frames")
-
 // Client sends requests to one member in frames. It keeps a session, and opens the next one
 // after it has ended.
 type Client struct {
@@ -56,8 +51,8 @@ func NewClient(e *endpoint.Endpoint, rounds *Rounds) *Client {
 	return &Client{Endpoint: e, rounds: rounds}
 }
 
-// Do sends r and returns the reply. If the error is ErrNoUpgrade, the member was sent nothing, and
-// needs plain HTTP.
+// Do sends r and returns the reply. If the error is endpoint.ErrNoUpgrade, the member was sent
+// nothing, and needs plain HTTP.
 func (c *Client) Do(ctx context.Context, r *wire.Request, resp *wire.Response) error {
 	if isDone(ctx) {
 		return r.NotSent(context.Cause(ctx))
@@ -135,7 +130,7 @@ func (c *Client) getOrOpen() (*pendingSession, error) {
 	case c.Ctx.Err() != nil:
 		return nil, endpoint.ErrClosed
 	case !c.refusedAt.IsZero() && time.Since(c.refusedAt) < upgradeRetryAfter:
-		return nil, ErrNoUpgrade
+		return nil, endpoint.ErrNoUpgrade
 	case s != nil && s.usable():
 		return &pendingSession{done: closedChan(), session: s}, nil
 	case c.opening != nil:
@@ -157,9 +152,9 @@ func closedChan() chan struct{} {
 
 // open opens a session, and returns after the session has ended.
 func (c *Client) open(p *pendingSession) {
-	lc, err := endpoint.Staggered(c.Ctx, &c.work, c.openFirstConn, func(lc *laneConn) { lc.conn.Close() })
+	first, err := endpoint.Staggered(c.Ctx, &c.work, c.OpenSession, func(u *endpoint.Upgraded) { u.Conn.Close() })
 	if err == nil {
-		p.session = newSession(c, lc)
+		p.session = newSession(c, first)
 		c.Liveness.MarkAlive()
 	} else {
 		p.err = c.openError(err)
@@ -182,7 +177,7 @@ func (c *Client) openError(err error) error {
 	switch {
 	case c.Ctx.Err() != nil:
 		return endpoint.ErrClosed
-	case errors.Is(err, ErrNoUpgrade), errors.Is(err, auth.ErrUnproven), errors.Is(err, endpoint.ErrSilent):
+	case errors.Is(err, endpoint.ErrNoUpgrade), errors.Is(err, auth.ErrUnproven), errors.Is(err, endpoint.ErrSilent):
 		return err
 	}
 	return fmt.Errorf("transport: %w", err)
@@ -197,7 +192,7 @@ func (c *Client) finishOpening(p *pendingSession) {
 	case p.session != nil:
 		c.current.Store(p.session)
 		c.failures = 0
-	case errors.Is(p.err, ErrNoUpgrade):
+	case errors.Is(p.err, endpoint.ErrNoUpgrade):
 		c.refusedAt, c.failures = time.Now(), 0
 	default:
 		pause := min(minRetryPause<<min(c.failures, 10), maxRetryPause)
@@ -222,7 +217,7 @@ func (c *Client) drainUnlessAccepted() {
 	if s == nil || s.key == nil && !k.Required() {
 		return
 	}
-	if !slices.ContainsFunc(k.Accept, func(key []byte) bool { return bytes.Equal(key, s.key) }) {
+	if !k.Accepts(s.key) {
 		s.drain()
 	}
 }

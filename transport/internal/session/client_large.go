@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
@@ -133,7 +134,7 @@ func (s *session) open(conns *largeConns) {
 
 // runLargeConn opens a connection for large frames, and serves it until the session ends.
 func (s *session) runLargeConn(conns *largeConns) {
-	lc, err := s.client.openConn(s.ctx, s.session)
+	u, err := s.client.JoinSession(s.ctx, s.id)
 	waiting, failed := conns.finishOpening(err)
 	switch {
 	case failed:
@@ -141,7 +142,7 @@ func (s *session) runLargeConn(conns *largeConns) {
 		close(conns.failed)
 		s.failWaiting(waiting)
 	case err == nil:
-		s.serveLargeConn(lc, conns.queue)
+		s.serveLargeConn(u, conns.queue)
 	}
 }
 
@@ -174,17 +175,17 @@ func (s *session) failWaiting(ids []uint64) {
 }
 
 // serveLargeConn reads and writes a connection for large frames. An error ends the session.
-func (s *session) serveLargeConn(lc *laneConn, queue <-chan largeRequest) {
+func (s *session) serveLargeConn(u *endpoint.Upgraded, queue <-chan largeRequest) {
+	lc := newFrameConn(u.Conn, u.Early, false, newBusyPoll(false, &s.client.received), s.client.LogCorrupt)
 	defer context.AfterFunc(s.ctx, func() { lc.conn.Close() })()
 	defer lc.conn.Close()
-	if lc.firstFrame != nil {
-		if _, err := lc.conn.Write(lc.firstFrame); err != nil {
+	if u.FirstFrame != nil {
+		if _, err := lc.conn.Write(u.FirstFrame); err != nil {
 			s.close(fmt.Errorf("transport: %w", err))
 			return
 		}
 	}
 	s.work.Go(func() { s.writeLargeRequests(lc.conn, queue) })
-	lc.in.Max = wire.MaxLargePrefix
 	for {
 		f, err := lc.in.Read()
 		if err == nil {
@@ -220,7 +221,7 @@ func (s *session) writeLargeRequests(conn net.Conn, queue <-chan largeRequest) {
 
 // receiveLargeReply reads a reply, and its value directly from the connection. The caller that gets
 // it may be reading the first connection.
-func (s *session) receiveLargeReply(lc *laneConn, f wire.Frame) error {
+func (s *session) receiveLargeReply(lc frameConn, f wire.Frame) error {
 	defer s.interruptCaller()
 	if f.Kind != wire.KindReply || f.Rest == 0 {
 		if f.Rest > 0 {

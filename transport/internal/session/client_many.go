@@ -32,7 +32,7 @@ func (c *Client) DoAll(ctx context.Context, all []wire.Call) {
 func (s *session) queue(ctx context.Context, r *wire.Request) (*call, uint64) {
 	timeout, deadline := endpoint.TimeLeft(ctx, r)
 	length := wire.BodyLength(r)
-	if timeout < 0 || !isSmall(r, length) {
+	if timeout < 0 || !isSmall(r, length) || !s.mayCarry(r) {
 		return nil, 0
 	}
 	c := s.calls.tryAcquire()
@@ -55,7 +55,7 @@ func (c *Client) Post(r *wire.Request, receive func(wire.Response, error)) bool 
 	s := c.current.Load()
 	timeout, deadline := endpoint.TimeLeft(c.Ctx, r)
 	length := wire.BodyLength(r)
-	if s == nil || !s.usable() || timeout < 0 || !isSmall(r, length) {
+	if s == nil || !s.usable() || timeout < 0 || !isSmall(r, length) || !s.mayCarry(r) {
 		return false
 	}
 	call := s.calls.tryAcquire()

@@ -38,7 +38,12 @@ var errGoneAway = errors.New("the member is closing")
 // its connections fails, the session ends.
 type session struct {
 	client *Client
-	*laneConn
+	frameConn
+	id  string // the session's name, which the server chose
+	key []byte // the key that the server has proved to know; nil if none was needed
+
+	notEncrypted error // why the session has neither kind of TLS; nil if it has one
+
 	out    *coalescer
 	calls  calls
 	large  largeConns
@@ -67,8 +72,13 @@ type session struct {
 }
 
 // newSession starts a session. first is its first connection.
-func newSession(c *Client, first *laneConn) *session {
-	s := &session{client: c, laneConn: first, out: newCoalescer(first.conn, c.rounds, 0), began: time.Now()}
+func newSession(c *Client, first *endpoint.Upgraded) *session {
+	s := &session{client: c, id: first.Session, key: first.Key, began: time.Now()}
+	s.frameConn = newFrameConn(first.Conn, first.Early, true, newBusyPoll(false, &c.received), c.LogCorrupt)
+	s.out = newCoalescer(s.conn, c.rounds, 0)
+	if c.TLS == nil {
+		s.notEncrypted = first.NotEncrypted
+	}
 	s.calls.rounds = c.rounds
 	s.ctx, s.end = context.WithCancelCause(c.Ctx)
 	s.wakeReader = make(chan struct{}, 1)
@@ -76,7 +86,7 @@ func newSession(c *Client, first *laneConn) *session {
 	s.large.init()
 	s.orders.init()
 	s.work.Go(func() { s.out.run(s.ctx.Done()) })
-	s.out.queued = first.firstFrame
+	s.out.queued = first.FirstFrame
 	s.out.flush()
 	s.work.Go(s.readLoop)
 	s.work.Go(s.monitor)
@@ -85,6 +95,9 @@ func newSession(c *Client, first *laneConn) *session {
 
 // usable reports whether new requests may be sent.
 func (s *session) usable() bool { return !s.draining.Load() && s.ctx.Err() == nil }
+
+// mayCarry reports whether the session is encrypted, or r does not need that.
+func (s *session) mayCarry(r *wire.Request) bool { return !r.EncryptedOnly || s.notEncrypted == nil }
 
 // wait returns after all goroutines of the session have ended.
 func (s *session) wait() { s.work.Wait() }
@@ -99,6 +112,9 @@ func (s *session) close(why error) {
 
 // do sends r and returns the reply.
 func (s *session) do(ctx context.Context, r *wire.Request, resp *wire.Response) error {
+	if !s.mayCarry(r) {
+		return r.NotSent(s.notEncrypted)
+	}
 	timeout, deadline := endpoint.TimeLeft(ctx, r)
 	if timeout < 0 {
 		return r.NotSent(context.DeadlineExceeded)

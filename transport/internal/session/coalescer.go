@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/transport/internal/tlsconn"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
@@ -38,7 +39,8 @@ var errConnEnded = errors.New("the connection has ended")
 // goroutine that flushes writes the frames of all others too. No sender blocks on the network: if
 // the socket does not take everything at once, the coalescer's own goroutine writes the rest.
 type coalescer struct {
-	conn      net.Conn
+	conn      net.Conn      // beneath TLS, if secure is set
+	secure    *tlsconn.Conn // encrypts what is written to conn; may be nil
 	rounds    *Rounds
 	tryWrite  func([]byte) int // writes as much as the socket takes without blocking
 	timeout   time.Duration    // of a write; if zero, none
@@ -46,7 +48,10 @@ type coalescer struct {
 
 	// writer is one of the states below. It changes under mu, except from writing to noWriter.
 	writer atomic.Int32
-	spare  []byte // a buffer for the next frames; only the goroutine that writes uses it
+
+	// Only the goroutine that writes uses these buffers.
+	spare        []byte // for the next frames
+	spareRecords []byte // for their TLS records
 
 	mu       sync.Mutex // guards the fields below
 	queued   []byte     // frames to be written
@@ -64,19 +69,26 @@ const (
 )
 
 func newCoalescer(conn net.Conn, rounds *Rounds, timeout time.Duration) *coalescer {
-	return &coalescer{conn: conn, rounds: rounds, tryWrite: tryWriter(conn), timeout: timeout, unwritten: make(chan []byte, 1)}
+	c := newPausedCoalescer(rounds, timeout)
+	c.resume(conn)
+	return c
 }
 
 // newPausedCoalescer returns a coalescer that queues frames, and writes none before resume.
-func newPausedCoalescer(conn net.Conn, rounds *Rounds, timeout time.Duration) *coalescer {
-	c := newCoalescer(conn, rounds, timeout)
+func newPausedCoalescer(rounds *Rounds, timeout time.Duration) *coalescer {
+	c := &coalescer{rounds: rounds, timeout: timeout, unwritten: make(chan []byte, 1)}
 	c.writer.Store(writing)
 	return c
 }
 
-// resume writes the frames that were queued, and ends the pause.
-func (c *coalescer) resume() {
+// resume ends the pause, and writes the frames that were queued to conn.
+func (c *coalescer) resume(conn net.Conn) {
 	c.mu.Lock()
+	if secure, ok := conn.(*tlsconn.Conn); ok {
+		c.secure = secure
+		conn = secure.Conn
+	}
+	c.conn, c.tryWrite = conn, tryWriter(conn)
 	c.writer.Store(noWriter)
 	c.unlockAndFlush()
 }
@@ -147,8 +159,8 @@ func (c *coalescer) writeNow(frames []byte) bool {
 	return true
 }
 
-// takeQueued returns the queued frames to the writer. If there are none, it returns nil, and the
-// caller is not the writer any more.
+// takeQueued returns the queued frames to the writer, as they go to the socket. If there are none,
+// it returns nil, and the caller is not the writer any more.
 func (c *coalescer) takeQueued() []byte {
 	c.mu.Lock()
 	return c.unlockAndTake()
@@ -156,9 +168,9 @@ func (c *coalescer) takeQueued() []byte {
 
 // unlockAndTake is takeQueued for a caller that has locked mu.
 func (c *coalescer) unlockAndTake() []byte {
-	defer c.mu.Unlock()
 	if len(c.queued) == 0 || c.closed {
 		c.writer.Store(noWriter)
+		c.mu.Unlock()
 		return nil
 	}
 	c.writer.Store(writing)
@@ -168,7 +180,25 @@ func (c *coalescer) unlockAndTake() []byte {
 		close(c.room)
 		c.room = nil
 	}
+	c.mu.Unlock()
+	if c.secure != nil {
+		return c.encrypt(frames)
+	}
 	return frames
+}
+
+// encrypt returns the TLS records for frames, whose buffer will hold the next records. The result
+// is never nil.
+func (c *coalescer) encrypt(frames []byte) []byte {
+	if c.spareRecords == nil {
+		c.spareRecords = []byte{}
+	}
+	records := c.secure.Seal(c.spareRecords, frames)
+	c.spareRecords = nil
+	if cap(frames) <= maxKeptBuffer {
+		c.spareRecords = frames[:0]
+	}
+	return records
 }
 
 // recycle keeps the buffer of written frames for later ones.

@@ -182,5 +182,5 @@ func (ss *Server) Close() {
 
 // closeWith closes conn when ctx ends. The returned func cancels that.
 func closeWith(ctx context.Context, conn net.Conn) func() bool {
-	return context.AfterFunc(ctx, func() { conn.Close() })
+	return context.AfterFunc(ctx, func() { limits.CloseAbruptly(conn) })
 }

@@ -203,7 +203,7 @@ func (s *serverSession) serveLargeConn(c *upgradedConn, key []byte, first *wire.
 	if s.key != nil && key == nil || !s.large.addConn() {
 		return
 	}
-	defer closeWith(s.ctx, c.conn)()
+	defer closeWith(s.ctx, c.socket)()
 	var work sync.WaitGroup
 	work.Go(func() { s.sendLargeReplies(c.conn); s.close() })
 	err := c.conn.SetReadDeadline(time.Time{})
@@ -256,7 +256,7 @@ func (s *serverSession) writeLargeReply(conn net.Conn, parts net.Buffers) error 
 		}
 		var step net.Buffers
 		step, parts = split(parts, limits.WriteStep)
-		if _, err := step.WriteTo(conn); err != nil {
+		if err := writeParts(conn, step); err != nil {
 			return err
 		}
 		s.large.partWritten()

@@ -1,10 +1,8 @@
 package session
 
 import (
-	"bytes"
 	"context"
 	"net"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,7 +37,7 @@ type access struct {
 type serverSession struct {
 	server        *Server
 	id            string
-	conn          net.Conn
+	conn          net.Conn // the first connection, as it was upgraded: read it only through in
 	in            *wire.FrameReader
 	polling       *busyPoll // of in
 	out           *coalescer
@@ -82,9 +80,9 @@ type runningRequest struct {
 
 func newServerSession(c *upgradedConn) *serverSession {
 	s := &serverSession{
-		server: c.server, id: c.handshake.Session, conn: c.conn, in: c.in, polling: c.polling,
+		server: c.server, id: c.handshake.Session, conn: c.socket,
 		authenticated: make(chan struct{}), access: access{local: c.server.Verifier.Admits(c.sender), clientsOnly: c.clientsOnly, sender: c.sender},
-		out:    newPausedCoalescer(c.conn, c.server.rounds, sendTimeout),
+		out:    newPausedCoalescer(c.server.rounds, sendTimeout),
 		groups: map[string]string{}, running: map[uint64]runningRequest{}, orders: map[uint64]*openOrder{}, lastRequest: time.Now(),
 	}
 	s.receivedAt = s.lastRequest
@@ -92,6 +90,12 @@ func newServerSession(c *upgradedConn) *serverSession {
 	s.consumer.Close, s.usage.Budget = s.closeSlow, &c.server.Requests
 	s.large.init(&s.consumer)
 	return s
+}
+
+// attach lets the session read and write its first connection.
+func (s *serverSession) attach(first frameConn) {
+	s.in, s.polling = first.in, first.polling
+	s.out.resume(first.conn)
 }
 
 // run serves the session's first connection until the session ends. key is what the client has
@@ -301,7 +305,7 @@ func (s *serverSession) dismiss() {
 // close ends the session.
 func (s *serverSession) close() {
 	s.end()
-	s.conn.Close()
+	limits.CloseAbruptly(s.conn)
 	s.out.close()
 	s.large.close()
 }
@@ -336,5 +340,5 @@ func (s *serverSession) acceptedBy(k *auth.Keys) bool {
 	if !k.Required() {
 		return s.access.member
 	}
-	return slices.ContainsFunc(k.Accept, func(key []byte) bool { return bytes.Equal(key, s.key) })
+	return k.Accepts(s.key)
 }

@@ -1,21 +1,19 @@
 package session
 
 import (
-	"bytes"
 	"crypto/rand"
 	"errors"
-	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"time"
 
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
+	"github.com/p2pcache/p2pcache/transport/internal/limits"
+	"github.com/p2pcache/p2pcache/transport/internal/service"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
 var (
-	errNoNonce   = fmt.Errorf("%s: want 1 to %d bytes", wire.HeaderNonce, auth.MaxNonce)
 	errNoSession = errors.New("there is no such session: start a new one")
 	errFull      = errors.New("there are too many sessions: use plain HTTP")
 )
@@ -23,36 +21,33 @@ var (
 // Upgrade upgrades a connection to frames. It is the first connection of a new session, or joins an
 // existing one. If the request is refused, Upgrade returns the reply.
 func (ss *Server) Upgrade(w http.ResponseWriter, r *http.Request) *wire.Response {
-	h := &auth.Handshake{
-		Host: r.Host, Member: r.Header.Get(wire.HeaderMember), Session: r.Header.Get(wire.HeaderSession),
-		ClientNonce: r.Header.Get(wire.HeaderNonce), ServerNonce: rand.Text(),
+	h, refused := ss.ReadHandshake(r)
+	if refused != nil {
+		return refused
 	}
-	if !ss.Verifier.IsForMember(r) {
-		return ss.Unauthorized(r, auth.ErrOtherMember)
+	sender, _ := auth.Identify(r, ss.Verifier.Tokens()) // an error leaves a sender without any right
+	keyless, err := ss.Verifier.CheckOffer(r, h, sender)
+	if err != nil {
+		return ss.Unauthorized(r, err)
 	}
-	if h.ClientNonce == "" || len(h.ClientNonce) > auth.MaxNonce {
-		return wire.Refusal(wire.BadRequest, errNoNonce)
-	}
-	joined, limit := ss.find(h.Session), wire.MaxLargePrefix
+	joined := ss.find(h.Session)
 	switch {
 	case h.Session != "" && joined == nil:
 		return wire.Refusal(wire.BadRequest, errNoSession)
 	case !ss.reserveConn(joined):
 		return wire.Refusal(wire.Overloaded, errFull)
 	case h.Session == "":
-		h.Session, limit = rand.Text(), wire.MaxSmallFrame
+		h.Session = rand.Text()
 	}
-	conn, early, err := hijack(w)
+	conn, early, err := service.Hijack(w)
 	if err != nil {
-		ss.Refused.Warn().Err(err).Msg("members fall back to plain HTTP, which is slow: give the middleware's http.ResponseWriter an Unwrap method")
+		ss.Refused.Warn().Err(err).Msg("members fall back to plain HTTP, which is slow and not encrypted: give the middleware's http.ResponseWriter an Unwrap method")
 		ss.conns.EndUpgrade()
 		return nil
 	}
-	polling := newBusyPoll(true, &ss.received)
-	sender, _ := auth.Identify(r, ss.Verifier.Tokens()) // an error leaves a sender without any right
 	c := &upgradedConn{
-		server: ss, conn: conn, polling: polling, in: wire.NewFrameReader(readerOf(conn, polling), limit, early), handshake: h,
-		sender: sender, clientsOnly: auth.IsClientsOnly(r),
+		server: ss, socket: conn, early: early, handshake: h, encryption: ss.Verifier.EncryptionFor(r),
+		keyless: keyless, sender: sender, clientsOnly: auth.IsClientsOnly(r),
 	}
 	if !ss.spawn(func() { defer ss.conns.EndUpgrade(); c.run(joined) }) {
 		ss.conns.EndUpgrade()
@@ -81,44 +76,27 @@ func (ss *Server) reserveConn(joined *serverSession) bool {
 	return true
 }
 
-// hijack takes over a connection. It also returns the bytes that were read from it already.
-func hijack(w http.ResponseWriter) (net.Conn, []byte, error) {
-	conn, buffer, err := http.NewResponseController(w).Hijack()
-	if fast, ok := conn.(interface{ WithoutFastPath() net.Conn }); ok {
-		conn = fast.WithoutFastPath()
-	}
-	if err != nil {
-		w.Header().Set(wire.HeaderError, wire.Unavailable.String())
-		w.WriteHeader(http.StatusNotImplemented) // another server's, which cannot do it
-		return nil, nil, err
-	}
-	early, err := buffer.Peek(buffer.Reader.Buffered())
-	if err == nil {
-		err = conn.SetDeadline(time.Now().Add(auth.ProofTimeout))
-	}
-	if err != nil {
-		conn.Close()
-		return nil, nil, err
-	}
-	return conn, bytes.Clone(early), nil
-}
-
 // upgradedConn is a connection that was just upgraded.
 type upgradedConn struct {
 	server      *Server
-	conn        net.Conn
-	in          *wire.FrameReader
-	polling     *busyPoll // of in
+	socket      net.Conn // as net/http has handed it over
+	early       []byte   // was read from socket already
 	handshake   *auth.Handshake
-	keys        *auth.Keys // during the handshake
+	encryption  auth.Encryption
+	keyless     bool // see auth.Verifier.CheckOffer
 	sender      auth.Caller
 	clientsOnly bool // it came to a listener that does not serve members
+
+	// These are set by accept.
+	frameConn
+	keys *auth.Keys
+	key  []byte // that the client has proved to know; nil if none
 }
 
 // run serves the connection. joined is the session that it joins, or nil for a new one.
 func (c *upgradedConn) run(joined *serverSession) {
-	defer c.conn.Close()
-	unbind := closeWith(c.server.ctx, c.conn)
+	defer limits.CloseAbruptly(c.socket)
+	unbind := closeWith(c.server.ctx, c.socket)
 	defer unbind()
 	own := joined
 	if joined == nil {
@@ -133,51 +111,73 @@ func (c *upgradedConn) run(joined *serverSession) {
 		}
 	}
 	// Only after the session was added: a change of keys looks for sessions afterwards.
-	c.keys = c.server.Verifier.Keyring.Current()
-	_, err := c.conn.Write(c.handshake.Reply(c.keys))
+	if err := c.accept(joined == nil); err != nil {
+		c.server.LogFailedUpgrade(c.socket.RemoteAddr(), err)
+		return
+	}
 	if joined == nil {
-		own.out.resume()
+		own.attach(c.frameConn)
 	}
-	var key []byte
-	var first *wire.Frame
-	if err == nil {
-		key, first, err = c.readProof()
-	}
+	first, err := c.readProof()
 	if err == nil {
 		err = c.conn.SetWriteDeadline(time.Time{})
 	}
 	switch {
-	case errors.Is(err, io.EOF):
-		c.server.Refused.Warn().Stringer("from", c.conn.RemoteAddr()).
-			Msg("a peer closed its connection during the handshake: it timed out, or has a different secret")
 	case err != nil:
-		c.server.Refused.Warn().Stringer("from", c.conn.RemoteAddr()).Err(err).Msg("connection refused")
+		c.server.LogFailedUpgrade(c.socket.RemoteAddr(), err)
 	case joined == nil:
-		own.run(key, key != nil || !c.keys.Required(), first)
+		isOpenToAll := !c.keys.Required() && !c.keyless
+		own.run(c.key, c.key != nil || isOpenToAll, first)
 	default:
-		joined.serveLargeConn(c, key, first)
+		joined.serveLargeConn(c, c.key, first)
 	}
 }
 
-// readProof reads the client's first frame, if a proof is required. It returns the key that the
-// proof was made with, or nil. If the frame is not a proof, it returns the frame instead.
-func (c *upgradedConn) readProof() (key []byte, first *wire.Frame, err error) {
-	if !c.keys.Required() {
-		return nil, nil, nil
+// accept replies to the upgrade, and encrypts the connection if both sides agree to. isFirst says
+// that it begins a session.
+func (c *upgradedConn) accept(isFirst bool) (err error) {
+	c.keys = c.server.Verifier.Keyring.Current()
+	if c.keyless {
+		c.keys = &auth.Keys{}
+	}
+	h, conn := c.handshake, c.socket
+	h.Answer(c.encryption, c.keys)
+	if _, err := conn.Write(h.Reply(c.keys)); err != nil {
+		return err
+	}
+	if h.Encrypts() {
+		if len(c.early) > 0 {
+			return auth.ErrEarlyData
+		}
+		conn, c.key, err = h.Encrypt(conn, c.keys, auth.SideServer)
+		if err != nil {
+			return err
+		}
+	}
+	logCorrupt := func(err error) { c.server.LogCorrupt(c.socket.RemoteAddr(), err) }
+	c.frameConn = newFrameConn(conn, c.early, isFirst, newBusyPoll(true, &c.server.received), logCorrupt)
+	return nil
+}
+
+// readProof reads the client's first frame, if a proof is required and TLS has not given one. It
+// sets the key that the proof was made with. If the frame is not a proof, it returns the frame.
+func (c *upgradedConn) readProof() (first *wire.Frame, err error) {
+	if !c.keys.Required() || c.key != nil {
+		return nil, nil
 	}
 	f, err := c.in.Read()
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	if f.Kind != wire.KindProof {
-		return nil, &f, nil
+		return &f, nil
 	}
 	proof, err := wire.ParseProof(f.Message)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	if key = c.handshake.Proven(c.keys.Accept, auth.SideClient, proof); key == nil {
-		return nil, nil, auth.ErrBadAuth
+	if c.key = c.handshake.Proven(c.keys.Accept, auth.SideClient, proof); c.key == nil {
+		return nil, auth.ErrBadAuth
 	}
-	return key, nil, nil
+	return nil, nil
 }

@@ -76,6 +76,10 @@ type Request struct {
 	// not sent.
 	Rare bool
 
+	// EncryptedOnly makes a Client fail, whatever its settings, rather than send the request over a
+	// connection that is not encrypted. It is not sent.
+	EncryptedOnly bool
+
 	// Peer says that the sender is a member. The receiver then answers the request itself. It
 	// forwards only writes, once, to members that have just joined.
 	Peer bool

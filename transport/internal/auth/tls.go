@@ -1,0 +1,130 @@
+package auth
+
+import (
+	"crypto/ed25519"
+	"crypto/hkdf"
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/tls"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"math/big"
+	"net"
+	"time"
+
+	"github.com/p2pcache/p2pcache/transport/internal/tlsconn"
+)
+
+// maxHandshakeBytes limits what is read during a TLS handshake, which takes 2 KiB. crypto/tls would
+// buffer 256 KiB for a stranger.
+const maxHandshakeBytes = 16 << 10
+
+var (
+	errOtherKeyPair = errors.New("the other side uses a different secret")
+	errUnbound      = errors.New("the handshake belongs to a different upgrade")
+
+	// ErrEarlyData means that bytes have arrived between an upgrade and its TLS handshake. Neither
+	// side sends any, and they must not pass for encrypted ones.
+	ErrEarlyData = errors.New("unencrypted data follows the upgrade")
+)
+
+// keyPair derives the key pair of all who know a key.
+func keyPair(key []byte) (ed25519.PrivateKey, error) {
+	seed, err := hkdf.Key(sha256.New, key, nil, "p2pcache tls 1", ed25519.SeedSize)
+	if err != nil {
+		return nil, err
+	}
+	return ed25519.NewKeyFromSeed(seed), nil
+}
+
+// newCertificate returns a self-signed certificate for the key pair. It only carries the public
+// key: nobody looks at its names or dates, so clocks do not matter.
+func newCertificate(key []byte) (tls.Certificate, error) {
+	private, err := keyPair(key)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	template := &x509.Certificate{
+		SerialNumber: big.NewInt(1),
+		Subject:      pkix.Name{CommonName: "p2pcache"},
+		NotBefore:    time.Unix(0, 0),
+		NotAfter:     time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC), // no expiry, by RFC 5280
+	}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.Certificate{Certificate: [][]byte{der}, PrivateKey: private}, nil
+}
+
+// keyOf returns the one of keys whose key pair the other side has presented, or nil.
+func keyOf(state *tls.ConnectionState, keys [][]byte) []byte {
+	if len(state.PeerCertificates) == 0 {
+		return nil
+	}
+	for _, key := range keys {
+		private, err := keyPair(key)
+		if err == nil && private.Public().(ed25519.PublicKey).Equal(state.PeerCertificates[0].PublicKey) {
+			return key
+		}
+	}
+	return nil
+}
+
+// binding returns the ALPN protocol that ties a TLS handshake to this upgrade. All members have the
+// same key pair. Without the binding, a man in the middle could upgrade a connection to another
+// member, and forward the client's TLS records to that one.
+func (h *Handshake) binding() string {
+	sum := sha256.New()
+	h.writeTranscript(sum, "tls")
+	fmt.Fprintf(sum, "process %d\n", h.Process)
+	return "gocache/" + hex.EncodeToString(sum.Sum(nil))
+}
+
+// Encrypt makes one side's TLS handshake on an upgraded connection, within that connection's
+// deadline. It returns the key that the other side has proved to know.
+func (h *Handshake) Encrypt(conn net.Conn, k *Keys, side string) (_ *tls.Conn, key []byte, _ error) {
+	certificate, err := k.certificate()
+	if err != nil {
+		return nil, nil, fmt.Errorf("derive a certificate: %w", err)
+	}
+	binding := h.binding()
+	config := &tls.Config{
+		MinVersion:   tls.VersionTLS13,
+		Certificates: []tls.Certificate{certificate},
+		NextProtos:   []string{binding},
+
+		// There is no CA. VerifyConnection checks the public key, and crypto/tls checks that the
+		// other side has the private one.
+		ClientAuth:         tls.RequireAnyClientCert,
+		InsecureSkipVerify: true,
+		VerifyConnection: func(state tls.ConnectionState) error {
+			key = keyOf(&state, k.Accept)
+			switch {
+			case key == nil:
+				return errOtherKeyPair
+			case state.NegotiatedProtocol != binding:
+				return errUnbound
+			}
+			return nil
+		},
+
+		SessionTicketsDisabled:      true, // a resumed session would outlive a secret
+		DynamicRecordSizingDisabled: true, // small records only help a reader that renders them
+	}
+	socket := tlsconn.NewSocket(conn)
+	socket.In = io.LimitReader(conn, maxHandshakeBytes)
+	secure := tls.Client(socket, config)
+	if side == SideServer {
+		secure = tls.Server(socket, config)
+	}
+	if err := secure.Handshake(); err != nil {
+		return nil, nil, fmt.Errorf("TLS handshake with the secret: %w", err)
+	}
+	socket.In = conn
+	return secure, key, nil
+}

@@ -1,0 +1,154 @@
+package endpoint
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/p2pcache/p2pcache/transport/internal/auth"
+	"github.com/p2pcache/p2pcache/transport/internal/tlsconn"
+)
+
+// ErrNotEncrypted means that the member was reached, but the connection could not be encrypted.
+var ErrNotEncrypted = errors.New("transport: cannot encrypt the connection")
+
+// notEncrypted is ErrNotEncrypted with its cause. Exactly one field is set.
+type notEncrypted struct {
+	text string
+
+	// blockedWith is the status of the reply to the upgrade. Unlike the member's answer to an
+	// offer, it can come from anybody on the way.
+	blockedWith string
+}
+
+var (
+	errNoKey          = &notEncrypted{text: "there is no secret"}
+	errEarlierRelease = &notEncrypted{text: "the member runs a release without encryption; upgrade it"}
+	errTurnedOff      = &notEncrypted{text: "the member has encryption turned off"}
+	errGroupcache     = &notEncrypted{text: "the member seems to run golang/groupcache"}
+)
+
+func (n *notEncrypted) Error() string {
+	if n.blockedWith == "" {
+		return "cannot encrypt the connection: " + n.text
+	}
+	return fmt.Sprintf("cannot encrypt the connection: the HTTP upgrade was answered with %.100q; "+
+		"let upgrades pass the proxy or middleware in front of the member", n.blockedWith)
+}
+
+func (n *notEncrypted) Is(target error) bool { return target == ErrNotEncrypted }
+
+// CauseOfUnencrypted returns the ErrNotEncrypted that err wraps, with its cause, or nil.
+func CauseOfUnencrypted(err error) error {
+	if cause, ok := errors.AsType[*notEncrypted](err); ok {
+		return cause
+	}
+	return nil
+}
+
+// isBlocked reports whether the cause of ErrNotEncrypted is a blocked upgrade.
+func isBlocked(cause error) bool {
+	n, ok := errors.AsType[*notEncrypted](cause)
+	return ok && n.blockedWith != ""
+}
+
+// retryTunnelAfter is how long requests in HTTP do without a tunnel after one could not be opened.
+const retryTunnelAfter = 10 * time.Second
+
+// encryptionState is what the last connection has shown of the member's encryption.
+type encryptionState struct {
+	mu      sync.Mutex // guards following
+	cause   error      // why it was not encrypted; nil if it was, or if there has been none
+	retryAt time.Time  // no tunnel is tried before
+}
+
+// offer returns the setting that the client offers. Under TLS, a second encryption is of use only
+// to a member that requires it and does not see the first one, because a proxy has removed it.
+func (e *Endpoint) offer() auth.Encryption {
+	if e.TLS != nil {
+		return auth.Off
+	}
+	return e.encryption
+}
+
+// MaySendUnencrypted reports whether requests may use a connection that is not encrypted with the
+// key, for some cause.
+func (e *Endpoint) MaySendUnencrypted(cause error) bool {
+	switch e.offer() {
+	case auth.Required:
+		return false
+	case auth.Off:
+		return true
+	}
+	return !e.memberEncrypts || isBlocked(cause) || errors.Is(cause, errGroupcache)
+}
+
+// TunnelObstacle returns why a request in HTTP should not try a tunnel, or nil. When it is time to
+// try again, only one caller gets nil.
+func (e *Endpoint) TunnelObstacle() error {
+	switch {
+	case !e.Keys.Current().Required():
+		return errNoKey
+	case e.offer() == auth.Required:
+		return nil
+	case e.IsGroupcache.Load():
+		return errGroupcache
+	}
+	s := &e.state
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.cause == nil || time.Now().Before(s.retryAt) {
+		return s.cause
+	}
+	s.retryAt = time.Now().Add(retryTunnelAfter)
+	return nil
+}
+
+// RetryTunnel makes the next request in HTTP try a tunnel.
+func (e *Endpoint) RetryTunnel() {
+	e.state.mu.Lock()
+	defer e.state.mu.Unlock()
+	e.state.retryAt = time.Time{}
+}
+
+// NoteEncryption records why a connection is not encrypted, or nil if it is. It logs each change.
+func (e *Endpoint) NoteEncryption(cause error) {
+	if errors.Is(cause, errNoKey) {
+		return
+	}
+	s := &e.state
+	s.mu.Lock()
+	before := s.cause
+	s.cause = cause
+	if before == nil {
+		s.retryAt = time.Now().Add(retryTunnelAfter)
+	}
+	s.mu.Unlock()
+	switch {
+	case e.offer() == auth.Off, isSameCause(cause, before):
+	case cause == nil:
+		e.log.Info().Msg("traffic to the member is encrypted again")
+	case e.MaySendUnencrypted(cause):
+		e.log.Warn().Err(cause).Msg("traffic to the member is not encrypted")
+	default:
+		e.log.Error().Err(cause).Msg("refusing to send unencrypted traffic to the member")
+	}
+}
+
+// isSameCause takes all blocked upgrades for the same, because anybody can choose their status.
+func isSameCause(a, b error) bool { return errors.Is(a, b) || (isBlocked(a) && isBlocked(b)) }
+
+// Unencrypted returns why the last connection could not be encrypted. It returns nil if it was, or
+// if this side does not ask for encryption.
+func (e *Endpoint) Unencrypted() error {
+	if e.offer() == auth.Off {
+		return nil
+	}
+	e.state.mu.Lock()
+	defer e.state.mu.Unlock()
+	return e.state.cause
+}
+
+// LogCorrupt logs that a connection has ended because of an invalid TLS record.
+func (e *Endpoint) LogCorrupt(err error) { e.corrupt.Warn().Err(err).Msg(tlsconn.CorruptText) }

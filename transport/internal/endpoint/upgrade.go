@@ -1,0 +1,249 @@
+package endpoint
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/rand"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/p2pcache/p2pcache/transport/internal/auth"
+	"github.com/p2pcache/p2pcache/transport/internal/tlsconn"
+	"github.com/p2pcache/p2pcache/transport/internal/wire"
+)
+
+// ErrNoUpgrade means that the server answered, but did not upgrade the connection.
+var ErrNoUpgrade = errors.New("transport: the member does not support frames")
+
+// refusedUpgrade is ErrNoUpgrade with the server's reply.
+type refusedUpgrade struct {
+	status string
+	reason string // why the member itself refuses this client; empty for any other reply
+}
+
+func (r *refusedUpgrade) Error() string { return fmt.Sprintf("%v: %.100q", ErrNoUpgrade, r.status) }
+
+func (r *refusedUpgrade) Unwrap() error { return ErrNoUpgrade }
+
+// Upgraded is a connection after its upgrade.
+type Upgraded struct {
+	Conn       net.Conn
+	Early      []byte // was read from Conn already
+	Session    string // the session's name, which the server chose
+	Key        []byte // the key that the server has proved to know; nil if none was needed
+	FirstFrame []byte // to be sent before all others; nil if there is none
+
+	// NotEncrypted says why the connection is not encrypted with the key. It is nil if it is.
+	NotEncrypted error
+}
+
+// purpose says what a connection is upgraded for.
+type purpose struct {
+	session string // the session that it joins; if empty, it begins one
+	tunnel  bool   // it carries HTTP, and belongs to no session
+}
+
+// OpenSession opens the first connection of a new session.
+func (e *Endpoint) OpenSession(ctx context.Context) (*Upgraded, error) {
+	u, err := e.findAndUpgrade(ctx, purpose{})
+	if err != nil {
+		return nil, err
+	}
+	e.NoteEncryption(u.NotEncrypted)
+	return e.permit(u)
+}
+
+// JoinSession opens a further connection of a session.
+func (e *Endpoint) JoinSession(ctx context.Context, session string) (*Upgraded, error) {
+	u, err := e.upgradeAt(ctx, e.URL().Path, purpose{session: session})
+	if err != nil {
+		return nil, err
+	}
+	return e.permit(u)
+}
+
+// permit returns u, or closes it and fails if it should have been encrypted.
+func (e *Endpoint) permit(u *Upgraded) (*Upgraded, error) {
+	if u.NotEncrypted != nil && !e.MaySendUnencrypted(u.NotEncrypted) {
+		u.abandon()
+		return nil, u.NotEncrypted
+	}
+	return u, nil
+}
+
+// abandon closes a connection that is not encrypted. It must not send the proof: a man in the
+// middle could keep the connection, and would be a member. The ping keeps an earlier release from
+// logging a failed handshake.
+func (u *Upgraded) abandon() {
+	_, _ = u.Conn.Write(wire.AppendSignal(nil, wire.KindPing, 0)) // the socket's buffer is empty
+	u.Conn.Close()
+}
+
+// DialTunnel opens an encrypted connection for HTTP. If the member is reached but the connection
+// cannot be encrypted, the error wraps ErrNotEncrypted.
+func (e *Endpoint) DialTunnel(ctx context.Context, _, _ string) (net.Conn, error) {
+	return e.bind(ctx, func(ctx context.Context) (net.Conn, error) {
+		u, err := e.findAndUpgrade(ctx, purpose{tunnel: true})
+		if refused, ok := errors.AsType[*refusedUpgrade](err); ok {
+			if refused.reason != "" {
+				return nil, fmt.Errorf("the member refuses this client: %.300s", refused.reason)
+			}
+			return nil, &notEncrypted{blockedWith: refused.status}
+		}
+		if err != nil {
+			return nil, err
+		}
+		if u.NotEncrypted != nil {
+			u.abandon()
+			return nil, u.NotEncrypted
+		}
+		e.NoteEncryption(nil)
+		return tlsconn.TakeOver(u.Conn, e.LogCorrupt), nil
+	})
+}
+
+// findAndUpgrade also finds out under which path the member is served. On a static list, that may
+// have changed since the last connection.
+func (e *Endpoint) findAndUpgrade(ctx context.Context, p purpose) (*Upgraded, error) {
+	u, err := e.upgradeAt(ctx, e.Base.Path, p)
+	if err == nil {
+		e.UsesPrefix.Store(false)
+	} else if errors.Is(err, ErrNoUpgrade) && e.MayUsePrefix && e.Base.Path != wire.Prefix {
+		u, err = e.upgradeAt(ctx, wire.Prefix, p)
+		e.UsesPrefix.Store(err == nil)
+	}
+	return u, err
+}
+
+// upgradeAt connects to the member, and upgrades the connection.
+func (e *Endpoint) upgradeAt(ctx context.Context, path string, p purpose) (*Upgraded, error) {
+	conn, err := e.Dial(ctx, "tcp", e.Base.Host)
+	if err != nil {
+		return nil, SilentIfTimeout(err)
+	}
+	// Until the connection is handed over, it closes when ctx ends.
+	unbind := context.AfterFunc(ctx, func() { conn.Close() })
+	stop := e.Liveness.LimitHandshake(conn)
+	u, err := e.upgrade(ctx, conn, path, p)
+	stop()
+	if err == nil {
+		err = conn.SetDeadline(time.Time{})
+	}
+	if !unbind() && err == nil {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		conn.Close()
+		return nil, SilentIfTimeout(err)
+	}
+	return u, nil
+}
+
+func (e *Endpoint) upgrade(ctx context.Context, conn net.Conn, path string, p purpose) (*Upgraded, error) {
+	if e.TLS != nil {
+		secure := tls.Client(tlsconn.NewSocket(conn), e.TLS())
+		if err := secure.HandshakeContext(ctx); err != nil {
+			return nil, err
+		}
+		conn = secure
+	}
+	h := &auth.Handshake{Host: e.Base.Host, Member: e.Member, Process: e.Process, Session: p.session, ClientNonce: rand.Text()}
+	token := e.Token
+	hasKey := e.Keys.Current().Required()
+	if hasKey {
+		h.Offer(e.offer(), p.tunnel)
+		token = "" // the key grants more, and this request is not encrypted
+	}
+	if _, err := io.WriteString(conn, h.Request(path, token)); err != nil {
+		return nil, err
+	}
+	header, early, err := e.readUpgradeReply(conn)
+	if err != nil {
+		return nil, err
+	}
+	if h.Session == "" {
+		h.Session = header.Get(wire.HeaderSession)
+	}
+	h.ServerNonce = header.Get(wire.HeaderNonce)
+	u := &Upgraded{Conn: conn, Early: early, Session: h.Session}
+	proof := header.Get(wire.HeaderProof)
+	if hasKey {
+		return u, e.authenticate(u, h, proof)
+	}
+	// If a key was set meanwhile, the session is drained before its first request.
+	u.NotEncrypted = errNoKey
+	if proof != "" { // the server waits for a proof, or for any other frame
+		u.FirstFrame = wire.AppendSignal(nil, wire.KindPing, 0)
+	}
+	return u, nil
+}
+
+// readUpgradeReply returns the header of a reply that upgrades the connection, and the bytes that
+// were read after it.
+func (e *Endpoint) readUpgradeReply(conn net.Conn) (_ http.Header, early []byte, _ error) {
+	in := bufio.NewReader(io.LimitReader(conn, MaxReplyHeader))
+	reply, err := http.ReadResponse(in, nil) //nolint:bodyclose // the connection ends or is reused
+	if err != nil {
+		return nil, nil, err
+	}
+	if e.TLS == nil && wantsTLS(reply) {
+		return nil, nil, errWantsTLS
+	}
+	code := reply.Header.Get(wire.HeaderError)
+	upgraded := reply.StatusCode == http.StatusSwitchingProtocols && wire.Speaks(reply.Header.Get(wire.HeaderFrames))
+	e.IsGroupcache.Store(!upgraded && e.GroupcacheCompat && code == "")
+	if !upgraded {
+		refused := &refusedUpgrade{status: reply.Status}
+		if code == wire.Unauthorized.String() {
+			refused.reason = firstLine(reply)
+		}
+		return nil, nil, refused
+	}
+	early, err = in.Peek(in.Buffered())
+	return reply.Header, bytes.Clone(early), err
+}
+
+// authenticate checks the server's proof, which also covers its answer to the offer. Then it
+// encrypts the connection, or else prepares the client's proof.
+func (e *Endpoint) authenticate(u *Upgraded, h *auth.Handshake, proof string) (err error) {
+	keys := e.Keys.Current()
+	u.Key = h.ProvenHex(keys.Accept, auth.SideServer, proof)
+	switch {
+	case u.Key == nil:
+		return auth.ErrUnproven
+	case !h.Encrypts():
+		u.FirstFrame = wire.AppendProof(nil, h.Proof(keys.Use, auth.SideClient))
+		u.NotEncrypted = errEarlierRelease
+		if h.IsAnswered() {
+			u.NotEncrypted = errTurnedOff
+		}
+		return nil
+	case len(u.Early) > 0:
+		return auth.ErrEarlyData
+	}
+	u.Conn, u.Key, err = h.Encrypt(u.Conn, keys, auth.SideClient)
+	return err
+}
+
+var errWantsTLS = errors.New("the member uses TLS, and this side does not")
+
+// wantsTLS reports whether a reply is that of net/http's server to a client without TLS.
+func wantsTLS(reply *http.Response) bool {
+	if reply.StatusCode != http.StatusBadRequest || reply.ProtoAtLeast(1, 1) {
+		return false
+	}
+	return strings.Contains(firstLine(reply), "HTTPS server")
+}
+
+// firstLine returns the first line of a reply's body, or as much of it as has arrived.
+func firstLine(reply *http.Response) string {
+	text, _ := bufio.NewReader(reply.Body).ReadString('\n')
+	return strings.TrimSpace(text)
+}

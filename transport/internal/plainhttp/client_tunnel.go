@@ -1,0 +1,92 @@
+package plainhttp
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"net/http/httptrace"
+
+	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
+	"github.com/p2pcache/p2pcache/transport/internal/wire"
+)
+
+// Sender sends the requests that cannot use frames. It sends them through a tunnel, which is an
+// upgraded connection with TLS and HTTP inside. If there can be none, it sends them directly, as
+// far as the settings allow. Each route has its own connections, so that no unencrypted one is used
+// once tunnels work again.
+type Sender struct {
+	*endpoint.Endpoint
+	Direct   *Client
+	tunneled *Client
+
+	// others has direct connections for RoundTrip. Those of Direct begin with a request under the
+	// protocol's path, which a member delays while it starts.
+	others *http.Transport
+}
+
+// NewSender returns a Sender for a member. With unsigned it accepts replies without a signature.
+func NewSender(e *endpoint.Endpoint, unsigned bool) *Sender {
+	tunnels := e.NewPool()
+	tunnels.DialContext, tunnels.DialTLSContext = e.DialTunnel, e.DialTunnel
+	tunneled := newClient(e, tunnels, unsigned)
+	tunneled.tunneled = true
+	return &Sender{Endpoint: e, Direct: NewClient(e, unsigned), tunneled: tunneled, others: e.NewPool()}
+}
+
+// Do sends r and returns the reply.
+func (s *Sender) Do(ctx context.Context, r wire.Request) (wire.Response, error) {
+	cause := s.TunnelObstacle()
+	if cause == nil {
+		resp, err := s.tunneled.Do(ctx, r)
+		mayBeApplied := r.Once && !errors.Is(err, wire.ErrNotSent)
+		cause = endpoint.CauseOfUnencrypted(err)
+		if cause == nil || mayBeApplied {
+			return resp, err
+		}
+	}
+	if r.EncryptedOnly && s.TLS == nil {
+		return wire.Response{}, r.NotSent(cause)
+	}
+	ctx, err := s.permitDirect(ctx, cause)
+	if err != nil {
+		return wire.Response{}, r.NotSent(err)
+	}
+	resp, err := s.Direct.Do(ctx, r)
+	if err != nil {
+		s.RetryTunnel() // the member may be restarting with other settings
+	}
+	return resp, err
+}
+
+// RoundTrip is Do for a request outside the protocol, which its caller has signed. r has no body.
+func (s *Sender) RoundTrip(r *http.Request) (*http.Response, error) {
+	cause := s.TunnelObstacle()
+	if cause == nil {
+		reply, err := s.tunneled.Pool.RoundTrip(r)
+		cause = endpoint.CauseOfUnencrypted(err)
+		if cause == nil {
+			return reply, err
+		}
+	}
+	ctx, err := s.permitDirect(r.Context(), cause)
+	if err != nil {
+		return nil, err
+	}
+	return s.others.RoundTrip(r.WithContext(ctx))
+}
+
+// permitDirect returns the context for a request that does without a tunnel for some cause, or
+// fails if that is not allowed. The cause is logged as soon as the request has a connection. Before
+// that, the member may merely be down behind its proxy. After that, the request can be read on the
+// way, whether or not a reply arrives.
+func (s *Sender) permitDirect(ctx context.Context, cause error) (context.Context, error) {
+	if !s.MaySendUnencrypted(cause) {
+		s.NoteEncryption(cause)
+		return nil, cause
+	}
+	note := func(httptrace.GotConnInfo) { s.NoteEncryption(cause) }
+	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: note}), nil
+}
+
+// ChangeKeys closes the idle tunnels, whose member may have proved a key that is now revoked.
+func (s *Sender) ChangeKeys() { s.tunneled.Pool.CloseIdleConnections() }
