@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -25,9 +26,14 @@ type ClientConfig struct {
 	// Server is the host:port of any member, or its URL.
 	Server string
 
-	// Secret is the cluster's secret. If empty, requests are not signed, and members with a secret
-	// accept them only from their own machine or with a Token.
+	// Secret is the cluster's secret, which authenticates both ends and encrypts the connections.
+	// If empty, members with a secret accept requests only from their own machine or with a Token,
+	// and only TLS encrypts them.
 	Secret []byte
+
+	// Encryption says when connections are encrypted with the Secret. If zero, EncryptionAuto: see
+	// Client.Unencrypted.
+	Encryption Encryption
 
 	// AcceptSecrets are additional secrets with which members may sign their replies during a
 	// secret rotation.
@@ -75,9 +81,13 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 	if err != nil {
 		return nil, fmt.Errorf("node: client: %w", err)
 	}
+	canEncrypt := len(keys) > 0 || tlsConfig != nil || certs != nil
+	if err := checkEncryption(cfg.Encryption, canEncrypt, "Encryption", "Secret"); err != nil {
+		return nil, fmt.Errorf("node: client: %w", err)
+	}
 	client := transport.NewClient(transport.ClientConfig{
 		Addr: addr, TLS: tlsConfig, TLSNow: certs.Source(), Token: strings.TrimRight(cfg.Token, "\r\n"), Dial: cfg.machine.Dial,
-		BasePath: cfg.BasePath,
+		BasePath: cfg.BasePath, Encryption: cfg.Encryption,
 	})
 	keys.GiveHTTP(client)
 	return &Client{client}, nil
@@ -201,6 +211,16 @@ func (c *Client) do(ctx context.Context, r transport.Request) (transport.Respons
 	}
 	return resp, errorOf(message.FailureOf(&resp))
 }
+
+// RoundTrip implements [net/http.RoundTripper] for the member's other pages, such as those of its
+// [Config.Fallback]. It encrypts a request like the client's own, and sends it as it is to
+// [ClientConfig.Server], whichever host its URL names. The request must have no body.
+func (c *Client) RoundTrip(r *http.Request) (*http.Response, error) { return c.transport.RoundTrip(r) }
+
+// Unencrypted returns why the client's latest connection could not be encrypted with its secret, as
+// an error that wraps [ErrNotEncrypted]. It returns nil if it was encrypted or there has been none,
+// and for a client with TLS, with [EncryptionOff] or without a secret.
+func (c *Client) Unencrypted() error { return c.transport.Unencrypted() }
 
 // Close closes the client's connections.
 func (c *Client) Close() { c.transport.Close() }

@@ -98,8 +98,8 @@ type Config struct {
 	// the cluster's requests to any host. Set it on all members before one needs it.
 	AllowForeignHTTP bool
 
-	// Secret is the cluster's shared secret. Keys derived from it encrypt gossip and sign requests
-	// between members. Clients on other machines must sign their requests too, or send ClientToken.
+	// Secret is the cluster's shared secret. Keys derived from it authenticate members, and encrypt
+	// their gossip and their connections. Clients on other machines need it too, or ClientToken.
 	// If empty, anybody can impersonate a member, and the node binds only loopback addresses unless
 	// Insecure is set.
 	Secret []byte
@@ -107,6 +107,11 @@ type Config struct {
 	// AcceptSecrets are additional secrets that the node accepts during a secret rotation. See
 	// Node.SetSecrets.
 	AcceptSecrets [][]byte
+
+	// Encryption says when connections are encrypted with the Secret. Connections with TLS are not
+	// encrypted twice. Before you set EncryptionRequired, upgrade all members from earlier
+	// releases. If zero, EncryptionAuto.
+	Encryption Encryption
 
 	// Insecure allows a node without a Secret to bind non-loopback addresses, which New otherwise
 	// refuses.
@@ -284,6 +289,9 @@ func (c Config) validate() error {
 	if err := checkBasePath(c.BasePath); err != nil {
 		errs = append(errs, fmt.Errorf("config: %s: %w", c.nameOf("BasePath"), err))
 	}
+	if err := c.checkEncryption(); err != nil {
+		errs = append(errs, fmt.Errorf("config: %w", err))
+	}
 	if err := c.checkMinMembers(); err != nil {
 		errs = append(errs, fmt.Errorf("config: %w", err))
 	}
@@ -406,7 +414,7 @@ func (c Config) membership(name, httpAddr string, keys secrets.Keyring) membersh
 		protocol = peers.Unordered
 	}
 	return membership.Config{
-		Name: name, HTTPAddr: httpAddr, Zone: c.Zone, Weight: c.Weight, AuthVersion: peers.AuthVersion, Protocol: uint32(protocol),
+		Name: name, HTTPAddr: httpAddr, Zone: c.Zone, Weight: c.Weight, AuthVersion: c.authVersion(), Protocol: uint32(protocol),
 		Bind: c.Gossip, Advertise: advertise.GossipIP(c.addresses(), httpAddr),
 		AdvertisePort: c.gossipAddr.Port, AdvertiseSetting: c.nameOf("AdvertiseGossip"),
 		Label: c.Cluster, Key: keys.Use().Gossip, Profile: c.GossipProfile,

@@ -20,7 +20,8 @@ const module = "github.com/p2pcache/p2pcache/"
 var (
 	inTransport = []string{
 		"transport", "transport/internal/auth", "transport/internal/endpoint", "transport/internal/limits", "transport/internal/pb",
-		"transport/internal/plainhttp", "transport/internal/service", "transport/internal/session", "transport/internal/wire",
+		"transport/internal/plainhttp", "transport/internal/service", "transport/internal/session", "transport/internal/tlsconn",
+		"transport/internal/wire",
 		"internal/access", "internal/deadline", "internal/protofield", "internal/workers",
 	}
 	inStore      = []string{"lru", "lru/internal/policy", "internal/changes", "internal/cpu"}

@@ -135,7 +135,7 @@ func newNode(cfg Config) (*Node, error) {
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: n.cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
 		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: cfg.RequestContext, Logger: cfg.Logger,
 		Process: n.standing.ID, IsMemberHost: n.isMemberHost, GuardWrites: pool.Hosts(&n.cfg) != nil, Hold: cfg.HoldRequests,
-		Rounds: &n.rounds, AcceptTokens: cfg.AcceptClientTokens,
+		Rounds: &n.rounds, AcceptTokens: cfg.AcceptClientTokens, Encryption: cfg.Encryption,
 	})
 	n.keys.Load().GiveHTTP(n.server)
 	return n, nil
@@ -177,6 +177,8 @@ func (n *Node) initPeers() {
 		OnUp:       n.handoff.PeerAnswers,
 		Groupcache: n.cfg.GroupcacheCompat,
 		NoRelays:   machine.Of(&n.cfg).LacksRelays,
+
+		EncryptedOnly: n.cfg.Encryption == EncryptionRequired,
 	})
 }
 
@@ -187,6 +189,8 @@ func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transpo
 		BasePath:         n.cfg.BasePath,
 		MayUsePrefix:     n.cfg.Listener != nil, // else the member may not reach this node in turn
 		GroupcacheCompat: n.cfg.GroupcacheCompat, Member: m.Name, Process: as.Gossiped, Rounds: &n.rounds,
+		Encryption: n.cfg.Encryption, MemberEncrypts: as.Encrypts,
+		Logger: n.log.With().Str("member", m.Name).Str("addr", m.HTTPAddr).Logger(),
 	}
 	legacy.Adapt(&cfg, as, static)
 	client := transport.NewClient(cfg)

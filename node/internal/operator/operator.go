@@ -29,6 +29,10 @@ type Node struct {
 	// ask for pages. It is not served if the node's Config has a Fallback.
 	Pages *atomic.Pointer[http.Handler]
 
+	// Members sends a request for a page to the member whose address is the host of its URL. It
+	// encrypts the request like others to that member, but does not sign it.
+	Members http.RoundTripper
+
 	// Context ends when the node closes, which then waits for Tasks.
 	Context context.Context
 	Tasks   *task.Group

@@ -26,8 +26,11 @@ const (
 	Current
 )
 
-// AuthVersion is what all releases but the first gossip as membership.Member.AuthVersion.
-const AuthVersion = 1
+// What members gossip as membership.Member.AuthVersion. The first release gossips 0.
+const (
+	AuthVersion         = 1 // the member signs its replies
+	AuthVersionEncrypts = 2 // it also encrypts with its secret, unless the other end has that off
+)
 
 func protocolOf(m membership.Member) Protocol {
 	switch {

@@ -72,6 +72,7 @@ type Process struct {
 	Gossiped uint64        // membership.Member.Process
 	Protocol Protocol      // of no meaning on a static list: see Speaks
 	Term     time.Duration // membership.Member.Term
+	Encrypts bool          // it gossips AuthVersionEncrypts
 	boot     uint64        // differs at every start, and each time that the member enters the ring
 }
 
@@ -83,7 +84,10 @@ func (p Process) Entered() time.Time {
 }
 
 func processOf(m membership.Member) Process {
-	return Process{cmp.Or(m.Process, xxhash.Sum64String(m.Name)+m.Boot), m.Process, protocolOf(m), m.Term, m.Boot}
+	return Process{
+		ID: cmp.Or(m.Process, xxhash.Sum64String(m.Name)+m.Boot), Gossiped: m.Process, Protocol: protocolOf(m),
+		Term: m.Term, Encrypts: m.AuthVersion >= AuthVersionEncrypts, boot: m.Boot,
+	}
 }
 
 // Boot returns what tells the peer's process from others with its name. It is 0 in a static list.

@@ -6,7 +6,10 @@ import "github.com/p2pcache/p2pcache/node/internal/relay"
 func (s *Set) Router() *relay.Router { return &s.router }
 
 func (s *Set) initRouter() {
-	s.router = relay.Router{Self: s.cfg.Self.Name, Tasks: s.cfg.Tasks, Logger: s.cfg.Logger, Links: s.links, Find: s.linkTo}
+	s.router = relay.Router{
+		Self: s.cfg.Self.Name, Tasks: s.cfg.Tasks, Logger: s.cfg.Logger, Links: s.links, Find: s.linkTo,
+		EncryptedOnly: s.cfg.EncryptedOnly,
+	}
 }
 
 func (s *Set) links() []*relay.Link {

@@ -41,6 +41,9 @@ type Config struct {
 	// Groupcache says that members of a static list may run golang/groupcache.
 	Groupcache bool
 
+	// EncryptedOnly says that the node requires encryption.
+	EncryptedOnly bool
+
 	// NoRelays keeps the Set from looking for relays. Only tests set it.
 	NoRelays bool
 

@@ -28,13 +28,15 @@ const (
 type envelope struct {
 	Target
 	once, rare bool
+	encrypted  bool // the sender requires encryption, so the second hop does too
 	group      string
 }
 
 // The letters in an envelope's field of options. A relay ignores those that it does not know.
 const (
-	optionOnce = "o"
-	optionRare = "r"
+	optionOnce      = "o"
+	optionRare      = "r"
+	optionEncrypted = "e"
 )
 
 func (e envelope) encode() string {
@@ -44,6 +46,9 @@ func (e envelope) encode() string {
 	}
 	if e.rare {
 		options += optionRare
+	}
+	if e.encrypted {
+		options += optionEncrypted
 	}
 	return envelopePrefix + e.Name + separator + strconv.FormatUint(e.Process, 10) + separator + options + separator + e.group
 }
@@ -61,6 +66,7 @@ func decodeEnvelope(group string) (e envelope, ok bool) {
 	return envelope{
 		Target: Target{Name: fields[0], Process: process}, group: fields[3],
 		once: strings.Contains(fields[2], optionOnce), rare: strings.Contains(fields[2], optionRare),
+		encrypted: strings.Contains(fields[2], optionEncrypted),
 	}, err == nil
 }
 
@@ -102,6 +108,7 @@ func (r *Router) Serve(ctx context.Context, request *transport.Request) transpor
 	inner.Group = e.group
 	inner.Once = e.once
 	inner.Rare = e.rare
+	inner.EncryptedOnly = e.encrypted
 	inner.MaxReply = transport.MaxValueBytes // the sender checks its own limit
 	inner.At = time.Time{}
 	resp, err := l.direct.Do(ctx, inner)

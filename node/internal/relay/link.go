@@ -35,6 +35,9 @@ type Router struct {
 	Tasks  *task.Group
 	Logger zerolog.Logger
 
+	// EncryptedOnly says that the member requires encryption. A relay must not undo that.
+	EncryptedOnly bool
+
 	// Links returns a new slice with the links to the members that are on the ring or leaving. Only
 	// these members are relays, and only they get relayed requests. Find returns one, or nil.
 	Links func() []*Link
@@ -165,7 +168,7 @@ func (l *Link) sendVia(ctx context.Context, via *Link, r *transport.Request, res
 	defer cancel()
 	defer context.AfterFunc(l.ctx, cancel)()
 	outer := *r
-	outer.Group = envelope{Target: l.target, once: r.Once, rare: r.Rare, group: r.Group}.encode()
+	outer.Group = envelope{Target: l.target, once: r.Once, rare: r.Rare, encrypted: l.router.EncryptedOnly, group: r.Group}.encode()
 	err := via.direct.Exchange(sending, &outer, resp)
 	if err == nil {
 		err = unwrapReply(resp)

@@ -1,0 +1,54 @@
+package peers
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+
+	"github.com/p2pcache/p2pcache/membership"
+)
+
+// RoundTrip implements http.RoundTripper for the pages that members ask each other for. It sends r
+// to the member whose address is the host of its URL, encrypted like other requests to that member.
+func (s *Set) RoundTrip(r *http.Request) (*http.Response, error) {
+	m, ok := s.memberAt(r.URL.Host)
+	if !ok {
+		return nil, fmt.Errorf("no member has the address %s", r.URL.Host)
+	}
+	client, done := s.ClientOf(m)
+	reply, err := client.RoundTrip(r)
+	if err != nil {
+		done()
+		return nil, err
+	}
+	reply.Body = bodyThen{reply.Body, done}
+	return reply, nil
+}
+
+// memberAt returns the other member with an HTTP address. If a member that has failed had the same
+// one, it returns the one that has started last.
+func (s *Set) memberAt(addr string) (found membership.Member, ok bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, m := range s.members {
+		if m.HTTPAddr == addr && m.Boot >= found.Boot {
+			found, ok = m, true
+		}
+	}
+	return found, ok
+}
+
+// bodyThen is the body of a reply that calls done after Close.
+type bodyThen struct {
+	io.ReadCloser
+	done func()
+}
+
+// Close implements io.Closer.
+func (b bodyThen) Close() error {
+	defer b.done()
+	return b.ReadCloser.Close()
+}
+
+// Unencrypted returns why the latest connection to the peer could not be encrypted, or nil.
+func (p *state) Unencrypted() error { return p.link.Direct().Unencrypted() }
