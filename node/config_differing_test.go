@@ -29,6 +29,8 @@ type edit = func(d *deploy, s *settings)
 
 var errOfOrigin = errors.New("an error of the origin")
 
+var otherEncryptions = []node.Encryption{node.EncryptionRequired, node.EncryptionOff}
+
 // mayDiffer has the fields that a rolling restart may change. The edit makes the new settings.
 var mayDiffer = map[string]edit{
 	"Name":               func(_ *deploy, s *settings) { s.Name += "-renamed" },
@@ -38,6 +40,7 @@ var mayDiffer = map[string]edit{
 	"MaxMembers":         func(_ *deploy, s *settings) { s.MaxMembers = deployed },
 	"AllowForeignHTTP":   func(_ *deploy, s *settings) { s.AllowForeignHTTP = true },
 	"AcceptSecrets":      func(_ *deploy, s *settings) { s.AcceptSecrets = [][]byte{[]byte("the next secret")} },
+	"Encryption":         func(_ *deploy, s *settings) { s.Encryption = otherEncryptions[s.index%2] },
 	"ClientToken":        func(_ *deploy, s *settings) { s.ClientToken = fmt.Sprint("the token of member ", s.index) },
 	"AcceptClientTokens": func(_ *deploy, s *settings) { s.ClientToken, s.AcceptClientTokens = "old", []string{"new"} },
 	"RequireAuth":        func(_ *deploy, s *settings) { s.RequireAuth = true },

@@ -36,6 +36,7 @@ func completeArguments(usage string) cobra.CompletionFunc {
 // valuesOf lists the values of flags by the name of their argument.
 var valuesOf = map[string]string{
 	"FORMAT": config.LogConsole + " " + config.LogJSON, "LEVEL": config.LogLevels, "PROFILE": "lan wan local", "SPEC": "demo none file: http:// https://", "bool": "true false",
+	"ENCRYPTION": config.EncryptionModes,
 }
 
 // completeValues makes a shell complete the values of all flags of a command and its subcommands.

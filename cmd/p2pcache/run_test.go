@@ -101,6 +101,7 @@ func TestWrongSettingsExitWith2AndSayHowToMendThem(t *testing.T) {
 		{"serve --log-format xml", "want one of: console json"},
 		{"serve --log-level loud", "want one of: trace debug info warn error disabled"},
 		{"serve --insecure=x", "want true or false"},
+		{"serve --encryption required", "--encryption is required, but there is neither a secret nor TLS: set --secret-file"},
 		{"serve --group a", "want NAME=SIZE"},
 		{"serve --group a=1 --group a=1", "group a is given twice"},
 		{"serve --origin redis://x --group a=1", `--origin "redis://x": no such origin: want demo, none,`},

@@ -223,6 +223,7 @@ func TestAShellCompletesTheGroupsOfTheNode(t *testing.T) {
 	})
 	want(t, p2p("", "__complete", "serve", "--log-format", ""), 0, "console\njson\n:4\n")
 	want(t, p2p("", "__complete", "serve", "--insecure="), 0, "true\nfalse\n:4\n")
+	want(t, p2p("", "__complete", "serve", "--encryption", ""), 0, "auto\nrequired\noff\n:4\n")
 	want(t, p2p("", "__complete", "serve", "--secret-file", ""), 0, ":0\n")
 	for _, shell := range []string{"bash", "zsh", "fish"} {
 		if r := p2p("", "completion", shell); r.code != 0 || !strings.Contains(r.out, "p2pcache") {

@@ -54,7 +54,7 @@ func TestEverySettingHasAVariableAndAKey(t *testing.T) {
 		"gossip-profile": "wan,gossip-nodes=5", "min-members": "2", "max-members": "9", "allow-foreign-http": "true",
 		"groupcache-compat": "true", "log-format": "json", "log-level": "warn",
 		"memcached": "127.0.0.1:13", "memcached-group": "g", "memcached-insecure": "true", "memcached-socket-mode": "0770",
-		"snapshot-dir": "/14", "snapshot-max-age": "15s",
+		"snapshot-dir": "/14", "snapshot-max-age": "15s", "encryption": "off",
 	}
 	shown := func(flag string) string { // the value as the flag prints it
 		switch flag {

@@ -14,7 +14,7 @@ var flagOfField = map[string]string{
 	"AdvertiseGossip": "--advertise-gossip", "AllowForeignHTTP": "--allow-foreign-http",
 	"Weight": "--weight", "DrainTimeout": "--drain-timeout", "SnapshotMaxAge": "--snapshot-max-age",
 	"Secret": "--secret-file", "ClientToken": "--client-token-file", "RequireAuth": "--require-auth", "Insecure": "--insecure",
-	"MinMembers": "--min-members", "MaxMembers": "--max-members",
+	"MinMembers": "--min-members", "MaxMembers": "--max-members", "Encryption": "--encryption",
 }
 
 // optionOfField is flagOfField for node.GroupConfig.
