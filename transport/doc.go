@@ -28,11 +28,11 @@
 // An error that the server reports, such as a missing key, arrives as the [Code] of a Response, and
 // is the same on both sides. A Client returns a Go error only if it received no response.
 //
-// # Authentication
+// # Authentication and encryption
 //
-// Members share a [ServerConfig.Key], with which they sign requests and authenticate each other.
-// Clients outside the cluster can send a bearer [ServerConfig.Token] instead. Neither encrypts the
-// traffic; set [ServerConfig.TLS] and [ClientConfig.TLS] for that.
+// Members share a [ServerConfig.Key], with which they authenticate each other and encrypt their
+// connections: see [Encryption]. Clients outside the cluster can send a bearer [ServerConfig.Token]
+// instead. Only [ServerConfig.TLS] and [ClientConfig.TLS] encrypt their traffic.
 //
 // The [protocol specification] describes the protocol for clients in other languages.
 //
@@ -41,4 +41,4 @@ package transport
 
 // The comment of package internal/wire describes the messages that only members send, and how
 // members of older releases are treated. Those of internal/session and internal/auth describe
-// frames and signatures.
+// frames, signatures and encryption.

@@ -98,7 +98,7 @@ type Meta struct {
 	// Whether other members can reach this one.
 	Reach Reach `protobuf:"varint,7,opt,name=reach,proto3,enum=p2pcache.membership.Reach" json:"reach,omitempty"`
 	// What the member signs and checks over HTTP: 0 in the first release; 1 if it signs its replies
-	// and knows requests that name their receiver.
+	// and knows requests that name their receiver; 2 if it also encrypts with its secret.
 	AuthVersion uint32 `protobuf:"varint,8,opt,name=auth_version,json=authVersion,proto3" json:"auth_version,omitempty"`
 	// The process, as others name it in envelopes. The upper half is the FNV-1a hash of the name.
 	// It is 0 in earlier releases, which refuse envelopes.

@@ -1,5 +1,5 @@
-// Package auth decides who may ask and who may answer: signatures, proofs, replays, tokens, and
-// whether a request comes from this machine.
+// Package auth decides who may ask and who may answer: signatures, proofs, encryption, replays,
+// tokens, and whether a request comes from this machine.
 //
 // Signatures and proofs are HMAC-SHA256. Their key is 32 bytes of HKDF-SHA256 of the secret,
 // without a salt, with the info "p2pcache http 1". The secret is a line of its file, without the
@@ -75,7 +75,25 @@
 //  8. only if the request has Gocache-Member: "member", a space, and its value as it was sent
 //
 // A client that names no member cannot tell if the server forwards the connection to another one.
-// The frames themselves are not signed.
+// Unless they are encrypted, the frames themselves are not protected.
+//
+// # Encryption
+//
+// docs/protocol.md describes the offer, the key pair and the TLS handshake. The ALPN protocol is
+// the hash of all parts of a proof, including the eighth, and then of a line with "process", a
+// space, and the value of Gocache-Process, or 0 if there is none. Each side presents the key pair
+// of the secret in use, and accepts that of any of its secrets.
+//
+// A server answers "on" if both settings are auto, or if either is required. Under TLS with
+// certificates, a client offers off, and a server's required counts as auto. So there is a second
+// layer only if a proxy adds or removes the first one.
+//
+// A server with required sends no proof to a client that makes no offer, because that client would
+// send its first requests along with its own proof. A client that refuses a server's answer sends
+// no proof either, because whoever is in between could keep the connection.
+//
+// A tunnel is an encrypted connection with HTTP inside. It grants nothing by itself: its requests
+// are signed, and never count as local.
 //
 // # Without a signature
 //

@@ -2,7 +2,7 @@
 // upgraded from plain HTTP. Client is one side of it, and Server the other.
 //
 // docs/protocol.md describes the upgrade and the kinds of frames. The comment of package auth has
-// the rest about proofs.
+// the rest about proofs and encryption.
 //
 // # Versions
 //
@@ -23,7 +23,8 @@
 //   - Large requests and replies may use any of them. All other frames go on the first connection,
 //     and have at most 64 KiB.
 //   - In a large frame, the value must be the last field, and must begin within the first 24 KiB.
-//     If group and key are longer than 16 KiB together, the client uses plain HTTP.
+//     If group and key are longer than 16 KiB together, the client uses HTTP: see
+//     plainhttp.Sender.
 //
 // # Pings
 //

@@ -115,6 +115,8 @@
 //
 // Members of all releases work in one cluster. Their replies, or their metadata in gossip
 // (meta.proto), tell what they lack. Each release also lacks what the later ones lack.
+//   - Release 5 lacks encryption with the secret. Its metadata has auth_version 1, like that of a
+//     member that has it turned off; members that encrypt have 2.
 //   - Release 3 lacks lives, which are described below. It replies bad-request to a stale value.
 //   - Release 2 lacks copies on lease, confirmations, journals, orders, and envelopes in gossip.
 //     Its metadata has protocol 0 and process 0, and it replies bad-request to an order.
