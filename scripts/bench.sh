@@ -2,7 +2,7 @@
 # Measures p2pcache beside what a user would pick instead. See usage below.
 set -euo pipefail
 
-readonly all=(production embedded shop postgres pgcost helpdesk mixed local store ring remote set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
+readonly all=(production embedded shop postgres pgcost helpdesk mixed local store ring remote encryption encryptedshop set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
 
 usage() {
   cat <<'EOF'
@@ -23,6 +23,9 @@ usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--only NAMES] [--prof
   store      throughput, memory and garbage collection of the bare caches
   ring       owners of keys, and a member that joins
   remote     gets of what another process on this machine holds
+  encryption the same without encryption, with that of a secret, and with certificates
+  encryptedshop
+             the shop with and without a secret, beside rueidis with and without TLS
   set        sets of keys that another process holds, beside rueidis
   getmany    100 keys at once from another process
   objects    50 to 500 values of 1 to 500 KiB at once, as from a cache before an object store
@@ -43,7 +46,8 @@ If a benchmark fails, its earlier results stay, the others still run, and the ex
 
   --quick      short runs, to see that all works
   --runs N     rounds, each with new processes (default 5; 3 for production, embedded, shop, postgres, helpdesk, downloads,
-               snapshot and set; 1 for mixed, writes and near). Each round of production, embedded and mixed has another placement of keys.
+               snapshot, set, encryption and encryptedshop; 1 for mixed, writes and near).
+               Each round of production, embedded and mixed has another placement of keys.
                The rounds of pgcost (default 3) share their processes
   --length T   how long each system is measured for a figure, in each round (default 1s; 10s for pgcost, 5s for writes, 3s for near, mixed and postgres)
   --ttl T      of p2pcache's values in local, remote, getmany, objects and set (default 1h; 0 for none)
@@ -61,6 +65,7 @@ If a benchmark fails, its earlier results stay, the others still run, and the ex
   scripts/bench.sh production --workloads none --delayed 52 --rtt 1ms --rate 5000 --concurrency 96 --keys 100000
   scripts/bench.sh production --workloads 52,29 --modes embedded --keys 1000000     up to 1 GiB of values for each workload
   scripts/bench.sh production --modes embedded --secret true --against rueidis-shards,limit
+  scripts/bench.sh embedded --encrypt true         with a secret and encryption; --secret true has no encryption
   scripts/bench.sh remote --sizes 100B --callers 1,64,256 --against groupcache-tuned,rueidis
   scripts/bench.sh hitratio --trace oltp.gz --trace p3.gz --sizes 0.5%,10%
   scripts/bench.sh getmany --baseline old.test     beside a copy of bin/bench.test from before a change
@@ -243,6 +248,8 @@ run() {
     store) measure store bench.test 'Store|Memory' -turns ;;
     ring) measure ring bench.test Ring ;;
     remote) measure remote bench.test 'RemoteGet|RemoteGetBesideLarge' -turns ;;
+    encryption) runs=${runs:-3} measure encryption bench.test EncryptedGet -turns ;;
+    encryptedshop) need_initdb && runs=${runs:-3} measure encryptedshop bench.test EncryptedShop -heap 16 -rate 0 ;;
     getmany) measure getmany bench.test RemoteGetMany -turns ;;
     objects) measure objects bench.test ObjectStore -turns ;;
     downloads) # a turn lasts for a whole download, and three turns reach each member

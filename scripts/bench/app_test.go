@@ -47,6 +47,7 @@ type Setup struct {
 
 	MemberBytes int64  // the size of each member's group
 	Secret      string // of embedded nodes; empty if they have none
+	Encrypt     bool   // with the Secret, which otherwise only authenticates
 }
 
 // Turn is a time in which an App makes requests.

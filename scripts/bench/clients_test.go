@@ -54,9 +54,11 @@ type nodeClient struct {
 }
 
 func newNodeClient(s Setup) (*nodeClient, error) {
-	n, err := node.New(node.Config{
-		Name: s.Name, Listen: s.IP + ":0", Gossip: s.IP + ":0", Secret: []byte(s.Secret), Insecure: true,
-	})
+	config := node.Config{Name: s.Name, Listen: s.IP + ":0", Gossip: s.IP + ":0", Insecure: true}
+	if err := setSecret(&config, s.Secret, s.Encrypt); err != nil {
+		return nil, err
+	}
+	n, err := node.New(config)
 	if err != nil {
 		return nil, err
 	}

@@ -34,6 +34,7 @@ type peerConfig struct {
 	group      string
 	cacheBytes int64 // 0: nothing is kept that need not be
 	load       func(key string) ([]byte, error)
+	node       node.Config // of p2pcache; newNodePeer adds the addresses
 }
 
 // peerKinds are the systems that run within the processes that use them.
@@ -57,7 +58,11 @@ type nodePeer struct {
 }
 
 func newNodePeer(config peerConfig) (peer, error) {
-	n, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"})
+	config.node.Gossip = "127.0.0.1:0"
+	if config.node.Listener == nil {
+		config.node.Listen = "127.0.0.1:0"
+	}
+	n, err := node.New(config.node)
 	if err != nil {
 		return nil, err
 	}
@@ -210,8 +215,10 @@ const (
 	joinVar  = "P2PCACHE_BENCH_JOIN"
 )
 
-// serve is a peer that holds all values until standard input ends. It writes its address once it
-// knows the other peer. The kinds that are no peers have functions of their own.
+// securedProgram is the kind of program that serves a peer with a secret.
+const securedProgram = "secured"
+
+// serve runs a server of a kind until standard input ends.
 func serve(kind, join string) error {
 	switch kind {
 	case frames:
@@ -222,8 +229,16 @@ func serve(kind, join string) error {
 		return serveProgram(newNodeCache, join)
 	case rueidisProgram:
 		return serveProgram(newRueidisCache, join)
+	case securedProgram:
+		return serveSecured(join)
 	}
-	p, err := newPeer(kind, peerConfig{group: remoteGroup, cacheBytes: 2 << 30, load: valueOf})
+	return servePeer(kind, peerConfig{group: remoteGroup, load: valueOf}, join)
+}
+
+// servePeer is a peer that holds all values. It writes its address once it knows the other peer.
+func servePeer(kind string, config peerConfig, join string) error {
+	config.cacheBytes = 2 << 30
+	p, err := newPeer(kind, config)
 	if err != nil {
 		return err
 	}

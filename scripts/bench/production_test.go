@@ -36,19 +36,19 @@ var (
 	roundFlag       = flag.Int("round", 1, "number of the round, which decides the owners of the keys in production and mixed workloads")
 )
 
-// secret is that of the embedded nodes, or empty.
-var secret string
+var (
+	secretFlag  = boolFlag("secret", "true gives the embedded nodes of production workloads a secret, without encryption")
+	encryptFlag = boolFlag("encrypt", "true gives them a secret, with encryption")
+)
 
-func init() {
-	// This is no flag.Bool, because bench.sh passes a value as an argument of its own.
-	flag.Func("secret", "true gives the embedded nodes of production workloads a secret", func(text string) error {
-		wanted, err := strconv.ParseBool(text)
-		secret = ""
-		if wanted {
-			secret = rand.Text()
-		}
+// boolFlag is no flag.Bool, because bench.sh passes a value as an argument of its own.
+func boolFlag(name, usage string) *bool {
+	value := new(bool)
+	flag.Func(name, usage, func(text string) (err error) {
+		*value, err = strconv.ParseBool(text)
 		return err
 	})
+	return value
 }
 
 // BenchmarkProduction sends the requests of production caches to p2pcache and to what a user would
@@ -61,6 +61,9 @@ func BenchmarkProduction(b *testing.B) {
 	}
 	if slices.ContainsFunc(modes, func(mode string) bool { return mode != protocol && mode != embedded }) {
 		b.Fatalf("-modes %s: want %s or %s", *modesFlag, protocol, embedded)
+	}
+	if *encryptFlag && slices.Contains(modes, protocol) {
+		b.Fatalf("-encrypt is only for embedded nodes: add -modes %s", embedded)
 	}
 	for _, mode := range modes {
 		for _, members := range sizes {
@@ -102,7 +105,10 @@ func compareProduction(b *testing.B, mode string, members int, rtt time.Duration
 				b.SkipNow()
 			}
 		}
-		setup := Setup{MemberBytes: memberBytes(workloads, members), Secret: secret}
+		setup := Setup{MemberBytes: memberBytes(workloads, members), Encrypt: *encryptFlag}
+		if *secretFlag || *encryptFlag {
+			setup.Secret = rand.Text()
+		}
 		all := deployAll(b, hosts, mode, members, setup)
 		for _, t := range workloads {
 			systems := all
@@ -248,7 +254,7 @@ func (d *deployment) deploy(b *testing.B, hosts *network, mode string, members i
 func (d *deployment) checkBaseline(b *testing.B, s Setup) {
 	var known Setup
 	err := d.apps[0].Call("App.Echo", s, &known)
-	if err != nil || known.Name != s.Name {
+	if err != nil || known.Name != s.Name || known.Encrypt != s.Encrypt {
 		b.Fatalf("-baseline %s was built from an older benchmark; use bench.sh --baseline release-N", d.baseline)
 	}
 }

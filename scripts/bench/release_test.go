@@ -3,9 +3,12 @@
 package bench
 
 // The tag "release" builds this program against the node of a release, as a baseline. It leaves out
-// the benchmarks of memo and pgmemo, whose API a release may lack. This file stands in for them.
+// the benchmarks of memo, pgmemo and encryption, whose API a release may lack. This file has stubs
+// for them.
 
-var shopRivals []string
+var shopRivals, encryptionRivals []string
+
+func serveSecured(string) error { panic("a release build has no benchmark of encryption") }
 
 type (
 	shopLayer int

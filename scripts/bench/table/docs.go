@@ -206,8 +206,9 @@ func (s *selection) fillPage(page string) (filled, svg string, err error) {
 		s.pick("objects", "ObjectStore", "sec/op"), s.pick("set", "RemoteSet", "sec/op"),
 	}
 	local := []*table{s.pick("local", "Get", "sec/op"), s.pick("store", "Store", "sec/op")}
-	ofOneRun := s.picked // the section on pgmemo is of another run, and says so
+	ofOneRun := s.picked // the sections on pgmemo and encryption are of other runs, and say so
 	postgres := s.postgres()
+	encryption := s.encryption()
 	if s.missing != nil {
 		return "", "", s.missing
 	}
@@ -219,6 +220,7 @@ func (s *selection) fillPage(page string) (filled, svg string, err error) {
 		"delayed":    shop(delayed, oldIfDelayed),
 		"memo":       hitLatencies(hits),
 		"postgres":   postgres,
+		"encryption": encryption,
 		"remote":     ratios(remote...),
 		"local":      ratios(local...),
 	})
@@ -293,7 +295,7 @@ func measured(tables []*table) string {
 	if first.commit == "" || slices.ContainsFunc(tables, differs) {
 		return "**The figures on this page are not all from one commit and one CPU.** Each results file names its own.\n"
 	}
-	return fmt.Sprintf("The figures on this page, except for `pgmemo`, are from commit %s. CPU: %s.\n", first.commit, first.cpu)
+	return fmt.Sprintf("The figures on this page, except for `pgmemo` and encryption, are from commit %s. CPU: %s.\n", first.commit, first.cpu)
 }
 
 // fill puts each section between the markers <!-- NAME --> and <!-- end -->.

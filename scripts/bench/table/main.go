@@ -156,9 +156,11 @@ func (t *table) ratio(row []string, system string) (float64, bool) {
 }
 
 // comparesRounds reports whether the table compares the systems round by round, and shows the
-// range. The rounds of Production differ by design, and two builds differ only a little.
+// range. The rounds of Production differ by design. Two builds differ only a little, and so does
+// one build with and without encryption.
 func (t *table) comparesRounds() bool {
-	return t.benchmark == "Production" || slices.ContainsFunc(t.systems, isOtherBuild)
+	byRound := []string{"Production", "EncryptedGet", "EncryptedShop"}
+	return slices.Contains(byRound, t.benchmark) || slices.ContainsFunc(t.systems, isOtherBuild)
 }
 
 // isOtherBuild reports whether a system was added by --baseline.
