@@ -11,6 +11,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/time/rate"
 
+	"github.com/p2pcache/p2pcache/internal/tlsfault"
 	"github.com/p2pcache/p2pcache/membership/internal/filter"
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
 )
@@ -84,15 +85,19 @@ func (c *Cluster) connectTo(name string, r connectRequest) {
 }
 
 // noteConnect records whether a member was reached at addr. Repeated failures are logged, once for
-// each IP of the member.
+// each IP of the member, and for each cause of a failed handshake.
 func (c *Cluster) noteConnect(m Member, addr string, err error) {
 	if !c.connectQueue.noteFault(addr, err != nil) {
 		return
 	}
 	host, _, _ := net.SplitHostPort(addr) // decodeMember has checked it
-	c.log.once(fmt.Sprintf("out of reach %q %s", m.Name, host), logEvent{
-		level: zerolog.WarnLevel, cause: "cannot reach a member", name: m.Name, addr: m.GossipAddr, err: err,
-		text: "cannot reach a member at " + addr + ", which it advertises: if most members cannot reach it, it stays off the ring",
+	text := "cannot reach a member at " + addr + ", which it advertises: if most members cannot reach it, it stays off the ring"
+	advice := tlsfault.OfMember(err)
+	if advice != "" {
+		text = "cannot reach a member at " + addr + ": " + advice
+	}
+	c.log.once(fmt.Sprintf("out of reach %q %s %s", m.Name, host, advice), logEvent{
+		level: zerolog.WarnLevel, cause: "cannot reach a member", name: m.Name, addr: m.GossipAddr, err: err, text: text,
 	})
 }
 

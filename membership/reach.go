@@ -8,6 +8,8 @@ import (
 
 	"github.com/rs/zerolog"
 	"golang.org/x/time/rate"
+
+	"github.com/p2pcache/p2pcache/internal/tlsfault"
 )
 
 // Reach says whether other members can connect to a member at its advertised addresses. Only
@@ -300,11 +302,13 @@ func (w *reachWatcher) logUnreached(result reachResult, proven bool) {
 	if result.cause == "" && w.c.reports.isHTTPReached() {
 		addr = self.GossipAddr
 	}
+	advice := cmp.Or(
+		tlsfault.Explain(result.cause, "the other member", "this member"),
+		"check the address that it advertises, and firewalls; "+w.c.cfg.mappedPortRemedy())
 	w.c.log.line(zerolog.ErrorLevel, "others cannot reach me", fewLines, func(e *zerolog.Event) {
 		e.Str("gossip", self.GossipAddr).
 			Int("reached_by", result.reached).Int("asked", result.asked).Str("cause", printable(cause, maxLoggedError)).
-			Msgf("others cannot reach me at %s: this member is off the ring and caches nothing until they can; "+
-				"check the address that it advertises, and firewalls; %s", addr, w.c.cfg.mappedPortRemedy())
+			Msgf("others cannot reach me at %s: this member is off the ring and caches nothing until they can; %s", addr, advice)
 	})
 }
 

@@ -426,6 +426,9 @@ func (c Config) membership(name, httpAddr string, keys secrets.Keyring) membersh
 // TLSFiles names the PEM files with which members authenticate each other. The files are reloaded
 // when they change. If the new content is invalid, for example because it is only partly written,
 // the previous content stays in use. The zero value means no TLS.
+//
+// A node starts with a certificate that has expired or is not yet valid, and logs an error. Such a
+// certificate never replaces a valid one. [Stats.Certificates] has the times of expiry.
 type TLSFiles struct {
 	// Cert is a certificate with its chain, and Key its private key. A node needs both. A client
 	// may have neither.

@@ -22,11 +22,14 @@ var (
 		"transport", "transport/internal/auth", "transport/internal/endpoint", "transport/internal/limits", "transport/internal/pb",
 		"transport/internal/plainhttp", "transport/internal/service", "transport/internal/session", "transport/internal/tlsconn",
 		"transport/internal/wire",
-		"internal/access", "internal/deadline", "internal/protofield", "internal/workers",
+		"internal/access", "internal/deadline", "internal/protofield", "internal/tlsfault", "internal/workers",
 	}
 	inStore      = []string{"lru", "lru/internal/policy", "internal/changes", "internal/cpu"}
-	inMembership = []string{"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/lag", "membership/internal/pb"}
-	inNode       = slices.Concat(inStore, inTransport, inMembership, []string{
+	inMembership = []string{
+		"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/lag", "membership/internal/pb",
+		"internal/tlsfault",
+	}
+	inNode = slices.Concat(inStore, inTransport, inMembership, []string{
 		"node", "node/internal/", "hashring", "internal/certfile", "internal/logqueue", "internal/querykey", "internal/textfile",
 	})
 )
@@ -49,6 +52,7 @@ var mayImport = map[string][]string{
 	"internal/certfile":   {"internal/textfile"},
 	"internal/changes":    {},
 	"internal/cpu":        {},
+	"internal/tlsfault":   {},
 	"internal/workers":    {},
 	"internal/deadline":   {},
 	"internal/querykey":   {},
@@ -80,10 +84,10 @@ var innerImports = map[string]string{
 	"operator":     "access task",
 	"order":        "deadline expiry hlc keystate lru message meter nearcache origin slow task tenure transport workers",
 	"origin":       "expiry hashring keystate meter task transport",
-	"peers":        "hashring hlc membership relay task transport",
+	"peers":        "hashring hlc membership relay task tlsfault transport",
 	"peerstest":    "hashring membership peers transport",
-	"relay":        "task transport",
-	"secrets":      "certfile textfile",
+	"relay":        "task tlsfault transport",
+	"secrets":      "certfile task textfile",
 	"snapshot":     "expiry handoff hlc keystate lru message meter pb peers task tenure visibility",
 	"standing":     "membership peers",
 	"tenure":       "hashring hlc journal lru machine membership message missed ownership pb peers quorum recheck roster slow standing strays task",
@@ -176,11 +180,11 @@ func TestPgmemoImportsOnlyExportedAPI(t *testing.T) {
 }
 
 // The command can do no more than any program that embeds a node. It shares the pages for operators
-// with package nodeadmin. Packages certfile and logqueue know nothing of a node: see mayImport.
+// with package nodeadmin. The other shared packages know nothing of a node: see mayImport.
 func TestTheCommandUsesNodeAlone(t *testing.T) {
 	shared := []string{
 		"node", "node/nodeadmin", "node/nodeprom", "node/objects",
-		"internal/access", "internal/certfile", "internal/logqueue", "internal/pages", "internal/pages/command",
+		"internal/access", "internal/certfile", "internal/logqueue", "internal/pages", "internal/pages/command", "internal/tlsfault",
 	}
 	for _, line := range goList(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "../cmd/p2pcache/...") {
 		for _, imported := range strings.Fields(line)[1:] {

@@ -52,7 +52,8 @@ type Node struct {
 	name     string
 	httpAddr string                // host:port at which others reach the node; empty if they cannot
 	certs    *secrets.Certificates // nil if Config.TLSFiles is not set
-	clients  net.Listener          // for clients from outside the cluster only; nil if there is none
+	expiries *secrets.Monitor
+	clients  net.Listener // for clients from outside the cluster only; nil if there is none
 	log      zerolog.Logger
 
 	ctx    context.Context // ends when the node closes

@@ -142,6 +142,9 @@ func (n *Node) TLS() *tls.Config {
 // ReloadTLS rereads [Config.TLSFiles] immediately, instead of at the next connection. If the files
 // are invalid, it returns an error, and their previous content stays in use. It does nothing if
 // TLSFiles is not set. It is safe for concurrent use.
+//
+// It also returns an error if a certificate has expired or is not yet valid. The node then switches
+// to the new content by itself, once that is valid or the previous one is not.
 func (n *Node) ReloadTLS() error {
 	if n.certs == nil {
 		return nil

@@ -23,6 +23,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/pool"
+	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -125,6 +126,7 @@ func newNode(cfg Config) (*Node, error) {
 	})
 	n.initPeers()
 	n.tasks.Go(n.relaxSampling)
+	n.expiries = secrets.StartMonitor(n.ctx, &n.tasks, n.certs, cfg.TLS, n.log)
 	n.handoff.Start(handoff.Config{
 		Context: n.ctx, Tasks: &n.tasks, Logger: n.log, Tenure: &n.tenure,
 	})

@@ -56,6 +56,11 @@ type Stats struct {
 	// CutLinks lists the members that this node reaches only through another one, sorted by name.
 	CutLinks []CutLink
 
+	// Certificates lists the certificates that TLS handshakes depend on: the node's own, its
+	// intermediates, and the CA that they lead to, or else the trusted CA that expires last. It is
+	// empty without TLS, and lacks what the callbacks of Config.TLS return.
+	Certificates []CertificateStats
+
 	// Groups are sorted by name.
 	Groups []GroupStats
 }

@@ -170,6 +170,7 @@ func (n *Node) Stats() Stats {
 		s.Groups = append(s.Groups, g.Stats())
 	}
 	s.CutLinks = n.cutLinks()
+	s.Certificates = certificateStats(n.expiries)
 	s.Incomplete = n.incomplete(v, &s)
 	return s
 }

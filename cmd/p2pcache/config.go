@@ -3,10 +3,12 @@ package main
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
 	"strings"
+	"time"
 
 	"github.com/rs/zerolog"
 	"github.com/spf13/cobra"
@@ -59,7 +61,7 @@ func newConfigCommand() *cobra.Command {
 }
 
 const configCheckHelp = `Validate a configuration file, together with the flags and environment variables that serve would get, and report all errors.
-No member is started.
+No member is started. An expired certificate is an error. One that expires soon or is not yet valid causes a warning.
 
 If the configuration is valid, print the effective settings and the source of each. Passwords are redacted.`
 
@@ -80,8 +82,10 @@ func newConfigCheckCommand() *cobra.Command {
 			printWarnings(cmd, config.Misspelt(false))
 			err := s.Fill(flags)
 			p, planErr := s.Plan(zerolog.Nop())
+			warnings, expired := s.CheckCertificates(time.Now())
+			printWarnings(cmd, warnings)
 			if err == nil { // otherwise the plan's errors may only follow from err
-				err = planErr
+				err = errors.Join(planErr, expired)
 			}
 			if asJSON {
 				return printCheck(cmd.OutOrStdout(), p, err)

@@ -127,6 +127,7 @@ func (c clientFlags) run(cmd *cobra.Command, args []string, ask func(context.Con
 	if err != nil {
 		return err
 	}
+	printWarnings(cmd, c.certificateWarnings())
 	token, err := config.ReadToken("--token-file", c.tokenFile)
 	if err != nil {
 		return err
@@ -196,9 +197,12 @@ func (c clientFlags) scheme() string {
 // explain adds advice to the error of a node that cannot be reached or does not answer.
 func (c clientFlags) explain(ctx context.Context, err error) error {
 	broken, ofNet := errors.AsType[*net.OpError](err)
+	advice := handshakeAdvice(err)
 	switch {
 	case err == nil:
 		return nil
+	case advice != "":
+		return fmt.Errorf("%w: %s (see --tls-ca, --tls-cert and --tls-key)", err, advice)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("no answer from %s within %v: --timeout sets how long to wait", c.server, c.timeout)
 	case ofNet && broken.Op == "dial":

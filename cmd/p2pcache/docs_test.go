@@ -51,6 +51,8 @@ func TestTheManualHasTheMetricsThatThereAre(t *testing.T) {
 	}
 	served = append(served, "p2pcache_broadcasting_for")  // needs a member of an earlier release
 	served = append(served, "p2pcache_memo_misses_total") // needs a program that embeds a node
+	// These need TLS.
+	served = append(served, "p2pcache_certificate_expiry_timestamp_seconds", "p2pcache_certificate_expiring")
 	// These need a snapshot.
 	served = append(served, "p2pcache_snapshot_state", "p2pcache_snapshot_waiting_for")
 	if gone := without(explained, served); len(gone) > 0 {

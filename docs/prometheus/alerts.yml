@@ -53,6 +53,29 @@ groups:
           summary: 'The quorum of {{ $labels.instance }} is not a majority'
           description: Both sides of a partition could serve. Raise --min-members above half of the members.
 
+      - alert: P2pcacheCertificateExpiring
+        # The member scales the notice to the lifetime, so short-lived certificates raise nothing while they are renewed.
+        expr: |
+          p2pcache_certificate_expiry_timestamp_seconds{job="p2pcache"} - time() > 0
+            and p2pcache_certificate_expiring{job="p2pcache"} == 1
+        labels: {severity: warning}
+        annotations:
+          summary: 'The {{ $labels.kind }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
+          description: Renew it, or repair its automatic renewal. The member's log names the file, and it needs no restart.
+
+      - alert: P2pcacheCertificateExpired
+        # A scrape over TLS fails from then on, so this also uses the last value of a member that is down.
+        expr: |
+          (
+            p2pcache_certificate_expiry_timestamp_seconds{job="p2pcache"}
+              or last_over_time(p2pcache_certificate_expiry_timestamp_seconds{job="p2pcache"}[1d])
+                and on (instance) up{job="p2pcache"} == 0
+          ) <= time()
+        labels: {severity: critical}
+        annotations:
+          summary: 'The {{ $labels.kind }} certificate of {{ $labels.instance }} has expired'
+          description: New TLS connections fail, so the member will drop off the ring. Renew the certificate.
+
       - alert: P2pcacheEntriesIncomplete
         expr: p2pcache_entries_complete{job="p2pcache"} == 0
         for: 15m

@@ -167,6 +167,33 @@ tests:
               summary: The quorum of b is not a majority
               description: Both sides of a partition could serve. Raise --min-members above half of the members.
   - interval: 1m
+    name: a certificate expires and the scrape fails, while another is renewed
+    input_series:
+      - {series: 'up{job="p2pcache", instance="a"}', values: '1x19 0x20'}
+      - {series: 'p2pcache_certificate_expiry_timestamp_seconds{job="p2pcache", instance="a", kind="leaf"}', values: '1200x19 stale'}
+      - {series: 'p2pcache_certificate_expiring{job="p2pcache", instance="a", kind="leaf"}', values: '0x9 1x9 stale'}
+      - {series: 'up{job="p2pcache", instance="b"}', values: '1x40'}
+      - {series: 'p2pcache_certificate_expiry_timestamp_seconds{job="p2pcache", instance="b", kind="leaf"}', values: '1200x12 4800x27'}
+      - {series: 'p2pcache_certificate_expiring{job="p2pcache", instance="b", kind="leaf"}', values: '0x40'}
+      - {series: 'p2pcache_certificate_expiry_timestamp_seconds{job="p2pcache", instance="b", kind="intermediate"}', values: '1200x12 stale'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: P2pcacheCertificateExpiring}
+      - {eval_time: 15m, alertname: P2pcacheCertificateExpired}
+      - eval_time: 15m
+        alertname: P2pcacheCertificateExpiring
+        exp_alerts:
+          - exp_labels: {severity: warning, job: p2pcache, instance: a, kind: leaf}
+            exp_annotations:
+              summary: The leaf certificate of a expires in 5m 0s
+              description: Renew it, or repair its automatic renewal. The member's log names the file, and it needs no restart.
+      - eval_time: 35m
+        alertname: P2pcacheCertificateExpired
+        exp_alerts:
+          - exp_labels: {severity: critical, job: p2pcache, instance: a, kind: leaf}
+            exp_annotations:
+              summary: The leaf certificate of a has expired
+              description: New TLS connections fail, so the member will drop off the ring. Renew the certificate.
+  - interval: 1m
     name: a healthy cluster raises nothing
     input_series:
       - {series: 'up{job="p2pcache", instance="a"}', values: '1x90'}

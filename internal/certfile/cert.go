@@ -83,3 +83,8 @@ func (c Cert) RenewBy() time.Time {
 	}
 	return c.NotAfter.Add(-min(lifetime/10, maxNotice))
 }
+
+// Reminder returns the text of the warning that c deserves from RenewBy on.
+func (c Cert) Reminder() string {
+	return fmt.Sprintf("%v expires soon, at %s; renew it", c, c.NotAfter.UTC().Format(time.RFC3339))
+}

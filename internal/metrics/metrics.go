@@ -34,7 +34,7 @@ func All() []*Desc {
 		writesTotal, writeErrorsTotal, writeSeconds, revocationsTotal, leaseWaitsTotal,
 		pendingRemovals, abandonedRemovalsTotal, downloadBytesTotal, downloadErrorsTotal, unavailableGetsTotal,
 		broadcasting, broadcastingFor, entriesComplete, snapshotState, snapshotWaitingFor, memoMissesTotal,
-		originBroken, delegatedLoadsTotal,
+		originBroken, delegatedLoadsTotal, certificateExpiry, certificateExpiring,
 	}
 }
 
@@ -49,6 +49,7 @@ func Report(stats node.Stats, out Sink) {
 	m.broadcasts(stats.Broadcasts, stats.BroadcastsFor)
 	m.flag(entriesComplete, stats.Incomplete == "")
 	m.snapshots(stats.Groups)
+	m.certificates(stats.Certificates)
 	for _, g := range stats.Groups {
 		m.group(g)
 		m.writes(g)

@@ -81,6 +81,10 @@ func (f fake) Stats() node.Stats {
 		GossipRefused: node.GossipRefused{Strangers: 5, Invalid: 1, NameTaken: 2, Excessive: 3},
 		Broadcasts:    true, BroadcastsFor: []string{f.peer},
 		Incomplete: "hands over entries",
+		Certificates: []node.CertificateStats{
+			{Kind: "leaf", NotAfter: time.Unix(2000, 0)},
+			{Kind: "intermediate", NotAfter: time.Unix(4000, 0), Expiring: true}, {Kind: "intermediate", NotAfter: time.Unix(3000, 0)},
+		},
 		SlowWrites: []node.SlowWrites{{
 			Member: f.peer, Count: 2, Longest: 1500 * time.Millisecond, Last: time.Now(), Reason: "it owns the key",
 		}},

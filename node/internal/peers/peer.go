@@ -12,6 +12,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
+	"github.com/p2pcache/p2pcache/internal/tlsfault"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/relay"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -263,11 +264,16 @@ func (p *state) Observe(resp *transport.Response) {
 // fails notes a request that failed because of the peer.
 func (p *state) fails(took time.Duration, err error) {
 	s := p.set
-	if p.breaker.failed(took) {
-		s.cfg.Logger.Warn().Str("member", p.name).Err(err).Msg("does not answer: its next owners are asked instead")
-		if s.IsIsolated() && s.isolationLogged.CompareAndSwap(false, true) {
-			s.cfg.Logger.Warn().Msg("most members do not answer: this one seems to be cut off")
-		}
+	if !p.breaker.failed(took) {
+		return
+	}
+	if advice := tlsfault.OfMember(err); advice != "" {
+		s.cfg.Logger.Warn().Str("member", p.name).Err(err).Msg("handshake with a member failed: " + advice)
+		return
+	}
+	s.cfg.Logger.Warn().Str("member", p.name).Err(err).Msg("does not answer: its next owners are asked instead")
+	if s.IsIsolated() && s.isolationLogged.CompareAndSwap(false, true) {
+		s.cfg.Logger.Warn().Msg("most members do not answer: this one seems to be cut off")
 	}
 }
 

@@ -1,8 +1,10 @@
 package relay
 
 import (
+	"cmp"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/tlsfault"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -142,9 +144,10 @@ func (l *Link) confirmCut(via *Link, isOld bool, cause error) {
 	c.isOld = isOld
 	c.worksSince = time.Time{}
 	if c.confirmed == 1 {
+		advice := cmp.Or(tlsfault.OfMember(cause), "check firewalls, routes and secrets")
 		l.router.Logger.Warn().Str("member", l.target.Name).Str("via", via.target.Name).Err(cause).
-			Msgf("the link from %s to %s is cut; relaying requests through %s; check firewalls, routes and secrets",
-				l.router.Self, l.target.Name, via.target.Name)
+			Msgf("the link from %s to %s is cut; relaying requests through %s; %s",
+				l.router.Self, l.target.Name, via.target.Name, advice)
 	}
 }
 

@@ -24,18 +24,51 @@ func (f Files) Config() (*tls.Config, error) {
 	if f == (Files{}) {
 		return nil, nil
 	}
+	read, err := f.read()
+	if err != nil {
+		return nil, err
+	}
+	return read.config, nil
+}
+
+// content is what Files held at one time. It is immutable.
+type content struct {
+	config *tls.Config
+	certs  certfile.Set
+}
+
+func (f Files) read() (*content, error) {
 	if (f.Cert == "") != (f.Key == "") {
 		return nil, errors.New("certificate and key: give both or neither")
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
+	var chain certfile.File
 	if f.Cert != "" {
 		cert, err := f.pair()
 		if err != nil {
 			return nil, err
 		}
 		config.Certificates = []tls.Certificate{cert}
+		chain = chainOf(f.Cert, cert)
 	}
-	return config, f.trust(config)
+	authorities, err := f.trust(config)
+	if err != nil {
+		return nil, err
+	}
+	return &content{config, certfile.NewSet(chain, authorities)}, nil
+}
+
+// chainOf returns the certificates of pair, up to the first one that cannot be parsed.
+func chainOf(file string, pair tls.Certificate) certfile.File {
+	chain := certfile.File{Name: file}
+	for _, der := range pair.Certificate {
+		cert, err := x509.ParseCertificate(der)
+		if err != nil {
+			break
+		}
+		chain.Certs = append(chain.Certs, cert)
+	}
+	return chain
 }
 
 // pair returns the certificate with its private key.
@@ -55,45 +88,54 @@ func (f Files) pair() (tls.Certificate, error) {
 	return pair, nil
 }
 
-// trust makes config accept only certificates of the authorities in CA, if that is set.
-func (f Files) trust(config *tls.Config) error {
+// trust makes config accept only certificates of the authorities in CA, if that is set. It returns
+// these authorities.
+func (f Files) trust(config *tls.Config) (certfile.File, error) {
 	if f.CA == "" {
-		return nil
+		return certfile.File{}, nil
 	}
 	text, err := certfile.ReadPEM(f.CA)
 	if err != nil {
-		return err
+		return certfile.File{}, err
 	}
 	authorities := x509.NewCertPool()
 	if !authorities.AppendCertsFromPEM(text) {
-		return fmt.Errorf("%s: no certificate in it: want PEM", f.CA)
+		return certfile.File{}, fmt.Errorf("%s: no certificate in it: want PEM", f.CA)
 	}
 	config.MinVersion = tls.VersionTLS13 // every member supports it
 	config.RootCAs, config.ClientCAs, config.ClientAuth = authorities, authorities, tls.RequireAndVerifyClientCert
-	return nil
+	return certfile.Parse(f.CA, text), nil
 }
 
 // Certificates is the current content of Files. Its methods may be called concurrently.
+//
+// Certificates that are valid are never replaced by ones that have expired or are not yet valid.
+// Such content is pending until it becomes valid, or the current content expires.
 type Certificates struct {
-	files  Files
-	log    zerolog.Logger
-	config atomic.Pointer[tls.Config] // of the last content
+	files   Files
+	log     zerolog.Logger
+	current atomic.Pointer[content]
 
 	// look guards following. It is held while the files are read, and no connection waits for it.
-	look    sync.Mutex
-	checked time.Time // when the files were last checked for changes
-	read    stamps    // of the last content
+	look     sync.Mutex
+	checked  time.Time // when the files were last checked for changes
+	read     stamps    // of the last content, whether it is current or pending
+	pending  *content  // nil if the last content is current
+	failure  string    // the last error that follow has returned, until the files are read
+	failedAt time.Time // when it did so
 }
 
-// LoadCertificates reads the files. It returns nil if none are named.
+// LoadCertificates reads the files. It returns nil if none are named. It accepts certificates that
+// are not valid now, since the files may be renewed later: a Monitor reports them.
 func LoadCertificates(files Files, log zerolog.Logger) (*Certificates, error) {
 	if files == (Files{}) {
 		return nil, nil
 	}
 	c := &Certificates{files: files, log: log, checked: time.Now()}
-	if err := c.Reload(); err != nil {
+	if err := c.readLocked(); err != nil {
 		return nil, fmt.Errorf("TLS: %w", err)
 	}
+	c.promoteLocked()
 	return c, nil
 }
 
@@ -125,17 +167,19 @@ func (c *Certificates) Serve(clients bool) *tls.Config {
 // Now returns the configuration for a new connection. It reads the files again if they have
 // changed.
 func (c *Certificates) Now() *tls.Config {
-	switch changed, err := c.follow(); {
-	case err != nil:
-		c.log.Warn().Err(err).Msg("TLS files could not be read: what they held before stays in use")
-	case changed:
+	changed, err := c.follow()
+	if err != nil {
+		c.log.Warn().Err(err).Msg("cannot use the TLS files; keeping the previous certificates")
+	}
+	if changed {
 		c.log.Info().Msg("TLS files were read again")
 	}
-	return c.config.Load()
+	return c.current.Load().config
 }
 
-// follow reads the files again if they have changed. It does nothing if another goroutine does that
-// now, or if the files were checked a moment ago.
+// follow reads the files again if they have changed, and reports whether other content is in use
+// now. It does nothing if another goroutine does that now, or if the files were checked a moment
+// ago. It returns the same error at most once in repeatError.
 func (c *Certificates) follow() (changed bool, err error) {
 	if !c.look.TryLock() {
 		return false, nil
@@ -145,35 +189,72 @@ func (c *Certificates) follow() (changed bool, err error) {
 		return false, nil
 	}
 	c.checked = time.Now()
-	if found, err := c.files.stamps(); err == nil && found == c.read {
-		return false, nil
+	if found, statErr := c.files.stamps(); statErr != nil || found != c.read {
+		err = c.readLocked()
 	}
-	return true, c.readLocked()
+	changed = c.promoteLocked()
+	if err == nil && c.pending != nil {
+		err = c.pending.certs.Check(time.Now())
+	}
+	if err == nil {
+		return changed, nil
+	}
+	if err.Error() == c.failure && time.Since(c.failedAt) < repeatError {
+		return changed, nil
+	}
+	c.failure = err.Error()
+	c.failedAt = time.Now()
+	return changed, err
 }
 
 // tlsCheckEvery is the shortest time between two checks for changes. They are made when connections
-// are made.
+// are made, and by a Monitor.
 const tlsCheckEvery = time.Second
 
-// Reload reads the files. If their content is invalid, the old one stays in use.
+// Reload reads the files. If they cannot be parsed, the old content stays in use. It also returns
+// an error if a certificate in them is not valid now.
 func (c *Certificates) Reload() error {
 	c.look.Lock()
 	defer c.look.Unlock()
-	return c.readLocked()
+	if err := c.readLocked(); err != nil {
+		return err
+	}
+	err := c.pending.certs.Check(time.Now())
+	if promoted := c.promoteLocked(); promoted || err == nil {
+		return err
+	}
+	return fmt.Errorf("%w; the previous certificates stay in use meanwhile", err)
 }
 
+// readLocked makes the content of the files pending.
 func (c *Certificates) readLocked() error {
 	found, err := c.files.stamps()
 	if err != nil {
 		return err
 	}
-	config, err := c.files.Config()
+	read, err := c.files.read()
 	if err != nil {
 		return err
 	}
 	c.read = found
-	c.config.Store(config)
+	c.pending = read
+	c.failure = ""
 	return nil
+}
+
+// promoteLocked puts the pending content to use, unless only the current one is valid. It reports
+// whether it has.
+func (c *Certificates) promoteLocked() bool {
+	if c.pending == nil {
+		return false
+	}
+	now, current := time.Now(), c.current.Load()
+	if current != nil && current.certs.Check(now) == nil && c.pending.certs.Check(now) != nil {
+		return false
+	}
+	c.current.Store(c.pending)
+	c.pending = nil
+	return true
 }
 
 // stamps tells whether files have changed.

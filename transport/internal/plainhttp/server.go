@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/tlsfault"
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
 	"github.com/p2pcache/p2pcache/transport/internal/service"
@@ -217,13 +218,20 @@ func (s *Server) serveUpgrade(w http.ResponseWriter, r *http.Request, upgrade fu
 
 // httpLog passes net/http's errors of connections on to logger.
 func httpLog(logger zerolog.Logger) *log.Logger {
-	return log.New(lineWriter{service.RateLimited(logger)}, "", 0)
+	return log.New(lineWriter{service.RateLimited(logger), logger, new(tlsfault.ServerLog)}, "", 0)
 }
 
-type lineWriter struct{ logger zerolog.Logger }
+type lineWriter struct {
+	logger     zerolog.Logger
+	unlimited  zerolog.Logger // for handshakes, which has its own limit
+	handshakes *tlsfault.ServerLog
+}
 
 // Write logs a line as a field, so that it is quoted: it may contain what a client has sent.
 func (w lineWriter) Write(line []byte) (int, error) {
+	if w.warnOfHandshake(string(line)) {
+		return len(line), nil
+	}
 	w.logger.Debug().Str("cause", strings.TrimSpace(string(line))).Msg("a connection failed")
 	return len(line), nil
 }

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 )
@@ -54,7 +55,10 @@ func (c *conn) startTLS() error {
 	c.next, c.end = 0, 0
 	c.Conn, c.socket = secure, nil
 	if err := c.within(maxLine, secure.Handshake); err != nil {
-		c.server.cfg.Log.Warn().Err(err).Stringer("client", c.RemoteAddr()).Msg("a client of memcached failed in TLS")
+		log := c.server.cfg.Log.With().Str("protocol", "memcached").Logger()
+		if !c.server.handshakes.Warn(log, fmt.Sprint(c.RemoteAddr()), err.Error()) {
+			log.Debug().Err(err).Stringer("client", c.RemoteAddr()).Msg("TLS handshake with a client failed")
+		}
 		return err
 	}
 	return c.await()

@@ -22,6 +22,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/access"
+	"github.com/p2pcache/p2pcache/internal/tlsfault"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -95,6 +96,7 @@ type Server struct {
 
 	// Each of these refusals has a rate of its own, so that a flood of one does not hide another.
 	tooManyLog, tooLargeLog, noMemoryLog zerolog.Logger
+	handshakes                           tlsfault.ServerLog
 
 	ctx     context.Context // of all commands; ends when Shutdown stops waiting for them
 	cancel  context.CancelFunc

@@ -42,9 +42,10 @@ func (s *server) apply(p config.Plan) (done, later []string) {
 		s.plan.LogLevel = p.LogLevel
 		done = append(done, "log-level")
 	}
-	// The plan has checked that the certificate is valid.
-	if content := contentOf(p.TLSFiles); s.plan.TLSFiles == p.TLSFiles && s.node.ReloadTLS() == nil && content != s.tlsContent {
-		s.tlsContent = content
+	switch changed, err := s.applyCertificates(p.TLSFiles); {
+	case err != nil:
+		s.log.Error().Err(err).Msg("cannot use the TLS files")
+	case changed:
 		done = append(done, "certificate")
 	}
 	changed, stuck := s.applyGroups(p.Groups)
@@ -65,6 +66,20 @@ func (s *server) apply(p config.Plan) (done, later []string) {
 		done = append(done, "client-token")
 	}
 	return done, append(later, s.changedSettings(p.Settings)...)
+}
+
+// applyCertificates has the node read its TLS files, unless their names have changed.
+func (s *server) applyCertificates(fresh node.TLSFiles) (changed bool, err error) {
+	if fresh != s.plan.TLSFiles {
+		return false, nil
+	}
+	content := contentOf(fresh)
+	if err := s.node.ReloadTLS(); err != nil {
+		return false, err
+	}
+	changed = content != s.tlsContent
+	s.tlsContent = content
+	return changed, nil
 }
 
 // contentOf returns a hash of what the TLS files hold, which tells whether they have changed.
