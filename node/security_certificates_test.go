@@ -1,9 +1,11 @@
 package node_test
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
 	"io"
+	"net"
 	"net/http"
 	"path/filepath"
 	"strings"
@@ -299,5 +301,33 @@ func TestHandshakesThatFailExplainCutLinksAndUnreachedMembers(t *testing.T) {
 		wantLines(t, unreached, "until they can; the certificate of this member does not name the address", 1)
 		wantLines(t, lacksCA, "firewall", 0)
 		wantLines(t, unreached, "firewall", 0)
+	})
+}
+
+// lateWriter is a connection whose writes wait until the other side has nothing left to do.
+type lateWriter struct{ net.Conn }
+
+func (c lateWriter) Write(b []byte) (int, error) {
+	time.Sleep(time.Millisecond)
+	return c.Conn.Write(b)
+}
+
+func TestHandshakesKeepTheirCauseIfTheServerClosesFirst(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		files := install(t, t.TempDir(), certtest.Spec{To: oneDay, Issuer: newCA(t, "ca")})
+		n, _ := s.logged(node.Config{TLSFiles: files})
+		cfg := node.ClientConfig{Server: n.Self().HTTPAddr, TLSFiles: node.TLSFiles{CA: files.CA}}
+		cfg.Machine().Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := s.dial(ctx, network, addr)
+			return lateWriter{conn}, err
+		}
+		client, err := node.NewClient(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer client.Close()
+		if _, err := client.Get(t.Context(), "scores", "Tom"); err == nil || !strings.Contains(err.Error(), "certificate required") {
+			t.Errorf("error %v, want the server's alert", err)
+		}
 	})
 }

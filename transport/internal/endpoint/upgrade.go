@@ -162,7 +162,7 @@ func (e *Endpoint) upgrade(ctx context.Context, conn net.Conn, path string, p pu
 		token = "" // the key grants more, and this request is not encrypted
 	}
 	if _, err := io.WriteString(conn, h.Request(path, token)); err != nil {
-		return nil, err
+		return nil, alertOr(conn, err)
 	}
 	header, early, err := e.readUpgradeReply(conn)
 	if err != nil {
