@@ -123,6 +123,10 @@ type Signature struct {
 	session string
 	number  uint64
 	mac     []byte
+
+	// tunneled says that the request came through a tunnel whose key is still accepted. Its sender
+	// could sign any request, and nobody else can replay one there, so clocks do not matter.
+	tunneled bool
 }
 
 func parseSignature(field string) (*Signature, error) {
@@ -217,7 +221,9 @@ func (v *Verifier) Check(r *http.Request) (*Signature, error) {
 	if err != nil {
 		return nil, err
 	}
-	if time.Since(sig.at).Abs() > authWindow {
+	key := TunnelKey(r)
+	sig.tunneled = key != nil && v.Keyring.Current().Accepts(key)
+	if !sig.tunneled && time.Since(sig.at).Abs() > authWindow {
 		return nil, errClock
 	}
 	return sig, nil
@@ -287,7 +293,7 @@ func (v *Verifier) Verify(sig *Signature, r *http.Request, sum Digest) error {
 		return nil
 	case !v.accepts(sig, r, sum):
 		return ErrBadAuth
-	case isRead(r):
+	case isRead(r), sig.tunneled:
 		return nil
 	// The body took so long that the write's number may be forgotten already.
 	case time.Since(sig.at) > replaySpan:
