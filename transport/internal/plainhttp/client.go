@@ -192,6 +192,9 @@ func (p *Client) verifiedDial(dial endpoint.DialFunc) endpoint.DialFunc {
 	}
 }
 
+// errRefused means that the member knows the key, but serves no requests on this connection.
+var errRefused = errors.New("the member refuses this client")
+
 // verifyMember sends a signed request without a group, and checks the signature of the error that
 // comes back.
 func (p *Client) verifyMember(ctx context.Context, conn net.Conn) error {
@@ -218,7 +221,7 @@ func (p *Client) verifyMember(ctx context.Context, conn net.Conn) error {
 	case !proven:
 		return auth.ErrUnproven
 	case resp.Code == wire.Unauthorized:
-		return fmt.Errorf("the member refuses this client: %s", resp.Text)
+		return fmt.Errorf("%w: %s", errRefused, resp.Text)
 	}
 	p.receiver.learn(reply)
 	return nil

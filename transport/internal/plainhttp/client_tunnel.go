@@ -36,27 +36,34 @@ func NewSender(e *endpoint.Endpoint, unsigned bool) *Sender {
 // Do sends r and returns the reply.
 func (s *Sender) Do(ctx context.Context, r wire.Request) (wire.Response, error) {
 	cause := s.TunnelObstacle()
-	if cause == nil {
+	triesTunnel := cause == nil
+	if triesTunnel {
 		resp, err := s.tunneled.Do(ctx, r)
-		mayBeApplied := r.Once && !errors.Is(err, wire.ErrNotSent)
 		cause = endpoint.CauseOfUnencrypted(err)
-		if cause == nil || mayBeApplied {
+		if cause == nil || mayBeApplied(r, err) {
 			return resp, err
 		}
 	}
 	if r.EncryptedOnly && s.TLS == nil {
 		return wire.Response{}, r.NotSent(cause)
 	}
-	ctx, err := s.permitDirect(ctx, cause)
+	direct, err := s.permitDirect(ctx, cause)
 	if err != nil {
 		return wire.Response{}, r.NotSent(err)
 	}
-	resp, err := s.Direct.Do(ctx, r)
-	if err != nil {
-		s.RetryTunnel() // the member may be restarting with other settings
+	resp, err := s.Direct.Do(direct, r)
+	if err == nil {
+		return resp, nil
+	}
+	s.RetryTunnel() // the member may be restarting with other settings
+	if !triesTunnel && errors.Is(err, errRefused) && !mayBeApplied(r, err) {
+		return s.tunneled.Do(ctx, r) // it may require encryption since its restart
 	}
 	return resp, err
 }
+
+// mayBeApplied reports whether a request that has failed must not be sent again.
+func mayBeApplied(r wire.Request, err error) bool { return r.Once && !errors.Is(err, wire.ErrNotSent) }
 
 // RoundTrip is Do for a request outside the protocol, which its caller has signed. r has no body.
 func (s *Sender) RoundTrip(r *http.Request) (*http.Response, error) {
