@@ -100,6 +100,8 @@ readonly too_slow_for_race=(
   TestDelegationAddsNoLoadsInAnOutage
   TestEachGetIsLookedAtWhileThereAreFew
   TestEachKindOfWriteNamesAPausedOwner
+  TestEncryptionAcceptsNothingThatAProxyHasAltered
+  TestEncryptionChangesInARollingRestartWithoutAFailedRequest
   TestForeignTypesStayInTheirPackages
   TestGetAsksPreviousOwnersAsLongAsTheyMayHandOver
   TestGetFindsWhatWasSetAfterTheLagHasEnded

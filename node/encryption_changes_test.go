@@ -1,0 +1,208 @@
+package node_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// loadWithAllShapes writes and reads keys of the owners by each kind of connection, until stop. No
+// request may fail.
+func (c *proxiedCluster) loadWithAllShapes(g getSetter, interval time.Duration, owners ...*proxiedMember) (stop func()) {
+	return every(interval, func() {
+		owner := anyOf(owners)
+		inParallel(requestShapes, func(shape requestShape) {
+			err := c.setAndGet(g, owner.newKey(owner.single, shape.keyPadding), shape.valueBytes, 5*time.Second)
+			if err != nil {
+				c.t.Errorf("%+v: %.300v", shape, err)
+			}
+		})
+	})
+}
+
+// delayPackets makes requests and handshakes last, so that changes meet them.
+func (c *proxiedCluster) delayPackets(delay time.Duration) {
+	c.sim.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: delay} })
+}
+
+func TestEncryptionFailsNoRequestWhileTheSecretIsRotated(t *testing.T) {
+	before, after := proxiedSecret, []byte("the next secret")
+	for _, setup := range []proxiedSetup{{setting: node.EncryptionAuto, static: true}, {setting: node.EncryptionRequired}} {
+		setup.run(t, 2, func(t *testing.T, c *proxiedCluster) {
+			c.delayPackets(2 * time.Millisecond)
+			a, b := c.members[0], c.members[1]
+			client := c.client(a, c.setting)
+			stops := []func(){
+				c.loadWithAllShapes(a.single, 19*time.Millisecond, b),
+				c.loadWithAllShapes(clientGroup{client, a.single.Name()}, 23*time.Millisecond, a),
+			}
+			for _, secrets := range [][][]byte{{before, after}, {after, before}, {after}} {
+				for _, set := range []func([]byte, ...[]byte) error{a.SetSecrets, client.SetSecrets, b.SetSecrets} {
+					time.Sleep(30 * time.Millisecond)
+					c.check(set(secrets[0], secrets[1:]...))
+				}
+			}
+			time.Sleep(50 * time.Millisecond)
+			inParallel(stops, func(stop func()) { stop() })
+			c.wantNothingVisible()
+			stale := clientGroup{c.client(a, c.setting), a.single.Name()}
+			if errs := c.exchange(stale, a, time.Second); len(errs) < len(requestShapes) {
+				t.Errorf("a client with the old secret fails only with %v", errs)
+			}
+		})
+	}
+}
+
+func TestEncryptionChangesInARollingRestartWithoutAFailedRequest(t *testing.T) {
+	// Each setting is followed by each other one.
+	settings := []node.Encryption{
+		node.EncryptionAuto, node.EncryptionRequired, node.EncryptionOff, node.EncryptionAuto,
+		node.EncryptionOff, node.EncryptionRequired, node.EncryptionAuto,
+	}
+	proxiedSetup{setting: settings[0]}.run(t, 2, func(t *testing.T, c *proxiedCluster) {
+		c.delayPackets(time.Millisecond)
+		for _, setting := range settings[1:] {
+			t.Log("changing to", setting)
+			for range 2 {
+				leaving, staying := c.members[0], c.members[1]
+				stop := c.loadWithAllShapes(staying.single, 200*time.Millisecond, staying)
+				c.leave(leaving)
+				restarted := c.add(leaving.name, setting)
+				stop()
+				c.check(errors.Join(c.exchange(staying.single, restarted, time.Second)...))
+				c.check(errors.Join(c.exchange(restarted.single, staying, time.Second)...))
+				c.check(staying.single.Purge(t.Context())) // this keeps the handoffs small
+			}
+			before := c.count(valueMarker)
+			c.check(errors.Join(c.exchange(c.members[0].single, c.members[1], time.Second)...))
+			if visible := c.count(valueMarker) > before; visible != (setting == node.EncryptionOff) {
+				t.Errorf("with %v, values are visible: %v", setting, visible)
+			}
+		}
+	})
+}
+
+// A client, and a member on a static list, do not know that a peer has restarted.
+func TestEncryptionFollowsARestartOnAStaticList(t *testing.T) {
+	all := []node.Encryption{node.EncryptionAuto, node.EncryptionRequired, node.EncryptionOff}
+	for _, own := range all {
+		proxiedSetup{setting: own, static: true}.run(t, 2, func(t *testing.T, c *proxiedCluster) {
+			client := clientGroup{c.client(c.members[1], own), c.members[1].single.Name()}
+			for _, i := range []int{0, 1, 2, 0, 2, 1, 0} {
+				staying := c.members[0]
+				restarted := c.restartBehindItsProxy(c.members[1], all[i])
+				time.Sleep(time.Second)
+				// No new session has told the senders of the setting yet.
+				for _, g := range []getSetter{staying.single, client} {
+					if err := c.setAndGet(g, restarted.newKey(restarted.single, longKey), smallValue, time.Second); err != nil {
+						t.Errorf("%T, after a restart with %v: %.300v", g, all[i], err)
+					}
+				}
+				c.check(c.setAndGet(staying.single, restarted.newKey(restarted.single, 0), smallValue, time.Second))
+				before := c.count(valueMarker)
+				c.check(errors.Join(c.exchange(staying.single, restarted, time.Second)...))
+				eitherRequires := own == node.EncryptionRequired || all[i] == node.EncryptionRequired
+				bothPrefer := own == node.EncryptionAuto && all[i] == node.EncryptionAuto
+				if visible := c.count(valueMarker) > before; visible == (eitherRequires || bothPrefer) {
+					t.Errorf("after a restart with %v, values are visible: %v", all[i], visible)
+				}
+			}
+		})
+	}
+}
+
+// restartBehindItsProxy replaces the last member of a static list with one at the same address.
+func (c *proxiedCluster) restartBehindItsProxy(m *proxiedMember, setting node.Encryption) *proxiedMember {
+	c.check(errors.Join(m.Close(), m.proxy.Close()))
+	c.members = c.members[:len(c.members)-1]
+	synctest.Wait()
+	return c.add(m.name, setting, func(cfg *node.Config) { cfg.Advertise = m.Self().HTTPAddr })
+}
+
+func TestEncryptionRequiredHoldsOnTheSecondHopOfARelay(t *testing.T) {
+	for _, test := range []struct {
+		name           string
+		sender, target node.Encryption
+		blocked        bool // upgrades between the relay and the target
+		works, visible bool
+	}{
+		{name: "the target encrypts", sender: node.EncryptionRequired, target: node.EncryptionAuto, works: true},
+		{name: "the target has off", sender: node.EncryptionRequired, target: node.EncryptionOff},
+		{name: "upgrades are blocked", sender: node.EncryptionRequired, target: node.EncryptionAuto, blocked: true},
+		{name: "control", sender: node.EncryptionAuto, target: node.EncryptionOff, works: true, visible: true},
+	} {
+		proxiedSetup{setting: node.EncryptionAuto}.run(t, 1, func(t *testing.T, c *proxiedCluster) {
+			target := c.add("target", test.target)
+			link := &cuttableLink{to: target.Self().HTTPAddr, dial: c.dial}
+			sender := c.add("sender", test.sender, func(cfg *node.Config) { cfg.Machine().Dial = link.Dial })
+			link.cut.Store(true)
+			c.setAlteration(func(p piece) []byte {
+				if test.blocked && bytes.Contains(p.data, []byte("Gocache-Member: target")) {
+					return blockades[0].alter(p)
+				}
+				return p.data
+			})
+			time.Sleep(time.Second)
+			errs := c.exchange(sender.single, target, 2*time.Second)
+			if test.works && errs != nil {
+				t.Errorf("%s: want relayed requests, got %v", test.name, errs)
+			}
+			visible := c.count(keyMarker)+c.count(valueMarker) > 0
+			if visible != test.visible {
+				t.Errorf("%s: keys or values are visible: %v", test.name, visible)
+			}
+		})
+	}
+}
+
+// cuttableLink refuses new connections to one address once it is cut.
+type cuttableLink struct {
+	to   string
+	dial func(ctx context.Context, network, addr string) (net.Conn, error)
+	cut  atomic.Bool
+}
+
+func (l *cuttableLink) Dial(ctx context.Context, network, addr string) (net.Conn, error) {
+	if addr == l.to && l.cut.Load() {
+		return nil, syscall.ECONNREFUSED
+	}
+	return l.dial(ctx, network, addr)
+}
+
+// The clock of a synctest bubble shows the year 2000, and the member runs outside of it.
+func TestEncryptionDoesNotDependOnClocks(t *testing.T) {
+	proxiedSetup{setting: node.EncryptionRequired, static: true, loopback: true}.run(t, 1, func(t *testing.T, c *proxiedCluster) {
+		m := c.members[0]
+		cfg := node.ClientConfig{Server: m.Self().HTTPAddr, Secret: proxiedSecret}
+		cfg.Machine().Dial = func(_ context.Context, network, addr string) (net.Conn, error) {
+			conn, err := net.Dial(network, addr)
+			return struct{ net.Conn }{conn}, err // a TCPConn is polled until time has passed
+		}
+		group := m.single.Name()
+		synctest.Test(t, func(t *testing.T) {
+			client, err := node.NewClient(cfg)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer client.Close()
+			for _, shape := range requestShapes {
+				key := keyMarker + strings.Repeat("k", shape.keyPadding)
+				err := client.Set(t.Context(), group, key, markedValue(key, shape.valueBytes))
+				if err = errors.Join(err, second(client.Get(t.Context(), group, key))); err != nil {
+					t.Errorf("%+v: %.300v", shape, err)
+				}
+			}
+		})
+		c.wantNothingVisible()
+	})
+}
