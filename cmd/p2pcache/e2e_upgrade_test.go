@@ -6,6 +6,7 @@ import (
 	"net/http"
 	"os/exec"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"syscall"
@@ -84,6 +85,7 @@ func TestValuesSurviveAnUpgradeFromEachReleaseAndBack(t *testing.T) {
 					k.start(path)
 					k.write()
 					k.read()
+					k.wantOldMembersLogged(current)
 				}
 			}
 		})
@@ -119,6 +121,34 @@ func (k *mixedCluster) stopOldest() {
 		k.t.Errorf("exit %d, want 0", code)
 	}
 	k.nodes = k.nodes[1:]
+}
+
+// wantOldMembersLogged checks that the newest process, if it is of this tree, names each member to
+// which it cannot encrypt, and no other.
+func (k *mixedCluster) wantOldMembersLogged(current string) {
+	newest := k.nodes[len(k.nodes)-1]
+	if newest.cmd.Path != current {
+		return
+	}
+	for _, p := range k.nodes {
+		named := func() bool { return newest.logsOf(p, "traffic to the member is not encrypted", "upgrade it") }
+		if p.cmd.Path != current {
+			eventually(k.t, waitTimeout, "the log names "+p.name, named)
+		} else if named() {
+			k.t.Errorf("the log says that %s cannot encrypt", p.name)
+		}
+	}
+}
+
+// logsOf reports whether a line of the log names a member and contains all texts.
+func (p *process) logsOf(member *process, texts ...string) bool {
+	for line := range strings.Lines(p.logs.soFar()) {
+		isMissing := func(text string) bool { return !strings.Contains(line, text) }
+		if slices.Contains(strings.Fields(line), "member="+member.name) && !slices.ContainsFunc(texts, isMissing) {
+			return true
+		}
+	}
+	return false
 }
 
 func (k *mixedCluster) newKey() string {

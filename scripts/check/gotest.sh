@@ -27,6 +27,7 @@ readonly large=(
 
 # These need the programs of the releases.
 readonly upgrades=(
+  TestAMemberThatRequiresEncryptionSendsAnEarlierReleaseNothing
   TestASecretFileThatTheFirstReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade
   TestMembersOfEachReleaseShareValuesAndRemovals
   TestMembersOfRelease5AndOfThisTreeShareADatabase

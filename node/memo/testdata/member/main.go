@@ -48,7 +48,7 @@ func readRows(_ context.Context, ids []rowID) (map[rowID]int, error) {
 
 func main() {
 	ctx := context.Background()
-	n := must(node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"}))
+	n := must(node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Secret: []byte("the secret of all releases")}))
 	defer n.Close()
 	tags := must(memo.NewTags(n, node.GroupConfig{Replicas: 2}))
 	cfg := memo.Config[rowID, int]{LoadMany: readRows}

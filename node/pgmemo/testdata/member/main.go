@@ -62,7 +62,9 @@ func main() {
 	flag.Parse()
 	ctx := context.Background()
 	m := &member{pool: must(pgxpool.New(ctx, *database))}
-	m.node = must(node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", SnapshotDir: *snapshots}))
+	m.node = must(node.New(node.Config{
+		Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", SnapshotDir: *snapshots, Secret: []byte("the secret of all releases"),
+	}))
 	defer m.node.Close()
 	if *seed != "" {
 		must(0, m.node.Join(ctx, *seed))

@@ -35,7 +35,7 @@ func upgradeOfAll() Scenario {
 		Name: "upgrade-all",
 		About: "all 3 nodes of each release that has snapshots get SIGTERM together, start as this tree's, and then restart once more: " +
 			"each value that was loaded or Set is back with its flags and its expiry; no load; no removed value",
-		Released: true, nodes: 3, snapshots: true, noOrigin: true, memcached: true, quiet: true,
+		Released: true, nodes: 3, secret: true, snapshots: true, noOrigin: true, memcached: true, quiet: true,
 		keys: 500, ttl: loadedLife, run: upgradeAll,
 	}
 }
