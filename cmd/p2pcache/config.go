@@ -82,7 +82,7 @@ func newConfigCheckCommand() *cobra.Command {
 			printWarnings(cmd, config.Misspelt(false))
 			err := s.Fill(flags)
 			p, planErr := s.Plan(zerolog.Nop())
-			warnings, expired := s.CheckCertificates(time.Now())
+			warnings, expired := p.CheckCertificates(time.Now())
 			printWarnings(cmd, warnings)
 			if err == nil { // otherwise the plan's errors may only follow from err
 				err = errors.Join(planErr, expired)

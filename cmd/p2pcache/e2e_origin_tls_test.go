@@ -78,3 +78,38 @@ func TestConfigCheckReadsTheTLSOptionsOfAnOrigin(t *testing.T) {
 		}
 	}
 }
+
+func TestAnExpiredCertificateOfAnOriginIsNamedAndStopsNoMember(t *testing.T) {
+	t.Parallel()
+	authority := certstest.NewAuthority(t)
+	dir := t.TempDir()
+	end := time.Now().Add(-time.Minute)
+	setEnd := func(c *x509.Certificate) {
+		c.NotBefore = end.Add(-100 * 24 * time.Hour)
+		c.NotAfter = end
+	}
+	path := file(t, "p2pcache.yaml", mutualTLSConfig("https://127.0.0.1:1", authority.Issue(t, dir, 1, setEnd)))
+	if r := tool(t, "config", "check", path); r.code != 2 || strings.Count(r.err, "origin.tls-cert: the certificate") != 1 {
+		t.Errorf("config check: exit %d, %s; want 2, and the certificate named once", r.code, r.err)
+	}
+	p := serve(t, "--config", path)
+	p.awaitLogged("cert.pem expired at")
+	p.reload("cert.pem expired at")
+
+	end = time.Now().Add(time.Hour)
+	authority.Issue(t, dir, 2, setEnd)
+	if r := tool(t, "config", "check", path); r.code != 0 || !strings.Contains(r.err, "cert.pem expires soon") {
+		t.Errorf("config check: exit %d, %s; want 0 and a warning", r.code, r.err)
+	}
+	p.reload("cert.pem expires soon")
+	metrics := p.ask(http.MethodGet, "/metrics", "").body
+	for _, want := range []string{
+		fmt.Sprintf(`p2pcache_certificate_expiry_timestamp_seconds{kind="origin-leaf"} %g`, float64(end.Unix())),
+		`p2pcache_certificate_expiring{kind="origin-leaf"} 1`,
+		`p2pcache_certificate_expiring{kind="origin-ca"} 0`,
+	} {
+		if !strings.Contains(metrics, want) {
+			t.Errorf("the metrics lack %s", want)
+		}
+	}
+}

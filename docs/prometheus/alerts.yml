@@ -74,7 +74,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'The {{ $labels.kind }} certificate of {{ $labels.instance }} has expired'
-          description: New TLS connections fail, so the member will drop off the ring. Renew the certificate.
+          description: New TLS connections fail, so the member will drop off the ring or cannot reach an origin. Renew the certificate.
 
       - alert: P2pcacheEntriesIncomplete
         expr: p2pcache_entries_complete{job="p2pcache"} == 0

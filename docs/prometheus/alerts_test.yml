@@ -192,7 +192,7 @@ tests:
           - exp_labels: {severity: critical, job: p2pcache, instance: a, kind: leaf}
             exp_annotations:
               summary: The leaf certificate of a has expired
-              description: New TLS connections fail, so the member will drop off the ring. Renew the certificate.
+              description: New TLS connections fail, so the member will drop off the ring or cannot reach an origin. Renew the certificate.
   - interval: 1m
     name: a healthy cluster raises nothing
     input_series:

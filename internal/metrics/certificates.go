@@ -4,7 +4,8 @@ import "github.com/p2pcache/p2pcache/node"
 
 var (
 	certificateExpiry = desc("p2pcache_certificate_expiry_timestamp_seconds",
-		"Unix time at which the first TLS certificate in use expires, by kind: leaf, intermediate or ca.", "kind")
+		"Unix time at which the first TLS certificate in use expires, by kind: leaf, intermediate or ca, "+
+			"with the prefix origin- for those of origins.", "kind")
 	certificateExpiring = desc("p2pcache_certificate_expiring",
 		"1 if a TLS certificate of this kind has expired or is overdue for renewal, given its lifetime.", "kind")
 )

@@ -31,6 +31,7 @@ func (s *server) reload() {
 	done, later := s.apply(p)
 	s.settings.Store(new(p.AfterReload(*s.settings.Load(), s.plan.Groups, later)))
 	s.warnAboutMemory()
+	s.originCerts.setGroups(s.plan.Groups)
 	s.log.Info().Strs("reloaded", done).Strs("needs_restart", later).Msg("settings read again")
 }
 

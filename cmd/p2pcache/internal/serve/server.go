@@ -71,6 +71,8 @@ type server struct {
 
 	checkingOrigins atomic.Bool // the goroutine of checkOrigins is running
 
+	originCerts *originCertificates
+
 	tlsContent [sha256.Size]byte // of the TLS files when the settings were last read
 }
 
@@ -112,6 +114,7 @@ func pageKeys(p config.Plan) (*access.Keys, error) {
 // clients yet. It comes after the other ports, so that a port in use leaves its snapshot untouched.
 func (s *server) startAll(stop <-chan os.Signal) (err error) {
 	defer close(s.started)
+	s.originCerts = watchOriginCertificates(s.plan.Groups, s.log)
 	if err := s.startAdmin(); err != nil {
 		return err
 	}
@@ -137,7 +140,7 @@ func (s *server) startAll(stop <-chan os.Signal) (err error) {
 		return err
 	}
 	close(s.hasGroups)
-	s.pages.Show(s.node, s.log)
+	s.pages.Show(shownNode{s.node, s.originCerts}, s.log)
 	return nil
 }
 
@@ -228,6 +231,7 @@ func (s *server) close() {
 	}
 	s.pages.Close()
 	s.admin.close()
+	s.originCerts.close()
 	ctx, cancel := context.WithTimeout(context.Background(), tracesCloseTimeout)
 	defer cancel()
 	if err := s.traces.Close(ctx); err != nil {
