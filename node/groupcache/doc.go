@@ -42,6 +42,9 @@
 //   - the peer URLs use https, and [HTTPPoolOptions.Node] has no TLS configuration; or
 //   - the process is not in its own list of peers.
 //
+// A Secret does not encrypt groupcache's protocol. With EncryptionRequired, the pool does not use it
+// for http URLs, and loads the key in this process instead.
+//
 // # Access control
 //
 // As with golang/groupcache, anyone who can reach the pool can read from it. Peers also write to

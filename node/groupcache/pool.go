@@ -37,6 +37,8 @@ type HTTPPool struct {
 	setting  sync.Mutex // held by Set
 	peers    atomic.Pointer[peerRing]
 	nodeAsks atomic.Bool // the node can ask the peers, so that no httpPeer has to
+
+	warnUnencrypted sync.Once
 }
 
 // HTTPPoolOptions configures an [HTTPPool].

@@ -67,6 +67,16 @@ func TestProcessesLoadEachKeyOnce(t *testing.T) {
 	}
 }
 
+func TestProcessesThatRequireEncryptionDoNotUseGroupcachesProtocol(t *testing.T) {
+	processes := startAll(t, 2, program{Mount: "/cache/", Sender: "me", Secret: "the secret"})
+	getAll(t, processes)
+	for _, p := range processes {
+		if s := p.state(t).Stats; s.ServerRequests != 0 || s.PeerErrors == 0 {
+			t.Errorf("%+v, want errors instead of requests", s)
+		}
+	}
+}
+
 func TestManyCallersOfAColdKeyCauseOneLoad(t *testing.T) {
 	processes := startAll(t, 3, program{Mount: "default"})
 	before := loads(t, processes)

@@ -32,6 +32,7 @@ type program struct {
 	Gossip bool     // find the peers by Join, and not by Set
 	Seed   string   // the gossip address of a peer
 	Token  string   // the pool's ClientToken, if it is mounted at a path of its own
+	Secret string   // likewise its Secret, with which it then requires encryption
 }
 
 const environment = "GROUPCACHE_PROGRAM"
@@ -135,6 +136,9 @@ func (p program) serve() (*groupcache.HTTPPool, http.Handler) {
 		options.Node = node.Config{Gossip: "127.0.0.1:0", GossipProfile: node.GossipLocal()}
 	}
 	options.Node.ClientToken = p.Token
+	if p.Secret != "" {
+		options.Node.Secret, options.Node.Encryption = []byte(p.Secret), node.EncryptionRequired
+	}
 	pool := groupcache.NewHTTPPoolOpts(p.Self, options)
 	mux := http.NewServeMux()
 	mux.Handle("/", http.DefaultServeMux)

@@ -71,5 +71,8 @@ func (p *HTTPPool) pickPeer(group, key string) (ProtoGetter, bool) {
 	if name == p.self {
 		return nil, false
 	}
+	if err := p.checkUnencrypted(r.urls[name]); err != nil {
+		return refusedPeer{err}, true
+	}
 	return &httpPeer{url: r.urls[name] + p.opts.BasePath, token: p.opts.Node.ClientToken, transport: p.Transport}, true
 }
