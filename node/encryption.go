@@ -35,6 +35,10 @@ const (
 // cannot be encrypted, and in the result of [Client.Unencrypted].
 var ErrNotEncrypted = transport.ErrNotEncrypted
 
+// ErrUnproven is wrapped in the error of a [Client] with a secret whose server does not prove that
+// it knows that secret. The server then has another secret or none, or is no member.
+var ErrUnproven = transport.ErrUnproven
+
 // checkEncryption returns an error for a setting that is unknown or cannot be met. name is that of
 // the setting, and remedy that of the secret.
 func checkEncryption(e Encryption, canEncrypt bool, name, remedy string) error {

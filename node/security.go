@@ -1,7 +1,6 @@
 package node
 
 import (
-	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
@@ -9,9 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
-	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
-	"github.com/p2pcache/p2pcache/node/internal/operator"
 	"github.com/p2pcache/p2pcache/node/internal/pool"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/transport"
@@ -204,39 +201,4 @@ func (n *Node) isMemberHost(from, to netip.Addr) bool {
 		hosts = append(hosts, poolHosts()...)
 	}
 	return n.hosts.Contains(hosts, from, to)
-}
-
-// servePages serves the pages of package nodeadmin on the address of a node without a
-// Config.Fallback. If the program has no such pages, their paths are not found.
-func (n *Node) servePages(w http.ResponseWriter, r *http.Request) {
-	if h := n.pages.Load(); h != nil {
-		(*h).ServeHTTP(w, r)
-		return
-	}
-	http.NotFound(w, r)
-}
-
-// pageKeys returns the keys that protect the pages for operators, or nil if nothing does.
-func (n *Node) pageKeys() *access.Keys {
-	switch {
-	case len(*n.keys.Load()) > 0:
-		return access.Follow(func() (all [][]byte) { // the secrets may change
-			for _, k := range *n.keys.Load() {
-				all = append(all, k.Pages)
-			}
-			return all
-		})
-	case n.cfg.RequireAuth:
-		unknown := [][]byte{[]byte(rand.Text())} // nobody can sign
-		return access.Follow(func() [][]byte { return unknown })
-	}
-	return nil
-}
-
-// Released versions of module nodeadmin call operator.Of, so it must stay a variable.
-func init() {
-	operator.Of = func(node any) operator.Node {
-		n := node.(*Node)
-		return operator.Node{Keys: n.pageKeys(), Logger: n.log, Pages: &n.pages, Context: n.ctx, Tasks: &n.tasks, Members: &n.peers}
-	}
 }

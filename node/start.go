@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -130,9 +129,7 @@ func newNode(cfg Config) (*Node, error) {
 	n.handoff.Start(handoff.Config{
 		Context: n.ctx, Tasks: &n.tasks, Logger: n.log, Tenure: &n.tenure,
 	})
-	if cfg.Fallback == nil {
-		cfg.Fallback = http.HandlerFunc(n.servePages)
-	}
+	cfg.Fallback = pagesHandler{cfg.Fallback, &n.pages}
 	n.server = transport.NewServer(transport.ServerConfig{
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: n.cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
 		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: cfg.RequestContext, Logger: cfg.Logger,

@@ -29,6 +29,9 @@ type Stats struct {
 	// has at most 53 bits, so it fits in a float64.
 	RingHash uint64
 
+	// Encryption says how the connections to other members are encrypted, and which are not.
+	Encryption EncryptionStats
+
 	// Broadcasts is true if this node sends each write to all members, instead of revoking
 	// near-cache copies under leases. BroadcastsFor names the members of older releases that make
 	// this necessary. It is empty with a static member list, and during the 30 s for which

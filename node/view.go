@@ -162,6 +162,7 @@ func (n *Node) Stats() Stats {
 		Broadcasts: v.Broadcasts(), BroadcastsFor: slices.Clone(v.Old),
 		NoQuorum: n.standing.LacksQuorum(), MinMembers: n.cfg.MinMembers,
 		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
+		Encryption: encryptionStats(n),
 	}
 	for _, waits := range n.slow.Recent() {
 		s.SlowWrites = append(s.SlowWrites, SlowWrites(waits))

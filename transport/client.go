@@ -211,3 +211,7 @@ func (c *Client) RoundTrip(r *http.Request) (*http.Response, error) {
 // that wraps [ErrNotEncrypted]. It returns nil if it was encrypted or there has been none, and for
 // a Client with TLS, with EncryptionOff or without a Key.
 func (c *Client) Unencrypted() error { return c.endpoint.Unencrypted() }
+
+// MaySendUnencrypted reports whether the Client sends requests despite cause, which is a result of
+// [Client.Unencrypted]. Otherwise they fail.
+func (c *Client) MaySendUnencrypted(cause error) bool { return c.endpoint.MaySendUnencrypted(cause) }

@@ -259,3 +259,7 @@ func (s *Server) MayBeMember(r *http.Request) bool {
 	c, err := auth.Identify(r, v.Tokens())
 	return err == nil && !v.Keyring.Current().Required() && v.MayBeMember(r, c)
 }
+
+// IsTunneled reports whether a request for the Fallback has arrived on a connection that is
+// encrypted with the Key, as those of [Client.RoundTrip] do.
+func IsTunneled(r *http.Request) bool { return auth.TunnelKey(r) != nil }

@@ -168,3 +168,6 @@ func AppendEscaped(dst []byte, s string) []byte { return wire.AppendEscaped(dst,
 // ErrQuery is the reason for rejecting a URL that has a query string after the key: see
 // [QueryHandler].
 var ErrQuery = wire.ErrQuery
+
+// ErrUnproven means that the server does not prove that it knows the client's Key.
+var ErrUnproven = auth.ErrUnproven

@@ -33,6 +33,7 @@ type clientFlags struct {
 	secretFile string
 	tokenFile  string
 	tls        node.TLSFiles
+	encryption node.Encryption
 	timeout    time.Duration
 	json       bool
 }
@@ -101,6 +102,7 @@ func (c *clientFlags) flags() *pflag.FlagSet {
 	config.AddText(flags, &c.server, "server", "`HOST[:PORT]` or URL of any cluster member [$P2PCACHE_SERVER]")
 	config.AddText(flags, &c.secretFile, "secret-file", "`FILE` with the cluster secret [$P2PCACHE_SECRET_FILE]")
 	config.AddText(flags, &c.tokenFile, "token-file", "`FILE` with the client token, for clients without the cluster secret [$P2PCACHE_TOKEN_FILE]")
+	config.AddEncryptionFlag(flags, &c.encryption, "encrypt with the secret: auto, which warns if it cannot; required; or off [$P2PCACHE_ENCRYPTION]")
 	config.AddTLSFlags(flags, &c.tls)
 	flags.Var(config.ParsedVar(&c.timeout, defaultTimeout.String(), "DURATION", config.ParsePositiveDuration), "timeout", "how long to wait for a response [$P2PCACHE_TIMEOUT]")
 	return flags
@@ -115,6 +117,10 @@ type session struct {
 	token   string
 	client  *node.Client
 	pages   *access.Client
+	keys    *access.Keys // sign the requests for pages, which then go through client
+
+	connections       []connection // all that connect has made
+	warnedUnencrypted bool
 }
 
 func (c clientFlags) run(cmd *cobra.Command, args []string, ask func(context.Context, *session) error) error {
@@ -132,16 +138,20 @@ func (c clientFlags) run(cmd *cobra.Command, args []string, ask func(context.Con
 	if err != nil {
 		return err
 	}
+	if err := c.checkEncryption(secrets); err != nil {
+		return err
+	}
 	s := &session{clientFlags: c, cmd: cmd, args: args, secrets: secrets, token: token}
 	if s.client, err = s.connect(c.server); err != nil {
 		return err
 	}
 	defer s.client.Close()
-	keys, err := access.NewKeys(secrets.All...)
-	if err != nil {
+	defer s.warnIfUnencrypted()
+	if s.keys, err = access.NewKeys(secrets.All...); err != nil {
 		return err
 	}
-	s.pages = access.NewClient(keys, useTLS)
+	s.keys.SendThrough(s.client)
+	s.pages = access.NewClient(s.keys, useTLS)
 	s.pages.Token = token
 	defer s.pages.Close()
 	return ask(cmd.Context(), s)
@@ -160,10 +170,12 @@ func withPort(server string) string {
 func (s *session) connect(server string) (*node.Client, error) {
 	client, err := node.NewClient(node.ClientConfig{
 		Server: server, Secret: s.secrets.Current(), AcceptSecrets: s.secrets.Others(), Token: s.token, TLSFiles: s.tls,
+		Encryption: s.encryption,
 	})
 	if err != nil {
 		return nil, mistake.Errorf("--server %q: %w", server, err)
 	}
+	s.connections = append(s.connections, connection{server, client})
 	return client, nil
 }
 
@@ -205,6 +217,8 @@ func (c clientFlags) explain(ctx context.Context, err error) error {
 		return fmt.Errorf("%w: %s (see --tls-ca, --tls-cert and --tls-key)", err, advice)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("no answer from %s within %v: --timeout sets how long to wait", c.server, c.timeout)
+	case encryptionAdvice(err) != "":
+		return fmt.Errorf("%w (%s)", err, encryptionAdvice(err))
 	case ofNet && broken.Op == "dial":
 		return fmt.Errorf("cannot reach %s (%w): is a node running there? --server names another", c.server, broken.Err)
 	case ofNet, errors.Is(err, io.EOF):

@@ -49,6 +49,7 @@ func TestTheManualHasTheMetricsThatThereAre(t *testing.T) {
 	if missing := without(served, explained); len(missing) > 0 {
 		t.Errorf("docs/reference.md does not explain %q", missing)
 	}
+	served = append(served, "p2pcache_unencrypted_peer")  // needs a member that cannot encrypt
 	served = append(served, "p2pcache_broadcasting_for")  // needs a member of an earlier release
 	served = append(served, "p2pcache_memo_misses_total") // needs a program that embeds a node
 	// These need TLS.

@@ -105,7 +105,7 @@ func TestTheSecretChangesWhileAllServe(t *testing.T) {
 		}
 	}
 	awaitAgreement(t, waitTimeout, append(k.nodes, serve(t, slowSuspicion, "--group", "notes=1MiB,hot-ttl=0", "--secret-file", operator, "--join", k.nodes[2].gossip))...)
-	wantError(t, tool(t, "stats", "--server", k.nodes[0].listen, "--secret-file", file(t, "old", "before")), 1, "401 Unauthorized: the signature is wrong")
+	wantError(t, tool(t, "stats", "--server", k.nodes[0].listen, "--secret-file", file(t, "old", "before")), 1, "the secrets differ")
 }
 
 func TestASecretFileHasFewLinesAndATokenFileOne(t *testing.T) {

@@ -163,5 +163,5 @@ func TestWithASecretThePagesAreForThoseWhoKnowIt(t *testing.T) {
 	if r := tool(t, "members", "--server", p.listen, "--secret-file", secret); r.code != 0 {
 		t.Errorf("with the secret: exit %d, %s", r.code, r.err)
 	}
-	wantError(t, tool(t, "stats", "--server", p.listen, "--secret-file", other), 1, "401 Unauthorized: the signature is wrong: the secrets differ")
+	wantError(t, tool(t, "stats", "--server", p.listen, "--secret-file", other), 1, "the secrets differ")
 }

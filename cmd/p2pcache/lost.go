@@ -12,7 +12,6 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/figure"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
-	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/internal/pages"
 )
 
@@ -116,13 +115,9 @@ func (s *session) forget(ctx context.Context, f pages.Forgetting) (doc pages.For
 	if _, err := s.ring(ctx, nil); err != nil {
 		return doc, err
 	}
-	keys, err := access.NewKeys(s.secrets.All...)
-	if err != nil {
-		return doc, err
-	}
 	secure, err := s.tls.Config()
 	if err != nil {
 		return doc, err
 	}
-	return pages.Forget(ctx, keys, secure, s.server, f)
+	return pages.Forget(ctx, s.keys, secure, s.server, f)
 }

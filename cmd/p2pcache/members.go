@@ -18,7 +18,8 @@ const membersHelp = `List the cluster's members, as seen by one of them. A secon
 the last hour, with the time and the reason. A member that left gracefully is not lost. VERSION is "-" for an unresponsive member.
 
 A line on standard error reports whether it is safe to stop the next member. It is safe if all members respond, agree on the ring,
-and have every entry on its owner and all its replicas (its "holders"). Groups with replicas then also survive a crash.
+and have every entry on its owner and all its replicas (its "holders"). Groups with replicas then also survive a crash. Further lines name
+each member to which others cannot encrypt their traffic with the secret, and say why.
 
 --wait blocks until it is safe, and also waits for a member that is still starting. It exits with 1 after --timeout, which defaults
 to 5m with --wait. A member that has not joined yet sees only itself, so deploy scripts should pass the cluster size in --expect.

@@ -13,6 +13,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 const (
@@ -31,11 +32,16 @@ const (
 // finalError is an error that waiting does not help against.
 type finalError struct{ error }
 
+// Unwrap returns the error itself, so that its cause can be explained.
+func (e finalError) Unwrap() error { return e.error }
+
 // safety asks the node whether it is safe to stop a member. If expected is not 0, there must be at
 // least so many members.
 func (s *session) safety(ctx context.Context, expected int) (doc pages.Safety, err error) {
 	page, err := s.pages.Get(ctx, s.server, pages.SafePath, nil)
 	switch {
+	case errors.Is(err, node.ErrUnproven):
+		return doc, finalError{err}
 	case err != nil:
 		return doc, err
 	case page.Code == http.StatusNotFound:
@@ -122,6 +128,9 @@ func (s *session) printSafety(doc *pages.Safety) {
 	}
 	if doc != nil && doc.Safe && doc.MinMembers > 1 && doc.Members <= doc.MinMembers {
 		lines = append(lines, fmt.Sprintf("The others would lose their quorum of %d members (--min-members).", doc.MinMembers))
+	}
+	if doc != nil {
+		lines = append(lines, unencryptedLines(doc.Unencrypted)...)
 	}
 	fmt.Fprintln(s.cmd.ErrOrStderr())
 	for _, line := range lines {

@@ -36,6 +36,11 @@ A / in a key is sent to an HTTP origin as %2F, which Apache answers with 404 unl
 it as /, set the origin option "slashes: keep" in the configuration file. There is no SQL origin.
 See "p2pcache help origins" for the rules of each origin, and "p2pcache help memcached" for --memcached.
 
+With --secret-file, the traffic between members, and that of commands with the secret, is encrypted with TLS 1.3 and needs no
+certificates. If it cannot be, because a member runs an earlier release or a proxy blocks HTTP upgrades, --encryption auto sends it
+unencrypted and logs a warning, and --encryption required refuses. Only --tls-cert encrypts the traffic of clients without the
+secret. Browsers and Prometheus always reach --admin unencrypted.
+
 When the member is ready, it prints one line to standard output: ready name=NAME listen=HOST:PORT gossip=IP:PORT. A NAME with
 spaces is quoted. If no seed has responded by then, the member serves alone and keeps trying to join. Logs go to standard error.
 

@@ -36,6 +36,23 @@ groups:
           summary: A node knows fewer members than there were in the last hour
           description: This is expected after a scale-in. Otherwise a member has crashed and not returned, or the network is partitioned.
 
+      - alert: P2pcacheTrafficUnencrypted
+        # It also happens for a while during an upgrade from a release without encryption.
+        expr: count by (peer) (p2pcache_unencrypted_peer{job="p2pcache", traffic="sent"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Traffic to {{ $labels.peer }} is not encrypted'
+          description: Keys and values can be read on the network. Run p2pcache members, which says why.
+
+      - alert: P2pcacheUnencryptedPeerRefused
+        expr: count by (peer) (p2pcache_unencrypted_peer{job="p2pcache", traffic="refused"})
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.peer }} is refused for lack of encryption'
+          description: Other members send it no requests. Run p2pcache members, which says why.
+
       - alert: P2pcacheQuorumLost
         expr: p2pcache_quorum_lost{job="p2pcache"} == 1
         for: 2m

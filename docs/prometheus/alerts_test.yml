@@ -142,6 +142,28 @@ tests:
               summary: 'Entries of a have not reached all their owners and replicas'
               description: Do not stop a member now, or values may be lost. Run p2pcache members, which says why.
   - interval: 1m
+    name: two members cannot encrypt to a third, and one refuses a fourth
+    input_series:
+      - {series: 'p2pcache_unencrypted_peer{job="p2pcache", instance="a", peer="c", traffic="sent"}', values: '1x20'}
+      - {series: 'p2pcache_unencrypted_peer{job="p2pcache", instance="b", peer="c", traffic="sent"}', values: '1x20'}
+      - {series: 'p2pcache_unencrypted_peer{job="p2pcache", instance="e", peer="d", traffic="refused"}', values: '1x20'}
+    alert_rule_test:
+      - {eval_time: 10m, alertname: P2pcacheTrafficUnencrypted}
+      - eval_time: 16m
+        alertname: P2pcacheTrafficUnencrypted
+        exp_alerts:
+          - exp_labels: {severity: warning, peer: c}
+            exp_annotations:
+              summary: Traffic to c is not encrypted
+              description: Keys and values can be read on the network. Run p2pcache members, which says why.
+      - eval_time: 3m
+        alertname: P2pcacheUnencryptedPeerRefused
+        exp_alerts:
+          - exp_labels: {severity: critical, peer: d}
+            exp_annotations:
+              summary: d is refused for lack of encryption
+              description: Other members send it no requests. Run p2pcache members, which says why.
+  - interval: 1m
     name: a quorum is lost, or the cluster outgrows it
     input_series:
       - {series: 'p2pcache_quorum_lost{job="p2pcache", instance="a"}', values: '1 0x8 1x30'} # it starts first

@@ -53,6 +53,8 @@ var (
 type Keys struct {
 	current atomic.Pointer[[][]byte] // the first signs, all are accepted
 	source  func() [][]byte          // used instead of current, unless it is nil
+
+	transport atomic.Pointer[http.RoundTripper] // see SendThrough
 }
 
 // Follow returns Keys that are always those that source returns, which must be derived from the

@@ -31,7 +31,8 @@ type Client struct {
 }
 
 // NewClient returns a Client that signs requests with keys. config provides the TLS configuration
-// for each new https connection. If it returns nil, the machine's trusted authorities apply.
+// for each new https connection. If it returns nil, the machine's trusted authorities apply. After
+// [Keys.SendThrough], the Client opens no connections of its own.
 func NewClient(keys *Keys, config func() *tls.Config) *Client {
 	return &Client{keys: keys, http: http.Client{
 		Transport: &http.Transport{
@@ -75,7 +76,9 @@ func (c *Client) get(ctx context.Context, base, path string, query url.Values, s
 		req.Header.Set("Gocache-Hop", "1")
 	}
 	c.keys.Sign(req) // a signature replaces the token
-	reply, err := c.http.Do(req)
+	client := c.http
+	client.Transport = c.keys.Transport(client.Transport)
+	reply, err := client.Do(req)
 	if err != nil {
 		return Page{}, err
 	}

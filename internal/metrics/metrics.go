@@ -30,7 +30,7 @@ func All() []*Desc {
 	return []*Desc{
 		getsTotal, peerGetsTotal, servedTotal, originLoadsTotal, originErrorsTotal, peerRequestsTotal, cacheBytes, cacheEntries,
 		cacheMaxBytes, evictionsTotal, membersCount, ringHash, gossipRefusedTotal, getSeconds, originLoadSeconds,
-		minMembers, quorumLost,
+		minMembers, quorumLost, unencryptedPeer,
 		writesTotal, writeErrorsTotal, writeSeconds, revocationsTotal, leaseWaitsTotal,
 		pendingRemovals, abandonedRemovalsTotal, downloadBytesTotal, downloadErrorsTotal, unavailableGetsTotal,
 		broadcasting, broadcastingFor, entriesComplete, snapshotState, snapshotWaitingFor, memoMissesTotal,
@@ -46,6 +46,7 @@ func Report(stats node.Stats, out Sink) {
 	m.flag(quorumLost, stats.NoQuorum)
 	m.gauge(ringHash, float64(stats.RingHash))
 	m.gossip(stats.GossipRefused)
+	m.unencrypted(stats.Encryption.Unencrypted)
 	m.broadcasts(stats.Broadcasts, stats.BroadcastsFor)
 	m.flag(entriesComplete, stats.Incomplete == "")
 	m.snapshots(stats.Groups)

@@ -57,6 +57,9 @@ type Cluster struct {
 	Snapshots  []Snapshots  `json:"snapshots,omitempty"`
 	SlowWrites []SlowWrites `json:"slow_writes,omitempty"` // the latest first
 
+	// Unencrypted unites what the members that answer say in their Encryption.
+	Unencrypted []UnencryptedMember `json:"unencrypted,omitempty"`
+
 	// Lost is that of Ring.
 	Lost []LostMember `json:"lost,omitempty"`
 
@@ -139,6 +142,7 @@ func (c *cluster) collect() *Cluster {
 	})
 	doc.Broadcasting = broadcastingOf(doc.Members)
 	doc.Snapshots, doc.SlowWrites = SnapshotsOf(doc.Members, ""), slowWritesOf(doc.Members)
+	doc.Unencrypted = unencryptedOf(doc.Members)
 	doc.UnixMilli = time.Now().UnixMilli()
 	return doc
 }

@@ -85,7 +85,9 @@ func postForget(ctx context.Context, keys *access.Keys, config *tls.Config, to s
 		req.Header.Set("Gocache-Hop", "1") // see Node.MayBeMember
 	}
 	keys.Sign(req)
-	reply, err := (&http.Transport{TLSClientConfig: config, DisableKeepAlives: true}).RoundTrip(req)
+	req.Header["Idempotency-Key"] = nil // net/http may retry if an idle connection turns out closed
+	direct := &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}
+	reply, err := keys.Transport(direct).RoundTrip(req)
 	if err != nil {
 		return doc, err
 	}

@@ -17,8 +17,8 @@ var assets embed.FS
 
 // scripts are the scripts of the page, in the order in which they run.
 var scripts = [...]string{
-	"numbers.js", "charts.js", "health.js", "safe.js", "snapshots.js", "ring.js", "lookup.js",
-	"tables.js", "page.js",
+	"numbers.js", "charts.js", "health.js", "encryption.js", "safe.js", "snapshots.js", "ring.js",
+	"lookup.js", "tables.js", "page.js",
 }
 
 func asset(name string) string {

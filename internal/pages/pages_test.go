@@ -78,6 +78,9 @@ func (fake) Group(name string) (*node.Group, bool) { return nil, name == "scores
 func (f fake) Stats() node.Stats {
 	return node.Stats{
 		Members: 2, RingHash: 1<<53 - 1,
+		Encryption: node.EncryptionStats{
+			By: "secret", Unencrypted: []node.UnencryptedLink{{Member: f.peer}, {Member: "node3", Refused: true}},
+		},
 		GossipRefused: node.GossipRefused{Strangers: 5, Invalid: 1, NameTaken: 2, Excessive: 3},
 		Broadcasts:    true, BroadcastsFor: []string{f.peer},
 		Incomplete: "hands over entries",

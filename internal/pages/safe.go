@@ -39,6 +39,9 @@ type Safety struct {
 	// MinMembers is the largest quorum that a member needs. NoQuorum names those without one.
 	MinMembers int      `json:"min_members,omitempty"`
 	NoQuorum   []string `json:"no_quorum,omitempty"`
+
+	// Unencrypted has the members to which others cannot encrypt. It has no bearing on Safe.
+	Unencrypted []UnencryptedMember `json:"unencrypted,omitempty"`
 }
 
 // Reason is why a member makes it unsafe to stop another one. Text follows the member's name.
@@ -55,7 +58,8 @@ type ownSafety struct {
 	MinMembers int    `json:"min_members,omitempty"`
 	NoQuorum   bool   `json:"no_quorum,omitempty"`
 
-	Unreplicated []string `json:"unreplicated,omitempty"`
+	Unreplicated []string          `json:"unreplicated,omitempty"`
+	Unencrypted  []UnencryptedLink `json:"unencrypted,omitempty"`
 }
 
 func (p *Pages) ownSafety() ownSafety {
@@ -63,6 +67,7 @@ func (p *Pages) ownSafety() ownSafety {
 	stats := n.Stats()
 	own := ownSafety{Name: n.Self().Name, RingHash: stats.RingHash, Incomplete: stats.Incomplete}
 	own.MinMembers, own.NoQuorum = stats.MinMembers, stats.NoQuorum
+	own.Unencrypted = unencryptedLinks(stats.Encryption.Unencrypted)
 	if state := p.state(); state != "ready" && own.Incomplete == "" {
 		own.Incomplete = "is " + state
 	}
@@ -117,7 +122,9 @@ func (s *safety) askAll() Safety {
 		return shown.ask(ctx, members[i], ownSafePath, nil, &answers[i])
 	})
 	doc := Safety{Members: len(members)}
+	unencrypted := unencryptedMembers{}
 	for i, m := range members {
+		unencrypted.add(m.Name, answers[i].Unencrypted)
 		doc.Unreplicated = append(doc.Unreplicated, answers[i].Unreplicated...)
 		doc.MinMembers = max(doc.MinMembers, answers[i].MinMembers)
 		if answers[i].NoQuorum {
@@ -127,6 +134,7 @@ func (s *safety) askAll() Safety {
 			doc.Reasons = append(doc.Reasons, Reason{m.Name, text})
 		}
 	}
+	doc.Unencrypted = unencrypted.sorted()
 	doc.Safe = len(doc.Reasons) == 0
 	slices.Sort(doc.Unreplicated)
 	doc.Unreplicated = slices.Compact(doc.Unreplicated)
@@ -136,6 +144,8 @@ func (s *safety) askAll() Safety {
 // whyUnsafe returns the Reason.Text for a member's answer, or "" if there is none.
 func whyUnsafe(m node.Member, answer ownSafety, err error, own ownSafety) string {
 	switch {
+	case errors.Is(err, node.ErrNotEncrypted):
+		return "is refused for lack of encryption"
 	case m.Unreached:
 		return "is not on the ring, because others have not reached it"
 	case m.Draining:

@@ -35,6 +35,8 @@ type Stats struct {
 	SlowWrites []SlowWrites `json:"slow_writes,omitempty"` // sorted by name
 	CutLinks   []CutLink    `json:"cut_links,omitempty"`   // sorted by name
 
+	Encryption *Encryption `json:"encryption,omitempty"`
+
 	Groups []GroupStats `json:"groups"` // sorted by name
 }
 
@@ -181,6 +183,7 @@ func (p *Pages) stats(n Node) Stats {
 	s.MinMembers, s.NoQuorum = now.MinMembers, now.NoQuorum
 	s.SlowWrites = slowWrites(now.SlowWrites)
 	s.CutLinks = cutLinks(now.CutLinks)
+	s.Encryption = encryption(now.Encryption)
 	if h := now.HandOver; h.Running {
 		s.HandOver = &HandOver{Leaving: h.Leaving, Entries: h.Entries, Seen: h.Seen, Given: h.Given, Bytes: h.Bytes}
 	}

@@ -37,7 +37,8 @@ import (
 // The probes and the metrics are public. Access to everything else depends on the [node.Config]:
 //
 //   - With a Secret, it is limited to programs on the same machine and to requests signed with the
-//     secret, which the tools send with --secret-file.
+//     secret, which the tools send with --secret-file. They encrypt their requests, for which
+//     /_gocache/ must be mounted and allow HTTP upgrades. Browsers and Prometheus do not.
 //   - With a ClientToken and no Secret, programs on other machines need the token.
 //   - With RequireAuth, programs on the same machine need the ClientToken too.
 //   - With neither a Secret nor a ClientToken, anyone who can reach the handler can read and modify
@@ -47,9 +48,9 @@ import (
 // removes a member.
 //
 // Members query each other's statistics, so after this call the node also serves the probes and the
-// JSON endpoints on its own address. If [node.Config.Fallback] is set, it does not: mount the
-// handler there as well. The node also compares its groups with those of the next member, and logs
-// each difference once.
+// JSON endpoints on its own address. If [node.Config.Fallback] is set, it does so only for requests
+// that are encrypted with the secret: mount the handler there as well. The node also compares its
+// groups with those of the next member, and logs each difference once.
 func Handler(n *node.Node) http.Handler {
 	inner := operator.Of(n)
 	p := pages.New(pages.Config{Keys: inner.Keys, Operator: true})

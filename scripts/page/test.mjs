@@ -5,7 +5,7 @@
 //   node scripts/page/test.mjs bin/p2pcache bin/page
 //
 // The first argument is the command. The second is the directory for the screenshots.
-import {mkdirSync, mkdtempSync, readFileSync, rmSync} from 'node:fs';
+import {mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {createRequire} from 'node:module';
 import {tmpdir} from 'node:os';
 import {join} from 'node:path';
@@ -426,6 +426,36 @@ async function showsFailures() {
   await keepsTheRingWhenAnOwnerDies(nodes);
 }
 
+// showsEncryption starts two members with a secret, and then a third that does not encrypt.
+async function showsEncryption() {
+  assert.equal(await text('#encryption'), '· member traffic is not encrypted', 'without a secret');
+  const dir = mkdtempSync(join(tmpdir(), 'p2pcache-secret-')), secret = join(dir, 'secret'), nodes = [];
+  closing.push(() => { nodes.forEach(n => n.child.kill('SIGKILL')); rmSync(dir, {recursive: true}); });
+  writeFileSync(secret, 'one secret of the cluster', {mode: 0o600});
+  const add = async (name, ...args) => nodes.push(
+    await startNode(binary, name, ['--secret-file', secret, ...args, ...(nodes.length ? ['--join', nodes[0].gossip] : [])]));
+  await add('a');
+  await add('b');
+  await visit(nodes[0]);
+  await says('#encryption', /encrypted with the secret$/);
+  await add('c', '--encryption', 'off');
+  await healthIs('All 3 members are up, but some traffic is not encrypted');
+  await says('#problems', /^c gets unencrypted traffic from a, b: the member has encryption turned off$/);
+  await says('#encryption', /not fully encrypted$/);
+  await page.evaluate(cause => {
+    const real = window.fetch;
+    window.fetch = async (path, options) => {
+      const reply = await real(path, options);
+      if (path !== '/debug/cluster') return reply;
+      const doc = await reply.json();
+      return Response.json({...doc, unencrypted: [...doc.unencrypted, {member: 'b', from: ['a'], refused: true, cause}]});
+    };
+  }, hostile + unruly);
+  await says('#problems', /^b is refused by a for lack of encryption: <img .*bell\\x07/);
+  assert.equal(await stateOf('#health'), 'bad');
+  await shootState('unencrypted');
+}
+
 // keepsTheRingWhenAnOwnerDies looks up a key of the last node, and kills that node.
 async function keepsTheRingWhenAnOwnerDies(nodes) {
   const victim = nodes.at(-1);
@@ -471,6 +501,7 @@ try {
   await page.goto('about:blank');
   await showsGroupsThatDiffer();
   await showsFailures();
+  await showsEncryption();
   assert.deepEqual(problems, [], 'what the browser complained of');
   console.log(`ok: screenshots are in ${screenshots}`);
 } finally {

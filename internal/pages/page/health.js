@@ -117,7 +117,11 @@ const inWords = new Intl.ListFormat('en');
 // showHealth shows the members in doc. cluster is the last answer with their counters, if any.
 function showHealth(doc, cluster, silent, differing, now) {
   const failures = failuresOf(lately());
-  const problems = [...problemsOf(doc, silent, now), ...brokenOriginsOf(cluster), ...failures, ...slowWritesProblem(cluster), ...smallZonesOf(cluster), ...differing.map(differenceOf)];
+  const unencrypted = unencryptedOf(cluster);
+  const refused = unencrypted.filter(p => p.state === 'bad'), inTheClear = unencrypted.filter(p => p.state !== 'bad');
+  // A member that is refused also seems unreachable, which would point to the wrong cause.
+  const ofMembers = problemsOf(doc, silent, now).filter(p => !refused.some(r => r.name === p.name));
+  const problems = [...refused, ...ofMembers, ...inTheClear, ...brokenOriginsOf(cluster), ...failures, ...slowWritesProblem(cluster), ...smallZonesOf(cluster), ...differing.map(differenceOf)];
   problems.unshift(...cutLinksOf(cluster)); // before the timeouts that they cause
   const snapshots = recentSnapshots(cluster), news = snapshots.map(describeSnapshots);
   problems.unshift(...news.filter(p => p.state !== 'good')); // first, or many lost members hide them
@@ -127,7 +131,7 @@ function showHealth(doc, cluster, silent, differing, now) {
   const serving = doc.members.filter(m => !m.draining && !silent.has(m.name)).length;
   const state = problems.some(p => p.state === 'bad') ? 'bad' : problems.length ? 'warn' : 'good';
   const text = serving < all ? `${serving} of ${all} members are up` : all === 1 ? 'The only member is up' : `All ${all} members are up`;
-  const clauses = failures.map(f => f.clause);
+  const clauses = [...new Set([...unencrypted, ...failures].map(f => f.clause))];
   if (lostQuorums.length) clauses.unshift('the quorum is lost');
   if (snapshots.some(s => s.state === 'waiting')) clauses.push('snapshots are not restored yet');
   const but = clauses.length ? ', but ' + inWords.format(clauses) : '';

@@ -118,6 +118,7 @@ async function askNumbers() {
   showCharts();
   showCluster();
   showSelf(doc);
+  showEncryption(doc);
   showBroadcasts(doc);
   showSlowWrites(doc);
   if (view.ring && !isGone()) showHealth(view.ring, doc, view.silent, view.differing, nodeTime());

@@ -26,7 +26,8 @@ type Node struct {
 	Logger zerolog.Logger
 
 	// Pages is what the node serves on its own address, outside of /_gocache/, where other members
-	// ask for pages. It is not served if the node's Config has a Fallback.
+	// ask for pages. If the node's Config has a Fallback, it gets only the signed requests that are
+	// encrypted with the secret.
 	Pages *atomic.Pointer[http.Handler]
 
 	// Members sends a request for a page to the member whose address is the host of its URL. It

@@ -57,6 +57,7 @@ type Set struct {
 	view    atomic.Pointer[View]
 	cluster atomic.Pointer[membership.Cluster]
 	router  relay.Router
+	offRing offRingLinks
 
 	groups sync.Map // name to *Group
 
@@ -201,7 +202,10 @@ func (s *Set) ClientOf(m membership.Member) (client *transport.Client, done func
 		return p.link.Direct(), func() {}
 	}
 	client = s.connect(memberOf(m), processOf(m))
-	return client, client.Close
+	return client, func() {
+		s.offRing.note(s.View(), m.Name, client)
+		client.Close()
+	}
 }
 
 func (s *Set) connect(m Member, as Process) *transport.Client {

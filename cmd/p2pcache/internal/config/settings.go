@@ -135,7 +135,7 @@ func (s *Settings) addGroupFlags(flags *pflag.FlagSet) {
 }
 
 func (s *Settings) addSecurityFlags(flags *pflag.FlagSet) {
-	AddText(flags, &s.secretFile, "secret-file", "`FILE` with the cluster secret; secrets on further lines are also accepted, for rotation; reloaded on SIGHUP")
+	AddText(flags, &s.secretFile, "secret-file", "`FILE` with the cluster secret, for authentication and encryption; secrets on further lines are also accepted, for rotation; reloaded on SIGHUP")
 	AddEncryptionFlag(flags, &s.Encryption, "encrypt connections with the secret: auto, wherever possible; required, or else refuse them; off, unless the other end requires it")
 	AddText(flags, &s.ClientListen, "client-listen", "separate `HOST:PORT` for clients only, which requires no client certificate (default: on --listen)")
 	AddText(flags, &s.clientTokenFile, "client-token-file", "`FILE` with the token that remote clients need unless they have the secret; tokens on further lines are also accepted")

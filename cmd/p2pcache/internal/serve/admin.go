@@ -16,6 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/descriptors"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
+	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/internal/pages/command"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -43,7 +44,7 @@ func (s *server) startAdmin() error {
 		return err
 	}
 	a := &adminServer{listener: l, http: http.Server{
-		Handler: s.pages.Operator(), ReadTimeout: adminReadTimeout, MaxHeaderBytes: maxHeaderBytes(s.plan), ErrorLog: adminLog(s.log),
+		Handler: s.holdUpgrades(s.pages.Operator()), ReadTimeout: adminReadTimeout, MaxHeaderBytes: maxHeaderBytes(s.plan), ErrorLog: adminLog(s.log),
 		ConnState: newAdminConns(descriptors.Operators(), s.log).note,
 	}}
 	a.done.Go(func() {
@@ -54,6 +55,17 @@ func (s *server) startAdmin() error {
 	s.admin = a
 	s.log.Info().Stringer("addr", l.Addr()).Msg("pages for operators")
 	return nil
+}
+
+// holdUpgrades delays HTTP upgrades until the node has started. A command would take a 503 for a
+// proxy that blocks them, and send its requests unencrypted.
+func (s *server) holdUpgrades(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Header.Get("Upgrade") != "" && !pages.IsProbe(r) {
+			s.awaitStart(r.Context())
+		}
+		next.ServeHTTP(w, r)
+	})
 }
 
 // commandLine returns the command line of this process without the passwords of origins.

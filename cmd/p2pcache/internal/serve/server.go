@@ -156,6 +156,21 @@ func (s *server) warn() {
 	if s.plan.Insecure && s.plan.Secrets.Current() == nil {
 		s.log.Warn().Msg("no secret: whoever reaches this node can read and change what it holds")
 	}
+	s.warnAboutEncryption()
+}
+
+// warnAboutEncryption logs the traffic that stays unencrypted where its user may not expect that.
+func (s *server) warnAboutEncryption() {
+	hasSecret := s.plan.Secrets.Current() != nil
+	switch {
+	case s.plan.TLSFiles != node.TLSFiles{}:
+	case !hasSecret && s.plan.Insecure:
+		s.log.Warn().Msg("traffic between members is not encrypted; set --secret-file on all members to encrypt it")
+	case hasSecret && s.plan.Encryption == node.EncryptionOff:
+		s.log.Warn().Msg("--encryption is off: keys and values can be read and altered on the network, unless the other end requires encryption")
+	case s.plan.Encryption == node.EncryptionRequired && len(s.plan.Tokens) > 0:
+		s.log.Warn().Msg("--encryption required does not apply to clients with a token; set --tls-cert to encrypt their traffic")
+	}
 }
 
 // startNode starts the node, which answers only probes so far.
@@ -170,6 +185,9 @@ func (s *server) startNode() (err error) {
 		s.listener.Close()
 		return s.nodeError(err)
 	}
+	if s.plan.Secrets.Current() != nil {
+		s.keys.SendThrough(s.node)
+	}
 	if addr := s.node.ClientAddr(); addr != "" {
 		s.log.Info().Str("addr", addr).Msg("serving outside clients")
 	}
@@ -180,12 +198,17 @@ func (s *server) startNode() (err error) {
 // started, so that members and commands are not refused meanwhile.
 func (s *server) servePage(w http.ResponseWriter, r *http.Request) {
 	if !pages.IsProbe(r) {
-		select {
-		case <-s.started:
-		case <-r.Context().Done():
-		}
+		s.awaitStart(r.Context())
 	}
 	s.pages.ServeHTTP(w, r)
+}
+
+// awaitStart returns when the pages show the node or never will, or when ctx ends.
+func (s *server) awaitStart(ctx context.Context) {
+	select {
+	case <-s.started:
+	case <-ctx.Done():
+	}
 }
 
 func (s *server) startTraces() {
