@@ -7,7 +7,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/node"
 	message "github.com/p2pcache/p2pcache/node/groupcache/groupcachepb"
-	"github.com/p2pcache/p2pcache/node/internal/message"
 )
 
 // checkUnencrypted fails if the peer at a URL must not be asked in groupcache's protocol, which a
