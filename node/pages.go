@@ -22,8 +22,9 @@ type pagesHandler struct {
 	admin    *atomic.Pointer[http.Handler] // the pages of package nodeadmin, if the program has them
 }
 
-// ServeHTTP implements http.Handler. An encrypted connection ends in the node, even if it was opened
-// at the server of the admin pages. So a signed request in it gets those pages despite a Fallback.
+// ServeHTTP implements http.Handler. An encrypted connection ends in the node, even if it was
+// opened at the server of the admin pages. So a signed request in it gets those pages despite a
+// Fallback.
 func (p pagesHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	admin := p.admin.Load()
 	isForAdmin := p.fallback == nil || (transport.IsTunneled(r) && access.IsSigned(r))

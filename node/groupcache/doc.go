@@ -42,8 +42,8 @@
 //   - the peer URLs use https, and [HTTPPoolOptions.Node] has no TLS configuration; or
 //   - the process is not in its own list of peers.
 //
-// A Secret does not encrypt groupcache's protocol. With EncryptionRequired, the pool does not use it
-// for http URLs, and loads the key in this process instead.
+// A Secret does not encrypt groupcache's protocol. With EncryptionRequired, the pool does not use
+// it for http URLs, and loads the key in this process instead.
 //
 // # Access control
 //

@@ -18,7 +18,7 @@ func AddEncryptionFlag(flags *pflag.FlagSet, to *node.Encryption, usage string) 
 }
 
 // parseEncryption also takes "false" for off, because tools that use YAML 1.1, such as Helm and
-// Ansible, rewrite a bare off as false. It does not take "true", which could mean either other mode.
+// Ansible, rewrite a bare off as false. It refuses "true", which could mean either other mode.
 func parseEncryption(text string) (e node.Encryption, _ error) {
 	if strings.EqualFold(text, "false") {
 		return node.EncryptionOff, nil

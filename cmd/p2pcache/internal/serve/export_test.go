@@ -51,3 +51,8 @@ func GroupApplier(n *node.Node) func([]config.PlannedGroup) (done, later []strin
 	s := &server{node: n, groups: map[string]*group{}, log: zerolog.Nop()}
 	return s.applyGroups
 }
+
+// HoldUpgrades returns the admin handler of a node that has started once started is closed.
+func HoldUpgrades(started chan struct{}, next http.Handler) http.Handler {
+	return (&server{started: started}).holdUpgrades(next)
+}
