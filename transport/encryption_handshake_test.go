@@ -11,9 +11,12 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/tlsfault"
 	"github.com/p2pcache/p2pcache/transport"
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
@@ -229,5 +232,71 @@ func TestRequiredGivesAnEarlierClientNoProof(t *testing.T) {
 	}
 	if resp := must(t, c, transport.Request{Group: "g", Key: "k", Peer: true}); resp.Code != transport.Unauthorized {
 		t.Errorf("a client with the token, as a member, got %v", resp.Code)
+	}
+}
+
+// leaving is a client that gives up instead of reading.
+type leaving struct{ net.Conn }
+
+// Read implements net.Conn.
+func (leaving) Read([]byte) (int, error) { return 0, net.ErrClosed }
+
+// TestAnAbandonedTLSHandshakeIsNoWarning matters because clients abandon connections that they do
+// not need any more. One that begins TLS has accepted the server's proof.
+func TestAnAbandonedTLSHandshakeIsNoWarning(t *testing.T) {
+	for _, tunnel := range []bool{false, true} {
+		var log transcript
+		cfg := mirror(transport.EncryptionAuto)
+		cfg.Logger = zerolog.New(&log).Level(zerolog.InfoLevel)
+		conn := dialTCP(t, serve(t, cfg))
+		defer conn.Close()
+		h := auth.Handshake{Host: "x"}
+		h.Offer(auth.Auto, tunnel)
+		io.WriteString(conn, h.Request(transport.Prefix, ""))
+		reply, err := http.ReadResponse(bufio.NewReader(conn), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		reply.Body.Close()
+		h.Session, h.ServerNonce = reply.Header.Get(wire.HeaderSession), reply.Header.Get(wire.HeaderNonce)
+		h.Encrypt(leaving{conn}, auth.NewKeyring(clusterKey).Current(), auth.SideClient)
+		conn.(*net.TCPConn).CloseWrite()
+		io.Copy(io.Discard, conn) // the server logs before it closes
+		if lines := log.count("\n"); lines > 0 {
+			t.Errorf("tunnel %v: the log has %d lines", tunnel, lines)
+		}
+	}
+}
+
+func TestAnAbandonedTLSHandshakeDoesNotDelayShutdown(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, l := transport.NewServer(mirror(transport.EncryptionAuto)), newPipes()
+		s.Start(l)
+		defer s.Close()
+		conn, _ := l.dial(t.Context(), "", "")
+		defer conn.Close()
+		h := auth.Handshake{Host: "x"}
+		h.Offer(auth.Auto, false)
+		io.WriteString(conn, h.Request(transport.Prefix, ""))
+		readHead(conn)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if err := s.Shutdown(ctx); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+// TestEncryptionBlamesNoCertificateForARefusedKey has a client that is a step ahead in a rotation.
+// The request may also fail in a write, before the alert is read.
+func TestEncryptionBlamesNoCertificateForARefusedKey(t *testing.T) {
+	addr := serve(t, mirror(transport.EncryptionAuto))
+	for way, exchange := range exchanges {
+		c := connect(t, transport.ClientConfig{Addr: addr})
+		c.SetKeys([]byte("next"), clusterKey)
+		err := exchange(within(t), c)
+		if err == nil || strings.Contains(tlsfault.OfMember(err), "certificate") {
+			t.Errorf("%s: got %v", way, err)
+		}
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"io"
 	"math/big"
 	"net"
+	"os"
 	"time"
 
 	"github.com/p2pcache/p2pcache/transport/internal/tlsconn"
@@ -30,6 +31,10 @@ var (
 	// ErrEarlyData means that bytes have arrived between an upgrade and its TLS handshake. Neither
 	// side sends any, and they must not pass for encrypted ones.
 	ErrEarlyData = errors.New("unencrypted data follows the upgrade")
+
+	// ErrAbandoned means that the other side has begun the TLS handshake, and then closed the
+	// connection. It has found no fault in the upgrade, and has sent no alert.
+	ErrAbandoned = errors.New("the other side has closed the connection")
 )
 
 // keyPair derives the key pair of all who know a key.
@@ -117,14 +122,30 @@ func (h *Handshake) Encrypt(conn net.Conn, k *Keys, side string) (_ *tls.Conn, k
 		DynamicRecordSizingDisabled: true, // small records only help a reader that renders them
 	}
 	socket := tlsconn.NewSocket(conn)
-	socket.In = io.LimitReader(conn, maxHandshakeBytes)
+	in := &io.LimitedReader{R: conn, N: maxHandshakeBytes}
+	socket.In = in
 	secure := tls.Client(socket, config)
 	if side == SideServer {
 		secure = tls.Server(socket, config)
 	}
 	if err := secure.Handshake(); err != nil {
-		return nil, nil, fmt.Errorf("TLS handshake with the secret: %w", err)
+		isHalfway := 0 < in.N && in.N < maxHandshakeBytes
+		if isHalfway && IsHangUp(err) {
+			err = fmt.Errorf("%w: %w", ErrAbandoned, err)
+		}
+		return nil, nil, HandshakeError(err)
 	}
 	socket.In = conn
 	return secure, key, nil
+}
+
+// HandshakeError wraps the cause of a failed TLS handshake with the key. Package tlsfault tells it
+// from one with certificates by this text.
+func HandshakeError(cause error) error { return fmt.Errorf("TLS handshake with the secret: %w", cause) }
+
+// IsHangUp reports whether a read or a write has failed because the other side has closed or reset
+// the connection.
+func IsHangUp(err error) bool {
+	_, isReset := errors.AsType[*os.SyscallError](err)
+	return isReset || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
 }

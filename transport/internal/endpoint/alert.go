@@ -4,6 +4,8 @@ import (
 	"crypto/tls"
 	"errors"
 	"net"
+
+	"github.com/p2pcache/p2pcache/transport/internal/auth"
 )
 
 // alertOr returns the TLS alert with which the member has closed conn, or else writeErr. In TLS
@@ -16,8 +18,23 @@ func alertOr(conn net.Conn, writeErr error) error {
 		return writeErr
 	}
 	_, err := conn.Read(make([]byte, 1))
-	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
+	if isAlert(err) {
 		return err
 	}
 	return writeErr
+}
+
+// ExplainAlert returns the error of a read from an upgraded connection. Without certificates, an
+// alert belongs to the handshake with the key, although it arrives later and names a certificate.
+func (e *Endpoint) ExplainAlert(err error) error {
+	if e.TLS != nil || !isAlert(err) {
+		return err
+	}
+	return auth.HandshakeError(err)
+}
+
+// isAlert reports whether err is a TLS alert from the other side.
+func isAlert(err error) bool {
+	alert, ok := errors.AsType[*net.OpError](err)
+	return ok && alert.Op == "remote error"
 }

@@ -3,6 +3,7 @@ package endpoint
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -33,8 +34,17 @@ func (n *notEncrypted) Error() string {
 	if n.blockedWith == "" {
 		return "cannot encrypt the connection: " + n.text
 	}
-	return fmt.Sprintf("cannot encrypt the connection: the HTTP upgrade was answered with %.100q; "+
-		"let upgrades pass the proxy or middleware in front of the member", n.blockedWith)
+	remedy := "let upgrades pass the proxy or middleware in front of the member"
+	if isGatewayError(n.blockedWith) {
+		remedy = "unless the member is down, let upgrades pass the proxy or middleware in front of it"
+	}
+	return fmt.Sprintf("cannot encrypt the connection: the HTTP upgrade was answered with %.100q; %s", n.blockedWith, remedy)
+}
+
+// isGatewayError reports whether a proxy also replies with a status if it cannot reach the member.
+func isGatewayError(status string) bool {
+	code, _, _ := strings.Cut(status, " ")
+	return code == "502" || code == "503" || code == "504"
 }
 
 func (n *notEncrypted) Is(target error) bool { return target == ErrNotEncrypted }
@@ -85,24 +95,36 @@ func (e *Endpoint) MaySendUnencrypted(cause error) bool {
 }
 
 // TunnelObstacle returns why a request in HTTP should not try a tunnel, or nil. When it is time to
-// try again, only one caller gets nil.
-func (e *Endpoint) TunnelObstacle() error {
+// try again, only one caller gets nil. isRetry tells that caller to pass its result to EndRetry.
+func (e *Endpoint) TunnelObstacle() (isRetry bool, cause error) {
+	isRequired := e.offer() == auth.Required
 	switch {
 	case !e.Keys.Current().Required():
-		return errNoKey
-	case e.offer() == auth.Required:
-		return nil
-	case e.IsGroupcache.Load():
-		return errGroupcache
+		return false, errNoKey
+	case e.IsGroupcache.Load() && !isRequired:
+		return false, errGroupcache
 	}
 	s := &e.state
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.cause == nil || time.Now().Before(s.retryAt) {
-		return s.cause
+	switch {
+	case s.cause != nil && !time.Now().Before(s.retryAt):
+		s.retryAt = time.Now().Add(retryTunnelAfter)
+		return true, nil
+	case isRequired:
+		return false, nil
 	}
-	s.retryAt = time.Now().Add(retryTunnelAfter)
-	return nil
+	return false, s.cause
+}
+
+// EndRetry takes the error of a request that has tried a tunnel again, or nil.
+func (e *Endpoint) EndRetry(err error) {
+	switch {
+	case err == nil: // the tunnel may be an idle one, for which DialTunnel was not called
+		e.NoteEncryption(nil)
+	case !errors.Is(err, ErrNotEncrypted): // the member may be down, and come back with other settings
+		e.RetryTunnel()
+	}
 }
 
 // RetryTunnel makes the next request in HTTP try a tunnel.
@@ -134,6 +156,13 @@ func (e *Endpoint) NoteEncryption(cause error) {
 	default:
 		e.log.Error().Err(cause).Msg("refusing to send unencrypted traffic to the member")
 	}
+}
+
+// HasNoted reports whether NoteEncryption was last called with cause.
+func (e *Endpoint) HasNoted(cause error) bool {
+	e.state.mu.Lock()
+	defer e.state.mu.Unlock()
+	return errors.Is(cause, e.state.cause)
 }
 
 // isSameCause takes all blocked upgrades for the same, because anybody can choose their status.

@@ -88,7 +88,7 @@ func (p *Client) do(ctx context.Context, r wire.Request, sent *atomic.Bool) (wir
 	if errors.Is(err, auth.ErrUnproven) {
 		return wire.Response{}, err
 	}
-	return wire.Response{}, fmt.Errorf("transport: %w", err)
+	return wire.Response{}, fmt.Errorf("transport: %w", p.ExplainAlert(err))
 }
 
 func (p *Client) exchange(ctx context.Context, r wire.Request, sent *atomic.Bool) (wire.Response, error) {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptrace"
+	"sync/atomic"
 
 	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
@@ -17,7 +18,7 @@ import (
 type Sender struct {
 	*endpoint.Endpoint
 	Direct   *Client
-	tunneled *Client
+	tunneled atomic.Pointer[Client] // ChangeKeys replaces it
 
 	// others has direct connections for RoundTrip. Those of Direct begin with a request under the
 	// protocol's path, which a member delays while it starts.
@@ -26,19 +27,28 @@ type Sender struct {
 
 // NewSender returns a Sender for a member. With unsigned it accepts replies without a signature.
 func NewSender(e *endpoint.Endpoint, unsigned bool) *Sender {
+	s := &Sender{Endpoint: e, Direct: NewClient(e, unsigned), others: e.NewPool()}
+	s.tunneled.Store(newTunneledClient(e, unsigned))
+	return s
+}
+
+func newTunneledClient(e *endpoint.Endpoint, unsigned bool) *Client {
 	tunnels := e.NewPool()
 	tunnels.DialContext, tunnels.DialTLSContext = e.DialTunnel, e.DialTunnel
-	tunneled := newClient(e, tunnels, unsigned)
-	tunneled.tunneled = true
-	return &Sender{Endpoint: e, Direct: NewClient(e, unsigned), tunneled: tunneled, others: e.NewPool()}
+	c := newClient(e, tunnels, unsigned)
+	c.tunneled = true
+	return c
 }
 
 // Do sends r and returns the reply.
 func (s *Sender) Do(ctx context.Context, r wire.Request) (wire.Response, error) {
-	cause := s.TunnelObstacle()
+	isRetry, cause := s.TunnelObstacle()
 	triesTunnel := cause == nil
 	if triesTunnel {
-		resp, err := s.tunneled.Do(ctx, r)
+		resp, err := s.tunneled.Load().Do(ctx, r)
+		if isRetry {
+			s.EndRetry(err)
+		}
 		cause = endpoint.CauseOfUnencrypted(err)
 		if cause == nil || mayBeApplied(r, err) {
 			return resp, err
@@ -57,7 +67,7 @@ func (s *Sender) Do(ctx context.Context, r wire.Request) (wire.Response, error) 
 	}
 	s.RetryTunnel() // the member may be restarting with other settings
 	if !triesTunnel && errors.Is(err, errRefused) && !mayBeApplied(r, err) {
-		return s.tunneled.Do(ctx, r) // it may require encryption since its restart
+		return s.tunneled.Load().Do(ctx, r) // it may require encryption since its restart
 	}
 	return resp, err
 }
@@ -67,19 +77,26 @@ func mayBeApplied(r wire.Request, err error) bool { return r.Once && !errors.Is(
 
 // RoundTrip is Do for a request outside the protocol, which its caller has signed. r has no body.
 func (s *Sender) RoundTrip(r *http.Request) (*http.Response, error) {
-	cause := s.TunnelObstacle()
+	isRetry, cause := s.TunnelObstacle()
 	if cause == nil {
-		reply, err := s.tunneled.Pool.RoundTrip(r)
+		reply, err := s.tunneled.Load().Pool.RoundTrip(r)
+		if isRetry {
+			s.EndRetry(err)
+		}
 		cause = endpoint.CauseOfUnencrypted(err)
 		if cause == nil {
-			return reply, err
+			return reply, s.ExplainAlert(err)
 		}
 	}
 	ctx, err := s.permitDirect(r.Context(), cause)
 	if err != nil {
 		return nil, err
 	}
-	return s.others.RoundTrip(r.WithContext(ctx))
+	reply, err := s.others.RoundTrip(r.WithContext(ctx))
+	if err != nil || reply.StatusCode == http.StatusUnauthorized {
+		s.RetryTunnel() // the member may be restarting, or require encryption since its restart
+	}
+	return reply, err
 }
 
 // permitDirect returns the context for a request that does without a tunnel for some cause, or
@@ -91,9 +108,16 @@ func (s *Sender) permitDirect(ctx context.Context, cause error) (context.Context
 		s.NoteEncryption(cause)
 		return nil, cause
 	}
+	if s.HasNoted(cause) { // to note it again could undo the success of another request
+		return ctx, nil
+	}
 	note := func(httptrace.GotConnInfo) { s.NoteEncryption(cause) }
 	return httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: note}), nil
 }
 
-// ChangeKeys closes the idle tunnels, whose member may have proved a key that is now revoked.
-func (s *Sender) ChangeKeys() { s.tunneled.Pool.CloseIdleConnections() }
+// ChangeKeys gives up the open tunnels, whose member may have proved a key that is now revoked. It
+// replaces their pool, because a busy tunnel would return to that and be used again.
+func (s *Sender) ChangeKeys() {
+	old := s.tunneled.Swap(newTunneledClient(s.Endpoint, s.Direct.unsigned))
+	old.Pool.CloseIdleConnections()
+}

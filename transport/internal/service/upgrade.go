@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"time"
@@ -55,7 +54,9 @@ func Hijack(w http.ResponseWriter) (net.Conn, []byte, error) {
 func (s *Service) LogFailedUpgrade(from net.Addr, err error) {
 	switch {
 	case errors.Is(err, net.ErrClosed): // by this server
-	case errors.Is(err, io.EOF):
+	case errors.Is(err, auth.ErrAbandoned): // the client has closed, or has got another connection first
+		s.Refused.Debug().Stringer("from", from).Err(err).Msg("a connection failed")
+	case auth.IsHangUp(err):
 		s.Refused.Warn().Stringer("from", from).
 			Msg("a peer closed its connection during the handshake: it timed out, or has a different secret")
 	default:

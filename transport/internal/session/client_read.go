@@ -107,7 +107,7 @@ func (s *session) readFrames() error {
 			err = s.handleFrame(f)
 		}
 		if err != nil {
-			return err
+			return s.client.ExplainAlert(err)
 		}
 		if f.Kind == wire.KindReply {
 			replies++

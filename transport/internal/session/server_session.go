@@ -327,14 +327,23 @@ func (s *serverSession) lastRequestAt() time.Time {
 func (s *serverSession) idle(since time.Time) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.inFlight.Load() == 0 && s.lastRequest.Before(since) && s.answering.Load() == 0 && s.out.idle() && s.large.idle()
+	isWriting := s.isAuthenticated() && !s.out.idle() // during the handshake, out is paused
+	return s.inFlight.Load() == 0 && s.lastRequest.Before(since) && s.answering.Load() == 0 && !isWriting && s.large.idle()
+}
+
+// isAuthenticated reports whether the handshake is over.
+func (s *serverSession) isAuthenticated() bool {
+	select {
+	case <-s.authenticated:
+		return true
+	default:
+		return false
+	}
 }
 
 // acceptedBy reports whether the session may continue with the keys k.
 func (s *serverSession) acceptedBy(k *auth.Keys) bool {
-	select {
-	case <-s.authenticated:
-	default:
+	if !s.isAuthenticated() {
 		return false
 	}
 	if !k.Required() {
