@@ -11,6 +11,7 @@ import (
 	"errors"
 	"io"
 	"net"
+	"os"
 	"slices"
 	"sync"
 )
@@ -26,14 +27,27 @@ type Socket struct {
 	// key update. These records stay in order, and are sent with the next frames.
 	mu         sync.Mutex
 	collecting bool
+	sealing    bool // between collectIn and takeRecords
 	records    []byte
 }
+
+// maxUnsent limits the bytes of records that wait for the next frames. The other side may request
+// any number of key updates, and never read the answers.
+const maxUnsent = 16 << 10
+
+var errUnsent = errors.New("too many TLS key updates")
 
 // NewSocket returns a Socket that reads from conn and writes to it.
 func NewSocket(conn net.Conn) *Socket { return &Socket{Conn: conn, In: conn} }
 
 // Read implements net.Conn.
-func (s *Socket) Read(b []byte) (int, error) { return s.In.Read(b) }
+func (s *Socket) Read(b []byte) (int, error) {
+	n, err := s.In.Read(b)
+	if err != nil && errors.Is(err, os.ErrDeadlineExceeded) {
+		err = os.ErrDeadlineExceeded // a tls.Conn survives only a net.Error that is Temporary
+	}
+	return n, err
+}
 
 // Write implements net.Conn.
 func (s *Socket) Write(b []byte) (int, error) {
@@ -42,8 +56,11 @@ func (s *Socket) Write(b []byte) (int, error) {
 		s.mu.Unlock()
 		return s.Conn.Write(b)
 	}
+	defer s.mu.Unlock()
+	if !s.sealing && len(s.records) > maxUnsent {
+		return 0, errUnsent
+	}
 	s.records = append(s.records, b...)
-	s.mu.Unlock()
 	return len(b), nil
 }
 
@@ -51,6 +68,7 @@ func (s *Socket) Write(b []byte) (int, error) {
 func (s *Socket) collectIn(b []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.sealing = true
 	s.records = append(b, s.records...)
 }
 
@@ -58,6 +76,7 @@ func (s *Socket) collectIn(b []byte) {
 func (s *Socket) takeRecords() []byte {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.sealing = false
 	records := s.records
 	s.records = nil
 	return records

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http/httptest"
@@ -95,4 +96,44 @@ func TestAReaderDoesNotBlockOnItsAlert(t *testing.T) {
 	if _, err := server.Write([]byte("reply")); err == nil {
 		t.Error("a write succeeds after an invalid record")
 	}
+}
+
+// wrapping wraps the errors of its reads, as a connection from a custom dialer may.
+type wrapping struct{ net.Conn }
+
+// Read implements net.Conn.
+func (c wrapping) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	if err != nil {
+		err = fmt.Errorf("wrapped: %w", err)
+	}
+	return n, err
+}
+
+func TestAReadContinuesAfterAWrappedDeadlineError(t *testing.T) {
+	client, server := connect(t)
+	server.Socket.In = wrapping{server.Conn}
+	server.SetReadDeadline(time.Unix(1, 0))
+	got := make([]byte, 6)
+	if _, err := server.Read(got); !errors.Is(err, os.ErrDeadlineExceeded) {
+		t.Fatalf("got %v, want the deadline's error", err)
+	}
+	server.SetReadDeadline(time.Time{})
+	go client.Write([]byte("frames"))
+	if _, err := io.ReadFull(server, got); err != nil {
+		t.Error(err)
+	}
+}
+
+// TestAnswersToKeyUpdatesAreBounded writes as a tls.Conn does while it reads. Package crypto/tls
+// cannot be made to request a key update.
+func TestAnswersToKeyUpdatesAreBounded(t *testing.T) {
+	_, server := connect(t)
+	answer := make([]byte, 27)
+	for range 10_000 {
+		if _, err := server.Socket.Write(answer); err != nil {
+			return
+		}
+	}
+	t.Error("the Socket keeps all answers")
 }
