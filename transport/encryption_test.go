@@ -255,11 +255,11 @@ func TestATunnelGrantsNothingByItself(t *testing.T) {
 		reply.Body.Close()
 		return reply
 	}
-	if reply := get(); reply.StatusCode != http.StatusUnauthorized || reply.Close { //nolint:bodyclose // get closes it
+	if reply := get(); reply.StatusCode != http.StatusUnauthorized || reply.Close {
 		t.Errorf("an unsigned request got %s, and ends the tunnel: %v", reply.Status, reply.Close)
 	}
 	s.SetKeys([]byte("next"))
-	if reply := get(); !reply.Close { //nolint:bodyclose // get closes it
+	if reply := get(); !reply.Close {
 		t.Error("the tunnel outlives its key")
 	}
 }

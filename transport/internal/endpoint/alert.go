@@ -18,7 +18,7 @@ func alertOr(conn net.Conn, writeErr error) error {
 		return writeErr
 	}
 	_, err := conn.Read(make([]byte, 1))
-	if isAlert(err) {
+	if alertIn(err) != nil {
 		return err
 	}
 	return writeErr
@@ -27,14 +27,16 @@ func alertOr(conn net.Conn, writeErr error) error {
 // ExplainAlert returns the error of a read from an upgraded connection. Without certificates, an
 // alert belongs to the handshake with the key, although it arrives later and names a certificate.
 func (e *Endpoint) ExplainAlert(err error) error {
-	if e.TLS != nil || !isAlert(err) {
-		return err
+	if alert := alertIn(err); alert != nil && e.TLS == nil {
+		return auth.HandshakeError(alert)
 	}
-	return auth.HandshakeError(err)
+	return err
 }
 
-// isAlert reports whether err is a TLS alert from the other side.
-func isAlert(err error) bool {
-	alert, ok := errors.AsType[*net.OpError](err)
-	return ok && alert.Op == "remote error"
+// alertIn returns the TLS alert from the other side that err wraps, or nil.
+func alertIn(err error) error {
+	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
+		return alert
+	}
+	return nil
 }
