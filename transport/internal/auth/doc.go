@@ -93,7 +93,7 @@
 // no proof either, because whoever is in between could keep the connection.
 //
 // A tunnel is an encrypted connection with HTTP inside. It grants nothing by itself: its requests
-// are signed, and never count as local.
+// are signed, and never count as local. Nobody can replay them, so their times are not checked.
 //
 // # Without a signature
 //
