@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/internal/operator"
 )
 
 // trafficKind makes one kind of request, in a cluster of at least two members.
@@ -57,7 +56,7 @@ var trafficKinds = []trafficKind{
 	{name: "revocation", shows: keyMarker, needsGossip: true, run: revokeCopies},
 	{name: "client", shows: valueMarker, run: useClient},
 	{name: "pages", shows: url.QueryEscape(keyMarker + "/ü "), run: func(c *proxiedCluster, a, b *proxiedMember) {
-		c.readPage(operator.Of(a.Node).Members, b)
+		c.readPage(a.Node, b)
 		c.readPage(c.client(b, c.setting), b)
 	}},
 	{name: "handoff", shows: valueMarker, run: joinAndLeaveWithEntries},

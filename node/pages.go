@@ -61,6 +61,6 @@ func (n *Node) pageKeys() *access.Keys {
 func init() {
 	operator.Of = func(node any) operator.Node {
 		n := node.(*Node)
-		return operator.Node{Keys: n.pageKeys(), Logger: n.log, Pages: &n.pages, Context: n.ctx, Tasks: &n.tasks, Members: &n.peers}
+		return operator.Node{Keys: n.pageKeys(), Logger: n.log, Pages: &n.pages, Context: n.ctx, Tasks: &n.tasks}
 	}
 }

@@ -30,10 +30,6 @@ type Node struct {
 	// encrypted with the secret.
 	Pages *atomic.Pointer[http.Handler]
 
-	// Members sends a request for a page to the member whose address is the host of its URL. It
-	// encrypts the request like others to that member, but does not sign it.
-	Members http.RoundTripper
-
 	// Context ends when the node closes, which then waits for Tasks.
 	Context context.Context
 	Tasks   *task.Group
