@@ -3,8 +3,6 @@ package main_test
 import (
 	"context"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -71,59 +69,4 @@ func askAll(t *testing.T, p *process, method, prefix, body string) {
 			}
 		})
 	}
-}
-
-// recording has the traffic between members.
-type recording struct {
-	mu   sync.Mutex
-	text strings.Builder // guarded by mu
-}
-
-func (r *recording) Write(b []byte) (int, error) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.text.Write(b)
-}
-
-func (r *recording) String() string {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return r.text.String()
-}
-
-// serve starts a process that advertises the address of a recording proxy.
-func (r *recording) serve(t *testing.T, path string, args []string) *process {
-	proxy, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { proxy.Close() })
-	listen := freePorts(t, 1)[0] // a joiner is ready only after it was reached through the proxy
-	go func() {
-		for {
-			conn, err := proxy.Accept()
-			if err != nil {
-				return
-			}
-			go r.forward(conn, listen)
-		}
-	}()
-	p, out := launchBinary(t, path, append(args, "--listen", listen, "--advertise", proxy.Addr().String())...)
-	p.awaitReady(out)
-	p.listen = listen
-	return p
-}
-
-// forward copies both directions of a connection, until one of its processes ends it.
-func (r *recording) forward(from net.Conn, target string) {
-	defer from.Close()
-	to, err := net.Dial("tcp", target)
-	if err != nil {
-		return
-	}
-	go func() {
-		defer to.Close()
-		_, _ = io.Copy(to, io.TeeReader(from, r))
-	}()
-	_, _ = io.Copy(from, io.TeeReader(to, r))
 }
