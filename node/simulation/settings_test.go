@@ -2,8 +2,10 @@ package simulation_test
 
 import (
 	"cmp"
+	"encoding"
 	"fmt"
 	"math/rand/v2"
+	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -24,7 +26,11 @@ type variety struct {
 
 	terms []time.Duration // of the members' profiles, the longest last; nil: all have the default
 
-	choosing, cancelling dice
+	// encryption is the setting of the members that do not have "auto"; empty: all have it. "off"
+	// never meets "required": a relay with "auto" does not forward requests between the two.
+	encryption string
+
+	choosing, cancelling, encrypting dice
 }
 
 // dice is a source of choices for several goroutines.
@@ -50,6 +56,8 @@ func (s *simulation) drawVariety() {
 	if !s.differs {
 		return
 	}
+	s.encrypting.random = s.random(734) // a stream with which the seeds in failedOnce keep "auto"
+	s.encryption = oneOf(s.encrypting.random, "", "off", "required")
 	if terms := oneOf[time.Duration](random, 1, 1, 1, 1, 2, 3); terms > 1 { // their histories take longer
 		s.terms = []time.Duration{time.Second, terms * time.Second}
 		s.settling, s.notice, s.yielding = terms*settling, terms*notice, terms*yielding
@@ -77,6 +85,19 @@ func (s *simulation) drawConfig(cfg *node.Config) {
 		cfg.GossipProfile = node.GossipProfile{ProbeInterval: term / 2, ProbeTimeout: term / 5, SuspicionMult: 2}
 	}
 	s.timeline.add(s, "%s has the weight %d, the zone %q and a term of %v", cfg.Name, cfg.Weight, cfg.Zone, term)
+	s.drawEncryption(cfg)
+}
+
+// drawEncryption uses reflection, because releases lack Config.Encryption.
+func (s *simulation) drawEncryption(cfg *node.Config) {
+	field := reflect.ValueOf(cfg).Elem().FieldByName("Encryption")
+	if s.secret == nil || s.encryption == "" || !field.IsValid() || s.encrypting.below(2) == 0 {
+		return
+	}
+	if err := field.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(s.encryption)); err != nil {
+		s.broken("%s sets its encryption: %v", cfg.Name, err)
+	}
+	s.timeline.add(s, "%s has the encryption %s", cfg.Name, s.encryption)
 }
 
 // variants are the settings that members may have for a group.
