@@ -1,7 +1,8 @@
 package auth
 
 import (
-	"crypto/ed25519"
+	"crypto/ecdsa"
+	"crypto/elliptic"
 	"crypto/hkdf"
 	"crypto/rand"
 	"crypto/sha256"
@@ -37,13 +38,15 @@ var (
 	ErrAbandoned = errors.New("the other side has closed the connection")
 )
 
-// keyPair derives the key pair of all who know a key.
-func keyPair(key []byte) (ed25519.PrivateKey, error) {
-	seed, err := hkdf.Key(sha256.New, key, nil, "p2pcache tls 1", ed25519.SeedSize)
+// keyPair derives the key pair of all who know a key. It is for ECDSA with P-256, because builds
+// that are restricted to FIPS 140-2 lack Ed25519.
+func keyPair(key []byte) (*ecdsa.PrivateKey, error) {
+	scalar, err := hkdf.Key(sha256.New, key, nil, "p2pcache tls 1", sha256.Size)
 	if err != nil {
 		return nil, err
 	}
-	return ed25519.NewKeyFromSeed(seed), nil
+	scalar[0] &= 0x7f // it must be below the order of the curve
+	return ecdsa.ParseRawPrivateKey(elliptic.P256(), scalar)
 }
 
 // newCertificate returns a self-signed certificate for the key pair. It only carries the public
@@ -73,7 +76,7 @@ func keyOf(state *tls.ConnectionState, keys [][]byte) []byte {
 	}
 	for _, key := range keys {
 		private, err := keyPair(key)
-		if err == nil && private.Public().(ed25519.PublicKey).Equal(state.PeerCertificates[0].PublicKey) {
+		if err == nil && private.PublicKey.Equal(state.PeerCertificates[0].PublicKey) {
 			return key
 		}
 	}

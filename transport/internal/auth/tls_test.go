@@ -1,7 +1,6 @@
 package auth
 
 import (
-	"crypto/ed25519"
 	"encoding/hex"
 	"testing"
 )
@@ -12,8 +11,13 @@ func TestTheKeyPairAndTheBindingAreFixed(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	const wantKey = "b64a7dba418bc2a9b81370f91a60c34fd82a5ed2b231d6dc0c11f4190eed9728"
-	if got := hex.EncodeToString(private.Public().(ed25519.PublicKey)); got != wantKey {
+	public, err := private.PublicKey.Bytes()
+	if err != nil {
+		t.Fatal(err)
+	}
+	const wantKey = "04c67e75a108607340b7e9e7bd50ba9c20123f056f65ab5a8c4cf77aea96549f57" +
+		"d3e9e5dcbfb47b9bc9289bfe263eeb440b956ba1a1cd0386210ebb0c975ca710"
+	if got := hex.EncodeToString(public); got != wantKey {
 		t.Errorf("the public key is %s, want %s", got, wantKey)
 	}
 	h := Handshake{Host: "host:1", Member: "b", Process: 7, Session: "S", ClientNonce: "C;tls=auto", ServerNonce: "N;tls=on"}
