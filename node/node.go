@@ -71,6 +71,7 @@ type Node struct {
 	recheck   recheck.Signal // for all groups
 	near      nearcache.Node
 	peers     peers.Set
+	linkLog   peers.LinkLog
 	handoff   handoff.Manager
 	snapshots snapshot.Node
 	groups    groupTable

@@ -189,7 +189,7 @@ func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transpo
 		MayUsePrefix:     n.cfg.Listener != nil, // else the member may not reach this node in turn
 		GroupcacheCompat: n.cfg.GroupcacheCompat, Member: m.Name, Process: as.Gossiped, Rounds: &n.rounds,
 		Encryption: n.cfg.Encryption, MemberEncrypts: as.Encrypts,
-		Logger: n.log.With().Str("member", m.Name).Str("addr", m.HTTPAddr).Logger(),
+		Logger: n.linkLog.For(m, n.log),
 	}
 	legacy.Adapt(&cfg, as, static)
 	client := transport.NewClient(cfg)
