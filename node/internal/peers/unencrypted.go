@@ -72,11 +72,17 @@ func (v *View) listsOffRing(name string) bool {
 func (s *Set) Unencrypted() []UnencryptedLink {
 	v := s.View()
 	links := s.offRing.appendTo(nil, v)
-	for _, p := range v.Others {
+	add := func(p *Peer) {
 		if link, ok := unencryptedLink(p.Name, p.link.Direct()); ok {
 			links = append(links, link)
 		}
 	}
-	slices.SortFunc(links, func(a, b UnencryptedLink) int { return cmp.Compare(a.Member, b.Member) })
-	return links
+	for _, p := range v.Others {
+		add(p)
+	}
+	for _, f := range v.RecentlyFailed() { // these are still sent writes
+		add(f.Peer)
+	}
+	slices.SortStableFunc(links, func(a, b UnencryptedLink) int { return cmp.Compare(a.Member, b.Member) })
+	return slices.CompactFunc(links, func(a, b UnencryptedLink) bool { return a.Member == b.Member })
 }
