@@ -33,6 +33,13 @@ const (
 
 var errNotReceived = errors.New("packets sent there do not arrive")
 
+// connectTimeout limits an attempt to connect to a member. With encryption, that takes four round
+// trips, and a profile's ProbeTimeout allows for about two. The member waits for twice as long for
+// the report.
+func (c *Cluster) connectTimeout() time.Duration {
+	return max(minConnectTimeout, 3*c.cfg.Profile.ProbeTimeout)
+}
+
 // connectLoop connects to members that ask for it, until Close.
 func (c *Cluster) connectLoop() {
 	for c.await(c.connectQueue.wake) {
@@ -56,7 +63,7 @@ func (c *Cluster) connectTo(name string, r connectRequest) {
 	}
 	var err error
 	if !c.connectQueue.wasReached(name, r) {
-		due := time.Now().Add(c.lag.Stretch(connectTimeout))
+		due := time.Now().Add(c.lag.Stretch(c.connectTimeout()))
 		ctx, cancel := context.WithDeadline(c.ctx, due)
 		err = c.cfg.Connect(ctx, m)
 		cancel()

@@ -34,10 +34,8 @@ const (
 )
 
 const (
-	// connectTimeout limits the attempt of another member to connect to this one. reachTimeout
-	// limits the wait for its report.
-	connectTimeout = 750 * time.Millisecond
-	reachTimeout   = 1500 * time.Millisecond
+	// minConnectTimeout is the least result of connectTimeout.
+	minConnectTimeout = 750 * time.Millisecond
 
 	// A member on the ring has one other member connect to it every reachInterval. If that fails,
 	// it asks minReachAsked members, and twice as many after each failure, up to maxReachAsked. It
@@ -175,7 +173,7 @@ func (w *reachWatcher) tryEnterRing(self Member) time.Duration {
 			return wait
 		}
 	}
-	result := w.checkReach(others, reachTimeout)
+	result := w.checkReach(others, 2*w.c.connectTimeout())
 	cannotTell := ring > 0 && result.asked == 0 // all on the ring are of earlier releases
 	if wait := w.c.table.untilDiscovered(); cannotTell && wait > 0 {
 		return wait
@@ -233,7 +231,7 @@ func (w *reachWatcher) confirmReach() time.Duration {
 	if len(others) == 0 {
 		return jitter(reachInterval)
 	}
-	if result := w.checkReach(others[:1], reachTimeout/2); result.isEnough() || result.slow {
+	if result := w.checkReach(others[:1], w.c.connectTimeout()); result.isEnough() || result.slow {
 		return jitter(reachInterval)
 	}
 	if w.c.cfg.OnNotReached != nil {
@@ -241,7 +239,7 @@ func (w *reachWatcher) confirmReach() time.Duration {
 	}
 	limit := max(maxUnreachedTime, 4*w.c.Patience())
 	for since, failures := time.Now(), 0; ; failures++ {
-		result := w.checkReach(toAsk(w.c.table.candidatesOnRing(), failures), reachTimeout)
+		result := w.checkReach(toAsk(w.c.table.candidatesOnRing(), failures), 2*w.c.connectTimeout())
 		switch took := time.Since(since); {
 		case w.c.ctx.Err() != nil || result.asked == 0 || result.isEnough() || result.slow:
 			return jitter(reachInterval)

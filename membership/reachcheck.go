@@ -75,7 +75,7 @@ func (w *reachWatcher) requestConnect(m Member, number uint64, waited time.Durat
 		w.c.tunnelTo(m)
 	}
 	w.c.sendNews(m, &pb.News{ReachRequests: []*pb.ReachRequest{{
-		Name: []byte(self.Name), Boot: self.Boot, Number: number, Unanswered: waited >= connectTimeout && !slow,
+		Name: []byte(self.Name), Boot: self.Boot, Number: number, Unanswered: waited >= w.c.connectTimeout() && !slow,
 	}}})
 }
 

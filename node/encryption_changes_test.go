@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"syscall"
@@ -204,5 +206,44 @@ func TestEncryptionDoesNotDependOnClocks(t *testing.T) {
 			}
 		})
 		c.wantNothingVisible()
+	})
+}
+
+// A check of reachability takes four round trips: TCP, the upgrade, TLS and the request.
+func TestEncryptionLetsDistantMembersFormACluster(t *testing.T) {
+	proxiedSetup{}.run(t, 0, func(t *testing.T, c *proxiedCluster) {
+		c.delayPackets(75 * time.Millisecond) // with the proxy, a round trip takes 300 ms
+		for _, name := range []string{"m0", "m1", "m2"} {
+			c.add(name, node.EncryptionAuto, func(cfg *node.Config) { cfg.GossipProfile = node.GossipWAN() })
+		}
+		time.Sleep(time.Minute)
+		for _, m := range c.members {
+			if log := m.log.String(); m.Self().Unreached || strings.Contains(log, "cannot reach") {
+				t.Errorf("%s is not reached:\n%s", m.name, log)
+			}
+		}
+	})
+}
+
+// A member that has failed, or is off the ring, is still sent writes for a while.
+func TestEncryptionStatsNameAMemberForAsLongAsItIsSentWrites(t *testing.T) {
+	proxiedSetup{}.run(t, 2, func(t *testing.T, c *proxiedCluster) {
+		sender, owner := c.members[0], c.members[1]
+		c.setAlteration(blockades[0].alter)
+		time.Sleep(time.Second)
+		gossipAddrs := []string{sender.Self().GossipAddr, owner.Self().GossipAddr}
+		c.sim.net.Shape(func(p simnet.Path) simnet.Link {
+			isGossip := p.Port == 0 || slices.Contains(gossipAddrs, fmt.Sprint(p.To, ":", p.Port))
+			return simnet.Link{Cut: isGossip}
+		})
+		time.Sleep(10 * time.Second)
+		c.check(sender.loaded.Remove(t.Context(), keyMarker))
+		if links := sender.Stats().Encryption.Unencrypted; len(sender.Members()) != 1 || len(links) != 1 {
+			t.Errorf("got %d members and the links %v, want one of each", len(sender.Members()), links)
+		}
+		time.Sleep(time.Minute)
+		if links := sender.Stats().Encryption.Unencrypted; len(links) > 0 {
+			t.Errorf("a minute later, got the links %v", links)
+		}
 	})
 }
