@@ -68,7 +68,7 @@
 //  1. "gocache frames"
 //  2. the version, which is "1"
 //  3. "server" or "client", for the side that proves
-//  4. the value of Host
+//  4. the value of Gocache-Host or, if there is none, of Host
 //  5. the session: from the reply on the first connection, and from the request on further ones
 //  6. the client's nonce, which is a word of up to 128 bytes that is never used again
 //  7. the server's nonce

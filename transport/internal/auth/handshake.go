@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"crypto/hmac"
 	"crypto/sha256"
 	"encoding/hex"
@@ -44,8 +45,8 @@ type Handshake struct {
 func HandshakeOf(r *http.Request) *Handshake {
 	process, _ := wire.ParseVersion(r.Header, wire.HeaderProcess) // IsForMember refuses an invalid one
 	return &Handshake{
-		Host: r.Host, Member: r.Header.Get(wire.HeaderMember), Session: r.Header.Get(wire.HeaderSession),
-		ClientNonce: r.Header.Get(wire.HeaderNonce), Process: process,
+		Host: cmp.Or(r.Header.Get(wire.HeaderHost), r.Host), Member: r.Header.Get(wire.HeaderMember),
+		Session: r.Header.Get(wire.HeaderSession), ClientNonce: r.Header.Get(wire.HeaderNonce), Process: process,
 	}
 }
 
@@ -92,6 +93,9 @@ func (h *Handshake) Request(path, token string) string {
 	lines := []string{
 		"GET " + path + " HTTP/1.1", "Host: " + h.Host, "Connection: Upgrade", "Upgrade: " + wire.UpgradeName,
 		wire.HeaderFrames + ": " + wire.FramesVersion, wire.HeaderNonce + ": " + h.ClientNonce,
+	}
+	if _, ok := h.offered(); ok {
+		lines = append(lines, wire.HeaderHost+": "+h.Host)
 	}
 	if h.Member != "" {
 		lines = append(lines, wire.HeaderMember+": "+h.Member)

@@ -35,14 +35,14 @@ func (n *notEncrypted) Error() string {
 		return "cannot encrypt the connection: " + n.text
 	}
 	remedy := "let upgrades pass the proxy or middleware in front of the member"
-	if isGatewayError(n.blockedWith) {
+	if IsGatewayError(n.blockedWith) {
 		remedy = "unless the member is down, let upgrades pass the proxy or middleware in front of it"
 	}
 	return fmt.Sprintf("cannot encrypt the connection: the HTTP upgrade was answered with %.100q; %s", n.blockedWith, remedy)
 }
 
-// isGatewayError reports whether a proxy also replies with a status if it cannot reach the member.
-func isGatewayError(status string) bool {
+// IsGatewayError reports whether a proxy also replies with a status if it cannot reach the member.
+func IsGatewayError(status string) bool {
 	code, _, _ := strings.Cut(status, " ")
 	return code == "502" || code == "503" || code == "504"
 }

@@ -130,7 +130,14 @@ func closeReply(reply *http.Response) { reply.Body.Close() }
 // LimitHandshake ends conn if the member does not answer on it as soon as a live member would. The
 // caller must call stop after the handshake.
 func (l *Liveness) LimitHandshake(conn net.Conn) (stop func()) {
-	return afterAwake(ProbeAfter+l.Timeout, func() { _ = conn.SetDeadline(LongAgo) })
+	return expireAfter(conn, l.handshakeTimeout())
+}
+
+func (l *Liveness) handshakeTimeout() time.Duration { return ProbeAfter + l.Timeout }
+
+// expireAfter makes reads and writes of conn fail after d, unless stop is called before.
+func expireAfter(conn net.Conn, d time.Duration) (stop func()) {
+	return afterAwake(d, func() { _ = conn.SetDeadline(LongAgo) })
 }
 
 // SilentIfTimeout returns ErrSilent for a time-out, and err otherwise.

@@ -12,6 +12,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
@@ -42,6 +43,10 @@ type Upgraded struct {
 
 	// NotEncrypted says why the connection is not encrypted with the key. It is nil if it is.
 	NotEncrypted error
+
+	// If these are set, the TLS handshake has yet to be made.
+	handshake *auth.Handshake
+	keys      *auth.Keys
 }
 
 // purpose says what a connection is upgraded for.
@@ -50,9 +55,14 @@ type purpose struct {
 	tunnel  bool   // it carries HTTP, and belongs to no session
 }
 
-// OpenSession opens the first connection of a new session.
-func (e *Endpoint) OpenSession(ctx context.Context) (*Upgraded, error) {
-	u, err := e.findAndUpgrade(ctx, purpose{})
+// OpenSession opens the first connection of a new session. work counts the goroutines of its
+// attempts, of which only the first to be answered makes a TLS handshake.
+func (e *Endpoint) OpenSession(ctx context.Context, work *sync.WaitGroup) (*Upgraded, error) {
+	try := func(ctx context.Context) (*Upgraded, error) { return e.findAndUpgrade(ctx, purpose{}) }
+	u, err := Staggered(ctx, work, try, func(u *Upgraded) { u.Conn.Close() })
+	if err == nil {
+		err = u.encrypt(ctx, e.encryptTimeout())
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -63,10 +73,49 @@ func (e *Endpoint) OpenSession(ctx context.Context) (*Upgraded, error) {
 // JoinSession opens a further connection of a session.
 func (e *Endpoint) JoinSession(ctx context.Context, session string) (*Upgraded, error) {
 	u, err := e.upgradeAt(ctx, e.URL().Path, purpose{session: session})
+	if err == nil {
+		err = u.encrypt(ctx, e.encryptTimeout())
+	}
 	if err != nil {
 		return nil, err
 	}
 	return e.permit(u)
+}
+
+// encryptTimeout limits the TLS handshake with the key. The member has just shown that it is alive,
+// and may be busy with the handshakes of a thousand other clients.
+func (e *Endpoint) encryptTimeout() time.Duration { return 2 * e.Liveness.handshakeTimeout() }
+
+// encrypt makes the TLS handshake, if both sides have agreed on one. If that fails, it closes the
+// connection.
+func (u *Upgraded) encrypt(ctx context.Context, limit time.Duration) error {
+	if u.handshake == nil {
+		return nil
+	}
+	conn := u.Conn
+	return within(ctx, conn, limit, func() (err error) {
+		u.Conn, u.Key, err = u.handshake.Encrypt(conn, u.keys, auth.SideClient)
+		return err
+	})
+}
+
+// within calls exchange, which uses conn, and aborts it if ctx ends or the limit passes. After an
+// error, conn is closed.
+func within(ctx context.Context, conn net.Conn, limit time.Duration, exchange func() error) error {
+	unbind := context.AfterFunc(ctx, func() { conn.Close() })
+	stop := expireAfter(conn, limit)
+	err := exchange()
+	stop()
+	if err == nil {
+		err = conn.SetDeadline(time.Time{})
+	}
+	if !unbind() && err == nil {
+		err = context.Cause(ctx)
+	}
+	if err != nil {
+		conn.Close()
+	}
+	return SilentIfTimeout(err)
 }
 
 // permit returns u, or closes it and fails if it should have been encrypted.
@@ -104,6 +153,9 @@ func (e *Endpoint) DialTunnel(ctx context.Context, _, _ string) (net.Conn, error
 			u.abandon()
 			return nil, u.NotEncrypted
 		}
+		if err := u.encrypt(ctx, e.encryptTimeout()); err != nil {
+			return nil, err
+		}
 		e.NoteEncryption(nil)
 		return tlsconn.TakeOver(u.Conn, e.LogCorrupt), nil
 	})
@@ -128,22 +180,12 @@ func (e *Endpoint) upgradeAt(ctx context.Context, path string, p purpose) (*Upgr
 	if err != nil {
 		return nil, SilentIfTimeout(err)
 	}
-	// Until the connection is handed over, it closes when ctx ends.
-	unbind := context.AfterFunc(ctx, func() { conn.Close() })
-	stop := e.Liveness.LimitHandshake(conn)
-	u, err := e.upgrade(ctx, conn, path, p)
-	stop()
-	if err == nil {
-		err = conn.SetDeadline(time.Time{})
-	}
-	if !unbind() && err == nil {
-		err = context.Cause(ctx)
-	}
-	if err != nil {
-		conn.Close()
-		return nil, SilentIfTimeout(err)
-	}
-	return u, nil
+	var u *Upgraded
+	err = within(ctx, conn, e.Liveness.handshakeTimeout(), func() (err error) {
+		u, err = e.upgrade(ctx, conn, path, p)
+		return err
+	})
+	return u, err
 }
 
 func (e *Endpoint) upgrade(ctx context.Context, conn net.Conn, path string, p purpose) (*Upgraded, error) {
@@ -211,8 +253,8 @@ func (e *Endpoint) readUpgradeReply(conn net.Conn) (_ http.Header, early []byte,
 }
 
 // authenticate checks the server's proof, which also covers its answer to the offer. Then it
-// encrypts the connection, or else prepares the client's proof.
-func (e *Endpoint) authenticate(u *Upgraded, h *auth.Handshake, proof string) (err error) {
+// prepares the TLS handshake, or else the client's proof.
+func (e *Endpoint) authenticate(u *Upgraded, h *auth.Handshake, proof string) error {
 	keys := e.Keys.Current()
 	u.Key = h.ProvenHex(keys.Accept, auth.SideServer, proof)
 	switch {
@@ -228,8 +270,8 @@ func (e *Endpoint) authenticate(u *Upgraded, h *auth.Handshake, proof string) (e
 	case len(u.Early) > 0:
 		return auth.ErrEarlyData
 	}
-	u.Conn, u.Key, err = h.Encrypt(u.Conn, keys, auth.SideClient)
-	return err
+	u.handshake, u.keys = h, keys
+	return nil
 }
 
 var errWantsTLS = errors.New("the member uses TLS, and this side does not")

@@ -216,6 +216,8 @@ func (p *Client) verifyMember(ctx context.Context, conn net.Conn) error {
 	resp, err := readError(reply)
 	proven := err == nil && signed.Proven(p.Keys.Current())
 	switch {
+	case !proven && endpoint.IsGatewayError(reply.Status) && reply.Header.Get(wire.HeaderError) == "":
+		return fmt.Errorf("the member is down, or its proxy cannot reach it: %.100q", reply.Status)
 	case !proven && resp.Code == wire.Unauthorized: // the server has another key
 		return fmt.Errorf("%w: it replies %.200q", auth.ErrUnproven, resp.Text)
 	case !proven:

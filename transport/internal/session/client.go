@@ -152,7 +152,7 @@ func closedChan() chan struct{} {
 
 // open opens a session, and returns after the session has ended.
 func (c *Client) open(p *pendingSession) {
-	first, err := endpoint.Staggered(c.Ctx, &c.work, c.OpenSession, func(u *endpoint.Upgraded) { u.Conn.Close() })
+	first, err := c.OpenSession(c.Ctx, &c.work)
 	if err == nil {
 		p.session = newSession(c, first)
 		c.Liveness.MarkAlive()

@@ -176,7 +176,8 @@ func (c *upgradedConn) readProof() (first *wire.Frame, err error) {
 	if err != nil {
 		return nil, err
 	}
-	if c.key = c.handshake.Proven(c.keys.Accept, auth.SideClient, proof); c.key == nil {
+	c.key = c.handshake.Proven(c.keys.Accept, auth.SideClient, proof)
+	if c.key == nil {
 		return nil, auth.ErrBadAuth
 	}
 	return nil, nil

@@ -13,6 +13,7 @@ const (
 	HeaderFrames  = "Gocache-Frames"  // the client's versions, or the one that the server chose
 	HeaderSession = "Gocache-Session" // the server names a new session, the client joins it
 	HeaderNonce   = "Gocache-Nonce"   // a word that this side has never used before
+	HeaderHost    = "Gocache-Host"    // repeats Host, which proofs cover and proxies often replace
 	HeaderProof   = "Gocache-Proof"   // the server's proof, or a reply's signature
 )
 
