@@ -217,7 +217,7 @@ func (c clientFlags) explain(ctx context.Context, err error) error {
 		return fmt.Errorf("%w: %s (see --tls-ca, --tls-cert and --tls-key)", err, advice)
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("no answer from %s within %v: --timeout sets how long to wait", c.server, c.timeout)
-	case encryptionAdvice(err) != "":
+	case encryptionAdvice(err) != "" && !strings.Contains(err.Error(), encryptionAdvice(err)): // it may be explained already
 		return fmt.Errorf("%w (%s)", err, encryptionAdvice(err))
 	case ofNet && broken.Op == "dial":
 		return fmt.Errorf("cannot reach %s (%w): is a node running there? --server names another", c.server, broken.Err)
