@@ -50,7 +50,7 @@ var faults = []fault{
 	{
 		[]string{
 			"x509: cannot validate certificate for", "x509: certificate is valid for",
-			"x509: certificate is not valid for any names", "x509: certificate relies on legacy Common Name",
+			"x509: certificate is not valid for any names", "x509: certificate relies on legacy Common",
 		},
 		"the certificate of {other} does not name the address that {self} connects to; add it as a subject alternative name",
 	},
