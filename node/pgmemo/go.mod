@@ -8,7 +8,7 @@ require (
 	github.com/cespare/xxhash/v2 v2.3.0
 	github.com/hashicorp/golang-lru/v2 v2.0.7
 	github.com/jackc/pgx/v5 v5.13.0
-	github.com/p2pcache/p2pcache v0.0.0-20261231195643-62fb87c0eb4e
+	github.com/p2pcache/p2pcache v0.0.0-20261231222427-d6fb38a34746
 	github.com/rs/zerolog v1.35.1
 	golang.org/x/time v0.16.0
 )
