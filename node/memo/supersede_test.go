@@ -133,15 +133,20 @@ func TestABusyTagCostsAGetTwoLoadsInARowAndAKeyTwoAtATime(t *testing.T) {
 	})
 }
 
-// hangOnce returns a Load of rows that hangs after its first query once hangs is set.
-func (c *cluster) hangOnce(hangs *atomic.Bool) func(context.Context, int) (int, error) {
+// hangOnce returns a Load of rows that hangs after its first query once hangs is set. It returns
+// what it has read when it receives from resume, which may be nil.
+func (c *cluster) hangOnce(hangs *atomic.Bool, resume <-chan struct{}) func(context.Context, int) (int, error) {
 	return func(ctx context.Context, id int) (int, error) {
 		n, err := c.db.row(ctx, id)
-		if hangs.Swap(false) {
-			<-ctx.Done()
+		if !hangs.Swap(false) {
+			return n, err
+		}
+		select {
+		case <-resume:
+			return n, err
+		case <-ctx.Done():
 			return 0, ctx.Err()
 		}
-		return n, err
 	}
 }
 
@@ -149,7 +154,9 @@ func TestNoGetWaitsForALoadFromBeforeARemoval(t *testing.T) {
 	inEachKind(t, func(t *testing.T, c *cluster, k kind) {
 		var hangs atomic.Bool
 		group := node.GroupConfig{TTL: time.Second, StaleFor: time.Hour}
-		rows := caches(c, "rows", func(int) ints { return k.config(ints{GroupConfig: group, Load: c.hangOnce(&hangs)}) })
+		resume := make(chan struct{})
+		load := c.hangOnce(&hangs, resume)
+		rows := caches(c, "rows", func(int) ints { return k.config(ints{GroupConfig: group, Load: load}) })
 		var early sync.WaitGroup
 		for id := range 18 { // each pair of members, with several owners
 			first, second, isRefresh := rows[id%3], rows[id/3%3], id >= 9
@@ -168,6 +175,11 @@ func TestNoGetWaitsForALoadFromBeforeARemoval(t *testing.T) {
 			if got != 2 || err != nil || hangs.Load() {
 				t.Errorf("row %d: got %d, %v after the removal; a load has yet to hang: %v", id, got, err, hangs.Load())
 			}
+			// An owner whose loads time out delegates the next ones, and cannot review those.
+			select {
+			case resume <- struct{}{}:
+			default:
+			}
 		}
 		early.Wait()
 	})
@@ -176,7 +188,7 @@ func TestNoGetWaitsForALoadFromBeforeARemoval(t *testing.T) {
 func TestNoGetWaitsForANestedLoadFromBeforeARemoval(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		var hangs atomic.Bool
-		rows := caches(c, "rows", func(int) ints { return ints{Local: true, Load: c.hangOnce(&hangs)} })
+		rows := caches(c, "rows", func(int) ints { return ints{Local: true, Load: c.hangOnce(&hangs, nil)} })
 		pages := caches(c, "pages", func(i int) ints { return ints{Load: rows[i].Get} })
 		hangs.Store(true)
 		var early sync.WaitGroup
