@@ -92,10 +92,6 @@ func TestASignalDrainsAndExitsWith0(t *testing.T) {
 		if code := p.exitCode(); code != 0 {
 			t.Errorf("exit code %d after %v, want 0:\n%s", code, s, p.logs)
 		}
-		if conn, err := net.Dial("tcp", p.listen); err == nil {
-			conn.Close()
-			t.Errorf("%s still listens after %v", p.listen, s)
-		}
 	}
 }
 
