@@ -128,6 +128,7 @@ package memo
 //	bypass.go        a Get that skips the cache
 //	renew.go         which values a Get may return, and how it gets a newer one
 //	own.go           values that a member loads for itself, as in a Local cache
+//	aside.go         Aside, whose callers load the values
 //	deploy.go        how members of different types share one group
 //	stats.go         how a Get is counted
 //	load.go          how a value is loaded
