@@ -100,24 +100,30 @@ func (f *follower) pollForPeer(ctx context.Context, kind pollKind) progress {
 
 // sync waits for a syncPoll that begins after the call, and succeeds. It fails without a quorum.
 func (f *follower) sync(ctx context.Context) error {
+	_, err := f.await(ctx, syncPoll)
+	return err
+}
+
+// await is sync for any kind of poll, and returns what that has covered.
+func (f *follower) await(ctx context.Context, kind pollKind) (progress, error) {
 	var last error
 	for f.life.Err() == nil {
-		r := f.requestRound(syncPoll)
+		r := f.requestRound(kind)
 		select {
 		case <-r.done:
 			if r.err == nil || errors.Is(r.err, errNoQuorum) {
-				return r.err
+				return r.progress, r.err
 			}
 			last = r.err
 		case <-ctx.Done():
 			if last == nil {
-				return ctx.Err()
+				return progress{}, ctx.Err()
 			}
-			return fmt.Errorf("%w: %w", ctx.Err(), last)
+			return progress{}, fmt.Errorf("%w: %w", ctx.Err(), last)
 		case <-f.life.Done():
 		}
 	}
-	return node.ErrClosed
+	return progress{}, node.ErrClosed
 }
 
 func (f *follower) requestRound(kind pollKind) *round {
@@ -211,8 +217,7 @@ func (f *follower) run() {
 // serve completes a round, together with the poll that is due.
 func (f *follower) serve(r *round, s *schedule, due pollKind) error {
 	defer close(r.done)
-	mayAskLeader := due == noPoll && r.kind == syncPoll
-	if !mayAskLeader || !f.poller.syncByLeader(f.life) {
+	if due != noPoll || !f.poller.pollByLeader(f.life, r.kind == syncPoll) {
 		r.err = f.poll(s, max(due, r.kind))
 	}
 	if r.err == nil {

@@ -90,14 +90,15 @@ func (p *poller) progress() progress {
 	return progress{Cursor: p.cursors.own, Server: p.server.current()}
 }
 
-// syncByLeader does the work of a syncPoll without a query, and reports whether it could. The
-// leader must poll the server to which all connections of this member's program lead.
-func (p *poller) syncByLeader(ctx context.Context) bool {
+// pollByLeader does the work of a syncPoll or a quickPoll without a query, and reports whether it
+// could. For a syncPoll, the leader must poll the server to which all connections of this member's
+// program lead.
+func (p *poller) pollByLeader(ctx context.Context, isSync bool) bool {
 	known := p.progress()
-	if known.Server == "" || !p.conn.isCurrent(ctx) {
+	if known.Server == "" || (isSync && !p.conn.isCurrent(ctx)) {
 		return false
 	}
-	next, ok := p.leader.ask(ctx, true, known)
+	next, ok := p.leader.ask(ctx, isSync, known)
 	if ok {
 		p.cursors.own = next
 	}

@@ -11,6 +11,7 @@
 //	record.go    what polls must know of an analysis
 //	catalog.go   what the catalog says of the objects in a tree; its query is catalog.sql
 //	refusal.go   what is refused
+//	effects.go   what a refused query may change
 //	scans.go     which rows of each table can affect the result
 //	values.go    the values that a condition allows for a column
 //	columns.go   which columns of each table can affect the result
@@ -194,9 +195,9 @@ func explainCreateError(err error) error {
 	case pgErr.Code == "42501": // insufficient_privilege
 		return fmt.Errorf("the analysis needs TEMPORARY on the database, and USAGE on the schema p2pcache and the language sql: %w", err)
 	case pgErr.Code == "54023": // too_many_arguments
-		return &Refusal{Reason: "the query has more than 100 parameters: pass an array, as in id = ANY($1)"}
+		return &Refusal{Reason: "the query has more than 100 parameters: pass an array, as in id = ANY($1)", Effect: Writes}
 	case pgErr.Code[:2] == "0A", pgErr.Code[:2] == "42": // feature_not_supported, syntax errors
-		return &Refusal{Reason: fmt.Sprintf("the statement is no plain query (%s): run it outside of a Load", pgErr.Message)}
+		return &Refusal{Reason: fmt.Sprintf("the statement is no plain query (%s): run it outside of a Load", pgErr.Message), Effect: Anything}
 	}
 	return err
 }
@@ -215,7 +216,7 @@ func (s *statement) check(ctx context.Context, conn *pgx.Conn) (*catalog, error)
 		}
 	}
 	if reason != "" {
-		return nil, &Refusal{Reason: reason, statement: s}
+		return nil, &Refusal{Reason: reason, Effect: c.effect(), statement: s}
 	}
 	return c, nil
 }

@@ -19,6 +19,7 @@ import (
 // Refusal says why the result of a query could change unnoticed, and what to do.
 type Refusal struct {
 	Reason string
+	Effect Effect // of the query
 
 	statement *statement // nil if the reason is in the query's own text
 }
