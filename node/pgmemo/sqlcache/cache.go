@@ -1,0 +1,260 @@
+package sqlcache
+
+import (
+	"cmp"
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/memo"
+	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
+)
+
+// Config configures a [Cache]. Its zero value works.
+type Config struct {
+	// MaxBytes limits the results that this instance keeps for itself, and separately those that it
+	// keeps for others. If zero, 128 MiB.
+	MaxBytes int64
+
+	// MaxResultBytes is the size of the largest result that is cached. If zero, 1 MiB.
+	MaxResultBytes int
+
+	// Verify is the share of hits, from 0 to 1, that are compared with the database. A query whose
+	// result was wrong is logged, and no longer cached by this instance.
+	Verify float64
+
+	// LookupTimeout limits each wait of a query for other members. The database answers after
+	// that. If zero, 100 ms.
+	LookupTimeout time.Duration
+
+	// WriteTimeout limits how long a committed write waits for its invalidation. If zero, 1 s.
+	WriteTimeout time.Duration
+
+	// Tags are those of the node, if the program has created them for caches of its own. If nil,
+	// New creates them.
+	Tags *memo.Tags
+
+	// Follow says how the database is followed. Set its Name if the node has another Cache, or a
+	// pgmemo.DB.
+	Follow pgmemo.Config
+}
+
+func (cfg Config) withDefaults() Config {
+	cfg.MaxBytes = cmp.Or(cfg.MaxBytes, 128<<20)
+	cfg.MaxResultBytes = cmp.Or(cfg.MaxResultBytes, 1<<20)
+	cfg.LookupTimeout = cmp.Or(cfg.LookupTimeout, 100*time.Millisecond)
+	cfg.WriteTimeout = cmp.Or(cfg.WriteTimeout, time.Second)
+	return cfg
+}
+
+func (cfg Config) validate() error {
+	switch isShare := cfg.Verify >= 0 && cfg.Verify <= 1; {
+	case cfg.MaxBytes < 0 || cfg.MaxResultBytes < 0:
+		return errors.New("MaxBytes and MaxResultBytes must not be negative")
+	case cfg.LookupTimeout < 0 || cfg.WriteTimeout < 0:
+		return errors.New("LookupTimeout and WriteTimeout must not be negative")
+	case !isShare:
+		return fmt.Errorf("the share Verify must be between 0 and 1, got %v", cfg.Verify)
+	}
+	return nil
+}
+
+// Cache caches the queries of the connections that it has wrapped. It is safe for concurrent use.
+type Cache struct {
+	cfg     Config
+	log     zerolog.Logger
+	pool    *pgxpool.Pool // for polls, analyses and the lookups of joins
+	tracker tracking.Tracker
+	results *memo.Aside[*result]
+
+	statements *statements
+	flights    flights
+	confirmer  confirmer
+	analyzing  chan struct{} // has an element for each analysis that runs
+
+	life    context.Context // ends at Close
+	mu      sync.Mutex      // orders the start of goroutines with the end of life
+	running sync.WaitGroup
+	close   func() error
+}
+
+// New creates the cache of one instance of a program. Call it after [node.Node.Join], and close it
+// before the node. dsn is a connection string for pgx, with the same role and search_path as the
+// program's connections. The cache opens a few connections of its own.
+//
+// New installs nothing, and fails like [pgmemo.Follow] if the database lacks [pgmemo.Schema].
+func New(ctx context.Context, n *node.Node, dsn string, cfg Config) (*Cache, error) {
+	c, err := start(ctx, n, dsn, cfg.withDefaults())
+	if err != nil {
+		return nil, fmt.Errorf("sqlcache: %w", err)
+	}
+	return c, nil
+}
+
+func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache, err error) {
+	if n == nil {
+		return nil, errors.New("the node must not be nil")
+	}
+	if err := cfg.validate(); err != nil {
+		return nil, err
+	}
+	c := &Cache{cfg: cfg, log: n.Logger(), statements: newStatements(), analyzing: make(chan struct{}, maxAnalyses)}
+	var opened closers
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, opened.close())
+		}
+	}()
+	c.pool, err = pgxpool.New(context.WithoutCancel(ctx), dsn)
+	if err != nil {
+		return nil, err
+	}
+	opened.add(func() error {
+		c.pool.Close()
+		return nil
+	})
+	tags, err := openTags(n, cfg, &opened)
+	if err != nil {
+		return nil, err
+	}
+	db, err := pgmemo.Follow(ctx, n, tags, c.pool, cfg.Follow)
+	if err != nil {
+		return nil, err
+	}
+	opened.add(db.Close)
+	c.tracker = db.Tracker()
+	c.results, err = memo.NewAside(tags, groupName(cfg), memo.AsideConfig[*result]{
+		MaxBytes: cfg.MaxBytes, Timeout: cfg.LookupTimeout, Size: (*result).size,
+		Codec: node.Codec[*result]{Marshal: (*result).marshal, Unmarshal: unmarshalResult},
+	})
+	if err != nil {
+		return nil, err
+	}
+	opened.add(c.results.Close)
+
+	life, stop := context.WithCancel(context.Background())
+	c.life, c.confirmer.cache = life, c
+	c.close = sync.OnceValue(func() error {
+		c.mu.Lock()
+		stop()
+		c.mu.Unlock()
+		c.running.Wait()
+		return opened.close()
+	})
+	return c, nil
+}
+
+func groupName(cfg Config) string {
+	if cfg.Follow.Name == "" {
+		return "sql"
+	}
+	return "sql-" + cfg.Follow.Name
+}
+
+func openTags(n *node.Node, cfg Config, opened *closers) (*memo.Tags, error) {
+	if cfg.Tags != nil {
+		return cfg.Tags, nil
+	}
+	if _, exists := n.Group(memo.TagsGroup); exists {
+		return nil, errors.New("the node has memo tags already: pass them as Config.Tags")
+	}
+	tags, err := memo.NewTags(n, node.GroupConfig{MaxBytes: max(cfg.MaxBytes/2, 1<<20), Replicas: 2})
+	if group, exists := n.Group(memo.TagsGroup); err == nil && exists {
+		opened.add(group.Close)
+	}
+	return tags, err
+}
+
+// closers close what was opened, in reverse order.
+type closers []func() error
+
+func (c *closers) add(closeOne func() error) { *c = append(*c, closeOne) }
+
+func (c closers) close() (err error) {
+	for i := len(c) - 1; i >= 0; i-- {
+		err = errors.Join(err, c[i]())
+	}
+	return err
+}
+
+// spawn runs f in a goroutine that Close waits for. It returns false if the Cache is closed.
+func (c *Cache) spawn(f func()) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.life.Err() != nil {
+		return false
+	}
+	c.running.Go(f)
+	return true
+}
+
+// Close releases the cache's memory and its own connections. The program's connections keep
+// working, without the cache: other instances then see their writes after the next poll. Close is
+// idempotent.
+func (c *Cache) Close() error { return c.close() }
+
+// Open returns a database that connects with pgx to the dsn of [New], through the cache.
+func (c *Cache) Open() *sql.DB {
+	return sql.OpenDB(c.Connector(stdlib.GetConnector(*c.pool.Config().ConnConfig)))
+}
+
+// Connector wraps a connector of pgx's package stdlib or of lib/pq, for [sql.OpenDB]. Values and
+// errors keep their types. Put any other wrapper, such as for tracing, around the result.
+//
+// In [sql.Conn.Raw], a connection has the method "Unwrap() driver.Conn", which returns that of the
+// wrapped driver. Its writes are confirmed when the connection returns to the pool.
+func (c *Cache) Connector(base driver.Connector) driver.Connector { return connector{c, base} }
+
+type connector struct {
+	cache *Cache
+	base  driver.Connector
+}
+
+// Connect implements driver.Connector.
+func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
+	opened, err := c.base.Connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	base, ok := opened.(baseConn)
+	if !ok {
+		err := fmt.Errorf("sqlcache: a %T lacks the methods with a context: use pgx or lib/pq", opened)
+		return nil, errors.Join(err, opened.Close())
+	}
+	cn := &conn{cache: c.cache, base: base, hasResetHook: mayHaveResetHook(base)}
+	if err := cn.readSession(ctx); err != nil {
+		_ = base.Close() // it is probably broken
+		return nil, err
+	}
+	return cn, nil
+}
+
+// Driver returns the wrapped driver, by which some libraries choose their dialect.
+func (c connector) Driver() driver.Driver { return c.base.Driver() }
+
+// Close implements io.Closer, for sql.DB.Close.
+func (c connector) Close() error {
+	if closer, ok := c.base.(io.Closer); ok {
+		return closer.Close()
+	}
+	return nil
+}
+
+type bypassKey struct{}
+
+// Bypass returns a context whose queries go to the database. Use it to read what another program
+// has just committed, for example after a NOTIFY.
+func Bypass(ctx context.Context) context.Context { return context.WithValue(ctx, bypassKey{}, true) }
+
+func isBypassed(ctx context.Context) bool { return ctx.Value(bypassKey{}) != nil }

@@ -1,0 +1,221 @@
+package sqlcache
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+
+	"github.com/p2pcache/p2pcache/node/memo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
+)
+
+// baseConn is a connection of pgx or lib/pq.
+type baseConn interface {
+	driver.Conn
+	driver.ConnBeginTx
+	driver.ConnPrepareContext
+	driver.ExecerContext
+	driver.QueryerContext
+}
+
+// txState is the state of the server's transaction. BEGIN is always sent at once, so that a broken
+// connection fails while database/sql can still retry on another one.
+type txState uint8
+
+const (
+	idle txState = iota
+
+	// In these two, a transaction has run only plain queries, without an error. If it is READ
+	// COMMITTED, each has a snapshot of its own, as if there were no transaction.
+	cleanByDefault // it has the session's default level
+	cleanReadCommitted
+
+	// passing is any other transaction.
+	passing
+
+	// uncertain may be any of the above. It lasts until a transaction is known to have ended.
+	uncertain
+)
+
+// conn is a connection of the program. database/sql never uses one concurrently.
+type conn struct {
+	cache        *Cache
+	base         baseConn
+	hasResetHook bool // ResetSession may run statements
+
+	session        session
+	isSessionStale bool // a statement may have changed it
+	tx             txState
+	hasSkipped     bool            // the transaction has had a hit, of which the server knows nothing
+	unconfirmed    analysis.Effect // of the statements since the last commit
+	openRows       int             // of the wrapped driver
+	isUnwrapped    bool
+}
+
+// before prepares for a text that goes to the database, and is not known to be a plain query.
+func (cn *conn) before(ctx context.Context, text *sqltext.Text) {
+	memo.SetTTL(ctx, -1) // if ctx is that of a loader, its value has unknown dependencies
+	if text.IsSet && cn.hasSkipped {
+		// SET TRANSACTION must fail after a query. If this one fails, so does the program's.
+		_, _ = cn.base.ExecContext(ctx, "SELECT", nil)
+	}
+	cn.hasSkipped = false
+	cn.leaveClean()
+	cn.unconfirmed = max(cn.unconfirmed, text.Effect)
+	isPlain := text.Effect == analysis.NoEffect && (text.IsQuery || text.Transaction == sqltext.Begins)
+	cn.isSessionStale = cn.isSessionStale || !isPlain
+}
+
+// leaveClean makes the rest of a transaction pass through.
+func (cn *conn) leaveClean() {
+	if cn.tx == cleanByDefault || cn.tx == cleanReadCommitted {
+		cn.tx = passing
+	}
+}
+
+// after ends a text for which before was called, and confirms what may have been committed. An
+// error does not rule that out: a procedure may commit and then fail.
+func (cn *conn) after(text *sqltext.Text, err error) {
+	switch change := text.Transaction; {
+	case change == sqltext.Keeps:
+	case err != nil:
+		cn.tx = uncertain
+	case change == sqltext.Begins && cn.tx == idle:
+		cn.tx = cleanByDefault
+	case change == sqltext.Begins, change == sqltext.BeginsOwn:
+		cn.tx = passing
+	default:
+		cn.tx = idle
+	}
+	isUndone := text.Transaction == sqltext.RollsBack && !text.Commits && err == nil
+	switch {
+	case isUndone:
+		cn.unconfirmed = analysis.NoEffect
+	case cn.tx == idle:
+		cn.confirm()
+	case text.Commits || cn.tx == uncertain: // the open transaction may have some of the effect
+		effect := cn.unconfirmed
+		cn.confirm()
+		cn.unconfirmed = effect
+	}
+}
+
+func (cn *conn) confirm() {
+	if cn.unconfirmed != analysis.NoEffect {
+		cn.cache.confirmer.confirm(cn.session.Session, cn.unconfirmed)
+		cn.unconfirmed = analysis.NoEffect
+	}
+}
+
+// ExecContext implements driver.ExecerContext.
+func (cn *conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	text := sqltext.Parse(query)
+	return cn.exec(ctx, &text, func() (driver.Result, error) { return cn.base.ExecContext(ctx, query, args) })
+}
+
+func (cn *conn) exec(ctx context.Context, text *sqltext.Text, run func() (driver.Result, error)) (driver.Result, error) {
+	cn.before(ctx, text)
+	result, err := run()
+	cn.after(text, err)
+	return result, err
+}
+
+// QueryContext implements driver.QueryerContext.
+func (cn *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	run := func() (driver.Rows, error) { return cn.base.QueryContext(ctx, query, args) }
+	q := call{conn: cn, sql: query, text: sqltext.Parse(query), args: args, run: run}
+	return q.query(ctx)
+}
+
+// BeginTx implements driver.ConnBeginTx.
+func (cn *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	base, err := cn.base.BeginTx(ctx, opts)
+	if err != nil {
+		return nil, err
+	}
+	switch level := sql.IsolationLevel(opts.Isolation); {
+	case cn.tx != idle:
+		cn.tx = passing
+	case level == sql.LevelDefault:
+		cn.tx = cleanByDefault
+	case level == sql.LevelReadCommitted:
+		cn.tx = cleanReadCommitted
+	default:
+		cn.tx = passing
+	}
+	return tx{cn, base}, nil
+}
+
+// Begin implements driver.Conn.
+func (cn *conn) Begin() (driver.Tx, error) {
+	return cn.BeginTx(context.Background(), driver.TxOptions{})
+}
+
+// tx ends its transaction even if it fails: both drivers close the connection otherwise.
+type tx struct {
+	conn *conn
+	base driver.Tx
+}
+
+// Commit implements driver.Tx.
+func (t tx) Commit() error {
+	err := t.base.Commit()
+	t.conn.tx, t.conn.hasSkipped = idle, false
+	t.conn.confirm()
+	return err
+}
+
+// Rollback implements driver.Tx.
+func (t tx) Rollback() error {
+	err := t.base.Rollback()
+	t.conn.tx, t.conn.hasSkipped = idle, false
+	t.conn.unconfirmed = analysis.NoEffect
+	return err
+}
+
+// CheckNamedValue implements driver.NamedValueChecker.
+func (cn *conn) CheckNamedValue(arg *driver.NamedValue) error {
+	if checker, ok := cn.base.(driver.NamedValueChecker); ok {
+		return checker.CheckNamedValue(arg)
+	}
+	return driver.ErrSkip
+}
+
+// Ping implements driver.Pinger.
+func (cn *conn) Ping(ctx context.Context) error {
+	if pinger, ok := cn.base.(driver.Pinger); ok {
+		return pinger.Ping(ctx)
+	}
+	return nil
+}
+
+// ResetSession implements driver.SessionResetter.
+func (cn *conn) ResetSession(ctx context.Context) error {
+	cn.isSessionStale = cn.isSessionStale || cn.hasResetHook
+	if resetter, ok := cn.base.(driver.SessionResetter); ok {
+		return resetter.ResetSession(ctx)
+	}
+	return nil
+}
+
+// IsValid implements driver.Validator. database/sql calls it when the connection returns to the
+// pool. One that was unwrapped is in an unknown state, so it is not used again.
+func (cn *conn) IsValid() bool {
+	if cn.isUnwrapped {
+		cn.unconfirmed = analysis.Anything
+		cn.confirm()
+		return false
+	}
+	validator, ok := cn.base.(driver.Validator)
+	return !ok || validator.IsValid()
+}
+
+// Unwrap returns the connection of the wrapped driver.
+func (cn *conn) Unwrap() driver.Conn {
+	cn.isUnwrapped = true
+	return cn.base
+}
+
+// Close implements driver.Conn.
+func (cn *conn) Close() error { return cn.base.Close() }

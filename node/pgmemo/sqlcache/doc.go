@@ -1,0 +1,46 @@
+// Package sqlcache caches the results of a program's PostgreSQL queries by wrapping its
+// [database/sql] driver. The program keeps its data layer, such as GORM, sqlx, ent or bun:
+//
+//	cache, err := sqlcache.New(ctx, n, dsn, sqlcache.Config{}) // after n.Join
+//	…
+//	defer cache.Close()
+//	db := cache.Open() // or sql.OpenDB(cache.Connector(base)), with a connector of pgx or lib/pq
+//
+// The database needs [github.com/p2pcache/p2pcache/node/pgmemo.Schema], and triggers on its tables:
+// run "SELECT p2pcache.watch_all()" after your migrations.
+//
+// # The promise
+//
+// The program gets the results that it would get without the cache. Once a write or a commit
+// through the driver has returned, every instance sees it. The writes of other programs are seen
+// after the next poll, as with package pgmemo.
+//
+// No statement is refused. Whatever cannot be cached safely goes to the database: writes, locks,
+// volatile functions, unwatched tables, large results, and the queries of connections with another
+// role or with temporary tables. In a READ COMMITTED transaction, queries use the cache until the
+// first statement that cannot. Other isolation levels never do. [Cache.Statements] says why a
+// query is not cached.
+//
+// The cache lowers the load on the database. It does not make writes faster: each one fires
+// triggers, and then waits until all members have invalidated its results. If that takes longer
+// than [Config.WriteTimeout], the write still succeeds. This instance then bypasses the cache until
+// the write is confirmed, but others may serve stale results meanwhile.
+//
+// Members share results, but never SQL or arguments. A result can thus be in the memory and in the
+// snapshots of any member.
+package sqlcache
+
+// Files:
+//
+//	cache.go       Cache, its Config, and the connector
+//	conn.go        a connection: the state of its transaction, and what it must confirm
+//	stmt.go        prepared statements
+//	query.go       the path of a query
+//	session.go     what a connection's results depend on
+//	key.go         the key of a result
+//	statements.go  what is known of each query, and whether caching it pays
+//	analyzer.go    analyses in the background
+//	confirm.go     how a write waits for its invalidation
+//	verify.go      how hits are compared with the database
+//	rows.go        results as the program reads them
+//	result.go      results as they are cached and shared

@@ -1,0 +1,230 @@
+// Package sqltext finds out what can be known of SQL without a server: what kind of statement it
+// is, whether it begins or ends a transaction, and which of its literals could be parameters. If in
+// doubt, it reports the larger effect.
+//
+// It only scans, because PostgreSQL's parser needs cgo, and the server has the last word anyway.
+package sqltext
+
+import (
+	"strings"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+)
+
+// Transaction is what a text does to the transaction of its connection, if it succeeds.
+type Transaction uint8
+
+// The changes of a transaction.
+const (
+	Keeps     Transaction = iota
+	Begins                // with the session's default isolation level
+	BeginsOwn             // with another level, by chaining, or before further statements
+	Ends                  // by a commit
+	RollsBack             // the whole transaction
+)
+
+// Text describes a text that a program sends.
+type Text struct {
+	// IsQuery is true for a single SELECT, VALUES, TABLE or WITH without a locking clause, and
+	// without a keyword that writes.
+	IsQuery bool
+
+	// Effect is the most that the text can change. For a query, only an analysis can tell that it
+	// changes nothing.
+	Effect analysis.Effect
+
+	Transaction Transaction
+	Commits     bool // one of its statements does, even if another transaction follows
+	IsSet       bool // it begins with SET, BEGIN or START, which may have to precede all queries
+
+	// Template is a query with parameters in place of literals, and without the semicolons at its
+	// end. Literals are the values of these parameters, which follow the query's own.
+	Template string
+	Literals []any
+}
+
+// statement has the tokens of one statement.
+type statement struct {
+	sql    string
+	tokens []token
+}
+
+// Parse describes a text, which may have several statements.
+func Parse(sql string) Text {
+	var buffer [96]token
+	statements := split(statement{sql, tokenize(sql, buffer[:0])})
+	var t Text
+	for i, s := range statements {
+		t.Effect = max(t.Effect, s.effect())
+		change, commits := s.transaction()
+		t.Commits = t.Commits || commits
+		if change == Begins && len(statements) > 1 {
+			change = BeginsOwn
+		}
+		if change != Keeps {
+			t.Transaction = change
+		}
+		t.IsSet = t.IsSet || (i == 0 && s.isOneOf(0, settingWords))
+	}
+	if len(statements) == 1 && statements[0].isQuery() {
+		t.IsQuery = true
+		t.Template, t.Literals = statements[0].template()
+	}
+	return t
+}
+
+// split cuts a text at its semicolons. Those in parentheses, as in a rule, and those in a body
+// between BEGIN ATOMIC and END do not count.
+func split(all statement) (statements []statement) {
+	start, parentheses, blocks := 0, 0, 0
+	for i := range len(all.tokens) + 1 {
+		switch {
+		case all.is(i, "("):
+			parentheses++
+		case all.is(i, ")"):
+			parentheses--
+		case all.is(i, "atomic") && all.is(i-1, "begin"), blocks > 0 && all.is(i, "case"):
+			blocks++
+		case blocks > 0 && all.is(i, "end"):
+			blocks--
+		case i == len(all.tokens), all.is(i, ";") && parentheses <= 0 && blocks == 0:
+			if i > start {
+				statements = append(statements, statement{all.sql, all.tokens[start:i]})
+			}
+			start = i + 1
+		}
+	}
+	return statements
+}
+
+// text returns that of a token, or "" if there is no such token.
+func (s statement) text(i int) string {
+	if i < 0 || i >= len(s.tokens) {
+		return ""
+	}
+	return s.sql[s.tokens[i].start:s.tokens[i].end]
+}
+
+// is reports whether a token is a keyword or a mark.
+func (s statement) is(i int, lower string) bool {
+	text := s.text(i)
+	return len(text) == len(lower) && strings.EqualFold(text, lower)
+}
+
+// wordSet has keywords or operators in lower case.
+type wordSet map[string]bool
+
+func setOf(words string) wordSet {
+	set := wordSet{}
+	for w := range strings.FieldsSeq(words) {
+		set[w] = true
+	}
+	return set
+}
+
+func (s statement) isOneOf(i int, set wordSet) bool {
+	var lower [32]byte
+	text := s.text(i)
+	if len(text) > len(lower) {
+		return false
+	}
+	for j := range len(text) {
+		lower[j] = text[j]
+		if 'A' <= text[j] && text[j] <= 'Z' {
+			lower[j] += 'a' - 'A'
+		}
+	}
+	return set[string(lower[:len(text)])]
+}
+
+func (s statement) has(set wordSet) bool {
+	for i := range s.tokens {
+		if s.isOneOf(i, set) {
+			return true
+		}
+	}
+	return false
+}
+
+var (
+	queryWords   = setOf("select with values table (")
+	writeWords   = setOf("insert update delete merge copy")
+	settingWords = setOf("set begin start")
+
+	// These statements change no data, although they may change the session.
+	sessionWords = setOf(`set reset show begin start commit end rollback abort savepoint release
+		lock listen unlisten notify discard deallocate close`)
+
+	// UPDATE and SHARE also are those of locking clauses, and INTO is that of SELECT INTO.
+	notInQueries = setOf("insert update delete merge share into")
+
+	// notFunctions may precede a parenthesis, and call nothing that a user has defined.
+	notFunctions = setOf(`select from where and or not in on as by join using values set returning
+		exists any all some array row case when then else union intersect except having lateral limit
+		offset distinct between like ilike over filter group conflict materialized cast varying
+		coalesce nullif greatest least count sum min max avg lower upper length now extract unnest
+		varchar char numeric decimal timestamp array_agg string_agg row_number`)
+
+	// A name after these, or after a dot that follows them, is a table with a list of columns.
+	beforeTables = setOf("into copy as")
+)
+
+func (s statement) isQuery() bool { return s.isOneOf(0, queryWords) && !s.has(notInQueries) }
+
+func (s statement) effect() analysis.Effect {
+	switch {
+	case s.is(0, "set") && s.is(1, "constraints"): // it fires deferred triggers
+		return analysis.Writes
+	case s.isOneOf(0, sessionWords) && !s.is(1, "prepared"):
+		return analysis.NoEffect
+	case !s.isOneOf(0, queryWords) && !s.isOneOf(0, writeWords):
+		return analysis.Anything
+	}
+	for i := range s.tokens {
+		createsTable := s.is(i, "into") && !s.isOneOf(i-1, writeWords)
+		if createsTable || s.isCall(i) {
+			return analysis.Anything
+		}
+	}
+	return analysis.Writes
+}
+
+// isCall reports whether a token may be the name of a function that can run DDL.
+func (s statement) isCall(i int) bool {
+	if kind := s.tokens[i].kind; (kind != word && kind != quotedName) || !s.is(i+1, "(") {
+		return false
+	}
+	first := i
+	for s.is(first-1, ".") {
+		first -= 2
+	}
+	isKnown := first == i && s.isOneOf(i, notFunctions)
+	return !isKnown && !s.isOneOf(first-1, beforeTables)
+}
+
+var (
+	isolationWords = setOf("isolation")
+	savepointWords = setOf("to")
+)
+
+func (s statement) transaction() (_ Transaction, commits bool) {
+	last := len(s.tokens) - 1
+	isChained := s.is(last, "chain") && s.is(last-1, "and")
+	isCommit := s.is(0, "commit") || s.is(0, "end")
+	isRollback := s.is(0, "rollback") || s.is(0, "abort")
+	switch {
+	case s.is(1, "prepared"), isRollback && s.has(savepointWords):
+		return Keeps, false
+	case (s.is(0, "begin") || s.is(0, "start")) && s.has(isolationWords):
+		return BeginsOwn, false
+	case s.is(0, "begin"), s.is(0, "start"):
+		return Begins, false
+	case (isCommit || isRollback) && isChained:
+		return BeginsOwn, isCommit
+	case isCommit:
+		return Ends, true
+	case isRollback, s.is(0, "prepare") && s.is(1, "transaction") && last == 2:
+		return RollsBack, false // COMMIT PREPARED counts as a statement that changes anything
+	}
+	return Keeps, false
+}

@@ -1,0 +1,118 @@
+package sqlcache
+
+import (
+	"crypto/sha256"
+	"database/sql/driver"
+	"encoding/hex"
+	"fmt"
+	"reflect"
+	"strings"
+	"time"
+)
+
+// keyOf returns the key of a query's result, and the arguments as plain values. It fails if an
+// argument has a type whose meaning is in doubt. pgx, unlike lib/pq, gets the program's own types.
+func keyOf(s *session, sql string, args []driver.NamedValue) (key string, plain []any, err error) {
+	var buffer [1024]byte
+	b := append(buffer[:0], s.digest[:]...)
+	b = appendText(b, sql)
+	plain = make([]any, len(args))
+	for i, arg := range args {
+		var ok bool
+		plain[i], ok = plainValue(arg.Value, 0)
+		if !ok || arg.Name != "" {
+			return "", nil, fmt.Errorf("an argument is named, or has the type %T", arg.Value)
+		}
+		if arg.Value != nil { // an int32 may be valid where an int64 is not
+			b = appendText(b, reflect.TypeOf(arg.Value).String())
+		}
+		b = appendArgument(b, plain[i])
+	}
+	sum := sha256.Sum256(b)
+	return hex.EncodeToString(sum[:20]), plain, nil
+}
+
+// maxDepth bounds the pointers, Valuers and slices around a value.
+const maxDepth = 4
+
+// plainValue returns an argument as a driver.Value, or as a []any of such.
+func plainValue(arg any, depth int) (_ any, ok bool) {
+	switch arg := arg.(type) {
+	case nil, bool, int64, float64, time.Time, []byte:
+		return arg, true
+	case string: // for a bytea, pgx takes it as hex and lib/pq as bytes
+		return arg, !strings.HasPrefix(arg, `\x`)
+	}
+	v := reflect.ValueOf(arg)
+	valuer, isValuer := arg.(driver.Valuer)
+	switch {
+	case depth == maxDepth:
+		return nil, false
+	case v.Kind() == reflect.Pointer && v.IsNil():
+		return nil, !isValuer || v.Type().Elem().Implements(reflect.TypeFor[driver.Valuer]())
+	case isValuer:
+		value, err := valuer.Value()
+		if err != nil {
+			return nil, false
+		}
+		return plainValue(value, depth+1)
+	case v.Kind() == reflect.Pointer:
+		return plainValue(v.Elem().Interface(), depth+1)
+	case hasOtherText(v):
+		return nil, false
+	}
+	return plainOfKind(v, depth)
+}
+
+// hasOtherText reports whether pgx may call a method to encode a value.
+func hasOtherText(v reflect.Value) bool {
+	if stringer, ok := v.Interface().(fmt.Stringer); ok && v.Kind() == reflect.String {
+		return stringer.String() != v.String() || v.NumMethod() > 1
+	}
+	return v.NumMethod() > 0
+}
+
+func plainOfKind(v reflect.Value, depth int) (_ any, ok bool) {
+	switch {
+	case v.CanInt():
+		return v.Int(), true
+	case v.CanUint():
+		return int64(v.Uint()), int64(v.Uint()) >= 0
+	case v.CanFloat():
+		return v.Float(), true
+	case v.Kind() == reflect.Bool:
+		return v.Bool(), true
+	case v.Kind() == reflect.String:
+		return plainValue(v.String(), depth)
+	case v.Kind() != reflect.Slice:
+		return nil, false
+	case v.IsNil():
+		return nil, true
+	case v.Type().Elem().Kind() == reflect.Uint8:
+		return v.Bytes(), true
+	}
+	elements := make([]any, v.Len())
+	for i := range elements {
+		elements[i], ok = plainValue(v.Index(i).Interface(), depth+1)
+		if _, isNested := elements[i].([]any); !ok || isNested {
+			return nil, false
+		}
+	}
+	return elements, true
+}
+
+// appendArgument appends a result of plainValue.
+func appendArgument(b []byte, plain any) []byte {
+	switch plain := plain.(type) {
+	case []any:
+		b = appendNumber(append(b, '['), uint64(len(plain)))
+		for _, element := range plain {
+			b = appendArgument(b, element)
+		}
+		return b
+	case time.Time: // the drivers send its offset, and not the name of its zone
+		return append(plain.AppendFormat(append(b, 'T'), "2006-01-02T15:04:05.999999999Z07:00:00"), 0)
+	}
+	b, _ = appendValue(b, plain) // it fails only for other types
+	return b
+}

@@ -1,0 +1,271 @@
+package sqlcache
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/memo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
+	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
+)
+
+// call is one call of QueryContext.
+type call struct {
+	*conn
+	sql  string
+	text sqltext.Text
+	args []driver.NamedValue
+	run  func() (driver.Rows, error) // sends it to the database
+
+	statement *statement
+	analyzed  analysis.Effect // by the verdict on statement
+	key       string
+	plainArgs []any
+	isInLoad  bool // a loader of package memo makes the call
+}
+
+// query answers a call from the cache if it can, and else from the database. Any error is one of
+// the wrapped driver.
+func (q *call) query(ctx context.Context) (driver.Rows, error) {
+	if !q.text.IsQuery {
+		return q.send(ctx)
+	}
+	q.statement = q.cache.statements.of(q.text.Template)
+	q.isInLoad = !errors.Is(memo.Depend(ctx), memo.ErrNoLoad)
+	v := q.cache.verdictOf(ctx, q.statement, q.isInLoad)
+	q.analyzed = v.effect
+	if v.reason != "" {
+		return q.pass(ctx, v.reason)
+	}
+	if reason := q.checkState(ctx); reason != "" {
+		return q.pass(ctx, reason)
+	}
+	if q.isSessionStale {
+		if err := q.readSession(ctx); err != nil { // the query would have failed in the same way
+			q.leaveClean()
+			return nil, err
+		}
+	}
+	if reason := q.checkSession(); reason != "" {
+		return q.pass(ctx, reason)
+	}
+	var err error
+	q.key, q.plainArgs, err = keyOf(&q.session, q.sql, q.args)
+	if err != nil {
+		return q.pass(ctx, err.Error())
+	}
+	return q.lookUp(ctx)
+}
+
+// checkState returns why the connection cannot use the cache at the moment, or "".
+func (q *call) checkState(ctx context.Context) string {
+	switch {
+	case isBypassed(ctx):
+		return "its context bypasses the cache"
+	case q.tx >= passing:
+		return "its transaction has run another kind of statement, or is not READ COMMITTED"
+	case q.openRows > 0, q.isUnwrapped:
+		return "its connection has open rows, or was unwrapped"
+	case q.cache.confirmer.isBehind():
+		return "a write of this instance is not confirmed yet"
+	}
+	return ""
+}
+
+// checkSession returns why the connection's session rules out the cache, or "".
+func (q *call) checkSession() string {
+	if q.tx == cleanByDefault && !q.session.isReadCommitted {
+		return "its transaction is not READ COMMITTED"
+	}
+	if err := q.cache.tracker.CheckSession(q.session.Session); err != nil {
+		return err.Error()
+	}
+	return q.session.obstacle
+}
+
+// lookUp answers a query that may be cached.
+func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
+	results, began := q.cache.results, time.Now()
+	isAdmitted := q.isInLoad || q.statement.admits(q.key)
+	get := results.GetLocal
+	if isAdmitted {
+		get = results.Get
+	}
+	cached, err := get(ctx, q.key)
+	if errors.Is(err, node.ErrNotFound) && isAdmitted {
+		land, hasWaited := q.cache.flights.join(ctx, q.key, q.patience())
+		defer land()
+		if hasWaited {
+			cached, err = results.GetLocal(ctx, q.key)
+		}
+	}
+	switch {
+	case err == nil:
+		return q.serve(ctx, cached, isAdmitted, time.Since(began))
+	case !errors.Is(err, node.ErrNotFound):
+		return q.pass(ctx, err.Error())
+	case !isAdmitted:
+		q.statement.countPass(reasonUnprofitable)
+		return q.sendPlain()
+	}
+	return q.load(ctx, began)
+}
+
+// patience returns how long the query waits for another one with the same key. A transaction must
+// not: it may hold a lock for which DDL waits, and so the other query.
+func (q *call) patience() time.Duration {
+	if q.tx != idle {
+		return 0
+	}
+	return q.cache.cfg.LookupTimeout + 2*q.statement.queryTime()
+}
+
+// serve returns a hit, whose lookup has taken some time.
+func (q *call) serve(ctx context.Context, cached *result, isAdmitted bool, took time.Duration) (driver.Rows, error) {
+	q.statement.countHit(isAdmitted, took)
+	if share := q.cache.cfg.Verify; share > 0 && rand.Float64() < share {
+		return q.verify(ctx, cached)
+	}
+	q.hasSkipped = q.tx != idle
+	return &bufferedRows{result: cached}, nil
+}
+
+var (
+	errTooLarge = errors.New("its result is too large")
+	errFailed   = errors.New("it has failed")
+)
+
+// load runs a query that has missed, once its value depends on what it reads.
+func (q *call) load(ctx context.Context, began time.Time) (driver.Rows, error) {
+	var rows *bufferedRows
+	var queryErr error
+	var queryTook time.Duration
+	_, err := q.cache.results.Load(ctx, q.key, func(loading context.Context) (*result, error) {
+		if err := q.track(loading); err != nil {
+			return nil, err
+		}
+		sent := time.Now()
+		rows, queryErr = q.read()
+		queryTook = time.Since(sent)
+		switch {
+		case queryErr != nil || rows.hasFailed():
+			return nil, errFailed
+		case rows.rest != nil:
+			return nil, errTooLarge
+		}
+		return rows.result, nil
+	})
+	switch {
+	case queryErr != nil:
+		return nil, queryErr
+	case rows != nil:
+		q.statement.countMiss(queryTook, time.Since(began)-queryTook, err)
+		return rows, nil
+	case errors.Is(err, tracking.ErrNotAnalyzed):
+		q.statement.forgetVerdict()
+		q.analyzed = analysis.Anything
+	}
+	return q.pass(ctx, err.Error())
+}
+
+// lookupsFactor is how many times the LookupTimeout a load may take before its query: a join needs
+// queries of its own, and stamps after each.
+const lookupsFactor = 3
+
+func (q *call) track(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, lookupsFactor*q.cache.cfg.LookupTimeout)
+	defer cancel()
+	return q.cache.tracker.Track(ctx, q.session.Session, q.text.Template, append(q.plainArgs, q.text.Literals...))
+}
+
+// read runs a plain query, and reads as much of its result as could be cached.
+func (q *call) read() (*bufferedRows, error) {
+	live, err := q.sendPlain()
+	if err != nil {
+		return nil, err
+	}
+	return readRows(live, q.cache.cfg.MaxResultBytes), nil
+}
+
+// sendPlain runs a query that changes nothing. Only an error affects its transaction.
+func (q *call) sendPlain() (driver.Rows, error) {
+	q.hasSkipped = false
+	rows, err := q.run()
+	end := func(err error) {
+		if err != nil {
+			q.leaveClean()
+		}
+	}
+	if err != nil {
+		end(err)
+		return nil, err
+	}
+	return q.watchRows(rows, end), nil
+}
+
+// pass runs a query that is not cached for some reason.
+func (q *call) pass(ctx context.Context, reason string) (driver.Rows, error) {
+	q.statement.countPass(reason)
+	// In another session, the name of a function may mean another one than in the analysis.
+	hasCalls := q.text.Effect == analysis.Anything
+	if !hasCalls || (!q.isSessionStale && q.checkSession() == "") {
+		q.text.Effect = min(q.text.Effect, q.analyzed)
+	}
+	return q.send(ctx)
+}
+
+// send runs any text.
+func (q *call) send(ctx context.Context) (driver.Rows, error) {
+	q.before(ctx, &q.text)
+	rows, err := q.run()
+	end := func(err error) { q.after(&q.text, err) }
+	if err != nil {
+		end(err)
+		return nil, err
+	}
+	return q.watchRows(rows, end), nil
+}
+
+// flights lets concurrent misses of a key wait for the first one. They do not get its result, which
+// may be older than they are, but look in the cache again. The zero value is ready to use.
+type flights struct {
+	mu     sync.Mutex // guards landed
+	landed map[string]chan struct{}
+}
+
+// join waits up to patience for the flight of a key, or begins one if there is none. The caller
+// must call land after its load.
+func (f *flights) join(ctx context.Context, key string, patience time.Duration) (land func(), hasWaited bool) {
+	f.mu.Lock()
+	landed, isFlying := f.landed[key]
+	if !isFlying {
+		if f.landed == nil {
+			f.landed = make(map[string]chan struct{})
+		}
+		landed = make(chan struct{})
+		f.landed[key] = landed
+	}
+	f.mu.Unlock()
+	if !isFlying {
+		return func() { f.land(key, landed) }, false
+	}
+	select {
+	case <-landed:
+	case <-time.After(patience):
+	case <-ctx.Done():
+	}
+	return func() {}, true
+}
+
+func (f *flights) land(key string, landed chan struct{}) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	delete(f.landed, key)
+	close(landed)
+}

@@ -1,0 +1,204 @@
+//go:build unix
+
+package sqlcache_test
+
+import (
+	"context"
+	"database/sql"
+	"database/sql/driver"
+	"errors"
+	"fmt"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/lib/pq"
+
+	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
+)
+
+// patience is far longer than anything takes on a busy machine.
+const patience = 2 * time.Minute
+
+func must[T any](v T, err error) func(testing.TB) T {
+	return func(t testing.TB) T {
+		t.Helper()
+		check(t, err)
+		return v
+	}
+}
+
+func check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+func eventually(t testing.TB, what string, holds func() bool) {
+	t.Helper()
+	for began := time.Now(); !holds(); time.Sleep(5 * time.Millisecond) {
+		if time.Since(began) > patience {
+			t.Fatalf("it never held that %s", what)
+		}
+	}
+}
+
+// sqlDriver makes the connector of a driver.
+type sqlDriver struct {
+	name      string
+	connector func(t testing.TB, dsn string) driver.Connector
+}
+
+var (
+	withPgx = sqlDriver{"pgx", func(t testing.TB, dsn string) driver.Connector {
+		return stdlib.GetConnector(*must(pgx.ParseConfig(dsn))(t))
+	}}
+	withPq = sqlDriver{"pq", func(t testing.TB, dsn string) driver.Connector {
+		return must(pq.NewConnector(dsn + " sslmode=disable"))(t)
+	}}
+	drivers = []sqlDriver{withPgx, withPq}
+)
+
+// execAt runs SQL as another program.
+func execAt(t testing.TB, dsn, sql string) {
+	t.Helper()
+	conn := must(pgx.Connect(t.Context(), dsn))(t)
+	defer conn.Close(context.Background())
+	must(conn.Exec(t.Context(), sql))(t)
+}
+
+func startServer(t testing.TB) *pgtest.Server {
+	t.Helper()
+	server := pgtest.Start(t)
+	execAt(t, server.Address(pgtest.Port, "postgres", "postgres"), "CREATE ROLE app LOGIN; CREATE ROLE guest; GRANT guest TO app")
+	return server
+}
+
+var databases atomic.Int64
+
+// newDatabase returns the name of a database of the role app, in which some SQL has run.
+func newDatabase(t testing.TB, server *pgtest.Server, sql string) string {
+	t.Helper()
+	name := fmt.Sprint("test", databases.Add(1))
+	execAt(t, server.Address(pgtest.Port, "postgres", "postgres"), "CREATE DATABASE "+name+" OWNER app")
+	execAt(t, server.Address(pgtest.Port, "app", name), pgmemo.Schema)
+	execAt(t, server.Address(pgtest.Port, "app", name), sql)
+	return name
+}
+
+// instance is one of a program.
+type instance struct {
+	*sql.DB
+	node  *node.Node
+	cache *sqlcache.Cache
+}
+
+// startInstances gives its instances so much time that a busy machine causes no stale read. They
+// poll so seldom that only the confirmation of a write can explain its effect.
+func startInstances(t testing.TB, count int, d sqlDriver, dsn string, edit ...func(*sqlcache.Config)) []*instance {
+	t.Helper()
+	var all []*instance
+	for _, n := range nodetest.Start(t, count) {
+		cfg := sqlcache.Config{LookupTimeout: patience, WriteTimeout: patience, Follow: pgmemo.Config{Poll: time.Minute, MaxLag: time.Hour}}
+		for _, f := range edit {
+			f(&cfg)
+		}
+		cache := must(sqlcache.New(t.Context(), n, dsn, cfg))(t)
+		db := sql.OpenDB(cache.Connector(d.connector(t, dsn)))
+		t.Cleanup(func() { check(t, errors.Join(db.Close(), cache.Close())) })
+		all = append(all, &instance{db, n, cache})
+	}
+	return all
+}
+
+// totals sums the statements of some instances.
+func totals(instances ...*instance) (sum sqlcache.Statement) {
+	for _, i := range instances {
+		for _, s := range i.cache.Statements() {
+			sum.Hits += s.Hits
+			sum.Misses += s.Misses
+			sum.Passed += s.Passed
+			sum.Verified += s.Verified
+			sum.Races += s.Races
+			sum.Wrong += s.Wrong
+		}
+	}
+	return sum
+}
+
+// querier is a sql.DB, a sql.Conn or a sql.Tx.
+type querier interface {
+	QueryContext(context.Context, string, ...any) (*sql.Rows, error)
+	ExecContext(context.Context, string, ...any) (sql.Result, error)
+}
+
+// describe returns all that a program can see of some rows, including the types of their values.
+func describe(rows *sql.Rows, err error) string {
+	if err != nil {
+		return describeError(err)
+	}
+	defer rows.Close()
+	var text strings.Builder
+	types, _ := rows.ColumnTypes() // the rows have the error too
+	for _, c := range types {
+		length, _ := c.Length()
+		precision, scale, _ := c.DecimalSize()
+		fmt.Fprintln(&text, c.Name(), c.DatabaseTypeName(), c.ScanType(), length, precision, scale)
+	}
+	for rows.Next() {
+		values, targets := make([]any, len(types)), make([]any, len(types))
+		for i := range values {
+			targets[i] = &values[i]
+		}
+		if err := rows.Scan(targets...); err != nil {
+			return describeError(err)
+		}
+		fmt.Fprintf(&text, "%#v\n", values)
+	}
+	return text.String() + describeError(rows.Err())
+}
+
+func describeError(err error) string {
+	// Whether pgx wraps it depends on whether the connection has prepared the statement before.
+	if e, ok := errors.AsType[*pgconn.PgError](err); ok {
+		return fmt.Sprintf("%T %s %s", e, e.Code, e.Message)
+	}
+	if e, ok := errors.AsType[*pq.Error](err); ok {
+		return fmt.Sprintf("%T %s %s", err, e.Code, e.Message)
+	}
+	if err != nil {
+		return fmt.Sprintf("%T %v", err, err)
+	}
+	return ""
+}
+
+// ask returns the only value of a query.
+func ask(ctx context.Context, t testing.TB, q querier, query string, args ...any) (value string) {
+	t.Helper()
+	rows := must(q.QueryContext(ctx, query, args...))(t)
+	defer rows.Close()
+	if rows.Next() {
+		check(t, rows.Scan(&value))
+	}
+	check(t, rows.Err())
+	return value
+}
+
+// warm repeats a query until it hits.
+func (i *instance) warm(t testing.TB, query string, args ...any) {
+	t.Helper()
+	eventually(t, query+" hits", func() bool {
+		before := totals(i).Hits
+		describe(i.QueryContext(t.Context(), query, args...)) //nolint:rowserrcheck // describe does
+		return totals(i).Hits > before
+	})
+}

@@ -1,0 +1,194 @@
+package sqlcache
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/hex"
+	"math"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+)
+
+// Statement describes the queries of this instance that have one text.
+type Statement struct {
+	// SQL is the text, with parameters in place of most literals. It may have others, and so
+	// personal data.
+	SQL string
+
+	Hits   uint64 // answered from the cache
+	Misses uint64 // looked up in vain, and then loaded: first uses and reloads
+	Passed uint64 // sent to the database without a load
+
+	// Reason says why the latest of these queries was not cached. It is empty after a hit, and
+	// after a miss whose result was cached.
+	Reason string
+
+	// Saved estimates the time for which the hits would have waited for the database.
+	Saved time.Duration
+
+	// Verified counts the hits that were compared with the database. Races have differed because of
+	// a concurrent write, and Wrong ones without one.
+	Verified, Races, Wrong uint64
+}
+
+// Statements returns the queries that this instance has seen lately, the most frequent first.
+func (c *Cache) Statements() []Statement {
+	var all []Statement
+	for _, s := range c.statements.all() {
+		s.mu.Lock()
+		all = append(all, s.counts)
+		s.mu.Unlock()
+	}
+	uses := func(s Statement) uint64 { return s.Hits + s.Misses + s.Passed }
+	slices.SortFunc(all, func(a, b Statement) int {
+		return cmp.Or(cmp.Compare(uses(b), uses(a)), cmp.Compare(a.SQL, b.SQL))
+	})
+	return all
+}
+
+const (
+	// maxStatementsBytes bounds the memory if a program makes endless distinct texts.
+	maxStatementsBytes = 16 << 20
+	bytesPerStatement  = 512
+)
+
+// statements has the queries that were used last. It is safe for concurrent use.
+type statements struct {
+	mu         sync.Mutex // guards following
+	byTemplate *simplelru.LRU[string, *statement]
+	bytes      int
+}
+
+func newStatements() *statements {
+	all := &statements{}
+	onEviction := func(template string, _ *statement) { all.bytes -= bytesPerStatement + len(template) }
+	all.byTemplate, _ = simplelru.NewLRU(math.MaxInt, onEviction) // it fails only for a size below 1
+	return all
+}
+
+// of returns the statement with a template.
+func (all *statements) of(template string) *statement {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if s, ok := all.byTemplate.Get(template); ok {
+		return s
+	}
+	template = strings.Clone(template) // it may be a part of a far longer text
+	sum := sha256.Sum256([]byte(template))
+	s := &statement{template: template, markKey: "analysis " + hex.EncodeToString(sum[:16]), credit: firstCredit}
+	s.counts.SQL = template
+	all.byTemplate.Add(template, s)
+	all.bytes += bytesPerStatement + len(template)
+	for all.bytes > maxStatementsBytes {
+		all.byTemplate.RemoveOldest()
+	}
+	return s
+}
+
+func (all *statements) all() []*statement {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	return all.byTemplate.Values()
+}
+
+// Caching a statement pays while its hits save more time than its misses lose. Each statement has a
+// credit of that difference. Without credit, only one key in sampledKeys is loaded, which is enough
+// to notice if it would pay again.
+const (
+	// firstCredit lets some thousand misses fill the cache.
+	firstCredit = time.Second
+	maxCredit   = 2 * time.Second
+	minCredit   = -20 * time.Millisecond
+
+	// resumeCredit is what a statement gets once its sampled keys have paid its debt.
+	resumeCredit = 100 * time.Millisecond
+
+	// maxOverhead is the most that one miss is charged, so that a stall does not count as a trend.
+	maxOverhead = 10 * time.Millisecond
+
+	sampledKeys = 8
+
+	reasonUnprofitable = "its hits save less time than its misses cost"
+)
+
+// statement is a query, whatever its arguments and literals are.
+type statement struct {
+	template string
+	markKey  string // see analyzer.go
+
+	uses        atomic.Uint64 // since the last verdict was forgotten
+	verdict     atomic.Pointer[verdict]
+	isAnalyzing atomic.Bool
+
+	mu       sync.Mutex // guards following
+	counts   Statement
+	credit   time.Duration
+	duration time.Duration // of the query on a miss, as a moving average
+}
+
+// admits reports whether a miss of a key is to be loaded into the cache. A key is in hex.
+func (s *statement) admits(key string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.credit > 0 || strings.IndexByte("0123456789abcdef", key[0])%sampledKeys == 0
+}
+
+func (s *statement) queryTime() time.Duration {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.duration
+}
+
+// typicalQueryTime applies until this instance has run a query: its hits may come from others.
+const typicalQueryTime = 200 * time.Microsecond
+
+// countHit counts a hit whose lookup has taken some time. A hit of a key that is not admitted says
+// nothing of the future, because its misses are not counted.
+func (s *statement) countHit(isAdmitted bool, took time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	saved := cmp.Or(s.duration, typicalQueryTime)
+	s.counts.Hits++
+	s.counts.Saved += saved
+	s.counts.Reason = ""
+	if isAdmitted {
+		s.addCreditLocked(saved - min(took, saved))
+	}
+}
+
+// countMiss counts a load. unkept says why its result was not cached, or is nil.
+func (s *statement) countMiss(queryTook, overhead time.Duration, unkept error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.counts.Misses++
+	s.counts.Reason = ""
+	if unkept != nil {
+		s.counts.Reason = unkept.Error()
+	}
+	s.duration += (queryTook - s.duration) / time.Duration(min(s.counts.Misses, 8))
+	s.addCreditLocked(-min(overhead, maxOverhead))
+}
+
+func (s *statement) addCreditLocked(gain time.Duration) {
+	if s.credit <= 0 && s.credit+gain > 0 {
+		s.credit = resumeCredit
+		return
+	}
+	next := min(max(s.credit+gain, minCredit), maxCredit)
+	if s.credit > 0 && next <= 0 {
+		next = minCredit
+	}
+	s.credit = next
+}
+
+func (s *statement) countPass(reason string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.counts.Passed++
+	s.counts.Reason = reason
+}

@@ -1,0 +1,73 @@
+package sqlcache
+
+import (
+	"context"
+	"database/sql/driver"
+	"fmt"
+	"slices"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+)
+
+// verify runs a query that has hit, and returns the database's rows.
+func (q *call) verify(ctx context.Context, cached *result) (driver.Rows, error) {
+	rows, err := q.read()
+	if err != nil {
+		return nil, err
+	}
+	if rows.hasFailed() {
+		return rows, nil
+	}
+	isEqual := rows.rest == nil && slices.Equal(rows.sortedRows(), cached.sortedRows())
+	isWrong := !isEqual && q.survivesPoll(ctx, cached)
+	s := q.statement
+	s.mu.Lock()
+	s.counts.Verified++
+	switch {
+	case isWrong:
+		s.counts.Wrong++
+	case !isEqual:
+		s.counts.Races++
+	}
+	s.mu.Unlock()
+	if isWrong {
+		s.verdict.Store(&verdict{reason: "a cached result was wrong", effect: analysis.Anything, isFinal: true})
+		q.cache.log.Error().Str("sql", s.template).
+			Msg("a cached result differs from the database, although no write explains that; the query is no longer cached")
+	}
+	return rows, nil
+}
+
+// survivesPoll reports whether a result is still served after a poll. If a write had caused a
+// difference, it would not be.
+func (q *call) survivesPoll(ctx context.Context, cached *result) bool {
+	ctx, cancel := context.WithTimeout(ctx, q.cache.cfg.WriteTimeout)
+	defer cancel()
+	if q.cache.tracker.Confirm(ctx, q.session.Session, analysis.Anything) != nil {
+		return false
+	}
+	again, err := q.cache.results.GetLocal(ctx, q.key)
+	return err == nil && again == cached
+}
+
+// sortedRows returns a text for each row, and then the names of the columns. The order of rows
+// does not count, because it is often undefined.
+func (r *result) sortedRows() []string {
+	texts := make([]string, 0, 1+r.rows)
+	for row := range r.rows {
+		var text []byte
+		for _, v := range r.values[row*len(r.columns):][:len(r.columns)] {
+			var ok bool
+			text, ok = appendValue(text, v)
+			if !ok {
+				text = fmt.Append(text, v)
+			}
+		}
+		texts = append(texts, string(text))
+	}
+	slices.Sort(texts)
+	for _, c := range r.columns {
+		texts = append(texts, c.name)
+	}
+	return texts
+}
