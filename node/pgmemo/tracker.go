@@ -7,6 +7,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgtype"
+
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
@@ -22,11 +24,11 @@ type tracker struct{ db *DB }
 func (t tracker) CheckSession(s analysis.Session) error {
 	switch known := t.db.lastSession.Load(); {
 	case s.Database != t.db.database:
-		return errors.New("the connection leads to another database")
+		return tracking.ErrOtherDatabase
 	case s.IsStandby:
-		return errors.New("the connection leads to a standby")
+		return tracking.ErrStandby
 	case s.Server != t.db.follower.poller.server.current():
-		return errors.New("the connection leads to a server that is not polled")
+		return tracking.ErrOtherServer
 	case s.Settings != known.Settings:
 		return errors.New("the connection has another role, search_path or encoding than the cache's own")
 	}
@@ -55,62 +57,107 @@ func (t tracker) Analyze(ctx context.Context, sql string) error {
 	return err
 }
 
-func (t tracker) Track(ctx context.Context, s analysis.Session, sql string, args []any) error {
+func (t tracker) HasIndirectCalls(ctx context.Context) (bool, error) {
+	conn, err := t.db.pool.Acquire(ctx)
+	if err != nil {
+		return true, err
+	}
+	defer conn.Release()
+	return analysis.HasIndirectCalls(ctx, conn.Conn())
+}
+
+func (t tracker) Track(ctx context.Context, s analysis.Session, sql string, args []any) (comment string, _ error) {
 	db := t.db
 	stamp, err := memo.Stamp(ctx, db.names.all())
 	if err != nil {
-		return err
+		return "", err
 	}
 	if err := db.follower.check(); err != nil {
-		return err
+		return "", err
 	}
 	r := route{validity: validity{stamp, s}, sender: db.pool}
 	known, v, err := db.analyses.lookup(ctx, sql, r.validity)
 	if errors.Is(err, errUnknownSession) || (err == nil && whyUncached(v.query) != "") {
-		return tracking.ErrNotAnalyzed
+		return "", tracking.ErrNotAnalyzed
 	}
 	if err != nil {
-		return err
+		return "", err
 	}
 	r.analysisStamp = v.stamp
-	b, err := db.bind(ctx, r, sql, v.query, withoutAmbiguous(v.query, args))
+	args, err = withoutAmbiguous(v.query, args)
 	if err != nil {
-		return err
+		return "", err
+	}
+	b, err := db.bind(ctx, r, sql, v.query, args)
+	if err != nil {
+		return "", err
 	}
 	known.count(b)
 	if err := b.tags.depend(ctx); err != nil {
-		return err
+		return "", err
 	}
 	if !db.follower.admitLoad(s.Server) {
-		return errors.New("the connection leads to a server that is not polled")
+		return "", tracking.ErrOtherServer
 	}
-	return nil
+	return r.commented(""), nil
 }
 
 // ambiguous replaces an argument whose text depends on the driver. It cannot be encoded, so it
 // gives no row tags, and the query depends on the whole table.
 type ambiguous func()
 
-// withoutAmbiguous replaces the arguments that lib/pq may send differently than pgx.
-func withoutAmbiguous(q *analysis.Query, args []any) []any {
+// withoutAmbiguous replaces the arguments that the program's driver may send differently than the
+// pool would. It fails for one that may mean the present time.
+func withoutAmbiguous(q *analysis.Query, args []any) ([]any, error) {
 	args = slices.Clone(args)
-	for i := range min(len(args), len(q.Params)) {
-		switch args[i].(type) {
-		case time.Time:
-			if !analysis.IsTime(q.Params[i]) {
-				args[i] = ambiguous(func() {})
-			}
-		case float32, float64:
+	for i, oid := range q.Params[:min(len(args), len(q.Params))] {
+		elements, isArray := args[i].([]any)
+		if !isArray {
+			elements = args[i : i+1]
+		}
+		mayBeTime := analysis.IsTime(oid) || analysis.IsUserDefined(oid) // such as a domain
+		if mayBeTime && slices.ContainsFunc(elements, hasClockWord) {
+			return nil, fmt.Errorf("%w: an argument may mean the present time", ErrUntracked)
+		}
+		if slices.ContainsFunc(elements, func(v any) bool { return !hasOneMeaning(oid, v) }) {
 			args[i] = ambiguous(func() {})
 		}
 	}
-	return args
+	return args, nil
+}
+
+func hasClockWord(v any) bool {
+	switch v := v.(type) {
+	case string:
+		return clockWord.MatchString(v)
+	case []byte:
+		return clockWord.Match(v)
+	}
+	return false
+}
+
+// hasOneMeaning reports whether lib/pq, and pgx in all its modes, send the same value for a
+// parameter or for one of its elements. Without the type, pgx sends a []byte in hex, true as "t",
+// and a time in UTC.
+func hasOneMeaning(oid uint32, v any) bool {
+	isOf := func(oids ...uint32) bool { return slices.Contains(oids, oid) }
+	switch v := v.(type) {
+	case nil, int64, string:
+		return true
+	case bool:
+		return isOf(pgtype.BoolOID, pgtype.BoolArrayOID)
+	case float64:
+		return isOf(pgtype.Float4OID, pgtype.Float8OID, pgtype.NumericOID)
+	case []byte:
+		return isOf(pgtype.ByteaOID, pgtype.ByteaArrayOID, pgtype.JSONOID, pgtype.JSONBOID)
+	case time.Time:
+		isKey := isOf(pgtype.DateOID, pgtype.DateArrayOID)
+		return analysis.IsTime(oid) && (!isKey || v.Day() == v.UTC().Day())
+	}
+	return false
 }
 
 func (t tracker) Confirm(ctx context.Context, s analysis.Session, effect analysis.Effect) error {
-	if s.IsStandby || s.Database != t.db.database {
-		return nil // it has changed nothing that is cached
-	}
 	f := t.db.follower
 	if effect < analysis.Anything {
 		polled, err := f.await(ctx, quickPoll)

@@ -34,6 +34,9 @@ type verdict struct {
 	reason string          // why it is not cached; empty if it is
 	effect analysis.Effect // at most
 
+	// isUnchecked says that the statement was accepted, but that its mark cannot be read.
+	isUnchecked bool
+
 	// These are for refusals.
 	at      time.Time
 	lasts   time.Duration
@@ -44,7 +47,7 @@ type verdict struct {
 var (
 	accepted = &verdict{}
 	unknown  = &verdict{reason: tracking.ErrNotAnalyzed.Error(), effect: analysis.Anything}
-	closed   = &verdict{reason: "the cache is closed"}
+	closed   = &verdict{reason: "the cache is closed", effect: analysis.Anything}
 )
 
 // verdictOf returns the verdict on a statement, and has it analyzed if there is no current one. It
@@ -55,9 +58,11 @@ func (c *Cache) verdictOf(ctx context.Context, s *statement, mustWait bool) *ver
 	}
 	v := s.verdict.Load()
 	if v == accepted {
-		// After another error, the lookup of the result will fail too.
-		if _, err := c.results.GetLocal(ctx, s.markKey); !errors.Is(err, node.ErrNotFound) {
+		switch _, err := c.breaker.get(ctx, c.results.GetLocal, s.markKey); {
+		case err == nil:
 			return v
+		case !errors.Is(err, node.ErrNotFound): // the lookup of the result would fail too
+			return &verdict{reason: err.Error(), isUnchecked: true}
 		}
 		s.forgetVerdict()
 		v = nil
@@ -72,6 +77,8 @@ func (c *Cache) verdictOf(ctx context.Context, s *statement, mustWait bool) *ver
 	switch {
 	case len(s.template) > maxTemplateBytes:
 		return &verdict{reason: "its text is too long", effect: analysis.Anything}
+	case c.node.LackedQuorum(time.Now()): // no mark would be kept, so each use would repeat the analysis
+		return &verdict{reason: node.ErrNoQuorum.Error(), effect: analysis.Anything}
 	case mustWait:
 		return c.analyze(ctx, s)
 	case s.uses.Add(1) >= analyzeAtUse:

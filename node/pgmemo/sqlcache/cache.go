@@ -73,6 +73,7 @@ func (cfg Config) validate() error {
 // Cache caches the queries of the connections that it has wrapped. It is safe for concurrent use.
 type Cache struct {
 	cfg     Config
+	node    *node.Node
 	log     zerolog.Logger
 	pool    *pgxpool.Pool // for polls, analyses and the lookups of joins
 	tracker tracking.Tracker
@@ -81,6 +82,8 @@ type Cache struct {
 	statements *statements
 	flights    flights
 	confirmer  confirmer
+	surveyor   surveyor
+	breaker    breaker
 	analyzing  chan struct{} // has an element for each analysis that runs
 
 	life    context.Context // ends at Close
@@ -110,6 +113,8 @@ func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache,
 		return nil, err
 	}
 	c := &Cache{cfg: cfg, log: n.Logger(), statements: newStatements(), analyzing: make(chan struct{}, maxAnalyses)}
+	c.node = n
+	c.breaker.pause = breakerFactor * cfg.LookupTimeout
 	var opened closers
 	defer func() {
 		if err != nil {
@@ -145,6 +150,8 @@ func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache,
 
 	life, stop := context.WithCancel(context.Background())
 	c.life, c.confirmer.cache = life, c
+	c.surveyor.cache = c
+	c.surveyor.run(ctx)
 	c.close = sync.OnceValue(func() error {
 		c.mu.Lock()
 		stop()
@@ -232,7 +239,7 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 		err := fmt.Errorf("sqlcache: a %T lacks the methods with a context: use pgx or lib/pq", opened)
 		return nil, errors.Join(err, opened.Close())
 	}
-	cn := &conn{cache: c.cache, base: base, hasResetHook: mayHaveResetHook(base)}
+	cn := &conn{cache: c.cache, base: base, traits: traitsOf(base), hasResetHook: mayHaveResetHook(base)}
 	if err := cn.readSession(ctx); err != nil {
 		_ = base.Close() // it is probably broken
 		return nil, err

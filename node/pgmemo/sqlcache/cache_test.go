@@ -35,15 +35,15 @@ const (
 func TestCache(t *testing.T) {
 	server := startServer(t)
 	for name, test := range map[string]func(*testing.T, string){
-		"a result is loaded once for all instances":       testSharing,
-		"concurrent misses share a query":                 testSingleflight,
-		"literals share a statement, and have row tags":   testLiterals,
-		"Bypass sees another program's write":             testBypass,
-		"Verify tells a race from a wrong result":         testVerify,
-		"a value of memo depends on its queries":          testMemo,
-		"a hook that resets a session is noticed":         testResetHook,
-		"the writes of an unwrapped connection are seen":  testUnwrap,
-		"a COPY is seen":                                  testCopy,
+		"a result is loaded once for all instances":      testSharing,
+		"concurrent misses share a query":                testSingleflight,
+		"literals share a statement, and have row tags":  testLiterals,
+		"Bypass sees another program's write":            testBypass,
+		"Verify tells a race from a wrong result":        testVerify,
+		"a value of memo depends on its queries":         testMemo,
+		"a hook that resets a session is noticed":        testResetHook,
+		"the writes of an unwrapped connection are seen": testUnwrap,
+		"a COPY is seen": testCopy,
 		"a statement that never hits stops being loaded":  testAdmission,
 		"endless texts take bounded memory":               testEndlessTexts,
 		"an unconfirmed write makes its instance bypass":  testUnconfirmed,
@@ -102,7 +102,9 @@ func testSingleflight(t *testing.T, dsn string) {
 
 func testLiterals(t *testing.T, dsn string) {
 	i := startInstances(t, 1, withPgx, dsn)[0]
-	byID := func(id int) string { return fmt.Sprintf("SELECT name FROM users WHERE id = %d AND name <> 'x%[1]d'", id) }
+	byID := func(id int) string {
+		return fmt.Sprintf("SELECT name FROM users WHERE id = %d AND name <> 'x%[1]d'", id)
+	}
 	for id := range 5 {
 		i.warm(t, byID(id))
 	}

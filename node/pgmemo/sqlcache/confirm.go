@@ -26,7 +26,7 @@ const retryPause = 100 * time.Millisecond
 type confirmer struct {
 	cache *Cache
 
-	// catalog counts the commits of this instance that may have had DDL.
+	// catalog counts the commits of this instance whose texts have had DDL.
 	catalog atomic.Uint64
 
 	behind      atomic.Bool // it changes under mu
@@ -42,9 +42,6 @@ func (c *confirmer) isBehind() bool { return c.behind.Load() }
 
 // confirm waits until the commits of a session are invalidated, or gives up.
 func (c *confirmer) confirm(s analysis.Session, effect analysis.Effect) {
-	if effect == analysis.Anything {
-		c.catalog.Add(1)
-	}
 	if c.cache.life.Err() != nil || c.postponeIfFailing(s) {
 		return
 	}

@@ -4,9 +4,11 @@ import (
 	"context"
 	"database/sql"
 	"database/sql/driver"
+	"errors"
 
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
 
@@ -42,6 +44,7 @@ const (
 type conn struct {
 	cache        *Cache
 	base         baseConn
+	traits       traits
 	hasResetHook bool // ResetSession may run statements
 
 	session        session
@@ -49,6 +52,8 @@ type conn struct {
 	tx             txState
 	hasSkipped     bool            // the transaction has had a hit, of which the server knows nothing
 	unconfirmed    analysis.Effect // of the statements since the last commit
+	hasDefinitions bool            // one of these has had DDL
+	deallocations  int             // statements that may have dropped the prepared ones
 	openRows       int             // of the wrapped driver
 	isUnwrapped    bool
 }
@@ -60,11 +65,17 @@ func (cn *conn) before(ctx context.Context, text *sqltext.Text) {
 		// SET TRANSACTION must fail after a query. If this one fails, so does the program's.
 		_, _ = cn.base.ExecContext(ctx, "SELECT", nil)
 	}
-	cn.hasSkipped = false
+	if text.IsSet || text.Effect != analysis.NoEffect {
+		cn.hasSkipped = false
+	}
+	if text.Deallocates {
+		cn.deallocations++
+	}
 	cn.leaveClean()
+	cn.hasDefinitions = cn.hasDefinitions || text.Defines
 	cn.unconfirmed = max(cn.unconfirmed, text.Effect)
 	isPlain := text.Effect == analysis.NoEffect && (text.IsQuery || text.Transaction == sqltext.Begins)
-	cn.isSessionStale = cn.isSessionStale || !isPlain
+	cn.isSessionStale = cn.isSessionStale || !isPlain || text.SetsConfig
 }
 
 // leaveClean makes the rest of a transaction pass through.
@@ -88,6 +99,9 @@ func (cn *conn) after(text *sqltext.Text, err error) {
 	default:
 		cn.tx = idle
 	}
+	if text.Transaction != sqltext.Keeps {
+		cn.hasSkipped = false
+	}
 	isUndone := text.Transaction == sqltext.RollsBack && !text.Commits && err == nil
 	switch {
 	case isUndone:
@@ -95,29 +109,53 @@ func (cn *conn) after(text *sqltext.Text, err error) {
 	case cn.tx == idle:
 		cn.confirm()
 	case text.Commits || cn.tx == uncertain: // the open transaction may have some of the effect
-		effect := cn.unconfirmed
+		effect, hasDefinitions := cn.unconfirmed, cn.hasDefinitions
 		cn.confirm()
-		cn.unconfirmed = effect
+		cn.unconfirmed, cn.hasDefinitions = effect, hasDefinitions
 	}
 }
 
 func (cn *conn) confirm() {
-	if cn.unconfirmed != analysis.NoEffect {
-		cn.cache.confirmer.confirm(cn.session.Session, cn.unconfirmed)
-		cn.unconfirmed = analysis.NoEffect
+	if cn.unconfirmed == analysis.NoEffect {
+		return
 	}
+	if cn.hasDefinitions {
+		cn.cache.confirmer.catalog.Add(1)
+	}
+	if cn.mayChangeCachedData() {
+		cn.cache.confirmer.confirm(cn.session.Session, cn.unconfirmed)
+	}
+	cn.unconfirmed, cn.hasDefinitions = analysis.NoEffect, false
+}
+
+// mayChangeCachedData is false for a connection to a standby or to another database. The session may
+// be outdated: a standby keeps its connections when it is promoted, and so does a pooler when its
+// server restarts.
+func (cn *conn) mayChangeCachedData() bool {
+	c := cn.cache
+	err := c.tracker.CheckSession(cn.session.Session)
+	isInDoubt := errors.Is(err, tracking.ErrStandby) || errors.Is(err, tracking.ErrOtherServer)
+	if isInDoubt && cn.tx == idle && cn.openRows == 0 && c.life.Err() == nil {
+		ctx, cancel := context.WithTimeout(context.Background(), analysisTimeout)
+		defer cancel()
+		if cn.readSession(ctx) == nil {
+			err = c.tracker.CheckSession(cn.session.Session)
+		}
+	}
+	return !errors.Is(err, tracking.ErrStandby) && !errors.Is(err, tracking.ErrOtherDatabase)
 }
 
 // ExecContext implements driver.ExecerContext.
 func (cn *conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
 	text := sqltext.Parse(query)
-	return cn.exec(ctx, &text, func() (driver.Result, error) { return cn.base.ExecContext(ctx, query, args) })
+	return cn.exec(ctx, text, func() (driver.Result, error) { return cn.base.ExecContext(ctx, query, args) })
 }
 
-func (cn *conn) exec(ctx context.Context, text *sqltext.Text, run func() (driver.Result, error)) (driver.Result, error) {
-	cn.before(ctx, text)
+func (cn *conn) exec(ctx context.Context, text sqltext.Text, run func() (driver.Result, error)) (driver.Result, error) {
+	cn.cache.narrowBySurvey(&text)
+	cn.before(ctx, &text)
 	result, err := run()
-	cn.after(text, err)
+	cn.after(&text, err)
 	return result, err
 }
 
@@ -125,7 +163,7 @@ func (cn *conn) exec(ctx context.Context, text *sqltext.Text, run func() (driver
 func (cn *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	run := func() (driver.Rows, error) { return cn.base.QueryContext(ctx, query, args) }
 	q := call{conn: cn, sql: query, text: sqltext.Parse(query), args: args, run: run}
-	return q.query(ctx)
+	return cn.scannable(q.query(ctx))
 }
 
 // BeginTx implements driver.ConnBeginTx.
@@ -203,12 +241,12 @@ func (cn *conn) ResetSession(ctx context.Context) error {
 // pool. One that was unwrapped is in an unknown state, so it is not used again.
 func (cn *conn) IsValid() bool {
 	if cn.isUnwrapped {
-		cn.unconfirmed = analysis.Anything
+		cn.unconfirmed, cn.hasDefinitions = analysis.Anything, true
 		cn.confirm()
 		return false
 	}
 	validator, ok := cn.base.(driver.Validator)
-	return !ok || validator.IsValid()
+	return !isClosed(cn.base) && (!ok || validator.IsValid())
 }
 
 // Unwrap returns the connection of the wrapped driver.

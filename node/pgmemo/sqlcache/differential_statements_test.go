@@ -22,7 +22,8 @@ INSERT INTO authors (id, name) SELECT i, 'author ' || i FROM generate_series(1, 
 INSERT INTO posts SELECT i, i % 4 + 1, 'post ' || i FROM generate_series(1, 6) i;
 INSERT INTO counters SELECT i, 0 FROM generate_series(1, 4) i;
 CREATE SCHEMA other;
-CREATE TABLE other.authors AS SELECT id, 'other ' || name AS name FROM authors;
+CREATE TABLE other.authors AS TABLE authors;
+UPDATE other.authors SET name = 'other ' || name;
 GRANT SELECT ON posts TO guest;
 
 CREATE FUNCTION bump(i int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
@@ -47,6 +48,7 @@ type step struct {
 	sql     string
 	args    []any
 	isQuery bool
+	into    func() any // if set, only the first row is read, into this destination
 	begin   *sql.TxOptions
 	commits bool
 }
@@ -75,6 +77,9 @@ func (g generator) read() step {
 			query("SELECT name FROM authors WHERE id = $1 FOR UPDATE", id),
 			query("SELECT repeat(name, 1000) FROM authors ORDER BY id"),
 			query("SELECT FROM authors"),
+			query("SELECT id = 1, count(*) FROM authors GROUP BY id = 1 ORDER BY 1"),
+			query("SELECT id FROM posts WHERE id NOT IN ($2, $1) AND views >= $3 ORDER BY 1", id, nil, 0),
+			step{sql: "SELECT 1 / (2 - i) FROM generate_series(1, 2) i", isQuery: true, into: func() any { return new(int) }},
 		)
 	}
 	return pick(g,
@@ -88,6 +93,9 @@ func (g generator) read() step {
 		query("SELECT p.title, a.name FROM posts p JOIN authors a ON a.id = p.author_id WHERE p.id = $1", id),
 		query("SELECT count(*) FROM authors WHERE born < $1", time.Date(2001, 2, id, 12, 0, 0, 0, time.UTC)),
 		query("SELECT changing($1)", id),
+		query("SELECT title, views FROM posts WHERE views >= $2 AND id IN ($3, $1) ORDER BY id", id, 0, 6),
+		query(fmt.Sprintf("SELECT n FROM counters WHERE id IN (%d, 4) ORDER BY id", id)),
+		step{sql: "SELECT ARRAY[n] FROM counters WHERE id = $1", args: []any{id}, isQuery: true, into: func() any { return new([]int) }},
 	)
 }
 
@@ -101,6 +109,7 @@ func (g generator) write() step {
 		command("INSERT INTO posts VALUES ($1, $2, 'new') ON CONFLICT DO NOTHING", 1+g.IntN(6), id),
 		command("DELETE FROM posts WHERE id = $1", 1+g.IntN(6)),
 		command(fmt.Sprintf("UPDATE counters SET n = %d WHERE id = %d; UPDATE unwatched SET n = %d", n, id, n)),
+		command("UPDATE counters SET n = length(to_json(n)::text) + $2 WHERE id = $1", id, n),
 		query("SELECT bump($1)", id),
 		command("SELECT bump($1)", id),
 		query("SELECT seems_stable($1)", id),
@@ -157,5 +166,6 @@ func (g generator) transaction() (begin, end step) {
 	}
 	begin = command(pick(g, "BEGIN", "BEGIN", "START TRANSACTION READ ONLY", "BEGIN ISOLATION LEVEL SERIALIZABLE",
 		"BEGIN; UPDATE counters SET n = n + 7 WHERE id = 1"))
-	return begin, command(pick(g, "COMMIT", "END", "ROLLBACK", "COMMIT AND CHAIN; ROLLBACK"))
+	return begin, command(pick(g, "COMMIT", "END", "ROLLBACK", "COMMIT AND CHAIN; ROLLBACK",
+		"ROLLBACK; UPDATE counters SET n = n + 5"))
 }

@@ -32,6 +32,7 @@ func (s *side) run(ctx context.Context, next step, isPrepared bool) string {
 	var q interface {
 		querier
 		PrepareContext(context.Context, string) (*sql.Stmt, error)
+		QueryRowContext(context.Context, string, ...any) *sql.Row
 	} = s.conn
 	if s.tx != nil {
 		q = s.tx
@@ -43,6 +44,8 @@ func (s *side) run(ctx context.Context, next step, isPrepared bool) string {
 		return describeError(err)
 	case next.sql == "":
 		return describeError(s.end(next.commits))
+	case next.into != nil:
+		return describeRow(q.QueryRowContext(ctx, next.sql, next.args...), next.into())
 	case next.isQuery && isPrepared:
 		stmt, err := q.PrepareContext(ctx, next.sql)
 		if err != nil {

@@ -37,10 +37,14 @@ package sqlcache
 //	stmt.go        prepared statements
 //	query.go       the path of a query
 //	session.go     what a connection's results depend on
+//	drivers.go     how the wrapped drivers differ
+//	effects.go     whether a query that is not cached may have written
+//	breaker.go     how lookups stop waiting for a member that does not respond
 //	key.go         the key of a result
 //	statements.go  what is known of each query, and whether caching it pays
 //	analyzer.go    analyses in the background
 //	confirm.go     how a write waits for its invalidation
 //	verify.go      how hits are compared with the database
 //	rows.go        results as the program reads them
+//	scan.go        the destinations that only pgx can scan into
 //	result.go      results as they are cached and shared

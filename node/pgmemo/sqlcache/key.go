@@ -8,6 +8,8 @@ import (
 	"reflect"
 	"strings"
 	"time"
+
+	"github.com/jackc/pgx/v5/pgtype"
 )
 
 // keyOf returns the key of a query's result, and the arguments as plain values. It fails if an
@@ -46,7 +48,7 @@ func plainValue(arg any, depth int) (_ any, ok bool) {
 	v := reflect.ValueOf(arg)
 	valuer, isValuer := arg.(driver.Valuer)
 	switch {
-	case depth == maxDepth:
+	case depth == maxDepth, hasPgxMethod(arg):
 		return nil, false
 	case v.Kind() == reflect.Pointer && v.IsNil():
 		return nil, !isValuer || v.Type().Elem().Implements(reflect.TypeFor[driver.Valuer]())
@@ -62,6 +64,20 @@ func plainValue(arg any, depth int) (_ any, ok bool) {
 		return nil, false
 	}
 	return plainOfKind(v, depth)
+}
+
+// hasPgxMethod reports whether a type of the program has a method that pgx prefers to Value, and
+// that may give a row's key. Those of pgx's own types agree with Value.
+func hasPgxMethod(arg any) bool {
+	switch arg.(type) {
+	case pgtype.TextValuer, pgtype.Int64Valuer, pgtype.BoolValuer, pgtype.UUIDValuer, pgtype.DateValuer, pgtype.BytesValuer:
+		t := reflect.TypeOf(arg)
+		if t.Kind() == reflect.Pointer {
+			t = t.Elem()
+		}
+		return t.PkgPath() != reflect.TypeFor[pgtype.Text]().PkgPath()
+	}
+	return false
 }
 
 // hasOtherText reports whether pgx may call a method to encode a value.

@@ -23,6 +23,8 @@ type call struct {
 	args []driver.NamedValue
 	run  func() (driver.Rows, error) // sends it to the database
 
+	isPrepared bool // by the program
+
 	statement *statement
 	analyzed  analysis.Effect // by the verdict on statement
 	key       string
@@ -40,14 +42,18 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 	q.isInLoad = !errors.Is(memo.Depend(ctx), memo.ErrNoLoad)
 	v := q.cache.verdictOf(ctx, q.statement, q.isInLoad)
 	q.analyzed = v.effect
+	if v.isUnchecked { // DDL may have changed the functions that it calls
+		q.analyzed = q.text.DirectEffect
+	}
 	if v.reason != "" {
 		return q.pass(ctx, v.reason)
 	}
 	if reason := q.checkState(ctx); reason != "" {
 		return q.pass(ctx, reason)
 	}
-	if q.isSessionStale {
+	if q.isSessionStale || time.Now().After(q.session.expires) {
 		if err := q.readSession(ctx); err != nil { // the query would have failed in the same way
+			memo.SetTTL(ctx, -1)
 			q.leaveClean()
 			return nil, err
 		}
@@ -68,6 +74,12 @@ func (q *call) checkState(ctx context.Context) string {
 	switch {
 	case isBypassed(ctx):
 		return "its context bypasses the cache"
+	case ctx.Err() != nil:
+		return "its context has ended"
+	case !q.text.HasTable && q.text.DirectEffect == analysis.NoEffect:
+		return "it reads no table, and may be a health check"
+	case q.isPrepared && !q.traits.hasTypedQueries:
+		return "it is prepared, and its driver sends the arguments of other queries differently"
 	case q.tx >= passing:
 		return "its transaction has run another kind of statement, or is not READ COMMITTED"
 	case q.openRows > 0, q.isUnwrapped:
@@ -97,12 +109,12 @@ func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
 	if isAdmitted {
 		get = results.Get
 	}
-	cached, err := get(ctx, q.key)
+	cached, err := q.cache.breaker.get(ctx, get, q.key)
 	if errors.Is(err, node.ErrNotFound) && isAdmitted {
 		land, hasWaited := q.cache.flights.join(ctx, q.key, q.patience())
 		defer land()
 		if hasWaited {
-			cached, err = results.GetLocal(ctx, q.key)
+			cached, err = q.cache.breaker.get(ctx, results.GetLocal, q.key)
 		}
 	}
 	switch {
@@ -147,9 +159,12 @@ func (q *call) load(ctx context.Context, began time.Time) (driver.Rows, error) {
 	var queryErr error
 	var queryTook time.Duration
 	_, err := q.cache.results.Load(ctx, q.key, func(loading context.Context) (*result, error) {
-		if err := q.track(loading); err != nil {
+		comment, err := q.track(loading)
+		if err != nil {
 			return nil, err
 		}
+		// The statement that the program or its driver has prepared may be older than the analysis.
+		q.run = func() (driver.Rows, error) { return q.base.QueryContext(ctx, q.ownText(q.sql, comment), q.args) }
 		sent := time.Now()
 		rows, queryErr = q.read()
 		queryTook = time.Since(sent)
@@ -170,6 +185,8 @@ func (q *call) load(ctx context.Context, began time.Time) (driver.Rows, error) {
 	case errors.Is(err, tracking.ErrNotAnalyzed):
 		q.statement.forgetVerdict()
 		q.analyzed = analysis.Anything
+	default:
+		q.statement.charge(time.Since(began))
 	}
 	return q.pass(ctx, err.Error())
 }
@@ -178,10 +195,14 @@ func (q *call) load(ctx context.Context, began time.Time) (driver.Rows, error) {
 // queries of its own, and stamps after each.
 const lookupsFactor = 3
 
-func (q *call) track(ctx context.Context) error {
+func (q *call) track(ctx context.Context) (comment string, _ error) {
+	args, ok := q.text.Arguments(q.plainArgs)
+	if !ok {
+		return "", errFailed // it will
+	}
 	ctx, cancel := context.WithTimeout(ctx, lookupsFactor*q.cache.cfg.LookupTimeout)
 	defer cancel()
-	return q.cache.tracker.Track(ctx, q.session.Session, q.text.Template, append(q.plainArgs, q.text.Literals...))
+	return q.cache.tracker.Track(ctx, q.session.Session, q.text.Template, args)
 }
 
 // read runs a plain query, and reads as much of its result as could be cached.
@@ -212,11 +233,7 @@ func (q *call) sendPlain() (driver.Rows, error) {
 // pass runs a query that is not cached for some reason.
 func (q *call) pass(ctx context.Context, reason string) (driver.Rows, error) {
 	q.statement.countPass(reason)
-	// In another session, the name of a function may mean another one than in the analysis.
-	hasCalls := q.text.Effect == analysis.Anything
-	if !hasCalls || (!q.isSessionStale && q.checkSession() == "") {
-		q.text.Effect = min(q.text.Effect, q.analyzed)
-	}
+	q.narrowEffect(ctx)
 	return q.send(ctx)
 }
 

@@ -51,6 +51,7 @@ type bufferedRows struct {
 	rest     driver.Rows // nil unless the result was too large
 	nextErr  error       // follows the last row
 	closeErr error
+	hasEnded bool // Next has returned nextErr
 }
 
 // readRows reads a result of at most limit bytes. If it is complete, it closes live.
@@ -89,6 +90,7 @@ func (b *bufferedRows) Next(dest []driver.Value) error {
 	case b.rest != nil:
 		return b.rest.Next(dest)
 	case b.nextErr != nil:
+		b.hasEnded = true
 		return b.nextErr
 	}
 	return io.EOF
@@ -99,7 +101,7 @@ func (b *bufferedRows) Close() error {
 	if b.rest != nil {
 		return b.rest.Close()
 	}
-	if b.closeErr == nil && b.next < b.rows {
+	if b.closeErr == nil && !b.hasEnded {
 		return b.nextErr
 	}
 	return b.closeErr

@@ -6,11 +6,8 @@ import (
 	"crypto/sha256"
 	"database/sql/driver"
 	"fmt"
-	"reflect"
-	"runtime"
 	"strings"
-
-	"github.com/jackc/pgx/v5/stdlib"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
@@ -21,7 +18,18 @@ type session struct {
 	digest          [sha256.Size]byte // of all that can change a result; each key includes it
 	isReadCommitted bool              // by default
 	obstacle        string            // why none of its queries is cached, or ""
+
+	// A session also changes without a statement: by a reload of the server's configuration, or
+	// because a pooler has moved to another server. So it is read again after this time.
+	expires time.Time
 }
+
+// defaultSessionAge is the default of pgmemo.Config.MaxLag.
+const defaultSessionAge = 15 * time.Second
+
+// idleShare is which part of the server's idle timeouts a session lasts at most. The server knows
+// nothing of hits, and would otherwise close a connection that is in use.
+const idleShare = 10
 
 // resultSettings change the results of the queries that an analysis accepts. To read pg_settings
 // instead would take a millisecond.
@@ -42,11 +50,14 @@ var sessionSQL = analysis.SessionSQL + `,
   WHEN pg_catalog.current_setting('standard_conforming_strings') = 'off'
    OR pg_catalog.current_setting('transform_null_equals') = 'on'
    OR pg_catalog.current_setting('array_nulls') = 'off'
-  THEN 'the connection has a setting that changes the syntax' ELSE '' END`
+  THEN 'the connection has a setting that changes the syntax' ELSE '' END,
+ extract(epoch FROM least(
+  nullif(pg_catalog.current_setting('idle_in_transaction_session_timeout'), '0')::interval,
+  nullif(pg_catalog.current_setting('idle_session_timeout'), '0')::interval))::float8`
 
 // readSession asks the server. After an error, the session stays stale.
 func (cn *conn) readSession(ctx context.Context) error {
-	rows, err := cn.base.QueryContext(ctx, sessionSQL, nil)
+	rows, err := cn.base.QueryContext(ctx, cn.ownText(sessionSQL, ""), nil)
 	if err != nil {
 		return err
 	}
@@ -57,38 +68,24 @@ func (cn *conn) readSession(ctx context.Context) error {
 	text := func(i int) string { return fmt.Sprintf("%s", row[i]) }
 	s := session{isReadCommitted: row[5] == true, obstacle: text(6)}
 	s.Session = analysis.Session{Settings: text(0), Database: text(1), Server: text(2), IsStandby: row[3] == true}
-	// The drivers return different types for some columns.
-	s.digest = sha256.Sum256(fmt.Appendf(nil, "%T %#v %q", cn.base, s.Session, text(4)))
+	s.digest = sha256.Sum256(fmt.Appendf(nil, "%q %#v %q", cn.traits.name, s.Session, text(4)))
+	age := cmp.Or(cn.cache.cfg.Follow.MaxLag, defaultSessionAge)
+	if seconds, hasTimeout := row[7].(float64); hasTimeout {
+		age = min(age, time.Duration(seconds*float64(time.Second))/idleShare)
+	}
+	s.expires = time.Now().Add(age)
 	cn.session, cn.isSessionStale = s, false
 	return nil
 }
 
-// mayHaveResetHook reports whether a connection may run statements when it is taken from the pool,
-// as with stdlib.OptionResetSession. These could set the role of a tenant, unseen by this package.
-//
-// pgx does not tell, so this looks at an unexported field. If that changes, the result is true,
-// which only costs a query each time.
-func mayHaveResetHook(base driver.Conn) bool {
-	value := reflect.Indirect(reflect.ValueOf(base))
-	if value.Type().PkgPath() == "github.com/lib/pq" {
-		return false
+// ownText returns the text under which this package sends a query. If the driver has prepared that
+// text before, the statement has had the same comment, and the server still has it.
+func (cn *conn) ownText(sql, comment string) string {
+	switch {
+	case !cn.traits.keepsStatements:
+		return sql
+	case cn.deallocations > 0:
+		return fmt.Sprintf("%s%s\n-- %d", sql, comment, cn.deallocations)
 	}
-	if _, isPgx := base.(*stdlib.Conn); !isPgx {
-		return true
-	}
-	hook := value.FieldByName("resetSessionFunc")
-	if hook.Kind() != reflect.Func {
-		return true
-	}
-	return sourceOf(hook) != sourceOf(reflect.ValueOf(stdlib.GetConnector))
-}
-
-// sourceOf returns the name of the file that defines a function.
-func sourceOf(function reflect.Value) string {
-	f := runtime.FuncForPC(function.Pointer())
-	if f == nil {
-		return ""
-	}
-	file, _ := f.FileLine(f.Entry())
-	return file
+	return sql + comment
 }

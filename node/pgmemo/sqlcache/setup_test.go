@@ -8,6 +8,7 @@ import (
 	"database/sql/driver"
 	"errors"
 	"fmt"
+	"reflect"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -165,6 +166,13 @@ func describe(rows *sql.Rows, err error) string {
 		fmt.Fprintf(&text, "%#v\n", values)
 	}
 	return text.String() + describeError(rows.Err())
+}
+
+func describeRow(row *sql.Row, dest any) string {
+	if err := row.Scan(dest); err != nil {
+		return describeError(err)
+	}
+	return fmt.Sprintf("%#v", reflect.ValueOf(dest).Elem())
 }
 
 func describeError(err error) string {

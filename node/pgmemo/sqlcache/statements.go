@@ -108,6 +108,9 @@ const (
 	// resumeCredit is what a statement gets once its sampled keys have paid its debt.
 	resumeCredit = 100 * time.Millisecond
 
+	// retryAfter is when it gets that anyway. It may have so few keys that none is sampled.
+	retryAfter = time.Minute
+
 	// maxOverhead is the most that one miss is charged, so that a stall does not count as a trend.
 	maxOverhead = 10 * time.Millisecond
 
@@ -128,6 +131,7 @@ type statement struct {
 	mu       sync.Mutex // guards following
 	counts   Statement
 	credit   time.Duration
+	spentAt  time.Time     // when the credit was used up
 	duration time.Duration // of the query on a miss, as a moving average
 }
 
@@ -135,6 +139,9 @@ type statement struct {
 func (s *statement) admits(key string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.credit <= 0 && time.Since(s.spentAt) >= retryAfter {
+		s.credit = resumeCredit
+	}
 	return s.credit > 0 || strings.IndexByte("0123456789abcdef", key[0])%sampledKeys == 0
 }
 
@@ -174,6 +181,13 @@ func (s *statement) countMiss(queryTook, overhead time.Duration, unkept error) {
 	s.addCreditLocked(-min(overhead, maxOverhead))
 }
 
+// charge counts the time of a load that has failed before its query.
+func (s *statement) charge(lost time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.addCreditLocked(-lost)
+}
+
 func (s *statement) addCreditLocked(gain time.Duration) {
 	if s.credit <= 0 && s.credit+gain > 0 {
 		s.credit = resumeCredit
@@ -182,6 +196,7 @@ func (s *statement) addCreditLocked(gain time.Duration) {
 	next := min(max(s.credit+gain, minCredit), maxCredit)
 	if s.credit > 0 && next <= 0 {
 		next = minCredit
+		s.spentAt = time.Now()
 	}
 	s.credit = next
 }

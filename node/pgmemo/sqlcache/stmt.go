@@ -47,13 +47,13 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 		}
 		return s.Query(values) //nolint:staticcheck // the wrapped statement has nothing newer
 	}
-	q := call{conn: s.conn, sql: s.sql, text: s.text, args: args, run: run}
-	return q.query(ctx)
+	q := call{conn: s.conn, sql: s.sql, text: s.text, args: args, run: run, isPrepared: true}
+	return s.conn.scannable(q.query(ctx))
 }
 
 // ExecContext implements driver.StmtExecContext.
 func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (driver.Result, error) {
-	return s.conn.exec(ctx, &s.text, func() (driver.Result, error) {
+	return s.conn.exec(ctx, s.text, func() (driver.Result, error) {
 		if base, ok := s.Stmt.(driver.StmtExecContext); ok {
 			return base.ExecContext(ctx, args)
 		}

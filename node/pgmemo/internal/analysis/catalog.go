@@ -17,6 +17,9 @@ import (
 // firstUserOID is above the OIDs of all objects that come with PostgreSQL.
 const firstUserOID = 16384
 
+// IsUserDefined reports whether an object does not come with PostgreSQL.
+func IsUserDefined(oid uint32) bool { return oid >= firstUserOID }
+
 // errUnsettled means that an analysis does not count, because DDL may have overtaken it.
 var errUnsettled = errors.New("the definitions of the query's objects keep changing")
 

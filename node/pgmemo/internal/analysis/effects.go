@@ -1,6 +1,12 @@
 package analysis
 
-import "github.com/p2pcache/p2pcache/node/pgmemo/internal/nodetree"
+import (
+	"context"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/nodetree"
+)
 
 // Effect says what a statement may change besides returning rows. Each includes the ones before it.
 type Effect uint8
@@ -12,13 +18,20 @@ const (
 	Anything        // also the catalog
 )
 
-// harmlessVolatiles are the built-in volatile functions that change nothing that a cached query can
-// read. The others include set_config, and query_to_xml, which runs any query.
-var harmlessVolatiles = map[string]bool{
-	"random": true, "gen_random_uuid": true, "uuidv4": true, "uuidv7": true, "clock_timestamp": true,
-	"timeofday": true, "nextval": true, "currval": true, "lastval": true, "pg_sleep": true,
-	"pg_advisory_lock": true, "pg_advisory_unlock": true, "pg_advisory_xact_lock": true,
-	"pg_try_advisory_lock": true, "pg_try_advisory_xact_lock": true, "pg_notify": true,
+// volatileEffects has the built-in volatile functions that run no DDL. The others include
+// query_to_xml, which runs any query.
+//
+// A lock of a session counts as a write. Its holder expects to read what the last one has
+// committed, whose invalidation may still be under way.
+var volatileEffects = map[string]Effect{
+	"random": NoEffect, "gen_random_uuid": NoEffect, "uuidv4": NoEffect, "uuidv7": NoEffect,
+	"clock_timestamp": NoEffect, "timeofday": NoEffect, "pg_sleep": NoEffect, "pg_notify": NoEffect,
+	"nextval": NoEffect, "currval": NoEffect, "lastval": NoEffect, "pg_is_in_recovery": NoEffect,
+	"pg_advisory_xact_lock": NoEffect, "pg_try_advisory_xact_lock": NoEffect,
+	"pg_advisory_unlock": NoEffect, "pg_advisory_unlock_all": NoEffect,
+
+	"set_config": Writes, "pg_advisory_lock": Writes, "pg_try_advisory_lock": Writes,
+	"pg_advisory_lock_shared": Writes, "pg_try_advisory_lock_shared": Writes,
 }
 
 // effect returns that of a refused statement. No DDL outdates a refusal, so whatever DDL can
@@ -40,12 +53,43 @@ func (c *catalog) effect() Effect {
 		})
 	}
 	for oid, f := range c.functions {
-		switch {
-		case f.Volatility == "v" && (oid >= firstUserOID || !harmlessVolatiles[f.Name]):
+		switch known, isKnown := volatileEffects[f.Name]; {
+		case f.Volatility == "v" && (oid >= firstUserOID || !isKnown):
 			return Anything
+		case f.Volatility == "v":
+			effect = max(effect, known)
 		case oid >= firstUserOID && !f.IsNative:
 			effect = max(effect, Writes)
 		}
 	}
 	return effect
+}
+
+// The functions of extensions are left out, because views such as pg_stat_statements call them.
+// A function of a row can be called like a column, as in t.f.
+const indirectCallsSQL = `SELECT EXISTS (
+  SELECT FROM pg_proc p
+  WHERE p.oid >= 16384 AND pronamespace <> 'p2pcache'::regnamespace
+    AND NOT EXISTS (SELECT FROM pg_depend
+      WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e' OFFSET 0)
+    AND (EXISTS (SELECT FROM pg_depend d
+        WHERE refclassid = 'pg_proc'::regclass AND refobjid = p.oid AND (
+          classid = ANY ('{pg_rewrite,pg_policy,pg_operator,pg_cast}'::regclass[])
+          OR (classid = 'pg_constraint'::regclass
+            AND (SELECT contypid <> 0 FROM pg_constraint WHERE oid = d.objid))) OFFSET 0)
+      OR EXISTS (SELECT FROM pg_proc WHERE proname = p.proname AND oid < 16384 OFFSET 0)
+      OR (pronargs - pronargdefaults <= 1
+        AND (SELECT typtype IN ('c', 'p') FROM pg_type WHERE oid = p.proargtypes[0])))
+) OR EXISTS (
+  SELECT FROM (SELECT ev_action::text FROM pg_rewrite WHERE oid >= 16384
+    UNION ALL SELECT polqual::text FROM pg_policy) trees (tree)
+  WHERE tree ~ (SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' FROM pg_proc
+    WHERE proname IN ('set_config', 'query_to_xml', 'pg_advisory_lock', 'pg_try_advisory_lock')))`
+
+// HasIndirectCalls reports whether some query could have an effect although its text names only
+// built-in functions that have none: through a view, a policy, an operator, a cast, a domain, or a
+// user's function with a built-in name.
+func HasIndirectCalls(ctx context.Context, conn *pgx.Conn) (bool, error) {
+	found, err := transact(ctx, conn, commit, indirectCallsSQL)
+	return string(found) != "f", err
 }

@@ -13,8 +13,10 @@ var (
 	// ErrNotAnalyzed means that a query has no analysis, or that DDL has outdated it.
 	ErrNotAnalyzed = errors.New("it is not analyzed yet")
 
-	// ErrOtherServer means that a write was made on a server that is not polled.
-	ErrOtherServer = errors.New("the write was made on a server that is not polled")
+	// These say where a connection leads.
+	ErrOtherDatabase = errors.New("the connection leads to another database")
+	ErrStandby       = errors.New("the connection leads to a standby")
+	ErrOtherServer   = errors.New("the connection leads to a server that is not polled")
 )
 
 // Tracker makes values depend on queries that its caller runs. It is safe for concurrent use.
@@ -28,9 +30,15 @@ type Tracker interface {
 
 	// Track makes the Load of ctx depend on what a query reads. The caller must run the query
 	// afterwards, with a new snapshot, on a connection with a session that CheckSession accepts.
-	Track(ctx context.Context, s analysis.Session, sql string, args []any) error
+	//
+	// A statement that was prepared before some DDL may still mean the former objects. So the caller
+	// must have the query parsed again whenever the comment is a new one. It may append that to it.
+	Track(ctx context.Context, s analysis.Session, sql string, args []any) (comment string, _ error)
+
+	// HasIndirectCalls calls analysis.HasIndirectCalls.
+	HasIndirectCalls(ctx context.Context) (bool, error)
 
 	// Confirm returns nil once no member serves a value that lacks an earlier commit of a
-	// connection. It compares the catalog only if effect says that this may have changed.
+	// connection to the primary. It compares the catalog only if effect is analysis.Anything.
 	Confirm(ctx context.Context, s analysis.Session, effect analysis.Effect) error
 }

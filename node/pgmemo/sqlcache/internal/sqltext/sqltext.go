@@ -29,18 +29,23 @@ type Text struct {
 	// without a keyword that writes.
 	IsQuery bool
 
-	// Effect is the most that the text can change. For a query, only an analysis can tell that it
-	// changes nothing.
-	Effect analysis.Effect
+	// Effect is the most that the text can change. A query may write through a view, a policy or
+	// an operator. DirectEffect is the most without these.
+	Effect, DirectEffect analysis.Effect
 
 	Transaction Transaction
 	Commits     bool // one of its statements does, even if another transaction follows
 	IsSet       bool // it begins with SET, BEGIN or START, which may have to precede all queries
+	SetsConfig  bool // it calls set_config
+	Defines     bool // it has DDL, or names the schema p2pcache
+	Deallocates bool // it may drop the prepared statements of its session
+	HasTable    bool // it is a query with FROM or TABLE
 
-	// Template is a query with parameters in place of literals, and without the semicolons at its
-	// end. Literals are the values of these parameters, which follow the query's own.
+	// Template is a query with parameters in place of literals and lists, and without the semicolons
+	// at its end. See Arguments.
 	Template string
-	Literals []any
+	params   int   // of the query itself
+	added    []any // the values of the replacements
 }
 
 // statement has the tokens of one statement.
@@ -55,8 +60,12 @@ func Parse(sql string) Text {
 	statements := split(statement{sql, tokenize(sql, buffer[:0])})
 	var t Text
 	for i, s := range statements {
-		t.Effect = max(t.Effect, s.effect())
+		effect := s.effect()
+		t.Effect = max(t.Effect, effect)
 		change, commits := s.transaction()
+		if t.Transaction == RollsBack && change == Keeps && effect != analysis.NoEffect {
+			change, commits = Ends, true // it has a transaction of its own
+		}
 		t.Commits = t.Commits || commits
 		if change == Begins && len(statements) > 1 {
 			change = BeginsOwn
@@ -65,12 +74,30 @@ func Parse(sql string) Text {
 			t.Transaction = change
 		}
 		t.IsSet = t.IsSet || (i == 0 && s.isOneOf(0, settingWords))
+		t.Defines = t.Defines || (effect == analysis.Anything && s.has(definingWords))
+		t.Deallocates = t.Deallocates || s.is(0, "deallocate") || (s.is(0, "discard") && s.is(1, "all"))
 	}
+	t.DirectEffect = t.Effect
 	if len(statements) == 1 && statements[0].isQuery() {
-		t.IsQuery = true
-		t.Template, t.Literals = statements[0].template()
+		t.describeQuery(statements[0])
 	}
 	return t
+}
+
+func (t *Text) describeQuery(s statement) {
+	t.IsQuery = true
+	t.HasTable = s.has(tableWords)
+	t.setTemplate(s)
+	takesLock := false
+	for i := range s.tokens {
+		if s.is(i+1, "(") {
+			t.SetsConfig = t.SetsConfig || s.is(i, "set_config")
+			takesLock = takesLock || s.isOneOf(i, lockFunctions)
+		}
+	}
+	if t.Effect == analysis.Writes && !takesLock {
+		t.DirectEffect = analysis.NoEffect
+	}
 }
 
 // split cuts a text at its semicolons. Those in parentheses, as in a rule, and those in a body
@@ -158,12 +185,8 @@ var (
 	// UPDATE and SHARE also are those of locking clauses, and INTO is that of SELECT INTO.
 	notInQueries = setOf("insert update delete merge share into")
 
-	// notFunctions may precede a parenthesis, and call nothing that a user has defined.
-	notFunctions = setOf(`select from where and or not in on as by join using values set returning
-		exists any all some array row case when then else union intersect except having lateral limit
-		offset distinct between like ilike over filter group conflict materialized cast varying
-		coalesce nullif greatest least count sum min max avg lower upper length now extract unnest
-		varchar char numeric decimal timestamp array_agg string_agg row_number`)
+	definingWords = setOf("create alter drop grant revoke reassign import do p2pcache")
+	tableWords    = setOf("from table")
 
 	// A name after these, or after a dot that follows them, is a table with a list of columns.
 	beforeTables = setOf("into copy as")
@@ -198,7 +221,8 @@ func (s statement) isCall(i int) bool {
 	for s.is(first-1, ".") {
 		first -= 2
 	}
-	isKnown := first == i && s.isOneOf(i, notFunctions)
+	isBuiltIn := s.isOneOf(i, pureFunctions) || s.isOneOf(i, lockFunctions) || s.is(i, "set_config")
+	isKnown := isBuiltIn && (first == i || (first == i-2 && s.is(first, "pg_catalog")))
 	return !isKnown && !s.isOneOf(first-1, beforeTables)
 }
 

@@ -1,0 +1,194 @@
+//go:build unix
+
+package sqlcache_test
+
+import (
+	"fmt"
+	"net"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
+)
+
+func TestCacheMakesNoProgramMuchSlower(t *testing.T) {
+	runCases(t, map[string]func(*testing.T, string){
+		"only what may write waits for a poll":         testPolls,
+		"lists of any length share an analysis":        testLists,
+		"few queries wait for a stopped member":        testStoppedMember,
+		"a statement whose loads time out is given up": testSlowLoads,
+		"nothing is analyzed without a quorum":         testNoQuorum,
+	})
+}
+
+// startSpied starts an instance on a node.
+func startSpied(t *testing.T, n *node.Node, dsn string, cfg sqlcache.Config) (*instance, *sqlcache.Spy) {
+	cache := must(sqlcache.New(t.Context(), n, dsn, cfg))(t)
+	spy, db := cache.Spy(), cache.Open()
+	t.Cleanup(func() {
+		db.Close()
+		cache.Close()
+	})
+	return &instance{db, n, cache}, spy
+}
+
+var patient = sqlcache.Config{LookupTimeout: patience, WriteTimeout: patience}
+
+func testPolls(t *testing.T, dsn string) {
+	execAt(t, dsn, `CREATE TABLE other.tenants (id int); CREATE VIEW recent AS SELECT id, now() FROM users;
+		CREATE FUNCTION touch() RETURNS int LANGUAGE plpgsql AS 'BEGIN UPDATE public.users SET name = name; RETURN 1; END'`)
+	i, spy := startSpied(t, nodetest.Start(t, 1)[0], dsn, patient)
+	tenant := i.connect(t, withPgx.connector(t, dsn+" search_path=other"))
+	elsewhere := i.connect(t, withPgx.connector(t, dsn+" dbname=postgres"))
+	want := func(via *instance, query string, wantPolls, wantComparisons int64) {
+		t.Helper()
+		polls, comparisons := spy.Polls.Load(), spy.Comparisons.Load()
+		describe(via.QueryContext(t.Context(), query)) //nolint:rowserrcheck // Exec reports an error
+		must(via.ExecContext(t.Context(), query))(t)
+		polls, comparisons = spy.Polls.Load()-polls, spy.Comparisons.Load()-comparisons
+		if polls != 2*wantPolls || comparisons != 2*wantComparisons {
+			t.Errorf("%s: %d polls and %d comparisons in two calls", query, polls, comparisons)
+		}
+	}
+	want(i, "SELECT name FROM users", 0, 0)
+	want(i, "SELECT id FROM recent", 0, 0)
+	want(i, "SELECT date_trunc('day', now()), to_json(name) FROM users", 0, 0)
+	want(tenant, "SELECT id FROM tenants", 0, 0)
+	want(elsewhere, "CREATE TEMP TABLE IF NOT EXISTS t ()", 0, 0)
+	want(i, "UPDATE users SET name = gen_random_uuid()", 1, 0)
+	want(i, "SELECT pg_advisory_lock(1), pg_advisory_unlock(1)", 1, 0)
+	want(i, "SELECT touch()", 1, 1)
+
+	// The analysis of a query in one schema says nothing of another.
+	i.warm(t, "SELECT id FROM users")
+	must(i.ExecContext(t.Context(), "DROP TABLE other.users; CREATE VIEW other.users AS SELECT touch() AS id"))(t)
+	for began := time.Now(); time.Since(began) < 400*time.Millisecond; time.Sleep(50 * time.Millisecond) {
+		want(tenant, "SELECT id FROM users", 1, 0) // before and after the next survey
+	}
+	must(i.ExecContext(t.Context(), "DROP VIEW other.users"))(t)
+	eventually(t, "a survey is clear again", func() bool {
+		polls := spy.Polls.Load()
+		ask(t.Context(), t, tenant, "SELECT id FROM tenants")
+		return spy.Polls.Load() == polls
+	})
+
+	conn := must(i.Conn(t.Context()))(t)
+	defer conn.Close()
+	i.warm(t, nameOf, 1)
+	wantName(t, conn, 1, ask(t.Context(), t, i, nameOf, 1))
+	must(conn.ExecContext(t.Context(), "SELECT set_config('search_path', 'other', false)"))(t)
+	if got := describeRow(conn.QueryRowContext(t.Context(), nameOf, 1), new(string)); !strings.Contains(got, "does not exist") {
+		t.Errorf("after set_config, got %s", got)
+	}
+}
+
+func testLists(t *testing.T, dsn string) {
+	i := startInstances(t, 1, withPq, dsn)[0]
+	namesOf := func(first, count int) (query string, args []any) {
+		var params []string
+		for id := range count {
+			args = append(args, first+id)
+			params = append(params, fmt.Sprint("$", len(args)))
+		}
+		return "SELECT max(name) FROM users WHERE id IN (" + strings.Join(params, ",") + ")", args
+	}
+	short, few := namesOf(1, 2)
+	long, many := namesOf(9, 300)
+	i.warm(t, short, few...)
+	ask(t.Context(), t, i, long, many...)
+	must(i.ExecContext(t.Context(), "UPDATE users SET name = 'new' WHERE id = 9"))(t)
+	before := totals(i)
+	kept, changed := ask(t.Context(), t, i, short, few...), ask(t.Context(), t, i, long, many...)
+	if after := totals(i); kept != "user 2" || changed != "new" || after.Hits != before.Hits+1 || after.Misses != before.Misses+1 {
+		t.Errorf("got %q and %q, and %+v after %+v", kept, changed, after, before)
+	}
+}
+
+// gate is a listener whose connections read nothing while it is locked.
+type gate struct {
+	net.Listener
+	sync.RWMutex
+}
+
+func (g *gate) Accept() (net.Conn, error) {
+	conn, err := g.Listener.Accept()
+	return gatedConn{conn, g}, err
+}
+
+type gatedConn struct {
+	net.Conn
+	gate *gate
+}
+
+func (c gatedConn) Read(b []byte) (int, error) {
+	n, err := c.Conn.Read(b)
+	c.gate.RLock()
+	defer c.gate.RUnlock()
+	return n, err
+}
+
+func testStoppedMember(t *testing.T, dsn string) {
+	const timeout, queries = 200 * time.Millisecond, 20
+	g := &gate{Listener: must(new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0"))(t)}
+	nodes := nodetest.Start(t, 2, func(i int, cfg *node.Config) {
+		if i == 1 {
+			cfg.Listen, cfg.Listener = "", g
+		}
+	})
+	i, _ := startSpied(t, nodes[0], dsn, sqlcache.Config{LookupTimeout: timeout})
+	startSpied(t, nodes[1], dsn, sqlcache.Config{})
+	i.warm(t, nameOf, 1)
+	g.Lock()
+	defer g.Unlock()
+	slow := 0
+	for id := range queries {
+		began := time.Now()
+		wantName(t, i, 100+id, "")
+		if time.Since(began) >= timeout {
+			slow++
+		}
+	}
+	if slow > queries/3 {
+		t.Errorf("%d of %d queries have waited", slow, queries)
+	}
+}
+
+func testSlowLoads(t *testing.T, dsn string) {
+	const queries = 16
+	i, spy := startSpied(t, nodetest.Start(t, 1)[0], dsn, sqlcache.Config{})
+	i.warm(t, nameOf, 1)
+	spy.StallsTracks.Store(true)
+	for id := 0; id < queries && !strings.Contains(reasonOf(i, nameOf), "save less"); id++ {
+		wantName(t, i, 100+id, "")
+	}
+	if tracks := spy.Tracks.Load(); tracks >= queries {
+		t.Errorf("all %d queries have waited", tracks)
+	}
+}
+
+func testNoQuorum(t *testing.T, dsn string) {
+	n := nodetest.Start(t, 1, func(_ int, cfg *node.Config) { cfg.MinMembers = 2 })[0]
+	i, spy := startSpied(t, n, dsn, patient)
+	for range 20 {
+		wantName(t, i, 1, "user 1")
+	}
+	if analyses := spy.Analyses.Load(); analyses > 0 {
+		t.Errorf("%d analyses", analyses)
+	}
+}
+
+func TestAStatementWithoutASampledKeyIsTriedAgain(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		admits := sqlcache.Unprofitable()
+		before := admits("1")
+		time.Sleep(time.Minute)
+		if after := admits("1"); before || !after {
+			t.Errorf("got %t, and %t a minute later", before, after)
+		}
+	})
+}

@@ -1,0 +1,98 @@
+package sqlcache
+
+import (
+	"database/sql/driver"
+	"fmt"
+	"reflect"
+	"runtime"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgtype"
+	"github.com/jackc/pgx/v5/stdlib"
+)
+
+// traits say how the wrapped driver treats a connection. They do not change.
+type traits struct {
+	// name differs for connections that may send other arguments, or return other values.
+	name string
+
+	// keepsStatements is true if the driver may prepare a text once, and reuse that.
+	keepsStatements bool
+
+	// hasTypedQueries is true if a query sends its arguments like a prepared statement.
+	hasTypedQueries bool
+}
+
+func traitsOf(base driver.Conn) traits {
+	t := traits{name: fmt.Sprintf("%T", base), keepsStatements: true}
+	if conn, isPgx := base.(*stdlib.Conn); isPgx {
+		mode := conn.Conn().Config().DefaultQueryExecMode
+		t.hasTypedQueries = mode != pgx.QueryExecModeExec && mode != pgx.QueryExecModeSimpleProtocol
+		t.keepsStatements = t.hasTypedQueries
+		t.name += fmt.Sprint(t.hasTypedQueries, scanZones(conn.Conn().TypeMap()))
+	}
+	if isOfPq(base) {
+		t.keepsStatements = false
+		t.hasTypedQueries = true
+	}
+	return t
+}
+
+// scanZones returns the zones in which a program has told pgx to return times.
+func scanZones(types *pgtype.Map) (zones []string) {
+	for _, oid := range []uint32{pgtype.TimestampOID, pgtype.TimestamptzOID} {
+		var zone *time.Location
+		if known, ok := types.TypeForOID(oid); ok {
+			switch codec := known.Codec.(type) {
+			case *pgtype.TimestampCodec:
+				zone = codec.ScanLocation
+			case *pgtype.TimestamptzCodec:
+				zone = codec.ScanLocation
+			}
+		}
+		if zone != nil {
+			zones = append(zones, fmt.Sprint(oid, " ", zone))
+		}
+	}
+	return zones
+}
+
+func isOfPq(base driver.Conn) bool {
+	return reflect.Indirect(reflect.ValueOf(base)).Type().PkgPath() == "github.com/lib/pq"
+}
+
+// isClosed reports whether pgx has closed a connection. It lacks the method IsValid.
+func isClosed(base driver.Conn) bool {
+	conn, isPgx := base.(*stdlib.Conn)
+	return isPgx && conn.Conn().IsClosed()
+}
+
+// mayHaveResetHook reports whether a connection may run statements when it is taken from the pool,
+// as with stdlib.OptionResetSession. These could set the role of a tenant, unseen by this package.
+//
+// pgx does not tell, so this looks at an unexported field. If that changes, the result is true,
+// which only costs a query each time.
+func mayHaveResetHook(base driver.Conn) bool {
+	if isOfPq(base) {
+		return false
+	}
+	if _, isPgx := base.(*stdlib.Conn); !isPgx {
+		return true
+	}
+	hook := reflect.ValueOf(base).Elem().FieldByName("resetSessionFunc")
+	if hook.Kind() != reflect.Func {
+		return true
+	}
+	return sourceOf(hook) != sourceOf(reflect.ValueOf(stdlib.GetConnector))
+}
+
+// sourceOf returns the name of the file that defines a function.
+func sourceOf(function reflect.Value) string {
+	f := runtime.FuncForPC(function.Pointer())
+	if f == nil {
+		return ""
+	}
+	file, _ := f.FileLine(f.Entry())
+	return file
+}
