@@ -126,7 +126,8 @@ func (g generator) setting() step {
 		command("SET ROLE guest"),
 		command("SET default_transaction_isolation = 'repeatable read'"),
 		command("SET default_transaction_read_only = on"),
-		command("CREATE TEMP TABLE IF NOT EXISTS counters AS SELECT 1 AS id, -1 AS n"),
+		// Otherwise it would depend on chance whether a prepared statement sees the new table.
+		command("CREATE TEMP TABLE IF NOT EXISTS counters AS SELECT 1 AS id, -1 AS n; DISCARD PLANS"),
 		command("UPDATE posts SET title = 'zone' WHERE id = $1", g.id()),
 		query("SELECT switch_path()"),
 		query("SELECT set_config('TimeZone', $1, false)", "Europe/Paris"),
