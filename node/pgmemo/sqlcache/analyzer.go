@@ -58,7 +58,7 @@ func (c *Cache) verdictOf(ctx context.Context, s *statement, mustWait bool) *ver
 	}
 	v := s.verdict.Load()
 	if v == accepted {
-		switch _, err := c.breaker.get(ctx, c.results.GetLocal, s.markKey); {
+		switch _, err := c.results.GetLocal(ctx, s.markKey); {
 		case err == nil:
 			return v
 		case !errors.Is(err, node.ErrNotFound): // the lookup of the result would fail too

@@ -83,7 +83,6 @@ type Cache struct {
 	flights    flights
 	confirmer  confirmer
 	surveyor   surveyor
-	breaker    breaker
 	analyzing  chan struct{} // has an element for each analysis that runs
 
 	life    context.Context // ends at Close
@@ -114,7 +113,6 @@ func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache,
 	}
 	c := &Cache{cfg: cfg, log: n.Logger(), statements: newStatements(), analyzing: make(chan struct{}, maxAnalyses)}
 	c.node = n
-	c.breaker.pause = breakerFactor * cfg.LookupTimeout
 	var opened closers
 	defer func() {
 		if err != nil {

@@ -20,7 +20,7 @@ func TestCacheMakesNoProgramMuchSlower(t *testing.T) {
 	runCases(t, map[string]func(*testing.T, string){
 		"only what may write waits for a poll":         testPolls,
 		"lists of any length share an analysis":        testLists,
-		"few queries wait for a stopped member":        testStoppedMember,
+		"the database answers for a stopped member":    testStoppedMember,
 		"a statement whose loads time out is given up": testSlowLoads,
 		"nothing is analyzed without a quorum":         testNoQuorum,
 	})
@@ -133,29 +133,25 @@ func (c gatedConn) Read(b []byte) (int, error) {
 }
 
 func testStoppedMember(t *testing.T, dsn string) {
-	const timeout, queries = 200 * time.Millisecond, 20
 	g := &gate{Listener: must(new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0"))(t)}
 	nodes := nodetest.Start(t, 2, func(i int, cfg *node.Config) {
 		if i == 1 {
 			cfg.Listen, cfg.Listener = "", g
 		}
 	})
-	i, _ := startSpied(t, nodes[0], dsn, sqlcache.Config{LookupTimeout: timeout})
+	i, _ := startSpied(t, nodes[0], dsn, sqlcache.Config{})
 	startSpied(t, nodes[1], dsn, sqlcache.Config{})
 	i.warm(t, nameOf, 1)
 	g.Lock()
 	defer g.Unlock()
-	slow := 0
-	for id := range queries {
-		began := time.Now()
-		wantName(t, i, 100+id, "")
-		if time.Since(began) >= timeout {
-			slow++
-		}
-	}
-	if slow > queries/3 {
-		t.Errorf("%d of %d queries have waited", slow, queries)
-	}
+	id := 100
+	eventually(t, "a lookup times out", func() bool {
+		before := totals(i).Passed
+		id++
+		wantName(t, i, id, "")
+		return totals(i).Passed > before
+	})
+	wantName(t, i, 2, "user 2")
 }
 
 func testSlowLoads(t *testing.T, dsn string) {
@@ -178,7 +174,7 @@ func testNoQuorum(t *testing.T, dsn string) {
 		wantName(t, i, 1, "user 1")
 	}
 	if analyses := spy.Analyses.Load(); analyses > 0 {
-		t.Errorf("%d analyses", analyses)
+		t.Errorf("%d analyses, whose marks cannot be kept", analyses)
 	}
 }
 

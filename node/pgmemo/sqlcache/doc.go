@@ -39,7 +39,6 @@ package sqlcache
 //	session.go     what a connection's results depend on
 //	drivers.go     how the wrapped drivers differ
 //	effects.go     whether a query that is not cached may have written
-//	breaker.go     how lookups stop waiting for a member that does not respond
 //	key.go         the key of a result
 //	statements.go  what is known of each query, and whether caching it pays
 //	analyzer.go    analyses in the background

@@ -109,12 +109,12 @@ func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
 	if isAdmitted {
 		get = results.Get
 	}
-	cached, err := q.cache.breaker.get(ctx, get, q.key)
+	cached, err := get(ctx, q.key)
 	if errors.Is(err, node.ErrNotFound) && isAdmitted {
 		land, hasWaited := q.cache.flights.join(ctx, q.key, q.patience())
 		defer land()
 		if hasWaited {
-			cached, err = q.cache.breaker.get(ctx, results.GetLocal, q.key)
+			cached, err = results.GetLocal(ctx, q.key)
 		}
 	}
 	switch {
