@@ -2,7 +2,7 @@
 # Measures p2pcache beside what a user would pick instead. See usage below.
 set -euo pipefail
 
-readonly all=(production embedded shop postgres pgcost helpdesk mixed local store ring remote encryption encryptedshop set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
+readonly all=(production embedded shop postgres pgcost helpdesk blog mixed local store ring remote encryption encryptedshop set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
 
 usage() {
   cat <<'EOF'
@@ -18,6 +18,8 @@ usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--only NAMES] [--prof
              and for writes to a partitioned table
   helpdesk   node/pgmemo beside the last release and no cache: hit ratios, needless reloads and the database's CPU time
              for the joins of a multi-tenant help desk, at 200 requests per second
+  blog       node/pgmemo/sqlcache beside no cache: three instances of a blog with GORM, with 5 % and 100 % writes. SELECTs served,
+             the database's CPU time, throughput and the latency of writes, on loopback (Blog) and with a delay (DelayedBlog)
   mixed      gets with 0 to 50 % sets in a cluster of 6 members, beside as many memcached servers
   local      gets of what the process holds itself
   store      throughput, memory and garbage collection of the bare caches
@@ -45,7 +47,7 @@ bin/benchmarks, for benchstat. Servers that are missing are installed with apt-g
 If a benchmark fails, its earlier results stay, the others still run, and the exit code is 1.
 
   --quick      short runs, to see that all works
-  --runs N     rounds, each with new processes (default 5; 3 for production, embedded, shop, postgres, helpdesk, downloads,
+  --runs N     rounds, each with new processes (default 5; 3 for production, embedded, shop, postgres, helpdesk, blog, downloads,
                snapshot, set, encryption and encryptedshop; 1 for mixed, writes and near).
                Each round of production, embedded and mixed has another placement of keys.
                The rounds of pgcost (default 3) share their processes
@@ -79,6 +81,7 @@ If a benchmark fails, its earlier results stay, the others still run, and the ex
   scripts/bench.sh postgres --only PgmemoShop --writes 1
   scripts/bench.sh pgcost --tables 100,1000 --members 3,12
   scripts/bench.sh helpdesk --rate 100 --requests 10000 --runs 1
+  scripts/bench.sh blog --only Blog --rate 0 --requests 10000 --poll 100ms --statements=true --runs 1
   TRACES=DIR scripts/bench.sh --docs               with hit ratios on each *.gz in DIR
 
 production also reports segments/op, the TCP segments of the whole machine for each operation; local-%, the share of gets
@@ -242,6 +245,7 @@ run() {
       need_initdb && build_pgmembers && runs=${runs:-3} length=1x measure helpdesk bench.test \
         HelpDesk -rate 200 -bin "$PWD/bin" -release "$release"
       ;;
+    blog) need_initdb && runs=${runs:-3} length=1x measure blog bench.test 'Blog|DelayedBlog' -heap 16 -rate 200 ;;
     mixed) runs=${runs:-1} length=${length:-3s} measure mixed bench.test Mixed -members 6 -writes 0,1,10,50 -bin "$PWD/bin" ;;
     set) runs=${runs:-3} measure set bench.test RemoteSet -turns -against rueidis ;;
     local) measure local bench.test Get -turns ;;

@@ -11,10 +11,10 @@ import (
 	"time"
 )
 
-// noCache is the help desk whose reads all go to a database without triggers.
+// noCache is the help desk or the blog whose reads all go to a database without triggers.
 const noCache = "no-cache"
 
-var requestsFlag = flag.Int("requests", 3000, "number of requests that each help desk is measured for")
+var requestsFlag = flag.Int("requests", 3000, "number of requests that each help desk or blog is measured for")
 
 // phase is the type Phase of pgmembers.
 type phase struct {

@@ -218,6 +218,9 @@ const (
 // securedProgram is the kind of program that serves a peer with a secret.
 const securedProgram = "secured"
 
+// blogProgram is the kind of program that is an instance of the blog.
+const blogProgram = "blog"
+
 // serve runs a server of a kind until standard input ends.
 func serve(kind, join string) error {
 	switch kind {
@@ -231,6 +234,8 @@ func serve(kind, join string) error {
 		return serveProgram(newRueidisCache, join)
 	case securedProgram:
 		return serveSecured(join)
+	case blogProgram:
+		return serveBlog()
 	}
 	return servePeer(kind, peerConfig{group: remoteGroup, load: valueOf}, join)
 }

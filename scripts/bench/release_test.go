@@ -10,6 +10,8 @@ var shopRivals, encryptionRivals []string
 
 func serveSecured(string) error { panic("a release build has no benchmark of encryption") }
 
+func serveBlog() error { panic("a release build has no blog") }
+
 type (
 	shopLayer int
 	replica   struct{}

@@ -285,7 +285,7 @@ func (s *selection) postgres() string {
 	if s.results["helpdesk"] != nil {
 		text += "\n[A multi-tenant help desk](benchmarks/helpdesk.md) has the hit ratios of joins, and the database's CPU time beside no cache.\n"
 	}
-	return text
+	return text + s.blog()
 }
 
 // measured names the commit and the CPU of some tables, or warns that they have several.

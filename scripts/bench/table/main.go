@@ -157,9 +157,9 @@ func (t *table) ratio(row []string, system string) (float64, bool) {
 
 // comparesRounds reports whether the table compares the systems round by round, and shows the
 // range. The rounds of Production differ by design. Two builds differ only a little, and so does
-// one build with and without encryption.
+// one build with and without encryption, or a blog that only writes with and without a cache.
 func (t *table) comparesRounds() bool {
-	byRound := []string{"Production", "EncryptedGet", "EncryptedShop"}
+	byRound := []string{"Production", "EncryptedGet", "EncryptedShop", "Blog", "DelayedBlog"}
 	return slices.Contains(byRound, t.benchmark) || slices.ContainsFunc(t.systems, isOtherBuild)
 }
 
