@@ -55,6 +55,43 @@ func TestABulkWriteOfOneTenantKeepsTheRowsOfOthers(t *testing.T) {
 	qs.reloads(t, "INSERT INTO users SELECT generate_series(3, 500), 1", "joined1 joined2 user1 user2")
 }
 
+func TestAPollFindsTheSameTagsOfFewRowsAsWithTheQueryForMany(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, startServer(t), `
+		CREATE TABLE t (id int PRIMARY KEY, tenant int, a int, b int);
+		CREATE TABLE keyless (a int);
+		SELECT p2pcache.watch('t', 'tenant'), p2pcache.watch('keyless')`)
+	qs := newNamedQueries(startCluster(t, d, 1, syncOnly))
+	for i, query := range []string{
+		"SELECT a FROM t WHERE id = 1", "SELECT b FROM t WHERE id = 1", "SELECT sum(a) FROM t WHERE tenant = 1",
+		"SELECT sum(b) FROM t", "SELECT sum(a) FROM keyless",
+	} {
+		qs.add(t, fmt.Sprint(i), query)
+	}
+	const compare = `
+		SELECT (CASE WHEN NOT p2pcache.has_few_rows(news) THEN 'many'
+			WHEN few @> many AND many @> few AND cardinality(few) > 0 THEN 'equal'
+			ELSE concat(few, many) END)::text
+		FROM p2pcache.changes_after($1::text::pg_snapshot, NULL) news,
+			p2pcache.tags_of_few_rows(news) few, p2pcache.tags_of_rows(news) many`
+	for _, step := range []struct{ sql, want string }{
+		{"INSERT INTO t VALUES (1, 1, 0, 0), (2, NULL, 0, 0), (3, 2, 0, 0)", "equal"},
+		{"UPDATE t SET a = 1 WHERE id = 1", "equal"},
+		{"UPDATE t SET a = 2 WHERE id = 1; UPDATE t SET b = 2 WHERE id = 3", "equal"},
+		{"UPDATE t SET tenant = 3", "equal"},
+		{"INSERT INTO keyless VALUES (1); DELETE FROM t WHERE id = 2", "equal"},
+		{"INSERT INTO t SELECT generate_series(10, 110)", "many"},
+		{"INSERT INTO t SELECT generate_series(1000, 2000), 1", "many"},
+		{"TRUNCATE t", "many"},
+	} {
+		since := d.ask(t, "SELECT pg_current_snapshot()::text")
+		d.exec(t, step.sql)
+		if got := d.ask(t, compare, since); got != step.want {
+			t.Errorf("%s: got %s, want %s", step.sql, got, step.want)
+		}
+	}
+}
+
 // A poll that exceeded its timeout would fail again and again, and with it the Gets of all tables.
 func TestAPollOfABatchedImportIsBounded(t *testing.T) {
 	t.Parallel()

@@ -18,7 +18,7 @@ const generatedSchema = `-- Code generated from the files in node/pgmemo/sql. DO
 DO $install$
 DECLARE
   revision constant int := 2;
-  source constant text := 'aa461420d3d15eeef5752d24d68ca664';
+  source constant text := '98db6f225838e47937844c247ea98d01';
   installed jsonb; -- see p2pcache.mark_installed
   old_tables oid[];
   had_release5_polls bool;
@@ -1808,6 +1808,35 @@ BEGIN
     UNION ALL SELECT w FROM p2pcache.written_after(since) w WHERE rel <> ALL (whole));
 END $$;
 
+-- Whether some changes have at most 100 rows, and all keys of these.
+CREATE OR REPLACE FUNCTION p2pcache.has_few_rows(news p2pcache.changes[]) RETURNS bool
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  change p2pcache.changes;
+  total int := 0;
+BEGIN
+  FOREACH change IN ARRAY news LOOP
+    total := total + array_length(change.keys, 1);
+    IF (total <= 100 AND '*' <> ALL (change.keys)) IS NOT TRUE THEN
+      RETURN false;
+    END IF;
+  END LOOP;
+  RETURN true;
+END $$;
+
+-- The same tags as those of tags_of_rows, if has_few_rows holds. That is so for most polls, which
+-- would spend more time on starting the executor for the general query than on all else.
+CREATE OR REPLACE FUNCTION p2pcache.tags_of_few_rows(news p2pcache.changes[]) RETURNS text[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN ARRAY(
+    SELECT DISTINCT concat(s.rel, '/', s.id, CASE WHEN s.key > 0 THEN
+      '/' || left(encode(sha256(convert_to(value, getdatabaseencoding())), 'hex'), 16) END) COLLATE "C"
+    FROM unnest(news) n, LATERAL (SELECT * FROM p2pcache.shapes WHERE rel = n.rel OFFSET 0) s,
+      unnest(CASE WHEN s.key > 0 THEN keys[:][s.key:s.key] ELSE '{=}' END) value
+    WHERE n.rel > 1 AND strpos(value, '=') > 0
+      AND s.mask & CASE WHEN keys[1][1] ~ '^[0-9]+$' THEN keys[1][1]::int8 ELSE -1 END <> 0);
+END $$;
+
 -- The tags that some changes of tables invalidate: "OID/SHAPE" for all values of a shape, and
 -- "OID/SHAPE/HASH" for those with a value of its key or its scope. The shapes with the most keys
 -- count as whole, so that at most 20,000 keys are left.
@@ -1903,7 +1932,11 @@ BEGIN
     SELECT min(keys[1]) FILTER (WHERE rel = 0),
       min(coalesce(keys[1], 'the schema p2pcache')) FILTER (WHERE rel = 1)
     INTO reset, ddl FROM unnest(news);
-    tags := p2pcache.tags_of_rows(news);
+    IF p2pcache.has_few_rows(news) THEN
+      tags := p2pcache.tags_of_few_rows(news);
+    ELSE
+      tags := p2pcache.tags_of_rows(news);
+    END IF;
     IF ddl IS NOT NULL THEN
       tags := tags || p2pcache.tags_of_analyses(news);
     END IF;
