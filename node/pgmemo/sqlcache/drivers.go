@@ -78,13 +78,27 @@ func mayHaveResetHook(base driver.Conn) bool {
 		return false
 	}
 	if _, isPgx := base.(*stdlib.Conn); !isPgx {
-		return true
+		return !isPgdriverWithoutHook(base)
 	}
 	hook := reflect.ValueOf(base).Elem().FieldByName("resetSessionFunc")
 	if hook.Kind() != reflect.Func {
 		return true
 	}
 	return sourceOf(hook) != sourceOf(reflect.ValueOf(stdlib.GetConnector))
+}
+
+// isPgdriverWithoutHook recognizes bun's own driver. Like that of pgx, its hook is not exported.
+func isPgdriverWithoutHook(base driver.Conn) bool {
+	conn := reflect.Indirect(reflect.ValueOf(base))
+	if conn.Type().PkgPath() != "github.com/uptrace/bun/driver/pgdriver" {
+		return false
+	}
+	config := reflect.Indirect(conn.FieldByName("conf"))
+	if config.Kind() != reflect.Struct {
+		return false
+	}
+	hook := config.FieldByName("ResetSessionFunc")
+	return hook.Kind() == reflect.Func && hook.IsNil()
 }
 
 // sourceOf returns the name of the file that defines a function.
