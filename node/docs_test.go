@@ -28,7 +28,7 @@ func manual(t *testing.T) map[string]string {
 }
 
 func TestTheManualStaysShort(t *testing.T) {
-	const most = 202_000
+	const most = 211_500
 	sum := 0
 	for _, text := range manual(t) {
 		sum += len(text)

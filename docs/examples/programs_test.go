@@ -31,10 +31,11 @@ import (
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodeadmin"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
 
 var _ = []any{time.Now, node.New, errors.Join, sql.Open, log.Print, slog.Default, http.Get, memo.TagsGroup, nodeadmin.Handler}
-var _ = []any{context.Background, pgx.Connect, pgxpool.New, pgmemo.Follow}
+var _ = []any{context.Background, pgx.Connect, pgxpool.New, pgmemo.Follow, sqlcache.New}
 `
 
 // A comment behind a call of fmt.Println says what it prints. A function must only compile.
