@@ -265,6 +265,9 @@ func (g *Group) initMeters() {
 		g.downloads = meter.NewDownloads(g.name, top)
 		top = nil
 	}
+	if g.options.Hidden.Keys {
+		top = nil
+	}
 	g.meter.Init(g.name, top, g.store.SampleHit)
 }
 
@@ -307,6 +310,10 @@ func (g *Group) Stats() GroupStats {
 	if d := g.downloads; d != nil {
 		c = &d.Gets
 		s.Downloads = &DownloadStats{Bytes: d.Bytes.Load(), Failures: d.Failures.Load()}
+	}
+	if g.options.Hidden.Gets {
+		c = new(meter.Group)
+		s.UnavailableGets = 0
 	}
 	s.PeerLoads = c.Gets(keystate.FromPeerLoad)
 	for i, name := range sources {
@@ -365,6 +372,8 @@ func (n *Node) Largest(limit int) []KeySize {
 
 func (g *Group) largest(limit int) []lru.KeySize {
 	switch w := g.cfg.Gateway; {
+	case g.options.Hidden.Keys:
+		return nil
 	case w == nil:
 		return g.store.Largest(limit)
 	case w.PartOf == nil:

@@ -35,7 +35,7 @@ var missCauses = map[meter.Cause]MissCause{
 
 // misses returns GroupStats.Misses.
 func (g *Group) misses() map[MissCause]uint64 {
-	if !g.options.CountsOwnGets {
+	if !g.options.CountsOwnGets || g.options.Hidden.Causes {
 		return nil
 	}
 	misses := make(map[MissCause]uint64, len(missCauses))

@@ -9,8 +9,8 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
 // AsideConfig configures an [Aside]. Its zero value is valid.
@@ -28,6 +28,14 @@ type AsideConfig[V any] struct {
 
 	// Timeout limits how long a Get waits for other members. If zero, 50 ms.
 	Timeout time.Duration
+
+	// OpaqueKeys leaves the keys out of the node's hot keys and largest values. Set it if they mean
+	// nothing to an operator, like hashes.
+	OpaqueKeys bool
+
+	// Auxiliary leaves the keys, Gets and Loads out of the statistics. Set it if the cache only keeps
+	// records for another one, whose hit ratio it would distort.
+	Auxiliary bool
 }
 
 // Aside is a cache whose callers load the values themselves (cache-aside). Use it instead of a
@@ -52,12 +60,14 @@ var errAside = errors.New("memo: only its callers load the values of this cache"
 // group called name, and with a Codec also as "name.shared".
 func NewAside[V any](tags *Tags, name string, cfg AsideConfig[V]) (*Aside[V], error) {
 	cfg.Timeout = cmp.Or(cfg.Timeout, 50*time.Millisecond)
-	own, err := New(tags, name, Config[string, V]{
+	// A Load does not know why its key has missed.
+	hidden := inner.Hidden{Gets: cfg.Auxiliary, Keys: cfg.Auxiliary || cfg.OpaqueKeys, Causes: true}
+	own, err := newCache(tags, name, Config[string, V]{
 		GroupConfig: node.GroupConfig{MaxBytes: cfg.MaxBytes},
 		Local:       true,
 		Size:        cfg.Size,
 		Load:        func(context.Context, string) (none V, _ error) { return none, errAside },
-	})
+	}, hidden)
 	if err != nil {
 		return nil, err
 	}
@@ -66,7 +76,9 @@ func NewAside[V any](tags *Tags, name string, cfg AsideConfig[V]) (*Aside[V], er
 		return a, nil
 	}
 	// A copy needs no near cache, and no order among its writes: it has its stamps.
-	a.shared, err = tags.node.NewGroup(name+".shared", node.GroupConfig{MaxBytes: cfg.MaxBytes, HotTTL: -1})
+	shared := node.GroupConfig{MaxBytes: cfg.MaxBytes, HotTTL: -1}
+	inner.Use(&shared, inner.Options{Hidden: inner.Hidden{Gets: true, Keys: true}}) // own counts them
+	a.shared, err = tags.node.NewGroup(name+".shared", shared)
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("memo: %w", err), own.Close())
 	}
@@ -194,8 +206,7 @@ func (a *Aside[V]) Load(ctx context.Context, key string, load func(context.Conte
 	if err == nil {
 		value, err = load(context.WithValue(ctx, dependenciesKey{}, d))
 	}
-	c.store.Meter.CountMiss(keystate.FromOrigin, key, time.Since(began))
-	c.store.Meter.Causes[meter.FirstUse].Add(1)
+	a.countLoad(key, time.Since(began))
 	if err != nil {
 		parent.addUnknown(c.name)
 		return value, err
@@ -213,6 +224,15 @@ func (a *Aside[V]) Load(ctx context.Context, key string, load func(context.Conte
 		a.share(key, h, value)
 	}
 	return value, nil
+}
+
+// countLoad counts no error as one of the origin: a caller may also return one to keep a value out
+// of the cache.
+func (a *Aside[V]) countLoad(key string, took time.Duration) {
+	if !a.cfg.Auxiliary {
+		a.own.store.Meter.CountMiss(keystate.FromOrigin, key, took)
+		a.own.store.Meter.Load(took, false)
+	}
 }
 
 // readOwnTag returns the stamp that a purge of the cache changes.

@@ -56,6 +56,8 @@ type Options struct {
 	// the cause of a miss, in the store's Meter. One Get of that caller may take several reads.
 	CountsOwnGets bool
 
+	Hidden Hidden
+
 	// BeforeRemoval is called by Remove, RemovePrefix and Purge, also for clients outside the
 	// cluster. The last two pass one prefix. The removal goes on after an error, and then returns
 	// it.
@@ -68,6 +70,13 @@ type Options struct {
 	// Yields is for a group whose loads are of no use outside the members that have made them, such
 	// as made-up values. When members meet that have run apart, the smaller side drops those.
 	Yields bool
+}
+
+// Hidden says what the statistics leave out of a group, because it would mislead operators.
+type Hidden struct {
+	Gets   bool // they only serve those of another group, and would distort the node's hit ratio
+	Keys   bool // the hot keys and the largest values
+	Causes bool // of misses
 }
 
 // OwnEntries are the values that a member keeps outside of the group's store.
