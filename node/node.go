@@ -77,6 +77,8 @@ type Node struct {
 	groups    groupTable
 	topKeys   meter.TopKeys
 
+	statsSources statsSources
+
 	refusalLines zerolog.BurstSampler // see meter.Refusals
 
 	order     order.Node

@@ -66,6 +66,9 @@ type Stats struct {
 
 	// Groups are sorted by name.
 	Groups []GroupStats
+
+	// SQLCaches are added with AddStats, in the order of their creation.
+	SQLCaches []SQLCacheStats
 }
 
 // GroupStats is a snapshot of a group's counters on one node. They start at zero when the group is

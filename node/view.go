@@ -173,5 +173,6 @@ func (n *Node) Stats() Stats {
 	s.CutLinks = n.cutLinks()
 	s.Certificates = certificateStats(n.expiries)
 	s.Incomplete = n.incomplete(v, &s)
+	n.statsSources.addTo(&s)
 	return s
 }

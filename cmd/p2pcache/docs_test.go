@@ -52,6 +52,9 @@ func TestTheManualHasTheMetricsThatThereAre(t *testing.T) {
 	served = append(served, "p2pcache_unencrypted_peer")  // needs a member that cannot encrypt
 	served = append(served, "p2pcache_broadcasting_for")  // needs a member of an earlier release
 	served = append(served, "p2pcache_memo_misses_total") // needs a program that embeds a node
+	// These need package sqlcache.
+	served = append(served, "p2pcache_sql_queries_total", "p2pcache_sql_uncached_total", "p2pcache_sql_saved_seconds_total",
+		"p2pcache_sql_verified_total", "p2pcache_sql_unconfirmed_writes_total", "p2pcache_sql_bypassing")
 	// These need TLS.
 	served = append(served, "p2pcache_certificate_expiry_timestamp_seconds", "p2pcache_certificate_expiring")
 	// These need a snapshot.

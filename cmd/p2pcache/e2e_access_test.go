@@ -104,7 +104,7 @@ func TestATokenIsEnforcedWithoutASecret(t *testing.T) {
 	const proxy = "Via: 1.1 proxy"
 	nodes := cluster(t, 2, "--client-token-file", file(t, "token", "t0ken\n"))
 	for _, p := range nodes {
-		for _, path := range append(protectedPaths, "/", "/debug/stats", "/debug/cluster", "/debug/hot") {
+		for _, path := range append(protectedPaths, "/", "/debug/stats", "/debug/cluster", "/debug/hot", "/debug/sql", "/debug/sql/own") {
 			p.expect(http.StatusUnauthorized, path, proxy)
 			p.expect(http.StatusOK, path, proxy, "Authorization: Bearer t0ken")
 			p.expect(http.StatusOK, path)

@@ -203,3 +203,31 @@ groups:
         annotations:
           summary: 'Group {{ $labels.group }} evicts as many entries in ten minutes as it holds'
           description: It is too small for its working set. Give it more memory, or start more members.
+
+      - alert: P2pcacheSQLResultWrong
+        # Unlike increase, this also sees a count that is there at the first scrape. It ends after an hour.
+        expr: |
+          p2pcache_sql_verified_total{job="p2pcache", result="wrong"} > 0
+            unless p2pcache_sql_verified_total{job="p2pcache", result="wrong"}
+              == p2pcache_sql_verified_total{job="p2pcache", result="wrong"} offset 1h
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has found a wrong result in the SQL cache {{ $labels.group }}'
+          description: Its log names the query, which it no longer caches. Other members may still cache it. Look for writes that fire no triggers.
+
+      - alert: P2pcacheSQLCacheBypassed
+        expr: p2pcache_sql_bypassing{job="p2pcache"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} bypasses the SQL cache {{ $labels.group }}'
+          description: It cannot confirm a write, so all its queries go to the database, and other members may serve stale results. Its log has the cause.
+
+      - alert: P2pcacheSQLWritesUnconfirmed
+        # Each bypass may be too short for a scrape to see it.
+        expr: increase(p2pcache_sql_unconfirmed_writes_total{job="p2pcache"}[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: 'Writes of {{ $labels.instance }} keep returning before their invalidation'
+          description: Other members may serve stale results after each. Look for a slow database or an unresponsive member, or raise WriteTimeout.

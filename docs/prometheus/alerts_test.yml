@@ -216,6 +216,39 @@ tests:
               summary: The leaf certificate of a has expired
               description: New TLS connections fail, so the member will drop off the ring or cannot reach an origin. Renew the certificate.
   - interval: 1m
+    name: a SQL cache has a wrong result from the first scrape on, and stops confirming its writes
+    input_series:
+      - {series: 'p2pcache_sql_verified_total{job="p2pcache", instance="a", group="sql", result="wrong"}', values: '1x70'}
+      - {series: 'p2pcache_sql_verified_total{job="p2pcache", instance="b", group="sql", result="wrong"}', values: '0x70'}
+      - {series: 'p2pcache_sql_verified_total{job="p2pcache", instance="b", group="sql", result="race"}', values: '0+1x70'}
+      - {series: 'p2pcache_sql_bypassing{job="p2pcache", instance="a", group="sql"}', values: '0x4 1 0x14 1x30'}
+      - {series: 'p2pcache_sql_unconfirmed_writes_total{job="p2pcache", instance="a", group="sql"}', values: '0x4 1x15 2+1x30'}
+    alert_rule_test:
+      - {eval_time: 5m, alertname: P2pcacheSQLCacheBypassed}
+      - {eval_time: 20m, alertname: P2pcacheSQLWritesUnconfirmed}
+      - {eval_time: 65m, alertname: P2pcacheSQLResultWrong}
+      - eval_time: 1m
+        alertname: P2pcacheSQLResultWrong
+        exp_alerts:
+          - exp_labels: {severity: critical, job: p2pcache, instance: a, group: sql, result: wrong}
+            exp_annotations:
+              summary: a has found a wrong result in the SQL cache sql
+              description: Its log names the query, which it no longer caches. Other members may still cache it. Look for writes that fire no triggers.
+      - eval_time: 25m
+        alertname: P2pcacheSQLCacheBypassed
+        exp_alerts:
+          - exp_labels: {severity: critical, job: p2pcache, instance: a, group: sql}
+            exp_annotations:
+              summary: a bypasses the SQL cache sql
+              description: It cannot confirm a write, so all its queries go to the database, and other members may serve stale results. Its log has the cause.
+      - eval_time: 40m
+        alertname: P2pcacheSQLWritesUnconfirmed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: p2pcache, instance: a, group: sql}
+            exp_annotations:
+              summary: Writes of a keep returning before their invalidation
+              description: Other members may serve stale results after each. Look for a slow database or an unresponsive member, or raise WriteTimeout.
+  - interval: 1m
     name: a healthy cluster raises nothing
     input_series:
       - {series: 'up{job="p2pcache", instance="a"}', values: '1x90'}

@@ -35,6 +35,7 @@ func All() []*Desc {
 		pendingRemovals, abandonedRemovalsTotal, downloadBytesTotal, downloadErrorsTotal, unavailableGetsTotal,
 		broadcasting, broadcastingFor, entriesComplete, snapshotState, snapshotWaitingFor, memoMissesTotal,
 		originBroken, delegatedLoadsTotal, certificateExpiry, certificateExpiring,
+		sqlQueriesTotal, sqlUncachedTotal, sqlSavedSecondsTotal, sqlVerifiedTotal, sqlUnconfirmedWritesTotal, sqlBypassing,
 	}
 }
 
@@ -54,6 +55,9 @@ func Report(stats node.Stats, out Sink) {
 	for _, g := range stats.Groups {
 		m.group(g)
 		m.writes(g)
+	}
+	for _, c := range stats.SQLCaches {
+		m.sqlCache(c)
 	}
 }
 

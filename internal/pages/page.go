@@ -18,7 +18,7 @@ var assets embed.FS
 // scripts are the scripts of the page, in the order in which they run.
 var scripts = [...]string{
 	"numbers.js", "charts.js", "health.js", "encryption.js", "safe.js", "snapshots.js", "ring.js",
-	"lookup.js", "tables.js", "page.js",
+	"lookup.js", "tables.js", "sql.js", "page.js",
 }
 
 func asset(name string) string {
@@ -40,6 +40,7 @@ const index = `p2pcache node %s
 /debug/ring?group=&key=     and who owns a key
 /debug/key?group=&key=      and who holds it
 /debug/hot                  the most requested keys, and the largest
+/debug/sql                  the most frequent statements of SQL caches
 /debug/groups               the groups, and how they differ between members
 /debug/safe                 whether it is safe to stop the next member
 /debug/stats                what this node counts

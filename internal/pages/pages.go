@@ -135,6 +135,8 @@ func (p *Pages) Show(n Node, log zerolog.Logger) {
 		mux.Handle("GET "+KeyPath, p.guarded(cluster.serveKey))
 		mux.Handle("GET "+HotPath, p.guarded(cluster.serveHot))
 		mux.Handle("GET "+ownHotPath, p.forMembers(serveJSON(s.ownHot)))
+		mux.Handle("GET "+SQLPath, p.guarded(cluster.serveSQL))
+		mux.Handle("GET "+ownSQLPath, p.forMembers(serveJSON(s.ownSQL)))
 		mux.Handle("GET "+HistoryPath, p.guarded(cluster.serveHistory))
 		mux.Handle("GET "+ownHistoryPath, p.forMembers(serveJSON(s.watch.history.steps)))
 		mux.Handle("GET "+VersionsPath, p.guarded(s.serveVersions))

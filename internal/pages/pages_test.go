@@ -91,6 +91,11 @@ func (f fake) Stats() node.Stats {
 		SlowWrites: []node.SlowWrites{{
 			Member: f.peer, Count: 2, Longest: 1500 * time.Millisecond, Last: time.Now(), Reason: "it owns the key",
 		}},
+		SQLCaches: []node.SQLCacheStats{{
+			Group: "sql", SQLCounts: node.SQLCounts{Hits: 90, Misses: 6, Passed: 4, Saved: 1500 * time.Millisecond},
+			Uncached:     map[string]uint64{"transaction": 4, "too-large": 1},
+			EqualResults: 7, Races: 2, WrongResults: 1, UnconfirmedWrites: 3, IsBypassing: true,
+		}},
 		Groups: []node.GroupStats{{
 			Name:   "scores",
 			Gets:   map[node.Source]uint64{node.SourceLocal: 5, node.SourcePeer: 3},

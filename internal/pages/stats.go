@@ -38,6 +38,8 @@ type Stats struct {
 	Encryption *Encryption `json:"encryption,omitempty"`
 
 	Groups []GroupStats `json:"groups"` // sorted by name
+
+	SQLCaches []SQLCache `json:"sql_caches,omitempty"`
 }
 
 // Broadcasting says whether each write goes to all members, and because of whom. Its fields are
@@ -184,6 +186,7 @@ func (p *Pages) stats(n Node) Stats {
 	s.SlowWrites = slowWrites(now.SlowWrites)
 	s.CutLinks = cutLinks(now.CutLinks)
 	s.Encryption = encryption(now.Encryption)
+	s.SQLCaches = sqlCaches(now.SQLCaches)
 	if h := now.HandOver; h.Running {
 		s.HandOver = &HandOver{Leaving: h.Leaving, Entries: h.Entries, Seen: h.Seen, Given: h.Given, Bytes: h.Bytes}
 	}

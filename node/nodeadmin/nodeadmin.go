@@ -25,8 +25,8 @@ import (
 //   - /metrics: metrics in the Prometheus text format.
 //   - /healthz and /readyz: liveness and readiness probes. /readyz returns 503 once the node begins
 //     to leave the cluster.
-//   - /debug/: JSON endpoints, including ring, safe, key, keys, hot, groups, stats, cluster and
-//     history.
+//   - /debug/: JSON endpoints, including ring, safe, key, keys, hot, sql, groups, stats, cluster
+//     and history.
 //   - /_gocache/: the node's cache API, which the dashboard and the tools use.
 //
 // Mount it at the root of an [http.ServeMux], where your own, more specific patterns take

@@ -107,6 +107,43 @@ async function showsWrites() {
   await until(() => document.getElementById('broadcasts').hidden);
 }
 
+// showsSQLCaches adds SQL caches to what the node answers, because the command has none.
+async function showsSQLCaches() {
+  assert.ok(await withElement('#sql', e => !e.checkVisibility()), 'no panel without a SQL cache');
+  const counts = {hits: 900, misses: 60, passed: 40, saved_seconds: 1.5};
+  const cache = {group: 'sql', ...counts, uncached: {refused: 40, 'too-large': 1, transaction: 0}, equal_results: 9, races: 0, wrong_results: 0, unconfirmed_writes: 0};
+  const statements = [
+    {group: 'sql', sql: `SELECT ${'"users"."name", '.repeat(50)}id\n  FROM users WHERE id = $1`, ...counts},
+    {group: 'sql', sql: hostile, hits: 0, misses: 0, passed: 40, saved_seconds: 0, reason: hostile},
+  ];
+  await page.evaluate((cache, statements) => {
+    const real = window.fetch;
+    window.stopPretending = () => { window.fetch = real; };
+    window.fetch = async (path, options) => {
+      if (path === '/debug/sql') return Response.json({statements});
+      const reply = await real(path, options);
+      if (path !== '/debug/cluster') return reply;
+      const doc = await reply.json(), own = doc.members.find(m => m.name === doc.self);
+      own.stats.sql_caches = [cache, {...cache, group: 'sql-orders', wrong_results: 1, unconfirmed_writes: 2, bypassing: true}];
+      return Response.json(doc);
+    };
+  }, cache, statements);
+  await until(() => document.querySelectorAll('#statements tr').length === 2);
+  assert.equal(await text('#sql .now'), '90.0 % hits in 2,000 queries 3 s of database time saved 2 unconfirmed writes 1 wrong of 19 verified hits');
+  assert.equal(await text('#sqlReasons'), 'Not cached: refused 80, too large 2');
+  const [long, refused] = await page.evaluate(() => [...document.querySelectorAll('#statements tr')].map(row => [...row.cells].map(c => c.textContent)));
+  assert.match(long.join('|'), /^SELECT .* … .*id FROM users WHERE id = \$1\|1,000\|900\|90.0 %\|1.5 s$/);
+  assert.equal(refused[0], `${hostile}Not cached: ${hostile}`);
+  assert.equal(await page.evaluate(() => window.harmed), undefined);
+  await until(() => /node-10 has found wrong results in .*node-10 bypasses the SQL cache "sql-orders"/.test(document.getElementById('problems').textContent));
+  await look('light', 320);
+  await noFindings('SQL caches, 320 px');
+  await look('light', 1360);
+  await shoot('sql');
+  await page.evaluate(() => window.stopPretending());
+  await until(() => document.getElementById('sql').hidden);
+}
+
 // showsWritesInTrouble adds to what the node answers: members of an earlier release, writes with an
 // unknown outcome, revocations, lease waits, and the misses of a cache of package memo.
 async function showsWritesInTrouble() {
@@ -488,6 +525,7 @@ try {
   await sourcesAddUp();
   await showsWrites();
   await showsWritesInTrouble();
+  await showsSQLCaches();
   await looksKeysUp();
   await looksAnUnrulyKeyUp();
   await getsAndRemoves();

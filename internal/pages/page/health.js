@@ -116,7 +116,7 @@ const inWords = new Intl.ListFormat('en');
 
 // showHealth shows the members in doc. cluster is the last answer with their counters, if any.
 function showHealth(doc, cluster, silent, differing, now) {
-  const failures = failuresOf(lately());
+  const failures = [...sqlProblemsOf(cluster), ...failuresOf(lately())];
   const unencrypted = unencryptedOf(cluster);
   const refused = unencrypted.filter(p => p.state === 'bad'), inTheClear = unencrypted.filter(p => p.state !== 'bad');
   // A member that is refused also seems unreachable, which would point to the wrong cause.

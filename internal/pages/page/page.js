@@ -121,6 +121,7 @@ async function askNumbers() {
   showEncryption(doc);
   showBroadcasts(doc);
   showSlowWrites(doc);
+  showSQLTotals(doc);
   if (view.ring && !isGone()) showHealth(view.ring, doc, view.silent, view.differing, nodeTime());
   showEvents(doc.events);
   return numbersEvery(doc.members.length) - (Date.now() - asked);
@@ -154,6 +155,12 @@ async function askSafe() {
 async function askHot() {
   showHot(await ask('/debug/hot', 10_000));
   return hotEvery(view.ring ? view.ring.members.length : 1);
+}
+
+async function askSQL() {
+  if (!sqlCachesOf(view.cluster).length) return healthEvery;
+  showStatements((await ask('/debug/sql', 10_000)).statements);
+  return hotEvery(view.cluster.members.length);
 }
 
 async function askGroups() {
@@ -211,4 +218,5 @@ repeat(askHealth, noAnswer);
 repeat(askNumbers, () => {}); // askHealth tells of it
 repeat(askSafe, noVerdict);
 repeat(askHot, () => {});
+repeat(askSQL, () => {});
 repeat(askGroups, () => {});

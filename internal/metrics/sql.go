@@ -1,0 +1,36 @@
+package metrics
+
+import "github.com/p2pcache/p2pcache/node"
+
+var (
+	sqlQueriesTotal = desc("p2pcache_sql_queries_total",
+		"Queries through sqlcache, by result: hit, miss, or passed (to the database, without an attempt to cache).",
+		"group", "result")
+	sqlUncachedTotal = desc("p2pcache_sql_uncached_total",
+		"Queries through sqlcache whose results were not cached, by reason.", "group", "reason")
+	sqlSavedSecondsTotal = desc("p2pcache_sql_saved_seconds_total",
+		"Estimated time for which the hits of sqlcache would have waited for the database.", "group")
+	sqlVerifiedTotal = desc("p2pcache_sql_verified_total",
+		"Hits of sqlcache that were compared with the database, by result: equal, race (with a write) or wrong.",
+		"group", "result")
+	sqlUnconfirmedWritesTotal = desc("p2pcache_sql_unconfirmed_writes_total",
+		"Writes through sqlcache that returned before their invalidation was confirmed.", "group")
+	sqlBypassing = desc("p2pcache_sql_bypassing",
+		"1 if this member sends all queries to the database, because one of its writes is not confirmed.", "group")
+)
+
+// sqlCache reports no statements. Their number has no bound, and their texts may be personal data.
+func (m reporter) sqlCache(c node.SQLCacheStats) {
+	m.counter(sqlQueriesTotal, c.Hits, c.Group, "hit")
+	m.counter(sqlQueriesTotal, c.Misses, c.Group, "miss")
+	m.counter(sqlQueriesTotal, c.Passed, c.Group, "passed")
+	for reason, n := range c.Uncached {
+		m.counter(sqlUncachedTotal, n, c.Group, reason)
+	}
+	m.out.Counter(sqlSavedSecondsTotal, c.Saved.Seconds(), valid([]string{c.Group})...)
+	m.counter(sqlVerifiedTotal, c.EqualResults, c.Group, "equal")
+	m.counter(sqlVerifiedTotal, c.Races, c.Group, "race")
+	m.counter(sqlVerifiedTotal, c.WrongResults, c.Group, "wrong")
+	m.counter(sqlUnconfirmedWritesTotal, c.UnconfirmedWrites, c.Group)
+	m.flag(sqlBypassing, c.IsBypassing, c.Group)
+}

@@ -1,0 +1,73 @@
+// The SQL caches of programs that use package sqlcache.
+
+// sqlCachesOf lists the SQL caches of all members, each with the name of its member.
+const sqlCachesOf = cluster => (cluster?.members || []).flatMap(m => (m.stats?.sql_caches || []).map(c => ({...c, member: m.name})));
+
+const queriesOf = c => c.hits + c.misses + c.passed;
+const timeSaved = s => s < 60 ? seconds(s) : duration(s);
+
+// sqlProblemsOf lists the caches that have served a wrong result, and those that are bypassed.
+function sqlProblemsOf(cluster) {
+  const caches = sqlCachesOf(cluster);
+  const wrong = caches.filter(c => c.wrong_results).map(c => ({
+    state: 'bad', name: c.member, clause: 'a cached SQL result was wrong',
+    text: `has found wrong results in the SQL cache "${c.group}": ${count(c.wrong_results)} since it started. Its log names the queries`,
+  }));
+  const bypassed = caches.filter(c => c.bypassing).map(c => ({
+    state: 'warn', name: c.member, clause: 'the SQL cache is bypassed',
+    text: `bypasses the SQL cache "${c.group}" until one of its writes is confirmed. Others may serve stale results. Its log has the cause`,
+  }));
+  return [...wrong, ...bypassed];
+}
+
+// setText keeps a selection if the text has not changed.
+function setText(id, text) {
+  if ($(id).textContent !== plain(text)) $(id).textContent = plain(text);
+}
+
+// showSQLTotals shows what the caches of all members have counted since they were created.
+function showSQLTotals(cluster) {
+  const caches = sqlCachesOf(cluster);
+  $('sql').hidden = !caches.length;
+  const total = field => sum(caches.map(c => c[field]));
+  const queries = sum(caches.map(queriesOf));
+  setText('sqlHits', queries ? percent(total('hits') / queries) : '–');
+  setText('sqlQueries', count(queries));
+  setText('sqlSaved', timeSaved(total('saved_seconds')));
+  setText('sqlUnconfirmed', count(total('unconfirmed_writes')));
+  const verified = total('equal_results') + total('races') + total('wrong_results');
+  $('sqlWrongNow').hidden = !verified;
+  $('sqlWrongNow').classList.toggle('failing', total('wrong_results') > 0);
+  setText('sqlWrong', count(total('wrong_results')));
+  setText('sqlVerified', count(verified));
+
+  const uncached = new Map();
+  for (const [reason, n] of caches.flatMap(c => Object.entries(c.uncached || {}))) uncached.set(reason, (uncached.get(reason) || 0) + n);
+  const reasons = [...uncached].filter(([, n]) => n > 0).sort(([, a], [, b]) => b - a);
+  $('sqlReasons').hidden = !reasons.length;
+  setText('sqlReasons', 'Not cached: ' + reasons.map(([reason, n]) => `${reason.replaceAll('-', ' ')} ${count(n)}`).join(', '));
+}
+
+// briefSQL leaves out the middle of a long text, which is mostly a list of columns.
+function briefSQL(sql) {
+  const head = 60, tail = 140, letters = [...sql];
+  return letters.length <= head + tail ? sql : letters.slice(0, head).join('') + ' … ' + letters.slice(-tail).join('');
+}
+
+// showStatements lists the statements of /debug/sql. The reason is below its statement, where a
+// narrow screen has room for it too.
+function showStatements(statements) {
+  const hasSeveralCaches = new Set(statements.map(s => s.group)).size > 1;
+  const rows = statements.map(s => {
+    const row = make('tr'), sql = s.sql.replace(/\s+/g, ' '), text = make('div', 'text', briefSQL(sql));
+    text.title = plain(sql);
+    const notes = [hasSeveralCaches && `Cache: ${s.group}`, s.reason && `Not cached: ${s.reason}`].filter(Boolean);
+    cell(row, 'why', text, ...notes.map(note => make('div', 'muted', note)));
+    cell(row, 'num some', count(queriesOf(s)));
+    cell(row, 'num more', count(s.hits));
+    cell(row, 'num', queriesOf(s) ? percent(s.hits / queriesOf(s)) : '–');
+    cell(row, 'num', timeSaved(s.saved_seconds));
+    return row;
+  });
+  fill('statements', rows.length ? rows : [nothing(5, 'There were no queries yet.')]);
+}

@@ -1,0 +1,44 @@
+package pages_test
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/node"
+)
+
+func TestSQLStatementsAreThoseOfAllMembersTogether(t *testing.T) {
+	nodes, shows := cluster(t, pages.Config{})
+	for i, reason := range []string{"a rare reason", "the common reason", ""} {
+		statements := []node.SQLStatementStats{
+			{SQL: "SELECT 'common'", SQLCounts: node.SQLCounts{Hits: 40, Passed: uint64(i), Saved: time.Second}, Reason: reason},
+		}
+		for n := range 30 { // on each member, these are more frequent
+			statements = append(statements, node.SQLStatementStats{SQL: fmt.Sprint("SELECT ", i, n), SQLCounts: node.SQLCounts{Misses: 50}})
+		}
+		node.AddStats(nodes[i], func(s *node.Stats) {
+			s.SQLCaches = append(s.SQLCaches, node.SQLCacheStats{Group: "sql", IsBypassing: true, Statements: statements})
+		})
+	}
+	var doc pages.SQL
+	patiently(t, "all members answer", func() bool {
+		doc = pages.SQL{}
+		read(t, shows[0], pages.SQLPath, &doc)
+		return doc.Silent == nil
+	})
+	want := pages.SQLStatement{
+		Group: "sql", SQL: "SELECT 'common'", SQLCounts: pages.SQLCounts{Hits: 120, Passed: 3, SavedSeconds: 3}, Reason: "the common reason",
+	}
+	if len(doc.Statements) != 20 || doc.Statements[0] != want {
+		t.Errorf("got %+v, want 20 statements, and first %+v", doc.Statements, want)
+	}
+	for path, total := range map[string]string{pages.StatsPath: `"bypassing":true`, "/metrics": `p2pcache_sql_bypassing{group="sql"} 1`} {
+		if body := ask(shows[0], http.MethodGet, path).Body.String(); strings.Contains(body, "SELECT") || !strings.Contains(body, total) {
+			t.Errorf("%s must have %s, and no SQL:\n%s", path, total, body)
+		}
+	}
+}
