@@ -24,6 +24,9 @@ const (
 	// maxTemplateBytes limits the texts that are analyzed.
 	maxTemplateBytes = 64 << 10
 
+	// maxMarksBytes has room for the marks of about as many statements as are kept.
+	maxMarksBytes = 32 << 20
+
 	// No DDL outdates a refusal, so it lasts for a time, which doubles while it is repeated.
 	minRefusal = 2 * time.Second
 	maxRefusal = time.Minute
@@ -31,7 +34,8 @@ const (
 
 // verdict is what is known of a statement. It is immutable.
 type verdict struct {
-	reason string          // why it is not cached; empty if it is
+	reason string // why it is not cached; empty if it is
+	kind   reasonKind
 	effect analysis.Effect // at most
 
 	// isUnchecked says that the statement was accepted, but that its mark cannot be read.
@@ -46,7 +50,7 @@ type verdict struct {
 
 var (
 	accepted = &verdict{}
-	unknown  = &verdict{reason: tracking.ErrNotAnalyzed.Error(), effect: analysis.Anything}
+	unknown  = &verdict{kind: notAnalyzed, reason: tracking.ErrNotAnalyzed.Error(), effect: analysis.Anything}
 	closed   = &verdict{reason: "the cache is closed", effect: analysis.Anything}
 )
 
@@ -58,11 +62,11 @@ func (c *Cache) verdictOf(ctx context.Context, s *statement, mustWait bool) *ver
 	}
 	v := s.verdict.Load()
 	if v == accepted {
-		switch _, err := c.results.GetLocal(ctx, s.markKey); {
+		switch _, err := c.marks.GetLocal(ctx, s.markKey); {
 		case err == nil:
 			return v
 		case !errors.Is(err, node.ErrNotFound): // the lookup of the result would fail too
-			return &verdict{reason: err.Error(), isUnchecked: true}
+			return &verdict{reason: reasonOf(err).text, isUnchecked: true}
 		}
 		s.forgetVerdict()
 		v = nil
@@ -76,7 +80,7 @@ func (c *Cache) verdictOf(ctx context.Context, s *statement, mustWait bool) *ver
 	}
 	switch {
 	case len(s.template) > maxTemplateBytes:
-		return &verdict{reason: "its text is too long", effect: analysis.Anything}
+		return &verdict{kind: refused, reason: "its text is too long", effect: analysis.Anything}
 	case c.node.LackedQuorum(time.Now()): // no mark would be kept, so each use would repeat the analysis
 		return &verdict{reason: node.ErrNoQuorum.Error(), effect: analysis.Anything}
 	case mustWait:
@@ -116,7 +120,7 @@ func (c *Cache) analyze(ctx context.Context, s *statement) *verdict {
 	ctx, cancel := context.WithTimeout(ctx, analysisTimeout)
 	defer cancel()
 	v := &verdict{effect: analysis.Anything, catalog: c.confirmer.catalog.Load(), lasts: minRefusal}
-	_, err := c.results.Load(ctx, s.markKey, func(ctx context.Context) (*result, error) {
+	_, err := c.marks.Load(ctx, s.markKey, func(ctx context.Context) (*result, error) {
 		return &result{}, c.tracker.Analyze(ctx, s.template)
 	})
 	if err == nil {
@@ -125,7 +129,8 @@ func (c *Cache) analyze(ctx context.Context, s *statement) *verdict {
 	}
 	v.at, v.reason = time.Now(), "its analysis has failed: "+err.Error()
 	if refusal, ok := errors.AsType[*analysis.Refusal](err); ok {
-		v.reason, v.effect = refusal.Reason, refusal.Effect
+		v.kind, v.reason = refused, withoutLoadAdvice(refusal.Reason)
+		v.effect = refusal.Effect
 	}
 	if last := s.verdict.Load(); last != nil && last.reason == v.reason {
 		v.lasts = min(2*last.lasts, maxRefusal)

@@ -78,12 +78,15 @@ type Cache struct {
 	pool    *pgxpool.Pool // for polls, analyses and the lookups of joins
 	tracker tracking.Tracker
 	results *memo.Aside[*result]
+	marks   *memo.Aside[*result] // see analyzer.go
 
 	statements *statements
 	flights    flights
 	confirmer  confirmer
 	surveyor   surveyor
 	analyzing  chan struct{} // has an element for each analysis that runs
+
+	ranking ranking
 
 	life    context.Context // ends at Close
 	mu      sync.Mutex      // orders the start of goroutines with the end of life
@@ -138,13 +141,25 @@ func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache,
 	opened.add(db.Close)
 	c.tracker = db.Tracker()
 	c.results, err = memo.NewAside(tags, groupName(cfg), memo.AsideConfig[*result]{
-		MaxBytes: cfg.MaxBytes, Timeout: cfg.LookupTimeout, Size: (*result).size,
+		MaxBytes: cfg.MaxBytes, Timeout: cfg.LookupTimeout, Size: (*result).size, OpaqueKeys: true,
 		Codec: node.Codec[*result]{Marshal: (*result).marshal, Unmarshal: unmarshalResult},
 	})
 	if err != nil {
 		return nil, err
 	}
 	opened.add(c.results.Close)
+	c.marks, err = memo.NewAside(tags, groupName(cfg)+".analyses", memo.AsideConfig[*result]{
+		MaxBytes: maxMarksBytes, Timeout: cfg.LookupTimeout, Size: (*result).size, Auxiliary: true,
+	})
+	if err != nil {
+		return nil, err
+	}
+	opened.add(c.marks.Close)
+	removeStats := node.AddStats(n, c.addStats)
+	opened.add(func() error {
+		removeStats()
+		return nil
+	})
 
 	life, stop := context.WithCancel(context.Background())
 	c.life, c.confirmer.cache = life, c

@@ -26,8 +26,23 @@
 // than [Config.WriteTimeout], the write still succeeds. This instance then bypasses the cache until
 // the write is confirmed, but others may serve stale results meanwhile.
 //
-// Members share results, but never SQL or arguments. A result can thus be in the memory and in the
-// snapshots of any member.
+// Members share results, but never arguments, and SQL only to show it on the admin dashboard. A
+// result can thus be in the memory and in the snapshots of any member.
+//
+// # Monitoring
+//
+// The node's statistics, metrics and dashboard have the hits, the time saved and the unconfirmed
+// writes. They count the queries that were not cached by these reasons:
+//
+//   - not-analyzed: the text is new, or DDL has outdated its analysis.
+//   - refused: the result could change unnoticed, as with now() or an unwatched table.
+//   - transaction, connection, argument: its state, or its type or value, rules out the cache.
+//   - bypass: see [Bypass].
+//   - too-large, failed: the query has no result that can be cached.
+//   - unprofitable: the statement's hits save less time than its misses cost.
+//   - wrong-result: see [Config.Verify].
+//   - unconfirmed-write: see [Config.WriteTimeout].
+//   - unavailable: a lookup or an analysis has failed or timed out, or the polls are behind.
 package sqlcache
 
 // Files:
@@ -44,6 +59,8 @@ package sqlcache
 //	analyzer.go    analyses in the background
 //	confirm.go     how a write waits for its invalidation
 //	verify.go      how hits are compared with the database
+//	reasons.go     why a query is not cached
+//	report.go      the totals, and what the node's statistics get
 //	rows.go        results as the program reads them
 //	scan.go        the destinations that only pgx can scan into
 //	result.go      results as they are cached and shared

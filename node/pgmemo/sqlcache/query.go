@@ -46,10 +46,10 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 		q.analyzed = q.text.DirectEffect
 	}
 	if v.reason != "" {
-		return q.pass(ctx, v.reason)
+		return q.pass(ctx, reason{v.kind, v.reason})
 	}
-	if reason := q.checkState(ctx); reason != "" {
-		return q.pass(ctx, reason)
+	if why := q.checkState(ctx); why.text != "" {
+		return q.pass(ctx, why)
 	}
 	if q.isSessionStale || time.Now().After(q.session.expires) {
 		if err := q.readSession(ctx); err != nil { // the query would have failed in the same way
@@ -58,36 +58,36 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 			return nil, err
 		}
 	}
-	if reason := q.checkSession(); reason != "" {
-		return q.pass(ctx, reason)
+	if text := q.checkSession(); text != "" {
+		return q.pass(ctx, reason{byConnection, text})
 	}
 	var err error
 	q.key, q.plainArgs, err = keyOf(&q.session, q.sql, q.args)
 	if err != nil {
-		return q.pass(ctx, err.Error())
+		return q.pass(ctx, reason{byArgument, err.Error()})
 	}
 	return q.lookUp(ctx)
 }
 
-// checkState returns why the connection cannot use the cache at the moment, or "".
-func (q *call) checkState(ctx context.Context) string {
+// checkState returns why the connection cannot use the cache at the moment, or no reason.
+func (q *call) checkState(ctx context.Context) reason {
 	switch {
 	case isBypassed(ctx):
-		return "its context bypasses the cache"
+		return reason{byContext, "its context bypasses the cache"}
 	case ctx.Err() != nil:
-		return "its context has ended"
+		return reason{failed, "its context has ended"}
 	case !q.text.HasTable && q.text.DirectEffect == analysis.NoEffect:
-		return "it reads no table, and may be a health check"
+		return reason{refused, "it reads no table, and may be a health check"}
 	case q.isPrepared && !q.traits.hasTypedQueries:
-		return "it is prepared, and its driver sends the arguments of other queries differently"
+		return reason{byConnection, "it is prepared, and its driver sends the arguments of other queries differently"}
 	case q.tx >= passing:
-		return "its transaction has run another kind of statement, or is not READ COMMITTED"
+		return reason{byTransaction, "its transaction has run another kind of statement, or is not READ COMMITTED"}
 	case q.openRows > 0, q.isUnwrapped:
-		return "its connection has open rows, or was unwrapped"
+		return reason{byConnection, "its connection has open rows, or was unwrapped"}
 	case q.cache.confirmer.isBehind():
-		return "a write of this instance is not confirmed yet"
+		return reason{unconfirmedWrite, "a write of this instance is not confirmed yet"}
 	}
-	return ""
+	return reason{}
 }
 
 // checkSession returns why the connection's session rules out the cache, or "".
@@ -121,9 +121,9 @@ func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
 	case err == nil:
 		return q.serve(ctx, cached, isAdmitted, time.Since(began))
 	case !errors.Is(err, node.ErrNotFound):
-		return q.pass(ctx, err.Error())
+		return q.pass(ctx, reasonOf(err))
 	case !isAdmitted:
-		q.statement.countPass(reasonUnprofitable)
+		q.statement.countPass(reason{unprofitable, reasonUnprofitable})
 		return q.sendPlain()
 	}
 	return q.load(ctx, began)
@@ -140,8 +140,10 @@ func (q *call) patience() time.Duration {
 
 // serve returns a hit, whose lookup has taken some time.
 func (q *call) serve(ctx context.Context, cached *result, isAdmitted bool, took time.Duration) (driver.Rows, error) {
-	q.statement.countHit(isAdmitted, took)
-	if share := q.cache.cfg.Verify; share > 0 && rand.Float64() < share {
+	share := q.cache.cfg.Verify
+	isVerified := share > 0 && rand.Float64() < share
+	q.statement.countHit(isAdmitted, isVerified, took)
+	if isVerified {
 		return q.verify(ctx, cached)
 	}
 	q.hasSkipped = q.tx != idle
@@ -188,7 +190,7 @@ func (q *call) load(ctx context.Context, began time.Time) (driver.Rows, error) {
 	default:
 		q.statement.charge(time.Since(began))
 	}
-	return q.pass(ctx, err.Error())
+	return q.pass(ctx, reasonOf(err))
 }
 
 // lookupsFactor is how many times the LookupTimeout a load may take before its query: a join needs
@@ -231,8 +233,8 @@ func (q *call) sendPlain() (driver.Rows, error) {
 }
 
 // pass runs a query that is not cached for some reason.
-func (q *call) pass(ctx context.Context, reason string) (driver.Rows, error) {
-	q.statement.countPass(reason)
+func (q *call) pass(ctx context.Context, why reason) (driver.Rows, error) {
+	q.statement.countPass(why)
 	q.narrowEffect(ctx)
 	return q.send(ctx)
 }

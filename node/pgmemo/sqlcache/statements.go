@@ -59,6 +59,8 @@ const (
 
 // statements has the queries that were used last. It is safe for concurrent use.
 type statements struct {
+	totals totals
+
 	mu         sync.Mutex // guards following
 	byTemplate *simplelru.LRU[string, *statement]
 	bytes      int
@@ -82,6 +84,7 @@ func (all *statements) of(template string) *statement {
 	sum := sha256.Sum256([]byte(template))
 	s := &statement{template: template, markKey: "analysis " + hex.EncodeToString(sum[:16]), credit: firstCredit}
 	s.counts.SQL = template
+	s.totals = &all.totals
 	all.byTemplate.Add(template, s)
 	all.bytes += bytesPerStatement + len(template)
 	for all.bytes > maxStatementsBytes {
@@ -123,6 +126,7 @@ const (
 type statement struct {
 	template string
 	markKey  string // see analyzer.go
+	totals   *totals
 
 	uses        atomic.Uint64 // since the last verdict was forgotten
 	verdict     atomic.Pointer[verdict]
@@ -155,13 +159,17 @@ func (s *statement) queryTime() time.Duration {
 const typicalQueryTime = 200 * time.Microsecond
 
 // countHit counts a hit whose lookup has taken some time. A hit of a key that is not admitted says
-// nothing of the future, because its misses are not counted.
-func (s *statement) countHit(isAdmitted bool, took time.Duration) {
+// nothing of the future, because its misses are not counted. One that is verified saves no time.
+func (s *statement) countHit(isAdmitted, isVerified bool, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	saved := cmp.Or(s.duration, typicalQueryTime)
 	s.counts.Hits++
-	s.counts.Saved += saved
+	s.totals.hits.Add(1)
+	if !isVerified {
+		s.counts.Saved += saved
+		s.totals.saved.Add(int64(saved))
+	}
 	s.counts.Reason = ""
 	if isAdmitted {
 		s.addCreditLocked(saved - min(took, saved))
@@ -173,10 +181,9 @@ func (s *statement) countMiss(queryTook, overhead time.Duration, unkept error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.counts.Misses++
-	s.counts.Reason = ""
-	if unkept != nil {
-		s.counts.Reason = unkept.Error()
-	}
+	why := reasonOf(unkept)
+	s.counts.Reason = why.text
+	s.totals.countMiss(why)
 	s.duration += (queryTook - s.duration) / time.Duration(min(s.counts.Misses, 8))
 	s.addCreditLocked(-min(overhead, maxOverhead))
 }
@@ -201,9 +208,10 @@ func (s *statement) addCreditLocked(gain time.Duration) {
 	s.credit = next
 }
 
-func (s *statement) countPass(reason string) {
+func (s *statement) countPass(why reason) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.counts.Passed++
-	s.counts.Reason = reason
+	s.counts.Reason = why.text
+	s.totals.countPass(why)
 }

@@ -21,6 +21,7 @@ func (q *call) verify(ctx context.Context, cached *result) (driver.Rows, error) 
 	isEqual := rows.rest == nil && slices.Equal(rows.sortedRows(), cached.sortedRows())
 	isWrong := !isEqual && q.survivesPoll(ctx, cached)
 	s := q.statement
+	s.totals.countVerified(isEqual, isWrong)
 	s.mu.Lock()
 	s.counts.Verified++
 	switch {
@@ -31,7 +32,7 @@ func (q *call) verify(ctx context.Context, cached *result) (driver.Rows, error) 
 	}
 	s.mu.Unlock()
 	if isWrong {
-		s.verdict.Store(&verdict{reason: "a cached result was wrong", effect: analysis.Anything, isFinal: true})
+		s.verdict.Store(&verdict{kind: wrongResult, reason: "a cached result was wrong", effect: analysis.Anything, isFinal: true})
 		q.cache.log.Error().Str("sql", s.template).
 			Msg("a cached result differs from the database, although no write explains that; the query is no longer cached")
 	}

@@ -1,0 +1,4 @@
+package sqlcache
+
+// WithoutLoadAdvice is withoutLoadAdvice.
+var WithoutLoadAdvice = withoutLoadAdvice

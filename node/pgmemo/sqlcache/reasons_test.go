@@ -1,0 +1,41 @@
+package sqlcache_test
+
+import (
+	"go/ast"
+	"go/parser"
+	"go/token"
+	"path/filepath"
+	"regexp"
+	"strings"
+	"testing"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
+)
+
+// The texts are read from the source, so that a new refusal is covered too.
+func TestNoReasonHasAdviceForLoads(t *testing.T) {
+	files, err := filepath.Glob("../internal/analysis/*.go")
+	if err != nil {
+		t.Fatal(err)
+	}
+	forLoads, found := regexp.MustCompile(`\bLoad\b|of the key`), 0
+	for _, name := range append(files, "../arguments.go", "../tracker.go") {
+		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for n := range ast.Preorder(file) {
+			text, ok := n.(*ast.BasicLit)
+			if !ok || !forLoads.MatchString(text.Value) || strings.HasSuffix(name, "_test.go") {
+				continue
+			}
+			found++
+			if got := sqlcache.WithoutLoadAdvice(text.Value); forLoads.MatchString(got) {
+				t.Errorf("%s: a user would read %s", name, got)
+			}
+		}
+	}
+	if found == 0 {
+		t.Error("found no refusals")
+	}
+}

@@ -1,0 +1,135 @@
+//go:build unix
+
+package sqlcache_test
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
+)
+
+// TestNodeStats runs each case on a database of its own.
+func TestNodeStats(t *testing.T) {
+	server := startServer(t)
+	for name, test := range map[string]func(*testing.T, string){
+		"a query counts once, and has no hot key":    testCountsOnce,
+		"each reason has a label and a text":         testReasons,
+		"totals outlast their statements":            testTotalsOutlast,
+		"verified hits are counted by their results": testVerifiedCounts,
+	} {
+		t.Run(name, func(t *testing.T) { test(t, server.Address(pgtest.Port, "app", newDatabase(t, server, users))) })
+	}
+}
+
+func (i *instance) reported() node.SQLCacheStats { return i.node.Stats().SQLCaches[0] }
+
+func testCountsOnce(t *testing.T, dsn string) {
+	i := startInstances(t, 2, withPgx, dsn)[0]
+	i.warm(t, nameOf, 1)
+	for n := range 20 {
+		ask(t.Context(), t, i, nameOf, n%5)
+	}
+	var gets, loads uint64
+	for _, g := range i.node.Stats().Groups {
+		if strings.HasPrefix(g.Name, "sql") {
+			for _, n := range g.Gets {
+				gets += n
+			}
+			loads += g.OriginLoads
+		}
+	}
+	got, want := i.reported(), totals(i)
+	if got.Group != "sql" || got.Hits != want.Hits || got.Misses != want.Misses || got.Passed != want.Passed || got.Saved <= 0 {
+		t.Errorf("the node has %+v, and the statements %+v", got, want)
+	}
+	if gets != want.Hits+want.Misses || loads != want.Misses {
+		t.Errorf("the groups have %d Gets and %d loads, and the statements %+v", gets, loads, want)
+	}
+	hot, _ := i.node.MostRequested(100)
+	if slices.ContainsFunc(hot, func(k node.KeyGets) bool { return strings.HasPrefix(k.Group, "sql") }) {
+		t.Errorf("the hot keys are %v", hot)
+	}
+	check(t, i.cache.Close())
+	if left := i.node.Stats().SQLCaches; len(left) > 0 {
+		t.Errorf("a closed cache still reports %+v", left)
+	}
+}
+
+func testReasons(t *testing.T, dsn string) {
+	i := startInstances(t, 1, withPgx, dsn, func(cfg *sqlcache.Config) { cfg.MaxResultBytes = 1000 })[0]
+	tx := must(i.BeginTx(t.Context(), nil))(t)
+	defer tx.Rollback()
+	must(tx.ExecContext(t.Context(), "DELETE FROM users WHERE id = 9"))(t)
+	for _, test := range []struct {
+		label, text string
+		on          querier
+		sql         string
+		args        []any
+	}{
+		{"not-analyzed", "it is not analyzed yet", i, "SELECT id FROM users", nil},
+		{"refused", "TABLESAMPLE is random", i, "SELECT name FROM users TABLESAMPLE SYSTEM (50)", nil},
+		{"refused", "pass it as an argument", i, "SELECT current_date FROM users", nil},
+		{"too-large", "its result is too large", i, "SELECT repeat(name, 1000) FROM users", nil},
+		{"argument", "an argument may mean the present time", i, "SELECT $1::date FROM users", []any{"today"}},
+		{"transaction", "is not READ COMMITTED", tx, nameOf, []any{1}},
+	} {
+		before := i.reported().Uncached[test.label]
+		eventually(t, test.sql+" has its reason", func() bool {
+			if test.label != "not-analyzed" || i.reported().Passed == 0 { // a second use would analyze it
+				ask(t.Context(), t, test.on, test.sql, test.args...)
+			}
+			return slices.ContainsFunc(i.reported().Statements, func(s node.SQLStatementStats) bool {
+				return s.SQL == test.sql && strings.HasSuffix(s.Reason, test.text)
+			})
+		})
+		if got := i.reported().Uncached; got[test.label] == before {
+			t.Errorf("%s is not counted as %q: %v", test.sql, test.label, got)
+		}
+	}
+	ask(sqlcache.Bypass(t.Context()), t, i, nameOf, 1)
+	if got := i.reported().Uncached; got["bypass"] != 1 || got[""] != 0 || len(got) != 12 {
+		t.Errorf("got %v, want 12 labels, and one bypass", got)
+	}
+}
+
+func testTotalsOutlast(t *testing.T, dsn string) {
+	const texts = 300 // they do not all fit
+	i := startInstances(t, 1, withPq, dsn)[0]
+	i.warm(t, nameOf, 1)
+	before, padding := i.reported(), strings.Repeat(" ", 60<<10)
+	for n := range texts {
+		ask(t.Context(), t, i, fmt.Sprintf("SELECT %s name AS n%d FROM users", padding, n))
+	}
+	if got := i.reported(); totals(i).Hits != 0 || got.Hits != before.Hits || got.Passed != before.Passed+texts {
+		t.Errorf("got %+v after %+v, and %+v for the statements", got.SQLCounts, before.SQLCounts, totals(i))
+	}
+	eventually(t, "the statements are ranked", func() bool { return len(i.reported().Statements) == 50 })
+	for _, s := range i.reported().Statements {
+		if len(s.SQL) > 2100 || !strings.HasSuffix(s.SQL, "FROM users") {
+			t.Fatalf("a statement has %d bytes: %q", len(s.SQL), s.SQL)
+		}
+	}
+}
+
+func testVerifiedCounts(t *testing.T, dsn string) {
+	i := startInstances(t, 1, withPgx, dsn, func(cfg *sqlcache.Config) { cfg.Verify = 1 })[0]
+	i.warm(t, nameOf, 1)
+	execAt(t, dsn, "UPDATE users SET name = 'new'")
+	wantName(t, i, 1, "new")
+	i.warm(t, nameOf, 1)
+	execAt(t, dsn, "UPDATE users SET name = 'hidden'; DELETE FROM p2pcache.changes WHERE xid = pg_current_xact_id()")
+	wantName(t, i, 1, "hidden")
+	wantName(t, i, 1, "hidden")
+	got := i.reported()
+	if got.EqualResults != 2 || got.Races != 1 || got.WrongResults != 1 || got.Uncached["wrong-result"] != 1 {
+		t.Errorf("got %+v", got)
+	}
+	if got.Saved != 0 {
+		t.Errorf("hits that have run their query have saved %v", got.Saved)
+	}
+}
