@@ -140,21 +140,9 @@ func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache,
 	}
 	opened.add(db.Close)
 	c.tracker = db.Tracker()
-	c.results, err = memo.NewAside(tags, groupName(cfg), memo.AsideConfig[*result]{
-		MaxBytes: cfg.MaxBytes, Timeout: cfg.LookupTimeout, Size: (*result).size, OpaqueKeys: true,
-		Codec: node.Codec[*result]{Marshal: (*result).marshal, Unmarshal: unmarshalResult},
-	})
-	if err != nil {
+	if err := c.openAsides(tags, &opened); err != nil {
 		return nil, err
 	}
-	opened.add(c.results.Close)
-	c.marks, err = memo.NewAside(tags, groupName(cfg)+".analyses", memo.AsideConfig[*result]{
-		MaxBytes: maxMarksBytes, Timeout: cfg.LookupTimeout, Size: (*result).size, Auxiliary: true,
-	})
-	if err != nil {
-		return nil, err
-	}
-	opened.add(c.marks.Close)
 	removeStats := node.AddStats(n, c.addStats)
 	opened.add(func() error {
 		removeStats()
@@ -173,6 +161,25 @@ func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache,
 		return opened.close()
 	})
 	return c, nil
+}
+
+func (c *Cache) openAsides(tags *memo.Tags, opened *closers) (err error) {
+	c.results, err = memo.NewAside(tags, groupName(c.cfg), memo.AsideConfig[*result]{
+		MaxBytes: c.cfg.MaxBytes, Timeout: c.cfg.LookupTimeout, Size: (*result).size, OpaqueKeys: true,
+		Codec: node.Codec[*result]{Marshal: (*result).marshal, Unmarshal: unmarshalResult},
+	})
+	if err != nil {
+		return err
+	}
+	opened.add(c.results.Close)
+	c.marks, err = memo.NewAside(tags, groupName(c.cfg)+".analyses", memo.AsideConfig[*result]{
+		MaxBytes: maxMarksBytes, Timeout: c.cfg.LookupTimeout, Size: (*result).size, Auxiliary: true,
+	})
+	if err != nil {
+		return err
+	}
+	opened.add(c.marks.Close)
+	return nil
 }
 
 func groupName(cfg Config) string {
