@@ -215,15 +215,13 @@ func (c closers) close() (err error) {
 	return err
 }
 
-// spawn runs f in a goroutine that Close waits for. It returns false if the Cache is closed.
-func (c *Cache) spawn(f func()) bool {
+// spawn runs f in a goroutine that Close waits for, unless the Cache is closed.
+func (c *Cache) spawn(f func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.life.Err() != nil {
-		return false
+	if c.life.Err() == nil {
+		c.running.Go(f)
 	}
-	c.running.Go(f)
-	return true
 }
 
 // Close releases the cache's memory and its own connections. The program's connections keep

@@ -128,9 +128,9 @@ func (cn *conn) confirm() {
 	cn.unconfirmed, cn.hasDefinitions = analysis.NoEffect, false
 }
 
-// mayChangeCachedData is false for a connection to a standby or to another database. The session may
-// be outdated: a standby keeps its connections when it is promoted, and so does a pooler when its
-// server restarts.
+// mayChangeCachedData is false for a connection to a standby or to another database. The session
+// may be outdated: a standby keeps its connections when it is promoted, and so does a pooler when
+// its server restarts.
 func (cn *conn) mayChangeCachedData() bool {
 	c := cn.cache
 	err := c.tracker.CheckSession(cn.session.Session)

@@ -103,7 +103,7 @@ func (l *lowered) TextValue() (pgtype.Text, error) {
 	return pgtype.Text{String: strings.ToLower(string(*l)), Valid: true}, nil
 }
 
-// testArguments gives the cache's own connections another mode than the program's, as for PgBouncer.
+// testArguments gives the cache's connections another mode than the program's, as for PgBouncer.
 func testArguments(t *testing.T, dsn string) {
 	execAt(t, dsn, `CREATE TABLE notes (name text, day date, n int); INSERT INTO notes VALUES ('true', '2020-01-02', 0);
 		SELECT p2pcache.watch('notes', 'name'), p2pcache.watch('notes', 'day'); CREATE DOMAIN moment AS timestamptz`)
@@ -139,7 +139,7 @@ func testArguments(t *testing.T, dsn string) {
 	}
 }
 
-// testPreparedBeforeDDL hides a table. The server does not parse a prepared statement again for that.
+// testPreparedBeforeDDL hides a table. That does not outdate the server's prepared statements.
 func testPreparedBeforeDDL(t *testing.T, dsn string) {
 	execAt(t, dsn, "CREATE SCHEMA app")
 	first := startInstances(t, 1, withPgx, dsn)[0]
@@ -255,7 +255,7 @@ func testRelease5(t *testing.T, dsn string) {
 	}
 }
 
-// TestCacheFollowsItsServer keeps the program's connections open, through PgBouncer and on a standby.
+// TestCacheFollowsItsServer keeps connections open, through PgBouncer and on a standby.
 func TestCacheFollowsItsServer(t *testing.T) {
 	t.Parallel()
 	server := startServer(t)

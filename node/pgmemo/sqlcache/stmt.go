@@ -45,7 +45,7 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 		if err != nil {
 			return nil, err
 		}
-		return s.Query(values) //nolint:staticcheck // the wrapped statement has nothing newer
+		return s.Query(values) // the wrapped statement has nothing newer
 	}
 	q := call{conn: s.conn, sql: s.sql, text: s.text, args: args, run: run, isPrepared: true}
 	return s.conn.scannable(q.query(ctx))
@@ -61,7 +61,7 @@ func (s *stmt) ExecContext(ctx context.Context, args []driver.NamedValue) (drive
 		if err != nil {
 			return nil, err
 		}
-		return s.Exec(values) //nolint:staticcheck // lib/pq's COPY has nothing newer
+		return s.Exec(values) // lib/pq's COPY has nothing newer
 	})
 }
 

@@ -9,11 +9,11 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
-var (
-	// ErrNotAnalyzed means that a query has no analysis, or that DDL has outdated it.
-	ErrNotAnalyzed = errors.New("it is not analyzed yet")
+// ErrNotAnalyzed means that a query has no analysis, or that DDL has outdated it.
+var ErrNotAnalyzed = errors.New("it is not analyzed yet")
 
-	// These say where a connection leads.
+// These errors say where a connection leads.
+var (
 	ErrOtherDatabase = errors.New("the connection leads to another database")
 	ErrStandby       = errors.New("the connection leads to a standby")
 	ErrOtherServer   = errors.New("the connection leads to a server that is not polled")
