@@ -263,13 +263,15 @@ work_alone() {
 }
 
 # build_alone checks that each module builds with what its go.mod requires, and has no other
-# requirements. "go list -export" compiles the packages and their tests, and links nothing.
+# requirements. "go list -export" compiles the packages and their tests, and links nothing. The
+# build cache has only the root module already, so the others are not optimized.
 build_alone() {
-  local dir
+  local dir list=(list -export -test)
   for dir in . "${nested[@]}"; do
-    if ! { go -C "$dir" mod tidy -diff && go -C "$dir" list -export -test ./... >/dev/null; }; then
+    if ! { go -C "$dir" mod tidy -diff && go -C "$dir" "${list[@]}" ./... >/dev/null; }; then
       complain "$dir/go.mod has to change: see CONTRIBUTING.md"
     fi
+    list=(list -export -test "-gcflags=$module/...=-N -l -dwarf=false")
   done
 }
 

@@ -28,5 +28,5 @@ compiles() {
   done < <(sed -n 's|^+++ b/||p' "$patch")
   if grep -qE $'^[-+](func|type|var|const|\t[A-Z])' "$patch"; then packages+=(./node); fi
   echo "{\"Replace\": {$replaced}}" >"$copy/overlay.json"
-  go build -overlay "$copy/overlay.json" "${packages[@]}"
+  go build -overlay "$copy/overlay.json" -gcflags='-N -l -dwarf=false' "${packages[@]}"
 }

@@ -22,8 +22,9 @@ tool_package() {
 }
 
 # Large dependencies whose speed no test depends on. They compile twice as fast without inlining.
-readonly not_inlined=(charm.land github.com/{aws,charmbracelet,compose-spec,miekg,moby,redis}
-  go.opentelemetry.io google.golang.org/grpc k8s.io modernc.org)
+readonly not_inlined=(ariga.io charm.land entgo.io go.opentelemetry.io google.golang.org/grpc gorm.io
+  github.com/{aws,charmbracelet,compose-spec,hashicorp/hcl,miekg,moby,redis,uptrace,zclconf}
+  k8s.io modernc.org)
 
 # compile_faster saves CPU time of the compiler, which is half of a check with empty caches. It
 # leaves out the debug information, and has the compiler collect garbage less often. An exported

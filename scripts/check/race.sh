@@ -1,7 +1,7 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2034 # for the scripts that source this file
 # What the steps race and postgres leave out. scripts/test.sh runs all of it, without the race
-# detector. Source this file after gotest.sh.
+# detector, and the step slowrace with it. Source this file after gotest.sh.
 
 # The detector finds nothing in packages whose tests have one goroutine. What runs concurrently in a
 # simulated history also does in the tests of node.
@@ -24,10 +24,17 @@ readonly too_slow_for_race=(
   # cmd/p2pcache
   TestAFileHasRoomForTenThousandGroups
   TestAFileThatIsTooLargeIsNotRead
+  TestANoBreakSpaceInTheConfigurationIsHarmlessOrNamed
+  TestARangeMovesOnlyItsBytesBetweenMembers
+  TestASnapshotRestoresNoFileOfAnotherRelease
+  TestAValueIsRawUnlessATerminalShowsIt
+  TestAVariableIsRefusedWithoutItsPassword
   TestAWrongOriginIsRefusedWithoutItsPassword
   TestAliasesCannotMakeMoreOfAFileThanItsLimit
   TestColdLargeValuesAreAllServedInBoundedMemory
+  TestCommandsWorkOnObjects
   TestConfigCheckRefusesWhatServeRefuses
+  TestGetAndWarmReadAnObjectThatWasReplacedAfterItsInfoWasCached
   TestMembersRestoreWithoutOneThatNeverComesBack
   TestMemoryStaysBoundedUnderLargeValuesAndSlowReaders
   TestNodesNeverTellTheirOriginsPasswords
@@ -35,34 +42,56 @@ readonly too_slow_for_race=(
   TestStrangersTakeLittleMemory
   TestTheClusterScriptOutlivesANodeAndEndsBySignals
   TestTheClusterScriptRunsUntilCtrlC
+  TestTheClusterScriptStopsAtOnceOnASecondCtrlC
+  TestTheToolsThatMeasureACluster
 
   # cmd/p2pcache/internal/memcached
+  FuzzBinaryConversation
+  FuzzConversation
   TestAClientMayWriteALongGetBeforeItReads
   TestAHitAllocatesNothing
   TestTenThousandIdleConnectionsTakeNoMoreThanDocumented
 
   # cmd/p2pcache/internal/origin
+  FuzzKeyPath
+  FuzzKeyPathWithSlashes
+  TestABucketKeepsItsIDHoweverItIsReached
   TestEachValueThatTheGroupHoldsCanBeConfirmed
+  TestEveryCompleteDownloadIsOneVersionOfOneFile
   TestOnlyTheSignatureOfATargetIsNoPartOfTheVersion
 
   # membership
+  TestACheckThatFailsAfterDrainDoesNotMakeAMemberUnreached
   TestAKillAndAJoinAreSeenSoon
   TestAMemberAsksThoseItHearsOfLater
+  TestAMemberServesAloneBesideOneAtAWrongAddress
   TestAMemberThatHangsIsNoticedSoonAfterTheLagHasEnded
   TestAMemberThatMostCannotReachDoesNotFlap
+  TestAMemberWaitsForNobodyForEver
   TestAMemberWithCutLinksTakesNobodyForDead
   TestATunnelCarriesNoOldNews
   TestAllStartAtOnce
+  TestAllThatCheckTheirReachStartAtOnce
+  TestClustersDoNotMergeThroughAReusedAddress
   TestManyMembersThatStartAtOnceConnectToAFewEach
   TestMappedPortThatIsNotAdvertisedIsLoggedInACluster
+  TestMembersExchangeStateWhileStrangersFloodThem
   TestMembersThatAllPauseStayOnTheRing
+  TestMembersThatAreStoppedAtRandomStayOnTheRing
+  TestMembersThatStartAgainLeaveNothing
+  TestNoneOfManyMembersThatLeaveAtOnceHangs
   TestSilentMembersGetFewTunnelsWhileUDPWorks
   TestSlowMembersAgreeAgain
   TestTunnelsLastAsLongAsUDPIsBlocked
 
   # node
   FuzzAnyKey
+  TestAClientGetsManyKeysAtOnce
   TestACopyDoesNotReplaceABackup
+  TestACutLinkCarriesLargeValuesAndLongKeys
+  TestACutLinkDoesNotDelayAJoin
+  TestACutLinkFailsNoCallThatFindsIt
+  TestACutLinkIsNotReportedForAMemberThatStalls
   TestACutLinkIsRelayedUntilItIsRepaired
   TestACutLinkThatComesAndGoesStaysRelayed
   TestACutLinkToAnEarlierReleaseTakesTheOtherEndOffTheRing
@@ -74,22 +103,28 @@ readonly too_slow_for_race=(
   TestAGroupKeepsToMaxBytesAfterManyWrites
   TestAJoinerAsksAndTellsOnlyTheFormerHolderOfAKey
   TestALargeGetManyDoesNotOverloadItself
+  TestALeaveThatIsShortOfTimeHandsOverTheMostValuableEntries
   TestALoadThatLeavesNothingToKeepDropsTheOldValueEverywhere
   TestAMemberInASmallZoneCostsNoValues
   TestAMemberThatDiffersInWhatMustBeEqualIsRefusedAndLogged
   TestANewOriginForManyGroupsIsToldInFewMessages
+  TestANodeOffTheRingGivesAwayWhatItHolds
   TestANodeThatNobodyReachesHarmsNobody
+  TestAPrivateValueReachesOneCaller
   TestAReplicaDropsItsValueIfTheNextOneIsTooLargeForIt
   TestARollOfAllNodesOneRightAfterTheOtherLoadsHardlyAnything
   TestARollingStartOfNearlyEvenZonesIsNotReported
   TestAShrunkGroupKeepsItsUsedEntries
   TestASmallZoneIsReportedOnce
   TestAStrangerAtADeadMembersAddressIsBelievedNothing
+  TestAnEntryTravelsWithItsStaleTimesAndMarks
   TestAnExpiredValueIsKeptForItsLoader
   TestAnOwnerNamesTheMemberThatItWaitsFor
   TestBackupsGoWithoutBeingSentAgainOnceTheNewcomersHaveRunForAWhile
   TestCompleteEntriesBeforeEachChangeMeanThatNothingIsLost
   TestCompleteMeansThatEntriesAreAtAllTheirHolders
+  TestCopiesOfHotKeysDisplaceNoValuesThatCannotBeReloaded
+  TestCopiesOfHotKeysDisplaceUnreadValuesInAFullGroup
   TestCopyHitsMakeTheOwnerEvictOtherKeys
   TestCopyIsNotServedOnceItsKeyWasFoundMissing
   TestCopyIsRarelyKeptOfAScanInAFullCache
@@ -98,14 +133,21 @@ readonly too_slow_for_race=(
   TestCopyWithoutALeaseIsMadeOnlyOfAHotKey
   TestCopyingHardlyLowersTheHitRatioOfAFullCluster
   TestDelegationAddsNoLoadsInAnOutage
+  TestDelegationEndsWhenTheOriginWorksAgain
   TestEachGetIsLookedAtWhileThereAreFew
   TestEachKindOfWriteNamesAPausedOwner
   TestEncryptionAcceptsNothingThatAProxyHasAltered
   TestEncryptionChangesInARollingRestartWithoutAFailedRequest
+  TestFetchHedgesWithFewExtraRequests
+  TestFetchLoadsTheKeysOfAnOwnerThatDiesOnceAndNoGetFails
   TestForeignTypesStayInTheirPackages
+  TestGetAndUpdateFailAtAJoinerWhileTheFormerHoldersAreSilent
+  TestGetAndUpdateFailWhileTheOwnerHidesTheOnlyEntry
   TestGetAsksPreviousOwnersAsLongAsTheyMayHandOver
+  TestGetFailsAtANewHolderUntilItHasTheEntriesOfTheSilentOne
   TestGetFindsWhatWasSetAfterTheLagHasEnded
   TestGetKeepsAValueForItsTTL
+  TestGetManyAfterARemoveReturnsNothingOld
   TestGetManyOfKeysWhoseLoadersGetEachOther
   TestGetManyOfMoreThanMayBeLoadedAtOnce
   TestGetManyOfTenThousandKeys
@@ -113,7 +155,11 @@ readonly too_slow_for_race=(
   TestGetOfAMissingKeyIsNotDelayedByAStoppedMemberThatDoesNotHoldIt
   TestGetSharesItsContextAndItsCallsWithItsRefreshes
   TestGetShortlyAfterTheGroupIsMadeLoadsAValueThatExpiresWhenTheLagEnds
+  TestGetWithoutAnOriginDoesNotBringBackWhatWasRemoved
+  TestGetWithoutAnOriginFindsWhatAPreviousOwnerHolds
   TestGetsOfAScanLeaveTheHotSetOfAClusterAlone
+  TestHandshakesThatFailAreLoggedWithTheirCauseAtBothEnds
+  TestHandshakesThatFailExplainCutLinksAndUnreachedMembers
   TestImportsRegisterNothingOnTheDefaultMux
   TestInOverloadTheOriginWorksForCallersThatStillWait
   TestInnerPackagesImportOnlyWhatTheyMay
@@ -123,7 +169,10 @@ readonly too_slow_for_race=(
   TestKeysThatNeverExistedCostAStoppedReplicaNothing
   TestLinksInTheDocsLeadSomewhere
   TestMembersThatLackAGroupDoNotCountAsItsBackups
+  TestMissedWritesNodeThatWasPausedHandsNothingOverThatWasRemovedMeanwhile
+  TestNestedGetManysDoNotOverloadThemselves
   TestNoWriteWaitsForATimeoutInASurgeDeploy
+  TestNodesThatLeaveAtOnceLeaveEverythingToThoseWhoStay
   TestOnlyTheListedFilesAskForTheMode
   TestOnlyThePageOnArchitectureNeedsItsGlossary
   TestOwnershipChangeDropsAnEntryThatTheNewOwnerDeclines
@@ -131,29 +180,41 @@ readonly too_slow_for_race=(
   TestOwnershipOnlyMembersThatHaveAGroupOwnItsKeys
   TestPackagesImportOnlyWhatTheyMay
   TestPodsInACrashLoopCostNoReplicatedValue
+  TestQuorumCanBeChangedByARollingRestart
+  TestQuorumDelaysWritesOnlyBrieflyAfterACrash
   TestQuorumKeepsTheEntriesThatNobodyHasWritten
   TestQuorumPreventsStaleReadsInAnyPartition
   TestQuorumSurvivesRestartsOfAllMembersFromSnapshots
   TestReleasesWithOtherCodecsLoadManyKeysAgainTogether
   TestReleasesWithOtherCodecsServeSideBySide
+  TestRemoveBoundsThePendingRemovals
   TestRemoveOfManyKeysAfterARestoreIsNotForwardedInCircles
   TestRemovePrefixWaitsAfterTooManyRemovalsAndRemovesNothingElse
+  TestRemoveRetriesARemovalAfterItsContextAndTheDeathOfTheOwner
   TestRemoveWidensRemovalsWithoutRoomToTheirCommonPrefix
   TestReplicasAreChangedByARollingRestart
   TestServeAnswersAGetManyOfAbsentKeysAsAWhole
   TestServeAnswersAGetManyOfSmallValuesAsAWholeAfterLargeOnes
   TestServeGivesAClientAllOfManyLargeValues
   TestServeLoadsNoMoreForAGetManyThanItsReplyHasRoomFor
+  TestSetsOfManyLargeValuesAtOnceDoNotWaitForEachOthersMemory
   TestSeveralCutLinksSettle
+  TestSnapshotDeploysCostNothingIfAMemberIsDownMeanwhile
+  TestSnapshotIsRestoredWithoutAMemberIfTheOperatorSaysSo
+  TestSnapshotMembersOfAStaticListRestoreToo
   TestSnapshotMembersOfAStaticListWithFullGroupsLoseNothingIfTheyStopInTurn
   TestSnapshotMembersThatStopOneByOneLoseNothing
   TestSnapshotMembersThatStopTogetherLoseOnlyWhatWasWrittenMeanwhile
   TestSnapshotMembersWithFullGroupsLoseNothingIfTheyStopInTurn
+  TestSnapshotNoGetFailsIfAllRestartWhileTheOriginIsDown
+  TestSnapshotNothingIsRestoredIfWritesMayBeUnknown
   TestSnapshotOnlyAnOrderlyStopKeepsASnapshotThatIsNotRestored
   TestSnapshotRemovalsOfMembersThatHaveRunApartHoldOnceTheyAreBack
+  TestSnapshotRollingRestartNeedsNoSnapshotAndWaitsForNone
   TestSnapshotShowsWhyItIsNotRestored
   TestSnapshotSmallerGroupGetsTheHottestEntries
   TestSnapshotValuesThatTheJournalEvictsAroundAShutdownAreRestored
+  TestSnapshotValuesWithoutRoomForAReplicaAreRestored
   TestSnapshotWaitsForAMemberThatComesLate
   TestStyleAnIfHeaderHasOnlyWhatItsConditionNeeds
   TestStyleNoTypeHasTooManyMethods
@@ -172,10 +233,14 @@ readonly too_slow_for_race=(
   TestWriteKeepsNoConnectionToALostMemberForLong
   TestWriteOrGetOfAPeersKeyAllocatesLittleOnBothNodes
   TestWriteReachesAMemberThatTakesItselfForAReplicaInAnotherZone
+  TestWriteWaitsBehindAnEarlierPendingRemoval
 
   # node/groupcache
   TestAGroupCountsOnlyKeysAndValues
   TestLargeValuesAndLongKeysReachPeers
+
+  # node/internal/broadcast
+  TestAudienceHasASecondJournalForTheKeysOfAnAbsentMember
 
   # node/internal/handoff
   TestKeysForWhichThereIsNoRoomInTheHintsAreSentLater
@@ -184,6 +249,10 @@ readonly too_slow_for_race=(
   TestHandoffRecordsWhatArrivesInBoundedMemory
   TestPrefixIsNotForgottenBeforeItsScan
   TestPrefixesAreForgottenAfterAMinute
+
+  # node/internal/message
+  FuzzKindOf
+  TestKindOfEachRequestAndItsFieldsSurviveTheWire
 
   # node/internal/meter
   TestTopKeysFindsTheMostRequestedKeysAmongMany
@@ -200,6 +269,7 @@ readonly too_slow_for_race=(
   TestGapsAreBounded
   TestJournalClosedJournalCountsAsLostEvenIfItsNameIsForgotten
   TestMessagesGrowNoFasterThanTheMembers
+  TestQuestionsMemberThatIsPausedAgainAndAgainKeepsItsBudget
 
   # node/internal/visibility
   TestAWatchKeepsItsEntriesInAStoreThatEvictsMuch
@@ -208,51 +278,78 @@ readonly too_slow_for_race=(
   TestABulkRemovalTakesFewRequestsAndSparesOtherCaches
   TestABusyTagCostsAGetTwoLoadsInARowAndAKeyTwoAtATime
   TestAClientInvalidatesAKeyByItsText
+  TestADeadlineFailsOnlyTheValuesThatHaveItsTag
   TestAFailedLoadCanForbidTheStaleValue
   TestAHealedPartitionCostsTheLargerOrOlderSideNoStamp
   TestAHitReadsNoTagAndCountsOnce
+  TestAHotLocalValueIsRefreshedAheadAndAMissingOneIsDropped
   TestALocalValueIsServedStaleUnlessItWasRemoved
+  TestAMemberOffTheRingLoadsItsOwnType
+  TestAMemberThatHasNotSeenAValueEstimatesTheCause
   TestAMemberThatHasReadAloneCostsTheClusterNoStamp
+  TestAMemberWhoseDatabaseFailsFailsNoOtherMembersGets
   TestAMissingKeyIsADependency
+  TestARefreshThatBeganBeforeARemovalIsNotServedAfterIt
   TestARemovalOfManyTagsEndsHits
   TestARestartedClusterKeepsTheStampsOfItsSnapshots
   TestAScanAndExpiredValuesDisplaceNoLocalValueInUse
   TestAStaleValueStandsInUnlessItWasRemoved
   TestAValueExpiresWithThoseThatItWasMadeOf
+  TestAValueThatIgnoresAnErrorIsNotServedAgain
+  TestAValueThatIsRemovedDuringAFailingLoadDoesNotStandIn
+  TestAValueWhosePartBypassesTheCacheIsNotCached
+  TestAValueWithAStalePartIsCachedBriefly
   TestAnUpdateCostsFewRequests
   TestColdKeysShareRequests
   TestDecodedValuesStayWithinMaxBytesOfHeap
   TestEachGetCountsOnceAndEachMissHasItsCause
+  TestFrequentHitsKeepTheirLeases
+  TestGetsGoOnRightAfterAMemberHasDied
+  TestInvalidationsOfBothSidesHoldAfterAPartition
   TestMaxTagsLimitsEachValueOfDependEachAndNotTheirSum
   TestMembersOfOneTypeShareTheirLoads
   TestNestedBatchesTakeLinearMemory
+  TestNoGetWaitsForALoadFromBeforeARemoval
   TestOptionalTagsEndAtHalfOfTheLimitAndFailNoOuterValue
   TestPartsThatFailToReloadEarlyStillStandIn
   TestQuorumLossLoadsOnceForEachGetAndKeepsTheCachedValues
   TestQuorumLossServesNoStaleValueAndRepeatsNoFailedLoad
   TestQuorumLossTurnsAMissedDeadlineIntoLoads
   TestQuorumPreventsStaleValuesWhileAPartitionBeginsAndEnds
+  TestQuorumThatIsNotReachedYetCachesNothing
   TestSetTTLReplacesTheCachesTTLButNotThatOfAPart
   TestStaleTimesOfNestedCachesDoNotAddUp
+  TestSweepsKeepTheTagsOfLocalValues
   TestTagsThatDoNotFitAreLoggedAndCostAGetOneLoad
   TestTheLimitOfTagsIsThatOfEachValue
   TestTheValuesOfAReleaseAreRestoredWithTheirTagsAndTTLs
+  TestTwoTypesShareACacheWithoutEvictingEachOther
   TestValuesThatTheLastOldMemberHandsOverAreReplacedOnce
   TestWatchedHitsKeepTheirValueInAFullCache
+  TestWhatALaggingOriginHasAnsweredIsGoneAfterTheLag
 
   # node/objects
   TestADeliveredObjectMustFit
   TestAReplyThatLacksAChunkBeginsOnlyWithTheCurrentVersion
   TestChunksOutliveTheirInfoOnlyIfTheyHaveAVersion
+  TestLargeDeliveriesTakeTurns
   TestStalledDownloadsKeepNobodyWaitingAndCanGoOn
 
   # node/pgmemo
   TestABrokenFollowerFailsTheComparison
   TestQuorumKeepsFollowingWhileTheLeaderIsCutOff
 
+  # node/pgmemo/sqlcache
+  TestResultsAndErrorsEqualThoseOfATwinDatabase
+
   # transport
+  FuzzFastPath
   TestACrowdOfStrangersKeepsNobodyFromBeingServed
+  TestADeadlineIsKeptWhileOthersTakeAllPlaces
+  TestBodiesWithoutADigestComeOneAfterTheOther
+  TestConnectionsAreEncryptedIfBothSidesPreferOrOneRequiresIt
   TestMoreConnectionsThanThereIsRoomFor
+  TestMoreSlowRequestsThanMayBeInFlightAreAnswered
   TestValuesArriveAsTheyWereSent
 )
 

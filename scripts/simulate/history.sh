@@ -18,7 +18,7 @@
 set -euo pipefail
 binary=$1 dir=$2 kind=$3 name=$4
 
-readonly limit=180 # seconds of real time; most histories take two, and some ten
+readonly limit=410 # seconds of real time; a history takes ten, or minutes on a busy machine
 readonly memory=4 # GiB; a history runs without garbage collection, and most need at most 1
 
 case ${kind%+quorum} in
