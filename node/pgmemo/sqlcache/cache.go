@@ -19,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
+	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
 
 // Config configures a [Cache]. Its zero value works.
@@ -80,6 +81,7 @@ type Cache struct {
 	results *memo.Aside[*result]
 	marks   *memo.Aside[*result] // see analyzer.go
 
+	parser     sqltext.Parser
 	statements *statements
 	flights    flights
 	confirmer  confirmer

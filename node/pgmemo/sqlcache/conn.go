@@ -147,7 +147,7 @@ func (cn *conn) mayChangeCachedData() bool {
 
 // ExecContext implements driver.ExecerContext.
 func (cn *conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
-	text := sqltext.Parse(query)
+	text := cn.cache.parser.Parse(query)
 	return cn.exec(ctx, text, func() (driver.Result, error) { return cn.base.ExecContext(ctx, query, args) })
 }
 
@@ -162,7 +162,7 @@ func (cn *conn) exec(ctx context.Context, text sqltext.Text, run func() (driver.
 // QueryContext implements driver.QueryerContext.
 func (cn *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
 	run := func() (driver.Rows, error) { return cn.base.QueryContext(ctx, query, args) }
-	q := call{conn: cn, sql: query, text: sqltext.Parse(query), args: args, run: run}
+	q := call{conn: cn, sql: query, text: cn.cache.parser.Parse(query), args: args, run: run}
 	return cn.scannable(q.query(ctx))
 }
 
