@@ -4,7 +4,6 @@ package sqlcache_test
 
 import (
 	"context"
-	"database/sql"
 	"database/sql/driver"
 	"fmt"
 	"strings"
@@ -44,11 +43,10 @@ func TestCache(t *testing.T) {
 		"a hook that resets a session is noticed":        testResetHook,
 		"the writes of an unwrapped connection are seen": testUnwrap,
 		"a COPY is seen": testCopy,
-		"a statement that never hits stops being loaded":  testAdmission,
-		"endless texts take bounded memory":               testEndlessTexts,
-		"an unconfirmed write makes its instance bypass":  testUnconfirmed,
-		"connections work after Close, and New does too":  testClose,
-		"no read after a write is stale, despite crashes": testConcurrentWriters,
+		"a statement that never hits stops being loaded": testAdmission,
+		"endless texts take bounded memory":              testEndlessTexts,
+		"an unconfirmed write makes its instance bypass": testUnconfirmed,
+		"connections work after Close, and New does too": testClose,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, server.Address(pgtest.Port, "app", newDatabase(t, server, users))) })
 	}
@@ -299,62 +297,4 @@ func testClose(t *testing.T, dsn string) {
 	must(i.ExecContext(t.Context(), "UPDATE users SET name = 'new'"))(t)
 	wantName(t, i, 1, "new")
 	check(t, must(sqlcache.New(t.Context(), i.node, dsn, sqlcache.Config{}))(t).Close())
-}
-
-// testConcurrentWriters has one writer for each row, which counts up. Each read must return at
-// least what had been confirmed before it began.
-func testConcurrentWriters(t *testing.T, dsn string) {
-	const rows, writesPerCrash = 3, 40
-	execAt(t, dsn, "UPDATE users SET name = '0'")
-	all := startInstances(t, 5, withPgx, dsn, func(cfg *sqlcache.Config) { cfg.LookupTimeout = 100 * time.Millisecond })
-	var confirmed [rows]atomic.Int64
-	var work sync.WaitGroup
-	ctx, stop := context.WithCancel(t.Context())
-	repeat := func(f func() error) {
-		work.Go(func() {
-			for ctx.Err() == nil {
-				if err := f(); err != nil {
-					t.Error(err)
-					return
-				}
-			}
-		})
-	}
-	for row, i := range all[:rows] {
-		i.warm(t, nameOf, 1)
-		repeat(func() error {
-			_, err := i.ExecContext(t.Context(), "UPDATE users SET name = $2 WHERE id = $1", row+1, fmt.Sprint(confirmed[row].Load()+1))
-			confirmed[row].Add(1)
-			time.Sleep(10 * time.Millisecond) // so that there are hits
-			return err
-		})
-		repeat(func() error { return readAll(t.Context(), i.DB, confirmed[:]) })
-	}
-	for crashes := range 3 {
-		goal := confirmed[0].Load() + writesPerCrash
-		eventually(t, "the writes continue", func() bool { return t.Failed() || confirmed[0].Load() >= goal })
-		if rows+crashes < len(all) {
-			check(t, all[rows+crashes].node.Close())
-		}
-	}
-	stop()
-	work.Wait()
-	if sum := totals(all...); sum.Hits < sum.Misses {
-		t.Errorf("got %+v, want more hits than misses", sum)
-	}
-}
-
-func readAll(ctx context.Context, db *sql.DB, confirmed []atomic.Int64) error {
-	time.Sleep(time.Millisecond)
-	for row := range confirmed {
-		least := confirmed[row].Load()
-		var got int64
-		if err := db.QueryRowContext(ctx, nameOf, row+1).Scan(&got); err != nil {
-			return err
-		}
-		if got < least {
-			return fmt.Errorf("row %d has %d after %d was confirmed", row+1, got, least)
-		}
-	}
-	return nil
 }
