@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -30,9 +31,24 @@ func (t tracker) CheckSession(s analysis.Session) error {
 	case s.Server != t.db.follower.poller.server.current():
 		return tracking.ErrOtherServer
 	case s.Settings != known.Settings:
-		return errors.New("the connection has another role, search_path or encoding than the cache's own")
+		return tracking.ErrOtherSettings
 	}
 	return nil
+}
+
+func (t tracker) RenewSettings(ctx context.Context) error {
+	db := t.db
+	conn, err := pgx.ConnectConfig(ctx, db.pool.Config().ConnConfig)
+	if err != nil {
+		return err
+	}
+	defer conn.Close(ctx)
+	before := db.lastSession.Load()
+	session, err := db.askSession(ctx, conn)
+	if err == nil && session.Settings != before.Settings {
+		db.pool.Reset()
+	}
+	return err
 }
 
 func (t tracker) Analyze(ctx context.Context, sql string) error {

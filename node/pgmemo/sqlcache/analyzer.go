@@ -84,7 +84,7 @@ func (c *Cache) verdictOf(ctx context.Context, s *statement, mustWait bool) *ver
 	case c.node.LackedQuorum(time.Now()): // no mark would be kept, so each use would repeat the analysis
 		return &verdict{reason: node.ErrNoQuorum.Error(), effect: analysis.Anything}
 	case mustWait:
-		return c.analyze(ctx, s)
+		return c.awaitAnalysis(ctx, s)
 	case s.uses.Add(1) >= analyzeAtUse:
 		c.analyzeInBackground(s)
 	}
@@ -113,6 +113,32 @@ func (c *Cache) analyzeInBackground(s *statement) {
 		s.isAnalyzing.Store(false)
 		<-c.analyzing
 	})
+}
+
+// awaitAnalysis waits for an analysis as long as a load may take before its query. The analysis
+// goes on after that, for later queries.
+func (c *Cache) awaitAnalysis(ctx context.Context, s *statement) *verdict {
+	patience := lookupsFactor * c.cfg.LookupTimeout
+	land, hasWaited := c.flights.join(ctx, s.markKey, patience)
+	if hasWaited {
+		if s.verdict.Load() == accepted {
+			return accepted
+		}
+		return unknown // a refusal may be from before DDL
+	}
+	made := make(chan *verdict, 1)
+	c.spawn(func() { // after Close, nobody joins the flight
+		v := c.analyze(c.life, s)
+		land()
+		made <- v
+	})
+	select {
+	case v := <-made:
+		return v
+	case <-time.After(patience):
+	case <-ctx.Done():
+	}
+	return unknown
 }
 
 // analyze sets the verdict on a statement, and returns it.

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/rs/zerolog"
+	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -88,7 +89,8 @@ type Cache struct {
 	surveyor   surveyor
 	analyzing  chan struct{} // has an element for each analysis that runs
 
-	ranking ranking
+	ranking  ranking
+	renewals rate.Sometimes // see settings.go
 
 	life    context.Context // ends at Close
 	mu      sync.Mutex      // orders the start of goroutines with the end of life
@@ -100,7 +102,8 @@ type Cache struct {
 // before the node. dsn is a connection string for pgx, with the same role and search_path as the
 // program's connections. The cache opens a few connections of its own.
 //
-// New installs nothing, and fails like [pgmemo.Follow] if the database lacks [pgmemo.Schema].
+// New installs nothing. Unlike [sql.Open] it connects, so it fails if the database is down, or lacks
+// [pgmemo.Schema]. It may then be called again.
 func New(ctx context.Context, n *node.Node, dsn string, cfg Config) (*Cache, error) {
 	c, err := start(ctx, n, dsn, cfg.withDefaults())
 	if err != nil {
@@ -118,6 +121,7 @@ func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache,
 	}
 	c := &Cache{cfg: cfg, log: n.Logger(), statements: newStatements(), analyzing: make(chan struct{}, maxAnalyses)}
 	c.node = n
+	c.renewals.Interval = renewalPause
 	var opened closers
 	defer func() {
 		if err != nil {

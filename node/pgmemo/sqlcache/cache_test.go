@@ -47,6 +47,9 @@ func TestCache(t *testing.T) {
 		"endless texts take bounded memory":              testEndlessTexts,
 		"an unconfirmed write makes its instance bypass": testUnconfirmed,
 		"connections work after Close, and New does too": testClose,
+		"caching goes on with a role's new search_path":  testNewSearchPath,
+		"a Load does not wait for a slow analysis":       testSlowAnalysis,
+		"a plan from before DDL fails no later hit":      testOutdatedPlan,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, server.Address(pgtest.Port, "app", newDatabase(t, server, users))) })
 	}

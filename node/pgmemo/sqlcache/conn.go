@@ -56,6 +56,9 @@ type conn struct {
 	deallocations  int             // statements that may have dropped the prepared ones
 	openRows       int             // of the wrapped driver
 	isUnwrapped    bool
+
+	acceptedSettings string // the last ones of its session that were those of the cache
+	isOutdated       bool   // the cache's settings have changed since, so it is to be replaced
 }
 
 // before prepares for a text that goes to the database, and is not known to be a plain query.
@@ -246,7 +249,7 @@ func (cn *conn) IsValid() bool {
 		return false
 	}
 	validator, ok := cn.base.(driver.Validator)
-	return !isClosed(cn.base) && (!ok || validator.IsValid())
+	return !cn.isOutdated && !isClosed(cn.base) && (!ok || validator.IsValid())
 }
 
 // Unwrap returns the connection of the wrapped driver.

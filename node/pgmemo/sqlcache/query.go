@@ -8,6 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgconn"
+
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
@@ -219,7 +221,7 @@ func (q *call) read() (*bufferedRows, error) {
 // sendPlain runs a query that changes nothing. Only an error affects its transaction.
 func (q *call) sendPlain() (driver.Rows, error) {
 	q.hasSkipped = false
-	rows, err := q.run()
+	rows, err := q.runOrReplan()
 	end := func(err error) {
 		if err != nil {
 			q.leaveClean()
@@ -235,6 +237,7 @@ func (q *call) sendPlain() (driver.Rows, error) {
 // pass runs a query that is not cached for some reason.
 func (q *call) pass(ctx context.Context, why reason) (driver.Rows, error) {
 	q.statement.countPass(why)
+	q.compareSettings()
 	q.narrowEffect(ctx)
 	return q.send(ctx)
 }
@@ -242,13 +245,26 @@ func (q *call) pass(ctx context.Context, why reason) (driver.Rows, error) {
 // send runs any text.
 func (q *call) send(ctx context.Context) (driver.Rows, error) {
 	q.before(ctx, &q.text)
-	rows, err := q.run()
+	rows, err := q.runOrReplan()
 	end := func(err error) { q.after(&q.text, err) }
 	if err != nil {
 		end(err)
 		return nil, err
 	}
 	return q.watchRows(rows, end), nil
+}
+
+// runOrReplan repeats a query whose columns have changed since pgx prepared it. Without the cache, a
+// connection fails once, right after the DDL. With hits in between, that could be days later. The
+// server has not begun the query, and pgx prepares it again after the error.
+func (q *call) runOrReplan() (driver.Rows, error) {
+	rows, err := q.run()
+	e, ok := errors.AsType[*pgconn.PgError](err)
+	isOutdatedPlan := ok && e.Routine == "RevalidateCachedQuery" && e.Code == "0A000" && e.Where == ""
+	if isOutdatedPlan && q.text.IsQuery && q.tx == idle && !q.isPrepared {
+		return q.run()
+	}
+	return rows, err
 }
 
 // flights lets concurrent misses of a key wait for the first one. They do not get its result, which

@@ -75,6 +75,9 @@ func (cn *conn) readSession(ctx context.Context) error {
 	}
 	s.expires = time.Now().Add(age)
 	cn.session, cn.isSessionStale = s, false
+	if cn.cache.tracker.CheckSession(s.Session) == nil {
+		cn.acceptedSettings = s.Settings
+	}
 	return nil
 }
 

@@ -19,10 +19,17 @@ var (
 	ErrOtherServer   = errors.New("the connection leads to a server that is not polled")
 )
 
+// ErrOtherSettings means that names in a query may not mean the same as in its analysis.
+var ErrOtherSettings = errors.New("the connection has another role, search_path or encoding than the cache's own")
+
 // Tracker makes values depend on queries that its caller runs. It is safe for concurrent use.
 type Tracker interface {
 	// CheckSession returns why the queries of a connection cannot be tracked, or nil.
 	CheckSession(s analysis.Session) error
+
+	// RenewSettings makes CheckSession expect the settings that a new connection gets. If these have
+	// changed, as by ALTER ROLE, it replaces the connections of the pool.
+	RenewSettings(ctx context.Context) error
 
 	// Analyze analyzes a query for Track, unless it has a valid analysis. The Load of ctx then
 	// depends on that analysis. If the query cannot be cached, the error is an *analysis.Refusal.
