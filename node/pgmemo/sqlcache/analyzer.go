@@ -116,7 +116,7 @@ func (c *Cache) analyzeInBackground(s *statement) {
 }
 
 // awaitAnalysis waits for an analysis as long as a load may take before its query. The analysis
-// goes on after that, for later queries.
+// continues after that, for later queries.
 func (c *Cache) awaitAnalysis(ctx context.Context, s *statement) *verdict {
 	patience := lookupsFactor * c.cfg.LookupTimeout
 	land, hasWaited := c.flights.join(ctx, s.markKey, patience)

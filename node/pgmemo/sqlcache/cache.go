@@ -102,8 +102,8 @@ type Cache struct {
 // before the node. dsn is a connection string for pgx, with the same role and search_path as the
 // program's connections. The cache opens a few connections of its own.
 //
-// New installs nothing. Unlike [sql.Open] it connects, so it fails if the database is down, or lacks
-// [pgmemo.Schema]. It may then be called again.
+// New installs nothing. Unlike [sql.Open] it connects, so it fails if the database is down, or
+// lacks [pgmemo.Schema]. It may then be called again.
 func New(ctx context.Context, n *node.Node, dsn string, cfg Config) (*Cache, error) {
 	c, err := start(ctx, n, dsn, cfg.withDefaults())
 	if err != nil {

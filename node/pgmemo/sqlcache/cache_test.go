@@ -47,7 +47,7 @@ func TestCache(t *testing.T) {
 		"endless texts take bounded memory":              testEndlessTexts,
 		"an unconfirmed write makes its instance bypass": testUnconfirmed,
 		"connections work after Close, and New does too": testClose,
-		"caching goes on with a role's new search_path":  testNewSearchPath,
+		"caching resumes with a role's new search_path":  testNewSearchPath,
 		"a Load does not wait for a slow analysis":       testSlowAnalysis,
 		"a plan from before DDL fails no later hit":      testOutdatedPlan,
 	} {
@@ -299,5 +299,8 @@ func testClose(t *testing.T, dsn string) {
 	check(t, i.cache.Close())
 	must(i.ExecContext(t.Context(), "UPDATE users SET name = 'new'"))(t)
 	wantName(t, i, 1, "new")
+	if _, err := sqlcache.New(t.Context(), i.node, dsn+" dbname=postgres", sqlcache.Config{}); err == nil {
+		t.Fatal("New has accepted a database without the schema")
+	}
 	check(t, must(sqlcache.New(t.Context(), i.node, dsn, sqlcache.Config{}))(t).Close())
 }

@@ -9,10 +9,10 @@ import (
 )
 
 // Only a connection with the role and search_path of the cache's own uses the cache. ALTER ROLE and
-// ALTER DATABASE change these for new connections alone, so the older ones of both pools are replaced.
+// ALTER DATABASE change these only for new connections, so both pools replace their older ones.
 
 // renewalPause limits the connections that are opened to look for such a change. A program may also
-// have connections with other settings for good.
+// have connections whose settings always differ.
 const renewalPause = 10 * time.Second
 
 // compareSettings is called for a query that is not cached, perhaps because of such a change.
