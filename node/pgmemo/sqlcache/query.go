@@ -254,8 +254,8 @@ func (q *call) send(ctx context.Context) (driver.Rows, error) {
 	return q.watchRows(rows, end), nil
 }
 
-// runOrReplan repeats a query whose columns have changed since pgx prepared it. Without the cache, a
-// connection fails once, right after the DDL. With hits in between, that could be days later. The
+// runOrReplan repeats a query whose columns have changed since pgx prepared it. Without the cache,
+// a connection fails once, right after the DDL. With hits in between, that could be days later. The
 // server has not begun the query, and pgx prepares it again after the error.
 func (q *call) runOrReplan() (driver.Rows, error) {
 	rows, err := q.run()
