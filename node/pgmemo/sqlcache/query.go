@@ -37,6 +37,9 @@ type call struct {
 // query answers a call from the cache if it can, and else from the database. Any error is one of
 // the wrapped driver.
 func (q *call) query(ctx context.Context) (driver.Rows, error) {
+	if q.text.LocksRows {
+		q.cache.statements.of(q.text.Template).countPass(reason{refused, "it locks rows"})
+	}
 	if !q.text.IsQuery {
 		return q.send(ctx)
 	}

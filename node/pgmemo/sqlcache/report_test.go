@@ -74,6 +74,7 @@ func testReasons(t *testing.T, dsn string) {
 		{"not-analyzed", "it is not analyzed yet", i, "SELECT id FROM users", nil},
 		{"refused", "TABLESAMPLE is random", i, "SELECT name FROM users TABLESAMPLE SYSTEM (50)", nil},
 		{"refused", "pass it as an argument", i, "SELECT current_date FROM users", nil},
+		{"refused", "it locks rows", i, nameOf + " FOR SHARE", []any{1}},
 		{"too-large", "its result is too large", i, "SELECT repeat(name, 1000) FROM users", nil},
 		{"argument", "an argument may mean the present time", i, "SELECT $1::date FROM users", []any{"today"}},
 		{"transaction", "is not READ COMMITTED", tx, nameOf, []any{1}},

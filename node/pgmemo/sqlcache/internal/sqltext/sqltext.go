@@ -26,8 +26,8 @@ const (
 // Text describes a text that a program sends.
 type Text struct {
 	// IsQuery is true for a single SELECT, VALUES, TABLE or WITH without a locking clause, and
-	// without a keyword that writes.
-	IsQuery bool
+	// without a keyword that writes. LocksRows is true for one that has such a clause.
+	IsQuery, LocksRows bool
 
 	// Effect is the most that the text can change. A query may write through a view, a policy or
 	// an operator. DirectEffect is the most without these.
@@ -78,24 +78,25 @@ func Parse(sql string) Text {
 		t.Deallocates = t.Deallocates || s.is(0, "deallocate") || (s.is(0, "discard") && s.is(1, "all"))
 	}
 	t.DirectEffect = t.Effect
-	if len(statements) == 1 && statements[0].isQuery() {
+	if len(statements) == 1 && statements[0].onlyReads() {
 		t.describeQuery(statements[0])
 	}
 	return t
 }
 
 func (t *Text) describeQuery(s statement) {
-	t.IsQuery = true
 	t.HasTable = s.has(tableWords)
 	t.setTemplate(s)
 	takesLock := false
 	for i := range s.tokens {
+		t.LocksRows = t.LocksRows || s.isLockStrength(i)
 		if s.is(i+1, "(") {
 			t.SetsConfig = t.SetsConfig || s.is(i, "set_config")
 			takesLock = takesLock || s.isOneOf(i, lockFunctions)
 		}
 	}
-	if t.Effect == analysis.Writes && !takesLock {
+	t.IsQuery = !t.LocksRows
+	if t.Effect == analysis.Writes && t.IsQuery && !takesLock {
 		t.DirectEffect = analysis.NoEffect
 	}
 }
@@ -182,8 +183,9 @@ var (
 	sessionWords = setOf(`set reset show begin start commit end rollback abort savepoint release
 		lock listen unlisten notify discard deallocate close`)
 
-	// UPDATE and SHARE also are those of locking clauses, and INTO is that of SELECT INTO.
-	notInQueries = setOf("insert update delete merge share into")
+	// None of these is reserved, so each may also be the name of a table or a column.
+	modifyingWords = setOf("insert update delete merge")
+	lockStrengths  = setOf("update share")
 
 	definingWords = setOf("create alter drop grant revoke reassign import do p2pcache")
 	tableWords    = setOf("from table")
@@ -192,7 +194,31 @@ var (
 	beforeTables = setOf("into copy as")
 )
 
-func (s statement) isQuery() bool { return s.isOneOf(0, queryWords) && !s.has(notInQueries) }
+// onlyReads reports whether a statement is a query, which may lock rows. Besides SELECT INTO, only
+// one with WITH can contain a write.
+func (s statement) onlyReads() bool {
+	if !s.isOneOf(0, queryWords) {
+		return false
+	}
+	isAfterWith := false
+	for i := range s.tokens {
+		isAfterWith = isAfterWith || s.is(i, "with")
+		mayWrite := isAfterWith && s.isOneOf(i, modifyingWords) && !s.isLockStrength(i)
+		if mayWrite || s.is(i, "into") {
+			return false
+		}
+	}
+	return true
+}
+
+// isLockStrength reports whether a token is the UPDATE or the SHARE of a locking clause.
+func (s statement) isLockStrength(i int) bool {
+	if !s.isOneOf(i, lockStrengths) {
+		return false
+	}
+	isKeyLock := s.is(i-1, "key") && (s.is(i-2, "for") || s.is(i-2, "no"))
+	return isKeyLock || s.is(i-1, "for")
+}
 
 func (s statement) effect() analysis.Effect {
 	switch {

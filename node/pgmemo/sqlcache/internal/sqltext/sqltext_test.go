@@ -30,6 +30,33 @@ func TestEffects(t *testing.T) {
 	}
 }
 
+func TestQueries(t *testing.T) {
+	type kind struct{ isQuery, locksRows bool }
+	for want, texts := range map[kind][]string{
+		{isQuery: true}: {
+			"SELECT id FROM share", "SELECT p.insert, p.update, delete, merge FROM p", "SELECT key, share FROM t",
+			"WITH s AS (TABLE share) TABLE s",
+		},
+		{locksRows: true}: {
+			"TABLE t FOR SHARE", "SELECT 1 FROM t FOR KEY SHARE OF t", "SELECT 1 FROM t for no key update NOWAIT",
+			"WITH j AS (SELECT 1 FROM t FOR UPDATE SKIP LOCKED) TABLE j",
+		},
+		{}: {
+			"SELECT 1 INTO t", "WITH j AS (TABLE t FOR UPDATE) UPDATE t SET a = 1", "UPDATE t SET a = 1",
+			"(WITH d AS (DELETE FROM t RETURNING a) TABLE d)", "TABLE t FOR UPDATE; SELECT 1",
+			"WITH RECURSIVE r AS (TABLE t) SEARCH DEPTH FIRST BY a SET key UPDATE t SET a = 1",
+		},
+	} {
+		for _, text := range texts {
+			got := sqltext.Parse(text)
+			mayWrite := got.DirectEffect != analysis.NoEffect
+			if (kind{got.IsQuery, got.LocksRows}) != want || mayWrite == want.isQuery {
+				t.Errorf("%s: got %+v, want %+v", text, got, want)
+			}
+		}
+	}
+}
+
 func TestTransactions(t *testing.T) {
 	for want, texts := range map[sqltext.Transaction][]string{
 		sqltext.Keeps: {
@@ -73,7 +100,7 @@ func TestTemplates(t *testing.T) {
 		{"SELECT 1 WHERE a = 'x'\n'y'", "SELECT 1 WHERE a = 'x'\n'y' []"},
 		{"SELECT 1 WHERE a = 99999999999999999999", "SELECT 1 WHERE a = 99999999999999999999 []"},
 		{"SELECT 1 WHERE a BETWEEN 1 AND 2", "SELECT 1 WHERE a BETWEEN  $1::int4  AND  $2::int4  [1 2]"},
-		{"SELECT 1 FROM t FOR UPDATE", " []"},
+		{"SELECT 1 FROM t LIMIT 1 FOR UPDATE", "SELECT 1 FROM t LIMIT  $1::int4  FOR UPDATE [1]"},
 		{"WITH d AS (DELETE FROM t RETURNING a) TABLE d", " []"},
 		{"SELECT 1; SELECT 2", " []"},
 
