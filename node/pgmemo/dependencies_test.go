@@ -188,6 +188,23 @@ func TestWhatCouldChangeUnnoticedIsRefusedOnAllMembers(t *testing.T) {
 	lifted.is(t, "0")
 }
 
+// The table is missing only between the two steps of the first analysis, as during a migration.
+func TestAQueryIsNotRefusedBecauseDDLOvertookItsAnalysis(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
+	c.exec(t, `CREATE SEQUENCE attempts;
+		ALTER FUNCTION p2pcache.parse_query RENAME TO parse_now;
+		CREATE FUNCTION p2pcache.parse_query(text, text, text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN
+			IF nextval('attempts') = 1 THEN ALTER TABLE products RENAME TO gone; END IF;
+			RETURN p2pcache.parse_now($1, $2, $3);
+		END $$`)
+	const count = "SELECT count(*) FROM products"
+	if _, err := c.query(count).get(c.members[0]); err == nil {
+		t.Fatal("the first analysis has found the table")
+	}
+	c.query(count).is(t, "3")
+}
+
 type sku string
 
 func TestAWriteInvalidatesOnlyTheQueriesOfItsRows(t *testing.T) {

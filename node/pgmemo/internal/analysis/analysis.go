@@ -186,11 +186,16 @@ func parse(ctx context.Context, conn *pgx.Conn, sql string) (*statement, error) 
 	return s, err
 }
 
+// undefinedCodes say that a table, a column, a function or a type does not exist.
+var undefinedCodes = []string{"42P01", "42703", "42883", "42704"}
+
 // explainCreateError returns why a valid statement cannot be the body of a function.
 func explainCreateError(err error) error {
 	pgErr, ok := errors.AsType[*pgconn.PgError](err)
 	switch {
 	case !ok:
+		return err
+	case slices.Contains(undefinedCodes, pgErr.Code): // DDL has intervened, and a refusal would outlast it
 		return err
 	case pgErr.Code == "42501": // insufficient_privilege
 		return fmt.Errorf("the analysis needs TEMPORARY on the database, and USAGE on the schema p2pcache and the language sql: %w", err)
