@@ -228,7 +228,11 @@ func (a *analyses) all() []*knownQuery {
 // may be secret.
 func (a *analyses) report(v *verdict) {
 	if v.refusal != nil {
-		a.log.Warn().Str("reason", v.refusal.Reason).Msg("refused a query whose result could change unnoticed")
+		level := zerolog.WarnLevel
+		if v.refusal.ReadsNoUserTable { // an ORM sends such queries through sqlcache at each start
+			level = zerolog.DebugLevel
+		}
+		a.log.WithLevel(level).Str("reason", v.refusal.Reason).Msg("refused a query whose result could change unnoticed")
 		return
 	}
 	for _, d := range dependenciesOf(v.query) {

@@ -4,12 +4,17 @@ package sqlcache_test
 
 import (
 	"fmt"
+	"io"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
+
+	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
 
@@ -19,6 +24,7 @@ func TestNodeStats(t *testing.T) {
 	for name, test := range map[string]func(*testing.T, string){
 		"a query counts once, and has no hot key":    testCountsOnce,
 		"each reason has a label and a text":         testReasons,
+		"queries of the catalog cause no warning":    testWarnings,
 		"totals outlast their statements":            testTotalsOutlast,
 		"verified hits are counted by their results": testVerifiedCounts,
 	} {
@@ -95,6 +101,27 @@ func testReasons(t *testing.T, dsn string) {
 	ask(sqlcache.Bypass(t.Context()), t, i, nameOf, 1)
 	if got := i.reported().Uncached; got["bypass"] != 1 || got[""] != 0 || len(got) != 12 {
 		t.Errorf("got %v, want 12 labels, and one bypass", got)
+	}
+}
+
+func testWarnings(t *testing.T, dsn string) {
+	var warnings atomic.Int32
+	count := zerolog.HookFunc(func(_ *zerolog.Event, level zerolog.Level, message string) {
+		if level == zerolog.WarnLevel && strings.HasPrefix(message, "refused") {
+			warnings.Add(1)
+		}
+	})
+	n := nodetest.Start(t, 1, func(_ int, cfg *node.Config) { cfg.Logger = zerolog.New(io.Discard).Hook(count) })[0]
+	i, _ := startSpied(t, n, dsn, patient)
+	for _, query := range []string{"SELECT count(*) FROM pg_indexes", "SELECT current_database()", "SELECT now() FROM users"} {
+		before := i.reported().Uncached["refused"]
+		eventually(t, query+" is refused", func() bool {
+			ask(t.Context(), t, i, query)
+			return i.reported().Uncached["refused"] > before
+		})
+	}
+	if got := warnings.Load(); got != 1 {
+		t.Errorf("got %d warnings, want one for the table users", got)
 	}
 }
 

@@ -27,6 +27,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -221,7 +222,8 @@ func (s *statement) check(ctx context.Context, conn *pgx.Conn) (*catalog, error)
 		}
 	}
 	if reason != "" {
-		return nil, &Refusal{Reason: reason, Effect: c.effect(), statement: s}
+		readsUserTable := slices.ContainsFunc(slices.Collect(maps.Keys(c.relations)), IsUserDefined)
+		return nil, &Refusal{Reason: reason, Effect: c.effect(), ReadsNoUserTable: !readsUserTable, statement: s}
 	}
 	return c, nil
 }

@@ -21,6 +21,9 @@ type Refusal struct {
 	Reason string
 	Effect Effect // of the query
 
+	// ReadsNoUserTable is true for a query that reads only the catalog, or no table at all.
+	ReadsNoUserTable bool
+
 	statement *statement // nil if the reason is in the query's own text
 }
 
