@@ -54,6 +54,10 @@ type Aside[V any] struct {
 // maxSharing bounds the values that wait for their owners. Further ones are not shared.
 const maxSharing = 64
 
+// ErrInvalidated is the [node.ErrNotFound] of an [Aside] that still had a value of the key, whose
+// tags have changed.
+var ErrInvalidated = fmt.Errorf("memo: the value was invalidated: %w", node.ErrNotFound)
+
 var errAside = errors.New("memo: only its callers load the values of this cache")
 
 // NewAside creates an Aside on the node that tags belongs to. It appears in metrics and tools as a
@@ -140,7 +144,11 @@ func (a *Aside[V]) find(ctx context.Context, key string, own *entry[V], asksOwne
 	if !asksOwner {
 		return nil, err
 	}
+	notOwn := err
 	e, err := a.fetch(ctx, key)
+	if errors.Is(err, node.ErrNotFound) {
+		return nil, notOwn
+	}
 	if err == nil {
 		err = a.check(ctx, e)
 	}
@@ -152,7 +160,7 @@ func (a *Aside[V]) find(ctx context.Context, key string, own *entry[V], asksOwne
 	return e, nil
 }
 
-// check returns node.ErrNotFound if e is nil, or if one of its stamps has changed.
+// check returns node.ErrNotFound if e is nil, and ErrInvalidated if one of its stamps has changed.
 func (a *Aside[V]) check(ctx context.Context, e *entry[V]) error {
 	if e == nil {
 		return node.ErrNotFound
@@ -161,7 +169,7 @@ func (a *Aside[V]) check(ctx context.Context, e *entry[V]) error {
 	l.unconfirmed = a.own.confirm(&l)
 	now, err := a.own.tags.read(ctx, appendTags(nil, l.unconfirmed))
 	if !a.own.compare(&l, now, err) {
-		return node.ErrNotFound
+		return ErrInvalidated
 	}
 	return l.err
 }

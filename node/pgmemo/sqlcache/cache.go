@@ -40,7 +40,8 @@ type Config struct {
 	// that. If zero, 100 ms.
 	LookupTimeout time.Duration
 
-	// WriteTimeout limits how long a committed write waits for its invalidation. If zero, 1 s.
+	// WriteTimeout limits how long a committed write waits for its invalidation. If zero, 3 s,
+	// which is usually enough for the others to replace a member that has crashed.
 	WriteTimeout time.Duration
 
 	// Tags are those of the node, if the program has created them for caches of its own. If nil,
@@ -56,7 +57,7 @@ func (cfg Config) withDefaults() Config {
 	cfg.MaxBytes = cmp.Or(cfg.MaxBytes, 128<<20)
 	cfg.MaxResultBytes = cmp.Or(cfg.MaxResultBytes, 1<<20)
 	cfg.LookupTimeout = cmp.Or(cfg.LookupTimeout, 100*time.Millisecond)
-	cfg.WriteTimeout = cmp.Or(cfg.WriteTimeout, time.Second)
+	cfg.WriteTimeout = cmp.Or(cfg.WriteTimeout, 3*time.Second)
 	return cfg
 }
 

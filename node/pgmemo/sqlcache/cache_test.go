@@ -116,6 +116,9 @@ func testLiterals(t *testing.T, dsn string) {
 	if changed != "new" || kept != "user 2" || after.Hits != before.Hits+1 || len(i.cache.Statements()) != 1 {
 		t.Errorf("got %q and %q, and %+v", changed, kept, i.cache.Statements())
 	}
+	if before.Reloads != 0 || after.Reloads != 1 {
+		t.Errorf("got %d reloads before the update and %d after it, want 0 and 1", before.Reloads, after.Reloads)
+	}
 }
 
 func testBypass(t *testing.T, dsn string) {

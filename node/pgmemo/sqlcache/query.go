@@ -32,6 +32,7 @@ type call struct {
 	key       string
 	plainArgs []any
 	isInLoad  bool // a loader of package memo makes the call
+	isReload  bool // its lookup has found an invalidated result
 }
 
 // query answers a call from the cache if it can, and else from the database. Any error is one of
@@ -115,6 +116,7 @@ func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
 		get = results.Get
 	}
 	cached, err := get(ctx, q.key)
+	q.isReload = errors.Is(err, memo.ErrInvalidated)
 	if errors.Is(err, node.ErrNotFound) && isAdmitted {
 		land, hasWaited := q.cache.flights.join(ctx, q.key, q.patience())
 		defer land()
@@ -187,7 +189,7 @@ func (q *call) load(ctx context.Context, began time.Time) (driver.Rows, error) {
 	case queryErr != nil:
 		return nil, queryErr
 	case rows != nil:
-		q.statement.countMiss(queryTook, time.Since(began)-queryTook, err)
+		q.statement.countMiss(q.isReload, queryTook, time.Since(began)-queryTook, err)
 		return rows, nil
 	case errors.Is(err, tracking.ErrNotAnalyzed):
 		q.statement.forgetVerdict()

@@ -127,6 +127,7 @@ func totals(instances ...*instance) (sum sqlcache.Statement) {
 		for _, s := range i.cache.Statements() {
 			sum.Hits += s.Hits
 			sum.Misses += s.Misses
+			sum.Reloads += s.Reloads
 			sum.Passed += s.Passed
 			sum.Verified += s.Verified
 			sum.Races += s.Races

@@ -50,7 +50,7 @@ func (s *Spy) Track(ctx context.Context, session analysis.Session, sql string, a
 func Unprofitable() func(key string) bool {
 	s := newStatements().of("")
 	for s.credit > 0 {
-		s.countMiss(0, time.Second, nil)
+		s.countMiss(false, 0, time.Second, nil)
 	}
 	return s.admits
 }

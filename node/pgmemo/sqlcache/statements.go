@@ -21,8 +21,12 @@ type Statement struct {
 	SQL string
 
 	Hits   uint64 // answered from the cache
-	Misses uint64 // looked up in vain, and then loaded: first uses and reloads
+	Misses uint64 // looked up in vain, and then loaded
 	Passed uint64 // sent to the database without a load
+
+	// Reloads counts the Misses that have found an invalidated result. The others were first uses,
+	// or their results had been evicted.
+	Reloads uint64
 
 	// Reason says why the latest of these queries was not cached. It is empty after a hit, and
 	// after a miss whose result was cached.
@@ -177,10 +181,13 @@ func (s *statement) countHit(isAdmitted, isVerified bool, took time.Duration) {
 }
 
 // countMiss counts a load. unkept says why its result was not cached, or is nil.
-func (s *statement) countMiss(queryTook, overhead time.Duration, unkept error) {
+func (s *statement) countMiss(isReload bool, queryTook, overhead time.Duration, unkept error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.counts.Misses++
+	if isReload {
+		s.counts.Reloads++
+	}
 	why := reasonOf(unkept)
 	s.counts.Reason = why.text
 	s.totals.countMiss(why)
