@@ -14,6 +14,10 @@ import (
 
 // Stats is a snapshot of a node's counters and state.
 type Stats struct {
+	// Problems lists what is wrong with this member now: critical problems first, and then by kind
+	// and subject. It is empty on a healthy member.
+	Problems []Problem
+
 	// Members is the number of reachable members that this node knows, including itself.
 	Members int
 
@@ -69,6 +73,9 @@ type Stats struct {
 
 	// SQLCaches are added with AddStats, in the order of their creation.
 	SQLCaches []SQLCacheStats
+
+	// Databases are added with AddStats, in the order in which they were opened.
+	Databases []DatabaseStats
 }
 
 // GroupStats is a snapshot of a group's counters on one node. They start at zero when the group is
@@ -80,6 +87,10 @@ type GroupStats struct {
 	// UnavailableGets. Requests from other members are counted by those members. A stale value
 	// counts as SourceStale, even if it came from another member.
 	Gets map[Source]uint64
+
+	// FailedGets counts the Gets that returned an error other than ErrNotFound, by cause. They are
+	// not in Gets. A cause that has not occurred may be missing.
+	FailedGets map[FailureCause]uint64
 
 	// UnavailableGets is the number of Gets in a group without an origin that failed because the
 	// cluster could not tell whether the key exists. They are neither hits nor misses.

@@ -173,6 +173,8 @@ func (n *Node) Stats() Stats {
 	s.CutLinks = n.cutLinks()
 	s.Certificates = certificateStats(n.expiries)
 	s.Incomplete = n.incomplete(v, &s)
+	s.Problems = clusterProblems(n, &s)
 	n.statsSources.addTo(&s)
+	sortProblems(s.Problems)
 	return s
 }
