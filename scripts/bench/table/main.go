@@ -75,6 +75,7 @@ func read(file string) ([]*table, error) {
 		}
 		benchmark, keys, row, system := parse(result.Name)
 		for _, v := range result.Values {
+			v.Value, v.Unit = benchunit.Tidy(v.Value, v.Unit) // the reader leaves the unit of a zero
 			i := slices.IndexFunc(tables, func(t *table) bool { return t.benchmark == benchmark && t.unit == v.Unit })
 			if i < 0 {
 				i = len(tables)

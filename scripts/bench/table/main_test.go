@@ -44,6 +44,15 @@ BenchmarkPolls/members=3/round=3/peer=p2pcache-2 1 4 cpu-%
 	}
 }
 
+func TestAZeroHasTheUnitOfTheOtherRounds(t *testing.T) {
+	tables := tablesOf(t, `BenchmarkPolls/peer=p2pcache-2 1 0 cpu-ns/op
+BenchmarkPolls/peer=p2pcache-2 1 40 cpu-ns/op
+`)
+	if len(tables) != 1 {
+		t.Errorf("got %d tables, want one:\n%s", len(tables), markdown(tables))
+	}
+}
+
 func TestProductionIsComparedRoundByRound(t *testing.T) {
 	tables := tablesOf(t, `BenchmarkProduction/workload=a/peer=p2pcache-2 1 100 ops/s 0 stale-reads/million
 BenchmarkProduction/workload=a/peer=rueidis-2 1 90 ops/s 5 stale-reads/million
