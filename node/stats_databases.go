@@ -1,31 +1,51 @@
 package node
 
-import "time"
+import (
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/inner"
+)
 
 // DatabaseStats describes a database of package [github.com/p2pcache/p2pcache/node/pgmemo] on one
-// node. Its counters start at zero when it is opened, and never decrease.
+// node.
 type DatabaseStats struct {
-	// Name is unique on a node, and the same on all members. It contains no credentials.
+	// Name is that of the database, followed by a slash and pgmemo's Config.Name if that is set. It
+	// is unique on a node, the same on all members, and contains no credentials.
 	Name string
 
-	// Lag is the age of the last moment up to which all commits are known to be invalidated. If it
-	// exceeds MaxLag, Gets of values that depend on the database fail.
+	// Lag is the age of the last moment up to which this node knows all commits to be invalidated.
+	// A few seconds are normal. It keeps growing while polls fail or hang. Once it has reached
+	// MaxLag, Gets of values that depend on the database fail.
 	Lag, MaxLag time.Duration
 
-	// Resets counts how often this node has invalidated all values that depend on the database.
+	// Resets counts how often this node has invalidated all values that depend on the database,
+	// since it was opened. The first member of a cluster does that once when it starts.
 	Resets uint64
 
-	// Queries are those that have run most often in loads on this node, in descending order of
-	// Reloads. The list and its texts have a bounded length.
+	// Queries are those that have been reloaded most often on this node, in descending order of
+	// Reloads and then of Runs. The list and its texts have a bounded length. It may be a few
+	// seconds old.
 	Queries []DatabaseQueryStats
 }
 
-// DatabaseQueryStats describes the queries of one node that have the same text.
+// DatabaseQueryStats describes the queries of one node that have the same text. Its counts restart
+// at zero if the node evicts the query's analysis, of which it keeps about 30,000.
 type DatabaseQueryStats struct {
-	// SQL may contain literals, which may be personal data.
+	// SQL may contain literals, which may be personal data. A long text lacks its middle.
 	SQL string
 
-	// Runs counts its executions in loads. Reloads is how many of these were caused by an
-	// invalidation.
+	// Runs counts its executions in loads. Reloads is how many of these have repeated an earlier
+	// one with the same arguments, usually after an invalidation.
 	Runs, Reloads uint64
+}
+
+// AsAuxiliary returns a copy of c for a group in which a package keeps records of its own, as
+// pgmemo does for its polls. The group's Gets are left out of [GroupStats], where they would
+// distort the hit ratio, and its keys out of [Node.MostRequested] and [Node.Largest].
+func (c GroupConfig) AsAuxiliary() GroupConfig {
+	options := inner.OptionsOf(&c)
+	options.Hidden.Gets = true
+	options.Hidden.Keys = true
+	inner.Use(&c, options)
+	return c
 }

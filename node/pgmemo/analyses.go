@@ -39,11 +39,21 @@ type analyses struct {
 	names tagNames
 	count atomic.Uint64 // see Stats.Analyses
 
+	onUntracked func() // is called if an analysis finds a table whose writes could be missed
+
 	mu        sync.Mutex // guards following
 	known     *simplelru.LRU[analysisKey, *knownQuery]
 	bytes     int             // of known
 	untracked map[uint32]bool // the tables that were logged as untracked, by OID
 }
+
+// caller says where a query comes from, which decides what the log says of it.
+type caller int
+
+const (
+	byLoader caller = iota
+	byDriver        // package sqlcache
+)
 
 // analysisKey has the Settings of an analysis.Session.
 type analysisKey struct{ settings, sql string }
@@ -116,7 +126,7 @@ func (a *analyses) validVerdict(ctx context.Context, k *knownQuery, valid validi
 
 // analyze is like lookup, but makes the analysis on a connection unless there is a valid one. If
 // the query is refused, the error is an *analysis.Refusal.
-func (a *analyses) analyze(ctx context.Context, conn *pgx.Conn, sql string, valid validity) (*knownQuery, *verdict, error) {
+func (a *analyses) analyze(ctx context.Context, conn *pgx.Conn, sql string, valid validity, by caller) (*knownQuery, *verdict, error) {
 	k := a.entry(analysisKey{valid.session.Settings, sql})
 	if v, err := a.validVerdict(ctx, k, valid); v != nil || err != nil {
 		return k, v, err
@@ -148,7 +158,7 @@ func (a *analyses) analyze(ctx context.Context, conn *pgx.Conn, sql string, vali
 	next.validity, next.stamp = valid, stamp
 	a.store(k, next)
 	if last == nil || (last.query == nil) != (next.query == nil) {
-		a.report(next)
+		a.report(next, by)
 	}
 	if next.refusal != nil {
 		return nil, nil, next.refusal
@@ -226,32 +236,43 @@ func (a *analyses) all() []*knownQuery {
 
 // report logs what the user can improve. It leaves the SQL to DB.Queries, because literals in it
 // may be secret.
-func (a *analyses) report(v *verdict) {
+func (a *analyses) report(v *verdict, by caller) {
 	if v.refusal != nil {
 		level := zerolog.WarnLevel
 		if v.refusal.ReadsNoUserTable { // an ORM sends such queries through sqlcache at each start
 			level = zerolog.DebugLevel
 		}
-		a.log.WithLevel(level).Str("reason", v.refusal.Reason).Msg("refused a query whose result could change unnoticed")
+		reason := v.refusal.Reason
+		if by == byDriver {
+			reason = analysis.WithoutLoadAdvice(reason)
+		}
+		a.log.WithLevel(level).Str("reason", reason).Msg("cannot cache a query: changes to its result cannot be detected")
 		return
+	}
+	level := zerolog.InfoLevel
+	if by == byDriver { // it gets all queries of a program, and many of these filter by other columns
+		level = zerolog.DebugLevel
 	}
 	for _, d := range dependenciesOf(v.query) {
 		if d.Hint != "" {
-			a.log.Info().Str("table", d.Table).Str("hint", d.Hint).Msg("a query depends on a whole table, because a column is not watched")
+			a.log.WithLevel(level).Str("table", d.Table).Str("hint", d.Hint).Msg("query filters by an unwatched column, so a write to any row of the table can invalidate it")
 		}
 	}
 }
 
 // reportUntracked warns once of each table that is not tracked, however many queries read it.
 func (a *analyses) reportUntracked(q *analysis.Query) {
+	if whyUncached(q) != "" {
+		a.onUntracked()
+	}
 	for _, read := range q.Reads {
 		if !a.setUntracked(read.Root, read.Untracked != "") {
 			continue
 		}
 		if read.Untracked == "" {
-			a.log.Info().Str("table", read.Table).Msg("a table is tracked again, and its queries are cached")
+			a.log.Info().Str("table", read.Table).Msg("table is tracked again; caching of its queries resumed")
 		} else {
-			a.log.Warn().Str("table", read.Table).Str("reason", read.Untracked).Msg("cannot track a watched table; its queries run uncached")
+			a.log.Warn().Str("table", read.Table).Str("reason", read.Untracked).Msg("cannot track writes to a watched table; its queries run uncached")
 		}
 	}
 }

@@ -25,14 +25,14 @@ func (b *binding) refuseClock() error {
 		}
 		// An argument that only the pool's own codecs can encode is no text.
 		if text, _ := b.types.Encode(oid, pgx.TextFormatCode, b.args[i], nil); clockWord.Match(text) {
-			return fmt.Errorf("%w: $%d means the present time: pass a time that is part of the key", ErrUntracked, i+1)
+			return untracked("argument $%d depends on the current time; pass a fixed time that is part of the key", i+1)
 		}
 	}
 	return nil
 }
 
 // errNoKey means that the text of a key, as the trigger would write it, is in doubt.
-var errNoKey = errors.New("the arguments give no row tags")
+var errNoKey = errors.New("cannot derive row-level dependencies from the arguments")
 
 // texts returns the canonical text of a parameter or a literal, or those of its elements. A null
 // equals nothing, so it is left out. An argument is replaced only if it gives valid keys.

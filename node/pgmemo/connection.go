@@ -87,6 +87,14 @@ func (c *pollConnection) get(ctx context.Context, isSync bool) (*pgx.Conn, error
 	return c.conn.Conn(), nil
 }
 
+// last returns the connection of the last poll, unless that is due to be replaced.
+func (c *pollConnection) last() (_ *pgx.Conn, ok bool) {
+	if c.conn == nil || c.isSuspect.Load() {
+		return nil, false
+	}
+	return c.conn.Conn(), true
+}
+
 // isCurrent reports whether get would keep the connection for a Sync.
 func (c *pollConnection) isCurrent(ctx context.Context) bool {
 	return c.conn != nil && !c.isSuspect.Load() && c.countProgramConns(ctx) == c.programConns

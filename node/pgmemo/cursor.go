@@ -51,7 +51,7 @@ func (s snapshot) MarshalText() ([]byte, error) { return []byte(s.String()), nil
 
 // UnmarshalText accepts only what the server does, so that a damaged cursor cannot fail all polls.
 func (s *snapshot) UnmarshalText(text []byte) error {
-	invalid := fmt.Errorf("invalid snapshot %.64q", text)
+	invalid := fmt.Errorf("invalid PostgreSQL snapshot %.64q", text)
 	parts := strings.Split(string(text), ":")
 	if len(parts) != 3 {
 		return invalid
@@ -101,7 +101,7 @@ type cursors struct {
 }
 
 func newCursors(n *node.Node, group string) (*cursors, error) {
-	g, err := n.NewGroup(group, node.GroupConfig{MaxBytes: 1 << 20, Replicas: 2})
+	g, err := n.NewGroup(group, node.GroupConfig{MaxBytes: 1 << 20, Replicas: 2}.AsAuxiliary())
 	if err != nil {
 		return nil, err
 	}
@@ -142,7 +142,7 @@ func (c *cursors) read(ctx context.Context) (cursor, error) {
 	defer cancel()
 	value, err := c.group.Get(ctx, cursorKey)
 	if errors.Is(err, node.ErrClosed) || (err != nil && !hasOwn && !errors.Is(err, node.ErrNotFound)) {
-		return cursor{}, fmt.Errorf("read the cursor: %w", err)
+		return cursor{}, clusterError{fmt.Errorf("failed to read the poll position from the cluster: %w", err)}
 	}
 	var shared cursor
 	if err != nil || json.Unmarshal([]byte(value.String()), &shared) != nil {
@@ -168,15 +168,18 @@ func better(own, shared cursor) cursor {
 	return shared
 }
 
+// resetAtFirstPoll is the reason for the reset with which each cluster starts.
+const resetAtFirstPoll = "first poll since the cluster started"
+
 // explainEpoch says why a cursor does not have the epoch of the database.
 func (c *cursors) explainEpoch(since, now cursor) string {
 	switch {
 	case since.Epoch == "":
-		return "no member was following the database yet"
+		return resetAtFirstPoll
 	case c.own.Epoch == now.Epoch:
-		return "another member follows another server: all members must follow the same database"
+		return "another member polls a different PostgreSQL server; all members must use the same database"
 	}
-	return "the server was restarted or replaced, or the schema p2pcache is new"
+	return "PostgreSQL was restarted, failed over or restored, or the schema p2pcache was recreated"
 }
 
 // advance moves this member's cursor, and notes whether the shared one must follow.

@@ -14,16 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
-)
-
-// [errors.Is] finds these errors on all members.
-var (
-	// ErrUntracked means that the result of a query could change unnoticed, so a Load may not run
-	// it. The error names the table or the function, and the remedy.
-	ErrUntracked = memo.ErrUntracked
-
-	// ErrBehind means that this member has not caught up with the database for [Config.MaxLag].
-	ErrBehind = memo.ErrBehind
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/ranking"
 )
 
 // Config says how closely a database is followed.
@@ -50,8 +41,11 @@ func (cfg Config) withDefaults() Config {
 }
 
 func (cfg Config) validate() error {
-	if cfg.Poll < 0 || cfg.MaxLag <= cfg.Poll {
-		return fmt.Errorf("got a Poll of %v and a MaxLag of %v: want a positive Poll, and a longer MaxLag", cfg.Poll, cfg.MaxLag)
+	if cfg.Poll < 0 {
+		return fmt.Errorf("invalid config: Poll must not be negative, got %v", cfg.Poll)
+	}
+	if cfg.MaxLag <= cfg.Poll {
+		return fmt.Errorf("invalid config: MaxLag must be longer than Poll (%v), got %v", cfg.Poll, cfg.MaxLag)
 	}
 	return nil
 }
@@ -83,6 +77,9 @@ type DB struct {
 	follower *follower
 	futile   *futileLookups
 	reloads  *reloads
+
+	mostReloaded ranking.List[node.DatabaseQueryStats]
+	removeStats  func()
 
 	lastSession atomic.Pointer[analysis.Session] // that a connection was asked for
 	uncached    atomic.Uint64                    // see Stats.Uncached
@@ -116,16 +113,18 @@ func newDB(n *node.Node, pool *pgxpool.Pool, cfg Config) *DB {
 // [Schema]. If that is of an earlier release, Follow upgrades it, or fails if its role may not. It
 // opens one more connection with the pool's configuration. The node gets two small groups,
 // "pgmemo" and "pgmemo.polls". A [Config.Name] is appended to these names with a hyphen.
+//
+// Until Close, [node.Node.Stats] has the database's lag, its queries and its problems.
 func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Pool, cfg Config) (*DB, error) {
 	cfg = cfg.withDefaults()
 	if n == nil || tags == nil || pool == nil {
-		return nil, errors.New("pgmemo: want a node, its tags and a pool")
+		return nil, errors.New("pgmemo: the node, tags and pool must not be nil")
 	}
 	if err := cfg.validate(); err != nil {
 		return nil, fmt.Errorf("pgmemo: %w", err)
 	}
 	if _, exists := n.Group(cfg.group()); exists {
-		return nil, fmt.Errorf("pgmemo: the node has a group %q already: close the other DB, or set Config.Name", cfg.group())
+		return nil, fmt.Errorf("pgmemo: group %q already exists; close the other DB, or set a different Config.Name", cfg.group())
 	}
 	db := newDB(n, pool, cfg)
 	tags.Require(db.names.all(), time.Now()) // the node may have values from a snapshot or from others
@@ -143,6 +142,8 @@ func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Po
 	if db.follower, err = startFollower(n, tags, pool, db.names, cfg); err != nil {
 		return nil, fmt.Errorf("pgmemo: %w", err)
 	}
+	db.analyses.onUntracked = db.follower.poller.triggers.suspect
+	db.removeStats = node.AddStats(n, db.addStats)
 	if err := db.Sync(ctx); err != nil && !errors.Is(err, errNoQuorum) {
 		return nil, errors.Join(err, db.Close())
 	}
@@ -158,11 +159,15 @@ func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Po
 // member serves no cached value, and those with a quorum invalidate the commit by their own polls.
 func (db *DB) Sync(ctx context.Context) error {
 	if err := db.follower.sync(ctx); err != nil {
-		return fmt.Errorf("pgmemo: sync: %w", err)
+		return fmt.Errorf("pgmemo: failed to sync with the database: %w", err)
 	}
 	return nil
 }
 
 // Close stops following, and leaves the pool open. Once MaxLag has passed, this member fails Gets
-// of values from the database with [ErrBehind], until the next Follow. Close is idempotent.
-func (db *DB) Close() error { return db.follower.close() }
+// of values from the database with [ErrBehind], until the next Follow. Close waits up to 3 s for an
+// invalidation that is under way. It is idempotent.
+func (db *DB) Close() error {
+	db.removeStats()
+	return db.follower.close()
+}

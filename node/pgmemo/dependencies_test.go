@@ -165,7 +165,7 @@ func TestWhatCouldChangeUnnoticedIsRefusedOnAllMembers(t *testing.T) {
 		"SELECT table_to_xml('unwatched', true, true, '')": "function table_to_xml",
 		"SELECT FROM recent":                               "current_date",
 		"SELECT current_user":                              "current_user",
-		"SELECT FROM products WHERE added < ' Today'":      "present time",
+		"SELECT FROM products WHERE added < ' Today'":      "current time",
 		"SELECT name::date FROM products":                  "to_date",
 		"SELECT 'products'::regclass":                      "regclass",
 		"SELECT xmin FROM products":                        "system column",
@@ -173,12 +173,12 @@ func TestWhatCouldChangeUnnoticedIsRefusedOnAllMembers(t *testing.T) {
 		"SELECT FROM products TABLESAMPLE SYSTEM (50)":     "TABLESAMPLE",
 		"DELETE FROM products":                             "writes",
 		"WITH d AS (DELETE FROM products) SELECT 1":        "writes",
-		"SHOW timezone":                                    "no plain query",
-		"END":                                              "no plain query",
+		"SHOW timezone":                                    "not a plain SELECT",
+		"END":                                              "not a plain SELECT",
 	} {
 		t.Run(sql, func(t *testing.T) { c.query(sql).fails(t, pgmemo.ErrUntracked, reason) })
 	}
-	c.query("SELECT FROM products WHERE added < $1", "now").fails(t, pgmemo.ErrUntracked, "$1 means the present time")
+	c.query("SELECT FROM products WHERE added < $1", "now").fails(t, pgmemo.ErrUntracked, "$1 depends on the current time")
 	c.query("SELECT $1::int", pgx.QueryExecModeExec, 1).fails(t, pgmemo.ErrUntracked, "QueryExecMode")
 	c.query("SELECT count(*) FROM products WHERE name <> 'now'").is(t, "3")
 

@@ -51,6 +51,9 @@
 // fails with [ErrUntracked]. If a watched table loses its triggers, its queries run uncached until
 // the next watch: see [Stats.Uncached].
 //
+// [node.Node.Stats], and so the metrics and the admin dashboard, show the lag, the queries that
+// reload most, and problems such as a database that is down or a table without its triggers.
+//
 // The [PostgreSQL guide] covers schema changes, outages, permissions and overhead.
 //
 // [consistency guarantees]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/trust.md

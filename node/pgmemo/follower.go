@@ -1,6 +1,7 @@
 package pgmemo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/rs/zerolog"
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -39,6 +41,8 @@ type follower struct {
 	names  tagNames
 	poller *poller
 
+	startedAt time.Time
+
 	life     context.Context
 	stop     context.CancelFunc
 	running  sync.WaitGroup
@@ -53,6 +57,7 @@ type follower struct {
 	waiting  *round     // nil unless callers wait for a poll to begin
 	caughtUp time.Time  // all commits before it have been invalidated
 	stats    Stats      // without Lag
+	remedy   string     // for stats.LastError, or empty
 }
 
 // round is a poll that callers wait for.
@@ -66,7 +71,7 @@ type round struct {
 
 func startFollower(n *node.Node, tags *memo.Tags, pool *pgxpool.Pool, names tagNames, cfg Config) (*follower, error) {
 	f := &follower{
-		cfg: cfg, node: n, tags: tags, names: names,
+		cfg: cfg, node: n, tags: tags, names: names, startedAt: time.Now(),
 		wake: make(chan struct{}, 1), warnings: rate.Sometimes{Interval: warnEvery},
 		mismatches: rate.Sometimes{Interval: reconnectEvery}, serverWarnings: rate.Sometimes{Interval: warnEvery},
 	}
@@ -160,7 +165,7 @@ func (f *follower) admitLoad(server string) bool {
 	})
 	f.serverWarnings.Do(func() {
 		log := f.node.Logger()
-		log.Warn().Msg("a load has run on a server that is not polled, and is not cached; if that persists after a switchover, reset the pool")
+		log.Warn().Msg("query result not cached: the query ran on a different PostgreSQL server than the one polled for changes; if this persists after a switchover, call pool.Reset")
 	})
 	return false
 }
@@ -210,6 +215,8 @@ func (f *follower) run() {
 		f.poller.cursors.shareIfDue(f.life)
 		if err != nil {
 			f.pauseAfterFailure(isLeader)
+		} else if f.readStats().LastError == "" {
+			f.poller.triggers.updateIfDue(f.life)
 		}
 	}
 }
@@ -289,22 +296,31 @@ func (f *follower) record(o outcome, err error) {
 	}
 	log := f.node.Logger()
 	if o.reset != "" {
-		log.Info().Str("reason", o.reset).Msg("invalidated all values from the database")
+		level := zerolog.InfoLevel
+		if o.reset == resetAtFirstPoll {
+			level = zerolog.DebugLevel
+		}
+		log.WithLevel(level).Str("reason", o.reset).Msg("invalidated all cached values from the database")
 	} else if o.ddl != "" {
-		log.Info().Str("object", o.ddl).Msg("invalidated the queries that use an object, after DDL")
+		log.Info().Str("object", o.ddl).Msg("schema change detected; invalidated the affected queries")
 	}
+	var failure, remedy string
 	if err != nil {
-		f.warnings.Do(func() { log.Warn().Err(err).Msg("cannot follow the database") })
+		failure = f.poller.conn.describeError(err)
+		remedy = remedyFor(err)
+		f.warnings.Do(func() {
+			log.Warn().Str(zerolog.ErrorFieldName, failure).Msg("failed to poll the database for changes; retrying")
+		})
 	}
 
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.stats.Polls++
 	f.stats.Invalidations += uint64(o.tags)
-	f.stats.LastError = ""
+	f.stats.LastError = failure
+	f.remedy = remedy
 	if err != nil {
 		f.stats.FailedPolls++
-		f.stats.LastError = err.Error()
 	}
 	if o.reset != "" {
 		f.stats.Resets++
@@ -313,23 +329,29 @@ func (f *follower) record(o outcome, err error) {
 }
 
 func (f *follower) readStats() Stats {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	s := f.stats
-	s.Lag = time.Since(f.caughtUp)
+	s, _ := f.readStatsAndRemedy()
 	return s
 }
 
-// check returns ErrBehind, with the cause, if the member has not caught up for MaxLag. If it had
-// no quorum meanwhile, its Gets load each value instead: see memo.Tags.Require.
+func (f *follower) readStatsAndRemedy() (_ Stats, remedy string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s := f.stats
+	s.Lag = time.Since(cmp.Or(f.caughtUp, f.startedAt))
+	return s, f.remedy
+}
+
+// isBehind reports whether Gets fail at some lag. If the member had no quorum since it last caught
+// up, they load each value instead: see memo.Tags.Require.
+func (f *follower) isBehind(lag time.Duration) bool {
+	return lag >= f.cfg.MaxLag && !f.lackedQuorum()
+}
+
+// check returns ErrBehind, with the cause, if the member is behind.
 func (f *follower) check() error {
 	s := f.readStats()
-	if s.Lag < f.cfg.MaxLag || f.lackedQuorum() {
+	if !f.isBehind(s.Lag) {
 		return nil
 	}
-	err := fmt.Errorf("%w by %v", ErrBehind, s.Lag.Round(time.Millisecond))
-	if s.LastError != "" {
-		return fmt.Errorf("%w: %s", err, s.LastError)
-	}
-	return err
+	return &behindError{lag: s.Lag, maxLag: f.cfg.MaxLag, lastError: s.LastError}
 }

@@ -57,7 +57,7 @@ func newLeader(n *node.Node, name string, c *cursors, poll func(context.Context,
 		data, err := json.Marshal(done)
 		return node.Value{Data: data, TTL: -1}, err
 	}
-	g, err := n.NewGroup(name, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1, Load: load})
+	g, err := n.NewGroup(name, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1, Load: load}.AsAuxiliary())
 	if err != nil {
 		return nil, err
 	}

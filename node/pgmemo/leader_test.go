@@ -5,10 +5,12 @@ package pgmemo_test
 import (
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
@@ -43,6 +45,29 @@ func TestConcurrentSyncsInvalidateACommitOnce(t *testing.T) {
 		}
 		return invalidations()-before == 5*tagsOfACommit
 	})
+	for _, m := range c.members {
+		wantPollsHidden(t, m.node)
+	}
+}
+
+// wantPollsHidden checks that the Gets and keys of pgmemo's own groups are in no statistics.
+func wantPollsHidden(t *testing.T, n *node.Node) {
+	t.Helper()
+	isOwn := func(group string) bool { return strings.HasPrefix(group, "pgmemo") }
+	hot, _ := n.MostRequested(1000)
+	if slices.ContainsFunc(hot, func(k node.KeyGets) bool { return isOwn(k.Group) }) {
+		t.Errorf("the hot keys are %v", hot)
+	}
+	if largest := n.Largest(1000); slices.ContainsFunc(largest, func(k node.KeySize) bool { return isOwn(k.Group) }) {
+		t.Errorf("the largest keys are %v", largest)
+	}
+	for _, g := range n.Stats().Groups {
+		for source, gets := range g.Gets {
+			if isOwn(g.Name) && gets > 0 {
+				t.Errorf("the group %s has %d Gets from %s", g.Name, gets, source)
+			}
+		}
+	}
 }
 
 func TestSyncWorksIfThePollsOfTheLeaderFail(t *testing.T) {

@@ -115,10 +115,10 @@ func (db *DB) sendOnConnection(ctx context.Context, stamp string, queries []*pgx
 	}
 	r := route{validity: validity{stamp, session}, sender: conn}
 	results, err := db.sendTracked(ctx, r, queries, func(sql string) (*knownQuery, *verdict, error) {
-		return db.analyses.analyze(ctx, conn.Conn(), sql, r.validity)
+		return db.analyses.analyze(ctx, conn.Conn(), sql, r.validity, byLoader)
 	})
 	if errors.Is(err, errUnknownSession) {
-		return nil, fmt.Errorf("pgmemo: %w: the server, role or search_path of a connection has changed between two transactions: behind a pooler, give all connections the same", ErrUntracked)
+		return nil, fmt.Errorf("pgmemo: %w", untracked("the connection's server, role or search_path changed between transactions; with a pooler such as PgBouncer, use the same settings on all connections"))
 	}
 	if err != nil {
 		return nil, err
@@ -160,9 +160,9 @@ func (db *DB) askSession(ctx context.Context, conn *pgx.Conn) (analysis.Session,
 func (db *DB) checkSession(session analysis.Session) error {
 	switch {
 	case session.Database != db.database:
-		return fmt.Errorf("pgmemo: %w: the pool has connections to the databases %q and %q: use a pool and a Config.Name for each", ErrUntracked, db.database, session.Database)
+		return fmt.Errorf("pgmemo: %w", untracked("the pool is connected to two databases, %q and %q; use a separate pool and Config.Name for each", db.database, session.Database))
 	case session.IsStandby:
-		return fmt.Errorf("pgmemo: %w: the pool has a connection to a standby: add target_session_attrs=read-write", ErrUntracked)
+		return fmt.Errorf("pgmemo: %w", untracked("the pool is connected to a standby; add target_session_attrs=read-write to the connection string"))
 	}
 	return nil
 }
@@ -223,7 +223,7 @@ func (db *DB) track(ctx context.Context, r route, queries []*pgx.QueuedQuery, an
 // explainAnalysis adds the package's prefix to an error, and ErrUntracked to a refusal.
 func explainAnalysis(err error) error {
 	if refusal, ok := errors.AsType[*analysis.Refusal](err); ok {
-		return fmt.Errorf("pgmemo: %w: %s", ErrUntracked, refusal.Reason)
+		return fmt.Errorf("pgmemo: %w", untracked("%s", refusal.Reason))
 	}
 	return fmt.Errorf("pgmemo: %w", err)
 }
@@ -247,7 +247,7 @@ func withoutOptions(ctx context.Context, sql string, args []any) (string, []any,
 	case pgx.StrictNamedArgs:
 		return option.RewriteQuery(ctx, nil, sql, args[1:])
 	case pgx.QueryRewriter, pgx.QueryExecMode, pgx.QueryResultFormats, pgx.QueryResultFormatsByOID:
-		return "", nil, fmt.Errorf("%w: an argument is the option %T: leave it out, or set it in the pool's configuration", ErrUntracked, option)
+		return "", nil, untracked("the pgx option %T is not supported as an argument; remove it, or set it in the pool's configuration", option)
 	}
 	return sql, args, nil
 }

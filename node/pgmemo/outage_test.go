@@ -55,7 +55,13 @@ func TestAMemberThatIsBehindFailsOnlyGetsOfValuesFromTheDatabase(t *testing.T) {
 	page.becomes(t, page.get, "5")
 	row.becomes(t, getPatiently, "5")
 
+	// Polls hang for some seconds before they time out.
+	c.exec(t, "ALTER FUNCTION p2pcache.maintain SET lock_timeout = 0; ALTER FUNCTION p2pcache.read_changes SET lock_timeout = 0")
+	c.begin(t, "app", "LOCK p2pcache.changes")
+	c.awaitLag(t, "behind", "load on PostgreSQL")
+
 	c.server.Crash()
+	c.awaitLag(t, "cannot connect", "PostgreSQL is running")
 	for _, m := range c.members {
 		eventually(t, "a member is behind", func() bool { return m.db.Stats().Lag > maxLag })
 		if got, err := getPatiently(m); got != "5" || err != nil {
@@ -70,6 +76,14 @@ func TestAMemberThatIsBehindFailsOnlyGetsOfValuesFromTheDatabase(t *testing.T) {
 	c.server.Resume(t)
 	c.exec(t, "UPDATE products SET stock = 6")
 	page.becomes(t, page.get, "6")
+	c.awaitNoLag(t)
+	var resets uint64
+	for _, m := range c.members {
+		resets += m.node.Stats().Databases[0].Resets
+	}
+	if resets < 2 {
+		t.Errorf("got %d resets, want those of the start and of the restart", resets)
+	}
 }
 
 func TestSyncRetriesUntilItsContextEndsOrTheDBIsClosed(t *testing.T) {
@@ -176,7 +190,7 @@ func TestAMemberThatFollowsBeforeItJoinsHidesNoChange(t *testing.T) {
 	for _, q := range queries {
 		q.is(t, "6")
 	}
-	if s := late.db.Stats(); !strings.Contains(s.LastReset, "alone") {
+	if s := late.db.Stats(); !strings.Contains(s.LastReset, "before it joined") {
 		t.Errorf("the last reset was because %q", s.LastReset)
 	}
 	resets := late.db.Stats().Resets
@@ -246,6 +260,9 @@ func TestAClusterFollowsSeveralDatabasesByTheirNames(t *testing.T) {
 	check(t, db.Sync(within(t)))
 	ofSecond.is(t, "6")
 	ofFirst.stays(t, "5")
+	if got := m.node.Stats().Databases; len(got) != 2 || got[0].Name != c.name || got[1].Name != second.name+"/second" {
+		t.Errorf("the node has the databases %+v", got)
+	}
 }
 
 func TestPollsDoNotWaitForThePoolOrForLocksOnTables(t *testing.T) {

@@ -29,6 +29,9 @@ const (
 	// invalidationTimeout is longer than it takes to replace an owner that has died.
 	invalidationTimeout = 30 * time.Second
 
+	// closeGrace is how long Close waits for an invalidation that is under way.
+	closeGrace = 3 * time.Second
+
 	// tidyEvery saves most calls of Sync the work of pruning.
 	tidyEvery = 500 * time.Millisecond
 )
@@ -53,6 +56,8 @@ type poller struct {
 	conn    *pollConnection
 	server  polledServer
 
+	triggers *triggerCheck
+
 	queryTimeout     time.Duration
 	maxComparisonAge time.Duration
 	tidiedAt         time.Time // see p2pcache.maintain
@@ -75,7 +80,7 @@ func newPoller(n *node.Node, tags *memo.Tags, pool *pgxpool.Pool, names tagNames
 		return nil, errors.Join(err, c.close())
 	}
 	return &poller{
-		tags: tags, names: names, cursors: c, leader: l, conn: conn,
+		tags: tags, names: names, cursors: c, leader: l, conn: conn, triggers: newTriggerCheck(n, c, conn, cfg),
 		queryTimeout: max(cfg.MaxLag/3, minQueryTimeout), maxComparisonAge: cfg.maxComparisonAge(),
 	}, nil
 }
@@ -145,6 +150,9 @@ func (p *poller) poll(ctx context.Context, kind pollKind) (outcome, error) {
 		return outcome{}, err
 	}
 
+	if n.DDL != "" || n.Reset != "" {
+		p.triggers.suspect()
+	}
 	isLocal, isAloneNoMore := p.cursors.locality(since)
 	n.IsLocal = isLocal
 	lastForeignLoad := p.server.leaveFor(n.server)
@@ -154,9 +162,9 @@ func (p *poller) poll(ctx context.Context, kind pollKind) (outcome, error) {
 	case since.Epoch != n.Epoch:
 		reset = p.cursors.explainEpoch(since, n.cursor)
 	case isAloneNoMore:
-		reset = "a member began to follow while it was alone"
+		reset = "a member started polling before it joined the cluster"
 	case lastForeignLoad.After(epochBegan): // the reset by another member may have come before it
-		reset = "this member has cached values from the former server"
+		reset = "this member cached values from the previous PostgreSQL server"
 	}
 	tags := []string{p.names.all()}
 	if reset == "" {
@@ -169,9 +177,7 @@ func (p *poller) poll(ctx context.Context, kind pollKind) (outcome, error) {
 		}
 	}
 	if len(tags) > 0 {
-		ctx, cancel := context.WithTimeout(ctx, invalidationTimeout)
-		defer cancel()
-		if err := p.tags.Remove(ctx, tags...); err != nil {
+		if err := p.invalidate(ctx, tags); err != nil {
 			return outcome{}, err
 		}
 		o.tags, o.reset, o.ddl = len(tags), reset, n.DDL
@@ -182,6 +188,19 @@ func (p *poller) poll(ctx context.Context, kind pollKind) (outcome, error) {
 		p.cursors.share(ctx)
 	}
 	return o, nil
+}
+
+// invalidate continues for closeGrace after ctx has ended. An interrupted invalidation would be
+// retried in the background, and be logged as abandoned when the program closes its node.
+func (p *poller) invalidate(ctx context.Context, tags []string) error {
+	patient, cancel := context.WithTimeout(context.WithoutCancel(ctx), invalidationTimeout)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(closeGrace, cancel) })
+	defer stop()
+	if err := p.tags.Remove(patient, tags...); err != nil {
+		return clusterError{fmt.Errorf("failed to invalidate cached values: %w", err)}
+	}
+	return nil
 }
 
 // query reads the news. If the epoch has ended, it starts the next one first.
@@ -206,7 +225,7 @@ func (p *poller) query(ctx context.Context, since cursor, kind pollKind) (*news,
 		kind = max(kind, comparingPoll)
 		p.tidiedAt = time.Time{}
 	}
-	return nil, errors.New("the epoch of the database keeps changing")
+	return nil, errors.New("the tables of the schema p2pcache were reset repeatedly during the poll")
 }
 
 // readChanges calls p2pcache.read_changes. Most quick polls find that no transaction has ended, and

@@ -66,5 +66,5 @@ func (db *DB) CopyFrom(ctx context.Context, table pgx.Identifier, columns []stri
 	if _, err := memo.Stamp(ctx, db.names.all()); errors.Is(err, memo.ErrNoLoad) {
 		return db.pool.CopyFrom(ctx, table, columns, rows)
 	}
-	return 0, fmt.Errorf("pgmemo: %w: COPY writes to %s: run it outside of a Load", ErrUntracked, table.Sanitize())
+	return 0, fmt.Errorf("pgmemo: %w", untracked("COPY writes to %s; run it outside the Load function", table.Sanitize()))
 }

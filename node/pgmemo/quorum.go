@@ -29,6 +29,7 @@ func (f *follower) skipPoll() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.stats.LastError = node.ErrNoQuorum.Error()
+	f.remedy = remedyCluster
 }
 
 // lackedQuorum reports whether the member has been without a quorum since it last caught up.

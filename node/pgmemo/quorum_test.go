@@ -39,7 +39,7 @@ func newQuorate(t *testing.T) *quorate {
 }
 
 func (q *quorate) Write(line []byte) (int, error) {
-	if text := string(line); strings.Contains(text, "cannot follow") || strings.Contains(text, "abandon") {
+	if text := string(line); strings.Contains(text, "failed to poll") || strings.Contains(text, "abandon") {
 		q.warnings.Add(1)
 	}
 	return len(line), nil
@@ -142,6 +142,9 @@ func TestQuorumIsNotNeededToFollowAndToLoad(t *testing.T) {
 	if s := first.db.Stats(); s.Polls > 0 || !strings.Contains(s.LastError, "quorum") {
 		t.Errorf("got %+v, want no poll, and the reason", s)
 	}
+	if lag := first.node.Stats().Databases[0].Lag; lag > time.Hour {
+		t.Errorf("a member that has never caught up has a lag of %v", lag)
+	}
 
 	q.join(t)
 	team.awaitCaching(t, "v2")
@@ -169,6 +172,9 @@ func TestQuorumKeepsFollowingWhileTheLeaderIsCutOff(t *testing.T) {
 	eventually(t, "the leader has no quorum and lags", func() bool {
 		return leader.node.Stats().NoQuorum && leader.db.Stats().Lag > shortLag
 	})
+	if got := leader.problems(node.ProblemDatabaseLag); len(got) > 0 {
+		t.Errorf("a member without a quorum blames the database: %+v", got)
+	}
 	team.wantNoCaching(t, leader, name)
 	polls, warnings := leader.db.Stats().Polls, q.warnings.Load()
 

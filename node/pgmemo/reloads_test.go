@@ -4,9 +4,12 @@ package pgmemo_test
 
 import (
 	"context"
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/node"
 )
 
 // namedQueries are cached queries whose reloads a test counts.
@@ -76,5 +79,21 @@ func TestQueriesCountReloadsWithAnUnchangedResult(t *testing.T) {
 	db := c.members[0].db
 	if info, s := db.Queries()[0], db.Stats(); info.Reloads != 6 || info.UnchangedReloads != 4 || s.UnchangedReloads != 4 {
 		t.Errorf("got %+v and %+v, want 4 of 6 reloads unchanged", info, s)
+	}
+
+	// These run more often, or are too many to list, but are never reloaded.
+	for id := range 9 {
+		c.query("SELECT count(*) FROM users WHERE id = $1", -id-1).is(t, "0")
+	}
+	for id := range 50 {
+		c.query(fmt.Sprint("SELECT ", id)).is(t, fmt.Sprint(id))
+	}
+	var got []node.DatabaseQueryStats
+	eventually(t, "the queries are ranked", func() bool {
+		got = c.members[0].node.Stats().Databases[0].Queries
+		return len(got) == 50
+	})
+	if got[0] != (node.DatabaseQueryStats{SQL: sql, Runs: 8, Reloads: 6}) || got[1].Runs != 9 {
+		t.Errorf("the first queries are %+v", got[:2])
 	}
 }

@@ -57,16 +57,16 @@ func checkServer(ctx context.Context, conn *pgx.Conn, log zerolog.Logger) (analy
 	case err != nil:
 		return s, err
 	case major < oldestVersion:
-		return s, fmt.Errorf("the server has version %d: want PostgreSQL %d or newer", major, oldestVersion)
+		return s, fmt.Errorf("PostgreSQL %d is not supported; version %d or newer is required", major, oldestVersion)
 	case s.IsStandby:
-		return s, errors.New("the server is a standby: connect to the primary")
+		return s, errors.New("the PostgreSQL server is a standby; connect to the primary")
 	case !hasSchema:
-		return s, fmt.Errorf("the database %q lacks the schema p2pcache: run pgmemo.Schema in it", s.Database)
+		return s, fmt.Errorf("schema p2pcache does not exist in database %q; run pgmemo.Schema as the database owner", s.Database)
 	case !mayRead:
-		return s, fmt.Errorf("permission denied: run GRANT USAGE ON SCHEMA p2pcache TO %s", role)
+		return s, fmt.Errorf("permission denied for schema p2pcache; run GRANT USAGE ON SCHEMA p2pcache TO %s", role)
 	}
 	if oldest := oldestMinorVersions[major]; minor < oldest {
-		log.Warn().Msgf("PostgreSQL %d.%d hides rows from triggers if a MERGE and its WITH clause write the same table, which causes stale reads; update it to %[1]d.%[3]d", major, minor, oldest)
+		log.Warn().Msgf("PostgreSQL %d.%d has a trigger bug that causes stale reads if a MERGE and its WITH clause write to the same table; upgrade to %[1]d.%[3]d or later", major, minor, oldest)
 	}
 	if err := upgradeSchema(ctx, conn); err != nil {
 		return s, err
@@ -83,22 +83,22 @@ func upgradeSchema(ctx context.Context, conn *pgx.Conn) error {
 	)
 	const versionSQL = "SELECT p2pcache.version(), to_regprocedure('p2pcache.revision()') IS NOT NULL"
 	if err := conn.QueryRow(ctx, versionSQL, pgx.QueryExecModeExec).Scan(&version, &hasRevision); err != nil {
-		return fmt.Errorf("read the version of the schema p2pcache, which pgmemo.Schema creates: %w", err)
+		return fmt.Errorf("failed to read the version of schema p2pcache: %w; %s", err, remedyFor(err))
 	}
 	if version != schemaVersion {
-		return fmt.Errorf("the schema p2pcache has version %d, and this program needs version %d", version, schemaVersion)
+		return fmt.Errorf("schema p2pcache has version %d, but this program requires version %d", version, schemaVersion)
 	}
 	revision := 1
 	if hasRevision {
 		if err := conn.QueryRow(ctx, "SELECT p2pcache.revision()", pgx.QueryExecModeExec).Scan(&revision); err != nil {
-			return err
+			return fmt.Errorf("failed to read the revision of schema p2pcache: %w", err)
 		}
 	}
 	if revision >= schemaRevision {
 		return nil
 	}
 	if _, err := conn.Exec(ctx, Schema); err != nil {
-		return fmt.Errorf("cannot upgrade the schema p2pcache from revision %d to %d: %w: run pgmemo.Schema as its owner", revision, schemaRevision, err)
+		return fmt.Errorf("failed to upgrade schema p2pcache from revision %d to %d: %w; run pgmemo.Schema as the schema's owner", revision, schemaRevision, err)
 	}
 	return nil
 }

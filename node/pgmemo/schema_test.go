@@ -39,7 +39,7 @@ func TestFollowSaysWhatAnInstallationLacks(t *testing.T) {
 		}
 		return err
 	}
-	wantError(t, follow(d.address("app"), pgmemo.Config{Poll: -1}), "positive Poll")
+	wantError(t, follow(d.address("app"), pgmemo.Config{Poll: -1}), "Poll must not be negative")
 	wantError(t, follow(d.address("app"), pgmemo.Config{Poll: time.Minute}), "MaxLag")
 	wantError(t, follow(database{d.server, "postgres"}.address("app"), syncOnly), "run pgmemo.Schema")
 	wantError(t, follow(database{d.server.Standby(t), d.name}.address("app"), syncOnly), "standby")
@@ -52,7 +52,7 @@ func TestFollowSaysWhatAnInstallationLacks(t *testing.T) {
 	check(t, follow(d.address("reader"), syncOnly))
 
 	d.exec(t, "CREATE OR REPLACE VIEW p2pcache.probe_view AS SELECT name, id FROM p2pcache.probe LIMIT 1")
-	wantError(t, follow(d.address("app"), syncOnly), "cannot read the server's parse trees")
+	wantError(t, follow(d.address("app"), syncOnly), "cannot read the parse trees")
 	d.exec(t, "CREATE OR REPLACE FUNCTION p2pcache.version() RETURNS int RETURN 2")
 	wantError(t, follow(d.address("app"), syncOnly), "version 2")
 	wantError(t, d.try(t, "app", pgmemo.Schema), "newer")

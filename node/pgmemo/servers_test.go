@@ -98,7 +98,7 @@ func TestWhatAMemberHasLoadedFromTheFormerPrimaryIsInvalidated(t *testing.T) {
 	late.pool.Reset()
 	check(t, late.db.Sync(within(t)))
 	q.is(t, "6")
-	if reason := late.db.Stats().LastReset; !strings.Contains(reason, "former server") {
+	if reason := late.db.Stats().LastReset; !strings.Contains(reason, "previous PostgreSQL server") {
 		t.Errorf("the last reset was because %s", reason)
 	}
 }

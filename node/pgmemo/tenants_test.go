@@ -153,6 +153,7 @@ func TestAnalysesAreKeptAndAddNoEntriesToTheStatementStatistics(t *testing.T) {
 		}
 		return c.askNumber(t, "SELECT count(*) FROM pg_stat_statements")
 	}
+	c.sync(t) // it follows the first check of the triggers, which adds entries
 	run(1, 1)
 	before := run(2, 2)
 	if after := run(3, 20); after != before {

@@ -66,7 +66,7 @@ func (t tracker) Analyze(ctx context.Context, sql string) error {
 	if err != nil {
 		return err
 	}
-	_, v, err := db.analyses.analyze(ctx, conn.Conn(), sql, validity{stamp, session})
+	_, v, err := db.analyses.analyze(ctx, conn.Conn(), sql, validity{stamp, session}, byDriver)
 	if err == nil && whyUncached(v.query) != "" {
 		return &analysis.Refusal{Reason: whyUncached(v.query)}
 	}
@@ -82,7 +82,7 @@ func (t tracker) HasIndirectCalls(ctx context.Context) (bool, error) {
 	return analysis.HasIndirectCalls(ctx, conn.Conn())
 }
 
-func (t tracker) Track(ctx context.Context, s analysis.Session, sql string, args []any) (comment string, _ error) {
+func (t tracker) Track(ctx context.Context, s analysis.Session, sql string, args []any, isReload bool) (comment string, _ error) {
 	db := t.db
 	stamp, err := memo.Stamp(ctx, db.names.all())
 	if err != nil {
@@ -109,6 +109,9 @@ func (t tracker) Track(ctx context.Context, s analysis.Session, sql string, args
 		return "", err
 	}
 	known.count(b)
+	if isReload {
+		known.reloads.all.Add(1)
+	}
 	if err := b.tags.depend(ctx); err != nil {
 		return "", err
 	}
@@ -133,7 +136,7 @@ func withoutAmbiguous(q *analysis.Query, args []any) ([]any, error) {
 		}
 		mayBeTime := analysis.IsTime(oid) || analysis.IsUserDefined(oid) // such as a domain
 		if mayBeTime && slices.ContainsFunc(elements, hasClockWord) {
-			return nil, fmt.Errorf("%w: an argument may mean the present time", ErrUntracked)
+			return nil, untracked("an argument such as 'now' or 'today' may depend on the current time")
 		}
 		if slices.ContainsFunc(elements, func(v any) bool { return !hasOneMeaning(oid, v) }) {
 			args[i] = ambiguous(func() {})
@@ -185,7 +188,7 @@ func (t tracker) Confirm(ctx context.Context, s analysis.Session, effect analysi
 	polled, err := f.await(ctx, syncPoll)
 	if err == nil && polled.Server != s.Server {
 		f.poller.conn.suspect()
-		return fmt.Errorf("%w: the cache's own connections lead to another one", tracking.ErrOtherServer)
+		return fmt.Errorf("%w; check that the cache's DSN points to the same primary", tracking.ErrOtherServer)
 	}
 	return err
 }

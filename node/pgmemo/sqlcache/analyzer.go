@@ -80,7 +80,7 @@ func (c *Cache) verdictOf(ctx context.Context, s *statement, mustWait bool) *ver
 	}
 	switch {
 	case len(s.template) > maxTemplateBytes:
-		return &verdict{kind: refused, reason: "its text is too long", effect: analysis.Anything}
+		return &verdict{kind: refused, reason: "the query text is longer than 64 KiB", effect: analysis.Anything}
 	case c.node.LackedQuorum(time.Now()): // no mark would be kept, so each use would repeat the analysis
 		return &verdict{reason: node.ErrNoQuorum.Error(), effect: analysis.Anything}
 	case mustWait:
@@ -153,9 +153,9 @@ func (c *Cache) analyze(ctx context.Context, s *statement) *verdict {
 		s.verdict.Store(accepted)
 		return accepted
 	}
-	v.at, v.reason = time.Now(), "its analysis has failed: "+err.Error()
+	v.at, v.reason = time.Now(), "failed to analyze the query: "+err.Error()
 	if refusal, ok := errors.AsType[*analysis.Refusal](err); ok {
-		v.kind, v.reason = refused, withoutLoadAdvice(refusal.Reason)
+		v.kind, v.reason = refused, analysis.WithoutLoadAdvice(refusal.Reason)
 		v.effect = refusal.Effect
 	}
 	if last := s.verdict.Load(); last != nil && last.reason == v.reason {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -19,6 +20,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/ranking"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
@@ -63,12 +65,16 @@ func (cfg Config) withDefaults() Config {
 
 func (cfg Config) validate() error {
 	switch isShare := cfg.Verify >= 0 && cfg.Verify <= 1; {
-	case cfg.MaxBytes < 0 || cfg.MaxResultBytes < 0:
-		return errors.New("MaxBytes and MaxResultBytes must not be negative")
-	case cfg.LookupTimeout < 0 || cfg.WriteTimeout < 0:
-		return errors.New("LookupTimeout and WriteTimeout must not be negative")
+	case cfg.MaxBytes < 0:
+		return fmt.Errorf("invalid config: MaxBytes must not be negative, got %v", cfg.MaxBytes)
+	case cfg.MaxResultBytes < 0:
+		return fmt.Errorf("invalid config: MaxResultBytes must not be negative, got %v", cfg.MaxResultBytes)
+	case cfg.LookupTimeout < 0:
+		return fmt.Errorf("invalid config: LookupTimeout must not be negative, got %v", cfg.LookupTimeout)
+	case cfg.WriteTimeout < 0:
+		return fmt.Errorf("invalid config: WriteTimeout must not be negative, got %v", cfg.WriteTimeout)
 	case !isShare:
-		return fmt.Errorf("the share Verify must be between 0 and 1, got %v", cfg.Verify)
+		return fmt.Errorf("invalid config: Verify must be between 0 and 1, got %v", cfg.Verify)
 	}
 	return nil
 }
@@ -90,8 +96,9 @@ type Cache struct {
 	surveyor   surveyor
 	analyzing  chan struct{} // has an element for each analysis that runs
 
-	ranking  ranking
-	renewals rate.Sometimes // see settings.go
+	mostFrequent  ranking.List[node.SQLStatementStats]
+	wrongResultAt atomic.Pointer[time.Time] // when Verify last found one, or nil
+	renewals      rate.Sometimes            // see settings.go
 
 	life    context.Context // ends at Close
 	mu      sync.Mutex      // orders the start of goroutines with the end of life
@@ -201,7 +208,7 @@ func openTags(n *node.Node, cfg Config, opened *closers) (*memo.Tags, error) {
 		return cfg.Tags, nil
 	}
 	if _, exists := n.Group(memo.TagsGroup); exists {
-		return nil, errors.New("the node has memo tags already: pass them as Config.Tags")
+		return nil, errors.New("memo.NewTags was already called for this member; pass its result as Config.Tags")
 	}
 	tags, err := memo.NewTags(n, node.GroupConfig{MaxBytes: max(cfg.MaxBytes/2, 1<<20), Replicas: 2})
 	if group, exists := n.Group(memo.TagsGroup); err == nil && exists {
@@ -261,7 +268,7 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	}
 	base, ok := opened.(baseConn)
 	if !ok {
-		err := fmt.Errorf("sqlcache: a %T lacks the methods with a context: use pgx or lib/pq", opened)
+		err := fmt.Errorf("sqlcache: unsupported driver: %T does not implement the context methods of database/sql/driver; use pgx or lib/pq", opened)
 		return nil, errors.Join(err, opened.Close())
 	}
 	cn := &conn{cache: c.cache, base: base, traits: traitsOf(base), hasResetHook: mayHaveResetHook(base)}

@@ -143,7 +143,7 @@ func testVerify(t *testing.T, dsn string) {
 	execAt(t, dsn, "UPDATE users SET name = 'hidden'; DELETE FROM p2pcache.changes WHERE xid = pg_current_xact_id()")
 	wantName(t, i, 1, "hidden")
 	wantName(t, i, 1, "hidden")
-	if got := i.cache.Statements()[0]; got.Races != 1 || got.Wrong != 1 || !strings.Contains(got.Reason, "wrong") {
+	if got := i.cache.Statements()[0]; got.Races != 1 || got.Wrong != 1 || !strings.Contains(got.Reason, "differed") {
 		t.Errorf("after a write without a trace, got %+v", got)
 	}
 }
@@ -237,7 +237,7 @@ func testCopy(t *testing.T, dsn string) {
 func testAdmission(t *testing.T, dsn string) {
 	i := startInstances(t, 2, withPgx, dsn)[0]
 	i.warm(t, nameOf, 1)
-	isOff := func() bool { return strings.Contains(i.cache.Statements()[0].Reason, "save less") }
+	isOff := func() bool { return strings.Contains(i.cache.Statements()[0].Reason, "too low") }
 	id := 100
 	for ; !isOff(); id++ {
 		if id > 100_000 {
@@ -290,8 +290,14 @@ func testUnconfirmed(t *testing.T, dsn string) {
 	if got := writer.cache.Stats(); got.UnconfirmedWrites != before+2 || !got.IsBypassing {
 		t.Errorf("got %+v", got)
 	}
+	if got := writer.problems(sqlcache.ProblemBypassed); len(got) != 1 || got[0].Critical || got[0].Subject != "sql" {
+		t.Errorf("got the problems %+v", got)
+	}
 	check(t, locker.Close(t.Context()))
 	eventually(t, "the writes are confirmed", func() bool { return !writer.cache.Stats().IsBypassing })
+	if got := writer.problems(sqlcache.ProblemBypassed); len(got) > 0 {
+		t.Errorf("the problems %+v remain", got)
+	}
 	wantName(t, other, 1, "second")
 	writer.warm(t, nameOf, 1)
 }

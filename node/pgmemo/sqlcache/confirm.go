@@ -57,7 +57,7 @@ func (c *confirmer) confirm(s analysis.Session, effect analysis.Effect) {
 	c.mu.Unlock()
 	if !wasBehind {
 		c.cache.log.Warn().Err(err).
-			Msg("cannot confirm the invalidation of a write; this instance bypasses the SQL cache, and others may serve stale results")
+			Msg("failed to confirm the invalidation of a write; this member bypasses the SQL cache, and other members may serve stale results")
 		c.cache.spawn(c.catchUp)
 	}
 }
@@ -91,7 +91,7 @@ func (c *confirmer) catchUp() {
 		c.skipsWait = false
 		c.mu.Unlock()
 	}
-	c.cache.log.Info().Msg("all writes are confirmed; the SQL cache is in use again")
+	c.cache.log.Info().Msg("all pending invalidations are confirmed; SQL caching resumed")
 }
 
 // settle reports whether the writes so far are confirmed. Those on a server that is no longer

@@ -159,7 +159,7 @@ func testSlowLoads(t *testing.T, dsn string) {
 	i, spy := startSpied(t, nodetest.Start(t, 1)[0], dsn, sqlcache.Config{})
 	i.warm(t, nameOf, 1)
 	spy.StallsTracks.Store(true)
-	for id := 0; id < queries && !strings.Contains(reasonOf(i, nameOf), "save less"); id++ {
+	for id := 0; id < queries && !strings.Contains(reasonOf(i, nameOf), "too low"); id++ {
 		wantName(t, i, 100+id, "")
 	}
 	if tracks := spy.Tracks.Load(); tracks >= queries {

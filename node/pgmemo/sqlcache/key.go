@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"database/sql/driver"
 	"encoding/hex"
+	"errors"
 	"fmt"
 	"reflect"
 	"strings"
@@ -22,8 +23,11 @@ func keyOf(s *session, sql string, args []driver.NamedValue) (key string, plain 
 	for i, arg := range args {
 		var ok bool
 		plain[i], ok = plainValue(arg.Value, 0)
-		if !ok || arg.Name != "" {
-			return "", nil, fmt.Errorf("an argument is named, or has the type %T", arg.Value)
+		if arg.Name != "" {
+			return "", nil, errors.New("queries with named arguments cannot be cached")
+		}
+		if !ok {
+			return "", nil, fmt.Errorf("argument %d, of type %T, cannot be part of a cache key", i+1, arg.Value)
 		}
 		if arg.Value != nil { // an int32 may be valid where an int64 is not
 			b = appendText(b, reflect.TypeOf(arg.Value).String())

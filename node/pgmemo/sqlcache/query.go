@@ -39,7 +39,7 @@ type call struct {
 // the wrapped driver.
 func (q *call) query(ctx context.Context) (driver.Rows, error) {
 	if q.text.LocksRows {
-		q.cache.statements.of(q.text.Template).countPass(reason{refused, "it locks rows"})
+		q.cache.statements.of(q.text.Template).countPass(reason{refused, "the query locks rows"})
 	}
 	if !q.text.IsQuery {
 		return q.send(ctx)
@@ -79,19 +79,19 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 func (q *call) checkState(ctx context.Context) reason {
 	switch {
 	case isBypassed(ctx):
-		return reason{byContext, "its context bypasses the cache"}
+		return reason{byContext, "the query's context was created with sqlcache.Bypass"}
 	case ctx.Err() != nil:
-		return reason{failed, "its context has ended"}
+		return reason{failed, "the query's context was canceled or timed out"}
 	case !q.text.HasTable && q.text.DirectEffect == analysis.NoEffect:
-		return reason{refused, "it reads no table, and may be a health check"}
+		return reason{refused, "the query reads no table and may be a health check"}
 	case q.isPrepared && !q.traits.hasTypedQueries:
-		return reason{byConnection, "it is prepared, and its driver sends the arguments of other queries differently"}
+		return reason{byConnection, "prepared statements cannot be cached with this driver or query execution mode"}
 	case q.tx >= passing:
-		return reason{byTransaction, "its transaction has run another kind of statement, or is not READ COMMITTED"}
+		return reason{byTransaction, "the transaction has run an uncacheable statement, such as a write, or is not READ COMMITTED"}
 	case q.openRows > 0, q.isUnwrapped:
-		return reason{byConnection, "its connection has open rows, or was unwrapped"}
+		return reason{byConnection, "the connection has an open result set, or is used directly through Unwrap"}
 	case q.cache.confirmer.isBehind():
-		return reason{unconfirmedWrite, "a write of this instance is not confirmed yet"}
+		return reason{unconfirmedWrite, "the cache is bypassed until the invalidation of a write is confirmed"}
 	}
 	return reason{}
 }
@@ -99,7 +99,7 @@ func (q *call) checkState(ctx context.Context) reason {
 // checkSession returns why the connection's session rules out the cache, or "".
 func (q *call) checkSession() string {
 	if q.tx == cleanByDefault && !q.session.isReadCommitted {
-		return "its transaction is not READ COMMITTED"
+		return "the transaction is not READ COMMITTED"
 	}
 	if err := q.cache.tracker.CheckSession(q.session.Session); err != nil {
 		return err.Error()
@@ -158,8 +158,8 @@ func (q *call) serve(ctx context.Context, cached *result, isAdmitted bool, took 
 }
 
 var (
-	errTooLarge = errors.New("its result is too large")
-	errFailed   = errors.New("it has failed")
+	errTooLarge = errors.New("the result is larger than MaxResultBytes")
+	errFailed   = errors.New("the query failed")
 )
 
 // load runs a query that has missed, once its value depends on what it reads.
@@ -211,7 +211,7 @@ func (q *call) track(ctx context.Context) (comment string, _ error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupsFactor*q.cache.cfg.LookupTimeout)
 	defer cancel()
-	return q.cache.tracker.Track(ctx, q.session.Session, q.text.Template, args)
+	return q.cache.tracker.Track(ctx, q.session.Session, q.text.Template, args, q.isReload)
 }
 
 // read runs a plain query, and reads as much of its result as could be cached.

@@ -3,10 +3,9 @@ package sqlcache
 import (
 	"context"
 	"errors"
-	"regexp"
-	"strings"
 
 	"github.com/p2pcache/p2pcache/node/memo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
 
@@ -54,6 +53,10 @@ var reasonLabels = [numReasonKinds]string{
 
 // reasonOf returns the reason for an error of a lookup or a load. err may be nil.
 func reasonOf(err error) reason {
+	if untracked, ok := errors.AsType[*tracking.UntrackedError](err); ok {
+		// The text was accepted, so an argument is the cause.
+		return reason{byArgument, analysis.WithoutLoadAdvice(untracked.Reason)}
+	}
 	switch {
 	case err == nil:
 		return reason{}
@@ -63,18 +66,10 @@ func reasonOf(err error) reason {
 		return reason{failed, err.Error()}
 	case errors.Is(err, tracking.ErrNotAnalyzed):
 		return reason{notAnalyzed, err.Error()}
-	case errors.Is(err, memo.ErrUntracked): // the text was accepted, so an argument is the cause
-		return reason{byArgument, withoutLoadAdvice(strings.TrimPrefix(err.Error(), memo.ErrUntracked.Error()+": "))}
+	case errors.Is(err, memo.ErrBehind):
+		return reason{unavailable, "the cache is unavailable: invalidations from the database are more than MaxLag behind"}
 	case errors.Is(err, context.DeadlineExceeded):
-		return reason{unavailable, "its lookup has timed out"}
+		return reason{unavailable, "the cache lookup timed out"}
 	}
 	return reason{unavailable, "the cache is unavailable: " + err.Error()}
 }
-
-// loadAdvice matches the advice of pgmemo that is for the author of a Load. Here a refused query
-// needs no other place to run, and each argument is part of the key.
-var loadAdvice = regexp.MustCompile(
-	`(:|, or) (run|query) (it|the query) outside of a Load| that is part of the key`)
-
-// withoutLoadAdvice returns the text of a refusal for a user of this package.
-func withoutLoadAdvice(text string) string { return loadAdvice.ReplaceAllString(text, "") }

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
 // The texts are read from the source, so that a new refusal is covered too.
@@ -29,8 +29,11 @@ func TestNoReasonHasAdviceForLoads(t *testing.T) {
 			if !ok || !forLoads.MatchString(text.Value) || strings.HasSuffix(name, "_test.go") {
 				continue
 			}
+			if strings.Contains(text.Value, "(run|query)") { // the pattern that removes the advice
+				continue
+			}
 			found++
-			if got := sqlcache.WithoutLoadAdvice(text.Value); forLoads.MatchString(got) {
+			if got := analysis.WithoutLoadAdvice(text.Value); forLoads.MatchString(got) {
 				t.Errorf("%s: a user would read %s", name, got)
 			}
 		}

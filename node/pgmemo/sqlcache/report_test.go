@@ -5,15 +5,18 @@ package sqlcache_test
 import (
 	"fmt"
 	"io"
+	"regexp"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
@@ -22,17 +25,67 @@ import (
 func TestNodeStats(t *testing.T) {
 	server := startServer(t)
 	for name, test := range map[string]func(*testing.T, string){
-		"a query counts once, and has no hot key":    testCountsOnce,
-		"each reason has a label and a text":         testReasons,
-		"queries of the catalog cause no warning":    testWarnings,
-		"totals outlast their statements":            testTotalsOutlast,
-		"verified hits are counted by their results": testVerifiedCounts,
+		"a query counts once, and has no hot key":     testCountsOnce,
+		"each reason has a label and a text":          testReasons,
+		"queries of the catalog cause no warning":     testWarnings,
+		"totals outlast their statements":             testTotalsOutlast,
+		"verified hits are counted by their results":  testVerifiedCounts,
+		"the database has the reloads of its queries": testDatabaseStats,
+		"a healthy start and Close log nothing":       testQuietLog,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, server.Address(pgtest.Port, "app", newDatabase(t, server, users))) })
 	}
 }
 
 func (i *instance) reported() node.SQLCacheStats { return i.node.Stats().SQLCaches[0] }
+
+func (i *instance) problems(kind node.ProblemKind) []node.Problem {
+	return slices.DeleteFunc(i.node.Stats().Problems, func(p node.Problem) bool { return p.Kind != kind })
+}
+
+func testDatabaseStats(t *testing.T, dsn string) {
+	i := startInstances(t, 1, withPgx, dsn)[0]
+	i.warm(t, nameOf, 1)
+	must(i.ExecContext(t.Context(), "UPDATE users SET name = 'new'"))(t)
+	wantName(t, i, 1, "new")
+	want := []node.DatabaseQueryStats{{SQL: nameOf, Runs: 2, Reloads: 1}}
+	eventually(t, "the reload is listed", func() bool { return slices.Equal(i.node.Stats().Databases[0].Queries, want) })
+	check(t, i.cache.Close())
+	if left := i.node.Stats().Databases; len(left) > 0 {
+		t.Errorf("a closed cache still reports %+v", left)
+	}
+}
+
+// testQuietLog closes the cache while a poll invalidates many tags.
+func testQuietLog(t *testing.T, dsn string) {
+	var isRecording atomic.Bool
+	isOfCache := regexp.MustCompile("database|query|SQL|abandon") // a busy machine delays gossip
+	record := zerolog.HookFunc(func(_ *zerolog.Event, level zerolog.Level, message string) {
+		if isRecording.Load() && level >= zerolog.InfoLevel && isOfCache.MatchString(message) {
+			t.Errorf("%v: %s", level, message)
+		}
+	})
+	nodes := nodetest.Start(t, 2, func(_ int, cfg *node.Config) { cfg.Logger = zerolog.New(io.Discard).Hook(record) })
+	isRecording.Store(true)
+	defer isRecording.Store(false)
+	first, _ := startSpied(t, nodes[0], dsn, patient)
+	second, _ := startSpied(t, nodes[1], dsn, patient)
+	first.warm(t, nameOf, 1)
+	first.warm(t, "SELECT id FROM users WHERE name = $1", "user 1")
+
+	leader := first
+	if nodes[0].Owners("pgmemo", "cursor", 1)[0].Name != nodes[0].Self().Name {
+		leader = second
+	}
+	tags, _ := leader.node.Group(memo.TagsGroup)
+	before := tags.Stats().Writes
+	execAt(t, dsn, strings.Repeat("INSERT INTO users SELECT (SELECT max(id) FROM users) + i FROM generate_series(1, 300) i;", 4))
+	eventually(t, "the invalidation begins", func() bool { return tags.Stats().Writes > before })
+	check(t, leader.cache.Close())
+	if got := tags.Stats().AbandonedRemovals; got > 0 {
+		t.Errorf("Close has abandoned %d invalidations", got)
+	}
+}
 
 func testCountsOnce(t *testing.T, dsn string) {
 	i := startInstances(t, 2, withPgx, dsn)[0]
@@ -77,12 +130,12 @@ func testReasons(t *testing.T, dsn string) {
 		sql         string
 		args        []any
 	}{
-		{"not-analyzed", "it is not analyzed yet", i, "SELECT id FROM users", nil},
-		{"refused", "TABLESAMPLE is random", i, "SELECT name FROM users TABLESAMPLE SYSTEM (50)", nil},
-		{"refused", "pass it as an argument", i, "SELECT current_date FROM users", nil},
-		{"refused", "it locks rows", i, nameOf + " FOR SHARE", []any{1}},
-		{"too-large", "its result is too large", i, "SELECT repeat(name, 1000) FROM users", nil},
-		{"argument", "an argument may mean the present time", i, "SELECT $1::date FROM users", []any{"today"}},
+		{"not-analyzed", "the query is not analyzed yet", i, "SELECT id FROM users", nil},
+		{"refused", "TABLESAMPLE returns random rows", i, "SELECT name FROM users TABLESAMPLE SYSTEM (50)", nil},
+		{"refused", "pass its value as an argument", i, "SELECT current_date FROM users", nil},
+		{"refused", "the query locks rows", i, nameOf + " FOR SHARE", []any{1}},
+		{"too-large", "larger than MaxResultBytes", i, "SELECT repeat(name, 1000) FROM users", nil},
+		{"argument", "may depend on the current time", i, "SELECT $1::date FROM users", []any{"today"}},
 		{"transaction", "is not READ COMMITTED", tx, nameOf, []any{1}},
 	} {
 		before := i.reported().Uncached[test.label]
@@ -107,7 +160,7 @@ func testReasons(t *testing.T, dsn string) {
 func testWarnings(t *testing.T, dsn string) {
 	var warnings atomic.Int32
 	count := zerolog.HookFunc(func(_ *zerolog.Event, level zerolog.Level, message string) {
-		if level == zerolog.WarnLevel && strings.HasPrefix(message, "refused") {
+		if level == zerolog.WarnLevel && strings.HasPrefix(message, "cannot cache a query") {
 			warnings.Add(1)
 		}
 	})
@@ -150,6 +203,9 @@ func testVerifiedCounts(t *testing.T, dsn string) {
 	execAt(t, dsn, "UPDATE users SET name = 'new'")
 	wantName(t, i, 1, "new")
 	i.warm(t, nameOf, 1)
+	if got := i.problems(sqlcache.ProblemWrongResult); len(got) > 0 {
+		t.Errorf("a race has caused the problems %+v", got)
+	}
 	execAt(t, dsn, "UPDATE users SET name = 'hidden'; DELETE FROM p2pcache.changes WHERE xid = pg_current_xact_id()")
 	wantName(t, i, 1, "hidden")
 	wantName(t, i, 1, "hidden")
@@ -159,5 +215,12 @@ func testVerifiedCounts(t *testing.T, dsn string) {
 	}
 	if got.Saved != 0 {
 		t.Errorf("hits that have run their query have saved %v", got.Saved)
+	}
+	if got := i.problems(sqlcache.ProblemWrongResult); len(got) != 1 || !got[0].Critical {
+		t.Errorf("got the problems %+v", got)
+	}
+	i.cache.AgeWrongResult(time.Hour)
+	if got := i.problems(sqlcache.ProblemWrongResult); len(got) > 0 {
+		t.Errorf("after an hour, got the problems %+v", got)
 	}
 }

@@ -76,8 +76,8 @@ var scanTypes = []reflect.Type{
 }
 
 var (
-	errUnshared = errors.New("the result cannot be shared")
-	errFormat   = errors.New("the encoded result is invalid")
+	errUnshared = errors.New("cannot encode the query result for other members")
+	errFormat   = errors.New("invalid encoding of a cached query result")
 )
 
 func (r *result) marshal() ([]byte, error) {

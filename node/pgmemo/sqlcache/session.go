@@ -46,11 +46,11 @@ var sessionSQL = analysis.SessionSQL + `,
  pg_catalog.current_setting('default_transaction_isolation') = 'read committed',
  CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_depend
    WHERE refclassid = 2615 AND refobjid = pg_catalog.pg_my_temp_schema())
-  THEN 'the connection has temporary objects'
+  THEN 'the connection has temporary tables or other temporary objects'
   WHEN pg_catalog.current_setting('standard_conforming_strings') = 'off'
    OR pg_catalog.current_setting('transform_null_equals') = 'on'
    OR pg_catalog.current_setting('array_nulls') = 'off'
-  THEN 'the connection has a setting that changes the syntax' ELSE '' END,
+  THEN 'the connection has a non-default standard_conforming_strings, transform_null_equals or array_nulls' ELSE '' END,
  extract(epoch FROM least(
   nullif(pg_catalog.current_setting('idle_in_transaction_session_timeout'), '0')::interval,
   nullif(pg_catalog.current_setting('idle_session_timeout'), '0')::interval))::float8`

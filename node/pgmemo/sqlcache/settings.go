@@ -29,6 +29,6 @@ func (c *Cache) renewSettings() {
 	ctx, cancel := context.WithTimeout(c.life, analysisTimeout)
 	defer cancel()
 	if err := c.tracker.RenewSettings(ctx); err != nil {
-		c.log.Debug().Err(err).Msg("cannot read the settings of a new connection")
+		c.log.Debug().Err(err).Msg("failed to read the role and search_path of a new connection")
 	}
 }

@@ -37,13 +37,19 @@ func (s *Spy) Analyze(ctx context.Context, sql string) error {
 	return s.Tracker.Analyze(ctx, sql)
 }
 
-func (s *Spy) Track(ctx context.Context, session analysis.Session, sql string, args []any) (string, error) {
+func (s *Spy) Track(ctx context.Context, session analysis.Session, sql string, args []any, isReload bool) (string, error) {
 	s.Tracks.Add(1)
 	if s.StallsTracks.Load() {
 		<-ctx.Done()
 		return "", ctx.Err()
 	}
-	return s.Tracker.Track(ctx, session, sql, args)
+	return s.Tracker.Track(ctx, session, sql, args, isReload)
+}
+
+// AgeWrongResult moves the last wrong result into the past.
+func (c *Cache) AgeWrongResult(by time.Duration) {
+	at := c.wrongResultAt.Load().Add(-by)
+	c.wrongResultAt.Store(&at)
 }
 
 // Unprofitable returns the method admits of a statement that has just used up its credit.

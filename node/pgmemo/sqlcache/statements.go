@@ -123,7 +123,7 @@ const (
 
 	sampledKeys = 8
 
-	reasonUnprofitable = "its hits save less time than its misses cost"
+	reasonUnprofitable = "the hit ratio is too low: misses cost more time than hits save"
 )
 
 // statement is a query, whatever its arguments and literals are.

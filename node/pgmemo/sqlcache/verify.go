@@ -5,6 +5,7 @@ import (
 	"database/sql/driver"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
@@ -32,9 +33,11 @@ func (q *call) verify(ctx context.Context, cached *result) (driver.Rows, error) 
 	}
 	s.mu.Unlock()
 	if isWrong {
-		s.verdict.Store(&verdict{kind: wrongResult, reason: "a cached result was wrong", effect: analysis.Anything, isFinal: true})
+		now := time.Now()
+		q.cache.wrongResultAt.Store(&now)
+		s.verdict.Store(&verdict{kind: wrongResult, reason: "caching is disabled for this query: a cached result differed from the database", effect: analysis.Anything, isFinal: true})
 		q.cache.log.Error().Str("sql", s.template).
-			Msg("a cached result differs from the database, although no write explains that; the query is no longer cached")
+			Msg("verification failed: a cached result differs from the database without a concurrent write; this member no longer caches the query")
 	}
 	return rows, nil
 }

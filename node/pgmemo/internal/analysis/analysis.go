@@ -199,11 +199,11 @@ func explainCreateError(err error) error {
 	case slices.Contains(undefinedCodes, pgErr.Code): // DDL has intervened, and a refusal would outlast it
 		return err
 	case pgErr.Code == "42501": // insufficient_privilege
-		return fmt.Errorf("the analysis needs TEMPORARY on the database, and USAGE on the schema p2pcache and the language sql: %w", err)
+		return fmt.Errorf("cannot analyze queries: %w; grant the role TEMPORARY on the database, and USAGE on schema p2pcache and language sql", err)
 	case pgErr.Code == "54023": // too_many_arguments
-		return &Refusal{Reason: "the query has more than 100 parameters: pass an array, as in id = ANY($1)", Effect: Writes}
+		return &Refusal{Reason: "the query has more than 100 parameters; pass an array, as in id = ANY($1)", Effect: Writes}
 	case pgErr.Code[:2] == "0A", pgErr.Code[:2] == "42": // feature_not_supported, syntax errors
-		return &Refusal{Reason: fmt.Sprintf("the statement is no plain query (%s): run it outside of a Load", pgErr.Message), Effect: Anything}
+		return &Refusal{Reason: fmt.Sprintf("the statement is not a plain SELECT (%s); run it outside the Load function", pgErr.Message), Effect: Anything}
 	}
 	return err
 }

@@ -21,7 +21,7 @@ const firstUserOID = 16384
 func IsUserDefined(oid uint32) bool { return oid >= firstUserOID }
 
 // errUnsettled means that an analysis does not count, because DDL may have overtaken it.
-var errUnsettled = errors.New("the definitions of the query's objects keep changing")
+var errUnsettled = errors.New("concurrent DDL keeps changing the tables, types or functions that the query uses")
 
 // catalog describes the objects of a statement, and those of its views and functions, by OID.
 type catalog struct {

@@ -29,6 +29,14 @@ type Refusal struct {
 
 func (r *Refusal) Error() string { return r.Reason }
 
+// loadAdvice matches the advice that is for the author of a Load. In package sqlcache, a refused
+// query needs no other place to run, and each argument is part of the key.
+var loadAdvice = regexp.MustCompile(
+	`(;|, or) (run|query) (it|the query) outside the Load function| that is part of the key`)
+
+// WithoutLoadAdvice returns the text of a refusal for a user of package sqlcache.
+func WithoutLoadAdvice(text string) string { return loadAdvice.ReplaceAllString(text, "") }
+
 // Bytes estimates the memory of a refusal.
 func (r *Refusal) Bytes() int {
 	const perByteOfTree = 8
@@ -93,7 +101,7 @@ func (c *catalog) refuseTables() string {
 }
 
 const rowSecuritySQL = `SELECT min(format(
- '%s has row security, which applies to the role %s: query it outside of a Load',
+ '%s has row security, which applies to the role %s; query it outside the Load function',
  rel::regclass, role::regrole))
 FROM unnest($1::oid[]) rel, unnest($2::oid[]) role WHERE NOT p2pcache.is_exempt(role, rel)`
 
@@ -114,7 +122,7 @@ func (c *catalog) refuseCode(s *statement) (reason string) {
 	for _, tree := range c.trees {
 		tree.Walk(func(n *nodetree.Node) bool {
 			if hasClockLiteral && n.Kind() == "CONST" && !n.Is("constisnull") && c.isTime(n.OID("consttype")) {
-				reason = cmp.Or(reason, "a literal such as 'now' means the present time: pass the time as an argument that is part of the key")
+				reason = cmp.Or(reason, "a literal such as 'now' depends on the current time; pass the time as an argument that is part of the key")
 			}
 			reason = cmp.Or(reason, c.refuseNode(n), c.refuseFields(n))
 			return reason == ""
@@ -126,19 +134,19 @@ func (c *catalog) refuseCode(s *statement) (reason string) {
 func (c *catalog) refuseNode(n *nodetree.Node) string {
 	switch kind := n.Kind(); {
 	case kind == "QUERY" && n.Int("commandType") != selectCommand:
-		return "the statement writes: run it outside of a Load"
+		return "the statement writes data; run it outside the Load function"
 	case kind == "ROWMARKCLAUSE":
-		return "the query locks rows: run it outside of a Load"
+		return "the query locks rows; run it outside the Load function"
 	case kind == "TABLESAMPLECLAUSE":
-		return "TABLESAMPLE is random: run the query outside of a Load"
+		return "TABLESAMPLE returns random rows; run the query outside the Load function"
 	case kind == "SQLVALUEFUNCTION":
-		return sqlValueName(n.Int("op")) + " depends on the clock or the session: pass it as an argument that is part of the key"
+		return sqlValueName(n.Int("op")) + " depends on the current time or session; pass its value as an argument that is part of the key"
 	case kind == "VAR" && n.Int("varattno") < 0:
-		return "a system column such as xmin or ctid changes without a write: leave it out"
+		return "system columns such as xmin and ctid can change without a write; remove them from the query"
 	case kind == "COERCEVIAIO" && c.isTime(n.OID("resulttype")):
-		return "a cast of text to a date or time accepts 'now': use to_date or to_timestamp"
+		return "a cast from text to a date or time can depend on the current time, as with 'now'; use to_date or to_timestamp"
 	case !slices.Contains(harmlessNodes, kind):
-		return fmt.Sprintf("the query has an expression of the unknown kind %s: rewrite it, or run it outside of a Load", kind)
+		return fmt.Sprintf("the query has an unsupported expression of type %s; rewrite the query, or run it outside the Load function", kind)
 	}
 	return ""
 }
@@ -160,7 +168,7 @@ func (c *catalog) refuseFields(n *nodetree.Node) (reason string) {
 		case isFunctionField(field) && oid != 0:
 			reason = cmp.Or(reason, c.functions[oid].refuse(oid))
 		case isTypeField(field) && slices.Contains(objectNameTypes, c.types[oid].Base):
-			reason = cmp.Or(reason, "a type such as regclass reads the catalog: use text")
+			reason = cmp.Or(reason, "types such as regclass depend on the system catalog; use text instead")
 		}
 	}
 	return reason
@@ -181,11 +189,11 @@ func (f *function) refuse(oid uint32) string {
 	case f.Volatility == "s" && (isBuiltIn || f.IsNative) && dependsOnSettings.MatchString(f.Name):
 		return ""
 	case f.IsAggregate:
-		return fmt.Sprintf("the aggregate %s may read anything: use a built-in one, or aggregate in Go", f.Name)
+		return fmt.Sprintf("cannot determine which tables aggregate %s reads; use a built-in aggregate, or aggregate in Go", f.Name)
 	case isBuiltIn || f.IsNative:
-		return fmt.Sprintf("the result of the function %s can change without a write: pass its value as an argument that is part of the key, or compute it in Go", f.Name)
+		return fmt.Sprintf("the result of function %s can change without a write; pass its value as an argument that is part of the key, or compute it in Go", f.Name)
 	}
-	return fmt.Sprintf("the function %s may read anything: give it a body with BEGIN ATOMIC or RETURN, or put its SQL into the query", f.Name)
+	return fmt.Sprintf("cannot determine which tables function %s reads; define it with BEGIN ATOMIC or RETURN, or inline its SQL in the query", f.Name)
 }
 
 func (c *catalog) isTime(oid uint32) bool { return IsTime(c.types[oid].Base) }

@@ -47,7 +47,7 @@ func SelfTest(ctx context.Context, conn *pgx.Conn) error {
 		}
 		reason, isRefused := strings.CutPrefix(probe.want, "refused ")
 		if isRight := got == probe.want || (isRefused && strings.Contains(got, reason)); !isRight {
-			return fmt.Errorf("this version of pgmemo cannot read the server's parse trees: %q gives %q, want %q", probe.sql, got, probe.want)
+			return fmt.Errorf("cannot read the parse trees of this PostgreSQL version: the self-test query %q returned %q, expected %q; upgrade pgmemo", probe.sql, got, probe.want)
 		}
 	}
 	return nil

@@ -101,10 +101,10 @@ func Parse(text string) (*Node, error) {
 	p := parser{rest: text}
 	n := p.value(p.next())
 	if p.next() != "" {
-		p.fail(errors.New("text after the end"))
+		p.fail(errors.New("unexpected trailing text"))
 	}
 	if p.err != nil {
-		return nil, fmt.Errorf("parse tree: %w", p.err)
+		return nil, fmt.Errorf("failed to read the query's parse tree: %w", p.err)
 	}
 	return n, nil
 }
@@ -151,7 +151,7 @@ func (p *parser) value(first string) *Node {
 	case "<>":
 		return nil
 	case "", ")", "}":
-		p.fail(fmt.Errorf("got %q, want a value", first))
+		p.fail(fmt.Errorf("expected a value, got %q", first))
 		return nil
 	}
 	return &Node{text: first}
@@ -163,7 +163,7 @@ func (p *parser) node() *Node {
 	for token := p.next(); token != "}" && p.err == nil; token = p.next() {
 		name, isName := strings.CutPrefix(token, ":")
 		if !isName {
-			p.fail(fmt.Errorf("got %q in %s, want a field", token, n.kind))
+			p.fail(fmt.Errorf("expected a field of %s, got %q", n.kind, token))
 		}
 		value := p.value(p.next())
 		if name == "constvalue" && value != nil {
@@ -186,7 +186,7 @@ func (p *parser) list() *Node {
 // datum returns all bytes in the brackets. A type that is passed by value has more than its length.
 func (p *parser) datum(length string) *Node {
 	if _, err := strconv.Atoi(length); err != nil || p.next() != "[" {
-		p.fail(errors.New("want a datum"))
+		p.fail(errors.New("expected a datum"))
 	}
 	var bytes []byte
 	for token := p.next(); token != "]" && p.err == nil; token = p.next() {

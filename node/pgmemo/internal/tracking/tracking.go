@@ -6,21 +6,30 @@ import (
 	"context"
 	"errors"
 
+	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
 // ErrNotAnalyzed means that a query has no analysis, or that DDL has outdated it.
-var ErrNotAnalyzed = errors.New("it is not analyzed yet")
+var ErrNotAnalyzed = errors.New("the query is not analyzed yet")
 
 // These errors say where a connection leads.
 var (
-	ErrOtherDatabase = errors.New("the connection leads to another database")
-	ErrStandby       = errors.New("the connection leads to a standby")
-	ErrOtherServer   = errors.New("the connection leads to a server that is not polled")
+	ErrOtherDatabase = errors.New("the connection uses a different database than the cache's DSN")
+	ErrStandby       = errors.New("the connection is to a standby")
+	ErrOtherServer   = errors.New("the connection is to a different PostgreSQL server than the one polled for changes")
 )
 
 // ErrOtherSettings means that names in a query may not mean the same as in its analysis.
-var ErrOtherSettings = errors.New("the connection has another role, search_path or encoding than the cache's own")
+var ErrOtherSettings = errors.New("the connection's role, search_path or encoding differs from that of the cache's DSN")
+
+// UntrackedError is a memo.ErrUntracked with its reason.
+type UntrackedError struct{ Reason string }
+
+func (e *UntrackedError) Error() string { return "cannot cache the query: " + e.Reason }
+
+// Unwrap returns memo.ErrUntracked.
+func (e *UntrackedError) Unwrap() error { return memo.ErrUntracked }
 
 // Tracker makes values depend on queries that its caller runs. It is safe for concurrent use.
 type Tracker interface {
@@ -40,7 +49,9 @@ type Tracker interface {
 	//
 	// A statement that was prepared before some DDL may still mean the former objects. So the caller
 	// must have the query parsed again whenever the comment is a new one. It may append that to it.
-	Track(ctx context.Context, s analysis.Session, sql string, args []any) (comment string, _ error)
+	//
+	// isReload is for the statistics. It says that the last result was invalidated.
+	Track(ctx context.Context, s analysis.Session, sql string, args []any, isReload bool) (comment string, _ error)
 
 	// HasIndirectCalls calls analysis.HasIndirectCalls.
 	HasIndirectCalls(ctx context.Context) (bool, error)

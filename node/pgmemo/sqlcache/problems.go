@@ -1,0 +1,45 @@
+package sqlcache
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+// A [Cache] adds these kinds of problems to [node.Stats], besides those of its database. Their
+// subject is the cache's group.
+const (
+	// ProblemBypassed is a warning for as long as [Stats.IsBypassing] is true.
+	ProblemBypassed node.ProblemKind = "sql-cache-bypassed"
+
+	// ProblemWrongResult is critical. It lasts for an hour after [Config.Verify] has found a wrong
+	// result.
+	ProblemWrongResult node.ProblemKind = "sql-wrong-result"
+)
+
+// wrongResultLasts is long enough for an alert to reach somebody. The instance stops caching the
+// query, so it would not find the same fault again.
+const wrongResultLasts = time.Hour
+
+// problems leaves the queries to the log, because their literals may be personal data.
+func (c *Cache) problems(isBypassing bool) (all []node.Problem) {
+	group := groupName(c.cfg)
+	if isBypassing {
+		all = append(all, node.Problem{
+			Kind: ProblemBypassed, Subject: group,
+			Message: fmt.Sprintf("SQL cache %q is bypassed because the invalidation of a write is unconfirmed; "+
+				"all queries go to the database, and other members may serve stale results", group),
+			Remedy: "check that PostgreSQL and all members are responding; caching resumes automatically",
+		})
+	}
+	if at := c.wrongResultAt.Load(); at != nil && time.Since(*at) < wrongResultLasts {
+		all = append(all, node.Problem{
+			Kind: ProblemWrongResult, Subject: group, Critical: true,
+			Message: fmt.Sprintf("SQL cache %q had a result that differed from the database %v ago; "+
+				"this member no longer caches that query, but other members may", group, time.Since(*at).Round(time.Second)),
+			Remedy: "find the query in this member's log, run it with sqlcache.Bypass, and report a bug",
+		})
+	}
+	return all
+}

@@ -1,4 +1,0 @@
-package sqlcache
-
-// WithoutLoadAdvice is withoutLoadAdvice.
-var WithoutLoadAdvice = withoutLoadAdvice

@@ -1,0 +1,30 @@
+-- Returns the fields of a triggerReport as JSON. $limit is the most tables to list.
+--
+-- The view p2pcache.watches has the same answer, but takes seconds with thousands of tables. So
+-- this counts the triggers of all tables at once, and examines only those with an unusual count.
+-- Each OFFSET 0 keeps the calls of functions behind the cheap conditions.
+WITH counted AS (
+  SELECT tgrelid, count(*) AS total,
+    count(*) FILTER (WHERE tgenabled = 'A' AND starts_with(tgname, 'p2pcache_')) AS working,
+    count(DISTINCT tgargs) AS specs
+  FROM pg_trigger
+  WHERE tgfoid IN (SELECT oid FROM pg_proc WHERE pronamespace = 'p2pcache'::regnamespace)
+  GROUP BY tgrelid
+), suspects AS (
+  SELECT DISTINCT coalesce(pg_partition_root(c.oid)::oid, c.oid) AS root
+  FROM pg_class c LEFT JOIN counted ON tgrelid = c.oid
+  WHERE relkind IN ('r', 'p', 'f') AND c.oid >= 16384 AND CASE
+    WHEN total IS NULL THEN relkind <> 'f' AND to_regprocedure(p2pcache.reminder_of(c.oid)) IS NOT NULL
+    ELSE working <> total OR specs > 1 OR relkind = 'f'
+      OR total <> CASE WHEN relispartition THEN 1 WHEN relkind = 'p' THEN 2 ELSE 4 END
+      OR c.oid IN (SELECT srrelid FROM pg_subscription_rel)
+      OR (relkind = 'r' AND NOT relispartition
+        AND c.oid IN (SELECT unnest(ARRAY[inhrelid, inhparent]) FROM pg_inherits))
+    END
+), lost AS (
+  SELECT name, p2pcache.why_unwatchable(root) AS obstacle FROM (
+    SELECT root, format('%I.%I', nspname, relname) AS name
+    FROM suspects JOIN pg_class c ON c.oid = root JOIN pg_namespace n ON n.oid = relnamespace
+    ORDER BY nspname, relname OFFSET 0) sorted
+  WHERE p2pcache.why_untracked(root) IS NOT NULL LIMIT $limit)
+SELECT jsonb_build_object('snapshot', pg_current_snapshot()::text, 'tables', jsonb_agg(lost)) FROM lost
