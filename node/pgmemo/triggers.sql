@@ -1,8 +1,8 @@
--- Returns the fields of a triggerReport as JSON. $limit is the most tables to list.
+-- Returns the fields of a triggerReport as JSON. The caller puts in the limit.
 --
 -- The view p2pcache.watches has the same answer, but takes seconds with thousands of tables. So
 -- this counts the triggers of all tables at once, and examines only those with an unusual count.
--- Each OFFSET 0 keeps the calls of functions behind the cheap conditions.
+-- OFFSET 0 keeps why_untracked out of the sort, so that its calls end at the limit.
 WITH counted AS (
   SELECT tgrelid, count(*) AS total,
     count(*) FILTER (WHERE tgenabled = 'A' AND starts_with(tgname, 'p2pcache_')) AS working,
@@ -12,9 +12,12 @@ WITH counted AS (
   GROUP BY tgrelid
 ), suspects AS (
   SELECT DISTINCT coalesce(pg_partition_root(c.oid)::oid, c.oid) AS root
-  FROM pg_class c LEFT JOIN counted ON tgrelid = c.oid
+  FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace LEFT JOIN counted ON tgrelid = c.oid
   WHERE relkind IN ('r', 'p', 'f') AND c.oid >= 16384 AND CASE
-    WHEN total IS NULL THEN relkind <> 'f' AND to_regprocedure(p2pcache.reminder_of(c.oid)) IS NOT NULL
+    -- This is p2pcache.reminder_of, a call of which takes too long for each unwatched table.
+    WHEN total IS NULL THEN relkind <> 'f' AND 'watched_' || left(encode(sha256(
+      convert_to(jsonb_build_array(nspname, relname)::text, getdatabaseencoding())), 'hex'), 24)
+      IN (SELECT proname::text FROM pg_proc WHERE pronamespace = 'p2pcache'::regnamespace)
     ELSE working <> total OR specs > 1 OR relkind = 'f'
       OR total <> CASE WHEN relispartition THEN 1 WHEN relkind = 'p' THEN 2 ELSE 4 END
       OR c.oid IN (SELECT srrelid FROM pg_subscription_rel)
