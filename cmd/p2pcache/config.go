@@ -39,8 +39,8 @@ const configExample = `  name: node1
     thumbnails: {size: 512MiB, origin: 'file:/srv/thumbnails'}
     sessions: {size: 256MiB, replicas: 2, origin: none}`
 
-const configHelp = `Validate the YAML file that "p2pcache serve --config" reads, or show the settings of a running member. The file's keys are the
-flag names of serve. Groups and origins can also be written as mappings:
+const configHelp = `Validate the YAML file that "p2pcache serve --config" reads, or show or reload the settings of a running member. The file's keys
+are the flag names of serve. Groups and origins can also be written as mappings:
 
 ` + configExample + `
 
@@ -49,14 +49,14 @@ In any value, ${NAME} expands to an environment variable. An unset variable is a
 func newConfigCommand() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:     "config",
-		Short:   "Validate a configuration file, or show a member's settings",
+		Short:   "Validate a configuration file, or show or reload a member's settings",
 		Long:    configHelp,
 		Example: "  p2pcache config check /etc/p2pcache.yaml",
 		Args:    cobra.ArbitraryArgs,
 		RunE:    withoutCommand,
 	}
 	cmd.Flags().SetInterspersed(false) // the flags after an unknown command are not parsed
-	cmd.AddCommand(newConfigCheckCommand(), newConfigShowCommand())
+	cmd.AddCommand(newConfigCheckCommand(), newConfigShowCommand(), newConfigReloadCommand())
 	return cmd
 }
 
@@ -81,6 +81,7 @@ func newConfigCheckCommand() *cobra.Command {
 			_ = config.SetFlag(flags.Lookup(config.FileFlag), args[0])
 			printWarnings(cmd, config.Misspelt(false))
 			err := s.Fill(flags)
+			printWarnings(cmd, s.Warnings)
 			p, planErr := s.Plan(zerolog.Nop())
 			warnings, expired := p.CheckCertificates(time.Now())
 			printWarnings(cmd, warnings)
@@ -93,7 +94,7 @@ func newConfigCheckCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "%s is good: %s\n\n", args[0], sanitize.Line(describe(p)))
+			fmt.Fprintf(cmd.OutOrStdout(), "%s is valid: %s\n\n", args[0], sanitize.Line(describe(p)))
 			return printTable(cmd.OutOrStdout(), settingsHeader, settingRows(p.Effective()))
 		},
 	}
@@ -106,11 +107,11 @@ func newConfigCheckCommand() *cobra.Command {
 // describe returns a summary of a plan.
 func describe(p config.Plan) string {
 	if len(p.Groups) == 0 {
-		return "no groups, so a node would hold nothing"
+		return "no groups are defined, so a member would cache nothing"
 	}
 	groups := make([]string, len(p.Groups))
 	for i, g := range p.Groups {
-		groups[i] = fmt.Sprintf("group %s from %s", g.Name, g.From.Shown())
+		groups[i] = fmt.Sprintf("group %s (origin %s)", g.Name, g.From.Shown())
 	}
 	return strings.Join(groups, ", ")
 }
@@ -143,7 +144,7 @@ func newConfigShowCommand() *cobra.Command {
 	cmd := newClientCommand("show", "", "Print a running member's effective settings", func(ctx context.Context, s *session) error {
 		var all []pages.Setting
 		if err := s.page(ctx, pages.SettingsPath, nil, &all); err != nil {
-			return fmt.Errorf("config show: %w", err)
+			return fmt.Errorf("failed to get the member's settings: %w", err)
 		}
 		if s.json {
 			return s.printJSON(all)

@@ -44,8 +44,8 @@ func TestAFileThatIsTooLargeIsNotRead(t *testing.T) {
 	if r := p2p("", "config", "check", file(t, "conf.yaml", comment)); r.code != 0 {
 		t.Errorf("4 MiB: exit %d, %.500s; want that it is good", r.code, r.err)
 	}
-	wantError(t, p2p("", "config", "check", file(t, "conf.yaml", comment+"\n")), 2, "has more than 4.0 MiB")
-	wantError(t, p2p("", "config", "check", "/dev/zero"), 2, "has more than 4.0 MiB")
+	wantError(t, p2p("", "config", "check", file(t, "conf.yaml", comment+"\n")), 2, "exceeds the size limit of 4.0 MiB")
+	wantError(t, p2p("", "config", "check", "/dev/zero"), 2, "exceeds the size limit of 4.0 MiB")
 }
 
 func TestAliasesCannotMakeMoreOfAFileThanItsLimit(t *testing.T) {
@@ -55,7 +55,7 @@ func TestAliasesCannotMakeMoreOfAFileThanItsLimit(t *testing.T) {
 	}
 	text := "groups:\n  first: {size: 1MiB, origin: {url: 'http://h/{key}', headers: &h {" + fields.String() + "}}}\n" +
 		groupsFile(1000, "size: 1MiB, origin: {url: 'http://h/{key}', headers: *h}")[len("groups:\n"):]
-	wantError(t, p2p("", "config", "check", file(t, "conf.yaml", text)), 2, "aliases make too much of the file")
+	wantError(t, p2p("", "config", "check", file(t, "conf.yaml", text)), 2, "too large after expanding YAML aliases")
 	good := "groups:\n  a: &a {size: 1MiB, ttl: 5m}\n  b: *a\n"
 	if r := p2p("", "config", "check", file(t, "conf.yaml", good)); r.code != 0 {
 		t.Errorf("an alias: exit %d, %s; want that it is good", r.code, r.err)
@@ -68,7 +68,7 @@ func TestOfManyProblemsTheFirstAreTold(t *testing.T) {
 		fmt.Fprintf(&text, "colour%d: blue\n", i)
 	}
 	r := p2p("", "config", "check", file(t, "conf.yaml", text.String()))
-	if n := strings.Count(r.err, "p2pcache: "); r.code != 2 || n != 100 || !strings.Contains(r.err, "more is wrong: mend these first") {
+	if n := strings.Count(r.err, "p2pcache: "); r.code != 2 || n != 100 || !strings.Contains(r.err, "too many errors; fix those above") {
 		t.Errorf("exit %d, %d problems; want 2, 100, and that there are more", r.code, n)
 	}
 }

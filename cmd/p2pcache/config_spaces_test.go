@@ -42,7 +42,7 @@ groups:
 		for _, spaces := range []int{1, run} {
 			text := good[:at] + strings.Repeat("\u00a0", spaces) + good[at+spaces:]
 			got := check(text)
-			named := fmt.Sprintf("line %d: a no-break space", 1+strings.Count(good[:at], "\n"))
+			named := fmt.Sprintf("line %d: found a no-break space", 1+strings.Count(good[:at], "\n"))
 			if got != want && !strings.Contains(got.err, named) {
 				t.Errorf("%+q\ngives the error %q, want %q or the same settings", text, got.err, named)
 			}

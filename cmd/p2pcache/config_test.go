@@ -34,7 +34,7 @@ groups:
 func TestAGoodFileIsSaidToBeGood(t *testing.T) {
 	t.Setenv("PAGES_TOKEN", "token")
 	path := file(t, "conf.yaml", goodFile)
-	good := path + " is good: group pages from http://127.0.0.1:1/{group}/{key}, group sessions from none, group demo from demo\n"
+	good := path + " is valid: group pages (origin http://127.0.0.1:1/{group}/{key}), group sessions (origin none), group demo (origin demo)\n"
 	if r := p2p("", "config", "check", path); r.code != 0 || !strings.HasPrefix(r.out, good) {
 		t.Errorf("exit %d, %s%s; want %s", r.code, r.out, r.err, good)
 	}
@@ -87,16 +87,16 @@ groups:
 	}
 	all := strings.Join(doc.Problems, "\n")
 	for _, want := range []string{
-		`conf.yaml:2: weight: "heavy": want a whole number from 1 to 100`,
-		"conf.yaml:3: colour: no such setting: there are admin, ",
-		`conf.yaml:7: groups.pages.ttl: "soon": want a duration such as`,
-		`conf.yaml:8: groups.pages.origin.retries: "99": want a whole number from 0 to 10`,
-		`conf.yaml:8: groups.pages.origin.heuristic: "2": want a part such as 10%`,
-		"conf.yaml:6: groups.pages: no size: say how much memory",
-		"conf.yaml:9: groups.users.origin: no url: say where values come from",
-		"conf.yaml:10: groups.photos.colour: no such option: there are size, origin, ttl,",
-		"conf.yaml:12: groups.twice: line 12: ttl is given twice: it is on line 12 already",
-		`conf.yaml:13: groups.plain: size "lots" of group plain: want a size`,
+		`conf.yaml:2: weight: "heavy": must be an integer from 1 to 100`,
+		"conf.yaml:3: colour: unknown setting; valid settings are admin, ",
+		`conf.yaml:7: groups.pages.ttl: "soon": must be a duration such as`,
+		`conf.yaml:8: groups.pages.origin.retries: "99": must be an integer from 0 to 10`,
+		`conf.yaml:8: groups.pages.origin.heuristic: "2": must be a percentage from 0% to 100%`,
+		"conf.yaml:6: groups.pages: missing size; set the group's memory limit",
+		"conf.yaml:9: groups.users.origin: missing url; set it to",
+		"conf.yaml:10: groups.photos.colour: unknown option; valid options are size, origin, ttl,",
+		"conf.yaml:12: groups.twice: line 12: duplicate key ttl, first defined on line 12",
+		`conf.yaml:13: groups.plain: size "lots" of group plain: must be a positive size`,
 	} {
 		if !strings.Contains(all, want) {
 			t.Errorf("no %q in\n%s", want, all)
@@ -121,7 +121,7 @@ groups:
 `)
 	r := p2p("", "config", "check", path)
 	for _, want := range []string{
-		"P2PCACHE_PEERS and " + path + ":2: join: give one",
+		"P2PCACHE_PEERS and " + path + ":2: join are mutually exclusive",
 		path + ":2: join \"no where\":",
 		path + ":1: listen 0.0.0.0:1 can be reached from other machines",
 		path + `:4: groups.pages.origin "http://h/": no {key} in it`,
@@ -139,9 +139,9 @@ groups:
 
 func TestAFileHasItsGroupsInOnePlace(t *testing.T) {
 	both := file(t, "both.yaml", "group: c=1MiB\ngroups: {a: {size: 1MiB}}\n")
-	wantError(t, p2p("", "config", "check", both), 2, "both.yaml:2: groups: group is given as well: write all groups here")
+	wantError(t, p2p("", "config", "check", both), 2, "both.yaml:2: groups: cannot be combined with the key group;")
 	both = file(t, "both.yaml", "groups: {a: {size: 1MiB}}\ngroup: c=1MiB\n")
-	wantError(t, p2p("", "config", "check", both), 2, "both.yaml:2: group: groups is given as well: write all groups here")
+	wantError(t, p2p("", "config", "check", both), 2, "both.yaml:2: group: cannot be combined with the key groups;")
 }
 
 func TestHUPAddsRemovesAndChangesGroups(t *testing.T) {
@@ -157,11 +157,11 @@ func TestHUPAddsRemovesAndChangesGroups(t *testing.T) {
 	}
 	p.ask(http.MethodPut, value("kept", "old"), "v")
 	p.ask(http.MethodPut, value("gone", "k"), "v")
-	reload("groups: {kept: 1GiB, fresh: 1}", "not reloaded")
+	reload("groups: {kept: 1GiB, fresh: 1}", "configuration reload failed")
 	p.want(value("gone", "k"), reply{http.StatusOK, "v"})
 
 	reload("groups: {kept: {size: 1GiB, ttl: 1ms, stale-for: 1ms, stale-if-error: 1ms, soft-timeout: 1s, hot-ttl: 0, refresh-ahead: 0.2, load-timeout: 1m}, fresh: 1MiB}", "needs_restart=[]")
-	for _, want := range []string{"removed group gone", "size of group kept", "times of group kept", "added group fresh", "more memory than GOMEMLIMIT"} {
+	for _, want := range []string{"removed group gone", "size of group kept", "TTLs and timeouts of group kept", "added group fresh", "more memory than GOMEMLIMIT"} {
 		p.awaitLogged(want)
 	}
 	p.ask(http.MethodPut, value("kept", "new"), "v")
@@ -185,7 +185,7 @@ func TestHUPKeepsTheGroupOfMemcached(t *testing.T) {
 	if err := os.WriteFile(path, []byte("groups: {b: 1MiB}"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	p.reload("group a is served to memcached's clients")
+	p.reload("cannot remove group a while --memcached serves it")
 	p.want(value("a", "k"), reply{http.StatusOK, "v"})
 }
 
@@ -209,7 +209,7 @@ func TestHUPReadsTheFileAgain(t *testing.T) {
 		}
 		p.reload(logged)
 	}
-	reload("groups: {pages: {size: x}}\n", "not reloaded: all stays as it was")
+	reload("groups: {pages: {size: x}}\n", "configuration reload failed; keeping the previous configuration")
 	get("b", "old/b")
 	reload("weight: 2\n"+config("info", "new", "2MiB, max-loads: 9"), `needs_restart=["group pages","weight"]`)
 	get("c", "old/c")

@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"os"
+	"regexp"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -22,7 +23,7 @@ import (
 // memcached serves memcached's clients of a process on a free port.
 const memcached = "--memcached=127.0.0.1:0"
 
-func (p *process) memcachedAddr() string { return p.address("serving memcached's clients") }
+func (p *process) memcachedAddr() string { return p.address("serving the memcached protocol") }
 
 // memcachedClient is a connection that speaks memcached's protocol.
 type memcachedClient struct {
@@ -32,13 +33,7 @@ type memcachedClient struct {
 
 func (p *process) memcachedClient() memcachedClient {
 	p.t.Helper()
-	conn, err := net.Dial("tcp", p.memcachedAddr())
-	if err != nil {
-		p.t.Fatal(err)
-	}
-	p.t.Cleanup(func() { conn.Close() })
-	conn.SetDeadline(time.Now().Add(waitTimeout))
-	return memcachedClient{conn, bufio.NewReader(conn)}
+	return dialMemcached(p.t, "tcp", p.memcachedAddr())
 }
 
 // ask returns an error unless a command is answered as wanted.
@@ -180,6 +175,69 @@ func TestMemcachedsClientsMaySpeakTLS(t *testing.T) {
 	}
 }
 
+// memcachedAddrs returns the n addresses of --memcached, in their order.
+func (p *process) memcachedAddrs(n int) (addrs []string) {
+	p.t.Helper()
+	find := regexp.MustCompile(`serving the memcached protocol .* addr=(\S+)`)
+	eventually(p.t, waitTimeout, "all addresses are logged", func() bool { return len(find.FindAllString(p.logs.soFar(), -1)) == n })
+	for _, match := range find.FindAllStringSubmatch(p.logs.soFar(), -1) {
+		addrs = append(addrs, match[1])
+	}
+	return addrs
+}
+
+func dialMemcached(t testing.TB, network, addr string) memcachedClient {
+	t.Helper()
+	conn, err := net.Dial(network, addr)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	conn.SetDeadline(time.Now().Add(waitTimeout))
+	return memcachedClient{conn, bufio.NewReader(conn)}
+}
+
+func TestMemcachedIsServedOnEveryAddress(t *testing.T) {
+	t.Parallel()
+	socket := socketPath(t)
+	p := serve(t, memcached, "--memcached", socket+",127.0.0.1:0", "--group", "pages=1MiB")
+	addrs := p.memcachedAddrs(3)
+	if err := dialMemcached(t, "unix", socket).ask("set a 0 0 1\r\nx\r\n", "STORED\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	for _, addr := range []string{addrs[0], addrs[2]} {
+		if err := dialMemcached(t, "tcp", addr).ask("get a\r\n", valueReply("a", "x")); err != nil {
+			t.Errorf("%s: %v", addr, err)
+		}
+	}
+	if log := terminateAll(p); strings.Contains(log, "more than once") {
+		t.Errorf("a list is warned of:\n%s", log)
+	}
+}
+
+func TestMemcachedRequiresTLSOnAnExposedAddressNextToALocalOne(t *testing.T) {
+	t.Parallel()
+	files := certstest.NewAuthority(t).Issue(t, t.TempDir(), 2)
+	p := serve(t, append(tlsFlags(files), "--memcached", "0.0.0.0:0", memcached, "--group", "pages=1MiB")...)
+	addrs := p.memcachedAddrs(2)
+	if err := dialMemcached(t, "tcp", addrs[1]).ask("set a 0 0 1\r\nx\r\n", "STORED\r\n"); err != nil {
+		t.Fatal(err)
+	}
+	exposed := strings.Replace(addrs[0], "0.0.0.0", "127.0.0.1", 1)
+	if dialMemcached(t, "tcp", exposed).ask("get a\r\n", valueReply("a", "x")) == nil {
+		t.Error("the exposed address serves a client without TLS")
+	}
+	config, err := files.Config()
+	if err != nil {
+		t.Fatal(err)
+	}
+	config.ServerName = "127.0.0.1"
+	secure := tls.Client(dialMemcached(t, "tcp", exposed).Conn, config)
+	if err := (memcachedClient{secure, bufio.NewReader(secure)}).ask("get a\r\n", valueReply("a", "x")); err != nil {
+		t.Errorf("with TLS: %v", err)
+	}
+}
+
 func TestMemcachedsClientsAreLetInOnlyWhereTheSettingsSaySo(t *testing.T) {
 	t.Parallel()
 	config := file(t, "config.yaml", "group: scores=1MiB") // checking it starts nothing
@@ -190,16 +248,22 @@ func TestMemcachedsClientsAreLetInOnlyWhereTheSettingsSaySo(t *testing.T) {
 		{"--memcached 127.0.0.1:11211 --require-auth" + secret, "--memcached-insecure"},
 		{"--memcached 127.0.0.1:11211 --group a=1MiB --group b=1MiB", "--memcached-group: a, b"},
 		{"--memcached 127.0.0.1:11211 --memcached-group other", "--memcached-group: scores"},
-		{"--memcached 127.0.0.1:9999", "the port is that of"},
-		{"--memcached nowhere", "want HOST:PORT"},
+		{"--memcached 127.0.0.1:9999", "uses the same port as"},
+		{"--memcached nowhere", "must be HOST:PORT"},
 		{"--memcached cache.sock", "begins with / or ./"},
 		{"--memcached /run/", "not of a directory"},
-		{"--memcached /" + strings.Repeat("a", 110), "the path has 111 bytes"},
-		{"--memcached /run/cache.sock --memcached-socket-mode 1777", "want an octal mode"},
+		{"--memcached /" + strings.Repeat("a", 110), "bytes long, got 111"},
+		{"--memcached /run/cache.sock --memcached-socket-mode 1777", "must be an octal mode"},
 		{"--memcached /run/cache.sock --require-auth" + secret, "--memcached-insecure"},
-		{"--memcached 127.0.0.1:11211 --memcached-socket-mode 0770", "is no path of a socket"},
+		{"--memcached 127.0.0.1:11211 --memcached-socket-mode 0770", "applies only to Unix sockets"},
 		{"--memcached /of/another/machine.sock --memcached-socket-mode 0770", ""},
 		{"--memcached ./cache.sock", ""},
+		{"--memcached 0.0.0.0:11211 --memcached /run/cache.sock", "--memcached-insecure"},
+		{"--memcached /run/cache.sock,0.0.0.0:11211", "--memcached-insecure"},
+		{"--memcached 127.0.0.1:11211,127.0.0.1:9999", "uses the same port as"},
+		{"--memcached 127.0.0.1:11211 --memcached /run/", "not of a directory"},
+		{"--memcached 127.0.0.1:11211,/run/cache.sock --memcached-socket-mode 0770", ""},
+		{"--memcached /run/cache.sock --reload-socket /run/cache.sock", "uses the same socket as"},
 		{"--memcached 0.0.0.0:11211 --memcached-insecure", ""},
 		{"--memcached 0.0.0.0:11211" + token, ""},
 		{"--memcached 127.0.0.1:11211 --require-auth" + token, ""},

@@ -113,7 +113,7 @@ func TestASecondSignalLeavesAtOnceAndExitsWith1(t *testing.T) {
 	t.Parallel()
 	p := slowToDrain(t, "--drain-timeout", "10m")
 	p.signal(syscall.SIGTERM)
-	p.awaitLogged("a second signal leaves at once")
+	p.awaitLogged("send the signal again to exit immediately")
 	// A signal within 100 ms of the first is ignored, so a busy node may need another. But one that
 	// comes while the node ends kills it, so they are far apart.
 	pause := time.Second
@@ -130,7 +130,7 @@ func TestASecondSignalLeavesAtOnceAndExitsWith1(t *testing.T) {
 	if code := p.exitCode(); code != 1 {
 		t.Errorf("exit code %d after a second signal, want 1", code)
 	}
-	if want := "p2pcache: told twice to stop: left at once, before everything was handed over\n"; !strings.HasSuffix(p.wholeLog(), want) {
+	if want := "p2pcache: shutdown forced by a second signal; the handoff did not finish\n"; !strings.HasSuffix(p.wholeLog(), want) {
 		t.Errorf("logs end otherwise than with %q:\n%s", want, p.logs)
 	}
 }
@@ -162,7 +162,7 @@ func TestDrainingEndsAtItsLimitAndExitsWith0(t *testing.T) {
 	if code := p.exitCode(); code != 0 {
 		t.Errorf("exit code %d at the limit, want 0", code)
 	}
-	if !strings.Contains(p.wholeLog(), "left before everything was handed over") {
+	if !strings.Contains(p.wholeLog(), "graceful shutdown did not finish") {
 		t.Errorf("the logs do not warn of it:\n%s", p.logs)
 	}
 }

@@ -40,7 +40,7 @@ func TestHUPRefusesToRemoveEveryGroup(t *testing.T) {
 			"", " \n\n", "# groups follow\n", "\ufeff", "\xff\xfe", "---\n", "{}", "groups:\n", "groups: {}\n", "group: []\n",
 			"log-level: debug\n", "origin: demo\n", "groups: {other: 1MiB}\n",
 		} {
-			p.reloadWith(path, text, "not reloaded")
+			p.reloadWith(path, text, "configuration reload failed")
 		}
 		p.awaitLogged("every group would be removed")
 		p.reloadWith(path, good, "reloaded=[]")
@@ -70,7 +70,7 @@ func TestHUPRefusesEmptySecretsAndCertificates(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, text := range []string{"", " \n", "\ufeff"} {
-			p.reloadWith(path, text, "not reloaded")
+			p.reloadWith(path, text, "configuration reload failed")
 		}
 		p.reloadWith(path, string(good), "needs_restart=[] reloaded=[]")
 	}

@@ -15,7 +15,8 @@ its entries when it shuts down.
 
 Every flag can also be set as an environment variable or in the YAML file given by --config: --log-format is P2PCACHE_LOG_FORMAT
 or log-format. Flags override variables, and variables override the file. In a variable, separate list items with commas, and
-groups with semicolons. The file also accepts YAML lists.
+groups with semicolons. The file also accepts YAML lists. --group, --join, --peers and --memcached may be repeated. If another
+flag is repeated, its last value is used, with a warning.
 
 A group is a named cache with its own memory limit on this member. Define it as NAME=SIZE, such as scores=64MiB, optionally
 followed by options, as in scores=64MiB,ttl=5m,replicas=2. A rolling restart can change any option, but not add or remove chunk:
@@ -43,13 +44,15 @@ secret. Browsers and Prometheus always reach --admin unencrypted.
 
 When the member is ready, it prints one line to standard output: ready name=NAME listen=HOST:PORT gossip=IP:PORT. A NAME with
 spaces is quoted. If no seed has responded by then, the member serves alone and keeps trying to join. Logs go to standard error.
+Under systemd with Type=notify, the member also reports readiness, reloads and shutdown through NOTIFY_SOCKET.
 
 If OTEL_EXPORTER_OTLP_ENDPOINT is set, loads are traced with OpenTelemetry, and the trace context is propagated to HTTP origins.
 
 SIGHUP reloads the configuration. It adds and removes groups, and updates their size, TTLs, timeouts and origin, as well as the
 log level, the secret, the client tokens and the certificates. Changes that need a restart are logged. The whole reload is rejected
-if the file is invalid, keeps none of the existing groups, or drops the group that --memcached serves. "p2pcache help config" shows
-an example file.
+if the file is invalid, keeps none of the existing groups, or drops the group that --memcached serves. A failed reload is listed among
+the member's problems until a reload succeeds. With --reload-socket, "p2pcache config reload" does the same as SIGHUP, and reports
+the outcome. "p2pcache help config" shows an example file.
 
 SIGTERM or SIGINT starts a graceful shutdown: the member hands off its entries, leaves the cluster within --drain-timeout, and
 exits with 0. A second signal makes it exit immediately with 1, unless it arrives within 100 ms and so counts as a duplicate.`
@@ -71,10 +74,11 @@ func newServeCommand(args []string, reloads <-chan os.Signal) *cobra.Command {
 		Example: serveExample,
 		Args:    arguments(""),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := s.Fill(flags); err != nil {
-				return err
+			load := func() (config.Settings, error) {
+				err := s.Fill(flags)
+				return s, err
 			}
-			return serve.Run(s, args, reloads, cmd.OutOrStdout(), cmd.ErrOrStderr())
+			return serve.Run(load, args, reloads, cmd.OutOrStdout(), cmd.ErrOrStderr())
 		},
 	}
 	cmd.SuggestFor = []string{"start", "run", "agent"}

@@ -6,11 +6,14 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"runtime"
+	"slices"
 	"strings"
 	"syscall"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/unixsocket"
 )
 
 // checkAddresses refuses addresses that cannot be bound. Without a secret, it also refuses
@@ -18,7 +21,7 @@ import (
 func checkAddresses(s Settings, protected bool) error {
 	listen, err := s.resolve(s.Listen)
 	if err != nil {
-		return mistake.Errorf("%s %q: want HOST:PORT, such as %s: %w", s.source("listen"), s.Listen, DefaultListen, err)
+		return mistake.Errorf("%s %q: must be HOST:PORT, such as %s: %w", s.source("listen"), s.Listen, DefaultListen, err)
 	}
 	allowed := protected || s.Insecure
 	if !allowed && listen != nil && !listen.IP.IsLoopback() {
@@ -28,14 +31,14 @@ func checkAddresses(s Settings, protected bool) error {
 		return err
 	}
 	if !isAddress(s.Advertise) {
-		return mistake.Errorf("%s %q: want an IP, such as 10.0.0.1, or HOST:PORT", s.source("advertise"), s.Advertise)
+		return mistake.Errorf("%s %q: must be an IP address, such as 10.0.0.1, or HOST:PORT", s.source("advertise"), s.Advertise)
 	}
 	if s.Gossip == NoGossip {
 		return s.checkPorts()
 	}
 	gossip, err := netip.ParseAddrPort(s.Gossip)
 	if err != nil {
-		return mistake.Errorf("%s %q: want IP:PORT, such as %s, or %s", s.source("gossip"), s.Gossip, defaultGossip, NoGossip)
+		return mistake.Errorf("%s %q: must be IP:PORT, such as %s, or %s", s.source("gossip"), s.Gossip, defaultGossip, NoGossip)
 	}
 	if !allowed && !gossip.Addr().IsLoopback() {
 		return exposedError(s.source("gossip"), s.Gossip)
@@ -63,13 +66,17 @@ func (s Settings) resolve(addr string) (*net.TCPAddr, error) {
 
 // checkPorts refuses to bind a TCP port twice.
 func (s Settings) checkPorts() error {
-	bound := []struct{ name, addr string }{
-		{"listen", s.Listen}, {"admin", s.Admin}, {"client-listen", s.ClientListen}, {"gossip", s.Gossip}, {"memcached", s.Memcached.Addr},
+	type binding struct{ name, addr string }
+	bound := []binding{{"listen", s.Listen}, {"admin", s.Admin}, {"client-listen", s.ClientListen}, {"gossip", s.Gossip}}
+	for _, addr := range s.Memcached.Addrs {
+		if !IsSocketPath(addr) {
+			bound = append(bound, binding{"memcached", addr})
+		}
 	}
 	for i, b := range bound {
 		for _, a := range bound[:i] {
 			if overlap(a.addr, b.addr) {
-				return mistake.Errorf("%s %s: the port is that of %s %s: give each its own", s.source(b.name), b.addr, s.source(a.name), a.addr)
+				return mistake.Errorf("%s %s: uses the same port as %s %s; choose different ports", s.source(b.name), b.addr, s.source(a.name), a.addr)
 			}
 		}
 	}
@@ -106,7 +113,7 @@ func checkHostName(s Settings, listen net.IP, gossip netip.Addr) error {
 	if gossip.IsLoopback() && (s.AllowForeignHTTP || listen.Equal(gossip.AsSlice())) {
 		return nil // all members are on this machine
 	}
-	return mistake.Errorf("%s %s: %s is %s here, which other machines cannot reach: use the IP or 0.0.0.0", s.source("listen"), s.Listen, host, listen)
+	return mistake.Errorf("%s %s: %s resolves to the loopback address %s, which other machines cannot reach; use this machine's IP address or 0.0.0.0", s.source("listen"), s.Listen, host, listen)
 }
 
 // checkOptionalAddress refuses a further address to serve on if it cannot be bound. Without a
@@ -117,12 +124,42 @@ func (s Settings) checkOptionalAddress(name, further string, allowed bool) error
 	}
 	addr, err := s.resolve(further)
 	if err != nil {
-		return mistake.Errorf("%s %q: want HOST:PORT, such as 127.0.0.1:9998: %w", s.source(name), further, err)
+		return mistake.Errorf("%s %q: must be HOST:PORT, such as 127.0.0.1:9998: %w", s.source(name), further, err)
 	}
 	if !allowed && addr != nil && !addr.IP.IsLoopback() {
 		return exposedError(s.source(name), further)
 	}
 	return nil
+}
+
+// checkSocketPath refuses a path at which no Unix socket can be created. name is that of the flag.
+func (s Settings) checkSocketPath(name, path string) error {
+	switch {
+	case len(path) > unixsocket.MaxPath:
+		return mistake.Errorf("%s %s: a socket path must be at most %d bytes long, got %d", s.source(name), path, unixsocket.MaxPath, len(path))
+	case os.IsPathSeparator(path[len(path)-1]):
+		return mistake.Errorf("%s %s: must be the path of a socket, not of a directory", s.source(name), path)
+	}
+	return nil
+}
+
+func (s Settings) checkReloadSocket() error {
+	path := s.ReloadSocket
+	switch {
+	case path == "":
+		return nil
+	case !IsSocketPath(path):
+		return mistake.Errorf("%s %q: must be a socket path that begins with / or ./", s.source(ReloadSocketFlag), path)
+	case slices.Contains(s.Memcached.Addrs, path):
+		return mistake.Errorf("%s %s: uses the same socket as %s; choose different paths", s.source(ReloadSocketFlag), path, s.source("memcached"))
+	}
+	return s.checkSocketPath(ReloadSocketFlag, path)
+}
+
+// IsSocketPath reports whether addr is the path of a Unix socket. A relative path must begin with a
+// dot, so that a mistyped HOST:PORT does not become a file.
+func IsSocketPath(addr string) bool {
+	return strings.HasPrefix(addr, "/") || strings.HasPrefix(addr, "./") || strings.HasPrefix(addr, "../")
 }
 
 // isAddress reports whether addr may be a node's advertised address. It may be empty: then the node
@@ -133,8 +170,8 @@ func isAddress(addr string) bool {
 }
 
 func exposedError(place, addr string) error {
-	return mistake.Errorf("%s %s can be reached from other machines: protect the cluster with --secret-file FILE, "+
-		"or say --insecure if the network is trusted", place, addr)
+	return mistake.Errorf("%s %s can be reached from other machines, but no cluster secret is set; set --secret-file FILE, "+
+		"or pass --insecure if the network is trusted", place, addr)
 }
 
 // Open returns a listener on the address of a flag. It listens on IPv4 only if the address is IPv4
@@ -179,7 +216,7 @@ func PortError(flag, addr string, err error) error {
 	if IsInUse(err) {
 		return fmt.Errorf("%s is in use by another process: choose another address with --%s", addr, flag)
 	}
-	return fmt.Errorf("--%s: %w", flag, err)
+	return fmt.Errorf("cannot listen on --%s: %w", flag, err)
 }
 
 // IsInUse also searches the text, because some errors no longer wrap the error number.

@@ -24,7 +24,7 @@ func parseEncryption(text string) (e node.Encryption, _ error) {
 		return node.EncryptionOff, nil
 	}
 	if e.UnmarshalText([]byte(text)) != nil {
-		return e, errors.New("want one of: " + EncryptionModes)
+		return e, errors.New("must be one of: " + EncryptionModes)
 	}
 	return e, nil
 }

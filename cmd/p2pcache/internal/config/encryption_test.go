@@ -20,7 +20,7 @@ func TestEncryptionIsReadFromTheFileAsPeopleAndToolsWriteIt(t *testing.T) {
 	}
 	for _, text := range []string{"on", "true", "require"} {
 		_, err := config.Resolve("--encryption", text)
-		if err == nil || !strings.Contains(err.Error(), "want one of: auto required off") {
+		if err == nil || !strings.Contains(err.Error(), "must be one of: auto required off") {
 			t.Errorf("--encryption %s: error %v, want the list of values", text, err)
 		}
 	}

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -48,7 +49,7 @@ func FillFromEnvironment(flags *pflag.FlagSet, places map[string]string) error {
 			continue
 		}
 		if first := given[f.Name]; first != "" {
-			errs = append(errs, mistake.Errorf("%s and %s: give one", first, v.name))
+			errs = append(errs, mistake.Errorf("%s and %s set the same option; unset one of them", first, v.name))
 			continue
 		}
 		if f.Changed {
@@ -71,18 +72,23 @@ var ofKubernetes = regexp.MustCompile(`_(SERVICE|PORT)(_|$)`)
 var clientSettings = []string{"server", "token-file", "timeout"}
 
 // Misspelt returns a warning for each P2PCACHE_* variable that no command reads. With similar, it
-// returns only those that resemble a name that exists.
+// returns only those that resemble a name that exists, and prefers the names of client commands.
 func Misspelt(similar bool) (warnings []string) {
 	flags := new(Default()).Flags()
 	names := slices.Concat(FlagNames(flags), clientSettings)
+	preferred := FlagNames(flags)
+	if similar {
+		preferred = clientSettings
+	}
 	for _, v := range ownVariables() {
 		if slices.Contains(names, v.setting()) || flags.Lookup(v.setting()) != nil || ofKubernetes.MatchString(v.name) {
 			continue
 		}
-		if near := Nearest(v.setting(), names); near != "" {
-			warnings = append(warnings, fmt.Sprintf("the variable %s is not read: did you mean %s?", v.name, variableOf(near)))
+		near := cmp.Or(Nearest(v.setting(), preferred), Nearest(v.setting(), names))
+		if near != "" {
+			warnings = append(warnings, fmt.Sprintf("ignoring unknown environment variable %s; did you mean %s?", v.name, variableOf(near)))
 		} else if !similar {
-			warnings = append(warnings, fmt.Sprintf("the variable %s is not read: there is no such setting", v.name))
+			warnings = append(warnings, fmt.Sprintf("ignoring unknown environment variable %s", v.name))
 		}
 	}
 	return warnings

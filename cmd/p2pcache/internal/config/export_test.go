@@ -37,3 +37,9 @@ func Resolve(args ...string) (Resolved, error) {
 	resolved.Groups = groupsFlag{&s.groups}.GetSlice()
 	return resolved, err
 }
+
+// Synonyms is synonyms.
+var Synonyms = synonyms
+
+// OptionNames are the names of all options of groups and origins.
+var OptionNames = splitList("size," + groupOptions + "," + originOptions)

@@ -52,7 +52,7 @@ func (s *Settings) fillFromFile(flags *pflag.FlagSet, path string) error {
 	for _, e := range entries {
 		errs = append(errs, s.fillEntry(flags, path, e)...)
 		if len(errs) > maxProblems {
-			errs = append(errs[:maxProblems], mistake.Errorf("--%s %s: more is wrong: mend these first", FileFlag, path))
+			errs = append(errs[:maxProblems], mistake.Errorf("--%s %s: too many errors; fix those above to see the rest", FileFlag, path))
 			break
 		}
 	}
@@ -71,13 +71,13 @@ func readConfig(path string) ([]byte, error) {
 		return nil, err
 	}
 	if len(text) > maxConfigBytes {
-		return nil, fmt.Errorf("%s has more than %s: is it a file with settings?", path, humanize.IBytes(maxConfigBytes))
+		return nil, fmt.Errorf("%s exceeds the size limit of %s for a configuration file", path, humanize.IBytes(maxConfigBytes))
 	}
 	return text, nil
 }
 
 func (s *Settings) fillEntry(flags *pflag.FlagSet, path string, e entry) []error {
-	place := fmt.Sprintf("%s:%d: %s", path, e.line, e.key)
+	place := fmt.Sprintf("%s:%d: %s", path, e.line, withoutValue(e.key))
 	isMapping := resolveAlias(e.value).Kind == yaml.MappingNode
 	switch {
 	case strings.HasPrefix(e.key, "x-"): // holds what others refer to, as in a file of Compose
@@ -124,7 +124,7 @@ func parseFile(text []byte) ([]entry, error) {
 	case top == nil, top.Kind == yaml.ScalarNode && top.Tag == "!!null":
 		return nil, nil
 	case top.Kind != yaml.MappingNode:
-		return nil, fmt.Errorf("line %d: want settings, such as listen: %s", top.Line, DefaultListen)
+		return nil, fmt.Errorf("line %d: the file must be a YAML mapping of settings, such as listen: %s", top.Line, DefaultListen)
 	}
 	return entriesOf(top, settingName)
 }
@@ -136,7 +136,7 @@ func entriesOf(mapping *yaml.Node, name func(string) string) ([]entry, error) {
 	for i := 0; i+1 < len(mapping.Content); i += 2 {
 		line, key := mapping.Content[i].Line, name(mapping.Content[i].Value)
 		if before, repeated := first[key]; repeated {
-			return nil, fmt.Errorf("line %d: %s is given twice: it is on line %d already", line, key, before)
+			return nil, fmt.Errorf("line %d: duplicate key %s, first defined on line %d", line, key, before)
 		}
 		first[key] = line
 		entries = append(entries, entry{key, line, mapping.Content[i+1]})
@@ -149,7 +149,7 @@ func (s *Settings) fill(f *pflag.Flag, e entry) error {
 	value := resolveAlias(e.value)
 	switch {
 	case value.Kind == yaml.ScalarNode && value.Tag == "!!null":
-		return errors.New("no value: give one, or take the line out")
+		return errors.New("missing value; set one, or remove the key")
 	case f.Changed:
 		return nil
 	case value.Kind == yaml.ScalarNode:
@@ -167,7 +167,7 @@ func (s *Settings) fill(f *pflag.Flag, e entry) error {
 	case value.Kind == yaml.SequenceNode:
 		return setList(f, value.Content)
 	}
-	return errors.New("want a text, a number or a list")
+	return errors.New("must be a string, a number or a list")
 }
 
 // exampleOf shows the other form of a setting that need not be a list.
@@ -176,14 +176,14 @@ var exampleOf = map[string]string{GroupKey: ", such as pages=64MiB, or a mapping
 func setList(f *pflag.Flag, items []*yaml.Node) error {
 	list, ok := f.Value.(pflag.SliceValue)
 	if !ok {
-		return errors.New("want one value, no list")
+		return errors.New("must be a single value, not a list")
 	}
 	var texts, written []string
 	used := variables.Used{}
 	for _, item := range items {
 		item = resolveAlias(item)
 		if item.Kind != yaml.ScalarNode {
-			return fmt.Errorf("want a list of texts%s", exampleOf[f.Name])
+			return fmt.Errorf("must be a list of strings%s", exampleOf[f.Name])
 		}
 		if item.Tag == "!!null" {
 			continue

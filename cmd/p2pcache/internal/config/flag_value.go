@@ -26,6 +26,7 @@ type parsed[T any] struct {
 	parse func(string) (T, error)
 	kind  string // name of the argument in help texts
 	text  string // as given, or the default
+	sets  int    // calls of Set
 }
 
 // ParsedVar returns a flag value that is stored in to. *to must already hold the default, and text
@@ -42,8 +43,11 @@ func (p *parsed[T]) Set(text string) error {
 		return err
 	}
 	*p.to, p.text = v, text
+	p.sets++
 	return nil
 }
+
+func (p *parsed[T]) isRepeated() bool { return p.sets > 1 }
 
 // String returns the text that was parsed.
 func (p *parsed[T]) String() string { return p.text }
@@ -111,7 +115,7 @@ func parseBool(text string) (bool, error) {
 	case "false", "f", "no", "n", "off", "0":
 		return false, nil
 	}
-	return false, errors.New("want true or false")
+	return false, errors.New("must be true or false")
 }
 
 // ParseCount returns a parser of whole numbers from 1 to most.
@@ -119,7 +123,7 @@ func ParseCount(most int) func(string) (int, error) {
 	return func(text string) (int, error) {
 		n, err := strconv.Atoi(text)
 		if err != nil || n < 1 || n > most {
-			return 0, fmt.Errorf("want a whole number from 1 to %d", most)
+			return 0, fmt.Errorf("must be an integer from 1 to %d", most)
 		}
 		return n, nil
 	}
@@ -130,7 +134,7 @@ func ParseNumber(most float64) func(string) (float64, error) {
 	return func(text string) (float64, error) {
 		n, err := strconv.ParseFloat(text, 64)
 		if err != nil || math.IsNaN(n) || n < 0 || n > most {
-			return 0, fmt.Errorf("want a number from 0 to %g", most)
+			return 0, fmt.Errorf("must be a number from 0 to %g", most)
 		}
 		return n, nil
 	}
@@ -140,7 +144,7 @@ func ParseNumber(most float64) func(string) (float64, error) {
 func parseDuration(text string) (time.Duration, error) {
 	d, err := units.ParseDuration(text)
 	if err != nil {
-		return 0, errors.New("want a duration such as 500ms, 30s or 1h30m, in " + units.Durations)
+		return 0, errors.New("must be a duration such as 500ms, 30s or 1h30m (units: " + units.Durations + ")")
 	}
 	return d, nil
 }
@@ -149,7 +153,7 @@ func parseDuration(text string) (time.Duration, error) {
 func ParsePositiveDuration(text string) (time.Duration, error) {
 	d, err := parseDuration(text)
 	if err == nil && d == 0 {
-		err = errors.New("want a duration of more than 0, such as 500ms, 30s or 5m")
+		err = errors.New("must be a positive duration, such as 500ms, 30s or 5m")
 	}
 	return d, err
 }
@@ -159,7 +163,7 @@ func parseSize(most int64) func(string) (int64, error) {
 	return func(text string) (int64, error) {
 		n, err := units.ParseSize(text)
 		if err != nil || n == 0 || n > uint64(most) {
-			return 0, fmt.Errorf("want a size such as 64MiB, up to %s, in %s", humanize.IBytes(uint64(most)), units.Sizes)
+			return 0, fmt.Errorf("must be a positive size such as 64MiB, up to %s (units: %s)", humanize.IBytes(uint64(most)), units.Sizes)
 		}
 		return int64(n), nil
 	}
@@ -173,7 +177,7 @@ func oneOf(words string) func(string) (string, error) {
 				return word, nil
 			}
 		}
-		return "", fmt.Errorf("want one of: %s", words)
+		return "", fmt.Errorf("must be one of: %s", words)
 	}
 }
 

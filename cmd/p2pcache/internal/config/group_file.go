@@ -50,7 +50,7 @@ func checkGroupKeys(path string, entries []entry) error {
 		case first == "":
 			first = e.key
 		default:
-			return mistake.Errorf("%s:%d: %s: %s is given as well: write all groups here", path, e.line, e.key, first)
+			return mistake.Errorf("%s:%d: %s: cannot be combined with the key %s; define all groups under one of the two", path, e.line, e.key, first)
 		}
 	}
 	return nil
@@ -88,7 +88,9 @@ func (r *fileReader) fail(e entry, err error) {
 }
 
 // options returns the entries of a mapping whose keys are names of options.
-func (r *fileReader) options(e entry, want string) []entry { return r.entries(e, want, settingName) }
+func (r *fileReader) options(e entry, want string) []entry {
+	return r.entries(e, want, func(key string) string { return withoutValue(settingName(key)) })
+}
 
 // named returns the entries of a mapping whose keys are names that the user has chosen.
 func (r *fileReader) named(e entry, want string) []entry {
@@ -99,14 +101,14 @@ func (r *fileReader) named(e entry, want string) []entry {
 func (r *fileReader) entries(e entry, want string, name func(string) string) []entry {
 	value := resolveAlias(e.value)
 	if value.Kind != yaml.MappingNode {
-		r.fail(e, errors.New("want "+want))
+		r.fail(e, errors.New("must be "+want))
 		return nil
 	}
 	for _, n := range value.Content {
 		r.read += len(e.key) + len(n.Value) + entryCost/2
 	}
 	if r.read > maxRead {
-		r.fail(e, errors.New("aliases make too much of the file: write out less with each"))
+		r.fail(e, errors.New("the file is too large after expanding YAML aliases; use fewer or smaller aliases"))
 		return nil
 	}
 	entries, err := entriesOf(value, name)
@@ -133,7 +135,7 @@ func resolveAlias(n *yaml.Node) *yaml.Node {
 func (r *fileReader) scalar(e entry) (string, bool) {
 	value := resolveAlias(e.value)
 	if value.Kind != yaml.ScalarNode || value.Tag == "!!null" {
-		r.fail(e, errors.New("want one value"))
+		r.fail(e, errors.New("must be a single value"))
 		return "", false
 	}
 	if err := yamldoc.CheckEscapes(value); err != nil {
@@ -203,7 +205,7 @@ func (r *fileReader) group(e entry, name string) groupSetting {
 		return g
 	}
 	before := len(r.errs)
-	options := r.options(e, "options, such as {size: 64MiB, ttl: 5m}")
+	options := r.options(e, "a size or a mapping of options, such as {size: 64MiB, ttl: 5m}")
 	sized := len(r.errs) > before
 	for _, option := range options {
 		key := option.ownKey(e)
@@ -218,7 +220,7 @@ func (r *fileReader) group(e entry, name string) groupSetting {
 		}
 	}
 	if !sized {
-		r.fail(e, errors.New("no size: say how much memory it may take, such as size: 64MiB"))
+		r.fail(e, errors.New("missing size; set the group's memory limit, such as size: 64MiB"))
 	}
 	return g
 }
@@ -268,7 +270,7 @@ func (r *fileReader) origin(e entry) (c origin.Config) {
 		}
 	}
 	if c.Spec == "" {
-		r.fail(e, errors.New("no url: say where values come from: "+origin.Specs))
+		r.fail(e, errors.New("missing url; set it to "+origin.Specs))
 	}
 	return c
 }
@@ -288,9 +290,15 @@ func (r *fileReader) tlsOption(e entry) string {
 
 func (r *fileReader) headers(e entry) map[string]string {
 	headers := map[string]string{}
-	for _, header := range r.named(e, "header fields, such as {Authorization: 'Bearer ${TOKEN}'}") {
+	for _, header := range r.named(e, "a mapping of HTTP headers, such as {Authorization: 'Bearer ${TOKEN}'}") {
+		name := header.ownKey(e)
+		if end := strings.IndexAny(name, ":= "); end >= 0 { // the rest is the value, often a credential
+			header.key = e.key + "." + name[:end]
+			r.fail(header, errors.New("invalid header name; write NAME: VALUE, with a space after the colon"))
+			continue
+		}
 		if text, ok := r.scalar(header); ok {
-			headers[header.ownKey(e)] = text
+			headers[name] = text
 			r.texts[len(r.texts)-1].Value = sanitize.Hidden
 		}
 	}
@@ -330,14 +338,14 @@ func (r *fileReader) hosts(e entry) []string {
 		r.record(e, "[]")
 		return nil
 	}
-	hosts := r.list(e, errors.New("want hosts, such as [cdn.example.com, '*.example.net']"))
+	hosts := r.list(e, errors.New("must be a list of hosts, such as [cdn.example.com, '*.example.net']"))
 	r.record(e, "["+strings.Join(hosts, ", ")+"]")
 	return hosts
 }
 
 // statuses reads a list of HTTP statuses, or a single one.
 func (r *fileReader) statuses(e entry) (statuses []int) {
-	errWant := errors.New("want statuses, such as [403, 404]")
+	errWant := errors.New("must be a list of HTTP status codes, such as [403, 404]")
 	for _, text := range r.list(e, errWant) {
 		status, err := strconv.Atoi(text)
 		if err != nil {
@@ -380,7 +388,7 @@ func setOriginOption(c *origin.Config, key, value string) (err error) {
 func parseRetries(text string) (int, error) {
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 0 || n > origin.MaxRetries {
-		return 0, fmt.Errorf("want a whole number from 0 to %d", origin.MaxRetries)
+		return 0, fmt.Errorf("must be an integer from 0 to %d", origin.MaxRetries)
 	}
 	if n == 0 {
 		return -1, nil
@@ -392,7 +400,7 @@ func parseRetries(text string) (int, error) {
 func parseRetryBudget(text string) (float64, error) {
 	n, err := parsePart(text)
 	if err != nil || n == 0 {
-		return 0, errors.New("want a part such as 10%, up to 100%; retries: 0 is none")
+		return 0, errors.New("must be a percentage above 0% and up to 100%, such as 10%; to disable retries, set retries: 0")
 	}
 	return n, nil
 }
@@ -405,7 +413,7 @@ func parsePart(text string) (float64, error) {
 		n /= 100
 	}
 	if err != nil || !(n >= 0 && n <= 1) {
-		return 0, errors.New("want a part such as 10%, from 0 to 100%")
+		return 0, errors.New("must be a percentage from 0% to 100%, such as 10%")
 	}
 	return n, nil
 }

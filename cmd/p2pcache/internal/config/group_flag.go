@@ -47,7 +47,7 @@ func parseGroup(text string) (groupSetting, error) {
 	name, options, ok := strings.Cut(text, "=")
 	name = strings.TrimSpace(name)
 	if !ok || name == "" || strings.Contains(name, ",") {
-		return groupSetting{}, fmt.Errorf("want NAME=SIZE[,OPTION=VALUE]..., such as scores=64MiB,ttl=5m")
+		return groupSetting{}, fmt.Errorf("must be NAME=SIZE[,OPTION=VALUE]..., such as scores=64MiB,ttl=5m")
 	}
 	g := groupSetting{Name: name, texts: []pages.Setting{{Name: groupsKey + "." + name, Value: strings.TrimSpace(options)}}}
 	return g, g.set(options)
@@ -63,7 +63,7 @@ func (g *groupSetting) set(text string) error {
 			continue
 		}
 		if given[key] {
-			return fmt.Errorf("%s of group %s: given twice", key, g.Name)
+			return fmt.Errorf("duplicate option %s in group %s", key, g.Name)
 		}
 		given[key] = true
 		if err := g.setOption(key, value); err != nil {
@@ -119,7 +119,7 @@ const minChunk = 1 << 10
 func parseChunk(text string) (int, error) {
 	n, err := parseSize(objects.MaxChunkBytes)(text)
 	if err == nil && n < minChunk {
-		err = errors.New("want a size from 1KiB on, such as 2MiB")
+		err = errors.New("must be at least 1KiB, such as 2MiB")
 	}
 	return int(n), err
 }
@@ -179,7 +179,7 @@ func (f groupsFlag) Append(text string) error {
 	}
 	for _, other := range *f.to {
 		if other.Name == g.Name {
-			return fmt.Errorf("group %s is given twice: give it once", g.Name)
+			return fmt.Errorf("group %s is defined more than once", g.Name)
 		}
 	}
 	if len(*f.to) == maxGroups {
@@ -189,7 +189,7 @@ func (f groupsFlag) Append(text string) error {
 	return nil
 }
 
-var errTooManyGroups = fmt.Errorf("more than %d groups: one group can hold many kinds of keys, such as user:1 and page:1", maxGroups)
+var errTooManyGroups = fmt.Errorf("cannot define more than %d groups; combine groups by using key prefixes, such as user:1 and page:1", maxGroups)
 
 // Replace replaces all groups with those in texts, one for each text.
 func (f groupsFlag) Replace(texts []string) error {

@@ -9,6 +9,9 @@ import (
 // FileFlag is the name of the flag for the YAML file.
 const FileFlag = "config"
 
+// ReloadSocketFlag is the name of the flag for the socket that takes reload requests.
+const ReloadSocketFlag = "reload-socket"
+
 // Read returns the settings from the arguments of serve, the environment and the file. It
 // skips arguments that are not flags, such as "serve" itself.
 func Read(args []string) (Settings, error) {
@@ -28,6 +31,9 @@ func (s *Settings) Fill(flags *pflag.FlagSet) error {
 	flags.VisitAll(func(f *pflag.Flag) {
 		if f.Changed {
 			s.sources[f.Name] = "--" + f.Name
+		}
+		if value, ok := f.Value.(interface{ isRepeated() bool }); ok && value.isRepeated() {
+			s.Warnings = append(s.Warnings, "--"+f.Name+" was given more than once; using the last value")
 		}
 	})
 	err := FillFromEnvironment(flags, s.sources)

@@ -54,7 +54,7 @@ func TestEverySettingHasAVariableAndAKey(t *testing.T) {
 		"gossip-profile": "wan,gossip-nodes=5", "min-members": "2", "max-members": "9", "allow-foreign-http": "true",
 		"groupcache-compat": "true", "log-format": "json", "log-level": "warn",
 		"memcached": "127.0.0.1:13", "memcached-group": "g", "memcached-insecure": "true", "memcached-socket-mode": "0770",
-		"snapshot-dir": "/14", "snapshot-max-age": "15s", "encryption": "off",
+		"reload-socket": "/16", "snapshot-dir": "/14", "snapshot-max-age": "15s", "encryption": "off",
 	}
 	shown := func(flag string) string { // the value as the flag prints it
 		switch flag {
@@ -115,7 +115,7 @@ func TestListsComeFromAllPlaces(t *testing.T) {
 func TestABadVariableIsNamed(t *testing.T) {
 	t.Setenv("P2PCACHE_WEIGHT", "heavy")
 	_, err := config.Resolve()
-	if want := `P2PCACHE_WEIGHT="heavy": want a whole number from 1 to 100`; err == nil || err.Error() != want {
+	if want := `P2PCACHE_WEIGHT="heavy": must be an integer from 1 to 100`; err == nil || err.Error() != want {
 		t.Errorf("error %v, want %s", err, want)
 	}
 	if s, err := config.Resolve("--weight", "2"); err != nil || s.Flags["weight"] != "2" {
@@ -125,30 +125,30 @@ func TestABadVariableIsNamed(t *testing.T) {
 
 func TestABadFileIsRefusedWithItsLine(t *testing.T) {
 	for content, want := range map[string]string{
-		"name: n\nlisten-on: x\n":      "conf.yaml:2: listen-on: no such setting: did you mean listen?",
-		"config: other.yaml\n":         "conf.yaml:1: config: no such setting",
-		"help: true\n":                 "conf.yaml:1: help: no such setting",
-		"colour: blue\n":               "conf.yaml:1: colour: no such setting: there are admin, advertise, ",
-		"\n\nweight: 101\n":            `conf.yaml:3: weight: "101": want a whole number from 1 to 100`,
-		"insecure: maybe\n":            `conf.yaml:1: insecure: "maybe": want true or false`,
-		"group:\n- a=1\n- b\n":         `conf.yaml:1: group: "a=1, b": want NAME=SIZE`,
-		"group: [a=1, a=2]\n":          "group a is given twice",
-		"group: [[a=1]]\n":             "conf.yaml:1: group: want a list of texts",
-		"join: {a: 1}\n":               "conf.yaml:1: join: want a text, a number or a list",
-		"name: [a, b]\n":               "conf.yaml:1: name: want one value, no list",
-		"zone:\n":                      "conf.yaml:1: zone: no value: give one",
-		"zone: ~\n":                    "conf.yaml:1: zone: no value: give one",
-		"zone: a\nname: n\nzone: b\n":  "line 3: zone is given twice: it is on line 1 already",
-		"- name: n\n":                  "line 1: want settings, such as listen: 127.0.0.1:9999",
-		"just text\n":                  "line 1: want settings",
-		"name: n\n---\nname: m\n":      "more than one document",
+		"name: n\nlisten-on: x\n":      "conf.yaml:2: listen-on: unknown setting; did you mean listen?",
+		"config: other.yaml\n":         "conf.yaml:1: config: unknown setting",
+		"help: true\n":                 "conf.yaml:1: help: unknown setting",
+		"colour: blue\n":               "conf.yaml:1: colour: unknown setting; valid settings are admin, advertise, ",
+		"\n\nweight: 101\n":            `conf.yaml:3: weight: "101": must be an integer from 1 to 100`,
+		"insecure: maybe\n":            `conf.yaml:1: insecure: "maybe": must be true or false`,
+		"group:\n- a=1\n- b\n":         `conf.yaml:1: group: "a=1, b": must be NAME=SIZE`,
+		"group: [a=1, a=2]\n":          "group a is defined more than once",
+		"group: [[a=1]]\n":             "conf.yaml:1: group: must be a list of strings",
+		"join: {a: 1}\n":               "conf.yaml:1: join: must be a string, a number or a list",
+		"name: [a, b]\n":               "conf.yaml:1: name: must be a single value, not a list",
+		"zone:\n":                      "conf.yaml:1: zone: missing value; set one",
+		"zone: ~\n":                    "conf.yaml:1: zone: missing value; set one",
+		"zone: a\nname: n\nzone: b\n":  "line 3: duplicate key zone, first defined on line 1",
+		"- name: n\n":                  "line 1: the file must be a YAML mapping of settings, such as listen: 127.0.0.1:9999",
+		"just text\n":                  "line 1: the file must be a YAML mapping",
+		"name: n\n---\nname: m\n":      "second YAML document",
 		"name: 'n\n":                   "conf.yaml: line 1: found unexpected end of stream",
 		"name: !!binary n\nweight: x":  `conf.yaml:2: weight: "x"`,
-		"log-format: xml\n":            `"xml": want one of: console json`,
-		"drain-timeout: 0s\n":          "want a duration of more than 0",
-		"log-level: [info]\n":          "log-level: want one value",
-		"a: &a x\nname: *a\n":          "conf.yaml:1: a: no such setting",
-		"name: &a n\nzone: *a\nx: y\n": "conf.yaml:3: x: no such setting",
+		"log-format: xml\n":            `"xml": must be one of: console json`,
+		"drain-timeout: 0s\n":          "must be a positive duration",
+		"log-level: [info]\n":          "log-level: must be a single value",
+		"a: &a x\nname: *a\n":          "conf.yaml:1: a: unknown setting",
+		"name: &a n\nzone: *a\nx: y\n": "conf.yaml:3: x: unknown setting",
 	} {
 		_, err := config.Resolve("--config", file(t, "conf.yaml", content))
 		if err == nil || !strings.Contains(err.Error(), want) {

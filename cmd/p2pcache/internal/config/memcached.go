@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"net"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -13,79 +12,83 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
-	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/unixsocket"
 	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/node"
 )
 
 // memcachedSettings say where and how memcached's clients are served.
 type memcachedSettings struct {
-	Addr     string // if empty, they are not served
-	group    string // if empty, the only group
+	Addrs    []string // if empty, they are not served
+	group    string   // if empty, the only group
 	insecure bool
 
-	SocketMode fs.FileMode // of the file, if Addr is a path
+	SocketMode fs.FileMode // of the files, for those of Addrs that are paths
 }
 
 // defaultSocketMode lets only the node's own user connect, as in memcached.
 const defaultSocketMode = 0o700
 
-// IsSocket reports whether Addr is the path of a Unix socket. A relative path must begin with a
-// dot, so that a mistyped HOST:PORT does not become a file.
-func (m memcachedSettings) IsSocket() bool {
-	return strings.HasPrefix(m.Addr, "/") || strings.HasPrefix(m.Addr, "./") || strings.HasPrefix(m.Addr, "../")
-}
-
 func parseSocketMode(text string) (fs.FileMode, error) {
 	mode, err := strconv.ParseUint(strings.TrimPrefix(text, "0o"), 8, 9)
 	if err != nil {
-		return 0, errors.New("want an octal mode up to 0777, such as 0770")
+		return 0, errors.New("must be an octal mode up to 0777, such as 0770")
 	}
 	return fs.FileMode(mode), nil
 }
 
 func (m *memcachedSettings) addFlags(flags *pflag.FlagSet) {
-	AddText(flags, &m.Addr, "memcached", "serve the memcached protocol on `HOST:PORT`, or on a Unix socket at /PATH (default: none)")
+	flags.Var(addressList{&m.Addrs}, "memcached", "serve the memcached protocol on `HOST:PORT`, or on a Unix socket at /PATH; repeatable, or a comma-separated list (default: none)")
 	flags.Var(ParsedVar(&m.SocketMode, fmt.Sprintf("%#o", m.SocketMode), "string", parseSocketMode),
 		"memcached-socket-mode", "octal permission `MODE` of the memcached Unix socket")
 	AddText(flags, &m.group, "memcached-group", "`NAME` of the group served to memcached clients (default: the only one)")
 	AddSwitch(flags, &m.insecure, "memcached-insecure", "serve remote memcached clients without authentication")
 }
 
-// checkMemcached refuses an address that cannot be bound, or that lets in clients whom nobody has
+// checkMemcached refuses addresses that cannot be bound, or that let in clients whom nobody has
 // allowed. It also refuses a group that does not exist.
 func (s Settings) checkMemcached() error {
 	m := s.Memcached
-	if m.Addr == "" {
+	if len(m.Addrs) == 0 {
 		return nil
 	}
-	reach, err := s.memcachedReach()
+	for _, addr := range m.Addrs {
+		if err := s.checkMemcachedAddress(addr); err != nil {
+			return err
+		}
+	}
+	place := s.source("memcached")
 	switch {
-	case err != nil:
-		return mistake.Errorf("%s %q: want HOST:PORT, such as 127.0.0.1:11211, or a path that begins with / or ./: %w",
-			s.source("memcached"), m.Addr, err)
-	case m.IsSocket() && len(m.Addr) > unixsocket.MaxPath:
-		return mistake.Errorf("%s %s: the path has %d bytes: want at most %d", s.source("memcached"), m.Addr, len(m.Addr), unixsocket.MaxPath)
-	case m.IsSocket() && os.IsPathSeparator(m.Addr[len(m.Addr)-1]):
-		return mistake.Errorf("%s %s: want the path of a socket, and not of a directory", s.source("memcached"), m.Addr)
-	case !m.IsSocket() && m.SocketMode != defaultSocketMode:
-		return mistake.Errorf("%s: take it out, %s %s is no path of a socket", s.source("memcached-socket-mode"), s.source("memcached"), m.Addr)
-	case s.isMemcachedOpen() || s.clientTokenFile != "":
+	case m.SocketMode != defaultSocketMode && !slices.ContainsFunc(m.Addrs, IsSocketPath):
+		return mistake.Errorf("%s: applies only to Unix sockets, and %s has none; remove it", s.source("memcached-socket-mode"), place)
+	case len(s.groups) == 0:
+		return mistake.Errorf("%s: no cache group is defined; add --group NAME=SIZE", place)
+	case s.MemcachedGroup() == "":
+		return mistake.Errorf("%s: serves one group; select it with --memcached-group: %s", place, strings.Join(s.groupNames(), ", "))
+	case slices.ContainsFunc(s.groups, func(g groupSetting) bool { return g.Name == s.MemcachedGroup() && g.Chunk > 0 }):
+		return mistake.Errorf("%s: cannot serve the object group %s over the memcached protocol; choose a group without the option chunk", place, s.MemcachedGroup())
+	}
+	return nil
+}
+
+func (s Settings) checkMemcachedAddress(addr string) error {
+	place := s.source("memcached")
+	reach, err := s.memcachedReach(addr)
+	if err != nil {
+		return mistake.Errorf("%s %q: must be HOST:PORT, such as 127.0.0.1:11211, or a socket path that begins with / or ./: %w", place, addr, err)
+	}
+	if IsSocketPath(addr) {
+		if err := s.checkSocketPath("memcached", addr); err != nil {
+			return err
+		}
+	}
+	switch {
+	case s.isMemcachedOpen(s.HasPlainMemcached(addr)) || s.clientTokenFile != "":
 	case s.RequireAuth:
-		return mistake.Errorf("%s with %s: memcached's clients cannot show the secret: add --client-token-file FILE, "+
-			"or --memcached-insecure to let them in without a token", s.source("memcached"), s.source("require-auth"))
+		return mistake.Errorf("%s with %s: memcached clients need a token to authenticate; set --client-token-file FILE, "+
+			"or --memcached-insecure to serve them without authentication", place, s.source("require-auth"))
 	case reach == otherMachines:
-		return mistake.Errorf("%s %s can be reached from other machines: ask clients for a token with --client-token-file FILE or for "+
-			"a certificate with --tls-ca FILE, or say --memcached-insecure if the network is trusted", s.source("memcached"), m.Addr)
-	}
-	if len(s.groups) == 0 {
-		return mistake.Errorf("%s: there is no group to serve: add --group NAME=SIZE", s.source("memcached"))
-	}
-	if s.MemcachedGroup() == "" {
-		return mistake.Errorf("%s: choose one of the groups with --memcached-group: %s", s.source("memcached"), strings.Join(s.groupNames(), ", "))
-	}
-	if slices.ContainsFunc(s.groups, func(g groupSetting) bool { return g.Name == s.MemcachedGroup() && g.Chunk > 0 }) {
-		return mistake.Errorf("%s: group %s holds objects, which memcached's clients cannot get: choose one without chunk", s.source("memcached"), s.MemcachedGroup())
+		return mistake.Errorf("%s %s can be reached from other machines without authentication; require a token with --client-token-file FILE "+
+			"or a client certificate with --tls-ca FILE, or pass --memcached-insecure if the network is trusted", place, addr)
 	}
 	return nil
 }
@@ -99,38 +102,43 @@ const (
 	otherMachines
 )
 
-func (s Settings) memcachedReach() (reach, error) {
-	if s.Memcached.IsSocket() {
+func (s Settings) memcachedReach(addr string) (reach, error) {
+	if IsSocketPath(addr) {
 		return thisMachine, nil
 	}
-	switch addr, err := s.resolve(s.Memcached.Addr); {
-	case err != nil || addr == nil:
+	switch at, err := s.resolve(addr); {
+	case err != nil || at == nil:
 		return unknownReach, err
-	case addr.IP.IsLoopback():
+	case at.IP.IsLoopback():
 		return thisMachine, nil
 	}
 	return otherMachines, nil
 }
 
-// HasPlainMemcached reports whether memcached's clients need no TLS. On this machine they do not,
-// because many of them cannot speak it.
-func (s Settings) HasPlainMemcached() bool {
-	reach, _ := s.memcachedReach() // checkMemcached reports the error
+// HasPlainMemcached reports whether memcached's clients need no TLS at an address. On this machine
+// they do not, because many of them cannot speak it.
+func (s Settings) HasPlainMemcached(addr string) bool {
+	reach, _ := s.memcachedReach(addr) // checkMemcached reports the error
 	return s.TLSFiles.Cert == "" || reach == thisMachine && !s.RequireAuth
 }
 
-// isMemcachedOpen reports whether every client that can connect is served. With an authority, only
-// those with a certificate can.
-func (s Settings) isMemcachedOpen() bool {
-	return s.Memcached.insecure || s.TLSFiles.CA != "" && !s.HasPlainMemcached()
+// isMemcachedOpen reports whether every client that can connect to an address is served. With an
+// authority, only those with a certificate can, unless the address allows plain text.
+func (s Settings) isMemcachedOpen(allowsPlain bool) bool {
+	return s.Memcached.insecure || (s.TLSFiles.CA != "" && !allowsPlain)
 }
 
-// MemcachedNeedsToken returns what tells whether a client of memcached must show the client token.
-// To bind loopback is not enough: the sidecar of a service mesh connects there for clients on other
-// machines. For a Unix socket, the mode of the file has decided who is local.
-func (s Settings) MemcachedNeedsToken() func(net.Conn) bool {
-	isOpen, isSocket := s.isMemcachedOpen(), s.Memcached.IsSocket()
-	return func(c net.Conn) bool { return !isOpen && (s.RequireAuth || !isSocket && !access.IsLocalConn(c)) }
+// MemcachedNeedsToken returns what tells whether a client of memcached must show the client token,
+// at the addresses for which HasPlainMemcached returns allowsPlain. To bind loopback is not enough:
+// the sidecar of a service mesh connects there for clients on other machines. For a Unix socket,
+// the mode of the file has decided who is local.
+func (s Settings) MemcachedNeedsToken(allowsPlain bool) func(net.Conn) bool {
+	isOpen := s.isMemcachedOpen(allowsPlain)
+	return func(c net.Conn) bool {
+		_, isSocket := c.(*net.UnixConn)
+		isLocal := isSocket || access.IsLocalConn(c)
+		return !isOpen && (s.RequireAuth || !isLocal)
+	}
 }
 
 // MemcachedGroup returns the name of the group for memcached's clients. It is empty if there is no

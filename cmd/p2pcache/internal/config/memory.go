@@ -18,13 +18,13 @@ func parseGroupSize(text string) (int64, error) {
 	}
 	limit := min(debug.SetMemoryLimit(-1), systemLimit())
 	if limit == math.MaxInt64 {
-		return 0, errors.New("a percentage needs a memory limit, and none is known: set GOMEMLIMIT, or give a size such as 64MiB")
+		return 0, errors.New("cannot use a percentage because the memory limit is unknown; set GOMEMLIMIT, or use a size such as 64MiB")
 	}
 	part, err := parsePart(text)
 	if size := int64(part * float64(limit)); err == nil && size > 0 {
 		return size, nil
 	}
-	return 0, errors.New("want a percentage of the memory limit above 0 and up to 100%, such as 50%")
+	return 0, errors.New("must be a percentage of the memory limit above 0% and up to 100%, such as 50%")
 }
 
 // systemLimit returns the container's limit or the machine's memory, whichever is smaller, or

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"strings"
 
-	"github.com/agnivade/levenshtein"
 	"github.com/spf13/pflag"
 )
 
@@ -44,28 +43,7 @@ func NormalizeFlag(_ *pflag.FlagSet, written string) pflag.NormalizedName {
 // probably meant, or else lists all.
 func unknownName(kind, written string, names []string) error {
 	if near := Nearest(written, names); near != "" {
-		return fmt.Errorf("no such %s: did you mean %s?", kind, near)
+		return fmt.Errorf("unknown %s; did you mean %s?", kind, near)
 	}
-	return fmt.Errorf("no such %s: there are %s", kind, strings.Join(names, ", "))
-}
-
-// Nearest returns the name that is most similar to the written one, or "" if none is similar. A
-// name that begins with the written one is similar too: secret-file to secret.
-func Nearest(written string, names []string) string {
-	written = settingName(written)
-	limit := max(2, len(written)/3)
-	if len(written) < 5 {
-		limit = 1
-	}
-	best, least := "", limit+1
-	for _, name := range names {
-		distance := levenshtein.ComputeDistance(written, name)
-		if len(written) > 2 && strings.HasPrefix(name, written+"-") {
-			distance = min(distance, limit)
-		}
-		if distance < least {
-			best, least = name, distance
-		}
-	}
-	return best
+	return fmt.Errorf("unknown %[1]s; valid %[1]ss are %[2]s", kind, strings.Join(names, ", "))
 }

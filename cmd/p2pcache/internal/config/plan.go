@@ -46,7 +46,7 @@ func (s Settings) Plan(log zerolog.Logger) (Plan, error) {
 	}
 	tokens, err := readClientTokens(s.source("client-token-file"), s.clientTokenFile)
 	errs = append(errs, s.filled["client-token-file"].used.HideError(err))
-	errs = append(errs, s.checkAuth(), s.filled["tls-key"].used.HideError(s.checkTLS()), s.checkMemcached())
+	errs = append(errs, s.checkAuth(), s.filled["tls-key"].used.HideError(s.checkTLS()), s.checkMemcached(), s.checkReloadSocket())
 	groups, err := s.planGroups(log)
 	errs = append(errs, err)
 	p := Plan{s, secrets, tokens, groups}
@@ -71,9 +71,9 @@ func (s Settings) checkAuth() error {
 	case !s.RequireAuth || s.secretFile != "":
 		return nil
 	case s.clientTokenFile == "":
-		return mistake.Errorf("%s: nobody could be let in: add --secret-file FILE or --client-token-file FILE", s.source("require-auth"))
+		return mistake.Errorf("%s needs a secret or a token to authenticate clients; set --secret-file FILE or --client-token-file FILE", s.source("require-auth"))
 	case len(s.Join) > 0 || len(s.Peers) > 0:
-		return mistake.Errorf("%s: members know each other by the secret alone: add --secret-file FILE", s.source("require-auth"))
+		return mistake.Errorf("%s: members need the cluster secret to authenticate to each other; set --secret-file FILE", s.source("require-auth"))
 	}
 	return nil
 }
@@ -81,7 +81,7 @@ func (s Settings) checkAuth() error {
 // checkTLS reads the certificates to report what is wrong with them. The node reads them again.
 func (s Settings) checkTLS() error {
 	if s.TLSFiles.CA != "" && s.TLSFiles.Cert == "" {
-		return mistake.Errorf("%s: no certificate to serve with: add --tls-cert FILE and --tls-key FILE", s.source("tls-ca"))
+		return mistake.Errorf("%s: requires a server certificate; set --tls-cert FILE and --tls-key FILE", s.source("tls-ca"))
 	}
 	if _, err := s.TLSFiles.Config(); err != nil {
 		return mistake.Errorf("%s: %w", s.source("tls-cert"), err)
@@ -95,13 +95,13 @@ func (s Settings) validated() (Settings, error) {
 	var errs []error
 	switch {
 	case len(s.Peers) > 0 && len(s.Join) > 0:
-		errs = append(errs, mistake.Errorf("%s and %s: give one, the members by hand or a seed to find them by", s.source("peers"), s.source("join")))
+		errs = append(errs, mistake.Errorf("%s and %s are mutually exclusive; use either a static member list or gossip seeds", s.source("peers"), s.source("join")))
 	case len(s.Peers) > 0 && s.Weight != node.DefaultWeight:
-		errs = append(errs, mistake.Errorf("%s with %s: take it out, all members that are set by hand weigh the same", s.source("peers"), s.source("weight")))
+		errs = append(errs, mistake.Errorf("%s cannot be combined with %s: all members of a static list have the same weight", s.source("peers"), s.source("weight")))
 	case len(s.Peers) > 0 && s.MinMembers > 1:
 		errs = append(errs, mistake.Errorf("%s requires gossip: use --join instead of %s", s.source("min-members"), s.source("peers")))
 	case s.Gossip == NoGossip && len(s.Join) > 0:
-		errs = append(errs, mistake.Errorf("%s needs gossip: take %s %s out, or name all members with --peers", s.source("join"), s.source("gossip"), NoGossip))
+		errs = append(errs, mistake.Errorf("%s requires gossip; remove %s %s, or list all members with --peers instead", s.source("join"), s.source("gossip"), NoGossip))
 	}
 	if len(s.Peers) > 0 {
 		s.Gossip = NoGossip
@@ -139,7 +139,7 @@ func (s Settings) withDefaultOrigin() (Settings, error) {
 	case s.origin == "demo":
 		s.groups = []groupSetting{{Name: origin.DemoGroup}}
 	case given:
-		return s, mistake.Errorf("%s %s: no group to fill: add --group NAME=SIZE, such as --group pages=64MiB", s.source("origin"), s.sharedOrigin().Shown())
+		return s, mistake.Errorf("%s %s: no cache group is defined for this origin; add --group NAME=SIZE, such as --group pages=64MiB", s.source("origin"), s.sharedOrigin().Shown())
 	}
 	return s, nil
 }
@@ -155,7 +155,7 @@ func (s Settings) planGroups(log zerolog.Logger) ([]PlannedGroup, error) {
 		groups[i].From, groups[i].place = s.originOf(g), s.placeOf(GroupKey)
 		errs = append(errs, origins.connect(&groups[i]))
 		if 2*int64(g.Chunk) >= g.Config.MaxBytes && g.Chunk > 0 {
-			errs = append(errs, mistake.Errorf("%s: no chunk would be kept: want a chunk below half of the size", g.Where()))
+			errs = append(errs, mistake.Errorf("%s: chunk must be less than half of the group's size, or no chunk could be cached", g.Where()))
 		}
 		if err := node.CheckGroup(g.Name, g.Config); err != nil {
 			errs = append(errs, mistake.Errorf("%s: %w", g.Where(), err))

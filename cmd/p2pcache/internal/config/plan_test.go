@@ -38,10 +38,10 @@ func TestSettingsThatContradictEachOtherAreRefused(t *testing.T) {
 		args []string
 		want string
 	}{
-		{[]string{"--origin", "none"}, "--origin none: no group to fill: add --group NAME=SIZE"},
-		{[]string{"--peers", "http://127.0.0.1:1", "--join", "127.0.0.1:2"}, "--peers and --join: give one"},
-		{[]string{"--peers", "http://127.0.0.1:1", "--weight", "2"}, "--peers with --weight"},
-		{[]string{"--gossip", "off", "--join", "127.0.0.1:2"}, "--join needs gossip"},
+		{[]string{"--origin", "none"}, "--origin none: no cache group is defined for this origin; add --group NAME=SIZE"},
+		{[]string{"--peers", "http://127.0.0.1:1", "--join", "127.0.0.1:2"}, "--peers and --join are mutually exclusive"},
+		{[]string{"--peers", "http://127.0.0.1:1", "--weight", "2"}, "--peers cannot be combined with --weight"},
+		{[]string{"--gossip", "off", "--join", "127.0.0.1:2"}, "--join requires gossip"},
 		{[]string{"--join", "127.0.0.1:port"}, `--join "127.0.0.1:port":`},
 	} {
 		if _, err := config.Resolve(c.args...); err == nil || !strings.Contains(err.Error(), c.want) {

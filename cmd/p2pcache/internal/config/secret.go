@@ -44,7 +44,7 @@ func ReadSecrets(path string) (Secrets, error) {
 	}
 	s, err := readSecretFile(path)
 	if err == nil && len(s.All) > node.MaxSecrets {
-		err = fmt.Errorf("%d lines, each a secret: want %d at most, the one in use first", len(s.All), node.MaxSecrets)
+		err = fmt.Errorf("the file must have at most %[2]d secrets, one per line with the active one first, got %[1]d", len(s.All), node.MaxSecrets)
 	}
 	if err != nil {
 		return Secrets{}, mistake.Errorf("--secret-file %s: %w", path, err)
@@ -60,7 +60,7 @@ func ReadToken(place, path string) (string, error) {
 	}
 	token, err := readSecretFile(path)
 	if err == nil && len(token.All) > 1 {
-		err = fmt.Errorf("%d lines: want one token", len(token.All))
+		err = fmt.Errorf("the file must have exactly one token, got %d lines", len(token.All))
 	}
 	if err != nil {
 		return "", mistake.Errorf("%s %s: %w", place, path, err)
@@ -76,7 +76,7 @@ func readClientTokens(place, path string) (tokens []string, err error) {
 	}
 	lines, err := readSecretFile(path)
 	if err == nil && len(lines.All) > node.MaxSecrets {
-		err = fmt.Errorf("%d lines, each a token: want %d at most", len(lines.All), node.MaxSecrets)
+		err = fmt.Errorf("the file must have at most %[2]d tokens, one per line, got %[1]d", len(lines.All), node.MaxSecrets)
 	}
 	if err != nil {
 		return nil, mistake.Errorf("%s %s: %w", place, path, err)
@@ -98,7 +98,7 @@ func readSecretFile(path string) (Secrets, error) {
 		return Secrets{}, err
 	}
 	if len(text) > maxSecretBytes {
-		return Secrets{}, fmt.Errorf("over %d bytes: want a short text that all members share", maxSecretBytes)
+		return Secrets{}, fmt.Errorf("the file exceeds the size limit of %d bytes; check that the path is correct", maxSecretBytes)
 	}
 	all, err := node.ParseSecrets(text)
 	if err != nil {

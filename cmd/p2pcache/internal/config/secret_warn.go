@@ -22,17 +22,17 @@ func (p Plan) WarnAboutSecrets(log zerolog.Logger) {
 	}
 	for _, f := range files {
 		if isShared(f.path) {
-			log.Warn().Str("file", f.path).Msgf("other users can read the %s: chmod 600 it", f.what)
+			log.Warn().Str("file", f.path).Msgf("the %s file is readable by all users; restrict it with chmod 600", f.what)
 		}
 		if f.text != "" && len(f.text) < shortSecret {
 			log.Warn().Str("file", f.path).
-				Msgf("the %s is so short that it can be guessed: make one with openssl rand -base64 32", f.what)
+				Msgf("the %s is short enough to be guessed; generate a new one with openssl rand -base64 32", f.what)
 		}
 	}
 	if p.Secrets.recoded {
 		log.Warn().Str("file", p.secretFile).
-			Msg("the file has a byte order mark or is in UTF-16: members of commit dce5e7b read another " +
-				"secret from it and refuse this one; save it as plain UTF-8")
+			Msg("the secret file has a byte order mark or is in UTF-16, so members of release 1 read a different " +
+				"secret from it and reject this member; save the file as plain UTF-8")
 	}
 }
 

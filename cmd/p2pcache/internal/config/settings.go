@@ -36,9 +36,10 @@ const (
 type Settings struct {
 	node.Config // what NodeConfig sets is empty here
 
-	ConfigFile  string
-	Admin       string
-	Join, Peers []string
+	ConfigFile   string
+	ReloadSocket string
+	Admin        string
+	Join, Peers  []string
 
 	origin        string
 	originOptions origin.Config   // for the origin in --origin; Spec is not used
@@ -52,6 +53,9 @@ type Settings struct {
 
 	LogFormat string
 	LogLevel  zerolog.Level
+
+	// Warnings are about the command line. They contain none of its values.
+	Warnings []string
 
 	OtherMachine bool              // true if the settings are only checked, perhaps for another machine
 	sources      map[string]string // where each setting came from, by name
@@ -89,6 +93,7 @@ func (s *Settings) Flags() *pflag.FlagSet {
 	s.addSecurityFlags(flags)
 	s.Memcached.addFlags(flags)
 	AddText(flags, &s.ConfigFile, FileFlag, "YAML configuration `FILE`; flags and environment variables override it")
+	AddText(flags, &s.ReloadSocket, ReloadSocketFlag, "`PATH` of a Unix socket on which \"p2pcache config reload\" requests a reload and gets its outcome (default: none)")
 	flags.Var(ParsedVar(&s.LogFormat, LogConsole, "FORMAT", oneOf(LogConsole+" "+LogJSON)), "log-format",
 		"log format: console or json")
 	flags.Var(ParsedVar(&s.LogLevel, defaultLogLevel, "LEVEL", parseLevel), "log-level", "minimum log level: "+LogLevels)
@@ -124,7 +129,7 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 func parseMinMembers(text string) (int, error) {
 	n, err := strconv.Atoi(text)
 	if err != nil || n < 0 || n > node.MaxMembers {
-		return 0, fmt.Errorf("want a whole number from 0 to %d", node.MaxMembers)
+		return 0, fmt.Errorf("must be an integer from 0 to %d", node.MaxMembers)
 	}
 	return n, nil
 }

@@ -22,7 +22,7 @@ type filled struct {
 func expand(written string) (filled, error) {
 	text, used, err := variables.Expand(keepPlaceholders.Replace(written))
 	if err == nil && len(used) > 0 && strings.TrimSpace(text) == "" {
-		err = errors.New(strings.TrimSpace(written) + " is empty: give it a value, or take the line out")
+		err = errors.New(strings.TrimSpace(written) + " is empty; set the environment variable, or remove the key")
 	}
 	return filled{text, written, used}, err
 }

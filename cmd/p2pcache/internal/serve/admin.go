@@ -35,7 +35,7 @@ type adminServer struct {
 // startAdmin adds the pages that only the command has, and opens the operators' address if there is
 // one.
 func (s *server) startAdmin() error {
-	command.Extend(s.pages, command.DroppedLogLines(s.logQueue.dropped.Load))
+	command.Extend(s.pages, command.DroppedLogLines(s.logs.queue.dropped.Load))
 	if s.plan.Admin == "" {
 		return nil
 	}
@@ -49,11 +49,11 @@ func (s *server) startAdmin() error {
 	}}
 	a.done.Go(func() {
 		if err := a.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
-			s.log.Error().Err(err).Msg("the operator's pages are not served any more")
+			s.log.Error().Err(err).Msg("admin server failed; --admin no longer serves the dashboard and metrics; restart the member")
 		}
 	})
 	s.admin = a
-	s.log.Info().Stringer("addr", l.Addr()).Msg("pages for operators")
+	s.log.Info().Stringer("addr", l.Addr()).Msg("serving the admin dashboard and metrics")
 	return nil
 }
 
@@ -99,7 +99,7 @@ type errorLogWriter struct{ log zerolog.Logger }
 
 // Write logs line as a field. Fields are quoted, and the line may hold text that a client has sent.
 func (c errorLogWriter) Write(line []byte) (int, error) {
-	c.log.Warn().Str("cause", strings.TrimSpace(string(line))).Msg("a request for an operator's page failed")
+	c.log.Warn().Str("cause", strings.TrimSpace(string(line))).Msg("admin HTTP request failed")
 	return len(line), nil
 }
 

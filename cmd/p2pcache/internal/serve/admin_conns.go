@@ -59,10 +59,10 @@ func (c *adminConns) closeIdleLocked() {
 	conn := c.idle.Remove(c.idle.Front()).(net.Conn)
 	delete(c.idleElements, conn)
 	conn.Close()
-	advice := "raise the limit of open files (ulimit -n)"
+	advice := "raise the open file limit (ulimit -n)"
 	if c.max >= descriptors.MaxOperators {
-		advice = "look for clients that leave them open"
+		advice = "check for clients that leak connections"
 	}
 	c.log.Warn().Int("limit", c.max).Stringer("from", conn.RemoteAddr()).
-		Msg("too many connections to --admin, so one without a request is closed: " + advice)
+		Msg("too many connections to --admin; closed an idle one; " + advice)
 }

@@ -17,7 +17,7 @@ func showHandOver(out io.Writer, n interface{ Stats() node.Stats }) (stop func()
 	if !terminal.IsTerminal(out) {
 		return func() {} // the log has the same information
 	}
-	bar := terminal.NewBar(out, -1, "handing over", progressbar.OptionShowCount(), progressbar.OptionShowIts())
+	bar := terminal.NewBar(out, -1, "handing off entries", progressbar.OptionShowCount(), progressbar.OptionShowIts())
 	done := make(chan struct{})
 	var wg sync.WaitGroup
 	wg.Go(func() {

@@ -1,9 +1,11 @@
 package serve
 
 import (
+	"context"
 	"io"
 	"net"
 	"net/http"
+	"testing"
 
 	"github.com/rs/zerolog"
 
@@ -23,7 +25,7 @@ func OpenLog(out io.Writer, format string) *Log {
 }
 
 // Close flushes the log.
-func (l *Log) Close() { l.queue.flush() }
+func (l *Log) Close() { l.flush() }
 
 // Dropped returns how many lines were dropped.
 func (l *Log) Dropped() uint64 { return l.queue.dropped.Load() }
@@ -47,12 +49,37 @@ func NoteAdminConns(most int, log zerolog.Logger) func(net.Conn, http.ConnState)
 }
 
 // GroupApplier returns a function that gives a node the groups of a plan, as a reload does.
-func GroupApplier(n *node.Node) func([]config.PlannedGroup) (done, later []string) {
+func GroupApplier(n *node.Node) func([]config.PlannedGroup) {
 	s := &server{node: n, groups: map[string]*group{}, log: zerolog.Nop()}
-	return s.applyGroups
+	return func(want []config.PlannedGroup) { s.applyGroups(context.Background(), want, &changes{}) }
 }
 
 // HoldUpgrades returns the admin handler of a node that has started once started is closed.
 func HoldUpgrades(started chan struct{}, next http.Handler) http.Handler {
 	return (&server{started: started}).holdUpgrades(next)
+}
+
+// ReloadProblems starts a member with args. It returns a function that reloads its configuration,
+// and returns its problems.
+func ReloadProblems(t *testing.T, args ...string) func() []node.Problem {
+	t.Helper()
+	args = append(args, "--listen", "127.0.0.1:0", "--gossip", "off")
+	settings, err := config.Read(args)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s, err := newServer(settings, OpenLog(io.Discard, config.LogJSON))
+	if err != nil {
+		t.Fatal(err)
+	}
+	s.args = args
+	s.stop = &stopSignals{ctx: t.Context()}
+	t.Cleanup(s.close)
+	if err := s.start(); err != nil {
+		t.Fatal(err)
+	}
+	return func() []node.Problem {
+		s.reload()
+		return s.node.Stats().Problems
+	}
 }

@@ -4,11 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"maps"
-	"os"
 	"reflect"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
@@ -46,22 +47,16 @@ func (g *group) read(ctx context.Context, key, version string, p []byte, offset 
 	return g.plan.Load().Objects.Read(ctx, key, version, p, offset)
 }
 
-// errStopped ends a start because of a signal.
-var errStopped = errors.New("told to stop")
-
 // makeGroups creates the groups. Each may take long to read its part of a snapshot, so a signal
 // leaves out the rest: a supervisor may not wait for them.
-func (s *server) makeGroups(stop <-chan os.Signal) error {
+func (s *server) makeGroups() error {
 	s.groups = make(map[string]*group, len(s.plan.Groups))
 	for _, plan := range s.plan.Groups {
 		if err := s.makeGroup(plan); err != nil {
 			return mistake.Errorf("%s: %w", plan.Where(), err)
 		}
-		select {
-		case sig := <-stop:
-			s.logDraining(sig.String())
+		if s.stop.ctx.Err() != nil {
 			return errStopped
-		default:
 		}
 	}
 	return nil
@@ -96,13 +91,13 @@ func (s *server) makeGroup(plan config.PlannedGroup) error {
 
 // checkGroups returns an error if the node cannot do without the groups that want lacks.
 func (s *server) checkGroups(want []config.PlannedGroup) error {
-	if name := s.plan.MemcachedGroup(); s.memcached != nil && !hasGroup(want, name) {
-		return mistake.Errorf("group %s is served to memcached's clients: keep it, or restart the node", name)
+	if name := s.plan.MemcachedGroup(); len(s.memcached) > 0 && !hasGroup(want, name) {
+		return mistake.Errorf("cannot remove group %s while --memcached serves it; keep the group, or restart the member", name)
 	}
 	// A file is empty or cut while it is written, and after a failed template. If it goes to all
 	// members, no replica is left.
 	if len(s.groups) > 0 && !slices.ContainsFunc(want, s.keepsGroup) {
-		return mistake.Errorf("--%s %s: every group would be removed: is the file complete? Keep one group, or restart the node",
+		return mistake.Errorf("--%s %s: every group would be removed; check that the file is complete and keep at least one existing group, or restart the member",
 			config.FileFlag, s.plan.ConfigFile)
 	}
 	return nil
@@ -121,39 +116,38 @@ func hasGroup(plans []config.PlannedGroup, name string) bool {
 
 // applyGroups removes, adds and changes groups. The plan has checked that the node accepts them. A
 // group with a change that needs a restart stays as it is altogether.
-func (s *server) applyGroups(want []config.PlannedGroup) (done, later []string) {
+func (s *server) applyGroups(ctx context.Context, want []config.PlannedGroup, c *changes) {
 	unwanted := maps.Clone(s.groups)
 	for _, plan := range want {
 		delete(unwanted, plan.Name)
 	}
 	for _, name := range slices.Sorted(maps.Keys(unwanted)) { // first, because it frees memory
 		if err := s.groups[name].held.Load().Close(); err != nil {
-			s.log.Warn().Err(err).Msg("a removed group still has loads")
+			s.log.Warn().Err(err).Msg("removed a group, but some of its loads did not return after cancellation")
 		}
 		delete(s.groups, name)
-		done = append(done, "removed group "+name)
+		c.done = append(c.done, "removed group "+name)
 	}
 	s.plan.Groups = nil
 	for _, plan := range want {
-		changed, err := s.applyGroup(plan)
-		if done = append(done, changed...); err != nil {
-			later = append(later, "group "+plan.Name)
-		}
-		if err != nil && !errors.Is(err, errNeedsRestart) {
-			s.log.Error().Err(err).Str("group", plan.Name).Msg("the group's settings were not applied")
+		changed, err := s.applyGroup(ctx, plan)
+		c.done = append(c.done, changed...)
+		if errors.Is(err, errNeedsRestart) {
+			c.later = append(c.later, "group "+plan.Name)
+		} else if err != nil {
+			c.fail("failed to apply the settings of group "+plan.Name, err)
 		}
 		if g := s.groups[plan.Name]; g != nil {
 			s.plan.Groups = append(s.plan.Groups, *g.plan.Load())
 		}
 	}
-	slices.Sort(later)
-	return done, later
+	slices.Sort(c.later)
 }
 
-var errNeedsRestart = errors.New("the change needs a restart")
+var errNeedsRestart = errors.New("the change requires a restart")
 
 // applyGroup adds or changes a group, and returns the names of the changes.
-func (s *server) applyGroup(plan config.PlannedGroup) (done []string, err error) {
+func (s *server) applyGroup(ctx context.Context, plan config.PlannedGroup) (done []string, err error) {
 	g, name := s.groups[plan.Name], "group "+plan.Name
 	if g == nil {
 		if err := s.makeGroup(plan); err != nil {
@@ -175,24 +169,46 @@ func (s *server) applyGroup(plan config.PlannedGroup) (done []string, err error)
 		if err := g.setTimes(times); err != nil {
 			return done, err
 		}
-		done = append(done, "times of "+name)
+		done = append(done, "TTLs and timeouts of "+name)
 	}
 	moved := plan.Config.OriginID != was.Config.OriginID // a link or a file of AWS settings may do that
 	if (plan.Load != nil || plan.Objects != nil) && (moved || !reflect.DeepEqual(plan.From, was.From)) {
 		done = append(done, "origin of "+name)
 	} else {
 		plan.Load, plan.Objects = was.Load, was.Objects // they keep their connections
+		var renewed bool
+		renewed, err = reloadOriginTLS(ctx, was.OriginTLS, plan.OriginTLS)
 		plan.OriginTLS = was.OriginTLS
-		if plan.OriginTLS.Reload() {
+		if renewed {
 			done = append(done, "TLS files of the origin of "+name)
 		}
 	}
 	g.plan.Store(&plan)
 	g.checkOrigin() // afterwards, so that no value of the old origin counts as one of the new
 	if g.setQuery != nil {
-		err = g.setQuery(plan.From.ObjectsQuery())
+		err = errors.Join(err, g.setQuery(plan.From.ObjectsQuery()))
 	}
 	return done, err
+}
+
+// reloadOriginTLS has running read its files again. fresh has just read the same files. It returns
+// an error if running has kept its content because a new certificate is not valid now.
+func reloadOriginTLS(ctx context.Context, running, fresh *origin.TLSFiles) (renewed bool, err error) {
+	if running == nil {
+		return false, nil
+	}
+	renewed, err = interruptible(ctx, 0, func() (bool, error) { return running.Reload(), nil })
+	if renewed || err != nil {
+		return renewed, err
+	}
+	now := time.Now()
+	inUse := running.InUse(now)
+	for _, cert := range fresh.InUse(now) {
+		if err := cert.Check(now); err != nil && !slices.Contains(inUse, cert) {
+			return false, fmt.Errorf("keeping the origin's previous TLS certificates: %w", err)
+		}
+	}
+	return false, nil
 }
 
 // needsRestart reports whether two plans differ in more than size, times and origin.

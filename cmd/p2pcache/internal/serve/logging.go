@@ -14,45 +14,55 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/terminal"
 )
 
-// Formats of times in log lines. Both have milliseconds. JSON has the full time, the console only
-// the time of day.
-const (
-	logTime     = "2006-01-02T15:04:05.000Z07:00"
-	consoleTime = "15:04:05.000"
-)
+// logTime is the format of times in log lines: RFC 3339 with milliseconds.
+const logTime = "2006-01-02T15:04:05.000Z07:00"
 
 // nodeLog is the log of a node. Logging never waits for the reader.
 type nodeLog struct {
 	zerolog.Logger
 	name  *memberName
 	level *logLevel
+	hold  *logHold // in front of queue
 	queue *logQueue
+
+	// first bypasses hold. Its time is that of openLog, so that the times stay in order.
+	first zerolog.Logger
 }
 
-// openLog returns a log that writes to out. The caller must flush its queue.
+// openLog returns a log that writes to out. The caller must flush it.
 func openLog(out io.Writer, format string, level zerolog.Level, name string) *nodeLog {
 	l, color := &nodeLog{name: newMemberName(name), level: newLogLevel(level)}, wantsColor(out)
 	l.queue = newLogQueue(out, func(dropped uint64) []byte {
 		var line bytes.Buffer
-		log := l.newLogger(&line, format, color)
-		log.Error().Uint64("dropped", dropped).Msg("log lines were dropped, because standard error did not take them")
+		log := l.newLogger(&line, format, color, time.Now)
+		log.Error().Uint64("dropped", dropped).Msg("dropped log lines because standard error was blocked or failing")
 		return line.Bytes()
 	})
-	l.Logger = l.newLogger(l.queue, format, color)
+	l.hold = &logHold{queue: l.queue}
+	l.Logger = l.newLogger(l.hold, format, color, time.Now)
+	opened := time.Now()
+	l.first = l.newLogger(l.queue, format, color, func() time.Time { return opened })
 	return l
 }
 
+// flush waits until the lines so far are written, also those that were held, but at most
+// outputWait.
+func (l *nodeLog) flush() {
+	l.hold.release()
+	l.queue.flush()
+}
+
 // newLogger returns a logger that writes to out and adds the node's name to each line.
-func (l *nodeLog) newLogger(out io.Writer, format string, color bool) zerolog.Logger {
+func (l *nodeLog) newLogger(out io.Writer, format string, color bool, now func() time.Time) zerolog.Logger {
 	if format == config.LogConsole {
 		out = zerolog.ConsoleWriter{
-			Out: out, NoColor: !color, TimeFormat: consoleTime, FieldsOrder: []string{"node"},
+			Out: out, NoColor: !color, TimeFormat: logTime, FieldsOrder: []string{"node"},
 			FormatPrepare: sanitizeLine,
 		}
 	} else {
 		out = sanitize.JSON(out)
 	}
-	return zerolog.New(out).Hook(stamp{l.name, l.level})
+	return zerolog.New(out).Hook(stamp{l.name, l.level, now})
 }
 
 // sanitizeLine makes the message and the lists of a log line safe for a terminal. zerolog quotes
@@ -107,6 +117,7 @@ func (n *memberName) set(text string) { n.text.Store(text) }
 type stamp struct {
 	name  *memberName
 	level *logLevel
+	now   func() time.Time
 }
 
 // Run implements zerolog.Hook.
@@ -115,5 +126,5 @@ func (s stamp) Run(e *zerolog.Event, level zerolog.Level, _ string) {
 		e.Discard()
 		return
 	}
-	e.Str(zerolog.TimestampFieldName, time.Now().Format(logTime)).Str("node", s.name.text.Load().(string))
+	e.Str(zerolog.TimestampFieldName, s.now().Format(logTime)).Str("node", s.name.text.Load().(string))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/tls"
 	"net"
+	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
@@ -12,39 +13,75 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/unixsocket"
 )
 
-// listenForMemcached opens the port or the socket for memcached's clients. It returns nil if they
-// are not served.
-func (s *server) listenForMemcached() (net.Listener, error) {
-	m := s.plan.Memcached
-	switch {
-	case m.Addr == "":
-		return nil, nil
-	case !m.IsSocket():
-		return s.plan.Open("memcached", m.Addr)
+// memcachedListener is an open address of --memcached.
+type memcachedListener struct {
+	net.Listener
+	allowsPlain bool // clients need no TLS
+}
+
+// listenForMemcached opens all addresses of --memcached, or none.
+func (s *server) listenForMemcached() ([]memcachedListener, error) {
+	var all []memcachedListener
+	for _, addr := range s.plan.Memcached.Addrs {
+		l, err := s.openMemcached(addr)
+		if err != nil {
+			closeListeners(all)
+			return nil, err
+		}
+		all = append(all, memcachedListener{l, s.plan.HasPlainMemcached(addr)})
 	}
-	l, err := unixsocket.Listen(m.Addr, m.SocketMode)
+	return all, nil
+}
+
+func (s *server) openMemcached(addr string) (net.Listener, error) {
+	if !config.IsSocketPath(addr) {
+		return s.plan.Open("memcached", addr)
+	}
+	l, err := unixsocket.Listen(addr, s.plan.Memcached.SocketMode)
 	if err != nil {
-		return nil, config.PortError("memcached", m.Addr, err)
+		return nil, config.PortError("memcached", addr, err)
 	}
 	return l, nil
 }
 
-func (s *server) startMemcached(l net.Listener) {
+func closeListeners(all []memcachedListener) {
+	for _, l := range all {
+		l.Close()
+	}
+}
+
+// startMemcached serves the listeners. Those that require TLS get a server of their own, so that a
+// local address never opens a remote one to clients without TLS or a certificate.
+func (s *server) startMemcached(all []memcachedListener) {
+	servers := map[bool]*memcached.Server{} // by allowsPlain
+	for _, l := range all {
+		servers[l.allowsPlain] = nil
+	}
+	for allowsPlain := range servers {
+		server := s.newMemcached(allowsPlain, descriptors.Memcached()/len(servers))
+		servers[allowsPlain] = server
+		s.memcached = append(s.memcached, server)
+	}
+	for _, l := range all {
+		go servers[l.allowsPlain].Serve(holdListener(l.Listener, s.joined)) // ends with closeMemcached
+		s.log.Info().Stringer("addr", l.Addr()).Str("group", s.plan.MemcachedGroup()).Msg("serving the memcached protocol")
+	}
+}
+
+func (s *server) newMemcached(allowsPlain bool, maxConns int) *memcached.Server {
 	name := s.plan.MemcachedGroup()
 	group, _ := s.node.Group(name) // the plan has checked that it exists
 	cfg := memcached.Config{
-		Cache: group, MaxConns: descriptors.Memcached(), MaxValueBytes: s.plan.GroupConfig(name).MaxValueBytes, Log: s.log,
-		Tokens: s.plan.Tokens, NeedsToken: s.plan.MemcachedNeedsToken(),
+		Cache: group, MaxConns: maxConns, MaxValueBytes: s.plan.GroupConfig(name).MaxValueBytes, Log: s.log,
+		Tokens: s.plan.Tokens, NeedsToken: s.plan.MemcachedNeedsToken(allowsPlain),
 	}
 	if s.node.TLS() != nil {
 		cfg.TLS = &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
 			return s.node.TLS(), nil // it changes with the files
 		}}
-		cfg.AllowPlain = s.plan.HasPlainMemcached()
+		cfg.AllowPlain = allowsPlain
 	}
-	s.memcached = memcached.New(cfg)
-	go s.memcached.Serve(holdListener(l, s.joined)) // ends when closeMemcached is called
-	s.log.Info().Stringer("addr", l.Addr()).Str("group", name).Msg("serving memcached's clients")
+	return memcached.New(cfg)
 }
 
 // memcachedCloseTimeout limits how long commands of memcached's clients may run on when the process
@@ -52,10 +89,11 @@ func (s *server) startMemcached(l net.Listener) {
 const memcachedCloseTimeout = time.Second
 
 func (s *server) closeMemcached(ctx context.Context) {
-	if s.memcached == nil {
-		return
-	}
 	ctx, cancel := context.WithTimeout(ctx, memcachedCloseTimeout)
 	defer cancel()
-	s.memcached.Shutdown(ctx)
+	var closing sync.WaitGroup
+	for _, server := range s.memcached {
+		closing.Go(func() { server.Shutdown(ctx) })
+	}
+	closing.Wait()
 }

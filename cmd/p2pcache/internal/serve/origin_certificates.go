@@ -52,13 +52,19 @@ func (c *originCertificates) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-checks.C:
-			for _, files := range *c.files.Load() {
-				files.Follow()
+			if err := await(ctx, c.followFiles); err != nil {
+				return
 			}
 			c.mu.Lock()
 			c.logLocked()
 			c.mu.Unlock()
 		}
+	}
+}
+
+func (c *originCertificates) followFiles() {
+	for _, files := range *c.files.Load() {
+		files.Follow()
 	}
 }
 
@@ -89,9 +95,9 @@ func (c *originCertificates) logLocked() {
 	logged := map[string]time.Time{}
 	for _, cert := range c.inUse(now) {
 		if err := cert.Check(now); err != nil {
-			c.repeatLocked(zerolog.ErrorLevel, "TLS with an origin fails: "+err.Error(), repeatInvalid, logged)
+			c.repeatLocked(zerolog.ErrorLevel, "TLS connections to an origin will fail: "+err.Error(), repeatInvalid, logged)
 		} else if !now.Before(cert.RenewBy()) {
-			c.repeatLocked(zerolog.WarnLevel, "TLS with an origin: "+cert.Reminder(), repeatExpiring, logged)
+			c.repeatLocked(zerolog.WarnLevel, "origin TLS: "+cert.Reminder(), repeatExpiring, logged)
 		}
 	}
 	c.logged = logged
@@ -120,21 +126,13 @@ func (c *originCertificates) inUse(now time.Time) (certs []certfile.Cert) {
 	return certs
 }
 
-// shownNode is the node as its pages and metrics show it.
-type shownNode struct {
-	*node.Node
-	origins *originCertificates
-}
-
-// Stats adds the certificates of origins, whose kinds begin with "origin-".
-func (n shownNode) Stats() node.Stats {
-	stats := n.Node.Stats()
+// addTo is for node.AddStats. The kinds of these certificates begin with "origin-".
+func (c *originCertificates) addTo(stats *node.Stats) {
 	now := time.Now()
-	for _, c := range n.origins.inUse(now) {
+	for _, cert := range c.inUse(now) {
 		stats.Certificates = append(stats.Certificates, node.CertificateStats{
-			Kind: "origin-" + string(c.Kind), File: c.File, Subject: c.Subject, NotBefore: c.NotBefore, NotAfter: c.NotAfter,
-			Expiring: !now.Before(c.RenewBy()),
+			Kind: "origin-" + string(cert.Kind), File: cert.File, Subject: cert.Subject, NotBefore: cert.NotBefore, NotAfter: cert.NotAfter,
+			Expiring: !now.Before(cert.RenewBy()),
 		})
 	}
-	return stats
 }

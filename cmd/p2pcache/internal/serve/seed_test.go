@@ -54,7 +54,7 @@ func TestANodeThatHasJoinedDoesNotSayThatItIsAlone(t *testing.T) {
 		if err := serve.JoinSeeds(n, zerolog.New(&logs), silentPort(t)); err != nil {
 			t.Fatal(err)
 		}
-		if alone := strings.Contains(logs.String(), "serving alone"); alone != (members == 1) {
+		if alone := strings.Contains(logs.String(), "serving standalone"); alone != (members == 1) {
 			t.Errorf("one of %d says %q", members, logs.String())
 		}
 	}
@@ -63,7 +63,7 @@ func TestANodeThatHasJoinedDoesNotSayThatItIsAlone(t *testing.T) {
 func TestASeedThatIsTheHTTPPortOfAMemberIsTold(t *testing.T) {
 	t.Parallel()
 	seed, n := nodetest.Start(t, 1)[0], nodetest.Start(t, 1)[0]
-	const want = "that port speaks HTTP, not gossip: is it the port of --listen?"
+	const want = "HTTP, not gossip; --join needs the seed's --gossip address"
 	// The node logs this at once, or at a later try on a busy machine.
 	var logs output
 	for began := time.Now(); !strings.Contains(logs.String(), want); time.Sleep(20 * time.Millisecond) {
@@ -87,7 +87,7 @@ func TestOfTooManySeedsTheFirstAreTriedAndTheOthersNamed(t *testing.T) {
 	if got := serve.Seeds(zerolog.New(&logs), append(slices.Clone(most), most[0])...); !slices.Equal(got, most) || logs.String() != "" {
 		t.Errorf("%d seeds are tried of 1024, and one twice; said %q", len(got), logs.String())
 	}
-	if got := serve.Seeds(zerolog.New(&logs), seeds...); !slices.Equal(got, most) || !strings.Contains(logs.String(), "those from node1024:7946 on are not") {
+	if got := serve.Seeds(zerolog.New(&logs), seeds...); !slices.Equal(got, most) || !strings.Contains(logs.String(), "ignoring node1024:7946 and all later ones") {
 		t.Errorf("%d seeds are tried of 1026, said %q; want the first 1024, and what is left out", len(got), logs.String())
 	}
 }

@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/sha256"
@@ -9,7 +10,6 @@ import (
 	"log"
 	"net"
 	"net/http"
-	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -36,6 +36,10 @@ const firstJoinTimeout = 750 * time.Millisecond
 // compareTimeout limits how long a silent member delays the start, when it is asked for its groups.
 const compareTimeout = 250 * time.Millisecond
 
+// nodeStartGrace limits how long a signal waits for node.New, which may block on a TLS file. A node
+// that is abandoned there counts as crashed, so this is far above the usual time.
+const nodeStartGrace = 5 * time.Second
+
 // tracesCloseTimeout limits how long the last traces may take to be sent.
 const tracesCloseTimeout = 2 * time.Second
 
@@ -46,15 +50,18 @@ type server struct {
 	listener  net.Listener
 	admin     *adminServer // nil if there is no address for operators
 	pages     *pages.Pages
-	keys      *access.Keys      // protect the pages; nil without a secret
-	args      []string          // command line arguments, for reading the settings again
-	groups    map[string]*group // by name
-	traces    *traces.Tracer    // nil without a collector
-	memcached *memcached.Server // nil unless its clients are served
-	name      *memberName       // the node's name in log lines
-	level     *logLevel
-	logQueue  *logQueue
+	keys      *access.Keys        // protect the pages; nil without a secret
+	args      []string            // command line arguments, for reading the settings again
+	groups    map[string]*group   // by name
+	traces    *traces.Tracer      // nil without a collector
+	memcached []*memcached.Server // empty without --memcached
+	logs      *nodeLog
 	log       zerolog.Logger
+	stop      *stopSignals
+	problems  problems
+
+	reloadSocket   *reloadSocket // nil without --reload-socket
+	reloadRequests chan chan<- ReloadReply
 
 	// hasGroups is closed when all groups are made. Members and clients wait for that. Before, the
 	// node would refuse a value because its group is unknown.
@@ -78,7 +85,7 @@ type server struct {
 
 // newServer checks the settings. It starts nothing.
 func newServer(s config.Settings, logs *nodeLog) (*server, error) {
-	name, level, logger := logs.name, logs.level, logs.Logger
+	logger := logs.Logger
 	p, err := s.Plan(logger)
 	p.WarnAboutSecrets(logger) // even if something else is wrong
 	if err != nil {
@@ -90,7 +97,8 @@ func newServer(s config.Settings, logs *nodeLog) (*server, error) {
 	}
 	log.SetFlags(0) // the standard library logs to the same place
 	log.SetOutput(logger)
-	server := &server{plan: p, keys: keys, name: name, log: logger, level: level, logQueue: logs.queue, tlsContent: contentOf(p.TLSFiles)}
+	server := &server{plan: p, keys: keys, logs: logs, log: logger, tlsContent: contentOf(p.TLSFiles)}
+	server.reloadRequests = make(chan chan<- ReloadReply)
 	server.hasGroups, server.started, server.joined = make(chan struct{}), make(chan struct{}), make(chan struct{})
 	server.settings.Store(new(p.Effective()))
 	server.pages = pages.New(pages.Config{
@@ -112,49 +120,83 @@ func pageKeys(p config.Plan) (*access.Keys, error) {
 
 // startAll opens the ports and creates the groups. The node then serves members and probes, but no
 // clients yet. It comes after the other ports, so that a port in use leaves its snapshot untouched.
-func (s *server) startAll(stop <-chan os.Signal) (err error) {
+func (s *server) startAll() error {
 	defer close(s.started)
 	s.originCerts = watchOriginCertificates(s.plan.Groups, s.log)
 	if err := s.startAdmin(); err != nil {
+		return err
+	}
+	if err := s.startReloadSocket(); err != nil {
 		return err
 	}
 	forMemcached, err := s.listenForMemcached()
 	if err != nil {
 		return err
 	}
-	if forMemcached != nil {
-		defer func() {
-			if err == nil {
-				s.startMemcached(forMemcached)
-			} else {
-				forMemcached.Close()
-			}
-		}()
+	if err := s.startCache(forMemcached); err != nil {
+		closeListeners(forMemcached)
+		return err
 	}
+	s.startMemcached(forMemcached)
+	return nil
+}
+
+// startCache starts the node and creates its groups.
+func (s *server) startCache(forMemcached []memcachedListener) error {
 	if err := s.startNode(); err != nil {
 		return err
 	}
-	s.name.set(s.node.Self().Name)
-	s.startTraces()
-	if err := s.makeGroups(stop); err != nil {
+	s.logs.name.set(s.node.Self().Name)
+	s.logStart(forMemcached)
+	node.AddStats(s.node, s.originCerts.addTo)
+	node.AddStats(s.node, s.problems.addTo)
+	if err := s.startTraces(); err != nil {
+		return err
+	}
+	if err := s.makeGroups(); err != nil {
 		return err
 	}
 	close(s.hasGroups)
-	s.pages.Show(shownNode{s.node, s.originCerts}, s.log)
+	s.pages.Show(s.node, s.log)
 	return nil
+}
+
+// logStart logs the first line, and then those that were held back for it.
+func (s *server) logStart(forMemcached []memcachedListener) {
+	version, revision := pages.Build()
+	line := s.logs.first.Info().Str("version", version)
+	if revision != "" {
+		line.Str("revision", revision)
+	}
+	line.Stringer("listen", s.listener.Addr()).Str("advertise", s.node.Self().HTTPAddr).Str("gossip", s.gossipAddr())
+	if s.admin != nil {
+		line.Stringer("admin", s.admin.listener.Addr())
+	}
+	if addr := s.node.ClientAddr(); addr != "" {
+		line.Str("client_listen", addr)
+	}
+	var addrs []string
+	for _, l := range forMemcached {
+		addrs = append(addrs, l.Addr().String())
+	}
+	if len(addrs) > 0 {
+		line.Strs("memcached", addrs)
+	}
+	line.Int("groups", len(s.plan.Groups)).Msg("starting p2pcache member")
+	s.logs.hold.release()
 }
 
 // warn logs settings that are allowed, but dangerous or probably not meant.
 func (s *server) warn() {
-	for _, warning := range config.Misspelt(false) {
+	for _, warning := range slices.Concat(config.Misspelt(false), s.plan.Warnings) {
 		s.log.Warn().Msg(warning)
 	}
 	if len(s.plan.Groups) == 0 {
-		s.log.Warn().Str("file", s.plan.ConfigFile).Msg("no groups: this node holds nothing; add them to the file, such as groups: {pages: 64MiB}")
+		s.log.Warn().Str("file", s.plan.ConfigFile).Msg("no cache groups are configured, so this member caches nothing; add one to the configuration file, such as groups: {pages: 64MiB}")
 	}
 	s.warnAboutMemory()
 	if s.plan.Insecure && s.plan.Secrets.Current() == nil {
-		s.log.Warn().Msg("no secret: whoever reaches this node can read and change what it holds")
+		s.log.Warn().Msg("running without a cluster secret: anyone who can reach this member can read and modify the cache; set --secret-file on all members")
 	}
 	s.warnAboutEncryption()
 }
@@ -180,7 +222,7 @@ func (s *server) startNode() (err error) {
 	}
 	cfg := s.plan.NodeConfig(s.listener, http.HandlerFunc(s.servePage), s.log)
 	cfg.HoldRequests, cfg.HoldClients, cfg.BeforeClose = s.hasGroups, s.joined, s.closeMemcached
-	s.node, err = node.New(cfg)
+	s.node, err = interruptible(s.stop.ctx, nodeStartGrace, func() (*node.Node, error) { return node.New(cfg) })
 	if err != nil {
 		s.listener.Close()
 		return s.nodeError(err)
@@ -189,7 +231,7 @@ func (s *server) startNode() (err error) {
 		s.keys.SendThrough(s.node)
 	}
 	if addr := s.node.ClientAddr(); addr != "" {
-		s.log.Info().Str("addr", addr).Msg("serving outside clients")
+		s.log.Info().Str("addr", addr).Msg("listening for clients")
 	}
 	return nil
 }
@@ -211,17 +253,23 @@ func (s *server) awaitStart(ctx context.Context) {
 	}
 }
 
-func (s *server) startTraces() {
+// startTraces fails only because of a signal. The exporter may read certificates.
+func (s *server) startTraces() (err error) {
+	if !traces.Wanted() {
+		return nil
+	}
 	version, _ := pages.Build()
-	s.traces = traces.Start(context.Background(), s.node.Self().Name, version, func(err error) {
-		s.log.Warn().Err(err).Msg("a problem with traces")
+	warn := func(err error) { s.log.Warn().Err(err).Msg("OpenTelemetry tracing error") }
+	s.traces, err = interruptible(s.stop.ctx, 0, func() (*traces.Tracer, error) {
+		return traces.Start(context.Background(), s.node.Self().Name, version, warn), nil
 	})
+	return err
 }
 
 // nodeError makes err a usage error, unless the operating system or another process caused it.
 func (s *server) nodeError(err error) error {
 	if errors.Is(err, node.ErrSnapshotDirInUse) {
-		return fmt.Errorf("%s is in use by another node: give each node a directory of its own with --snapshot-dir", s.plan.SnapshotDir)
+		return fmt.Errorf("snapshot directory %s is in use by another member; give each member its own --snapshot-dir", s.plan.SnapshotDir)
 	}
 	if config.IsInUse(err) {
 		return s.inUse(err)
@@ -254,11 +302,12 @@ func (s *server) close() {
 	}
 	s.pages.Close()
 	s.admin.close()
+	s.reloadSocket.close()
 	s.originCerts.close()
 	ctx, cancel := context.WithTimeout(context.Background(), tracesCloseTimeout)
 	defer cancel()
 	if err := s.traces.Close(ctx); err != nil {
-		s.log.Warn().Err(err).Msg("the last traces are lost")
+		s.log.Warn().Err(err).Msg("failed to export the remaining traces before exit")
 	}
 }
 
@@ -269,7 +318,7 @@ func (s *server) join() error {
 		if err := s.node.SetPeers(s.plan.Peers...); err != nil {
 			return mistake.Errorf("--peers: %w", err)
 		}
-		s.name.set(s.node.Self().Name)
+		s.logs.name.set(s.node.Self().Name)
 		s.warnAboutPeers()
 		return nil
 	}
@@ -282,7 +331,7 @@ func (s *server) join() error {
 	var taken *node.NameTakenError
 	switch {
 	case errors.As(err, &taken):
-		s.log.Error().Err(err).Msg("serving through the others, owning nothing, until the name is free")
+		s.log.Error().Err(err).Msg("member name is already in use; forwarding requests to other members until it is free; set a unique --name")
 	case err != nil:
 		s.warnAboutSeeds(err)
 	}
@@ -295,7 +344,7 @@ func (s *server) checkObjects() error {
 	ctx, cancel := context.WithTimeout(context.Background(), compareTimeout)
 	defer cancel()
 	if err := s.pages.CheckObjects(ctx); err != nil {
-		return mistake.Errorf("%w: set the option chunk on all members or on none, or give the group a new name", err)
+		return mistake.Errorf("%w; set the group option chunk on all members or on none, or rename the group", err)
 	}
 	return nil
 }
@@ -313,12 +362,12 @@ func (s *server) seeds() []string {
 		return all
 	}
 	s.log.Warn().Int("seeds", len(all)).Int("kept", node.MaxSeeds).
-		Msgf("too many seeds: the first are tried, and those from %s on are not", all[node.MaxSeeds])
+		Msgf("too many seeds in --join; ignoring %s and all later ones", all[node.MaxSeeds])
 	return all[:node.MaxSeeds]
 }
 
-// warnAboutPeers logs a warning if --peers does not list this node. The others would then not tell
-// it about writes, and never ask it for keys.
+// warnAboutPeers reports a problem if --peers does not list this node. The others would then not
+// tell it about writes, and never ask it for keys.
 func (s *server) warnAboutPeers() {
 	self := s.node.Self().Name
 	for _, peer := range s.plan.Peers {
@@ -326,20 +375,24 @@ func (s *server) warnAboutPeers() {
 			return
 		}
 	}
-	s.log.Warn().Strs("peers", s.plan.Peers).
-		Msgf("--peers does not list this node: add %s to it on all members, or set --advertise to "+
-			"the address that is listed", self)
+	problem := node.Problem{
+		Kind:    problemNotInPeers,
+		Message: "--peers does not list this member",
+		Remedy:  "add " + self + " to --peers on all members, or set --advertise to the address that is listed",
+	}
+	s.problems.set(problem)
+	s.log.Warn().Strs("peers", s.plan.Peers).Msg(problem.Message + "; " + problem.Remedy)
 }
 
 // warnAboutSeeds logs why no seed answered in time. If there are other members, the node joined
 // them in another way or a moment later. Then the only problem left is a seed that will never
 // answer.
 func (s *server) warnAboutSeeds(err error) {
-	what, alone := "no seed answers yet: serving alone, and trying on", len(s.node.Members()) < 2
+	what, alone := "cannot join any seed; serving standalone and retrying", len(s.node.Members()) < 2
 	if errors.Is(err, node.ErrSeedSpeaksHTTP) {
-		err = fmt.Errorf("%w: is it the port of --listen?", err)
+		err = fmt.Errorf("%w; --join needs the seed's --gossip address, not its --listen address", err)
 		if !alone {
-			what = "a seed is not the gossip port of a member"
+			what = "joined the cluster, but a seed in --join is not a gossip address"
 		}
 	} else if !alone {
 		return
@@ -349,12 +402,10 @@ func (s *server) warnAboutSeeds(err error) {
 
 // readyLine returns the line that tells scripts the name and the real addresses of the node.
 func (s *server) readyLine() string {
-	self, gossip := s.node.Self(), config.NoGossip
-	if self.GossipAddr != "" {
-		gossip = self.GossipAddr
-	}
-	return fmt.Sprintf("ready name=%s listen=%s gossip=%s", oneWord(self.Name), s.listener.Addr(), gossip)
+	return fmt.Sprintf("ready name=%s listen=%s gossip=%s", oneWord(s.node.Self().Name), s.listener.Addr(), s.gossipAddr())
 }
+
+func (s *server) gossipAddr() string { return cmp.Or(s.node.Self().GossipAddr, config.NoGossip) }
 
 // oneWord returns text unchanged if it can be read from a list of NAME=VALUE pairs, and quoted
 // otherwise.

@@ -51,7 +51,7 @@ func unitsByName(names map[time.Duration]string) map[string]time.Duration {
 // durationPart matches a number with its unit, and the blanks around them.
 var durationPart = regexp.MustCompile(`^\s*(\d+(?:\.\d*)?|\.\d+)\s*([\pLµ]*)\s*`)
 
-var errDuration = errors.New("no duration")
+var errDuration = errors.New("invalid duration")
 
 // ParseDuration parses a duration of zero or more, such as 500ms, 10 min, 1h30 or 2 days. A number
 // without a unit is in seconds. It returns at most Longest.

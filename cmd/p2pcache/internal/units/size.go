@@ -15,7 +15,7 @@ var thousands = regexp.MustCompile(`^\d{1,3}(,\d{3})+(\D|$)`)
 func ParseSize(text string) (uint64, error) {
 	text = strings.TrimSpace(text)
 	if strings.Contains(text, ",") && !thousands.MatchString(text) {
-		return 0, errors.New("a comma in it: write a point, as in 1.5GiB")
+		return 0, errors.New("invalid comma in size; use a decimal point, as in 1.5GiB")
 	}
 	return humanize.ParseBytes(text)
 }

@@ -42,14 +42,14 @@ func removeStale(path string) error {
 	case err != nil:
 		return err
 	case file.Mode().Type() != fs.ModeSocket:
-		return fmt.Errorf("%s exists and is no socket: remove it, or choose another path", path)
+		return fmt.Errorf("%s exists and is not a socket; remove it, or choose another path", path)
 	}
 	switch conn, err := net.DialTimeout("unix", path, time.Second); {
 	case err == nil:
 		conn.Close()
 		return syscall.EADDRINUSE
 	case !errors.Is(err, syscall.ECONNREFUSED):
-		return fmt.Errorf("another process may use the socket: %w", err)
+		return fmt.Errorf("cannot check whether the existing socket is in use: %w", err)
 	}
 	return os.Remove(path)
 }

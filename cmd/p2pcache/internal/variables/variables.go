@@ -40,11 +40,11 @@ func Expand(text string) (string, Used, error) {
 		content, set := os.LookupEnv(name)
 		switch {
 		case !closed || name == "": // what follows may be the rest of a password
-			return "", nil, errors.New("${ is no variable: write ${NAME}, or " + Dollar + "{ for the two characters")
+			return "", nil, errors.New("invalid environment variable reference; write ${NAME}, or " + Dollar + "{ for a literal ${")
 		case name == "$":
 			content = "$"
 		case strings.Contains(name, ":") && !set:
-			return "", nil, errors.New("a variable can have no default: write ${NAME}, and set it")
+			return "", nil, errors.New("default values for environment variables are not supported; write ${NAME} and set the variable")
 		case !set:
 			return "", nil, fmt.Errorf("the variable %.80s is not set", name)
 		default:
@@ -56,7 +56,7 @@ func Expand(text string) (string, Used, error) {
 		b.WriteString(content)
 		text = after
 	}
-	return "", nil, errors.New("its variables make it too long")
+	return "", nil, errors.New("the value is too long after expanding environment variables")
 }
 
 // minHidden is the length of the shortest text that Hide replaces. A shorter one would match

@@ -13,8 +13,8 @@ var causes = []struct {
 	text *regexp.Regexp
 	says string
 }{
-	{regexp.MustCompile(`(?m)^ *\t\s*[^\s#]`), "a tab indents it: use spaces"},
-	{regexp.MustCompile("(?m)^```"), "the marks of a code block are in it: take them out"},
+	{regexp.MustCompile(`(?m)^ *\t\s*[^\s#]`), "YAML does not allow tabs for indentation; use spaces"},
+	{regexp.MustCompile("(?m)^```"), "found a Markdown code fence (```); remove it"},
 }
 
 // explain adds the line to an error of the parser, and says what to do.
@@ -28,8 +28,11 @@ func explain(err error, text []byte) error {
 		return spaceErr
 	}
 	cause := position.ReplaceAllString(err.Error(), "")
+	if strings.HasPrefix(cause, "unknown anchor") { // it names the anchor, which may be a password
+		cause = "a YAML alias refers to an undefined anchor; put a value that begins with * in quotes"
+	}
 	if strings.Contains(cause, "escape") {
-		cause += `: a backslash in double quotes begins an escape: use single quotes, as in 'C:\dir'`
+		cause += `; a backslash in double quotes starts an escape sequence, so use single quotes, as in 'C:\dir'`
 	}
 	return fmt.Errorf("line %d: %s", failingLine(text), cause)
 }

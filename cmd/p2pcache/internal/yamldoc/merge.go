@@ -23,7 +23,7 @@ func newMerger() *merger { return &merger{done: map[*yaml.Node]bool{}} }
 func (m *merger) visit(n *yaml.Node) error {
 	if done, seen := m.done[n]; seen {
 		if !done {
-			return fmt.Errorf("line %d: it is merged into itself", n.Line)
+			return fmt.Errorf("line %d: a YAML merge key (<<) refers to the mapping that contains it", n.Line)
 		}
 		return nil
 	}
@@ -74,13 +74,13 @@ func (m *merger) entries(value *yaml.Node) (entries []*yaml.Node, err error) {
 			source = source.Alias
 		}
 		if source.Kind != yaml.MappingNode {
-			return nil, fmt.Errorf("line %d: << wants a mapping, such as *name", value.Line)
+			return nil, fmt.Errorf("line %d: a YAML merge key (<<) must refer to a mapping, such as *name", value.Line)
 		}
 		if err := m.visit(source); err != nil {
 			return nil, err
 		}
 		if m.merged += len(source.Content) / 2; m.merged > maxMerged {
-			return nil, errors.New("merge keys make too much of the file: write out less with each")
+			return nil, errors.New("the file is too large after expanding YAML merge keys (<<); merge fewer or smaller mappings")
 		}
 		entries = append(entries, source.Content...)
 	}

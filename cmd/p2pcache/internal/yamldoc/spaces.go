@@ -77,9 +77,9 @@ func findSpace(text []byte, firstLine int) error {
 		}
 		switch space := bytes.Runes(found[1])[0]; space {
 		case '\u00a0', '\u2007', '\u202f':
-			return fmt.Errorf("line %d: a no-break space is in it: type a plain one", number)
+			return fmt.Errorf("line %d: found a no-break space; replace it with a regular space", number)
 		default:
-			return fmt.Errorf("line %d: the space %U is in it: type a plain one", number, space)
+			return fmt.Errorf("line %d: found the Unicode space %U; replace it with a regular space", number, space)
 		}
 	}
 	return nil

@@ -32,7 +32,7 @@ func Parse(text []byte) (*yaml.Node, error) {
 	case len(docs) == 0:
 		return nil, nil
 	case len(docs) > 1:
-		return nil, fmt.Errorf("line %d: more than one document: want one", docs[1].Line)
+		return nil, fmt.Errorf("line %d: found a second YAML document; the file must contain only one", docs[1].Line)
 	}
 	top := docs[0].Content[0]
 	return top, newMerger().visit(top)
@@ -75,11 +75,11 @@ func checkCharacters(text []byte) error {
 		r, size := utf8.DecodeRune(text)
 		switch {
 		case r == utf8.RuneError && size == 1:
-			return fmt.Errorf("line %d: byte 0x%X is not UTF-8: save the file as UTF-8", line, text[0])
+			return fmt.Errorf("line %d: invalid UTF-8 byte 0x%X; save the file as UTF-8", line, text[0])
 		case r == '\n':
 			line++
 		case r != '\t' && r != '\r' && r != '\u0085' && unicode.IsControl(r):
-			return fmt.Errorf("line %d: control character %U: take it out", line, r)
+			return fmt.Errorf("line %d: found the control character %U; remove it", line, r)
 		}
 		text = text[size:]
 	}
@@ -90,7 +90,7 @@ func checkCharacters(text []byte) error {
 // probably a path such as "C:\temp".
 func CheckEscapes(n *yaml.Node) error {
 	if n.Style&yaml.DoubleQuotedStyle != 0 && strings.ContainsFunc(strings.TrimSpace(n.Value), unicode.IsControl) {
-		return errors.New(`control characters in it: in double quotes, \t is a tab and \n a line end: use single quotes, as in 'C:\temp'`)
+		return errors.New(`the value contains control characters: in double quotes, \t is a tab and \n a newline; use single quotes, as in 'C:\temp'`)
 	}
 	return nil
 }

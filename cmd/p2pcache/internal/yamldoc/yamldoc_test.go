@@ -31,22 +31,22 @@ func TestMergeKeysAddWhatIsNotThere(t *testing.T) {
 
 func TestAMistakeHasItsLineAndWhatToDo(t *testing.T) {
 	for text, want := range map[string]string{
-		"a: b\nc:\n\td: e\n":          "line 3: a tab indents it: use spaces",
-		"a: 1\nb:\u00a02\nc: 3\n":     "line 2: a no-break space is in it: type a plain one",
-		"```yaml\na: 1\n```\n":        "line 1: the marks of a code block are in it: take them out",
-		"a: 1\nname: R\xfcm\n":        "line 2: byte 0xFC is not UTF-8: save the file as UTF-8",
-		"a: \x00":                     "line 1: control character U+0000: take it out",
-		`file: "C:\secrets"`:          "line 1: found unknown escape character: a backslash in double quotes",
-		"a: 1\nfile: \"C:\\secrets\"": "line 2: found unknown escape character: a backslash in double quotes",
+		"a: b\nc:\n\td: e\n":          "line 3: YAML does not allow tabs for indentation; use spaces",
+		"a: 1\nb:\u00a02\nc: 3\n":     "line 2: found a no-break space; replace it with a regular space",
+		"```yaml\na: 1\n```\n":        "line 1: found a Markdown code fence",
+		"a: 1\nname: R\xfcm\n":        "line 2: invalid UTF-8 byte 0xFC; save the file as UTF-8",
+		"a: \x00":                     "line 1: found the control character U+0000; remove it",
+		`file: "C:\secrets"`:          "line 1: found unknown escape character; a backslash in double quotes",
+		"a: 1\nfile: \"C:\\secrets\"": "line 2: found unknown escape character; a backslash in double quotes",
 		"a: [1\n":                     "line 1: did not find expected",
 		"a: b: c\n":                   "line 1: mapping values are not allowed in this context",
-		"a: 1\n---\nb: 2\n":           "line 2: more than one document: want one",
-		"a: &a {<<: *a}\n":            "line 1: it is merged into itself",
-		"a: 1\nb: {<<: 5}\n":          "line 2: << wants a mapping, such as *name",
+		"a: 1\n---\nb: 2\n":           "line 2: found a second YAML document",
+		"a: &a {<<: *a}\n":            "line 1: a YAML merge key (<<) refers to the mapping that contains it",
+		"a: 1\nb: {<<: 5}\n":          "line 2: a YAML merge key (<<) must refer to a mapping, such as *name",
 		"groups:\n  pages:\n    size: 1\n   ttl: 5m\nx: 1\n": "line 4: did not find expected key",
 		"a: {\n  b: 1,\n  c: 2\n}\nb: 1\n}\nc: {}\n":         "line 6: did not find expected",
 		"a: 1\nb: {url: http://h/{key}}\nc: 2\n":             "line 2: did not find expected",
-		"a: *b\n":                                            "line 1: unknown anchor 'b' referenced",
+		"a: *b\n":                                            "line 1: a YAML alias refers to an undefined anchor",
 	} {
 		if _, err := yamldoc.Parse([]byte(text)); err == nil || !strings.HasPrefix(err.Error(), want) {
 			t.Errorf("%q: error %v, want %s", text, err, want)
@@ -56,13 +56,13 @@ func TestAMistakeHasItsLineAndWhatToDo(t *testing.T) {
 
 func TestAnUnusualSpaceIsNamedOnlyIfItIsTheCause(t *testing.T) {
 	for text, want := range map[string]string{
-		"a:\u00a01\n# comment\nb: 2\n":                  "line 1: a no-break space",
-		"a:\u00a01\n":                                   "line 1: a no-break space",
-		"a: 1\nb: {c:\u202f2}\n":                        "line 2: a no-break space",
-		"a:\n  -\u00a0b\n":                              "line 2: a no-break space",
-		"a: 1\nb: c\u00a0# comment\n":                   "line 2: a no-break space",
-		"a: 1\nb:\u30002\nc: 3\n":                       "line 2: the space U+3000",
-		"a: 8\u00a0MiB\nb:\n  c: 1\n\u00a0\u00a0d: 2\n": "line 4: a no-break space",
+		"a:\u00a01\n# comment\nb: 2\n":                  "line 1: found a no-break space",
+		"a:\u00a01\n":                                   "line 1: found a no-break space",
+		"a: 1\nb: {c:\u202f2}\n":                        "line 2: found a no-break space",
+		"a:\n  -\u00a0b\n":                              "line 2: found a no-break space",
+		"a: 1\nb: c\u00a0# comment\n":                   "line 2: found a no-break space",
+		"a: 1\nb:\u30002\nc: 3\n":                       "line 2: found the Unicode space U+3000",
+		"a: 8\u00a0MiB\nb:\n  c: 1\n\u00a0\u00a0d: 2\n": "line 4: found a no-break space",
 		"  a: 1\nb: 2\n":                                "line 2: did not find expected",
 		"a: 'x\u00a0y'\nb: c: d\n":                      "line 2: mapping values are not allowed",
 		"a: 8\u00a0MiB\u00a0\n":                         "<nil>",
@@ -81,7 +81,7 @@ func TestMergeKeysCannotMakeMuchOfAFile(t *testing.T) {
 	for i := range 30 {
 		fmt.Fprintf(&text, "a%d: &a%d {<<: [*a%d%s], x%d: 1}\n", i+1, i+1, i, strings.Repeat(fmt.Sprintf(", *a%d", i), 1000), i)
 	}
-	if _, err := yamldoc.Parse([]byte(text.String())); err == nil || !strings.Contains(err.Error(), "make too much of the file") {
+	if _, err := yamldoc.Parse([]byte(text.String())); err == nil || !strings.Contains(err.Error(), "too large after expanding YAML merge keys") {
 		t.Errorf("error %v, want that it is too much", err)
 	}
 }
