@@ -265,6 +265,24 @@ func TestTheUnitAllowsTheSocketOfTheGuide(t *testing.T) {
 	}
 }
 
+func TestTheUnitLearnsOfReadinessAndOfAFailedReload(t *testing.T) {
+	unit := read(t, "docs/deploy/systemd/p2pcache.service")
+	for _, line := range []string{
+		"Type=notify",
+		`TimeoutStartSec=\d\d+min`, // for a snapshot
+		"RuntimeDirectory=p2pcache",
+		`Environment=P2PCACHE_RELOAD_SOCKET=/run/p2pcache/[\w.]+`, // survives an override of ExecStart
+		"ExecReload=/usr/bin/p2pcache config reload",
+	} {
+		if !regexp.MustCompile("(?m)^" + line + "$").Match(unit) {
+			t.Errorf("the unit lacks %s", line)
+		}
+	}
+	if regexp.MustCompile(`(?m)^ExecReload=.*CREDENTIALS_DIRECTORY`).Match(unit) {
+		t.Error("ExecReload uses credentials, which systemd gives only to the commands that start a service")
+	}
+}
+
 // isIgnoredEverywhere reports whether .dockerignore keeps out files with a name in all folders. A
 // pattern without "**/" applies only to the top one.
 func isIgnoredEverywhere(t *testing.T, name string) bool {

@@ -5,7 +5,7 @@ listen: 127.0.0.1:9999
 gossip: 127.0.0.1:7946
 # join: [cache-1.internal:7946, cache-2.internal:7946]
 # snapshot-dir: /var/lib/p2pcache/snapshots # preserves the cache across restarts; needs StateDirectory in p2pcache.service
-# memcached: /run/p2pcache/cache.sock # for local memcached clients
+# memcached: /run/p2pcache/cache.sock # for local memcached clients; or a list: [127.0.0.1:11211, /run/p2pcache/cache.sock]
 # memcached-socket-mode: '0770' # grants access to the Group in p2pcache.service
 
 group:
