@@ -47,7 +47,7 @@ func newBenchCommand() *cobra.Command {
 	flags.Var(config.ParsedVar(&f.cfg.Callers, "64", "N", config.ParseCount(1<<16)), "callers", "number of concurrent callers")
 	flags.Var(config.ParsedVar(&f.cfg.Duration, "10s", "DURATION", config.ParsePositiveDuration), "duration", "length of the run")
 	flags.Var(config.ParsedVar(&f.cfg.Rate, "0", "N", config.ParseNumber(1e9)), "rate", "total requests per second; 0: unlimited")
-	flags.Var(config.ParsedVar(&f.cfg.Writes, "0", "PART", config.ParseNumber(1)), "writes", "fraction of requests that are writes, from 0 to 1")
+	flags.Var(config.ParsedVar(&f.cfg.Writes, "0", "FRACTION", config.ParseNumber(1)), "writes", "fraction of requests that are writes, from 0 to 1")
 	flags.Var(config.ParsedVar(&f.cfg.ValueBytes, "100B", "SIZE", config.ParseLength), "value-size", "size of the values written")
 	config.AddSwitch(flags, &f.fill, "fill", "store every key before the run")
 	config.AddSwitch(flags, &f.spread, "spread", "send requests to all members round-robin")
@@ -70,8 +70,11 @@ func (f *benchFlags) run(ctx context.Context, s *session) error {
 		err := s.withProgress(int64(f.cfg.Keys.Count), "storing", func(done *atomic.Int64) error {
 			return bench.Fill(ctx, f.cfg, target, done)
 		})
+		if errors.Is(err, context.Canceled) {
+			return errors.New("bench: interrupted while storing the keys")
+		}
 		if err != nil {
-			return fmt.Errorf("bench: fill: %w", err)
+			return fmt.Errorf("bench: failed to store the keys: %w", err)
 		}
 	}
 	var result bench.Result
@@ -101,7 +104,7 @@ func (f *benchFlags) report(s *session, result bench.Result) error {
 		}
 	}
 	if result.Errors > 0 {
-		return fmt.Errorf("bench: %d of %d requests failed, the first: %w", result.Errors, result.Requests, result.First)
+		return fmt.Errorf("bench: %d of %d requests failed; first error: %w", result.Errors, result.Requests, result.First)
 	}
 	return nil
 }
@@ -109,58 +112,72 @@ func (f *benchFlags) report(s *session, result bench.Result) error {
 // benchTarget sends requests to members in turn. Each request has the time limit of the command.
 type benchTarget struct {
 	group   string
-	timeout time.Duration
-	clients []*node.Client
+	flags   clientFlags
+	members []connection
 	turn    atomic.Uint64
 }
 
 // target returns a target for the node of --server, or for all members.
 func (s *session) target(ctx context.Context, spread bool) (*benchTarget, error) {
-	t := &benchTarget{group: s.args[0], timeout: s.timeout}
+	t := &benchTarget{group: s.args[0], flags: s.clientFlags}
 	if !spread {
 		client, err := s.connect(s.server)
-		t.clients = append(t.clients, client)
+		t.members = append(t.members, connection{s.server, client})
 		return t, err
 	}
 	limited, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
 	ring, err := s.ring(limited, nil)
 	if err != nil {
-		return nil, fmt.Errorf("bench: --spread: %w", err)
+		return nil, fmt.Errorf("bench: cannot list the members for --spread: %w", err)
 	}
 	for _, m := range ring.Members {
-		client, err := s.connect(s.scheme() + m.HTTPAddr)
+		server := s.scheme() + m.HTTPAddr
+		client, err := s.connect(server)
 		if err != nil {
 			t.close()
 			return nil, err
 		}
-		t.clients = append(t.clients, client)
+		t.members = append(t.members, connection{server, client})
 	}
 	return t, nil
 }
 
-func (t *benchTarget) client() *node.Client { return t.clients[t.turn.Add(1)%uint64(len(t.clients))] }
+func (t *benchTarget) next() connection { return t.members[t.turn.Add(1)%uint64(len(t.members))] }
 
 // Get implements bench.Target.
 func (t *benchTarget) Get(ctx context.Context, key string) (int, error) {
-	ctx, cancel := context.WithTimeout(ctx, t.timeout)
+	ctx, cancel := context.WithTimeout(ctx, t.flags.timeout)
 	defer cancel()
-	v, err := t.client().Get(ctx, t.group, key)
+	member := t.next()
+	v, err := member.client.Get(ctx, t.group, key)
 	if errors.Is(err, node.ErrNotFound) {
 		return 0, bench.ErrAbsent
 	}
-	return len(v.Data), err
+	return len(v.Data), t.explain(ctx, member, err)
 }
 
 // Put implements bench.Target.
 func (t *benchTarget) Put(ctx context.Context, key string, value []byte) error {
-	ctx, cancel := context.WithTimeout(ctx, t.timeout)
+	ctx, cancel := context.WithTimeout(ctx, t.flags.timeout)
 	defer cancel()
-	return t.client().Set(ctx, t.group, key, node.Value{Data: value})
+	member := t.next()
+	err := member.client.Set(ctx, t.group, key, node.Value{Data: value})
+	return t.explain(ctx, member, err)
+}
+
+// explain names the member that has failed, which with --spread need not be that of --server.
+func (t *benchTarget) explain(ctx context.Context, member connection, err error) error {
+	if err == nil {
+		return nil
+	}
+	flags := t.flags
+	flags.server = member.server
+	return flags.explain(ctx, err)
 }
 
 func (t *benchTarget) close() {
-	for _, c := range t.clients {
-		c.Close()
+	for _, member := range t.members {
+		member.client.Close()
 	}
 }

@@ -4,14 +4,9 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
-	"errors"
 	"fmt"
-	"io"
 	"net"
-	"os"
-	"os/signal"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -59,8 +54,8 @@ func newLongClientCommand(name, usage, short string, ask func(context.Context, *
 
 // untilInterrupted calls ask with a context that ends when the command is interrupted.
 func (s *session) untilInterrupted(ctx context.Context, ask func(context.Context, *session) error) error {
-	ctx, stop := signal.NotifyContext(ctx, os.Interrupt, syscall.SIGTERM)
-	defer stop()
+	ctx, release := catchInterrupt(ctx)
+	defer release()
 	return s.explain(context.Background(), ask(ctx, s))
 }
 
@@ -185,7 +180,7 @@ func (c *clientFlags) useTLS() (func() *tls.Config, error) {
 	files := c.tls
 	first, err := files.Config()
 	if err != nil {
-		return nil, mistake.Errorf("TLS: %w", err)
+		return nil, mistake.Errorf("cannot load the TLS files: %w", err)
 	}
 	if first != nil && !strings.Contains(c.server, "://") {
 		c.server = "https://" + c.server
@@ -204,27 +199,6 @@ func (c clientFlags) scheme() string {
 		return "https://"
 	}
 	return "http://"
-}
-
-// explain adds advice to the error of a node that cannot be reached or does not answer.
-func (c clientFlags) explain(ctx context.Context, err error) error {
-	broken, ofNet := errors.AsType[*net.OpError](err)
-	advice := handshakeAdvice(err)
-	switch {
-	case err == nil:
-		return nil
-	case advice != "":
-		return fmt.Errorf("%w: %s (see --tls-ca, --tls-cert and --tls-key)", err, advice)
-	case errors.Is(ctx.Err(), context.DeadlineExceeded):
-		return fmt.Errorf("no answer from %s within %v: --timeout sets how long to wait", c.server, c.timeout)
-	case encryptionAdvice(err) != "" && !strings.Contains(err.Error(), encryptionAdvice(err)): // it may be explained already
-		return fmt.Errorf("%w (%s)", err, encryptionAdvice(err))
-	case ofNet && broken.Op == "dial":
-		return fmt.Errorf("cannot reach %s (%w): is a node running there? --server names another", c.server, broken.Err)
-	case ofNet, errors.Is(err, io.EOF):
-		return fmt.Errorf("%w: is %s what a node serves on (--listen), and not what it gossips on?", err, c.server)
-	}
-	return err
 }
 
 // printJSON prints v on one line.

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
@@ -20,7 +19,7 @@ type connection struct {
 // checkEncryption refuses --encryption required if there is nothing to encrypt with.
 func (c clientFlags) checkEncryption(secrets config.Secrets) error {
 	if c.encryption == node.EncryptionRequired && secrets.Current() == nil && c.scheme() != "https://" {
-		return mistake.Errorf("--encryption is required, but there is neither a secret nor TLS: set --secret-file")
+		return mistake.Errorf("--encryption required needs a secret or TLS; set --secret-file, or --tls-ca for a member with TLS")
 	}
 	return nil
 }
@@ -39,18 +38,6 @@ func (s *session) warnIfUnencrypted() {
 	}
 }
 
-// encryptionAdvice returns what to add to an error that the secret or --encryption has caused, or
-// "" for any other.
-func encryptionAdvice(err error) string {
-	switch {
-	case errors.Is(err, node.ErrNotEncrypted):
-		return "--encryption is required"
-	case errors.Is(err, node.ErrUnproven):
-		return "the secrets differ, or it has none: see --secret-file"
-	}
-	return ""
-}
-
 // unencryptedLines describes the first members to which others cannot encrypt.
 func unencryptedLines(all []pages.UnencryptedMember) (lines []string) {
 	const most = 10
@@ -62,7 +49,7 @@ func unencryptedLines(all []pages.UnencryptedMember) (lines []string) {
 		lines = append(lines, fmt.Sprintf("%s: traffic to %s from %s: %s.", what, m.Member, firstOf(m.From, ", "), m.Cause))
 	}
 	if len(all) > most {
-		lines = append(lines, fmt.Sprintf("And %d more without encryption: --json lists them.", len(all)-most))
+		lines = append(lines, fmt.Sprintf("%d more members have unencrypted traffic; --json lists all.", len(all)-most))
 	}
 	return lines
 }

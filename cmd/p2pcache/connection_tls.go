@@ -2,12 +2,15 @@ package main
 
 import (
 	"crypto/tls"
+	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
-	"strings"
+	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/internal/certfile"
 	"github.com/p2pcache/p2pcache/internal/tlsfault"
 )
@@ -22,20 +25,77 @@ func (c clientFlags) certificateWarnings() []string {
 	return nil
 }
 
-// handshakeAdvice returns the cause and the remedy if err is a failed TLS handshake of this
-// command, and otherwise "". The text alone does not tell: a reply may quote the failed handshake
-// of a member with an origin or with another member.
-func handshakeAdvice(err error) string {
-	if err == nil {
-		return ""
+// handshakeError returns the cause and the remedy if err is a failed TLS handshake of this command,
+// and otherwise nil.
+func (c clientFlags) handshakeError(err error) error {
+	server := sanitize.URL(c.server)
+	unverified, isUnverified := errors.AsType[*tls.CertificateVerificationError](err)
+	record, isBadRecord := errors.AsType[tls.RecordHeaderError](err)
+	op, ofNetwork := errors.AsType[*net.OpError](err)
+	usesTLS := c.scheme() == "https://"
+	isAlert := ofNetwork && op.Op == "remote error"
+	isPlainServer := isBadRecord && record.Conn != nil // without Conn, the first record was valid
+	switch {
+	case isUnverified:
+		return fmt.Errorf("cannot verify the TLS certificate of %s: %w; %s", server, unverified.Err, verificationRemedy(unverified.Err))
+	case usesTLS && (isPlainServer || errors.Is(err, http.ErrSchemeMismatch)):
+		return fmt.Errorf("%s does not use TLS; connect without https://, --tls-ca, --tls-cert and --tls-key", server)
+	case usesTLS && isAlert:
+		return fmt.Errorf("TLS handshake with %s failed: %w; %s", server, op.Err, c.alertRemedy(op.Err))
+	case isAlert: // encryption with the secret, whose alerts name certificates that nobody manages
+		return fmt.Errorf("cannot encrypt the connection to %s: the secrets differ, or a proxy altered the traffic; check --secret-file", server)
+	case !usesTLS && wantsTLS(err):
+		return fmt.Errorf("%s requires TLS; set --tls-ca, or use https:// in --server", server)
 	}
-	_, unverified := errors.AsType[*tls.CertificateVerificationError](err)
-	_, notTLS := errors.AsType[tls.RecordHeaderError](err)
-	_, ofNet := errors.AsType[*net.OpError](err) // an alert is one
-	text := err.Error()
-	wantsTLS := strings.Contains(text, "the member uses TLS") || strings.Contains(text, "answered 400 Bad Request: Client sent an HTTP")
-	if !unverified && !notTLS && !ofNet && !wantsTLS && !errors.Is(err, http.ErrSchemeMismatch) {
-		return ""
+	return nil
+}
+
+func verificationRemedy(err error) string {
+	_, hasOtherName := errors.AsType[x509.HostnameError](err)
+	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
+	switch {
+	case hasOtherName:
+		return "use a name from the certificate in --server, or add this address to the certificate"
+	case isInvalid && invalid.Reason == x509.Expired:
+		return "renew the member's certificate or its CA, or check for clock skew"
+	case isInvalid:
+		return "replace the member's certificate"
 	}
-	return tlsfault.Explain(text, "this command", "the member")
+	return "set --tls-ca to a file with the CA that issued it"
+}
+
+// Alerts of RFC 8446, section 6.
+const (
+	alertCertificateExpired   tls.AlertError = 45
+	alertProtocolVersion      tls.AlertError = 70
+	alertInsufficientSecurity tls.AlertError = 71
+)
+
+// certificateAlerts are the other alerts with which a server rejects a client certificate, or its
+// absence. TLS 1.2 has only handshake_failure (40) for a missing one.
+var certificateAlerts = []tls.AlertError{40, 42, 43, 44, 46, 48, 49, 116}
+
+// alertRemedy returns the remedy for an alert that the server has sent.
+func (c clientFlags) alertRemedy(alert error) string {
+	// crypto/tls does not export the type of a received alert, but names it like an AlertError.
+	is := func(code tls.AlertError) bool { return alert.Error() == code.Error() }
+	isAboutCertificate := slices.ContainsFunc(certificateAlerts, is)
+	switch {
+	case isAboutCertificate && c.tls.Cert == "":
+		return "the member requires a client certificate: set --tls-cert and --tls-key"
+	case isAboutCertificate:
+		return "the member rejected the certificate in --tls-cert: check its dates, and that the member trusts its CA"
+	case is(alertCertificateExpired):
+		return "renew the certificate in --tls-cert, or check for clock skew"
+	case is(alertProtocolVersion), is(alertInsufficientSecurity):
+		return "enable TLS 1.3 on the server or its proxy"
+	}
+	return "see the member's log for the cause"
+}
+
+// wantsTLS reports whether the server has rejected a request because it was sent without TLS. That
+// is a 400 of net/http without a code, so only package tlsfault, which knows its forms, can tell.
+func wantsTLS(err error) bool {
+	const reply = "Client sent an HTTP request to an HTTPS server"
+	return tlsfault.Explain(err.Error(), "", "") == tlsfault.Explain(reply, "", "")
 }

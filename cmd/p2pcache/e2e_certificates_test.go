@@ -57,14 +57,14 @@ func TestAnExpiredCertificateIsNamedUntilItIsRenewed(t *testing.T) {
 		t.Helper()
 		for _, command := range [][]string{{"get", "scores", "Tom"}, {"members"}} {
 			r := p2p("", append(append(command, "--server", p.listen), flags...)...)
-			if r.code != 1 || !strings.Contains(r.err, text) || strings.Contains(r.err, "gossips on") {
+			if r.code != 1 || !strings.Contains(r.err, text) || strings.Contains(r.err, "gossip port") {
 				t.Errorf("%s: exit %d, %s; want 1 and %q", command, r.code, r.err, text)
 			}
 		}
 	}
 	p.logs.await(t, "cert.pem expired")
-	wantFailure(tlsFlags(good), "the certificate of the member, or its CA, has expired")
-	wantFailure(nil, "the member uses TLS, and this command does not")
+	wantFailure(tlsFlags(good), "renew the member's certificate or its CA")
+	wantFailure(nil, "requires TLS")
 
 	datedFiles(t, dir, ca, -1, 8)
 	p.reload(`reloaded=["certificate"]`)
@@ -72,7 +72,7 @@ func TestAnExpiredCertificateIsNamedUntilItIsRenewed(t *testing.T) {
 	p.reload("the previous certificates stay in use")
 	want(t, p2p("", append([]string{"get", "scores", "Tom", "--server", p.listen}, tlsFlags(good)...)...), 0, "630")
 	wantFailure(flags, "cert.pem expired")
-	wantFailure([]string{"--tls-ca", good.CA}, "this command has no certificate from a CA that the member trusts")
+	wantFailure([]string{"--tls-ca", good.CA}, "the member requires a client certificate")
 
 	conn, err := tls.Dial("tcp", p.address("serving memcached's clients"), &tls.Config{RootCAs: ca.Pool()})
 	if err != nil {

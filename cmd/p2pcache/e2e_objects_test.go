@@ -135,8 +135,8 @@ func TestConfigCheckReadsTheOptionChunk(t *testing.T) {
 	const web = "origin: 'http://127.0.0.1/{key}'"
 	for text, want := range map[string]string{
 		"groups: {g: {size: 64MiB, chunk: 2MiB, " + web + "}}":                             "",
-		"groups: {g: {size: 64MiB, chunk: 2MiB, origin: none}}":                            "a group with chunk needs",
-		"groups: {g: {size: 64MiB, chunk: 2MiB, origin: demo}}":                            "a group with chunk needs",
+		"groups: {g: {size: 64MiB, chunk: 2MiB, origin: none}}":                            "a group with the chunk option requires",
+		"groups: {g: {size: 64MiB, chunk: 2MiB, origin: demo}}":                            "a group with the chunk option requires",
 		"groups: {g: {size: 64MiB, chunk: 2, " + web + "}}":                                "from 1KiB on",
 		"groups: {g: {size: 1GiB, chunk: 65MiB, " + web + "}}":                             "64",
 		"groups: {g: {size: 4MiB, chunk: 2MiB, " + web + "}}":                              "below half of the size",

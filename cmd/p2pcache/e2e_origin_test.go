@@ -31,7 +31,7 @@ func TestARedirectToAnotherHostIsFollowedOnceThatIsListed(t *testing.T) {
 	path := file(t, "p2pcache.yaml", fmt.Sprintf(text, from.URL, "cdn.test"))
 	p := serve(t, "--config", path)
 	p.want(value("files", "k"), reply{http.StatusBadGateway, "the origin failed\n"})
-	p.awaitLogged("add it to redirect-hosts")
+	p.awaitLogged("to redirect-hosts")
 	p.reloadWith(path, fmt.Sprintf(text, from.URL, cdn.URL), "origin of group files")
 	p.want(value("files", "k"), reply{http.StatusOK, "content"})
 }

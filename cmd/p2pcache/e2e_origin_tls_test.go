@@ -67,7 +67,7 @@ func TestConfigCheckReadsTheTLSOptionsOfAnOrigin(t *testing.T) {
 	const secure = "url: 'https://127.0.0.1/{key}', "
 	for options, want := range map[string]string{
 		secure + "tls-cert: " + files.Cert + ", tls-key: " + files.Key: "",
-		secure + "tls-ca: ''":                               "tls-ca: it is empty",
+		secure + "tls-ca: ''":                               "tls-ca: must not be empty",
 		secure + "tls-ca: missing.pem":                      "tls-ca: open missing.pem",
 		secure + "tls-key: '-----BEGIN hunter2'":            "not the file's content",
 		"url: 'http://127.0.0.1/{key}', tls-server-name: a": "only for HTTPS",

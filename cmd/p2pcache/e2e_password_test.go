@@ -148,7 +148,7 @@ func TestNodesNeverTellTheirOriginsPasswords(t *testing.T) {
 			wantHidden(t, command[0], r.out+r.err)
 		}
 	}
-	if !strings.Contains(said.String(), "origin answered 500") || !strings.Contains(said.String(), "redirect to another host") {
+	if !strings.Contains(said.String(), "HTTP status 500") || !strings.Contains(said.String(), "redirect to another host") {
 		t.Errorf("clients are not told why loads failed: %s", said.String())
 	}
 	wantHidden(t, "an error", said.String())
@@ -163,7 +163,7 @@ func TestNodesNeverTellTheirOriginsPasswords(t *testing.T) {
 		p.exitCode()
 		logs.WriteString(p.wholeLog())
 	}
-	if !strings.Contains(logs.String(), "the origin failed") {
+	if !strings.Contains(logs.String(), "failed to load from the origin") {
 		t.Errorf("failures are not logged:\n%s", logs.String())
 	}
 	wantHidden(t, "the log", logs.String())

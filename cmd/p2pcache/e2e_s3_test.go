@@ -86,9 +86,9 @@ func TestConfigCheckReadsTheOptionRedirectHosts(t *testing.T) {
 		web + "redirect-hosts: ['*.cdn.test', 'http://127.0.0.1:9000']": "",
 		web + "redirect-hosts: []":                                      "",
 		web + "redirect-hosts: {cdn.test: true}":                        "want hosts, such as",
-		web + "redirect-hosts: ['*']":                                   `redirect-hosts has "*"`,
-		web + "redirect-hosts: [cdn.test/path]":                         `redirect-hosts has "cdn.test/path"`,
-		web + "redirect-hosts: ['cdn.test:99999']":                      `redirect-hosts has "cdn.test:99999"`,
+		web + "redirect-hosts: ['*']":                                   `invalid redirect-hosts entry "*"`,
+		web + "redirect-hosts: [cdn.test/path]":                         `invalid redirect-hosts entry "cdn.test/path"`,
+		web + "redirect-hosts: ['cdn.test:99999']":                      `invalid redirect-hosts entry "cdn.test:99999"`,
 		"url: 'file:.', redirect-hosts: cdn.test":                       "only for HTTP origins",
 	} {
 		path := file(t, "p2pcache.yaml", "groups: {g: {size: 1MiB, origin: {"+options+"}}}")

@@ -270,7 +270,7 @@ func TestTheClusterScriptSaysWhichNodeEndedAsItStarted(t *testing.T) {
 		t.Errorf("exit code %d, want 1", code)
 	}
 	if !regexp.MustCompile(`cluster: node[12] ended as it started \(exit code 2\): its last line is above\n`).MatchString(s.wholeLog()) ||
-		!strings.Contains(s.wholeLog(), `--origin "nonsense": no such origin`) {
+		!strings.Contains(s.wholeLog(), `--origin "nonsense": unknown origin type`) {
 		t.Errorf("said %q, want which node ended and why", s.logs)
 	}
 	s.wantNothingLeft()

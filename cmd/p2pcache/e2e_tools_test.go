@@ -104,7 +104,7 @@ func TestTheToolsAskAnyProcessOfACluster(t *testing.T) {
 			t.Errorf("owners by node%d: %v, want %v", i+1, got, first)
 		}
 	}
-	wantError(t, tool(t, "get", "notes"), 2, "want GROUP KEY")
+	wantError(t, tool(t, "get", "notes"), 2, "expected GROUP KEY")
 	if r := tool(t, "version"); r.code != 0 || !strings.HasPrefix(r.out, "p2pcache ") {
 		t.Errorf("version: exit %d, %q; want 0", r.code, r.out)
 	}

@@ -136,7 +136,7 @@ func TestEncryptionThatFailsIsWarnedOfOrRefused(t *testing.T) {
 		t.Errorf("with another secret: exit %d, %q; want an error at once", r.code, r.err)
 	}
 	t.Setenv("P2PCACHE_SECRET_FILE", "")
-	wantError(t, p2p("", "members", "--encryption", "required"), 2, "neither a secret nor TLS: set --secret-file")
+	wantError(t, p2p("", "members", "--encryption", "required"), 2, "needs a secret or TLS; set --secret-file")
 }
 
 func TestEncryptionThatFailsBetweenMembersIsNamed(t *testing.T) {

@@ -118,10 +118,10 @@ func (s *session) held(ctx context.Context, key string) (*pages.HeldBy, error) {
 		}
 	}
 	if found == nil && len(doc.Withheld) > 0 {
-		return nil, fmt.Errorf("not known: %s may have an entry, but cannot serve it yet", strings.Join(doc.Withheld, ", "))
+		return nil, fmt.Errorf("cannot tell whether the key is cached: %s may have it, but cannot serve it yet; retry later", strings.Join(doc.Withheld, ", "))
 	}
 	if found == nil && len(doc.Silent) > 0 {
-		return nil, fmt.Errorf("not known: no answer from %s", strings.Join(doc.Silent, ", "))
+		return nil, fmt.Errorf("cannot tell whether the key is cached: no response from %s", strings.Join(doc.Silent, ", "))
 	}
 	return found, nil
 }

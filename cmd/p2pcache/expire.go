@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
@@ -31,12 +30,12 @@ func newExpireCommand() *cobra.Command {
 	return cmd
 }
 
-func expireArguments(_ *cobra.Command, args []string) error {
+func expireArguments(cmd *cobra.Command, args []string) error {
 	if len(args) < len(strings.Fields(expireUsage)) {
-		return mistake.Errorf("expire: got %s, want %s", english.Plural(len(args), "argument", ""), expireUsage)
+		return argumentCountError(cmd, expireUsage, args)
 	}
 	if _, err := config.ParsePositiveDuration(args[len(args)-1]); err != nil {
-		return mistake.Errorf("TTL %q: %w", args[len(args)-1], err)
+		return mistake.Errorf("invalid TTL %q: %w", args[len(args)-1], err)
 	}
 	return checkGroupName(args[0])
 }

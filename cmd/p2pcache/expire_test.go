@@ -20,7 +20,7 @@ func TestTheLifeOfKeysIsChanged(t *testing.T) {
 	want(t, p2p("", "expire", "notes", "a", "60", "--json"), 0, `{"group":"notes","key":"a","ttl_seconds":60}`+"\n")
 	wantError(t, p2p("", "expire", "notes", "absent", "1m"), 4, `expire notes "absent": `)
 	wrongCalls{
-		{"expire notes a", "expire: got 2 arguments, want GROUP KEY... TTL"},
+		{"expire notes a", "expire: expected GROUP KEY... TTL, got 2 arguments"},
 		{"expire notes a b", `TTL "b": want a duration such as`},
 		{"expire notes a 0", "want a duration of more than 0"},
 	}.check(t)

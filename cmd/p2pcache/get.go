@@ -17,7 +17,7 @@ import (
 
 const getHelp = `Print the value of a key, loading it from the origin on a miss. A file or a pipe gets the exact bytes, with no trailing newline.
 With several keys, a newline follows each value, and missing keys are reported on standard error. The exit code is 4 if a key does
-not exist, and 1 if that is unknown because its holders are unavailable.
+not exist, and 1 if that is unknown because its replicas are unavailable.
 
 On a terminal, a newline is added, and control characters and invalid UTF-8 are escaped as in redis-cli, such as \x1b and \xff. To
 see the raw bytes, append "| cat".
@@ -71,7 +71,7 @@ func (s *session) printValue(key string, v node.Value, end string) (err error) {
 func (s *session) printObject(key, end string) error {
 	out := s.cmd.OutOrStdout()
 	if s.json || terminal.IsTerminal(out) {
-		return errors.New("the object is too large for JSON or a terminal: send the output to a file or a pipe, without --json")
+		return errors.New("the object is too large for JSON or a terminal; redirect the output to a file or a pipe, without --json")
 	}
 	if err := s.copyObject(s.cmd.Context(), out, key); err != nil {
 		return err
@@ -96,7 +96,7 @@ func (s *session) copyObject(ctx context.Context, to io.Writer, key string) erro
 			return nil
 		}
 		if !errors.Is(err, objects.ErrChanged) || n > 0 && to != io.Discard || opens == maxOpens {
-			return fmt.Errorf("after %d of %d bytes: %w", n, o.Info().Size, err)
+			return fmt.Errorf("download failed after %d of %d bytes: %w", n, o.Info().Size, err)
 		}
 	}
 }

@@ -21,7 +21,7 @@ func (s *session) readInput(path string) ([]byte, error) {
 	if path == "-" {
 		data, err := readValue(s.cmd.InOrStdin(), 0, maxValueBytes)
 		if err != nil {
-			return nil, fmt.Errorf("read standard input: %w", err)
+			return nil, fmt.Errorf("failed to read standard input: %w", err)
 		}
 		return data, nil
 	}
@@ -49,9 +49,9 @@ func lengthOf(file *os.File) (int64, error) {
 	case err != nil:
 		return 0, err
 	case info.IsDir():
-		return 0, errors.New("is a directory: want a file")
+		return 0, errors.New("must be a file, not a directory")
 	case info.Mode()&os.ModeDevice != 0 && !isInput(info):
-		return 0, errors.New("is a device: want a file, or - in place of VALUE for standard input")
+		return 0, errors.New("must be a file, not a device; to read standard input, pass - as VALUE")
 	case !info.Mode().IsRegular():
 		return 0, nil
 	}
@@ -72,7 +72,7 @@ func isInput(device os.FileInfo) bool {
 // length, or 0 if that is unknown. It need not be exact.
 func readValue(r io.Reader, size, most int64) ([]byte, error) {
 	if size > most {
-		return nil, fmt.Errorf("has %d bytes, and the largest value that a group can take has %d", size, most)
+		return nil, fmt.Errorf("value of %d bytes exceeds the maximum size of %d bytes", size, most)
 	}
 	limited := io.LimitReader(r, most+1)
 	var data []byte
@@ -85,7 +85,7 @@ func readValue(r io.Reader, size, most int64) ([]byte, error) {
 		data = known.Bytes()
 	}
 	if err == nil && int64(len(data)) > most {
-		err = fmt.Errorf("has more than %d bytes, which is the largest value that a group can take", most)
+		err = fmt.Errorf("value exceeds the maximum size of %d bytes", most)
 	}
 	return data, err
 }

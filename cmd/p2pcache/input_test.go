@@ -29,7 +29,7 @@ func TestAFileThatNoGroupCouldTakeIsNotRead(t *testing.T) {
 		runtime.ReadMemStats(&before)
 		r := p2p("", "put", "notes", "k", "--file", sparse)
 		runtime.ReadMemStats(&after)
-		wantError(t, r, 2, "and the largest value that a group can take has 2147483647")
+		wantError(t, r, 2, "exceeds the maximum size of 2147483647")
 		if took := after.TotalAlloc - before.TotalAlloc; took > 64<<20 {
 			t.Errorf("%d bytes: took %d bytes of memory", size, took)
 		}
@@ -38,11 +38,11 @@ func TestAFileThatNoGroupCouldTakeIsNotRead(t *testing.T) {
 
 func TestAValueIsReadFromFilesAndPipesAlone(t *testing.T) {
 	startNode(t)
-	wantError(t, p2p("", "put", "notes", "k", "--file", t.TempDir()), 2, "is a directory: want a file")
+	wantError(t, p2p("", "put", "notes", "k", "--file", t.TempDir()), 2, "must be a file, not a directory")
 	want(t, p2p("", "put", "notes", "k", "--file", os.DevNull), 0, "")
 	want(t, p2p("", "get", "notes", "k"), 0, "")
 	if _, err := os.Stat("/dev/zero"); err == nil {
-		wantError(t, p2p("", "put", "notes", "k", "--file", "/dev/zero"), 2, "is a device: want a file")
+		wantError(t, p2p("", "put", "notes", "k", "--file", "/dev/zero"), 2, "must be a file, not a device")
 	}
 	read, write, err := os.Pipe()
 	if err != nil {

@@ -65,7 +65,7 @@ func newKeysCommand() *cobra.Command {
 
 func (f *keysFlags) run(ctx context.Context, s *session) error {
 	if f.null && s.json {
-		return mistake.Errorf("keys: both -0 and --json: give one")
+		return mistake.Errorf("keys: -0 and --json cannot be used together")
 	}
 	source := &keySource{session: s, prefix: f.prefix}
 	err := s.withTimeout(ctx, func(ctx context.Context, s *session) error {
@@ -113,7 +113,7 @@ func (k *keySource) fetch(ctx context.Context, member int, from []byte) (keys []
 		err = json.Unmarshal(page.Body, &doc)
 	}
 	if errors.Is(err, context.DeadlineExceeded) {
-		err, doc.Error = nil, "no answer in time"
+		err, doc.Error = nil, "request timed out"
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -126,12 +126,12 @@ func (k *keySource) fetch(ctx context.Context, member int, from []byte) (keys []
 
 // finish returns why the list is incomplete, or nil. No fetch may be running.
 func (k *keySource) finish() error {
-	printFailures(k.session, "keys: not listed", k.failures)
+	printFailures(k.session, "keys: cannot list the keys of a member", k.failures)
 	switch {
 	case k.err != nil:
 		return k.err
 	case len(k.failures) > 0:
-		return fmt.Errorf("the list lacks keys of %s", english.Plural(len(k.failures), "member", ""))
+		return fmt.Errorf("the list is incomplete: %s did not return all keys", english.Plural(len(k.failures), "member", ""))
 	case !k.hasGroup:
 		return fmt.Errorf("%w %q", node.ErrUnknownGroup, k.args[0])
 	}
@@ -180,11 +180,11 @@ func (p *keyPrinter) print(bytes []byte) (err error) {
 // finish tells of the keys that the format could not hold.
 func (p *keyPrinter) finish(s *session) error {
 	if p.inexact > 0 {
-		printWarnings(s.cmd, []string{fmt.Sprintf("keys: %s escaped or blank, and other commands cannot read such lines: use -0 or --json",
+		printWarnings(s.cmd, []string{fmt.Sprintf("keys: %s escaped or blank, so warm and rm cannot read this list exactly; use -0 or --json",
 			english.Plural(p.inexact, "key is", "keys are"))})
 	}
 	if p.omitted > 0 {
-		return fmt.Errorf("left out %s with a zero byte: use --json", english.Plural(p.omitted, "key", ""))
+		return fmt.Errorf("skipped %s containing a NUL byte; use --json to list all keys", english.Plural(p.omitted, "key", ""))
 	}
 	return nil
 }

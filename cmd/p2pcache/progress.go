@@ -26,9 +26,9 @@ func (s *session) withProgress(most int64, what string, work func(done *atomic.I
 // were answered.
 func (s *session) withTimeProgress(limit time.Duration, work func(done *atomic.Int64) error) error {
 	began := time.Now()
-	bar := s.newBar(limit.Milliseconds(), "asking")
+	bar := s.newBar(limit.Milliseconds(), "running")
 	return s.runWithBar(work, func(done int64) {
-		bar.Describe(fmt.Sprintf("%d answered", done))
+		bar.Describe(fmt.Sprintf("%d requests", done))
 		_ = bar.Set64(min(time.Since(began), limit).Milliseconds())
 	}, bar)
 }

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"time"
 
-	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
@@ -45,11 +44,11 @@ func putArguments(file *string) cobra.PositionalArgs {
 		byFile := cmd.Flags().Changed("file")
 		switch {
 		case byFile && len(args) == 3:
-			return mistake.Errorf("put: both VALUE and --file %s: give one", *file)
+			return mistake.Errorf("put: VALUE and --file %s cannot be used together", *file)
 		case byFile && len(args) != 2, !byFile && (len(args) < 2 || len(args) > 3):
-			return mistake.Errorf("put: got %s, want GROUP KEY and a VALUE", english.Plural(len(args), "argument", ""))
+			return argumentCountError(cmd, "GROUP KEY VALUE, or GROUP KEY with --file", args)
 		case !byFile && len(args) == 2:
-			return mistake.Errorf("put: no value: give VALUE, - for standard input, or --file FILE")
+			return mistake.Errorf("put: missing value; pass VALUE, - for standard input, or --file FILE")
 		}
 		return checkGroupName(args[0])
 	}

@@ -55,9 +55,9 @@ func removeArguments(cmd *cobra.Command, args []string) error {
 	case !file && !prefix:
 		return arguments("GROUP KEY...")(cmd, args)
 	case len(args) > 1 || file && prefix:
-		return mistake.Errorf("rm: more than one of KEY, --file and --prefix: give one")
+		return mistake.Errorf("rm: only one of KEY, --file and --prefix can be used")
 	case prefix && cmd.Flag("prefix").Value.String() == "":
-		return mistake.Errorf("rm: --prefix is empty: to remove all keys, use p2pcache purge")
+		return mistake.Errorf("rm: --prefix must not be empty; to invalidate all keys, use p2pcache purge")
 	}
 	return arguments("GROUP")(cmd, args)
 }

@@ -5,12 +5,17 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/keylist"
 )
 
 // removeCallers is how many keys of a list are removed at a time.
 const removeCallers = 16
+
+// removeGrace is how long invalidations in flight may take after an interruption. The rest of
+// exitGrace is for naming those that have not finished.
+const removeGrace = exitGrace / 2
 
 // errNamed is the error for a key that was named already.
 var errNamed = errors.New("not removed")
@@ -29,13 +34,17 @@ func removeList(ctx context.Context, s *session, path string, null bool) error {
 		defer printing.Unlock()
 		printWarnings(s.cmd, []string{"rm: " + message})
 	}
-	err = keylist.Run(ctx, keylist.Config{Do: s.removeAndName(&printing), Warn: warn, Keys: list, Null: null, Callers: removeCallers}, &progress)
+	inFlight, abort := context.WithCancel(context.WithoutCancel(ctx))
+	defer abort()
+	stop := context.AfterFunc(ctx, func() { time.AfterFunc(removeGrace, abort) })
+	defer stop()
+	err = keylist.Run(ctx, keylist.Config{Do: s.removeAndName(inFlight, &printing), Warn: warn, Keys: list, Null: null, Callers: removeCallers}, &progress)
 	done := removed{Group: s.args[0], Removed: progress.Done.Load(), Failed: progress.Failed.Load()}
 	switch {
-	case errors.Is(err, context.Canceled):
+	case err != nil && ctx.Err() != nil:
 		err = fmt.Errorf("rm %s: interrupted", done.Group)
 	case errors.Is(err, errNamed):
-		err = fmt.Errorf("rm %s: %d not removed, %d removed", done.Group, done.Failed, done.Removed)
+		err = fmt.Errorf("rm %s: failed to invalidate %d of %d keys", done.Group, done.Failed, done.Failed+done.Removed)
 	case err != nil:
 		err = fmt.Errorf("rm %s: %w", done.Group, err)
 	}
@@ -45,11 +54,14 @@ func removeList(ctx context.Context, s *session, path string, null bool) error {
 	return err
 }
 
-// removeAndName returns a function that removes a key, and names it at once if that fails. An
-// interruption does not stop it, because the key may not be in the list of the next run.
-func (s *session) removeAndName(printing *sync.Mutex) func(context.Context, string) error {
-	return func(ctx context.Context, key string) error {
-		err := s.withTimeout(context.WithoutCancel(ctx), func(ctx context.Context, s *session) error { return s.remove(ctx, key) })
+// removeAndName returns a function that removes a key, and names it at once if that fails. It uses
+// ctx, which outlasts an interruption, because the key may not be in the list of the next run.
+func (s *session) removeAndName(ctx context.Context, printing *sync.Mutex) func(context.Context, string) error {
+	return func(_ context.Context, key string) error {
+		err := s.withTimeout(ctx, func(ctx context.Context, s *session) error { return s.remove(ctx, key) })
+		if errors.Is(err, context.Canceled) {
+			err = errors.New("interrupted before the member responded; the key may still be cached")
+		}
 		if err == nil {
 			return nil
 		}

@@ -27,16 +27,16 @@ func TestAKeyThatCannotBeRemovedIsNamedAndTheOthersGoOn(t *testing.T) {
 	long := strings.Repeat("k", 4097)
 	r := p2p(long+"\nlast\n", "rm", "notes", "--file", "-")
 	wantError(t, r, 1, `p2pcache: rm notes "kkk`)
-	wantError(t, r, 1, "p2pcache: rm notes: 1 not removed, 1 removed\n")
+	wantError(t, r, 1, "p2pcache: rm notes: failed to invalidate 1 of 2 keys\n")
 	wantError(t, p2p("", "get", "notes", "last"), 4, "not found")
-	wantError(t, p2p("a\n", "rm", "notes", "--file", "-", "--server", freePorts(t, 1)[0]), 1, `rm notes "a": cannot reach`)
+	wantError(t, p2p("a\n", "rm", "notes", "--file", "-", "--server", freePorts(t, 1)[0]), 1, `rm notes "a": cannot connect`)
 	wrongCalls{
-		{"rm notes a --file -", "rm: more than one of KEY, --file and --prefix: give one"},
-		{"rm notes --prefix a --file -", "rm: more than one of KEY, --file and --prefix: give one"},
-		{"rm notes --prefix=", "rm: --prefix is empty"},
-		{"rm --file -", "rm: got 0 arguments, want GROUP"},
+		{"rm notes a --file -", "rm: only one of KEY, --file and --prefix can be used"},
+		{"rm notes --prefix a --file -", "rm: only one of KEY, --file and --prefix can be used"},
+		{"rm notes --prefix=", "rm: --prefix must not be empty"},
+		{"rm --file -", "rm: expected GROUP, got 0 arguments"},
 		{"rm notes --file /absent", "--file: open /absent"},
-		{"rm notes --file /", "--file: / is not a file"},
+		{"rm notes --file /", "--file: / must be a file"},
 	}.check(t)
 }
 

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
@@ -44,6 +45,11 @@ func newRootCommand(args []string, reloads <-chan os.Signal) *cobra.Command {
 		}
 		return flagError(cmd, err)
 	})
+	root.PersistentPreRun = func(cmd *cobra.Command, _ []string) {
+		if !cmd.DisableFlagParsing && !readsMemberSettings(cmd) {
+			warnOfRepeatedFlags(cmd, args)
+		}
+	}
 	root.SetGlobalNormalizationFunc(config.NormalizeFlag)
 	root.SetHelpCommand(newHelpCommand())
 	root.AddCommand(
@@ -165,7 +171,7 @@ func arguments(usage string) cobra.PositionalArgs {
 		case len(args) > 0 && len(similarCommands(cmd, args[0])) > 0:
 			return withoutCommand(cmd, args)
 		case len(args) < len(words) || len(args) > len(words) && !more:
-			return mistake.Errorf("%s: got %s, want %s", cmd.Name(), english.Plural(len(args), "argument", ""), orNone(usage))
+			return argumentCountError(cmd, usage, args)
 		case strings.HasPrefix(usage, "GROUP"):
 			return checkGroupName(args[0])
 		}
@@ -177,14 +183,11 @@ func arguments(usage string) cobra.PositionalArgs {
 // Keys need no such check: the empty key is valid.
 func checkGroupName(name string) error {
 	if name == "" {
-		return mistake.Errorf("GROUP is empty: want a group's name")
+		return mistake.Errorf("GROUP must not be empty")
 	}
 	return nil
 }
 
-func orNone(usage string) string {
-	if usage == "" {
-		return "none"
-	}
-	return usage
+func argumentCountError(cmd *cobra.Command, usage string, args []string) error {
+	return mistake.Errorf("%s: expected %s, got %s", cmd.Name(), cmp.Or(usage, "no arguments"), english.Plural(len(args), "argument", ""))
 }

@@ -60,30 +60,30 @@ func TestAWrongCallExitsWith2AndSaysHowToMendIt(t *testing.T) {
 		{"help nosuch", `unknown command "nosuch"` + "\nSee 'p2pcache help --help'."},
 		{"help serv", `unknown command "serv": did you mean serve?`},
 		{"help get scores", "unknown command"},
-		{"get scores", "get: got 1 argument, want GROUP KEY...\nSee 'p2pcache get --help'."},
-		{"owner scores Tom Jack", "owner: got 3 arguments, want GROUP KEY"},
+		{"get scores", "get: expected GROUP KEY..., got 1 argument\nSee 'p2pcache get --help'."},
+		{"owner scores Tom Jack", "owner: expected GROUP KEY, got 3 arguments"},
 		{"get scores Tom --timeout 0s", "want a duration of more than 0"},
 		{"get scores Tom --server ftp://h:1", `--server "ftp://h:1":`},
 		{"get scores Tom --server http://", `--server "http://":`},
 		{"members --server h:port", `--server "h:port":`},
-		{"rm scores", "rm: got 1 argument, want GROUP KEY..."},
-		{"purge", "purge: got 0 arguments, want GROUP"},
-		{"members x", "members: got 1 argument, want none"},
+		{"rm scores", "rm: expected GROUP KEY..., got 1 argument"},
+		{"purge", "purge: expected GROUP, got 0 arguments"},
+		{"members x", "members: expected no arguments, got 1 argument"},
 		{"owner scores Tom -n 0", "want a whole number from 1"},
-		{"put scores Tom", "put: no value: give VALUE, - for standard input, or --file FILE"},
-		{"put scores Tom 1 2", "put: got 4 arguments"},
-		{"put scores Tom 1 --file x", "put: both VALUE and --file x: give one"},
+		{"put scores Tom", "put: missing value; pass VALUE, - for standard input, or --file FILE"},
+		{"put scores Tom 1 2", "with --file, got 4 arguments"},
+		{"put scores Tom 1 --file x", "put: VALUE and --file x cannot be used together"},
 		{"put scores Tom --file /absent", "--file: open /absent"},
 		{"put scores Tom 1 --ttl 0s", "want a duration of more than 0"},
-		{"bench", "bench: got 0 arguments, want GROUP"},
+		{"bench", "bench: expected GROUP, got 0 arguments"},
 		{"bench g --zipf x", "want a number from 0 to 10"},
-		{"bench g --plot x.pdf", "want a name that ends in .svg"},
+		{"bench g --plot x.pdf", "must end in .svg"},
 		{"bench g --keys 0", "want a whole number from 1"},
-		{"warm g", "warm: got 1 argument, want GROUP FILE"},
-		{"warm g /", "FILE: / is not a file"},
-		{"top x", "top: got 1 argument, want none"},
+		{"warm g", "warm: expected GROUP FILE, got 1 argument"},
+		{"warm g /", "FILE: / must be a file"},
+		{"top x", "top: expected no arguments, got 1 argument"},
 		{"top --interval 0s", "want a duration of more than 0"},
-		{"version x", "version: got 1 argument, want none"},
+		{"version x", "version: expected no arguments, got 1 argument"},
 		{"get scores Tom --json=maybe", "want true or false"},
 		{"bench g --fill=maybe", "want true or false"},
 	}.check(t)
@@ -91,7 +91,7 @@ func TestAWrongCallExitsWith2AndSaysHowToMendIt(t *testing.T) {
 
 func TestWrongSettingsExitWith2AndSayHowToMendThem(t *testing.T) {
 	wrongCalls{
-		{"serve now", "serve: got 1 argument, want none\nSee 'p2pcache serve --help'."},
+		{"serve now", "serve: expected no arguments, got 1 argument\nSee 'p2pcache serve --help'."},
 		{"serve --nope", "unknown flag: --nope\nSee 'p2pcache serve --help'."},
 		{"serve --lisen x", "unknown flag: --lisen: did you mean --listen?\nSee 'p2pcache serve --help'."},
 		{"serve --weight", "flag needs an argument: --weight"},
@@ -104,9 +104,9 @@ func TestWrongSettingsExitWith2AndSayHowToMendThem(t *testing.T) {
 		{"serve --encryption required", "--encryption is required, but there is neither a secret nor TLS: set --secret-file"},
 		{"serve --group a", "want NAME=SIZE"},
 		{"serve --group a=1 --group a=1", "group a is given twice"},
-		{"serve --origin redis://x --group a=1", `--origin "redis://x": no such origin: want demo, none,`},
+		{"serve --origin redis://x --group a=1", `--origin "redis://x": unknown origin type; use demo, none,`},
 		{"serve --origin file:/absent --group a=1", `--origin "file:/absent": open /absent`},
-		{"serve --origin http://h/ --group a=1", `--origin "http://h/": no {key} in it`},
+		{"serve --origin http://h/ --group a=1", `--origin "http://h/": the URL must contain {key}`},
 		{"serve --listen 127.0.0.1", `--listen "127.0.0.1": want HOST:PORT`},
 		{"serve --listen 127.0.0.1:port", `--listen "127.0.0.1:port": want HOST:PORT`},
 		{"serve --gossip localhost:7946", `--gossip "localhost:7946": want IP:PORT`},
@@ -131,7 +131,7 @@ func TestWrongSettingsExitWith2AndSayHowToMendThem(t *testing.T) {
 
 func TestAGroupWithoutANameIsAWrongCall(t *testing.T) {
 	for _, args := range [][]string{{"get", "", "k"}, {"put", "", "k", "v"}, {"rm", "", "k"}, {"purge", ""}, {"owner", "", "k"}, {"bench", ""}, {"warm", "", "-"}} {
-		if r := p2p("", args...); r.code != 2 || !strings.Contains(r.err, "GROUP is empty") {
+		if r := p2p("", args...); r.code != 2 || !strings.Contains(r.err, "GROUP must not be empty") {
 			t.Errorf("%q: exit %d, %q; want 2 and that it is empty", args, r.code, r.err)
 		}
 	}

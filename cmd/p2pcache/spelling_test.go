@@ -192,7 +192,7 @@ func TestKeyListsAreReadAsPeopleSaveThem(t *testing.T) {
 	}
 	for name, says := range map[string]string{
 		"bom": "2 keys warmed, 0 not found", "utf16": "2 keys warmed, 0 not found", "blank": "2 keys warmed, 0 not found", "cr": "3 keys warmed, 0 not found",
-		"quoted": `the first that were not found: ["\"home\"" "\"a/b\""]`, "csv": `the first that were not found: ["home,1" "a/b,2"]`,
+		"quoted": `first keys not found: ["\"home\"" "\"a/b\""]`, "csv": `first keys not found: ["home,1" "a/b,2"]`,
 	} {
 		if r := p2p("", "warm", "notes", filepath.Join("testdata/keys", name), "--callers", "1"); r.code != 0 || !strings.Contains(r.out, says) {
 			t.Errorf("%s: exit %d, %s%s; want %s", name, r.code, r.out, r.err, says)

@@ -175,8 +175,8 @@ func TestANodeThatIsNotThereIsNamed(t *testing.T) {
 	addr := freePorts(t, 1)[0]
 	for _, args := range [][]string{{"get", "g", "k"}, {"put", "g", "k", "v"}, {"rm", "g", "k"}, {"purge", "g"}, {"members"}, {"owner", "g", "k"}, {"version"}} {
 		r := p2p("", append(args, "--server", addr)...)
-		wantError(t, r, 1, "cannot reach "+addr)
-		wantError(t, r, 1, "is a node running there? --server names another")
+		wantError(t, r, 1, "cannot connect to "+addr)
+		wantError(t, r, 1, "check that a member is running there, or set --server")
 	}
 }
 
@@ -187,7 +187,7 @@ func TestANodeThatDoesNotAnswerIsWaitedForAsLongAsTimeoutSays(t *testing.T) {
 	defer close(release)
 	for _, args := range [][]string{{"get", "g", "k"}, {"members"}} {
 		r := p2p("", append(args, "--server", s.URL, "--timeout", "50ms")...)
-		wantError(t, r, 1, "no answer from "+s.URL+" within 50ms: --timeout sets how long to wait")
+		wantError(t, r, 1, "no response from "+s.URL+" within 50ms; to wait longer, raise --timeout")
 	}
 }
 

@@ -80,6 +80,9 @@ func (f *warmFlags) run(ctx context.Context, s *session) error {
 	stop := f.showProgress(s, progress, size)
 	err = keylist.Run(ctx, f.cfg, progress)
 	stop()
+	if err != nil && ctx.Err() != nil {
+		return f.interrupted(s, progress, time.Since(began))
+	}
 	return f.finish(s, progress, time.Since(began), err)
 }
 
@@ -87,7 +90,7 @@ func (f *warmFlags) run(ctx context.Context, s *session) error {
 // or a negative number if that is unknown. name is that of the argument or flag, for errors.
 func openList(ctx context.Context, name, path string, in io.Reader) (io.ReadCloser, int64, error) {
 	if path == "-" {
-		return readUntil(ctx, in), -1, nil
+		return readUntil(ctx, io.NopCloser(in)), -1, nil
 	}
 	file, err := os.Open(path)
 	if err != nil {
@@ -96,16 +99,21 @@ func openList(ctx context.Context, name, path string, in io.Reader) (io.ReadClos
 	info, err := file.Stat()
 	if err != nil || info.IsDir() {
 		file.Close()
-		return nil, 0, mistake.Errorf("%s: %s is not a file", name, path)
+		return nil, 0, mistake.Errorf("%s: %s must be a file, not a directory", name, path)
 	}
-	return file, info.Size(), nil
+	size := info.Size()
+	if !info.Mode().IsRegular() {
+		size = -1
+	}
+	return readUntil(ctx, file), size, nil
 }
 
-// readUntil returns a reader of what in holds. It fails when ctx ends, even while in waits for
-// input from a terminal.
-func readUntil(ctx context.Context, in io.Reader) io.ReadCloser {
+// readUntil returns a reader of what in holds, and closes in. It fails when ctx ends, even while in
+// waits for input from a terminal or a pipe.
+func readUntil(ctx context.Context, in io.ReadCloser) io.ReadCloser {
 	out, to := io.Pipe()
 	go func() { // ends at the end of in, or with the process
+		defer in.Close()
 		_, err := io.Copy(to, in)
 		to.CloseWithError(err)
 	}()
@@ -115,9 +123,7 @@ func readUntil(ctx context.Context, in io.Reader) io.ReadCloser {
 
 // warm gets one key, with the time limit of the command.
 func (s *session) warm(ctx context.Context, key string) error {
-	timed, cancel := context.WithTimeout(ctx, s.timeout)
-	defer cancel()
-	_, err := s.client.Get(timed, s.args[0], key)
+	_, err := timedClient{s}.Get(ctx, s.args[0], key)
 	if objects.NeedsOpen(err) {
 		err = s.copyObject(ctx, io.Discard, key)
 	}
@@ -173,7 +179,10 @@ func (f *warmFlags) save(p *keylist.Progress) error {
 	if f.resume == "" {
 		return nil
 	}
-	return keylist.State(f.resume).Save(p.Resume())
+	if err := keylist.State(f.resume).Save(p.Resume()); err != nil {
+		return fmt.Errorf("failed to save the checkpoint: %w", err)
+	}
+	return nil
 }
 
 // warmed is the JSON output of warm.
@@ -189,21 +198,9 @@ type warmed struct {
 	FirstNotFound []string `json:"first_not_found,omitempty"`
 }
 
+// finish ends a run that was not interrupted, and whose error is err.
 func (f *warmFlags) finish(s *session, p *keylist.Progress, took time.Duration, err error) error {
-	absent := p.Absent.Load()
-	if errors.Is(err, context.Canceled) {
-		err = f.interrupted(p)
-	}
-	w := warmed{s.args[0], f.cfg.Skip, p.Done.Load() - absent, absent, p.Failed.Load(), pages.Seconds(took), float64(p.Done.Load()) / took.Seconds(), p.FirstAbsent()}
-	if s.json {
-		err = errors.Join(err, s.printJSON(w))
-	} else {
-		fmt.Fprintf(s.cmd.OutOrStdout(), "%d keys warmed, %d not found, %d failed, %d skipped, in %v: %s keys/s\n",
-			w.Warmed, w.NotFound, w.Failed, w.Skipped, took.Round(time.Millisecond), number(w.PerSecond))
-		if len(w.FirstNotFound) > 0 {
-			fmt.Fprintf(s.cmd.OutOrStdout(), "the first that were not found: %.80q\n", w.FirstNotFound)
-		}
-	}
+	err = errors.Join(err, f.printSummary(s, p, took))
 	if f.resume == "" {
 		return warmError(err)
 	}
@@ -213,12 +210,33 @@ func (f *warmFlags) finish(s *session, p *keylist.Progress, took time.Duration, 
 	return warmError(errors.Join(err, f.save(p)))
 }
 
-// interrupted returns the error after Ctrl-C, which says how to go on.
-func (f *warmFlags) interrupted(p *keylist.Progress) error {
-	if f.resume != "" {
-		return fmt.Errorf("interrupted: the same command goes on after line %d", p.Resume())
+// interrupted ends a run after a signal. It saves the checkpoint and says how to resume before it
+// prints the summary, because standard output may be a full pipe.
+func (f *warmFlags) interrupted(s *session, p *keylist.Progress, took time.Duration) error {
+	saveErr := f.save(p)
+	err := fmt.Errorf("warm: interrupted after line %d; to resume, run the same command again", p.Resume())
+	if f.resume == "" || saveErr != nil {
+		err = fmt.Errorf("warm: interrupted after line %d; to resume, run: echo %[1]d >warm.state, then the same command with --resume warm.state", p.Resume())
 	}
-	return fmt.Errorf("interrupted: to go on after line %d, run: echo %[1]d >warm.state, and the same command with --resume warm.state", p.Resume())
+	printProblems(s.cmd.ErrOrStderr(), errors.Join(warmError(saveErr), err))
+	return errors.Join(mistake.Silent{Err: err}, warmError(f.printSummary(s, p, took)))
+}
+
+func (f *warmFlags) printSummary(s *session, p *keylist.Progress, took time.Duration) error {
+	done, absent := p.Done.Load(), p.Absent.Load()
+	w := warmed{
+		Group: s.args[0], Skipped: f.cfg.Skip, Warmed: done - absent, NotFound: absent, Failed: p.Failed.Load(),
+		Seconds: pages.Seconds(took), PerSecond: float64(done) / took.Seconds(), FirstNotFound: p.FirstAbsent(),
+	}
+	if s.json {
+		return s.printJSON(w)
+	}
+	fmt.Fprintf(s.cmd.OutOrStdout(), "%d keys warmed, %d not found, %d failed, %d skipped, in %v: %s keys/s\n",
+		w.Warmed, w.NotFound, w.Failed, w.Skipped, took.Round(time.Millisecond), number(w.PerSecond))
+	if len(w.FirstNotFound) > 0 {
+		fmt.Fprintf(s.cmd.OutOrStdout(), "first keys not found: %.80q\n", w.FirstNotFound)
+	}
+	return nil
 }
 
 // warmError adds the name of the command to err.

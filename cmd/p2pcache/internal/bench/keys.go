@@ -62,9 +62,9 @@ func (k Keys) name(i int) string { return k.Prefix + strconv.Itoa(i) }
 func (k Keys) validate() error {
 	switch {
 	case k.Count < 1 || k.Count > MaxKeys:
-		return fmt.Errorf("%d keys: want 1 to %d", k.Count, MaxKeys)
+		return fmt.Errorf("the number of keys must be from 1 to %d, got %d", MaxKeys, k.Count)
 	case k.Zipf < 0 || math.IsNaN(k.Zipf) || math.IsInf(k.Zipf, 0):
-		return fmt.Errorf("zipf %v: want 0 or more", k.Zipf)
+		return fmt.Errorf("the Zipf exponent must not be negative, got %v", k.Zipf)
 	}
 	return nil
 }

@@ -27,7 +27,7 @@ const (
 // CheckPlot returns an error if path is not a valid name for a plot.
 func CheckPlot(path string) error {
 	if strings.ToLower(filepath.Ext(path)) != ".svg" {
-		return errors.New("want a name that ends in .svg")
+		return errors.New("the file name must end in .svg")
 	}
 	return nil
 }

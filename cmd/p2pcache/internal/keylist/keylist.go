@@ -149,11 +149,14 @@ func send(ctx context.Context, cfg Config, to chan<- numberedKey, p *Progress) e
 	list.Split(p.counting(keys.next))
 	var tooLong error
 	for number := int64(0); list.Scan(); number++ {
+		if ctx.Err() != nil { // the line may be incomplete, and must not count as done
+			return context.Cause(ctx)
+		}
 		if number < cfg.Skip {
 			continue
 		}
 		if keys.skipped {
-			tooLong = cmp.Or(tooLong, fmt.Errorf("key %d of the list has %d bytes or more, which no group takes: it was left out", number+1, maxKeyBytes))
+			tooLong = cmp.Or(tooLong, fmt.Errorf("skipped key %d of the list: a key must be shorter than %d bytes", number+1, maxKeyBytes))
 			p.Failed.Add(1)
 			p.watermark.done(number) // it would fail again
 			continue
@@ -177,7 +180,7 @@ func send(ctx context.Context, cfg Config, to chan<- numberedKey, p *Progress) e
 		}
 	}
 	if err := list.Err(); err != nil {
-		return fmt.Errorf("read the list: %w", err)
+		return fmt.Errorf("failed to read the list of keys: %w", err)
 	}
 	return tooLong
 }

@@ -118,7 +118,7 @@ func TestAKeyThatNoGroupTakesIsLeftOutAndNamed(t *testing.T) {
 		var a asked
 		var p keylist.Progress
 		err := keylist.Run(context.Background(), keylist.Config{Do: a.get, Keys: strings.NewReader(test.list), Null: test.null, Callers: 2}, &p)
-		if got := a.sorted(); err == nil || !strings.Contains(err.Error(), "key 2 of the list has 1048576 bytes or more") || !slices.Equal(got, test.want) {
+		if got := a.sorted(); err == nil || !strings.Contains(err.Error(), "key 2 of the list: a key must be shorter than 1048576 bytes") || !slices.Equal(got, test.want) {
 			t.Errorf("%d bytes: asked for %.80q, error %v; want %q and that the second key was left out", len(test.list), got, err, test.want)
 		}
 		if p.Failed.Load() != 1 || p.Resume() != int64(len(test.want)+1) || p.Bytes.Load() != int64(len(test.list)) {

@@ -3,6 +3,7 @@ package keylist
 import (
 	"errors"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -13,9 +14,12 @@ import (
 // State is the path of a file that holds how many keys of a list are done.
 type State string
 
+// maxStateBytes is how much of the file is read. A longer file is no checkpoint.
+const maxStateBytes = 1 << 10
+
 // Load returns the number in the file, or 0 if there is no file yet.
 func (s State) Load() (int64, error) {
-	text, err := os.ReadFile(string(s))
+	text, err := s.read()
 	if errors.Is(err, fs.ErrNotExist) {
 		return 0, nil
 	}
@@ -23,10 +27,27 @@ func (s State) Load() (int64, error) {
 		return 0, err
 	}
 	n, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
-	if err != nil || n < 0 {
-		return 0, fmt.Errorf("holds %.40q and no number of keys: remove it to start over", text)
+	if err != nil || n < 0 || len(text) > maxStateBytes {
+		return 0, fmt.Errorf("invalid checkpoint %.40q: expected a line number; delete the file to start over", text)
 	}
 	return n, nil
+}
+
+// read rejects a pipe or a device, which may block, and which Save would replace.
+func (s State) read() ([]byte, error) {
+	info, err := os.Stat(string(s))
+	if err != nil {
+		return nil, err
+	}
+	if !info.Mode().IsRegular() {
+		return nil, errors.New("the checkpoint must be a regular file")
+	}
+	file, err := os.Open(string(s))
+	if err != nil {
+		return nil, err
+	}
+	defer file.Close()
+	return io.ReadAll(io.LimitReader(file, maxStateBytes+1))
 }
 
 // Save writes n to the file. A reader finds either the old or the new number, even after a crash of

@@ -21,10 +21,10 @@ func (c *checker) check(key string, line int64) {
 		return
 	}
 	if strings.TrimSpace(key) != key {
-		c.found(&c.blanks, key, line, "has blanks around it, which count as part of the key")
+		c.found(&c.blanks, key, line, "has leading or trailing whitespace, which is part of the key")
 	}
 	if !utf8.ValidString(key) {
-		c.found(&c.notUTF8, key, line, "is not UTF-8, and is used byte for byte: save the list as UTF-8")
+		c.found(&c.notUTF8, key, line, "is not valid UTF-8, and is used as it is; check the encoding of the list")
 	}
 }
 
@@ -33,6 +33,6 @@ func (c *checker) found(count *int, key string, line int64, what string) {
 	case *count < maxWarnings:
 		c.warn(fmt.Sprintf("line %d: key %.80q %s", line, key, what))
 	case *count == maxWarnings:
-		c.warn(fmt.Sprintf("line %d: key %.80q %s (more such keys are not named)", line, key, what))
+		c.warn(fmt.Sprintf("line %d: key %.80q %s (further warnings of this kind are suppressed)", line, key, what))
 	}
 }

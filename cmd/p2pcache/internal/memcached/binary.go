@@ -122,7 +122,7 @@ func (c *conn) decodeBinary() error {
 	case r.opcode == opSASLList || r.opcode == opSASLAuth || r.opcode == opSASLStep:
 		return c.authenticate(&r, cmd)
 	case !c.isAllowed.Load():
-		c.logRefusal("it has not shown the client token")
+		c.logRefusal("command sent before authentication; use SASL PLAIN with the client token as the password")
 		return c.refuseRequest(cmd, errNotAuthenticated)
 	case !ofCache:
 		return c.answerItself(&r, cmd)

@@ -169,7 +169,7 @@ func (s *Server) removeOutdated(cmd *command) {
 	}
 	_, err := s.change(cmd.key, node.Update{Op: node.Delete, CAS: cmd.update.CAS})
 	if ignore(err, node.ErrNotFound, node.ErrConflict) != nil {
-		s.cfg.Log.Warn().Err(err).Msg("a set was refused, and the old value could not be removed")
+		s.cfg.Log.Warn().Err(err).Msg("failed to delete the stale value of a key after a memcached set was rejected")
 	}
 }
 

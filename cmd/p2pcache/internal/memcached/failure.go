@@ -48,8 +48,8 @@ var (
 	// errWriteWithoutQuorum is an errUnknownOutcome, because the quorum may be lost during a write.
 	errWriteWithoutQuorum = errors.Join(&failure{statusInternal, "the outcome is unknown: no quorum of members"}, errUnknownOutcome)
 
-	errNoQuorum  = &failure{statusInternal, "no quorum of members: try again later, or use another member"}
-	errContended = &failure{statusBusy, "the key is written too often: try again later"}
+	errNoQuorum  = &failure{statusInternal, "no quorum of members; retry later, or use another member"}
+	errContended = &failure{statusBusy, "too many concurrent writes to the key; retry later"}
 )
 
 // failureOf returns what a client is told of an error. Clients are no operators, so they do not get
@@ -65,7 +65,7 @@ func failureOf(err error) *failure {
 	case errors.Is(err, node.ErrNotNumber):
 		return errNotNumber
 	case errors.Is(err, node.ErrOverloaded):
-		return &failure{statusBusy, "overloaded: try again later"}
+		return &failure{statusBusy, "overloaded; retry later"}
 	case errors.Is(err, node.ErrNoQuorum):
 		return errNoQuorum
 	case isUnknown(err):
@@ -73,7 +73,7 @@ func failureOf(err error) *failure {
 	case ofOrigin:
 		return &failure{statusInternal, "the origin failed"}
 	case errors.Is(err, errors.ErrUnsupported):
-		return &failure{statusNotSupported, "some members are of an earlier release, which cannot do this: upgrade them"}
+		return &failure{statusNotSupported, "command not supported by members that run an earlier release; upgrade them"}
 	}
 	return &failure{statusInternal, "internal error"}
 }

@@ -56,7 +56,7 @@ func (s *Server) endDelayedFlush() {
 // purgeUnasked empties the cache while no client waits for the outcome.
 func (s *Server) purgeUnasked() {
 	if err := s.purge(); err != nil {
-		s.cfg.Log.Warn().Err(err).Msg("a flush_all with a delay has failed")
+		s.cfg.Log.Warn().Err(err).Msg("delayed memcached flush_all failed")
 	}
 }
 

@@ -17,7 +17,7 @@ const authTimeout = grace
 
 // The beginnings of these texts are memcached's.
 const (
-	notLoggedIn   = `unauthenticated: first set any key to "USER TOKEN", with any user and the client token`
+	notLoggedIn   = `unauthenticated: to log in, set any key to "USER TOKEN", with any user name and the client token`
 	wrongPassword = "authentication failure: the password is not the client token"
 )
 

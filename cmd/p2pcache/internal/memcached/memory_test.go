@@ -74,7 +74,7 @@ func TestARefusedSetRemovesTheOldValue(t *testing.T) {
 		}, 0, tooLarge},
 		"the owner": {func() memcached.Config {
 			return memcached.Config{Cache: refusingCache{newCache(), node.ErrOverloaded}}
-		}, 0, "SERVER_ERROR overloaded: try again later\r\n"},
+		}, 0, "SERVER_ERROR overloaded; retry later\r\n"},
 	} {
 		for command, removes := range map[string]bool{
 			"set a 0 0 %d": true, "set a 0 0 %d noreply": true, "ms a %d": true, "ms YQ== %d b q": true,

@@ -90,7 +90,7 @@ func TestAClientThatDoesNotReadIsDisconnected(t *testing.T) {
 		var log strings.Builder
 		p, stop := startPiped(memcached.Config{Log: zerolog.New(zerolog.SyncWriter(&log))})
 		defer func() {
-			if stop(); !strings.Contains(log.String(), "it reads no replies") {
+			if stop(); !strings.Contains(log.String(), "the client does not read") {
 				t.Errorf("the log has %q", &log)
 			}
 		}()

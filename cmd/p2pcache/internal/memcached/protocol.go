@@ -17,13 +17,13 @@ func (c *conn) chooseProtocol() error {
 	first, cfg, isPlain := c.in[c.next], &c.server.cfg, c.Conn == c.plain
 	switch {
 	case isPlain && first == tlsHandshake && cfg.TLS == nil:
-		return c.refuse("this port does not speak TLS: start the node with --tls-cert and --tls-key")
+		return c.refuse("TLS is not enabled on this port; connect without TLS, or start the member with --tls-cert and --tls-key")
 	case isPlain && first == tlsHandshake:
 		return c.startTLS()
 	case isPlain && cfg.TLS != nil && !cfg.AllowPlain:
-		return c.refuse("this port speaks TLS")
+		return c.refuse("this port requires TLS; enable TLS in the client")
 	case !c.isAllowed.Load() && !c.server.hasLogin():
-		return c.refuse("only local clients are served: start the node with --client-token-file or --memcached-insecure")
+		return c.refuse("only local clients are allowed; start the member with --client-token-file or --memcached-insecure")
 	case first == requestMagic:
 		c.decode = (*conn).decodeBinary
 	case !c.isAllowed.Load():
@@ -34,7 +34,7 @@ func (c *conn) chooseProtocol() error {
 	return nil
 }
 
-var errRefused = errors.New("the client is refused")
+var errRefused = errors.New("client rejected")
 
 // refuse tells the client and the log what is wrong, and ends the connection.
 func (c *conn) refuse(reason string) error {
@@ -45,7 +45,7 @@ func (c *conn) refuse(reason string) error {
 }
 
 func (c *conn) logRefusal(reason string) {
-	c.server.cfg.Log.Warn().Stringer("client", c.RemoteAddr()).Msg("a client of memcached was refused: " + reason)
+	c.server.cfg.Log.Warn().Stringer("client", c.RemoteAddr()).Msg("rejected a memcached client: " + reason)
 }
 
 // startTLS makes the handshake, which has begun to arrive, and waits for the first command.

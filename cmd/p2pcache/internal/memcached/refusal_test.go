@@ -61,7 +61,7 @@ func TestEachCommandOfTheProtocolWorksOrIsInTheManual(t *testing.T) {
 		wantListed(command[0])
 	}
 	for _, command := range refusedCommands {
-		wantReply(command, "CLIENT_ERROR not supported: p2pcache is managed by its own options\r\n")
+		wantReply(command, "CLIENT_ERROR not supported: use p2pcache's flags or configuration file instead\r\n")
 		wantReply(command+" noreply", "")
 		wantListed(command)
 	}
@@ -89,7 +89,7 @@ func TestRefusalsAreLoggedAtALimitedRate(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 		s.Shutdown(context.Background())
-		for _, line := range []string{"too many connections", "is too large"} {
+		for _, line := range []string{"too many connections", "value: too large"} {
 			if n := strings.Count(log.String(), line); n != 2 {
 				t.Errorf("%d lines with %q, want 2:\n%s", n, line, &log)
 			}

@@ -65,7 +65,7 @@ func (c *conn) send(value []byte) (err error) {
 	}
 	c.add(bytesWritten, length)
 	if errors.Is(err, os.ErrDeadlineExceeded) {
-		c.logRefusal("it reads no replies: if it first writes all its requests, ask for fewer keys at a time")
+		c.logRefusal("timed out sending a reply that the client does not read; if the client pipelines requests, use smaller batches")
 	}
 	return err
 }

@@ -49,6 +49,6 @@ func passwordOf(message []byte) []byte {
 }
 
 func (c *conn) refuseLogin(cmd *command) error {
-	c.logRefusal("its password is not the client token, or its mechanism is not PLAIN")
+	c.logRefusal("SASL authentication failed; use the PLAIN mechanism with the client token as the password")
 	return c.refuseRequest(cmd, errAuthFailed)
 }

@@ -147,12 +147,12 @@ func (s *Server) Serve(l net.Listener) {
 		case err == nil:
 			if wasFull := s.add(accepted); wasFull {
 				s.tooManyLog.Warn().Stringer("client", accepted.RemoteAddr()).Int("limit", s.cfg.MaxConns).
-					Msg("too many connections of memcached's clients, so one was closed: raise the limit of open files (ulimit -n)")
+					Msg("closed a memcached connection: too many connections; raise the open file limit (ulimit -n)")
 			}
 		case s.closing.Load() || errors.Is(err, net.ErrClosed):
 			return
 		default:
-			s.cfg.Log.Warn().Err(err).Msg("cannot accept a client of memcached")
+			s.cfg.Log.Warn().Err(err).Msg("failed to accept a memcached connection")
 			select {
 			case <-time.After(acceptPause):
 			case <-s.ctx.Done():

@@ -359,7 +359,7 @@ func TestTLSAndPlainClientsShareAPort(t *testing.T) {
 		secure.Close()
 		want := "MN\r\n"
 		if !plainToo {
-			want = "CLIENT_ERROR this port speaks TLS\r\n"
+			want = "CLIENT_ERROR this port requires TLS; enable TLS in the client\r\n"
 		}
 		dial(t, addr).wants("mn\r\n", want)
 	}

@@ -72,7 +72,7 @@ func (c *conn) decodeText() error {
 	cmd, known := textCommands[string(fields[0])]
 	switch args := fields[1:]; {
 	case !known && isHTTP(line):
-		return c.refuse("this port speaks memcached's protocol, and not HTTP")
+		return c.refuse("received HTTP on the memcached port; use the member's HTTP port")
 	case !known || len(args) < cmd.leastArgs:
 		c.say(errUnknownCommand.line())
 	default:
@@ -379,7 +379,7 @@ func (c *conn) crawl(args [][]byte) {
 	}
 }
 
-var errNotManaged = invalid("not supported: p2pcache is managed by its own options")
+var errNotManaged = invalid("not supported: use p2pcache's flags or configuration file instead")
 
 // manage refuses a command that tunes, watches or stops memcached's process.
 func (c *conn) manage(args [][]byte) {

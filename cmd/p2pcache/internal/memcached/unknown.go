@@ -16,7 +16,7 @@ import (
 //     rest of what it has read.
 
 // errUnknownKey is the failure of a get whose key may exist.
-var errUnknownKey = &failure{statusInternal, "the key may exist, but its holders are unavailable: try again later"}
+var errUnknownKey = &failure{statusInternal, "the key may exist, but its replicas are unavailable; retry later"}
 
 // isUnknown reports whether the cluster could not tell whether a key exists.
 func isUnknown(err error) bool {

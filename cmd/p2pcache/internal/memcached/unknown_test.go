@@ -52,7 +52,7 @@ func startStalled(t *testing.T, err error) (addr string) {
 
 var errSilent = &node.UnreachableError{Members: []string{"b"}, Err: context.DeadlineExceeded}
 
-const unknownLine = "SERVER_ERROR the key may exist, but its holders are unavailable: try again later\r\n"
+const unknownLine = "SERVER_ERROR the key may exist, but its replicas are unavailable; retry later\r\n"
 
 func TestAKeyThatMayExistFailsItsGetAfterAllValues(t *testing.T) {
 	const value = "VALUE ok 0 1\r\nv\r\n"
@@ -110,7 +110,7 @@ func TestCommandsFailWithoutAQuorum(t *testing.T) {
 	err := &node.UnreachableError{Members: []string{"b"}, Err: node.ErrNoQuorum}
 	_, addr := start(t, memcached.Config{Cache: minorityCache{stalledCache{newCache(), err}}, MaxValueBytes: 100})
 	c := dial(t, addr)
-	c.wants("get stalled none\r\n", "SERVER_ERROR no quorum of members: try again later, or use another member\r\n")
+	c.wants("get stalled none\r\n", "SERVER_ERROR no quorum of members; retry later, or use another member\r\n")
 	for _, write := range []string{"set a 0 0 1\r\nv", "delete a", "incr a 1", "gat 9 a b", "mg a T9 q", "flush_all"} {
 		c.wants(write+"\r\n", "SERVER_ERROR the outcome is unknown: no quorum of members\r\n")
 	}

@@ -21,7 +21,7 @@ func (c *conn) submitWithValue(cmd *command, length int, end string) {
 	case length > c.server.cfg.MaxValueBytes:
 		cmd.err = node.ErrTooLarge
 		c.server.tooLargeLog.Warn().Stringer("client", c.RemoteAddr()).Int("bytes", length).Int("limit", c.server.cfg.MaxValueBytes).
-			Msg("a value of a client of memcached is too large: raise the group's max-value")
+			Msg("rejected a memcached value: too large; raise the group's max-value")
 	case length > readBytes:
 		data, unread, err = c.readLong(unread)
 	default:
@@ -31,7 +31,7 @@ func (c *conn) submitWithValue(cmd *command, length int, end string) {
 	if errors.Is(err, errNoMemory) {
 		cmd.err, err = err, nil
 		c.server.noMemoryLog.Warn().Stringer("client", c.RemoteAddr()).Int("bytes", length).
-			Msg("a value of a client of memcached was refused: too many long values arrive at once")
+			Msg("rejected a memcached value: out of memory for incoming values; send fewer large values concurrently")
 	}
 	switch {
 	case err != nil || c.skip(unread) != nil:

@@ -58,5 +58,5 @@ func fill(r io.Reader, b []byte) (_ []byte, err error) {
 }
 
 func tooLarge(limit int) error {
-	return fmt.Errorf("%w: the origin's value is over the group's max-value of %d bytes", node.ErrTooLarge, limit)
+	return fmt.Errorf("%w: the value exceeds the group's max-value of %d bytes", node.ErrTooLarge, limit)
 }

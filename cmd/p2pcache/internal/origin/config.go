@@ -135,25 +135,25 @@ func (c Config) withDefaults() Config {
 func (c Config) validate() error {
 	switch {
 	case c.Timeout < 0:
-		return fmt.Errorf("timeout is %v: want no negative duration", c.Timeout)
+		return fmt.Errorf("timeout must not be negative, got %v", c.Timeout)
 	case c.Retries > MaxRetries:
-		return fmt.Errorf("retries are %d: want at most %d", c.Retries, MaxRetries)
+		return fmt.Errorf("retries must be at most %d, got %d", MaxRetries, c.Retries)
 	case c.RetryBudget < 0 || c.RetryBudget > 1:
-		return fmt.Errorf("retry-budget is %v: want a part from 0 to 1", c.RetryBudget)
+		return fmt.Errorf("retry-budget must be a fraction from 0 to 1, got %v", c.RetryBudget)
 	case c.Heuristic < 0 || c.Heuristic > 1:
-		return fmt.Errorf("heuristic is %v: want a part from 0 to 1", c.Heuristic)
+		return fmt.Errorf("heuristic must be a fraction from 0 to 1, got %v", c.Heuristic)
 	case c.Slashes != "" && c.Slashes != KeepSlashes && c.Slashes != EncodeSlashes:
-		return fmt.Errorf("slashes is %q: want %s or %s", c.Slashes, KeepSlashes, EncodeSlashes)
+		return fmt.Errorf("slashes must be %s or %s, got %q", KeepSlashes, EncodeSlashes, c.Slashes)
 	case !c.isS3() && (c.Endpoint != "" || c.Region != "" || c.PathStyle != nil):
-		return errors.New("endpoint, region and path-style are only for s3://BUCKET/PREFIX: take them out")
+		return errors.New("endpoint, region and path-style are only for S3 origins; remove them, or use s3://BUCKET/PREFIX")
 	case !c.isHTTP() && len(c.RedirectHosts) > 0:
-		return errors.New("redirect-hosts is only for HTTP origins, because no other one follows redirects: take it out")
+		return errors.New("redirect-hosts is only for HTTP origins; remove it")
 	case !c.isHTTP() && !c.isS3() && c.TLS != TLS{}:
 		return errNotHTTPS
 	}
 	for _, status := range c.NotFound {
 		if status/100 != 4 || slices.Contains(neverNotFound, status) {
-			return fmt.Errorf("not-found has %d: want statuses from 400 to 499, except %v", status, neverNotFound)
+			return fmt.Errorf("not-found must list statuses from 400 to 499 other than %v, got %d", neverNotFound, status)
 		}
 	}
 	return c.validateQuery()
@@ -181,13 +181,13 @@ func (c Config) header() (http.Header, error) {
 		switch {
 		case err != nil:
 		case !httpguts.ValidHeaderFieldName(name):
-			err = errors.New("no name of a header field")
+			err = errors.New("invalid header name")
 		case !httpguts.ValidHeaderFieldValue(text):
-			err = errors.New("its value holds bytes that a header field cannot")
+			err = errors.New("the value contains characters that are not allowed in an HTTP header")
 		case oddSpace.MatchString(text):
 			err = oddSpaceError(text)
 		case strings.EqualFold(name, "If-None-Match"), strings.EqualFold(name, "If-Modified-Since"), strings.EqualFold(name, "Range"):
-			err = errors.New("set by p2pcache itself: take it out")
+			err = errors.New("p2pcache sets this header itself; remove it")
 		}
 		if err != nil {
 			errs = append(errs, fmt.Errorf("header %q: %w", name, err))
@@ -206,9 +206,9 @@ var oddSpace = regexp.MustCompile(`[^\P{Zs} ]|[\x{200b}\x{feff}]`)
 func oddSpaceError(value string) error {
 	switch space := []rune(oddSpace.FindString(value))[0]; space {
 	case '\u00a0', '\u2007', '\u202f':
-		return fmt.Errorf("its value has a no-break space (%U): type a plain one", space)
+		return fmt.Errorf("the value contains a no-break space (%U); replace it with a plain space", space)
 	default:
-		return fmt.Errorf("its value has the space %U: type a plain one, or take it out", space)
+		return fmt.Errorf("the value contains the Unicode space %U; replace it with a plain space, or remove it", space)
 	}
 }
 
@@ -229,7 +229,7 @@ func (c Config) proxy() (func(*http.Request) (*url.URL, error), error) {
 	case err != nil:
 		return nil, fmt.Errorf("proxy: %w", urlError(text, err))
 	case !slices.Contains(proxySchemes, u.Scheme), u.Host == "":
-		return nil, fmt.Errorf("proxy: want http://HOST:PORT, another of the schemes %s, or %s", strings.Join(proxySchemes[1:], ", "), NoProxy)
+		return nil, fmt.Errorf("proxy must be a URL such as http://HOST:PORT (other schemes: %s), or %q", strings.Join(proxySchemes[1:], ", "), NoProxy)
 	}
 	return http.ProxyURL(u), nil
 }

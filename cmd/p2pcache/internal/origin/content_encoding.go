@@ -28,7 +28,7 @@ func decodedBody(reply *http.Response, accepted string) (io.Reader, error) {
 	case len(applied) == 0:
 		return reply.Body, nil
 	case len(applied) > 1 || !strings.HasSuffix(applied[0], "gzip") || applied[0] == "pack200-gzip":
-		return nil, fmt.Errorf("origin answered in the encoding %s, which was not asked for", strings.Join(applied, ", "))
+		return nil, fmt.Errorf("response has the unsupported Content-Encoding %s", strings.Join(applied, ", "))
 	}
 	reply.ContentLength = -1 // it was that of the encoded value
 	unzipped, err := gzip.NewReader(reply.Body)

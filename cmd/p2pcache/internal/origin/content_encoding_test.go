@@ -26,8 +26,8 @@ func TestOnlyGzipThatWasNotAskedForIsDecoded(t *testing.T) {
 		{"gzip", "identity", "", ""},
 		{"gzip", "gzip, br", zipped, zipped}, // the operator wants it as it is
 		{"utf-8", "", "value", "value"},      // no encoding
-		{"br", "", "value", "error: origin answered in the encoding br, which was not asked for"},
-		{"gzip, br", "", "value", "error: origin answered in the encoding gzip, br, which was not asked for"},
+		{"br", "", "value", "error: response has the unsupported Content-Encoding br"},
+		{"gzip, br", "", "value", "error: response has the unsupported Content-Encoding gzip, br"},
 		{"gzip", "identity", "value is no gzip", "error: gzip: invalid header"},
 	} {
 		s := service(t, func(w http.ResponseWriter, _ *http.Request) {

@@ -88,7 +88,7 @@ func failed(ctx context.Context, err error) bool {
 
 func failureMessage(err error) string {
 	if errors.Is(err, node.ErrTooLarge) || errors.Is(err, objects.ErrDoesNotFit) {
-		return "the origin's value is too large"
+		return "failed to load from the origin: the value is too large"
 	}
-	return "the origin failed"
+	return "failed to load from the origin"
 }

@@ -50,7 +50,7 @@ func TestAFailureIsLoggedWithItsReasonAndNotFoundIsNone(t *testing.T) {
 	if _, err := load(t.Context(), "home"); err == nil {
 		t.Error("no error, want one")
 	}
-	want := `{"level":"warn","group":"pages","key":"home","error":"origin answered 500 Internal Server Error","message":"the origin failed"}` + "\n"
+	want := `{"level":"warn","group":"pages","key":"home","error":"HTTP status 500 Internal Server Error","message":"failed to load from the origin"}` + "\n"
 	if log.String() != want {
 		t.Errorf("logged %s want %s", log, want)
 	}

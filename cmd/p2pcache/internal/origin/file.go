@@ -28,10 +28,10 @@ type files struct {
 
 func parseFile(dir string) (Origin, error) {
 	if dir == "" {
-		return nil, errors.New("no directory: want file:DIR, such as file:/srv/values or file:/srv/{group}")
+		return nil, errors.New("missing directory; use file:DIR, such as file:/srv/values or file:/srv/{group}")
 	}
 	if strings.Contains(dir, keyPlaceholder) {
-		return nil, fmt.Errorf("%s in a directory: write file:DIR alone, each key is a file in it", keyPlaceholder)
+		return nil, fmt.Errorf("a file origin must not contain %s; use file:DIR, where each key is a file in DIR", keyPlaceholder)
 	}
 	return files{dir, time.Now}, nil
 }
@@ -45,7 +45,7 @@ type directory struct {
 
 func (f files) directory(group string) (*directory, error) {
 	if strings.Contains(f.dir, groupPlaceholder) && !isName(group) {
-		return nil, fmt.Errorf("group %q cannot be a directory's name", group)
+		return nil, fmt.Errorf("group name %q is not a valid directory name", group)
 	}
 	path := strings.ReplaceAll(f.dir, groupPlaceholder, group)
 	root, err := os.OpenRoot(path)
@@ -115,7 +115,7 @@ func targetOf(root *os.Root, link string) (string, error) {
 	if missing, ok := errors.AsType[*fs.PathError](err); ok && errors.Is(err, fs.ErrNotExist) {
 		target = missing.Path
 	} else if err != nil {
-		return "", fmt.Errorf("link %s cannot be followed", link) // err may tell of files outside
+		return "", fmt.Errorf("cannot resolve the symbolic link %s", link) // err may tell of files outside
 	}
 	// Paths cannot be compared as texts, because a directory may have many.
 	for dir := range upFrom(target) {
@@ -123,7 +123,7 @@ func targetOf(root *os.Root, link string) (string, error) {
 			return filepath.Rel(dir, target)
 		}
 	}
-	return "", fmt.Errorf("link %s leaves the directory", link)
+	return "", fmt.Errorf("symbolic link %s points outside the origin's directory", link)
 }
 
 // upFrom yields a path, and then each directory that it names.

@@ -13,10 +13,10 @@ import (
 
 var (
 	// errMisfit means that a reply is no answer to its request. Nothing in it can be believed.
-	errMisfit = errors.New("that does not fit the request")
+	errMisfit = errors.New("the response does not match the request")
 
 	// errNotConfirmed is the errMisfit of a 304 that is about another version than the request.
-	errNotConfirmed = fmt.Errorf("%w, because it has another validator", errMisfit)
+	errNotConfirmed = fmt.Errorf("%w: its ETag or Last-Modified differs", errMisfit)
 )
 
 // part is where the body of a reply lies in the value.
@@ -49,9 +49,9 @@ func fit(req *http.Request, reply *http.Response) (p part, err error) {
 	}
 	what := reply.Status
 	if told := reply.Header.Get("Content-Range"); told != "" {
-		what += fmt.Sprintf(" with the Content-Range %.60q", told)
+		what += fmt.Sprintf(" with Content-Range %.60q", told)
 	}
-	return part{}, fmt.Errorf("origin answered %s: %w", sanitize.Line(what), err)
+	return part{}, fmt.Errorf("HTTP status %s: %w", sanitize.Line(what), err)
 }
 
 // checkConfirmation checks a 304. Some stores send one if either condition holds, and a server that
@@ -126,7 +126,7 @@ func (b *exactBody) Read(p []byte) (int, error) {
 	}
 	switch {
 	case b.left < 0:
-		return 0, fmt.Errorf("origin sent more than its Content-Range: %w", errMisfit)
+		return 0, fmt.Errorf("body is longer than its Content-Range: %w", errMisfit)
 	case b.left > 0 && errors.Is(err, io.EOF):
 		return n, io.ErrUnexpectedEOF
 	}

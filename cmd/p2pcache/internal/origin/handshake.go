@@ -87,7 +87,7 @@ func (p *pool) explain(err error) error {
 	// reset of the connection may then hide the alert. It may have other causes, and is retried.
 	hasConnected := with != proxyPeer && (!isNetwork || op.Op != "dial")
 	if hasConnected && p.certificateRequest.Load() != nil && !p.hasReplied.Load() {
-		return fmt.Errorf("%w, after %s had asked for a client certificate; %s", err, with, p.certificateRemedy(with))
+		return fmt.Errorf("%w, after %s requested a client certificate; %s", err, with, p.certificateRemedy(with))
 	}
 	return err
 }
@@ -99,7 +99,7 @@ func (p *pool) remedy(err error, with peer) string {
 	}
 	// Without Conn, a connection has failed after its first record.
 	if record, ok := errors.AsType[tls.RecordHeaderError](err); ok && record.Conn != nil {
-		return "it does not use TLS on this port: check the port, or use http://"
+		return "the server does not use TLS on this port: check the port, or use http://"
 	}
 	wasAsked := with != proxyPeer && p.certificateRequest.Load() != nil
 	switch {
@@ -108,13 +108,13 @@ func (p *pool) remedy(err error, with peer) string {
 	case wasAsked && isAlert(err, alertHandshakeFailure): // TLS 1.2 has no alert for a missing certificate
 		return p.certificateRemedy(with)
 	case with == originPeer && isAlert(err, alertUnrecognizedName):
-		return "set the origin's tls-server-name to a name that it serves"
+		return "set the origin's tls-server-name to a host name that the server accepts"
 	case with == originPeer && isAlert(err, alertHandshakeFailure):
-		return "check that it supports TLS 1.2 or later with ECDHE, and whether it needs another tls-server-name"
+		return "check that the server supports TLS 1.2 or later with ECDHE, and accepts the name in tls-server-name"
 	case isAlert(err, alertUnrecognizedName):
-		return "check the host in its URL"
+		return "check the host name in the URL"
 	case isAlert(err, alertHandshakeFailure, alertProtocolVersion, alertInsufficientSecurity):
-		return "check that it supports TLS 1.2 or later with ECDHE"
+		return "check that the server supports TLS 1.2 or later with ECDHE"
 	}
 	return ""
 }
@@ -128,17 +128,17 @@ func (p *pool) verificationRemedy(err error, with peer) string {
 	case hasOtherName && isOrigin:
 		return "set the origin's tls-server-name to a subject alternative name of its certificate"
 	case hasOtherName:
-		return "its URL must have a subject alternative name of its certificate"
+		return "the host in the URL must be a subject alternative name of the server's certificate"
 	case isInvalid && invalid.Reason == x509.Expired:
-		return "renew its certificate or that of its CA, or check this member's clock"
+		return "renew the server's certificate or its CA, or check this member's clock"
 	case isInvalid:
-		return "it needs another certificate"
+		return "replace the server's certificate"
 	case p.content.authorities != nil:
-		return "add its CA, and any intermediate certificate that it does not send, to the origin's tls-ca"
+		return "add the server's CA, and any missing intermediate certificate, to the origin's tls-ca"
 	case isOrigin:
 		return "set the origin's tls-ca to a file with its CA"
 	}
-	return "add its CA to the system's, or to the file in SSL_CERT_FILE"
+	return "add the server's CA to the system's trust store, or to the file in SSL_CERT_FILE"
 }
 
 // certificateRemedy returns what helps if a peer has rejected the client certificate, or its
@@ -147,7 +147,7 @@ func (p *pool) certificateRemedy(with peer) string {
 	if with != originPeer {
 		return "a client certificate is presented only to the origin, and not after a redirect to another host"
 	}
-	return cmp.Or(p.certificateFault(), "check that it accepts the client certificate in tls-cert, and that the file has the whole chain")
+	return cmp.Or(p.certificateFault(), "check that the origin accepts the client certificate in tls-cert, and that the file has the whole chain")
 }
 
 // certificateFault returns what is known to be wrong with the client certificate, or "".
@@ -177,6 +177,6 @@ func (p *pool) explainStatus(reply *http.Response) {
 		return
 	}
 	if fault := p.certificateFault(); fault != "" {
-		reply.Status += ", after it had asked for a client certificate; " + fault
+		reply.Status += ", after the origin requested a client certificate; " + fault
 	}
 }

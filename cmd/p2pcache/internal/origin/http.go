@@ -234,7 +234,7 @@ func replyError(reply *http.Response, paused bool) error {
 	if !isFailure(reply.StatusCode) {
 		node.SetStale(reply.Request.Context(), node.Stale{}) // the service works, and refuses the key
 	}
-	answered := fmt.Errorf("origin answered %s", sanitize.Line(reply.Status))
+	answered := fmt.Errorf("HTTP status %s", sanitize.Line(reply.Status))
 	if isBusy(reply.StatusCode) && !paused {
 		answered = busyError{answered}
 	}

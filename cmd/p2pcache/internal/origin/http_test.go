@@ -41,8 +41,8 @@ func TestAReplyIsAValueWithItsLife(t *testing.T) {
 
 func TestAStatusIsAValueNotFoundOrAnError(t *testing.T) {
 	for status, want := range map[int]string{
-		200: "", 404: "not found", 410: "not found", 204: "origin answered 204 No Content", 301: "origin answered 301 Moved",
-		403: "origin answered 403", 500: "origin answered 500", 503: "origin answered 503",
+		200: "", 404: "not found", 410: "not found", 204: "HTTP status 204 No Content", 301: "HTTP status 301 Moved",
+		403: "HTTP status 403", 500: "HTTP status 500", 503: "HTTP status 503",
 	} {
 		s := service(t, func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) })
 		_, err := loader(t, s.URL+"/{key}", "g")(t.Context(), "k")
@@ -128,9 +128,9 @@ func TestAnErrorDoesNotTellTheURL(t *testing.T) {
 
 func TestAnErrorHoldsNoControlCharacters(t *testing.T) {
 	for reply, want := range map[string]string{
-		"500 \x1b[2J\u009b31m\r\n":                      `origin answered 500 \x1b[2J\u009b31m`,
-		"503 \x1b[2J\r\n":                               `origin answered 503 \x1b[2J`,
-		"302 Found\r\nLocation: http://h\u009b31m/\r\n": `redirect to another host, http://h\u009b31m: to follow it, add it to redirect-hosts`,
+		"500 \x1b[2J\u009b31m\r\n":                      `HTTP status 500 \x1b[2J\u009b31m`,
+		"503 \x1b[2J\r\n":                               `HTTP status 503 \x1b[2J`,
+		"302 Found\r\nLocation: http://h\u009b31m/\r\n": `redirect to another host is not allowed: http://h\u009b31m; to follow it, add the host to redirect-hosts`,
 	} {
 		s := service(t, func(w http.ResponseWriter, _ *http.Request) {
 			conn, _, err := w.(http.Hijacker).Hijack()

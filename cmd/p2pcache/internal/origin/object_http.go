@@ -40,7 +40,7 @@ type answer struct {
 }
 
 // errNoSuchRange is the errMisfit of a 416.
-var errNoSuchRange = fmt.Errorf("origin answered 416: %w", errMisfit)
+var errNoSuchRange = fmt.Errorf("HTTP status 416: %w", errMisfit)
 
 func rangeField(first int64, length int) http.Header {
 	return http.Header{"Range": {fmt.Sprintf("bytes=%d-%d", first, first+int64(length)-1)}}
@@ -105,7 +105,7 @@ type watch struct {
 	timer  *time.Timer // nil if there is no limit
 }
 
-var errSilent = fmt.Errorf("origin was silent for its timeout: %w", context.DeadlineExceeded)
+var errSilent = fmt.Errorf("no data received within the origin's timeout: %w", context.DeadlineExceeded)
 
 func newWatch(ctx context.Context, limit time.Duration) (context.Context, *watch) {
 	w := &watch{limit: limit}
@@ -158,7 +158,7 @@ type watchedBody struct {
 // fault. A service closes the connection of a body that waits for its turn for too long.
 const maxUnread = time.Second
 
-var errUnread = errors.New("origin closed a reply that had to wait for its turn")
+var errUnread = errors.New("connection closed by the server while the download was queued")
 
 func (w *watch) body(b io.ReadCloser) *watchedBody {
 	w.pause()

@@ -17,7 +17,7 @@ import (
 )
 
 // errNeedsWhole means that an object must be asked for without a range.
-var errNeedsWhole = errors.New("origin sent a part that cannot be joined with others")
+var errNeedsWhole = errors.New("cannot combine range responses; the object must be fetched whole")
 
 // httpStat is one call of Stat.
 type httpStat struct {
@@ -140,7 +140,7 @@ func drainIfShort(a answer) {
 // content, and only a full reply has them all.
 func (s *httpStat) takeConfirmation(ctx context.Context, a answer) error {
 	if s.held == (validators{}) { // the condition is among the operator's headers
-		return fmt.Errorf("origin answered 304: %w", errMisfit)
+		return fmt.Errorf("HTTP status 304: %w", errMisfit)
 	}
 	s.held.update(a.Header)
 	a.control = directivesOf(a.Header)

@@ -155,7 +155,7 @@ func (a answer) confirms(previous objects.Info) (scope redirectTarget, ok bool) 
 const maxDetours = 16
 
 // errDetour means that a request for a chunk should be repeated at once.
-var errDetour = errors.New("the redirect has led to another URL")
+var errDetour = errors.New("the redirect target changed during the download")
 
 // versionCheck checks the answers to the requests for one chunk.
 type versionCheck struct {

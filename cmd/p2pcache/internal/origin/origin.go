@@ -68,7 +68,7 @@ func parse(c Config, log zerolog.Logger) (Origin, error) {
 	case c.isS3():
 		return parseS3(c)
 	}
-	return nil, fmt.Errorf("no such origin: want %s", Specs)
+	return nil, fmt.Errorf("unknown origin type; use %s", Specs)
 }
 
 // none is the origin of a group that holds only the values that are stored in it.

@@ -31,7 +31,7 @@ type redirectHosts []hostPattern
 // checkRedirect implements http.Client.CheckRedirect.
 func (hosts redirectHosts) checkRedirect(next *http.Request, via []*http.Request) error {
 	if len(via) > maxRedirects {
-		return fmt.Errorf("%w: over %d, one after the other", errRedirect, maxRedirects)
+		return fmt.Errorf("%w limit of %d exceeded; check the origin for a redirect loop", errRedirect, maxRedirects)
 	}
 	home := via[0].URL
 	isAway := func(r *http.Request) bool { return hostID(r.URL) != hostID(home) }
@@ -56,11 +56,11 @@ func unlistedHostError(from, to *url.URL) error {
 	place := to.Scheme + "://" + sanitize.Line(to.Host)
 	switch {
 	case !strings.EqualFold(from.Hostname(), to.Hostname()):
-		return fmt.Errorf("%w to another host, %s: to follow it, add it to redirect-hosts", errRedirect, place)
+		return fmt.Errorf("%w to another host is not allowed: %s; to follow it, add the host to redirect-hosts", errRedirect, place)
 	case from.Scheme != to.Scheme:
-		return fmt.Errorf("%w from %s to %s: write %s in the origin's URL", errRedirect, from.Scheme, to.Scheme, place)
+		return fmt.Errorf("%w from %s to %s is not allowed; use %s in the origin's URL", errRedirect, from.Scheme, to.Scheme, place)
 	}
-	return fmt.Errorf("%w to another port, %s: to follow it, add it to redirect-hosts", errRedirect, place)
+	return fmt.Errorf("%w to another port is not allowed: %s; to follow it, add the host and port to redirect-hosts", errRedirect, place)
 }
 
 func portOf(u *url.URL) string {
@@ -91,7 +91,7 @@ func parseRedirectHosts(entries []string) (redirectHosts, error) {
 	for _, entry := range entries {
 		match := hostSyntax.FindStringSubmatch(strings.ToLower(strings.TrimSpace(entry)))
 		if match == nil || !isPortOrEmpty(match[4]) {
-			return nil, fmt.Errorf("redirect-hosts has %q: want a host such as cdn.example.com, *.example.com or http://10.0.0.5:9000",
+			return nil, fmt.Errorf("invalid redirect-hosts entry %q: expected a host such as cdn.example.com, *.example.com or http://10.0.0.5:9000",
 				sanitize.URL(entry))
 		}
 		hosts = append(hosts, hostPattern{scheme: match[1], subdomains: match[2] != "", name: strings.Trim(match[3], "[]"), port: match[4]})

@@ -74,14 +74,14 @@ func TestARedirectConfirmsNothing(t *testing.T) {
 }
 
 func TestARedirectErrorSaysWhatDiffers(t *testing.T) {
-	const advice = ": to follow it, add it to redirect-hosts"
+	const advice = "; to follow it, add the host and port to redirect-hosts"
 	for _, c := range []struct{ from, to, want string }{
 		{"http://a.test/k", "http://A.test:80/x", ""},
 		{"https://a.test:443/k", "https://a.test/x", ""},
-		{"http://a.test/k", "https://a.test/x", "redirect from http to https: write https://a.test in the origin's URL"},
-		{"https://a.test/k", "http://a.test/x", "redirect from https to http: write http://a.test in the origin's URL"},
-		{"http://a.test/k", "http://a.test:8080/x", "redirect to another port, http://a.test:8080" + advice},
-		{"http://a.test/k", "https://b.test/x", "redirect to another host, https://b.test" + advice},
+		{"http://a.test/k", "https://a.test/x", "redirect from http to https is not allowed; use https://a.test in the origin's URL"},
+		{"https://a.test/k", "http://a.test/x", "redirect from https to http is not allowed; use http://a.test in the origin's URL"},
+		{"http://a.test/k", "http://a.test:8080/x", "redirect to another port is not allowed: http://a.test:8080" + advice},
+		{"http://a.test/k", "https://b.test/x", "redirect to another host is not allowed: https://b.test; to follow it, add the host to redirect-hosts"},
 	} {
 		var got string
 		if err := origin.CheckRedirect(c.from, c.to); err != nil {

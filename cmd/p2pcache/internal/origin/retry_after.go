@@ -27,7 +27,7 @@ type pause struct {
 type pausedError struct{ left time.Duration }
 
 func (e pausedError) Error() string {
-	return fmt.Sprintf("origin asked for a pause: %v left", e.left.Round(time.Second))
+	return fmt.Sprintf("loads are paused for another %v because of a Retry-After response", e.left.Round(time.Second))
 }
 
 // admit returns a pausedError if a load must not ask the service now.

@@ -8,13 +8,14 @@ import (
 	"fmt"
 	"net"
 	"net/url"
-	"os"
 	"regexp"
 	"strings"
 
 	"github.com/aws/aws-sdk-go-v2/aws"
 	awsconfig "github.com/aws/aws-sdk-go-v2/config"
 	"github.com/aws/aws-sdk-go-v2/service/s3"
+
+	"github.com/p2pcache/p2pcache/internal/certfile"
 )
 
 const (
@@ -30,12 +31,12 @@ var s3Name = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,254}$`)
 // AWS settings of the environment and their files, and does not use the network.
 func parseS3(c Config) (Origin, error) {
 	if c.Slashes == EncodeSlashes {
-		return nil, errors.New("slashes: S3 always keeps them: take the option out")
+		return nil, errors.New("slashes: encode is not supported for S3 origins; remove the option")
 	}
 	c.Slashes = KeepSlashes
 	bucket, prefix, _ := strings.Cut(strings.TrimPrefix(strings.TrimSpace(c.Spec), s3Scheme), "/")
 	if !s3Name.MatchString(bucket) {
-		return nil, errors.New("no name of a bucket: want s3://BUCKET/PREFIX, without credentials, and with {group} only in the prefix")
+		return nil, errors.New("invalid bucket name; use s3://BUCKET/PREFIX, without credentials, and with {group} only in the prefix")
 	}
 	path, err := objectPath(prefix)
 	if err != nil {
@@ -69,7 +70,7 @@ func newS3Service(c Config, settings aws.Config, bucket, path string) (Origin, e
 		return nil, err
 	}
 	if s.header.Get("Authorization") != "" {
-		return nil, errors.New(`header "Authorization": set by p2pcache itself for S3: take it out`)
+		return nil, errors.New(`header "Authorization": p2pcache sets this header itself for S3; remove it`)
 	}
 	if s.connections.roots, err = trustedRoots(settings); err != nil {
 		return nil, err
@@ -96,11 +97,11 @@ func objectPath(prefix string) (string, error) {
 	path := placeholders.Replace(encodePath(prefix))
 	switch {
 	case strings.Contains(path, percentEncode("{")), strings.Contains(path, percentEncode("}")):
-		return "", fmt.Errorf("unknown placeholder: only %s and %s are filled in", groupPlaceholder, keyPlaceholder)
+		return "", fmt.Errorf("unknown placeholder; only %s and %s are supported", groupPlaceholder, keyPlaceholder)
 	case strings.Contains(prefix, "?"):
-		return "", errors.New("query in it: endpoint, region and path-style are options in the configuration file")
+		return "", errors.New("an S3 URL must not have a query string; set endpoint, region and path-style in the configuration file")
 	case dotSegments(prefix) > 0 || !isRelative(prefix):
-		return "", errors.New("the prefix begins with / or has a segment . or ..: stores differ in how they read that")
+		return "", errors.New("the S3 prefix must not begin with a slash, or contain a . or .. segment")
 	}
 	return path, nil
 }
@@ -108,10 +109,13 @@ func objectPath(prefix string) (string, error) {
 // loadAWSConfig reads the AWS settings of the environment. A region that is not empty overrides
 // theirs.
 func loadAWSConfig(ctx context.Context, region string, credentials aws.CredentialsProvider) (aws.Config, error) {
+	if err := checkAWSFiles(ctx); err != nil {
+		return aws.Config{}, fmt.Errorf("cannot load the AWS configuration: %w", err)
+	}
 	cfg, err := awsconfig.LoadDefaultConfig(ctx, awsconfig.WithRegion(region), awsconfig.WithCredentialsProvider(credentials),
 		awsconfig.WithDefaultsMode(aws.DefaultsModeStandard)) // the mode "auto" asks the metadata service
 	if err != nil {
-		return aws.Config{}, fmt.Errorf("AWS settings: %w", err)
+		return aws.Config{}, fmt.Errorf("cannot load the AWS configuration: %w", err)
 	}
 	return cfg, nil
 }
@@ -119,14 +123,14 @@ func loadAWSConfig(ctx context.Context, region string, credentials aws.Credentia
 // withAWSSettings fills in the region and the endpoint, if the options do not give them.
 func (c Config) withAWSSettings(cfg aws.Config) (_ Config, err error) {
 	if c.Region = cmp.Or(cfg.Region, defaultRegion); !s3Name.MatchString(c.Region) {
-		return c, fmt.Errorf("region is %q: want a name such as eu-west-1", c.Region)
+		return c, fmt.Errorf("invalid region %q: expected a name such as eu-west-1", c.Region)
 	}
 	if c.Endpoint == "" {
 		c.Endpoint = configuredEndpoint(cfg)
 	} else if c.Endpoint, err = ExpandVariables(c.Endpoint); err != nil {
 		return c, fmt.Errorf("endpoint: %w", err)
 	} else if c.Endpoint == "" {
-		return c, errors.New("endpoint: its variable is empty")
+		return c, errors.New("endpoint is empty after expanding environment variables")
 	}
 	if c.Endpoint == "" {
 		return c, nil
@@ -134,7 +138,7 @@ func (c Config) withAWSSettings(cfg aws.Config) (_ Config, err error) {
 	c.Endpoint = strings.TrimSpace(c.Endpoint)
 	u, err := url.Parse(c.Endpoint)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil || strings.ContainsAny(c.Endpoint, "?#{}") {
-		return c, errors.New("endpoint: want https://HOST or http://HOST:PORT, without credentials")
+		return c, errors.New("endpoint must be https://HOST or http://HOST:PORT, without credentials")
 	}
 	c.Endpoint = strings.TrimRight(u.String(), "/")
 	return c, nil
@@ -179,9 +183,9 @@ func trustedRoots(cfg aws.Config) (*x509.CertPool, error) {
 	if path == "" {
 		return nil, nil
 	}
-	bundle, err := os.ReadFile(path)
+	bundle, err := certfile.ReadPEM(path)
 	if err != nil {
-		return nil, fmt.Errorf("AWS settings: %w", err)
+		return nil, fmt.Errorf("cannot load the AWS configuration: %w", err)
 	}
 	roots := systemRoots()
 	roots.AppendCertsFromPEM(bundle) // the SDK has refused a bundle without certificates
@@ -213,7 +217,7 @@ func (c Config) bucketURL(o s3.Options, bucket string) (*url.URL, error) {
 		UseDualStack: new(o.EndpointOptions.UseDualStackEndpoint == aws.DualStackEndpointStateEnabled),
 	})
 	if err != nil {
-		return nil, fmt.Errorf("no URL for the bucket: %w", err)
+		return nil, fmt.Errorf("cannot resolve the bucket's endpoint: %w", err)
 	}
 	return &endpoint.URI, nil
 }
@@ -225,7 +229,7 @@ func (c Config) store() (string, error) {
 	}
 	endpoint, err := s3.NewDefaultEndpointResolverV2().ResolveEndpoint(context.Background(), s3.EndpointParameters{Region: &c.Region})
 	if err != nil {
-		return "", fmt.Errorf("region is %q: want a name such as eu-west-1", c.Region)
+		return "", fmt.Errorf("invalid region %q: expected a name such as eu-west-1", c.Region)
 	}
 	return endpoint.URI.String(), nil
 }

@@ -36,7 +36,7 @@ var (
 
 // errExpired marks a request that has failed only because the credentials are not renewed yet. That
 // says nothing about its key, so it is an outage and no refusal.
-var errExpired = errors.New("the source of the credentials has no newer ones")
+var errExpired = errors.New("the AWS credentials have expired, and no new ones are available yet")
 
 // s3Credentials gets credentials from the usual sources of the AWS SDK. It chooses the source at
 // the first request, so that a start does not depend on the network. It is safe for concurrent use.
@@ -70,7 +70,7 @@ func (c *s3Credentials) retrieve(ctx context.Context) (aws.Credentials, error) {
 		// The SDK's error may quote the output of the program, which has the secret key.
 		err = errors.New("the credential_process failed, or its output is not valid")
 	} else if isInstanceRole(source.provider) {
-		err = fmt.Errorf("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_EC2_METADATA_DISABLED=true for a public bucket: %w", err)
+		err = fmt.Errorf("%w; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_EC2_METADATA_DISABLED=true for a public bucket", err)
 	}
 	return aws.Credentials{}, err
 }

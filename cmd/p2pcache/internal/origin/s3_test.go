@@ -149,13 +149,13 @@ func TestWrongOptionsOfABucketAreRefused(t *testing.T) {
 		config origin.Config
 		want   string
 	}{
-		{origin.Config{Spec: "s3://"}, "no name of a bucket"},
-		{origin.Config{Spec: "s3://{group}/p"}, "no name of a bucket"},
+		{origin.Config{Spec: "s3://"}, "invalid bucket name"},
+		{origin.Config{Spec: "s3://{group}/p"}, "invalid bucket name"},
 		{origin.Config{Spec: "s3://id:hunter2@b/p"}, "without credentials"},
 		{origin.Config{Spec: "s3://b/p/../q"}, "segment"},
-		{origin.Config{Spec: "s3://b//p"}, "begins with /"},
+		{origin.Config{Spec: "s3://b//p"}, "must not begin with a slash"},
 		{origin.Config{Spec: "s3://b/{name}"}, "unknown placeholder"},
-		{origin.Config{Spec: "s3://b?region=x"}, "no name of a bucket"},
+		{origin.Config{Spec: "s3://b?region=x"}, "invalid bucket name"},
 		{origin.Config{Spec: "s3://b/p?region=x"}, "query"},
 		{origin.Config{Spec: "s3://b", Region: "h/x"}, "region"},
 		{origin.Config{Spec: "s3://b", Endpoint: "h:9000"}, "endpoint: want"},
@@ -163,7 +163,7 @@ func TestWrongOptionsOfABucketAreRefused(t *testing.T) {
 		{origin.Config{Spec: "s3://b", Endpoint: "${EMPTY}"}, "empty"},
 		{origin.Config{Spec: "s3://b", Endpoint: "http://127.0.0.1", PathStyle: new(false)}, "host name"},
 		{origin.Config{Spec: "s3://bkt", Region: "a_b"}, "region"},
-		{origin.Config{Spec: "s3://no-zone--x-s3"}, "no URL for the bucket"},
+		{origin.Config{Spec: "s3://no-zone--x-s3"}, "cannot resolve the bucket's endpoint"},
 		{origin.Config{Spec: "s3://b", Slashes: origin.EncodeSlashes}, "always keeps"},
 		{origin.Config{Spec: "s3://b", Headers: map[string]string{"authorization": "hunter2"}}, "Authorization"},
 		{origin.Config{Spec: "http://h/{key}", Region: "eu-west-1"}, "only for s3://"},

@@ -58,7 +58,7 @@ func (r s3Reply) failed() bool {
 func (t *s3Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx := r.Context()
 	if wait := t.throttle.wait(); wait > 0 && !sleep(ctx, wait) {
-		return nil, s3Error{fmt.Errorf("origin asked to slow down: %w", ctx.Err())}
+		return nil, s3Error{fmt.Errorf("request delayed by S3 throttling: %w", ctx.Err())}
 	}
 	credentials, err := t.credentials.retrieve(untraced{ctx})
 	if err != nil {
@@ -80,7 +80,7 @@ func (t *s3Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	case call.err != nil:
 		return nil, call.err
 	case call.reply.Response == nil:
-		return nil, s3Error{fmt.Errorf("signing the request: %w", call.sdkErr)}
+		return nil, s3Error{fmt.Errorf("failed to sign the S3 request: %w", call.sdkErr)}
 	case call.reply.failed():
 		return t.failure(call.reply, call.credentials)
 	}
@@ -131,14 +131,14 @@ func (t *s3Transport) failure(reply s3Reply, used aws.Credentials) (*http.Respon
 	if status == http.StatusForbidden && !used.HasKeys() {
 		reply.Status += " to a request without credentials"
 	}
-	answered := fmt.Errorf("origin answered %s", reply.Status)
+	answered := fmt.Errorf("HTTP status %s", reply.Status)
 	switch {
 	case slices.Contains(expiredCodes, code):
 		return nil, s3Error{fmt.Errorf("%w: %w", answered, errExpired)}
 	case status == http.StatusInternalServerError: // S3 documents it as temporary
 		return nil, s3Error{busyError{answered}}
 	case status <= http.StatusBadRequest && region != "" && region != t.region:
-		return nil, s3Error{fmt.Errorf("%w: the bucket is in the region %s, not %s: set the option region or AWS_REGION", answered, region, t.region)}
+		return nil, s3Error{fmt.Errorf("%w: the bucket is in the region %s, not %s; set the origin's region option or AWS_REGION", answered, region, t.region)}
 	case status < http.StatusBadRequest, t.isNotFound(status) && !slices.Contains(missingKeyCodes, code):
 		return nil, s3Error{answered}
 	}

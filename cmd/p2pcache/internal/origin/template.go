@@ -27,23 +27,23 @@ type template struct {
 func parseTemplate(text string) (template, error) {
 	text = encodeSpaces(text)
 	if !strings.Contains(text, keyPlaceholder) {
-		return template{}, fmt.Errorf("no %s in it: say where the key goes, such as http://HOST/PATH/{group}/{key}", keyPlaceholder)
+		return template{}, fmt.Errorf("the URL must contain %s, as in http://HOST/PATH/{group}/{key}", keyPlaceholder)
 	}
 	sample := strings.NewReplacer(groupPlaceholder, "g", keyPlaceholder, "k").Replace(text)
 	if strings.ContainsAny(sample, "{}") {
-		return template{}, fmt.Errorf("unknown placeholder: only %s and %s are filled in", groupPlaceholder, keyPlaceholder)
+		return template{}, fmt.Errorf("unknown placeholder; only %s and %s are supported", groupPlaceholder, keyPlaceholder)
 	}
 	if strings.Contains(authority(text), "{") {
-		return template{}, errors.New("placeholder in the host: they belong in the path or the query")
+		return template{}, errors.New("a placeholder in the host is not allowed; put it in the path or the query")
 	}
 	u, err := url.Parse(sample)
 	switch {
 	case err != nil:
 		return template{}, urlError(text, err)
 	case u.Host == "":
-		return template{}, errors.New("no host in it: want http://HOST/PATH/{group}/{key}")
+		return template{}, errors.New("the URL has no host; use http://HOST/PATH/{group}/{key}")
 	case u.Fragment != "":
-		return template{}, errors.New("fragment in it: what follows # never reaches a server")
+		return template{}, errors.New("the URL must not have a fragment; write a literal # as %23")
 	}
 	return template{text: text, home: &url.URL{Scheme: u.Scheme, Host: u.Host}}, nil
 }
@@ -65,7 +65,7 @@ var quoted = regexp.MustCompile(` ?"(?:[^"\\]|\\.)*"`)
 func urlError(wrong string, err error) error {
 	reason := quoted.ReplaceAllString(errors.Unwrap(err).Error(), "")
 	if strings.Contains(wrong, "@") {
-		reason += ": a / in a password is written %2F, a ? %3F, a # %23, a % %25 and a space %20"
+		reason += "; percent-encode the password: / as %2F, ? as %3F, # as %23, % as %25 and a space as %20"
 	}
 	return errors.New(reason)
 }
@@ -91,7 +91,7 @@ func (t template) withGroup(group string) (keyTemplate, error) {
 	parts := strings.Split(t.text, groupPlaceholder)
 	// If slashes are kept, the keys of a group a/b would also be keys of the group a.
 	if len(parts) > 1 && (!isSafeBetween(parts, group) || t.keepSlashes && strings.Contains(group, "/")) {
-		return keyTemplate{}, fmt.Errorf("group %q cannot be part of a URL: it would lead to another path", group)
+		return keyTemplate{}, fmt.Errorf("group name %q cannot be used in the origin's URL: it would change the path", group)
 	}
 	return keyTemplate{parts: strings.Split(strings.Join(parts, percentEncode(group)), keyPlaceholder), keepSlashes: t.keepSlashes}, nil
 }

@@ -75,9 +75,9 @@ func TestTLSOptionsThatCannotWorkAreErrors(t *testing.T) {
 	for options, want := range map[origin.TLS]string{
 		{CA: good.CA + ".missing"}:                   "tls-ca: open ",
 		{CA: good.Key}:                               "has no certificate",
-		{CA: "${P2P_TEST_EMPTY}"}:                    "tls-ca: it is empty",
+		{CA: "${P2P_TEST_EMPTY}"}:                    "tls-ca: must not be empty",
 		{Key: good.Key}:                              "tls-key requires tls-cert",
-		{Cert: good.Cert}:                            "has no private key: set tls-key",
+		{Cert: good.Cert}:                            "has no private key; set tls-key",
 		{Cert: good.Key, Key: good.Cert}:             "has no certificate",
 		{Cert: good.Cert, Key: other.Key}:            "does not match",
 		{Cert: good.Cert, Key: "${P2P_TEST_PEM}"}:    "not the file's content",

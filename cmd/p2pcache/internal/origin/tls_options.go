@@ -32,7 +32,7 @@ type TLS struct {
 }
 
 // errNotHTTPS is the error of TLS options that would have no effect.
-var errNotHTTPS = errors.New("tls-ca, tls-cert, tls-key and tls-server-name are only for HTTPS: " +
+var errNotHTTPS = errors.New("tls-ca, tls-cert, tls-key and tls-server-name are only for HTTPS; " +
 	"use an https:// URL or endpoint, or remove them")
 
 // CheckTLSOption returns an error for a text that cannot be the value of any field of TLS. The
@@ -40,9 +40,9 @@ var errNotHTTPS = errors.New("tls-ca, tls-cert, tls-key and tls-server-name are 
 func CheckTLSOption(text string) error {
 	switch {
 	case strings.TrimSpace(text) == "":
-		return errors.New("it is empty: give it a value, or remove the option")
+		return errors.New("must not be empty; set a value, or remove the option")
 	case strings.Contains(text, "-----BEGIN"), strings.Contains(strings.TrimSpace(text), "\n"):
-		return errors.New("want one line, such as the path of a file, and not the file's content")
+		return errors.New("must be one line, such as a file path, not the file's content")
 	}
 	return nil
 }
@@ -127,7 +127,7 @@ func (c *tlsClient) chooseServerName(option, hostHeader string) error {
 	}
 	name := plainHost(option)
 	if !isIP(name) && !dnsName.MatchString(name) {
-		return fmt.Errorf("tls-server-name is %.200q: want a name such as api.example.com, in ASCII, without scheme, port or *", option)
+		return fmt.Errorf("invalid tls-server-name %.200q: expected a name such as api.example.com, in ASCII, without scheme, port or *", option)
 	}
 	if name != ofURL && name != c.serverName {
 		c.id = "tls-server-name " + name

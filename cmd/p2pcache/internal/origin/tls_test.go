@@ -233,7 +233,7 @@ func TestTLSFailureNamesItsRemedyAndIsNotRetried(t *testing.T) {
 		"no CA":        {startHTTPS(t, good, echoClient), origin.TLS{}, "set the origin's tls-ca"},
 		"another CA":   {startHTTPS(t, strange, echoClient), trusting, "to the origin's tls-ca"},
 		"another name": {startHTTPS(t, ca.Issue(t, t.TempDir(), 3, named("api.test")), echoClient), trusting, "tls-server-name"},
-		"expired":      {startHTTPS(t, ca.Issue(t, t.TempDir(), 4, hasExpired), echoClient), trusting, "renew its certificate"},
+		"expired":      {startHTTPS(t, ca.Issue(t, t.TempDir(), 4, hasExpired), echoClient), trusting, "renew the server's certificate"},
 		"TLS 1.1":      {startHTTPS(t, good, echoClient, onlyTLS11), trusting, "TLS 1.2 or later"},
 		"no client":    {startHTTPS(t, good, echoClient, requireCertificate, withTLS12), trusting, "set the origin's tls-cert"},
 		"an expired client": {

@@ -104,10 +104,10 @@ func (m Model) title() string {
 	if m.cfg.Group != "" {
 		group = "group " + sanitize.Line(m.cfg.Group)
 	}
-	title := bold.Styled("p2pcache") + faint.Styled(fmt.Sprintf("  as %s sees it · %s · every %v", sanitize.Line(m.now.Self), group, m.cfg.Interval))
+	title := bold.Styled("p2pcache") + faint.Styled(fmt.Sprintf("  via %s · %s · every %v", sanitize.Line(m.now.Self), group, m.cfg.Interval))
 	switch {
 	case m.err != nil:
-		return title + "  " + bad.Styled("no answer: "+sanitize.Line(m.err.Error()))
+		return title + "  " + bad.Styled("refresh failed: "+sanitize.Line(m.err.Error()))
 	case m.paused:
 		return title + "  " + warn.Styled("paused")
 	}
@@ -116,8 +116,8 @@ func (m Model) title() string {
 
 func headline(all summary.Line, members int) string {
 	part := func(value, what string) string { return bold.Styled(value) + " " + faint.Styled(what) + "    " }
-	return part(rate(all.Gets), "gets/s") + part(figure.Percent(all.HitRatio), "without the origin") + part(rate(all.Loads), "loads/s") +
-		part(figure.Time(all.P50), "median") + part(figure.Time(all.P99), "p99") + part(humanize.IBytes(uint64(all.Bytes)), "held") +
+	return part(rate(all.Gets), "gets/s") + part(figure.Percent(all.HitRatio), "hit ratio") + part(rate(all.Loads), "loads/s") +
+		part(figure.Time(all.P50), "median") + part(figure.Time(all.P99), "p99") + part(humanize.IBytes(uint64(all.Bytes)), "cached") +
 		part(fmt.Sprint(members), "members")
 }
 

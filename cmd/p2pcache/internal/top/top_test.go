@@ -81,7 +81,7 @@ func TestTheScreenFollowsTheCluster(t *testing.T) {
 	}
 	fails = errors.New("connection refused")
 	m, _ = look(t, m, cmd)
-	if shown := screen(m); !strings.Contains(shown, "no answer: connection refused") {
+	if shown := screen(m); !strings.Contains(shown, "refresh failed: connection refused") {
 		t.Errorf("without an answer:\n%s", shown)
 	}
 	if _, cmd := m.Update(tea.KeyPressMsg{Text: "q", Code: 'q'}); cmd == nil || cmd() != tea.Quit() {

@@ -43,7 +43,7 @@ func Start(ctx context.Context, member, version string, warn func(error)) *Trace
 	checkExporter(warn)
 	exporter, err := otlptracehttp.New(ctx)
 	if err != nil {
-		warn(fmt.Errorf("no spans are sent: %w", err))
+		warn(fmt.Errorf("tracing is disabled: cannot create the OTLP exporter: %w", err))
 		return nil
 	}
 	about, err := resource.New(ctx, resource.WithAttributes(
@@ -51,7 +51,7 @@ func Start(ctx context.Context, member, version string, warn func(error)) *Trace
 		attribute.String("service.instance.id", member),
 	), resource.WithFromEnv())
 	if err != nil {
-		warn(fmt.Errorf("a part of OTEL_RESOURCE_ATTRIBUTES is left out: want NAME=VALUE,...: %w", err))
+		warn(fmt.Errorf("ignoring invalid entries in OTEL_RESOURCE_ATTRIBUTES: %w; the format is NAME=VALUE,NAME=VALUE", err))
 	}
 	provider := sdk.NewTracerProvider(sdk.WithBatcher(exporter, batchOptions(warn)...), sdk.WithResource(about))
 	return &Tracer{provider, provider.Tracer("github.com/p2pcache/p2pcache")}

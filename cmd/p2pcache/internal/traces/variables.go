@@ -20,12 +20,12 @@ const maxQueue = 1 << 24
 func checkExporter(warn func(error)) {
 	for _, name := range endpoints {
 		if value := os.Getenv(name); value != "" && !strings.Contains(value, "://") {
-			warn(fmt.Errorf("%s is wrong: want a URL, such as http://collector:4318", name))
+			warn(fmt.Errorf("%s must be a URL, such as http://collector:4318", name))
 		}
 	}
 	protocol := cmp.Or(os.Getenv("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL"), os.Getenv("OTEL_EXPORTER_OTLP_PROTOCOL"))
 	if protocol = strings.TrimSpace(protocol); protocol != "" && !strings.HasPrefix(protocol, "http/") {
-		warn(fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL %.20q is not supported: spans are sent over HTTP", protocol))
+		warn(fmt.Errorf("OTEL_EXPORTER_OTLP_PROTOCOL %.20q is not supported; exporting spans over HTTP instead", protocol))
 	}
 }
 
@@ -39,7 +39,7 @@ func batchOptions(warn func(error)) []sdk.BatchSpanProcessorOption {
 			return n
 		}
 		if text != "" {
-			warn(fmt.Errorf("%s is wrong, so %d is used: want a number from %d to %d", name, standard, least, most))
+			warn(fmt.Errorf("%s must be a number from %d to %d; using the default of %d", name, least, most, standard))
 		}
 		return standard
 	}

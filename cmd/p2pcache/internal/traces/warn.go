@@ -27,7 +27,7 @@ func reportTo(warn func(error)) {
 type errorSink func(error)
 
 func (s errorSink) Error(err error, message string, _ ...any) {
-	s(fmt.Errorf("an OTEL_* variable is wrong: %s: %s", message, sanitize.URLs(fmt.Sprint(err))))
+	s(fmt.Errorf("invalid OTEL_* environment variable: %s: %s", message, sanitize.URLs(fmt.Sprint(err))))
 }
 
 func (errorSink) Init(logr.RuntimeInfo)            {}
