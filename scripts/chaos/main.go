@@ -26,38 +26,38 @@ import (
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/stranger"
 )
 
-const help = `Start a cluster of real processes under load, break it, and check what it promises. Without a name, all scenarios run,
-which takes over twenty minutes. The same seed repeats the same faults. Exit code 1 means that a figure was beyond its
-limit, 2 that the command line was invalid. On a busy machine, use --counts and --tries 3.
+const help = `Start a cluster of real processes under load, inject faults, and check the cluster's guarantees. Without a name, all
+scenarios run, which takes over twenty minutes. The same seed repeats the same faults. The run ends with a verdict. Exit
+code 1 means that a scenario failed, 2 that the command line was invalid. On a busy machine, use --counts and --tries 3.
 
-It needs Linux and Go, and always removes its processes and networks. To break the network, each node gets a network
-namespace in which packets are dropped. This takes root or unprivileged user namespaces. As root on Debian,
-scripts/chaos.sh installs iproute2 and nftables if they are missing. Packet loss, reordering and corruption on the data
-path are covered only by scripts/simulate.sh.
+It needs Linux and Go, and always removes its processes and networks. For network faults, each member gets a network
+namespace in which packets are dropped. This takes root or unprivileged user namespaces. On Debian, scripts/chaos.sh
+installs iproute2 and nftables if they are missing, as root or with sudo, and says so first. Packet loss, reordering
+and corruption on the data path are covered only by scripts/simulate.sh.
 
-Each line shows how the Gets from the fault on ended. The checked figures and their limits follow after the bar:
+Each scenario prints a line with "ok" or "FAIL", and statistics of the Gets since the fault. After the bar follow the
+checks, each as its measured value and its limit:
 
-  - "Errors" are Gets that fail at a live node while the origin is up. Requests that a killed or stopped node was
-    answering do not count. In starve, Gets of the group without an origin may fail until 5 s after the last stop. In
-    overload, Gets may time out or be refused as overloaded.
-  - "Wrong values" are older than a write that was confirmed before the Get began, or were replaced longer ago than
-    their TTL.
-  - "Loads" are counted by the origin, for each key, from the fault on.
-  - "Lost values" are those of a group without an origin that no Get finds in the end.
-  - "Last writes lost" are keys without an origin that were written during the fault, and in the end show neither their
-    last confirmed write nor a later unconfirmed one.
-  - "Hit ratio back" is the time after the last stop, or the purge, from which on 99 % of the Gets in each second need
-    no load. "Later loads" count from 1 s after the last stop.
-  - "Writes work again" is the time from kill -9 until every other node has confirmed a write of a key that the dead
-    node owned.
-  - "Keys without a valid order" have calls that are not linearizable, as Porcupine finds. With replicas, a Get that
-    overlaps writes may return any value that the key had during them. A call without an answer, or with a server error,
-    took effect once or never. The calls around the first three violations are printed. A check that takes over a minute
-    fails.
+  - "Errors" are Gets that fail on a running member while the origin is up. Requests that a killed or paused member was
+    serving do not count. In starve, Gets of the group without an origin may fail until 5 s after the last pause. In
+    overload, Gets may time out or be rejected as overloaded.
+  - "Wrong values" are stale reads: older than a write that was acknowledged before the Get began, or replaced longer
+    ago than their TTL. Corrupt values count too.
+  - "Loads" are requests to the origin since the fault, counted for each key.
+  - "Values lost" are those of a group without an origin that no Get finds at the end.
+  - "Last writes lost" are keys without an origin that were written during the fault, and at the end have neither their
+    last acknowledged write nor a later unacknowledged one.
+  - "Hit ratio recovery" is the time from the last pause, or the purge, until the hit ratio stays at 99 % in each
+    second. "Later loads" count from 1 s after the last pause.
+  - "Write recovery" is the time from kill -9 until every other member has acknowledged a write of a key that the dead
+    member owned.
+  - "Non-linearizable keys" are found by the checker Porcupine. With replicas, a Get that overlaps writes may return any
+    value that the key had during them. A call without a response, or with a server error, is applied at most once. The
+    calls around the first three violations are printed. A check that takes over a minute fails.
   - "Sessions lost" in autoscale were missed by a Get, went back to an older value, or were replaced by an Add. If
-    timers were late and a live node was taken for dead, they and the keys without a valid order count as the machine's
-    fault: with one replica, that is like a crash.
-  - "Agreed" is how long it took until all nodes reported the same members and the same ring.
+    timers were late and a running member was declared dead, they and the non-linearizable keys are blamed on the
+    machine: with one replica, that is like a crash.
+  - "Ring convergence" is the time until all members reported the same member list and the same hash ring.
 
 scripts/chaos-proof.sh shows that the scenarios can fail: each patch in scripts/chaos/proofs switches off one mechanism,
 and the scenario that guards it must then fail.
@@ -76,11 +76,14 @@ func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	err := newRootCommand().ExecuteContext(ctx)
 	stop()
-	if err != nil {
+	if err != nil && !errors.Is(err, errFailed) {
 		fmt.Fprintf(os.Stderr, "chaos: %v\n", err)
 	}
 	os.Exit(exitCode(err))
 }
+
+// errFailed means that a scenario has failed. The verdict has said so already.
+var errFailed = errors.New("a scenario failed")
 
 // usageError is an invalid command line.
 type usageError struct{ error }
@@ -112,7 +115,7 @@ type options struct {
 func newRootCommand() *cobra.Command {
 	var o options
 	cmd := &cobra.Command{
-		Use: "chaos [scenario...]", Args: cobra.ArbitraryArgs, Short: "Break a cluster and check what it promises", Long: help, Example: examples,
+		Use: "chaos [scenario...]", Args: cobra.ArbitraryArgs, Short: "Inject faults into a cluster and check its guarantees", Long: help, Example: examples,
 		SilenceErrors: true, SilenceUsage: true,
 		RunE: func(cmd *cobra.Command, names []string) error {
 			if o.list {
@@ -133,20 +136,20 @@ func newRootCommand() *cobra.Command {
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
 	flags := cmd.Flags()
-	flags.BoolVar(&o.list, "list", false, "list the scenarios and what each must reach")
-	flags.StringVar(&o.Binary, "binary", "bin/p2pcache", "`FILE` of the node, or of another program with the same flags")
+	flags.BoolVar(&o.list, "list", false, "list the scenarios and their requirements")
+	flags.StringVar(&o.Binary, "binary", "bin/p2pcache", "`FILE` of the p2pcache binary, or of another program with the same flags")
 	flags.BoolVar(&o.ReadOnly, "read-only", false, "that program takes no writes, so kill9 does not wait until they work again")
-	flags.IntVar(&o.Nodes, "nodes", 0, "number of nodes (default: the scenario's own)")
+	flags.IntVar(&o.Nodes, "nodes", 0, "number of members (default: the scenario's own)")
 	flags.DurationVar(&o.Duration, "duration", 0, "how long the load runs after the fault (default: the scenario's own)")
 	flags.DurationVar(&o.Steady, "steady", 0, "how long the load runs before the fault (default: the scenario's own)")
 	flags.Uint64Var(&o.Seed, "seed", 1, "seed of the faults and of the load")
 	flags.IntVar(&o.Rounds, "rounds", 0, "how often a scenario repeats its fault (default: the scenario's own)")
 	flags.IntVar(&o.Keys, "keys", 10000, "number of keys whose loads are counted")
-	flags.IntVar(&o.Rate, "rate", 500, "Gets a second")
-	flags.IntVar(&o.MaxLoads, "max-loads", 0, "max-loads of each node in the scenario overload (default: the scenario's own)")
-	flags.BoolVar(&o.keep, "keep", false, "keep the nodes' logs even if all figures are within their limits")
+	flags.IntVar(&o.Rate, "rate", 500, "Gets per second")
+	flags.IntVar(&o.MaxLoads, "max-loads", 0, "max-loads of each member in the scenario overload (default: the scenario's own)")
+	flags.BoolVar(&o.keep, "keep", false, "keep the members' logs even if all scenarios pass")
 	flags.BoolVar(&o.json, "json", false, "print a JSON object for each scenario instead of a line")
-	flags.StringVar(&o.proof, "must-fall-short", "", "succeed only if the `FIGURE` whose name begins so is beyond its limit")
+	flags.StringVar(&o.proof, "must-fall-short", "", "succeed only if a check whose name begins with `PREFIX` fails")
 	flags.BoolVar(&o.counts, "counts", false, "ignore durations, because the machine is busy with other things")
 	flags.IntVar(&o.tries, "tries", 1, "how often a scenario is tried if it fails while the machine is too slow; with --counts, the last try may then fail, except for wrong replies and panics")
 	cmd.AddCommand(newTrafficCommand())
@@ -156,7 +159,7 @@ func newRootCommand() *cobra.Command {
 // newTrafficCommand returns the command that the scenario "memory" runs as a separate process.
 func newTrafficCommand() *cobra.Command {
 	return &cobra.Command{
-		Use: "traffic TARGET", Short: "Send unwanted traffic to a node on loopback until SIGTERM", Args: cobra.ExactArgs(1), Hidden: true,
+		Use: "traffic TARGET", Short: "Send unwanted traffic to a member on loopback until SIGTERM", Args: cobra.ExactArgs(1), Hidden: true,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var to stranger.Target
 			if err := errors.Join(json.Unmarshal([]byte(args[0]), &to), to.Validate()); err != nil {
@@ -186,7 +189,7 @@ func (o *options) findReleases(ctx context.Context, chosen []scenario.Scenario) 
 	cmd.Stderr = o.Out
 	dirs, err := cmd.Output()
 	if err != nil {
-		return nil, fmt.Errorf("the releases: %w", err)
+		return nil, fmt.Errorf("failed to build the earlier releases: %w", err)
 	}
 	for dir := range strings.FieldsSeq(string(dirs)) {
 		releases = append(releases, scenario.Release{Commit: filepath.Base(dir), Binary: filepath.Join(dir, "p2pcache")})
@@ -199,30 +202,52 @@ func (o *options) run(ctx context.Context, chosen []scenario.Scenario) (err erro
 	if o.Logs, err = os.MkdirTemp("", "p2pcache-chaos-"); err != nil {
 		return err
 	}
-	passed, proven := true, false
-	for _, s := range chosen {
-		fmt.Fprintf(o.Out, "%s: %s\n", s.Name, s.About)
+	v := verdict{countsOnly: o.counts, logs: o.Logs}
+	proven := false
+	for i, s := range chosen {
+		fmt.Fprintf(o.Out, "[%d/%d] %s: %s\n", i+1, len(chosen), s.Name, s.About)
 		result, ok := o.try(ctx, s)
 		if ctx.Err() != nil {
 			return errors.Join(context.Cause(ctx), os.RemoveAll(o.Logs))
 		}
-		passed, proven = passed && ok, proven || result.Exceeds(o.proof)
+		v.add(result, ok)
+		proven = proven || result.Exceeds(o.proof)
 		if err := o.print(result); err != nil {
 			return err
 		}
 	}
-	failure := errors.New("not every figure is within its limit")
 	if o.proof != "" {
-		passed, failure = proven, fmt.Errorf("%q is not beyond its limit", o.proof)
+		return o.concludeProof(proven)
 	}
-	if passed && !o.keep {
+	return o.conclude(v)
+}
+
+// conclude prints the verdict, and deletes the logs if nobody needs them.
+func (o *options) conclude(v verdict) (err error) {
+	if len(v.failed) > 0 {
+		err = errFailed
+	} else if !o.keep {
+		v.logs = ""
+		err = os.RemoveAll(o.Logs)
+	}
+	if o.json { // standard output has only JSON
+		v.write(o.Out)
+	} else {
+		v.write(o.out)
+	}
+	return err
+}
+
+// concludeProof is conclude for --must-fall-short, for which a failed check is a success.
+func (o *options) concludeProof(proven bool) error {
+	if proven && !o.keep {
 		return os.RemoveAll(o.Logs)
 	}
-	fmt.Fprintf(o.Out, "the nodes' logs are in %s\n", o.Logs)
-	if passed {
-		return nil
+	fmt.Fprintf(o.Out, "the members' logs are in %s\n", o.Logs)
+	if !proven {
+		return fmt.Errorf("--must-fall-short: expected the check %q to fail, but it did not", o.proof)
 	}
-	return failure
+	return nil
 }
 
 // try runs a scenario, and again if it fails because the machine is too slow. It reports whether
@@ -234,7 +259,7 @@ func (o *options) try(ctx context.Context, s scenario.Scenario) (result scenario
 		if result.Passed(o.counts) || ctx.Err() != nil || !result.Starved() {
 			return result, result.Passed(o.counts)
 		}
-		fmt.Fprintf(o.Out, "%s has failed %d of %d tries, but timers were up to %s late\n", s.Name, i, o.tries, scenario.Brief(result.Late))
+		fmt.Fprintf(o.Out, "%s failed on try %d of %d, while the machine was overloaded: timers fired up to %s late\n", s.Name, i, o.tries, scenario.Brief(result.Late))
 		if i >= o.tries {
 			return result, o.counts && o.tries > 1
 		}

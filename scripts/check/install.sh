@@ -42,7 +42,7 @@ retry() {
   local pause
   for pause in 2 5 15 30; do
     "$@" && return
-    echo "trying again in $pause s: $*" >&2
+    echo "failed; retrying in $pause s: $*" >&2
     sleep "$pause"
   done
   "$@"
@@ -58,7 +58,7 @@ download() { retry go -C "$1" list -deps -test work >/dev/null; }
 need_tool() {
   local -r package=$(tool_package "$1")
   if [[ $(go version -m "$tools/$1" 2>/dev/null) != *$'\t'"${package##*@}"$'\t'* ]]; then
-    echo "building $package"
+    echo "installing $package into $tools" >&2
     GOBIN=$tools retry go install '-gcflags=github.com/...=-dwarf=false -l' "$package" \
       2> >(grep -v '^go: downloading' >&2)
   fi
@@ -77,12 +77,14 @@ need() {
     fi
   done
   if ((${#missing[@]} == 0)); then return; fi
+  # This comes before sudo asks for a password, and on standard error, which callers do not hide.
+  echo "missing Debian packages: ${missing[*]}; this script installs them with apt-get, as root or with sudo" >&2
   if ! can_install; then
     not_installed+=" ${missing[*]}"
     echo "cannot install ${missing[*]}: that needs apt-get, and root or sudo" >&2
     return 1
   fi
-  echo "installing ${missing[*]}"
+  echo "installing ${missing[*]}" >&2
   retry apt_get update &&
     retry apt_get install -y --no-install-recommends "${missing[@]}" >/dev/null
 }
@@ -122,7 +124,7 @@ apt_get() {
 need_forge() {
   if [ -x "bin/$2/bin/$1" ]; then return; fi
   if ! command -v micromamba >/dev/null; then
-    echo "$2 is missing, and so is micromamba, which would install it" >&2
+    echo "cannot install $2: micromamba is not in PATH" >&2
     return 1
   fi
   forge_install "$PWD/bin/$2" "$2"
@@ -130,6 +132,7 @@ need_forge() {
 
 # forge_install DIR PACKAGE installs a package of conda-forge. Its programs work only in that place.
 forge_install() {
+  echo "installing $2 from conda-forge into $1" >&2
   retry micromamba create --quiet --yes --prefix "$1" --override-channels \
     --channel conda-forge "$2" >/dev/null
 }

@@ -34,7 +34,7 @@ const (
 )
 
 // errNotReady means that a process has ended before it was ready.
-var errNotReady = errors.New("it did not print that it is ready")
+var errNotReady = errors.New("no ready line was printed")
 
 // leaveGrace is the time between the last new request and SIGTERM. Load balancers need some time,
 // too.
@@ -235,7 +235,7 @@ func (n *Node) Terminate() error {
 	<-p.exited
 	n.setState(Down)
 	if code := p.cmd.ProcessState.ExitCode(); code != 0 {
-		return fmt.Errorf("%s left with exit code %d", n.Name, code)
+		return fmt.Errorf("%s exited with code %d", n.Name, code)
 	}
 	return nil
 }

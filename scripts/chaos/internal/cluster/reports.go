@@ -78,7 +78,7 @@ func (c *Cluster) Agree(ctx context.Context) error {
 		select {
 		case <-time.After(agreePause):
 		case <-ctx.Done():
-			return fmt.Errorf("no agreement: %w", err)
+			return fmt.Errorf("the members did not converge: %w", err)
 		}
 	}
 }
@@ -114,7 +114,7 @@ func (c *Cluster) disagreement(ctx context.Context) error {
 func (c *Cluster) Owners(ctx context.Context) (owner func(key string) *Node, err error) {
 	up := c.Up()
 	if len(up) == 0 {
-		return nil, errors.New("no node is up")
+		return nil, errors.New("no member is up")
 	}
 	page, err := up[0].ring(ctx)
 	if err != nil {

@@ -190,7 +190,7 @@ func explain(key string, ops []porcupine.Operation, info porcupine.Linearization
 		}
 	}
 	var text strings.Builder
-	fmt.Fprintf(&text, "key %s: only %d of %d calls have a valid order, whose last changes are",
+	fmt.Fprintf(&text, "key %s: only %d of %d calls are linearizable; the last changes are",
 		key, len(longest), len(calls))
 	for _, c := range changes[max(0, len(changes)-shown):] {
 		fmt.Fprintf(&text, "\n\t\t%v", c)

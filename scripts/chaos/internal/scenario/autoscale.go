@@ -43,8 +43,8 @@ const (
 func autoscale() Scenario {
 	return Scenario{
 		Name: "autoscale",
-		About: "12 nodes join 3 at once and then leave at once by SIGTERM, twice, during reads and " +
-			"writes with one replica: errors 0; the calls on each key are linearizable; no " +
+		About: "12 members join 3 at once and then leave at once by SIGTERM, twice, during reads and " +
+			"writes with one replica: no failed Gets; the calls on each key are linearizable; no " +
 			"session is lost; at most 0.01 loads per cached key in total",
 		nodes: 3, noOrigin: true, noOriginIdle: true, memcached: true, sessions: true,
 		sweep: true, writes: 20, after: 5 * time.Second, run: scaleOutAndIn,
@@ -149,7 +149,7 @@ func (s *scaling) change(step func() error) error {
 	if err := s.awaitAgreement(); err != nil {
 		return err
 	}
-	ended := s.timeline.Event("%d nodes agree", len(s.cluster.Up()))
+	ended := s.timeline.Event("%d members have converged", len(s.cluster.Up()))
 	s.changes = append(s.changes, interval{began, ended})
 	s.runLoad()
 	s.timeline.Event("so far %d loads, and %d calls that missed a session",
@@ -158,13 +158,13 @@ func (s *scaling) change(step func() error) error {
 }
 
 func (s *scaling) startAdded() error {
-	s.fault("start %d nodes", len(s.added))
+	s.fault("start %d members", len(s.added))
 	return s.start(s.added...)
 }
 
 // terminateAdded continues after an exit code other than 0, so that the run shows its cost.
 func (s *scaling) terminateAdded() error {
-	s.fault("SIGTERM %d nodes", len(s.added))
+	s.fault("SIGTERM %d members", len(s.added))
 	began := time.Now()
 	errs := make([]error, len(s.added))
 	var exits sync.WaitGroup
@@ -183,10 +183,10 @@ func (s *scaling) terminateAdded() error {
 }
 
 func (s *scaling) checkExits() {
-	s.none("exit codes other than 0", s.failedExits)
-	s.note("s of the longest exit", s.longestExit.Seconds())
+	s.none("nonzero exit codes", s.failedExits)
+	s.note("longest shutdown (s)", s.longestExit.Seconds())
 	s.result.FalseDeaths = logged(s.cluster.Nodes(), memberDied)
-	s.note("times that a node was taken for dead", float64(s.result.FalseDeaths))
+	s.note("false failure detections", float64(s.result.FalseDeaths))
 }
 
 // checkCalls checks that both workloads have met the changes of the ring, and notes how they fared.
@@ -204,7 +204,7 @@ func (s *scaling) checkCalls(mix, sessions []history.Call) {
 			unknown++
 		}
 	}
-	s.note("s of the longest write", longestWrite.Seconds())
+	s.note("longest write (s)", longestWrite.Seconds())
 	s.note("calls with an unknown outcome", float64(unknown))
 }
 

@@ -29,7 +29,7 @@ const (
 func brokenOrigins() []Scenario {
 	return []Scenario{{
 		Name: "broken-origin",
-		About: "the origin refuses 2 of 4 nodes, as with a wrong password, and the cache is purged: after 4 failed Gets " +
+		About: "the origin rejects 2 of 4 members, as with a wrong password, and the cache is purged: after 4 failed Gets " +
 			"for each, no errors; at most 1.1 loads per key; their logs name them; they load again within 5s of the repair",
 		nodes: 4, quiet: true, run: brokenOrigin,
 	}}
@@ -63,9 +63,9 @@ func brokenOrigin(r *Run) error {
 	healthy := slices.DeleteFunc(r.cluster.Up(), func(n *cluster.Node) bool { return slices.Contains(broken, n) })
 
 	refusing.SetStatus(http.StatusUnauthorized)
-	r.fault("the origin refuses %s", names(broken))
+	r.fault("the origin rejects %s", names(broken))
 	first, later := cold[:len(cold)/4], cold[len(cold)/4:]
-	r.atMost("failed Gets at first", float64(r.countFailures(healthy[0], first)), float64(firstFailures*len(broken)))
+	r.atMost("initial failed Gets", float64(r.countFailures(healthy[0], first)), float64(firstFailures*len(broken)))
 	if err := r.purge(); err != nil {
 		return err
 	}
@@ -77,7 +77,7 @@ func brokenOrigin(r *Run) error {
 	}
 
 	refusing.SetStatus(0)
-	repaired := r.timeline.Event("the origin accepts all nodes again")
+	repaired := r.timeline.Event("the origin accepts all members again")
 	failed := 0
 	for keys := range slices.Chunk(later, 4) {
 		failed += r.countFailures(healthy[0], keys)
@@ -87,7 +87,7 @@ func brokenOrigin(r *Run) error {
 		r.sleep(100 * time.Millisecond)
 	}
 	r.none("failed Gets after the repair", failed)
-	r.within(fmt.Sprintf("%s load again", names(broken)), r.timeline.Now()-repaired, ownLoadsLimit)
+	r.within(fmt.Sprintf("time until %s load again", names(broken)), r.timeline.Now()-repaired, ownLoadsLimit)
 	return nil
 }
 

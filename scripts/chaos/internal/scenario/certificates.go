@@ -30,7 +30,7 @@ func authority(r *Run) error {
 	members := r.cluster.Up()
 	foreign := r.cluster.Add()
 	foreign.Flags = r.tlsFlags(foreignCertificate)
-	r.fault("start %s with a certificate of another authority", foreign.Name)
+	r.fault("start %s with a certificate of another CA", foreign.Name)
 	if err := r.start(foreign); err != nil {
 		return err
 	}
@@ -48,8 +48,8 @@ func authority(r *Run) error {
 		}
 	}
 	r.none("requests served", int(served))
-	r.mustLog("the node", []*cluster.Node{foreign}, "others cannot reach me", "unknown authority")
-	r.mustLog("another", members, "cannot reach", foreign.Name, "unknown authority")
+	r.mustLog("the member", []*cluster.Node{foreign}, "others cannot reach me", "unknown authority")
+	r.mustLog("another member", members, "cannot reach", foreign.Name, "unknown authority")
 	return r.requestAll()
 }
 

@@ -37,18 +37,18 @@ const (
 func crashes() []Scenario {
 	return slices.Concat(
 		[]Scenario{
-			{Name: "kill9", About: "kill -9 of one node: errors 0; at most 1.05 loads per key that it owned and that was requested; writes of its keys work again within 2s; rings agree within 10s", run: kill},
-			{Name: "kill9-replicas", About: "the same with replicas=2: at most 0.01 loads per key", replicas: 2, run: kill},
-			{Name: "kills-in-turn", About: "with replicas=2, each node is killed in turn during writes, with p2pcache members --wait before each kill; every other one is restarted at once, and the others after the next wait: errors 0; no value without an origin lost",
+			{Name: "kill9", About: "kill -9 of one member: no failed Gets; at most 1.05 loads per key that it owned and that was requested; writes of its keys work again within 2s; the ring converges within 10s", run: kill},
+			{Name: "kill9-replicas", About: "kill -9 of one member, with replicas=2: no failed Gets; at most 0.01 loads per key", replicas: 2, run: kill},
+			{Name: "kills-in-turn", About: "with replicas=2, each member is killed in turn during writes, with p2pcache members --wait before each kill; every other one is restarted at once, and the others after the next wait: no failed Gets; no value without an origin lost",
 				nodes: 4, replicas: 2, noOrigin: true, keys: 1000, size: 8 << 10, writes: 20, run: killInTurn},
 		},
 		stops(3*time.Second), stops(30*time.Second),
 		[]Scenario{
-			{Name: "blackout", About: "all nodes are killed, and started at once in any order: one cluster within 15s; errors 0; concurrent loads of the origin within their limit",
+			{Name: "blackout", About: "all members are killed, and started at once in any order: one cluster within 15s; no failed Gets; concurrent loads of the origin within their limit",
 				options: fmt.Sprintf(",max-loads=%d", blackoutLoads), run: blackout},
-			{Name: "seed", About: "the only seed of a node is dead: the node serves alone within 1s, and joins within one retry of the seed's return",
+			{Name: "seed", About: "the only seed of a member is dead: the member serves standalone within 1s, and joins within one retry of the seed's return",
 				nodes: 3, run: deadSeed},
-			{Name: "restart", About: "a killed node comes back, 50 times with its name at a new address and 50 times with a new name at its address: errors 0; as many members as nodes within 2s",
+			{Name: "restart", About: "a killed member comes back, 50 times with its name at a new address and 50 times with a new name at its address: no failed Gets; the member list is correct within 2s",
 				rounds: 50, run: restartElsewhere},
 		},
 	)
@@ -79,14 +79,14 @@ func kill(r *Run) error {
 		return err
 	}
 	if !r.ReadOnly {
-		r.within("writes work again", writable, writeLimit)
+		r.within("write recovery", writable, writeLimit)
 	}
 	limit := 1.05
 	if r.scenario.replicas > 1 {
 		limit = 0.01
 	}
 	loads, requested := r.loads(owned)
-	r.atMost(fmt.Sprintf("loads per key of %d", requested), ratio(loads, requested), limit)
+	r.atMost(fmt.Sprintf("loads per key (%d keys)", requested), ratio(loads, requested), limit)
 	return nil
 }
 
@@ -114,7 +114,7 @@ func killInTurn(r *Run) error {
 	if err := r.settle(10 * time.Second); err != nil {
 		return err
 	}
-	r.note("seconds of the longest wait", longest.Seconds())
+	r.note("longest wait (s)", longest.Seconds())
 	r.none("values lost", r.lost())
 	return nil
 }
@@ -123,7 +123,7 @@ func killInTurn(r *Run) error {
 // returns the time from the fault until the last node did.
 func (r *Run) awaitWrites(keys []int) (time.Duration, error) {
 	if len(keys) == 0 {
-		return 0, errors.New("the node owns no key that can be written")
+		return 0, errors.New("the member owns no key that can be written")
 	}
 	nodes := r.cluster.Up()
 	err := r.parallel(len(nodes), len(nodes), func(i int) error {
@@ -143,8 +143,8 @@ func stops(pause time.Duration) []Scenario {
 	run := func(r *Run) error { return stop(r, pause) }
 	name := fmt.Sprintf("stop%.0f", pause.Seconds())
 	return []Scenario{
-		{Name: name, About: fmt.Sprintf("SIGSTOP of one node for %v: errors 0; p99 at most a peer's timeout and 2 × steady; all keys served afterwards", pause), run: run},
-		{Name: name + "-replicas", About: "the same with replicas=2: p99 at most 3 × steady", replicas: 2, steady: longSteady, run: run},
+		{Name: name, About: fmt.Sprintf("SIGSTOP of one member for %v: no failed Gets; p99 at most the peer timeout and 2 × the baseline; all keys served afterwards", pause), run: run},
+		{Name: name + "-replicas", About: fmt.Sprintf("SIGSTOP of one member for %v, with replicas=2: no failed Gets; p99 at most 3 × the baseline", pause), replicas: 2, steady: longSteady, run: run},
 	}
 }
 
@@ -164,7 +164,7 @@ func stop(r *Run, pause time.Duration) error {
 	if r.scenario.replicas > 1 {
 		limit = 3 * r.result.Steady.P99
 	}
-	r.within("p99 while stopped", stopped.P99, limit)
+	r.within("p99 while paused", stopped.P99, limit)
 	r.allServed()
 	return nil
 }
@@ -172,7 +172,7 @@ func stop(r *Run, pause time.Duration) error {
 func blackout(r *Run) error {
 	nodes := r.shuffledNodes()
 	r.origin.SetDelay(20 * time.Millisecond)
-	r.fault("kill -9 of all nodes, which then start again")
+	r.fault("kill -9 of all members, which then start again")
 	r.killAll()
 	began := time.Now()
 	if err := r.start(nodes...); err != nil {
@@ -198,9 +198,9 @@ func deadSeed(r *Run) error {
 		return err
 	}
 	if err := r.load.Get(r.ctx, r.target(newcomer), r.coldKey(0)); err != nil {
-		return fmt.Errorf("alone: %w", err)
+		return fmt.Errorf("serving standalone: %w", err)
 	}
-	r.within("served alone", time.Since(began), time.Second)
+	r.within("time to serve standalone", time.Since(began), time.Second)
 	r.sleep(r.Duration / 2)
 	r.fault("start the seed")
 	if err := r.start(seed); err != nil {
@@ -240,6 +240,6 @@ func (r *Run) restartRounds(with string, change func(n *cluster.Node, round int)
 		}
 		longest = max(longest, time.Since(began))
 	}
-	r.within(fmt.Sprintf("members with %s (longest of %d)", with, r.Rounds), longest, moveLimit)
+	r.within(fmt.Sprintf("ring convergence with %s (slowest of %d)", with, r.Rounds), longest, moveLimit)
 	return nil
 }

@@ -22,22 +22,22 @@ const (
 // deploys returns the scenarios in which nodes leave and join in order.
 func deploys() []Scenario {
 	return slices.Concat(
-		withReplicas(Scenario{Name: "rolling", About: "every node leaves by SIGTERM and starts again, one after another: errors 0; at most 0.02 loads per resident key in total; p99 at most 2 × steady",
+		withReplicas(Scenario{Name: "rolling", About: "a rolling restart of all members by SIGTERM: no failed Gets; at most 0.02 loads per cached key in total; p99 at most 2 × the baseline",
 			steady: longSteady, run: rolling}),
 		[]Scenario{
-			{Name: "rolling-kept", About: "the same during writes, also in a group without an origin: no write refused; no value lost",
+			{Name: "rolling-kept", About: "a rolling restart during writes, also in a group without an origin: no write rejected; no value lost",
 				noOrigin: true, writes: 20, steady: longSteady, run: rollingKept},
-			{Name: "upgrade", About: "this tree's nodes replace those of each release one by one, and the other way round, during writes, also by memcached's protocol if the release has it, with replicas=2 and a group without an origin: errors 0; no write refused; no value lost; no wrong reply to a command; one ring after each step",
+			{Name: "upgrade", About: "this tree's members replace those of each release one by one, and the other way round, during writes, also by memcached's protocol if the release has it, with replicas=2 and a group without an origin: no failed Gets; no write rejected; no value lost; no wrong reply to a command; one ring after each step",
 				Released: true, nodes: 3, secret: true, replicas: 2, noOrigin: true, memcached: true, writes: 20, run: upgrade},
 			restartOfAll(),
 			upgradeOfAll(),
 		},
-		withReplicas(Scenario{Name: "join", About: "one more node joins: errors 0; at most 0.02 loads per key that moved", run: join}),
-		withReplicas(Scenario{Name: "scalein", About: "half of six nodes leave at once by SIGTERM: errors 0; at most 0.02 loads per key that moved",
+		withReplicas(Scenario{Name: "join", About: "one more member joins: no failed Gets; at most 0.02 loads per key that moved", run: join}),
+		withReplicas(Scenario{Name: "scalein", About: "half of six members leave at once by SIGTERM: no failed Gets; at most 0.02 loads per key that moved",
 			nodes: 6, run: scaleIn}),
 		[]Scenario{
 			autoscale(),
-			{Name: "handover", About: "a node that holds nearly all of 1GiB leaves, and two others take it: errors 0; p99 at most 2 × steady meanwhile; at most 0.02 loads per key; the rate in MB/s",
+			{Name: "handover", About: "a member that holds nearly all of 1GiB leaves, and hands it off to two others: no failed Gets; p99 at most 2 × the baseline meanwhile; at most 0.02 loads per key; the throughput is reported in MB/s",
 				nodes: 3, memory: "2GiB", size: handOverValue, keys: handOverBytes / handOverValue, weight: 100, steady: longSteady, run: handOver},
 		},
 	)
@@ -52,7 +52,7 @@ func rolling(r *Run) error {
 	if err := r.requestAll(); err != nil {
 		return err
 	}
-	r.atMost("loads per resident key", ratio(r.allLoads(), r.Keys), movedLoads)
+	r.atMost("loads per cached key", ratio(r.allLoads(), r.Keys), movedLoads)
 	return nil
 }
 
@@ -61,7 +61,7 @@ func rollingKept(r *Run) error {
 		return err
 	}
 	r.none("values lost", r.lost())
-	r.none("writes refused", r.refused())
+	r.none("writes rejected", r.refused())
 	return nil
 }
 
@@ -113,7 +113,7 @@ func (r *Run) checkMoved(moved []int) error {
 		return err
 	}
 	loads, _ := r.loads(moved)
-	r.atMost(fmt.Sprintf("loads per moved key of %d", len(moved)), ratio(loads, len(moved)), movedLoads)
+	r.atMost(fmt.Sprintf("loads per moved key (%d keys)", len(moved)), ratio(loads, len(moved)), movedLoads)
 	return nil
 }
 
@@ -146,7 +146,7 @@ func handOver(r *Run) error {
 	}
 	ended := r.timeline.Now()
 	r.note("MB/s", float64(len(moved))*handOverValue/1e6/(ended-began).Seconds())
-	r.within("p99 meanwhile", r.timeline.Summary(began, ended).P99, 2*r.result.Steady.P99)
+	r.within("p99 during the handoff", r.timeline.Summary(began, ended).P99, 2*r.result.Steady.P99)
 	if err := r.settle(10 * time.Second); err != nil {
 		return err
 	}

@@ -60,13 +60,13 @@ const (
 // what they should not.
 func clientFaults() []Scenario {
 	return []Scenario{
-		{Name: "hostile", About: "keys, values, headers and lists of keys at and beyond their limits, refused uploads that continue or stall, invalid paths, and random bytes to every port: correct statuses, no panic, at most 64MiB more memory, and 128MiB for 200 clients that read nothing; errors 0",
+		{Name: "hostile", About: "keys, values, headers and lists of keys at and beyond their limits, rejected uploads that continue or stall, invalid paths, and random bytes to every port: correct statuses, no panic, at most 64memory growth (MiB), and 128MiB for 200 clients that read nothing; no failed Gets",
 			secret: true, manifest: true, options: fmt.Sprintf(",max-value=%d", maxValue), run: hostile},
-		{Name: "strangers", About: "nodes with another secret and label, forged and proxied requests, a server at a dead member's address, all connections taken, and thousands of packets: none is let in, served, confirmed or more than 50 log lines a second; a member joins meanwhile, and 70000 signers are served; errors 0",
+		{Name: "strangers", About: "members with another secret or cluster name, forged and proxied requests, a server at a dead member's address, all connections taken, and thousands of packets: none is admitted, served or acknowledged; at most 50 log lines per second; a member joins meanwhile, and 70000 clients with the secret are served; no failed Gets",
 			nodes: 3, secret: true, noOrigin: true, noOriginIdle: true, files: 2048, run: strangers},
-		{Name: "memory", About: "a full node with the sizes of the Kubernetes manifest gets unsigned uploads, slow headers and readers, long gossip messages, requests for many large values, and handshakes, all at once: below its memory limit; errors 0; p99 at most 2 × steady",
+		{Name: "memory", About: "a full member with the sizes of the Kubernetes manifest gets unsigned uploads, slow headers and readers, long gossip messages, requests for many large values, and handshakes, all at once: below its memory limit; no failed Gets; p99 at most 2 × the baseline",
 			nodes: 3, secret: true, manifest: true, after: 20 * time.Second, steady: longSteady, prepare: fillGroups, run: memory},
-		{Name: "authority", About: "a node joins with a certificate of another authority: it is not on the others' ring, and neither side serves a request of the other; errors 0; both sides log the cause",
+		{Name: "authority", About: "a member joins with a certificate of another CA: it is not on the others' ring, and neither side serves a request of the other; no failed Gets; both sides log the cause",
 			nodes: 3, tls: true, run: authority},
 	}
 }
@@ -78,7 +78,7 @@ func hostile(r *Run) error {
 		return err
 	}
 	r.fault("invalid requests and random bytes to %s", n.Name)
-	r.none("limits not kept", r.checkPutLimits(n)+r.checkHeaderLimit(n)+r.checkListLimits(n))
+	r.none("limits not enforced", r.checkPutLimits(n)+r.checkHeaderLimit(n)+r.checkListLimits(n))
 	r.checkRefusedUploads(n)
 	r.checkInvalidPaths(n)
 	r.sendNoise(n)
@@ -87,7 +87,7 @@ func hostile(r *Run) error {
 	if err != nil {
 		return err
 	}
-	r.atMost("MiB more memory", float64(max(0, after-before)>>20), moreMemory)
+	r.atMost("memory growth (MiB)", float64(max(0, after-before)>>20), moreMemory)
 	if err := r.checkUnread(n); err != nil {
 		return err
 	}
@@ -195,8 +195,8 @@ func (r *Run) checkRefusedUploads(n *cluster.Node) {
 		}
 	}
 	clients.Wait()
-	r.none("refused uploads with another status", int(wrong.Load()))
-	r.none("left open", int(open.Load()))
+	r.none("rejected uploads with a wrong status", int(wrong.Load()))
+	r.none("connections left open", int(open.Load()))
 }
 
 // zeros is an endless body, which a slow client sends.
@@ -223,7 +223,7 @@ func (r *Run) checkInvalidPaths(n *cluster.Node) {
 			failed++
 		}
 	}
-	r.none("paths answered by 5xx", failed)
+	r.none("invalid paths with a 5xx response", failed)
 }
 
 // rawRequest sends a request whose head http.Client would refuse or change. If there is a body, it
@@ -299,6 +299,6 @@ func (r *Run) checkUnread(n *cluster.Node) error {
 	if opened := clients.Opened(); err == nil && opened < unreadClients {
 		err = fmt.Errorf("only %d clients of %d could connect", opened, unreadClients)
 	}
-	r.atMost("MiB more for clients that read nothing", float64((most-before)>>20), unreadMemory)
+	r.atMost("memory growth with clients that do not read (MiB)", float64((most-before)>>20), unreadMemory)
 	return err
 }

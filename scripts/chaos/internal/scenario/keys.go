@@ -35,22 +35,22 @@ const (
 // keyFaults returns the scenarios that are about many requests or writes for the same key.
 func keyFaults() []Scenario {
 	all := []Scenario{
-		{Name: "herd", About: "64 clients of each of 3 nodes request a cold key from an origin that takes 50ms, 20 keys in turn: exactly one load of each",
+		{Name: "herd", About: "64 clients of each of 3 members request a cold key from an origin that takes 50ms, 20 keys in turn: exactly one load of each",
 			nodes: 3, quiet: true, rounds: 20, run: func(r *Run) error { return herd(r, 1) }},
-		{Name: "disagree", About: "3 nodes know each other by other addresses, so each takes another one for the owner of the same key; 64 clients of each, 50 keys in turn: errors 0; at most one load of a key by each node",
+		{Name: "disagree", About: "3 members know each other by other addresses, so each takes another one for the owner of the same key; 64 clients of each, 50 keys in turn: no failed Gets; at most one load of a key by each member",
 			nodes: 3, quiet: true, aliases: true, rounds: 50, run: func(r *Run) error { return herd(r, r.Nodes) }},
-		{Name: "hotkey", About: "all clients of 5 nodes request one key: after 2s its owner serves at most 30% of the Gets", quiet: true, run: hotKey},
+		{Name: "hotkey", About: "all clients of 5 members request one key: after 2s its owner serves at most 30% of the Gets", quiet: true, run: hotKey},
 	}
 	for _, s := range []struct {
 		name, while string
 		run         func(*Run) error
 	}{
 		{"remove-loading", "while the origin takes 50ms", removeWhileLoading},
-		{"remove-flapping", "while nodes stop for moments", removeWhileStopping},
-		{"remove-lost", "while packets from one node to another are lost", removeWhileLosing},
+		{"remove-flapping", "while members pause briefly", removeWhileStopping},
+		{"remove-lost", "while packets from one member to another are lost", removeWhileLosing},
 	} {
 		all = append(all, Scenario{
-			Name: s.name, About: fmt.Sprintf("100 times a second, a key is set or removed, %s: no value older than a confirmed write", s.while),
+			Name: s.name, About: fmt.Sprintf("100 times per second, a key is set or invalidated, %s: no stale read", s.while),
 			machines: true, writes: 100, written: 24, share: 50, run: s.run,
 		})
 	}
@@ -61,7 +61,7 @@ func keyFaults() []Scenario {
 // another.
 func herd(r *Run, maxLoads int) error {
 	r.origin.SetDelay(slowOrigin)
-	r.fault("%d clients of each node request the same keys", herdClients)
+	r.fault("%d clients of each member request the same keys", herdClients)
 	nodes := r.cluster.Up()
 	var loads []int
 	for i := range r.Rounds {
@@ -74,7 +74,7 @@ func herd(r *Run, maxLoads int) error {
 		}
 		loads = append(loads, r.origin.Loads(r.coldKey(i)))
 	}
-	r.atMost("loads of a key", float64(slices.Max(loads)), float64(maxLoads))
+	r.atMost("max loads of one key", float64(slices.Max(loads)), float64(maxLoads))
 	r.never("a key was not loaded", slices.Min(loads) == 0)
 	return nil
 }
@@ -115,7 +115,7 @@ func hotKey(r *Run) error {
 		return err
 	}
 	after, err := r.served(owner)
-	r.atMost(fmt.Sprintf("part of %d Gets that the owner served", gets), (after-before)/float64(gets), 0.3)
+	r.atMost(fmt.Sprintf("owner's share of %d Gets", gets), (after-before)/float64(gets), 0.3)
 	return err
 }
 

@@ -21,8 +21,8 @@ const (
 func cutLinks() []Scenario {
 	return []Scenario{{
 		Name: "cut-link",
-		About: "a link between two of 3 nodes is cut, and then another one in one direction, with replicas=2: errors 0; " +
-			"after 10s no write is refused; no value lost; the ring never changes; the log names both ends; they return to the link",
+		About: "a link between two of 3 members is cut, and then another one in one direction, with replicas=2: no failed Gets; " +
+			"after 10s no write is rejected; no value lost; the ring never changes; the log names both ends; they use the direct link again after the repair",
 		nodes: 3, machines: true, replicas: 2, noOrigin: true, writes: 20, run: cutLink,
 	}}
 }
@@ -36,7 +36,7 @@ func cutLink(r *Run) error {
 	if err := r.cutAndRepair("one way", nodes[1], nodes[2], false); err != nil {
 		return err
 	}
-	r.none("changes of the ring", logged(nodes, ringChanged)-changes)
+	r.none("ring changes", logged(nodes, ringChanged)-changes)
 	return nil
 }
 
@@ -57,13 +57,13 @@ func (r *Run) cutAndRepair(how string, from, to *cluster.Node, bothWays bool) er
 	}
 	r.sleep(cutGrace)
 	settled := r.refused()
-	r.note(how+": writes refused in the first 10s", float64(settled-before))
+	r.note(how+": writes rejected in the first 10s", float64(settled-before))
 	r.runLoad()
-	r.none(how+": writes refused after 10s", r.refused()-settled)
+	r.none(how+": writes rejected after 10s", r.refused()-settled)
 	r.none(how+": values lost", r.lost())
 	there := fmt.Sprintf("the link from %s to %s", from.Name, to.Name)
 	back := fmt.Sprintf("the link from %s to %s", to.Name, from.Name)
-	r.mustLog("an end, "+how, []*cluster.Node{from}, there+" is cut")
+	r.mustLog("the sender, "+how, []*cluster.Node{from}, there+" is cut")
 
 	r.fault("the link is repaired")
 	if err := change(r.net.Mend); err != nil {
@@ -73,6 +73,6 @@ func (r *Run) cutAndRepair(how string, from, to *cluster.Node, bothWays bool) er
 	for end := time.Now().Add(repairLimit); !isDirect() && time.Now().Before(end) && r.ctx.Err() == nil; {
 		r.sleep(watchPause)
 	}
-	r.never(how+": still relayed", !isDirect())
+	r.never(how+": requests are still relayed after the repair", !isDirect())
 	return nil
 }

@@ -54,12 +54,12 @@ func memory(r *Run) error {
 	if err != nil {
 		return err
 	}
-	r.note("MiB at most before", float64(before>>20))
+	r.note("peak memory before the fault (MiB)", float64(before>>20))
 	endTraffic, err := r.startTraffic(victim)
 	if err != nil {
 		return err
 	}
-	r.fault("strangers use the memory of %s", victim.Name)
+	r.fault("unauthenticated clients put memory pressure on %s", victim.Name)
 	var peak int64
 	for end := time.Now().Add(r.Duration); time.Now().Before(end) && r.ctx.Err() == nil; r.sleep(memoryPause) {
 		if _, peak, err = victim.Resident(); err != nil || peak > int64(r.sizes.Limit) {
@@ -67,7 +67,7 @@ func memory(r *Run) error {
 		}
 	}
 	r.within("p99", r.sinceFault().P99, 2*r.result.Steady.P99)
-	r.atMost("MiB at most", float64(peak)/(1<<20), float64(r.sizes.Limit)/(1<<20))
+	r.atMost("peak memory (MiB)", float64(peak)/(1<<20), float64(r.sizes.Limit)/(1<<20))
 	return errors.Join(err, endTraffic())
 }
 

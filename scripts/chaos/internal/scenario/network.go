@@ -34,18 +34,18 @@ func listenOnAll(advertise string) []string {
 // networkFaults returns the scenarios that break the network between the nodes.
 func networkFaults() []Scenario {
 	all := []Scenario{
-		{Name: "partition10", About: "3 nodes are cut off from 2 for 10s: errors 0; at most 2 loads per key; rings agree within 15s of the end; no stale value past its TTL",
+		{Name: "partition10", About: "3 members are cut off from 2 for 10s: no failed Gets; at most 2 loads per key; the ring converges within 15s of the end; no stale value past its TTL",
 			machines: true, writes: 20, ttl: partitionTTL, run: func(r *Run) error { return partition(r, 10*time.Second) }},
-		{Name: "partition60", About: "the same for 60s",
+		{Name: "partition60", About: "3 members are cut off from 2 for 60s, with the requirements of partition10",
 			machines: true, writes: 20, ttl: partitionTTL, run: func(r *Run) error { return partition(r, 60*time.Second) }},
-		{Name: "oneway", About: "what one node sends to another is lost for 20s: errors 0; no member leaves", machines: true, run: oneWay},
-		{Name: "gossip5", About: "5% of the gossip is lost for 30s: errors 0; no member leaves",
+		{Name: "oneway", About: "packets from one member to another are dropped for 20s: no failed Gets; no member leaves", machines: true, run: oneWay},
+		{Name: "gossip5", About: "5% of the gossip packets are dropped for 30s: no failed Gets; no member leaves",
 			machines: true, run: func(r *Run) error { return gossipLoss(r, 5) }},
-		{Name: "gossip30", About: "30% of the gossip is lost for 30s: errors 0",
+		{Name: "gossip30", About: "30% of the gossip packets are dropped for 30s: no failed Gets",
 			machines: true, run: func(r *Run) error { return gossipLoss(r, 30) }},
-		{Name: "noudp", About: "all nodes start in a network without UDP: errors 0; one ring within 10s, which does not change; one load of a key; a warning names UDP",
+		{Name: "noudp", About: "all members start in a network without UDP: no failed Gets; one ring within 10s, which does not change; one load of a key; a warning names UDP",
 			nodes: 3, machines: true, run: noUDP},
-		{Name: "readdress", About: "a node's machine gets another address: the node logs that it must be restarted, and exits with an error within 15s; errors 0; the others are one ring without it",
+		{Name: "readdress", About: "a member's machine gets another address: the member logs that it must be restarted, and exits with an error within 15s; no failed Gets; the others are one ring without it",
 			nodes: 3, machines: true, writes: 20, flags: listenOnAll(""), run: readdress},
 	}
 	for _, f := range []firewall{
@@ -55,7 +55,7 @@ func networkFaults() []Scenario {
 		{"unreachable-http", "where only gossip gets through", []string{"tcp dport 9999 drop"}, false},
 	} {
 		all = append(all, Scenario{
-			Name: f.name, About: fmt.Sprintf("a node joins with an address %s: errors 0; no value lost; the others' ring never changes; after 5s their loads, writes and p99 are as before; two nodes log the cause", f.where),
+			Name: f.name, About: fmt.Sprintf("a member joins with an address %s: no failed Gets; no value lost; the others' ring never changes; after 5s their loads, writes and p99 are as before; two members log the cause", f.where),
 			nodes: 3, machines: true, noOrigin: true, writes: 20, steady: longSteady, run: func(r *Run) error { return unreachable(r, f) },
 		})
 	}
@@ -104,7 +104,7 @@ func (r *Run) checkLoadsPerLoadedKey(limit float64) {
 			loaded++
 		}
 	}
-	r.atMost(fmt.Sprintf("loads per key of %d that were loaded", loaded), ratio(r.allLoads(), loaded), limit)
+	r.atMost(fmt.Sprintf("loads per key (%d keys loaded)", loaded), ratio(r.allLoads(), loaded), limit)
 }
 
 func oneWay(r *Run) error {
@@ -119,7 +119,7 @@ func oneWay(r *Run) error {
 func (r *Run) loseOneWay(length time.Duration) error {
 	nodes := r.shuffledNodes()
 	from, to := nodes[0], nodes[1]
-	r.fault("what %s sends to %s is lost for %v", from.Name, to.Name, length.Round(time.Millisecond))
+	r.fault("packets from %s to %s are dropped for %v", from.Name, to.Name, length.Round(time.Millisecond))
 	if err := r.net.Cut(from.Machine(), to.Machine()); err != nil {
 		return err
 	}
@@ -142,7 +142,7 @@ func (r *Run) filterAll(rules ...string) error {
 }
 
 func gossipLoss(r *Run, percent int) error {
-	r.fault("%d%% of the gossip is lost", percent)
+	r.fault("%d%% of the gossip packets are dropped", percent)
 	if err := r.filterAll(fmt.Sprintf("th dport 7946 numgen random mod 100 < %d drop", percent)); err != nil {
 		return err
 	}
@@ -150,7 +150,7 @@ func gossipLoss(r *Run, percent int) error {
 	if percent <= 5 {
 		r.checkNoneLeft()
 	}
-	r.fault("nothing is lost any more")
+	r.fault("end of the packet loss")
 	if err := r.filterAll(); err != nil {
 		return err
 	}
@@ -159,7 +159,7 @@ func gossipLoss(r *Run, percent int) error {
 
 func noUDP(r *Run) error {
 	nodes := r.cluster.Nodes()
-	r.fault("kill -9 of all nodes, which then start again without UDP")
+	r.fault("kill -9 of all members, which then start again without UDP")
 	r.killAll()
 	if err := r.filterAll("meta l4proto udp drop"); err != nil {
 		return err
@@ -180,8 +180,8 @@ func noUDP(r *Run) error {
 		}
 		most = max(most, r.origin.Loads(r.coldKey(i)))
 	}
-	r.atMost("loads of a key", float64(most), 1)
-	r.mustLog("a node", nodes, `"level":"warn"`, "UDP")
+	r.atMost("max loads of one key", float64(most), 1)
+	r.mustLog("a member", nodes, `"level":"warn"`, "UDP")
 	return nil
 }
 
@@ -195,9 +195,9 @@ func readdress(r *Run) error {
 	ctx, cancel := context.WithTimeout(r.ctx, readdressLimit)
 	defer cancel()
 	code, exited := victim.Exited(ctx)
-	r.never("still running", !exited)
-	r.never("exit code 0", exited && code == 0)
-	r.mustLog("the node", []*cluster.Node{victim}, "must be restarted")
+	r.never("still running after its address changed", !exited)
+	r.never("exit code 0 after its address changed", exited && code == 0)
+	r.mustLog("the member", []*cluster.Node{victim}, "must be restarted")
 	if err := r.agree(10 * time.Second); err != nil {
 		return fmt.Errorf("without %s: %w", victim.Name, err)
 	}
@@ -231,15 +231,15 @@ func unreachable(r *Run, f firewall) error {
 	}
 	r.sleep(unreachableGrace)
 	r.checkSteady()
-	r.none("changes of the ring", logged(healthy, ringChanged)-before)
+	r.none("ring changes", logged(healthy, ringChanged)-before)
 	r.none("values lost", r.lost())
 	unreached := stray.HTTPAddr()
 	if f.httpPasses {
 		unreached = stray.GossipAddr()
 	}
 	unreached = net.JoinHostPort(addr.String(), unreached[strings.LastIndexByte(unreached, ':')+1:])
-	r.mustLog("the node", []*cluster.Node{stray}, "others cannot reach me at "+unreached)
-	r.mustLog("another", healthy, "cannot reach", stray.Name, unreached)
+	r.mustLog("the member", []*cluster.Node{stray}, "others cannot reach me at "+unreached)
+	r.mustLog("another member", healthy, "cannot reach", stray.Name, unreached)
 	return nil
 }
 
@@ -250,5 +250,5 @@ func (r *Run) checkSteady() {
 	gets := r.timeline.Summary(began, r.timeline.Now())
 	r.within("p99 after 5s", gets.P99, 2*r.result.Steady.P99)
 	r.atMost("loads per Get after 5s", ratio(r.allLoads()-loads, gets.Gets), 0.001)
-	r.none("writes refused after 5s", r.refused()-refused)
+	r.none("writes rejected after 5s", r.refused()-refused)
 }

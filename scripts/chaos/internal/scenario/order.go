@@ -47,18 +47,18 @@ func concurrentWrites() []Scenario {
 	order, lock := base, base
 	order.Name, order.run = "order", mixCalls
 	order.About = "nine callers send all kinds of commands to three keys, and in turn mostly Gets" +
-		" to one, by HTTP and memcached's text and binary protocols, with 0, 2 and 20 ms between " +
+		" to one, by HTTP and memcached's text and binary protocols, with 0, 2 and 20 ms of latency between " +
 		"members, and then through a rolling restart: the calls on each key are " +
-		"linearizable, Gets of copies included; no write refused before the restart"
+		"linearizable, including near-cache hits; no write rejected before the restart"
 	lock.Name, lock.run = "lock", takeLocks
 	lock.About = "callers take locks and release them in all ways and protocols while others touch or read " +
-		"them, with 0, 2 and 20 ms between members: never two holders; a released lock " +
+		"them, with 0, 2 and 20 ms of latency between members: never two holders; a released lock " +
 		"can be taken; the calls on each lock are linearizable, Gets of copies " +
-		"included; no write refused"
+		"included; no write rejected"
 	all := slices.Concat(withReplicas(order), withReplicas(lock))
 	for i := range all {
 		if all[i].replicas > 1 {
-			all[i].About += ", where Gets may see the old and the new value until a write returns"
+			all[i].About += ", but Gets may see the old and the new value until a write returns"
 		}
 	}
 	return append(all, sessions())
@@ -78,7 +78,7 @@ func (r *Run) startRelays() error {
 }
 
 func (r *Run) setDelay(d time.Duration) {
-	r.fault("%v between members", d)
+	r.fault("%v of latency between members", d)
 	for _, relay := range r.relays {
 		relay.SetDelay(d)
 	}
@@ -93,14 +93,14 @@ func (r *Run) callerConfig() caller.Config {
 		url := strings.TrimSuffix(n.GroupURL(noOriginGroup), "/")
 		err := caller.ProbeBinary(n.MemcachedAddr())
 		if err != nil {
-			r.timeline.Complain("%s does not speak binary: %v", n.Name, err)
+			r.timeline.Complain("%s does not support memcached's binary protocol: %v", n.Name, err)
 			textOnly++
 		}
 		cfg.Servers = append(cfg.Servers, caller.Server{
 			Name: n.Name, Memcached: n.MemcachedAddr(), Group: url, Binary: err == nil,
 		})
 	}
-	r.none("nodes without the binary protocol", textOnly)
+	r.none("members without the binary protocol", textOnly)
 	return cfg
 }
 
@@ -138,7 +138,7 @@ func mixCalls(r *Run) error {
 	calls := cfg.History.Calls()
 	r.checkAnswered(calls[:calm])
 	r.note("calls during restarts", float64(len(calls)-calm))
-	r.note("of these with an unknown outcome", float64(len(calls)-calm-answered(calls[calm:])))
+	r.note("calls during restarts with an unknown outcome", float64(len(calls)-calm-answered(calls[calm:])))
 	r.never("too few calls answered during restarts", answered(calls[calm:]) < minRestartCalls)
 	return r.checkOrder(calls)
 }
@@ -211,7 +211,7 @@ func (r *Run) checkAnswered(calls []history.Call) {
 			writes++
 		}
 	}
-	r.none("writes refused", writes)
+	r.none("writes rejected", writes)
 	r.none("Gets failed", gets)
 }
 
@@ -226,9 +226,9 @@ func (r *Run) checkCopiesServed() error {
 		}
 		served += m.Sum("p2pcache_gets_total", "group", noOriginGroup, "source", "hot")
 	}
-	r.note("Gets answered by copies", served)
+	r.note("near-cache hits", served)
 	if r.scenario.replicas == 1 {
-		r.never("no copy answered a Get", served == 0)
+		r.never("the near cache had no hits", served == 0)
 	}
 	return nil
 }

@@ -56,9 +56,9 @@ func outages() []Scenario {
 	times := fmt.Sprintf(",ttl=%v,load-timeout=%v,soft-timeout=%v", outageTTL, outageLoadTimeout, outageSoftTimeout)
 	return withReplicas(Scenario{
 		Name: "outage",
-		About: "the origin fails, then hangs, while 4 nodes restart in turn, one joins, and all restart together, with stale-if-error=1h in one group " +
-			"and stale-for=1h in another: errors 0; no Get waits over 1s with soft-timeout=300ms, except in the restart of all; " +
-			"no removed value; about one load of a key a second; fresh values 7s after the origin is back",
+		About: "the origin fails, then hangs, while 4 members restart in turn, one joins, and all restart together, with stale-if-error=1h in one group " +
+			"and stale-for=1h in another: no failed Gets; no Get waits over 1s with soft-timeout=300ms, except in the restart of all; " +
+			"no invalidated value served; about one load of a key a second; fresh values 7s after the origin is back",
 		nodes: 4, snapshots: true, keys: outageKeys, rate: 100, steady: time.Second, after: 3 * time.Second, run: runOutage,
 		options: times + ",stale-if-error=1h", twin: times + ",stale-for=1h",
 	})
@@ -84,7 +84,7 @@ func runOutage(r *Run) error {
 	stop := o.watchRemoved()
 	err := o.run()
 	stop()
-	r.none("removals refused", int(o.refusals.Load()))
+	r.none("invalidations rejected", int(o.refusals.Load()))
 	r.none(removedServed, int(o.returned.Load()))
 	return err
 }
@@ -182,7 +182,7 @@ func (o *outage) addNode() error {
 // a snapshot must wait for it.
 func (o *outage) restartTogether() error {
 	nodes := o.shuffledNodes()
-	o.fault("SIGTERM of all nodes")
+	o.fault("SIGTERM of all members")
 	if err := cluster.Each(nodes, (*cluster.Node).Terminate); err != nil {
 		return err
 	}
@@ -323,7 +323,7 @@ func (o *outage) awaitFresh() error {
 		}
 		return context.Cause(o.ctx)
 	})
-	o.within("fresh after", time.Since(began), freshAfter)
+	o.within("time until values are fresh", time.Since(began), freshAfter)
 	o.none("keys that stay stale", int(stale.Load()))
 	return err
 }

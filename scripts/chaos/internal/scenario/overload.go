@@ -39,7 +39,7 @@ const (
 // overloads returns the scenarios in which the origin is asked for more than it serves.
 func overloads() []Scenario {
 	return []Scenario{
-		{Name: "overload", About: "a warm cache is purged, the origin serves a fifth of the Gets and slows down with each load, and callers wait 1s: each second has answers in time for 80% of what the origin serves; the hit ratio is back within 40s",
+		{Name: "overload", About: "a warm cache is purged, the origin serves a fifth of the Gets and slows down with each load, and callers wait 1s: goodput stays at 80% of the origin's capacity in each second; the hit ratio recovers within 40s",
 			nodes: 3, originLoads: goodLoads, keys: sweptKeys, rate: overloadRate, sweep: true, patience: patience, run: overload},
 	}
 }
@@ -59,12 +59,12 @@ func overload(r *Run) error {
 	r.checkAnswers(purged, ratios)
 	r.checkHitRatios(ratios, refillLimit)
 	r.note("loads per key", ratio(r.allLoads(), r.Keys))
-	r.note("most loads at a time", float64(r.origin.MaxRunning()))
+	r.note("max concurrent loads", float64(r.origin.MaxRunning()))
 	gets := r.sinceFault()
 	r.note("Gets that timed out", float64(gets.TimedOut))
-	r.note("Gets refused", float64(gets.Refused))
-	r.note("ms until a refusal at p50", gets.RefusedP50.Seconds()*1000)
-	r.note("ms until a refusal at p99", gets.RefusedP99.Seconds()*1000)
+	r.note("Gets rejected", float64(gets.Refused))
+	r.note("p50 rejection latency (ms)", gets.RefusedP50.Seconds()*1000)
+	r.note("p99 rejection latency (ms)", gets.RefusedP99.Seconds()*1000)
 	return nil
 }
 
@@ -100,15 +100,15 @@ func isRefilled(ratios []float64) bool {
 // window in which the origin could have served all misses.
 func (r *Run) checkAnswers(purged time.Duration, ratios []float64) {
 	all, loaded := r.timeline.Answers(purged, len(ratios))
-	r.timeline.Event("answers in time in each %v: %v", timeline.HitWindow, all)
-	r.timeline.Event("those that needed a load: %v", loaded)
+	r.timeline.Event("timely responses per %v: %v", timeline.HitWindow, all)
+	r.timeline.Event("of which cache misses: %v", loaded)
 	var short time.Duration
 	for _, answers := range all {
 		if answers < leastAnswers {
 			short += timeline.HitWindow
 		}
 	}
-	r.within(fmt.Sprintf("time with under %d answers a second", leastAnswers), short, 0)
+	r.within(fmt.Sprintf("time below %d responses per second", leastAnswers), short, 0)
 
 	isServable := func(hits float64) bool { return (1-hits)*float64(overloadRate) <= float64(overloadCapacity) }
 	if end := slices.IndexFunc(ratios, isServable); end >= 0 {
@@ -116,8 +116,8 @@ func (r *Run) checkAnswers(purged time.Duration, ratios []float64) {
 	}
 	r.never("the origin was not overloaded", len(loaded) == 0)
 	if len(loaded) > 0 {
-		r.note("s of overload", float64(len(loaded))*timeline.HitWindow.Seconds())
-		r.note("answers in the worst second", float64(slices.Min(all)))
-		r.note("answers that needed a load in the worst second of overload", float64(slices.Min(loaded)))
+		r.note("overload duration (s)", float64(len(loaded))*timeline.HitWindow.Seconds())
+		r.note("responses in the worst second", float64(slices.Min(all)))
+		r.note("misses served in the worst second of overload", float64(slices.Min(loaded)))
 	}
 }

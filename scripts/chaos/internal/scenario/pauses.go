@@ -44,9 +44,9 @@ const (
 // counted ones, so no load that a write explains is counted.
 func pauses() []Scenario {
 	return []Scenario{
-		{Name: "pause-all", About: "SIGSTOP of all 12 nodes for 3 to 8s while Gets pile up, with a warm cache and an origin of limited capacity: errors 0; at most 0.05 loads per cached key",
+		{Name: "pause-all", About: "SIGSTOP of all 12 members for 3 to 8s while Gets pile up, with a warm cache and an origin of limited capacity: no failed Gets; at most 0.05 loads per cached key",
 			nodes: 12, keys: sweptKeys, sweep: true, writes: 20, after: 20 * time.Second, run: pauseAll},
-		{Name: "starve", About: "with the same cache and origin, each of 12 nodes stops again and again for up to 2s, for 10s: errors 0; the hit ratio is back within 5s; at most 0.1 loads per cached key from 1s after the end; a group without an origin loses no value and no confirmed write",
+		{Name: "starve", About: "with a warm cache and an origin of limited capacity, each of 12 members pauses repeatedly for up to 2s, for 10s: no failed Gets; the hit ratio recovers within 5s; at most 0.1 loads per cached key from 1s after the end; a group without an origin loses no value and no acknowledged write",
 			nodes: 12, keys: sweptKeys, sweep: true, writes: 20, after: 20 * time.Second, noOrigin: true, rewritten: true, run: starve},
 	}
 }
@@ -63,13 +63,13 @@ func (r *Run) limitOrigin() {
 func pauseAll(r *Run) error {
 	pause := randomDuration(r.random, minPauseOfAll, maxPauseOfAll)
 	r.limitOrigin()
-	r.fault("SIGSTOP of all nodes for %v", pause.Round(time.Millisecond))
+	r.fault("SIGSTOP of all members for %v", pause.Round(time.Millisecond))
 	var resumes []func()
 	for _, n := range r.shuffledNodes() {
 		resumes = append(resumes, n.Pause())
 	}
 	r.sleep(pause)
-	r.fault("SIGCONT of all nodes")
+	r.fault("SIGCONT of all members")
 	for _, resume := range resumes {
 		resume()
 		r.sleep(resumeSpread / time.Duration(len(resumes)))
@@ -88,7 +88,7 @@ func pauseAll(r *Run) error {
 // group without an origin may fail until 5 s after the last stop.
 func starve(r *Run) error {
 	r.limitOrigin()
-	r.fault("nodes stop and continue at random for %v", starveTime)
+	r.fault("members pause and resume at random for %v", starveTime)
 	// Without an origin, a value is out of reach while its owner is away.
 	r.noOrigin.ExcuseFailures(time.Now().Add(starveTime + recoveryLimit))
 	confirmed := 0
@@ -96,7 +96,7 @@ func starve(r *Run) error {
 	defer writes.Wait()
 	writes.Go(func() { confirmed = r.noOrigin.Rewrite(r.ctx, starveTime) })
 	r.stopAtRandom()
-	ended := r.timeline.Event("all nodes run again")
+	ended := r.timeline.Event("all members run again")
 	r.sleep(loadGrace)
 	early := r.allLoads()
 	if err := r.agree(15*time.Second - loadGrace); err != nil {
@@ -156,9 +156,9 @@ func (r *Run) checkRecovery(ended time.Duration) {
 
 // checkHitRatios checks how long it took until the hit ratio stayed high.
 func (r *Run) checkHitRatios(ratios []float64, limit time.Duration) {
-	name := "hit ratio back"
+	name := "hit ratio recovery"
 	if len(ratios) == 0 || ratios[len(ratios)-1] < recoveredRatio {
-		name += " (not yet)"
+		name += " (not recovered)"
 	}
 	r.within(name, timeline.Recovery(ratios, recoveredRatio), limit)
 }
@@ -176,6 +176,6 @@ func (r *Run) finalHitRatios(ended time.Duration) []float64 {
 func (r *Run) checkKept(confirmed int) {
 	r.none(fmt.Sprintf("values lost of %d", noOriginKeys), r.lostAmong(0, noOriginKeys))
 	r.none(fmt.Sprintf("last writes lost of %d", r.scenario.written), r.lostAmong(noOriginKeys, r.scenario.written))
-	r.never("no write was confirmed", confirmed == 0)
-	r.note("keys whose writes were all confirmed", float64(confirmed))
+	r.never("no write was acknowledged", confirmed == 0)
+	r.note("keys whose writes were all acknowledged", float64(confirmed))
 }

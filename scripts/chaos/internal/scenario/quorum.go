@@ -26,8 +26,8 @@ const (
 func quorums() []Scenario {
 	return []Scenario{{
 		Name: "quorum",
-		About: "2 of 5 nodes with --min-members 3 are cut off, and then 2 in one direction, while all are read and written: " +
-			"errors 0; no stale read; after 10s the majority writes and loads a key once, and the minority refuses writes and caches nothing",
+		About: "2 of 5 members with --min-members 3 are cut off, and then 2 in one direction, while all are read and written: " +
+			"no failed Gets; no stale read; after 10s the majority writes and loads a key once, and the minority rejects writes and caches nothing",
 		machines: true, writes: 40, written: 100, share: 50, after: 3 * time.Second, run: loseQuorum,
 		prepare: requireMajority, flags: []string{"--min-members=3"},
 	}}
@@ -35,7 +35,7 @@ func quorums() []Scenario {
 
 func requireMajority(r *Run) error {
 	if r.Nodes != defaultNodes {
-		return fmt.Errorf("this scenario needs %d nodes, got %d", defaultNodes, r.Nodes)
+		return fmt.Errorf("this scenario needs %d members, got %d", defaultNodes, r.Nodes)
 	}
 	return nil
 }
@@ -97,7 +97,7 @@ func (r *Run) checkServes(who string, nodes []*cluster.Node, firstKey int) {
 	for _, err := range errs {
 		r.timeline.Complain("%v", err)
 	}
-	r.none(who+": writes refused", len(errs))
+	r.none(who+": writes rejected", len(errs))
 }
 
 func (r *Run) checkLacksQuorum(who string, nodes []*cluster.Node, firstKey int) {

@@ -31,7 +31,7 @@ const (
 
 func randomFaults() []Scenario {
 	return []Scenario{
-		{Name: "random", About: "random kills, stops, joins, drains, cuts and faults of the origin, which overlap, for --duration: errors 0 while the origin is up; no wrong value; all keys served in the end; no node has grown",
+		{Name: "random", About: "random kills, stops, joins, drains, cuts and faults of the origin, which overlap, for --duration: no failed Gets while the origin is up; no wrong value; all keys served in the end; no member leaks memory, goroutines or file descriptors",
 			machines: true, writes: 40, share: 25, ttl: partitionTTL, maxStop: maxFault, after: time.Minute, run: random},
 	}
 }
@@ -212,7 +212,7 @@ func (r *Run) checkGrowth() {
 		return s.Node != r.cluster.Nodes()[0].Name
 	})
 	if len(samples) == 0 {
-		r.none("nodes without metrics", 1)
+		r.none("members without metrics", 1)
 		return
 	}
 	idleAt := r.timeline.Now() - idleTime
@@ -222,9 +222,9 @@ func (r *Run) checkGrowth() {
 		limit int64
 	}{
 		{"goroutines", func(s timeline.Sample) int64 { return int64(s.Goroutines) }, 100},
-		{"descriptors", func(s timeline.Sample) int64 { return int64(s.Files) }, 100},
-		{"MiB of heap", func(s timeline.Sample) int64 { return s.Heap >> 20 }, 32},
-		{"MiB resident", func(s timeline.Sample) int64 { return s.Resident >> 20 }, 64},
+		{"file descriptors", func(s timeline.Sample) int64 { return int64(s.Files) }, 100},
+		{"heap (MiB)", func(s timeline.Sample) int64 { return s.Heap >> 20 }, 32},
+		{"resident memory (MiB)", func(s timeline.Sample) int64 { return s.Resident >> 20 }, 64},
 	} {
 		before, now := figure.of(samples[0]), figure.of(samples[len(samples)-1])
 		for _, s := range samples {
@@ -234,6 +234,6 @@ func (r *Run) checkGrowth() {
 				now = min(now, figure.of(s))
 			}
 		}
-		r.atMost(figure.name+" more", float64(max(0, now-before)), float64(figure.limit))
+		r.atMost("growth in "+figure.name, float64(max(0, now-before)), float64(figure.limit))
 	}
 }

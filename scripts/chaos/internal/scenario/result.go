@@ -18,12 +18,16 @@ type Check struct {
 	Limit float64 `json:"limit"` // the largest allowed value
 	Unit  string  `json:"unit"`  // s for seconds; empty for numbers
 	OK    bool    `json:"ok"`
+
+	isCondition bool // Name describes a failure, and Got only says whether it has occurred
 }
 
 const seconds = "s"
 
 // Timed reports whether the figure depends on the speed of the machine.
 func (c Check) Timed() bool { return c.Unit == seconds }
+
+func (c Check) fails(countsOnly bool) bool { return !c.OK && (!countsOnly || !c.Timed()) }
 
 func (c Check) String() string {
 	sign := "≤"
@@ -81,18 +85,18 @@ type Result struct {
 // Passed reports whether all figures are within their limits. With countsOnly, it ignores those
 // that depend on the speed of the machine.
 func (r Result) Passed(countsOnly bool) bool {
-	failed := func(c Check) bool { return !c.OK && (!countsOnly || !c.Timed()) }
+	failed := func(c Check) bool { return c.fails(countsOnly) }
 	return r.Failure == "" && !slices.ContainsFunc(r.Checks, failed)
 }
 
 // Names of the checks that do not depend on the machine.
 const (
 	wrongValues   = "wrong values"
-	removedServed = "removed values served"
+	removedServed = "invalidated values served"
 	crashLines    = "panics"
-	unorderedKeys = "keys without a valid order"
+	unorderedKeys = "non-linearizable keys"
 	twoHolders    = "locks with two holders"
-	stuckLocks    = "released locks that stayed taken"
+	stuckLocks    = "locks still held after release"
 	lostSessions  = "sessions lost"
 	lostLocks     = "locks lost"
 )
@@ -127,17 +131,20 @@ func (r Result) Exceeds(name string) bool {
 	return slices.ContainsFunc(r.Checks, func(c Check) bool { return !c.OK && strings.HasPrefix(c.Name, name) })
 }
 
+// Title returns the name of the scenario, with the release if it has one.
+func (r Result) Title() string { return strings.TrimSpace(r.Scenario + " " + r.Release) }
+
 // Line formats the result as one line.
 func (r Result) Line(countsOnly bool) string {
-	verdict := "ok   "
+	verdict := "ok  "
 	if !r.Passed(countsOnly) {
-		verdict = "SHORT"
+		verdict = "FAIL"
 	}
 	f := r.Faulty
-	line := fmt.Sprintf("%s %-18s errors %d of %d, wrong %d, loads %d, p50 %s, p99 %s (steady %s), longest %s",
-		verdict, strings.TrimSpace(r.Scenario+" "+r.Release), f.Errors, f.Gets, f.Wrong, r.Loads, Brief(f.P50), Brief(f.P99), Brief(r.Steady.P99), Brief(f.Longest))
+	line := fmt.Sprintf("%s %-18s failed Gets %d of %d, wrong values %d, origin loads %d, p50 %s, p99 %s (baseline %s), max %s",
+		verdict, r.Title(), f.Errors, f.Gets, f.Wrong, r.Loads, Brief(f.P50), Brief(f.P99), Brief(r.Steady.P99), Brief(f.Longest))
 	if r.Agree > 0 {
-		line += ", agreed after " + Brief(r.Agree)
+		line += ", ring converged in " + Brief(r.Agree)
 	}
 	var figures []string
 	for _, c := range r.Checks {

@@ -354,7 +354,7 @@ func (r *Run) startLoad() error {
 	}
 	r.load.Start()
 	r.sleep(warmUp)
-	began := r.timeline.Event("steady state")
+	began := r.timeline.Event("measuring the baseline")
 	r.sleep(r.Steady)
 	r.result.Steady = r.timeline.Summary(began, r.timeline.Now())
 	return context.Cause(r.ctx)
@@ -362,7 +362,7 @@ func (r *Run) startLoad() error {
 
 // conclude adds the checks that all scenarios have in common.
 func (r *Run) conclude() error {
-	r.note("s that timers were late at most", r.result.Late.Seconds())
+	r.note("max timer delay (s)", r.result.Late.Seconds())
 	if r.faultAt == 0 {
 		return nil
 	}

@@ -90,7 +90,7 @@ func All() []Scenario {
 // withReplicas returns a scenario, and the same with two replicas of each key.
 func withReplicas(s Scenario) []Scenario {
 	r := s
-	r.Name, r.About, r.replicas = s.Name+"-replicas", "the same with replicas=2", 2
+	r.Name, r.About, r.replicas = s.Name+"-replicas", "with replicas=2, "+s.About, 2
 	return []Scenario{s, r}
 }
 
@@ -103,7 +103,7 @@ func Find(names ...string) (found []Scenario, err error) {
 	for _, name := range names {
 		i := slices.IndexFunc(all, func(s Scenario) bool { return s.Name == name })
 		if i < 0 {
-			return nil, fmt.Errorf("there is no scenario %q: see --list", name)
+			return nil, fmt.Errorf("unknown scenario %q; see --list", name)
 		}
 		found = append(found, all[i])
 	}
@@ -135,19 +135,19 @@ const (
 // Validate returns an error if the settings make no sense.
 func (s Settings) Validate() error {
 	if s.Nodes != 0 && (s.Nodes < minNodes || s.Nodes > maxNodes) {
-		return fmt.Errorf("%d nodes: want %d to %d", s.Nodes, minNodes, maxNodes)
+		return fmt.Errorf("--nodes must be from %d to %d, got %d", minNodes, maxNodes, s.Nodes)
 	}
-	if s.Keys < 1 || s.Rate < 1 || s.Rounds < 0 {
-		return fmt.Errorf("%d keys, %d Gets a second and %d rounds: want at least 1, 1 and 0", s.Keys, s.Rate, s.Rounds)
+	if s.Keys < 1 || s.Rate < 1 {
+		return fmt.Errorf("--keys and --rate must be at least 1, got %d and %d", s.Keys, s.Rate)
 	}
-	if s.MaxLoads < 0 {
-		return fmt.Errorf("%d loads at a time: want none below 0", s.MaxLoads)
+	if s.Rounds < 0 || s.MaxLoads < 0 {
+		return fmt.Errorf("--rounds and --max-loads must not be negative, got %d and %d", s.Rounds, s.MaxLoads)
 	}
 	if s.Duration < 0 || s.Steady < 0 {
-		return fmt.Errorf("durations of %v and %v: want none below 0", s.Steady, s.Duration)
+		return fmt.Errorf("--steady and --duration must not be negative, got %v and %v", s.Steady, s.Duration)
 	}
 	if _, err := exec.LookPath(s.Binary); err != nil {
-		return fmt.Errorf("the nodes' program: %w", err)
+		return fmt.Errorf("invalid --binary: %w", err)
 	}
 	return nil
 }

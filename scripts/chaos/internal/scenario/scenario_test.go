@@ -59,7 +59,7 @@ func result() scenario.Result {
 
 func TestAScenarioFailsIfAFigureIsBeyondItsLimit(t *testing.T) {
 	r := result()
-	if r.Passed(false) || !strings.HasPrefix(r.Line(false), "SHORT") || !strings.Contains(r.Line(false), "p99 250ms > 100ms") {
+	if r.Passed(false) || !strings.HasPrefix(r.Line(false), "FAIL") || !strings.Contains(r.Line(false), "p99 250ms > 100ms") {
 		t.Error(r.Line(false))
 	}
 	if !r.Exceeds("p9") || r.Exceeds("errors") {
@@ -88,8 +88,8 @@ func TestASlowMachineExcusesNeitherWrongValuesNorPanics(t *testing.T) {
 		return scenario.Result{Late: late, Checks: []scenario.Check{{Name: name, Got: 1}}}
 	}
 	for name, want := range map[string]bool{"errors": true, "loads per key of 7": true, "wrong values": false, "panics": false,
-		"keys without a valid order": false, "locks with two holders": false, "released locks that stayed taken": false,
-		"sessions lost": false, "locks lost": false, "removed values served": false} {
+		"non-linearizable keys": false, "locks with two holders": false, "locks still held after release": false,
+		"sessions lost": false, "locks lost": false, "invalidated values served": false} {
 		if got := failed(name, time.Second).Starved(); got != want {
 			t.Errorf("%s beyond their limit: excused %v, want %v", name, got, want)
 		}
@@ -105,7 +105,7 @@ func TestASlowMachineExcusesNeitherWrongValuesNorPanics(t *testing.T) {
 
 func TestAFalseDeathOnASlowMachineExcusesOnlyWhatACrashLoses(t *testing.T) {
 	for name, want := range map[string]bool{
-		"sessions lost": true, "keys without a valid order": true, "wrong values": false, "panics": false,
+		"sessions lost": true, "non-linearizable keys": true, "wrong values": false, "panics": false,
 	} {
 		r := scenario.Result{Late: time.Second, FalseDeaths: 1, Checks: []scenario.Check{{Name: name, Got: 1}}}
 		if got := r.Starved(); got != want {
@@ -124,13 +124,13 @@ func TestSettingsThatMakeNoSenseAreErrors(t *testing.T) {
 		t.Error(err)
 	}
 	for what, change := range map[string]func(*scenario.Settings){
-		"2 nodes":           func(s *scenario.Settings) { s.Nodes = 2 },
-		"201 nodes":         func(s *scenario.Settings) { s.Nodes = 201 },
-		"-1 nodes":          func(s *scenario.Settings) { s.Nodes = -1 },
-		"0 keys":            func(s *scenario.Settings) { s.Keys = 0 },
-		"0 Gets":            func(s *scenario.Settings) { s.Rate = 0 },
-		"-1 rounds":         func(s *scenario.Settings) { s.Rounds = -1 },
-		"-1 loads":          func(s *scenario.Settings) { s.MaxLoads = -1 },
+		"got 2":             func(s *scenario.Settings) { s.Nodes = 2 },
+		"got 201":           func(s *scenario.Settings) { s.Nodes = 201 },
+		"200, got -1":       func(s *scenario.Settings) { s.Nodes = -1 },
+		"got 0 and 1":       func(s *scenario.Settings) { s.Keys = 0 },
+		"got 1 and 0":       func(s *scenario.Settings) { s.Rate = 0 },
+		"got -1 and 0":      func(s *scenario.Settings) { s.Rounds = -1 },
+		"got 0 and -1":      func(s *scenario.Settings) { s.MaxLoads = -1 },
 		"-1s":               func(s *scenario.Settings) { s.Duration = -time.Second },
 		"-2s":               func(s *scenario.Settings) { s.Steady = -2 * time.Second },
 		"/nowhere":          func(s *scenario.Settings) { s.Binary = "/nowhere" },

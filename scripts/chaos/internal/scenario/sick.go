@@ -30,8 +30,8 @@ const (
 func sickMembers() []Scenario {
 	return []Scenario{{
 		Name: "sick",
-		About: "one of 6 nodes is stopped, killed, or runs a tenth of the time, in turn, while " +
-			"the others write keys that it does not hold: no write refused; after 3s, the p99 " +
+		About: "one of 6 members is stopped, killed, or runs a tenth of the time, in turn, while " +
+			"the others write keys that it does not hold: no write rejected; after 3s, the p99 " +
 			"of the writes is at most 2 × that before the fault",
 		nodes: 6, quiet: true, steady: 10 * time.Second, run: sick,
 	}}
@@ -85,7 +85,7 @@ func (r *Run) writeBeside(victim *cluster.Node, s sickness, keys []int) error {
 	var writes sync.WaitGroup
 	writes.Go(func() { r.load.SetAtRate(ctx, sickRate, keys) })
 	r.sleep(warmUp)
-	began := r.timeline.Event("steady state")
+	began := r.timeline.Event("measuring the baseline")
 	r.sleep(r.Steady)
 	sickAt := r.timeline.Now()
 	r.fault("%s is %s", victim.Name, s.name)
@@ -99,7 +99,7 @@ func (r *Run) writeBeside(victim *cluster.Node, s sickness, keys []int) error {
 		return fmt.Errorf("%s: there were no writes to compare", s.name)
 	}
 	r.result.Steady = before
-	r.none(s.name+": writes refused", int(r.load.Refused()-refused))
+	r.none(s.name+": writes rejected", int(r.load.Refused()-refused))
 	r.within(fmt.Sprintf("%s: p99 of %d writes", s.name, after.Gets), after.P99, 2*before.P99)
 	return nil
 }

@@ -28,8 +28,8 @@ const (
 func restartOfAll() Scenario {
 	return Scenario{
 		Name: "restart-all",
-		About: "all 6 nodes get SIGTERM together, save snapshots, and start in any order within 4s, during writes: no old value; " +
-			"no value lost without an origin, unless it was written meanwhile; at most 0.05 loads per key that nobody asked for meanwhile",
+		About: "all 6 members get SIGTERM together, save snapshots, and start in any order within 4s, during writes: no stale read; " +
+			"no value lost without an origin, unless it was written meanwhile; at most 0.05 loads per key that was not requested during the restart",
 		nodes: 6, snapshots: true, noOrigin: true, writes: 200, written: 2000, run: restartAll,
 	}
 }
@@ -57,7 +57,7 @@ func (r *Run) giveSnapshotDir(n *cluster.Node) error {
 // read.
 func restartAll(r *Run) error {
 	nodes, before := r.shuffledNodes(), r.noOrigin.Versions()
-	r.fault("SIGTERM of all nodes")
+	r.fault("SIGTERM of all members")
 	// Without an origin, a value is out of reach while its owner is away.
 	r.noOrigin.ExcuseFailures(time.Now().Add(stepTimeout))
 	if err := cluster.Each(nodes, (*cluster.Node).Terminate); err != nil {
@@ -79,8 +79,8 @@ func restartAll(r *Run) error {
 	r.runLoad()
 	r.allServed()
 	loads, _ := r.loads(unasked)
-	r.atMost(fmt.Sprintf("loads per key of %d that nobody asked for meanwhile", len(unasked)), ratio(loads, len(unasked)), 0.05)
-	r.never("every key was asked for", len(unasked) == 0)
+	r.atMost(fmt.Sprintf("loads per key (%d keys not requested during the restart)", len(unasked)), ratio(loads, len(unasked)), 0.05)
+	r.never("every key was requested during the restart, so none could be checked", len(unasked) == 0)
 	r.note("groups restored", float64(logged(nodes, restoredLine)))
 	return nil
 }
@@ -124,7 +124,7 @@ func (r *Run) checkUnwritten(before, after []uint64) {
 		}
 	}
 	r.none(fmt.Sprintf("values lost of %d", len(before)-written), lost)
-	r.never("nothing was written meanwhile", written == 0)
+	r.never("nothing was written during the restart", written == 0)
 	r.note(fmt.Sprintf("values lost of %d that were written meanwhile", written), float64(lostWritten))
 }
 

@@ -97,7 +97,7 @@ func (r *Run) agree(limit time.Duration) error {
 	err := r.awaitAgreement()
 	took := time.Since(began)
 	r.result.Agree = max(r.result.Agree, took)
-	r.within("agreed", took, limit)
+	r.within("ring convergence", took, limit)
 	return err
 }
 
@@ -119,7 +119,10 @@ func (r *Run) atMost(name string, got, limit float64) {
 func (r *Run) none(name string, count int) { r.atMost(name, float64(count), 0) }
 
 // never checks that a condition is false.
-func (r *Run) never(name string, condition bool) { r.none(name, map[bool]int{true: 1}[condition]) }
+func (r *Run) never(name string, condition bool) {
+	r.none(name, map[bool]int{true: 1}[condition])
+	r.result.Checks[len(r.result.Checks)-1].isCondition = true
+}
 
 // within checks a duration against its limit.
 func (r *Run) within(name string, got, limit time.Duration) {
@@ -211,7 +214,7 @@ func (r *Run) allServed() {
 	if err != nil {
 		r.timeline.Complain("%v", err)
 	}
-	r.never("keys not served", err != nil)
+	r.never("some keys could not be read after the fault", err != nil)
 }
 
 // lost returns the number of keys without an origin that have lost their value.
@@ -261,7 +264,7 @@ func (r *Run) mustLog(who string, nodes []*cluster.Node, texts ...string) {
 func (r *Run) runLoadWithStableRing(nodes []*cluster.Node) {
 	before := logged(nodes, ringChanged)
 	r.runLoad()
-	r.none("changes of the ring", logged(nodes, ringChanged)-before)
+	r.none("ring changes", logged(nodes, ringChanged)-before)
 }
 
 // coldKey returns the i-th key that only the scenario itself requests.

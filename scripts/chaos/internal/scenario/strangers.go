@@ -51,7 +51,7 @@ func strangers(r *Run) error {
 		return err
 	}
 	forger.Flags, other.Flags = []string{"--secret-file", r.path("other.txt")}, []string{"--cluster", "another"}
-	r.fault("start %s with another secret, and %s with another label", forger.Name, other.Name)
+	r.fault("start %s with another secret, and %s with another cluster name", forger.Name, other.Name)
 	if err := r.start(forger, other); err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func strangers(r *Run) error {
 	for _, s := range r.timeline.Samples(r.faultAt) {
 		extra = max(extra, s.Members-r.Nodes)
 	}
-	r.none("members too many", extra)
+	r.none("unexpected members", extra)
 	return r.agree(15 * time.Second)
 }
 
@@ -92,10 +92,10 @@ func (r *Run) checkForgedRequests(n *cluster.Node) {
 		header       http.Header
 		want         int
 	}{
-		{"an unsigned removal", http.MethodDelete, http.Header{"Gocache-Hop": {"1"}}, http.StatusUnauthorized},
-		{"a removal signed with another secret", http.MethodDelete, forged, http.StatusUnauthorized},
-		{"a signed removal", http.MethodDelete, signed, http.StatusNoContent},
-		{"a replayed removal", http.MethodDelete, signed, http.StatusUnauthorized},
+		{"an unsigned invalidation", http.MethodDelete, http.Header{"Gocache-Hop": {"1"}}, http.StatusUnauthorized},
+		{"an invalidation signed with another secret", http.MethodDelete, forged, http.StatusUnauthorized},
+		{"a signed invalidation", http.MethodDelete, signed, http.StatusNoContent},
+		{"a replayed invalidation", http.MethodDelete, signed, http.StatusUnauthorized},
 		{"a Get with the token", http.MethodGet, http.Header{"Authorization": {"Bearer " + token}}, http.StatusOK},
 		{"a Get with a wrong token", http.MethodGet, http.Header{"Authorization": {"Bearer wrong"}}, http.StatusUnauthorized},
 		{"a Get through a proxy", http.MethodGet, proxied, http.StatusUnauthorized},
@@ -106,7 +106,7 @@ func (r *Run) checkForgedRequests(n *cluster.Node) {
 		status, _, _ := r.request(request.method, n.URL(path), request.header, nil)
 		wrong += r.wrongStatus(status, request.want, request.what)
 	}
-	r.none("requests that were let in", wrong)
+	r.none("wrong authentication results", wrong)
 }
 
 // signedRemoval returns the header of a member's first request in a session, which removes a key.
@@ -157,7 +157,7 @@ func (r *Run) impersonate(victim *cluster.Node) error {
 		r.sleep(2 * time.Millisecond)
 	}
 	if impostor.Requests() == 0 {
-		return errors.New("no node has asked the other server, so nothing was checked")
+		return errors.New("no member has asked the other server, so nothing was checked")
 	}
 	if err := r.agree(10 * time.Second); err != nil {
 		return err
@@ -169,8 +169,8 @@ func (r *Run) impersonate(victim *cluster.Node) error {
 			lost++
 		}
 	}
-	r.none("texts of another server", returned)
-	r.none(fmt.Sprintf("writes lost of %d that were confirmed", len(confirmed)), lost)
+	r.none("values served from an impostor", returned)
+	r.none(fmt.Sprintf("writes lost of %d that were acknowledged", len(confirmed)), lost)
 	return nil
 }
 
@@ -188,11 +188,11 @@ func (r *Run) joinWithoutFreeConns(dead *cluster.Node) error {
 		}
 		for end := time.Now().Add(joinTimeout); conns.Opened() < len(nodes)*conns.Conns; r.sleep(10 * time.Millisecond) {
 			if time.Now().After(end) || r.ctx.Err() != nil {
-				return fmt.Errorf("strangers have opened only %d %s", conns.Opened(), conns.Name)
+				return fmt.Errorf("unauthenticated clients opened only %d %s", conns.Opened(), conns.Name)
 			}
 		}
 	}
-	r.fault("strangers hold %d gossip and %d HTTP connections of each node; start %s", heldGossip, heldHTTP, dead.Name)
+	r.fault("unauthenticated clients hold %d gossip and %d HTTP connections of each member; start %s", heldGossip, heldHTTP, dead.Name)
 	began, failed := time.Now(), dead.Logged(joinFailed)
 	joining, end := context.WithTimeout(ctx, joinTimeout)
 	defer end()
@@ -203,16 +203,16 @@ func (r *Run) joinWithoutFreeConns(dead *cluster.Node) error {
 	if err != nil {
 		r.timeline.Complain("%s does not join: %v", dead.Name, err)
 	}
-	r.never("member kept out", err != nil)
-	r.none("joins that no member answered", dead.Logged(joinFailed)-failed)
-	r.note("s to join", time.Since(began).Seconds())
+	r.never("a valid member could not join", err != nil)
+	r.none("unanswered joins", dead.Logged(joinFailed)-failed)
+	r.note("time to join (s)", time.Since(began).Seconds())
 	r.runLoad()
 	return nil
 }
 
 // floodLog sends packets and requests that the node refuses. It may log only some of them.
 func (r *Run) floodLog(n *cluster.Node) error {
-	r.fault("strangers send %s %d packets a second", n.Name, packetsPerSecond)
+	r.fault("unauthenticated clients send %s %d packets per second", n.Name, packetsPerSecond)
 	before, began := n.Logged(), time.Now()
 	ctx, cancel := context.WithTimeout(r.ctx, r.Duration)
 	defer cancel()
@@ -224,15 +224,15 @@ func (r *Run) floodLog(n *cluster.Node) error {
 	})
 	sent, err := stranger.SendPackets(ctx, r.strangerTarget(n), packetsPerSecond)
 	requests.Wait()
-	r.note("packets of strangers", float64(sent))
-	r.atMost("log lines a second", float64(n.Logged()-before)/time.Since(began).Seconds(), maxLogLines)
+	r.note("unauthenticated packets", float64(sent))
+	r.atMost("log lines per second", float64(n.Logged()-before)/time.Since(began).Seconds(), maxLogLines)
 	return err
 }
 
 // checkManySigners writes once in each of many sessions, as short-lived programs do that know the
 // secret. The node must serve all of them, and still refuse a replay of the first write.
 func (r *Run) checkManySigners(n *cluster.Node) error {
-	r.fault("%d signers write to %s", signers, n.Name)
+	r.fault("%d clients with the secret write to %s", signers, n.Name)
 	path := "/_gocache/" + group + "/" + oracle.Key(r.coldKey(0))
 	write := func(header http.Header) bool {
 		status, _, err := r.request(http.MethodDelete, n.URL(path), header, nil)
@@ -249,7 +249,7 @@ func (r *Run) checkManySigners(n *cluster.Node) error {
 		}
 		return nil
 	})
-	r.none("signers refused", int(refused.Load()))
-	r.never("replayed write served", write(first))
+	r.none("signed writes rejected", int(refused.Load()))
+	r.never("a replayed write was accepted", write(first))
 	return errors.Join(err, r.ctx.Err())
 }

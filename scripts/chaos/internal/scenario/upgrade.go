@@ -87,6 +87,6 @@ func upgrade(r *Run) error {
 		lost += r.lost()
 	}
 	r.none("values lost", lost)
-	r.none("writes refused", r.refused())
+	r.none("writes rejected", r.refused())
 	return nil
 }

@@ -33,8 +33,8 @@ const (
 func upgradeOfAll() Scenario {
 	return Scenario{
 		Name: "upgrade-all",
-		About: "all 3 nodes of each release that has snapshots get SIGTERM together, start as this tree's, and then restart once more: " +
-			"each value that was loaded or Set is back with its flags and its expiry; no load; no removed value",
+		About: "all 3 members of each release that has snapshots get SIGTERM together, start as this tree's, and then restart once more: " +
+			"each value that was loaded or Set is back with its flags and its expiry; no load; no invalidated value served",
 		Released: true, nodes: 3, secret: true, snapshots: true, noOrigin: true, memcached: true, quiet: true,
 		keys: 500, ttl: loadedLife, run: upgradeAll,
 	}
@@ -90,7 +90,7 @@ func upgradeAll(r *Run) error {
 	// The second restart shows that what came from the old format is saved whole in the new one.
 	returned := 0
 	for _, step := range []string{"upgrade", "next restart"} {
-		r.fault("%s: SIGTERM of all nodes", step)
+		r.fault("%s: SIGTERM of all members", step)
 		if err := cluster.Each(nodes, (*cluster.Node).Terminate); err != nil {
 			return err
 		}

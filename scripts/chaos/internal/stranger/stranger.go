@@ -26,7 +26,7 @@ const (
 	reconnectPause = time.Second
 )
 
-var errNotLoopback = errors.New("strangers connect to loopback addresses only")
+var errNotLoopback = errors.New("test traffic may only go to loopback addresses")
 
 // Target is the node that strangers connect to.
 type Target struct {
