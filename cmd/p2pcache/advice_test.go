@@ -48,7 +48,7 @@ func memberWith(t *testing.T, cfg node.Config) *node.Node {
 	load := func(context.Context, string) (node.Value, error) {
 		return node.Value{}, errors.New("unauthorized: Client sent an HTTP request to an HTTPS server")
 	}
-	if _, err := n.NewGroup("notes", node.GroupConfig{Loader: load, ExposeErrors: true}); err != nil {
+	if _, err := n.NewGroup("notes", node.GroupConfig{Load: load, ExposeErrors: true}); err != nil {
 		t.Fatal(err)
 	}
 	return n

@@ -82,7 +82,7 @@ func TestAWrongTokenIsRefusedOnTheNodesMachineToo(t *testing.T) {
 		p.expect(http.StatusOK, path, "Authorization: Bearer of-another-system")
 	}
 	wrong := tool(t, "get", "scores", "Tom", "--server", p.listen, "--token-file", file(t, "wrong", "wrong"))
-	wantError(t, wrong, 1, "the token is wrong")
+	wantError(t, wrong, 1, "rejected the token in --token-file")
 }
 
 func TestWhatComesThroughAProxyIsNotLocal(t *testing.T) {

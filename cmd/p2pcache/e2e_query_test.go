@@ -80,7 +80,7 @@ func TestConfigCheckReadsTheOptionQuery(t *testing.T) {
 	const web, objects = "url: 'http://127.0.0.1/{key}'", "groups: {g: '8MiB,chunk=1KiB'}\n"
 	for text, want := range map[string]string{
 		objects + "origin: {query: Ignore, " + web + "}":                  "",
-		objects + "origin: {query: drop, " + web + "}":                    "want refuse, ignore or keep",
+		objects + "origin: {query: drop, " + web + "}":                    "must be refuse, ignore or keep",
 		objects + "origin: {query: refuse, url: 'file:.'}":                "",
 		objects + "origin: {query: keep, url: 'file:.'}":                  "only for HTTP origins",
 		objects + "origin: {query: keep, url: 's3://bucket'}":             "only for HTTP origins",

@@ -66,11 +66,11 @@ func TestConfigCheckReadsTheOptionsNotFoundAndSlashes(t *testing.T) {
 		"not-found: [403, 404]":         "",
 		"not-found: []":                 "want statuses, such as [403, 404]",
 		"not-found: [gone]":             "want statuses, such as [403, 404]",
-		"not-found: [404, 503]":         "not-found has 503",
-		"not-found: 429":                "not-found has 429",
-		"slashes: drop":                 "want keep or encode",
+		"not-found: [404, 503]":         "got 503",
+		"not-found: 429":                "got 429",
+		"slashes: drop":                 "must be keep or encode",
 		"path-style: maybe":             "path-style",
-		"region: eu-west-1":             "only for s3://",
+		"region: eu-west-1":             "only for S3 origins",
 	} {
 		path := file(t, "p2pcache.yaml", "groups: {g: {size: 1MiB, origin: {url: 'http://127.0.0.1/{key}', "+options+"}}}")
 		if r := p2p("", "config", "check", path); (r.code == 0) != (want == "") || !strings.Contains(r.err, want) {

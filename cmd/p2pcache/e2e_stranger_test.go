@@ -36,7 +36,7 @@ func TestCommandsBelieveNoServerThatKnowsNoSecret(t *testing.T) {
 		"get pages key", "put pages key value", "rm pages key", "purge pages", "members", "owner pages key", "stats",
 	} {
 		args := append(strings.Fields(command), "--secret-file", secret, "--server", server.Listener.Addr().String())
-		if r := tool(t, args...); r.code == 0 || !strings.Contains(r.err, "cannot authenticate") || strings.Contains(r.out, "stranger") {
+		if r := tool(t, args...); r.code != 1 || !strings.Contains(r.err, "secret") || strings.Contains(r.out, "stranger") {
 			t.Errorf("%s: exit code %d, said %q and %q", command, r.code, r.out, r.err)
 		}
 	}

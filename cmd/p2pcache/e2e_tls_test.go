@@ -128,7 +128,7 @@ func TestTLSThatCannotBeIsRefused(t *testing.T) {
 			t.Errorf("serve %q: exit %d, %s; want 2 and %q", args, r.code, r.err, want)
 		}
 	}
-	wantError(t, p2p("", "get", "g", "k", "--tls-ca", "/absent"), 2, "TLS: open /absent")
+	wantError(t, p2p("", "get", "g", "k", "--tls-ca", "/absent"), 2, "TLS files: open /absent")
 }
 
 func TestTheOperatorsAddressHasProfilesAndTheNodesHasNone(t *testing.T) {

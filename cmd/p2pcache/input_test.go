@@ -64,7 +64,7 @@ func TestInputThatGrowsOrNeverEndsIsReadUpToTheLimit(t *testing.T) {
 	const most = 1 << 20
 	for _, size := range []int64{0, 10, most} {
 		e := &endless{}
-		if _, err := p2pcache.ReadValue(e, size, most); err == nil || !strings.Contains(err.Error(), "more than 1048576 bytes") || e.read > 2*most {
+		if _, err := p2pcache.ReadValue(e, size, most); err == nil || !strings.Contains(err.Error(), "maximum size of 1048576 bytes") || e.read > 2*most {
 			t.Errorf("size %d: error %v after %d bytes; want one soon after %d", size, err, e.read, most)
 		}
 		full := strings.Repeat("x", most)

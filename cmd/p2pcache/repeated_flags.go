@@ -19,7 +19,7 @@ func warnOfRepeatedFlags(cmd *cobra.Command, args []string) {
 			values = slices.Compact(values)
 		}
 		if _, isList := f.Value.(pflag.SliceValue); !isList && len(values) > 1 {
-			printWarnings(cmd, []string{fmt.Sprintf("warning: --%s is given more than once; using the last value", f.Name)})
+			printWarnings(cmd, []string{fmt.Sprintf("warning: --%s was given more than once; using the last value", f.Name)})
 		}
 	})
 }

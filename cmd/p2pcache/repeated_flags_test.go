@@ -18,7 +18,7 @@ func TestARepeatedFlagTakesTheLastValueWithAWarning(t *testing.T) {
 	} {
 		warning := ""
 		if flag != "" {
-			warning = "p2pcache: warning: " + flag + " is given more than once; using the last value\n"
+			warning = "p2pcache: warning: " + flag + " was given more than once; using the last value\n"
 		}
 		if r := p2p("", strings.Fields(line)...); r.code != 0 || r.err != warning {
 			t.Errorf("%s: exit %d, %q; want 0 and %q", line, r.code, r.err, warning)

@@ -51,7 +51,7 @@ func printVersions(cmd *cobra.Command, v versions) error {
 	}
 	_, err := fmt.Fprintln(out, v.build)
 	if v.Node != nil {
-		_, err = fmt.Fprintln(out, "member", sanitize.Line(v.Node.Name), sanitize.Line(v.Node.Version))
+		_, err = fmt.Fprintln(out, "node", sanitize.Line(v.Node.Name), sanitize.Line(v.Node.Version))
 	}
 	return err
 }

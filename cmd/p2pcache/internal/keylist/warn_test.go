@@ -17,7 +17,7 @@ func TestTheFirstSuspectKeysGetAWarning(t *testing.T) {
 		{list: "a b\r\nCafé\r\n \r\n"},
 		{list: " a\x00\xe9\x00", null: true},
 		{list: "a\n\nb\u00a0\n", first: "line 3: ", count: 1},
-		{list: strings.Repeat("a\t\n", 9) + strings.Repeat("Caf\xe9\n", 9), first: `line 1: key "a\t" has blanks`, count: 6},
+		{list: strings.Repeat("a\t\n", 9) + strings.Repeat("Caf\xe9\n", 9), first: `line 1: key "a\t" has leading or trailing whitespace`, count: 6},
 	} {
 		var got []string
 		err := keylist.Run(t.Context(), keylist.Config{

@@ -314,7 +314,7 @@ func TestTenThousandPipelinedCommandsAreAnsweredInOrder(t *testing.T) {
 func TestOtherProtocolsAreRefusedInALine(t *testing.T) {
 	_, addr := start(t, memcached.Config{})
 	for begin, want := range map[string]string{
-		"\x16\x03\x01": "TLS", "POST / HTTP/1.1\r\n": "not HTTP",
+		"\x16\x03\x01": "TLS", "POST / HTTP/1.1\r\n": "received HTTP",
 	} {
 		c := dial(t, addr)
 		io.WriteString(c, begin)

@@ -60,7 +60,7 @@ func TestASpecThatNamesNoOriginIsRefusedWithTheForms(t *testing.T) {
 		"redis://x":                  origin.Specs,
 		"DEMO":                       origin.Specs,
 		"file:":                      "file:/srv/values",
-		"file:/srv/{key}":            "file:DIR alone",
+		"file:/srv/{key}":            "must not contain {key}",
 		"http://h/p":                 "{key}",
 		"http:///{key}":              "no host",
 		"https://{group}.h/{key}":    "in the host",

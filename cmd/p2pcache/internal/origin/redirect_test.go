@@ -156,7 +156,7 @@ func TestTenRedirectsAreFollowed(t *testing.T) {
 		}
 	}).URL+"/{key}", "g")
 	wantData(t, load, "10", "")
-	wantFailure(t, load, "11", "over 10")
+	wantFailure(t, load, "11", "limit of 10")
 }
 
 // FuzzRedirectHosts checks that an entry allows no host that it does not name.

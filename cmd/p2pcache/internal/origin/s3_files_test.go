@@ -36,7 +36,7 @@ func TestAWSFilesHaveASizeLimit(t *testing.T) {
 		}
 		s3test.Setenv(t, "http://127.0.0.1:1")
 		t.Setenv("AWS_CA_BUNDLE", "")
-		awsFile(t, "AWS_CONFIG_FILE", "[default]\nweb_identity_token_file=/dev/zero\n")
+		awsFile(t, "AWS_CONFIG_FILE", "[default]\nca_bundle=/dev/zero\n")
 		wantRejected(t, "must be a regular file")
 	})
 }

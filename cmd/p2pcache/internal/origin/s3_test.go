@@ -158,15 +158,15 @@ func TestWrongOptionsOfABucketAreRefused(t *testing.T) {
 		{origin.Config{Spec: "s3://b?region=x"}, "invalid bucket name"},
 		{origin.Config{Spec: "s3://b/p?region=x"}, "query"},
 		{origin.Config{Spec: "s3://b", Region: "h/x"}, "region"},
-		{origin.Config{Spec: "s3://b", Endpoint: "h:9000"}, "endpoint: want"},
-		{origin.Config{Spec: "s3://b", Endpoint: "http://id:hunter2@h"}, "endpoint: want"},
+		{origin.Config{Spec: "s3://b", Endpoint: "h:9000"}, "endpoint must be"},
+		{origin.Config{Spec: "s3://b", Endpoint: "http://id:hunter2@h"}, "endpoint must be"},
 		{origin.Config{Spec: "s3://b", Endpoint: "${EMPTY}"}, "empty"},
 		{origin.Config{Spec: "s3://b", Endpoint: "http://127.0.0.1", PathStyle: new(false)}, "host name"},
 		{origin.Config{Spec: "s3://bkt", Region: "a_b"}, "region"},
 		{origin.Config{Spec: "s3://no-zone--x-s3"}, "cannot resolve the bucket's endpoint"},
-		{origin.Config{Spec: "s3://b", Slashes: origin.EncodeSlashes}, "always keeps"},
+		{origin.Config{Spec: "s3://b", Slashes: origin.EncodeSlashes}, "not supported for S3"},
 		{origin.Config{Spec: "s3://b", Headers: map[string]string{"authorization": "hunter2"}}, "Authorization"},
-		{origin.Config{Spec: "http://h/{key}", Region: "eu-west-1"}, "only for s3://"},
+		{origin.Config{Spec: "http://h/{key}", Region: "eu-west-1"}, "only for S3 origins"},
 	} {
 		_, err := origin.New(c.config, zerolog.Nop())
 		if err == nil || !strings.Contains(err.Error(), c.want) || strings.Contains(err.Error(), "hunter2") {
