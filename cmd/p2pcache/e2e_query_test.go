@@ -70,7 +70,7 @@ func TestAKeptQueryIsNeverLogged(t *testing.T) {
 	}
 	p.terminate()
 	logs := p.wholeLog()
-	if !strings.Contains(logs, "the origin failed") || !strings.Contains(logs, "a download failed") {
+	if !strings.Contains(logs, "failed to load from the origin") || !strings.Contains(logs, "a download failed") {
 		t.Errorf("the failures are not logged: %s", logs)
 	}
 	wantHidden(t, "the log", logs)
@@ -80,7 +80,7 @@ func TestConfigCheckReadsTheOptionQuery(t *testing.T) {
 	const web, objects = "url: 'http://127.0.0.1/{key}'", "groups: {g: '8MiB,chunk=1KiB'}\n"
 	for text, want := range map[string]string{
 		objects + "origin: {query: Ignore, " + web + "}":                  "",
-		objects + "origin: {query: drop, " + web + "}":                    "want refuse, ignore or keep",
+		objects + "origin: {query: drop, " + web + "}":                    "must be refuse, ignore or keep",
 		objects + "origin: {query: refuse, url: 'file:.'}":                "",
 		objects + "origin: {query: keep, url: 'file:.'}":                  "only for HTTP origins",
 		objects + "origin: {query: keep, url: 's3://bucket'}":             "only for HTTP origins",

@@ -66,11 +66,11 @@ func TestConfigCheckReadsTheOptionsNotFoundAndSlashes(t *testing.T) {
 		"not-found: [403, 404]":         "",
 		"not-found: []":                 "want statuses, such as [403, 404]",
 		"not-found: [gone]":             "want statuses, such as [403, 404]",
-		"not-found: [404, 503]":         "not-found has 503",
-		"not-found: 429":                "not-found has 429",
-		"slashes: drop":                 "want keep or encode",
+		"not-found: [404, 503]":         "got 503",
+		"not-found: 429":                "got 429",
+		"slashes: drop":                 "must be keep or encode",
 		"path-style: maybe":             "path-style",
-		"region: eu-west-1":             "only for s3://",
+		"region: eu-west-1":             "only for S3 origins",
 	} {
 		path := file(t, "p2pcache.yaml", "groups: {g: {size: 1MiB, origin: {url: 'http://127.0.0.1/{key}', "+options+"}}}")
 		if r := p2p("", "config", "check", path); (r.code == 0) != (want == "") || !strings.Contains(r.err, want) {
@@ -86,9 +86,9 @@ func TestConfigCheckReadsTheOptionRedirectHosts(t *testing.T) {
 		web + "redirect-hosts: ['*.cdn.test', 'http://127.0.0.1:9000']": "",
 		web + "redirect-hosts: []":                                      "",
 		web + "redirect-hosts: {cdn.test: true}":                        "want hosts, such as",
-		web + "redirect-hosts: ['*']":                                   `redirect-hosts has "*"`,
-		web + "redirect-hosts: [cdn.test/path]":                         `redirect-hosts has "cdn.test/path"`,
-		web + "redirect-hosts: ['cdn.test:99999']":                      `redirect-hosts has "cdn.test:99999"`,
+		web + "redirect-hosts: ['*']":                                   `invalid redirect-hosts entry "*"`,
+		web + "redirect-hosts: [cdn.test/path]":                         `invalid redirect-hosts entry "cdn.test/path"`,
+		web + "redirect-hosts: ['cdn.test:99999']":                      `invalid redirect-hosts entry "cdn.test:99999"`,
 		"url: 'file:.', redirect-hosts: cdn.test":                       "only for HTTP origins",
 	} {
 		path := file(t, "p2pcache.yaml", "groups: {g: {size: 1MiB, origin: {"+options+"}}}")

@@ -314,7 +314,7 @@ func TestTenThousandPipelinedCommandsAreAnsweredInOrder(t *testing.T) {
 func TestOtherProtocolsAreRefusedInALine(t *testing.T) {
 	_, addr := start(t, memcached.Config{})
 	for begin, want := range map[string]string{
-		"\x16\x03\x01": "TLS", "POST / HTTP/1.1\r\n": "not HTTP",
+		"\x16\x03\x01": "TLS", "POST / HTTP/1.1\r\n": "received HTTP",
 	} {
 		c := dial(t, addr)
 		io.WriteString(c, begin)
@@ -359,7 +359,7 @@ func TestTLSAndPlainClientsShareAPort(t *testing.T) {
 		secure.Close()
 		want := "MN\r\n"
 		if !plainToo {
-			want = "CLIENT_ERROR this port speaks TLS\r\n"
+			want = "CLIENT_ERROR this port requires TLS; enable TLS in the client\r\n"
 		}
 		dial(t, addr).wants("mn\r\n", want)
 	}
