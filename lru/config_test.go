@@ -20,12 +20,12 @@ func TestNewAcceptsGoodAndRefusesBadConfiguration(t *testing.T) {
 		{"2 KiB is enough", lru.Config{MaxBytes: 2048}, 2048, ""},
 		{"all may be hot", lru.Config{HotShare: 1}, 64 << 20, ""},
 		{"no bound in practice", lru.Config{MaxBytes: math.MaxInt64, HotShare: 1}, math.MaxInt64, ""},
-		{"less than 2 KiB", lru.Config{MaxBytes: 2047}, 0, "lru: MaxBytes is 2047"},
-		{"negative budget", lru.Config{MaxBytes: -1}, 0, "lru: MaxBytes is -1"},
-		{"negative share", lru.Config{HotShare: -0.5}, 0, "lru: HotShare is -0.5"},
-		{"more than all", lru.Config{HotShare: 1.5}, 0, "lru: HotShare is 1.5"},
+		{"less than 2 KiB", lru.Config{MaxBytes: 2047}, 0, "lru: MaxBytes must be at least 2048, got 2047"},
+		{"negative budget", lru.Config{MaxBytes: -1}, 0, "lru: MaxBytes must be at least 2048, got -1"},
+		{"negative share", lru.Config{HotShare: -0.5}, 0, "lru: HotShare must be greater than 0 and at most 1, got -0.5"},
+		{"more than all", lru.Config{HotShare: 1.5}, 0, "lru: HotShare must be greater than 0 and at most 1, got 1.5"},
 		{"a conflict", lru.Config{HotFillsFree: true, IgnoreOverhead: true}, 0, "lru: HotFills"},
-		{"not a number", lru.Config{HotShare: math.NaN()}, 0, "lru: HotShare is NaN"},
+		{"not a number", lru.Config{HotShare: math.NaN()}, 0, "lru: HotShare must be greater than 0 and at most 1, got NaN"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			c, err := lru.New(test.config)

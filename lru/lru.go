@@ -311,13 +311,13 @@ func (c Config) validate() error {
 		least = 1
 	}
 	if c.MaxBytes < least {
-		return fmt.Errorf("lru: MaxBytes is %d, and must be at least %d", c.MaxBytes, least)
+		return fmt.Errorf("lru: MaxBytes must be at least %d, got %d", least, c.MaxBytes)
 	}
 	if c.HotFillsFree && c.IgnoreOverhead {
 		return errors.New("lru: HotFillsFree cannot be combined with IgnoreOverhead")
 	}
 	if !(c.HotShare > 0 && c.HotShare <= 1) { // this form also refuses NaN
-		return fmt.Errorf("lru: HotShare is %v, and must be above 0 and at most 1", c.HotShare)
+		return fmt.Errorf("lru: HotShare must be greater than 0 and at most 1, got %v", c.HotShare)
 	}
 	return nil
 }

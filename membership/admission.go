@@ -83,7 +83,7 @@ func (c *Cluster) admit(from netip.Addr, e gossipnet.Envelope) bool {
 	if c.table.hasMetOthers() {
 		c.log.once("other cluster "+from.String(), logEvent{
 			level: zerolog.InfoLevel, addr: from.String(),
-			text: "gossip for an earlier member at this address is ignored: it comes from another cluster",
+			text: "ignoring gossip from another cluster, meant for a member that previously had this address",
 		})
 	}
 	return false

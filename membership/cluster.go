@@ -54,9 +54,10 @@ type Cluster struct {
 	list        *memberlist.Memberlist
 
 	snapshot      atomic.Pointer[Snapshot]
-	published     chan struct{}      // has an element if notifyLoop must run
-	flushRequests chan chan struct{} // makes publishLoop publish now, then close the channel
-	pushPullSlots chan struct{}      // has an element for each push-pull under way
+	unreached     atomic.Pointer[Isolation] // why others cannot reach this member; nil if not known
+	published     chan struct{}             // has an element if notifyLoop must run
+	flushRequests chan chan struct{}        // makes publishLoop publish now, then close the channel
+	pushPullSlots chan struct{}             // has an element for each push-pull under way
 
 	ctx       context.Context // ends at Close
 	cancel    context.CancelFunc
@@ -202,12 +203,12 @@ func (c *Cluster) await(wake <-chan struct{}) bool {
 	}
 }
 
-// callError adds the name of an exported method to its error, unless that is nil or ErrClosed.
+// callError adds what an exported method does to its error, unless that is nil or ErrClosed.
 func callError(call string, err error) error {
 	if err == nil || errors.Is(err, ErrClosed) {
 		return err
 	}
-	return fmt.Errorf("membership: %s: %w", call, err)
+	return fmt.Errorf("membership: cannot %s: %w", call, err)
 }
 
 // chanMutex is a mutex made of a channel. Some calls to memberlist wait for a timer while it is
@@ -274,6 +275,6 @@ func (c *Cluster) Stats() Stats {
 // one are logged only as a number.
 func (c *Cluster) noteStranger(from netip.Addr, why error) {
 	c.strangers.Add(1)
-	e := logEvent{level: zerolog.WarnLevel, text: "stranger refused", addr: from.String(), err: why, countRepeats: true}
+	e := logEvent{level: zerolog.WarnLevel, text: "rejected gossip", addr: from.String(), err: why, countRepeats: true}
 	c.log.once("stranger "+e.addr+why.Error(), e)
 }

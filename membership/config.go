@@ -184,7 +184,7 @@ func (c Config) validate() (endpoint, error) {
 		return endpoint{}, err
 	}
 	if len(c.Label) > memberlist.LabelMaxSize {
-		return endpoint{}, fmt.Errorf("label is %d bytes long, the limit is %d", len(c.Label), memberlist.LabelMaxSize)
+		return endpoint{}, fmt.Errorf("cluster name (label) is %d bytes long, the limit is %d", len(c.Label), memberlist.LabelMaxSize)
 	}
 	if len(c.Key) > 0 {
 		if err := checkKey(c.Key); err != nil {
@@ -192,10 +192,10 @@ func (c Config) validate() (endpoint, error) {
 		}
 	}
 	if c.MaxMembers < 1 || c.MaxMembers > maxMaxMembers {
-		return endpoint{}, fmt.Errorf("max members is %d, it must be 1 to %d", c.MaxMembers, maxMaxMembers)
+		return endpoint{}, fmt.Errorf("max members must be between 1 and %d, got %d", maxMaxMembers, c.MaxMembers)
 	}
 	if err := c.Profile.validate(); err != nil {
-		return endpoint{}, fmt.Errorf("profile: %w", err)
+		return endpoint{}, fmt.Errorf("invalid gossip profile: %w", err)
 	}
 	return at, c.member(netip.AddrPortFrom(at.advertise, at.bind.Port())).validate(c.AllowForeignHTTP)
 }
@@ -223,7 +223,7 @@ func (c Config) member(addr netip.AddrPort) Member {
 func (c Config) endpoint() (endpoint, error) {
 	bind, err := netip.ParseAddrPort(c.Bind)
 	if err != nil || bind.Addr().Zone() != "" {
-		return endpoint{}, fmt.Errorf("bind %q must be an IP literal and a port, such as 127.0.0.1:%d or 0.0.0.0:%[2]d",
+		return endpoint{}, fmt.Errorf("invalid gossip bind address %q: must be an IP address and a port, such as 127.0.0.1:%d or 0.0.0.0:%[2]d",
 			c.Bind, DefaultPort)
 	}
 	at := endpoint{bind: netip.AddrPortFrom(bind.Addr().Unmap(), bind.Port())}
@@ -238,16 +238,16 @@ func (c Config) endpoint() (endpoint, error) {
 func (c Config) advertisedIP(bind netip.Addr) (netip.Addr, error) {
 	if c.Advertise == "" {
 		if bind.IsUnspecified() {
-			return netip.Addr{}, fmt.Errorf("advertise is required when bind is %s: give the IP that the others reach this member at", bind)
+			return netip.Addr{}, fmt.Errorf("an advertise address is required when gossip binds %s; set it to the IP address at which other members reach this member", bind)
 		}
 		return bind, nil
 	}
 	ip, err := netip.ParseAddr(c.Advertise)
 	if err != nil {
-		return netip.Addr{}, fmt.Errorf("advertise %q must be an IP literal without a port", c.Advertise)
+		return netip.Addr{}, fmt.Errorf("invalid advertise address %q: must be an IP address without a port", c.Advertise)
 	}
 	if err := checkIP(ip); err != nil {
-		return netip.Addr{}, fmt.Errorf("advertise %q: %w", c.Advertise, err)
+		return netip.Addr{}, fmt.Errorf("invalid advertise address %q: %w", c.Advertise, err)
 	}
 	return ip.Unmap(), nil
 }
@@ -256,9 +256,9 @@ func (c Config) advertisedIP(bind netip.Addr) (netip.Addr, error) {
 func checkIP(ip netip.Addr) error {
 	switch {
 	case ip.IsUnspecified(), ip.IsMulticast():
-		return errors.New("is not the address of one host")
+		return errors.New("must be a unicast IP address")
 	case ip.Zone() != "":
-		return errors.New("has an IPv6 zone, which is valid on one host only")
+		return errors.New("must not have an IPv6 zone")
 	}
 	return nil
 }

@@ -31,7 +31,7 @@ const (
 	maxFaults = 1024
 )
 
-var errNotReceived = errors.New("packets sent there do not arrive")
+var errNotReceived = errors.New("gossip packets to this address get no response")
 
 // connectTimeout limits an attempt to connect to a member. With encryption, that takes four round
 // trips, and a profile's ProbeTimeout allows for about two. The member waits for twice as long for
@@ -98,7 +98,7 @@ func (c *Cluster) noteConnect(m Member, addr string, err error) {
 		return
 	}
 	host, _, _ := net.SplitHostPort(addr) // decodeMember has checked it
-	text := "cannot reach a member at " + addr + ", which it advertises: if most members cannot reach it, it stays off the ring"
+	text := "cannot reach a member at " + addr + ", its advertised address; check that address and any firewall in between"
 	advice := tlsfault.OfMember(err)
 	if advice != "" {
 		text = "cannot reach a member at " + addr + ": " + advice

@@ -87,13 +87,13 @@ func (d *delegate) NotifyAlive(n *memberlist.Node) error {
 		err = checkProtocol(n)
 	}
 	if err == nil && !d.table.hasRoom(n.Name) {
-		err = errors.New("there are too many members already")
+		err = errors.New("the cluster has reached its maximum number of members")
 	}
 	if err != nil {
 		d.refused.Add(1)
 		name := m.Name[:min(len(m.Name), maxNameBytes)]
 		d.log.once(fmt.Sprintf("refused %q %x", name, m.Boot), logEvent{
-			level: zerolog.WarnLevel, text: "member refused", name: name, addr: m.GossipAddr, err: err,
+			level: zerolog.WarnLevel, text: "rejected a member", name: name, addr: m.GossipAddr, err: err,
 		})
 	}
 	return err
@@ -132,7 +132,7 @@ func (d *delegate) decodeNode(n *memberlist.Node) (Member, error) {
 func checkProtocol(n *memberlist.Node) error {
 	gossip := n.PMin <= protocolVersion && n.PMax >= protocolVersion && n.PCur == protocolVersion
 	if !gossip || n.DMin != 0 || n.DCur != 0 {
-		return errors.New("gossip protocol version differs")
+		return errors.New("incompatible gossip protocol version")
 	}
 	return nil
 }
@@ -168,11 +168,11 @@ func (d *delegate) NotifyConflict(holder, claimant *memberlist.Node) {
 	at, from := nodeAddr(holder), nodeAddr(claimant)
 	event := logEvent{
 		level: zerolog.WarnLevel, name: claimant.Name, addr: from, holder: at,
-		text: "another member claims a name that is taken; it is refused until the member with that name is gone",
+		text: "rejected a member whose name is already in use; it can join once the member with that name has left or failed",
 	}
 	if holder.Name == self.Name {
 		// announceLoop finds out which of them keeps it.
-		event.text = "another member claims this member's name"
+		event.text = "another member has the same name as this member; member names must be unique"
 	} else if m, err := d.decodeNode(claimant); err == nil { // NotifyAlive has refused invalid ones
 		d.processes.noteClaimant(m)
 	}
@@ -206,7 +206,7 @@ func (d *delegate) GetBroadcasts(overhead, limit int) [][]byte {
 func (d *delegate) NotifyMsg(b []byte) {
 	if err := d.handleNews(b); err != nil {
 		d.refused.Add(1)
-		d.log.once("news", logEvent{level: zerolog.WarnLevel, text: "gossip message refused", err: err})
+		d.log.once("news", logEvent{level: zerolog.WarnLevel, text: "rejected an invalid gossip message", err: err})
 	}
 }
 
@@ -217,7 +217,7 @@ func (d *delegate) handleNews(b []byte) error {
 	// Otherwise, unknown fields of any length would be queued and passed on.
 	options := proto.UnmarshalOptions{DiscardUnknown: true}
 	if err := options.Unmarshal(b, &news); err != nil {
-		return fmt.Errorf("decode message: %w", err)
+		return fmt.Errorf("failed to decode the message: %w", err)
 	}
 	d.id.mergeCluster(news.Cluster)
 	for _, intent := range news.Departures {

@@ -39,7 +39,7 @@ func TestMembersOfAnotherKeyOrLabelStayApart(t *testing.T) {
 				t.Error("Join succeeded")
 			}
 			eventually(t, "a counts and logs a stranger", func() bool {
-				return a.Stats().Strangers > 0 && logA.has(`"level":"warn"`, "stranger refused", `"gossip":"127.0.0.1"`)
+				return a.Stats().Strangers > 0 && logA.has(`"level":"warn"`, "rejected gossip", `"gossip":"127.0.0.1"`)
 			})
 			if has(a, "b") || has(b, "a") {
 				t.Error("they merged")
@@ -96,7 +96,7 @@ func TestForgedMembersAreRefusedCountedAndLogged(t *testing.T) {
 			join(t, b, a)
 			forge(t, a, change)
 			eventually(t, "a counts and logs it", func() bool {
-				return a.Stats().Refused > 0 && log.has("member refused", "forged")
+				return a.Stats().Refused > 0 && log.has("rejected a member", "forged")
 			})
 			agree(t, a, b)
 			c := start(t, config("c"))
@@ -241,7 +241,7 @@ func TestMembersAreLimited(t *testing.T) {
 	join(t, c, a)
 	agree(t, a, b, c)
 	join(t, start(t, config("d")), b)
-	eventually(t, "a refuses the fourth member", func() bool { return log.has("member refused", "too many members") })
+	eventually(t, "a refuses the fourth member", func() bool { return log.has("rejected a member", "maximum number of members") })
 }
 
 // Without a key, anybody can ask a member to send packets to any address. That must not be of use

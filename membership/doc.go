@@ -44,8 +44,9 @@
 //
 // # Cluster size
 //
-// Prefer clusters of up to a thousand members. The limit comes from churn: beyond five restarts a
-// second, updates queue up.
+// Prefer clusters of up to 200 members, the largest size at which the whole cache was simulated.
+// Gossip alone, without the cache, was measured with up to 1,000 members on a simulated network.
+// Beyond five restarts a second, updates queue up.
 package membership
 
 // TestScale has the measured cost of gossip.

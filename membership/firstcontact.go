@@ -1,10 +1,13 @@
 package membership
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"net/netip"
 	"slices"
+	"time"
 
 	"github.com/rs/zerolog"
 )
@@ -17,7 +20,12 @@ import (
 // contactSeed does a push-pull with an address of a seed. It returns errSelf if only this member
 // itself can have answered, as it does at its own mapped port.
 func contactSeed(ctx context.Context, c *Cluster, addr netip.AddrPort) error {
-	if err := <-c.pushPull(ctx, anyMember, addr); err != nil {
+	began := time.Now()
+	err := <-c.pushPull(ctx, anyMember, addr)
+	if errors.Is(err, errHungUp) {
+		return cmp.Or(c.explainHangUp(ctx, addr, time.Since(began)), err)
+	}
+	if err != nil {
 		return err
 	}
 	if !hasAnswerOfOther(c) {
@@ -71,13 +79,19 @@ func (f firstContact) check(ctx context.Context) error {
 	// At this member's own address, an answer would prove nothing.
 	addrs := slices.DeleteFunc(slices.Clone(f.addrs), f.c.isOwnAddr)
 	if len(addrs) > 0 && firstSuccess(ctx, f.c.pushPull(ctx, knownMember, addrs...), len(addrs)) == nil {
+		f.c.addressBook.noteContact(nil)
 		return nil
 	}
 	if ctx.Err() != nil || !f.isInDoubt() {
 		return nil //nolint:nilerr // a seed has answered, and rejoinLoop checks again
 	}
-	return fmt.Errorf("a seed has answered, but no member is reachable at its advertised gossip address, such as %s: %s",
-		f.addrs[0], f.c.cfg.mappedPortRemedy())
+	found := Isolation{
+		Critical: true,
+		Cause:    fmt.Sprintf("a seed has responded, but no member is reachable at its advertised gossip address, such as %s", f.addrs[0]),
+		Remedy:   "check the advertised addresses; " + f.c.cfg.mappedPortRemedy(),
+	}
+	f.c.addressBook.noteContact(&found)
+	return found.asError()
 }
 
 // logFailure is check for members that were met in the background.
@@ -87,7 +101,7 @@ func (f firstContact) logFailure(ctx context.Context) {
 	}
 	f.c.awaitSettled(ctx)
 	if err := f.check(ctx); err != nil {
-		f.c.log.once("no cluster", logEvent{level: zerolog.ErrorLevel, text: "no cluster forms; serving standalone and retrying", err: err})
+		f.c.log.once("no cluster", logEvent{level: zerolog.ErrorLevel, text: "cannot form a cluster; serving standalone and retrying", err: err})
 	}
 }
 

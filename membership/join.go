@@ -5,16 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net/netip"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
-
-	"github.com/p2pcache/p2pcache/membership/internal/filter"
-	"github.com/p2pcache/p2pcache/membership/internal/gossipnet"
 )
 
 const (
@@ -49,14 +44,14 @@ const (
 //
 // Even if Join fails, c remembers the seeds, and keeps retrying those that are not members until it
 // is closed. The exception is a seed that cannot be parsed: Join then returns an error and
-// remembers none of them.
+// remembers none of them. [Cluster.Isolation] has the result of the retries.
 //
 // Other errors are [ErrClosed], ctx's error, the reason why no seed was reached, such as
 // [ErrSpeaksHTTP], and a [*NameTakenError] if another live member has this member's name. Join also
 // fails if the only other member has the address that this one advertises, or if a seed answers but
 // no cluster forms because nobody answers at the advertised addresses: see [Config.AdvertisePort].
 func (c *Cluster) Join(ctx context.Context, seeds ...string) error {
-	return callError("join", c.join(ctx, seeds))
+	return callError("join the cluster", c.join(ctx, seeds))
 }
 
 func (c *Cluster) join(ctx context.Context, texts []string) error {
@@ -85,8 +80,8 @@ func (c *Cluster) join(ctx context.Context, texts []string) error {
 	}
 	contact := newFirstContact(c)
 	c.awaitSettled(ctx)
-	if err := c.checkNotAloneAtTakenAddr(); err != nil {
-		return err
+	if found, ok := c.aloneAtTakenAddr(); ok {
+		return found.asError()
 	}
 	return contact.check(ctx)
 }
@@ -112,30 +107,50 @@ func (c *Cluster) awaitSettled(ctx context.Context) {
 }
 
 // joinSeed returns nil once it has reached a member at an address of s. It may still be trying
-// other addresses then.
+// other addresses then. It records the result for Isolation.
 func (c *Cluster) joinSeed(ctx context.Context, s seed) error {
+	attempt := c.trySeed(ctx, s)
+	recorded := attempt
+	if errors.Is(attempt.err, context.DeadlineExceeded) && !isPermanent(attempt.err) {
+		recorded.err = fmt.Errorf("seed %s: %w", s, attempt.err)
+	}
+	// An attempt that was canceled says nothing about its seed.
+	if attempt.err == nil || !errors.Is(context.Cause(ctx), context.Canceled) {
+		c.addressBook.noteAttempt(s, recorded)
+	}
+	return attempt.err
+}
+
+func (c *Cluster) trySeed(ctx context.Context, s seed) seedAttempt {
 	found, err := s.resolve(ctx)
 	if err != nil {
-		return err
+		return seedAttempt{err: err}
 	}
 	if found.targetErr != nil && ctx.Err() == nil {
 		c.log.once("targets "+s.String(), logEvent{
-			level: zerolog.WarnLevel, text: "cannot resolve some SRV targets of a seed; using the others", err: found.targetErr,
+			level: zerolog.WarnLevel, text: "cannot resolve some SRV targets of a seed; using the remaining targets", err: found.targetErr,
 			fields: func(e *zerolog.Event) { e.Stringer("seed", s) },
 		})
 	}
 	addrs, err := found.choose(ctx, c)
 	if err != nil {
-		return err
+		return seedAttempt{err: err}
 	}
-	others, err := c.otherAddrs(ctx, s.sampleAddrs(addrs, c.log))
+	addrs = s.sampleAddrs(addrs, c.log)
+	others, err := c.otherAddrs(ctx, addrs)
 	if err != nil {
-		return err
+		return seedAttempt{err: err}
 	}
 	c.addressBook.setResolved(s, others)
 	if len(others) == 0 {
-		return cmp.Or(found.targetErr, errSelf)
+		return seedAttempt{err: cmp.Or(found.targetErr, errSelf), hasSelf: true}
 	}
+	err = c.joinAddrs(ctx, others)
+	return seedAttempt{err: err, hasSelf: len(others) < len(addrs) || errors.Is(err, errSelf)}
+}
+
+// joinAddrs is joinSeed for the addresses of a seed, without those of this member.
+func (c *Cluster) joinAddrs(ctx context.Context, others []netip.AddrPort) error {
 	unknown, known := c.unknownAddrs(others)
 	results := c.forEach(len(unknown), func(i int) error { return contactSeed(ctx, c, unknown[i]) })
 	if known {
@@ -233,91 +248,31 @@ func (c *Cluster) forEach(n int, f func(int) error) <-chan error {
 // firstSuccess returns nil once one of n results is nil, or if all of them are errSelf. Otherwise
 // it returns an error when all have arrived or ctx has ended.
 func firstSuccess(ctx context.Context, results <-chan error, n int) error {
-	var first error
-	failed := 0
+	var failed attemptsError
 	for range n {
 		select {
 		case err := <-results:
 			if err == nil {
 				return nil
 			}
-			if errors.Is(err, ErrSpeaksHTTP) { // prefer this one: a retry does not help
-				first = err
-			}
 			if !errors.Is(err, errSelf) {
-				first = cmp.Or(first, err)
-				failed++
+				failed = failed.with(err)
 			}
 		case <-ctx.Done():
-			if cause := context.Cause(ctx); !errors.Is(first, ErrSpeaksHTTP) || errors.Is(cause, ErrClosed) {
+			cause := context.Cause(ctx)
+			switch {
+			case errors.Is(cause, ErrClosed):
 				return cause
+			case isPermanent(failed.example):
+				return fmt.Errorf("%w; no response from the other addresses: %w", failed.example, cause)
+			case errors.Is(cause, context.DeadlineExceeded):
+				return fmt.Errorf("timed out waiting for a response: %w", cause)
 			}
-			return fmt.Errorf("%w; %w", first, context.Cause(ctx))
+			return cause
 		}
 	}
-	if failed > 1 {
-		return fmt.Errorf("none of %d addresses answered, for example: %w", failed, first)
+	if failed.count > 1 {
+		return failed
 	}
-	return first
+	return failed.example
 }
-
-// ErrSpeaksHTTP is wrapped in the error from [Cluster.Join] if a seed's address belongs to an HTTP
-// server instead of a gossip port.
-var ErrSpeaksHTTP = gossipnet.ErrSpeaksHTTP
-
-// errHungUp says that a server has closed a stream without an answer, as members do if they refuse
-// it.
-var errHungUp = errors.New("it closed the connection")
-
-// explainJoinError returns an error that wraps ErrSpeaksHTTP, gossipnet.ErrOtherCluster or
-// errHungUp if that is the cause of err, and otherwise the printable text of err. It has to compare
-// texts, because memberlist does not wrap errors.
-func explainJoinError(ctx context.Context, network Network, addr netip.AddrPort, err error) error {
-	if err == nil {
-		return nil
-	}
-	if list, ok := err.(interface{ WrappedErrors() []error }); ok && len(list.WrappedErrors()) > 0 {
-		err = list.WrappedErrors()[0] // memberlist joins the errors of all addresses
-	}
-	err = printableError(err)
-	hungUp := slices.ContainsFunc([]string{io.EOF.Error(), "connection reset", "broken pipe"}, func(text string) bool {
-		return strings.Contains(err.Error(), text)
-	})
-	if strings.Contains(err.Error(), ErrSpeaksHTTP.Error()) || (hungUp && speaksHTTP(ctx, network, addr)) {
-		return fmt.Errorf("%s: %w", addr, ErrSpeaksHTTP)
-	}
-	if strings.Contains(err.Error(), gossipnet.ErrOtherCluster.Error()) {
-		return fmt.Errorf("%s: %w", addr, gossipnet.ErrOtherCluster)
-	}
-	if hungUp {
-		return fmt.Errorf("%w: %w", err, errHungUp)
-	}
-	return err
-}
-
-// httpProbeTimeout limits speaksHTTP.
-const httpProbeTimeout = time.Second
-
-// speaksHTTP sends an HTTP request to addr. It is for a port that hangs up on gossip. An HTTPS
-// server does that, and answers even plain HTTP; a member that refuses this one does it too.
-func speaksHTTP(ctx context.Context, network Network, addr netip.AddrPort) bool {
-	ctx, cancel := context.WithTimeout(ctx, httpProbeTimeout)
-	defer cancel()
-	conn, err := network.Dial(ctx, addr)
-	if err != nil {
-		return false
-	}
-	defer conn.Close()
-	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	if _, err := io.WriteString(conn, "HEAD / HTTP/1.0\r\n\r\n"); err != nil {
-		return false
-	}
-	var first [1]byte
-	_, err = io.ReadFull(conn, first[:])
-	return err == nil && filter.IsHTTP(first[0])
-}
-
-// httpLineEnd is added to the state that a joining member sends. An HTTP server answers garbage
-// only after the end of a line, and its answer shows that it is one. Members ignore it, because it
-// is an unknown field of a News message.
-const httpLineEnd = "\x7a\x04\r\n\r\n" // field 15 with four bytes

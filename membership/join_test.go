@@ -137,7 +137,7 @@ func TestASeedThatSpeaksHTTPIsToldFromOneThatDoesNotAnswer(t *testing.T) {
 				if !errors.Is(err, membership.ErrSpeaksHTTP) {
 					t.Errorf("got %v after %v", err, time.Since(began))
 				}
-				if a.Stats().Strangers > 0 || logs.has("stranger") {
+				if a.Stats().Strangers > 0 || logs.has("rejected gossip") {
 					t.Error("the server counts as a stranger that gossips")
 				}
 			})

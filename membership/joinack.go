@@ -250,7 +250,7 @@ func (a announcement) finish(round uint64) bool {
 	}
 	settled := a.c.table.settle(round)
 	if taken && settled {
-		const text = "this member has its name again: the other member with that name is gone"
+		const text = "name conflict resolved: the other member with this name has left or failed"
 		name := a.c.cfg.Name
 		a.c.log.line(zerolog.InfoLevel, text, fewLines, func(e *zerolog.Event) { e.Str("member", name).Msg(text) })
 	}

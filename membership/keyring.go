@@ -23,16 +23,20 @@ const maxKeys = 8
 //
 // AddKey fails if c is closed ([ErrClosed]), if the key has the wrong length, if c already has
 // eight keys, or if c was started without a key.
-func (c *Cluster) AddKey(key []byte) error { return c.changeKeys("add key", key, (*keyring).addLocked) }
+func (c *Cluster) AddKey(key []byte) error {
+	return c.changeKeys("add the gossip key", key, (*keyring).addLocked)
+}
 
 // UseKey makes c encrypt with key, which must have been added with [Cluster.AddKey]. c still
 // accepts the previous key.
-func (c *Cluster) UseKey(key []byte) error { return c.changeKeys("use key", key, (*keyring).useLocked) }
+func (c *Cluster) UseKey(key []byte) error {
+	return c.changeKeys("switch to the gossip key", key, (*keyring).useLocked)
+}
 
 // RemoveKey makes c refuse gossip that is encrypted with key. It must not be the key in use.
 // Removing an unknown key is not an error.
 func (c *Cluster) RemoveKey(key []byte) error {
-	return c.changeKeys("remove key", key, (*keyring).removeLocked)
+	return c.changeKeys("remove the gossip key", key, (*keyring).removeLocked)
 }
 
 // changeKeys calls change with the lock held, and then gives the filter the new keys.
@@ -42,7 +46,7 @@ func (c *Cluster) changeKeys(call string, key []byte, change func(*keyring, []by
 	}
 	k := c.keys
 	if !k.isEnabled() {
-		return callError(call, errors.New("gossip is not encrypted: start with a key"))
+		return callError(call, errors.New("gossip is not encrypted; restart the member with a key"))
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -83,14 +87,14 @@ func (k *keyring) addLocked(key []byte) error {
 		return err
 	}
 	if !k.hasLocked(key) && len(k.ring.GetKeys()) >= maxKeys {
-		return fmt.Errorf("there are %d keys already", maxKeys)
+		return fmt.Errorf("too many keys: the limit is %d", maxKeys)
 	}
 	return k.ring.AddKey(slices.Clone(key))
 }
 
 func (k *keyring) useLocked(key []byte) error {
 	if !k.hasLocked(key) {
-		return errors.New("the key was not added")
+		return errors.New("the key is not in the keyring; add it first")
 	}
 	return k.ring.UseKey(slices.Clone(key))
 }
@@ -98,7 +102,7 @@ func (k *keyring) useLocked(key []byte) error {
 func (k *keyring) removeLocked(key []byte) error {
 	inUse := k.ring.GetPrimaryKey()
 	if bytes.Equal(inUse, key) {
-		return errors.New("the key is in use: switch to another key first")
+		return errors.New("the key is in use; switch to another key first")
 	}
 	if !k.hasLocked(key) {
 		return nil
@@ -123,7 +127,7 @@ func (k *keyring) hasLocked(key []byte) bool {
 
 func checkKey(key []byte) error {
 	if memberlist.ValidateKey(key) != nil {
-		return fmt.Errorf("key is %d bytes long, it must be 16, 24 or 32", len(key))
+		return fmt.Errorf("gossip key must be 16, 24 or 32 bytes long, got %d", len(key))
 	}
 	return nil
 }

@@ -23,7 +23,7 @@ const (
 // there are no others. It fails with [ErrClosed] or ctx's error. After a context error, the
 // announcement keeps spreading while c is open.
 func (c *Cluster) Drain(ctx context.Context) error {
-	return callError("drain", c.announceLeave(ctx, false))
+	return callError("announce that this member is draining", c.announceLeave(ctx, false))
 }
 
 // Leave leaves the cluster gracefully, so that the others notice immediately. It calls
@@ -41,7 +41,7 @@ func (c *Cluster) Leave(ctx context.Context) error {
 			return err
 		}
 	}
-	return callError("leave", c.announceLeave(ctx, true))
+	return callError("announce that this member is leaving", c.announceLeave(ctx, true))
 }
 
 // announceLeave tells the others that this member is about to leave, or has left.

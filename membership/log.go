@@ -181,7 +181,7 @@ func (l *boundedLog) logOmitted() {
 	for _, cause := range slices.Sorted(maps.Keys(causes)) {
 		if count := causes[cause]; count.omitted > 0 {
 			l.write(logLine{count.level, func(e *zerolog.Event) {
-				e.Int("times", count.omitted).Msg(cause + ": again, and not logged each time")
+				e.Int("times", count.omitted).Msg(cause + " (repeated messages suppressed)")
 			}})
 		}
 	}

@@ -118,7 +118,7 @@ func TestLogLinesThatAreLeftOutAreCounted(t *testing.T) {
 			Message string
 			Times   uint64
 		}
-		if json.Unmarshal([]byte(line), &said) == nil && strings.HasPrefix(said.Message, "stranger refused") {
+		if json.Unmarshal([]byte(line), &said) == nil && strings.HasPrefix(said.Message, "rejected gossip") {
 			left += said.Times
 			if said.Times == 0 {
 				written++

@@ -160,7 +160,7 @@ func TestMappedPortsThatAreNotAdvertisedAreLoggedIfTheSeedStartsLater(t *testing
 		}
 		c.start(0)
 		time.Sleep(10 * time.Second)
-		if !c.logs[1].has("no cluster forms", "set its AdvertisePort") {
+		if !c.logs[1].has("cannot form a cluster", "set its AdvertisePort") {
 			c.t.Errorf("the log has no remedy: %s", c.logs[1].lines())
 		}
 	})
@@ -176,7 +176,7 @@ func TestMappedPortThatIsNotAdvertisedIsLoggedInACluster(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		c.ringIs(0, 0, 1, 2)
-		if !c.logs[3].has("others cannot reach me", "set its AdvertisePort") {
+		if !c.logs[3].has("other members cannot reach this member", "set its AdvertisePort") {
 			c.t.Errorf("the log has no remedy: %s", c.logs[3].lines())
 		}
 	})

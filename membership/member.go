@@ -110,10 +110,10 @@ func encodeMeta(m Member) ([]byte, error) {
 		TermMs:      uint32(m.Term.Milliseconds()),
 	})
 	if err != nil {
-		return nil, fmt.Errorf("encode metadata: %w", err)
+		return nil, fmt.Errorf("failed to encode member metadata: %w", err)
 	}
 	if len(b) > memberlist.MetaMaxSize {
-		return nil, fmt.Errorf("metadata takes %d bytes, the limit is %d", len(b), memberlist.MetaMaxSize)
+		return nil, fmt.Errorf("member metadata is %d bytes long, the limit is %d", len(b), memberlist.MetaMaxSize)
 	}
 	return b, nil
 }
@@ -125,18 +125,18 @@ func decodeMember(name string, ip []byte, port uint16, meta []byte, allowForeign
 	m := Member{Name: name}
 	addr, ok := netip.AddrFromSlice(ip)
 	if !ok || port == 0 {
-		return m, fmt.Errorf("gossip address of %d bytes, port %d is invalid", len(ip), port)
+		return m, fmt.Errorf("invalid gossip address: IP of %d bytes, port %d", len(ip), port)
 	}
 	m.GossipAddr = netip.AddrPortFrom(addr.Unmap(), port).String()
 	if len(meta) > memberlist.MetaMaxSize {
-		return m, fmt.Errorf("metadata takes %d bytes, the limit is %d", len(meta), memberlist.MetaMaxSize)
+		return m, fmt.Errorf("member metadata is %d bytes long, the limit is %d", len(meta), memberlist.MetaMaxSize)
 	}
 	var decoded pb.Meta
 	if err := proto.Unmarshal(meta, &decoded); err != nil {
-		return m, fmt.Errorf("decode metadata: %w", err)
+		return m, fmt.Errorf("failed to decode member metadata: %w", err)
 	}
 	if decoded.Version < 1 {
-		return m, errors.New("metadata has no version")
+		return m, errors.New("member metadata has no version")
 	}
 	m.HTTPAddr, m.Zone, m.Weight = decoded.HttpAddr, decoded.Zone, int(decoded.Weight)
 	m.Boot, m.Draining, m.Process = decoded.Boot, decoded.Draining, decoded.Process
@@ -154,7 +154,7 @@ func decodeMember(name string, ip []byte, port uint16, meta []byte, allowForeign
 // validate checks the rules for all members, this one and others.
 func (m Member) validate(allowForeign bool) error {
 	if m.Name == "" {
-		return errors.New("name is empty")
+		return errors.New("member name must not be empty")
 	}
 	if err := checkText("name", m.Name, maxNameBytes); err != nil {
 		return err
@@ -163,11 +163,11 @@ func (m Member) validate(allowForeign bool) error {
 		return err
 	}
 	if m.Weight < 1 || m.Weight > maxWeight {
-		return fmt.Errorf("weight %d is not in 1 to %d", m.Weight, maxWeight)
+		return fmt.Errorf("weight must be between 1 and %d, got %d", maxWeight, m.Weight)
 	}
 	gossip := m.addr()
 	if err := checkIP(gossip.Addr()); err != nil {
-		return fmt.Errorf("gossip address %s: %w", gossip, err)
+		return fmt.Errorf("invalid gossip address %s: %w", gossip, err)
 	}
 	return checkHTTPAddr(m.HTTPAddr, gossip.Addr(), allowForeign)
 }
@@ -179,7 +179,7 @@ func checkText(field, s string, maxBytes int) error {
 	case !utf8.ValidString(s):
 		return fmt.Errorf("%s %q is not valid UTF-8", field, s)
 	case strings.ContainsFunc(s, unicode.IsControl):
-		return fmt.Errorf("%s %q has control characters", field, s)
+		return fmt.Errorf("%s %q must not contain control characters", field, s)
 	}
 	return nil
 }
@@ -189,24 +189,24 @@ func checkText(field, s string, maxBytes int) error {
 func checkHTTPAddr(addr string, gossip netip.Addr, allowForeign bool) error {
 	host, port, err := net.SplitHostPort(addr)
 	if err != nil {
-		return fmt.Errorf("http address %q must be host:port", addr)
+		return fmt.Errorf("invalid HTTP address %q: must be host:port", addr)
 	}
 	if p, err := strconv.ParseUint(port, 10, 16); err != nil || p == 0 {
-		return fmt.Errorf("http address %q must have a port from 1 to 65535", addr)
+		return fmt.Errorf("invalid HTTP address %q: port must be between 1 and 65535", addr)
 	}
 	ip, err := netip.ParseAddr(host)
 	switch {
 	case err == nil && ip.Unmap() == gossip:
 		return nil
 	case err == nil && ip.IsLoopback() && !gossip.IsLoopback() && !allowForeign:
-		return fmt.Errorf("http address %q is on loopback, which other machines cannot reach: it must be on the gossip address %s", addr, gossip)
+		return fmt.Errorf("HTTP address %q is on loopback, which other machines cannot reach; use the gossip IP address %s", addr, gossip)
 	case !allowForeign:
-		return fmt.Errorf("http address %q is not on the gossip address %s; allow foreign HTTP addresses if that is intended", addr, gossip)
+		return fmt.Errorf("HTTP address %q does not match the gossip IP address %s; use the same IP address, or allow foreign HTTP addresses on all members", addr, gossip)
 	case err != nil:
 		return checkHostName(host)
 	}
 	if err := checkIP(ip); err != nil {
-		return fmt.Errorf("http address %q: %w", addr, err)
+		return fmt.Errorf("invalid HTTP address %q: %w", addr, err)
 	}
 	return nil
 }
@@ -214,7 +214,7 @@ func checkHTTPAddr(addr string, gossip netip.Addr, allowForeign bool) error {
 // checkHostName accepts only names that are safe in a URL and in a log.
 func checkHostName(host string) error {
 	if host == "" || len(host) > maxHostBytes || strings.ContainsFunc(host, notInHostName) {
-		return fmt.Errorf("host %q is neither an IP nor a DNS name", host)
+		return fmt.Errorf("host %q is neither an IP address nor a DNS name", host)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package membership
 import (
 	"bytes"
 	"log"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -155,7 +156,38 @@ func (g *gossipLog) Write(line []byte) (int, error) {
 	}
 	if !g.silent.Load() {
 		text := printable(string(line), maxLoggedError)
-		g.log.line(zerolog.DebugLevel, "memberlist", manyLines, func(e *zerolog.Event) { e.Str("gossip", text).Msg("memberlist") })
+		g.log.line(zerolog.DebugLevel, gossipEvent, manyLines, func(e *zerolog.Event) { e.Str("gossip", text).Msg(summarize(text)) })
 	}
 	return len(line), nil
+}
+
+// gossipEvent is the message for a line of memberlist that has none in gossipMessages.
+const gossipEvent = "gossip protocol event"
+
+// gossipMessages has messages for the usual lines of memberlist, by how their texts begin.
+var gossipMessages = []struct{ start, message string }{
+	{"Initiating push/pull sync", "synchronizing gossip state with another member"},
+	{"Stream connection from", "accepted a gossip connection"},
+	{"failed to join", "failed to synchronize gossip state with a seed or member"},
+	{"Push/Pull with", "failed to synchronize gossip state with a seed or member"},
+	{"Failed UDP ping", "a member did not answer a UDP probe; trying TCP and indirect probes"},
+	{"Failed fallback TCP ping", "a member did not answer a TCP probe"},
+	{"Was able to connect to", "a member answered a TCP probe, but no UDP probe"},
+	{"Suspect ", "a member did not answer any probe, and is suspected of having failed"},
+	{"Marking ", "a suspected member did not respond in time, and is marked as failed"},
+	{"Refuting a suspect", "another member suspects that this member has failed; announcing that it is alive"},
+	{"Refuting a dead", "another member has marked this member as failed; announcing that it is alive"},
+	{"Refuting an alive", "received outdated gossip about this member; announcing its current state"},
+	{"Conflicting address for", "a member name was announced with two different addresses"},
+}
+
+// summarize returns the message for a line of memberlist.
+func summarize(line string) string {
+	_, text, _ := strings.Cut(line, "memberlist: ")
+	for _, known := range gossipMessages {
+		if strings.HasPrefix(text, known.start) {
+			return known.message
+		}
+	}
+	return gossipEvent
 }

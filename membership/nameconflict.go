@@ -16,7 +16,7 @@ type NameTakenError struct {
 }
 
 func (e *NameTakenError) Error() string {
-	return fmt.Sprintf("the name %q is that of a live member at %s: give each member a name of its own", e.Name, e.Holder)
+	return fmt.Sprintf("member name %q is already in use by a live member at %s; give each member a unique name", e.Name, e.Holder)
 }
 
 // checkName returns a *NameTakenError if another live member has this member's name and that is
@@ -50,10 +50,10 @@ func (c *Cluster) yieldName(insisted bool) error {
 		if !hasPriority || !c.isAlive(claimant) {
 			return nil
 		}
-		text := "the name of this member is taken: it owns no keys until the other member with that name is gone"
+		text := "member name is already in use; this member owns no keys until the other member with that name leaves or fails"
 		if claimant.GossipAddr == c.Self().GossipAddr {
-			text = "others cannot reach me at " + claimant.HTTPAddr + ", where another member of the " +
-				"same name answers: this member owns nothing; give it an address and a name of its own"
+			text = "another member with the same name already uses the address " + claimant.HTTPAddr +
+				", so this member owns no keys; give each member a unique name and advertised address"
 		}
 		c.table.setNameTaken()
 		c.log.once("taken "+claimant.GossipAddr, logEvent{

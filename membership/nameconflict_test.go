@@ -38,7 +38,7 @@ func TestTheNewerOfTwoLiveMembersOfOneNameLearnsIt(t *testing.T) {
 		return taken && m == all[2].Self() && has(second, "a") && has(second, "b")
 	})
 	eventually(t, "the newer logs an error", func() bool {
-		return log.has(`"level":"error"`, "name of this member is taken", all[2].Self().GossipAddr)
+		return log.has(`"level":"error"`, "member name is already in use", all[2].Self().GossipAddr)
 	})
 	eventually(t, "the cluster counts a conflict", func() bool { return all[0].Stats().Conflicts > 0 })
 	if err := errors.Join(second.Drain(deadline(t)), second.Leave(deadline(t))); err != nil {
@@ -151,7 +151,7 @@ func testCopied(t *testing.T, name string) {
 				}
 				time.Sleep(100 * time.Millisecond)
 			}
-			if !r.logs[9].has("others cannot reach me at 10.0.0.0:80") {
+			if !r.logs[9].has("same name already uses the address 10.0.0.0:80") {
 				r.t.Errorf("the member at another's address does not say so: %s", r.logs[9].lines())
 			}
 			r.kill(9)

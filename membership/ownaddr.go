@@ -32,7 +32,7 @@ const (
 )
 
 // errOwnAddrUnclear refuses an announcement, so that memberlist does not refute it.
-var errOwnAddrUnclear = errors.New("another member may answer at this one's address")
+var errOwnAddrUnclear = errors.New("another member may be using this member's gossip address")
 
 // ownAddrCheck knows whether this member's gossip address leads to it.
 type ownAddrCheck struct {
@@ -191,22 +191,26 @@ func (t *table) ownAddrClaimants() []Member {
 	return claimants
 }
 
-// checkNotAloneAtTakenAddr fails if another member answers at this one's address, and no member is
+// aloneAtTakenAddr reports whether another member answers at this one's address, and no member is
 // on the ring. Each of the two takes the other for its previous run, so both serve alone.
-func (c *Cluster) checkNotAloneAtTakenAddr() error {
+func (c *Cluster) aloneAtTakenAddr() (Isolation, bool) {
 	t := c.table
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.othersOnRing > 0 || c.ownAddr.state.Load() != ownAddrTaken {
-		return nil
+		return Isolation{}, false
 	}
 	for _, m := range t.others {
 		if m.GossipAddr == t.self.GossipAddr {
-			return fmt.Errorf("this member advertises %s, but %q answers there: advertise another address; %s",
-				m.GossipAddr, m.Name, c.cfg.mappedPortRemedy())
+			return Isolation{
+				Unreachable: true,
+				Critical:    true,
+				Cause:       fmt.Sprintf("this member advertises the gossip address %s, which belongs to member %q", m.GossipAddr, m.Name),
+				Remedy:      "advertise a different address; " + c.cfg.mappedPortRemedy(),
+			}, true
 		}
 	}
-	return nil
+	return Isolation{}, false
 }
 
 // setOwnAddrHolder is called when m has answered at its HTTP address. If m and this member

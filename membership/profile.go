@@ -85,15 +85,15 @@ func ParseProfile(text string) (Profile, error) {
 	fields := strings.Split(text, ",")
 	p, ok := map[string]Profile{"lan": LAN(), "wan": WAN(), "local": Local()}[fields[0]]
 	if !ok {
-		return Profile{}, fmt.Errorf("membership: gossip profile %q must begin with lan, wan or local", text)
+		return Profile{}, fmt.Errorf("membership: invalid gossip profile %q: must begin with lan, wan or local", text)
 	}
 	for _, field := range fields[1:] {
 		if err := p.set(field); err != nil {
-			return Profile{}, fmt.Errorf("membership: gossip profile %q: %w", text, err)
+			return Profile{}, fmt.Errorf("membership: invalid gossip profile %q: %w", text, err)
 		}
 	}
 	if err := p.validate(); err != nil {
-		return Profile{}, fmt.Errorf("membership: gossip profile %q: %w", text, err)
+		return Profile{}, fmt.Errorf("membership: invalid gossip profile %q: %w", text, err)
 	}
 	return p, nil
 }
@@ -106,10 +106,10 @@ func (p *Profile) set(text string) (err error) {
 	} else if n := p.numbers()[name]; n != nil {
 		*n, err = strconv.Atoi(value)
 	} else {
-		return fmt.Errorf("%q is not a field", name)
+		return fmt.Errorf("unknown option %q", name)
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %q is not a valid value", name, value)
+		return fmt.Errorf("invalid value %q for %s", value, name)
 	}
 	return nil
 }
@@ -165,19 +165,19 @@ const (
 func (p Profile) validate() error {
 	for name, d := range p.durations() {
 		if *d < minInterval {
-			return fmt.Errorf("%s is %v, it must be %v or more", name, *d, minInterval)
+			return fmt.Errorf("%s must be at least %v, got %v", name, minInterval, *d)
 		}
 	}
 	for name, n := range p.numbers() {
 		if *n < 1 || *n > maxMult {
-			return fmt.Errorf("%s is %d, it must be 1 to %d", name, *n, maxMult)
+			return fmt.Errorf("%s must be between 1 and %d, got %d", name, maxMult, *n)
 		}
 	}
 	if p.ProbeTimeout >= p.ProbeInterval {
-		return errors.New("probe-timeout must be below probe-interval")
+		return errors.New("probe-timeout must be less than probe-interval")
 	}
 	if most := maxPatience / time.Duration(p.SuspicionMult); p.ProbeInterval > most {
-		return fmt.Errorf("probe-interval is %v, it must be %v or less with suspicion-mult %d", p.ProbeInterval, most, p.SuspicionMult)
+		return fmt.Errorf("probe-interval must be at most %v with suspicion-mult %d, got %v", most, p.SuspicionMult, p.ProbeInterval)
 	}
 	return nil
 }

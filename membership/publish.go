@@ -130,7 +130,7 @@ const (
 	memberUpdated   changeKind = "member updated"
 	memberLeft      changeKind = "member left"
 	memberFailed    changeKind = "member died"
-	memberOffRing   changeKind = "member is off the ring: others cannot reach it"
+	memberOffRing   changeKind = "member is unreachable; removed it from the hash ring"
 	memberJoining   changeKind = "member is joining"
 )
 

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"cmp"
+	"fmt"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -83,7 +84,7 @@ type reachWatcher struct {
 	retryPause   time.Duration // before the next attempt to enter the ring
 	failures     int           // failed attempts to enter in a row
 	failingSince time.Time     // when the first of them failed
-	logged       bool          // logUnreached has logged since it left the ring
+	logged       bool          // reportUnreached has logged since it left the ring
 	enteredAt    time.Time
 	timesOffRing int       // recently, because others could not reach it
 	offUntil     time.Time // it must not enter the ring before that
@@ -121,10 +122,15 @@ func (w *reachWatcher) stayOffRing(self Member, blocked string) {
 		return
 	}
 	w.logged = true
-	w.c.log.line(zerolog.ErrorLevel, "link cut", fewLines, func(e *zerolog.Event) {
-		e.Str("member", blocked).
-			Msgf("the link between %s and %s is cut, and %[2]s cannot use a relay; this member is off the ring and caches "+
-				"nothing; repair the link or upgrade %[2]s", self.Name, blocked)
+	found := Isolation{
+		Unreachable: true,
+		Cause: fmt.Sprintf("the network link between %s and %s is down, and %[2]s cannot use a relay, so this member is off the "+
+			"hash ring and caches nothing", self.Name, blocked),
+		Remedy: "repair the link, or upgrade " + blocked,
+	}
+	w.c.unreached.Store(&found)
+	w.c.log.line(zerolog.ErrorLevel, "a network link is down", fewLines, func(e *zerolog.Event) {
+		e.Str("member", blocked).Msg(found.Cause + "; " + found.Remedy)
 	})
 }
 
@@ -156,6 +162,7 @@ func (w *reachWatcher) tryEnterRing(self Member) time.Duration {
 	w.connectUnasked(claimants)
 	others, ring := w.c.table.reachCandidates()
 	if len(others) == 0 && ring == 0 {
+		w.c.unreached.Store(nil) // the next members that it meets may reach it
 		if len(claimants) > 0 {
 			return reachInterval
 		}
@@ -197,14 +204,14 @@ func toAsk(candidates []Member, failures int) []Member {
 	return candidates[:min(len(candidates), minReachAsked<<min(failures, 8))]
 }
 
-// noteFailure counts a failed attempt to enter the ring. proven is as for logUnreached.
+// noteFailure counts a failed attempt to enter the ring. proven is as for reportUnreached.
 func (w *reachWatcher) noteFailure(result reachResult, proven bool) {
 	w.failures++
 	if w.failures == 1 {
 		w.failingSince = time.Now()
 	}
 	if time.Since(w.failingSince) >= maxUnreachedTime { // before that, the others may just be busy
-		w.logUnreached(result, proven)
+		w.reportUnreached(result, proven)
 	}
 }
 
@@ -212,10 +219,11 @@ func (w *reachWatcher) enterRing() {
 	if !w.c.table.enterRing() {
 		return
 	}
+	w.c.unreached.Store(nil)
 	w.announceReach()
 	w.c.reports.clearUnasked()
 	if w.logged {
-		const text = "others reach this member again: it is on the ring"
+		const text = "this member is reachable again, and has rejoined the hash ring"
 		w.c.log.line(zerolog.InfoLevel, text, fewLines, func(e *zerolog.Event) { e.Msg(text) })
 	}
 	w.failures, w.retryPause, w.logged, w.enteredAt = 0, 0, false, time.Now()
@@ -246,7 +254,7 @@ func (w *reachWatcher) confirmReach() time.Duration {
 		// Members that do not answer at all may be dead. That is noticed sooner than this limit.
 		case took >= 4*limit, took >= limit && result.cause != "":
 			if w.leaveRing() {
-				w.logUnreached(result, true)
+				w.reportUnreached(result, true)
 			}
 			return minReachRetry
 		}
@@ -284,30 +292,40 @@ func (w *reachWatcher) announceReach() {
 	}
 }
 
-// logUnreached logs that others cannot reach this member. It does so once, until they reach it
-// again. proven says that members on the ring have failed to reach it. Without that or a report of
-// a failure, the others may be at fault, and it logs nothing.
-func (w *reachWatcher) logUnreached(result reachResult, proven bool) {
-	if w.logged || (!proven && result.cause == "") {
+// reportUnreached records that others cannot reach this member. It logs that once, until they reach
+// it again. proven says that members on the ring have failed to reach it. Without that or a report
+// of a failure, the others may be at fault, and it does nothing.
+func (w *reachWatcher) reportUnreached(result reachResult, proven bool) {
+	if !proven && result.cause == "" {
+		return
+	}
+	self := w.c.Self()
+	addr, cause, remedy := w.diagnose(self, result)
+	what := "other members cannot reach this member at " + addr + ", so it is off the hash ring"
+	w.c.unreached.Store(&Isolation{Unreachable: true, Cause: what + ": " + cause, Remedy: remedy})
+	if w.logged {
 		return
 	}
 	w.logged = true
-	self := w.c.Self()
-	addr, cause := self.HTTPAddr, result.cause
-	if cause == "" {
-		cause = "no answer arrives at the gossip address " + self.GossipAddr
+	w.c.log.line(zerolog.ErrorLevel, "other members cannot reach this member", fewLines, func(e *zerolog.Event) {
+		e.Str("gossip", self.GossipAddr).Int("reached_by", result.reached).Int("asked", result.asked).Str("cause", cause).
+			Msg(what + "; " + remedy)
+	})
+}
+
+// diagnose returns which address of this member is not reached, why, and what to do.
+func (w *reachWatcher) diagnose(self Member, result reachResult) (addr, cause, remedy string) {
+	if result.cause != "" {
+		return self.HTTPAddr, "reported by " + printable(result.cause, maxLoggedError), cmp.Or(
+			tlsfault.Explain(result.cause, "the other member", "this member"),
+			"check this member's advertised HTTP address, and that no firewall blocks it")
 	}
-	if result.cause == "" && w.c.reports.isHTTPReached() {
+	addr = self.HTTPAddr
+	if w.c.reports.isHTTPReached() {
 		addr = self.GossipAddr
 	}
-	advice := cmp.Or(
-		tlsfault.Explain(result.cause, "the other member", "this member"),
-		"check the address that it advertises, and firewalls; "+w.c.cfg.mappedPortRemedy())
-	w.c.log.line(zerolog.ErrorLevel, "others cannot reach me", fewLines, func(e *zerolog.Event) {
-		e.Str("gossip", self.GossipAddr).
-			Int("reached_by", result.reached).Int("asked", result.asked).Str("cause", printable(cause, maxLoggedError)).
-			Msgf("others cannot reach me at %s: this member is off the ring and caches nothing until they can; %s", addr, advice)
-	})
+	return addr, "no response arrives at the gossip address " + self.GossipAddr,
+		"check this member's advertised address, and that no firewall blocks it; " + w.c.cfg.mappedPortRemedy()
 }
 
 // Connected tells c that another member's [Config.Connect] has reached this member's HTTP address.

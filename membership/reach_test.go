@@ -136,7 +136,7 @@ func TestAMemberAtAWrongAddressHarmsNobody(t *testing.T) {
 				if got := r.ring(9); !slices.Equal(got, []int{0, 1, 2}) {
 					r.t.Errorf("the member at a wrong address has the ring %v", got)
 				}
-				if !r.logs[9].has("others cannot reach me at 10.9.9.9:80") {
+				if !r.logs[9].has("other members cannot reach this member at 10.9.9.9:80") {
 					r.t.Errorf("it does not say so: %s", r.logs[9].lines())
 				}
 				if !r.logs[0].has("cannot reach a member at 10.9.9.9", "m9") {

@@ -84,7 +84,8 @@ func (c *Cluster) awaitPushPulls(results <-chan error, n int) (answered bool) {
 		case err == nil:
 			answered = true
 		case !errors.Is(err, errSelf):
-			c.log.line(zerolog.DebugLevel, "not reached", manyLines, func(e *zerolog.Event) { e.Err(printableError(err)).Msg("not reached") })
+			const text = "failed to contact a seed or member; retrying"
+			c.log.line(zerolog.DebugLevel, text, manyLines, func(e *zerolog.Event) { e.Err(printableError(err)).Msg(text) })
 		}
 	}
 	return answered
@@ -130,6 +131,12 @@ type addressBook struct {
 	seeds    []seed
 	resolved map[seed][]netip.AddrPort // last addresses of each seed, without this member's
 	failed   map[string]failedMember   // by name
+
+	// See joinState for these.
+	attempts    map[seed]seedAttempt
+	firstJoinAt time.Time
+	noCluster   *Isolation
+	company     company
 }
 
 // failedMember is a member that this one takes for dead. It may be alive on the other side of a
@@ -141,7 +148,10 @@ type failedMember struct {
 }
 
 func newAddressBook() *addressBook {
-	return &addressBook{wake: make(chan struct{}, 1), resolved: make(map[seed][]netip.AddrPort), failed: make(map[string]failedMember)}
+	return &addressBook{
+		wake: make(chan struct{}, 1), resolved: make(map[seed][]netip.AddrPort),
+		failed: make(map[string]failedMember), attempts: make(map[seed]seedAttempt),
+	}
 }
 
 // addSeeds adds all seeds, or none if that would be too many.
@@ -155,7 +165,10 @@ func (b *addressBook) addSeeds(seeds []seed) error {
 		}
 	}
 	if len(all) > MaxSeeds {
-		return fmt.Errorf("%d seeds are too many, the limit is %d: none of these is tried", len(all), MaxSeeds)
+		return fmt.Errorf("too many seeds: got %d, the limit is %d", len(all), MaxSeeds)
+	}
+	if len(b.seeds) == 0 {
+		b.firstJoinAt = time.Now()
 	}
 	b.seeds = all
 	signal(b.wake)
@@ -203,6 +216,7 @@ func (b *addressBook) seedAddrs() (addrs []netip.AddrPort, given bool) {
 func (b *addressBook) update(diff []change, now time.Time) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.noteCompanyLocked(diff)
 	for _, ch := range diff {
 		if ch.kind != memberFailed {
 			delete(b.failed, ch.member.Name)

@@ -89,11 +89,11 @@ func parseSeed(text string) (seed, error) {
 	prefix, addr := cutSeedPrefix(strings.ToLower(text))
 	host, port, err := splitSeed(addr)
 	if err != nil {
-		return seed{}, fmt.Errorf("seed %q must be host:port: %w", text, err)
+		return seed{}, fmt.Errorf("invalid seed %q: must be host:port: %w", text, err)
 	}
 	s, err := newSeed(prefix, host, port)
 	if err != nil {
-		return seed{}, fmt.Errorf("seed %q: %w", text, err)
+		return seed{}, fmt.Errorf("invalid seed %q: %w", text, err)
 	}
 	return s, nil
 }
@@ -118,7 +118,7 @@ func splitSeed(text string) (host string, port uint16, err error) {
 	}
 	n, err := strconv.ParseUint(digits, 10, 16)
 	if err != nil || n == 0 {
-		return "", 0, fmt.Errorf("port %q is not in 1 to 65535", digits)
+		return "", 0, fmt.Errorf("port must be between 1 and 65535, got %q", digits)
 	}
 	return host, uint16(n), nil
 }
@@ -126,11 +126,11 @@ func splitSeed(text string) (host string, port uint16, err error) {
 func newSeed(prefix, host string, port uint16) (seed, error) {
 	wantsSRV := prefix == prefixSRV || prefix == prefixSRVWithoutIP
 	if !wantsSRV && prefix != prefixIPs && prefix != "" {
-		return seed{}, fmt.Errorf("unknown prefix %q: want %s, %s or %s", prefix, prefixIPs, prefixSRV, prefixSRVWithoutIP)
+		return seed{}, fmt.Errorf("unknown prefix %q: must be %s, %s or %s", prefix, prefixIPs, prefixSRV, prefixSRVWithoutIP)
 	}
 	if ip, err := netip.ParseAddr(host); err == nil {
 		if wantsSRV {
-			return seed{}, fmt.Errorf("an IP has no SRV records: remove %s", prefix)
+			return seed{}, fmt.Errorf("an IP address has no SRV records; remove the prefix %s", prefix)
 		}
 		return seed{ip.Unmap().String(), cmp.Or(port, DefaultPort), onlyIPs}, checkIP(ip)
 	}
@@ -174,7 +174,7 @@ func (s seed) sampleAddrs(addrs []netip.AddrPort, log *boundedLog) []netip.AddrP
 		return addrs
 	}
 	log.once("seed "+s.String(), logEvent{
-		level: zerolog.WarnLevel, text: "the seed has too many addresses: each attempt tries a random sample",
+		level: zerolog.WarnLevel, text: "seed resolves to too many addresses; each join attempt tries a random sample",
 		fields: func(e *zerolog.Event) { e.Stringer("seed", s).Int("addresses", len(addrs)).Int("tried", maxSeedAddrs) },
 	})
 	shuffle(addrs)

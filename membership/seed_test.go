@@ -77,7 +77,7 @@ func TestTooManySeedsAreRefusedWhole(t *testing.T) {
 	for i := range seeds {
 		seeds[i] = wideAddr(i).String()
 	}
-	if err := c.Join(t.Context(), seeds...); err == nil || !strings.Contains(err.Error(), "1025 seeds are too many, the limit is 1024: none of these is tried") {
+	if err := c.Join(t.Context(), seeds...); err == nil || !strings.Contains(err.Error(), "too many seeds: got 1025, the limit is 1024") {
 		t.Errorf("error %v, want that none is tried", err)
 	}
 }

@@ -114,7 +114,7 @@ func lookUpHost(ctx context.Context, host string, ports ...uint16) ([]netip.Addr
 		}
 	}
 	if len(addrs) == 0 {
-		return nil, fmt.Errorf("%s has no usable address", host)
+		return nil, fmt.Errorf("%s does not resolve to a unicast IP address", host)
 	}
 	return addrs, nil
 }
@@ -147,7 +147,7 @@ func (s seed) lookUpTargets(ctx context.Context) (srvTargets, error) {
 	case len(targets) > 0:
 		return targets, nil
 	case err != nil:
-		return nil, fmt.Errorf("SRV records: %w", err)
+		return nil, fmt.Errorf("failed to look up SRV records: %w", err)
 	}
 	return nil, fmt.Errorf("%s has no SRV record with a host and a port", s.host)
 }
@@ -187,7 +187,7 @@ func (t srvTargets) resolve(ctx context.Context) ([]netip.AddrPort, error) {
 		}
 	}
 	if err := lookUpAll(ctx, lookups...); err != nil {
-		return slices.Concat(addrs...), fmt.Errorf("target of an SRV record: %w", err)
+		return slices.Concat(addrs...), fmt.Errorf("failed to resolve the target of an SRV record: %w", err)
 	}
 	return slices.Concat(addrs...), nil
 }

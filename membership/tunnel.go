@@ -47,20 +47,20 @@ func (c *Cluster) noteTunnelDial(to netip.AddrPort, err error) {
 // logUDPChange logs that UDP to other members has stopped or begun to work.
 func (c *Cluster) logUDPChange(to netip.AddrPort, blocked bool) {
 	if !blocked {
-		const text = "UDP gets through again"
+		const text = "gossip over UDP works again"
 		c.log.line(zerolog.InfoLevel, text, fewLines, func(e *zerolog.Event) { e.Stringer("to", to).Msg(text) })
 		return
 	}
-	const text = "UDP does not get through to other members, and gossip goes over TCP: allow UDP to the gossip ports"
+	const text = "gossip over UDP gets no response; falling back to TCP; check that firewalls and port mappings allow UDP on the gossip port"
 	own := c.Self().GossipAddr
 	c.log.line(zerolog.WarnLevel, text, fewLines, func(e *zerolog.Event) { e.Stringer("to", to).Str("gossip", own).Msg(text) })
 }
 
 // logDroppedStream implements gossipnet.Config.OnDrop.
 func (c *Cluster) logDroppedStream(peer net.Addr, needsFiles bool) {
-	text := "too many gossip connections, so one is closed: let only members reach the gossip port, and start fewer at once"
+	text := "too many gossip connections; closed one; restrict the gossip port to members, or start fewer members at once"
 	if needsFiles {
-		text = "too many gossip connections, so one is closed: raise the limit of open files (ulimit -n)"
+		text = "too many gossip connections; closed one; raise the open file limit (ulimit -n)"
 	}
 	c.log.line(zerolog.WarnLevel, text, fewLines, func(e *zerolog.Event) { e.Stringer("peer", peer).Msg(text) })
 }

@@ -67,8 +67,8 @@ func TestTunnelsLastAsLongAsUDPIsBlocked(t *testing.T) {
 				}
 			}
 		}
-		if !r.logs[0].has("UDP gets through again") {
-			r.t.Errorf("it does not say that UDP gets through again: %s", r.logs[0].lines())
+		if !r.logs[0].has("UDP works again") {
+			r.t.Errorf("it does not say that UDP works again: %s", r.logs[0].lines())
 		}
 	})
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/url"
@@ -59,23 +60,24 @@ var ErrSeedSpeaksHTTP = membership.ErrSpeaksHTTP
 //
 // After success, and after any other error, the node keeps trying the seeds in the background until
 // it is closed. It therefore finds a seed that starts later, and the cluster merges again after a
-// network partition.
+// network partition. Meanwhile, [Stats.Problems] says why the node has not joined.
 //
 // If a live member already has this node's name, Join returns a [*NameTakenError]. The node then
 // serves through the other members, and owns no keys until that member is gone.
 func (n *Node) Join(ctx context.Context, seeds ...string) error {
 	if n.cluster == nil {
-		return fmt.Errorf("node: join: this node does not gossip: set %s", n.cfg.nameOf("Config.Gossip"))
+		return fmt.Errorf("node: cannot join the cluster: gossip is disabled; set %s", n.cfg.nameOf("Config.Gossip"))
 	}
 	err := n.cluster.Join(cmp.Or(ctx, context.Background()), seeds...)
 	n.peers.Apply(n.cluster.Snapshot())
-	if n.ctx.Err() != nil && err != nil {
-		err = ErrClosed
+	if err == nil {
+		return nil
 	}
-	if err != nil {
-		return fmt.Errorf("node: join: %w", err)
+	cause := cmp.Or(errors.Unwrap(err), err) // without the prefix of package membership
+	if n.ctx.Err() != nil {
+		cause = ErrClosed
 	}
-	return nil
+	return fmt.Errorf("node: cannot join the cluster: %w", cause)
 }
 
 // CheckSeed returns an error if [Node.Join] would reject the syntax of seed. It resolves no names.
@@ -101,17 +103,17 @@ func CheckPeer(url string, tls bool) error {
 // cache: see [GroupConfig.HotTTL]. SetPeers fails if [Config.MinMembers] is set.
 func (n *Node) SetPeers(urls ...string) error {
 	if n.httpAddr == "" {
-		return fmt.Errorf("node: set peers: nobody can reach this node: set %s or %s",
+		return fmt.Errorf("node: cannot set the member list: this member has no HTTP address; set %s or %s",
 			n.cfg.nameOf("Config.Listen"), n.cfg.nameOf("Config.Advertise"))
 	}
 	if n.cfg.MinMembers > 1 {
-		return fmt.Errorf("node: set peers: %s requires gossip, not a static member list", n.cfg.nameOf("Config.MinMembers"))
+		return fmt.Errorf("node: cannot set the member list: %s requires gossip, not a static member list", n.cfg.nameOf("Config.MinMembers"))
 	}
 	all := map[string]membership.Member{}
 	for _, u := range urls {
 		m, err := memberAt(u, n.cfg.TLS != nil)
 		if err != nil {
-			return fmt.Errorf("node: set peers: %w", err)
+			return fmt.Errorf("node: cannot set the member list: %w", err)
 		}
 		all[m.Name] = m
 	}
@@ -119,7 +121,7 @@ func (n *Node) SetPeers(urls ...string) error {
 	all[self] = membership.Member{Name: self, HTTPAddr: self, Weight: DefaultWeight}
 	members := slices.SortedFunc(maps.Values(all), func(a, b membership.Member) int { return cmp.Compare(a.Name, b.Name) })
 	if !n.peers.SetStatic(self, members) {
-		return fmt.Errorf("node: set peers: %w", ErrClosed)
+		return fmt.Errorf("node: cannot set the member list: %w", ErrClosed)
 	}
 	return nil
 }
@@ -136,14 +138,14 @@ func memberAt(peer string, tls bool) (membership.Member, error) {
 	}
 	u, err := url.Parse(raw)
 	if err != nil {
-		return membership.Member{}, fmt.Errorf("peer %q: %w", peer, err)
+		return membership.Member{}, fmt.Errorf("invalid member URL %q: %w", peer, err)
 	}
 	bare := url.URL{Scheme: u.Scheme, Host: u.Host}
 	if strings.TrimSuffix(raw, "/") != bare.String() || u.Scheme != scheme {
-		return membership.Member{}, fmt.Errorf("peer %q: want %s://host:port", peer, scheme)
+		return membership.Member{}, fmt.Errorf("invalid member URL %q: must be %s://host:port", peer, scheme)
 	}
 	if err := advertise.CheckHostPort(u.Host); err != nil {
-		return membership.Member{}, fmt.Errorf("peer %w", err)
+		return membership.Member{}, err
 	}
 	return membership.Member{Name: u.Host, HTTPAddr: u.Host, Weight: DefaultWeight}, nil
 }
@@ -297,7 +299,7 @@ func (g *Group) HeldKeys(ctx context.Context, prefix, from string, maxBytes int)
 	}
 	page, err := keyscan.Scan(cmp.Or(ctx, context.Background()), all, live, maxBytes)
 	if err = cmp.Or(g.closed(), err); err != nil {
-		return nil, "", fmt.Errorf("node: keys of group %q: %w", g.name, err)
+		return nil, "", fmt.Errorf("node: cannot list the keys of group %q: %w", g.name, err)
 	}
 	return page.Keys, page.Next, nil
 }

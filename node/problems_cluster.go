@@ -2,15 +2,58 @@ package node
 
 import "fmt"
 
+// Further kinds of problems, which concern a member's address.
+const (
+	ProblemUnreachable ProblemKind = "unreachable"  // other members cannot connect to it
+	ProblemAddressLost ProblemKind = "address-lost" // see Node.AddressLost
+)
+
 // clusterProblems returns the problems of this member's place in the cluster.
 func clusterProblems(n *Node, s *Stats) (problems []Problem) {
-	if n.standing.LacksQuorum() {
-		problems = append(problems, Problem{
-			Kind:     ProblemNoQuorum,
-			Critical: true,
-			Message:  fmt.Sprintf("no quorum: %d of the required %d members are reachable", s.Members, s.MinMembers),
-			Remedy:   "start the missing members, or repair the network between them",
-		})
+	if p, ok := isolationProblem(n); ok {
+		problems = append(problems, p)
+	}
+	if s.NoQuorum {
+		problems = append(problems, quorumProblem(s, n.cfg.nameOf("Config.MinMembers")))
 	}
 	return problems
+}
+
+// isolationProblem returns why this member is not on the ring of its cluster. There is at most one
+// such problem: a lost address also makes a member unreachable, but has another remedy.
+func isolationProblem(n *Node) (Problem, bool) {
+	select {
+	case <-n.addressLost:
+		return Problem{
+			Kind:     ProblemAddressLost,
+			Critical: true,
+			Message:  "this machine's IP address has changed, so other members cannot reach this member at " + n.httpAddr,
+			Remedy:   "restart this member so that it advertises the new address",
+		}, true
+	default:
+	}
+	if n.cluster == nil || n.Self().GossipAddr == "" { // after SetPeers, gossip does not matter
+		return Problem{}, false
+	}
+	isolation, isolated := n.cluster.Isolation()
+	p := Problem{Kind: ProblemNotJoined, Critical: isolation.Critical, Message: isolation.Cause, Remedy: isolation.Remedy}
+	if isolation.Unreachable {
+		p.Kind = ProblemUnreachable
+	}
+	return p, isolated
+}
+
+// quorumProblem describes the lack of a quorum. setting is the name of Config.MinMembers.
+func quorumProblem(s *Stats, setting string) Problem {
+	const effect = "no quorum, so writes fail and nothing is cached: "
+	p := Problem{Kind: ProblemNoQuorum, Critical: true}
+	if s.Members < s.MinMembers {
+		p.Message = fmt.Sprintf(effect+"the cluster has %d of the required %d members", s.Members, s.MinMembers)
+		p.Remedy = "start the missing members, or repair the network between them; if the cluster was scaled down, lower " + setting
+		return p
+	}
+	p.Message = fmt.Sprintf(effect+"the cluster has %d members, but fewer than the required %d have granted this member a lease",
+		s.Members, s.MinMembers)
+	p.Remedy = "check that the other members are responsive, can be reached at their HTTP addresses, and run a release that supports " + setting
+	return p
 }

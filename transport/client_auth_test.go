@@ -51,7 +51,7 @@ func TestAServerThatKnowsNoSecretIsBelievedNothing(t *testing.T) {
 		c := connect(t, transport.ClientConfig{Addr: server.Listener.Addr().String(), Key: []byte("k"), Plain: plain})
 		for _, r := range everyOp() {
 			resp, err := c.Do(within(t), r)
-			if err == nil || !strings.Contains(err.Error(), "does not prove") {
+			if err == nil || !strings.Contains(err.Error(), "failed to authenticate") {
 				t.Errorf("plain %v, op %d: got %v %q, %v", plain, r.Op, resp.Code, resp.Value, err)
 			}
 		}

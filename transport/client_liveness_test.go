@@ -51,7 +51,7 @@ func TestAMemberThatGivesNoSignOfLifeIsGivenUp(t *testing.T) {
 			all.Go(func() {
 				began := time.Now()
 				_, err := c.Do(t.Context(), transport.Request{Group: "g"})
-				if err == nil || !strings.Contains(err.Error(), "no sign of life") {
+				if err == nil || !strings.Contains(err.Error(), "not responding") {
 					t.Errorf("got %v", err)
 				}
 				if took := time.Since(began); took > endpoint.ProbeAfter+endpoint.ProbeTimeout {
@@ -91,7 +91,7 @@ func TestAMemberThatStopsBetweenTwoRequestsIsGivenUp(t *testing.T) {
 	defer l.Close()
 	c := transport.NewClient(transport.ClientConfig{Addr: l.Addr().String()})
 	defer c.Close()
-	if _, err := c.Do(within(t), transport.Request{Group: "g"}); err == nil || !strings.Contains(err.Error(), "no sign of life") {
+	if _, err := c.Do(within(t), transport.Request{Group: "g"}); err == nil || !strings.Contains(err.Error(), "not responding") {
 		t.Errorf("got %v", err)
 	}
 }

@@ -63,7 +63,7 @@ func TestASessionWithAMemberThatGivesNoSignOfLifeEnds(t *testing.T) {
 			began := time.Now()
 			for range 100 {
 				all.Go(func() {
-					if _, err := c.Do(t.Context(), transport.Request{Group: "g"}); err == nil || !strings.Contains(err.Error(), "no sign of life") {
+					if _, err := c.Do(t.Context(), transport.Request{Group: "g"}); err == nil || !strings.Contains(err.Error(), "not responding") {
 						t.Errorf("got %v", err)
 					}
 				})
@@ -211,7 +211,7 @@ func TestAMemberThatNeverShakesHandsIsSilent(t *testing.T) {
 		for range 2 { // the second request fails at once
 			began := time.Now()
 			_, err := c.Do(t.Context(), transport.Request{Group: "g"})
-			if took := time.Since(began); err == nil || !strings.Contains(err.Error(), "no sign of life") || took > 2*time.Second {
+			if took := time.Since(began); err == nil || !strings.Contains(err.Error(), "not responding") || took > 2*time.Second {
 				t.Errorf("got %v after %v", err, took)
 			}
 		}

@@ -137,7 +137,7 @@ func TestBlockedUpgradesAreNamedOrRefused(t *testing.T) {
 		wantErr        string
 	}{
 		{auto, auto, ""},
-		{required, auto, "let upgrades pass"},
+		{required, auto, "allow HTTP upgrades"},
 		{auto, required, "requires encryption"},
 	} {
 		s := transport.NewServer(mirror(test.server))

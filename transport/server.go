@@ -242,13 +242,10 @@ func (s *Server) IsLocal(r *http.Request) (bool, error) {
 func (s *Server) CheckClient(r *http.Request) error {
 	v := s.service.Verifier
 	c, err := auth.Identify(r, v.Tokens())
-	switch {
-	case err != nil, v.AdmitsAll(), v.Admits(c):
+	if err != nil || v.AdmitsAll() || v.Admits(c) {
 		return err
-	case !v.HasToken():
-		return auth.ErrUnsigned
 	}
-	return auth.ErrNoToken
+	return v.ClientError(c)
 }
 
 // MayBeMember reports whether a server without a Key treats the sender of r as a member, because it

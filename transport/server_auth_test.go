@@ -226,7 +226,7 @@ func TestASessionThatBeginsWhileTheKeyChangesIsLeft(t *testing.T) {
 		conn, err := (&net.Dialer{}).DialContext(ctx, network, addr)
 		return &rekeying{conn, func() { c.SetKeys([]byte("new")) }}, err
 	})
-	if resp, err := c.Do(within(t), transport.Request{Group: "g", Peer: true}); err == nil || !strings.Contains(err.Error(), "does not prove") {
+	if resp, err := c.Do(within(t), transport.Request{Group: "g", Peer: true}); err == nil || !strings.Contains(err.Error(), "failed to authenticate") {
 		t.Errorf("got %v, %v", resp.Code, err)
 	}
 }
@@ -314,7 +314,7 @@ func TestAnAbandonedHandshakeIsNotLoggedAsARefusal(t *testing.T) {
 		conn.Close()
 		synctest.Wait()
 	})
-	if got := log.String(); strings.Contains(got, "refused") || !strings.Contains(got, "timed out") {
+	if got := log.String(); strings.Contains(got, "warn") || !strings.Contains(got, "closed the connection") {
 		t.Errorf("the log says %s", got)
 	}
 }

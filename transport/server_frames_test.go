@@ -165,7 +165,7 @@ func TestBadRequestsInFramesAreRefused(t *testing.T) {
 	}
 	conn, in := framed(t, serve(t, transport.ServerConfig{Handler: h}))
 	conn.Write(appendRequest(nil, 1, transport.Request{Op: 99, Group: "g"}, 0))
-	if kind, message, err := readFrame(in); kind != kindReply || !bytes.Contains(message, []byte("no such operation")) {
+	if kind, message, err := readFrame(in); kind != kindReply || !bytes.Contains(message, []byte("unknown operation")) {
 		t.Errorf("got %d %q %v", kind, message, err)
 	}
 	if r, n := h.last(); n != 0 {

@@ -280,7 +280,7 @@ func TestConditionsAndRanges(t *testing.T) {
 		{[]string{"If-None-Match: *"}, 304, ""},
 		{[]string{`If-None-Match: "other"`}, 200, value},
 		{[]string{"If-Match: " + tag}, 200, value},
-		{[]string{`If-Match: "other"`}, 412, "the value is not the one that If-Match names\n"},
+		{[]string{`If-Match: "other"`}, 412, "precondition failed: the value does not match the request's conditional headers\n"},
 		{[]string{"Range: bytes=10-19"}, 206, "0123456789"},
 		{[]string{"Range: bytes=-3"}, 206, "789"},
 		{[]string{"Range: bytes=99995-"}, 206, "56789"},
@@ -293,11 +293,11 @@ func TestConditionsAndRanges(t *testing.T) {
 		{[]string{"Range: bytes=99995-99999999999999999999"}, 206, "56789"},
 		{[]string{"Range: bytes=-99999999999999999999"}, 206, value},
 		{[]string{"Range: bytes=-0, 10-19"}, 206, "0123456789"},
-		{[]string{"Range: bytes=100000-"}, 416, "the value has no such range\n"},
-		{[]string{"Range: bytes=99999999999999999999-"}, 416, "the value has no such range\n"},
-		{[]string{"Range: bytes=-0"}, 416, "the value has no such range\n"},
-		{[]string{"Range: bytes=3-1"}, 416, "the value has no such range\n"},
-		{[]string{"Range: bytes=a-b"}, 416, "the value has no such range\n"},
+		{[]string{"Range: bytes=100000-"}, 416, "the requested range is not satisfiable\n"},
+		{[]string{"Range: bytes=99999999999999999999-"}, 416, "the requested range is not satisfiable\n"},
+		{[]string{"Range: bytes=-0"}, 416, "the requested range is not satisfiable\n"},
+		{[]string{"Range: bytes=3-1"}, 416, "the requested range is not satisfiable\n"},
+		{[]string{"Range: bytes=a-b"}, 416, "the requested range is not satisfiable\n"},
 	} {
 		got := curl(t, addr, "GET", "/_gocache/g/k", test.lines...)
 		if got.status != test.status || got.body != test.body {

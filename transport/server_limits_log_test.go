@@ -36,8 +36,8 @@ func TestAConnectionBeyondTheLimitIsLogged(t *testing.T) {
 		most, conns int
 		sends, want string
 	}{
-		{2, 5, "", "too many connections, so an idle one is closed"},
-		{2, 1, crowds["upgraded"], "too many connections, so a client is not upgraded"},
+		{2, 5, "", "too many connections: closed an idle connection"},
+		{2, 1, crowds["upgraded"], "too many connections: rejected an upgrade"},
 		{0, 1100, "", "too many connections"},
 	} {
 		t.Run(test.want, func(t *testing.T) {
@@ -68,6 +68,6 @@ func TestAValueThatIsRefusedUnreadIsLogged(t *testing.T) {
 		if err != nil || resp.Code != transport.TooLarge {
 			t.Fatalf("got %v, %v; want TooLarge", resp.Code, err)
 		}
-		log.await(t, `"group":"g","limit":10,"message":"a value is too large: raise the group's max-value"`)
+		log.await(t, `"group":"g","limit":10,"message":"rejected a value that is too large; to store such values, raise the group's max-value"`)
 	}
 }

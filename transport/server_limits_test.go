@@ -147,7 +147,7 @@ func TestAValueThatIsNotWantedIsNotRead(t *testing.T) {
 	large, _, _ := framedIn(t, addr, session)
 	frame := appendRequest(nil, 1, transport.Request{Op: transport.Set, Group: "g", Value: make([]byte, 1<<20)}, 0)
 	large.Write(bytes.Replace(frame, []byte{2 << 3, byte(transport.Set)}, []byte{2 << 3, byte(transport.Remove)}, 1))
-	if kind, message, err := readFrame(in); kind != kindReply || !bytes.Contains(message, []byte("only a Set")) {
+	if kind, message, err := readFrame(in); kind != kindReply || !bytes.Contains(message, []byte("only Set")) {
 		t.Errorf("got %d %q %v", kind, message, err)
 	}
 	if r, n := h.last(); n != 0 {

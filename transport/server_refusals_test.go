@@ -297,7 +297,7 @@ func TestStrangersDoNotFillTheLog(t *testing.T) {
 		cfg        transport.ServerConfig
 		text, line string
 	}{
-		"TLS that is none":  {transport.ServerConfig{Handler: &handler{}, TLS: secure}, "\x1b[31mred\r\n\r\n", "a connection failed"},
+		"TLS that is none":  {transport.ServerConfig{Handler: &handler{}, TLS: secure}, "\x1b[31mred\r\n\r\n", "HTTP connection failed"},
 		"unsigned requests": {transport.ServerConfig{Handler: &handler{}, Key: []byte("k")}, get + "\r\n", "request refused"},
 		"wrong tokens":      {transport.ServerConfig{Handler: &handler{}, Token: "t"}, get + "Authorization: Bearer x\r\n\r\n", "request refused"},
 		"panics":            {transport.ServerConfig{Handler: panics}, get + "\r\n", "panicked"},

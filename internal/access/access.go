@@ -42,10 +42,12 @@ const (
 
 // Reasons to refuse a request. The client gets their texts.
 var (
-	errUnsigned = errors.New("this page is for those who know the cluster's secret: use p2pcache with --secret-file, " +
-		"or come from the node's own machine and over no proxy, for example through ssh -L; with --require-auth, show the token there")
-	errSignature = errors.New("the signature is wrong: the secrets differ")
-	errClock     = errors.New("the signature's time is off: set the clocks")
+	errUnsigned = errors.New("admin endpoints require authentication for remote requests; run p2pcache with --secret-file, " +
+		"or connect from the member's machine without a proxy, for example through ssh -L")
+	errLocalUnsigned = errors.New("admin endpoints require authentication, because --require-auth is set; " +
+		"send the client token, or run p2pcache with --token-file or --secret-file")
+	errSignature = errors.New("invalid request signature: the secrets differ, or a proxy has altered the request")
+	errClock     = errors.New("request signature has expired or is dated in the future; check for clock skew")
 )
 
 // Keys sign and verify requests. They are derived from the cluster's secrets and do not reveal
@@ -131,6 +133,8 @@ func (k *Keys) Allow(r *http.Request, local bool) error {
 	switch {
 	case !signed && local:
 		return nil
+	case !signed && IsLocal(Ends(r)) && !IsForwarded(r.Header):
+		return errLocalUnsigned
 	case !signed:
 		return errUnsigned
 	}

@@ -38,6 +38,13 @@ func request(from, target string) *http.Request {
 	return r
 }
 
+func TestAllowTellsALocalClientWhyItNeedsAToken(t *testing.T) {
+	err := keys(t, "secret").Allow(request(here, "/"), false)
+	if err == nil || !strings.Contains(err.Error(), "--require-auth is set; send the client token") {
+		t.Errorf("got %v", err)
+	}
+}
+
 func Example() {
 	keys, err := access.NewKeys([]byte("correct horse battery staple"))
 	if err != nil {
@@ -72,7 +79,7 @@ func TestWhoMaySeeThePages(t *testing.T) {
 	}{
 		"no secret":                        {nil, request(there, "/"), ""},
 		"from here":                        {right, request(here, "/"), ""},
-		"from there":                       {right, request(there, "/"), "know the cluster's secret"},
+		"from there":                       {right, request(there, "/"), "require authentication for remote requests"},
 		"signed":                           {right, signed(right, there, "/debug/ring?group=a&key=%ff"), ""},
 		"signed with one that is accepted": {keys(t, "wrong", "right"), signed(right, there, "/"), ""},
 		"accepted alone does not sign":     {right, signed(keys(t, "wrong", "right"), there, "/"), "the secrets differ"},
@@ -82,9 +89,9 @@ func TestWhoMaySeeThePages(t *testing.T) {
 		"signed for another page":          {right, moved, "the secrets differ"},
 		"signed for another method":        {right, posted, "the secrets differ"},
 		"signed without need":              {nil, signed(right, there, "/"), ""},
-		"signed by who knows no secret":    {right, signed(nil, there, "/"), "know the cluster's secret"},
+		"signed by who knows no secret":    {right, signed(nil, there, "/"), "require authentication for remote requests"},
 		"no secrets are none":              {keys(t), request(there, "/"), ""},
-		"a password instead of signature":  {right, func() *http.Request { r := request(there, "/"); r.SetBasicAuth("a", "right"); return r }(), "know the cluster's secret"},
+		"a password instead of signature":  {right, func() *http.Request { r := request(there, "/"); r.SetBasicAuth("a", "right"); return r }(), "require authentication for remote requests"},
 	} {
 		err := c.keys.Allow(c.r, c.r.RemoteAddr == here)
 		if c.want == "" && err != nil || c.want != "" && (err == nil || !strings.Contains(err.Error(), c.want)) {
@@ -102,7 +109,7 @@ func TestASignatureIsGoodForMinutes(t *testing.T) {
 			t.Errorf("after five minutes: %v, want it good", err)
 		}
 		time.Sleep(time.Second)
-		if err := k.Allow(r, false); err == nil || !strings.Contains(err.Error(), "set the clocks") {
+		if err := k.Allow(r, false); err == nil || !strings.Contains(err.Error(), "clock skew") {
 			t.Errorf("later: %v, want that the clocks are off", err)
 		}
 	})
@@ -154,7 +161,7 @@ func TestAClientSignsAndFollowsNobody(t *testing.T) {
 	if p := get(k, "/away"); p.Err() == nil || p.Code != http.StatusFound {
 		t.Errorf("%v, %d; want the redirect itself", p.Err(), p.Code)
 	}
-	if p := get(nil, "/"); p.Err() == nil || !strings.Contains(p.Err().Error(), "401 Unauthorized: this page is for those") {
+	if p := get(nil, "/"); p.Err() == nil || !strings.Contains(p.Err().Error(), "401 Unauthorized: admin endpoints require authentication") {
 		t.Errorf("unsigned: %v, want 401", p.Err())
 	}
 }

@@ -98,7 +98,7 @@ func (p Page) Err() error {
 	if p.Code == http.StatusOK {
 		return nil
 	}
-	return fmt.Errorf("%s answered %s: %.300s", p.Host, p.Status, strings.TrimSpace(string(p.Body)))
+	return fmt.Errorf("%s returned %s: %.300s", p.Host, p.Status, strings.TrimSpace(string(p.Body)))
 }
 
 // Close closes the idle connections.

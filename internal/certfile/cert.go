@@ -60,7 +60,7 @@ func (c Cert) Check(now time.Time) error {
 	case now.After(c.NotAfter):
 		return fmt.Errorf("%v %w at %s; renew it", c, ErrExpired, c.NotAfter.UTC().Format(time.RFC3339))
 	case now.Before(c.NotBefore):
-		return fmt.Errorf("%v %w: it starts at %s; check for clock skew", c, ErrNotYetValid, c.NotBefore.UTC().Format(time.RFC3339))
+		return fmt.Errorf("%v %w: its validity starts at %s; check for clock skew", c, ErrNotYetValid, c.NotBefore.UTC().Format(time.RFC3339))
 	}
 	return nil
 }

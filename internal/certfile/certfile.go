@@ -14,24 +14,28 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
-	"os"
 
 	"github.com/p2pcache/p2pcache/internal/textfile"
 )
 
+// maxBytes limits a PEM file. The CA bundle of an operating system has about 200 KiB.
+const maxBytes = 16 << 20
+
 // ReadPEM returns the text of a PEM file, without byte order marks. Package pem would skip a block
 // after such a mark without an error, and one of several authorities would be missing.
+//
+// It fails if the file has more than 16 MiB, or is a pipe that does not end within five seconds.
 func ReadPEM(path string) ([]byte, error) {
-	raw, err := os.ReadFile(path)
+	raw, err := textfile.Read(path, maxBytes)
 	if err != nil {
 		return nil, err
 	}
 	text, err := textfile.Decode(raw)
 	if err != nil {
-		return nil, fmt.Errorf("%s is not in PEM: %w", path, err)
+		return nil, fmt.Errorf("%s is not in PEM format: %w", path, err)
 	}
 	if block, _ := pem.Decode(text); block == nil {
-		return nil, fmt.Errorf("%s is not in PEM: want text with a line -----BEGIN …-----", path)
+		return nil, fmt.Errorf("%s is not in PEM format: no -----BEGIN line starts a valid block", path)
 	}
 	return text, nil
 }

@@ -1,4 +1,4 @@
-// Package textfile decodes text files in the encodings in which editors save them.
+// Package textfile reads small text files, and decodes the encodings in which editors save them.
 package textfile
 
 import (
@@ -19,7 +19,7 @@ func Decode(raw []byte) (text []byte, err error) {
 		raw, err = fromUTF16(raw, utf.BigEndian)
 	}
 	if bytes.IndexByte(raw, 0) >= 0 {
-		return nil, errors.New("it has NUL bytes: want text, saved as UTF-8")
+		return nil, errors.New("file contains NUL bytes; save it as UTF-8 text")
 	}
 	return bytes.ReplaceAll(raw, []byte("\uFEFF"), nil), err
 }
@@ -28,9 +28,9 @@ func fromUTF16(raw []byte, order utf.Endianness) ([]byte, error) {
 	text, err := utf.UTF16(order, utf.IgnoreBOM).NewDecoder().Bytes(raw)
 	switch {
 	case len(raw)%2 != 0:
-		return nil, errors.New("it is UTF-16 and ends within a character: save it again, as UTF-8")
+		return nil, errors.New("file contains truncated UTF-16; save it as UTF-8 text")
 	case err != nil || bytes.ContainsRune(text, unicode.ReplacementChar):
-		return nil, errors.New("it begins as UTF-16 and is not: save it again, as UTF-8")
+		return nil, errors.New("file contains invalid UTF-16; save it as UTF-8 text")
 	}
 	return text, nil
 }

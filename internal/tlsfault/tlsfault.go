@@ -23,11 +23,11 @@ var faults = []fault{
 	// Encryption with the secret comes first: its alerts name certificates that nobody manages.
 	{
 		[]string{"with the secret: remote error", "with the secret: local error", "with the secret: tls:"},
-		"the secrets of {self} and {other} differ, or the connection was altered; check the secrets, and any proxy between them",
+		"the secrets of {self} and {other} differ, or the traffic was altered in transit; check both secrets and any proxy in between",
 	},
 	{
 		[]string{"cannot encrypt the connection: the HTTP upgrade"},
-		"{self} requires encryption, but the HTTP upgrade to {other} is blocked; let upgrades pass the proxy or middleware",
+		"{self} requires encryption, but the HTTP upgrade to {other} is blocked; allow HTTP upgrades in the proxy or middleware",
 	},
 	{
 		[]string{"cannot encrypt the connection"},
@@ -36,7 +36,7 @@ var faults = []fault{
 	{
 		[]string{"this member requires encryption"},
 		"{other} requires encryption, but the request of {self} was not encrypted; " +
-			"upgrade the sender and let HTTP upgrades pass any proxy, or set encryption to auto",
+			"upgrade the sender and allow HTTP upgrades in any proxy, or set encryption to auto",
 	},
 
 	{
@@ -80,7 +80,7 @@ var faults = []fault{
 			"remote error: tls: bad certificate", "remote error: tls: unknown certificate",
 			"remote error: tls: unsupported certificate", "remote error: tls: revoked certificate",
 		},
-		"{other} has rejected the certificate of {self}, and has the exact cause; " +
+		"{other} has rejected the certificate of {self}, and logs the exact cause; " +
 			"check the certificate's dates, CA, subject alternative names and key usages",
 	},
 	{

@@ -31,14 +31,27 @@ const (
 // Errors that callers distinguish. The text of any other error says why something was refused.
 var (
 	// ErrTunnel says that an incoming stream begins with a TunnelHead, which has been read.
-	ErrTunnel = errors.New("it is a tunnel")
+	ErrTunnel = errors.New("the stream is a tunnel for gossip packets")
 
 	// ErrHTTP says that an HTTP server answers on an outgoing stream.
-	ErrHTTP = errors.New("it is HTTP")
+	ErrHTTP = errors.New("the response is HTTP")
 
 	// ErrMalformed says that a packet or stream does not have the format of memberlist.
-	ErrMalformed = errors.New("it is malformed")
+	ErrMalformed = errors.New("malformed gossip message")
+
+	// ErrProbe says that an incoming stream is an HTTPProbe. It is no fault of its own: the stream
+	// that its sender opened before was refused, for the true cause.
+	ErrProbe = errors.New("a joining member is checking whether this port serves HTTP")
 )
+
+var (
+	errNotGossip   = errors.New("not the p2pcache gossip protocol; only members may use a gossip port")
+	errHTTPRequest = errors.New("received HTTP or TLS on the gossip port; clients, commands and health checks must use the HTTP port")
+)
+
+// HTTPProbe is what members of all releases send to a port that has hung up on their gossip, to
+// find out whether it belongs to an HTTP server.
+const HTTPProbe = "HEAD / HTTP/1.0\r\n\r\n"
 
 // Filter accepts only what a member of this cluster may have sent: with its label, encrypted with
 // one of its keys, and not designed to take much memory. memberlist checks label and key as well,
@@ -80,7 +93,26 @@ func (f *Filter) Packet(b []byte) error {
 
 // wrongLabel returns an error with the beginning of a label. A stranger may have chosen it.
 func wrongLabel(label string) error {
-	return fmt.Errorf("its label is %.64q: the name of the cluster must be equal on all members", label)
+	if label == "" { // all members have one
+		return errNotGossip
+	}
+	return fmt.Errorf("the sender has the cluster name %.64q; check that all members have the same cluster name", label)
+}
+
+// unlabeled returns the error for an incoming stream whose first byte does not begin a label. It
+// reads only as long as the stream may be an HTTPProbe.
+func unlabeled(first byte, rest io.Reader) error {
+	isMethod := 'A' <= first && first <= 'Z'
+	if !isMethod && first != tlsHandshakeRecord {
+		return errNotGossip
+	}
+	for i, b := 0, first; b == HTTPProbe[i]; i++ {
+		if i == len(HTTPProbe)-1 {
+			return ErrProbe
+		}
+		b, _ = readByte(rest) // 0 after an error
+	}
+	return errHTTPRequest
 }
 
 // Source is a stream to check. The filter tells it about its progress, so that it can limit the
@@ -117,6 +149,8 @@ func (f *Filter) Stream(src Source, incoming bool) (io.Reader, error) {
 		err = ErrTunnel
 	case kind == encryptedMessage:
 		err = f.checkEncrypted(head, &seen, src)
+	case !incoming && fieldNames(kind) == nil: // another kind of server has answered
+		err = errNotGossip
 	case f.HasKeys():
 		err = errUnencrypted
 	default:
@@ -145,7 +179,7 @@ func (f *Filter) readStreamHead(r io.Reader, incoming bool) (byte, error) {
 		return kind, err
 	}
 	if kind != labelMessage {
-		return 0, wrongLabel("")
+		return 0, unlabeled(kind, r)
 	}
 	length, err := readByte(r)
 	if err != nil {
@@ -176,7 +210,7 @@ func (f *Filter) checkEncrypted(r io.Reader, seen *bytes.Buffer, src Source) err
 	}
 	length := int64(binary.BigEndian.Uint32(head[1:]))
 	if length > f.maxStreamBytes() {
-		return fmt.Errorf("it is %d bytes long", length)
+		return fmt.Errorf("gossip message is too large: %d bytes", length)
 	}
 	begins := seen.Len()
 	if _, err := io.CopyN(io.Discard, r, min(length, sealedHeadBytes)); err != nil {
@@ -208,7 +242,7 @@ func (f *Filter) checkStreamMessage(r io.Reader, kind byte, src Source) error {
 	case compressedMessage:
 		return errCompressed
 	}
-	return fmt.Errorf("its type is %d", kind)
+	return unexpectedType(kind)
 }
 
 // checkPushPull checks the head of a push-pull, because memberlist allocates memory according to it
@@ -221,10 +255,10 @@ func (f *Filter) checkPushPull(r io.Reader, src Source) error {
 	}
 	// Twice the maximum, because a push-pull also contains members that were gone recently.
 	if head.Nodes < 0 || head.Nodes > 2*f.maxMembers {
-		return fmt.Errorf("it announces %d members", head.Nodes)
+		return fmt.Errorf("state sync has an invalid or excessive member count: %d", head.Nodes)
 	}
 	if head.UserStateLen < 0 || head.UserStateLen > maxNewsBytes {
-		return fmt.Errorf("it announces %d bytes of state", head.UserStateLen)
+		return fmt.Errorf("state sync has an invalid or excessive size: %d bytes", head.UserStateLen)
 	}
 	src.Reserve(head.Nodes*nodeBytes + head.UserStateLen)
 	return nil
@@ -252,15 +286,20 @@ func readByte(r io.Reader) (byte, error) {
 
 // TunnelHead returns the beginning of a stream that is not for memberlist, but a tunnel for
 // packets. The Filter of the member that receives it returns ErrTunnel.
-func (f *Filter) TunnelHead() []byte {
-	return append(append([]byte{labelMessage, byte(len(f.label))}, f.label...), tunnelMessage)
-}
+func (f *Filter) TunnelHead() []byte { return append(LabelHead(f.label), tunnelMessage) }
+
+// LabelHead returns the beginning of each stream that a member with that label opens.
+func LabelHead(label string) []byte { return append([]byte{labelMessage, byte(len(label))}, label...) }
 
 // IsHTTP reports whether a reply that begins with b comes from an HTTP server: b begins "HTTP" or a
 // TLS alert. No message of memberlist begins with either.
 func IsHTTP(b byte) bool { return b == 'H' || b == tlsAlertRecord }
 
-const tlsAlertRecord = 21 // a record type
+// Types of TLS records.
+const (
+	tlsAlertRecord     = 21
+	tlsHandshakeRecord = 22
+)
 
 // unauthenticatedRate is the events a second, and the burst, that NewLimiter allows. Members rarely
 // need any of them.

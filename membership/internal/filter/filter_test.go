@@ -87,17 +87,17 @@ func TestPacketsOfStrangersAreRefused(t *testing.T) {
 		"several messages":              {open, gossiptest.Compound(ping, []byte("\x08news"), ping), ""},
 		"a checksum before":             {open, append([]byte{12, 0, 0, 0, 0}, ping...), ""},
 		"nothing":                       {open, nil, "empty"},
-		"of no type":                    {open, []byte{99}, "type is 99"},
-		"of a stream's type":            {open, gossiptest.PushPull(t, 1, 0), "type is 6"},
+		"of no type":                    {open, []byte{99}, "message type 99"},
+		"of a stream's type":            {open, gossiptest.PushPull(t, 1, 0), "message type 6"},
 		"compressed":                    {open, compressed(t, 1<<20), "compressed"},
 		"compressed beside others":      {open, gossiptest.Compound(ping, compressed(t, 9)), "compressed"},
 		"compressed after a checksum":   {open, append([]byte{12, 0, 0, 0, 0}, compressed(t, 9)...), "compressed"},
-		"several in several":            {open, gossiptest.Compound(gossiptest.Compound(ping)), "type is 7"},
+		"several in several":            {open, gossiptest.Compound(gossiptest.Compound(ping)), "message type 7"},
 		"fewer than it says":            {open, []byte{7, 3, 0, 1}, "malformed"},
 		"shorter than it says":          {open, []byte{7, 1, 0, 9, 0}, "malformed"},
 		"no map":                        {open, []byte{0, 1, 2}, "malformed"},
 		"encrypted, and there's no key": {open, sealed, "malformed"},
-		"of another key":                {keyed, sealed, "decrypts"},
+		"of another key":                {keyed, sealed, "cannot decrypt"},
 		"not encrypted":                 {keyed, ping, "not encrypted"},
 	} {
 		err := test.filter.Packet(append([]byte(label), test.packet...))
@@ -122,17 +122,17 @@ func TestStreamsOfStrangersAreRefused(t *testing.T) {
 	}{
 		"an exchange":           {open, label + string(gossiptest.PushPull(t, 20, 1<<20)) + "and so on", ""},
 		"a ping":                {open, label + "\x00...", ""},
-		"too many members":      {open, label + string(gossiptest.PushPull(t, 21, 0)), "announces 21 members"},
+		"too many members":      {open, label + string(gossiptest.PushPull(t, 21, 0)), "member count: 21"},
 		"fewer than no members": {open, label + string(gossiptest.PushPull(t, -1, 0)), "announces -1 members"},
-		"too much news":         {open, label + string(gossiptest.PushPull(t, 1, 1<<22)), "bytes of state"},
+		"too much news":         {open, label + string(gossiptest.PushPull(t, 1, 1<<22)), "excessive size"},
 		"compressed":            {open, label + string(compressed(t, 9)), "compressed"},
-		"a message of our own":  {open, label + "\x08...", "type is 8"},
+		"a message of our own":  {open, label + "\x08...", "message type 8"},
 		"no map":                {open, label + "\x06\xc1", "malformed"},
 		"no label":              {open, "\x00", "label is \"\""},
 		"another label":         {open, "\xf4\x01x\x00", "label is \"x\""},
 		"encrypted":             {open, label + "\x0a", "no key"},
 		"not encrypted":         {keyed, label + "\x00", "not encrypted"},
-		"of another key":        {keyed, label + string(sealed) + strings.Repeat("x", 60), "decrypts"},
+		"of another key":        {keyed, label + string(sealed) + strings.Repeat("x", 60), "cannot decrypt"},
 		"encrypted and vast":    {keyed, label + "\x0a\xff\xff\xff\xff", "bytes long"},
 	} {
 		r, err := incoming(test.filter, strings.NewReader(test.stream))
@@ -156,7 +156,7 @@ func TestAStrangersStreamIsRefusedByItsFirstBytes(t *testing.T) {
 	f := newFilter(1<<14, key(1))
 	var taken bytes.Buffer
 	_, err := incoming(f, io.TeeReader(io.MultiReader(bytes.NewReader(gossiptest.EncryptedHead(vast)), bytes.NewReader([]byte{1}), zeros{}), &taken))
-	if err == nil || !strings.Contains(err.Error(), "decrypts") || taken.Len() > 64 {
+	if err == nil || !strings.Contains(err.Error(), "cannot decrypt") || taken.Len() > 64 {
 		t.Errorf("%d bytes are taken in, then %v", taken.Len(), err)
 	}
 }

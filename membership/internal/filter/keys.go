@@ -99,7 +99,7 @@ func checkSealed(b []byte) error {
 }
 
 var (
-	errEncrypted   = errors.New("it is encrypted, and this member has no key")
-	errUnencrypted = errors.New("it is not encrypted: the sender has no secret")
-	errWrongKey    = errors.New("no key of this member decrypts it: the sender has another secret")
+	errEncrypted   = errors.New("message is encrypted, but this member has no secret; give all members the same secret")
+	errUnencrypted = errors.New("message is not encrypted, because the sender has no secret; give all members the same secret")
+	errWrongKey    = errors.New("cannot decrypt the message; check that both members have the same secret")
 )

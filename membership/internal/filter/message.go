@@ -33,11 +33,13 @@ const (
 const crcBytes = 5
 
 var (
-	errEmpty      = errors.New("it is empty")
-	errCompressed = errors.New("it is compressed, and members do not compress")
+	errEmpty      = errors.New("empty gossip message")
+	errCompressed = errors.New("compressed gossip messages are not supported")
 
-	errTooManyPings = errors.New("there are too many requests to ping other members")
+	errTooManyPings = errors.New("rate limit for indirect pings exceeded")
 )
+
+func unexpectedType(kind byte) error { return fmt.Errorf("unexpected gossip message type %d", kind) }
 
 // checkMessages checks each message in a packet that has no label and is not encrypted. It returns
 // an error if no member would send the packet.
@@ -63,7 +65,7 @@ func (f *Filter) checkMessage(b []byte) error {
 	case b[0] == compressedMessage:
 		return errCompressed
 	case !isSWIMMessage(b[0]):
-		return fmt.Errorf("its type is %d", b[0])
+		return unexpectedType(b[0])
 	case !isMap(b[1:]):
 		return ErrMalformed
 	case b[0] == indirectPingMessage && !f.HasKeys() && !f.pingLimit.Allow():

@@ -33,7 +33,7 @@ const (
 )
 
 // ErrOtherCluster says that the member at an address has refused the envelope of a stream.
-var ErrOtherCluster = errors.New("a member of another cluster answers there")
+var ErrOtherCluster = errors.New("the address belongs to a member of another cluster")
 
 // wrapPacket returns a packet with e before it.
 func (e Envelope) wrapPacket(packet []byte) []byte {

@@ -220,16 +220,28 @@ func (t *Transport) checkStream(st *stream) (io.Reader, error) {
 	case errors.Is(err, filter.ErrHTTP):
 		err = ErrSpeaksHTTP
 	}
-	var netErr net.Error
-	if err != nil && !errors.As(err, &netErr) && !errors.Is(err, io.EOF) && !errors.Is(err, net.ErrClosed) &&
-		!errors.Is(err, ErrSpeaksHTTP) && !errors.Is(err, ErrOtherCluster) { // Join and Admit report these
+	if isRefusal(err) {
 		t.cfg.OnRefused(ipOf(st.RemoteAddr()), err)
 	}
 	return r, err
 }
 
+// isRefusal reports whether the error of a stream must be passed to Config.OnRefused.
+func isRefusal(err error) bool {
+	_, isOfNetwork := errors.AsType[net.Error](err)
+	switch {
+	case err == nil, isOfNetwork, errors.Is(err, net.ErrClosed):
+		return false
+	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF): // the sender may have shut down
+		return false
+	case errors.Is(err, ErrSpeaksHTTP), errors.Is(err, ErrOtherCluster): // Join and Admit report these
+		return false
+	}
+	return !errors.Is(err, filter.ErrProbe)
+}
+
 // ErrSpeaksHTTP says that an HTTP server listens at the address of a seed.
-var ErrSpeaksHTTP = errors.New("that port speaks HTTP, not gossip")
+var ErrSpeaksHTTP = errors.New("the port serves HTTP, not gossip")
 
 // ipOf returns the IP of a connection's address, or the zero Addr.
 func ipOf(addr net.Addr) netip.Addr {
@@ -273,7 +285,7 @@ func (t *Transport) WriteToAddress(b []byte, a memberlist.Address) (time.Time, e
 	}
 	to, err := netip.ParseAddrPort(a.Addr)
 	if err != nil {
-		return time.Time{}, fmt.Errorf("send packet: %w", err)
+		return time.Time{}, fmt.Errorf("failed to send a gossip packet: %w", err)
 	}
 	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
 	if !t.cfg.Filter.HasKeys() && !t.cfg.IsMember(to) && !t.nonMemberLimit.Allow() {
@@ -296,7 +308,7 @@ func (t *Transport) DialTimeout(addr string, timeout time.Duration) (net.Conn, e
 func (t *Transport) DialAddressTimeout(a memberlist.Address, timeout time.Duration) (net.Conn, error) {
 	to, err := netip.ParseAddrPort(a.Addr)
 	if err != nil {
-		return nil, fmt.Errorf("open stream: %w", err)
+		return nil, fmt.Errorf("failed to open a gossip connection: %w", err)
 	}
 	to = netip.AddrPortFrom(to.Addr().Unmap(), to.Port())
 	conn, err := t.openStream(to, timeout)

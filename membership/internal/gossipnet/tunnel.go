@@ -325,7 +325,10 @@ func (t *Transport) receiveTunnelled(st *stream) error {
 	conn := st.Conn
 	r := bufio.NewReader(conn)
 	length, err := r.ReadByte()
-	if err != nil || length > maxAddrPortLen {
+	if err != nil {
+		return err
+	}
+	if length > maxAddrPortLen {
 		return filter.ErrMalformed
 	}
 	text := make([]byte, length)
@@ -334,7 +337,7 @@ func (t *Transport) receiveTunnelled(st *stream) error {
 	}
 	from, err := netip.ParseAddrPort(string(text))
 	if err != nil {
-		return fmt.Errorf("it comes through a tunnel from %.64q", text)
+		return fmt.Errorf("gossip over TCP has an invalid sender address %.64q", text)
 	}
 	for began := time.Now(); ; {
 		_ = conn.SetDeadline(time.Now().Add(2 * tunnelLinger))
@@ -348,7 +351,7 @@ func (t *Transport) receiveTunnelled(st *stream) error {
 		}
 		size := int(binary.BigEndian.Uint16(head[5:]))
 		if size == 0 || size > MaxPacketBytes {
-			return fmt.Errorf("it has a packet of %d bytes", size)
+			return fmt.Errorf("gossip over TCP has an invalid packet size of %d bytes", size)
 		}
 		packet := make([]byte, size)
 		if _, err := io.ReadFull(r, packet); err != nil {

@@ -35,13 +35,13 @@ func HTTPAddr(cfg Config) (string, error) {
 	}
 	if cfg.Bound == "" {
 		if cfg.Gossip != "" || cfg.Advertise != "" {
-			return "", errors.New("the node opens no port: set Listen, or Advertise to the host:port of the server that Handler is mounted in")
+			return "", errors.New("this member has no HTTP address; set Listen, or set Advertise to the host:port of the server that serves Node.Handler")
 		}
 		return "", nil
 	}
 	host, port, err := net.SplitHostPort(cfg.Bound)
 	if err != nil {
-		return "", fmt.Errorf("listener at %s: %w: set %s to a host:port", cfg.Bound, err, cfg.Names.Of("Advertise"))
+		return "", fmt.Errorf("cannot advertise the listener address %s: %w; set %s to a host:port", cfg.Bound, err, cfg.Names.Of("Advertise"))
 	}
 	if host, err = advertisedHost(cfg, host); err != nil {
 		return "", err
@@ -56,10 +56,10 @@ func CheckHostPort(addr string) error {
 		return err
 	}
 	if host == "" || isEvery(host) {
-		return fmt.Errorf("%q names no host: want host:port", addr)
+		return fmt.Errorf("invalid address %q: must be host:port with a specific host", addr)
 	}
 	if n, err := strconv.ParseUint(port, 10, 16); err != nil || n == 0 {
-		return fmt.Errorf("%q has no port: want host:port, with a port of 1 to 65535", addr)
+		return fmt.Errorf("invalid address %q: port must be between 1 and 65535", addr)
 	}
 	return nil
 }
@@ -69,7 +69,7 @@ func CheckHostPort(addr string) error {
 func advertisedHost(cfg Config, bound string) (string, error) {
 	if cfg.Advertise != "" {
 		if ip := net.ParseIP(cfg.Advertise); ip == nil || ip.IsUnspecified() {
-			return "", fmt.Errorf("config: %s is %q: want an IP or a host:port", cfg.Names.Of("Advertise"), cfg.Advertise)
+			return "", fmt.Errorf("config: %s must be a specific IP address or host:port, got %q", cfg.Names.Of("Advertise"), cfg.Advertise)
 		}
 		return cfg.Advertise, nil
 	}
@@ -80,7 +80,7 @@ func advertisedHost(cfg Config, bound string) (string, error) {
 	}
 	addrs, err := net.InterfaceAddrs()
 	if err != nil {
-		return "", fmt.Errorf("find this machine's address: %w: set %s", err, cfg.Names.Of("Advertise"))
+		return "", fmt.Errorf("cannot determine this machine's IP address: %w; set %s", err, cfg.Names.Of("Advertise"))
 	}
 	return cfg.ownAddress(addrs)
 }
@@ -106,11 +106,11 @@ func (c Config) ownAddress(addrs []net.Addr) (string, error) {
 	}
 	switch len(found) {
 	case 0:
-		return "", fmt.Errorf("this machine has no address that others could reach: set %s to the one that leads here", c.Names.Of("Advertise"))
+		return "", fmt.Errorf("cannot choose an address to advertise: this machine has no routable IP address; set %s", c.Names.Of("Advertise"))
 	case 1:
 		return found[0], nil
 	}
-	return "", fmt.Errorf("this machine has the addresses %s: set %s to the one that others reach it by",
+	return "", fmt.Errorf("cannot choose an address to advertise: this machine has several (%s); set %s to the one that other members can reach",
 		strings.Join(found, ", "), c.Names.Of("Advertise"))
 }
 

@@ -26,7 +26,7 @@ func TestTheOnlyAddressOfAMachineIsItsOwn(t *testing.T) {
 		"127.0.0.1/8 ::1/128 2001:db8::1/64 fe80::1/64": "2001:db8::1",
 		"10.0.0.1/24 172.16.0.1/16":                     "10.0.0.1, 172.16.0.1: set Advertise",
 		"203.0.113.1/24 2001:db8::1/64":                 "203.0.113.1, 2001:db8::1: set Advertise",
-		"127.0.0.1/8 fe80::1/64":                        "no address that others could reach: set Advertise",
+		"127.0.0.1/8 fe80::1/64":                        "no routable IP address; set Advertise",
 	} {
 		got, err := advertise.OwnAddress(interfaces(addrs))
 		if err != nil {
@@ -45,9 +45,9 @@ func TestTheAdvertisedAddressFollowsFromTheSettings(t *testing.T) {
 		"10.0.0.2:80":           {Bound: "[::]:80", Gossip: "10.0.0.2:7946"},
 		"10.0.0.3:80":           {Bound: "[::]:80", Advertise: "10.0.0.3"},
 		"proxy:443":             {Bound: "127.0.0.1:80", Advertise: "proxy:443"},
-		"opens no port":         {Gossip: "10.0.0.1:7946"},
-		"want an IP":            {Bound: "[::]:80", Advertise: "proxy"},
-		"has no port":           {Advertise: "proxy:0"},
+		"has no HTTP address":   {Gossip: "10.0.0.1:7946"},
+		"a specific IP address": {Bound: "[::]:80", Advertise: "proxy"},
+		"port must be between":  {Advertise: "proxy:0"},
 		"set Listen to 10.0.0.": {Bound: "127.0.0.1:80", Gossip: "10.0.0.1:7946"},
 		"set Gossip to 10.0.0.": {Bound: "10.0.0.1:80", Gossip: "127.0.0.1:7946"},
 	} {

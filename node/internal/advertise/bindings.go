@@ -51,12 +51,12 @@ func Warn(cfg Config, log zerolog.Logger) {
 	mapped := cfg.AdvertiseGossip
 	if ip := cmp.Or(mapped.IP, cfg.advertisedIP()); mapped.Port != 0 && ip.IsValid() && gossip.check(ip) != nil {
 		log.Warn().Stringer("advertise", netip.AddrPortFrom(ip, mapped.Port)).Str("bound", gossip.addr).
-			Msgf("gossip binds only loopback, which a container's mapped port does not reach: set %s to %s",
+			Msgf("gossip listens only on loopback, which a container's mapped port cannot reach; set %s to %s",
 				gossip.field, net.JoinHostPort("0.0.0.0", port(gossip.addr)))
 	}
 	if cfg.Advertise == "" && listen.ip.IsLoopback() && gossip.ip.IsValid() && gossip.ip.IsUnspecified() {
 		log.Warn().Str("listen", listen.addr).Str("gossip", gossip.addr).
-			Msg("only members on this machine can join, as others cannot reach the HTTP port: listen on every address to let them in")
+			Msg("members on other machines cannot join, because the HTTP port listens only on loopback; listen on 0.0.0.0 to allow them")
 	}
 	advertised, err := netip.ParseAddr(cfg.Advertise)
 	if err != nil {
@@ -69,7 +69,7 @@ func Warn(cfg Config, log zerolog.Logger) {
 	for _, b := range bindings {
 		if !b.binds(advertised.Unmap()) && (advertised.IsLoopback() || slices.Contains(interfaceIPs(nil), advertised.Unmap())) {
 			log.Warn().Str("advertise", cfg.Advertise).Str("bound", b.addr).
-				Msgf("unless something forwards it, what others send does not arrive: %s", b.instead(advertised.Unmap()))
+				Msgf("this member does not listen on its advertised address; unless that traffic is forwarded, %s", b.instead(advertised.Unmap()))
 		}
 	}
 }
@@ -117,9 +117,9 @@ func (b binding) binds(advertised netip.Addr) bool {
 // unreachable returns an error that says that b binds only loopback, and what to bind instead.
 func (b binding) unreachable(wanted netip.Addr) error {
 	if b.name != "" {
-		return fmt.Errorf("%s is %s here, which other machines cannot reach: use the IP or 0.0.0.0 in %s", b.name, b.ip, b.field)
+		return fmt.Errorf("%s resolves to the loopback address %s, which other machines cannot reach; use this machine's IP address or 0.0.0.0 in %s", b.name, b.ip, b.field)
 	}
-	return fmt.Errorf("%s is %s, which other machines cannot reach: %s", b.field, b.addr, b.instead(wanted))
+	return fmt.Errorf("%s is the loopback address %s, which other machines cannot reach; %s", b.field, b.addr, b.instead(wanted))
 }
 
 // instead says what to bind so that others reach the IP wanted.

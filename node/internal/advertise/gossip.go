@@ -53,7 +53,7 @@ func parseGossip(cfg Config, text string, lookUp func(name string) (netip.Addr, 
 	}
 	field := cfg.Names.Of("AdvertiseGossip")
 	if cfg.Gossip == "" {
-		return GossipAddr{}, fmt.Errorf("config: %s is set, but this member does not gossip: remove it, or set %s",
+		return GossipAddr{}, fmt.Errorf("config: %s requires gossip, which is disabled; remove the setting, or set %s",
 			field, cfg.Names.Of("Gossip"))
 	}
 	host, port, err := splitGossip(text)
@@ -65,12 +65,12 @@ func parseGossip(cfg Config, text string, lookUp func(name string) (netip.Addr, 
 		err = cfg.checkSameIP(addr.IP)
 	}
 	if err != nil {
-		return GossipAddr{}, fmt.Errorf("config: %s is %q: %w", field, text, err)
+		return GossipAddr{}, fmt.Errorf("config: invalid %s %q: %w", field, text, err)
 	}
 	return addr, nil
 }
 
-var errGossipForm = errors.New("want host:port, a host or :port, such as 10.0.0.1:17946")
+var errGossipForm = errors.New("must be host:port, host or :port, such as 10.0.0.1:17946")
 
 // splitGossip returns an empty host or port 0 for the part that text does not have.
 func splitGossip(text string) (host string, port uint16, err error) {
@@ -90,7 +90,7 @@ func splitGossip(text string) (host string, port uint16, err error) {
 	}
 	n, err := strconv.ParseUint(digits, 10, 16)
 	if err != nil || n == 0 {
-		return "", 0, fmt.Errorf("the port must be 1 to 65535, got %q", digits)
+		return "", 0, fmt.Errorf("port must be between 1 and 65535, got %q", digits)
 	}
 	return host, uint16(n), nil
 }
@@ -104,7 +104,7 @@ func gossipHostIP(host string, lookUp func(name string) (netip.Addr, error)) (ne
 	case err != nil:
 		return netip.Addr{}, errGossipForm
 	case !isOfOneHost(ip.Unmap()):
-		return netip.Addr{}, errors.New("other members cannot connect to that IP: give the one that they reach this member at")
+		return netip.Addr{}, errors.New("must be a unicast IP address at which other members can reach this member")
 	}
 	return ip.Unmap(), nil
 }
@@ -140,11 +140,11 @@ func (c Config) chooseIP(name string, resolved []netip.Addr) (netip.Addr, error)
 		ips = same
 	}
 	if len(ips) != 1 {
-		return netip.Addr{}, fmt.Errorf("%s has the addresses %v: give the IP that others reach this member at", name, ips)
+		return netip.Addr{}, fmt.Errorf("%s must resolve to exactly one address, got %v; use the IP address at which other members reach this member", name, ips)
 	}
 	// Debian resolves a machine's own name to 127.0.1.1.
 	if ips[0].IsLoopback() && !gossip.ip.IsLoopback() && !strings.EqualFold(name, "localhost") {
-		return netip.Addr{}, fmt.Errorf("%s is %s here, which other machines cannot reach: give the IP", name, ips[0])
+		return netip.Addr{}, fmt.Errorf("%s resolves to the loopback address %s, which other machines cannot reach; use this machine's IP address", name, ips[0])
 	}
 	return ips[0], nil
 }
@@ -164,7 +164,7 @@ func (c Config) checkSameIP(ip netip.Addr) error {
 	if c.AllowForeignHTTP || !ip.IsValid() || !http.IsValid() || ip == http {
 		return nil
 	}
-	return fmt.Errorf("its IP %s is not that of %s, %s: use one IP, or set %s on all members",
+	return fmt.Errorf("IP address %s differs from that of %s (%s); use the same IP address for both, or set %s on all members",
 		ip, c.Names.Of("Advertise"), http, c.Names.Of("AllowForeignHTTP"))
 }
 

@@ -30,7 +30,7 @@ func advertised(cfg advertise.Config, text string) string {
 }
 
 func TestGossipAddressFollowsFromTheSettings(t *testing.T) {
-	const form = "want host:port, a host or :port"
+	const form = "must be host:port, host or :port"
 	loopback := advertise.Config{Bound: "127.0.0.1:80", Gossip: "127.0.0.1:7946"}
 	foreign := advertise.Config{Bound: "10.0.0.2:80", Gossip: "127.0.0.1:7946", AllowForeignHTTP: true}
 	for _, c := range []struct {
@@ -50,7 +50,7 @@ func TestGossipAddressFollowsFromTheSettings(t *testing.T) {
 
 		{loopback, "10.0.0.1:17946", "set Listen to"},
 		{advertise.Config{Bound: "0.0.0.0:80", Gossip: "127.0.0.1:7946"}, "10.0.0.1", "set Gossip to"},
-		{advertise.Config{Bound: "0.0.0.0:80"}, ":17946", "AdvertiseGossip is set, but this member does not gossip"},
+		{advertise.Config{Bound: "0.0.0.0:80"}, ":17946", "AdvertiseGossip requires gossip"},
 		{container("10.0.0.2:80"), "10.0.0.1:1", "use one IP, or set AllowForeignHTTP"},
 		{container(""), "17946", `AdvertiseGossip is "17946": ` + form},
 		{container(""), "10.0.0.256:1", form},
@@ -58,11 +58,11 @@ func TestGossipAddressFollowsFromTheSettings(t *testing.T) {
 		{container(""), "a:1,b:2", form},
 		{container(""), "${NOMAD_ADDR_gossip}", form},
 		{container(""), "[]", form},
-		{container(""), "host:", "the port must be 1 to 65535"},
-		{container(""), ":0", "the port must be 1 to 65535"},
-		{container(""), "host:65536", "the port must be 1 to 65535"},
-		{container(""), "0.0.0.0:1", "cannot connect to that IP"},
-		{container(""), "[fe80::1%eth0]:1", "cannot connect to that IP"},
+		{container(""), "host:", "port must be between 1 and 65535"},
+		{container(""), ":0", "port must be between 1 and 65535"},
+		{container(""), "host:65536", "port must be between 1 and 65535"},
+		{container(""), "0.0.0.0:1", "must be a unicast IP address"},
+		{container(""), "[fe80::1%eth0]:1", "must be a unicast IP address"},
 	} {
 		if got := advertised(c.cfg, c.text); !strings.Contains(got, c.want) {
 			t.Errorf("%q with %+v: got %s, want %s", c.text, c.cfg, got, c.want)
@@ -88,7 +88,7 @@ func TestGossipHostNameMustMeanOneIP(t *testing.T) {
 		{"host", "fd00::1", "", "fd00::1"},
 		{"host", "10.0.0.1 10.0.0.2", "10.0.0.2:80", "10.0.0.2"},
 		{"localhost", "::1 127.0.0.1", "", "127.0.0.1"},
-		{"host", "10.0.0.1 10.0.0.2", "", "host has the addresses [10.0.0.1 10.0.0.2]"},
+		{"host", "10.0.0.1 10.0.0.2", "", "host must resolve to exactly one address, got [10.0.0.1 10.0.0.2]"},
 		{"host", "127.0.1.1", "", "host is 127.0.1.1 here"},
 	} {
 		var ips []netip.Addr

@@ -39,7 +39,7 @@ type content struct {
 
 func (f Files) read() (*content, error) {
 	if (f.Cert == "") != (f.Key == "") {
-		return nil, errors.New("certificate and key: give both or neither")
+		return nil, errors.New("certificate and key files must be set together")
 	}
 	config := &tls.Config{MinVersion: tls.VersionTLS12}
 	var chain certfile.File
@@ -83,7 +83,7 @@ func (f Files) pair() (tls.Certificate, error) {
 	}
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
-		return tls.Certificate{}, fmt.Errorf("%s with the key %s: %w", f.Cert, f.Key, err)
+		return tls.Certificate{}, fmt.Errorf("cannot load the certificate %s with the key %s: %w", f.Cert, f.Key, err)
 	}
 	return pair, nil
 }
@@ -100,7 +100,7 @@ func (f Files) trust(config *tls.Config) (certfile.File, error) {
 	}
 	authorities := x509.NewCertPool()
 	if !authorities.AppendCertsFromPEM(text) {
-		return certfile.File{}, fmt.Errorf("%s: no certificate in it: want PEM", f.CA)
+		return certfile.File{}, fmt.Errorf("CA file %s contains no valid PEM certificate", f.CA)
 	}
 	config.MinVersion = tls.VersionTLS13 // every member supports it
 	config.RootCAs, config.ClientCAs, config.ClientAuth = authorities, authorities, tls.RequireAndVerifyClientCert
@@ -169,10 +169,10 @@ func (c *Certificates) Serve(clients bool) *tls.Config {
 func (c *Certificates) Now() *tls.Config {
 	changed, err := c.follow()
 	if err != nil {
-		c.log.Warn().Err(err).Msg("cannot use the TLS files; keeping the previous certificates")
+		c.log.Warn().Err(err).Msg("failed to reload the TLS files; keeping the previous certificates")
 	}
 	if changed {
-		c.log.Info().Msg("TLS files were read again")
+		c.log.Info().Msg("reloaded the TLS files")
 	}
 	return c.current.Load().config
 }
@@ -189,9 +189,7 @@ func (c *Certificates) follow() (changed bool, err error) {
 		return false, nil
 	}
 	c.checked = time.Now()
-	if found, statErr := c.files.stamps(); statErr != nil || found != c.read {
-		err = c.readLocked()
-	}
+	err = c.readChangedLocked()
 	changed = c.promoteLocked()
 	if err == nil && c.pending != nil {
 		err = c.pending.certs.Check(time.Now())
@@ -223,7 +221,22 @@ func (c *Certificates) Reload() error {
 	if promoted := c.promoteLocked(); promoted || err == nil {
 		return err
 	}
-	return fmt.Errorf("%w; the previous certificates stay in use meanwhile", err)
+	return fmt.Errorf("%w; keeping the previous certificates", err)
+}
+
+// readChangedLocked is readLocked if the files have changed. It reads only regular files, because
+// a connection is waiting, and a pipe may take seconds to fail.
+func (c *Certificates) readChangedLocked() error {
+	found, err := c.files.stamps()
+	if err != nil || found == c.read {
+		return err
+	}
+	for _, stamp := range found {
+		if stamp.special != "" {
+			return fmt.Errorf("%s is not a regular file, so it is not reloaded automatically", stamp.special)
+		}
+	}
+	return c.readLocked()
 }
 
 // readLocked makes the content of the files pending.
@@ -261,6 +274,7 @@ func (c *Certificates) promoteLocked() bool {
 type stamps [3]struct {
 	modified time.Time
 	bytes    int64
+	special  string // the name of a file that is not regular; it has no time or size
 }
 
 func (f Files) stamps() (now stamps, err error) {
@@ -272,7 +286,11 @@ func (f Files) stamps() (now stamps, err error) {
 		if err != nil {
 			return now, err
 		}
-		now[i].modified, now[i].bytes = info.ModTime(), info.Size()
+		if info.Mode().IsRegular() {
+			now[i].modified, now[i].bytes = info.ModTime(), info.Size()
+		} else {
+			now[i].special = name
+		}
 	}
 	return now, nil
 }

@@ -95,8 +95,8 @@ func TestEachAuthorityOfAFileCounts(t *testing.T) {
 
 func TestAFileThatIsNotPEMIsNamedWithTheCause(t *testing.T) {
 	for content, want := range map[string]string{
-		"":               "is not in PEM: want text with a line",
-		"0\x82\x01\x00a": "is not in PEM: it has NUL bytes", // DER
+		"":               "is not in PEM format: no -----BEGIN line",
+		"0\x82\x01\x00a": "is not in PEM format: file contains NUL bytes", // DER
 	} {
 		for i := range 3 {
 			files := writeFiles(t, t.TempDir())

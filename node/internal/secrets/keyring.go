@@ -35,10 +35,10 @@ func NewKeyring(use []byte, accept [][]byte) (Keyring, error) {
 	var ring Keyring
 	for _, secret := range append([][]byte{use}, accept...) {
 		if len(secret) == 0 {
-			return nil, errors.New("a secret is empty")
+			return nil, errors.New("a secret must not be empty")
 		}
 		if len(bytes.Trim(secret, "\x00")) == 0 {
-			return nil, errors.New("a secret has only NUL bytes, which anybody can guess")
+			return nil, errors.New("a secret must not consist only of NUL bytes")
 		}
 		k, err := deriveKeys(secret)
 		if err != nil {
@@ -49,7 +49,7 @@ func NewKeyring(use []byte, accept [][]byte) (Keyring, error) {
 		}
 	}
 	if len(ring) > Max {
-		return nil, fmt.Errorf("%d secrets at once, the limit is %d", len(ring), Max)
+		return nil, fmt.Errorf("too many secrets: got %d, the limit is %d", len(ring), Max)
 	}
 	return ring, nil
 }

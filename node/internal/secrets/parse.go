@@ -30,7 +30,7 @@ func Parse(text []byte) ([][]byte, error) {
 		secrets = append(secrets, line)
 	}
 	if len(secrets) == 0 {
-		return nil, errors.New("empty: want a text that all members share, such as from: openssl rand -base64 32")
+		return nil, errors.New("file is empty; generate a value with: openssl rand -base64 32")
 	}
 	return secrets, nil
 }
@@ -50,11 +50,11 @@ var (
 func mistakeIn(line string, alone bool) string {
 	switch {
 	case isComment(line, alone):
-		return "is a comment, which would be taken for a secret: take it out"
+		return "is a comment, but comments are not supported in this file; remove the line"
 	case isQuoted(line):
-		return "is in quotes, which would be taken for a part of the secret: take them out"
+		return "is in quotes, which would become part of the value; remove the quotes"
 	case secretName.MatchString(line), otherName.MatchString(line):
-		return "is NAME=value, which would be taken for the secret as a whole: write the value alone"
+		return "has the form NAME=value, but the whole line would be used; keep only the value"
 	}
 	return ""
 }

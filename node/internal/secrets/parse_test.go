@@ -52,14 +52,14 @@ func in16(order binary.AppendByteOrder, text string) string {
 
 func TestWhatWouldBeTakenForASecretByMistakeIsRefused(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                                 "empty: want a text that all members share",
+		"":                                 "file is empty",
 		mark + "\r\n":                      "empty",
 		"\x00\n":                           "NUL bytes",
 		"\x00\x00\x00\x00\x00\x00\x00\x00": "NUL bytes",
 		plain + "\x00":                     "NUL bytes",
 		"\xff\xfe\x00\x00a\x00\x00\x00":    "NUL bytes", // UTF-32
-		"\xff\xfea":                        "ends within a character",
-		"\xff\xfe\x00\xd8a\x00":            "begins as UTF-16 and is not",
+		"\xff\xfea":                        "truncated UTF-16",
+		"\xff\xfe\x00\xd8a\x00":            "invalid UTF-16",
 		"# cluster secret\n" + plain:       "line 1 is a comment",
 		"#cluster-secret\n" + plain:        "line 1 is a comment",
 		plain + "\n\n#" + plain:            "line 3 is a comment",

@@ -16,6 +16,7 @@ type Caller struct {
 	Local bool   // a program on this machine, without a proxy in between
 	token string // the valid token that it shows, or ""
 
+	refusal   error      // the error of Identify, if any
 	forwarded bool       // a proxy has passed the request on
 	from, to  netip.Addr // the ends of the connection
 }
@@ -35,9 +36,9 @@ func Identify(r *http.Request, tokens access.Tokens) (Caller, error) {
 	c.Local = onMachine && !c.forwarded
 	switch {
 	case ok && len(tokens) > 0 && c.token == "":
-		return Caller{}, errToken
+		return Caller{refusal: errToken}, errToken
 	case onMachine && isForeignPage(r) && c.token == "":
-		return Caller{}, errForeignPage
+		return Caller{refusal: errForeignPage}, errForeignPage
 	}
 	return c, nil
 }

@@ -12,7 +12,7 @@ import (
 const headerDigest = "Content-Digest"
 
 // ErrDigest means that the body is not the one that its sender signed.
-var ErrDigest = errors.New("the body does not match Content-Digest")
+var ErrDigest = errors.New("request body does not match the Content-Digest header")
 
 // Digest is the SHA-256 of a body.
 type Digest = [sha256.Size]byte

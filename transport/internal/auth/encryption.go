@@ -120,8 +120,12 @@ func (h *Handshake) IsAnswered() bool {
 }
 
 // errMustEncrypt is why a server with Required refuses a request.
-var errMustEncrypt = errors.New("this member requires encryption: the sender must run a release that encrypts, " +
-	"and no proxy or middleware may block HTTP upgrades")
+var errMustEncrypt = errors.New("this member requires encryption, but the request was not encrypted; " +
+	"upgrade the sender, and allow HTTP upgrades in any proxy or middleware")
+
+// errNoOffer has no advice, because the sender may lack either. It falls back to plain HTTP, where
+// the cause is clear.
+var errNoOffer = errors.New("cannot upgrade the connection: the request has no valid client token and does not offer encryption")
 
 // EncryptionFor returns the server's setting for the connection of r. If that connection is
 // encrypted already, Required is met.
@@ -152,8 +156,11 @@ func (v *Verifier) CheckOffer(r *http.Request, h *Handshake, sender Caller) (key
 	if _, ok := h.offered(); ok || v.EncryptionFor(r) != Required {
 		return false, nil
 	}
-	if h.Member != "" || !v.Admits(sender) {
+	switch {
+	case h.Member != "":
 		return false, errMustEncrypt
+	case !v.Admits(sender):
+		return false, errNoOffer
 	}
 	return true, nil
 }

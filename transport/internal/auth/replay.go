@@ -41,8 +41,8 @@ const (
 )
 
 var (
-	errReplay     = errors.New("the request was seen before")
-	errManyWrites = errors.New("there are too many signed writes, so only the latest are accepted: sign it again, and check the clocks")
+	errReplay     = errors.New("rejected a replay of a signed request")
+	errManyWrites = errors.New("request signature is too old for replay protection at the current write rate; retry with a new signature, and check for clock skew")
 )
 
 // replays remembers which signed writes were seen, in bounded memory.

@@ -168,7 +168,7 @@ func TestTheOldestSignaturesAreRefusedWhereTooManySign(t *testing.T) {
 		if _, n := p.Len(); n > auth.MaxWrites {
 			t.Errorf("%d writes are remembered, want at most %d", n, auth.MaxWrites)
 		}
-		refused(t, "an old signature", p.Check("slow", 1, start), "only the latest")
+		refused(t, "an old signature", p.Check("slow", 1, start), "too old for replay protection")
 		time.Sleep(3*auth.AuthWindow + time.Second)
 		if err := p.Check("slow", 2, time.Now().Add(-auth.AuthWindow)); err != nil {
 			t.Errorf("later, a signature of five minutes ago: %v", err)

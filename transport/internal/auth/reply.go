@@ -20,7 +20,7 @@ import (
 // client with a key accepts no other reply.
 
 // ErrUnproven means that the server at a member's address does not know the key.
-var ErrUnproven = errors.New("transport: the member does not prove that it knows the secret")
+var ErrUnproven = errors.New("transport: the server failed to authenticate with the cluster secret")
 
 // signedPrefix is the prefix of the header fields that a reply's signature covers.
 const signedPrefix = "Gocache-"

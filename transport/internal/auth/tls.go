@@ -19,6 +19,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/transport/internal/tlsconn"
+	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
 // maxHandshakeBytes limits what is read during a TLS handshake, which takes 2 KiB. crypto/tls would
@@ -26,16 +27,13 @@ import (
 const maxHandshakeBytes = 16 << 10
 
 var (
-	errOtherKeyPair = errors.New("the other side uses a different secret")
-	errUnbound      = errors.New("the handshake belongs to a different upgrade")
+	errOtherKeyPair  = errors.New("the remote side has a different cluster secret")
+	errUnbound       = errors.New("the TLS handshake does not match the HTTP upgrade that preceded it")
+	errLongHandshake = fmt.Errorf("the handshake exceeds the limit of %d bytes", maxHandshakeBytes)
 
 	// ErrEarlyData means that bytes have arrived between an upgrade and its TLS handshake. Neither
 	// side sends any, and they must not pass for encrypted ones.
-	ErrEarlyData = errors.New("unencrypted data follows the upgrade")
-
-	// ErrAbandoned means that the other side has begun the TLS handshake, and then closed the
-	// connection. It has found no fault in the upgrade, and has sent no alert.
-	ErrAbandoned = errors.New("the other side has closed the connection")
+	ErrEarlyData = errors.New("received unencrypted data before the TLS handshake")
 )
 
 // keyPair derives the key pair of all who know a key. It is for ECDSA with P-256, because builds
@@ -98,7 +96,7 @@ func (h *Handshake) binding() string {
 func (h *Handshake) Encrypt(conn net.Conn, k *Keys, side string) (_ *tls.Conn, key []byte, _ error) {
 	certificate, err := k.certificate()
 	if err != nil {
-		return nil, nil, fmt.Errorf("derive a certificate: %w", err)
+		return nil, nil, fmt.Errorf("failed to derive a certificate from the cluster secret: %w", err)
 	}
 	binding := h.binding()
 	config := &tls.Config{
@@ -132,9 +130,8 @@ func (h *Handshake) Encrypt(conn net.Conn, k *Keys, side string) (_ *tls.Conn, k
 		secure = tls.Server(socket, config)
 	}
 	if err := secure.Handshake(); err != nil {
-		isHalfway := 0 < in.N && in.N < maxHandshakeBytes
-		if isHalfway && IsHangUp(err) {
-			err = fmt.Errorf("%w: %w", ErrAbandoned, err)
+		if in.N == 0 {
+			err = errLongHandshake // not the EOF of in, which would pass for a hang-up
 		}
 		return nil, nil, HandshakeError(err)
 	}
@@ -151,4 +148,26 @@ func HandshakeError(cause error) error { return fmt.Errorf("TLS handshake with t
 func IsHangUp(err error) bool {
 	_, isReset := errors.AsType[*os.SyscallError](err)
 	return isReset || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
+}
+
+// alertAccessDenied is the TLS alert access_denied (RFC 8446, section 6).
+const alertAccessDenied = 49
+
+// Rejection returns what a client sends instead of its proof if the server's proof is wrong. It
+// reveals nothing of the key. Without it, the server could not tell a client with another key from
+// one that has merely closed its connection.
+func (h *Handshake) Rejection() []byte {
+	if h.Encrypts() {
+		return []byte{21, 3, 3, 0, 2, 2, alertAccessDenied} // a record with a fatal alert
+	}
+	return wire.AppendProof(nil, make([]byte, sha256.Size))
+}
+
+// IsOtherKey reports whether a server's handshake has failed because the client has another key.
+func IsOtherKey(err error) bool {
+	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
+		// The type of a received alert is not exported.
+		return alert.Err.Error() == tls.AlertError(alertAccessDenied).Error()
+	}
+	return errors.Is(err, ErrBadAuth) || errors.Is(err, errOtherKeyPair)
 }

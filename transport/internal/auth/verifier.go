@@ -26,20 +26,27 @@ import (
 // authWindow is how far apart the clocks of a signer and a verifier may be.
 const authWindow = 5 * time.Minute
 
-// Why requests are refused.
+// Why requests are refused. A text for a client never mentions the secret, which would let the
+// client join the cluster.
 var (
-	ErrUnsigned    = errors.New("the request is not signed: use the cluster's secret")
-	errForwarded   = errors.New("the request came through a proxy: send the token of outside clients")
-	errForeignPage = errors.New("requests from other web sites are refused: use this machine's address or localhost; a proxy on this machine " +
-		"must set Host to either, or send the token of outside clients")
-	ErrBadAuth     = errors.New("the signature is wrong: the secrets differ")
-	ErrClientsOnly = errors.New("this address is for clients only: members must use the address for members")
-	errClock       = errors.New("the signature's time is off: set the clocks")
-	errToken       = errors.New("the token is wrong")
-	ErrNoToken     = errors.New("the request has no token: send the token of outside clients")
-	errNoMember    = errors.New("without a secret, only the addresses of members may write here, and not through a proxy: " +
-		"give all members a secret, or send the token of outside clients")
+	ErrUnsigned    = errors.New("the request claims to be from a member, but is not signed; give all members the same secret")
+	ErrBadAuth     = errors.New("invalid request signature: the secrets differ, or a proxy has altered the request")
+	ErrClientsOnly = errors.New("this port serves only clients; members must use the advertised HTTP address")
+	errClock       = errors.New("request signature has expired or is dated in the future; check for clock skew")
+	errSlowBody    = errors.New("request signature expired before the body was received; retry the request")
+	errNoMember    = errors.New("write rejected: the sender's IP address is not that of a known member; " +
+		"if members connect through a proxy or NAT, give all members the same secret")
+
+	errToken       = errors.New("invalid client token")
+	errNoToken     = errors.New("authentication required; " + sendToken)
+	errForwarded   = errors.New("authentication required for requests through a proxy; " + sendToken)
+	errTokenNotSet = errors.New("authentication required, but this member has no client token; " +
+		"configure a client token on all members, and send it with each request")
+	errForeignPage = errors.New("cross-site browser request rejected; use an IP address or localhost in the URL " +
+		"and in any proxy's Host header, or send the client token")
 )
+
+const sendToken = `send the client token in the header "Authorization: Bearer TOKEN"`
 
 // Signer signs requests. The field Gocache-Auth is "<Unix time in ms> <session> <number>
 // <HMAC-SHA256 in hex>". Each signer has its own session, and numbers its writes from 1. Reads have
@@ -210,8 +217,8 @@ func (v *Verifier) Check(r *http.Request) (*Signature, error) {
 		return nil, v.checkUnsigned(r, sender)
 	case field == "" && !peer && v.Admits(sender):
 		return nil, nil
-	case field == "" && !peer && sender.forwarded && sender.from.IsLoopback():
-		return nil, errForwarded
+	case field == "" && !peer:
+		return nil, v.ClientError(sender)
 	case field == "":
 		return nil, ErrUnsigned
 	case !v.isForReceiver(r):
@@ -232,6 +239,19 @@ func (v *Verifier) Check(r *http.Request) (*Signature, error) {
 // Admits reports whether a client needs no signature.
 func (v *Verifier) Admits(c Caller) bool { return c.token != "" || (c.Local && !v.RequireAuth) }
 
+// ClientError returns why a client that needs a token is refused.
+func (v *Verifier) ClientError(c Caller) error {
+	switch {
+	case c.refusal != nil:
+		return c.refusal
+	case !v.HasToken():
+		return errTokenNotSet
+	case c.forwarded && c.from.IsLoopback():
+		return errForwarded
+	}
+	return errNoToken
+}
+
 // AdmitsAll reports whether every client is served, whatever it shows.
 func (v *Verifier) AdmitsAll() bool { return !v.HasToken() && !v.Keyring.Current().Required() }
 
@@ -243,7 +263,7 @@ func (v *Verifier) checkUnsigned(r *http.Request, sender Caller) error {
 	case v.Groupcached && r.Method == http.MethodGet && v.MayBeMember(r, sender):
 		return nil
 	}
-	return ErrNoToken
+	return v.ClientError(sender)
 }
 
 // MayBeMember reports whether a server without a key takes the sender of r for a member: it says
@@ -258,12 +278,15 @@ func (v *Verifier) isAtMemberHost(c Caller) bool {
 
 // CheckWriter returns why a server with GuardWrites refuses a request that has passed the other
 // checks, or nil. A Get with a version counts as a write, because it replaces the member's value.
-func (v *Verifier) CheckWriter(c Caller, op wire.Op, version uint64) error {
-	reads := (op == wire.Get || op == wire.GetMany) && version == 0
-	if reads || c.token != "" || v.Keyring.Current().Required() || v.isAtMemberHost(c) {
+func (v *Verifier) CheckWriter(c Caller, r *wire.Request) error {
+	reads := (r.Op == wire.Get || r.Op == wire.GetMany) && r.Version == 0
+	switch {
+	case reads, c.token != "", v.Keyring.Current().Required(), v.isAtMemberHost(c):
 		return nil
+	case r.Peer:
+		return errNoMember
 	}
-	return errNoMember
+	return v.ClientError(c)
 }
 
 // decidesBySignature reports whether a request with a wrong token may still pass by its signature.
@@ -297,7 +320,7 @@ func (v *Verifier) Verify(sig *Signature, r *http.Request, sum Digest) error {
 		return nil
 	// The body took so long that the write's number may be forgotten already.
 	case time.Since(sig.at) > replaySpan:
-		return errClock
+		return errSlowBody
 	}
 	return v.replays.check(sig.session, sig.number, sig.at)
 }
@@ -363,7 +386,7 @@ func (k *Keys) Accepts(key []byte) bool {
 
 // ErrOtherMember means that the request is for another member. That member may have had this
 // address before.
-var ErrOtherMember = errors.New("the request is for a different member")
+var ErrOtherMember = errors.New("the request is addressed to a different member, or to this member before its restart")
 
 // EscapedName returns a member's name as Gocache-Member has it.
 func EscapedName(name string) string { return string(wire.AppendEscaped(nil, name)) }
@@ -384,4 +407,10 @@ func (v *Verifier) IsForMember(r *http.Request) bool {
 
 // errOtherReceiver means that a write was signed for another verifier: that of another member, or
 // this member's before it restarted.
-var errOtherReceiver = errors.New("the write is signed for another receiver: sign it again, for the one that this reply names")
+var errOtherReceiver = errors.New("the write is signed for a different member process; sign it again for the receiver in this response's Gocache-Receiver header")
+
+// IsMisdirected reports whether a request was refused because it is for another process. That is
+// normal after a restart, until the sender has learned of it.
+func IsMisdirected(err error) bool {
+	return errors.Is(err, ErrOtherMember) || errors.Is(err, errOtherReceiver)
+}

@@ -135,7 +135,7 @@ func TestATamperedRequestIsRefused(t *testing.T) {
 	}
 	v, s, r := newVerifier("k"), newSigner("k"), write("v")
 	s.Sign(r, "v")
-	refused(t, "another body", v.Verify(r, "w"), "signature is wrong")
+	refused(t, "another body", v.Verify(r, "w"), "invalid request signature")
 	refused(t, "another key", newVerifier("K").Verify(r, "v"), "secrets differ")
 	if err := v.Verify(r, "v"); err != nil {
 		t.Errorf("what was tampered with hinders the original: %v", err)

@@ -24,19 +24,19 @@ type notEncrypted struct {
 }
 
 var (
-	errNoKey          = &notEncrypted{text: "there is no secret"}
+	errNoKey          = &notEncrypted{text: "no cluster secret is configured"}
 	errEarlierRelease = &notEncrypted{text: "the member runs a release without encryption; upgrade it"}
 	errTurnedOff      = &notEncrypted{text: "the member has encryption turned off"}
-	errGroupcache     = &notEncrypted{text: "the member seems to run golang/groupcache"}
+	errGroupcache     = &notEncrypted{text: "the member appears to run golang/groupcache"}
 )
 
 func (n *notEncrypted) Error() string {
 	if n.blockedWith == "" {
 		return "cannot encrypt the connection: " + n.text
 	}
-	remedy := "let upgrades pass the proxy or middleware in front of the member"
+	remedy := "allow HTTP upgrades in the proxy or middleware in front of the member"
 	if IsGatewayError(n.blockedWith) {
-		remedy = "unless the member is down, let upgrades pass the proxy or middleware in front of it"
+		remedy = "check that the member is running, and that its proxy allows HTTP upgrades"
 	}
 	return fmt.Sprintf("cannot encrypt the connection: the HTTP upgrade was answered with %.100q; %s", n.blockedWith, remedy)
 }

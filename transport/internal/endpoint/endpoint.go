@@ -5,9 +5,11 @@ import (
 	"context"
 	"crypto/tls"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"net/url"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -32,6 +34,14 @@ const (
 
 // ErrClosed is what Do returns after the Client was closed.
 var ErrClosed = errors.New("transport: client closed")
+
+// WithPrefix adds the name of package transport to an error, unless it begins with that already.
+func WithPrefix(err error) error {
+	if strings.HasPrefix(err.Error(), "transport: ") {
+		return err
+	}
+	return fmt.Errorf("transport: %w", err)
+}
 
 // DialFunc opens a connection to a host:port.
 type DialFunc = func(ctx context.Context, network, addr string) (net.Conn, error)

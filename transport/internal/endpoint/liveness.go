@@ -29,7 +29,7 @@ const (
 )
 
 // ErrSilent means that the member answers neither requests nor probes.
-var ErrSilent = errors.New("transport: the member gives no sign of life")
+var ErrSilent = errors.New("transport: the member is not responding")
 
 // Liveness finds out whether a member is alive. It has its own connections, because all others may
 // be waiting for replies.

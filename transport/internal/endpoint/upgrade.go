@@ -21,7 +21,7 @@ import (
 )
 
 // ErrNoUpgrade means that the server answered, but did not upgrade the connection.
-var ErrNoUpgrade = errors.New("transport: the member does not support frames")
+var ErrNoUpgrade = errors.New("transport: the member did not accept the upgrade to the binary protocol")
 
 // refusedUpgrade is ErrNoUpgrade with the server's reply.
 type refusedUpgrade struct {
@@ -142,7 +142,7 @@ func (e *Endpoint) DialTunnel(ctx context.Context, _, _ string) (net.Conn, error
 		u, err := e.findAndUpgrade(ctx, purpose{tunnel: true})
 		if refused, ok := errors.AsType[*refusedUpgrade](err); ok {
 			if refused.reason != "" {
-				return nil, fmt.Errorf("the member refuses this client: %.300s", refused.reason)
+				return nil, fmt.Errorf("the member rejected the connection: %.300s", refused.reason)
 			}
 			return nil, &notEncrypted{blockedWith: refused.status}
 		}
@@ -259,6 +259,9 @@ func (e *Endpoint) authenticate(u *Upgraded, h *auth.Handshake, proof string) er
 	u.Key = h.ProvenHex(keys.Accept, auth.SideServer, proof)
 	switch {
 	case u.Key == nil:
+		if proof != "" {
+			_, _ = u.Conn.Write(h.Rejection()) // only for the server's log
+		}
 		return auth.ErrUnproven
 	case !h.Encrypts():
 		u.FirstFrame = wire.AppendProof(nil, h.Proof(keys.Use, auth.SideClient))

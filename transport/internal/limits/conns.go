@@ -54,19 +54,19 @@ func (c *Conns) Add(conn net.Conn) {
 	switch closed := c.add(conn); closed {
 	case nil:
 	case conn:
-		c.LogFull("a new one is refused")
+		c.LogFull("rejected a new connection")
 	default:
-		c.LogFull("an idle one is closed")
+		c.LogFull("closed an idle connection")
 	}
 }
 
 // LogFull logs what has happened to a connection because there are too many.
 func (c *Conns) LogFull(outcome string) {
-	advice := "raise the limit of open files (ulimit -n)"
+	advice := "raise the open file limit (ulimit -n)"
 	if c.MaxPlain < defaultMaxConns() || c.MaxPlain >= maxPlainConns { // more files would not help
-		advice = "add members, or have clients share connections"
+		advice = "add members, or use connection pooling in clients"
 	}
-	c.log.Warn().Int("limit", min(c.MaxPlain, c.maxTotal)).Msgf("too many connections, so %s: %s", outcome, advice)
+	c.log.Warn().Int("limit", min(c.MaxPlain, c.maxTotal)).Msgf("too many connections: %s; %s", outcome, advice)
 }
 
 // add returns the connection that it has closed to make room, or nil.

@@ -43,7 +43,7 @@ const (
 )
 
 // ErrNoRoom means that a value had to wait for too long.
-var ErrNoRoom = errors.New("too many values are on their way: try again later")
+var ErrNoRoom = errors.New("memory limit for values in transit reached; retry later")
 
 // TransitBytes returns the budget for values in transit, in bytes. It depends on the memory limit
 // that GOMEMLIMIT sets.

@@ -66,7 +66,7 @@ const (
 	crowdedRate = 1 << 20
 )
 
-var errUnverified = errors.New("too many bodies wait for their signatures to be verified: send a Content-Digest header")
+var errUnverified = errors.New("too many request bodies are awaiting signature verification; send a Content-Digest header, or retry later")
 
 // unverifiedBodies are the bodies whose signatures are not verified yet. If there is no room for a
 // body, it waits in a queue.

@@ -85,16 +85,13 @@ func (p *Client) do(ctx context.Context, r wire.Request, sent *atomic.Bool) (wir
 	case ctx.Err() != nil:
 		return wire.Response{}, context.Cause(ctx)
 	}
-	if errors.Is(err, auth.ErrUnproven) {
-		return wire.Response{}, err
-	}
-	return wire.Response{}, fmt.Errorf("transport: %w", p.ExplainAlert(err))
+	return wire.Response{}, endpoint.WithPrefix(p.ExplainAlert(err))
 }
 
 func (p *Client) exchange(ctx context.Context, r wire.Request, sent *atomic.Bool) (wire.Response, error) {
 	mayBeGroupcache := p.GroupcacheCompat && !p.tunneled
 	if mayBeGroupcache && p.IsGroupcache.Load() && (r.Op != wire.Get || r.CachedOnly) {
-		return wire.Response{Code: wire.Unavailable, Text: "golang/groupcache's server would take this for a Get"}, nil
+		return wire.Response{Code: wire.Unavailable, Text: "the member runs golang/groupcache, which supports only Get"}, nil
 	}
 	reply, err := p.send(ctx, r, sent)
 	if err != nil {
@@ -193,7 +190,7 @@ func (p *Client) verifiedDial(dial endpoint.DialFunc) endpoint.DialFunc {
 }
 
 // errRefused means that the member knows the key, but serves no requests on this connection.
-var errRefused = errors.New("the member refuses this client")
+var errRefused = errors.New("the member rejected the connection")
 
 // verifyMember sends a signed request without a group, and checks the signature of the error that
 // comes back.
@@ -219,7 +216,7 @@ func (p *Client) verifyMember(ctx context.Context, conn net.Conn) error {
 	case !proven && endpoint.IsGatewayError(reply.Status) && reply.Header.Get(wire.HeaderError) == "":
 		return fmt.Errorf("the member is down, or its proxy cannot reach it: %.100q", reply.Status)
 	case !proven && resp.Code == wire.Unauthorized: // the server has another key
-		return fmt.Errorf("%w: it replies %.200q", auth.ErrUnproven, resp.Text)
+		return fmt.Errorf("%w: it responded with %.200q", auth.ErrUnproven, resp.Text)
 	case !proven:
 		return auth.ErrUnproven
 	case resp.Code == wire.Unauthorized:

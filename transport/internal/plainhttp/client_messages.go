@@ -36,7 +36,7 @@ func method(op wire.Op) (string, error) {
 	case wire.Update, wire.Order:
 		return http.MethodPatch, nil
 	}
-	return "", fmt.Errorf("no such operation: %d", op)
+	return "", fmt.Errorf("unknown operation %d", op)
 }
 
 // httpRequest returns r as a signed HTTP request. receiver is the verifier that it is signed for,
@@ -181,7 +181,7 @@ func readValue(reply *http.Response, r wire.Request) (wire.Response, error) {
 	}
 	value, err := wire.ReadBody(reply.Body, reply.ContentLength, wire.ReplyLimit(r))
 	if err != nil {
-		return wire.Response{}, fmt.Errorf("read the value: %w", err)
+		return wire.Response{}, fmt.Errorf("failed to read the value: %w", err)
 	}
 	return wire.Response{Value: value, TTL: ttl, Flags: flags, Touched: touched, Version: v, MinuteQPS: rate(reply.Header)}, nil
 }
@@ -190,7 +190,7 @@ func readValue(reply *http.Response, r wire.Request) (wire.Response, error) {
 func readOrdered(reply *http.Response, r wire.Request) (wire.Response, error) {
 	body, err := wire.ReadBody(reply.Body, reply.ContentLength, wire.ReplyLimit(r)+wire.MaxReplyHead)
 	if err != nil {
-		return wire.Response{}, fmt.Errorf("read the reply: %w", err)
+		return wire.Response{}, fmt.Errorf("failed to read the response: %w", err)
 	}
 	resp, _, err := wire.ParseReplyTo(body)
 	return resp, err
@@ -208,7 +208,7 @@ func rate(h http.Header) float64 {
 func readMany(reply *http.Response, r wire.Request) (wire.Response, error) {
 	body, err := wire.ReadBody(reply.Body, reply.ContentLength, wire.MaxReplies(r))
 	if err != nil {
-		return wire.Response{}, fmt.Errorf("read the values: %w", err)
+		return wire.Response{}, fmt.Errorf("failed to read the values: %w", err)
 	}
 	resp := wire.Response{Value: body}
 	err = wire.ParseItems(&r, &resp)
@@ -219,11 +219,11 @@ func readMany(reply *http.Response, r wire.Request) (wire.Response, error) {
 func readError(reply *http.Response) (wire.Response, error) {
 	code, ok := wire.CodeOf(reply.Header.Get(wire.HeaderError))
 	if !ok || code == wire.OK {
-		return wire.Response{}, fmt.Errorf("the reply does not come from a member: %.100q", reply.Status)
+		return wire.Response{}, fmt.Errorf("unexpected response %.100q, which is not from a p2pcache member; check the address and any proxy", reply.Status)
 	}
 	text, err := io.ReadAll(io.LimitReader(reply.Body, wire.MaxErrorText+1))
 	if err != nil {
-		return wire.Response{}, fmt.Errorf("read the error: %w", err)
+		return wire.Response{}, fmt.Errorf("failed to read the error response: %w", err)
 	}
 	v, err := wire.ParseVersion(reply.Header, wire.HeaderVersion)
 	return wire.Response{Code: code, Text: strings.TrimSuffix(string(text), "\n"), Version: v}, err
@@ -242,7 +242,7 @@ func readGroupcache(reply *http.Response, r wire.Request) (wire.Response, error)
 		const around = 64 // for the fields other than the value
 		body, err := wire.ReadBody(reply.Body, reply.ContentLength, wire.ReplyLimit(r)+around)
 		if err != nil {
-			return wire.Response{}, fmt.Errorf("read the value: %w", err)
+			return wire.Response{}, fmt.Errorf("failed to read the value: %w", err)
 		}
 		return wire.ParseGroupcache(body, time.Now())
 	}
@@ -257,7 +257,7 @@ func readGroupcache(reply *http.Response, r wire.Request) (wire.Response, error)
 	}
 	text, err := io.ReadAll(io.LimitReader(reply.Body, wire.MaxErrorText))
 	if err != nil {
-		return wire.Response{}, fmt.Errorf("read the error: %w", err)
+		return wire.Response{}, fmt.Errorf("failed to read the error response: %w", err)
 	}
 	return wire.Response{Code: code, Text: strings.TrimSuffix(string(text), "\n")}, nil
 }

@@ -12,8 +12,8 @@ import (
 )
 
 var (
-	errMismatch = errors.New("the value is not the one that If-Match names")
-	errNoRange  = errors.New("the value has no such range")
+	errMismatch = errors.New("precondition failed: the value does not match the request's conditional headers")
+	errNoRange  = errors.New("the requested range is not satisfiable")
 )
 
 // conditional reports whether a GET has a condition, or asks for a part of the value.

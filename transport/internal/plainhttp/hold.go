@@ -8,7 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
-var errNeverServed = errors.New("the member is closing")
+var errNeverServed = errors.New("the member is shutting down")
 
 // isHeld reports whether requests must wait: see ServerConfig.Hold.
 func (s *Server) isHeld() bool {

@@ -64,7 +64,7 @@ func (s *Server) refuseMethod(w http.ResponseWriter, r *http.Request, t wire.Tar
 		allow = "POST, DELETE"
 	}
 	w.Header().Set("Allow", allow)
-	err := fmt.Errorf("method %s is not allowed here: use %s", r.Method, allow)
+	err := fmt.Errorf("method %s is not allowed for this path; use %s", r.Method, allow)
 	writeError(w, r, http.StatusMethodNotAllowed, wire.Refusal(wire.BadRequest, err))
 }
 

@@ -15,12 +15,12 @@ import (
 )
 
 var (
-	errUnwantedBody = errors.New("only a PUT, a POST or a PATCH has a body")
+	errUnwantedBody = errors.New("only PUT, POST and PATCH requests may have a body")
 	// errCondition refuses conditions, because ignoring one could write what its sender forbade.
 	errCondition = errors.New("conditional headers are not supported on writes")
-	errPart      = errors.New("a PUT must have the whole value, not a range")
-	errNoLength  = errors.New("a PUT in HTTP/1.0 needs a Content-Length")
-	errNoFrames  = errors.New("upgrade to " + wire.UpgradeName + " with a supported version of frames: " + wire.FramesVersion)
+	errPart      = errors.New("Content-Range is not supported on PUT; send the whole value")
+	errNoLength  = errors.New("an HTTP/1.0 PUT requires a Content-Length header")
+	errNoFrames  = errors.New("unsupported protocol upgrade; request " + wire.UpgradeName + " with version " + wire.FramesVersion)
 )
 
 // serveRequest answers a request under Prefix. escaped is the path without Prefix.
@@ -181,7 +181,7 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request, op wire.Op,
 	sig, err := s.Verifier.Check(r)
 	if err == nil && s.Verifier.GuardWrites {
 		sender, _ := auth.Identify(r, s.Verifier.Tokens()) // Check has judged the error
-		err = s.Verifier.CheckWriter(sender, op, req.Version)
+		err = s.Verifier.CheckWriter(sender, &req)
 	}
 	if err != nil {
 		return wire.Request{}, s.Unauthorized(r, err)
@@ -269,7 +269,7 @@ func (s *Server) readRequestBody(from io.Reader, length int64, op wire.Op, group
 	case errors.Is(err, errUnverified), errors.Is(err, limits.ErrNoRoom):
 		return nil, wire.Refusal(wire.Overloaded, err)
 	case err != nil:
-		return nil, wire.Refusal(wire.BadRequest, fmt.Errorf("read the %s: %w", bodyName(op), err))
+		return nil, wire.Refusal(wire.BadRequest, fmt.Errorf("failed to read the %s: %w", bodyName(op), err))
 	}
 	return body, nil
 }
@@ -298,7 +298,7 @@ func (s *Server) tooLarge(op wire.Op, group string, limit int) *wire.Response {
 	if most, _ := s.Handler.MaxValueBytes(group); op != wire.GetMany {
 		s.LogLongValue(group, most)
 	}
-	return wire.Refusal(wire.TooLarge, fmt.Errorf("the %s is longer than %d bytes", bodyName(op), limit))
+	return wire.Refusal(wire.TooLarge, fmt.Errorf("the %s exceeds the limit of %d bytes", bodyName(op), limit))
 }
 
 // bodyName returns what people call the body of an op.

@@ -232,6 +232,6 @@ func (w lineWriter) Write(line []byte) (int, error) {
 	if w.warnOfHandshake(string(line)) {
 		return len(line), nil
 	}
-	w.logger.Debug().Str("cause", strings.TrimSpace(string(line))).Msg("a connection failed")
+	w.logger.Debug().Str("cause", strings.TrimSpace(string(line))).Msg("HTTP connection failed")
 	return len(line), nil
 }

@@ -58,7 +58,7 @@ type tunnel struct {
 	err    error
 }
 
-var errNoHandshake = errors.New("the tunnel is not open")
+var errNoHandshake = errors.New("cannot write before the TLS handshake has completed")
 
 // Read implements net.Conn.
 func (t *tunnel) Read(b []byte) (int, error) {

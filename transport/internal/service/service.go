@@ -150,20 +150,24 @@ func (s *Service) ChargeValue(c *limits.Consumer, peer bool, resp *wire.Response
 
 // Unauthorized logs why a request is refused, and returns the reply.
 func (s *Service) Unauthorized(r *http.Request, err error) *wire.Response {
-	s.Refused.Warn().Str("from", r.RemoteAddr).Str("method", r.Method).Err(err).Msg("request refused")
+	level := zerolog.WarnLevel
+	if auth.IsMisdirected(err) {
+		level = zerolog.DebugLevel
+	}
+	s.Refused.WithLevel(level).Str("from", r.RemoteAddr).Str("method", r.Method).Err(err).Msg("request refused")
 	return wire.Refusal(wire.Unauthorized, err)
 }
 
 // LogPending logs that a connection is closed because too many have not sent their request yet.
 func (s *Service) LogPending() {
-	s.crowded.Warn().Msg("too many connections have sent no whole request, so the oldest is closed: look for clients that connect and wait")
+	s.crowded.Warn().Msg("too many connections have not sent a complete request; closed the oldest; check for slow or idle clients")
 }
 
 // LogLongValue logs that the value of a write is refused, unread, because it has more than most
 // bytes.
 func (s *Service) LogLongValue(group string, most int) {
 	s.tooLarge.Warn().Str("group", fmt.Sprintf("%.*s", maxLoggedGroup, group)).Int("limit", most).
-		Msg("a value is too large: raise the group's max-value")
+		Msg("rejected a value that is too large; to store such values, raise the group's max-value")
 }
 
 // maxLoggedGroup is how many characters are logged of a name that a stranger may have sent.
@@ -172,7 +176,7 @@ const maxLoggedGroup = 255
 // LogSlow logs that a client is closed because it is too slow.
 func (s *Service) LogSlow(from string) {
 	s.Refused.Warn().Str("from", from).
-		Msg("connection closed: it reads or sends too slowly while others wait for memory")
+		Msg("closed the connection of a slow client to free memory for other requests")
 }
 
 // WithTimeLeft returns ctx with a deadline. left is the time that the sender has left, or 0 if it

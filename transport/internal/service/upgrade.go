@@ -13,7 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
-var errNoNonce = fmt.Errorf("%s: want 1 to %d bytes", wire.HeaderNonce, auth.MaxNonce)
+var errNoNonce = fmt.Errorf("header %s must be 1 to %d bytes long", wire.HeaderNonce, auth.MaxNonce)
 
 // ReadHandshake returns the client's part of an upgrade, or the reply that refuses it.
 func (s *Service) ReadHandshake(r *http.Request) (*auth.Handshake, *wire.Response) {
@@ -54,13 +54,13 @@ func Hijack(w http.ResponseWriter) (net.Conn, []byte, error) {
 func (s *Service) LogFailedUpgrade(from net.Addr, err error) {
 	switch {
 	case errors.Is(err, net.ErrClosed): // by this server
-	case errors.Is(err, auth.ErrAbandoned): // the client has closed, or has got another connection first
-		s.Refused.Debug().Stringer("from", from).Err(err).Msg("a connection failed")
-	case auth.IsHangUp(err):
-		s.Refused.Warn().Stringer("from", from).
-			Msg("a peer closed its connection during the handshake: it timed out, or has a different secret")
+	case auth.IsHangUp(err): // the client has closed, timed out, or got another connection first
+		s.Refused.Debug().Stringer("from", from).Err(err).Msg("client closed the connection during the handshake")
+	case auth.IsOtherKey(err):
+		s.Refused.Warn().Stringer("from", from).Err(err).
+			Msg("authentication failed: the connecting member or command has a different cluster secret")
 	default:
-		s.Refused.Warn().Stringer("from", from).Err(err).Msg("connection refused")
+		s.Refused.Warn().Stringer("from", from).Err(err).Msg("handshake with a client or member failed")
 	}
 }
 

@@ -3,13 +3,11 @@ package session
 import (
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
@@ -174,13 +172,10 @@ func (c *Client) open(p *pendingSession) {
 }
 
 func (c *Client) openError(err error) error {
-	switch {
-	case c.Ctx.Err() != nil:
+	if c.Ctx.Err() != nil {
 		return endpoint.ErrClosed
-	case errors.Is(err, endpoint.ErrNoUpgrade), errors.Is(err, auth.ErrUnproven), errors.Is(err, endpoint.ErrSilent):
-		return err
 	}
-	return fmt.Errorf("transport: %w", err)
+	return endpoint.WithPrefix(err)
 }
 
 // finishOpening records the result of an attempt.

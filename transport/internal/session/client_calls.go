@@ -254,7 +254,7 @@ func (cs *calls) claim(id uint64) *call {
 // finish ends a call that was claimed.
 func (cs *calls) finish(c *call, resp wire.Response, err error) {
 	if err == nil && int64(len(resp.Value)) > c.limit.Load() {
-		resp, err = wire.Response{}, fmt.Errorf("transport: read the value: %w", wire.ErrTooLong)
+		resp, err = wire.Response{}, fmt.Errorf("transport: failed to read the value: %w", wire.ErrTooLong)
 	}
 	if receive := c.receive; receive != nil {
 		c.receive = nil

@@ -106,7 +106,7 @@ func (s *session) sendLargeRequest(ctx context.Context, c *call, id uint64, r *w
 func (l *largeConns) openErr() error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return fmt.Errorf("transport: connect for a large value: %w", l.err)
+	return fmt.Errorf("%w (while opening a connection for large values)", endpoint.WithPrefix(l.err))
 }
 
 // openLargeConns opens the connections for large frames, because the reply to a request needs one.
@@ -240,7 +240,7 @@ func (s *session) receiveLargeReply(lc frameConn, f wire.Frame) error {
 	limit, waited := s.calls.limit(id)
 	if !waited || length > limit {
 		if c := s.calls.claim(id); c != nil {
-			s.calls.finish(c, wire.Response{}, fmt.Errorf("transport: read the value: %w", wire.ErrTooLong))
+			s.calls.finish(c, wire.Response{}, fmt.Errorf("transport: failed to read the value: %w", wire.ErrTooLong))
 		}
 		return discard(lc.conn, f.Rest)
 	}

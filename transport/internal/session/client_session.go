@@ -31,7 +31,7 @@ const fewReplies = 4
 // matter.
 const fewWriters = 4
 
-var errGoneAway = errors.New("the member is closing")
+var errGoneAway = errors.New("the member is closing the connection")
 
 // session is the client's side of a session with a member. Requests and small replies go on its
 // first connection. If there are large values, it opens further connections for them. When one of

@@ -33,7 +33,7 @@ const (
 )
 
 // errConnEnded means that the connection ended before a frame was queued.
-var errConnEnded = errors.New("the connection has ended")
+var errConnEnded = errors.New("connection closed")
 
 // coalescer merges the frames that many goroutines send on one connection into few writes. A
 // goroutine that flushes writes the frames of all others too. No sender blocks on the network: if

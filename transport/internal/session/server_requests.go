@@ -13,11 +13,11 @@ import (
 )
 
 var (
-	errUnwantedValue   = errors.New("only a Set, a GetMany or an Update has a value")
-	errTooManyRequests = fmt.Errorf("more than %d requests are under way", maxInFlight)
-	errTooManyLarge    = errors.New("too many large values wait to be sent")
-	errBusy            = errors.New("the server has too many requests in progress")
-	errDuplicateID     = errors.New("a request with that id is under way")
+	errUnwantedValue   = errors.New("only Set, GetMany and Update requests may have a value")
+	errTooManyRequests = fmt.Errorf("too many concurrent requests on this connection: the limit is %d", maxInFlight)
+	errTooManyLarge    = errors.New("too many large values are queued on this connection; retry later")
+	errBusy            = errors.New("the member has too many requests in progress; retry later")
+	errDuplicateID     = errors.New("a request with the same ID is already in progress")
 )
 
 // start answers a request in a new goroutine. If too many are running, it refuses the request
@@ -94,10 +94,10 @@ func (s *serverSession) checkLength(r wire.Request, length int) *wire.Response {
 	case !ok:
 		return wire.Refusal(wire.UnknownGroup, fmt.Errorf("unknown group %q", r.Group))
 	case r.Op == wire.GetMany && length > wire.MaxKeysBytes:
-		return wire.Refusal(wire.TooLarge, fmt.Errorf("the list of keys is longer than %d bytes", wire.MaxKeysBytes))
+		return wire.Refusal(wire.TooLarge, fmt.Errorf("the list of keys exceeds the limit of %d bytes", wire.MaxKeysBytes))
 	case r.Op == wire.Set && length > most, r.Op.HasChange() && length > most+wire.MaxChangeHead:
 		s.server.LogLongValue(r.Group, most)
-		return wire.Refusal(wire.TooLarge, fmt.Errorf("the value is longer than %d bytes", most))
+		return wire.Refusal(wire.TooLarge, fmt.Errorf("the value exceeds the limit of %d bytes", most))
 	}
 	return nil
 }

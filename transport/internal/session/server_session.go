@@ -230,15 +230,18 @@ func (s *serverSession) checkAccess(in *wire.RequestFrame) *wire.Response {
 // request, because the members change while a session lasts.
 func (s *serverSession) checkSender(in *wire.RequestFrame) error {
 	v := s.server.Verifier
+	lacksKey := !s.access.member && v.Keyring.Current().Required()
+	lacksToken := s.key == nil && v.HasToken()
 	switch {
-	case !s.access.member && (in.Peer || !s.access.local) && v.Keyring.Current().Required():
+	case in.Peer && lacksKey:
 		return auth.ErrUnsigned
-	case s.key == nil && !in.Peer && !s.access.local && v.HasToken():
-		return auth.ErrNoToken
+	case !in.Peer && !s.access.local && (lacksKey || lacksToken):
+		return v.ClientError(s.access.sender)
 	case !v.GuardWrites:
 		return nil
 	}
-	return v.CheckWriter(s.access.sender, in.Op, in.ToRequest(time.Time{}, "", "").Version)
+	r := in.ToRequest(time.Time{}, "", "")
+	return v.CheckWriter(s.access.sender, &r)
 }
 
 // internGroup returns a group's name as a string.

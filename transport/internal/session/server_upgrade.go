@@ -14,8 +14,8 @@ import (
 )
 
 var (
-	errNoSession = errors.New("there is no such session: start a new one")
-	errFull      = errors.New("there are too many sessions: use plain HTTP")
+	errNoSession = errors.New("unknown or expired session; reconnect")
+	errFull      = errors.New("too many connections use the binary protocol; use plain HTTP, or retry later")
 )
 
 // Upgrade upgrades a connection to frames. It is the first connection of a new session, or joins an
@@ -41,7 +41,10 @@ func (ss *Server) Upgrade(w http.ResponseWriter, r *http.Request) *wire.Response
 	}
 	conn, early, err := service.Hijack(w)
 	if err != nil {
-		ss.Refused.Warn().Err(err).Msg("members fall back to plain HTTP, which is slow and not encrypted: give the middleware's http.ResponseWriter an Unwrap method")
+		if errors.Is(err, http.ErrNotSupported) { // otherwise the connection is closed
+			ss.Refused.Warn().Err(err).Msg("cannot upgrade the connection, so members fall back to plain HTTP, which is slow and " +
+				"not encrypted; add an Unwrap method to the middleware's http.ResponseWriter")
+		}
 		ss.conns.EndUpgrade()
 		return nil
 	}
@@ -68,10 +71,10 @@ func (ss *Server) reserveConn(joined *serverSession) bool {
 	case further: // it would only make large values faster
 		return false
 	case !ss.closeIdlest():
-		ss.conns.LogFull("a client is not upgraded from plain HTTP")
+		ss.conns.LogFull("rejected an upgrade to the binary protocol")
 		return false
 	}
-	ss.conns.LogFull("an idle one is closed")
+	ss.conns.LogFull("closed an idle connection")
 	ss.conns.ReplaceUpgraded()
 	return true
 }

@@ -93,7 +93,7 @@ func (c *Change) Parse(b []byte) error {
 		var f protofield.Field
 		rest, ok := f.Cut(b)
 		if !ok {
-			return fmt.Errorf("the update: %w", protofield.ErrMalformed)
+			return fmt.Errorf("invalid update request: %w", protofield.ErrMalformed)
 		}
 		c.set(&f)
 		b = rest

@@ -162,8 +162,9 @@
 //
 // # Fields of all requests
 //
-//   - "Gocache-Hop: 1" says that the sender is a member. The receiver answers from its store or by
-//     a load, and never forwards the request.
+//   - "Gocache-Hop: 1" says that the sender is a member. The receiver answers a Get from its
+//     store or by a load. It forwards a Get only as a relay, or in a group without an origin to a
+//     joining member that has just taken over the key.
 //   - Gocache-Member names the member that the request is for, escaped as in a path. Other members
 //     reply with a 401.
 //   - Gocache-Process is the number that this run of the member has in gossip. Other runs reply

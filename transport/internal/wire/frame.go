@@ -114,7 +114,7 @@ func (r *FrameReader) Read() (Frame, error) {
 func (r *FrameReader) ReadSmall() (Frame, error) {
 	f, err := r.Read()
 	if err == nil && f.Rest > 0 {
-		return Frame{}, fmt.Errorf("the frame is %d bytes long, the limit is %d", len(f.Message)+f.Rest+frameHeadBytes, r.Max)
+		return Frame{}, fmt.Errorf("protocol frame is %d bytes long, the limit is %d", len(f.Message)+f.Rest+frameHeadBytes, r.Max)
 	}
 	return f, err
 }

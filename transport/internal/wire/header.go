@@ -80,7 +80,7 @@ func ParseMillis(h http.Header, field string) (time.Duration, error) {
 	}
 	d, ok := parsePositive(text, time.Millisecond)
 	if !ok {
-		return 0, fmt.Errorf("%s is %q: want a positive number of milliseconds", field, text)
+		return 0, fmt.Errorf("header %s must be a positive number of milliseconds, got %q", field, text)
 	}
 	return d, nil
 }
@@ -106,7 +106,7 @@ func ParseTTL(h http.Header) (time.Duration, error) {
 		}
 		d, ok := parsePositive(strings.Trim(seconds, `"`), time.Second)
 		if !ok {
-			return 0, fmt.Errorf("max-age is %q: want a positive number of seconds", seconds)
+			return 0, fmt.Errorf("max-age must be a positive number of seconds, got %q", seconds)
 		}
 		return d, nil
 	}
@@ -135,7 +135,7 @@ func ParseVersion(h http.Header, field string) (uint64, error) {
 	}
 	v, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		return 0, fmt.Errorf("%s is %q: want a number", field, text)
+		return 0, fmt.Errorf("header %s must be an unsigned integer, got %q", field, text)
 	}
 	return v, nil
 }
@@ -156,7 +156,7 @@ func parseUint32(h http.Header, field string) (uint32, error) {
 	}
 	n, err := strconv.ParseUint(text, 10, 32)
 	if err != nil {
-		return 0, fmt.Errorf("%s is %q: want a number below 2^32", field, text)
+		return 0, fmt.Errorf("header %s must be an unsigned 32-bit integer, got %q", field, text)
 	}
 	return uint32(n), nil
 }

@@ -38,7 +38,7 @@ const (
 // listItem is the only field of the messages Keys and Replies.
 const listItem = 1<<3 | protofield.Delimited
 
-var errTooManyKeys = fmt.Errorf("more than %d keys", MaxKeys)
+var errTooManyKeys = fmt.Errorf("too many keys in one request: the limit is %d", MaxKeys)
 
 // keysLength returns the length of the message Keys for keys.
 func keysLength(keys []string) int {
@@ -68,7 +68,7 @@ func AppendParsedKeys(keys []string, b []byte, all string, most int) ([]string, 
 		rest, ok := f.Cut(b)
 		switch {
 		case !ok:
-			return nil, fmt.Errorf("the keys: %w", protofield.ErrMalformed)
+			return nil, fmt.Errorf("invalid list of keys: %w", protofield.ErrMalformed)
 		case f.Tag == listItem && len(keys) == most:
 			return nil, errTooManyKeys
 		case f.Tag == listItem:
@@ -78,7 +78,7 @@ func AppendParsedKeys(keys []string, b []byte, all string, most int) ([]string, 
 		b = rest
 	}
 	if len(keys) == 0 {
-		return nil, errors.New("no keys")
+		return nil, errors.New("the request has no keys")
 	}
 	return keys, nil
 }
@@ -198,7 +198,7 @@ func checkItemCount(b []byte, want int) error {
 		}
 	}
 	if count != want {
-		return fmt.Errorf("the reply does not have one item for each of %d keys", want)
+		return fmt.Errorf("invalid response: expected one item for each of %d keys", want)
 	}
 	return nil
 }
@@ -211,7 +211,7 @@ func OmitExcess(items []Response) []Response {
 		total += len(items[i].Value)
 		if total > MaxManyBytes && i > 0 {
 			total -= len(items[i].Value)
-			items[i] = Response{Code: Omitted, Text: "the reply would be too long: get this key separately"}
+			items[i] = Response{Code: Omitted, Text: "the response would exceed its size limit; get this key separately"}
 		}
 	}
 	return items

@@ -39,7 +39,7 @@ const (
 	requestHint       = 23<<3 | protofield.Varint
 )
 
-var errLateValue = errors.New("the value of a frame is not its last field, or starts too far into it")
+var errLateValue = errors.New("invalid protocol frame: the value is not the last field, or its offset is too large")
 
 // MaxErrorText limits the text of an error, in bytes.
 const MaxErrorText = 4 << 10

@@ -9,10 +9,10 @@ import (
 
 // What is wrong with a path or its query.
 var (
-	ErrNoGroup  = errors.New("the path names no group: want " + Prefix + "<group>/<key>")
-	ErrNoKey    = errors.New("the path names no key: want " + Prefix + "<group>/<key>")
-	ErrQuery    = errors.New("a question mark in a key is written as %3F")
-	errNoPrefix = errors.New("the prefix is empty: to remove all keys of the group, leave out the query")
+	ErrNoGroup  = errors.New("missing group: the path must be " + Prefix + "<group>/<key>")
+	ErrNoKey    = errors.New("missing key: the path must be " + Prefix + "<group>/<key>")
+	ErrQuery    = errors.New("unexpected query string; encode a question mark in a key as %3F")
+	errNoPrefix = errors.New("prefix must not be empty; to purge the whole group, omit the query string")
 )
 
 const upperHex = "0123456789ABCDEF"

@@ -21,7 +21,7 @@ const (
 )
 
 // ErrTooLong means that a body or a value is longer than its limit.
-var ErrTooLong = errors.New("longer than its limit")
+var ErrTooLong = errors.New("size limit exceeded")
 
 // ReadBody reads all of body, up to limit bytes. length is the declared length, or negative if
 // there is none. The buffer grows fourfold, and only when bytes arrive. A declared length alone

@@ -31,7 +31,7 @@ func (op Op) IsKnown() bool { return op < numOps }
 func (op Op) HasChange() bool { return op == Update || op == Order }
 
 // ErrNoOp means that Op is none of the operations.
-var ErrNoOp = errors.New("no such operation")
+var ErrNoOp = errors.New("unknown operation")
 
 // Request is a request to one member. Op decides which fields count.
 type Request struct {
@@ -80,8 +80,9 @@ type Request struct {
 	// connection that is not encrypted. It is not sent.
 	EncryptedOnly bool
 
-	// Peer says that the sender is a member. The receiver then answers the request itself. It
-	// forwards only writes, once, to members that have just joined.
+	// Peer says that the sender is a member. The receiver then answers the request itself, unless
+	// it is asked to relay it. It also forwards writes, once, to members that have just joined, and
+	// in a group without an origin it forwards a Get to a joining member that now owns the key.
 	Peer bool
 
 	// Groupcache says that the sender runs golang/groupcache. It may wait for a Get of this member
@@ -246,7 +247,7 @@ type Response struct {
 const MinLoadAge = time.Microsecond
 
 // ErrNotSent means that a request with Once cannot have reached the member.
-var ErrNotSent = errors.New("not sent")
+var ErrNotSent = errors.New("request was not sent")
 
 // NotSent returns err for a request that has not reached the member.
 func (r *Request) NotSent(err error) error {
