@@ -104,7 +104,7 @@ func TestEpochsAreLimited(t *testing.T) {
 	for i := range membership.MaxEpochs {
 		raise(t, c, fmt.Sprint("name", i), 1)
 	}
-	if err := c.RaiseEpoch("one more", 1); err == nil || !strings.HasPrefix(err.Error(), "membership: raise epoch") {
+	if err := c.RaiseEpoch("one more", 1); err == nil || !strings.HasPrefix(err.Error(), "membership: cannot raise epoch") {
 		t.Errorf("one name too many: %v", err)
 	}
 	raise(t, c, "name0", 2)

@@ -78,7 +78,7 @@ func TestKeysThatAreRefused(t *testing.T) {
 	}
 	for says, err := range map[string]error{
 		"16, 24 or 32":       a.AddKey([]byte("short")),
-		"8 keys already":     a.AddKey(key(100)),
+		"the limit is 8":     a.AddKey(key(100)),
 		"not in the keyring": a.UseKey(key(100)),
 		"is in use":          a.RemoveKey(key(1)),
 		"not encrypted; ":    errors.Join(open.AddKey(key(1)), open.UseKey(key(1)), open.RemoveKey(key(1))),

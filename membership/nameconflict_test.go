@@ -136,6 +136,10 @@ func TestAMemberAtAnothersAddressHarmsNobody(t *testing.T) {
 }
 
 func testCopied(t *testing.T, name string) {
+	says := "other members cannot reach this member at 10.0.0.0:80"
+	if name == "m0" {
+		says = "same name already uses the address 10.0.0.0:80"
+	}
 	simulateReach(t, func(r *reaching) {
 		for i := range 3 {
 			r.startWith(i, meets0, 0)
@@ -151,7 +155,7 @@ func testCopied(t *testing.T, name string) {
 				}
 				time.Sleep(100 * time.Millisecond)
 			}
-			if !r.logs[9].has("same name already uses the address 10.0.0.0:80") {
+			if !r.logs[9].has(says) {
 				r.t.Errorf("the member at another's address does not say so: %s", r.logs[9].lines())
 			}
 			r.kill(9)
@@ -217,7 +221,7 @@ func TestJoinFailsIfTheOnlyOtherMemberHasTheAdvertisedAddress(t *testing.T) {
 	simulateReach(t, func(r *reaching) {
 		r.startWith(0, meets0, 0)
 		r.startWith(9, copied)
-		if err := r.members[9].Join(r.t.Context(), addrOf(0)); err == nil || !strings.Contains(err.Error(), `"m0" answers there`) {
+		if err := r.members[9].Join(r.t.Context(), addrOf(0)); err == nil || !strings.Contains(err.Error(), `belongs to member "m0"`) {
 			r.t.Errorf("Join returns %v", err)
 		}
 	})

@@ -23,17 +23,17 @@ func TestProfilesAreParsed(t *testing.T) {
 	for text, says := range map[string]string{
 		"":                                  "must begin with lan, wan or local",
 		"man":                               "must begin with",
-		"lan,":                              `"" is not a field`,
+		"lan,":                              `unknown option ""`,
 		"lan,probe-interval":                `invalid value ""`,
 		"lan,probe-interval=2":              `invalid value "2"`,
 		"lan,gossip-nodes=2s":               `invalid value "2s"`,
-		"lan,gossip-nodes=0":                "1 to 100",
-		"lan,suspicion-mult=101":            "1 to 100",
-		"lan,gossip-interval=-1s":           "1ms or more",
-		"lan,probe-interval=2562047h":       "160h0m0s or less",
+		"lan,gossip-nodes=0":                "between 1 and 100",
+		"lan,suspicion-mult=101":            "between 1 and 100",
+		"lan,gossip-interval=-1s":           "at least 1ms",
+		"lan,probe-interval=2562047h":       "at most 160h0m0s",
 		"lan,probe-timeout=2562047h":        "less than probe-interval",
 		"lan,probe-timeout=250ms":           "less than probe-interval",
-		"lan,probe-interval=2s,suspicion=3": `"suspicion" is not a field`,
+		"lan,probe-interval=2s,suspicion=3": `unknown option "suspicion"`,
 	} {
 		if _, err := membership.ParseProfile(text); err == nil || !strings.Contains(err.Error(), says) {
 			t.Errorf("%q: %v, want it to say %q", text, err, says)

@@ -186,6 +186,7 @@ func TestProblemsWarnOfAMemberThatHasLostAllOthers(t *testing.T) {
 		s.memberOn(1)
 		n := s.memberOn(2)
 		n.Join(t.Context(), seedAt(1))
+		time.Sleep(time.Second) // both enter the ring
 		s.net.Cut(func(from, to netip.Addr) bool { return from != to })
 		time.Sleep(15 * time.Second)
 		wantClusterProblem(t, n, node.Problem{Kind: node.ProblemNotJoined, Message: "lost contact", Remedy: "network"})

@@ -209,7 +209,7 @@ func TestEncryptionBlamesNoProxyAloneForAMemberThatMayBeDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRoute(t, transport.EncryptionRequired, transport.EncryptionAuto)
 		r.blocked.Store(true)
-		if err := getKey(within(t), r.Client, marker); err == nil || !strings.Contains(err.Error(), "is down") {
+		if err := getKey(within(t), r.Client, marker); err == nil || !strings.Contains(err.Error(), "member is running") {
 			t.Errorf("got %v", err)
 		}
 	})

@@ -227,7 +227,7 @@ func TestWhatAProxyHandsOnIsNotLocal(t *testing.T) {
 // opened.
 func TestFramesThatAProxyHandsOnAreNotLocal(t *testing.T) {
 	addr := serve(t, transport.ServerConfig{Handler: answer(tom), Key: []byte("k")})
-	for line, want := range map[string]string{"": "630", "X-Forwarded-For: 192.0.2.1\r\n": "not signed"} {
+	for line, want := range map[string]string{"": "630", "X-Forwarded-For: 192.0.2.1\r\n": "authentication required"} {
 		conn, err := net.Dial("tcp", addr)
 		if err != nil {
 			t.Fatal(err)

@@ -186,7 +186,7 @@ func TestAStrangerDoesNotKeepItsPlace(t *testing.T) {
 		ping := appendSignal(nil, kindPing, 1)
 		conn.Write(append(ping, appendRequest(nil, 1, transport.Request{Group: "g"}, 0)...))
 		readFrame(in) // the pong
-		if kind, message, err := readFrame(in); kind != kindReply || !bytes.Contains(message, []byte("not signed")) {
+		if kind, message, err := readFrame(in); kind != kindReply || !bytes.Contains(message, []byte("authentication required")) {
 			t.Errorf("the stranger got %d %q, %v", kind, message, err)
 		}
 		if resp := must(t, c, transport.Request{Group: "g", Peer: true}); string(resp.Value) != "630" {

@@ -123,17 +123,17 @@ func TestStreamsOfStrangersAreRefused(t *testing.T) {
 		"an exchange":           {open, label + string(gossiptest.PushPull(t, 20, 1<<20)) + "and so on", ""},
 		"a ping":                {open, label + "\x00...", ""},
 		"too many members":      {open, label + string(gossiptest.PushPull(t, 21, 0)), "member count: 21"},
-		"fewer than no members": {open, label + string(gossiptest.PushPull(t, -1, 0)), "announces -1 members"},
+		"fewer than no members": {open, label + string(gossiptest.PushPull(t, -1, 0)), "member count: -1"},
 		"too much news":         {open, label + string(gossiptest.PushPull(t, 1, 1<<22)), "excessive size"},
 		"compressed":            {open, label + string(compressed(t, 9)), "compressed"},
 		"a message of our own":  {open, label + "\x08...", "message type 8"},
 		"no map":                {open, label + "\x06\xc1", "malformed"},
-		"no label":              {open, "\x00", "label is \"\""},
-		"another label":         {open, "\xf4\x01x\x00", "label is \"x\""},
-		"encrypted":             {open, label + "\x0a", "no key"},
+		"no label":              {open, "\x00", "not the p2pcache gossip"},
+		"another label":         {open, "\xf4\x01x\x00", `cluster name "x"`},
+		"encrypted":             {open, label + "\x0a", "no secret"},
 		"not encrypted":         {keyed, label + "\x00", "not encrypted"},
 		"of another key":        {keyed, label + string(sealed) + strings.Repeat("x", 60), "cannot decrypt"},
-		"encrypted and vast":    {keyed, label + "\x0a\xff\xff\xff\xff", "bytes long"},
+		"encrypted and vast":    {keyed, label + "\x0a\xff\xff\xff\xff", "too large"},
 	} {
 		r, err := incoming(test.filter, strings.NewReader(test.stream))
 		if test.says != "" {

@@ -24,8 +24,8 @@ func TestTheOnlyAddressOfAMachineIsItsOwn(t *testing.T) {
 		"127.0.0.1/8 203.0.113.1/24 fe80::1/64":         "203.0.113.1",
 		"127.0.0.1/8 100.64.0.1/10 169.254.0.1/16":      "100.64.0.1",
 		"127.0.0.1/8 ::1/128 2001:db8::1/64 fe80::1/64": "2001:db8::1",
-		"10.0.0.1/24 172.16.0.1/16":                     "10.0.0.1, 172.16.0.1: set Advertise",
-		"203.0.113.1/24 2001:db8::1/64":                 "203.0.113.1, 2001:db8::1: set Advertise",
+		"10.0.0.1/24 172.16.0.1/16":                     "10.0.0.1, 172.16.0.1); set Advertise",
+		"203.0.113.1/24 2001:db8::1/64":                 "203.0.113.1, 2001:db8::1); set Advertise",
 		"127.0.0.1/8 fe80::1/64":                        "no routable IP address; set Advertise",
 	} {
 		got, err := advertise.OwnAddress(interfaces(addrs))

@@ -51,8 +51,8 @@ func TestGossipAddressFollowsFromTheSettings(t *testing.T) {
 		{loopback, "10.0.0.1:17946", "set Listen to"},
 		{advertise.Config{Bound: "0.0.0.0:80", Gossip: "127.0.0.1:7946"}, "10.0.0.1", "set Gossip to"},
 		{advertise.Config{Bound: "0.0.0.0:80"}, ":17946", "AdvertiseGossip requires gossip"},
-		{container("10.0.0.2:80"), "10.0.0.1:1", "use one IP, or set AllowForeignHTTP"},
-		{container(""), "17946", `AdvertiseGossip is "17946": ` + form},
+		{container("10.0.0.2:80"), "10.0.0.1:1", "same IP address for both, or set AllowForeignHTTP"},
+		{container(""), "17946", `invalid AdvertiseGossip "17946": ` + form},
 		{container(""), "10.0.0.256:1", form},
 		{container(""), "udp://host", form},
 		{container(""), "a:1,b:2", form},
@@ -89,7 +89,7 @@ func TestGossipHostNameMustMeanOneIP(t *testing.T) {
 		{"host", "10.0.0.1 10.0.0.2", "10.0.0.2:80", "10.0.0.2"},
 		{"localhost", "::1 127.0.0.1", "", "127.0.0.1"},
 		{"host", "10.0.0.1 10.0.0.2", "", "host must resolve to exactly one address, got [10.0.0.1 10.0.0.2]"},
-		{"host", "127.0.1.1", "", "host is 127.0.1.1 here"},
+		{"host", "127.0.1.1", "", "host resolves to the loopback address 127.0.1.1"},
 	} {
 		var ips []netip.Addr
 		for text := range strings.FieldsSeq(c.ips) {

@@ -71,13 +71,13 @@ func TestWhatWouldBeTakenForASecretByMistakeIsRefused(t *testing.T) {
 		`"` + plain + `"`:                  "line 1 is in quotes",
 		"'" + plain + "'\n":                "line 1 is in quotes",
 		"“" + plain + "”":                  "line 1 is in quotes",
-		"P2PCACHE_SECRET=" + plain:         "line 1 is NAME=value",
-		"export SECRET='" + plain + "'":    "line 1 is NAME=value",
-		"clusterSecret = " + plain:         "line 1 is NAME=value",
-		"CLUSTER_KEY=" + plain + "==":      "line 1 is NAME=value",
-		"key=" + plain:                     "line 1 is NAME=value",
-		"SECRET=":                          "line 1 is NAME=value",
-		in16(binary.LittleEndian, mark+"token="+plain): "line 1 is NAME=value",
+		"P2PCACHE_SECRET=" + plain:         "line 1 has the form NAME=value",
+		"export SECRET='" + plain + "'":    "line 1 has the form NAME=value",
+		"clusterSecret = " + plain:         "line 1 has the form NAME=value",
+		"CLUSTER_KEY=" + plain + "==":      "line 1 has the form NAME=value",
+		"key=" + plain:                     "line 1 has the form NAME=value",
+		"SECRET=":                          "line 1 has the form NAME=value",
+		in16(binary.LittleEndian, mark+"token="+plain): "line 1 has the form NAME=value",
 	} {
 		all, err := secrets.Parse([]byte(text))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), plain) {
