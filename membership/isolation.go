@@ -34,7 +34,7 @@ func (c *Cluster) Isolation() (_ Isolation, isolated bool) {
 		return Isolation{}, false
 	}
 	if claimant, _, taken := c.table.nameConflict(); taken {
-		return nameTaken(claimant), true
+		return nameTaken(c.Self(), claimant), true
 	}
 	if found, ok := c.aloneAtTakenAddr(); ok {
 		return found, true
@@ -51,12 +51,16 @@ func (c *Cluster) Isolation() (_ Isolation, isolated bool) {
 	return c.addressBook.joinState().isolation()
 }
 
-func nameTaken(claimant Member) Isolation {
+func nameTaken(self, claimant Member) Isolation {
+	remedy := "give each member a unique name, or stop the other member"
+	if claimant.GossipAddr == self.GossipAddr { // its settings are a copy of the other's
+		remedy = "give each member a unique name and advertised address"
+	}
 	return Isolation{
 		Critical: true,
 		Cause: fmt.Sprintf("cannot join the cluster: member name %q is already in use by a live member at %s, so this member owns no keys",
 			claimant.Name, claimant.GossipAddr),
-		Remedy: "give each member a unique name, or stop the other member",
+		Remedy: remedy,
 	}
 }
 

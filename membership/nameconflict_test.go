@@ -136,10 +136,6 @@ func TestAMemberAtAnothersAddressHarmsNobody(t *testing.T) {
 }
 
 func testCopied(t *testing.T, name string) {
-	says := "other members cannot reach this member at 10.0.0.0:80"
-	if name == "m0" {
-		says = "same name already uses the address 10.0.0.0:80"
-	}
 	simulateReach(t, func(r *reaching) {
 		for i := range 3 {
 			r.startWith(i, meets0, 0)
@@ -155,7 +151,7 @@ func testCopied(t *testing.T, name string) {
 				}
 				time.Sleep(100 * time.Millisecond)
 			}
-			if !r.logs[9].has(says) {
+			if !r.logs[9].has(`"level":"error"`, "10.0.0.0:80", "advertised") {
 				r.t.Errorf("the member at another's address does not say so: %s", r.logs[9].lines())
 			}
 			r.kill(9)
