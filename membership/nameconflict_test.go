@@ -38,7 +38,7 @@ func TestTheNewerOfTwoLiveMembersOfOneNameLearnsIt(t *testing.T) {
 		return taken && m == all[2].Self() && has(second, "a") && has(second, "b")
 	})
 	eventually(t, "the newer logs an error", func() bool {
-		return log.has(`"level":"error"`, "name of this member is taken", all[2].Self().GossipAddr)
+		return log.has(`"level":"error"`, "member name is already in use", all[2].Self().GossipAddr)
 	})
 	eventually(t, "the cluster counts a conflict", func() bool { return all[0].Stats().Conflicts > 0 })
 	if err := errors.Join(second.Drain(deadline(t)), second.Leave(deadline(t))); err != nil {
@@ -151,7 +151,7 @@ func testCopied(t *testing.T, name string) {
 				}
 				time.Sleep(100 * time.Millisecond)
 			}
-			if !r.logs[9].has("others cannot reach me at 10.0.0.0:80") {
+			if !r.logs[9].has(`"level":"error"`, "10.0.0.0:80", "advertised") {
 				r.t.Errorf("the member at another's address does not say so: %s", r.logs[9].lines())
 			}
 			r.kill(9)
@@ -217,7 +217,7 @@ func TestJoinFailsIfTheOnlyOtherMemberHasTheAdvertisedAddress(t *testing.T) {
 	simulateReach(t, func(r *reaching) {
 		r.startWith(0, meets0, 0)
 		r.startWith(9, copied)
-		if err := r.members[9].Join(r.t.Context(), addrOf(0)); err == nil || !strings.Contains(err.Error(), `"m0" answers there`) {
+		if err := r.members[9].Join(r.t.Context(), addrOf(0)); err == nil || !strings.Contains(err.Error(), `belongs to member "m0"`) {
 			r.t.Errorf("Join returns %v", err)
 		}
 	})

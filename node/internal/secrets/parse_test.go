@@ -52,14 +52,14 @@ func in16(order binary.AppendByteOrder, text string) string {
 
 func TestWhatWouldBeTakenForASecretByMistakeIsRefused(t *testing.T) {
 	for text, want := range map[string]string{
-		"":                                 "empty: want a text that all members share",
+		"":                                 "file is empty",
 		mark + "\r\n":                      "empty",
 		"\x00\n":                           "NUL bytes",
 		"\x00\x00\x00\x00\x00\x00\x00\x00": "NUL bytes",
 		plain + "\x00":                     "NUL bytes",
 		"\xff\xfe\x00\x00a\x00\x00\x00":    "NUL bytes", // UTF-32
-		"\xff\xfea":                        "ends within a character",
-		"\xff\xfe\x00\xd8a\x00":            "begins as UTF-16 and is not",
+		"\xff\xfea":                        "truncated UTF-16",
+		"\xff\xfe\x00\xd8a\x00":            "invalid UTF-16",
 		"# cluster secret\n" + plain:       "line 1 is a comment",
 		"#cluster-secret\n" + plain:        "line 1 is a comment",
 		plain + "\n\n#" + plain:            "line 3 is a comment",
@@ -71,13 +71,13 @@ func TestWhatWouldBeTakenForASecretByMistakeIsRefused(t *testing.T) {
 		`"` + plain + `"`:                  "line 1 is in quotes",
 		"'" + plain + "'\n":                "line 1 is in quotes",
 		"“" + plain + "”":                  "line 1 is in quotes",
-		"P2PCACHE_SECRET=" + plain:         "line 1 is NAME=value",
-		"export SECRET='" + plain + "'":    "line 1 is NAME=value",
-		"clusterSecret = " + plain:         "line 1 is NAME=value",
-		"CLUSTER_KEY=" + plain + "==":      "line 1 is NAME=value",
-		"key=" + plain:                     "line 1 is NAME=value",
-		"SECRET=":                          "line 1 is NAME=value",
-		in16(binary.LittleEndian, mark+"token="+plain): "line 1 is NAME=value",
+		"P2PCACHE_SECRET=" + plain:         "line 1 has the form NAME=value",
+		"export SECRET='" + plain + "'":    "line 1 has the form NAME=value",
+		"clusterSecret = " + plain:         "line 1 has the form NAME=value",
+		"CLUSTER_KEY=" + plain + "==":      "line 1 has the form NAME=value",
+		"key=" + plain:                     "line 1 has the form NAME=value",
+		"SECRET=":                          "line 1 has the form NAME=value",
+		in16(binary.LittleEndian, mark+"token="+plain): "line 1 has the form NAME=value",
 	} {
 		all, err := secrets.Parse([]byte(text))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), plain) {
