@@ -100,16 +100,16 @@ func serverAddress(cfg ClientConfig) (string, *tls.Config, error) {
 	}
 	u, err := url.Parse(raw)
 	if err != nil {
-		return "", nil, fmt.Errorf("server %q: %w", cfg.Server, err)
+		return "", nil, fmt.Errorf("invalid server address %q: %w", cfg.Server, err)
 	}
 	if u.Scheme != "http" && u.Scheme != "https" {
-		return "", nil, fmt.Errorf("server %q: want host:port or http://host:port", cfg.Server)
+		return "", nil, fmt.Errorf("invalid server address %q: must be host:port or http://host:port", cfg.Server)
 	}
 	if u.Scheme == "https" && cfg.TLS == nil {
 		cfg.TLS = &tls.Config{}
 	}
 	if _, _, err := net.SplitHostPort(u.Host); err != nil {
-		return "", nil, fmt.Errorf("server %q: %w", cfg.Server, err)
+		return "", nil, fmt.Errorf("invalid server address %q: %w", cfg.Server, err)
 	}
 	return u.Host, cfg.TLS, nil
 }
@@ -158,7 +158,7 @@ func (c *Client) GetMany(ctx context.Context, group string, keys []string) (map[
 // Set stores a value, like [Group.Set].
 func (c *Client) Set(ctx context.Context, group, key string, v Value) error {
 	if v.TTL < 0 { // a request cannot express that
-		return fmt.Errorf("set: the TTL is %v: want no negative duration", v.TTL)
+		return fmt.Errorf("set: TTL must not be negative, got %v", v.TTL)
 	}
 	_, err := c.do(ctx, transport.Request{Op: transport.Set, Group: group, Key: key, Value: v.Data, TTL: v.TTL, Once: true})
 	return err
@@ -167,7 +167,7 @@ func (c *Client) Set(ctx context.Context, group, key string, v Value) error {
 // Update atomically modifies a key, like [Group.Update].
 func (c *Client) Update(ctx context.Context, group, key string, u Update) (Item, error) {
 	if u.TTL < 0 { // a request cannot express that
-		return Item{}, fmt.Errorf("update: the TTL is %v: want no negative duration", u.TTL)
+		return Item{}, fmt.Errorf("update: TTL must not be negative, got %v", u.TTL)
 	}
 	change := u.change()
 	encoded := change.Encode(message.NewID())
@@ -231,10 +231,10 @@ func (c *Client) Close() { c.transport.Close() }
 func (c *Client) SetSecrets(use []byte, accept ...[]byte) error {
 	ring, err := secrets.NewKeyring(use, accept)
 	if err == nil && len(ring) == 0 {
-		err = errors.New("a secret is empty")
+		err = errors.New("secrets must not be empty")
 	}
 	if err != nil {
-		return fmt.Errorf("node: client: set secrets: %w", err)
+		return fmt.Errorf("node: client: failed to set secrets: %w", err)
 	}
 	ring.GiveHTTP(c.transport)
 	return nil

@@ -15,9 +15,9 @@ import (
 func (n *Node) incomplete(v *peers.View, s *Stats) string {
 	switch {
 	case n.handoff.IsLeaving() || n.ctx.Err() != nil:
-		return "is leaving"
+		return "is shutting down"
 	case v.OffRing:
-		return "is not on the ring, because others have not reached it"
+		return "is not on the hash ring because other members cannot reach it yet"
 	case s.NoQuorum:
 		return fmt.Sprintf("has no quorum of %d members", n.cfg.MinMembers)
 	case !s.Settled || n.standing.IsJoining():
@@ -25,9 +25,9 @@ func (n *Node) incomplete(v *peers.View, s *Stats) string {
 	case !n.tenure.Trusts(0):
 		return "may have missed writes"
 	case len(v.Others) > 0 && !n.tenure.IsSettled(v.Serial):
-		return "waits for other members to confirm a change"
+		return "is waiting for other members to confirm a membership change"
 	case n.tenure.IsCatchingUp():
-		return "exchanges missed writes with other members"
+		return "is syncing missed writes with other members"
 	}
 	for _, stats := range s.Groups {
 		if g, ok := n.groups.find(stats.Name); ok {
@@ -37,7 +37,7 @@ func (n *Node) incomplete(v *peers.View, s *Stats) string {
 		}
 	}
 	if n.peers.View() != v {
-		return "has just seen its members change"
+		return "is applying a membership change"
 	}
 	return ""
 }
@@ -48,13 +48,13 @@ func (g *Group) incomplete(snapshot SnapshotStatus) string {
 	switch v := g.members.View(); {
 	case snapshot.State == SnapshotWaiting:
 		whom := cmp.Or(strings.Join(snapshot.WaitingFor, ", "), "other members")
-		return strings.TrimSuffix(fmt.Sprintf("has a snapshot of the group %q that waits for %s: %s", g.name, whom, snapshot.Reason), ": ")
+		return strings.TrimSuffix(fmt.Sprintf("cannot restore its snapshot of group %q yet; waiting for %s: %s", g.name, whom, snapshot.Reason), ": ")
 	case snapshot.State == SnapshotRestoring:
-		return fmt.Sprintf("restores its snapshot of the group %q", g.name)
+		return fmt.Sprintf("is restoring its snapshot of group %q", g.name)
 	case g.cfg.Replicas > 1 && v.Ring.Len() < 2:
-		return fmt.Sprintf("is the only holder of the group %q, which should have replicas", g.name)
+		return fmt.Sprintf("is the only member with group %q, so its entries are not replicated", g.name)
 	case !g.handoff.IsComplete():
-		return fmt.Sprintf("sends entries of the group %q to their holders", g.name)
+		return fmt.Sprintf("is handing off or replicating entries of group %q", g.name)
 	}
 	return ""
 }

@@ -266,16 +266,16 @@ func (c Config) nameOf(name string) string { return field.Names(c.FieldNames).Of
 func (c Config) validate() error {
 	var errs []error
 	if c.Listen != "" && c.Listener != nil {
-		errs = append(errs, errors.New("config: Listen and Listener are both set: give one"))
+		errs = append(errs, errors.New("config: Listen and Listener must not both be set"))
 	}
 	if c.Weight < 1 || c.Weight > MaxWeight {
-		errs = append(errs, fmt.Errorf("config: %s is %d: want 1 to %d", c.nameOf("Weight"), c.Weight, MaxWeight))
+		errs = append(errs, fmt.Errorf("config: %s must be between 1 and %d, got %d", c.nameOf("Weight"), MaxWeight, c.Weight))
 	}
 	if c.TLS != nil && c.TLSFiles != (TLSFiles{}) {
-		errs = append(errs, errors.New("config: TLS and TLSFiles are both set: give one"))
+		errs = append(errs, errors.New("config: TLS and TLSFiles must not both be set"))
 	}
 	if c.TLSFiles != (TLSFiles{}) && c.TLSFiles.Cert == "" {
-		errs = append(errs, errors.New("config: TLSFiles has no Cert to serve with"))
+		errs = append(errs, errors.New("config: TLSFiles.Cert is required to serve TLS"))
 	}
 	if len(c.AcceptClientTokens) > 0 {
 		if err := checkTokens(c.ClientToken, c.AcceptClientTokens); err != nil {
@@ -283,7 +283,7 @@ func (c Config) validate() error {
 		}
 	}
 	if c.RequireAuth && len(c.Secret) == 0 && c.ClientToken == "" {
-		errs = append(errs, fmt.Errorf("config: %s is set, and nobody could be let in: set %s or %s",
+		errs = append(errs, fmt.Errorf("config: %s requires %s or %s",
 			c.nameOf("RequireAuth"), c.nameOf("Secret"), c.nameOf("ClientToken")))
 	}
 	if err := checkBasePath(c.BasePath); err != nil {
@@ -296,10 +296,10 @@ func (c Config) validate() error {
 		errs = append(errs, fmt.Errorf("config: %w", err))
 	}
 	if c.SnapshotMaxAge < 0 {
-		errs = append(errs, fmt.Errorf("config: %s is %v: want a positive duration", c.nameOf("SnapshotMaxAge"), c.SnapshotMaxAge))
+		errs = append(errs, fmt.Errorf("config: %s must be positive, got %v", c.nameOf("SnapshotMaxAge"), c.SnapshotMaxAge))
 	}
 	if c.DrainTimeout < 0 {
-		errs = append(errs, fmt.Errorf("config: %s is %v: want a positive duration", c.nameOf("DrainTimeout"), c.DrainTimeout))
+		errs = append(errs, fmt.Errorf("config: %s must be positive, got %v", c.nameOf("DrainTimeout"), c.DrainTimeout))
 	}
 	return errors.Join(errs...)
 }
@@ -324,7 +324,7 @@ func checkBasePath(path string) error {
 	}
 	u, err := url.Parse(path)
 	if err != nil || u.Path != path || u.EscapedPath() != path || path[0] != '/' || path[len(path)-1] != '/' || strings.Contains(path, "//") {
-		return fmt.Errorf("%q: want a path such as /cache/", path)
+		return fmt.Errorf("invalid path %q: must be a plain URL path that begins and ends with a slash, such as /cache/", path)
 	}
 	return nil
 }
@@ -400,7 +400,7 @@ func addrOf(l net.Listener) string {
 func (c Config) requireSecret(bound string) error {
 	for _, addr := range []string{bound, c.Gossip, c.ClientListen} {
 		if len(c.Secret) == 0 && !c.Insecure && advertise.IsExposed(addr) {
-			return fmt.Errorf("%s can be reached from other machines and nothing protects it: set %s, or %s",
+			return fmt.Errorf("%s is reachable from other machines without authentication; set %s, or allow this with %s",
 				addr, c.nameOf("Config.Secret"), c.nameOf("Config.Insecure"))
 		}
 	}

@@ -89,6 +89,6 @@ func (d *Download) End(failure error) {
 	g := d.group
 	if g.downloads.End(from, d.key, waited, failure != nil) {
 		g.node.log.Warn().Str("group", g.name).Str("key", fmt.Sprintf("%.*s", maxLoggedKey, d.key)).
-			Int64("sent_bytes", bytes).Err(failure).Msg("a download failed")
+			Int64("sent_bytes", bytes).Err(failure).Msg("download failed")
 	}
 }

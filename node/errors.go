@@ -53,7 +53,7 @@ var (
 	ErrExists = errors.New("the key exists")
 
 	// ErrConflict means that a compare-and-swap failed: the key's CAS number is not Update.CAS.
-	ErrConflict = errors.New("the key was written since it was read")
+	ErrConflict = errors.New("the key was modified since it was read")
 
 	// ErrNotNumber means that an Increment or Decrement found a value that is not an unsigned
 	// 64-bit decimal number.
@@ -117,7 +117,7 @@ func (e *UnreachableError) Error() string { return (*message.UnreachableError)(e
 func (e *UnreachableError) Unwrap() error { return e.Err }
 
 // errOmitted says that a reply has no room or no time for a value.
-var errOmitted = errors.New("the reply has no room or no time for the value: ask for this key again")
+var errOmitted = errors.New("value omitted because the batch reached its size or time limit; request this key again")
 
 // flightError converts an error of a flight itself, such as a timeout, for the callers of Get.
 func flightError(err error) error {
@@ -185,7 +185,7 @@ func failureOf(err error, expose bool) message.Failure {
 		case expose:
 			text = failed.Err.Error()
 		case errors.Is(err, ErrTooLarge): // only if it is in GroupConfig.Errors: see opaque
-			text = "the origin's value is too large: it is over the group's max-value"
+			text = "the origin's value is too large: it exceeds the group's max-value"
 		default:
 			text = "the origin failed"
 		}

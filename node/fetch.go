@@ -318,7 +318,7 @@ func expired(ctx context.Context, until time.Time) error {
 	return nil
 }
 
-var errOwnerLate = fmt.Errorf("%w: the origin is slow, or loaders on several members wait for each other in a cycle", context.DeadlineExceeded)
+var errOwnerLate = fmt.Errorf("%w: the origin is slow, or loaders on several members are waiting for each other in a cycle", context.DeadlineExceeded)
 
 // takeReply turns a final reply into an outcome, which must be zero.
 func (g *Group) takeReply(hash uint64, reply *message.GetReply, out *keystate.Outcome) {

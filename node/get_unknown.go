@@ -33,7 +33,7 @@ func unknownError(g *Group, err error) error {
 		return err
 	}
 	if missed, ok := errors.AsType[*message.UnreachableError](err); ok {
-		return &UnreachableError{Members: missed.Members, Err: fmt.Errorf("the key may exist: %w", missed.Err)}
+		return &UnreachableError{Members: missed.Members, Err: fmt.Errorf("cannot determine whether the key exists: %w", missed.Err)}
 	}
 	_, ofOrigin := errors.AsType[*OriginError](err)
 	if ofOrigin && errors.Is(err, context.DeadlineExceeded) && g.loader.ReportsUnknown() {
@@ -42,7 +42,7 @@ func unknownError(g *Group, err error) error {
 	return err
 }
 
-var errHoldersLate = fmt.Errorf("the key may exist: its holders have not answered within the load timeout: %w",
+var errHoldersLate = fmt.Errorf("cannot determine whether the key exists: its replicas did not respond within the load timeout: %w",
 	context.DeadlineExceeded)
 
 // isUnknown reports whether a Get has failed because the cluster cannot tell whether its key
@@ -104,5 +104,5 @@ func (f *fetch) errorIfAllAreSilent() error {
 		names = append(names, holder.Name)
 	}
 	slices.Sort(names)
-	return &message.UnreachableError{Members: names, Err: errors.New("no holder has replied")}
+	return &message.UnreachableError{Members: names, Err: errors.New("neither the owner nor a replica responded")}
 }

@@ -151,7 +151,7 @@ func (g *Group) awaitLoads() error {
 	g.cancel()
 	g.retries.Wait(context.Background()) // they are abandoned at once
 	if running > 0 {
-		return fmt.Errorf("node: close group %q: %d loads ignore the end of their context", g.name, running)
+		return fmt.Errorf("node: close group %q: %d loads did not return after cancellation", g.name, running)
 	}
 	return nil
 }

@@ -290,12 +290,12 @@ func (c GroupConfig) validate() error {
 	var errs []error
 	positive := func(name string, v int64) {
 		if v <= 0 {
-			errs = append(errs, fmt.Errorf("config: %s is %d: want a positive number", c.nameOf(name), v))
+			errs = append(errs, fmt.Errorf("config: %s must be positive, got %d", c.nameOf(name), v))
 		}
 	}
 	positive("MaxBytes", c.MaxBytes)
 	if c.MaxBytes > 0 && c.MaxBytes < lru.MinMaxBytes && !c.IgnoreOverhead {
-		errs = append(errs, fmt.Errorf("config: %s is %d: want at least %d", c.nameOf("MaxBytes"), c.MaxBytes, lru.MinMaxBytes))
+		errs = append(errs, fmt.Errorf("config: %s must be at least %d, got %d", c.nameOf("MaxBytes"), lru.MinMaxBytes, c.MaxBytes))
 	}
 	positive("MaxLoads", int64(c.MaxLoads))
 	positive("MaxLoadKeys", int64(c.MaxLoadKeys))
@@ -306,29 +306,29 @@ func (c GroupConfig) validate() error {
 		"OriginLag": c.OriginLag, "StaleIfError": c.StaleIfError, "SoftTimeout": c.SoftTimeout, "MaxLoadTime": c.MaxLoadTime,
 	} {
 		if d < 0 {
-			errs = append(errs, fmt.Errorf("config: %s is %v: want no negative duration", c.nameOf(name), d))
+			errs = append(errs, fmt.Errorf("config: %s must not be negative, got %v", c.nameOf(name), d))
 		}
 	}
 	for i, err := range c.Errors {
 		isOther := func(other error) bool { return other != nil && other.Error() == err.Error() && !errors.Is(other, err) }
 		if err == nil || slices.ContainsFunc(c.Errors[:i], isOther) {
-			errs = append(errs, fmt.Errorf("config: Errors[%d] is nil, or has the text of another one: want errors whose texts differ", i))
+			errs = append(errs, fmt.Errorf("config: Errors[%d] must not be nil or have the same text as another error in the list", i))
 		}
 	}
 	if w := c.Gateway; w != nil && (w.Get == nil || w.Remove == nil || w.ServeHTTP == nil || w.HeldAs == nil || w.TTL == nil) {
-		errs = append(errs, errors.New("config: Gateway lacks a function: want all of them"))
+		errs = append(errs, errors.New("config: Gateway must have Get, Remove, ServeHTTP, HeldAs and TTL"))
 	}
 	if c.MaxKeyBytes > MaxMaxKeyBytes {
-		errs = append(errs, fmt.Errorf("config: %s is %d: want at most %d", c.nameOf("MaxKeyBytes"), c.MaxKeyBytes, MaxMaxKeyBytes))
+		errs = append(errs, fmt.Errorf("config: %s must be at most %d, got %d", c.nameOf("MaxKeyBytes"), MaxMaxKeyBytes, c.MaxKeyBytes))
 	}
 	if c.OriginLag > MaxOriginLag {
-		errs = append(errs, fmt.Errorf("config: %s is %v: want at most %v", c.nameOf("OriginLag"), c.OriginLag, MaxOriginLag))
+		errs = append(errs, fmt.Errorf("config: %s must be at most %v, got %v", c.nameOf("OriginLag"), MaxOriginLag, c.OriginLag))
 	}
 	if !(c.RefreshAhead <= maxRefreshAhead) {
-		errs = append(errs, fmt.Errorf("config: %s is %v: want at most %v", c.nameOf("RefreshAhead"), c.RefreshAhead, maxRefreshAhead))
+		errs = append(errs, fmt.Errorf("config: %s must be at most %v, got %v", c.nameOf("RefreshAhead"), maxRefreshAhead, c.RefreshAhead))
 	}
 	if c.Replicas < 1 || c.Replicas > MaxReplicas {
-		errs = append(errs, fmt.Errorf("config: %s is %d: want 1 to %d", c.nameOf("Replicas"), c.Replicas, MaxReplicas))
+		errs = append(errs, fmt.Errorf("config: %s must be between 1 and %d, got %d", c.nameOf("Replicas"), MaxReplicas, c.Replicas))
 	}
 	return errors.Join(errs...)
 }

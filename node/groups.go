@@ -53,7 +53,7 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	if _, exists := n.groups.byName.LoadOrStore(name, g); exists {
 		n.handoff.Remove(&g.handoff)
 		g.cancel()
-		return nil, fmt.Errorf("node: group %q exists already", name)
+		return nil, fmt.Errorf("node: group %q already exists", name)
 	}
 	n.snapshots.Add(&g.snapshot)
 	g.members.Open()
@@ -158,10 +158,10 @@ func (c GroupConfig) storeConfig() lru.Config {
 
 func checkGroupName(name string) error {
 	if name == "" || len(name) > maxGroupName || !utf8.ValidString(name) {
-		return fmt.Errorf("node: group %q: want a name of 1 to %d bytes of UTF-8", name, maxGroupName)
+		return fmt.Errorf("node: invalid group name %q: must be 1 to %d bytes of UTF-8", name, maxGroupName)
 	}
 	if message.IsService(name) || relay.IsReserved(name) {
-		return fmt.Errorf("node: group %q: the name is reserved for requests between members", name)
+		return fmt.Errorf("node: invalid group name %q: reserved for internal use", name)
 	}
 	return nil
 }

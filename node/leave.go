@@ -76,8 +76,8 @@ func (n *Node) leave(ctx context.Context) error {
 	errs := []error{n.handOffAll(ctx, saver)}
 	n.near.Leave(ctx)
 	if n.tenure.Leave(ctx) && saver == nil { // a snapshot has the journal
-		n.log.Warn().Msg("leaving with writes that unreachable members have missed: " +
-			"if those are still running, they keep the older values; purge the groups there")
+		n.log.Warn().Msg("shutting down before unreachable members received recent writes; " +
+			"if they are still running, purge their groups to avoid stale reads")
 	}
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Leave(ctx))

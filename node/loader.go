@@ -64,7 +64,7 @@ func (e KeyErrors) Error() string {
 	if len(e) > most {
 		texts = append(texts, fmt.Sprintf("and %d more", len(e)-most))
 	}
-	return cmp.Or(strings.Join(texts, "; "), "no key has failed")
+	return cmp.Or(strings.Join(texts, "; "), "no keys failed")
 }
 
 // Previous returns the last value that a [Loader] returned for the key that is being loaded. ctx

@@ -11,12 +11,12 @@ import (
 // has a name, statistics and loads, but takes no part in the cluster. So members that share a cache
 // of the same name, as during a deploy, skip this one like any member that lacks a group.
 
-var errLocal = errors.New("the group is a Local cache, whose values can only be invalidated from outside")
+var errLocal = errors.New("operation not supported: the group belongs to a memo cache with Local set, and accepts only invalidations")
 
 func (n *Node) addLocal(g *Group) (*Group, error) {
 	if _, exists := n.groups.byName.LoadOrStore(g.name, g); exists {
 		g.cancel()
-		return nil, fmt.Errorf("node: group %q exists already", g.name)
+		return nil, fmt.Errorf("node: group %q already exists", g.name)
 	}
 	return g, nil
 }

@@ -140,7 +140,7 @@ func (n *Node) close() error {
 	}
 	n.snapshots.Close()
 	if running > 0 {
-		return fmt.Errorf("node: close: %d loads ignore the end of their context", running)
+		return fmt.Errorf("node: close: %d loads did not return after cancellation", running)
 	}
 	return nil
 }

@@ -20,7 +20,7 @@ type owners struct {
 	legacy  legacy.Group
 }
 
-var errNobody = &message.UnreachableError{Err: errors.New("nobody keeps the key: all who held it have left")}
+var errNobody = &message.UnreachableError{Err: errors.New("no member is available to own the key: all members with the group have left")}
 
 // Owner implements order.Cluster.
 func (o *owners) Owner(hash uint64) (order.Member, error) {
@@ -41,9 +41,9 @@ func (o *owners) Begin(ctx context.Context, hash uint64, op message.Op) (none te
 	n, v := o.node, o.viewFor(ctx, hash)
 	switch {
 	case !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.standing.IsSealed():
-		return none, &message.Refusal{Code: message.NotOwner, Text: n.name + " does not own it"}
+		return none, &message.Refusal{Code: message.NotOwner, Text: n.name + " does not own the key"}
 	case n.standing.IsOffRing():
-		return none, notNow(n.name + " is not known to the others yet")
+		return none, notNow(n.name + " has not finished joining the cluster")
 	}
 	begin := o.tenure.Begin
 	if o.IsStatic() && op.IsPlain() {

@@ -32,7 +32,7 @@ func (n *Node) initSecurity() error {
 	cfg := &n.cfg
 	// With RequireAuth, no member is served, so nobody can pose as one.
 	if cfg.ClientToken != "" && len(cfg.Secret) == 0 && !cfg.RequireAuth {
-		n.log.Warn().Msg("there is a client token but no secret: anybody can still pose as a member, and needs no token then; set a secret")
+		n.log.Warn().Msg("a client token is set without a cluster secret, so anyone can bypass the token by posing as a member; set a secret on all members")
 	}
 	keys, err := secrets.NewKeyring(cfg.Secret, cfg.AcceptSecrets)
 	if err != nil {
@@ -62,7 +62,7 @@ func (n *Node) SetSecrets(use []byte, accept ...[]byte) error {
 		err = n.setKeys(ring)
 	}
 	if err != nil {
-		return fmt.Errorf("node: set secrets: %w", err)
+		return fmt.Errorf("node: failed to set secrets: %w", err)
 	}
 	return nil
 }
@@ -91,7 +91,7 @@ func (n *Node) setKeys(ring secrets.Keyring) error {
 
 // errNoSecret says that a running node cannot start or stop to encrypt gossip: the others would not
 // understand it.
-var errNoSecret = errors.New("a running node can neither be given its first secret nor lose its last")
+var errNoSecret = errors.New("adding the first secret or removing the last one requires a restart")
 
 // SetClientTokens replaces [Config.ClientToken] and [Config.AcceptClientTokens] at run time. To
 // rotate the token without a failed request, accept both tokens on all members, give clients the
@@ -107,10 +107,10 @@ func (n *Node) SetClientTokens(token string, accept ...string) error {
 	case n.ctx.Err() != nil:
 		err = ErrClosed
 	case n.cfg.ClientToken == "":
-		err = errors.New("a running node cannot be given its first token")
+		err = errors.New("adding the first client token requires a restart")
 	}
 	if err != nil {
-		return fmt.Errorf("node: set client tokens: %w", err)
+		return fmt.Errorf("node: failed to set client tokens: %w", err)
 	}
 	n.server.SetTokens(token, accept...)
 	return nil
@@ -119,9 +119,9 @@ func (n *Node) SetClientTokens(token string, accept ...string) error {
 func checkTokens(token string, accept []string) error {
 	switch {
 	case token == "" || slices.Contains(accept, ""):
-		return errors.New("a token is empty")
+		return errors.New("tokens must not be empty")
 	case 1+len(accept) > MaxSecrets:
-		return fmt.Errorf("%d tokens: want %d at most", 1+len(accept), MaxSecrets)
+		return fmt.Errorf("at most %d tokens are allowed, got %d", MaxSecrets, 1+len(accept))
 	}
 	return nil
 }

@@ -132,7 +132,7 @@ func (h *handler) serveGroup(ctx context.Context, g *Group, kind message.Kind, r
 	}
 }
 
-var noSuchOperation = transport.Response{Code: transport.Unsupported, Text: "no such operation"}
+var noSuchOperation = transport.Response{Code: transport.Unsupported, Text: "unknown operation"}
 
 // serveBatched answers one entry of a batch. Earlier entries may have waited, so it repeats the
 // checks of Serve.

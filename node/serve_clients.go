@@ -80,7 +80,7 @@ func (h *handler) keepsInvalidation(r *transport.Request) bool {
 		return false
 	}
 	if err != nil {
-		g.retries.Abandon(r.Key, removesMany(r), fmt.Errorf("the node serves no clients: %w", err))
+		g.retries.Abandon(r.Key, removesMany(r), fmt.Errorf("this member is not serving clients: %w", err))
 	}
 	return err == nil
 }
@@ -160,7 +160,7 @@ func (r clientRequest) serve(ctx context.Context) transport.Response {
 	case r.Op == transport.GetMany:
 		return r.getMany(ctx)
 	case r.Op == transport.Order:
-		return transport.Response{Code: transport.BadRequest, Text: "the operation is for members: send an update"}
+		return transport.Response{Code: transport.BadRequest, Text: "this operation is reserved for members; clients must use the update operation"}
 	}
 	if err := g.checkKey(r.Key); err != nil {
 		return responseTo(err, false)
@@ -307,9 +307,9 @@ func readUpdate(g *Group, r *transport.Request) (m message.Update, invalid *tran
 	m = message.ReadUpdate(r)
 	switch {
 	case !m.Op.IsUpdate():
-		return m, &transport.Response{Code: transport.BadRequest, Text: "no such operation"}
+		return m, &transport.Response{Code: transport.BadRequest, Text: "unknown operation"}
 	case m.ID == 0:
-		text := "the update has no id: give each update a random number that is not 0"
+		text := "missing update id: each update must have a random, nonzero id"
 		return m, &transport.Response{Code: transport.BadRequest, Text: text}
 	}
 	m.TTL = g.expiry.TTLOrDefault(m.TTL)

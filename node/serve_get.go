@@ -171,7 +171,7 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 	case !held && !knowsOthers && !g.store.Has(key):
 		// The peer has met this node before this node has met any other. One of the others may hold
 		// the key.
-		return message.Decline(message.Failure{Code: transport.Unavailable, Text: "this member knows no other one yet"})
+		return message.Decline(message.Failure{Code: transport.Unavailable, Text: "this member has not joined the cluster yet"})
 	case !held:
 		a, err = g.loader.One(ctx, p.waitingSince(), hash, key, g.forPeer(g.members.View(), hash))
 	case p.NewerThan > 0 && a.Version <= p.NewerThan && g.cfg.Load != nil: // the peer cannot decode it

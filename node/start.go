@@ -264,7 +264,7 @@ func (n *Node) watchAddress() {
 	n.tasks.Go(func() {
 		if was, is, replaced := w.Wait(n.ctx); replaced {
 			n.log.Error().Stringer("was", was).Stringer("is", is).
-				Msg("the address of this machine has changed, and others look for this node at the old one: it must be restarted")
+				Msg("this machine's IP address changed, so other members cannot reach the advertised address; restart this member")
 			close(n.addressLost)
 		}
 	})

@@ -35,7 +35,7 @@ type TypedOrigin[T any] struct {
 // cfg.Load and cfg.LoadMany must be nil.
 func NewTypedGroup[T any](n *Node, name string, cfg GroupConfig, codec Codec[T], origin TypedOrigin[T]) (Typed[T], error) {
 	if cfg.Load != nil || cfg.LoadMany != nil {
-		return Typed[T]{}, fmt.Errorf("node: group %q: a typed group has its loaders in a TypedOrigin, not in its GroupConfig", name)
+		return Typed[T]{}, fmt.Errorf("node: group %q: GroupConfig.Load and LoadMany must be nil for a typed group; set them in TypedOrigin", name)
 	}
 	if origin.Load != nil {
 		cfg.Load = TypedLoader(codec, origin.Load)
@@ -81,7 +81,7 @@ func (t Typed[T]) decode(key string, v Value) (T, error) {
 	decoded, err := t.Codec.Unmarshal(v.Data)
 	if err != nil {
 		var none T
-		return none, fmt.Errorf("unmarshal the value of %q: %w", key, err)
+		return none, fmt.Errorf("failed to unmarshal the value of %q: %w", key, err)
 	}
 	return decoded, nil
 }
@@ -119,7 +119,7 @@ func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, err
 func (t Typed[T]) Set(ctx context.Context, key string, v T, life time.Duration) error {
 	data, err := t.Codec.Marshal(v)
 	if err != nil {
-		return fmt.Errorf("marshal the value of %q: %w", key, err)
+		return fmt.Errorf("failed to marshal the value of %q: %w", key, err)
 	}
 	return t.Group.Set(ctx, key, Value{Data: data, TTL: life})
 }
@@ -139,7 +139,7 @@ func TypedLoader[T any](codec Codec[T], load func(ctx context.Context, key strin
 		}
 		data, err := codec.Marshal(v)
 		if err != nil {
-			return Value{}, fmt.Errorf("marshal: %w", err)
+			return Value{}, fmt.Errorf("failed to marshal the value: %w", err)
 		}
 		return Value{Data: data, TTL: life}, nil
 	}
@@ -153,7 +153,7 @@ func typedLoadMany[T any](codec Codec[T], load func(context.Context, []string) (
 		for key, v := range found {
 			data, err := codec.Marshal(v)
 			if err != nil {
-				unencoded[key] = fmt.Errorf("marshal: %w", err)
+				unencoded[key] = fmt.Errorf("failed to marshal the value: %w", err)
 				continue
 			}
 			values[key] = Value{Data: data, TTL: life}

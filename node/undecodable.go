@@ -71,7 +71,7 @@ func (d *decoding) take(some []int, results []keystate.Result) (left []int) {
 		case errors.Is(r.Err, load.ErrReloaded), r.Err == nil && r.Absent:
 			left = append(left, i)
 		case r.Err != nil:
-			d.errs[i] = fmt.Errorf("%w; loading it again: %w", d.errs[i], r.Err)
+			d.errs[i] = fmt.Errorf("%w; reload failed: %w", d.errs[i], r.Err)
 		case d.decode(i, valueOf(&r.Answer)) == nil:
 			d.errs[i] = nil
 		default:

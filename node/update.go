@@ -86,9 +86,9 @@ func (u *Update) changeFor(g *Group, key string) (c message.Change, _ error) {
 	case err != nil:
 		return c, err
 	case !message.Op(u.Op).IsUpdate():
-		return c, fmt.Errorf("update: no such operation: %d", u.Op)
+		return c, fmt.Errorf("update: unknown operation %d", u.Op)
 	case u.TTL < 0:
-		return c, fmt.Errorf("update: the TTL is %v: want no negative duration", u.TTL)
+		return c, fmt.Errorf("update: TTL must not be negative, got %v", u.TTL)
 	}
 	c = u.change()
 	c.TTL = g.expiry.TTLOrDefault(u.TTL)

@@ -37,7 +37,7 @@ func (g *Group) Set(ctx context.Context, key string, v Value) error {
 		return err
 	}
 	if v.TTL < 0 {
-		return fmt.Errorf("set: the TTL is %v: want no negative duration", v.TTL)
+		return fmt.Errorf("set: TTL must not be negative, got %v", v.TTL)
 	}
 	change := message.Change{Op: message.Set, Data: v.Data, TTL: g.expiry.TTLOrDefault(v.TTL)}
 	_, err := g.write(ctx, key, &change, writePatience)
@@ -220,7 +220,7 @@ func (n *Node) gossipPurge(group string, version uint64) {
 		return
 	}
 	if err := n.cluster.RaiseEpoch(group, version); err != nil && n.ctx.Err() == nil {
-		n.log.Warn().Err(err).Str("group", group).Msg("a member that is away will not hear of this purge")
+		n.log.Warn().Err(err).Str("group", group).Msg("failed to gossip the purge; members that are unreachable now may miss it")
 	}
 }
 

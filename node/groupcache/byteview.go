@@ -48,7 +48,7 @@ func (v ByteView) Reader() io.ReadSeeker { return bytes.NewReader(v.b) }
 // ReadAt implements [io.ReaderAt].
 func (v ByteView) ReadAt(p []byte, off int64) (n int, err error) {
 	if off < 0 {
-		return 0, errors.New("groupcache: read at a negative offset")
+		return 0, errors.New("groupcache: offset must not be negative")
 	}
 	return bytes.NewReader(v.b).ReadAt(p, off)
 }

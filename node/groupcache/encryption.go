@@ -20,10 +20,10 @@ func (p *HTTPPool) checkUnencrypted(peer string) error {
 	p.warnUnencrypted.Do(func() {
 		log := p.node.Logger()
 		log.Warn().Str("addr", peer).Bool("refused", cfg.Encryption == node.EncryptionRequired).
-			Msg("requests in groupcache's protocol cannot be encrypted with the secret; see Peer protocol in package groupcache")
+			Msg("cannot encrypt groupcache-protocol requests with the secret; see \"Peer protocol\" in the documentation of package groupcache")
 	})
 	if cfg.Encryption == node.EncryptionRequired {
-		return fmt.Errorf("groupcache: %s would be asked in groupcache's protocol: %w", peer, node.ErrNotEncrypted)
+		return fmt.Errorf("groupcache: cannot send a request to %s over the groupcache protocol: %w", peer, node.ErrNotEncrypted)
 	}
 	return nil
 }

@@ -14,7 +14,7 @@ import (
 func (g *Group) Get(ctx context.Context, key string, dest Sink) error {
 	g.Stats.Gets.Add(1)
 	if dest == nil {
-		return errors.New("groupcache: the Sink is nil")
+		return errors.New("groupcache: Sink must not be nil")
 	}
 	v, err := g.get(cmp.Or(ctx, context.Background()), key)
 	if err != nil {

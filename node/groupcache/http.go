@@ -40,11 +40,11 @@ func (p *httpPeer) Get(ctx context.Context, in *message.GetRequest, out *message
 	}
 	defer reply.Body.Close()
 	if reply.StatusCode != http.StatusOK {
-		return fmt.Errorf("groupcache: the peer replies %s", reply.Status)
+		return fmt.Errorf("groupcache: server returned %s", reply.Status)
 	}
 	body, err := io.ReadAll(reply.Body)
 	if err != nil {
-		return fmt.Errorf("groupcache: read the reply: %w", err)
+		return fmt.Errorf("groupcache: failed to read the response: %w", err)
 	}
 	return proto.Unmarshal(body, out)
 }

@@ -37,7 +37,7 @@ func RegisterPeerPicker(fn func() PeerPicker) {
 // RegisterPerGroupPeerPicker is like [RegisterPeerPicker], but passes the group's name to fn.
 func RegisterPerGroupPeerPicker(fn func(groupName string) PeerPicker) {
 	if !newPicker.CompareAndSwap(nil, &fn) {
-		panic("groupcache: a second PeerPicker is registered, or a second pool made")
+		panic("groupcache: a PeerPicker or HTTPPool is already registered")
 	}
 }
 

@@ -30,7 +30,7 @@ func GetGroup(name string) *Group {
 // registration panics.
 func RegisterNewGroupHook(fn func(*Group)) {
 	if !groupHook.CompareAndSwap(nil, &fn) {
-		panic("groupcache: a second hook for new groups is registered")
+		panic("groupcache: RegisterNewGroupHook called more than once")
 	}
 }
 
@@ -38,7 +38,7 @@ func RegisterNewGroupHook(fn func(*Group)) {
 // second registration panics.
 func RegisterServerStart(fn func()) {
 	if !startHook.CompareAndSwap(nil, &fn) {
-		panic("groupcache: a second hook for the first group is registered")
+		panic("groupcache: RegisterServerStart called more than once")
 	}
 }
 
@@ -47,7 +47,7 @@ func register(g *Group) {
 	mu.Lock()
 	defer mu.Unlock()
 	if groups[g.name] != nil {
-		panic("groupcache: there are two groups " + g.name)
+		panic("groupcache: duplicate registration of group " + g.name)
 	}
 	groups[g.name] = g
 	if pool != nil {

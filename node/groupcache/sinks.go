@@ -36,7 +36,7 @@ func (s sink) SetBytes(v []byte) error { return s(ByteView{bytes.Clone(v)}) }
 // SetProto implements Sink.
 func (s sink) SetProto(m protoadapt.MessageV1) error {
 	if m == nil {
-		return errors.New("groupcache: the message is nil")
+		return errors.New("groupcache: proto message must not be nil")
 	}
 	b, err := proto.Marshal(protoadapt.MessageV2Of(m))
 	if err != nil {
@@ -59,7 +59,7 @@ func StringSink(sp *string) Sink {
 // is nil.
 func ByteViewSink(dst *ByteView) Sink {
 	if dst == nil {
-		panic("groupcache: ByteViewSink of a nil *ByteView")
+		panic("groupcache: ByteViewSink called with a nil *ByteView")
 	}
 	return sink(func(v ByteView) error {
 		*dst = v

@@ -58,7 +58,7 @@ const maxSharing = 64
 // tags have changed.
 var ErrInvalidated = fmt.Errorf("memo: the value was invalidated: %w", node.ErrNotFound)
 
-var errAside = errors.New("memo: only its callers load the values of this cache")
+var errAside = errors.New("memo: an Aside has no loader; call Aside.Load to fill it")
 
 // NewAside creates an Aside on the node that tags belongs to. It appears in metrics and tools as a
 // group called name, and with a Codec also as "name.shared".

@@ -116,6 +116,6 @@ func (c *Cache[K, V]) warnOfNestedBypass() {
 	c.warnings.Do(func() {
 		log := c.tags.node.Logger()
 		log.Warn().Str("group", c.group.Name()).
-			Msg("a Get inside a Load bypasses the cache, so the value of that Load is not cached: call Get outside of the Load's transaction")
+			Msg("not caching the result of a Load because a nested Get bypassed the cache; call Get outside the Load's transaction")
 	})
 }

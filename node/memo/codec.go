@@ -39,7 +39,7 @@ type checked[V any] struct {
 func (c *Cache[K, V]) marshal(v V) ([]byte, error) {
 	data, err := c.cfg.Codec.Marshal(v)
 	if err != nil {
-		return nil, fmt.Errorf("memo: encode a value of %q: %w", c.name, err)
+		return nil, fmt.Errorf("memo: cache %q: failed to encode a value: %w", c.name, err)
 	}
 	if c.cfg.Strict {
 		if changes := c.changes(v, data); len(changes) > 0 {
@@ -62,12 +62,12 @@ func (c *Cache[K, V]) marshal(v V) ([]byte, error) {
 func (c *Cache[K, V]) changes(v V, data []byte) (changes []introspect.Change) {
 	defer func() {
 		if recover() != nil { // such as in a method Equal that needs a field which was lost
-			changes = []introspect.Change{{Types: "it panics when it is decoded and compared"}}
+			changes = []introspect.Change{{Types: "decoding or comparing the value panics"}}
 		}
 	}()
 	decoded, err := c.cfg.Codec.Unmarshal(data)
 	if err != nil {
-		return []introspect.Change{{Types: "it cannot be decoded"}}
+		return []introspect.Change{{Types: "the encoded value cannot be decoded"}}
 	}
 	changes = introspect.Diff(v, decoded)
 	c.checker.last.Store(&checked[V]{data, decoded})
@@ -84,7 +84,7 @@ func (c *Cache[K, V]) warnOf(changes []introspect.Change) {
 	if len(news) > 0 {
 		log := c.tags.node.Logger()
 		log.Warn().Str("group", c.group.Name()).Str("fields", describe[V](news)).
-			Msg("Get returns another value than Load, because the codec changes these fields: " +
+			Msg("cached values differ from loaded values because the codec does not preserve some fields; " +
 				"export them with concrete types, or set Config.Codec")
 	}
 }
@@ -126,7 +126,7 @@ func (c *Cache[K, V]) decode(name string, encoded []byte) *entry[V] {
 		e.isForeign = err != nil // it may be of another codec, or lack a shape
 	}
 	if err != nil {
-		e.err = fmt.Errorf("memo: cache %q: decode the value of %q: %w", c.name, name, err)
+		e.err = fmt.Errorf("memo: cache %q: failed to decode the value of %q: %w", c.name, name, err)
 	}
 	e.bytes = c.sizeOf(e) + int64(len(encoded)-len(data))
 	return e
@@ -151,6 +151,6 @@ func (c *Cache[K, V]) useLiveSizer() {
 	if hidden != nil && c.cfg.Size == nil {
 		log := c.tags.node.Logger()
 		log.Warn().Str("group", c.name).Stringer("type", hidden).
-			Msg("cannot measure a part of the Local values, so the cache may exceed MaxBytes: set Config.Size")
+			Msg("cannot estimate the full size of the values in a Local cache, so it may exceed MaxBytes; set Config.Size")
 	}
 }

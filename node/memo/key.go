@@ -28,9 +28,9 @@ import (
 const queryMark = "?"
 
 var (
-	errNaN     = errors.New("memo: a key must not contain NaN, which is not equal to itself")
+	errNaN     = errors.New("memo: a key must not contain NaN")
 	errKey     = errors.New("the key is of another type: give each type of key its own Version")
-	errKeyText = errors.New("memo: UnmarshalText does not restore the key from its MarshalText")
+	errKeyText = errors.New("memo: the key does not survive a round trip through MarshalText and UnmarshalText")
 )
 
 // keyTexts turns keys into text and back.
@@ -48,7 +48,7 @@ func newKeyTexts[K comparable]() (t keyTexts[K], err error) {
 		return nil
 	})
 	if err != nil {
-		return t, fmt.Errorf("keys of this type cannot travel to their owners: %w", err)
+		return t, fmt.Errorf("unsupported key type: %w", err)
 	}
 	return t, eachPart(zero, "", isMarshaler, func(_ string, v reflect.Value) error {
 		t.hasText = t.hasText || isMarshaler(v.Type())
@@ -104,12 +104,12 @@ func eachPart(v reflect.Value, path string, isWhole func(reflect.Type) bool, do 
 	case kind == reflect.Struct:
 		for f, value := range v.Fields() {
 			if !f.IsExported() {
-				return fmt.Errorf("the field %s of %v is not exported, and the type lacks MarshalText or UnmarshalText", f.Name, v.Type())
+				return fmt.Errorf("field %s of %v is unexported; export it, or implement MarshalText and UnmarshalText", f.Name, v.Type())
 			}
 			err = errors.Join(err, eachPart(value, within(f.Name), isWhole, do))
 		}
 	default:
-		return fmt.Errorf("%v is no string, number or bool, and no struct or array of these", v.Type())
+		return fmt.Errorf("%v is not a string, number or bool, or a struct or array of these", v.Type())
 	}
 	return err
 }
@@ -160,7 +160,7 @@ func (t keyTexts[K]) readable(key K) (string, bool) {
 func marshalPart(v reflect.Value) (string, error) {
 	text, err := v.Addr().Interface().(encoding.TextMarshaler).MarshalText()
 	if err != nil {
-		return "", fmt.Errorf("memo: encode a key: %w", err)
+		return "", fmt.Errorf("memo: failed to encode a key: %w", err)
 	}
 	return string(text), nil
 }

@@ -224,7 +224,7 @@ func (c *Cache[K, V]) disagrees(by *caller, l *lookup[K, V], now map[string]read
 		c.warnings.Do(func() {
 			log := c.tags.node.Logger()
 			log.Warn().Str("group", c.group.Name()).Str("tag", first.Key).
-				Msg("members disagree about a tag, so this one loads values for itself: check that they reach each other")
+				Msg("members disagree about whether a tag was invalidated; loading values locally; check connectivity between members")
 		})
 	}
 	l.source = fromHere

@@ -60,7 +60,7 @@ const warnEvery = 10 * time.Second
 // is up.
 func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	if cfg.Load != nil || cfg.LoadMany != nil || cfg.Gateway != nil {
-		return nil, errors.New("memo: tags have no Load, LoadMany or Gateway")
+		return nil, errors.New("memo: NewTags: Load, LoadMany and Gateway must be nil")
 	}
 	t := &Tags{node: n, lag: cfg.OriginLag, users: new(users), evictionCheck: rate.Sometimes{Interval: warnEvery}}
 	cfg.LoadMany = t.loadStamps
@@ -77,7 +77,7 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	if cfg.TTL > 0 {
 		log := n.Logger()
 		log.Warn().Str("group", TagsGroup).Dur("ttl_ms", cfg.TTL).
-			Msg("the tags have a TTL, and a value is loaded again whenever one of its tags expires: set the TTL on the caches instead")
+			Msg("the tags group has a TTL, so values are reloaded whenever one of their tags expires; set the TTL on the caches instead")
 	}
 	return t, nil
 }
@@ -237,7 +237,7 @@ func (t *Tags) read(ctx context.Context, tags []string) (now map[string]reading,
 		case r.Err == nil:
 			now[tags[i]] = reading{string(r.Data), r.Version, isLoad(r.From)}
 		case err == nil: // thousands of tags may have the same
-			err = fmt.Errorf("memo: read the tag %q: %w", tags[i], r.Err)
+			err = fmt.Errorf("memo: failed to read tag %q: %w", tags[i], r.Err)
 		}
 	})
 	return now, err
@@ -249,7 +249,7 @@ func fillIn(stamps []stamp, now map[string]reading, readErr error) (err error) {
 		if value := now[s.Key].stamp; len(value) == stampLength {
 			stamps[i].Value = value
 		} else if err == nil {
-			err = cmp.Or(readErr, fmt.Errorf("memo: the tag %q was Set: remove it", s.Key))
+			err = cmp.Or(readErr, fmt.Errorf("memo: tag %q was overwritten by a Set; invalidate the tag to repair it", s.Key))
 		}
 	}
 	return err
@@ -268,7 +268,7 @@ func (t *Tags) warnOfEvictions() {
 		if evicted := s.Evictions - t.evictions.Swap(s.Evictions); evicted > 0 {
 			log := t.node.Logger()
 			log.Warn().Str("group", TagsGroup).Uint64("evicted", evicted).Int64("max_bytes", s.MaxBytes).
-				Msg("the tags do not fit, and values whose tags are evicted are loaded again: raise MaxBytes of the tags")
+				Msg("tags are being evicted, which forces their values to be reloaded; raise MaxBytes in NewTags")
 		}
 	})
 }

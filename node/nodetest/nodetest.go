@@ -31,7 +31,7 @@ import (
 func Start(t testing.TB, n int, edit ...func(i int, cfg *node.Config)) []*node.Node {
 	t.Helper()
 	if n < 1 {
-		t.Fatalf("a cluster of %d nodes: want 1 or more", n)
+		t.Fatalf("nodetest: the number of members must be at least 1, got %d", n)
 	}
 	var nodes []*node.Node
 	for i := range n {
@@ -41,11 +41,11 @@ func Start(t testing.TB, n int, edit ...func(i int, cfg *node.Config)) []*node.N
 		}
 		started, err := node.New(cfg)
 		if err != nil {
-			t.Fatalf("start node %d of %d: %v", i+1, n, err)
+			t.Fatalf("nodetest: failed to start member %d of %d: %v", i+1, n, err)
 		}
 		t.Cleanup(func() {
 			if err := started.Close(); err != nil {
-				t.Errorf("close a node: %v", err)
+				t.Errorf("nodetest: failed to close a member: %v", err)
 			}
 		})
 		nodes = append(nodes, started)
@@ -54,7 +54,7 @@ func Start(t testing.TB, n int, edit ...func(i int, cfg *node.Config)) []*node.N
 	defer cancel()
 	for _, other := range nodes[1:] {
 		if err := other.Join(ctx, nodes[0].Self().GossipAddr); err != nil {
-			t.Logf("%s did not join at once, and goes on trying: %v", other.Self().Name, err)
+			t.Logf("nodetest: %s failed to join and is retrying: %v", other.Self().Name, err)
 		}
 	}
 	WaitAgreed(t, nodes...)
@@ -70,9 +70,9 @@ func WaitAgreed(t testing.TB, nodes ...*node.Node) {
 	for !agreed(nodes) {
 		if time.Now().After(deadline) {
 			for _, n := range nodes {
-				t.Logf("%s knows %+v, ring %x", n.Self().Name, n.Members(), n.Stats().RingHash)
+				t.Logf("nodetest: %s sees members %+v and hash ring %x", n.Self().Name, n.Members(), n.Stats().RingHash)
 			}
-			t.Fatalf("%d nodes did not agree on the ring within %v", len(nodes), agreeWithin)
+			t.Fatalf("nodetest: %d members did not agree on the hash ring within %v", len(nodes), agreeWithin)
 		}
 		time.Sleep(5 * time.Millisecond)
 	}

@@ -36,7 +36,7 @@ const keepUnwanted = 10 * time.Minute
 func Deliver(ctx context.Context, content io.Reader, expected int64) (size int64, err error) {
 	s := statOf(ctx)
 	if s.group == nil {
-		return 0, errors.New("objects: Deliver needs the context of Stat")
+		return 0, errors.New("objects: Deliver must be called with the context that is passed to Stat")
 	}
 	r, sum, room := &s.made, sha256.New(), s.group.room()
 	switch {
@@ -95,7 +95,7 @@ func (s *stat) storeAll(ctx context.Context, content io.Reader, expected, room i
 	}
 }
 
-var errTooLargeWithoutQuorum = fmt.Errorf("%w: the origin sends this object only whole, and it has more than %d bytes",
+var errTooLargeWithoutQuorum = fmt.Errorf("%w: cannot serve an object larger than %d bytes from an origin without range requests",
 	node.ErrNoQuorum, MaxWholeBytes)
 
 // keepAsHead puts a whole delivery into its record, which the readers get from the load itself.

@@ -18,7 +18,7 @@ func (g *Group) gateway() *node.Gateway {
 		Remove:       func(ctx context.Context, key string) error { return g.Remove(ctx, key) },
 		TTL:          func() time.Duration { return g.times.Load().TTL },
 		KeyWithQuery: g.keyWithQuery,
-		ReadOnly:     "the group holds objects, which come only from its origin: write the object there, and remove its key here",
+		ReadOnly:     "object groups are read-only; write the object to the origin, then invalidate its key",
 	}
 }
 
@@ -84,7 +84,7 @@ func (g *Group) getWhole(ctx context.Context, key string) (v node.Value, err err
 	ctx, d := g.beginDownload(ctx, key)
 	err = use(ctx, g.Open, key, func(o *Object) error {
 		if o.info.Size > MaxWholeBytes {
-			return fmt.Errorf("%w: %s, because it has %d bytes", node.ErrTooLarge, notWhole, o.info.Size)
+			return fmt.Errorf("%w: %s (%d bytes)", node.ErrTooLarge, notWhole, o.info.Size)
 		}
 		v = node.Value{Data: make([]byte, o.info.Size), TTL: o.ttl}
 		_, err := o.ReadAt(v.Data, 0)

@@ -90,7 +90,7 @@ func (s *stat) load(ctx context.Context) (v node.Value, err error) {
 	case err != nil:
 		return v, err
 	case r.Size < int64(len(r.head)) || len(r.Version) > MaxVersionBytes:
-		return v, fmt.Errorf("the object's size is %d, and its version has %d bytes", r.Size, len(r.Version))
+		return v, fmt.Errorf("invalid object metadata from the origin: size %d is invalid, or the version (%d bytes) is too long", r.Size, len(r.Version))
 	}
 	r.life = cmp.Or(r.life, s.group.times.Load().TTL)
 	if r.ticket != "" && r.life >= 0 { // a private Info is kept only for Previous

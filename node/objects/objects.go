@@ -184,11 +184,11 @@ func (c Config) validate(name string) error {
 	var err error
 	switch {
 	case c.Stat == nil || c.Read == nil:
-		err = errors.New("it needs both Stat and Read")
+		err = errors.New("both Stat and Read are required")
 	case c.Load != nil || c.LoadMany != nil || c.Gateway != nil:
-		err = errors.New("it must have no Load, LoadMany or Gateway")
+		err = errors.New("the fields Load, LoadMany and Gateway must be nil")
 	case c.ChunkBytes < 0 || c.ChunkBytes > MaxChunkBytes:
-		err = fmt.Errorf("ChunkBytes is %d: want 1 to %d", c.ChunkBytes, MaxChunkBytes)
+		err = fmt.Errorf("ChunkBytes must be between 1 and %d, got %d", MaxChunkBytes, c.ChunkBytes)
 	case c.Query.validate() != nil:
 		err = c.Query.validate()
 	default:
@@ -246,7 +246,7 @@ func (g *Group) Parts() *node.Group {
 // on [Group.Parts], because its TTL would make chunks expire.
 func (g *Group) SetTimes(t node.Times) error {
 	if t.TTL < 0 {
-		return fmt.Errorf("objects: group %q: TTL is %v: want no negative duration", g.Parts().Name(), t.TTL)
+		return fmt.Errorf("objects: group %q: TTL must not be negative, got %v", g.Parts().Name(), t.TTL)
 	}
 	ofParts := t
 	ofParts.TTL = 0

@@ -186,7 +186,7 @@ func (r *record) encode() ([]byte, error) {
 	return b, err
 }
 
-var errNoRecord = errors.New("the group does not hold objects on all members")
+var errNoRecord = errors.New("invalid object metadata; check that the group is configured as an object group on all members")
 
 func decodeRecord(data []byte) (*record, error) {
 	if len(data) == 0 || data[0] != recordFormat {

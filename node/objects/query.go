@@ -35,7 +35,7 @@ func SplitQuery(key string) (path, query string) { return querykey.Split(key) }
 
 func (q Query) validate() error {
 	if q < RefuseQuery || q > KeepQuery {
-		return fmt.Errorf("unknown Query %d: want RefuseQuery, IgnoreQuery or KeepQuery", q)
+		return fmt.Errorf("invalid Query %d: must be RefuseQuery, IgnoreQuery or KeepQuery", q)
 	}
 	return nil
 }
@@ -50,9 +50,9 @@ func (g *Group) SetQuery(q Query) error {
 }
 
 var (
-	errQuery = errors.New(`the group refuses queries: set the option "query" of its origin to ignore or keep; ` +
-		"a question mark in a key is written as %3F")
-	errQueryNotKept = errors.New(`the key has a query, but the option "query" is not keep on all members`)
+	errQuery = errors.New(`this group does not accept query strings; set its origin's "query" option to ignore or keep, ` +
+		"or encode a question mark in a key as %3F")
+	errQueryNotKept = errors.New(`the key has a query string, but the origin's "query" option is not set to keep on all members`)
 )
 
 // keyWithQuery returns the key for a URL that has a query, which may be empty.

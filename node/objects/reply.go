@@ -115,7 +115,7 @@ func (r *objectReply) Write(b []byte) (int, error) {
 	case err == nil:
 		return n, nil
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return n, fmt.Errorf("the client reads too slowly: %w", err)
+		return n, fmt.Errorf("the client is reading too slowly: %w", err)
 	}
 	return n, context.Canceled // the client has hung up
 }

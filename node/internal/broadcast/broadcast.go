@@ -116,7 +116,7 @@ func (g *Group) Propagate(ctx context.Context, applied message.Propagation) (new
 	others := peers.Without(g.othersOf(v, hash, holders.lacking), append(holders.sent, backups.sent...))
 	newest, err = g.sendToOthers(ctx, v, others, applied)
 	if !kept && holders.holding == 0 {
-		lost := errors.New("nobody keeps the key: all who held it have left")
+		lost := errors.New("no member is available to own the key: all members with the group have left")
 		err = message.Merge(err, &message.UnreachableError{Err: lost})
 	}
 	errs := slices.Concat(holders.errs, backups.errs, []error{err})

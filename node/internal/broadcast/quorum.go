@@ -17,10 +17,10 @@ import (
 
 var (
 	errOtherRing = &message.UnreachableError{
-		Err: errors.New("the invalidation comes from a member that is off the ring, and may not know all others"),
+		Err: errors.New("cannot confirm that the invalidation reached all members: its sender is not on the hash ring"),
 	}
 	errUnheard = &message.UnreachableError{
-		Err: errors.New("the holders of the key do not know that this member would have it"),
+		Err: errors.New("cannot accept the handoff yet: the key's owner and replicas would not send later writes to this member"),
 	}
 )
 

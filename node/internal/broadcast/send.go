@@ -90,6 +90,6 @@ func (g *Group) removePrefixAtFirstRelease(ctx context.Context, p *peers.Peer, w
 // ErrFirstRelease returns the error for an operation that a member of the first release does not
 // know.
 func ErrFirstRelease(member string) error {
-	text := fmt.Sprintf("%v while %s is a member, which is of an earlier release", errors.ErrUnsupported, member)
+	text := fmt.Sprintf("%v: member %s runs an earlier release; upgrade it", errors.ErrUnsupported, member)
 	return &message.Refusal{Code: transport.Unsupported, Text: text}
 }

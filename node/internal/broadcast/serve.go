@@ -110,7 +110,7 @@ func (g *Group) replicateLateValue(hash uint64, key string) {
 	}
 }
 
-var errLeaving = &message.Refusal{Code: message.ErrLeft.Code, Text: "this member is leaving"}
+var errLeaving = &message.Refusal{Code: message.ErrLeft.Code, Text: "this member is shutting down"}
 
 // store stores another member's value as an entry of this member's own, unless this one is leaving.
 func (g *Group) store(ctx context.Context, hash uint64, w *message.Propagation) (err error) {

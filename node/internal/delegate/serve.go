@@ -58,7 +58,7 @@ func (g *Group) warnOf(m *message.Load) {
 		return
 	}
 	g.warnings.Do(func() {
-		g.Log.Warn().Str("group", g.Name).Str("member", m.From).Msg("running loads for a member whose origin fails: see its log")
+		g.Log.Warn().Str("group", g.Name).Str("member", m.From).Msg("loading on behalf of another member whose origin requests are failing; see that member's log")
 	})
 }
 

@@ -75,7 +75,7 @@ func (g *Group) sendBatch(ctx context.Context, p *peers.Peer, batch *pb.Batch) (
 func ServeBatch(payload []byte, serve func(*message.Handoff) transport.Code) transport.Response {
 	var batch pb.Batch
 	if err := proto.Unmarshal(payload, &batch); err != nil {
-		return transport.Response{Code: transport.BadRequest, Text: "malformed batch: " + err.Error()}
+		return transport.Response{Code: transport.BadRequest, Text: "malformed handoff batch: " + err.Error()}
 	}
 	arrived, codes := time.Now(), make([]byte, len(batch.Entries))
 	for i, e := range batch.Entries {

@@ -263,7 +263,7 @@ func (m *Manager) handOffChange(ctx context.Context, all bool) {
 	}
 	if s := m.Progress(); done && s.Given+s.Refused > 0 {
 		m.cfg.Logger.Info().Int64("entries", s.Given).Int64("bytes", s.Bytes).Int64("refused", s.Refused).Dur("took_ms", s.Took).
-			Msg("handed over what other members own now")
+			Msg("rebalancing complete: handed off entries to their new owners")
 	}
 }
 

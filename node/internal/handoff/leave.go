@@ -63,7 +63,7 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	m.cfg.Logger.WithLevel(level).Int64("entries", s.Given).Int64("bytes", s.Bytes).Int64("left", left).Dur("took_ms", s.Took).Msg("handed over")
 	m.awaitCallers(ctx)
 	if late != nil && !saves {
-		return fmt.Errorf("hand over: %d of %d entries are left: %w", left, s.Entries, late)
+		return fmt.Errorf("handoff incomplete: %d of %d entries were not transferred: %w", left, s.Entries, late)
 	}
 	return nil
 }
@@ -174,6 +174,6 @@ func (m *Manager) logProgress(stop <-chan struct{}) {
 		}
 		s := m.Progress()
 		m.cfg.Logger.Info().Int64("entries", s.Seen).Int64("of", s.Entries).Int64("given", s.Given).Int64("bytes", s.Bytes).
-			Int64("refused", s.Refused).Msg("handing over")
+			Int64("refused", s.Refused).Msg("handoff in progress")
 	}
 }

@@ -241,7 +241,7 @@ func (g *Group) deliver(ctx context.Context, p *peers.Peer, h held) sendResult {
 func (m *Manager) logDeclined(g *Group) {
 	if n := g.declined.Swap(0); n > 0 {
 		m.cfg.Logger.Warn().Str("group", g.Name).Int64("entries", n).
-			Msg("gave up on entries that their holders decline: compare the limits for keys, values and memory")
+			Msg("failed to hand off entries: their new owners or replicas rejected them; check that all members have the same key, value and memory limits")
 	}
 }
 

@@ -42,8 +42,8 @@ const (
 )
 
 var (
-	errNoOwner = errors.New("all who held the key have left")
-	errEarlier = errors.New("an earlier removal of the key is pending")
+	errNoOwner = errors.New("all members with the group have left")
+	errEarlier = errors.New("an earlier invalidation of the key is still pending")
 )
 
 // Patience returns for how long an invalidation is pending at most. With slow gossip, a dead member
@@ -215,7 +215,7 @@ func (g *Retries) Abandon(key string, prefix bool, why error) {
 		field = "prefix"
 	}
 	g.log.Error().Err(why).Str("group", g.writes.Cache.Name).Str(field, querykey.Path(key)).
-		Msg("a removal is abandoned: old values may be served until they expire")
+		Msg("invalidation failed and will not be retried; stale values may be served until they expire")
 }
 
 // errorFor returns the error for the caller of an invalidation whose first attempt has failed. The
@@ -233,9 +233,9 @@ func errorFor(ctx context.Context, started time.Time, failed, abandoned error) e
 	case !errors.Is(failed, over):
 		failed = withCause(failed, over)
 	}
-	result.Err = fmt.Errorf("%w; the removal goes on", failed)
+	result.Err = fmt.Errorf("%w; the invalidation is retried in the background", failed)
 	if abandoned != nil {
-		result.Err = fmt.Errorf("%w; the removal is abandoned: %w", failed, abandoned)
+		result.Err = fmt.Errorf("%w; the invalidation will not be retried: %w", failed, abandoned)
 	}
 	return &result
 }

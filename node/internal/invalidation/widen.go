@@ -20,7 +20,7 @@ func (g *Retries) widen(r *retry) (*retry, error) {
 	pending, err := g.add(wider)
 	if pending == wider && g.logLines.Sample(zerolog.WarnLevel) {
 		g.log.Warn().Str("group", g.writes.Cache.Name).Str("prefix", querykey.Path(wider.key)).
-			Msg("too many invalidations are pending, so all keys with their common prefix are invalidated")
+			Msg("too many pending invalidations; invalidating all keys with their common prefix instead")
 	}
 	return pending, err
 }

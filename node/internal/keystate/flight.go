@@ -93,7 +93,7 @@ type Result struct {
 
 // Errors of flights. Config.Error converts them for callers.
 var (
-	ErrClosed = errors.New("the node is closed")
+	ErrClosed = errors.New("this member is shut down")
 	ErrGoexit = errors.New("the loader called runtime.Goexit")
 )
 

@@ -316,7 +316,7 @@ func (c *Caller) awaitDropped(ctx context.Context, w loadWait) (Answer, error) {
 }
 
 // errPrivate is the result of a caller that has joined a load with a private answer.
-var errPrivate = fmt.Errorf("%w: its value is private", ErrAlone)
+var errPrivate = fmt.Errorf("%w: the value is private to another caller", ErrAlone)
 
 // loadUnshared runs a load for one caller, and waits for it like Do.
 func (c *Caller) loadUnshared(ctx context.Context, k Key, run Load) (Answer, error) {

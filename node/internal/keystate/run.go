@@ -260,7 +260,7 @@ var ErrCycle = errors.New("a loader waits for its own key")
 // ErrAlone means that a key must be loaded by itself, and not with the others of a LoadMany. A
 // caller gets it if it must not wait for that call, and a load may return it too. Do then starts
 // over, and DoMany returns it.
-var ErrAlone = errors.New("the key must be loaded by itself")
+var ErrAlone = errors.New("the key must be loaded individually")
 
 // NoteGet must be called before the Run's Loader waits for a Get.
 func (r *Run) NoteGet() {
@@ -320,7 +320,7 @@ func (f *Flight) isNesting() bool {
 // ExplainTimeout adds a possible cause to the error of a Run that has timed out. The error of a
 // nested Get may have it already. The Loader need not have wrapped the error of its context.
 func (r *Run) ExplainTimeout(err error) error {
-	const cause = "loaders on several members may wait for each other in a cycle"
+	const cause = "loaders on several members may be waiting for each other in a cycle"
 	if r == nil || !r.nests.Load() {
 		return err
 	}

@@ -30,7 +30,7 @@ const (
 )
 
 // errSuperseded is the result of a caller that must join the key's next load.
-var errSuperseded = fmt.Errorf("%w: its inputs have changed", ErrAlone)
+var errSuperseded = fmt.Errorf("%w: its dependencies changed during the load", ErrAlone)
 
 // Review returns those keys of a Run whose inputs, as far as its Loader has read them, have
 // changed.

@@ -94,7 +94,7 @@ func TellRing(ctx context.Context, v *peers.View, writes *tenure.Node, clock *hl
 	ctx, cancel := context.WithTimeout(ctx, tellRingWithin)
 	defer cancel()
 	if !writes.AwaitRunning(ctx) {
-		return transport.Response{Code: transport.Unavailable, Text: "writes from before the change of the ring are under way"}
+		return transport.Response{Code: transport.Unavailable, Text: "writes that began before the membership change are still in progress"}
 	}
 	return transport.Response{Value: []byte(fingerprintOf(v)), Version: clock.NowWrite(), Hit: true}
 }

@@ -38,7 +38,7 @@ func (g Group) ServeUnordered(ctx context.Context, m message.OldWrite) message.A
 	case ctx.Err() != nil:
 		return message.Ack{Err: ctx.Err()}
 	case w.Action == message.StoreKey && g.Standing.IsOffRing():
-		return message.Ack{Err: &message.Refusal{Code: transport.Unavailable, Text: "this member is not on the ring"}}
+		return message.Ack{Err: &message.Refusal{Code: transport.Unavailable, Text: "this member is not on the hash ring"}}
 	case late && g.Store.KeyState.MinVersion(hash, w.Key) >= m.SentAt:
 		return message.Ack{Version: clock.Now(), Err: message.ErrSuperseded}
 	case late: // this member may not know the newer write

@@ -13,7 +13,7 @@ import (
 )
 
 // ErrReloaded means that a recent reload of the key has failed.
-var ErrReloaded = errors.New("loaded again a moment ago")
+var ErrReloaded = errors.New("the value was just reloaded")
 
 // Unusable is a key, and the version of its value that could not be decoded.
 type Unusable struct {

@@ -26,9 +26,9 @@ import (
 // have left the cluster or were declared failed are not needed, so the errors end with the fault.
 
 var (
-	errHidden   = errors.New("the member hides its entry until it knows which writes it has missed")
+	errHidden   = errors.New("the member cannot serve its entry until it has synced missed writes")
 	errOnDisk   = errors.New("the member has not restored its snapshot yet")
-	errNotAsked = errors.New("the member has yet to catch up on missed writes")
+	errNotAsked = errors.New("the member has not synced missed writes yet")
 )
 
 // ReportsUnknown reports whether the group fails a read instead of taking a key for absent that may

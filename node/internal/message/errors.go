@@ -33,14 +33,14 @@ func (r *Refusal) IsTemporary() bool {
 
 var (
 	// ErrSuperseded refuses a Propagation or a Handoff that is no newer than what the member knows.
-	ErrSuperseded = &Refusal{Code: transport.Superseded, Text: "something as new is known of the key"}
+	ErrSuperseded = &Refusal{Code: transport.Superseded, Text: "the same or a newer version of the key already exists"}
 
 	// ErrLeft means that a member has left, or takes no values any more. A member drops all its
 	// entries before the others hear that it has left, so a write need not reach it.
-	ErrLeft = &Refusal{Code: transport.Unavailable, Text: "this member has left"}
+	ErrLeft = &Refusal{Code: transport.Unavailable, Text: "this member has left the cluster"}
 
 	// ErrNoGroup means that a member does not have the group, and so needs no write either.
-	ErrNoGroup = fmt.Errorf("%w, or lacks the group", ErrLeft)
+	ErrNoGroup = fmt.Errorf("%w, or does not have the group", ErrLeft)
 
 	// ErrOldRelease means that a member runs a release that does not know the request.
 	ErrOldRelease = errors.New("the member runs an earlier release")

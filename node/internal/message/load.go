@@ -79,7 +79,7 @@ const (
 	itemData   = 6<<3 | protofield.Delimited
 )
 
-var errLoadKeys = errors.New("a delegated load has the wrong number of keys")
+var errLoadKeys = errors.New("invalid load request from another member: wrong number of keys")
 
 // Send returns the reply of a peer. It may fail with ErrOldRelease.
 func (m *Load) Send(ctx context.Context, to *peers.Peer, trace string) (LoadReply, error) {
@@ -234,7 +234,7 @@ func eachField(b []byte, set func(*protofield.Field) error) error {
 		var f protofield.Field
 		rest, ok := f.Cut(b)
 		if !ok {
-			return fmt.Errorf("a delegated load: %w", protofield.ErrMalformed)
+			return fmt.Errorf("invalid load message from another member: %w", protofield.ErrMalformed)
 		}
 		if err := set(&f); err != nil {
 			return err

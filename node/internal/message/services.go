@@ -91,11 +91,11 @@ func Identify(ctx context.Context, client *transport.Client, name string, clock 
 	case err != nil:
 		return err
 	case resp.Code == transport.UnknownGroup:
-		return errors.New("another member answers there")
+		return errors.New("the address belongs to a different member")
 	case resp.Code != transport.OK:
 		return unexpected(&resp)
 	case string(resp.Value) != name:
-		return fmt.Errorf("the member %q answers there", resp.Value)
+		return fmt.Errorf("the address belongs to member %q", resp.Value)
 	}
 	return nil
 }

@@ -44,24 +44,24 @@ const (
 
 // LongKey logs a key with more than most bytes.
 func (r *Refusals) LongKey(key string, most int) {
-	withKey(r.line(longKey), key).Int("limit", most).Msg("a key is too long: raise the group's max-key")
+	withKey(r.line(longKey), key).Int("limit", most).Msg("rejected a key that is too long; raise the group's max-key")
 }
 
 // LongValue logs a value with more than most bytes. Its length may be unknown.
 func (r *Refusals) LongValue(key string, most int) {
-	withKey(r.line(longValue), key).Int("limit", most).Msg("a value is too large: raise the group's max-value")
+	withKey(r.line(longValue), key).Int("limit", most).Msg("rejected a value that is too large; raise the group's max-value")
 }
 
 // NoRoom logs a value that would take too much of a group of a size.
 func (r *Refusals) NoRoom(key string, bytes int, size int64) {
 	withKey(r.line(noRoom), key).Int("bytes", bytes).Int64("size", size).
-		Msg("a value is too large to be kept: raise the group's size to more than twice the value")
+		Msg("value is too large to cache; raise the group's size to more than twice the value's size")
 }
 
 // NoSlot logs a load that was refused because the most loads were running for too long.
 func (r *Refusals) NoSlot(most int) {
 	r.line(noSlot).Int("limit", most).
-		Msg("a load is refused because too many wait: raise the group's max-loads, if the origin can take more")
+		Msg("rejected a load because too many are queued for the origin; raise the group's max-loads if the origin has spare capacity")
 }
 
 // line begins a line, or returns nil if there have been too many.

@@ -171,7 +171,7 @@ func (n *Node) Serve(request []byte) (reply []byte, err error) {
 	l, b := all.lenders[r.from], all.borrowers[r.from]
 	switch {
 	case r.kind < kindRevoke || r.kind > kindReturn:
-		return nil, errors.New("no such message")
+		return nil, errors.New("unknown near-cache message type")
 	case l == nil: // this member has no copies from the sender, and grants it no lease
 	case r.kind == kindRevoke:
 		l.applyRevocations(&r, 0)

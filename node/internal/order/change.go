@@ -24,7 +24,7 @@ func readsOld(c *message.Change) bool {
 // These refusals are final: the key is not as the change needs it.
 var (
 	errExists    = &message.Refusal{Code: transport.Exists, Text: "the key exists"}
-	errConflict  = &message.Refusal{Code: transport.Conflict, Text: "the key was written since it was read"}
+	errConflict  = &message.Refusal{Code: transport.Conflict, Text: "the key was modified since it was read"}
 	errNotFound  = &message.Refusal{Code: transport.NotFound, Text: "not found"}
 	errNotNumber = &message.Refusal{Code: transport.NotNumber, Text: "the value is not a number"}
 )

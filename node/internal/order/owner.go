@@ -53,19 +53,19 @@ type job struct {
 }
 
 var (
-	errExpired   = &message.Refusal{Code: message.Expired, Text: "the request has expired"}
-	errNoWrite   = &message.Refusal{Code: transport.Unsupported, Text: "no such operation"}
+	errExpired   = &message.Refusal{Code: message.Expired, Text: "the write timed out before the key's owner could apply it"}
+	errNoWrite   = &message.Refusal{Code: transport.Unsupported, Text: "unknown operation"}
 	errClosed    = &message.Refusal{Code: message.NotNow, Text: "the group is closed"}
-	errMoved     = &message.Refusal{Code: message.NotOwner, Text: "the key has got another owner"}
-	errForgotten = errors.New("it is not known any more whether the write was made")
+	errMoved     = &message.Refusal{Code: message.NotOwner, Text: "the key's owner has changed"}
+	errForgotten = errors.New("the outcome of the write is unknown: the key's owner no longer has a record of it")
 )
 
 // errExpiredAfter has the refusal for a write that has timed out, indexed by what it waited for.
 var errExpiredAfter = [...]*message.Refusal{
 	keystate.ForNothing:   errExpired,
-	keystate.ForTurn:      {Code: message.NotNow, Text: "earlier writes of the key take long"},
-	keystate.ForBorrowers: {Code: message.NotNow, Text: "a member that has a copy of the key does not answer"},
-	keystate.ForHold:      {Code: message.NotNow, Text: "a removal of many keys is under way"},
+	keystate.ForTurn:      {Code: message.NotNow, Text: "timed out waiting for earlier writes to the key"},
+	keystate.ForBorrowers: {Code: message.NotNow, Text: "timed out waiting for a member to drop the key from its near cache"},
+	keystate.ForHold:      {Code: message.NotNow, Text: "timed out waiting for a purge or prefix invalidation to finish"},
 }
 
 // init makes j the job for a change of a key.
@@ -159,7 +159,7 @@ func (j *job) find(ctx context.Context) {
 		j.decide(old, false)
 		j.refused = unknown
 	default:
-		j.refuse(&message.Refusal{Code: message.NotNow, Text: "the key may exist: " + unknown.Error()})
+		j.refuse(&message.Refusal{Code: message.NotNow, Text: "cannot determine whether the key exists: " + unknown.Error()})
 	}
 }
 

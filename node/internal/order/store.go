@@ -61,7 +61,7 @@ func (s *Store) entry(hash uint64, key string, value *message.Entry) (lru.Entry,
 	}
 	if !s.Cache.Fits(key, e) {
 		s.Refusals.NoRoom(key, len(value.Data), s.Cache.MaxBytes())
-		text := fmt.Sprintf("%v: a value of %d bytes does not fit in %s, which is %d",
+		text := fmt.Sprintf("%v: a value of %d bytes does not fit in %s (%d bytes)",
 			origin.ErrTooLarge, len(value.Data), s.MaxBytesName, s.Cache.MaxBytes())
 		return e, &message.Refusal{Code: transport.TooLarge, Text: text}
 	}
@@ -69,7 +69,7 @@ func (s *Store) entry(hash uint64, key string, value *message.Entry) (lru.Entry,
 	// A stale value would evict fresh ones. These are worth more, unless the origin is down.
 	if life.IsStale() && s.Cache.IsShort() && !s.Origin.Fails() {
 		if _, held := s.Cache.Peek(key); !held {
-			return e, &message.Refusal{Code: transport.NotCached, Text: "no room for a stale value"}
+			return e, &message.Refusal{Code: transport.NotCached, Text: "not enough free memory to store a stale value"}
 		}
 	}
 	return e, nil
@@ -183,7 +183,7 @@ func (s *Store) AwaitRoom(ctx context.Context, prefix string) error {
 		case s.KeyState.IsSealed():
 			return errClosed
 		case ctx.Err() != nil:
-			return fmt.Errorf("too many prefixes were removed in the last minute: %w", ctx.Err())
+			return fmt.Errorf("too many prefix invalidations in the last minute: %w", ctx.Err())
 		}
 	}
 	return nil

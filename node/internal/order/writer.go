@@ -91,7 +91,7 @@ func (w *write) retry(ctx context.Context, owner Member, result message.Result) 
 		}
 		task.Sleep(ctx, backoff)
 		if w.hasGivenUp(ctx) {
-			cause := fmt.Errorf("nobody orders the writes of the key: %w", message.ErrorOfText(refused.Text))
+			cause := fmt.Errorf("no member is ready to accept writes for the key: %w", message.ErrorOfText(refused.Text))
 			return message.Result{Err: unanswered(ctx, &owner, cause)}
 		}
 		w.now = time.Now()
@@ -112,7 +112,7 @@ func (w *write) attempt(ctx context.Context) (Member, message.Result) {
 	case owner.isSelf():
 		return owner, g.order(ctx, w.newJob(), w.until)
 	case owner.LeftOut:
-		err = &message.Refusal{Code: message.NotNow, Text: owner.Name + " was away, and has not answered since"}
+		err = &message.Refusal{Code: message.NotNow, Text: owner.Name + " was unreachable and has not responded since"}
 		return owner, message.Result{Err: err}
 	}
 	offset, err := w.clockOffset(ctx, &owner)
@@ -223,7 +223,7 @@ func (w *write) abandon(a *attempt) { w.group.cfg.Copies.EndReborrow(a.reborrow,
 
 // errLeftRing replaces transport.ErrClosed, which reads as if the caller had closed something. A
 // member's client is closed when that member leaves the ring.
-var errLeftRing = errors.New("it left the ring before it answered")
+var errLeftRing = errors.New("the key's owner left the cluster before it responded")
 
 // repeat sends a request again that has failed with err, until the owner answers it. The owner may
 // have applied the change, so the request goes to no other member. repeat fails with a
@@ -318,7 +318,7 @@ func unanswered(ctx context.Context, owner *Member, cause error) *message.Unreac
 // NoAnswer returns the refusal of a write that has not been sent, because the owner does not
 // answer.
 func NoAnswer(owner Member, err error) error {
-	text := fmt.Sprintf("%s does not answer: %v", owner.Name, err)
+	text := fmt.Sprintf("%s is not responding: %v", owner.Name, err)
 	return noAnswer{&message.Refusal{Code: message.NotOwner, Text: text}}
 }
 

@@ -228,7 +228,7 @@ func (h *health) recoverLocked() {
 	h.isBroken = false
 	h.harmless = 0
 	h.loggedAt = time.Time{}
-	h.cfg.Log.Info().Str("group", h.cfg.Group).Str("member", h.cfg.Member).Msg("the origin works on this member again")
+	h.cfg.Log.Info().Str("group", h.cfg.Group).Str("member", h.cfg.Member).Msg("origin requests from this member are succeeding again")
 }
 
 func (h *health) noteFailureLocked(key string, hasStalled bool) {
@@ -257,12 +257,12 @@ func (h *health) noteFailedProbeLocked(c *Call, cause error) bool {
 	if time.Since(h.loggedAt) >= brokenLogEvery {
 		h.loggedAt = h.failedAt
 		h.cfg.Log.Warn().Str("group", h.cfg.Group).Str("member", h.cfg.Member).Err(cause).
-			Msg("the origin fails on this member but works on others, which now run its loads: check its credentials and network")
+			Msg("origin requests fail on this member but succeed on other members, which now load on its behalf; check this member's credentials and network")
 	}
 	return true
 }
 
-var errStalled = errors.New("the origin does not respond")
+var errStalled = errors.New("the origin is not responding")
 
 // watchProbe treats a probe as failed once it has been silent for least, and has stalled. It then
 // restarts the calls that hang, so that they are delegated before their callers time out. stop must

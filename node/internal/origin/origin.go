@@ -332,5 +332,5 @@ func CheckSize(what string, bytes, most int) error {
 	if bytes <= most {
 		return nil
 	}
-	return fmt.Errorf("%w: a %s of %d bytes, at most %d are allowed", ErrTooLarge, what, bytes, most)
+	return fmt.Errorf("%w: %s of %d bytes exceeds the limit of %d", ErrTooLarge, what, bytes, most)
 }

@@ -122,7 +122,7 @@ func reasonOf(err error, silent time.Duration) string {
 	var timeout interface{ Timeout() bool }
 	switch {
 	case err == nil:
-		return "answers requests, but no gossip"
+		return "responds to requests but not to gossip"
 	case errors.Is(err, io.EOF), errors.Is(err, io.ErrUnexpectedEOF):
 		return "connection closed"
 	case errors.As(err, &timeout) && timeout.Timeout(), errors.Is(err, context.Canceled):
@@ -135,7 +135,7 @@ func reasonOf(err error, silent time.Duration) string {
 }
 
 func noAnswerFor(silent time.Duration) string {
-	return fmt.Sprintf("no answer for %d s", max(1, int(silent.Round(time.Second)/time.Second)))
+	return fmt.Sprintf("no response for %d s", max(1, int(silent.Round(time.Second)/time.Second)))
 }
 
 // printable replaces control characters, which could change what a terminal shows.

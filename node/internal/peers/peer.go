@@ -98,7 +98,7 @@ func (p *state) Boot() uint64 { return p.boot }
 func (p *state) HasLeft() bool { return p.left.Load() }
 
 // errNotAsked means that a peer was not asked, because it did not answer lately.
-var errNotAsked = errors.New("not asked, as it did not answer lately")
+var errNotAsked = errors.New("request not sent: the member has not been responding (circuit breaker open)")
 
 // Ask sends a request, unless the peer did not answer lately. If it fails, another member should be
 // asked.
@@ -271,9 +271,9 @@ func (p *state) fails(took time.Duration, err error) {
 		s.cfg.Logger.Warn().Str("member", p.name).Err(err).Msg("handshake with a member failed: " + advice)
 		return
 	}
-	s.cfg.Logger.Warn().Str("member", p.name).Err(err).Msg("does not answer: its next owners are asked instead")
+	s.cfg.Logger.Warn().Str("member", p.name).Err(err).Msg("member is not responding; failing over its keys to other members")
 	if s.IsIsolated() && s.isolationLogged.CompareAndSwap(false, true) {
-		s.cfg.Logger.Warn().Msg("most members do not answer: this one seems to be cut off")
+		s.cfg.Logger.Warn().Msg("most members are not responding; this member may be partitioned from the cluster")
 	}
 }
 
@@ -347,8 +347,8 @@ func (s *Set) IsIsolated() bool {
 // onUp logs that a peer is asked again.
 func (s *Set) onUp(name string) {
 	s.cfg.OnUp()
-	s.cfg.Logger.Info().Str("member", name).Msg("answers again")
+	s.cfg.Logger.Info().Str("member", name).Msg("member is responding again")
 	if !s.IsIsolated() && s.isolationLogged.CompareAndSwap(true, false) {
-		s.cfg.Logger.Info().Msg("most members answer again")
+		s.cfg.Logger.Info().Msg("most members are responding again")
 	}
 }

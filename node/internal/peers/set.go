@@ -227,7 +227,7 @@ func (s *Set) logRing(ring *hashring.Ring) {
 	for _, m := range ring.Members() {
 		names = append(names, m.Name)
 	}
-	s.cfg.Logger.Info().Strs("members", names).Uint64("ring_hash", ring.Fingerprint()).Msg("ring changed")
+	s.cfg.Logger.Info().Strs("members", names).Uint64("ring_hash", ring.Fingerprint()).Msg("hash ring changed")
 }
 
 // Close closes the connections to all peers. The view stays as it is.

@@ -98,11 +98,11 @@ func (r *Router) Serve(ctx context.Context, request *transport.Request) transpor
 	}
 	e, ok := decodeEnvelope(request.Group)
 	if !ok || strings.HasPrefix(e.group, envelopePrefix) {
-		return failure(markNotSent, "the envelope is invalid")
+		return failure(markNotSent, "malformed relay request")
 	}
 	l := r.Find(e.Name)
 	if l == nil || l.target != e.Target {
-		return failure(markNotSent, "the relay knows no such member")
+		return failure(markNotSent, "the relaying member does not know the target member")
 	}
 	inner := *request
 	inner.Group = e.group
@@ -148,7 +148,7 @@ func unwrapReply(resp *transport.Response) error {
 		return errors.New(text)
 	}
 	if resp.Code == transport.UnknownGroup || resp.Code == transport.TooLarge || resp.Code == transport.Unauthorized {
-		return fmt.Errorf("%w: the relay answers %v: %s", transport.ErrNotSent, resp.Code, resp.Text)
+		return fmt.Errorf("%w: the relaying member returned %v: %s", transport.ErrNotSent, resp.Code, resp.Text)
 	}
-	return fmt.Errorf("the relay answers %v: %s", resp.Code, resp.Text)
+	return fmt.Errorf("the relaying member returned %v: %s", resp.Code, resp.Text)
 }

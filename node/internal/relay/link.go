@@ -178,7 +178,7 @@ func (l *Link) sendVia(ctx context.Context, via *Link, r *transport.Request, res
 	}
 	// Callers take a refused connection or a closed client for news about the target. So the error
 	// of the relay's connection is only text.
-	failure := fmt.Errorf("through %s: %v", via.target.Name, err) //nolint:errorlint // see above
+	failure := fmt.Errorf("request relayed through %s failed: %v", via.target.Name, err) //nolint:errorlint // see above
 	switch {
 	case ctx.Err() != nil:
 		failure = context.Cause(ctx)

@@ -43,22 +43,22 @@ type Reason string
 
 // The reasons.
 const (
-	Owner         Reason = "it owns the key and was slow, or has waited for a member that its own log names"
-	SilentOwner   Reason = "it owns the key and did not answer"
-	RefusingOwner Reason = "it owns the key and could not take the write yet"
-	Copy          Reason = "it has a copy of the key and was slow to drop it"
-	Lease         Reason = "it has a copy of the key and did not answer, so its lease had to end"
-	Replica       Reason = "it is a replica of the key"
-	Told          Reason = "it may have an older value, so it is told of the write"
-	Failed        Reason = "it has failed lately, and is still told of writes"
-	RemoveAll     Reason = "a purge or a removal by prefix goes to all members"
-	Remover       Reason = "it has begun a purge or a removal by prefix, which holds writes back"
-	Unconfirmed   Reason = "it has not confirmed a take-over"
-	StillWriting  Reason = "it has not confirmed a take-over, because its earlier writes still run"
-	Lender        Reason = "it is gone, and the leases that it has granted had to end"
-	OldValue      Reason = "it may hold the value that an update builds on"
-	Snapshot      Reason = "the snapshot of the group waits for it"
-	Question      Reason = "it was asked whether it has the group, or which release it runs"
+	Owner         Reason = "the member owns the key and was slow, or waited for another member; see its log"
+	SilentOwner   Reason = "the member owns the key and did not respond"
+	RefusingOwner Reason = "the member owns the key and was not ready to accept writes"
+	Copy          Reason = "the member was slow to drop the key from its near cache"
+	Lease         Reason = "the member did not respond, so its near-cache lease on the key had to expire"
+	Replica       Reason = "the member has a replica of the key"
+	Told          Reason = "the member may have a stale value that must be invalidated"
+	Failed        Reason = "the member failed recently, and writes are still sent to it"
+	RemoveAll     Reason = "a purge or prefix invalidation must reach all members"
+	Remover       Reason = "the member started a purge or prefix invalidation, which blocks writes"
+	Unconfirmed   Reason = "the member has not confirmed a change of key ownership"
+	StillWriting  Reason = "the member must finish its earlier writes before it confirms a change of key ownership"
+	Lender        Reason = "the member is down, and the near-cache leases that it granted had to expire"
+	OldValue      Reason = "the member may have the current value, which the update needs"
+	Snapshot      Reason = "the restore of the group's snapshot is waiting for the member"
+	Question      Reason = "the member was slow to report its groups or its release"
 )
 
 // Time is a reading of the clock of a Watch.
@@ -130,7 +130,7 @@ func (w *Watch) note(name string, why Reason, took time.Duration) {
 	}
 	if waits := w.count(name, why, took); waits > 0 {
 		w.log.Warn().Str("member", name).Str("reason", string(why)).Int64("took_ms", took.Milliseconds()).Int("waits", waits).
-			Msg("a write has waited for a member")
+			Msg("slow write: waited for another member")
 	}
 }
 

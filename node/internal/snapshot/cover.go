@@ -21,13 +21,13 @@ import (
 const askWithin = 10 * time.Second
 
 // errUnknown means that it can never be known which keys were written.
-var errUnknown = errors.New("not all writes since the stop are known")
+var errUnknown = errors.New("cannot determine which keys were written since the snapshot was saved")
 
 // errLost means that a member is back, but cannot answer for an earlier process. Only
 // RestoreWithout helps then.
-var errLost = errors.New("has started without its snapshot")
+var errLost = errors.New("restarted without its snapshot")
 
-var errNotJoined = errors.New("this member has not joined the others")
+var errNotJoined = errors.New("this member has not joined the cluster")
 
 // askAll returns the answers of all members, with this one's. It returns an error too, unless they
 // cover all processes that have run since the stop.
@@ -63,7 +63,7 @@ func (n *Node) ask(ctx context.Context, p *peers.Peer, q *pb.Question) (*pb.Answ
 	question, _ := proto.Marshal(q) // cannot fail: it has no strings
 	answer, err := message.AskAboutSnapshot(ctx, p, question, n.cfg.Clock.Now())
 	if errors.Is(err, message.ErrOldRelease) {
-		return a, fmt.Errorf("%w: %s is of an earlier release", errUnknown, p.Name)
+		return a, fmt.Errorf("%w: %s runs an earlier release", errUnknown, p.Name)
 	}
 	if err == nil {
 		err = proto.Unmarshal(answer, a)
@@ -94,7 +94,7 @@ func (r *restore) checkCover(v *peers.View, answers []*pb.Answer) error {
 	missing := make(map[uint64]string)
 	for _, a := range answers {
 		if a.Incomplete {
-			return fmt.Errorf("%w: a journal has overflowed, or its group was closed", errUnknown)
+			return fmt.Errorf("%w: a member's write journal overflowed, or the group was closed there", errUnknown)
 		}
 		for _, m := range a.Met {
 			missing[m.Id] = string(m.Name)
@@ -119,7 +119,7 @@ func (r *restore) checkCover(v *peers.View, answers []*pb.Answer) error {
 		}
 	}
 	if len(missing) > 0 {
-		return fmt.Errorf("these members are not back: %s", strings.Join(slices.Compact(slices.Sorted(maps.Values(missing))), ", "))
+		return fmt.Errorf("members have not rejoined yet: %s", strings.Join(slices.Compact(slices.Sorted(maps.Values(missing))), ", "))
 	}
 	return nil
 }
@@ -146,7 +146,7 @@ func (n *Node) RestoreWithout(name string) bool {
 	for _, s := range n.sources {
 		if slices.ContainsFunc(s.restores, func(r *restore) bool { return !r.finished.Load() && slices.Contains(r.missing, name) }) {
 			n.without[name] = true
-			n.cfg.Logger.Warn().Str("peer", name).Msg("restoring the snapshot without a member: values that it has removed or replaced may return")
+			n.cfg.Logger.Warn().Str("peer", name).Msg("restoring the snapshot without waiting for a missing member; values that it invalidated or overwrote may reappear")
 			return true
 		}
 	}
@@ -157,7 +157,7 @@ func (n *Node) RestoreWithout(name string) bool {
 func (n *Node) Answer(question []byte) ([]byte, error) {
 	q := new(pb.Question)
 	if err := proto.Unmarshal(question, q); err != nil {
-		return nil, fmt.Errorf("malformed question: %w", err)
+		return nil, fmt.Errorf("malformed snapshot request: %w", err)
 	}
 	if q.Meeting != nil {
 		return proto.Marshal(n.answerMeeting(q))

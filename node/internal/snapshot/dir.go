@@ -106,7 +106,7 @@ func (d *dir) rename(from, to string) error {
 	}
 	if err := d.sync(d.path); err != nil && !d.warned.Swap(true) {
 		d.log.Warn().Err(err).Str("dir", d.path).
-			Msg("cannot sync the directory for snapshots: after a loss of power, remove its files, or replaced values may return")
+			Msg("failed to fsync the snapshot directory; after a power failure, delete its files to avoid restoring stale values")
 	}
 	return nil
 }
@@ -176,7 +176,7 @@ func (d *dir) warnIfUnwritable() {
 		err = errors.Join(file.Close(), os.Remove(file.Name()))
 	}
 	if err != nil {
-		d.log.Warn().Err(err).Msg("cannot write into the directory for snapshots: the next start will be cold too")
+		d.log.Warn().Err(err).Msg("cannot write to the snapshot directory; no snapshot will be saved at shutdown")
 	}
 }
 

@@ -106,7 +106,7 @@ func (w *writer) end(index *pb.Index) error {
 	return w.err
 }
 
-var errCorrupt = errors.New("the file is corrupt or cut short")
+var errCorrupt = errors.New("the snapshot file is corrupt or truncated")
 
 // reader reads a file of any format. Its methods may be called concurrently.
 type reader struct {
@@ -126,7 +126,7 @@ func newReader(file io.ReaderAt, size int64) (*reader, error) {
 	}
 	format := binary.LittleEndian.Uint32(start[len(magic):])
 	if format < 1 || format > formatVersion {
-		return nil, fmt.Errorf("the file has the format version %d, and this release reads 1 to %d", format, formatVersion)
+		return nil, fmt.Errorf("unsupported snapshot format version %d: this release supports 1 to %d", format, formatVersion)
 	}
 	if err := readAt(file, footer[:], size-footerBytes); err != nil {
 		return nil, err

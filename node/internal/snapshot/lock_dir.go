@@ -16,7 +16,7 @@ import (
 const LockName = "p2pcache.lock"
 
 // ErrInUse means that another node has locked the directory.
-var ErrInUse = errors.New("another node uses the directory for snapshots")
+var ErrInUse = errors.New("the snapshot directory is in use by another member")
 
 // lockWithin is how long a node waits for the locks. The process before it may be about to end.
 const lockWithin = time.Second
@@ -36,7 +36,7 @@ func (d *dir) lock() error {
 	}
 	if err != nil {
 		d.log.Warn().Err(err).Str("dir", d.path).
-			Msg("cannot lock the directory for snapshots: make sure that no other node uses it")
+			Msg("cannot lock the snapshot directory; make sure that no other member uses it")
 	}
 	d.locked.Store(true)
 	return nil

@@ -349,10 +349,10 @@ func (n *Node) spread(g *Group, unmet []*pb.Write, from string) {
 	g.Tenure.Spread(g.Context, writes)
 	if slices.ContainsFunc(writes, func(w tenure.Write) bool { return w.Prefix && w.Key == "" }) {
 		n.cfg.Logger.Warn().Str("group", g.Name).Str("peer", from).
-			Msg("a member has purged the group while it ran apart, or taken more writes than its journal holds: dropping older values")
+			Msg("a member purged the group or overflowed its write journal while disconnected from the cluster; dropping values that may be stale")
 		return
 	}
-	n.cfg.Logger.Info().Str("group", g.Name).Str("peer", from).Int("writes", len(writes)).Msg("applied the writes that a member has taken while it ran apart")
+	n.cfg.Logger.Info().Str("group", g.Name).Str("peer", from).Int("writes", len(writes)).Msg("applied writes that a member accepted while disconnected from the cluster")
 }
 
 // unmetWrites returns the writes that the entries of a restore may lack from before their stop. It

@@ -232,7 +232,7 @@ func (r *restore) run(g *Group) {
 		r.showFailure(ctx, err)
 		r.finish()
 		if r.section.Entries > 0 {
-			n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Int64("entries", r.section.Entries).Msg("the snapshot is not used: its values may be old")
+			n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Int64("entries", r.section.Entries).Msg("discarded the snapshot because its values may be stale")
 		}
 	}
 	r.inPlace.Store(true)
@@ -328,7 +328,7 @@ func (p *putter) logResult(waited, took time.Duration) {
 		Dur("waited_ms", waited).Dur("took_ms", took).Msg("restored the snapshot")
 	if p.leftOut.ofOtherOrigin > 0 {
 		log.Warn().Str("group", p.group.Name).Int64("entries", p.leftOut.ofOtherOrigin).
-			Msg("the group has another origin now: its loaded values are not restored")
+			Msg("the group's origin has changed; not restoring values that were loaded from the previous origin")
 	}
 }
 
@@ -396,11 +396,11 @@ func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 			if !toldLost && r.section.Entries > 0 {
 				told, toldLost = true, true
 				n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Int64("entries", r.section.Entries).
-					Msg("the snapshot may have old values: serving without it, unless you restore without that member")
+					Msg("cannot restore the snapshot because its values may be stale; to restore it anyway, run \"p2pcache members forget --restore NAME\"")
 			}
 		case !told && time.Since(began) > patience:
 			told = true
-			n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Msg("the snapshot waits for other members: serving without it until then")
+			n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Msg("cannot restore the snapshot until other members rejoin; serving without it for now")
 		}
 	}
 }

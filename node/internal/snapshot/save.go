@@ -111,7 +111,7 @@ func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 	section.End = s.w.endBlock(nil)
 	g.spillEvicted()
 	if outdated > 0 {
-		s.node.cfg.Logger.Warn().Str("group", g.Name).Int("entries", outdated).Msg("a member has got another origin: values that were loaded before are not saved")
+		s.node.cfg.Logger.Warn().Str("group", g.Name).Int("entries", outdated).Msg("the group's origin changed on a member; leaving values from the previous origin out of the snapshot")
 	}
 	return section
 }
@@ -155,19 +155,19 @@ func (s *Saver) Commit() {
 	n.cfg.Logger.Info().Str("file", n.dir.join(FileName)).Int64("entries", entries.saved).Int64("bytes", s.w.offset).
 		Int64("unrestored", entries.unrestored).Int64("spilled", entries.spilled).Dur("took_ms", s.took+time.Since(began)).Msg("saved a snapshot")
 	if s.left > 0 {
-		n.cfg.Logger.Warn().Int64("entries", s.left).Msg("the time to leave was too short to save the coldest entries")
+		n.cfg.Logger.Warn().Int64("entries", s.left).Msg("ran out of time to save the least used entries in the snapshot; raise the drain timeout")
 	}
 }
 
 // commitJournalOnly is Commit after an error. The other members need only the journal for their
 // snapshots.
 func (s *Saver) commitJournalOnly(cause error) {
-	n, says := s.node, "cannot save the entries of the snapshot: the next start will be cold"
+	n, says := s.node, "failed to save entries in the snapshot; this member will restart with an empty cache"
 	s.dropSpills()
 	n.dir.removeOthers(nil)
 	s.beginFile()
 	if _, err := s.commit(false); err != nil {
-		says = "cannot save the snapshot: members that stop with this one will be cold too"
+		says = "failed to save the snapshot; this member and any that stop at the same time will restart with an empty cache"
 	}
 	n.release(nil)
 	n.cfg.Logger.Error().Err(cause).Str("file", n.dir.join(FileName)).Msg(says)

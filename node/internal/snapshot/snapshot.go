@@ -172,8 +172,8 @@ func (n *Node) Open(name string) error {
 	claimed, err := n.dir.claim()
 	if err != nil {
 		n.dir.unlock() // so that Close removes nothing
-		return fmt.Errorf("cannot open the snapshot: %w: give this user access to it and to "+
-			"its directory, or remove it to start cold", err)
+		return fmt.Errorf("cannot open the snapshot: %w; give this user access to the file and "+
+			"its directory, or delete the file to start with an empty cache", err)
 	}
 	if claimed == "" {
 		n.startCold()
@@ -181,7 +181,7 @@ func (n *Node) Open(name string) error {
 	}
 	err = n.open(claimed, name)
 	if err != nil {
-		n.cfg.Logger.Warn().Err(err).Str("file", n.dir.join(FileName)).Msg("the snapshot is not used: starting cold")
+		n.cfg.Logger.Warn().Err(err).Str("file", n.dir.join(FileName)).Msg("cannot use the snapshot; starting with an empty cache")
 	}
 	if err != nil && !errors.Is(err, errTooOld) { // the groups of an old file are known
 		n.unused.whole = droppedFor(err, 0)
@@ -197,7 +197,7 @@ func (n *Node) Open(name string) error {
 
 // startCold is Open for a directory without a snapshot.
 func (n *Node) startCold() {
-	n.cfg.Logger.Info().Str("file", n.dir.join(FileName)).Msg("there is no snapshot: starting cold")
+	n.cfg.Logger.Info().Str("file", n.dir.join(FileName)).Msg("no snapshot found; starting with an empty cache")
 	n.dir.warnIfUnwritable()
 	if n.dir.removeOthers(nil) > 0 {
 		n.unused.whole = droppedFor(errCrashed, 0)
@@ -220,7 +220,7 @@ func (n *Node) open(file, name string) error {
 	}
 	if was := string(s.writer.Self.GetName()); was != name {
 		n.cfg.Logger.Warn().Str("saved_by", was).Str("dir", n.cfg.Dir).
-			Msg("the snapshot was saved under another name: using it, as this node has taken that member's place")
+			Msg("the snapshot was saved by a member with a different name; assuming that this member replaces it")
 	}
 	for _, kept := range s.index.Kept {
 		s, err := n.openSource(string(kept.Name))
@@ -232,7 +232,7 @@ func (n *Node) open(file, name string) error {
 			n.unused.addKept(kept.Groups, err)
 		}
 		if err != nil {
-			n.cfg.Logger.Warn().Err(err).Str("file", n.dir.join(string(kept.Name))).Msg("a part of the snapshot is not used")
+			n.cfg.Logger.Warn().Err(err).Str("file", n.dir.join(string(kept.Name))).Msg("cannot use one of the snapshot's files; skipping its entries")
 		}
 	}
 	return nil
@@ -262,9 +262,9 @@ func (n *Node) openSource(name string) (*source, error) {
 	switch {
 	case err != nil:
 	case string(r.index.Cluster) != n.cfg.Cluster:
-		err = fmt.Errorf("it is of another cluster, %q", r.index.Cluster)
+		err = fmt.Errorf("the snapshot belongs to a different cluster, %q", r.index.Cluster)
 	case since(r.index.Saved) < -maxStepBack || !n.cfg.Clock.Observe(r.index.Version):
-		err = errors.New("its timestamp is in the future: the clock was set back")
+		err = errors.New("the snapshot's timestamp is in the future; check the system clock")
 	}
 	if err != nil {
 		file.Close()
@@ -275,14 +275,14 @@ func (n *Node) openSource(name string) (*source, error) {
 	return &source{reader: r, node: n, name: name, file: file, writer: writer}, nil
 }
 
-var errTooOld = errors.New("it is too old")
+var errTooOld = errors.New("the snapshot is too old")
 
 // add prepares the restores of some sections of a file, unless that is too old.
 func (n *Node) add(s *source, wanted func(*pb.Section) bool) error {
 	s.index.Processes = nil // their journals may be large
 	if age := since(s.index.Saved); age > n.cfg.MaxAge {
 		s.file.Close()
-		err := fmt.Errorf("%w: %v, and at most %v are allowed", errTooOld, age.Truncate(time.Second)+time.Second, n.cfg.MaxAge)
+		err := fmt.Errorf("%w: its age of %v exceeds the limit of %v", errTooOld, age.Truncate(time.Second)+time.Second, n.cfg.MaxAge)
 		for _, section := range s.index.Sections {
 			if wanted(section) && section.Entries > 0 {
 				n.unused.add(section.Group, section.Entries, err)

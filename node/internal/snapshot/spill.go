@@ -199,7 +199,7 @@ func (n *Node) newSpill(g *Group, began int64) *spill {
 		}
 	})
 	n.cfg.Logger.Info().Str("group", g.Name).
-		Msg("no room for all entries of a member that leaves: keeping the evicted ones on disk, in case that all members stop")
+		Msg("not enough memory for all entries from a departing member; saving evicted entries to disk in case the whole cluster is stopping")
 	return s
 }
 
@@ -249,7 +249,7 @@ func (s *spill) end(index *pb.Index) bool {
 
 func (s *spill) warn(err error) {
 	s.node.cfg.Logger.Warn().Err(err).Bytes("group", s.section.Group).Int64("entries", s.section.Entries).
-		Msg("cannot save the entries that were evicted for those of other members")
+		Msg("failed to save entries that were evicted during a handoff to disk")
 }
 
 // drop discards a spill because the disk has failed.

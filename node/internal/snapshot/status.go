@@ -36,8 +36,8 @@ type Status struct {
 const startLasts = time.Minute
 
 var (
-	errCrashed  = errors.New("the last process has not stopped in order, so the files that it has left may have old values")
-	errLateMade = errors.New("it became too old before the group was made")
+	errCrashed  = errors.New("the previous process did not shut down cleanly, so its snapshot files may contain stale values")
+	errLateMade = errors.New("the snapshot exceeded its maximum age before the group was created")
 )
 
 // unused are the files that Open has given up.
@@ -94,7 +94,7 @@ func merge(parts []Status) (all Status) {
 	for _, p := range parts {
 		all.Entries, all.Restored, all.WaitingFor = all.Entries+p.Entries, all.Restored+p.Restored, append(all.WaitingFor, p.WaitingFor...)
 		if p.State == Dropped && all.State != Dropped {
-			p.Reason = "a part was dropped: " + p.Reason
+			p.Reason = "part of the snapshot was dropped: " + p.Reason
 		}
 		if p.Reason != "" && !slices.Contains(reasons, p.Reason) {
 			reasons = append(reasons, p.Reason)
@@ -135,7 +135,7 @@ func (r *restore) showAnswers(ctx context.Context, err error) {
 	case isSilent:
 		r.show(Waiting, "", append(missing, silent.names...)...)
 	case errors.Is(err, errLost):
-		r.show(Waiting, fmt.Sprintf("%v, so waiting will not help, unless you restore without that member", err), missing...)
+		r.show(Waiting, fmt.Sprintf("%v, so the restore cannot finish unless that member is skipped", err), missing...)
 	case errors.Is(err, errNotJoined):
 		r.show(Waiting, err.Error(), missing...)
 	default:
@@ -149,9 +149,9 @@ func (r *restore) showFailure(ctx context.Context, err error) {
 		r.show(Dropped, err.Error())
 		return
 	}
-	was, reason := r.status.Load(), fmt.Sprintf("it became older than %v", r.node.cfg.MaxAge)
+	was, reason := r.status.Load(), fmt.Sprintf("the snapshot exceeded its maximum age of %v", r.node.cfg.MaxAge)
 	if names := slices.Compact(slices.Sorted(slices.Values(was.WaitingFor))); len(names) > 0 {
-		reason += " while it waited for " + strings.Join(names, ", ")
+		reason += " while waiting for " + strings.Join(names, ", ")
 	}
 	r.show(Dropped, reason)
 }
@@ -162,7 +162,7 @@ func (r *restore) showStop() {
 	saving := r.node.saving
 	r.node.mu.Unlock()
 	if saving {
-		r.show(Waiting, "this member leaves, so the entries stay on disk for its next start")
+		r.show(Waiting, "this member is shutting down; the entries stay on disk for its next start")
 	} else {
 		r.show(Dropped, "the group was closed before its entries were restored")
 	}
@@ -177,16 +177,16 @@ func (p *putter) showResult() {
 		entries int64
 		cause   string
 	}{
-		{left.ofOtherOrigin, "loaded from another origin"},
+		{left.ofOtherOrigin, "loaded from a different origin"},
 		{left.expired, "expired"},
-		{left.unfit, "too large for the group as it is now"},
-		{p.section.Entries - stored - left.ofOtherOrigin - left.expired - left.unfit, "removed, replaced or here already"},
+		{left.unfit, "too large for the group's current limits"},
+		{p.section.Entries - stored - left.ofOtherOrigin - left.expired - left.unfit, "invalidated, overwritten or already cached"},
 	} {
 		if c.entries > 0 {
 			causes = append(causes, fmt.Sprint(c.entries, " ", c.cause))
 		}
 	}
-	reason := "left out: " + strings.Join(causes, ", ")
+	reason := "skipped entries: " + strings.Join(causes, ", ")
 	switch {
 	case len(causes) == 0:
 		p.show(Restored, "")

@@ -83,7 +83,7 @@ func (n *Node) exchange(q question) (answer []byte, err error) {
 func parse(b []byte) (*pb.Message, error) {
 	m := new(pb.Message)
 	if err := proto.Unmarshal(b, m); err != nil {
-		return nil, fmt.Errorf("malformed message: %w", err)
+		return nil, fmt.Errorf("malformed membership confirmation: %w", err)
 	}
 	return m, nil
 }
@@ -121,11 +121,11 @@ func (n *Node) learn(from string, parts []*pb.Log, wasAlone bool) (complete bool
 func (g *Group) dropLost(part *pb.Log, kept uint64) {
 	warning := g.node.cfg.Logger.Warn().Str("group", g.cfg.Name)
 	if keys := journal.DecodeFilter(part.Filter); keys != nil {
-		warning.Msg("more writes were missed than the journal has room for: dropping the keys that may be among them")
+		warning.Msg("missed more writes than another member's write journal retains; dropping keys that may be stale")
 		g.cfg.Store.Drop(kept, part.Lost, keys.Has)
 		return
 	}
-	warning.Msg("more writes were missed than the journal has room for, or its group was closed: dropping older values")
+	warning.Msg("cannot sync missed writes: another member's write journal overflowed, or the group was closed there; dropping values that may be stale")
 	g.cfg.Store.Drop(kept, part.Lost, anyKey)
 }
 
@@ -173,7 +173,7 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 		return nil, err
 	}
 	if q.From == 0 {
-		return nil, errors.New("the question has no sender")
+		return nil, errors.New("invalid membership confirmation request: missing sender")
 	}
 	if q.Round != 0 && q.IsNew {
 		n.awaitArrival(ctx, ID(q.From))

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrGone means that the process of a member has ended.
-var ErrGone = errors.New("the member is gone")
+var ErrGone = errors.New("the member is no longer running")
 
 // OldError means that a member runs an earlier release, which has no journal.
 type OldError struct {
@@ -19,7 +19,7 @@ type OldError struct {
 }
 
 // Error implements error.
-func (*OldError) Error() string { return "the member is of an earlier release" }
+func (*OldError) Error() string { return "the member runs an earlier release" }
 
 // question is a message for a peer.
 type question struct {
@@ -241,7 +241,7 @@ func (s *state) failed(q question, err error, now time.Time) {
 		s.missed.Failed(p.ID)
 		s.noteGone(p, now)
 		if s.ownership.IsAwaited(p.ID) {
-			s.giveUpOn(p, "its address refuses connections", now)
+			s.giveUpOn(p, "connection refused", now)
 		}
 	default:
 		s.missed.Failed(p.ID)

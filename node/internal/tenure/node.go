@@ -198,7 +198,7 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 	if paused := n.pausedFor(now); paused > 0 {
 		n.state.paused(now.Add(-paused), now)
 		n.cfg.Leases.EndLeases()
-		n.cfg.Logger.Warn().Dur("for_ms", paused).Msg("the process was paused: checking for missed writes")
+		n.cfg.Logger.Warn().Dur("for_ms", paused).Msg("this process was paused or starved of CPU; checking for missed writes")
 	}
 	event(n.state, now)
 	n.reporter.report(n.state, now)
@@ -359,7 +359,7 @@ func (n *Node) detachFlights() {
 // drop drops the entries of a loss.
 func (n *Node) drop(loss missed.Loss) {
 	addNames(n.cfg.Logger.Warn(), "missing_journals", loss.Missing).Stringer("drops", loss.Values).
-		Msg("the journal of another member is missing: dropping the values that it may have replaced")
+		Msg("cannot sync missed writes from another member; dropping values that may be stale")
 	for g := range n.allGroups {
 		switch {
 		case loss.Values == missed.Strays:

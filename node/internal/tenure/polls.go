@@ -58,7 +58,7 @@ func (s *state) hearOfExclusion(message *pb.Message, now time.Time) {
 	}
 	s.missed.Excluded(lapsed, now)
 	if s.missed.IsExcluded() {
-		s.ownership.TakeOverAll("others have excluded this member", now)
+		s.ownership.TakeOverAll("other members have excluded this member from the quorum", now)
 	}
 }
 

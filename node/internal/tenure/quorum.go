@@ -133,14 +133,14 @@ func (q *Quorum) errLocked() error {
 	name, size, known := s.roster.View.Self.Name, s.quorum.Size(), 1+len(s.roster.View.Others)
 	switch {
 	case s.quorum.BypassesNobody():
-		return fmt.Errorf("%s has just got a quorum, and waits for the confirmations of the other members", name)
+		return fmt.Errorf("%s has just reached quorum and is waiting for other members to confirm", name)
 	case s.quorum.HasLease():
 		bypassed := slices.Sorted(slices.Values(s.quorum.Bypassed()))
 		return fmt.Errorf("%s cannot reach %s, which may still have a quorum", name, strings.Join(bypassed, ", "))
 	case known < size:
-		return fmt.Errorf("%w: %s needs %d, and knows %d", message.ErrNoQuorum, name, size, known)
+		return fmt.Errorf("%w: %s requires %d members but sees only %d", message.ErrNoQuorum, name, size, known)
 	}
-	return fmt.Errorf("%w: %s needs %d, and too few of the %d that it knows grant it a lease", message.ErrNoQuorum, name, size, known)
+	return fmt.Errorf("%w: %s requires %d members, but too few of the %d known members have renewed its lease", message.ErrNoQuorum, name, size, known)
 }
 
 // mayAct reports without a lock whether the member has its lease with a number, and bypasses nobody

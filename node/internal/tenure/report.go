@@ -58,7 +58,7 @@ func (r *reporter) report(s *state, now time.Time) {
 	for _, p := range s.leftOut {
 		if r.ownershipLines.AllowN(now, 1) {
 			r.logger.Info().Str("member", p.member).Str("reason", p.why).
-				Msg("ownership: left out a member, and going on without its confirmation")
+				Msg("taking over keys without confirmation from an unresponsive member")
 		}
 	}
 	s.leftOut = nil
@@ -67,14 +67,14 @@ func (r *reporter) report(s *state, now time.Time) {
 	present, why := s.ownership.State()
 	if present != r.ownership && r.ownershipLines.AllowN(now, 1) {
 		line := r.logger.Info().Stringer("from", r.ownership).Stringer("to", present).Str("reason", why)
-		addDelays(line, s, now).Msg("ownership: state changed")
+		addDelays(line, s, now).Msg("key ownership state changed")
 		r.ownership = present
 		r.noteChange(now)
 	}
 	isWaiting := present != ownership.Settled || s.missed.State() != missed.Current || !s.quorum.MayAct()
 	if isWaiting && now.After(r.remindAt) {
 		line := r.logger.Info().Stringer("ownership", present).Stringer("missed_writes", s.missed.State())
-		addDelays(addAbsence(addQuorum(line, s), s), s, now).Dur("for_ms", now.Sub(r.changed)).Msg("still waiting for other members")
+		addDelays(addAbsence(addQuorum(line, s), s), s, now).Dur("for_ms", now.Sub(r.changed)).Msg("still waiting for other members to confirm a membership change")
 		r.remindAt = now.Add(max(now.Sub(r.changed), firstReminder))
 	}
 }
@@ -83,7 +83,7 @@ func (r *reporter) report(s *state, now time.Time) {
 func (r *reporter) reportJournal(member, group string, writes int) {
 	if writes > 0 && r.journalLines.Allow() {
 		r.logger.Info().Str("member", member).Str("group", group).Int("writes", writes).
-			Msg("missed writes: applied a journal, and dropped the older entries of its keys")
+			Msg("synced missed writes from another member and dropped the stale entries")
 	}
 }
 
@@ -107,7 +107,7 @@ func (r *reporter) reportMissed(s *state, now time.Time) {
 		if t.To == s.missed.State() && t.To != missed.Current {
 			line = addDelays(addAbsence(line, s), s, now)
 		}
-		line.Msg("missed writes: state changed")
+		line.Msg("sync state for missed writes changed")
 		r.noteChange(now)
 	}
 	awaits := s.missed.AwaitsLargerSide(now)
@@ -117,22 +117,22 @@ func (r *reporter) reportMissed(s *state, now time.Time) {
 	r.awaitsLargerSide = awaits
 	if awaits {
 		addNames(r.logger.Info(), "waiting_for", s.missed.Expected(now)).
-			Msg("missed writes: hiding all entries until the larger side of a partition has sent its journals")
+			Msg("recovering from a network partition; not serving cached entries until missed writes are synced from the larger side")
 	} else {
-		r.logger.Info().Msg("missed writes: no longer waiting for the larger side of a partition")
+		r.logger.Info().Msg("no longer waiting for missed writes from the larger side of a network partition")
 	}
 }
 
 var quorumMessages = [...]string{
-	quorum.Lost:      "quorum: too few members grant a lease; caching nothing and rejecting writes",
-	quorum.Expecting: "quorum: waiting for a lease; hiding all entries",
-	quorum.Rejoining: "quorum: got a new lease; hiding all entries until the other members have confirmed",
-	quorum.Serving:   "quorum: serving entries and accepting writes",
+	quorum.Lost:      "no quorum: too few members are reachable; caching is disabled and writes are rejected",
+	quorum.Expecting: "waiting for a quorum lease; not serving cached entries",
+	quorum.Rejoining: "quorum lease acquired; not serving cached entries until other members confirm",
+	quorum.Serving:   "quorum established; serving cached entries and accepting writes",
 }
 
 func (r *reporter) reportQuorum(s *state, now time.Time) {
 	if len(s.excluded) > 0 && r.quorumLines.AllowN(now, 1) {
-		addNames(r.logger.Info(), "members", s.excluded).Msg("quorum: excluded members whose leases have ended")
+		addNames(r.logger.Info(), "members", s.excluded).Msg("excluded members from the quorum because their leases expired")
 	}
 	s.excluded = nil
 	present := s.quorum.State()

@@ -35,7 +35,7 @@ func (r Running) isOfCurrentCohort() bool { return r.node.state.ownership.Writes
 // MayComplete is AwaitQuorum without a wait or a lock. If it returns false, only that can tell.
 func (r Running) MayComplete() bool { return r.node == nil || r.node.Quorum.mayAct(r.lease) }
 
-var errExcluded = fmt.Errorf("%w: it was lost during the write", message.ErrNoQuorum)
+var errExcluded = fmt.Errorf("%w: quorum was lost during the write", message.ErrNoQuorum)
 
 // AwaitQuorum returns nil if no member that the write has missed may serve the older value. Call it
 // after the write was sent to the others. It fails with a *message.UnreachableError.
@@ -69,8 +69,8 @@ func (r Running) End() {
 
 // Errors of Begin.
 var (
-	ErrChanged     = errors.New("the ring has changed")
-	ErrUnconfirmed = errors.New("not all members have confirmed that the key is not theirs")
+	ErrChanged     = errors.New("the hash ring has changed")
+	ErrUnconfirmed = errors.New("not all members have confirmed the key's new owner")
 )
 
 // TryBegin is Begin without a wait, a lock or an allocation. It returns false unless the member may

@@ -81,10 +81,10 @@ func (s *state) tick(now time.Time) {
 	s.roster.Ticked = now
 	silent, objecting := s.ownership.Tick(ran, now)
 	for _, p := range silent {
-		s.giveUpOn(p, "it did not answer", now)
+		s.giveUpOn(p, "the member did not respond", now)
 	}
 	for _, p := range objecting {
-		s.giveUpOn(p, "it answered, but did not confirm", now)
+		s.giveUpOn(p, "the member responded but did not confirm", now)
 	}
 	keepsGone := s.missed.MustRememberGone(now) || !s.quorum.BypassesNobody()
 	for _, p := range s.roster.Expire(s.ownership.IsAwaited, keepsGone, now) {

@@ -43,16 +43,16 @@ func (s *state) takeOverAfter(old View, oldSum uint64, isFirst bool, now time.Ti
 	var why string
 	switch {
 	case isFirst:
-		why = "this member has met others"
+		why = "this member has joined a cluster"
 		s.missed.Join(why)
 	case v.Unreached && !old.Unreached:
-		why = "others cannot reach this member"
+		why = "other members cannot reach this member"
 		s.missed.ReachabilityChanged(why)
 	case old.Unreached && !v.Unreached:
-		why = "others can reach this member"
+		why = "other members can reach this member"
 		s.missed.ReachabilityChanged(why)
 	case v.Self.OnRing && !old.Self.OnRing:
-		why = "this member has entered the ring"
+		why = "this member was added to the hash ring"
 	case s.hasNewList(oldSum):
 		why = "the member list has changed"
 	default:
@@ -104,7 +104,7 @@ func (s *state) removeUnlisted(old View, now time.Time) {
 		isExpected := p.Presence == roster.Away || (p.Presence == roster.Gone && !p.LeftOut)
 		if isExpected && addrs[p.Addr] {
 			s.noteGone(p, now)
-			s.giveUpOn(p, "another process has its address", now)
+			s.giveUpOn(p, "another process is using the member's address", now)
 		}
 	}
 }

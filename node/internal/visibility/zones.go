@@ -156,7 +156,7 @@ func (z *Zones) report() {
 		}
 		for _, s := range news {
 			z.Log.Warn().Str("group", z.Store.Name).Str("zone", s.Zone).Float64("load", s.Load).
-				Msg("a zone is too small for its replicas, and evicts them early: add members to it, or spread the members evenly")
+				Msg("zone has too few members for its share of replicas, which are evicted early; add members to the zone, or balance the zones")
 		}
 		return
 	}

@@ -279,22 +279,22 @@ func (a *absence) lastVersion() (last uint64) {
 func (m *Machine) catchUp(now time.Time) bool {
 	a := &m.absence
 	wasPaused := !a.pausedAt.IsZero()
-	why := "all members have sent their journals, or are left out"
+	why := "missed writes were synced from all responsive members"
 	switch {
 	case a.lacksNothing():
 		if len(a.needed) > 0 && a.witness != "" {
-			why = fmt.Sprintf("%s has witnessed the whole absence, so the journals of %v are not needed", a.witness, m.Missing())
+			why = fmt.Sprintf("%s was in the cluster for the whole outage, so the write journals of %v are not needed", a.witness, m.Missing())
 		} else if len(a.needed) > 0 {
-			why = fmt.Sprintf("%s vouches that other journals have all writes of %v", a.voucher, m.Missing())
+			why = fmt.Sprintf("%s confirmed that other members have all writes of %v", a.voucher, m.Missing())
 		}
 		clear(a.needed)
 	case a.replaced || (wasPaused && m.local.Suspected().After(a.pausedAt)):
 		a.doubtsSince = now
-		why = "other members have noticed the absence, and journals are missing"
+		why = "other members marked this member as down, and some missed writes are not synced yet"
 	case wasPaused && now.Sub(a.to) < m.r.Term/4: // gossip from the pause may still be unread
 		return false
 	default:
-		why = fmt.Sprintf("nobody seems to have noticed the absence, though %v did not answer", m.Missing())
+		why = fmt.Sprintf("no member appears to have marked this member as down, although %v did not respond", m.Missing())
 	}
 	a.excluded = false
 	if m.state.IsJoining() {
@@ -319,14 +319,14 @@ func (m *Machine) resolveDoubt(now time.Time) {
 	someAreSilent := len(a.needed) > len(gone)+len(old)
 	switch {
 	case a.lacksNothing():
-		m.endDoubt(0, "the missing journals have come, or a member vouches for them", now)
+		m.endDoubt(0, "all missed writes have been synced", now)
 	case !a.mayLack(gone, a.isVouchedFor()):
 		if !m.mayBeSaved(gone, someAreSilent, timedOut, now) {
-			why := fmt.Sprintf("dropping older entries: the members are gone, or were silent for %v", doubtFor)
+			why := fmt.Sprintf("dropping entries that may be stale: the members with the missed writes are down or did not respond for %v", doubtFor)
 			m.endDoubt(a.costOf(a.lacking(anyPeer)), why, now)
 		}
 	case !someAreSilent:
-		m.endDoubt(Loaded, "dropping older entries: a member of an earlier release has no journal", now)
+		m.endDoubt(Loaded, "dropping entries that may be stale: a member runs an earlier release that cannot report missed writes", now)
 	}
 }
 

@@ -48,7 +48,7 @@ func (m *Machine) Excluded(lapsed, now time.Time) {
 	}
 	a := &m.absence
 	if !m.IsExcluded() {
-		m.beginAbsence(lapsed, now, "this member had no quorum, and others may have taken over its keys")
+		m.beginAbsence(lapsed, now, "this member had no quorum, and other members may have taken over its keys")
 	}
 	a.excluded = true
 	a.replaced = true

@@ -70,9 +70,9 @@ func (m *Machine) State() (_ State, why string) {
 	case m.InRound() || m.again:
 		return TakingOverGroups, "a group was created or closed"
 	case roster.Any(m.peers, (*peer).contests):
-		return TakingOverKeys, "a member has left the ring"
+		return TakingOverKeys, "a member has left the hash ring"
 	}
-	return Settled, "all members have confirmed or are left out"
+	return Settled, "all responsive members have confirmed"
 }
 
 // InRound reports whether a round is under way.
