@@ -78,7 +78,9 @@ func (d *Download) Sent(bytes int) {
 const maxLoggedKey = 200
 
 // End records the download as a Get whose latency is the time to its first byte. Call it at most
-// once. If failure is not nil, End also counts the failure and logs it, subject to a rate limit.
+// once. If failure is neither nil nor [ErrNotFound], End counts a failed Get instead, and logs it,
+// subject to a rate limit. A cancellation is not logged, and is a failure only before the first
+// byte, because clients often need just the beginning of an object.
 func (d *Download) End(failure error) {
 	d.mu.Lock()
 	from, waited, bytes := d.from, d.waited, d.bytes
@@ -87,7 +89,12 @@ func (d *Download) End(failure error) {
 		waited = time.Since(d.began)
 	}
 	g := d.group
-	if g.downloads.End(from, d.key, waited, failure != nil) {
+	isCanceled := errors.Is(failure, context.Canceled)
+	if !isFailure(failure) || (isCanceled && bytes > 0) {
+		g.downloads.End(from, d.key, waited)
+		return
+	}
+	if g.downloads.Fail(causeOfFailure(failure), keyToCount(g, d.key), isCanceled) {
 		g.node.log.Warn().Str("group", g.name).Str("key", fmt.Sprintf("%.*s", maxLoggedKey, d.key)).
 			Int64("sent_bytes", bytes).Err(failure).Msg("download failed")
 	}

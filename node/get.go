@@ -70,6 +70,7 @@ func (g *Group) get(ctx context.Context, key string, a *keystate.Answer) error {
 // the store's entry.
 func (g *Group) answer(ctx context.Context, key string, found bool, v *visibility.Verdict, a *keystate.Answer) error {
 	if err := g.checkKey(key); err != nil {
+		countFailure(g, key, err)
 		return err
 	}
 	if found && g.serveHit(ctx, key, v, a) {
@@ -80,6 +81,20 @@ func (g *Group) answer(ctx context.Context, key string, found bool, v *visibilit
 	err := g.answerMiss(ctx, started, started, key, a)
 	countMiss(g, a.From, key, time.Since(started), err)
 	return err
+}
+
+// getUncounted is get for a caller that counts the Get once it knows the outcome. since is when its
+// call began, or zero if that is now. missedAt is zero if the store has answered.
+func getUncounted(ctx context.Context, g *Group, since time.Time, key string, a *keystate.Answer) (missedAt time.Time, _ error) {
+	if err := g.checkKey(key); err != nil {
+		return time.Time{}, err
+	}
+	var v visibility.Verdict
+	if g.store.ReadChecked(key, &v) && g.serveHit(ctx, key, &v, a) {
+		return time.Time{}, errorIfAbsent(a)
+	}
+	now := time.Now()
+	return now, g.answerMiss(ctx, cmp.Or(since, now), now, key, a)
 }
 
 func (g *Group) answerMiss(ctx context.Context, since, now time.Time, key string, a *keystate.Answer) (err error) {

@@ -55,15 +55,6 @@ func isUnknown(err error) bool {
 	return unreachable
 }
 
-// countMiss counts a Get that the store has not answered, and that has ended with err.
-func countMiss(g *Group, from keystate.Source, key string, took time.Duration, err error) {
-	if isUnknown(err) {
-		g.meter.UnavailableGets.Add(1)
-	} else {
-		g.meter.CountMiss(from, key, took)
-	}
-}
-
 // doubts are the reasons of a fetch not to believe a later reply that the key is absent.
 type doubts struct {
 	replied error         // of the first holder that could not tell whether the key exists

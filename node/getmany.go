@@ -32,27 +32,34 @@ import (
 // them for long.
 func (g *Group) GetMany(ctx context.Context, keys []string) (map[string]Value, error) {
 	found := collector[Value]{values: make(map[string]Value, len(keys))}
-	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *keystate.Outcome) { found.add(keys[i], valueOf(&r.Answer), r.Err) })
+	g.getMany(cmp.Or(ctx, context.Background()), &manyCall{}, keys, func(i int, r *keystate.Outcome) {
+		found.add(keys[i], valueOf(&r.Answer), r.Err)
+	})
 	return found.values, errors.Join(found.errs...)
 }
 
 // GetItems is like [Group.GetMany], but also returns each value's flags and CAS number.
 func (g *Group) GetItems(ctx context.Context, keys []string) (map[string]Item, error) {
 	found := collector[Item]{values: make(map[string]Item, len(keys))}
-	g.getMany(cmp.Or(ctx, context.Background()), keys, func(i int, r *keystate.Outcome) { found.add(keys[i], itemOf(r.Answer), r.Err) })
+	g.getMany(cmp.Or(ctx, context.Background()), &manyCall{}, keys, func(i int, r *keystate.Outcome) {
+		found.add(keys[i], itemOf(r.Answer), r.Err)
+	})
 	return found.values, errors.Join(found.errs...)
 }
 
 // getMany is get for many keys. It calls each with the result for each key, in order. The result is
 // valid until each returns.
-func (g *Group) getMany(ctx context.Context, keys []string, each func(i int, r *keystate.Outcome)) {
-	if g.options.Local {
-		for i := range keys {
-			each(i, &keystate.Outcome{Err: errLocal})
-		}
+func (g *Group) getMany(ctx context.Context, call *manyCall, keys []string, each func(i int, r *keystate.Outcome)) {
+	if !g.options.Local {
+		g.getChunks(ctx, call, keys, each)
 		return
 	}
-	g.getChunks(ctx, &manyCall{}, keys, each)
+	for i, key := range keys {
+		if !call.uncounted {
+			countFailure(g, key, errLocal)
+		}
+		each(i, &keystate.Outcome{Err: errLocal})
+	}
 }
 
 // manyCall is what the chunks of one GetMany share.
@@ -279,6 +286,9 @@ func (l *multiGet) answerHits(ctx context.Context) {
 		r, key, refresh := &l.results[i], l.keys[i], false
 		if len(key) > g.cfg.MaxKeyBytes {
 			r.Err = g.checkKey(key)
+			if !l.uncounted {
+				countFailure(g, key, r.Err)
+			}
 			return
 		}
 		if hit {
@@ -374,12 +384,15 @@ func (l *multiGet) countMisses() {
 	if l.room != nil {
 		l.missing = slices.DeleteFunc(l.missing, func(i int) bool { return errors.Is(l.results[i].Err, errOmitted) })
 	}
-	all := len(l.missing)
-	l.missing = slices.DeleteFunc(l.missing, func(i int) bool { return isUnknown(l.results[i].Err) })
-	if unknown := all - len(l.missing); unknown > 0 {
-		l.group.meter.UnavailableGets.Add(uint64(unknown))
+	answered := l.missing[:0]
+	for _, i := range l.missing {
+		if err := l.results[i].Err; isFailure(err) {
+			countFailure(l.group, l.keys[i], err)
+		} else {
+			answered = append(answered, i)
+		}
 	}
-	l.group.meter.CountMisses(l.keys, l.results, l.missing, time.Since(l.now))
+	l.group.meter.CountMisses(l.keys, l.results, answered, time.Since(l.now))
 }
 
 // pick returns the keys that have some indices.

@@ -42,15 +42,11 @@ func (i innerGroup) Read(ctx context.Context, since time.Time, key string, a *ke
 	if !g.options.CountsOwnGets {
 		return g.get(ctx, key, a)
 	}
-	if err := g.checkKey(key); err != nil {
-		return err
-	}
-	var v visibility.Verdict
-	if g.store.ReadChecked(key, &v) && g.serveHit(ctx, key, &v, a) {
-		return errorIfAbsent(a)
-	}
-	return g.answerMiss(ctx, since, time.Now(), key, a)
+	_, err := getUncounted(ctx, g, since, key, a)
+	return err
 }
+
+func (i innerGroup) CountFailure(key string, err error) { countFailure(i.group, key, err) }
 
 func (i innerGroup) ReadMany(ctx context.Context, since time.Time, keys []string, each func(int, *keystate.Outcome)) {
 	call := manyCall{since: since, uncounted: i.group.options.CountsOwnGets}

@@ -163,6 +163,9 @@ func (r clientRequest) serve(ctx context.Context) transport.Response {
 		return transport.Response{Code: transport.BadRequest, Text: "this operation is reserved for members; clients must use the update operation"}
 	}
 	if err := g.checkKey(r.Key); err != nil {
+		if r.isGet() {
+			countFailure(g, r.Key, err)
+		}
 		return responseTo(err, false)
 	}
 	switch {
@@ -174,6 +177,14 @@ func (r clientRequest) serve(ctx context.Context) transport.Response {
 		return r.update(ctx)
 	}
 	return r.write(ctx)
+}
+
+// isGet reports whether the request counts as a Get of one key.
+func (r clientRequest) isGet() bool {
+	if r.Op == transport.Update {
+		return r.Change.Op == 0
+	}
+	return r.Op == transport.Get && !r.CachedOnly
 }
 
 // serveCached answers a Get with a fresh value from the store, and reports whether it could.

@@ -15,7 +15,8 @@ import (
 // Stats is a snapshot of a node's counters and state.
 type Stats struct {
 	// Problems lists what is wrong with this member now: critical problems first, and then by kind
-	// and subject. It is empty on a healthy member.
+	// and subject. It is empty on a healthy member. It has at most 20 problems of one kind, and the
+	// last of these says how many are left out.
 	Problems []Problem
 
 	// Members is the number of reachable members that this node knows, including itself.
@@ -83,9 +84,12 @@ type Stats struct {
 type GroupStats struct {
 	Name string
 
-	// Gets counts the Gets on this node by source, including failed ones other than
-	// UnavailableGets. Requests from other members are counted by those members. A stale value
-	// counts as SourceStale, even if it came from another member.
+	// Gets counts the Gets on this node that returned a value or ErrNotFound, by source. Requests
+	// from other members are counted by those members. A stale value counts as SourceStale, even if
+	// it came from another member.
+	//
+	// An internal group, such as that of package memo's tags, reports no Gets, failed Gets or loads,
+	// because they would distort the hit ratio.
 	Gets map[Source]uint64
 
 	// FailedGets counts the Gets that returned an error other than ErrNotFound, by cause. They are
@@ -93,15 +97,15 @@ type GroupStats struct {
 	FailedGets map[FailureCause]uint64
 
 	// UnavailableGets is the number of Gets in a group without an origin that failed because the
-	// cluster could not tell whether the key exists. They are neither hits nor misses.
+	// cluster could not tell whether the key exists. They are also in FailedGets.
 	UnavailableGets uint64
 
-	// PeerLoads is how many of the Gets from SourcePeer needed a load on the other member, or
-	// failed. The rest were hits on that member.
+	// PeerLoads is how many of the Gets from SourcePeer needed a load on the other member. The rest
+	// were hits on that member.
 	PeerLoads uint64
 
-	// Misses counts the Gets that needed a load, by cause. It is nil unless the group is a cache of
-	// package memo.
+	// Misses counts the Gets that needed a load, by cause, including those that then failed. It is
+	// nil unless the group is a cache of package memo.
 	Misses map[MissCause]uint64
 
 	// Downloads is nil unless the group has Gateway.CountsDownloads, as groups of package objects
@@ -159,8 +163,8 @@ type GroupStats struct {
 	// Snapshot is the status of the group's restore from disk.
 	Snapshot SnapshotStatus
 
-	// GetSeconds has the latency of Gets by source. Hits from SourceLocal and SourceHot are
-	// sampled.
+	// GetSeconds has the latency of Gets by source, without failed ones. Hits from SourceLocal and
+	// SourceHot are sampled.
 	GetSeconds map[Source]Histogram
 
 	// OriginLoadSeconds has the latency of the Loader's calls.
@@ -288,12 +292,16 @@ func (g *Group) initMeters() {
 // Stats returns a snapshot of the group's counters on this node.
 func (g *Group) Stats() GroupStats {
 	c, held := &g.meter, g.store.Stats()
+	gets := c // has the Gets and the loads
+	if g.options.Hidden.Gets {
+		gets = new(meter.Group)
+	}
 	s := GroupStats{
 		Name:              g.name,
 		Gets:              make(map[Source]uint64, len(sources)),
 		Served:            c.Served(),
-		UnavailableGets:   c.UnavailableGets.Load(),
-		OriginErrors:      c.LoadErrors.Load(),
+		UnavailableGets:   gets.UnavailableGets.Load(),
+		OriginErrors:      gets.LoadErrors.Load(),
 		OriginBroken:      g.loader.Origin.IsBroken(),
 		DelegatedLoads:    g.delegate.Delegated(),
 		Owned:             Holding(held.Owned),
@@ -302,7 +310,7 @@ func (g *Group) Stats() GroupStats {
 		MaxBytes:          g.store.MaxBytes(),
 		Times:             shownTimes(g),
 		GetSeconds:        make(map[Source]Histogram, len(sources)),
-		OriginLoadSeconds: histogramOf(&c.LoadSeconds),
+		OriginLoadSeconds: histogramOf(&gets.LoadSeconds),
 		WriteErrors:       c.WriteErrors.Load(),
 		WriteSeconds:      histogramOf(&c.WriteSeconds),
 	}
@@ -322,18 +330,15 @@ func (g *Group) Stats() GroupStats {
 		s.PeerRequests = append(s.PeerRequests, PeerRequests(r))
 	}
 	if d := g.downloads; d != nil {
-		c = &d.Gets
+		gets = &d.Gets
 		s.Downloads = &DownloadStats{Bytes: d.Bytes.Load(), Failures: d.Failures.Load()}
 	}
-	if g.options.Hidden.Gets {
-		c = new(meter.Group)
-		s.UnavailableGets = 0
-	}
-	s.PeerLoads = c.Gets(keystate.FromPeerLoad)
+	s.FailedGets = failedGets(gets)
+	s.PeerLoads = gets.Gets(keystate.FromPeerLoad)
 	for i, name := range sources {
-		s.Gets[name] += c.Gets(keystate.Source(i))
+		s.Gets[name] += gets.Gets(keystate.Source(i))
 		if keystate.Source(i) != keystate.FromPeerLoad {
-			s.GetSeconds[name] = histogramOf(&c.GetSeconds[i])
+			s.GetSeconds[name] = histogramOf(&gets.GetSeconds[i])
 		}
 	}
 	return s
@@ -353,7 +358,8 @@ type KeySize struct {
 
 // MostRequested returns up to limit hot keys: those with the most recent Gets on this node, in
 // descending order. It also returns the period that the counts cover, which is up to ten minutes.
-// Requests from other members are counted by those members.
+// Requests from other members are counted by those members. Internal keys, such as the tags of
+// package memo, are left out.
 //
 // The counts are estimates, because Gets are sampled once a group has more than a few hundred per
 // second.
@@ -366,7 +372,8 @@ func (n *Node) MostRequested(limit int) (keys []KeyGets, counted time.Duration) 
 }
 
 // Largest returns up to limit keys with the largest values on this node, in descending order. It
-// scans all entries, which takes a few milliseconds per hundred thousand.
+// scans all entries, which takes a few milliseconds per hundred thousand. Like
+// [Node.MostRequested], it leaves out internal keys.
 //
 // An object of package [github.com/p2pcache/p2pcache/node/objects] is listed once, with its full
 // size, however few of its chunks the node holds. If the node lacks the object's Info, the size is
@@ -389,7 +396,9 @@ func (g *Group) largest(limit int) []lru.KeySize {
 	case g.options.Hidden.Keys:
 		return nil
 	case w == nil:
-		return g.store.Largest(limit)
+		prefix := g.options.Hidden.KeyPrefix
+		isHidden := func(k lru.KeySize) bool { return prefix != "" && strings.HasPrefix(k.Key, prefix) }
+		return slices.DeleteFunc(g.store.Largest(limit), isHidden)
 	case w.PartOf == nil:
 		return nil
 	default:

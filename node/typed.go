@@ -1,12 +1,15 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // Typed wraps a [Group] to read and write values of type T. It has no state of its own, and is safe
@@ -55,20 +58,22 @@ func NewTypedGroup[T any](n *Node, name string, cfg GroupConfig, codec Codec[T],
 // its result for a second or until the key is written, memory permitting. Get fails if the origin's
 // value cannot be decoded, or if the undecodable value was Set and no origin has its key.
 func (t Typed[T]) Get(ctx context.Context, key string) (T, error) {
-	v, err := t.Group.Get(ctx, key)
-	if err != nil {
-		var none T
-		return none, err
+	var a keystate.Answer
+	var decoded T
+	missedAt, err := getUncounted(ctx, t.Group, time.Time{}, key, &a)
+	if err == nil {
+		decoded, err = t.decode(key, valueOf(&a))
+		if err != nil && t.Group.cfg.Load != nil {
+			values, errs := t.getAgain(ctx, []string{key})
+			return values[0], errs[0]
+		}
 	}
-	decoded, err := t.decode(key, v)
-	if err != nil && t.Group.cfg.Load != nil {
-		values, errs := t.getAgain(ctx, []string{key})
-		return values[0], errs[0]
-	}
+	countGet(t.Group, a.From, key, missedAt, err)
 	return decoded, err
 }
 
-// getAgain gets keys whose values could not be decoded. It returns a value or an error for each.
+// getAgain gets keys whose values could not be decoded, and counts their Gets. It returns a value
+// or an error for each.
 func (t Typed[T]) getAgain(ctx context.Context, keys []string) ([]T, []error) {
 	values := make([]T, len(keys))
 	return values, t.Group.getDecodable(ctx, keys, func(i int, v Value) (err error) {
@@ -90,23 +95,29 @@ func (t Typed[T]) decode(key string, v Value) (T, error) {
 // reloaded as in [Typed.Get], in shared calls of LoadMany. Errors from the reload are joined into
 // the returned error.
 func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, error) {
-	values, err := t.Group.GetMany(ctx, keys)
-	all := collector[T]{values: make(map[string]T, len(values))}
-	if joined, ok := err.(interface{ Unwrap() []error }); ok {
-		all.errs = slices.Clone(joined.Unwrap())
-	}
+	g, call := t.Group, manyCall{uncounted: true}
+	all := collector[T]{values: make(map[string]T, len(keys))}
 	var bad []string
-	for key, v := range values {
-		switch decoded, err := t.decode(key, v); {
-		case err == nil:
-			all.values[key] = decoded
-		case t.Group.cfg.Load == nil:
-			all.errs = append(all.errs, &keyError{key, err})
-		default:
-			bad = append(bad, key)
+	g.getMany(cmp.Or(ctx, context.Background()), &call, keys, func(i int, r *keystate.Outcome) {
+		var decoded T
+		key, err := keys[i], r.Err
+		if err == nil {
+			decoded, err = t.decode(key, valueOf(&r.Answer))
+			if err != nil && g.cfg.Load != nil {
+				bad = append(bad, key)
+				return
+			}
 		}
-	}
+		missedAt := call.since
+		if r.From == keystate.FromLocal || r.From == keystate.FromCopy {
+			missedAt = time.Time{}
+		}
+		countGet(g, r.From, key, missedAt, err)
+		all.add(key, decoded, err)
+	})
 	if len(bad) > 0 {
+		slices.Sort(bad)
+		bad = slices.Compact(bad)
 		again, errs := t.getAgain(ctx, bad)
 		for i, key := range bad {
 			all.add(key, again[i], errs[i])

@@ -33,18 +33,23 @@ type decoding struct {
 	keys   []string
 	decode func(i int, v Value) error
 
-	versions []uint64 // of the last value of each key that could not be decoded
-	errs     []error  // of each key
+	versions []uint64          // of the last value of each key that could not be decoded
+	sources  []keystate.Source // of the last result of each key
+	errs     []error           // of each key
 }
 
 // getDecodable calls decode with one value after another of each key, until that returns nil. It
-// returns an error or nil for each key. The group must have an origin.
+// returns an error or nil for each key, and counts one Get for each. The group must have an origin.
 func (g *Group) getDecodable(ctx context.Context, keys []string, decode func(i int, v Value) error) []error {
 	ctx = cmp.Or(ctx, context.Background())
-	d := decoding{group: g, keys: keys, decode: decode, versions: make([]uint64, len(keys)), errs: make([]error, len(keys))}
+	d := decoding{
+		group: g, keys: keys, decode: decode,
+		versions: make([]uint64, len(keys)), sources: make([]keystate.Source, len(keys)), errs: make([]error, len(keys)),
+	}
 	var left []int
-	g.getMany(ctx, keys, func(i int, r *keystate.Outcome) { // the value may have changed since the caller tried
-		d.errs[i] = r.Err
+	call := manyCall{uncounted: true}
+	g.getMany(ctx, &call, keys, func(i int, r *keystate.Outcome) { // the value may have changed since the caller tried
+		d.sources[i], d.errs[i] = r.From, r.Err
 		if r.Err != nil {
 			return
 		}
@@ -59,13 +64,19 @@ func (g *Group) getDecodable(ctx context.Context, keys []string, decode func(i i
 		some = d.take(some, d.askOwners(ctx, some))
 		d.take(some, g.loader.Reload(ctx, d.unusable(some, false)))
 	}
+	took := time.Since(call.since)
+	for i, key := range keys {
+		countMiss(g, d.sources[i], key, took, d.errs[i])
+	}
 	return d.errs
 }
 
 // take decodes the results for some keys, and returns the keys that need the next step.
 func (d *decoding) take(some []int, results []keystate.Result) (left []int) {
 	for n, i := range some {
-		switch r := &results[n]; {
+		r := &results[n]
+		d.sources[i] = r.From
+		switch {
 		case r.Err == nil && r.Absent && !hlc.IsWrite(d.versions[i]): // a value that was Set need not be in the origin
 			d.errs[i] = ErrNotFound
 		case errors.Is(r.Err, load.ErrReloaded), r.Err == nil && r.Absent:

@@ -108,14 +108,23 @@ func (a *Aside[V]) get(ctx context.Context, key string, asksOwner bool) (none V,
 	now := c.tags.store.Now()
 	by := caller{parent: dependenciesOf(ctx), began: now, passed: c.tags.deadlines.passed(now)}
 	e := c.decoded.get(key)
-	if _, isHit := c.hit(e, &by); !isHit {
-		e, err = a.find(ctx, key, e, asksOwner)
-		if err != nil {
-			return none, err
-		}
+	own := e
+	_, isHit := c.hit(e, &by)
+	if !isHit {
+		e, err = a.find(ctx, key, own, asksOwner)
 	}
-	if c.isBehind(e, &by) {
-		return none, ErrBehind
+	if err == nil && c.isBehind(e, &by) {
+		err = ErrBehind
+	}
+	switch {
+	case err != nil:
+		a.countError(ctx, key, err)
+		return none, err
+	case isHit: // hit has counted it
+	case e == own:
+		c.store.Meter.CountHit(keystate.FromLocal, key)
+	default:
+		c.store.Meter.CountMiss(keystate.FromPeer, key, c.tags.store.Now()-now)
 	}
 	if by.parent != nil {
 		by.parent.addValue(&e.head, partEnds{})
@@ -123,18 +132,28 @@ func (a *Aside[V]) get(ctx context.Context, key string, asksOwner bool) (none V,
 	return e.value, nil
 }
 
+// countError counts a Get that has returned an error. A missing key is counted by its Load.
+func (a *Aside[V]) countError(ctx context.Context, key string, err error) {
+	if errors.Is(err, node.ErrNotFound) {
+		return
+	}
+	if ctx.Err() == nil && errors.Is(err, context.DeadlineExceeded) { // of the Timeout, not the caller
+		err = &node.UnreachableError{Err: err}
+	}
+	a.own.inner.CountFailure(key, err)
+}
+
 // find returns own, which may be nil, or the owner's entry, whichever is current.
 func (a *Aside[V]) find(ctx context.Context, key string, own *entry[V], asksOwner bool) (*entry[V], error) {
 	if own == nil && !asksOwner {
 		return nil, node.ErrNotFound
 	}
-	c, began := a.own, time.Now()
+	c := a.own
 	ctx, cancel := context.WithTimeout(ctx, a.cfg.Timeout)
 	defer cancel()
 	err := a.check(ctx, own)
 	switch {
 	case err == nil:
-		c.store.Meter.CountHit(keystate.FromLocal, key)
 		return own, nil
 	case !errors.Is(err, node.ErrNotFound):
 		return nil, err
@@ -156,7 +175,6 @@ func (a *Aside[V]) find(ctx context.Context, key string, own *entry[V], asksOwne
 		return nil, err
 	}
 	c.keepOwn(key, e)
-	c.store.Meter.CountMiss(keystate.FromPeer, key, time.Since(began))
 	return e, nil
 }
 

@@ -1,6 +1,7 @@
 package memo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -79,6 +80,8 @@ func (c *Cache[K, V]) bypass(ctx context.Context, keys []K) (all []*load[K, V]) 
 		}
 		if l.err == nil {
 			valid = append(valid, l)
+		} else {
+			c.inner.CountFailure(l.asked, l.err)
 		}
 		seen[key], all = true, append(all, l)
 	}
@@ -100,11 +103,13 @@ func (c *Cache[K, V]) callBypassing(ctx context.Context, loads []*load[K, V]) {
 		if slices.Contains(unsure, l) {
 			continue
 		}
-		if l.err != nil {
-			failed, l.err = true, &node.OriginError{Err: l.err}
-		}
-		c.store.Meter.CountMiss(keystate.FromOrigin, l.asked, time.Since(began))
 		c.store.Meter.Causes[meter.Bypass].Add(1)
+		if l.err == nil {
+			c.store.Meter.CountMiss(keystate.FromOrigin, l.asked, time.Since(began))
+			continue
+		}
+		failed, l.err = true, &node.OriginError{Err: l.err}
+		c.inner.CountFailure(l.asked, cmp.Or(ctx.Err(), l.err)) // the loader has the caller's context
 	}
 	c.store.Meter.Load(time.Since(began), failed)
 	for one := range slices.Chunk(unsure, 1) {

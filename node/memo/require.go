@@ -6,6 +6,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/inner"
 )
 
 // Errors for packages that invalidate automatically, such as pgmemo. [errors.Is] matches them on
@@ -17,7 +19,7 @@ var (
 
 	// ErrBehind means that a value may be stale because invalidations are lagging: see
 	// [Tags.Require].
-	ErrBehind = errors.New("memo: the cache is behind the data")
+	ErrBehind = inner.ErrBehind
 )
 
 // Require bounds the staleness of values that are invalidated from a change feed, as in change data

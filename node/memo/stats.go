@@ -1,14 +1,17 @@
 package memo
 
 import (
+	"errors"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
 // A Get may read its key several times, so the group counts none of these reads. The Get counts
-// once: as a miss if any read has needed a load, and else by the source of the last one.
+// once: as a failure if it returns an error, as a miss if any read has needed a load, and else by
+// the source of the last one.
 
 // outcome is what the statistics need to know of a lookup.
 type outcome[V any] struct {
@@ -85,13 +88,17 @@ func (c *Cache[K, V]) guessCause(keyTag reading, life time.Duration) meter.Cause
 	return meter.Expiry
 }
 
-// count counts a lookup that was no hit of the watches. began is when its Get did.
+// count counts a lookup that has failed, or was no hit of the watches. Call it after result, which
+// may fail the lookup. began is when its Get began.
 func (c *Cache[K, V]) count(l *lookup[K, V], began time.Duration) {
-	m := c.store.Meter
-	switch o := &l.outcome; {
-	case l.name == "": // the key is invalid
-	case o.cause != meter.Unknown:
+	m, o := c.store.Meter, &l.outcome
+	if o.cause != meter.Unknown {
 		m.Causes[o.cause].Add(1)
+	}
+	switch {
+	case l.err != nil && !errors.Is(l.err, node.ErrNotFound):
+		c.inner.CountFailure(l.name, l.err)
+	case o.cause != meter.Unknown:
 		m.CountMiss(o.loaded, l.name, c.store.Now()-began)
 	case l.err == nil && (l.from == keystate.FromLocal || l.from == keystate.FromCopy):
 		c.store.Meter.CountHit(l.from, l.name)

@@ -118,9 +118,6 @@ func (d *download) status(o *Object) (status string, age time.Duration) {
 
 // end counts the download, which has ended with err. Only the first call counts.
 func (d *download) end(err error) {
-	if !isFailure(err) {
-		err = nil
-	}
 	d.ended.Do(func() { d.End(err) })
 }
 

@@ -261,20 +261,24 @@ func (g *Group) SetTimes(t node.Times) error {
 // Read. It fails like [node.Group.Get]. Once ctx is done, reads from the Object fail. The caller
 // must close the Object.
 func (g *Group) Open(ctx context.Context, key string) (*Object, error) {
-	if err := g.checkKey(key); err != nil {
-		return nil, err
-	}
 	if ctx = cmp.Or(ctx, context.Background()); ctx.Value(downloadKey{g}) != nil {
-		return open(ctx, g.getPart, key)
+		return g.checkAndOpen(ctx, key)
 	}
 	ctx, d := g.beginDownload(ctx, key) // the Object is a download until it is closed
-	o, err := open(ctx, g.getPart, key)
+	o, err := g.checkAndOpen(ctx, key)
 	if err != nil {
 		d.end(err)
 		return nil, err
 	}
 	o.download = d
 	return o, nil
+}
+
+func (g *Group) checkAndOpen(ctx context.Context, key string) (*Object, error) {
+	if err := g.checkKey(key); err != nil {
+		return nil, err
+	}
+	return open(ctx, g.getPart, key)
 }
 
 // overloadPause is the time before a part is asked for again that a member had no room for.

@@ -5,12 +5,16 @@ package inner
 import (
 	"cmp"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
+
+// ErrBehind is memo.ErrBehind. Members identify it by its text: see node.GroupConfig.Errors.
+var ErrBehind = errors.New("memo: the cache is behind the data")
 
 // Setting is embedded in node.GroupConfig. It has no exported name, so it adds nothing to that API.
 type Setting struct{ options *Options }
@@ -74,9 +78,15 @@ type Options struct {
 
 // Hidden says what the statistics leave out of a group, because it would mislead operators.
 type Hidden struct {
-	Gets   bool // they only serve those of another group, and would distort the node's hit ratio
+	// Gets is for a group that only serves the Gets of another one. It hides the loads too, because
+	// both would distort the node's hit ratio.
+	Gets bool
+
 	Keys   bool // the hot keys and the largest values
 	Causes bool // of misses
+
+	// KeyPrefix, if not empty, marks internal keys. They are left out of the largest values.
+	KeyPrefix string
 }
 
 // OwnEntries are the values that a member keeps outside of the group's store.
@@ -117,6 +127,10 @@ type Group interface {
 	// ReadMany is Read for many keys. It calls each with the result for each key, in order. The
 	// result is valid until each returns. If since is zero, the call begins now.
 	ReadMany(ctx context.Context, since time.Time, keys []string, each func(i int, r *keystate.Outcome))
+
+	// CountFailure counts a Get that has failed with an error other than node.ErrNotFound: see
+	// Options.CountsOwnGets. key is empty if it is invalid.
+	CountFailure(key string, err error)
 
 	// LoadOwn loads keys on this member with Options.Own, regardless of their owners.
 	LoadOwn(ctx context.Context, call OwnCall, keys []string) []keystate.Result

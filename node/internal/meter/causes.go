@@ -17,3 +17,18 @@ const (
 	Bypass
 	NumCauses
 )
+
+// FailureCause says why a Get has failed. See the constants of node.FailureCause.
+type FailureCause uint8
+
+// The causes of a failed Get.
+const (
+	FailedOrigin FailureCause = iota
+	FailedOverloaded
+	FailedUnavailable
+	FailedBehind
+	FailedTooLarge
+	FailedCanceled
+	FailedOther
+	NumFailureCauses
+)

@@ -36,14 +36,23 @@ func (d *Downloads) Send(bytes int) {
 	}
 }
 
-// End counts a download, and reports whether it has failed and is to be logged.
-func (d *Downloads) End(from keystate.Source, key string, waited time.Duration, failed bool) (log bool) {
+// End counts a download that has not failed.
+func (d *Downloads) End(from keystate.Source, key string, waited time.Duration) {
+	if d != nil {
+		d.Gets.CountMiss(from, key, waited) // it times each one, and that is cheap enough here
+	}
+}
+
+// Fail counts a download that has failed, and reports whether it is to be logged. One that its
+// client has canceled is a failed Get, but needs no attention.
+func (d *Downloads) Fail(cause FailureCause, key string, isCanceled bool) (log bool) {
 	if d == nil {
 		return false
 	}
-	d.Gets.CountMiss(from, key, waited)
-	if failed { // CountMiss times each one, and that is cheap enough here
-		d.Failures.Add(1)
+	d.Gets.CountFailure(cause, key)
+	if isCanceled {
+		return false
 	}
-	return failed && d.logLines.Sample(zerolog.WarnLevel)
+	d.Failures.Add(1)
+	return d.logLines.Sample(zerolog.WarnLevel)
 }

@@ -1,7 +1,7 @@
 // Package meter counts what happens in a cache group, cheaply enough for the path of a hit:
 //
 //	meter.go      Gets, loads and writes, and which Gets are samples
-//	causes.go     why a Get has needed a load
+//	causes.go     why a Get has needed a load, or has failed
 //	downloads.go  requests that consist of many Gets
 //	histogram.go  durations
 //	topkeys.go    the keys that are requested most
@@ -33,7 +33,10 @@ type Group struct {
 	LoadSeconds, WriteSeconds Histogram
 	LoadErrors, WriteErrors   atomic.Uint64
 
-	UnavailableGets atomic.Uint64 // that could not tell whether their key exists
+	// UnavailableGets could not tell whether their key exists. They are failures too.
+	UnavailableGets atomic.Uint64
+
+	failures [NumFailureCauses]atomic.Uint64
 
 	Causes [NumCauses]atomic.Uint64 // only with inner.Options.CountsOwnGets
 
@@ -50,7 +53,7 @@ func (g *Group) Init(name string, top *TopKeys, lookUp func(key string)) {
 }
 
 // Each Get of this member's callers is counted by exactly one of CountHit, CountMiss, CountMisses
-// and UnavailableGets. A new metric about Gets needs this file, node/stats.go, and
+// and CountFailure. A new metric about Gets needs this file, node/stats.go, and
 // internal/metrics/metrics.go at the top of the repository.
 
 // CountHit counts a Get that the store has answered.
@@ -92,6 +95,18 @@ func (g *Group) CountMisses(keys []string, results []keystate.Outcome, indices [
 		numbers[from]++
 	}
 }
+
+// CountFailure counts a Get that has returned an error other than "not found". key is empty if it
+// is invalid. Otherwise it is counted like that of any Get, because a hot key may fail.
+func (g *Group) CountFailure(cause FailureCause, key string) {
+	number := g.failures[cause].Add(1)
+	if key != "" {
+		g.sampleKey(number, key)
+	}
+}
+
+// Failures returns the number of Gets that have failed for a cause.
+func (g *Group) Failures(cause FailureCause) uint64 { return g.failures[cause].Load() }
 
 // addMisses counts n misses that took the same time. It returns the number of the first one.
 func (g *Group) addMisses(from keystate.Source, n uint64, took time.Duration) (first uint64) {
