@@ -234,7 +234,7 @@ func TestReplicasReturnToAMemberThatHasLostItsSnapshot(t *testing.T) {
 			c.add(fmt.Sprint("m", i))
 		}
 		time.Sleep(5 * time.Second)
-		if got := c.nodes[0].Stats().Incomplete; !strings.Contains(got, "waits for m2: ") {
+		if got := c.nodes[0].Stats().Incomplete; !strings.Contains(got, "waiting for m2: ") {
 			t.Errorf("while the snapshot waits, m0 says %q", got)
 		}
 		for _, n := range c.nodes {
@@ -286,7 +286,7 @@ func TestCompleteIsNotReportedByTheOnlyHolderOfAGroupWithReplicas(t *testing.T) 
 		c := s.replicated(2, 2)
 		c.crash(1)
 		time.Sleep(time.Minute)
-		if got := c.nodes[0].Stats().Incomplete; !strings.Contains(got, `only holder of the group "sessions"`) {
+		if got := c.nodes[0].Stats().Incomplete; !strings.Contains(got, `only member with group "sessions"`) {
 			t.Errorf("it says %q", got)
 		}
 	})

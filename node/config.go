@@ -90,7 +90,8 @@ type Config struct {
 	MinMembers int
 
 	// MaxMembers limits the size of the cluster. Further members are refused. If zero, it is the
-	// constant MaxMembers. Raise it on all members before the cluster grows beyond it.
+	// constant MaxMembers. Raise it on all members before the cluster grows beyond it. It only
+	// bounds memory: prefer up to 200 members, the largest size that was simulated.
 	MaxMembers int
 
 	// AllowForeignHTTP accepts members whose HTTP address is a host name, or has a different IP

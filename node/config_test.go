@@ -30,7 +30,7 @@ func TestConfigThatCannotWorkIsRefused(t *testing.T) {
 		cfg  node.Config
 		says string
 	}{
-		"two listeners":           {node.Config{Listen: "127.0.0.1:0", Listener: spare}, "give one"},
+		"two listeners":           {node.Config{Listen: "127.0.0.1:0", Listener: spare}, "must not both be set"},
 		"a heavy weight":          {node.Config{Weight: 101}, "1 to 100"},
 		"a negative weight":       {node.Config{Weight: -1}, "1 to 100"},
 		"a negative time":         {node.Config{DrainTimeout: -1}, "positive"},
@@ -243,8 +243,8 @@ func TestMessagesNameFieldsAsTheProgramDoes(t *testing.T) {
 		names                 map[string]string
 		weight, secret, bytes string
 	}{
-		{nil, "Weight is -1", "set Config.Secret, or Config.Insecure", "MaxBytes is 1:"},
-		{map[string]string{"Weight": "-w", "Secret": "-s", "MaxBytes": "size"}, "-w is -1", "set -s, or Config.Insecure", "size is 1:"},
+		{nil, "Weight must be between", "set Config.Secret, or allow this with Config.Insecure", "MaxBytes must be at least"},
+		{map[string]string{"Weight": "-w", "Secret": "-s", "MaxBytes": "size"}, "-w must be between", "set -s, or allow this with Config.Insecure", "size must be at least"},
 	} {
 		for want, err := range map[string]error{
 			test.weight: node.Config{Weight: -1, FieldNames: test.names}.Check(),

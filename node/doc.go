@@ -136,6 +136,12 @@
 // member that was partitioned or paused then drops the keys that were written in the meantime, and
 // normally keeps the rest. The [guarantees] page lists each guarantee with its exceptions.
 //
+// # Monitoring
+//
+// [Node.Stats] returns the counters of the node and its groups. [Stats.Problems] lists what needs
+// an operator's attention now, such as a failing origin, each with a remedy. The metrics and the
+// admin dashboard show the same list, and [AddStats] adds your program's own problems to it.
+//
 // # Shutdown
 //
 // Call [Node.Leave] before the process exits. It hands off the node's entries to their next owners,

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"github.com/cespare/xxhash/v2"
 
@@ -81,8 +82,12 @@ type OriginError struct {
 	Err error
 }
 
-// Error returns the text of Err, prefixed with "origin: ".
-func (e *OriginError) Error() string { return fmt.Sprintf("origin: %v", e.Err) }
+// Error returns the text of Err, prefixed with "origin: " unless it begins with that already, as
+// the error of a nested Get does.
+func (e *OriginError) Error() string {
+	const prefix = "origin: "
+	return prefix + strings.TrimPrefix(fmt.Sprint(e.Err), prefix)
+}
 
 // Unwrap returns Err.
 func (e *OriginError) Unwrap() error { return e.Err }

@@ -147,6 +147,9 @@ func TestGetOfEachKindFailsWhileAllHoldersAreSilent(t *testing.T) {
 		}
 
 		stats := g.Stats()
+		if got := stats.FailedGets[node.FailureUnavailable]; got != stats.UnavailableGets {
+			t.Errorf("%d of %d unavailable Gets are counted as failed", got, stats.UnavailableGets)
+		}
 		if misses := stats.PeerLoads + stats.Gets[node.SourceOrigin]; stats.UnavailableGets != 8 || misses != 0 {
 			t.Errorf("%d unavailable Gets and %d misses are counted, want 8 and 0", stats.UnavailableGets, misses)
 		}

@@ -381,7 +381,7 @@ func TestAShrunkGroupKeepsItsUsedEntries(t *testing.T) {
 	}
 	wantMany(t, g, keys[:100])
 	large := node.Value{Data: make([]byte, size)}
-	if err := g.Set(t.Context(), "large", large); !errors.Is(err, node.ErrTooLarge) || !strings.Contains(err.Error(), "which is 262144") {
+	if err := g.Set(t.Context(), "large", large); !errors.Is(err, node.ErrTooLarge) || !strings.Contains(err.Error(), "(262144 bytes)") {
 		t.Errorf("Set = %v, want an error with the new size", err)
 	}
 	if err := errors.Join(g.Resize(100*size), g.Set(t.Context(), "large", large), g.Close()); err != nil {

@@ -107,6 +107,6 @@ func TestANewOriginForManyGroupsIsToldInFewMessages(t *testing.T) {
 			t.Errorf("%d bytes were allocated for each group, want at most %d", bytes/count, mostBytes)
 		}
 		stopInTurn(all...)
-		all[1].wantLogged("are not saved") // it has heard of the last change too
+		all[1].wantLogged("previous origin out of the snapshot") // it has heard of the last change too
 	})
 }

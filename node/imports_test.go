@@ -22,7 +22,7 @@ var (
 		"transport", "transport/internal/auth", "transport/internal/endpoint", "transport/internal/limits", "transport/internal/pb",
 		"transport/internal/plainhttp", "transport/internal/service", "transport/internal/session", "transport/internal/tlsconn",
 		"transport/internal/wire",
-		"internal/access", "internal/deadline", "internal/protofield", "internal/tlsfault", "internal/workers",
+		"internal/access", "internal/clientaddr", "internal/deadline", "internal/protofield", "internal/tlsfault", "internal/workers",
 	}
 	inStore      = []string{"lru", "lru/internal/policy", "internal/changes", "internal/cpu"}
 	inMembership = []string{
@@ -51,6 +51,7 @@ var mayImport = map[string][]string{
 	"internal/access":     {},
 	"internal/certfile":   {"internal/textfile"},
 	"internal/changes":    {},
+	"internal/clientaddr": {},
 	"internal/cpu":        {},
 	"internal/tlsfault":   {},
 	"internal/workers":    {},
@@ -184,7 +185,8 @@ func TestPgmemoImportsOnlyExportedAPI(t *testing.T) {
 func TestTheCommandUsesNodeAlone(t *testing.T) {
 	shared := []string{
 		"node", "node/nodeadmin", "node/nodeprom", "node/objects",
-		"internal/access", "internal/certfile", "internal/logqueue", "internal/pages", "internal/pages/command", "internal/tlsfault",
+		"internal/access", "internal/certfile", "internal/clientaddr", "internal/logqueue", "internal/pages", "internal/pages/command",
+		"internal/tlsfault",
 	}
 	for _, line := range goList(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "../cmd/p2pcache/...") {
 		for _, imported := range strings.Fields(line)[1:] {

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -51,6 +52,10 @@ func (i innerGroup) CountFailure(key string, err error) { countFailure(i.group, 
 func (i innerGroup) ReadMany(ctx context.Context, since time.Time, keys []string, each func(int, *keystate.Outcome)) {
 	call := manyCall{since: since, uncounted: i.group.options.CountsOwnGets}
 	i.group.getChunks(ctx, &call, keys, each)
+}
+
+func (i innerGroup) LogPurge(ctx context.Context, err error) {
+	i.group.node.purgeLog.logCall(cmp.Or(ctx, context.Background()), i.group.name, "", err)
 }
 
 func (i innerGroup) LoadOwn(ctx context.Context, call inner.OwnCall, keys []string) []keystate.Result {

@@ -28,7 +28,7 @@ func TestAFullDiskCostsOnlyTheValuesThatDoNotFit(t *testing.T) {
 		disk string
 		stop func(...*machine)
 		says string
-	}{{"1200k", stopInTurn, "cannot save the entries that were evicted"}, {"200k", stopAll, "cannot save the entries of"}} {
+	}{{"1200k", stopInTurn, "cannot save evicted entries"}, {"200k", stopAll, "cannot save entries in the snapshot"}} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1}), testKeys(700)
 			all[1].limitDisk(t, c.disk)

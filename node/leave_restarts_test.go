@@ -150,7 +150,7 @@ func TestSnapshotOlderValuesGoIfAMemberHasTakenTooManyWritesApart(t *testing.T) 
 		time.Sleep(2 * time.Second)
 		all[1].wantFound(keys[:10], 0)
 		all[1].wantFound([]string{"newer"}, 1)
-		all[0].wantLogged("while it ran apart")
+		all[0].wantLogged("while disconnected from the cluster")
 	})
 }
 
@@ -347,7 +347,7 @@ func TestSnapshotIsRestoredWithoutAMemberIfTheOperatorSaysSo(t *testing.T) {
 			}
 			time.Sleep(2 * time.Second)
 			all[1].wantFound(keys, 19)
-			all[1].wantLogged("may return")
+			all[1].wantLogged("may reappear")
 		})
 	}
 }
@@ -389,7 +389,7 @@ func TestSnapshotValuesOfAFormerOriginAreNotSavedWhereverTheyHaveMoved(t *testin
 			}
 			all[0].found(keys[40:])
 			stopInTurn(all...)
-			all[1].wantLogged("are not saved")
+			all[1].wantLogged("previous origin out of the snapshot")
 			startAll(all...)
 			time.Sleep(2 * time.Second)
 			if all[0].wantFound(keys, 60); o.calls.Load() != 100 {

@@ -178,12 +178,12 @@ func TestSnapshotThatCannotBeUsedCostsALineAndAColdStart(t *testing.T) {
 		says  string
 		spoil func(*machine, *node.Config)
 	}{
-		{"cut short", edit(func(b []byte) []byte { return b[:len(b)-1] })},
-		{"cut short", edit(func([]byte) []byte { return nil })},
+		{"truncated", edit(func(b []byte) []byte { return b[:len(b)-1] })},
+		{"truncated", edit(func([]byte) []byte { return nil })},
 		{"corrupt", edit(func(b []byte) []byte { b[100]++; return b })},
 		{"format version 3", edit(func(b []byte) []byte { b[18]++; return b })},
 		{"too old", func(_ *machine, cfg *node.Config) { cfg.SnapshotMaxAge = time.Second / 2 }},
-		{"another cluster", func(_ *machine, cfg *node.Config) { cfg.Cluster = "other" }},
+		{"different cluster", func(_ *machine, cfg *node.Config) { cfg.Cluster = "other" }},
 	} {
 		simulate(t, func(t *testing.T, s simulation) {
 			m, keys := s.machines(1, node.GroupConfig{})[0], testKeys(100)
@@ -217,7 +217,7 @@ func TestSnapshotDirectoryThatCannotBeMadeShowsAtTheStart(t *testing.T) {
 			t.Fatal(err)
 		}
 		m.start(nil)
-		m.wantLogged("cannot write into the directory")
+		m.wantLogged("cannot write to the snapshot directory")
 	})
 }
 
@@ -345,9 +345,9 @@ func TestSnapshotGroupThatClosesWithoutWritesKeepsNoSnapshotFromBeingRestored(t 
 
 func TestSnapshotNothingIsRestoredIfWritesMayBeUnknown(t *testing.T) {
 	for says, meanwhile := range map[string]func(other *machine){
-		"m1 has started without its snapshot": func(other *machine) { other.Close(); other.start(nil) },
-		"a journal has overflowed":            func(other *machine) { other.g.Remove(other.s.t.Context(), testKeys(5000)...) },
-		"its group was closed": func(other *machine) {
+		"m1 restarted without its snapshot": func(other *machine) { other.Close(); other.start(nil) },
+		"write journal overflowed":          func(other *machine) { other.g.Remove(other.s.t.Context(), testKeys(5000)...) },
+		"the group was closed there": func(other *machine) {
 			other.g.Remove(other.s.t.Context(), "z")
 			other.g.Close()
 			other.g = nodetest.Group(other.s.t, []*node.Node{other.Node}, "g", other.group)[0]
@@ -377,7 +377,7 @@ func TestSnapshotWaitsForAMemberThatComesLate(t *testing.T) {
 			all[0].wantFound(keys, 0)
 			all[1].g.Remove(t.Context(), keys[0])
 			time.Sleep(late)
-			all[0].wantLogged("serving without it until then")
+			all[0].wantLogged("serving without it for now")
 			all[2].start(all[0])
 			time.Sleep(5 * time.Second)
 			all[0].wantFound(keys, want)

@@ -80,6 +80,7 @@ type Node struct {
 	statsSources statsSources
 
 	refusalLines zerolog.BurstSampler // see meter.Refusals
+	purgeLog     purgeLog
 
 	order     order.Node
 	broadcast broadcast.Node

@@ -2,7 +2,11 @@ package node
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
+	"strings"
+	"time"
+	"unicode"
 )
 
 // Problem is a condition of a member that needs an operator's attention. It is listed in
@@ -21,7 +25,8 @@ type Problem struct {
 
 	// Message says what has failed and why, and names the Subject. Remedy says what to do. Both
 	// are human-readable text that may change between releases. They begin in lower case, end
-	// without a period, and must not contain secrets.
+	// without a period, and must not contain secrets. [Node.Stats] shortens long texts, and
+	// replaces characters that are not printable.
 	Message, Remedy string
 }
 
@@ -37,7 +42,79 @@ const (
 	ProblemReloadFailed  ProblemKind = "reload-failed"        // of the configuration
 	ProblemDatabaseLag   ProblemKind = "database-lagging"     // pgmemo cannot keep up, or connect
 	ProblemTriggersLost  ProblemKind = "triggers-lost"        // writes to a watched table go unseen
+
+	ProblemLinkCut              ProblemKind = "link-cut"              // see Stats.CutLinks
+	ProblemUnencrypted          ProblemKind = "unencrypted"           // see EncryptionStats.Unencrypted
+	ProblemZoneTooSmall         ProblemKind = "zone-too-small"        // see GroupStats.SmallZones
+	ProblemSnapshotStuck        ProblemKind = "snapshot-stuck"        // a restore needs intervention
+	ProblemInvalidationsFailing ProblemKind = "invalidations-failing" // see GroupStats.PendingRemovals
 )
+
+// These bound Stats.Problems, which each member sends to the dashboard every few seconds.
+const (
+	maxProblems       = 200
+	maxProblemsOfKind = 20
+
+	maxKindBytes    = 64
+	maxSubjectBytes = 256
+	maxMessageBytes = 1024 // also of a remedy
+)
+
+// listProblems returns Stats.Problems. Call it after the functions of AddStats, whose problems are
+// in s, and which may have added certificates. groups must be sorted by name.
+func listProblems(s *Stats, groups []*Group) []Problem {
+	all := slices.Concat( // it copies, so a slice that belongs to such a function stays as it is
+		s.Problems,
+		certificateProblems(s.Certificates, time.Now()),
+		linkProblems(s),
+		zoneProblems(s.Groups),
+		groupProblems(groups),
+	)
+	for i := range all {
+		p := &all[i]
+		p.Kind = ProblemKind(cmp.Or(printable(string(p.Kind), maxKindBytes), "unknown"))
+		p.Subject = printable(p.Subject, maxSubjectBytes)
+	}
+	sortProblems(all)
+	return limitProblems(slices.Compact(all))
+}
+
+// limitProblems returns the first of some sorted problems, with texts that are safe to show.
+func limitProblems(all []Problem) (listed []Problem) {
+	counts := make(map[ProblemKind]int) // listed or not
+	last := make(map[ProblemKind]int)   // an index of listed
+	shown := make(map[ProblemKind]int)
+	for _, p := range all {
+		counts[p.Kind]++
+		if shown[p.Kind] == maxProblemsOfKind || len(listed) == maxProblems {
+			continue
+		}
+		shown[p.Kind]++
+		last[p.Kind] = len(listed)
+		p.Message = printable(p.Message, maxMessageBytes)
+		p.Remedy = printable(p.Remedy, maxMessageBytes)
+		listed = append(listed, p)
+	}
+	for kind, i := range last {
+		if more := counts[kind] - shown[kind]; more > 0 {
+			listed[i].Message += fmt.Sprintf(" (and %d more of this kind)", more)
+		}
+	}
+	return listed
+}
+
+// printable returns one line of valid UTF-8 with about the first most bytes of a text.
+func printable(text string, most int) string {
+	if len(text) > most {
+		text = strings.ToValidUTF8(text[:most], "") + "..."
+	}
+	return strings.Map(func(r rune) rune {
+		if unicode.IsPrint(r) {
+			return r
+		}
+		return ' '
+	}, text)
+}
 
 // sortProblems establishes the order of Stats.Problems.
 func sortProblems(problems []Problem) {

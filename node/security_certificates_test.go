@@ -203,7 +203,7 @@ func TestHandshakesThatFailAreLoggedWithTheirCauseAtBothEnds(t *testing.T) {
 							t.Errorf("%s, gossip %q: %d lines with %q:\n%s", name, gossip, n, want, text)
 						}
 					}
-					for _, wrong := range []string{"firewall", "advertise", "does not answer"} {
+					for _, wrong := range []string{"firewall", "advertise", "is not responding"} {
 						if strings.Contains(text, wrong) {
 							t.Errorf("%s, gossip %q: the log has %q:\n%s", name, gossip, wrong, text)
 						}
@@ -274,7 +274,7 @@ func TestHandshakesThatCannotEncryptAreLoggedWithTheirCause(t *testing.T) {
 			mustGet(t, g, key, key)
 		}
 		wantLines(t, logs, "this member requires encryption, but the HTTP upgrade to the other member is blocked", 1)
-		wantLines(t, logs, "does not answer", 0)
+		wantLines(t, logs, "is not responding", 0)
 	})
 }
 

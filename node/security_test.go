@@ -23,7 +23,7 @@ import (
 )
 
 func TestRequireAuthTakesASecretOrAToken(t *testing.T) {
-	if _, err := node.New(node.Config{RequireAuth: true}); err == nil || !strings.Contains(err.Error(), "set Secret or ClientToken") {
+	if _, err := node.New(node.Config{RequireAuth: true}); err == nil || !strings.Contains(err.Error(), "requires Secret or ClientToken") {
 		t.Errorf("without either: %v", err)
 	}
 	for _, cfg := range []node.Config{{Secret: []byte("secret")}, {ClientToken: "t0ken"}} {
@@ -44,7 +44,7 @@ func TestTheLogWarnsOfATokenWithoutASecret(t *testing.T) {
 			t.Fatal(err)
 		}
 		n.Close()
-		if got := strings.Contains(log.String(), "anybody can still pose as a member"); got != want {
+		if got := strings.Contains(log.String(), "by posing as a member"); got != want {
 			t.Errorf("with the secret %q, the log says %q", secret, log.String())
 		}
 	}
@@ -237,11 +237,11 @@ func TestWhatSecretsMustBe(t *testing.T) {
 		edit    func(*node.Config)
 		secrets []string
 	}{
-		"can neither be given": {func(*node.Config) {}, []string{"first"}},
-		"nor lose its last":    {guarded, []string{""}},
-		"a secret is empty":    {guarded, []string{"a", ""}},
-		"5 secrets at once":    {guarded, many},
-		"":                     {guarded, []string{"fine", "fine", "secret"}},
+		"adding the first secret": {func(*node.Config) {}, []string{"first"}},
+		"removing the last one":   {guarded, []string{""}},
+		"must not be empty":       {guarded, []string{"a", ""}},
+		"5 secrets at once":       {guarded, many},
+		"":                        {guarded, []string{"fine", "fine", "secret"}},
 	} {
 		cfg := node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"}
 		test.edit(&cfg)

@@ -164,12 +164,12 @@ func TestTLSFilesSayWhatIsWrongWithThem(t *testing.T) {
 func TestWhatTLSFilesMustBe(t *testing.T) {
 	files := newAuthority(t).write(t, t.TempDir())
 	for what, cfg := range map[string]node.Config{
-		"no Cert":     {TLSFiles: node.TLSFiles{CA: files.CA}},
-		"no Key":      {TLSFiles: node.TLSFiles{Cert: files.Cert, CA: files.CA}},
-		"no file":     {TLSFiles: node.TLSFiles{Cert: files.Cert, Key: files.Key, CA: files.CA + "?"}},
-		"no CA's":     {TLSFiles: node.TLSFiles{Cert: files.Cert, Key: files.Key, CA: files.Key}},
-		"other key":   {TLSFiles: node.TLSFiles{Cert: files.CA, Key: files.Key, CA: files.CA}},
-		"TLS as well": {TLSFiles: files, TLS: &tls.Config{}},
+		"Cert is required": {TLSFiles: node.TLSFiles{CA: files.CA}},
+		"no Key":           {TLSFiles: node.TLSFiles{Cert: files.Cert, CA: files.CA}},
+		"no file":          {TLSFiles: node.TLSFiles{Cert: files.Cert, Key: files.Key, CA: files.CA + "?"}},
+		"no CA's":          {TLSFiles: node.TLSFiles{Cert: files.Cert, Key: files.Key, CA: files.Key}},
+		"other key":        {TLSFiles: node.TLSFiles{Cert: files.CA, Key: files.Key, CA: files.CA}},
+		"TLS as well":      {TLSFiles: files, TLS: &tls.Config{}},
 	} {
 		if n, err := node.New(cfg); err == nil {
 			n.Close()

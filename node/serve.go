@@ -108,7 +108,7 @@ func (h *handler) serveGroup(ctx context.Context, g *Group, kind message.Kind, r
 		reply := message.WriteReply{Clock: h.order.Clock()}
 		return reply.Encode()
 	case message.KindPropagation:
-		return g.broadcast.Serve(ctx, message.ReadPropagation(r)).Encode()
+		return servePropagation(ctx, g, message.ReadPropagation(r))
 	case message.KindHold:
 		return g.broadcast.ServeHold(message.ReadHold(r)).Encode()
 

@@ -181,7 +181,7 @@ func TestServeRefusesAnUpdateWithoutAnID(t *testing.T) {
 		c := transport.NewClient(transport.ClientConfig{Addr: n.Self().HTTPAddr, Dial: s.dial})
 		defer c.Close()
 		resp, err := c.Do(t.Context(), transport.Request{Op: transport.Update, Group: "scores", Key: "Tom", Change: &transport.Change{Op: uint8(node.Put)}})
-		if err != nil || resp.Code != transport.BadRequest || !strings.Contains(resp.Text, "no id") {
+		if err != nil || resp.Code != transport.BadRequest || !strings.Contains(resp.Text, "missing update id") {
 			t.Errorf("got %+v, %v", resp, err)
 		}
 	})

@@ -116,6 +116,7 @@ func newNode(cfg Config) (*Node, error) {
 	n.slow = slow.New(n.log)
 	n.handoff.Init()
 	n.refusalLines = zerolog.BurstSampler{Burst: meter.MaxRefusalLines, Period: time.Second}
+	n.purgeLog.init(&n.log)
 	n.order.Init()
 	n.initTenure()
 	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, Standing: &n.standing, Slow: n.slow}
@@ -132,7 +133,7 @@ func newNode(cfg Config) (*Node, error) {
 	cfg.Fallback = pagesHandler{cfg.Fallback, &n.pages}
 	n.server = transport.NewServer(transport.ServerConfig{
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: n.cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
-		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: cfg.RequestContext, Logger: cfg.Logger,
+		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: withClientAddress(cfg.RequestContext), Logger: cfg.Logger,
 		Process: n.standing.ID, IsMemberHost: n.isMemberHost, GuardWrites: pool.Hosts(&n.cfg) != nil, Hold: cfg.HoldRequests,
 		Rounds: &n.rounds, AcceptTokens: cfg.AcceptClientTokens, Encryption: cfg.Encryption,
 	})
@@ -264,7 +265,7 @@ func (n *Node) watchAddress() {
 	n.tasks.Go(func() {
 		if was, is, replaced := w.Wait(n.ctx); replaced {
 			n.log.Error().Stringer("was", was).Stringer("is", is).
-				Msg("this machine's IP address changed, so other members cannot reach the advertised address; restart this member")
+				Msg("this machine's IP address changed, so other members cannot reach the advertised address; this member must be restarted")
 			close(n.addressLost)
 		}
 	})

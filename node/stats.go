@@ -88,8 +88,8 @@ type GroupStats struct {
 	// from other members are counted by those members. A stale value counts as SourceStale, even if
 	// it came from another member.
 	//
-	// An internal group, such as that of package memo's tags, reports no Gets, failed Gets or loads,
-	// because they would distort the hit ratio.
+	// An internal group, such as that of package memo's tags, reports no Gets, failed Gets or
+	// loads, because they would distort the hit ratio.
 	Gets map[Source]uint64
 
 	// FailedGets counts the Gets that returned an error other than ErrNotFound, by cause. They are

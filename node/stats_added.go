@@ -8,7 +8,8 @@ import (
 
 // AddStats lets a package that builds on a node contribute to [Node.Stats], and so to the metrics
 // and the admin dashboard. Until remove is called, each snapshot is passed to add, which appends to
-// the fields that are meant for it, such as [Stats.SQLCaches].
+// the fields that are meant for it, such as [Stats.Problems] and [Stats.SQLCaches]. A certificate
+// that it appends to [Stats.Certificates] is listed as a problem once it is expiring.
 //
 // add must be quick and safe for concurrent use, and must not call Node.Stats. A call may still be
 // running when remove returns. remove is idempotent.

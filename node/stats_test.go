@@ -34,12 +34,13 @@ func TestGetsThatAPeerAnsweredByALoadAreCountedApart(t *testing.T) {
 				failing++
 			}
 		}
-		stats := g.Stats()
-		if gets, loads := stats.Gets[node.SourcePeer], int(stats.PeerLoads); gets != 300 || loads != 100+2*failing {
-			t.Errorf("%d of %d Gets from a peer needed a load; want %d of 300", loads, gets, 100+2*failing)
+		stats, answered := g.Stats(), uint64(300-3*failing)
+		wantFailedGets(t, g, failures{node.FailureOrigin: uint64(3 * failing)})
+		if gets, loads := stats.Gets[node.SourcePeer], int(stats.PeerLoads); gets != answered || loads != 100-failing {
+			t.Errorf("%d of %d Gets from a peer needed a load; want %d of %d", loads, gets, 100-failing, answered)
 		}
-		if timed := stats.GetSeconds[node.SourcePeer].Count; timed != 300 {
-			t.Errorf("%d of 300 Gets from a peer were timed", timed)
+		if timed := stats.GetSeconds[node.SourcePeer].Count; timed != answered {
+			t.Errorf("%d of %d Gets from a peer were timed", timed, answered)
 		}
 	})
 }

@@ -52,7 +52,7 @@ func TestSnapshotShowsForWhomItWaits(t *testing.T) {
 		var restored int64
 		for _, m := range all {
 			got := m.g.Stats().Snapshot
-			restored += m.wantSnapshot(node.SnapshotRestored, map[int64]string{9: "left out: 1 removed"}[got.Restored]).Restored
+			restored += m.wantSnapshot(node.SnapshotRestored, map[int64]string{9: "skipped entries: 1 invalidated"}[got.Restored]).Restored
 		}
 		if restored != 29 {
 			t.Errorf("%d entries are restored", restored)
@@ -88,10 +88,20 @@ func TestSnapshotShowsWhyItIsNotRestored(t *testing.T) {
 			os.RemoveAll(other.dir)
 			startAll(m, other)
 			time.Sleep(5 * time.Second)
-			m.wantSnapshot(node.SnapshotWaiting, "m1 has started without its snapshot, so waiting will not help", "m1")
+			m.wantSnapshot(node.SnapshotWaiting, "m1 restarted without its snapshot, so the restore cannot finish", "m1")
+			stuck := node.Problem{Kind: node.ProblemSnapshotStuck, Subject: m.g.Name(), Message: "m1 restarted without its snapshot"}
+			wantListed(m.s.t, m.Node, stuck)
 			other.wantSnapshot("", "")
 			time.Sleep(15 * time.Minute)
-			m.wantSnapshot(node.SnapshotDropped, "while it waited for m1")
+			m.wantSnapshot(node.SnapshotDropped, "while waiting for m1")
+			wantNotListed(m.s.t, m.Node, stuck.Kind)
+		},
+		"a member stays away": func(m, _ *machine) {
+			m.start(nil)
+			time.Sleep(5 * time.Second)
+			wantNotListed(m.s.t, m.Node, node.ProblemSnapshotStuck)
+			time.Sleep(time.Minute)
+			wantListed(m.s.t, m.Node, node.Problem{Kind: node.ProblemSnapshotStuck, Subject: m.g.Name(), Message: "waiting for m1"})
 		},
 		"a log is lost": func(m, other *machine) {
 			other.start(nil)
@@ -101,14 +111,14 @@ func TestSnapshotShowsWhyItIsNotRestored(t *testing.T) {
 			other.wantSnapshot(node.SnapshotDropped, "the group was closed before")
 			m.start(other)
 			time.Sleep(5 * time.Second)
-			m.wantSnapshot(node.SnapshotDropped, "a journal has overflowed")
+			m.wantSnapshot(node.SnapshotDropped, "write journal overflowed")
 		},
 		"a crash": func(m, _ *machine) {
 			os.Rename(m.file(), m.file()+".0123456789abcdef")
 			m.start(nil)
-			m.wantSnapshot(node.SnapshotDropped, "has not stopped in order")
+			m.wantSnapshot(node.SnapshotDropped, "did not shut down cleanly")
 			time.Sleep(2 * time.Minute)
-			m.wantSnapshot(node.SnapshotDropped, "has not stopped in order")
+			m.wantSnapshot(node.SnapshotDropped, "did not shut down cleanly")
 			m.g = nodetest.Group(m.s.t, []*node.Node{m.Node}, "later", m.group)[0]
 			m.wantSnapshot("", "")
 		},
@@ -121,7 +131,7 @@ func TestSnapshotShowsWhyItIsNotRestored(t *testing.T) {
 			os.Remove(kept[0])
 			startAll(m, other)
 			time.Sleep(5 * time.Second)
-			m.wantSnapshot(node.SnapshotRestored, "a part was dropped")
+			m.wantSnapshot(node.SnapshotRestored, "part of the snapshot was dropped")
 		},
 		"the group is made too late": func(m, _ *machine) {
 			n, err := node.New(node.Config{Name: m.name, SnapshotDir: m.dir})
@@ -131,7 +141,7 @@ func TestSnapshotShowsWhyItIsNotRestored(t *testing.T) {
 			defer n.Close()
 			time.Sleep(time.Hour)
 			m.g = nodetest.Group(m.s.t, []*node.Node{n}, "g", m.group)[0]
-			m.wantSnapshot(node.SnapshotDropped, "before the group was made")
+			m.wantSnapshot(node.SnapshotDropped, "before the group was created")
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -155,10 +165,10 @@ func TestSnapshotShowsWhyEntriesAreLeftOut(t *testing.T) {
 		m.fill([]string{"set", "a long value"})
 		m.g.Set(t.Context(), "brief", node.Value{TTL: time.Second / 2})
 		restart("b")
-		m.wantSnapshot(node.SnapshotRestored, "1 loaded from another origin, 1 expired, 1 too large")
+		m.wantSnapshot(node.SnapshotRestored, "1 loaded from a different origin, 1 expired, 1 too large")
 		m.remove([]string{"set"})
 		restart("c")
-		m.wantSnapshot(node.SnapshotDropped, "1 loaded from another origin")
+		m.wantSnapshot(node.SnapshotDropped, "1 loaded from a different origin")
 	})
 }
 

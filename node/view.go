@@ -167,7 +167,8 @@ func (n *Node) Stats() Stats {
 	for _, waits := range n.slow.Recent() {
 		s.SlowWrites = append(s.SlowWrites, SlowWrites(waits))
 	}
-	for _, g := range n.groups.allWithLocal() {
+	groups := n.groups.allWithLocal()
+	for _, g := range groups {
 		s.Groups = append(s.Groups, g.Stats())
 	}
 	s.CutLinks = n.cutLinks()
@@ -175,6 +176,6 @@ func (n *Node) Stats() Stats {
 	s.Incomplete = n.incomplete(v, &s)
 	s.Problems = clusterProblems(n, &s)
 	n.statsSources.addTo(&s)
-	sortProblems(s.Problems)
+	s.Problems = listProblems(&s, groups)
 	return s
 }

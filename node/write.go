@@ -195,7 +195,16 @@ func (g *Group) writeError(err error) error {
 // A member of release 1 cannot invalidate by prefix. If the group has an origin, that member drops
 // all its keys instead. Otherwise it keeps them, and RemovePrefix fails with
 // [errors.ErrUnsupported].
+//
+// Each call is logged at level Info, subject to a rate limit.
 func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
+	ctx = cmp.Or(ctx, context.Background())
+	err := removePrefix(context.WithValue(ctx, nestedPurge{}, true), g, prefix)
+	g.node.purgeLog.logCall(ctx, g.name, prefix, err)
+	return err
+}
+
+func removePrefix(ctx context.Context, g *Group, prefix string) error {
 	if g.options.Local {
 		return g.removeLocal(ctx, []string{prefix}, true)
 	}
@@ -204,7 +213,7 @@ func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 	}
 	before := g.beforeRemoval(ctx, []string{prefix}, true)
 	started := time.Now()
-	err := g.retries.RemoveAll(cmp.Or(ctx, context.Background()), prefix)
+	err := g.retries.RemoveAll(ctx, prefix)
 	g.meter.Write(time.Since(started), message.IsUnreachable(err))
 	return cmp.Or(before, g.writeError(err))
 }

@@ -104,7 +104,7 @@ func TestRemoveRetriesARemovalAfterItsContextAndTheDeathOfTheOwner(t *testing.T)
 		s.delayRequestsTo(nodes[0], time.Hour)
 		err := remove(groups[2], key)
 		missed, ok := errors.AsType[*node.UnreachableError](err)
-		if !ok || len(missed.Members) > 0 || !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "the removal goes on") {
+		if !ok || len(missed.Members) > 0 || !errors.Is(err, context.Canceled) || !strings.Contains(err.Error(), "is retried in the background") {
 			t.Errorf("got %v, want an UnreachableError that wraps the context's, names nobody, and says that the removal goes on", err)
 		}
 		pauseFor(100 * time.Millisecond)
@@ -248,7 +248,7 @@ func TestRemoveBoundsThePendingRemovals(t *testing.T) {
 		if s := g.Stats(); s.PendingRemovals > 0 || s.AbandonedRemovals < 2 {
 			t.Errorf("after a minute, %d removals are pending and %d abandoned", s.PendingRemovals, s.AbandonedRemovals)
 		}
-		if lines := strings.Count(log.String(), "a removal is abandoned"); lines == 0 || lines > 100 {
+		if lines := strings.Count(log.String(), "will not be retried"); lines == 0 || lines > 100 {
 			t.Errorf("%d lines were logged, want a few", lines)
 		}
 	})
@@ -287,7 +287,7 @@ func TestCloseAbandonsPendingRemovals(t *testing.T) {
 				n.Close()
 			}
 			wantRemovals(t, g, 0, 100)
-			if n.Close(); time.Since(began) > 10*time.Second || !strings.Contains(log.String(), "a removal is abandoned") {
+			if n.Close(); time.Since(began) > 10*time.Second || !strings.Contains(log.String(), "will not be retried") {
 				t.Errorf("closing the %s took %v, and logged: %s", what, time.Since(began), log)
 			}
 		})

@@ -279,16 +279,8 @@ func TestAsideCountsEachGetOnceAndOnlyInItsOwnGroup(t *testing.T) {
 			}
 			for _, n := range a.nodes {
 				hot, _ := n.MostRequested(100)
-				for _, k := range hot {
-					if k.Group != memo.TagsGroup {
-						got.hotKeys++
-					}
-				}
-				for _, k := range n.Largest(100) {
-					if k.Group != memo.TagsGroup {
-						got.largest++
-					}
-				}
+				got.hotKeys += uint64(len(hot))
+				got.largest += uint64(len(n.Largest(100)))
 			}
 			if got != test.want {
 				t.Errorf("%s: got %+v, want %+v", name, got, test.want)

@@ -101,7 +101,7 @@ func TestAValueWhosePartBypassesTheCacheIsNotCached(t *testing.T) {
 				t.Errorf("got %d for the row %d", got, value)
 			}
 		}
-		if queries := c.db.queries.Load(); queries > 12 || !c.log.has("bypasses the cache") {
+		if queries := c.db.queries.Load(); queries > 12 || !c.log.has("bypassed the cache") {
 			t.Errorf("6 Gets have made %d queries, want two each and a warning", queries)
 		}
 	})

@@ -43,7 +43,7 @@ func TestACheckThatPanicsOnlyWarns(t *testing.T) {
 		amounts := caches(c, "amounts", func(int) memo.Config[int, fragile] {
 			return memo.Config[int, fragile]{Load: func(_ context.Context, id int) (fragile, error) { return fragile{&id}, nil }}
 		})
-		if _, err := amounts[0].Get(t.Context(), 1); err != nil || !c.log.has("it panics") {
+		if _, err := amounts[0].Get(t.Context(), 1); err != nil || !c.log.has("the value panics") {
 			t.Errorf("got %v, and the log is:\n%s", err, &c.log.buf)
 		}
 	})

@@ -13,6 +13,8 @@ import (
 
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/inspect"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -22,8 +24,8 @@ var replicated = node.GroupConfig{Replicas: 2}
 // gets returns how many Gets of a group a node has answered.
 func gets(n *node.Node, group string) (count uint64) {
 	g, _ := n.Group(group)
-	for _, of := range g.Stats().Gets {
-		count += of
+	for from := range keystate.NumSources { // Stats leaves out the Gets of tags
+		count += inspect.Of(g).Store.Meter.Gets(from)
 	}
 	return count
 }
@@ -231,7 +233,7 @@ func TestNoHitFollowsARemovalOnRealThreads(t *testing.T) {
 
 func TestTagsWithATTLCauseAWarning(t *testing.T) {
 	inCluster(t, node.GroupConfig{TTL: time.Hour}, func(t *testing.T, c *cluster) {
-		if !c.log.has("the tags have a TTL") {
+		if !c.log.has("the tags group has a TTL") {
 			t.Error("there is no warning")
 		}
 	})

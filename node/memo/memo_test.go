@@ -249,16 +249,16 @@ func TestNewSaysWhatItRefuses(t *testing.T) {
 	type ints = memo.Config[int, int]
 	type zone struct{ name string } //nolint:unused // New must refuse it
 	for want, err := range map[string]error{
-		"*int is no string":                      errorOf(tags, "a", memo.Config[*int, *int]{}),
-		"interface {} is no string":              errorOf(tags, "a", memo.Config[struct{ A [1]any }, struct{ A [1]any }]{}),
-		"name of memo_test.zone is not exported": errorOf(tags, "a", memo.Config[struct{ L [1]zone }, struct{ L [1]zone }]{}),
-		"want a Load":                            errorOf(tags, "no load", ints{}),
-		`without "@"`:                            errorOf(tags, "a@b", ints{}),
-		"the tags are nil":                       errorOf(nil, "a", ints{}),
-		"OriginLag is 1s, but 0s":                errorOf(tags, "a", ints{GroupConfig: node.GroupConfig{OriginLag: time.Second}}),
-		"MaxKeyBytes is -1":                      errorOf(tags, "a", ints{GroupConfig: node.GroupConfig{MaxKeyBytes: -1}}),
-		"the Codec lacks":                        errorOf(tags, "a", ints{Codec: node.Codec[int]{Marshal: node.JSON[int]().Marshal}}),
-		`group "memo-tags" exists already`:       errorOf(tags, memo.TagsGroup, ints{}),
+		"*int is not a string":                 errorOf(tags, "a", memo.Config[*int, *int]{}),
+		"interface {} is not a string":         errorOf(tags, "a", memo.Config[struct{ A [1]any }, struct{ A [1]any }]{}),
+		"name of memo_test.zone is unexported": errorOf(tags, "a", memo.Config[struct{ L [1]zone }, struct{ L [1]zone }]{}),
+		"Load or LoadMany is required":         errorOf(tags, "no load", ints{}),
+		`contain "@"`:                          errorOf(tags, "a@b", ints{}),
+		"tags must not be nil":                 errorOf(nil, "a", ints{}),
+		"OriginLag (1s) must not exceed":       errorOf(tags, "a", ints{GroupConfig: node.GroupConfig{OriginLag: time.Second}}),
+		"MaxKeyBytes must be positive":         errorOf(tags, "a", ints{GroupConfig: node.GroupConfig{MaxKeyBytes: -1}}),
+		"both Marshal and Unmarshal":           errorOf(tags, "a", ints{Codec: node.Codec[int]{Marshal: node.JSON[int]().Marshal}}),
+		`group "memo-tags" already exists`:     errorOf(tags, memo.TagsGroup, ints{}),
 	} {
 		if !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("got %v, want %q", err, want)
@@ -287,7 +287,7 @@ func TestKeysHaveAnyBytesButNoNaN(t *testing.T) {
 			t.Errorf("%d loads, want two of each key", loads.Load())
 		}
 		floats := must(memo.New(c.tags[0], "floats", memo.Config[float64, float64]{Load: echo[float64]}))(t)
-		if _, err := floats.Get(t.Context(), math.NaN()); !strings.Contains(fmt.Sprint(err), "NaN, which") {
+		if _, err := floats.Get(t.Context(), math.NaN()); !strings.Contains(fmt.Sprint(err), "must not contain NaN") {
 			t.Errorf("got %v for NaN", err)
 		}
 	})

@@ -246,7 +246,7 @@ func TestAClientInvalidatesALocalCacheButCannotReadIt(t *testing.T) {
 	if got := must(rows.Get(t.Context(), 1))(t); got != 2 {
 		t.Errorf("got %d after the removal", got)
 	}
-	if _, err := client.Get(t.Context(), "rows", "1"); !strings.Contains(fmt.Sprint(err), "is a Local cache") {
+	if _, err := client.Get(t.Context(), "rows", "1"); !strings.Contains(fmt.Sprint(err), "with Local set") {
 		t.Errorf("a client's Get fails with %v", err)
 	}
 	group, _ := n.Group("rows")

@@ -151,7 +151,7 @@ func TestLoadsDoNotMultiplyWhileMembersDisagreeAboutATag(t *testing.T) {
 			}
 			time.Sleep(10 * time.Millisecond)
 		}
-		const warning = "members disagree about a tag"
+		const warning = "members disagree about whether a tag"
 		if got := c.db.queries.Load(); got > 10*keys || c.log.has(warning) {
 			t.Errorf("%d loads for 3,000 Gets of %d keys, or a warning that a slow removal could cause", got, keys)
 		}
@@ -227,7 +227,7 @@ func TestTagsThatDoNotFitAreLoggedAndCostAGetOneLoad(t *testing.T) {
 			must(s.pages[i%3].Get(t.Context(), key))(t)
 			time.Sleep(5 * time.Second)
 		}
-		if got := s.pageLoads.Load(); got > gets || !c.log.has("the tags do not fit") {
+		if got := s.pageLoads.Load(); got > gets || !c.log.has("tags are being evicted") {
 			t.Errorf("%d loads for %d Gets, or no warning", got, gets)
 		}
 	})

@@ -30,7 +30,7 @@ func (c *cluster) wantMisses(name string, want map[node.MissCause]uint64) {
 			got[cause] += n
 			byCause += n
 		}
-		bySource += s.Gets[node.SourceOrigin] + s.PeerLoads
+		bySource += s.Gets[node.SourceOrigin] + s.PeerLoads + s.FailedGets[node.FailureOrigin]
 	}
 	maps.DeleteFunc(got, func(_ node.MissCause, n uint64) bool { return n == 0 })
 	if !maps.Equal(got, want) || byCause != bySource {
@@ -90,8 +90,8 @@ func TestEachGetCountsOnceAndEachMissHasItsCause(t *testing.T) {
 				for _, n := range c.statsOf("rows")[0].Gets {
 					gets += n
 				}
-				if gets != 9*keys {
-					t.Errorf("%d Gets were counted, want %d", gets, 9*keys)
+				if gets != 8*keys { // the last ones have failed
+					t.Errorf("%d Gets were counted, want %d", gets, 8*keys)
 				}
 			})
 		})

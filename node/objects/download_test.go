@@ -267,8 +267,30 @@ func TestAFailedOrCutDownloadIsCountedAndLogged(t *testing.T) {
 				t.Error("a program has read the object")
 			}
 			w.wantFailures(t, 2)
+			var failed uint64
+			for _, n := range w.Parts().Stats().FailedGets {
+				failed += n
+			}
+			if got := counted(w.Group); failed != 2 || !strings.HasPrefix(got, "0 gets") {
+				t.Errorf("%d failed Gets and %s, want only 2 failed ones", failed, got)
+			}
 		})
 	}
+}
+
+func TestACanceledDownloadIsAFailedGetOnlyBeforeItsFirstByte(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := watch(t, new(bucket).config())
+		for _, sent := range []int{0, 1} {
+			d := node.NewDownload(w.Parts(), "a")
+			d.Sent(sent)
+			d.End(context.Canceled)
+		}
+		if failed, got := w.Parts().Stats().FailedGets, counted(w.Group); failed[node.FailureCanceled] != 1 || !strings.HasPrefix(got, "1 gets") {
+			t.Errorf("the failed Gets are %v, besides %s", failed, got)
+		}
+		w.wantFailures(t, 0)
+	})
 }
 
 func TestFailuresAreAllCountedButLoggedAtALimitedRate(t *testing.T) {
@@ -306,7 +328,7 @@ func TestAMissingObjectOrAClientThatLeavesIsNoFailure(t *testing.T) {
 		w.wantFailures(t, 0)
 
 		_ = w.Serve(brokenClient{httptest.NewRecorder(), os.ErrDeadlineExceeded}, r, "a")
-		w.wantFailures(t, 1, "the client reads too slowly")
+		w.wantFailures(t, 1, "the client is reading too slowly")
 		time.Sleep(time.Minute) // for the chunks that were read ahead
 	})
 }

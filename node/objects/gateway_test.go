@@ -194,7 +194,7 @@ func TestAClientReadsAndRemovesObjectsButCannotWrite(t *testing.T) {
 	if set := c.Set(ctx, "files", "small\x00,info", node.Value{}); !errors.Is(set, errors.ErrUnsupported) || !errors.Is(updated, errors.ErrUnsupported) {
 		t.Errorf("Set: %v; Update: %v", set, updated)
 	}
-	if got := ask(t, nodes[0], http.MethodPut, "small"); got.StatusCode != http.StatusMethodNotAllowed || !strings.Contains(string(got.body), "only from its origin") {
+	if got := ask(t, nodes[0], http.MethodPut, "small"); got.StatusCode != http.StatusMethodNotAllowed || !strings.Contains(string(got.body), "object groups are read-only") {
 		t.Errorf("PUT: status %d: %s", got.StatusCode, got.body)
 	}
 }

@@ -279,7 +279,7 @@ func TestAWrongConfigIsRefused(t *testing.T) {
 	n := nodetest.Start(t, 1)[0]
 	for want, edit := range map[string]func(*objects.Config){
 		"Stat and Read": func(c *objects.Config) { c.Read = nil },
-		"no Load":       func(c *objects.Config) { c.Gateway = &node.Gateway{} },
+		"must be nil":   func(c *objects.Config) { c.Gateway = &node.Gateway{} },
 		"ChunkBytes":    func(c *objects.Config) { c.ChunkBytes = -1 },
 		"TTL":           func(c *objects.Config) { c.TTL = -1 },
 	} {

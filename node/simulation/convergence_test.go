@@ -352,7 +352,7 @@ func (p *probe) judge(value string) verdict {
 		return probeCurrent
 	case value == noValue && !p.group.origin:
 		return probeLost
-	case strings.Contains(value, "the key may exist") && !p.group.origin:
+	case strings.Contains(value, "cannot determine whether the key exists") && !p.group.origin:
 		return probeHidden
 	default:
 		return probeUnreadable

@@ -125,7 +125,7 @@ func TestMembersThatAreOffTheRingTogetherWaitForEachOthersLogs(t *testing.T) {
 			s.want(0, "kept", written, value)
 			s.want(0, "kept", kept, "0")
 		}
-		if s.timeline.has("the journal of another member is missing") {
+		if s.timeline.has("cannot sync missed writes from another member") {
 			s.t.Error("a member has dropped its values")
 		}
 	})

@@ -60,7 +60,7 @@ type memberLog struct {
 
 func (l memberLog) Write(line []byte) (int, error) {
 	l.s.timeline.add(l.s, "    %s logs %s", l.name, bytes.TrimSpace(line))
-	if bytes.Contains(line, []byte("too short to save")) { // only that excuses a loss in an orderly stop
+	if bytes.Contains(line, []byte("ran out of time to save")) { // only that excuses a loss in an orderly stop
 		l.s.noteLossOfAll()
 	}
 	return len(line), nil

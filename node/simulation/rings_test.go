@@ -139,7 +139,7 @@ func (c *convergence) noteAgreement() {
 func incomplete(stats node.Stats) string {
 	field := reflect.ValueOf(&stats).Elem().FieldByName("Incomplete")
 	switch {
-	case field.IsValid() && !strings.HasPrefix(field.String(), "is the only holder"):
+	case field.IsValid() && !strings.HasPrefix(field.String(), "is the only member with"):
 		return field.String()
 	case stats.HandOver.Running:
 		return "hands off entries"

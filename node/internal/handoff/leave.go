@@ -56,16 +56,31 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	if stopped { // else, what was not seen was removed or replaced meanwhile
 		left += max(s.Entries-s.Seen, 0)
 	}
-	level := zerolog.InfoLevel
-	if left > 0 && !saves { // perhaps no other member has the group
-		level = zerolog.WarnLevel
+	level, text := zerolog.InfoLevel, "handoff complete"
+	switch {
+	case left == 0:
+	case saves:
+		text = "handoff finished with entries left; saving them in the snapshot"
+	case late != nil:
+		level, text = zerolog.WarnLevel, "handoff timed out with entries left; dropping them; raise the drain timeout"
+	case slices.ContainsFunc(transfers, (*transfer).hasLostData):
+		level, text = zerolog.WarnLevel, "handoff finished with entries left that other members did not accept; "+
+			"they have no origin and may be lost; check that the members are reachable and have the same limits"
+	default:
+		text = "handoff finished with entries left that no remaining member can take; dropping them"
 	}
-	m.cfg.Logger.WithLevel(level).Int64("entries", s.Given).Int64("bytes", s.Bytes).Int64("left", left).Dur("took_ms", s.Took).Msg("handed over")
+	m.cfg.Logger.WithLevel(level).Int64("entries", s.Given).Int64("bytes", s.Bytes).Int64("left", left).Dur("took_ms", s.Took).Msg(text)
 	m.awaitCallers(ctx)
 	if late != nil && !saves {
 		return fmt.Errorf("handoff incomplete: %d of %d entries were not transferred: %w", left, s.Entries, late)
 	}
 	return nil
+}
+
+// hasLostData reports whether members that stay have not taken entries that cannot be reloaded. If
+// all members of the group leave, as when a whole cluster stops, the loss is expected.
+func (t *transfer) hasLostData() bool {
+	return t.hasRefusals.Load() && !t.group.HasOrigin && t.group.Members.View().Ring.Len() > 0
 }
 
 // urgency says which groups a leaving node hands over first, because its time may run out.

@@ -5,6 +5,7 @@ import (
 	"iter"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -33,6 +34,8 @@ type transfer struct {
 
 	stale   []entryID // what run has left for runStale
 	stopped bool      // current has ended the transfer before its last entry
+
+	hasRefusals atomic.Bool // no member has taken some entry
 
 	mu    sync.Mutex // guards following
 	moved []entryID  // what other members hold now, and this node should not
@@ -180,16 +183,20 @@ func (t *transfer) send(ctx context.Context, h held) {
 	if result == taken || result != postponed && !t.isLeaving() {
 		t.markMoved(h)
 	}
-	t.manager.count(t.group, h, result)
+	if t.manager.count(t.group, h, result) {
+		t.hasRefusals.Store(true)
+	}
 }
 
-// count adds what has become of an entry to the progress.
-func (m *Manager) count(g *Group, h held, result sendResult) {
+// count adds what has become of an entry to the progress, and reports whether it was refused.
+func (m *Manager) count(g *Group, h held, result sendResult) (isRefused bool) {
 	if result == taken {
 		m.progress.update(func(p *progress) { p.Given, p.Bytes = p.Given+1, p.Bytes+int64(h.size()) })
 	} else if _, lives := g.lifeOf(h); lives && result != needless {
 		m.progress.update(func(p *progress) { p.Refused++ })
+		return true
 	}
+	return false
 }
 
 // offer sends an entry to the members that should hold it.

@@ -132,6 +132,9 @@ type Group interface {
 	// Options.CountsOwnGets. key is empty if it is invalid.
 	CountFailure(key string, err error)
 
+	// LogPurge logs a purge that was made without node.Group.Purge, and has returned err.
+	LogPurge(ctx context.Context, err error)
+
 	// LoadOwn loads keys on this member with Options.Own, regardless of their owners.
 	LoadOwn(ctx context.Context, call OwnCall, keys []string) []keystate.Result
 

@@ -59,6 +59,8 @@ type Retries struct {
 	logLines  zerolog.BurstSampler
 	pending   table
 	abandoned atomic.Uint64
+
+	lastAbandoned task.Moment
 }
 
 // Init prepares Retries. Call it before any other method. The group's Close must not wait for
@@ -76,6 +78,9 @@ func (g *Retries) Init(writes *broadcast.Group, tasks *task.Group, log *zerolog.
 func (g *Retries) Stats() (pending int, abandoned uint64) {
 	return int(g.pending.count.Load()), g.abandoned.Load()
 }
+
+// HasAbandoned reports whether an invalidation was abandoned less than d ago.
+func (g *Retries) HasAbandoned(d time.Duration) bool { return g.lastAbandoned.IsWithin(d) }
 
 // Wait waits until the currently pending invalidations have ended, or until ctx ends.
 func (g *Retries) Wait(ctx context.Context) { await(ctx, g.pending.all()) }
@@ -207,6 +212,7 @@ func (g *Retries) retryOfPrefix(prefix string) *retry {
 // Abandon logs and counts an invalidation that this member gives up.
 func (g *Retries) Abandon(key string, prefix bool, why error) {
 	g.abandoned.Add(1)
+	g.lastAbandoned.Note()
 	if !g.logLines.Sample(zerolog.ErrorLevel) {
 		return
 	}

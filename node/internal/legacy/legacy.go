@@ -1,5 +1,7 @@
-// Package legacy has the rules for members of earlier releases, and for static lists, which do not
-// tell the releases of their members: see peers.Protocol.
+// Package legacy sends and answers the writes in clusters with members of release 1 or 2, or with a
+// static list, which does not tell the releases of its members: see peers.Protocol. Packages
+// broadcast, nearcache, order, snapshot and tenure have their own rules for such clusters.
+// askForMode in node/imports_test.go lists those files.
 //
 // Such a cluster lends no copies. It broadcasts: each write goes to all members, also to those that
 // failed lately. A joiner stores nothing until all know it, and the others pass writes on to it.

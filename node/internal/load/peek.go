@@ -29,8 +29,8 @@ func (l *Loader) RingChanged(lost bool) {
 
 // HoldersElsewhere returns the peers that may hold the keys with hash, for a peer that asks this
 // node for one. If another member owns them, the rings differ, and the result is that member. It is
-// only peeked at, because requests are never forwarded. Otherwise the result is the previous
-// owners.
+// only peeked at, because two members that forward Gets could wait for each other. Otherwise the
+// result is the previous owners.
 func (l *Loader) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
 	if owner := v.Owner(hash); !owner.IsSelf() {
 		return []*peers.Peer{owner}

@@ -16,7 +16,7 @@ func TestAckHasTheCodeOfItsError(t *testing.T) {
 		nil:                   {},
 		missed:                {Code: transport.Unreachable, Text: "could not reach c, d: why"},
 		message.ErrLeft:       {Code: transport.Unavailable, Text: "this member has left"},
-		message.ErrSuperseded: {Code: transport.Superseded, Text: "something as new is known of the key"},
+		message.ErrSuperseded: {Code: transport.Superseded, Text: "the same or a newer version of the key already exists"},
 		context.Canceled:      {Code: transport.Timeout, Text: "context canceled"},
 	} {
 		want.Version = 7

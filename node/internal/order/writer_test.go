@@ -319,7 +319,7 @@ func TestOwnerLetsNoLongAnswersToOneClientPushOutThoseToOthers(t *testing.T) {
 
 func TestUnansweredWriteSaysWhyItHasFailed(t *testing.T) {
 	for cause, want := range map[error]string{
-		transport.ErrClosed:      "could not reach owner: it left the ring before it answered",
+		transport.ErrClosed:      "could not reach owner: the key's owner left the cluster before it responded",
 		context.DeadlineExceeded: "could not reach owner: context deadline exceeded",
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -228,7 +228,7 @@ func (h *health) recoverLocked() {
 	h.isBroken = false
 	h.harmless = 0
 	h.loggedAt = time.Time{}
-	h.cfg.Log.Info().Str("group", h.cfg.Group).Str("member", h.cfg.Member).Msg("origin requests from this member are succeeding again")
+	h.cfg.Log.Info().Str("group", h.cfg.Group).Str("member", h.cfg.Member).Msg("the origin works on this member again")
 }
 
 func (h *health) noteFailureLocked(key string, hasStalled bool) {
@@ -257,7 +257,7 @@ func (h *health) noteFailedProbeLocked(c *Call, cause error) bool {
 	if time.Since(h.loggedAt) >= brokenLogEvery {
 		h.loggedAt = h.failedAt
 		h.cfg.Log.Warn().Str("group", h.cfg.Group).Str("member", h.cfg.Member).Err(cause).
-			Msg("origin requests fail on this member but succeed on other members, which now load on its behalf; check this member's credentials and network")
+			Msg("the origin fails on this member but works on others; delegating loads to them; check this member's credentials and network")
 	}
 	return true
 }

@@ -68,7 +68,13 @@ func (o *Origin) delegate(ctx context.Context, job Job) ([]Result, settings) {
 		return nil, settings{}
 	}
 	if !errors.Is(out.Results[0].Err, ErrOverloaded) && ctx.Err() == nil {
-		o.last.Store(&lastCall{time.Now(), !slices.ContainsFunc(out.Results, Result.IsAnswer)})
+		failed := !slices.ContainsFunc(out.Results, Result.IsAnswer)
+		o.last.Store(&lastCall{time.Now(), failed})
+		if failed {
+			o.outcomes.noteFailure(out.Results[0].Err)
+		} else {
+			o.outcomes.noteAnswer()
+		}
 	}
 	return out.Results, settings{mark: out.Mark, private: out.Private, began: began}
 }

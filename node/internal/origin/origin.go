@@ -1,11 +1,12 @@
 // Package origin calls a group's Loader, and turns what it returns into an answer:
 //
-//	origin.go   the calls, and their errors
-//	split.go    what the error of a LoadMany means for each of its keys
-//	limiter.go  how many calls run at once, which one is next, and which ones are refused
-//	call.go     what a Loader finds in its context
-//	health.go   whether the origin fails only on this member
-//	job.go      the calls that members make for each other then
+//	origin.go    the calls, and their errors
+//	split.go     what the error of a LoadMany means for each of its keys
+//	limiter.go   how many calls run at once, which one is next, and which ones are refused
+//	call.go      what a Loader finds in its context
+//	outcomes.go  whether to report the origin as failing
+//	health.go    whether the origin fails only on this member
+//	job.go       the calls that members make for each other then
 //
 // A load belongs to no caller. If nobody waits for it any more, it keeps its slot until another
 // load needs one. If it has no slot yet, it is dropped.
@@ -81,10 +82,11 @@ type Config struct {
 // Origin calls the Loader of one cache group. Its methods may be called concurrently.
 type Origin struct {
 	limiter
-	cfg    Config
-	health health
-	last   atomic.Pointer[lastCall] // never nil
-	turns  chan struct{}            // has an element for each shared turn that is taken: see Turns
+	cfg      Config
+	health   health
+	outcomes outcomes
+	last     atomic.Pointer[lastCall] // never nil
+	turns    chan struct{}            // has an element for each shared turn that is taken: see Turns
 }
 
 // New returns an Origin.
@@ -281,6 +283,11 @@ func (o *Origin) call(ctx context.Context, c *Call, load func(context.Context) e
 		o.cfg.Meter.Load(time.Since(started), failed)
 		if answered || failed {
 			o.last.Store(&lastCall{time.Now(), failed})
+		}
+		if answered {
+			o.outcomes.noteAnswer()
+		} else if failed {
+			o.outcomes.noteFailedCall(ctx, c, err)
 		}
 		if c.role != unwatched {
 			o.health.note(ctx, c, err)

@@ -52,7 +52,7 @@ func TestWhatALoaderReturnsBecomesAnAnswer(t *testing.T) {
 		"absent for 3s":     {v: origin.Value{TTL: 3 * time.Second}, err: origin.ErrNotFound},
 		"origin: EOF":       {err: io.EOF, failed: 1},
 		"origin: unchanged": {err: origin.ErrUnchanged, failed: 1},
-		"too large: a value of 6 bytes, at most 5 are allowed": {v: origin.Value{Data: []byte("123456")}},
+		"too large: value of 6 bytes exceeds the limit of 5": {v: origin.Value{Data: []byte("123456")}},
 	} {
 		o, counts := newOrigin(origin.Config{Load: func(context.Context, string) (origin.Value, error) { return c.v, c.err }})
 		if got := describe(o.Load(t.Context(), "k", nil)); got != want || counts.LoadErrors.Load() != c.failed {

@@ -53,9 +53,9 @@ func TestAMemberThatLeavesIsNotLost(t *testing.T) {
 
 func TestAMemberIsLostForAReasonInPlainWords(t *testing.T) {
 	for want, dial := range map[string]func(context.Context) (net.Conn, error){
-		"connection refused": nil,
-		"no answer for 2 s":  func(ctx context.Context) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
-		"no [2Jsuch host":    func(context.Context) (net.Conn, error) { return nil, errors.New("no\x1b[2Jsuch host") },
+		"connection refused":  nil,
+		"no response for 2 s": func(ctx context.Context) (net.Conn, error) { <-ctx.Done(); return nil, ctx.Err() },
+		"no [2Jsuch host":     func(context.Context) (net.Conn, error) { return nil, errors.New("no\x1b[2Jsuch host") },
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, "a", "b", "c")
@@ -64,7 +64,7 @@ func TestAMemberIsLostForAReasonInPlainWords(t *testing.T) {
 			}
 			c.see("a", "c")
 			at, now := c.Lost()[0], time.Now()
-			if !at.Since.Equal(now) || at.Addr != "127.0.0.1:2" || at.Reason != "no answer for 1 s" && at.Reason != want {
+			if !at.Since.Equal(now) || at.Addr != "127.0.0.1:2" || at.Reason != "no response for 1 s" && at.Reason != want {
 				t.Errorf("at once, it is %+v; want the time, the address, and that it was silent, or already %q", at, want)
 			}
 			time.Sleep(time.Second)

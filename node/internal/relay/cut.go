@@ -146,7 +146,7 @@ func (l *Link) confirmCut(via *Link, isOld bool, cause error) {
 	if c.confirmed == 1 {
 		advice := cmp.Or(tlsfault.OfMember(cause), "check firewalls, routes and secrets")
 		l.router.Logger.Warn().Str("member", l.target.Name).Str("via", via.target.Name).Err(cause).
-			Msgf("%s cannot reach %s directly; relaying requests through %s; %s",
+			Msgf("the link from %s to %s is cut; relaying requests through %s; %s",
 				l.router.Self, l.target.Name, via.target.Name, advice)
 	}
 }
@@ -165,7 +165,7 @@ func (l *Link) endCutAfterHold() bool {
 	}
 	if c.confirmed > 0 {
 		l.router.Logger.Info().Str("member", l.target.Name).
-			Msgf("%s can reach %s directly again; no longer relaying requests", l.router.Self, l.target.Name)
+			Msgf("the link from %s to %s works again; sending requests directly", l.router.Self, l.target.Name)
 	}
 	*c = cut{recent: c.recent, endedAt: time.Now()}
 	l.via.Store(nil)

@@ -106,7 +106,7 @@ func (d *dir) rename(from, to string) error {
 	}
 	if err := d.sync(d.path); err != nil && !d.warned.Swap(true) {
 		d.log.Warn().Err(err).Str("dir", d.path).
-			Msg("failed to fsync the snapshot directory; after a power failure, delete its files to avoid restoring stale values")
+			Msg("cannot sync the snapshot directory; after a power failure, delete its files to avoid restoring stale values")
 	}
 	return nil
 }

@@ -162,12 +162,12 @@ func (s *Saver) Commit() {
 // commitJournalOnly is Commit after an error. The other members need only the journal for their
 // snapshots.
 func (s *Saver) commitJournalOnly(cause error) {
-	n, says := s.node, "failed to save entries in the snapshot; this member will restart with an empty cache"
+	n, says := s.node, "cannot save entries in the snapshot; this member will restart with an empty cache"
 	s.dropSpills()
 	n.dir.removeOthers(nil)
 	s.beginFile()
 	if _, err := s.commit(false); err != nil {
-		says = "failed to save the snapshot; this member and any that stop at the same time will restart with an empty cache"
+		says = "cannot save the snapshot; this member and any that stop at the same time will restart with an empty cache"
 	}
 	n.release(nil)
 	n.cfg.Logger.Error().Err(cause).Str("file", n.dir.join(FileName)).Msg(says)

@@ -249,7 +249,7 @@ func (s *spill) end(index *pb.Index) bool {
 
 func (s *spill) warn(err error) {
 	s.node.cfg.Logger.Warn().Err(err).Bytes("group", s.section.Group).Int64("entries", s.section.Entries).
-		Msg("failed to save entries that were evicted during a handoff to disk")
+		Msg("cannot save evicted entries to disk during a handoff")
 }
 
 // drop discards a spill because the disk has failed.

@@ -30,6 +30,8 @@ type Status struct {
 	Entries, Restored int64
 	WaitingFor        []string
 	Reason            string
+
+	IsStuck bool // it is Waiting, and only RestoreWithout can end that
 }
 
 // startLasts is for how long after Open a new group counts as one of the start.
@@ -93,6 +95,7 @@ func merge(parts []Status) (all Status) {
 	var reasons []string
 	for _, p := range parts {
 		all.Entries, all.Restored, all.WaitingFor = all.Entries+p.Entries, all.Restored+p.Restored, append(all.WaitingFor, p.WaitingFor...)
+		all.IsStuck = all.IsStuck || p.IsStuck
 		if p.State == Dropped && all.State != Dropped {
 			p.Reason = "part of the snapshot was dropped: " + p.Reason
 		}
@@ -107,8 +110,13 @@ func merge(parts []Status) (all Status) {
 
 // show sets the status of a restore. Only the goroutine that has begun the restore may call it.
 func (r *restore) show(state State, reason string, waitingFor ...string) {
-	s := &Status{State: state, Since: time.Now(), Reason: reason, WaitingFor: waitingFor}
-	if was := r.status.Load(); was != nil && was.State == state {
+	r.setStatus(&Status{State: state, Reason: reason, WaitingFor: waitingFor})
+}
+
+// setStatus is show for any status. It fills in Since.
+func (r *restore) setStatus(s *Status) {
+	s.Since = time.Now()
+	if was := r.status.Load(); was != nil && was.State == s.State {
 		s.Since = was.Since
 	}
 	r.status.Store(s)
@@ -135,7 +143,8 @@ func (r *restore) showAnswers(ctx context.Context, err error) {
 	case isSilent:
 		r.show(Waiting, "", append(missing, silent.names...)...)
 	case errors.Is(err, errLost):
-		r.show(Waiting, fmt.Sprintf("%v, so the restore cannot finish unless that member is skipped", err), missing...)
+		reason := fmt.Sprintf("%v, so the restore cannot finish unless that member is skipped", err)
+		r.setStatus(&Status{State: Waiting, Reason: reason, WaitingFor: missing, IsStuck: true})
 	case errors.Is(err, errNotJoined):
 		r.show(Waiting, err.Error(), missing...)
 	default:

@@ -198,7 +198,7 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 	if paused := n.pausedFor(now); paused > 0 {
 		n.state.paused(now.Add(-paused), now)
 		n.cfg.Leases.EndLeases()
-		n.cfg.Logger.Warn().Dur("for_ms", paused).Msg("this process was paused or starved of CPU; checking for missed writes")
+		n.cfg.Logger.Warn().Dur("for_ms", paused).Msg("the process was paused or starved of CPU; checking for missed writes")
 	}
 	event(n.state, now)
 	n.reporter.report(n.state, now)

@@ -34,7 +34,7 @@ func TestMissedWritesLogExplainsAPause(t *testing.T) {
 		`"from":"current","to":"behind","hides":"all entries","reason":"the process was paused",` + since +
 			`,"waiting_for":["m2 (awaitingAgreement for 0s)"],"silence_timeout_ms":2000`,
 		`"from":"settled","to":"takingOverAll","reason":"the process was paused"`,
-		`"member":"m2","reason":"it did not answer"`,
+		`"member":"m2","reason":"the member did not respond"`,
 		`"from":"behind","to":"doubting","hides":"older entries"`,
 		`"from":"takingOverAll","to":"settled"`,
 		`"ownership":"settled","missed_writes":"doubting",` + since,

@@ -156,7 +156,7 @@ func (z *Zones) report() {
 		}
 		for _, s := range news {
 			z.Log.Warn().Str("group", z.Store.Name).Str("zone", s.Zone).Float64("load", s.Load).
-				Msg("zone has too few members for its share of replicas, which are evicted early; add members to the zone, or balance the zones")
+				Msg("zone is too small for its share of replicas, so they are evicted early; add members to the zone, or balance the zones")
 		}
 		return
 	}

@@ -1,0 +1,62 @@
+package node_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/internal/querykey"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+// wantInLog must be called in a bubble.
+func wantInLog(t *testing.T, log *logBuffer, text string, times int) {
+	t.Helper()
+	synctest.Wait()
+	if got := strings.Count(log.String(), text); got != times {
+		t.Errorf("the log has %s %d times, want %d:\n%s", text, got, times, log)
+	}
+}
+
+func TestPurgeIsLoggedOnceOnEachMember(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		var logs [2]logBuffer
+		nodes := s.start(2, func(i int, cfg *node.Config) { cfg.Logger = zerolog.New(&logs[i]) })
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: loadAsNamed})
+		if err := groups[0].Purge(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Second) // for the gossip about it
+		wantInLog(t, &logs[0], `{"level":"info","group":"scores","message":"group purge complete"}`, 1)
+		wantInLog(t, &logs[0], "purg", 1)
+		wantInLog(t, &logs[1], `"group":"scores","message":"purging the group at the request of another member"`, 1)
+		wantInLog(t, &logs[1], "purg", 1)
+	})
+}
+
+func TestPurgeIsLoggedWithItsClientAmongManyPrefixInvalidations(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var log logBuffer
+		n := standalone(t, node.Config{Logger: zerolog.New(&log)})
+		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})[0]
+		for range 100 {
+			g.RemovePrefix(t.Context(), querykey.Join("a", "secret"))
+		}
+		wantInLog(t, &log, `"group":"scores","prefix":"a","message":"prefix invalidation complete"`, 20)
+
+		request := httptest.NewRequest(http.MethodDelete, "http://localhost/_gocache/scores", nil)
+		request.RemoteAddr = "127.0.0.1:4711"
+		n.Handler().ServeHTTP(httptest.NewRecorder(), request)
+		wantInLog(t, &log, `"group":"scores","client":"127.0.0.1:4711","message":"group purge complete"`, 1)
+
+		time.Sleep(time.Second)
+		g.RemovePrefix(t.Context(), "b")
+		wantInLog(t, &log, `"suppressed":80,"prefix":"b"`, 1)
+	})
+}
