@@ -31,8 +31,8 @@ func TestConfigThatCannotWorkIsRefused(t *testing.T) {
 		says string
 	}{
 		"two listeners":           {node.Config{Listen: "127.0.0.1:0", Listener: spare}, "must not both be set"},
-		"a heavy weight":          {node.Config{Weight: 101}, "1 to 100"},
-		"a negative weight":       {node.Config{Weight: -1}, "1 to 100"},
+		"a heavy weight":          {node.Config{Weight: 101}, "between 1 and 100"},
+		"a negative weight":       {node.Config{Weight: -1}, "between 1 and 100"},
 		"a negative time":         {node.Config{DrainTimeout: -1}, "positive"},
 		"a port in use":           {node.Config{Listen: taken.Addr().String()}, "address already in use"},
 		"no port for gossip":      {node.Config{Gossip: "127.0.0.1:0"}, "Advertise"},

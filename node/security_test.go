@@ -239,7 +239,7 @@ func TestWhatSecretsMustBe(t *testing.T) {
 	}{
 		"adding the first secret": {func(*node.Config) {}, []string{"first"}},
 		"removing the last one":   {guarded, []string{""}},
-		"must not be empty":       {guarded, []string{"a", ""}},
+		"empty":                   {guarded, []string{"a", ""}},
 		"5 secrets at once":       {guarded, many},
 		"":                        {guarded, []string{"fine", "fine", "secret"}},
 	} {

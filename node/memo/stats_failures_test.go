@@ -18,7 +18,8 @@ type failures = map[node.FailureCause]uint64
 // wantGets checks the Gets of a group on the first node.
 func (c *cluster) wantGets(group string, answered uint64, failed failures) {
 	c.t.Helper()
-	s := c.statsOf(group)[0]
+	g, _ := c.nodes[0].Group(group)
+	s := g.Stats()
 	var sum uint64
 	for _, n := range s.Gets {
 		sum += n
