@@ -188,7 +188,7 @@ func TestDelegationIsLoggedOnBothSides(t *testing.T) {
 		if want := `"member":"pod-3","error":"` + errPassword.Error(); strings.Count(own, want) != 1 {
 			t.Errorf("want %s once in\n%s", want, own)
 		}
-		if want := `"member":"pod-3","message":"running loads for`; !strings.Contains(others, want) {
+		if want := `"member":"pod-3","message":"loading on behalf of`; !strings.Contains(others, want) {
 			t.Errorf("want %s in\n%s", want, others)
 		}
 	})

@@ -15,7 +15,7 @@ func TestAckHasTheCodeOfItsError(t *testing.T) {
 	for err, want := range map[error]transport.Response{
 		nil:                   {},
 		missed:                {Code: transport.Unreachable, Text: "could not reach c, d: why"},
-		message.ErrLeft:       {Code: transport.Unavailable, Text: "this member has left"},
+		message.ErrLeft:       {Code: transport.Unavailable, Text: "this member has left the cluster"},
 		message.ErrSuperseded: {Code: transport.Superseded, Text: "the same or a newer version of the key already exists"},
 		context.Canceled:      {Code: transport.Timeout, Text: "context canceled"},
 	} {

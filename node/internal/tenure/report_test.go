@@ -38,7 +38,7 @@ func TestMissedWritesLogExplainsAPause(t *testing.T) {
 		`"from":"behind","to":"doubting","hides":"older entries"`,
 		`"from":"takingOverAll","to":"settled"`,
 		`"ownership":"settled","missed_writes":"doubting",` + since,
-		`"from":"doubting","to":"current","hides":"nothing","reason":"the missing journals have come`,
+		`"from":"doubting","to":"current","hides":"nothing","reason":"all missed writes have been synced`,
 	}
 	lines := strings.Split(strings.TrimSpace(log.String()), "\n")
 	if len(lines) != len(want) {
