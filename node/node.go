@@ -80,6 +80,7 @@ type Node struct {
 	statsSources statsSources
 
 	refusalLines zerolog.BurstSampler // see meter.Refusals
+	purgeLog     purgeLog
 
 	order     order.Node
 	broadcast broadcast.Node
@@ -140,7 +141,7 @@ func (n *Node) close() error {
 	}
 	n.snapshots.Close()
 	if running > 0 {
-		return fmt.Errorf("node: close: %d loads ignore the end of their context", running)
+		return fmt.Errorf("node: close: %d loads did not return after cancellation", running)
 	}
 	return nil
 }

@@ -1,5 +1,7 @@
-// Package legacy has the rules for members of earlier releases, and for static lists, which do not
-// tell the releases of their members: see peers.Protocol.
+// Package legacy sends and answers the writes in clusters with members of release 1 or 2, or with a
+// static list, which does not tell the releases of its members: see peers.Protocol. Packages
+// broadcast, nearcache, order, snapshot and tenure have their own rules for such clusters.
+// askForMode in node/imports_test.go lists those files.
 //
 // Such a cluster lends no copies. It broadcasts: each write goes to all members, also to those that
 // failed lately. A joiner stores nothing until all know it, and the others pass writes on to it.
@@ -94,7 +96,7 @@ func TellRing(ctx context.Context, v *peers.View, writes *tenure.Node, clock *hl
 	ctx, cancel := context.WithTimeout(ctx, tellRingWithin)
 	defer cancel()
 	if !writes.AwaitRunning(ctx) {
-		return transport.Response{Code: transport.Unavailable, Text: "writes from before the change of the ring are under way"}
+		return transport.Response{Code: transport.Unavailable, Text: "writes that began before the membership change are still in progress"}
 	}
 	return transport.Response{Value: []byte(fingerprintOf(v)), Version: clock.NowWrite(), Hit: true}
 }
