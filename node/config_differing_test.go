@@ -80,8 +80,8 @@ var mustBeEqual = map[string]struct {
 	edit
 	says string
 }{
-	"Cluster":  {func(_ *deploy, s *settings) { s.Cluster = "another" }, "the name of the cluster"},
-	"Secret":   {func(_ *deploy, s *settings) { s.Secret = []byte("another secret") }, "has another secret"},
+	"Cluster":  {func(_ *deploy, s *settings) { s.Cluster = "another" }, "same cluster name"},
+	"Secret":   {func(_ *deploy, s *settings) { s.Secret = []byte("another secret") }, "same secret"},
 	"TLS":      {func(d *deploy, s *settings) { s.TLS, _ = d.certificate().Config() }, "TLS"},
 	"TLSFiles": {func(d *deploy, s *settings) { s.TLSFiles = d.certificate() }, "TLS"},
 }

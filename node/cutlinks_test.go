@@ -461,7 +461,7 @@ func TestACutLinkToAnEarlierReleaseTakesTheOtherEndOffTheRing(t *testing.T) {
 				m.wantAllCalls()
 				time.Sleep(2 * cutSettles)
 				m.wantRingChanges(changes, 0)
-				if m.logged("the link between b and c is cut, and c cannot use a relay") != 1 {
+				if m.logged("the network link between b and c is down, and c cannot use a relay") != 1 {
 					t.Errorf("b does not log the cause once: %s", m.logs[1])
 				}
 				m.repair()

@@ -78,3 +78,15 @@ func (i innerGroup) LimitBatches(keys int) {
 func (i innerGroup) Go(f func(context.Context)) bool {
 	return i.group.tasks.Go(func() { f(i.group.ctx) })
 }
+
+// AsAuxiliary returns a copy of c for a group in which a package keeps records of its own, as
+// pgmemo does for its polls. The group's Gets and loads are left out of [GroupStats], where they
+// would distort the hit ratio, and its keys out of [Node.MostRequested] and [Node.Largest]. Its
+// failed loads are not reported as a [Problem].
+func (c GroupConfig) AsAuxiliary() GroupConfig {
+	options := inner.OptionsOf(&c)
+	options.Hidden.Gets = true
+	options.Hidden.Keys = true
+	inner.Use(&c, options)
+	return c
+}

@@ -298,7 +298,7 @@ func TestHandshakesThatFailExplainCutLinksAndUnreachedMembers(t *testing.T) {
 		start(certtest.Spec{Issuer: other}, ca)
 		unreached := start(certtest.Spec{Issuer: ca, Hosts: []string{"10.0.0.1"}}, other)
 		wantLines(t, lacksCA, "; this member does not trust the CA of the other member", 1)
-		wantLines(t, unreached, "until they can; the certificate of this member does not name the address", 1)
+		wantLines(t, unreached, "off the hash ring; the certificate of this member does not name the address", 1)
 		wantLines(t, lacksCA, "firewall", 0)
 		wantLines(t, unreached, "firewall", 0)
 	})

@@ -240,7 +240,7 @@ func TestWhatSecretsMustBe(t *testing.T) {
 		"adding the first secret": {func(*node.Config) {}, []string{"first"}},
 		"removing the last one":   {guarded, []string{""}},
 		"empty":                   {guarded, []string{"a", ""}},
-		"5 secrets at once":       {guarded, many},
+		"too many secrets: got 5": {guarded, many},
 		"":                        {guarded, []string{"fine", "fine", "secret"}},
 	} {
 		cfg := node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"}
@@ -437,8 +437,8 @@ func TestNobodyTakesASecretOfNULBytes(t *testing.T) {
 	for name, cfg := range map[string]node.Config{
 		"Secret": {Secret: nothing}, "one byte": {Secret: nothing[:1]}, "AcceptSecrets": {Secret: good, AcceptSecrets: [][]byte{nothing}},
 	} {
-		if n, err := node.New(cfg); err == nil || !strings.Contains(err.Error(), "only NUL bytes") {
-			t.Errorf("%s: node %v, error %v; want that there are only NUL bytes", name, n, err)
+		if n, err := node.New(cfg); err == nil || !strings.Contains(err.Error(), "only of NUL bytes") {
+			t.Errorf("%s: node %v, error %v; want that there are only of NUL bytes", name, n, err)
 		}
 		if c, err := node.NewClient(node.ClientConfig{Server: "127.0.0.1:1", Secret: cfg.Secret, AcceptSecrets: cfg.AcceptSecrets}); err == nil {
 			t.Errorf("%s: a client %v, want an error", name, c)

@@ -148,12 +148,12 @@ func TestWithoutAnAuthorityNobodyNeedsACertificate(t *testing.T) {
 func TestTLSFilesSayWhatIsWrongWithThem(t *testing.T) {
 	f, other := newAuthority(t).write(t, t.TempDir()), newAuthority(t).write(t, t.TempDir())
 	for want, files := range map[string]node.TLSFiles{
-		"give both or neither":       {Cert: f.Cert},
-		"give both":                  {Key: f.Key},
-		"open /absent":               {Cert: "/absent", Key: f.Key},
-		"open /absent-ca":            {CA: "/absent-ca"},
-		"no certificate in it":       {CA: f.Key},
-		"private key does not match": {Cert: f.Cert, Key: other.Key},
+		"certificate and key files must be set together": {Cert: f.Cert},
+		"must be set together":                           {Key: f.Key},
+		"open /absent":                                   {Cert: "/absent", Key: f.Key},
+		"open /absent-ca":                                {CA: "/absent-ca"},
+		"contains no valid PEM certificate":              {CA: f.Key},
+		"private key does not match":                     {Cert: f.Cert, Key: other.Key},
 	} {
 		if _, err := files.Config(); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: error %v, want %q", files, err, want)

@@ -138,7 +138,7 @@ func TestANodeThatNobodyReachesHarmsNobody(t *testing.T) {
 				if n := o.calls.Load(); n > int64(len(keys)) {
 					t.Errorf("%d loads of %d keys", n, len(keys))
 				}
-				if !strings.Contains(logs.String(), "others cannot reach me at 10.9.9.9:80") {
+				if !strings.Contains(logs.String(), "other members cannot reach this member at 10.9.9.9:80") {
 					t.Errorf("it does not say that it cannot be reached: %s", logs.String())
 				}
 

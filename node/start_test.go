@@ -89,20 +89,20 @@ func TestANodeThatOthersWouldNotFindIsRefused(t *testing.T) {
 		says string
 	}{
 		"a host's name for loopback": {
-			node.Config{Listen: "localhost:0", Gossip: elsewhere + ":7946"}, " here, which other machines cannot reach: use the IP or 0.0.0.0",
+			node.Config{Listen: "localhost:0", Gossip: elsewhere + ":7946"}, ", which other machines cannot reach; use this machine's IP address or 0.0.0.0",
 		},
 		"a host's name for loopback, gossip on every address": {
-			node.Config{Listen: "localhost:0", Gossip: "0.0.0.0:0"}, " here, which other machines cannot reach: use the IP or 0.0.0.0",
+			node.Config{Listen: "localhost:0", Gossip: "0.0.0.0:0"}, ", which other machines cannot reach; use this machine's IP address or 0.0.0.0",
 		},
 		"HTTP on loopback": {
-			node.Config{Listen: "127.0.0.1:0", Gossip: elsewhere + ":7946"}, "Listen is 127.0.0.1:",
+			node.Config{Listen: "127.0.0.1:0", Gossip: elsewhere + ":7946"}, "Listen is the loopback address 127.0.0.1:",
 		},
 		"HTTP on loopback, another address advertised": {
 			node.Config{Listen: "127.0.0.1:0", Gossip: "0.0.0.0:0", Advertise: elsewhere}, "set Listen to " + elsewhere + ":",
 		},
 		"gossip on loopback, another address advertised": {
 			node.Config{Listen: ":0", Gossip: "127.0.0.1:7946", Advertise: elsewhere},
-			"Gossip is 127.0.0.1:7946, which other machines cannot reach: set Gossip to " + elsewhere + ":7946 or 0.0.0.0:7946",
+			"Gossip is the loopback address 127.0.0.1:7946, which other machines cannot reach; set Gossip to " + elsewhere + ":7946 or 0.0.0.0:7946",
 		},
 	} {
 		for _, foreign := range []bool{false, true} {
@@ -122,7 +122,7 @@ func TestANodeThatOthersWouldNotFindIsRefused(t *testing.T) {
 // help, so the error must not suggest that.
 func TestANameForAnotherLoopbackAddressIsNamedAsTheCause(t *testing.T) {
 	_, err := node.New(node.Config{Listen: "localhost:0", Gossip: "127.0.0.2:0"})
-	if err == nil || !strings.Contains(err.Error(), " here, which other machines cannot reach: use the IP") {
+	if err == nil || !strings.Contains(err.Error(), ", which other machines cannot reach; use this machine's IP") {
 		t.Errorf("a name for another IP of loopback than that of gossip: %v", err)
 	}
 }
@@ -146,7 +146,7 @@ func TestANodeMayBeReachedThroughWhatForwardsToIt(t *testing.T) {
 
 func TestANodeWarnsOfWhatMayNotArrive(t *testing.T) {
 	for says, cfg := range map[string]node.Config{
-		"only members on this machine can join": {Gossip: "0.0.0.0:0", Insecure: true},
+		"members on other machines cannot join": {Gossip: "0.0.0.0:0", Insecure: true},
 		"set Listen to 127.0.0.2:":              {Advertise: "127.0.0.2"},
 		"set Gossip to 127.0.0.2:":              {Gossip: "127.0.0.1:0", Advertise: "127.0.0.2"},
 		"":                                      {Gossip: "127.0.0.1:0", Advertise: "127.0.0.1"},

@@ -1,10 +1,6 @@
 package node
 
-import (
-	"time"
-
-	"github.com/p2pcache/p2pcache/node/internal/inner"
-)
+import "time"
 
 // DatabaseStats describes a database of package [github.com/p2pcache/p2pcache/node/pgmemo] on one
 // node.
@@ -37,15 +33,4 @@ type DatabaseQueryStats struct {
 	// Runs counts its executions in loads. Reloads is how many of these have repeated an earlier
 	// one with the same arguments, usually after an invalidation.
 	Runs, Reloads uint64
-}
-
-// AsAuxiliary returns a copy of c for a group in which a package keeps records of its own, as
-// pgmemo does for its polls. The group's Gets are left out of [GroupStats], where they would
-// distort the hit ratio, and its keys out of [Node.MostRequested] and [Node.Largest].
-func (c GroupConfig) AsAuxiliary() GroupConfig {
-	options := inner.OptionsOf(&c)
-	options.Hidden.Gets = true
-	options.Hidden.Keys = true
-	inner.Use(&c, options)
-	return c
 }

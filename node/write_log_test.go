@@ -60,3 +60,16 @@ func TestPurgeIsLoggedWithItsClientAmongManyPrefixInvalidations(t *testing.T) {
 		wantInLog(t, &log, `"suppressed":80,"prefix":"b"`, 1)
 	})
 }
+
+func TestPurgeIsLoggedWithTheAddressOfAClient(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		var log logBuffer
+		nodes := s.start(1, func(_ int, cfg *node.Config) { cfg.Logger = zerolog.New(&log) })
+		nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		client := s.client(node.ClientConfig{Server: nodes[0].Self().HTTPAddr})
+		if err := client.Purge(t.Context(), "scores"); err != nil {
+			t.Fatal(err)
+		}
+		wantInLog(t, &log, `"group":"scores","client":"`, 1)
+	})
+}

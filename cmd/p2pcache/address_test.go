@@ -8,7 +8,7 @@ import (
 )
 
 func TestAHostsNameForLoopbackIsRefusedForAMemberAmongOtherMachines(t *testing.T) {
-	const says = "here, which other machines cannot reach: use the IP or 0.0.0.0"
+	const says = ", which other machines cannot reach; use this machine's IP address or 0.0.0.0"
 	wrongCalls{
 		{"serve --listen localhost:0 --gossip 0.0.0.0:0 --insecure", says},
 		{"serve --listen localhost:0 --gossip 198.51.100.1:7946 --insecure --allow-foreign-http", says},

@@ -124,7 +124,7 @@ groups:
 		"P2PCACHE_PEERS and " + path + ":2: join are mutually exclusive",
 		path + ":2: join \"no where\":",
 		path + ":1: listen 0.0.0.0:1 can be reached from other machines",
-		path + `:4: groups.pages.origin "http://h/": no {key} in it`,
+		path + `:4: groups.pages.origin "http://h/": the URL must contain {key}`,
 		path + `:5: groups.other.origin "http://h/{key}": header "A": the variable P2P_UNSET is not set`,
 		path + ":6: groups.large: node: ",
 	} {

@@ -88,7 +88,7 @@ func firstTableNames(t *testing.T, heading string) []string {
 
 // offeredOptions returns the options that the error about an unknown one lists.
 func offeredOptions(r result) []string {
-	_, list, _ := strings.Cut(r.err, "there are")
+	_, list, _ := strings.Cut(r.err, "valid options are")
 	list, _, _ = strings.Cut(list, "\n")
 	return allMatches(`([a-z][a-z-]+)(?:,|$)`, list)
 }

@@ -34,8 +34,8 @@ func TestTheSidecarOfAMeshIsNotLocal(t *testing.T) {
 		p := serve(t, flag, file(t, "text", "one text for either flag\n"), memcached, "--admin", "127.0.0.1:0")
 		for from, want := range map[string]string{local: "HTTP/1.1 200 OK", sidecar: "HTTP/1.1 401 Unauthorized"} {
 			for addr, paths := range map[string][]string{
-				p.listen:                         protectedPaths,
-				p.address("pages for operators"): {value("scores", "Tom"), "/", "/debug/pprof/", "/debug/pprof/cmdline", "/debug/pprof/heap"},
+				p.listen:                                 protectedPaths,
+				p.address("serving the admin dashboard"): {value("scores", "Tom"), "/", "/debug/pprof/", "/debug/pprof/cmdline", "/debug/pprof/heap"},
 			} {
 				for _, path := range paths {
 					if got := firstLine(t, from, addr, "GET "+path+" HTTP/1.1\r\nHost: x\r\n\r\n"); got != want {

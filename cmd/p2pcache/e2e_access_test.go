@@ -144,7 +144,7 @@ func TestRequireAuthAsksOnTheNodesMachineToo(t *testing.T) {
 		for _, path := range openPaths {
 			p.expect(http.StatusOK, path)
 		}
-		wantError(t, tool(t, "get", "scores", "Tom", "--server", p.listen), 1, "not signed")
+		wantError(t, tool(t, "get", "scores", "Tom", "--server", p.listen), 1, "authentication required")
 		if name != "a token" {
 			want(t, tool(t, "get", "scores", "Tom", "--server", p.listen, "--secret-file", secret), 0, "630")
 			if r := tool(t, "members", "--server", p.listen, "--secret-file", secret); r.code != 0 {
@@ -167,8 +167,8 @@ func TestRequireAuthAsksOnTheNodesMachineToo(t *testing.T) {
 func TestRequireAuthNeedsWhatCouldBeShown(t *testing.T) {
 	token := file(t, "token", "t0ken\n")
 	wrongCalls{
-		{"serve --require-auth", "--require-auth: nobody could be let in: add --secret-file FILE or --client-token-file FILE"},
-		{fmt.Sprintf("serve --require-auth --client-token-file %s --join 127.0.0.1:1", token), "--require-auth: members know each other by the secret alone"},
+		{"serve --require-auth", "--require-auth needs a secret or a token to authenticate clients; set --secret-file FILE or --client-token-file FILE"},
+		{fmt.Sprintf("serve --require-auth --client-token-file %s --join 127.0.0.1:1", token), "--require-auth: members need the cluster secret"},
 	}.check(t)
 }
 

@@ -69,12 +69,12 @@ func TestAnExpiredCertificateIsNamedUntilItIsRenewed(t *testing.T) {
 	datedFiles(t, dir, ca, -1, 8)
 	p.reload(`reloaded=["certificate"]`)
 	datedFiles(t, dir, ca, -8, -1)
-	p.reload("the previous certificates stay in use")
+	p.reload("keeping the previous certificates")
 	want(t, p2p("", append([]string{"get", "scores", "Tom", "--server", p.listen}, tlsFlags(good)...)...), 0, "630")
 	wantFailure(flags, "cert.pem expired")
 	wantFailure([]string{"--tls-ca", good.CA}, "the member requires a client certificate")
 
-	conn, err := tls.Dial("tcp", p.address("serving memcached's clients"), &tls.Config{RootCAs: ca.Pool()})
+	conn, err := tls.Dial("tcp", p.address("serving the memcached protocol"), &tls.Config{RootCAs: ca.Pool()})
 	if err != nil {
 		t.Fatal(err)
 	}

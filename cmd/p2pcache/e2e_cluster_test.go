@@ -159,7 +159,7 @@ func TestAProcessWhoseSeedIsAwayServesAloneAndJoinsLater(t *testing.T) {
 	early := serve(t, "--join", seed)
 	early.want(value("scores", "Tom"), reply{http.StatusOK, "630"})
 	early.want("/readyz", reply{http.StatusOK, "ready\n"})
-	early.awaitLogged("no seed answers yet")
+	early.awaitLogged("cannot join any seed")
 	// Members serve on the IP that they gossip on.
 	late := serve(t, "--gossip", seed, "--listen", freePorts(t, 1)[0])
 	awaitAgreement(t, waitTimeout, early, late)
@@ -177,7 +177,7 @@ func TestPeersNamedByHandAreOneCacheWithoutGossip(t *testing.T) {
 		}
 		p.want(value("scores", "Tom"), reply{http.StatusOK, "630"})
 	}
-	const missing = "--peers does not list this node"
+	const missing = "--peers does not list this member"
 	other := serve(t, "--listen", freePorts(t, 1)[0], "--peers", peers)
 	other.awaitLogged(missing + ": add " + other.listen)
 	logs := terminateAll(nodes...)

@@ -45,7 +45,7 @@ func TestAProcessThatMayOpenFewFilesServesAllTheSame(t *testing.T) {
 			config := fmt.Sprintf("groups:\n  pages: {size: 4MiB, origin: 'http://%s/{key}'}\n  files: {size: 4MiB, origin: 'file:%s'}\n", echoOrigin(t), dir)
 			args := []string{slowSuspicion, "--config", file(t, "config.yaml", config)}
 			p := serveUnder(t, fmt.Sprintf("ulimit -n %d", files), append(args, "--name", "few", "--admin", "127.0.0.1:0", "--client-listen", "127.0.0.1:0")...)
-			admin, clients := p.address("pages for operators"), p.address("serving outside clients")
+			admin, clients := p.address("serving the admin dashboard"), p.address("listening for clients")
 			for addr, texts := range map[string][]string{
 				p.listen: {"", "GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n", "PUT /_gocache/pages/k HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nx", upgrade},
 				clients:  {"", "GET /readyz HTTP/1.1\r\n", upgrade},

@@ -40,7 +40,7 @@ func TestAFloodOfGossipPacketsLeavesTheLogSmall(t *testing.T) {
 			if len(log) > 32<<10 {
 				t.Errorf("the log has %d bytes:\n%.4000s", len(log), log)
 			}
-			if !regexp.MustCompile(`stranger refused: again, and not logged each time .*times=\d{3}`).MatchString(log) {
+			if !regexp.MustCompile(`rejected gossip \(repeated messages suppressed\) .*times=\d{3}`).MatchString(log) {
 				t.Errorf("the log does not tell how many lines were left out:\n%.4000s", log)
 			}
 		})
@@ -60,7 +60,7 @@ func TestClustersStayApartIfOneGetsAnAddressOfTheOther(t *testing.T) {
 	awaitAgreement(t, waitTimeout, production)
 
 	reuser := serve(t, secret, "--name", "node2", slowSuspicion, "--join", staging.gossip, "--listen", crashed.listen, "--gossip", crashed.gossip)
-	reuser.awaitLogged("it comes from another cluster") // production looks for its member
+	reuser.awaitLogged("ignoring gossip from another cluster") // production looks for its member
 	awaitAgreement(t, waitTimeout, staging, reuser)
 	awaitAgreement(t, waitTimeout, production)
 }

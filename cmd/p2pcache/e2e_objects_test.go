@@ -78,8 +78,8 @@ func TestCommandsWorkOnObjects(t *testing.T) {
 		t.Errorf("hot printed %q, want the large object", out)
 	}
 
-	wantError(t, do("put", "site", "small", "other"), 1, "write the object there")
-	wantError(t, do("expire", "site", "small", "1m"), 1, "write the object there")
+	wantError(t, do("put", "site", "small", "other"), 1, "write the object to the origin")
+	wantError(t, do("expire", "site", "small", "1m"), 1, "write the object to the origin")
 	succeed("rm", "site", "large")
 	wantLoaded("large", true)
 	succeed("rm", "site", "--prefix", "dir/")
@@ -121,7 +121,7 @@ func TestAReloadChangesTheOriginOfObjects(t *testing.T) {
 	p := serve(t, "--config", path)
 	p.want(value("site", "k"), reply{http.StatusOK, "before"})
 	got := p.ask(http.MethodPut, value("site", "k"), "x")
-	if got.code != http.StatusMethodNotAllowed || !strings.Contains(got.body, "write the object there") {
+	if got.code != http.StatusMethodNotAllowed || !strings.Contains(got.body, "write the object to the origin") {
 		t.Errorf("PUT gives %v, want 405 and the reason", got)
 	}
 	if err := os.WriteFile(path, []byte(text("after")), 0o600); err != nil {
@@ -137,10 +137,10 @@ func TestConfigCheckReadsTheOptionChunk(t *testing.T) {
 		"groups: {g: {size: 64MiB, chunk: 2MiB, " + web + "}}":                             "",
 		"groups: {g: {size: 64MiB, chunk: 2MiB, origin: none}}":                            "a group with the chunk option requires",
 		"groups: {g: {size: 64MiB, chunk: 2MiB, origin: demo}}":                            "a group with the chunk option requires",
-		"groups: {g: {size: 64MiB, chunk: 2, " + web + "}}":                                "from 1KiB on",
+		"groups: {g: {size: 64MiB, chunk: 2, " + web + "}}":                                "at least 1KiB",
 		"groups: {g: {size: 1GiB, chunk: 65MiB, " + web + "}}":                             "64",
-		"groups: {g: {size: 4MiB, chunk: 2MiB, " + web + "}}":                              "below half of the size",
-		"memcached: 127.0.0.1:11211\ngroups: {g: {size: 64MiB, chunk: 2MiB, " + web + "}}": "holds objects",
+		"groups: {g: {size: 4MiB, chunk: 2MiB, " + web + "}}":                              "less than half of the group's size",
+		"memcached: 127.0.0.1:11211\ngroups: {g: {size: 64MiB, chunk: 2MiB, " + web + "}}": "cannot serve the object group",
 	} {
 		if r := p2p("", "config", "check", file(t, "p2pcache.yaml", text)); (r.code == 0) != (want == "") || !strings.Contains(r.err, want) {
 			t.Errorf("%s: exit %d with %q, want %q", text, r.code, r.err, want)

@@ -127,7 +127,7 @@ func TestNeitherATokenNorAWebPageHasAnOperatorsRights(t *testing.T) {
 	token := []string{"--client-token-file", file(t, "token", "t0ken\n")}
 	for _, args := range [][]string{token, append(token, "--secret-file", file(t, "secret", "one secret of the cluster\n"))} {
 		p := serve(t, append(args, "--admin", "127.0.0.1:0")...)
-		for _, addr := range []string{p.listen, p.address("pages for operators")} {
+		for _, addr := range []string{p.listen, p.address("serving the admin dashboard")} {
 			for _, request := range []string{"POST /debug/forget", "POST /debug/forget/own", "GET /debug/keys", "GET /debug/keys/own"} {
 				method, path, _ := strings.Cut(request, " ")
 				for status, header := range map[int]http.Header{

@@ -17,7 +17,7 @@ func TestEveryMemberTellsItsClientsThatTheOriginsValueIsTooLarge(t *testing.T) {
 	defer from.Close()
 	nodes := cluster(t, 2, "--group", "pages=1MiB,max-value=1KiB", "--origin", from.URL+"/{key}")
 	for _, p := range nodes {
-		p.want(value("pages", "k"), reply{http.StatusBadGateway, "the origin's value is too large: it is over the group's max-value\n"})
+		p.want(value("pages", "k"), reply{http.StatusBadGateway, "the origin's value is too large: it exceeds the group's max-value\n"})
 	}
 }
 

@@ -71,7 +71,7 @@ func TestAWrongOriginIsRefusedWithoutItsPassword(t *testing.T) {
 func TestAVariableIsRefusedWithoutItsPassword(t *testing.T) {
 	t.Setenv("P2PCACHE_GROUP", "g=1MiB,origin=http://user:hunter2@127.0.0.1/{key}")
 	r := tool(t, "serve")
-	wantError(t, r, 2, "no such option")
+	wantError(t, r, 2, "unknown option")
 	wantHidden(t, "serve", r.err)
 }
 
@@ -111,8 +111,8 @@ func TestNodesNeverTellTheirOriginsPasswords(t *testing.T) {
 		"  up: {size: 1MiB, expose-errors: true, origin: {url: 'http://user:hunter2@" + host + "/{key}?token=hunter2'}}\n" +
 		"  down: {size: 1MiB, expose-errors: true, origin: {url: 'http://user:hunter2@" + away + "/{key}?token=hunter2'}}\n"
 	path := file(t, "conf.yaml", config)
-	good := path + " is good: group up from http://xxxxx@" + host + "/{key}?token=xxxxx" +
-		", group down from http://xxxxx@" + away + "/{key}?token=xxxxx\n"
+	good := path + " is valid: group up (origin http://xxxxx@" + host + "/{key}?token=xxxxx)" +
+		", group down (origin http://xxxxx@" + away + "/{key}?token=xxxxx)\n"
 	if r := tool(t, "config", "check", path); r.code != 0 || !strings.HasPrefix(r.out, good) || strings.Contains(r.out, "hunter2") {
 		t.Errorf("exit %d, %s%s; want %s and no password", r.code, r.out, r.err, good)
 	}
@@ -122,7 +122,7 @@ func TestNodesNeverTellTheirOriginsPasswords(t *testing.T) {
 	nodes = append(nodes, serve(t, append(args, "--join", nodes[0].gossip)...))
 	var admins []*process // the same nodes, at their operators' addresses
 	for _, p := range nodes {
-		admins = append(admins, &process{t: t, listen: p.address("pages for operators"), logs: p.logs})
+		admins = append(admins, &process{t: t, listen: p.address("serving the admin dashboard"), logs: p.logs})
 	}
 	awaitAgreement(t, waitTimeout, admins...)
 	var said strings.Builder
@@ -158,7 +158,7 @@ func TestNodesNeverTellTheirOriginsPasswords(t *testing.T) {
 	}
 	var logs strings.Builder
 	for _, p := range nodes {
-		p.reload("not reloaded: all stays as it was")
+		p.reload("configuration reload failed; keeping the previous configuration")
 		p.signal(syscall.SIGTERM)
 		p.exitCode()
 		logs.WriteString(p.wholeLog())

@@ -70,7 +70,7 @@ func TestAKeptQueryIsNeverLogged(t *testing.T) {
 	}
 	p.terminate()
 	logs := p.wholeLog()
-	if !strings.Contains(logs, "failed to load from the origin") || !strings.Contains(logs, "a download failed") {
+	if !strings.Contains(logs, "failed to load from the origin") || !strings.Contains(logs, "download failed") {
 		t.Errorf("the failures are not logged: %s", logs)
 	}
 	wantHidden(t, "the log", logs)

@@ -44,7 +44,7 @@ func TestAMemberWithoutAQuorumIsReadyAndShowsItsState(t *testing.T) {
 	second.terminate()
 	wantNoQuorum()
 	first.terminate()
-	if logs := first.wholeLog(); strings.Contains(logs, "left before everything was handed over") {
+	if logs := first.wholeLog(); strings.Contains(logs, "graceful shutdown did not finish") {
 		t.Errorf("the stop has timed out:\n%s", logs)
 	}
 }

@@ -18,8 +18,8 @@ func TestAProcessWarnsOfFilesThatTellASecretToOthers(t *testing.T) {
 	}
 	t.Parallel()
 	all := []string{
-		"other users can read the secret", "other users can read the token", "other users can read the private key",
-		"the secret is so short", "the token is so short", "has a byte order mark",
+		"the secret file is readable by all users", "the token file is readable by all users", "the private key file is readable by all users",
+		"the secret is short enough", "the token is short enough", "has a byte order mark",
 	}
 	for _, test := range []struct {
 		secret, token string

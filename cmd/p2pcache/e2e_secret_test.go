@@ -110,6 +110,6 @@ func TestTheSecretChangesWhileAllServe(t *testing.T) {
 
 func TestASecretFileHasFewLinesAndATokenFileOne(t *testing.T) {
 	lines := file(t, "lines", "1\n2\n\n3\n4\n5\n")
-	wantError(t, p2p("", "get", "g", "k", "--secret-file", lines), 2, "5 lines, each a secret: want 4 at most")
-	wantError(t, p2p("", "get", "g", "k", "--token-file", lines), 2, "5 lines: want one token")
+	wantError(t, p2p("", "get", "g", "k", "--secret-file", lines), 2, "at most 4 secrets, one per line with the active one first, got 5")
+	wantError(t, p2p("", "get", "g", "k", "--token-file", lines), 2, "exactly one token, got 5 lines")
 }

@@ -168,7 +168,7 @@ func TestASecondNodeWithTheSameSnapshotDirEndsWith1(t *testing.T) {
 	dir := t.TempDir()
 	serve(t, snapshotArgs(dir)...)
 	second, _ := launch(t, snapshotArgs(dir)...)
-	want := "p2pcache: " + dir + " is in use by another node: give each node a directory of its own with --snapshot-dir\n"
+	want := "p2pcache: snapshot directory " + dir + " is in use by another member; give each member its own --snapshot-dir\n"
 	if code := second.exitCode(); code != 1 || !strings.HasSuffix(second.wholeLog(), want) {
 		t.Errorf("exit code %d, want 1 and %q", code, want)
 	}

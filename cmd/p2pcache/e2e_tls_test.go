@@ -97,7 +97,7 @@ func TestOutsideClientsHaveAListenerAndATokenOfTheirOwn(t *testing.T) {
 	t.Parallel()
 	token := file(t, "token", "t0ken\n")
 	p := serve(t, "--secret-file", file(t, "secret", "s3cret"), "--client-listen", "127.0.0.1:0", "--client-token-file", token)
-	addr := p.address("serving outside clients")
+	addr := p.address("listening for clients")
 	want(t, tool(t, "get", "scores", "Tom", "--server", addr, "--token-file", token), 0, "630")
 	wantError(t, tool(t, "get", "scores", "Tom", "--token-file", "/absent"), 2, "--token-file /absent: no such file")
 }
@@ -111,7 +111,7 @@ func TestOutsideClientsNeedNoCertificateWhereMembersDo(t *testing.T) {
 	ask := func(server string) result {
 		return tool(t, "get", "scores", "Tom", "--server", server, "--tls-ca", files.CA, "--token-file", token)
 	}
-	want(t, ask(p.address("serving outside clients")), 0, "630")
+	want(t, ask(p.address("listening for clients")), 0, "630")
 	if r := ask(p.listen); r.code != 1 {
 		t.Errorf("at the members' address: exit %d, %s%s; want 1", r.code, r.out, r.err)
 	}
@@ -120,9 +120,9 @@ func TestOutsideClientsNeedNoCertificateWhereMembersDo(t *testing.T) {
 func TestTLSThatCannotBeIsRefused(t *testing.T) {
 	f := certstest.NewAuthority(t).Issue(t, t.TempDir(), 1)
 	for want, args := range map[string][]string{
-		"--tls-cert: certificate and key: give both": {"--tls-cert", f.Cert},
-		"--tls-ca: no certificate to serve with":     {"--tls-ca", f.CA},
-		"no such file":                               {"--tls-cert", "/absent", "--tls-key", f.Key},
+		"--tls-cert: certificate and key files must be set together": {"--tls-cert", f.Cert},
+		"--tls-ca: requires a server certificate":                    {"--tls-ca", f.CA},
+		"no such file": {"--tls-cert", "/absent", "--tls-key", f.Key},
 	} {
 		if r := p2p("", append([]string{"serve", "--listen", "127.0.0.1:0", "--gossip", "127.0.0.1:0"}, args...)...); r.code != 2 || !strings.Contains(r.err, want) {
 			t.Errorf("serve %q: exit %d, %s; want 2 and %q", args, r.code, r.err, want)
@@ -134,7 +134,7 @@ func TestTLSThatCannotBeIsRefused(t *testing.T) {
 func TestTheOperatorsAddressHasProfilesAndTheNodesHasNone(t *testing.T) {
 	t.Parallel()
 	p := serve(t, "--admin", "127.0.0.1:0")
-	admin := &process{t: t, listen: p.address("pages for operators"), logs: p.logs}
+	admin := &process{t: t, listen: p.address("serving the admin dashboard"), logs: p.logs}
 	for path, codes := range map[string][2]int{
 		"/metrics": {404, 200}, "/debug/pprof/heap": {404, 200}, "/": {404, 200}, "/healthz": {200, 200}, "/readyz": {200, 200},
 		value("scores", "Tom"): {200, 200},

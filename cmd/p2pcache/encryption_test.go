@@ -99,7 +99,7 @@ func TestEncryptionCoversThePagesAtEachPort(t *testing.T) {
 	if r := p2p("", "members", "--wait", "--expect", "2", "--server", first.listen); r.code != 0 {
 		t.Fatal(r.err)
 	}
-	for _, server := range []string{first.listen, first.address("pages for operators"), first.address("serving outside clients")} {
+	for _, server := range []string{first.listen, first.address("serving the admin dashboard"), first.address("listening for clients")} {
 		wantPages(t, server)
 	}
 	if r := p2p("", "members", "--server", first.listen, "--encryption", "off"); r.code != 0 {

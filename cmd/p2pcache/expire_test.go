@@ -21,7 +21,7 @@ func TestTheLifeOfKeysIsChanged(t *testing.T) {
 	wantError(t, p2p("", "expire", "notes", "absent", "1m"), 4, `expire notes "absent": `)
 	wrongCalls{
 		{"expire notes a", "expire: expected GROUP KEY... TTL, got 2 arguments"},
-		{"expire notes a b", `TTL "b": want a duration such as`},
-		{"expire notes a 0", "want a duration of more than 0"},
+		{"expire notes a b", `TTL "b": must be a duration such as`},
+		{"expire notes a 0", "must be a positive duration"},
 	}.check(t)
 }

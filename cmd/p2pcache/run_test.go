@@ -62,30 +62,30 @@ func TestAWrongCallExitsWith2AndSaysHowToMendIt(t *testing.T) {
 		{"help get scores", "unknown command"},
 		{"get scores", "get: expected GROUP KEY..., got 1 argument\nSee 'p2pcache get --help'."},
 		{"owner scores Tom Jack", "owner: expected GROUP KEY, got 3 arguments"},
-		{"get scores Tom --timeout 0s", "want a duration of more than 0"},
+		{"get scores Tom --timeout 0s", "must be a positive duration"},
 		{"get scores Tom --server ftp://h:1", `--server "ftp://h:1":`},
 		{"get scores Tom --server http://", `--server "http://":`},
 		{"members --server h:port", `--server "h:port":`},
 		{"rm scores", "rm: expected GROUP KEY..., got 1 argument"},
 		{"purge", "purge: expected GROUP, got 0 arguments"},
 		{"members x", "members: expected no arguments, got 1 argument"},
-		{"owner scores Tom -n 0", "want a whole number from 1"},
+		{"owner scores Tom -n 0", "must be an integer from 1"},
 		{"put scores Tom", "put: missing value; pass VALUE, - for standard input, or --file FILE"},
 		{"put scores Tom 1 2", "with --file, got 4 arguments"},
 		{"put scores Tom 1 --file x", "put: VALUE and --file x cannot be used together"},
 		{"put scores Tom --file /absent", "--file: open /absent"},
-		{"put scores Tom 1 --ttl 0s", "want a duration of more than 0"},
+		{"put scores Tom 1 --ttl 0s", "must be a positive duration"},
 		{"bench", "bench: expected GROUP, got 0 arguments"},
-		{"bench g --zipf x", "want a number from 0 to 10"},
+		{"bench g --zipf x", "must be a number from 0 to 10"},
 		{"bench g --plot x.pdf", "must end in .svg"},
-		{"bench g --keys 0", "want a whole number from 1"},
+		{"bench g --keys 0", "must be an integer from 1"},
 		{"warm g", "warm: expected GROUP FILE, got 1 argument"},
 		{"warm g /", "FILE: / must be a file"},
 		{"top x", "top: expected no arguments, got 1 argument"},
-		{"top --interval 0s", "want a duration of more than 0"},
+		{"top --interval 0s", "must be a positive duration"},
 		{"version x", "version: expected no arguments, got 1 argument"},
-		{"get scores Tom --json=maybe", "want true or false"},
-		{"bench g --fill=maybe", "want true or false"},
+		{"get scores Tom --json=maybe", "must be true or false"},
+		{"bench g --fill=maybe", "must be true or false"},
 	}.check(t)
 }
 
@@ -95,25 +95,25 @@ func TestWrongSettingsExitWith2AndSayHowToMendThem(t *testing.T) {
 		{"serve --nope", "unknown flag: --nope\nSee 'p2pcache serve --help'."},
 		{"serve --lisen x", "unknown flag: --lisen: did you mean --listen?\nSee 'p2pcache serve --help'."},
 		{"serve --weight", "flag needs an argument: --weight"},
-		{"serve --weight x", `invalid argument "x" for "--weight" flag: want a whole number from 1 to 100`},
-		{"serve --weight 0", "want a whole number from 1 to 100"},
-		{"serve --drain-timeout soon", "want a duration such as"},
-		{"serve --log-format xml", "want one of: console json"},
-		{"serve --log-level loud", "want one of: trace debug info warn error disabled"},
-		{"serve --insecure=x", "want true or false"},
+		{"serve --weight x", `invalid argument "x" for "--weight" flag: must be an integer from 1 to 100`},
+		{"serve --weight 0", "must be an integer from 1 to 100"},
+		{"serve --drain-timeout soon", "must be a duration such as"},
+		{"serve --log-format xml", "must be one of: console json"},
+		{"serve --log-level loud", "must be one of: trace debug info warn error disabled"},
+		{"serve --insecure=x", "must be true or false"},
 		{"serve --encryption required", "--encryption is required, but there is neither a secret nor TLS: set --secret-file"},
-		{"serve --group a", "want NAME=SIZE"},
-		{"serve --group a=1 --group a=1", "group a is given twice"},
+		{"serve --group a", "must be NAME=SIZE"},
+		{"serve --group a=1 --group a=1", "group a is defined more than once"},
 		{"serve --origin redis://x --group a=1", `--origin "redis://x": unknown origin type; use demo, none,`},
 		{"serve --origin file:/absent --group a=1", `--origin "file:/absent": open /absent`},
 		{"serve --origin http://h/ --group a=1", `--origin "http://h/": the URL must contain {key}`},
-		{"serve --listen 127.0.0.1", `--listen "127.0.0.1": want HOST:PORT`},
-		{"serve --listen 127.0.0.1:port", `--listen "127.0.0.1:port": want HOST:PORT`},
-		{"serve --gossip localhost:7946", `--gossip "localhost:7946": want IP:PORT`},
-		{"serve --gossip 127.0.0.1", `--gossip "127.0.0.1": want IP:PORT`},
-		{"serve --listen 127.0.0.1:0 --advertise here", `--advertise "here": want an IP, such as 10.0.0.1, or HOST:PORT`},
-		{"serve --listen 127.0.0.1:0 --advertise :99", `--advertise ":99": want an IP`},
-		{"serve --listen :0", "--listen :0 can be reached from other machines: protect the cluster with --secret-file FILE, or say --insecure"},
+		{"serve --listen 127.0.0.1", `--listen "127.0.0.1": must be HOST:PORT`},
+		{"serve --listen 127.0.0.1:port", `--listen "127.0.0.1:port": must be HOST:PORT`},
+		{"serve --gossip localhost:7946", `--gossip "localhost:7946": must be IP:PORT`},
+		{"serve --gossip 127.0.0.1", `--gossip "127.0.0.1": must be IP:PORT`},
+		{"serve --listen 127.0.0.1:0 --advertise here", `--advertise "here": must be an IP address, such as 10.0.0.1, or HOST:PORT`},
+		{"serve --listen 127.0.0.1:0 --advertise :99", `--advertise ":99": must be an IP`},
+		{"serve --listen :0", "--listen :0 can be reached from other machines, but no cluster secret is set; set --secret-file FILE, or pass --insecure"},
 		{"serve --listen 0.0.0.0:0", "--listen 0.0.0.0:0 can be reached"},
 		{"serve --listen [::]:0", "--listen [::]:0 can be reached"},
 		{"serve --listen 192.0.2.1:0", "--listen 192.0.2.1:0 can be reached"},
@@ -122,9 +122,9 @@ func TestWrongSettingsExitWith2AndSayHowToMendThem(t *testing.T) {
 		{"serve --listen 127.0.0.1:0 --gossip 127.0.0.1:0 --peers nonsense", "--peers:"},
 		{"serve --listen 127.0.0.1:0 --gossip 127.0.0.1:0 --name " + strings.Repeat("n", 256), "name is 256 bytes long, the limit is 255"},
 		{"serve --listen 127.0.0.1:0 --gossip 127.0.0.1:0 --zone " + strings.Repeat("z", 65), "zone is 65 bytes long, the limit is 64"},
-		{"serve --listen 127.0.0.1:0 --admin nowhere", `--admin "nowhere": want HOST:PORT`},
+		{"serve --listen 127.0.0.1:0 --admin nowhere", `--admin "nowhere": must be HOST:PORT`},
 		{"serve --listen 127.0.0.1:0 --admin 0.0.0.0:0", "--admin 0.0.0.0:0 can be reached"},
-		{"serve --listen 127.0.0.1:0 --client-listen nowhere", `--client-listen "nowhere": want HOST:PORT`},
+		{"serve --listen 127.0.0.1:0 --client-listen nowhere", `--client-listen "nowhere": must be HOST:PORT`},
 		{"serve --listen 127.0.0.1:0 --client-listen 0.0.0.0:0", "--client-listen 0.0.0.0:0 can be reached"},
 	}.check(t)
 }
@@ -187,9 +187,9 @@ func TestAPortInUseIsSaidInOneLine(t *testing.T) {
 
 func TestASecretFileMustHoldASecret(t *testing.T) {
 	for name, c := range map[string]struct{ content, want string }{
-		"empty": {"", "empty: want a text that all members share"},
-		"blank": {" \n\t\n", "empty: want a text that all members share"},
-		"long":  {strings.Repeat("x", 65<<10), "over 65536 bytes"},
+		"empty": {"", "file is empty"},
+		"blank": {" \n\t\n", "file is empty"},
+		"long":  {strings.Repeat("x", 65<<10), "the file exceeds the size limit of 65536 bytes"},
 	} {
 		path := file(t, name, c.content)
 		for _, args := range [][]string{{"serve", "--listen", "127.0.0.1:0"}, {"get", "scores", "Tom"}} {
@@ -228,7 +228,7 @@ func TestASecretThatOthersCanReadIsWarnedOf(t *testing.T) {
 func TestAShortSecretIsWarnedOf(t *testing.T) {
 	for secret, warned := range map[string]bool{"s3cret": true, strings.Repeat("x", 16): false, strings.Repeat("x", 16) + "\nold": false} {
 		r := p2p("", "serve", "--listen", "127.0.0.1:0", "--secret-file", file(t, "secret", secret), "--gossip", "192.0.2.1:7946")
-		if got := strings.Contains(r.err, "so short"); got != warned {
+		if got := strings.Contains(r.err, "short enough"); got != warned {
 			t.Errorf("%d bytes: warned %v, %q; want %v", len(secret), got, r.err, warned)
 		}
 	}

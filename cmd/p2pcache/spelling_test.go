@@ -24,7 +24,7 @@ var spellings = map[string]spelling{
 	"1d":              {[]string{"--group=pages=64MiB,ttl=1d"}, "GROUP=pages=64MiB,ttl=1d", aDay, ""},
 	"anchor1":         {want: "groups.a.size=64MiB\ngroups.a.ttl=5m"},
 	"caps":            {[]string{"--Listen=127.0.0.1:26009"}, "Listen=127.0.0.1:26009", "listen=127.0.0.1:26009", ""},
-	"cp1252":          {refused: "line 1: byte 0xEB is not UTF-8: save the file as UTF-8"},
+	"cp1252":          {refused: "line 1: invalid UTF-8 byte 0xEB; save the file as UTF-8"},
 	"empty":           {want: "origin=none\nlisten=127.0.0.1:9999"},
 	"groupblank":      {[]string{"--group", "pages =64MiB"}, "GROUP=pages =64MiB", "groups.pages=64MiB", ""},
 	"groupcommaspace": {[]string{"--group", "pages=64MiB, ttl=5m"}, "GROUP=pages=64MiB, ttl=5m", "groups.pages=64MiB, ttl=5m", ""},
@@ -35,7 +35,7 @@ var spellings = map[string]spelling{
 	"merge":           {want: "groups.a.ttl=5m\ngroups.b.ttl=5m\ngroups.c.size=64MiB\ngroups.c.ttl=1m"},
 	"numttl":          {[]string{"--group=pages=64 MiB,ttl=300"}, "GROUP=pages=64 MiB,ttl=300", "groups.pages.size=64 MiB\ngroups.pages.ttl=300", ""},
 	"shortgroup":      {want: "groups.pages=64MiB"},
-	"tab":             {refused: "line 3: a tab indents it: use spaces"},
+	"tab":             {refused: "line 3: YAML does not allow tabs for indentation; use spaces"},
 	"underscore":      {[]string{"--drain_timeout=5s"}, "DRAIN-TIMEOUT=5s", "drain-timeout=5s", ""},
 	"warning":         {[]string{"--log-level=warning"}, "LOG_LEVEL=warning", "log-level=warning", ""},
 	"winesc":          {refused: `use single quotes, as in 'C:\dir'`},
@@ -112,14 +112,14 @@ func textOfOption(text, option string) string {
 func TestAMisspeltVariableIsNamed(t *testing.T) {
 	path := file(t, "conf.yaml", "")
 	for name, want := range map[string]string{
-		"P2PCACHE_LISEN": "did you mean P2PCACHE_LISTEN?", "P2PCACHE_SECRET": "did you mean P2PCACHE_SECRET_FILE?",
-		"P2PCACHE_COLOUR_OF_IT": "there is no such setting",
+		"P2PCACHE_LISEN": "; did you mean P2PCACHE_LISTEN?\n", "P2PCACHE_SECRET": "; did you mean P2PCACHE_SECRET_FILE?\n",
+		"P2PCACHE_COLOUR_OF_IT": "\n",
 		"P2PCACHE_SERVICE_HOST": "", "P2PCACHE_PORT": "", "P2PCACHE_PORT_7946_TCP_ADDR": "", "P2PCACHE_SERVER": "", "P2PCACHE_TIMEOUT": "",
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Setenv(name, "10.0.0.1")
 			if want != "" {
-				want = "p2pcache: the variable " + name + " is not read: " + want + "\n"
+				want = "p2pcache: ignoring unknown environment variable " + name + want
 			}
 			if r := p2p("", "config", "check", path); r.code != 0 || r.err != want {
 				t.Errorf("exit %d, %q; want %q", r.code, r.err, want)
@@ -128,7 +128,7 @@ func TestAMisspeltVariableIsNamed(t *testing.T) {
 	}
 	t.Setenv("P2PCACHE_GROUP", "a=1MiB")
 	t.Setenv("P2PCACHE_GROUPS", "a=1MiB")
-	wantError(t, p2p("", "config", "check", path), 2, "P2PCACHE_GROUP and P2PCACHE_GROUPS: give one")
+	wantError(t, p2p("", "config", "check", path), 2, "P2PCACHE_GROUP and P2PCACHE_GROUPS set the same option")
 }
 
 func TestSecretsAreDecodedOrRefused(t *testing.T) {
@@ -208,7 +208,7 @@ func TestNoVariableOfACommandIsSaidToBeUnknown(t *testing.T) {
 	for _, name := range names {
 		t.Setenv(name, "1s")
 	}
-	if r := p2p("", "config", "check", file(t, "conf.yaml", "")); strings.Contains(r.err, "is not read") {
+	if r := p2p("", "config", "check", file(t, "conf.yaml", "")); strings.Contains(r.err, "ignoring unknown") {
 		t.Errorf("%q: %s", names, r.err)
 	}
 }

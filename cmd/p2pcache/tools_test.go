@@ -203,7 +203,7 @@ func TestAnotherServiceIsNoNode(t *testing.T) {
 func TestVariablesConfigureTheTools(t *testing.T) {
 	startNode(t)
 	t.Setenv("P2PCACHE_TIMEOUT", "soon")
-	wantError(t, p2p("", "get", "notes", "k"), 2, `P2PCACHE_TIMEOUT="soon": want a duration`)
+	wantError(t, p2p("", "get", "notes", "k"), 2, `P2PCACHE_TIMEOUT="soon": must be a duration`)
 	t.Setenv("P2PCACHE_TIMEOUT", time.Minute.String())
 	t.Setenv("P2PCACHE_SECRET_FILE", filepath.Join(t.TempDir(), "absent"))
 	wantError(t, p2p("", "get", "notes", "k"), 2, "--secret-file")

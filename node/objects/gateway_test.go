@@ -88,7 +88,7 @@ func TestRangesHeadAndConditionsLoadOnlyWhatTheyNeed(t *testing.T) {
 		body           []byte
 	}{
 		{"If-None-Match", head.Header.Get("Etag"), 304, 0, nil},
-		{"If-Match", `"other"`, 412, 0, []byte("the value is not the one that If-Match names\n")},
+		{"If-Match", `"other"`, 412, 0, []byte("precondition failed: the value does not match the request's conditional headers\n")},
 		{"Range", "bytes=50010-50109", 206, chunk, data[50010:50110]},
 		{"Range", "bytes=10000-14999", 206, 5 * chunk, data[10000:15000]},
 		{"Range", "bytes=-1", 206, chunk, data[len(data)-1:]},

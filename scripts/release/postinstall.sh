@@ -9,6 +9,6 @@ fi
 if [ -d "$DPKG_ROOT/run/systemd/system" ]; then
   systemctl daemon-reload
   if [ "$1" = configure ] && [ -n "$2" ]; then
-    systemctl try-restart p2pcache.service
+    systemctl try-restart p2pcache.service || true # a member that cannot start must not fail the upgrade
   fi
 fi

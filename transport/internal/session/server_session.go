@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/clientaddr"
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
@@ -86,7 +87,8 @@ func newServerSession(c *upgradedConn) *serverSession {
 		groups: map[string]string{}, running: map[uint64]runningRequest{}, orders: map[uint64]*openOrder{}, lastRequest: time.Now(),
 	}
 	s.receivedAt = s.lastRequest
-	s.ctx, s.end = context.WithCancel(c.server.ctx)
+	withClient := clientaddr.With(c.server.ctx, c.socket.RemoteAddr().String())
+	s.ctx, s.end = context.WithCancel(withClient)
 	s.consumer.Close, s.usage.Budget = s.closeSlow, &c.server.Requests
 	s.large.init(&s.consumer)
 	return s

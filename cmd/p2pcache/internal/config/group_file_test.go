@@ -38,10 +38,10 @@ func TestAnOddSpaceInAHeaderIsNamedWithoutTheValue(t *testing.T) {
 	for value, want := range map[string]string{
 		"Bearer\u00a0hunter2":  "a no-break space (U+00A0)",
 		"'${PASTED}'":          "a no-break space (U+202F)",
-		"Bearer \u200bhunter2": "the space U+200B",
+		"Bearer \u200bhunter2": "the Unicode space U+200B",
 	} {
 		err := checkOrigin(t, "headers: {Authorization: "+value+"}")
-		if err == nil || !strings.Contains(err.Error(), `"Authorization": its value has `+want) || strings.Contains(err.Error(), "hunter2") {
+		if err == nil || !strings.Contains(err.Error(), `"Authorization": the value contains `+want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%+q: got %v, want an error with the header and %q, and without the value", value, err, want)
 		}
 	}

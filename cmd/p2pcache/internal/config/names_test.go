@@ -22,13 +22,13 @@ import (
 // command can get.
 var onlyForEmbedders = []string{
 	// The command does not set these fields, or sets them in only one way.
-	"MaxLoadKeys", "MaxLoadTime", "OriginLag", "config: Errors[", "config: Gateway lacks", "config: Listen and Listener",
-	"config: TLS and TLSFiles", "the node opens no port", "node: client: BasePath",
-	"it needs both Stat and Read", "it must have no Load", "objects: Deliver needs", "unknown Query",
-	"node: group %q: a typed group", "lru: HotFillsFree",
+	"MaxLoadKeys", "MaxLoadTime", "OriginLag", "config: Errors[", "config: Gateway must", "config: Listen and Listener",
+	"config: TLS and TLSFiles", "this member has no HTTP address; set Listen", "node: client: BasePath",
+	"both Stat and Read", "the fields Load", "objects: Deliver must", "invalid Query",
+	"node: group %q: GroupConfig.Load", "lru: HotFillsFree",
 
 	// The command or the node has refused that before.
-	"config: TLSFiles has no Cert", "ChunkBytes is", "lru: MaxBytes is",
+	"config: TLSFiles.Cert", "ChunkBytes must", "lru: MaxBytes must be",
 
 	"NotFound", // a code of S3
 }

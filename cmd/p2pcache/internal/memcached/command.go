@@ -2,6 +2,7 @@ package memcached
 
 import (
 	"errors"
+	"net"
 	"strconv"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -31,6 +32,7 @@ type command struct {
 	key     string
 	update  node.Update // without its TTL, which follows from expires or created
 	expires expiry      // of verbFlush: when the cache is to be emptied
+	client  net.Addr    // of verbFlush, for the log
 	touches bool        // verbCount also sets expires
 	creates bool        // a missing key is created, and lives until created
 	created expiry
@@ -107,7 +109,7 @@ func (s *Server) outcome(cmd *command) (node.Item, error) {
 	case verbCount:
 		return s.count(cmd)
 	case verbFlush:
-		return node.Item{}, s.flushAll(cmd.expires)
+		return node.Item{}, s.flushAll(cmd.expires, cmd.client)
 	}
 	return node.Item{}, nil
 }

@@ -1,11 +1,14 @@
 package memcached
 
 import (
+	"context"
 	"errors"
+	"net"
 	"sync"
 	"syscall"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/clientaddr"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -36,34 +39,35 @@ func (d *delayedFlush) replace(delay time.Duration, flush func()) (cancelled boo
 }
 
 // flushAll empties the cache, now or at a later time.
-func (s *Server) flushAll(at expiry) error {
+func (s *Server) flushAll(at expiry, client net.Addr) error {
+	ctx := clientaddr.With(s.ctx, client.String())
 	if at.ttl > 0 {
-		s.delayed.replace(at.ttl, s.purgeUnasked)
+		s.delayed.replace(at.ttl, func() { s.purgeUnasked(ctx) })
 		return nil
 	}
 	s.delayed.replace(0, nil)
-	return s.purge()
+	return s.purge(ctx)
 }
 
 // endDelayedFlush makes a flush that waits at once, because no other member knows of it.
 func (s *Server) endDelayedFlush() {
 	if s.delayed.replace(0, nil) {
-		s.purgeUnasked()
+		s.purgeUnasked(s.ctx)
 	}
 	s.delayed.running.Wait()
 }
 
 // purgeUnasked empties the cache while no client waits for the outcome.
-func (s *Server) purgeUnasked() {
-	if err := s.purge(); err != nil {
+func (s *Server) purgeUnasked(ctx context.Context) {
+	if err := s.purge(ctx); err != nil {
 		s.cfg.Log.Warn().Err(err).Msg("delayed memcached flush_all failed")
 	}
 }
 
 // purge empties the cache. As in change, it is no error if only a dead member was not told. A
 // member that is merely silent may still serve the keys that it owns.
-func (s *Server) purge() error {
-	err := s.cfg.Cache.Purge(s.ctx)
+func (s *Server) purge(ctx context.Context) error {
+	err := s.cfg.Cache.Purge(ctx)
 	missed, ok := errors.AsType[*node.UnreachableError](err)
 	switch {
 	case errors.Is(err, node.ErrNoQuorum):

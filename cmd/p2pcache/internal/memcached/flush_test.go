@@ -1,11 +1,14 @@
 package memcached_test
 
 import (
+	"context"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/memcached"
+	"github.com/p2pcache/p2pcache/internal/clientaddr"
 )
 
 func TestAFlushWithADelayIsMadeOnceAtItsTime(t *testing.T) {
@@ -27,4 +30,24 @@ func TestAFlushWithADelayIsMadeOnceAtItsTime(t *testing.T) {
 			t.Error("a server that stops has forgotten its flush")
 		}
 	})
+}
+
+// purgeRecorder reports the client of each purge.
+type purgeRecorder struct {
+	*cache
+	clients chan string
+}
+
+func (r purgeRecorder) Purge(ctx context.Context) error {
+	r.clients <- clientaddr.Of(ctx)
+	return nil
+}
+
+func TestAFlushNamesItsClientForTheLog(t *testing.T) {
+	recorder := purgeRecorder{newCache(), make(chan string, 1)}
+	_, addr := start(t, memcached.Config{Cache: recorder})
+	dial(t, addr).wants("flush_all\r\n", "OK\r\n")
+	if client := <-recorder.clients; !strings.HasPrefix(client, "127.0.0.1:") || client == addr {
+		t.Errorf("the client is %q, want its address on loopback", client)
+	}
 }

@@ -44,6 +44,9 @@ func (c *conn) submit(cmd *command) {
 
 // runAlone runs one command, and replies to it.
 func (c *conn) runAlone(cmd *command) {
+	if cmd.verb == verbFlush {
+		cmd.client = c.RemoteAddr()
+	}
 	c.awaitCache(func() { c.server.run(cmd) })
 	c.finish(cmd)
 }

@@ -48,7 +48,7 @@ func authority(r *Run) error {
 		}
 	}
 	r.none("requests served", int(served))
-	r.mustLog("the member", []*cluster.Node{foreign}, "others cannot reach me", "unknown authority")
+	r.mustLog("the member", []*cluster.Node{foreign}, "other members cannot reach this member", "unknown authority")
 	r.mustLog("another member", members, "cannot reach", foreign.Name, "unknown authority")
 	return r.requestAll()
 }

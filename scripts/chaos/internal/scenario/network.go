@@ -238,7 +238,7 @@ func unreachable(r *Run, f firewall) error {
 		unreached = stray.GossipAddr()
 	}
 	unreached = net.JoinHostPort(addr.String(), unreached[strings.LastIndexByte(unreached, ':')+1:])
-	r.mustLog("the member", []*cluster.Node{stray}, "others cannot reach me at "+unreached)
+	r.mustLog("the member", []*cluster.Node{stray}, "other members cannot reach this member at "+unreached)
 	r.mustLog("another member", healthy, "cannot reach", stray.Name, unreached)
 	return nil
 }

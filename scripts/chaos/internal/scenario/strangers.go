@@ -34,7 +34,7 @@ const (
 	// joinTimeout is the time within which a member must join meanwhile.
 	joinTimeout = 30 * time.Second
 	// joinFailed is in the line that a node logs if no member replies.
-	joinFailed = "no seed answers yet"
+	joinFailed = "cannot join any seed"
 
 	packetsPerSecond = 2000
 	refusedPause     = 5 * time.Millisecond
