@@ -1,6 +1,11 @@
 package metrics
 
-import "github.com/p2pcache/p2pcache/node"
+import (
+	"maps"
+	"slices"
+
+	"github.com/p2pcache/p2pcache/node"
+)
 
 var (
 	certificateExpiry = desc("p2pcache_certificate_expiry_timestamp_seconds",
@@ -12,7 +17,7 @@ var (
 
 // certificates reports one series for each kind. A label with the subject would start a new series
 // at a renewal.
-func (m reporter) certificates(all []node.CertificateStats) {
+func (m *reporter) certificates(all []node.CertificateStats) {
 	expiry, expiring := map[string]int64{}, map[string]bool{}
 	for _, c := range all {
 		if first, ok := expiry[c.Kind]; !ok || c.NotAfter.Unix() < first {
@@ -20,8 +25,11 @@ func (m reporter) certificates(all []node.CertificateStats) {
 		}
 		expiring[c.Kind] = expiring[c.Kind] || c.Expiring
 	}
-	for kind, first := range expiry {
-		m.gauge(certificateExpiry, float64(first), kind)
+	kinds := slices.Sorted(maps.Keys(expiry))
+	for _, kind := range kinds {
+		m.gauge(certificateExpiry, float64(expiry[kind]), kind)
+	}
+	for _, kind := range kinds {
 		m.flag(certificateExpiring, expiring[kind], kind)
 	}
 }

@@ -7,7 +7,6 @@ package metrics
 import (
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -18,7 +17,8 @@ type Desc struct {
 	Labels     []string // their names
 }
 
-// Sink receives the values of metrics. labels are valid UTF-8, and in the order of Desc.Labels.
+// Sink receives the values of metrics. labels are valid UTF-8, and in the order of Desc.Labels. The
+// slice is reused after the call.
 type Sink interface {
 	Counter(d *Desc, value float64, labels ...string)
 	Gauge(d *Desc, value float64, labels ...string)
@@ -36,12 +36,15 @@ func All() []*Desc {
 		broadcasting, broadcastingFor, entriesComplete, snapshotState, snapshotWaitingFor, memoMissesTotal,
 		originBroken, delegatedLoadsTotal, certificateExpiry, certificateExpiring,
 		sqlQueriesTotal, sqlUncachedTotal, sqlSavedSecondsTotal, sqlVerifiedTotal, sqlUnconfirmedWritesTotal, sqlBypassing,
+		problemsCount, lastReloadSuccessful, getErrorsTotal, databaseLag, databaseMaxLag, databaseResetsTotal,
 	}
 }
 
-// Report turns a snapshot of a node's counters into metrics.
+// Report turns a snapshot of a node's counters into metrics. It reports all series of a metric
+// together, so that out can stream them, and no series twice.
 func Report(stats node.Stats, out Sink) {
-	m := reporter{out}
+	m := &reporter{out: out, seen: map[series]bool{}}
+	m.problems(stats.Problems)
 	m.gauge(membersCount, float64(stats.Members))
 	m.gauge(minMembers, float64(stats.MinMembers))
 	m.flag(quorumLost, stats.NoQuorum)
@@ -50,133 +53,47 @@ func Report(stats node.Stats, out Sink) {
 	m.unencrypted(stats.Encryption.Unencrypted)
 	m.broadcasts(stats.Broadcasts, stats.BroadcastsFor)
 	m.flag(entriesComplete, stats.Incomplete == "")
-	m.snapshots(stats.Groups)
+	m.awaitedMembers(stats.Groups)
 	m.certificates(stats.Certificates)
-	for _, g := range stats.Groups {
-		m.group(g)
-		m.writes(g)
-	}
-	for _, c := range stats.SQLCaches {
-		m.sqlCache(c)
-	}
+	m.groups(stats.Groups)
+	m.sqlCaches(stats.SQLCaches)
+	m.databases(stats.Databases)
 }
 
-// reporter sends metrics to out.
-type reporter struct{ out Sink }
-
-func (m reporter) gossip(refused node.GossipRefused) {
+func (m *reporter) gossip(refused node.GossipRefused) {
 	m.counter(gossipRefusedTotal, refused.Strangers, "stranger")
 	m.counter(gossipRefusedTotal, refused.Invalid, "invalid")
 	m.counter(gossipRefusedTotal, refused.NameTaken, "name-taken")
 	m.counter(gossipRefusedTotal, refused.Excessive, "excessive")
 }
 
-func (m reporter) broadcasts(on bool, peers []string) {
+func (m *reporter) broadcasts(on bool, peers []string) {
 	m.flag(broadcasting, on)
 	for _, peer := range peers {
 		m.gauge(broadcastingFor, 1, peer)
 	}
 }
 
-// snapshots reports the members that are waited for without the group, or there would be a series
-// for each pair of a group and a member.
-func (m reporter) snapshots(groups []node.GroupStats) {
+// awaitedMembers reports the members that snapshots wait for without the group, or there would be a
+// series for each pair of a group and a member.
+func (m *reporter) awaitedMembers(groups []node.GroupStats) {
 	waiting := map[string]int{}
-	for _, g := range groups {
-		if g.Snapshot.State != "" {
-			m.gauge(snapshotState, 1, g.Name, string(g.Snapshot.State))
-		}
-		for _, peer := range valid(slices.Clone(g.Snapshot.WaitingFor)) {
-			waiting[peer]++
+	for i := range groups {
+		for _, peer := range groups[i].Snapshot.WaitingFor {
+			waiting[valid(peer)]++
 		}
 	}
-	for peer, n := range waiting {
-		m.gauge(snapshotWaitingFor, float64(n), peer)
+	for _, peer := range slices.Sorted(maps.Keys(waiting)) {
+		m.gauge(snapshotWaitingFor, float64(waiting[peer]), peer)
 	}
-}
-
-func (m reporter) group(g node.GroupStats) {
-	for _, source := range sources {
-		m.counter(getsTotal, g.Gets[source], g.Name, string(source))
-		m.histogram(getSeconds, g.GetSeconds[source], g.Name, string(source))
-	}
-	m.counter(peerGetsTotal, g.Gets[node.SourcePeer]-g.PeerLoads, g.Name, "held")
-	m.counter(peerGetsTotal, g.PeerLoads, g.Name, "loaded")
-	for _, cause := range slices.Sorted(maps.Keys(g.Misses)) {
-		m.counter(memoMissesTotal, g.Misses[cause], g.Name, string(cause))
-	}
-	if d := g.Downloads; d != nil {
-		m.counter(downloadBytesTotal, d.Bytes, g.Name)
-		m.counter(downloadErrorsTotal, d.Failures, g.Name)
-	}
-	m.counter(unavailableGetsTotal, g.UnavailableGets, g.Name)
-	m.counter(servedTotal, g.Served, g.Name)
-	m.counter(originLoadsTotal, g.OriginLoads, g.Name)
-	m.counter(originErrorsTotal, g.OriginErrors, g.Name)
-	m.flag(originBroken, g.OriginBroken, g.Name)
-	m.counter(delegatedLoadsTotal, g.DelegatedLoads, g.Name)
-	m.histogram(originLoadSeconds, g.OriginLoadSeconds, g.Name)
-	for _, r := range g.PeerRequests {
-		m.counter(peerRequestsTotal, r.Count, g.Name, r.Peer, r.Code)
-	}
-	m.holding(g.Name, "owned", g.Owned)
-	m.holding(g.Name, "hot", g.Hot)
-	m.gauge(cacheMaxBytes, float64(g.MaxBytes), g.Name)
-	m.counter(evictionsTotal, g.Evictions, g.Name)
-}
-
-func (m reporter) writes(g node.GroupStats) {
-	m.counter(writesTotal, g.Writes, g.Name)
-	m.counter(writeErrorsTotal, g.WriteErrors, g.Name)
-	m.histogram(writeSeconds, g.WriteSeconds, g.Name)
-	m.counter(revocationsTotal, g.Revocations, g.Name)
-	m.counter(leaseWaitsTotal, g.LeaseWaits, g.Name)
-	m.gauge(pendingRemovals, float64(g.PendingRemovals), g.Name)
-	m.counter(abandonedRemovalsTotal, g.AbandonedRemovals, g.Name)
-}
-
-// sources are all sources of a Get. Each has its metrics from the start, so that a rate begins at
-// zero.
-var sources = [...]node.Source{
-	node.SourceLocal, node.SourceHot, node.SourcePeer, node.SourceOrigin, node.SourceStale,
-}
-
-func (m reporter) holding(group, kind string, h node.Holding) {
-	m.gauge(cacheBytes, float64(h.Bytes), group, kind)
-	m.gauge(cacheEntries, float64(h.Entries), group, kind)
-}
-
-func (m reporter) counter(d *Desc, n uint64, labels ...string) {
-	m.out.Counter(d, float64(n), valid(labels)...)
-}
-
-func (m reporter) gauge(d *Desc, v float64, labels ...string) { m.out.Gauge(d, v, valid(labels)...) }
-
-func (m reporter) flag(d *Desc, on bool, labels ...string) {
-	if on {
-		m.gauge(d, 1, labels...)
-	} else {
-		m.gauge(d, 0, labels...)
-	}
-}
-
-func (m reporter) histogram(d *Desc, h node.Histogram, labels ...string) {
-	m.out.Histogram(d, h, valid(labels)...)
-}
-
-// valid replaces bytes that Prometheus refuses. A peer chooses its own name, which may contain any
-// bytes.
-func valid(labels []string) []string {
-	for i, label := range labels {
-		labels[i] = strings.ToValidUTF8(label, "\uFFFD")
-	}
-	return labels
 }
 
 // The metrics. Scripts and dashboards depend on their names and labels.
 var (
 	getsTotal = desc("p2pcache_gets_total",
-		"Gets on this member, by source: local, hot (near cache), peer, origin or stale.", "group", "source")
+		"Gets on this member that did not fail, by source: local, hot (near cache), peer, origin or stale.", "group", "source")
+	getErrorsTotal = desc("p2pcache_get_errors_total",
+		"Failed Gets on this member, by cause. A key that is not found is not a failure.", "group", "cause")
 	peerGetsTotal = desc("p2pcache_peer_gets_total",
 		"Gets answered by another member, by whether it had the key cached (held) or not (loaded).", "group", "answer")
 	memoMissesTotal = desc("p2pcache_memo_misses_total",
@@ -230,7 +147,7 @@ var (
 	revocationsTotal = desc("p2pcache_revocations_total",
 		"Near-cache copies revoked by this member as the owner of their keys.", "group")
 	leaseWaitsTotal = desc("p2pcache_lease_waits_total",
-		"Times this member waited for a near-cache lease to expire because its holder was unresponsive.", "group")
+		"Times this member waited for the near-cache lease of an unresponsive member to expire.", "group")
 	pendingRemovals = desc("p2pcache_pending_removals",
 		"Failed invalidations that are being retried in the background.", "group")
 	abandonedRemovalsTotal = desc("p2pcache_abandoned_removals_total",

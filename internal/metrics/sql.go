@@ -1,6 +1,11 @@
 package metrics
 
-import "github.com/p2pcache/p2pcache/node"
+import (
+	"maps"
+	"slices"
+
+	"github.com/p2pcache/p2pcache/node"
+)
 
 var (
 	sqlQueriesTotal = desc("p2pcache_sql_queries_total",
@@ -19,18 +24,30 @@ var (
 		"1 if this member sends all queries to the database, because one of its writes is not confirmed.", "group")
 )
 
-// sqlCache reports no statements. Their number has no bound, and their texts may be personal data.
-func (m reporter) sqlCache(c node.SQLCacheStats) {
-	m.counter(sqlQueriesTotal, c.Hits, c.Group, "hit")
-	m.counter(sqlQueriesTotal, c.Misses, c.Group, "miss")
-	m.counter(sqlQueriesTotal, c.Passed, c.Group, "passed")
-	for reason, n := range c.Uncached {
-		m.counter(sqlUncachedTotal, n, c.Group, reason)
+// sqlCaches reports no statements. Their number has no bound, and their texts may be personal data.
+func (m *reporter) sqlCaches(all []node.SQLCacheStats) {
+	for _, c := range all {
+		m.counter(sqlQueriesTotal, c.Hits, c.Group, "hit")
+		m.counter(sqlQueriesTotal, c.Misses, c.Group, "miss")
+		m.counter(sqlQueriesTotal, c.Passed, c.Group, "passed")
 	}
-	m.out.Counter(sqlSavedSecondsTotal, c.Saved.Seconds(), valid([]string{c.Group})...)
-	m.counter(sqlVerifiedTotal, c.EqualResults, c.Group, "equal")
-	m.counter(sqlVerifiedTotal, c.Races, c.Group, "race")
-	m.counter(sqlVerifiedTotal, c.WrongResults, c.Group, "wrong")
-	m.counter(sqlUnconfirmedWritesTotal, c.UnconfirmedWrites, c.Group)
-	m.flag(sqlBypassing, c.IsBypassing, c.Group)
+	for _, c := range all {
+		for _, reason := range slices.Sorted(maps.Keys(c.Uncached)) {
+			m.counter(sqlUncachedTotal, c.Uncached[reason], c.Group, reason)
+		}
+	}
+	for _, c := range all {
+		m.floatCounter(sqlSavedSecondsTotal, c.Saved.Seconds(), c.Group)
+	}
+	for _, c := range all {
+		m.counter(sqlVerifiedTotal, c.EqualResults, c.Group, "equal")
+		m.counter(sqlVerifiedTotal, c.Races, c.Group, "race")
+		m.counter(sqlVerifiedTotal, c.WrongResults, c.Group, "wrong")
+	}
+	for _, c := range all {
+		m.counter(sqlUnconfirmedWritesTotal, c.UnconfirmedWrites, c.Group)
+	}
+	for _, c := range all {
+		m.flag(sqlBypassing, c.IsBypassing, c.Group)
+	}
 }
