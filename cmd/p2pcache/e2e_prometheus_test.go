@@ -6,16 +6,20 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"strings"
 	"testing"
 
 	"go.yaml.in/yaml/v3"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodeadmin"
 )
 
 func TestPromtoolFindsTheMetricsAndTheRulesClean(t *testing.T) {
@@ -46,8 +50,8 @@ type prometheus struct {
 }
 
 // startPrometheus starts a Prometheus that scrapes the nodes every second and uses the alert rules
-// in docs.
-func startPrometheus(t testing.TB, nodes []*process) prometheus {
+// in docs. It scrapes the address embedded as a job of that name.
+func startPrometheus(t testing.TB, nodes []*process, embedded string) prometheus {
 	t.Helper()
 	path := testenv.Program(t, "prometheus", "prometheus")
 	rules, err := filepath.Abs(filepath.Join("..", "..", "docs", "prometheus", "alerts.yml"))
@@ -58,10 +62,13 @@ func startPrometheus(t testing.TB, nodes []*process) prometheus {
 	for _, p := range nodes {
 		targets = append(targets, p.listen)
 	}
+	job := func(name string, targets ...string) any {
+		return map[string]any{"job_name": name, "static_configs": []any{map[string]any{"targets": targets}}}
+	}
 	config, err := json.Marshal(map[string]any{ // valid YAML as well
 		"global":         map[string]any{"scrape_interval": "1s", "scrape_timeout": "1s", "evaluation_interval": "1s"},
 		"rule_files":     []string{rules},
-		"scrape_configs": []any{map[string]any{"job_name": "p2pcache", "static_configs": []any{map[string]any{"targets": targets}}}},
+		"scrape_configs": []any{job("p2pcache", targets...), job("embedded", embedded)},
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -110,6 +117,27 @@ func (p prometheus) query(expr string) ([]sample, error) {
 	return doc.Data.Result, nil
 }
 
+// embeddedOnly matches the queries for which a healthy "p2pcache serve" has no values.
+var embeddedOnly = regexp.MustCompile(`p2pcache_(database_|memo_|problems)`)
+
+// startEmbedded returns the admin address of a member that has a database and a problem.
+func startEmbedded(t testing.TB) string {
+	t.Helper()
+	n, err := node.New(node.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { n.Close() })
+	node.AddStats(n, func(s *node.Stats) {
+		s.Problems = append(s.Problems, node.Problem{Kind: node.ProblemTriggersLost})
+		s.Databases = append(s.Databases, node.DatabaseStats{Name: "shop"})
+		s.Groups = append(s.Groups, node.GroupStats{Name: "prices", Misses: map[node.MissCause]uint64{node.MissInvalidation: 1}})
+	})
+	admin := httptest.NewServer(nodeadmin.Handler(n))
+	t.Cleanup(admin.Close)
+	return admin.Listener.Addr().String()
+}
+
 // dashboardQueries returns the queries of all panels in the dashboard, with variables replaced.
 func dashboardQueries(t testing.TB) map[string]string {
 	t.Helper()
@@ -130,7 +158,11 @@ func dashboardQueries(t testing.TB) map[string]string {
 	queries := map[string]string{}
 	for _, panel := range doc.Panels {
 		for i, target := range panel.Targets {
-			queries[fmt.Sprint(panel.Title, " ", i)] = fill.Replace(target.Expr)
+			expr := target.Expr
+			if embeddedOnly.MatchString(expr) {
+				expr = strings.ReplaceAll(expr, "$job", "embedded")
+			}
+			queries[fmt.Sprint(panel.Title, " ", i)] = fill.Replace(expr)
 		}
 	}
 	if len(queries) < 15 {
@@ -143,7 +175,7 @@ func TestARealPrometheusFillsTheDashboardAndLoadsTheAlerts(t *testing.T) {
 	t.Parallel()
 	queries := dashboardQueries(t)
 	nodes := cluster(t, 3, "--group", "pages=1MiB", "--group", "files=8MiB,chunk=1MiB", "--origin", "http://"+echoOrigin(t)+"/{key}")
-	p := startPrometheus(t, nodes)
+	p := startPrometheus(t, nodes, startEmbedded(t))
 	asked := 0
 	call := func() {
 		for range 20 {
@@ -162,8 +194,9 @@ func TestARealPrometheusFillsTheDashboardAndLoadsTheAlerts(t *testing.T) {
 		})
 	}
 	for expr, want := range map[string]string{
-		`sum(up{job="p2pcache"})`: "3", `min(p2pcache_members)`: "3", `count(count_values("ring", p2pcache_ring_hash))`: "1",
-		`count(p2pcache_build_info)`: "3", `count(go_goroutines{job="p2pcache"})`: "3",
+		`sum(up{job="p2pcache"})`: "3", `min(p2pcache_members{job="p2pcache"})`: "3",
+		`count(count_values("ring", p2pcache_ring_hash{job="p2pcache"}))`: "1",
+		`count(p2pcache_build_info{job="p2pcache"})`:                      "3", `count(go_goroutines{job="p2pcache"})`: "3",
 	} {
 		// A scrape may have taken too long, so this can take several tries.
 		eventually(t, waitTimeout, expr+" is "+want, func() bool {

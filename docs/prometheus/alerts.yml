@@ -2,15 +2,15 @@
 groups:
   - name: p2pcache
     rules:
+      - record: p2pcache:gets:rate5m
+        # All Gets, including failed ones. Earlier releases count those in p2pcache_gets_total.
+        expr: sum by (group) (rate(p2pcache_gets_total[5m]) or rate(p2pcache_get_errors_total[5m]))
+
       - record: p2pcache:hit_ratio
-        # One Get of an object may cause many loads. So its group counts the Gets that needed any.
+        # The share of all Gets that succeeded without a load, as on the admin dashboard.
         expr: |
-          1 - (
-            sum by (group) (rate(p2pcache_origin_loads_total[5m])) unless on (group) p2pcache_download_bytes_total
-              or sum by (group) (rate(p2pcache_gets_total{source="origin"}[5m]))
-                + sum by (group) (rate(p2pcache_peer_gets_total{answer="loaded"}[5m]))
-          )
-            / (sum by (group) (rate(p2pcache_gets_total[5m])) > 0)
+          sum by (group) (rate(p2pcache_gets_total{source=~"local|hot|stale"}[5m]) or rate(p2pcache_peer_gets_total{answer="held"}[5m]))
+            / (p2pcache:gets:rate5m > 0)
 
       - alert: P2pcacheDown
         expr: up{job="p2pcache"} == 0
@@ -26,15 +26,73 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Members disagree about the ring
-          description: Gossip is blocked between some members (split brain). Check their logs for refused gossip, and the gossip port for both UDP and TCP. Meanwhile, keys are loaded more than once.
+          description: Gossip is blocked between some members (split brain). Check their logs for rejected gossip, and the gossip port for both UDP and TCP. Meanwhile, keys are loaded more than once.
 
       - alert: P2pcacheMembersMissing
         expr: min(p2pcache_members{job="p2pcache"}) < max(max_over_time(p2pcache_members{job="p2pcache"}[1h]))
         for: 15m
         labels: {severity: warning}
         annotations:
-          summary: A node knows fewer members than there were in the last hour
+          summary: The cluster has fewer members than it had in the last hour
           description: This is expected after a scale-in. Otherwise a member has crashed and not returned, or the network is partitioned.
+
+      - alert: P2pcacheNotJoined
+        expr: sum by (job, instance) (p2pcache_problems{job="p2pcache", kind="not-joined"}) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} has not joined the cluster'
+          description: It misses the cluster's invalidations, and may serve stale values. Run p2pcache members against it for the cause. Check its seeds, secret and cluster label, and the gossip port.
+
+      - alert: P2pcacheReloadFailed
+        expr: sum by (job, instance) (p2pcache_problems{job="p2pcache", kind="reload-failed"}) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: '{{ $labels.instance }} failed to reload its configuration'
+          description: It keeps the previous configuration, and may fail at its next start. Run p2pcache members for the error, correct it, and reload again.
+
+      - alert: P2pcacheDatabaseLagging
+        expr: sum by (job, instance) (p2pcache_problems{job="p2pcache", kind="database-lagging"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot keep up with the changes of a database'
+          description: Above MaxLag, Gets that depend on the database fail. Run p2pcache members for the database and the error. Check that PostgreSQL is up, reachable and not overloaded.
+
+      - alert: P2pcacheTriggersLost
+        expr: sum by (job, instance) (p2pcache_problems{job="p2pcache", kind="triggers-lost"}) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} reports tables that have lost their triggers'
+          description: Writes to these tables do not invalidate cached values. Run p2pcache members for the tables and the remedy. Look for a migration or a restore that dropped or disabled the triggers.
+
+      - alert: P2pcacheProblem
+        # Every problem that no other rule covers, including the kinds that programs add. The severity is that of the problem.
+        # What remains of the last three kinds is what their rules miss, such as a certificate that is not yet valid, or an
+        # origin that fails on too few members for P2pcacheOriginFails.
+        expr: |
+          p2pcache_problems{job="p2pcache",
+              kind!~"not-joined|reload-failed|database-lagging|triggers-lost|no-quorum|unencrypted|sql-cache-bypassed|sql-wrong-result"} > 0
+            unless (p2pcache_problems{kind="certificate-expiring"} and on (job, instance) p2pcache_certificate_expiring == 1)
+            unless (p2pcache_problems{kind="snapshot-stuck"} and on (job, instance) p2pcache_snapshot_waiting_for)
+            unless (p2pcache_problems{kind="origin-failing"} and on () ALERTS{alertname="P2pcacheOriginFails"})
+        for: 5m
+        annotations:
+          summary: '{{ $labels.instance }} has a problem: {{ $labels.kind }}'
+          description: Run p2pcache members, or open the admin dashboard, for the cause and the remedy.
+
+      - alert: P2pcacheGetsFail
+        # P2pcacheOriginFails covers the cause origin. Callers that cancel are no fault of the cache.
+        expr: |
+          sum by (group, cause) (rate(p2pcache_get_errors_total{job="p2pcache", cause!~"origin|canceled"}[5m]))
+            / on (group) group_left () (p2pcache:gets:rate5m > 0) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $value | humanizePercentage }} of the Gets of group {{ $labels.group }} fail (cause: {{ $labels.cause }})'
+          description: Run p2pcache members for the problems that cause this. The cause "behind" means that a change feed, such as that of PostgreSQL, lags.
 
       - alert: P2pcacheTrafficUnencrypted
         # It also happens for a while during an upgrade from a release without encryption.
@@ -111,7 +169,7 @@ groups:
           description: Start that member. If it or its snapshot is lost, run p2pcache members forget --restore NAME before --snapshot-max-age has passed. Invalidated or overwritten values may then reappear.
 
       - alert: P2pcacheSnapshotDropped
-        # The state stays until the node stops. The alert ends an hour after the drop.
+        # The state stays until the member stops. The alert ends an hour after the drop.
         expr: |
           count by (instance) (
             p2pcache_snapshot_state{job="p2pcache", state="dropped"} unless (
@@ -150,7 +208,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} gets no reply from {{ $labels.peer }} for {{ $value | humanizePercentage }} of its requests'
-          description: The network between the two loses packets, or the peer is overloaded. Gets fail over to the next member on the ring.
+          description: The network between the two loses packets, or the second member is overloaded. Gets fail over to the next member on the ring.
 
       - alert: P2pcacheWritesFail
         expr: |
@@ -160,7 +218,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $value | humanizePercentage }} of the writes of group {{ $labels.group }} have an unknown outcome'
-          description: Check for lost members and for unanswered requests to peers. Each such write was applied at most once.
+          description: Check for lost members and for requests between members that get no reply. Each such write was applied at most once.
 
       - alert: P2pcacheWaitsForLeases
         expr: sum by (group) (rate(p2pcache_lease_waits_total{job="p2pcache"}[5m])) > 0
@@ -192,7 +250,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: 'Only {{ $value | humanizePercentage }} of the Gets of group {{ $labels.group }} are cache hits'
-          description: If entries are evicted, the group needs more memory or members. Otherwise the TTL is too short, or each key is read only once.
+          description: If entries are evicted, the group needs more memory or members. Otherwise Gets fail, the TTL is too short, or each key is read only once.
 
       - alert: P2pcacheEvictsWhatIsNew
         expr: |

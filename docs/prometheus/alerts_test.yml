@@ -9,6 +9,7 @@ tests:
       - {series: 'p2pcache_gets_total{group="files", source="peer"}', values: '0+3x10'}
       - {series: 'p2pcache_gets_total{group="files", source="origin"}', values: '0+2x10'}
       - {series: 'p2pcache_peer_gets_total{group="files", answer="loaded"}', values: '0+1x10'}
+      - {series: 'p2pcache_peer_gets_total{group="files", answer="held"}', values: '0+2x10'}
       - {series: 'p2pcache_origin_loads_total{group="files"}', values: '0+150x10'}
     promql_expr_test:
       - {expr: 'round(p2pcache:hit_ratio, 0.01)', eval_time: 9m, exp_samples: [{labels: '{group="files"}', value: 0.75}]}
@@ -19,7 +20,8 @@ tests:
       - {series: 'p2pcache_ring_hash{job="p2pcache", instance="a"}', values: '7x40'}
       - {series: 'p2pcache_ring_hash{job="p2pcache", instance="b"}', values: '7x20 8x20'}
       - {series: 'p2pcache_members{job="p2pcache", instance="a"}', values: '2x10 1x30'}
-      - {series: 'p2pcache_gets_total{job="p2pcache", group="g", instance="a", source="local"}', values: '0+6000x40'}
+      - {series: 'p2pcache_gets_total{job="p2pcache", group="g", instance="a", source="local"}', values: '0+2000x40'}
+      - {series: 'p2pcache_gets_total{job="p2pcache", group="g", instance="a", source="origin"}', values: '0+4000x40'}
       - {series: 'p2pcache_origin_loads_total{job="p2pcache", group="g", instance="a"}', values: '0+4000x40'}
       - {series: 'p2pcache_origin_errors_total{job="p2pcache", group="g", instance="a"}', values: '0+400x40'}
       - {series: 'p2pcache_origin_load_seconds_bucket{job="p2pcache", group="g", instance="a", le="1"}', values: '0x40'}
@@ -70,7 +72,7 @@ tests:
           - exp_labels: {severity: critical, group: g}
             exp_annotations:
               summary: 10% of the writes of group g have an unknown outcome
-              description: Check for lost members and for unanswered requests to peers. Each such write was applied at most once.
+              description: Check for lost members and for requests between members that get no reply. Each such write was applied at most once.
       - eval_time: 20m
         alertname: P2pcacheWaitsForLeases
         exp_alerts:
@@ -249,8 +251,140 @@ tests:
               summary: Writes of a keep returning before their invalidation
               description: Other members may serve stale results after each. Look for a slow database or an unresponsive member, or raise WriteTimeout.
   - interval: 1m
+    name: problems with rules of their own do not raise the general one
+    input_series:
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="not-joined", severity="critical"}', values: '0x4 1x10 0x10'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="reload-failed", severity="warning"}', values: '0x4 1x10 0x10'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="database-lagging", severity="critical"}', values: '0x4 1x10 0x10'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="triggers-lost", severity="critical"}', values: '0x4 1x10 0x10'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="no-quorum", severity="critical"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="unencrypted", severity="critical"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="sql-cache-bypassed", severity="critical"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="sql-wrong-result", severity="critical"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="certificate-expiring", severity="critical"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="snapshot-stuck", severity="critical"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="origin-failing", severity="critical"}', values: '1x20'}
+      - {series: 'p2pcache_certificate_expiring{job="p2pcache", instance="a", kind="leaf"}', values: '1x20'}
+      - {series: 'p2pcache_snapshot_waiting_for{job="p2pcache", instance="a", peer="d"}', values: '1x20'}
+      - {series: 'p2pcache_origin_loads_total{job="p2pcache", instance="a", group="g"}', values: '0+60x20'}
+      - {series: 'p2pcache_origin_errors_total{job="p2pcache", instance="a", group="g"}', values: '0+60x20'}
+    alert_rule_test:
+      - {eval_time: 12m, alertname: P2pcacheProblem}
+      - {eval_time: 6m, alertname: P2pcacheNotJoined}
+      - {eval_time: 17m, alertname: P2pcacheNotJoined}
+      - eval_time: 12m
+        alertname: P2pcacheNotJoined
+        exp_alerts:
+          - exp_labels: {severity: critical, job: p2pcache, instance: a}
+            exp_annotations:
+              summary: 'a has not joined the cluster'
+              description: It misses the cluster's invalidations, and may serve stale values. Run p2pcache members against it for the cause. Check its seeds, secret and cluster label, and the gossip port.
+      - {eval_time: 6m, alertname: P2pcacheReloadFailed}
+      - {eval_time: 17m, alertname: P2pcacheReloadFailed}
+      - eval_time: 12m
+        alertname: P2pcacheReloadFailed
+        exp_alerts:
+          - exp_labels: {severity: warning, job: p2pcache, instance: a}
+            exp_annotations:
+              summary: 'a failed to reload its configuration'
+              description: It keeps the previous configuration, and may fail at its next start. Run p2pcache members for the error, correct it, and reload again.
+      - {eval_time: 6m, alertname: P2pcacheDatabaseLagging}
+      - {eval_time: 17m, alertname: P2pcacheDatabaseLagging}
+      - eval_time: 12m
+        alertname: P2pcacheDatabaseLagging
+        exp_alerts:
+          - exp_labels: {severity: critical, job: p2pcache, instance: a}
+            exp_annotations:
+              summary: 'a cannot keep up with the changes of a database'
+              description: Above MaxLag, Gets that depend on the database fail. Run p2pcache members for the database and the error. Check that PostgreSQL is up, reachable and not overloaded.
+      - {eval_time: 6m, alertname: P2pcacheTriggersLost}
+      - {eval_time: 17m, alertname: P2pcacheTriggersLost}
+      - eval_time: 12m
+        alertname: P2pcacheTriggersLost
+        exp_alerts:
+          - exp_labels: {severity: critical, job: p2pcache, instance: a}
+            exp_annotations:
+              summary: 'a reports tables that have lost their triggers'
+              description: Writes to these tables do not invalidate cached values. Run p2pcache members for the tables and the remedy. Look for a migration or a restore that dropped or disabled the triggers.
+  - interval: 1m
+    name: all other problems raise the general rule, also those of programs
+    input_series:
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="link-cut", severity="warning"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="zone-too-small", severity="warning"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="invalidations-failing", severity="critical"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="unreachable", severity="critical"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="address-lost", severity="critical"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="certificate-expiring", severity="critical"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="snapshot-stuck", severity="warning"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="origin-failing", severity="warning"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="queue-full", severity="warning"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="b", kind="origin-failing", severity="critical"}', values: '0x20'}
+      - {series: 'p2pcache_certificate_expiring{job="p2pcache", instance="a", kind="leaf"}', values: '0x20'}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: P2pcacheProblem}
+      - eval_time: 6m
+        alertname: P2pcacheProblem
+        exp_alerts:
+          - exp_labels: {severity: warning, job: p2pcache, instance: a, kind: link-cut}
+            exp_annotations:
+              summary: 'a has a problem: link-cut'
+              description: Run p2pcache members, or open the admin dashboard, for the cause and the remedy.
+          - exp_labels: {severity: warning, job: p2pcache, instance: a, kind: zone-too-small}
+            exp_annotations:
+              summary: 'a has a problem: zone-too-small'
+              description: Run p2pcache members, or open the admin dashboard, for the cause and the remedy.
+          - exp_labels: {severity: critical, job: p2pcache, instance: a, kind: invalidations-failing}
+            exp_annotations:
+              summary: 'a has a problem: invalidations-failing'
+              description: Run p2pcache members, or open the admin dashboard, for the cause and the remedy.
+          - exp_labels: {severity: critical, job: p2pcache, instance: a, kind: unreachable}
+            exp_annotations:
+              summary: 'a has a problem: unreachable'
+              description: Run p2pcache members, or open the admin dashboard, for the cause and the remedy.
+          - exp_labels: {severity: critical, job: p2pcache, instance: a, kind: address-lost}
+            exp_annotations:
+              summary: 'a has a problem: address-lost'
+              description: Run p2pcache members, or open the admin dashboard, for the cause and the remedy.
+          - exp_labels: {severity: critical, job: p2pcache, instance: a, kind: certificate-expiring}
+            exp_annotations:
+              summary: 'a has a problem: certificate-expiring'
+              description: Run p2pcache members, or open the admin dashboard, for the cause and the remedy.
+          - exp_labels: {severity: warning, job: p2pcache, instance: a, kind: snapshot-stuck}
+            exp_annotations:
+              summary: 'a has a problem: snapshot-stuck'
+              description: Run p2pcache members, or open the admin dashboard, for the cause and the remedy.
+          - exp_labels: {severity: warning, job: p2pcache, instance: a, kind: origin-failing}
+            exp_annotations:
+              summary: 'a has a problem: origin-failing'
+              description: Run p2pcache members, or open the admin dashboard, for the cause and the remedy.
+          - exp_labels: {severity: warning, job: p2pcache, instance: a, kind: queue-full}
+            exp_annotations:
+              summary: 'a has a problem: queue-full'
+              description: Run p2pcache members, or open the admin dashboard, for the cause and the remedy.
+  - interval: 1m
+    name: failed Gets raise an alert, and lower the hit ratio
+    input_series:
+      - {series: 'p2pcache_gets_total{job="p2pcache", instance="a", group="g", source="local"}', values: '0+100x20'}
+      - {series: 'p2pcache_get_errors_total{job="p2pcache", instance="a", group="g", cause="behind"}', values: '0+700x20'}
+      - {series: 'p2pcache_get_errors_total{job="p2pcache", instance="a", group="g", cause="origin"}', values: '0+100x20'}
+      - {series: 'p2pcache_get_errors_total{job="p2pcache", instance="a", group="g", cause="canceled"}', values: '0+90x20'}
+      - {series: 'p2pcache_get_errors_total{job="p2pcache", instance="a", group="g", cause="other"}', values: '0+10x20'}
+    promql_expr_test:
+      - {expr: 'round(p2pcache:hit_ratio, 0.01)', eval_time: 10m, exp_samples: [{labels: '{group="g"}', value: 0.1}]}
+    alert_rule_test:
+      - {eval_time: 3m, alertname: P2pcacheGetsFail}
+      - eval_time: 10m
+        alertname: P2pcacheGetsFail
+        exp_alerts:
+          - exp_labels: {severity: critical, group: g, cause: behind}
+            exp_annotations:
+              summary: '70% of the Gets of group g fail (cause: behind)'
+              description: Run p2pcache members for the problems that cause this. The cause "behind" means that a change feed, such as that of PostgreSQL, lags.
+  - interval: 1m
     name: a healthy cluster raises nothing
     input_series:
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="origin-failing", severity="critical"}', values: '0x90'}
+      - {series: 'p2pcache_get_errors_total{job="p2pcache", group="g", instance="a", cause="other"}', values: '0+1x90'}
       - {series: 'up{job="p2pcache", instance="a"}', values: '1x90'}
       - {series: 'p2pcache_ring_hash{job="p2pcache", instance="a"}', values: '7x90'}
       - {series: 'p2pcache_members{job="p2pcache", instance="a"}', values: '3x90'}
@@ -281,3 +415,5 @@ tests:
       - {eval_time: 80m, alertname: P2pcacheStrangers}
       - {eval_time: 80m, alertname: P2pcacheHitRatioLow}
       - {eval_time: 80m, alertname: P2pcacheEvictsWhatIsNew}
+      - {eval_time: 80m, alertname: P2pcacheProblem}
+      - {eval_time: 80m, alertname: P2pcacheGetsFail}
