@@ -49,6 +49,8 @@ type Cluster struct {
 
 	Members []MemberStats `json:"members"`
 
+	ClusterProblems
+
 	// The cluster broadcasts if any member that answers does. The names are sorted.
 	Broadcasting
 
@@ -140,6 +142,7 @@ func (c *cluster) collect() *Cluster {
 			m.Stats, m.Error = nil, err.Error()
 		}
 	})
+	doc.ClusterProblems = problemsOfMembers(doc.Members)
 	doc.Broadcasting = broadcastingOf(doc.Members)
 	doc.Snapshots, doc.SlowWrites = SnapshotsOf(doc.Members, ""), slowWritesOf(doc.Members)
 	doc.Unencrypted = unencryptedOf(doc.Members)
@@ -183,8 +186,9 @@ func arcs(n Node, index map[string]int) []int {
 	return owners
 }
 
-// errNotAsked is the error for the members after the first maxAsked.
-var errNotAsked = fmt.Errorf("not asked: one node asks %d at most", maxAsked)
+// errNotAsked is the error for the members after the first maxAsked. The dashboard matches its
+// first two words.
+var errNotAsked = fmt.Errorf("not asked: statistics are collected from at most %d members", maxAsked)
 
 // askMembers fetches a page from each member and calls got with each answer, concurrently. It does
 // not ask this node itself, and calls got without an answer for it.

@@ -18,3 +18,6 @@ var OwnHot = ownHot
 
 // SlowWritesOf adds up the slow writes of members.
 var SlowWritesOf = slowWritesOf
+
+// ProblemsOf merges the problems of members.
+var ProblemsOf = problemsOf

@@ -24,7 +24,7 @@ const (
 )
 
 // errNoRestore is the error for a member whose answer shows that it does not know of Restore.
-var errNoRestore = errors.New("it is of an earlier release: it forgets the member, but cannot restore without it")
+var errNoRestore = errors.New("--restore is not supported by the earlier release that this member runs; only its list of lost members was updated")
 
 // Forgetting is a request to forget a member.
 type Forgetting struct {

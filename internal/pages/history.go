@@ -39,6 +39,8 @@ type Step struct {
 	PeerLoads uint64 `json:"peer_loads"`
 	Origin    uint64 `json:"origin"`
 
+	FailedGets map[node.FailureCause]uint64 `json:"failed_gets,omitempty"`
+
 	OriginLoads  uint64 `json:"origin_loads"`
 	OriginErrors uint64 `json:"origin_errors"`
 
@@ -53,7 +55,7 @@ type Step struct {
 	WriteSeconds []uint64 `json:"write_seconds"` // writes in each bucket
 }
 
-// counters returns all counters of a step but its buckets.
+// counters returns all counters of a step but its buckets and failed Gets.
 func (s *Step) counters() [13]*uint64 {
 	return [...]*uint64{
 		&s.Local, &s.Hot, &s.Stale, &s.Peer, &s.PeerLoads, &s.Origin,
@@ -68,6 +70,7 @@ func (s *Step) add(other Step) {
 	for i := range to {
 		*to[i] += *from[i]
 	}
+	s.FailedGets = plusFailures(s.FailedGets, other.FailedGets)
 	s.GetSeconds = plus(s.GetSeconds, other.GetSeconds)
 	s.WriteSeconds = plus(s.WriteSeconds, other.WriteSeconds)
 }
@@ -79,9 +82,19 @@ func (s Step) since(before Step) Step {
 	for i := range now {
 		*now[i] -= min(*now[i], *was[i])
 	}
+	s.FailedGets = minusFailures(s.FailedGets, before.FailedGets)
 	s.GetSeconds = minus(s.GetSeconds, before.GetSeconds)
 	s.WriteSeconds = minus(s.WriteSeconds, before.WriteSeconds)
 	return s
+}
+
+// minusFailures returns a new map, or nil if no Get has failed since before.
+func minusFailures(now, before map[node.FailureCause]uint64) map[node.FailureCause]uint64 {
+	since := map[node.FailureCause]uint64{}
+	for cause, n := range now {
+		since[cause] = n - min(n, before[cause])
+	}
+	return plusFailures(since)
 }
 
 func plus(a, b []uint64) []uint64 {
@@ -98,7 +111,7 @@ func countersOf(s node.Stats) (total Step) {
 		one := Step{
 			Local: g.Gets[node.SourceLocal], Hot: g.Gets[node.SourceHot], Stale: g.Gets[node.SourceStale],
 			Peer: g.Gets[node.SourcePeer], PeerLoads: g.PeerLoads, Origin: g.Gets[node.SourceOrigin],
-			OriginLoads: g.OriginLoads, OriginErrors: g.OriginErrors,
+			OriginLoads: g.OriginLoads, OriginErrors: g.OriginErrors, FailedGets: g.FailedGets,
 			Writes: g.Writes, WriteErrors: g.WriteErrors,
 			Revocations: g.Revocations, LeaseWaits: g.LeaseWaits,
 			WriteSeconds: histogram(g.WriteSeconds).Buckets,

@@ -44,7 +44,7 @@ func (s *shownNode) serveKeys(w http.ResponseWriter, r *http.Request) {
 	case name == s.node.Self().Name:
 		doc = s.ownKeys(r.Context(), query)
 	case at < 0:
-		doc.Error = "it is no member"
+		doc.Error = "not a member of the cluster"
 	default:
 		if err := s.ask(r.Context(), all[at], ownKeysPath, query, &doc); err != nil {
 			doc = Keys{Error: err.Error()}

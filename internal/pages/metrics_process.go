@@ -1,7 +1,9 @@
 package pages
 
 import (
+	"cmp"
 	"errors"
+	"maps"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -19,19 +21,48 @@ import (
 
 // The metrics of this file have the names that Prometheus' client gives them, which dashboards use.
 
+// gatherProcess returns the metrics of the build, of Go's runtime and of the process.
+func gatherProcess() ([]*dto.MetricFamily, error) {
+	e := exposition{}
+	build, labels := BuildInfo()
+	e.gauge(build, 1, labels...)
+	e.addRuntime()
+	err := e.addProcess()
+	byName := func(a, b *dto.MetricFamily) int { return cmp.Compare(a.GetName(), b.GetName()) }
+	return slices.SortedFunc(maps.Values(e), byName), err
+}
+
+// exposition collects metrics that have one series, by their names.
+type exposition map[string]*dto.MetricFamily
+
+// add adds a metric, and returns its series for the caller to set the value.
+func (e exposition) add(d *metrics.Desc, kind dto.MetricType, labels ...string) *dto.Metric {
+	series := &dto.Metric{}
+	for i, name := range d.Labels {
+		series.Label = append(series.Label, &dto.LabelPair{Name: &name, Value: &labels[i]})
+	}
+	slices.SortFunc(series.Label, func(a, b *dto.LabelPair) int { return cmp.Compare(*a.Name, *b.Name) })
+	e[d.Name] = &dto.MetricFamily{Name: &d.Name, Help: &d.Help, Type: &kind, Metric: []*dto.Metric{series}}
+	return series
+}
+
+func (e exposition) gauge(d *metrics.Desc, value float64, labels ...string) {
+	e.add(d, dto.MetricType_GAUGE, labels...).Gauge = &dto.Gauge{Value: &value}
+}
+
 // plain adds a metric without labels. By Prometheus' convention, the name tells a counter.
 func (e exposition) plain(name, help string, value float64) {
 	d := &metrics.Desc{Name: name, Help: help}
 	if strings.HasSuffix(name, "_total") {
-		e.Counter(d, value)
+		e.add(d, dto.MetricType_COUNTER).Counter = &dto.Counter{Value: &value}
 	} else {
-		e.Gauge(d, value)
+		e.gauge(d, value)
 	}
 }
 
 // addRuntime adds the metrics of Go's runtime.
 func (e exposition) addRuntime() {
-	e.Gauge(&metrics.Desc{Name: "go_info", Help: "Always 1; its label is the version of Go.", Labels: []string{"version"}}, 1, runtime.Version())
+	e.gauge(&metrics.Desc{Name: "go_info", Help: "Always 1; its label is the version of Go.", Labels: []string{"version"}}, 1, runtime.Version())
 	e.plain("go_goroutines", "Goroutines that exist.", float64(runtime.NumGoroutine()))
 	threads, _ := runtime.ThreadCreateProfile(nil)
 	e.plain("go_threads", "Threads that were created.", float64(threads))

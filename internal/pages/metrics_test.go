@@ -7,20 +7,23 @@ import (
 	"os"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 
+	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/internal/pages/command"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 var update = flag.Bool("update", false, "rewrite the golden files")
 
 // ours returns the lines of /metrics about the node, without those about Go, the process and the
 // build.
-func ours(t testing.TB, p *pages.Pages) string {
+func ours(t testing.TB, p http.Handler) string {
 	t.Helper()
 	w := ask(p, http.MethodGet, "/metrics")
 	if w.Code != http.StatusOK {
@@ -75,12 +78,42 @@ func TestMetricsFollowPrometheusConventions(t *testing.T) {
 	}
 }
 
+// wantLinesOfPrometheusClient checks that p serves the lines that package nodeprom yields for n, in
+// any order that keeps the lines of a metric together.
+func wantLinesOfPrometheusClient(t *testing.T, p *pages.Pages, n pages.Node) {
+	t.Helper()
+	got, want := ours(t, p), ours(t, promhttp.HandlerFor(command.NewRegistry(n), promhttp.HandlerOpts{}))
+	if !slices.Equal(slices.Sorted(strings.Lines(got)), slices.Sorted(strings.Lines(want))) {
+		t.Errorf("got\n%s\nwant\n%s", got, want)
+	}
+	metric := ""
+	for line := range strings.Lines(got) {
+		if strings.HasPrefix(line, "# ") {
+			metric = strings.Fields(line)[2]
+		} else if !strings.HasPrefix(line, metric) {
+			t.Errorf("%q is among the lines of %s", line, metric)
+		}
+	}
+}
+
+func TestMetricsHaveNoSeriesTwice(t *testing.T) {
+	n := edited{fake{peer: "\xff"}, func(s *node.Stats) {
+		s.Problems, s.Databases = append(s.Problems, s.Problems...), append(s.Databases, s.Databases...)
+		s.SQLCaches = append(s.SQLCaches, s.SQLCaches...)
+		s.BroadcastsFor = append(s.BroadcastsFor, "\xfe", "\uFFFD")
+		for _, name := range []string{"\xff", "\xfe"} {
+			s.Groups = append(s.Groups, s.Groups[0])
+			s.Groups[len(s.Groups)-1].Name = name
+		}
+	}}
+	wantLinesOfPrometheusClient(t, show(t, pages.Config{}, n), n) // the client fails on a duplicate
+}
+
 func TestTheMetricsAreThoseOfPrometheusClient(t *testing.T) {
 	n := fake{peer: "\xff\"\\\n"}
 	own, client := show(t, pages.Config{}, n), showExtended(t, pages.Config{}, n)
-	if got, want := ours(t, own), ours(t, client); got != want {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
-	}
+	wantLinesOfPrometheusClient(t, own, n)
+	wantLinesOfPrometheusClient(t, client, n)
 	got := ask(own, http.MethodGet, "/metrics").Body.String()
 	if _, err := promlint.New(strings.NewReader(got)).Lint(); err != nil {
 		t.Errorf("the text cannot be parsed: %v", err)

@@ -13,7 +13,7 @@ import (
 func (p *Pages) forOperators(page http.HandlerFunc, ofMembers bool) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Origin") != "" || r.Header.Get("Sec-Fetch-Site") != "" {
-			http.Error(w, "this page is not for browsers: use the command p2pcache", http.StatusForbidden)
+			http.Error(w, "this endpoint does not accept requests from browsers; use the p2pcache command", http.StatusForbidden)
 			return
 		}
 		bare := r.Clone(r.Context())
@@ -26,7 +26,7 @@ func (p *Pages) forOperators(page http.HandlerFunc, ofMembers bool) http.Handler
 			return
 		}
 		w.Header().Set("WWW-Authenticate", access.Challenge)
-		http.Error(w, "this page is for operators, and the client token does not open it: use p2pcache with the cluster's "+
-			"--secret-file and a correct clock, or on the node's own machine if the node has no --require-auth", http.StatusUnauthorized)
+		http.Error(w, "this endpoint is for operators, and does not accept the client token; an operator can run p2pcache with "+
+			"--secret-file and a synchronized clock, or on the member's host unless the member has --require-auth", http.StatusUnauthorized)
 	})
 }

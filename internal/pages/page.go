@@ -17,8 +17,8 @@ var assets embed.FS
 
 // scripts are the scripts of the page, in the order in which they run.
 var scripts = [...]string{
-	"numbers.js", "charts.js", "health.js", "encryption.js", "safe.js", "snapshots.js", "ring.js",
-	"lookup.js", "tables.js", "sql.js", "page.js",
+	"numbers.js", "charts.js", "health.js", "problems.js", "encryption.js", "safe.js", "snapshots.js",
+	"ring.js", "lookup.js", "tables.js", "sql.js", "databases.js", "page.js",
 }
 
 func asset(name string) string {
@@ -30,22 +30,22 @@ func asset(name string) string {
 }
 
 // index is the answer to clients other than browsers.
-const index = `p2pcache node %s
+const index = `p2pcache member %s
 
-/_gocache/GROUP/KEY         a value
-/metrics                    counters, for Prometheus
-/healthz                    200 while the process serves
-/readyz                     200 while clients should be sent here
-/debug/ring                 the members, as this node sees them
-/debug/ring?group=&key=     and who owns a key
-/debug/key?group=&key=      and who holds it
-/debug/hot                  the most requested keys, and the largest
-/debug/sql                  the most frequent statements of SQL caches
-/debug/groups               the groups, and how they differ between members
-/debug/safe                 whether it is safe to stop the next member
-/debug/stats                what this node counts
-/debug/cluster              what all members count
-/debug/history              what they counted in the last ten minutes
+/_gocache/GROUP/KEY         get, set or invalidate a value
+/metrics                    Prometheus metrics
+/healthz                    liveness probe
+/readyz                     readiness probe
+/debug/ring                 the member list of this member
+/debug/ring?group=&key=     the owners of a key
+/debug/key?group=&key=      the members that cache a key
+/debug/hot                  hot keys and largest values
+/debug/sql                  the most frequent SQL statements, and the queries that reload most
+/debug/groups               groups, and settings that differ between members
+/debug/safe                 whether it is safe to stop the next member, and all members' problems
+/debug/stats                statistics and problems of this member
+/debug/cluster              statistics and problems of all members
+/debug/history              statistics of the last ten minutes
 `
 
 // servePage serves the page to browsers, and the index to other clients.

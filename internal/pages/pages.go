@@ -157,7 +157,7 @@ func (p *Pages) Show(n Node, log zerolog.Logger) {
 	if p.cfg.CommandLine != nil {
 		addProfiles(operator, p)
 	}
-	s.public, s.operator = public, withCache(n, operator)
+	s.public, s.operator = withRelativeRedirects(public), withCache(n, withRelativeRedirects(operator))
 	p.shown.Store(s)
 }
 
@@ -270,6 +270,7 @@ func isLeaving(m node.Member) bool { return m.Draining && !m.Unreached }
 // ServeHTTP serves the pages on the node's address. It answers GET and HEAD, and POST to forget a
 // member. Other methods get 405, and other paths 404.
 func (p *Pages) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	r = withLeadingSlash(r)
 	refuseBody(w, r)
 	if s := p.shown.Load(); s != nil {
 		s.public.ServeHTTP(w, r)
@@ -305,6 +306,7 @@ func refuseBody(w http.ResponseWriter, r *http.Request) {
 // /_gocache/.
 func (p *Pages) Operator() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		r = withLeadingSlash(r)
 		if s := p.shown.Load(); s != nil {
 			s.operator.ServeHTTP(w, r)
 			return

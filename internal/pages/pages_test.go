@@ -78,6 +78,11 @@ func (fake) Group(name string) (*node.Group, bool) { return nil, name == "scores
 func (f fake) Stats() node.Stats {
 	return node.Stats{
 		Members: 2, RingHash: 1<<53 - 1,
+		Problems: []node.Problem{
+			{Kind: node.ProblemOriginFailing, Critical: true, Subject: "scores"}, {Kind: node.ProblemOriginFailing, Critical: true},
+			{Kind: node.ProblemReloadFailed}, {Kind: "queue-full"}, {Kind: "free text: \xff"},
+		},
+		Databases: []node.DatabaseStats{{Name: "shop", Lag: 250 * time.Millisecond, MaxLag: 15 * time.Second, Resets: 2}},
 		Encryption: node.EncryptionStats{
 			By: "secret", Unencrypted: []node.UnencryptedLink{{Member: f.peer}, {Member: "node3", Refused: true}},
 		},
@@ -100,6 +105,9 @@ func (f fake) Stats() node.Stats {
 			Name:   "scores",
 			Gets:   map[node.Source]uint64{node.SourceLocal: 5, node.SourcePeer: 3},
 			Misses: map[node.MissCause]uint64{node.MissFirstUse: 2, node.MissLostTag: 1},
+
+			FailedGets: map[node.FailureCause]uint64{node.FailureBehind: 12, node.FailureOther: 0},
+
 			Served: 4, OriginLoads: 2, OriginErrors: 1, Evictions: 6,
 			PeerRequests: []node.PeerRequests{{Peer: f.peer, Code: "ok", Count: 3}, {Peer: f.peer, Code: "unreachable", Count: 1}},
 			MaxBytes:     1000,

@@ -42,6 +42,10 @@ type Safety struct {
 
 	// Unencrypted has the members to which others cannot encrypt. It has no bearing on Safe.
 	Unencrypted []UnencryptedMember `json:"unencrypted,omitempty"`
+
+	// The problems have no bearing on Safe either. They are here because, unlike a Cluster, this
+	// document covers all members and does not grow with their groups.
+	ClusterProblems
 }
 
 // Reason is why a member makes it unsafe to stop another one. Text follows the member's name.
@@ -60,6 +64,8 @@ type ownSafety struct {
 
 	Unreplicated []string          `json:"unreplicated,omitempty"`
 	Unencrypted  []UnencryptedLink `json:"unencrypted,omitempty"`
+
+	OwnProblems
 }
 
 func (p *Pages) ownSafety() ownSafety {
@@ -68,6 +74,7 @@ func (p *Pages) ownSafety() ownSafety {
 	own := ownSafety{Name: n.Self().Name, RingHash: stats.RingHash, Incomplete: stats.Incomplete}
 	own.MinMembers, own.NoQuorum = stats.MinMembers, stats.NoQuorum
 	own.Unencrypted = unencryptedLinks(stats.Encryption.Unencrypted)
+	own.OwnProblems = p.ownProblems(stats)
 	if state := p.state(); state != "ready" && own.Incomplete == "" {
 		own.Incomplete = "is " + state
 	}
@@ -122,8 +129,9 @@ func (s *safety) askAll() Safety {
 		return shown.ask(ctx, members[i], ownSafePath, nil, &answers[i])
 	})
 	doc := Safety{Members: len(members)}
-	unencrypted := unencryptedMembers{}
+	unencrypted, problems := unencryptedMembers{}, map[string]OwnProblems{}
 	for i, m := range members {
+		problems[m.Name] = answers[i].OwnProblems
 		unencrypted.add(m.Name, answers[i].Unencrypted)
 		doc.Unreplicated = append(doc.Unreplicated, answers[i].Unreplicated...)
 		doc.MinMembers = max(doc.MinMembers, answers[i].MinMembers)
@@ -135,6 +143,7 @@ func (s *safety) askAll() Safety {
 		}
 	}
 	doc.Unencrypted = unencrypted.sorted()
+	doc.ClusterProblems = problemsOf(problems)
 	doc.Safe = len(doc.Reasons) == 0
 	slices.Sort(doc.Unreplicated)
 	doc.Unreplicated = slices.Compact(doc.Unreplicated)
@@ -145,21 +154,21 @@ func (s *safety) askAll() Safety {
 func whyUnsafe(m node.Member, answer ownSafety, err error, own ownSafety) string {
 	switch {
 	case errors.Is(err, node.ErrNotEncrypted):
-		return "is refused for lack of encryption"
+		return "is rejected because its connection cannot be encrypted"
 	case m.Unreached:
-		return "is not on the ring, because others have not reached it"
+		return "is not on the ring because other members cannot reach it"
 	case m.Draining:
 		return "is leaving"
 	case errors.Is(err, errNoPage):
-		return "cannot tell: " + err.Error()
+		return "cannot report its replication state: " + err.Error()
 	case errors.Is(err, context.DeadlineExceeded):
-		return "does not answer"
+		return "is not responding"
 	case err != nil:
-		return "does not answer: " + rootCause(err).Error()
+		return "is not responding: " + rootCause(err).Error()
 	case answer.Incomplete != "":
 		return answer.Incomplete
 	case answer.RingHash != own.RingHash:
-		return "sees other members than " + own.Name
+		return "has a different member list than " + own.Name
 	}
 	return ""
 }

@@ -53,5 +53,5 @@ func TestItIsNotSafeIfAMemberCannotTell(t *testing.T) {
 	p.Show(nodes[0], zerolog.Nop())
 	defer p.Close()
 	p.SetReady()
-	patiently(t, "the member is named", func() bool { return blames(safety(t, p), nodes[1], "cannot tell") })
+	patiently(t, "the member is named", func() bool { return blames(safety(t, p), nodes[1], "earlier release") })
 }

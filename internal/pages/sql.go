@@ -14,7 +14,7 @@ const (
 	// SQLPath is the path of the page with an SQL as JSON.
 	SQLPath = "/debug/sql"
 
-	// ownSQLPath is the path of the page with the statements of a single member. They are not in
+	// ownSQLPath is the path of the page with the SQL of a single member. Its texts are not in
 	// its Stats, which the dashboard reads every second.
 	ownSQLPath = "/debug/sql/own"
 
@@ -26,6 +26,9 @@ const (
 // statement lacks the queries of the members on which it is rare.
 type SQL struct {
 	Statements []SQLStatement `json:"statements"` // the most frequent first
+
+	// Queries are those that the databases of package pgmemo have run, the most reloaded first.
+	Queries []DatabaseQuery `json:"queries,omitempty"`
 
 	// Silent lists the members that did not answer, such as those of earlier releases.
 	Silent []string `json:"silent,omitempty"`
@@ -80,31 +83,37 @@ func sqlCaches(all []node.SQLCacheStats) (caches []SQLCache) {
 	return caches
 }
 
-func (s *shownNode) ownSQL() []SQLStatement {
-	all := []SQLStatement{}
-	for _, c := range s.node.Stats().SQLCaches {
+func (s *shownNode) ownSQL() SQL {
+	stats := s.node.Stats()
+	doc := SQL{Statements: []SQLStatement{}, Queries: databaseQueries(stats.Databases)}
+	for _, c := range stats.SQLCaches {
 		for _, one := range c.Statements {
-			all = append(all, SQLStatement{Group: c.Group, SQL: one.SQL, SQLCounts: sqlCounts(one.SQLCounts), Reason: one.Reason})
+			doc.Statements = append(doc.Statements, SQLStatement{Group: c.Group, SQL: one.SQL, SQLCounts: sqlCounts(one.SQLCounts), Reason: one.Reason})
 		}
 	}
-	return all
+	return doc
 }
 
-// serveSQL adds up the statements of all members.
+// serveSQL adds up the statements and queries of all members.
 func (c *cluster) serveSQL(w http.ResponseWriter, r *http.Request) {
 	self, members := c.shown.node.Self().Name, c.shown.node.Members()
-	lists := make([][]SQLStatement, len(members))
+	docs := make([]SQL, len(members))
 	errs := make([]error, len(members))
 	c.askMembers(r.Context(), members, ownSQLPath, nil, func(i int, page []byte, err error) {
 		switch {
 		case members[i].Name == self:
-			lists[i] = c.shown.ownSQL()
+			docs[i] = c.shown.ownSQL()
 		case err == nil:
-			err = json.Unmarshal(page, &lists[i])
+			err = json.Unmarshal(page, &docs[i])
 		}
 		errs[i] = err
 	})
-	doc := SQL{Statements: mergeStatements(slices.Concat(lists...))}
+	var doc SQL
+	for _, own := range docs {
+		doc.Statements = append(doc.Statements, own.Statements...)
+		doc.Queries = append(doc.Queries, own.Queries...)
+	}
+	doc.Statements, doc.Queries = mergeStatements(doc.Statements), mergeQueries(doc.Queries)
 	for _, f := range failures(members, errs) {
 		doc.Silent = append(doc.Silent, f.Member)
 	}

@@ -3,6 +3,7 @@ package pages_test
 import (
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -40,5 +41,36 @@ func TestSQLStatementsAreThoseOfAllMembersTogether(t *testing.T) {
 		if body := ask(shows[0], http.MethodGet, path).Body.String(); strings.Contains(body, "SELECT") || !strings.Contains(body, total) {
 			t.Errorf("%s must have %s, and no SQL:\n%s", path, total, body)
 		}
+	}
+}
+
+func TestReloadedQueriesAreThoseOfAllMembersTogether(t *testing.T) {
+	nodes, shows := cluster(t, pages.Config{})
+	for i, n := range nodes {
+		queries := []node.DatabaseQueryStats{{SQL: "SELECT 'common'", Runs: 50, Reloads: 40}}
+		for j := range 5 { // on each member, these reload more
+			queries = append(queries, node.DatabaseQueryStats{SQL: fmt.Sprint("SELECT ", i, j), Runs: 500, Reloads: 60})
+		}
+		node.AddStats(n, func(s *node.Stats) {
+			s.Databases = append(s.Databases, node.DatabaseStats{Name: "shop", Lag: time.Second, MaxLag: time.Minute, Resets: 2, Queries: queries})
+		})
+	}
+	var doc pages.SQL
+	patiently(t, "all members answer", func() bool {
+		doc = pages.SQL{}
+		read(t, shows[0], pages.SQLPath, &doc)
+		return doc.Silent == nil
+	})
+	want := pages.DatabaseQuery{Database: "shop", SQL: "SELECT 'common'", Runs: 150, Reloads: 120}
+	if len(doc.Queries) != 10 || doc.Queries[0] != want {
+		t.Errorf("got %+v, want 10 queries, and first %+v", doc.Queries, want)
+	}
+	var stats pages.Stats
+	read(t, shows[0], pages.StatsPath, &stats)
+	if !slices.Equal(stats.Databases, []pages.Database{{Name: "shop", LagSeconds: 1, MaxLagSeconds: 60, Resets: 2}}) {
+		t.Errorf("got %+v", stats.Databases)
+	}
+	if strings.Contains(ours(t, shows[0]), "SELECT") {
+		t.Error("the metrics, which are public, have SQL")
 	}
 }

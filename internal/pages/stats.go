@@ -17,6 +17,8 @@ type Stats struct {
 	// or "draining".
 	State string `json:"state"`
 
+	OwnProblems
+
 	Version       string  `json:"version"`
 	UptimeSeconds float64 `json:"uptime_seconds"`
 	MemoryBytes   uint64  `json:"memory_bytes"` // memory that the process has from the system
@@ -40,6 +42,7 @@ type Stats struct {
 	Groups []GroupStats `json:"groups"` // sorted by name
 
 	SQLCaches []SQLCache `json:"sql_caches,omitempty"`
+	Databases []Database `json:"databases,omitempty"`
 }
 
 // Broadcasting says whether each write goes to all members, and because of whom. Its fields are
@@ -80,6 +83,9 @@ type GroupStats struct {
 	Revocations  uint64    `json:"revocations"`
 	LeaseWaits   uint64    `json:"lease_waits"`
 
+	// FailedGets are not in Gets. Members of earlier releases count them there instead.
+	FailedGets map[node.FailureCause]uint64 `json:"failed_gets,omitempty"`
+
 	Misses map[node.MissCause]uint64 `json:"misses,omitempty"` // only in a cache of package memo
 
 	Downloads *Downloads `json:"downloads,omitempty"` // only in a group of objects
@@ -103,7 +109,33 @@ func (g GroupStats) Hits() (hits, gets uint64) {
 	for _, n := range g.Gets {
 		gets += n
 	}
-	return gets - min(gets, g.Gets[node.SourceOrigin]+g.PeerLoads), gets
+	hits = gets - min(gets, g.Gets[node.SourceOrigin]+g.PeerLoads)
+	return hits, gets + g.Failures()
+}
+
+// Failures returns the number of failed Gets.
+func (g GroupStats) Failures() (sum uint64) {
+	for _, n := range g.FailedGets {
+		sum += n
+	}
+	return sum
+}
+
+// plusFailures returns the sum of failed Gets by cause, without the causes that have none. The
+// result is a new map, or nil.
+func plusFailures(all ...map[node.FailureCause]uint64) (sum map[node.FailureCause]uint64) {
+	for _, counts := range all {
+		for cause, n := range counts {
+			if n == 0 {
+				continue
+			}
+			if sum == nil {
+				sum = map[node.FailureCause]uint64{}
+			}
+			sum[cause] += n
+		}
+	}
+	return sum
 }
 
 // Holding is the number and size of entries of one kind.
@@ -187,6 +219,8 @@ func (p *Pages) stats(n Node) Stats {
 	s.CutLinks = cutLinks(now.CutLinks)
 	s.Encryption = encryption(now.Encryption)
 	s.SQLCaches = sqlCaches(now.SQLCaches)
+	s.Databases = databases(now.Databases)
+	s.OwnProblems = p.ownProblems(now)
 	if h := now.HandOver; h.Running {
 		s.HandOver = &HandOver{Leaving: h.Leaving, Entries: h.Entries, Seen: h.Seen, Given: h.Given, Bytes: h.Bytes}
 	}
@@ -207,7 +241,7 @@ func groupStats(g node.GroupStats) GroupStats {
 		Writes: g.Writes, WriteErrors: g.WriteErrors, WriteSeconds: histogram(g.WriteSeconds),
 		Revocations: g.Revocations, LeaseWaits: g.LeaseWaits, Downloads: (*Downloads)(g.Downloads),
 		Snapshot: snapshot(g.Snapshot), SmallZones: smallZones(g.SmallZones), Misses: g.Misses,
-		OriginBroken: g.OriginBroken, DelegatedLoads: g.DelegatedLoads,
+		OriginBroken: g.OriginBroken, DelegatedLoads: g.DelegatedLoads, FailedGets: plusFailures(g.FailedGets),
 	}
 	for source, h := range g.GetSeconds {
 		s.GetSeconds[source] = histogram(h)

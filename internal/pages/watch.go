@@ -34,8 +34,9 @@ type Event struct {
 // watch records changes in the list of members, and the history of what the node counts. It owns a
 // goroutine until close.
 type watch struct {
-	node    Node
-	history history
+	node       Node
+	history    history
+	rejections rejections
 
 	stop chan struct{}
 	once sync.Once
@@ -49,7 +50,7 @@ type watch struct {
 func startWatch(n Node) *watch {
 	w := &watch{node: n, stop: make(chan struct{})}
 	before := drainingByName(n.Members())
-	w.history.add(n.Stats())
+	w.endStep()
 	w.done.Go(func() { w.run(before) })
 	return w
 }
@@ -63,13 +64,19 @@ func (w *watch) run(before map[string]bool) {
 		case <-w.stop:
 			return
 		case <-step.C:
-			w.history.add(w.node.Stats())
+			w.endStep()
 		case <-tick.C:
 			now := drainingByName(w.node.Members())
 			w.compare(before, now)
 			before = now
 		}
 	}
+}
+
+func (w *watch) endStep() {
+	stats := w.node.Stats()
+	w.history.add(stats)
+	w.rejections.add(stats.GossipRefused.Strangers)
 }
 
 // drainingByName returns whether each member is draining. It leaves out members that others cannot

@@ -34,6 +34,13 @@ import (
 //
 //	mux.Handle("/", nodeadmin.Handler(n))
 //
+// Or mount it under a path prefix, as a reverse proxy may also do:
+//
+//	mux.Handle("/admin/cache/", http.StripPrefix("/admin/cache", nodeadmin.Handler(n)))
+//
+// The dashboard, the probes and the metrics work under a prefix. Point the command-line tools at
+// the node's own address then, because their signatures cover the path.
+//
 // The probes and the metrics are public. Access to everything else depends on the [node.Config]:
 //
 //   - With a Secret, it is limited to programs on the same machine and to requests signed with the

@@ -95,7 +95,7 @@ func signed(t *testing.T, secret string) func(*http.Request) {
 func TestAllPagesAreServed(t *testing.T) {
 	h := nodeadmin.Handler(start(t, node.Config{Name: "shop1"}))
 	for path, want := range map[string]string{
-		"/": "p2pcache node shop1", "/healthz": "ok", "/readyz": "ready", "/metrics": "p2pcache_members 1", "/debug/ring": `"self":"shop1"`,
+		"/": "p2pcache member shop1", "/healthz": "ok", "/readyz": "ready", "/metrics": "p2pcache_members 1", "/debug/ring": `"self":"shop1"`,
 		"/debug/stats": `"name":"shop1"`, "/debug/cluster": `"self":"shop1"`,
 	} {
 		if code, text := ask(h, path); code != http.StatusOK || !strings.Contains(text, want) {

@@ -1,6 +1,6 @@
 // A real cluster of processes, an origin for it, and callers.
 import {spawn} from 'node:child_process';
-import {createServer} from 'node:http';
+import {createServer, request as forward} from 'node:http';
 import {once} from 'node:events';
 import {createInterface} from 'node:readline';
 
@@ -21,6 +21,24 @@ export async function startFailingOrigin() {
   server.listen(0, '127.0.0.1');
   await once(server, 'listening');
   return server;
+}
+
+// startProxy serves a member under a path prefix. outside collects the paths of all other requests.
+export async function startProxy(prefix, member) {
+  const outside = [];
+  const server = createServer((request, response) => {
+    if (request.url !== prefix && !request.url.startsWith(prefix + '/')) {
+      outside.push(request.url);
+      response.writeHead(404).end();
+      return;
+    }
+    const options = {path: request.url.slice(prefix.length) || '/', method: request.method, headers: request.headers};
+    const upstream = forward(`http://${member}`, options, reply => reply.pipe(response.writeHead(reply.statusCode, reply.headers)));
+    request.pipe(upstream.on('error', () => response.destroy()));
+  });
+  server.listen(0, '127.0.0.1');
+  await once(server, 'listening');
+  return {listen: `127.0.0.1:${server.address().port}`, outside, close: () => { server.close(); server.closeAllConnections(); }};
 }
 
 // startNode starts a process and waits until it says that it is ready.

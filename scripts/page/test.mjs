@@ -11,7 +11,7 @@ import {tmpdir} from 'node:os';
 import {join} from 'node:path';
 import assert from 'node:assert/strict';
 import {openBrowser, patience} from './browser.mjs';
-import {startCallers, startFailingOrigin, startNode, startOrigin} from './cluster.mjs';
+import {startCallers, startFailingOrigin, startNode, startOrigin, startProxy} from './cluster.mjs';
 
 const [, , binary, screenshots] = process.argv;
 if (!screenshots) throw new Error('usage: node test.mjs BINARY SCREENSHOTS');
@@ -97,7 +97,7 @@ async function showsTheCluster() {
 // sourcesAddUp compares the shares of the sources with the hit ratio.
 async function sourcesAddUp() {
   const parts = await page.$$eval('#sources > div', parts => parts.map(part => [...part.querySelectorAll('b')].map(b => parseFloat(b.textContent))));
-  assert.deepEqual(parts.map(p => p.length), [5, 3], 'four sources of hits, and two of others');
+  assert.deepEqual(parts.map(p => p.length), [5, 3, 1], 'four sources of hits, two of misses, and no failures');
   for (const [whole, ...shares] of parts) assert.ok(Math.abs(whole - shares.reduce((a, b) => a + b)) < 0.3, `${shares} are ${whole} %`);
   assert.ok(Math.abs(parts[0][0] + parts[1][0] - 100) < 0.2, `${parts[0][0]} % hits, ${parts[1][0]} % others`);
 }
@@ -120,9 +120,9 @@ async function showsSQLCaches() {
     const real = window.fetch;
     window.stopPretending = () => { window.fetch = real; };
     window.fetch = async (path, options) => {
-      if (path === '/debug/sql') return Response.json({statements});
+      if (path === 'debug/sql') return Response.json({statements});
       const reply = await real(path, options);
-      if (path !== '/debug/cluster') return reply;
+      if (path !== 'debug/cluster') return reply;
       const doc = await reply.json(), own = doc.members.find(m => m.name === doc.self);
       own.stats.sql_caches = [cache, {...cache, group: 'sql-orders', wrong_results: 1, unconfirmed_writes: 2, bypassing: true}];
       return Response.json(doc);
@@ -135,7 +135,6 @@ async function showsSQLCaches() {
   assert.match(long.join('|'), /^SELECT .* … .*id FROM users WHERE id = \$1\|1,000\|900\|90.0 %\|1.5 s$/);
   assert.equal(refused[0], `${hostile}Not cached: ${hostile}`);
   assert.equal(await page.evaluate(() => window.harmed), undefined);
-  await until(() => /node-10 has found wrong results in .*node-10 bypasses the SQL cache "sql-orders"/.test(document.getElementById('problems').textContent));
   await look('light', 320);
   await noFindings('SQL caches, 320 px');
   await look('light', 1360);
@@ -152,7 +151,7 @@ async function showsWritesInTrouble() {
     window.stopPretending = () => { window.fetch = real; };
     window.fetch = async (path, options) => {
       const reply = await real(path, options);
-      if (path !== '/debug/cluster') return reply;
+      if (path !== 'debug/cluster') return reply;
       const doc = await reply.json();
       for (const g of doc.members.flatMap(m => m.stats ? m.stats.groups : [])) {
         Object.assign(g, {write_errors: g.writes, revocations: 3 * g.writes, lease_waits: g.writes});
@@ -320,10 +319,10 @@ async function shootState(name) {
   assert.equal(await page.evaluate(() => window.harmed), undefined);
 }
 
-async function visit(node) {
+async function visit(node, path = '/') {
   await page.goto('about:blank');
   first = node;
-  await page.goto(`http://${node.listen}/`);
+  await page.goto(`http://${node.listen}${path}`);
 }
 
 // neverGuessesYes takes the node's verdict away, by an error and by silence.
@@ -333,7 +332,7 @@ async function neverGuessesYes() {
       const real = window.fetch, never = new Promise(resolve => {
         window.stopPretending = () => { window.fetch = real; resolve(new Response('', {status: 503})); };
       });
-      window.fetch = (path, options) => path !== '/debug/safe' ? real(path, options) : how === 'hangs' ? never : new Response('', {status: 404});
+      window.fetch = (path, options) => path !== 'debug/safe' ? real(path, options) : how === 'hangs' ? never : new Response('', {status: 404});
     }, how);
     await says('#safeText', /^Unknown$/);
     await page.evaluate(() => window.stopPretending());
@@ -456,14 +455,17 @@ async function showsFailures() {
   await healthIs('All 3 members are up');
   const stop = startCallers(nodes, 'pages');
   closing.unshift(stop);
-  await healthIs('All 3 members are up, but the origin is failing');
-  await says('#problems', /The origin is failing: 100 % of loads/);
+  await says('#healthText', /^All 3 members are up, but the origin is failing and Gets are failing$/);
+  await says('#problems', /^critical .*"pages".*500.*Remedy: .*Gets are failing: 100 % failed in the last 30 s \(origin error/);
+  assert.equal(await stateOf('#health'), 'bad');
+  assert.equal(await text('#sources h3'), 'Hit ratio0.0 %');
   await shootState('origin-fails');
   await stop();
   await keepsTheRingWhenAnOwnerDies(nodes);
 }
 
-// showsEncryption starts two members with a secret, and then a third that does not encrypt.
+// showsEncryption starts two members with a secret, then a third that does not encrypt, and a fourth
+// with another secret.
 async function showsEncryption() {
   assert.equal(await text('#encryption'), '· member traffic is not encrypted', 'without a secret');
   const dir = mkdtempSync(join(tmpdir(), 'p2pcache-secret-')), secret = join(dir, 'secret'), nodes = [];
@@ -476,21 +478,130 @@ async function showsEncryption() {
   await visit(nodes[0]);
   await says('#encryption', /encrypted with the secret$/);
   await add('c', '--encryption', 'off');
-  await healthIs('All 3 members are up, but some traffic is not encrypted');
-  await says('#problems', /^c gets unencrypted traffic from a, b: the member has encryption turned off$/);
+  await healthIs('All 3 members are up, but some traffic cannot be encrypted');
+  await says('#problems', /^warning a and b: .*encryption.*Remedy: /);
   await says('#encryption', /not fully encrypted$/);
-  await page.evaluate(cause => {
-    const real = window.fetch;
-    window.fetch = async (path, options) => {
-      const reply = await real(path, options);
-      if (path !== '/debug/cluster') return reply;
-      const doc = await reply.json();
-      return Response.json({...doc, unencrypted: [...doc.unencrypted, {member: 'b', from: ['a'], refused: true, cause}]});
-    };
-  }, hostile + unruly);
-  await says('#problems', /^b is refused by a for lack of encryption: <img .*bell\\x07/);
-  assert.equal(await stateOf('#health'), 'bad');
   await shootState('unencrypted');
+
+  writeFileSync(join(dir, 'other'), 'not the secret of the cluster', {mode: 0o600});
+  nodes.push(await startNode(binary, 'd', ['--secret-file', join(dir, 'other'), '--join', nodes[0].gossip]));
+  await says('#problems', /warning a: rejected \d+ gossip messages .* different secret/);
+  await visit(nodes.at(-1));
+  await healthIs('This member has not joined the cluster');
+  await says('#problems', /secret/);
+  assert.equal(await stateOf('#health'), 'bad');
+  await shootState('wrong-secret');
+}
+
+// pretend changes the member's JSON documents before the page reads them. edits maps a path to a
+// function that runs in the page, and gets the document and data.
+function pretend(edits, data) {
+  const functions = Object.entries(edits).map(([path, edit]) => `${JSON.stringify(path)}: ${edit}`).join(', ');
+  return page.evaluate(`{
+    const real = window.realFetch ||= window.fetch, edits = {${functions}};
+    window.fetch = async (path, options) => {
+      const reply = await real.call(window, path, options);
+      if (!edits[path]) return reply;
+      const doc = await reply.json();
+      edits[path](doc, ${JSON.stringify(data)});
+      return Response.json(doc);
+    };
+  }`);
+}
+
+const rowsOf = selector => page.evaluate(selector => [...document.querySelectorAll(selector + ' tr')].map(row => [...row.cells].map(c => c.textContent).join('|')), selector);
+
+// showsADatabaseOutage adds databases and their problems to what the members answer, because the
+// command has none. Every Get fails meanwhile.
+async function showsADatabaseOutage() {
+  assert.ok(await withElement('#postgres', e => !e.checkVisibility()), 'no panel without a database');
+  const members = ['node-10', 'node-11', 'node-9'];
+  const problems = [
+    {kind: 'database-lagging', critical: true, members, message: 'invalidations from database "shop" are 42s behind: connection refused', remedy: 'check that PostgreSQL is running'},
+    {kind: 'triggers-lost', members: ['node-9'], message: 'table orders has missing triggers', remedy: "run SELECT p2pcache.watch('orders')"},
+  ];
+  const queries = [
+    {database: 'shop', sql: 'SELECT id, price\n  FROM products WHERE category = $1', runs: 1200, reloads: 900},
+    {database: 'shop', sql: hostile, runs: 3, reloads: 0},
+  ];
+  await pretend({
+    'debug/sql': (doc, {queries}) => { doc.queries = queries; },
+    'debug/cluster': (doc, {problems}) => {
+      doc.problems = problems;
+      for (const {name, stats} of doc.members.filter(m => m.stats)) {
+        stats.databases = [
+          {name: 'shop', lag_seconds: name === 'node-11' ? 42 : 40, max_lag_seconds: 15, resets: 1},
+          {name: 'accounts', lag_seconds: 0.25, max_lag_seconds: 15, resets: 0},
+        ];
+        for (const g of stats.groups) Object.assign(g, {failed_gets: {behind: Object.values(g.gets).reduce((a, b) => a + b)}, gets: {}, peer_loads: 0});
+      }
+    },
+  }, {problems, queries});
+  await says('#healthText', /^All 3 members are up, but a database is down or lagging, Gets are failing, and there are more problems$/);
+  await says('#problems', /^critical node-9, node-10 and node-11: invalidations .* refusedRemedy: check that PostgreSQL is runningGets are failing: .*\(change feed behind\)warning node-9: table orders .*Remedy: run /);
+  assert.equal(await stateOf('#health'), 'bad');
+  await says('#sources', /^Hit ratio0.0 %.*Failures100 %change feed behind100 %$/);
+  await says('#groups', /^profiles[\d,]+0.0 %[1-9]/);
+  await says('#members', /node-9.*2 problems.*node-10.*1 problem/);
+  await says('#databases', /^shopbehind42 s of 15 snode-113accountscurrent0.25 s of 15 snode-\d+0$/);
+  await until(() => document.querySelectorAll('#reloads tr').length === 2);
+  assert.deepEqual(await rowsOf('#reloads'), ['SELECT id, price FROM products WHERE category = $1|900|1,200', `${hostile}|0|3`]);
+  await shootState('problems');
+  await look('dark', 700);
+  await noFindings('problems, dark, 700 px');
+  await look('light', 1360);
+}
+
+// showsProblemsAsText has a member send a warning that is long, and looks like markup.
+async function showsProblemsAsText() {
+  await page.reload(); // to forget the counts that were made up
+  await pretend({
+    'debug/cluster': (doc, text) => {
+      doc.problems = [{kind: 'constructor', members: [text], message: text + 'x'.repeat(1e5), remedy: text, other_messages: [{member: text, text}]}];
+    },
+  }, hostile + unruly);
+  await healthIs('All 3 members are up, but a member reports a problem');
+  await says('#problems', /^warning <img .*line: <img .*bell\\x07.*x…On <img .*Remedy: <img /);
+  assert.ok((await text('#problems')).length < 2000, 'a long text is cut off');
+  assert.equal(await stateOf('#health'), 'warn');
+  assert.equal(await page.evaluate(() => window.harmed), undefined);
+}
+
+// showsEarlierReleases has members that send no problems, but only counters.
+async function showsEarlierReleases() {
+  await pretend({
+    'debug/cluster': doc => {
+      for (const {stats} of doc.members.filter(m => m.stats)) {
+        delete stats.problems;
+        for (const g of stats.groups) Object.assign(g, {origin_loads: g.gets.local, origin_errors: g.gets.local, small_zones: [{zone: 'east', load: 2}]});
+      }
+    },
+  }, null);
+  await says('#problems', /The origin is failing: .* of loads failed.*Zone east is too small for the replicas of profiles, sessions/);
+  await page.reload();
+  await showsTheCluster();
+}
+
+// worksUnderAPrefix visits the first member through a proxy, without the slash after the prefix.
+async function worksUnderAPrefix() {
+  const member = first, proxy = await startProxy('/admin/cache', member.listen);
+  closing.push(proxy.close);
+  await visit(proxy, '/admin/cache');
+  await showsTheCluster();
+  await says('#safeText', /^(Yes|Not yet)$/);
+  await says('#groups', /^profiles.*[1-9]/);
+  const [entries] = await rowsOf('#groups').then(rows => rows.map(row => row.split('|').at(-2)));
+  assert.match(entries, /^[1-9][\d,]*$/, 'entries of a group');
+  assert.match((await rowsOf('#members'))[0].split('|').at(-3), /^[1-9][\d,]*$/, 'entries of a member');
+  await getsAndRemoves();
+  for (const link of await page.$$eval('footer a', links => links.map(a => a.href))) {
+    const reply = await fetch(link);
+    await reply.arrayBuffer();
+    assert.equal(reply.status, 200, link);
+  }
+  assert.deepEqual(proxy.outside, [], 'requests outside of the prefix');
+  await visit(member);
+  await showsTheCluster();
 }
 
 // keepsTheRingWhenAnOwnerDies looks up a key of the last node, and kills that node.
@@ -526,6 +637,10 @@ try {
   await showsWrites();
   await showsWritesInTrouble();
   await showsSQLCaches();
+  await showsADatabaseOutage();
+  await showsProblemsAsText();
+  await showsEarlierReleases();
+  await worksUnderAPrefix();
   await looksKeysUp();
   await looksAnUnrulyKeyUp();
   await getsAndRemoves();

@@ -9,16 +9,15 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
-	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node/nodeprom"
 )
 
-// Extend adds the profiles to p, and has Prometheus' client serve its metrics. That client knows
-// the process on more systems than Linux. The metrics of more are served too. Call Extend before
-// p.Show.
+// Extend adds the profiles to p, and has Prometheus' client collect the metrics of the process. That
+// client knows them on more systems than Linux. The metrics of more are served too. Call Extend
+// before p.Show.
 func Extend(p *pages.Pages, more ...prometheus.Collector) {
 	metrics := func(n pages.Node, log zerolog.Logger) http.Handler { return metricsHandler(n, log, more) }
 	p.Extend(pages.Extension{Metrics: metrics, Profiles: map[string]http.HandlerFunc{
@@ -29,20 +28,21 @@ func Extend(p *pages.Pages, more ...prometheus.Collector) {
 // metricsHandler serves the metrics of n and of the process. It has a registry of its own, so that
 // two nodes in one process do not conflict.
 func metricsHandler(n pages.Node, log zerolog.Logger, more []prometheus.Collector) http.Handler {
-	registry := NewRegistry(n)
+	registry := processRegistry()
 	registry.MustRegister(more...)
-	return promhttp.HandlerFor(registry, promhttp.HandlerOpts{
-		ErrorLog:      errorLog{log},
-		ErrorHandling: promhttp.ContinueOnError, // one invalid label must not hide the rest
-		Registry:      registry,
-	})
+	return pages.MetricsHandler(n, log, registry.Gather)
 }
 
 // NewRegistry returns a registry with the metrics of n, of the process and of the build.
 func NewRegistry(n pages.Node) *prometheus.Registry {
+	registry := processRegistry()
+	registry.MustRegister(nodeprom.NewCollector(n))
+	return registry
+}
+
+func processRegistry() *prometheus.Registry {
 	registry := prometheus.NewRegistry()
 	registry.MustRegister(
-		nodeprom.NewCollector(n),
 		collectors.NewGoCollector(),
 		collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}),
 		buildInfo(),
@@ -54,7 +54,7 @@ func NewRegistry(n pages.Node) *prometheus.Registry {
 func DroppedLogLines(count func() uint64) prometheus.Collector {
 	return prometheus.NewCounterFunc(prometheus.CounterOpts{
 		Name: "p2pcache_log_lines_dropped_total",
-		Help: "Log lines that were dropped because standard error did not take them.",
+		Help: "Log lines that were dropped because writes to standard error blocked or failed.",
 	}, func() float64 { return float64(count()) })
 }
 
@@ -64,8 +64,3 @@ func buildInfo() prometheus.Collector {
 	gauge.WithLabelValues(labels...).Set(1)
 	return gauge
 }
-
-// errorLog lets promhttp log to a zerolog.Logger.
-type errorLog struct{ log zerolog.Logger }
-
-func (l errorLog) Println(v ...any) { l.log.Warn().Interface("cause", v).Msg("metrics are incomplete") }

@@ -106,8 +106,8 @@ function labels(marks, room) {
 function showCharts() {
   const known = slotAt(past.now) - Math.min(...past.slots.keys()) + 1;
   slotsShown = [24, 60].find(n => n >= known) || slotsKept;
-  const rates = series((c, s) => c.gets.map(n => n / s)), below = rates.map(r => r && 0), layers = [];
-  sources.forEach((source, i) => {
+  const rates = series((c, s) => [...c.gets, c.failed].map(n => n / s)), below = rates.map(r => r && 0), layers = [];
+  [...sources, {name: 'failed'}].forEach((source, i) => {
     const bottom = [...below];
     rates.forEach((r, j) => { if (r) below[j] += r[i]; });
     layers.push({className: `fill ${source.name}`, bottom, top: [...below]});
@@ -149,6 +149,8 @@ function showNumbers() {
   const slot = past.slots.get(past.over), {seconds: elapsed, counted} = slot || past.latest;
   const rate = n => elapsed ? count(n / elapsed) : '–', when = slot ? ' at ' + clock(past.over * slotSeconds * 1000 - view.skew) : '';
   $('gets').textContent = rate(counted.total);
+  $('failedGets').textContent = rate(counted.failed);
+  $('failedGetsNow').classList.toggle('failing', counted.failed > 0);
   $('p99').textContent = seconds(quantile(0.99, counted.buckets, past.bounds));
   $('p50').textContent = seconds(quantile(0.5, counted.buckets, past.bounds));
   $('loads').textContent = rate(counted.loads);
@@ -179,13 +181,14 @@ document.querySelectorAll('.chart').forEach(box => {
   box.addEventListener('pointerleave', () => choose(0));
 });
 
-// showSources lists the shares of the sources. Those of the hits add up to the hit ratio.
+// showSources lists the shares of the sources and of the failures. They add up to all Gets.
 function showSources(counted) {
-  const all = counted.total, item = (s, i) => {
-    const swatch = make('i', `swatch ${s.name}`);
-    return make('li', all && !counted.gets[i] ? 'none' : '', null, swatch, make('span', '', s.text), make('b', '', all ? percent(counted.gets[i] / all) : '–'));
-  };
-  const part = (title, hit) => make('div', '', null, make('h3', '', title, make('b', '', all ? percent(hit ? counted.hits : 1 - counted.hits) : '–')),
-    make('ul', '', null, ...sources.map((s, i) => s.hit === hit ? item(s, i) : '').filter(Boolean)));
-  $('sources').replaceChildren(part('Hit ratio', true), part('Misses', false));
+  const all = counted.total, share = n => make('b', '', all ? percent(n / all) : '–');
+  const item = ({name, text, n}) => make('li', all && !n ? 'none' : '', null, make('i', `swatch ${name}`), make('span', '', text), share(n));
+  const part = (title, items, className) => make('div', className, null,
+    make('h3', '', title, share(sum(items.map(i => i.n)))), make('ul', '', null, ...items.map(item)));
+  const answered = sources.map((s, i) => ({...s, n: counted.gets[i]}));
+  const failed = counted.causes.map(([cause, n]) => ({name: 'failed', text: failureTexts.get(cause), n}));
+  $('sources').replaceChildren(
+    part('Hit ratio', answered.filter(s => s.hit)), part('Misses', answered.filter(s => !s.hit)), part('Failures', failed, 'failures'));
 }

@@ -1,16 +1,4 @@
-// Whether the traffic between members is encrypted, and the members for which it is not.
-
-// unencryptedOf lists the members to which others cannot encrypt, those that are refused first.
-function unencryptedOf(cluster) {
-  const all = (cluster?.unencrypted || []).toSorted((a, b) => !a.refused - !b.refused);
-  return all.map(({member, from, cause, refused}) => {
-    const most = 3, more = from.length > most ? ` and ${from.length - most} more` : '';
-    const others = from.toSorted(byName).slice(0, most).join(', ') + more;
-    return refused
-      ? {state: 'bad', name: member, text: `is refused by ${others} for lack of encryption: ${cause}`, clause: 'unencrypted connections are refused'}
-      : {state: 'warn', name: member, text: `gets unencrypted traffic from ${others}: ${cause}`, clause: 'some traffic is not encrypted'};
-  });
-}
+// Whether the traffic between members is encrypted.
 
 // encryptionOf says in a few words how the traffic between members is encrypted. own is the
 // encryption of the member that serves the page.

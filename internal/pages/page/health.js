@@ -1,5 +1,5 @@
-// What is wrong, at the top. The list of members is enough for that, which a node answers at once
-// even if other members are silent.
+// The health banner. The member list is enough to show who is lost or leaving, and a member returns
+// that list at once even if others are unresponsive.
 
 const signs = {good: 'M7.5 12.5l3 3 6-7', warn: 'M12 6.5v7M12 17v.5', bad: 'M8 8l8 8M16 8l-8 8', wait: 'M8 12h8'};
 
@@ -10,26 +10,21 @@ const reasonOf = error => /deadline|timeout/i.test(error) ? 'timed out after 1 s
 // the members that did not answer to the reason.
 function problemsOf(doc, silent, now) {
   const lost = (doc.lost || []).map(m => ({state: 'bad', name: m.name, text: `lost ${duration((now - Date.parse(m.since)) / 1000)} ago: ${m.reason}`}));
-  const cut = doc.members.filter(m => m.unreached).map(m => ({state: 'bad', name: m.name, text: 'is unreachable at its advertised address, so it caches nothing'}));
+  const cut = doc.members.filter(m => m.unreached).map(m => ({state: 'bad', name: m.name, kind: 'unreachable', text: 'is unreachable at its advertised address, so it caches nothing'}));
   const mute = doc.members.filter(m => !m.unreached && silent.has(m.name)).map(m => ({state: 'warn', name: m.name, text: 'is unresponsive: ' + reasonOf(silent.get(m.name))}));
   const leaving = doc.members.filter(m => m.draining && !m.unreached).map(m => ({state: 'warn', name: m.name, text: 'is shutting down and handing off its entries'}));
   return [...lost, ...cut, ...mute, ...leaving];
 }
 
-// lostQuorumsOf lists the members that have no quorum.
-function lostQuorumsOf(cluster) {
-  return (cluster?.members || []).filter(m => m.stats?.no_quorum).map(m => (
-    {state: 'bad', name: m.name, text: `has no quorum of ${m.stats.min_members} members, so it caches nothing and rejects writes`}));
-}
-
 // setItems shows about the first most of items in a list. An item is {name, text}, and may have
 // further lines in details. Lines that have not changed stay, so that they can be copied.
-function setItems(id, items, most) {
+function setItems(id, items, most, whereTheRestIs = '') {
   const more = items.length - most;
-  const shown = more > 1 ? [...items.slice(0, most), {text: `and ${more} more`}] : items;
+  const shown = more > 1 ? [...items.slice(0, most), {text: `and ${more} more${whereTheRestIs}`}] : items;
   const lines = shown.flatMap(item => [item, ...item.details || []]).map(p => {
-    const line = make('li', p.note ? 'note' : '', null, plain(p.text));
-    if (p.name) line.prepend(make('b', '', p.name), ' ');
+    const line = make('li', p.note ? 'note' : '', null, plain(brief(p.text)));
+    if (p.name) line.prepend(make('b', '', brief(p.name)), ' ');
+    if (p.severity) line.prepend(pill(p.state, p.severity), ' ');
     if (p.command) line.append(make('code', '', p.command), p.after);
     return line;
   });
@@ -45,10 +40,11 @@ function setHealth(state, text, problems) {
   $('health').dataset.state = state;
   $('healthSign').setAttribute('d', signs[state]);
   if ($('healthText').textContent !== plain(text)) $('healthText').textContent = plain(text); // else it would be read aloud again
-  setItems('problems', problems, 5);
+  $('health').classList.toggle('wide', problems.some(p => p.severity));
+  setItems('problems', problems, 8, ': run p2pcache members');
 }
 
-// failingShare is the share of loads or writes that may fail before that is a problem.
+// failingShare is the share of Gets, loads or writes that may fail before that is a problem.
 const failingShare = 0.05;
 
 // differenceOf describes a group that members do not have alike.
@@ -58,16 +54,14 @@ function differenceOf(g) {
   return {state: 'warn', name: 'Group ' + g.name, text: texts.filter(Boolean).join(', and ')};
 }
 
-// cutLinksOf lists the links whose requests go through a relay.
-function cutLinksOf(cluster) {
-  return (cluster?.members || []).flatMap(m => (m.stats?.cut_links || []).map(link => (
-    {state: 'warn', name: m.name, text: `cannot reach ${link.member}, and relays its requests through ${link.via}`})));
-}
+// earlierReleasesOf lists the members that answer, but send no list of problems.
+const earlierReleasesOf = cluster => (cluster?.members || []).filter(m => m.stats && !m.stats.problems);
 
-// smallZonesOf lists the zones that any member finds too small for the replicas of a group.
+// smallZonesOf lists the zones that members of earlier releases find too small for the replicas of a
+// group. Other members report that as a problem.
 function smallZonesOf(cluster) {
   const zones = new Map();
-  for (const group of (cluster?.members || []).flatMap(m => m.stats?.groups || [])) {
+  for (const group of earlierReleasesOf(cluster).flatMap(m => m.stats.groups)) {
     for (const {zone, load} of group.small_zones || []) {
       const known = zones.get(zone) || {groups: new Set(), load};
       zones.set(zone, {groups: known.groups.add(group.name), load: Math.max(known.load, load)});
@@ -82,24 +76,23 @@ function smallZonesOf(cluster) {
   });
 }
 
-// brokenOriginsOf lists the members whose origin fails while that of others works.
-function brokenOriginsOf(cluster) {
-  return (cluster?.members || []).flatMap(m => {
-    const names = (m.stats?.groups || []).filter(g => g.origin_broken).map(g => g.name).toSorted(byName), most = 3;
-    const more = names.length > most ? ` and ${names.length - most} more` : '';
-    const text = `cannot load from the origin of ${names.slice(0, most).join(', ')}${more}, so other members load for it. ` +
-      'Check its credentials and network';
-    return names.length ? [{state: 'warn', name: m.name, text}] : [];
-  });
+// failedGetsOf lists a problem if many Gets have failed. A caller that cancels is no fault of the
+// cache.
+function failedGetsOf(counted) {
+  const causes = counted.causes.filter(([cause]) => cause !== 'canceled'), failed = sum(causes.map(([, n]) => n));
+  if (!(failed > failingShare * counted.total)) return [];
+  const share = failed / counted.total, why = causes.map(([cause]) => failureTexts.get(cause)).join(', ');
+  const text = `are failing: ${percent(share)} failed in the last 30 s (${why})`;
+  return [{state: share > 0.5 ? 'bad' : 'warn', name: 'Gets', text, clause: 'Gets are failing'}];
 }
 
-// failuresOf lists the requests that have lately failed as problems. Each has a clause for the
+// failedRequestsOf lists the requests that have lately failed as problems. Each has a clause for the
 // headline, because members that serve may still fail every request.
-function failuresOf({loads, errors, writes, unknown, failedDownloads}) {
-  const failures = [];
+function failedRequestsOf(counted) {
+  const {loads, errors, writes, unknown, failedDownloads} = counted, failures = failedGetsOf(counted);
   if (errors > failingShare * loads) {
     const text = `is failing: ${percent(Math.min(1, errors / loads))} of loads failed in the last 30 s`;
-    failures.push({state: 'warn', name: 'The origin', text, clause: 'the origin is failing'});
+    failures.push({state: 'warn', kind: 'origin-failing', name: 'The origin', text, clause: 'the origin is failing'});
   }
   if (unknown > failingShare * writes) {
     const text = `are failing: ${percent(unknown / writes)} had an unknown outcome in the last 30 s`;
@@ -114,29 +107,47 @@ function failuresOf({loads, errors, writes, unknown, failedDownloads}) {
 
 const inWords = new Intl.ListFormat('en');
 
-// showHealth shows the members in doc. cluster is the last answer with their counters, if any.
-function showHealth(doc, cluster, silent, differing, now) {
-  const failures = [...sqlProblemsOf(cluster), ...failuresOf(lately())];
-  const unencrypted = unencryptedOf(cluster);
-  const refused = unencrypted.filter(p => p.state === 'bad'), inTheClear = unencrypted.filter(p => p.state !== 'bad');
-  // A member that is refused also seems unreachable, which would point to the wrong cause.
-  const ofMembers = problemsOf(doc, silent, now).filter(p => !refused.some(r => r.name === p.name));
-  const problems = [...refused, ...ofMembers, ...inTheClear, ...brokenOriginsOf(cluster), ...failures, ...slowWritesProblem(cluster), ...smallZonesOf(cluster), ...differing.map(differenceOf)];
-  problems.unshift(...cutLinksOf(cluster)); // before the timeouts that they cause
-  const snapshots = recentSnapshots(cluster), news = snapshots.map(describeSnapshots);
-  problems.unshift(...news.filter(p => p.state !== 'good')); // first, or many lost members hide them
-  const lostQuorums = lostQuorumsOf(cluster);
-  problems.unshift(...lostQuorums);
+// observedProblemsOf lists what the dashboard sees in the member list and the counters, except for
+// what the members report themselves.
+function observedProblemsOf(doc, cluster, report, silent, now) {
+  const isReported = (kind, problems) => (problems || []).some(p => p.kind === kind);
+  // A member that is rejected for lack of encryption also seems unreachable, which is misleading.
+  const rejected = (cluster?.unencrypted || []).filter(m => m.refused).map(m => m.member);
+  const ofMembers = problemsOf(doc, silent, now).filter(p => !rejected.includes(p.name) && !isReported(p.kind, ownProblemsOf(report, p.name)));
+  const allReport = !earlierReleasesOf(cluster).length;
+  const failures = failedRequestsOf(lately()).filter(p => !(allReport && isReported(p.kind, report.problems)));
+  return [...ofMembers, ...failures, ...slowWritesProblem(cluster), ...smallZonesOf(cluster)];
+}
+
+// headlineOf counts the members that are up, and names the first problems.
+function headlineOf(serving, all, problems) {
+  if (all === 1 && problems.some(p => p.kind === 'not-joined')) return 'This member has not joined the cluster';
+  const text = serving < all ? `${serving} of ${all} members are up` : all === 1 ? 'The only member is up' : `All ${all} members are up`;
+  const clauses = [...new Set(problems.map(p => p.clause).filter(Boolean))], most = 2;
+  const named = clauses.length > most ? [...clauses.slice(0, most), 'there are more problems'] : clauses;
+  return named.length ? `${text}, but ${inWords.format(named)}` : text;
+}
+
+// showHealth shows the members in doc. cluster is the last answer with their counters, and report
+// the last one with their problems.
+function showHealth(doc, cluster, report, silent, differing, now) {
+  const isBad = p => p.state === 'bad';
+  const reported = (report.problems || []).map(describeProblem);
+  const observed = [...observedProblemsOf(doc, cluster, report, silent, now), ...differing.map(differenceOf)];
+  // A member that reports a stuck snapshot says all that the sum of waiting snapshots would.
+  const isStuck = reported.some(p => p.kind === 'snapshot-stuck');
+  const snapshots = recentSnapshots(cluster).filter(s => !(isStuck && s.state === 'waiting')).map(describeSnapshots);
+  // Causes come before their symptoms, and snapshots before the lost members, which may be many.
+  const problems = [
+    ...reported.filter(isBad), ...snapshots.filter(p => p.state !== 'good'), ...observed.filter(isBad),
+    ...reported.filter(p => !isBad(p)), ...observed.filter(p => !isBad(p)),
+  ];
+  if (report.omitted_problems) problems.push({state: 'warn', text: `Members have ${count(report.omitted_problems)} more problems of these kinds`});
   const all = doc.members.length + (doc.lost || []).length;
   const serving = doc.members.filter(m => !m.draining && !silent.has(m.name)).length;
-  const state = problems.some(p => p.state === 'bad') ? 'bad' : problems.length ? 'warn' : 'good';
-  const text = serving < all ? `${serving} of ${all} members are up` : all === 1 ? 'The only member is up' : `All ${all} members are up`;
-  const clauses = [...new Set([...unencrypted, ...failures].map(f => f.clause))];
-  if (lostQuorums.length) clauses.unshift('the quorum is lost');
-  if (snapshots.some(s => s.state === 'waiting')) clauses.push('snapshots are not restored yet');
-  const but = clauses.length ? ', but ' + inWords.format(clauses) : '';
-  // Without the counters, it is not known yet whether snapshots wait.
-  setHealth(state === 'good' && !cluster ? 'wait' : state, text + but, [...problems, ...news.filter(p => p.state === 'good')]);
+  const state = problems.some(isBad) ? 'bad' : problems.length ? 'warn' : 'good';
+  // Without the counters, it is not known yet whether members have problems.
+  setHealth(state === 'good' && !cluster ? 'wait' : state, headlineOf(serving, all, problems), [...problems, ...snapshots.filter(p => p.state === 'good')]);
   document.title = (state === 'good' ? '' : `${serving}/${all} · `) + plain(doc.self) + ' · p2pcache';
 }
 
@@ -147,7 +158,7 @@ function showBroadcasts(doc) {
   const more = names.length > most ? ` and ${names.length - most} more` : '';
   const why = names.length
     ? `These members run an earlier release: ${names.slice(0, most).join(', ')}${more}.`
-    : 'The cluster has a static peer list, or a member of an earlier release has just left.';
+    : 'The cluster has a static member list, or a member of an earlier release has just left.';
   const text = plain('Every write is broadcast to all members, and no near-cache leases are granted. ' + why);
   $('broadcasts').hidden = !doc.broadcasts;
   if ($('broadcasts').textContent !== text) $('broadcasts').textContent = text; // keeps a selection

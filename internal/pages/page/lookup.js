@@ -25,7 +25,7 @@ const typedGroup = () => [...new TextEncoder().encode($('group').value)].map(inP
 // resolves one or two dots, encoded or not.
 function valuePath() {
   const names = [typedGroup(), typedKey()];
-  return names.some(name => /^(\.|%2E){1,2}$/i.test(name)) ? '' : '/_gocache/' + names.join('/');
+  return names.some(name => /^(\.|%2E){1,2}$/i.test(name)) ? '' : '_gocache/' + names.join('/');
 }
 
 const found = (...children) => $('found').replaceChildren(...children);
@@ -37,7 +37,7 @@ const lifeLeft = s => s > 0 ? 'expires in ' + (s < 120 ? s.toFixed(1) + ' s' : d
 const heldText = {local: 'owner or replica', hot: 'near-cache copy', stale: 'stale'};
 
 async function lookUp() {
-  const reply = await fetch(`/debug/key?group=${typedGroup()}&key=${typedKey()}`, {cache: 'no-store'});
+  const reply = await fetch(`debug/key?group=${typedGroup()}&key=${typedKey()}`, {cache: 'no-store'});
   if (!reply.ok) { found(say('bad', (await reply.text()).slice(0, 300))); return; }
   const doc = await reply.json(), list = make('dl'), [owner, ...next] = doc.owners;
   Object.assign(ringView, {needle: doc.position, owners: doc.owners.map(m => m.name)});
@@ -45,9 +45,9 @@ async function lookUp() {
   fact(list, 'Owner', owner ? member(owner.name, owner.http_addr) : 'none');
   fact(list, 'Next owners', ...(next.length ? next.slice(0, 2).map(m => member(m.name)) : ['none: there is no other member']));
   fact(list, 'Cached on', ...(doc.held.length ? doc.held.map(h => member(h.member, h.absent ? 'cached as not found' :
-    `${heldText[h.from] || plain(h.from)}, ${bytes(h.bytes)}, ${lifeLeft(h.ttl_seconds)}`)) : [doc.silent ? 'unknown: not all members can tell' : 'no member: the next Get is a miss']));
+    `${heldText[h.from] || plain(h.from)}, ${bytes(h.bytes)}, ${lifeLeft(h.ttl_seconds)}`)) : [doc.silent ? 'unknown: some members did not respond, or cannot serve the key yet' : 'no member: the next Get is a miss']));
   const withheld = doc.withheld || [], silent = (doc.silent || []).filter(name => !withheld.includes(name));
-  if (withheld.length) fact(list, 'Hidden on', ...withheld.map(name => member(name, 'may have missed writes, or awaits its snapshot')));
+  if (withheld.length) fact(list, 'Unavailable on', ...withheld.map(name => member(name, 'may have missed writes, or has not restored its snapshot yet')));
   if (silent.length) fact(list, 'No response', ...silent.map(name => member(name)));
   found(list);
 }
@@ -124,7 +124,7 @@ async function removeKey() {
   if (!path) { found(say('bad', 'A browser cannot request this key. Use: p2pcache rm')); return; }
   const reply = await fetch(path, {method: 'DELETE', redirect: 'error'});
   const text = (await reply.text()).slice(0, 300);
-  found(reply.ok ? say('good', 'Removed from all members.') : say('bad', `Remove failed. ${reply.status}: ${text}`));
+  found(reply.ok ? say('good', 'Removed from all members.') : say('bad', `Failed to remove the key: HTTP status ${reply.status}: ${text}`));
 }
 
 // act runs what a button asks for, and tells of a node that does not answer.

@@ -8,6 +8,9 @@ const $ = id => document.getElementById(id);
 const plain = text => String(text).replace(/[\u0000-\u001f\u007f-\u009f\u061c\u200b-\u200f\u2028-\u202e\u2060-\u2069\ufeff]/g,
   c => c < '\u0100' ? '\\x' + c.charCodeAt(0).toString(16).padStart(2, '0') : '\\u' + c.charCodeAt(0).toString(16).padStart(4, '0'));
 
+// brief cuts off a text that another member has sent, which may have any length.
+const brief = (text, most = 1200) => text.length > most ? text.slice(0, most).toWellFormed() + '…' : text;
+
 // make returns an element with a class, a text and children. A text never becomes markup.
 function make(tag, className, text, ...children) {
   const e = document.createElement(tag);
@@ -72,9 +75,22 @@ const sum = list => list.reduce((a, b) => a + b, 0);
 // sources are where answers come from: first the hits, then what needed a load. Counters.gets is in
 // this order.
 const sources = [
-  {name: 'local', text: 'local', hit: true}, {name: 'peer', text: 'peer', hit: true}, {name: 'hot', text: 'near cache', hit: true},
-  {name: 'stale', text: 'stale', hit: true}, {name: 'loaded', text: 'loaded by peer', hit: false}, {name: 'origin', text: 'loaded locally', hit: false},
+  {name: 'local', text: 'local', hit: true}, {name: 'peer', text: 'other member', hit: true}, {name: 'hot', text: 'near cache', hit: true},
+  {name: 'stale', text: 'stale', hit: true}, {name: 'loaded', text: 'loaded remotely', hit: false}, {name: 'origin', text: 'loaded locally', hit: false},
 ];
+
+// failureTexts name the causes of failed Gets. Later releases may have more.
+const failureTexts = new Map(Object.entries({
+  'origin': 'origin error', 'overloaded': 'overloaded', 'unavailable': 'cluster unavailable', 'behind': 'change feed behind',
+  'too-large': 'value too large', 'canceled': 'canceled by caller', 'other': 'other error',
+}));
+
+// failuresOf reads the failed Gets of a group or a step. Earlier releases count them among the Gets.
+function failuresOf(doc) {
+  const failures = new Map();
+  for (const [cause, n] of Object.entries(doc.failed_gets || {})) addCounts(failures, [[failureTexts.has(cause) ? cause : 'other', n]], 1);
+  return failures;
+}
 
 // tallies are the fields of Counters that are numbers and only grow.
 const tallies = ['loads', 'errors', 'evictions', 'writes', 'unknown', 'revocations', 'leaseWaits', 'sent', 'failedDownloads'];
@@ -87,10 +103,11 @@ const writesOf = (doc, buckets) => ({
 
 // Counters are what one or several groups have counted, on one or several members.
 class Counters {
-  gets = sources.map(() => 0); loads = 0; errors = 0; evictions = 0; buckets = []; held = 0; budget = 0;
+  gets = sources.map(() => 0); loads = 0; errors = 0; evictions = 0; buckets = []; held = 0; budget = 0; entries = 0;
   writes = 0; unknown = 0; writeBuckets = []; revocations = 0; leaseWaits = 0;
   objects = false; sent = 0; failedDownloads = 0;
   misses = new Map(); // by cause, only in a cache of package memo
+  failures = new Map(); // failed Gets by cause; they are not in gets
 
   static ofGroup(g) {
     const c = new Counters(), gets = g.gets || {}, loaded = g.peer_loads || 0;
@@ -98,6 +115,8 @@ class Counters {
     for (const h of Object.values(g.get_seconds || {})) addAll(c.buckets, h.buckets, 1);
     Object.assign(c, writesOf(g, g.write_seconds?.buckets));
     c.misses = new Map(Object.entries(g.misses || {}));
+    c.failures = failuresOf(g);
+    c.entries = g.owned.entries + g.hot.entries;
     if (g.downloads) Object.assign(c, {objects: true, sent: g.downloads.bytes, failedDownloads: g.downloads.failures});
     return Object.assign(c, {loads: g.origin_loads, errors: g.origin_errors, evictions: g.evictions, held: g.owned.bytes + g.hot.bytes, budget: g.max_bytes});
   }
@@ -105,6 +124,7 @@ class Counters {
   static ofStep(s) {
     const c = new Counters();
     c.gets = [s.local, s.peer - s.peer_loads, s.hot, s.stale, s.peer_loads, s.origin];
+    c.failures = failuresOf(s);
     Object.assign(c, writesOf(s, s.write_seconds));
     return Object.assign(c, {loads: s.origin_loads, errors: s.origin_errors, failedDownloads: s.download_errors || 0, buckets: s.get_seconds || []});
   }
@@ -113,9 +133,10 @@ class Counters {
     addAll(this.gets, other.gets, 1);
     addAll(this.buckets, other.buckets, 1);
     addAll(this.writeBuckets, other.writeBuckets, 1);
-    for (const field of [...tallies, 'held', 'budget']) this[field] += other[field];
+    for (const field of [...tallies, 'held', 'budget', 'entries']) this[field] += other[field];
     this.objects ||= other.objects;
-    for (const [cause, n] of other.misses) this.misses.set(cause, (this.misses.get(cause) || 0) + n);
+    addCounts(this.misses, other.misses, 1);
+    addCounts(this.failures, other.failures, 1);
     return this;
   }
 
@@ -125,13 +146,20 @@ class Counters {
     addAll(d.gets, before.gets, -1);
     addAll(d.buckets, before.buckets, -1);
     addAll(d.writeBuckets, before.writeBuckets, -1);
+    addCounts(d.failures, before.failures, -1);
     for (const field of tallies) d[field] = Math.max(0, d[field] - before[field]);
     return d;
   }
 
-  get total() { return sum(this.gets); }
+  get failed() { return sum([...this.failures.values()]); }
+  get total() { return sum(this.gets) + this.failed; }
   get hits() { return this.total ? sum(this.gets.filter((_, i) => sources[i].hit)) / this.total : NaN; }
+
+  // causes lists the failed Gets as [cause, count], the most frequent first.
+  get causes() { return [...this.failures].filter(([, n]) => n > 0).sort(([, a], [, b]) => b - a); }
 }
+
+function addCounts(to, from, sign) { for (const [key, n] of from) to.set(key, Math.max(0, (to.get(key) || 0) + sign * n)); }
 
 function addAll(to, from, sign) { (from || []).forEach((n, i) => { to[i] = Math.max(0, (to[i] || 0) + sign * n); }); }
 

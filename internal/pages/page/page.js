@@ -14,6 +14,14 @@ const view = {
   safe: null,
 };
 
+// All URLs are relative, so that the page works under any path prefix. That needs a slash at the end
+// of the page's own URL.
+if (!location.pathname.endsWith('/')) {
+  const url = new URL(document.URL);
+  url.pathname += '/';
+  history.replaceState(null, '', url);
+}
+
 // ask returns the JSON at a path of the node. It also learns how far the node's clock is ahead.
 async function ask(path, timeout) {
   const reply = await fetch(path, {cache: 'no-store', signal: AbortSignal.timeout(timeout)});
@@ -24,6 +32,7 @@ async function ask(path, timeout) {
 }
 
 const isGone = () => document.body.classList.contains('gone');
+const report = () => reportOf(view.cluster, view.safe?.doc);
 const nodeTime = () => Date.now() + view.skew;
 
 // count tallies a cluster's counters by member and by group.
@@ -61,7 +70,7 @@ function showCluster() {
   if (!view.cluster || !view.ring) return;
   const known = new Map(view.cluster.members.map(m => [m.name, m]));
   const doc = {...view.ring, members: view.ring.members.map(m => ({...known.get(m.name), ...m}))};
-  showMembers(doc, view.silent, view.members, view.elapsed, nodeTime());
+  showMembers(doc, report(), view.silent, view.members, view.elapsed, nodeTime());
   showGroups(view.groups, view.elapsed);
   showMisses(view.groups, view.before.all);
   showDownloads(view.groups, view.elapsed, view.before.all);
@@ -93,12 +102,12 @@ function showEvents(events) {
 }
 
 async function askHealth() {
-  view.ring = await ask('/debug/ring', 4000);
+  view.ring = await ask('debug/ring', 4000);
   view.self = view.ring.self;
   view.answered = Date.now();
   $('self').textContent = plain(view.self);
   document.body.classList.remove('gone');
-  showHealth(view.ring, view.cluster, view.silent, view.differing, nodeTime());
+  showHealth(view.ring, view.cluster, report(), view.silent, view.differing, nodeTime());
   showVerdict();
   showCluster();
   return healthEvery;
@@ -106,8 +115,8 @@ async function askHealth() {
 
 async function askNumbers() {
   const asked = Date.now();
-  if (asked - (view.numbersAt || 0) > 15_000) loadHistory(await ask('/debug/history', 10_000)); // at first, and after a pause
-  const doc = await ask('/debug/cluster', 10_000);
+  if (asked - (view.numbersAt || 0) > 15_000) loadHistory(await ask('debug/history', 10_000)); // at first, and after a pause
+  const doc = await ask('debug/cluster', 10_000);
   view.numbersAt = Date.now();
   past.now = doc.unix_ms;
   past.events = doc.events;
@@ -122,7 +131,8 @@ async function askNumbers() {
   showBroadcasts(doc);
   showSlowWrites(doc);
   showSQLTotals(doc);
-  if (view.ring && !isGone()) showHealth(view.ring, doc, view.silent, view.differing, nodeTime());
+  showDatabases(doc);
+  if (view.ring && !isGone()) showHealth(view.ring, doc, report(), view.silent, view.differing, nodeTime());
   showEvents(doc.events);
   return numbersEvery(doc.members.length) - (Date.now() - asked);
 }
@@ -146,25 +156,27 @@ function showVerdict() {
 async function askSafe() {
   if (!view.ring) return 0;
   if (!verdictIsCurrent(0)) {
-    view.safe = {membership: membership(), doc: await ask('/debug/safe', 10_000), at: Date.now()};
+    view.safe = {membership: membership(), doc: await ask('debug/safe', 10_000), at: Date.now()};
     showVerdict();
   }
   return healthEvery;
 }
 
 async function askHot() {
-  showHot(await ask('/debug/hot', 10_000));
+  showHot(await ask('debug/hot', 10_000));
   return hotEvery(view.ring ? view.ring.members.length : 1);
 }
 
 async function askSQL() {
-  if (!sqlCachesOf(view.cluster).length) return healthEvery;
-  showStatements((await ask('/debug/sql', 10_000)).statements);
+  if (!sqlCachesOf(view.cluster).length && !databasesOf(view.cluster).length) return healthEvery;
+  const doc = await ask('debug/sql', 10_000);
+  showStatements(doc.statements);
+  showReloads(doc.queries || []);
   return hotEvery(view.cluster.members.length);
 }
 
 async function askGroups() {
-  view.differing = (await ask('/debug/groups?differing', 10_000)).groups;
+  view.differing = (await ask('debug/groups?differing', 10_000)).groups;
   showDifferences(view.differing);
   return hotEvery(view.ring ? view.ring.members.length : 1);
 }

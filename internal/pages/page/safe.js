@@ -21,7 +21,7 @@ function whatAStopCosts(doc, members) {
   if (members === 1) return 'But this is the only member: without a snapshot, its entries will be lost.';
   const groups = doc.unreplicated || [];
   if (!groups.length) return 'All entries are fully replicated.';
-  return `With a graceful shutdown. A crash would lose entries of ${listed(groups)} (no replicas).`;
+  return `Only with a graceful shutdown. A crash would lose entries of ${listed(groups)} (no replicas).`;
 }
 
 function setSafe(state, text, items) {

@@ -32,7 +32,8 @@ function describeSnapshots(s) {
     ...(s.waiting_for.count ? [restoreAdvice(s.waiting_for)] : []),
   ];
   const text = `of ${sampled(s.groups)} on ${sampled(s.members)} ${what}`;
-  return {state, name: 'Snapshots', text, details};
+  const clause = s.state === 'waiting' ? problemClauses.get('snapshot-stuck') : '';
+  return {state, name: 'Snapshots', text, details, clause};
 }
 
 const recentSnapshots = doc => (doc?.snapshots || []).filter(s => !(s.age_seconds > shownFor[s.state]));

@@ -6,20 +6,6 @@ const sqlCachesOf = cluster => (cluster?.members || []).flatMap(m => (m.stats?.s
 const queriesOf = c => c.hits + c.misses + c.passed;
 const timeSaved = s => s < 60 ? seconds(s) : duration(s);
 
-// sqlProblemsOf lists the caches that have served a wrong result, and those that are bypassed.
-function sqlProblemsOf(cluster) {
-  const caches = sqlCachesOf(cluster);
-  const wrong = caches.filter(c => c.wrong_results).map(c => ({
-    state: 'bad', name: c.member, clause: 'a cached SQL result was wrong',
-    text: `has found wrong results in the SQL cache "${c.group}": ${count(c.wrong_results)} since it started. Its log names the queries`,
-  }));
-  const bypassed = caches.filter(c => c.bypassing).map(c => ({
-    state: 'warn', name: c.member, clause: 'the SQL cache is bypassed',
-    text: `bypasses the SQL cache "${c.group}" until one of its writes is confirmed. Others may serve stale results. Its log has the cause`,
-  }));
-  return [...wrong, ...bypassed];
-}
-
 // setText keeps a selection if the text has not changed.
 function setText(id, text) {
   if ($(id).textContent !== plain(text)) $(id).textContent = plain(text);
@@ -54,20 +40,26 @@ function briefSQL(sql) {
   return letters.length <= head + tail ? sql : letters.slice(0, head).join('') + ' … ' + letters.slice(-tail).join('');
 }
 
+// sqlText shows a statement in brief, and more of it as a tooltip.
+function sqlText(statement) {
+  const sql = statement.replace(/\s+/g, ' '), text = make('div', 'text', briefSQL(sql));
+  text.title = plain(brief(sql, 4000));
+  return text;
+}
+
 // showStatements lists the statements of /debug/sql. The reason is below its statement, where a
 // narrow screen has room for it too.
 function showStatements(statements) {
   const hasSeveralCaches = new Set(statements.map(s => s.group)).size > 1;
   const rows = statements.map(s => {
-    const row = make('tr'), sql = s.sql.replace(/\s+/g, ' '), text = make('div', 'text', briefSQL(sql));
-    text.title = plain(sql);
+    const row = make('tr');
     const notes = [hasSeveralCaches && `Cache: ${s.group}`, s.reason && `Not cached: ${s.reason}`].filter(Boolean);
-    cell(row, 'why', text, ...notes.map(note => make('div', 'muted', note)));
+    cell(row, 'why', sqlText(s.sql), ...notes.map(note => make('div', 'muted', brief(note))));
     cell(row, 'num some', count(queriesOf(s)));
     cell(row, 'num more', count(s.hits));
     cell(row, 'num', queriesOf(s) ? percent(s.hits / queriesOf(s)) : '–');
     cell(row, 'num', timeSaved(s.saved_seconds));
     return row;
   });
-  fill('statements', rows.length ? rows : [nothing(5, 'There were no queries yet.')]);
+  fill('statements', rows.length ? rows : [nothing(5, 'No queries have run yet.')]);
 }

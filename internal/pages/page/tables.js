@@ -15,12 +15,17 @@ function bar(share, text) {
 
 const pill = (state, text) => { const p = make('span', 'pill', text); p.dataset.state = state; return p; };
 
-function stateOf(m, silent) {
+function stateOf(m, problems, silent) {
   const h = m.stats && m.stats.hand_over, far = h && h.entries ? ' ' + percent(Math.min(1, h.seen / h.entries)) : '';
-  if (m.unreached) return ['bad', 'unreached'];
+  if (m.unreached) return ['bad', 'unreachable'];
   if (m.draining) return ['warn', 'leaving' + far];
   if (silent.has(m.name)) return ['warn', 'unresponsive'];
-  return !m.stats || m.stats.state === 'ready' ? ['good', 'serving'] : ['warn', m.stats.state];
+  if (m.stats && m.stats.state !== 'ready') return ['warn', m.stats.state];
+  if (!problems.length) return ['good', 'serving'];
+  const state = problems.some(p => p.critical) ? 'bad' : 'warn';
+  const ofMembership = problems.find(p => p.kind === 'not-joined' || p.kind === 'no-quorum');
+  if (ofMembership) return [state, ofMembership.kind.replace('-', ' ')];
+  return [state, problems.length === 1 ? '1 problem' : `${problems.length} problems`];
 }
 
 const rate = (n, elapsed) => elapsed ? count(n / elapsed) : '–';
@@ -35,19 +40,21 @@ function named(name, note) {
 
 // showMembers lists the members and the lost ones. counted maps a member's name to what it has
 // counted lately.
-function showMembers(doc, silent, counted, elapsed, now) {
+function showMembers(doc, report, silent, counted, elapsed, now) {
   const most = Math.max(...doc.members.map(m => m.share || 0), 1e-4);
   const rows = doc.members.map(m => {
     const row = make('tr'), c = counted.get(m.name);
     const note = [m.http_addr, m.zone ? 'zone ' + m.zone : '', m.weight > 1 ? 'weight ' + m.weight : ''].filter(Boolean).join(' · ');
     cell(row, '', named(m.name, (m.name === doc.self ? 'this member · ' : '') + note));
-    cell(row, '', pill(...stateOf(m, silent)));
+    cell(row, '', pill(...stateOf(m, ownProblemsOf(report, m.name), silent)));
     cell(row, 'more', bar((m.share || 0) / most, percent(m.share || 0)));
     cell(row, 'num', c ? rate(c.total, elapsed) : '–');
     cell(row, 'num', ratio(c));
-    cell(row, 'num more', c ? rate(c.loads, elapsed) : '–');
+    cell(row, 'num more' + (c?.failed ? ' failing' : ''), c ? rate(c.failed, elapsed) : '–');
+    cell(row, 'num most', c ? rate(c.loads, elapsed) : '–');
     cell(row, 'num more', c ? seconds(quantile(0.99, c.buckets, past.bounds)) : '–');
-    cell(row, 'num more', c && c.writeBuckets.length ? rate(c.writes, elapsed) : '–');
+    cell(row, 'num most', c && c.writeBuckets.length ? rate(c.writes, elapsed) : '–');
+    cell(row, 'num more', c ? count(c.entries) : '–');
     cell(row, 'more', c && c.budget ? bar(c.held / c.budget, bytes(c.held)) : '–');
     cell(row, 'num most', m.stats ? bytes(m.stats.memory_bytes) : '–');
     row.addEventListener('mouseenter', () => showRing(m.name));
@@ -58,7 +65,7 @@ function showMembers(doc, silent, counted, elapsed, now) {
     const row = make('tr', 'lost');
     cell(row, '', named(m.name, m.addr));
     cell(row, '', pill('bad', 'lost'));
-    cell(row, 'why', `${duration((now - Date.parse(m.since)) / 1000)} ago: ${plain(m.reason)}`).colSpan = 8;
+    cell(row, 'why', `${duration((now - Date.parse(m.since)) / 1000)} ago: ${plain(m.reason)}`).colSpan = 10;
     rows.push({name: m.name, row});
   }
   fill('members', rows.sort((a, b) => byName(a.name, b.name)).map(r => r.row));
@@ -71,15 +78,17 @@ function showGroups(counted, elapsed) {
     cell(row, '', named(name));
     cell(row, 'num', rate(c.total, elapsed));
     cell(row, 'num', ratio(c));
-    cell(row, 'num some', rate(c.loads, elapsed));
-    cell(row, 'num' + (c.errors > 0 ? ' failing' : ''), rate(c.errors, elapsed));
-    cell(row, 'num more', rate(c.evictions, elapsed));
+    cell(row, 'num' + (c.failed > 0 ? ' failing' : ''), rate(c.failed, elapsed));
+    cell(row, 'num more', rate(c.loads, elapsed));
+    cell(row, 'num most' + (c.errors > 0 ? ' failing' : ''), rate(c.errors, elapsed));
+    cell(row, 'num most', rate(c.evictions, elapsed));
     cell(row, 'num most', rate(c.writes, elapsed));
     cell(row, 'num most', rate(c.revocations, elapsed));
+    cell(row, 'num some', count(c.entries));
     cell(row, 'more', bar(c.budget ? c.held / c.budget : 0, `${bytes(c.held)} of ${bytes(c.budget)}`));
     return row;
   });
-  fill('groups', rows.length ? rows : [nothing(9, 'There are no groups yet.')]);
+  fill('groups', rows.length ? rows : [nothing(11, 'There are no groups yet.')]);
 }
 
 // showDownloads lists the groups of objects. all has what each member has counted since it began.
