@@ -39,7 +39,7 @@ func listGroups(ctx context.Context, s *session) error {
 		rows = append(rows, groupRows(g, len(doc.NotCompared) == 0)...)
 	}
 	err := s.printTable("GROUP\tTTL\tREPLICAS\tMAX-VALUE\tHOLDS\tMEMBERS\tDIFFERS", rows)
-	printFailures(s, "groups: not compared", doc.NotCompared)
+	printFailures(s, "groups: cannot compare the groups of a member", doc.NotCompared)
 	return err
 }
 

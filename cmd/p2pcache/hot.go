@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/charmbracelet/x/ansi"
@@ -45,7 +46,7 @@ func printHot(ctx context.Context, s *session) error {
 		return err
 	}
 	if len(doc.Silent) > 0 {
-		fmt.Fprintf(s.cmd.ErrOrStderr(), "p2pcache: hot: no answer from %s\n", sanitize.Line(fmt.Sprint(doc.Silent)))
+		fmt.Fprintf(s.cmd.ErrOrStderr(), "p2pcache: hot: the lists are incomplete: no response from %s\n", sanitize.Line(strings.Join(doc.Silent, ", ")))
 	}
 	return nil
 }

@@ -91,6 +91,6 @@ func TestHotKeysAreTables(t *testing.T) {
 
 func TestAnUnknownGroupStopsBenchAndWarm(t *testing.T) {
 	startNode(t)
-	wantError(t, p2p("", "bench", "nots", "--fill"), 4, `bench: unknown group "nots": there are notes`)
-	wantError(t, p2p("a\n", "warm", "nots", "-"), 4, `warm: unknown group "nots": there are notes`)
+	wantError(t, p2p("", "bench", "nots", "--fill"), 4, `bench: unknown group "nots"; available groups: notes`)
+	wantError(t, p2p("a\n", "warm", "nots", "-"), 4, `warm: unknown group "nots"; available groups: notes`)
 }

@@ -59,14 +59,14 @@ func forgetMember(ctx context.Context, s *session) error {
 	if err == nil && s.json {
 		err = s.printJSON(doc)
 	}
-	printFailures(s, "members forget: failed at a member", doc.NotTold)
+	printFailures(s, "members forget: request to a member failed", doc.NotTold)
 	switch {
 	case err != nil:
 		return fmt.Errorf("members forget: %w", err)
 	case len(doc.NotTold) > 0:
-		return fmt.Errorf("members forget: %s may still list %q", english.Plural(len(doc.NotTold), "member", ""), s.args[0])
+		return fmt.Errorf("members forget: %s may still list %q as lost", english.Plural(len(doc.NotTold), "member", ""), s.args[0])
 	case doc.By == 0:
-		return fmt.Errorf("members forget: no member lists %q as lost: see p2pcache members", s.args[0])
+		return fmt.Errorf("members forget: no member lists %q as lost; run p2pcache members to see the lost members", s.args[0])
 	}
 	return nil
 }
@@ -79,23 +79,23 @@ func restoreWithout(ctx context.Context, s *session) error {
 	if err != nil {
 		return fmt.Errorf("members forget --restore: %s: %w", sanitize.URL(s.server), err)
 	}
-	printFailures(s, "members forget --restore: failed at a member", doc.NotTold)
+	printFailures(s, "members forget --restore: request to a member failed", doc.NotTold)
 	switch err := s.printRestoring(doc); {
 	case err != nil:
 		return err
 	case len(doc.NotTold) > 0:
-		return fmt.Errorf("members forget --restore: %s may still wait for %q", english.Plural(len(doc.NotTold), "member", ""), name)
+		return fmt.Errorf("members forget --restore: the snapshots of %s may still be waiting for %q", english.Plural(len(doc.NotTold), "member", ""), name)
 	case len(doc.Restoring) > 0:
 		return nil
 	case doc.By > 0:
-		return fmt.Errorf("members forget --restore: %q is off the list of lost members, but no snapshot waits for it", name)
+		return fmt.Errorf("members forget --restore: removed %q from the list of lost members, but no snapshot was waiting for that member", name)
 	}
-	return fmt.Errorf("members forget --restore: no snapshot waits for %q: the members' logs say whom they wait for", name)
+	return fmt.Errorf("members forget --restore: no snapshot waits for %q; run p2pcache stats to see which members are awaited", name)
 }
 
 // printRestoring prints the result of --restore. With --json, the warning goes to standard error.
 func (s *session) printRestoring(doc pages.Forgotten) error {
-	text := fmt.Sprintf("restoring without %q on %s: removed values may return, and so may replaced ones",
+	text := fmt.Sprintf("restoring snapshots without %q on %s; invalidated or overwritten values may reappear",
 		doc.Name, strings.Join(doc.Restoring, ", "))
 	switch restoring := len(doc.Restoring) > 0; {
 	case s.json && restoring:

@@ -7,24 +7,31 @@ import (
 	"regexp"
 	"slices"
 	"strconv"
+	"sync"
 
 	"github.com/spf13/cobra"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/node"
 )
 
-const membersHelp = `List the cluster's members, as seen by one of them. A second table lists the members that were lost (crashed or partitioned) in
-the last hour, with the time and the reason. A member that left gracefully is not lost. VERSION is "-" for an unresponsive member.
+const membersHelp = `List the cluster's members, as seen by the one marked "(self)". A second table lists the members that were lost (crashed or
+partitioned) in the last hour, with the time and the reason. A member that left gracefully is not lost. VERSION is "-" for an
+unresponsive member.
+
+The members' current problems follow, each with its remedy: a failed join or reload, an expiring certificate, a lost quorum, a failing
+origin, a lagging database and more. They do not change the exit code. Members of earlier releases do not report problems.
 
 A line on standard error reports whether it is safe to stop the next member. It is safe if all members respond, agree on the ring,
-and have every entry on its owner and all its replicas (its "holders"). Groups with replicas then also survive a crash. Further lines name
-each member to which others cannot encrypt their traffic with the secret, and say why.
+and have every entry on its owner and all its replicas. Groups with replicas then also survive a crash. Further lines name each member
+whose traffic cannot be encrypted with the secret, and say why.
 
 --wait blocks until it is safe, and also waits for a member that is still starting. It exits with 1 after --timeout, which defaults
 to 5m with --wait. A member that has not joined yet sees only itself, so deploy scripts should pass the cluster size in --expect.
 
-With --json, ring_hash is the same on members that agree on the ring, lost lists the lost members, and safety has the verdict.`
+With --json, ring_hash is the same on members that agree on the ring, lost lists the lost members, problems lists each problem
+with the members that have it, and safety says whether it is safe to stop a member.`
 
 // membersFlags are the flags of members.
 type membersFlags struct {
@@ -34,7 +41,7 @@ type membersFlags struct {
 
 func newMembersCommand() *cobra.Command {
 	var f membersFlags
-	cmd := newLongClientCommand("members", "", "List members and check whether it is safe to stop one", f.run)
+	cmd := newLongClientCommand("members", "", "List members and their problems, and check whether it is safe to stop one", f.run)
 	config.AddSwitch(cmd.Flags(), &f.wait, "wait", "wait until it is safe to stop the next member")
 	cmd.Flags().Var(config.ParsedVar(&f.expect, "", "COUNT", config.ParseCount(maxExpected)), "expect", "minimum number of members for a stop to be safe")
 	cmd.Use = "members"
@@ -75,14 +82,14 @@ func (s *session) listMembers(ctx context.Context, safety func(context.Context) 
 	if err != nil {
 		return fmt.Errorf("members: %w", err)
 	}
-	versions := s.versions(ctx)
+	// Both requests wait for an unresponsive member, so they run together.
+	var versions map[string]string
+	var asked sync.WaitGroup
+	asked.Go(func() { versions = s.versions(ctx) })
 	verdict := safety(ctx)
+	asked.Wait()
 	if s.json {
-		doc := membersJSON{Ring: ring, Safety: verdict}
-		for _, m := range ring.Members {
-			doc.Members = append(doc.Members, versionedMember{m, versions[m.Name]})
-		}
-		return s.printJSON(doc)
+		return s.printJSON(membersJSONOf(ring, versions, verdict))
 	}
 	rows := make([][]string, len(ring.Members))
 	for i, m := range ring.Members {
@@ -96,6 +103,9 @@ func (s *session) listMembers(ctx context.Context, safety func(context.Context) 
 	}
 	if err := s.printLost(ring.Lost); err != nil {
 		return err
+	}
+	if verdict != nil {
+		s.printProblems(verdict.ClusterProblems)
 	}
 	s.printSafety(verdict)
 	return nil
@@ -121,9 +131,11 @@ func state(m pages.Member, self string, safety *pages.Safety) string {
 		s = "draining"
 	case safety != nil && slices.Contains(safety.NoQuorum, m.Name):
 		s = "no-quorum"
+	case safety != nil && hasProblem(safety.ClusterProblems, m.Name, node.ProblemNotJoined):
+		s = "not-joined"
 	}
 	if m.Name == self {
-		s += " (asked)"
+		s += " (self)"
 	}
 	return s
 }
@@ -139,6 +151,30 @@ type membersJSON struct {
 	pages.Ring
 	Members []versionedMember `json:"members"`
 	Safety  *pages.Safety     `json:"safety,omitempty"` // absent if the node has not told
+
+	// These are the fields of pages.ClusterProblems.
+	Problems        []pages.ClusterProblem `json:"problems,omitempty"`
+	OmittedProblems int                    `json:"omitted_problems,omitempty"`
+	ProblemsUnknown []string               `json:"problems_unknown,omitempty"`
+}
+
+// membersJSONOf moves the problems out of safety, which may be nil.
+func membersJSONOf(ring pages.Ring, versions map[string]string, safety *pages.Safety) membersJSON {
+	doc := membersJSON{Ring: ring}
+	var problems pages.ClusterProblems
+	if safety != nil {
+		problems = safety.ClusterProblems
+		doc.Safety = new(*safety)
+		doc.Safety.ClusterProblems = pages.ClusterProblems{}
+	}
+	doc.Problems, doc.OmittedProblems, doc.ProblemsUnknown = problems.Problems, problems.OmittedProblems, problems.ProblemsUnknown
+	for _, m := range ring.Members {
+		doc.Members = append(doc.Members, versionedMember{m, versions[m.Name]})
+		if problems.Problems == nil {
+			doc.ProblemsUnknown = append(doc.ProblemsUnknown, m.Name)
+		}
+	}
+	return doc
 }
 
 // versions returns the versions of the members that answer, by name. Errors are ignored, because

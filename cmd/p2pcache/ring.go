@@ -33,7 +33,7 @@ func (s *session) page(ctx context.Context, path string, query url.Values, to an
 		return err
 	}
 	if err := json.Unmarshal(page.Body, to); err != nil {
-		return fmt.Errorf("%s is no p2pcache node: %w", page.Host, err)
+		return fmt.Errorf("%s is not a p2pcache member: invalid response: %w", page.Host, err)
 	}
 	return nil
 }
@@ -56,9 +56,9 @@ func (s *session) checkGroup(ctx context.Context) error {
 		names = append(names, sanitize.Line(g.Name))
 	}
 	if len(names) == 0 {
-		return fmt.Errorf("%s: %w %q: there is none", s.cmd.Name(), node.ErrUnknownGroup, s.args[0])
+		return fmt.Errorf("%s: %w %q: the member has no groups", s.cmd.Name(), node.ErrUnknownGroup, s.args[0])
 	}
-	return fmt.Errorf("%s: %w %q: there are %s", s.cmd.Name(), node.ErrUnknownGroup, s.args[0], strings.Join(names, ", "))
+	return fmt.Errorf("%s: %w %q; available groups: %s", s.cmd.Name(), node.ErrUnknownGroup, s.args[0], strings.Join(names, ", "))
 }
 
 // printTable prints a header and rows in columns.

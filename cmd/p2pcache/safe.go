@@ -45,14 +45,14 @@ func (s *session) safety(ctx context.Context, expected int) (doc pages.Safety, e
 	case err != nil:
 		return doc, err
 	case page.Code == http.StatusNotFound:
-		return doc, finalError{fmt.Errorf("%s cannot tell: it is of an earlier release, or no p2pcache node", page.Host)}
+		return doc, finalError{fmt.Errorf("cannot check whether a stop is safe: %s runs an earlier release, or is not a p2pcache member", page.Host)}
 	case page.Code == http.StatusUnauthorized:
 		return doc, finalError{page.Err()}
 	case page.Code != http.StatusOK:
 		return doc, page.Err()
 	}
 	if err := json.Unmarshal(page.Body, &doc); err != nil {
-		return doc, finalError{fmt.Errorf("%s is no p2pcache node: %w", page.Host, err)}
+		return doc, finalError{fmt.Errorf("%s is not a p2pcache member: invalid response: %w", page.Host, err)}
 	}
 	if doc.Members < expected {
 		text := fmt.Sprintf("sees %d of %s", doc.Members, english.Plural(expected, "member", ""))
@@ -81,9 +81,9 @@ func (s *session) awaitSafety(ctx context.Context, limit time.Duration, expected
 		case <-time.After(safePause):
 		case <-waiting.Done():
 			if ctx.Err() != nil {
-				return doc, fmt.Errorf("interrupted while it was not safe to stop a member: %s", told)
+				return doc, fmt.Errorf("interrupted before it became safe to stop a member: %s", told)
 			}
-			return doc, fmt.Errorf("not safe to stop a member after %v (--timeout sets how long to wait): %s", limit, told)
+			return doc, fmt.Errorf("still not safe to stop a member after %v: %s; raise --timeout to wait longer", limit, told)
 		}
 	}
 }
@@ -91,7 +91,7 @@ func (s *session) awaitSafety(ctx context.Context, limit time.Duration, expected
 func (s *session) whyWaiting(doc pages.Safety, err error) string {
 	switch {
 	case errors.Is(err, context.DeadlineExceeded):
-		return "no answer from " + sanitize.URL(s.server)
+		return "no response from " + sanitize.URL(s.server)
 	case err != nil:
 		return s.explain(context.Background(), err).Error()
 	}
@@ -117,20 +117,21 @@ func firstOf(texts []string, separator string) string {
 // printSafety says whether it is safe to stop a member; doc is nil if the node has not told. That
 // goes to standard error, because scripts count the lines of the table.
 func (s *session) printSafety(doc *pages.Safety) {
-	lines := []string{"Safe to stop a member: all entries are at all their holders."}
+	lines := []string{"Safe to stop a member: all entries are on their owners and replicas."}
 	switch {
 	case doc == nil:
-		lines[0] = "The node has not told whether it is safe to stop a member."
+		lines[0] = "Cannot check for problems, or whether it is safe to stop a member: the request failed, or the queried member runs an earlier release."
 	case !doc.Safe:
 		lines[0] = "Not safe to stop a member: " + reasonsOf(*doc) + "."
 	case len(doc.Unreplicated) > 0:
-		lines = append(lines, "A crash still loses entries of groups without replicas: "+firstOf(doc.Unreplicated, ", ")+".")
+		lines = append(lines, "A crash would still lose entries of these groups without replicas: "+firstOf(doc.Unreplicated, ", ")+".")
 	}
 	if doc != nil && doc.Safe && doc.MinMembers > 1 && doc.Members <= doc.MinMembers {
-		lines = append(lines, fmt.Sprintf("The others would lose their quorum of %d members (--min-members).", doc.MinMembers))
+		lines = append(lines, fmt.Sprintf("After a stop, the remaining members would lose their quorum of %d (--min-members).", doc.MinMembers))
 	}
 	if doc != nil {
 		lines = append(lines, unencryptedLines(doc.Unencrypted)...)
+		lines = append(lines, unknownProblemsLines(doc.ClusterProblems)...)
 	}
 	fmt.Fprintln(s.cmd.ErrOrStderr())
 	for _, line := range lines {

@@ -24,7 +24,8 @@ const statsHelp = `Print each member's counters since it started, in three table
   - share of the keys, Get latency, entries, cache memory (HELD) and process memory
   - writes, writes with an unknown outcome, write latency, revoked near-cache copies, and waits for a lease to expire
 
-Object groups add a fourth table, with the bytes sent and the failed downloads. A download counts as one Get.
+If Gets have failed, another table counts them by cause. They are included in GETS, and are never hits.
+Object groups add a table with the bytes sent and the failed downloads. A download counts as one Get.
 
 Where applicable, the output then shows why writes are being broadcast to all members, which members have recently delayed writes,
 the state of snapshots, and the lost members with the time and the reason.
@@ -75,7 +76,7 @@ func (s *session) printStats(doc *pages.Cluster, group string) error {
 			l.Member, figure.Percent(l.Share), figure.Time(l.P50), figure.Time(l.P99), humanize.Comma(int64(l.Entries)), sizeOf(uint64(l.Bytes)), sizeOf(l.Memory),
 		}
 	}
-	if err := s.printTable("MEMBER\tSTATE\tGETS\tHITS\tSERVED\tLOADS\tFAILED", counted); err != nil {
+	if err := s.printTable("MEMBER\tSTATE\tGETS\tHITS\tSERVED\tLOADS\tLOAD-ERRORS", counted); err != nil {
 		return err
 	}
 	fmt.Fprintln(s.cmd.OutOrStdout())
@@ -83,6 +84,9 @@ func (s *session) printStats(doc *pages.Cluster, group string) error {
 		return err
 	}
 	if err := s.printWrites(members); err != nil {
+		return err
+	}
+	if err := s.printFailedGets(doc, group); err != nil {
 		return err
 	}
 	if err := s.printDownloads(doc, group); err != nil {
@@ -148,12 +152,12 @@ func (s *session) printBroadcasting(b pages.Broadcasting) {
 		return
 	}
 	out := s.cmd.OutOrStdout()
-	fmt.Fprintln(out, "\nEach write goes to all members, and no copies are lent.")
+	fmt.Fprintln(out, "\nEvery write is broadcast to all members, and near-cache leases are disabled.")
 	if len(b.BroadcastsFor) == 0 {
-		fmt.Fprintln(out, "The members are set by hand, or one of an earlier release has just gone.")
+		fmt.Fprintln(out, "The member list is static (--peers), or a member of an earlier release just left.")
 		return
 	}
-	fmt.Fprintln(out, "Members of an earlier release need that:")
+	fmt.Fprintln(out, "This is required by these members, which run an earlier release:")
 	for _, name := range b.BroadcastsFor {
 		fmt.Fprintln(out, " ", sanitize.Line(name))
 	}

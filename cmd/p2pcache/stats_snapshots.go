@@ -14,7 +14,7 @@ import (
 )
 
 const restoreAdvice = `  If a member or its snapshot will not come back, run
-  "p2pcache members forget --restore NAME". Removed or replaced values may return.`
+  "p2pcache members forget --restore NAME". Stale values may then reappear.`
 
 // printSnapshots prints a line for each state that snapshots are in, with the reasons below it.
 func (s *session) printSnapshots(all []pages.Snapshots) {
@@ -28,7 +28,7 @@ func (s *session) printSnapshots(all []pages.Snapshots) {
 			fmt.Fprintln(out, " ", sanitize.Line(reason))
 		}
 		if more := sum.Reasons.Count - len(sum.Reasons.First); more > 0 {
-			fmt.Fprintf(out, "  and %d more, which --json has\n", more)
+			fmt.Fprintf(out, "  and %d more; use --json to list all\n", more)
 		}
 		if sum.WaitingFor.Count > 0 {
 			fmt.Fprintln(out, restoreAdvice)
@@ -48,9 +48,9 @@ func describeSnapshots(s pages.Snapshots) string {
 	case s.State == node.SnapshotDropped:
 		return fmt.Sprintf("%s were dropped %v ago.", which, ago)
 	case s.WaitingFor.Count > 0:
-		return fmt.Sprintf("%s wait for %s.", which, listed(s.WaitingFor))
+		return fmt.Sprintf("%s are waiting for %s.", which, listed(s.WaitingFor))
 	}
-	return which + " wait on disk."
+	return which + " are waiting to be restored."
 }
 
 // listed returns "a and b", or "a, b and 7 more".

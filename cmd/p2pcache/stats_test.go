@@ -64,14 +64,34 @@ a       files  7          3.0MiB  2
 	}
 }
 
+func TestStatsCountsFailedGetsByCauseAndNotAsHits(t *testing.T) {
+	stats := &pages.Stats{State: "ready", Groups: []pages.GroupStats{
+		{
+			Name: "prices", Gets: map[node.Source]uint64{node.SourceLocal: 500},
+			FailedGets: map[node.FailureCause]uint64{node.FailureBehind: 1490, node.FailureOrigin: 3},
+		},
+		{Name: "users", FailedGets: map[node.FailureCause]uint64{node.FailureOrigin: 7}},
+	}}
+	doc := pages.Cluster{Members: []pages.MemberStats{{Member: pages.Member{Name: "a"}, Stats: stats}, {Member: pages.Member{Name: "silent"}}}}
+	got := words(statsOf(t, doc))
+	for _, want := range []string{"a serving 2,000 25.0% ", "MEMBER FAILED-GETS CAUSES a 1,500 change feed behind: 1,490; origin: 10"} {
+		if !strings.Contains(got, want) {
+			t.Errorf("no %q in %s", want, got)
+		}
+	}
+	if got := words(statsOf(t, doc, "--group", "users")); !strings.HasSuffix(got, "CAUSES a 7 origin: 7") {
+		t.Errorf("with --group: got %s", got)
+	}
+}
+
 func TestStatsSaysWhyAClusterBroadcasts(t *testing.T) {
-	const notice = "\n\nEach write goes to all members, and no copies are lent.\n"
+	const notice = "\n\nEvery write is broadcast to all members, and near-cache leases are disabled.\n"
 	doc := pages.Cluster{Broadcasting: pages.Broadcasting{Broadcasts: true}}
-	if got := statsOf(t, doc); !strings.Contains(got, notice+"The members are set by hand") {
+	if got := statsOf(t, doc); !strings.Contains(got, notice+"The member list is static") {
 		t.Errorf("without names: got\n%s", got)
 	}
 	doc.BroadcastsFor = []string{"old-1", "old-2"}
-	const names = "Members of an earlier release need that:\n  old-1\n  old-2\n"
+	const names = "This is required by these members, which run an earlier release:\n  old-1\n  old-2\n"
 	if got := statsOf(t, doc); !strings.HasSuffix(got, notice+names) {
 		t.Errorf("with names: got\n%s", got)
 	}
@@ -104,9 +124,9 @@ func TestStatsTellsOfSnapshots(t *testing.T) {
 	const restored = "Snapshots of users on a and b were restored 0s ago: 6 of 6 entries.\n"
 	const want = `
 
-Snapshots of notes on a and b wait for d\x1b.
+Snapshots of notes on a and b are waiting for d\x1b.
   If a member or its snapshot will not come back, run
-  "p2pcache members forget --restore NAME". Removed or replaced values may return.
+  "p2pcache members forget --restore NAME". Stale values may then reappear.
 Snapshots of files on a and b were dropped 1m30s ago.
   too old
 Snapshots of pages on a and b are being restored: 8 of 2,000 entries.
