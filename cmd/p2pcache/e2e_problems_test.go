@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,6 +18,7 @@ import (
 func TestMembersListsEachProblemOnceWithItsRemedy(t *testing.T) {
 	t.Parallel()
 	nodes := nodetest.Start(t, 2)
+	slices.SortFunc(nodes, func(a, b *node.Node) int { return strings.Compare(a.Self().Name, b.Self().Name) })
 	for i, n := range nodes {
 		nodeadmin.Handler(n) // the member then serves the pages on its own address too
 		node.AddStats(n, func(s *node.Stats) {

@@ -30,6 +30,7 @@ func (e edited) Stats() node.Stats {
 
 func TestProblemsOfAllMembersAreListedOnce(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
+	slices.SortFunc(nodes, func(a, b *node.Node) int { return strings.Compare(a.Self().Name, b.Self().Name) })
 	var names []string
 	for i, message := range []string{"down for 59s: refused", "down for 1m0.5s: refused", "down for 3s: wrong password"} {
 		names = append(names, nodes[i].Self().Name)
