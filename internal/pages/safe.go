@@ -156,9 +156,9 @@ func whyUnsafe(m node.Member, answer ownSafety, err error, own ownSafety) string
 	case errors.Is(err, node.ErrNotEncrypted):
 		return "is rejected because its connection cannot be encrypted"
 	case m.Unreached:
-		return "is not on the ring because other members cannot reach it"
+		return "is not on the hash ring because other members cannot reach it yet"
 	case m.Draining:
-		return "is leaving"
+		return "is shutting down"
 	case errors.Is(err, errNoPage):
 		return "cannot report its replication state: " + err.Error()
 	case errors.Is(err, context.DeadlineExceeded):

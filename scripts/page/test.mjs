@@ -372,7 +372,7 @@ async function showsWhatAStopDoes() {
 
   await start('a');
   await visit(nodes[0]);
-  await says('#safe', /Not yet[^]*a is the only holder of the group "pages"/);
+  await says('#safe', /Not yet[^]*a is the only member with group "pages"/);
   await shootState('not-safe');
   for (const name of ['b', 'c', '<b>d']) await start(name);
   await healthIs('All 4 members are up');
