@@ -98,7 +98,7 @@ async function showsTheCluster() {
 async function sourcesAddUp() {
   const parts = await page.$$eval('#sources > div', parts => parts.map(part => [...part.querySelectorAll('b')].map(b => parseFloat(b.textContent))));
   assert.deepEqual(parts.map(p => p.length), [5, 3, 1], 'four sources of hits, two of misses, and no failures');
-  for (const [whole, ...shares] of parts) assert.ok(Math.abs(whole - shares.reduce((a, b) => a + b)) < 0.3, `${shares} are ${whole} %`);
+  for (const [whole, ...shares] of parts) assert.ok(Math.abs(whole - shares.reduce((a, b) => a + b, 0)) < 0.3, `${shares} are ${whole} %`);
   assert.ok(Math.abs(parts[0][0] + parts[1][0] - 100) < 0.2, `${parts[0][0]} % hits, ${parts[1][0]} % others`);
 }
 
