@@ -48,7 +48,7 @@ function showMembers(doc, report, silent, counted, elapsed, now) {
     cell(row, '', named(m.name, (m.name === doc.self ? 'this member · ' : '') + note));
     cell(row, '', pill(...stateOf(m, ownProblemsOf(report, m.name), silent)));
     cell(row, 'more', bar((m.share || 0) / most, percent(m.share || 0)));
-    cell(row, 'num', c ? rate(c.total, elapsed) : '–');
+    cell(row, 'num some', c ? rate(c.total, elapsed) : '–');
     cell(row, 'num', ratio(c));
     cell(row, 'num more' + (c?.failed ? ' failing' : ''), c ? rate(c.failed, elapsed) : '–');
     cell(row, 'num most', c ? rate(c.loads, elapsed) : '–');
