@@ -48,6 +48,8 @@ const (
 	ProblemZoneTooSmall         ProblemKind = "zone-too-small"        // see GroupStats.SmallZones
 	ProblemSnapshotStuck        ProblemKind = "snapshot-stuck"        // a restore needs intervention
 	ProblemInvalidationsFailing ProblemKind = "invalidations-failing" // see GroupStats.PendingRemovals
+	ProblemUnreachable          ProblemKind = "unreachable"           // other members cannot connect to it
+	ProblemAddressLost          ProblemKind = "address-lost"          // see Node.AddressLost
 )
 
 // These bound Stats.Problems, which each member sends to the dashboard every few seconds.

@@ -2,12 +2,6 @@ package node
 
 import "fmt"
 
-// Further kinds of problems, which concern a member's address.
-const (
-	ProblemUnreachable ProblemKind = "unreachable"  // other members cannot connect to it
-	ProblemAddressLost ProblemKind = "address-lost" // see Node.AddressLost
-)
-
 // clusterProblems returns the problems of this member's place in the cluster.
 func clusterProblems(n *Node, s *Stats) (problems []Problem) {
 	if p, ok := isolationProblem(n); ok {

@@ -97,7 +97,7 @@ func TestTheToolsAskAnyProcessOfACluster(t *testing.T) {
 	for i := range nodes {
 		wantError(t, at(i, "get", "notes", "a/b"), 4, "not found")
 		wantError(t, at(i, "get", "nowhere", "k"), 4, "unknown group")
-		if r := at(i, "members"); r.code != 0 || strings.Count(r.out, "\n") != 4 || strings.Count(r.out, "(asked)") != 1 {
+		if r := at(i, "members"); r.code != 0 || strings.Count(r.out, "\n") != 4 || strings.Count(r.out, "(self)") != 1 {
 			t.Errorf("members of node%d: exit %d, %q; want 0 and a table of three", i+1, r.code, r.out)
 		}
 		if got, first := at(i, "owner", "notes", "k", "-n", "3"), at(0, "owner", "notes", "k", "-n", "3"); got != first || got.code != 0 {

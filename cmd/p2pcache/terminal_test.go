@@ -108,7 +108,7 @@ func valid(lines string) bool {
 func TestATableHasALineForEachMemberWhateverItsName(t *testing.T) {
 	const shown = `x\x1b[2J\u009b31m\n\t\u202ey`
 	for command, want := range map[string][]string{
-		"members": {shown, shown, shown, shown, "0", "serving", "(asked)", shown},
+		"members": {shown, shown, shown, shown, "0", "serving", "(self)", shown},
 		"owner":   {"1", shown, shown, shown},
 	} {
 		args := []string{command, "--server", hostileNode(t)}

@@ -128,8 +128,8 @@ func TestMembersAndOwnersAreTables(t *testing.T) {
 	width := func(s, title string) int { return max(len(s), len(title)) }
 	gossip := strings.TrimPrefix(self.GossipAddr, "127.0.0.1") // the IP is that of the HTTP address
 	want(t, p2p("", "members"), 0, fmt.Sprintf("%-5s  %-*s  %-*s  %s\n%-5s  %s  %s  %s\n",
-		"NAME", width(self.HTTPAddr, "HTTP"), "HTTP", width(gossip, "GOSSIP"), "GOSSIP", "ZONE  WEIGHT  STATE            VERSION",
-		"alone", self.HTTPAddr, fmt.Sprintf("%-6s", gossip), "z     1       serving (asked)  devel"))
+		"NAME", width(self.HTTPAddr, "HTTP"), "HTTP", width(gossip, "GOSSIP"), "GOSSIP", "ZONE  WEIGHT  STATE           VERSION",
+		"alone", self.HTTPAddr, fmt.Sprintf("%-6s", gossip), "z     1       serving (self)  devel"))
 	table := fmt.Sprintf("%s%-*s  %s\n%s%s  %s\n",
 		"RANK  NAME   ", width(self.HTTPAddr, "HTTP"), "HTTP", "ZONE", "1     alone  ", self.HTTPAddr, "z")
 	want(t, p2p("", "owner", "notes", "k"), 0, table)
@@ -194,7 +194,7 @@ func TestANodeThatDoesNotAnswerIsWaitedForAsLongAsTimeoutSays(t *testing.T) {
 func TestAnotherServiceIsNoNode(t *testing.T) {
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "<html>") }))
 	defer s.Close()
-	wantError(t, p2p("", "members", "--server", s.URL), 1, "is no p2pcache node")
+	wantError(t, p2p("", "members", "--server", s.URL), 1, "is not a p2pcache member")
 	missing := httptest.NewServer(http.NotFoundHandler())
 	defer missing.Close()
 	wantError(t, p2p("", "members", "--server", missing.URL), 1, "answered 404 Not Found")

@@ -19,7 +19,8 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-const topHelp = `Show a live view of the cluster, refreshed every --interval: members, throughput, hit ratio, origin errors, latency and memory use.
+const topHelp = `Show a live view of the cluster, refreshed every --interval: members, throughput, hit ratio, latency and memory use.
+FAILED/S counts failed Gets, which are never hits. ERRORS/S counts failed loads from the origin.
 
 Press q to quit, p to pause, and g to switch to the next group. If standard input or output is not a terminal, top prints one line
 per interval instead. With --json, it prints one JSON object per interval.`
@@ -82,13 +83,13 @@ func checkGroup(doc *pages.Cluster, group string) error {
 	return fmt.Errorf("%w %q", node.ErrUnknownGroup, group)
 }
 
-const topLine = "%-8s %7s %10s %6s %8s %7s %7s %9s %9s\n" // 79 columns
+const topLine = "%-8s %7s %7s %6s %7s %6s %6s %7s %8s %8s\n" // 79 columns
 
 // printLines prints one line for each interval.
 func (f *topFlags) printLines(ctx context.Context, s *session, before *pages.Cluster, look func(context.Context) (*pages.Cluster, error)) error {
 	out := s.cmd.OutOrStdout()
 	if !s.json {
-		fmt.Fprintf(out, topLine, "TIME", "MEMBERS", "GETS/S", "HITS", "LOADS/S", "P50", "P99", "HELD", "ERRORS/S")
+		fmt.Fprintf(out, topLine, "TIME", "MEMBERS", "GETS/S", "HITS", "LOADS/S", "P50", "P99", "HELD", "ERRORS/S", "FAILED/S")
 	}
 	tick := time.NewTicker(f.interval)
 	defer tick.Stop()
@@ -119,7 +120,7 @@ func (f *topFlags) printLines(ctx context.Context, s *session, before *pages.Clu
 		}
 		fmt.Fprintf(out, topLine, time.UnixMilli(now.UnixMilli).Format(time.TimeOnly), humanize.Comma(int64(len(members))),
 			number(all.Gets), figure.Percent(all.HitRatio), number(all.Loads), figure.Time(all.P50), figure.Time(all.P99), sizeOf(uint64(all.Bytes)),
-			number(all.Errors))
+			number(all.Errors), number(all.FailedGets))
 	}
 	return nil
 }

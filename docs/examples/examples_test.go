@@ -92,7 +92,7 @@ func TestTheShopIsOneCacheThatTheToolsKnow(t *testing.T) {
 		}
 	}
 	for args, want := range map[string]string{
-		"members": "(asked)", "stats": "all ", "top --count 1 --json": `"all":`, "owner products kettle": "127.0.0.1:",
+		"members": "(self)", "stats": "all ", "top --count 1 --json": `"all":`, "owner products kettle": "127.0.0.1:",
 		"get products kettle": `"name":"Kettle"`, "rm products kettle --json": `"removed":1`,
 	} {
 		if got := command(t, ".", append([]string{tool}, append(strings.Fields(args), "--server", "127.0.0.1:"+p[4], "--timeout", "1m")...)...); !strings.Contains(got, want) {

@@ -39,7 +39,7 @@ func newQuorate(t *testing.T) *quorate {
 }
 
 func (q *quorate) Write(line []byte) (int, error) {
-	if text := string(line); strings.Contains(text, "failed to poll") || strings.Contains(text, "abandon") {
+	if text := string(line); strings.Contains(text, "failed to poll") || strings.Contains(text, "invalidation failed") {
 		q.warnings.Add(1)
 	}
 	return len(line), nil

@@ -59,7 +59,7 @@ func testDatabaseStats(t *testing.T, dsn string) {
 // testQuietLog closes the cache while a poll invalidates many tags.
 func testQuietLog(t *testing.T, dsn string) {
 	var isRecording atomic.Bool
-	isOfCache := regexp.MustCompile("database|query|SQL|abandon") // a busy machine delays gossip
+	isOfCache := regexp.MustCompile("database|query|SQL|invalidation") // a busy machine delays gossip
 	record := zerolog.HookFunc(func(_ *zerolog.Event, level zerolog.Level, message string) {
 		if isRecording.Load() && level >= zerolog.InfoLevel && isOfCache.MatchString(message) {
 			t.Errorf("%v: %s", level, message)

@@ -30,14 +30,17 @@ type Line struct {
 	Errors    float64 `json:"errors"`
 	Evictions float64 `json:"evictions"`
 
+	// FailedGets is the part of Gets that returned an error. Errors are failed loads.
+	FailedGets float64 `json:"failed_gets"`
+
 	// These are totals or rates, too. WriteErrors are the writes whose outcome is unknown.
 	Writes      float64 `json:"writes"`
 	WriteErrors float64 `json:"write_errors"`
 	Revocations float64 `json:"revocations"`
 	LeaseWaits  float64 `json:"lease_waits"`
 
-	// HitRatio is the part of the Gets that needed no load, from 0 to 1. It is negative if there
-	// were no Gets.
+	// HitRatio is the part of the Gets that succeeded without a load, from 0 to 1. It is negative
+	// if there were no Gets.
 	HitRatio float64 `json:"hit_ratio"`
 
 	// Durations of Gets, or 0 if there were none.
@@ -61,6 +64,7 @@ type sum struct {
 	entries                                      int
 	bytes, maxBytes                              int64
 	writes                                       writeSum
+	failedGets                                   uint64
 }
 
 // writeSum is the part of a sum that is about writes.
@@ -133,6 +137,7 @@ func sumOf(s pages.Stats, group string) (total sum) {
 			writes: writeSum{g.Writes, g.WriteErrors, g.Revocations, g.LeaseWaits, g.WriteSeconds},
 		}
 		one.hits, one.gets = g.Hits()
+		one.failedGets = g.Failures()
 		for _, source := range []node.Source{node.SourceLocal, node.SourceHot, node.SourcePeer, node.SourceOrigin, node.SourceStale} {
 			one.times = one.times.Plus(g.GetSeconds[source])
 		}
@@ -145,7 +150,7 @@ func (s sum) plus(o sum) sum {
 	return sum{
 		s.gets + o.gets, s.hits + o.hits, s.served + o.served, s.loads + o.loads, s.errors + o.errors, s.evictions + o.evictions,
 		s.times.Plus(o.times), s.entries + o.entries, s.bytes + o.bytes, s.maxBytes + o.maxBytes,
-		s.writes.plus(o.writes),
+		s.writes.plus(o.writes), s.failedGets + o.failedGets,
 	}
 }
 
@@ -154,7 +159,7 @@ func (s sum) minus(o sum) sum {
 	return sum{
 		difference(s.gets, o.gets), difference(s.hits, o.hits), difference(s.served, o.served), difference(s.loads, o.loads),
 		difference(s.errors, o.errors), difference(s.evictions, o.evictions),
-		s.times.Minus(o.times), s.entries, s.bytes, s.maxBytes, s.writes.minus(o.writes),
+		s.times.Minus(o.times), s.entries, s.bytes, s.maxBytes, s.writes.minus(o.writes), difference(s.failedGets, o.failedGets),
 	}
 }
 
@@ -188,6 +193,7 @@ func (l *Line) fill(s sum, bounds []float64) {
 	}
 	l.Gets, l.Served, l.Loads = float64(s.gets)/per, float64(s.served)/per, float64(s.loads)/per
 	l.Errors, l.Evictions = float64(s.errors)/per, float64(s.evictions)/per
+	l.FailedGets = float64(s.failedGets) / per
 	l.HitRatio = -1
 	if s.gets > 0 {
 		l.HitRatio = float64(s.hits) / float64(s.gets)

@@ -84,3 +84,12 @@ func TestRatesBetweenTwoMoments(t *testing.T) {
 		t.Errorf("%+v, all %+v", members[2], all)
 	}
 }
+
+func TestFailedGetsAreNotHits(t *testing.T) {
+	failing := counted(12, 100)
+	failing.Groups[0].FailedGets = map[node.FailureCause]uint64{node.FailureBehind: 300}
+	_, all := summary.Of(cluster(3000, member("one", failing)), cluster(1000, member("one", counted(10, 100))), "")
+	if all.Gets != 150 || all.FailedGets != 150 || all.HitRatio != 0 {
+		t.Errorf("%+v; want 150 Gets in a second, all failed", all)
+	}
+}

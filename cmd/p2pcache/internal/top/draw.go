@@ -41,12 +41,13 @@ var allColumns = [...]column{
 	{"SHARE", 7, func(l summary.Line) string { return figure.Percent(l.Share) }, true},
 	{"GETS/S", 7, func(l summary.Line) string { return rate(l.Gets) }, false},
 	{"HITS", 6, func(l summary.Line) string { return figure.Percent(l.HitRatio) }, false},
+	{"FAILED/S", 8, func(l summary.Line) string { return rate(l.FailedGets) }, false},
 	{"SERVED/S", 10, func(l summary.Line) string { return rate(l.Served) }, true},
 	{"LOADS/S", 7, func(l summary.Line) string { return rate(l.Loads) }, false},
 	{"ERRORS/S", 8, func(l summary.Line) string { return rate(l.Errors) }, false},
 	{"P50", 8, func(l summary.Line) string { return figure.Time(l.P50) }, true},
 	{"P99", 8, func(l summary.Line) string { return figure.Time(l.P99) }, false},
-	{"HELD", 9, func(l summary.Line) string { return humanize.IBytes(uint64(l.Bytes)) }, false},
+	{"HELD", 9, func(l summary.Line) string { return humanize.IBytes(uint64(l.Bytes)) }, true},
 	{"MEMORY", 9, func(l summary.Line) string { return humanize.IBytes(l.Memory) }, true},
 }
 
@@ -91,6 +92,7 @@ func (m Model) rates() (members []summary.Line, all summary.Line) {
 	}
 	unknown := func(l *summary.Line) {
 		l.Gets, l.Served, l.Loads, l.Errors = math.NaN(), math.NaN(), math.NaN(), math.NaN()
+		l.FailedGets = math.NaN()
 	}
 	for i := range members {
 		unknown(&members[i])
@@ -167,7 +169,7 @@ func row(columns []column, l summary.Line) string {
 		if c.title == "STATE" {
 			cells[i] = stateStyle(l.State).Styled(cells[i])
 		}
-		if c.title == "ERRORS/S" && l.Errors > 0 {
+		if (c.title == "ERRORS/S" && l.Errors > 0) || (c.title == "FAILED/S" && l.FailedGets > 0) {
 			cells[i] = bad.Styled(cells[i])
 		}
 	}

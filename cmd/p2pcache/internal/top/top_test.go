@@ -57,7 +57,7 @@ func TestTheScreenFollowsTheCluster(t *testing.T) {
 	m, _ = m.Update(tea.WindowSizeMsg{Width: 110, Height: 24})
 	m, cmd := look(t, m, m.Init())
 	shown := screen(m)
-	for _, want := range []string{"via node1 · all groups", "500 gets/s", "2 members", "ERRORS/S", "node1", "serving", "silent", "joined", "lost 1m ago: connection refused", "q quit"} {
+	for _, want := range []string{"via node1 · all groups", "500 gets/s", "2 members", "FAILED/S", "ERRORS/S", "node1", "serving", "silent", "joined", "lost 1m ago: connection refused", "q quit"} {
 		if !strings.Contains(shown, want) {
 			t.Errorf("no %q in\n%s", want, shown)
 		}
