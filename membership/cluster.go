@@ -275,6 +275,7 @@ func (c *Cluster) Stats() Stats {
 // one are logged only as a number.
 func (c *Cluster) noteStranger(from netip.Addr, why error) {
 	c.strangers.Add(1)
+	c.rejected.note(from, why, time.Now())
 	e := logEvent{level: zerolog.WarnLevel, text: "rejected gossip", addr: from.String(), err: why, countRepeats: true}
 	c.log.once("stranger "+e.addr+why.Error(), e)
 }

@@ -47,6 +47,8 @@ type state struct {
 	announcedMeta atomic.Value
 
 	refused, conflicts, strangers atomic.Uint64 // see Stats
+
+	rejected rejectedSenders
 }
 
 func newState(cfg Config, self Member, id *identity) *state {

@@ -49,6 +49,7 @@ const (
 	ProblemSnapshotStuck        ProblemKind = "snapshot-stuck"        // a restore needs intervention
 	ProblemInvalidationsFailing ProblemKind = "invalidations-failing" // see GroupStats.PendingRemovals
 	ProblemUnreachable          ProblemKind = "unreachable"           // other members cannot connect to it
+	ProblemGossipRejected       ProblemKind = "gossip-rejected"       // another host keeps failing to join
 	ProblemAddressLost          ProblemKind = "address-lost"          // see Node.AddressLost
 )
 

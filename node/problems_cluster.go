@@ -10,6 +10,23 @@ func clusterProblems(n *Node, s *Stats) (problems []Problem) {
 	if s.NoQuorum {
 		problems = append(problems, quorumProblem(s, n.cfg.nameOf("Config.MinMembers")))
 	}
+	return append(problems, rejectionProblems(n)...)
+}
+
+// rejectionProblems returns the only trace that a member with a wrong secret leaves in the cluster
+// that it tries to join.
+func rejectionProblems(n *Node) (problems []Problem) {
+	if n.cluster == nil {
+		return nil
+	}
+	for _, r := range n.cluster.Rejections() {
+		problems = append(problems, Problem{
+			Kind:    ProblemGossipRejected,
+			Subject: r.From.String(),
+			Message: fmt.Sprintf("rejecting gossip from %s: %s", r.From, r.Cause),
+			Remedy:  r.Remedy,
+		})
+	}
 	return problems
 }
 

@@ -254,3 +254,27 @@ func TestProblemsSayWhyThereIsNoQuorum(t *testing.T) {
 		wantClusterProblem(t, n, want)
 	})
 }
+
+func TestProblemsOfASeedNameTheHostThatItKeepsRejecting(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		seed := s.memberOn(1)
+		joiner := s.memberOn(2, func(cfg *node.Config) { cfg.Secret = []byte("a mistyped secret") })
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if joiner.Join(ctx, seedAt(1)) == nil {
+			t.Fatal("the seed has accepted a wrong secret")
+		}
+		wantNoClusterProblems(t, time.Second, seed) // so far, it may be a port scan
+
+		for range 10 { // the joiner's backoff must not let the problem clear
+			time.Sleep(30 * time.Second)
+			wantClusterProblem(t, seed, node.Problem{
+				Kind: node.ProblemGossipRejected, Message: "from 10.0.0.2: cannot decrypt", Remedy: "same secret",
+			})
+		}
+
+		joiner.Close()
+		time.Sleep(time.Minute)
+		wantNoClusterProblems(t, time.Second, seed)
+	})
+}

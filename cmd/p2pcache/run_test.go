@@ -101,7 +101,7 @@ func TestWrongSettingsExitWith2AndSayHowToMendThem(t *testing.T) {
 		{"serve --log-format xml", "must be one of: console json"},
 		{"serve --log-level loud", "must be one of: trace debug info warn error disabled"},
 		{"serve --insecure=x", "must be true or false"},
-		{"serve --encryption required", "--encryption is required, but there is neither a secret nor TLS: set --secret-file"},
+		{"serve --encryption required", "--encryption required needs a secret or TLS; set --secret-file"},
 		{"serve --group a", "must be NAME=SIZE"},
 		{"serve --group a=1 --group a=1", "group a is defined more than once"},
 		{"serve --origin redis://x --group a=1", `--origin "redis://x": unknown origin type; use demo, none,`},

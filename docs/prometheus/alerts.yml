@@ -74,7 +74,7 @@ groups:
         # origin that fails on too few members for P2pcacheOriginFails.
         expr: |
           p2pcache_problems{job="p2pcache",
-              kind!~"not-joined|reload-failed|database-lagging|triggers-lost|no-quorum|unencrypted|sql-cache-bypassed|sql-wrong-result"} > 0
+              kind!~"not-joined|reload-failed|database-lagging|triggers-lost|no-quorum|unencrypted|gossip-rejected|sql-cache-bypassed|sql-wrong-result"} > 0
             unless (p2pcache_problems{kind="certificate-expiring"} and on (job, instance) p2pcache_certificate_expiring == 1)
             unless (p2pcache_problems{kind="snapshot-stuck"} and on (job, instance) p2pcache_snapshot_waiting_for)
             unless (p2pcache_problems{kind="origin-failing"} and on () ALERTS{alertname="P2pcacheOriginFails"})

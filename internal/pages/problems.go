@@ -63,10 +63,9 @@ type ClusterProblem struct {
 	OtherMessages []Reason `json:"other_messages,omitempty"`
 }
 
-func (p *Pages) ownProblems(stats node.Stats) OwnProblems {
-	problems := slices.Concat(stats.Problems, p.shown.Load().watch.rejections.problems())
+func ownProblems(stats node.Stats) OwnProblems {
 	own, room := OwnProblems{Problems: []Problem{}}, problemRoom{}
-	for _, problem := range problems {
+	for _, problem := range stats.Problems {
 		one := Problem(problem).shortened()
 		if room.take(one) {
 			own.Problems = append(own.Problems, one)

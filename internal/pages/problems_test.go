@@ -6,10 +6,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"testing"
-	"testing/synctest"
-	"time"
 	"unicode/utf8"
 
 	"github.com/p2pcache/p2pcache/internal/pages"
@@ -92,27 +89,4 @@ func TestProblemsAreBoundedWithoutHidingAKind(t *testing.T) {
 	if text := all.Problems[0].Message; len(all.Problems) != 100 || all.OmittedProblems != 400 || len(text) > 1000 || !utf8.ValidString(text) {
 		t.Errorf("from another member: %d problems, %d omitted, %d bytes of text", len(all.Problems), all.OmittedProblems, len(text))
 	}
-}
-
-func TestRejectedGossipIsAProblemWhileItKeepsComing(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var rejected atomic.Uint64
-		p := show(t, pages.Config{}, edited{edit: func(s *node.Stats) { s.Problems, s.GossipRefused.Strangers = nil, rejected.Load() }})
-		after := func(more uint64, wait time.Duration) []pages.Problem {
-			rejected.Add(more)
-			time.Sleep(wait)
-			var stats pages.Stats
-			read(t, p, pages.StatsPath, &stats)
-			return stats.Problems
-		}
-		if got := after(50, 6*time.Second); len(got) > 0 {
-			t.Errorf("after one burst: got %+v", got)
-		}
-		if got := after(3, 6*time.Second); len(got) != 1 || !strings.HasPrefix(got[0].Message, "rejected 53 gossip messages") {
-			t.Errorf("after a retry: got %+v", got)
-		}
-		if got := after(0, time.Minute); len(got) > 0 {
-			t.Errorf("a minute later: got %+v", got)
-		}
-	})
 }

@@ -74,7 +74,7 @@ func (p *Pages) ownSafety() ownSafety {
 	own := ownSafety{Name: n.Self().Name, RingHash: stats.RingHash, Incomplete: stats.Incomplete}
 	own.MinMembers, own.NoQuorum = stats.MinMembers, stats.NoQuorum
 	own.Unencrypted = unencryptedLinks(stats.Encryption.Unencrypted)
-	own.OwnProblems = p.ownProblems(stats)
+	own.OwnProblems = ownProblems(stats)
 	if state := p.state(); state != "ready" && own.Incomplete == "" {
 		own.Incomplete = "is " + state
 	}

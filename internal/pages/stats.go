@@ -220,7 +220,7 @@ func (p *Pages) stats(n Node) Stats {
 	s.Encryption = encryption(now.Encryption)
 	s.SQLCaches = sqlCaches(now.SQLCaches)
 	s.Databases = databases(now.Databases)
-	s.OwnProblems = p.ownProblems(now)
+	s.OwnProblems = ownProblems(now)
 	if h := now.HandOver; h.Running {
 		s.HandOver = &HandOver{Leaving: h.Leaving, Entries: h.Entries, Seen: h.Seen, Given: h.Given, Bytes: h.Bytes}
 	}

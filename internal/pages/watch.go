@@ -34,9 +34,8 @@ type Event struct {
 // watch records changes in the list of members, and the history of what the node counts. It owns a
 // goroutine until close.
 type watch struct {
-	node       Node
-	history    history
-	rejections rejections
+	node    Node
+	history history
 
 	stop chan struct{}
 	once sync.Once
@@ -50,7 +49,7 @@ type watch struct {
 func startWatch(n Node) *watch {
 	w := &watch{node: n, stop: make(chan struct{})}
 	before := drainingByName(n.Members())
-	w.endStep()
+	w.history.add(n.Stats())
 	w.done.Go(func() { w.run(before) })
 	return w
 }
@@ -64,19 +63,13 @@ func (w *watch) run(before map[string]bool) {
 		case <-w.stop:
 			return
 		case <-step.C:
-			w.endStep()
+			w.history.add(w.node.Stats())
 		case <-tick.C:
 			now := drainingByName(w.node.Members())
 			w.compare(before, now)
 			before = now
 		}
 	}
-}
-
-func (w *watch) endStep() {
-	stats := w.node.Stats()
-	w.history.add(stats)
-	w.rejections.add(stats.GossipRefused.Strangers)
 }
 
 // drainingByName returns whether each member is draining. It leaves out members that others cannot

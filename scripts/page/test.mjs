@@ -485,7 +485,7 @@ async function showsEncryption() {
 
   writeFileSync(join(dir, 'other'), 'not the secret of the cluster', {mode: 0o600});
   nodes.push(await startNode(binary, 'd', ['--secret-file', join(dir, 'other'), '--join', nodes[0].gossip]));
-  await says('#problems', /warning a: rejected \d+ gossip messages .* different secret/);
+  await says('#problems', /warning a: rejecting gossip from 127\.0\.0\.1: .*same secret/);
   await visit(nodes.at(-1));
   await healthIs('This member has not joined the cluster');
   await says('#problems', /secret/);
