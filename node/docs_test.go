@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"fmt"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -27,14 +28,56 @@ func manual(t *testing.T) map[string]string {
 	return pages
 }
 
+// upgradingPage grows with each release, and is the only page on earlier ones.
+const upgradingPage = "../docs/upgrading.md"
+
 func TestTheManualStaysShort(t *testing.T) {
-	const most = 211_500
+	const most = 190_000
 	sum := 0
-	for _, text := range manual(t) {
-		sum += len(text)
+	for file, text := range manual(t) {
+		if file != upgradingPage {
+			sum += len(text)
+		}
 	}
 	if sum > most {
 		t.Errorf("the manual has %d bytes, want at most %d: move details to the code", sum, most)
+	}
+}
+
+func TestTheReadmeStaysShort(t *testing.T) {
+	if lines := strings.Count(manual(t)["../README.md"], "\n"); lines >= 150 {
+		t.Errorf("README.md has %d lines, want fewer than 150", lines)
+	}
+}
+
+func TestOnlyThePageOnUpgradingDescribesEarlierReleases(t *testing.T) {
+	earlier := regexp.MustCompile(`(?i)\b(releases?\s+\d|(earlier|older)\s+releases?)\b`)
+	for file, text := range manual(t) {
+		if found := earlier.FindAllString(text, -1); len(found) > 0 && file != upgradingPage {
+			t.Errorf("%s has %q: link to docs/upgrading.md instead", file, found)
+		}
+	}
+}
+
+func TestTheChangelogDatesAndPinsEachRelease(t *testing.T) {
+	script, err := os.ReadFile("../scripts/released.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	changelog, err := os.ReadFile("../CHANGELOG.md")
+	if err != nil {
+		t.Fatal(err)
+	}
+	releases := regexp.MustCompile(`(?m)^  ([0-9a-f]{40})$`).FindAllSubmatch(script, -1)
+	if len(releases) == 0 {
+		t.Fatal("found no release in scripts/released.sh")
+	}
+	const heading = `## Release %d \(\d{4}-\d\d-\d\d\)\s+go get github.com/p2pcache/p2pcache@%s\n`
+	for i, release := range releases {
+		want := fmt.Sprintf(heading, i+1, release[1][:12])
+		if !regexp.MustCompile(want).Match(changelog) {
+			t.Errorf("CHANGELOG.md has no match for %s", want)
+		}
 	}
 }
 

@@ -175,17 +175,17 @@ upgrade() {
   go -C "$dir" build -o /dev/null . || complain "a program that embeds commit $1 cannot be upgraded"
 }
 
-# upgrade_nodeadmin COMMIT checks the changelog's "go get" line for a program of release 2 or 3 that imports nodeadmin.
+# upgrade_nodeadmin COMMIT checks the "go get" line of docs/upgrading.md for a program of release 2 or 3 that imports nodeadmin.
 # shellcheck disable=SC2016 # the backquotes are Markdown
 upgrade_nodeadmin() {
   local dir=$work/nodeadmin-$1 used=("$module/node" "$module/node/nodeadmin") line
-  line=$(sed -n '/^### From release 3/,/^### /p' CHANGELOG.md | grep -oE '`go get [^`]*`' | tr -d '`') || true
+  line=$(sed -n '/^## From release 3/,/^## /p' docs/upgrading.md | grep -oE '`go get [^`]*`' | tr -d '`') || true
   program "$dir" "${used[@]}"
   go -C "$dir" get "${used[@]/%/@$1}"
   go -C "$dir" mod tidy
   (cd "$dir" && sh -c "${line//@latest/@main}") # once there are tags, @latest is not this commit
   go -C "$dir" mod tidy
-  go -C "$dir" build -o /dev/null . || complain "the changelog does not upgrade a program with nodeadmin of commit $1"
+  go -C "$dir" build -o /dev/null . || complain "docs/upgrading.md does not upgrade a program with nodeadmin of commit $1"
 }
 
 # libraries COMMIT prints the paths of the nested modules that a release has, without the command.

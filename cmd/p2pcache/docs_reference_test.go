@@ -135,7 +135,6 @@ func TestTheReferenceHasTheOptionsOfGroupsAndTheirDefaults(t *testing.T) {
 	} {
 		wantCell(t, rows, name, 2, value)
 	}
-	wantCell(t, rows, "MaxLoadKeys", 1, node.DefaultMaxLoadKeys)
 }
 
 func TestTheReferenceHasTheTimesThatAGroupStartsWith(t *testing.T) {
