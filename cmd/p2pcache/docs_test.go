@@ -55,6 +55,9 @@ func TestTheManualHasTheMetricsThatThereAre(t *testing.T) {
 	// These need package sqlcache.
 	served = append(served, "p2pcache_sql_queries_total", "p2pcache_sql_uncached_total", "p2pcache_sql_saved_seconds_total",
 		"p2pcache_sql_verified_total", "p2pcache_sql_unconfirmed_writes_total", "p2pcache_sql_bypassing")
+	// These need package pgmemo.
+	served = append(served, "p2pcache_database_lag_seconds", "p2pcache_database_max_lag_seconds",
+		"p2pcache_database_resets_total")
 	// These need TLS.
 	served = append(served, "p2pcache_certificate_expiry_timestamp_seconds", "p2pcache_certificate_expiring")
 	// These need a snapshot.
