@@ -117,7 +117,7 @@
 // While all members are responsive, the calls on a key are linearizable, including reads from the
 // near cache. However, Gets that overlap a write may see the old and the new value in any order if
 // the origin has changed, or if [GroupConfig.Replicas] is above 1. The same applies with a static
-// member list, and during an upgrade from release 1 or 2 (see the [changelog]), where each write is
+// member list, and during an upgrade from release 1 or 2 (see [upgrading]), where each write is
 // sent to all members.
 //
 // A member serves near-cache copies only while it holds a lease from their owner, which lasts half
@@ -154,6 +154,6 @@
 // [Config.SnapshotDir] to keep entries across a restart of the whole cluster. [Node.Close] stops
 // the node immediately, which the other members treat as a crash.
 //
-// [changelog]: https://github.com/p2pcache/p2pcache/blob/HEAD/CHANGELOG.md
+// [upgrading]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/upgrading.md#mixed-version-clusters
 // [guarantees]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/trust.md
 package node

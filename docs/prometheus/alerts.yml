@@ -66,7 +66,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} reports tables that have lost their triggers'
-          description: Writes to these tables do not invalidate cached values. Run p2pcache members for the tables and the remedy. Look for a migration or a restore that dropped or disabled the triggers.
+          description: Queries of these tables run uncached, which adds load to the database. Run p2pcache members for the tables and the remedy. Look for a migration or a restore that dropped or disabled the triggers.
 
       - alert: P2pcacheProblem
         # Every problem that no other rule covers, including the kinds that programs add. The severity is that of the problem.

@@ -305,7 +305,7 @@ tests:
           - exp_labels: {severity: critical, job: p2pcache, instance: a}
             exp_annotations:
               summary: 'a reports tables that have lost their triggers'
-              description: Writes to these tables do not invalidate cached values. Run p2pcache members for the tables and the remedy. Look for a migration or a restore that dropped or disabled the triggers.
+              description: Queries of these tables run uncached, which adds load to the database. Run p2pcache members for the tables and the remedy. Look for a migration or a restore that dropped or disabled the triggers.
   - interval: 1m
     name: all other problems raise the general rule, also those of programs
     input_series:
