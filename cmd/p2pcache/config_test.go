@@ -93,9 +93,9 @@ groups:
 		`conf.yaml:8: groups.pages.origin.retries: "99": must be an integer from 0 to 10`,
 		`conf.yaml:8: groups.pages.origin.heuristic: "2": must be a percentage from 0% to 100%`,
 		"conf.yaml:6: groups.pages: missing size; set the group's memory limit",
-		"conf.yaml:9: groups.users.origin: missing url; set it to",
+		`conf.yaml:9: groups.users.origin: missing option "url"; set it to`,
 		"conf.yaml:10: groups.photos.colour: unknown option; valid options are size, origin, ttl,",
-		"conf.yaml:12: groups.twice: line 12: duplicate key ttl, first defined on line 12",
+		"conf.yaml:12: groups.twice: line 12: duplicate YAML key ttl, first defined on line 12",
 		`conf.yaml:13: groups.plain: size "lots" of group plain: must be a positive size`,
 	} {
 		if !strings.Contains(all, want) {
@@ -139,9 +139,9 @@ groups:
 
 func TestAFileHasItsGroupsInOnePlace(t *testing.T) {
 	both := file(t, "both.yaml", "group: c=1MiB\ngroups: {a: {size: 1MiB}}\n")
-	wantError(t, p2p("", "config", "check", both), 2, "both.yaml:2: groups: cannot be combined with the key group;")
+	wantError(t, p2p("", "config", "check", both), 2, `both.yaml:2: groups: cannot be combined with the setting "group";`)
 	both = file(t, "both.yaml", "groups: {a: {size: 1MiB}}\ngroup: c=1MiB\n")
-	wantError(t, p2p("", "config", "check", both), 2, "both.yaml:2: group: cannot be combined with the key groups;")
+	wantError(t, p2p("", "config", "check", both), 2, `both.yaml:2: group: cannot be combined with the setting "groups";`)
 }
 
 func TestHUPAddsRemovesAndChangesGroups(t *testing.T) {

@@ -98,7 +98,7 @@ func TestAWarmTellsItsProgressAndHowToGoOn(t *testing.T) {
 	eventually(t, waitTimeout, "the first key is loaded", func() bool { return p.metric(`p2pcache_origin_loads_total{group="pages"}`) == "1" })
 	warm.err.await(t, "warming: 1 keys, 0 failed\n")
 	warm.interrupt()
-	if r := warm.result(); r.code != 1 || !strings.Contains(r.err, "warm: interrupted after line 1; to resume, run: echo 1 >warm.state,") {
+	if r := warm.result(); r.code != 1 || !strings.Contains(r.err, `warm: interrupted after line 1; to resume, run "echo 1 >warm.state",`) {
 		t.Errorf("exit %d, %q; want 1, and how to go on", r.code, r.err)
 	}
 	state := file(t, "state", "1\n")

@@ -246,8 +246,8 @@ func TestMemcachedsClientsAreLetInOnlyWhereTheSettingsSaySo(t *testing.T) {
 	for _, c := range []struct{ args, want string }{
 		{"--memcached 0.0.0.0:11211", "--memcached-insecure"},
 		{"--memcached 127.0.0.1:11211 --require-auth" + secret, "--memcached-insecure"},
-		{"--memcached 127.0.0.1:11211 --group a=1MiB --group b=1MiB", "--memcached-group: a, b"},
-		{"--memcached 127.0.0.1:11211 --memcached-group other", "--memcached-group: scores"},
+		{"--memcached 127.0.0.1:11211 --group a=1MiB --group b=1MiB", "--memcached-group to one of: a, b"},
+		{"--memcached 127.0.0.1:11211 --memcached-group other", "--memcached-group to one of: scores"},
 		{"--memcached 127.0.0.1:9999", "uses the same port as"},
 		{"--memcached nowhere", "must be HOST:PORT"},
 		{"--memcached cache.sock", "begins with / or ./"},

@@ -135,12 +135,12 @@ func TestConfigCheckReadsTheOptionChunk(t *testing.T) {
 	const web = "origin: 'http://127.0.0.1/{key}'"
 	for text, want := range map[string]string{
 		"groups: {g: {size: 64MiB, chunk: 2MiB, " + web + "}}":                             "",
-		"groups: {g: {size: 64MiB, chunk: 2MiB, origin: none}}":                            "a group with the chunk option requires",
-		"groups: {g: {size: 64MiB, chunk: 2MiB, origin: demo}}":                            "a group with the chunk option requires",
+		"groups: {g: {size: 64MiB, chunk: 2MiB, origin: none}}":                            `a group with the option "chunk" requires`,
+		"groups: {g: {size: 64MiB, chunk: 2MiB, origin: demo}}":                            `a group with the option "chunk" requires`,
 		"groups: {g: {size: 64MiB, chunk: 2, " + web + "}}":                                "at least 1KiB",
 		"groups: {g: {size: 1GiB, chunk: 65MiB, " + web + "}}":                             "64",
 		"groups: {g: {size: 4MiB, chunk: 2MiB, " + web + "}}":                              "less than half of the group's size",
-		"memcached: 127.0.0.1:11211\ngroups: {g: {size: 64MiB, chunk: 2MiB, " + web + "}}": "cannot serve the object group",
+		"memcached: 127.0.0.1:11211\ngroups: {g: {size: 64MiB, chunk: 2MiB, " + web + "}}": "it caches large objects",
 	} {
 		if r := p2p("", "config", "check", file(t, "p2pcache.yaml", text)); (r.code == 0) != (want == "") || !strings.Contains(r.err, want) {
 			t.Errorf("%s: exit %d with %q, want %q", text, r.code, r.err, want)

@@ -130,7 +130,7 @@ func TestASecondSignalLeavesAtOnceAndExitsWith1(t *testing.T) {
 	if code := p.exitCode(); code != 1 {
 		t.Errorf("exit code %d after a second signal, want 1", code)
 	}
-	if want := "p2pcache: shutdown forced by a second signal; the handoff did not finish\n"; !strings.HasSuffix(p.wholeLog(), want) {
+	if want := "p2pcache: shutdown forced by a second signal; some entries may not have been handed off to other members\n"; !strings.HasSuffix(p.wholeLog(), want) {
 		t.Errorf("logs end otherwise than with %q:\n%s", want, p.logs)
 	}
 }

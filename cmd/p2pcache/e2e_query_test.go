@@ -80,12 +80,12 @@ func TestConfigCheckReadsTheOptionQuery(t *testing.T) {
 	const web, objects = "url: 'http://127.0.0.1/{key}'", "groups: {g: '8MiB,chunk=1KiB'}\n"
 	for text, want := range map[string]string{
 		objects + "origin: {query: Ignore, " + web + "}":                  "",
-		objects + "origin: {query: drop, " + web + "}":                    "must be refuse, ignore or keep",
+		objects + "origin: {query: drop, " + web + "}":                    `must be "refuse", "ignore" or "keep"`,
 		objects + "origin: {query: refuse, url: 'file:.'}":                "",
 		objects + "origin: {query: keep, url: 'file:.'}":                  "only for HTTP origins",
 		objects + "origin: {query: keep, url: 's3://bucket'}":             "only for HTTP origins",
-		"groups: {g: 8MiB}\norigin: {query: keep, " + web + "}":           "the option chunk",
-		"groups: {g: {size: 8MiB, origin: {query: ignore, " + web + "}}}": "the option chunk",
+		"groups: {g: 8MiB}\norigin: {query: keep, " + web + "}":           `the option "chunk"`,
+		"groups: {g: {size: 8MiB, origin: {query: ignore, " + web + "}}}": `the option "chunk"`,
 	} {
 		if r := p2p("", "config", "check", file(t, "p2pcache.yaml", text)); (r.code == 0) != (want == "") || !strings.Contains(r.err, want) {
 			t.Errorf("%s: exit %d with %q, want %q", text, r.code, r.err, want)

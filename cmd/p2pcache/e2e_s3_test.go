@@ -68,7 +68,7 @@ func TestConfigCheckReadsTheOptionsNotFoundAndSlashes(t *testing.T) {
 		"not-found: [gone]":             "must be a list of HTTP status codes, such as [403, 404]",
 		"not-found: [404, 503]":         "got 503",
 		"not-found: 429":                "got 429",
-		"slashes: drop":                 "must be keep or encode",
+		"slashes: drop":                 `must be "keep" or "encode"`,
 		"path-style: maybe":             "path-style",
 		"region: eu-west-1":             "only for S3 origins",
 	} {

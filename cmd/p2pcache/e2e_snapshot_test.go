@@ -225,7 +225,7 @@ func TestMembersRestoreWithoutOneThatNeverComesBack(t *testing.T) {
 		return tool(t, append([]string{"members", "forget", "--server", stays.listen}, args...)...)
 	}
 	wantError(t, forget("gone"), 1, "no member lists")
-	wantError(t, forget("--restore", "other"), 1, `no snapshot waits for "other"`)
+	wantError(t, forget("--restore", "other"), 1, `no restore from disk is waiting for member "other"`)
 	r := forget("--restore", "gone", "--json")
 	if want := `{"name":"gone","by":0,"restoring":["stays"]}` + "\n"; r.code != 0 || r.out != want || !strings.Contains(r.err, "removed values may return") {
 		t.Errorf("got %+v, want %s and a warning", r, want)

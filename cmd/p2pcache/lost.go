@@ -64,7 +64,7 @@ func forgetMember(ctx context.Context, s *session) error {
 	case err != nil:
 		return fmt.Errorf("members forget: %w", err)
 	case len(doc.NotTold) > 0:
-		return fmt.Errorf("members forget: %s may still list %q as lost", english.Plural(len(doc.NotTold), "member", ""), s.args[0])
+		return fmt.Errorf("members forget: the request failed on %s, which may still list %q as lost; run the command again", english.Plural(len(doc.NotTold), "member", ""), s.args[0])
 	case doc.By == 0:
 		return fmt.Errorf("members forget: no member lists %q as lost; run p2pcache members to see the lost members", s.args[0])
 	}
@@ -84,13 +84,13 @@ func restoreWithout(ctx context.Context, s *session) error {
 	case err != nil:
 		return err
 	case len(doc.NotTold) > 0:
-		return fmt.Errorf("members forget --restore: the snapshots of %s may still be waiting for %q", english.Plural(len(doc.NotTold), "member", ""), name)
+		return fmt.Errorf("members forget --restore: the request failed on %s, where restoring from disk may still wait for member %q", english.Plural(len(doc.NotTold), "member", ""), name)
 	case len(doc.Restoring) > 0:
 		return nil
 	case doc.By > 0:
-		return fmt.Errorf("members forget --restore: removed %q from the list of lost members, but no snapshot was waiting for that member", name)
+		return fmt.Errorf("members forget --restore: removed %q from the list of lost members, but no restore from disk was waiting for that member", name)
 	}
-	return fmt.Errorf("members forget --restore: no snapshot waits for %q; run p2pcache stats to see which members are awaited", name)
+	return fmt.Errorf("members forget --restore: no restore from disk is waiting for member %q; run p2pcache stats to see which members a restore waits for", name)
 }
 
 // printRestoring prints the result of --restore. With --json, the warning goes to standard error.

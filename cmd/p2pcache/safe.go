@@ -45,7 +45,7 @@ func (s *session) safety(ctx context.Context, expected int) (doc pages.Safety, e
 	case err != nil:
 		return doc, err
 	case page.Code == http.StatusNotFound:
-		return doc, finalError{fmt.Errorf("cannot check whether a stop is safe: %s runs an earlier release, or is not a p2pcache member", page.Host)}
+		return doc, finalError{fmt.Errorf("cannot check whether it is safe to stop a member: %s runs an earlier release, or is not a p2pcache member", page.Host)}
 	case page.Code == http.StatusUnauthorized:
 		return doc, finalError{page.Err()}
 	case page.Code != http.StatusOK:

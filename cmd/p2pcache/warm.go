@@ -216,7 +216,7 @@ func (f *warmFlags) interrupted(s *session, p *keylist.Progress, took time.Durat
 	saveErr := f.save(p)
 	err := fmt.Errorf("warm: interrupted after line %d; to resume, run the same command again", p.Resume())
 	if f.resume == "" || saveErr != nil {
-		err = fmt.Errorf("warm: interrupted after line %d; to resume, run: echo %[1]d >warm.state, then the same command with --resume warm.state", p.Resume())
+		err = fmt.Errorf(`warm: interrupted after line %d; to resume, run "echo %[1]d >warm.state", then repeat the command with --resume warm.state`, p.Resume())
 	}
 	printProblems(s.cmd.ErrOrStderr(), errors.Join(warmError(saveErr), err))
 	return errors.Join(mistake.Silent{Err: err}, warmError(f.printSummary(s, p, took)))

@@ -136,7 +136,7 @@ func entriesOf(mapping *yaml.Node, name func(string) string) ([]entry, error) {
 	for i := 0; i+1 < len(mapping.Content); i += 2 {
 		line, key := mapping.Content[i].Line, name(mapping.Content[i].Value)
 		if before, repeated := first[key]; repeated {
-			return nil, fmt.Errorf("line %d: duplicate key %s, first defined on line %d", line, key, before)
+			return nil, fmt.Errorf("line %d: duplicate YAML key %s, first defined on line %d", line, key, before)
 		}
 		first[key] = line
 		entries = append(entries, entry{key, line, mapping.Content[i+1]})
@@ -149,7 +149,7 @@ func (s *Settings) fill(f *pflag.Flag, e entry) error {
 	value := resolveAlias(e.value)
 	switch {
 	case value.Kind == yaml.ScalarNode && value.Tag == "!!null":
-		return errors.New("missing value; set one, or remove the key")
+		return errors.New("the setting has no value; set one, or remove the setting")
 	case f.Changed:
 		return nil
 	case value.Kind == yaml.ScalarNode:

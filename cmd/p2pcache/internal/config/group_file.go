@@ -50,7 +50,7 @@ func checkGroupKeys(path string, entries []entry) error {
 		case first == "":
 			first = e.key
 		default:
-			return mistake.Errorf("%s:%d: %s: cannot be combined with the key %s; define all groups under one of the two", path, e.line, e.key, first)
+			return mistake.Errorf("%s:%d: %s: cannot be combined with the setting %q; define all groups under one of the two", path, e.line, e.key, first)
 		}
 	}
 	return nil
@@ -270,7 +270,7 @@ func (r *fileReader) origin(e entry) (c origin.Config) {
 		}
 	}
 	if c.Spec == "" {
-		r.fail(e, errors.New("missing url; set it to "+origin.Specs))
+		r.fail(e, errors.New(`missing option "url"; set it to `+origin.Specs))
 	}
 	return c
 }

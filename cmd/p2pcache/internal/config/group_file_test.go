@@ -41,7 +41,7 @@ func TestAnOddSpaceInAHeaderIsNamedWithoutTheValue(t *testing.T) {
 		"Bearer \u200bhunter2": "the Unicode space U+200B",
 	} {
 		err := checkOrigin(t, "headers: {Authorization: "+value+"}")
-		if err == nil || !strings.Contains(err.Error(), `"Authorization": the value contains `+want) || strings.Contains(err.Error(), "hunter2") {
+		if err == nil || !strings.Contains(err.Error(), `"Authorization": the header value contains `+want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%+q: got %v, want an error with the header and %q, and without the value", value, err, want)
 		}
 	}

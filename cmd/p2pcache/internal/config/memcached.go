@@ -59,13 +59,13 @@ func (s Settings) checkMemcached() error {
 	place := s.source("memcached")
 	switch {
 	case m.SocketMode != defaultSocketMode && !slices.ContainsFunc(m.Addrs, IsSocketPath):
-		return mistake.Errorf("%s: applies only to Unix sockets, and %s has none; remove it", s.source("memcached-socket-mode"), place)
+		return mistake.Errorf("%s: applies only to Unix sockets, but %s lists no socket path; remove the socket mode", s.source("memcached-socket-mode"), place)
 	case len(s.groups) == 0:
 		return mistake.Errorf("%s: no cache group is defined; add --group NAME=SIZE", place)
 	case s.MemcachedGroup() == "":
-		return mistake.Errorf("%s: serves one group; select it with --memcached-group: %s", place, strings.Join(s.groupNames(), ", "))
+		return mistake.Errorf("%s: can serve only one cache group; set --memcached-group to one of: %s", place, strings.Join(s.groupNames(), ", "))
 	case slices.ContainsFunc(s.groups, func(g groupSetting) bool { return g.Name == s.MemcachedGroup() && g.Chunk > 0 }):
-		return mistake.Errorf("%s: cannot serve the object group %s over the memcached protocol; choose a group without the option chunk", place, s.MemcachedGroup())
+		return mistake.Errorf(`%s: cannot serve group %s over the memcached protocol: it caches large objects; choose a group without the option "chunk"`, place, s.MemcachedGroup())
 	}
 	return nil
 }

@@ -56,7 +56,7 @@ func (o *origins) connect(g *PlannedGroup) error {
 		return err
 	}
 	if query := g.From.Query; query != "" && query != origin.RefuseQuery && !o.givesObjects(g.groupSetting) {
-		return mistake.Errorf("%s: query: %s is only for object groups; set the option chunk on group %s, or remove query", place, query, g.Name)
+		return mistake.Errorf(`%s: option "query: %s" is only for groups that cache large objects; set the option "chunk" on group %s, or remove "query"`, place, query, g.Name)
 	}
 	g.Config.OriginID = from.ID(g.Name)
 	g.OriginTLS = from.TLSFiles()

@@ -155,7 +155,7 @@ func (s Settings) planGroups(log zerolog.Logger) ([]PlannedGroup, error) {
 		groups[i].From, groups[i].place = s.originOf(g), s.placeOf(GroupKey)
 		errs = append(errs, origins.connect(&groups[i]))
 		if 2*int64(g.Chunk) >= g.Config.MaxBytes && g.Chunk > 0 {
-			errs = append(errs, mistake.Errorf("%s: chunk must be less than half of the group's size, or no chunk could be cached", g.Where()))
+			errs = append(errs, mistake.Errorf(`%s: option "chunk" must be less than half of the group's size; lower it, or raise the size`, g.Where()))
 		}
 		if err := node.CheckGroup(g.Name, g.Config); err != nil {
 			errs = append(errs, mistake.Errorf("%s: %w", g.Where(), err))

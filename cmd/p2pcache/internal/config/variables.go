@@ -22,7 +22,7 @@ type filled struct {
 func expand(written string) (filled, error) {
 	text, used, err := variables.Expand(keepPlaceholders.Replace(written))
 	if err == nil && len(used) > 0 && strings.TrimSpace(text) == "" {
-		err = errors.New(strings.TrimSpace(written) + " is empty; set the environment variable, or remove the key")
+		err = errors.New(strings.TrimSpace(written) + " is empty; set the environment variable, or remove the setting")
 	}
 	return filled{text, written, used}, err
 }

@@ -40,7 +40,7 @@ func (s State) read() ([]byte, error) {
 		return nil, err
 	}
 	if !info.Mode().IsRegular() {
-		return nil, errors.New("the checkpoint must be a regular file")
+		return nil, errors.New("the checkpoint must be a regular file, not a directory, a pipe or a device")
 	}
 	file, err := os.Open(string(s))
 	if err != nil {

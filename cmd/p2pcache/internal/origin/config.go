@@ -135,25 +135,25 @@ func (c Config) withDefaults() Config {
 func (c Config) validate() error {
 	switch {
 	case c.Timeout < 0:
-		return fmt.Errorf("timeout must not be negative, got %v", c.Timeout)
+		return fmt.Errorf(`origin option "timeout" must not be negative, got %v`, c.Timeout)
 	case c.Retries > MaxRetries:
-		return fmt.Errorf("retries must be at most %d, got %d", MaxRetries, c.Retries)
+		return fmt.Errorf(`origin option "retries" must be at most %d, got %d`, MaxRetries, c.Retries)
 	case c.RetryBudget < 0 || c.RetryBudget > 1:
-		return fmt.Errorf("retry-budget must be a fraction from 0 to 1, got %v", c.RetryBudget)
+		return fmt.Errorf(`origin option "retry-budget" must be a fraction from 0 to 1, got %v`, c.RetryBudget)
 	case c.Heuristic < 0 || c.Heuristic > 1:
-		return fmt.Errorf("heuristic must be a fraction from 0 to 1, got %v", c.Heuristic)
+		return fmt.Errorf(`origin option "heuristic" must be a fraction from 0 to 1, got %v`, c.Heuristic)
 	case c.Slashes != "" && c.Slashes != KeepSlashes && c.Slashes != EncodeSlashes:
-		return fmt.Errorf("slashes must be %s or %s, got %q", KeepSlashes, EncodeSlashes, c.Slashes)
+		return fmt.Errorf(`origin option "slashes" must be %q or %q, got %q`, KeepSlashes, EncodeSlashes, c.Slashes)
 	case !c.isS3() && (c.Endpoint != "" || c.Region != "" || c.PathStyle != nil):
-		return errors.New("endpoint, region and path-style are only for S3 origins; remove them, or use s3://BUCKET/PREFIX")
+		return errors.New(`options "endpoint", "region" and "path-style" are only for S3 origins; remove them, or use s3://BUCKET/PREFIX`)
 	case !c.isHTTP() && len(c.RedirectHosts) > 0:
-		return errors.New("redirect-hosts is only for HTTP origins; remove it")
+		return errors.New(`option "redirect-hosts" is only for HTTP origins; remove it`)
 	case !c.isHTTP() && !c.isS3() && c.TLS != TLS{}:
 		return errNotHTTPS
 	}
 	for _, status := range c.NotFound {
 		if status/100 != 4 || slices.Contains(neverNotFound, status) {
-			return fmt.Errorf("not-found must list statuses from 400 to 499 other than %v, got %d", neverNotFound, status)
+			return fmt.Errorf(`origin option "not-found" must list HTTP statuses from 400 to 499 other than %v, got %d`, neverNotFound, status)
 		}
 	}
 	return c.validateQuery()
@@ -183,7 +183,7 @@ func (c Config) header() (http.Header, error) {
 		case !httpguts.ValidHeaderFieldName(name):
 			err = errors.New("invalid header name")
 		case !httpguts.ValidHeaderFieldValue(text):
-			err = errors.New("the value contains characters that are not allowed in an HTTP header")
+			err = errors.New("the header value contains characters that HTTP does not allow")
 		case oddSpace.MatchString(text):
 			err = oddSpaceError(text)
 		case strings.EqualFold(name, "If-None-Match"), strings.EqualFold(name, "If-Modified-Since"), strings.EqualFold(name, "Range"):
@@ -206,9 +206,9 @@ var oddSpace = regexp.MustCompile(`[^\P{Zs} ]|[\x{200b}\x{feff}]`)
 func oddSpaceError(value string) error {
 	switch space := []rune(oddSpace.FindString(value))[0]; space {
 	case '\u00a0', '\u2007', '\u202f':
-		return fmt.Errorf("the value contains a no-break space (%U); replace it with a plain space", space)
+		return fmt.Errorf("the header value contains a no-break space (%U); replace it with a plain space", space)
 	default:
-		return fmt.Errorf("the value contains the Unicode space %U; replace it with a plain space, or remove it", space)
+		return fmt.Errorf("the header value contains the Unicode space %U; replace it with a plain space, or remove it", space)
 	}
 }
 
@@ -229,7 +229,7 @@ func (c Config) proxy() (func(*http.Request) (*url.URL, error), error) {
 	case err != nil:
 		return nil, fmt.Errorf("proxy: %w", urlError(text, err))
 	case !slices.Contains(proxySchemes, u.Scheme), u.Host == "":
-		return nil, fmt.Errorf("proxy must be a URL such as http://HOST:PORT (other schemes: %s), or %q", strings.Join(proxySchemes[1:], ", "), NoProxy)
+		return nil, fmt.Errorf(`origin option "proxy" must be a URL such as http://HOST:PORT (other schemes: %s), or %q`, strings.Join(proxySchemes[1:], ", "), NoProxy)
 	}
 	return http.ProxyURL(u), nil
 }

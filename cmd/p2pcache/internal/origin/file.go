@@ -31,7 +31,7 @@ func parseFile(dir string) (Origin, error) {
 		return nil, errors.New("missing directory; use file:DIR, such as file:/srv/values or file:/srv/{group}")
 	}
 	if strings.Contains(dir, keyPlaceholder) {
-		return nil, fmt.Errorf("a file origin must not contain %s; use file:DIR, where each key is a file in DIR", keyPlaceholder)
+		return nil, fmt.Errorf("the path of a file origin must not contain %s; use file:DIR, where each cache key names a file in DIR", keyPlaceholder)
 	}
 	return files{dir, time.Now}, nil
 }

@@ -13,7 +13,7 @@ import (
 
 var (
 	// errMisfit means that a reply is no answer to its request. Nothing in it can be believed.
-	errMisfit = errors.New("the response does not match the request")
+	errMisfit = errors.New("the origin's response does not match the request")
 
 	// errNotConfirmed is the errMisfit of a 304 that is about another version than the request.
 	errNotConfirmed = fmt.Errorf("%w: its ETag or Last-Modified differs", errMisfit)

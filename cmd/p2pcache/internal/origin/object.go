@@ -16,7 +16,7 @@ type Objects interface {
 	Read(ctx context.Context, key, version string, p []byte, offset int64) error
 }
 
-var errNoObjects = errors.New("a group with the chunk option requires a file, HTTP or S3 origin")
+var errNoObjects = errors.New(`a group with the option "chunk" requires a file, HTTP or S3 origin`)
 
 func (none) Objects(string) (Objects, error) { return nil, errNoObjects }
 func (demo) Objects(string) (Objects, error) { return nil, errNoObjects }

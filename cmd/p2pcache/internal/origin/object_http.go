@@ -158,7 +158,7 @@ type watchedBody struct {
 // fault. A service closes the connection of a body that waits for its turn for too long.
 const maxUnread = time.Second
 
-var errUnread = errors.New("connection closed by the server while the download was queued")
+var errUnread = errors.New("download failed: the origin closed the connection while its response was waiting to be read")
 
 func (w *watch) body(b io.ReadCloser) *watchedBody {
 	w.pause()

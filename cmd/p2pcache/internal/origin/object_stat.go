@@ -17,7 +17,7 @@ import (
 )
 
 // errNeedsWhole means that an object must be asked for without a range.
-var errNeedsWhole = errors.New("cannot combine range responses; the object must be fetched whole")
+var errNeedsWhole = errors.New("cannot download the object from the origin with Range requests; it must be fetched in one request")
 
 // httpStat is one call of Stat.
 type httpStat struct {

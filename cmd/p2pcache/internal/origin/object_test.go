@@ -138,7 +138,7 @@ func TestOriginsWithoutObjectsSaySo(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := from.Objects("g"); err == nil || !strings.Contains(err.Error(), "a group with the chunk option requires") {
+		if _, err := from.Objects("g"); err == nil || !strings.Contains(err.Error(), `a group with the option "chunk" requires`) {
 			t.Errorf("%s: got %v, want a refusal", spec, err)
 		}
 	}

@@ -155,7 +155,7 @@ func (a answer) confirms(previous objects.Info) (scope redirectTarget, ok bool) 
 const maxDetours = 16
 
 // errDetour means that a request for a chunk should be repeated at once.
-var errDetour = errors.New("the redirect target changed during the download")
+var errDetour = errors.New("the origin redirected to a different URL in the middle of a download")
 
 // versionCheck checks the answers to the requests for one chunk.
 type versionCheck struct {

@@ -28,10 +28,10 @@ func (c Config) ObjectsQuery() objects.Query {
 
 func (c Config) validateQuery() error {
 	if _, ok := queries[c.Query]; !ok && c.Query != "" {
-		return fmt.Errorf("query must be %s, %s or %s, got %q", RefuseQuery, IgnoreQuery, KeepQuery, c.Query)
+		return fmt.Errorf(`origin option "query" must be %q, %q or %q, got %q`, RefuseQuery, IgnoreQuery, KeepQuery, c.Query)
 	}
 	if c.Query == KeepQuery && !c.isHTTP() {
-		return errors.New("query: keep is only for HTTP origins; use ignore or refuse")
+		return errors.New(`option "query: keep" is only for HTTP origins; set it to "ignore" or "refuse"`)
 	}
 	return nil
 }

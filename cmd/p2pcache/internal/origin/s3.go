@@ -31,7 +31,7 @@ var s3Name = regexp.MustCompile(`^[A-Za-z0-9][A-Za-z0-9._-]{0,254}$`)
 // AWS settings of the environment and their files, and does not use the network.
 func parseS3(c Config) (Origin, error) {
 	if c.Slashes == EncodeSlashes {
-		return nil, errors.New("slashes: encode is not supported for S3 origins; remove the option")
+		return nil, errors.New(`option "slashes: encode" is not supported for S3 origins; remove it`)
 	}
 	c.Slashes = KeepSlashes
 	bucket, prefix, _ := strings.Cut(strings.TrimPrefix(strings.TrimSpace(c.Spec), s3Scheme), "/")
@@ -99,7 +99,7 @@ func objectPath(prefix string) (string, error) {
 	case strings.Contains(path, percentEncode("{")), strings.Contains(path, percentEncode("}")):
 		return "", fmt.Errorf("unknown placeholder; only %s and %s are supported", groupPlaceholder, keyPlaceholder)
 	case strings.Contains(prefix, "?"):
-		return "", errors.New("an S3 URL must not have a query string; set endpoint, region and path-style in the configuration file")
+		return "", errors.New(`an S3 URL must not have a query string; set the options "endpoint", "region" and "path-style" in the configuration file`)
 	case dotSegments(prefix) > 0 || !isRelative(prefix):
 		return "", errors.New("the S3 prefix must not begin with a slash, or contain a . or .. segment")
 	}
@@ -130,7 +130,7 @@ func (c Config) withAWSSettings(cfg aws.Config) (_ Config, err error) {
 	} else if c.Endpoint, err = ExpandVariables(c.Endpoint); err != nil {
 		return c, fmt.Errorf("endpoint: %w", err)
 	} else if c.Endpoint == "" {
-		return c, errors.New("endpoint is empty after expanding environment variables")
+		return c, errors.New("the S3 endpoint is empty after expanding environment variables")
 	}
 	if c.Endpoint == "" {
 		return c, nil
@@ -138,7 +138,7 @@ func (c Config) withAWSSettings(cfg aws.Config) (_ Config, err error) {
 	c.Endpoint = strings.TrimSpace(c.Endpoint)
 	u, err := url.Parse(c.Endpoint)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.User != nil || strings.ContainsAny(c.Endpoint, "?#{}") {
-		return c, errors.New("endpoint must be https://HOST or http://HOST:PORT, without credentials")
+		return c, errors.New("the S3 endpoint must be https://HOST or http://HOST:PORT, without credentials")
 	}
 	c.Endpoint = strings.TrimRight(u.String(), "/")
 	return c, nil
@@ -206,7 +206,7 @@ func (c Config) bucketURL(o s3.Options, bucket string) (*url.URL, error) {
 	if c.Endpoint != "" && !o.UsePathStyle { // the SDK would ignore the option for some names
 		u, _ := url.Parse(c.Endpoint) // withAWSSettings has checked it
 		if net.ParseIP(u.Hostname()) != nil {
-			return nil, errors.New("path-style: false needs an endpoint with a host name, not an IP address")
+			return nil, errors.New(`option "path-style: false" needs an S3 endpoint with a host name, not an IP address`)
 		}
 		u.Host = bucket + "." + u.Host
 		return u, nil

@@ -68,7 +68,7 @@ func (c *s3Credentials) retrieve(ctx context.Context) (aws.Credentials, error) {
 	c.reset()
 	if _, ofProcess := errors.AsType[*processcreds.ProviderError](err); ofProcess {
 		// The SDK's error may quote the output of the program, which has the secret key.
-		err = errors.New("the credential_process failed, or its output is not valid")
+		err = errors.New("the AWS profile's credential_process command failed, or its output is not valid")
 	} else if isInstanceRole(source.provider) {
 		err = fmt.Errorf("%w; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or AWS_EC2_METADATA_DISABLED=true for a public bucket", err)
 	}

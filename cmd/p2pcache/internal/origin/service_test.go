@@ -323,18 +323,18 @@ func TestTheHostCanBeNamed(t *testing.T) {
 func TestAConfigThatCannotBeIsRefused(t *testing.T) {
 	const spec = "http://h/{key}"
 	for want, c := range map[string]origin.Config{
-		"the variable P2P_UNSET is not set":                    {Headers: map[string]string{"A": "${P2P_UNSET}"}},
-		"${ is no variable: write ${NAME}":                     {Headers: map[string]string{"A": "${}"}},
-		`header "a b": invalid header name`:                    {Headers: map[string]string{"a b": "x"}},
-		`header "A": the value contains characters`:            {Headers: map[string]string{"A": "x\ny"}},
-		"p2pcache sets this header itself":                     {Headers: map[string]string{"if-none-match": "x"}},
-		"timeout must not be negative, got -1ns":               {Timeout: -1},
-		"retries must be at most 10, got 11":                   {Retries: 11},
-		"retry-budget must be a fraction from 0 to 1, got 1.5": {RetryBudget: 1.5},
-		"heuristic must be a fraction from 0 to 1, got 1.5":    {Heuristic: 1.5},
-		"proxy must be a URL such as http://HOST:PORT":         {Proxy: "proxy:3128"},
-		"proxy: the variable P2P_UNSET":                        {Proxy: "http://${P2P_UNSET}"},
-		"proxy: invalid port":                                  {Proxy: "http://user:s3/cret@proxy"},
+		"the variable P2P_UNSET is not set":                                    {Headers: map[string]string{"A": "${P2P_UNSET}"}},
+		"invalid environment variable reference; write ${NAME}":                {Headers: map[string]string{"A": "${}"}},
+		`header "a b": invalid header name`:                                    {Headers: map[string]string{"a b": "x"}},
+		`header "A": the header value contains characters`:                     {Headers: map[string]string{"A": "x\ny"}},
+		"p2pcache sets this header itself":                                     {Headers: map[string]string{"if-none-match": "x"}},
+		`origin option "timeout" must not be negative, got -1ns`:               {Timeout: -1},
+		`origin option "retries" must be at most 10, got 11`:                   {Retries: 11},
+		`origin option "retry-budget" must be a fraction from 0 to 1, got 1.5`: {RetryBudget: 1.5},
+		`origin option "heuristic" must be a fraction from 0 to 1, got 1.5`:    {Heuristic: 1.5},
+		`origin option "proxy" must be a URL such as http://HOST:PORT`:         {Proxy: "proxy:3128"},
+		"proxy: the variable P2P_UNSET":                                        {Proxy: "http://${P2P_UNSET}"},
+		"proxy: invalid port":                                                  {Proxy: "http://user:s3/cret@proxy"},
 	} {
 		c.Spec = spec
 		if _, err := origin.New(c, zerolog.Nop()); err == nil || !strings.Contains(err.Error(), want) {

@@ -34,7 +34,7 @@ func parseTemplate(text string) (template, error) {
 		return template{}, fmt.Errorf("unknown placeholder; only %s and %s are supported", groupPlaceholder, keyPlaceholder)
 	}
 	if strings.Contains(authority(text), "{") {
-		return template{}, errors.New("a placeholder in the host is not allowed; put it in the path or the query")
+		return template{}, errors.New("the URL's host must not contain a placeholder such as {key}; put it in the path or the query string")
 	}
 	u, err := url.Parse(sample)
 	switch {

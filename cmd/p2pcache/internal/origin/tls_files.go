@@ -197,9 +197,9 @@ func (f *TLSFiles) keyPair(texts tlsTexts) (tls.Certificate, error) {
 	case err == nil:
 		return pair, nil
 	case encryptedKey.Match(texts.key):
-		err = fmt.Errorf("tls-key: the key in %[1]s is encrypted; decrypt it with: openssl pkey -in %[1]s -out FILE", f.paths.Key)
+		err = fmt.Errorf("tls-key: the private key in %[1]s is encrypted; decrypt it with: openssl pkey -in %[1]s -out FILE", f.paths.Key)
 	case !bytes.Contains(texts.key, []byte("PRIVATE KEY-----")):
-		err = fmt.Errorf("%s has no private key; set tls-key to the file with the key of tls-cert", f.paths.Key)
+		err = fmt.Errorf("%s has no private key; set tls-key to the file with the certificate's private key", f.paths.Key)
 	default:
 		err = fmt.Errorf("cannot load tls-cert %s with tls-key %s: %w", f.paths.Cert, f.paths.Key, err)
 	}

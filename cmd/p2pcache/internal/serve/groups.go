@@ -123,7 +123,7 @@ func (s *server) applyGroups(ctx context.Context, want []config.PlannedGroup, c 
 	}
 	for _, name := range slices.Sorted(maps.Keys(unwanted)) { // first, because it frees memory
 		if err := s.groups[name].held.Load().Close(); err != nil {
-			s.log.Warn().Err(err).Msg("removed a group, but some of its loads did not return after cancellation")
+			s.log.Warn().Err(err).Msg("removed a group, but some of its origin requests did not return after cancellation")
 		}
 		delete(s.groups, name)
 		c.done = append(c.done, "removed group "+name)
@@ -144,7 +144,7 @@ func (s *server) applyGroups(ctx context.Context, want []config.PlannedGroup, c 
 	slices.Sort(c.later)
 }
 
-var errNeedsRestart = errors.New("the change requires a restart")
+var errNeedsRestart = errors.New("changing these settings of the group requires a restart")
 
 // applyGroup adds or changes a group, and returns the names of the changes.
 func (s *server) applyGroup(ctx context.Context, plan config.PlannedGroup) (done []string, err error) {
@@ -205,7 +205,7 @@ func reloadOriginTLS(ctx context.Context, running, fresh *origin.TLSFiles) (rene
 	inUse := running.InUse(now)
 	for _, cert := range fresh.InUse(now) {
 		if err := cert.Check(now); err != nil && !slices.Contains(inUse, cert) {
-			return false, fmt.Errorf("keeping the origin's previous TLS certificates: %w", err)
+			return false, fmt.Errorf("rejected a new certificate; keeping the origin's previous TLS certificates: %w", err)
 		}
 	}
 	return false, nil

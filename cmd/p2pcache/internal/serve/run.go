@@ -14,7 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 )
 
-var errLeftAtOnce = errors.New("shutdown forced by a second signal; the handoff did not finish")
+var errLeftAtOnce = errors.New("shutdown forced by a second signal; some entries may not have been handed off to other members")
 
 // Run runs a node with the settings from load, until it is told to stop. It writes a line to out
 // when the node is ready, and logs to errOut. For each signal from reloads, it reads the settings
@@ -63,7 +63,7 @@ func (s *server) run(reloads <-chan os.Signal, out, errOut io.Writer) error {
 	s.logs.flush() // a script that has read the ready line may look for addresses in the log
 	TryOutput(func() {
 		if _, err := fmt.Fprintln(out, s.readyLine()); err != nil {
-			s.log.Warn().Err(err).Msg("failed to write the ready line to standard output")
+			s.log.Warn().Err(err).Msg(`failed to write the "ready" line to standard output`)
 		}
 	})
 	reason, ended := s.reloadUntilStopped(reloads)

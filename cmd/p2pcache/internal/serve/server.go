@@ -331,7 +331,7 @@ func (s *server) join() error {
 	var taken *node.NameTakenError
 	switch {
 	case errors.As(err, &taken):
-		s.log.Error().Err(err).Msg("member name is already in use; forwarding requests to other members until it is free; set a unique --name")
+		s.log.Error().Err(err).Msg("member name is already in use; this member only forwards requests until the name is free; set a unique --name")
 	case err != nil:
 		s.warnAboutSeeds(err)
 	}
@@ -344,7 +344,7 @@ func (s *server) checkObjects() error {
 	ctx, cancel := context.WithTimeout(context.Background(), compareTimeout)
 	defer cancel()
 	if err := s.pages.CheckObjects(ctx); err != nil {
-		return mistake.Errorf("%w; set the group option chunk on all members or on none, or rename the group", err)
+		return mistake.Errorf(`%w; set the group option "chunk" on all members or on none, or rename the group`, err)
 	}
 	return nil
 }

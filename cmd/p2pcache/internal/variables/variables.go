@@ -56,7 +56,7 @@ func Expand(text string) (string, Used, error) {
 		b.WriteString(content)
 		text = after
 	}
-	return "", nil, errors.New("the value is too long after expanding environment variables")
+	return "", nil, errors.New("the setting is too long after expanding environment variables")
 }
 
 // minHidden is the length of the shortest text that Hide replaces. A shorter one would match

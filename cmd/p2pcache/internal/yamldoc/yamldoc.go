@@ -90,7 +90,7 @@ func checkCharacters(text []byte) error {
 // probably a path such as "C:\temp".
 func CheckEscapes(n *yaml.Node) error {
 	if n.Style&yaml.DoubleQuotedStyle != 0 && strings.ContainsFunc(strings.TrimSpace(n.Value), unicode.IsControl) {
-		return errors.New(`the value contains control characters: in double quotes, \t is a tab and \n a newline; use single quotes, as in 'C:\temp'`)
+		return errors.New(`the YAML string contains control characters: in double quotes, \t is a tab and \n a newline; use single quotes, as in 'C:\temp'`)
 	}
 	return nil
 }
