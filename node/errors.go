@@ -58,7 +58,7 @@ var (
 
 	// ErrNotNumber means that an Increment or Decrement found a value that is not an unsigned
 	// 64-bit decimal number.
-	ErrNotNumber = errors.New("the value is not a number")
+	ErrNotNumber = errors.New("cannot increment or decrement: the cached value is not an unsigned 64-bit decimal number")
 )
 
 // ErrSnapshotDirInUse is wrapped by the error from [New] if another node, in this or another

@@ -95,5 +95,5 @@ func (f *fetch) errorIfAllAreSilent() error {
 		names = append(names, holder.Name)
 	}
 	slices.Sort(names)
-	return &message.UnreachableError{Members: names, Err: errors.New("neither the owner nor a replica responded")}
+	return &message.UnreachableError{Members: names, Err: errors.New("neither the key's owner nor any of its replicas responded")}
 }

@@ -95,8 +95,8 @@ func zoneProblems(groups []GroupStats) (problems []Problem) {
 		problems = append(problems, Problem{
 			Kind:    ProblemZoneTooSmall,
 			Subject: zone,
-			Message: fmt.Sprintf("zone %q is too small for the replicas of %s: its members get %.1f times as many entries "+
-				"as those of other zones, and evict them early", zone, firstNames(names[zone]), loads[zone]),
+			Message: fmt.Sprintf("zone %q has too few members for its share of the replicas (groups: %s): each gets %.1f times as many entries "+
+				"as a member of another zone, and evicts them early", zone, firstNames(names[zone]), loads[zone]),
 			Remedy: "add members to the zone, or spread the members evenly across zones",
 		})
 	}

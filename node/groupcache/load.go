@@ -84,7 +84,7 @@ type peerKey struct{}
 const hotOdds = 10
 
 // errEvicted means that lookup has found a value that was evicted before it was read.
-var errEvicted = errors.New("the value was evicted")
+var errEvicted = errors.New("the cached value was evicted before it could be read")
 
 // fetch gets a value from a peer that a PeerPicker has named.
 func (g *Group) fetch(ctx context.Context, key string) (node.Value, error) {

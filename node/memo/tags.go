@@ -250,7 +250,7 @@ func fillIn(stamps []stamp, now map[string]reading, readErr error) (err error) {
 		if value := now[s.Key].stamp; len(value) == stampLength {
 			stamps[i].Value = value
 		} else if err == nil {
-			err = cmp.Or(readErr, fmt.Errorf("memo: tag %q was overwritten by a Set; invalidate the tag to repair it", s.Key))
+			err = cmp.Or(readErr, fmt.Errorf("memo: invalidation tag %q is corrupt because a Set overwrote it; invalidate the tag to repair it", s.Key))
 		}
 	}
 	return err

@@ -186,7 +186,7 @@ func (r *record) encode() ([]byte, error) {
 	return b, err
 }
 
-var errNoRecord = errors.New("invalid object metadata; check that the group is configured as an object group on all members")
+var errNoRecord = errors.New("invalid object metadata; check that all members configure this group to cache objects (large files in chunks)")
 
 func decodeRecord(data []byte) (*record, error) {
 	if len(data) == 0 || data[0] != recordFormat {

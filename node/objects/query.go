@@ -50,9 +50,9 @@ func (g *Group) SetQuery(q Query) error {
 }
 
 var (
-	errQuery = errors.New(`this group does not accept query strings; set its origin's option "query" to ignore or keep, ` +
+	errQuery = errors.New(`this group does not accept URL query strings; set its origin's option "query" to "ignore" or "keep", ` +
 		"or encode a question mark in a key as %3F")
-	errQueryNotKept = errors.New(`the key has a query string, but the origin's option "query" is not set to keep on all members`)
+	errQueryNotKept = errors.New(`cannot load a key with a URL query string: set the origin's option "query" to "keep" on all members`)
 )
 
 // keyWithQuery returns the key for a URL that has a query, which may be empty.

@@ -32,7 +32,7 @@ func (b *binding) refuseClock() error {
 }
 
 // errNoKey means that the text of a key, as the trigger would write it, is in doubt.
-var errNoKey = errors.New("cannot derive row-level dependencies from the arguments")
+var errNoKey = errors.New("cannot determine from the SQL query's arguments which rows it reads")
 
 // texts returns the canonical text of a parameter or a literal, or those of its elements. A null
 // equals nothing, so it is left out. An argument is replaced only if it gives valid keys.

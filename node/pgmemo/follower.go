@@ -300,7 +300,7 @@ func (f *follower) record(o outcome, err error) {
 		if o.reset == resetAtFirstPoll {
 			level = zerolog.DebugLevel
 		}
-		log.WithLevel(level).Str("reason", o.reset).Msg("invalidated all cached values from the database")
+		log.WithLevel(level).Str("reason", o.reset).Msg("invalidated all cached values that depend on the database")
 	} else if o.ddl != "" {
 		log.Info().Str("object", o.ddl).Msg("schema change detected; invalidated the affected queries")
 	}

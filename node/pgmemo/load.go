@@ -24,7 +24,7 @@ import (
 // Either way, the batch begins by selecting the session, so a wrong assumption is noticed.
 
 // errUnknownSession means that a connection must be asked for its session.
-var errUnknownSession = errors.New("the session is not the assumed one")
+var errUnknownSession = errors.New("the PostgreSQL connection's settings, such as role and search_path, are unknown or have changed")
 
 // sendInLoad sends some queries if ctx is that of a Load.
 func (db *DB) sendInLoad(ctx context.Context, queries ...*pgx.QueuedQuery) (_ pgx.BatchResults, isLoad bool) {

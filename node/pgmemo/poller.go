@@ -225,7 +225,7 @@ func (p *poller) query(ctx context.Context, since cursor, kind pollKind) (*news,
 		kind = max(kind, comparingPoll)
 		p.tidiedAt = time.Time{}
 	}
-	return nil, errors.New("the tables of the schema p2pcache were reset repeatedly during the poll")
+	return nil, errors.New("cannot read database changes: the tables in schema p2pcache were reset repeatedly during one poll")
 }
 
 // readChanges calls p2pcache.read_changes. Most quick polls find that no transaction has ended, and

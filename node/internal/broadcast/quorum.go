@@ -17,10 +17,10 @@ import (
 
 var (
 	errOtherRing = &message.UnreachableError{
-		Err: errors.New("cannot confirm that the invalidation reached all members: its sender is not on the hash ring"),
+		Err: errors.New("cannot confirm that the invalidation reached all members: the member that sent it is not on the hash ring"),
 	}
 	errUnheard = &message.UnreachableError{
-		Err: errors.New("cannot accept the handoff yet: the key's owner and replicas would not send later writes to this member"),
+		Err: errors.New("cannot accept the handoff of a key yet: its owner or a replica does not know that this member needs its writes"),
 	}
 )
 

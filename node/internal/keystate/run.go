@@ -260,7 +260,7 @@ var ErrCycle = errors.New("a loader waits for its own key")
 // ErrAlone means that a key must be loaded by itself, and not with the others of a LoadMany. A
 // caller gets it if it must not wait for that call, and a load may return it too. Do then starts
 // over, and DoMany returns it.
-var ErrAlone = errors.New("the key must be loaded individually")
+var ErrAlone = errors.New("cannot get the key from a shared or batched load")
 
 // NoteGet must be called before the Run's Loader waits for a Get.
 func (r *Run) NoteGet() {

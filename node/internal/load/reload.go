@@ -13,7 +13,7 @@ import (
 )
 
 // ErrReloaded means that a recent reload of the key has failed.
-var ErrReloaded = errors.New("the value was just reloaded")
+var ErrReloaded = errors.New("cannot reload the undecodable cached value: a recent reload from the origin failed")
 
 // Unusable is a key, and the version of its value that could not be decoded.
 type Unusable struct {

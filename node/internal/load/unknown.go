@@ -26,9 +26,9 @@ import (
 // have left the cluster or were declared failed are not needed, so the errors end with the fault.
 
 var (
-	errHidden   = errors.New("the member cannot serve its entry until it has synced missed writes")
-	errOnDisk   = errors.New("the member has not restored its snapshot yet")
-	errNotAsked = errors.New("the member has not synced missed writes yet")
+	errHidden   = errors.New("a member that may have the key cannot serve it until it has synced the writes that it missed")
+	errOnDisk   = errors.New("a member that may have the key has not restored its snapshot from disk yet")
+	errNotAsked = errors.New("cannot read the key from a member that is still syncing writes that it missed")
 )
 
 // ReportsUnknown reports whether the group fails a read instead of taking a key for absent that may

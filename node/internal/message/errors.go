@@ -43,7 +43,7 @@ var (
 	ErrNoGroup = fmt.Errorf("%w, or does not have the group", ErrLeft)
 
 	// ErrOldRelease means that a member runs a release that does not know the request.
-	ErrOldRelease = errors.New("the member runs an earlier release")
+	ErrOldRelease = errors.New("the other member runs an earlier release that does not support this request")
 
 	// ErrNoQuorum is the error of that name in package node. Its text is part of the protocol: a
 	// code of its own would be unknown to earlier releases and their clients.

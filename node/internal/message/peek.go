@@ -36,7 +36,7 @@ type Peek struct {
 func ReadPeek(r *transport.Request) Peek { return Peek{AcceptsStale: r.Stale} }
 
 // ErrNotHeld means that a peer has replied that it has no entry of a key.
-var ErrNotHeld = errors.New("the member has no entry for the key")
+var ErrNotHeld = errors.New("the key is not cached on the member that was asked")
 
 var errWithheld = errors.New("the member may have an entry, but cannot serve it yet")
 

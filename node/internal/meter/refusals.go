@@ -44,12 +44,12 @@ const (
 
 // LongKey logs a key with more than most bytes.
 func (r *Refusals) LongKey(key string, most int) {
-	withKey(r.line(longKey), key).Int("limit", most).Msg("rejected a key that is too long; raise the group's max-key")
+	withKey(r.line(longKey), key).Int("limit", most).Msg(`rejected a key that is too long; raise the group's option "max-key"`)
 }
 
 // LongValue logs a value with more than most bytes. Its length may be unknown.
 func (r *Refusals) LongValue(key string, most int) {
-	withKey(r.line(longValue), key).Int("limit", most).Msg("rejected a value that is too large; raise the group's max-value")
+	withKey(r.line(longValue), key).Int("limit", most).Msg(`rejected a value that is too large; raise the group's option "max-value"`)
 }
 
 // NoRoom logs a value that would take too much of a group of a size.

@@ -15,7 +15,7 @@ import (
 // the writer: if that gives up, some members would be left with the old value.
 const PropagationTimeout = 2 * time.Minute
 
-var errNewer = errors.New("another member has a newer version of the key")
+var errNewer = errors.New("cannot confirm the write: another member has a newer version of the key")
 
 // propagateWithin is stepPropagate. If the writer is a caller of this member, it returns when ctx
 // ends, and the propagation continues in the background.

@@ -155,7 +155,7 @@ func (s *Saver) Commit() {
 	n.cfg.Logger.Info().Str("file", n.dir.join(FileName)).Int64("entries", entries.saved).Int64("bytes", s.w.offset).
 		Int64("unrestored", entries.unrestored).Int64("spilled", entries.spilled).Dur("took_ms", s.took+time.Since(began)).Msg("saved a snapshot")
 	if s.left > 0 {
-		n.cfg.Logger.Warn().Int64("entries", s.left).Msg("ran out of time to save the least used entries in the snapshot; raise the drain timeout")
+		n.cfg.Logger.Warn().Int64("entries", s.left).Msg("ran out of time to save the snapshot, so the least used entries were left out; raise the drain timeout")
 	}
 }
 

@@ -121,7 +121,7 @@ func (n *Node) learn(from string, parts []*pb.Log, wasAlone bool) (complete bool
 func (g *Group) dropLost(part *pb.Log, kept uint64) {
 	warning := g.node.cfg.Logger.Warn().Str("group", g.cfg.Name)
 	if keys := journal.DecodeFilter(part.Filter); keys != nil {
-		warning.Msg("missed more writes than another member's write journal retains; dropping keys that may be stale")
+		warning.Msg("this member missed more writes than another member's write journal retains; dropping keys that may be stale")
 		g.cfg.Store.Drop(kept, part.Lost, keys.Has)
 		return
 	}

@@ -11,7 +11,7 @@ import (
 )
 
 // ErrGone means that the process of a member has ended.
-var ErrGone = errors.New("the member is no longer running")
+var ErrGone = errors.New("the request failed because the other member is no longer running")
 
 // OldError means that a member runs an earlier release, which has no journal.
 type OldError struct {

@@ -133,10 +133,10 @@ func (q *Quorum) errLocked() error {
 	name, size, known := s.roster.View.Self.Name, s.quorum.Size(), 1+len(s.roster.View.Others)
 	switch {
 	case s.quorum.BypassesNobody():
-		return fmt.Errorf("%s has just reached quorum and is waiting for other members to confirm", name)
+		return fmt.Errorf("member %s cannot serve the request yet: it has just reached quorum, and is waiting for other members to confirm", name)
 	case s.quorum.HasLease():
 		bypassed := slices.Sorted(slices.Values(s.quorum.Bypassed()))
-		return fmt.Errorf("%s cannot reach %s, which may still have a quorum", name, strings.Join(bypassed, ", "))
+		return fmt.Errorf("member %s cannot serve the request: it cannot reach %s, which may still have a quorum (risk of split brain)", name, strings.Join(bypassed, ", "))
 	case known < size:
 		return fmt.Errorf("%w: %s requires %d members but sees only %d", message.ErrNoQuorum, name, size, known)
 	}

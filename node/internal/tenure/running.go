@@ -69,7 +69,7 @@ func (r Running) End() {
 
 // Errors of Begin.
 var (
-	ErrChanged     = errors.New("the hash ring has changed")
+	ErrChanged     = errors.New("the hash ring changed before the write began, so the key may have a new owner")
 	ErrUnconfirmed = errors.New("not all members have confirmed the key's new owner")
 )
 

@@ -122,7 +122,7 @@ func New(ctx context.Context, n *node.Node, dsn string, cfg Config) (*Cache, err
 
 func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache, err error) {
 	if n == nil {
-		return nil, errors.New("the node must not be nil")
+		return nil, errors.New("the *node.Node argument must not be nil")
 	}
 	if err := cfg.validate(); err != nil {
 		return nil, err

@@ -203,7 +203,7 @@ func testConnections(t *testing.T, dsn string) {
 		before := totals(i)
 		eventually(t, "it is analyzed", func() bool {
 			ask(t.Context(), t, conn, "SELECT 1")
-			return reasonOf(i, "SELECT 1") != "the query is not analyzed yet"
+			return reasonOf(i, "SELECT 1") != "cannot cache the SQL query yet: the cache has not determined which tables it reads"
 		})
 		if after := totals(i); after.Hits+after.Misses != before.Hits+before.Misses {
 			t.Errorf("it is cached: %+v", i.cache.Statements())

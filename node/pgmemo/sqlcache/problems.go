@@ -36,7 +36,7 @@ func (c *Cache) problems(isBypassing bool) (all []node.Problem) {
 	if at := c.wrongResultAt.Load(); at != nil && time.Since(*at) < wrongResultLasts {
 		all = append(all, node.Problem{
 			Kind: ProblemWrongResult, Subject: group, Critical: true,
-			Message: fmt.Sprintf("SQL cache %q had a result that differed from the database %v ago; "+
+			Message: fmt.Sprintf("SQL cache %q failed verification %v ago: a query's cached result differed from the database; "+
 				"this member no longer caches that query, but other members may", group, time.Since(*at).Round(time.Second)),
 			Remedy: "find the query in this member's log, run it with sqlcache.Bypass, and report a bug",
 		})

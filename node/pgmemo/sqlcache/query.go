@@ -158,8 +158,8 @@ func (q *call) serve(ctx context.Context, cached *result, isAdmitted bool, took 
 }
 
 var (
-	errTooLarge = errors.New("the result is larger than MaxResultBytes")
-	errFailed   = errors.New("the query failed")
+	errTooLarge = errors.New("cannot cache the query result: it is larger than MaxResultBytes")
+	errFailed   = errors.New("no result to cache: the SQL query failed")
 )
 
 // load runs a query that has missed, once its value depends on what it reads.

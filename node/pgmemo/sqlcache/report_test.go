@@ -130,7 +130,7 @@ func testReasons(t *testing.T, dsn string) {
 		sql         string
 		args        []any
 	}{
-		{"not-analyzed", "the query is not analyzed yet", i, "SELECT id FROM users", nil},
+		{"not-analyzed", "has not determined which tables it reads", i, "SELECT id FROM users", nil},
 		{"refused", "TABLESAMPLE returns random rows", i, "SELECT name FROM users TABLESAMPLE SYSTEM (50)", nil},
 		{"refused", "pass its value as an argument", i, "SELECT current_date FROM users", nil},
 		{"refused", "the query locks rows", i, nameOf + " FOR SHARE", []any{1}},

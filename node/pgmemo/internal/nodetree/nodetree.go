@@ -101,7 +101,7 @@ func Parse(text string) (*Node, error) {
 	p := parser{rest: text}
 	n := p.value(p.next())
 	if p.next() != "" {
-		p.fail(errors.New("unexpected trailing text"))
+		p.fail(errors.New("unexpected text after the last node"))
 	}
 	if p.err != nil {
 		return nil, fmt.Errorf("failed to read the query's parse tree: %w", p.err)
@@ -151,7 +151,7 @@ func (p *parser) value(first string) *Node {
 	case "<>":
 		return nil
 	case "", ")", "}":
-		p.fail(fmt.Errorf("expected a value, got %q", first))
+		p.fail(fmt.Errorf("expected a node, list or scalar, got %q", first))
 		return nil
 	}
 	return &Node{text: first}
@@ -163,7 +163,7 @@ func (p *parser) node() *Node {
 	for token := p.next(); token != "}" && p.err == nil; token = p.next() {
 		name, isName := strings.CutPrefix(token, ":")
 		if !isName {
-			p.fail(fmt.Errorf("expected a field of %s, got %q", n.kind, token))
+			p.fail(fmt.Errorf("expected a field name in node %s, got %q", n.kind, token))
 		}
 		value := p.value(p.next())
 		if name == "constvalue" && value != nil {
@@ -186,7 +186,7 @@ func (p *parser) list() *Node {
 // datum returns all bytes in the brackets. A type that is passed by value has more than its length.
 func (p *parser) datum(length string) *Node {
 	if _, err := strconv.Atoi(length); err != nil || p.next() != "[" {
-		p.fail(errors.New("expected a datum"))
+		p.fail(errors.New("malformed constant: expected its length and its bytes in brackets"))
 	}
 	var bytes []byte
 	for token := p.next(); token != "]" && p.err == nil; token = p.next() {

@@ -11,13 +11,13 @@ import (
 )
 
 // ErrNotAnalyzed means that a query has no analysis, or that DDL has outdated it.
-var ErrNotAnalyzed = errors.New("the query is not analyzed yet")
+var ErrNotAnalyzed = errors.New("cannot cache the SQL query yet: the cache has not determined which tables it reads")
 
 // These errors say where a connection leads.
 var (
 	ErrOtherDatabase = errors.New("the connection uses a different database than the cache's DSN")
-	ErrStandby       = errors.New("the connection is to a standby")
-	ErrOtherServer   = errors.New("the connection is to a different PostgreSQL server than the one polled for changes")
+	ErrStandby       = errors.New("cannot use the cache on this connection: its PostgreSQL server is a standby, not the primary")
+	ErrOtherServer   = errors.New("cannot use the cache on this connection: its PostgreSQL server is not the one that the cache polls for changes")
 )
 
 // ErrOtherSettings means that names in a query may not mean the same as in its analysis.
