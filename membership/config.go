@@ -192,7 +192,7 @@ func (c Config) validate() (endpoint, error) {
 		}
 	}
 	if c.MaxMembers < 1 || c.MaxMembers > maxMaxMembers {
-		return endpoint{}, fmt.Errorf("max members must be between 1 and %d, got %d", maxMaxMembers, c.MaxMembers)
+		return endpoint{}, fmt.Errorf("the maximum number of members must be between 1 and %d, got %d", maxMaxMembers, c.MaxMembers)
 	}
 	if err := c.Profile.validate(); err != nil {
 		return endpoint{}, fmt.Errorf("invalid gossip profile: %w", err)
@@ -258,7 +258,7 @@ func checkIP(ip netip.Addr) error {
 	case ip.IsUnspecified(), ip.IsMulticast():
 		return errors.New("must be a unicast IP address")
 	case ip.Zone() != "":
-		return errors.New("must not have an IPv6 zone")
+		return errors.New("must not have an IPv6 zone (interface suffix)")
 	}
 	return nil
 }

@@ -74,15 +74,15 @@ func newEpochs(broadcasts *broadcasts) *epochs {
 func (e *epochs) raise(name string, number uint64) error {
 	switch {
 	case len(name) > maxEpochNameBytes:
-		return fmt.Errorf("epoch name is %d bytes long, the limit is %d", len(name), maxEpochNameBytes)
+		return fmt.Errorf("the name of the epoch (a cluster-wide counter) is %d bytes long, the limit is %d", len(name), maxEpochNameBytes)
 	case number == 0:
-		return errors.New("epoch must be at least 1, got 0")
+		return errors.New("an epoch (a cluster-wide counter) must be at least 1, got 0")
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	last, known := e.numbers[name]
 	if !known && len(e.numbers) >= maxEpochs {
-		return fmt.Errorf("too many epoch names: the limit is %d", maxEpochs)
+		return fmt.Errorf("too many epochs (cluster-wide counters): the limit is %d", maxEpochs)
 	}
 	if number <= last {
 		return nil

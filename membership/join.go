@@ -166,7 +166,7 @@ func (c *Cluster) joinAddrs(ctx context.Context, others []netip.AddrPort) error 
 }
 
 // errSelf says that a seed stands for this member alone.
-var errSelf = errors.New("the seed is this member")
+var errSelf = errors.New("cannot join through the seed: its address is this member's own")
 
 // otherAddrs is withoutOwnAddrs, but does not rely on the advertised address before that was
 // checked. If it was copied from the seed's settings, this member would otherwise serve alone.

@@ -26,7 +26,7 @@ var (
 	errHungUp = errors.New("connection closed without a response")
 
 	// These are the findings of explainHangUp.
-	errOtherSecret = errors.New("the secrets probably differ")
+	errOtherSecret = errors.New("the cluster secrets probably differ")
 	errOtherLabel  = errors.New("the cluster names probably differ")
 )
 

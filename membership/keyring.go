@@ -46,7 +46,7 @@ func (c *Cluster) changeKeys(call string, key []byte, change func(*keyring, []by
 	}
 	k := c.keys
 	if !k.isEnabled() {
-		return callError(call, errors.New("gossip is not encrypted; restart the member with a key"))
+		return callError(call, errors.New("gossip is not encrypted; restart this member with an encryption key"))
 	}
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -87,14 +87,14 @@ func (k *keyring) addLocked(key []byte) error {
 		return err
 	}
 	if !k.hasLocked(key) && len(k.ring.GetKeys()) >= maxKeys {
-		return fmt.Errorf("too many keys: the limit is %d", maxKeys)
+		return fmt.Errorf("too many encryption keys: the limit is %d", maxKeys)
 	}
 	return k.ring.AddKey(slices.Clone(key))
 }
 
 func (k *keyring) useLocked(key []byte) error {
 	if !k.hasLocked(key) {
-		return errors.New("the key is not in the keyring; add it first")
+		return errors.New("the encryption key is not in the keyring; add it first")
 	}
 	return k.ring.UseKey(slices.Clone(key))
 }
@@ -102,7 +102,7 @@ func (k *keyring) useLocked(key []byte) error {
 func (k *keyring) removeLocked(key []byte) error {
 	inUse := k.ring.GetPrimaryKey()
 	if bytes.Equal(inUse, key) {
-		return errors.New("the key is in use; switch to another key first")
+		return errors.New("the encryption key is in use; switch to another one first")
 	}
 	if !k.hasLocked(key) {
 		return nil
@@ -127,7 +127,7 @@ func (k *keyring) hasLocked(key []byte) bool {
 
 func checkKey(key []byte) error {
 	if memberlist.ValidateKey(key) != nil {
-		return fmt.Errorf("gossip key must be 16, 24 or 32 bytes long, got %d", len(key))
+		return fmt.Errorf("gossip encryption key must be 16, 24 or 32 bytes long, got %d", len(key))
 	}
 	return nil
 }

@@ -125,7 +125,7 @@ func decodeMember(name string, ip []byte, port uint16, meta []byte, allowForeign
 	m := Member{Name: name}
 	addr, ok := netip.AddrFromSlice(ip)
 	if !ok || port == 0 {
-		return m, fmt.Errorf("invalid gossip address: IP of %d bytes, port %d", len(ip), port)
+		return m, fmt.Errorf("invalid gossip address: expected an IP address and a nonzero port, got a %d-byte address and port %d", len(ip), port)
 	}
 	m.GossipAddr = netip.AddrPortFrom(addr.Unmap(), port).String()
 	if len(meta) > memberlist.MetaMaxSize {
@@ -201,7 +201,7 @@ func checkHTTPAddr(addr string, gossip netip.Addr, allowForeign bool) error {
 	case err == nil && ip.IsLoopback() && !gossip.IsLoopback() && !allowForeign:
 		return fmt.Errorf("HTTP address %q is on loopback, which other machines cannot reach; use the gossip IP address %s", addr, gossip)
 	case !allowForeign:
-		return fmt.Errorf("HTTP address %q does not match the gossip IP address %s; use the same IP address, or allow foreign HTTP addresses on all members", addr, gossip)
+		return fmt.Errorf("HTTP address %q does not match the gossip IP address %s; use the same IP address, or set AllowForeignHTTP (--allow-foreign-http) on all members", addr, gossip)
 	case err != nil:
 		return checkHostName(host)
 	}

@@ -206,7 +206,7 @@ func (c *Cluster) aloneAtTakenAddr() (Isolation, bool) {
 				Unreachable: true,
 				Critical:    true,
 				Cause:       fmt.Sprintf("this member advertises the gossip address %s, which belongs to member %q", m.GossipAddr, m.Name),
-				Remedy:      "advertise a different address; " + c.cfg.mappedPortRemedy(),
+				Remedy:      "advertise a different gossip address; " + c.cfg.mappedPortRemedy(),
 			}, true
 		}
 	}

@@ -109,7 +109,7 @@ func (p *Profile) set(text string) (err error) {
 		return fmt.Errorf("unknown option %q", name)
 	}
 	if err != nil {
-		return fmt.Errorf("invalid value %q for %s", value, name)
+		return fmt.Errorf("invalid value %q for option %q", value, name)
 	}
 	return nil
 }
@@ -165,19 +165,19 @@ const (
 func (p Profile) validate() error {
 	for name, d := range p.durations() {
 		if *d < minInterval {
-			return fmt.Errorf("%s must be at least %v, got %v", name, minInterval, *d)
+			return fmt.Errorf("option %q must be at least %v, got %v", name, minInterval, *d)
 		}
 	}
 	for name, n := range p.numbers() {
 		if *n < 1 || *n > maxMult {
-			return fmt.Errorf("%s must be between 1 and %d, got %d", name, maxMult, *n)
+			return fmt.Errorf("option %q must be between 1 and %d, got %d", name, maxMult, *n)
 		}
 	}
 	if p.ProbeTimeout >= p.ProbeInterval {
-		return errors.New("probe-timeout must be less than probe-interval")
+		return errors.New(`option "probe-timeout" must be less than "probe-interval"`)
 	}
 	if most := maxPatience / time.Duration(p.SuspicionMult); p.ProbeInterval > most {
-		return fmt.Errorf("probe-interval must be at most %v with suspicion-mult %d, got %v", most, p.SuspicionMult, p.ProbeInterval)
+		return fmt.Errorf(`option "probe-interval" must be at most %v when "suspicion-mult" is %d, got %v`, most, p.SuspicionMult, p.ProbeInterval)
 	}
 	return nil
 }

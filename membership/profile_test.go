@@ -31,8 +31,8 @@ func TestProfilesAreParsed(t *testing.T) {
 		"lan,suspicion-mult=101":            "between 1 and 100",
 		"lan,gossip-interval=-1s":           "at least 1ms",
 		"lan,probe-interval=2562047h":       "at most 160h0m0s",
-		"lan,probe-timeout=2562047h":        "less than probe-interval",
-		"lan,probe-timeout=250ms":           "less than probe-interval",
+		"lan,probe-timeout=2562047h":        `less than "probe-interval"`,
+		"lan,probe-timeout=250ms":           `less than "probe-interval"`,
 		"lan,probe-interval=2s,suspicion=3": `unknown option "suspicion"`,
 	} {
 		if _, err := membership.ParseProfile(text); err == nil || !strings.Contains(err.Error(), says) {

@@ -126,7 +126,7 @@ func (w *reachWatcher) stayOffRing(self Member, blocked string) {
 		Unreachable: true,
 		Cause: fmt.Sprintf("the network link between %s and %s is down, and %[2]s cannot use a relay, so this member is off the "+
 			"hash ring and caches nothing", self.Name, blocked),
-		Remedy: "repair the link, or upgrade " + blocked,
+		Remedy: "repair the network link, or upgrade member " + blocked,
 	}
 	w.c.unreached.Store(&found)
 	w.c.log.line(zerolog.ErrorLevel, "a network link is down", fewLines, func(e *zerolog.Event) {

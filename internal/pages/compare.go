@@ -171,16 +171,16 @@ func (c *comparer) note(member string, found map[difference]bool) {
 		d.write(c.log.Warn().Str("group", d.group).Str("member", member))
 	}
 	if more := len(fresh) - maxDifferenceLines; more > 0 {
-		c.log.Warn().Int("groups", more).Str("member", member).Msg("more groups differ between members; run p2pcache groups for the full list")
+		c.log.Warn().Int("groups", more).Str("member", member).Msg("more cache groups differ between members than were logged; run p2pcache groups for the full list")
 	}
 }
 
 func (d difference) write(line *zerolog.Event) {
 	switch (GroupSettings{}) {
 	case d.here:
-		line.Msg("groups differ between members: the group is missing on this member; run p2pcache groups to compare")
+		line.Msg("cache groups differ between members: the group is missing on this member; run p2pcache groups to compare")
 	case d.there:
-		line.Msg("groups differ between members: the group is missing on the other member; run p2pcache groups to compare")
+		line.Msg("cache groups differ between members: the group is missing on the other member; run p2pcache groups to compare")
 	default:
 		var here, there []string
 		for i, own := range d.here.options() {
@@ -189,7 +189,7 @@ func (d difference) write(line *zerolog.Event) {
 			}
 		}
 		line.Str("here", strings.Join(here, ",")).Str("there", strings.Join(there, ",")).
-			Msg("groups differ between members: the group has different settings on the other member; run p2pcache groups to compare")
+			Msg("cache groups differ between members: the group has different settings on the other member; run p2pcache groups to compare")
 	}
 }
 
@@ -204,7 +204,8 @@ func (p *Pages) CheckObjects(ctx context.Context) error {
 		for name, there := range theirs.Groups {
 			if here, has := own.Groups[name]; has && theirs.Ready && here.Objects != there.Objects {
 				where := map[bool]string{true: "this member", false: members[i].Name}
-				return fmt.Errorf("the group %q holds objects on %s, but plain values on %s", name, where[here.Objects], where[there.Objects])
+				return fmt.Errorf("the group %q holds objects on %s, but plain values on %s; "+
+					`set the group option "chunk" (objects cached in chunks) on all members or on none`, name, where[here.Objects], where[there.Objects])
 			}
 		}
 		return nil

@@ -24,7 +24,7 @@ const (
 )
 
 // errNoRestore is the error for a member whose answer shows that it does not know of Restore.
-var errNoRestore = errors.New("--restore is not supported by the earlier release that this member runs; only its list of lost members was updated")
+var errNoRestore = errors.New("the member runs an earlier release that does not support --restore, so it only updated its list of lost members")
 
 // Forgetting is a request to forget a member.
 type Forgetting struct {

@@ -136,7 +136,7 @@ type alike struct {
 	groups map[string]GroupSettings
 }
 
-var errGroupsChanged = errors.New("the member's groups changed during the request; try again")
+var errGroupsChanged = errors.New("a member's cache groups were reconfigured while they were being listed; try again")
 
 // serveGroups asks all members for their digests, and one member for the groups of each digest.
 func (c *cluster) serveGroups(w http.ResponseWriter, r *http.Request) {

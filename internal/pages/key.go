@@ -80,7 +80,7 @@ func heldHere(n Node, group, key string) (*Held, error) {
 func groupAndKey(r *http.Request) (group, key string, err error) {
 	q, err := url.ParseQuery(r.URL.RawQuery)
 	if err == nil && (!q.Has("group") || !q.Has("key")) {
-		err = errors.New("the parameters group and key are both required, as in ?group=GROUP&key=KEY")
+		err = errors.New("the URL parameters \"group\" and \"key\" are both required, as in ?group=GROUP&key=KEY")
 	}
 	return q.Get("group"), q.Get("key"), err
 }

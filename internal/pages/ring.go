@@ -85,7 +85,7 @@ func serveRing(n Node) http.HandlerFunc {
 // error.
 func ownersLimit(n Node, q url.Values, all int) (limit, code int, err error) {
 	if !q.Has("group") || !q.Has("key") {
-		return 0, http.StatusBadRequest, fmt.Errorf("the parameters group and key are both required, as in %s?group=GROUP&key=KEY", RingPath)
+		return 0, http.StatusBadRequest, fmt.Errorf("the URL parameters \"group\" and \"key\" are both required, as in %s?group=GROUP&key=KEY", RingPath)
 	}
 	if _, ok := n.Group(q.Get("group")); !ok {
 		return 0, http.StatusNotFound, fmt.Errorf("unknown group %q", q.Get("group"))
@@ -95,7 +95,7 @@ func ownersLimit(n Node, q url.Values, all int) (limit, code int, err error) {
 	}
 	limit, err = strconv.Atoi(q.Get("n"))
 	if err != nil || limit < 1 {
-		return 0, http.StatusBadRequest, fmt.Errorf("n must be a positive integer, got %q", q.Get("n"))
+		return 0, http.StatusBadRequest, fmt.Errorf(`URL parameter "n" must be a positive integer, got %q`, q.Get("n"))
 	}
 	return min(limit, all), 0, nil
 }

@@ -38,13 +38,13 @@ func TestARingQueryThatMakesNoSenseIsRefused(t *testing.T) {
 		code int
 		body string
 	}{
-		"?group=scores":           {http.StatusBadRequest, "the parameters group and key are both required, as in /debug/ring?group=GROUP&key=KEY\n"},
-		"?key=Tom":                {http.StatusBadRequest, "the parameters group and key are both required, as in /debug/ring?group=GROUP&key=KEY\n"},
-		"?n=1":                    {http.StatusBadRequest, "the parameters group and key are both required, as in /debug/ring?group=GROUP&key=KEY\n"},
+		"?group=scores":           {http.StatusBadRequest, "the URL parameters \"group\" and \"key\" are both required, as in /debug/ring?group=GROUP&key=KEY\n"},
+		"?key=Tom":                {http.StatusBadRequest, "the URL parameters \"group\" and \"key\" are both required, as in /debug/ring?group=GROUP&key=KEY\n"},
+		"?n=1":                    {http.StatusBadRequest, "the URL parameters \"group\" and \"key\" are both required, as in /debug/ring?group=GROUP&key=KEY\n"},
 		"?group=x%0A&key=Tom":     {http.StatusNotFound, `unknown group "x\n"` + "\n"},
-		"?group=scores&key=a&n=0": {http.StatusBadRequest, `n must be a positive integer, got "0"` + "\n"},
-		"?group=scores&key=a&n=":  {http.StatusBadRequest, `n must be a positive integer, got ""` + "\n"},
-		"?group=scores&key=a&n=x": {http.StatusBadRequest, `n must be a positive integer, got "x"` + "\n"},
+		"?group=scores&key=a&n=0": {http.StatusBadRequest, `URL parameter "n" must be a positive integer, got "0"` + "\n"},
+		"?group=scores&key=a&n=":  {http.StatusBadRequest, `URL parameter "n" must be a positive integer, got ""` + "\n"},
+		"?group=scores&key=a&n=x": {http.StatusBadRequest, `URL parameter "n" must be a positive integer, got "x"` + "\n"},
 		"?group=scores&key=%zz":   {http.StatusBadRequest, `invalid URL escape "%zz"` + "\n"},
 	} {
 		w := ask(shown(t), http.MethodGet, "/debug/ring"+query)

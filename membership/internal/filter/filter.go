@@ -31,17 +31,17 @@ const (
 // Errors that callers distinguish. The text of any other error says why something was refused.
 var (
 	// ErrTunnel says that an incoming stream begins with a TunnelHead, which has been read.
-	ErrTunnel = errors.New("the stream is a tunnel for gossip packets")
+	ErrTunnel = errors.New("expected a gossip request, got gossip packets tunneled over TCP")
 
 	// ErrHTTP says that an HTTP server answers on an outgoing stream.
-	ErrHTTP = errors.New("the response is HTTP")
+	ErrHTTP = errors.New("expected a gossip response, got HTTP")
 
 	// ErrMalformed says that a packet or stream does not have the format of memberlist.
 	ErrMalformed = errors.New("malformed gossip message")
 
 	// ErrProbe says that an incoming stream is an HTTPProbe. It is no fault of its own: the stream
 	// that its sender opened before was refused, for the true cause.
-	ErrProbe = errors.New("a joining member is checking whether this port serves HTTP")
+	ErrProbe = errors.New("rejected an HTTP probe on the gossip port, sent by a member that failed to join")
 )
 
 var (
@@ -255,10 +255,10 @@ func (f *Filter) checkPushPull(r io.Reader, src Source) error {
 	}
 	// Twice the maximum, because a push-pull also contains members that were gone recently.
 	if head.Nodes < 0 || head.Nodes > 2*f.maxMembers {
-		return fmt.Errorf("state sync has an invalid or excessive member count: %d", head.Nodes)
+		return fmt.Errorf("gossip state sync message has an invalid or excessive member count: %d", head.Nodes)
 	}
 	if head.UserStateLen < 0 || head.UserStateLen > maxNewsBytes {
-		return fmt.Errorf("state sync has an invalid or excessive size: %d bytes", head.UserStateLen)
+		return fmt.Errorf("gossip state sync message has an invalid or excessive size: %d bytes", head.UserStateLen)
 	}
 	src.Reserve(head.Nodes*nodeBytes + head.UserStateLen)
 	return nil

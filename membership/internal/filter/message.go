@@ -36,7 +36,7 @@ var (
 	errEmpty      = errors.New("empty gossip message")
 	errCompressed = errors.New("compressed gossip messages are not supported")
 
-	errTooManyPings = errors.New("rate limit for indirect pings exceeded")
+	errTooManyPings = errors.New("too many gossip requests to ping other members (indirect probes): rate limit exceeded")
 )
 
 func unexpectedType(kind byte) error { return fmt.Errorf("unexpected gossip message type %d", kind) }

@@ -83,7 +83,7 @@ func (f Files) pair() (tls.Certificate, error) {
 	}
 	pair, err := tls.X509KeyPair(cert, key)
 	if err != nil {
-		return tls.Certificate{}, fmt.Errorf("cannot load the certificate %s with the key %s: %w", f.Cert, f.Key, err)
+		return tls.Certificate{}, fmt.Errorf("cannot load the TLS certificate %s with the private key %s: %w", f.Cert, f.Key, err)
 	}
 	return pair, nil
 }

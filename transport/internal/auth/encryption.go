@@ -41,7 +41,7 @@ func (e Encryption) MarshalText() ([]byte, error) { return []byte(e.String()), n
 func (e *Encryption) UnmarshalText(text []byte) error {
 	i := slices.Index(encryptionNames, strings.ToLower(string(text)))
 	if i < 0 {
-		return fmt.Errorf("encryption must be auto, required or off, got %q", text)
+		return fmt.Errorf(`encryption must be "auto", "required" or "off", got %q`, text)
 	}
 	*e = Encryption(i)
 	return nil

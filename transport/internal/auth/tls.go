@@ -29,7 +29,7 @@ const maxHandshakeBytes = 16 << 10
 var (
 	errOtherKeyPair  = errors.New("the remote side has a different cluster secret")
 	errUnbound       = errors.New("the TLS handshake does not match the HTTP upgrade that preceded it")
-	errLongHandshake = fmt.Errorf("the handshake exceeds the limit of %d bytes", maxHandshakeBytes)
+	errLongHandshake = fmt.Errorf("the TLS handshake exceeds the limit of %d bytes", maxHandshakeBytes)
 
 	// ErrEarlyData means that bytes have arrived between an upgrade and its TLS handshake. Neither
 	// side sends any, and they must not pass for encrypted ones.

@@ -407,7 +407,7 @@ func (v *Verifier) IsForMember(r *http.Request) bool {
 
 // errOtherReceiver means that a write was signed for another verifier: that of another member, or
 // this member's before it restarted.
-var errOtherReceiver = errors.New("the write is signed for a different member process; sign it again for the receiver in this response's Gocache-Receiver header")
+var errOtherReceiver = errors.New("write rejected: it was signed for a different or since restarted member; sign it again with this response's Gocache-Receiver header")
 
 // IsMisdirected reports whether a request was refused because it is for another process. That is
 // normal after a restart, until the sender has learned of it.

@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	errUnwantedValue   = errors.New("only Set, GetMany and Update requests may have a value")
+	errUnwantedValue   = errors.New("only Set, GetMany and Update requests may carry a payload")
 	errTooManyRequests = fmt.Errorf("too many concurrent requests on this connection: the limit is %d", maxInFlight)
 	errTooManyLarge    = errors.New("too many large values are queued on this connection; retry later")
 	errBusy            = errors.New("the member has too many requests in progress; retry later")

@@ -14,7 +14,7 @@ import (
 )
 
 var (
-	errNoSession = errors.New("unknown or expired session; reconnect")
+	errNoSession = errors.New("cannot add a connection: the client's main connection is closed or unknown; reconnect")
 	errFull      = errors.New("too many connections use the binary protocol; use plain HTTP, or retry later")
 )
 

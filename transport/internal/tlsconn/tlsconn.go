@@ -35,7 +35,7 @@ type Socket struct {
 // any number of key updates, and never read the answers.
 const maxUnsent = 16 << 10
 
-var errUnsent = errors.New("too many TLS key updates")
+var errUnsent = errors.New("the remote side requested too many TLS key updates without reading the replies")
 
 // NewSocket returns a Socket that reads from conn and writes to it.
 func NewSocket(conn net.Conn) *Socket { return &Socket{Conn: conn, In: conn} }

@@ -98,7 +98,7 @@ func (r *FrameReader) Read() (Frame, error) {
 	head := r.buf[r.next:]
 	length := binary.BigEndian.Uint32(head)
 	if length == 0 || length > math.MaxInt32 {
-		return Frame{}, fmt.Errorf("invalid frame length %d", length)
+		return Frame{}, fmt.Errorf("binary protocol message has an invalid length of %d bytes", length)
 	}
 	k, total := Kind(head[4]), int(length)-1
 	inside := min(total, r.Max-frameHeadBytes)
@@ -114,7 +114,7 @@ func (r *FrameReader) Read() (Frame, error) {
 func (r *FrameReader) ReadSmall() (Frame, error) {
 	f, err := r.Read()
 	if err == nil && f.Rest > 0 {
-		return Frame{}, fmt.Errorf("protocol frame is %d bytes long, the limit is %d", len(f.Message)+f.Rest+frameHeadBytes, r.Max)
+		return Frame{}, fmt.Errorf("binary protocol message is %d bytes long, the limit is %d", len(f.Message)+f.Rest+frameHeadBytes, r.Max)
 	}
 	return f, err
 }

@@ -39,7 +39,7 @@ const (
 	requestHint       = 23<<3 | protofield.Varint
 )
 
-var errLateValue = errors.New("invalid protocol frame: the value is not the last field, or its offset is too large")
+var errLateValue = errors.New("malformed binary protocol message: the payload is not the last field, or the fields before it are too long")
 
 // MaxErrorText limits the text of an error, in bytes.
 const MaxErrorText = 4 << 10

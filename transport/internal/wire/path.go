@@ -11,8 +11,8 @@ import (
 var (
 	ErrNoGroup  = errors.New("missing group: the path must be " + Prefix + "<group>/<key>")
 	ErrNoKey    = errors.New("missing key: the path must be " + Prefix + "<group>/<key>")
-	ErrQuery    = errors.New("unexpected query string; encode a question mark in a key as %3F")
-	errNoPrefix = errors.New("prefix must not be empty; to purge the whole group, omit the query string")
+	ErrQuery    = errors.New("unexpected URL query string; encode a question mark in a cache key as %3F")
+	errNoPrefix = errors.New(`URL parameter "prefix" must not be empty; omit it to purge the whole group`)
 )
 
 const upperHex = "0123456789ABCDEF"
