@@ -284,9 +284,11 @@ func (o *Origin) call(ctx context.Context, c *Call, load func(context.Context) e
 		if answered || failed {
 			o.last.Store(&lastCall{time.Now(), failed})
 		}
-		if answered {
+		switch {
+		case c.inconclusive.Load():
+		case answered:
 			o.outcomes.noteAnswer()
-		} else if failed {
+		case failed:
 			o.outcomes.noteFailedCall(ctx, c, err)
 		}
 		if c.role != unwatched {

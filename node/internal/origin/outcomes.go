@@ -70,7 +70,7 @@ func (o *Origin) Failures() Failures {
 // noteFailedCall takes a call on this member that has ended with an error. ctx is that of the call.
 func (r *outcomes) noteFailedCall(ctx context.Context, c *Call, err error) {
 	switch {
-	case c.inconclusive.Load(), errors.Is(ctx.Err(), context.Canceled):
+	case errors.Is(ctx.Err(), context.Canceled):
 	case c.hasValues, errors.Is(err, ErrTooLarge): // the error concerns single keys
 		r.noteAnswer()
 	case c.role == probing: // the callers' load was delegated, and has its own outcome
