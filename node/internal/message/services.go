@@ -91,7 +91,7 @@ func Identify(ctx context.Context, client *transport.Client, name string, clock 
 	case err != nil:
 		return err
 	case resp.Code == transport.UnknownGroup:
-		return errors.New("the address belongs to a different member")
+		return errors.New("a different member answered at the address")
 	case resp.Code != transport.OK:
 		return unexpected(&resp)
 	case string(resp.Value) != name:

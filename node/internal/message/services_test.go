@@ -96,7 +96,7 @@ func TestIdentifyFailsAtAnotherMember(t *testing.T) {
 	m := newMember(t, false)
 	for want, resp := range map[string]transport.Response{
 		`the address belongs to member "c"`:         message.IdentityReply("c", 1),
-		"the address belongs to a different member": {Code: transport.UnknownGroup},
+		"a different member answered at the address": {Code: transport.UnknownGroup},
 		"unauthorized: why":                         {Code: transport.Unauthorized, Text: "why"},
 	} {
 		m.replyWith(resp)

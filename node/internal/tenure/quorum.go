@@ -140,7 +140,7 @@ func (q *Quorum) errLocked() error {
 	case known < size:
 		return fmt.Errorf("%w: %s requires %d members but sees only %d", message.ErrNoQuorum, name, size, known)
 	}
-	return fmt.Errorf("%w: %s requires %d members, but too few of the %d known members have renewed its lease", message.ErrNoQuorum, name, size, known)
+	return fmt.Errorf("%w: %s requires %d members, but this member has recent confirmation from too few of the %d that it knows", message.ErrNoQuorum, name, size, known)
 }
 
 // mayAct reports without a lock whether the member has its lease with a number, and bypasses nobody
