@@ -214,11 +214,16 @@ func TestAStreamBeyondTheLimitClosesTheOldest(t *testing.T) {
 		t.Cleanup(func() { _ = conn.Close() })
 		open = append(open, conn)
 	}
-	for range membership.MaxIncoming {
-		dial()
-	}
+	// On a slow machine, streams time out instead. Single further ones would never reach the limit.
 	eventually(t, "a drops streams", func() bool {
-		dial() // on a slow machine, some streams have timed out instead
+		for _, conn := range open {
+			_ = conn.Close()
+		}
+		open = nil
+		for range membership.MaxIncoming + 20 {
+			dial()
+		}
+		_, _ = open[19].Read(make([]byte, 1)) // until it is dropped, or times out
 		return all[0].Stats().Dropped >= 20
 	})
 	eventually(t, "a logs that", func() bool { return log.has("too many gossip connections") })

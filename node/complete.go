@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -20,6 +21,8 @@ func (n *Node) incomplete(v *peers.View, s *Stats) string {
 		return "is not on the hash ring because other members cannot reach it yet"
 	case s.NoQuorum:
 		return fmt.Sprintf("has no quorum of %d members", n.cfg.MinMembers)
+	case slices.ContainsFunc(s.Problems, isCriticalJoinFailure):
+		return "has not joined the cluster"
 	case !s.Settled || n.standing.IsJoining():
 		return "is joining"
 	case !n.tenure.Trusts(0):
@@ -41,6 +44,8 @@ func (n *Node) incomplete(v *peers.View, s *Stats) string {
 	}
 	return ""
 }
+
+func isCriticalJoinFailure(p Problem) bool { return p.Kind == ProblemNotJoined && p.Critical }
 
 // incomplete says why the group's entries may not be at all their holders. It returns "" if they
 // are.

@@ -39,7 +39,7 @@ const (
 	ProblemNoQuorum      ProblemKind = "no-quorum"            // see Config.MinMembers
 	ProblemCertificate   ProblemKind = "certificate-expiring" // or expired, or not yet valid
 	ProblemOriginFailing ProblemKind = "origin-failing"       // the loads of a group fail
-	ProblemReloadFailed  ProblemKind = "reload-failed"        // of the configuration
+	ProblemReloadFailed  ProblemKind = "reload-failed"        // of the configuration, or of TLS files
 	ProblemDatabaseLag   ProblemKind = "database-lagging"     // pgmemo cannot keep up, or connect
 	ProblemTriggersLost  ProblemKind = "triggers-lost"        // writes to a watched table go unseen
 

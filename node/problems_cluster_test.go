@@ -100,7 +100,14 @@ func TestProblemsSayWhyNoSeedAcceptsAMember(t *testing.T) {
 				wantClusterProblem(t, n, want)
 				time.Sleep(5 * time.Second)
 				wantClusterProblem(t, n, want)
-				wantNoClusterProblems(t, 0, seed)
+				if n.Stats().Incomplete == "" {
+					t.Error("a rolling restart would go on to stop the next member")
+				}
+				for _, p := range seed.Stats().Problems {
+					if p.Kind != node.ProblemGossipRejected {
+						t.Errorf("the seed has the problem %+v", p)
+					}
+				}
 			})
 		})
 	}

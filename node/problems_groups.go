@@ -63,7 +63,7 @@ func originProblem(g *Group, f origin.Failures) (_ Problem, ok bool) {
 	case f.Failed > 0:
 		p.Critical = f.IsDown || 2*f.Failed > f.Calls
 		p.Message = fmt.Sprintf("the origin of group %q is failing: %d of the last %d loads failed", g.name, f.Failed, f.Calls)
-		p.Remedy = "check that the origin is up and reachable, and that it accepts this member's credentials"
+		p.Remedy = "fix the cause of the last error; if that is the origin, check that it is up, is reachable and accepts this member's credentials"
 	default:
 		return p, false
 	}

@@ -34,6 +34,20 @@ func certificateProblems(certificates []CertificateStats, now time.Time) (proble
 	return problems
 }
 
+// tlsFileProblems reports files that were changed without a call of Node.ReloadTLS, and that the
+// member cannot use. It still works, but may not start again.
+func tlsFileProblems(rejected error) []Problem {
+	if rejected == nil {
+		return nil
+	}
+	return []Problem{{
+		Kind:    ProblemReloadFailed,
+		Subject: "TLS files",
+		Message: "failed to reload the TLS files; keeping the previous certificates: " + rejected.Error(),
+		Remedy:  "repair the files before you restart this member; they are checked every minute",
+	}}
+}
+
 func describeCertificate(c CertificateStats) string {
 	name := "TLS certificate"
 	switch c.Kind {

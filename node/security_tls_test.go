@@ -15,6 +15,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -62,6 +63,24 @@ func TestCertificatesAreReadAnew(t *testing.T) {
 	if err := reached(t, n, old); err == nil {
 		t.Error("the old authority is still believed")
 	}
+}
+
+func TestCertificateFilesThatCannotBeUsedAreAProblem(t *testing.T) {
+	authority, dir := newAuthority(t), t.TempDir()
+	files := authority.write(t, dir)
+	n := secured(t, files)
+	hasProblem := func() bool {
+		n.TLS() // it checks the files, as a new connection does
+		return slices.ContainsFunc(n.Stats().Problems, func(p node.Problem) bool {
+			return p.Kind == node.ProblemReloadFailed && strings.Contains(p.Message, files.Key)
+		})
+	}
+	if err := os.WriteFile(files.Key, []byte("half a k"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	waitFor(t, "the damaged key is a problem", hasProblem)
+	authority.write(t, dir)
+	waitFor(t, "the problem ends with the repair", func() bool { return !hasProblem() })
 }
 
 func TestClientsHaveAListenerOfTheirOwn(t *testing.T) {

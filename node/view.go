@@ -173,8 +173,8 @@ func (n *Node) Stats() Stats {
 	}
 	s.CutLinks = n.cutLinks()
 	s.Certificates = certificateStats(n.expiries)
+	s.Problems = append(clusterProblems(n, &s), tlsFileProblems(n.certs.Rejected())...)
 	s.Incomplete = n.incomplete(v, &s)
-	s.Problems = clusterProblems(n, &s)
 	n.statsSources.addTo(&s)
 	s.Problems = listProblems(&s, groups)
 	return s

@@ -144,7 +144,7 @@ func TestRequireAuthAsksOnTheNodesMachineToo(t *testing.T) {
 		for _, path := range openPaths {
 			p.expect(http.StatusOK, path)
 		}
-		wantError(t, tool(t, "get", "scores", "Tom", "--server", p.listen), 1, "authentication required")
+		wantError(t, tool(t, "get", "scores", "Tom", "--server", p.listen), 1, "requires authentication")
 		if name != "a token" {
 			want(t, tool(t, "get", "scores", "Tom", "--server", p.listen, "--secret-file", secret), 0, "630")
 			if r := tool(t, "members", "--server", p.listen, "--secret-file", secret); r.code != 0 {

@@ -38,7 +38,7 @@ var badSettings = map[string]string{
 	"name: " + strings.Repeat("n", 256) + "\n":                   "name is 256 bytes long",
 	"name: \"a\\nb\"\n":                                          "control characters",
 	"zone: " + strings.Repeat("z", 65) + "\n":                    "zone is 65 bytes long",
-	"cluster: " + strings.Repeat("c", 256) + "\n":                "label is 256 bytes long",
+	"cluster: " + strings.Repeat("c", 256) + "\n":                "256 bytes long",
 	"peers: [nonsense]\n":                                        "peer",
 	"peers: ['https://127.0.0.1:1']\n":                           "must be http://host:port",
 	"peers: ['http://127.0.0.1:1']\njoin: ['127.0.0.1:1']\n":     "mutually exclusive",

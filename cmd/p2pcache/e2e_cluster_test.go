@@ -179,7 +179,7 @@ func TestPeersNamedByHandAreOneCacheWithoutGossip(t *testing.T) {
 	}
 	const missing = "--peers does not list this member"
 	other := serve(t, "--listen", freePorts(t, 1)[0], "--peers", peers)
-	other.awaitLogged(missing + ": add " + other.listen)
+	other.awaitLogged(missing + "; add " + other.listen)
 	logs := terminateAll(nodes...)
 	if times := strings.Count(logs, "search Tom"); times != 1 {
 		t.Errorf("Tom was searched %d times, want once", times)

@@ -12,7 +12,7 @@ func TestMessagesNameOptionsAndKeepTheUsersWords(t *testing.T) {
 		"groups: {MaxBytes: 1KiB}":                           `group "MaxBytes": config: the group's size must be at least 2048, got 1024`,
 		"groups: {MaxKeyBytes: {size: 1MiB, max-key: 1MiB}}": `group "MaxKeyBytes": config: max-key must be at most`,
 		"base-path: BasePath":                                `--base-path: invalid path "BasePath"`,
-		"advertise: 0.0.0.0":                                 `--advertise is "0.0.0.0"`,
+		"advertise: 0.0.0.0":                                 `--advertise must be a specific IP address or host:port, got "0.0.0.0"`,
 		"advertise: 198.51.100.1":                            "set --listen to 198.51.100.1:",
 	} {
 		wantError(t, p2p("", "config", "check", file(t, "conf.yaml", text)), 2, want)

@@ -79,12 +79,12 @@ func TestKeysListsEachKeyOfAllMembersOnce(t *testing.T) {
 	want(t, at("keys", "notes", "--prefix", "k1"), 0, strings.Join(plain[10:20], "\n")+"\n")
 	want(t, at("keys", "notes", "--prefix", "odd", "-0"), 0, "odd\x1b\n\xff\x00")
 	want(t, at("keys", "notes", "--prefix", "odd", "--json"), 0, `{"group":"notes","key_base64":"b2RkGwr/"}`+"\n")
-	wantError(t, at("keys", "notes", "--prefix", "zero", "-0"), 1, "left out 1 key")
+	wantError(t, at("keys", "notes", "--prefix", "zero", "-0"), 1, "skipped 1 key")
 	wantError(t, at("keys", "nosuch"), 4, "nosuch")
 
 	nodes[2].signal(syscall.SIGKILL)
 	nodes[2].exitCode()
-	if r := at("keys", "notes", "--prefix", "k"); r.code != 1 || !strings.Contains(r.err, "not listed: node3") || !strings.HasPrefix(r.out, "k") {
+	if r := at("keys", "notes", "--prefix", "k"); r.code != 1 || !strings.Contains(r.err, "cannot list the keys of a member: node3") || !strings.HasPrefix(r.out, "k") {
 		t.Errorf("without a member: %+v", r)
 	}
 }

@@ -227,7 +227,7 @@ func TestMembersRestoreWithoutOneThatNeverComesBack(t *testing.T) {
 	wantError(t, forget("gone"), 1, "no member lists")
 	wantError(t, forget("--restore", "other"), 1, `no restore from disk is waiting for member "other"`)
 	r := forget("--restore", "gone", "--json")
-	if want := `{"name":"gone","by":0,"restoring":["stays"]}` + "\n"; r.code != 0 || r.out != want || !strings.Contains(r.err, "removed values may return") {
+	if want := `{"name":"gone","by":0,"restoring":["stays"]}` + "\n"; r.code != 0 || r.out != want || !strings.Contains(r.err, "values may reappear") {
 		t.Errorf("got %+v, want %s and a warning", r, want)
 	}
 	eventually(t, waitTimeout, "the value is back", func() bool { return stays.ask(http.MethodGet, value("both", "k"), "").body == "v" })

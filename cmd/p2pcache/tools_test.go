@@ -108,8 +108,8 @@ func TestExitCodesTellAMissFromAFailure(t *testing.T) {
 	wantError(t, p2p("", "rm", "nowhere", "k"), 4, "unknown group")
 	wantError(t, p2p("", "purge", "nowhere"), 4, "unknown group")
 	wantError(t, p2p("", "owner", "nowhere", "k"), 4, `unknown group "nowhere"`)
-	wantError(t, p2p("", "put", "notes", "k", strings.Repeat("x", 1<<10+1)), 1, "longer than 1024 bytes")
-	wantError(t, p2p("", "get", "notes", strings.Repeat("k", 4097)), 1, "at most 4096")
+	wantError(t, p2p("", "put", "notes", "k", strings.Repeat("x", 1<<10+1)), 1, "exceeds the limit of 1024 bytes")
+	wantError(t, p2p("", "get", "notes", strings.Repeat("k", 4097)), 1, "exceeds the limit of 4096")
 }
 
 func TestPurgeEmptiesAGroup(t *testing.T) {
@@ -197,7 +197,7 @@ func TestAnotherServiceIsNoNode(t *testing.T) {
 	wantError(t, p2p("", "members", "--server", s.URL), 1, "is not a p2pcache member")
 	missing := httptest.NewServer(http.NotFoundHandler())
 	defer missing.Close()
-	wantError(t, p2p("", "members", "--server", missing.URL), 1, "answered 404 Not Found")
+	wantError(t, p2p("", "members", "--server", missing.URL), 1, "returned 404 Not Found")
 }
 
 func TestVariablesConfigureTheTools(t *testing.T) {

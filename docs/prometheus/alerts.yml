@@ -63,7 +63,7 @@ groups:
       - alert: P2pcacheTriggersLost
         expr: sum by (job, instance) (p2pcache_problems{job="p2pcache", kind="triggers-lost"}) > 0
         for: 2m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: '{{ $labels.instance }} reports tables that have lost their triggers'
           description: Queries of these tables run uncached, which adds load to the database. Run p2pcache members for the tables and the remedy. Look for a migration or a restore that dropped or disabled the triggers.

@@ -302,7 +302,7 @@ tests:
       - eval_time: 12m
         alertname: P2pcacheTriggersLost
         exp_alerts:
-          - exp_labels: {severity: critical, job: p2pcache, instance: a}
+          - exp_labels: {severity: warning, job: p2pcache, instance: a}
             exp_annotations:
               summary: 'a reports tables that have lost their triggers'
               description: Queries of these tables run uncached, which adds load to the database. Run p2pcache members for the tables and the remedy. Look for a migration or a restore that dropped or disabled the triggers.

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 	"time"
 
@@ -99,7 +100,8 @@ func remedyForCode(code string) string {
 func (c *pollConnection) describeError(err error) string {
 	text := err.Error()
 	if connect, ok := errors.AsType[*pgconn.ConnectError](err); ok {
-		text = strings.Replace(text, connect.Error(), "cannot connect: "+connect.Unwrap().Error(), 1)
+		attempts := slices.Compact(strings.Split(connect.Unwrap().Error(), "\n")) // with and without TLS
+		text = strings.Replace(text, connect.Error(), "cannot connect: "+strings.Join(attempts, "; "), 1)
 	}
 	if parse, ok := errors.AsType[*pgconn.ParseConfigError](err); ok {
 		text = strings.Replace(text, parse.Error(), "invalid connection string", 1)

@@ -116,6 +116,9 @@ type Certificates struct {
 	log     zerolog.Logger
 	current atomic.Pointer[content]
 
+	// rejected is why the files were not put to use at the last check. It is nil if they were.
+	rejected atomic.Pointer[error]
+
 	// look guards following. It is held while the files are read, and no connection waits for it.
 	look     sync.Mutex
 	checked  time.Time // when the files were last checked for changes
@@ -195,14 +198,28 @@ func (c *Certificates) follow() (changed bool, err error) {
 		err = c.pending.certs.Check(time.Now())
 	}
 	if err == nil {
+		c.rejected.Store(nil)
 		return changed, nil
 	}
+	c.rejected.Store(new(err))
 	if err.Error() == c.failure && time.Since(c.failedAt) < repeatError {
 		return changed, nil
 	}
 	c.failure = err.Error()
 	c.failedAt = time.Now()
 	return changed, err
+}
+
+// Rejected returns why the files were not put to use when they were last checked for changes, or
+// nil. It reads no file. c may be nil.
+func (c *Certificates) Rejected() error {
+	if c == nil {
+		return nil
+	}
+	if err := c.rejected.Load(); err != nil {
+		return *err
+	}
+	return nil
 }
 
 // tlsCheckEvery is the shortest time between two checks for changes. They are made when connections
@@ -219,6 +236,7 @@ func (c *Certificates) Reload() error {
 	}
 	err := c.pending.certs.Check(time.Now())
 	if promoted := c.promoteLocked(); promoted || err == nil {
+		c.rejected.Store(nil)
 		return err
 	}
 	return fmt.Errorf("%w; keeping the previous certificates", err)

@@ -30,11 +30,14 @@ type TLSFiles struct {
 	log     zerolog.Logger // set before the first request
 	current atomic.Pointer[tlsContent]
 
+	// rejected is why the files were not put to use when they were last read. It is nil if they
+	// were, and is logged only once.
+	rejected atomic.Pointer[string]
+
 	// reading guards the fields below. It is held while the files are read, and no request waits
 	// for it.
 	reading sync.Mutex
 	checked time.Time // when the files were last read
-	warned  string    // the error of that time, which is logged only once
 }
 
 // tlsTexts are the texts of the files. That of a file without a path is empty.
@@ -89,6 +92,15 @@ func (f *TLSFiles) InUse(now time.Time) []certfile.Cert {
 	return slices.Concat(content.chain.InUse(now), content.bundle.InUse(now))
 }
 
+// Rejected says why the files were not put to use when they were last read, or returns "". It reads
+// no file.
+func (f *TLSFiles) Rejected() string {
+	if why := f.rejected.Load(); why != nil {
+		return *why
+	}
+	return ""
+}
+
 // Reload reads the files, and reports whether further requests use another content. If the files
 // are invalid, it logs a warning and keeps the previous content.
 func (f *TLSFiles) Reload() (changed bool) {
@@ -116,9 +128,9 @@ func (f *TLSFiles) reloadLocked() (changed bool) {
 	changed, err := f.replaceLocked()
 	switch {
 	case err == nil:
-		f.warned = ""
-	case err.Error() != f.warned:
-		f.warned = err.Error()
+		f.rejected.Store(nil)
+	case err.Error() != f.Rejected():
+		f.rejected.Store(new(err.Error()))
 		f.log.Warn().Err(err).Msg("cannot reload the origin's TLS files; keeping the previous ones")
 	}
 	return changed

@@ -135,4 +135,14 @@ func (c *originCertificates) addTo(stats *node.Stats) {
 			Expiring: !now.Before(cert.RenewBy()),
 		})
 	}
+	for _, files := range *c.files.Load() {
+		if why := files.Rejected(); why != "" {
+			stats.Problems = append(stats.Problems, node.Problem{
+				Kind:    node.ProblemReloadFailed,
+				Subject: "origin TLS files",
+				Message: "failed to reload the TLS files of an origin; keeping the previous ones: " + why,
+				Remedy:  "repair the files before you restart this member; they are checked every minute",
+			})
+		}
+	}
 }

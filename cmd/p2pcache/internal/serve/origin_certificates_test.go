@@ -2,6 +2,7 @@ package serve
 
 import (
 	"bytes"
+	"os"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -12,6 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/certstest"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 func TestOriginCertificatesAreWatchedWithoutLoads(t *testing.T) {
@@ -34,6 +36,37 @@ func TestOriginCertificatesAreWatchedWithoutLoads(t *testing.T) {
 		watched.close()
 		if text := logged.String(); strings.Count(text, "expires soon") != 1 || strings.Count(text, "expired at") != 2 {
 			t.Errorf("want one warning, and an error each hour until the renewal; got %s", text)
+		}
+	})
+}
+
+func TestOriginTLSFilesThatCannotBeUsedAreAProblem(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		authority := certstest.NewAuthority(t)
+		dir := t.TempDir()
+		files := authority.Issue(t, dir, 1)
+		from, err := origin.New(origin.Config{Spec: "https://127.0.0.1:1/{key}", TLS: origin.TLS{Cert: files.Cert, Key: files.Key}}, zerolog.Nop())
+		if err != nil {
+			t.Fatal(err)
+		}
+		watched := watchOriginCertificates([]config.PlannedGroup{{OriginTLS: from.TLSFiles()}}, zerolog.Nop())
+		defer watched.close()
+		problemsAfterCheck := func() []node.Problem {
+			time.Sleep(certificateCheckInterval + time.Second)
+			var stats node.Stats
+			watched.addTo(&stats)
+			return stats.Problems
+		}
+
+		if err := os.WriteFile(files.Key, []byte("half a k"), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		if got := problemsAfterCheck(); len(got) != 1 || !strings.Contains(got[0].Message, files.Key) {
+			t.Errorf("with a damaged key: got %+v", got)
+		}
+		authority.Issue(t, dir, 2)
+		if got := problemsAfterCheck(); len(got) > 0 {
+			t.Errorf("after the repair: got %+v", got)
 		}
 	})
 }
