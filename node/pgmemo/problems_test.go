@@ -156,11 +156,11 @@ func TestLostTriggersAreAProblemOnAllMembersWithoutTraffic(t *testing.T) {
 	q = c.query("SELECT count(*) FROM t10")
 	q.becomes(t, q.get, "0")
 	var want []string
-	for i := range 20 {
+	for i := range 15 {
 		want = append(want, fmt.Sprint("public.t", 10+i))
 	}
 	problems = c.awaitLost(t, append(want, c.name)...)
-	if rest := problems[20]; !strings.Contains(rest.Remedy, "CALL p2pcache.repair()") {
+	if rest := problems[15]; !strings.Contains(rest.Remedy, "CALL p2pcache.repair()") {
 		t.Errorf("the problem of the other tables is %+v", rest)
 	}
 

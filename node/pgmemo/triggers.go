@@ -27,8 +27,9 @@ import (
 const (
 	triggersKey = "lost-triggers"
 
-	// maxLostTables bounds the problems of a database, and the work of a scan.
-	maxLostTables = 20
+	// maxLostTables bounds the problems of a database, and the work of a scan. node.Stats lists
+	// only 20 problems of a kind, and the one for all further tables must be among them.
+	maxLostTables = 15
 
 	// After a scan, the cluster pauses for scanShare times as long as it took, up to maxScanPause.
 	scanShare    = 20
