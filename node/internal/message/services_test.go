@@ -95,9 +95,9 @@ func TestIdentifyExchangesTheVersionsOfBothMembers(t *testing.T) {
 func TestIdentifyFailsAtAnotherMember(t *testing.T) {
 	m := newMember(t, false)
 	for want, resp := range map[string]transport.Response{
-		`the address belongs to member "c"`:         message.IdentityReply("c", 1),
+		`the address belongs to member "c"`:          message.IdentityReply("c", 1),
 		"a different member answered at the address": {Code: transport.UnknownGroup},
-		"unauthorized: why":                         {Code: transport.Unauthorized, Text: "why"},
+		"unauthorized: why":                          {Code: transport.Unauthorized, Text: "why"},
 	} {
 		m.replyWith(resp)
 		wantEqual(t, want, message.Identify(t.Context(), m.client, "b", m.clock), errors.New(want))
