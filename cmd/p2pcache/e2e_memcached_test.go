@@ -23,7 +23,10 @@ import (
 // memcached serves memcached's clients of a process on a free port.
 const memcached = "--memcached=127.0.0.1:0"
 
-func (p *process) memcachedAddr() string { return p.address("serving the memcached protocol") }
+// memcachedAddr also knows the line of the releases.
+func (p *process) memcachedAddr() string {
+	return p.address("serving (?:the memcached protocol|memcached's clients)")
+}
 
 // memcachedClient is a connection that speaks memcached's protocol.
 type memcachedClient struct {

@@ -68,7 +68,7 @@ func TestADriverThatIsStoppedLeavesNothing(t *testing.T) {
 			if err := cmd.Start(); err != nil {
 				t.Fatal(err)
 			}
-			awaitLine(t, said, "cut off")
+			awaitLine(t, said, "cut off for")
 			if len(running(t, node)) == 0 {
 				t.Fatal("no node runs")
 			}

@@ -202,7 +202,7 @@ func explain(key string, ops []porcupine.Operation, info porcupine.Linearization
 		}
 	}
 	slices.SortFunc(rest, func(a, b Call) int { return cmp.Compare(a.latestEffect(), b.latestEffect()) })
-	fmt.Fprintf(&text, "\n\tthe key is then %.60s, and no order goes on with", cmp.Or(value, "missing"))
+	fmt.Fprintf(&text, "\n\tthe key is then %.60s, which contradicts", cmp.Or(value, "missing"))
 	for _, c := range rest[:min(len(rest), shown)] {
 		fmt.Fprintf(&text, "\n\t\t%v", c)
 	}

@@ -108,9 +108,9 @@ func TestAViolationShowsTheValueAndTheCallThatContradictsIt(t *testing.T) {
 		during(0, 1, call{Op: history.Set, Command: "set", Node: "a", Value: "1"}),
 		during(2, 3, call{Op: history.Get, Command: "GET", Node: "b", Outcome: history.NotFound}),
 	}, history.AllCalls, time.Minute)
-	want := `key k: only 1 of 2 calls have a valid order, whose last changes are
+	want := `key k: only 1 of 2 calls are linearizable; the last changes are
 		0.0000-1.0000s a: set k 1: ok
-	the key is then 1, and no order goes on with
+	the key is then 1, which contradicts
 		2.0000-3.0000s b: GET k: not found`
 	if got := strings.Join(verdict.Violations, "\n"); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)
