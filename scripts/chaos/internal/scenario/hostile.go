@@ -60,7 +60,7 @@ const (
 // what they should not.
 func clientFaults() []Scenario {
 	return []Scenario{
-		{Name: "hostile", About: "keys, values, headers and lists of keys at and beyond their limits, rejected uploads that continue or stall, invalid paths, and random bytes to every port: correct statuses, no panic, at most 64memory growth (MiB), and 128MiB for 200 clients that read nothing; no failed Gets",
+		{Name: "hostile", About: "keys, values, headers and lists of keys at and beyond their limits, rejected uploads that continue or stall, invalid paths, and random bytes to every port: correct statuses, no panic, at most 64MiB more memory, and 128MiB for 200 clients that read nothing; no failed Gets",
 			secret: true, manifest: true, options: fmt.Sprintf(",max-value=%d", maxValue), run: hostile},
 		{Name: "strangers", About: "members with another secret or cluster name, forged and proxied requests, a server at a dead member's address, all connections taken, and thousands of packets: none is admitted, served or acknowledged; at most 50 log lines per second; a member joins meanwhile, and 70000 clients with the secret are served; no failed Gets",
 			nodes: 3, secret: true, noOrigin: true, noOriginIdle: true, files: 2048, run: strangers},
