@@ -353,6 +353,24 @@ readonly too_slow_for_race=(
   TestValuesArriveAsTheyWereSent
 )
 
+# Most tests of package pgmemo differ in their SQL, and run the same goroutines. So the step postgres
+# runs only these.
+readonly raced_pgmemo_tests=(
+  TestACommitInvalidatesWithoutSync
+  TestAGetAfterSyncSharesNoEarlierLoadOfAnUncachedTable
+  TestAMemberThatIsBehindFailsOnlyGetsOfValuesFromTheDatabase
+  TestAUserFindsTheQueryThatDependsOnAWholeTable
+  TestCachedResultsMatchTheDatabase
+  TestConcurrentSyncsInvalidateACommitOnce
+  TestDDLAndAnotherAnalysisMayPassAnAnalysisAtAnyMessage
+  TestEachKeepsTheOtherDependenciesOfAValue
+  TestLostTriggersAreAProblemOnAllMembersWithoutTraffic
+  TestMembersThatWaitForAComparisonShareTheNextOne
+  TestOnlyOneMemberPollsOften
+  TestSyncFollowsThePoolToANewPrimary
+  TestSyncWorksIfThePollsOfTheLeaderFail
+)
+
 # raced_packages prints the packages that the step race tests. pgmemo has a step of its own.
 raced_packages() {
   local IFS='|'
