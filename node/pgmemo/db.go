@@ -14,7 +14,6 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
-	"github.com/p2pcache/p2pcache/node/pgmemo/internal/ranking"
 )
 
 // Config says how closely a database is followed.
@@ -77,9 +76,7 @@ type DB struct {
 	follower *follower
 	futile   *futileLookups
 	reloads  *reloads
-
-	mostReloaded ranking.List[node.DatabaseQueryStats]
-	removeStats  func()
+	report   *report
 
 	lastSession atomic.Pointer[analysis.Session] // that a connection was asked for
 	uncached    atomic.Uint64                    // see Stats.Uncached
@@ -99,6 +96,7 @@ func newDB(n *node.Node, pool *pgxpool.Pool, cfg Config) *DB {
 		analyses:       newAnalyses(n.Logger(), names),
 		futile:         newFutileLookups(),
 		reloads:        new(reloads),
+		report:         new(report),
 	}
 }
 
@@ -143,7 +141,7 @@ func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Po
 		return nil, fmt.Errorf("pgmemo: %w", err)
 	}
 	db.analyses.onUntracked = db.follower.poller.triggers.suspect
-	db.removeStats = node.AddStats(n, db.addStats)
+	db.report.remove = node.AddStats(n, db.addStats)
 	if err := db.Sync(ctx); err != nil && !errors.Is(err, errNoQuorum) {
 		return nil, errors.Join(err, db.Close())
 	}
@@ -168,6 +166,6 @@ func (db *DB) Sync(ctx context.Context) error {
 // of values from the database with [ErrBehind], until the next Follow. Close waits up to 3 s for an
 // invalidation that is under way. It is idempotent.
 func (db *DB) Close() error {
-	db.removeStats()
+	db.report.remove()
 	return db.follower.close()
 }

@@ -9,6 +9,12 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/ranking"
 )
 
+// report is the state of a DB's part of node.Stats. DB has it by pointer to stay comparable.
+type report struct {
+	mostReloaded ranking.List[node.DatabaseQueryStats]
+	remove       func()
+}
+
 // addStats is the function for [node.AddStats]. It reads only memory, so it also answers while a
 // poll hangs.
 func (db *DB) addStats(to *node.Stats) {
@@ -20,7 +26,7 @@ func (db *DB) addStats(to *node.Stats) {
 	s, remedy := f.readStatsAndRemedy()
 	to.Databases = append(to.Databases, node.DatabaseStats{
 		Name: name, Lag: s.Lag, MaxLag: f.cfg.MaxLag, Resets: s.Resets,
-		Queries: db.mostReloaded.Get(db.analyses.mostReloaded),
+		Queries: db.report.mostReloaded.Get(db.analyses.mostReloaded),
 	})
 	if problem, ok := f.lagProblem(name, s, remedy); ok {
 		to.Problems = append(to.Problems, problem)
