@@ -46,7 +46,7 @@ func checkEncryption(e Encryption, canEncrypt bool, name, remedy string) error {
 	case e > EncryptionOff:
 		return fmt.Errorf("%s must be auto, required or off, got %v", name, e)
 	case e == EncryptionRequired && !canEncrypt:
-		return fmt.Errorf("%s is required, but there is neither a secret nor TLS: set %s", name, remedy)
+		return fmt.Errorf("%s required needs a secret or TLS; set %s", name, remedy)
 	}
 	return nil
 }

@@ -40,10 +40,10 @@ func TestWhatIsTooLargeIsLoggedOnceInAWhile(t *testing.T) {
 	}{
 		"a load over half of the size": {node.GroupConfig{MaxBytes: 1 << 20, Load: load}, get, "size"},
 		"a Set over half of the size":  {node.GroupConfig{MaxBytes: 1 << 20}, set, "size"},
-		"a load over the limit":        {node.GroupConfig{MaxValueBytes: 100, Load: load}, get, "max-value"},
-		"a Loader that gives up":       {node.GroupConfig{Load: refuse}, get, "max-value"},
-		"a Set over the limit":         {node.GroupConfig{MaxValueBytes: 100}, set, "max-value"},
-		"a long key":                   {node.GroupConfig{MaxKeyBytes: 2}, get, "max-key"},
+		"a load over the limit":        {node.GroupConfig{MaxValueBytes: 100, Load: load}, get, `option \"max-value`},
+		"a Loader that gives up":       {node.GroupConfig{Load: refuse}, get, `option \"max-value`},
+		"a Set over the limit":         {node.GroupConfig{MaxValueBytes: 100}, set, `option \"max-value`},
+		"a long key":                   {node.GroupConfig{MaxKeyBytes: 2}, get, `option \"max-key`},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g, log := loggingGroup(t, test.cfg)

@@ -36,7 +36,7 @@ func TestMembersListsEachProblemOnceWithItsRemedy(t *testing.T) {
 		})
 		return r
 	}
-	want := "\n\nPROBLEMS\ncritical on " + second.Name + ": rejected [2J\n  remedy: check the secret\n" +
+	want := "\n\nPROBLEMS\ncritical on " + second.Name + ": rejected [2J \n  remedy: check the secret\n" +
 		"warning on " + first.Name + ", " + second.Name + ": cert.pem expires soon\n  remedy: renew it\n"
 	if r := ask("members"); !strings.HasSuffix(r.out, want) || !strings.Contains(r.out, " not-joined ") || strings.Contains(r.err, "Cannot list") {
 		t.Errorf("got\n%s%s\nwant the state not-joined, and at the end:%s", r.out, r.err, want)

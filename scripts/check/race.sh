@@ -62,8 +62,10 @@ readonly too_slow_for_race=(
 
   # membership
   TestACheckThatFailsAfterDrainDoesNotMakeAMemberUnreached
+  TestAFloodOfPacketsCausesFewLogLines
   TestAKillAndAJoinAreSeenSoon
   TestAMemberAsksThoseItHearsOfLater
+  TestAMemberAtAnothersAddressHarmsNobody
   TestAMemberServesAloneBesideOneAtAWrongAddress
   TestAMemberThatHangsIsNoticedSoonAfterTheLagHasEnded
   TestAMemberThatMostCannotReachDoesNotFlap
@@ -78,6 +80,7 @@ readonly too_slow_for_race=(
   TestMembersExchangeStateWhileStrangersFloodThem
   TestMembersThatAllPauseStayOnTheRing
   TestMembersThatAreStoppedAtRandomStayOnTheRing
+  TestMembersThatStartAgainAreThereSoon
   TestMembersThatStartAgainLeaveNothing
   TestNoneOfManyMembersThatLeaveAtOnceHangs
   TestSilentMembersGetFewTunnelsWhileUDPWorks
