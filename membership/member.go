@@ -201,7 +201,7 @@ func checkHTTPAddr(addr string, gossip netip.Addr, allowForeign bool) error {
 	case err == nil && ip.IsLoopback() && !gossip.IsLoopback() && !allowForeign:
 		return fmt.Errorf("HTTP address %q is on loopback, which other machines cannot reach; use the gossip IP address %s", addr, gossip)
 	case !allowForeign:
-		return fmt.Errorf("HTTP address %q does not match the gossip IP address %s; use the same IP address, or set AllowForeignHTTP (--allow-foreign-http) on all members", addr, gossip)
+		return fmt.Errorf("HTTP address %q does not match the gossip IP address %s; use the same IP address, or allow foreign HTTP addresses on all members", addr, gossip)
 	case err != nil:
 		return checkHostName(host)
 	}
