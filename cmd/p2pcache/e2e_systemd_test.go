@@ -18,7 +18,7 @@ func socketPath(t testing.TB) string {
 	return filepath.Join(scratch, fmt.Sprint(lastPort.Add(1), ".sock"))
 }
 
-// notifySocket stands in for systemd.
+// notifySocket is a mock of systemd's notification socket.
 type notifySocket struct {
 	t    *testing.T
 	conn net.PacketConn

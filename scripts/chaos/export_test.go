@@ -19,7 +19,7 @@ func Run(out io.Writer, args ...string) int {
 	return exitCode(cmd.Execute())
 }
 
-// RunScenario runs one scenario on loopback, without a network namespace, and returns the exit code.
+// RunScenario runs one scenario without a network namespace, and returns the exit code.
 func RunScenario(ctx context.Context, out io.Writer, name, binary string) int {
 	o := options{Settings: scenario.Settings{Binary: binary, Keys: 1, Rate: 1, Out: io.Discard}, out: out}
 	chosen, err := scenario.Find(name)

@@ -15,9 +15,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodeprom"
 )
 
-// Extend adds the profiles to p, and has Prometheus' client collect the metrics of the process. That
-// client knows them on more systems than Linux. The metrics of more are served too. Call Extend
-// before p.Show.
+// Extend adds the profiles to p, and has Prometheus' client collect the metrics of the process.
+// That client knows them on more systems than Linux. The metrics of more are served too. Call
+// Extend before p.Show.
 func Extend(p *pages.Pages, more ...prometheus.Collector) {
 	metrics := func(n pages.Node, log zerolog.Logger) http.Handler { return metricsHandler(n, log, more) }
 	p.Extend(pages.Extension{Metrics: metrics, Profiles: map[string]http.HandlerFunc{

@@ -6,8 +6,8 @@
 // an invalidation of many keys goes to all members: see purge.go.
 //
 // A member that misses a write gets it later, from a journal: see missed.go. A cluster with members
-// of release 1 or 2, or with a static list, sends each write to all members. Package legacy has that
-// Audience and translates the old requests, but the other rules for such a cluster are in this
+// of release 1 or 2, or with a static list, sends each write to all members. Package legacy has
+// that Audience and translates the old requests, but the other rules for such a cluster are in this
 // package and in nearcache, order and tenure.
 //
 // # Who gets a write

@@ -90,7 +90,7 @@ func (s *server) readFiles(ctx context.Context) (loadedConfig, error) {
 	})
 }
 
-// report logs last, so that whoever reads the line finds the problems up to date.
+// report logs last, so that the problems are up to date when the log line appears.
 func (s *server) report(r reloadResult) {
 	if len(r.later) > 0 {
 		s.problems.set(restartProblem(s.plan.ConfigFile, r.later))
