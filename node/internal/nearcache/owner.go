@@ -172,8 +172,10 @@ type remoteBorrower struct {
 	group string // of the last revocation
 
 	issued, answered uint64   // the sequence numbers of the last issued and answered revocations
-	sending          bool     // a request is under way, or sendOpen is running
 	waiters          []waiter // woken by the next answer
+
+	sending bool          // a request is under way, or sendOpen is running
+	sent    time.Duration // when that request began; its sender may read it without mu
 
 	post     post // only the goroutine that has set sending uses it
 	onAnswer func(answered bool)
@@ -197,8 +199,16 @@ func (b *remoteBorrower) grant(sent uint64) Receipt {
 	return Receipt(b.generation<<1 | 1)
 }
 
+// mayBorrowLocked refuses a slow borrower before its request has ended, which will bar it. Until
+// then its heartbeats may still arrive, and each renewal would delay one more write.
 func (b *remoteBorrower) mayBorrowLocked(now time.Duration) bool {
-	return !b.dismissed && now >= b.barredUntil && b.node.cfg.Standing.IsCurrent()
+	isSlow := now < b.barredUntil || (b.sending && b.isOverdue(now))
+	return !b.dismissed && !isSlow && b.node.cfg.Standing.IsCurrent()
+}
+
+// isOverdue reports whether the last request with revocations should have been answered by now.
+func (b *remoteBorrower) isOverdue(now time.Duration) bool {
+	return now-b.sent > b.node.cfg.Lease/2
 }
 
 // renew answers a heartbeat.

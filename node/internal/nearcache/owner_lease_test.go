@@ -184,6 +184,18 @@ func TestBorrowerThatIsSlowDelaysWritesOnce(t *testing.T) {
 	}
 }
 
+// The transport may notice the timeout of a revocation late, so the owner must not wait for that.
+func TestLeaseIsNotRenewedWhileARevocationIsOverdue(t *testing.T) {
+	inPair(t, func(c *cluster, owner, b *member) {
+		b.borrow(owner, "a", "b", "in use")
+		c.delayKind(pb.Kind_REVOKE, lost, 0)
+		time.AfterFunc(3*lease/4, func() { b.keepsServing("in use", lease/5) }) // sends a heartbeat
+		if took := owner.write("a") + owner.write("b"); took != lease {
+			t.Errorf("two writes took %v, want one lease", took)
+		}
+	})
+}
+
 func TestLeaseIsNotGrantedByAnOwnerThatMayHaveMissedWrites(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")

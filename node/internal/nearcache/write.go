@@ -237,7 +237,6 @@ func (t *ticket) watch(w waiter) (left time.Duration, answered bool) {
 type post struct {
 	request []byte // the buffer is reused
 	last    uint64
-	sent    time.Duration
 }
 
 // waiter is a write that waits for an answer.
@@ -256,7 +255,7 @@ func (b *remoteBorrower) unlockAndPost(now time.Duration) {
 	}
 	n := b.node
 	group := b.group
-	b.post = post{n.encode(b.post.request[:0], b.payloadLocked()), b.issued, now}
+	b.post = post{n.encode(b.post.request[:0], b.payloadLocked()), b.issued}
 	b.mu.Unlock()
 	if !b.Link.Post(group, b.post.request, n.cfg.Lease, b.onAnswer) {
 		n.cfg.Tasks.Go(b.sendOpen)
@@ -266,7 +265,7 @@ func (b *remoteBorrower) unlockAndPost(now time.Duration) {
 // endPost is called when the request of unlockAndPost was answered or has failed.
 func (b *remoteBorrower) endPost(answered bool) {
 	n := b.node
-	if n.now()-b.post.sent > n.cfg.Lease/2 {
+	if b.isOverdue(n.now()) {
 		b.bar()
 	}
 	if !answered {
@@ -283,6 +282,7 @@ func (b *remoteBorrower) endPost(answered bool) {
 // beginRequestLocked reports whether revocations must be sent. Then the caller is the sender.
 func (b *remoteBorrower) beginRequestLocked(now time.Duration) bool {
 	b.sending = b.answered < b.issued && now < b.until
+	b.sent = now
 	if !b.sending && now >= b.until {
 		b.waiters = nil // the lease has ended, so their timers have already woken them
 	}
@@ -294,11 +294,10 @@ func (b *remoteBorrower) beginRequestLocked(now time.Duration) bool {
 func (b *remoteBorrower) sendOpen() {
 	n := b.node
 	for request, last, group := b.nextRequest(); request != nil; request, last, group = b.nextRequest() {
-		sent := n.now()
 		ctx, cancel := context.WithTimeout(n.cfg.Context, n.cfg.Lease)
 		_, err := b.Link.Send(ctx, group, request)
 		cancel()
-		if err != nil || n.now()-sent > n.cfg.Lease/2 {
+		if err != nil || b.isOverdue(n.now()) {
 			b.bar()
 		}
 		if err == nil {
