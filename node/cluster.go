@@ -256,6 +256,7 @@ type GroupSettings struct {
 	Replicas      int
 	MaxValueBytes int
 	HasGateway    bool // true for a group of package objects
+	IsAuxiliary   bool // see [GroupConfig.AsAuxiliary]
 }
 
 // GroupSettings returns the current settings of this node's groups, sorted by name.
@@ -263,7 +264,14 @@ func (n *Node) GroupSettings() []GroupSettings {
 	groups := n.groups.all()
 	all := make([]GroupSettings, len(groups))
 	for i, g := range groups {
-		all[i] = GroupSettings{g.name, shownTimes(g).TTL, g.cfg.Replicas, g.cfg.MaxValueBytes, g.cfg.Gateway != nil}
+		all[i] = GroupSettings{
+			Name:          g.name,
+			TTL:           shownTimes(g).TTL,
+			Replicas:      g.cfg.Replicas,
+			MaxValueBytes: g.cfg.MaxValueBytes,
+			HasGateway:    g.cfg.Gateway != nil,
+			IsAuxiliary:   g.options.Hidden.Loss,
+		}
 	}
 	return all
 }

@@ -82,11 +82,12 @@ func (i innerGroup) Go(f func(context.Context)) bool {
 // AsAuxiliary returns a copy of c for a group in which a package keeps records of its own, as
 // pgmemo does for its polls. The group's Gets and loads are left out of [GroupStats], where they
 // would distort the hit ratio, and its keys out of [Node.MostRequested] and [Node.Largest]. Its
-// failed loads are not reported as a [Problem].
+// failed loads are not reported as a [Problem], and tools do not warn that it has no replicas.
 func (c GroupConfig) AsAuxiliary() GroupConfig {
 	options := inner.OptionsOf(&c)
 	options.Hidden.Gets = true
 	options.Hidden.Keys = true
+	options.Hidden.Loss = true
 	inner.Use(&c, options)
 	return c
 }

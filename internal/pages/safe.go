@@ -79,7 +79,7 @@ func (p *Pages) ownSafety() ownSafety {
 		own.Incomplete = "is " + state
 	}
 	for _, g := range n.GroupSettings() {
-		if g.Replicas == 1 && len(own.Unreplicated) < maxUnreplicated {
+		if g.Replicas == 1 && !g.IsAuxiliary && len(own.Unreplicated) < maxUnreplicated {
 			own.Unreplicated = append(own.Unreplicated, g.Name)
 		}
 	}

@@ -30,6 +30,7 @@ func TestItIsNotSafeFromTheMomentThatAMemberDies(t *testing.T) {
 	nodetest.Group(t, nodes, "sessions", node.GroupConfig{Replicas: 2})
 	nodetest.Group(t, nodes[:1], "mixed", node.GroupConfig{Replicas: 2})
 	nodetest.Group(t, nodes[1:], "mixed", node.GroupConfig{})
+	nodetest.Group(t, nodes, "records", node.GroupConfig{}.AsAuxiliary())
 	var doc pages.Safety
 	patiently(t, "it is safe", func() bool { doc = safety(t, shows[0]); return doc.Safe })
 	if doc.Members != 3 || len(doc.Reasons) > 0 || !slices.Equal(doc.Unreplicated, []string{"mixed", "notes"}) {

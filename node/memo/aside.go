@@ -65,7 +65,7 @@ var errAside = errors.New("memo: an Aside has no loader; call Aside.Load to fill
 func NewAside[V any](tags *Tags, name string, cfg AsideConfig[V]) (*Aside[V], error) {
 	cfg.Timeout = cmp.Or(cfg.Timeout, 50*time.Millisecond)
 	// A Load does not know why its key has missed.
-	hidden := inner.Hidden{Gets: cfg.Auxiliary, Keys: cfg.Auxiliary || cfg.OpaqueKeys, Causes: true}
+	hidden := inner.Hidden{Gets: cfg.Auxiliary, Keys: cfg.Auxiliary || cfg.OpaqueKeys, Causes: true, Loss: cfg.Auxiliary}
 	own, err := newCache(tags, name, Config[string, V]{
 		GroupConfig: node.GroupConfig{MaxBytes: cfg.MaxBytes},
 		Local:       true,

@@ -84,6 +84,7 @@ type Hidden struct {
 
 	Keys   bool // the hot keys and the largest values
 	Causes bool // of misses
+	Loss   bool // the warning that a crash would lose its entries
 
 	// KeyPrefix, if not empty, marks internal keys. They are left out of the largest values.
 	KeyPrefix string
