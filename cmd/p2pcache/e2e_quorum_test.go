@@ -11,6 +11,12 @@ func TestAMemberWithoutAQuorumIsReadyAndShowsItsState(t *testing.T) {
 	t.Parallel()
 	args := []string{slowSuspicion, "--min-members", "2", "--snapshot-dir"}
 	first := serve(t, append(args, t.TempDir())...)
+	awaitStrictProbe := func(want reply) {
+		t.Helper()
+		eventually(t, waitTimeout, "the strict probe says "+want.body, func() bool {
+			return first.ask(http.MethodGet, "/readyz?strict", "") == want
+		})
+	}
 	wantNoQuorum := func() {
 		t.Helper()
 		eventually(t, waitTimeout, "the quorum is lost", func() bool { return first.metric("p2pcache_quorum_lost") == "1" })
@@ -19,6 +25,7 @@ func TestAMemberWithoutAQuorumIsReadyAndShowsItsState(t *testing.T) {
 				t.Errorf("%s gives %v", path, got)
 			}
 		}
+		awaitStrictProbe(reply{http.StatusServiceUnavailable, "no-quorum\n"})
 		if got := first.ask(http.MethodPut, value("scores", "Tom"), "1"); !strings.Contains(got.body, "no quorum") {
 			t.Errorf("PUT gives %v", got)
 		}
@@ -40,6 +47,7 @@ func TestAMemberWithoutAQuorumIsReadyAndShowsItsState(t *testing.T) {
 	if lost, least := first.metric("p2pcache_quorum_lost"), first.metric("p2pcache_min_members"); lost != "0" || least != "2" {
 		t.Errorf("p2pcache_quorum_lost is %q, and p2pcache_min_members is %q", lost, least)
 	}
+	awaitStrictProbe(reply{http.StatusOK, "ready\n"})
 
 	second.terminate()
 	wantNoQuorum()

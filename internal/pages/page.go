@@ -36,6 +36,7 @@ const index = `p2pcache member %s
 /metrics                    Prometheus metrics
 /healthz                    liveness probe
 /readyz                     readiness probe
+/readyz?strict              also fails while this member is cut off from its cluster
 /debug/ring                 the member list of this member
 /debug/ring?group=&key=     the owners of a key
 /debug/key?group=&key=      the members that cache a key

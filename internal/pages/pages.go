@@ -45,11 +45,6 @@ type Node interface {
 // errors there are logged.
 const maxLogLines = 10
 
-const (
-	healthPath = "/healthz"
-	readyPath  = "/readyz"
-)
-
 // Config says who may see which pages. With the zero value, the node's clients may see all pages
 // except profiles.
 type Config struct {
@@ -101,6 +96,8 @@ type shownNode struct {
 	ownHot   func() Hot
 	public   http.Handler // for the node's address
 	operator http.Handler // for the operators' address
+
+	isolation isolation // for strict probes
 }
 
 // New returns Pages that show no node yet. They report that the node is not ready because it is
@@ -115,9 +112,9 @@ func New(cfg Config) *Pages {
 func (p *Pages) Extend(e Extension) { p.extension = e }
 
 // Show makes the pages show n until Close. Errors while metrics are read are logged to log, and so
-// are groups that differ between members.
+// are groups that differ between members, and problems that have ended.
 func (p *Pages) Show(n Node, log zerolog.Logger) {
-	s := &shownNode{node: n, members: access.NewClient(p.cfg.Keys, n.TLS), watch: startWatch(n), ownHot: ownHot(n)}
+	s := &shownNode{node: n, members: access.NewClient(p.cfg.Keys, n.TLS), watch: startWatch(n, log), ownHot: ownHot(n)}
 	s.members.Member, s.scanning = true, make(chan struct{}, 1)
 	public, operator := http.NewServeMux(), http.NewServeMux()
 	cluster := newCluster(p, s)
@@ -159,15 +156,6 @@ func (p *Pages) Show(n Node, log zerolog.Logger) {
 	}
 	s.public, s.operator = withRelativeRedirects(public), withCache(n, withRelativeRedirects(operator))
 	p.shown.Store(s)
-}
-
-func (p *Pages) addHealth(muxes ...*http.ServeMux) {
-	for _, mux := range muxes {
-		for _, method := range []string{http.MethodGet, http.MethodOptions} { // HAProxy asks with OPTIONS
-			mux.HandleFunc(method+" "+healthPath, serveHealth)
-			mux.HandleFunc(method+" "+readyPath, p.serveReady)
-		}
-	}
 }
 
 func (p *Pages) addOperators(mux *http.ServeMux, n Node, log zerolog.Logger) {
@@ -247,26 +235,6 @@ func (s *shownNode) scheme() string {
 	return "http://"
 }
 
-// SetReady makes /readyz return 200.
-func (p *Pages) SetReady() { p.unready.Store(nil) }
-
-// SetUnready makes /readyz return 503 with the reason, so that no more clients are sent to this
-// node.
-func (p *Pages) SetUnready(reason string) { p.unready.Store(&reason) }
-
-// state returns the reason why the node is not ready, or "ready".
-func (p *Pages) state() string {
-	if reason := p.unready.Load(); reason != nil {
-		return *reason
-	}
-	if s := p.shown.Load(); s != nil && isLeaving(s.node.Self()) {
-		return "draining"
-	}
-	return "ready"
-}
-
-func isLeaving(m node.Member) bool { return m.Draining && !m.Unreached }
-
 // ServeHTTP serves the pages on the node's address. It answers GET and HEAD, and POST to forget a
 // member. Other methods get 405, and other paths 404.
 func (p *Pages) ServeHTTP(w http.ResponseWriter, r *http.Request) {
@@ -279,9 +247,6 @@ func (p *Pages) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.serveUnshown(w, r)
 }
 
-// IsProbe reports whether r asks for health or readiness. These pages need no node.
-func IsProbe(r *http.Request) bool { return r.URL.Path == healthPath || r.URL.Path == readyPath }
-
 // serveUnshown answers before Show. The process is healthy: if it were restarted for reading a
 // large snapshot, it would never get ready.
 func (p *Pages) serveUnshown(w http.ResponseWriter, r *http.Request) {
@@ -291,8 +256,6 @@ func (p *Pages) serveUnshown(w http.ResponseWriter, r *http.Request) {
 	}
 	p.serveReady(w, r)
 }
-
-func serveHealth(w http.ResponseWriter, _ *http.Request) { plain(w, "ok\n") }
 
 // refuseBody closes the connection after the reply if the request has a body, because no page uses
 // one. Otherwise net/http would read the body before it replies.
@@ -322,14 +285,6 @@ func (p *Pages) Close() {
 		s.comparer.close()
 		s.members.Close()
 	}
-}
-
-func (p *Pages) serveReady(w http.ResponseWriter, _ *http.Request) {
-	if state := p.state(); state != "ready" {
-		http.Error(w, state, http.StatusServiceUnavailable)
-		return
-	}
-	plain(w, "ready\n")
 }
 
 // plain writes text as a page. It ignores errors, which mean that the client is gone.

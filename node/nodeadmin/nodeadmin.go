@@ -24,7 +24,7 @@ import (
 //   - /: the dashboard.
 //   - /metrics: metrics in the Prometheus text format.
 //   - /healthz and /readyz: liveness and readiness probes. /readyz returns 503 once the node begins
-//     to leave the cluster.
+//     to leave the cluster. /readyz?strict also does while it cannot join, or has no quorum.
 //   - /debug/: JSON endpoints, including ring, safe, key, keys, hot, sql, groups, stats, cluster
 //     and history.
 //   - /_gocache/: the node's cache API, which the dashboard and the tools use.
@@ -57,7 +57,8 @@ import (
 // Members query each other's statistics, so after this call the node also serves the probes and the
 // JSON endpoints on its own address. If [node.Config.Fallback] is set, it does so only for requests
 // that are encrypted with the secret: mount the handler there as well. The node also compares its
-// groups with those of the next member, and logs each difference once.
+// groups with those of the next member, and logs each difference once. It logs when a kind of
+// [node.Problem] has ended.
 func Handler(n *node.Node) http.Handler {
 	inner := operator.Of(n)
 	p := pages.New(pages.Config{Keys: inner.Keys, Operator: true})
