@@ -85,19 +85,26 @@ func testSharing(t *testing.T, dsn string) {
 	}
 }
 
+// testSingleflight has callers that still ask the key's owner when the first one's query ends.
 func testSingleflight(t *testing.T, dsn string) {
-	const slow, callers = "SELECT count(*) FROM users, generate_series(1, 20000) WHERE id = $1", 10
-	i := startInstances(t, 1, withPgx, dsn)[0]
-	i.warm(t, slow, 1)
+	const keys, callers = 40, 16
+	i := startInstances(t, 3, withPgx, dsn)[0]
+	i.SetMaxIdleConns(callers)
+	i.warm(t, nameOf, -1)
 	before := totals(i)
-	var all sync.WaitGroup
-	for range callers {
-		all.Go(func() { describe(i.QueryContext(t.Context(), slow, 2)) }) //nolint:rowserrcheck // describe does
+	for id := range keys {
+		var all sync.WaitGroup
+		for caller := range callers {
+			all.Go(func() {
+				time.Sleep(time.Duration(caller) * 100 * time.Microsecond)
+				describe(i.QueryContext(t.Context(), nameOf, id)) //nolint:rowserrcheck // describe does
+			})
+		}
+		all.Wait()
 	}
-	all.Wait()
-	// A caller may miss just before the first one lands, and join just after.
-	if after := totals(i); after.Misses > before.Misses+2 || after.Passed != before.Passed {
-		t.Errorf("got %+v after %+v, want one more miss", after, before)
+	const reloads = 4 // a member that stalls on a busy machine may drop a tag
+	if after := totals(i); after.Misses > before.Misses+keys+reloads || after.Passed != before.Passed {
+		t.Errorf("got %+v after %+v, want %d more misses", after, before, keys)
 	}
 }
 

@@ -118,11 +118,10 @@ func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
 	cached, err := get(ctx, q.key)
 	q.isReload = errors.Is(err, memo.ErrInvalidated)
 	if errors.Is(err, node.ErrNotFound) && isAdmitted {
-		land, hasWaited := q.cache.flights.join(ctx, q.key, q.patience())
+		land, _ := q.cache.flights.join(ctx, q.key, q.patience())
 		defer land()
-		if hasWaited {
-			cached, err = results.GetLocal(ctx, q.key)
-		}
+		// Even if there was no flight to wait for, one may have ended while the owner was asked.
+		cached, err = results.GetLocal(ctx, q.key)
 	}
 	switch {
 	case err == nil:
