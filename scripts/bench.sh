@@ -56,8 +56,8 @@ If a benchmark fails, its earlier results stay, the others still run, and the ex
   --only NAMES runs only these Go benchmarks, as in 'Shop|SharedRows' or PgmemoShop; not with --docs
   --baseline B adds other builds of p2pcache to embedded members and to local, store, remote, set, getmany and objects. B is a list
                of releases and of copies of bin/bench.test, as in release-5,old.test; not with --docs
-  --profile    leaves CPU profiles of the last round in bin/benchmarks, for "go tool pprof". For one instance of each shop, there is
-               also NAME.allocs.pprof; subtract the set-up with "-base NAME.allocs-base.pprof"
+  --profile    leaves CPU profiles of the last round in bin/benchmarks, for "go tool pprof". For one instance of each shop and blog,
+               there is also NAME.allocs.pprof; subtract the set-up with "-base NAME.allocs-base.pprof"
   --docs       leaves the results in docs/benchmarks, each NAME.txt with its tables in NAME.md, and fills the ratios of
                docs/benchmarks.md. Measure these on one commit: production shop remote getmany objects set local store.
                The results of embedded replace those rows of production, until production is measured again

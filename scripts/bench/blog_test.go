@@ -75,7 +75,9 @@ func runBlogs(b *testing.B, hosts *network) {
 			for _, s := range blogs {
 				s.warmUp(warmUp)
 			}
+			endProfile := blogs[0].profile(b)
 			compareBlogs(b, blogs, traffic.take(requests), 0)
+			endProfile()
 			if *rateFlag > 0 {
 				compareBlogs(b, blogs, traffic.take(requests), *rateFlag)
 			}

@@ -150,7 +150,7 @@ func compareTraffic(b *testing.B, systems []*deployment, t Traffic, rate float64
 	for _, d := range systems {
 		all = append(all, d.prepare(b, t))
 	}
-	endProfile := all[0].profile()
+	endProfile := all[0].profile(b)
 	for range turns() {
 		for _, m := range all {
 			m.run()
@@ -343,14 +343,14 @@ func (m *measurement) warmUp() {
 
 // profile profiles the CPU time and the allocations of the first App if -test.cpuprofile is given.
 // The servers are not profiled.
-func (m *measurement) profile() (end func()) {
+func (d *deployment) profile(b *testing.B) (end func()) {
 	file := flag.Lookup("test.cpuprofile").Value.String()
 	if file == "" {
 		return func() {}
 	}
-	call := func(method, file string) { must(m.b, m.apps[0].Call(method, file, nil)) }
-	row := strings.ReplaceAll(strings.TrimPrefix(m.b.Name(), "Benchmark"), "/", "-")
-	prefix := filepath.Join(filepath.Dir(file), row+"-"+m.name)
+	call := func(method, file string) { must(b, d.apps[0].Call(method, file, nil)) }
+	row := strings.ReplaceAll(strings.TrimPrefix(b.Name(), "Benchmark"), "/", "-")
+	prefix := filepath.Join(filepath.Dir(file), row+"-"+d.name)
 	call("App.WriteAllocations", prefix+".allocs-base.pprof")
 	call("App.Profile", prefix+".cpu.pprof")
 	return func() {
