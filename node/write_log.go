@@ -84,10 +84,11 @@ func (l *purgeLog) logCall(ctx context.Context, group, prefix string, err error)
 	line.Msg(action + " complete")
 }
 
-// servePropagation applies another member's write, and logs it if it is a new purge.
+// servePropagation applies another member's write, and logs it if it is a purge. Only the
+// initiator's request counts, which has a Hold. Forwarded ones may overtake it, and may even reach
+// the initiator before that has applied its own purge.
 func servePropagation(ctx context.Context, g *Group, w message.Propagation) transport.Response {
-	isNewPurge := w.Action == message.Purge && w.Version > g.keyState.LastPurge()
-	if isNewPurge {
+	if w.Action == message.Purge && w.Hold != 0 {
 		purges := &g.node.purgeLog
 		purges.line(&purges.others, g.name).Msg("purging the group at the request of another member")
 	}

@@ -24,19 +24,27 @@ func wantInLog(t *testing.T, log *logBuffer, text string, times int) {
 	}
 }
 
+// The members have just joined, so they also forward each purge to each other.
 func TestPurgeIsLoggedOnceOnEachMember(t *testing.T) {
+	const purges = 100
 	simulate(t, func(t *testing.T, s simulation) {
-		var logs [2]logBuffer
-		nodes := s.start(2, func(i int, cfg *node.Config) { cfg.Logger = zerolog.New(&logs[i]) })
+		var logs [3]logBuffer
+		nodes := s.start(len(logs), func(i int, cfg *node.Config) { cfg.Logger = zerolog.New(&logs[i]) })
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: loadAsNamed})
-		if err := groups[0].Purge(t.Context()); err != nil {
-			t.Fatal(err)
+		for range purges {
+			if err := groups[0].Purge(t.Context()); err != nil {
+				t.Fatal(err)
+			}
 		}
-		time.Sleep(5 * time.Second) // for the gossip about it
-		wantInLog(t, &logs[0], `{"level":"info","group":"scores","message":"group purge complete"}`, 1)
-		wantInLog(t, &logs[0], "purg", 1)
-		wantInLog(t, &logs[1], `"group":"scores","message":"purging the group at the request of another member"`, 1)
-		wantInLog(t, &logs[1], "purg", 1)
+		time.Sleep(5 * time.Second) // for the gossip about them
+		for i := range logs {
+			message := "purging the group at the request of another member"
+			if i == 0 {
+				message = "group purge complete"
+			}
+			wantInLog(t, &logs[i], `{"level":"info","group":"scores","message":"`+message+`"}`, purges)
+			wantInLog(t, &logs[i], "purg", purges)
+		}
 	})
 }
 
