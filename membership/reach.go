@@ -254,6 +254,7 @@ func (w *reachWatcher) confirmReach() time.Duration {
 		// Members that do not answer at all may be dead. That is noticed sooner than this limit.
 		case took >= 4*limit, took >= limit && result.cause != "":
 			if w.leaveRing() {
+				w.tellReachable(result)
 				w.reportUnreached(result, true)
 			}
 			return minReachRetry
@@ -289,6 +290,14 @@ func (w *reachWatcher) announceReach() {
 	others, _ := w.c.table.reachCandidates()
 	for _, m := range others {
 		w.c.pushPull(w.c.ctx, knownMember, m.addr()) // those that are not reached hear of it later
+	}
+}
+
+// tellReachable has a member that still reaches this one gossip that it has left the ring. Its own
+// gossip goes to random members, so all of it may be lost.
+func (w *reachWatcher) tellReachable(result reachResult) {
+	if result.reached > 0 {
+		w.c.pushPull(w.c.ctx, knownMember, result.reachedBy)
 	}
 }
 

@@ -386,6 +386,15 @@ func TestAMemberWithCutLinksTakesNobodyForDead(t *testing.T) {
 		r.net.Cut(func(from, to netip.Addr) bool {
 			return (from == ipOf(10) || to == ipOf(10)) && from != ipOf(0) && to != ipOf(0)
 		})
+		for began := time.Now(); r.members[10].Self().Reach != membership.Unreached; time.Sleep(10 * time.Millisecond) {
+			if time.Since(began) > time.Minute {
+				r.t.Fatal("it has stayed on the ring")
+			}
+		}
+		time.Sleep(time.Second)
+		if slices.Contains(r.ring(0), 10) {
+			r.t.Error("it has not told the only member that it reaches that it has left the ring")
+		}
 		r.ringIs(time.Minute, 0, 1, 2, 3, 4, 5, 6, 7, 8, 9)
 		for i, logs := range r.logs {
 			if logs.has("member died") {

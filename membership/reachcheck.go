@@ -2,6 +2,7 @@ package membership
 
 import (
 	"fmt"
+	"net/netip"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -109,6 +110,8 @@ type reachResult struct {
 	asked   int    // members that count, these included
 	cause   string // why one of the others could not connect; empty if none has said so
 	slow    bool   // this process was paused, or the lag was high
+
+	reachedBy netip.AddrPort // the gossip address of one that has connected, if reached > 0
 }
 
 // isEnough reports whether this member counts as reached. That takes half of those asked. If it
@@ -183,6 +186,7 @@ func (r *reachReports) tally(members []Member, result *reachResult) (silent []Me
 		switch {
 		case reached:
 			result.reached++
+			result.reachedBy = m.addr()
 		case !ok:
 			silent = append(silent, m)
 		default:
