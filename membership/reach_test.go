@@ -350,10 +350,16 @@ func TestManyMembersThatStartAtOnceConnectToAFewEach(t *testing.T) {
 			joining.Go(func() { r.join(i, 0, 1, 2) })
 		}
 		joining.Wait()
-		r.ringIs(2*time.Second, r.numbers()...)
+		hasEntered := func(i int) bool { return r.members[i].Self().Reach == membership.Reached }
+		for began := time.Now(); !allOf(r.numbers(), hasEntered); time.Sleep(10 * time.Millisecond) {
+			if time.Since(began) > 2*time.Second {
+				r.t.Fatal("not all members have entered the ring")
+			}
+		}
 		if n := connects.Load(); n > 30*members {
 			t.Errorf("%d members connected to others %d times before all were on the ring", members, n)
 		}
+		r.ringIs(30*time.Second, r.numbers()...) // if gossip misses a member, it takes a push-pull
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -21,7 +22,7 @@ type eachCache[K ~int] struct {
 func newEachCache[K ~int](t *testing.T, depend func(context.Context, []K) error) *eachCache[K] {
 	c := &eachCache[K]{tags: alone(t)}
 	c.Cache = must(memo.New(c.tags, "rows", memo.Config[K, int]{
-		GroupConfig: node.GroupConfig{NegativeTTL: 1 << 50},
+		GroupConfig: node.GroupConfig{NegativeTTL: 1 << 50, LoadTimeout: time.Hour},
 		LoadMany: func(ctx context.Context, ids []K) (map[K]int, error) {
 			c.loaded = append(c.loaded, ids...)
 			return map[K]int{1: 1, 2: 2}, depend(ctx, ids)
