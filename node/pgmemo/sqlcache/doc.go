@@ -11,9 +11,13 @@
 //
 // # The promise
 //
-// The program gets the results that it would get without the cache. Once a write or a commit
-// through the driver has returned, every instance sees it. The writes of other programs are seen
-// after the next poll, as with package pgmemo.
+// Once a write or a commit through the driver has returned, and its rows are closed, every instance
+// of the cluster sees it. The writes of other programs are seen after the next poll, as with
+// package pgmemo.
+//
+// A commit is visible in the database before it is invalidated. So a program can get results that
+// it would not get without the cache: a read under a lock, or after a duplicate key, can be stale.
+// Use [Bypass] for those. docs/trust.md lists all known differences.
 //
 // No statement is refused. Whatever cannot be cached safely goes to the database: writes, locks,
 // volatile functions, unwatched tables, large results, and the queries of connections with another
@@ -21,10 +25,11 @@
 // first statement that cannot. Other isolation levels never do. [Cache.Statements] says why a
 // query is not cached.
 //
-// The cache lowers the load on the database. It does not make writes faster: each one fires
-// triggers, and then waits until all members have invalidated its results. If that takes longer
-// than [Config.WriteTimeout], the write still succeeds. This instance then bypasses the cache until
-// the write is confirmed, but others may serve stale results meanwhile.
+// The cache lowers the load on the database if less than about 30 % of the requests write. It makes
+// writes slower: each one fires triggers, and then waits until all members have invalidated its
+// results. If that takes longer than [Config.WriteTimeout], the write still succeeds. This instance
+// then bypasses the cache until the write is confirmed, but others may serve stale results
+// meanwhile.
 //
 // Members share results, but never arguments, and SQL only to show it on the admin dashboard. A
 // result can thus be in the memory and in the snapshots of any member.

@@ -84,8 +84,8 @@ func generate(dir string) (map[string]string, error) {
 
 // shopLabels are the README's names for the systems of the shop. Others keep their own names.
 var shopLabels = map[string]string{
-	baseline:           "p2pcache with `Remove`",
-	sharedShop:         "the same without `Local`, so with one load per cluster",
+	baseline:           "p2pcache with `Local` and `Remove`",
+	sharedShop:         "the same without `Local`, as in the example above",
 	"pgmemo-sync":      "`pgmemo` with `Sync` after each update",
 	"pgmemo":           "`pgmemo` without `Sync`",
 	"go-redis-cache":   "Redis with go-redis/cache",
@@ -100,18 +100,18 @@ func (s *selection) headlines() string {
 	hits := s.pick("shop", "MemoHit", "sec/hit")
 	row, _ := hits.median([]string{"row"}, baseline)
 	list, _ := hits.median([]string{"list"}, baseline)
-	text := fmt.Sprintf("The latency of a hit is %.0f ns for a row, and %.0f ns for a list of 50 rows.\n\n", row*1e9, list*1e9)
+	text := fmt.Sprintf("A hit in a `Local` cache takes %.0f ns for a row, and %.0f ns for a list of 50 rows.\n\n", row*1e9, list*1e9)
 
 	text += s.shopHeadlines() + "\n"
 	text += s.pgmemoHeadlines()
 
 	production, remote := s.pick("production", "Production", "ops/s"), s.pick("remote", "RemoteGet", "sec/op")
 	byProtocol := slices.DeleteFunc(slices.Clone(production.rows), func(row []string) bool { return row[0] != "protocol" })
-	text += fmt.Sprintf("\nClients that use memcached's protocol get only %s of memcached's throughput, ",
+	text += fmt.Sprintf("\nClients that use memcached's protocol get only %s of memcached's throughput,\n",
 		production.advantages(byProtocol, "memcached"))
-	text += fmt.Sprintf("while a remote get between members has %s the throughput of a tuned groupcache.\n",
+	text += fmt.Sprintf("while a remote get between members has %s the throughput of a tuned groupcache. ",
 		remote.advantages(remote.rows, "groupcache-tuned"))
-	return text
+	return text + "With a single caller, that get gains much from busy polling, which helps only within one machine.\n"
 }
 
 // shopHeadlines returns a table of the shop with 1 % updates. It has p2pcache with and without
@@ -212,7 +212,8 @@ func (s *selection) fillPage(page string) (filled, svg string, err error) {
 	if s.missing != nil {
 		return "", "", s.missing
 	}
-	shops := againstRueidis(s.results["shop"]) + "\nAgainst the other systems:\n\n" + shop(rates, old)
+	shops := againstRueidis(s.results["shop"]) + "\n" + secondShopRun(s.results["encryptedshop"])
+	shops += "\nAgainst the other systems:\n\n" + shop(rates, old)
 	filled, err = fill(page, map[string]string{
 		"measured":   measured(ofOneRun),
 		"production": leads(production) + s.embeddedNote(),
@@ -269,7 +270,7 @@ func (s *selection) postgres() string {
 		}
 	}
 	text := fmt.Sprintf("A commit reaches all members in %.0f ms (p99). ", latency*1e3)
-	text += fmt.Sprintf("A one-row write to a watched table takes %s the database CPU time.\n\n", span(costs))
+	text += fmt.Sprintf("A one-row write to a watched table takes %s the database CPU time (less is better).\n\n", span(costs))
 
 	text += header([]string{"updates", "system"}, []string{"throughput relative to `Remove`", "stale reads per million"})
 	for _, row := range rates.rows {

@@ -65,11 +65,11 @@ BenchmarkInvalidation/of=commit/peer=p2pcache-2 1 9000000 p50-ns 18000000 p99-ns
 	got := s.headlines()
 	for _, want := range []string{
 		"200 ns for a row",
-		"| p2pcache with `Remove` | 71,000 | 0 |\n" +
-			"| the same without `Local`, so with one load per cluster | 65,000 | 0 |\n" +
+		"| p2pcache with `Local` and `Remove` | 71,000 | 0 |\n" +
+			"| the same without `Local`, as in the example above | 65,000 | 0 |\n" +
 			"| Redis with rueidis' client-side cache, for pages and rows only | 83,000 | 7 |\n" +
 			"| Redis with go-redis/cache and its local TinyLFU | 107,000 | 655,671 |\n| unlabelled | 9,000 | 1 |\n",
-		"| p2pcache with `Remove` | 60,000 | 0 |\n| `pgmemo` with `Sync` after each update | 26,000 | 0 |\n| `pgmemo` without `Sync` | 38,000 | 109,636 |\n",
+		"| p2pcache with `Local` and `Remove` | 60,000 | 0 |\n| `pgmemo` with `Sync` after each update | 26,000 | 0 |\n| `pgmemo` without `Sync` | 38,000 | 109,636 |\n",
 		"in 18 ms (p99)",
 		"only 0.50× of memcached's throughput",
 		"4.0× the throughput of a tuned groupcache",

@@ -16,17 +16,19 @@ var shopTitles = map[string]string{
 	"SharedRows":  "shared",
 }
 
-const rueidisCaption = "Each ratio is ours to the faster shop with rueidis: " +
-	"first p2pcache, then `p2pcache-shared`, which does not use `Local`.\n\n"
+const rueidisCaption = "Each ratio is our figure divided by that of the faster shop with rueidis: " +
+	"first p2pcache, then `p2pcache-shared`, which does not use `Local`.\n" +
+	"More throughput is better, and more queries are worse.\n\n"
 
 func isRueidis(system string) bool { return strings.HasPrefix(system, "rueidis") }
 
-// fasterRueidis returns the shop with rueidis that has the highest throughput in a row, or "".
+// fasterRueidis returns the unencrypted shop with rueidis that has the highest throughput in a row,
+// or "".
 func (t *table) fasterRueidis(row []string) string {
 	faster, highest := "", 0.0
 	for _, system := range t.systems {
 		rate, _ := t.median(row, system)
-		if isRueidis(system) && rate > highest {
+		if isRueidis(system) && !strings.HasSuffix(system, encryptedSuffix) && rate > highest {
 			faster, highest = system, rate
 		}
 	}
@@ -72,8 +74,25 @@ func againstRueidis(tables []*table) string {
 		return ""
 	}
 	labels := []string{"reads", "updates", "rival"}
-	figures := []string{"throughput", "queries per request", "stale reads per million", "rival's"}
+	figures := []string{"throughput", "queries per request (less is better)", "stale reads per million", "rival's"}
 	return rueidisCaption + header(labels, figures) + lines
+}
+
+// secondShopRun returns a sentence with the ratios of the benchmark EncryptedShop, which also runs
+// the shop without encryption. It returns "" if that has no results.
+func secondShopRun(tables []*table) string {
+	rates := find(tables, "EncryptedShop", "ops/s")
+	var ratios []string
+	for _, row := range rates.rows {
+		ours, _ := rates.median(row, baseline)
+		theirs, _ := rates.median(row, rates.fasterRueidis(row))
+		ratios = append(ratios, fmt.Sprintf("%.2f× with %s updates", ours/theirs, row[0]))
+	}
+	if len(ratios) == 0 {
+		return ""
+	}
+	return "Runs differ: in [a later one](benchmarks/encryptedshop.md), the throughput with `Local` was " +
+		strings.Join(ratios, ", ") + ".\n"
 }
 
 // find returns an empty table if the results do not have the one that is wanted.

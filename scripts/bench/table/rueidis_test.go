@@ -26,6 +26,18 @@ BenchmarkSharedRows/reads=rows/updates=1%/peer=rueidis-2 1 10 ops/s 10 queries/1
 	}
 }
 
+func TestTheSecondRunOfTheShopIsComparedWithTheFasterUnencryptedRueidis(t *testing.T) {
+	tables := tablesOf(t, `
+BenchmarkEncryptedShop/updates=1%/peer=p2pcache-2 1 180 ops/s
+BenchmarkEncryptedShop/updates=1%/peer=rueidis-2 1 100 ops/s
+BenchmarkEncryptedShop/updates=1%/peer=rueidis-no-lists-2 1 200 ops/s
+BenchmarkEncryptedShop/updates=1%/peer=rueidis-encrypted-2 1 300 ops/s
+`)
+	if got, want := secondShopRun(tables), "was 0.90× with 1% updates.\n"; !strings.HasSuffix(got, want) {
+		t.Errorf("got %q, want it to end with %q", got, want)
+	}
+}
+
 func TestOtherBenchmarksHaveNoSectionOnRueidis(t *testing.T) {
 	tables := tablesOf(t, "BenchmarkProduction/workload=a/peer=rueidis-2 1 100 ops/s\n")
 	if got := rueidisSection(tables); got != "" {
