@@ -39,7 +39,11 @@ type reporter struct {
 	awaitsLargerSide bool                // as last logged
 	transitions      []missed.Transition // that wait for missedLines; at most burstLines
 
-	changed, remindAt time.Time // when the last transition was logged, and when the next reminder is
+	// Most waits end within milliseconds, and their transitions have the level debug. A wait becomes
+	// notable if it hides entries or lasts. Its transitions then have the level info, up to its end.
+	isWaiting, isNotable bool
+
+	changed, remindAt time.Time // when the wait began or last changed notably; the next reminder
 }
 
 func newReporter(logger zerolog.Logger) reporter {
@@ -55,7 +59,15 @@ func newReporter(logger zerolog.Logger) reporter {
 
 // report logs what has changed since the last call.
 func (r *reporter) report(s *state, now time.Time) {
+	present, why := s.ownership.State()
+	isWaiting := present != ownership.Settled || s.missed.State() != missed.Current || !s.quorum.MayAct()
+	if isWaiting && !r.isWaiting {
+		r.noteChange(now)
+	}
+	r.isWaiting = isWaiting
+
 	for _, p := range s.leftOut {
+		r.isNotable = true
 		if r.ownershipLines.AllowN(now, 1) {
 			r.logger.Info().Str("member", p.member).Str("reason", p.why).
 				Msg("taking over keys without confirmation from an unresponsive member")
@@ -64,19 +76,29 @@ func (r *reporter) report(s *state, now time.Time) {
 	s.leftOut = nil
 	r.reportQuorum(s, now)
 	r.reportMissed(s, now)
-	present, why := s.ownership.State()
 	if present != r.ownership && r.ownershipLines.AllowN(now, 1) {
-		line := r.logger.Info().Stringer("from", r.ownership).Stringer("to", present).Str("reason", why)
+		line := r.transition(zerolog.InfoLevel, now).Stringer("from", r.ownership).Stringer("to", present).Str("reason", why)
 		addDelays(line, s, now).Msg("key ownership state changed")
 		r.ownership = present
-		r.noteChange(now)
 	}
-	isWaiting := present != ownership.Settled || s.missed.State() != missed.Current || !s.quorum.MayAct()
 	if isWaiting && now.After(r.remindAt) {
 		line := r.logger.Info().Stringer("ownership", present).Stringer("missed_writes", s.missed.State())
 		addDelays(addAbsence(addQuorum(line, s), s), s, now).Dur("for_ms", now.Sub(r.changed)).Msg("still waiting for other members to confirm a membership change")
 		r.remindAt = now.Add(max(now.Sub(r.changed), firstReminder))
+		r.isNotable = true
 	}
+	if !isWaiting && present == r.ownership && len(r.transitions) == 0 {
+		r.isNotable = false
+	}
+}
+
+// transition begins the line for a transition. It has the given level if the wait is notable.
+func (r *reporter) transition(level zerolog.Level, now time.Time) *zerolog.Event {
+	if !r.isNotable {
+		return r.logger.Debug()
+	}
+	r.noteChange(now)
+	return r.logger.WithLevel(level)
 }
 
 // reportJournal logs that this member has applied the writes in another one's journal of a group.
@@ -102,13 +124,15 @@ func (r *reporter) reportMissed(s *state, now time.Time) {
 		if t.To == missed.Doubting {
 			level = zerolog.WarnLevel
 		}
-		line := r.logger.WithLevel(level).Stringer("from", t.From).Stringer("to", t.To).
+		if t.To.IsBehind() || t.To == missed.Doubting {
+			r.isNotable = true
+		}
+		line := r.transition(level, now).Stringer("from", t.From).Stringer("to", t.To).
 			Str("hides", hiddenIn(t.To)).Str("reason", t.Why)
 		if t.To == s.missed.State() && t.To != missed.Current {
 			line = addDelays(addAbsence(line, s), s, now)
 		}
 		line.Msg("sync state for missed writes changed")
-		r.noteChange(now)
 	}
 	awaits := s.missed.AwaitsLargerSide(now)
 	if awaits == r.awaitsLargerSide || !r.missedLines.AllowN(now, 1) {

@@ -51,6 +51,27 @@ func TestMissedWritesLogExplainsAPause(t *testing.T) {
 	}
 }
 
+func TestLogHasAWaitAtInfoOnlyIfItLasts(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	joiner := c.start()
+	var log strings.Builder
+	report := joiner.Reporter(zerolog.New(&log))
+	everyone := append(all, joiner)
+	c.show(everyone, everyone...)
+	c.runLogging(10*term, report)
+	if text := log.String(); !strings.Contains(text, "takingOverAll") || strings.Contains(text, `"level":"info"`) {
+		t.Errorf("want the states of a healthy join at the level debug:\n%s", text)
+	}
+
+	log.Reset()
+	all[0].stopped = true
+	c.show(everyone[1:], everyone[1:]...)
+	c.runLogging(10*term, report)
+	if want := `{"level":"info","from":"takingOverKeys","to":"settled"`; !strings.Contains(log.String(), want) {
+		t.Errorf("the log of a wait for a crashed member lacks %s:\n%s", want, &log)
+	}
+}
+
 func TestMissedWritesLogIsBoundedAndEndsWithThePresentState(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	var log strings.Builder
