@@ -13,7 +13,8 @@ const (
 	// A lease lasts for the member's own term, in which it sends pollsPerTerm polls.
 	pollsPerTerm = 4
 
-	// While calls wait for a poll, the interval starts at shortestInterval, and grows by a factor.
+	// After a fault or a join, the interval starts at shortestInterval, and grows by a factor. Calls
+	// may wait for a poll, and a new peer extends the lease only after its first grant.
 	shortestInterval = 16 * time.Millisecond
 	intervalFactor   = 4
 )
@@ -36,7 +37,7 @@ type lease struct {
 // pace says when the next poll is sent.
 type pace struct {
 	last     time.Time
-	interval time.Duration // while calls wait
+	interval time.Duration
 }
 
 func (p *pace) hurry() { p.interval = 0 }
@@ -87,9 +88,6 @@ func (m *Machine) NextPoll(now time.Time) (due *Poll, next time.Time) {
 }
 
 func (m *Machine) nextPollAt() time.Time {
-	if m.BypassesNobody() {
-		return m.pace.last.Add(m.r.OwnTerm / pollsPerTerm)
-	}
 	return m.pace.last.Add(max(m.pace.interval, shortestInterval))
 }
 

@@ -247,3 +247,31 @@ func TestALateGrantDoesNotContinueALease(t *testing.T) {
 	c.running = c.all
 	c.run(term, func() {})
 }
+
+// In a rolling restart, a member leaves as soon as its successor has joined. A new lease would
+// delay writes, and fail those that are running.
+func TestALeaseContinuesWithAPeerThatHasJustJoined(t *testing.T) {
+	c := newCluster(t, 0)
+	c.run(5*term, func() {})
+	p, old := c.all[0], c.all[1:]
+	for poll, _ := p.NextPoll(c.now); poll == nil; poll, _ = p.NextPoll(c.now) {
+		c.now = c.now.Add(tick) // the join comes right after a poll
+	}
+	before, _ := p.Lease()
+
+	joiner := c.start()
+	c.running = append(c.running, joiner)
+	c.meetAll()
+	c.run(3*tick, func() {})
+	for _, leaver := range old {
+		leaver.isDead = true
+		c.see(p, leaver.id, false)
+		p.Left(leaver.id)
+	}
+	c.running = []*process{p, joiner}
+	c.run(3*term, func() {})
+
+	if after, _ := p.Lease(); after != before || !p.MayAct() {
+		t.Errorf("the member is %v with lease %d, want it serving with lease %d", p.State(), after, before)
+	}
+}
