@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // numbered returns n members of weight 1 that are named by format.
@@ -41,6 +42,7 @@ func count(r *hashring.Ring, hashes []uint64) []int {
 }
 
 func TestKeysSpreadEvenly(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	const keys = 1_000_000
 	rnd := rand.New(rand.NewPCG(1, 2))
 	kinds := map[string][]uint64{
@@ -91,9 +93,10 @@ func TestShareFollowsWeight(t *testing.T) {
 }
 
 func TestJoinMovesItsShareOfKeysAndOnlyToTheJoiner(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	const joiners = 8
 	hashes := keyHashes(500_000, sequentialKey)
-	for _, n := range []int{10, 100, 1000} {
+	for _, n := range testenv.First(1, []int{10, 100, 1000}) {
 		r := hashring.New(numbered("node-%d", n)...)
 		moved := 0
 		for j := range joiners {

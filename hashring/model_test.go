@@ -12,6 +12,7 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // model is the simplest form of a ring: weights by name. It computes a sorted list of all points
@@ -133,7 +134,7 @@ func names(r *hashring.Ring, indexes []int) []string {
 }
 
 func TestAnyOrderOfJoinsAndLeavesGivesTheModelsRing(t *testing.T) {
-	for seed := range uint64(10) {
+	for seed := range uint64(testenv.Size(2, 10)) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		m, r := model{}, hashring.New()
 		for step := range 40 {
@@ -159,6 +160,7 @@ func TestAnyOrderOfJoinsAndLeavesGivesTheModelsRing(t *testing.T) {
 }
 
 func TestRingThatGrowsAndShrinksStaysTheModelsRing(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	rnd := rand.New(rand.NewPCG(1, 2))
 	order := rnd.Perm(80)
 	m, r := model{}, hashring.New()

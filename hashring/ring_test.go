@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 func TestEmptyRings(t *testing.T) {
@@ -150,6 +151,7 @@ func TestLookupAllocatesNothing(t *testing.T) {
 // Some of a heavy member's 102,400 points share a position. If they were not counted when the
 // circle is rebuilt, the count would drift with every join.
 func TestHeavyMembersThatComeAndGoKeepTheCountOfPoints(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	r := hashring.New(numbered("node-%d", 3)...)
 	before := r.PointCount()
 	for _, heavy := range numbered("heavy-%d", 20) {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/lru"
 )
 
@@ -18,12 +19,7 @@ const (
 )
 
 // skews returns exponents of Zipf's law. With 0, all keys are equally popular.
-func skews() []float64 {
-	if testing.Short() {
-		return []float64{1}
-	}
-	return []float64{0, 0.7, 1, 1.2}
-}
+func skews() []float64 { return testenv.First(1, []float64{1, 0, 0.7, 1.2}) }
 
 // A cluster has a cache for each member. Key i belongs to member i%members, and is the i-th most
 // popular. Any member reads any key.
@@ -148,6 +144,7 @@ func TestCopiesCompeteByUseIfOnlyOwnedKeysFit(t *testing.T) {
 }
 
 func TestCopiesCostLessThanAPointOfHitsIfOwnedKeysDoNotFit(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	for _, excess := range []float64{1.1, 4} {
 		for _, skew := range skews() {
 			t.Run(fmt.Sprintf("%v times the room, skew %v", excess, skew), func(t *testing.T) {

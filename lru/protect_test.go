@@ -6,6 +6,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/lru"
 )
 
@@ -20,7 +21,8 @@ func readThrough(c *lru.Cache, store func(string, lru.Entry) bool, key string, e
 
 // A crawler's loop makes the cache choose the policy by frequency, which evicts new entries first.
 func TestAProtectedEntryStaysUntilAThirdOfTheBudgetWasStored(t *testing.T) {
-	for _, test := range []struct {
+	testenv.SkipUnderRace(t, "it has one goroutine")
+	for _, test := range testenv.First(1, []struct {
 		name              string
 		budget            int64
 		shortest, longest int
@@ -30,7 +32,7 @@ func TestAProtectedEntryStaysUntilAThirdOfTheBudgetWasStored(t *testing.T) {
 		{"mixed sizes", 4 << 20, 1, 20 << 10},
 		{"large values", 4 << 20, 100 << 10, 1 << 20},
 		{"many shards", 16 << 20, 1, 4 << 10},
-	} {
+	}) {
 		for _, crawlerProtects := range []bool{false, true} {
 			t.Run(fmt.Sprint(test.name, "/", crawlerProtects), func(t *testing.T) {
 				c := newCache(t, lru.Config{MaxBytes: test.budget})

@@ -6,6 +6,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/lru"
 )
 
@@ -27,6 +28,7 @@ func TestABadSizeChangesNothing(t *testing.T) {
 }
 
 func TestShrinkingKeepsUsedEntriesAndFreesMemory(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	heap := func() int64 {
 		var m runtime.MemStats
 		runtime.GC()
@@ -58,6 +60,7 @@ func TestShrinkingKeepsUsedEntriesAndFreesMemory(t *testing.T) {
 }
 
 func TestAGrownCacheHoldsAsMuchAsANewOne(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	const size, keys = 8 << 20, 300_000
 	grown, made := newCache(t, lru.Config{MaxBytes: 8 << 10}), newCache(t, lru.Config{MaxBytes: size})
 	fill(t, grown, 0, 20)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/hashicorp/memberlist"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 )
@@ -119,7 +120,7 @@ var reuses = map[string]func(*simulation) []int{
 func TestClustersDoNotMergeThroughAReusedAddress(t *testing.T) {
 	t.Parallel()
 	// The failed member is still alive to the others, suspected, dead, or forgotten by memberlist.
-	for _, after := range []time.Duration{0, 700 * time.Millisecond, 3 * time.Second, 20 * time.Second} {
+	for _, after := range testenv.First(2, []time.Duration{0, 3 * time.Second, 700 * time.Millisecond, 20 * time.Second}) {
 		for name, reuse := range reuses {
 			t.Run(fmt.Sprint(name, " after ", after), func(t *testing.T) {
 				t.Parallel()

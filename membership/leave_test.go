@@ -130,7 +130,7 @@ func TestCloseInterruptsADrain(t *testing.T) {
 // Two departures in full packets may overwrite each other in the queue of memberlist.
 func TestNoneOfManyMembersThatLeaveAtOnceHangs(t *testing.T) {
 	const size, staying = 24, 4
-	for range testenv.Size(3, 1) {
+	for range testenv.Size(1, 3) {
 		simulate(t, 0, func(s *simulation) {
 			for i := 1; i <= size; i++ {
 				cfg := s.config(i, i)

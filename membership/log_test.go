@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/internal/gossiptest"
 )
@@ -85,7 +86,7 @@ func TestALogThatNobodyReadsStopsNeitherGossipNorClose(t *testing.T) {
 func TestAFloodOfPacketsCausesFewLogLines(t *testing.T) {
 	t.Parallel()
 	meta := validMeta(t)
-	const minutes = 3
+	minutes := testenv.Size(1, 3)
 	for name, test := range map[string]struct {
 		packet func(i int) []byte
 		// most is the limit of lines a minute, including the debug lines of memberlist.

@@ -37,7 +37,7 @@ func TestAMemberHearsThatItWasSuspected(t *testing.T) {
 	})
 }
 
-var slowMembers = flag.Int("slow-members", testenv.Size(30, 12), "number of members for TestSlowMembersAgreeAgain")
+var slowMembers = flag.Int("slow-members", testenv.Size(12, 30), "number of members for TestSlowMembersAgreeAgain")
 
 const (
 	// usualStep is how long a machine takes to handle a packet. An idle member then keeps it busy

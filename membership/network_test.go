@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/internal/gossiptest"
 )
@@ -105,7 +106,7 @@ func watchMemory(ctx context.Context, tooMuch func()) (most func() uint64) {
 func TestMembersExchangeStateWhileStrangersFloodThem(t *testing.T) {
 	block := make([]byte, 32<<10)
 	node := gossiptest.Message(t, 0, map[string]any{"Name": strings.Repeat("n", 200), "Meta": block[:400]})[1:]
-	for name, test := range map[string]struct {
+	for name, test := range testenv.Only(map[string]struct {
 		key []byte
 		flood
 	}{
@@ -119,7 +120,7 @@ func TestMembersExchangeStateWhileStrangersFloodThem(t *testing.T) {
 		"no secret, silent after a head": {nil, flood{begins: append([]byte(gossiptest.Label), gossiptest.PushPull(t, 0, 9)...)}},
 		"no secret, many members":        {nil, flood{begins: append([]byte(gossiptest.Label), gossiptest.PushPull(t, 32<<10, 0)...), part: bytes.Repeat(node, 50), pause: sendPause}},
 		"no secret, much news at once":   {nil, flood{begins: append([]byte(gossiptest.Label), gossiptest.PushPull(t, 0, 2<<20)...)}},
-	} {
+	}, "a byte now and then", "after a head overheard", "a tunnel", "no secret, many members") {
 		t.Run(name, func(t *testing.T) { floodMembers(t, test.key, test.flood) })
 	}
 }

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 )
@@ -112,7 +113,7 @@ func astray(cfg *membership.Config) {
 
 func TestAMemberAtAWrongAddressHarmsNobody(t *testing.T) {
 	t.Parallel()
-	for name, order := range map[string][]int{"first": {9, 0, 1, 2}, "second": {0, 9, 1, 2}, "last": {0, 1, 2, 9}} {
+	for name, order := range testenv.Only(map[string][]int{"first": {9, 0, 1, 2}, "second": {0, 9, 1, 2}, "last": {0, 1, 2, 9}}, "first") {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			simulateReach(t, func(r *reaching) {

@@ -6,10 +6,12 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership"
 )
 
 func TestMembersFindALostOneThatCameBackAndKnowsNobody(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	all := startJoined(t, "a", "b", "c")
 	cfg := config("d")

@@ -18,11 +18,12 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 )
 
-var sizes = flag.String("sizes", "30", "numbers of members for TestScale, with commas")
+var sizes = flag.String("sizes", testenv.Size("10", "30"), "numbers of members for TestScale, with commas")
 
 const (
 	delay    = 500 * time.Microsecond // of each packet

@@ -14,6 +14,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 )
@@ -151,6 +152,7 @@ func TestAKillAndAJoinAreSeenSoon(t *testing.T) {
 }
 
 func TestThirtyJoinBackToBack(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	simulate(t, 0.01, func(s *simulation) {
 		began := time.Now()
@@ -187,6 +189,7 @@ func TestAPartitionHeals(t *testing.T) {
 // Members remember those that have failed, and so find the other side of the partition, even if
 // most of the failed ones are dead.
 func TestAPartitionHealsWithoutASeedWhenManyHaveDied(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	simulate(t, 0, func(s *simulation) {
 		for i := range 5 {
@@ -232,7 +235,7 @@ func TestAllStartAtOnce(t *testing.T) {
 // in the end.
 func TestMembersAgreeOnWhatHappened(t *testing.T) {
 	t.Parallel()
-	for seed := range uint64(6) {
+	for seed := range uint64(testenv.Size(1, 6)) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {
 			t.Parallel()
 			simulate(t, 0.02, func(s *simulation) { churn(s, rand.New(rand.NewPCG(seed, 0))) })

@@ -138,7 +138,7 @@ func (c *shop) check() {
 func scaleOutAndIn(t *testing.T, s simulation, members int) {
 	c := newShop(s, 3, 2000, 1, 5*time.Millisecond)
 	stop := c.serve(2 * time.Millisecond)
-	for range testenv.Size(2, 1) {
+	for range testenv.Size(1, 2) {
 		added := c.add(members - 3)
 		c.awaitComplete()
 		if took := c.leave(added...); took > 3*time.Second {
@@ -150,13 +150,10 @@ func scaleOutAndIn(t *testing.T, s simulation, members int) {
 	c.check()
 }
 
-func TestThreeMembersBecomeFifteenAndThreeAgain(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) { scaleOutAndIn(t, s, 15) })
-}
-
-func TestThreeMembersBecomeSixtyAndThreeAgain(t *testing.T) {
-	skipIfShort(t)
-	simulate(t, func(t *testing.T, s simulation) { scaleOutAndIn(t, s, 60) })
+func TestThreeMembersBecomeManyAndThreeAgain(t *testing.T) {
+	for _, size := range testenv.First(1, []int{9, 15, 60}) {
+		simulate(t, func(t *testing.T, s simulation) { scaleOutAndIn(t, s, size) })
+	}
 }
 
 func TestWavesOfJoinsAndLeavesOverlap(t *testing.T) {
@@ -165,7 +162,7 @@ func TestWavesOfJoinsAndLeavesOverlap(t *testing.T) {
 		stop := c.serve(3 * time.Millisecond)
 		oldest := c.pods()
 		var changes sync.WaitGroup
-		for wave := range 4 {
+		for wave := range testenv.Size(2, 4) {
 			changes.Go(func() { c.add(3) })
 			time.Sleep(150 * time.Millisecond)
 			if wave > 1 {
@@ -222,6 +219,7 @@ func TestAJoinerAsksAndTellsOnlyTheFormerHolderOfAKey(t *testing.T) {
 }
 
 func TestPodsInACrashLoopCostNoReplicatedValue(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 4, 600, 2, time.Millisecond)
 		stable := c.pods()[0].group("sessions")
@@ -252,7 +250,7 @@ func TestPodsInACrashLoopCostNoReplicatedValue(t *testing.T) {
 // New pods join while the crashed ones are still on the ring, and Sets go on all the time.
 func TestAFastCrashLoopCostsNoReplicatedValue(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		c := newShop(s, 3, 1500, 2, time.Millisecond)
+		c := newShop(s, 3, testenv.Size(400, 1500), 2, time.Millisecond)
 		stable := c.pods()
 		var next atomic.Int64
 		var acknowledged sync.Map
@@ -262,7 +260,7 @@ func TestAFastCrashLoopCostsNoReplicatedValue(t *testing.T) {
 				acknowledged.Store(key, true)
 			}
 		})
-		for round := range testenv.Size(6, 3) {
+		for round := range testenv.Size(3, 6) {
 			pods := c.add(2 + round%2)
 			time.Sleep(300*time.Millisecond + rand.N(2*time.Second))
 			c.crash(pods...)

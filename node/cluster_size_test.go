@@ -13,10 +13,11 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 )
 
-var clusterSizes = flag.String("sizes", "10,10x30", "clusters for TestClusterSizes: MEMBERS or MEMBERSxGROUPS, with commas")
+var clusterSizes = flag.String("sizes", testenv.Size("5", "10,10x30"), "clusters for TestClusterSizes: MEMBERS or MEMBERSxGROUPS, with commas")
 
 // These are the targets for each size.
 const (

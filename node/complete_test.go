@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -192,7 +193,7 @@ var changes = map[string]func(c *replicated, i int){
 }
 
 func TestCompleteMeansThatEntriesAreAtAllTheirHolders(t *testing.T) {
-	for name, change := range changes {
+	for name, change := range testenv.Only(changes, "a crash", "a restart", "missed writes") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(_ *testing.T, s simulation) {
 				c := s.replicated(4, 2)
@@ -204,7 +205,6 @@ func TestCompleteMeansThatEntriesAreAtAllTheirHolders(t *testing.T) {
 }
 
 func TestCompleteEntriesBeforeEachChangeMeanThatNothingIsLost(t *testing.T) {
-	skipIfShort(t)
 	simulate(t, func(_ *testing.T, s simulation) {
 		c := s.replicated(4, 2+rand.N(2))
 		for name, change := range changes { // in random order

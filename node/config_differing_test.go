@@ -12,6 +12,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -115,11 +116,8 @@ func TestEachSettingIsKnownToDifferOrToBeEqual(t *testing.T) {
 }
 
 func TestARollingRestartThatChangesASettingKeepsThePromises(t *testing.T) {
-	for name, change := range mayDiffer {
+	for name, change := range testenv.Only(mayDiffer, "Load") {
 		t.Run(name, func(t *testing.T) {
-			if name != "Load" && name != "BasePath" {
-				skipIfShort(t)
-			}
 			simulate(t, func(t *testing.T, s simulation) {
 				d := newDeploy(t, s, unchanged)
 				for _, next := range []edit{change, unchanged} {
@@ -137,7 +135,7 @@ func TestARollingRestartThatChangesASettingKeepsThePromises(t *testing.T) {
 }
 
 func TestAMemberThatDiffersInWhatMustBeEqualIsRefusedAndLogged(t *testing.T) {
-	for name, c := range mustBeEqual {
+	for name, c := range testenv.Only(mustBeEqual, "Secret", "TLS") {
 		for which, edits := range map[string][2]edit{"the joiner": {unchanged, c.edit}, "the others": {c.edit, unchanged}} {
 			t.Run(name+" of "+which, func(t *testing.T) {
 				simulate(t, func(t *testing.T, s simulation) {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -255,7 +256,7 @@ func (m *mesh) wantRingChanges(before, most int) {
 }
 
 func TestACutLinkIsRelayedUntilItIsRepaired(t *testing.T) {
-	for _, kind := range cutKinds {
+	for _, kind := range testenv.First(2, cutKinds) {
 		t.Run(kind.name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				m := startMesh(s, 3, nil)
@@ -332,16 +333,16 @@ func TestACutLinkDoesNotDelayAJoin(t *testing.T) {
 }
 
 func TestSeveralCutLinksSettle(t *testing.T) {
-	for _, tt := range []struct {
+	for _, tt := range testenv.First(1, []struct {
 		name    string
 		size    int
 		links   []string
 		offRing string
 	}{
-		{"two disjoint links", 4, []string{"ab", "cd"}, ""},
 		{"one member from half of the others", 5, []string{"ea", "eb"}, ""},
 		{"one member from most others", 5, []string{"ea", "eb", "ec"}, "e"},
-	} {
+		{"two disjoint links", 4, []string{"ab", "cd"}, ""},
+	}) {
 		t.Run(tt.name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				m := startMesh(s, tt.size, nil)
@@ -372,7 +373,7 @@ func (m *mesh) wantOffRing(names string) {
 
 // A link may be idle until long after it was cut, and in a large cluster no check may use it.
 func TestACutLinkFailsNoCallThatFindsIt(t *testing.T) {
-	for _, kind := range cutKinds {
+	for _, kind := range testenv.First(4, cutKinds) {
 		t.Run(kind.name, func(t *testing.T) {
 			simulate(t, func(_ *testing.T, s simulation) {
 				m := startMesh(s, 3, nil)
@@ -387,7 +388,7 @@ func TestACutLinkThatComesAndGoesStaysRelayed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m := startMesh(s, 3, nil)
 		changes := m.logged("ring changed")
-		for range 8 {
+		for range testenv.Size(3, 8) {
 			m.cut(dropsAll, "bc")
 			m.wantAllCalls()
 			time.Sleep(6 * time.Second)
@@ -450,7 +451,7 @@ func TestACutLinkCarriesLargeValuesAndLongKeys(t *testing.T) {
 func lacksRelays(i int, cfg *node.Config) { cfg.Machine().LacksRelays = i == 2 }
 
 func TestACutLinkToAnEarlierReleaseTakesTheOtherEndOffTheRing(t *testing.T) {
-	for _, kind := range []cutKind{dropsAll, {name: "refused", refuses: true}} {
+	for _, kind := range testenv.First(1, []cutKind{dropsAll, {name: "refused", refuses: true}}) {
 		t.Run(kind.name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				m := startMesh(s, 3, lacksRelays)

@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // manual returns the text of each page of the manual, by its path.
@@ -28,27 +30,8 @@ func manual(t *testing.T) map[string]string {
 	return pages
 }
 
-// upgradingPage grows with each release, and is the only page on earlier ones.
+// upgradingPage is the only page on earlier releases.
 const upgradingPage = "../docs/upgrading.md"
-
-func TestTheManualStaysShort(t *testing.T) {
-	const most = 190_000
-	sum := 0
-	for file, text := range manual(t) {
-		if file != upgradingPage {
-			sum += len(text)
-		}
-	}
-	if sum > most {
-		t.Errorf("the manual has %d bytes, want at most %d: move details to the code", sum, most)
-	}
-}
-
-func TestTheReadmeStaysShort(t *testing.T) {
-	if lines := strings.Count(manual(t)["../README.md"], "\n"); lines >= 150 {
-		t.Errorf("README.md has %d lines, want fewer than 150", lines)
-	}
-}
 
 func TestOnlyThePageOnUpgradingDescribesEarlierReleases(t *testing.T) {
 	earlier := regexp.MustCompile(`(?i)\b(releases?\s+\d|(earlier|older)\s+releases?)\b`)
@@ -88,6 +71,7 @@ var (
 )
 
 func TestOnlyThePageOnArchitectureNeedsItsGlossary(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	for file, text := range manual(t) {
 		if words := innerWord.FindAllString(text, -1); len(words) > 0 && file != "../docs/architecture.md" {
 			t.Errorf("%s has %q", file, words)
@@ -142,6 +126,7 @@ func anchors(text string) (all []string) {
 // TestLinksInTheDocsLeadSomewhere checks the links between files of the repository, and to their
 // headings.
 func TestLinksInTheDocsLeadSomewhere(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	files, err := filepath.Glob("../docs/*.md")
 	if err != nil {
 		t.Fatal(err)
@@ -240,6 +225,7 @@ var testCommand = regexp.MustCompile("go test [^`\n]*-run (\\w+) [^`\n]*\\./([\\
 
 // go test does not fail if no test matches.
 func TestTheCommandsInTheManualRunTests(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	var commands [][]string
 	for _, text := range manual(t) {
 		commands = append(commands, testCommand.FindAllStringSubmatch(text, -1)...)

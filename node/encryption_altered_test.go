@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -181,11 +182,11 @@ func (c *proxiedCluster) endure(a attack) {
 func TestEncryptionAcceptsNothingThatAProxyHasAltered(t *testing.T) {
 	// Only in simulated time is it certain that a request does not fail because the machine is slow.
 	// Real sockets take other paths for reads and writes.
-	for _, setup := range []proxiedSetup{
+	for _, setup := range testenv.First(1, []proxiedSetup{
 		{setting: node.EncryptionAuto},
 		{setting: node.EncryptionAuto, static: true, loopback: true},
 		{setting: node.EncryptionRequired, static: true, loopback: true},
-	} {
+	}) {
 		setup.run(t, 2, func(t *testing.T, c *proxiedCluster) {
 			for _, a := range attacks() {
 				c.endure(a)

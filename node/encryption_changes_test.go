@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -39,7 +40,7 @@ func (c *proxiedCluster) delayPackets(delay time.Duration) {
 
 func TestEncryptionFailsNoRequestWhileTheSecretIsRotated(t *testing.T) {
 	before, after := proxiedSecret, []byte("the next secret")
-	for _, setup := range []proxiedSetup{{setting: node.EncryptionAuto, static: true}, {setting: node.EncryptionRequired}} {
+	for _, setup := range testenv.First(1, []proxiedSetup{{setting: node.EncryptionAuto, static: true}, {setting: node.EncryptionRequired}}) {
 		setup.run(t, 2, func(t *testing.T, c *proxiedCluster) {
 			c.delayPackets(2 * time.Millisecond)
 			a, b := c.members[0], c.members[1]
@@ -96,6 +97,7 @@ func TestEncryptionChangesInARollingRestartWithoutAFailedRequest(t *testing.T) {
 
 // A client, and a member on a static list, do not know that a peer has restarted.
 func TestEncryptionFollowsARestartOnAStaticList(t *testing.T) {
+	testenv.Long(t)
 	all := []node.Encryption{node.EncryptionAuto, node.EncryptionRequired, node.EncryptionOff}
 	for _, own := range all {
 		proxiedSetup{setting: own, static: true}.run(t, 2, func(t *testing.T, c *proxiedCluster) {

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -177,12 +178,12 @@ func (c *proxiedCluster) runTraffic(around func(kind trafficKind, run func())) {
 }
 
 func TestEncryptionHidesEveryKindOfRequestFromAProxy(t *testing.T) {
-	for _, setup := range []proxiedSetup{
+	for _, setup := range testenv.First(2, []proxiedSetup{
 		{setting: node.EncryptionAuto, loopback: true},
 		{setting: node.EncryptionAuto, loopback: true, static: true},
 		{setting: node.EncryptionRequired, loopback: true},
 		{setting: node.EncryptionRequired, loopback: true, static: true},
-	} {
+	}) {
 		setup.run(t, 2, func(t *testing.T, c *proxiedCluster) {
 			c.runTraffic(func(kind trafficKind, run func()) {
 				t.Log(kind.name)

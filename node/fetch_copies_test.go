@@ -242,6 +242,7 @@ func TestGetManyBorrowsEachKey(t *testing.T) {
 }
 
 func TestCopyIsServedWithoutAllocating(t *testing.T) {
+	testenv.SkipUnderRace(t, "it counts allocations")
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
@@ -457,8 +458,7 @@ func TestCopyIsRevokedByARemovalByPrefixThoughTheRemoverDoesNotKnowItsMember(t *
 // All keys are equally popular, which is the worst case for copies. The hit ratio is then the share
 // of the keys that their owners hold, and that varies less than a count of hits.
 func TestCopyingHardlyLowersTheHitRatioOfAFullCluster(t *testing.T) {
-	skipIfShort(t)
-	scale := testenv.Size(4, 1)
+	scale := testenv.Size(1, 4)
 	keys, calls, maxBytes := scale*6000, scale*125, int64(scale*192<<10)
 	hitRatio := func(hotTTL time.Duration) (percent float64) {
 		simulate(t, func(t *testing.T, s simulation) {

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -76,10 +77,7 @@ func check(t *testing.T, key string, v node.Value, found bool, least int64) {
 
 func TestGetReturnsNothingOldOnceTheOriginHasCaughtUp(t *testing.T) {
 	const keys, lag = 20, 50 * time.Millisecond
-	removals := 500
-	if testing.Short() {
-		removals = 50
-	}
+	removals := testenv.Size(30, 500)
 	simulate(t, func(t *testing.T, s simulation) {
 		l := &laggingTable{rows: make(map[string]*row), lag: lag}
 		for _, key := range testKeys(keys) {

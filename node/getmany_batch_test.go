@@ -69,7 +69,7 @@ func TestGetManyWhoseCallersLeaveUsesNoMemoryOfThoseWhoStay(t *testing.T) {
 		for i := range 24 {
 			callers.Go(func() {
 				g := groups[i%len(groups)]
-				for round := range testenv.Size(30, 7) {
+				for round := range testenv.Size(7, 30) {
 					ctx, cancel := t.Context(), context.CancelFunc(func() {})
 					leaves := (i+round)%3 == 0
 					if leaves {

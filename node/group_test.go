@@ -257,6 +257,7 @@ func liveHeap() int64 {
 }
 
 func TestTheMemoryOfAGroupGrowsWithItsUse(t *testing.T) {
+	testenv.SkipUnderRace(t, "it measures memory")
 	const groups = 500
 	for _, test := range []struct {
 		name           string
@@ -290,7 +291,7 @@ func TestTheMemoryOfAGroupGrowsWithItsUse(t *testing.T) {
 }
 
 func TestAGroupKeepsToMaxBytesAfterManyWrites(t *testing.T) {
-	skipIfShort(t)
+	testenv.SkipUnderRace(t, "it measures memory")
 	const fixed = 128 << 10 // the shards, and the smallest tables and log
 	listening := node.Config{Listen: "127.0.0.1:0"}
 	for _, test := range []struct {
@@ -317,7 +318,7 @@ func TestAGroupKeepsToMaxBytesAfterManyWrites(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			writes := testenv.Size(100_000, 10_000)
+			writes := testenv.Size(20_000, 100_000)
 			value := node.Value{Data: make([]byte, 50)}
 			for i := range writes {
 				if err := g.Set(t.Context(), strconv.Itoa(i), value); err != nil {

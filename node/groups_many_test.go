@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -71,6 +72,7 @@ func costsOfGroups(t *testing.T, count int) map[string]uint64 {
 }
 
 func TestAGroupCostsTheSameHoweverManyThereAre(t *testing.T) {
+	testenv.SkipUnderRace(t, "it measures memory")
 	few, many := costsOfGroups(t, 200), costsOfGroups(t, 3000)
 	for step, bytes := range many {
 		if bytes > few[step]+few[step]/4+1000 {

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // module is the prefix of the import paths of this module's packages.
@@ -115,13 +117,21 @@ var mustNotKnow = map[string][]string{
 }
 
 func TestPackagesImportOnlyWhatTheyMay(t *testing.T) {
-	for pkg, allowed := range mayImport {
-		for _, dep := range goList(t, "-deps", "../"+pkg) {
+	testenv.SkipUnderRace(t, "it only runs the Go command")
+	args := []string{"-f", `{{.ImportPath}} {{join .Deps " "}}`}
+	for pkg := range mayImport {
+		args = append(args, module+pkg)
+	}
+	for _, line := range goList(t, args...) {
+		fields := strings.Fields(line)
+		pkg := strings.TrimPrefix(fields[0], module)
+		allowed := mayImport[pkg]
+		for _, dep := range fields[1:] {
 			inner, ours := strings.CutPrefix(dep, module)
 			covers := func(name string) bool {
 				return name == inner || strings.HasSuffix(name, "/") && strings.HasPrefix(inner, name)
 			}
-			if pkg != "cmd/p2pcache" && ours && inner != pkg && !slices.ContainsFunc(allowed, covers) {
+			if pkg != "cmd/p2pcache" && ours && !slices.ContainsFunc(allowed, covers) {
 				t.Errorf("%s reaches %s", pkg, inner)
 			}
 			for _, prefix := range mustNotKnow[pkg] {
@@ -134,6 +144,7 @@ func TestPackagesImportOnlyWhatTheyMay(t *testing.T) {
 }
 
 func TestInnerPackagesImportOnlyWhatTheyMay(t *testing.T) {
+	testenv.SkipUnderRace(t, "it only runs the Go command")
 	for _, line := range goList(t, "-f", `{{.Name}} {{join .Imports " "}}`, "./internal/...") {
 		fields := strings.Fields(line)
 		for _, imported := range fields[1:] {
@@ -154,6 +165,7 @@ const askForMode = `
 	internal/tenure/modes.go internal/tenure/missed/modes.go internal/tenure/missed/vouch.go internal/tenure/strays/strays.go`
 
 func TestOnlyTheListedFilesAskForTheMode(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	asks := regexp.MustCompile(`(?m)^[^/\n]*\.(Lends|Broadcasts|[sS]tatic|IsStatic|Old|Speaks|Protocol|FirstRelease)\b`)
 	err := fs.WalkDir(os.DirFS("."), ".", func(file string, _ fs.DirEntry, err error) error {
 		if err != nil || path.Ext(file) != ".go" || strings.HasSuffix(file, "_test.go") || strings.HasSuffix(file, ".pb.go") {
@@ -172,6 +184,7 @@ func TestOnlyTheListedFilesAskForTheMode(t *testing.T) {
 
 // Module pgmemo is upgraded apart from the root module, and shows what others can build on memo.
 func TestPgmemoImportsOnlyExportedAPI(t *testing.T) {
+	testenv.SkipUnderRace(t, "it only runs the Go command")
 	for _, imported := range goList(t, "-f", `{{join .Imports "\n"}}`, "./pgmemo/...") {
 		inner, ours := strings.CutPrefix(imported, module)
 		if ours && strings.Contains(inner, "internal/") && !strings.HasPrefix(inner, "node/pgmemo/") {
@@ -183,6 +196,7 @@ func TestPgmemoImportsOnlyExportedAPI(t *testing.T) {
 // The command can do no more than any program that embeds a node. It shares the pages for operators
 // with package nodeadmin. The other shared packages know nothing of a node: see mayImport.
 func TestTheCommandUsesNodeAlone(t *testing.T) {
+	testenv.SkipUnderRace(t, "it only runs the Go command")
 	shared := []string{
 		"node", "node/nodeadmin", "node/nodeprom", "node/objects",
 		"internal/access", "internal/certfile", "internal/clientaddr", "internal/logqueue", "internal/pages", "internal/pages/command",
@@ -213,7 +227,7 @@ func main() { fmt.Print(reflect.DeepEqual(http.DefaultServeMux, new(http.ServeMu
 // A program that serves http.DefaultServeMux would show such pages to everybody. The exception is
 // nodeprom: Prometheus' client imports expvar, and the docs warn of that.
 func TestImportsRegisterNothingOnTheDefaultMux(t *testing.T) {
-	skipIfShort(t)
+	testenv.SkipUnderRace(t, "it only runs the Go command")
 	var imports strings.Builder
 	for _, pkg := range goList(t, "-f", `{{if and .GoFiles (ne .Name "main")}}{{.ImportPath}}{{end}}`, module+"...") {
 		if !strings.Contains(pkg, "/internal/") && pkg != module+"node/nodeprom" {
@@ -234,8 +248,11 @@ func TestImportsRegisterNothingOnTheDefaultMux(t *testing.T) {
 
 // No type of memberlist or protobuf may be part of the exported API.
 func TestForeignTypesStayInTheirPackages(t *testing.T) {
-	skipIfShort(t)
+	testenv.SkipUnderRace(t, "it only runs the Go command")
 	for pkg := range mayImport {
+		if strings.Contains(pkg, "internal/") {
+			continue
+		}
 		out, err := exec.Command("go", "doc", "-all", "../"+pkg).CombinedOutput()
 		if err != nil {
 			t.Fatalf("go doc %s: %v\n%s", pkg, err, out)

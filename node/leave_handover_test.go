@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -116,7 +117,7 @@ func TestWhatAGroupThatIsMadeLateShouldHoldIsFoundAndHandedOver(t *testing.T) {
 }
 
 func TestMoreThanIsRememberedToBeRefusedIsHandedOver(t *testing.T) {
-	skipIfShort(t)
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(1)
 		cfg := node.GroupConfig{HotTTL: 100 * time.Millisecond}

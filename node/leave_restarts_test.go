@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -247,7 +248,7 @@ func (m *machine) fillWith(keys []string, length int) (count func() int) {
 }
 
 func TestSnapshotMembersWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
-	for replicas := 1; replicas <= 2; replicas++ {
+	for _, replicas := range testenv.First(1, []int{2, 1}) {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(4, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1, Replicas: replicas}), testKeys(1400/replicas)
 			count := all[0].fillWith(keys, 2000)
@@ -272,6 +273,7 @@ func TestSnapshotMembersWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) 
 }
 
 func TestSnapshotMembersOfAStaticListWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		all, keys := s.machines(3, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1}), testKeys(1000)
 		start := onStaticList(all...)
@@ -327,7 +329,7 @@ func TestSnapshotMembersWithNewNamesRestoreAndSaySo(t *testing.T) {
 }
 
 func TestSnapshotIsRestoredWithoutAMemberIfTheOperatorSaysSo(t *testing.T) {
-	for _, isBackEmpty := range []bool{false, true} {
+	for _, isBackEmpty := range testenv.First(1, []bool{false, true}) {
 		simulate(t, func(t *testing.T, s simulation) {
 			all := s.machines(3, node.GroupConfig{})
 			keys := append(ownedBy(all[0].Node, "g", 10), ownedBy(all[1].Node, "g", 10)...)
@@ -418,7 +420,7 @@ func TestSnapshotOnlyALoadedValueWithoutAnExpiryGetsThePresentTTL(t *testing.T) 
 }
 
 func TestSnapshotNoGetFailsIfAllRestartWhileTheOriginIsDown(t *testing.T) {
-	for _, hangs := range []bool{false, true} {
+	for _, hangs := range testenv.First(1, []bool{false, true}) {
 		simulate(t, func(t *testing.T, s simulation) {
 			var down atomic.Bool
 			load := func(ctx context.Context, key string) (node.Value, error) {

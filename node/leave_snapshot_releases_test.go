@@ -22,6 +22,7 @@ import (
 const (
 	savedByRelease4 = "testdata/snapshots/21ef5e2d"
 	savedByRelease5 = "testdata/snapshots/b7f46a99"
+	savedByRelease6 = "testdata/snapshots/1a7ad3c8"
 	savedItemsFile  = "items.txt"
 )
 
@@ -42,7 +43,7 @@ var removedAfterAStop = []string{
 }
 
 func TestTheSnapshotsOfAReleasedClusterAreRestoredWhole(t *testing.T) {
-	clusters := map[string]string{"release 4": savedByRelease4, "release 5": savedByRelease5}
+	clusters := map[string]string{"release 4": savedByRelease4, "release 5": savedByRelease5, "release 6": savedByRelease6}
 	if *saveClusterTo != "" {
 		simulate(t, func(_ *testing.T, s simulation) { s.saveCluster(*saveClusterTo) })
 		clusters["today"] = *saveClusterTo

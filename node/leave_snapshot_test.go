@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -241,11 +242,11 @@ func TestSnapshotSmallerGroupGetsTheHottestEntries(t *testing.T) {
 }
 
 func TestSnapshotMembersThatStopTogetherLoseOnlyWhatWasWrittenMeanwhile(t *testing.T) {
-	for _, replicas := range []int{1, 2} {
+	for _, replicas := range testenv.First(1, []int{1, 2}) {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(4, node.GroupConfig{Replicas: replicas}), testKeys(400)
 			all[0].fill(append(keys, "prefix:1", "prefix:2"))
-			for round := range 3 { // later snapshots answer for earlier processes too
+			for round := range testenv.Size(2, 3) { // later snapshots answer for earlier processes too
 				stopAll(all...)
 				first, written := all[round], keys[round*100:][:100]
 				first.start(nil)
@@ -287,7 +288,7 @@ func TestSnapshotRestartOfAllAsksTheOriginForNothing(t *testing.T) {
 }
 
 func TestSnapshotMembersThatStopOneByOneLoseNothing(t *testing.T) {
-	for _, replicas := range []int{1, 2} {
+	for _, replicas := range testenv.First(1, []int{1, 2}) {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(3, node.GroupConfig{Replicas: replicas}), testKeys(300)
 			all[0].fill(keys)
@@ -368,7 +369,7 @@ func TestSnapshotNothingIsRestoredIfWritesMayBeUnknown(t *testing.T) {
 }
 
 func TestSnapshotWaitsForAMemberThatComesLate(t *testing.T) {
-	for late, want := range map[time.Duration]int{5 * time.Minute: 99, 15 * time.Minute: 0} {
+	for late, want := range map[time.Duration]int{testenv.Size(time.Minute, 5*time.Minute): 99, 11 * time.Minute: 0} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
 			all[0].fill(keys)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -228,7 +229,7 @@ func TestDelegationAvoidsBrokenMembersWithoutLoadsOfTheirOwn(t *testing.T) {
 }
 
 func TestDelegationEndsWhenTheOriginWorksAgain(t *testing.T) {
-	for _, how := range []access{denied, dropped} {
+	for _, how := range testenv.First(1, []access{denied, dropped}) {
 		withPods(t, nil, func(t *testing.T, p *pods) {
 			p.set(how, 3)
 			p.failures(20, time.Second, 3)
@@ -308,7 +309,7 @@ func TestDelegatedLoadsThatTimeOutSuggestNoCycle(t *testing.T) {
 func TestDelegationAddsNoLoadsInAnOutage(t *testing.T) {
 	impatient := func(_ int, cfg *node.GroupConfig) { cfg.LoadTimeout = 500 * time.Millisecond }
 	for _, how := range []access{denied, dropped} {
-		for _, pause := range []time.Duration{time.Millisecond, 500 * time.Millisecond} {
+		for _, pause := range testenv.First(1, []time.Duration{time.Millisecond, 500 * time.Millisecond}) {
 			withPods(t, impatient, func(t *testing.T, p *pods) {
 				p.set(how, 0, 1, 2, 3)
 				p.failures(40, pause, 0, 1, 2, 3)

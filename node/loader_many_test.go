@@ -123,7 +123,7 @@ func TestTwoBatchesDoNotWaitForEachOther(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		o := &table{takes: 10 * time.Millisecond}
 		groups := nodetest.Group(t, s.start(3), "users", node.GroupConfig{LoadMany: o.loadMany})
-		for round := range testenv.Size(100, 15) {
+		for round := range testenv.Size(15, 100) {
 			var all sync.WaitGroup
 			keys := testKeys(40)
 			for i := range keys {

@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -56,7 +57,7 @@ func TestGetManyOfKeysWhoseLoadersGetEachOther(t *testing.T) {
 	for i := range 120 {
 		keys = append(keys, strconv.Itoa(119-i))
 	}
-	for _, kind := range []string{"Load", "LoadMany", "LoadMany with GetMany"} {
+	for _, kind := range testenv.First(2, []string{"Load", "LoadMany with GetMany", "LoadMany"}) {
 		for _, size := range []int{1, 3} {
 			t.Run(fmt.Sprint(kind, " on ", size), func(t *testing.T) {
 				simulate(t, func(t *testing.T, s simulation) {

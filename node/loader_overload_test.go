@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -131,10 +132,10 @@ func overload(t *testing.T, g *node.Group, perSecond, seconds int) (answers []in
 }
 
 func TestInOverloadTheOriginWorksForCallersThatStillWait(t *testing.T) {
-	for _, c := range []struct {
+	for _, c := range testenv.First(1, []struct {
 		slots int
 		takes time.Duration
-	}{{4, 20 * time.Millisecond}, {20, 100 * time.Millisecond}, {30, 150 * time.Millisecond}} { // 200 a second
+	}{{4, 20 * time.Millisecond}, {20, 100 * time.Millisecond}, {30, 150 * time.Millisecond}}) { // 200 a second
 		synctest.Test(t, func(t *testing.T) {
 			g := single(t, node.GroupConfig{MaxLoads: c.slots, Load: slow(c.takes).load})
 			answers, refusals := overload(t, g, 1000, 6)
@@ -220,7 +221,7 @@ func TestALargeGetManyDoesNotOverloadItself(t *testing.T) {
 			t.Run(fmt.Sprint(name, " on ", size), func(t *testing.T) {
 				simulate(t, func(t *testing.T, s simulation) {
 					cfg.LoadTimeout = time.Second
-					wantMany(t, nodetest.Group(t, s.start(size), "scores", cfg)[0], testKeys(2500))
+					wantMany(t, nodetest.Group(t, s.start(size), "scores", cfg)[0], testKeys(testenv.Size(400, 2500)))
 				})
 			})
 		}

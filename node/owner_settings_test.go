@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -64,10 +65,10 @@ func TestReplicasMayDifferBetweenMembersAndNothingOldIsServed(t *testing.T) {
 }
 
 func TestReplicasAreChangedByARollingRestart(t *testing.T) {
-	for _, change := range []struct{ from, to int }{{2, 1}, {1, 2}, {3, 1}, {1, 3}} {
+	for _, change := range testenv.First(1, []struct{ from, to int }{{2, 1}, {1, 2}, {3, 1}, {1, 3}}) {
 		t.Run(fmt.Sprint(change), func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
-				nodes, keys := s.start(4), testKeys(60)
+				nodes, keys := s.start(testenv.Size(3, 4)), testKeys(60)
 				groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: change.from})
 				for _, key := range keys {
 					mustSet(t, groups[0], key, "0")
@@ -189,14 +190,14 @@ func TestOwnershipSilentMemberIsWaitedForByItsOwnTerm(t *testing.T) {
 }
 
 func TestOwnershipChangeDropsAnEntryThatTheNewOwnerDeclines(t *testing.T) {
-	for name, test := range map[string]struct {
+	for name, test := range testenv.Only(map[string]struct {
 		small    node.GroupConfig
 		keyBytes int
 	}{
 		"value":  {node.GroupConfig{MaxValueBytes: 100}, 0},
 		"memory": {node.GroupConfig{MaxBytes: 16 << 10}, 0},
 		"key":    {node.GroupConfig{MaxKeyBytes: 50}, 100},
-	} {
+	}, "memory") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				nodes := s.start(2)

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -19,7 +20,7 @@ import (
 
 func TestOwnershipOnlyMembersThatHaveAGroupOwnItsKeys(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes, o, keys := s.start(7), echo(), testKeys(100)
+		nodes, o, keys := s.start(testenv.Size(4, 7)), echo(), testKeys(100)
 		plain := nodetest.Group(t, nodes[:2], "sessions", node.GroupConfig{HotTTL: -1})
 		loading := nodetest.Group(t, nodes[:2], "rows", node.GroupConfig{Load: o.load, HotTTL: -1})
 		time.Sleep(2 * time.Minute) // nobody asks previous owners any more
@@ -42,12 +43,11 @@ func TestOwnershipOnlyMembersThatHaveAGroupOwnItsKeys(t *testing.T) {
 }
 
 func TestOwnershipMemberThatMakesAGroupLateTakesItsKeysOverAndLosesNone(t *testing.T) {
-	skipIfShort(t)
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes, keys := s.start(8), testKeys(60)
+		nodes, keys := s.start(testenv.Size(4, 8)), testKeys(60)
 		cfg := node.GroupConfig{HotTTL: 100 * time.Millisecond}
 		groups := nodetest.Group(t, nodes[:1], "scores", cfg)
-		for round := 1; round <= 3; round++ {
+		for round := 1; round <= testenv.Size(2, 3); round++ {
 			for i, key := range keys {
 				g := groups[(i+1)%len(groups)]
 				if i%2 == 0 && round > 1 {

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -45,8 +46,8 @@ func TestQuorumSurvivesRestartsOfAllMembersFromSnapshots(t *testing.T) {
 			stopAll(all[0])
 		},
 	}
-	for name, stop := range stops {
-		for _, size := range []int{3, 5} {
+	for name, stop := range testenv.Only(stops, "at once", "and once more before there is a quorum") {
+		for _, size := range testenv.First(1, []int{3, 5}) {
 			t.Run(fmt.Sprint(size, " stop ", name), func(t *testing.T) {
 				simulate(t, func(t *testing.T, s simulation) {
 					var all []*machine

@@ -113,7 +113,7 @@ func (q *quorate) checkReads(writers ...*pod) (stop func() (invalidations int64)
 		}
 	})
 	pods := q.pods()
-	readPause := time.Duration(testenv.Size(130, 400)) * time.Millisecond
+	readPause := time.Duration(testenv.Size(400, 130)) * time.Millisecond
 	stopReads := every(readPause, func() {
 		inParallel(pods, func(p *pod) {
 			wants := make([]int64, len(q.keys))
@@ -204,7 +204,7 @@ func TestQuorumPreventsStaleReadsInAnyPartition(t *testing.T) {
 		"one way, outbound": func(from, to int) bool { return from >= 3 && to < 3 },
 		"a bridge":          func(from, to int) bool { return from != 2 && to != 2 && (from < 2) != (to < 2) },
 	}
-	for name, isCut := range cuts {
+	for name, isCut := range testenv.Only(cuts, "two sides", "a bridge") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				q := newQuorate(s, 5, 3)
@@ -266,7 +266,7 @@ func TestQuorumKeepsTheEntriesThatNobodyHasWritten(t *testing.T) {
 			q.crash(pods[4])
 		},
 	}
-	for name, fault := range faults {
+	for name, fault := range testenv.Only(faults, "one member is cut off, and another crashes") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				q := newQuorate(s, 5, 3)

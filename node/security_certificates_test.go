@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/certfile/certtest"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -184,7 +185,7 @@ func handshakeFaults(t *testing.T, ca *certtest.Cert) map[string]handshakeFault 
 }
 
 func TestHandshakesThatFailAreLoggedWithTheirCauseAtBothEnds(t *testing.T) {
-	for _, gossip := range []string{"", "127.0.0.1:0"} {
+	for _, gossip := range testenv.First(1, []string{"127.0.0.1:0", ""}) {
 		simulate(t, func(t *testing.T, s simulation) {
 			ca := newCA(t, "ca")
 			for name, fault := range handshakeFaults(t, ca) {

@@ -16,6 +16,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -87,14 +88,6 @@ func wantGet(t testing.TB, g *node.Group, key, want string) bool {
 		return false
 	}
 	return true
-}
-
-// skipIfShort skips a test that takes seconds of processor time, if the flag -short is set.
-func skipIfShort(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("takes too long for -short")
-	}
 }
 
 func second[T any](_ T, err error) error { return err }
@@ -224,6 +217,7 @@ func wantOwnedHeld(t testing.TB, n *node.Node, g *node.Group, keys []string) {
 
 // TestMain fails if a goroutine is left. Those of gossip get time to end: see Node.Close.
 func TestMain(m *testing.M) {
+	testenv.CollectLessOften()
 	code, end := m.Run(), time.Now().Add(8*node.GossipLAN().ProbeInterval)
 	leaks := goleak.Find()
 	for leaks != nil && time.Now().Before(end) {

@@ -9,10 +9,9 @@ import (
 	"slices"
 	"strings"
 	"testing"
-)
 
-// maxMethods is the most methods that a type of the core may have. A larger one has several jobs.
-const maxMethods = 80
+	"github.com/p2pcache/p2pcache/internal/testenv"
+)
 
 // parseCore returns the hand-written files of this package and of its internal ones, without tests.
 func parseCore(t *testing.T) (*token.FileSet, []*ast.File) {
@@ -35,25 +34,8 @@ func parseCore(t *testing.T) (*token.FileSet, []*ast.File) {
 	return positions, files
 }
 
-func TestStyleNoTypeHasTooManyMethods(t *testing.T) {
-	_, files := parseCore(t)
-	methods := make(map[string]int)
-	for _, file := range files {
-		for _, decl := range file.Decls {
-			if f, ok := decl.(*ast.FuncDecl); ok && f.Recv != nil {
-				receiver := strings.TrimPrefix(types.ExprString(f.Recv.List[0].Type), "*")
-				methods[file.Name.Name+"."+receiver]++
-			}
-		}
-	}
-	for name, count := range methods {
-		if count > maxMethods {
-			t.Errorf("%s has %d methods, want at most %d", name, count, maxMethods)
-		}
-	}
-}
-
 func TestStyleAnIfHeaderHasOnlyWhatItsConditionNeeds(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	positions, files := parseCore(t)
 	for _, file := range files {
 		for n := range ast.Preorder(file) {

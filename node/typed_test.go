@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -260,7 +261,7 @@ func TestReleasesWithOtherCodecsServeSideBySide(t *testing.T) {
 		for _, n := range nodes {
 			keys = append(keys, ownedBy(n, "scores", 1)...)
 		}
-		const seconds = 10
+		seconds := testenv.Size(4, 10)
 		var all sync.WaitGroup
 		for _, g := range groups {
 			for range 4 {
@@ -395,7 +396,7 @@ func TestReleasesWithOtherCodecsLoadManyKeysAgainTogether(t *testing.T) {
 		}
 		endWarming()
 		keys := testKeys(8000)
-		for range 2 {
+		for range testenv.Size(1, 2) {
 			var all sync.WaitGroup
 			for range 3 {
 				all.Go(func() {

@@ -5,11 +5,13 @@ import (
 	"errors"
 	"testing"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 func TestWriteOrGetOfAPeersKeyAllocatesLittleOnBothNodes(t *testing.T) {
+	testenv.SkipUnderRace(t, "it counts allocations")
 	nodes := nodetest.Start(t, 2)
 	g := nodetest.Group(t, nodes, "scores", node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1})[0] // without copies
 	ctx, keys, value := context.Background(), ownedBy(nodes[1], "scores", 2), make([]byte, 100)

@@ -111,7 +111,7 @@ func TestSetsOfManyLargeValuesAtOnceDoNotWaitForEachOthersMemory(t *testing.T) {
 		value := strings.Repeat("v", 4<<20)
 		var all sync.WaitGroup
 		began := time.Now()
-		for i, key := range testKeys(testenv.Size(48, 15)) {
+		for i, key := range testKeys(testenv.Size(15, 48)) {
 			all.Go(func() { mustSet(t, groups[i%3], key, value) })
 		}
 		if all.Wait(); time.Since(began) > time.Second {
@@ -157,7 +157,7 @@ func TestRemoveDuringLoadsLeavesNothingOld(t *testing.T) {
 		}
 		return node.Value{Data: []byte(strconv.FormatInt(v, 10))}, nil
 	}})
-	for round := int64(1); round <= int64(testenv.Size(10_000, 2000)); round++ {
+	for round := int64(1); round <= int64(testenv.Size(2000, 10_000)); round++ {
 		var others sync.WaitGroup
 		for range 2 {
 			others.Go(func() { g.Get(t.Context(), "Tom") })
@@ -339,7 +339,7 @@ func allRequests(groups []*node.Group) (sum uint64) {
 	return sum
 }
 
-var costSizes = flag.String("members", "3,12", "numbers of members for TestWriteCostsTheSameInAnyCluster, with commas")
+var costSizes = flag.String("members", testenv.Size("5", "3,12"), "numbers of members for TestWriteCostsTheSameInAnyCluster, with commas")
 
 // A run with 200 members takes four minutes and 9 GB:
 //

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -96,7 +97,7 @@ func TestAMemberInASmallZoneCostsNoValues(t *testing.T) {
 		join string
 		sets int // after the join
 	}
-	for name, c := range map[string]struct {
+	for name, c := range testenv.Only(map[string]struct {
 		replicas int
 		steps    []step
 	}{
@@ -104,7 +105,7 @@ func TestAMemberInASmallZoneCostsNoValues(t *testing.T) {
 		"three zones":   {2, []step{{"aaaaa", 170}, {"b", 150}, {"c", 30}}},
 		"three holders": {3, []step{{"aaaaaa", 140}, {"b", 80}}},
 		"weights":       {2, []step{{"AAA", 230}, {"b", 170}}},
-	} {
+	}, "three zones") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				z := &zoned{simulation: s, replicas: c.replicas}

@@ -19,7 +19,7 @@ Builds bin/p2pcache, starts N nodes (3; 1 to 50) on 127.0.0.1 that join through 
 who is a member. Their logs go to this terminal. Ctrl-C or SIGTERM drains and stops them all; a second one at once.
 
 Node i serves on port 9999+i and gossips on 7946+i, from 0 on. P2PCACHE_PORT and P2PCACHE_GOSSIP_PORT set other first
-ports. What follows N is handed to each "p2pcache serve".
+ports. What follows N is handed to each "p2pcache serve". If P2PCACHE names a binary, that runs, and nothing is built.
 
   scripts/cluster.sh
   scripts/cluster.sh 5 --group pages=64MiB,ttl=1m --origin 'http://127.0.0.1:8080/{group}/{key}'
@@ -29,9 +29,10 @@ EOF
 }
 
 readonly agree_seconds=120
+readonly progress_seconds=10 # between two lines about the build
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)
-binary=$root/bin/p2pcache
+binary=${P2PCACHE:-$root/bin/p2pcache}
 port=${P2PCACHE_PORT:-9999}
 gossip_port=${P2PCACHE_GOSSIP_PORT:-7946}
 count=3
@@ -87,9 +88,30 @@ require_free() {
   fi
 }
 
-build() {
-  say "building bin/p2pcache"
-  (cd "$root" && go build -o "$binary" ./cmd/p2pcache)
+# build uses the flags of scripts/test.sh, which then finds these packages in the build cache.
+build() (
+  say "building bin/p2pcache; the first time, this downloads Go modules and takes a minute or two"
+  cd "$root"
+  source scripts/check/install.sh
+  compile_faster
+  go build -v -o "$binary" ./cmd/p2pcache 2>&1 | show_progress
+)
+
+# show_progress counts the packages that "go build -v" lists, and passes its other lines on.
+show_progress() {
+  local line total='' compiled=0 due=$((SECONDS + progress_seconds))
+  while IFS= read -r line; do
+    if [[ $line == *[[:space:]]* ]]; then
+      printf '%s\n' "$line" >&2
+      continue
+    fi
+    compiled=$((compiled + 1))
+    if ((SECONDS >= due)); then
+      total=${total:-$(go list -deps ./cmd/p2pcache | grep -c .)}
+      say "compiling package $compiled of at most $total"
+      due=$((SECONDS + progress_seconds))
+    fi
+  done
 }
 
 # Job control gives each node a process group of its own: Ctrl-C reaches this script alone, so that no node takes it for
@@ -216,7 +238,7 @@ stop() {
 main() {
   read_arguments "$@"
   check_ports
-  build
+  if [[ -z ${P2PCACHE:-} ]]; then build; fi
   trap 'signals=$((signals + 1))' INT TERM HUP
   trap ':' PIPE # a reader that has left must not keep it from stopping the nodes
   trap 'signal_nodes KILL' EXIT # for what ends this script in any other way

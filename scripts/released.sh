@@ -4,8 +4,9 @@
 # built with the one, and members of the other run beside new ones during an upgrade.
 #
 #   scripts/released.sh              the last release
-#   scripts/released.sh NUMBER       that release; the first is 1
-#   scripts/released.sh --all        all releases, one a line, the oldest first
+#   scripts/released.sh NUMBER...    those releases, one a line; the first is 1, and "last" is the last
+#   scripts/released.sh --all        all releases, the oldest first
+#   scripts/released.sh --source ... any of the above, without the program
 #   scripts/released.sh --commits    only prints their commits, and builds nothing
 set -euo pipefail
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -19,6 +20,7 @@ readonly releases=(
   465fd8f4887b64102683feb9e19d01282b12a81a
   21ef5e2d1203d4269dace65440c8734845c7370a
   b7f46a99542053ba141cb62051845659019c087d
+  1a7ad3c8998eacac8b24e45956f1be25a9bbdc3a
 )
 
 # The first two releases require a version of this module that not every proxy serves. Only "p2pcache top" uses it.
@@ -54,8 +56,7 @@ unpack() {
   rm -rf "$new"
 }
 
-# build COMMIT builds the program of a release unless it is there. Go's build cache depends on the
-# folder, so it builds in the final one, where the tests and the check of the API compile too.
+# build COMMIT builds the program of a release unless it is there.
 build() {
   local -r dir=$PWD/bin/released/$1
   if [ -f "$dir/p2pcache" ]; then return; fi
@@ -64,22 +65,27 @@ build() {
 }
 
 usage() {
-  echo "usage: scripts/released.sh [NUMBER | --all | --commits], with a NUMBER from 1 to ${#releases[@]}" >&2
+  echo "usage: scripts/released.sh [--source] [NUMBER... | --all] | --commits, with a NUMBER from 1 to ${#releases[@]}" >&2
   exit 2
 }
 
-case "$*" in
-  '') chosen=("${releases[${#releases[@]} - 1]}") ;;
-  [1-9] | [1-9][0-9])
-    if (($1 > ${#releases[@]})); then usage; fi
-    chosen=("${releases[$1 - 1]}")
-    ;;
-  --all) chosen=("${releases[@]}") ;;
-  --commits) printf '%s\n' "${releases[@]}" && exit ;;
-  *) usage ;;
-esac
+source_only=''
+if [ "${1:-}" = --source ]; then source_only=1 && shift; fi
+chosen=()
+for name in "${@:-last}"; do
+  case $name in
+    last) chosen+=("${releases[${#releases[@]} - 1]}") ;;
+    [1-9] | [1-9][0-9])
+      if ((name > ${#releases[@]})); then usage; fi
+      chosen+=("${releases[name - 1]}")
+      ;;
+    --all) chosen+=("${releases[@]}") ;;
+    --commits) printf '%s\n' "${releases[@]}" && exit ;;
+    *) usage ;;
+  esac
+done
 for release in "${chosen[@]}"; do
   unpack "$release"
-  build "$release"
+  if [ -z "$source_only" ]; then build "$release"; fi
   echo "bin/released/$release"
 done

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/transport"
 	"github.com/p2pcache/p2pcache/transport/internal/plainhttp"
 )
@@ -118,7 +119,7 @@ func TestBodiesWithoutADigestComeOneAfterTheOther(t *testing.T) {
 	addr := serve(t, transport.ServerConfig{Handler: &handler{}, Key: []byte("k")})
 	large := string(make([]byte, plainhttp.MaxUnverified+1))
 	var sending sync.WaitGroup
-	for range 4 {
+	for range testenv.Size(2, 4) {
 		text := signed(t, "k", large, quiet) + large
 		sending.Go(func() {
 			if got := raw(t, addr, text)[0]; got.status != 204 {

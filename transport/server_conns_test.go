@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/transport"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
@@ -144,6 +145,7 @@ func upgradeFor(t *testing.T, addr, session string) string {
 
 // TestTenThousandConnections keeps 10,000 connections open, or as many as this process may.
 func TestTenThousandConnections(t *testing.T) {
+	testenv.Long(t)
 	var files syscall.Rlimit
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &files); err != nil {
 		t.Fatal(err)

@@ -19,9 +19,10 @@ func groupsFile(n int, options string) string {
 }
 
 func TestAFileHasRoomForTenThousandGroups(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	const options = "size: 1MiB, ttl: 5m, stale-for: 1h, replicas: 2, " +
 		"origin: {url: 'http://127.0.0.1:1/{group}/{key}', headers: {Authorization: Bearer token}, timeout: 2s}"
-	path := file(t, "conf.yaml", groupsFile(testenv.Size(10_000, 100), options))
+	path := file(t, "conf.yaml", groupsFile(10_000, options))
 	if r := p2p("", "config", "check", path); r.code != 0 {
 		t.Errorf("exit %d, %.500s; want that it is good", r.code, r.err)
 	}
@@ -40,6 +41,7 @@ func listOfGroups(n int) string {
 }
 
 func TestAFileThatIsTooLargeIsNotRead(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	comment := "#" + strings.Repeat("x", 4<<20-2) + "\n"
 	if r := p2p("", "config", "check", file(t, "conf.yaml", comment)); r.code != 0 {
 		t.Errorf("4 MiB: exit %d, %.500s; want that it is good", r.code, r.err)
@@ -49,6 +51,7 @@ func TestAFileThatIsTooLargeIsNotRead(t *testing.T) {
 }
 
 func TestAliasesCannotMakeMoreOfAFileThanItsLimit(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	var fields strings.Builder
 	for i := range 10_000 {
 		fmt.Fprintf(&fields, "h%d: a, ", i)

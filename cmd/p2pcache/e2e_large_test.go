@@ -18,6 +18,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // open sends a request for a key of the group "files". fields are pairs of a name and a value.
@@ -80,7 +82,7 @@ func TestColdLargeValuesAreAllServedInBoundedMemory(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "short"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, origin := range []string{slow.URL + "/sized/{key}", slow.URL + "/chunked/{key}", "file:" + dir} {
+	for _, origin := range testenv.First(1, []string{slow.URL + "/chunked/{key}", slow.URL + "/sized/{key}", "file:" + dir}) {
 		p := serveMeasured(t, fmt.Sprint("export GOMEMLIMIT=", limit), "--origin", origin, "--group", "files=128MiB,load-timeout=2m")
 		// Now the node expects short values, so it admits all requests, and only the loads wait.
 		p.open(http.MethodGet, "short")

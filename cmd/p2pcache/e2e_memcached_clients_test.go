@@ -98,6 +98,7 @@ var memcachedPrograms = map[string]memcachedProgram{
 const sessionProgram = "session_test.php"
 
 func TestMemcachedsClientsWork(t *testing.T) {
+	testenv.Check(t)
 	t.Parallel()
 	for name, program := range memcachedPrograms {
 		t.Run(name, func(t *testing.T) {
@@ -112,6 +113,7 @@ func TestMemcachedsClientsWork(t *testing.T) {
 }
 
 func TestMemcachedSessionsOfPHPLoseNoIncrement(t *testing.T) {
+	testenv.Check(t)
 	t.Parallel()
 	phpMemcached.need(t)
 	const workers, requests = 6, 20
@@ -137,6 +139,7 @@ func TestMemcachedSessionsOfPHPLoseNoIncrement(t *testing.T) {
 }
 
 func TestMemcachedsClientsLogInWithTheToken(t *testing.T) {
+	testenv.Check(t)
 	t.Parallel()
 	const token = "0123456789abcdef0123"
 	for name, refusal := range map[string]struct{ wrongPassword, noPassword string }{
@@ -192,6 +195,7 @@ func TestTheManualNamesMemcachedsClientsAsTheyAreTested(t *testing.T) {
 }
 
 func TestMemcapablePasses(t *testing.T) {
+	testenv.Check(t)
 	memccapable := testenv.Program(t, "memccapable", "libmemcached-tools")
 	t.Parallel()
 	host, port, _ := net.SplitHostPort(cluster(t, 3, memcached, "--group", "pages=64MiB")[1].memcachedAddr())
@@ -240,9 +244,10 @@ func startMemcachedExporter(t *testing.T, path string, p *process) string {
 }
 
 func TestMemcachedExporterScrapesANode(t *testing.T) {
+	testenv.Check(t)
 	path, err := exec.LookPath(filepath.Join("..", "..", "bin", "tools", "memcached_exporter"))
 	if err != nil {
-		testenv.Missing(t, "bin/tools/memcached_exporter, which `.ci/run clients` installs")
+		testenv.Missing(t, "bin/tools/memcached_exporter, which `.ci/run race` installs")
 	}
 	t.Parallel()
 	p := cluster(t, 3, memcached, "--group", "pages=64MiB")[1]

@@ -32,6 +32,7 @@ shift
 exec "$@"`
 
 func TestMemcachedsTextClientsLogInFromAnotherNetworkNamespace(t *testing.T) {
+	testenv.Check(t)
 	t.Parallel()
 	isolate := []string{"--net", "--map-root-user"}
 	if exec.Command("unshare", append(isolate, "sh", "-c", "nsenter --version && ip link add type veth")...).Run() != nil {

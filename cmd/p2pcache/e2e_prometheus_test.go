@@ -23,6 +23,7 @@ import (
 )
 
 func TestPromtoolFindsTheMetricsAndTheRulesClean(t *testing.T) {
+	testenv.Check(t)
 	t.Parallel()
 	promtool := testenv.Program(t, "promtool", "prometheus")
 	p := serve(t)
@@ -172,6 +173,7 @@ func dashboardQueries(t testing.TB) map[string]string {
 }
 
 func TestARealPrometheusFillsTheDashboardAndLoadsTheAlerts(t *testing.T) {
+	testenv.Check(t)
 	t.Parallel()
 	queries := dashboardQueries(t)
 	nodes := cluster(t, 3, "--group", "pages=1MiB", "--group", "files=8MiB,chunk=1MiB", "--origin", "http://"+echoOrigin(t)+"/{key}")

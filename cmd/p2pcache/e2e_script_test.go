@@ -38,11 +38,15 @@ func needShell(t testing.TB) {
 	testenv.Program(t, "sleep", "coreutils")
 }
 
-// startScript starts scripts/cluster.sh with ports of its own.
+// startScript starts scripts/cluster.sh with ports of its own. scripts/docs.sh tests its build.
 func startScript(t testing.TB, args ...string) *script {
 	t.Helper()
 	needShell(t)
 	path, err := filepath.Abs("../../scripts/cluster.sh")
+	if err != nil {
+		t.Fatal(err)
+	}
+	command, err := binary()
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -53,7 +57,7 @@ func startScript(t testing.TB, args ...string) *script {
 	// nevertheless.
 	s.cmd = exec.Command("bash", append([]string{"-c", `trap "" INT; exec bash "$0" "$@"`, path}, args...)...)
 	s.cmd.Dir = t.TempDir() // the script works in any directory
-	s.cmd.Env = append(os.Environ(),
+	s.cmd.Env = append(os.Environ(), "P2PCACHE="+command,
 		fmt.Sprint("P2PCACHE_PORT=", s.port), fmt.Sprint("P2PCACHE_GOSSIP_PORT=", s.gossipPort))
 	s.cmd.Stdout, s.cmd.Stderr = s.out, s.logs
 	s.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // secretCluster is a set of processes that read the secret from a file of their own.
@@ -89,7 +91,7 @@ func TestTheSecretChangesWhileAllServe(t *testing.T) {
 	for _, lines := range []string{"before\nafter\n", "after\nbefore\n", "after\n"} {
 		for i, p := range k.nodes {
 			k.writeSecret(t, i, lines)
-			for end := rounds.Load() + 6; rounds.Load() < end && !t.Failed(); {
+			for end := rounds.Load() + testenv.Size[int64](2, 6); rounds.Load() < end && !t.Failed(); {
 				if err := os.WriteFile(operator, []byte(lines), 0o600); err != nil {
 					t.Fatal(err)
 				}

@@ -73,6 +73,7 @@ backend nodes
 
 // HAProxy asks with OPTIONS unless it is told another method, and by HTTP/1.0 without a Host.
 func TestHAProxySendsClientsToANodeThatIsReady(t *testing.T) {
+	testenv.Check(t)
 	path := testenv.Program(t, "haproxy", "haproxy")
 	t.Parallel()
 	p := serve(t)

@@ -8,24 +8,27 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
-// lastReleaseWithoutEncryption is release 5.
-const lastReleaseWithoutEncryption = "b7f46a9"
-
 func TestAMemberThatRequiresEncryptionSendsAnEarlierReleaseNothing(t *testing.T) {
-	releases := needReleases(t)
+	releases := testenv.Releases(t, firstRelease)
 	current, err := binary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, commit := range []string{firstRelease, lastReleaseWithoutEncryption} {
+	for _, release := range releases {
+		if release > lastReleaseWithoutEncryption {
+			break
+		}
+		path := release.Binary(t)
 		for _, joiner := range []string{"old", "new"} {
-			t.Run(commit+", "+joiner+" joins", func(t *testing.T) {
+			t.Run(release.String()+", "+joiner+" joins", func(t *testing.T) {
 				t.Parallel()
 				wire := new(recording)
 				args := []string{"--group", "notes=1MiB,replicas=2", "--secret-file", file(t, "secret", "Zm9vYmFyYmF6cXV4Zm9vYmFyYmF6\n")}
-				startOld := func(more ...string) *process { return wire.serve(t, releases[commit], append(more, args...)) }
+				startOld := func(more ...string) *process { return wire.serve(t, path, append(more, args...)) }
 				startNew := func(more ...string) *process {
 					return wire.serve(t, current, append(append(more, "--encryption", "required"), args...))
 				}

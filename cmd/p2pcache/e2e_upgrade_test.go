@@ -1,14 +1,10 @@
 package main_test
 
 import (
-	"errors"
 	"fmt"
 	"net/http"
-	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"syscall"
 	"testing"
 	"unicode/utf16"
@@ -16,43 +12,14 @@ import (
 	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
-// firstRelease is the oldest release. It lacks memcached's protocol, and takes a secret
-// file as it is.
-const firstRelease = "dce5e7b"
-
-// releasedBinaries has the path of each release's command by its short commit. They are built once.
-var releasedBinaries = sync.OnceValues(func() (map[string]string, error) {
-	cmd := exec.Command("scripts/released.sh", "--all")
-	cmd.Dir = filepath.Join("..", "..")
-	dirs, err := cmd.Output()
-	if broken, ok := errors.AsType[*exec.ExitError](err); ok {
-		err = fmt.Errorf("%w: %s", err, broken.Stderr)
-	}
-	paths := map[string]string{}
-	for dir := range strings.FieldsSeq(string(dirs)) {
-		paths[filepath.Base(dir)[:len(firstRelease)]] = filepath.Join(cmd.Dir, dir, "p2pcache")
-	}
-	return paths, err
-})
-
-// needReleases returns releasedBinaries. It ends the test if this is no clone with their commits.
-func needReleases(t *testing.T) map[string]string {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("-short: this test builds each release")
-	}
-	testenv.Program(t, "bash", "bash")
-	testenv.Program(t, "tar", "tar")
-	git := testenv.Program(t, "git", "git")
-	if exec.Command(git, "cat-file", "-e", firstRelease+"^{commit}").Run() != nil {
-		testenv.Missing(t, "a clone with the whole history (git fetch --unshallow)")
-	}
-	releases, err := releasedBinaries()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return releases
-}
+const (
+	// firstRelease lacks memcached's protocol, and takes a secret file as it is.
+	firstRelease testenv.Release = 1
+	// secondRelease has one number for a value's version and its cas number.
+	secondRelease testenv.Release = 2
+	// lastReleaseWithoutEncryption cannot encrypt with the secret.
+	lastReleaseWithoutEncryption testenv.Release = 5
+)
 
 // utf16Text returns text in UTF-16 with a byte order mark, as Windows saves it.
 func utf16Text(text string) string {
@@ -66,15 +33,16 @@ func utf16Text(text string) string {
 // TestValuesSurviveAnUpgradeFromEachReleaseAndBack replaces one process after another. After each
 // step, every process writes a value, and every process reads all values so far.
 func TestValuesSurviveAnUpgradeFromEachReleaseAndBack(t *testing.T) {
-	releases := needReleases(t)
+	releases := testenv.Releases(t, firstRelease)
 	current, err := binary()
 	if err != nil {
 		t.Fatal(err)
 	}
-	for commit, old := range releases {
-		t.Run(commit, func(t *testing.T) {
+	for _, release := range releases {
+		t.Run(release.String(), func(t *testing.T) {
 			t.Parallel()
-			k := mixedCluster{t: t, first: commit == firstRelease, secret: file(t, "secret", "Zm9vYmFyYmF6cXV4Zm9vYmFyYmF6\n")}
+			old := release.Binary(t)
+			k := mixedCluster{t: t, first: release == firstRelease, secret: file(t, "secret", "Zm9vYmFyYmF6cXV4Zm9vYmFyYmF6\n")}
 			for range 3 {
 				k.start(old)
 			}
@@ -85,7 +53,7 @@ func TestValuesSurviveAnUpgradeFromEachReleaseAndBack(t *testing.T) {
 					k.start(path)
 					k.write()
 					k.read()
-					k.wantOldMembersLogged(current)
+					k.wantOldMembersLogged(current, release)
 				}
 			}
 		})
@@ -125,14 +93,14 @@ func (k *mixedCluster) stopOldest() {
 
 // wantOldMembersLogged checks that the newest process, if it is of this tree, names each member to
 // which it cannot encrypt, and no other.
-func (k *mixedCluster) wantOldMembersLogged(current string) {
+func (k *mixedCluster) wantOldMembersLogged(current string, old testenv.Release) {
 	newest := k.nodes[len(k.nodes)-1]
 	if newest.cmd.Path != current {
 		return
 	}
 	for _, p := range k.nodes {
 		named := func() bool { return newest.logsOf(p, "traffic to the member is not encrypted", "upgrade it") }
-		if p.cmd.Path != current {
+		if p.cmd.Path != current && old <= lastReleaseWithoutEncryption {
 			eventually(k.t, waitTimeout, "the log names "+p.name, named)
 		} else if named() {
 			k.t.Errorf("the log says that %s cannot encrypt", p.name)
@@ -201,7 +169,8 @@ func (k *mixedCluster) read() {
 // TestASecretFileThatTheFirstReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade follows the steps that
 // the changelog gives for such files. No request may fail.
 func TestASecretFileThatTheFirstReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade(t *testing.T) {
-	releases := needReleases(t)
+	testenv.Check(t)
+	first := firstRelease.Binary(t)
 	const fresh = "cmVwbGFjZWQgYmVmb3JlIGFuIHVwZ3JhZGU=\n"
 	for name, content := range map[string]string{
 		"a byte order mark": "\ufeffZm9vYmFyYmF6cXV4Zm9vYmFyYmF6\r\n",
@@ -210,7 +179,7 @@ func TestASecretFileThatTheFirstReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade(t
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			k := startReleased(t, releases[firstRelease], content)
+			k := startReleased(t, first, content)
 			_, stop := k.load(t)
 			defer stop()
 			for _, lines := range []string{content + "\n" + fresh, fresh + content, fresh} {
@@ -264,7 +233,8 @@ func (k secretCluster) upgrade(t *testing.T, i int) {
 // touch raises a value's version and keeps its cas number. The second release has one number for
 // both.
 func TestOnlyATouchedValueHasAnotherCASNumberAfterARollback(t *testing.T) {
-	old := needReleases(t)["1f4231c"]
+	testenv.Long(t)
+	old := secondRelease.Binary(t)
 	current, err := binary()
 	if err != nil {
 		t.Fatal(err)

@@ -32,20 +32,12 @@ const (
 )
 
 // binary is the path of the command, which is built once for all tests. TestMain removes it.
-var binary = sync.OnceValues(func() (string, error) { return build("p2pcache", testenv.Race) })
+var binary = sync.OnceValues(build)
 
-// plainBinary is binary without the race detector, which would take several times the memory.
-var plainBinary = sync.OnceValues(func() (string, error) {
-	if !testenv.Race {
-		return binary()
-	}
-	return build("p2pcache-plain", false)
-})
-
-func build(name string, race bool) (string, error) {
-	path := filepath.Join(scratch, name)
+func build() (string, error) {
+	path := filepath.Join(scratch, "p2pcache")
 	args := []string{"build", "-o", path}
-	if race {
+	if testenv.Race {
 		args = append(args, "-race")
 	}
 	out, err := exec.Command("go", append(args, ".")...).CombinedOutput()
@@ -147,24 +139,20 @@ func serve(t testing.TB, args ...string) *process {
 // serveUnder is like serve, but first runs a line of sh.
 func serveUnder(t testing.TB, line string, args ...string) *process {
 	t.Helper()
-	return serveBuilt(t, binary, line, args...)
-}
-
-// serveMeasured is like serveUnder, for a process whose memory is measured.
-func serveMeasured(t testing.TB, line string, args ...string) *process {
-	t.Helper()
-	return serveBuilt(t, plainBinary, line, args...)
-}
-
-func serveBuilt(t testing.TB, built func() (string, error), line string, args ...string) *process {
-	t.Helper()
-	path, err := built()
+	path, err := binary()
 	if err != nil {
 		t.Fatal(err)
 	}
 	p, out := launchUnder(t, path, line, args...)
 	p.awaitReady(out)
 	return p
+}
+
+// serveMeasured is like serveUnder, for a process whose memory is measured.
+func serveMeasured(t testing.TB, line string, args ...string) *process {
+	t.Helper()
+	testenv.SkipUnderRace(t, "it would take several times the memory")
+	return serveUnder(t, line, args...)
 }
 
 // awaitReady waits until the process reports that it is ready.

@@ -46,3 +46,31 @@ func TestAProgramThatExistsLetsATestContinue(t *testing.T) {
 		t.Errorf("got %q, %s %s; want %q", path, r.outcome, r.reason, self)
 	}
 }
+
+func TestEachTierIncludesTheOnesBefore(t *testing.T) {
+	for tier, want := range map[string]string{
+		"":      `Check "skipped", Long "skipped", 1, [a], map[b:2]`,
+		"check": `Check "", Long "skipped", 1, [a], map[b:2]`,
+		"long":  `Check "", Long "", 9, [a b], map[a:1 b:2]`,
+	} {
+		t.Setenv("TEST_TIER", tier)
+		check, long := &recorder{TB: t}, &recorder{TB: t}
+		testenv.Check(check)
+		testenv.Long(long)
+		got := fmt.Sprintf("Check %q, Long %q, %v, %v, %v", check.outcome, long.outcome, testenv.Size(1, 9),
+			testenv.First(1, []string{"a", "b"}), testenv.Only(map[string]int{"a": 1, "b": 2}, "b"))
+		if got != want {
+			t.Errorf("TEST_TIER=%s: got %s, want %s", tier, got, want)
+		}
+	}
+}
+
+func TestAMistypedTierIsRefused(t *testing.T) {
+	t.Setenv("TEST_TIER", "lnog")
+	defer func() {
+		if text := fmt.Sprint(recover()); !strings.Contains(text, `got "lnog"`) {
+			t.Errorf("got %s, want a panic that names the value", text)
+		}
+	}()
+	testenv.IsLong()
+}

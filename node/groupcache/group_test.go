@@ -68,9 +68,6 @@ func TestAGetEndsWithItsContext(t *testing.T) {
 }
 
 func TestAGetterGoesOnWithoutItsCallersForTenSeconds(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it waits for ten seconds")
-	}
 	t.Parallel()
 	ctx, leave := context.WithCancel(t.Context())
 	began, ended := time.Now(), make(chan time.Duration)

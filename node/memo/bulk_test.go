@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 )
@@ -106,6 +107,7 @@ func TestSweepsKeepTheTagsOfLocalValues(t *testing.T) {
 }
 
 func TestUnusedTagsDoNotEvictThoseInUse(t *testing.T) {
+	testenv.Long(t)
 	for name, quotesGroup := range map[string]node.GroupConfig{
 		"expired": {TTL: 200 * time.Millisecond},
 		"evicted": {MaxBytes: 32 << 10},

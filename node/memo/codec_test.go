@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -230,6 +231,7 @@ func liveHeap() int64 {
 }
 
 func TestDecodedValuesStayWithinMaxBytesOfHeap(t *testing.T) {
+	testenv.SkipUnderRace(t, "it measures the heap of one caller")
 	const maxBytes, keys = 4 << 20, 1500
 	rows := json.RawMessage("[" + strings.Repeat(`{"id":1000,"qty":2,"sku":"a1"},`, 49) + "{}]")
 	n := must(node.New(node.Config{}))(t)

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
@@ -148,7 +149,8 @@ func TestAnUpdateCostsFewRequests(t *testing.T) {
 
 func TestColdKeysShareRequests(t *testing.T) {
 	inCluster(t, replicated, func(t *testing.T, c *cluster) {
-		const keys, perCall = 20_000, 1000
+		const perCall = 1000
+		keys := testenv.Size(4000, 20_000)
 		rows := caches(c, "rows", func(int) memo.Config[int, int] {
 			return memo.Config[int, int]{LoadMany: func(_ context.Context, ids []int) (map[int]int, error) {
 				found := make(map[int]int)
@@ -173,7 +175,7 @@ func TestColdKeysShareRequests(t *testing.T) {
 		time.Sleep(time.Second)
 		sent := c.requests(memo.TagsGroup, "rows") - before
 		t.Logf("%d requests for %d keys", sent, keys)
-		if sent > keys/20 {
+		if sent > uint64(keys/20) {
 			t.Errorf("%d requests, want %d at most", sent, keys/20)
 		}
 		for id := 0; id < keys; id += 97 {

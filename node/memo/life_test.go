@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 )
@@ -34,7 +35,7 @@ func TestAValueWithAStalePartIsCachedBriefly(t *testing.T) {
 
 func TestAListIsLoadedAFewTimesPerTTLHoweverItsRowsAreJittered(t *testing.T) {
 	const ttl, rounds, rowsOfList = 10 * time.Second, 8, 100
-	for _, jitter := range []time.Duration{0, ttl / 100, ttl / 4, ttl} {
+	for _, jitter := range testenv.First(1, []time.Duration{ttl / 4, 0, ttl / 100, ttl}) {
 		inCluster(t, defaults, func(t *testing.T, c *cluster) {
 			group := node.GroupConfig{TTL: ttl, Jitter: jitter}
 			rows := caches(c, "rows", func(int) memo.Config[int, time.Time] {

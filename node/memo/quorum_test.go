@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -247,7 +248,7 @@ func TestQuorumPreventsStaleValuesWhileAPartitionBeginsAndEnds(t *testing.T) {
 		time.AfterFunc(time.Second, q.cutOff)
 		time.AfterFunc(10*time.Second, func() { q.net.Cut(nil) })
 		for n := 0; time.Now().Before(end); n++ {
-			time.Sleep(13 * time.Millisecond)
+			time.Sleep(testenv.Size(53*time.Millisecond, 13*time.Millisecond))
 			id, member := n%keys, n%quorateSize
 			want := int(least[id].Load())
 			callers.Go(func() {

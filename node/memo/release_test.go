@@ -12,6 +12,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // buildMember builds testdata/member with the source in a directory.
@@ -55,15 +57,12 @@ func (p *process) ask(t *testing.T, command string, number int) string {
 }
 
 func TestMembersOfEachReleaseShareValuesAndRemovals(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it builds the releases")
-	}
-	const root, firstWithMemo = "../..", 4
-	releases := strings.Fields(string(must(exec.CommandContext(t.Context(), root+"/scripts/released.sh", "--all").Output())(t)))
-	current := buildMember(t, root)
-	for number := firstWithMemo; number <= len(releases); number++ {
-		t.Run(fmt.Sprint("release ", number), func(t *testing.T) {
-			old := buildMember(t, filepath.Join(root, releases[number-1]))
+	const firstWithMemo = 4
+	releases := testenv.Releases(t, firstWithMemo)
+	current := buildMember(t, "../..")
+	for _, release := range releases {
+		t.Run(release.String(), func(t *testing.T) {
+			old := buildMember(t, release.Source(t))
 			t.Run("one old", func(t *testing.T) { shareValuesAndRemovals(t, old, current, current) })
 			t.Run("one new", func(t *testing.T) { shareValuesAndRemovals(t, current, old, old) })
 			t.Run("Local", func(t *testing.T) {

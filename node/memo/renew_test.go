@@ -26,7 +26,7 @@ func TestNoPageIsOlderThanAFinishedUpdateWhileUpdatesNeverStop(t *testing.T) {
 			c.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: time.Millisecond} })
 			var finished, gets atomic.Int64
 			var callers sync.WaitGroup
-			updates := int64(testenv.Size(100, 20))
+			updates := int64(testenv.Size(20, 100))
 			for i := range 12 {
 				callers.Go(func() {
 					for least := finished.Load(); least < updates; least = finished.Load() {
@@ -280,7 +280,7 @@ func TestAValueThatCannotBeDecodedIsReplaced(t *testing.T) {
 func TestAValueThatWasLoadedDuringARemovalIsNotServedAfterIt(t *testing.T) {
 	inCluster(t, node.GroupConfig{Replicas: 2}, func(t *testing.T, c *cluster) {
 		s := c.shop(defaults, defaults)
-		for id := range testenv.Size(120, 24) {
+		for id := range testenv.Size(24, 120) {
 			from, to, key := id%3, (id%3+1+id/3%2)%3, span{id, id + 1}
 			s.wantPage(key, "1")
 			time.Sleep(10 * time.Millisecond) // so that the replicas have the tags

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net"
 	"net/netip"
+	"os"
 	"strconv"
 	"strings"
 	"sync"
@@ -17,6 +18,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
@@ -238,3 +240,8 @@ func (s *shop) wantLoads(rows, sums, pages int64) {
 }
 
 var defaults node.GroupConfig
+
+func TestMain(m *testing.M) {
+	testenv.CollectLessOften()
+	os.Exit(m.Run())
+}

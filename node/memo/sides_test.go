@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -203,7 +204,7 @@ func TestAHealedPartitionCostsTheLargerOrOlderSideNoStamp(t *testing.T) {
 		{[]int{1, 2}, []int{0}},
 		{[]int{0, 1}, []int{2, 3}},
 	}
-	for _, tags := range tagConfigs[:2] {
+	for _, tags := range testenv.First(1, tagConfigs[:2]) {
 		for _, p := range partitions {
 			withSides(t, fmt.Sprint(p.keeps, p.yields), tags, func(s *sides) {
 				all := sequence(0, len(p.keeps)+len(p.yields))

@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -116,7 +117,7 @@ func TestABusyTagCostsAGetTwoLoadsInARowAndAKeyTwoAtATime(t *testing.T) {
 		if got := loads.Load(); got != 3 {
 			t.Errorf("three Gets in a row have caused %d loads", got)
 		}
-		for i := range 60 {
+		for i := range testenv.Size(30, 60) {
 			readers.Go(func() { read(i%3, 2*query+query/3) })
 			time.Sleep(query / 13)
 		}

@@ -235,7 +235,7 @@ func TestRemoveIsFinalEvenIfTheVersionStays(t *testing.T) {
 // Writers, removers, a purge and readers share one key in a cache that has no room for it.
 func TestNoReaderGetsTwoVersionsOrOneThatWasRemoved(t *testing.T) {
 	const size = 100 * chunk
-	versions := testenv.Size(25, 6)
+	versions := testenv.Size(6, 25)
 	var b bucket
 	cfg := b.config()
 	cfg.MaxBytes = 64 << 10

@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
@@ -213,7 +214,7 @@ func TestAWriteInvalidatesOnlyTheQueriesOfItsRows(t *testing.T) {
 	ref := pgtype.UUID{Bytes: [16]byte{0xa0, 15: 1}, Valid: true}
 	const other = "UPDATE products SET stock = stock + 1 WHERE id = 3"
 	restock := func(id int) string { return fmt.Sprint("UPDATE products SET stock = stock + 1 WHERE id = ", id) }
-	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
+	for _, mode := range testenv.First(1, []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol}) {
 		d := newDatabase(t, server, shop)
 		c := startCluster(t, d, 3, syncOnly, func(cfg *pgxpool.Config) { cfg.ConnConfig.DefaultQueryExecMode = mode })
 		for _, test := range []struct {

@@ -41,8 +41,8 @@ func faultAt(i int) scheduledFault {
 	return fault
 }
 
-// minFaults is how many faults each run has. Under the race detector, it has the first ones.
-var minFaults = testenv.Size(len(faultCycle), 7)
+// minFaults is how many faults each run has at least.
+var minFaults = testenv.Size(4, len(faultCycle))
 
 // duringWrites injects a fault while the writers and the readers of a round are running.
 func duringWrites(inject func(*differential)) func(*differential) {

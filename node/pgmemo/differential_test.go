@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
@@ -30,7 +31,7 @@ import (
 // scripts/pgmemo-proof.sh shows which defects the test finds.
 var (
 	seedFlag        = flag.Uint64("seed", 1, "the seed of the differential test")
-	comparisonsFlag = flag.Int("comparisons", 3_000, "how many Gets the differential test compares at least")
+	comparisonsFlag = flag.Int("comparisons", testenv.Size(500, 3_000), "how many Gets the differential test compares at least")
 	bouncerFlag     = flag.Bool("bouncer", false, "connect the members of the differential test through PgBouncer")
 )
 
@@ -57,6 +58,7 @@ func TestCachedResultsMatchTheDatabase(t *testing.T) {
 }
 
 func TestABrokenFollowerFailsTheComparison(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	for name, edit := range map[string]struct{ old, new string }{
 		"it ignores open transactions": {"SELECT * FROM p2pcache.changes WHERE xid = ANY", "SELECT * FROM p2pcache.changes WHERE false AND xid = ANY"},

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
@@ -203,7 +204,7 @@ func TestAMemberThatFollowsBeforeItJoinsHidesNoChange(t *testing.T) {
 func TestOrdinaryWritesCauseNoResetInAnyOrderOfStartup(t *testing.T) {
 	t.Parallel()
 	server := startServer(t)
-	for _, alone := range []int{0, 1, 3} {
+	for _, alone := range testenv.First(1, []int{1, 0, 3}) {
 		c := &cluster{database: newDatabase(t, server, shop)}
 		var nodes []*node.Node
 		for i := range 3 {

@@ -24,29 +24,15 @@ import (
 
 // memberProgram is testdata/member, built with the source of a release or of this tree.
 type memberProgram struct {
-	name      string
-	path      string
-	isCurrent bool
+	name         string
+	path         string
+	hasRevision2 bool // of the schema
 }
 
-// buildMemberPrograms ends the test if this is no clone with the commit of release 5.
-func buildMemberPrograms(t *testing.T) (old, current memberProgram) {
-	t.Helper()
-	const root = "../.."
-	testenv.Program(t, "bash", "bash")
-	testenv.Program(t, "tar", "tar")
-	git := testenv.Program(t, "git", "git")
-	if exec.Command(git, "cat-file", "-e", "b7f46a99^{commit}").Run() != nil {
-		testenv.Missing(t, "a clone with the whole history (git fetch --unshallow)")
-	}
-	cmd := exec.CommandContext(t.Context(), root+"/scripts/released.sh", "5")
-	cmd.Stderr = t.Output()
-	released := strings.TrimSpace(string(must(cmd.Output())(t)))
-
-	old = memberProgram{name: "release 5", path: buildMemberProgram(t, filepath.Join(root, released))}
-	current = memberProgram{name: "this tree", path: buildMemberProgram(t, root), isCurrent: true}
-	return old, current
-}
+const (
+	firstWithPgmemo    testenv.Release = 5
+	firstWithRevision2 testenv.Release = 6
+)
 
 func buildMemberProgram(t *testing.T, source string) (path string) {
 	t.Helper()
@@ -212,6 +198,6 @@ func (d *deployment) oneOfEachRelease() []*deployedMember {
 // cachesPartitions is false while the partitioned table has the triggers of release 5, unless all
 // members are of that release. Later members do not trust these triggers.
 func (d *deployment) cachesPartitions() bool {
-	isCurrent := func(m *deployedMember) bool { return m.program.isCurrent }
-	return d.installer.isCurrent || !slices.ContainsFunc(d.members, isCurrent)
+	isLater := func(m *deployedMember) bool { return m.program.hasRevision2 }
+	return d.installer.hasRevision2 || !slices.ContainsFunc(d.members, isLater)
 }

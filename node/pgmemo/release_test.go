@@ -12,9 +12,10 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
-// releaseSuite has what the scenarios with release 5 share.
+// releaseSuite has what the scenarios with a release share.
 type releaseSuite struct {
 	server       *pgtest.Server
 	old, current memberProgram
@@ -23,33 +24,46 @@ type releaseSuite struct {
 // pollOnlyInSync keeps the polls of one release from making up for a faulty Sync of the other.
 const pollOnlyInSync = time.Hour
 
-func TestMembersOfRelease5AndOfThisTreeShareADatabase(t *testing.T) {
-	if testing.Short() {
-		t.Skip("-short: this test builds a release")
-	}
+func TestMembersOfEachReleaseAndOfThisTreeShareADatabase(t *testing.T) {
+	releases := testenv.Releases(t, firstWithPgmemo)
 	t.Parallel()
-	s := releaseSuite{server: startServer(t)}
-	s.old, s.current = buildMemberPrograms(t)
-	scenarios := map[string]func(*testing.T){
-		"upgrade and rollback":                  func(t *testing.T) { s.upgradeAndRollBack(t, 0) },
-		"upgrade and rollback with Sync alone":  func(t *testing.T) { s.upgradeAndRollBack(t, pollOnlyInSync) },
-		"an old member comes and goes":          s.oldMemberComesAndGoes,
-		"an old member needs no old schema":     s.oldMemberNeedsNoOldSchema,
-		"precision returns after an old member": s.precisionReturns,
-		"old values from a handoff":             s.oldValuesFromAHandoff,
-		"old values from a snapshot":            s.oldValuesFromASnapshot,
-		"a snapshot without a cursor":           s.snapshotWithoutACursor,
-		"a write while the cluster is stopped":  s.writeWhileStopped,
-		"DDL while the cluster is stopped":      s.ddlWhileStopped,
-		"Follow upgrades the schema":            s.followUpgradesTheSchema,
-		"Follow names the remedy if it may not": s.followNamesTheRemedy,
-	}
-	for name, scenario := range scenarios {
-		t.Run(name, func(t *testing.T) {
-			t.Parallel()
-			scenario(t)
+	current := memberProgram{name: "this tree", path: buildMemberProgram(t, "../.."), hasRevision2: true}
+	for _, release := range releases {
+		t.Run(release.String(), func(t *testing.T) {
+			old := memberProgram{
+				name:         release.String(),
+				path:         buildMemberProgram(t, release.Source(t)),
+				hasRevision2: release >= firstWithRevision2,
+			}
+			s := releaseSuite{server: startServer(t), old: old, current: current}
+			for name, scenario := range s.scenarios() {
+				t.Run(name, func(t *testing.T) {
+					t.Parallel()
+					scenario(t)
+				})
+			}
 		})
 	}
+}
+
+func (s releaseSuite) scenarios() map[string]func(*testing.T) {
+	scenarios := map[string]func(*testing.T){
+		"upgrade and rollback":                 func(t *testing.T) { s.upgradeAndRollBack(t, 0) },
+		"upgrade and rollback with Sync alone": func(t *testing.T) { s.upgradeAndRollBack(t, pollOnlyInSync) },
+		"an old member comes and goes":         s.oldMemberComesAndGoes,
+		"an old member needs no old schema":    s.oldMemberNeedsNoOldSchema,
+		"old values from a handoff":            s.oldValuesFromAHandoff,
+		"old values from a snapshot":           s.oldValuesFromASnapshot,
+		"a snapshot without a cursor":          s.snapshotWithoutACursor,
+		"a write while the cluster is stopped": s.writeWhileStopped,
+		"DDL while the cluster is stopped":     s.ddlWhileStopped,
+	}
+	if !s.old.hasRevision2 {
+		scenarios["precision returns after an old member"] = s.precisionReturns
+		scenarios["Follow upgrades the schema"] = s.followUpgradesTheSchema
+		scenarios["Follow names the remedy if it may not"] = s.followNamesTheRemedy
+	}
+	return scenarios
 }
 
 func (s releaseSuite) upgradeAndRollBack(t *testing.T, poll time.Duration) {
@@ -126,7 +140,7 @@ func (s releaseSuite) precisionReturns(t *testing.T) {
 	wantNoLoadAfterAnUpdate()
 }
 
-// loadWithOldMembers returns a deployment whose values were all loaded by release 5. It does not
+// loadWithOldMembers returns a deployment whose values were all loaded by the release. It does not
 // watch the partitioned table, because a change of its triggers would invalidate them.
 func (s releaseSuite) loadWithOldMembers(t *testing.T, size int, flags ...string) *deployment {
 	d := newDeployment(t, s.server, pollOnlyInSync)
@@ -149,8 +163,8 @@ func (s releaseSuite) oldValuesFromAHandoff(t *testing.T) {
 	d.wantOldValuesKeptUntilChanged()
 }
 
-// saveOldValues returns a deployment without members. Its next member restores values of release 5.
-// The DB stays open, so that the snapshot has its cursor and no reset drops the values.
+// saveOldValues returns a deployment without members. Its next member restores the release's
+// values. The DB stays open, so that the snapshot has its cursor and no reset drops the values.
 func (s releaseSuite) saveOldValues(t *testing.T) *deployment {
 	d := s.loadWithOldMembers(t, 1, "-snapshots", t.TempDir())
 	d.leave(d.members[0])
@@ -270,7 +284,7 @@ func (d *deployment) wantFreshAndCached() {
 	d.takeLoads()
 	for _, m := range d.oneOfEachRelease() {
 		check(d.t, d.sums.write(firstForegroundID))
-		if d.installer.isCurrent {
+		if d.installer.hasRevision2 {
 			check(d.t, d.sums.merge())
 		}
 		d.wantFresh(m, growingRelations...)
@@ -297,12 +311,12 @@ func (d *deployment) wantOnlyWrittenRowsLoaded() {
 }
 
 // wantOldValuesKeptUntilChanged checks that the members have the values of loadWithOldMembers, and
-// invalidate them. No member loads the view before the DDL, so only release 5 has analyzed it.
+// invalidate them. No member loads the view before the DDL, so only the release has analyzed it.
 func (d *deployment) wantOldValuesKeptUntilChanged() {
 	d.t.Helper()
 	d.wantFresh(d.members[0], "plain", "shifted")
 	if keys := d.takeLoads(); len(keys) > 0 {
-		d.t.Fatalf("the values of release 5 were loaded again: %s", keys)
+		d.t.Fatalf("the values of the release were loaded again: %s", keys)
 	}
 
 	check(d.t, d.sums.write(firstForegroundID))

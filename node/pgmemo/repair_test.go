@@ -179,6 +179,22 @@ func TestAnUpgradeKeepsTheValuesTheWatchesAndTheRightsOfBackups(t *testing.T) {
 	}
 }
 
+// Each member runs its own Schema when it starts, so during a deploy the two scripts take turns.
+func TestTheSchemaOfRelease6AndTodaysTakeTurnsWithoutAReset(t *testing.T) {
+	t.Parallel()
+	released := string(must(os.ReadFile("testdata/1a7ad3c8/schema.sql"))(t))
+	d := newDatabase(t, startServer(t), "DROP SCHEMA p2pcache CASCADE;"+released+oneProduct)
+	const state = "SELECT (SELECT id::text FROM p2pcache.epoch), count(*), max(problem) FROM p2pcache.watches"
+	before := d.ask(t, state)
+	for _, script := range []string{pgmemo.Schema, released} {
+		d.exec(t, script)
+		if after := d.ask(t, state); after != before {
+			t.Errorf("the epoch, the watches and their problems were %s, and are %s", before, after)
+		}
+	}
+	startCluster(t, d, 1, syncOnly).followsWrites(t)
+}
+
 func TestPollsRestoreTheRowTriggersThatRelease5HasDisabled(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t, "autovacuum=off"), events), 1, syncOnly)

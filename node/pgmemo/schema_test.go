@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -180,6 +181,7 @@ func TestWatchAllWatchesIndexedColumnsAndSaysWhatItSkips(t *testing.T) {
 }
 
 func TestWritersBoundTheChangesIfNoMemberPolls(t *testing.T) {
+	testenv.SkipUnderRace(t, "its work is in the database")
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t, "synchronous_commit=off"), shop+counters), 1, syncOnly)
 	early, open := c.query(stockOfTea), c.query("SELECT count(*) FROM lines")

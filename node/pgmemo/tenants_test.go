@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
@@ -103,9 +104,10 @@ func TestTheComparisonOfTheCatalogIsLinearInTheTenants(t *testing.T) {
 		check(t, conn.QueryRow(within(t), sum).Scan(&after))
 		return after - before
 	}
-	few, many := rowsRead(1, 20), rowsRead(21, 80)
+	count := testenv.Size(5, 20)
+	few, many := rowsRead(1, count), rowsRead(count+1, 4*count)
 	if many > 4*few {
-		t.Errorf("it reads %d rows of the catalog for 20 tenants, and %d for 80", few, many)
+		t.Errorf("it reads %d rows of the catalog for %d tenants, and %d for %d", few, count, many, 4*count)
 	}
 }
 

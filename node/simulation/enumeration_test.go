@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -49,7 +50,7 @@ func TestEnumeration(t *testing.T) {
 		}
 		return
 	}
-	names := usualCases
+	names := testenv.First(4, usualCases)
 	if *onlyCases != "" {
 		names = strings.Split(*onlyCases, ",")
 	}

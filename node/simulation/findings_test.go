@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -99,9 +100,25 @@ func TestAMemberThatWasSilentIsAskedAgainBeforeItIsLeftOut(t *testing.T) {
 		gets.Wait()
 		heal()
 		s.state.Store(2)
-		s.must(s.group(0, "loaded").Remove(s.t.Context(), key...))
+		s.invalidate(0, key...)
 		s.want(1, "loaded", key, "2")
 	})
+}
+
+// invalidate returns once an invalidation has taken effect. For a second after a fault, a member
+// may still count another one as silent. The call then fails, and the node retries it.
+func (s *script) invalidate(member int, keys ...string) {
+	s.t.Helper()
+	g := s.group(member, "loaded")
+	err := g.Remove(s.t.Context(), keys...)
+	if _, isUnreachable := errors.AsType[*node.UnreachableError](err); !isUnreachable {
+		s.must(err)
+	}
+	for began := time.Now(); g.Stats().PendingRemovals > 0; time.Sleep(10 * time.Millisecond) {
+		if time.Since(began) > 5*time.Second {
+			s.t.Fatalf("the invalidation is still pending after: %v", err)
+		}
+	}
 }
 
 // Two members go off the ring together. Each may have ordered writes that only it has logged, so
@@ -109,7 +126,7 @@ func TestAMemberThatWasSilentIsAskedAgainBeforeItIsLeftOut(t *testing.T) {
 func TestMembersThatAreOffTheRingTogetherWaitForEachOthersLogs(t *testing.T) {
 	playOnce(t, 5, false, node.GroupConfig{}, func(s *script) {
 		written, kept, off := s.ownedBy(0)[:1], s.ownedBy(2), []netip.Addr{ipOf(0), ipOf(1)}
-		for round := range 5 { // the order of the messages differs
+		for round := range testenv.Size(1, 5) { // the order of the messages differs
 			heal := s.begin(&trouble{what: "no HTTP", link: func(p simnet.Path) simnet.Link {
 				return simnet.Link{Cut: p.Port == httpPort && slices.Contains(off, p.From) != slices.Contains(off, p.To)}
 			}})

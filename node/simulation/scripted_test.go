@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -107,7 +108,7 @@ func (s *script) both(member int, write func(*node.Group) error) {
 const long = 40 * time.Second
 
 func TestAPauseCostsWhatWasWrittenMeanwhile(t *testing.T) {
-	for _, p := range []pause{{}, {deaf: true}, {frozen: true, deaf: true}} {
+	for _, p := range testenv.First(1, []pause{{}, {deaf: true}, {frozen: true, deaf: true}}) {
 		t.Run(p.String(), func(t *testing.T) {
 			play(t, 3, node.GroupConfig{}, func(s *script) {
 				p.lasts = long + 10*time.Second

@@ -67,7 +67,7 @@ func TestQuestionsToOneMemberAreBoundedWhateverPromptsThem(t *testing.T) {
 
 // Each member that holds values tells a joiner when its strays are gone.
 func TestMessagesGrowNoFasterThanTheMembersThatLend(t *testing.T) {
-	for _, size := range []int{10, testenv.Size(100, 20)} {
+	for _, size := range []int{10, testenv.Size(20, 100)} {
 		c, all := newLendingCluster(t, size)
 		count := func(change func()) int {
 			c.messages = 0

@@ -126,7 +126,7 @@ func TestOwnershipNewGroupDelaysNoOtherGroup(t *testing.T) {
 // Gossip tells each member of each change at a time of its own, and sometimes tells wrong things.
 // It is right again before anybody is left out.
 func TestOwnershipTwoMembersNeverOrderTheSameKey(t *testing.T) {
-	for seed := range uint64(testenv.Size(30, 3)) {
+	for seed := range uint64(testenv.Size(3, 30)) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		c, _ := newCluster(t, 3)
 		for range 3 {
@@ -206,7 +206,8 @@ func TestQuestionsBackOff(t *testing.T) {
 }
 
 func TestQuestionsMemberThatIsPausedAgainAndAgainKeepsItsBudget(t *testing.T) {
-	c, all := newCluster(t, testenv.Size(100, 40))
+	testenv.SkipUnderRace(t, "it has one goroutine")
+	c, all := newCluster(t, testenv.Size(40, 100))
 	pauseFor := func(d time.Duration) {
 		for range d / term {
 			all[0].Paused(c.now.Add(-term), c.now)
@@ -232,7 +233,7 @@ func TestQuestionsMemberThatLagsAsksFewAtATime(t *testing.T) {
 	})
 }
 
-var sizes = flag.String("sizes", "10,100", "numbers of members for TestMessagesGrowNoFasterThanTheMembers, with commas")
+var sizes = flag.String("sizes", testenv.Size("10,30", "10,100"), "numbers of members for TestMessagesGrowNoFasterThanTheMembers, with commas")
 
 // TestMessagesGrowNoFasterThanTheMembers prints the questions and answers of all members together.
 //

@@ -102,7 +102,7 @@ func TestNoReadAfterAWriteIsStaleWhileInstancesAreKilled(t *testing.T) {
 		defaultLookups := func(cfg *sqlcache.Config) { cfg.LookupTimeout = 0 }
 		c := &counters{t: t, instances: startInstances(t, survivors, d, dsn, defaultLookups)}
 		c.countWhile(func() {
-			for range testenv.Size(2, 1) {
+			for range testenv.Size(1, 2) {
 				kill := startVictim(t, c.instances[0].node, dsn)
 				c.awaitMembers(survivors + 1)
 				kill()
@@ -110,10 +110,11 @@ func TestNoReadAfterAWriteIsStaleWhileInstancesAreKilled(t *testing.T) {
 			}
 		})
 	}
-	for _, d := range drivers {
+	for _, d := range testenv.First(1, drivers) {
 		t.Run(d.name, func(t *testing.T) { run(t, d, pgtest.Port, "") })
 	}
 	t.Run("PgBouncer", func(t *testing.T) {
+		testenv.Long(t)
 		server.StartBouncer(t, "app")
 		run(t, withPgx, pgtest.BouncerPort, " default_query_exec_mode=exec")
 	})

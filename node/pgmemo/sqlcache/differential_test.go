@@ -13,11 +13,12 @@ import (
 	"testing"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
 
 var (
-	twinStatements = flag.Int("twin.statements", 2000, "how many statements are compared with a twin database")
+	twinStatements = flag.Int("twin.statements", testenv.Size(600, 2000), "how many statements are compared with a twin database")
 	twinSeed       = flag.Uint64("twin.seed", 1, "the seed of these statements")
 )
 
@@ -170,6 +171,7 @@ func TestResultsAndErrorsEqualThoseOfATwinDatabase(t *testing.T) {
 		t.Run(d.name, func(t *testing.T) { compareWithTwin(t, server, d, pgtest.Port) })
 	}
 	t.Run("PgBouncer", func(t *testing.T) {
+		testenv.Long(t)
 		server.StartBouncer(t, "app")
 		compareWithTwin(t, server, withPgx, pgtest.BouncerPort)
 	})

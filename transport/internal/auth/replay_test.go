@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
 )
 
@@ -118,6 +119,7 @@ func TestTheMemoryOfWritesIsBounded(t *testing.T) {
 // TestManySignersLockOutNobody has many signers write once, as commands in a loop do. There are ten
 // times as many as there is room for sessions.
 func TestManySignersLockOutNobody(t *testing.T) {
+	testenv.Long(t)
 	const signers, mostBytes = 10 * auth.MaxSessions, 20 << 20
 	p, at := auth.NewReplays(), func(i int) time.Time { return time.UnixMilli(int64(i) * 900_000 / signers) }
 	before := heap()
@@ -149,6 +151,7 @@ func heap() int64 {
 // TestTheOldestSignaturesAreRefusedWhereTooManySign has more signers write than can be remembered.
 // The latest writes must still pass, and no write may pass twice.
 func TestTheOldestSignaturesAreRefusedWhereTooManySign(t *testing.T) {
+	testenv.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		const signers, perSecond = auth.MaxWrites * 3 / 2, 5000
 		p, start := auth.NewReplays(), time.Now()
@@ -182,6 +185,7 @@ func TestTheOldestSignaturesAreRefusedWhereTooManySign(t *testing.T) {
 // TestTheMemoryOfSessionsIsBounded has more signers write often than there is room for sessions.
 // All writes must pass, and none twice.
 func TestTheMemoryOfSessionsIsBounded(t *testing.T) {
+	testenv.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		const signers, first = auth.MaxSessions + 1000, auth.FewWrites
 		p := auth.NewReplays()

@@ -14,6 +14,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/objects"
 )
@@ -36,6 +37,7 @@ var onlyForEmbedders = []string{
 // A message gets the name of a field from FieldNames. So a text of the code may name a field only
 // if it is nothing but that name, and the command has another one for it.
 func TestNoMessageNamesAFieldOfGo(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	names, used := fieldPattern(), map[string]bool{}
 	eachText(t, func(at token.Position, text string) {
 		field := strings.TrimPrefix(text, "Config.")

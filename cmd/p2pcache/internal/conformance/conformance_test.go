@@ -20,7 +20,7 @@ import (
 )
 
 var (
-	originsFlag = flag.String("origins", "folder,nginx", "the origins to test, or all")
+	originsFlag = flag.String("origins", "", "the origins to test, or all")
 	binaryFlag  = flag.String("binary", "", "the absolute path of p2pcache; if empty, it is built")
 )
 
@@ -101,8 +101,8 @@ var states = []state{
 }
 
 func TestClientsGetOnlyWhatTheOriginHad(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it runs servers and clients for many seconds")
+	if *originsFlag == "" {
+		t.Skip("scripts/conformance.sh installs the servers and clients, and sets -origins")
 	}
 	t.Setenv("PATH", os.Getenv("PATH")+":/usr/sbin") // where Debian has the servers
 	for _, c := range clients {

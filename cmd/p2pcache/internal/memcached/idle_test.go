@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/memcached"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // serveVar makes this program a server that ends with its standard input.
@@ -36,6 +37,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestTenThousandIdleConnectionsTakeNoMoreThanDocumented(t *testing.T) {
+	testenv.SkipUnderRace(t, "it measures memory")
 	const documented = 8 << 10 // in docs/reference.md, of a connection
 	conns := 10_000
 	var files syscall.Rlimit

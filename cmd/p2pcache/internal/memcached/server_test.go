@@ -326,6 +326,7 @@ func TestOtherProtocolsAreRefusedInALine(t *testing.T) {
 }
 
 func TestAHitAllocatesNothing(t *testing.T) {
+	testenv.SkipUnderRace(t, "it counts allocations")
 	_, addr := start(t, memcached.Config{})
 	c := dial(t, addr)
 	const hits = 1000

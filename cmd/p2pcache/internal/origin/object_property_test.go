@@ -22,7 +22,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/objects"
 )
 
-var histories = flag.Int("histories", testenv.Size(20, 2),
+var histories = flag.Int("histories", testenv.Size(2, 20),
 	"number of seeds for each origin in TestEveryCompleteDownloadIsOneVersionOfOneFile")
 
 // route is how a changingOrigin leads from its one key to a file.

@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
 )
 
@@ -39,7 +40,7 @@ func dropped(drops func(string) bool, name string, count int) (n int) {
 func TestJournalWhatAMemberDropsGrowsWithWhatItHasMissed(t *testing.T) {
 	const sessions, product = 1000, "product:0000000000:"
 	for missed, most := range map[int]int{12_000: 0, 25_000: 0, 120_000: 50, 400_000: 350, 1_200_000: 870} {
-		if testing.Short() && missed > 120_000 {
+		if missed > 25_000 && !testenv.IsLong() {
 			continue
 		}
 		w := writer{Probe: journal.NewProbe(journal.BytesFor(8<<20), born)}
