@@ -16,6 +16,8 @@ Installs and embeds the commit that is checked out, as people do, but from a loc
   - a library module of release 4 or later does not build with today's version of a module that it requires
   - the command cannot be installed from the tags that scripts/release.sh makes
 
+It upgrades programs of the oldest and the newest release, and with TEST_TIER=long of all.
+
   --update           let all modules require the commit that is checked out. Commit what this changes.
   --update VERSION   let them require a version that has no tags yet. scripts/release.sh --tag does that.
   --tags VERSION     print the names of the tags that a version needs, one for each module.
@@ -321,9 +323,14 @@ check() {
   install
   say "each package can be imported"
   import_all
-  say "a program of each release can be upgraded"
-  for commit in "${commits[@]}"; do upgrade "$commit"; done
-  for commit in "${commits[@]:1:2}"; do upgrade_nodeadmin "$commit"; done # releases 2 and 3
+  say "a program of the oldest release, and one of the newest, can be upgraded"
+  upgrade "${commits[0]}"
+  upgrade "${commits[${#commits[@]} - 1]}"
+  if [ "${TEST_TIER:-}" = long ]; then
+    say "so can those of the other releases"
+    for commit in "${commits[@]:1:${#commits[@]}-2}"; do upgrade "$commit"; done
+    for commit in "${commits[@]:1:2}"; do upgrade_nodeadmin "$commit"; done # releases 2 and 3
+  fi
   say "the modules of release 4 and later build with today's"
   for commit in "${commits[@]:3}"; do build_released "$commit"; done
   say "the command can be installed from the tags of a release"

@@ -109,6 +109,8 @@ type options struct {
 	tries  int
 	proof  string // name of the figure that must be beyond its limit; if empty, none may be
 
+	releases []string // as scripts/released.sh names them; if empty, all
+
 	out io.Writer // for results
 }
 
@@ -147,6 +149,7 @@ func newRootCommand() *cobra.Command {
 	flags.IntVar(&o.Keys, "keys", 10000, "number of keys whose loads are counted")
 	flags.IntVar(&o.Rate, "rate", 500, "Gets per second")
 	flags.IntVar(&o.MaxLoads, "max-loads", 0, "max-loads of each member in the scenario overload (default: the scenario's own)")
+	flags.StringSliceVar(&o.releases, "releases", nil, "`NUMBERS` of the releases that upgrades begin with, such as 1,last (default: all)")
 	flags.BoolVar(&o.keep, "keep", false, "keep the members' logs even if all scenarios pass")
 	flags.BoolVar(&o.json, "json", false, "print a JSON object for each scenario instead of a line")
 	flags.StringVar(&o.proof, "must-fall-short", "", "succeed only if a check whose name begins with `PREFIX` fails")
@@ -179,13 +182,17 @@ func list(out io.Writer) error {
 	return w.Flush()
 }
 
-// findReleases builds the nodes of all releases, if a scenario needs them. That may take a
+// findReleases builds the nodes of the releases, if a scenario needs them. That may take a
 // download, which is impossible in a network namespace.
 func (o *options) findReleases(ctx context.Context, chosen []scenario.Scenario) (releases []scenario.Release, err error) {
 	if !slices.ContainsFunc(chosen, func(s scenario.Scenario) bool { return s.Released }) {
 		return nil, nil
 	}
-	cmd := exec.CommandContext(ctx, "scripts/released.sh", "--all")
+	names := o.releases
+	if len(names) == 0 {
+		names = []string{"--all"}
+	}
+	cmd := exec.CommandContext(ctx, "scripts/released.sh", names...)
 	cmd.Stderr = o.Out
 	dirs, err := cmd.Output()
 	if err != nil {

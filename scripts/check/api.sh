@@ -10,7 +10,7 @@ readonly apis=$PWD/bin/api # has a folder for this tree, and one for each releas
 compatibility() {
   local releases old changes status=0
   need_tool apidiff
-  releases=$(retry scripts/released.sh --all)
+  releases=$(retry scripts/released.sh --source --all)
   rm -rf "$apis"
   write_api . "$apis/current"
   for old in $releases; do

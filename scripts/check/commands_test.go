@@ -18,7 +18,7 @@ type clone struct {
 	dir string
 }
 
-// newClone returns a clone whose full check has only the steps tests and large.
+// newClone returns a clone whose full check has only the steps tests and proofs.
 func newClone(t *testing.T) clone {
 	t.Helper()
 	testenv.Program(t, "bash", "bash")
@@ -38,13 +38,11 @@ func newClone(t *testing.T) clone {
 	c.copy("scripts/test.sh")
 	c.copy(".ci/run")
 	c.copy("bin/tools/gotestsum")
-	c.write("scripts/check/steps.txt", "tests scripts/test.sh\nlarge many members\n")
+	c.write("scripts/check/steps.txt", "tests scripts/test.sh\nproofs the patches\n")
+	c.write("scripts/lru/proofs/go.patch", "--- a/go.mod\n+++ b/go.mod\n@@ -2 +2 @@\n-go 1.26\n+go 1.27\n")
 	c.write("go.work", "go 1.26\nuse .\n")
 	c.write("go.mod", "module github.com/p2pcache/p2pcache\ngo 1.26\n")
 	c.writeTests("lru", "", "TestSmall")
-	c.writeTests("node", "", c.listed("large")...)
-	run(t, c.dir, "git", "init", "--quiet").want(t, 0)
-	run(t, c.dir, "git", "add", "lru", "node").want(t, 0)
 	return c
 }
 
@@ -78,14 +76,6 @@ func (c clone) writeTests(pkg, body string, names ...string) {
 	c.write(pkg+"/p_test.go", source)
 }
 
-const sourceLists = "source scripts/check/gotest.sh; source scripts/check/race.sh; "
-
-// listed returns the tests in a list of gotest.sh or race.sh.
-func (c clone) listed(list string) []string {
-	script := sourceLists + fmt.Sprintf(`echo "${%s[@]}"`, list)
-	return strings.Fields(run(c.t, c.dir, "bash", "-c", script).text)
-}
-
 func (c clone) run(command ...string) outcome {
 	c.t.Helper()
 	return run(c.t, c.dir, append([]string{"bash"}, command...)...)
@@ -93,13 +83,17 @@ func (c clone) run(command ...string) outcome {
 
 func TestTheTestCommandNamesWhatItLeavesToTheFullCheck(t *testing.T) {
 	c := newClone(t)
-	c.run("scripts/test.sh").want(t, 0, "lru", "DONE 1 tests", "large many members\n")
+	c.run("scripts/test.sh").want(t, 0, "lru", "DONE 1 tests", "proofs the patches\n")
+	c.run(".ci/run").want(t, 0, "DONE 1 tests", "proofs", "\n1 passed, 0 failed\n")
+	run(t, c.dir, "cat", "bin/check/passed.txt").want(t, 0, "tests github.com/p2pcache/p2pcache/lru TestSmall\n")
+}
 
-	count := 1 + len(c.listed("large"))
-	c.run(".ci/run").want(t, 0, "DONE 1 tests", fmt.Sprintf("\n%d passed, 0 failed\n", count))
-	run(t, c.dir, "cat", "bin/check/passed.txt").want(t, 0,
-		"large github.com/p2pcache/p2pcache/node TestScale\n",
-		"tests github.com/p2pcache/p2pcache/lru TestSmall\n")
+func TestOnlyTheLongCheckSelectsTheLongTier(t *testing.T) {
+	c := newClone(t)
+	c.write("scripts/test.sh", "#!/bin/sh\necho \"tier=$TEST_TIER.\"\n")
+	c.write("scripts/check/lint.sh", "need_clients() { :; }\n")
+	c.run(".ci/run", "long", "tests").want(t, 0, "tier=long.")
+	run(t, c.dir, "env", "TEST_TIER=long", "bash", ".ci/run", "tests").want(t, 0, "tier=.")
 }
 
 // withoutPostgres makes the clone need a package that is missing, for a user who is not root. Only
@@ -146,35 +140,11 @@ func TestAFailingTestFailsBothCommands(t *testing.T) {
 	c.run(".ci/run").want(t, 1, "TestSmall", "on purpose")
 }
 
-func TestAFailingTestOfALaterStepFailsThatStepAndTheFullCheck(t *testing.T) {
+func TestAPatchThatDoesNotApplyFailsItsStepAndTheFullCheck(t *testing.T) {
 	c := newClone(t)
-	c.writeTests("node", `t.Error("on purpose")`, c.listed("large")...)
-	c.run(".ci/run", "large").want(t, 1, "on purpose")
-	c.run(".ci/run").want(t, 1, "on purpose", "FAILED: .ci/run large")
-}
-
-func TestAListedTestThatDoesNotExistFailsItsStep(t *testing.T) {
-	c := newClone(t)
-	large := c.listed("large")
-	c.writeTests("node", "", large[1:]...)
-	c.run(".ci/run", "large").want(t, 1, large[0]+", which does not exist")
-}
-
-func TestATestThatTheStepRaceLeavesOutMustExist(t *testing.T) {
-	c := newClone(t)
-	slow := c.listed("too_slow_for_race")
-	c.run(".ci/run", "race").want(t, 1, slow[0]+", which does not exist")
-}
-
-func TestTheStepRaceLeavesOutSequentialPackagesButNotThoseBelowThem(t *testing.T) {
-	c := newClone(t)
-	for _, pkg := range []string{"lru/sub", "node/pgmemo", "node/pgmemo/sub", "node/simulation"} {
-		c.writeTests(pkg, "", "TestSmall")
-	}
-	got := c.run("-c", sourceLists+"raced_packages | cut -d / -f 4-")
-	if want := "node\nlru/sub\n"; got.text != want {
-		t.Errorf("the step race tests %q, want %q", got.text, want)
-	}
+	c.write("scripts/lru/proofs/a.patch", "--- a/go.mod\n+++ b/go.mod\n@@ -2 +2 @@\n-go 1.0\n+go 1.27\n")
+	c.run(".ci/run", "proofs").want(t, 1, "a.patch does not apply")
+	c.run(".ci/run").want(t, 1, "a.patch does not apply", "FAILED: .ci/run proofs")
 }
 
 // The slow package is the first one, whose result "go test" would print first.
@@ -190,7 +160,7 @@ func TestResultsArePrintedAsTheyArriveWithProgressBetweenThem(t *testing.T) {
 }
 
 func TestAnUnknownStepIsRefusedBeforeAnyStepRuns(t *testing.T) {
-	got := newClone(t).run(".ci/run", "large", "huge")
+	got := newClone(t).run(".ci/run", "tests", "huge")
 	got.want(t, 2, "there is no step 'huge'")
 	got.wantNot(t, "DONE")
 }

@@ -2,8 +2,7 @@
 //
 //	steps.txt   the steps of the full check, in their order
 //	install.sh  installs programs, and sets up the Go command
-//	gotest.sh   runs tests, and says which of them need a step of their own
-//	race.sh     says which tests and packages do not run under the race detector
+//	gotest.sh   runs tests
 //	lint.sh     checks the format, and runs the linters
 //	api.sh      compares the API with that of each release
 //	queue.sh    runs steps side by side, and reports their progress

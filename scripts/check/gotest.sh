@@ -1,113 +1,37 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2154 # the variables of the files that are sourced first
 # Runs tests. Source it after install.sh and queue.sh.
-#
-# Each list below belongs to the step of its name. scripts/test.sh runs all tests that are in no
-# list, so a new or renamed test cannot be left out.
-
-# These repeat thousands of times, or with many members, what others do under the race detector.
-readonly large=(
-  TestAListIsLoadedAFewTimesPerTTLHoweverItsRowsAreJittered
-  TestAPartitionHealsWithoutASeedWhenManyHaveDied
-  TestARollingRestartThatChangesASettingKeepsThePromises
-  TestClusterSizes
-  TestGetReturnsNothingOldOnceTheOriginHasCaughtUp
-  TestJournalWhatAMemberDropsGrowsWithWhatItHasMissed
-  TestManySignersLockOutNobody
-  TestMembersFindALostOneThatCameBackAndKnowsNobody
-  TestMoreThanIsRememberedToBeRefusedIsHandedOver
-  TestScale
-  TestTenThousandConnections
-  TestTheMemoryOfSessionsIsBounded
-  TestTheOldestSignaturesAreRefusedWhereTooManySign
-  TestThirtyJoinBackToBack
-  TestThreeMembersBecomeSixtyAndThreeAgain
-  TestUnusedTagsDoNotEvictThoseInUse
-)
-
-# These need the programs of the releases.
-readonly upgrades=(
-  TestAMemberThatRequiresEncryptionSendsAnEarlierReleaseNothing
-  TestASecretFileThatTheFirstReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade
-  TestMembersOfEachReleaseShareValuesAndRemovals
-  TestMembersOfRelease5AndOfThisTreeShareADatabase
-  TestOnlyATouchedValueHasAnotherCASNumberAfterARollback
-  TestValuesSurviveAnUpgradeFromEachReleaseAndBack
-)
-
-# These need other languages, or large programs.
-readonly clients=(
-  TestARealPrometheusFillsTheDashboardAndLoadsTheAlerts
-  TestHAProxySendsClientsToANodeThatIsReady
-  TestMemcachedExporterScrapesANode
-  TestMemcachedSessionsOfPHPLoseNoIncrement
-  TestMemcachedsClientsLogInWithTheToken
-  TestMemcachedsClientsWork
-  TestMemcachedsTextClientsLogInFromAnotherNetworkNamespace
-  TestMemcapablePasses
-  TestPromtoolFindsTheMetricsAndTheRulesClean
-)
-
-# scripts/conformance.sh runs these.
-readonly origins=(TestClientsGetOnlyWhatTheOriginHad)
-
-# scripts/simulate.sh runs these with exact replay, so a commit always has the same result.
-readonly simulation=(TestHistories)
 
 # No test of a package waits this long, however slow the machine is.
 readonly hang_limit=40m
-
-# exactly NAME... prints a pattern for the flags -run and -skip.
-exactly() {
-  local IFS='|'
-  echo "^($*)\$"
-}
-
-listed_tests=$(exactly "${large[@]}" "${upgrades[@]}" "${clients[@]}" "${origins[@]}" "${simulation[@]}")
-# shellcheck disable=SC2034 # for the scripts that source this file
-readonly listed_tests
 
 # slowest_first prints the packages of the workspace. At the end of a run, few tests are left, and
 # long ones would leave processors idle.
 slowest_first() {
   local all
   all=$(go list work)
-  grep -E '/(node|simulation|membership|cmd/p2pcache)$' <<<"$all" || true
-  grep -vE '/(node|simulation|membership|cmd/p2pcache)$' <<<"$all"
+  grep -E '/(node|pgmemo|transport|cmd/p2pcache)$' <<<"$all" || true
+  grep -vE '/(node|pgmemo|transport|cmd/p2pcache)$' <<<"$all"
 }
 
 # gotest ARGUMENT... is "go test" that prints each package's result as it arrives, and the output of
 # failed tests at the end. The linter has vetted the code. Many tests wait for processes, so more
-# packages run at a time than there are processors.
+# packages run at a time than there are processors. Go's cache of results knows nothing of those
+# processes, so it is not used.
 gotest() {
   local events
   need_tool gotestsum
   events=$(mktemp "$logs/$step.json.XXXX")
   "$tools/gotestsum" --format pkgname --format-icons text --format-hide-empty-pkg \
-    --hide-summary skipped --jsonfile "$events" -- -vet=off -p 4 -timeout "$hang_limit" "$@"
+    --hide-summary skipped --jsonfile "$events" -- -vet=off -count=1 -p 4 -timeout "$hang_limit" "$@"
 }
 
-# test_packages NAME... prints the packages that have these tests. It fails if one does not exist.
-test_packages() {
-  local name defined files=''
-  defined=$(git grep --untracked -oE '^func (Test|Fuzz)[[:alnum:]_]*' -- \
-    '*_test.go' ':!scripts' ':!docs')
-  for name; do
-    if ! files+=$(grep ":func $name\$" <<<"$defined")$'\n'; then
-      echo "scripts/check lists $name, which does not exist" >&2
-      return 1
-    fi
-  done
-  sed -n 's|\(.*\)/.*|./\1|p' <<<"$files" | sort -u
-}
-
-# gotest_list FLAG NAME... runs tests by their names. It fails if one does not exist.
-gotest_list() {
-  local flag=$1 packages
-  shift
-  packages=$(test_packages "$@")
+# test_workspace FLAG... runs the tests of the tier that TEST_TIER names: see internal/testenv.
+test_workspace() {
+  local packages
+  packages=$(slowest_first)
   # shellcheck disable=SC2086 # one argument for each package
-  gotest "$flag" -run "$(exactly "$@")" $packages
+  gotest -parallel 8 "$@" $packages
 }
 
 # running_packages prints the packages whose tests this step has started, and that have no result.

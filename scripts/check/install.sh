@@ -28,9 +28,9 @@ readonly not_inlined=(ariga.io charm.land entgo.io go.opentelemetry.io google.go
 
 # compile_faster saves CPU time of the compiler, which is half of a check with empty caches. It
 # leaves out the debug information, and has the compiler collect garbage less often. An exported
-# GOGC would also reach the tests.
+# GOGC would also reach the tests. With -trimpath, clones and releases share compiled packages.
 compile_faster() {
-  local given path faster="-ldflags=-w '-toolexec=env GOGC=400' -gcflags=all=-dwarf=false"
+  local given path faster="-trimpath -ldflags=-w '-toolexec=env GOGC=400' -gcflags=all=-dwarf=false"
   given=$(GOTOOLCHAIN=local go env GOFLAGS)
   if [[ $given == *-toolexec* ]]; then return; fi
   for path in "${not_inlined[@]}"; do faster+=" '-gcflags=$path/...=-dwarf=false -l'"; done
@@ -103,6 +103,23 @@ readonly postgres_programs=('/usr/lib/postgresql/*/bin/initdb=postgresql' psql=p
 need_memcached() { need "${memcached_programs[@]}"; }
 
 need_postgres() { need "${postgres_programs[@]}"; }
+
+# need_clients installs the programs that the tests of the tier check connect to a member.
+need_clients() {
+  local -r python=/usr/lib/python3/dist-packages
+  need prometheus haproxy memccapable=libmemcached-tools node=nodejs npm \
+    "$python/pymemcache=python3-pymemcache" "$python/pylibmc=python3-pylibmc" \
+    "$python/django=python3-django" \
+    php=php-cli /usr/share/doc/php-memcached=php-memcached \
+    /usr/share/php/Symfony/Component/Cache=php-symfony-cache \
+    /usr/share/doc/libsasl2-modules=libsasl2-modules \
+    java=default-jdk-headless /usr/share/java/spymemcached.jar=libspymemcached-java \
+    ruby /usr/share/doc/ruby-dalli=ruby-dalli
+  if [ "$(uname)" = Linux ]; then need ip=iproute2; fi
+  need_tool memcached_exporter # Debian 12 has no package of it
+  retry npm --prefix scripts/memcached ci --silent --no-progress
+  download scripts
+}
 
 # need_c_compiler installs what the race detector links with. Go uses cgo as soon as it finds gcc,
 # and then needs the headers too.

@@ -98,7 +98,7 @@ finish_ended() {
     heading "$name"
     cat "$logs/$name.txt"
     if ((status != 0)); then
-      echo "FAILED: .ci/run $name runs this step alone" >&2
+      echo "FAILED: .ci/run ${TEST_TIER:+$TEST_TIER }$name runs this step alone" >&2
       exit 1
     fi
   done
