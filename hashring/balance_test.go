@@ -77,6 +77,7 @@ func TestFewSequentialKeysReachEveryMember(t *testing.T) {
 }
 
 func TestShareFollowsWeight(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	const keys = 1_000_000
 	members := []hashring.Member{
 		{Name: "small", Weight: 1}, {Name: "middle", Weight: 2}, {Name: "large", Weight: 5}, {Name: "huge", Weight: 12},

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // ringOfWeights returns a ring whose zones have members of these weights.
@@ -20,6 +21,7 @@ func ringOfWeights(zones map[string][]int) *hashring.Ring {
 }
 
 func TestZoneLoadsAreThoseOfTheOwners(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	const samples = 1 << 14
 	eight := []int{1, 1, 1, 1, 1, 1, 1, 1}
 	for _, zones := range []map[string][]int{

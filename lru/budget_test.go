@@ -4,6 +4,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/lru"
 )
 
@@ -14,7 +15,7 @@ func TestConcurrentStoresStayWithinTheBudget(t *testing.T) {
 		for _, kind := range []lru.Kind{lru.Owned, lru.Hot} {
 			c := newCache(t, lru.Config{MaxBytes: budget, HotShare: 0.5})
 			var writers sync.WaitGroup
-			for w := range 64 {
+			for w := range testenv.Size(16, 64) {
 				writers.Go(func() {
 					for i := range 3 {
 						set(c, ownKey(w, i), lru.Entry{Value: make([]byte, size), Kind: kind})

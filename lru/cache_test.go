@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/lru"
 )
 
@@ -52,6 +53,7 @@ func same(a, b lru.Entry) bool {
 // The first 8 bytes of a record are read at once. That must work for the shortest records and at
 // the end of a chunk.
 func TestTheShortestEntriesFillChunks(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	for _, budget := range []int64{lru.MinMaxBytes, 64 << 10, 8 << 20} {
 		c := newCache(t, lru.Config{MaxBytes: budget})
 		for round := range 3 {
@@ -72,6 +74,7 @@ func TestTheShortestEntriesFillChunks(t *testing.T) {
 // An empty value may lie at the very end of its chunk. A pointer to it would then point to other
 // memory.
 func TestEmptyValuesAtTheEndsOfChunks(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	c := newCache(t, lru.Config{MaxBytes: 8 << 20})
 	var values [][]byte
 	for i := range 50_000 {
@@ -202,6 +205,7 @@ func TestSetRefusesWhatIsTooLarge(t *testing.T) {
 }
 
 func TestOneValueMayBeLargerThanAShardsPartOfTheBudget(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	c := newCache(t, lru.Config{}) // 64 MiB
 	fill(t, c, 0, 50_000)
 	for _, size := range []int{1 << 20, 8 << 20, 31 << 20} {
@@ -233,6 +237,7 @@ func TestTheSmallestBudgetHoldsAFew(t *testing.T) {
 
 // Replaced records are dead, and their space is used again.
 func TestReplacedAndRemovedEntriesMakeRoom(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	const n = 10_000
 	c := newCache(t, lru.Config{MaxBytes: budgetFor(2*n, 8, 8)})
 	for range 10 {

@@ -110,6 +110,7 @@ func (c *cluster) bestLocalPercent(t tally) float64 {
 }
 
 func TestEveryKeyIsCopiedAtItsFirstMissIfAllFit(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	const count = memberKeys * 2 / 3
 	for _, skew := range skews() {
 		c := newCluster(t, count, skew, true)
@@ -125,6 +126,7 @@ func TestEveryKeyIsCopiedAtItsFirstMissIfAllFit(t *testing.T) {
 }
 
 func TestCopiesCompeteByUseIfOnlyOwnedKeysFit(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	const count = memberKeys * members / 2
 	for _, skew := range skews() {
 		c := newCluster(t, count, skew, true)

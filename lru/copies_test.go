@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/lru"
 )
 
@@ -66,6 +67,7 @@ func TestRemoveCopyTellsWhetherTheCopyWasRead(t *testing.T) {
 }
 
 func TestACopyStaysUsedWhileFrequenciesFade(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	c := newCache(t, lru.Config{MaxBytes: 64 << 10, HotShare: 0.1, HotFillsFree: true})
 	c.Set("read", copyOf(1))
 	c.Get("read")
@@ -109,6 +111,7 @@ func TestAFullCacheWantsOnlyKeysThatComeAgain(t *testing.T) {
 }
 
 func TestOwnedEntriesTakeMemoryBackFromUsedCopies(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	c := newCache(t, lru.Config{MaxBytes: 1 << 20, HotFillsFree: true})
 	for i := range 40_000 {
 		key := numbered(1_000_000 + i)
@@ -141,6 +144,7 @@ func TestALargeCopyIsKeptOnlyIfOwnedEntriesLeaveRoom(t *testing.T) {
 }
 
 func TestReservedBytesCountTowardsTheBudget(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one goroutine")
 	c := fullOfOwned(t)
 	before := c.Len()
 	c.Reserve(512 << 10)

@@ -157,12 +157,13 @@ func TestThreeMembersBecomeManyAndThreeAgain(t *testing.T) {
 }
 
 func TestWavesOfJoinsAndLeavesOverlap(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 3, 1000, 1, 10*time.Millisecond)
 		stop := c.serve(3 * time.Millisecond)
 		oldest := c.pods()
 		var changes sync.WaitGroup
-		for wave := range testenv.Size(2, 4) {
+		for wave := range 4 {
 			changes.Go(func() { c.add(3) })
 			time.Sleep(150 * time.Millisecond)
 			if wave > 1 {
@@ -180,7 +181,7 @@ func TestNoWriteWaitsForATimeoutInASurgeDeploy(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 4, 100, 1, 5*time.Millisecond)
 		stop := c.serve(5 * time.Millisecond)
-		for step := range 12 { // the joiner comes at each stage of the leave
+		for step := 0; step < 12; step += testenv.Size(4, 1) { // the joiner comes at each stage of the leave
 			var leaving sync.WaitGroup
 			leaver := c.pods()[1]
 			leaving.Go(func() { c.leave(leaver) })
@@ -219,12 +220,11 @@ func TestAJoinerAsksAndTellsOnlyTheFormerHolderOfAKey(t *testing.T) {
 }
 
 func TestPodsInACrashLoopCostNoReplicatedValue(t *testing.T) {
-	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 4, 600, 2, time.Millisecond)
 		stable := c.pods()[0].group("sessions")
 		want := slices.Repeat([]string{"0"}, len(c.keys)) // empty if the key is removed
-		for round := range 3 {
+		for round := range testenv.Size(2, 3) {
 			pods := c.add(2 + round)
 			time.Sleep(2 * time.Second)
 			for i := round; i < len(c.keys); i += 4 {
@@ -249,8 +249,9 @@ func TestPodsInACrashLoopCostNoReplicatedValue(t *testing.T) {
 
 // New pods join while the crashed ones are still on the ring, and Sets go on all the time.
 func TestAFastCrashLoopCostsNoReplicatedValue(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
-		c := newShop(s, 3, testenv.Size(400, 1500), 2, time.Millisecond)
+		c := newShop(s, 3, 1500, 2, time.Millisecond)
 		stable := c.pods()
 		var next atomic.Int64
 		var acknowledged sync.Map
@@ -260,7 +261,7 @@ func TestAFastCrashLoopCostsNoReplicatedValue(t *testing.T) {
 				acknowledged.Store(key, true)
 			}
 		})
-		for round := range testenv.Size(3, 6) {
+		for round := range 6 {
 			pods := c.add(2 + round%2)
 			time.Sleep(300*time.Millisecond + rand.N(2*time.Second))
 			c.crash(pods...)
@@ -307,6 +308,7 @@ func TestACopyDoesNotReplaceABackup(t *testing.T) {
 }
 
 func TestMembersThatLackAGroupDoNotCountAsItsBackups(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 6, 300, 2, time.Millisecond)
 		stable := c.pods()[0].group("sessions")
@@ -343,6 +345,7 @@ func writeOrRemove(t *testing.T, g *node.Group, key string, choice, round int) (
 }
 
 func TestBackupsGoWithoutBeingSentAgainOnceTheNewcomersHaveRunForAWhile(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 2, 200, 2, time.Millisecond)
 		c.add(4)

@@ -17,7 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-var clusterSizes = flag.String("sizes", testenv.Size("5", "10,10x30"), "clusters for TestClusterSizes: MEMBERS or MEMBERSxGROUPS, with commas")
+var clusterSizes = flag.String("sizes", testenv.Size("4", "10,10x30"), "clusters for TestClusterSizes: MEMBERS or MEMBERSxGROUPS, with commas")
 
 // These are the targets for each size.
 const (

@@ -193,7 +193,7 @@ var changes = map[string]func(c *replicated, i int){
 }
 
 func TestCompleteMeansThatEntriesAreAtAllTheirHolders(t *testing.T) {
-	for name, change := range testenv.Only(changes, "a crash", "a restart", "missed writes") {
+	for name, change := range testenv.Only(changes, "a crash", "missed writes") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(_ *testing.T, s simulation) {
 				c := s.replicated(4, 2)
@@ -205,6 +205,7 @@ func TestCompleteMeansThatEntriesAreAtAllTheirHolders(t *testing.T) {
 }
 
 func TestCompleteEntriesBeforeEachChangeMeanThatNothingIsLost(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(_ *testing.T, s simulation) {
 		c := s.replicated(4, 2+rand.N(2))
 		for name, change := range changes { // in random order

@@ -135,7 +135,7 @@ func TestARollingRestartThatChangesASettingKeepsThePromises(t *testing.T) {
 }
 
 func TestAMemberThatDiffersInWhatMustBeEqualIsRefusedAndLogged(t *testing.T) {
-	for name, c := range testenv.Only(mustBeEqual, "Secret", "TLS") {
+	for name, c := range testenv.Only(mustBeEqual, "Secret") {
 		for which, edits := range map[string][2]edit{"the joiner": {unchanged, c.edit}, "the others": {c.edit, unchanged}} {
 			t.Run(name+" of "+which, func(t *testing.T) {
 				simulate(t, func(t *testing.T, s simulation) {

@@ -256,7 +256,7 @@ func (m *mesh) wantRingChanges(before, most int) {
 }
 
 func TestACutLinkIsRelayedUntilItIsRepaired(t *testing.T) {
-	for _, kind := range testenv.First(2, cutKinds) {
+	for _, kind := range testenv.First(1, cutKinds) {
 		t.Run(kind.name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				m := startMesh(s, 3, nil)
@@ -333,16 +333,17 @@ func TestACutLinkDoesNotDelayAJoin(t *testing.T) {
 }
 
 func TestSeveralCutLinksSettle(t *testing.T) {
-	for _, tt := range testenv.First(1, []struct {
+	testenv.Long(t)
+	for _, tt := range []struct {
 		name    string
 		size    int
 		links   []string
 		offRing string
 	}{
+		{"two disjoint links", 4, []string{"ab", "cd"}, ""},
 		{"one member from half of the others", 5, []string{"ea", "eb"}, ""},
 		{"one member from most others", 5, []string{"ea", "eb", "ec"}, "e"},
-		{"two disjoint links", 4, []string{"ab", "cd"}, ""},
-	}) {
+	} {
 		t.Run(tt.name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				m := startMesh(s, tt.size, nil)
@@ -373,7 +374,7 @@ func (m *mesh) wantOffRing(names string) {
 
 // A link may be idle until long after it was cut, and in a large cluster no check may use it.
 func TestACutLinkFailsNoCallThatFindsIt(t *testing.T) {
-	for _, kind := range testenv.First(4, cutKinds) {
+	for _, kind := range testenv.First(2, cutKinds) {
 		t.Run(kind.name, func(t *testing.T) {
 			simulate(t, func(_ *testing.T, s simulation) {
 				m := startMesh(s, 3, nil)
@@ -385,10 +386,11 @@ func TestACutLinkFailsNoCallThatFindsIt(t *testing.T) {
 }
 
 func TestACutLinkThatComesAndGoesStaysRelayed(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		m := startMesh(s, 3, nil)
 		changes := m.logged("ring changed")
-		for range testenv.Size(3, 8) {
+		for range 8 {
 			m.cut(dropsAll, "bc")
 			m.wantAllCalls()
 			time.Sleep(6 * time.Second)
@@ -451,7 +453,8 @@ func TestACutLinkCarriesLargeValuesAndLongKeys(t *testing.T) {
 func lacksRelays(i int, cfg *node.Config) { cfg.Machine().LacksRelays = i == 2 }
 
 func TestACutLinkToAnEarlierReleaseTakesTheOtherEndOffTheRing(t *testing.T) {
-	for _, kind := range testenv.First(1, []cutKind{dropsAll, {name: "refused", refuses: true}}) {
+	testenv.Long(t)
+	for _, kind := range []cutKind{dropsAll, {name: "refused", refuses: true}} {
 		t.Run(kind.name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				m := startMesh(s, 3, lacksRelays)

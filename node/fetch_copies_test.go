@@ -381,6 +381,7 @@ func TestCopyHitsAloneGetAKeyRefreshedAhead(t *testing.T) {
 }
 
 func TestCopyHitsMakeTheOwnerEvictOtherKeys(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, MaxBytes: 256 << 10})
@@ -458,7 +459,8 @@ func TestCopyIsRevokedByARemovalByPrefixThoughTheRemoverDoesNotKnowItsMember(t *
 // All keys are equally popular, which is the worst case for copies. The hit ratio is then the share
 // of the keys that their owners hold, and that varies less than a count of hits.
 func TestCopyingHardlyLowersTheHitRatioOfAFullCluster(t *testing.T) {
-	scale := testenv.Size(1, 4)
+	testenv.Long(t)
+	const scale = 4
 	keys, calls, maxBytes := scale*6000, scale*125, int64(scale*192<<10)
 	hitRatio := func(hotTTL time.Duration) (percent float64) {
 		simulate(t, func(t *testing.T, s simulation) {

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -13,6 +14,7 @@ import (
 // The hot set takes a quarter of the cluster's memory, and the scan three times that memory. A key
 // of the scan that is read twice was used once since its load, which does not make it popular.
 func TestGetsOfAScanLeaveTheHotSetOfAClusterAlone(t *testing.T) {
+	testenv.Long(t)
 	const members, valueBytes, valuesPerMember = 3, 16 << 10, 64
 	for _, c := range []struct {
 		name                     string

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -174,6 +175,7 @@ func TestGetManyOfTheSameKeysAndOfNone(t *testing.T) {
 }
 
 func TestGetManyOfTenThousandKeys(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		o := echo()

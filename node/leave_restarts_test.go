@@ -41,6 +41,7 @@ func (m *machine) wantFiles(want int) {
 }
 
 func TestSnapshotRemovalsOfMembersThatHaveRunApartHoldOnceTheyAreBack(t *testing.T) {
+	testenv.Long(t)
 	// a has all values, and has restored them alone. b and c have run and stopped before that.
 	for name, then := range map[string]func(a, b, c, d *machine) (holder *machine){
 		"at once": func(a, _, _, _ *machine) *machine { return a },
@@ -248,7 +249,8 @@ func (m *machine) fillWith(keys []string, length int) (count func() int) {
 }
 
 func TestSnapshotMembersWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
-	for _, replicas := range testenv.First(1, []int{2, 1}) {
+	testenv.Long(t)
+	for replicas := 1; replicas <= 2; replicas++ {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(4, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1, Replicas: replicas}), testKeys(1400/replicas)
 			count := all[0].fillWith(keys, 2000)

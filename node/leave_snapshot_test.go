@@ -288,7 +288,8 @@ func TestSnapshotRestartOfAllAsksTheOriginForNothing(t *testing.T) {
 }
 
 func TestSnapshotMembersThatStopOneByOneLoseNothing(t *testing.T) {
-	for _, replicas := range testenv.First(1, []int{1, 2}) {
+	testenv.Long(t)
+	for _, replicas := range []int{1, 2} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(3, node.GroupConfig{Replicas: replicas}), testKeys(300)
 			all[0].fill(keys)
@@ -369,7 +370,8 @@ func TestSnapshotNothingIsRestoredIfWritesMayBeUnknown(t *testing.T) {
 }
 
 func TestSnapshotWaitsForAMemberThatComesLate(t *testing.T) {
-	for late, want := range map[time.Duration]int{testenv.Size(time.Minute, 5*time.Minute): 99, 11 * time.Minute: 0} {
+	testenv.Long(t)
+	for late, want := range map[time.Duration]int{5 * time.Minute: 99, 15 * time.Minute: 0} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
 			all[0].fill(keys)

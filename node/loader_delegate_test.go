@@ -207,6 +207,7 @@ func TestDelegationHelpsIfOnlyOneKeyIsAskedFor(t *testing.T) {
 }
 
 func TestDelegationFindsTheOnlyMemberThatWorks(t *testing.T) {
+	testenv.Long(t)
 	withPods(t, nil, func(t *testing.T, p *pods) {
 		for _, broken := range [][]int{{3}, {2, 3}, {1, 2, 3}} {
 			p.set(denied, broken...)

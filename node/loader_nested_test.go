@@ -53,11 +53,12 @@ func tree(t *testing.T, nodes []*node.Node, kind string) (groups []*node.Group) 
 }
 
 func TestGetManyOfKeysWhoseLoadersGetEachOther(t *testing.T) {
+	testenv.Long(t)
 	var keys []string
 	for i := range 120 {
 		keys = append(keys, strconv.Itoa(119-i))
 	}
-	for _, kind := range testenv.First(2, []string{"Load", "LoadMany with GetMany", "LoadMany"}) {
+	for _, kind := range []string{"Load", "LoadMany", "LoadMany with GetMany"} {
 		for _, size := range []int{1, 3} {
 			t.Run(fmt.Sprint(kind, " on ", size), func(t *testing.T) {
 				simulate(t, func(t *testing.T, s simulation) {
@@ -150,6 +151,7 @@ func TestACycleThroughTwoGroupsIsFound(t *testing.T) {
 }
 
 func TestTheTimeoutOfACycleAcrossMembersSaysThatItMayBeOne(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		a, b := ownedBy(nodes[0], "scores", 1)[0], ownedBy(nodes[1], "scores", 1)[0]

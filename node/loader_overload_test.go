@@ -296,6 +296,7 @@ func TestKeysThatAreLoadedOneByOneMayTakeLongerThanARequest(t *testing.T) {
 
 // The Loader of each key gets its eight children, down to 512 leaves.
 func TestNestedGetManysDoNotOverloadThemselves(t *testing.T) {
+	testenv.Long(t)
 	for _, size := range []int{1, 3} {
 		simulate(t, func(t *testing.T, s simulation) {
 			groups := make([]*node.Group, size)

@@ -190,14 +190,15 @@ func TestOwnershipSilentMemberIsWaitedForByItsOwnTerm(t *testing.T) {
 }
 
 func TestOwnershipChangeDropsAnEntryThatTheNewOwnerDeclines(t *testing.T) {
-	for name, test := range testenv.Only(map[string]struct {
+	testenv.Long(t)
+	for name, test := range map[string]struct {
 		small    node.GroupConfig
 		keyBytes int
 	}{
 		"value":  {node.GroupConfig{MaxValueBytes: 100}, 0},
 		"memory": {node.GroupConfig{MaxBytes: 16 << 10}, 0},
 		"key":    {node.GroupConfig{MaxKeyBytes: 50}, 100},
-	}, "memory") {
+	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				nodes := s.start(2)
@@ -233,6 +234,7 @@ func TestRemoveWorksThroughMembersThatAllowOnlyShorterKeys(t *testing.T) {
 }
 
 func TestGetOfAMissingKeyIsNotDelayedByAStoppedMemberThatDoesNotHoldIt(t *testing.T) {
+	testenv.Long(t)
 	for name, cfg := range map[string]node.GroupConfig{
 		"no origin": {}, "replicas": {Replicas: 2}, "origin": {Load: nothing}, "origin and replicas": {Load: nothing, Replicas: 2},
 	} {

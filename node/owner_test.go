@@ -19,8 +19,9 @@ import (
 )
 
 func TestOwnershipOnlyMembersThatHaveAGroupOwnItsKeys(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes, o, keys := s.start(testenv.Size(4, 7)), echo(), testKeys(100)
+		nodes, o, keys := s.start(7), echo(), testKeys(100)
 		plain := nodetest.Group(t, nodes[:2], "sessions", node.GroupConfig{HotTTL: -1})
 		loading := nodetest.Group(t, nodes[:2], "rows", node.GroupConfig{Load: o.load, HotTTL: -1})
 		time.Sleep(2 * time.Minute) // nobody asks previous owners any more

@@ -46,7 +46,7 @@ func TestQuorumSurvivesRestartsOfAllMembersFromSnapshots(t *testing.T) {
 			stopAll(all[0])
 		},
 	}
-	for name, stop := range testenv.Only(stops, "at once", "and once more before there is a quorum") {
+	for name, stop := range testenv.Only(stops, "and once more before there is a quorum") {
 		for _, size := range testenv.First(1, []int{3, 5}) {
 			t.Run(fmt.Sprint(size, " stop ", name), func(t *testing.T) {
 				simulate(t, func(t *testing.T, s simulation) {

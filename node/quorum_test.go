@@ -204,7 +204,7 @@ func TestQuorumPreventsStaleReadsInAnyPartition(t *testing.T) {
 		"one way, outbound": func(from, to int) bool { return from >= 3 && to < 3 },
 		"a bridge":          func(from, to int) bool { return from != 2 && to != 2 && (from < 2) != (to < 2) },
 	}
-	for name, isCut := range testenv.Only(cuts, "two sides", "a bridge") {
+	for name, isCut := range testenv.Only(cuts, "two sides") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				q := newQuorate(s, 5, 3)

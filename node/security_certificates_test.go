@@ -280,6 +280,7 @@ func TestHandshakesThatCannotEncryptAreLoggedWithTheirCause(t *testing.T) {
 }
 
 func TestHandshakesThatFailExplainCutLinksAndUnreachedMembers(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		ca, other := newCA(t, "ca"), newCA(t, "other")
 		var seed string

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/transport"
@@ -258,6 +259,7 @@ func TestServeAnswersAGetManyOfAbsentKeysAsAWhole(t *testing.T) {
 }
 
 func TestServeGivesAClientAllOfManyLargeValues(t *testing.T) {
+	testenv.Long(t)
 	nodes := nodetest.Start(t, 2)
 	o := &origin{answer: func(context.Context, string) (node.Value, error) {
 		return node.Value{Data: make([]byte, 1<<20)}, nil

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	waits "github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -106,6 +107,7 @@ func TestAWriteNamesASilentOwnerThatLeavesTheRing(t *testing.T) {
 }
 
 func TestAnOwnerNamesTheMemberThatItWaitsFor(t *testing.T) {
+	testenv.Long(t)
 	for _, test := range []struct {
 		why      waits.Reason
 		replicas int

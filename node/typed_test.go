@@ -375,6 +375,7 @@ func TestWhatIsSetWhileADamagedValueIsLoadedAgainStays(t *testing.T) {
 }
 
 func TestReleasesWithOtherCodecsLoadManyKeysAgainTogether(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		var calls atomic.Int64
 		var groups []node.Typed[string]
@@ -396,7 +397,7 @@ func TestReleasesWithOtherCodecsLoadManyKeysAgainTogether(t *testing.T) {
 		}
 		endWarming()
 		keys := testKeys(8000)
-		for range testenv.Size(1, 2) {
+		for range 2 {
 			var all sync.WaitGroup
 			for range 3 {
 				all.Go(func() {

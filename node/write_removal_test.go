@@ -13,6 +13,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -255,6 +256,7 @@ func TestRemoveBoundsThePendingRemovals(t *testing.T) {
 }
 
 func TestRemoveWidensRemovalsWithoutRoomToTheirCommonPrefix(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		keys := make([]string, 18000) // the other member's half takes 36 MB

@@ -132,6 +132,7 @@ func TestAZoneThatShrinksKeepsWhatItOwns(t *testing.T) {
 }
 
 func TestAFullClusterKeepsReplicasOfTheNewestValues(t *testing.T) {
+	testenv.Long(t)
 	for _, zones := range []string{"abab", "ababc", "aaab"} {
 		t.Run(zones, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -183,6 +184,7 @@ func TestASmallZoneIsReportedOnce(t *testing.T) {
 }
 
 func TestARollingStartOfNearlyEvenZonesIsNotReported(t *testing.T) {
+	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		z := &zoned{simulation: s, replicas: 2}
 		for _, zones := range []string{"aab", "b", "c"} {

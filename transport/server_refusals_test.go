@@ -235,11 +235,14 @@ func TestWhoSendsAllBeforeItReadsLearnsWhyItIsRefused(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer conn.Close()
+		// With a small buffer, a small body is enough. A slow machine could not send a large one in
+		// the time for which the server reads on.
+		conn.(*net.TCPConn).SetWriteBuffer(64 << 10)
 		if cfg != nil {
 			client.ServerName = "127.0.0.1"
 			conn = tls.Client(conn, client)
 		}
-		const length = 32 << 20
+		const length = 2 << 20
 		io.WriteString(conn, "PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer wrong\r\nContent-Length: "+itoa(length)+"\r\n\r\n")
 		if n, err := conn.Write(make([]byte, length)); err != nil {
 			t.Errorf("%s: after %d bytes: %v", name, n, err)

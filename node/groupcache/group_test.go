@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/groupcache"
 )
 
@@ -143,6 +144,7 @@ func TestSomeOfWhatPeersReturnIsKept(t *testing.T) {
 }
 
 func TestAGroupCountsOnlyKeysAndValues(t *testing.T) {
+	testenv.SkipUnderRace(t, "it has one caller")
 	const keyBytes, rounds = 5, 3
 	for _, test := range []struct {
 		name             string

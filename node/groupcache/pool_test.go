@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -189,6 +190,7 @@ func TestAPoolAndANodeAreOneCluster(t *testing.T) {
 
 // Groupcache has no limits. Those of a node are 64 MiB and 4 KiB, if nobody changes them.
 func TestLargeValuesAndLongKeysReachPeers(t *testing.T) {
+	testenv.Long(t)
 	const length = 65 << 20 // and the group has only 1 MiB
 	long := strings.Repeat("k", 100<<10)
 	for _, p := range startAll(t, 2, program{Mount: "default"}) {

@@ -60,6 +60,7 @@ func TestABulkRemovalTakesFewRequestsAndSparesOtherCaches(t *testing.T) {
 }
 
 func TestNestedBatchesTakeLinearMemory(t *testing.T) {
+	testenv.Long(t)
 	const keys = 2000
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		var version, loads, calls, cardLoads atomic.Int64
@@ -90,6 +91,7 @@ func TestNestedBatchesTakeLinearMemory(t *testing.T) {
 }
 
 func TestSweepsKeepTheTagsOfLocalValues(t *testing.T) {
+	testenv.Long(t)
 	inCluster(t, node.GroupConfig{MaxBytes: 256 << 10, Replicas: 2}, func(t *testing.T, c *cluster) {
 		var version, loads atomic.Int64
 		rows := c.localRows(defaults)

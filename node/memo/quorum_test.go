@@ -262,6 +262,7 @@ func TestQuorumPreventsStaleValuesWhileAPartitionBeginsAndEnds(t *testing.T) {
 }
 
 func TestQuorumLossTurnsAMissedDeadlineIntoLoads(t *testing.T) {
+	testenv.Long(t)
 	withQuorum(t, quorateSize, func(t *testing.T, q *quorate) {
 		q.tags[4].Require("feed", time.Now().Add(time.Second))
 		q.read(4)

@@ -58,6 +58,7 @@ func (s releaseSuite) scenarios() map[string]func(*testing.T) {
 		"a write while the cluster is stopped": s.writeWhileStopped,
 		"DDL while the cluster is stopped":     s.ddlWhileStopped,
 	}
+	scenarios = testenv.Only(scenarios, "upgrade and rollback", "old values from a snapshot")
 	if !s.old.hasRevision2 {
 		scenarios["precision returns after an old member"] = s.precisionReturns
 		scenarios["Follow upgrades the schema"] = s.followUpgradesTheSchema

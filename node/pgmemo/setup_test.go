@@ -186,8 +186,8 @@ func startCluster(t testing.TB, d database, size int, cfg pgmemo.Config, edit ..
 func (c *cluster) newMember(t testing.TB, n *node.Node, edit ...func(*pgxpool.Config)) *member {
 	t.Helper()
 	m := &member{node: n, pool: openPool(t, c.address("app"), edit...)}
-	m.tags = must(memo.NewTags(n, node.GroupConfig{Replicas: 2}))(t)
-	m.cache = c.newCache(t, m, "results", node.GroupConfig{})
+	m.tags = must(memo.NewTags(n, node.GroupConfig{Replicas: 2, LoadTimeout: patience}))(t)
+	m.cache = c.newCache(t, m, "results", node.GroupConfig{LoadTimeout: patience})
 	return m
 }
 

@@ -50,7 +50,7 @@ func TestEnumeration(t *testing.T) {
 		}
 		return
 	}
-	names := testenv.First(4, usualCases)
+	names := testenv.First(2, usualCases)
 	if *onlyCases != "" {
 		names = strings.Split(*onlyCases, ",")
 	}
@@ -66,6 +66,7 @@ func TestEnumeration(t *testing.T) {
 }
 
 func TestCasesThatHaveFailedWithAQuorum(t *testing.T) {
+	testenv.Long(t)
 	if !minMembersOf(&node.Config{}).IsValid() {
 		t.Skip("the release has no MinMembers")
 	}

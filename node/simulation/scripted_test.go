@@ -26,12 +26,14 @@ type script struct {
 	state   atomic.Int64 // what the origin has for all keys
 }
 
-// play runs a script on members that hold all keys in both groups, with the value "0". It does so
-// twice: with members of this release, and with some that seem to be of an earlier one.
+// play runs a script on members that hold all keys in both groups, with the value "0". The long
+// tier runs it again, with some members that seem to be of an earlier release.
 func play(t *testing.T, size int, cfg node.GroupConfig, run func(*script)) {
 	t.Helper()
 	t.Run("current", func(t *testing.T) { playOnce(t, size, false, cfg, run) })
-	t.Run("mixed", func(t *testing.T) { playOnce(t, size, true, cfg, run) })
+	if testenv.IsLong() {
+		t.Run("mixed", func(t *testing.T) { playOnce(t, size, true, cfg, run) })
+	}
 }
 
 func playOnce(t *testing.T, size int, mixed bool, cfg node.GroupConfig, run func(*script)) {

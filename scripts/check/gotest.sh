@@ -10,8 +10,8 @@ readonly hang_limit=40m
 slowest_first() {
   local all
   all=$(go list work)
-  grep -E '/(node|pgmemo|transport|cmd/p2pcache)$' <<<"$all" || true
-  grep -vE '/(node|pgmemo|transport|cmd/p2pcache)$' <<<"$all"
+  grep -E '/(node|memo|pgmemo|cmd/p2pcache)$' <<<"$all" || true
+  grep -vE '/(node|memo|pgmemo|cmd/p2pcache)$' <<<"$all"
 }
 
 # gotest ARGUMENT... is "go test" that prints each package's result as it arrives, and the output of
@@ -31,7 +31,7 @@ test_workspace() {
   local packages
   packages=$(slowest_first)
   # shellcheck disable=SC2086 # one argument for each package
-  gotest -parallel 8 "$@" $packages
+  gotest -parallel 4 "$@" $packages
 }
 
 # running_packages prints the packages whose tests this step has started, and that have no result.

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/transport"
@@ -96,6 +97,7 @@ func TestAnEntryWaitsUntilItIsKnownToBeCurrent(t *testing.T) {
 }
 
 func TestKeysForWhichThereIsNoRoomInTheHintsAreSentLater(t *testing.T) {
+	testenv.Long(t)
 	asMember(t, func(t *testing.T, m *member) {
 		m.static = true
 		keys := peerstest.KeysOf("ab", "b", handoff.MaxHints+10)
