@@ -4,7 +4,7 @@
 # built with the one, and members of the other run beside new ones during an upgrade.
 #
 #   scripts/released.sh              the last release
-#   scripts/released.sh NUMBER...    those releases, one a line; the first is 1, and "last" is the last
+#   scripts/released.sh NUMBER...    those releases, one a line: 1 is the first, or say "last"
 #   scripts/released.sh --all        all releases, the oldest first
 #   scripts/released.sh --source ... any of the above, without the program
 #   scripts/released.sh --commits    only prints their commits, and builds nothing
