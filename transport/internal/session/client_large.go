@@ -32,6 +32,10 @@ type largeConns struct {
 
 func (l *largeConns) init() { l.queue, l.failed = make(chan largeRequest), make(chan struct{}) }
 
+// forbidOpening makes later calls of session.open do nothing. A caller may still hold a session
+// that has ended, and must not add goroutines to its WaitGroup during or after the wait.
+func (l *largeConns) forbidOpening() { l.once.Do(func() {}) }
+
 // largeConnsFor returns the connections for a large request. Orders have their own. A member reads
 // nothing from a connection while a request waits for memory, and the Orders that hold this memory
 // may wait for values that this session carries to replicas.

@@ -99,8 +99,12 @@ func (s *session) usable() bool { return !s.draining.Load() && s.ctx.Err() == ni
 // mayCarry reports whether the session is encrypted, or r does not need that.
 func (s *session) mayCarry(r *wire.Request) bool { return !r.EncryptedOnly || s.notEncrypted == nil }
 
-// wait returns after all goroutines of the session have ended.
-func (s *session) wait() { s.work.Wait() }
+// wait returns after all goroutines of the session have ended. Call it after the session's end.
+func (s *session) wait() {
+	s.large.forbidOpening()
+	s.orders.forbidOpening()
+	s.work.Wait()
+}
 
 // close ends the session, and all its calls, with an error.
 func (s *session) close(why error) {

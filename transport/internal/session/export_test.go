@@ -3,6 +3,8 @@ package session
 import (
 	"io"
 	"sync/atomic"
+
+	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
 // ReaderOf is readerOf.
@@ -14,4 +16,15 @@ func NewPoll(received *atomic.Uint64, keys int) func(read func() bool) bool {
 	p := newBusyPoll(true, received)
 	p.keys = keys
 	return p.until
+}
+
+// AttemptsAfterEnd asks a session that has ended for connections for large frames, and returns how
+// many it has tried to open. The session has no client, so an attempt would panic.
+func AttemptsAfterEnd(op wire.Op) int {
+	s := new(session)
+	s.wait()
+	conns := s.largeConnsFor(op)
+	s.open(conns)
+	s.work.Wait()
+	return conns.tried
 }
