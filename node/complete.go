@@ -20,7 +20,7 @@ func (n *Node) incomplete(v *peers.View, s *Stats) string {
 	case v.OffRing:
 		return "is not on the hash ring because other members cannot reach it yet"
 	case s.NoQuorum:
-		return fmt.Sprintf("has no quorum of %d members", n.cfg.MinMembers)
+		return fmt.Sprintf("has no quorum of %d members", s.MinMembers)
 	case slices.ContainsFunc(s.Problems, isCriticalJoinFailure):
 		return "has not joined the cluster"
 	case !s.Settled || n.standing.IsJoining():

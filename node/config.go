@@ -86,8 +86,16 @@ type Config struct {
 	// Without a quorum, Gets call the Loader and cache nothing. Writes, and Gets in a group without
 	// an origin, fail with ErrNoQuorum. The guarantee begins when all members have the setting.
 	// Members without it grant leases too, but those of earlier releases do not. It requires
-	// Gossip. If zero or 1, each side of a partition keeps serving.
+	// Gossip. If zero or 1, each side of a partition keeps serving. Node.SetMinMembers changes it.
 	MinMembers int
+
+	// UncleanRecovery keeps the entries of groups without an origin, such as sessions, when a crash
+	// has ended the quorum. The node still drops them if a member that it reaches reports that it
+	// was excluded from the quorum. The risk is a stale read: if the node was cut off, and all
+	// members that wrote without it have crashed or are still cut off, overwritten and removed
+	// values reappear. If false, the survivors of such a crash drop all their entries. It has no
+	// effect without MinMembers.
+	UncleanRecovery bool
 
 	// MaxMembers limits the size of the cluster. Further members are refused. If zero, it is the
 	// constant MaxMembers. Raise it on all members before the cluster grows beyond it. It only

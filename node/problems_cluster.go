@@ -1,6 +1,16 @@
 package node
 
-import "fmt"
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+// problemEntriesHidden is listed while a member hides entries that may have missed writes.
+const problemEntriesHidden ProblemKind = "entries-hidden"
 
 // clusterProblems returns the problems of this member's place in the cluster.
 func clusterProblems(n *Node, s *Stats) (problems []Problem) {
@@ -9,6 +19,9 @@ func clusterProblems(n *Node, s *Stats) (problems []Problem) {
 	}
 	if s.NoQuorum {
 		problems = append(problems, quorumProblem(s, n.cfg.nameOf("Config.MinMembers")))
+	}
+	if hidden, ok := n.tenure.Hidden(); ok {
+		problems = append(problems, hiddenProblem(hidden))
 	}
 	return append(problems, rejectionProblems(n)...)
 }
@@ -60,11 +73,31 @@ func quorumProblem(s *Stats, setting string) Problem {
 	p := Problem{Kind: ProblemNoQuorum, Critical: true}
 	if s.Members < s.MinMembers {
 		p.Message = fmt.Sprintf(effect+"the cluster has %d of the required %d members", s.Members, s.MinMembers)
-		p.Remedy = "start the missing members, or repair the network between them; if the cluster was scaled down, lower " + setting
+		p.Remedy = "start the missing members, or repair the network between them; if the cluster was scaled down, lower " + setting +
+			" by a configuration reload or Node.SetMinMembers; do not restart members until the quorum is back, because their entries would be lost"
 		return p
 	}
 	p.Message = fmt.Sprintf(effect+"the cluster has %d members, but fewer than the required %d have granted this member a lease",
 		s.Members, s.MinMembers)
 	p.Remedy = "check that the other members are responsive, can be reached at their HTTP addresses, and run a release that supports " + setting
+	return p
+}
+
+// hiddenProblem is critical if Gets fail, because no origin can replace the hidden entries.
+func hiddenProblem(h tenure.Hidden) Problem {
+	effect := "Gets of them fail or miss"
+	if h.HasOrigin {
+		effect = "they are reloaded"
+	}
+	whom := cmp.Or(strings.Join(h.WaitsFor, ", "), "other members")
+	p := Problem{
+		Kind:     problemEntriesHidden,
+		Critical: !h.HasOrigin,
+		Message:  fmt.Sprintf("entries that may have missed writes are hidden, so %s: waiting for %s", effect, whom),
+		Remedy:   "check that those members are responsive, and repair the network to them",
+	}
+	if h.DropsIn > 0 {
+		p.Remedy += fmt.Sprintf("; otherwise the hidden entries are dropped within %v", h.DropsIn.Round(time.Second))
+	}
 	return p
 }

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/standing"
@@ -47,6 +48,30 @@ func (n *Node) awaitRing(ctx context.Context, limit time.Time) {
 			return
 		}
 	}
+}
+
+// SetMinMembers changes [Config.MinMembers] on this node, which keeps its entries. Call it on each
+// member; they may differ meanwhile. After a raise, calls wait until the larger quorum has granted
+// a lease, usually for milliseconds. A member that is cut off serves its possibly stale entries
+// again if count is lowered to the size of its side.
+//
+// It fails for a count that [New] would refuse, for a quorum after [Node.SetPeers], and with
+// [ErrClosed]. It is safe for concurrent use.
+func (n *Node) SetMinMembers(count int) error {
+	cfg := n.cfg
+	cfg.MinMembers = count
+	err := cfg.checkMinMembers()
+	switch {
+	case err != nil:
+	case n.ctx.Err() != nil:
+		err = ErrClosed
+	case count > 1 && n.peers.View().Static:
+		err = fmt.Errorf("%s requires gossip, not a static member list", cfg.nameOf("MinMembers"))
+	default:
+		n.tenure.Quorum.SetSize(count)
+		return nil
+	}
+	return fmt.Errorf("node: cannot change the quorum: %w", err)
 }
 
 // LackedQuorum reports whether the node has been without a quorum at any time from since until now:

@@ -156,7 +156,7 @@ func timingOf(p GossipProfile) tenure.Timing {
 func (n *Node) initTenure() {
 	cfg := tenure.Config{
 		Context: n.ctx, Tasks: &n.tasks, Clock: &n.clock, Logger: n.log, Timing: timingOf(n.cfg.GossipProfile),
-		Machine: *machine.Of(&n.cfg), Leases: &n.near, Recheck: &n.recheck, Slow: n.slow,
+		Machine: *machine.Of(&n.cfg), Leases: &n.near, Recheck: &n.recheck, Slow: n.slow, UncleanRecovery: n.cfg.UncleanRecovery,
 		MinMembers: n.cfg.MinMembers, Serial: func() uint64 { return n.peers.View().Serial },
 	}
 	n.tenure.Init(cfg)

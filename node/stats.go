@@ -26,7 +26,8 @@ type Stats struct {
 	// the node might not cache what it loads.
 	Settled bool
 
-	// NoQuorum is true while calls fail with ErrNoQuorum. MinMembers is that of the Config.
+	// NoQuorum is true while calls fail with ErrNoQuorum. MinMembers is the current size of the
+	// quorum: see Node.SetMinMembers.
 	NoQuorum   bool
 	MinMembers int
 

@@ -160,7 +160,7 @@ func (n *Node) Stats() Stats {
 		Members: v.Reached(), RingHash: v.Ring.Fingerprint(),
 		Settled:    n.cluster == nil || n.cluster.IsSettled() && !n.tenure.IsJoining(),
 		Broadcasts: v.Broadcasts(), BroadcastsFor: slices.Clone(v.Old),
-		NoQuorum: n.standing.LacksQuorum(), MinMembers: n.cfg.MinMembers,
+		NoQuorum: n.standing.LacksQuorum(), MinMembers: n.tenure.Quorum.Size(),
 		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
 		Encryption: encryptionStats(n),
 	}

@@ -49,10 +49,10 @@ Under systemd with Type=notify, the member also reports readiness, reloads and s
 If OTEL_EXPORTER_OTLP_ENDPOINT is set, loads are traced with OpenTelemetry, and the trace context is propagated to HTTP origins.
 
 SIGHUP reloads the configuration. It adds and removes groups, and updates their size, TTLs, timeouts and origin, as well as the
-log level, the secret, the client tokens and the certificates. Changes that need a restart are logged. The whole reload is rejected
-if the file is invalid, keeps none of the existing groups, or drops the group that --memcached serves. A failed reload is listed among
-the member's problems until a reload succeeds. With --reload-socket, "p2pcache config reload" does the same as SIGHUP, and reports
-the outcome. "p2pcache help config" shows an example file.
+log level, min-members, the secret, the client tokens and the certificates. Changes that need a restart are logged. The whole reload
+is rejected if the file is invalid, keeps none of the existing groups, or drops the group that --memcached serves. A failed reload is
+listed among the member's problems until a reload succeeds. With --reload-socket, "p2pcache config reload" does the same as SIGHUP,
+and reports the outcome. "p2pcache help config" shows an example file.
 
 SIGTERM or SIGINT starts a graceful shutdown: the member hands off its entries, leaves the cluster within --drain-timeout, and
 exits with 0. A second signal makes it exit immediately with 1, unless it arrives within 100 ms and so counts as a duplicate.`

@@ -16,12 +16,13 @@
 //	state.go     time passes, or the process was paused
 //	view.go      members come and go
 //	messages.go  a question or an answer is sent, or arrives
-//	polls.go     a quorum lease lapses or begins
+//	polls.go     a quorum lease lapses or begins, or the size of the quorum changes
 //	sides.go     which side drops its generated values when two meet
 //
 // Node and Group run that, and show the result to the other packages:
 //
 //	node.go      the lock and the timer; which entries are hidden, and when they are dropped
+//	hidden.go    what an operator is told of hidden entries
 //	local.go     what the state machines ask of the stores and of gossip
 //	exchange.go  sending and answering, with the journals
 //	quorum.go    sending and answering polls, and what calls may do without a quorum

@@ -37,10 +37,7 @@ func (n *Node) MaySave(ctx context.Context, version uint64) (may bool) {
 // MayHandOff is MaySave for a value that others get. That also needs the quorum.
 func (n *Node) MayHandOff(ctx context.Context, version uint64, hasOrigin bool) (may bool) {
 	q := &n.Quorum
-	if !q.isRequired {
-		return n.MaySave(ctx, version)
-	}
-	if n.mayPassOnAtOnce(version) && q.ServesFor() > 0 {
+	if n.mayPassOnAtOnce(version) && (!q.IsRequired() || q.ServesFor() > 0) {
 		return true
 	}
 	n.await(ctx, func(*state) bool {

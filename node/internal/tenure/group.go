@@ -200,7 +200,7 @@ func (g *Group) MayLend(serial, hash uint64) bool {
 // MayCache reports whether all writes of the keys with hash reach this member in a view, as far as
 // a quorum requires it: the member acts as their owner.
 func (g *Group) MayCache(v *peers.View, hash uint64) bool {
-	return !g.node.Quorum.isRequired || (v.Owns(hash) && g.MayLend(v.Serial, hash))
+	return !g.node.Quorum.IsRequired() || (v.Owns(hash) && g.MayLend(v.Serial, hash))
 }
 
 // IsSettled reports whether the member has taken over all its keys in the View with a serial.

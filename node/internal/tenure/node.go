@@ -42,7 +42,9 @@ type Config struct {
 	Recheck *recheck.Signal          // is told when more values are hidden, or fewer
 	Slow    *slow.Watch              // Run advances its clock
 
-	MinMembers int           // the size of a quorum; with 0 or 1, the member needs none
+	UncleanRecovery bool // see missed.Machine
+
+	MinMembers int           // the first size of a quorum: see Quorum.SetSize
 	Serial     func() uint64 // of the view by which writes are sent; SetView may be yet to come
 }
 
@@ -87,6 +89,7 @@ type Node struct {
 	lastState   missed.State // as last published
 	lastAbsence time.Time    // when the absence was noticed that was last published
 	dropping    int          // how many losses are being dropped
+	hiddenSince time.Time    // see noteHiddenLocked
 
 	emptied map[uint64]uint64 // the hash of a closed group's name to the round that tells of that
 }
@@ -100,8 +103,9 @@ func (n *Node) Init(cfg Config) {
 	n.started.Store(cfg.Clock.Now())
 	n.decoding = make(chan struct{}, 1)
 	n.state = newState(cfg.Timing, cfg.MinMembers, localNode{n}, n.now())
+	n.state.missed.UncleanRecovery = cfg.UncleanRecovery
 	n.Quorum.init(n)
-	if n.Quorum.isRequired {
+	if n.Quorum.IsRequired() {
 		n.floor.Store(hidesAll)
 		n.shown.Behind.Store(true)
 	}
@@ -262,6 +266,7 @@ func (n *Node) publishLocked(now time.Time) {
 	if floor > was {
 		n.cfg.Recheck.Announce()
 	}
+	n.noteHiddenLocked(now)
 	n.shown.Behind.Store(awaitsJournals)
 	n.term.Store(int64(s.roster.Term))
 	if n.shown.Joining.Load() && !present.IsJoining() {

@@ -18,6 +18,16 @@ func (s *state) expireLease(now time.Time) {
 	}
 }
 
+// setMinMembers changes the size of the quorum.
+func (s *state) setMinMembers(size int, now time.Time) {
+	if s.quorum.SetSize(size, now) {
+		s.expireLease(now)
+		s.quorum.Rejoin()
+		s.ownership.TakeOverAll("the quorum was raised", now)
+	}
+	s.advance(now)
+}
+
 // decide acts on the replies to a poll.
 func (s *state) decide(poll *quorum.Poll, now time.Time) {
 	last, lapsed := s.quorum.Lease()

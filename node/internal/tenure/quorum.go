@@ -20,11 +20,11 @@ import (
 // Quorum sends and answers the polls of package quorum, and shows their result. If the member needs
 // no quorum, it allows everything. Its methods may be called concurrently.
 type Quorum struct {
-	node       *Node
-	isRequired bool
-	started    time.Time
+	node    *Node
+	started time.Time
 
 	// These show the state to callers that must take no lock. They change while Node.mu is held.
+	size      atomic.Int64  // see SetSize
 	servesFor atomic.Int64  // the end of the lease, counted from started; 0 unless it is Serving
 	lease     atomic.Uint64 // its number
 	actsIn    atomic.Uint64 // the serial of the view if MayAct is true; 0 during an event
@@ -34,15 +34,11 @@ type Quorum struct {
 
 func (q *Quorum) init(n *Node) {
 	q.node = n
-	q.isRequired = n.state.quorum.IsRequired()
 	q.started = n.now()
-	n.shown.NoQuorum.Store(q.isRequired)
+	q.publishLocked()
 }
 
 func (q *Quorum) publishLocked() {
-	if !q.isRequired {
-		return
-	}
 	m, v := q.node.state.quorum, &q.node.state.roster.View
 	number, until := m.Lease()
 	q.lease.Store(number)
@@ -58,7 +54,16 @@ func (q *Quorum) publishLocked() {
 	if !v.Unreached {
 		q.hadLeaseOnRing = m.State() == quorum.Serving
 	}
+	q.size.Store(int64(m.Size())) // last: a goroutine that sees a quorum must see its lease
 }
+
+// SetSize changes how many members make a quorum. With 0 or 1, the member needs none.
+func (q *Quorum) SetSize(size int) {
+	q.node.update(func(s *state, now time.Time) { s.setMinMembers(size, now) })
+}
+
+// Size returns how many members make a quorum.
+func (q *Quorum) Size() int { return int(q.size.Load()) }
 
 // send sends a poll to each member.
 func (q *Quorum) send(poll *quorum.Poll) {
@@ -111,7 +116,7 @@ func (q *Quorum) Answer(encoded []byte) ([]byte, error) {
 }
 
 // IsRequired reports whether the member needs a quorum.
-func (q *Quorum) IsRequired() bool { return q.isRequired }
+func (q *Quorum) IsRequired() bool { return q.Size() > 1 }
 
 // ServesFor returns for how long the member may serve its entries, unless its lease is extended.
 // It reads the clock, so it is right even at the end of a pause. IsRequired must be true.
@@ -146,7 +151,7 @@ func (q *Quorum) errLocked() error {
 // mayAct reports without a lock whether the member has its lease with a number, and bypasses nobody
 // in its present view. It may return false although that is so.
 func (q *Quorum) mayAct(lease uint64) bool {
-	if !q.isRequired {
+	if !q.IsRequired() {
 		return true
 	}
 	serial := q.actsIn.Load()
@@ -195,6 +200,9 @@ func (q *Quorum) await(ctx context.Context, isReady func(*quorum.Machine) bool) 
 // that may have replaced them since.
 func (q *Quorum) mayHandOffLocked(hasOrigin bool) (may, isDecided bool) {
 	s := q.node.state
+	if !s.quorum.IsRequired() {
+		return true, true
+	}
 	if s.roster.View.Unreached {
 		return q.hadLeaseOnRing && !hasOrigin && !s.hasLostPeer(), true
 	}

@@ -51,7 +51,7 @@ func TestEverySettingHasAVariableAndAKey(t *testing.T) {
 	values := map[string]string{
 		"name": "n", "cluster": "c", "listen": "127.0.0.1:1", "gossip": "127.0.0.1:2", "advertise": "127.0.0.3", "admin": "127.0.0.1:5", "zone": "z", "weight": "4",
 		"drain-timeout": "5s", "join": "127.0.0.1:6", "origin": "none", "group": "g=7", "secret-file": "/8", "client-listen": "127.0.0.1:8", "client-token-file": "/12", "tls-cert": "/9", "tls-key": "/10", "tls-ca": "/11", "insecure": "true", "require-auth": "true",
-		"gossip-profile": "wan,gossip-nodes=5", "min-members": "2", "max-members": "9", "allow-foreign-http": "true",
+		"gossip-profile": "wan,gossip-nodes=5", "min-members": "2", "unclean-recovery": "true", "max-members": "9", "allow-foreign-http": "true",
 		"groupcache-compat": "true", "log-format": "json", "log-level": "warn",
 		"memcached": "127.0.0.1:13", "memcached-group": "g", "memcached-insecure": "true", "memcached-socket-mode": "0770",
 		"reload-socket": "/16", "snapshot-dir": "/14", "snapshot-max-age": "15s", "encryption": "off",

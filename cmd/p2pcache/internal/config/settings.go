@@ -114,7 +114,9 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 	flags.Var(ParsedVar(&s.GossipProfile, "lan", "PROFILE", parseGossipProfile), "gossip-profile",
 		"failure detection timing: lan, wan or local, with optional overrides, as in wan,probe-interval=2s")
 	flags.Var(ParsedVar(&s.MinMembers, "0", "N", parseMinMembers), "min-members",
-		"quorum: serve cached entries and accept writes only while in contact with this many members; more than half prevents split brain")
+		"quorum: serve cached entries and accept writes only while in contact with this many members; more than half prevents split brain; reloaded on SIGHUP")
+	AddSwitch(flags, &s.UncleanRecovery, "unclean-recovery",
+		"keep the entries of groups without an origin after a crash has ended the quorum, at the risk of stale reads")
 	flags.Var(ParsedVar(&s.MaxMembers, strconv.Itoa(node.MaxMembers), "N", ParseCount(node.MaxMembers)), "max-members",
 		"maximum cluster size; further members are rejected")
 	AddText(flags, &s.Zone, "zone", "this member's `ZONE`, such as a rack or data centre; a key's first replica is placed in a different zone than its owner")

@@ -122,6 +122,13 @@ func (s *server) apply(ctx context.Context, fresh loadedConfig) (c changes) {
 		s.plan.LogLevel = p.LogLevel
 		c.done = append(c.done, "log-level")
 	}
+	switch changed, err := s.applyMinMembers(p.MinMembers); {
+	case err != nil:
+		c.fail("failed to reload min-members", err)
+		c.later = append(c.later, "min-members")
+	case changed:
+		c.done = append(c.done, "min-members")
+	}
 	switch changed, err := s.applyCertificates(ctx, fresh); {
 	case err != nil:
 		c.fail("failed to reload the TLS certificates", err)
@@ -150,6 +157,19 @@ func (s *server) apply(ctx context.Context, fresh loadedConfig) (c changes) {
 	s.warnAboutMemory()
 	s.originCerts.setGroups(s.plan.Groups)
 	return c
+}
+
+// applyMinMembers changes the quorum. The node checks it against the settings in use, such as
+// max-members, which may differ from those in the file.
+func (s *server) applyMinMembers(count int) (changed bool, err error) {
+	if count == s.plan.MinMembers {
+		return false, nil
+	}
+	if err := s.node.SetMinMembers(count); err != nil {
+		return false, err
+	}
+	s.plan.MinMembers = count
+	return true, nil
 }
 
 // applyCertificates has the node read its TLS files, unless their names have changed.
@@ -209,7 +229,9 @@ func (s *server) applyTokens(fresh []string) (changed bool, err error) {
 
 // comparedSeparately lists settings that apply compares in another way, and those that cannot
 // change.
-var comparedSeparately = [...]string{config.GroupKey, config.OriginKey, "log-level", "secret-file", "client-token-file", config.FileFlag}
+var comparedSeparately = [...]string{
+	config.GroupKey, config.OriginKey, "log-level", "min-members", "secret-file", "client-token-file", config.FileFlag,
+}
 
 // changedSettings returns the names of all other settings that have changed since the start.
 func (s *server) changedSettings(fresh config.Settings) (names []string) {

@@ -76,6 +76,7 @@ type absence struct {
 
 	replaced bool // a peer has said that it took over this member's keys
 	excluded bool // see Machine.IsExcluded
+	evidence evidence
 
 	// These are names of peers, or empty. With a voucher, one journal may be missing. With a
 	// witness, any number may: it has all writes, or has had this member in its view throughout.
@@ -159,6 +160,15 @@ func (m *Machine) Missing() (journals []string) {
 	}
 	slices.Sort(journals)
 	return journals
+}
+
+// Doubt returns the names of the peers whose journals a Doubting member lacks, and for how long it
+// waits for them at most. That is at least a second.
+func (m *Machine) Doubt(now time.Time) (names []string, left time.Duration) {
+	for id := range m.absence.needed {
+		names = append(names, m.peerOrStranger(id).Label())
+	}
+	return names, max(doubtFor-now.Sub(m.absence.doubtsSince), time.Second)
 }
 
 // NeedsNoJournal notes that a peer has ordered no write that this member lacks.
@@ -320,6 +330,8 @@ func (m *Machine) resolveDoubt(now time.Time) {
 	switch {
 	case a.lacksNothing():
 		m.endDoubt(0, "all missed writes have been synced", now)
+	case m.recoversUncleanly():
+		m.endDoubt(Loaded, "unclean recovery: keeping entries without an origin, although they may be stale", now)
 	case !a.mayLack(gone, a.isVouchedFor()):
 		if !m.mayBeSaved(gone, someAreSilent, timedOut, now) {
 			why := fmt.Sprintf("dropping entries that may be stale: the members with the missed writes are down or did not respond for %v", doubtFor)

@@ -9,6 +9,22 @@ import (
 // With a quorum, a partition is an absence of the members that have no lease: see package quorum.
 // They learn of it only when it is over. By then they have left out the others, so they note at the
 // lapse of the lease whose journals they may need.
+//
+// The survivor of a crash that has ended the quorum cannot tell that from a partition whose other
+// side has written, and then crashed. So it drops its entries. With UncleanRecovery, it assumes the
+// former unless a peer says otherwise, and drops only what an origin can load again.
+
+// evidence says why this member believes that writes have missed it, until it is Current again.
+type evidence struct {
+	lostQuorum bool // Excluded was called
+	wasTold    bool // a peer has said that it took over this member's keys
+}
+
+// recoversUncleanly reports whether missing journals spare the entries that have no origin.
+func (m *Machine) recoversUncleanly() bool {
+	e := m.absence.evidence
+	return m.UncleanRecovery && e.lostQuorum && !e.wasTold
+}
 
 // LeaseLapsed notes that writes may miss this member from now on. mayWrite reports whether a peer
 // could complete any at this moment.
@@ -52,6 +68,7 @@ func (m *Machine) Excluded(lapsed, now time.Time) {
 	}
 	a.excluded = true
 	a.replaced = true
+	a.evidence.lostQuorum = true
 	if a.pausedAt.IsZero() || lapsed.Before(a.pausedAt) {
 		a.pausedAt = lapsed
 	}

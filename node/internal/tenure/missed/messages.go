@@ -74,6 +74,9 @@ func (m *Machine) Hear(id roster.ID, message *pb.Message, isQuestion bool, now t
 	m.Gaps.hear(p, message, now)
 	isRepeated := p.saidReplaced
 	p.saidReplaced = message.Replaced
+	if message.Replaced && m.state != Current {
+		m.absence.evidence.wasTold = true
+	}
 	if message.Missed == 0 || message.PushesLog || m.hasApplied(p, message.Missed) {
 		return false
 	}
@@ -92,6 +95,7 @@ func (m *Machine) Hear(id roster.ID, message *pb.Message, isQuestion bool, now t
 	case !m.knowsOfPartition(p):
 		m.beginAbsence(now, now, p.Label()+" has taken over the keys of this member")
 		m.absence.replaced = true
+		m.absence.evidence.wasTold = true
 		return true
 	}
 	return false

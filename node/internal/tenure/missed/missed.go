@@ -75,6 +75,9 @@ type Machine struct {
 	Gaps   Gaps
 	Misses Misses
 
+	// UncleanRecovery keeps entries without an origin after a lost quorum: see exclusion.go.
+	UncleanRecovery bool
+
 	r         *roster.Roster
 	peers     peers
 	local     Local
@@ -167,6 +170,9 @@ func (m *Machine) become(next State, why string) {
 	if next != m.state {
 		m.transitions = append(m.transitions, Transition{From: m.state, To: next, Why: why})
 		m.state = next
+	}
+	if next == Current {
+		m.absence.evidence = evidence{}
 	}
 }
 

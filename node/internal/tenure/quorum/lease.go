@@ -32,6 +32,11 @@ type lease struct {
 
 	voidBefore time.Time // no poll counts that was sent before
 	undecided  *Poll     // a quorum has granted it, and late replies may still continue streaks
+
+	// After the quorum was raised, there may be too few streaks. Until this time, a grant needs
+	// none: a member that has consented to an exclusion since the raise still refuses. The round
+	// after the raise ends earlier exclusions.
+	anyGrantUntil time.Time
 }
 
 // pace says when the next poll is sent.
@@ -66,6 +71,7 @@ func (m *Machine) EndLease(now time.Time) {
 		m.lease.until = now
 	}
 	m.lease.voidBefore = now
+	m.lease.anyGrantUntil = time.Time{}
 }
 
 // NextPoll returns the poll that is due, or nil, and when the machine next needs an event. That
@@ -211,10 +217,10 @@ func (m *Machine) Decide(poll *Poll, now time.Time) (d Decision) {
 		l.undecided = nil
 	}
 	until := poll.sent.Add(m.r.OwnTerm)
-	isValid := !poll.sent.Before(l.voidBefore) && now.Before(until)
+	isValid := m.IsRequired() && !poll.sent.Before(l.voidBefore) && now.Before(until)
 	switch {
 	case !isValid || poll.lease != 0 || !m.isQuorum(len(poll.streaks)):
-	case m.isQuorum(poll.continuing):
+	case m.isQuorum(poll.continuing) || now.Before(l.anyGrantUntil):
 		m.extend(poll, until)
 	case m.HasLease() || !poll.Request.Lapsed: // a later poll may do better, or brings the grantees
 	case m.isQuorum(poll.continuing+len(poll.awaited)) && now.Sub(poll.sent) < m.r.OwnTerm/pollsPerTerm:
@@ -249,10 +255,10 @@ func (m *Machine) beginLease(poll *Poll, until time.Time) {
 	clear(m.lease.streaks)
 	m.extend(poll, until)
 	m.state = Rejoining
-	m.isRejoining = true
+	m.Rejoin()
 	for _, p := range m.peers {
 		isUnsure := p.standing == included && (p.LeftOut || !p.InView())
-		if p.standing == excluded || (isUnsure && poll.grantees[p.ID] != nil) {
+		if isUnsure && poll.grantees[p.ID] != nil {
 			m.set(p, bypassed)
 		}
 	}

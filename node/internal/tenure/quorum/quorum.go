@@ -67,7 +67,7 @@ type Machine struct {
 	peers map[roster.ID]*peer // has the same keys as r.Peers
 
 	state       State
-	isRejoining bool      // since the present lease began; outlasts a lapse
+	isRejoining bool      // since the last call of Rejoin; outlasts a lapse
 	expectUntil time.Time // without a lease, the state is Lost from then on
 	bypassed    int       // how many peers have that standing
 
@@ -80,9 +80,69 @@ func New(r *roster.Roster, size int, now time.Time) *Machine {
 	m := &Machine{Grantor: newGrantor(r, now), r: r, size: size, peers: make(map[roster.ID]*peer)}
 	m.lease = lease{until: now, streaks: make(map[roster.ID]uint64)}
 	if !m.IsRequired() {
-		m.state = Serving
+		m.waive()
 	}
 	return m
+}
+
+// waive lets a member that needs no quorum serve, as if its lease never ended.
+func (m *Machine) waive() {
+	m.state = Serving
+	m.isRejoining = false
+	m.lease.number = max(m.lease.number, 1)
+	m.excludeUnconsented()
+}
+
+// excludeUnconsented gives each peer the standing that it has without a quorum, where a bypass
+// needs no consent.
+func (m *Machine) excludeUnconsented() {
+	for _, p := range m.peers {
+		switch {
+		case p.standing == left:
+		case p.LeftOut || !p.InView():
+			m.set(p, excluded)
+		default:
+			m.set(p, included)
+		}
+	}
+}
+
+// SetSize changes how many members make a quorum, and reports whether it has raised the quorum.
+//
+// What a quorum has granted or consented to also holds for a smaller one, but not for a larger one.
+// So a raise ends the lease. The caller must then call Expire and Rejoin, and begin a round.
+func (m *Machine) SetSize(size int, now time.Time) (isRaised bool) {
+	old := max(m.size, 1)
+	m.size = size
+	switch {
+	case !m.IsRequired():
+		m.waive()
+		return false
+	case size == old:
+		return false
+	case old == 1:
+		m.excludeUnconsented()
+	}
+	m.expect(now)
+	if size < old {
+		return false
+	}
+	if m.HasLease() {
+		m.lease.until = now
+		m.lease.voidBefore = now
+		m.lease.anyGrantUntil = now.Add(consentFor)
+	}
+	return true
+}
+
+// Rejoin keeps this member from serving until each peer has confirmed it, or is excluded anew.
+func (m *Machine) Rejoin() {
+	m.isRejoining = true
+	for _, p := range m.peers {
+		if p.standing == excluded {
+			m.set(p, bypassed)
+		}
+	}
 }
 
 // IsRequired reports whether this member needs a quorum.

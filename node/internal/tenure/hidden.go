@@ -1,0 +1,53 @@
+package tenure
+
+import (
+	"slices"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/missed"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/quorum"
+)
+
+// Hidden describes entries that a member holds, but does not serve.
+type Hidden struct {
+	WaitsFor  []string      // the members whose journals, answers or exclusion it awaits; sorted
+	DropsIn   time.Duration // when it gives up on missing journals; 0 unless it is Doubting
+	HasOrigin bool          // all of them can be loaded again
+}
+
+// noteHiddenLocked notes since when entries are hidden. The time without a quorum or off the ring
+// does not count, because the member reports those states by themselves.
+func (n *Node) noteHiddenLocked(now time.Time) {
+	s := n.state
+	switch {
+	case n.floor.Load() == 0 || s.quorum.State() == quorum.Lost || s.roster.View.Unreached:
+		n.hiddenSince = time.Time{}
+	case n.hiddenSince.IsZero():
+		n.hiddenSince = now
+	}
+}
+
+// Hidden returns false unless the member lacks a journal, or has hidden its entries for longer than
+// a join takes, even one that has to leave out and exclude another member.
+func (n *Node) Hidden() (h Hidden, ok bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	s, now := n.state, n.now()
+	isDoubting := s.missed.State() == missed.Doubting
+	isLasting := isDoubting || now.Sub(n.hiddenSince) > awaitTerms*s.roster.Term
+	if n.hiddenSince.IsZero() || !isLasting || !s.local.HoldsEntries() {
+		return Hidden{}, false
+	}
+	h.HasOrigin = !localNode{n}.anyGroup(func(g *Group) bool { return !g.cfg.HasOrigin && g.cfg.Cache.Len() > 0 })
+	if isDoubting {
+		h.WaitsFor, h.DropsIn = s.missed.Doubt(now)
+	} else {
+		h.WaitsFor = append(s.quorum.Bypassed(), s.missed.Expected(now)...)
+		for d := range s.ownership.Delays() {
+			h.WaitsFor = append(h.WaitsFor, d.Peer.Label())
+		}
+	}
+	slices.Sort(h.WaitsFor)
+	h.WaitsFor = slices.Compact(h.WaitsFor)
+	return h, true
+}
