@@ -224,7 +224,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, Standing: &n.standing, Clock: &n.clock,
 		Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Cache: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.store.IsElsewhere,
-		Stored: n.handoff.NewReplicator(&g.handoff, cfg.MaxLoads, cfg.MaxValueBytes).Stored, Error: flightError, NoRoom: g.refusals.NoRoom,
+		Stored: n.handoff.NewReplicator(&g.handoff, cfg.MaxLoads).Stored, Error: flightError, NoRoom: g.refusals.NoRoom,
 		Recheck: &g.store.Recheck, SelfValidating: g.options.SelfValidating,
 	})
 }

@@ -442,8 +442,8 @@ func TestAStrayGetsTheWritesOfItsKey(t *testing.T) {
 
 func TestALeaveThatIsShortOfTimeHandsOverTheMostValuableEntries(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		const few, many = 50, 3000
-		load := echo().load
+		const few, many = 50, 1000
+		load, value := echo().load, strings.Repeat("x", 2<<10)
 		f := newFleet(s, 2, 10*time.Millisecond, map[string]node.GroupConfig{
 			"a-rows": {Load: load}, "b-rows": {Load: load}, "c-tags": {Load: load, HandOverFirst: true}, "d-sessions": {},
 		})
@@ -452,15 +452,21 @@ func TestALeaveThatIsShortOfTimeHandsOverTheMostValuableEntries(t *testing.T) {
 		for name, count := range map[string]int{"a-rows": many, "b-rows": many, "c-tags": few, "d-sessions": few} {
 			keys := ownedBy(leaver.Node, name, count)
 			for _, key := range keys {
-				mustSet(t, leaver.group(name), key, key)
+				mustSet(t, leaver.group(name), key, value)
 			}
 			wanted[name] = keys[len(keys)-few:]
 		}
 		for _, name := range []string{"a-rows", "b-rows"} {
 			for _, key := range slices.Repeat(wanted[name], 3) {
-				mustGet(t, leaver.group(name), key, key)
+				mustGet(t, leaver.group(name), key, value)
 			}
 		}
+		stop := every(time.Millisecond, func() {
+			if held([]*node.Group{stayer.group("a-rows"), stayer.group("b-rows")}) > many/2 {
+				s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Cut: true} })
+			}
+		})
+		defer stop()
 		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
 		defer cancel()
 		if err := leaver.Leave(ctx); err == nil {

@@ -115,7 +115,7 @@ func (h *handler) serveGroup(ctx context.Context, g *Group, kind message.Kind, r
 	case message.KindHandoff:
 		return g.broadcast.ServeHandoff(ctx, new(message.ReadHandoff(r))).Encode()
 	case message.KindHandoffBatch:
-		return handoff.ServeBatch(message.Payload(r), func(m *message.Handoff) transport.Code {
+		return handoff.ServeBatch(ctx, message.Payload(r), h.tenure.Term(), func(ctx context.Context, m *message.Handoff) transport.Code {
 			return h.serveBatched(ctx, g, m)
 		})
 

@@ -2,93 +2,200 @@ package handoff
 
 import (
 	"context"
+	"iter"
+	"sync"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/handoff/internal/pb"
-	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
+// held is an entry as it was read from the store.
+type held struct {
+	key   string
+	entry lru.Entry
+	read  time.Time // when entry.TTL was what is left of its life
+}
+
+func (h *held) size() int { return len(h.key) + len(h.entry.Value) }
+
+// offer is an entry on its way to other members.
+type offer struct {
+	held
+	checked   time.Time // when isCurrent was set; zero before that
+	isCurrent bool      // the entry is still in the store, and has missed no write
+	result    sendResult
+	placement // only if the node leaves
+}
+
+// batch has entries of one group that are sent together, with one request for each receiver. So a
+// handoff takes a round trip for each maxBatchBytes, and not for each entry.
+type batch struct {
+	offers []offer
+	bytes  int // at least the size of a request with all of them
+}
+
 const (
-	// maxBatchBytes bounds a batch. So does the group's limit for values, which the receiver
-	// applies to the whole request.
+	// maxBatchBytes bounds a batch with more than one entry. Members accept a request of this size
+	// whatever their limit for values is.
 	maxBatchBytes = 256 << 10
 
-	// entryBytes is more than an entry takes in a batch besides its key and its value.
+	// entryBytes is more than an entry takes in a request besides its key and its value.
 	entryBytes = 64 + expiry.MaxLifeBytes
 )
 
-// sendMany is send for many entries. It returns a result for each.
-func (g *Group) sendMany(ctx context.Context, p *peers.Peer, all []held) []sendResult {
-	results := make([]sendResult, len(all))
-	var batch pb.Batch
-	var batched, single []int
-	for i, h := range all {
-		r, result := g.handoffOf(p, h)
-		switch {
-		case r == nil:
-			results[i] = result
-		case r.Stale:
-			single = append(single, i)
-		default:
-			batched = append(batched, i)
-			batch.Entries = append(batch.Entries, &pb.Entry{
-				Key: []byte(r.Key), Value: r.Data, Version: r.Version, TtlNs: int64(r.TTL),
-				Flags: r.Flags, Touched: r.Touched, Life: []byte(r.Life),
-			})
-		}
-	}
-	codes, err := g.sendBatch(ctx, p, &batch)
-	for n, i := range batched {
-		switch {
-		case err != nil:
-			results[i] = postponed
-		case codes == nil:
-			single = append(single, i)
-		default:
-			results[i] = g.resultOf(ctx, p, all[i], transport.Code(codes[n]))
-		}
-	}
-	task.Each(len(single), func(n int) { results[single[n]] = g.send(ctx, p, all[single[n]]) })
-	return results
+// batches are reused, because a handoff of a full member would otherwise double its heap.
+var batches = sync.Pool{New: func() any { return new(batch) }}
+
+func newBatch() *batch { return batches.Get().(*batch) }
+
+// release ends the use of a batch.
+func (b *batch) release() {
+	clear(b.offers) // their values would keep the store's memory from being freed
+	*b = batch{offers: b.offers[:0]}
+	batches.Put(b)
 }
 
-// sendBatch returns a code for each entry, or nil if each needs a request of its own.
-func (g *Group) sendBatch(ctx context.Context, p *peers.Peer, batch *pb.Batch) (codes []byte, err error) {
-	if len(batch.Entries) < 2 {
-		return nil, nil
-	}
-	data, _ := proto.Marshal(batch) // cannot fail: a Batch has no strings
-	codes, err = message.SendHandoffBatch(ctx, p, g.Name, data)
-	if len(codes) != len(batch.Entries) {
-		return nil, err
-	}
-	return codes, nil
+func (b *batch) hasRoomFor(h *held, most int) bool {
+	return len(b.offers) == 0 || b.bytes+h.size()+entryBytes <= most
 }
 
-// ServeBatch calls serve for each entry of a batch, and returns the reply.
-func ServeBatch(payload []byte, serve func(*message.Handoff) transport.Code) transport.Response {
-	var batch pb.Batch
-	if err := proto.Unmarshal(payload, &batch); err != nil {
-		return transport.Response{Code: transport.BadRequest, Text: "malformed handoff batch: " + err.Error()}
-	}
-	arrived, codes := time.Now(), make([]byte, len(batch.Entries))
-	for i, e := range batch.Entries {
-		if e.Version == 0 || e.TtlNs < 0 { // without a version, the entry would count as a new write
-			codes[i] = byte(transport.BadRequest)
-			continue
+// add returns the new offer, which is valid until the next call.
+func (b *batch) add(h held) *offer {
+	b.offers = append(b.offers, offer{held: h})
+	b.bytes += h.size() + entryBytes
+	return &b.offers[len(b.offers)-1]
+}
+
+// inBatches groups a sequence of entries. The caller releases each batch.
+func inBatches(entries iter.Seq[held]) iter.Seq[*batch] {
+	return func(yield func(*batch) bool) {
+		b := newBatch()
+		for h := range entries {
+			if !b.hasRoomFor(&h, maxBatchBytes) {
+				if !yield(b) {
+					return
+				}
+				b = newBatch()
+			}
+			b.add(h)
 		}
-		sent := expiry.Sent{TTL: time.Duration(e.TtlNs), Life: string(e.Life), Flags: e.Flags, Touched: e.Touched}
-		if waited := time.Since(arrived); waited >= time.Millisecond {
-			sent = sent.Aged(waited)
+		if len(b.offers) == 0 {
+			b.release()
+			return
 		}
-		entry := message.Entry{Data: e.Value, Version: e.Version, Sent: sent}
-		codes[i] = byte(serve(&message.Handoff{Key: string(e.Key), Entry: entry}))
+		yield(b)
 	}
-	return transport.Response{Value: codes}
+}
+
+// checkValidFor is for how long after its check an entry may be sent. The receiver rejects an entry
+// that a write has replaced meanwhile, but does not remember writes for ever.
+const checkValidFor = time.Second
+
+// check sets isCurrent, unless that was done lately. It may wait for the journals of other members.
+func (g *Group) check(ctx context.Context, o *offer) {
+	if time.Since(o.checked) > checkValidFor {
+		o.isCurrent = g.mayOffer(ctx, &o.held)
+		o.checked = time.Now()
+	}
+}
+
+// routes says which offers go to which members.
+type routes []route
+
+type route struct {
+	to      *peers.Peer
+	offers  []*offer
+	results []sendResult // by the index of offers; set by sendRoutes
+}
+
+func (rs *routes) add(to *peers.Peer, o *offer) {
+	for i := range *rs {
+		if r := &(*rs)[i]; r.to == to {
+			r.offers = append(r.offers, o)
+			return
+		}
+	}
+	*rs = append(*rs, route{to: to, offers: []*offer{o}})
+}
+
+// routeTo returns the routes that send a whole batch to one member.
+func (b *batch) routeTo(to *peers.Peer) (rs routes) {
+	for i := range b.offers {
+		rs.add(to, &b.offers[i])
+	}
+	return rs
+}
+
+// sendRoutes sends all members their offers at the same time, and returns the result of each.
+func (g *Group) sendRoutes(ctx context.Context, rs routes) iter.Seq2[sent, sendResult] {
+	for range 2 { // a check that has waited outdates the ones before it
+		for _, r := range rs {
+			for _, o := range r.offers {
+				g.check(ctx, o)
+			}
+		}
+	}
+	task.Each(len(rs), func(i int) { rs[i].results = g.sendMany(ctx, rs[i].to, rs[i].offers) })
+	return func(yield func(sent, sendResult) bool) {
+		for _, r := range rs {
+			for i, o := range r.offers {
+				if !yield(sent{o, r.to}, r.results[i]) {
+					return
+				}
+			}
+		}
+	}
+}
+
+// sent is an offer to one member.
+type sent struct {
+	*offer
+	to *peers.Peer
+}
+
+// deliver sends each entry of a batch to some holders of its key, and sets its result to the worst
+// of theirs. If that is postponed, some have a hint, and get the entry later.
+func (m *Manager) deliver(ctx context.Context, g *Group, b *batch, holdersOf func(hash uint64) []*peers.Peer) {
+	var rs routes
+	for i := range b.offers {
+		o := &b.offers[i]
+		for _, p := range holdersOf(g.Space.Hash(o.key)) {
+			rs.add(p, o)
+		}
+	}
+	for s, result := range g.sendRoutes(ctx, rs) {
+		result = g.reviewDeclined(result)
+		s.result = max(s.result, result)
+		if result == postponed {
+			m.hint(g, s.to, s.key)
+		}
+	}
+}
+
+// declineFor is for how long after a change of the ring entries are sent again that their holders
+// decline. An operator may correct a limit meanwhile.
+const declineFor = 2 * time.Minute
+
+// reviewDeclined returns postponed if an entry needs a further attempt. After declineFor, an entry
+// that its holder declines counts as evicted there. Otherwise it would stay here as a stray, and be
+// sent again for ever.
+func (g *Group) reviewDeclined(result sendResult) sendResult {
+	if result != declined {
+		return result
+	}
+	if time.Since(g.changed) <= declineFor {
+		return postponed
+	}
+	g.declined.Add(1)
+	return declined
+}
+
+func (m *Manager) logDeclined(g *Group) {
+	if n := g.declined.Swap(0); n > 0 {
+		m.cfg.Logger.Warn().Str("group", g.Name).Int64("entries", n).
+			Msg("failed to hand off entries: their new owners or replicas rejected them; check that all members have the same key, value and memory limits")
+	}
 }

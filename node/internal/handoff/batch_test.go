@@ -1,51 +1,111 @@
 package handoff_test
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
-	"github.com/p2pcache/p2pcache/node/internal/handoff/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// receiver records the entries of a batch, and has a newer value of the key "old".
-type receiver struct{ keys []string }
-
-func (h *receiver) serve(batch []byte) transport.Response {
-	return handoff.ServeBatch(batch, func(m *message.Handoff) transport.Code {
-		h.keys = append(h.keys, m.Key)
-		if m.Key == "old" {
-			return transport.Superseded
-		}
+// unpack is peerstest.Peer.Unpack for a member of this release.
+func unpack(r *transport.Request) (sets []transport.Request) {
+	if message.KindOf(r) != message.KindHandoffBatch {
+		return nil
+	}
+	handoff.ServeBatch(context.Background(), message.Payload(r), time.Second, func(_ context.Context, m *message.Handoff) transport.Code {
+		sets = append(sets, transport.Request{Op: transport.Set, Key: m.Key, Value: m.Data, Version: m.Version, TTL: m.TTL, Life: m.Life})
 		return transport.OK
+	})
+	return sets
+}
+
+func TestAHandoffTakesFewRoundTrips(t *testing.T) {
+	const roundTrip = 100 * time.Millisecond
+	keys := peerstest.KeysOf("ab", "b", 3000)
+	for name, handOff := range map[string]func(m *member){
+		"a join": func(m *member) {
+			m.loads(keys...)
+			m.sees("ab")
+		},
+		"a join, with stale entries": func(m *member) {
+			m.loadsWith(-time.Second, keys...)
+			m.sees("ab")
+		},
+		"a leave": func(m *member) {
+			m.sees("ab")
+			m.loads(keys...)
+			if err := m.leaves(10 * roundTrip); err != nil {
+				m.t.Error(err)
+			}
+		},
+		"hints": func(m *member) {
+			m.static = true
+			m.loads(keys...)
+			m.hides(true)
+			m.sees("ab")
+			m.hides(false)
+			pass(time.Second)
+		},
+		"a refill": func(m *member) {
+			m.group.Replicas = 2
+			m.sees("ab")
+			m.loads(keys...)
+			m.Refill(&m.group, "b")
+			pass(time.Second)
+		},
+		"a snapshot": func(m *member) {
+			m.static = true
+			m.sees("ab")
+			m.loads(keys...)
+			go m.Distribute(m.t.Context(), &m.group, handoff.Source{Keys: slices.Values(keys)})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			asMember(t, func(t *testing.T, m *member) {
+				m.peers['b'].Answers(transport.Response{}, roundTrip)
+				handOff(m)
+				pass(5 * roundTrip)
+				if got := len(m.peers['b'].Keys()); got != len(keys) {
+					t.Errorf("b has got %d of %d keys", got, len(keys))
+				}
+			})
+		})
+	}
+}
+
+func TestAMemberOfAnEarlierReleaseGetsARequestForEachEntry(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		keys := peerstest.KeysOf("ab", "b", 100)
+		m.peers['b'].Unpack = nil
+		m.loads(keys...)
+		m.sees("ab")
+		m.hasSent('b', append(keys, "")...) // the batch has no key
+		if p := m.Progress(); p.Given != 100 || p.Refused != 0 {
+			t.Errorf("the progress is %+v", p)
+		}
 	})
 }
 
-func TestEachEntryOfABatchHasItsOwnResult(t *testing.T) {
-	batch, err := proto.Marshal(&pb.Batch{Entries: []*pb.Entry{
-		{Key: []byte("old"), Version: 1},
-		{Key: []byte("without a version")},
-		{Key: []byte("expired"), Version: 1, TtlNs: -1},
-		{Key: []byte("new"), Version: 1, TtlNs: int64(time.Hour)},
-	}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	var h receiver
-	got := h.serve(batch).Value
-	refused := byte(transport.BadRequest)
-	if want := []byte{byte(transport.Superseded), refused, refused, byte(transport.OK)}; !slices.Equal(got, want) {
-		t.Errorf("the codes are %v, want %v", got, want)
-	}
-	if want := []string{"old", "new"}; !slices.Equal(h.keys, want) {
-		t.Errorf("the handler has got %q, want %q", h.keys, want)
-	}
-	if resp := h.serve(batch[:len(batch)-1]); resp.Code != transport.BadRequest || len(h.keys) > 2 {
-		t.Errorf("a truncated batch gives %v, and the handler has got %q", resp.Code, h.keys)
-	}
+func TestAnEntryThatIsRemovedWhileItsBatchWaitsIsNeitherSentNorLost(t *testing.T) {
+	asMember(t, func(t *testing.T, m *member) {
+		m.group.HasOrigin = false
+		m.sees("ab")
+		keys := peerstest.KeysOf("ab", "a", 3)
+		m.loads(keys...)
+		m.peers['b'].Answers(refusal, 0)
+		time.AfterFunc(moment+time.Millisecond, func() {
+			m.group.Remove(keys[0])
+			m.peers['b'].Requests()
+			m.peers['b'].Answers(transport.Response{}, 0)
+		})
+		if err, p := m.leaves(time.Minute), m.Progress(); err != nil || p.Given != 2 || p.Refused != 0 {
+			t.Errorf("error %v, progress %+v", err, p)
+		}
+		m.hasSent('b', keys[1:]...)
+	})
 }

@@ -16,6 +16,10 @@ import (
 // turnTime is for how long a distribution keeps other handoffs waiting.
 const turnTime = time.Second
 
+// A batch of a distribution takes at most 1/storeShare of the store. Its entries stay there until
+// they are delivered, and must not evict many others.
+const storeShare = 256
+
 // Source is a sequence of entries that may be larger than the store.
 type Source struct {
 	// Keys yields each key right after it has stored the entry. The entry may be evicted once the
@@ -59,8 +63,9 @@ type distribution struct {
 	manager  *Manager
 	group    *Group
 	rate     *rate.Limiter
-	workers  chan struct{} // holds an element for each entry that is being sent, or stored next
+	workers  chan struct{} // holds an element for each batch that is being sent or filled
 	sending  sync.WaitGroup
+	filling  *batch
 	progress Progress // as of the end of the last turn
 	turn     turn
 }
@@ -95,12 +100,12 @@ func (d *distribution) beginTurn(ctx context.Context) bool {
 	}
 	m.progress.resume(d.progress)
 	d.group.KeyState.BeginHandoff()
-	d.workers <- struct{}{}
+	d.beginBatch()
 	return true
 }
 
 func (d *distribution) endTurn() {
-	<-d.workers
+	d.sendBatch(d.turn.ctx)
 	d.sending.Wait()
 	d.group.KeyState.EndHandoff()
 	d.manager.progress.end()
@@ -108,29 +113,48 @@ func (d *distribution) endTurn() {
 	close(d.turn.ended)
 }
 
-// offer begins to send the store's entry of a key. Only then does it wait for the rate and for a
-// free worker: during a wait, an entry that was not read yet could be evicted.
+// offer adds the store's entry of a key to the batch, and sends that if it is full. The entry is
+// checked before any wait, during which it could be evicted.
 func (d *distribution) offer(ctx context.Context, key string) {
 	g := d.group
 	d.manager.progress.update(func(p *progress) { p.Seen++ })
 	e, ok := g.Peek(key)
-	if !ok || e.Kind != lru.Owned || e.Absent {
+	if !ok || e.Kind != lru.Owned || e.Absent || len(d.receivers(g.Space.Hash(key))) == 0 {
 		return
 	}
-	receivers := slices.DeleteFunc(g.Members.View().Holders(g.Space.Hash(key), g.Replicas), (*peers.Peer).IsSelf)
-	if len(receivers) == 0 {
-		return
+	o := offer{held: held{key, e, time.Now()}}
+	g.check(ctx, &o)
+	if !d.filling.hasRoomFor(&o.held, int(min(g.MaxBytes()/storeShare, maxBatchBytes))) {
+		d.sendBatch(ctx)
+		d.beginBatch()
 	}
-	h := held{key, e, time.Now()}
-	current := g.mayOffer(ctx, h)
+	*d.filling.add(o.held) = o
+}
+
+func (d *distribution) receivers(hash uint64) []*peers.Peer {
+	return slices.DeleteFunc(d.group.Members.View().Holders(hash, d.group.Replicas), (*peers.Peer).IsSelf)
+}
+
+// beginBatch waits for a free worker.
+func (d *distribution) beginBatch() {
+	d.workers <- struct{}{}
+	d.filling = newBatch()
+}
+
+// sendBatch begins to send the batch, and then waits for the rate.
+func (d *distribution) sendBatch(ctx context.Context) {
+	g, b := d.group, d.filling
+	cost := b.cost()
 	d.sending.Go(func() {
 		defer func() { <-d.workers }()
-		result := d.manager.deliverToAll(ctx, g, receivers, h, current)
-		d.manager.count(g, h, result)
-		if result != postponed {
-			g.demoteIfDelivered(h)
+		defer b.release()
+		d.manager.deliver(ctx, g, b, d.receivers)
+		d.manager.count(g, b)
+		for i := range b.offers {
+			if o := &b.offers[i]; o.result != postponed {
+				g.demoteIfDelivered(o.key, o.entry.Version)
+			}
 		}
 	})
-	waitFor(ctx, d.rate, h)
-	d.workers <- struct{}{}
+	waitFor(ctx, d.rate, cost)
 }

@@ -4,9 +4,9 @@
 // origin, a value that only its previous owner holds would be lost with that. What a member does
 // not take is remembered as a hint, and sent again later: see hints.go.
 //
-// The most requested entries go first, and stale ones last. A member of an earlier release gets no
-// stale entry that it would serve as fresh. A full member takes stale entries only if its last load
-// has failed.
+// Entries travel in batches: see batch.go. The most requested ones go first, and stale ones last. A
+// member of an earlier release gets a request for each entry, and no stale entry that it would
+// serve as fresh. A full member takes stale entries only if its last load has failed.
 //
 // A holder is sent all its entries if it has closed its group, has restarted on a static list, or
 // may have lost its snapshot. A member is complete while it has nothing to send.
@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -36,7 +37,9 @@ type Group struct {
 	First bool // a leaving node hands it over before other groups with an origin
 
 	changed  time.Time    // when run last began a hand-over for a change of the ring
-	declined atomic.Int64 // entries since the last line in the log: see deliver
+	declined atomic.Int64 // entries since the last line in the log: see reviewDeclined
+
+	singles *semaphore.Weighted // see maxSingles
 
 	straysHeld atomic.Int64 // counts the callers of HoldStrays
 	hasDemoted atomic.Bool  // the store may have backups
@@ -56,6 +59,7 @@ func (g *Group) Init() {
 	g.pending = []*peers.View{g.Members.View()}
 	g.completed.Store(g.pending[0])
 	g.changed, g.swept = time.Now(), new(tenure.Newcomers)
+	g.singles = semaphore.NewWeighted(maxSingles)
 	g.hints.byPeer = make(map[string]*missed)
 }
 
@@ -64,7 +68,7 @@ const ringsAgreeWithin = 5 * time.Second
 
 // mayOffer reports whether an entry that was read a while ago may be handed over. A write that
 // comes later finds IsHandingOff true.
-func (g *Group) mayOffer(ctx context.Context, h held) bool {
+func (g *Group) mayOffer(ctx context.Context, h *held) bool {
 	g.offered.Note()
 	return g.MayHandOff(ctx, h.key, h.entry.Version)
 }

@@ -63,6 +63,7 @@ func asMember(t *testing.T, test func(t *testing.T, m *member)) {
 		host := simnet.New(simnet.Config{}).Host(peerstest.Loopback)
 		for _, name := range "abcd" {
 			m.peers[name] = peerstest.Listen(t, host, name)
+			m.peers[name].Unpack = unpack
 		}
 		m.start(host)
 		test(t, m)

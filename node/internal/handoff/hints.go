@@ -2,6 +2,7 @@ package handoff
 
 import (
 	"context"
+	"iter"
 	"slices"
 	"sync"
 	"time"
@@ -24,7 +25,7 @@ const (
 	// once they are done.
 	maxHints = 1 << 14
 
-	// replayTimeout bounds the time to send one copy.
+	// replayTimeout bounds the time to send one batch.
 	replayTimeout = 5 * time.Second
 
 	// maxHidden is how many entries are tried at a time that must not be given to others now.
@@ -176,7 +177,7 @@ func (m *Manager) replayHints(ctx context.Context) {
 			sent = append(sent, m.replayTo(ctx, pace, g, name, missed)...)
 		}
 		for _, h := range sent {
-			g.demoteIfDelivered(h)
+			g.demoteIfDelivered(h.key, h.entry.Version)
 		}
 		m.refill(ctx, g, pace)
 		g.KeyState.EndHandoff()
@@ -200,32 +201,56 @@ func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, g *Group, na
 	if p == nil {
 		return nil // the ring has changed, and so its new owners get what they need
 	}
-	hidden := 0
-	for key := range missed.keys {
-		h, wanted := g.wantedBy(v, p, key)
-		switch {
-		case g.hasMovedFrom(v) || hidden == maxHidden:
-		case !wanted:
-			delete(missed.keys, key)
-			continue
-		case !g.mayOffer(ctx, h):
-			hidden++
-			continue
-		case waitFor(ctx, pace, h) && g.replay(ctx, p, h):
-			delete(missed.keys, key)
-			sent = append(sent, h)
-			continue
+	for b := range inBatches(g.hinted(ctx, v, p, missed)) {
+		before := len(sent)
+		if !g.hasMovedFrom(v) {
+			waitFor(ctx, pace, b.cost())
+			sent = g.replay(ctx, p, b, sent)
 		}
-		break
+		for _, h := range sent[before:] {
+			delete(missed.keys, h.key)
+		}
+		hasTakenAll := len(sent)-before == len(b.offers)
+		b.release()
+		if !hasTakenAll {
+			break
+		}
 	}
 	g.hints.putBack(name, missed, len(sent) > 0)
 	return sent
 }
 
-func (g *Group) replay(ctx context.Context, p *peers.Peer, h held) bool {
+// hinted returns the entries that a member has missed and may get now. It forgets the hints that
+// are of no use.
+func (g *Group) hinted(ctx context.Context, v *peers.View, p *peers.Peer, missed *missed) iter.Seq[held] {
+	return func(yield func(held) bool) {
+		hidden := 0
+		for key := range missed.keys {
+			h, wanted := g.wantedBy(v, p, key)
+			switch {
+			case g.hasMovedFrom(v) || hidden == maxHidden:
+				return
+			case !wanted:
+				delete(missed.keys, key)
+			case !g.mayOffer(ctx, &h):
+				hidden++
+			case !yield(h):
+				return
+			}
+		}
+	}
+}
+
+// replay sends a batch to a member, and appends the entries that need no further attempt to sent.
+func (g *Group) replay(ctx context.Context, p *peers.Peer, b *batch, sent []held) []held {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
-	return g.deliver(ctx, p, h) != postponed
+	for s, result := range g.sendRoutes(ctx, b.routeTo(p)) {
+		if g.reviewDeclined(result) != postponed {
+			sent = append(sent, s.held)
+		}
+	}
+	return sent
 }
 
 // wantedBy returns what the store holds of a key, and whether a member should get it.

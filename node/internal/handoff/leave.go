@@ -30,7 +30,7 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	defer close(logged)
 	m.cfg.Tasks.Go(func() { m.logProgress(logged) })
 	pace := m.leavingRate(ctx)
-	d := &departure{limit: newAdaptiveLimit(m.behind(ctx)), patience: m.cfg.Tenure.Term()}
+	d := &departure{limit: newAdaptiveLimit(m.behind(ctx)), patience: m.cfg.Tenure.Term(), saves: saves}
 	var transfers []*transfer
 	for _, g := range m.all() {
 		transfers = append(transfers, &transfer{
@@ -46,9 +46,8 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	sendAll(ctx, leaveWorkers, inTurns(transfers, (*transfer).leftStale))
 	stopped := false
 	for _, t := range transfers {
-		if saves {
-			t.group.given = slices.Sorted(slices.Values(t.moved))
-		}
+		slices.Sort(t.moved)
+		t.group.given = t.moved
 		stopped = stopped || t.stopped
 	}
 	s, late := m.Progress(), deadline.Err(ctx)
@@ -103,11 +102,11 @@ func (g *Group) urgency() urgency {
 	return reloadable
 }
 
-// inTurns returns one entry of each transfer in turn. So the hottest entries of each group come
+// inTurns returns one batch of each transfer in turn. So the hottest entries of each group come
 // before the cold ones of all others.
 func inTurns(transfers []*transfer, entriesOf func(*transfer) entries) entries {
-	return func(yield func(*transfer, held) bool) {
-		var waiting []func() (*transfer, held, bool)
+	return func(yield func(*transfer, *batch) bool) {
+		var waiting []func() (*transfer, *batch, bool)
 		for _, t := range transfers {
 			if t.group.Len() > 0 {
 				next, stop := iter.Pull2(entriesOf(t))
@@ -118,11 +117,11 @@ func inTurns(transfers []*transfer, entriesOf func(*transfer) entries) entries {
 		for len(waiting) > 0 {
 			next := waiting[0]
 			waiting = waiting[1:]
-			t, h, ok := next()
+			t, b, ok := next()
 			if !ok {
 				continue
 			}
-			if !yield(t, h) {
+			if !yield(t, b) {
 				return
 			}
 			waiting = append(waiting, next)
@@ -156,7 +155,7 @@ func (g *Group) WasHandedOver(key string, version uint64) bool {
 
 // Even if replies are slow, everything should be handed over within lateTimes as long as the rate
 // needs, and within lateShare of the time to leave. On a busy machine all replies are slow, and one
-// offer at a time would take all the time that the schedule allows.
+// batch at a time would take all the time that the schedule allows.
 const (
 	lateTimes = 2
 	lateShare = 0.7

@@ -6,10 +6,12 @@ import (
 	"time"
 
 	"golang.org/x/time/rate"
+
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
-	// servingWorkers is how many entries a node hands over at once while it serves, and
+	// servingWorkers is how many batches a node hands over at once while it serves, and
 	// leaveWorkers while it leaves. Few requests at once do not delay the peers' Gets.
 	servingWorkers = 8
 	leaveWorkers   = 32
@@ -23,11 +25,7 @@ const (
 	leaveTime = time.Second
 
 	// entryCost is how many bytes an entry counts in addition to its key and value.
-	entryCost = 512
-
-	// burstTime is for how much time a rate may be used up at once. It is as much as a timer may be
-	// late.
-	burstTime = 2 * time.Millisecond
+	entryCost = 64
 )
 
 // servingRate returns the rate for a node that serves.
@@ -60,28 +58,50 @@ func (m *Manager) heldBytes() float64 {
 }
 
 // rateFor returns the rate in bytes per second at which some bytes take the time d, within the
-// bounds. Even a few entries are not sent at once: each of them costs processor time that Gets
-// need.
+// bounds. Even a few batches are not sent at once: each of them costs CPU time that Gets need.
 func rateFor(bytes float64, d time.Duration) float64 {
 	return min(max(bytes/d.Seconds(), minRate), maxRate)
 }
 
 func newRate(perSecond float64) *rate.Limiter {
-	return rate.NewLimiter(rate.Limit(perSecond), int(perSecond*burstTime.Seconds()))
+	return rate.NewLimiter(rate.Limit(perSecond), maxBatchBytes)
 }
 
-// waitFor waits until the rate allows to send an entry. It returns false if ctx ends before.
-func waitFor(ctx context.Context, pace *rate.Limiter, h held) bool {
-	for bytes := h.size() + entryCost; bytes > 0; bytes -= pace.Burst() {
-		if pace.WaitN(ctx, min(bytes, pace.Burst())) != nil {
-			return false
+// cost returns how many bytes a batch counts for a rate.
+func (b *batch) cost() int { return b.bytes - len(b.offers)*(entryBytes-entryCost) }
+
+// waitFor waits until the rate allows to send some bytes, or until ctx ends.
+func waitFor(ctx context.Context, pace *rate.Limiter, bytes int) {
+	for ; bytes > 0; bytes -= pace.Burst() {
+		delay := pace.ReserveN(time.Now(), min(bytes, pace.Burst())).Delay()
+		if delay > 0 && !task.Sleep(ctx, delay) {
+			return
 		}
 	}
-	return true
 }
 
-// TimeFor returns how long it may take to hand over a full group, up to an hour. Because of
-// entryCost, small entries count for several times their size.
+// A leaving node can count on a gigabit network, and on one slow core at each end.
+const (
+	drainBytesPerSecond   = 120e6
+	drainEntriesPerSecond = 250e3
+)
+
+// DrainTime estimates how long Leave would take at full speed.
+func (m *Manager) DrainTime() time.Duration {
+	var bytes, entries float64
+	for _, g := range m.all() {
+		// An entry goes to its first holder, and to the one that replaces this node.
+		receivers := min(g.Replicas, 2, max(g.Members.View().Ring.Len()-1, 0))
+		owned := g.Store.Stats().Owned
+		bytes += float64(receivers) * float64(owned.Bytes)
+		entries += float64(receivers * owned.Entries)
+	}
+	seconds := max(bytes/drainBytesPerSecond, entries/drainEntriesPerSecond)
+	return time.Duration(seconds * float64(time.Second))
+}
+
+// TimeFor returns how long it may take to hand over a full group, up to an hour. Small entries
+// take several times as long as their size suggests.
 func TimeFor(maxBytes int64) time.Duration {
 	const times = 4
 	seconds := times * float64(maxBytes) / maxRate
@@ -101,7 +121,7 @@ const (
 	offerFade  = 1.002
 )
 
-// adaptiveLimit limits how many entries a leaving node offers at once. The limit grows as long as
+// adaptiveLimit limits how many batches a leaving node offers at once. The limit grows as long as
 // replies stay fast, and shrinks when they become slow, so that the rest of the machine is left to
 // Gets. If time runs out, it doubles with each round trip.
 type adaptiveLimit struct {
@@ -119,7 +139,7 @@ func newAdaptiveLimit(late func() bool) *adaptiveLimit {
 	return l
 }
 
-// enter waits until another entry may be offered. Call leave once the offer was answered.
+// enter waits until another batch may be offered. Call leave once the offer was answered.
 func (l *adaptiveLimit) enter() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -129,11 +149,15 @@ func (l *adaptiveLimit) enter() {
 	l.offered++
 }
 
-// leave notes that an offer was answered after some time.
-func (l *adaptiveLimit) leave(took time.Duration) {
+// leave notes that a batch of some bytes was answered after some time.
+func (l *adaptiveLimit) leave(took time.Duration, bytes int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.offered--
+	l.free.Broadcast()
+	if bytes < maxBatchBytes/2 { // beside it, all full batches would seem slow
+		return
+	}
 	if fading := time.Duration(float64(l.fastest) * offerFade); l.fastest == 0 || took < fading {
 		l.fastest = took
 	} else {
@@ -147,5 +171,4 @@ func (l *adaptiveLimit) leave(took time.Duration) {
 	default:
 		l.limit = min(l.limit+1/l.limit, leaveWorkers)
 	}
-	l.free.Broadcast()
 }

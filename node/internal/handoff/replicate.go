@@ -29,9 +29,8 @@ const (
 // Replicator copies the entries that loads have stored to their other replicas, in the background.
 // If too many are waiting, it gives up: a copy only saves a load. It is safe for concurrent use.
 type Replicator struct {
-	manager    *Manager
-	group      *Group
-	batchBytes int
+	manager *Manager
+	group   *Group
 
 	sending, begun *semaphore.Weighted // of large entries
 
@@ -50,11 +49,10 @@ type queued struct {
 	bytes int // in a batch
 }
 
-// NewReplicator returns a Replicator that sends at most so many large entries at a time, for a
-// group with a limit for values.
-func (m *Manager) NewReplicator(g *Group, most, maxValueBytes int) *Replicator {
+// NewReplicator returns a Replicator that sends at most so many large entries at a time.
+func (m *Manager) NewReplicator(g *Group, most int) *Replicator {
 	return &Replicator{
-		manager: m, group: g, batchBytes: min(maxBatchBytes, maxValueBytes),
+		manager: m, group: g,
 		sending: semaphore.NewWeighted(int64(most)),
 		begun:   semaphore.NewWeighted(int64(min(most, math.MaxInt32)) * (1 + waitingPerCopy)),
 	}
@@ -66,7 +64,7 @@ func (r *Replicator) Stored(hash uint64, key string) {
 	m, g := r.manager, r.group
 	v := g.Members.View()
 	e, ok := g.Peek(key)
-	switch size := (held{key: key, entry: e}).size(); {
+	switch size := len(key) + len(e.Value); {
 	case !ok || e.Kind != lru.Owned:
 	case m.IsLeaving():
 		r.sendAlone(hash, key)
@@ -150,7 +148,7 @@ func (r *Replicator) nextBatch(p *peers.Peer) (batch []queued) {
 		return nil
 	}
 	count, bytes := 1, q.entries[0].bytes
-	for count < len(q.entries) && bytes+q.entries[count].bytes <= r.batchBytes {
+	for count < len(q.entries) && bytes+q.entries[count].bytes <= maxBatchBytes {
 		count, bytes = count+1, bytes+q.entries[count].bytes
 	}
 	batch, q.entries, q.bytes = q.entries[:count], q.entries[count:], q.bytes-bytes
@@ -158,22 +156,24 @@ func (r *Replicator) nextBatch(p *peers.Peer) (batch []queued) {
 }
 
 // sendQueued leaves out the keys that have moved since they were queued. A transfer has those.
-func (r *Replicator) sendQueued(p *peers.Peer, batch []queued) {
+func (r *Replicator) sendQueued(p *peers.Peer, keys []queued) {
 	m, g := r.manager, r.group
 	ctx, cancel := context.WithTimeout(m.cfg.Context, replicateTimeout)
 	defer cancel()
 	isReceiver := func(holder *peers.Peer) bool { return !holder.IsSelf() && holder.ID == p.ID }
-	var all []held
-	for _, e := range batch {
+	b := newBatch()
+	defer b.release()
+	for _, e := range keys {
 		h, ok := r.read(ctx, e.key)
 		v, hash := g.Members.View(), g.Space.Hash(e.key)
 		if ok && (v.Owns(hash) || m.IsLeaving()) && slices.ContainsFunc(v.Holders(hash, g.Replicas), isReceiver) {
-			all = append(all, h)
+			o := b.add(h)
+			o.isCurrent, o.checked = true, h.read
 		}
 	}
-	for i, result := range g.sendMany(ctx, p, all) {
+	for s, result := range g.sendRoutes(ctx, b.routeTo(p)) {
 		if result == postponed {
-			m.hint(g, p, all[i].key)
+			m.hint(g, p, s.key)
 		}
 	}
 }
@@ -191,7 +191,7 @@ func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key stri
 			return has
 		case p.IsSelf():
 		default:
-			result := g.send(ctx, p, held{key, e, time.Now()})
+			result := g.send(ctx, p, &held{key, e, time.Now()})
 			has = has || result == taken || result == needless
 			if result == postponed {
 				m.hint(g, p, key)

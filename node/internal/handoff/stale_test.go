@@ -30,7 +30,8 @@ func TestStaleEntriesFollowTheFreshOnes(t *testing.T) {
 		m.sees("ab")
 		var stale []bool
 		for _, r := range m.peers['b'].Requests() {
-			stale = append(stale, r.Stale)
+			life, _, _ := expiry.CutLife([]byte(r.Life))
+			stale = append(stale, life.IsStale())
 		}
 		if p := m.Progress(); len(stale) != 9 || slices.Index(stale, true) != 3 || p.Seen != 9 || p.Given != 9 {
 			t.Errorf("stale: %v; the progress is %+v", stale, p)
@@ -41,6 +42,7 @@ func TestStaleEntriesFollowTheFreshOnes(t *testing.T) {
 func TestAStaleEntryIsNotOfferedAgainToAnOlderMember(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.loadsWith(-time.Second, peerstest.KeysOf("ab", "b", 100)...)
+		m.peers['b'].Unpack = nil
 		m.peers['b'].Answers(transport.Response{Code: transport.BadRequest}, 0)
 		m.sees("ab")
 		pass(time.Minute)

@@ -135,9 +135,9 @@ func (g *Group) demote(key string, version uint64) {
 
 // demoteIfDelivered demotes an entry that was sent, unless this node holds its key, or a holder
 // still lacks it.
-func (g *Group) demoteIfDelivered(h held) {
-	if !g.Members.View().Holds(g.Space.Hash(h.key), g.Replicas) && !g.hints.has(h.key) {
-		g.demote(h.key, h.entry.Version)
+func (g *Group) demoteIfDelivered(key string, version uint64) {
+	if !g.Members.View().Holds(g.Space.Hash(key), g.Replicas) && !g.hints.has(key) {
+		g.demote(key, version)
 	}
 }
 

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -21,31 +22,59 @@ const (
 type departure struct {
 	limit    *adaptiveLimit
 	patience time.Duration // for entries that no member takes
+	saves    bool          // a snapshot takes the entries that are left
 
 	once    sync.Once // sets givesUp
 	givesUp time.Time
 }
 
-// place sends an entry of a leaving node to its next holders.
+// placement is how far an entry has come on its way along the ring.
+type placement struct {
+	next int // the place on the ring of the next member to consider
+	have int // how many of those before it count as holders
+}
+
+// place sends the entries of a leaving node to their next holders, and sets their results.
 //
-// If many members leave at once, all its successors may refuse the entry before gossip has told
+// If many members leave at once, all its successors may refuse an entry before gossip has told
 // why. The only one that stays may also have just joined, and take no entries yet. So an entry that
 // no origin has is offered again. All entries together wait for no longer than patience.
-func (d *departure) place(ctx context.Context, t *transfer, h held) sendResult {
+func (d *departure) place(ctx context.Context, t *transfer, b *batch) {
+	g := t.group
+	for i := range b.offers {
+		b.offers[i].result = postponed
+	}
 	for {
-		v := t.group.Members.View()
+		v := g.Members.View()
 		d.limit.enter()
 		started := time.Now()
-		result := t.sendToSuccessors(ctx, h)
-		d.limit.leave(time.Since(started))
+		t.sendToSuccessors(ctx, v, b)
+		d.limit.leave(time.Since(started), b.bytes)
 		switch {
-		case result != postponed || ctx.Err() != nil:
-			return result
-		case t.group.hasMovedFrom(v):
-		case t.group.HasOrigin || v.Ring.Len() == 0 || !d.pause(ctx):
-			return result
+		case !g.needsAttempt(b) || ctx.Err() != nil:
+			return
+		case g.hasMovedFrom(v):
+		case g.HasOrigin || v.Ring.Len() == 0 || !d.pause(ctx):
+			return
 		}
 	}
+}
+
+// needsAttempt reports whether a batch has current entries that no member has taken. An entry that
+// a write has replaced or removed since it was read is not lost, so its result becomes needless.
+func (g *Group) needsAttempt(b *batch) (needs bool) {
+	for i := range b.offers {
+		o := &b.offers[i]
+		if o.result != postponed {
+			continue
+		}
+		if now, ok := g.Peek(o.key); !ok || now.Version != o.entry.Version {
+			o.result = needless
+		} else if o.isCurrent {
+			needs = true
+		}
+	}
+	return needs
 }
 
 // pause waits before another attempt, and returns false if there is to be none.
@@ -54,27 +83,59 @@ func (d *departure) pause(ctx context.Context) bool {
 	return time.Now().Before(d.givesUp) && task.Sleep(ctx, successorPause)
 }
 
-// sendToSuccessors is one attempt of place. The result is taken if any member took the entry. If a
-// member refuses it, the next one on the ring takes its place.
-func (t *transfer) sendToSuccessors(ctx context.Context, h held) sendResult {
-	hash, replicas := t.group.Space.Hash(h.key), t.group.Replicas
-	v, have, best := t.group.Members.View(), 0, postponed
-	most := v.MostReplicas(replicas)
-	for _, p := range v.First(hash, most+maxSuccessors) {
-		if have == most || ctx.Err() != nil {
-			break
+// sendToSuccessors is one attempt of place, for the entries whose result is postponed. That becomes
+// taken if any member takes the entry. Each round sends each entry to one more member, so the next
+// one on the ring replaces a member that refuses it.
+func (t *transfer) sendToSuccessors(ctx context.Context, v *peers.View, b *batch) {
+	g := t.group
+	most := v.MostReplicas(g.Replicas)
+	for i := range b.offers {
+		o := &b.offers[i]
+		o.placement = placement{}
+		if o.result == postponed {
+			o.checked = time.Time{}
+			g.check(ctx, o)
 		}
-		switch {
-		case p.IsSelf(): // the ring is empty, because all others are leaving too
-		case have >= v.ReplicasOf(p, replicas):
-			have++ // it is no holder in this place
-		case best == taken && t.change.WasOwner(p, hash, replicas):
-			have++ // it is a replica already; the first holder has got what it may have missed
-		default:
-			if result := t.group.send(ctx, p, h); result < declined {
-				have, best = have+1, min(best, result)
+		if o.result != postponed || !o.isCurrent {
+			o.have = most
+		}
+	}
+	for ctx.Err() == nil {
+		var rs routes
+		for i := range b.offers {
+			if p := t.nextSuccessor(v, &b.offers[i]); p != nil {
+				rs.add(p, &b.offers[i])
+			}
+		}
+		if len(rs) == 0 {
+			return
+		}
+		for s, result := range g.sendRoutes(ctx, rs) {
+			if result < declined {
+				s.have++
+				s.result = min(s.result, result)
 			}
 		}
 	}
-	return best
+}
+
+// nextSuccessor returns the next member that should get an entry, or nil if there is none.
+func (t *transfer) nextSuccessor(v *peers.View, o *offer) *peers.Peer {
+	hash, replicas := t.group.Space.Hash(o.key), t.group.Replicas
+	most := v.MostReplicas(replicas)
+	var few [4]*peers.Peer
+	for o.have < most && o.next < min(most+maxSuccessors, v.Ring.Len()) {
+		p := v.AppendFirst(few[:0], hash, o.next+1)[o.next]
+		o.next++
+		switch {
+		case p.IsSelf():
+		case o.have >= v.ReplicasOf(p, replicas):
+			o.have++ // it is no holder in this place
+		case o.result == taken && t.change.WasOwner(p, hash, replicas):
+			o.have++ // it is a replica already; the first holder has got what it may have missed
+		default:
+			return p
+		}
+	}
+	return nil
 }

@@ -3,6 +3,7 @@ package peers
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"slices"
 	"time"
 
@@ -75,14 +76,20 @@ func (p *Peer) Offer(ctx context.Context, r *transport.Request) (transport.Respo
 // refusesBatchesFor is how long a peer is sent no batches after it has refused one.
 const refusesBatchesFor = 10 * time.Second
 
-// OfferBatch is Ask for a request with many entries. If the peer has lately refused one, it sends
-// nothing, and answers with transport.Unsupported.
+// TakesBatches reports whether a peer may understand a request with many entries.
+func (p *Peer) TakesBatches() bool {
+	return !p.refusedBatch.IsWithin(refusesBatchesFor) && p.Speaks() == Current
+}
+
+// OfferBatch is Ask for a request with many entries. It fails if the peer takes no entry at
+// present. Earlier releases refuse such a request with various other codes.
 func (p *Peer) OfferBatch(ctx context.Context, r *transport.Request) (transport.Response, error) {
-	if p.refusedBatch.IsWithin(refusesBatchesFor) || p.Speaks() != Current {
-		return transport.Response{Code: transport.Unsupported}, nil
-	}
 	resp, err := p.Ask(ctx, r)
-	if err == nil && resp.Code != transport.OK {
+	switch {
+	case err != nil || resp.Code == transport.OK:
+	case resp.Code == transport.UnknownGroup || resp.Code == transport.Overloaded:
+		err = fmt.Errorf("batch refused: %s", resp.Text)
+	default:
 		p.refusedBatch.Note()
 	}
 	return resp, err

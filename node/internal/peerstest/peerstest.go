@@ -32,6 +32,10 @@ var (
 type Peer struct {
 	membership.Member
 
+	// Unpack returns the Sets that a request stands for, if it is a batch. The peer notes these,
+	// and its reply has a code for each. If Unpack is nil, the peer takes no batches.
+	Unpack func(*transport.Request) []transport.Request
+
 	mu    sync.Mutex // guards following
 	got   []Request
 	reply transport.Response
@@ -50,11 +54,21 @@ func (p *Peer) MaxValueBytes(string) (int, bool) { return 1 << 20, true }
 // Serve implements transport.Handler.
 func (p *Peer) Serve(ctx context.Context, r transport.Request) transport.Response {
 	p.mu.Lock()
-	if r.Op != transport.Get { // else it is a probe
-		r.Key, r.Value = strings.Clone(r.Key), bytes.Clone(r.Value)
-		p.got = append(p.got, Request{r, time.Now()})
-	}
 	reply, delay := p.reply, p.delay
+	var batch []transport.Request
+	if p.Unpack != nil {
+		batch = p.Unpack(&r)
+	}
+	switch {
+	case batch != nil:
+		for _, set := range batch {
+			p.got = append(p.got, Request{Request: set, At: time.Now()})
+		}
+		reply = transport.Response{Value: bytes.Repeat([]byte{byte(reply.Code)}, len(batch))}
+	case r.Op != transport.Get: // else it is a probe
+		r.Key, r.Value = strings.Clone(r.Key), bytes.Clone(r.Value)
+		p.got = append(p.got, Request{Request: r, At: time.Now()})
+	}
 	p.mu.Unlock()
 	select {
 	case <-time.After(delay):

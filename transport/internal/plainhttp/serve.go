@@ -285,7 +285,7 @@ func (s *Server) bodyLimit(length int64, op wire.Op, group string) (int, *wire.R
 	case wire.GetMany:
 		limit = wire.MaxKeysBytes
 	case wire.Update, wire.Order:
-		limit += wire.MaxChangeHead
+		limit = wire.ChangeLimit(op, limit)
 	}
 	if length > int64(limit) {
 		return 0, s.tooLarge(op, group, limit)

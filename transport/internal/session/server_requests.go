@@ -95,7 +95,7 @@ func (s *serverSession) checkLength(r wire.Request, length int) *wire.Response {
 		return wire.Refusal(wire.UnknownGroup, fmt.Errorf("unknown group %q", r.Group))
 	case r.Op == wire.GetMany && length > wire.MaxKeysBytes:
 		return wire.Refusal(wire.TooLarge, fmt.Errorf("the list of keys exceeds the limit of %d bytes", wire.MaxKeysBytes))
-	case r.Op == wire.Set && length > most, r.Op.HasChange() && length > most+wire.MaxChangeHead:
+	case r.Op == wire.Set && length > most, r.Op.HasChange() && length > wire.ChangeLimit(r.Op, most):
 		s.server.LogLongValue(r.Group, most)
 		return wire.Refusal(wire.TooLarge, fmt.Errorf("the value exceeds the limit of %d bytes", most))
 	}

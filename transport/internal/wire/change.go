@@ -45,6 +45,18 @@ const (
 // MaxChangeHead is the most that the message Update takes besides its data, in bytes.
 const MaxChangeHead = 128
 
+// maxBatchData is how much data an Order may have in any group, in bytes. It may be a batch of many
+// entries, each of which its receiver checks.
+const maxBatchData = 256 << 10
+
+// ChangeLimit returns the longest body of an Update or an Order in a group with a limit for values.
+func ChangeLimit(op Op, maxValueBytes int) int {
+	if op == Order {
+		return max(maxValueBytes, maxBatchData) + MaxChangeHead
+	}
+	return maxValueBytes + MaxChangeHead
+}
+
 // length returns the length of the message Update. A nil Change has an empty message, which is a
 // read.
 func (c *Change) length() int {

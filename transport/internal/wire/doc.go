@@ -53,8 +53,9 @@
 //   - ORDER_LOAD for the group %00load asks a member to call its loader for one whose origin fails.
 //     The field data and the reply's value are described in node/internal/message/load.go. An older
 //     member replies unknown-group or bad-request.
-//   - ORDER_BATCH gives a replica many loaded entries. The field data is a handoff Batch.
-//     After any other code than ok, the sender makes a SET for each entry.
+//   - ORDER_BATCH hands off or replicates many entries. The field data is a handoff Batch of up
+//     to 256 KiB. Releases 5 and 6 apply the group's limit for values to it. After any other code
+//     than ok, unknown-group and overloaded, the sender makes a SET for each entry.
 //
 // The field expires is the owner's last clock, plus the time since that reply, plus how long the
 // request is valid, which is at most an hour. The field repeated is set if the id may have been

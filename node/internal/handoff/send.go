@@ -1,0 +1,223 @@
+package handoff
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/handoff/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// sendResult is what has become of an entry that was sent to a peer. A lower one is better.
+type sendResult uint8
+
+const (
+	taken     sendResult = iota // the peer has it now, or something newer
+	needless                    // it has expired or was removed, so it was not sent
+	unwanted                    // it is stale, and the peer is full or of an older release
+	declined                    // the peer will not take it, for example because of its limits
+	postponed                   // the peer may take it later
+)
+
+const (
+	// batchTimeout bounds a request with many entries. A member of release 5 or 6 may wait anew for
+	// each of them.
+	batchTimeout = time.Minute
+
+	// maxSingles is how many entries of a group are sent at a time to members that take no batches.
+	maxSingles = 32
+)
+
+// sendMany sends checked offers to a peer, and returns a result for each.
+func (g *Group) sendMany(ctx context.Context, p *peers.Peer, offers []*offer) []sendResult {
+	results := make([]sendResult, len(offers))
+	if len(offers) > 1 && p.TakesBatches() && g.sendBatch(ctx, p, offers, results) {
+		return results
+	}
+	task.EachUpTo(maxSingles, len(offers), func(i int) {
+		results[i] = postponed
+		if offers[i].isCurrent && g.singles.Acquire(ctx, 1) == nil {
+			defer g.singles.Release(1)
+			results[i] = g.sendSingle(ctx, p, *offers[i])
+		}
+	})
+	return results
+}
+
+// sendSingle sends an offer that may have waited for many others. o is a copy, because other
+// goroutines read the offer.
+func (g *Group) sendSingle(ctx context.Context, p *peers.Peer, o offer) sendResult {
+	g.check(ctx, &o)
+	if !o.isCurrent {
+		return postponed
+	}
+	return g.send(ctx, p, &o.held)
+}
+
+// send sends an entry to a peer, in a request of its own.
+func (g *Group) send(ctx context.Context, p *peers.Peer, h *held) sendResult {
+	r, result := g.handoffOf(p, h)
+	if result != taken {
+		return result
+	}
+	code, err := r.Send(ctx, p, g.Name)
+	if err != nil {
+		return postponed
+	}
+	return g.resultOf(ctx, p, h, code)
+}
+
+// sendBatch sends offers in one request, and sets their results. It returns false if the peer does
+// not understand that.
+func (g *Group) sendBatch(ctx context.Context, p *peers.Peer, offers []*offer, results []sendResult) bool {
+	request := encoders.Get().(*encoder)
+	defer request.release()
+	for i, o := range offers {
+		results[i] = postponed
+		if !o.isCurrent {
+			continue
+		}
+		var r message.Handoff
+		r, results[i] = g.handoffOf(p, &o.held)
+		if results[i] == taken {
+			request.add(&r, i)
+		}
+	}
+	if len(request.indices) == 0 {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(ctx, batchTimeout)
+	defer cancel()
+	codes, err := message.SendHandoffBatch(ctx, p, g.Name, request.data)
+	if err != nil {
+		request.data = nil // the transport may still read it
+		for _, i := range request.indices {
+			results[i] = postponed
+		}
+		return true
+	}
+	if len(codes) != len(request.indices) {
+		return false
+	}
+	for n, i := range request.indices {
+		results[i] = g.resultOf(ctx, p, &offers[i].held, transport.Code(codes[n]))
+	}
+	return true
+}
+
+// handoffOf returns the request that gives an entry to a peer, with the result taken. Any other
+// result says why none is sent.
+func (g *Group) handoffOf(p *peers.Peer, h *held) (message.Handoff, sendResult) {
+	life, lives := g.lifeOf(h)
+	if !lives || g.KeyState.Prefixes.HasInvalidated(h.key, h.entry.Version) { // a peer that joined later would not know
+		return message.Handoff{}, needless
+	}
+	if !g.Tenure.MayGiveTo(tenure.ID(p.ID)) {
+		return message.Handoff{}, postponed
+	}
+	entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: g.Expiry.Send(life)}
+	return message.Handoff{Key: h.key, Entry: entry}, taken
+}
+
+// resultOf acts on the code with which a peer has answered the handoff of an entry.
+func (g *Group) resultOf(ctx context.Context, p *peers.Peer, h *held, code transport.Code) sendResult {
+	switch code {
+	case transport.OK, transport.Superseded:
+		return taken
+	case transport.TooLarge:
+		g.dropOlder(ctx, p, h)
+		return declined
+	case transport.NotCached:
+		return unwanted
+	case transport.BadRequest, transport.Unsupported:
+		return declined
+	default:
+		return postponed
+	}
+}
+
+// dropOlder makes a peer drop what it has from before a loaded value that is too large for it. It
+// would serve that again if this node failed. The owner of a write has done so already.
+func (g *Group) dropOlder(ctx context.Context, p *peers.Peer, h *held) {
+	if !hlc.IsWrite(h.entry.Version) {
+		removal := message.Propagation{Action: message.RemoveKey, Key: h.key}
+		removal.Version = hlc.PreviousWrite(h.entry.Version)
+		removal.Offer(ctx, p, g.Name) // if it is lost, the value stays until it expires
+	}
+}
+
+// lifeOf returns the present Life of an entry that may have been read long ago, and false if that
+// is over.
+func (g *Group) lifeOf(h *held) (expiry.Life, bool) {
+	return g.Expiry.LifeOf(&h.entry).Aged(time.Since(h.read))
+}
+
+// encoder builds a pb.Batch one entry at a time, so that it needs no memory for each. In protobuf,
+// concatenated messages are one message with the repeated fields of all.
+type encoder struct {
+	data    []byte
+	indices []int // of the entries in data, among the caller's
+
+	entry pb.Entry
+	one   pb.Batch // has only entry
+}
+
+var encoders = sync.Pool{New: func() any {
+	e := new(encoder)
+	e.one.Entries = []*pb.Entry{&e.entry}
+	return e
+}}
+
+// add appends an entry. A stale one needs no mark: all members that take batches read its life.
+func (e *encoder) add(r *message.Handoff, index int) {
+	e.entry.Key = append(e.entry.Key[:0], r.Key...)
+	e.entry.Life = append(e.entry.Life[:0], r.Life...)
+	e.entry.Value, e.entry.Version, e.entry.TtlNs = r.Data, r.Version, int64(r.TTL)
+	e.entry.Flags, e.entry.Touched = r.Flags, r.Touched
+	e.data, _ = proto.MarshalOptions{}.MarshalAppend(e.data, &e.one) // cannot fail: a Batch has no strings
+	e.indices = append(e.indices, index)
+}
+
+func (e *encoder) release() {
+	e.data, e.indices, e.entry.Value = e.data[:0], e.indices[:0], nil
+	encoders.Put(e)
+}
+
+// batchTerms is for how many failure timeouts the entries of a batch may wait in all. That is as
+// long as one entry may wait for a takeover and then for a quorum.
+const batchTerms = 3
+
+// ServeBatch calls serve for each entry of a batch, and returns the reply. The entries share one
+// deadline, so that their waits do not add up.
+func ServeBatch(ctx context.Context, payload []byte, term time.Duration, serve func(context.Context, *message.Handoff) transport.Code) transport.Response {
+	var batch pb.Batch
+	if err := proto.Unmarshal(payload, &batch); err != nil {
+		return transport.Response{Code: transport.BadRequest, Text: "malformed handoff batch: " + err.Error()}
+	}
+	ctx, cancel := context.WithTimeout(ctx, batchTerms*term)
+	defer cancel()
+	arrived, codes := time.Now(), make([]byte, len(batch.Entries))
+	var m message.Handoff
+	for i, e := range batch.Entries {
+		if e.Version == 0 || e.TtlNs < 0 { // without a version, the entry would count as a new write
+			codes[i] = byte(transport.BadRequest)
+			continue
+		}
+		sent := expiry.Sent{TTL: time.Duration(e.TtlNs), Life: string(e.Life), Flags: e.Flags, Touched: e.Touched}
+		if waited := time.Since(arrived); waited >= time.Millisecond {
+			sent = sent.Aged(waited)
+		}
+		m = message.Handoff{Key: string(e.Key), Entry: message.Entry{Data: e.Value, Version: e.Version, Sent: sent}}
+		codes[i] = byte(serve(ctx, &m))
+	}
+	return transport.Response{Value: codes}
+}
