@@ -176,3 +176,34 @@ func (n *Node) findNewHolders(ctx context.Context) {
 	groups := n.groups.all()
 	task.Each(len(groups), func(i int) { groups[i].members.CheckLacking(ctx) })
 }
+
+// drainProblems warns if a handoff would take over three quarters of the drain timeout. The rest is
+// for the other steps of Leave, and for growth until an operator has reacted.
+func (n *Node) drainProblems() []Problem {
+	needed := n.handoff.DrainTime()
+	if needed <= n.cfg.DrainTimeout/4*3 || n.handoff.IsLeaving() {
+		return nil
+	}
+	return []Problem{{
+		Kind: ProblemDrainTimeout,
+		Message: fmt.Sprintf("a shutdown may drop entries: their handoff would take about %v at 1 Gbit/s, and the drain timeout is %v",
+			roundUp(needed), n.cfg.DrainTimeout),
+		Remedy: fmt.Sprintf("raise %s to at least %v, and the supervisor's grace period above that; or add members",
+			n.cfg.nameOf("DrainTimeout"), roundUp(2*needed)),
+	}}
+}
+
+func roundUp(d time.Duration) time.Duration { return d.Truncate(time.Second) + time.Second }
+
+// checkDrainEvery is how often warnOfSlowDrain looks at the size of the groups.
+const checkDrainEvery = 10 * time.Second
+
+// warnOfSlowDrain logs the problem of drainProblems when it first appears.
+func (n *Node) warnOfSlowDrain(ctx context.Context) {
+	for task.Sleep(ctx, checkDrainEvery) {
+		if problems := n.drainProblems(); problems != nil {
+			n.log.Warn().Msg(problems[0].Message + "; " + problems[0].Remedy)
+			return
+		}
+	}
+}

@@ -130,6 +130,7 @@ func newNode(cfg Config) (*Node, error) {
 	n.handoff.Start(handoff.Config{
 		Context: n.ctx, Tasks: &n.tasks, Logger: n.log, Tenure: &n.tenure,
 	})
+	n.goUntilClosed(n.warnOfSlowDrain)
 	cfg.Fallback = pagesHandler{cfg.Fallback, &n.pages}
 	n.server = transport.NewServer(transport.ServerConfig{
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: n.cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,

@@ -174,6 +174,7 @@ func (n *Node) Stats() Stats {
 	s.CutLinks = n.cutLinks()
 	s.Certificates = certificateStats(n.expiries)
 	s.Problems = append(clusterProblems(n, &s), tlsFileProblems(n.certs.Rejected())...)
+	s.Problems = append(s.Problems, n.drainProblems()...)
 	s.Incomplete = n.incomplete(v, &s)
 	n.statsSources.addTo(&s)
 	s.Problems = listProblems(&s, groups)

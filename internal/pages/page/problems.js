@@ -14,6 +14,7 @@ const problemClauses = new Map(Object.entries({
   'link-cut': 'some members cannot reach each other',
   'unencrypted': 'some traffic cannot be encrypted',
   'zone-too-small': 'a zone is too small',
+  'drain-timeout-short': 'a shutdown may drop entries',
   'snapshot-stuck': 'snapshots are not restored yet',
   'invalidations-failing': 'invalidations are failing',
   'unreachable': 'a member is unreachable',
