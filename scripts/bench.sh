@@ -2,7 +2,7 @@
 # Measures p2pcache beside what a user would pick instead. See usage below.
 set -euo pipefail
 
-readonly all=(production embedded shop postgres pgcost helpdesk blog mixed local store ring remote encryption encryptedshop set getmany objects downloads memcached pipeline writes near prefix snapshot costs hitratio deploys)
+readonly all=(production embedded shop postgres pgcost helpdesk blog mixed local store ring remote encryption encryptedshop set getmany objects downloads memcached pipeline writes near prefix handoff snapshot costs hitratio deploys)
 
 usage() {
   cat <<'EOF'
@@ -33,6 +33,7 @@ usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--only NAMES] [--prof
   objects    50 to 500 values of 1 to 500 KiB at once, as from a cache before an object store
   downloads  a cached object of 1 GiB through any of 3 members, and cold ranges, beside nginx with slice
   prefix     gets of other keys while RemovePrefix runs in a group of 5 million
+  handoff    a member with a million entries leaves under traffic, beside the last release
   snapshot   saving and restoring up to 1 GiB, beside a plain copy of the file, which is in TMPDIR
   memcached  the same client at memcached, and at p2pcache by memcached's protocol
   pipeline   2,000 sets with noreply, and 2,000 gets, on one connection to one of 3 members, beside memcached
@@ -48,7 +49,7 @@ If a benchmark fails, its earlier results stay, the others still run, and the ex
 
   --quick      short runs, to see that all works
   --runs N     rounds, each with new processes (default 5; 3 for production, embedded, shop, postgres, helpdesk, blog, downloads,
-               snapshot, set, encryption and encryptedshop; 1 for mixed, writes and near).
+               handoff, snapshot, set, encryption and encryptedshop; 1 for mixed, writes and near).
                Each round of production, embedded and mixed has another placement of keys.
                The rounds of pgcost (default 3) share their processes
   --length T   how long each system is measured for a figure, in each round (default 1s; 10s for pgcost, 5s for writes, 3s for near, mixed and postgres)
@@ -75,6 +76,7 @@ If a benchmark fails, its earlier results stay, the others still run, and the ex
   scripts/bench.sh getmany --heap 0                clients hold no other data, instead of 64 MiB
   scripts/bench.sh local getmany --ttl 0           the values of p2pcache do not expire
   scripts/bench.sh writes --members 3,6 --replicated 3 --callers 64 --early 1s --later 5s --length 2s
+  scripts/bench.sh handoff --events join,crash,pause --entries 100000 --runs 1
   scripts/bench.sh near --writes 0,50 --keys 100000 --callers 4
   scripts/bench.sh shop --writes 1 --against rueidis --rate 5000
   scripts/bench.sh shop --only Shop --writes 1 --against p2pcache-shared,rueidis,rueidis-no-lists --rate 0 --runs 1 --length 5s
@@ -159,6 +161,8 @@ build() {
   if is_chosen hitratio; then go -C scripts test -c -o ../bin/hitratio.test ./bench/hitratio; fi
 }
 
+last_release() { scripts/released.sh --commits | grep -c .; }
+
 # build_release NUMBER builds this tree's benchmarks against that release, as bin/release-NUMBER.test.
 # The release's own benchmarks would do other work.
 build_release() {
@@ -190,7 +194,7 @@ add_baselines() {
 build_pgmembers() {
   local -r root=$PWD
   local source
-  release=release-$(scripts/released.sh --commits | grep -c .) &&
+  release=release-$(last_release) &&
     source=$(scripts/released.sh) &&
     go -C scripts build -o ../bin/ ./bench/pgmembers &&
     GOWORK=$root/$source/go.work go -C "$source" build -o "$root/bin/pgmembers-release" "$root"/scripts/bench/pgmembers/*.go
@@ -261,6 +265,11 @@ run() {
         runs=${runs:-3} length=${length:-300ms} measure downloads bench.test 'Download|ColdRange' -callers 1,4 -bin "$PWD/bin"
       ;;
     prefix) runs=1 length=1x measure prefix bench.test RemovePrefix ;;
+    handoff)
+      local -r last=$(last_release)
+      need ip=iproute2 && build_release "$last" &&
+        runs=${runs:-3} length=1x measure handoff bench.test Handoff -baseline "$PWD/bin/release-$last.test"
+      ;;
     snapshot) runs=${runs:-3} length=1x measure snapshot bench.test Snapshot -bin "$PWD/bin" ;;
     memcached) measure memcached bench.test Memcached -turns -bin "$PWD/bin" ;;
     pipeline) measure pipeline bench.test Pipeline -bin "$PWD/bin" ;;

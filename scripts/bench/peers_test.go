@@ -234,6 +234,8 @@ func serve(kind, join string) error {
 		return serveProgram(newRueidisCache, join)
 	case securedProgram:
 		return serveSecured(join)
+	case handoffProgram:
+		return serveHandoffMember()
 	case blogProgram:
 		return serveBlog()
 	}
