@@ -168,6 +168,8 @@ func (c *Client) open(p *pendingSession) {
 		defer p.session.wait()
 		<-p.session.ctx.Done()
 		p.session.close(context.Cause(p.session.ctx))
+		// Its buffers are large, and the client of a departed member may be referenced for long.
+		c.current.CompareAndSwap(p.session, nil)
 	}
 }
 
