@@ -2,6 +2,8 @@ package membership
 
 import (
 	"bytes"
+	"cmp"
+	"crypto/fips140"
 	"errors"
 	"fmt"
 	"slices"
@@ -51,8 +53,7 @@ func (c *Cluster) changeKeys(call string, key []byte, change func(*keyring, []by
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	err := change(k, key)
-	k.filterKeys.Set(k.ring.GetKeys())
-	return callError(call, err)
+	return callError(call, cmp.Or(err, k.filterKeys.Set(k.ring.GetKeys())))
 }
 
 // keyring holds the keys of gossip. The first one encrypts.
@@ -72,10 +73,10 @@ func newKeyring(key []byte) *keyring {
 	if len(key) == 0 {
 		return &keyring{}
 	}
-	// Config.validate has checked the length of the key, so there is no error.
+	// Config.validate has checked the key, so there are no errors.
 	ring, _ := memberlist.NewKeyring(nil, slices.Clone(key))
 	k := &keyring{ring: ring}
-	k.filterKeys.Set(ring.GetKeys())
+	_ = k.filterKeys.Set(ring.GetKeys())
 	return k
 }
 
@@ -128,6 +129,10 @@ func (k *keyring) hasLocked(key []byte) bool {
 func checkKey(key []byte) error {
 	if memberlist.ValidateKey(key) != nil {
 		return fmt.Errorf("gossip encryption key must be 16, 24 or 32 bytes long, got %d", len(key))
+	}
+	if fips140.Enforced() { // memberlist calls cipher.NewGCM
+		return errors.New("cannot encrypt gossip with GODEBUG=fips140=only, which forbids AES-GCM with nonces that the caller " +
+			"chooses; set fips140=on, or use a static list of peers instead of gossip")
 	}
 	return nil
 }

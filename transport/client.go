@@ -93,6 +93,7 @@ type Client struct {
 	plain    *plainhttp.Sender
 	direct   bool // requests in HTTP never try a tunnel
 	end      context.CancelCauseFunc
+	log      zerolog.Logger
 }
 
 // NewClient returns a [Client], which connects on its first request.
@@ -100,13 +101,14 @@ func NewClient(cfg ClientConfig) *Client {
 	if cfg.TLSNow == nil && cfg.TLS != nil {
 		cfg.TLSNow = func() *tls.Config { return cfg.TLS }
 	}
+	cfg.Key = usableKey(cfg.Key, &cfg.Logger)
 	ctx, end := context.WithCancelCause(context.Background())
 	e := endpoint.New(ctx, endpoint.Config{
 		Addr: cfg.Addr, Member: cfg.Member, Token: cfg.Token, Keys: auth.NewKeyring(cfg.Key), TLS: cfg.TLSNow, Dial: cfg.Dial,
 		Process: cfg.Process, Path: cmp.Or(cfg.BasePath, Prefix), MayUsePrefix: cfg.MayUsePrefix, GroupcacheCompat: cfg.GroupcacheCompat,
 		Encryption: cfg.Encryption, MemberEncrypts: cfg.MemberEncrypts, Logger: cfg.Logger,
 	})
-	c := &Client{endpoint: e, plain: plainhttp.NewSender(e, cfg.Unsigned), end: end}
+	c := &Client{endpoint: e, plain: plainhttp.NewSender(e, cfg.Unsigned), end: end, log: cfg.Logger}
 	c.direct = cfg.Plain && cfg.Encryption != EncryptionRequired
 	if !cfg.Plain {
 		c.sessions = session.NewClient(e, cmp.Or(cfg.Rounds, new(Rounds)))
@@ -118,7 +120,7 @@ func NewClient(cfg ClientConfig) *Client {
 // with use, and the server may authenticate with use or any key in accept. If use is empty,
 // requests are not signed.
 func (c *Client) SetKeys(use []byte, accept ...[]byte) {
-	c.endpoint.Keys.Set(use, accept)
+	c.endpoint.Keys.Set(usableKey(use, &c.log), usableKeys(accept, &c.log))
 	c.plain.ChangeKeys()
 	if c.sessions != nil {
 		c.sessions.ChangeKeys()

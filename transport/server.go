@@ -142,13 +142,13 @@ func (c ServerConfig) withDefaults() ServerConfig {
 	return c
 }
 
-// requiredKey returns key. If it is empty and RequireAuth is set, it returns a random key that
+// requiredKey is usableKey. If key is empty and RequireAuth is set, it returns a random key that
 // nobody knows.
 func (c *ServerConfig) requiredKey(key []byte) []byte {
 	if len(key) == 0 && c.RequireAuth {
 		return []byte(rand.Text())
 	}
-	return key
+	return usableKey(key, &c.Logger)
 }
 
 // Start serves connections from l in the background until Shutdown or Close, which close l. If
@@ -189,7 +189,7 @@ func NewChunkMemory(ctx context.Context, key string, bytes int) *ChunkMemory {
 // signed with use or any key in accept. If use is empty, requests need no signature, unless
 // RequireAuth is set.
 func (s *Server) SetKeys(use []byte, accept ...[]byte) {
-	s.service.Verifier.Keyring.Set(s.cfg.requiredKey(use), accept)
+	s.service.Verifier.Keyring.Set(s.cfg.requiredKey(use), usableKeys(accept, &s.cfg.Logger))
 	s.sessions.ChangeKeys()
 }
 

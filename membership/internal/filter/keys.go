@@ -27,15 +27,23 @@ type Keys struct {
 	ciphers atomic.Pointer[[]keyCiphers] // nil before Set
 }
 
-// Set replaces the keys. Each must have 16, 24 or 32 bytes. They are tried in that order.
-func (k *Keys) Set(keys [][]byte) {
+// Set replaces the keys. Each must have 16, 24 or 32 bytes. They are tried in that order. After
+// an error, the old keys stay.
+func (k *Keys) Set(keys [][]byte) error {
 	var all []keyCiphers
 	for _, key := range keys {
-		block, _ := aes.NewCipher(key) // there are no errors for a key of valid length
-		aead, _ := cipher.NewGCM(block)
+		block, err := aes.NewCipher(key)
+		if err != nil {
+			return err
+		}
+		aead, err := cipher.NewGCM(block)
+		if err != nil {
+			return err
+		}
 		all = append(all, keyCiphers{block, aead})
 	}
 	k.ciphers.Store(&all)
+	return nil
 }
 
 // keyCiphers decrypts messages that were encrypted with one key.

@@ -81,7 +81,7 @@ func (f Files) pair() (tls.Certificate, error) {
 	if err != nil {
 		return tls.Certificate{}, err
 	}
-	pair, err := tls.X509KeyPair(cert, key)
+	pair, err := certfile.KeyPair(cert, key)
 	if err != nil {
 		return tls.Certificate{}, fmt.Errorf("cannot load the TLS certificate %s with the private key %s: %w", f.Cert, f.Key, err)
 	}

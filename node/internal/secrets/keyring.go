@@ -42,7 +42,7 @@ func NewKeyring(use []byte, accept [][]byte) (Keyring, error) {
 		}
 		k, err := deriveKeys(secret)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("cannot derive keys from a secret of %d bytes: %w", len(secret), err)
 		}
 		if !ring.has(k) {
 			ring = append(ring, k)

@@ -63,6 +63,9 @@ func (c *s3Credentials) retrieve(ctx context.Context) (aws.Credentials, error) {
 	}
 	credentials, err := source.provider.Retrieve(ctx)
 	if err == nil {
+		err = checkFIPSKeys(credentials)
+	}
+	if err == nil {
 		return credentials, nil
 	}
 	c.reset()

@@ -14,7 +14,8 @@ import (
 const maxAWSFileBytes = 16 << 20
 
 // checkAWSFiles rejects settings that name a file that is too large, or may never end. The SDK
-// reads these files whole and without a limit. Other faults of the settings are left to it.
+// reads these files whole and without a limit. It also rejects those that would make the SDK panic.
+// Other faults of the settings are left to it.
 func checkAWSFiles(ctx context.Context) error {
 	env, err := awsconfig.NewEnvConfig()
 	if err != nil {
@@ -30,6 +31,9 @@ func checkAWSFiles(ctx context.Context) error {
 		o.ConfigFiles = []string{configFile}
 		o.CredentialsFiles = []string{credentialsFile}
 	})
+	if err := checkFIPSSettings(&env, &profile); err != nil {
+		return err
+	}
 	paths := []string{
 		cmp.Or(env.CustomCABundle, profile.CustomCABundle),
 		env.WebIdentityTokenFilePath,

@@ -204,7 +204,7 @@ func (f *TLSFiles) parse(texts tlsTexts) (*tlsContent, error) {
 var encryptedKey = regexp.MustCompile(`-----BEGIN ENCRYPTED PRIVATE KEY-----|Proc-Type: *4,ENCRYPTED`)
 
 func (f *TLSFiles) keyPair(texts tlsTexts) (tls.Certificate, error) {
-	pair, err := tls.X509KeyPair(texts.cert, texts.key)
+	pair, err := certfile.KeyPair(texts.cert, texts.key)
 	switch {
 	case err == nil:
 		return pair, nil
