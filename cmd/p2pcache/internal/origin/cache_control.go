@@ -3,9 +3,12 @@ package origin
 import (
 	"net/http"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
+
+	"golang.org/x/net/http/httpguts"
 
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -16,16 +19,42 @@ type directives map[string]string
 // directive matches a directive and its argument. A quoted argument may contain commas.
 var directive = regexp.MustCompile(`([^\s,=]+)(?:\s*=\s*("(?:[^"\\]|\\.)*"|[^,]*))?`)
 
-// directivesOf returns the directives in h. If one is repeated, the first counts.
+// directivesOf returns the directives in h. If one is repeated, the first counts. It leaves out
+// those that restrict only fields that are never cached.
 func directivesOf(h http.Header) directives {
 	given := directives{}
 	for _, match := range directive.FindAllStringSubmatch(strings.Join(h.Values("Cache-Control"), ","), -1) {
 		name := strings.ToLower(match[1])
+		argument := strings.TrimSpace(match[2])
+		if (name == "no-cache" || name == "private") && namesOnlyUncachedFields(argument, h) {
+			continue
+		}
 		if _, repeated := given[name]; !repeated {
-			given[name] = strings.Trim(strings.TrimSpace(match[2]), `"`)
+			given[name] = strings.Trim(argument, `"`)
 		}
 	}
 	return given
+}
+
+// cachedFields are the fields of a reply that clients may get from the cache, in some form.
+var cachedFields = slices.Concat(contentFields, policyFields, []string{"Age", "Content-Length", "Content-Range", "Date", "Location"})
+
+// namesOnlyUncachedFields reports whether the argument of no-cache or private is a list of fields,
+// none of which is cached. With any other argument, the directive applies to the whole reply, as
+// RFC 9111, sections 5.2.2.4 and 5.2.2.7, allows.
+func namesOnlyUncachedFields(argument string, h http.Header) bool {
+	isQuoted := len(argument) >= 2 && argument[0] == '"' && argument[len(argument)-1] == '"'
+	switch {
+	case isQuoted:
+		argument = argument[1 : len(argument)-1]
+	case !strings.Contains(argument, "-") && h.Values(argument) == nil: // such as private=true
+		return false
+	}
+	names := strings.FieldsFunc(argument, func(r rune) bool { return r == ',' || r == ' ' || r == '\t' })
+	mayBeCached := func(name string) bool {
+		return !httpguts.ValidHeaderFieldName(name) || name == "*" || slices.Contains(cachedFields, http.CanonicalHeaderKey(name))
+	}
+	return len(names) > 0 && !slices.ContainsFunc(names, mayBeCached)
 }
 
 // hasAny reports whether one of the directives is given.

@@ -272,6 +272,7 @@ func TestAnObjectThatIsTooLargeToReadWhole(t *testing.T) {
 
 func TestCacheControlSaysWhatIsSentAgain(t *testing.T) {
 	for control, want := range map[string]struct{ sent, confirmed int64 }{
+		`no-cache="Set-Cookie", max-age=600`: {0, 0}, `no-cache="Content-Type", max-age=600`: {0, 1},
 		"max-age=600": {0, 0}, "no-cache": {0, 1}, "no-store": {objectBytes + chunkBytes, 0}, "private, max-age=600": {objectBytes + chunkBytes, 0},
 	} {
 		s, g := startStore(t, tagged(oldContent, "Cache-Control", control))
