@@ -65,8 +65,9 @@ func (o *origins) connect(g *PlannedGroup) error {
 	} else {
 		g.Load, err = from.Loader(g.Name, cmp.Or(g.Config.MaxValueBytes, node.DefaultMaxValueBytes))
 	}
+	g.Config.Errors = []error{origin.ErrThrottled}
 	if g.Load != nil { // so that clients of every member are told this cause
-		g.Config.Errors = []error{node.ErrTooLarge}
+		g.Config.Errors = append(g.Config.Errors, node.ErrTooLarge)
 	}
 	if err != nil {
 		return mistake.Errorf("%s: %w", place, err)

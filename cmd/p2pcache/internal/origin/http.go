@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"go.opentelemetry.io/otel/propagation"
@@ -77,7 +78,7 @@ type groupService struct {
 	maxValueBytes int
 	budget        *retryBudget
 	memory        *memory[validators]
-	pause         *pause
+	pauses        *pauses
 }
 
 // Loader implements Origin.
@@ -92,7 +93,7 @@ func (s service) Loader(group string, maxValueBytes int) (node.Loader, error) {
 func (s service) forGroup(group string, maxValueBytes int) (groupService, error) {
 	keyed, err := s.url.withGroup(group)
 	return groupService{
-		service: s, url: keyed, maxValueBytes: maxValueBytes, pause: &pause{},
+		service: s, url: keyed, maxValueBytes: maxValueBytes, pauses: &pauses{},
 		budget: newRetryBudget(s.cfg.RetryBudget), memory: newMemory[validators](s.cfg.RevalidateBytes),
 	}, err
 }
@@ -110,7 +111,7 @@ func (g groupService) withRetries(ctx context.Context, key string, roundTrip rou
 		return node.Value{}, node.ErrNotFound
 	}
 	return retry(ctx, g.cfg.Retries, g.budget, func() (node.Value, error) {
-		if err := g.pause.admit(); err != nil {
+		if err := g.pauses.admit(key); err != nil {
 			return node.Value{}, err
 		}
 		return g.ask(ctx, target, roundTrip)
@@ -143,7 +144,7 @@ func (g groupService) roundTrip(ctx context.Context, target, key string) (node.V
 		return node.Value{}, requestError(withoutURL(err))
 	}
 	defer reply.Body.Close()
-	switch paused := g.pause.note(reply, asked); {
+	switch paused := g.pauses.note(key, reply, asked); {
 	case g.isNotFound(reply.StatusCode):
 		return g.notFound(key, reply, asked)
 	case reply.StatusCode != http.StatusOK && (!ok || reply.StatusCode != http.StatusNotModified):
@@ -238,20 +239,22 @@ func replyError(reply *http.Response, paused bool) error {
 	if isBusy(reply.StatusCode) && !paused {
 		answered = busyError{answered}
 	}
-	return statusError{answered, reply.StatusCode}
+	isSlowDown := strings.HasSuffix(reply.Status, " SlowDown") // see s3Transport
+	return statusError{answered, reply.StatusCode, paused || isSlowDown || reply.StatusCode == http.StatusTooManyRequests}
 }
 
 // statusError is the error of a reply without a result.
 type statusError struct {
 	error
-	status int
+	status      int
+	isThrottled bool
 }
 
 func (e statusError) Unwrap() error { return e.error }
 
-// Is tells a group of objects whether the reply is a refusal, as opposed to an outage.
+// Is tells a group whether the reply is a refusal or throttling, as opposed to an outage.
 func (e statusError) Is(target error) bool {
-	return target == objects.ErrRefused && !isFailure(e.status)
+	return (target == objects.ErrRefused && !isFailure(e.status)) || (target == ErrThrottled && e.isThrottled)
 }
 
 // statusOf returns the status of a statusError, and 0 for other errors.

@@ -82,7 +82,7 @@ func (h httpObjects) get(ctx context.Context, key string, fields http.Header, re
 
 // check returns the part of an object that a reply has, or why it has none.
 func (h httpObjects) check(ctx context.Context, key string, req *http.Request, reply *http.Response, asked time.Time) (part, error) {
-	switch paused := h.pause.note(reply, asked); {
+	switch paused := h.pauses.note(key, reply, asked); {
 	case h.isNotFound(reply.StatusCode):
 		missing, err := h.notFound(key, reply, asked)
 		objects.SetTTL(ctx, missing.TTL)

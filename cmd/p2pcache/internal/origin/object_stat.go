@@ -89,7 +89,7 @@ func (s *httpStat) ask(ctx context.Context, fields http.Header, length int) erro
 			err = s.get(ctx, s.key, fields, take)
 		}
 		isCut := errors.Is(err, syscall.ECONNRESET) || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF)
-		isBlip := isCut || isFailure(statusOf(err)) && !s.pause.isOn()
+		isBlip := isCut || isFailure(statusOf(err)) && !s.pauses.isOn(s.key)
 		isPatient := s.previous.Header == nil && s.cfg.Retries > 0 && time.Since(b.began) < statPatience
 		if !isBlip || !isPatient || !s.budget.spend(err) || !b.wait(ctx) {
 			return err

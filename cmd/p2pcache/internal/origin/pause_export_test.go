@@ -5,13 +5,13 @@ import (
 	"time"
 )
 
-// Pause is a pause.
-type Pause struct{ p pause }
+// Pauses are pauses.
+type Pauses struct{ p pauses }
 
-// Admit reports whether a load may ask the service.
-func (p *Pause) Admit() bool { return p.p.admit() == nil }
+// Admit reports whether the load of a key may ask the service.
+func (p *Pauses) Admit(key string) bool { return p.p.admit(key) == nil }
 
 // Note is note for a reply with a status and a Retry-After.
-func (p *Pause) Note(status int, after string, asked time.Time) {
-	p.p.note(&http.Response{StatusCode: status, Header: http.Header{"Retry-After": {after}}}, asked)
+func (p *Pauses) Note(key string, status int, after string, asked time.Time) {
+	p.p.note(key, &http.Response{StatusCode: status, Header: http.Header{"Retry-After": {after}}}, asked)
 }

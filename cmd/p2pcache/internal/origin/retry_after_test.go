@@ -2,6 +2,7 @@ package origin_test
 
 import (
 	"errors"
+	"fmt"
 	"net/http"
 	"sync/atomic"
 	"testing"
@@ -11,7 +12,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
-	"github.com/p2pcache/p2pcache/node"
 )
 
 func TestRetryAfterHoldsBackTheWholeGroup(t *testing.T) {
@@ -25,27 +25,56 @@ func TestRetryAfterHoldsBackTheWholeGroup(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for count, group := range []string{"a", "b"} {
+	for _, group := range []string{"a", "b"} {
+		asked.Store(0)
 		load, err := from.Loader(group, limit)
 		if err != nil {
 			t.Fatal(err)
 		}
 		began := time.Now()
-		for range 50 {
-			if _, err := load(t.Context(), "k"); err == nil || errors.Is(err, node.ErrNotFound) {
-				t.Fatalf("error %v, want a failure", err)
+		for i := range 50 {
+			if _, err := load(t.Context(), fmt.Sprint(i)); !errors.Is(err, origin.ErrThrottled) {
+				t.Fatalf("error %v, want throttling", err)
 			}
 		}
-		if most := int64(count + 1 + int(time.Since(began)/time.Second)); asked.Load() > most {
+		if most := 3 + int64(time.Since(began)/time.Second); asked.Load() < 3 || asked.Load() > most {
 			t.Errorf("group %s: asked %d times, want %d", group, asked.Load(), most)
 		}
 	}
 }
 
+func TestRetryAfterOfSingleKeysHoldsBackNoOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var p origin.Pauses
+		throttle := func(keys ...string) {
+			for _, key := range keys {
+				p.Note(key, 429, "30", time.Now())
+				if p.Admit(key) || !p.Admit("other") {
+					t.Fatalf("after %q of %q, want only that key paused", key, keys)
+				}
+			}
+		}
+		throttle("a", "a", "a", "b", "b")
+		p.Note("other", 200, "", time.Now())
+		throttle("a", "b", "c", "d")
+		time.Sleep(time.Minute)
+		throttle("e")
+	})
+}
+
+func TestOnlyARequestToSlowDownIsThrottling(t *testing.T) {
+	for code, want := range map[int]bool{401: false, 403: false, 429: true, 500: false, 503: false} {
+		_, err := loader(t, service(t, status(code)).URL+"/{key}", "g")(t.Context(), "k")
+		if err == nil || errors.Is(err, origin.ErrThrottled) != want {
+			t.Errorf("%d: got %v, want throttling: %v", code, err, want)
+		}
+	}
+}
+
 // loadsDuring returns how many loads go through when there are ten a second.
-func loadsDuring(p *origin.Pause, d time.Duration) (through int) {
+func loadsDuring(p *origin.Pauses, d time.Duration) (through int) {
 	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(100 * time.Millisecond) {
-		if p.Admit() {
+		if p.Admit("k") {
 			through++
 		}
 	}
@@ -69,8 +98,8 @@ func TestOneLoadASecondGoesThroughAPause(t *testing.T) {
 		{500, "5", 100},
 	} {
 		synctest.Test(t, func(t *testing.T) { // begins on 1 January 2000
-			var p origin.Pause
-			p.Note(c.status, c.after, time.Now())
+			var p origin.Pauses
+			p.Note("k", c.status, c.after, time.Now())
 			if got := loadsDuring(&p, 10*time.Second); got != c.want {
 				t.Errorf("%d with Retry-After %q: %d loads in 10 s, want %d", c.status, c.after, got, c.want)
 			}
@@ -80,8 +109,8 @@ func TestOneLoadASecondGoesThroughAPause(t *testing.T) {
 
 func TestAPauseEndsAfterAMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var p origin.Pause
-		p.Note(503, "3600", time.Now())
+		var p origin.Pauses
+		p.Note("k", 503, "3600", time.Now())
 		time.Sleep(time.Minute)
 		if got := loadsDuring(&p, time.Second); got != 10 {
 			t.Errorf("%d loads go through, want 10", got)
@@ -100,11 +129,11 @@ func TestAServiceThatAnswersAgainEndsItsPause(t *testing.T) {
 		{429, time.Second, 1},  // a rate limit lets single requests through
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			var p origin.Pause
+			var p origin.Pauses
 			began := time.Now()
-			p.Note(c.status, "60", began)
+			p.Note("k", c.status, "60", began)
 			time.Sleep(2 * time.Second)
-			p.Note(200, "", began.Add(c.asked))
+			p.Note("k", 200, "", began.Add(c.asked))
 			if got := loadsDuring(&p, time.Second); got != c.want {
 				t.Errorf("after %d, and a reply to a request %v later: %d loads a second, want %d", c.status, c.asked, got, c.want)
 			}

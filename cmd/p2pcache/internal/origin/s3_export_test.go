@@ -50,10 +50,10 @@ func Ask(ctx context.Context, c Config, key string, header http.Header) (status 
 type Throttle struct{ t throttle }
 
 // Wait is wait.
-func (t *Throttle) Wait() time.Duration { return t.t.wait() }
+func (t *Throttle) Wait(path string) time.Duration { return t.t.wait(path) }
 
 // Note is note.
-func (t *Throttle) Note(status int, sent time.Time) { t.t.note(status, sent) }
+func (t *Throttle) Note(path string, status int, sent time.Time) { t.t.note(path, status, sent) }
 
 // AgeCredentials makes an S3 origin's source of credentials old enough to be chosen again.
 func AgeCredentials(from Origin) { ageCredentials(from.(loggingOrigin).Origin.(service)) }

@@ -57,7 +57,7 @@ func (r s3Reply) failed() bool {
 
 func (t *s3Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	ctx := r.Context()
-	if wait := t.throttle.wait(); wait > 0 && !sleep(ctx, wait) {
+	if wait := t.throttle.wait(r.URL.Path); wait > 0 && !sleep(ctx, wait) {
 		return nil, s3Error{fmt.Errorf("request delayed by S3 throttling: %w", ctx.Err())}
 	}
 	credentials, err := t.credentials.retrieve(untraced{ctx})
@@ -110,7 +110,7 @@ func (t *s3Transport) send(r *http.Request) (reply s3Reply, err error) {
 	if reply.Response, err = t.next.RoundTrip(r); err != nil { //nolint:bodyclose // closed below, or by the caller
 		return s3Reply{}, err
 	}
-	t.throttle.note(reply.StatusCode, sent)
+	t.throttle.note(r.URL.Path, reply.StatusCode, sent)
 	if !reply.failed() {
 		return reply, nil
 	}
