@@ -151,6 +151,9 @@ type GroupConfig struct {
 	// only on the one that ran the Loader. Members identify them by their texts, which must be
 	// distinct. One load can propagate up to eight of them. If nil, other members receive only the
 	// text of the Loader's error.
+	//
+	// These errors count as expected: they never cause other members to load for this one (see
+	// Loader), nor a critical Problem. So do not list the error of a wrong password.
 	Errors []error
 
 	// ExposeErrors sends the text of Loader errors to external clients as well as to members. That

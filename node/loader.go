@@ -37,12 +37,14 @@ import (
 // first has timed out, if a Loader Gets a key of a LoadMany that is itself waiting for a Get, or
 // after [SetPrivate].
 //
-// If a member's loads keep failing or hanging, as with a wrong password, other members call their
-// Loaders for it. It stays the owner of its keys. A load that has failed is not repeated, so the
-// first few Gets fail. A load that hangs is cancelled and repeated on another member, and so is one
-// whose member stops responding. To find out whether its own origin works, the member also calls
-// its Loader for a key that another member has just loaded, at most once a second while that fails,
-// and discards the result. So a Loader must be safe to repeat. See [GroupStats.OriginBroken].
+// If a member's loads of different keys keep failing or hanging, as with a wrong password, other
+// members call their Loaders for it. It stays the owner of its keys. A load that has failed is not
+// repeated, so the first few Gets fail. A load that hangs is cancelled and repeated on another
+// member, and so is one whose member stops responding. To find out whether its own origin works,
+// the member also calls its Loader for a key that another member has just loaded, at most once a
+// second while that fails, and discards the result. So a Loader must be safe to repeat. See
+// [GroupStats.OriginBroken]. If the origin throttles a request, return [ErrOverloaded]. Neither
+// that nor the errors in [GroupConfig.Errors] count as such failures.
 //
 // ctx carries the values of the context of the Get that triggered the load or refresh, such as its
 // trace, but not its deadline or cancellation. If that Get came from another process, or the load

@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/p2pcache/p2pcache/node/internal/delegate"
@@ -15,6 +16,8 @@ import (
 
 // newOrigin returns the Origin of a group, and prepares the delegation of its loads.
 func newOrigin(g *Group, cfg origin.Config) *origin.Origin {
+	cfg.Subject = g.options.Subject
+	cfg.Expected = slices.DeleteFunc(slices.Clone(g.cfg.Errors), func(err error) bool { return errors.Is(err, g.options.Denial) })
 	if g.options.Local || g.options.LoadsHere {
 		return origin.New(cfg)
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"slices"
 	"strings"
 	"sync"
@@ -195,14 +196,25 @@ func TestDelegationIsLoggedOnBothSides(t *testing.T) {
 	})
 }
 
-func TestDelegationHelpsIfOnlyOneKeyIsAskedFor(t *testing.T) {
-	withPods(t, nil, func(t *testing.T, p *pods) {
-		p.set(denied, 3)
+func TestDelegationIsNotCausedByOneKeyOrByExpectedErrors(t *testing.T) {
+	impatient := func(_ int, cfg *node.GroupConfig) { cfg.LoadTimeout = 200 * time.Millisecond }
+	withPods(t, impatient, func(t *testing.T, p *pods) {
 		key := p.newKey(3)
-		for range 3 {
-			_, _ = p.groups[0].Get(t.Context(), key)
+		for _, how := range []access{denied, dropped} {
+			p.set(how, 3)
+			for range 5 {
+				_, _ = p.groups[0].Get(t.Context(), key)
+			}
 		}
-		mustGet(t, p.groups[0], key, key)
+		p.set(granted, 3)
+		for _, err := range []error{errBadRow, node.ErrOverloaded} {
+			p.answer = func(context.Context, int, string) (node.Value, error) { return node.Value{}, err }
+			p.failures(5, time.Millisecond, 3)
+		}
+		if got := p.groups[3].Stats().DelegatedLoads; got != 0 {
+			t.Errorf("%d loads were delegated", got)
+		}
+		wantListed(t, p.nodes[3], node.Problem{Kind: node.ProblemOriginFailing, Subject: "scores"})
 	})
 }
 
@@ -342,12 +354,12 @@ func TestDelegationRepeatsNoErrorOfAKey(t *testing.T) {
 		const gets = 400
 		for i := range gets {
 			key := p.newKey(3)
-			want := []error{errBadRow, errBadRow, errBadRow, errBadRow, errBadRow, node.ErrNotFound, nil, nil}[i%8]
+			want := []error{io.EOF, io.EOF, io.EOF, io.EOF, io.EOF, node.ErrNotFound, nil, nil}[i%8]
 			if want != nil {
 				bad.Store(key, want)
 				badGets.Add(1)
 			}
-			if _, err := p.groups[0].Get(t.Context(), key); !errors.Is(err, want) {
+			if _, err := p.groups[0].Get(t.Context(), key); !strings.HasSuffix(fmt.Sprint(err), fmt.Sprint(want)) {
 				t.Fatalf("Get %d has failed with %v, want %v", i, err, want)
 			}
 			time.Sleep(10 * time.Millisecond)
@@ -462,12 +474,10 @@ func TestDelegatedLoadsRefreshValues(t *testing.T) {
 		}
 		key := p.newKey(3)
 		mustGet(t, p.groups[0], key, "0")
-		p.set(denied, 3)
+		p.breakLast()
 		state.Store(1)
-		for range 4 {
-			time.Sleep(1500 * time.Millisecond)
-			mustGet(t, p.groups[0], key, "0")
-		}
+		time.Sleep(1500 * time.Millisecond)
+		mustGet(t, p.groups[0], key, "0")
 		synctest.Wait()
 		mustGet(t, p.groups[0], key, "1")
 	})

@@ -61,7 +61,7 @@ func originProblem(g *Group, f origin.Failures) (_ Problem, ok bool) {
 		p.Message = fmt.Sprintf("the origin of group %q fails on this member only, so other members load on its behalf", g.name)
 		p.Remedy = "check this member's credentials for the origin, and its network"
 	case f.Failed > 0:
-		p.Critical = f.IsDown || 2*f.Failed > f.Calls
+		p.Critical = f.IsDown || f.FailsMostly
 		p.Message = fmt.Sprintf("the origin of group %q is failing: %d of the last %d loads failed", g.name, f.Failed, f.Calls)
 		p.Remedy = "fix the cause of the last error; if that is the origin, check that it is up, is reachable and accepts this member's credentials"
 	default:

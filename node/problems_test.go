@@ -54,14 +54,16 @@ func TestProblemsListAFailingOriginWhileItFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := standalone(t, node.Config{})
 		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
-			if key == "failing" {
+			if strings.HasPrefix(key, "failing") {
 				return node.Value{}, errors.New("GET https://app:hunter2@db/a?sig=hunter2 failed:\n" + strings.Repeat("long ", 1e4))
 			}
 			return node.Value{}, node.ErrNotFound
 		}})[0]
-		get := func(key string, times int) {
+		serial := 0
+		get := func(prefix string, times int) {
 			for range times {
-				g.Get(t.Context(), key)
+				serial++
+				g.Get(t.Context(), fmt.Sprint(prefix, serial))
 			}
 		}
 		down := node.Problem{
@@ -95,10 +97,11 @@ func TestProblemsListAFailingOriginWhileItFails(t *testing.T) {
 
 func TestProblemsOfManyFailingGroupsAreBounded(t *testing.T) {
 	n := standalone(t, node.Config{})
+	fail := func(ctx context.Context, _ string) (node.Value, error) { return loadAsNamed(ctx, "failing") }
 	for i := range 50 {
-		g := nodetest.Group(t, []*node.Node{n}, fmt.Sprint("g", i), node.GroupConfig{Load: loadAsNamed})[0]
-		for range 3 {
-			g.Get(t.Context(), "failing")
+		g := nodetest.Group(t, []*node.Node{n}, fmt.Sprint("g", i), node.GroupConfig{Load: fail})[0]
+		for _, key := range testKeys(3) {
+			g.Get(t.Context(), key)
 		}
 	}
 	got := n.Stats().Problems

@@ -335,6 +335,12 @@ const (
 	aliasBytes = len(aliasMark) + 16
 )
 
+// nameIn is cutName without the form.
+func nameIn(key string) string {
+	name, _ := cutName(key)
+	return name
+}
+
 // cutName returns the name in a key of the group.
 func cutName(key string) (string, form) {
 	if len(key) <= aliasBytes || !strings.HasPrefix(key, aliasMark) {

@@ -92,6 +92,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
@@ -228,6 +229,10 @@ func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
 	parts.MaxKeyBytes = min(cfg.MaxKeyBytes+maxSuffix, node.MaxMaxKeyBytes)
 	parts.MaxValueBytes = MaxChunkBytes
 	parts.Errors = append(slices.Clone(cfg.Errors), ErrChanged, ErrDoesNotFit, ErrRefused)
+	options := inner.OptionsOf(&parts)
+	options.Subject = pathOf
+	options.Denial = ErrRefused
+	inner.Use(&parts, options)
 	if g.parts, err = n.NewGroup(name, parts); err != nil {
 		return nil, err
 	}

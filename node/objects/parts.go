@@ -42,6 +42,12 @@ const (
 // partsPrefix returns what the keys of all parts of an object begin with.
 func partsPrefix(key string) string { return key + "\x00" }
 
+// pathOf returns the object of a part's key, without its query.
+func pathOf(key string) string {
+	path, _ := SplitQuery(key[:max(strings.LastIndexByte(key, 0), 0)])
+	return path
+}
+
 func infoKey(key string) string { return key + infoSuffix }
 
 func isInfoKey(key string) bool { return strings.HasSuffix(key, infoSuffix) }

@@ -16,13 +16,21 @@ import (
 // or a firewall, and works for the others.
 
 const (
-	// loadsToSettle is how many LoadTimeouts members have to find out whose origin fails. Few keys
-	// are asked for, so each of three members that hang may have to time out in turn.
-	loadsToSettle = 4
+	// loadsToSettle is how many LoadTimeouts members have to find out whose origin fails. With one
+	// slot, each of the keys that show it must time out in turn.
+	loadsToSettle = keysToNotice + 3
+
+	// A member notices a broken origin only if keysToNotice different keys fail. With manyKeys in
+	// each group, most members own that many.
+	keysToNotice = 3
+	manyKeys     = 24
 
 	// mostProbes is how many values a member may load a second time after a failure.
 	mostProbes = 3
 )
+
+// errPassword is never in GroupConfig.Errors, whose errors cause no delegation.
+var errPassword = errors.New("the origin refuses the password")
 
 // moodFor returns the origin's mood towards a member.
 func (g *group) moodFor(m *member) int32 {
@@ -39,6 +47,9 @@ func (s *simulation) runBrokenOrigin() {
 	if len(groups) == 0 {
 		return
 	}
+	for _, g := range s.groups {
+		g.growKeys(manyKeys)
+	}
 	for i := range 2 + random.IntN(3) {
 		s.start(launch{name: fmt.Sprintf("n%d", i), ip: ipOf(i), clockError: s.clockError(random)})
 	}
@@ -53,12 +64,27 @@ func (s *simulation) runBrokenOrigin() {
 	}
 	working := s.breakOrigins(random, groups)
 	s.loadAgain(random, groups, working, settle, nil)
-	s.loadAgain(random, groups, working, 10*time.Second, wrongBesideBrokenOrigin)
+	if s.allOwnEnoughKeys(groups) {
+		s.loadAgain(random, groups, working, 10*time.Second, wrongBesideBrokenOrigin)
+	}
 	s.calm()
 	s.loadAgain(random, groups, s.running(), settle/2, nil)
 	s.checkRecovered(groups)
 	s.breakOriginsAtRandom(random, groups)
 	s.stopAll()
+}
+
+// allOwnEnoughKeys reports whether each member could notice that its origins are broken.
+func (s *simulation) allOwnEnoughKeys(groups []*group) bool {
+	for _, m := range s.running() {
+		for _, g := range groups {
+			isOfOther := func(k *key) bool { return m.Owners(g.name, k.name, 1)[0].Name != m.name }
+			if len(slices.DeleteFunc(slices.Clone(g.keys), isOfOther)) < keysToNotice {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // breakOrigins has the origins refuse some of the members, and returns the others.

@@ -117,8 +117,10 @@ func newGroup(s *simulation, index int, random *rand.Rand) *group {
 	return g
 }
 
-func (g *group) makeKeys() {
-	for i := range keysOfGroup {
+func (g *group) makeKeys() { g.growKeys(keysOfGroup) }
+
+func (g *group) growKeys(count int) {
+	for i := len(g.keys); i < count; i++ {
 		k := &key{name: fmt.Sprintf("key/%d", i), group: g, writing: make(chan struct{}, 1), lagged: make(map[int]time.Duration)}
 		if g.origin {
 			k.next(i == 0, false)

@@ -67,6 +67,8 @@ func (g *group) loadMany(ctx context.Context, m *member, names []string) (map[st
 		for g.moodFor(m) == hanging && ctx.Err() == nil {
 			sleep(ctx, 250*time.Millisecond)
 		}
+	case b.mood == down && g.mood.Load() == refusing:
+		return nil, errPassword
 	case b.mood == down, b.mood == failing && g.below(2) == 0:
 		return nil, errOrigin
 	case b.mood == panicking && g.below(2) == 0:

@@ -40,10 +40,9 @@ type helpers struct {
 }
 
 type helper struct {
-	state    origin.State
-	stateAt  time.Time
-	failures int    // of the loads that this member has given it, in a row
-	turn     uint64 // when it was last chosen
+	state   origin.State
+	stateAt time.Time
+	turn    uint64 // when it was last chosen
 }
 
 func (h *helper) expected() origin.State {
@@ -53,14 +52,9 @@ func (h *helper) expected() origin.State {
 	return h.state
 }
 
-// compare orders helpers by preference. Those that work take turns.
+// compare orders helpers by preference. Those with the same state take turns.
 func (h *helper) compare(other *helper) int {
-	state := h.expected()
-	byFailures := 0
-	if state == origin.Failing {
-		byFailures = cmp.Compare(h.failures, other.failures)
-	}
-	return cmp.Or(cmp.Compare(state, other.expected()), byFailures, cmp.Compare(h.turn, other.turn))
+	return cmp.Or(cmp.Compare(h.expected(), other.expected()), cmp.Compare(h.turn, other.turn))
 }
 
 // choose returns the member to ask, and the state to expect of it. It returns nil if the load is
@@ -116,27 +110,10 @@ func (all *helpers) forgetOthersLocked(candidates []*peers.Peer) {
 	})
 }
 
-// noteState notes the state of a member that has not run a load.
 func (all *helpers) noteState(p *peers.Peer, state origin.State) {
 	all.mu.Lock()
 	defer all.mu.Unlock()
-	all.noteStateLocked(p, state)
-}
-
-// noteLoad notes the state of a member that has run a load.
-func (all *helpers) noteLoad(p *peers.Peer, state origin.State, isAnswered bool) {
-	all.mu.Lock()
-	defer all.mu.Unlock()
-	h := all.noteStateLocked(p, state)
-	h.failures++
-	if isAnswered {
-		h.failures = 0
-	}
-}
-
-func (all *helpers) noteStateLocked(p *peers.Peer, state origin.State) *helper {
 	h := all.findLocked(p)
 	h.state = state
 	h.stateAt = time.Now()
-	return h
 }

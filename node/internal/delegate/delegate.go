@@ -99,7 +99,7 @@ func (g *Group) Load(ctx context.Context, job origin.Job) (origin.Output, bool) 
 		case err != nil && hasEnded(ctx):
 			<-ctx.Done() // its timer may fire after that of the request
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				g.helpers.noteLoad(helper, origin.Failing, false)
+				g.helpers.noteState(helper, origin.Failing)
 			}
 			return job.Failed(ctx.Err()), true
 		case err != nil:
@@ -115,7 +115,7 @@ func (g *Group) Load(ctx context.Context, job origin.Job) (origin.Output, bool) 
 		default:
 			out := g.outputOf(&reply)
 			g.delegated.Add(1)
-			g.helpers.noteLoad(helper, origin.State(reply.State), slices.ContainsFunc(out.Results, origin.Result.IsAnswer))
+			g.helpers.noteState(helper, origin.State(reply.State))
 			g.probeIfDue(ctx, job, out, time.Since(began))
 			return out, true
 		}
@@ -183,7 +183,7 @@ func (g *Group) outputOf(reply *message.LoadReply) origin.Output {
 func (g *Group) probeIfDue(ctx context.Context, job origin.Job, out origin.Output, took time.Duration) {
 	hasValue := func(r origin.Result) bool { return r.Err == nil || errors.Is(r.Err, origin.ErrUnchanged) }
 	i := slices.IndexFunc(out.Results, hasValue)
-	if i < 0 || !g.Origin.Doubts(job.Keys[0]) || !g.beginProbe() {
+	if i < 0 || !g.Origin.Doubts() || !g.beginProbe() {
 		return
 	}
 	probe := origin.Job{Keys: []string{job.Keys[i]}, Many: job.Many}

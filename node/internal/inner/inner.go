@@ -53,6 +53,14 @@ type Options struct {
 	// LoadsHere keeps the group's loads from being delegated to other members.
 	LoadsHere bool
 
+	// Subject returns what the origin takes for one key, if the group has several keys for that.
+	// Their failures count as those of one key. It is called concurrently, with locks held.
+	Subject func(key string) string
+
+	// Denial is an error in node.GroupConfig.Errors that a wrong password causes too. Unlike the
+	// others, it counts against the origin.
+	Denial error
+
 	// ExactTTLs leaves the group's TTL and Jitter to the Loader. A TTL of 0 never ends.
 	ExactTTLs bool
 

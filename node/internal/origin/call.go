@@ -26,7 +26,8 @@ type Call struct {
 
 	// These are for the Origin's health.
 	role         role
-	key          string // the first one
+	keys         []string
+	failedKeys   []string // all keys, unless a LoadMany has told them apart
 	queuedAt     time.Time
 	watched      place // the health's lock guards it
 	inconclusive atomic.Bool

@@ -4,6 +4,7 @@ import (
 	"container/list"
 	"context"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,19 +14,17 @@ import (
 // The error of a load does not say whether the key, this member or the origin is at fault. So no
 // failed load is repeated. Instead, a member passes through three stages:
 //
-//   - It is in doubt after some keys have failed or stalled in a row. Its next loads are delegated
-//     to other members. That costs the origin nothing, because each load still runs once.
+//   - It is in doubt after different keys have failed or stalled in a row. Its next loads are
+//     delegated to other members. That costs the origin nothing, because each load still runs once.
 //   - If such a load returns a value, the member loads the same key as a probe. An answer ends the
 //     doubt. After a failure, the member is broken.
 //   - A broken member accepts no loads of others, and keeps probing until it gets answers again.
 
 const (
-	// minStreak is how many failures in a row cause doubt: of different keys, or of the same one.
-	minStreak = 3
-
-	// Where errors of single keys are common, so are short streaks, and each doubt would cost a
-	// probe. So after a harmless streak, one that is twice as long is tolerated for toleranceLasts,
-	// up to maxStreak.
+	// minStreak is how many different keys must fail in a row to cause doubt. Where errors of single
+	// keys are common, so are short streaks, and each doubt costs a probe. So a probe that ends the
+	// doubt triples the number for toleranceLasts, up to maxStreak.
+	minStreak      = 3
 	maxStreak      = 24
 	toleranceLasts = time.Minute
 
@@ -52,8 +51,8 @@ type State uint8
 // The states.
 const (
 	Works    State = iota
-	Untested       // no call has ended yet
-	Failing        // a call has failed or stalled since the last answer
+	Untested       // no call has ended yet, or too few keys have failed to tell
+	Failing        // minStreak keys have failed or stalled since the last answer
 	Unusable       // the member is broken, or cannot run loads for another reason
 )
 
@@ -71,31 +70,28 @@ type health struct {
 	cfg   *Config
 	slots *limiter
 
-	mu         sync.Mutex     // guards following; it is taken before the limiter's
-	calls      list.List      // of the ordinary *Call that are queued or running, the oldest first
-	failures   map[string]int // of each key since the last answer
-	answeredAt time.Time      // zero before the first answer
-	slowest    time.Duration  // about the longest silence of the recent calls that were answered
+	mu         sync.Mutex    // guards following; it is taken before the limiter's
+	calls      list.List     // of the ordinary *Call that are queued or running, the oldest first
+	streak     []uint64      // the subjects that have failed since the last answer
+	answeredAt time.Time     // zero before the first answer
+	slowest    time.Duration // about the longest silence of the recent calls that were answered
 
-	harmless      int // the longest streak that has lately ended by itself
-	harmlessUntil time.Time
+	tolerated   int // replaces minStreak for toleranceLasts
+	toleratedAt time.Time
 
 	isBroken bool
-	answers  int // in a row, while it is broken
+	answers  int // since the last failed probe
 	failedAt time.Time
 	loggedAt time.Time
 }
 
-// Doubts reports whether the load of a key should be delegated.
-func (o *Origin) Doubts(key string) bool {
+// Doubts reports whether loads should be delegated.
+func (o *Origin) Doubts() bool {
 	h := &o.health
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if h.isBroken || h.failures[key] >= minStreak {
-		return true
-	}
-	missing := h.streakLimitLocked() - len(h.failures)
-	return h.countStalledLocked(missing) >= missing
+	limit := h.streakLimitLocked()
+	return h.isBroken || h.countFailingLocked(limit) >= limit
 }
 
 // State returns what this member knows of its own access to the origin.
@@ -103,12 +99,12 @@ func (o *Origin) State() State {
 	h := &o.health
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	switch {
+	switch failing := h.countFailingLocked(minStreak); {
 	case h.isBroken:
 		return Unusable
-	case len(h.failures) > 0 || h.countStalledLocked(1) > 0:
+	case failing >= minStreak:
 		return Failing
-	case h.answeredAt.IsZero():
+	case failing > 0, h.answeredAt.IsZero():
 		return Untested
 	}
 	return Works
@@ -128,10 +124,10 @@ func (o *Origin) IsBroken() bool {
 
 // streakLimitLocked returns how many different keys must fail in a row to cause doubt.
 func (h *health) streakLimitLocked() int {
-	if h.harmless > 0 && time.Now().After(h.harmlessUntil) {
-		h.harmless = 0
+	if time.Since(h.toleratedAt) < toleranceLasts {
+		return h.tolerated
 	}
-	return min(minStreak+2*h.harmless, maxStreak)
+	return minStreak
 }
 
 // stallTimeLocked returns after which silence a call has stalled.
@@ -139,22 +135,24 @@ func (h *health) stallTimeLocked() time.Duration {
 	return max(min(h.cfg.Expiry.Times().LoadTimeout/stallShare, longestStall), 2*h.slowest)
 }
 
-// countStalledLocked counts up to most calls that have stalled. None has while others are answered.
-func (h *health) countStalledLocked(most int) (count int) {
+// countFailingLocked counts the subjects that have failed or stalled, until it has enough. No call
+// has stalled while others are answered.
+func (h *health) countFailingLocked(enough int) int {
 	limit := h.stallTimeLocked()
 	if h.calls.Len() == 0 || time.Since(h.answeredAt) < limit {
-		return 0
+		return len(h.streak)
 	}
-	for at := h.calls.Front(); at != nil && count < most; at = at.Next() {
+	failing := slices.Clone(h.streak)
+	for at := h.calls.Front(); at != nil && len(failing) < enough; at = at.Next() {
 		c := at.Value.(*Call)
 		if time.Since(c.queuedAt) < limit {
 			break
 		}
 		if h.slots.silence(c) >= limit {
-			count++
+			failing = h.cfg.addSubject(failing, c.keys)
 		}
 	}
-	return count
+	return len(failing)
 }
 
 // watch lists an ordinary call until unwatch.
@@ -180,7 +178,7 @@ func (h *health) note(ctx context.Context, c *Call, err error) {
 	isCancelled := errors.Is(ctx.Err(), context.Canceled)
 	isUnchanged := c.previous != nil && errors.Is(err, ErrUnchanged)
 	switch {
-	case c.inconclusive.Load(), errors.Is(err, ErrOverloaded), errors.Is(err, keystate.ErrCycle):
+	case c.inconclusive.Load():
 	case err == nil, c.hasValues, isUnchanged, errors.Is(err, ErrTooLarge):
 		h.noteAnswerLocked(silence)
 		h.endStreakLocked(c)
@@ -189,11 +187,11 @@ func (h *health) note(ctx context.Context, c *Call, err error) {
 		if c.role == probing { // otherwise the Loader may have refused the key by itself
 			h.endStreakLocked(c)
 		}
-	case isCancelled && !hasStalled:
+	case isCancelled && !hasStalled, h.cfg.isExpected(err):
 	case c.role == probing:
 		h.noteFailedProbeLocked(c, err)
-	default:
-		h.noteFailureLocked(c.key, hasStalled)
+	case len(h.streak) < maxStreak:
+		h.streak = h.cfg.addSubject(h.streak, c.failedKeys)
 	}
 }
 
@@ -203,21 +201,13 @@ func (h *health) noteAnswerLocked(silence time.Duration) {
 }
 
 func (h *health) endStreakLocked(c *Call) {
-	streak := len(h.failures)
-	clear(h.failures)
 	if h.isBroken {
 		h.recoverLocked()
-		return
+	} else if c.role == probing {
+		h.tolerated = min(3*h.streakLimitLocked(), maxStreak)
+		h.toleratedAt = time.Now()
 	}
-	if streak == 0 {
-		return
-	}
-	limit := h.streakLimitLocked()
-	wasOutage := streak >= limit && c.role != probing
-	if !wasOutage && streak >= h.harmless {
-		h.harmless = min(streak, limit)
-		h.harmlessUntil = time.Now().Add(toleranceLasts)
-	}
+	h.streak = nil
 }
 
 func (h *health) recoverLocked() {
@@ -226,23 +216,9 @@ func (h *health) recoverLocked() {
 		return
 	}
 	h.isBroken = false
-	h.harmless = 0
+	h.toleratedAt = time.Time{}
 	h.loggedAt = time.Time{}
 	h.cfg.Log.Info().Str("group", h.cfg.Group).Str("member", h.cfg.Member).Msg("the origin works on this member again")
-}
-
-func (h *health) noteFailureLocked(key string, hasStalled bool) {
-	h.answers = 0
-	if len(h.failures) >= maxStreak {
-		return
-	}
-	if h.failures == nil {
-		h.failures = make(map[string]int)
-	}
-	h.failures[key]++
-	if hasStalled { // its callers must not wait as long twice more
-		h.failures[key] = minStreak
-	}
 }
 
 // noteFailedProbeLocked reports whether the member is broken now. It is not if another call was

@@ -30,13 +30,13 @@ func (j Job) Failed(err error) Output {
 
 // Run calls this member's Loader for another member.
 func (o *Origin) Run(ctx context.Context, job Job) Output {
-	return o.runJob(ctx, o.newCall(ctx, job.Keys[0], job.Previous), job)
+	return o.runJob(ctx, o.newCall(ctx, job.Keys, job.Previous), job)
 }
 
 // Probe calls this member's Loader for a key that another member has just loaded in the time took.
 // The outcome decides whether this member is broken. Probe reports whether there was an answer.
 func (o *Origin) Probe(ctx context.Context, job Job, took time.Duration) bool {
-	c := o.newCall(ctx, job.Keys[0], nil)
+	c := o.newCall(ctx, job.Keys, nil)
 	c.role = probing
 	c.queuedAt = time.Now()
 	defer o.health.watchProbe(c, 2*took)()
@@ -47,7 +47,7 @@ func (o *Origin) runJob(ctx context.Context, c *Call, job Job) Output {
 	var out Output
 	var set settings
 	if job.Many {
-		out.Results, set = o.callMany(ctx, c, job.Keys)
+		out.Results, set = o.callMany(ctx, c)
 	} else {
 		out.Results = make([]Result, 1)
 		out.Results[0], set = o.callOne(ctx, c)
@@ -57,8 +57,8 @@ func (o *Origin) runJob(ctx context.Context, c *Call, job Job) Output {
 	return out
 }
 
-// mayDelegate reports whether a call for a key should be offered to other members.
-func (o *Origin) mayDelegate(key string) bool { return o.cfg.Delegate != nil && o.Doubts(key) }
+// mayDelegate reports whether a call should be offered to other members.
+func (o *Origin) mayDelegate() bool { return o.cfg.Delegate != nil && o.Doubts() }
 
 // delegate has another member run a Job. It returns no results if none has.
 func (o *Origin) delegate(ctx context.Context, job Job) ([]Result, settings) {
@@ -71,9 +71,10 @@ func (o *Origin) delegate(ctx context.Context, job Job) ([]Result, settings) {
 		failed := !slices.ContainsFunc(out.Results, Result.IsAnswer)
 		o.last.Store(&lastCall{time.Now(), failed})
 		if failed {
-			o.outcomes.noteFailure(out.Results[0].Err)
+			keys, err := o.cfg.blame(job.Keys, out.Results)
+			o.outcomes.noteFailure(keys, err)
 		} else {
-			o.outcomes.noteAnswer()
+			o.outcomes.noteAnswer(job.Keys)
 		}
 	}
 	return out.Results, settings{mark: out.Mark, private: out.Private, began: began}

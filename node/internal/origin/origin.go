@@ -4,6 +4,7 @@
 //	split.go     what the error of a LoadMany means for each of its keys
 //	limiter.go   how many calls run at once, which one is next, and which ones are refused
 //	call.go      what a Loader finds in its context
+//	blame.go     which failures count against the origin
 //	outcomes.go  whether to report the origin as failing
 //	health.go    whether the origin fails only on this member
 //	job.go       the calls that members make for each other then
@@ -56,7 +57,11 @@ type Config struct {
 	LoadMany                func(ctx context.Context, keys []string) []Result // see Split
 	MaxLoads, MaxValueBytes int
 
-	ExactTTLs bool // see inner.Options
+	ExactTTLs bool                    // see inner.Options
+	Subject   func(key string) string // likewise; may be nil
+
+	// Expected are errors that cause no delegation, and never make the origin count as down.
+	Expected []error
 
 	Expiry   *expiry.Policy
 	KeyState *keystate.Table
@@ -94,6 +99,7 @@ func New(cfg Config) *Origin {
 	turns := make(chan struct{}, min(cfg.MaxLoads, math.MaxInt32/turnsPerSlot)*turnsPerSlot)
 	o := &Origin{limiter: limiter{slots: cfg.MaxLoads, expiry: cfg.Expiry, refusals: cfg.Refusals}, cfg: cfg, turns: turns}
 	o.health = health{cfg: &o.cfg, slots: &o.limiter}
+	o.outcomes.cfg = &o.cfg
 	o.last.Store(&lastCall{})
 	return o
 }
@@ -165,17 +171,18 @@ func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (keys
 
 // loadOne calls the Loader for a key, on this member or on another one.
 func (o *Origin) loadOne(ctx context.Context, key string, previous *Previous) (Result, settings) {
-	if o.mayDelegate(key) {
-		if results, set := o.delegate(ctx, Job{Keys: []string{key}, Previous: previous}); results != nil {
+	keys := []string{key}
+	if o.mayDelegate() {
+		if results, set := o.delegate(ctx, Job{Keys: keys, Previous: previous}); results != nil {
 			return results[0], set
 		}
 	}
-	return o.callOne(ctx, o.newCall(ctx, key, previous))
+	return o.callOne(ctx, o.newCall(ctx, keys, previous))
 }
 
 func (o *Origin) callOne(ctx context.Context, c *Call) (r Result, set settings) {
 	set, r.Err = o.call(ctx, c, func(ctx context.Context) (err error) {
-		r.Value, err = o.cfg.Load(ctx, c.key)
+		r.Value, err = o.cfg.Load(ctx, c.keys[0])
 		return err
 	})
 	return r, set
@@ -183,28 +190,34 @@ func (o *Origin) callOne(ctx context.Context, c *Call) (r Result, set settings) 
 
 // loadMany is loadOne for many keys.
 func (o *Origin) loadMany(ctx context.Context, keys []string) ([]Result, settings) {
-	if o.mayDelegate(keys[0]) {
+	if o.mayDelegate() {
 		if results, set := o.delegate(ctx, Job{Keys: keys, Many: true}); results != nil {
 			return results, set
 		}
 	}
-	return o.callMany(ctx, o.newCall(ctx, keys[0], nil), keys)
+	return o.callMany(ctx, o.newCall(ctx, keys, nil))
 }
 
-func (o *Origin) callMany(ctx context.Context, c *Call, keys []string) ([]Result, settings) {
+func (o *Origin) callMany(ctx context.Context, c *Call) ([]Result, settings) {
 	var results []Result
 	set, refused := o.call(ctx, c, func(ctx context.Context) error {
-		results = o.cfg.LoadMany(ctx, keys)
-		c.hasValues = slices.ContainsFunc(results, func(r Result) bool { return r.Err == nil })
-		if err := firstFailure(results); err != nil || c.hasValues {
-			return err
-		}
-		return ErrNotFound
+		results = o.cfg.LoadMany(ctx, c.keys)
+		return o.summarize(c, results)
 	})
 	if results == nil {
-		results = Job{Keys: keys}.Failed(refused).Results
+		results = Job{Keys: c.keys}.Failed(refused).Results
 	}
 	return results, set
+}
+
+// summarize notes the results of a batch in its Call, and returns the error that stands for them.
+func (o *Origin) summarize(c *Call, results []Result) (err error) {
+	c.hasValues = slices.ContainsFunc(results, func(r Result) bool { return r.Err == nil })
+	c.failedKeys, err = o.cfg.blame(c.keys, results)
+	if err == nil && !c.hasValues {
+		return ErrNotFound
+	}
+	return err
 }
 
 // LoadMany calls the Loader for many keys once, and then each with the answer for each key. The
@@ -227,15 +240,16 @@ func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a
 func (o *Origin) LoadOwn(ctx context.Context, keys []string, load OwnLoader) []keystate.Result {
 	results := make([]keystate.Result, len(keys))
 	isCalled := false
-	c := o.newCall(ctx, "", nil)
+	c := o.newCall(ctx, keys, nil)
 	c.role = unwatched
-	set, refused := o.call(ctx, c, func(ctx context.Context) (first error) {
+	set, refused := o.call(ctx, c, func(ctx context.Context) error {
 		isCalled = true
+		errs := make([]Result, len(keys))
 		load(ctx, keys, func(i int, value any, err error) {
 			results[i].Decoded, results[i].Err = value, err
-			first = cmp.Or(first, err)
+			errs[i].Err = err
 		})
-		return first
+		return o.summarize(c, errs)
 	})
 	for i := range results {
 		r := &results[i]
@@ -254,9 +268,9 @@ func (o *Origin) LoadOwn(ctx context.Context, keys []string, load OwnLoader) []k
 // OwnLoader loads keys for this member, and calls each with the value or the error of each.
 type OwnLoader func(ctx context.Context, keys []string, each func(i int, value any, err error))
 
-// newCall returns the Call for a key, or for a batch that begins with it.
-func (o *Origin) newCall(ctx context.Context, key string, previous *Previous) *Call {
-	c := &Call{slots: &o.limiter, run: keystate.RunOf(ctx), key: key, previous: previous, server: o.cfg.Server}
+// newCall returns the Call for a key, or for a batch.
+func (o *Origin) newCall(ctx context.Context, keys []string, previous *Previous) *Call {
+	c := &Call{slots: &o.limiter, run: keystate.RunOf(ctx), keys: keys, failedKeys: keys, previous: previous, server: o.cfg.Server}
 	if o.cfg.Delegate != nil {
 		c.role = ordinary
 	}
@@ -287,7 +301,7 @@ func (o *Origin) call(ctx context.Context, c *Call, load func(context.Context) e
 		switch {
 		case c.inconclusive.Load():
 		case answered:
-			o.outcomes.noteAnswer()
+			o.outcomes.noteAnswer(c.keys)
 		case failed:
 			o.outcomes.noteFailedCall(ctx, c, err)
 		}

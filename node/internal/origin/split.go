@@ -85,13 +85,3 @@ func collect[K ~map[string]error](err error, all *causes) {
 		}
 	}
 }
-
-// firstFailure returns the first error among results that is not that of an absent key.
-func firstFailure(results []Result) error {
-	for _, r := range results {
-		if r.Err != nil && !errors.Is(r.Err, ErrNotFound) {
-			return r.Err
-		}
-	}
-	return nil
-}
