@@ -158,7 +158,7 @@ func TestInnerPackagesImportOnlyWhatTheyMay(t *testing.T) {
 // askForMode lists the files that ask whether the cluster lends, broadcasts or is static, or which
 // release a member runs. New code for such clusters belongs in package legacy.
 const askForMode = `
-	view.go owner.go internal/broadcast/audience.go internal/nearcache/copies.go internal/nearcache/network.go
+	view.go owner.go standing.go internal/broadcast/audience.go internal/nearcache/copies.go internal/nearcache/network.go
 	internal/nearcache/owner.go internal/nearcache/write.go
 	internal/legacy/legacy.go
 	internal/order/writer.go internal/peers/modes.go internal/snapshot/cover.go

@@ -30,13 +30,16 @@ type quorate struct {
 
 const quorateMaxLoads = 4
 
-func newQuorate(s simulation, size, quorum int) *quorate {
+func newQuorate(s simulation, size, quorum int, edits ...func(*fleet)) *quorate {
 	q := &quorate{keys: testKeys(30)}
 	s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: time.Millisecond} })
 	q.fleet = &fleet{t: s.t.(*testing.T), net: s.net, quorum: quorum, groups: map[string]node.GroupConfig{
 		"rows":     {Load: q.load, Replicas: 2, MaxLoads: quorateMaxLoads},
 		"sessions": {Replicas: 2},
 	}}
+	for _, edit := range edits {
+		edit(q.fleet)
+	}
 	q.add(1)
 	q.add(size - 1)
 	if size >= quorum {

@@ -19,11 +19,12 @@ import (
 // fleet is a simulated cluster whose members start and stop as an orchestrator's pods do: many at
 // once, and each on a host of its own.
 type fleet struct {
-	t      *testing.T
-	net    *simnet.Network
-	groups map[string]node.GroupConfig // of each pod
-	quorum int                         // MinMembers of the pods that start next
-	dialed atomic.Int64                // open connections, without those of gossip
+	t       *testing.T
+	net     *simnet.Network
+	groups  map[string]node.GroupConfig // of each pod
+	quorum  int                         // MinMembers of the pods that start next
+	unclean bool                        // their UncleanRecovery
+	dialed  atomic.Int64                // open connections, without those of gossip
 
 	mu      sync.Mutex // guards following
 	started int
@@ -88,6 +89,7 @@ func (f *fleet) start() *pod {
 	crashed := new(atomic.Bool)
 	cfg := node.Config{Name: podName(number), Listener: mortalListener{listener, crashed}, Gossip: ip.String() + ":7946", Insecure: true}
 	cfg.MinMembers = f.quorum
+	cfg.UncleanRecovery = f.unclean
 	cfg.Machine().Gossip = host
 	cfg.Machine().Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
 		conn, err := host.Dial(ctx, netip.MustParseAddrPort(addr))

@@ -56,3 +56,17 @@ func TestAMemberWithoutAQuorumIsReadyAndShowsItsState(t *testing.T) {
 		t.Errorf("the stop has timed out:\n%s", logs)
 	}
 }
+
+func TestHUPChangesTheQuorumAndKeepsTheValues(t *testing.T) {
+	t.Parallel()
+	path := file(t, "conf.yaml", "")
+	p := serve(t, "--config", path, "--group", "g=1MiB", "--origin", "none", "--max-members", "3")
+	p.ask(http.MethodPut, value("g", "k"), "v")
+	p.reloadWith(path, "min-members: 2\n", `reloaded=["min-members"]`)
+	if got := p.ask(http.MethodGet, value("g", "k"), ""); !strings.Contains(got.body, "no quorum") || p.metric("p2pcache_min_members") != "2" {
+		t.Errorf("GET gives %v, and p2pcache_min_members is %s", got, p.metric("p2pcache_min_members"))
+	}
+	p.reloadWith(path, "min-members: 4\n", "configuration reload failed")
+	p.reloadWith(path, "", `needs_restart=[] reloaded=["min-members"]`)
+	p.want(value("g", "k"), reply{http.StatusOK, "v"})
+}

@@ -118,6 +118,11 @@ func (c *cluster) disturb() {
 		c.see(p, other.id, true)
 	case 12:
 		p.EndLease(c.now)
+	case 13: // either size is a majority
+		if p.SetSize(c.size+c.random.IntN(2), c.now) {
+			p.Expire(c.now)
+			p.Rejoin()
+		}
 	}
 }
 

@@ -1,0 +1,137 @@
+package node_test
+
+import (
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+)
+
+func withUncleanRecovery(f *fleet) { f.unclean = true }
+
+// failInDeploy lets one of three members leave, and a second one fail. It then replaces both.
+func (q *quorate) failInDeploy(fail func(...*pod)) (survivor *pod) {
+	pods := q.pods()
+	q.setSessions(pods[0], "old")
+	q.wantRows(pods...)
+	q.leave(pods[2])
+	q.awaitComplete()
+	fail(pods[1])
+	time.Sleep(5 * time.Second)
+	q.add(2)
+	return pods[0]
+}
+
+// silence cuts pods off, and leaves them running.
+func (q *quorate) silence(pods ...*pod) {
+	q.withdraw(pods)
+	q.isolate(pods...)
+}
+
+func (q *quorate) wantNoSessions(p *pod) {
+	q.t.Helper()
+	for _, key := range q.keys {
+		if v, err := p.group("sessions").Get(q.t.Context(), key); !errors.Is(err, node.ErrNotFound) {
+			q.t.Fatalf("%s: got %q, %v; want ErrNotFound", key, v.String(), err)
+		}
+	}
+}
+
+func hiddenProblemOf(p *pod) (node.Problem, bool) {
+	for _, problem := range p.Stats().Problems {
+		if problem.Kind == "entries-hidden" {
+			return problem, true
+		}
+	}
+	return node.Problem{}, false
+}
+
+func TestQuorumLossByACrashDropsAllEntriesByDefault(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		q := newQuorate(s, 3, 2)
+		survivor := q.failInDeploy(q.crash)
+		q.awaitComplete()
+		q.wantNoSessions(survivor)
+	})
+}
+
+func TestUncleanRecoveryKeepsOnlyTheEntriesWithoutAnOrigin(t *testing.T) {
+	for name, fail := range map[string]func(*quorate, ...*pod){"crash": (*quorate).crash, "silence": (*quorate).silence} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				q := newQuorate(s, 3, 2, withUncleanRecovery)
+				q.failInDeploy(func(pods ...*pod) { fail(q, pods...) })
+				q.number.Add(1) // the failed member may have invalidated the rows
+				q.awaitComplete()
+				q.wantSessions("old", q.pods()...)
+				q.wantRows(q.pods()...)
+			})
+		})
+	}
+}
+
+func TestUncleanRecoveryKeepsTheEntriesOfSeveralSurvivors(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		q := newQuorate(s, 3, 3, withUncleanRecovery)
+		q.setSessions(q.pods()[0], "old")
+		q.crash(q.pods()[2])
+		time.Sleep(5 * time.Second)
+		q.add(1)
+		q.awaitComplete()
+		q.wantSessions("old", q.pods()...)
+	})
+}
+
+func TestUncleanRecoveryDropsTheEntriesOfAMemberThatIsKnownToBeExcluded(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		q := newQuorate(s, 5, 3, withUncleanRecovery)
+		pods := q.pods()
+		q.setSessions(pods[0], "old")
+		q.isolate(pods[0])
+		time.Sleep(8 * time.Second)
+		if err := pods[1].group("sessions").Remove(t.Context(), q.keys...); err != nil {
+			t.Fatal(err)
+		}
+		q.crash(pods[2:]...)
+		q.net.Cut(nil)
+		q.add(1)
+		q.awaitComplete()
+		q.wantNoSessions(pods[0])
+	})
+}
+
+func TestProblemsListHiddenEntriesUntilTheJournalComes(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		q := newQuorate(s, 3, 2)
+		silent := q.pods()[1]
+		survivor := q.failInDeploy(q.silence)
+		time.Sleep(8 * time.Second)
+		p, _ := hiddenProblemOf(survivor)
+		if !p.Critical || !strings.Contains(p.Message, silent.Self().Name) || !strings.Contains(p.Remedy, "dropped within 4m") {
+			t.Errorf("got %+v, want a critical problem with the silent member and the time left", p)
+		}
+		q.net.Cut(nil)
+		waitFor(t, "the problem has ended", func() bool { _, ok := hiddenProblemOf(survivor); return !ok })
+	})
+}
+
+func TestProblemsListNoHiddenEntriesInAJoinOrWithoutAQuorum(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		q := newQuorate(s, 2, 2)
+		first := q.pods()[0]
+		q.setSessions(first, "kept")
+		stop := every(5*time.Millisecond, func() {
+			if p, ok := hiddenProblemOf(first); ok {
+				t.Errorf("got %+v", p)
+			}
+		})
+		defer stop()
+		q.leave(q.pods()[1])
+		time.Sleep(6 * time.Second)
+		q.add(2)
+		q.awaitComplete()
+		q.wantSessions("kept", q.pods()...)
+	})
+}
