@@ -68,13 +68,21 @@ groups:
           summary: '{{ $labels.instance }} reports tables that have lost their triggers'
           description: Queries of these tables run uncached, which adds load to the database. Run p2pcache members for the tables and the remedy. Look for a migration or a restore that dropped or disabled the triggers.
 
+      - alert: P2pcacheEntriesHidden
+        # A member drops these entries after 5 minutes, so P2pcacheProblem would be too late. The severity is that of the problem.
+        expr: p2pcache_problems{job="p2pcache", kind="entries-hidden"} > 0
+        for: 1m
+        annotations:
+          summary: '{{ $labels.instance }} hides entries that may have missed writes'
+          description: It drops them unless the members that it waits for respond within 5 minutes. Run p2pcache members for their names.
+
       - alert: P2pcacheProblem
         # Every problem that no other rule covers, including the kinds that programs add. The severity is that of the problem.
         # What remains of the last three kinds is what their rules miss, such as a certificate that is not yet valid, or an
         # origin that fails on too few members for P2pcacheOriginFails.
         expr: |
           p2pcache_problems{job="p2pcache",
-              kind!~"not-joined|reload-failed|database-lagging|triggers-lost|no-quorum|unencrypted|gossip-rejected|sql-cache-bypassed|sql-wrong-result"} > 0
+              kind!~"not-joined|reload-failed|database-lagging|triggers-lost|no-quorum|entries-hidden|unencrypted|gossip-rejected|sql-cache-bypassed|sql-wrong-result"} > 0
             unless (p2pcache_problems{kind="certificate-expiring"} and on (job, instance) p2pcache_certificate_expiring == 1)
             unless (p2pcache_problems{kind="snapshot-stuck"} and on (job, instance) p2pcache_snapshot_waiting_for)
             unless (p2pcache_problems{kind="origin-failing"} and on () ALERTS{alertname="P2pcacheOriginFails"})

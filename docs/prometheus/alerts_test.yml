@@ -258,6 +258,7 @@ tests:
       - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="database-lagging", severity="critical"}', values: '0x4 1x10 0x10'}
       - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="triggers-lost", severity="critical"}', values: '0x4 1x10 0x10'}
       - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="no-quorum", severity="critical"}', values: '1x20'}
+      - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="entries-hidden", severity="critical"}', values: '0x4 1x10 0x10'}
       - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="unencrypted", severity="critical"}', values: '1x20'}
       - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="sql-cache-bypassed", severity="critical"}', values: '1x20'}
       - {series: 'p2pcache_problems{job="p2pcache", instance="a", kind="sql-wrong-result", severity="critical"}', values: '1x20'}
@@ -297,6 +298,15 @@ tests:
             exp_annotations:
               summary: 'a cannot keep up with the changes of a database'
               description: Above MaxLag, Gets that depend on the database fail. Run p2pcache members for the database and the error. Check that PostgreSQL is up, reachable and not overloaded.
+      - {eval_time: 5m, alertname: P2pcacheEntriesHidden}
+      - {eval_time: 17m, alertname: P2pcacheEntriesHidden}
+      - eval_time: 7m
+        alertname: P2pcacheEntriesHidden
+        exp_alerts:
+          - exp_labels: {severity: critical, job: p2pcache, instance: a, kind: entries-hidden}
+            exp_annotations:
+              summary: 'a hides entries that may have missed writes'
+              description: It drops them unless the members that it waits for respond within 5 minutes. Run p2pcache members for their names.
       - {eval_time: 6m, alertname: P2pcacheTriggersLost}
       - {eval_time: 17m, alertname: P2pcacheTriggersLost}
       - eval_time: 12m

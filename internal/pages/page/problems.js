@@ -5,6 +5,7 @@ const problemClauses = new Map(Object.entries({
   'not-joined': 'a member has not joined the cluster',
   'gossip-rejected': 'another process may be failing to join',
   'no-quorum': 'the quorum is lost',
+  'entries-hidden': 'some entries are hidden',
   'certificate-expiring': 'a certificate needs attention',
   'origin-failing': 'the origin is failing',
   'reload-failed': 'a configuration reload has failed',
