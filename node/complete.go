@@ -32,6 +32,9 @@ func (n *Node) incomplete(v *peers.View, s *Stats) string {
 	case n.tenure.IsCatchingUp():
 		return "is syncing missed writes with other members"
 	}
+	if name := n.peers.Router().Unconfirmed(); name != "" { // its relay may be the only one
+		return "is checking whether its link to " + name + " is cut"
+	}
 	for _, stats := range s.Groups {
 		if g, ok := n.groups.find(stats.Name); ok {
 			if reason := g.incomplete(stats.Snapshot); reason != "" {

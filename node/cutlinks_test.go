@@ -283,6 +283,26 @@ func TestACutLinkIsRelayedUntilItIsRepaired(t *testing.T) {
 	}
 }
 
+// Otherwise its only relay would be called safe to stop until the cut is confirmed.
+func TestACutLinkIsShownFromItsFirstRelayedRequest(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		m := startMesh(s, 3, nil)
+		m.cut(cutKind{refuses: true}, "bc")
+		for _, key := range meshKeys {
+			mustGet(t, m.single[1], "old"+key, key)
+		}
+		for range 30 {
+			if s := m.nodes[1].Stats(); s.Incomplete == "" && len(s.CutLinks) == 0 {
+				t.Fatal("the member reports neither a cut link nor a check")
+			}
+			time.Sleep(100 * time.Millisecond)
+		}
+		if s := m.nodes[1].Stats(); s.Incomplete != "" || len(s.CutLinks) != 1 {
+			t.Errorf("the member %s, and has the cut links %v", s.Incomplete, s.CutLinks)
+		}
+	})
+}
+
 // b and c use secrets that only a accepts, so they have never reached each other.
 func TestACutLinkBetweenSecretsFailsNoInvalidation(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {

@@ -171,11 +171,11 @@ func (n *Node) Stats() Stats {
 	for _, g := range groups {
 		s.Groups = append(s.Groups, g.Stats())
 	}
-	s.CutLinks = n.cutLinks()
 	s.Certificates = certificateStats(n.expiries)
 	s.Problems = append(clusterProblems(n, &s), tlsFileProblems(n.certs.Rejected())...)
 	s.Problems = append(s.Problems, n.drainProblems()...)
 	s.Incomplete = n.incomplete(v, &s)
+	s.CutLinks = n.cutLinks() // after Incomplete, so that a cut that is confirmed now is in either
 	n.statsSources.addTo(&s)
 	s.Problems = listProblems(&s, groups)
 	return s

@@ -24,8 +24,8 @@ The members' current problems follow, each with its remedy: a failed join or rel
 origin, a lagging database and more. They do not change the exit code. Members of earlier releases do not report problems.
 
 A line on standard error reports whether it is safe to stop the next member. It is safe if all members respond, agree on the ring,
-and have every entry on its owner and all its replicas. Groups with replicas then also survive a crash. Further lines name each member
-whose traffic cannot be encrypted with the secret, and say why.
+and have every entry on its owner and all its replicas, and none is the only relay of a cut link. Groups with replicas then also survive
+a crash. Further lines name each member whose traffic cannot be encrypted with the secret, and say why.
 
 --wait blocks until it is safe, and also waits for a member that is still starting. It exits with 1 after --timeout, which defaults
 to 5m with --wait. A member that has not joined yet sees only itself, so deploy scripts should pass the cluster size in --expect.

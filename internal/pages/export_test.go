@@ -21,3 +21,6 @@ var SlowWritesOf = slowWritesOf
 
 // ProblemsOf merges the problems of members.
 var ProblemsOf = problemsOf
+
+// OnlyRelays names the members whose stop would separate two others.
+var OnlyRelays = onlyRelays

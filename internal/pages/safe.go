@@ -23,7 +23,8 @@ const (
 
 // Safety is the JSON document that says whether it is safe to stop the next member.
 type Safety struct {
-	// Safe means that all entries are at all their holders.
+	// Safe means that all entries are at all their holders, and that no member is the only relay
+	// of a cut link.
 	Safe bool `json:"safe"`
 
 	// Reasons says why that is not so, or not known. It is sorted by member.
@@ -64,6 +65,7 @@ type ownSafety struct {
 
 	Unreplicated []string          `json:"unreplicated,omitempty"`
 	Unencrypted  []UnencryptedLink `json:"unencrypted,omitempty"`
+	CutLinks     []CutLink         `json:"cut_links,omitempty"`
 
 	OwnProblems
 }
@@ -74,6 +76,7 @@ func (p *Pages) ownSafety() ownSafety {
 	own := ownSafety{Name: n.Self().Name, RingHash: stats.RingHash, Incomplete: stats.Incomplete}
 	own.MinMembers, own.NoQuorum = stats.MinMembers, stats.NoQuorum
 	own.Unencrypted = unencryptedLinks(stats.Encryption.Unencrypted)
+	own.CutLinks = cutLinks(stats.CutLinks)
 	own.OwnProblems = ownProblems(stats)
 	if state := p.state(); state != "ready" && own.Incomplete == "" {
 		own.Incomplete = "is " + state
@@ -130,7 +133,9 @@ func (s *safety) askAll() Safety {
 	})
 	doc := Safety{Members: len(members)}
 	unencrypted, problems := unencryptedMembers{}, map[string]OwnProblems{}
+	cuts := make(map[string][]CutLink, len(members))
 	for i, m := range members {
+		cuts[m.Name] = answers[i].CutLinks
 		problems[m.Name] = answers[i].OwnProblems
 		unencrypted.add(m.Name, answers[i].Unencrypted)
 		doc.Unreplicated = append(doc.Unreplicated, answers[i].Unreplicated...)
@@ -141,6 +146,9 @@ func (s *safety) askAll() Safety {
 		if text := whyUnsafe(m, answers[i], errs[i], own); text != "" {
 			doc.Reasons = append(doc.Reasons, Reason{m.Name, text})
 		}
+	}
+	if len(doc.Reasons) == 0 { // else some members have not told their links, or cannot relay
+		doc.Reasons = onlyRelays(cuts)
 	}
 	doc.Unencrypted = unencrypted.sorted()
 	doc.ClusterProblems = problemsOf(problems)

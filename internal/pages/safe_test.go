@@ -56,3 +56,32 @@ func TestItIsNotSafeIfAMemberCannotTell(t *testing.T) {
 	p.SetReady()
 	patiently(t, "the member is named", func() bool { return blames(safety(t, p), nodes[1], "earlier release") })
 }
+
+func TestItIsNotSafeWhileAMemberIsTheOnlyRelay(t *testing.T) {
+	// A cut such as "bca" means that b reaches c through a.
+	for _, test := range []struct{ members, cuts, want string }{
+		{"abc", "", ""},
+		{"abc", "bca", "a"},
+		{"abc", "bca cba", "a"},
+		{"abcd", "bca cba", ""},
+		{"abcd", "bca dba", "a"},
+		{"abcd", "bca cbd", ""},
+		{"abcde", "bda bea cda cea", "a"},
+		{"abcde", "bda cea", ""},
+	} {
+		cuts := make(map[string][]pages.CutLink)
+		for _, name := range strings.Split(test.members, "") {
+			cuts[name] = nil
+		}
+		for _, cut := range strings.Fields(test.cuts) {
+			cuts[cut[:1]] = append(cuts[cut[:1]], pages.CutLink{Member: cut[1:2], Via: cut[2:]})
+		}
+		got := ""
+		for _, r := range pages.OnlyRelays(cuts) {
+			got += r.Member
+		}
+		if got != test.want {
+			t.Errorf("%+v: the only relays are %q", test, got)
+		}
+	}
+}

@@ -79,6 +79,23 @@ func (r *Router) Cuts() (cuts []Cut) {
 	return cuts
 }
 
+// Unconfirmed returns the name of a member that is reached through a relay, while no check has yet
+// told whether its link is cut. It returns "" if there is none.
+func (r *Router) Unconfirmed() string {
+	for _, l := range r.Links() {
+		if l.via.Load() == nil {
+			continue
+		}
+		l.mu.Lock()
+		c := l.cut
+		l.mu.Unlock()
+		if c.confirmed == 0 && c.worksSince.IsZero() {
+			return l.target.Name
+		}
+	}
+	return ""
+}
+
 // HadCutLately reports whether a cut was confirmed within the last minute.
 func (r *Router) HadCutLately() bool { return r.cutSeen.IsWithin(lately) }
 
