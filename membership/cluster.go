@@ -55,6 +55,7 @@ type Cluster struct {
 
 	snapshot      atomic.Pointer[Snapshot]
 	unreached     atomic.Pointer[Isolation] // why others cannot reach this member; nil if not known
+	hasJoined     atomic.Bool               // a snapshot has shown it on the ring, beside another member
 	published     chan struct{}             // has an element if notifyLoop must run
 	flushRequests chan chan struct{}        // makes publishLoop publish now, then close the channel
 	pushPullSlots chan struct{}             // has an element for each push-pull under way

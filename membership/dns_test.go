@@ -18,6 +18,9 @@ type dnsName struct {
 	ips   []netip.Addr
 	srv   []net.SRV
 	drops []uint16 // the types of queries that get no answer
+
+	// held has the types of queries that are answered only once their channel is closed.
+	held map[uint16]chan struct{}
 }
 
 // Types of DNS records.
@@ -86,6 +89,9 @@ func answer(query []byte, truncates bool) []byte {
 	if slices.Contains(name.drops, kind) {
 		return nil
 	}
+	if release, ok := name.held[kind]; ok {
+		<-release
+	}
 	for i, data := range name.records(kind) {
 		if truncates && len(reply) > maxUDPAnswer {
 			reply[2] |= truncatedFlag
@@ -101,9 +107,11 @@ func answer(query []byte, truncates bool) []byte {
 // records returns the data of the records of one type.
 func (n dnsName) records(kind uint16) (all [][]byte) {
 	switch kind {
-	case typeA:
+	case typeA, typeAAAA:
 		for _, ip := range n.ips {
-			all = append(all, ip.AsSlice())
+			if ip.Is4() == (kind == typeA) {
+				all = append(all, ip.AsSlice())
+			}
 		}
 	case typeSRV:
 		for _, r := range n.srv {

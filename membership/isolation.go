@@ -66,16 +66,20 @@ func nameTaken(self, claimant Member) Isolation {
 
 // seedAttempt is the result of the last attempt to join through a seed.
 type seedAttempt struct {
-	err     error // nil if another member has answered, or errSelf
-	hasSelf bool  // one of the seed's addresses is this member
+	err        error // nil if another member has answered, or errSelf
+	isResolved bool  // the lookup has found an address
+	hasSelf    bool  // one of the seed's addresses is this member
 }
 
 // joinState is what a member without others on the ring knows of its attempts to join.
 type joinState struct {
 	firstJoinAt time.Time
-	err         error      // the most telling error of the seeds
+	hasSeeds    bool       // valid or not
+	isPending   bool       // the first attempt at a seed has not ended
+	err         error      // the most telling error of the seeds, which may be an invalid one
 	answered    bool       // another member has answered at a seed
 	isOwnSeed   bool       // so this may be the first member of its cluster
+	wasFirst    bool       // isFirst has been true with the present seeds
 	noCluster   *Isolation // see firstContact; may be nil
 	company     company
 }
@@ -123,6 +127,8 @@ func seedRemedy(err error) string {
 		return "check the seed's host name and its DNS records"
 	}
 	switch {
+	case errors.Is(err, errInvalidSeed):
+		return "correct the list of seeds"
 	case errors.Is(err, ErrSpeaksHTTP):
 		return "use the seed's gossip port instead of its HTTP port"
 	case errors.Is(err, errOtherSecret):
@@ -137,7 +143,9 @@ func seedRemedy(err error) string {
 func (b *addressBook) noteAttempt(s seed, attempt seedAttempt) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	b.wasFirst = b.joinStateLocked().isFirst()
 	b.attempts[s] = attempt
+	b.isOwnSeed = b.isOwnSeed || attempt.hasSelf
 }
 
 // noteContact records why no cluster has formed although a seed has answered, or nil.
@@ -167,12 +175,20 @@ func (b *addressBook) noteCompanyLocked(diff []change) {
 func (b *addressBook) joinState() joinState {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	state := joinState{firstJoinAt: b.firstJoinAt, noCluster: b.noCluster, company: b.company}
+	return b.joinStateLocked()
+}
+
+func (b *addressBook) joinStateLocked() joinState {
+	state := joinState{
+		firstJoinAt: b.firstJoinAt, hasSeeds: len(b.seeds) > 0 || b.invalid != nil, err: b.invalid,
+		isOwnSeed: b.isOwnSeed, wasFirst: b.wasFirst, noCluster: b.noCluster, company: b.company,
+	}
 	for _, s := range b.seeds {
 		attempt, tried := b.attempts[s]
-		state.isOwnSeed = state.isOwnSeed || attempt.hasSelf
 		switch {
-		case !tried, errors.Is(attempt.err, errSelf):
+		case !tried:
+			state.isPending = true
+		case errors.Is(attempt.err, errSelf):
 		case attempt.err == nil:
 			state.answered = true
 		default:

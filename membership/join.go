@@ -27,9 +27,10 @@ const (
 // contains the members that this one knew, unless ctx expired in the meantime. Join also waits up
 // to a second for them to acknowledge c, which usually suffices: see [Standing].
 //
-// A seed is a host:port or IP:port; the port defaults to [DefaultPort]. DNS names are resolved on
-// each attempt, and all of their addresses are tried. Seeds that refer to this member are ignored,
-// and if there are no others, Join returns nil.
+// A seed is a host:port or IP:port; the port defaults to [DefaultPort]. Each argument may list any
+// number of seeds, separated by commas, semicolons or white space. DNS names are resolved on each
+// attempt, and all of their addresses are tried, without waiting for an IP family whose lookup is
+// slow. Seeds that refer to this member are ignored, and if there are no others, Join returns nil.
 //
 // A name may also have SRV records, which give each member its own port:
 //
@@ -43,8 +44,8 @@ const (
 // forms use only address records.
 //
 // Even if Join fails, c remembers the seeds, and keeps retrying those that are not members until it
-// is closed. The exception is a seed that cannot be parsed: Join then returns an error and
-// remembers none of them. [Cluster.Isolation] has the result of the retries.
+// is closed. [Cluster.Isolation] has the result of the retries. If a seed cannot be parsed, Join
+// uses the valid ones, and returns an error even if one of them has answered.
 //
 // Other errors are [ErrClosed], ctx's error, the reason why no seed was reached, such as
 // [ErrSpeaksHTTP], and a [*NameTakenError] if another live member has this member's name. Join also
@@ -54,17 +55,22 @@ func (c *Cluster) Join(ctx context.Context, seeds ...string) error {
 	return callError("join the cluster", c.join(ctx, seeds))
 }
 
-func (c *Cluster) join(ctx context.Context, texts []string) error {
-	seeds, err := parseSeeds(texts)
-	if err != nil {
-		return err
-	}
+func (c *Cluster) join(ctx context.Context, lists []string) error {
 	if c.ctx.Err() != nil {
 		return ErrClosed
 	}
-	if err := c.addressBook.addSeeds(seeds); err != nil {
+	seeds, invalid := parseSeeds(lists...)
+	if err := c.addressBook.addSeeds(seeds, invalid); err != nil {
 		return err
 	}
+	err := c.joinSeeds(ctx, seeds)
+	if err != nil && invalid != nil {
+		return fmt.Errorf("%w; %w", invalid, err)
+	}
+	return cmp.Or(err, invalid)
+}
+
+func (c *Cluster) joinSeeds(ctx context.Context, seeds []seed) error {
 	ctx, cancel := c.untilClosed(ctx)
 	defer cancel()
 	results := c.forEach(len(seeds), func(i int) error { return c.joinSeed(ctx, seeds[i]) })
@@ -121,11 +127,70 @@ func (c *Cluster) joinSeed(ctx context.Context, s seed) error {
 	return attempt.err
 }
 
+// trySeed looks up s, and tries its addresses. The resolver returns nothing until it has the
+// answers for both IP families, and some firewalls drop the queries for one. So if the lookup is
+// slow, each family is also tried alone.
 func (c *Cluster) trySeed(ctx context.Context, s seed) seedAttempt {
-	found, err := s.resolve(ctx)
-	if err != nil {
-		return seedAttempt{err: err}
+	both, lookedUp := c.startAttempt(ctx, s, bothFamilies)
+	select {
+	case <-lookedUp:
+		return <-both
+	case <-time.After(bothFamiliesWait):
 	}
+	own, _ := c.startAttempt(ctx, s, onlyIPv4)
+	other, _ := c.startAttempt(ctx, s, onlyIPv6)
+	if !c.transport.Advertised().Addr().Is4() {
+		own, other = other, own
+	}
+	var failed seedAttempt
+	for both != nil || own != nil {
+		var attempt seedAttempt
+		select {
+		case attempt = <-both:
+			if attempt.isResolved {
+				return attempt
+			}
+			both = nil
+		case attempt = <-own:
+			own = nil
+		case attempt = <-other:
+			if attempt.err != nil {
+				continue // running members may refuse connections in a family that they do not use
+			}
+		}
+		if attempt.err == nil {
+			return attempt
+		}
+		if !failed.isResolved {
+			failed = attempt
+		}
+	}
+	return failed
+}
+
+// startAttempt tries the addresses of s in a family. lookedUp is closed when their lookup has
+// ended. The result need not be received.
+func (c *Cluster) startAttempt(ctx context.Context, s seed, f family) (_ <-chan seedAttempt, lookedUp <-chan struct{}) {
+	result, ended := make(chan seedAttempt, 1), make(chan struct{})
+	err := c.spawn(func() {
+		found, err := s.resolve(ctx, f)
+		close(ended)
+		if err != nil {
+			result <- seedAttempt{err: err}
+			return
+		}
+		attempt := c.tryAddrs(ctx, s, found)
+		attempt.isResolved = true
+		result <- attempt
+	})
+	if err != nil {
+		close(ended)
+		result <- seedAttempt{err: err}
+	}
+	return result, ended
+}
+
+func (c *Cluster) tryAddrs(ctx context.Context, s seed, found seedAddrs) seedAttempt {
 	if found.targetErr != nil && ctx.Err() == nil {
 		c.log.once("targets "+s.String(), logEvent{
 			level: zerolog.WarnLevel, text: "cannot resolve some SRV targets of a seed; using the remaining targets", err: found.targetErr,
@@ -146,6 +211,9 @@ func (c *Cluster) trySeed(ctx context.Context, s seed) seedAttempt {
 		return seedAttempt{err: cmp.Or(found.targetErr, errSelf), hasSelf: true}
 	}
 	err = c.joinAddrs(ctx, others)
+	if errors.Is(err, errRefused) {
+		err = cmp.Or(found.targetErr, err) // a member may run at the target that is unknown
+	}
 	return seedAttempt{err: err, hasSelf: len(others) < len(addrs) || errors.Is(err, errSelf)}
 }
 

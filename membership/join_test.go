@@ -44,16 +44,23 @@ func TestASeedThatIsNotThereYetIsJoinedWhenItAppears(t *testing.T) {
 	agree(t, a, b)
 }
 
-func TestJoinRemembersNothingThatItCannotParse(t *testing.T) {
+func TestJoinUsesTheSeedsBesideAnInvalidOne(t *testing.T) {
 	t.Parallel()
 	a, b := start(t, config("a")), start(t, config("b"))
 	err := a.Join(deadline(t), b.Self().GossipAddr, "127.0.0.1:none")
 	if err == nil || !strings.Contains(err.Error(), `"127.0.0.1:none"`) {
 		t.Errorf("Join: %v, want an error that names the bad seed", err)
 	}
-	if len(a.Snapshot().Members) != 1 {
-		t.Error("a joined a seed beside the bad one")
+	agree(t, a, b)
+}
+
+func TestJoinTakesListsWithSpacesAndEmptyItems(t *testing.T) {
+	t.Parallel()
+	a, b, c := start(t, config("a")), start(t, config("b")), start(t, config("c"))
+	if err := a.Join(deadline(t), "", " "+b.Self().GossipAddr+", ;\t"+c.Self().GossipAddr+",\r\n"); err != nil {
+		t.Error(err)
 	}
+	agree(t, a, b, c)
 }
 
 func TestJoinOfNobodyOrOneselfDoesNothing(t *testing.T) {

@@ -25,6 +25,9 @@ var (
 	// refuse it.
 	errHungUp = errors.New("connection closed without a response")
 
+	// errRefused says that a host is up, and nothing listens at the port.
+	errRefused = errors.New("connection refused")
+
 	// These are the findings of explainHangUp.
 	errOtherSecret = errors.New("the cluster secrets probably differ")
 	errOtherLabel  = errors.New("the cluster names probably differ")
@@ -37,10 +40,13 @@ func isRejection(err error) bool {
 // isPermanent reports whether a retry does not help until a setting is changed.
 func isPermanent(err error) bool { return isRejection(err) || errors.Is(err, ErrSpeaksHTTP) }
 
-// moreTelling returns the one of two errors of seeds to report. first may be nil.
+// moreTelling returns the one of two errors of seeds to report. first may be nil. The result is
+// errRefused only if both are.
 func moreTelling(first, second error) error {
 	switch {
 	case first == nil, isRejection(second) && !isRejection(first), isPermanent(second) && !isPermanent(first):
+		return second
+	case errors.Is(first, errRefused) && !errors.Is(second, errRefused):
 		return second
 	}
 	return first
@@ -67,9 +73,9 @@ func (e attemptsError) with(err error) attemptsError {
 	return attemptsError{e.count + more.count, moreTelling(e.example, more.example)}
 }
 
-// explainJoinError returns an error that wraps ErrSpeaksHTTP, gossipnet.ErrOtherCluster or
-// errHungUp if that is the cause of err, and otherwise the printable text of err. It has to compare
-// texts, because memberlist does not wrap errors.
+// explainJoinError returns an error that wraps ErrSpeaksHTTP, gossipnet.ErrOtherCluster,
+// errHungUp or errRefused if that is the cause of err, and otherwise the printable text of err. It
+// has to compare texts, because memberlist does not wrap errors.
 func explainJoinError(ctx context.Context, network Network, addr netip.AddrPort, err error) error {
 	if err == nil {
 		return nil
@@ -88,6 +94,8 @@ func explainJoinError(ctx context.Context, network Network, addr netip.AddrPort,
 		return fmt.Errorf("%s: %w", addr, gossipnet.ErrOtherCluster)
 	case hungUp:
 		return fmt.Errorf("%s: %w", addr, errHungUp)
+	case strings.Contains(text, errRefused.Error()), strings.Contains(text, "actively refused"): // the latter on Windows
+		return fmt.Errorf("%s: %w", addr, errRefused)
 	case strings.Contains(text, addr.String()):
 		return errors.New(text)
 	}

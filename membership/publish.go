@@ -66,6 +66,7 @@ func (c *Cluster) publishSnapshot() {
 	if len(diff) > 0 || next.NameTaken != last.NameTaken {
 		next.Version, next.Left = last.Version+1, appendLeft(last.Left, diff)
 		c.snapshot.Store(&next)
+		c.noteJoined(next)
 		c.addressBook.update(diff, time.Now())
 		if c.cfg.OnSnapshot == nil {
 			c.ackRequests.setSeen(next.Members)

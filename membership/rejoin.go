@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -134,7 +135,10 @@ type addressBook struct {
 
 	// See joinState for these.
 	attempts    map[seed]seedAttempt
+	invalid     error
 	firstJoinAt time.Time
+	isOwnSeed   bool
+	wasFirst    bool
 	noCluster   *Isolation
 	company     company
 }
@@ -154,10 +158,14 @@ func newAddressBook() *addressBook {
 	}
 }
 
-// addSeeds adds all seeds, or none if that would be too many.
-func (b *addressBook) addSeeds(seeds []seed) error {
+// addSeeds adds all seeds, or none if that would be too many. invalid says why further ones cannot
+// be used, and may be nil.
+func (b *addressBook) addSeeds(seeds []seed, invalid error) error {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if len(b.seeds) == 0 {
+		b.firstJoinAt = time.Now()
+	}
 	all := b.seeds
 	for _, s := range seeds {
 		if !slices.Contains(all, s) {
@@ -165,12 +173,13 @@ func (b *addressBook) addSeeds(seeds []seed) error {
 		}
 	}
 	if len(all) > MaxSeeds {
-		return fmt.Errorf("too many seeds: got %d, the limit is %d", len(all), MaxSeeds)
+		b.invalid = fmt.Errorf("too many seeds: got %d, the limit is %d", len(all), MaxSeeds)
+		return b.invalid
 	}
-	if len(b.seeds) == 0 {
-		b.firstJoinAt = time.Now()
+	if len(all) > len(b.seeds) || invalid != nil {
+		b.wasFirst = false // a member may be running at a new seed
 	}
-	b.seeds = all
+	b.seeds, b.invalid = all, cmp.Or(b.invalid, invalid)
 	signal(b.wake)
 	return nil
 }

@@ -2,12 +2,14 @@ package membership
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
 	"slices"
 	"strconv"
 	"strings"
+	"unicode"
 
 	"github.com/rs/zerolog"
 )
@@ -62,38 +64,46 @@ func (s seed) String() string {
 	return text
 }
 
-// CheckSeed returns an error if [Cluster.Join] would reject text as a seed. It does no DNS lookup.
+// CheckSeed returns an error if [Cluster.Join] would reject a seed in text, which may be a list. It
+// does no DNS lookup.
 func CheckSeed(text string) error {
-	if _, err := parseSeed(text); err != nil {
+	if _, err := parseSeeds(text); err != nil {
 		return fmt.Errorf("membership: %w", err)
 	}
 	return nil
 }
 
-func parseSeeds(texts []string) ([]seed, error) {
-	seeds := make([]seed, 0, len(texts))
-	for _, text := range texts {
-		s, err := parseSeed(text)
-		if err != nil {
-			return nil, err
-		}
-		if !slices.Contains(seeds, s) {
-			seeds = append(seeds, s)
+// parseSeeds returns the valid seeds in some lists, without duplicates. The error is that of the
+// first invalid one.
+func parseSeeds(lists ...string) (seeds []seed, invalid error) {
+	for _, list := range lists {
+		for text := range strings.FieldsFuncSeq(list, isSeedSeparator) {
+			s, err := parseSeed(text)
+			switch {
+			case err != nil:
+				invalid = cmp.Or(invalid, err)
+			case !slices.Contains(seeds, s):
+				seeds = append(seeds, s)
+			}
 		}
 	}
-	return seeds, nil
+	return seeds, invalid
 }
+
+func isSeedSeparator(r rune) bool { return r == ',' || r == ';' || unicode.IsSpace(r) }
+
+var errInvalidSeed = errors.New("invalid seed")
 
 // parseSeed accepts host:port, host, IP:port, IP and [IPv6]:port, each with or without a prefix.
 func parseSeed(text string) (seed, error) {
 	prefix, addr := cutSeedPrefix(strings.ToLower(text))
 	host, port, err := splitSeed(addr)
 	if err != nil {
-		return seed{}, fmt.Errorf("invalid seed %q: must be host:port: %w", text, err)
+		return seed{}, fmt.Errorf("%w %q: must be host:port: %w", errInvalidSeed, text, err)
 	}
 	s, err := newSeed(prefix, host, port)
 	if err != nil {
-		return seed{}, fmt.Errorf("invalid seed %q: %w", text, err)
+		return seed{}, fmt.Errorf("%w %q: %w", errInvalidSeed, text, err)
 	}
 	return s, nil
 }

@@ -61,9 +61,13 @@ func FuzzSeed(f *testing.F) {
 	f.Add("cache.example.com:7946")
 	f.Add("[::1]:1")
 	f.Fuzz(func(t *testing.T, text string) {
+		listErr := membership.CheckSeed(text)
 		s, err := membership.ParseSeed(text)
 		if err != nil {
 			return
+		}
+		if listErr != nil {
+			t.Errorf("seed %q is invalid as a list: %v", text, listErr)
 		}
 		if again, err := membership.ParseSeed(s); again != s || err != nil {
 			t.Errorf("seed %q is %q, which is %q, %v", text, s, again, err)

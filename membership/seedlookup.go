@@ -23,6 +23,20 @@ const (
 	// slowLookupWait is how long the other lookups for a seed may take once one has found an
 	// address. A name server that drops some queries must not hold up the rest.
 	slowLookupWait = 500 * time.Millisecond
+
+	// bothFamiliesWait is how long a lookup of both IP families may take before each is also looked
+	// up alone. It is not done at once, because a lookup of a family that a name lacks goes on to
+	// the other search domains.
+	bothFamiliesWait = 200 * time.Millisecond
+)
+
+// family selects the addresses of a name, as the network of net.Resolver.LookupNetIP.
+type family string
+
+const (
+	bothFamilies family = "ip"
+	onlyIPv4     family = "ip4"
+	onlyIPv6     family = "ip6"
 )
 
 // seedAddrs are the current addresses of a seed.
@@ -33,10 +47,10 @@ type seedAddrs struct {
 }
 
 // resolve looks up s. It fails only if it finds no address.
-func (s seed) resolve(ctx context.Context) (seedAddrs, error) {
+func (s seed) resolve(ctx context.Context, f family) (seedAddrs, error) {
 	var found seedAddrs
 	byIPs := func(ctx context.Context) (err error) {
-		found.fromIPs, err = lookUpHost(ctx, s.host, cmp.Or(s.port, DefaultPort))
+		found.fromIPs, err = lookUpHost(ctx, f, s.host, cmp.Or(s.port, DefaultPort))
 		return err
 	}
 	bySRV := func(ctx context.Context) error {
@@ -44,7 +58,7 @@ func (s seed) resolve(ctx context.Context) (seedAddrs, error) {
 		if err != nil {
 			return err
 		}
-		found.fromSRV, found.targetErr = targets.resolve(ctx)
+		found.fromSRV, found.targetErr = targets.resolve(ctx, f)
 		if len(found.fromSRV) == 0 {
 			return found.targetErr
 		}
@@ -99,8 +113,8 @@ func lookUpAll(ctx context.Context, lookups ...func(context.Context) error) erro
 }
 
 // lookUpHost returns each IP of host with each of the ports. host may be an IP itself.
-func lookUpHost(ctx context.Context, host string, ports ...uint16) ([]netip.AddrPort, error) {
-	ips, err := lookUpIPs(ctx, host)
+func lookUpHost(ctx context.Context, f family, host string, ports ...uint16) ([]netip.AddrPort, error) {
+	ips, err := lookUpIPs(ctx, f, host)
 	if err != nil {
 		return nil, err
 	}
@@ -119,11 +133,11 @@ func lookUpHost(ctx context.Context, host string, ports ...uint16) ([]netip.Addr
 	return addrs, nil
 }
 
-func lookUpIPs(ctx context.Context, host string) ([]netip.Addr, error) {
+func lookUpIPs(ctx context.Context, f family, host string) ([]netip.Addr, error) {
 	if ip, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{ip}, nil
 	}
-	return net.DefaultResolver.LookupNetIP(ctx, "ip", host)
+	return net.DefaultResolver.LookupNetIP(ctx, string(f), host)
 }
 
 // srvTargets has the ports of each host in the SRV records of a seed. Priorities and weights do not
@@ -174,7 +188,7 @@ func lookUpSRV(ctx context.Context, name string) ([]*net.SRV, error) {
 
 // resolve returns the addresses of up to maxSRVTargets random targets. If some of them cannot be
 // resolved, it returns the addresses of the others, and an error.
-func (t srvTargets) resolve(ctx context.Context) ([]netip.AddrPort, error) {
+func (t srvTargets) resolve(ctx context.Context, f family) ([]netip.AddrPort, error) {
 	hosts := slices.Collect(maps.Keys(t))
 	shuffle(hosts)
 	hosts = hosts[:min(len(hosts), maxSRVTargets)]
@@ -182,7 +196,7 @@ func (t srvTargets) resolve(ctx context.Context) ([]netip.AddrPort, error) {
 	lookups := make([]func(context.Context) error, len(hosts))
 	for i, host := range hosts {
 		lookups[i] = func(ctx context.Context) (err error) {
-			addrs[i], err = lookUpHost(ctx, host, t[host]...)
+			addrs[i], err = lookUpHost(ctx, f, host, t[host]...)
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"testing"
+	"time"
 
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
@@ -29,7 +30,7 @@ func (n dialLog) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error
 func memberAt(network *simnet.Network, addr string) membership.Config {
 	ip := netip.MustParseAddrPort(addr).Addr()
 	cfg := steady(addr)
-	cfg.HTTPAddr = ip.String() + ":80"
+	cfg.HTTPAddr = netip.AddrPortFrom(ip, 80).String()
 	cfg.Bind = addr
 	cfg.Network = network.Host(ip)
 	return cfg
@@ -161,5 +162,44 @@ func TestSeedWhoseOtherTargetsAreUnknownIsNotThisMemberAlone(t *testing.T) {
 	c := start(t, memberAt(simnet.New(simnet.Config{}), "10.0.0.1:1"))
 	if err := c.Join(t.Context(), "srv.partly.test"); err == nil || !strings.Contains(err.Error(), "gone.partly.test") {
 		t.Errorf("Join returns %v, want the target that is unknown", err)
+	}
+}
+
+func TestSeedAddressesAreTriedAsEachFamilyAnswers(t *testing.T) {
+	t.Parallel()
+	for dropped, addr := range map[uint16]string{typeAAAA: "10.0.0.1:7946", typeA: "[fd00::1]:7946"} {
+		name, ip := fmt.Sprintf("drops%d.families.test", dropped), netip.MustParseAddrPort(addr).Addr()
+		release := make(chan struct{})
+		publish(t, name, dnsName{ips: []netip.Addr{ip}, held: map[uint16]chan struct{}{dropped: release}})
+		network := simnet.New(simnet.Config{})
+		start(t, memberAt(network, addr))
+		joiner := start(t, memberAt(network, netip.AddrPortFrom(ip.Next(), 7946).String()))
+		ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second) // before the resolver gives up
+		if err := joiner.Join(ctx, name+":7946"); err != nil {
+			t.Errorf("%s: %v", name, err)
+		}
+		cancel()
+		close(release)
+	}
+}
+
+func TestSeedFamilyThatAnswersLateIsStillTried(t *testing.T) {
+	t.Parallel()
+	const name, refusing = "late.families.test", "[fd00::1]:7946"
+	release := make(chan struct{})
+	publish(t, name, dnsName{ips: []netip.Addr{ipOf(1), netip.MustParseAddr("fd00::1")}, held: map[uint16]chan struct{}{typeA: release}})
+	network, dialed := simnet.New(simnet.Config{}), new(sync.Map)
+	start(t, memberAt(network, "10.0.0.1:7946"))
+	cfg := memberAt(network, "10.0.0.2:7946")
+	cfg.Network = dialLog{cfg.Network, dialed}
+	joiner, joined := start(t, cfg), make(chan error)
+	go func() { joined <- joiner.Join(t.Context(), name+":7946") }()
+	eventually(t, "the IPv6 address is tried", func() bool {
+		_, ok := dialed.Load(refusing)
+		return ok
+	})
+	close(release)
+	if err := <-joined; err != nil {
+		t.Error(err)
 	}
 }

@@ -49,10 +49,13 @@ type NameTakenError = membership.NameTakenError
 var ErrSeedSpeaksHTTP = membership.ErrSpeaksHTTP
 
 // Join connects the node to a cluster through seeds, which are the gossip addresses of other
-// members. A seed is a host:port, or a DNS name that may resolve to several addresses. Join returns
-// an error if it has reached no seed by the time ctx ends. It fails immediately if a seed is
-// malformed or [Config.Gossip] is empty. It also fails if a seed answers, but no member is
-// reachable at the address that it advertises: see [Config.AdvertiseGossip].
+// members. A seed is a host:port, or a DNS name that may resolve to several addresses. Each
+// argument may list any number of seeds, separated by commas, semicolons or white space.
+//
+// Join returns an error if it has reached no seed by the time ctx ends, and immediately if
+// [Config.Gossip] is empty. It also fails if a seed answers, but no member is reachable at the
+// address that it advertises: see [Config.AdvertiseGossip]. If a seed is malformed, Join uses the
+// others, and returns an error even if it has joined. That seed stays listed in [Stats.Problems].
 //
 // A name may have SRV records, which give each member its own port: _gossip._tcp.example.com,
 // Consul's cache.service.consul, or any name after the prefix dnssrv+. The rules are those of
@@ -60,7 +63,7 @@ var ErrSeedSpeaksHTTP = membership.ErrSpeaksHTTP
 //
 // After success, and after any other error, the node keeps trying the seeds in the background until
 // it is closed. It therefore finds a seed that starts later, and the cluster merges again after a
-// network partition. Meanwhile, [Stats.Problems] says why the node has not joined.
+// network partition. Meanwhile, [Node.Ready] and [Stats.Problems] say why the node has not joined.
 //
 // If a live member already has this node's name, Join returns a [*NameTakenError]. The node then
 // serves through the other members, and owns no keys until that member is gone.
@@ -68,6 +71,7 @@ func (n *Node) Join(ctx context.Context, seeds ...string) error {
 	if n.cluster == nil {
 		return fmt.Errorf("node: cannot join the cluster: gossip is disabled; set %s", n.cfg.nameOf("Config.Gossip"))
 	}
+	n.invalidSeeds.note(seeds)
 	err := n.cluster.Join(cmp.Or(ctx, context.Background()), seeds...)
 	n.peers.Apply(n.cluster.Snapshot())
 	if err == nil {
@@ -80,7 +84,8 @@ func (n *Node) Join(ctx context.Context, seeds ...string) error {
 	return fmt.Errorf("node: cannot join the cluster: %w", cause)
 }
 
-// CheckSeed returns an error if [Node.Join] would reject the syntax of seed. It resolves no names.
+// CheckSeed returns an error if [Node.Join] would reject the syntax of seed, which may be a list.
+// It resolves no names.
 func CheckSeed(seed string) error { return membership.CheckSeed(seed) }
 
 // CheckPeer returns an error if [Node.SetPeers] would reject url. tls says whether the cluster uses

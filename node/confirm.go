@@ -28,6 +28,7 @@ func (n *Node) connect(ctx context.Context, m membership.Member) error {
 	err := message.Identify(ctx, client, m.Name, &n.clock)
 	if err != nil {
 		n.peers.SuspectLink(m.Name)
+		n.contact.suspected.Store(true)
 	}
 	return err
 }
@@ -36,6 +37,7 @@ func (n *Node) connect(ctx context.Context, m membership.Member) error {
 func (n *Node) identify() transport.Response {
 	if n.cluster != nil {
 		n.cluster.Connected()
+		n.contact.identified.Note()
 	}
 	return message.IdentityReply(n.name, n.clock.Now())
 }

@@ -37,6 +37,7 @@ func (n *Node) Leave(ctx context.Context) error {
 	ctx, first := cmp.Or(ctx, context.Background()), false
 	n.leaving.Do(func() {
 		first = true
+		n.isLeaving.Store(true)
 		n.left = make(chan struct{})
 	})
 	if first {

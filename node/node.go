@@ -93,6 +93,11 @@ type Node struct {
 
 	addressLost chan struct{} // closed when the machine no longer has the advertised address
 
+	contact      contact
+	invalidSeeds invalidSeeds
+	wasReady     atomic.Bool // the last call of Ready has returned nil
+	isLeaving    atomic.Bool // Leave was called
+
 	shuttingDown chan struct{} // closed when Leave takes no more requests
 
 	leaving  sync.Once

@@ -80,7 +80,7 @@ func (o *owners) TryBegin(hash uint64) (r tenure.Running, ok bool) {
 }
 
 // CheckQuorum implements order.Cluster.
-func (o *owners) CheckQuorum() error { return o.node.checkQuorum() }
+func (o *owners) CheckQuorum() error { return o.node.checkWritable() }
 
 // IsStatic implements order.Cluster.
 func (o *owners) IsStatic() bool { return o.node.peers.View().Static }

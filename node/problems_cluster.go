@@ -14,9 +14,7 @@ const problemEntriesHidden ProblemKind = "entries-hidden"
 
 // clusterProblems returns the problems of this member's place in the cluster.
 func clusterProblems(n *Node, s *Stats) (problems []Problem) {
-	if p, ok := isolationProblem(n); ok {
-		problems = append(problems, p)
-	}
+	problems = joinProblems(n)
 	if s.NoQuorum {
 		problems = append(problems, quorumProblem(s, n.cfg.nameOf("Config.MinMembers")))
 	}

@@ -2,15 +2,73 @@ package node
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 )
 
-// This file derives problems from a member's Stats. The functions of AddStats have run by then, so
-// what they have appended counts too.
+// problemInvalidSeed is the kind of a seed that Join cannot parse.
+const problemInvalidSeed ProblemKind = "invalid-seed"
+
+// invalidSeeds remembers what Join could not parse. A member that has joined by its other seeds
+// may depend on that one at its next start. It is safe for concurrent use.
+type invalidSeeds struct {
+	mu       sync.Mutex // guards problems
+	problems []Problem
+}
+
+func (s *invalidSeeds) note(lists []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, list := range lists {
+		err := CheckSeed(list)
+		if err == nil {
+			continue
+		}
+		p := Problem{
+			Kind:    problemInvalidSeed,
+			Message: "ignoring an " + errors.Unwrap(err).Error(), // without the prefix of package membership
+			Remedy:  "correct the list of seeds, and restart this member",
+		}
+		if len(s.problems) < maxProblemsOfKind && !slices.Contains(s.problems, p) {
+			s.problems = append(s.problems, p)
+		}
+	}
+}
+
+func (s *invalidSeeds) list() []Problem {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.problems)
+}
+
+// joinProblems returns the problems that keep a member out of its cluster, or may do so.
+func joinProblems(n *Node) []Problem {
+	problems := n.invalidSeeds.list()
+	p, isolated := isolationProblem(n)
+	switch cutOff := n.contact.err(n.peers.View()); {
+	case cutOff != nil && isolated:
+		p.Critical = true
+		p.Message += "; " + cutOff.Error()
+	case cutOff != nil:
+		p = Problem{
+			Kind:     ProblemUnreachable,
+			Critical: true,
+			Message:  cutOff.Error(),
+			Remedy:   "check the firewalls, proxies and certificates between this member and the others' HTTP addresses",
+		}
+	case !isolated:
+		return problems
+	}
+	return append(problems, p)
+}
+
+// The following functions derive problems from a member's Stats. The functions of AddStats have run
+// by then, so what they have appended counts too.
 
 func certificateProblems(certificates []CertificateStats, now time.Time) (problems []Problem) {
 	for _, c := range certificates {

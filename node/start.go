@@ -244,6 +244,7 @@ func (n *Node) gossip() error {
 	n.cluster = cluster
 	n.peers.SetCluster(cluster)
 	n.standing.SetCluster(cluster)
+	n.tasks.Go(n.watchContact)
 	if err := keys.GiveGossip(cluster, nil); err != nil {
 		return err
 	}

@@ -149,15 +149,18 @@ func (g *Group) writeAll(ctx context.Context, writes []order.One, patience time.
 // writeAfterPending waits for the pending invalidations of a key, which would otherwise remove the
 // result of this write.
 func (g *Group) writeAfterPending(ctx context.Context, key string, c *message.Change, until time.Time) message.Result {
-	if err := g.node.checkQuorum(); err != nil {
+	if err := g.node.checkWritable(); err != nil {
 		return message.Result{Err: err}
 	}
 	if err := g.retries.AwaitEarlier(ctx, key, c.Op, until); err != nil {
-		return message.Result{Err: cmp.Or(g.node.checkQuorum(), err)}
+		return message.Result{Err: cmp.Or(g.node.checkWritable(), err)}
 	}
 	now := time.Now()
 	return g.order.Write(ctx, key, c, now, until.Sub(now))
 }
+
+// checkWritable returns a *message.UnreachableError if no write can succeed now.
+func (n *Node) checkWritable() error { return cmp.Or(n.checkQuorum(), n.checkContact()) }
 
 // endWrite is the last step of each write of a key.
 func (g *Group) endWrite(ctx context.Context, key string, c *message.Change, started time.Time, result *message.Result) {
@@ -213,9 +216,23 @@ func removePrefix(ctx context.Context, g *Group, prefix string) error {
 	}
 	before := g.beforeRemoval(ctx, []string{prefix}, true)
 	started := time.Now()
-	err := g.retries.RemoveAll(ctx, prefix)
+	err := g.removeAll(ctx, prefix)
 	g.meter.Write(time.Since(started), message.IsUnreachable(err))
 	return cmp.Or(before, g.writeError(err))
+}
+
+// removeAll invalidates a prefix on all members. A member that is cut off does not wait for them.
+func (g *Group) removeAll(ctx context.Context, prefix string) error {
+	cutOff := g.node.checkContact()
+	if cutOff == nil {
+		return g.retries.RemoveAll(ctx, prefix)
+	}
+	if g.cfg.Load != nil {
+		ended, cancel := context.WithCancel(ctx)
+		cancel()
+		_ = g.retries.RemoveAll(ended, prefix) // the invalidation is pending now, or logged as abandoned
+	}
+	return cutOff
 }
 
 // Purge invalidates all keys of the group on every member. It is [Group.RemovePrefix] with an empty

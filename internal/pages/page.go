@@ -36,7 +36,7 @@ const index = `p2pcache member %s
 /metrics                    Prometheus metrics
 /healthz                    liveness probe
 /readyz                     readiness probe
-/readyz?strict              also fails while this member is cut off from its cluster
+/readyz?strict              also fails until this member has joined, and while it is cut off
 /debug/ring                 the member list of this member
 /debug/ring?group=&key=     the owners of a key
 /debug/key?group=&key=      the members that cache a key

@@ -96,8 +96,6 @@ type shownNode struct {
 	ownHot   func() Hot
 	public   http.Handler // for the node's address
 	operator http.Handler // for the operators' address
-
-	isolation isolation // for strict probes
 }
 
 // New returns Pages that show no node yet. They report that the node is not ready because it is

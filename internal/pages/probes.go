@@ -1,9 +1,8 @@
 package pages
 
 import (
+	"errors"
 	"net/http"
-	"sync"
-	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -12,13 +11,9 @@ const (
 	healthPath = "/healthz"
 	readyPath  = "/readyz"
 
-	// strictParameter makes readyPath fail also for a member that is cut off from its cluster. That
-	// is not the default, because a StatefulSet may start a pod only once the last one is ready.
+	// strictParameter makes readyPath also fail whenever node.Node.Ready does. That is not the
+	// default, because a StatefulSet may start a pod only once the last one is ready.
 	strictParameter = "strict"
-
-	// isolationMaxAge bounds the cost of strict probes. Everybody may send them, and the statistics
-	// of thousands of groups are expensive.
-	isolationMaxAge = time.Second
 )
 
 // IsProbe reports whether r asks for health or readiness. These pages need no node.
@@ -41,9 +36,8 @@ func (p *Pages) serveReady(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if s := p.shown.Load(); s != nil && isStrict(r) {
-		// The problem's message may name addresses, which are not public.
-		if kind := s.isolation.check(s.node); kind != "" {
-			http.Error(w, string(kind), http.StatusServiceUnavailable)
+		if err := checkReady(s.node); err != nil {
+			http.Error(w, publicReason(err), http.StatusServiceUnavailable)
 			return
 		}
 	}
@@ -76,39 +70,21 @@ func (p *Pages) state() string {
 
 func isLeaving(m node.Member) bool { return m.Draining && !m.Unreached }
 
-// isolation remembers whether a member is cut off from its cluster. The zero value is ready to use.
-type isolation struct {
-	mu        sync.Mutex // guards following; concurrent probes wait for one check
-	kind      node.ProblemKind
-	checkedAt time.Time
-}
-
-// check returns the kind of the problem that isolates n, or "".
-func (i *isolation) check(n Node) node.ProblemKind {
-	i.mu.Lock()
-	defer i.mu.Unlock()
-	if time.Since(i.checkedAt) >= isolationMaxAge {
-		i.kind = isolatingKind(n.Stats().Problems)
-		i.checkedAt = time.Now()
+// checkReady calls node.Node.Ready. Released modules use the interface Node, so it cannot get
+// another method.
+func checkReady(n Node) error {
+	if n, ok := n.(interface{ Ready() error }); ok {
+		return n.Ready()
 	}
-	return i.kind
+	return nil
 }
 
-// isolatingKind ignores problems such as a failing origin. All members would fail their probes at
-// once, although they can still serve hits. It also ignores warnings, so the last survivor of a
-// cluster stays ready.
-func isolatingKind(problems []node.Problem) node.ProblemKind {
-	for _, p := range problems {
-		if p.Critical && isolatingKinds[p.Kind] {
-			return p.Kind
-		}
+// publicReason returns one word for an error of checkReady. Its text may name addresses, which are
+// not public.
+func publicReason(err error) string {
+	var cause interface{ Kind() node.ProblemKind }
+	if errors.As(err, &cause) {
+		return string(cause.Kind())
 	}
-	return ""
-}
-
-var isolatingKinds = map[node.ProblemKind]bool{
-	node.ProblemNotJoined:   true,
-	node.ProblemNoQuorum:    true,
-	node.ProblemUnreachable: true,
-	node.ProblemAddressLost: true,
+	return "not-ready"
 }

@@ -24,7 +24,7 @@ import (
 //   - /: the dashboard.
 //   - /metrics: metrics in the Prometheus text format.
 //   - /healthz and /readyz: liveness and readiness probes. /readyz returns 503 once the node begins
-//     to leave the cluster. /readyz?strict also does while it cannot join, or has no quorum.
+//     to leave the cluster. /readyz?strict does whenever [node.Node.Ready] fails: use that one.
 //   - /debug/: JSON endpoints, including ring, safe, key, keys, hot, sql, groups, stats, cluster
 //     and history.
 //   - /_gocache/: the node's cache API, which the dashboard and the tools use.

@@ -123,6 +123,21 @@ func TestANodeThatIsClosedIsNotReady(t *testing.T) {
 	}
 }
 
+func TestANodeThatHasNotJoinedFailsOnlyTheStrictProbe(t *testing.T) {
+	n := start(t, node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"})
+	h := nodeadmin.Handler(n)
+	check := func(path, want string) {
+		t.Helper()
+		if code, text := ask(h, path); fmt.Sprint(code, " ", text) != want {
+			t.Errorf("%s: got %d %q, want %q", path, code, text, want)
+		}
+	}
+	check("/readyz?strict", "200 ready\n")
+	n.Join(t.Context(), "127.0.0.1:port")
+	check("/readyz?strict", "503 not-joined\n")
+	check("/readyz", "200 ready\n")
+}
+
 func TestTheKeysFollowTheNodesSecrets(t *testing.T) {
 	n := start(t, node.Config{Secret: []byte("old")})
 	h := nodeadmin.Handler(n)

@@ -1,4 +1,5 @@
-# The seed: a headless Service that resolves to all members. It includes unready ones, because a member becomes ready by joining.
+# The seed: a headless Service that resolves to all members. It includes unready ones, because a member becomes ready by joining,
+# and the first one by finding its own address here.
 apiVersion: v1
 kind: Service
 metadata:

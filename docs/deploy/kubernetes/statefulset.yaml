@@ -6,7 +6,7 @@ metadata:
 spec:
   replicas: 3
   serviceName: p2pcache-members
-  podManagementPolicy: Parallel
+  podManagementPolicy: Parallel # with --min-members, no pod is ready until enough others run
   selector:
     matchLabels:
       app.kubernetes.io/name: p2pcache
@@ -96,9 +96,9 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          readinessProbe:
+          readinessProbe: # fails until the member has joined, so a rollout stops at a pod that cannot
             httpGet:
-              path: /readyz
+              path: /readyz?strict
               port: http
             periodSeconds: 2
             timeoutSeconds: 2

@@ -3,6 +3,7 @@
 // problemClauses complete the headline "All 3 members are up, but ...".
 const problemClauses = new Map(Object.entries({
   'not-joined': 'a member has not joined the cluster',
+  'invalid-seed': 'a seed is invalid',
   'gossip-rejected': 'another process may be failing to join',
   'no-quorum': 'the quorum is lost',
   'entries-hidden': 'some entries are hidden',

@@ -29,8 +29,8 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// firstJoinTimeout limits how long the node waits for a seed before it reports that it is ready. So
-// a node whose seeds are down serves alone within a second.
+// firstJoinTimeout limits how long the node waits for a seed before it serves clients. So a node
+// whose seeds are down serves alone within a second. The strict probe does not depend on it.
 const firstJoinTimeout = 750 * time.Millisecond
 
 // compareTimeout limits how long a silent member delays the start, when it is asked for its groups.

@@ -1,0 +1,76 @@
+package membership
+
+import (
+	"errors"
+	"slices"
+	"time"
+)
+
+var errJoining = errors.New("this member has not joined the cluster yet")
+
+// Ready returns nil if this member has joined a cluster, or has reason to believe that it is the
+// first member. Otherwise the error says why not. Ready is fast, and does not use the network.
+//
+// A member is the first if it has no seeds, or if it is one of them and all others refuse the
+// connection. A seed that is silent or invalid, or a name that does not resolve, may hide a running
+// cluster. A member that is one of its seeds waits for those until 30 s after the first Join.
+//
+// A member stays ready if it loses all others. It does not if it loses its name, or if members see
+// each other but none can enter the ring. Each of those serves standalone, so only the oldest is
+// ready.
+func (c *Cluster) Ready() error {
+	if c.ctx.Err() != nil {
+		return ErrClosed
+	}
+	found, isolated := c.Isolation()
+	_, _, isNameTaken := c.table.nameConflict()
+	_, isAddrTaken := c.aloneAtTakenAddr()
+	isOneOfMany := found.Unreachable && found.Critical && !c.table.isOldest()
+	switch state := c.addressBook.joinState(); {
+	case isNameTaken, isAddrTaken, isOneOfMany:
+	case found.Unreachable && !found.Critical: // it has found the ring, and uses the members there
+		return nil
+	case c.hasJoined.Load(), state.company == lastLeft, state.isFirst():
+		return nil
+	}
+	if isolated {
+		return found.asError()
+	}
+	return errJoining
+}
+
+// isFirst reports whether a member has reason to believe that no other one was running when it
+// started. What a seed does later does not change that. Otherwise one member that starts with a
+// wrong secret, or an outage of DNS, would take the only one that serves out of service.
+func (s joinState) isFirst() bool {
+	switch {
+	case !s.hasSeeds, s.wasFirst:
+		return true
+	case !s.isOwnSeed, s.answered, isRejection(s.err):
+		return false
+	}
+	othersAreDown := !s.isPending && (s.err == nil || errors.Is(s.err, errRefused))
+	return othersAreDown || time.Since(s.firstJoinAt) >= seedGrace
+}
+
+// noteJoined sets hasJoined. To have heard of others is not enough: a member that they cannot reach
+// hears of them too, and then takes them for dead.
+func (c *Cluster) noteJoined(s Snapshot) {
+	if c.hasJoined.Load() || s.NameTaken || len(s.Members) < 2 {
+		return
+	}
+	self := c.Self().Name
+	c.hasJoined.Store(slices.ContainsFunc(s.Members, func(m Member) bool { return m.Name == self && m.onRing() }))
+}
+
+// isOldest reports whether no other member has a lower boot ID.
+func (t *table) isOldest() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, m := range t.others {
+		if m.Boot < t.self.Boot {
+			return false
+		}
+	}
+	return true
+}

@@ -1,0 +1,129 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
+)
+
+// A member is cut off if gossip works, but its requests reach nobody, as when its sidecar has died
+// or its certificate has expired. Package membership checks only whether others reach a member, so
+// this file checks the opposite direction.
+
+// These are in terms, so that gossip removes a crashed member before it can count.
+const (
+	contactTimeout = 2 // for one check
+	cutOffAfter    = 3 // from the start of the first check, if all have failed
+)
+
+const (
+	// maxContacted limits the members that one check asks.
+	maxContacted = 16
+
+	// maxCheckDelay is how late a check may end before this process counts as paused or overloaded.
+	maxCheckDelay = 200 * time.Millisecond
+)
+
+// contact says whether this member's requests reach the others. It is safe for concurrent use.
+type contact struct {
+	suspected  atomic.Bool // a connection to a member has failed since the last check
+	identified task.Moment // when another member last connected to this one
+
+	works   atomic.Bool           // the last check was answered
+	failure atomic.Pointer[error] // why the member is cut off; nil if it is not
+}
+
+// err returns an error if the member is cut off. If it is on the ring with only one other member,
+// either may be at fault. Package membership takes one off the ring, and the other one must serve.
+func (c *contact) err(v *peers.View) error {
+	failure := c.failure.Load()
+	if failure == nil || (!v.OffRing && len(v.Others) < 2) {
+		return nil
+	}
+	return *failure
+}
+
+// checkContact returns a *message.UnreachableError if writes must fail because the member is cut
+// off.
+func (n *Node) checkContact() error {
+	if err := n.contact.err(n.peers.View()); err != nil {
+		return &message.UnreachableError{Err: err}
+	}
+	return nil
+}
+
+// watchContact updates n.contact until the node closes. In a healthy cluster, it sends nothing.
+func (n *Node) watchContact() {
+	c, term := &n.contact, timingOf(n.cfg.GossipProfile).Term
+	var failingSince time.Time
+	for task.Sleep(n.ctx, term) {
+		began := time.Now()
+		isInDoubt := c.suspected.Swap(false) || n.peers.View().OffRing || !failingSince.IsZero()
+		var err error
+		if isInDoubt {
+			err = n.reachAny(contactTimeout * term)
+		}
+		c.works.Store(isInDoubt && err == nil)
+		wasPaused := time.Since(began) > contactTimeout*term+maxCheckDelay
+		switch {
+		case err == nil, errors.Is(err, errNobodyToAsk):
+			failingSince = time.Time{}
+			c.failure.Store(nil)
+		case wasPaused:
+			failingSince = time.Now()
+		case failingSince.IsZero():
+			failingSince = began
+		case time.Since(failingSince) < cutOffAfter*term:
+		// If nobody connects to a member on the ring either, all others may have crashed.
+		case n.peers.View().OffRing, c.identified.Time().After(failingSince.Add(term)):
+			c.failure.Store(new(fmt.Errorf("this member sees other members by gossip, but cannot send requests to any: %w", err)))
+		}
+	}
+}
+
+var errNobodyToAsk = errors.New("no other member is on the hash ring")
+
+// reachAny returns nil if a member on the ring answers within the timeout. A relay is such a
+// member too, so only direct connections matter.
+func (n *Node) reachAny(timeout time.Duration) error {
+	var others []membership.Member
+	v := n.peers.View()
+	for _, m := range n.cluster.Snapshot().Members {
+		switch {
+		case v.Find(m.Name) == nil:
+		case m.Reach == membership.ReachUnchecked: // its release does not know the request
+			return nil
+		default:
+			others = append(others, m)
+		}
+	}
+	if len(others) == 0 {
+		return errNobodyToAsk
+	}
+	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
+	ctx, cancel := context.WithTimeout(n.ctx, timeout)
+	defer cancel()
+	errs := make([]error, min(len(others), maxContacted))
+	task.EachUpTo(len(errs), len(errs), func(i int) {
+		client, done := n.peers.ClientOf(others[i])
+		defer done()
+		errs[i] = message.Identify(ctx, client, others[i].Name, &n.clock)
+		if errs[i] == nil {
+			cancel()
+		}
+	})
+	if slices.Contains(errs, nil) {
+		return nil
+	}
+	// Callers take a refused connection or a deadline for the outcome of their own request.
+	return fmt.Errorf("member %s: %w", others[0].Name, message.ErrorOfText(errs[0].Error()))
+}
