@@ -145,6 +145,10 @@ func (c *Cluster) command(n *Node) *exec.Cmd {
 		limit := fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, n.MaxFiles)
 		cmd = exec.Command("sh", append([]string{"-c", limit, binary}, args...)...)
 	}
+	if n.ResolvConf != "" { // the mount exists only in the namespace of the process
+		const script = `mount --bind "$0" /etc/resolv.conf && exec "$@"`
+		cmd = exec.Command("unshare", append([]string{"--mount", "sh", "-c", script, n.ResolvConf}, cmd.Args...)...)
+	}
 	cmd.Env = append(os.Environ(), n.Env...)
 	return cmd
 }

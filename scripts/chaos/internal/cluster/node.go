@@ -36,6 +36,13 @@ const (
 // errNotReady means that a process has ended before it was ready.
 var errNotReady = errors.New("no ready line was printed")
 
+// ErrProbeFails means that a process has not passed its probe in time.
+var ErrProbeFails = errors.New("the readiness probe fails")
+
+// probePause is the time between two probes. It is short, so that clients find a node that passes
+// too early.
+const probePause = 20 * time.Millisecond
+
 // leaveGrace is the time between the last new request and SIGTERM. Load balancers need some time,
 // too.
 const leaveGrace = 50 * time.Millisecond
@@ -49,6 +56,14 @@ type Node struct {
 	Env      []string // further variables, as NAME=VALUE
 	Seeds    []string // gossip addresses; if nil, those of all other nodes
 	MaxFiles int      // file descriptors; if zero, those of this process
+
+	// Probe is a path that must return 200 before clients ask the node. If empty, the ready line
+	// is enough.
+	Probe string
+
+	// ResolvConf is a file that the process sees as /etc/resolv.conf. If set, the network must be
+	// isolated.
+	ResolvConf string
 
 	cluster *Cluster
 	machine int // number in the network
@@ -165,6 +180,22 @@ func (n *Node) Start(ctx context.Context) error {
 	}
 	if err != nil {
 		return fmt.Errorf("starting %s: %w; its last log line is %q", n.Name, err, n.lastLogLine())
+	}
+	return n.AwaitProbe(ctx)
+}
+
+// AwaitProbe waits until a node that has started passes its probe. Then clients ask it.
+func (n *Node) AwaitProbe(ctx context.Context) error {
+	for n.Probe != "" {
+		_, err := n.page(ctx, n.Probe)
+		if err == nil {
+			break
+		}
+		select {
+		case <-time.After(probePause):
+		case <-ctx.Done():
+			return fmt.Errorf("%w: %w", ErrProbeFails, err)
+		}
 	}
 	n.setState(Up)
 	return nil

@@ -1,4 +1,4 @@
-// Package manifest reads the memory sizes of a node from a Kubernetes manifest.
+// Package manifest reads the memory sizes and the readiness probe of a node from a Kubernetes manifest.
 package manifest
 
 import (
@@ -21,15 +21,20 @@ type Sizes struct {
 	Limit    uint64 // of its container
 }
 
-// Read reads the sizes of the first container of a StatefulSet.
-func Read(file string) (s Sizes, err error) {
+// container is the part of a container's specification that is read.
+type container struct {
+	Env            []struct{ Name, Value string }
+	Resources      struct{ Limits struct{ Memory string } }
+	ReadinessProbe struct {
+		HTTPGet struct{ Path string } `yaml:"httpGet"`
+	} `yaml:"readinessProbe"`
+}
+
+// readContainer reads the first container of a StatefulSet.
+func readContainer(file string) (container, error) {
 	text, err := os.ReadFile(file)
 	if err != nil {
-		return s, err
-	}
-	type container struct {
-		Env       []struct{ Name, Value string }
-		Resources struct{ Limits struct{ Memory string } }
+		return container{}, err
 	}
 	var set struct {
 		Spec struct {
@@ -39,12 +44,32 @@ func Read(file string) (s Sizes, err error) {
 		}
 	}
 	if err := yaml.Unmarshal(text, &set); err != nil {
-		return s, fmt.Errorf("%s: %w", file, err)
+		return container{}, fmt.Errorf("%s: %w", file, err)
 	}
 	if len(set.Spec.Template.Spec.Containers) == 0 {
-		return s, fmt.Errorf("%s has no container", file)
+		return container{}, fmt.Errorf("%s has no container", file)
 	}
-	c := set.Spec.Template.Spec.Containers[0]
+	return set.Spec.Template.Spec.Containers[0], nil
+}
+
+// ReadProbe reads the path of the readiness probe of the first container of a StatefulSet.
+func ReadProbe(file string) (path string, err error) {
+	c, err := readContainer(file)
+	if err != nil {
+		return "", err
+	}
+	if c.ReadinessProbe.HTTPGet.Path == "" {
+		return "", fmt.Errorf("%s has no HTTP readiness probe", file)
+	}
+	return c.ReadinessProbe.HTTPGet.Path, nil
+}
+
+// Read reads the sizes of the first container of a StatefulSet.
+func Read(file string) (s Sizes, err error) {
+	c, err := readContainer(file)
+	if err != nil {
+		return s, err
+	}
 	env := map[string]string{}
 	for _, v := range c.Env {
 		env[v.Name] = v.Value

@@ -50,3 +50,10 @@ func TestTheProjectsManifestLeavesRoomBesideTheGroup(t *testing.T) {
 		t.Errorf("%+v, %v", sizes, err)
 	}
 }
+
+func TestTheProjectsManifestUsesTheStrictProbe(t *testing.T) {
+	path, err := manifest.ReadProbe(filepath.Join("../../../..", manifest.StatefulSet))
+	if err != nil || path != "/readyz?strict" {
+		t.Errorf("%q, %v", path, err)
+	}
+}

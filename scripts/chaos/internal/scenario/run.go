@@ -21,6 +21,7 @@ import (
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/cluster"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/load"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/manifest"
+	"github.com/p2pcache/p2pcache/scripts/chaos/internal/nameserver"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/network"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/oracle"
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/origin"
@@ -61,7 +62,8 @@ type Run struct {
 	random   *rand.Rand      // chooses the faults
 
 	net      *network.Network
-	relays   []*network.Relay // one for each node, or none
+	relays   []*network.Relay   // one for each node, or none
+	dns      *nameserver.Server // nil unless the scenario has one
 	values   *oracle.Oracle
 	origin   *origin.Origin
 	cluster  *cluster.Cluster
@@ -139,6 +141,11 @@ func (r *Run) setUp() error {
 	}
 	if r.scenario.relayed {
 		if err := r.startRelays(); err != nil {
+			return err
+		}
+	}
+	if r.scenario.dns {
+		if err := r.startNameServer(); err != nil {
 			return err
 		}
 	}
@@ -391,6 +398,9 @@ func (r *Run) conclude() error {
 func (r *Run) tearDown() (err error) {
 	if r.cluster != nil {
 		r.cluster.Close()
+	}
+	if r.dns != nil {
+		r.dns.Close()
 	}
 	for _, relay := range r.relays {
 		relay.Close()

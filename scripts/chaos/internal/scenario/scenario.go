@@ -44,6 +44,7 @@ type Scenario struct {
 	tls          bool     // for members and clients
 	manifest     bool     // nodes have the memory sizes of the Kubernetes manifest
 	files        int      // limits the file descriptors of each node; if zero, there is no limit
+	dns          bool     // the seed is a DNS name, and clients wait for the manifest's probe
 	aliases      bool     // there is no gossip, and each node knows the others by other addresses
 
 	// The load.
