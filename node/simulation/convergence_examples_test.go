@@ -72,6 +72,31 @@ func TestALostValueIsExcusedOnlyIfAllItsHoldersCrashed(t *testing.T) {
 	}
 }
 
+// The member lives for less than the time between two looks at the rings.
+func TestAJoinerThatCrashesAtOnceExcusesOnlyItsKeysWithoutReplicas(t *testing.T) {
+	runPart(t, 1, func(s *simulation) {
+		defer s.stopAll()
+		r := startCase(s, 2, false)
+		time.Sleep(time.Millisecond)
+		joiner := s.start(launch{name: "c", ip: ipOf(2)})
+		time.Sleep(ringsEvery / 2)
+		isOnlyHolder := make(map[*probe]bool)
+		for _, p := range r.probes.probes {
+			isOnlyHolder[p] = p.group.replicas == 1 && joiner.Owners(p.group.name, p.key, 1)[0].Name == joiner.name
+		}
+		s.kill(joiner)
+		if result := r.probes.check(); result.mayBeLost == 0 {
+			s.t.Error("the crash excuses no loss")
+		}
+		past := r.probes.evidence()
+		for _, p := range r.probes.probes {
+			if got, want := past.excusesLoss(p), isOnlyHolder[p] && !p.group.origin; got != want {
+				s.t.Errorf("the loss of %v is excused: %v, want %v", p, got, want)
+			}
+		}
+	})
+}
+
 func TestAValueThatNobodyWroteIsNeverExcused(t *testing.T) {
 	damaged{name: "2.partition-a.crash-b"}.check(t, probeUnreadable, func(*probe) bool { return true }, setTo("other"))
 }

@@ -400,6 +400,9 @@ func (s *simulation) healthy() []*member {
 
 // end notes that a member leaves, or is killed.
 func (s *simulation) end(m *member) {
+	if s.convergence != nil {
+		s.convergence.noteRings() // it may have taken over keys since the last look
+	}
 	if m.ending.Swap(true) {
 		return
 	}

@@ -67,11 +67,14 @@ func (c *convergence) watchRings() (stop func()) {
 	}
 }
 
-// noteRings records the present ring of each member.
+// noteRings records the present ring of each member, once the rings are watched.
 func (c *convergence) noteRings() {
 	l, now, running := &c.rings, c.s.now(), c.s.running()
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.of == nil {
+		return
+	}
 	for _, m := range running {
 		r, spans := c.ringOfLocked(m), l.of[m]
 		if len(spans) > 0 {
