@@ -106,7 +106,11 @@ func (c smallCase) play(s *simulation) *caseRun {
 	if *forcesQuorum {
 		s.useQuorum(c.quorum())
 	}
-	r := startCase(s, c.size, len(c.steps) > enumeratedSteps)
+	varies := len(c.steps) > enumeratedSteps
+	if *forcesQuorum && varies {
+		s.drawUnclean()
+	}
+	r := startCase(s, c.size, varies)
 	for i, step := range c.steps {
 		lasts := stepTime
 		if r.varies {

@@ -26,8 +26,12 @@ func (c *convergence) evidence() evidence { return evidence{&c.rings, c.s, c.s.e
 
 // excusesStale reports whether a probe may keep its old value although its write was confirmed.
 func (e evidence) excusesStale(p *probe) bool {
-	if !p.confirmed || e.s.isQuorate(p.began, p.ended) {
+	if !p.confirmed {
 		return false
+	}
+	if e.s.isQuorate(p.began, p.ended) {
+		w := majorityWrite{p.by, e.sureHolders(p, p.by, p.began, p.ended), p.began, p.ended}
+		return !p.group.origin && e.s.mayBeUndone(w, e.s.now())
 	}
 	return e.tookName(p) || (e.wasOnOneSide(p) && (e.holdersDied(p) || e.clockWasBehind(p)))
 }
@@ -122,8 +126,8 @@ func separates(t *trouble, a, b *member) bool {
 }
 
 // wereApart reports whether two members may not have reached each other at any moment of a time.
-func (e evidence) wereApart(a, b *member, from, until time.Duration) bool {
-	return e.s.any(from, until, func(t *trouble) bool { return separates(t, a, b) })
+func (s *simulation) wereApart(a, b *member, from, until time.Duration) bool {
+	return s.any(from, until, func(t *trouble) bool { return separates(t, a, b) })
 }
 
 // sureHolders returns the members that a write through a member must have reached. They were the
@@ -131,7 +135,7 @@ func (e evidence) wereApart(a, b *member, from, until time.Duration) bool {
 // just joining holds no replica yet.
 func (e evidence) sureHolders(p *probe, writer *member, from, until time.Duration) (sure []*member) {
 	for _, m := range e.members {
-		if m.wrong != "" || m.endedAt() <= until || !e.hadJoined(m, from) || e.wereApart(writer, m, from-e.s.notice, until) {
+		if m.wrong != "" || m.endedAt() <= until || !e.hadJoined(m, from) || e.s.wereApart(writer, m, from-e.s.notice, until) {
 			continue
 		}
 		rings := append(e.during(writer, from, until), e.during(m, from, until)...)
@@ -191,7 +195,7 @@ func (e evidence) successors(m *member, p *probe) (successors []*member) {
 		i := slices.IndexFunc(e.members, func(next *member) bool {
 			return next.name == name && next.from <= left && next.endedAt() > gone
 		})
-		if i >= 0 && !e.wereApart(m, e.members[i], left, gone) {
+		if i >= 0 && !e.s.wereApart(m, e.members[i], left, gone) {
 			successors = append(successors, e.members[i])
 		} else if len(successors) < p.group.replicas {
 			return nil
@@ -291,7 +295,7 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 	}
 	isWitness := func(w *member) bool {
 		ran := w.wrong == "" && w.from < since && w.endedAt() >= until && e.isOnLastRing(w, gone[0])
-		return ran && !e.wasPaused(w, away, until) && !e.wereApart(w, gone[0], away, max(away, gone[0].endedAt()))
+		return ran && !e.wasPaused(w, away, until) && !e.s.wereApart(w, gone[0], away, max(away, gone[0].endedAt()))
 	}
 	return gone[0].from > since-justJoined || !slices.ContainsFunc(e.members, isWitness)
 }

@@ -41,6 +41,8 @@ type group struct {
 	keys   []*key
 	mood   atomic.Int32 // of the origin
 
+	uncounted bool // its Gets are not part of the shares of excuses
+
 	variants   variants     // cfg, and what members may have instead
 	overflowed atomic.Int64 // until when the logs were last filled, as a Duration; 0: never
 

@@ -441,6 +441,9 @@ func (s *simulation) leave(m *member) {
 	if err != nil {
 		s.timeline.add(s, "%s has left: %v", m.name, err)
 	}
+	if err != nil && s.graceful {
+		s.broken("%s has left, and nothing was wrong: %v", m.name, err)
+	}
 	if err != nil || s.any(began-s.settling, s.now(), func(t *trouble) bool { return !t.concerns(m.process.ip) || t.apart }) {
 		s.noteCrash(m) // it may not have handed over all that it held
 	}

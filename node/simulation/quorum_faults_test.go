@@ -18,6 +18,9 @@ func (s *simulation) disturbQuorum(ctx context.Context) bool {
 	if s.quorum.size == 0 {
 		return false
 	}
+	if changes := s.quorum.changes; changes != nil && changes.IntN(4) == 0 {
+		s.raiseQuorum(ctx, fork(changes)) // the step follows at once
+	}
 	random := fork(s.quorum.random)
 	lasts := time.Duration(1+random.IntN(40)) * time.Second
 	switch n := random.IntN(20); {

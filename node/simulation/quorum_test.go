@@ -15,14 +15,17 @@ import (
 )
 
 // This file gives a history a quorum, and has the rules of the model that differ then.
-// quorum_faults_test.go has its faults.
+// quorum_faults_test.go has its faults, quorum_changes_test.go changes its size, and
+// unclean_test.go has the rules of UncleanRecovery.
 
 var forcesQuorum = flag.Bool("quorum", false, "give each history or case a quorum, and skip the parts that cannot have one")
 
 // quorum is MinMembers of all members of a history. The zero value is no quorum.
 type quorum struct {
-	size   int
-	random *rand.Rand // for disturbQuorum
+	size    int
+	unclean bool       // members have UncleanRecovery
+	random  *rand.Rand // for disturbQuorum
+	changes *rand.Rand // for changes of MinMembers; nil: there are none
 
 	mu        sync.Mutex
 	endTooFew func() // guarded by mu; nil unless fewer than size members run
@@ -53,6 +56,8 @@ func (s *simulation) drawQuorum() {
 	isDrawn := random.IntN(4) == 0 && !hasFailedOnce(s.seed) && minMembersOf(&node.Config{}).IsValid()
 	if isDrawn || *forcesQuorum {
 		s.useQuorum(oneOf(random, 2, 2, 3))
+		s.drawQuorumChanges()
+		s.drawUnclean()
 	}
 }
 
@@ -86,6 +91,9 @@ func (s *simulation) requireQuorum(cfg *node.Config) {
 		s.broken("the history starts %s, and so has too many processes for its quorum", cfg.Name)
 	}
 	minMembersOf(cfg).SetInt(int64(s.quorum.size))
+	if s.quorum.unclean {
+		uncleanRecoveryOf(cfg).SetBool(true)
+	}
 }
 
 // room returns how many more processes may start. No member may be leaving.
@@ -120,7 +128,14 @@ func (s *simulation) isQuorate(from, until time.Duration) bool {
 
 // whyMissedWithQuorum replaces the excuses of whyMissed for partitions, pauses and crashes.
 func (s *simulation) whyMissedWithQuorum(st *state, c call, found int) excuse {
-	return when(s.tookUnknown(st, c, found), "last to stop were down")
+	w := majorityWrite{by: st.by, began: st.told, ended: st.acked}
+	if st.route.owner != nil {
+		w.holders = []*member{st.route.owner}
+	}
+	return cmp.Or(
+		when(s.tookUnknown(st, c, found), "last to stop were down"),
+		when(!c.key.group.origin && s.mayBeUndone(w, c.began), "unclean recovery"),
+	)
 }
 
 // mayLackQuorum reports whether a member may have had no lease at any moment of a time. It has one
@@ -137,7 +152,7 @@ func (s *simulation) mayLackQuorum(m *member, from, until time.Duration) bool {
 		isThere := other.wrong == "" && !s.isAlone(other, from) && other.endedAt() > until
 		return other == m || !isThere || s.any(from, until, func(t *trouble) bool { return separates(t, m, other) })
 	})
-	return 1+len(others) < s.quorum.size
+	return 1+len(others) < s.mostNeeded(m, from, until)
 }
 
 // mayAwaitExclusion reports whether members with a lease may have waited for the exclusion of
@@ -169,7 +184,10 @@ func (s *simulation) mayLoadUncached(last, again *load) bool {
 // mayHaveDroppedAll reports whether a member may have lost its quorum within a time in which a
 // journal was lost. It then drops its older entries, as after a pause.
 func (s *simulation) mayHaveDroppedAll(from, until time.Duration) bool {
-	endsLease := func(t *trouble) bool { return t.tooFew || t.lossy || t.apart }
+	endsLease := func(t *trouble) bool { return t.tooFew || t.lossy || t.apart || t.raises }
+	if s.recoversEntries(from, until) {
+		return false
+	}
 	return s.quorum.size > 0 && s.any(from, until, endsLease) && s.crashesWithin(from-s.notice, until) > 0
 }
 
@@ -178,7 +196,7 @@ func (s *simulation) mayHaveDroppedAll(from, until time.Duration) bool {
 func (e evidence) lostJournalWithQuorum(m *member, from, until time.Duration) bool {
 	from = lastBefore(e.settled, from+1)
 	until = min(until, e.s.now())
-	if !e.s.mayLackQuorum(m, from, until) {
+	if !e.s.mayLackQuorum(m, from, until) || (m.wrong == "" && e.s.recoversEntries(from, until)) {
 		return false
 	}
 	// A member whose clock was suspended reports an earlier crash as a recent one.
@@ -192,7 +210,7 @@ func (e evidence) lostJournalWithQuorum(m *member, from, until time.Duration) bo
 		case other == m || ended < earliest || ended >= until:
 		case e.disappeared(other):
 			disappeared++
-		case e.wereApart(m, other, ended, ended): // those that have its journal may stay out of reach
+		case e.s.wereApart(m, other, ended, ended): // those that have its journal may stay out of reach
 			leftUnseen++
 		}
 	}

@@ -4,16 +4,17 @@
 #
 #   scripts/simulate/history.sh BINARY DIR seed SEED
 #   scripts/simulate/history.sh BINARY DIR memo SEED
+#   scripts/simulate/history.sh BINARY DIR graceful SEED
 #   scripts/simulate/history.sh BINARY DIR case NAME
 #
 # With "+quorum" after the kind, as in seed+quorum, the members have a quorum. Prints one line:
 #
-#   NAME FINDINGS SECONDS HASH STALE GETS LOST GETS RELOAD GETS
+#   NAME FINDINGS SECONDS HASH STALE GETS LOST GETS RELOAD GETS STALE GETS LOST GETS RELOAD GETS
 #
 # FINDINGS is 0 or 1, and is also the exit code. A crash, a hang or a lack of memory is a finding,
 # too. SECONDS is the simulated time. HASH covers the traces of all parts, and is "none" if they are
-# missing or one is empty. The three pairs say at how many Gets the model would have excused an
-# outcome.
+# missing or one is empty. The pairs say at how many Gets the model would have excused an outcome:
+# three for the part with all faults, and three for the graceful one.
 # All output about a finding is kept in DIR/NAME.txt, and its first line goes to stderr.
 set -euo pipefail
 binary=$1 dir=$2 kind=$3 name=$4
@@ -23,7 +24,7 @@ readonly memory=4 # GiB; a history runs without garbage collection, and most nee
 
 case ${kind%+quorum} in
   seed) flags=(-test.run '^TestHistories$' -seed "$name" -histories 1) ;;
-  memo) flags=(-test.run '^TestHistories$' -seed "$name" -histories 1 -memo) ;;
+  memo | graceful) flags=(-test.run '^TestHistories$' -seed "$name" -histories 1 "-${kind%+quorum}") ;;
   case) flags=(-test.run '^TestEnumeration$' -case "$name") ;;
 esac
 if [[ $kind == *+quorum ]]; then flags+=(-quorum); fi
@@ -44,6 +45,7 @@ if [ "$status" = 143 ]; then exit; fi # SIGTERM: the run was stopped
 
 simulated=$(sed -n 's/^histories: 1, simulated seconds: \([0-9]*\),.*/\1/p' <<<"$output")
 excused=$(sed -n 's/^excused: stale \(.*\) lost \(.*\) reload \(.*\)/\1 \2 \3/p' <<<"$output")
+graceful=$(sed -n 's/^excused if graceful: stale \(.*\) lost \(.*\) reload \(.*\)/\1 \2 \3/p' <<<"$output")
 traces=$(sed -n '/^trace: /p' <<<"$output")
 hash=none
 if [[ -n $traces && $traces != *' 0 events'* ]]; then
@@ -63,5 +65,5 @@ if [[ $status != 0 || -z $simulated ]]; then
   fi
   echo "simulate: $kind $name: ${first:-the process ended with exit code $status and no result}" >&2
 fi
-echo "$name $findings ${simulated:-0} $hash ${excused:-0 0 0 0 0 0}"
+echo "$name $findings ${simulated:-0} $hash ${excused:-0 0 0 0 0 0} ${graceful:-0 0 0 0 0 0}"
 exit "$findings"

@@ -20,8 +20,13 @@ excuses() {
           outcome, 100 * sum[column] / gets, gets
       }
     }
-    { for (i = 5; i <= 10; i++) sum[i] += $i }
-    END { share("a stale value", 5); share("a lost value", 7); share("a second load", 9) }' "$1"
+    function shares(where, column) {
+      share(where "a stale value", column)
+      share(where "a lost value", column + 2)
+      share(where "a second load", column + 4)
+    }
+    { for (i = 5; i <= 16; i++) sum[i] += $i }
+    END { shares("", 5); shares("with only graceful changes, ", 11) }' "$1"
 }
 
 # hashes FILE KIND prints each hash of each history, and how many runs had it.

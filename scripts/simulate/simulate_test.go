@@ -67,6 +67,15 @@ func TestExcusesAreSummedOverTheHistoriesThatCountThem(t *testing.T) {
 	}
 }
 
+func TestGracefulHistoriesHaveTheirOwnSharesAndReplays(t *testing.T) {
+	tr := newExactTree(t)
+	out := tr.run("FINDING=5 scripts/simulate.sh --graceful --seed 4 --histories 2", 1,
+		"with only graceful changes, a lost value would have been excused at 0.0 % of 16 Gets",
+		"with only graceful changes, a second load would have been excused at 10.0 % of 20 Gets")
+	hash, command := finding(t, out)
+	tr.run("FINDING=5 "+command, 1, "graceful 5: trace hash "+hash)
+}
+
 func TestTheEnumerationRunsEachCaseAndKeepsItsFindings(t *testing.T) {
 	tr := newExactTree(t)
 	out := tr.run("FINDING='2:cut>heal' scripts/simulate.sh --enumerate", 1, "a stale read")
@@ -108,6 +117,7 @@ func TestAnInvalidCommandLineIsRefused(t *testing.T) {
 		"--times 2":                  "needs --replay",
 		"--replay 1 --enumerate":     "--replay cannot be combined with --enumerate",
 		"--enumerate --histories 2":  "--histories cannot be combined with --enumerate",
+		"--graceful --quorum":        "cannot be combined",
 		"--check-replay --times 1":   "at least 2",
 		"--check-replay --fail-fast": "cannot be combined",
 	} {
