@@ -1,16 +1,17 @@
 package certfile
 
 import (
+	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/fips140"
+	"crypto/rand"
 	"crypto/rsa"
+	"crypto/sha256"
 	"crypto/tls"
 	"errors"
+	"fmt"
 )
-
-// minFIPSBits is the length of the shortest RSA key that FIPS 140 allows.
-const minFIPSBits = 2048
 
 // KeyPair is [tls.X509KeyPair]. With GODEBUG=fips140=only, it also rejects a key with which every
 // handshake would fail.
@@ -19,15 +20,16 @@ func KeyPair(cert, key []byte) (tls.Certificate, error) {
 	if err != nil || !fips140.Enforced() {
 		return pair, err
 	}
-	isWeak := false
 	switch private := pair.PrivateKey.(type) {
-	case *rsa.PrivateKey:
-		isWeak = private.N.BitLen() < minFIPSBits
+	case *rsa.PrivateKey: // there are rules for its size, its exponent and its primes
+		_, err = private.Sign(rand.Reader, make([]byte, sha256.Size), crypto.SHA256)
 	case *ecdsa.PrivateKey:
-		isWeak = private.Curve == elliptic.P224()
+		if private.Curve == elliptic.P224() {
+			err = errors.New("crypto/tls does not allow P-224")
+		}
 	}
-	if isWeak {
-		return tls.Certificate{}, errors.New("the key is too short for GODEBUG=fips140=only; use RSA with 2048 bits or more, or P-256")
+	if err != nil {
+		return tls.Certificate{}, fmt.Errorf("GODEBUG=fips140=only forbids this key: %w; use P-256, or RSA with 2048 bits", err)
 	}
 	return pair, nil
 }
