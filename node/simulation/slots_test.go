@@ -52,16 +52,18 @@ func (s *slots) taken(m *member, at time.Duration) (n int) {
 	return n
 }
 
-// wereFull reports whether some member had so many slots taken for shortWait, within a time. It
-// looks ten times in each shortWait.
-func (s *slots) wereFull(most int, from, until time.Duration) bool {
-	const looks = 10
+// lookEvery is the resolution of wereFull.
+const lookEvery = shortWait / 10
+
+// wereFull reports whether some member had so many slots taken for a while, within a time.
+func (s *slots) wereFull(most int, lasted, from, until time.Duration) bool {
+	looks := int(lasted / lookEvery)
 	s.mu.Lock()
 	members := slices.Collect(maps.Keys(s.used))
 	s.mu.Unlock()
 	return slices.ContainsFunc(members, func(m *member) bool {
 		full := 0
-		for at := until; at >= from && full < looks; at -= shortWait / looks {
+		for at := until; at >= from && full < looks; at -= lookEvery {
 			if full++; s.taken(m, at) < most {
 				full = 0
 			}
