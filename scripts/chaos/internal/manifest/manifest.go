@@ -1,4 +1,4 @@
-// Package manifest reads the memory sizes and the readiness probe of a node from a Kubernetes manifest.
+// Package manifest reads the memory sizes and the readiness probe from a Kubernetes manifest.
 package manifest
 
 import (
