@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"crypto/rand"
 	"flag"
 	"fmt"
 	"net/rpc"
@@ -82,7 +83,7 @@ func newHandoffCluster(b *testing.B, program string, replicas int) *handoffClust
 		entries = 10_000
 	}
 	c := &handoffCluster{b: b, program: program, hosts: hosts}
-	c.setup = HandoffSetup{Keys: entries * handoffMembers / replicas, Replicas: replicas}
+	c.setup = HandoffSetup{Secret: []byte(rand.Text()), Keys: entries * handoffMembers / replicas, Replicas: replicas}
 	for range handoffMembers {
 		c.add()
 	}

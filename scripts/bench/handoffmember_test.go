@@ -31,6 +31,7 @@ const (
 // HandoffSetup describes a member. Package rpc needs it exported, like the other types here.
 type HandoffSetup struct {
 	Name, IP, Seed string
+	Secret         []byte
 	Keys, Replicas int // of the whole cluster
 }
 
@@ -66,7 +67,7 @@ func serveHandoffMember() error {
 // Open starts the member, and returns its gossip address.
 func (m *HandoffMember) Open(s HandoffSetup, address *string) (err error) {
 	m.setup = s
-	m.node, err = node.New(node.Config{Name: s.Name, Listen: s.IP + ":0", Gossip: s.IP + ":0"})
+	m.node, err = node.New(node.Config{Name: s.Name, Listen: s.IP + ":0", Gossip: s.IP + ":0", Secret: s.Secret})
 	if err != nil {
 		return err
 	}
