@@ -195,7 +195,7 @@ func (c *Cache) All() iter.Seq2[string, Entry] {
 	return func(yield func(string, Entry) bool) {
 		byRank := c.hashesByRank()
 		for rank := ranks - 1; rank >= 0; rank-- {
-			for _, hash := range byRank[rank] {
+			for hash := range byRank[rank].all() {
 				r, ok := c.index.findHash(hash)
 				if !ok {
 					continue
@@ -205,12 +205,39 @@ func (c *Cache) All() iter.Seq2[string, Entry] {
 					return
 				}
 			}
-			byRank[rank] = nil // frees the hashes of this rank
+			byRank[rank] = hashList{} // frees the hashes of this rank
 		}
 	}
 }
 
-func (c *Cache) hashesByRank() (byRank [ranks][]uint64) {
+// hashList grows without copying. A slice would leave four times its size as garbage.
+type hashList struct {
+	full [][]uint64
+	last []uint64
+}
+
+func (l *hashList) add(hash uint64) {
+	const blockLength = 1024
+	if len(l.last) == blockLength {
+		l.full = append(l.full, l.last)
+		l.last = make([]uint64, 0, blockLength)
+	}
+	l.last = append(l.last, hash)
+}
+
+func (l *hashList) all() iter.Seq[uint64] {
+	return func(yield func(uint64) bool) {
+		for _, block := range append(l.full, l.last) {
+			for _, hash := range block {
+				if !yield(hash) {
+					return
+				}
+			}
+		}
+	}
+}
+
+func (c *Cache) hashesByRank() (byRank [ranks]hashList) {
 	c.index.regrouping.RLock()
 	defer c.index.regrouping.RUnlock()
 	banks := c.index.banks()
@@ -220,7 +247,7 @@ func (c *Cache) hashesByRank() (byRank [ranks][]uint64) {
 	return byRank
 }
 
-func (sh *shard) addHashes(byRank *[ranks][]uint64, bk *bank) {
+func (sh *shard) addHashes(byRank *[ranks]hashList, bk *bank) {
 	sh.mu.Lock()
 	defer sh.mu.Unlock()
 	index := &sh.cache.index
@@ -228,7 +255,7 @@ func (sh *shard) addHashes(byRank *[ranks][]uint64, bk *bank) {
 		s := slot(word.Load())
 		r := index.record(s)
 		rank := sh.rankLocked(s, r.chunk)
-		byRank[rank] = append(byRank[rank], index.hashBytes(r.keyBytes()))
+		byRank[rank].add(index.hashBytes(r.keyBytes()))
 	}
 }
 

@@ -22,10 +22,9 @@ const (
 	handoffGroup  = "rows"
 	handoffLength = 200 // of a value, in bytes
 
-	// Each member makes 1,000 calls per second, of which a twentieth are Sets.
-	handoffCallers = 10
-	handoffPause   = 10 * time.Millisecond
-	getsPerSet     = 19
+	callEvery         = time.Millisecond
+	getsPerSet        = 19
+	sampleMemoryEvery = 10 * time.Millisecond
 )
 
 // HandoffSetup describes a member. Package rpc needs it exported, like the other types here.
@@ -132,9 +131,7 @@ func (m *HandoffMember) Begin(struct{}, *struct{}) error {
 	debug.FreeOSMemory()
 	before := processBytes()
 	m.running.Go(func() { m.watchMemory(before) })
-	for range handoffCallers {
-		m.running.Go(m.call)
-	}
+	m.running.Go(m.sendTraffic)
 	return nil
 }
 
@@ -148,7 +145,7 @@ func processBytes() uint64 {
 func (m *HandoffMember) watchMemory(before uint64) {
 	peak := before
 	for !m.isOver.Load() {
-		time.Sleep(handoffPause)
+		time.Sleep(sampleMemoryEvery)
 		peak = max(peak, processBytes())
 	}
 	m.mu.Lock()
@@ -156,20 +153,24 @@ func (m *HandoffMember) watchMemory(before uint64) {
 	m.figures.ExtraBytes = peak - before
 }
 
-// call uses random keys at a steady rate.
-func (m *HandoffMember) call() {
-	ctx := context.Background()
-	for due := time.Now().Add(rand.N(handoffPause)); !m.isOver.Load() && !m.hasLeft.Load(); due = due.Add(handoffPause) {
+// sendTraffic starts calls at a steady rate, whether or not earlier ones have returned.
+func (m *HandoffMember) sendTraffic() {
+	for due := time.Now(); !m.isOver.Load() && !m.hasLeft.Load(); due = due.Add(callEvery) {
 		time.Sleep(time.Until(due))
-		key := keyName(rand.IntN(m.setup.Keys))
-		var err error
-		if rand.IntN(getsPerSet+1) == 0 {
-			err = m.group.Set(ctx, key, node.Value{Data: make([]byte, handoffLength)})
-		} else {
-			_, err = m.group.Get(ctx, key)
-		}
-		m.note(time.Since(due), err)
+		m.running.Go(func() {
+			err := m.call()
+			m.note(time.Since(due), err)
+		})
 	}
+}
+
+func (m *HandoffMember) call() error {
+	key := keyName(rand.IntN(m.setup.Keys))
+	if rand.IntN(getsPerSet+1) == 0 {
+		return m.group.Set(context.Background(), key, node.Value{Data: make([]byte, handoffLength)})
+	}
+	_, err := m.group.Get(context.Background(), key)
+	return err
 }
 
 func (m *HandoffMember) note(took time.Duration, err error) {

@@ -3,6 +3,7 @@ package handoff
 import (
 	"context"
 	"iter"
+	"slices"
 	"sync"
 	"time"
 
@@ -34,7 +35,8 @@ type offer struct {
 // handoff takes a round trip for each maxBatchBytes, and not for each entry.
 type batch struct {
 	offers []offer
-	bytes  int // at least the size of a request with all of them
+	bytes  int    // at least the size of a request with all of them
+	routes routes // of the next call of sendRoutes
 }
 
 const (
@@ -54,7 +56,8 @@ func newBatch() *batch { return batches.Get().(*batch) }
 // release ends the use of a batch.
 func (b *batch) release() {
 	clear(b.offers) // their values would keep the store's memory from being freed
-	*b = batch{offers: b.offers[:0]}
+	b.offers, b.bytes = b.offers[:0], 0
+	b.routes.clear()
 	batches.Put(b)
 }
 
@@ -94,12 +97,17 @@ func inBatches(entries iter.Seq[held]) iter.Seq[*batch] {
 // that a write has replaced meanwhile, but does not remember writes for ever.
 const checkValidFor = time.Second
 
-// check sets isCurrent, unless that was done lately. It may wait for the journals of other members.
-func (g *Group) check(ctx context.Context, o *offer) {
-	if time.Since(o.checked) > checkValidFor {
-		o.isCurrent = g.mayOffer(ctx, &o.held)
-		o.checked = time.Now()
+// check sets isCurrent, unless that was done lately. now may be a little in the past. It may wait
+// for the journals of other members. A write that comes later finds IsHandingOff true.
+func (g *Group) check(ctx context.Context, o *offer, now time.Time) {
+	if now.Sub(o.checked) <= checkValidFor {
+		return
 	}
+	if g.offered.Time().Before(now) {
+		g.offered.Note()
+	}
+	o.isCurrent = g.MayHandOff(ctx, o.key, o.entry.Version)
+	o.checked = now
 }
 
 // routes says which offers go to which members.
@@ -118,23 +126,33 @@ func (rs *routes) add(to *peers.Peer, o *offer) {
 			return
 		}
 	}
-	*rs = append(*rs, route{to: to, offers: []*offer{o}})
+	*rs = slices.Grow(*rs, 1)[:len(*rs)+1]
+	r := &(*rs)[len(*rs)-1]
+	r.to, r.offers = to, append(r.offers[:0], o)
 }
 
-// routeTo returns the routes that send a whole batch to one member.
-func (b *batch) routeTo(to *peers.Peer) (rs routes) {
-	for i := range b.offers {
-		rs.add(to, &b.offers[i])
+// clear removes all routes, and keeps their memory for add.
+func (rs *routes) clear() {
+	for i := range *rs {
+		(*rs)[i].to = nil
 	}
-	return rs
+	*rs = (*rs)[:0]
+}
+
+// routeTo routes a whole batch to one member.
+func (b *batch) routeTo(to *peers.Peer) {
+	for i := range b.offers {
+		b.routes.add(to, &b.offers[i])
+	}
 }
 
 // sendRoutes sends all members their offers at the same time, and returns the result of each.
 func (g *Group) sendRoutes(ctx context.Context, rs routes) iter.Seq2[sent, sendResult] {
 	for range 2 { // a check that has waited outdates the ones before it
+		now := time.Now()
 		for _, r := range rs {
 			for _, o := range r.offers {
-				g.check(ctx, o)
+				g.check(ctx, o, now)
 			}
 		}
 	}
@@ -159,14 +177,13 @@ type sent struct {
 // deliver sends each entry of a batch to some holders of its key, and sets its result to the worst
 // of theirs. If that is postponed, some have a hint, and get the entry later.
 func (m *Manager) deliver(ctx context.Context, g *Group, b *batch, holdersOf func(hash uint64) []*peers.Peer) {
-	var rs routes
 	for i := range b.offers {
 		o := &b.offers[i]
 		for _, p := range holdersOf(g.Space.Hash(o.key)) {
-			rs.add(p, o)
+			b.routes.add(p, o)
 		}
 	}
-	for s, result := range g.sendRoutes(ctx, rs) {
+	for s, result := range g.sendRoutes(ctx, b.routes) {
 		result = g.reviewDeclined(result)
 		s.result = max(s.result, result)
 		if result == postponed {

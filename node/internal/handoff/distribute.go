@@ -123,7 +123,7 @@ func (d *distribution) offer(ctx context.Context, key string) {
 		return
 	}
 	o := offer{held: held{key, e, time.Now()}}
-	g.check(ctx, &o)
+	g.check(ctx, &o, o.read)
 	if !d.filling.hasRoomFor(&o.held, int(min(g.MaxBytes()/storeShare, maxBatchBytes))) {
 		d.sendBatch(ctx)
 		d.beginBatch()

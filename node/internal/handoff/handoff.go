@@ -66,13 +66,6 @@ func (g *Group) Init() {
 // ringsAgreeWithin is how long the owner of a key may not know a member that has got its entry.
 const ringsAgreeWithin = 5 * time.Second
 
-// mayOffer reports whether an entry that was read a while ago may be handed over. A write that
-// comes later finds IsHandingOff true.
-func (g *Group) mayOffer(ctx context.Context, h *held) bool {
-	g.offered.Note()
-	return g.MayHandOff(ctx, h.key, h.entry.Version)
-}
-
 // IsHandingOff reports whether the holders of a key may have got an entry from this node that the
 // key's owner knows nothing of.
 func (g *Group) IsHandingOff() bool { return g.offered.IsWithin(ringsAgreeWithin) }

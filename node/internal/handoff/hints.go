@@ -232,7 +232,7 @@ func (g *Group) hinted(ctx context.Context, v *peers.View, p *peers.Peer, missed
 				return
 			case !wanted:
 				delete(missed.keys, key)
-			case !g.mayOffer(ctx, &h):
+			case !g.MayHandOff(ctx, key, h.entry.Version):
 				hidden++
 			case !yield(h):
 				return
@@ -245,7 +245,8 @@ func (g *Group) hinted(ctx context.Context, v *peers.View, p *peers.Peer, missed
 func (g *Group) replay(ctx context.Context, p *peers.Peer, b *batch, sent []held) []held {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
-	for s, result := range g.sendRoutes(ctx, b.routeTo(p)) {
+	b.routeTo(p)
+	for s, result := range g.sendRoutes(ctx, b.routes) {
 		if g.reviewDeclined(result) != postponed {
 			sent = append(sent, s.held)
 		}

@@ -157,7 +157,7 @@ func (g *Group) WasHandedOver(key string, version uint64) bool {
 // needs, and within lateShare of the time to leave. On a busy machine all replies are slow, and one
 // batch at a time would take all the time that the schedule allows.
 const (
-	lateTimes = 2
+	lateTimes = 1.5
 	lateShare = 0.7
 )
 

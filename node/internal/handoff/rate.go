@@ -14,7 +14,7 @@ const (
 	// servingWorkers is how many batches a node hands over at once while it serves, and
 	// leaveWorkers while it leaves. Few requests at once do not delay the peers' Gets.
 	servingWorkers = 8
-	leaveWorkers   = 32
+	leaveWorkers   = 16
 
 	// A node hands over everything within shareTime while it serves, and within leaveTime when it
 	// leaves, but at no less than minRate and no more than maxRate. The rates are in bytes per

@@ -17,14 +17,14 @@ func TestAnAdaptiveLimitFollowsHowLongRepliesTake(t *testing.T) {
 		}
 		return limit.Limit()
 	}
-	if n := replies(1000, time.Millisecond); n < 30 {
+	if n := replies(1000, time.Millisecond); n < 16 {
 		t.Errorf("a limit of %d after replies that came as fast as ever", n)
 	}
 	if n := replies(100, 20*time.Millisecond); n != 1 {
 		t.Errorf("a limit of %d after slow replies", n)
 	}
 	late = true
-	if n := replies(1000, 20*time.Millisecond); n < 30 {
+	if n := replies(1000, 20*time.Millisecond); n < 16 {
 		t.Errorf("a limit of %d where time runs out", n)
 	}
 }

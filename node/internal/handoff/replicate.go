@@ -171,7 +171,8 @@ func (r *Replicator) sendQueued(p *peers.Peer, keys []queued) {
 			o.isCurrent, o.checked = true, h.read
 		}
 	}
-	for s, result := range g.sendRoutes(ctx, b.routeTo(p)) {
+	b.routeTo(p)
+	for s, result := range g.sendRoutes(ctx, b.routes) {
 		if result == postponed {
 			m.hint(g, p, s.key)
 		}

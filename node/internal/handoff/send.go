@@ -2,6 +2,7 @@ package handoff
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -56,7 +57,7 @@ func (g *Group) sendMany(ctx context.Context, p *peers.Peer, offers []*offer) []
 // sendSingle sends an offer that may have waited for many others. o is a copy, because other
 // goroutines read the offer.
 func (g *Group) sendSingle(ctx context.Context, p *peers.Peer, o offer) sendResult {
-	g.check(ctx, &o)
+	g.check(ctx, &o, time.Now())
 	if !o.isCurrent {
 		return postponed
 	}
@@ -81,6 +82,7 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, h *held) sendResult {
 func (g *Group) sendBatch(ctx context.Context, p *peers.Peer, offers []*offer, results []sendResult) bool {
 	request := encoders.Get().(*encoder)
 	defer request.release()
+	request.reserve(offers)
 	for i, o := range offers {
 		results[i] = postponed
 		if !o.isCurrent {
@@ -176,6 +178,14 @@ var encoders = sync.Pool{New: func() any {
 	e.one.Entries = []*pb.Entry{&e.entry}
 	return e
 }}
+
+func (e *encoder) reserve(offers []*offer) {
+	bytes := 0
+	for _, o := range offers {
+		bytes += o.size() + entryBytes
+	}
+	e.data = slices.Grow(e.data, bytes)
+}
 
 // add appends an entry. A stale one needs no mark: all members that take batches read its life.
 func (e *encoder) add(r *message.Handoff, index int) {

@@ -88,29 +88,29 @@ func (d *departure) pause(ctx context.Context) bool {
 // one on the ring replaces a member that refuses it.
 func (t *transfer) sendToSuccessors(ctx context.Context, v *peers.View, b *batch) {
 	g := t.group
-	most := v.MostReplicas(g.Replicas)
+	most, now := v.MostReplicas(g.Replicas), time.Now()
 	for i := range b.offers {
 		o := &b.offers[i]
 		o.placement = placement{}
 		if o.result == postponed {
 			o.checked = time.Time{}
-			g.check(ctx, o)
+			g.check(ctx, o, now)
 		}
 		if o.result != postponed || !o.isCurrent {
 			o.have = most
 		}
 	}
 	for ctx.Err() == nil {
-		var rs routes
+		b.routes.clear()
 		for i := range b.offers {
 			if p := t.nextSuccessor(v, &b.offers[i]); p != nil {
-				rs.add(p, &b.offers[i])
+				b.routes.add(p, &b.offers[i])
 			}
 		}
-		if len(rs) == 0 {
+		if len(b.routes) == 0 {
 			return
 		}
-		for s, result := range g.sendRoutes(ctx, rs) {
+		for s, result := range g.sendRoutes(ctx, b.routes) {
 			if result < declined {
 				s.have++
 				s.result = min(s.result, result)

@@ -46,7 +46,30 @@ type entryID uint64
 func (g *Group) idOf(key string, version uint64) entryID { return entryID(g.Space.Hash(key) ^ version) }
 
 // run hands over the fresh entries that other members should get of the group.
-func (t *transfer) run(ctx context.Context) { sendAll(ctx, t.workers, t.fresh()) }
+func (t *transfer) run(ctx context.Context) {
+	if !t.concernsAnyKey() {
+		t.manager.progress.update(func(p *progress) { p.Seen += int64(t.group.Stats().Owned.Entries) })
+		return
+	}
+	sendAll(ctx, t.workers, t.fresh())
+}
+
+// concernsAnyKey reports whether a node that stays has an entry to send or to demote. Often it has
+// none, as when another member leaves, and a scan is much faster than a pass in the order of use.
+func (t *transfer) concernsAnyKey() bool {
+	g := t.group
+	for key := range g.Scan() {
+		hash := g.Space.Hash(key)
+		concerns := !t.change.To.Holds(hash, g.Replicas) || len(t.receivers(hash)) > 0
+		if !concerns {
+			continue
+		}
+		if e, ok := g.Peek(key); ok && e.Kind == lru.Owned {
+			return true
+		}
+	}
+	return false
+}
 
 // runStale hands over the entries that were stale when run came to them.
 func (t *transfer) runStale(ctx context.Context) { sendAll(ctx, t.workers, t.leftStale()) }
@@ -224,12 +247,12 @@ func (t *transfer) demote() {
 	}
 	slices.Sort(t.moved)
 	g := t.group
-	for key, e := range g.All() {
+	for key, version := range g.Scan() {
 		if !t.current() {
 			return
 		}
-		if _, gone := slices.BinarySearch(t.moved, g.idOf(key, e.Version)); gone {
-			g.demote(key, e.Version)
+		if _, gone := slices.BinarySearch(t.moved, g.idOf(key, version)); gone {
+			g.demote(key, version)
 		}
 	}
 }
