@@ -202,7 +202,7 @@ type Config struct {
 
 	// DrainTimeout limits the duration of Node.Leave: handing off entries, notifying the other
 	// members and finishing open requests. If zero, 30 s. A node that holds too much for that time
-	// lists ProblemDrainTimeout.
+	// says so in Stats.Problems.
 	DrainTimeout time.Duration
 
 	// SnapshotDir enables warm restarts. Node.Leave saves the entries that it cannot hand off in

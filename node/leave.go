@@ -178,6 +178,8 @@ func (n *Node) findNewHolders(ctx context.Context) {
 	task.Each(len(groups), func(i int) { groups[i].members.CheckLacking(ctx) })
 }
 
+const problemDrainTimeout ProblemKind = "drain-timeout-short"
+
 // drainProblems warns if a handoff would take over three quarters of the drain timeout. The rest is
 // for the other steps of Leave, and for growth until an operator has reacted.
 func (n *Node) drainProblems() []Problem {
@@ -186,7 +188,7 @@ func (n *Node) drainProblems() []Problem {
 		return nil
 	}
 	return []Problem{{
-		Kind: ProblemDrainTimeout,
+		Kind: problemDrainTimeout,
 		Message: fmt.Sprintf("a shutdown may drop entries: their handoff would take about %v at 1 Gbit/s, and the drain timeout is %v",
 			roundUp(needed), n.cfg.DrainTimeout),
 		Remedy: fmt.Sprintf("raise %s to at least %v, and the supervisor's grace period above that; or add members",

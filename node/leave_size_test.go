@@ -31,6 +31,7 @@ func TestLeaveSendsBatchesThatExceedTheLimitForValues(t *testing.T) {
 
 func TestLeaveIsKnownInAdvanceToTakeTooLong(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
+		const kind = "drain-timeout-short"
 		var log logBuffer
 		nodes := s.start(2, func(_ int, cfg *node.Config) {
 			cfg.DrainTimeout = 10 * time.Millisecond
@@ -39,11 +40,11 @@ func TestLeaveIsKnownInAdvanceToTakeTooLong(t *testing.T) {
 		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{})[0]
 		keys := ownedBy(nodes[0], "scores", 2)
 		mustSet(t, g, keys[0], "small")
-		wantNotListed(t, nodes[0], node.ProblemDrainTimeout)
+		wantNotListed(t, nodes[0], kind)
 
 		mustSet(t, g, keys[1], strings.Repeat("x", 1<<20))
-		wantListed(t, nodes[0], node.Problem{Kind: node.ProblemDrainTimeout, Message: "the drain timeout is 10ms"})
-		wantNotListed(t, nodes[1], node.ProblemDrainTimeout)
+		wantListed(t, nodes[0], node.Problem{Kind: kind, Message: "the drain timeout is 10ms"})
+		wantNotListed(t, nodes[1], kind)
 		time.Sleep(25 * time.Second)
 		if lines := strings.Count(log.String(), "a shutdown may drop entries"); lines != 1 {
 			t.Errorf("the log has %d warnings, want 1", lines)
@@ -53,7 +54,7 @@ func TestLeaveIsKnownInAdvanceToTakeTooLong(t *testing.T) {
 			t.Fatal(err)
 		}
 		waitFor(t, "a member that is alone to have no such problem", func() bool {
-			return len(listedOfKind(nodes[0], node.ProblemDrainTimeout)) == 0
+			return len(listedOfKind(nodes[0], kind)) == 0
 		})
 	})
 }

@@ -46,7 +46,6 @@ const (
 	ProblemLinkCut              ProblemKind = "link-cut"              // see Stats.CutLinks
 	ProblemUnencrypted          ProblemKind = "unencrypted"           // see EncryptionStats.Unencrypted
 	ProblemZoneTooSmall         ProblemKind = "zone-too-small"        // see GroupStats.SmallZones
-	ProblemDrainTimeout         ProblemKind = "drain-timeout-short"   // see Config.DrainTimeout
 	ProblemSnapshotStuck        ProblemKind = "snapshot-stuck"        // a restore needs intervention
 	ProblemInvalidationsFailing ProblemKind = "invalidations-failing" // see GroupStats.PendingRemovals
 	ProblemUnreachable          ProblemKind = "unreachable"           // other members cannot connect to it
