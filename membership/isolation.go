@@ -69,15 +69,20 @@ type seedAttempt struct {
 	err        error // nil if another member has answered, or errSelf
 	isResolved bool  // the lookup has found an address
 	hasSelf    bool  // one of the seed's addresses is this member
+
+	// isPartial says that the seed may lead to members that were not tried. Its lookup may be
+	// incomplete, or it may be a load balancer that has chosen this member.
+	isPartial bool
 }
 
 // joinState is what a member without others on the ring knows of its attempts to join.
 type joinState struct {
 	firstJoinAt time.Time
 	hasSeeds    bool       // valid or not
-	isPending   bool       // the first attempt at a seed has not ended
+	isPending   bool       // the first attempt at a seed has not ended, or the last was partial
 	err         error      // the most telling error of the seeds, which may be an invalid one
 	answered    bool       // another member has answered at a seed
+	hasMetOther bool       // another member has answered or rejected any attempt so far
 	isOwnSeed   bool       // so this may be the first member of its cluster
 	wasFirst    bool       // isFirst has been true with the present seeds
 	noCluster   *Isolation // see firstContact; may be nil
@@ -146,6 +151,7 @@ func (b *addressBook) noteAttempt(s seed, attempt seedAttempt) {
 	b.wasFirst = b.joinStateLocked().isFirst()
 	b.attempts[s] = attempt
 	b.isOwnSeed = b.isOwnSeed || attempt.hasSelf
+	b.hasMetOther = b.hasMetOther || attempt.err == nil || isRejection(attempt.err)
 }
 
 // noteContact records why no cluster has formed although a seed has answered, or nil.
@@ -181,14 +187,13 @@ func (b *addressBook) joinState() joinState {
 func (b *addressBook) joinStateLocked() joinState {
 	state := joinState{
 		firstJoinAt: b.firstJoinAt, hasSeeds: len(b.seeds) > 0 || b.invalid != nil, err: b.invalid,
-		isOwnSeed: b.isOwnSeed, wasFirst: b.wasFirst, noCluster: b.noCluster, company: b.company,
+		isOwnSeed: b.isOwnSeed, wasFirst: b.wasFirst, hasMetOther: b.hasMetOther, noCluster: b.noCluster, company: b.company,
 	}
 	for _, s := range b.seeds {
 		attempt, tried := b.attempts[s]
+		state.isPending = state.isPending || !tried || attempt.isPartial
 		switch {
-		case !tried:
-			state.isPending = true
-		case errors.Is(attempt.err, errSelf):
+		case !tried, errors.Is(attempt.err, errSelf):
 		case attempt.err == nil:
 			state.answered = true
 		default:

@@ -214,7 +214,21 @@ func (c *Cluster) tryAddrs(ctx context.Context, s seed, found seedAddrs) seedAtt
 	if errors.Is(err, errRefused) {
 		err = cmp.Or(found.targetErr, err) // a member may run at the target that is unknown
 	}
-	return seedAttempt{err: err, hasSelf: len(others) < len(addrs) || errors.Is(err, errSelf)}
+	reachedSelf := errors.Is(err, errSelf)
+	return seedAttempt{
+		err: err, hasSelf: len(others) < len(addrs) || reachedSelf,
+		isPartial: reachedSelf || c.lacksOwnFamily(s, addrs),
+	}
+}
+
+// lacksOwnFamily reports whether a name has no address in this member's IP family. The resolver
+// reports no error if only the query for one family has failed.
+func (c *Cluster) lacksOwnFamily(s seed, addrs []netip.AddrPort) bool {
+	if _, err := netip.ParseAddr(s.host); err == nil {
+		return false
+	}
+	is4 := c.transport.Advertised().Addr().Is4()
+	return !slices.ContainsFunc(addrs, func(a netip.AddrPort) bool { return a.Addr().Is4() == is4 })
 }
 
 // joinAddrs is joinSeed for the addresses of a seed, without those of this member.

@@ -13,7 +13,8 @@ var errJoining = errors.New("this member has not joined the cluster yet")
 //
 // A member is the first if it has no seeds, or if it is one of them and all others refuse the
 // connection. A seed that is silent or invalid, or a name that does not resolve, may hide a running
-// cluster. A member that is one of its seeds waits for those until 30 s after the first Join.
+// cluster. A member that is one of its seeds waits for those until 30 s after the first Join,
+// unless another member has answered before.
 //
 // A member stays ready if it loses all others. It does not if it loses its name, or if members see
 // each other but none can enter the ring. Each of those serves standalone, so only the oldest is
@@ -50,7 +51,8 @@ func (s joinState) isFirst() bool {
 		return false
 	}
 	othersAreDown := !s.isPending && (s.err == nil || errors.Is(s.err, errRefused))
-	return othersAreDown || time.Since(s.firstJoinAt) >= seedGrace
+	mayBeDown := !s.hasMetOther && time.Since(s.firstJoinAt) >= seedGrace
+	return othersAreDown || mayBeDown
 }
 
 // noteJoined sets hasJoined. To have heard of others is not enough: a member that they cannot reach

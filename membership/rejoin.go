@@ -139,6 +139,7 @@ type addressBook struct {
 	firstJoinAt time.Time
 	isOwnSeed   bool
 	wasFirst    bool
+	hasMetOther bool
 	noCluster   *Isolation
 	company     company
 }

@@ -96,7 +96,7 @@ spec:
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
-          readinessProbe: # fails until the member has joined, so a rollout stops at a pod that cannot
+          readinessProbe: # fails until the member has joined, or seems to be the first
             httpGet:
               path: /readyz?strict
               port: http
