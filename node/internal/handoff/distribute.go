@@ -11,6 +11,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // turnTime is for how long a distribution keeps other handoffs waiting.
@@ -105,7 +106,7 @@ func (d *distribution) beginTurn(ctx context.Context) bool {
 }
 
 func (d *distribution) endTurn() {
-	d.sendBatch(d.turn.ctx)
+	d.send(d.turn.ctx, d.filling)
 	d.sending.Wait()
 	d.group.KeyState.EndHandoff()
 	d.manager.progress.end()
@@ -113,8 +114,8 @@ func (d *distribution) endTurn() {
 	close(d.turn.ended)
 }
 
-// offer adds the store's entry of a key to the batch, and sends that if it is full. The entry is
-// checked before any wait, during which it could be evicted.
+// offer adds the store's entry of a key to the batch, and sends that if it is full. Only then does
+// it wait for the rate and for a free worker: during a wait, the entry could be evicted.
 func (d *distribution) offer(ctx context.Context, key string) {
 	g := d.group
 	d.manager.progress.update(func(p *progress) { p.Seen++ })
@@ -122,13 +123,15 @@ func (d *distribution) offer(ctx context.Context, key string) {
 	if !ok || e.Kind != lru.Owned || e.Absent || len(d.receivers(g.Space.Hash(key))) == 0 {
 		return
 	}
-	o := offer{held: held{key, e, time.Now()}}
-	g.check(ctx, &o, o.read)
-	if !d.filling.hasRoomFor(&o.held, int(min(g.MaxBytes()/storeShare, maxBatchBytes))) {
-		d.sendBatch(ctx)
-		d.beginBatch()
+	h := held{key, e, time.Now()}
+	if d.filling.hasRoomFor(&h, int(min(g.MaxBytes()/storeShare, maxBatchBytes))) {
+		g.check(ctx, d.filling.add(h), h.read)
+		return
 	}
-	*d.filling.add(o.held) = o
+	rest := newBatch()
+	g.check(ctx, rest.add(h), h.read)
+	d.send(ctx, d.filling, rest)
+	d.beginBatch()
 }
 
 func (d *distribution) receivers(hash uint64) []*peers.Peer {
@@ -141,20 +144,27 @@ func (d *distribution) beginBatch() {
 	d.filling = newBatch()
 }
 
-// sendBatch begins to send the batch, and then waits for the rate.
-func (d *distribution) sendBatch(ctx context.Context) {
-	g, b := d.group, d.filling
-	cost := b.cost()
+// send has the worker of beginBatch send some batches, and then waits for the rate.
+func (d *distribution) send(ctx context.Context, all ...*batch) {
+	cost := 0
+	for _, b := range all {
+		cost += b.cost()
+	}
 	d.sending.Go(func() {
 		defer func() { <-d.workers }()
-		defer b.release()
-		d.manager.deliver(ctx, g, b, d.receivers)
-		d.manager.count(g, b)
-		for i := range b.offers {
-			if o := &b.offers[i]; o.result != postponed {
-				g.demoteIfDelivered(o.key, o.entry.Version)
-			}
-		}
+		task.Each(len(all), func(i int) { d.deliver(ctx, all[i]) })
 	})
 	waitFor(ctx, d.rate, cost)
+}
+
+func (d *distribution) deliver(ctx context.Context, b *batch) {
+	defer b.release()
+	g := d.group
+	d.manager.deliver(ctx, g, b, d.receivers)
+	d.manager.count(g, b)
+	for i := range b.offers {
+		if o := &b.offers[i]; o.result != postponed {
+			g.demoteIfDelivered(o.key, o.entry.Version)
+		}
+	}
 }

@@ -5,10 +5,10 @@ import "time"
 // AdaptiveLimit is an adaptiveLimit with its methods exported.
 type AdaptiveLimit struct{ l *adaptiveLimit }
 
-func NewAdaptiveLimit(late func() bool) AdaptiveLimit { return AdaptiveLimit{newAdaptiveLimit(late)} }
-func (l AdaptiveLimit) Enter()                        { l.l.enter() }
-func (l AdaptiveLimit) Leave(took time.Duration)      { l.l.leave(took, maxBatchBytes) }
-func (l AdaptiveLimit) Limit() int                    { return int(l.l.limit) }
+func NewAdaptiveLimit(late func() bool) AdaptiveLimit       { return AdaptiveLimit{newAdaptiveLimit(late)} }
+func (l AdaptiveLimit) Enter()                              { l.l.enter() }
+func (l AdaptiveLimit) Leave(took time.Duration, bytes int) { l.l.leave(took, bytes) }
+func (l AdaptiveLimit) Limit() int                          { return int(l.l.limit) }
 
 // HandOverPace returns the rates, in bytes per second, at which a node hands over some bytes while
 // it serves, and when it leaves.

@@ -155,20 +155,26 @@ func (l *adaptiveLimit) leave(took time.Duration, bytes int) {
 	defer l.mu.Unlock()
 	l.offered--
 	l.free.Broadcast()
-	if bytes < maxBatchBytes/2 { // beside it, all full batches would seem slow
-		return
-	}
-	if fading := time.Duration(float64(l.fastest) * offerFade); l.fastest == 0 || took < fading {
-		l.fastest = took
-	} else {
-		l.fastest = fading
+	isFull := bytes >= maxBatchBytes/2
+	if isFull { // beside a small batch, all others would seem slow
+		l.noteLocked(took)
 	}
 	switch {
 	case l.late():
 		l.limit = min(l.limit+1, leaveWorkers)
+	case !isFull:
 	case took > slowOffer*l.fastest+offerSlack:
 		l.limit = max(l.limit-0.5, 1)
 	default:
 		l.limit = min(l.limit+1/l.limit, leaveWorkers)
+	}
+}
+
+func (l *adaptiveLimit) noteLocked(took time.Duration) {
+	fading := time.Duration(float64(l.fastest) * offerFade)
+	if l.fastest == 0 || took < fading {
+		l.fastest = took
+	} else {
+		l.fastest = fading
 	}
 }

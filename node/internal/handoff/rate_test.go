@@ -8,12 +8,12 @@ import (
 )
 
 func TestAnAdaptiveLimitFollowsHowLongRepliesTake(t *testing.T) {
-	late := false
+	late, bytes := false, 256<<10
 	limit := handoff.NewAdaptiveLimit(func() bool { return late })
 	replies := func(n int, took time.Duration) int {
 		for range n {
 			limit.Enter()
-			limit.Leave(took)
+			limit.Leave(took, bytes)
 		}
 		return limit.Limit()
 	}
@@ -23,7 +23,7 @@ func TestAnAdaptiveLimitFollowsHowLongRepliesTake(t *testing.T) {
 	if n := replies(100, 20*time.Millisecond); n != 1 {
 		t.Errorf("a limit of %d after slow replies", n)
 	}
-	late = true
+	late, bytes = true, 100 // as with many small groups
 	if n := replies(1000, 20*time.Millisecond); n < 16 {
 		t.Errorf("a limit of %d where time runs out", n)
 	}
