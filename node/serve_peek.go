@@ -81,23 +81,27 @@ func (p peerPeek) isProvisional(key string, a *keystate.Answer) bool {
 	return g.cfg.OriginLag > 0 && isLoadedCopy && g.keyState.Lags(g.space.Hash(key), key)
 }
 
-// peekPatience is how long a peek waits for a hidden entry. If a reply took much longer, the peer
-// would consider this member paused.
-const peekPatience = 400 * time.Millisecond
-
-// awaitHidden waits a moment for a hidden entry in a group without an origin, where nobody else may
-// have the key.
-func awaitHidden(ctx context.Context, g *Group, key string) {
-	if g.cfg.Load == nil {
-		g.store.AwaitJournals(ctx, key, peekPatience)
+// peekPatience returns how long a peek waits for a hidden entry. If a reply took much longer, the
+// peer would consider this member paused. With an origin, the peer gives up after 250 ms, and may
+// have others to ask.
+func peekPatience(g *Group) time.Duration {
+	if g.cfg.Load != nil {
+		return 100 * time.Millisecond
 	}
+	return 400 * time.Millisecond
+}
+
+// awaitHidden waits a moment for a hidden entry, because nobody else may have the key. A member
+// that has run alone hides all its entries for a few round trips when another one joins.
+func awaitHidden(ctx context.Context, g *Group, key string) {
+	g.store.AwaitJournals(ctx, key, peekPatience(g))
 }
 
 // peekEach answers a peek of many keys, which share one peekPatience.
 func peekEach(
 	ctx context.Context, g *Group, keys []string, peek func(context.Context, string) transport.Response,
 ) transport.Response {
-	ctx, cancel := context.WithTimeout(ctx, peekPatience)
+	ctx, cancel := context.WithTimeout(ctx, peekPatience(g))
 	defer cancel()
 	items := make([]transport.Response, len(keys))
 	for i, key := range keys {

@@ -73,7 +73,7 @@ func (s *simulation) newDeploy() *deploy {
 		s.writeOnly(d.random, d.kept.keys[i], false)
 		d.getAnywhere(d.warm.keys[i])
 	}
-	time.Sleep(time.Millisecond) // the last load must not touch the first change
+	time.Sleep(2 * longestPeek) // no load during the first change counts as overlapping these
 	d.cold.setMood(oneOf(d.random, healthy, slow))
 	return d
 }
@@ -269,5 +269,30 @@ func TestAGracefulHistoryExcusesNeitherALossNorASecondLoad(t *testing.T) {
 		if d.warm.keys[0].wrongLoad() == nil {
 			t.Error("a second load is excused")
 		}
+	})
+}
+
+// The only member hides its entries until it has the journal of the joiner, which peeks meanwhile.
+func TestTheFirstJoinReloadsNoValue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := &deploy{simulation: newSimulation(t, 1)}
+		d.random, d.distance = d.simulation.random(1), 10*time.Millisecond
+		d.groups, d.mixed, d.graceful = nil, false, true
+		keys := d.addGroup("warm", true).keys
+		defer d.stopAll()
+		d.start(launch{name: "n0", ip: ipOf(0)})
+		time.Sleep(notice)
+		for _, k := range keys {
+			d.getAnywhere(k)
+		}
+		time.Sleep(notice)
+		joiner := d.start(launch{name: "n1", ip: ipOf(1)})
+		var gets sync.WaitGroup
+		for _, k := range keys {
+			gets.Go(func() { _ = d.callGet(t.Context(), call{key: k, at: joiner, patience: patience}) })
+			time.Sleep(time.Millisecond)
+		}
+		gets.Wait()
+		d.judgeLoads()
 	})
 }
