@@ -38,6 +38,7 @@ var mayDiffer = map[string]edit{
 	"Zone":               func(_ *deploy, s *settings) { s.Zone = fmt.Sprint("zone", s.index%2) },
 	"Weight":             func(_ *deploy, s *settings) { s.Weight = 5 },
 	"MinMembers":         func(_ *deploy, s *settings) { s.MinMembers = 2 },
+	"UncleanRecovery":    func(_ *deploy, s *settings) { s.MinMembers, s.UncleanRecovery = 2, true },
 	"MaxMembers":         func(_ *deploy, s *settings) { s.MaxMembers = deployed },
 	"AllowForeignHTTP":   func(_ *deploy, s *settings) { s.AllowForeignHTTP = true },
 	"AcceptSecrets":      func(_ *deploy, s *settings) { s.AcceptSecrets = [][]byte{[]byte("the next secret")} },

@@ -107,6 +107,7 @@ func byHints(t *testing.T, s simulation, first, second node.GroupConfig, fill fu
 	first.Replicas, second.Replicas = 2, 2
 	nodes := s.start(2)
 	fill(nodetest.Group(t, nodes[:1], "scores", first)[0])
+	time.Sleep(time.Millisecond) // a refusal at the instant of the group's creation would count as later
 	g := nodetest.Group(t, nodes[1:], "scores", second)[0]
 	time.Sleep(3 * time.Second)
 	nodes[0].Close()

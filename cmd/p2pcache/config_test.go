@@ -113,7 +113,7 @@ groups:
 func TestWhatContradictsItselfIsSaidWithItsPlace(t *testing.T) {
 	t.Setenv("P2PCACHE_PEERS", "http://127.0.0.1:1")
 	path := file(t, "conf.yaml", `listen: 0.0.0.0:1
-join: [127.0.0.1:2, 'no where']
+join: [127.0.0.1:2, 'no:where']
 groups:
   pages: {size: 1MiB, origin: 'http://h/'}
   other: {size: 1MiB, origin: {url: 'http://h/{key}', headers: {A: '${P2P_UNSET}'}}}
@@ -122,7 +122,7 @@ groups:
 	r := p2p("", "config", "check", path)
 	for _, want := range []string{
 		"P2PCACHE_PEERS and " + path + ":2: join are mutually exclusive",
-		path + ":2: join \"no where\":",
+		path + ":2: join \"no:where\":",
 		path + ":1: listen 0.0.0.0:1 can be reached from other machines",
 		path + `:4: groups.pages.origin "http://h/": the URL must contain {key}`,
 		path + `:5: groups.other.origin "http://h/{key}": header "A": the variable P2P_UNSET is not set`,
