@@ -72,6 +72,7 @@ func (n *Node) Join(ctx context.Context, seeds ...string) error {
 		return fmt.Errorf("node: cannot join the cluster: gossip is disabled; set %s", n.cfg.nameOf("Config.Gossip"))
 	}
 	n.invalidSeeds.note(seeds)
+	n.lastSeeds.Store(new(slices.Clone(seeds)))
 	err := n.cluster.Join(cmp.Or(ctx, context.Background()), seeds...)
 	n.peers.Apply(n.cluster.Snapshot())
 	if err == nil {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
@@ -61,6 +62,7 @@ func (n *Node) leave(ctx context.Context) error {
 	end, _ := ctx.Deadline()
 	early, cancelEarly := context.WithTimeout(ctx, time.Until(end)/invalidationShare)
 	defer cancelEarly()
+	n.findSuccessor(early)
 	lacksQuorum := n.standing.LacksQuorum()
 	if lacksQuorum {
 		brief, cancelBrief := context.WithTimeout(early, time.Until(end)/noQuorumShare)
@@ -105,6 +107,24 @@ func (n *Node) leave(ctx context.Context) error {
 		return nil
 	}
 	return fmt.Errorf("node: leave: %w", err)
+}
+
+// findSuccessorWithin bounds findSuccessor, in case a seed is silent.
+const findSuccessorWithin = time.Second
+
+// findSuccessor tries the seeds once more if this node is alone. A seed that has just restarted may
+// consider itself the first member, and be ready before this node has looked for it again. A
+// rolling restart would then stop this node, and lose all entries.
+func (n *Node) findSuccessor(ctx context.Context) {
+	seeds, v := n.lastSeeds.Load(), n.peers.View()
+	hasEntries := slices.ContainsFunc(n.groups.all(), func(g *Group) bool { return g.store.Len() > 0 })
+	if seeds == nil || v.Static || len(v.Others) > 0 || !hasEntries {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, findSuccessorWithin)
+	defer cancel()
+	_ = n.Join(ctx, *seeds...) // usually it fails, because the whole cluster stops
+	n.awaitJoined(ctx)
 }
 
 // drain takes the node off the ring. The announcement goes to each member at once, and gossip

@@ -95,8 +95,9 @@ type Node struct {
 
 	contact      contact
 	invalidSeeds invalidSeeds
-	wasReady     atomic.Bool // the last call of Ready has returned nil
-	isLeaving    atomic.Bool // Leave was called
+	lastSeeds    atomic.Pointer[[]string] // of Join; nil before its first call
+	wasReady     atomic.Bool              // the last call of Ready has returned nil
+	isLeaving    atomic.Bool              // Leave was called
 
 	shuttingDown chan struct{} // closed when Leave takes no more requests
 

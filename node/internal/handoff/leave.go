@@ -35,7 +35,7 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	for _, g := range m.all() {
 		transfers = append(transfers, &transfer{
 			manager: m, group: g, change: peers.RingDiff{From: g.completed.Load(), To: g.Members.View()},
-			current: func() bool { return ctx.Err() == nil && (!saves || g.Members.View().Ring.Len() > 0) },
+			current: func() bool { return ctx.Err() == nil && g.Members.View().Ring.Len() > 0 },
 			rate:    pace, departure: d,
 		})
 	}
