@@ -124,7 +124,7 @@ func TestAnOrderThatIsTooLongIsNotStarted(t *testing.T) {
 	h, open := keeping()
 	h.limit = 10
 	r := orderOf("k")
-	r.Change.Data = make([]byte, 1000)
+	r.Change.Data = make([]byte, 300<<10) // more than a batch
 	c := connect(t, transport.ClientConfig{Addr: serve(t, transport.ServerConfig{Handler: h})})
 	if got := must(t, c, r); got.Code != transport.TooLarge || len(open) > 0 {
 		t.Errorf("%v, and %d started", got.Code, len(open))
