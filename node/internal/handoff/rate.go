@@ -109,7 +109,7 @@ func TimeFor(maxBytes int64) time.Duration {
 }
 
 const (
-	// firstOffers is the limit at first.
+	// firstOffers is the limit at first, and the least if time runs out.
 	firstOffers = 4
 
 	// A reply is slow if it takes more than slowOffer times as long as the fastest ones, and
@@ -123,7 +123,7 @@ const (
 
 // adaptiveLimit limits how many batches a leaving node offers at once. The limit grows as long as
 // replies stay fast, and shrinks when they become slow, so that the rest of the machine is left to
-// Gets. If time runs out, it doubles with each round trip.
+// Gets. If time runs out, it doubles with each round trip until replies become slow.
 type adaptiveLimit struct {
 	mu      sync.Mutex // guards following
 	free    sync.Cond  // signals on mu that an offer was answered
@@ -159,13 +159,15 @@ func (l *adaptiveLimit) leave(took time.Duration, bytes int) {
 	if isFull { // beside a small batch, all others would seem slow
 		l.noteLocked(took)
 	}
-	switch {
-	case l.late():
+	isSlow := isFull && took > slowOffer*l.fastest+offerSlack
+	switch late := l.late(); {
+	case late && isSlow: // more batches would only make the queue longer, in which Gets wait too
+		l.limit = max(l.limit-0.5, firstOffers)
+	case late:
 		l.limit = min(l.limit+1, leaveWorkers)
-	case !isFull:
-	case took > slowOffer*l.fastest+offerSlack:
+	case isSlow:
 		l.limit = max(l.limit-0.5, 1)
-	default:
+	case isFull:
 		l.limit = min(l.limit+1/l.limit, leaveWorkers)
 	}
 }

@@ -23,7 +23,11 @@ func TestAnAdaptiveLimitFollowsHowLongRepliesTake(t *testing.T) {
 	if n := replies(100, 20*time.Millisecond); n != 1 {
 		t.Errorf("a limit of %d after slow replies", n)
 	}
-	late, bytes = true, 100 // as with many small groups
+	late = true
+	if n := replies(100, 20*time.Millisecond); n != 4 {
+		t.Errorf("a limit of %d after slow replies where time runs out", n)
+	}
+	bytes = 100 // as with many small groups
 	if n := replies(1000, 20*time.Millisecond); n < 16 {
 		t.Errorf("a limit of %d where time runs out", n)
 	}
