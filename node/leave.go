@@ -116,9 +116,10 @@ const findSuccessorWithin = time.Second
 // consider itself the first member, and be ready before this node has looked for it again. A
 // rolling restart would then stop this node, and lose all entries.
 func (n *Node) findSuccessor(ctx context.Context) {
-	seeds, v := n.lastSeeds.Load(), n.peers.View()
+	seeds, isAlone := n.lastSeeds.Load(), len(n.peers.View().Others) == 0
+	gossips := n.Self().GossipAddr != "" // false after SetPeers
 	hasEntries := slices.ContainsFunc(n.groups.all(), func(g *Group) bool { return g.store.Len() > 0 })
-	if seeds == nil || v.Static || len(v.Others) > 0 || !hasEntries {
+	if seeds == nil || !isAlone || !hasEntries || !gossips {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, findSuccessorWithin)
