@@ -25,7 +25,7 @@ const (
 	slowLookupWait = 500 * time.Millisecond
 
 	// bothFamiliesWait is how long a lookup of both IP families may take before each is also looked
-	// up alone. It is not done at once, because a lookup of a family that a name lacks goes on to
+	// up alone. It is not done at once, because a lookup of a family that a name lacks continues to
 	// the other search domains.
 	bothFamiliesWait = 200 * time.Millisecond
 )

@@ -30,7 +30,7 @@ const (
 )
 
 const (
-	// batchTimeout bounds a request with many entries. A member of release 5 or 6 may wait anew for
+	// batchTimeout bounds a request with many entries. A member of release 5 or 6 may wait again for
 	// each of them.
 	batchTimeout = time.Minute
 

@@ -135,7 +135,7 @@ func (m *Machine) SetSize(size int, now time.Time) (isRaised bool) {
 	return true
 }
 
-// Rejoin keeps this member from serving until each peer has confirmed it, or is excluded anew.
+// Rejoin keeps this member from serving until each peer has confirmed it, or is excluded again.
 func (m *Machine) Rejoin() {
 	m.isRejoining = true
 	for _, p := range m.peers {
