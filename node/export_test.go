@@ -46,3 +46,13 @@ func (g *Group) Evict(key string) { g.store.Remove(key) }
 func (g *Group) NoteMissed(member *Node) {
 	g.tenure.Missed(tenure.ID(member.standing.ID()), tenure.Write{Key: "missed", Version: g.node.clock.NowWrite()})
 }
+
+// KeepsBriefly reports whether a key is kept only briefly if this node loads it because none of
+// its holders in a view has answered.
+func (g *Group) KeepsBriefly(v *peers.View, key string) bool {
+	hash := g.space.Hash(key)
+	return g.inPlace(v, hash, len(g.holdersToAsk(v, hash))).Kind == lru.Hot
+}
+
+// View returns the members of the group.
+func (g *Group) View() *peers.View { return g.members.View() }

@@ -16,10 +16,12 @@ import (
 // inPlace returns the plan for loading a key here, after its first silent holders have not
 // answered. If this node is the next holder, it keeps the key as its own. Otherwise it loads the
 // key only for its own callers, and keeps the value briefly. It also does that if most peers do not
-// answer, because then it is probably the one that is partitioned.
+// answer, because then it is probably the one that is partitioned. Neither applies if this node has
+// become the owner since the fetch took its view v.
 func (g *Group) inPlace(v *peers.View, hash uint64, silent int) load.Plan {
 	p, holders := g.asOwner(v, hash), g.holdersToAsk(v, hash)
-	if silent >= len(holders) || (silent > 0 && g.node.peers.IsIsolated()) {
+	isStandIn := silent >= len(holders) || (silent > 0 && g.node.peers.IsIsolated())
+	if isStandIn && !g.members.View().Owns(hash) {
 		p.Kind = lru.Hot
 	}
 	p.Holders = peers.Without(p.Holders, holders[:min(silent, len(holders))])

@@ -56,6 +56,25 @@ func TestFetchPassesOverAMemberWithoutTheGroup(t *testing.T) {
 	})
 }
 
+func TestAMemberKeepsWhatItLoadsIfItBecameTheOwnerDuringTheFetch(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})[0]
+		key := ownedBy(nodes[1], "scores", 1)[0]
+		atFetch := g.View()
+		if !g.KeepsBriefly(atFetch, key) {
+			t.Error("a member keeps a key whose owner does not answer")
+		}
+		if err := nodes[1].Close(); err != nil {
+			t.Fatal(err)
+		}
+		waitFor(t, "the owner has left", func() bool { return len(nodes[0].Members()) == 1 })
+		if g.KeepsBriefly(atFetch, key) {
+			t.Error("the new owner would load the key again")
+		}
+	})
+}
+
 func TestFetchNeitherHangsNorIsForwardedTwiceIfRingsDiffer(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
