@@ -31,9 +31,9 @@ import (
 // NewGroup creates a group on this node. Groups with the same name on different members form one
 // distributed cache, and only members that have the group own its keys. The name must be 1 to 255
 // bytes of UTF-8, and unique on this node. The names "\x00member", "\x00tenure", "\x00snapshot",
-// "\x00quorum", "\x00lend", "\x00load", "\x00ring" and "\x00relay", and those that begin with
-// "\x00relay\x00", are reserved for requests between members. NewGroup fails with [ErrClosed] if
-// the node is closed.
+// "\x00quorum", "\x00lend", "\x00load", "\x00mail", "\x00ring" and "\x00relay", and those that
+// begin with "\x00relay\x00", are reserved for requests between members. NewGroup fails with
+// [ErrClosed] if the node is closed.
 func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	if err := checkGroupName(name); err != nil {
 		return nil, err

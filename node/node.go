@@ -78,6 +78,7 @@ type Node struct {
 	topKeys   meter.TopKeys
 
 	statsSources statsSources
+	mailboxes    sync.Map // of HandleMessages, by address
 
 	refusalLines zerolog.BurstSampler // see meter.Refusals
 	purgeLog     purgeLog

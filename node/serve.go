@@ -165,6 +165,8 @@ func (h *handler) serveService(ctx context.Context, kind message.Kind, r *transp
 		return message.LeaseReply(n.near.Serve(message.Payload(r)))
 	case message.KindLoad:
 		return h.serveLoad(ctx, r)
+	case message.KindMail:
+		return message.Answer{Err: n.deliver(message.ReadMail(r))}.Encode()
 	case message.KindOldRing:
 		return legacy.TellRing(ctx, n.peers.View(), &n.tenure, &n.clock)
 	default:
@@ -172,13 +174,16 @@ func (h *handler) serveService(ctx context.Context, kind message.Kind, r *transp
 	}
 }
 
-// StartOrder implements transport.OrderHandler. It takes revocations and heartbeats, which never
-// wait, and most writes. It leaves all refusals to Serve.
+// StartOrder implements transport.OrderHandler. It takes revocations, heartbeats and mail, which
+// never wait, and most writes. It leaves all refusals to Serve.
 func (h *handler) StartOrder(r *transport.Request, reply transport.Replier) bool {
 	switch kind := message.KindOf(r); {
 	case kind == message.KindLease && h.ctx.Err() == nil:
 		h.tenure.CheckPause(time.Now())
 		reply.Reply(message.LeaseReply(h.near.Serve(message.Payload(r))))
+		return true
+	case kind == message.KindMail && h.ctx.Err() == nil:
+		reply.Reply(message.Answer{Err: (*Node)(h).deliver(message.ReadMail(r))}.Encode())
 		return true
 	case kind != message.KindWrite:
 		return false
@@ -267,6 +272,8 @@ func serviceBytes(group string) (int, bool) {
 		return nearcache.MaxMessageBytes, true
 	case message.LoadGroup:
 		return message.MaxLoadBytes, true
+	case message.MailGroup:
+		return message.MaxMailBytes, true
 	}
 	return 0, false
 }

@@ -52,6 +52,7 @@ const (
 	KindLease        // see SendLease
 	KindOldRing      // see RingGroup
 	KindLoad         // ParseLoad
+	KindMail         // ReadMail
 )
 
 // IsForGroup reports whether a request of this kind names a cache group.

@@ -21,6 +21,7 @@ const (
 	LeaseGroup        = "\x00lend"
 	LoadGroup         = "\x00load"
 	QuorumGroup       = "\x00quorum"
+	MailGroup         = "\x00mail"
 	RingGroup         = "\x00ring" // see package legacy
 )
 
@@ -30,7 +31,7 @@ func IsService(group string) bool {
 		return false
 	}
 	switch group {
-	case identityGroup, ConfirmationGroup, SnapshotGroup, LeaseGroup, LoadGroup, QuorumGroup, RingGroup:
+	case identityGroup, ConfirmationGroup, SnapshotGroup, LeaseGroup, LoadGroup, QuorumGroup, MailGroup, RingGroup:
 		return true
 	}
 	return false
@@ -54,6 +55,8 @@ func kindOfService(r *transport.Request) Kind {
 		return KindLease
 	case r.Group == LoadGroup && Op(r.Change.Op) == opLoad:
 		return KindLoad
+	case r.Group == MailGroup && Op(r.Change.Op) == opQuestion:
+		return KindMail
 	}
 	return KindUnknown
 }
@@ -199,4 +202,33 @@ func LeaseReply(answer []byte, err error) transport.Response {
 		return transport.Response{Code: transport.BadRequest, Text: err.Error()}
 	}
 	return transport.Response{Value: answer}
+}
+
+// Mail is a message of a package on top of a node: see node.SendMessage.
+type Mail struct {
+	Address string
+	Data    []byte
+}
+
+// MaxMailBytes limits Mail.Data.
+const MaxMailBytes = 1 << 20
+
+// ReadMail returns the Mail in a request.
+func ReadMail(r *transport.Request) Mail { return Mail{Address: r.Key, Data: r.Change.Data} }
+
+// Send returns nil once the receiver has accepted the message. It may fail with ErrOldRelease.
+func (m Mail) Send(ctx context.Context, to *peers.Peer) error {
+	resp, err := to.Send(ctx, transport.Request{
+		Op: transport.Order, Group: MailGroup, Key: m.Address, Peer: true,
+		Change: &transport.Change{Op: uint8(opQuestion), Data: m.Data},
+	})
+	switch {
+	case err != nil:
+		return err
+	case resp.Code == transport.UnknownGroup:
+		return ErrOldRelease
+	case resp.Code != transport.OK:
+		return unexpected(&resp)
+	}
+	return nil
 }
