@@ -182,3 +182,40 @@ func TestAStaleValueIsExcusedIfItsOwnerWasLeavingAnEmptySide(t *testing.T) {
 		}
 	}
 }
+
+func TestARemovedKeyMayBeHiddenOnlyByAHolderThatWasAway(t *testing.T) {
+	const second = time.Second
+	away, writer, bystander := &member{name: "away"}, &member{name: "writer"}, &member{name: "bystander"}
+	members := []*member{away, writer, bystander}
+	spans := []ringSpan{{&ring{names: namesOf(members), owners: [][]string{namesOf(members)}}, 0, ongoing}}
+	rings := &ringLog{of: make(map[*member][]ringSpan), met: []time.Duration{5 * second, 40 * second}}
+	rings.settled = rings.met
+	for i, m := range members {
+		m.process = &process{ip: ipOf(i)}
+		m.met.Store(1)
+		rings.of[m] = spans
+	}
+	paused := []netip.Addr{away.process.ip, bystander.process.ip}
+	s := &simulation{notice: notice, troubles: []*trouble{
+		{members: paused, apart: true, pause: &pause{}, from: 10 * second, until: 30 * second},
+	}}
+	for name, example := range map[string]struct {
+		doubting []*member
+		began    time.Duration
+		isSet    bool
+		want     bool
+	}{
+		"it has missed the removal": {[]*member{away}, 20 * second, false, true},
+		"it was back":               {[]*member{away}, 50 * second, false, false},
+		"it has had the removal":    {[]*member{writer}, 20 * second, false, false},
+		"it is no holder":           {[]*member{bystander}, 20 * second, false, false},
+		"nobody is in doubt":        {nil, 20 * second, false, false},
+		"the writer has a value":    {[]*member{away}, 20 * second, true, false},
+	} {
+		p := &probe{group: &probeGroup{replicas: 2}, by: writer, confirmed: true, isSet: example.isSet}
+		p.began, p.ended = example.began, example.began+second
+		if got := (evidence{rings, s, members, []*probe{p}}).excusesHiding(p, example.doubting); got != example.want {
+			t.Errorf("%s: hiding is excused: %v, want %v", name, got, example.want)
+		}
+	}
+}

@@ -299,7 +299,7 @@ func (c *convergence) judgeAll() (result convergenceResult, findings []wrongProb
 		case worst == probeCurrent:
 		case worst == probeStale && mayBeStale:
 			result.stale++
-		case worst == probeLost && mayBeLost, worst == probeHidden && mayBeLost && isAnyInDoubt(members):
+		case worst == probeLost && mayBeLost, worst == probeHidden && past.excusesHiding(p, inDoubt(members)):
 			result.lost++
 		default:
 			findings = append(findings, wrongProbe{p, worst, answers})
@@ -308,10 +308,24 @@ func (c *convergence) judgeAll() (result convergenceResult, findings []wrongProb
 	return result, findings
 }
 
-// isAnyInDoubt reports whether a member hides entries, which it drops unless a missing journal
-// arrives within 5 minutes.
-func isAnyInDoubt(members []*member) bool {
-	return slices.ContainsFunc(members, func(m *member) bool { return m.Stats().Incomplete == "may have missed writes" })
+// inDoubt returns the members that hide entries, which they drop unless a missing journal arrives
+// within 5 minutes.
+func inDoubt(members []*member) []*member {
+	return slices.DeleteFunc(slices.Clone(members), func(m *member) bool { return m.Stats().Incomplete != "may have missed writes" })
+}
+
+// excusesHiding reports whether Gets of a probe may fail while some members are in doubt. These may
+// hide the last entry of its value, or an old value that its removal has not reached.
+func (e evidence) excusesHiding(p *probe, doubting []*member) bool {
+	isRemoved := p.by != nil && !p.isSet
+	mayHaveOldValue := func(m *member) bool {
+		wasAway := e.awaySince(m, p.began-e.s.notice, p.ended) != ongoing
+		return (wasAway || e.excusesStale(p)) && e.mayHold(m, p, e.settled[0], ongoing)
+	}
+	if isRemoved && slices.ContainsFunc(doubting, mayHaveOldValue) {
+		return true
+	}
+	return len(doubting) > 0 && e.excusesLoss(p)
 }
 
 // verdict says how wrong an answer is. A higher one is worse.
