@@ -135,6 +135,7 @@ func (s *simulation) whyMissedWithQuorum(st *state, c call, found int) excuse {
 	return cmp.Or(
 		when(s.tookUnknown(st, c, found), "last to stop were down"),
 		when(!c.key.group.origin && s.mayBeUndone(w, c.began), "unclean recovery"),
+		when(s.newClusterMayReverse(w, c.key, st, found), "clock skew between clusters that had not met"),
 	)
 }
 
