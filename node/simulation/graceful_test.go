@@ -241,9 +241,47 @@ func (s *simulation) wasOvertaken(l *load) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.ContainsFunc(s.changes, func(t *trouble) bool {
-		meets := !t.ends && (t.concerns(l.at.process.ip) || t.running == 1)
+		meets := !t.ends && (t.concerns(l.at.process.ip) || s.stayedLocked(t, l.ended) <= 1)
 		return t.during(l.began-s.inTerms(time.Second), l.ended) && (meets || l.elsewhere)
 	})
+}
+
+// stayedLocked counts the members that had joined before a change, and still ran at its end, or at
+// a time if that is earlier. If the others leave during a join, the joiner meets a lone member.
+func (s *simulation) stayedLocked(t *trouble, at time.Duration) (count int) {
+	for _, m := range s.members {
+		if !s.isAlone(m, t.from) && m.endedAt() > min(t.until, at) {
+			count++
+		}
+	}
+	return count
+}
+
+func TestAJoinExcusesARunningLoadOnlyIfItsMemberIsLeftAlone(t *testing.T) {
+	for _, leaves := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			s := newSimulation(t, 1)
+			s.groups, s.mixed, s.graceful = nil, false, true
+			s.distance = 10 * time.Millisecond
+			defer s.stopAll()
+			stays := s.start(launch{name: "n0", ip: ipOf(0)})
+			other := s.start(launch{name: "n1", ip: ipOf(1)})
+			time.Sleep(notice)
+
+			l := &load{at: stays, began: s.now()}
+			var join sync.WaitGroup
+			join.Go(func() { s.start(launch{name: "n2", ip: ipOf(2)}) })
+			time.Sleep(time.Millisecond)
+			if leaves {
+				s.leave(other)
+			}
+			join.Wait()
+			l.ended = s.now()
+			if got := s.wasOvertaken(l); got != leaves {
+				t.Errorf("the other member leaves: %v; the load may be repeated: %v", leaves, got)
+			}
+		})
+	}
 }
 
 // A purge behind the model's back stands for a handoff that loses entries.
