@@ -57,6 +57,20 @@ func (s *simulation) pause(m *member, p pause) {
 	})
 }
 
+// inPlaceFor is for how long a member may serve what it has loaded in place of the key's owner.
+const inPlaceFor = 5 * time.Second
+
+// loadedInPause reports whether the member of a Get has just loaded the state with a number in
+// place of the owner, during its own pause. A real process starts no load then. Here its callers go
+// on, and their clock readings can hide the pause from it. So it acts like a member that cannot
+// reach the owner: see "No stale reads after a write" in docs/trust.md. c.key.mu is held.
+func loadedInPause(c call, found int) bool {
+	return slices.ContainsFunc(c.key.loads, func(l *load) bool {
+		isFound := l.number == found || (found == 0 && l.absent)
+		return isFound && l.ok && l.standsIn && l.at == c.at && c.began <= l.ended+inPlaceFor
+	})
+}
+
 // stumble has one member, several or all become slow or stand still.
 func (s *simulation) stumble(ctx context.Context, random *rand.Rand) {
 	members := s.healthy()
