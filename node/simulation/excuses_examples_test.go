@@ -205,6 +205,26 @@ func TestAPauseThatItsMemberHasSeenExcusesNoLossOfALaterSet(t *testing.T) {
 	}
 }
 
+func TestALoadInAPauseExcusesAStaleValueOnlyBrieflyAndNotAtTheOwner(t *testing.T) {
+	const lasts = 4 * time.Second
+	for i, want := range []excuse{none, "loaded in a pause"} {
+		askModel(t, node.GroupConfig{LoadTimeout: loadTimeout}, 0, func(e *excuseExample) {
+			paused, writer := e.ring[2*i], e.ring[1]
+			e.pause(paused, pause{lasts: lasts, deaf: true})
+			end := e.now() + lasts
+			l := &load{at: paused, began: e.now(), number: e.key.state().number, ok: true}
+			e.key.beginRead(l)()
+			e.key.addLoad(l, e.now())
+			e.writeThrough(writer, e.key, true)
+			time.Sleep(end - e.now())
+			e.wantStale(paused, want)
+			e.wantStale(writer, none)
+			time.Sleep(inPlaceFor)
+			e.wantStale(paused, none)
+		})
+	}
+}
+
 func TestAnUnreachedMemberIsExcusedOnlyWhileItIsAlone(t *testing.T) {
 	askModel(t, node.GroupConfig{}, 0, func(e *excuseExample) {
 		silent := netip.AddrPortFrom(silentHost, httpPort).String()

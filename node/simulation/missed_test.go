@@ -27,6 +27,7 @@ func (s *simulation) whyMissed(st *state, c call, found int) excuse {
 	return cmp.Or(
 		when(s.diedWithHolders(st, c, found), "partition, holders crashed"),
 		when(s.tookUnknown(st, c, found), "last to stop were down"),
+		when(loadedInPause(c, found), "loaded in a pause"),
 	)
 }
 
