@@ -31,7 +31,8 @@ func (e evidence) excusesStale(p *probe) bool {
 	}
 	if e.s.isQuorate(p.began, p.ended) {
 		w := majorityWrite{p.by, e.sureHolders(p, p.by, p.began, p.ended), p.began, p.ended}
-		return !p.group.origin && e.s.mayBeUndone(w, e.s.now())
+		mayBeReversed := e.clockWasBehind(p) && e.s.isInNewCluster(w, e.settled[0])
+		return mayBeReversed || (!p.group.origin && e.s.mayBeUndone(w, e.s.now()))
 	}
 	return e.tookName(p) || (e.wasOnOneSide(p) && (e.holdersDied(p) || e.clockWasBehind(p)))
 }
