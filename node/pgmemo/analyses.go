@@ -13,7 +13,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/rs/zerolog"
 
-	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
@@ -52,11 +51,18 @@ type caller int
 
 const (
 	byLoader caller = iota
-	byDriver        // package sqlcache
+	byDriver        // package sqlcache, in a Load or for a result of its own
 )
 
 // analysisKey has the Settings of an analysis.Session.
-type analysisKey struct{ settings, sql string }
+type analysisKey struct {
+	settings, sql string
+	isLocal       bool // the stamps of its verdicts are those of a localLoad
+}
+
+func keyOfAnalysis(ctx context.Context, sql string, valid validity) analysisKey {
+	return analysisKey{settings: valid.session.Settings, sql: sql, isLocal: localLoadOf(ctx) != nil}
+}
 
 // knownQuery is a query that a load has run.
 type knownQuery struct {
@@ -98,7 +104,7 @@ func newAnalyses(log zerolog.Logger, names tagNames) *analyses {
 // with errUnknownSession.
 func (a *analyses) lookup(ctx context.Context, sql string, valid validity) (*knownQuery, *verdict, error) {
 	a.mu.Lock()
-	k, ok := a.known.Get(analysisKey{valid.session.Settings, sql})
+	k, ok := a.known.Get(keyOfAnalysis(ctx, sql, valid))
 	a.mu.Unlock()
 	if !ok {
 		return nil, nil, errUnknownSession
@@ -117,7 +123,7 @@ func (a *analyses) validVerdict(ctx context.Context, k *knownQuery, valid validi
 	if v == nil || v.query == nil || v.validity != valid {
 		return nil, nil
 	}
-	stamp, err := memo.Stamp(ctx, a.names.analysis(v.query.ID))
+	stamp, err := stampOf(ctx, a.names.analysis(v.query.ID))
 	if err != nil || stamp != v.stamp {
 		return nil, err
 	}
@@ -127,7 +133,7 @@ func (a *analyses) validVerdict(ctx context.Context, k *knownQuery, valid validi
 // analyze is like lookup, but makes the analysis on a connection unless there is a valid one. If
 // the query is refused, the error is an *analysis.Refusal.
 func (a *analyses) analyze(ctx context.Context, conn *pgx.Conn, sql string, valid validity, by caller) (*knownQuery, *verdict, error) {
-	k := a.entry(analysisKey{valid.session.Settings, sql})
+	k := a.entry(keyOfAnalysis(ctx, sql, valid))
 	if v, err := a.validVerdict(ctx, k, valid); v != nil || err != nil {
 		return k, v, err
 	}
@@ -148,10 +154,16 @@ func (a *analyses) analyze(ctx context.Context, conn *pgx.Conn, sql string, vali
 
 	a.count.Add(1)
 	var stamp string
-	next, err := newVerdict(ctx, conn, sql, func(id string) (err error) {
-		stamp, err = memo.Stamp(ctx, a.names.analysis(id))
-		return err
+	next, err := newVerdict(ctx, conn, analysis.Request{
+		SQL: sql, Settings: valid.session.Settings, IsTagged: !k.key.isLocal, GivesUp: by == byDriver,
+		BeforeRecord: func(id string) (err error) {
+			stamp, err = stampOf(ctx, a.names.analysis(id))
+			return err
+		},
 	})
+	if errors.Is(err, analysis.ErrSessionChanged) {
+		return nil, nil, errUnknownSession
+	}
 	if err != nil {
 		return nil, nil, err
 	}
@@ -167,9 +179,9 @@ func (a *analyses) analyze(ctx context.Context, conn *pgx.Conn, sql string, vali
 	return k, next, nil
 }
 
-// newVerdict returns a verdict without a validity. See analysis.Analyze for beforeRecord.
-func newVerdict(ctx context.Context, conn *pgx.Conn, sql string, beforeRecord func(id string) error) (*verdict, error) {
-	q, err := analysis.Analyze(ctx, conn, sql, beforeRecord)
+// newVerdict returns a verdict without a validity.
+func newVerdict(ctx context.Context, conn *pgx.Conn, r analysis.Request) (*verdict, error) {
+	q, err := analysis.Analyze(ctx, conn, r)
 	if refusal, ok := errors.AsType[*analysis.Refusal](err); ok {
 		return &verdict{at: time.Now(), refusal: refusal}, nil
 	}

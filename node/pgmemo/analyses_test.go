@@ -22,7 +22,7 @@ func TestAnalysesAreBoundedByTheirBytes(t *testing.T) {
 		a := newAnalyses(zerolog.Nop(), tagNames{})
 		sql := strings.Repeat(" ", test.sqlBytes)
 		for i := range test.queries {
-			a.store(a.entry(analysisKey{fmt.Sprint("tenant ", i), sql}), join)
+			a.store(a.entry(analysisKey{settings: fmt.Sprint("tenant ", i), sql: sql}), join)
 		}
 		if kept := len(a.all()); kept < test.atLeast || kept > test.atMost {
 			t.Errorf("it keeps %d queries of %d bytes, want %d to %d", kept, test.sqlBytes, test.atLeast, test.atMost)

@@ -5,68 +5,21 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/xact"
 )
 
 // A cursor says that the changes of all transactions in a snapshot have been invalidated. That
 // stays true, so it does no harm if an old cursor replaces a newer one. Members share it as JSON.
 type cursor struct {
-	Epoch    string   `json:"epoch"` // see p2pcache.epoch; empty if there is no cursor
-	Snapshot snapshot `json:"snapshot"`
+	Epoch    string        `json:"epoch"` // see p2pcache.epoch; empty if there is no cursor
+	Snapshot xact.Snapshot `json:"snapshot"`
 
 	// IsLocal says that the cursor began with a reset on a member that was alone. That member may
 	// be about to join a cluster, where the reset arrives only some time after the cursor.
 	IsLocal bool `json:"local,omitempty"`
-}
-
-// snapshot is a pg_snapshot: the transactions below xmax that are not open.
-type snapshot struct {
-	xmax uint64
-	open []uint64
-}
-
-// isAfter compares snapshots of one server.
-func (s snapshot) isAfter(other snapshot) bool {
-	if s.xmax != other.xmax {
-		return s.xmax > other.xmax
-	}
-	return len(s.open) < len(other.open)
-}
-
-func (s snapshot) String() string {
-	xmax := max(s.xmax, 1)
-	xmin, open := xmax, make([]string, len(s.open))
-	for i, xid := range s.open {
-		xmin, open[i] = min(xmin, xid), strconv.FormatUint(xid, 10)
-	}
-	return fmt.Sprintf("%d:%d:%s", xmin, xmax, strings.Join(open, ","))
-}
-
-// MarshalText implements encoding.TextMarshaler.
-func (s snapshot) MarshalText() ([]byte, error) { return []byte(s.String()), nil }
-
-// UnmarshalText accepts only what the server does, so that a damaged cursor cannot fail all polls.
-func (s *snapshot) UnmarshalText(text []byte) error {
-	invalid := fmt.Errorf("invalid PostgreSQL snapshot %.64q", text)
-	parts := strings.Split(string(text), ":")
-	if len(parts) != 3 {
-		return invalid
-	}
-	var xids []uint64 // the open ones, and then xmax
-	var last uint64
-	for number := range strings.SplitSeq(strings.TrimPrefix(parts[2]+","+parts[1], ","), ",") {
-		xid, err := strconv.ParseUint(number, 10, 63)
-		if err != nil || xid <= last {
-			return invalid
-		}
-		xids, last = append(xids, xid), xid
-	}
-	s.xmax, s.open = last, xids[:len(xids)-1]
-	return nil
 }
 
 const (
@@ -162,7 +115,7 @@ func better(own, shared cursor) cursor {
 		return shared
 	case shared.IsLocal && !own.IsLocal: // a newcomer's, which would cause a reset
 		return own
-	case own.Snapshot.isAfter(shared.Snapshot):
+	case own.Snapshot.IsAfter(shared.Snapshot):
 		return own
 	}
 	return shared
@@ -185,7 +138,7 @@ func (c *cursors) explainEpoch(since, now cursor) string {
 // advance moves this member's cursor, and notes whether the shared one must follow.
 func (c *cursors) advance(ctx context.Context, next cursor, hasInvalidated bool) {
 	c.own = next
-	isLagging := next.Snapshot.isAfter(c.shared.Snapshot) && time.Since(c.sharedAt) >= shareEvery
+	isLagging := next.Snapshot.IsAfter(c.shared.Snapshot) && time.Since(c.sharedAt) >= shareEvery
 	c.isUnshared = c.isUnshared || hasInvalidated || isLagging
 	if c.shared.Epoch != next.Epoch || c.shared.IsLocal != next.IsLocal {
 		c.share(ctx)

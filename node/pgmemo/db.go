@@ -77,6 +77,7 @@ type DB struct {
 	futile   *futileLookups
 	reloads  *reloads
 	report   *report
+	instance *instance // nil unless the DB is that of package sqlcache
 
 	lastSession atomic.Pointer[analysis.Session] // that a connection was asked for
 	uncached    atomic.Uint64                    // see Stats.Uncached
@@ -108,9 +109,10 @@ func newDB(n *node.Node, pool *pgxpool.Pool, cfg Config) *DB {
 // [node.Config.MinMembers]. Until then, each Get queries the database.
 //
 // It fails if the server is a standby or is older than version 15, or if the database lacks
-// [Schema]. If that is of an earlier release, Follow upgrades it, or fails if its role may not. It
-// opens one more connection with the pool's configuration. The node gets two small groups,
-// "pgmemo" and "pgmemo.polls". A [Config.Name] is appended to these names with a hyphen.
+// [Schema]. If that is of an earlier release, Follow upgrades it if its role may. Otherwise it
+// fails, unless the schema is that of release 6. It opens one more connection with the pool's
+// configuration. The node gets two small groups, "pgmemo" and "pgmemo.polls". A [Config.Name] is
+// appended to these names with a hyphen.
 //
 // Until Close, [node.Node.Stats] has the database's lag, its queries and its problems.
 func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Pool, cfg Config) (*DB, error) {
@@ -150,7 +152,7 @@ func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Po
 
 // Sync returns nil once no member serves a value that lacks a commit from before the call. Call it
 // after a write whose effect the next request must see. Concurrent calls on all members share
-// one poll.
+// one poll. It also covers the hits of package sqlcache, on all instances that use the database.
 //
 // It retries until ctx ends, and then also returns the last error. After Close, it fails with
 // [node.ErrClosed]. On a member without a quorum, it fails at once with [node.ErrNoQuorum]. That
@@ -167,5 +169,8 @@ func (db *DB) Sync(ctx context.Context) error {
 // invalidation that is under way. It is idempotent.
 func (db *DB) Close() error {
 	db.report.remove()
+	if db.instance != nil {
+		db.instance.close()
+	}
 	return db.follower.close()
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgxpool"
@@ -42,6 +43,10 @@ type follower struct {
 	poller *poller
 
 	startedAt time.Time
+
+	// isForDriver says that the program has no DB. So it needs quick polls only for Loads that use
+	// sqlcache, and for the members of earlier releases.
+	isForDriver atomic.Bool
 
 	life     context.Context
 	stop     context.CancelFunc
@@ -190,7 +195,7 @@ func (f *follower) nextPoll(s schedule, isLeader bool) pollKind {
 		return comparingPoll
 	case time.Since(s.fullAt) >= f.idle():
 		return fullPoll
-	case isLeaderDue:
+	case isLeaderDue && (f.poller.hasTagged || !f.isForDriver.Load()):
 		return quickPoll
 	}
 	return noPoll

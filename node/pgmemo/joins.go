@@ -18,7 +18,6 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
@@ -80,7 +79,7 @@ func (b *binding) runLookup(ctx context.Context, l *analysis.Lookup) ([][]value,
 	}
 	sql := fmt.Sprintf("%s LIMIT %d", l.SQL, most+1)
 	id := xxhash.Sum64String(fmt.Sprintf("%s %q", sql, args))
-	if isFutile, _ := b.db.futile.get(id); isFutile || !memo.AllowOptionalTags(ctx) || b.isCostly(ctx, sql, args) {
+	if isFutile, _ := b.db.futile.get(id); isFutile || !allowsOptionalTags(ctx) || b.isCostly(ctx, sql, args) {
 		return nil, errNoKey
 	}
 

@@ -106,5 +106,5 @@ func (l *leader) newKey(prefix string) (_ string, ok bool) {
 
 func (p progress) covers(other progress) bool {
 	isSameServer := p.Server == other.Server && p.Cursor.Epoch == other.Cursor.Epoch
-	return isSameServer && !p.Cursor.IsLocal && !other.Cursor.Snapshot.isAfter(p.Cursor.Snapshot)
+	return isSameServer && !p.Cursor.IsLocal && !other.Cursor.Snapshot.IsAfter(p.Cursor.Snapshot)
 }

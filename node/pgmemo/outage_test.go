@@ -57,7 +57,7 @@ func TestAMemberThatIsBehindFailsOnlyGetsOfValuesFromTheDatabase(t *testing.T) {
 	row.becomes(t, getPatiently, "5")
 
 	// Polls hang for some seconds before they time out.
-	c.exec(t, "ALTER FUNCTION p2pcache.maintain SET lock_timeout = 0; ALTER FUNCTION p2pcache.read_changes SET lock_timeout = 0")
+	c.exec(t, "ALTER FUNCTION p2pcache.maintain SET lock_timeout = 0; ALTER FUNCTION p2pcache.news_after SET lock_timeout = 0")
 	c.begin(t, "app", "LOCK p2pcache.changes")
 	c.awaitLag(t, "behind", "load on PostgreSQL")
 

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"sync/atomic"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -14,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 )
 
 // Why polls are correct: the rows in p2pcache.changes become visible together with their data, and
@@ -57,6 +59,11 @@ type poller struct {
 	server  polledServer
 
 	triggers *triggerCheck
+	revision revision
+	leases   *leases.List
+
+	epoch     atomic.Pointer[string] // of the last poll that has succeeded
+	hasTagged bool                   // see news.HasTagged
 
 	queryTimeout     time.Duration
 	maxComparisonAge time.Duration
@@ -79,13 +86,17 @@ func newPoller(n *node.Node, tags *memo.Tags, pool *pgxpool.Pool, names tagNames
 		conn.close()
 		return nil, errors.Join(err, c.close())
 	}
-	return &poller{
+	p := &poller{
 		tags: tags, names: names, cursors: c, leader: l, conn: conn, triggers: newTriggerCheck(n, c, conn, cfg),
 		queryTimeout: max(cfg.MaxLag/3, minQueryTimeout), maxComparisonAge: cfg.maxComparisonAge(),
-	}, nil
+	}
+	p.epoch.Store(new(""))
+	p.leases = startLeases(n, pool, &p.revision)
+	return p, nil
 }
 
 func (p *poller) close() error {
+	p.leases.Close()
 	p.conn.close()
 	return errors.Join(p.leader.close(), p.cursors.close())
 }
@@ -119,13 +130,20 @@ type outcome struct {
 	ddl            string // an object whose queries it has invalidated, if any
 }
 
-// news is what a poll has read. The exported fields are those of p2pcache.read_changes.
+// news is what a poll has read. The exported fields are those of p2pcache.news_after.
 type news struct {
 	cursor
-	EpochAge float64 // in seconds
-	Tags     []string
-	Reset    string
-	DDL      string
+	leases.Listing
+	Tags  []string
+	Reset string
+	DDL   string
+
+	HasTagged     bool // values with cluster tags may depend on some table
+	ChangesTagged bool // on one that has changed
+	CanRetire     bool // see p2pcache.retire_tagged
+
+	State  string                    // see p2pcache.current_state; empty if short polls cannot be used
+	Tables map[string]describedTable // some of those that have changed, by OID
 
 	server         string // see analysis.ServerSQL
 	comparisonAge  time.Duration
@@ -147,6 +165,7 @@ func (p *poller) poll(ctx context.Context, kind pollKind) (outcome, error) {
 	}
 	if err != nil {
 		p.conn.suspect()
+		p.revision.noteError(err)
 		return outcome{}, err
 	}
 
@@ -187,7 +206,23 @@ func (p *poller) poll(ctx context.Context, kind pollKind) (outcome, error) {
 	if reset != "" { // a member with an earlier cursor would repeat it
 		p.cursors.share(ctx)
 	}
+	p.epoch.Store(&n.Epoch)
+	p.hasTagged = n.HasTagged
+	if kind == syncPoll {
+		return o, p.syncInstances(ctx, n.Listing)
+	}
 	return o, nil
+}
+
+// syncInstances makes a Sync cover the hits of sqlcache, which need no cluster tags.
+func (p *poller) syncInstances(ctx context.Context, listing leases.Listing) error {
+	p.leases.Observe(listing)
+	select {
+	case <-p.leases.AskToPoll(listing):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // invalidate continues for closeGrace after ctx has ended. An interrupted invalidation would be
@@ -211,8 +246,7 @@ func (p *poller) query(ctx context.Context, since cursor, kind pollKind) (*news,
 	if err != nil {
 		return nil, err
 	}
-	const maxTries = 3
-	for range maxTries {
+	for range maxEpochTries {
 		n := new(news)
 		if kind >= fullPoll {
 			if err := p.maintain(ctx, conn, kind, n); err != nil {
@@ -225,13 +259,22 @@ func (p *poller) query(ctx context.Context, since cursor, kind pollKind) (*news,
 		kind = max(kind, comparingPoll)
 		p.tidiedAt = time.Time{}
 	}
-	return nil, errors.New("cannot read database changes: the tables in schema p2pcache were reset repeatedly during one poll")
+	return nil, errNoEpoch
 }
 
-// readChanges calls p2pcache.read_changes. Most quick polls find that no transaction has ended, and
+// maxEpochTries bounds how often a poll starts an epoch.
+const maxEpochTries = 3
+
+var errNoEpoch = errors.New("cannot read database changes: the tables in schema p2pcache were reset repeatedly during one poll")
+
+// readChanges calls p2pcache.news_after. Most quick polls find that no transaction has ended, and
 // save that call. Snapshots and servers have only numbers, so they need no quoting.
 func (p *poller) readChanges(ctx context.Context, conn *pgx.Conn, since cursor, kind pollKind, n *news) error {
-	call := fmt.Sprintf("p2pcache.read_changes('%s', %t)", since.Snapshot, kind == syncPoll)
+	reader := readsForCluster
+	if kind == syncPoll {
+		reader = readsForSync
+	}
+	call := p.revision.newsSQL(fmt.Sprintf("'%s'", since.Snapshot), reader)
 	server := p.server.current()
 	maySkip := kind == quickPoll && server != "" && since.Epoch == p.cursors.own.Epoch
 	if maySkip {
@@ -247,7 +290,7 @@ func (p *poller) readChanges(ctx context.Context, conn *pgx.Conn, since cursor, 
 		return json.Unmarshal(row[0], n)
 	}
 	if n.server == server { // else the empty epoch causes a full poll
-		n.cursor = since
+		n.cursor, n.HasTagged = since, p.hasTagged
 	}
 	return nil
 }
@@ -260,20 +303,25 @@ func (p *poller) maintain(ctx context.Context, conn *pgx.Conn, kind pollKind, n 
 	}
 	began := time.Now()
 	mustTidy := began.Sub(p.tidiedAt) >= tidyEvery
-	row, err := selectRow(ctx, conn, fmt.Sprintf("p2pcache.maintain(%d, %t)", maxAge.Microseconds(), mustTidy))
-	if err != nil {
-		return err
-	}
-	age, err := strconv.ParseInt(string(row[0]), 10, 64)
+	age, err := callMaintain(ctx, conn, maxAge, mustTidy)
 	if err != nil {
 		return err
 	}
 	if mustTidy {
 		p.tidiedAt = began
 	}
-	n.comparisonAge = time.Duration(age) * time.Microsecond
-	n.comparisonTook = time.Since(began)
-	return nil
+	n.comparisonAge, n.comparisonTook = age, time.Since(began)
+	return p.revision.refresh(ctx, conn)
+}
+
+// callMaintain returns the age of the comparison on which p2pcache.maintain has relied.
+func callMaintain(ctx context.Context, conn *pgx.Conn, maxAge time.Duration, mustTidy bool) (time.Duration, error) {
+	row, err := selectRow(ctx, conn, fmt.Sprintf("p2pcache.maintain(%d, %t)", maxAge.Microseconds(), mustTidy))
+	if err != nil {
+		return 0, err
+	}
+	age, err := strconv.ParseInt(string(row[0]), 10, 64)
+	return time.Duration(age) * time.Microsecond, err
 }
 
 // selectRow returns the values of a select list as texts. The simple protocol works through

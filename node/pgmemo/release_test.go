@@ -208,8 +208,8 @@ func (s releaseSuite) followUpgradesTheSchema(t *testing.T) {
 	d.wantFresh(d.members[0], growingRelations...)
 
 	d.tell(d.launch(s.current), "follow")
-	if got := d.ask(t, "SELECT p2pcache.version(), p2pcache.revision()"); got != "1,2" {
-		t.Errorf("the version and the revision are %s, want 1,2", got)
+	if got := d.ask(t, "SELECT p2pcache.version(), p2pcache.revision()"); got != "1,3" {
+		t.Errorf("the version and the revision are %s, want 1,3", got)
 	}
 	d.installer = s.current
 	d.wantFreshAndCached()

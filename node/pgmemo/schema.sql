@@ -8,13 +8,14 @@
 --   2  guards pruning, and is only ever tried
 --   3  guards the table epoch, and those in which analyses are recorded; only members take it
 --   4  makes members take turns at comparing the catalog; it comes before 3
+--   5  guards the table instances; it comes before 3
 
 -- +goose Up
 -- +goose StatementBegin
 DO $install$
 DECLARE
-  revision constant int := 2;
-  source constant text := '98db6f225838e47937844c247ea98d01';
+  revision constant int := 3;
+  source constant text := 'e8206c525c7097a5b6b70cf02f901804';
   installed jsonb; -- see p2pcache.mark_installed
   old_tables oid[];
   had_release5_polls bool;
@@ -148,6 +149,27 @@ IF pg_catalog.to_regclass('p2pcache.untracked') IS NULL THEN
   CREATE INDEX ON p2pcache.untracked (rel);
 END IF;
 
+-- The tables on which values with cluster tags may depend: see tagged.sql.
+IF pg_catalog.to_regclass('p2pcache.tagged') IS NULL THEN
+  CREATE UNLOGGED TABLE p2pcache.tagged (rel oid, state text);
+  CREATE INDEX ON p2pcache.tagged (rel);
+END IF;
+
+-- The instances of sqlcache, and their leases: see instances.sql.
+IF pg_catalog.to_regclass('p2pcache.instances') IS NULL THEN
+  CREATE UNLOGGED TABLE p2pcache.instances (
+    id text, member text, lease text, term uuid, unreachable text[], renewed_at timestamptz);
+END IF;
+
+-- Since when members of earlier releases have polled without a long pause, and when one last did,
+-- in microseconds since 1970.
+IF pg_catalog.to_regclass('p2pcache.earlier_since') IS NULL THEN
+  CREATE UNLOGGED SEQUENCE p2pcache.earlier_since;
+END IF;
+IF pg_catalog.to_regclass('p2pcache.earlier_seen_at') IS NULL THEN
+  CREATE UNLOGGED SEQUENCE p2pcache.earlier_seen_at;
+END IF;
+
 -- These stay empty. A member tests its analysis of queries with them.
 IF pg_catalog.to_regclass('p2pcache.probe') IS NULL THEN
   CREATE UNLOGGED TABLE p2pcache.probe (id int8, name text, ref uuid);
@@ -163,9 +185,9 @@ CREATE OR REPLACE FUNCTION p2pcache.version() RETURNS int
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT 1';
 
 -- It grows with each release whose members need more of the schema. Release 5 has revision 1,
--- which lacks this function.
+-- which lacks this function, and release 6 has revision 2.
 CREATE OR REPLACE FUNCTION p2pcache.revision() RETURNS int
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT 2';
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT 3';
 
 -- A text that changes if a table or a function is dropped, or if a function is replaced. It leaves
 -- out the functions that watch and mark_installed create.
@@ -1237,6 +1259,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   DELETE FROM p2pcache.shapes WHERE true;
   DELETE FROM p2pcache.exemptions WHERE true;
   DELETE FROM p2pcache.untracked WHERE true;
+  UPDATE p2pcache.tagged SET state = 'retired' WHERE rel <> 0;
 END $$;
 
 -- Starts an epoch if the last one has ended.
@@ -1627,7 +1650,8 @@ END $$;
 -- this function records the objects, and the member analyzes the query again.
 --
 -- guarded are its tables with row security, from which all roles must be exempt. lost are the
--- roots of its tables whose writes could be missed. shapes has rows of p2pcache.shapes.
+-- roots of its tables whose writes could be missed. shapes has rows of p2pcache.shapes, with the
+-- field that p2pcache.unrecorded_tagged reads.
 CREATE OR REPLACE FUNCTION p2pcache.record_analysis(began pg_snapshot, relations oid[],
   functions oid[], roles oid[], types oid[], path name[], guarded oid[], lost oid[],
   analysis_id text, shapes jsonb)
@@ -1653,6 +1677,7 @@ BEGIN
         AND p2pcache.was_written_before(o.xmin, began) OFFSET 0)
     UNION ALL SELECT FROM p2pcache.unrecorded_objects(analysis_id, needed)
     UNION ALL SELECT FROM p2pcache.unrecorded_shapes(used)
+    UNION ALL SELECT FROM p2pcache.unrecorded_tagged(shapes)
     UNION ALL SELECT FROM unnest(guarded) g, unnest(roles) r
     WHERE NOT EXISTS (SELECT FROM p2pcache.exemptions WHERE rel = g AND role = r OFFSET 0)
     UNION ALL SELECT FROM unnest(relations) r
@@ -1671,6 +1696,8 @@ BEGIN
     SELECT FROM p2pcache.objects o WHERE (o.kind, o.id, o.path) = (n.kind, n.id, n.path) OFFSET 0);
   INSERT INTO p2pcache.analyses SELECT * FROM p2pcache.unrecorded_objects(analysis_id, needed);
   INSERT INTO p2pcache.shapes SELECT DISTINCT * FROM p2pcache.unrecorded_shapes(used);
+  PERFORM p2pcache.record_tagged(shapes);
+  PERFORM p2pcache.note_new_state();
   IF has_new_tags THEN
     PERFORM p2pcache.set_tripwire();
   END IF;
@@ -1703,10 +1730,191 @@ END $$;
 CREATE OR REPLACE FUNCTION p2pcache.temp_schema() RETURNS name
 LANGUAGE sql SET search_path = pg_temp AS 'SELECT pg_catalog.current_schema()';
 
+-- Tables with cluster tags
+--
+-- The values of memo, and the results of release 6's sqlcache, have tags that the cluster keeps.
+-- Only the changes of their tables are invalidated there, and only these make a write through
+-- sqlcache wait for the cluster. A row of p2pcache.tagged has one of these states:
+--   current  a Load of this release has read the table
+--   earlier  only members of earlier releases have
+--   retired  its values are outdated, but the cluster may not have invalidated them yet
+--
+-- A row whose rel is 0 says that the list is complete. Without it, all tables count as tagged.
+
+CREATE OR REPLACE FUNCTION p2pcache.tagged_tables(
+  OUT rels oid[], OUT is_complete bool, OUT has_outdated bool)
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  SELECT coalesce(array_agg(rel) FILTER (WHERE rel <> 0), '{}'), bool_or(rel = 0) IS TRUE,
+    bool_or(state <> 'current') IS TRUE
+  INTO rels, is_complete, has_outdated FROM p2pcache.tagged;
+END $$;
+
+-- Fills the list after an upgrade, or after a tool has emptied it.
+CREATE OR REPLACE FUNCTION p2pcache.complete_tagged() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  IF EXISTS (SELECT FROM p2pcache.tagged WHERE rel = 0) THEN
+    RETURN;
+  END IF;
+  PERFORM p2pcache.lock_objects();
+  INSERT INTO p2pcache.tagged
+  SELECT rel, CASE rel WHEN 0 THEN 'current' ELSE 'earlier' END
+  FROM (SELECT rel FROM p2pcache.shapes UNION SELECT 0 EXCEPT SELECT rel FROM p2pcache.tagged) missing;
+  PERFORM p2pcache.note_new_state();
+END $$;
+
+-- The rows that the shapes of an analysis need. Each shape has the field isTagged, unless it comes
+-- from an earlier release.
+CREATE OR REPLACE FUNCTION p2pcache.unrecorded_tagged(shapes jsonb) RETURNS SETOF p2pcache.tagged
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN QUERY SELECT DISTINCT s.rel, wanted
+  FROM jsonb_to_recordset(shapes) s(rel oid, "isTagged" bool),
+    LATERAL (SELECT CASE WHEN "isTagged" THEN 'current' ELSE 'earlier' END) states(wanted)
+  WHERE s.rel <> 0 AND "isTagged" IS NOT FALSE AND NOT EXISTS (
+    SELECT FROM p2pcache.tagged t WHERE t.rel = s.rel AND state IN ('current', wanted) OFFSET 0);
+END $$;
+
+-- The caller holds lock 3.
+CREATE OR REPLACE FUNCTION p2pcache.record_tagged(shapes jsonb) RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  WITH needed AS (SELECT * FROM p2pcache.unrecorded_tagged(shapes)),
+  replaced AS (DELETE FROM p2pcache.tagged WHERE rel IN (SELECT rel FROM needed))
+  INSERT INTO p2pcache.tagged SELECT * FROM needed;
+END $$;
+
+-- Outdates the values and analyses that earlier releases have left, unless their members still
+-- poll. It returns the retired tables. The caller has the cluster poll, and then forgets them.
+CREATE OR REPLACE FUNCTION p2pcache.retire_tagged() RETURNS oid[]
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET lock_timeout = '500ms' AS $$
+DECLARE used p2pcache.objects[];
+BEGIN
+  PERFORM p2pcache.lock_objects();
+  IF p2pcache.has_earlier_members() OR p2pcache.has_release5_polls() THEN
+    RETURN '{}';
+  END IF;
+  used := ARRAY(
+    SELECT o FROM p2pcache.objects o JOIN p2pcache.tagged ON rel = id
+    WHERE kind = 'relation' AND state = 'earlier');
+  IF p2pcache.may_have_release5_values() THEN
+    PERFORM p2pcache.note_reset('the members of release 5 have left');
+  ELSIF cardinality(used) > 0 THEN
+    PERFORM p2pcache.note_redefinition(used);
+  END IF;
+  UPDATE p2pcache.tagged SET state = 'retired' WHERE state = 'earlier';
+  RETURN ARRAY(SELECT rel FROM p2pcache.tagged WHERE state = 'retired');
+END $$;
+
+CREATE OR REPLACE FUNCTION p2pcache.forget_retired(rels oid[]) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET lock_timeout = '500ms' AS $$ BEGIN
+  PERFORM p2pcache.lock_objects();
+  DELETE FROM p2pcache.tagged WHERE rel = ANY (rels) AND state = 'retired';
+  PERFORM p2pcache.note_new_state();
+END $$;
+
+-- The instances of sqlcache
+--
+-- An instance with a lease serves hits for 200 ms after a poll that has shown that lease. A writer
+-- reads this list after its commit, and waits for each instance that may still have one. The Go
+-- package internal/leases has the protocol. The column lease has one of these values:
+--   held       each new grant has a new term
+--   withdrawn  no later poll extends it, but it may not have run out yet
+--   ended      a member has seen it withdrawn, and has waited for 200 ms
+--   unwanted   the row only says which instances its member cannot reach
+--
+-- Members renew their rows every 3 s. A row's list of unreachable instances counts for 8 s. The row
+-- itself counts for 20 s, and its instance stops using it after 15 s.
+
+CREATE OR REPLACE FUNCTION p2pcache.list_instances() RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN (
+    SELECT jsonb_agg(i) FROM (
+      SELECT id, member, lease, term, unreachable,
+        date_part('epoch', clock_timestamp() - renewed_at) AS age
+      FROM p2pcache.instances) i
+    WHERE age < 20);
+END $$;
+
+-- The list without its times. Any change of that changes the state of short polls.
+CREATE OR REPLACE FUNCTION p2pcache.leases() RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN ARRAY(SELECT (id, lease, term, unreachable) FROM p2pcache.instances ORDER BY id)::text;
+END $$;
+
+-- Renews the row of a member, withdraws the leases of the instances that it cannot reach, and ends
+-- the terms that it has waited out. It grants the member a lease if all others can reach it.
+CREATE OR REPLACE FUNCTION p2pcache.renew_instance(
+  own_id text, own_member text, wants_lease bool, unreached text[], waited_out uuid[]) RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET lock_timeout = '500ms' AS $$
+DECLARE before text;
+BEGIN
+  PERFORM pg_advisory_xact_lock(1882353763, 5);
+  before := p2pcache.leases();
+  DELETE FROM p2pcache.instances WHERE renewed_at < clock_timestamp() - interval '20 s';
+  UPDATE p2pcache.instances SET unreachable = unreached, renewed_at = clock_timestamp()
+  WHERE id = own_id;
+  IF NOT FOUND THEN
+    INSERT INTO p2pcache.instances VALUES (own_id, own_member, 'unwanted', NULL, unreached,
+      clock_timestamp());
+  END IF;
+
+  UPDATE p2pcache.instances SET lease = 'withdrawn' WHERE lease = 'held' AND id = ANY (unreached);
+  UPDATE p2pcache.instances SET lease = 'ended' WHERE lease = 'withdrawn' AND term = ANY (waited_out);
+  IF wants_lease AND NOT EXISTS (
+    SELECT FROM p2pcache.instances
+    WHERE own_id = ANY (unreachable) AND renewed_at > clock_timestamp() - interval '8 s'
+  ) THEN
+    UPDATE p2pcache.instances SET lease = 'held', term = gen_random_uuid()
+    WHERE id = own_id AND lease <> 'held';
+  ELSIF wants_lease THEN
+    UPDATE p2pcache.instances SET lease = 'ended' WHERE id = own_id AND lease = 'unwanted';
+  END IF;
+  IF p2pcache.leases() <> before THEN
+    PERFORM p2pcache.note_new_state();
+  END IF;
+  RETURN p2pcache.list_instances();
+END $$;
+
+-- The instance must have stopped serving hits.
+CREATE OR REPLACE FUNCTION p2pcache.remove_instance(own_id text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET lock_timeout = '500ms' AS $$ BEGIN
+  PERFORM pg_advisory_xact_lock(1882353763, 5);
+  DELETE FROM p2pcache.instances WHERE id = own_id;
+  PERFORM p2pcache.note_new_state();
+END $$;
+
+-- Whether a member of an earlier release has polled in the last 10 s. Each does so every 2 s, and
+-- before it confirms a write after a longer pause. No poll extends a lease meanwhile.
+CREATE OR REPLACE FUNCTION p2pcache.has_earlier_members() RETURNS bool
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN (SELECT date_part('epoch', clock_timestamp()) - last_value / 1e6::float8 < 10
+    FROM p2pcache.earlier_seen_at);
+END $$;
+
+-- Notes such a poll, and waits until all leases have run out. The notes are sequences, because
+-- other sessions must see them before this transaction ends.
+CREATE OR REPLACE FUNCTION p2pcache.suspend_leases() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  now constant int8 := extract(epoch FROM clock_timestamp()) * 1000000;
+  suspended_for int8;
+BEGIN
+  IF (SELECT now - last_value > 8000000 FROM p2pcache.earlier_seen_at) THEN
+    PERFORM setval('p2pcache.earlier_since', now);
+  END IF;
+  PERFORM setval('p2pcache.earlier_seen_at', now);
+  suspended_for := (SELECT now - last_value FROM p2pcache.earlier_since);
+  IF abs(suspended_for) < 250000 THEN
+    PERFORM pg_sleep((250000 - greatest(suspended_for, 0)) / 1e6);
+  END IF;
+END $$;
+
 -- Polls
 --
--- A full poll calls maintain, and then read_changes in another transaction, whose snapshot includes
--- what the first has written. Other polls call only read_changes.
+-- A full poll calls maintain, and then news_after in another transaction, whose snapshot includes
+-- what the first has written. Other polls call only news_after.
 --
 -- Their lock_timeout is below the default deadlock_timeout. So if a tool truncates the schema's
 -- tables in another order, the poll fails and not the tool.
@@ -1742,6 +1950,7 @@ BEGIN
   END IF;
   IF must_tidy THEN
     PERFORM p2pcache.ensure_epoch();
+    PERFORM p2pcache.complete_tagged();
   END IF;
   IF is_recent THEN
     RETURN now - compared_at;
@@ -1888,24 +2097,61 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
     WHERE EXISTS (SELECT FROM unnest(news) WHERE rel = 1 AND keys IS NULL));
 END $$;
 
+-- The layout of a table: the part of p2pcache.current_definition that has its columns and triggers.
+-- The function has no SET clause, so that the planner inlines it.
+--
+-- The masks and keys of a change are numbered by the layout at the time of the write, and those of
+-- a shape by the recorded one. DDL shifts these numbers before the catalog is compared. It locks
+-- out the writers, so a snapshot that has a later change has the DDL too.
+CREATE OR REPLACE FUNCTION p2pcache.layout_of(rel oid) RETURNS TABLE (layout text)
+LANGUAGE sql STABLE AS $$
+  SELECT concat_ws(' ',
+    ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = rel AND attnum > 0 ORDER BY attnum), '{}',
+    ARRAY(SELECT xmin FROM pg_trigger
+      WHERE tgrelid = rel AND starts_with(tgname, 'p2pcache_') ORDER BY tgname))
+$$;
+
+-- Those of some tables whose layout is not the recorded one.
+CREATE OR REPLACE FUNCTION p2pcache.with_other_layouts(rels oid[]) RETURNS oid[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN ARRAY(
+    SELECT id FROM p2pcache.objects, p2pcache.layout_of(id)
+    WHERE kind = 'relation' AND id = ANY (rels) AND strpos(definition, layout) = 0);
+END $$;
+
 -- What the transactions after a snapshot invalidate. If reset is not null, it says why all must be
 -- invalidated. ddl names an object whose DDL is among them. If the epoch is null, the result is
 -- void, and the member calls maintain.
 --
--- For Sync, the tag "OID" of each untracked table counts too. Its values are not cached, but a
--- later Get could otherwise share a load that has begun before the Sync.
-CREATE OR REPLACE FUNCTION p2pcache.read_changes(since pg_snapshot, is_sync bool) RETURNS jsonb
+-- The reader is "cluster" or "sync" for a poll that invalidates cluster tags, and "instance" for
+-- one of sqlcache. For Sync, the tag "OID" of each untracked table counts too. Its values are not
+-- cached, but a later Get could otherwise share a load that has begun before the Sync.
+--
+-- state and tables are for rows_after. The state has a sequence, so it is read before that decides
+-- about the leases.
+CREATE OR REPLACE FUNCTION p2pcache.news_after(since pg_snapshot, reader text) RETURNS jsonb
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET lock_timeout = '500ms' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
 SET jit = off AS $$
 DECLARE
   current constant pg_snapshot := pg_current_snapshot();
+  has_release5_values constant bool := p2pcache.may_have_release5_values();
+  tagged constant record := p2pcache.tagged_tables();
+  is_all_tagged constant bool := has_release5_values OR NOT tagged.is_complete;
+  has_tagged constant bool := is_all_tagged OR tagged.rels <> '{}';
   missed pg_snapshot; -- what was pruned, unless the member has read all of that
   news p2pcache.changes[] := '{}';
+  tagged_news p2pcache.changes[] := '{}';
+  rels oid[];
+  shifted oid[];
   epoch record;
   tags text[];
   reset text;
   ddl text;
+  instances jsonb;
+  allows_leases bool;
+  state text;
+  tables jsonb;
 BEGIN
   IF pg_snapshot_xmax(since) > pg_snapshot_xmax(current) THEN
     reset := 'the database has gone back in time';
@@ -1918,16 +2164,27 @@ BEGIN
 
   IF missed IS NOT NULL THEN
     -- Release 5 prunes without a trace, and the ids of outdated analyses leave none.
-    IF p2pcache.may_have_release5_values() OR EXISTS (
-      SELECT FROM unnest(news) WHERE rel <= 1 AND keys IS NULL
-    ) THEN
+    IF has_release5_values OR EXISTS (SELECT FROM unnest(news) WHERE rel <= 1 AND keys IS NULL) THEN
       reset := 'changes were pruned before a member has read them';
     END IF;
   END IF;
+  IF has_tagged OR reader <> 'instance' THEN
+    tagged_news := ARRAY(
+      SELECT n FROM unnest(news) n WHERE is_all_tagged OR rel <= 1 OR rel = ANY (tagged.rels));
+  END IF;
+  IF reader <> 'instance' THEN
+    news := tagged_news;
+  END IF;
+
   IF reset IS NULL AND cardinality(news) > 0 THEN
     SELECT min(keys[1]) FILTER (WHERE rel = 0),
       min(coalesce(keys[1], 'the schema p2pcache')) FILTER (WHERE rel = 1)
     INTO reset, ddl FROM unnest(news);
+    rels := ARRAY(SELECT DISTINCT rel FROM unnest(news) WHERE rel > 1);
+    shifted := p2pcache.with_other_layouts(rels);
+    IF shifted <> '{}' THEN
+      news := news || ARRAY(SELECT (NULL, unnest(shifted), NULL)::p2pcache.changes);
+    END IF;
     IF p2pcache.has_few_rows(news) THEN
       tags := p2pcache.tags_of_few_rows(news);
     ELSE
@@ -1936,18 +2193,98 @@ BEGIN
     IF ddl IS NOT NULL THEN
       tags := tags || p2pcache.tags_of_analyses(news);
     END IF;
-    IF p2pcache.may_have_release5_values() THEN
+    IF has_release5_values THEN
       tags := tags || p2pcache.tags_of_release5(news);
     END IF;
   END IF;
-  IF is_sync THEN
+  IF reader = 'sync' THEN
     tags := tags || ARRAY(SELECT rel::text FROM p2pcache.untracked);
+  END IF;
+  IF reader = 'instance' AND NOT is_all_tagged THEN
+    state := (SELECT * FROM p2pcache.current_state());
+    tables := p2pcache.describe_tables(rels, shifted);
+  END IF;
+  IF reader <> 'cluster' THEN
+    instances := p2pcache.list_instances();
+    allows_leases := NOT p2pcache.has_earlier_members();
+    IF has_release5_values THEN
+      allows_leases := allows_leases AND NOT p2pcache.has_release5_polls();
+    END IF;
   END IF;
 
   -- This comes last, because a table may be truncated until this transaction has read it.
   epoch := p2pcache.current_epoch();
   RETURN jsonb_build_object('snapshot', current::text, 'tags', tags, 'reset', reset, 'ddl', ddl,
-    'epoch', epoch.id, 'epochAge', epoch.age_seconds);
+    'epoch', epoch.id, 'epochAge', epoch.age_seconds,
+    'state', state, 'tables', tables, 'instances', instances, 'allowsLeases', allows_leases,
+    'hasTagged', has_tagged, 'changesTagged', cardinality(tagged_news) > 0,
+    'canRetire', allows_leases AND (tagged.has_outdated OR has_release5_values));
+END $$;
+
+-- What members of release 6 call. Their writes and their Sync do not know the leases.
+CREATE OR REPLACE FUNCTION p2pcache.read_changes(since pg_snapshot, is_sync bool) RETURNS jsonb
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  PERFORM p2pcache.suspend_leases();
+  RETURN p2pcache.news_after(since, CASE WHEN is_sync THEN 'sync' ELSE 'cluster' END);
+END $$;
+
+-- Short polls
+--
+-- Each write through sqlcache waits for a poll, and most of what news_after reads has not changed
+-- since the last one. So an instance remembers that, together with a state. While the state stays
+-- the same, rows_after is enough, which takes a third of the time. See short_polls.go.
+
+-- A text that changes with the epoch, the shapes, the tagged tables and the leases, and whenever
+-- changes are pruned. The function has no SET clause, so that the planner inlines it.
+CREATE OR REPLACE FUNCTION p2pcache.current_state() RETURNS TABLE (state text)
+LANGUAGE sql STABLE AS $$
+  SELECT concat_ws(' ', ARRAY(SELECT xmin FROM p2pcache.changes WHERE xid = '0'),
+    ARRAY(SELECT xmin FROM p2pcache.pruning), (SELECT last_value FROM p2pcache.earlier_seen_at),
+    p2pcache.storage())
+$$;
+
+-- Changes the state. With the lock, no new epoch can replace the marker before the commit.
+CREATE OR REPLACE FUNCTION p2pcache.note_new_state() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  PERFORM p2pcache.lock_objects();
+  UPDATE p2pcache.changes SET rel = rel WHERE xid = '0';
+END $$;
+
+-- What an instance must know of some tables to turn their rows into tags. It leaves out those
+-- whose layout is not the recorded one.
+CREATE OR REPLACE FUNCTION p2pcache.describe_tables(rels oid[], shifted oid[]) RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN (
+    SELECT jsonb_object_agg(root, jsonb_build_object('layout', layout,
+      'isTagged', EXISTS (SELECT FROM p2pcache.tagged WHERE rel = root OFFSET 0),
+      'shapes', ARRAY(SELECT s FROM p2pcache.shapes s WHERE rel = root)))
+    FROM unnest(rels[:100]) root, p2pcache.layout_of(root) WHERE root <> ALL (shifted));
+END $$;
+
+-- Returns lines: the snapshot, the state, and up to 51 changes after another snapshot. A change is
+-- "rel|layout|mask|width|hashes of its keys", in which the mask may be empty. It is just "rel" if
+-- only news_after can handle it.
+CREATE OR REPLACE FUNCTION p2pcache.rows_after(since pg_snapshot) RETURNS text
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET lock_timeout = '500ms' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
+SET jit = off AS $$
+DECLARE
+  current constant text := pg_current_snapshot();
+  written text;
+BEGIN
+  IF since::text <> current THEN
+    written := array_to_string(ARRAY(
+      SELECT concat_ws('|', rel, CASE
+        WHEN array_ndims(keys) = 2 AND array_length(keys, 1) <= 100 AND '*' <> ALL (keys) THEN
+          concat_ws('|', (SELECT * FROM p2pcache.layout_of(rel)),
+            CASE strpos(keys[1][1], '=') WHEN 0 THEN keys[1][1] ELSE '' END, array_length(keys, 2),
+            array_to_string(ARRAY(SELECT left(encode(sha256(
+              convert_to(unnest(keys), getdatabaseencoding())), 'hex'), 16)), ' '))
+        END)
+      FROM p2pcache.written_after(since) LIMIT 51), E'\n');
+  END IF;
+  -- The state comes last, like the epoch in news_after.
+  RETURN concat_ws(E'\n', current, (SELECT * FROM p2pcache.current_state()), nullif(written, ''));
 END $$;
 
 -- Ownership and privileges

@@ -134,10 +134,12 @@ func (db *DB) Explain(ctx context.Context, sql string) (QueryInfo, error) {
 		return QueryInfo{SQL: sql}, fmt.Errorf("pgmemo: %w", err)
 	}
 	defer conn.Release()
-	if _, err := db.askSession(ctx, conn.Conn()); err != nil {
+	session, err := db.askSession(ctx, conn.Conn())
+	if err != nil {
 		return QueryInfo{SQL: sql}, err
 	}
-	v, err := newVerdict(ctx, conn.Conn(), sql, func(string) error { return nil })
+	request := analysis.Request{SQL: sql, Settings: session.Settings, BeforeRecord: func(string) error { return nil }}
+	v, err := newVerdict(ctx, conn.Conn(), request)
 	if err != nil {
 		return QueryInfo{SQL: sql}, fmt.Errorf("pgmemo: %w", err)
 	}

@@ -2,9 +2,10 @@ package pgmemo
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
-	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -12,6 +13,8 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
 
@@ -22,13 +25,28 @@ func (db *DB) Tracker() tracking.Tracker { return tracker{db} }
 // tracker implements tracking.Tracker.
 type tracker struct{ db *DB }
 
+func (t tracker) Start(ctx context.Context, cfg local.Config) (_ *local.Cache, err error) {
+	t.db.instance, err = startInstance(ctx, t.db, cfg)
+	if err != nil {
+		return nil, err
+	}
+	return t.db.instance.results, nil
+}
+
+func (t tracker) Trouble() leases.Trouble { return t.db.follower.poller.leases.Trouble() }
+
+func (t tracker) Confirm(ctx context.Context, w tracking.Write) error {
+	return t.db.instance.confirm(ctx, w)
+}
+
 func (t tracker) CheckSession(s analysis.Session) error {
 	switch known := t.db.lastSession.Load(); {
 	case s.Database != t.db.database:
 		return tracking.ErrOtherDatabase
 	case s.IsStandby:
 		return tracking.ErrStandby
-	case s.Server != t.db.follower.poller.server.current():
+	case s.Server != t.db.instance.polled.Load().server:
+		t.db.instance.results.Refresh() // the server may have restarted
 		return tracking.ErrOtherServer
 	case s.Settings != known.Settings:
 		return tracking.ErrOtherSettings
@@ -51,9 +69,61 @@ func (t tracker) RenewSettings(ctx context.Context) error {
 	return err
 }
 
-func (t tracker) Analyze(ctx context.Context, sql string) error {
-	db := t.db
-	stamp, err := memo.Stamp(ctx, db.names.all())
+// localLoad takes the place of a Load of package memo for a result that sqlcache keeps itself.
+type localLoad struct {
+	*local.Load
+	names tagNames
+}
+
+type localLoadKey struct{}
+
+// with returns ctx if load is nil.
+func (t tracker) with(ctx context.Context, load *local.Load) context.Context {
+	if load == nil {
+		return ctx
+	}
+	return context.WithValue(ctx, localLoadKey{}, &localLoad{load, t.db.names})
+}
+
+func localLoadOf(ctx context.Context) *localLoad {
+	l, _ := ctx.Value(localLoadKey{}).(*localLoad)
+	return l
+}
+
+// depend drops the prefix of the tags, because instances with another Config.Name exchange them.
+func (l *localLoad) depend(tags []string) {
+	for _, tag := range tags {
+		l.Depend(strings.TrimPrefix(tag, l.names.prefix))
+	}
+}
+
+// stampOf is memo.Stamp for both kinds of loads.
+func stampOf(ctx context.Context, tag string) (string, error) {
+	l := localLoadOf(ctx)
+	if l == nil {
+		return memo.Stamp(ctx, tag)
+	}
+	stamp := l.Stamp(strings.TrimPrefix(tag, l.names.prefix))
+	return string(binary.BigEndian.AppendUint32(nil, uint32(stamp))), nil
+}
+
+func allowsOptionalTags(ctx context.Context) bool {
+	return localLoadOf(ctx) != nil || memo.AllowOptionalTags(ctx)
+}
+
+func (t tracker) IsAnalyzed(ctx context.Context, load *local.Load, sql string) bool {
+	ctx = t.with(ctx, load)
+	stamp, err := stampOf(ctx, t.db.names.all())
+	if err != nil {
+		return false
+	}
+	_, v, err := t.db.analyses.lookup(ctx, sql, validity{stamp, *t.db.lastSession.Load()})
+	return err == nil && whyUncached(v.query) == ""
+}
+
+func (t tracker) Analyze(ctx context.Context, load *local.Load, sql string) error {
+	db, ctx := t.db, t.with(ctx, load)
+	stamp, err := stampOf(ctx, db.names.all())
 	if err != nil {
 		return err
 	}
@@ -82,17 +152,17 @@ func (t tracker) HasIndirectCalls(ctx context.Context) (bool, error) {
 	return analysis.HasIndirectCalls(ctx, conn.Conn())
 }
 
-func (t tracker) Track(ctx context.Context, s analysis.Session, sql string, args []any, isReload bool) (comment string, _ error) {
-	db := t.db
-	stamp, err := memo.Stamp(ctx, db.names.all())
+func (t tracker) Track(ctx context.Context, q tracking.Query) (comment string, _ error) {
+	db, ctx := t.db, t.with(ctx, q.Load)
+	stamp, err := stampOf(ctx, db.names.all())
+	if err == nil && q.Load == nil {
+		err = db.follower.check()
+	}
 	if err != nil {
 		return "", err
 	}
-	if err := db.follower.check(); err != nil {
-		return "", err
-	}
-	r := route{validity: validity{stamp, s}, sender: db.pool}
-	known, v, err := db.analyses.lookup(ctx, sql, r.validity)
+	r := route{validity: validity{stamp, q.Session}, sender: db.pool}
+	known, v, err := db.analyses.lookup(ctx, q.SQL, r.validity)
 	if errors.Is(err, errUnknownSession) || (err == nil && whyUncached(v.query) != "") {
 		return "", tracking.ErrNotAnalyzed
 	}
@@ -100,22 +170,22 @@ func (t tracker) Track(ctx context.Context, s analysis.Session, sql string, args
 		return "", err
 	}
 	r.analysisStamp = v.stamp
-	args, err = withoutAmbiguous(v.query, args)
+	args, err := withoutAmbiguous(v.query, q.Args)
 	if err != nil {
 		return "", err
 	}
-	b, err := db.bind(ctx, r, sql, v.query, args)
+	b, err := db.bind(ctx, r, q.SQL, v.query, args)
 	if err != nil {
 		return "", err
 	}
 	known.count(b)
-	if isReload {
+	if q.IsReload {
 		known.reloads.all.Add(1)
 	}
 	if err := b.tags.depend(ctx); err != nil {
 		return "", err
 	}
-	if !db.follower.admitLoad(s.Server) {
+	if q.Load == nil && !db.follower.admitLoad(q.Session.Server) {
 		return "", tracking.ErrOtherServer
 	}
 	return r.commented(""), nil
@@ -174,21 +244,4 @@ func hasOneMeaning(oid uint32, v any) bool {
 		return analysis.IsTime(oid) && (!isKey || v.Day() == v.UTC().Day())
 	}
 	return false
-}
-
-func (t tracker) Confirm(ctx context.Context, s analysis.Session, effect analysis.Effect) error {
-	f := t.db.follower
-	if effect < analysis.Anything {
-		polled, err := f.await(ctx, quickPoll)
-		if err != nil || polled.Server == s.Server {
-			return err
-		}
-		f.poller.conn.suspect()
-	}
-	polled, err := f.await(ctx, syncPoll)
-	if err == nil && polled.Server != s.Server {
-		f.poller.conn.suspect()
-		return fmt.Errorf("%w; check that the cache's DSN points to the same primary", tracking.ErrOtherServer)
-	}
-	return err
 }

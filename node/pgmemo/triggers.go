@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/xact"
 )
 
 // The tables that have lost their triggers are listed only for operators. Correctness does not
@@ -49,7 +50,7 @@ var triggersSQL string
 // triggerReport is the result of a scan. It is immutable. Members share it as JSON.
 type triggerReport struct {
 	Epoch    string        `json:"epoch"` // empty if there is no report
-	Snapshot snapshot      `json:"snapshot"`
+	Snapshot xact.Snapshot `json:"snapshot"`
 	Tables   []lostTable   `json:"tables"` // one more than maxLostTables if there are more
 	Took     time.Duration `json:"took"`
 }
@@ -62,7 +63,7 @@ type lostTable struct {
 
 // supersedes reports whether r is of an epoch, and is newer than another report.
 func (r *triggerReport) supersedes(other *triggerReport, epoch string) bool {
-	return r.Epoch == epoch && (other.Epoch != epoch || r.Snapshot.isAfter(other.Snapshot))
+	return r.Epoch == epoch && (other.Epoch != epoch || r.Snapshot.IsAfter(other.Snapshot))
 }
 
 // triggerCheck keeps this member's triggerReport current. Only suspect and problems are safe for
@@ -120,7 +121,7 @@ func (t *triggerCheck) adopt(r *triggerReport) {
 func (t *triggerCheck) isScanDue() bool {
 	r, now := t.report.Load(), t.cursors.own
 	isOfEpoch := r.Epoch == now.Epoch
-	isOutdated := !isOfEpoch || now.Snapshot.isAfter(r.Snapshot)
+	isOutdated := !isOfEpoch || now.Snapshot.IsAfter(r.Snapshot)
 	if isOutdated && t.outdatedAt.IsZero() {
 		t.outdatedAt = time.Now()
 	}

@@ -241,7 +241,7 @@ func (s *blogSystem) statements() map[string]sqlcache.Statement {
 // cacheBackends returns the processes of the server that serve the cache's own connections.
 func (s *blogSystem) cacheBackends() (polling, others []int) {
 	const query = `SELECT array_agg(pid) FILTER (WHERE polls), array_agg(pid) FILTER (WHERE NOT polls)
-		FROM pg_stat_activity, LATERAL (SELECT query ~ 'read_changes|maintain') kind(polls)
+		FROM pg_stat_activity, LATERAL (SELECT query ~ '(news|rows)_after|maintain') kind(polls)
 		WHERE application_name = $1`
 	ctx := context.Background()
 	conn, err := pgx.Connect(ctx, s.server.address("public"))

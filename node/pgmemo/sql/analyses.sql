@@ -73,7 +73,8 @@ END $$;
 -- this function records the objects, and the member analyzes the query again.
 --
 -- guarded are its tables with row security, from which all roles must be exempt. lost are the
--- roots of its tables whose writes could be missed. shapes has rows of p2pcache.shapes.
+-- roots of its tables whose writes could be missed. shapes has rows of p2pcache.shapes, with the
+-- field that p2pcache.unrecorded_tagged reads.
 CREATE OR REPLACE FUNCTION p2pcache.record_analysis(began pg_snapshot, relations oid[],
   functions oid[], roles oid[], types oid[], path name[], guarded oid[], lost oid[],
   analysis_id text, shapes jsonb)
@@ -99,6 +100,7 @@ BEGIN
         AND p2pcache.was_written_before(o.xmin, began) OFFSET 0)
     UNION ALL SELECT FROM p2pcache.unrecorded_objects(analysis_id, needed)
     UNION ALL SELECT FROM p2pcache.unrecorded_shapes(used)
+    UNION ALL SELECT FROM p2pcache.unrecorded_tagged(shapes)
     UNION ALL SELECT FROM unnest(guarded) g, unnest(roles) r
     WHERE NOT EXISTS (SELECT FROM p2pcache.exemptions WHERE rel = g AND role = r OFFSET 0)
     UNION ALL SELECT FROM unnest(relations) r
@@ -117,6 +119,8 @@ BEGIN
     SELECT FROM p2pcache.objects o WHERE (o.kind, o.id, o.path) = (n.kind, n.id, n.path) OFFSET 0);
   INSERT INTO p2pcache.analyses SELECT * FROM p2pcache.unrecorded_objects(analysis_id, needed);
   INSERT INTO p2pcache.shapes SELECT DISTINCT * FROM p2pcache.unrecorded_shapes(used);
+  PERFORM p2pcache.record_tagged(shapes);
+  PERFORM p2pcache.note_new_state();
   IF has_new_tags THEN
     PERFORM p2pcache.set_tripwire();
   END IF;

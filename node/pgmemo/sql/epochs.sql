@@ -60,6 +60,7 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   DELETE FROM p2pcache.shapes WHERE true;
   DELETE FROM p2pcache.exemptions WHERE true;
   DELETE FROM p2pcache.untracked WHERE true;
+  UPDATE p2pcache.tagged SET state = 'retired' WHERE rel <> 0;
 END $$;
 
 -- Starts an epoch if the last one has ended.

@@ -6,12 +6,13 @@
 --   2  guards pruning, and is only ever tried
 --   3  guards the table epoch, and those in which analyses are recorded; only members take it
 --   4  makes members take turns at comparing the catalog; it comes before 3
+--   5  guards the table instances; it comes before 3
 
 -- +goose Up
 -- +goose StatementBegin
 DO $install$
 DECLARE
-  revision constant int := 2;
+  revision constant int := 3;
   source constant text := :'checksum';
   installed jsonb; -- see p2pcache.mark_installed
   old_tables oid[];
@@ -76,7 +77,13 @@ BEGIN
 
 \ir analyses.sql
 
+\ir tagged.sql
+
+\ir instances.sql
+
 \ir polls.sql
+
+\ir rows.sql
 
 \ir privileges.sql
 

@@ -1,7 +1,7 @@
 -- Polls
 --
--- A full poll calls maintain, and then read_changes in another transaction, whose snapshot includes
--- what the first has written. Other polls call only read_changes.
+-- A full poll calls maintain, and then news_after in another transaction, whose snapshot includes
+-- what the first has written. Other polls call only news_after.
 --
 -- Their lock_timeout is below the default deadlock_timeout. So if a tool truncates the schema's
 -- tables in another order, the poll fails and not the tool.
@@ -37,6 +37,7 @@ BEGIN
   END IF;
   IF must_tidy THEN
     PERFORM p2pcache.ensure_epoch();
+    PERFORM p2pcache.complete_tagged();
   END IF;
   IF is_recent THEN
     RETURN now - compared_at;
@@ -183,24 +184,61 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
     WHERE EXISTS (SELECT FROM unnest(news) WHERE rel = 1 AND keys IS NULL));
 END $$;
 
+-- The layout of a table: the part of p2pcache.current_definition that has its columns and triggers.
+-- The function has no SET clause, so that the planner inlines it.
+--
+-- The masks and keys of a change are numbered by the layout at the time of the write, and those of
+-- a shape by the recorded one. DDL shifts these numbers before the catalog is compared. It locks
+-- out the writers, so a snapshot that has a later change has the DDL too.
+CREATE OR REPLACE FUNCTION p2pcache.layout_of(rel oid) RETURNS TABLE (layout text)
+LANGUAGE sql STABLE AS $$
+  SELECT concat_ws(' ',
+    ARRAY(SELECT xmin FROM pg_attribute WHERE attrelid = rel AND attnum > 0 ORDER BY attnum), '{}',
+    ARRAY(SELECT xmin FROM pg_trigger
+      WHERE tgrelid = rel AND starts_with(tgname, 'p2pcache_') ORDER BY tgname))
+$$;
+
+-- Those of some tables whose layout is not the recorded one.
+CREATE OR REPLACE FUNCTION p2pcache.with_other_layouts(rels oid[]) RETURNS oid[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN ARRAY(
+    SELECT id FROM p2pcache.objects, p2pcache.layout_of(id)
+    WHERE kind = 'relation' AND id = ANY (rels) AND strpos(definition, layout) = 0);
+END $$;
+
 -- What the transactions after a snapshot invalidate. If reset is not null, it says why all must be
 -- invalidated. ddl names an object whose DDL is among them. If the epoch is null, the result is
 -- void, and the member calls maintain.
 --
--- For Sync, the tag "OID" of each untracked table counts too. Its values are not cached, but a
--- later Get could otherwise share a load that has begun before the Sync.
-CREATE OR REPLACE FUNCTION p2pcache.read_changes(since pg_snapshot, is_sync bool) RETURNS jsonb
+-- The reader is "cluster" or "sync" for a poll that invalidates cluster tags, and "instance" for
+-- one of sqlcache. For Sync, the tag "OID" of each untracked table counts too. Its values are not
+-- cached, but a later Get could otherwise share a load that has begun before the Sync.
+--
+-- state and tables are for rows_after. The state has a sequence, so it is read before that decides
+-- about the leases.
+CREATE OR REPLACE FUNCTION p2pcache.news_after(since pg_snapshot, reader text) RETURNS jsonb
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET lock_timeout = '500ms' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
 SET jit = off AS $$
 DECLARE
   current constant pg_snapshot := pg_current_snapshot();
+  has_release5_values constant bool := p2pcache.may_have_release5_values();
+  tagged constant record := p2pcache.tagged_tables();
+  is_all_tagged constant bool := has_release5_values OR NOT tagged.is_complete;
+  has_tagged constant bool := is_all_tagged OR tagged.rels <> '{}';
   missed pg_snapshot; -- what was pruned, unless the member has read all of that
   news p2pcache.changes[] := '{}';
+  tagged_news p2pcache.changes[] := '{}';
+  rels oid[];
+  shifted oid[];
   epoch record;
   tags text[];
   reset text;
   ddl text;
+  instances jsonb;
+  allows_leases bool;
+  state text;
+  tables jsonb;
 BEGIN
   IF pg_snapshot_xmax(since) > pg_snapshot_xmax(current) THEN
     reset := 'the database has gone back in time';
@@ -213,16 +251,27 @@ BEGIN
 
   IF missed IS NOT NULL THEN
     -- Release 5 prunes without a trace, and the ids of outdated analyses leave none.
-    IF p2pcache.may_have_release5_values() OR EXISTS (
-      SELECT FROM unnest(news) WHERE rel <= 1 AND keys IS NULL
-    ) THEN
+    IF has_release5_values OR EXISTS (SELECT FROM unnest(news) WHERE rel <= 1 AND keys IS NULL) THEN
       reset := 'changes were pruned before a member has read them';
     END IF;
   END IF;
+  IF has_tagged OR reader <> 'instance' THEN
+    tagged_news := ARRAY(
+      SELECT n FROM unnest(news) n WHERE is_all_tagged OR rel <= 1 OR rel = ANY (tagged.rels));
+  END IF;
+  IF reader <> 'instance' THEN
+    news := tagged_news;
+  END IF;
+
   IF reset IS NULL AND cardinality(news) > 0 THEN
     SELECT min(keys[1]) FILTER (WHERE rel = 0),
       min(coalesce(keys[1], 'the schema p2pcache')) FILTER (WHERE rel = 1)
     INTO reset, ddl FROM unnest(news);
+    rels := ARRAY(SELECT DISTINCT rel FROM unnest(news) WHERE rel > 1);
+    shifted := p2pcache.with_other_layouts(rels);
+    IF shifted <> '{}' THEN
+      news := news || ARRAY(SELECT (NULL, unnest(shifted), NULL)::p2pcache.changes);
+    END IF;
     IF p2pcache.has_few_rows(news) THEN
       tags := p2pcache.tags_of_few_rows(news);
     ELSE
@@ -231,16 +280,37 @@ BEGIN
     IF ddl IS NOT NULL THEN
       tags := tags || p2pcache.tags_of_analyses(news);
     END IF;
-    IF p2pcache.may_have_release5_values() THEN
+    IF has_release5_values THEN
       tags := tags || p2pcache.tags_of_release5(news);
     END IF;
   END IF;
-  IF is_sync THEN
+  IF reader = 'sync' THEN
     tags := tags || ARRAY(SELECT rel::text FROM p2pcache.untracked);
+  END IF;
+  IF reader = 'instance' AND NOT is_all_tagged THEN
+    state := (SELECT * FROM p2pcache.current_state());
+    tables := p2pcache.describe_tables(rels, shifted);
+  END IF;
+  IF reader <> 'cluster' THEN
+    instances := p2pcache.list_instances();
+    allows_leases := NOT p2pcache.has_earlier_members();
+    IF has_release5_values THEN
+      allows_leases := allows_leases AND NOT p2pcache.has_release5_polls();
+    END IF;
   END IF;
 
   -- This comes last, because a table may be truncated until this transaction has read it.
   epoch := p2pcache.current_epoch();
   RETURN jsonb_build_object('snapshot', current::text, 'tags', tags, 'reset', reset, 'ddl', ddl,
-    'epoch', epoch.id, 'epochAge', epoch.age_seconds);
+    'epoch', epoch.id, 'epochAge', epoch.age_seconds,
+    'state', state, 'tables', tables, 'instances', instances, 'allowsLeases', allows_leases,
+    'hasTagged', has_tagged, 'changesTagged', cardinality(tagged_news) > 0,
+    'canRetire', allows_leases AND (tagged.has_outdated OR has_release5_values));
+END $$;
+
+-- What members of release 6 call. Their writes and their Sync do not know the leases.
+CREATE OR REPLACE FUNCTION p2pcache.read_changes(since pg_snapshot, is_sync bool) RETURNS jsonb
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  PERFORM p2pcache.suspend_leases();
+  RETURN p2pcache.news_after(since, CASE WHEN is_sync THEN 'sync' ELSE 'cluster' END);
 END $$;

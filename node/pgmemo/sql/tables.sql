@@ -92,6 +92,27 @@ IF pg_catalog.to_regclass('p2pcache.untracked') IS NULL THEN
   CREATE INDEX ON p2pcache.untracked (rel);
 END IF;
 
+-- The tables on which values with cluster tags may depend: see tagged.sql.
+IF pg_catalog.to_regclass('p2pcache.tagged') IS NULL THEN
+  CREATE UNLOGGED TABLE p2pcache.tagged (rel oid, state text);
+  CREATE INDEX ON p2pcache.tagged (rel);
+END IF;
+
+-- The instances of sqlcache, and their leases: see instances.sql.
+IF pg_catalog.to_regclass('p2pcache.instances') IS NULL THEN
+  CREATE UNLOGGED TABLE p2pcache.instances (
+    id text, member text, lease text, term uuid, unreachable text[], renewed_at timestamptz);
+END IF;
+
+-- Since when members of earlier releases have polled without a long pause, and when one last did,
+-- in microseconds since 1970.
+IF pg_catalog.to_regclass('p2pcache.earlier_since') IS NULL THEN
+  CREATE UNLOGGED SEQUENCE p2pcache.earlier_since;
+END IF;
+IF pg_catalog.to_regclass('p2pcache.earlier_seen_at') IS NULL THEN
+  CREATE UNLOGGED SEQUENCE p2pcache.earlier_seen_at;
+END IF;
+
 -- These stay empty. A member tests its analysis of queries with them.
 IF pg_catalog.to_regclass('p2pcache.probe') IS NULL THEN
   CREATE UNLOGGED TABLE p2pcache.probe (id int8, name text, ref uuid);

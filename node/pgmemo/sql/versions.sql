@@ -5,9 +5,9 @@ CREATE OR REPLACE FUNCTION p2pcache.version() RETURNS int
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT 1';
 
 -- It grows with each release whose members need more of the schema. Release 5 has revision 1,
--- which lacks this function.
+-- which lacks this function, and release 6 has revision 2.
 CREATE OR REPLACE FUNCTION p2pcache.revision() RETURNS int
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT 2';
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT 3';
 
 -- A text that changes if a table or a function is dropped, or if a function is replaced. It leaves
 -- out the functions that watch and mark_installed create.

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
@@ -13,8 +12,8 @@ import (
 // An analysis takes as long as hundreds of queries, so it runs in the background, and only for a
 // text that is repeated. Until it has ended, the query counts as one that may write.
 //
-// An accepted query has a mark: an empty result that depends on its analysis. DDL on any instance
-// invalidates the mark, and so the knowledge that the query changes nothing.
+// DDL can outdate the analysis of an accepted query, and so the knowledge that it changes nothing.
+// That is checked again whenever a poll has shown some DDL.
 
 const (
 	analyzeAtUse    = 2
@@ -23,9 +22,6 @@ const (
 
 	// maxTemplateBytes limits the texts that are analyzed.
 	maxTemplateBytes = 64 << 10
-
-	// maxMarksBytes has room for the marks of about as many statements as are kept.
-	maxMarksBytes = 32 << 20
 
 	// No DDL outdates a refusal, so it lasts for a time, which doubles while it is repeated.
 	minRefusal = 2 * time.Second
@@ -37,9 +33,6 @@ type verdict struct {
 	reason string // why it is not cached; empty if it is
 	kind   reasonKind
 	effect analysis.Effect // at most
-
-	// isUnchecked says that the statement was accepted, but that its mark cannot be read.
-	isUnchecked bool
 
 	// These are for refusals.
 	at      time.Time
@@ -55,18 +48,19 @@ var (
 )
 
 // verdictOf returns the verdict on a statement, and has it analyzed if there is no current one. It
-// waits for that only if mustWait is set.
-func (c *Cache) verdictOf(ctx context.Context, s *statement, mustWait bool) *verdict {
+// waits for that only if mustWait is set. definitions is from local.Cache.Definitions.
+func (c *Cache) verdictOf(ctx context.Context, s *statement, definitions uint64, mustWait bool) *verdict {
 	if c.life.Err() != nil {
 		return closed
 	}
 	v := s.verdict.Load()
 	if v == accepted {
-		switch _, err := c.marks.GetLocal(ctx, s.markKey); {
-		case err == nil:
+		if s.checkedAt.Load() == definitions {
 			return v
-		case !errors.Is(err, node.ErrNotFound): // the lookup of the result would fail too
-			return &verdict{reason: reasonOf(err).text, isUnchecked: true}
+		}
+		if c.tracker.IsAnalyzed(ctx, c.results.BeginLoad(), s.template) {
+			s.checkedAt.Store(definitions)
+			return v
 		}
 		s.forgetVerdict()
 		v = nil
@@ -81,10 +75,12 @@ func (c *Cache) verdictOf(ctx context.Context, s *statement, mustWait bool) *ver
 	switch {
 	case len(s.template) > maxTemplateBytes:
 		return &verdict{kind: refused, reason: "the query text is longer than 64 KiB", effect: analysis.Anything}
-	case c.node.LackedQuorum(time.Now()): // no mark would be kept, so each use would repeat the analysis
-		return &verdict{reason: node.ErrNoQuorum.Error(), effect: analysis.Anything}
 	case mustWait:
-		return c.awaitAnalysis(ctx, s)
+		c.awaitAnalysis(ctx, "local "+s.template, func() { c.analyze(c.life, s) })
+		if now := s.verdict.Load(); now != v && now != nil { // a former refusal may be from before DDL
+			return now
+		}
+		return unknown
 	case s.uses.Add(1) >= analyzeAtUse:
 		c.analyzeInBackground(s)
 	}
@@ -116,42 +112,46 @@ func (c *Cache) analyzeInBackground(s *statement) {
 }
 
 // awaitAnalysis waits for an analysis as long as a load may take before its query. The analysis
-// continues after that, for later queries.
-func (c *Cache) awaitAnalysis(ctx context.Context, s *statement) *verdict {
-	patience := lookupsFactor * c.cfg.LookupTimeout
-	land, hasWaited := c.flights.join(ctx, s.markKey, patience)
+// continues after that, for later queries. Concurrent calls with the same name share one.
+func (c *Cache) awaitAnalysis(ctx context.Context, name string, analyze func()) {
+	patience := patienceOf(ctx, lookupsFactor*c.cfg.LookupTimeout)
+	land, hasWaited := c.flights.join(ctx, name, patience)
 	if hasWaited {
-		if s.verdict.Load() == accepted {
-			return accepted
-		}
-		return unknown // a refusal may be from before DDL
+		return
 	}
-	made := make(chan *verdict, 1)
+	done := make(chan struct{})
 	c.spawn(func() { // after Close, nobody joins the flight
-		v := c.analyze(c.life, s)
+		analyze()
 		land()
-		made <- v
+		close(done)
 	})
 	select {
-	case v := <-made:
-		return v
+	case <-done:
 	case <-time.After(patience):
 	case <-ctx.Done():
 	}
-	return unknown
 }
 
-// analyze sets the verdict on a statement, and returns it.
-func (c *Cache) analyze(ctx context.Context, s *statement) *verdict {
+// analyzeForLoads makes the analysis that the Loads of package memo need. If it fails, their values
+// are not cached.
+func (c *Cache) analyzeForLoads(s *statement) {
+	ctx, cancel := context.WithTimeout(c.life, analysisTimeout)
+	defer cancel()
+	c.group.inLoad(ctx, func(ctx context.Context) { _ = c.tracker.Analyze(ctx, nil, s.template) })
+}
+
+// analyze sets the verdict on a statement.
+func (c *Cache) analyze(ctx context.Context, s *statement) {
 	ctx, cancel := context.WithTimeout(ctx, analysisTimeout)
 	defer cancel()
 	v := &verdict{effect: analysis.Anything, catalog: c.confirmer.catalog.Load(), lasts: minRefusal}
-	_, err := c.marks.Load(ctx, s.markKey, func(ctx context.Context) (*result, error) {
-		return &result{}, c.tracker.Analyze(ctx, s.template)
-	})
+	definitions := c.results.Definitions()
+	err := c.tracker.Analyze(ctx, c.results.BeginLoad(), s.template)
 	if err == nil {
+		s.checkedAt.Store(definitions)
+		s.wasAccepted.Store(true)
 		s.verdict.Store(accepted)
-		return accepted
+		return
 	}
 	v.at, v.reason = time.Now(), "failed to analyze the query: "+err.Error()
 	if refusal, ok := errors.AsType[*analysis.Refusal](err); ok {
@@ -162,5 +162,4 @@ func (c *Cache) analyze(ctx context.Context, s *statement) *verdict {
 		v.lasts = min(2*last.lasts, maxRefusal)
 	}
 	s.verdict.Store(v)
-	return v
 }

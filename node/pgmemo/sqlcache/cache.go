@@ -20,6 +20,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/ranking"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
@@ -27,8 +28,8 @@ import (
 
 // Config configures a [Cache]. Its zero value works.
 type Config struct {
-	// MaxBytes limits the results that this instance keeps for itself, and separately those that it
-	// keeps for others. If zero, 128 MiB.
+	// MaxBytes limits the results that this instance uses, and separately those that others have
+	// sent to it. If zero, 128 MiB.
 	MaxBytes int64
 
 	// MaxResultBytes is the size of the largest result that is cached. If zero, 1 MiB.
@@ -38,12 +39,16 @@ type Config struct {
 	// result was wrong is logged, and no longer cached by this instance.
 	Verify float64
 
-	// LookupTimeout limits each wait of a query for other members. The database answers after
-	// that. If zero, 100 ms.
+	// Strict makes each hit wait for a poll, so that it also sees the commits of other programs at
+	// once. Otherwise those are seen within 200 ms. Concurrent hits share a poll.
+	Strict bool
+
+	// LookupTimeout limits each wait of a query for a poll or for other members. The database answers
+	// after that. If zero, 100 ms.
 	LookupTimeout time.Duration
 
-	// WriteTimeout limits how long a committed write waits for its invalidation. If zero, 3 s,
-	// which is usually enough for the others to replace a member that has crashed.
+	// WriteTimeout limits how long a committed write waits for its invalidation. It also waits for at
+	// most half of the time that its context has left. If zero, 3 s.
 	WriteTimeout time.Duration
 
 	// Tags are those of the node, if the program has created them for caches of its own. If nil,
@@ -51,7 +56,7 @@ type Config struct {
 	Tags *memo.Tags
 
 	// Follow says how the database is followed. Set its Name if the node has another Cache, or a
-	// pgmemo.DB.
+	// pgmemo.DB. If Poll is set, each instance polls that often for its results too.
 	Follow pgmemo.Config
 }
 
@@ -86,8 +91,8 @@ type Cache struct {
 	log     zerolog.Logger
 	pool    *pgxpool.Pool // for polls, analyses and the lookups of joins
 	tracker tracking.Tracker
-	results *memo.Aside[*result]
-	marks   *memo.Aside[*result] // see analyzer.go
+	results *local.Cache
+	group   group
 
 	parser     sqltext.Parser
 	statements *statements
@@ -154,9 +159,17 @@ func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache,
 	}
 	opened.add(db.Close)
 	c.tracker = db.Tracker()
-	if err := c.openAsides(tags, &opened); err != nil {
+	c.results, err = c.tracker.Start(ctx, local.Config{
+		MaxBytes: cfg.MaxBytes, Strict: cfg.Strict, Poll: cfg.Follow.Poll,
+		Unmarshal: func(encoded []byte) (local.Value, error) { return unmarshalResult(encoded) },
+	})
+	if err != nil {
 		return nil, err
 	}
+	if err := c.group.open(ctx, c, tags); err != nil {
+		return nil, err
+	}
+	opened.add(c.group.aside.Close)
 	removeStats := node.AddStats(n, c.addStats)
 	opened.add(func() error {
 		removeStats()
@@ -167,6 +180,7 @@ func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache,
 	c.life, c.confirmer.cache = life, c
 	c.surveyor.cache = c
 	c.surveyor.run(ctx)
+	c.spawn(func() { c.group.run(life) })
 	c.close = sync.OnceValue(func() error {
 		c.mu.Lock()
 		stop()
@@ -175,25 +189,6 @@ func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache,
 		return opened.close()
 	})
 	return c, nil
-}
-
-func (c *Cache) openAsides(tags *memo.Tags, opened *closers) (err error) {
-	c.results, err = memo.NewAside(tags, groupName(c.cfg), memo.AsideConfig[*result]{
-		MaxBytes: c.cfg.MaxBytes, Timeout: c.cfg.LookupTimeout, Size: (*result).size, OpaqueKeys: true,
-		Codec: node.Codec[*result]{Marshal: (*result).marshal, Unmarshal: unmarshalResult},
-	})
-	if err != nil {
-		return err
-	}
-	opened.add(c.results.Close)
-	c.marks, err = memo.NewAside(tags, groupName(c.cfg)+".analyses", memo.AsideConfig[*result]{
-		MaxBytes: maxMarksBytes, Timeout: c.cfg.LookupTimeout, Size: (*result).size, Auxiliary: true,
-	})
-	if err != nil {
-		return err
-	}
-	opened.add(c.marks.Close)
-	return nil
 }
 
 func groupName(cfg Config) string {
@@ -229,6 +224,15 @@ func (c closers) close() (err error) {
 	return err
 }
 
+// patienceOf returns how long a statement may wait for the cache. It must keep enough time to
+// succeed: database/sql fails the rows of a committed write once their context has ended.
+func patienceOf(ctx context.Context, most time.Duration) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(most, time.Until(deadline)/2)
+	}
+	return most
+}
+
 // spawn runs f in a goroutine that Close waits for, unless the Cache is closed.
 func (c *Cache) spawn(f func()) {
 	c.mu.Lock()
@@ -238,8 +242,8 @@ func (c *Cache) spawn(f func()) {
 	}
 }
 
-// Close releases the cache's memory and its own connections. The program's connections keep
-// working, without the cache: other instances then see their writes after the next poll. Close is
+// Close releases the cache's memory, its lease and its own connections. The program's connections
+// keep working, without the cache: their writes then count as those of another program. Close is
 // idempotent.
 func (c *Cache) Close() error { return c.close() }
 
@@ -252,7 +256,7 @@ func (c *Cache) Open() *sql.DB {
 // errors keep their types. Put any other wrapper, such as for tracing, around the result.
 //
 // In [sql.Conn.Raw], a connection has the method "Unwrap() driver.Conn", which returns that of the
-// wrapped driver. Its writes are confirmed when the connection returns to the pool.
+// wrapped driver. Until the connection returns to the pool, it counts as one of another program.
 func (c *Cache) Connector(base driver.Connector) driver.Connector { return connector{c, base} }
 
 type connector struct {

@@ -37,12 +37,12 @@ func TestCache(t *testing.T) {
 		"a result is loaded once for all instances":      testSharing,
 		"concurrent misses share a query":                testSingleflight,
 		"literals share a statement, and have row tags":  testLiterals,
-		"Bypass sees another program's write":            testBypass,
+		"Bypass goes to the database":                    testBypass,
 		"Verify tells a race from a wrong result":        testVerify,
 		"a value of memo depends on its queries":         testMemo,
 		"a hook that resets a session is noticed":        testResetHook,
 		"the writes of an unwrapped connection are seen": testUnwrap,
-		"a COPY is seen": testCopy,
+		"a COPY is seen":                                 testCopy,
 		"a statement that never hits stops being loaded": testAdmission,
 		"endless texts take bounded memory":              testEndlessTexts,
 		"an unconfirmed write makes its instance bypass": testUnconfirmed,
@@ -67,17 +67,13 @@ func testSharing(t *testing.T, dsn string) {
 	for _, i := range all {
 		i.warm(t, nameOf, 1)
 	}
-	entries := func() (sum int64) {
-		for _, i := range all {
-			shared, _ := i.node.Group("sql.shared")
-			sum += int64(shared.Stats().Owned.Entries)
-		}
-		return sum
-	}
-	eventually(t, "the first result is shared", func() bool { return entries() == 1 })
+	awaitLeases(t, all...)
 	before := totals(all...)
+	received := []int{all[1].group().Hot.Entries, all[2].group().Hot.Entries}
 	wantName(t, all[0], 2, "user 2")
-	eventually(t, "the second result is shared", func() bool { return entries() == 2 })
+	eventually(t, "the result is shared", func() bool {
+		return all[1].group().Hot.Entries > received[0] && all[2].group().Hot.Entries > received[1]
+	})
 	wantName(t, all[1], 2, "user 2")
 	wantName(t, all[2], 2, "user 2")
 	if after := totals(all...); after.Misses != before.Misses+1 || after.Hits != before.Hits+2 {
@@ -85,7 +81,6 @@ func testSharing(t *testing.T, dsn string) {
 	}
 }
 
-// testSingleflight has callers that still ask the key's owner when the first one's query ends.
 func testSingleflight(t *testing.T, dsn string) {
 	const keys, callers = 40, 16
 	i := startInstances(t, 3, withPgx, dsn)[0]
@@ -102,7 +97,7 @@ func testSingleflight(t *testing.T, dsn string) {
 		}
 		all.Wait()
 	}
-	const reloads = 4 // a member that stalls on a busy machine may drop a tag
+	const reloads = 4 // a member that stalls on a busy machine may drop the stamp of the purges
 	if after := totals(i); after.Misses > before.Misses+keys+reloads || after.Passed != before.Passed {
 		t.Errorf("got %+v after %+v, want %d more misses", after, before, keys)
 	}
@@ -131,23 +126,38 @@ func testLiterals(t *testing.T, dsn string) {
 func testBypass(t *testing.T, dsn string) {
 	i := startInstances(t, 1, withPgx, dsn)[0]
 	i.warm(t, nameOf, 1)
-	execAt(t, dsn, "UPDATE users SET name = 'new'")
-	if got := ask(sqlcache.Bypass(t.Context()), t, i, nameOf, 1); got != "new" {
+	execAt(t, dsn, hiddenWrite)
+	if got := ask(sqlcache.Bypass(t.Context()), t, i, nameOf, 1); got != "hidden" {
 		t.Errorf("got %q", got)
 	}
-	wantName(t, i, 1, "user 1") // there was no poll, so the cache was really in the way
+	wantName(t, i, 1, "user 1") // so the cache was really in the way
+}
+
+// hiddenWrite leaves no trace for the polls.
+const hiddenWrite = "UPDATE users SET name = 'hidden'; DELETE FROM p2pcache.changes WHERE xid = pg_current_xact_id()"
+
+// causeRace writes as another program until a verified hit has come before the next poll.
+func (i *instance) causeRace(t *testing.T, dsn string) {
+	other := must(pgx.Connect(t.Context(), dsn))(t)
+	defer other.Close(context.Background())
+	eventually(t, "a hit races with a write", func() bool {
+		i.warm(t, nameOf, 1)
+		i.cache.Poll(t.Context()) // the next hit needs none
+		var name string
+		check(t, other.QueryRow(t.Context(), "UPDATE users SET name = gen_random_uuid() WHERE id = 1 RETURNING name").Scan(&name))
+		wantName(t, i, 1, name)
+		return totals(i).Races > 0
+	})
 }
 
 func testVerify(t *testing.T, dsn string) {
 	i := startInstances(t, 1, withPgx, dsn, func(cfg *sqlcache.Config) { cfg.Verify = 1 })[0]
-	i.warm(t, nameOf, 1)
-	execAt(t, dsn, "UPDATE users SET name = 'new'")
-	wantName(t, i, 1, "new")
+	i.causeRace(t, dsn)
 	if got := totals(i); got.Races != 1 || got.Wrong != 0 {
 		t.Errorf("after a write, got %+v", got)
 	}
 	i.warm(t, nameOf, 1)
-	execAt(t, dsn, "UPDATE users SET name = 'hidden'; DELETE FROM p2pcache.changes WHERE xid = pg_current_xact_id()")
+	execAt(t, dsn, hiddenWrite)
 	wantName(t, i, 1, "hidden")
 	wantName(t, i, 1, "hidden")
 	if got := i.cache.Statements()[0]; got.Races != 1 || got.Wrong != 1 || !strings.Contains(got.Reason, "differed") {

@@ -7,16 +7,18 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
 
-// A write is confirmed by a poll that begins after its commit. Concurrent writes on all instances
-// share one. That needs nothing of the write's own connection, so it works with any connector,
-// through PgBouncer, and with the triggers of any release.
+// A write is confirmed by a poll that begins after its commit, and by a message to each other
+// instance: see package leases. Concurrent writes share both. That needs nothing of the write's own
+// connection, so it works with any connector and through PgBouncer.
 //
-// If a write cannot be confirmed in time, the instance is behind: it bypasses the cache, and
-// further writes do not wait. Once a poll has succeeded, writes wait again, and one more poll
+// The other instances see an unconfirmed write within a lease, and this one at once, with two
+// exceptions: DDL needs a comparison of the catalog, and the values of package memo need a poll of
+// the cluster. If either may be missing, the instance is behind: it bypasses the cache, and further
+// writes wait only for a lease. Once a confirmation has succeeded, writes wait again, and one more
 // covers those that have not.
 
 // retryPause is the time between the attempts of an instance that is behind.
@@ -33,84 +35,104 @@ type confirmer struct {
 	unconfirmed atomic.Uint64
 
 	mu        sync.Mutex // guards following
-	skipsWait bool
-	hasDebt   bool             // a write has returned unconfirmed since the last attempt began
-	debtor    analysis.Session // of that write
+	isFailing bool       // no confirmation has succeeded since the last debt
+	isLogged  bool       // since the instance fell behind
+	debt      *tracking.Write
 }
 
 func (c *confirmer) isBehind() bool { return c.behind.Load() }
 
-// confirm waits until the commits of a session are invalidated, or gives up.
-func (c *confirmer) confirm(s analysis.Session, effect analysis.Effect) {
-	if c.cache.life.Err() != nil || c.postponeIfFailing(s) {
+// confirm waits until a write is invalidated, or gives up. ctx is that of its statement.
+func (c *confirmer) confirm(ctx context.Context, w tracking.Write) {
+	cache := c.cache
+	if cache.life.Err() != nil {
 		return
 	}
-	ctx, cancel := context.WithTimeout(c.cache.life, c.cache.cfg.WriteTimeout)
+	timeout := c.timeout()
+	patience := patienceOf(ctx, timeout)
+	limited, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	err := c.cache.tracker.Confirm(ctx, s, effect)
-	if err == nil || c.cache.life.Err() != nil {
+	err := cache.tracker.Confirm(limited, w)
+	if err == nil || cache.life.Err() != nil {
 		return
 	}
+	c.unconfirmed.Add(1)
+	if !errors.Is(err, tracking.ErrUnacknowledged) {
+		isOwnLimit := limited.Err() != nil && (patience < timeout || ctx.Err() != nil)
+		c.fallBehind(w, err, !isOwnLimit)
+	}
+}
+
+func (c *confirmer) timeout() time.Duration {
 	c.mu.Lock()
-	c.postponeLocked(s)
+	defer c.mu.Unlock()
+	if c.isFailing {
+		return min(c.cache.cfg.WriteTimeout, leases.WaitOut)
+	}
+	return c.cache.cfg.WriteTimeout
+}
+
+// fallBehind notes an unconfirmed write. isFailure is false if the program has left too little time.
+func (c *confirmer) fallBehind(w tracking.Write, cause error, isFailure bool) {
+	c.mu.Lock()
+	if c.debt != nil {
+		w.Effect = max(w.Effect, c.debt.Effect)
+		w.TaggedChanges = min(w.TaggedChanges, c.debt.TaggedChanges)
+	}
+	c.debt = &w
+	c.isFailing = c.isFailing || isFailure
+	mustLog := isFailure && !c.isLogged
+	c.isLogged = c.isLogged || isFailure
 	wasBehind := c.behind.Swap(true)
 	c.mu.Unlock()
-	if !wasBehind {
-		c.cache.log.Warn().Err(err).
+
+	if mustLog {
+		c.cache.log.Warn().Err(cause).
 			Msg("failed to confirm the invalidation of a write; this member bypasses the SQL cache, and other members may serve stale results")
+	}
+	if !wasBehind {
 		c.cache.spawn(c.catchUp)
 	}
 }
 
-func (c *confirmer) postponeIfFailing(s analysis.Session) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.skipsWait {
-		c.postponeLocked(s)
-	}
-	return c.skipsWait
-}
-
-func (c *confirmer) postponeLocked(s analysis.Session) {
-	c.skipsWait, c.hasDebt, c.debtor = true, true, s
-	c.unconfirmed.Add(1)
-}
-
 // catchUp polls until all writes are confirmed.
 func (c *confirmer) catchUp() {
-	life := c.cache.life
-	for debtor, ok := c.takeDebt(); ok; debtor, ok = c.takeDebt() {
-		for !c.settle(debtor) {
+	for debt := c.takeDebt(); debt != nil; debt = c.takeDebt() {
+		for !c.settle(*debt) {
 			select {
-			case <-life.Done():
+			case <-c.cache.life.Done():
 				return
 			case <-time.After(retryPause):
 			}
 		}
 		c.mu.Lock()
-		c.skipsWait = false
+		c.isFailing = false
 		c.mu.Unlock()
 	}
-	c.cache.log.Info().Msg("all pending invalidations are confirmed; SQL caching resumed")
 }
 
 // settle reports whether the writes so far are confirmed. Those on a server that is no longer
 // polled count as such: the change of the server has caused a reset, and the connections to the
 // former one use no cache.
-func (c *confirmer) settle(debtor analysis.Session) bool {
-	err := c.cache.tracker.Confirm(c.cache.life, debtor, analysis.Anything)
+func (c *confirmer) settle(debt tracking.Write) bool {
+	err := c.cache.tracker.Confirm(c.cache.life, debt)
 	return err == nil || errors.Is(err, tracking.ErrOtherServer)
 }
 
-// takeDebt returns the session of the last unconfirmed write. If there is none, the instance is no
-// longer behind.
-func (c *confirmer) takeDebt() (_ analysis.Session, ok bool) {
+// takeDebt returns a write that stands for all unconfirmed ones. If there is none, the instance is
+// no longer behind.
+func (c *confirmer) takeDebt() *tracking.Write {
 	c.mu.Lock()
-	defer c.mu.Unlock()
-	ok = c.hasDebt
-	c.hasDebt = false
-	c.behind.Store(ok)
-	return c.debtor, ok
+	debt := c.debt
+	c.debt = nil
+	c.behind.Store(debt != nil)
+	mustLog := debt == nil && c.isLogged
+	c.isLogged = c.isLogged && debt != nil
+	c.mu.Unlock()
+	if mustLog {
+		c.cache.log.Info().Msg("all pending invalidations are confirmed; SQL caching resumed")
+	}
+	return debt
 }
 
 // Stats are the totals of a [Cache].
@@ -118,7 +140,8 @@ type Stats struct {
 	// UnconfirmedWrites counts the writes that have returned before their invalidation.
 	UnconfirmedWrites uint64
 
-	// IsBypassing is true while one of them is still not confirmed.
+	// IsBypassing is true while one of them is still not confirmed, unless it has only been waiting
+	// for another instance. All queries then go to the database.
 	IsBypassing bool
 }
 

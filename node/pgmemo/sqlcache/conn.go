@@ -56,9 +56,14 @@ type conn struct {
 	deallocations  int             // statements that may have dropped the prepared ones
 	openRows       int             // of the wrapped driver
 	isUnwrapped    bool
+	taggedChanges  uint64 // see tracking.Write
+
+	mayHoldLock bool // an advisory lock of its session, since it was taken from the pool
+	isPooled    bool // a pooler may give each transaction another session
+	isPinned    bool // see pinSession
 
 	acceptedSettings string // the last ones of its session that were those of the cache
-	isOutdated       bool   // the cache's settings have changed since, so it is to be replaced
+	isOutdated       bool   // it is to be replaced, mostly because those have changed
 }
 
 // before prepares for a text that goes to the database, and is not known to be a plain query.
@@ -75,10 +80,13 @@ func (cn *conn) before(ctx context.Context, text *sqltext.Text) {
 		cn.deallocations++
 	}
 	cn.leaveClean()
+	cn.taggedChanges = cn.cache.results.TaggedChanges()
+	mayCallLock := text.Effect == analysis.Anything || (text.IsQuery && text.Effect != analysis.NoEffect)
+	cn.mayHoldLock = cn.mayHoldLock || text.Locks || mayCallLock
 	cn.hasDefinitions = cn.hasDefinitions || text.Defines
 	cn.unconfirmed = max(cn.unconfirmed, text.Effect)
 	isPlain := text.Effect == analysis.NoEffect && (text.IsQuery || text.Transaction == sqltext.Begins)
-	cn.isSessionStale = cn.isSessionStale || !isPlain || text.SetsConfig
+	cn.isSessionStale = cn.isSessionStale || !isPlain || text.SetsConfig || text.Locks
 }
 
 // leaveClean makes the rest of a transaction pass through.
@@ -90,7 +98,7 @@ func (cn *conn) leaveClean() {
 
 // after ends a text for which before was called, and confirms what may have been committed. An
 // error does not rule that out: a procedure may commit and then fail.
-func (cn *conn) after(text *sqltext.Text, err error) {
+func (cn *conn) after(ctx context.Context, text *sqltext.Text, err error) {
 	switch change := text.Transaction; {
 	case change == sqltext.Keeps:
 	case err != nil:
@@ -110,15 +118,15 @@ func (cn *conn) after(text *sqltext.Text, err error) {
 	case isUndone:
 		cn.unconfirmed = analysis.NoEffect
 	case cn.tx == idle:
-		cn.confirm()
+		cn.confirm(ctx)
 	case text.Commits || cn.tx == uncertain: // the open transaction may have some of the effect
 		effect, hasDefinitions := cn.unconfirmed, cn.hasDefinitions
-		cn.confirm()
+		cn.confirm(ctx)
 		cn.unconfirmed, cn.hasDefinitions = effect, hasDefinitions
 	}
 }
 
-func (cn *conn) confirm() {
+func (cn *conn) confirm(ctx context.Context) {
 	if cn.unconfirmed == analysis.NoEffect {
 		return
 	}
@@ -126,7 +134,7 @@ func (cn *conn) confirm() {
 		cn.cache.confirmer.catalog.Add(1)
 	}
 	if cn.mayChangeCachedData() {
-		cn.cache.confirmer.confirm(cn.session.Session, cn.unconfirmed)
+		cn.cache.confirmer.confirm(ctx, tracking.Write{Session: cn.session.Session, Effect: cn.unconfirmed, TaggedChanges: cn.taggedChanges})
 	}
 	cn.unconfirmed, cn.hasDefinitions = analysis.NoEffect, false
 }
@@ -158,7 +166,10 @@ func (cn *conn) exec(ctx context.Context, text sqltext.Text, run func() (driver.
 	cn.cache.narrowBySurvey(&text)
 	cn.before(ctx, &text)
 	result, err := run()
-	cn.after(&text, err)
+	if text.Transaction != sqltext.Begins || err != nil {
+		cn.cache.results.NoteAnswer()
+	}
+	cn.after(ctx, &text, err)
 	return result, err
 }
 
@@ -185,7 +196,7 @@ func (cn *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, 
 	default:
 		cn.tx = passing
 	}
-	return tx{cn, base}, nil
+	return tx{cn, base, ctx}, nil
 }
 
 // Begin implements driver.Conn.
@@ -197,13 +208,19 @@ func (cn *conn) Begin() (driver.Tx, error) {
 type tx struct {
 	conn *conn
 	base driver.Tx
+	ctx  context.Context // of BeginTx, which also limits the commit
 }
 
 // Commit implements driver.Tx.
 func (t tx) Commit() error {
+	cn, results := t.conn, t.conn.cache.results
+	cn.taggedChanges = results.TaggedChanges()
 	err := t.base.Commit()
-	t.conn.tx, t.conn.hasSkipped = idle, false
-	t.conn.confirm()
+	if cn.tx >= passing {
+		results.NoteAnswer()
+	}
+	cn.tx, cn.hasSkipped = idle, false
+	cn.confirm(t.ctx)
 	return err
 }
 
@@ -233,7 +250,8 @@ func (cn *conn) Ping(ctx context.Context) error {
 
 // ResetSession implements driver.SessionResetter.
 func (cn *conn) ResetSession(ctx context.Context) error {
-	cn.isSessionStale = cn.isSessionStale || cn.hasResetHook
+	cn.isSessionStale = cn.isSessionStale || cn.hasResetHook || cn.session.holdsLock
+	cn.mayHoldLock = false // the program cannot tell which connection of the pool it gets
 	if resetter, ok := cn.base.(driver.SessionResetter); ok {
 		return resetter.ResetSession(ctx)
 	}
@@ -244,8 +262,9 @@ func (cn *conn) ResetSession(ctx context.Context) error {
 // pool. One that was unwrapped is in an unknown state, so it is not used again.
 func (cn *conn) IsValid() bool {
 	if cn.isUnwrapped {
-		cn.unconfirmed, cn.hasDefinitions = analysis.Anything, true
-		cn.confirm()
+		cn.cache.results.NoteAnswer()
+		cn.unconfirmed, cn.hasDefinitions, cn.taggedChanges = analysis.Anything, true, 0
+		cn.confirm(context.Background())
 		return false
 	}
 	validator, ok := cn.base.(driver.Validator)

@@ -20,9 +20,9 @@ func TestCacheMakesNoProgramMuchSlower(t *testing.T) {
 	runCases(t, map[string]func(*testing.T, string){
 		"only what may write waits for a poll":         testPolls,
 		"lists of any length share an analysis":        testLists,
-		"the database answers for a stopped member":    testStoppedMember,
+		"a stopped member stops no hit and no write":   testStoppedMember,
 		"a statement whose loads time out is given up": testSlowLoads,
-		"nothing is analyzed without a quorum":         testNoQuorum,
+		"hits and writes need no quorum":               testNoQuorum,
 	})
 }
 
@@ -133,25 +133,15 @@ func (c gatedConn) Read(b []byte) (int, error) {
 }
 
 func testStoppedMember(t *testing.T, dsn string) {
-	g := &gate{Listener: must(new(net.ListenConfig).Listen(t.Context(), "tcp", "127.0.0.1:0"))(t)}
-	nodes := nodetest.Start(t, 2, func(i int, cfg *node.Config) {
-		if i == 1 {
-			cfg.Listen, cfg.Listener = "", g
-		}
-	})
+	nodes, g := startWithGate(t)
 	i, _ := startSpied(t, nodes[0], dsn, sqlcache.Config{})
 	startSpied(t, nodes[1], dsn, sqlcache.Config{})
 	i.warm(t, nameOf, 1)
 	g.Lock()
 	defer g.Unlock()
-	id := 100
-	eventually(t, "a lookup times out", func() bool {
-		before := totals(i).Passed
-		id++
-		wantName(t, i, id, "")
-		return totals(i).Passed > before
-	})
-	wantName(t, i, 2, "user 2")
+	must(i.ExecContext(t.Context(), "UPDATE users SET name = 'new'"))(t)
+	wantName(t, i, 2, "new")
+	i.warm(t, nameOf, 3)
 }
 
 func testSlowLoads(t *testing.T, dsn string) {
@@ -169,12 +159,12 @@ func testSlowLoads(t *testing.T, dsn string) {
 
 func testNoQuorum(t *testing.T, dsn string) {
 	n := nodetest.Start(t, 1, func(_ int, cfg *node.Config) { cfg.MinMembers = 2 })[0]
-	i, spy := startSpied(t, n, dsn, patient)
-	for range 20 {
-		wantName(t, i, 1, "user 1")
-	}
-	if analyses := spy.Analyses.Load(); analyses > 0 {
-		t.Errorf("%d analyses, whose marks cannot be kept", analyses)
+	i, _ := startSpied(t, n, dsn, patient)
+	i.warm(t, nameOf, 1)
+	must(i.ExecContext(t.Context(), "UPDATE users SET name = 'new'"))(t)
+	wantName(t, i, 1, "new")
+	if got := i.cache.Stats(); got.UnconfirmedWrites > 0 {
+		t.Errorf("got %+v", got)
 	}
 }
 

@@ -11,13 +11,11 @@
 //
 // # The promise
 //
-// Once a write or a commit through the driver has returned, and its rows are closed, every instance
-// of the cluster sees it. The writes of other programs are seen after the next poll, as with
-// package pgmemo.
-//
-// A commit is visible in the database before it is invalidated. So a program can get results that
-// it would not get without the cache: a read under a lock, or after a duplicate key, can be stale.
-// Use [Bypass] for those. docs/trust.md lists all known differences.
+// No hit is older than anything that the database has shown to its instance, so locks, queues and
+// unique keys work as they do without the cache. Once a write or a commit through the driver has
+// returned, every instance sees it, even if the instances cannot reach each other. The writes of
+// other programs are seen within 200 ms, or at once with [Config.Strict]. docs/trust.md lists the
+// exceptions.
 //
 // No statement is refused. Whatever cannot be cached safely goes to the database: writes, locks,
 // volatile functions, unwatched tables, large results, and the queries of connections with another
@@ -26,13 +24,12 @@
 // query is not cached.
 //
 // The cache lowers the load on the database if less than about 30 % of the requests write. It makes
-// writes slower: each one fires triggers, and then waits until all members have invalidated its
-// results. If that takes longer than [Config.WriteTimeout], the write still succeeds. This instance
-// then bypasses the cache until the write is confirmed, but others may serve stale results
-// meanwhile.
+// writes slower: each one fires triggers, and then waits until the other instances have invalidated
+// its results, or for 210 ms if one does not answer. That wait never fails the write: see
+// [Config.WriteTimeout].
 //
-// Members share results, but never arguments, and SQL only to show it on the admin dashboard. A
-// result can thus be in the memory and in the snapshots of any member.
+// Instances share results, but never arguments, and SQL only to show it on the admin dashboard. A
+// result can thus be in the memory of any instance.
 //
 // # Monitoring
 //
@@ -47,7 +44,7 @@
 //   - unprofitable: the statement's hits save less time than its misses cost.
 //   - wrong-result: see [Config.Verify].
 //   - unconfirmed-write: see [Config.WriteTimeout].
-//   - unavailable: a lookup or an analysis has failed or timed out, or the polls are behind.
+//   - unavailable: a poll or an analysis has failed or timed out.
 package sqlcache
 
 // Files:
@@ -63,6 +60,7 @@ package sqlcache
 //	statements.go  what is known of each query, and whether caching it pays
 //	analyzer.go    analyses in the background
 //	confirm.go     how a write waits for its invalidation
+//	group.go       purges, and the node's group
 //	verify.go      how hits are compared with the database
 //	reasons.go     why a query is not cached
 //	report.go      the totals, and what the node's statistics get

@@ -22,10 +22,13 @@ type traits struct {
 
 	// hasTypedQueries is true if a query sends its arguments like a prepared statement.
 	hasTypedQueries bool
+
+	// pid is the process ID that the driver got when it connected, or 0. A pooler makes one up.
+	pid int64
 }
 
 func traitsOf(base driver.Conn) traits {
-	t := traits{name: fmt.Sprintf("%T", base), keepsStatements: true}
+	t := traits{name: fmt.Sprintf("%T", base), keepsStatements: true, pid: pidOf(base)}
 	if conn, isPgx := base.(*stdlib.Conn); isPgx {
 		mode := conn.Conn().Config().DefaultQueryExecMode
 		t.hasTypedQueries = mode != pgx.QueryExecModeExec && mode != pgx.QueryExecModeSimpleProtocol
@@ -37,6 +40,24 @@ func traitsOf(base driver.Conn) traits {
 		t.hasTypedQueries = true
 	}
 	return t
+}
+
+// pidOf looks at an unexported field of lib/pq or of bun's driver. Without one, a pooler is noticed
+// only once it has changed the server's process.
+func pidOf(base driver.Conn) int64 {
+	if conn, isPgx := base.(*stdlib.Conn); isPgx {
+		return int64(conn.Conn().PgConn().PID())
+	}
+	conn := reflect.Indirect(reflect.ValueOf(base))
+	if conn.Kind() != reflect.Struct {
+		return 0
+	}
+	for _, name := range []string{"pid", "processID"} {
+		if field := conn.FieldByName(name); field.IsValid() && field.CanInt() {
+			return field.Int()
+		}
+	}
+	return 0
 }
 
 // scanZones returns the zones in which a program has told pgx to return times.

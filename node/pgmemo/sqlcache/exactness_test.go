@@ -39,6 +39,11 @@ func TestCacheChangesNoResult(t *testing.T) {
 		"a load uses no statement from before DDL":          testPreparedBeforeDDL,
 		"a connection behaves as if it had sent each query": testConnections,
 		"the triggers of release 5 work":                    testRelease5,
+		"a write is confirmed before its rows are closed":   testReturning,
+		"a write is seen after DDL that no poll has shown":  testShiftedLayout,
+		"an analysis does not wait for a migration":         testAnalysisBesideMigration,
+		"a statement from before DDL fails no transaction":  testOutdatedStatement,
+		"a lost advisory lock fails the next query":         testLostLock,
 	})
 }
 
@@ -228,6 +233,127 @@ func testConnections(t *testing.T, dsn string) {
 			t.Error("its closed connection is in the pool")
 		}
 	})
+}
+
+func testReturning(t *testing.T, dsn string) {
+	for _, d := range drivers {
+		all := startInstances(t, 2, d, dsn)
+		all[1].warm(t, nameOf, 1)
+		awaitLeases(t, all...)
+		for n := range 5 {
+			name := fmt.Sprint(d.name, n)
+			all[1].warm(t, nameOf, 1)
+			func() {
+				rows := must(all[0].QueryContext(t.Context(), "UPDATE users SET name = $1 RETURNING id", name))(t)
+				defer rows.Close()
+				if !rows.Next() {
+					t.Fatal(rows.Err())
+				}
+				wantName(t, all[1], 1, name)
+				wantName(t, all[0], 1, name)
+			}()
+		}
+		for _, i := range all {
+			check(t, i.cache.Close())
+		}
+	}
+}
+
+// testShiftedLayout keeps the members from comparing the catalog, by claiming that one just has.
+func testShiftedLayout(t *testing.T, dsn string) {
+	execAt(t, dsn, `CREATE TABLE counters (old int, id int, part int, n int, PRIMARY KEY (id, part));
+		INSERT INTO counters VALUES (0, 1, 1, 0); SELECT p2pcache.watch('counters')`)
+	i := startInstances(t, 1, withPgx, dsn)[0]
+	const query = "SELECT n FROM counters WHERE id = $1 AND part = $2"
+	for n, ddl := range []string{"ALTER TABLE counters DROP old, ADD added int", "SELECT p2pcache.watch('counters', 'added')"} {
+		i.warm(t, query, 1, 1)
+		execAt(t, dsn, "SELECT p2pcache.maintain(0); "+ddl)
+		must(i.ExecContext(t.Context(), "UPDATE counters SET n = n + 1"))(t)
+		if got := ask(t.Context(), t, i, query, 1, 1); got != fmt.Sprint(n+1) {
+			t.Errorf("after %s, got %s, want %d", ddl, got, n+1)
+		}
+		execAt(t, dsn, "SELECT p2pcache.maintain(0)")
+		i.cache.Poll(t.Context())
+	}
+}
+
+func testAnalysisBesideMigration(t *testing.T, dsn string) {
+	execAt(t, dsn, "CREATE TABLE orders AS SELECT 1 AS id; SELECT p2pcache.watch('orders')")
+	i := startInstances(t, 1, withPgx, dsn)[0]
+	const join = "SELECT name FROM users JOIN orders USING (id)"
+	tx := must(i.BeginTx(t.Context(), nil))(t)
+	defer tx.Rollback()
+	must(tx.ExecContext(t.Context(), "ALTER TABLE orders ADD added int"))(t)
+	eventually(t, "the analysis gives up", func() bool {
+		ask(t.Context(), t, tx, join)
+		return strings.Contains(reasonOf(i, join), "lock timeout")
+	})
+	must(tx.ExecContext(t.Context(), "ALTER TABLE users ADD added int"))(t)
+	check(t, tx.Commit())
+	i.warm(t, join)
+}
+
+func testOutdatedStatement(t *testing.T, dsn string) {
+	const query = "SELECT * FROM users WHERE id = $1"
+	i := startInstances(t, 1, withPgx, dsn)[0]
+	conn := must(i.Conn(t.Context()))(t)
+	defer conn.Close()
+	ask := func(q querier) string { return describe(q.QueryContext(t.Context(), query, 1)) } //nolint:rowserrcheck // describe does
+	ask(conn)
+	for _, column := range []string{"unrecorded", "recorded"} {
+		must(i.ExecContext(t.Context(), "ALTER TABLE users ADD "+column+" int"))(t)
+		i.warm(t, query, 1)
+		ask(conn)
+		tx := must(conn.BeginTx(t.Context(), nil))(t)
+		must(tx.ExecContext(t.Context(), "UPDATE users SET name = name"))(t)
+		if got := ask(tx); !strings.Contains(got, "\n"+column) {
+			t.Errorf("got %s", got)
+		}
+		check(t, tx.Rollback())
+	}
+}
+
+func testLostLock(t *testing.T, dsn string) {
+	execAt(t, dsn, "CREATE FUNCTION lead() RETURNS void LANGUAGE plpgsql AS 'BEGIN PERFORM pg_advisory_lock(1); END'")
+	first := startInstances(t, 1, withPgx, dsn)[0]
+	for _, d := range drivers {
+		for _, lock := range []string{"SELECT pg_advisory_lock(1)", "SELECT public.lead()"} {
+			i := first.connect(t, d.connector(t, dsn))
+			i.warm(t, nameOf, 1)
+			leader := must(i.Conn(t.Context()))(t)
+			pid := ask(t.Context(), t, leader, "SELECT pg_backend_pid()")
+			must(leader.ExecContext(t.Context(), lock))(t)
+			wantName(t, leader, 1, "user 1")
+			execAt(t, dsn, "SELECT pg_terminate_backend("+pid+"), pg_advisory_lock(1)")
+			if leader.QueryRowContext(t.Context(), nameOf, 1).Scan(new(string)) == nil {
+				t.Errorf("%s: a query succeeds after the end of %s", d.name, lock)
+			}
+			leader.Close()
+		}
+	}
+}
+
+func TestAnotherClientsSettingBehindAPoolerIsNotCached(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	server.StartBouncer(t, "app")
+	for _, d := range drivers {
+		database := newDatabase(t, server, users)
+		pooled := server.Address(pgtest.BouncerPort, "app", database)
+		exec := pooled + " default_query_exec_mode=exec"
+		if d.name == withPgx.name {
+			pooled = exec
+		} else {
+			pooled += " binary_parameters=yes"
+		}
+		direct := startInstances(t, 1, withPgx, server.Address(pgtest.Port, "app", database))[0]
+		i := direct.connect(t, d.connector(t, pooled))
+		i.warm(t, nameOf, 2)
+		execAt(t, exec, "SET search_path = other") // the pooler has had no need for a second session
+		wantName(t, i, 1, "other")
+		execAt(t, exec, "RESET search_path")
+		wantName(t, i.connect(t, d.connector(t, pooled)), 1, "user 1")
+	}
 }
 
 func reasonOf(i *instance, template string) string {

@@ -8,7 +8,7 @@ func Recode(encoded []byte) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r.marshal()
+	return r.Marshal()
 }
 
 // Encode returns the encoding of a result with one row.
@@ -18,7 +18,7 @@ func Encode(values ...driver.Value) ([]byte, error) {
 		r.addColumn(column{name: "c", typeName: "T", scanType: scanTypes[0]})
 		r.addValue(v)
 	}
-	return r.marshal()
+	return r.Marshal()
 }
 
 // MayHaveResetHook is mayHaveResetHook.

@@ -2,9 +2,11 @@ package sqlcache
 
 import (
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 )
 
 // A [Cache] adds these kinds of problems to [node.Stats], besides those of its database. Their
@@ -12,6 +14,10 @@ import (
 const (
 	// ProblemBypassed is a warning for as long as [Stats.IsBypassing] is true.
 	ProblemBypassed node.ProblemKind = "sql-cache-bypassed"
+
+	// ProblemUnreachable is a warning while this instance and another one on the same database cannot
+	// exchange messages. The one that is not reached polls the database for each hit.
+	ProblemUnreachable node.ProblemKind = "sql-instance-unreachable"
 
 	// ProblemWrongResult is critical. It lasts for an hour after [Config.Verify] has found a wrong
 	// result.
@@ -33,6 +39,12 @@ func (c *Cache) problems(isBypassing bool) (all []node.Problem) {
 			Remedy: "check that PostgreSQL and all members are responding; caching resumes automatically",
 		})
 	}
+	if message := describeTrouble(c.tracker.Trouble()); message != "" {
+		all = append(all, node.Problem{
+			Kind: ProblemUnreachable, Subject: group, Message: fmt.Sprintf("SQL cache %q %s", group, message),
+			Remedy: "check that all instances on this database are running, have joined one cluster, and can reach each other",
+		})
+	}
 	if at := c.wrongResultAt.Load(); at != nil && time.Since(*at) < wrongResultLasts {
 		all = append(all, node.Problem{
 			Kind: ProblemWrongResult, Subject: group, Critical: true,
@@ -42,4 +54,15 @@ func (c *Cache) problems(isBypassing bool) (all []node.Problem) {
 		})
 	}
 	return all
+}
+
+func describeTrouble(t leases.Trouble) string {
+	var parts []string
+	if len(t.Objectors) > 0 {
+		parts = append(parts, fmt.Sprintf("polls the database for each hit, because the members %q cannot reach it", t.Objectors))
+	}
+	if len(t.Unreachable) > 0 {
+		parts = append(parts, fmt.Sprintf("has withdrawn the leases of the members %q, whose hits now need a poll each: %v", t.Unreachable, t.Cause))
+	}
+	return strings.Join(parts, ", and ")
 }

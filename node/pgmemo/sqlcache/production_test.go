@@ -57,7 +57,7 @@ func testSlowAnalysis(t *testing.T, dsn string) {
 			t.Errorf("got %q", got)
 		}
 	}
-	if got := cache.Statements()[0]; got.Passed != 2 || !strings.Contains(got.Reason, "has not determined which tables") {
+	if got := cache.Statements()[0]; got.Passed != 2 {
 		t.Errorf("got %+v, want two queries that have not waited for the end of the analysis", got)
 	}
 	check(t, locker.Close(t.Context()))

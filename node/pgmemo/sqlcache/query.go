@@ -4,6 +4,7 @@ import (
 	"context"
 	"database/sql/driver"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"sync"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
@@ -25,7 +27,8 @@ type call struct {
 	args []driver.NamedValue
 	run  func() (driver.Rows, error) // sends it to the database
 
-	isPrepared bool // by the program
+	isPrepared bool   // by the program
+	preparedAt uint64 // the local.Cache.Definitions at that time
 
 	statement *statement
 	analyzed  analysis.Effect // by the verdict on statement
@@ -46,11 +49,10 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 	}
 	q.statement = q.cache.statements.of(q.text.Template)
 	q.isInLoad = !errors.Is(memo.Depend(ctx), memo.ErrNoLoad)
-	v := q.cache.verdictOf(ctx, q.statement, q.isInLoad)
+	definitions := q.cache.results.Definitions()
+	v := q.cache.verdictOf(ctx, q.statement, definitions, q.isInLoad)
 	q.analyzed = v.effect
-	if v.isUnchecked { // DDL may have changed the functions that it calls
-		q.analyzed = q.text.DirectEffect
-	}
+	q.avoidOutdatedStatement(ctx, definitions, v)
 	if v.reason != "" {
 		return q.pass(ctx, reason{v.kind, v.reason})
 	}
@@ -72,7 +74,26 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 	if err != nil {
 		return q.pass(ctx, reason{byArgument, err.Error()})
 	}
+	if q.isInLoad {
+		return q.loadForMemo(ctx)
+	}
 	return q.lookUp(ctx)
+}
+
+// avoidOutdatedStatement has a query parsed again after DDL. Without the cache, a prepared statement
+// whose columns have changed fails at its next use, right after the DDL. Hits and loads do not use
+// it, so it would fail days later, and abort some transaction.
+func (q *call) avoidOutdatedStatement(ctx context.Context, definitions uint64, v *verdict) {
+	mayBeOutdated := q.traits.keepsStatements
+	if q.isPrepared {
+		mayBeOutdated = q.traits.hasTypedQueries && q.preparedAt != definitions
+	}
+	if mayBeOutdated && q.statement.wasAccepted.Load() {
+		q.run = func() (driver.Rows, error) {
+			comment := fmt.Sprintf("\n-- %d %t", definitions, v == accepted)
+			return q.base.QueryContext(ctx, q.ownText(q.sql, comment), q.args)
+		}
+	}
 }
 
 // checkState returns why the connection cannot use the cache at the moment, or no reason.
@@ -104,44 +125,55 @@ func (q *call) checkSession() string {
 	if err := q.cache.tracker.CheckSession(q.session.Session); err != nil {
 		return err.Error()
 	}
+	if q.session.holdsLock { // a hit would not tell the program that it has lost the connection
+		return "the connection holds an advisory lock"
+	}
 	return q.session.obstacle
 }
 
 // lookUp answers a query that may be cached.
 func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
-	results, began := q.cache.results, time.Now()
-	isAdmitted := q.isInLoad || q.statement.admits(q.key)
-	get := results.GetLocal
-	if isAdmitted {
-		get = results.Get
-	}
-	cached, err := get(ctx, q.key)
-	q.isReload = errors.Is(err, memo.ErrInvalidated)
-	if errors.Is(err, node.ErrNotFound) && isAdmitted {
-		land, _ := q.cache.flights.join(ctx, q.key, q.patience())
+	began, isAdmitted := time.Now(), q.statement.admits(q.key)
+	cached, err := q.get(ctx)
+	q.isReload = errors.Is(err, local.ErrInvalidated)
+	if errors.Is(err, local.ErrMissing) && isAdmitted {
+		land, _ := q.cache.flights.join(ctx, q.key, q.patience(ctx))
 		defer land()
-		// Even if there was no flight to wait for, one may have ended while the owner was asked.
-		cached, err = results.GetLocal(ctx, q.key)
+		// Even if there was no flight to wait for, one may have ended since the lookup.
+		cached, err = q.get(ctx)
 	}
 	switch {
 	case err == nil:
 		return q.serve(ctx, cached, isAdmitted, time.Since(began))
-	case !errors.Is(err, node.ErrNotFound):
+	case !errors.Is(err, local.ErrMissing):
 		return q.pass(ctx, reasonOf(err))
 	case !isAdmitted:
 		q.statement.countPass(reason{unprofitable, reasonUnprofitable})
 		return q.sendPlain()
 	}
-	return q.load(ctx, began)
+	return q.load(ctx, q.cache.results.BeginLoad(), time.Now())
+}
+
+// get returns the result of the query if it may be served.
+func (q *call) get(ctx context.Context) (*result, error) {
+	c := q.cache
+	cached, err := c.results.Get(ctx, q.key, patienceOf(ctx, c.cfg.LookupTimeout))
+	if err != nil {
+		return nil, err
+	}
+	if c.group.wasPurged(ctx) {
+		return nil, local.ErrInvalidated
+	}
+	return cached.(*result), nil
 }
 
 // patience returns how long the query waits for another one with the same key. A transaction must
 // not: it may hold a lock for which DDL waits, and so the other query.
-func (q *call) patience() time.Duration {
+func (q *call) patience(ctx context.Context) time.Duration {
 	if q.tx != idle {
 		return 0
 	}
-	return q.cache.cfg.LookupTimeout + 2*q.statement.queryTime()
+	return patienceOf(ctx, q.cache.cfg.LookupTimeout+2*q.statement.queryTime())
 }
 
 // serve returns a hit, whose lookup has taken some time.
@@ -161,56 +193,86 @@ var (
 	errFailed   = errors.New("no result to cache: the SQL query failed")
 )
 
-// load runs a query that has missed, once its value depends on what it reads.
-func (q *call) load(ctx context.Context, began time.Time) (driver.Rows, error) {
-	var rows *bufferedRows
-	var queryErr error
-	var queryTook time.Duration
-	_, err := q.cache.results.Load(ctx, q.key, func(loading context.Context) (*result, error) {
-		comment, err := q.track(loading)
-		if err != nil {
-			return nil, err
-		}
-		// The statement that the program or its driver has prepared may be older than the analysis.
-		q.run = func() (driver.Rows, error) { return q.base.QueryContext(ctx, q.ownText(q.sql, comment), q.args) }
-		sent := time.Now()
-		rows, queryErr = q.read()
-		queryTook = time.Since(sent)
-		switch {
-		case queryErr != nil || rows.hasFailed():
-			return nil, errFailed
-		case rows.rest != nil:
-			return nil, errTooLarge
-		}
-		return rows.result, nil
-	})
-	switch {
-	case queryErr != nil:
-		return nil, queryErr
-	case rows != nil:
-		q.statement.countMiss(q.isReload, queryTook, time.Since(began)-queryTook, err)
-		return rows, nil
-	case errors.Is(err, tracking.ErrNotAnalyzed):
+// loadForMemo runs a query in a Load of package memo, whose value takes the place of a result. That
+// needs cluster tags, because other members may serve it.
+func (q *call) loadForMemo(ctx context.Context) (driver.Rows, error) {
+	c, s, began := q.cache, q.statement, time.Now()
+	if c.node.LackedQuorum(began) { // no analysis would be kept
+		return q.pass(ctx, reasonOf(node.ErrNoQuorum))
+	}
+	soon, cancel := context.WithTimeout(ctx, patienceOf(ctx, c.cfg.LookupTimeout))
+	isAnalyzed := c.tracker.IsAnalyzed(soon, nil, s.template)
+	_, err := c.group.readStamp(soon) // the value then depends on the purges too
+	cancel()
+	if err != nil {
+		return q.pass(ctx, reasonOf(err))
+	}
+	if !isAnalyzed {
+		c.awaitAnalysis(ctx, "memo "+s.template, func() { c.analyzeForLoads(s) })
+	}
+	return q.load(ctx, nil, began)
+}
+
+// load runs a query that has missed, once a load depends on what it reads: see tracking.Query.
+func (q *call) load(ctx context.Context, load *local.Load, began time.Time) (driver.Rows, error) {
+	comment, err := q.track(ctx, load)
+	if errors.Is(err, tracking.ErrNotAnalyzed) && load != nil {
 		q.statement.forgetVerdict()
 		q.analyzed = analysis.Anything
-	default:
-		q.statement.charge(time.Since(began))
 	}
-	return q.pass(ctx, reasonOf(err))
+	if err != nil {
+		q.statement.charge(time.Since(began))
+		return q.pass(ctx, reasonOf(err))
+	}
+	switch isSame, err := q.pinSession(ctx); {
+	case err != nil: // the query would have failed in the same way
+		memo.SetTTL(ctx, -1)
+		q.leaveClean()
+		return nil, err
+	case !isSame:
+		return q.pass(ctx, reason{byConnection, analysis.ErrSessionChanged.Error()})
+	}
+
+	// The statement that the program or its driver has prepared may be older than the analysis.
+	q.run = func() (driver.Rows, error) { return q.base.QueryContext(ctx, q.ownText(q.sql, comment), q.args) }
+	sent := time.Now()
+	rows, err := q.read()
+	if err != nil {
+		memo.SetTTL(ctx, -1)
+		return nil, err
+	}
+	queryTook := time.Since(sent)
+	var unkept error
+	switch {
+	case rows.hasFailed():
+		unkept = errFailed
+	case rows.rest != nil:
+		unkept = errTooLarge
+	case load != nil:
+		q.cache.results.Keep(load, q.key, rows.result)
+	}
+	if unkept != nil {
+		memo.SetTTL(ctx, -1)
+	}
+	q.cache.group.countLoad(queryTook)
+	q.statement.countMiss(q.isReload, queryTook, time.Since(began)-queryTook, unkept)
+	return rows, nil
 }
 
 // lookupsFactor is how many times the LookupTimeout a load may take before its query: a join needs
-// queries of its own, and stamps after each.
+// queries of its own.
 const lookupsFactor = 3
 
-func (q *call) track(ctx context.Context) (comment string, _ error) {
+func (q *call) track(ctx context.Context, load *local.Load) (comment string, _ error) {
 	args, ok := q.text.Arguments(q.plainArgs)
 	if !ok {
 		return "", errFailed // it will
 	}
-	ctx, cancel := context.WithTimeout(ctx, lookupsFactor*q.cache.cfg.LookupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, patienceOf(ctx, lookupsFactor*q.cache.cfg.LookupTimeout))
 	defer cancel()
-	return q.cache.tracker.Track(ctx, q.session.Session, q.text.Template, args, q.isReload)
+	return q.cache.tracker.Track(ctx, tracking.Query{
+		Load: load, Session: q.session.Session, SQL: q.text.Template, Args: args, IsReload: q.isReload,
+	})
 }
 
 // read runs a plain query, and reads as much of its result as could be cached.
@@ -226,7 +288,9 @@ func (q *call) read() (*bufferedRows, error) {
 func (q *call) sendPlain() (driver.Rows, error) {
 	q.hasSkipped = false
 	rows, err := q.runOrReplan()
+	q.cache.results.NoteAnswer()
 	end := func(err error) {
+		q.unpinSession()
 		if err != nil {
 			q.leaveClean()
 		}
@@ -235,7 +299,7 @@ func (q *call) sendPlain() (driver.Rows, error) {
 		end(err)
 		return nil, err
 	}
-	return q.watchRows(rows, end), nil
+	return q.watchRows(rows, true, end), nil
 }
 
 // pass runs a query that is not cached for some reason.
@@ -248,24 +312,37 @@ func (q *call) pass(ctx context.Context, why reason) (driver.Rows, error) {
 
 // send runs any text.
 func (q *call) send(ctx context.Context) (driver.Rows, error) {
-	q.before(ctx, &q.text)
+	text := &q.text
+	q.before(ctx, text)
 	rows, err := q.runOrReplan()
-	end := func(err error) { q.after(&q.text, err) }
+	q.cache.results.NoteAnswer()
+	end := func(err error) { q.after(ctx, text, err) }
 	if err != nil {
 		end(err)
 		return nil, err
 	}
-	return q.watchRows(rows, end), nil
+	hasOneSnapshot := text.IsQuery && text.Effect == analysis.NoEffect && !text.Locks
+	live := q.watchRows(rows, hasOneSnapshot, end)
+
+	// The server commits a write before it sends a small result, and a program may act on the first
+	// row. It cannot rely on the commit before it has read a large result to its end.
+	isWrite := min(text.Effect, text.DirectEffect) != analysis.NoEffect
+	if isWrite && !text.IsBatch && q.tx != passing {
+		return readRows(live, max(q.cache.cfg.MaxResultBytes, minReadAhead)), nil
+	}
+	return live, nil
 }
 
-// runOrReplan repeats a query whose columns have changed since pgx prepared it. Without the cache,
-// a connection fails once, right after the DDL. With hits in between, that could be days later. The
-// server has not begun the query, and pgx prepares it again after the error.
+// minReadAhead is far more than the server's buffer for its output, which is 8 KiB.
+const minReadAhead = 1 << 20
+
+// runOrReplan repeats a query whose columns have changed since pgx prepared it, by DDL that no poll
+// has shown. The server has not begun the query, and pgx prepares it again after the error.
 func (q *call) runOrReplan() (driver.Rows, error) {
 	rows, err := q.run()
 	e, ok := errors.AsType[*pgconn.PgError](err)
 	isOutdatedPlan := ok && e.Routine == "RevalidateCachedQuery" && e.Code == "0A000" && e.Where == ""
-	if isOutdatedPlan && q.text.IsQuery && q.tx == idle && !q.isPrepared {
+	if isOutdatedPlan && q.text.IsQuery && q.tx == idle && !q.isPinned && !q.isPrepared {
 		return q.run()
 	}
 	return rows, err

@@ -6,6 +6,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
 
@@ -66,7 +67,7 @@ func reasonOf(err error) reason {
 		return reason{failed, err.Error()}
 	case errors.Is(err, tracking.ErrNotAnalyzed):
 		return reason{notAnalyzed, err.Error()}
-	case errors.Is(err, memo.ErrBehind):
+	case errors.Is(err, memo.ErrBehind), errors.Is(err, local.ErrBehind):
 		return reason{unavailable, "the cache is unavailable: invalidations from the database are more than MaxLag behind"}
 	case errors.Is(err, context.DeadlineExceeded):
 		return reason{unavailable, "the cache lookup timed out"}

@@ -55,6 +55,7 @@ func (c *Cache) addStats(to *node.Stats) {
 	for kind, label := range reasonLabels { // also those at zero, so that a rate begins there
 		s.Uncached[label] = t.uncached[kind].Load()
 	}
+	c.group.addStats(to, s.SQLCounts)
 	to.SQLCaches = append(to.SQLCaches, s)
 	to.Problems = append(to.Problems, c.problems(writes.IsBypassing)...)
 }

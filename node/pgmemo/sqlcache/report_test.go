@@ -39,6 +39,11 @@ func TestNodeStats(t *testing.T) {
 
 func (i *instance) reported() node.SQLCacheStats { return i.node.Stats().SQLCaches[0] }
 
+func (i *instance) group() node.GroupStats {
+	groups := i.node.Stats().Groups
+	return groups[slices.IndexFunc(groups, func(g node.GroupStats) bool { return g.Name == "sql" })]
+}
+
 func (i *instance) problems(kind node.ProblemKind) []node.Problem {
 	return slices.DeleteFunc(i.node.Stats().Problems, func(p node.Problem) bool { return p.Kind != kind })
 }
@@ -71,7 +76,7 @@ func testQuietLog(t *testing.T, dsn string) {
 	first, _ := startSpied(t, nodes[0], dsn, patient)
 	second, _ := startSpied(t, nodes[1], dsn, patient)
 	first.warm(t, nameOf, 1)
-	first.warm(t, "SELECT id FROM users WHERE name = $1", "user 1")
+	execAt(t, dsn, "INSERT INTO p2pcache.tagged VALUES ('users'::regclass, 'current')") // as after a Load
 
 	leader := first
 	if nodes[0].Owners("pgmemo", "cursor", 1)[0].Name != nodes[0].Self().Name {
@@ -199,18 +204,16 @@ func testTotalsOutlast(t *testing.T, dsn string) {
 
 func testVerifiedCounts(t *testing.T, dsn string) {
 	i := startInstances(t, 1, withPgx, dsn, func(cfg *sqlcache.Config) { cfg.Verify = 1 })[0]
-	i.warm(t, nameOf, 1)
-	execAt(t, dsn, "UPDATE users SET name = 'new'")
-	wantName(t, i, 1, "new")
+	i.causeRace(t, dsn)
 	i.warm(t, nameOf, 1)
 	if got := i.problems(sqlcache.ProblemWrongResult); len(got) > 0 {
 		t.Errorf("a race has caused the problems %+v", got)
 	}
-	execAt(t, dsn, "UPDATE users SET name = 'hidden'; DELETE FROM p2pcache.changes WHERE xid = pg_current_xact_id()")
+	execAt(t, dsn, hiddenWrite)
 	wantName(t, i, 1, "hidden")
 	wantName(t, i, 1, "hidden")
 	got := i.reported()
-	if got.EqualResults != 2 || got.Races != 1 || got.WrongResults != 1 || got.Uncached["wrong-result"] != 1 {
+	if got.EqualResults != got.Hits-2 || got.Races != 1 || got.WrongResults != 1 || got.Uncached["wrong-result"] != 1 {
 		t.Errorf("got %+v", got)
 	}
 	if got.Saved != 0 {

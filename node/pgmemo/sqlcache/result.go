@@ -34,7 +34,8 @@ const (
 	valueBytes  = 40
 )
 
-func (r *result) size() int64 { return int64(r.bytes) }
+// Size implements local.Value.
+func (r *result) Size() int64 { return int64(r.bytes) }
 
 func (r *result) addColumn(c column) {
 	r.columns = append(r.columns, c)
@@ -55,7 +56,7 @@ func (r *result) addValue(v driver.Value) {
 // An encoded result is resultFormat, the numbers of columns and rows, and then values: the fields
 // of each column, and the rows. A value is one of the kinds below and a varint, which for texts
 // and bytes is their length. A time is followed by the values of its nanoseconds, offset and zone.
-// Snapshots and other members depend on this.
+// Other instances depend on this.
 const resultFormat = 1
 
 const (
@@ -80,8 +81,9 @@ var (
 	errFormat   = errors.New("invalid encoding of a cached query result")
 )
 
-func (r *result) marshal() ([]byte, error) {
-	if len(r.columns) == 0 { // such as the mark of an analysis
+// Marshal implements local.Value.
+func (r *result) Marshal() ([]byte, error) {
+	if len(r.columns) == 0 {
 		return nil, errUnshared
 	}
 	b := append(make([]byte, 0, r.bytes/2), resultFormat)

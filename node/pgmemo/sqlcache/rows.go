@@ -139,18 +139,25 @@ type liveRows struct {
 	conn *conn
 	end  func(error) // nil after Close
 	err  error
+
+	// A later row can show a later commit, unless the whole statement has one snapshot.
+	hasOneSnapshot, hasRow bool
 }
 
 // watchRows returns rows that call end with the error of their statement, once they are closed.
-func (cn *conn) watchRows(rows driver.Rows, end func(error)) *liveRows {
+func (cn *conn) watchRows(rows driver.Rows, hasOneSnapshot bool, end func(error)) *liveRows {
 	cn.openRows++
-	return &liveRows{Rows: rows, conn: cn, end: end}
+	return &liveRows{Rows: rows, conn: cn, end: end, hasOneSnapshot: hasOneSnapshot}
 }
 
 func (l *liveRows) note(err error) error {
 	if err != nil && !errors.Is(err, io.EOF) {
 		l.err = err
 	}
+	if !l.hasOneSnapshot || !l.hasRow || l.err != nil {
+		l.conn.cache.results.NoteAnswer()
+	}
+	l.hasRow = true
 	return err
 }
 

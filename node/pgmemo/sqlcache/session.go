@@ -17,6 +17,8 @@ type session struct {
 	analysis.Session
 	digest          [sha256.Size]byte // of all that can change a result; each key includes it
 	isReadCommitted bool              // by default
+	holdsLock       bool              // see conn.mayHoldLock
+	pid             int64             // of the server's process
 	obstacle        string            // why none of its queries is cached, or ""
 
 	// A session also changes without a statement: by a reload of the server's configuration, or
@@ -53,11 +55,20 @@ var sessionSQL = analysis.SessionSQL + `,
   THEN 'the connection has a non-default standard_conforming_strings, transform_null_equals or array_nulls' ELSE '' END,
  extract(epoch FROM least(
   nullif(pg_catalog.current_setting('idle_in_transaction_session_timeout'), '0')::interval,
-  nullif(pg_catalog.current_setting('idle_session_timeout'), '0')::interval))::float8`
+  nullif(pg_catalog.current_setting('idle_session_timeout'), '0')::interval))::float8,
+ pg_catalog.pg_backend_pid()::int8`
+
+// locksSQL stops all other sessions from taking locks for a moment, so it is only added if needed.
+const locksSQL = `, EXISTS (SELECT FROM pg_catalog.pg_locks
+ WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())`
 
 // readSession asks the server. After an error, the session stays stale.
 func (cn *conn) readSession(ctx context.Context) error {
-	rows, err := cn.base.QueryContext(ctx, cn.ownText(sessionSQL, ""), nil)
+	sql := sessionSQL
+	if cn.mayHoldLock {
+		sql += locksSQL
+	}
+	rows, err := cn.base.QueryContext(ctx, cn.ownText(sql, ""), nil)
 	if err != nil {
 		return err
 	}
@@ -69,6 +80,10 @@ func (cn *conn) readSession(ctx context.Context) error {
 	s := session{isReadCommitted: row[5] == true, obstacle: text(6)}
 	s.Session = analysis.Session{Settings: text(0), Database: text(1), Server: text(2), IsStandby: row[3] == true}
 	s.digest = sha256.Sum256(fmt.Appendf(nil, "%q %#v %q", cn.traits.name, s.Session, text(4)))
+	s.pid, _ = row[8].(int64)
+	s.holdsLock = cn.mayHoldLock && row[9] == true
+	cn.mayHoldLock = s.holdsLock
+	cn.isPooled = cn.isPooled || s.pid != cmp.Or(cn.traits.pid, cn.session.pid, s.pid)
 	age := cmp.Or(cn.cache.cfg.Follow.MaxLag, defaultSessionAge)
 	if seconds, hasTimeout := row[7].(float64); hasTimeout {
 		age = min(age, time.Duration(seconds*float64(time.Second))/idleShare)
@@ -79,6 +94,40 @@ func (cn *conn) readSession(ctx context.Context) error {
 		cn.acceptedSettings = s.Settings
 	}
 	return nil
+}
+
+// pinSession reports whether the next query will run in the session that was last read. Behind a
+// transaction pooler, it may get one in which another client has left a setting, and its result
+// would be cached for all. So it runs in one transaction with a check, until unpinSession.
+func (cn *conn) pinSession(ctx context.Context) (isSame bool, err error) {
+	if !cn.isPooled {
+		return true, nil
+	}
+	if cn.tx == idle {
+		if _, err := cn.base.ExecContext(ctx, "BEGIN", nil); err != nil {
+			return false, err
+		}
+		cn.isPinned = true
+	}
+	expected := cn.session.digest
+	err = cn.readSession(ctx)
+	isSame = err == nil && cn.session.digest == expected && cn.session.obstacle == ""
+	if !isSame {
+		cn.unpinSession()
+	}
+	return isSame, err
+}
+
+func (cn *conn) unpinSession() {
+	if !cn.isPinned {
+		return
+	}
+	cn.isPinned = false
+	ctx, cancel := context.WithTimeout(context.Background(), analysisTimeout)
+	defer cancel()
+	if _, err := cn.base.ExecContext(ctx, "COMMIT", nil); err != nil {
+		cn.tx, cn.isOutdated = uncertain, true
+	}
 }
 
 // ownText returns the text under which this package sends a query. If the driver has prepared that

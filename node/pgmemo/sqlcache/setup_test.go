@@ -104,7 +104,7 @@ type instance struct {
 }
 
 // startInstances gives its instances so much time that a busy machine causes no stale read. They
-// poll so seldom that only the confirmation of a write can explain its effect.
+// poll as seldom as they can.
 func startInstances(t testing.TB, count int, d sqlDriver, dsn string, edit ...func(*sqlcache.Config)) []*instance {
 	t.Helper()
 	var all []*instance
@@ -119,6 +119,18 @@ func startInstances(t testing.TB, count int, d sqlDriver, dsn string, edit ...fu
 		all = append(all, &instance{db, n, cache})
 	}
 	return all
+}
+
+// awaitLeases waits until just these instances are listed, and all have a lease and know that.
+func awaitLeases(t testing.TB, all ...*instance) {
+	t.Helper()
+	const held = "SELECT count(*) FILTER (WHERE lease = 'held') || ' of ' || count(*) FROM p2pcache.instances"
+	eventually(t, "all instances have leases", func() bool {
+		return ask(sqlcache.Bypass(t.Context()), t, all[0], held) == fmt.Sprintf("%d of %[1]d", len(all))
+	})
+	for _, i := range all {
+		i.cache.Poll(t.Context())
+	}
 }
 
 // totals sums the statements of some instances.

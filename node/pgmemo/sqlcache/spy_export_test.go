@@ -6,13 +6,14 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
 
 // Spy counts the calls of a Cache's tracker.
 type Spy struct {
 	tracking.Tracker
-	Polls, Comparisons, Analyses, Tracks atomic.Int64
+	Polls, Comparisons, Tracks atomic.Int64
 
 	StallsTracks atomic.Bool
 }
@@ -24,27 +25,28 @@ func (c *Cache) Spy() *Spy {
 	return s
 }
 
-func (s *Spy) Confirm(ctx context.Context, session analysis.Session, effect analysis.Effect) error {
+func (s *Spy) Confirm(ctx context.Context, w tracking.Write) error {
 	s.Polls.Add(1)
-	if effect == analysis.Anything {
+	if w.Effect == analysis.Anything {
 		s.Comparisons.Add(1)
 	}
-	return s.Tracker.Confirm(ctx, session, effect)
+	return s.Tracker.Confirm(ctx, w)
 }
 
-func (s *Spy) Analyze(ctx context.Context, sql string) error {
-	s.Analyses.Add(1)
-	return s.Tracker.Analyze(ctx, sql)
-}
-
-func (s *Spy) Track(ctx context.Context, session analysis.Session, sql string, args []any, isReload bool) (string, error) {
+func (s *Spy) Track(ctx context.Context, q tracking.Query) (string, error) {
 	s.Tracks.Add(1)
 	if s.StallsTracks.Load() {
 		<-ctx.Done()
 		return "", ctx.Err()
 	}
-	return s.Tracker.Track(ctx, session, sql, args, isReload)
+	return s.Tracker.Track(ctx, q)
 }
+
+// Poll waits for a poll, whatever its outcome.
+func (c *Cache) Poll(ctx context.Context) { _ = c.results.Await(ctx, local.Read) }
+
+// TaggedChanges counts the polls after which a write waits for the cluster.
+func (c *Cache) TaggedChanges() uint64 { return c.results.TaggedChanges() }
 
 // AgeWrongResult moves the last wrong result into the past.
 func (c *Cache) AgeWrongResult(by time.Duration) {

@@ -2,8 +2,6 @@ package sqlcache
 
 import (
 	"cmp"
-	"crypto/sha256"
-	"encoding/hex"
 	"math"
 	"slices"
 	"strings"
@@ -85,8 +83,7 @@ func (all *statements) of(template string) *statement {
 		return s
 	}
 	template = strings.Clone(template) // it may be a part of a far longer text
-	sum := sha256.Sum256([]byte(template))
-	s := &statement{template: template, markKey: "analysis " + hex.EncodeToString(sum[:16]), credit: firstCredit}
+	s := &statement{template: template, credit: firstCredit}
 	s.counts.SQL = template
 	s.totals = &all.totals
 	all.byTemplate.Add(template, s)
@@ -129,11 +126,12 @@ const (
 // statement is a query, whatever its arguments and literals are.
 type statement struct {
 	template string
-	markKey  string // see analyzer.go
 	totals   *totals
 
 	uses        atomic.Uint64 // since the last verdict was forgotten
 	verdict     atomic.Pointer[verdict]
+	checkedAt   atomic.Uint64 // the local.Cache.Definitions at which it was last known to be accepted
+	wasAccepted atomic.Bool   // at any time
 	isAnalyzing atomic.Bool
 
 	mu       sync.Mutex // guards following
@@ -176,7 +174,7 @@ func (s *statement) countHit(isAdmitted, isVerified bool, took time.Duration) {
 	}
 	s.counts.Reason = ""
 	if isAdmitted {
-		s.addCreditLocked(saved - min(took, saved))
+		s.addCreditLocked(saved - min(took, saved/2)) // a poll is shared, and is less work than a query
 	}
 }
 

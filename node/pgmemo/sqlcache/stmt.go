@@ -12,6 +12,7 @@ import (
 // so that the program gets its errors.
 func (cn *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	text := sqltext.Parse(query)
+	definitions := cn.cache.results.Definitions()
 	base, err := cn.base.PrepareContext(ctx, query)
 	if err != nil || !text.IsQuery { // lib/pq begins a COPY here
 		cn.leaveClean()
@@ -19,7 +20,7 @@ func (cn *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, 
 	if err != nil {
 		return nil, err
 	}
-	return &stmt{Stmt: base, conn: cn, sql: query, text: text}, nil
+	return &stmt{Stmt: base, conn: cn, sql: query, text: text, preparedAt: definitions}, nil
 }
 
 // Prepare implements driver.Conn.
@@ -33,6 +34,8 @@ type stmt struct {
 	conn *conn
 	sql  string
 	text sqltext.Text
+
+	preparedAt uint64 // see call.preparedAt
 }
 
 // QueryContext implements driver.StmtQueryContext.
@@ -47,7 +50,7 @@ func (s *stmt) QueryContext(ctx context.Context, args []driver.NamedValue) (driv
 		}
 		return s.Query(values) // the wrapped statement has nothing newer
 	}
-	q := call{conn: s.conn, sql: s.sql, text: s.text, args: args, run: run, isPrepared: true}
+	q := call{conn: s.conn, sql: s.sql, text: s.text, args: args, run: run, isPrepared: true, preparedAt: s.preparedAt}
 	return s.conn.scannable(q.query(ctx))
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
 )
 
 // verify runs a query that has hit, and returns the database's rows.
@@ -47,10 +48,10 @@ func (q *call) verify(ctx context.Context, cached *result) (driver.Rows, error) 
 func (q *call) survivesPoll(ctx context.Context, cached *result) bool {
 	ctx, cancel := context.WithTimeout(ctx, q.cache.cfg.WriteTimeout)
 	defer cancel()
-	if q.cache.tracker.Confirm(ctx, q.session.Session, analysis.Anything) != nil {
+	if q.cache.results.Await(ctx, local.Compare) != nil {
 		return false
 	}
-	again, err := q.cache.results.GetLocal(ctx, q.key)
+	again, err := q.get(ctx)
 	return err == nil && again == cached
 }
 

@@ -92,30 +92,41 @@ type statement struct {
 	began     string // a pg_snapshot from before the parsing
 	tree      *nodetree.Node
 	treeBytes int
+	settings  string // see Session
 	role      uint32
 	path      []string // the schemas in which a new object could hide one of the query's
+}
+
+// Request is a query to analyze.
+type Request struct {
+	SQL      string
+	Settings string // of the connection's Session
+	IsTagged bool   // values with cluster tags will depend on it: see sql/tagged.sql
+	GivesUp  bool   // if a table stays locked
+
+	// BeforeRecord gets the query's ID. Any DDL that outdates the result invalidates the tag of that
+	// ID after the last such call.
+	BeforeRecord func(id string) error
 }
 
 // Analyze analyzes a query without running it, or returns a [*Refusal]. It has the server record
 // the definitions of the objects that the query uses. So a poll notices any DDL after which the
 // result no longer holds.
 //
-// It calls beforeRecord with the query's ID. Any DDL that outdates the result invalidates the tag
-// of that ID after the last such call.
-//
 // The first analysis that uses an object takes two attempts: see p2pcache.record_analysis. While a
-// migration keeps changing the objects, Analyze tries again until ctx ends.
-func Analyze(ctx context.Context, conn *pgx.Conn, sql string, beforeRecord func(id string) error) (*Query, error) {
+// migration keeps changing or locking the objects, Analyze tries again until ctx ends.
+func Analyze(ctx context.Context, conn *pgx.Conn, r Request) (*Query, error) {
 	const (
 		quickAttempts = 3
 		retryPause    = 20 * time.Millisecond
 	)
 	for attempt := 1; ; attempt++ {
-		q, err := analyzeOnce(ctx, conn, sql, beforeRecord)
-		if !errors.Is(err, errUnsettled) {
+		q, err := analyzeOnce(ctx, conn, r)
+		waitsForLock := isLockTimeout(err) && (!r.GivesUp || attempt < quickAttempts)
+		if !errors.Is(err, errUnsettled) && !waitsForLock {
 			return q, err
 		}
-		if attempt < quickAttempts {
+		if attempt < quickAttempts && !waitsForLock {
 			continue
 		}
 		select {
@@ -126,40 +137,43 @@ func Analyze(ctx context.Context, conn *pgx.Conn, sql string, beforeRecord func(
 	}
 }
 
-func analyzeOnce(ctx context.Context, conn *pgx.Conn, sql string, beforeRecord func(id string) error) (*Query, error) {
-	s, err := parse(ctx, conn, sql)
+func analyzeOnce(ctx context.Context, conn *pgx.Conn, r Request) (*Query, error) {
+	s, err := parse(ctx, conn, r.SQL)
 	if err != nil {
 		return nil, err
+	}
+	if s.settings != r.Settings {
+		return nil, ErrSessionChanged
 	}
 	c, err := s.check(ctx, conn)
 	if err != nil {
 		return nil, err
 	}
 	q := s.describe(c)
-	if err := beforeRecord(q.ID); err != nil {
+	if err := r.BeforeRecord(q.ID); err != nil {
 		return nil, err
 	}
-	if err := c.record(ctx, conn, s, q); err != nil {
+	if err := c.record(ctx, conn, s, shapeRows(q, r.IsTagged), q.ID); err != nil {
 		return nil, err
 	}
 	return q, nil
 }
 
-const environmentSQL = `SELECT pg_current_snapshot()::text, pg_my_temp_schema() <> 0,
+const environmentSQL = `SELECT ` + settingsSQL + `, pg_current_snapshot()::text, pg_my_temp_schema() <> 0,
  getdatabaseencoding() = 'UTF8' AND pg_client_encoding() = 'UTF8',
  lower('ABCDEFGHIJKLMNOPQRSTUVWXYZ') = 'abcdefghijklmnopqrstuvwxyz',
  (SELECT oid FROM pg_roles WHERE rolname = current_user),
  (current_schemas(false) || current_user || '{pg_catalog}'::name[])::text[] || ARRAY(
    SELECT btrim(unnest(string_to_array(current_setting('search_path'), ',')), ' "'))`
 
-const parseSQL = `SELECT p2pcache.parse_query(
- $1, array_to_string($2::oid[]::regtype[], ', '), current_setting('search_path'))`
+const parseSQL = `SELECT CASE WHEN ` + settingsSQL + ` = $3 THEN p2pcache.parse_query(
+ $1, array_to_string($2::oid[]::regtype[], ', '), current_setting('search_path')) END`
 
 // parse has the server parse a query. It commits nothing.
 func parse(ctx context.Context, conn *pgx.Conn, sql string) (*statement, error) {
 	s := &statement{sql: sql}
 	var hasTempSchema bool
-	err := conn.QueryRow(ctx, environmentSQL, unprepared).Scan(&s.began, &hasTempSchema, &s.IsUTF8, &s.LowersASCII, &s.role, &s.path)
+	err := conn.QueryRow(ctx, environmentSQL, unprepared).Scan(&s.settings, &s.began, &hasTempSchema, &s.IsUTF8, &s.LowersASCII, &s.role, &s.path)
 	if err != nil {
 		return nil, err
 	}
@@ -172,15 +186,17 @@ func parse(ctx context.Context, conn *pgx.Conn, sql string) (*statement, error) 
 	}
 
 	// This also proves that the text is one statement, which cannot end the function's body.
-	described, err := conn.PgConn().Prepare(ctx, "", sql, nil)
+	s.Params, err = describeParams(ctx, conn, sql)
 	if err != nil {
 		return nil, err
 	}
-	s.Params = described.ParamOIDs
 
-	tree, err := transact(ctx, conn, rollback, parseSQL, sql, s.Params)
+	tree, err := transact(ctx, conn, rollback, parseSQL, sql, s.Params, s.settings)
 	if err != nil {
 		return nil, explainCreateError(err)
+	}
+	if tree == nil {
+		return nil, ErrSessionChanged
 	}
 	s.treeBytes = len(tree)
 	s.tree, err = nodetree.Parse(string(tree))

@@ -5,13 +5,11 @@ import (
 	"crypto/sha256"
 	"encoding/hex"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"maps"
 	"slices"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/nodetree"
 )
@@ -75,16 +73,18 @@ type shapeRow struct {
 	Key   int    `json:"key"`
 	Scope int    `json:"scope"`
 	Mask  int64  `json:"mask"`
+
+	IsTagged bool `json:"isTagged"` // see p2pcache.unrecorded_tagged
 }
 
 // shapeRows returns the shapes of all tags that a query may have, whatever its arguments are.
-func shapeRows(q *Query) []shapeRow {
+func shapeRows(q *Query, isTagged bool) []shapeRow {
 	rows := []shapeRow{}
 	add := func(read Read, shape Shape) {
 		if shape == (Shape{}) {
 			rows = append(rows, shapeRow{})
 		} else {
-			rows = append(rows, shapeRow{Rel: read.Root, ID: shape.ID, Key: shape.key, Scope: shape.scope, Mask: shape.mask})
+			rows = append(rows, shapeRow{Rel: read.Root, ID: shape.ID, Key: shape.key, Scope: shape.scope, Mask: shape.mask, IsTagged: isTagged})
 		}
 	}
 	for _, read := range q.Reads {
@@ -106,18 +106,18 @@ const recordSQL = "SELECT p2pcache.record_analysis($1, $2, $3, $4, $5, $6, $7, $
 
 // record has the server record the objects and the shapes of a query. It returns errUnsettled
 // unless the objects have had their recorded definitions since before the statement was parsed.
-func (c *catalog) record(ctx context.Context, conn *pgx.Conn, s *statement, q *Query) error {
+func (c *catalog) record(ctx context.Context, conn *pgx.Conn, s *statement, rows []shapeRow, id string) error {
 	var untracked []uint32
 	for _, r := range c.relations {
 		if r.Problem != "" {
 			untracked = append(untracked, r.Root)
 		}
 	}
-	shapes, _ := json.Marshal(shapeRows(q)) // it has only numbers and strings
+	shapes, _ := json.Marshal(rows) // it has only plain fields
 	o := c.objects(s)
 	counts, err := transact(ctx, conn, commit, recordSQL,
-		s.began, o.relations, o.functions, o.roles, o.types, o.path, c.guarded(), untracked, q.ID, string(shapes))
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "55P03" { // lock_not_available
+		s.began, o.relations, o.functions, o.roles, o.types, o.path, c.guarded(), untracked, id, string(shapes))
+	if isLockTimeout(err) {
 		return errUnsettled
 	}
 	if err == nil && string(counts) != "t" {

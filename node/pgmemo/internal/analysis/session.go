@@ -1,7 +1,9 @@
 package analysis
 
 import (
+	"cmp"
 	"context"
+	"errors"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -19,11 +21,16 @@ type Session struct {
 // the system identifier, but it has started at another time.
 const ServerSQL = "extract(epoch FROM pg_catalog.pg_postmaster_start_time())::text"
 
-// SessionSQL selects a Session. More columns may be appended to it.
-const SessionSQL = `SELECT pg_catalog.concat('role ', current_user,
+const settingsSQL = `pg_catalog.concat('role ', current_user,
  ', search_path ', pg_catalog.current_setting('search_path'),
- ', encoding ', pg_catalog.pg_client_encoding()),
+ ', encoding ', pg_catalog.pg_client_encoding())`
+
+// SessionSQL selects a Session. More columns may be appended to it.
+const SessionSQL = `SELECT ` + settingsSQL + `,
  pg_catalog.current_database()::text, ` + ServerSQL + `, pg_catalog.pg_is_in_recovery()`
+
+// ErrSessionChanged means that a pooler has run the steps of an analysis in different sessions.
+var ErrSessionChanged = errors.New("the connection's role or search_path changed between transactions")
 
 // ScanSession reads the result of [SessionSQL], and some more columns.
 func ScanSession(row pgx.Row, more ...any) (s Session, _ error) {
@@ -46,6 +53,35 @@ const (
 const plannerSQL = `SELECT set_config('jit', 'off', true), set_config('enable_seqscan', 'off', true),
  set_config('plan_cache_mode', 'force_generic_plan', true)`
 
+// Parsing a query locks its tables one after the other. While it waits for one, it holds the others,
+// for which the holder of that one may wait next. The server would end such a deadlock after a
+// second, by aborting either side.
+const lockTimeoutSQL = "SELECT set_config('lock_timeout', '20ms', true)"
+
+func isLockTimeout(err error) bool {
+	pgErr, ok := errors.AsType[*pgconn.PgError](err)
+	return ok && pgErr.Code == "55P03" // lock_not_available
+}
+
+// describeParams returns the types of a query's parameters. The setting lasts until the Sync.
+func describeParams(ctx context.Context, conn *pgx.Conn, sql string) (types []uint32, _ error) {
+	pipeline := conn.PgConn().StartPipeline(ctx)
+	pipeline.SendQueryParams(lockTimeoutSQL, nil, nil, nil, nil)
+	pipeline.SendPrepare("", sql, nil)
+	err := pipeline.Sync()
+	for isDone := false; err == nil && !isDone; {
+		var result any
+		result, err = pipeline.GetResults()
+		switch result := result.(type) {
+		case *pgconn.ResultReader:
+			_, err = result.Close()
+		case *pgconn.StatementDescription:
+			types, isDone = result.ParamOIDs, true
+		}
+	}
+	return types, cmp.Or(err, pipeline.Close())
+}
+
 // transact returns the value that a query selects in a transaction of its own. That takes one round
 // trip, so a member that is paused holds no lock.
 func transact(ctx context.Context, conn *pgx.Conn, end, sql string, args ...any) ([]byte, error) {
@@ -64,6 +100,7 @@ func transact(ctx context.Context, conn *pgx.Conn, end, sql string, args ...any)
 	var batch pgconn.Batch
 	batch.ExecParams("BEGIN ISOLATION LEVEL READ COMMITTED READ WRITE", nil, nil, nil, nil)
 	batch.ExecParams(plannerSQL, nil, nil, nil, nil)
+	batch.ExecParams(lockTimeoutSQL, nil, nil, nil, nil)
 	batch.ExecParams(sql, params, nil, nil, nil)
 	batch.ExecParams(end, nil, nil, nil, nil)
 	results, err := conn.PgConn().ExecBatch(ctx, &batch).ReadAll()
@@ -72,5 +109,5 @@ func transact(ctx context.Context, conn *pgx.Conn, end, sql string, args ...any)
 		_ = conn.PgConn().Exec(ctx, rollback).Close()
 		return nil, err
 	}
-	return results[2].Rows[0][0], nil
+	return results[3].Rows[0][0], nil
 }

@@ -8,6 +8,8 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
 )
 
 // ErrNotAnalyzed means that a query has no analysis, or that DDL has outdated it.
@@ -31,8 +33,37 @@ func (e *UntrackedError) Error() string { return "cannot cache the query: " + e.
 // Unwrap returns memo.ErrUntracked.
 func (e *UntrackedError) Unwrap() error { return memo.ErrUntracked }
 
+// ErrUnacknowledged means that a write has stopped waiting for some instance. That one sees it
+// within a lease, and nothing else is left to do.
+var ErrUnacknowledged = errors.New("another instance has not acknowledged the write in time")
+
+// Query is a query that the caller is about to run.
+type Query struct {
+	// Load gets the query's tags. If it is nil, the Load of package memo in the context does.
+	Load *local.Load
+
+	Session  analysis.Session
+	SQL      string
+	Args     []any
+	IsReload bool // the last result was invalidated; this is for the statistics
+}
+
+// Write is what a connection may have committed.
+type Write struct {
+	Session       analysis.Session
+	Effect        analysis.Effect
+	TaggedChanges uint64 // see local.Cache.TaggedChanges; from before the commit
+}
+
 // Tracker makes values depend on queries that its caller runs. It is safe for concurrent use.
 type Tracker interface {
+	// Start starts the polls for the results of this instance, and enlists it. It fills in the
+	// database and the network of cfg. Call it once, before the other methods. DB.Close ends it.
+	Start(ctx context.Context, cfg local.Config) (*local.Cache, error)
+
+	// Trouble calls leases.List.Trouble.
+	Trouble() leases.Trouble
+
 	// CheckSession returns why the queries of a connection cannot be tracked, or nil.
 	CheckSession(s analysis.Session) error
 
@@ -40,23 +71,25 @@ type Tracker interface {
 	// changed, as by ALTER ROLE, it replaces the connections of the pool.
 	RenewSettings(ctx context.Context) error
 
-	// Analyze analyzes a query for Track, unless it has a valid analysis. The Load of ctx then
-	// depends on that analysis. If the query cannot be cached, the error is an *analysis.Refusal.
-	Analyze(ctx context.Context, sql string) error
+	// Analyze analyzes a query for Track, unless it has a valid analysis. load is as in Query, and
+	// the two kinds of loads have separate analyses. If the query cannot be cached, the error is an
+	// *analysis.Refusal.
+	Analyze(ctx context.Context, load *local.Load, sql string) error
 
-	// Track makes the Load of ctx depend on what a query reads. The caller must run the query
-	// afterwards, with a new snapshot, on a connection with a session that CheckSession accepts.
+	// IsAnalyzed reports whether Analyze would return nil at once.
+	IsAnalyzed(ctx context.Context, load *local.Load, sql string) bool
+
+	// Track makes a load depend on what a query reads. The caller must run the query afterwards, with
+	// a new snapshot, on a connection with a session that CheckSession accepts.
 	//
 	// A statement that was prepared before some DDL may still mean the former objects. So the caller
 	// must have the query parsed again whenever the comment is a new one. It may append that to it.
-	//
-	// isReload is for the statistics. It says that the last result was invalidated.
-	Track(ctx context.Context, s analysis.Session, sql string, args []any, isReload bool) (comment string, _ error)
+	Track(ctx context.Context, q Query) (comment string, _ error)
 
 	// HasIndirectCalls calls analysis.HasIndirectCalls.
 	HasIndirectCalls(ctx context.Context) (bool, error)
 
-	// Confirm returns nil once no member serves a value that lacks an earlier commit of a
-	// connection to the primary. It compares the catalog only if effect is analysis.Anything.
-	Confirm(ctx context.Context, s analysis.Session, effect analysis.Effect) error
+	// Confirm returns nil once no instance serves a result, and no member a value, that lacks a
+	// write. It compares the catalog only if the effect is analysis.Anything.
+	Confirm(ctx context.Context, w Write) error
 }

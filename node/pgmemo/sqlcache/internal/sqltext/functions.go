@@ -50,3 +50,8 @@ var pureFunctions = setOf(`
 // lockFunctions count as writes: see analysis.volatileEffects.
 var lockFunctions = setOf(`pg_advisory_lock pg_try_advisory_lock pg_advisory_lock_shared
 	pg_try_advisory_lock_shared`)
+
+// advisoryFunctions take a lock of the session or of the transaction.
+var advisoryFunctions = setOf(`pg_advisory_lock pg_try_advisory_lock pg_advisory_lock_shared
+	pg_try_advisory_lock_shared pg_advisory_xact_lock pg_try_advisory_xact_lock
+	pg_advisory_xact_lock_shared pg_try_advisory_xact_lock_shared`)

@@ -39,6 +39,8 @@ type Text struct {
 	SetsConfig  bool // it calls set_config
 	Defines     bool // it has DDL, or names the schema p2pcache
 	Deallocates bool // it may drop the prepared statements of its session
+	Locks       bool // it calls a function for advisory locks
+	IsBatch     bool // it has several statements
 	HasTable    bool // it is a query with FROM or TABLE
 
 	// Template is a query with parameters in place of literals and lists, and without the semicolons
@@ -75,9 +77,10 @@ func Parse(sql string) Text {
 		}
 		t.IsSet = t.IsSet || (i == 0 && s.isOneOf(0, settingWords))
 		t.Defines = t.Defines || (effect == analysis.Anything && s.has(definingWords))
+		t.Locks = t.Locks || s.has(advisoryFunctions)
 		t.Deallocates = t.Deallocates || s.is(0, "deallocate") || (s.is(0, "discard") && s.is(1, "all"))
 	}
-	t.DirectEffect = t.Effect
+	t.DirectEffect, t.IsBatch = t.Effect, len(statements) > 1
 	if len(statements) == 1 && statements[0].onlyReads() {
 		t.describeQuery(statements[0])
 	}

@@ -1,0 +1,279 @@
+// Package leases lets a writer know that no instance of sqlcache serves a result from before its
+// commit.
+//
+// An instance that holds a lease may serve hits for [Duration] after the start of a poll that has
+// shown it the lease. Without one, it polls for each hit. The list of the leases is in the
+// database, and a writer reads it after its commit. So for each instance one of these holds:
+//
+//   - It is not listed with a lease. Any poll that shows it one shows the commit too.
+//   - It acknowledges the writer's message.
+//   - The writer waits for Duration. Each later hit needs a poll that has begun after the commit.
+//
+// The last case is slow, so the writer has the lease withdrawn. Once a member has seen that and has
+// waited for Duration, nobody waits for the instance any more. It gets a new lease when all members
+// reach it again. The rest of the protocol is in sql/instances.sql.
+package leases
+
+import (
+	"context"
+	"crypto/rand"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/rs/zerolog"
+)
+
+const (
+	// Duration is for how long a poll allows hits.
+	Duration = 200 * time.Millisecond
+
+	// WaitOut is how long others wait for a lease to run out. Their clocks may run faster.
+	WaitOut = Duration + Duration/20
+
+	// These are the times of sql/instances.sql.
+	renewEvery   = 3 * time.Second
+	objectionAge = 8 * time.Second
+	maxHolderAge = 15 * time.Second
+
+	// tendEvery is the pause between the attempts to reach an instance, or to change the list.
+	tendEvery = 250 * time.Millisecond
+
+	databaseTimeout = 3 * time.Second
+)
+
+// State is that of an instance's lease: see sql/instances.sql.
+type State string
+
+// The states.
+const (
+	Held      State = "held"
+	Withdrawn State = "withdrawn"
+	Ended     State = "ended"
+	Unwanted  State = "unwanted"
+)
+
+// Instance is a row of the list.
+type Instance struct {
+	// ID is also the address of its messages. It is random, so only the roles that may read the
+	// list can send any. It must not be logged.
+	ID string
+
+	Member      string
+	Lease       State
+	Term        string
+	Unreachable []string // the IDs of the instances that it cannot reach
+	Age         float64  // of its last renewal, in seconds
+}
+
+func (i Instance) isNewerThan(age time.Duration) bool { return i.Age < age.Seconds() }
+
+// Listing is what a poll has read of the list.
+type Listing struct {
+	Instances    []Instance
+	AllowsLeases bool    // no member of an earlier release is polling
+	EpochAge     float64 // in seconds; the list may lack the leases of the previous epoch
+}
+
+// Renewal has the arguments of p2pcache.renew_instance.
+type Renewal struct {
+	ID, Member  string
+	WantsLease  bool
+	Unreachable []string // IDs
+	WaitedOut   []string // terms
+}
+
+// Database changes the list.
+type Database interface {
+	Renew(ctx context.Context, r Renewal) ([]Instance, error)
+	Remove(ctx context.Context, id string) error
+}
+
+// Config is what a List needs.
+type Config struct {
+	Member   string
+	Database Database
+	Log      zerolog.Logger
+
+	// Send returns nil once an instance has applied a message.
+	Send func(ctx context.Context, to Instance, message []byte) error
+}
+
+// List is one member's view of the list, and its row there. It is safe for concurrent use.
+type List struct {
+	cfg Config
+	id  string
+
+	life    context.Context
+	stop    context.CancelFunc
+	running sync.WaitGroup
+	wake    chan struct{} // has a signal if the row may have to be renewed
+
+	mu          sync.Mutex // guards following, and orders the start of goroutines with Close
+	isEnlisted  bool
+	wantsLease  bool
+	hasRow      bool                 // a renewal was attempted
+	instances   []Instance           // of the last listing
+	contacts    map[string]*contact  // by ID
+	withdrawnAt map[string]time.Time // when each term was first seen withdrawn
+	objectedAt  time.Time            // since when others cannot reach this instance, or zero
+}
+
+// contact has the outcome of the last message to an instance.
+type contact struct {
+	err      error
+	failedAt time.Time // of the first failure in a row
+	isLogged bool
+}
+
+// Start returns a List that holds no lease. The member gets a row only while it cannot reach an
+// instance, or after Enlist.
+func Start(cfg Config) *List {
+	l := &List{
+		cfg: cfg, id: rand.Text(), wake: make(chan struct{}, 1),
+		contacts: make(map[string]*contact), withdrawnAt: make(map[string]time.Time),
+	}
+	l.life, l.stop = context.WithCancel(context.Background())
+	l.running.Go(l.run)
+	return l
+}
+
+// ID returns the address at which the member must receive messages before it enlists.
+func (l *List) ID() string { return l.id }
+
+// Enlist keeps the member in the list until Close. If the first attempt fails, later ones follow.
+func (l *List) Enlist(ctx context.Context, wantsLease bool) {
+	l.mu.Lock()
+	l.isEnlisted, l.wantsLease = true, wantsLease
+	r := l.renewalLocked()
+	l.mu.Unlock()
+	l.renew(ctx, r)
+	l.signal()
+}
+
+// Close removes the member's row. The member must have stopped serving hits. Close is idempotent.
+func (l *List) Close() {
+	l.mu.Lock()
+	l.stop()
+	l.mu.Unlock()
+	l.running.Wait()
+
+	l.mu.Lock()
+	hasRow := l.hasRow
+	l.hasRow = false
+	l.mu.Unlock()
+	if hasRow {
+		ctx, cancel := context.WithTimeout(context.Background(), databaseTimeout/3)
+		defer cancel()
+		_ = l.cfg.Database.Remove(ctx, l.id) // otherwise the next writer withdraws the lease
+	}
+}
+
+// Observe must be called with each listing, after the poll. It reports whether that has shown this
+// member a lease.
+func (l *List) Observe(listing Listing) (hasLease bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.observeLocked(listing.Instances)
+	own, _ := l.findLocked(l.id)
+	return listing.AllowsLeases && own.Lease == Held && own.isNewerThan(maxHolderAge)
+}
+
+func (l *List) findLocked(id string) (_ Instance, ok bool) {
+	for _, i := range l.instances {
+		if i.ID == id {
+			return i, true
+		}
+	}
+	return Instance{}, false
+}
+
+// Announce sends a message to the other instances of a listing that may have a lease. The channel
+// is closed once each has applied it, or its lease has run out. Call Observe first.
+func (l *List) Announce(listing Listing, message []byte) <-chan struct{} {
+	listing.Instances = slices.DeleteFunc(slices.Clone(listing.Instances), func(i Instance) bool { return i.ID == l.id })
+	return l.notify(listing, message)
+}
+
+// AskToPoll is Announce with the empty message, and includes this member. It makes the next hit of
+// an instance wait for a poll.
+func (l *List) AskToPoll(listing Listing) <-chan struct{} { return l.notify(listing, nil) }
+
+func (l *List) notify(listing Listing, message []byte) <-chan struct{} {
+	now, done := time.Now(), make(chan struct{})
+	var waits atomic.Int32
+	waits.Store(1)
+	endWait := func() {
+		if waits.Add(-1) == 0 {
+			close(done)
+		}
+	}
+	defer endWait()
+
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if epochAge := time.Duration(listing.EpochAge * float64(time.Second)); epochAge < WaitOut {
+		waits.Add(1)
+		time.AfterFunc(WaitOut-max(epochAge, 0), endWait)
+	}
+	for _, to := range listing.Instances {
+		end := l.endOfLeaseLocked(to, now)
+		if !end.After(now) {
+			continue
+		}
+		waits.Add(1)
+		if l.life.Err() != nil {
+			time.AfterFunc(time.Until(end), endWait)
+			continue
+		}
+		l.running.Go(func() {
+			if l.send(to, message, end) == nil {
+				endWait()
+			} else {
+				time.AfterFunc(time.Until(end), endWait)
+			}
+		})
+	}
+	return done
+}
+
+// endOfLeaseLocked returns when an instance's hits will need a poll that has begun after a listing.
+func (l *List) endOfLeaseLocked(i Instance, listedAt time.Time) time.Time {
+	withdrawnAt, isKnown := l.withdrawnAt[i.Term]
+	switch {
+	case i.Lease == Ended, i.Lease == Unwanted:
+		return listedAt
+	case i.Lease == Withdrawn && isKnown:
+		return withdrawnAt.Add(WaitOut)
+	}
+	return listedAt.Add(WaitOut)
+}
+
+// send gives up at the end of an instance's lease.
+func (l *List) send(to Instance, message []byte, end time.Time) error {
+	ctx, cancel := context.WithDeadline(l.life, end)
+	defer cancel()
+	err := l.cfg.Send(ctx, to, message)
+	if to.Lease == Held { // the time may have been too short otherwise
+		l.noteContact(to, err)
+	}
+	return err
+}
+
+// Reachable returns the other instances, except those that the last message has not reached.
+func (l *List) Reachable() (all []Instance) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for _, i := range l.instances {
+		if i.ID != l.id && !l.isUnreachableLocked(i.ID) {
+			all = append(all, i)
+		}
+	}
+	return all
+}
+
+func (l *List) isUnreachableLocked(id string) bool {
+	c := l.contacts[id]
+	return c != nil && c.err != nil
+}

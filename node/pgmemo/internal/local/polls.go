@@ -1,0 +1,360 @@
+package local
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/xact"
+)
+
+// All polls of an instance run on one goroutine, and each serves all callers that were waiting when
+// it began. A poll after a write is followed by a message with the tags that have changed. That
+// moves the position of the other instances too, so most of their polls find nothing to read.
+
+const (
+	// maintainEvery keeps the position ahead of pruning, and bounds the age of the catalog's
+	// comparison if the cluster's polls are stuck.
+	maintainEvery = 2 * time.Second
+
+	// retryPause follows a poll that has failed. Hits go to the database meanwhile.
+	retryPause = 100 * time.Millisecond
+
+	// maxAnnounced bounds the tags of a message. Beyond it, the others poll for themselves.
+	maxAnnounced = 4096
+)
+
+// Kind says how much a poll does. Each kind includes the ones before it.
+type Kind int
+
+// The kinds.
+const (
+	Check    Kind = iota // reads only if a transaction has ended
+	Read                 // reads the changes and the list
+	Maintain             // and the DDL, unless some member has compared the catalog recently
+	Compare              // accepts no comparison that has begun before it
+)
+
+// Database runs the polls. Only one runs at a time.
+type Database interface {
+	// Poll returns what has been committed after a snapshot.
+	Poll(ctx context.Context, since xact.Snapshot, kind Kind) (News, error)
+}
+
+// News is what a poll has found.
+type News struct {
+	Server string // see analysis.ServerSQL
+
+	// Epoch is empty if a Check has found that no transaction has ended. So are the other fields.
+	Epoch    string
+	Snapshot xact.Snapshot
+	Tags     []string
+	IsReset  bool // all tags have changed
+	HasDDL   bool
+	Listing  leases.Listing
+
+	HasTagged     bool // values with cluster tags may depend on some table
+	ChangesTagged bool // on one that has changed
+
+	ComparisonAge time.Duration // of the comparison on which a Maintain relies
+}
+
+// change has the tags that have changed between two snapshots.
+type change struct {
+	epoch    string
+	from     uint64 // a clock
+	to       xact.Snapshot
+	tags     []tagID
+	hasDDL   bool
+	isTagged bool // see News.ChangesTagged
+}
+
+// round is a poll that callers wait for.
+type round struct {
+	kind      Kind // the least that it must do
+	announces bool // a write waits for it
+	number    uint64
+	done      chan struct{}
+
+	server    string
+	err       error
+	announced <-chan struct{} // see leases.List.Announce
+}
+
+// polls is the part of a Cache that this file uses.
+type polls struct {
+	wake          chan struct{} // has a signal if a round may be waiting
+	taggedChanges atomic.Uint64
+
+	mu      sync.Mutex // guards following, and orders the changes of the store's position
+	waiting *round     // nil unless callers wait for a poll to begin
+	current *round     // the last one that has begun
+	failure error      // during the pause after a poll
+	unsent  change     // since the last message of any instance; it ends at the position
+}
+
+// requestLocked returns a poll that begins after the call.
+func (p *polls) requestLocked(kind Kind) *round {
+	if p.waiting == nil {
+		p.waiting = &round{done: make(chan struct{})}
+		select {
+		case p.wake <- struct{}{}:
+		default:
+		}
+	}
+	p.waiting.kind = max(p.waiting.kind, kind)
+	return p.waiting
+}
+
+// awaitPoll waits for the poll with a number, or for a later one.
+func (c *Cache) awaitPoll(ctx context.Context, number uint64, patience time.Duration) error {
+	p := &c.polls
+	p.mu.Lock()
+	r, failure := p.current, p.failure
+	if r == nil || r.number < number || failure != nil {
+		r = p.requestLocked(Check)
+	}
+	p.mu.Unlock()
+	if failure != nil {
+		return failure
+	}
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	return c.await(ctx, r)
+}
+
+// Refresh starts a poll, unless there was one lately.
+func (c *Cache) Refresh() { c.refresh(time.Now(), c.polled.Load()) }
+
+// refresh extends the lease before it runs out, so that steady hits never wait.
+func (c *Cache) refresh(now time.Time, last *polled) {
+	if now.Sub(last.readAt) < leases.Duration/2 || c.begun.Load() > last.number {
+		return
+	}
+	c.polls.mu.Lock()
+	defer c.polls.mu.Unlock()
+	c.polls.requestLocked(Check)
+}
+
+// Receipt is the outcome of a poll that a write has waited for.
+type Receipt struct {
+	Server string
+
+	// Announced is closed once no instance serves a result that lacks a commit from before the poll.
+	Announced <-chan struct{}
+}
+
+// Announce waits for a poll that begins after the call, and has its changes sent to the other
+// instances. Both continue if ctx ends.
+func (c *Cache) Announce(ctx context.Context, kind Kind) (Receipt, error) {
+	c.polls.mu.Lock()
+	r := c.polls.requestLocked(max(kind, Read))
+	r.announces = true
+	c.polls.mu.Unlock()
+	if err := c.await(ctx, r); err != nil {
+		return Receipt{}, err
+	}
+	return Receipt{Server: r.server, Announced: r.announced}, nil
+}
+
+// Await waits for a poll that begins after the call.
+func (c *Cache) Await(ctx context.Context, kind Kind) error {
+	c.polls.mu.Lock()
+	r := c.polls.requestLocked(kind)
+	c.polls.mu.Unlock()
+	return c.await(ctx, r)
+}
+
+func (c *Cache) await(ctx context.Context, r *round) error {
+	select {
+	case <-r.done:
+		return r.err
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-c.life.Done():
+		return ErrClosed
+	}
+}
+
+// TaggedChanges counts the polls and messages that have shown a change of a table with cluster
+// tags. If it is the same before a commit and after its Announce, the commit has changed none.
+func (c *Cache) TaggedChanges() uint64 { return c.polls.taggedChanges.Load() }
+
+func (c *Cache) runPolls() {
+	maintainEvery := min(maintainEvery, c.cfg.MaxLag/3)
+	ticker := time.NewTicker(min(cmp.Or(c.cfg.Poll, maintainEvery), maintainEvery))
+	defer ticker.Stop()
+	var maintainedAt time.Time
+	for hasFailed := false; ; {
+		isTick := false
+		select {
+		case <-c.life.Done():
+			return
+		case <-c.polls.wake:
+		case <-ticker.C:
+			isTick = true
+		}
+		kind := Check
+		switch {
+		case time.Since(maintainedAt) >= maintainEvery*9/10: // a tick may be early
+			kind = Maintain
+		case hasFailed, time.Since(c.polled.Load().readAt) >= leases.Duration/2:
+			kind = Read
+		}
+		r := c.beginRound(kind, isTick)
+		if r == nil {
+			continue
+		}
+		began := time.Now()
+		r.err = c.poll(r, began)
+		hasFailed = r.err != nil
+		if r.kind >= Maintain && !hasFailed {
+			maintainedAt = began
+		}
+		close(r.done)
+		if hasFailed {
+			c.pauseAfter(r.err)
+		}
+	}
+}
+
+// beginRound returns nil if nobody needs a poll.
+func (c *Cache) beginRound(kind Kind, isTick bool) *round {
+	p := &c.polls
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.waiting == nil && !isTick {
+		return nil
+	}
+	r := p.requestLocked(kind)
+	r.number = c.begun.Add(1)
+	p.waiting, p.current, p.failure = nil, r, nil
+	return r
+}
+
+func (c *Cache) pauseAfter(failure error) {
+	c.polls.mu.Lock()
+	c.polls.failure = failure
+	c.polls.mu.Unlock()
+	select {
+	case <-c.life.Done():
+	case <-time.After(retryPause):
+	}
+}
+
+func (c *Cache) poll(r *round, began time.Time) error {
+	c.polls.mu.Lock()
+	since := c.polls.unsent.to
+	c.polls.mu.Unlock()
+	news, err := c.cfg.Database.Poll(c.life, since, r.kind)
+	if err != nil {
+		return err
+	}
+
+	next := *c.polled.Load()
+	next.number, r.server = r.number, news.Server
+	if news.Epoch != "" {
+		c.applyNews(news, next.hasTagged)
+		next.readAt, next.hasLease = began, c.cfg.Leases.Observe(news.Listing)
+		next.hasTagged = news.HasTagged
+	}
+	if r.kind >= Maintain {
+		next.comparedAt = began.Add(-news.ComparisonAge)
+	}
+	c.polled.Store(&next)
+	if r.announces {
+		r.announced = c.cfg.Leases.Announce(news.Listing, c.takeUnsent())
+	}
+	return nil
+}
+
+// applyNews moves the position to that of a poll, unless a message has moved it further.
+func (c *Cache) applyNews(news News, hadTagged bool) {
+	found := change{epoch: news.Epoch, to: news.Snapshot, hasDDL: news.HasDDL, isTagged: news.ChangesTagged && news.HasTagged}
+	for _, tag := range news.Tags {
+		found.tags = append(found.tags, idOf(tag))
+	}
+
+	p := &c.polls
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case news.IsReset || news.Epoch != p.unsent.epoch:
+		if hadTagged || news.HasTagged {
+			p.taggedChanges.Add(1)
+		}
+		c.store.reset(news.Epoch, news.Snapshot.Clock())
+		p.unsent = noChangeAfter(found)
+	case news.Snapshot.IsAfter(p.unsent.to):
+		c.advanceLocked(found)
+		p.unsent = p.unsent.followedBy(found)
+	}
+}
+
+func (c *Cache) advanceLocked(ch change) {
+	if ch.isTagged {
+		c.polls.taggedChanges.Add(1)
+	}
+	c.store.advance(ch.to.Clock(), ch.tags, ch.hasDDL)
+}
+
+// noChangeAfter returns the empty change that begins where another one ends. An instance that gets
+// it, and is not there yet, must poll.
+func noChangeAfter(ch change) change { return change{epoch: ch.epoch, from: ch.to.Clock(), to: ch.to} }
+
+func (ch change) followedBy(next change) change {
+	if len(ch.tags)+len(next.tags) > maxAnnounced {
+		return noChangeAfter(next)
+	}
+	ch.to = next.to
+	ch.tags = append(ch.tags, next.tags...)
+	ch.hasDDL = ch.hasDDL || next.hasDDL
+	ch.isTagged = ch.isTagged || next.isTagged
+	return ch
+}
+
+func (c *Cache) takeUnsent() (message []byte) {
+	c.polls.mu.Lock()
+	ch := c.polls.unsent
+	c.polls.unsent = noChangeAfter(ch)
+	c.polls.mu.Unlock()
+	return ch.marshal()
+}
+
+// Receive applies the message of another instance. Once it has returned nil, no hit lacks a commit
+// that the sender has announced. It does not block, and does not keep the message.
+func (c *Cache) Receive(message []byte) error {
+	switch {
+	case len(message) == 0:
+		c.NoteAnswer()
+		return nil
+	case message[0] == resultsMessage:
+		return c.receiveResults(message)
+	}
+	ch, err := unmarshalChange(message)
+	if err != nil || !c.applyChange(ch) {
+		c.NoteAnswer() // the next poll has whatever the message was about
+	}
+	return nil
+}
+
+// applyChange reports whether the position is now at least at the end of a change.
+func (c *Cache) applyChange(ch change) bool {
+	p := &c.polls
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	position := p.unsent.to.Clock()
+	if ch.epoch != p.unsent.epoch || ch.from > position {
+		return false
+	}
+	if ch.to.Clock() > position {
+		c.advanceLocked(ch)
+	}
+	if ch.to.Clock() >= position {
+		p.unsent = noChangeAfter(ch)
+	}
+	return true
+}

@@ -1,0 +1,335 @@
+package local
+
+import (
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cespare/xxhash/v2"
+	"github.com/hashicorp/golang-lru/v2/simplelru"
+)
+
+const (
+	// maxRecent is how many changes of tags the store remembers, for the results that are still being
+	// loaded or sent. One poll has at most about 20,000.
+	maxRecent = 1 << 16
+
+	// maxStamps bounds the tags of analyses. Beyond it, all queries are analyzed again.
+	maxStamps = 1 << 16
+
+	// These estimate the memory of an entry, besides its key and its value.
+	bytesPerEntry = 256
+	bytesPerTag   = 72
+)
+
+// tagID is the hash of a tag. A collision only lets one tag invalidate the results of another.
+type tagID uint64
+
+func idOf(tag string) tagID { return tagID(xxhash.Sum64String(tag)) }
+
+// mark is the position of a store. A query that begins after it sees all commits up to its clock.
+type mark struct {
+	epoch string // see p2pcache.epoch
+	purge string // see Cache.SetPurge
+	clock uint64 // see xact.Snapshot.Clock
+
+	drops uint64 // how often the store has dropped all results; it is not sent to others
+}
+
+// loaded is a result that is not in the store yet. It has a value or an encoding.
+type loaded struct {
+	key     string
+	mark    mark
+	tags    []tagID
+	value   Value
+	encoded []byte
+}
+
+// tag exists while an entry or a recent change refers to it.
+type tag struct {
+	id        tagID
+	changedAt uint64 // the clock of the last poll that has shown a change of it
+	users     int
+}
+
+// entry is valid while none of its tags has changed after loadedAt. It is immutable.
+type entry struct {
+	value    Value
+	encoded  []byte // in place of value, until the first use of a received result
+	tags     []*tag
+	loadedAt uint64 // a clock
+	bytes    int64
+
+	// neededPoll is the first poll that began after the entry was stored. The result may show commits
+	// after loadedAt, like any answer of the database.
+	neededPoll uint64
+}
+
+// recentChange keeps a tag in the store.
+type recentChange struct {
+	tag   *tag
+	clock uint64
+}
+
+// shelf has the entries that share a limit.
+type shelf struct {
+	entries   *simplelru.LRU[string, *entry]
+	bytes     int64
+	evictions uint64
+}
+
+// store is safe for concurrent use.
+type store struct {
+	definitions atomic.Uint64 // see Cache.Definitions
+
+	mu       sync.Mutex // guards following, and the tags
+	mark     mark
+	maxBytes int64
+
+	// Results that were received and never used must not evict those that this instance uses.
+	own, received shelf
+
+	tags    map[tagID]*tag
+	recent  []recentChange // the oldest first
+	horizon uint64         // tags has all changes after this clock
+
+	stamps    map[tagID]uint64
+	lastStamp uint64
+}
+
+func newStore(maxBytes int64) *store {
+	s := &store{maxBytes: maxBytes, tags: make(map[tagID]*tag), stamps: make(map[tagID]uint64)}
+	for _, sh := range []*shelf{&s.own, &s.received} {
+		onRemoval := func(_ string, e *entry) {
+			sh.bytes -= e.bytes
+			for _, t := range e.tags {
+				s.releaseLocked(t)
+			}
+		}
+		sh.entries, _ = simplelru.NewLRU(math.MaxInt, onRemoval) // it fails only for a size below 1
+	}
+	return s
+}
+
+func (s *store) acquireLocked(id tagID) *tag {
+	t := s.tags[id]
+	if t == nil {
+		t = &tag{id: id}
+		s.tags[id] = t
+	}
+	t.users++
+	return t
+}
+
+func (s *store) releaseLocked(t *tag) {
+	t.users--
+	if t.users == 0 {
+		delete(s.tags, t.id)
+	}
+}
+
+func (s *store) now() mark {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.mark
+}
+
+// find returns a valid entry that has a value, or an ErrMissing.
+func (s *store) find(key string, unmarshal func([]byte) (Value, error)) (*entry, error) {
+	e, err := s.findAny(key)
+	if err != nil || e.value != nil {
+		return e, err
+	}
+	value, err := unmarshal(e.encoded)
+	if err != nil { // the caller's load replaces it
+		return nil, ErrMissing
+	}
+	return s.adopt(key, e, value)
+}
+
+func (s *store) findAny(key string) (*entry, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.findLocked(key, &s.own, &s.received)
+}
+
+func (s *store) findLocked(key string, shelves ...*shelf) (*entry, error) {
+	err := ErrMissing
+	for _, sh := range shelves {
+		e, ok := sh.entries.Get(key)
+		if ok && s.isCurrentLocked(e) {
+			return e, nil
+		}
+		if ok {
+			sh.entries.Remove(key)
+			err = ErrInvalidated
+		}
+	}
+	return nil, err
+}
+
+// adopt makes a received entry one of the store's own.
+func (s *store) adopt(key string, received *entry, value Value) (*entry, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if present, _ := s.received.entries.Peek(key); present != received {
+		return s.findLocked(key, &s.own) // another caller was faster, or its tags are released
+	}
+	e := *received
+	e.value, e.encoded = value, nil
+	e.bytes += value.Size() - int64(len(received.encoded))
+	for _, t := range e.tags {
+		t.users++
+	}
+	s.received.entries.Remove(key)
+	s.addLocked(&s.own, key, &e)
+	return &e, nil
+}
+
+// isCurrent reports whether an entry that find has returned is still valid, after a poll that has
+// begun since it was stored.
+func (s *store) isCurrent(key string, e *entry) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	// The tags of an entry that was removed no longer change.
+	present, _ := s.own.entries.Peek(key)
+	return present == e && s.isCurrentLocked(e) && e.loadedAt <= s.mark.clock
+}
+
+func (s *store) isCurrentLocked(e *entry) bool {
+	return !slices.ContainsFunc(e.tags, func(t *tag) bool { return t.changedAt > e.loadedAt })
+}
+
+// keep stores a result, and reports whether it was still valid.
+func (s *store) keep(r loaded, neededPoll uint64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	isReceived := r.value == nil
+	isComparable := r.mark.epoch == s.mark.epoch && r.mark.purge == s.mark.purge && (isReceived || r.mark.drops == s.mark.drops)
+	hasChanged := func(id tagID) bool { return s.tags[id] != nil && s.tags[id].changedAt > r.mark.clock }
+	if !isComparable || r.mark.clock < s.horizon || slices.ContainsFunc(r.tags, hasChanged) {
+		return false
+	}
+	// A hit may be waiting for a poll, after which it needs the same entry.
+	if present, ok := s.own.entries.Peek(r.key); ok && s.isCurrentLocked(present) && present.loadedAt <= s.mark.clock {
+		return false
+	}
+
+	e := &entry{value: r.value, encoded: r.encoded, loadedAt: r.mark.clock, neededPoll: neededPoll}
+	e.bytes = int64(bytesPerEntry + len(r.key) + bytesPerTag*len(r.tags) + len(r.encoded))
+	e.tags = make([]*tag, len(r.tags))
+	for i, id := range r.tags {
+		e.tags[i] = s.acquireLocked(id)
+	}
+	if isReceived {
+		s.addLocked(&s.received, r.key, e)
+		return true
+	}
+	e.bytes += r.value.Size()
+	s.received.entries.Remove(r.key)
+	s.addLocked(&s.own, r.key, e)
+	return true
+}
+
+func (s *store) addLocked(sh *shelf, key string, e *entry) {
+	sh.entries.Remove(key) // Add would not release the former entry
+	sh.entries.Add(key, e)
+	sh.bytes += e.bytes
+	s.trimLocked(sh)
+}
+
+func (s *store) trimLocked(sh *shelf) {
+	for sh.bytes > s.maxBytes {
+		sh.entries.RemoveOldest()
+		sh.evictions++
+	}
+}
+
+// advance applies the changes up to a later clock of the same epoch.
+func (s *store) advance(clock uint64, changed []tagID, hasDDL bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.mark.clock = clock
+	for _, id := range changed {
+		t := s.acquireLocked(id)
+		t.changedAt = clock
+		s.recent = append(s.recent, recentChange{t, clock})
+		if _, isStamped := s.stamps[id]; isStamped {
+			delete(s.stamps, id)
+			hasDDL = true
+		}
+	}
+	for len(s.recent) > maxRecent {
+		s.horizon = max(s.horizon, s.recent[0].clock)
+		s.releaseLocked(s.recent[0].tag)
+		s.recent = s.recent[1:]
+	}
+	if hasDDL {
+		s.definitions.Add(1)
+	}
+}
+
+// reset invalidates all tags, and moves to any position.
+func (s *store) reset(epoch string, clock uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.dropLocked()
+	if s.mark.epoch != "" {
+		s.definitions.Add(1)
+	}
+	s.mark.epoch, s.mark.clock, s.horizon = epoch, clock, clock
+	s.recent = nil
+	clear(s.tags)
+	clear(s.stamps)
+}
+
+func (s *store) dropLocked() {
+	s.own.entries.Purge()
+	s.received.entries.Purge()
+	s.mark.drops++
+}
+
+func (s *store) setPurge(stamp string) (hasDropped bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if stamp == s.mark.purge {
+		return false
+	}
+	s.dropLocked()
+	s.mark.purge = stamp
+	return true
+}
+
+func (s *store) stamp(id tagID) uint64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if stamp, ok := s.stamps[id]; ok {
+		return stamp
+	}
+	if len(s.stamps) == maxStamps {
+		clear(s.stamps)
+		s.definitions.Add(1)
+	}
+	s.lastStamp++
+	s.stamps[id] = s.lastStamp
+	return s.lastStamp
+}
+
+func (s *store) resize(maxBytes int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.maxBytes = maxBytes
+	s.trimLocked(&s.own)
+	s.trimLocked(&s.received)
+}
+
+func (s *store) usage() (own, received Usage) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.own.usage(), s.received.usage()
+}
+
+func (sh *shelf) usage() Usage {
+	return Usage{Entries: sh.entries.Len(), Bytes: sh.bytes, Evictions: sh.evictions}
+}

@@ -1,0 +1,76 @@
+package pgmemo
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
+)
+
+// startLeases connects a leases.List to the database and to the cluster.
+func startLeases(n *node.Node, pool *pgxpool.Pool, r *revision) *leases.List {
+	return leases.Start(leases.Config{
+		Member: n.Self().Name, Database: instanceTable{pool, r}, Log: n.Logger(), Send: senderFor(n),
+	})
+}
+
+func senderFor(n *node.Node) func(context.Context, leases.Instance, []byte) error {
+	return func(ctx context.Context, to leases.Instance, message []byte) error {
+		return node.SendMessage(ctx, n, to.Member, to.ID, message)
+	}
+}
+
+// instanceTable implements leases.Database.
+type instanceTable struct {
+	pool     *pgxpool.Pool
+	revision *revision
+}
+
+var errNoList = errors.New("the schema p2pcache has no list of instances yet")
+
+func (t instanceTable) Renew(ctx context.Context, r leases.Renewal) (all []leases.Instance, _ error) {
+	if !t.revision.isCurrent.Load() {
+		return nil, errNoList
+	}
+	list, err := selectValue(ctx, t.pool, fmt.Sprintf("p2pcache.renew_instance(%s, %s, %t, %s::text[], %s::uuid[])",
+		literal(r.ID), literal(r.Member), r.WantsLease, arrayOf(r.Unreachable), arrayOf(r.WaitedOut)))
+	if err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal(list, &all)
+	return all, err
+}
+
+func (t instanceTable) Remove(ctx context.Context, id string) error {
+	if !t.revision.isCurrent.Load() {
+		return errNoList
+	}
+	_, err := selectValue(ctx, t.pool, fmt.Sprintf("p2pcache.remove_instance(%s)", literal(id)))
+	return err
+}
+
+func arrayOf(texts []string) string {
+	literals := make([]string, len(texts))
+	for i, text := range texts {
+		literals[i] = literal(text)
+	}
+	return "ARRAY[" + strings.Join(literals, ", ") + "]"
+}
+
+// selectValue is selectRow for one value, on any connection of a pool.
+func selectValue(ctx context.Context, pool *pgxpool.Pool, expression string) (value []byte, _ error) {
+	err := pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
+		row, err := selectRow(ctx, conn.Conn(), expression)
+		if err == nil {
+			value = row[0]
+		}
+		return err
+	})
+	return value, err
+}

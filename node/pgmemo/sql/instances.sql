@@ -1,0 +1,98 @@
+-- The instances of sqlcache
+--
+-- An instance with a lease serves hits for 200 ms after a poll that has shown that lease. A writer
+-- reads this list after its commit, and waits for each instance that may still have one. The Go
+-- package internal/leases has the protocol. The column lease has one of these values:
+--   held       each new grant has a new term
+--   withdrawn  no later poll extends it, but it may not have run out yet
+--   ended      a member has seen it withdrawn, and has waited for 200 ms
+--   unwanted   the row only says which instances its member cannot reach
+--
+-- Members renew their rows every 3 s. A row's list of unreachable instances counts for 8 s. The row
+-- itself counts for 20 s, and its instance stops using it after 15 s.
+
+CREATE OR REPLACE FUNCTION p2pcache.list_instances() RETURNS jsonb
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN (
+    SELECT jsonb_agg(i) FROM (
+      SELECT id, member, lease, term, unreachable,
+        date_part('epoch', clock_timestamp() - renewed_at) AS age
+      FROM p2pcache.instances) i
+    WHERE age < 20);
+END $$;
+
+-- The list without its times. Any change of that changes the state of short polls.
+CREATE OR REPLACE FUNCTION p2pcache.leases() RETURNS text
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN ARRAY(SELECT (id, lease, term, unreachable) FROM p2pcache.instances ORDER BY id)::text;
+END $$;
+
+-- Renews the row of a member, withdraws the leases of the instances that it cannot reach, and ends
+-- the terms that it has waited out. It grants the member a lease if all others can reach it.
+CREATE OR REPLACE FUNCTION p2pcache.renew_instance(
+  own_id text, own_member text, wants_lease bool, unreached text[], waited_out uuid[]) RETURNS jsonb
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET lock_timeout = '500ms' AS $$
+DECLARE before text;
+BEGIN
+  PERFORM pg_advisory_xact_lock(1882353763, 5);
+  before := p2pcache.leases();
+  DELETE FROM p2pcache.instances WHERE renewed_at < clock_timestamp() - interval '20 s';
+  UPDATE p2pcache.instances SET unreachable = unreached, renewed_at = clock_timestamp()
+  WHERE id = own_id;
+  IF NOT FOUND THEN
+    INSERT INTO p2pcache.instances VALUES (own_id, own_member, 'unwanted', NULL, unreached,
+      clock_timestamp());
+  END IF;
+
+  UPDATE p2pcache.instances SET lease = 'withdrawn' WHERE lease = 'held' AND id = ANY (unreached);
+  UPDATE p2pcache.instances SET lease = 'ended' WHERE lease = 'withdrawn' AND term = ANY (waited_out);
+  IF wants_lease AND NOT EXISTS (
+    SELECT FROM p2pcache.instances
+    WHERE own_id = ANY (unreachable) AND renewed_at > clock_timestamp() - interval '8 s'
+  ) THEN
+    UPDATE p2pcache.instances SET lease = 'held', term = gen_random_uuid()
+    WHERE id = own_id AND lease <> 'held';
+  ELSIF wants_lease THEN
+    UPDATE p2pcache.instances SET lease = 'ended' WHERE id = own_id AND lease = 'unwanted';
+  END IF;
+  IF p2pcache.leases() <> before THEN
+    PERFORM p2pcache.note_new_state();
+  END IF;
+  RETURN p2pcache.list_instances();
+END $$;
+
+-- The instance must have stopped serving hits.
+CREATE OR REPLACE FUNCTION p2pcache.remove_instance(own_id text) RETURNS void
+LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET lock_timeout = '500ms' AS $$ BEGIN
+  PERFORM pg_advisory_xact_lock(1882353763, 5);
+  DELETE FROM p2pcache.instances WHERE id = own_id;
+  PERFORM p2pcache.note_new_state();
+END $$;
+
+-- Whether a member of an earlier release has polled in the last 10 s. Each does so every 2 s, and
+-- before it confirms a write after a longer pause. No poll extends a lease meanwhile.
+CREATE OR REPLACE FUNCTION p2pcache.has_earlier_members() RETURNS bool
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN (SELECT date_part('epoch', clock_timestamp()) - last_value / 1e6::float8 < 10
+    FROM p2pcache.earlier_seen_at);
+END $$;
+
+-- Notes such a poll, and waits until all leases have run out. The notes are sequences, because
+-- other sessions must see them before this transaction ends.
+CREATE OR REPLACE FUNCTION p2pcache.suspend_leases() RETURNS void
+LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  now constant int8 := extract(epoch FROM clock_timestamp()) * 1000000;
+  suspended_for int8;
+BEGIN
+  IF (SELECT now - last_value > 8000000 FROM p2pcache.earlier_seen_at) THEN
+    PERFORM setval('p2pcache.earlier_since', now);
+  END IF;
+  PERFORM setval('p2pcache.earlier_seen_at', now);
+  suspended_for := (SELECT now - last_value FROM p2pcache.earlier_since);
+  IF abs(suspended_for) < 250000 THEN
+    PERFORM pg_sleep((250000 - greatest(suspended_for, 0)) / 1e6);
+  END IF;
+END $$;
