@@ -1,0 +1,279 @@
+//go:build unix
+
+package sqlcache_test
+
+import (
+	"context"
+	"database/sql"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/rpc"
+	"os"
+	"testing"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/lib/pq"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
+)
+
+// This file has the program of the test of invariants. It is correct without the cache.
+
+// programVariable makes the test binary an instance of the program.
+const programVariable = "SQLCACHE_TEST_PROGRAM"
+
+// programTables have columns that the test drops, which shifts the others.
+const programTables = `
+	CREATE TABLE accounts (id int PRIMARY KEY, old0 int, old1 int, old2 int, old3 int, balance int);
+	CREATE TABLE heads (id int PRIMARY KEY, old0 int, old1 int, old2 int, old3 int, version int8);
+	CREATE TABLE details (id int PRIMARY KEY, version int8);
+	CREATE TABLE names (name text PRIMARY KEY);
+	CREATE TABLE jobs (id serial PRIMARY KEY, detail int, version int8);
+	INSERT INTO accounts (id, balance) SELECT generate_series(0, 7), 100;
+	INSERT INTO heads (id, version) SELECT generate_series(0, 7), 0;
+	INSERT INTO details SELECT generate_series(0, 7), 0;
+	SELECT p2pcache.watch_all()`
+
+const (
+	programRows = 8
+
+	balanceOf  = "SELECT balance FROM accounts WHERE id = $1"
+	headOf     = "SELECT version FROM heads WHERE id = $1"
+	detailOf   = "SELECT version FROM details WHERE id = $1"
+	countNames = "SELECT count(*) FROM names WHERE name = $1"
+	repeated   = "SELECT balance AS repeated FROM accounts WHERE id = $1"
+)
+
+func TestMain(m *testing.M) {
+	if os.Getenv(programVariable) == "" {
+		os.Exit(m.Run())
+	}
+	if err := rpc.Register(new(Program)); err != nil {
+		panic(err)
+	}
+	rpc.ServeConn(pipes{os.Stdin, os.Stdout}) // it returns when the test has ended
+}
+
+type pipes struct {
+	io.Reader
+	io.WriteCloser
+}
+
+// Program is one instance. Package rpc needs it, and the types of its methods, exported.
+type Program struct {
+	gate  *gate
+	node  *node.Node
+	cache *sqlcache.Cache
+	db    *sql.DB
+}
+
+type ProgramSetup struct{ Driver, DSN, Seed string }
+
+// Start returns the address for a Join.
+func (p *Program) Start(s ProgramSetup, address *string) error {
+	ctx := context.Background()
+	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	if err != nil {
+		return err
+	}
+	p.gate = &gate{Listener: listener}
+	p.node, err = node.New(node.Config{Listener: p.gate, Gossip: "127.0.0.1:0"})
+	if err != nil {
+		return err
+	}
+	*address = p.node.Self().GossipAddr
+	if s.Seed != "" {
+		_ = p.node.Join(ctx, s.Seed) // it keeps trying
+	}
+	p.cache, err = sqlcache.New(ctx, p.node, s.DSN, sqlcache.Config{})
+	if err != nil {
+		return err
+	}
+	return p.open(s)
+}
+
+func (p *Program) open(s ProgramSetup) error {
+	if s.Driver == withPq.name {
+		base, err := pq.NewConnector(s.DSN + " sslmode=disable")
+		if err != nil {
+			return err
+		}
+		p.db = sql.OpenDB(p.cache.Connector(base))
+	} else {
+		config, err := pgx.ParseConfig(s.DSN)
+		if err != nil {
+			return err
+		}
+		p.db = sql.OpenDB(p.cache.Connector(stdlib.GetConnector(*config)))
+	}
+	return p.Reconnect(struct{}{}, nil)
+}
+
+func (p *Program) Join(seed string, _ *struct{}) error {
+	_ = p.node.Join(context.Background(), seed) // it keeps trying
+	return nil
+}
+
+// Cut stops or resumes the requests of other members.
+func (p *Program) Cut(isCut bool, _ *struct{}) error {
+	if isCut {
+		p.gate.Lock()
+	} else {
+		p.gate.Unlock()
+	}
+	return nil
+}
+
+// Reconnect closes the idle connections.
+func (p *Program) Reconnect(_ struct{}, _ *struct{}) error {
+	p.db.SetMaxIdleConns(0)
+	p.db.SetMaxIdleConns(10)
+	return nil
+}
+
+// Repeats returns the counts of the operation Reread.
+func (p *Program) Repeats(_ struct{}, counts *sqlcache.Statement) error {
+	for _, s := range p.cache.Statements() {
+		if s.SQL == repeated {
+			*counts = s
+		}
+	}
+	return nil
+}
+
+// Outcome is that of an operation that has not failed.
+type Outcome struct {
+	Broken  string // the invariant that does not hold, or empty
+	Version int64  // that it has read, or that it has written and confirmed
+}
+
+func (p *Program) number(query string, args ...any) (n int64, err error) {
+	err = p.db.QueryRowContext(context.Background(), query, args...).Scan(&n)
+	return n, err
+}
+
+func (p *Program) transact(f func(context.Context, *sql.Tx) error) error {
+	ctx := context.Background()
+	tx, err := p.db.BeginTx(ctx, nil)
+	if err != nil {
+		return err
+	}
+	defer tx.Rollback()
+	if err := f(ctx, tx); err != nil {
+		return err
+	}
+	return tx.Commit()
+}
+
+// Transfer moves money between two accounts under a lock, and reads their balances from the pool.
+func (p *Program) Transfer(n int, out *Outcome) error {
+	first := n % programRows &^ 1
+	lock := "SELECT pg_advisory_xact_lock($1)"
+	if first >= programRows/2 {
+		lock = "SELECT FROM accounts WHERE id = $1 FOR UPDATE"
+	}
+	return p.transact(func(ctx context.Context, tx *sql.Tx) error {
+		if _, err := tx.ExecContext(ctx, lock, first); err != nil {
+			return err
+		}
+		for i, amount := range []int64{-1, 1} {
+			read, err := p.number(balanceOf, first+i)
+			if err != nil {
+				return err
+			}
+			var actual int64
+			const add = "UPDATE accounts SET balance = balance + $2 WHERE id = $1 RETURNING balance - $2"
+			if err := tx.QueryRowContext(ctx, add, first+i, amount).Scan(&actual); err != nil {
+				return err
+			}
+			if read != actual {
+				out.Broken = fmt.Sprintf("the holder of a lock has read the balance %d instead of %d", read, actual)
+			}
+		}
+		return nil
+	})
+}
+
+// GetOrCreate is given the same number on all instances at about the same time.
+func (p *Program) GetOrCreate(n int, out *Outcome) error {
+	name := fmt.Sprint("name ", n)
+	count, err := p.number(countNames, name)
+	if err != nil || count > 0 {
+		return err
+	}
+	err = p.transact(func(ctx context.Context, tx *sql.Tx) error {
+		_, err := tx.ExecContext(ctx, "INSERT INTO names VALUES ($1)", name)
+		return err
+	})
+	type withState interface {
+		error
+		SQLState() string
+	}
+	if e, ok := errors.AsType[withState](err); err != nil && (!ok || e.SQLState() != "23505") {
+		return err
+	}
+	count, err = p.number(countNames, name)
+	if err == nil && count == 0 {
+		out.Broken = "a row is missing after its insert, or after a duplicate key"
+	}
+	return err
+}
+
+// Publish raises the version of a head and of its detail, and adds a job for it.
+func (p *Program) Publish(n int, out *Outcome) error {
+	const publish = `WITH head AS (UPDATE heads SET version = version + 1 WHERE id = $1 RETURNING id, version),
+		detail AS (UPDATE details SET version = head.version FROM head WHERE details.id = head.id)
+		INSERT INTO jobs (detail, version) SELECT * FROM head RETURNING version`
+	unconfirmed := p.cache.Stats().UnconfirmedWrites
+	version, err := p.number(publish, n%programRows)
+	if p.cache.Stats().UnconfirmedWrites == unconfirmed {
+		out.Version = version
+	}
+	return err
+}
+
+// Work takes the newest job, and reads its detail.
+func (p *Program) Work(_ int, out *Outcome) error {
+	const take = `DELETE FROM jobs WHERE id = (SELECT id FROM jobs ORDER BY id DESC LIMIT 1 FOR UPDATE SKIP LOCKED)
+		RETURNING detail, version`
+	var detail, least int64
+	err := p.db.QueryRowContext(context.Background(), take).Scan(&detail, &least)
+	if errors.Is(err, sql.ErrNoRows) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	version, err := p.number(detailOf, detail)
+	if err == nil && version < least {
+		out.Broken = fmt.Sprintf("a job for version %d has found version %d", least, version)
+	}
+	return err
+}
+
+// Read reads a head, and then its detail.
+func (p *Program) Read(n int, out *Outcome) (err error) {
+	out.Version, err = p.number(headOf, n%programRows)
+	if err != nil {
+		return err
+	}
+	detail, err := p.number(detailOf, n%programRows)
+	if err == nil && detail < out.Version {
+		out.Broken = fmt.Sprintf("a read has gone back from version %d to %d", out.Version, detail)
+	}
+	return err
+}
+
+// Reread reads one balance several times.
+func (p *Program) Reread(n int, _ *Outcome) error {
+	for range 4 {
+		if _, err := p.number(repeated, n%programRows); err != nil {
+			return err
+		}
+	}
+	return nil
+}
