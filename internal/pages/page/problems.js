@@ -22,6 +22,7 @@ const problemClauses = new Map(Object.entries({
   'unreachable': 'a member is unreachable',
   'address-lost': 'a member has lost its address',
   'sql-cache-bypassed': 'the SQL cache is bypassed',
+  'sql-instance-unreachable': 'an instance of the SQL cache is unreachable',
   'sql-wrong-result': 'a cached SQL result was wrong',
 }));
 
