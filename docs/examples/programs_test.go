@@ -18,6 +18,7 @@ const imports = `
 import (
 	"context"
 	"database/sql"
+	"database/sql/driver"
 	"errors"
 	"log"
 	"log/slog"
@@ -26,6 +27,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -35,7 +37,7 @@ import (
 )
 
 var _ = []any{time.Now, node.New, errors.Join, sql.Open, log.Print, slog.Default, http.Get, memo.TagsGroup, nodeadmin.Handler}
-var _ = []any{context.Background, pgx.Connect, pgxpool.New, pgmemo.Follow, sqlcache.New}
+var _ = []any{context.Background, pgx.Connect, pgxpool.New, pgmemo.Follow, sqlcache.New, stdlib.OpenDB, driver.ErrSkip}
 `
 
 // A comment behind a call of fmt.Println says what it prints. A function must only compile.
