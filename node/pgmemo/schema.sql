@@ -15,7 +15,7 @@
 DO $install$
 DECLARE
   revision constant int := 3;
-  source constant text := 'e8206c525c7097a5b6b70cf02f901804';
+  source constant text := '447346a0bbef6d1d9587c5e1d3b49aa3';
   installed jsonb; -- see p2pcache.mark_installed
   old_tables oid[];
   had_release5_polls bool;
@@ -2098,7 +2098,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
 END $$;
 
 -- The layout of a table: the part of p2pcache.current_definition that has its columns and triggers.
--- The function has no SET clause, so that the planner inlines it.
+-- The function has no SET clause, so that the planner inlines it. Its callers fix the search_path.
 --
 -- The masks and keys of a change are numbered by the layout at the time of the write, and those of
 -- a shape by the recorded one. DDL shifts these numbers before the catalog is compared. It locks
@@ -2235,7 +2235,8 @@ END $$;
 -- the same, rows_after is enough, which takes a third of the time. See short_polls.go.
 
 -- A text that changes with the epoch, the shapes, the tagged tables and the leases, and whenever
--- changes are pruned. The function has no SET clause, so that the planner inlines it.
+-- changes are pruned. The function has no SET clause, so that the planner inlines it. Its callers
+-- fix the search_path.
 CREATE OR REPLACE FUNCTION p2pcache.current_state() RETURNS TABLE (state text)
 LANGUAGE sql STABLE AS $$
   SELECT concat_ws(' ', ARRAY(SELECT xmin FROM p2pcache.changes WHERE xid = '0'),

@@ -77,14 +77,14 @@ func TestMembersNeedOnlyUsageAndWritersNothing(t *testing.T) {
 	c.sync(t)
 	q.is(t, "6")
 
-	for _, table := range []string{"changes", "pruning", "pruning_page", "comparisons", "compared_at", "epoch", "objects", "exemptions", "untracked", "analyses", "shapes", "pruned_tables"} {
+	for _, table := range []string{"changes", "pruning", "pruning_page", "comparisons", "compared_at", "epoch", "objects", "exemptions", "untracked", "analyses", "shapes", "pruned_tables", "tagged", "instances"} {
 		wantError(t, d.try(t, "member", "SELECT FROM p2pcache."+table), "permission denied")
 	}
 	wantError(t, d.try(t, "member", "BEGIN READ WRITE; SELECT p2pcache.watch('unwatched')"), "GRANT app TO member")
 	wantError(t, d.try(t, "writer", "SELECT p2pcache.poll('1:1:', false)"), "permission denied")
 	const loose = `SELECT proname FROM pg_proc WHERE pronamespace = 'p2pcache'::regnamespace
 		AND proname NOT IN ('current_definition', 'temp_schema', 'repair', 'uninstall', 'watch_all',
-			'written_after', 'if_changed', 'texts_differ', 'values_differ') -- their comments say why
+			'written_after', 'if_changed', 'texts_differ', 'values_differ', 'layout_of', 'current_state') -- their comments say why
 		AND NOT coalesce('search_path=pg_catalog, pg_temp' = ANY (proconfig), false)`
 	if got := d.ask(t, loose); got != "" {
 		t.Errorf("these functions have no fixed search_path: %s", got)

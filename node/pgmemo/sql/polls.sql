@@ -185,7 +185,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
 END $$;
 
 -- The layout of a table: the part of p2pcache.current_definition that has its columns and triggers.
--- The function has no SET clause, so that the planner inlines it.
+-- The function has no SET clause, so that the planner inlines it. Its callers fix the search_path.
 --
 -- The masks and keys of a change are numbered by the layout at the time of the write, and those of
 -- a shape by the recorded one. DDL shifts these numbers before the catalog is compared. It locks

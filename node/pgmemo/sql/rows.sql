@@ -5,7 +5,8 @@
 -- the same, rows_after is enough, which takes a third of the time. See short_polls.go.
 
 -- A text that changes with the epoch, the shapes, the tagged tables and the leases, and whenever
--- changes are pruned. The function has no SET clause, so that the planner inlines it.
+-- changes are pruned. The function has no SET clause, so that the planner inlines it. Its callers
+-- fix the search_path.
 CREATE OR REPLACE FUNCTION p2pcache.current_state() RETURNS TABLE (state text)
 LANGUAGE sql STABLE AS $$
   SELECT concat_ws(' ', ARRAY(SELECT xmin FROM p2pcache.changes WHERE xid = '0'),
