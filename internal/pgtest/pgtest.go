@@ -180,6 +180,12 @@ func (s *Server) Log(t testing.TB) string {
 // StartBouncer starts PgBouncer in transaction mode at BouncerPort, for some roles.
 func (s *Server) StartBouncer(t testing.TB, roles ...string) {
 	t.Helper()
+	s.StartBouncerIn(t, "transaction", roles...)
+}
+
+// StartBouncerIn is StartBouncer with any pool_mode.
+func (s *Server) StartBouncerIn(t testing.TB, mode string, roles ...string) {
+	t.Helper()
 	path, err := exec.LookPath("pgbouncer")
 	if err != nil {
 		path = testenv.Program(t, "/usr/sbin/pgbouncer", "pgbouncer")
@@ -195,11 +201,11 @@ unix_socket_dir = %[1]s
 listen_port = %[3]d
 auth_type = trust
 auth_file = users.txt
-pool_mode = transaction
+pool_mode = %[4]s
 default_pool_size = 6
 server_round_robin = 1
 server_login_retry = 1
-`, s.Dir, Port, BouncerPort)
+`, s.Dir, Port, BouncerPort, mode)
 	for name, text := range map[string]string{"users.txt": users.String(), "pgbouncer.ini": config} {
 		if err := os.WriteFile(filepath.Join(s.Dir, name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)

@@ -148,6 +148,9 @@ func (i *instance) query(ctx context.Context, since xact.Snapshot, kind local.Ki
 		switch {
 		case err != nil:
 			return nil, err
+		case n.Reader == readsForCluster: // the schema was upgraded, and has left out untagged tables
+			kind = max(kind, local.Maintain)
+			continue
 		case n.Epoch != "":
 			i.known.remember(n, began)
 			return n, nil

@@ -142,6 +142,7 @@ type news struct {
 	ChangesTagged bool // on one that has changed
 	CanRetire     bool // see p2pcache.retire_tagged
 
+	Reader string                    // empty with an older schema, which has the same news for all readers
 	State  string                    // see p2pcache.current_state; empty if short polls cannot be used
 	Tables map[string]describedTable // some of those that have changed, by OID
 

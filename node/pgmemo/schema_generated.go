@@ -19,7 +19,7 @@ const generatedSchema = `-- Code generated from the files in node/pgmemo/sql. DO
 DO $install$
 DECLARE
   revision constant int := 3;
-  source constant text := '447346a0bbef6d1d9587c5e1d3b49aa3';
+  source constant text := '8ee4a73aa65b012a0f22dc5d68f00228';
   installed jsonb; -- see p2pcache.mark_installed
   old_tables oid[];
   had_release5_polls bool;
@@ -1227,11 +1227,13 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
 END $$;
 
 -- Writes the marker of the epoch into changes, so that it is lost or duplicated with their rows.
+-- The list of instances is no part of storage, because the markers of release 6 must stay valid.
 CREATE OR REPLACE FUNCTION p2pcache.mark_epoch(began timestamptz) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   DELETE FROM p2pcache.changes WHERE xid = '0';
   INSERT INTO p2pcache.changes (xid, rel, keys)
-  SELECT '0', 0, ARRAY[id::text, p2pcache.storage(), extract(epoch FROM began)::text]
+  SELECT '0', 0, ARRAY[id::text, p2pcache.storage(), extract(epoch FROM began)::text,
+    pg_relation_filenode('p2pcache.instances')::text]
   FROM p2pcache.epoch;
 END $$;
 
@@ -1243,7 +1245,8 @@ BEGIN
   SELECT e.server, e.id, marker.keys, count(*) OVER () INTO found_rows
   FROM p2pcache.epoch e, p2pcache.changes marker WHERE marker.xid = '0' LIMIT 1;
   IF found_rows.count = 1 AND found_rows.server = p2pcache.server()
-    AND found_rows.keys[1:2] = ARRAY[found_rows.id::text, p2pcache.storage()] THEN
+    AND found_rows.keys[1:2] = ARRAY[found_rows.id::text, p2pcache.storage()]
+    AND (found_rows.keys[4]::oid <> pg_relation_filenode('p2pcache.instances')) IS NOT TRUE THEN
     id := found_rows.id;
     age_seconds := extract(epoch FROM clock_timestamp()) - found_rows.keys[3]::numeric;
   END IF;
@@ -1839,10 +1842,13 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
     WHERE age < 20);
 END $$;
 
--- The list without its times. Any change of that changes the state of short polls.
+-- The list without its times, but with the rows that a poll may be about to leave out. Any change
+-- of that changes the state of short polls.
 CREATE OR REPLACE FUNCTION p2pcache.leases() RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN ARRAY(SELECT (id, lease, term, unreachable) FROM p2pcache.instances ORDER BY id)::text;
+  RETURN ARRAY(
+    SELECT (id, lease, term, unreachable, renewed_at < clock_timestamp() - interval '15 s')
+    FROM p2pcache.instances ORDER BY id)::text;
 END $$;
 
 -- Renews the row of a member, withdraws the leases of the instances that it cannot reach, and ends
@@ -2220,7 +2226,7 @@ BEGIN
   epoch := p2pcache.current_epoch();
   RETURN jsonb_build_object('snapshot', current::text, 'tags', tags, 'reset', reset, 'ddl', ddl,
     'epoch', epoch.id, 'epochAge', epoch.age_seconds,
-    'state', state, 'tables', tables, 'instances', instances, 'allowsLeases', allows_leases,
+    'reader', reader, 'state', state, 'tables', tables, 'instances', instances, 'allowsLeases', allows_leases,
     'hasTagged', has_tagged, 'changesTagged', cardinality(tagged_news) > 0,
     'canRetire', allows_leases AND (tagged.has_outdated OR has_release5_values));
 END $$;
@@ -2245,7 +2251,7 @@ CREATE OR REPLACE FUNCTION p2pcache.current_state() RETURNS TABLE (state text)
 LANGUAGE sql STABLE AS $$
   SELECT concat_ws(' ', ARRAY(SELECT xmin FROM p2pcache.changes WHERE xid = '0'),
     ARRAY(SELECT xmin FROM p2pcache.pruning), (SELECT last_value FROM p2pcache.earlier_seen_at),
-    p2pcache.storage())
+    p2pcache.storage(), pg_relation_filenode('p2pcache.instances'))
 $$;
 
 -- Changes the state. With the lock, no new epoch can replace the marker before the commit.

@@ -24,11 +24,13 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
 END $$;
 
 -- Writes the marker of the epoch into changes, so that it is lost or duplicated with their rows.
+-- The list of instances is no part of storage, because the markers of release 6 must stay valid.
 CREATE OR REPLACE FUNCTION p2pcache.mark_epoch(began timestamptz) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   DELETE FROM p2pcache.changes WHERE xid = '0';
   INSERT INTO p2pcache.changes (xid, rel, keys)
-  SELECT '0', 0, ARRAY[id::text, p2pcache.storage(), extract(epoch FROM began)::text]
+  SELECT '0', 0, ARRAY[id::text, p2pcache.storage(), extract(epoch FROM began)::text,
+    pg_relation_filenode('p2pcache.instances')::text]
   FROM p2pcache.epoch;
 END $$;
 
@@ -40,7 +42,8 @@ BEGIN
   SELECT e.server, e.id, marker.keys, count(*) OVER () INTO found_rows
   FROM p2pcache.epoch e, p2pcache.changes marker WHERE marker.xid = '0' LIMIT 1;
   IF found_rows.count = 1 AND found_rows.server = p2pcache.server()
-    AND found_rows.keys[1:2] = ARRAY[found_rows.id::text, p2pcache.storage()] THEN
+    AND found_rows.keys[1:2] = ARRAY[found_rows.id::text, p2pcache.storage()]
+    AND (found_rows.keys[4]::oid <> pg_relation_filenode('p2pcache.instances')) IS NOT TRUE THEN
     id := found_rows.id;
     age_seconds := extract(epoch FROM clock_timestamp()) - found_rows.keys[3]::numeric;
   END IF;

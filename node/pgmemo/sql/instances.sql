@@ -21,10 +21,13 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
     WHERE age < 20);
 END $$;
 
--- The list without its times. Any change of that changes the state of short polls.
+-- The list without its times, but with the rows that a poll may be about to leave out. Any change
+-- of that changes the state of short polls.
 CREATE OR REPLACE FUNCTION p2pcache.leases() RETURNS text
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN ARRAY(SELECT (id, lease, term, unreachable) FROM p2pcache.instances ORDER BY id)::text;
+  RETURN ARRAY(
+    SELECT (id, lease, term, unreachable, renewed_at < clock_timestamp() - interval '15 s')
+    FROM p2pcache.instances ORDER BY id)::text;
 END $$;
 
 -- Renews the row of a member, withdraws the leases of the instances that it cannot reach, and ends

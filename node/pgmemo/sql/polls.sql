@@ -303,7 +303,7 @@ BEGIN
   epoch := p2pcache.current_epoch();
   RETURN jsonb_build_object('snapshot', current::text, 'tags', tags, 'reset', reset, 'ddl', ddl,
     'epoch', epoch.id, 'epochAge', epoch.age_seconds,
-    'state', state, 'tables', tables, 'instances', instances, 'allowsLeases', allows_leases,
+    'reader', reader, 'state', state, 'tables', tables, 'instances', instances, 'allowsLeases', allows_leases,
     'hasTagged', has_tagged, 'changesTagged', cardinality(tagged_news) > 0,
     'canRetire', allows_leases AND (tagged.has_outdated OR has_release5_values));
 END $$;

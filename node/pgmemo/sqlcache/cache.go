@@ -103,6 +103,7 @@ type Cache struct {
 
 	mostFrequent  ranking.List[node.SQLStatementStats]
 	wrongResultAt atomic.Pointer[time.Time] // when Verify last found one, or nil
+	cannotPin     atomic.Bool               // see pinSession
 	renewals      rate.Sometimes            // see settings.go
 
 	life    context.Context // ends at Close

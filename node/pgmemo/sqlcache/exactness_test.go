@@ -236,27 +236,34 @@ func testConnections(t *testing.T, dsn string) {
 }
 
 func testReturning(t *testing.T, dsn string) {
-	for _, d := range drivers {
-		all := startInstances(t, 2, d, dsn)
-		all[1].warm(t, nameOf, 1)
-		awaitLeases(t, all...)
-		for n := range 5 {
-			name := fmt.Sprint(d.name, n)
-			all[1].warm(t, nameOf, 1)
-			func() {
-				rows := must(all[0].QueryContext(t.Context(), "UPDATE users SET name = $1 RETURNING id", name))(t)
-				defer rows.Close()
-				if !rows.Next() {
-					t.Fatal(rows.Err())
-				}
-				wantName(t, all[1], 1, name)
-				wantName(t, all[0], 1, name)
-			}()
+	execAt(t, dsn, `CREATE FUNCTION rename() RETURNS text LANGUAGE sql AS 'UPDATE users SET name = gen_random_uuid() WHERE id = 1 RETURNING name';
+		CREATE VIEW renaming AS SELECT rename()`)
+	const update = "UPDATE users SET name = gen_random_uuid() WHERE id = 1 RETURNING name"
+	all := startInstances(t, 2, withPgx, dsn)
+	awaitLeases(t, all...)
+	viaPq, reader := all[0].connect(t, withPq.connector(t, dsn)), all[1]
+	write := func(via *instance, sql string, results int) {
+		reader.warm(t, nameOf, 1)
+		reader.warm(t, nameOf, 1) // the first hit has polled
+		rows := must(via.QueryContext(t.Context(), sql))(t)
+		defer rows.Close()
+		var name string
+		for result := range results {
+			if result > 0 && (rows.Next() || !rows.NextResultSet()) || !rows.Next() {
+				t.Fatalf("%s has no result %d: %v", sql, result, rows.Err())
+			}
+			check(t, rows.Scan(&name))
 		}
-		for _, i := range all {
-			check(t, i.cache.Close())
-		}
+		wantName(t, reader, 1, name)
+		wantName(t, via, 1, name)
 	}
+	for _, via := range []*instance{all[0], viaPq} {
+		write(via, update, 1)
+		write(via, "SELECT * FROM renaming", 1)
+	}
+	write(viaPq, "BEGIN; "+update+"; COMMIT", 1)
+	write(viaPq, "SELECT 'first'; "+update, 2)
+	write(viaPq, "SELECT repeat('x', 2000000); SELECT name FROM users WHERE id = 1", 2)
 }
 
 // testShiftedLayout keeps the members from comparing the catalog, by claiming that one just has.
@@ -353,6 +360,19 @@ func TestAnotherClientsSettingBehindAPoolerIsNotCached(t *testing.T) {
 		wantName(t, i, 1, "other")
 		execAt(t, exec, "RESET search_path")
 		wantName(t, i.connect(t, d.connector(t, pooled)), 1, "user 1")
+	}
+}
+
+func TestNoQueryFailsBehindAPoolerWithoutTransactions(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	database := newDatabase(t, server, users)
+	server.StartBouncerIn(t, "statement", "app")
+	direct := startInstances(t, 1, withPgx, server.Address(pgtest.Port, "app", database))[0]
+	direct.warm(t, nameOf, 1)
+	i := direct.connect(t, withPgx.connector(t, server.Address(pgtest.BouncerPort, "app", database)+" default_query_exec_mode=exec"))
+	for id := 1; id <= 3; id++ {
+		wantName(t, i, id, fmt.Sprint("user ", id))
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"net/rpc"
 	"os"
 	"testing"
+	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
@@ -89,7 +90,7 @@ func (p *Program) Start(s ProgramSetup, address *string) error {
 	if s.Seed != "" {
 		_ = p.node.Join(ctx, s.Seed) // it keeps trying
 	}
-	p.cache, err = sqlcache.New(ctx, p.node, s.DSN, sqlcache.Config{})
+	p.cache, err = sqlcache.New(ctx, p.node, s.DSN, sqlcache.Config{LookupTimeout: time.Second}) // for a busy machine
 	if err != nil {
 		return err
 	}
@@ -270,7 +271,7 @@ func (p *Program) Read(n int, out *Outcome) (err error) {
 
 // Reread reads one balance several times.
 func (p *Program) Reread(n int, _ *Outcome) error {
-	for range 4 {
+	for range 8 {
 		if _, err := p.number(repeated, n%programRows); err != nil {
 			return err
 		}

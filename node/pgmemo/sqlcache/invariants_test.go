@@ -95,9 +95,13 @@ func (s *stress) run(operations int64) {
 	}
 	var hits, reads uint64
 	for round := 0; s.operations.Load() < operations && !t.Failed(); round++ {
-		s.during(s.work) // queries are analyzed, and leases return
+		s.during(s.awaitHits)
 		before := s.repeats()
-		s.during(s.work)
+		s.during(func() {
+			for range 3 {
+				s.work()
+			}
+		})
 		after := s.repeats()
 		hits += after.Hits - before.Hits
 		reads += after.Hits + after.Misses + after.Passed - before.Hits - before.Misses - before.Passed
@@ -145,15 +149,27 @@ func (s *stress) tell(i int, method string, argument any) {
 	check(s.t, s.processes[i].Load().Call("Program."+method, argument, nil))
 }
 
+func (s *stress) repeatsOf(i int) (counts sqlcache.Statement) {
+	check(s.t, s.processes[i].Load().Call("Program.Repeats", struct{}{}, &counts))
+	return counts
+}
+
 func (s *stress) repeats() (sum sqlcache.Statement) {
 	for i := range processes {
-		var counts sqlcache.Statement
-		check(s.t, s.processes[i].Load().Call("Program.Repeats", struct{}{}, &counts))
+		counts := s.repeatsOf(i)
 		sum.Hits += counts.Hits
 		sum.Misses += counts.Misses
 		sum.Passed += counts.Passed
 	}
 	return sum
+}
+
+// awaitHits waits for the analyses that follow a start of a process or of the server.
+func (s *stress) awaitHits() {
+	for i := range processes {
+		before := s.repeatsOf(i).Hits
+		eventually(s.t, "a process hits", func() bool { return s.t.Failed() || s.repeatsOf(i).Hits > before })
+	}
 }
 
 // during runs operations on all processes until a function returns.

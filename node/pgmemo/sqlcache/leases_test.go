@@ -24,12 +24,14 @@ import (
 
 func TestInstancesSeeEachOthersWrites(t *testing.T) {
 	runCases(t, map[string]func(*testing.T, string){
-		"without a join, which is a problem until it comes": testUnjoined,
-		"a write keeps its deadline beside a hung member":   testDeadline,
-		"Strict also sees those of other programs":          testStrict,
-		"Sync covers the hits of all instances":             testSync,
-		"only tables with Loads wait for the cluster":       testTaggedTables,
-		"a purge reaches all instances":                     testPurge,
+		"without a join, which is a problem until it comes":  testUnjoined,
+		"a write keeps its deadline beside a hung member":    testDeadline,
+		"Strict also sees those of other programs":           testStrict,
+		"Sync covers the hits of all instances":              testSync,
+		"only tables with Loads wait for the cluster":        testTaggedTables,
+		"after a poll has taken the schema for an older one": testMistakenRevision,
+		"after a tool has emptied the list":                  testEmptiedList,
+		"a purge reaches all instances":                      testPurge,
 	})
 }
 
@@ -152,6 +154,28 @@ func testTaggedTables(t *testing.T, dsn string) {
 	if removed := tags.Stats().Writes - before; removed != 2 {
 		t.Errorf("%d cluster tags were invalidated, want those of one row and of its table", removed)
 	}
+}
+
+// The function of older schemas has only the changes of tables with cluster tags.
+func testMistakenRevision(t *testing.T, dsn string) {
+	i := startInstances(t, 1, withPgx, dsn)[0]
+	wantFresh(t, i, func(sql string) {
+		execAt(t, dsn, "ALTER FUNCTION p2pcache.rows_after RENAME TO missing")
+		i.cache.Poll(t.Context())
+		execAt(t, dsn, "ALTER FUNCTION p2pcache.missing RENAME TO rows_after")
+		i.writer(t)(sql)
+	})
+}
+
+func testEmptiedList(t *testing.T, dsn string) {
+	all := startInstances(t, 2, withPgx, dsn)
+	other := must(pgx.Connect(t.Context(), dsn))(t)
+	defer other.Close(context.Background())
+	awaitLeases(t, all...)
+	wantFresh(t, all[1], func(sql string) {
+		must(other.Exec(t.Context(), "TRUNCATE p2pcache.instances"))(t)
+		all[0].writer(t)(sql)
+	})
 }
 
 func testPurge(t *testing.T, dsn string) {

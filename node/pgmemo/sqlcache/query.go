@@ -125,6 +125,9 @@ func (q *call) checkSession() string {
 	if err := q.cache.tracker.CheckSession(q.session.Session); err != nil {
 		return err.Error()
 	}
+	if q.isPooled && q.cache.cannotPin.Load() {
+		return "the pooler allows no transactions, so a miss cannot check its session"
+	}
 	if q.session.holdsLock { // a hit would not tell the program that it has lost the connection
 		return "the connection holds an advisory lock"
 	}
@@ -149,7 +152,11 @@ func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
 		return q.pass(ctx, reasonOf(err))
 	case !isAdmitted:
 		q.statement.countPass(reason{unprofitable, reasonUnprofitable})
-		return q.sendPlain()
+		rows, err := q.sendPlain()
+		if err != nil {
+			return nil, err
+		}
+		return rows, nil
 	}
 	return q.load(ctx, q.cache.results.BeginLoad(), time.Now())
 }
@@ -285,7 +292,7 @@ func (q *call) read() (*bufferedRows, error) {
 }
 
 // sendPlain runs a query that changes nothing. Only an error affects its transaction.
-func (q *call) sendPlain() (driver.Rows, error) {
+func (q *call) sendPlain() (*liveRows, error) {
 	q.hasSkipped = false
 	rows, err := q.runOrReplan()
 	q.cache.results.NoteAnswer()
@@ -326,8 +333,8 @@ func (q *call) send(ctx context.Context) (driver.Rows, error) {
 
 	// The server commits a write before it sends a small result, and a program may act on the first
 	// row. It cannot rely on the commit before it has read a large result to its end.
-	isWrite := min(text.Effect, text.DirectEffect) != analysis.NoEffect
-	if isWrite && !text.IsBatch && q.tx != passing {
+	mayCommit := q.tx != passing || text.Commits
+	if q.unconfirmed != analysis.NoEffect && mayCommit {
 		return readRows(live, max(q.cache.cfg.MaxResultBytes, minReadAhead)), nil
 	}
 	return live, nil

@@ -2,6 +2,7 @@ package sqlcache
 
 import (
 	"bytes"
+	"cmp"
 	"database/sql/driver"
 	"errors"
 	"io"
@@ -48,22 +49,20 @@ type bufferedRows struct {
 	*result
 	next int
 
-	rest     driver.Rows // nil unless the result was too large
-	nextErr  error       // follows the last row
-	closeErr error
-	hasEnded bool // Next has returned nextErr
+	rest      *liveRows     // nil unless the result was too large
+	following *bufferedRows // the next result of a text with several statements, or nil
+	nextErr   error         // follows the last row
+	closeErr  error
+	hasEnded  bool // Next has returned nextErr or io.EOF
 }
 
-// readRows reads a result of at most limit bytes. If it is complete, it closes live.
-func readRows(live driver.Rows, limit int) *bufferedRows {
+// readRows reads results of at most limit bytes in all. If they are complete, it closes live.
+func readRows(live *liveRows, limit int) *bufferedRows {
 	b := &bufferedRows{result: describe(live)}
 	row := make([]driver.Value, len(b.columns))
 	for b.bytes <= limit {
 		if err := live.Next(row); err != nil {
-			if !errors.Is(err, io.EOF) {
-				b.nextErr = err
-			}
-			b.closeErr = live.Close()
+			b.end(live, err, limit-b.bytes)
 			return b
 		}
 		b.rows++
@@ -74,6 +73,21 @@ func readRows(live driver.Rows, limit int) *bufferedRows {
 	}
 	b.rest = live
 	return b
+}
+
+// end takes the error with which a result has ended.
+func (b *bufferedRows) end(live *liveRows, err error, limit int) {
+	if errors.Is(err, io.EOF) && live.HasNextResultSet() {
+		err = live.NextResultSet()
+		if err == nil {
+			b.following = readRows(live, limit)
+			return
+		}
+	}
+	if !errors.Is(err, io.EOF) {
+		b.nextErr = err
+	}
+	b.closeErr = live.Close()
 }
 
 func (b *bufferedRows) hasFailed() bool { return b.nextErr != nil || b.closeErr != nil }
@@ -89,19 +103,43 @@ func (b *bufferedRows) Next(dest []driver.Value) error {
 		return nil
 	case b.rest != nil:
 		return b.rest.Next(dest)
-	case b.nextErr != nil:
-		b.hasEnded = true
-		return b.nextErr
 	}
-	return io.EOF
+	b.hasEnded = true
+	return cmp.Or(b.nextErr, io.EOF)
+}
+
+// HasNextResultSet implements driver.RowsNextResultSet. lib/pq knows that only after the last row.
+func (b *bufferedRows) HasNextResultSet() bool {
+	if b.rest != nil {
+		return b.rest.HasNextResultSet()
+	}
+	return b.hasEnded && b.following != nil
+}
+
+// NextResultSet implements driver.RowsNextResultSet.
+func (b *bufferedRows) NextResultSet() error {
+	switch {
+	case !b.HasNextResultSet():
+		return io.EOF
+	case b.following != nil:
+		*b = *b.following
+		return nil
+	}
+	err := b.rest.NextResultSet()
+	if err == nil {
+		*b = bufferedRows{result: describe(b.rest), rest: b.rest}
+	}
+	return err
 }
 
 // Close implements driver.Rows. A program that stops early still learns of a later error.
 func (b *bufferedRows) Close() error {
-	if b.rest != nil {
+	switch {
+	case b.rest != nil:
 		return b.rest.Close()
-	}
-	if b.closeErr == nil && !b.hasEnded {
+	case b.following != nil:
+		return b.following.Close()
+	case b.closeErr == nil && !b.hasEnded:
 		return b.nextErr
 	}
 	return b.closeErr

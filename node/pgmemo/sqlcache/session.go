@@ -104,7 +104,13 @@ func (cn *conn) pinSession(ctx context.Context) (isSame bool, err error) {
 		return true, nil
 	}
 	if cn.tx == idle {
-		if _, err := cn.base.ExecContext(ctx, "BEGIN", nil); err != nil {
+		_, err := cn.base.ExecContext(ctx, "BEGIN", nil)
+		if err != nil && strings.Contains(err.Error(), "statement pooling mode") {
+			// PgBouncer has closed the connection, and database/sql retries on another one.
+			cn.cache.cannotPin.Store(true)
+			return false, driver.ErrBadConn
+		}
+		if err != nil {
 			return false, err
 		}
 		cn.isPinned = true

@@ -40,7 +40,6 @@ type Text struct {
 	Defines     bool // it has DDL, or names the schema p2pcache
 	Deallocates bool // it may drop the prepared statements of its session
 	Locks       bool // it calls a function for advisory locks
-	IsBatch     bool // it has several statements
 	HasTable    bool // it is a query with FROM or TABLE
 
 	// Template is a query with parameters in place of literals and lists, and without the semicolons
@@ -80,7 +79,7 @@ func Parse(sql string) Text {
 		t.Locks = t.Locks || s.has(advisoryFunctions)
 		t.Deallocates = t.Deallocates || s.is(0, "deallocate") || (s.is(0, "discard") && s.is(1, "all"))
 	}
-	t.DirectEffect, t.IsBatch = t.Effect, len(statements) > 1
+	t.DirectEffect = t.Effect
 	if len(statements) == 1 && statements[0].onlyReads() {
 		t.describeQuery(statements[0])
 	}
