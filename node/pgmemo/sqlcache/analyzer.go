@@ -114,8 +114,9 @@ func (c *Cache) analyzeInBackground(s *statement) {
 // awaitAnalysis waits for an analysis as long as a load may take before its query. The analysis
 // continues after that, for later queries. Concurrent calls with the same name share one.
 func (c *Cache) awaitAnalysis(ctx context.Context, name string, analyze func()) {
-	patience := patienceOf(ctx, lookupsFactor*c.cfg.LookupTimeout)
-	land, hasWaited := c.flights.join(ctx, name, patience)
+	ctx, cancel := context.WithTimeout(ctx, patienceOf(ctx, lookupsFactor*c.cfg.LookupTimeout))
+	defer cancel()
+	land, hasWaited := c.flights.join(ctx, name, maxFlightWait)
 	if hasWaited {
 		return
 	}
@@ -127,7 +128,6 @@ func (c *Cache) awaitAnalysis(ctx context.Context, name string, analyze func()) 
 	})
 	select {
 	case <-done:
-	case <-time.After(patience):
 	case <-ctx.Done():
 	}
 }

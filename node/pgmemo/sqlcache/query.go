@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"sync"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
@@ -140,7 +139,7 @@ func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
 	cached, err := q.get(ctx)
 	q.isReload = errors.Is(err, local.ErrInvalidated)
 	if errors.Is(err, local.ErrMissing) && isAdmitted {
-		land, _ := q.cache.flights.join(ctx, q.key, q.patience(ctx))
+		land := q.joinFlight(ctx)
 		defer land()
 		// Even if there was no flight to wait for, one may have ended since the lookup.
 		cached, err = q.get(ctx)
@@ -174,14 +173,21 @@ func (q *call) get(ctx context.Context) (*result, error) {
 	return cached.(*result), nil
 }
 
-// patience returns how long the query waits for another one with the same key. A transaction must
-// not: it may hold a lock for which DDL waits, and so the other query.
-func (q *call) patience(ctx context.Context) time.Duration {
+// joinFlight waits for another query with the same key. A transaction must not: it may hold a lock
+// for which DDL waits, and so the other query.
+func (q *call) joinFlight(ctx context.Context) (land func()) {
+	patience := patienceOf(ctx, maxFlightWait)
 	if q.tx != idle {
-		return 0
+		patience = 0
 	}
-	return patienceOf(ctx, q.cache.cfg.LookupTimeout+2*q.statement.queryTime())
+	ctx, cancel := context.WithTimeout(ctx, patience)
+	defer cancel()
+	land, _ = q.cache.flights.join(ctx, q.key, q.cache.cfg.LookupTimeout+2*q.statement.queryTime())
+	return land
 }
+
+// maxFlightWait bounds the wait of a query without a deadline.
+const maxFlightWait = 5 * time.Minute
 
 // serve returns a hit, whose lookup has taken some time.
 func (q *call) serve(ctx context.Context, cached *result, isAdmitted bool, took time.Duration) (driver.Rows, error) {
@@ -353,42 +359,4 @@ func (q *call) runOrReplan() (driver.Rows, error) {
 		return q.run()
 	}
 	return rows, err
-}
-
-// flights lets concurrent misses of a key wait for the first one. They do not get its result, which
-// may be older than they are, but look in the cache again. The zero value is ready to use.
-type flights struct {
-	mu     sync.Mutex // guards landed
-	landed map[string]chan struct{}
-}
-
-// join waits up to patience for the flight of a key, or begins one if there is none. The caller
-// must call land after its load.
-func (f *flights) join(ctx context.Context, key string, patience time.Duration) (land func(), hasWaited bool) {
-	f.mu.Lock()
-	landed, isFlying := f.landed[key]
-	if !isFlying {
-		if f.landed == nil {
-			f.landed = make(map[string]chan struct{})
-		}
-		landed = make(chan struct{})
-		f.landed[key] = landed
-	}
-	f.mu.Unlock()
-	if !isFlying {
-		return func() { f.land(key, landed) }, false
-	}
-	select {
-	case <-landed:
-	case <-time.After(patience):
-	case <-ctx.Done():
-	}
-	return func() {}, true
-}
-
-func (f *flights) land(key string, landed chan struct{}) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	delete(f.landed, key)
-	close(landed)
 }
