@@ -231,6 +231,39 @@ func TestQuorumPreventsStaleReadsInAnyPartition(t *testing.T) {
 	}
 }
 
+// A member that returns is off the ring for a while, and needs no lease. At first it has no peers.
+func TestQuorumFailsAPurgeThatNoOtherMemberHasConfirmed(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		q := newQuorate(s, 3, 2)
+		away := q.pods()[0]
+		cutRequests := func(p simnet.Path) simnet.Link {
+			isCut := p.Port == 9999 && (p.From == away.ip() || p.To == away.ip())
+			return simnet.Link{Delay: time.Millisecond, Cut: isCut}
+		}
+		q.net.Shape(cutRequests)
+		waitFor(t, "it is unreached", func() bool { return away.Self().Unreached })
+
+		var purges sync.WaitGroup
+		var succeeded atomic.Int64
+		stop := every(50*time.Millisecond, func() {
+			purges.Go(func() {
+				if away.group("sessions").Purge(t.Context()) == nil {
+					succeeded.Add(1)
+				}
+			})
+		})
+		q.isolate(away)
+		time.Sleep(10 * time.Second)
+		q.net.Cut(nil)
+		time.Sleep(10 * time.Second)
+		stop()
+		purges.Wait()
+		if count := succeeded.Load(); count > 0 {
+			t.Errorf("%d purges have succeeded without reaching another member", count)
+		}
+	})
+}
+
 func TestQuorumHidesEntriesWhoseWritersHaveCrashed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		q := newQuorate(s, 3, 2)

@@ -3,6 +3,7 @@ package broadcast
 import (
 	"context"
 	"slices"
+	"sync/atomic"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
@@ -47,9 +48,9 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 	running := g.Tenure.Begin()
 	run := func(ctx context.Context) {
 		defer close(r.done)
-		version, err := g.removeAll(ctx, prefix)
-		if err == nil && g.needsLease() {
-			err = running.AwaitQuorum(ctx)
+		version, isConfirmed, err := g.removeAll(ctx, prefix)
+		if err == nil {
+			err = g.checkRemovedAll(ctx, running, isConfirmed)
 		}
 		running.End()
 		ended(version)
@@ -127,7 +128,9 @@ func (g *Group) hasReadableJournal() bool {
 // A member of an earlier release holds nothing back, and does not report its version in advance. It
 // may have entries with a higher one, and may fetch an old value from a member that does not have
 // the invalidation yet. So if there is such a member, all get the invalidation once more.
-func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, err error) {
+//
+// isConfirmed says that another member has acknowledged both the hold and the invalidation.
+func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, isConfirmed bool, err error) {
 	r := message.Propagation{Action: message.RemovePrefix, Key: prefix, Hold: g.Store.Clock.NowWrite()}
 	if prefix == "" {
 		r.Action = message.Purge
@@ -135,12 +138,16 @@ func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, e
 	v := g.view()
 	holding := g.hold(ctx, v, prefix, r.Hold)
 	r.Version = g.Store.Clock.NowWrite()
+	var confirmed atomic.Bool
 	again, err := g.sendEach(v.Everyone(), slow.RemoveAll, func(p *peers.Peer) (uint64, error) {
 		version, err := g.send(ctx, p, r)
-		if slices.Contains(holding, p) {
-			version = 0
+		if !slices.Contains(holding, p) {
+			return version, err
 		}
-		return version, err
+		if err == nil && !p.IsSelf() {
+			confirmed.Store(true)
+		}
+		return 0, err
 	})
 	rest := g.JoinedSince(v)
 	if again > 0 {
@@ -149,7 +156,7 @@ func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, e
 	}
 	_, missed := g.sendEach(rest, slow.RemoveAll, func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, r) })
 	g.notifyFailed(ctx, r)
-	return r.Version, message.Merge(err, missed)
+	return r.Version, confirmed.Load(), message.Merge(err, missed)
 }
 
 // ServeHold answers a member that asks this one to hold back writes.

@@ -3,6 +3,7 @@ package broadcast
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -18,6 +19,9 @@ import (
 var (
 	errOtherRing = &message.UnreachableError{
 		Err: errors.New("cannot confirm that the invalidation reached all members: the member that sent it is not on the hash ring"),
+	}
+	errUnconfirmed = &message.UnreachableError{
+		Err: fmt.Errorf("%w: this member is not on the hash ring, and no other member has confirmed the invalidation", message.ErrNoQuorum),
 	}
 	errUnheard = &message.UnreachableError{
 		Err: errors.New("cannot accept the handoff of a key yet: its owner or a replica does not know that this member needs its writes"),
@@ -37,11 +41,29 @@ func (g *Group) awaitQuorum(ctx context.Context) error {
 	return g.Tenure.Quorum.Await(ctx)
 }
 
+// checkRemovedAll returns nil if an invalidation of many keys may succeed, once all members in the
+// view have it. An initiator without a lease may know too few members, or none. It relies on the
+// lease of a recipient: see checkForwarded.
+func (g *Group) checkRemovedAll(ctx context.Context, running tenure.Running, isConfirmed bool) error {
+	switch {
+	case g.needsLease():
+		return running.AwaitQuorum(ctx)
+	case g.Tenure.Quorum.IsRequired() && !isConfirmed:
+		return errUnconfirmed
+	}
+	return nil
+}
+
 // checkForwarded returns nil if this member may acknowledge another one's write. An initiator
 // without a lease cannot tell whether its invalidation of many keys has reached all members, so its
-// ring must be that of the recipients.
+// ring must be that of the recipients. A recipient without a lease cannot tell either. It answers
+// like a member that has left, which neither fails nor confirms the invalidation.
 func (g *Group) checkForwarded(ctx context.Context, action message.Action) error {
-	if g.needsLease() && !action.IsOfOneKey() && g.otherRingOffRing.IsWithin(keystate.MaxHold) {
+	switch {
+	case action.IsOfOneKey() || !g.Tenure.Quorum.IsRequired():
+	case !g.needsLease():
+		return message.ErrLeft
+	case g.otherRingOffRing.IsWithin(keystate.MaxHold):
 		return errOtherRing
 	}
 	return g.awaitQuorum(ctx)
