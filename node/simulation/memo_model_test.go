@@ -39,6 +39,7 @@ type source struct {
 // judge checks the answer to a Get, and returns what it was made of. A key that is not found is no
 // error.
 func (c *caches) judge(get call, level int, v computed, err error) ([]source, error) {
+	c.s.allowUncached(get)
 	if errors.Is(err, node.ErrNotFound) && level != pageLevel {
 		v, err = c.valueOf(level, get.key.name, []source{{Row: get.key.name}}), nil
 	}

@@ -17,11 +17,17 @@ import (
 // a pause exceeds it within a fraction of a second.
 const stormPackets = 6000
 
+// uncachedPackets is added to stormPackets for each key that a caller gets from nested caches
+// without a quorum. Nothing is cached then, so each level asks the owners for its values and
+// stamps. That takes about 70 packets for each key, so a loop still exceeds the limit.
+const uncachedPackets = 50
+
 // traffic counts the packets of the current second.
 type traffic struct {
 	mu      sync.Mutex // guards following
 	second  time.Duration
 	packets map[[2]netip.Addr]int // by sender and receiver
+	allowed int                   // beyond stormPackets
 	peak    int                   // of any second
 	storm   error                 // the first one
 }
@@ -30,18 +36,31 @@ type traffic struct {
 func (t *traffic) count(p simnet.Path, now time.Duration) error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if second := now.Truncate(time.Second); second != t.second || t.packets == nil {
-		t.second = second
-		t.packets = make(map[[2]netip.Addr]int)
-	}
+	t.advanceLocked(now)
 	pair := [2]netip.Addr{p.From, p.To}
 	t.packets[pair]++
 	t.peak = max(t.peak, t.packets[pair])
-	if t.packets[pair] > stormPackets && t.storm == nil {
+	if t.packets[pair] > stormPackets+t.allowed && t.storm == nil {
 		t.storm = fmt.Errorf("a message storm: %v has sent over %d packets to %v in the second from %v on",
-			p.From, stormPackets, p.To, t.second)
+			p.From, stormPackets+t.allowed, p.To, t.second)
 	}
 	return t.storm
+}
+
+// allow raises the limit of the current second.
+func (t *traffic) allow(packets int, now time.Duration) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.advanceLocked(now)
+	t.allowed += packets
+}
+
+func (t *traffic) advanceLocked(now time.Duration) {
+	if second := now.Truncate(time.Second); second != t.second || t.packets == nil {
+		t.second = second
+		t.packets = make(map[[2]netip.Addr]int)
+		t.allowed = 0
+	}
 }
 
 func (t *traffic) busiest() int {
@@ -61,6 +80,14 @@ func (s *simulation) stormDelay(p simnet.Path) time.Duration {
 		return 100 * time.Millisecond
 	}
 	return 0
+}
+
+// allowUncached raises the limit for a Get from nested caches. Nested Gets do not count, or a loop
+// of loads would excuse itself.
+func (s *simulation) allowUncached(get call) {
+	if s.traffic != nil && !get.nested && s.mayLackQuorum(get.at, get.began, get.ended) {
+		s.traffic.allow(uncachedPackets, get.ended)
+	}
 }
 
 // findings keeps the errors that would fail a test.
