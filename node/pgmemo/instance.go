@@ -188,7 +188,7 @@ func (i *instance) maintain(ctx context.Context, conn *pgx.Conn, kind local.Kind
 	return p.revision.refresh(ctx, conn)
 }
 
-// read returns the result of a call that takes a snapshot. That is nil if the poll is a Check, and no
+// read returns the result of a call that takes a snapshot. That is nil for a Check if no
 // transaction has ended. Hits and writes wait for this, so it is a prepared statement if possible.
 func (i *instance) read(
 	ctx context.Context, conn *pgx.Conn, call func(since string) string, since xact.Snapshot, kind local.Kind,

@@ -81,7 +81,8 @@ func (k *knownState) newsOf(found []byte, server string, since xact.Snapshot) (_
 	return n, true
 }
 
-// addChange adds the tags that p2pcache.tags_of_few_rows would return, and reports whether it could.
+// addChange adds the tags that p2pcache.tags_of_few_rows would return, and reports whether it
+// could.
 func (k *knownState) addChange(n *news, change string) (ok bool) {
 	fields := strings.Split(change, "|")
 	table, isKnown := k.tables[fields[0]]

@@ -43,12 +43,12 @@ type Config struct {
 	// once. Otherwise those are seen within 200 ms. Concurrent hits share a poll.
 	Strict bool
 
-	// LookupTimeout limits each wait of a query for a poll or for other members. The database answers
-	// after that. If zero, 100 ms.
+	// LookupTimeout limits each wait of a query for a poll or for other members. The database
+	// answers after that. If zero, 100 ms.
 	LookupTimeout time.Duration
 
-	// WriteTimeout limits how long a committed write waits for its invalidation. It also waits for at
-	// most half of the time that its context has left. If zero, 3 s.
+	// WriteTimeout limits how long a committed write waits for its invalidation. It also waits for
+	// at most half of the time that its context has left. If zero, 3 s.
 	WriteTimeout time.Duration
 
 	// Tags are those of the node, if the program has created them for caches of its own. If nil,
@@ -160,17 +160,9 @@ func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache,
 	}
 	opened.add(db.Close)
 	c.tracker = db.Tracker()
-	c.results, err = c.tracker.Start(ctx, local.Config{
-		MaxBytes: cfg.MaxBytes, Strict: cfg.Strict, Poll: cfg.Follow.Poll,
-		Unmarshal: func(encoded []byte) (local.Value, error) { return unmarshalResult(encoded) },
-	})
-	if err != nil {
+	if err := c.openResults(ctx, tags, &opened); err != nil {
 		return nil, err
 	}
-	if err := c.group.open(ctx, c, tags); err != nil {
-		return nil, err
-	}
-	opened.add(c.group.aside.Close)
 	removeStats := node.AddStats(n, c.addStats)
 	opened.add(func() error {
 		removeStats()
@@ -190,6 +182,21 @@ func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache,
 		return opened.close()
 	})
 	return c, nil
+}
+
+func (c *Cache) openResults(ctx context.Context, tags *memo.Tags, opened *closers) (err error) {
+	c.results, err = c.tracker.Start(ctx, local.Config{
+		MaxBytes: c.cfg.MaxBytes, Strict: c.cfg.Strict, Poll: c.cfg.Follow.Poll,
+		Unmarshal: func(encoded []byte) (local.Value, error) { return unmarshalResult(encoded) },
+	})
+	if err != nil {
+		return err
+	}
+	if err := c.group.open(ctx, c, tags); err != nil {
+		return err
+	}
+	opened.add(c.group.aside.Close)
+	return nil
 }
 
 func groupName(cfg Config) string {

@@ -72,7 +72,8 @@ func (c *confirmer) timeout() time.Duration {
 	return c.cache.cfg.WriteTimeout
 }
 
-// fallBehind notes an unconfirmed write. isFailure is false if the program has left too little time.
+// fallBehind notes an unconfirmed write. isFailure is false if the program has left too little
+// time.
 func (c *confirmer) fallBehind(w tracking.Write, cause error, isFailure bool) {
 	c.mu.Lock()
 	if c.debt != nil {

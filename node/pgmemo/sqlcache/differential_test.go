@@ -100,8 +100,8 @@ func (r *twinRun) step(s *twinSession, next step) {
 	}
 	r.history = append(r.history[max(len(r.history)-30, 0):], fmt.Sprintf("%s: %+v", s.name, next))
 
-	// In an aborted transaction, a wrong number of arguments fails with either of its two errors. That
-	// depends on whether pgx has prepared the text before, which a hit does not do.
+	// In an aborted transaction, a wrong number of arguments fails with either of its two errors.
+	// That depends on whether pgx has prepared the text before, which a hit does not do.
 	isEitherError := strings.Contains(got+want, "25P02") && strings.Contains(got+want, "arguments, got")
 	if got != want && !isEitherError {
 		r.t.Fatalf("statement %d of seed %d:\n%s\n got %s\nwant %s", r.statements, *twinSeed, strings.Join(r.history, "\n"), got, want)

@@ -90,8 +90,8 @@ func (g *group) check(ctx context.Context) (wasPurged bool) {
 	return err == nil && g.cache.results.SetPurge(stamp)
 }
 
-// readStamp returns the stamp of the tag that a purge invalidates. It is the same on all members. If
-// ctx is that of a loader, its value depends on that tag.
+// readStamp returns the stamp of the tag that a purge invalidates. It is the same on all members.
+// If ctx is that of a loader, its value depends on that tag.
 func (g *group) readStamp(ctx context.Context) (string, error) {
 	stamp, err := g.aside.GetLocal(ctx, purgeKey)
 	if !errors.Is(err, node.ErrNotFound) {

@@ -15,8 +15,8 @@ const (
 	// ProblemBypassed is a warning for as long as [Stats.IsBypassing] is true.
 	ProblemBypassed node.ProblemKind = "sql-cache-bypassed"
 
-	// ProblemUnreachable is a warning while this instance and another one on the same database cannot
-	// exchange messages. The one that is not reached polls the database for each hit.
+	// ProblemUnreachable is a warning while this instance and another one on the same database
+	// cannot exchange messages. The one that is not reached polls the database for each hit.
 	ProblemUnreachable node.ProblemKind = "sql-instance-unreachable"
 
 	// ProblemWrongResult is critical. It lasts for an hour after [Config.Verify] has found a wrong

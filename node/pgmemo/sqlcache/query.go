@@ -79,9 +79,9 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 	return q.lookUp(ctx)
 }
 
-// avoidOutdatedStatement has a query parsed again after DDL. Without the cache, a prepared statement
-// whose columns have changed fails at its next use, right after the DDL. Hits and loads do not use
-// it, so it would fail days later, and abort some transaction.
+// avoidOutdatedStatement has a query parsed again after DDL. Without the cache, a prepared
+// statement whose columns have changed fails at its next use, right after the DDL. Hits and loads
+// do not use it, so it would fail days later, and abort some transaction.
 func (q *call) avoidOutdatedStatement(ctx context.Context, definitions uint64, v *verdict) {
 	mayBeOutdated := q.traits.keepsStatements
 	if q.isPrepared {

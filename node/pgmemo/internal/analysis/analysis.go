@@ -104,8 +104,8 @@ type Request struct {
 	IsTagged bool   // values with cluster tags will depend on it: see sql/tagged.sql
 	GivesUp  bool   // if a table stays locked
 
-	// BeforeRecord gets the query's ID. Any DDL that outdates the result invalidates the tag of that
-	// ID after the last such call.
+	// BeforeRecord gets the query's ID. Any DDL that outdates the result invalidates the tag of
+	// that ID after the last such call.
 	BeforeRecord func(id string) error
 }
 

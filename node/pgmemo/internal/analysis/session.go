@@ -53,9 +53,9 @@ const (
 const plannerSQL = `SELECT set_config('jit', 'off', true), set_config('enable_seqscan', 'off', true),
  set_config('plan_cache_mode', 'force_generic_plan', true)`
 
-// Parsing a query locks its tables one after the other. While it waits for one, it holds the others,
-// for which the holder of that one may wait next. The server would end such a deadlock after a
-// second, by aborting either side.
+// Parsing a query locks its tables one after the other. While it waits for one, it holds the
+// others, for which the holder of that one may wait next. The server would end such a deadlock
+// after a second, by aborting either side.
 const lockTimeoutSQL = "SELECT set_config('lock_timeout', '20ms', true)"
 
 func isLockTimeout(err error) bool {

@@ -158,7 +158,8 @@ func (l *List) renewalLocked() Renewal {
 	return r
 }
 
-// nextRenewal returns a renewal, and whether it would change the list or keep the row from expiring.
+// nextRenewal returns a renewal, and whether it would change the list or keep the row from
+// expiring.
 func (l *List) nextRenewal(renewedAt time.Time) (r Renewal, isDue bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -1,4 +1,5 @@
-// Package local keeps the results of sqlcache in one process, and decides whether one may be served.
+// Package local keeps the results of sqlcache in one process, and decides whether one may be
+// served.
 //
 // # The rule
 //

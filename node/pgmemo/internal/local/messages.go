@@ -7,8 +7,8 @@ import (
 )
 
 // A message begins with one of these bytes. Numbers are varints, texts have their length first, and
-// so has a list of tags, each of which is 8 bytes in little endian. Instances of all releases depend
-// on this. One that does not understand a message polls instead.
+// so has a list of tags, each of which is 8 bytes in little endian. Instances of all releases
+// depend on this. One that does not understand a message polls instead.
 const (
 	changeMessage  = 1 // epoch, from, to (as text), flags, tags
 	resultsMessage = 2 // for each result: epoch, purge, clock, key, tags, value

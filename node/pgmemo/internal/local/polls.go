@@ -143,7 +143,8 @@ func (c *Cache) refresh(now time.Time, last *polled) {
 type Receipt struct {
 	Server string
 
-	// Announced is closed once no instance serves a result that lacks a commit from before the poll.
+	// Announced is closed once no instance serves a result that lacks a commit from before the
+	// poll.
 	Announced <-chan struct{}
 }
 

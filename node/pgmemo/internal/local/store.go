@@ -11,8 +11,8 @@ import (
 )
 
 const (
-	// maxRecent is how many changes of tags the store remembers, for the results that are still being
-	// loaded or sent. One poll has at most about 20,000.
+	// maxRecent is how many changes of tags the store remembers, for the results that are still
+	// being loaded or sent. One poll has at most about 20,000.
 	maxRecent = 1 << 16
 
 	// maxStamps bounds the tags of analyses. Beyond it, all queries are analyzed again.
@@ -61,8 +61,8 @@ type entry struct {
 	loadedAt uint64 // a clock
 	bytes    int64
 
-	// neededPoll is the first poll that began after the entry was stored. The result may show commits
-	// after loadedAt, like any answer of the database.
+	// neededPoll is the first poll that began after the entry was stored. The result may show
+	// commits after loadedAt, like any answer of the database.
 	neededPoll uint64
 }
 

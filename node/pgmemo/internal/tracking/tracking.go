@@ -79,8 +79,8 @@ type Tracker interface {
 	// IsAnalyzed reports whether Analyze would return nil at once.
 	IsAnalyzed(ctx context.Context, load *local.Load, sql string) bool
 
-	// Track makes a load depend on what a query reads. The caller must run the query afterwards, with
-	// a new snapshot, on a connection with a session that CheckSession accepts.
+	// Track makes a load depend on what a query reads. The caller must run the query afterwards,
+	// with a new snapshot, on a connection with a session that CheckSession accepts.
 	//
 	// A statement that was prepared before some DDL may still mean the former objects. So the caller
 	// must have the query parsed again whenever the comment is a new one. It may append that to it.
