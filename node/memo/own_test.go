@@ -306,6 +306,7 @@ func TestAFailedLoadCanForbidTheStaleValue(t *testing.T) {
 		c.wantRow(rows, 1, 0, 1)
 		time.Sleep(2 * time.Minute)
 		c.db.isDown.Store(true)
+		c.db.delay.Store(int64(time.Millisecond / 2)) // the refresh then overlaps the Get
 		c.wantRow(rows, 1, 0, 1)
 		if got, err := rows.Get(t.Context(), 1); err == nil {
 			t.Errorf("got %d after the refresh has forbidden it", got)

@@ -214,7 +214,7 @@ type remoteLender struct {
 	reported time.Duration
 
 	failed    bool          // the last heartbeat has not renewed the lease
-	heartbeat chan struct{} // closed when the next one has ended; nil if nobody waits for that
+	heartbeat chan struct{} // closed by the next one, or by a renewal; nil if nobody waits
 }
 
 // use counts a hit, and returns what is left of the lease. Heartbeats are counted in the statistics
@@ -293,10 +293,7 @@ func (l *remoteLender) sendHeartbeat(group string, request []byte) time.Duration
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if l.heartbeat != nil {
-		close(l.heartbeat)
-		l.heartbeat = nil
-	}
+	l.endWaitsLocked()
 	l.failed = !reply.renewed
 	if l.failed {
 		return l.Lease
@@ -345,7 +342,17 @@ func (l *remoteLender) extendLocked(asked time.Duration) bool {
 		l.node.cfg.Recheck.Reveal() // first: a hit that sees the new lease must see this
 	}
 	l.until.Store(max(l.until.Load(), int64(asked+l.Lease)))
+	if l.left() > 0 { // if a fetch has renewed the lease, no heartbeat is due any more
+		l.endWaitsLocked()
+	}
 	return true
+}
+
+func (l *remoteLender) endWaitsLocked() {
+	if l.heartbeat != nil {
+		close(l.heartbeat)
+		l.heartbeat = nil
+	}
 }
 
 // endLease ends the lease after a pause. If the clock has stopped, unread replies may be older than
