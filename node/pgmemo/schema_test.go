@@ -193,7 +193,10 @@ func TestWritersBoundTheChangesIfNoMemberPolls(t *testing.T) {
 	must(long.Exec(within(t), "BEGIN; DELETE FROM lines"))(t)
 
 	// The open transaction keeps old row versions, which would make updates of few rows slow.
-	c.exec(t, "DO $$ BEGIN FOR i IN 101..90000 LOOP INSERT INTO counters VALUES (i); COMMIT; END LOOP; END $$")
+	// One statement for all rows could exceed its timeout on a busy machine.
+	for first := 101; first < 90_000; first += 10_000 {
+		c.exec(t, fmt.Sprintf("DO $$ BEGIN FOR i IN %d..%d LOOP INSERT INTO counters VALUES (i); COMMIT; END LOOP; END $$", first, first+9_999))
+	}
 	if rows := must(strconv.Atoi(c.ask(t, "SELECT count(*) FROM p2pcache.changes")))(t); rows > 60_000 {
 		t.Errorf("%d changes are left", rows)
 	}

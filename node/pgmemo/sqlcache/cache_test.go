@@ -254,6 +254,7 @@ func testCopy(t *testing.T, dsn string) {
 func testAdmission(t *testing.T, dsn string) {
 	i := startInstances(t, 2, withPgx, dsn)[0]
 	i.warm(t, nameOf, 1)
+	i.cache.SetCredits(50 * time.Millisecond) // the first credit lasts for tens of thousands of misses
 	isOff := func() bool { return strings.Contains(i.cache.Statements()[0].Reason, "too low") }
 	id := 100
 	for ; !isOff(); id++ {

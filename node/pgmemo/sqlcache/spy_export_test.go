@@ -48,6 +48,15 @@ func (c *Cache) Poll(ctx context.Context) { _ = c.results.Await(ctx, local.Read)
 // TaggedChanges counts the polls after which a write waits for the cluster.
 func (c *Cache) TaggedChanges() uint64 { return c.results.TaggedChanges() }
 
+// SetCredits sets the credit of all statements.
+func (c *Cache) SetCredits(credit time.Duration) {
+	for _, s := range c.statements.all() {
+		s.mu.Lock()
+		s.credit = credit
+		s.mu.Unlock()
+	}
+}
+
 // AgeWrongResult moves the last wrong result into the past.
 func (c *Cache) AgeWrongResult(by time.Duration) {
 	at := c.wrongResultAt.Load().Add(-by)
