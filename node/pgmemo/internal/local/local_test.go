@@ -206,3 +206,30 @@ func TestReceivedResultsEvictNoneThatAnInstanceUses(t *testing.T) {
 		}
 	})
 }
+
+func TestAScanEvictsNoPopularResult(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const maxBytes, popular = 10_000, 15
+		w := newWorld(t, 1, func(cfg *local.Config) { cfg.MaxBytes = maxBytes })
+		w.settle()
+		i := w.instances[0]
+		loadsOf := func(prefix string, rows, times int) int64 {
+			before := i.loads.Load()
+			for n := range rows * times {
+				i.read(fmt.Sprint(prefix, n/times))
+			}
+			return i.loads.Load() - before
+		}
+		loadsOf("formerly popular ", 100, 2)
+		if loads := loadsOf("popular ", popular, 2); loads != popular {
+			t.Errorf("%d loads of %d new results in a full cache", loads, popular)
+		}
+		loadsOf("scanned ", 1000, 1)
+		if loads := loadsOf("popular ", popular, 1); loads != 0 {
+			t.Errorf("%d loads after the scan", loads)
+		}
+		if own, _ := i.Usage(); own.Bytes > maxBytes || i.Tags() != own.Entries {
+			t.Errorf("%d tags for %+v", i.Tags(), own)
+		}
+	})
+}

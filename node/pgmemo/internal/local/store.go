@@ -18,6 +18,9 @@ const (
 	// maxStamps bounds the tags of analyses. Beyond it, all queries are analyzed again.
 	maxStamps = 1 << 16
 
+	// probationShare is the part of the limit up to which new results evict protected ones.
+	probationShare = 5
+
 	// These estimate the memory of an entry, besides its key and its value.
 	bytesPerEntry = 256
 	bytesPerTag   = 72
@@ -72,7 +75,7 @@ type recentChange struct {
 	clock uint64
 }
 
-// shelf has the entries that share a limit.
+// shelf has entries in the order of their last use.
 type shelf struct {
 	entries   *simplelru.LRU[string, *entry]
 	bytes     int64
@@ -87,8 +90,10 @@ type store struct {
 	mark     mark
 	maxBytes int64
 
-	// Results that were received and never used must not evict those that this instance uses.
-	own, received shelf
+	// A result moves to protected with its first hit. Until then, it is in probation if this
+	// instance has loaded it. These two are a segmented LRU with one limit, so a scan evicts no
+	// popular result. The limit of received is separate.
+	protected, probation, received shelf
 
 	tags    map[tagID]*tag
 	recent  []recentChange // the oldest first
@@ -100,7 +105,7 @@ type store struct {
 
 func newStore(maxBytes int64) *store {
 	s := &store{maxBytes: maxBytes, tags: make(map[tagID]*tag), stamps: make(map[tagID]uint64)}
-	for _, sh := range []*shelf{&s.own, &s.received} {
+	for _, sh := range []*shelf{&s.protected, &s.probation, &s.received} {
 		onRemoval := func(_ string, e *entry) {
 			sh.bytes -= e.bytes
 			for _, t := range e.tags {
@@ -151,7 +156,10 @@ func (s *store) find(key string, unmarshal func([]byte) (Value, error)) (*entry,
 func (s *store) findAny(key string) (*entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.findLocked(key, &s.own, &s.received)
+	if e, ok := s.probation.entries.Peek(key); ok && s.isCurrentLocked(e) {
+		s.protectLocked(&s.probation, key, e)
+	}
+	return s.findLocked(key, &s.protected, &s.probation, &s.received)
 }
 
 func (s *store) findLocked(key string, shelves ...*shelf) (*entry, error) {
@@ -174,17 +182,22 @@ func (s *store) adopt(key string, received *entry, value Value) (*entry, error) 
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if present, _ := s.received.entries.Peek(key); present != received {
-		return s.findLocked(key, &s.own) // another caller was faster, or its tags are released
+		return s.findLocked(key, &s.protected) // another caller was faster, or its tags are released
 	}
 	e := *received
 	e.value, e.encoded = value, nil
 	e.bytes += value.Size() - int64(len(received.encoded))
+	s.protectLocked(&s.received, key, &e)
+	return &e, nil
+}
+
+// protectLocked replaces the entry on a shelf by a protected one with the same tags.
+func (s *store) protectLocked(from *shelf, key string, e *entry) {
 	for _, t := range e.tags {
 		t.users++
 	}
-	s.received.entries.Remove(key)
-	s.addLocked(&s.own, key, &e)
-	return &e, nil
+	from.entries.Remove(key)
+	s.addLocked(&s.protected, key, e)
 }
 
 // isCurrent reports whether an entry that find has returned is still valid, after a poll that has
@@ -193,7 +206,7 @@ func (s *store) isCurrent(key string, e *entry) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	// The tags of an entry that was removed no longer change.
-	present, _ := s.own.entries.Peek(key)
+	present, _ := s.protected.entries.Peek(key)
 	return present == e && s.isCurrentLocked(e) && e.loadedAt <= s.mark.clock
 }
 
@@ -212,8 +225,10 @@ func (s *store) keep(r loaded, neededPoll uint64) bool {
 		return false
 	}
 	// A hit may be waiting for a poll, after which it needs the same entry.
-	if present, ok := s.own.entries.Peek(r.key); ok && s.isCurrentLocked(present) && present.loadedAt <= s.mark.clock {
-		return false
+	for _, sh := range []*shelf{&s.protected, &s.probation} {
+		if present, ok := sh.entries.Peek(r.key); ok && s.isCurrentLocked(present) && present.loadedAt <= s.mark.clock {
+			return false
+		}
 	}
 
 	e := &entry{value: r.value, encoded: r.encoded, loadedAt: r.mark.clock, neededPoll: neededPoll}
@@ -228,7 +243,8 @@ func (s *store) keep(r loaded, neededPoll uint64) bool {
 	}
 	e.bytes += r.value.Size()
 	s.received.entries.Remove(r.key)
-	s.addLocked(&s.own, r.key, e)
+	s.protected.entries.Remove(r.key)
+	s.addLocked(&s.probation, r.key, e)
 	return true
 }
 
@@ -236,14 +252,27 @@ func (s *store) addLocked(sh *shelf, key string, e *entry) {
 	sh.entries.Remove(key) // Add would not release the former entry
 	sh.entries.Add(key, e)
 	sh.bytes += e.bytes
-	s.trimLocked(sh)
+	s.trimLocked()
 }
 
-func (s *store) trimLocked(sh *shelf) {
-	for sh.bytes > s.maxBytes {
-		sh.entries.RemoveOldest()
-		sh.evictions++
+func (s *store) trimLocked() {
+	for s.received.bytes > s.maxBytes {
+		s.received.evict()
 	}
+	for s.protected.bytes+s.probation.bytes > s.maxBytes {
+		// The newest result gets its chance of a hit, even if it alone exceeds the share.
+		isOverShare := s.probation.bytes > s.maxBytes/probationShare && s.probation.entries.Len() > 1
+		if isOverShare || s.probation.bytes > s.maxBytes {
+			s.probation.evict()
+		} else {
+			s.protected.evict()
+		}
+	}
+}
+
+func (sh *shelf) evict() {
+	sh.entries.RemoveOldest()
+	sh.evictions++
 }
 
 // advance applies the changes up to a later clock of the same epoch.
@@ -285,7 +314,8 @@ func (s *store) reset(epoch string, clock uint64) {
 }
 
 func (s *store) dropLocked() {
-	s.own.entries.Purge()
+	s.protected.entries.Purge()
+	s.probation.entries.Purge()
 	s.received.entries.Purge()
 	s.mark.drops++
 }
@@ -320,16 +350,20 @@ func (s *store) resize(maxBytes int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.maxBytes = maxBytes
-	s.trimLocked(&s.own)
-	s.trimLocked(&s.received)
+	s.trimLocked()
 }
 
 func (s *store) usage() (own, received Usage) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.own.usage(), s.received.usage()
+	return usageOf(&s.protected, &s.probation), usageOf(&s.received)
 }
 
-func (sh *shelf) usage() Usage {
-	return Usage{Entries: sh.entries.Len(), Bytes: sh.bytes, Evictions: sh.evictions}
+func usageOf(shelves ...*shelf) (sum Usage) {
+	for _, sh := range shelves {
+		sum.Entries += sh.entries.Len()
+		sum.Bytes += sh.bytes
+		sum.Evictions += sh.evictions
+	}
+	return sum
 }
