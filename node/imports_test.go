@@ -32,7 +32,8 @@ var (
 		"internal/tlsfault",
 	}
 	inNode = slices.Concat(inStore, inTransport, inMembership, []string{
-		"node", "node/internal/", "hashring", "internal/certfile", "internal/logqueue", "internal/querykey", "internal/textfile",
+		"node", "node/internal/", "hashring", "internal/certfile", "internal/logqueue", "internal/querykey", "internal/setting",
+		"internal/textfile",
 	})
 )
 
@@ -90,7 +91,7 @@ var innerImports = map[string]string{
 	"peers":        "hashring hlc membership relay task tlsfault transport",
 	"peerstest":    "hashring membership peers transport",
 	"relay":        "task tlsfault transport",
-	"secrets":      "certfile task textfile",
+	"secrets":      "certfile setting task textfile",
 	"snapshot":     "expiry handoff hlc keystate lru message meter pb peers task tenure visibility",
 	"standing":     "membership peers",
 	"tenure":       "hashring hlc journal lru machine membership message missed ownership pb peers quorum recheck roster slow standing strays task",

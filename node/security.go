@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
 	"github.com/p2pcache/p2pcache/node/internal/pool"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
@@ -16,7 +17,7 @@ import (
 
 // MaxSecrets is the maximum number of secrets that a node accepts at once, including the one in
 // use.
-const MaxSecrets = secrets.Max
+const MaxSecrets = setting.MaxSecrets
 
 // ParseSecrets parses the contents of a secret file, in the format of the p2pcache command's
 // --secret-file: one secret per line, with surrounding white space ignored. The text may be UTF-16
@@ -25,7 +26,7 @@ const MaxSecrets = secrets.Max
 // ParseSecrets fails if there is no secret. It also rejects content that is probably not meant to
 // be part of a secret: NUL bytes, comments, quotes around a secret, and NAME=secret. The error
 // never contains a secret.
-func ParseSecrets(text []byte) ([][]byte, error) { return secrets.Parse(text) }
+func ParseSecrets(text []byte) ([][]byte, error) { return setting.ParseSecrets(text) }
 
 // initSecurity derives the keys, and reads the files for TLS.
 func (n *Node) initSecurity() error {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/bench"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -41,11 +42,11 @@ func newBenchCommand() *cobra.Command {
 		"  p2pcache bench pages --keys 1000000 --zipf 1.1 --callers 256 --spread --plot times.svg\n" +
 		"  p2pcache bench pages --rate 20000 --json"
 	flags := cmd.Flags()
-	flags.Var(config.ParsedVar(&f.cfg.Keys.Count, "10000", "N", config.ParseCount(bench.MaxKeys)), "keys", "number of distinct keys")
+	flags.Var(config.ParsedVar(&f.cfg.Keys.Count, "10000", "N", setting.ParseCount(bench.MaxKeys)), "keys", "number of distinct keys")
 	flags.StringVar(&f.cfg.Keys.Prefix, "prefix", f.cfg.Keys.Prefix, "key prefix; each key is this `TEXT` followed by a number")
 	flags.Var(config.ParsedVar(&f.cfg.Keys.Zipf, "0.99", "S", config.ParseNumber(10)), "zipf", "Zipf exponent of key popularity; 0: uniform")
-	flags.Var(config.ParsedVar(&f.cfg.Callers, "64", "N", config.ParseCount(1<<16)), "callers", "number of concurrent callers")
-	flags.Var(config.ParsedVar(&f.cfg.Duration, "10s", "DURATION", config.ParsePositiveDuration), "duration", "length of the run")
+	flags.Var(config.ParsedVar(&f.cfg.Callers, "64", "N", setting.ParseCount(1<<16)), "callers", "number of concurrent callers")
+	flags.Var(config.ParsedVar(&f.cfg.Duration, "10s", "DURATION", setting.ParsePositiveDuration), "duration", "length of the run")
 	flags.Var(config.ParsedVar(&f.cfg.Rate, "0", "N", config.ParseNumber(1e9)), "rate", "total requests per second; 0: unlimited")
 	flags.Var(config.ParsedVar(&f.cfg.Writes, "0", "FRACTION", config.ParseNumber(1)), "writes", "fraction of requests that are writes, from 0 to 1")
 	flags.Var(config.ParsedVar(&f.cfg.ValueBytes, "100B", "SIZE", config.ParseLength), "value-size", "size of the values written")

@@ -11,6 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/setting"
 )
 
 // completionTimeout limits how long a shell waits for the names of groups.
@@ -35,8 +36,8 @@ func completeArguments(usage string) cobra.CompletionFunc {
 
 // valuesOf lists the values of flags by the name of their argument.
 var valuesOf = map[string]string{
-	"FORMAT": config.LogConsole + " " + config.LogJSON, "LEVEL": config.LogLevels, "PROFILE": "lan wan local", "SPEC": "demo none file: http:// https://", "bool": "true false",
-	"ENCRYPTION": config.EncryptionModes,
+	"FORMAT": config.LogConsole + " " + config.LogJSON, "LEVEL": setting.LogLevels, "PROFILE": "lan wan local", "SPEC": "demo none file: http:// https://", "bool": "true false",
+	"ENCRYPTION": setting.EncryptionModes,
 }
 
 // completeValues makes a shell complete the values of all flags of a command and its subcommands.

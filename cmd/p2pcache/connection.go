@@ -16,6 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/internal/access"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -87,7 +88,7 @@ func printWarnings(cmd *cobra.Command, warnings []string) {
 }
 
 func defaultClientFlags() *clientFlags {
-	return &clientFlags{server: config.DefaultListen, timeout: defaultTimeout}
+	return &clientFlags{server: setting.DefaultListen, timeout: defaultTimeout}
 }
 
 // flags returns a flag set with the flags that can also be set in the environment.
@@ -99,7 +100,7 @@ func (c *clientFlags) flags() *pflag.FlagSet {
 	config.AddText(flags, &c.tokenFile, "token-file", "`FILE` with the client token, for clients without the cluster secret [$P2PCACHE_TOKEN_FILE]")
 	config.AddEncryptionFlag(flags, &c.encryption, "encrypt with the secret: auto, which warns if it cannot; required; or off [$P2PCACHE_ENCRYPTION]")
 	config.AddTLSFlags(flags, &c.tls)
-	flags.Var(config.ParsedVar(&c.timeout, defaultTimeout.String(), "DURATION", config.ParsePositiveDuration), "timeout", "how long to wait for a response [$P2PCACHE_TIMEOUT]")
+	flags.Var(config.ParsedVar(&c.timeout, defaultTimeout.String(), "DURATION", setting.ParsePositiveDuration), "timeout", "how long to wait for a response [$P2PCACHE_TIMEOUT]")
 	return flags
 }
 
@@ -108,7 +109,7 @@ type session struct {
 	clientFlags
 	cmd     *cobra.Command
 	args    []string
-	secrets config.Secrets
+	secrets setting.Secrets
 	token   string
 	client  *node.Client
 	pages   *access.Client
@@ -119,9 +120,9 @@ type session struct {
 }
 
 func (c clientFlags) run(cmd *cobra.Command, args []string, ask func(context.Context, *session) error) error {
-	secrets, err := config.ReadSecrets(c.secretFile)
+	secrets, err := setting.ReadSecrets("--secret-file", c.secretFile)
 	if err != nil {
-		return err
+		return mistake.Mark(err)
 	}
 	c.server = withPort(c.server)
 	useTLS, err := c.useTLS()
@@ -129,9 +130,9 @@ func (c clientFlags) run(cmd *cobra.Command, args []string, ask func(context.Con
 		return err
 	}
 	printWarnings(cmd, c.certificateWarnings())
-	token, err := config.ReadToken("--token-file", c.tokenFile)
+	token, err := setting.ReadToken("--token-file", c.tokenFile)
 	if err != nil {
-		return err
+		return mistake.Mark(err)
 	}
 	if err := c.checkEncryption(secrets); err != nil {
 		return err
@@ -157,7 +158,7 @@ func withPort(server string) string {
 	if _, _, err := net.SplitHostPort(server); err == nil || strings.Contains(server, "/") {
 		return server
 	}
-	_, port, _ := net.SplitHostPort(config.DefaultListen)
+	_, port, _ := net.SplitHostPort(setting.DefaultListen)
 	return net.JoinHostPort(strings.Trim(server, "[]"), port)
 }
 

@@ -3,10 +3,10 @@ package main
 import (
 	"fmt"
 
-	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -17,7 +17,7 @@ type connection struct {
 }
 
 // checkEncryption refuses --encryption required if there is nothing to encrypt with.
-func (c clientFlags) checkEncryption(secrets config.Secrets) error {
+func (c clientFlags) checkEncryption(secrets setting.Secrets) error {
 	if c.encryption == node.EncryptionRequired && secrets.Current() == nil && c.scheme() != "https://" {
 		return mistake.Errorf("--encryption required needs a secret or TLS; set --secret-file, or --tls-ca for a member with TLS")
 	}

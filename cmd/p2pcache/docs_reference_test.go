@@ -13,6 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/units"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/objects"
@@ -59,7 +60,7 @@ func plainValue(text string) string {
 	if _, err := strconv.ParseFloat(number, 64); err == nil {
 		return number
 	}
-	if d, err := units.ParseDuration(text); err == nil {
+	if d, err := setting.ParseDuration(text); err == nil {
 		return d.String()
 	}
 	if n, err := units.ParseSize(text); err == nil {

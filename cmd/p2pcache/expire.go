@@ -9,9 +9,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -34,7 +34,7 @@ func expireArguments(cmd *cobra.Command, args []string) error {
 	if len(args) < len(strings.Fields(expireUsage)) {
 		return argumentCountError(cmd, expireUsage, args)
 	}
-	if _, err := config.ParsePositiveDuration(args[len(args)-1]); err != nil {
+	if _, err := setting.ParsePositiveDuration(args[len(args)-1]); err != nil {
 		return mistake.Errorf("invalid TTL %q: %w", args[len(args)-1], err)
 	}
 	return checkGroupName(args[0])
@@ -43,7 +43,7 @@ func expireArguments(cmd *cobra.Command, args []string) error {
 // expire changes the life of all keys, even if that fails for some.
 func expire(ctx context.Context, s *session) error {
 	group, keys := s.args[0], s.args[1:len(s.args)-1]
-	ttl, err := config.ParsePositiveDuration(s.args[len(s.args)-1])
+	ttl, err := setting.ParsePositiveDuration(s.args[len(s.args)-1])
 	errs := []error{err} // nil, because the arguments were checked
 	for _, key := range keys {
 		if err := s.expire(ctx, group, key, ttl); err != nil {

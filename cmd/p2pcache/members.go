@@ -13,6 +13,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -43,7 +44,7 @@ func newMembersCommand() *cobra.Command {
 	var f membersFlags
 	cmd := newLongClientCommand("members", "", "List members and their problems, and check whether it is safe to stop one", f.run)
 	config.AddSwitch(cmd.Flags(), &f.wait, "wait", "wait until it is safe to stop the next member")
-	cmd.Flags().Var(config.ParsedVar(&f.expect, "", "COUNT", config.ParseCount(maxExpected)), "expect", "minimum number of members for a stop to be safe")
+	cmd.Flags().Var(config.ParsedVar(&f.expect, "", "COUNT", setting.ParseCount(maxExpected)), "expect", "minimum number of members for a stop to be safe")
 	cmd.Use = "members"
 	cmd.Aliases = []string{"ls"}
 	cmd.SuggestFor = []string{"nodes", "peers"}

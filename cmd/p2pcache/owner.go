@@ -11,6 +11,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/setting"
 )
 
 func newOwnerCommand() *cobra.Command {
@@ -20,7 +21,7 @@ func newOwnerCommand() *cobra.Command {
 	})
 	cmd.Long = "Show which member owns a key. With -n, also list the members that are next in line, in order."
 	cmd.Example = "  p2pcache owner scores Tom\n  p2pcache owner scores Tom -n 3 --json"
-	cmd.Flags().VarP(config.ParsedVar(&count, "1", "N", config.ParseCount(math.MaxInt32)), "count", "n", "number of members to list, starting with the owner")
+	cmd.Flags().VarP(config.ParsedVar(&count, "1", "N", setting.ParseCount(math.MaxInt32)), "count", "n", "number of members to list, starting with the owner")
 	return cmd
 }
 

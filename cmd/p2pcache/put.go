@@ -10,6 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -34,7 +35,7 @@ func newPutCommand() *cobra.Command {
 		"  curl -s http://example.com | p2pcache put pages home -\n" +
 		"  p2pcache put pages logo --file logo.png"
 	cmd.Flags().StringVar(&file, "file", "", "read the value from `FILE`")
-	cmd.Flags().Var(config.ParsedVar(&ttl, "", "DURATION", config.ParsePositiveDuration), "ttl", "time to live (default: the group's ttl)")
+	cmd.Flags().Var(config.ParsedVar(&ttl, "", "DURATION", setting.ParsePositiveDuration), "ttl", "time to live (default: the group's ttl)")
 	return cmd
 }
 

@@ -8,6 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/serve"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/units"
+	"github.com/p2pcache/p2pcache/internal/setting"
 )
 
 const serveHelp = `Run a cluster member. It joins the cluster through the seeds in --join, takes over its share of each group's keys, and hands off
@@ -23,7 +24,7 @@ followed by options, as in scores=64MiB,ttl=5m,replicas=2. A rolling restart can
 ` + config.GroupHelp + `
 
 SIZE can be a percentage, such as 50%, of the smallest of GOMEMLIMIT, the container's memory limit and the machine's memory.
-Durations are in ` + units.Durations + `.
+Durations are in ` + setting.DurationUnits + `.
 Sizes are in ` + units.Sizes + `.
 
 Origins, for --origin:

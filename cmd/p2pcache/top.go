@@ -16,6 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/terminal"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/top"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -40,8 +41,8 @@ func newTopCommand() *cobra.Command {
 	cmd.Long = topHelp
 	cmd.Example = "  p2pcache top\n  p2pcache top --group pages --interval 5s\n  p2pcache top --count 1 --json"
 	flags := cmd.Flags()
-	flags.Var(config.ParsedVar(&f.interval, "1s", "DURATION", config.ParsePositiveDuration), "interval", "refresh interval")
-	flags.Var(config.ParsedVar(&f.count, "", "N", config.ParseCount(1<<30)), "count", "exit after this many intervals (default: run until interrupted)")
+	flags.Var(config.ParsedVar(&f.interval, "1s", "DURATION", setting.ParsePositiveDuration), "interval", "refresh interval")
+	flags.Var(config.ParsedVar(&f.count, "", "N", setting.ParseCount(1<<30)), "count", "exit after this many intervals (default: run until interrupted)")
 	config.AddText(flags, &f.group, "group", "show only this `GROUP` (default: the sum of all groups)")
 	return cmd
 }

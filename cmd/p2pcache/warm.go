@@ -17,6 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/terminal"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/objects"
 )
@@ -52,7 +53,7 @@ func newWarmCommand() *cobra.Command {
 	cmd.Example = "  p2pcache warm pages keys.txt --rate 500 --resume keys.state\n" +
 		"  psql -Atc 'select id from users' | p2pcache warm users -"
 	flags := cmd.Flags()
-	flags.Var(config.ParsedVar(&f.cfg.Callers, "16", "N", config.ParseCount(1<<12)), "callers", "number of concurrent requests")
+	flags.Var(config.ParsedVar(&f.cfg.Callers, "16", "N", setting.ParseCount(1<<12)), "callers", "number of concurrent requests")
 	flags.Var(config.ParsedVar(&f.cfg.Rate, "0", "N", config.ParseNumber(1e9)), "rate", "keys per second; 0: unlimited")
 	flags.BoolVarP(&f.cfg.Null, "null", "0", false, "keys end with a NUL byte instead of a newline")
 	flags.StringVar(&f.resume, "resume", "", "checkpoint `FILE` for resuming an interrupted run")

@@ -5,7 +5,6 @@ import (
 	cryptorand "crypto/rand"
 	"crypto/tls"
 	"crypto/x509"
-	"encoding/binary"
 	"encoding/pem"
 	"os"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
+	"golang.org/x/text/encoding/unicode"
 
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 )
@@ -57,8 +57,8 @@ func TestCertificatesLoadHoweverTheirFilesWereSaved(t *testing.T) {
 		"lines of Windows": func(s string) string { return strings.ReplaceAll(s, "\n", "\r\n") },
 		"a mark":           func(s string) string { return mark + s },
 		"a mark, twice":    func(s string) string { return mark + s + mark + s },
-		"UTF-16":           func(s string) string { return in16(binary.LittleEndian, mark+s) },
-		"UTF-16, unmarked": func(s string) string { return in16(binary.BigEndian, s) },
+		"UTF-16":           func(s string) string { return in16(unicode.LittleEndian, mark+s) },
+		"UTF-16, unmarked": func(s string) string { return in16(unicode.BigEndian, s) },
 	} {
 		files := writeFiles(t, t.TempDir())
 		for _, path := range []string{files.Cert, files.Key, files.CA} {
@@ -127,4 +127,11 @@ func TestChangedFilesAreReadAgainUnlessTheyAreInvalid(t *testing.T) {
 			t.Error("the new files are not in use")
 		}
 	})
+}
+
+const mark = "\ufeff" // a byte order mark
+
+func in16(order unicode.Endianness, text string) string {
+	encoded, _ := unicode.UTF16(order, unicode.IgnoreBOM).NewEncoder().String(text)
+	return encoded
 }

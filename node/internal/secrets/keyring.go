@@ -12,6 +12,8 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+
+	"github.com/p2pcache/p2pcache/internal/setting"
 )
 
 // Keys are derived from one secret. There is one key for each purpose, and no key reveals another
@@ -48,15 +50,11 @@ func NewKeyring(use []byte, accept [][]byte) (Keyring, error) {
 			ring = append(ring, k)
 		}
 	}
-	if len(ring) > Max {
-		return nil, fmt.Errorf("too many secrets: got %d, the limit is %d", len(ring), Max)
+	if len(ring) > setting.MaxSecrets {
+		return nil, fmt.Errorf("too many secrets: got %d, the limit is %d", len(ring), setting.MaxSecrets)
 	}
 	return ring, nil
 }
-
-// Max is the largest number of secrets that a node accepts at the same time, with the one in
-// use.
-const Max = 4
 
 func deriveKeys(secret []byte) (Keys, error) {
 	gossip, err := hkdf.Key(sha256.New, secret, nil, "p2pcache gossip 1", sha256.Size)

@@ -12,10 +12,10 @@ import (
 // may be given more than once, or as a list in one text.
 type addressList struct{ to *[]string }
 
-// listItem matches a text between the separators of splitList.
+// listItem matches a text between the separators of setting.SplitList.
 var listItem = regexp.MustCompile(`[^,;\s]+`)
 
-// splitAddresses is like splitList, but a path may contain the separators. It ends only where
+// splitAddresses is like setting.SplitList, but a path may contain the separators. It ends only where
 // another path or a HOST:PORT begins.
 func splitAddresses(text string) (addrs []string) {
 	begin := 0 // of the last address

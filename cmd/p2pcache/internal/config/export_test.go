@@ -3,6 +3,7 @@ package config
 import (
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -42,4 +43,4 @@ func Resolve(args ...string) (Resolved, error) {
 var Synonyms = synonyms
 
 // OptionNames are the names of all options of groups and origins.
-var OptionNames = splitList("size," + groupOptions + "," + originOptions)
+var OptionNames = setting.SplitList("size," + groupOptions + "," + originOptions)

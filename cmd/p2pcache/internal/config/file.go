@@ -17,6 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/textfile"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/variables"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/yamldoc"
+	"github.com/p2pcache/p2pcache/internal/setting"
 )
 
 const (
@@ -124,9 +125,9 @@ func parseFile(text []byte) ([]entry, error) {
 	case top == nil, top.Kind == yaml.ScalarNode && top.Tag == "!!null":
 		return nil, nil
 	case top.Kind != yaml.MappingNode:
-		return nil, fmt.Errorf("line %d: the file must be a YAML mapping of settings, such as listen: %s", top.Line, DefaultListen)
+		return nil, fmt.Errorf("line %d: the file must be a YAML mapping of settings, such as listen: %s", top.Line, setting.DefaultListen)
 	}
-	return entriesOf(top, settingName)
+	return entriesOf(top, setting.Name)
 }
 
 // entriesOf returns the entries of a mapping. name turns keys that mean the same into one.

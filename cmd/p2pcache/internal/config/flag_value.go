@@ -1,22 +1,17 @@
 package config
 
 import (
-	"cmp"
-	"errors"
 	"fmt"
 	"math"
 	"slices"
 	"strconv"
 	"strings"
-	"time"
-	"unicode"
 
 	"github.com/dustin/go-humanize"
-	"github.com/rs/zerolog"
 	"github.com/spf13/pflag"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/units"
-	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/internal/setting"
 )
 
 // parsed is a flag value that is parsed by a function. So a wrong value gives the same helpful
@@ -74,12 +69,8 @@ func foldWords(text string, words []string) string {
 // may be given more than once.
 type textList struct{ to *[]string }
 
-func splitList(text string) []string {
-	return strings.FieldsFunc(text, func(r rune) bool { return r == ',' || r == ';' || unicode.IsSpace(r) })
-}
-
 // Set adds the texts.
-func (l textList) Set(text string) error { return l.add(splitList(text)) }
+func (l textList) Set(text string) error { return l.add(setting.SplitList(text)) }
 
 // Append adds one text. An empty one is left out.
 func (l textList) Append(text string) error { return l.add([]string{text}) }
@@ -108,27 +99,6 @@ func (l textList) String() string { return "[" + strings.Join(*l.to, ",") + "]" 
 // Type returns the name of the argument in help texts.
 func (l textList) Type() string { return "strings" }
 
-func parseBool(text string) (bool, error) {
-	switch strings.ToLower(text) {
-	case "true", "t", "yes", "y", "on", "1":
-		return true, nil
-	case "false", "f", "no", "n", "off", "0":
-		return false, nil
-	}
-	return false, errors.New("must be true or false")
-}
-
-// ParseCount returns a parser of whole numbers from 1 to most.
-func ParseCount(most int) func(string) (int, error) {
-	return func(text string) (int, error) {
-		n, err := strconv.Atoi(text)
-		if err != nil || n < 1 || n > most {
-			return 0, fmt.Errorf("must be an integer from 1 to %d", most)
-		}
-		return n, nil
-	}
-}
-
 // ParseNumber returns a parser of numbers from 0 to most.
 func ParseNumber(most float64) func(string) (float64, error) {
 	return func(text string) (float64, error) {
@@ -140,24 +110,6 @@ func ParseNumber(most float64) func(string) (float64, error) {
 	}
 }
 
-// parseDuration parses a duration of zero or more.
-func parseDuration(text string) (time.Duration, error) {
-	d, err := units.ParseDuration(text)
-	if err != nil {
-		return 0, errors.New("must be a duration such as 500ms, 30s or 1h30m (units: " + units.Durations + ")")
-	}
-	return d, nil
-}
-
-// ParsePositiveDuration parses a duration above zero.
-func ParsePositiveDuration(text string) (time.Duration, error) {
-	d, err := parseDuration(text)
-	if err == nil && d == 0 {
-		err = errors.New("must be a positive duration, such as 500ms, 30s or 5m")
-	}
-	return d, err
-}
-
 // parseSize returns a parser of sizes from 1 byte to most.
 func parseSize(most int64) func(string) (int64, error) {
 	return func(text string) (int64, error) {
@@ -167,51 +119,4 @@ func parseSize(most int64) func(string) (int64, error) {
 		}
 		return int64(n), nil
 	}
-}
-
-// oneOf returns a parser that accepts the words in a space-separated list, in any letter case.
-func oneOf(words string) func(string) (string, error) {
-	return func(text string) (string, error) {
-		for word := range strings.FieldsSeq(words) {
-			if strings.EqualFold(text, word) {
-				return word, nil
-			}
-		}
-		return "", fmt.Errorf("must be one of: %s", words)
-	}
-}
-
-// LogLevels are the values of --log-level.
-const LogLevels = "trace debug info warn error disabled"
-
-// otherLevels are the names that other programs have for levels.
-var otherLevels = map[string]string{"warning": "warn", "err": "error", "off": "disabled", "none": "disabled"}
-
-func parseLevel(text string) (zerolog.Level, error) {
-	text = cmp.Or(otherLevels[strings.ToLower(text)], text)
-	level, err := oneOf(LogLevels)(text)
-	if err != nil {
-		return 0, err
-	}
-	return zerolog.ParseLevel(level)
-}
-
-// parseGossipProfile parses a profile. Its durations may have all units.
-func parseGossipProfile(text string) (node.GossipProfile, error) {
-	var fields []string
-	for field := range strings.SplitSeq(strings.ToLower(text), ",") {
-		name, value, given := strings.Cut(field, "=")
-		name, value = settingName(name), strings.TrimSpace(value)
-		d, err := units.ParseDuration(value)
-		if err == nil && (strings.HasSuffix(name, "-interval") || strings.HasSuffix(name, "-timeout")) {
-			value = d.String()
-		}
-		if given {
-			name += "=" + value
-		}
-		if name != "" {
-			fields = append(fields, name)
-		}
-	}
-	return node.ParseGossipProfile(strings.Join(fields, ","))
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/yamldoc"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/setting"
 )
 
 // Keys of the file. groups and origin are mappings. group is a list of texts in the form that
@@ -89,7 +90,7 @@ func (r *fileReader) fail(e entry, err error) {
 
 // options returns the entries of a mapping whose keys are names of options.
 func (r *fileReader) options(e entry, want string) []entry {
-	return r.entries(e, want, func(key string) string { return withoutValue(settingName(key)) })
+	return r.entries(e, want, func(key string) string { return withoutValue(setting.Name(key)) })
 }
 
 // named returns the entries of a mapping whose keys are names that the user has chosen.
@@ -214,7 +215,7 @@ func (r *fileReader) group(e entry, name string) groupSetting {
 			continue
 		}
 		// An unknown option may be a misspelt size, which is one mistake and not two.
-		sized = sized || key == "size" || !slices.Contains(splitList(groupOptions), key)
+		sized = sized || key == "size" || !slices.Contains(setting.SplitList(groupOptions), key)
 		if v, ok := r.expanded(option); ok {
 			r.fail(option, setFileOption(&g, key, v))
 		}
@@ -226,7 +227,7 @@ func (r *fileReader) group(e entry, name string) groupSetting {
 }
 
 func setFileOption(g *groupSetting, key string, v filled) error {
-	names := append([]string{"size", OriginKey}, splitList(groupOptions)...)
+	names := append([]string{"size", OriginKey}, setting.SplitList(groupOptions)...)
 	if !slices.Contains(names, key) {
 		return unknownName("option", key, names)
 	}
@@ -261,8 +262,8 @@ func (r *fileReader) origin(e entry) (c origin.Config) {
 			c.RedirectHosts = r.hosts(option)
 		case key == "not-found":
 			c.NotFound = r.statuses(option)
-		case !slices.Contains(splitList(originOptions), key):
-			r.fail(option, unknownName("option", key, splitList(originOptions)))
+		case !slices.Contains(setting.SplitList(originOptions), key):
+			r.fail(option, unknownName("option", key, setting.SplitList(originOptions)))
 		default:
 			if v, ok := r.expanded(option); ok {
 				r.fail(option, v.explain(setOriginOption(&c, key, v.text)))
@@ -361,7 +362,7 @@ func (r *fileReader) statuses(e entry) (statuses []int) {
 func setOriginOption(c *origin.Config, key, value string) (err error) {
 	switch key {
 	case "timeout":
-		c.Timeout, err = ParsePositiveDuration(value)
+		c.Timeout, err = setting.ParsePositiveDuration(value)
 	case "retries":
 		c.Retries, err = parseRetries(value)
 	case "retry-budget":
@@ -378,7 +379,7 @@ func setOriginOption(c *origin.Config, key, value string) (err error) {
 		c.Region = value
 	case "path-style":
 		c.PathStyle = new(false)
-		*c.PathStyle, err = parseBool(value)
+		*c.PathStyle, err = setting.ParseBool(value)
 	}
 	return err
 }

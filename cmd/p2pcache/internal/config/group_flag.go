@@ -9,6 +9,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/objects"
 )
@@ -58,7 +59,7 @@ func (g *groupSetting) set(text string) error {
 	given := map[string]bool{}
 	for option := range strings.SplitSeq("size="+text, ",") {
 		key, value, _ := strings.Cut(option, "=")
-		key, value = settingName(key), strings.TrimSpace(value)
+		key, value = setting.Name(key), strings.TrimSpace(value)
 		if key == "" && value == "" {
 			continue
 		}
@@ -78,25 +79,25 @@ func (g *groupSetting) setOption(key, value string) (err error) {
 	case "size":
 		c.MaxBytes, err = parseGroupSize(value)
 	case "ttl":
-		c.TTL, err = parseDuration(value)
+		c.TTL, err = setting.ParseDuration(value)
 	case "jitter":
-		c.Jitter, err = parseDuration(value)
+		c.Jitter, err = setting.ParseDuration(value)
 	case "negative-ttl":
-		c.NegativeTTL, err = parseDuration(value)
+		c.NegativeTTL, err = setting.ParseDuration(value)
 	case "stale-for":
-		c.StaleFor, err = parseDuration(value)
+		c.StaleFor, err = setting.ParseDuration(value)
 	case "stale-if-error":
-		c.StaleIfError, err = parseDuration(value)
+		c.StaleIfError, err = setting.ParseDuration(value)
 	case "soft-timeout":
-		c.SoftTimeout, err = ParsePositiveDuration(value)
+		c.SoftTimeout, err = setting.ParsePositiveDuration(value)
 	case "hot-ttl":
 		c.HotTTL, err = parseHotTTL(value)
 	case "replicas":
-		c.Replicas, err = ParseCount(node.MaxReplicas)(value)
+		c.Replicas, err = setting.ParseCount(node.MaxReplicas)(value)
 	case "load-timeout":
-		c.LoadTimeout, err = ParsePositiveDuration(value)
+		c.LoadTimeout, err = setting.ParsePositiveDuration(value)
 	case "max-loads":
-		c.MaxLoads, err = ParseCount(math.MaxInt32)(value)
+		c.MaxLoads, err = setting.ParseCount(math.MaxInt32)(value)
 	case "max-key":
 		c.MaxKeyBytes, err = ParseLength(value)
 	case "max-value":
@@ -104,11 +105,11 @@ func (g *groupSetting) setOption(key, value string) (err error) {
 	case "refresh-ahead":
 		c.RefreshAhead, err = parseRefreshAhead(value)
 	case "expose-errors":
-		c.ExposeErrors, err = parseBool(value)
+		c.ExposeErrors, err = setting.ParseBool(value)
 	case "chunk":
 		g.Chunk, err = parseChunk(value)
 	default:
-		err = unknownName("option", key, splitList(groupOptions))
+		err = unknownName("option", key, setting.SplitList(groupOptions))
 	}
 	return err
 }
@@ -127,7 +128,7 @@ func parseChunk(text string) (int, error) {
 // parseHotTTL parses a duration. For 0 it returns -1, because 0 in node.GroupConfig means the
 // default.
 func parseHotTTL(text string) (time.Duration, error) {
-	d, err := parseDuration(text)
+	d, err := setting.ParseDuration(text)
 	if err == nil && d == 0 {
 		d = -1
 	}

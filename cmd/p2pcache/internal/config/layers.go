@@ -57,5 +57,5 @@ func (s Settings) source(name string) string {
 	if place, ok := s.sources[name]; ok {
 		return place
 	}
-	return "--" + name
+	return flagOf(name)
 }

@@ -106,7 +106,7 @@ func (s Settings) memcachedReach(addr string) (reach, error) {
 	if IsSocketPath(addr) {
 		return thisMachine, nil
 	}
-	switch at, err := s.resolve(addr); {
+	switch at, err := s.member().Resolve(addr); {
 	case err != nil || at == nil:
 		return unknownReach, err
 	case at.IP.IsLoopback():

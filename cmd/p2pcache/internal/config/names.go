@@ -5,16 +5,14 @@ import (
 	"strings"
 
 	"github.com/spf13/pflag"
+
+	"github.com/p2pcache/p2pcache/internal/setting"
 )
 
 // flagOfField has the names by which the node's messages call the fields of node.Config.
-var flagOfField = map[string]string{
-	"Listen": "--listen", "Gossip": "--gossip", "Advertise": "--advertise", "BasePath": "--base-path",
-	"AdvertiseGossip": "--advertise-gossip", "AllowForeignHTTP": "--allow-foreign-http",
-	"Weight": "--weight", "DrainTimeout": "--drain-timeout", "SnapshotMaxAge": "--snapshot-max-age",
-	"Secret": "--secret-file", "ClientToken": "--client-token-file", "RequireAuth": "--require-auth", "Insecure": "--insecure",
-	"MinMembers": "--min-members", "MaxMembers": "--max-members", "Encryption": "--encryption",
-}
+var flagOfField = setting.FieldNames(flagOf)
+
+func flagOf(name string) string { return "--" + name }
 
 // optionOfField is flagOfField for node.GroupConfig.
 var optionOfField = map[string]string{
@@ -23,16 +21,10 @@ var optionOfField = map[string]string{
 	"LoadTimeout": "load-timeout", "SoftTimeout": "soft-timeout", "RefreshAhead": "refresh-ahead", "Replicas": "replicas",
 }
 
-// settingName returns the name of a setting that may be written in another way: Drain_Timeout is
-// drain-timeout.
-func settingName(written string) string {
-	return strings.ToLower(strings.ReplaceAll(strings.TrimSpace(written), "_", "-"))
-}
-
-// NormalizeFlag applies settingName to flags. The plural of group is the key of the file, so it is
+// NormalizeFlag applies setting.Name to flags. The plural of group is the key of the file, so it is
 // accepted everywhere.
 func NormalizeFlag(_ *pflag.FlagSet, written string) pflag.NormalizedName {
-	name := settingName(written)
+	name := setting.Name(written)
 	if name == groupsKey {
 		name = GroupKey
 	}

@@ -4,19 +4,21 @@ import (
 	"errors"
 	"net"
 	"net/http"
+	"slices"
 
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/traces"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
 
 // Plan holds validated settings, and everything that serve derives from them.
 type Plan struct {
 	Settings
-	Secrets Secrets
+	Secrets setting.Secrets
 	Tokens  []string       // for outside clients; empty if they need none
 	Groups  []PlannedGroup // the groups of settings, with their loaders
 }
@@ -39,14 +41,15 @@ type PlannedGroup struct {
 func (s Settings) Plan(log zerolog.Logger) (Plan, error) {
 	s, err := s.validated()
 	errs := []error{err}
-	secrets, err := ReadSecrets(s.secretFile)
-	errs = append(errs, s.filled["secret-file"].used.HideError(err)) // the variable may hold the secret itself
+	member := s.member()
+	secrets, err := setting.ReadSecrets(s.source("secret-file"), s.secretFile)
+	errs = append(errs, s.hideVariables("secret-file", err)) // the variable may hold the secret itself
 	if err == nil {
-		errs = append(errs, checkAddresses(s, secrets.Current() != nil))
+		errs = append(errs, mistake.Mark(member.CheckAddresses()))
 	}
-	tokens, err := readClientTokens(s.source("client-token-file"), s.clientTokenFile)
-	errs = append(errs, s.filled["client-token-file"].used.HideError(err))
-	errs = append(errs, s.checkAuth(), s.filled["tls-key"].used.HideError(s.checkTLS()), s.checkMemcached(), s.checkReloadSocket())
+	tokens, err := setting.ReadClientTokens(s.source("client-token-file"), s.clientTokenFile)
+	errs = append(errs, s.hideVariables("client-token-file", err), mistake.Mark(member.CheckAuth()))
+	errs = append(errs, s.hideVariables("tls-key", member.CheckTLS(s.TLSFiles.Config)), s.checkMemcached(), s.checkReloadSocket())
 	groups, err := s.planGroups(log)
 	errs = append(errs, err)
 	p := Plan{s, secrets, tokens, groups}
@@ -56,35 +59,31 @@ func (s Settings) Plan(log zerolog.Logger) (Plan, error) {
 	return p, p.checkNode()
 }
 
+func (s Settings) member() setting.Member {
+	return setting.Member{
+		Listen: s.Listen, Gossip: s.Gossip, Advertise: s.Advertise, Admin: s.Admin, ClientListen: s.ClientListen,
+		Memcached: slices.DeleteFunc(slices.Clone(s.Memcached.Addrs), IsSocketPath), Join: s.Join,
+		SecretFile: s.secretFile, ClientTokenFile: s.clientTokenFile,
+		TLSCert: s.TLSFiles.Cert, TLSKey: s.TLSFiles.Key, TLSCA: s.TLSFiles.CA,
+		Insecure: s.Insecure, AllowForeignHTTP: s.AllowForeignHTTP, RequireAuth: s.RequireAuth,
+		HasPeers: len(s.Peers) > 0, OtherMachine: s.OtherMachine, Source: s.source,
+	}
+}
+
+// hideVariables returns the error of a setting without the contents of its variables.
+func (s Settings) hideVariables(name string, err error) error {
+	return s.filled[name].used.HideError(mistake.Mark(err))
+}
+
+// WarnAboutSecrets logs a warning for secrets that are easy to learn.
+func (p Plan) WarnAboutSecrets(log zerolog.Logger) {
+	p.member().WarnAboutSecrets(log, p.Secrets, p.Tokens)
+}
+
 // checkNode reports settings that the node would refuse at its start.
 func (p Plan) checkNode() error {
 	if err := p.NodeConfig(nil, nil, zerolog.Nop()).Check(); err != nil {
 		return mistake.Errorf("%w", err)
-	}
-	return nil
-}
-
-// checkAuth refuses --require-auth if nobody could pass the check. That is so without a secret or a
-// token. Other members can prove themselves only with a secret.
-func (s Settings) checkAuth() error {
-	switch {
-	case !s.RequireAuth || s.secretFile != "":
-		return nil
-	case s.clientTokenFile == "":
-		return mistake.Errorf("%s needs a secret or a token to authenticate clients; set --secret-file FILE or --client-token-file FILE", s.source("require-auth"))
-	case len(s.Join) > 0 || len(s.Peers) > 0:
-		return mistake.Errorf("%s: members need the cluster secret to authenticate to each other; set --secret-file FILE", s.source("require-auth"))
-	}
-	return nil
-}
-
-// checkTLS reads the certificates to report what is wrong with them. The node reads them again.
-func (s Settings) checkTLS() error {
-	if s.TLSFiles.CA != "" && s.TLSFiles.Cert == "" {
-		return mistake.Errorf("%s: requires a server certificate; set --tls-cert FILE and --tls-key FILE", s.source("tls-ca"))
-	}
-	if _, err := s.TLSFiles.Config(); err != nil {
-		return mistake.Errorf("%s: %w", s.source("tls-cert"), err)
 	}
 	return nil
 }
@@ -100,20 +99,13 @@ func (s Settings) validated() (Settings, error) {
 		errs = append(errs, mistake.Errorf("%s cannot be combined with %s: all members of a static list have the same weight", s.source("peers"), s.source("weight")))
 	case len(s.Peers) > 0 && s.MinMembers > 1:
 		errs = append(errs, mistake.Errorf("%s requires gossip: use --join instead of %s", s.source("min-members"), s.source("peers")))
-	case s.Gossip == NoGossip && len(s.Join) > 0:
-		errs = append(errs, mistake.Errorf("%s requires gossip; remove %s %s, or list all members with --peers instead", s.source("join"), s.source("gossip"), NoGossip))
+	case s.Gossip == setting.NoGossip && len(s.Join) > 0:
+		errs = append(errs, mistake.Errorf("%s requires gossip; remove %s %s, or list all members with --peers instead", s.source("join"), s.source("gossip"), setting.NoGossip))
 	}
 	if len(s.Peers) > 0 {
-		s.Gossip = NoGossip
+		s.Gossip = setting.NoGossip
 	}
-	for _, seed := range s.Join {
-		if len(errs) > maxProblems {
-			break
-		}
-		if err := node.CheckSeed(seed); err != nil {
-			errs = append(errs, mistake.Errorf("%s %q: %w", s.source("join"), seed, err))
-		}
-	}
+	errs = append(errs, mistake.Mark(s.member().CheckSeeds()))
 	for _, peer := range s.Peers {
 		if err := node.CheckPeer(peer, s.TLSFiles != node.TLSFiles{}); err != nil {
 			errs = append(errs, mistake.Errorf("%s: %w", s.source("peers"), err))
@@ -189,7 +181,7 @@ func (p Plan) NodeConfig(l net.Listener, pages http.Handler, log zerolog.Logger)
 	if l != nil {
 		c.Listen, c.Listener = "", l
 	}
-	if c.Gossip == NoGossip {
+	if c.Gossip == setting.NoGossip {
 		c.Gossip = ""
 	}
 	c.Secret, c.AcceptSecrets = p.Secrets.Current(), p.Secrets.Others()

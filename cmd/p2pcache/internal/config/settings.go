@@ -3,7 +3,6 @@
 package config
 
 import (
-	"fmt"
 	"strconv"
 
 	"github.com/rs/zerolog"
@@ -11,19 +10,11 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// Defaults of serve.
-const (
-	DefaultListen   = "127.0.0.1:9999"
-	defaultGossip   = "127.0.0.1:7946"
-	defaultLogLevel = "info"
-
-	// NoGossip is the value of --gossip for a node that does not gossip. The ready line shows it as
-	// well.
-	NoGossip = "off"
-)
+const defaultLogLevel = "info"
 
 // Values of --log-format.
 const (
@@ -67,8 +58,8 @@ type Settings struct {
 func Default() Settings {
 	return Settings{
 		Config: node.Config{
-			Listen:        DefaultListen,
-			Gossip:        defaultGossip,
+			Listen:        setting.DefaultListen,
+			Gossip:        setting.DefaultGossip,
 			Cluster:       node.DefaultCluster,
 			Weight:        node.DefaultWeight,
 			GossipProfile: node.GossipLAN(),
@@ -94,9 +85,9 @@ func (s *Settings) Flags() *pflag.FlagSet {
 	s.Memcached.addFlags(flags)
 	AddText(flags, &s.ConfigFile, FileFlag, "YAML configuration `FILE`; flags and environment variables override it")
 	AddText(flags, &s.ReloadSocket, ReloadSocketFlag, "`PATH` of a Unix socket on which \"p2pcache config reload\" requests a reload and gets its outcome (default: none)")
-	flags.Var(ParsedVar(&s.LogFormat, LogConsole, "FORMAT", oneOf(LogConsole+" "+LogJSON)), "log-format",
+	flags.Var(ParsedVar(&s.LogFormat, LogConsole, "FORMAT", setting.OneOf(LogConsole+" "+LogJSON)), "log-format",
 		"log format: console or json")
-	flags.Var(ParsedVar(&s.LogLevel, defaultLogLevel, "LEVEL", parseLevel), "log-level", "minimum log level: "+LogLevels)
+	flags.Var(ParsedVar(&s.LogLevel, defaultLogLevel, "LEVEL", setting.ParseLevel), "log-level", "minimum log level: "+setting.LogLevels)
 	return flags
 }
 
@@ -104,36 +95,28 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 	AddText(flags, &s.Name, "name", "unique member `NAME`; keep it across restarts to keep the same keys (default: the advertised address)")
 	AddText(flags, &s.Listen, "listen", "`HOST:PORT` for requests from members and clients; port 0 picks a free port")
 	AddText(flags, &s.Admin, "admin", "serve the admin dashboard and metrics on `HOST:PORT` instead of --listen, and add pprof profiles (default: no profiles)")
-	AddText(flags, &s.Gossip, "gossip", "`IP:PORT` for gossip, over UDP and TCP; port 0 picks a free port; off disables gossip", NoGossip)
+	AddText(flags, &s.Gossip, "gossip", "`IP:PORT` for gossip, over UDP and TCP; port 0 picks a free port; off disables gossip", setting.NoGossip)
 	AddText(flags, &s.Advertise, "advertise", "`IP`, or HOST:PORT, at which other members reach this one (default: the bound address)")
 	AddText(flags, &s.AdvertiseGossip, "advertise-gossip", "`HOST:PORT` at which other members reach --gossip, if its port is mapped; either part may be omitted (default: the IP of --advertise, the port of --gossip)")
 	AddText(flags, &s.BasePath, "base-path", "URL `PATH` for requests between members (default: /_gocache/, which is always served too)")
 	flags.Var(textList{&s.Join}, "join", "seeds: the gossip addresses, `HOST:PORT,...`, of one or more members, or DNS names with their addresses or SRV records")
 	flags.Var(textList{&s.Peers}, "peers", "static list of all members, `http://HOST:PORT,...`, instead of gossip; members are named by their addresses")
 	AddText(flags, &s.Cluster, "cluster", "cluster `LABEL`, the same on all members; gossip with a different label is rejected")
-	flags.Var(ParsedVar(&s.GossipProfile, "lan", "PROFILE", parseGossipProfile), "gossip-profile",
+	flags.Var(ParsedVar(&s.GossipProfile, "lan", "PROFILE", setting.ParseGossipProfile), "gossip-profile",
 		"failure detection timing: lan, wan or local, with optional overrides, as in wan,probe-interval=2s")
-	flags.Var(ParsedVar(&s.MinMembers, "0", "N", parseMinMembers), "min-members",
+	flags.Var(ParsedVar(&s.MinMembers, "0", "N", setting.ParseMinMembers), "min-members",
 		"quorum: serve cached entries and accept writes only while in contact with this many members; more than half prevents split brain; reloaded on SIGHUP")
 	AddSwitch(flags, &s.UncleanRecovery, "unclean-recovery",
 		"keep the entries of groups without an origin after a crash has ended the quorum, at the risk of stale reads")
-	flags.Var(ParsedVar(&s.MaxMembers, strconv.Itoa(node.MaxMembers), "N", ParseCount(node.MaxMembers)), "max-members",
+	flags.Var(ParsedVar(&s.MaxMembers, strconv.Itoa(node.MaxMembers), "N", setting.ParseCount(node.MaxMembers)), "max-members",
 		"maximum cluster size; further members are rejected")
 	AddText(flags, &s.Zone, "zone", "this member's `ZONE`, such as a rack or data centre; a key's first replica is placed in a different zone than its owner")
-	flags.Var(ParsedVar(&s.Weight, "1", "N", ParseCount(node.MaxWeight)), "weight", "this member's share of the keys, relative to the other members' weights")
-	flags.Var(ParsedVar(&s.DrainTimeout, node.DefaultDrainTimeout.String(), "DURATION", ParsePositiveDuration), "drain-timeout",
+	flags.Var(ParsedVar(&s.Weight, "1", "N", setting.ParseCount(node.MaxWeight)), "weight", "this member's share of the keys, relative to the other members' weights")
+	flags.Var(ParsedVar(&s.DrainTimeout, node.DefaultDrainTimeout.String(), "DURATION", setting.ParsePositiveDuration), "drain-timeout",
 		"time limit for a graceful shutdown: handoff, snapshot and leaving the cluster")
 	AddText(flags, &s.SnapshotDir, "snapshot-dir", "`DIR` in which a stopping member saves the entries that it cannot hand off; one per member (default: none)")
-	flags.Var(ParsedVar(&s.SnapshotMaxAge, node.DefaultSnapshotMaxAge.String(), "DURATION", ParsePositiveDuration), "snapshot-max-age",
+	flags.Var(ParsedVar(&s.SnapshotMaxAge, node.DefaultSnapshotMaxAge.String(), "DURATION", setting.ParsePositiveDuration), "snapshot-max-age",
 		"do not restore a snapshot older than this")
-}
-
-func parseMinMembers(text string) (int, error) {
-	n, err := strconv.Atoi(text)
-	if err != nil || n < 0 || n > node.MaxMembers {
-		return 0, fmt.Errorf("must be an integer from 0 to %d", node.MaxMembers)
-	}
-	return n, nil
 }
 
 func (s *Settings) addGroupFlags(flags *pflag.FlagSet) {
@@ -162,6 +145,6 @@ func AddTLSFlags(flags *pflag.FlagSet, f *node.TLSFiles) {
 
 // AddSwitch adds a flag that may be given without a value to mean true.
 func AddSwitch(flags *pflag.FlagSet, to *bool, name, usage string) {
-	flags.Var(ParsedVar(to, "false", "bool", parseBool), name, usage)
+	flags.Var(ParsedVar(to, "false", "bool", setting.ParseBool), name, usage)
 	flags.Lookup(name).NoOptDefVal = "true"
 }

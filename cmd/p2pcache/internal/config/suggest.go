@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/agnivade/levenshtein"
+
+	"github.com/p2pcache/p2pcache/internal/setting"
 )
 
 // synonyms has the names that users of Consul, etcd, Redis, memcached or Cassandra would try. The
@@ -84,7 +86,7 @@ func stem(name string) string {
 // other programs call so, or else the same name with another suffix, such as secret-file for
 // secret, or else one that differs by a typo.
 func Nearest(written string, names []string) string {
-	written = settingName(written)
+	written = setting.Name(written)
 	if slices.Contains(names, written) {
 		return written
 	}

@@ -5,7 +5,7 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/units"
+	"github.com/p2pcache/p2pcache/internal/setting"
 )
 
 // expiry is when a value expires.
@@ -29,7 +29,7 @@ func expiryOf(seconds int64) (e expiry) {
 	}
 	if seconds > longestRelative {
 		now := time.Now()
-		e.ttl = time.Unix(min(seconds, now.Add(units.Longest).Unix()), 0).Sub(now)
+		e.ttl = time.Unix(min(seconds, now.Add(setting.Longest).Unix()), 0).Sub(now)
 	} else {
 		e.ttl = time.Duration(max(seconds, -1)) * time.Second
 	}

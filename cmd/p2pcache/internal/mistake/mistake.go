@@ -21,6 +21,22 @@ func Errorf(format string, args ...any) error {
 	return &Error{fmt.Errorf(format, args...)}
 }
 
+// Mark turns err, or each of the errors that are joined in it, into an Error. err may be nil.
+func Mark(err error) error {
+	joined, ok := err.(interface{ Unwrap() []error })
+	switch {
+	case err == nil:
+		return nil
+	case !ok:
+		return &Error{err}
+	}
+	var marked []error
+	for _, one := range joined.Unwrap() {
+		marked = append(marked, Mark(one))
+	}
+	return errors.Join(marked...)
+}
+
 // Silent is an error whose cause was already printed. It only sets the exit code.
 type Silent struct{ Err error }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/internal/certfile"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -198,7 +199,7 @@ func contentOf(files node.TLSFiles) (sum [sha256.Size]byte) {
 }
 
 // applySecrets replaces the secrets of the node and its pages.
-func (s *server) applySecrets(fresh config.Secrets) (changed bool, err error) {
+func (s *server) applySecrets(fresh setting.Secrets) (changed bool, err error) {
 	if slices.EqualFunc(fresh.All, s.plan.Secrets.All, bytes.Equal) {
 		return false, nil
 	}

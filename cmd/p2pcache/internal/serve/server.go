@@ -26,6 +26,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/traces"
 	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -405,7 +406,7 @@ func (s *server) readyLine() string {
 	return fmt.Sprintf("ready name=%s listen=%s gossip=%s", oneWord(s.node.Self().Name), s.listener.Addr(), s.gossipAddr())
 }
 
-func (s *server) gossipAddr() string { return cmp.Or(s.node.Self().GossipAddr, config.NoGossip) }
+func (s *server) gossipAddr() string { return cmp.Or(s.node.Self().GossipAddr, setting.NoGossip) }
 
 // oneWord returns text unchanged if it can be read from a list of NAME=VALUE pairs, and quoted
 // otherwise.

@@ -1,3 +1,4 @@
+// Package units parses sizes as people write them.
 package units
 
 import (
@@ -7,6 +8,9 @@ import (
 
 	"github.com/dustin/go-humanize"
 )
+
+// Sizes lists the units that are accepted, for messages and help.
+const Sizes = "KiB, MiB, GiB or TiB, and KB, MB, GB or TB; a number alone is bytes"
 
 // thousands matches a number whose commas separate thousands.
 var thousands = regexp.MustCompile(`^\d{1,3}(,\d{3})+(\D|$)`)

@@ -1,4 +1,4 @@
-package secrets
+package setting
 
 import (
 	"bytes"
@@ -12,8 +12,8 @@ import (
 	"github.com/p2pcache/p2pcache/internal/textfile"
 )
 
-// Parse is ParseSecrets of package node.
-func Parse(text []byte) ([][]byte, error) {
+// ParseSecrets is node.ParseSecrets.
+func ParseSecrets(text []byte) ([][]byte, error) {
 	text, err := textfile.Decode(text)
 	if err != nil {
 		return nil, err

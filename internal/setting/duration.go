@@ -1,5 +1,4 @@
-// Package units parses durations and sizes as people write them.
-package units
+package setting
 
 import (
 	"errors"
@@ -10,11 +9,8 @@ import (
 	"time"
 )
 
-// Durations and Sizes list the units that are accepted, for messages and help.
-const (
-	Durations = "ms, s, m, h, d or w; a number alone is seconds"
-	Sizes     = "KiB, MiB, GiB or TiB, and KB, MB, GB or TB; a number alone is bytes"
-)
+// DurationUnits lists the units that are accepted, for messages and help.
+const DurationUnits = "ms, s, m, h, d or w; a number alone is seconds"
 
 const day = 24 * time.Hour
 
@@ -51,7 +47,7 @@ func unitsByName(names map[time.Duration]string) map[string]time.Duration {
 // durationPart matches a number with its unit, and the blanks around them.
 var durationPart = regexp.MustCompile(`^\s*(\d+(?:\.\d*)?|\.\d+)\s*([\pLµ]*)\s*`)
 
-var errDuration = errors.New("invalid duration")
+var errDuration = errors.New("must be a duration such as 500ms, 30s or 1h30m (units: " + DurationUnits + ")")
 
 // ParseDuration parses a duration of zero or more, such as 500ms, 10 min, 1h30 or 2 days. A number
 // without a unit is in seconds. It returns at most Longest.
@@ -87,4 +83,13 @@ func unitOf(name string, last time.Duration) time.Duration {
 		return nextUnit[last]
 	}
 	return 0
+}
+
+// ParsePositiveDuration parses a duration above zero.
+func ParsePositiveDuration(text string) (time.Duration, error) {
+	d, err := ParseDuration(text)
+	if err == nil && d == 0 {
+		err = errors.New("must be a positive duration, such as 500ms, 30s or 5m")
+	}
+	return d, err
 }

@@ -1,4 +1,4 @@
-package secrets_test
+package setting_test
 
 import (
 	"encoding/base64"
@@ -10,7 +10,7 @@ import (
 	"testing"
 	"unicode/utf16"
 
-	"github.com/p2pcache/p2pcache/node/internal/secrets"
+	"github.com/p2pcache/p2pcache/internal/setting"
 )
 
 const (
@@ -30,12 +30,12 @@ func TestASecretIsTheSameHoweverItsFileWasSaved(t *testing.T) {
 		"UTF-16, little, unmarked":    in16(binary.LittleEndian, plain+"\r\n"),
 		"UTF-16, big endian,unmarked": in16(binary.BigEndian, plain+"\n"),
 	} {
-		all, err := secrets.Parse([]byte(text))
+		all, err := setting.ParseSecrets([]byte(text))
 		if err != nil || len(all) != 1 || string(all[0]) != plain {
 			t.Errorf("%s: %q, error %v; want %q", name, all, err, plain)
 		}
 	}
-	got, err := secrets.Parse([]byte("new\n\n" + mark + "old\r\n"))
+	got, err := setting.ParseSecrets([]byte("new\n\n" + mark + "old\r\n"))
 	if err != nil || !slices.EqualFunc(got, []string{"new", "old"}, func(b []byte, s string) bool { return string(b) == s }) {
 		t.Errorf("%q, error %v; want new and old", got, err)
 	}
@@ -79,7 +79,7 @@ func TestWhatWouldBeTakenForASecretByMistakeIsRefused(t *testing.T) {
 		"SECRET=":                          "line 1 has the form NAME=value",
 		in16(binary.LittleEndian, mark+"token="+plain): "line 1 has the form NAME=value",
 	} {
-		all, err := secrets.Parse([]byte(text))
+		all, err := setting.ParseSecrets([]byte(text))
 		if err == nil || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), plain) {
 			t.Errorf("%q: %q, error %v; want an error with %q and no secret", text, all, err, want)
 		}
@@ -120,7 +120,7 @@ func TestWhatToolsPrintIsASecret(t *testing.T) {
 	} {
 		for range 2000 {
 			secret := generate()
-			got, err := secrets.Parse([]byte(secret + "\n"))
+			got, err := setting.ParseSecrets([]byte(secret + "\n"))
 			if err != nil || len(got) != 1 || string(got[0]) != secret {
 				t.Fatalf("%s: %q is read as %q, error %v", tool, secret, got, err)
 			}
@@ -129,7 +129,7 @@ func TestWhatToolsPrintIsASecret(t *testing.T) {
 	for _, secret := range []string{
 		"//8AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA=", "//8AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA", "uo4eithoh=G2aeNaich",
 	} {
-		if _, err := secrets.Parse([]byte(secret + "\n#x!" + secret)); err != nil {
+		if _, err := setting.ParseSecrets([]byte(secret + "\n#x!" + secret)); err != nil {
 			t.Errorf("%s: %v", secret, err)
 		}
 	}
@@ -140,7 +140,7 @@ func FuzzParse(f *testing.F) {
 		f.Add([]byte(text))
 	}
 	f.Fuzz(func(t *testing.T, text []byte) {
-		all, err := secrets.Parse(text)
+		all, err := setting.ParseSecrets(text)
 		if (err == nil) != (len(all) > 0) {
 			t.Fatalf("%d secrets, error %v", len(all), err)
 		}

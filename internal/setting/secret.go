@@ -1,0 +1,165 @@
+package setting
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"runtime"
+	"slices"
+
+	"github.com/rs/zerolog"
+)
+
+// MaxSecrets is node.MaxSecrets.
+const MaxSecrets = 4
+
+// maxSecretBytes limits the size of a file with secrets. A larger file was probably named by
+// mistake.
+const maxSecretBytes = 64 << 10
+
+// Secrets are the secrets in a file, one on each line, without surrounding white space. The first
+// is in use. The others are accepted as well, from members that still use the old secret or already
+// use the next one.
+type Secrets struct {
+	All [][]byte
+
+	// recoded reports whether the file is in UTF-16 or begins with a byte order mark. Commit
+	// dce5e7b reads another secret from such a file.
+	recoded bool
+}
+
+// Current returns the secret in use, or nil if there is none.
+func (s Secrets) Current() []byte {
+	if len(s.All) == 0 {
+		return nil
+	}
+	return s.All[0]
+}
+
+// Others returns the secrets that are accepted as well.
+func (s Secrets) Others() [][]byte { return s.All[min(1, len(s.All)):] }
+
+// ReadSecrets reads the secrets in path. place names the setting. If path is empty, there are none.
+func ReadSecrets(place, path string) (Secrets, error) {
+	if path == "" {
+		return Secrets{}, nil
+	}
+	s, err := readSecretFile(path)
+	if err == nil && len(s.All) > MaxSecrets {
+		err = fmt.Errorf("the file must have at most %[2]d secrets, one per line with the active one first, got %[1]d", len(s.All), MaxSecrets)
+	}
+	if err != nil {
+		return Secrets{}, fmt.Errorf("%s %s: %w", place, path, err)
+	}
+	return s, nil
+}
+
+// ReadToken reads the token in path, which the flag named by place gives. If path is empty, there
+// is none.
+func ReadToken(place, path string) (string, error) {
+	if path == "" {
+		return "", nil
+	}
+	token, err := readSecretFile(path)
+	if err == nil && len(token.All) > 1 {
+		err = fmt.Errorf("the file must have exactly one token, got %d lines", len(token.All))
+	}
+	if err != nil {
+		return "", fmt.Errorf("%s %s: %w", place, path, err)
+	}
+	return string(token.Current()), nil
+}
+
+// ReadClientTokens reads the tokens that a member accepts, one on each line of path. place names
+// the flag. If path is empty, there are none.
+func ReadClientTokens(place, path string) (tokens []string, err error) {
+	if path == "" {
+		return nil, nil
+	}
+	lines, err := readSecretFile(path)
+	if err == nil && len(lines.All) > MaxSecrets {
+		err = fmt.Errorf("the file must have at most %[2]d tokens, one per line, got %[1]d", len(lines.All), MaxSecrets)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s %s: %w", place, path, err)
+	}
+	for _, line := range lines.All {
+		tokens = append(tokens, string(line))
+	}
+	return tokens, nil
+}
+
+func readSecretFile(path string) (Secrets, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return Secrets{}, errors.Unwrap(err) // the caller adds the path
+	}
+	defer file.Close()
+	text, err := io.ReadAll(io.LimitReader(file, maxSecretBytes+1))
+	if err != nil {
+		return Secrets{}, err
+	}
+	if len(text) > maxSecretBytes {
+		return Secrets{}, fmt.Errorf("the file exceeds the size limit of %d bytes; check that the path is correct", maxSecretBytes)
+	}
+	all, err := ParseSecrets(text)
+	if err != nil {
+		return Secrets{}, err
+	}
+	return Secrets{All: all, recoded: !bytes.Equal(firstLine(text), all[0])}, nil
+}
+
+// firstLine returns the secret that commit dce5e7b reads from text.
+func firstLine(text []byte) []byte {
+	line, _, _ := bytes.Cut(bytes.TrimSpace(text), []byte("\n"))
+	return bytes.TrimSpace(line)
+}
+
+// shortSecret is the length in bytes below which a secret or token causes a warning. An attacker
+// who has recorded a signed request can quickly test guesses against it.
+const shortSecret = 16
+
+// WarnAboutSecrets logs a warning for secrets that are easy to learn, and for files that other
+// releases read differently.
+func (m Member) WarnAboutSecrets(log zerolog.Logger, secrets Secrets, tokens []string) {
+	files := []struct{ what, path, text string }{
+		{"secret", m.SecretFile, string(secrets.Current())},
+		{"token", m.ClientTokenFile, shortest(tokens)},
+		{"private key", m.TLSKey, ""},
+	}
+	for _, f := range files {
+		if isShared(f.path) {
+			log.Warn().Str("file", f.path).Msgf("the %s file is readable by all users; restrict it with chmod 600", f.what)
+		}
+		if f.text != "" && len(f.text) < shortSecret {
+			log.Warn().Str("file", f.path).
+				Msgf("the %s is short enough to be guessed; generate a new one with openssl rand -base64 32", f.what)
+		}
+	}
+	if secrets.recoded {
+		log.Warn().Str("file", m.SecretFile).
+			Msg("the secret file has a byte order mark or is in UTF-16, so members of release 1 read a different " +
+				"secret from it and reject this member; save the file as plain UTF-8")
+	}
+}
+
+// shortest returns the shortest of some texts, or "" if there are none.
+func shortest(texts []string) string {
+	if len(texts) == 0 {
+		return ""
+	}
+	return slices.MinFunc(texts, func(a, b string) int { return len(a) - len(b) })
+}
+
+// isShared reports whether all users of the machine can read a file. Access for its group is
+// common, for example in Kubernetes, and does not count. On Windows these permission bits have no
+// meaning.
+func isShared(path string) bool {
+	if path == "" || runtime.GOOS == "windows" {
+		return false
+	}
+	info, err := os.Stat(path)
+	return err == nil && info.Mode().Perm()&0o004 != 0
+}
