@@ -15,6 +15,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
 	"github.com/p2pcache/p2pcache/node/internal/asynclog"
@@ -47,6 +48,11 @@ type Config struct {
 	// a free port. If empty, the node does not gossip: it runs standalone, or with a static member
 	// list from Node.SetPeers.
 	Gossip string
+
+	// Seeds are the gossip addresses of other members, in the forms that Node.Join accepts. They may
+	// include this member's own. Start joins them. New does not, and its node is not ready until
+	// Join is called. They require Gossip. If empty, the node waits for others to join it.
+	Seeds []string
 
 	// Advertise is the address at which other members reach this node. It is an IP, or a host:port
 	// if the HTTP port differs from Listen's, for example behind a proxy. If empty, it is the IP
@@ -195,9 +201,10 @@ type Config struct {
 	// return 404, except for the health and JSON endpoints that nodeadmin.Handler adds.
 	Fallback http.Handler
 
-	// Logger receives the node's log. The zero value discards it. To use log/slog, see Slog. The
-	// node logs asynchronously, and drops lines if 1,024 are queued. New and Close wait up to a
-	// second for their lines to be written.
+	// Logger receives the node's log. To use log/slog, see Slog. If it is zero, New discards the
+	// log, and Start writes warnings and errors to slog's default logger. The node logs
+	// asynchronously, and drops lines if 1,024 are queued. New and Close wait up to a second for
+	// their lines to be written.
 	Logger zerolog.Logger
 
 	// DrainTimeout limits the duration of Node.Leave: handing off entries, notifying the other
@@ -255,6 +262,7 @@ const MaxWeight = hashring.MaxWeight
 const MaxMembers = membership.DefaultMaxMembers
 
 func (c Config) withDefaults() Config {
+	c.Seeds = c.seeds()
 	if c.Weight == 0 {
 		c.Weight = DefaultWeight
 	}
@@ -305,6 +313,9 @@ func (c Config) validate() error {
 	if err := c.checkMinMembers(); err != nil {
 		errs = append(errs, fmt.Errorf("config: %w", err))
 	}
+	if len(c.Seeds) > 0 && c.Gossip == "" {
+		errs = append(errs, fmt.Errorf("config: %s requires gossip: set %s", c.nameOf("Seeds"), c.nameOf("Gossip")))
+	}
 	if c.SnapshotMaxAge < 0 {
 		errs = append(errs, fmt.Errorf("config: %s must be positive, got %v", c.nameOf("SnapshotMaxAge"), c.SnapshotMaxAge))
 	}
@@ -313,6 +324,9 @@ func (c Config) validate() error {
 	}
 	return errors.Join(errs...)
 }
+
+// seeds returns the items of the lists in Seeds.
+func (c Config) seeds() []string { return setting.SplitList(strings.Join(c.Seeds, ",")) }
 
 func (c Config) checkMinMembers() error {
 	name, most := c.nameOf("MinMembers"), cmp.Or(c.MaxMembers, MaxMembers)

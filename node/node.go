@@ -45,7 +45,7 @@ import (
 // closeGrace is how long Close waits for Loaders that ignore the end of their context.
 const closeGrace = 5 * time.Second
 
-// Node is this process's member of a cluster. Create one with [New], add caches to it with
+// Node is this process's member of a cluster. Create one with [Start], add caches to it with
 // [Node.NewGroup], and stop it with [Node.Leave] or [Node.Close]. It is safe for concurrent use.
 type Node struct {
 	cfg      Config

@@ -13,7 +13,7 @@ import (
 // A member is ready once it has joined, or has reason to believe that it is the first: it has no
 // seeds, or it is one of them and all others refuse the connection. A seed that is silent or
 // invalid, or a name that does not resolve, is no such reason. A member that is one of its seeds
-// waits for those for at most 30 s. Until [Node.Join] is called, a member has no seeds.
+// waits for those for at most 30 s. Its seeds are [Config.Seeds] and those of [Node.Join].
 //
 // Ready also fails
 //
@@ -64,6 +64,9 @@ func (n *Node) checkJoined() error {
 		return unready{ProblemUnreachable, err}
 	}
 	kind := cmp.Or(p.Kind, ProblemNotJoined)
+	if len(n.cfg.Seeds) > 0 && n.lastSeeds.Load() == nil {
+		return unready{kind, errors.New("this member has not tried its seeds; use node.Start, or call Node.Join")}
+	}
 	if err := n.cluster.Ready(); err != nil {
 		return unready{kind, err}
 	}

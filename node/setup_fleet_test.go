@@ -12,6 +12,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/rs/zerolog"
+
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -76,6 +78,12 @@ func podName(number int) string { return fmt.Sprintf("checkout-7d9f8b6c54-%05d",
 
 // start starts a pod that knows no other one.
 func (f *fleet) start() *pod {
+	p := f.startWithoutGroups()
+	f.createGroups(p)
+	return p
+}
+
+func (f *fleet) startWithoutGroups(seeds ...string) *pod {
 	f.mu.Lock()
 	number := f.started
 	f.started++
@@ -99,17 +107,21 @@ func (f *fleet) start() *pod {
 		f.dialed.Add(1)
 		return &countedConn{Conn: conn, open: &f.dialed}, nil
 	}
-	n, err := node.New(cfg)
+	cfg.Seeds, cfg.Logger = seeds, zerolog.Nop()
+	n, err := node.Start(f.t.Context(), cfg)
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	f.t.Cleanup(func() { n.Close() })
+	return &pod{Node: n, crashed: crashed}
+}
+
+func (f *fleet) createGroups(p *pod) {
 	for name, cfg := range f.groups {
-		if _, err := n.NewGroup(name, cfg); err != nil {
+		if _, err := p.NewGroup(name, cfg); err != nil {
 			f.t.Fatal(err)
 		}
 	}
-	return &pod{Node: n, crashed: crashed}
 }
 
 // add starts pods, and has them join at once.
@@ -129,6 +141,11 @@ func (f *fleet) join(p *pod) {
 			f.t.Error(err)
 		}
 	}
+	f.admit(p)
+}
+
+// admit lets calls go through a pod.
+func (f *fleet) admit(p *pod) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.serving = append(f.serving, p)

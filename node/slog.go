@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -20,16 +21,26 @@ func Slog(l *slog.Logger) zerolog.Logger {
 	if l == nil {
 		return zerolog.Nop()
 	}
-	w := slogWriter{l.Handler()}
+	w := slogWriter{l}
 	return zerolog.New(w).Sample(w)
 }
 
+// defaultLogger writes to the logger that is slog's default at the time of each line.
+func defaultLogger(level zerolog.Level) zerolog.Logger {
+	var w slogWriter
+	return zerolog.New(w).Sample(w).Level(level)
+}
+
 // slogWriter writes the events of zerolog, which are JSON objects, to a slog.Handler.
-type slogWriter struct{ to slog.Handler }
+type slogWriter struct {
+	to *slog.Logger // nil for the default one
+}
+
+func (w slogWriter) handler() slog.Handler { return cmp.Or(w.to, slog.Default()).Handler() }
 
 // Sample implements zerolog.Sampler. An event that is not sampled costs nothing.
 func (w slogWriter) Sample(level zerolog.Level) bool {
-	return w.to.Enabled(context.Background(), slogLevel(level))
+	return w.handler().Enabled(context.Background(), slogLevel(level))
 }
 
 // Write implements io.Writer.
@@ -57,7 +68,7 @@ func (w slogWriter) WriteLevel(level zerolog.Level, event []byte) (int, error) {
 	if err != nil {
 		return 0, err
 	}
-	return len(event), w.to.Handle(context.Background(), record)
+	return len(event), w.handler().Handle(context.Background(), record)
 }
 
 // slogLevel returns the level of slog for one of zerolog. Both space their levels evenly, so trace

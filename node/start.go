@@ -6,6 +6,9 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"reflect"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -28,6 +31,85 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
+
+// firstJoinTimeout keeps a silent seed from delaying the start of a program for long.
+const firstJoinTimeout = 5 * time.Second
+
+// Start starts a node like [New], and makes a first attempt to join [Config.Seeds]. ctx limits only
+// that attempt, which takes at most five seconds. Create the caches afterwards, then serve your
+// clients, and finally call [Node.Leave]. [ConfigFromEnv] returns a Config for any deployment.
+//
+// Start fails on a setting that can never work, such as a malformed seed, or a seed that is an HTTP
+// port. It is no error if the seeds are down, or reject the member, which may be their fault. The
+// node then logs a warning, serves alone and keeps trying, and [Node.Ready] says why it has not
+// joined.
+func Start(ctx context.Context, cfg Config) (*Node, error) {
+	if reflect.ValueOf(cfg.Logger).IsZero() {
+		cfg.Logger = defaultLogger(zerolog.WarnLevel)
+	}
+	if err := cfg.checkSeeds(); err != nil {
+		return nil, fmt.Errorf("node: config: %s: %w", cfg.nameOf("Seeds"), err)
+	}
+	n, err := New(cfg)
+	if err != nil || len(n.cfg.Seeds) == 0 {
+		return n, err
+	}
+	if err := n.joinSeeds(cmp.Or(ctx, context.Background())); err != nil {
+		return nil, errors.Join(err, n.Leave(context.Background())) // Close would discard a snapshot
+	}
+	return n, nil
+}
+
+// checkSeeds returns an error if no attempt to join the seeds could succeed.
+func (c Config) checkSeeds() error {
+	seeds := slices.Compact(slices.Sorted(slices.Values(c.seeds())))
+	if err := CheckSeed(strings.Join(seeds, ",")); err != nil || len(seeds) == 0 {
+		return err
+	}
+	if len(seeds) > MaxSeeds {
+		return fmt.Errorf("at most %d seeds are allowed, got %d", MaxSeeds, len(seeds))
+	}
+	mayBeLocal := func(seed string) bool { return !net.ParseIP(cmp.Or(advertise.Host(seed), seed)).IsGlobalUnicast() }
+	if c.gossipsOnLoopback() && !slices.ContainsFunc(seeds, mayBeLocal) {
+		return fmt.Errorf("cannot join %s: %s", seeds[0], c.loopbackRemedy())
+	}
+	return nil
+}
+
+func (c Config) gossipsOnLoopback() bool {
+	return net.ParseIP(advertise.Host(c.Gossip)).IsLoopback() && c.Advertise == "" && c.AdvertiseGossip == ""
+}
+
+func (c Config) loopbackRemedy() string {
+	missing := "Gossip"
+	if len(c.Secret) == 0 && !c.Insecure {
+		missing = "Secret"
+	}
+	return "this member listens only on loopback; to join other machines, set " + c.nameOf(missing)
+}
+
+// joinSeeds returns an error only if later attempts would fail too.
+func (n *Node) joinSeeds(ctx context.Context) error {
+	defer n.cfg.logs.Flush()
+	ctx, cancel := context.WithTimeout(ctx, firstJoinTimeout)
+	defer cancel()
+	err := n.Join(ctx, n.cfg.Seeds...)
+	_, isNameTaken := errors.AsType[*NameTakenError](err)
+	switch {
+	case isNameTaken: // often by this member's previous process, which the others will find dead
+		n.log.Error().Err(err).Msg("member name is already in use; this member only forwards requests until the name is free")
+	case err == nil, n.Ready() == nil: // it is the first, or others have joined it
+	case errors.Is(err, ErrSeedSpeaksHTTP):
+		return fmt.Errorf("%w; %s needs the seed's %s address", err, n.cfg.nameOf("Seeds"), n.cfg.nameOf("Gossip"))
+	default:
+		line := n.log.Warn().Err(err).Strs("seeds", n.cfg.Seeds)
+		if n.cfg.gossipsOnLoopback() {
+			line.Str("hint", n.cfg.loopbackRemedy())
+		}
+		line.Msg("cannot join any seed; serving standalone and retrying")
+	}
+	return nil
+}
 
 // New starts a node. The node serves requests, and gossips if [Config.Gossip] is set, until
 // [Node.Leave] or [Node.Close]. It is a cluster of one until it joins other members or they join

@@ -1,7 +1,9 @@
 package node_test
 
 import (
+	"fmt"
 	"net"
+	"net/http"
 	"net/http/httptest"
 	"net/netip"
 	"strings"
@@ -12,6 +14,8 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -225,4 +229,68 @@ func TestANodeInAServerOfOnesOwn(t *testing.T) {
 	join(t, nodes[0], nodes[1])
 	nodetest.WaitAgreed(t, nodes...)
 	reachEachOther(t, nodes)
+}
+
+func TestGroupsThatAreCreatedAfterStartLoseNothingInADeploy(t *testing.T) {
+	for _, setUp := range testenv.First(2, []time.Duration{0, time.Second, 10 * time.Millisecond, 10 * time.Second, 2 * time.Minute}) {
+		for _, size := range testenv.First(2, []struct{ members, replicas int }{{3, 2}, {1, 1}, {3, 1}, {2, 2}}) {
+			t.Run(fmt.Sprint(setUp, size), func(t *testing.T) {
+				simulate(t, func(t *testing.T, s simulation) {
+					c := newShop(s, size.members, 200, size.replicas, time.Millisecond)
+					time.Sleep(time.Second) // or a single member would be no older than its successor
+					stop := c.serve(max(setUp/100, time.Millisecond))
+					for _, old := range c.pods() {
+						p := c.startWithoutGroups(old.Self().GossipAddr)
+						time.Sleep(setUp)
+						c.createGroups(p)
+						waitFor(t, "readiness", func() bool { return p.Ready() == nil })
+						c.admit(p)
+						c.leave(old)
+					}
+					stop()
+					c.check()
+					if loads := int(c.origin.calls.Load()); loads != len(c.keys) {
+						t.Errorf("%d loads of %d rows", loads, len(c.keys))
+					}
+				})
+			})
+		}
+	}
+}
+
+func TestStartKeepsTryingASeedThatIsDown(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		f := &fleet{t: t, net: s.net}
+		early := f.startWithoutGroups(" 10.0.0.2:7946, ")
+		if early.Ready() == nil {
+			t.Error("the member is ready without its seed")
+		}
+		f.start()
+		waitFor(t, "the join", func() bool { return early.Ready() == nil && len(early.Members()) == 2 })
+	})
+}
+
+func TestStartRefusesSeedsThatCanNeverWork(t *testing.T) {
+	web := httptest.NewServer(http.NotFoundHandler())
+	defer web.Close()
+	for seed, want := range map[string]string{
+		"127.0.0.1:1,127.0.0.1:x":    "invalid seed",
+		"10.0.0.2":                   "to join other machines, set Secret",
+		web.Listener.Addr().String(): "needs the seed's Gossip address",
+	} {
+		cfg := node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Seeds: []string{seed}, Logger: zerolog.Nop()}
+		if !strings.HasPrefix(seed, "127.") { // no packet leaves this machine, even if the test fails
+			cfg.Machine().Gossip = simnet.New(simnet.Config{}).Host(netip.MustParseAddr("127.0.0.1"))
+		}
+		if _, err := node.Start(t.Context(), cfg); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("%s: got %v, want %q", seed, err, want)
+		}
+	}
+}
+
+func TestNewIsNotReadyWithSeedsThatItHasNotTried(t *testing.T) {
+	n := nodetest.Start(t, 1, func(_ int, cfg *node.Config) { cfg.Seeds = []string{"127.0.0.1:1"} })[0]
+	if err := n.Ready(); !strings.Contains(fmt.Sprint(err), "node.Start") {
+		t.Errorf("got %v", err)
+	}
 }

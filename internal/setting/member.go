@@ -116,7 +116,7 @@ func (m Member) CheckAddresses() error {
 	}
 	allowed := m.SecretFile != "" || m.Insecure
 	if !allowed && listen != nil && !listen.IP.IsLoopback() {
-		return m.exposedError(m.Source("listen"), m.Listen)
+		return m.ExposedError(m.Source("listen"), m.Listen)
 	}
 	if err := errors.Join(m.checkOptionalAddress("admin", m.Admin, allowed), m.checkOptionalAddress("client-listen", m.ClientListen, allowed)); err != nil {
 		return err
@@ -132,7 +132,7 @@ func (m Member) CheckAddresses() error {
 		return fmt.Errorf("%s %q: must be IP:PORT, such as %s, or %s", m.Source("gossip"), m.Gossip, DefaultGossip, NoGossip)
 	}
 	if !allowed && !gossip.Addr().IsLoopback() {
-		return m.exposedError(m.Source("gossip"), m.Gossip)
+		return m.ExposedError(m.Source("gossip"), m.Gossip)
 	}
 	if err := m.checkPorts(); err != nil || listen == nil {
 		return err
@@ -216,7 +216,7 @@ func (m Member) checkOptionalAddress(name, further string, allowed bool) error {
 		return fmt.Errorf("%s %q: must be HOST:PORT, such as 127.0.0.1:9998: %w", m.Source(name), further, err)
 	}
 	if !allowed && addr != nil && !addr.IP.IsLoopback() {
-		return m.exposedError(m.Source(name), further)
+		return m.ExposedError(m.Source(name), further)
 	}
 	return nil
 }
@@ -228,7 +228,8 @@ func isAddress(addr string) bool {
 	return addr == "" || net.ParseIP(addr) != nil || err == nil && host != "" && port != ""
 }
 
-func (m Member) exposedError(place, addr string) error {
+// ExposedError is the error for an address that needs a secret. place names its setting.
+func (m Member) ExposedError(place, addr string) error {
 	remedy := m.file("secret-file")
 	if !m.IsEmbedded {
 		remedy += ", or pass --insecure if the network is trusted"

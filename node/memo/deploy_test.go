@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 )
@@ -109,4 +111,33 @@ func TestAnOwnerOfRelease4RefusesATypedNameByItsText(t *testing.T) {
 			t.Errorf("got %d of 40 rows", len(got))
 		}
 	})
+}
+
+func TestCachesThatAreCreatedAfterStartReloadNothingInADeploy(t *testing.T) {
+	tagsConfig, ids := node.GroupConfig{Replicas: 2}, sequence(0, 200)
+	for _, setUp := range testenv.First(2, []time.Duration{0, time.Second, 10 * time.Millisecond, 40 * time.Second}) {
+		inCluster(t, tagsConfig, func(t *testing.T, c *cluster) {
+			config := memo.Config[int, int]{Load: c.db.row}
+			rows := caches(c, "rows", func(int) memo.Config[int, int] { return config })
+			c.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: time.Millisecond} })
+			must(rows[0].GetMany(t.Context(), ids))(t)
+			for i, old := range c.nodes {
+				cfg := node.Config{Seeds: []string{old.Self().GossipAddr}}
+				c.configure(len(c.nodes)+i, &cfg)
+				n := must(node.Start(t.Context(), cfg))(t)
+				defer n.Close()
+				must(rows[i].GetMany(t.Context(), ids))(t)
+				time.Sleep(setUp)
+				tags := must(memo.NewTags(n, tagsConfig))(t)
+				time.Sleep(setUp)
+				rows[i] = must(memo.New(tags, "rows", config))(t)
+				must(rows[i].GetMany(t.Context(), ids[:100]))(t)
+				c.check(old.Leave(t.Context()))
+			}
+			must(rows[0].GetMany(t.Context(), ids))(t)
+			if loads := c.db.queries.Load(); loads != int64(len(ids)) {
+				t.Errorf("with %v between the steps: %d loads of %d rows", setUp, loads, len(ids))
+			}
+		})
+	}
 }
