@@ -7,8 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/cespare/xxhash/v2"
-
+	"github.com/p2pcache/p2pcache/node/internal/cause"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
@@ -20,16 +19,15 @@ import (
 // [errors.As] match them, and this package's error types, regardless of the member on which the
 // error occurred.
 //
-// A Loader's own errors match only on the member that ran the Loader, unless they are listed in
-// [GroupConfig.Errors]; other members receive just their text. If a Loader's error wraps
-// ErrNotFound or ErrOverloaded, callers on all members receive only that error.
+// If a Loader's error wraps ErrNotFound or ErrOverloaded, callers on all members receive only that
+// error. For a Loader's own errors, see [OriginError].
 var (
 	// ErrNotFound means that the origin does not have the key or, in a group without an origin,
 	// that the key is not in the cache.
 	ErrNotFound = origin.ErrNotFound
 
 	// ErrClosed means that the node or the group was closed.
-	ErrClosed = errors.New("node closed")
+	ErrClosed = cause.Sentinel("node closed")
 
 	// ErrOverloaded means that a load was shed to protect the origin: see GroupConfig.MaxLoads. Try
 	// again later.
@@ -51,14 +49,14 @@ var (
 // These errors are returned, possibly wrapped, by [Group.Update] and [Client.Update].
 var (
 	// ErrExists means that an Add failed because the key exists.
-	ErrExists = errors.New("the key exists")
+	ErrExists = cause.Sentinel("the key exists")
 
 	// ErrConflict means that a compare-and-swap failed: the key's CAS number is not Update.CAS.
-	ErrConflict = errors.New("the key was modified since it was read")
+	ErrConflict = cause.Sentinel("the key was modified since it was read")
 
 	// ErrNotNumber means that an Increment or Decrement found a value that is not an unsigned
 	// 64-bit decimal number.
-	ErrNotNumber = errors.New("cannot increment or decrement: the cached value is not an unsigned 64-bit decimal number")
+	ErrNotNumber = cause.Sentinel("cannot increment or decrement: the cached value is not an unsigned 64-bit decimal number")
 )
 
 // ErrSnapshotDirInUse is wrapped by the error from [New] if another node, in this or another
@@ -67,7 +65,7 @@ var ErrSnapshotDirInUse = snapshot.ErrInUse
 
 // ErrUnknownGroup is returned by a [Client] if its member has no group of that name. [Group.Get]
 // never returns it: if no other member serves the group, the node loads the key itself.
-var ErrUnknownGroup = errors.New("unknown group")
+var ErrUnknownGroup = cause.Sentinel("unknown group")
 
 // ErrUnchanged is returned by a [Loader], possibly wrapped, if the origin still has the value that
 // [Previous] returned. The group then keeps that value for the TTL that the Loader returns with the
@@ -76,9 +74,15 @@ var ErrUnchanged = origin.ErrUnchanged
 
 // OriginError reports a failed load: the [Loader] returned an error, panicked, or exceeded
 // [GroupConfig.LoadTimeout]. After a timeout, it wraps [context.DeadlineExceeded].
+//
+// [errors.Is] matches the errors that the Loader's error wraps, such as sql.ErrNoRows, wherever the
+// load has run. Other members compare the type and the text of the 32 innermost ones, so two errors
+// from [errors.New] with equal texts match each other there. The errors of p2pcache and of package
+// context never match by text. [errors.As] finds a Loader's types only on the member that ran it:
+// call it in the Loader, and return a sentinel or a value.
 type OriginError struct {
 	// Err is the Loader's error. On members other than the one that ran the Loader, it is an error
-	// with the same text, which wraps only the matching errors of GroupConfig.Errors.
+	// with the same text, which only errors.Is can look into.
 	Err error
 }
 
@@ -134,44 +138,16 @@ func flightError(err error) error {
 
 // opaque returns err, unless that wraps an error of this package. A Loader may return such an
 // error, for example from a Get in another cluster. But errors.Is must find the same on all nodes.
-// So then opaque returns what other nodes get: the text, a timeout, and the known errors.
+// So then opaque returns what other nodes get: the text, a timeout, and the causes.
 func opaque(err error, known []error) error {
 	_, unreachable := errors.AsType[*UnreachableError](err)
 	_, ofOrigin := errors.AsType[*OriginError](err)
 	is := func(other error) bool { return errors.Is(err, other) }
 	if unreachable || ofOrigin || slices.ContainsFunc([]error{ErrTooLarge, ErrClosed, ErrUnknownGroup, context.Canceled}, is) {
-		kept := slices.DeleteFunc(append(slices.Clone(known), context.DeadlineExceeded), func(other error) bool { return !is(other) })
-		return &wireError{err.Error(), kept}
+		known = append(slices.Clone(known), context.DeadlineExceeded)
+		return cause.Decode(err.Error(), cause.Encode(err, known), known)
 	}
 	return err
-}
-
-// causesOf returns transport.Response.Causes for those of the known errors that err wraps.
-func causesOf(err error, known []error) (causes string) {
-	for _, cause := range known {
-		if errors.Is(err, cause) {
-			causes += idOf(cause)
-		}
-	}
-	return causes
-}
-
-// errorsOf is the inverse of causesOf.
-func errorsOf(causes string, known []error) (wrapped []error) {
-	for ; len(causes) >= idBytes; causes = causes[idBytes:] {
-		if i := slices.IndexFunc(known, func(err error) bool { return idOf(err) == causes[:idBytes] }); i >= 0 {
-			wrapped = append(wrapped, known[i])
-		}
-	}
-	return wrapped
-}
-
-const idBytes = 8
-
-// idOf identifies an error by its text, because its index in GroupConfig.Errors may differ between
-// releases of a program.
-func idOf(err error) string {
-	return fmt.Sprintf("%0*x", idBytes, uint32(xxhash.Sum64String(err.Error())))
 }
 
 // responseTo returns the reply that has only the failureOf an error.
@@ -226,8 +202,7 @@ func failureOf(err error, expose bool) message.Failure {
 }
 
 // errorOf returns the error that a reply stands for. In it, errors.Is and errors.As find the same
-// exported errors as in the one that failureOf was given, and those of the known errors that
-// the reply names.
+// exported errors as in the one that failureOf was given, and errors.Is also its causes.
 func errorOf(r message.Failure, known ...error) error {
 	switch r.Code {
 	case transport.OK:
@@ -235,15 +210,15 @@ func errorOf(r message.Failure, known ...error) error {
 	case transport.NotFound, transport.NotCached:
 		return ErrNotFound
 	case transport.TooLarge:
-		return &wireError{r.Text, []error{ErrTooLarge}}
+		return cause.WithText(r.Text, ErrTooLarge)
 	case transport.Overloaded:
 		return ErrOverloaded
 	case transport.UnknownGroup:
-		return &wireError{r.Text, []error{ErrUnknownGroup}}
+		return cause.WithText(r.Text, ErrUnknownGroup)
 	case transport.Origin:
-		return &OriginError{Err: &wireError{r.Text, errorsOf(r.Causes, known)}}
+		return &OriginError{Err: cause.Decode(r.Text, r.Causes, known)}
 	case transport.Timeout:
-		return &OriginError{Err: &wireError{r.Text, append(errorsOf(r.Causes, known), context.DeadlineExceeded)}}
+		return &OriginError{Err: cause.Decode(r.Text, r.Causes, known, context.DeadlineExceeded)}
 	case transport.Unavailable:
 		return ErrClosed
 	case transport.Unreachable:
@@ -255,16 +230,7 @@ func errorOf(r message.Failure, known ...error) error {
 	case transport.NotNumber:
 		return ErrNotNumber
 	case transport.Unsupported:
-		return &wireError{r.Text, []error{errors.ErrUnsupported}}
+		return cause.WithText(r.Text, errors.ErrUnsupported)
 	}
 	return fmt.Errorf("%s: %s", r.Code, r.Text)
 }
-
-// wireError wraps errors, and has the text that a member has sent for them.
-type wireError struct {
-	text string
-	is   []error
-}
-
-func (e *wireError) Error() string   { return e.text }
-func (e *wireError) Unwrap() []error { return e.is }

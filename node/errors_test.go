@@ -5,7 +5,10 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
+	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -97,7 +100,7 @@ func TestAProgramsOwnErrorsAreFoundOnEveryMember(t *testing.T) {
 			}
 			for i, g := range groups {
 				for _, err := range []error{second(g.Get(t.Context(), key)), second(g.GetMany(t.Context(), []string{key}))} {
-					if !errors.Is(err, forbidden) || errors.Is(err, suspended) || i == 1 && errors.Is(err, unlisted) {
+					if !errors.Is(err, forbidden) || errors.Is(err, suspended) || errors.Is(err, unlisted) != errors.Is(failure, unlisted) {
 						t.Errorf("%s, on node %d: %v", name, i, err)
 					}
 				}
@@ -115,4 +118,38 @@ func TestErrorsThatMembersCannotTellApartAreRefused(t *testing.T) {
 	if err := node.CheckGroup("scores", node.GroupConfig{Errors: []error{io.EOF, node.ErrCycle, io.EOF}}); err != nil {
 		t.Error(err)
 	}
+}
+
+func TestErrorsIsFindsTheSameOnEveryMember(t *testing.T) {
+	ownNotFound := errors.New(node.ErrNotFound.Error())
+	ownTooLarge := errors.New(node.ErrTooLarge.Error())
+	banned := fmt.Errorf("banned: %w", io.EOF)
+	targets := []error{
+		ownNotFound, ownTooLarge, banned, io.EOF, syscall.ENOENT, fs.ErrNotExist,
+		node.ErrNotFound, node.ErrTooLarge, context.Canceled, context.DeadlineExceeded,
+	}
+	failures := []error{
+		ownNotFound, ownTooLarge, banned, io.EOF, &fs.PathError{Op: "open", Err: syscall.ENOENT},
+		errors.Join(errors.New(context.Canceled.Error()), errors.New(context.DeadlineExceeded.Error()), io.EOF),
+		fmt.Errorf("%s: %w", strings.Repeat("long", 2000), banned),
+	}
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		rows := nodetest.Group(t, nodes, "rows", node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
+			return node.Value{}, fmt.Errorf("row %s: %w", key, failures[len(key)])
+		}})
+		lists := nodetest.Group(t, nodes, "lists", node.GroupConfig{Load: rows[0].Get})
+		for i, failure := range failures {
+			key := strings.Repeat("k", i)
+			for _, g := range slices.Concat(rows, lists) {
+				for _, err := range []error{second(g.Get(t.Context(), key)), second(g.GetMany(t.Context(), []string{key}))} {
+					for _, target := range targets {
+						if want := errors.Is(failure, target); errors.Is(err, target) != want {
+							t.Errorf("%s: %.80q should match the %T %[3]q: %t", g.Name(), err, target, want)
+						}
+					}
+				}
+			}
+		}
+	})
 }

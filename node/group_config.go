@@ -147,13 +147,13 @@ type GroupConfig struct {
 	// Get, the limit of the key's owner applies.
 	MaxValueBytes int
 
-	// Errors lists sentinel errors of the Loader that errors.Is should match on every member, not
-	// only on the one that ran the Loader. Members identify them by their texts, which must be
-	// distinct. One load can propagate up to eight of them. If nil, other members receive only the
-	// text of the Loader's error.
+	// Errors lists the sentinel errors that a working origin causes too, such as sql.ErrNoRows. They
+	// never cause other members to load for this one (see Loader), nor a critical Problem. So do
+	// not list the error of a wrong password.
 	//
-	// These errors count as expected: they never cause other members to load for this one (see
-	// Loader), nor a critical Problem. So do not list the error of a wrong password.
+	// errors.Is matches most errors on every member without this list: see OriginError. A listed
+	// one also matches if only a method Is finds it, if it is an error of p2pcache, and with members
+	// up to release 6. The texts must be distinct. One load can propagate up to eight of them.
 	Errors []error
 
 	// ExposeErrors sends the text of Loader errors to external clients as well as to members. That

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 
+	"github.com/p2pcache/p2pcache/node/internal/cause"
 	"github.com/p2pcache/p2pcache/node/internal/delegate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
@@ -35,9 +36,9 @@ func newOrigin(g *Group, cfg origin.Config) *origin.Origin {
 			if failed, ok := err.(*OriginError); ok { //nolint:errorlint // only that of the flight itself
 				err = failed.Err
 			}
-			return err.Error(), causesOf(err, known)
+			return err.Error(), cause.Encode(err, known)
 		},
-		Decode: func(text, causes string) error { return &wireError{text, errorsOf(causes, known)} },
+		Decode: func(text, causes string) error { return cause.Decode(text, causes, known) },
 	}
 	g.delegate.Init()
 	return g.delegate.Origin

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/cause"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
@@ -227,6 +228,8 @@ func (p *peerGet) replyWith(hash uint64, key string, rate float64, a *keystate.A
 
 func (p *peerGet) decline(err error) message.GetReply {
 	failure := failureOf(err, true)
-	failure.Causes = causesOf(err, p.group.cfg.Errors)
+	if failed, ok := errors.AsType[*OriginError](err); ok {
+		failure.Causes = cause.Encode(failed.Err, p.group.cfg.Errors)
+	}
 	return message.Decline(failure)
 }

@@ -1,12 +1,12 @@
 package memo
 
 import (
-	"errors"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/cause"
 	"github.com/p2pcache/p2pcache/node/internal/inner"
 )
 
@@ -15,7 +15,7 @@ import (
 var (
 	// ErrUntracked means that a loader tried to read data whose changes would not invalidate its
 	// value.
-	ErrUntracked = errors.New("memo: changes of the data cannot be tracked")
+	ErrUntracked = cause.Sentinel("memo: changes of the data cannot be tracked")
 
 	// ErrBehind means that a value may be stale because invalidations are lagging: see
 	// [Tags.Require].

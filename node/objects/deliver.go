@@ -10,10 +10,11 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/cause"
 )
 
 // ErrDoesNotFit means that an object is too large for [Deliver].
-var ErrDoesNotFit = errors.New("the origin sends this object only whole, and the cache has no room for it: " +
+var ErrDoesNotFit = cause.Sentinel("the origin sends this object only whole, and the cache has no room for it: " +
 	"let the origin answer ranges, with the length and an ETag or Last-Modified")
 
 // keepUnwanted is the life of delivered chunks that must not be kept. Only the readers that have

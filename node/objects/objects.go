@@ -92,6 +92,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/cause"
 	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -165,12 +166,12 @@ const (
 
 // ErrChanged means that the origin no longer has the version that an [Object] is reading. Open the
 // object again to get the new version.
-var ErrChanged = errors.New("the object has changed")
+var ErrChanged = cause.Sentinel("the object has changed")
 
 // ErrRefused means that the origin is available but denies access to an object, as with HTTP status
 // 403. Stat and Read return it, possibly wrapped. Unlike other errors, it drops the cached [Info],
 // so the object is not served stale.
-var ErrRefused = errors.New("the origin refuses the object")
+var ErrRefused = cause.Sentinel("the origin refuses the object")
 
 func (c Config) withDefaults() Config {
 	c.ChunkBytes = cmp.Or(c.ChunkBytes, DefaultChunkBytes)

@@ -5,16 +5,16 @@ package inner
 import (
 	"cmp"
 	"context"
-	"errors"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/cause"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // ErrBehind is memo.ErrBehind. Members identify it by its text: see node.GroupConfig.Errors.
-var ErrBehind = errors.New("memo: the cache is behind the data")
+var ErrBehind = cause.Sentinel("memo: the cache is behind the data")
 
 // Setting is embedded in node.GroupConfig. It has no exported name, so it adds nothing to that API.
 type Setting struct{ options *Options }

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/cause"
 )
 
 // Run is one call of a Load or a LoadMany, and the context of that call. The context has the values
@@ -255,7 +257,7 @@ func (r *Run) IsDropped() bool { return r != nil && r.waiters.Load() < 0 }
 //   - All other waits are true dependencies. If they form a cycle on one node, the Get fails.
 
 // ErrCycle is the error of that name in package node.
-var ErrCycle = errors.New("a loader waits for its own key")
+var ErrCycle = cause.Sentinel("a loader waits for its own key")
 
 // ErrAlone means that a key must be loaded by itself, and not with the others of a LoadMany. A
 // caller gets it if it must not wait for that call, and a load may return it too. Do then starts

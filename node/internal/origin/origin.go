@@ -29,6 +29,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/node/internal/cause"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
@@ -38,10 +39,10 @@ import (
 
 // These are the errors of the same names in package node.
 var (
-	ErrNotFound   = errors.New("not found")
-	ErrOverloaded = errors.New("overloaded")
-	ErrTooLarge   = errors.New("too large")
-	ErrUnchanged  = errors.New("unchanged")
+	ErrNotFound   = cause.Sentinel("not found")
+	ErrOverloaded = cause.Sentinel("overloaded")
+	ErrTooLarge   = cause.Sentinel("too large")
+	ErrUnchanged  = cause.Sentinel("unchanged")
 )
 
 // Value is node.Value.

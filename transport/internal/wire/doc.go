@@ -231,8 +231,8 @@
 //     current. With not-cached, it is the age of the member's view.
 //   - Gocache-Load-Age is sent with a value of package memo that the member has just loaded. The
 //     load began less than so many microseconds before the request's arrival. 1 means after it.
-//   - Gocache-Causes says which of a program's own errors the origin has failed with, at most 8.
-//     Each is the low 32 bits of the XXH64 of the error's text, as 8 hexadecimal digits.
+//   - Gocache-Causes says which of a program's own errors the origin has failed with. Package
+//     node/internal/cause has the format.
 //   - ETag is made of the value's XXH64 and its length.
 //
 // # Parts of values

@@ -29,7 +29,7 @@ const (
 	LongValue = 16 << 10
 
 	// itemBytes is the most that an item of a reply takes besides its value, in bytes.
-	itemBytes = MaxErrorText + MaxCauses + MaxLife + 128
+	itemBytes = maxFailure + MaxLife + 128
 
 	// usualItemBytes is enough for most items.
 	usualItemBytes = 48

@@ -45,7 +45,11 @@ var errLateValue = errors.New("malformed binary protocol message: the payload is
 const MaxErrorText = 4 << 10
 
 // MaxCauses limits Response.Causes, in bytes.
-const MaxCauses = 64
+const MaxCauses = 640
+
+// maxFailure limits the text and the causes of an error together. Up to release 6, members have no
+// room for more in a reply.
+const maxFailure = MaxErrorText + 64
 
 func cutCauses[T string | []byte](causes T) T { return causes[:min(len(causes), MaxCauses)] }
 
@@ -318,7 +322,8 @@ func AppendReply(b []byte, resp *Response) []byte {
 func appendReplyHead(b []byte, resp *Response, peer bool) []byte {
 	b = protofield.AppendNumber(b, replyCode, uint64(resp.Code))
 	if resp.Text != "" {
-		b = protofield.AppendBytes(b, replyText, resp.Text[:min(len(resp.Text), MaxErrorText)])
+		room := min(MaxErrorText, maxFailure-len(cutCauses(resp.Causes)))
+		b = protofield.AppendBytes(b, replyText, resp.Text[:min(len(resp.Text), room)])
 	}
 	if resp.TTL > 0 {
 		b = protofield.AppendVarint(b, replyTTL, uint64(CeilMillis(resp.TTL)))
