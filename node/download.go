@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -74,9 +73,6 @@ func (d *Download) Sent(bytes int) {
 	d.group.downloads.Send(bytes)
 }
 
-// maxLoggedKey is how many characters of a download's key are logged.
-const maxLoggedKey = 200
-
 // End records the download as a Get whose latency is the time to its first byte. Call it at most
 // once. If failure is neither nil nor [ErrNotFound], End counts a failed Get instead, and logs it,
 // subject to a rate limit. A cancellation is not logged, and is a failure only before the first
@@ -95,7 +91,7 @@ func (d *Download) End(failure error) {
 		return
 	}
 	if g.downloads.Fail(causeOfFailure(failure), keyToCount(g, d.key), isCanceled) {
-		g.node.log.Warn().Str("group", g.name).Str("key", fmt.Sprintf("%.*s", maxLoggedKey, d.key)).
+		g.node.log.Warn().Str("group", g.name).Str("key", g.keys.ForLog(d.key)).
 			Int64("sent_bytes", bytes).Err(failure).Msg("download failed")
 	}
 }

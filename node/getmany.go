@@ -31,7 +31,7 @@ import (
 // Values from the same reply share a buffer of up to 16 MiB. Use [Value.Clone] to retain one of
 // them for long.
 func (g *Group) GetMany(ctx context.Context, keys []string) (map[string]Value, error) {
-	found := collector[Value]{values: make(map[string]Value, len(keys))}
+	found := collector[Value]{keys: &g.keys, values: make(map[string]Value, len(keys))}
 	g.getMany(cmp.Or(ctx, context.Background()), &manyCall{}, keys, func(i int, r *keystate.Outcome) {
 		found.add(keys[i], valueOf(&r.Answer), r.Err)
 	})
@@ -40,7 +40,7 @@ func (g *Group) GetMany(ctx context.Context, keys []string) (map[string]Value, e
 
 // GetItems is like [Group.GetMany], but also returns each value's flags and CAS number.
 func (g *Group) GetItems(ctx context.Context, keys []string) (map[string]Item, error) {
-	found := collector[Item]{values: make(map[string]Item, len(keys))}
+	found := collector[Item]{keys: &g.keys, values: make(map[string]Item, len(keys))}
 	g.getMany(cmp.Or(ctx, context.Background()), &manyCall{}, keys, func(i int, r *keystate.Outcome) {
 		found.add(keys[i], itemOf(r.Answer), r.Err)
 	})

@@ -23,6 +23,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/redact"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -72,6 +73,7 @@ type Group struct {
 	}
 
 	refusals meter.Refusals
+	keys     redact.Keys
 
 	meter meter.Group
 	rates meter.Rates

@@ -160,6 +160,12 @@ type GroupConfig struct {
 	// text may be confidential, so by default clients learn only that the origin failed.
 	ExposeErrors bool
 
+	// OpaqueKeys is for keys that are secrets, such as session tokens. This member then leaves them
+	// out of its hot keys and largest values, and writes xxxxx for them in errors and logs. That
+	// includes the text of a Loader's error or panic, if the key has at least six bytes. Set it on
+	// all members. Group.HeldKeys and "p2pcache keys" still list the keys, and snapshots have them.
+	OpaqueKeys bool
+
 	// Gateway handles requests from external clients in place of the group. If nil, clients read
 	// and write the group's keys directly. Set it on all members or on none.
 	Gateway *Gateway

@@ -182,6 +182,10 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 		return nil, err
 	}
 	g := &Group{name: name, node: n, cfg: cfg, options: options, space: hashring.NewNamespace(name), made: time.Now()}
+	if cfg.OpaqueKeys {
+		g.keys.Hide()
+		g.options.Hidden.Keys = true
+	}
 	g.withInside = inspect.NewHandle(g.inside)
 	g.tasks.Parent = &n.tasks
 	g.tasksCtx, g.cancel = context.WithCancel(n.ctx)
@@ -192,7 +196,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	})
 	g.lastView.view = g.members.View()
 	g.initMeters()
-	g.refusals = meter.Refusals{Group: name, Log: &n.log, Lines: &n.refusalLines}
+	g.refusals = meter.Refusals{Group: name, Log: &n.log, Lines: &n.refusalLines, Keys: &g.keys}
 	g.rates = meter.Rates{Store: cache, Since: g.made}
 	g.initStore(cache)
 	g.initWrites()
@@ -211,7 +215,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	g.store = visibility.Store{
 		Cache: cache, Name: g.name, Space: g.space, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Clock: &n.clock,
 		Expiry: &g.expiry, Standing: &n.standing, Tenure: &n.tenure, KeyState: &g.keyState, Members: g.members,
-		Started: n.started, Meter: &g.meter, Recheck: recheck.Signal{Parent: &n.recheck},
+		Started: n.started, Meter: &g.meter, Recheck: recheck.Signal{Parent: &n.recheck}, Keys: &g.keys,
 	}
 	if g.options.Watched {
 		g.store.EnableWatches()
@@ -225,7 +229,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 		Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Cache: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.store.IsElsewhere,
 		Stored: n.handoff.NewReplicator(&g.handoff, cfg.MaxLoads).Stored, Error: flightError, NoRoom: g.refusals.NoRoom,
-		Recheck: &g.store.Recheck, SelfValidating: g.options.SelfValidating,
+		Recheck: &g.store.Recheck, SelfValidating: g.options.SelfValidating, Keys: &g.keys,
 	})
 }
 
@@ -315,7 +319,7 @@ func (g *Group) initLoads() {
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
 		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes, ExactTTLs: g.options.ExactTTLs,
 		Expiry: &g.expiry, KeyState: &g.keyState, Meter: &g.meter, Sizes: &g.sizes, Space: g.space, Error: g.loadError,
-		Server: n.server, Refusals: &g.refusals,
+		Server: n.server, Refusals: &g.refusals, Keys: &g.keys,
 	})
 	g.local.Origin = g.loader.Origin
 	if g.options.Generator == nil { // a made-up value cannot be reloaded: its next load makes another
@@ -326,6 +330,7 @@ func (g *Group) initLoads() {
 		g.own.Flights.Init(keystate.Config{
 			Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, Standing: &n.standing, Clock: &n.clock,
 			Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Cache: g.store.Cache, Error: flightError, SelfValidating: true,
+			Keys: &g.keys,
 		})
 	}
 }

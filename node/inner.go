@@ -55,7 +55,7 @@ func (i innerGroup) ReadMany(ctx context.Context, since time.Time, keys []string
 }
 
 func (i innerGroup) LogPurge(ctx context.Context, err error) {
-	i.group.node.purgeLog.logCall(cmp.Or(ctx, context.Background()), i.group.name, "", err)
+	i.group.node.purgeLog.logCall(cmp.Or(ctx, context.Background()), i.group, "", err)
 }
 
 func (i innerGroup) LoadOwn(ctx context.Context, call inner.OwnCall, keys []string) []keystate.Result {

@@ -280,11 +280,11 @@ func shownTimes(g *Group) Times {
 // counters that nobody reads. So a hit need not look at the kind of its group.
 func (g *Group) initMeters() {
 	top := &g.node.topKeys
-	if w := g.cfg.Gateway; w != nil && w.CountsDownloads {
-		g.downloads = meter.NewDownloads(g.name, top)
+	if g.options.Hidden.Keys {
 		top = nil
 	}
-	if g.options.Hidden.Keys {
+	if w := g.cfg.Gateway; w != nil && w.CountsDownloads {
+		g.downloads = meter.NewDownloads(g.name, top)
 		top = nil
 	}
 	g.meter.Init(g.name, top, g.store.SampleHit)

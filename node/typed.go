@@ -86,7 +86,7 @@ func (t Typed[T]) decode(key string, v Value) (T, error) {
 	decoded, err := t.Codec.Unmarshal(v.Data)
 	if err != nil {
 		var none T
-		return none, fmt.Errorf("failed to unmarshal the value of %q: %w", key, err)
+		return none, fmt.Errorf("failed to unmarshal the value of %q: %w", t.Group.keys.ForError(key), err)
 	}
 	return decoded, nil
 }
@@ -96,7 +96,7 @@ func (t Typed[T]) decode(key string, v Value) (T, error) {
 // the returned error.
 func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, error) {
 	g, call := t.Group, manyCall{uncounted: true}
-	all := collector[T]{values: make(map[string]T, len(keys))}
+	all := collector[T]{keys: &g.keys, values: make(map[string]T, len(keys))}
 	var bad []string
 	g.getMany(cmp.Or(ctx, context.Background()), &call, keys, func(i int, r *keystate.Outcome) {
 		var decoded T
@@ -130,7 +130,7 @@ func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, err
 func (t Typed[T]) Set(ctx context.Context, key string, v T, life time.Duration) error {
 	data, err := t.Codec.Marshal(v)
 	if err != nil {
-		return fmt.Errorf("failed to marshal the value of %q: %w", key, err)
+		return fmt.Errorf("failed to marshal the value of %q: %w", t.Group.keys.ForError(key), err)
 	}
 	return t.Group.Set(ctx, key, Value{Data: data, TTL: life})
 }

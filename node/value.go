@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/redact"
 )
 
 // Value is a cached value with its time to live. The zero Value is empty and does not expire.
@@ -54,6 +55,7 @@ func itemOf(a keystate.Answer) Item {
 
 // collector gathers the results of a GetMany or GetItems.
 type collector[T any] struct {
+	keys   *redact.Keys
 	values map[string]T
 	errs   []error
 }
@@ -63,17 +65,17 @@ func (f *collector[T]) add(key string, v T, err error) {
 	case err == nil:
 		f.values[key] = v
 	case !errors.Is(err, ErrNotFound):
-		f.errs = append(f.errs, &keyError{key, err})
+		f.errs = append(f.errs, &keyError{key, f.keys.ForError(key), err})
 	}
 }
 
 // keyError is the error of one key of many.
 type keyError struct {
-	key string
-	err error
+	key, shown string
+	err        error
 }
 
-func (e *keyError) Error() string { return fmt.Sprintf("key %q: %v", e.key, e.err) }
+func (e *keyError) Error() string { return fmt.Sprintf("key %q: %v", e.shown, e.err) }
 func (e *keyError) Unwrap() error { return e.err }
 func (e *keyError) Key() string   { return e.key }
 

@@ -203,7 +203,7 @@ func (g *Group) writeError(err error) error {
 func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 	ctx = cmp.Or(ctx, context.Background())
 	err := removePrefix(context.WithValue(ctx, nestedPurge{}, true), g, prefix)
-	g.node.purgeLog.logCall(ctx, g.name, prefix, err)
+	g.node.purgeLog.logCall(ctx, g, prefix, err)
 	return err
 }
 

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"net/http"
 	"sync/atomic"
 
@@ -10,7 +9,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/internal/clientaddr"
-	"github.com/p2pcache/p2pcache/internal/querykey"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -59,7 +57,7 @@ func (l *purgeLog) line(lines *limitedLines, group string) *zerolog.Event {
 type nestedPurge struct{}
 
 // logCall logs a call of RemovePrefix on this member, which has returned err.
-func (l *purgeLog) logCall(ctx context.Context, group, prefix string, err error) {
+func (l *purgeLog) logCall(ctx context.Context, g *Group, prefix string, err error) {
 	if ctx.Value(nestedPurge{}) != nil {
 		return
 	}
@@ -67,12 +65,12 @@ func (l *purgeLog) logCall(ctx context.Context, group, prefix string, err error)
 	if prefix != "" {
 		lines, action = &l.prefixes, "prefix invalidation"
 	}
-	line := l.line(lines, group)
+	line := l.line(lines, g.name)
 	if line == nil {
 		return
 	}
 	if prefix != "" {
-		line.Str("prefix", fmt.Sprintf("%.*s", maxLoggedKey, querykey.Path(prefix)))
+		line.Str("prefix", g.keys.ForLog(prefix))
 	}
 	if addr := clientaddr.Of(ctx); addr != "" {
 		line.Str("client", addr)

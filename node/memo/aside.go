@@ -29,8 +29,8 @@ type AsideConfig[V any] struct {
 	// Timeout limits how long a Get waits for other members. If zero, 50 ms.
 	Timeout time.Duration
 
-	// OpaqueKeys leaves the keys out of the node's hot keys and largest values. Set it if they mean
-	// nothing to an operator, like hashes.
+	// OpaqueKeys is as in node.GroupConfig. Also set it if the keys mean nothing to an operator, like
+	// hashes.
 	OpaqueKeys bool
 
 	// Auxiliary leaves the keys, Gets and Loads out of the statistics. Set it if the cache only keeps
@@ -65,9 +65,9 @@ var errAside = errors.New("memo: an Aside has no loader; call Aside.Load to fill
 func NewAside[V any](tags *Tags, name string, cfg AsideConfig[V]) (*Aside[V], error) {
 	cfg.Timeout = cmp.Or(cfg.Timeout, 50*time.Millisecond)
 	// A Load does not know why its key has missed.
-	hidden := inner.Hidden{Gets: cfg.Auxiliary, Keys: cfg.Auxiliary || cfg.OpaqueKeys, Causes: true, Loss: cfg.Auxiliary}
+	hidden := inner.Hidden{Gets: cfg.Auxiliary, Keys: cfg.Auxiliary, Causes: true, Loss: cfg.Auxiliary}
 	own, err := newCache(tags, name, Config[string, V]{
-		GroupConfig: node.GroupConfig{MaxBytes: cfg.MaxBytes},
+		GroupConfig: node.GroupConfig{MaxBytes: cfg.MaxBytes, OpaqueKeys: cfg.OpaqueKeys},
 		Local:       true,
 		Size:        cfg.Size,
 		Load:        func(context.Context, string) (none V, _ error) { return none, errAside },
@@ -80,7 +80,7 @@ func NewAside[V any](tags *Tags, name string, cfg AsideConfig[V]) (*Aside[V], er
 		return a, nil
 	}
 	// A copy needs no near cache, and no order among its writes: it has its stamps.
-	shared := node.GroupConfig{MaxBytes: cfg.MaxBytes, HotTTL: -1}
+	shared := node.GroupConfig{MaxBytes: cfg.MaxBytes, HotTTL: -1, OpaqueKeys: cfg.OpaqueKeys}
 	inner.Use(&shared, inner.Options{Hidden: inner.Hidden{Gets: true, Keys: true}}) // own counts them
 	a.shared, err = tags.node.NewGroup(name+".shared", shared)
 	if err != nil {
@@ -267,7 +267,7 @@ func (a *Aside[V]) readOwnTag(ctx context.Context) ([]stamp, error) {
 	defer cancel()
 	stamps := []stamp{{Key: a.own.cacheTag}}
 	now, err := a.own.tags.read(ctx, appendTags(nil, stamps))
-	return stamps, fillIn(stamps, now, err)
+	return stamps, a.own.tags.fillIn(stamps, now, err)
 }
 
 // share leaves a value with the key's owner, in the background.

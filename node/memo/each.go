@@ -34,7 +34,7 @@ func DependEach(ctx context.Context, tagsByKey map[string][]string) error {
 		}
 	}
 	now, err := d.tags.read(ctx, appendTags(nil, stamps))
-	err = fillIn(stamps, now, err)
+	err = d.tags.fillIn(stamps, now, err)
 
 	shared := head{stamps: d.addByKey(indexes, stamps)}
 	if err != nil {

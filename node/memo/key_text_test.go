@@ -3,6 +3,8 @@ package memo_test
 import (
 	"context"
 	"encoding/hex"
+	"errors"
+	"fmt"
 	"net/netip"
 	"strings"
 	"sync/atomic"
@@ -127,6 +129,30 @@ func TestAKeyWhoseTextLosesAFieldIsRefused(t *testing.T) {
 		}))(t)
 		if got, err := days.Get(t.Context(), tenantDay{time.Now(), "acme"}); err == nil {
 			t.Errorf("got %q", got)
+		}
+	})
+}
+
+func TestOpaqueKeysAreHiddenInStructsAndTags(t *testing.T) {
+	type session struct{ Tenant, Token string }
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		sessions := caches(c, "sessions", func(i int) memo.Config[session, int] {
+			return memo.Config[session, int]{
+				GroupConfig: node.GroupConfig{OpaqueKeys: true}, Local: i == 1,
+				Load: func(_ context.Context, key session) (int, error) { return 0, fmt.Errorf("%v: %w", key, errDown) },
+			}
+		})
+		c.tags[2].SetBypass(func(context.Context) bool { return true })
+		key := session{"a", "s3cr3t t0ken"}
+		for _, cache := range sessions {
+			if _, err := cache.GetMany(t.Context(), []session{key}); !errors.Is(err, errDown) || strings.Contains(err.Error(), "s3cr3t") {
+				t.Errorf("got %v", err)
+			}
+		}
+		tags, _ := c.nodes[0].Group(memo.TagsGroup)
+		c.check(tags.RemovePrefix(t.Context(), "key sessions@?Tenant=a&Token=s3cr3t"))
+		if !c.log.has("prefix invalidation") || c.log.has("s3cr3t") {
+			t.Error("the log should have the invalidation, without its key")
 		}
 	})
 }

@@ -223,7 +223,7 @@ func (c *Cache[K, V]) disagrees(by *caller, l *lookup[K, V], now map[string]read
 	case time.Since(first.since) > longestRemoval:
 		c.warnings.Do(func() {
 			log := c.tags.node.Logger()
-			log.Warn().Str("group", c.group.Name()).Str("tag", first.Key).
+			log.Warn().Str("group", c.group.Name()).Str("tag", c.tags.store.Keys.ForLog(first.Key)).
 				Msg("members disagree about whether a tag was invalidated; loading values locally; check connectivity between members")
 		})
 	}

@@ -238,19 +238,20 @@ func (t *Tags) read(ctx context.Context, tags []string) (now map[string]reading,
 		case r.Err == nil:
 			now[tags[i]] = reading{string(r.Data), r.Version, isLoad(r.From)}
 		case err == nil: // thousands of tags may have the same
-			err = fmt.Errorf("memo: failed to read tag %q: %w", tags[i], r.Err)
+			err = fmt.Errorf("memo: failed to read tag %q: %w", t.store.Keys.ForError(tags[i]), r.Err)
 		}
 	})
 	return now, err
 }
 
 // fillIn sets the values of some stamps from the results of read. If one has none, it returns why.
-func fillIn(stamps []stamp, now map[string]reading, readErr error) (err error) {
+func (t *Tags) fillIn(stamps []stamp, now map[string]reading, readErr error) (err error) {
 	for i, s := range stamps {
 		if value := now[s.Key].stamp; len(value) == stampLength {
 			stamps[i].Value = value
 		} else if err == nil {
-			err = cmp.Or(readErr, fmt.Errorf("memo: invalidation tag %q is corrupt because a Set overwrote it; invalidate the tag to repair it", s.Key))
+			tag := t.store.Keys.ForError(s.Key)
+			err = cmp.Or(readErr, fmt.Errorf("memo: invalidation tag %q is corrupt because a Set overwrote it; invalidate the tag to repair it", tag))
 		}
 	}
 	return err

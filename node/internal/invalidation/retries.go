@@ -25,7 +25,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
-	"github.com/p2pcache/p2pcache/internal/querykey"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -220,7 +219,7 @@ func (g *Retries) Abandon(key string, prefix bool, why error) {
 	if prefix {
 		field = "prefix"
 	}
-	g.log.Error().Err(why).Str("group", g.writes.Cache.Name).Str(field, querykey.Path(key)).
+	g.log.Error().Err(why).Str("group", g.writes.Cache.Name).Str(field, g.writes.Cache.Keys.ForLog(key)).
 		Msg("invalidation failed and will not be retried; stale values may be served until they expire")
 }
 

@@ -5,8 +5,6 @@ import (
 	"sort"
 
 	"github.com/rs/zerolog"
-
-	"github.com/p2pcache/p2pcache/internal/querykey"
 )
 
 // An invalidation that finds no room, or has spent half of its time in a queue, is widened: it is
@@ -19,7 +17,7 @@ func (g *Retries) widen(r *retry) (*retry, error) {
 	wider.lane.widened = true
 	pending, err := g.add(wider)
 	if pending == wider && g.logLines.Sample(zerolog.WarnLevel) {
-		g.log.Warn().Str("group", g.writes.Cache.Name).Str("prefix", querykey.Path(wider.key)).
+		g.log.Warn().Str("group", g.writes.Cache.Name).Str("prefix", g.writes.Cache.Keys.ForLog(wider.key)).
 			Msg("too many pending invalidations; invalidating all keys with their common prefix instead")
 	}
 	return pending, err

@@ -9,7 +9,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/internal/querykey"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 )
@@ -336,10 +335,14 @@ func (t *Table) run(flights []*Flight, load func(finish func(i int, out Outcome)
 			fail(ErrGoexit)
 			return
 		}
-		text := fmt.Sprint(cause)
+		keys := make([]string, len(flights))
+		for i, f := range flights {
+			keys[i] = f.key
+		}
+		text := t.cfg.Keys.Filter(keys...).Text(fmt.Sprint(cause))
 		stack := debug.Stack()
 		fail(fmt.Errorf("the loader panicked: %s", text))
-		t.cfg.Logger.Error().Str("group", t.cfg.Name).Str("key", querykey.Path(flights[0].key)).
+		t.cfg.Logger.Error().Str("group", t.cfg.Name).Str("key", t.cfg.Keys.ForLog(keys[0])).
 			Str("panic", text).Bytes("stack", stack).Msg("loader panicked")
 	}()
 	load(func(i int, out Outcome) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/cause"
+	"github.com/p2pcache/p2pcache/node/internal/redact"
 )
 
 // Run is one call of a Load or a LoadMany, and the context of that call. The context has the values
@@ -27,6 +28,7 @@ type Run struct {
 
 	began   time.Time
 	group   string
+	shown   *redact.Keys
 	keys    []Key
 	flights []*Flight
 	parent  *Run                   // whose Loader has begun it, or nil
@@ -95,7 +97,7 @@ func (r *Run) Hint() uint8 {
 // newRun returns a Run that ends at a deadline, unless the group allows loads that make progress.
 func (ls *Loads) newRun(values context.Context, now, deadline time.Time, many bool) *Run {
 	t := ls.table
-	r := &Run{values: values, began: now, group: t.cfg.Name, parent: RunOf(values)}
+	r := &Run{values: values, began: now, group: t.cfg.Name, shown: t.cfg.Keys, parent: RunOf(values)}
 	if many {
 		r.nesting = make(chan struct{})
 	}
@@ -346,7 +348,7 @@ func (r *Run) waitFor(f *Flight) error {
 	}
 	var names []string
 	for _, step := range append(path, path[0]) {
-		names = append(names, fmt.Sprintf("%s %q", step.run.group, step.key))
+		names = append(names, fmt.Sprintf("%s %q", step.run.group, step.run.shown.ForError(step.key)))
 	}
 	slices.Reverse(names)
 	return fmt.Errorf("%w: %s", ErrCycle, strings.Join(names, " needs "))

@@ -50,6 +50,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
+	"github.com/p2pcache/p2pcache/node/internal/redact"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
@@ -60,6 +61,7 @@ type Config struct {
 	Context  context.Context // ends when the group is closed
 	Tasks    *task.Group
 	Logger   zerolog.Logger
+	Keys     *redact.Keys
 	Standing *standing.Node
 	Recheck  *recheck.Signal // announces holds and invalidations by prefix
 	Clock    *hlc.Clock

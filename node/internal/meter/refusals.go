@@ -1,13 +1,12 @@
 package meter
 
 import (
-	"fmt"
 	"sync/atomic"
 	"time"
 
 	"github.com/rs/zerolog"
 
-	"github.com/p2pcache/p2pcache/internal/querykey"
+	"github.com/p2pcache/p2pcache/node/internal/redact"
 )
 
 const (
@@ -17,15 +16,13 @@ const (
 
 	// MaxRefusalLines is how many lines all groups of a node may log in a second.
 	MaxRefusalLines = 10
-
-	// maxLoggedKey is how many characters of a key are logged.
-	maxLoggedKey = 200
 )
 
 // Refusals logs what a group refuses because of a limit that an operator can raise. A nil Refusals
 // logs nothing. The methods may be called concurrently, and with any lock.
 type Refusals struct {
 	Group string
+	Keys  *redact.Keys
 	Log   *zerolog.Logger // must not block
 	Lines zerolog.Sampler // shared by all groups
 
@@ -44,17 +41,17 @@ const (
 
 // LongKey logs a key with more than most bytes.
 func (r *Refusals) LongKey(key string, most int) {
-	withKey(r.line(longKey), key).Int("limit", most).Msg(`rejected a key that is too long; raise the group's option "max-key"`)
+	r.lineWithKey(longKey, key).Int("limit", most).Msg(`rejected a key that is too long; raise the group's option "max-key"`)
 }
 
 // LongValue logs a value with more than most bytes. Its length may be unknown.
 func (r *Refusals) LongValue(key string, most int) {
-	withKey(r.line(longValue), key).Int("limit", most).Msg(`rejected a value that is too large; raise the group's option "max-value"`)
+	r.lineWithKey(longValue, key).Int("limit", most).Msg(`rejected a value that is too large; raise the group's option "max-value"`)
 }
 
 // NoRoom logs a value that would take too much of a group of a size.
 func (r *Refusals) NoRoom(key string, bytes int, size int64) {
-	withKey(r.line(noRoom), key).Int("bytes", bytes).Int64("size", size).
+	r.lineWithKey(noRoom, key).Int("bytes", bytes).Int64("size", size).
 		Msg("value is too large to cache; raise the group's size to more than twice the value's size")
 }
 
@@ -77,10 +74,10 @@ func (r *Refusals) line(c cause) *zerolog.Event {
 	return r.Log.Warn().Str("group", r.Group)
 }
 
-// withKey adds a key without its query, which may be secret.
-func withKey(e *zerolog.Event, key string) *zerolog.Event {
+func (r *Refusals) lineWithKey(c cause, key string) *zerolog.Event {
+	e := r.line(c)
 	if e == nil {
 		return nil
 	}
-	return e.Str("key", fmt.Sprintf("%.*s", maxLoggedKey, querykey.Path(key)))
+	return e.Str("key", r.Keys.ForLog(key))
 }

@@ -33,6 +33,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/redact"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -69,6 +70,7 @@ type Config struct {
 	Meter    *meter.Group
 	Sizes    *meter.Sizes
 	Refusals *meter.Refusals
+	Keys     *redact.Keys
 	Space    hashring.Namespace
 
 	// Server has the memory for values in transit. If nil, there is no limit.
@@ -184,7 +186,7 @@ func (o *Origin) loadOne(ctx context.Context, key string, previous *Previous) (R
 func (o *Origin) callOne(ctx context.Context, c *Call) (r Result, set settings) {
 	set, r.Err = o.call(ctx, c, func(ctx context.Context) (err error) {
 		r.Value, err = o.cfg.Load(ctx, c.keys[0])
-		return err
+		return o.cfg.Keys.Filter(c.keys...).Error(err)
 	})
 	return r, set
 }
@@ -203,6 +205,10 @@ func (o *Origin) callMany(ctx context.Context, c *Call) ([]Result, settings) {
 	var results []Result
 	set, refused := o.call(ctx, c, func(ctx context.Context) error {
 		results = o.cfg.LoadMany(ctx, c.keys)
+		filter := o.cfg.Keys.Filter(c.keys...)
+		for i := range results {
+			results[i].Err = filter.Error(results[i].Err)
+		}
 		return o.summarize(c, results)
 	})
 	if results == nil {
@@ -246,7 +252,9 @@ func (o *Origin) LoadOwn(ctx context.Context, keys []string, load OwnLoader) []k
 	set, refused := o.call(ctx, c, func(ctx context.Context) error {
 		isCalled = true
 		errs := make([]Result, len(keys))
+		filter := o.cfg.Keys.Filter(keys...)
 		load(ctx, keys, func(i int, value any, err error) {
+			err = filter.Error(err)
 			results[i].Decoded, results[i].Err = value, err
 			errs[i].Err = err
 		})

@@ -1,5 +1,6 @@
 // Package redact hides credentials in the text of an error that another program has written. It
-// knows the usual forms, and cannot recognize a secret that stands by itself.
+// knows the usual forms, and cannot recognize a secret that stands by itself. It also hides the
+// keys of groups whose keys are secrets.
 package redact
 
 import (

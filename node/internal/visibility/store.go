@@ -27,6 +27,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
+	"github.com/p2pcache/p2pcache/node/internal/redact"
 	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -38,6 +39,7 @@ type Store struct {
 	*lru.Cache
 	Started   time.Time // of the node
 	Meter     *meter.Group
+	Keys      *redact.Keys
 	Name      string             // of the group
 	Space     hashring.Namespace // hashes the group's keys
 	Replicas  int
