@@ -110,7 +110,7 @@ func (c *Cache[K, V]) callBypassing(ctx context.Context, loads []*load[K, V]) {
 		}
 		c.store.Meter.Causes[meter.Bypass].Add(1)
 		if l.err == nil {
-			c.store.Meter.CountMiss(keystate.FromOrigin, l.asked, time.Since(began))
+			c.store.Meter.CountMiss(keystate.FromOrigin, c.nameToCount(l.asked), time.Since(began))
 			continue
 		}
 		failed, l.err = true, &node.OriginError{Err: filter.Error(l.err)}

@@ -71,6 +71,9 @@
 // (negative caching). Other errors are not cached. If a nested Get fails and the loader returns a
 // value anyway, that value is not cached either.
 //
+// A value that cannot be cached is no error, unless [Config.Strict] is set. [errors.Is] matches a
+// loader's errors on every member: see [node.OriginError].
+//
 // Errors have no tags, so a Get may receive the error of a load that began before an invalidation.
 // Return an outcome that depends on the data, such as "this user is banned", as a value.
 //
@@ -128,6 +131,7 @@ package memo
 //	bypass.go        a Get that skips the cache
 //	renew.go         which values a Get may return, and how it gets a newer one
 //	own.go           values that a member loads for itself, as in a Local cache
+//	uncacheable.go   values that are returned, although they cannot be cached
 //	aside.go         Aside, whose callers load the values
 //	deploy.go        how members of different types share one group
 //	stats.go         how a Get is counted

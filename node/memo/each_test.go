@@ -23,6 +23,7 @@ func newEachCache[K ~int](t *testing.T, depend func(context.Context, []K) error)
 	c := &eachCache[K]{tags: alone(t)}
 	c.Cache = must(memo.New(c.tags, "rows", memo.Config[K, int]{
 		GroupConfig: node.GroupConfig{NegativeTTL: 1 << 50, LoadTimeout: time.Hour},
+		Strict:      true,
 		LoadMany: func(ctx context.Context, ids []K) (map[K]int, error) {
 			c.loaded = append(c.loaded, ids...)
 			return map[K]int{1: 1, 2: 2}, depend(ctx, ids)

@@ -219,7 +219,7 @@ func TestTheLimitOfTagsIsThatOfEachValue(t *testing.T) {
 
 func testTheLimitOfTags(t *testing.T, c *cluster) {
 	tags := c.tags[0]
-	tagged := must(memo.New(tags, "tagged", memo.Config[span, span]{Load: echo[span], Tags: func(key span) (tags []string) {
+	tagged := must(memo.New(tags, "tagged", memo.Config[span, span]{Strict: true, Load: echo[span], Tags: func(key span) (tags []string) {
 		for i := key.From; i < key.To; i++ {
 			tags = append(tags, strconv.Itoa(i))
 		}
@@ -279,9 +279,7 @@ func TestKeysHaveAnyBytesButNoNaN(t *testing.T) {
 					t.Errorf("%q has come back as %q", key, got)
 				}
 			}
-			if err := texts[0].Remove(t.Context(), append(keys, keys[6]+"k")...); !errors.Is(err, node.ErrTooLarge) {
-				t.Errorf("got %v for a key that is too long", err)
-			}
+			c.check(texts[0].Remove(t.Context(), append(keys, keys[6]+"k")...))
 		}
 		if loads.Load() != int64(2*len(keys)) {
 			t.Errorf("%d loads, want two of each key", loads.Load())

@@ -81,9 +81,13 @@ func (c ownEntries[K, V]) Load(ctx context.Context, keys []string, each func(i i
 	began, call := c.store.KeyState.Now(), origin.CallOf(ctx)
 	loads := newLoads[K, V](keys)
 	c.load(ctx, loads)
-	for _, l := range loads {
+	entries := make([]*entry[V], len(loads))
+	for i, l := range loads {
 		if call.IsPrivate() {
 			l.head.flags |= unkept
+		}
+		if l.err == nil {
+			entries[i] = c.entryOf(l)
 		}
 	}
 	c.share(ctx, loads)
@@ -94,7 +98,7 @@ func (c ownEntries[K, V]) Load(ctx context.Context, keys []string, each func(i i
 			each(i, nil, l.err)
 			continue
 		}
-		e := c.entryOf(l)
+		e := entries[i]
 		c.makeOwn(e, began, l.head.life, call.Stale())
 		c.keepOwn(key, e)
 		each(i, e, nil)
@@ -110,6 +114,9 @@ func (c ownEntries[K, V]) Close() { c.decoded.close() }
 // keepOwn keeps the entry of a load. Without a quorum, its stamps are never current, while those of
 // the entry that it would replace may be again.
 func (c *Cache[K, V]) keepOwn(key K, e *entry[V]) {
+	if e.isUnsendable {
+		e = e.reminder()
+	}
 	if !c.store.Standing.LacksQuorum() {
 		c.decoded.put(key, e)
 	}
@@ -147,10 +154,15 @@ func (c *Cache[K, V]) entryOf(l *load[K, V]) *entry[V] {
 		e.bytes = c.sizeOf(e) + int64(e.stampsLength())
 		return e
 	}
-	e := c.decode(l.name, l.value.Data)
-	e.flags = l.head.flags
-	e.isForeign = false // if it has an error, the codec cannot decode its own values
-	return e
+	if string(l.value.Data) != notSent {
+		e := c.decode(l.name, l.value.Data)
+		e.flags = l.head.flags
+		e.isForeign = false // if it has an error, the codec cannot decode its own values
+		if e.err == nil || c.tolerate(&l.head, noEncoding, e.err) != nil {
+			return e
+		}
+	}
+	return &entry[V]{head: l.head, name: l.name, value: l.result, isUnsendable: true}
 }
 
 // makeOwn sets the times of an entry that has a life left. began orders it among those of its key.

@@ -185,6 +185,10 @@ func (l *lookup[K, V]) discard() {
 func (c *Cache[K, V]) accept(l *lookup[K, V]) bool {
 	e := l.entry
 	switch {
+	case e.isUnsendable && !e.isOwn:
+		l.source = fromHere
+		l.discard()
+		return false
 	case e.isForeign || (l.source == fromType && l.from == keystate.FromStale):
 		c.passOver(l)
 		return false

@@ -263,8 +263,8 @@ func TestAValueThatCannotBeDecodedIsReplaced(t *testing.T) {
 		}
 		rows := caches(c, "rows", func(int) memo.Config[int, int] { return memo.Config[int, int]{Load: c.db.row, Codec: codec} })
 		isBroken.Store(true)
-		if n, err := rows[0].Get(t.Context(), 1); err == nil {
-			t.Errorf("got %d from a broken value", n)
+		if n, err := rows[0].Get(t.Context(), 1); n != 1 || err != nil {
+			t.Errorf("got %d, %v, want what the loader has returned", n, err)
 		}
 		isBroken.Store(false)
 		c.check(rows[1].Remove(t.Context(), 1))

@@ -99,10 +99,18 @@ func (c *Cache[K, V]) count(l *lookup[K, V], began time.Duration) {
 	case l.err != nil && !errors.Is(l.err, node.ErrNotFound):
 		c.inner.CountFailure(l.name, l.err)
 	case o.cause != meter.Unknown:
-		m.CountMiss(o.loaded, l.name, c.store.Now()-began)
+		m.CountMiss(o.loaded, c.nameToCount(l.name), c.store.Now()-began)
 	case l.err == nil && (l.from == keystate.FromLocal || l.from == keystate.FromCopy):
 		c.store.Meter.CountHit(l.from, l.name)
 	default:
 		m.CountMiss(l.from, l.name, c.store.Now()-began)
 	}
+}
+
+// nameToCount returns "" for a name that is too long, because the hot keys would keep a copy of it.
+func (c *Cache[K, V]) nameToCount(name string) string {
+	if c.checkLength(name) != nil {
+		return ""
+	}
+	return name
 }

@@ -54,7 +54,7 @@ func TestFailedGetsBehindADeadlineAreNoHits(t *testing.T) {
 	})
 }
 
-func TestFailedGetsIncludeBadKeysBadValuesAndBypassedLoads(t *testing.T) {
+func TestFailedGetsIncludeBadKeysAndBypassedLoadsButNoUndecodableValues(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		codec := node.JSON[int]()
 		codec.Unmarshal = func([]byte) (int, error) { return 0, errors.New("undecodable") }
@@ -76,10 +76,10 @@ func TestFailedGetsIncludeBadKeysBadValuesAndBypassedLoads(t *testing.T) {
 		}
 		readAll()
 		readAll()
-		c.wantGets("rows", 0, failures{node.FailureOrigin: 4, node.FailureOther: 8})
+		c.wantGets("rows", 4, failures{node.FailureOrigin: 4, node.FailureOther: 4})
 		c.tags[0].SetBypass(func(context.Context) bool { return true })
 		readAll()
-		c.wantGets("rows", 2, failures{node.FailureOrigin: 6, node.FailureOther: 10})
+		c.wantGets("rows", 6, failures{node.FailureOrigin: 6, node.FailureOther: 6})
 	})
 }
 
