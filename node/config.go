@@ -244,6 +244,7 @@ type Config struct {
 	gossipAddr advertise.GossipAddr // AdvertiseGossip, resolved
 
 	withMachine //nolint:unused // read through machine.Of
+	withAudit   //nolint:unused // read through audit.Of
 	withPool    //nolint:unused // read through pool.Hosts
 }
 

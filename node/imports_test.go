@@ -75,7 +75,7 @@ var innerImports = map[string]string{
 	"delegate":     "expiry hashring keystate message origin peers task",
 	"expiry":       "hlc keystate lru",
 	"handoff":      "deadline expiry hlc keystate lru message nearcache pb peers task tenure transport visibility",
-	"inner":        "cause keystate load visibility",
+	"inner":        "audit cause keystate load visibility",
 	"inspect":      "broadcast keystate lru nearcache peers tenure visibility",
 	"invalidation": "broadcast deadline message order task",
 	"keystate":     "cause cpu hlc lru recheck redact standing task",

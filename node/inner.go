@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/audit"
 	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -20,6 +21,7 @@ import (
 //nolint:unused // the linter does not see their promoted methods
 type (
 	withMachine = machine.Setting // in Config: see machine.Use
+	withAudit   = audit.Setting   // in Config: see audit.Use
 	withPool    = pool.Setting    // in Config: see pool.Use
 	withOptions = inner.Setting   // in GroupConfig: see inner.Use
 	withInside  = inspect.Handle  // in Group: see inspect.Of
@@ -35,6 +37,8 @@ type innerGroup struct{ group *Group }
 func (i innerGroup) Exported() any { return i.group }
 
 func (i innerGroup) Store() *visibility.Store { return &i.group.store }
+
+func (i innerGroup) Audit() *audit.Log { return audit.Of(&i.group.node.cfg) }
 
 func (i innerGroup) Err() error { return i.group.closed() }
 

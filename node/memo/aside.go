@@ -215,6 +215,7 @@ func (a *Aside[V]) newEntry(key string, h head, value V, began keystate.Instant)
 	e := &entry[V]{head: h, name: key, value: value}
 	e.bytes = a.own.sizeOf(e) + int64(e.stampsLength())
 	a.own.makeOwn(e, began, 0, 0)
+	a.own.audit(e)
 	return e
 }
 

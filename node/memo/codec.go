@@ -129,7 +129,24 @@ func (c *Cache[K, V]) decode(name string, encoded []byte) *entry[V] {
 		e.err = fmt.Errorf("memo: cache %q: failed to decode the value of %q: %w", c.name, c.store.Keys.ForError(name), err)
 	}
 	e.bytes = c.sizeOf(e) + int64(len(encoded)-len(data))
+	c.audit(e)
 	return e
+}
+
+// audit lets package nodetest check a new entry, before any caller has got its value.
+func (c *Cache[K, V]) audit(e *entry[V]) {
+	log := c.inner.Audit()
+	if log == nil {
+		return
+	}
+	before := introspect.Checksum(&e.value)
+	log.Add(e.bytes, func() error {
+		if introspect.Checksum(&e.value) == before {
+			return nil
+		}
+		return fmt.Errorf("the %T of key %q in cache %q was modified, but all callers on a member share it; copy it before you change or sort it",
+			e.value, c.store.Keys.ForError(e.name), c.name)
+	})
 }
 
 // sizeOf returns the heap size of an entry, without the texts of its stamps.

@@ -29,7 +29,8 @@
 // invalidation. That suits values that are cheap to compute.
 //
 // Values are shared: a member decodes a value once, and returns the same one to all its callers.
-// Never modify a value, or anything that it points to.
+// Never modify a value, or anything that it points to. A test with
+// [github.com/p2pcache/p2pcache/node/nodetest] fails if it does.
 //
 // # Invalidation
 //

@@ -152,6 +152,7 @@ func (c *Cache[K, V]) entryOf(l *load[K, V]) *entry[V] {
 	if c.cfg.Local {
 		e := &entry[V]{head: l.head, name: l.name, value: l.result}
 		e.bytes = c.sizeOf(e) + int64(e.stampsLength())
+		c.audit(e)
 		return e
 	}
 	if string(l.value.Data) != notSent {

@@ -23,19 +23,26 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/audit"
 )
 
 // Start starts a cluster of n nodes that gossip over loopback, and waits for it to converge, like
 // [WaitAgreed]. The nodes are closed when the test ends. Before a node starts, each edit function
 // is called with the node's index and its [node.Config], and may change the Config.
+//
+// At its end, the test fails if a value of package memo has been modified, because a member returns
+// the same value to all its callers. That check skips structs with a lock, and benchmarks. It keeps
+// up to 256 MiB of values in memory.
 func Start(t testing.TB, n int, edit ...func(i int, cfg *node.Config)) []*node.Node {
 	t.Helper()
 	if n < 1 {
 		t.Fatalf("nodetest: the number of members must be at least 1, got %d", n)
 	}
+	shared := auditUntilCleanup(t)
 	var nodes []*node.Node
 	for i := range n {
 		cfg := node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"}
+		audit.Use(&cfg, shared)
 		for _, f := range edit {
 			f(i, &cfg)
 		}
@@ -59,6 +66,20 @@ func Start(t testing.TB, n int, edit ...func(i int, cfg *node.Config)) []*node.N
 	}
 	WaitAgreed(t, nodes...)
 	return nodes
+}
+
+// auditUntilCleanup returns nil for a benchmark.
+func auditUntilCleanup(t testing.TB) *audit.Log {
+	if _, isBenchmark := t.(*testing.B); isBenchmark {
+		return nil
+	}
+	shared := new(audit.Log)
+	t.Cleanup(func() {
+		if err := shared.Check(); err != nil {
+			t.Errorf("nodetest: %v", err)
+		}
+	})
+	return shared
 }
 
 // WaitAgreed waits until the cluster has converged: its members are exactly the given nodes, they

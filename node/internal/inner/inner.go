@@ -7,6 +7,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/audit"
 	"github.com/p2pcache/p2pcache/node/internal/cause"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
@@ -126,6 +127,9 @@ type Group interface {
 
 	// Store returns the group's entries. They are only for reading and for watches.
 	Store() *visibility.Store
+
+	// Audit returns nil unless package nodetest has started the member.
+	Audit() *audit.Log
 
 	// Err returns node.ErrClosed once the group is closed.
 	Err() error
