@@ -621,6 +621,18 @@ async function keepsTheRingWhenAnOwnerDies(nodes) {
   assert.equal(await page.$$eval('#ring .pin', pins => pins.length), 1);
 }
 
+// showsTotalsWithoutTraffic is what somebody sees who has tried curl a few times.
+async function showsTotalsWithoutTraffic() {
+  const member = await startNode(binary, 'idle', []);
+  closing.push(() => member.child.kill('SIGKILL'));
+  for (let i = 0; i < 4; i++) await (await fetch(`http://${member.listen}/_gocache/scores/Tom`)).text();
+  await visit(member);
+  await says('#gets', /^0$/);
+  await says('#when', /all 4 since the start/);
+  for (const part of ['#sources h3', '#members', '#groups']) await says(part, /75\.0 %/);
+  await shootState('idle');
+}
+
 async function noticesThatTheNodeIsGone() {
   first.child.kill('SIGKILL');
   await until(() => document.getElementById('healthText').textContent === 'No response from node-10' && document.body.classList.contains('gone'));
@@ -652,6 +664,7 @@ try {
   assert.ok(await withElement('#differing', e => !e.checkVisibility()), 'equal groups are not listed');
   await noticesThatTheNodeIsGone();
   await page.goto('about:blank');
+  await showsTotalsWithoutTraffic();
   await showsGroupsThatDiffer();
   await showsFailures();
   await showsEncryption();

@@ -8,8 +8,11 @@ let slotsShown = slotsKept;
 
 // past has the slots by number, which is the node's time in slotSeconds. loadedUpTo is the last one
 // of the node's own history. latest is what was counted last, and over the slot that the pointer is
-// on.
-const past = {slots: new Map(), loadedUpTo: 0, bounds: [], events: [], now: 0, latest: {seconds: 0, counted: new Counters()}, over: 0};
+// on. totals is the last result of totalsOf.
+const past = {slots: new Map(), loadedUpTo: 0, bounds: [], events: [], now: 0, latest: {seconds: 0, counted: new Counters()}, over: 0, totals: null};
+
+// idleTotals returns the totals if no Get was counted last. The page then shows those instead.
+const idleTotals = () => !past.latest.counted.total && past.totals?.all.total ? past.totals : null;
 
 const slotAt = ms => Math.floor(ms / 1000 / slotSeconds);
 
@@ -148,6 +151,7 @@ function lately() {
 function showNumbers() {
   const slot = past.slots.get(past.over), {seconds: elapsed, counted} = slot || past.latest;
   const rate = n => elapsed ? count(n / elapsed) : '–', when = slot ? ' at ' + clock(past.over * slotSeconds * 1000 - view.skew) : '';
+  const totals = slot ? null : idleTotals()?.all;
   $('gets').textContent = rate(counted.total);
   $('failedGets').textContent = rate(counted.failed);
   $('failedGetsNow').classList.toggle('failing', counted.failed > 0);
@@ -156,8 +160,8 @@ function showNumbers() {
   $('loads').textContent = rate(counted.loads);
   $('errors').textContent = rate(counted.errors);
   $('failedNow').classList.toggle('failing', counted.errors > 0);
-  $('when').textContent = when;
-  showSources(counted);
+  $('when').textContent = totals ? `· showing all ${count(totals.total)} since the start` : when;
+  showSources(totals || counted);
   showWrites(counted, elapsed);
 }
 

@@ -42,11 +42,26 @@ function countersOf(doc) {
   return all;
 }
 
+// totalsOf adds up what was counted since each member started: in all, by member and by group.
+function totalsOf(members) {
+  const totals = {all: new Counters(), members: new Map(), groups: new Map()};
+  const addTo = (sums, name, counters) => sums.set(name, (sums.get(name) || new Counters()).add(counters));
+  for (const [name, m] of members) {
+    for (const [group, counters] of m.groups) {
+      totals.all.add(counters);
+      addTo(totals.members, name, counters);
+      addTo(totals.groups, group, counters);
+    }
+  }
+  return totals;
+}
+
 // compare computes what was counted since the answer before, by member and by group.
 function compare(doc) {
   const now = countersOf(doc), before = view.before, elapsed = before ? (doc.unix_ms - before.at) / 1000 : 0;
   if (before && elapsed <= 0) return; // the same answer again
   view.members = new Map(); view.groups = new Map();
+  past.totals = totalsOf(now);
   const total = new Counters();
   for (const [name, m] of now) {
     const was = before && before.all.get(name), member = new Counters();
@@ -62,7 +77,8 @@ function compare(doc) {
   }
   view.before = {at: doc.unix_ms, all: now};
   view.elapsed = elapsed;
-  if (elapsed) { remember(doc.unix_ms, elapsed, total); showNumbers(); }
+  if (elapsed) remember(doc.unix_ms, elapsed, total);
+  showNumbers();
 }
 
 // showCluster shows the counters together with the members of now, which may be newer.

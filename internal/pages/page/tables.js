@@ -49,7 +49,7 @@ function showMembers(doc, report, silent, counted, elapsed, now) {
     cell(row, '', pill(...stateOf(m, ownProblemsOf(report, m.name), silent)));
     cell(row, 'more', bar((m.share || 0) / most, percent(m.share || 0)));
     cell(row, 'num some', c ? rate(c.total, elapsed) : '–');
-    cell(row, 'num', ratio(c));
+    cell(row, 'num', ratio(idleTotals()?.members.get(m.name) || c));
     cell(row, 'num more' + (c?.failed ? ' failing' : ''), c ? rate(c.failed, elapsed) : '–');
     cell(row, 'num most', c ? rate(c.loads, elapsed) : '–');
     cell(row, 'num more', c ? seconds(quantile(0.99, c.buckets, past.bounds)) : '–');
@@ -77,7 +77,7 @@ function showGroups(counted, elapsed) {
     const row = make('tr');
     cell(row, '', named(name));
     cell(row, 'num', rate(c.total, elapsed));
-    cell(row, 'num', ratio(c));
+    cell(row, 'num', ratio(idleTotals()?.groups.get(name) || c));
     cell(row, 'num' + (c.failed > 0 ? ' failing' : ''), rate(c.failed, elapsed));
     cell(row, 'num more', rate(c.loads, elapsed));
     cell(row, 'num most' + (c.errors > 0 ? ' failing' : ''), rate(c.errors, elapsed));
