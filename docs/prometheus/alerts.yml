@@ -1,19 +1,23 @@
-# Alert rules for a cluster that is scraped as the job p2pcache. Each says what to look at first.
+# Alert rules for clusters that are scraped as one job each. Each rule says what to look at first.
 groups:
   - name: p2pcache
     rules:
+      - record: p2pcache:up
+        # The only place that names the job. For an embedded cache, it is that of your service.
+        expr: up{job="p2pcache"}
+
       - record: p2pcache:gets:rate5m
         # All Gets, including failed ones. Earlier releases count those in p2pcache_gets_total.
-        expr: sum by (group) (rate(p2pcache_gets_total[5m]) or rate(p2pcache_get_errors_total[5m]))
+        expr: sum by (job, group) (rate(p2pcache_gets_total[5m]) or rate(p2pcache_get_errors_total[5m]))
 
       - record: p2pcache:hit_ratio
         # The share of all Gets that succeeded without a load, as on the admin dashboard.
         expr: |
-          sum by (group) (rate(p2pcache_gets_total{source=~"local|hot|stale"}[5m]) or rate(p2pcache_peer_gets_total{answer="held"}[5m]))
+          sum by (job, group) (rate(p2pcache_gets_total{source=~"local|hot|stale"}[5m]) or rate(p2pcache_peer_gets_total{answer="held"}[5m]))
             / (p2pcache:gets:rate5m > 0)
 
       - alert: P2pcacheDown
-        expr: up{job="p2pcache"} == 0
+        expr: p2pcache:up == 0
         for: 1m
         labels: {severity: warning}
         annotations:
@@ -21,7 +25,7 @@ groups:
           description: The process is down or unresponsive. The other members serve its keys, but the cluster has less capacity.
 
       - alert: P2pcacheRingsDiffer
-        expr: count(count_values("ring", p2pcache_ring_hash{job="p2pcache"})) > 1
+        expr: count by (job) (count_values by (job) ("ring", p2pcache_ring_hash)) > 1
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -29,7 +33,7 @@ groups:
           description: Gossip is blocked between some members (split brain). Check their logs for rejected gossip, and the gossip port for both UDP and TCP. Meanwhile, keys are loaded more than once.
 
       - alert: P2pcacheMembersMissing
-        expr: min(p2pcache_members{job="p2pcache"}) < max(max_over_time(p2pcache_members{job="p2pcache"}[1h]))
+        expr: min by (job) (p2pcache_members) < max by (job) (max_over_time(p2pcache_members[1h]))
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -37,7 +41,7 @@ groups:
           description: This is expected after a scale-in. Otherwise a member has crashed and not returned, or the network is partitioned.
 
       - alert: P2pcacheNotJoined
-        expr: sum by (job, instance) (p2pcache_problems{job="p2pcache", kind="not-joined"}) > 0
+        expr: sum by (job, instance) (p2pcache_problems{kind="not-joined"}) > 0
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -45,7 +49,7 @@ groups:
           description: It misses the cluster's invalidations, and may serve stale values. Run p2pcache members against it for the cause. Check its seeds, secret and cluster label, and the gossip port.
 
       - alert: P2pcacheReloadFailed
-        expr: sum by (job, instance) (p2pcache_problems{job="p2pcache", kind="reload-failed"}) > 0
+        expr: sum by (job, instance) (p2pcache_problems{kind="reload-failed"}) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -53,7 +57,7 @@ groups:
           description: It keeps the previous configuration, and may fail at its next start. Run p2pcache members for the error, correct it, and reload again.
 
       - alert: P2pcacheDatabaseLagging
-        expr: sum by (job, instance) (p2pcache_problems{job="p2pcache", kind="database-lagging"}) > 0
+        expr: sum by (job, instance) (p2pcache_problems{kind="database-lagging"}) > 0
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -61,7 +65,7 @@ groups:
           description: Above MaxLag, Gets that depend on the database fail. Run p2pcache members for the database and the error. Check that PostgreSQL is up, reachable and not overloaded.
 
       - alert: P2pcacheTriggersLost
-        expr: sum by (job, instance) (p2pcache_problems{job="p2pcache", kind="triggers-lost"}) > 0
+        expr: sum by (job, instance) (p2pcache_problems{kind="triggers-lost"}) > 0
         for: 2m
         labels: {severity: warning}
         annotations:
@@ -70,7 +74,7 @@ groups:
 
       - alert: P2pcacheEntriesHidden
         # A member drops these entries after 5 minutes, so P2pcacheProblem would be too late. The severity is that of the problem.
-        expr: p2pcache_problems{job="p2pcache", kind="entries-hidden"} > 0
+        expr: p2pcache_problems{kind="entries-hidden"} > 0
         for: 1m
         annotations:
           summary: '{{ $labels.instance }} hides entries that may have missed writes'
@@ -81,11 +85,11 @@ groups:
         # What remains of the last three kinds is what their rules miss, such as a certificate that is not yet valid, or an
         # origin that fails on too few members for P2pcacheOriginFails.
         expr: |
-          p2pcache_problems{job="p2pcache",
+          p2pcache_problems{
               kind!~"not-joined|reload-failed|database-lagging|triggers-lost|no-quorum|entries-hidden|unencrypted|gossip-rejected|sql-cache-bypassed|sql-wrong-result"} > 0
             unless (p2pcache_problems{kind="certificate-expiring"} and on (job, instance) p2pcache_certificate_expiring == 1)
             unless (p2pcache_problems{kind="snapshot-stuck"} and on (job, instance) p2pcache_snapshot_waiting_for)
-            unless (p2pcache_problems{kind="origin-failing"} and on () ALERTS{alertname="P2pcacheOriginFails"})
+            unless (p2pcache_problems{kind="origin-failing"} and on (job) ALERTS{alertname="P2pcacheOriginFails"})
         for: 5m
         annotations:
           summary: '{{ $labels.instance }} has a problem: {{ $labels.kind }}'
@@ -94,8 +98,8 @@ groups:
       - alert: P2pcacheGetsFail
         # P2pcacheOriginFails covers the cause origin. Callers that cancel are no fault of the cache.
         expr: |
-          sum by (group, cause) (rate(p2pcache_get_errors_total{job="p2pcache", cause!~"origin|canceled"}[5m]))
-            / on (group) group_left () (p2pcache:gets:rate5m > 0) > 0.05
+          sum by (job, group, cause) (rate(p2pcache_get_errors_total{cause!~"origin|canceled"}[5m]))
+            / on (job, group) group_left () (p2pcache:gets:rate5m > 0) > 0.05
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -104,7 +108,7 @@ groups:
 
       - alert: P2pcacheTrafficUnencrypted
         # It also happens for a while during an upgrade from a release without encryption.
-        expr: count by (peer) (p2pcache_unencrypted_peer{job="p2pcache", traffic="sent"})
+        expr: count by (job, peer) (p2pcache_unencrypted_peer{traffic="sent"})
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -112,7 +116,7 @@ groups:
           description: Keys and values can be read on the network. Run p2pcache members, which says why.
 
       - alert: P2pcacheUnencryptedPeerRefused
-        expr: count by (peer) (p2pcache_unencrypted_peer{job="p2pcache", traffic="refused"})
+        expr: count by (job, peer) (p2pcache_unencrypted_peer{traffic="refused"})
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -120,7 +124,7 @@ groups:
           description: Other members send it no requests. Run p2pcache members, which says why.
 
       - alert: P2pcacheQuorumLost
-        expr: p2pcache_quorum_lost{job="p2pcache"} == 1
+        expr: p2pcache_quorum_lost == 1
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -129,7 +133,7 @@ groups:
 
       - alert: P2pcacheQuorumTooSmall
         # A deploy adds members for a while, and a partition then may cause stale reads too.
-        expr: 2 * (p2pcache_min_members{job="p2pcache"} > 1) <= p2pcache_members{job="p2pcache"}
+        expr: 2 * (p2pcache_min_members > 1) <= p2pcache_members
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -139,8 +143,8 @@ groups:
       - alert: P2pcacheCertificateExpiring
         # The member scales the notice to the lifetime, so short-lived certificates raise nothing while they are renewed.
         expr: |
-          p2pcache_certificate_expiry_timestamp_seconds{job="p2pcache"} - time() > 0
-            and p2pcache_certificate_expiring{job="p2pcache"} == 1
+          p2pcache_certificate_expiry_timestamp_seconds - time() > 0
+            and p2pcache_certificate_expiring == 1
         labels: {severity: warning}
         annotations:
           summary: 'The {{ $labels.kind }} certificate of {{ $labels.instance }} expires in {{ $value | humanizeDuration }}'
@@ -150,9 +154,9 @@ groups:
         # A scrape over TLS fails from then on, so this also uses the last value of a member that is down.
         expr: |
           (
-            p2pcache_certificate_expiry_timestamp_seconds{job="p2pcache"}
-              or last_over_time(p2pcache_certificate_expiry_timestamp_seconds{job="p2pcache"}[1d])
-                and on (instance) up{job="p2pcache"} == 0
+            p2pcache_certificate_expiry_timestamp_seconds
+              or last_over_time(p2pcache_certificate_expiry_timestamp_seconds[1d])
+                and on (job, instance) p2pcache:up == 0
           ) <= time()
         labels: {severity: critical}
         annotations:
@@ -160,7 +164,7 @@ groups:
           description: New TLS connections fail, so the member will drop off the ring or cannot reach an origin. Renew the certificate.
 
       - alert: P2pcacheEntriesIncomplete
-        expr: p2pcache_entries_complete{job="p2pcache"} == 0
+        expr: p2pcache_entries_complete == 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -169,7 +173,7 @@ groups:
 
       - alert: P2pcacheSnapshotWaits
         # Snapshots last for ten minutes by default, so there is little time.
-        expr: sum by (peer) (p2pcache_snapshot_waiting_for{job="p2pcache"})
+        expr: sum by (job, peer) (p2pcache_snapshot_waiting_for)
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -179,10 +183,10 @@ groups:
       - alert: P2pcacheSnapshotDropped
         # The state stays until the member stops. The alert ends an hour after the drop.
         expr: |
-          count by (instance) (
-            p2pcache_snapshot_state{job="p2pcache", state="dropped"} unless (
-              p2pcache_snapshot_state{job="p2pcache", state="dropped"} offset 1h
-                unless on (instance) time() - process_start_time_seconds{job="p2pcache"} < 3600
+          count by (job, instance) (
+            p2pcache_snapshot_state{state="dropped"} unless (
+              p2pcache_snapshot_state{state="dropped"} offset 1h
+                unless on (job, instance) time() - process_start_time_seconds < 3600
             )
           )
         labels: {severity: warning}
@@ -192,8 +196,8 @@ groups:
 
       - alert: P2pcacheOriginFails
         expr: |
-          sum by (group) (rate(p2pcache_origin_errors_total{job="p2pcache"}[5m]))
-            / (sum by (group) (rate(p2pcache_origin_loads_total{job="p2pcache"}[5m])) > 0) > 0.05
+          sum by (job, group) (rate(p2pcache_origin_errors_total[5m]))
+            / (sum by (job, group) (rate(p2pcache_origin_loads_total[5m])) > 0) > 0.05
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -201,7 +205,7 @@ groups:
           description: Check the origin. Cached values are still served, and so are expired ones with stale-if-error.
 
       - alert: P2pcacheOriginSlow
-        expr: histogram_quantile(0.99, sum by (group, le) (rate(p2pcache_origin_load_seconds_bucket{job="p2pcache"}[5m]))) > 2
+        expr: histogram_quantile(0.99, sum by (job, group, le) (rate(p2pcache_origin_load_seconds_bucket[5m]))) > 2
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -210,8 +214,8 @@ groups:
 
       - alert: P2pcachePeersUnreachable
         expr: |
-          sum by (instance, peer) (rate(p2pcache_peer_requests_total{job="p2pcache", code="no-reply"}[5m]))
-            / (sum by (instance, peer) (rate(p2pcache_peer_requests_total{job="p2pcache"}[5m])) > 0) > 0.05
+          sum by (job, instance, peer) (rate(p2pcache_peer_requests_total{code="no-reply"}[5m]))
+            / (sum by (job, instance, peer) (rate(p2pcache_peer_requests_total[5m])) > 0) > 0.05
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -220,8 +224,8 @@ groups:
 
       - alert: P2pcacheWritesFail
         expr: |
-          sum by (group) (rate(p2pcache_write_errors_total{job="p2pcache"}[5m]))
-            / (sum by (group) (rate(p2pcache_writes_total{job="p2pcache"}[5m])) > 0) > 0.05
+          sum by (job, group) (rate(p2pcache_write_errors_total[5m]))
+            / (sum by (job, group) (rate(p2pcache_writes_total[5m])) > 0) > 0.05
         for: 5m
         labels: {severity: critical}
         annotations:
@@ -229,7 +233,7 @@ groups:
           description: Check for lost members and for requests between members that get no reply. Each such write was applied at most once.
 
       - alert: P2pcacheWaitsForLeases
-        expr: sum by (group) (rate(p2pcache_lease_waits_total{job="p2pcache"}[5m])) > 0
+        expr: sum by (job, group) (rate(p2pcache_lease_waits_total[5m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -237,7 +241,7 @@ groups:
           description: A member with near-cache copies is unresponsive. Look for one that is paused, CPU-starved or partitioned.
 
       - alert: P2pcacheUpgradeUnfinished
-        expr: count by (peer) (p2pcache_broadcasting_for{job="p2pcache"})
+        expr: count by (job, peer) (p2pcache_broadcasting_for)
         for: 1h
         labels: {severity: warning}
         annotations:
@@ -245,7 +249,7 @@ groups:
           description: Upgrade that member. Until then, each write goes to all members, and near-cache leases are off.
 
       - alert: P2pcacheStrangers
-        expr: sum by (instance) (increase(p2pcache_gossip_refused_total{job="p2pcache", reason="stranger"}[15m])) > 0
+        expr: sum by (job, instance) (increase(p2pcache_gossip_refused_total{reason="stranger"}[15m])) > 0
         for: 15m
         labels: {severity: warning}
         annotations:
@@ -253,7 +257,7 @@ groups:
           description: Its log names their address. The sender may be a member with another secret or cluster label, or a port scanner.
 
       - alert: P2pcacheHitRatioLow
-        expr: p2pcache:hit_ratio < 0.5 and on (group) sum by (group) (rate(p2pcache_gets_total{job="p2pcache"}[5m])) > 10
+        expr: p2pcache:hit_ratio < 0.5 and on (job, group) sum by (job, group) (rate(p2pcache_gets_total[5m])) > 10
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -262,8 +266,8 @@ groups:
 
       - alert: P2pcacheEvictsWhatIsNew
         expr: |
-          sum by (group) (rate(p2pcache_evictions_total{job="p2pcache"}[15m])) * 600
-            > sum by (group) (p2pcache_cache_entries{job="p2pcache"})
+          sum by (job, group) (rate(p2pcache_evictions_total[15m])) * 600
+            > sum by (job, group) (p2pcache_cache_entries)
         for: 30m
         labels: {severity: warning}
         annotations:
@@ -273,16 +277,16 @@ groups:
       - alert: P2pcacheSQLResultWrong
         # Unlike increase, this also sees a count that is there at the first scrape. It ends after an hour.
         expr: |
-          p2pcache_sql_verified_total{job="p2pcache", result="wrong"} > 0
-            unless p2pcache_sql_verified_total{job="p2pcache", result="wrong"}
-              == p2pcache_sql_verified_total{job="p2pcache", result="wrong"} offset 1h
+          p2pcache_sql_verified_total{result="wrong"} > 0
+            unless p2pcache_sql_verified_total{result="wrong"}
+              == p2pcache_sql_verified_total{result="wrong"} offset 1h
         labels: {severity: critical}
         annotations:
           summary: '{{ $labels.instance }} has found a wrong result in the SQL cache {{ $labels.group }}'
           description: Its log names the query, which it no longer caches. Other members may still cache it. Look for writes that fire no triggers.
 
       - alert: P2pcacheSQLCacheBypassed
-        expr: p2pcache_sql_bypassing{job="p2pcache"} == 1
+        expr: p2pcache_sql_bypassing == 1
         for: 2m
         labels: {severity: critical}
         annotations:
@@ -291,7 +295,7 @@ groups:
 
       - alert: P2pcacheSQLWritesUnconfirmed
         # Each bypass may be too short for a scrape to see it.
-        expr: increase(p2pcache_sql_unconfirmed_writes_total{job="p2pcache"}[5m]) > 0
+        expr: increase(p2pcache_sql_unconfirmed_writes_total[5m]) > 0
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -35,7 +35,7 @@ tests:
       - {series: 'p2pcache_gossip_refused_total{job="p2pcache", instance="a", reason="stranger"}', values: '4x40'}
       - {series: 'p2pcache_gossip_refused_total{job="p2pcache", instance="a", reason="name-taken"}', values: '0+3x40'}
     promql_expr_test:
-      - {expr: 'round(p2pcache:hit_ratio, 0.01)', eval_time: 20m, exp_samples: [{labels: '{group="g"}', value: 0.33}]}
+      - {expr: 'round(p2pcache:hit_ratio, 0.01)', eval_time: 20m, exp_samples: [{labels: '{job="p2pcache", group="g"}', value: 0.33}]}
     alert_rule_test:
       - eval_time: 9m
         alertname: P2pcacheDown
@@ -53,7 +53,7 @@ tests:
       - eval_time: 30m
         alertname: P2pcacheStrangers
         exp_alerts:
-          - exp_labels: {severity: warning, instance: b}
+          - exp_labels: {severity: warning, job: p2pcache, instance: b}
             exp_annotations:
               summary: b rejects gossip from unknown senders
               description: Its log names their address. The sender may be a member with another secret or cluster label, or a port scanner.
@@ -69,14 +69,14 @@ tests:
       - eval_time: 10m
         alertname: P2pcacheWritesFail
         exp_alerts:
-          - exp_labels: {severity: critical, group: g}
+          - exp_labels: {severity: critical, job: p2pcache, group: g}
             exp_annotations:
               summary: 10% of the writes of group g have an unknown outcome
               description: Check for lost members and for requests between members that get no reply. Each such write was applied at most once.
       - eval_time: 20m
         alertname: P2pcacheWaitsForLeases
         exp_alerts:
-          - exp_labels: {severity: warning, group: g}
+          - exp_labels: {severity: warning, job: p2pcache, group: g}
             exp_annotations:
               summary: Writes of group g keep waiting for leases to expire
               description: A member with near-cache copies is unresponsive. Look for one that is paused, CPU-starved or partitioned.
@@ -85,7 +85,7 @@ tests:
       - eval_time: 65m
         alertname: P2pcacheUpgradeUnfinished
         exp_alerts:
-          - exp_labels: {severity: warning, peer: c}
+          - exp_labels: {severity: warning, job: p2pcache, peer: c}
             exp_annotations:
               summary: c runs an earlier release, so the cluster broadcasts
               description: Upgrade that member. Until then, each write goes to all members, and near-cache leases are off.
@@ -106,7 +106,7 @@ tests:
       - eval_time: 3m
         alertname: P2pcacheSnapshotWaits
         exp_alerts:
-          - exp_labels: {severity: critical, peer: d}
+          - exp_labels: {severity: critical, job: p2pcache, peer: d}
             exp_annotations:
               summary: 'Snapshots cannot be restored without d'
               description: Start that member. If it or its snapshot is lost, run p2pcache members forget --restore NAME before --snapshot-max-age has passed. Invalidated or overwritten values may then reappear.
@@ -117,11 +117,11 @@ tests:
       - eval_time: 11m
         alertname: P2pcacheSnapshotDropped
         exp_alerts:
-          - exp_labels: {severity: warning, instance: a}
+          - exp_labels: {severity: warning, job: p2pcache, instance: a}
             exp_annotations:
               summary: 'a has dropped snapshots (groups: 1)'
               description: Their values are lost, or will be reloaded. The admin dashboard and p2pcache stats say why.
-          - exp_labels: {severity: warning, instance: b}
+          - exp_labels: {severity: warning, job: p2pcache, instance: b}
             exp_annotations:
               summary: 'b has dropped snapshots (groups: 1)'
               description: Their values are lost, or will be reloaded. The admin dashboard and p2pcache stats say why.
@@ -130,7 +130,7 @@ tests:
       - eval_time: 80m
         alertname: P2pcacheSnapshotDropped
         exp_alerts:
-          - exp_labels: {severity: warning, instance: b}
+          - exp_labels: {severity: warning, job: p2pcache, instance: b}
             exp_annotations:
               summary: 'b has dropped snapshots (groups: 1)'
               description: Their values are lost, or will be reloaded. The admin dashboard and p2pcache stats say why.
@@ -154,14 +154,14 @@ tests:
       - eval_time: 16m
         alertname: P2pcacheTrafficUnencrypted
         exp_alerts:
-          - exp_labels: {severity: warning, peer: c}
+          - exp_labels: {severity: warning, job: p2pcache, peer: c}
             exp_annotations:
               summary: Traffic to c is not encrypted
               description: Keys and values can be read on the network. Run p2pcache members, which says why.
       - eval_time: 3m
         alertname: P2pcacheUnencryptedPeerRefused
         exp_alerts:
-          - exp_labels: {severity: critical, peer: d}
+          - exp_labels: {severity: critical, job: p2pcache, peer: d}
             exp_annotations:
               summary: d is refused for lack of encryption
               description: Other members send it no requests. Run p2pcache members, which says why.
@@ -380,13 +380,13 @@ tests:
       - {series: 'p2pcache_get_errors_total{job="p2pcache", instance="a", group="g", cause="canceled"}', values: '0+90x20'}
       - {series: 'p2pcache_get_errors_total{job="p2pcache", instance="a", group="g", cause="other"}', values: '0+10x20'}
     promql_expr_test:
-      - {expr: 'round(p2pcache:hit_ratio, 0.01)', eval_time: 10m, exp_samples: [{labels: '{group="g"}', value: 0.1}]}
+      - {expr: 'round(p2pcache:hit_ratio, 0.01)', eval_time: 10m, exp_samples: [{labels: '{job="p2pcache", group="g"}', value: 0.1}]}
     alert_rule_test:
       - {eval_time: 3m, alertname: P2pcacheGetsFail}
       - eval_time: 10m
         alertname: P2pcacheGetsFail
         exp_alerts:
-          - exp_labels: {severity: critical, group: g, cause: behind}
+          - exp_labels: {severity: critical, job: p2pcache, group: g, cause: behind}
             exp_annotations:
               summary: '70% of the Gets of group g fail (cause: behind)'
               description: Run p2pcache members for the problems that cause this. The cause "behind" means that a change feed, such as that of PostgreSQL, lags.
@@ -427,3 +427,13 @@ tests:
       - {eval_time: 80m, alertname: P2pcacheEvictsWhatIsNew}
       - {eval_time: 80m, alertname: P2pcacheProblem}
       - {eval_time: 80m, alertname: P2pcacheGetsFail}
+  - interval: 1m # two services embed a cluster each, and only that of the blog is split
+    input_series:
+      - {series: 'p2pcache_ring_hash{job="shop", instance="a"}', values: '7x20'}
+      - {series: 'p2pcache_ring_hash{job="blog", instance="b"}', values: '8x20'}
+      - {series: 'p2pcache_ring_hash{job="blog", instance="c"}', values: '9x20'}
+      - {series: 'p2pcache_members{job="shop", instance="a"}', values: '1x20'}
+      - {series: 'p2pcache_members{job="blog", instance="b"}', values: '2x20'}
+      - {series: 'up{job="other", instance="d"}', values: '0x20'}
+    promql_expr_test:
+      - {expr: 'count by (job, alertname) (ALERTS)', eval_time: 20m, exp_samples: [{labels: '{job="blog", alertname="P2pcacheRingsDiffer"}', value: 1}]}
