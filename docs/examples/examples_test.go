@@ -64,11 +64,13 @@ func start(t *testing.T, binary string, args ...string) []string {
 }
 
 // startShop starts a replica of the shop, with ports for customers, staff and gossip.
-func startShop(t *testing.T, binary string, ports []string, args ...string) {
+func startShop(t *testing.T, binary string, ports []string, seedPort, db string) {
 	t.Helper()
 	at := func(port string) string { return "127.0.0.1:" + port }
-	run(t, exec.Command(binary, append(args, "-web", at(ports[0]), "-staff", at(ports[1]), "-gossip", at(ports[2]))...))
-	patiently(t, "curl http://"+at(ports[1])+"/readyz")
+	cmd := exec.Command(binary, "-db", db, "-web", at(ports[0]), "-staff", at(ports[1]))
+	cmd.Env = append(os.Environ(), "P2PCACHE_GOSSIP="+at(ports[2]), "P2PCACHE_JOIN="+at(seedPort))
+	run(t, cmd)
+	patiently(t, "curl http://"+at(ports[1])+"/readyz?strict")
 }
 
 // TestTheShopIsOneCacheThatTheToolsKnow runs the shop's replicas as processes, and looks at them
@@ -79,11 +81,7 @@ func TestTheShopIsOneCacheThatTheToolsKnow(t *testing.T) {
 	p := ports(t, 9)
 	db := filepath.Join(t.TempDir(), "shop.db")
 	for i := range 3 {
-		args := []string{"-db", db}
-		if i > 0 {
-			args = append(args, "-join", "127.0.0.1:"+p[2])
-		}
-		startShop(t, shop, p[3*i:3*i+3], args...)
+		startShop(t, shop, p[3*i:3*i+3], p[2], db)
 	}
 	command(t, ".", "curl", "--fail", "--silent", "-X", "PUT", "-d", `{"name":"Kettle"}`, "http://127.0.0.1:"+p[1]+"/products/kettle")
 	for i := range 3 {

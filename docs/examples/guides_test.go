@@ -8,6 +8,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 	"testing"
@@ -61,8 +62,8 @@ func TestTheGuideToEmbeddingCanBeFollowed(t *testing.T) {
 	defer log.Close()
 	asks := strings.Split(strings.TrimSpace(steps[2][1]), "\n")
 	for _, line := range strings.Split(strings.TrimSpace(steps[1][1]), "\n") {
-		if words := strings.Fields(line); words[0] == "./hello" {
-			start := exec.Command(words[0], words[1:]...)
+		if words := strings.Fields(line); slices.Contains(words, "./hello") {
+			start := exec.Command("env", words...)
 			background(t, start, dir, log)
 			patiently(t, asks[0][:strings.LastIndex(asks[0], "/")]+"/0") // the next one joins the first
 		} else {

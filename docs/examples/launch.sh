@@ -110,7 +110,7 @@ address_of() { sed -E "s/.* $2=([^ ]+).*/\1/" "$dir/ready$1"; }
 start_member() {
   local -r ready=$dir/ready$1
   : >"$ready"
-  spawn "$dir/$name" "${@:2}" -gossip 127.0.0.1:0 -join "$seed" >>"$ready"
+  spawn env P2PCACHE_GOSSIP=127.0.0.1:0 P2PCACHE_JOIN="$seed" "$dir/$name" "${@:2}" >>"$ready"
   members+=("$!")
   until read -r _ <"$ready"; do
     is_running "${members[$1]}" || die "a member did not start; if its port is in use, see --help"

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"io"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -26,6 +27,7 @@ import (
 	strict "sigs.k8s.io/yaml"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 const root = "../.."
@@ -321,5 +323,27 @@ func TestTheImageContextHasTheRepositoryAndNoSecretOfTheGuides(t *testing.T) {
 	}
 	if secrets == 0 {
 		t.Error("found no guide that creates a secret")
+	}
+}
+
+func TestTheShopsManifestIsValid(t *testing.T) {
+	var deployment appsv1.Deployment
+	var seed, web corev1.Service
+	all := documents(t, filepath.Join(root, "docs/examples/shop/kubernetes.yaml"))
+	for i, object := range []any{&deployment, &seed, &web} {
+		if err := strict.UnmarshalStrict(all[i], object); err != nil {
+			t.Fatal(err)
+		}
+	}
+	pod := deployment.Spec.Template
+	shop := pod.Spec.Containers[0]
+	listsAllPods := seed.Spec.ClusterIP == corev1.ClusterIPNone && seed.Spec.PublishNotReadyAddresses && maps.Equal(seed.Spec.Selector, pod.Labels)
+	if !listsAllPods || !slices.Contains(shop.Env, corev1.EnvVar{Name: "P2PCACHE_JOIN", Value: seed.Name}) {
+		t.Error("the seed must be a headless Service that also lists the pods that are not ready")
+	}
+	const requestsAndSpans = 15 // seconds: the shop's shutdownTimeout and flushTimeout
+	needed := shop.Lifecycle.PreStop.Sleep.Seconds + requestsAndSpans + int64(node.DefaultDrainTimeout.Seconds())
+	if grace := *pod.Spec.TerminationGracePeriodSeconds; grace <= needed {
+		t.Errorf("the grace period is %d s, and a shutdown may take %d s", grace, needed)
 	}
 }

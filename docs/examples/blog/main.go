@@ -6,7 +6,8 @@
 //
 //	docs/examples/blog/run.sh
 //
-// With another server, run "blog -db URL -migrate" once, and then start each member with -db.
+// With another server, run "blog -db URL -migrate" once, and then start each member with -db and
+// the variables of node.ConfigFromEnv.
 package main
 
 import (
@@ -39,9 +40,9 @@ const (
 )
 
 type options struct {
-	database                 string
-	migrate                  bool
-	web, admin, gossip, join string
+	database   string
+	migrate    bool
+	web, admin string
 }
 
 func main() {
@@ -50,8 +51,6 @@ func main() {
 	flag.BoolVar(&o.migrate, "migrate", false, "create and watch the tables, and exit")
 	flag.StringVar(&o.web, "web", "127.0.0.1:8080", "address for readers")
 	flag.StringVar(&o.admin, "admin", "127.0.0.1:9080", "loopback address for writes and the status")
-	flag.StringVar(&o.gossip, "gossip", "127.0.0.1:7946", "address at which members find each other")
-	flag.StringVar(&o.join, "join", "", "gossip address of any other member")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -72,12 +71,16 @@ func run(ctx context.Context, o options) error {
 		return migrate(ctx, pool)
 	}
 
-	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	n, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: o.gossip, Logger: node.Slog(log)})
+	cfg, err := node.ConfigFromEnv()
 	if err != nil {
 		return err
 	}
-	defer n.Close()
+	n, err := node.Start(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer n.Leave(context.Background()) // hands off the entries; ctx has ended by then
+
 	tags, err := memo.NewTags(n, node.GroupConfig{MaxBytes: 16 << 20, Replicas: 2})
 	if err != nil {
 		return err
@@ -85,12 +88,6 @@ func run(ctx context.Context, o options) error {
 
 	starting, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	// Join comes first. A member that begins to follow alone invalidates the values of all.
-	if o.join != "" {
-		if err := n.Join(starting, o.join); err != nil {
-			return err
-		}
-	}
 	db, err := pgmemo.Follow(starting, n, tags, pool, pgmemo.Config{})
 	if err != nil {
 		return err
@@ -112,8 +109,7 @@ func migrate(ctx context.Context, pool *pgxpool.Pool) error {
 	return err
 }
 
-// serve answers requests until ctx ends. Then the node hands off its values, so that the other
-// members need not load them again.
+// serve answers requests until ctx ends.
 func serve(ctx context.Context, n *node.Node, b *blog, o options) error {
 	web, err := net.Listen("tcp", o.web)
 	if err != nil {
@@ -140,11 +136,5 @@ func serve(ctx context.Context, n *node.Node, b *blog, o options) error {
 	}
 	stopping, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
-	// Each of these needs the ones after it.
-	return errors.Join(
-		webServer.Shutdown(stopping),
-		adminServer.Shutdown(stopping),
-		b.db.Close(),
-		n.Leave(stopping),
-	)
+	return errors.Join(webServer.Shutdown(stopping), adminServer.Shutdown(stopping))
 }

@@ -5,13 +5,13 @@
 //
 //	docs/examples/gorm/run.sh
 //
-// With another server, run "gorm -db URL -migrate" once, and then start each member with -db.
+// With another server, run "gorm -db URL -migrate" once, and then start each member with -db and
+// the variables of node.ConfigFromEnv.
 package main
 
 import (
 	"context"
 	"database/sql"
-	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -38,9 +38,9 @@ const (
 )
 
 type options struct {
-	database          string
-	migrate           bool
-	web, gossip, join string
+	database string
+	migrate  bool
+	web      string
 }
 
 func main() {
@@ -48,8 +48,6 @@ func main() {
 	flag.StringVar(&o.database, "db", "", "connection string; if empty, PGHOST and the like are used")
 	flag.BoolVar(&o.migrate, "migrate", false, "create and watch the tables, and exit")
 	flag.StringVar(&o.web, "web", "127.0.0.1:8080", "loopback address for requests, which need no authentication")
-	flag.StringVar(&o.gossip, "gossip", "127.0.0.1:7946", "address at which members find each other")
-	flag.StringVar(&o.join, "join", "", "gossip address of any other member")
 	flag.Parse()
 
 	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
@@ -64,21 +62,18 @@ func run(ctx context.Context, o options) error {
 	if o.migrate {
 		return migrate(ctx, o.database)
 	}
-	log := slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn}))
-	n, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: o.gossip, Logger: node.Slog(log)})
+	cfg, err := node.ConfigFromEnv()
 	if err != nil {
 		return err
 	}
-	defer n.Close()
+	n, err := node.Start(ctx, cfg)
+	if err != nil {
+		return err
+	}
+	defer n.Leave(context.Background()) // hands off the entries; ctx has ended by then
 
 	starting, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	// Join comes first. A member that creates its cache alone invalidates the results of all.
-	if o.join != "" {
-		if err := n.Join(starting, o.join); err != nil {
-			return err
-		}
-	}
 	cache, err := sqlcache.New(starting, n, o.database, sqlcache.Config{})
 	if err != nil {
 		return err
@@ -116,8 +111,7 @@ func migrate(ctx context.Context, dsn string) error {
 	return err
 }
 
-// serve answers requests until ctx ends. Then the node hands off its results, so that the other
-// members need not load them again.
+// serve answers requests until ctx ends.
 func serve(ctx context.Context, n *node.Node, cache *sqlcache.Cache, l library, address string) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /authors/{id}", l.showAuthor)
@@ -141,6 +135,5 @@ func serve(ctx context.Context, n *node.Node, cache *sqlcache.Cache, l library, 
 	}
 	stopping, cancel := context.WithTimeout(context.Background(), stopTimeout)
 	defer cancel()
-	// Each of these needs the ones after it.
-	return errors.Join(server.Shutdown(stopping), cache.Close(), n.Leave(stopping))
+	return server.Shutdown(stopping)
 }

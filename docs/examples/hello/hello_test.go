@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"testing"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -9,15 +8,8 @@ import (
 )
 
 func TestEachNodeAnswers(t *testing.T) {
-	for _, n := range nodetest.Start(t, 3) {
-		squares, err := n.NewGroup("squares", node.GroupConfig{
-			Load: func(ctx context.Context, key string) (node.Value, error) {
-				return node.Value{Data: []byte("144")}, nil
-			},
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
+	members := nodetest.Start(t, 3)
+	for _, squares := range nodetest.Group(t, members, "squares", node.GroupConfig{Load: square}) {
 		if v, err := squares.Get(t.Context(), "12"); err != nil || string(v.Data) != "144" {
 			t.Errorf("%s, %v", v.Data, err)
 		}

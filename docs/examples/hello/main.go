@@ -8,6 +8,9 @@ import (
 	"fmt"
 	"log"
 	"net/http"
+	"os/signal"
+	"strconv"
+	"syscall"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -15,37 +18,29 @@ import (
 
 func main() {
 	web := flag.String("web", "127.0.0.1:8080", "where this program serves")
-	gossip := flag.String("gossip", "127.0.0.1:7946", "where its node gossips")
-	seed := flag.String("seed", "127.0.0.1:7946", "the gossip address of any other node")
 	flag.Parse()
-
-	n, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: *gossip})
-	if err != nil {
+	ctx, stop := signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	if err := run(ctx, *web); err != nil {
 		log.Fatal(err)
 	}
-	defer n.Close()
+}
 
-	squares, err := n.NewGroup("squares", node.GroupConfig{
-		MaxBytes: 64 << 20,
-		TTL:      time.Minute,
-		Load: func(ctx context.Context, key string) (node.Value, error) {
-			log.Printf("working out %s", key)
-			var x int
-			if _, err := fmt.Sscan(key, &x); err != nil {
-				return node.Value{}, node.ErrNotFound
-			}
-			return node.Value{Data: fmt.Append(nil, x*x)}, nil
-		},
-	})
+func run(ctx context.Context, web string) error {
+	cfg, err := node.ConfigFromEnv()
 	if err != nil {
-		log.Fatal(err)
+		return err
 	}
-	if *seed != *gossip {
-		if err := n.Join(context.Background(), *seed); err != nil {
-			log.Print("nobody there yet; trying on: ", err)
-		}
+	n, err := node.Start(ctx, cfg)
+	if err != nil {
+		return err
 	}
+	defer n.Leave(context.Background()) // hands off the entries; ctx has ended by then
 
+	squares, err := n.NewGroup("squares", node.GroupConfig{TTL: time.Minute, Load: square})
+	if err != nil {
+		return err
+	}
 	http.HandleFunc("GET /{number}", func(w http.ResponseWriter, r *http.Request) {
 		v, err := squares.Get(r.Context(), r.PathValue("number"))
 		switch {
@@ -57,5 +52,23 @@ func main() {
 			fmt.Fprintf(w, "%s\n", v.Data)
 		}
 	})
-	log.Fatal(http.ListenAndServe(*web, nil))
+
+	server := &http.Server{Addr: web, ReadHeaderTimeout: 5 * time.Second}
+	failed := make(chan error, 1)
+	go func() { failed <- server.ListenAndServe() }()
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+		return server.Shutdown(context.Background())
+	}
+}
+
+func square(_ context.Context, key string) (node.Value, error) {
+	x, err := strconv.Atoi(key)
+	if err != nil {
+		return node.Value{}, node.ErrNotFound
+	}
+	log.Printf("working out %d", x)
+	return node.Value{Data: fmt.Append(nil, x*x)}, nil
 }

@@ -4,9 +4,11 @@ import (
 	"context"
 	"database/sql"
 	"encoding/json"
-	"errors"
+	"fmt"
+	"strings"
 
-	_ "modernc.org/sqlite" // SQLite in Go, without cgo
+	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
+	_ "modernc.org/sqlite"             // SQLite in Go, without cgo
 )
 
 // product is a document of the catalog.
@@ -29,21 +31,30 @@ const perPage = 20
 // catalog is the database: a JSON document for each product. It knows nothing of the cache.
 type catalog struct{ *sql.DB }
 
-func openCatalog(path string) (catalog, error) {
-	db, err := sql.Open("sqlite", path+"?_pragma=busy_timeout(5000)&_pragma=journal_mode(WAL)&_txlock=immediate")
-	if err == nil {
-		_, err = db.Exec(`CREATE TABLE IF NOT EXISTS products (id TEXT PRIMARY KEY, document TEXT NOT NULL)`)
+func openCatalog(source string) (catalog, error) {
+	driver := "pgx"
+	if !strings.Contains(source, "://") {
+		driver = "sqlite"
+		source += "?_pragma=busy_timeout(5000)&_pragma=journal_mode(WAL)&_txlock=immediate"
+	}
+	db, err := sql.Open(driver, source)
+	if err != nil {
+		return catalog{}, err
+	}
+	const create = `CREATE TABLE IF NOT EXISTS products (id TEXT PRIMARY KEY, document JSONB NOT NULL)`
+	if _, err = db.Exec(create); err != nil {
+		_, err = db.Exec(create) // it can fail while another replica creates the table
 	}
 	return catalog{db}, err
 }
 
 // products reads products with one query. Those that do not exist are missing from the result.
 func (c catalog) products(ctx context.Context, ids []string) (map[string]product, error) {
-	list, err := json.Marshal(ids)
-	if err != nil {
-		return nil, err
+	params, args := make([]string, len(ids)), make([]any, len(ids))
+	for i, id := range ids {
+		params[i], args[i] = fmt.Sprint("$", i+1), id
 	}
-	documents, err := c.column(ctx, `SELECT document FROM products WHERE id IN (SELECT value FROM json_each(?))`, string(list))
+	documents, err := c.column(ctx, `SELECT document FROM products WHERE id IN (`+strings.Join(params, ",")+`)`, args...)
 	if err != nil {
 		return nil, err
 	}
@@ -60,12 +71,15 @@ func (c catalog) products(ctx context.Context, ids []string) (map[string]product
 
 // ids returns those of the products in a listing, in its order.
 func (c catalog) ids(ctx context.Context, l listing) ([]string, error) {
-	return c.column(ctx, `SELECT id FROM products WHERE document->>'category' = ? ORDER BY document->>'cents', id LIMIT ? OFFSET ?`,
+	return c.column(ctx, `SELECT id FROM products WHERE document->>'category' = $1
+		ORDER BY CAST(document->>'cents' AS BIGINT), id LIMIT $2 OFFSET $3`,
 		l.Category, perPage, perPage*int(l.Page))
 }
 
 // column runs a query whose rows have one string each.
 func (c catalog) column(ctx context.Context, query string, args ...any) ([]string, error) {
+	ctx, span := tracer.Start(ctx, "query")
+	defer span.End()
 	rows, err := c.QueryContext(ctx, query, args...)
 	if err != nil {
 		return nil, err
@@ -95,11 +109,12 @@ func (c catalog) save(ctx context.Context, p product) (oldCategory string, err e
 		return oldCategory, err
 	}
 	defer func() { _ = tx.Rollback() }() // it fails after a commit
-	err = tx.QueryRowContext(ctx, `SELECT document->>'category' FROM products WHERE id = ?`, p.ID).Scan(&oldCategory)
-	if err != nil && !errors.Is(err, sql.ErrNoRows) {
+	const insertOrLock = `INSERT INTO products VALUES ($1, $2)
+		ON CONFLICT (id) DO UPDATE SET id = excluded.id RETURNING document->>'category'`
+	if err := tx.QueryRowContext(ctx, insertOrLock, p.ID, string(document)).Scan(&oldCategory); err != nil {
 		return oldCategory, err
 	}
-	if _, err := tx.ExecContext(ctx, `INSERT OR REPLACE INTO products VALUES (?, ?)`, p.ID, string(document)); err != nil {
+	if _, err := tx.ExecContext(ctx, `UPDATE products SET document = $1 WHERE id = $2`, string(document), p.ID); err != nil {
 		return oldCategory, err
 	}
 	return oldCategory, tx.Commit()

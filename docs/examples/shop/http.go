@@ -10,7 +10,6 @@ import (
 	"strconv"
 
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/nodeadmin"
 )
 
 func (s *shop) forCustomers() http.Handler {
@@ -20,20 +19,31 @@ func (s *shop) forCustomers() http.Handler {
 	return mux
 }
 
-func (s *shop) forStaff(n *node.Node) http.Handler {
+func (s *shop) forStaff(admin http.Handler) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("PUT /products/{id}", s.change)
-	mux.Handle("/", nodeadmin.Handler(n))
+	mux.Handle("/", admin)
+	return mux
+}
+
+// forMonitors has only the paths of the admin handler that show no keys, and change nothing.
+func forMonitors(admin http.Handler) http.Handler {
+	mux := http.NewServeMux()
+	mux.Handle("GET /healthz", admin)
+	mux.Handle("GET /readyz", admin)
+	mux.Handle("GET /metrics", admin)
 	return mux
 }
 
 func (s *shop) show(w http.ResponseWriter, r *http.Request) {
+	ctx, span := tracer.Start(continueTrace(r), r.Pattern)
+	defer span.End()
 	number, err := strconv.ParseUint(cmp.Or(r.FormValue("page"), "0"), 10, 16)
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	page, err := s.pages.Get(r.Context(), address{r.PathValue("id"), listing{r.PathValue("category"), uint16(number)}})
+	page, err := s.pages.Get(ctx, address{r.PathValue("id"), listing{r.PathValue("category"), uint16(number)}})
 	switch {
 	case errors.Is(err, node.ErrNotFound):
 		http.NotFound(w, r)

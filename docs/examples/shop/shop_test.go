@@ -16,6 +16,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
+	"github.com/p2pcache/p2pcache/node/nodeadmin"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
@@ -38,7 +39,7 @@ func open(t *testing.T, count int) (replicas []replica) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		replicas = append(replicas, replica{n, s, s.forCustomers(), s.forStaff(n)})
+		replicas = append(replicas, replica{n, s, s.forCustomers(), s.forStaff(nodeadmin.Handler(n))})
 	}
 	return replicas
 }
