@@ -30,23 +30,20 @@
 //
 // # Starting a node and joining a cluster
 //
-// Each process creates a node with [New], creates its groups, and calls [Node.Join] with the gossip
-// addresses of a few other members (error handling is omitted):
+// Each process starts a member, and then creates its groups (error handling is omitted):
 //
-//	n, err := node.New(node.Config{
-//		Listen: "10.0.0.1:9999", // requests from other members
-//		Gossip: "10.0.0.1:7946", // membership, over UDP and TCP
-//		Secret: secret,          // the same on all members
-//	})
+//	cfg, err := node.ConfigFromEnv() // P2PCACHE_SECRET_FILE and P2PCACHE_JOIN are enough
+//	n, err := node.Start(ctx, cfg)
+//	defer n.Leave(context.Background())
 //	users, err := n.NewGroup("users", node.GroupConfig{
 //		MaxBytes: 1 << 30,
 //		TTL:      time.Hour,
 //		Load:     loadUser,
 //	})
-//	err = n.Join(ctx, "10.0.0.2:7946", "10.0.0.3:7946")
 //
-// Give Join a context with a timeout. If no other member is up yet, the node serves on its own and
-// keeps trying in the background. Groups with the same name on different members form one cache.
+// Groups with the same name on different members form one cache. If no seed is up yet, the node
+// serves on its own and keeps trying in the background, so call [Node.Ready] in your readiness
+// probe. [New] and [Node.Join] are the two steps of [Start].
 //
 // The zero [Config] is a standalone node that opens no port. Where gossip is blocked,
 // [Node.SetPeers] sets a static member list. A process can also use the cache without being a
@@ -148,9 +145,10 @@
 // so a rolling deploy does not empty the cache:
 //
 //	<-ctx.Done() // for example, from signal.NotifyContext
+//	err = server.Shutdown(context.Background())
 //	err = n.Leave(context.Background()) // limited by Config.DrainTimeout
 //
-// Use [Config.BeforeClose] to drain your own servers while the cache still works, and
+// Use [Config.BeforeClose] to keep your own servers running during the handoff, and
 // [Config.SnapshotDir] to keep entries across a restart of the whole cluster. [Node.Close] stops
 // the node immediately, which the other members treat as a crash.
 //

@@ -20,7 +20,7 @@ func Example() {
 	var db sync.Map // the origin, normally a database
 	db.Store("Tom", "630")
 
-	n, err := node.New(node.Config{}) // standalone; see Node.Join for a cluster
+	n, err := node.New(node.Config{}) // standalone; see Start for a cluster
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -59,12 +59,12 @@ func Example() {
 
 // Two members form a cluster and share a cache. When one leaves gracefully, it hands off its
 // entries, so the origin sees no further loads. Normally each member is a separate process.
-func ExampleNode_Join() {
+func ExampleStart() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
 	var loads atomic.Int32
-	start := func() (*node.Node, *node.Group) {
-		n, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"})
+	start := func(seeds ...string) (*node.Node, *node.Group) {
+		n, err := node.Start(ctx, node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Seeds: seeds})
 		if err != nil {
 			log.Fatal(err)
 		}
@@ -89,11 +89,8 @@ func ExampleNode_Join() {
 
 	a, usersOnA := start()
 	defer a.Close()
-	b, usersOnB := start()
+	b, usersOnB := start(a.Self().GossipAddr)
 	defer b.Close()
-	if err := b.Join(ctx, a.Self().GossipAddr); err != nil {
-		log.Fatal(err)
-	}
 	// A member can serve at once. This wait only makes the number of loads exact.
 	for !a.Stats().Settled || !b.Stats().Settled || a.Stats().RingHash != b.Stats().RingHash {
 		time.Sleep(10 * time.Millisecond)

@@ -18,7 +18,7 @@ func Example() {
 	ctx := context.Background()
 	db := map[int]string{1: "Tom"}
 
-	n, err := node.New(node.Config{}) // a single member; set Listen and Gossip for a cluster
+	n, err := node.New(node.Config{}) // a single member; see node.Start for a cluster
 	if err != nil {
 		log.Fatal(err)
 	}

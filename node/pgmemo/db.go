@@ -102,7 +102,7 @@ func newDB(n *node.Node, pool *pgxpool.Pool, cfg Config) *DB {
 }
 
 // Follow follows the database of a pool until [DB.Close], and returns once it has caught up. Each
-// member calls it before its first Get. Call it after [node.Node.Join]: a member that is alone
+// member calls it before its first Get. Call it after [node.Start]: a member that is alone
 // cannot know the position of the others, so it may invalidate all values when it meets them.
 //
 // On a member without a quorum, Follow returns at once, and catches up when there is one: see

@@ -8,7 +8,7 @@
 //
 //	_, err := pool.Exec(ctx, pgmemo.Schema+"SELECT p2pcache.watch('users')")
 //
-// Every member then calls [Follow], after [node.Node.Join]. Its loaders run their queries through
+// Every member then calls [Follow], after [node.Start]. Its loaders run their queries through
 // the returned [DB], and pass on their context:
 //
 //	db, err := pgmemo.Follow(ctx, n, tags, pool, pgmemo.Config{})

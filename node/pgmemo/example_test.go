@@ -30,7 +30,7 @@ func Example() {
 		log.Fatal(err)
 	}
 
-	n, err := node.New(node.Config{}) // in a cluster, call n.Join before Follow
+	n, err := node.New(node.Config{}) // in a cluster, use node.Start
 	if err != nil {
 		log.Fatal(err)
 	}

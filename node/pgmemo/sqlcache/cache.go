@@ -112,7 +112,7 @@ type Cache struct {
 	close   func() error
 }
 
-// New creates the cache of one instance of a program. Call it after [node.Node.Join], and close it
+// New creates the cache of one instance of a program. Call it after [node.Start], and close it
 // before the node. dsn is a connection string for pgx, with the same role and search_path as the
 // program's connections. The cache opens a few connections of its own.
 //

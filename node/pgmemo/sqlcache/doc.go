@@ -1,7 +1,7 @@
 // Package sqlcache caches the results of a program's PostgreSQL queries by wrapping its
 // [database/sql] driver. The program keeps its data layer, such as GORM, sqlx, ent or bun:
 //
-//	cache, err := sqlcache.New(ctx, n, dsn, sqlcache.Config{}) // after n.Join
+//	cache, err := sqlcache.New(ctx, n, dsn, sqlcache.Config{}) // after node.Start
 //	…
 //	defer cache.Close()
 //	db := cache.Open() // or sql.OpenDB(cache.Connector(base)), with a connector of pgx or lib/pq
