@@ -27,7 +27,7 @@ var (
 	ErrNotFound = origin.ErrNotFound
 
 	// ErrClosed means that the node or the group was closed.
-	ErrClosed = cause.Sentinel("node closed")
+	ErrClosed = cause.Outcome("node closed")
 
 	// ErrOverloaded means that a load was shed to protect the origin: see GroupConfig.MaxLoads. Try
 	// again later.
@@ -65,7 +65,7 @@ var ErrSnapshotDirInUse = snapshot.ErrInUse
 
 // ErrUnknownGroup is returned by a [Client] if its member has no group of that name. [Group.Get]
 // never returns it: if no other member serves the group, the node loads the key itself.
-var ErrUnknownGroup = cause.Sentinel("unknown group")
+var ErrUnknownGroup = cause.Outcome("unknown group")
 
 // ErrUnchanged is returned by a [Loader], possibly wrapped, if the origin still has the value that
 // [Previous] returned. The group then keeps that value for the TTL that the Loader returns with the

@@ -126,11 +126,12 @@ func TestErrorsIsFindsTheSameOnEveryMember(t *testing.T) {
 	banned := fmt.Errorf("banned: %w", io.EOF)
 	targets := []error{
 		ownNotFound, ownTooLarge, banned, io.EOF, syscall.ENOENT, fs.ErrNotExist,
-		node.ErrNotFound, node.ErrTooLarge, context.Canceled, context.DeadlineExceeded,
+		node.ErrNotFound, node.ErrTooLarge, node.ErrConflict, context.Canceled, context.DeadlineExceeded,
 	}
 	failures := []error{
 		ownNotFound, ownTooLarge, banned, io.EOF, &fs.PathError{Op: "open", Err: syscall.ENOENT},
 		errors.Join(errors.New(context.Canceled.Error()), errors.New(context.DeadlineExceeded.Error()), io.EOF),
+		node.ErrConflict, errors.New(node.ErrConflict.Error()),
 		fmt.Errorf("%s: %w", strings.Repeat("long", 2000), banned),
 	}
 	simulate(t, func(t *testing.T, s simulation) {

@@ -152,8 +152,8 @@ type GroupConfig struct {
 	// not list the error of a wrong password.
 	//
 	// errors.Is matches most errors on every member without this list: see OriginError. A listed
-	// one also matches if only a method Is finds it, if it is an error of p2pcache, and with members
-	// up to release 6. The texts must be distinct. One load can propagate up to eight of them.
+	// one also matches if only a method Is finds it, and with members up to release 6. The texts
+	// must be distinct. One load can propagate up to eight of them.
 	Errors []error
 
 	// ExposeErrors sends the text of Loader errors to external clients as well as to members. That

@@ -36,17 +36,26 @@ const (
 
 // Sentinel returns an exported error of p2pcache. It has a type of its own, so it never matches a
 // program's error with the same text, such as "not found".
-func Sentinel(text string) error { return &sentinel{text} }
+func Sentinel(text string) error { return &sentinel{text: text} }
 
-type sentinel struct{ text string }
+// Outcome is Sentinel for an error that says how a Get has ended. The outcomes of a Loader's own
+// calls must not pass for that, so one is sent only if it is listed, or as the code of a reply.
+func Outcome(text string) error { return &sentinel{text: text, isOutcome: true} }
+
+// The name of this type is part of the hashes.
+type sentinel struct {
+	text      string
+	isOutcome bool
+}
 
 func (s *sentinel) Error() string { return s.text }
 
-// isOnlyListed reports whether an error matches only if it is listed, or by the code of a reply.
-// These say how a call has ended, so those of a Loader's own calls must not pass for the Get's.
-func isOnlyListed(err error) bool {
-	_, isOurs := err.(*sentinel)                                                //nolint:errorlint // one link of a chain
-	return isOurs || err == context.Canceled || err == context.DeadlineExceeded //nolint:errorlint // likewise
+//nolint:errorlint // err is one link of a chain
+func isOutcome(err error) bool {
+	if ours, ok := err.(*sentinel); ok {
+		return ours.isOutcome
+	}
+	return err == context.Canceled || err == context.DeadlineExceeded
 }
 
 // byMethod are standard errors that are in no chain, because a method Is matches them.
@@ -114,7 +123,7 @@ func (e *remote) Error() string   { return e.text }
 func (e *remote) Unwrap() []error { return e.wrapped }
 
 func (e *remote) Is(target error) bool {
-	return len(e.chained) > 0 && !isOnlyListed(target) && slices.Contains(e.chained, chainedHash(target))
+	return len(e.chained) > 0 && !isOutcome(target) && slices.Contains(e.chained, chainedHash(target))
 }
 
 // chain collects the hashes of an error and of all that it wraps.
@@ -143,7 +152,7 @@ func (c *chain) walk(err error) (height int) {
 		}
 		return max(height, len(nested.chained))
 	}
-	if !isOnlyListed(err) {
+	if !isOutcome(err) {
 		c.add(height, chainedHash(err))
 	}
 	return height
@@ -152,6 +161,9 @@ func (c *chain) walk(err error) (height int) {
 func unwrap(err error) []error {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		return joined.Unwrap()
+	}
+	if list, ok := err.(interface{ WrappedErrors() []error }); ok { // of hashicorp/go-multierror
+		return list.WrappedErrors()
 	}
 	return []error{errors.Unwrap(err)}
 }

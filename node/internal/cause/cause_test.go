@@ -13,6 +13,12 @@ import (
 
 func sent(err error) error { return cause.Decode(err.Error(), cause.Encode(err, nil), nil) }
 
+// multiError is like the Error of hashicorp/go-multierror.
+type multiError []error
+
+func (multiError) Error() string            { return "several" }
+func (m multiError) WrappedErrors() []error { return m }
+
 func TestCausesKeepTheirBytes(t *testing.T) {
 	if got, want := cause.Encode(io.EOF, []error{io.EOF}), "b7597926.76d7579ae73f79f6"; got != want {
 		t.Errorf("got %q, want %q", got, want)
@@ -28,7 +34,9 @@ func TestASentinelIsFoundInChainsOfAnySize(t *testing.T) {
 		batch = append(batch, fmt.Errorf("%d: %w", i, io.ErrClosedPipe))
 		nestedBatch = append(nestedBatch, sent(batch[i]))
 	}
-	for i, err := range []error{deep, forwarded, errors.Join(append(batch, deep)...), errors.Join(append(nestedBatch, deep)...)} {
+	for i, err := range []error{
+		deep, forwarded, multiError{deep}, errors.Join(append(batch, deep)...), errors.Join(append(nestedBatch, deep)...),
+	} {
 		if got := sent(err); !errors.Is(got, io.EOF) || errors.Is(got, io.ErrUnexpectedEOF) || errors.Is(got, new(fs.PathError)) {
 			t.Errorf("error %d has the wrong causes", i)
 		}

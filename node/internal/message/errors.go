@@ -48,7 +48,7 @@ var (
 
 	// ErrNoQuorum is the error of that name in package node. Its text is part of the protocol: a
 	// code of its own would be unknown to earlier releases and their clients.
-	ErrNoQuorum = cause.Sentinel("no quorum of members")
+	ErrNoQuorum = cause.Outcome("no quorum of members")
 )
 
 // ErrorOfText returns the error for the text of a reply. It wraps ErrNoQuorum if the sender's did.

@@ -40,10 +40,10 @@ import (
 
 // These are the errors of the same names in package node.
 var (
-	ErrNotFound   = cause.Sentinel("not found")
-	ErrOverloaded = cause.Sentinel("overloaded")
-	ErrTooLarge   = cause.Sentinel("too large")
-	ErrUnchanged  = cause.Sentinel("unchanged")
+	ErrNotFound   = cause.Outcome("not found")
+	ErrOverloaded = cause.Outcome("overloaded")
+	ErrTooLarge   = cause.Outcome("too large")
+	ErrUnchanged  = cause.Outcome("unchanged")
 )
 
 // Value is node.Value.
