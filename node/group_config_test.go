@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"strconv"
 	"strings"
 	"testing"
@@ -103,7 +102,7 @@ func TestOpaqueKeysAppearInNoStatisticsErrorsOrLogs(t *testing.T) {
 			nodes := s.start(2, func(_ int, cfg *node.Config) { cfg.Logger = zerolog.New(&logged) })
 			var groups []*node.Group
 			load := func(ctx context.Context, key string) (node.Value, error) {
-				switch kind, id, _ := strings.Cut(key, ":"); kind {
+				switch kind, id, _ := strings.Cut(key, "|"); kind {
 				case "panic":
 					panic(key)
 				case "cycle":
@@ -120,11 +119,12 @@ func TestOpaqueKeysAppearInNoStatisticsErrorsOrLogs(t *testing.T) {
 			}
 			hot, _ := nodes[0].MostRequested(10)
 			shown := []any{hot, append(nodes[0].Largest(10), nodes[1].Largest(10)...)}
-			shown = append(shown, node.Typed[float64]{Group: g, Codec: node.JSON[float64]()}.Set(ctx, token, math.NaN(), 0))
+			codec := node.Codec[string]{Marshal: func(v string) ([]byte, error) { return nil, errors.New(v) }}
+			shown = append(shown, node.Typed[string]{Group: g, Codec: codec}.Set(ctx, token, token, 0))
 			for _, kind := range append([]string{"cycle", "panic"}, testKeys(10)...) {
-				shown = append(shown, second(g.GetMany(ctx, []string{kind + ":" + token})))
+				shown = append(shown, second(g.GetMany(ctx, []string{kind + "|" + token})))
 			}
-			if err := second(g.Get(ctx, "other:"+token)); !errors.Is(err, io.EOF) {
+			if err := second(g.Get(ctx, "other|"+token)); !errors.Is(err, io.EOF) {
 				t.Errorf("got %v, want the loader's error", err)
 			}
 			g.Set(ctx, token, node.Value{Data: make([]byte, 11)})

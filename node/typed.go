@@ -86,9 +86,14 @@ func (t Typed[T]) decode(key string, v Value) (T, error) {
 	decoded, err := t.Codec.Unmarshal(v.Data)
 	if err != nil {
 		var none T
-		return none, fmt.Errorf("failed to unmarshal the value of %q: %w", t.Group.keys.ForError(key), err)
+		return none, t.codecError("unmarshal", key, err)
 	}
 	return decoded, nil
+}
+
+func (t Typed[T]) codecError(action, key string, err error) error {
+	keys := &t.Group.keys
+	return fmt.Errorf("failed to %s the value of %q: %w", action, keys.ForError(key), keys.Filter(key).Error(err))
 }
 
 // GetMany is like [Group.GetMany], and decodes the values. Values that cannot be decoded are
@@ -130,7 +135,7 @@ func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, err
 func (t Typed[T]) Set(ctx context.Context, key string, v T, life time.Duration) error {
 	data, err := t.Codec.Marshal(v)
 	if err != nil {
-		return fmt.Errorf("failed to marshal the value of %q: %w", t.Group.keys.ForError(key), err)
+		return t.codecError("marshal", key, err)
 	}
 	return t.Group.Set(ctx, key, Value{Data: data, TTL: life})
 }

@@ -98,11 +98,6 @@ func (c *Cache[K, V]) bypass(ctx context.Context, keys []K) (all []*load[K, V]) 
 func (c *Cache[K, V]) callBypassing(ctx context.Context, loads []*load[K, V]) {
 	began := time.Now()
 	unsure := c.call(ctx, loads)
-	names := make([]string, len(loads))
-	for i, l := range loads {
-		names[i] = l.asked
-	}
-	filter := c.store.Keys.Filter(names...)
 	failed := false
 	for _, l := range loads {
 		if slices.Contains(unsure, l) {
@@ -113,7 +108,7 @@ func (c *Cache[K, V]) callBypassing(ctx context.Context, loads []*load[K, V]) {
 			c.store.Meter.CountMiss(keystate.FromOrigin, c.nameToCount(l.asked), time.Since(began))
 			continue
 		}
-		failed, l.err = true, &node.OriginError{Err: filter.Error(l.err)}
+		failed, l.err = true, &node.OriginError{Err: l.err}
 		c.inner.CountFailure(l.asked, cmp.Or(ctx.Err(), l.err)) // the loader has the caller's context
 	}
 	c.store.Meter.Load(time.Since(began), failed)

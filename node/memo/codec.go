@@ -126,6 +126,7 @@ func (c *Cache[K, V]) decode(name string, encoded []byte) *entry[V] {
 		e.isForeign = err != nil // it may be of another codec, or lack a shape
 	}
 	if err != nil {
+		err = c.store.Keys.Filter(name).Error(err)
 		e.err = fmt.Errorf("memo: cache %q: failed to decode the value of %q: %w", c.name, c.store.Keys.ForError(name), err)
 	}
 	e.bytes = c.sizeOf(e) + int64(len(encoded)-len(data))

@@ -156,3 +156,24 @@ func TestOpaqueKeysAreHiddenInStructsAndTags(t *testing.T) {
 		}
 	})
 }
+
+type binaryToken [4]byte
+
+func (t binaryToken) String() string { return hex.EncodeToString(t[:]) }
+
+func TestOpaqueKeysAreHiddenAsALoaderPrintsThem(t *testing.T) {
+	sessions := must(memo.New(alone(t), "sessions", memo.Config[binaryToken, int]{
+		GroupConfig: node.GroupConfig{OpaqueKeys: true},
+		Load: func(_ context.Context, key binaryToken) (int, error) {
+			if key[0] == 0 {
+				panic(key)
+			}
+			return 0, fmt.Errorf("session %v", key)
+		},
+	}))(t)
+	for _, key := range []binaryToken{{0, 1, 2, 3}, {4, 5, 6, 7}} {
+		if _, err := sessions.Get(t.Context(), key); !strings.HasSuffix(fmt.Sprint(err), " xxxxx") {
+			t.Errorf("got %v", err)
+		}
+	}
+}

@@ -252,9 +252,7 @@ func (o *Origin) LoadOwn(ctx context.Context, keys []string, load OwnLoader) []k
 	set, refused := o.call(ctx, c, func(ctx context.Context) error {
 		isCalled = true
 		errs := make([]Result, len(keys))
-		filter := o.cfg.Keys.Filter(keys...)
 		load(ctx, keys, func(i int, value any, err error) {
-			err = filter.Error(err)
 			results[i].Decoded, results[i].Err = value, err
 			errs[i].Err = err
 		})

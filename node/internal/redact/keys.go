@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"unicode"
 
 	"github.com/p2pcache/p2pcache/internal/querykey"
 	"github.com/p2pcache/p2pcache/node/internal/cause"
@@ -77,7 +78,9 @@ func replacerOf(keys []string) *strings.Replacer {
 // partsOf returns a key, and what a Loader may take from it: the token in "session:TOKEN", the path
 // of an object, or the fields of a struct of package memo.
 func partsOf(key string) []string {
-	parts := append(strings.FieldsFunc(key, func(r rune) bool { return strings.ContainsRune(":/\x00", r) }), key)
+	isSeparator := func(r rune) bool { return strings.ContainsRune(":/|,; \x00", r) }
+	isSign := func(r rune) bool { return !unicode.IsLetter(r) && !unicode.IsDigit(r) }
+	parts := slices.Concat([]string{key}, strings.FieldsFunc(key, isSeparator), strings.FieldsFunc(key, isSign))
 	_, query, _ := strings.Cut(key, "?")
 	fields, _ := url.ParseQuery(query) // it returns the valid ones
 	for _, values := range fields {
@@ -104,4 +107,14 @@ func (f *Filter) Error(err error) error {
 		return cause.WithText(filtered, err)
 	}
 	return err
+}
+
+// Panic must be deferred. It continues a panic with a text that lacks the keys.
+func (f *Filter) Panic() {
+	if f == nil {
+		return
+	}
+	if value := recover(); value != nil {
+		panic(f.Text(fmt.Sprint(value)))
+	}
 }
