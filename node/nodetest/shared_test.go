@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -31,7 +32,21 @@ func (r *errorRecorder) Errorf(format string, args ...any) {
 type team struct {
 	Scores  []int
 	Players map[string]*player
+	Visits  *visits
 	Break   *durationpb.Duration
+}
+
+type guard struct{ mu sync.Mutex }
+
+type visits struct {
+	guard
+	Count int
+}
+
+func (v *visits) add() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.Count++
 }
 
 type player struct {
@@ -43,7 +58,7 @@ type player struct {
 func loadTeam(context.Context, string) (team, error) {
 	a, b := &player{Joined: time.Now()}, new(player)
 	a.rival, b.rival = b, a
-	return team{[]int{2, 1}, map[string]*player{"a": a, "b": b}, durationpb.New(time.Hour)}, nil
+	return team{[]int{2, 1}, map[string]*player{"a": a, "b": b}, new(visits), durationpb.New(time.Hour)}, nil
 }
 
 func TestStartFindsACallerThatModifiesASharedValue(t *testing.T) {
@@ -54,6 +69,7 @@ func TestStartFindsACallerThatModifiesASharedValue(t *testing.T) {
 		"time":         func(v team) { v.Players["a"].Joined = time.Time{} },
 		"unexported":   func(v team) { v.Players["a"].rival = new(player) },
 		"message":      func(v team) { v.Break.Seconds++ },
+		"safe lock":    func(v team) { v.Visits.add() },
 		"safe atomic":  func(v team) { v.Players["a"].Views.Add(1) },
 		"safe marshal": func(v team) { proto.Marshal(v.Break) },
 	} {

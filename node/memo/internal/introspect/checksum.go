@@ -100,7 +100,7 @@ func (c *checksummer) sumOfElements(v reflect.Value) (sum uint64) {
 
 func (c *checksummer) sumOfFields(v reflect.Value) (sum uint64) {
 	t := v.Type()
-	if hasLock(t) || (hasPrivateLayout(t) && t != reflect.TypeFor[time.Time]()) {
+	if isGuarded(t, maxEmbedding) || (hasPrivateLayout(t) && t != reflect.TypeFor[time.Time]()) {
 		return 0
 	}
 	isMessage := t.NumField() > 0 && t.Field(0).Type.Name() == "MessageState"
@@ -110,4 +110,21 @@ func (c *checksummer) sumOfFields(v reflect.Value) (sum uint64) {
 		}
 	}
 	return sum
+}
+
+// maxEmbedding also ends the search in a struct that embeds a pointer to itself.
+const maxEmbedding = 4
+
+// isGuarded reports whether a struct has a lock, or embeds one that has, as html/template does.
+func isGuarded(t reflect.Type, depth int) bool {
+	for f := range t.Fields() {
+		embedded := f.Type
+		if embedded.Kind() == reflect.Pointer {
+			embedded = embedded.Elem()
+		}
+		if f.Anonymous && depth > 0 && embedded.Kind() == reflect.Struct && isGuarded(embedded, depth-1) {
+			return true
+		}
+	}
+	return hasLock(t)
 }
