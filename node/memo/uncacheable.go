@@ -80,13 +80,14 @@ func (c *Cache[K, V]) withhold(l *load[K, V], why obstacle, err error) error {
 }
 
 // isUnsent reports whether an owner's answer leaves the load to this member. The owner may have
-// lower limits, or be Strict.
+// lower limits, be Strict, or run an earlier release.
 func (c *Cache[K, V]) isUnsent(data []byte, err error) bool {
 	if err == nil {
 		return string(data) == notSent
 	}
 	_, ofLoader := errors.AsType[*node.OriginError](err)
-	return !c.cfg.Strict && !ofLoader && errors.Is(err, node.ErrTooLarge)
+	isOverLimit := errors.Is(err, ErrTooManyTags) || (!ofLoader && errors.Is(err, node.ErrTooLarge))
+	return isOverLimit && !c.cfg.Strict
 }
 
 // reminder returns what a member keeps in place of an unsendable entry. It is never served.

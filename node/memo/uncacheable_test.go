@@ -37,10 +37,10 @@ var obstacles = map[string]func(context.Context, *report) error{
 const longKey = "a key that is longer than the limit"
 
 // reports returns caches whose keys name obstacles, which apply while the row 1 is positive.
-func (c *cluster) reports(name string, isStrict bool) []*memo.Cache[string, report] {
-	return caches(c, name, func(int) memo.Config[string, report] {
+func (c *cluster) reports(name string, isStrict func(member int) bool) []*memo.Cache[string, report] {
+	return caches(c, name, func(i int) memo.Config[string, report] {
 		return memo.Config[string, report]{
-			GroupConfig: node.GroupConfig{MaxKeyBytes: 12, MaxValueBytes: 1000}, Strict: isStrict,
+			GroupConfig: node.GroupConfig{MaxKeyBytes: 12, MaxValueBytes: 1000}, Strict: isStrict != nil && isStrict(i),
 			Load: func(ctx context.Context, key string) (r report, err error) {
 				r.Row, err = c.db.row(ctx, 1)
 				if r.Row > 0 {
@@ -56,7 +56,7 @@ func TestWhatCannotBeCachedIsStillReturned(t *testing.T) {
 	for key := range obstacles {
 		t.Run(key, func(t *testing.T) {
 			inCluster(t, defaults, func(t *testing.T, c *cluster) {
-				reports := c.reports("reports", false)
+				reports := c.reports("reports", nil)
 				pages := caches(c, "pages", func(i int) memo.Config[int, int] {
 					return memo.Config[int, int]{Load: func(ctx context.Context, _ int) (int, error) {
 						found, err := reports[i].GetMany(ctx, []string{key})
@@ -87,7 +87,7 @@ func TestWhatCannotBeCachedIsStillReturned(t *testing.T) {
 					t.Errorf("%d loads after the value has become cacheable", loads)
 				}
 				c.db.rows.Store(1, 1)
-				if _, err := c.reports("strict", true)[0].Get(t.Context(), key); err == nil {
+				if _, err := c.reports("strict", func(int) bool { return true })[0].Get(t.Context(), key); err == nil {
 					t.Error("a Strict cache has returned the value")
 				}
 			})
@@ -97,7 +97,7 @@ func TestWhatCannotBeCachedIsStillReturned(t *testing.T) {
 
 func TestConcurrentGetsShareTheLoadsOfWhatCannotBeCached(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
-		reports := c.reports("reports", false)
+		reports := c.reports("reports", nil)
 		c.db.delay.Store(int64(time.Second))
 		for key := range obstacles {
 			var callers sync.WaitGroup
@@ -111,6 +111,19 @@ func TestConcurrentGetsShareTheLoadsOfWhatCannotBeCached(t *testing.T) {
 			callers.Wait()
 			if loads := c.db.queries.Swap(0); loads > 5 {
 				t.Errorf("%s: %d loads", key, loads)
+			}
+		}
+	})
+}
+
+func TestACallerLoadsWhatExceedsTheLimitsOfAStrictOwner(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		for _, key := range []string{"many tags", "large value"} {
+			isOwner := func(i int) bool { return c.nodes[i].Owners(key, key, 1)[0] == c.nodes[i].Self() }
+			for i, reports := range c.reports(key, isOwner) {
+				if _, err := reports.Get(t.Context(), key); (err != nil) != isOwner(i) {
+					t.Errorf("%s, on member %d: %v", key, i, err)
+				}
 			}
 		}
 	})
