@@ -121,9 +121,8 @@ func (e *environment) read() error {
 	}
 
 	m := e.member()
-	errs := []error{m.CheckSeeds(), e.readSecrets(m), m.CheckAuth(), m.CheckTLS(e.TLSFiles.Config)}
+	errs := []error{m.CheckSeeds(), m.CheckAddresses(), e.readSecrets(m), m.CheckAuth(), m.CheckTLS(e.TLSFiles.Config)}
 	if e.needsPorts() {
-		errs = append(errs, m.CheckAddresses())
 		e.Listen, e.Gossip = m.Listen, m.Gossip
 	}
 	if e.secretFile == "" && net.ParseIP(e.Advertise).IsGlobalUnicast() {

@@ -56,7 +56,7 @@ func TestConfigFromEnvOpensOnlyThePortsThatItNeeds(t *testing.T) {
 func TestConfigFromEnvNamesTheVariableThatIsWrong(t *testing.T) {
 	for variables, want := range map[string]string{
 		"LISTEN=:9999|INSECURE=true": "set P2PCACHE_SECRET_FILE",
-		"CLIENT_LISTEN=:9999":        "set P2PCACHE_SECRET_FILE",
+		"CLIENT_LISTEN=:9999":        "P2PCACHE_CLIENT_LISTEN :9999 can be reached",
 		"ADVERTISE=10.0.0.1":         "set P2PCACHE_SECRET_FILE",
 		"GOSSIP=[::]:7946":           "P2PCACHE_GOSSIP [::]:7946 can be reached",
 		"GOSSIP=off|JOIN=cache":      "P2PCACHE_JOIN requires gossip",

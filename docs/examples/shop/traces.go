@@ -20,7 +20,7 @@ var tracer = otel.Tracer("shop")
 
 // startTracing exports the spans if the environment names an OpenTelemetry collector.
 func startTracing(ctx context.Context) (stop func(), _ error) {
-	if os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" {
+	if os.Getenv("OTEL_EXPORTER_OTLP_ENDPOINT") == "" && os.Getenv("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT") == "" {
 		return func() {}, nil
 	}
 	exporter, err := otlptracehttp.New(ctx)
