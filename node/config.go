@@ -56,8 +56,9 @@ type Config struct {
 
 	// Advertise is the address at which other members reach this node. It is an IP, or a host:port
 	// if the HTTP port differs from Listen's, for example behind a proxy. If empty, it is the IP
-	// that Listen or Gossip binds. If they bind all interfaces, it is the machine's private IPv4
-	// address or, if it has none, its only other address.
+	// that Listen or Gossip binds. If they bind all interfaces, Start takes the IP of the route to
+	// a seed. Failing that, it is the machine's only private IPv4 address or, if it has none, its
+	// only other address.
 	Advertise string
 
 	// AdvertiseGossip is the host:port at which other members reach Gossip, if a container or a NAT

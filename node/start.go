@@ -50,11 +50,15 @@ func Start(ctx context.Context, cfg Config) (*Node, error) {
 	if err := cfg.checkSeeds(); err != nil {
 		return nil, fmt.Errorf("node: config: %s: %w", cfg.nameOf("Seeds"), err)
 	}
-	n, err := New(cfg)
-	if err != nil || len(n.cfg.Seeds) == 0 {
-		return n, err
+	ctx = cmp.Or(ctx, context.Background())
+	if cfg.Advertise == "" && cfg.AdvertiseGossip == "" {
+		cfg.Advertise = advertise.TowardSeeds(ctx, cfg.addresses(), cfg.seeds(), machine.Of(&cfg).Addrs, advertise.Route)
 	}
-	if err := n.joinSeeds(cmp.Or(ctx, context.Background())); err != nil {
+	n, err := New(cfg)
+	if err != nil {
+		return nil, err
+	}
+	if err := n.joinSeeds(ctx); err != nil {
 		return nil, errors.Join(err, n.Leave(context.Background())) // Close would discard a snapshot
 	}
 	return n, nil
@@ -91,6 +95,12 @@ func (c Config) loopbackRemedy() string {
 // joinSeeds returns an error only if later attempts would fail too.
 func (n *Node) joinSeeds(ctx context.Context) error {
 	defer n.cfg.logs.Flush()
+	if len(n.cfg.Seeds) == 0 {
+		if advertise.IsExposed(n.cfg.Gossip) {
+			n.log.Warn().Msg("this member has no seeds, so it serves standalone until another one joins it; set " + n.cfg.nameOf("Seeds"))
+		}
+		return nil
+	}
 	ctx, cancel := context.WithTimeout(ctx, firstJoinTimeout)
 	defer cancel()
 	err := n.Join(ctx, n.cfg.Seeds...)

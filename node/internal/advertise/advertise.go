@@ -3,7 +3,7 @@
 //	advertise.go  which address that is
 //	gossip.go     which address its gossip has behind a mapped port
 //	bindings.go   whether what others send there arrives
-//	machine.go    whether the machine still has it, and which name on a list means this node
+//	machine.go    which of the machine's addresses it is, and whether the machine still has it
 package advertise
 
 import (
