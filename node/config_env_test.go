@@ -55,13 +55,14 @@ func TestConfigFromEnvOpensOnlyThePortsThatItNeeds(t *testing.T) {
 
 func TestConfigFromEnvNamesTheVariableThatIsWrong(t *testing.T) {
 	for variables, want := range map[string]string{
-		"LISTEN=:9999|INSECURE=true": "set P2PCACHE_SECRET_FILE",
-		"CLIENT_LISTEN=:9999":        "P2PCACHE_CLIENT_LISTEN :9999 can be reached",
-		"ADVERTISE=10.0.0.1":         "set P2PCACHE_SECRET_FILE",
-		"GOSSIP=[::]:7946":           "P2PCACHE_GOSSIP [::]:7946 can be reached",
-		"GOSSIP=off|JOIN=cache":      "P2PCACHE_JOIN requires gossip",
-		"MIN_MEMBERS=2":              "P2PCACHE_MIN_MEMBERS requires gossip",
-		"PEERS=http://cache:9999":    "set P2PCACHE_JOIN",
+		"LISTEN=:9999|INSECURE=true":           "set P2PCACHE_SECRET_FILE",
+		"CLIENT_LISTEN=:9999":                  "P2PCACHE_CLIENT_LISTEN :9999 can be reached",
+		"ADVERTISE=10.0.0.1":                   "set P2PCACHE_SECRET_FILE",
+		"GOSSIP=[::]:7946":                     "P2PCACHE_GOSSIP [::]:7946 can be reached",
+		"GOSSIP=off|JOIN=cache":                "P2PCACHE_JOIN requires gossip",
+		"MIN_MEMBERS=2":                        "P2PCACHE_MIN_MEMBERS requires gossip",
+		"SECRET_FILE=q1/Zm9vYmFyYmF6cXV4Zm9==": "P2PCACHE_SECRET_FILE: no such file",
+		"PEERS=http://cache:9999":              "set P2PCACHE_JOIN",
 	} {
 		if _, err := configFrom(t, variables); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %q", variables, err, want)

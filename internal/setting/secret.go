@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"os"
+	"regexp"
 	"runtime"
 	"slices"
 
@@ -51,7 +53,7 @@ func ReadSecrets(place, path string) (Secrets, error) {
 		err = fmt.Errorf("the file must have at most %[2]d secrets, one per line with the active one first, got %[1]d", len(s.All), MaxSecrets)
 	}
 	if err != nil {
-		return Secrets{}, fmt.Errorf("%s %s: %w", place, path, err)
+		return Secrets{}, fileError(place, path, err)
 	}
 	return s, nil
 }
@@ -67,7 +69,7 @@ func ReadToken(place, path string) (string, error) {
 		err = fmt.Errorf("the file must have exactly one token, got %d lines", len(token.All))
 	}
 	if err != nil {
-		return "", fmt.Errorf("%s %s: %w", place, path, err)
+		return "", fileError(place, path, err)
 	}
 	return string(token.Current()), nil
 }
@@ -83,12 +85,23 @@ func ReadClientTokens(place, path string) (tokens []string, err error) {
 		err = fmt.Errorf("the file must have at most %[2]d tokens, one per line, got %[1]d", len(lines.All), MaxSecrets)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s %s: %w", place, path, err)
+		return nil, fileError(place, path, err)
 	}
 	for _, line := range lines.All {
 		tokens = append(tokens, string(line))
 	}
 	return tokens, nil
+}
+
+// generated matches what "openssl rand" prints, in base64 or in hexadecimal.
+var generated = regexp.MustCompile(`^([A-Za-z0-9+/]{22,}=+|[0-9a-f]{32,})$`)
+
+// fileError does not repeat a secret that was given in place of its file.
+func fileError(place, path string, err error) error {
+	if errors.Is(err, fs.ErrNotExist) && generated.MatchString(path) {
+		return fmt.Errorf("%s: %w; it takes the path of a file, not its content", place, err)
+	}
+	return fmt.Errorf("%s %s: %w", place, path, err)
 }
 
 func readSecretFile(path string) (Secrets, error) {
