@@ -625,6 +625,25 @@ func TestMissedWritesMemberWaitsForASilentOneThatMayHaveTheJournalOfOneThatIsGon
 	}
 }
 
+func TestMissedWritesSilentMemberWithTheJournalsOfLeaversIsAwaitedForMinutes(t *testing.T) {
+	for silence, keeps := range map[time.Duration]bool{4 * time.Minute: true, 6 * time.Minute: false} {
+		c, all := newLendingCluster(t, 4)
+		away, keeper := all[0], all[3]
+		began := c.replace(away, all[1:]...)
+		c.leave(all[1], all[2:]...)
+		c.leave(all[2], keeper)
+		away.deafTo[keeper.ID], keeper.deafTo[away.ID] = true, true
+		away.SuspectedAt = c.now
+		c.comesBack(away, began, keeper)
+		c.run(silence)
+		c.reconnect()
+		c.run(time.Minute)
+		if away.Doubts() || (away.Loss() == tenure.NoLoss) != keeps {
+			t.Errorf("after a silence of %v, it doubts: %v; loss: %v", silence, away.Doubts(), away.Loss())
+		}
+	}
+}
+
 // A member that takes itself for absent vouches for nobody, so another one would drop its values.
 func TestMissedWritesQuestionThatWasOvertakenBeginsNoAbsence(t *testing.T) {
 	c, all := newLendingCluster(t, 3)

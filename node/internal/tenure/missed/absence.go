@@ -333,7 +333,7 @@ func (m *Machine) resolveDoubt(now time.Time) {
 	case m.recoversUncleanly():
 		m.endDoubt(Loaded, "unclean recovery: keeping entries without an origin, although they may be stale", now)
 	case !a.mayLack(gone, a.isVouchedFor()):
-		if !m.mayBeSaved(gone, someAreSilent, timedOut, now) {
+		if !m.mayBeSaved(someAreSilent, timedOut, now) {
 			why := fmt.Sprintf("dropping entries that may be stale: the members with the missed writes are down or did not respond for %v", doubtFor)
 			m.endDoubt(a.costOf(a.lacking(anyPeer)), why, now)
 		}
@@ -342,24 +342,19 @@ func (m *Machine) resolveDoubt(now time.Time) {
 	}
 }
 
-// mayBeSaved reports whether a drop should wait, although some journals are gone.
-func (m *Machine) mayBeSaved(gone []need, someAreSilent, timedOut bool, now time.Time) bool {
+// mayBeSaved reports whether a drop should wait, although some journals are gone. A peer that has
+// yet to answer may vouch for one, or may have taken them from members that shut down gracefully.
+func (m *Machine) mayBeSaved(someAreSilent, timedOut bool, now time.Time) bool {
 	a := &m.absence
-	if someAreSilent && a.costOf(gone) == Strays { // their journals may still save all other entries
-		return true
-	}
 	if a.hopelessAt.IsZero() {
 		a.hopelessAt = now
 	}
-	// The peers may have shut down gracefully, and passed their journals to one that has yet to
-	// answer.
 	hasReachedAny := roster.Any(m.peers, func(p *peer) bool { return p.Presence == roster.Present && p.HasAnswered })
-	if now.Sub(a.hopelessAt) < roster.ObjectingTerms*m.r.Term && (someAreSilent || !hasReachedAny) {
+	if !hasReachedAny && now.Sub(a.hopelessAt) < roster.ObjectingTerms*m.r.Term { // gossip may bring one
 		return true
 	}
-	// This member may find that a process has ended before it reaches a peer that can vouch for it.
-	mayVouchLater := roster.Any(m.peers, func(p *peer) bool { return p.InView() && p.LeftOut && !p.IsGone() })
-	return mayVouchLater && !timedOut && a.mayLack(gone, true)
+	someAreLeftOut := roster.Any(m.peers, func(p *peer) bool { return p.InView() && p.LeftOut && !p.IsGone() })
+	return !timedOut && (someAreSilent || someAreLeftOut)
 }
 
 func (m *Machine) endDoubt(lost Values, why string, now time.Time) {
