@@ -211,6 +211,7 @@ func (n *Node) addJournals(a *draft, q *pb.Message) {
 	a.Logs, skipped = n.readJournals(a.Requested, q.Groups, &room)
 	if skipped {
 		a.Vouches, a.Witness, a.HasPassedLogs = false, false, false
+		a.KeptPassedLogs = false
 	}
 	a.EarlierLogs, skipped = n.readJournals(a.PassedOn, q.Groups, &room)
 	for _, part := range a.EarlierLogs {

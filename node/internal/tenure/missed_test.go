@@ -589,6 +589,25 @@ func TestMissedWritesJournalIsLostOnlyIfItsMemberLeavesASideAlone(t *testing.T) 
 	}
 }
 
+func TestMissedWritesKeeperThatWasUnreachedHasPassedJournalsButDoesNotVouch(t *testing.T) {
+	for _, crashes := range []bool{false, true} {
+		c, all := newLendingCluster(t, 4)
+		away, other, keeper := all[0], all[2], all[3]
+		began := c.replace(away, all[1:]...)
+		c.leave(all[1], other, keeper)
+		if crashes {
+			c.crash(other, keeper)
+		} else {
+			c.leave(other, keeper)
+		}
+		keeper.SetView(tenure.View{Self: keeper.Member, Unreached: true, Lends: true}, c.now)
+		c.run(3 * term)
+		if keeps := c.comesBack(away, began, keeper); keeps == crashes {
+			t.Errorf("a member has crashed: %v; it keeps its values: %v", crashes, keeps)
+		}
+	}
+}
+
 func TestMissedWritesMemberThatMayDropItsValuesIsHandedNone(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	began := c.replace(all[0], all[1:]...)

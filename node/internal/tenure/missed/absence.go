@@ -204,6 +204,9 @@ func (m *Machine) HearOfEnded(from roster.ID, answer *pb.Message, now time.Time)
 	a := &m.absence
 	// A member that broadcasts does not say that it passes its journal on, but how far that goes.
 	m.peers[from].journalIsHere = answer.PassesLog || answer.CompleteMs > 0
+	if m.peers[from].journalIsHere {
+		m.tookJournal(now)
+	}
 	for _, named := range answer.Members {
 		p := m.peers[roster.ID(named.Id)]
 		if p == nil {
@@ -213,7 +216,7 @@ func (m *Machine) HearOfEnded(from roster.ID, answer *pb.Message, now time.Time)
 		switch {
 		case named.LogPassed:
 			p.journalIsHere = p.journalIsHere || answer.PassesLog
-			if answer.Vouches || answer.HasPassedLogs {
+			if answer.Vouches || answer.HasPassedLogs || answer.KeptPassedLogs {
 				p.journalCame = true
 				m.NeedsNoJournal(p.ID)
 			}

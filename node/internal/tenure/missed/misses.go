@@ -31,6 +31,8 @@ type miss struct {
 	replaced bool      // this member has acted as the owner of its keys
 	wasGone  bool      // it has seemed to be gone meanwhile
 
+	hasPassed bool // the writes include the journal of a member that has left: see tookJournal
+
 	// unmet is not 0 if this member had writes before it heard of the peer. Only the peer knows
 	// which of those it needs. It is the number that the miss had then.
 	unmet uint64

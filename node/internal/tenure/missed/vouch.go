@@ -15,6 +15,7 @@ import (
 // vouch adds to an answer how far the asker can rely on this member's journal.
 func (m *Machine) vouch(p *peer, answer *pb.Message, now time.Time) {
 	answer.HasPassedLogs = m.coversMiss(p, now)
+	answer.KeptPassedLogs = p.miss.hasPassed && now.Sub(p.miss.began) < mayReturnFor
 	answer.Vouches = m.mayVouch(p, now)
 	answer.Witness = answer.Vouches && !m.r.View.Lends && m.lentAt.Before(p.miss.began)
 }
@@ -30,6 +31,14 @@ func (m *Machine) coversMiss(p *peer, now time.Time) bool {
 	wasThere := p.miss.unmet == 0 && !m.state.IsJoining() && !m.completeFor(p.ID).After(p.miss.began)
 	hasSecondJournals := !m.r.View.Lends || now.Sub(p.miss.began) < mayReturnFor
 	return p.miss.number != 0 && wasThere && hasSecondJournals
+}
+
+// tookJournal notes that a leaving member has passed its journal on. That stays complete for the
+// absent peers, even if this member misses other writes later, as it does while it is unreached.
+func (m *Machine) tookJournal(now time.Time) {
+	for _, p := range m.peers {
+		p.miss.hasPassed = m.coversMiss(p, now)
+	}
 }
 
 // passOn returns the writes that a leaving member passes on to the sender of a question, and adds

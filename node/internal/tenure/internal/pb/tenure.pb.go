@@ -160,6 +160,9 @@ type Message struct {
 	// The logs have those of the members with log_passed. Unlike vouches, this also holds if the sender
 	// has been absent itself.
 	HasPassedLogs bool `protobuf:"varint,37,opt,name=has_passed_logs,json=hasPassedLogs,proto3" json:"has_passed_logs,omitempty"`
+	// The same, but the sender may have missed other writes since it got those logs. So unlike
+	// has_passed_logs, this does not allow it to vouch in a later answer.
+	KeptPassedLogs bool `protobuf:"varint,45,opt,name=kept_passed_logs,json=keptPassedLogs,proto3" json:"kept_passed_logs,omitempty"`
 	// The sender leaves, and earlier_logs has all that members that are away need of its log.
 	PassesLog bool `protobuf:"varint,24,opt,name=passes_log,json=passesLog,proto3" json:"passes_log,omitempty"`
 	// Members that have lately left in order. They order no writes, and have revoked their copies.
@@ -469,6 +472,13 @@ func (x *Message) GetVouches() bool {
 func (x *Message) GetHasPassedLogs() bool {
 	if x != nil {
 		return x.HasPassedLogs
+	}
+	return false
+}
+
+func (x *Message) GetKeptPassedLogs() bool {
+	if x != nil {
+		return x.KeptPassedLogs
 	}
 	return false
 }
@@ -1066,7 +1076,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xb7\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xe1\n" +
 	"\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
@@ -1114,7 +1124,8 @@ const file_tenure_proto_rawDesc = "" +
 	"completeMs\x127\n" +
 	"\fearlier_logs\x18\x13 \x03(\v2\x14.p2pcache.tenure.LogR\vearlierLogs\x12\x18\n" +
 	"\avouches\x18\x17 \x01(\bR\avouches\x12&\n" +
-	"\x0fhas_passed_logs\x18% \x01(\bR\rhasPassedLogs\x12\x1d\n" +
+	"\x0fhas_passed_logs\x18% \x01(\bR\rhasPassedLogs\x12(\n" +
+	"\x10kept_passed_logs\x18- \x01(\bR\x0ekeptPassedLogs\x12\x1d\n" +
 	"\n" +
 	"passes_log\x18\x18 \x01(\bR\tpassesLog\x12\x12\n" +
 	"\x04left\x18* \x03(\x06R\x04left\x12\x19\n" +
