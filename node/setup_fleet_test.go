@@ -26,6 +26,7 @@ type fleet struct {
 	groups  map[string]node.GroupConfig // of each pod
 	quorum  int                         // MinMembers of the pods that start next
 	unclean bool                        // their UncleanRecovery
+	edit    func(*node.Config)          // changes their other settings, unless it is nil
 	dialed  atomic.Int64                // open connections, without those of gossip
 
 	mu      sync.Mutex // guards following
@@ -98,6 +99,9 @@ func (f *fleet) startWithoutGroups(seeds ...string) *pod {
 	cfg := node.Config{Name: podName(number), Listener: mortalListener{listener, crashed}, Gossip: ip.String() + ":7946", Insecure: true}
 	cfg.MinMembers = f.quorum
 	cfg.UncleanRecovery = f.unclean
+	if f.edit != nil {
+		f.edit(&cfg)
+	}
 	cfg.Machine().Gossip = host
 	cfg.Machine().Dial = func(ctx context.Context, _, addr string) (net.Conn, error) {
 		conn, err := host.Dial(ctx, netip.MustParseAddrPort(addr))

@@ -92,7 +92,7 @@ type Group struct {
 	Dropped   task.Moment // when Drop was last called
 	otherRing task.Moment // when a hold last came from a member with a different ring
 
-	otherRingOffRing task.Moment // the same, if that member was not in the view
+	otherRingOffRing task.Moment // the same, if that member was not in the view, or had no lease
 
 	forwarding sync.Map // has a key of the type forwarded for each running Forward
 }

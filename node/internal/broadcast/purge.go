@@ -190,10 +190,16 @@ func (g *Group) revokeUnreached() {
 // before the invalidation, and orders no write until that is over.
 func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint64) (holding []*peers.Peer) {
 	g.Store.KeyState.Holds.Add("", prefix, id)
+	// Recipients insist on their own ring only if they do not find the sender in their view. One
+	// without a lease may still be there, so it does not name itself.
+	from := g.Standing.ID()
+	if g.Tenure.Quorum.IsRequired() && !g.needsLease() {
+		from = 0
+	}
 	holding = make([]*peers.Peer, len(v.Others)) // nil for those that do not
 	task.Each(len(v.Others), func(i int) {
 		defer g.waited(v.Others[i], slow.RemoveAll, g.Slow.Now())
-		hold := message.Hold{Prefix: prefix, ID: id, From: g.Standing.ID(), Ring: g.Peers.View().Ring.Fingerprint()}
+		hold := message.Hold{Prefix: prefix, ID: id, From: from, Ring: g.Peers.View().Ring.Fingerprint()}
 		if hold.Send(ctx, v.Others[i], g.Cache.Name) {
 			holding[i] = v.Others[i]
 		}
