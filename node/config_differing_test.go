@@ -92,8 +92,8 @@ var mustBeEqual = map[string]struct {
 // command refuses a member that differs in Gateway. Replicas and GossipProfile have their own
 // tests.
 var notCompared = strings.Fields(`
-	Listen Listener Gossip Advertise AdvertiseGossip Insecure ClientListen HoldClients HoldRequests
-	RequestContext TraceParent Fallback Logger BeforeClose FieldNames
+	Listen Listener Gossip Seeds Advertise AdvertiseGossip Insecure ClientListen HoldClients HoldRequests
+	RequestContext TraceParent Fallback Logger BeforeClose FieldNames OpaqueKeys
 	Gateway Replicas GossipProfile`)
 
 func TestEachSettingIsKnownToDifferOrToBeEqual(t *testing.T) {

@@ -221,7 +221,7 @@ func TestTheReferenceHasTheExportedLimits(t *testing.T) {
 	rows := referenceRows(t, "Limits")
 	for name, value := range map[string]any{
 		"--weight": node.MaxWeight, "members": node.MaxMembers, "OriginLag": node.MaxOriginLag,
-		"an origin's retries": origin.MaxRetries, "tags of a memo value": memo.MaxTags,
+		"an origin's retries": origin.MaxRetries, "tags of a cached memo value": memo.MaxTags,
 		"default chunk in Go":       objects.DefaultChunkBytes,
 		"an object from Client.Get": objects.MaxWholeBytes,
 		"an object's version":       objects.MaxVersionBytes,
