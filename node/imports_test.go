@@ -64,6 +64,7 @@ var mayImport = map[string][]string{
 	"internal/protofield": {},
 	"internal/pages":      append([]string{"internal/metrics"}, inNode...),
 	"internal/metrics":    inNode,
+	"internal/setting":    slices.Concat(inMembership, inTransport, []string{"internal/textfile"}),
 	"cmd/p2pcache":        nil, // checked by TestTheCommandUsesNodeAlone
 }
 
@@ -202,7 +203,7 @@ func TestTheCommandUsesNodeAlone(t *testing.T) {
 	shared := []string{
 		"node", "node/nodeadmin", "node/nodeprom", "node/objects",
 		"internal/access", "internal/certfile", "internal/clientaddr", "internal/logqueue", "internal/pages", "internal/pages/command",
-		"internal/tlsfault",
+		"internal/setting", "internal/tlsfault",
 	}
 	for _, line := range goList(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "../cmd/p2pcache/...") {
 		for _, imported := range strings.Fields(line)[1:] {
