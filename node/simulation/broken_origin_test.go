@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"testing"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -17,8 +18,10 @@ import (
 
 const (
 	// loadsToSettle is how many LoadTimeouts members have to find out whose origin fails. With one
-	// slot, each of the keys that show it must time out in turn.
-	loadsToSettle = keysToNotice + 3
+	// slot, each of the keys that show it must time out in turn. If one key takes that slot again
+	// and again, they have loadsToDelegate from when enough different keys have failed.
+	loadsToSettle   = keysToNotice + loadsToDelegate
+	loadsToDelegate = 3
 
 	// A member notices a broken origin only if keysToNotice different keys fail. With manyKeys in
 	// each group, most members own that many.
@@ -65,6 +68,9 @@ func (s *simulation) runBrokenOrigin() {
 	working := s.breakOrigins(random, groups)
 	s.loadAgain(random, groups, working, settle, nil)
 	if s.allOwnEnoughKeys(groups) {
+		for i := 0; i < loadsToSettle && slices.ContainsFunc(groups, (*group).mayNotDelegateYet); i++ {
+			s.loadAgain(random, groups, working, settle/2, nil)
+		}
 		s.loadAgain(random, groups, working, 10*time.Second, wrongBesideBrokenOrigin)
 	}
 	s.calm()
@@ -85,6 +91,12 @@ func (s *simulation) allOwnEnoughKeys(groups []*group) bool {
 		}
 	}
 	return true
+}
+
+// mayNotDelegateYet reports whether too few different keys have failed on a member, or the last of
+// them only lately.
+func (g *group) mayNotDelegateYet() bool {
+	return !g.doubts.hadNoticed(g.s.now() - loadsToDelegate*g.longestLoad())
 }
 
 // breakOrigins has the origins refuse some of the members, and returns the others.
@@ -178,6 +190,50 @@ func (s *simulation) breakOriginsAtRandom(random *rand.Rand, groups []*group) {
 type doubts struct {
 	mu     sync.Mutex
 	probes map[*member]int // guarded by mu; how many more values may be probes; never 0
+
+	refused map[*member]refusedKeys // guarded by mu
+}
+
+// refusedKeys are the first different keys that a broken origin has failed, up to keysToNotice.
+type refusedKeys struct {
+	names []string
+	last  time.Duration
+}
+
+// noteRefusedLocked notes a failed call. It counts as one key, because one can fail a whole batch.
+func (d *doubts) noteRefusedLocked(m *member, names []string, now time.Duration) {
+	known := d.refused[m].names
+	i := slices.IndexFunc(names, func(name string) bool { return !slices.Contains(known, name) })
+	if i < 0 || len(known) == keysToNotice {
+		return
+	}
+	if d.refused == nil {
+		d.refused = make(map[*member]refusedKeys)
+	}
+	d.refused[m] = refusedKeys{append(known, names[i]), now}
+}
+
+// hadNoticed reports whether enough keys had failed by a time, on each member on which any has.
+func (d *doubts) hadNoticed(at time.Duration) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	for _, keys := range d.refused {
+		if len(keys.names) < keysToNotice || keys.last > at {
+			return false
+		}
+	}
+	return true
+}
+
+func TestOnlyDifferentKeysShowABrokenOrigin(t *testing.T) {
+	var d doubts
+	m := new(member)
+	for i, names := range [][]string{{"a", "b", "c"}, {"a"}, {"a"}, {"b"}, {"a"}, {"a", "b", "c"}, {"d"}} {
+		d.noteRefusedLocked(m, names, time.Duration(i)*time.Second)
+	}
+	if early, due := d.hadNoticed(4*time.Second), d.hadNoticed(5*time.Second); early || !due {
+		t.Errorf("it had noticed before the third key: %v; after it: %v", early, due)
+	}
 }
 
 // watch marks the loads of a call of the Loader, and returns what must be called at its end.
@@ -197,6 +253,11 @@ func (d *doubts) watch(b *batch) (end func()) {
 	return func() {
 		d.mu.Lock()
 		defer d.mu.Unlock()
+		// A call that is cancelled before it has stalled shows nothing.
+		now := b.g.s.now()
+		if b.mood == down || (b.mood == hanging && now-b.loads[0].began >= b.g.longestLoad()/5) {
+			d.noteRefusedLocked(b.at, b.names, now)
+		}
 		switch {
 		case slices.ContainsFunc(b.loads, func(l load) bool { return l.ok && !l.absent }):
 			d.probes[b.at]--
