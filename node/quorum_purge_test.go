@@ -25,7 +25,7 @@ func TestQuorumFailsThePurgeOfALeaverThatKnowsTooFewMembers(t *testing.T) {
 		}
 		leaver = q.add(1)[0]
 		q.awaitComplete()
-		time.Sleep(5 * time.Second) // until then, purges are forwarded to those that have just joined
+		time.Sleep(5 * time.Second) // until then, purges are forwarded to recent joiners
 
 		ip := leaver.ip()
 		q.net.Shape(func(p simnet.Path) simnet.Link {

@@ -170,7 +170,7 @@ func SendHandoffBatch(ctx context.Context, to *peers.Peer, group string, batch [
 type Hold struct {
 	Prefix string
 	ID     uint64
-	From   uint64 // the sender's process; 0 from earlier releases, or if it is exempt from its quorum
+	From   uint64 // the sender's process; 0 from earlier releases, or without a quorum lease
 	Ring   uint64 // the fingerprint of the sender's ring
 }
 

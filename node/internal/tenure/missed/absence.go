@@ -353,8 +353,8 @@ func (m *Machine) mayBeSaved(someAreSilent, timedOut bool, now time.Time) bool {
 		a.hopelessAt = now
 	}
 	hasReachedAny := roster.Any(m.peers, func(p *peer) bool { return p.Presence == roster.Present && p.HasAnswered })
-	if !hasReachedAny && now.Sub(a.hopelessAt) < roster.ObjectingTerms*m.r.Term { // gossip may bring one
-		return true
+	if !hasReachedAny && now.Sub(a.hopelessAt) < roster.ObjectingTerms*m.r.Term {
+		return true // gossip may bring one
 	}
 	someAreLeftOut := roster.Any(m.peers, func(p *peer) bool { return p.InView() && p.LeftOut && !p.IsGone() })
 	return !timedOut && (someAreSilent || someAreLeftOut)
