@@ -156,11 +156,15 @@ type processTable struct {
 	// recent is full, it replaces older.
 	recent, older map[string]uint64
 
-	legacy map[string]bool // live members of earlier releases, by name
+	newest map[string]Member // of each live member, the announcement with the highest Boot
+	legacy map[string]bool   // live members of earlier releases, by name
 }
 
 func newProcessTable(maxMembers int) *processTable {
-	return &processTable{limit: maxMembers + maxFailedMembers, recent: make(map[string]uint64), legacy: make(map[string]bool)}
+	return &processTable{
+		limit: maxMembers + maxFailedMembers, recent: make(map[string]uint64),
+		newest: make(map[string]Member), legacy: make(map[string]bool),
+	}
 }
 
 // at returns the process to which to address an envelope, or 0 if it is unknown. ok is false if
@@ -189,10 +193,18 @@ func (p *processTable) noteClaimant(m Member) {
 }
 
 // put records the process of a live member.
+//
+// A member that was cut off may bring the announcement of a previous run, together with an older
+// cluster ID. The present run can refute that only if envelopes stay addressed to it. If the lower
+// Boot is due to a clock that was set back, that process admits them by its cluster ID.
 func (p *processTable) put(m Member) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.setLocked(m.GossipAddr, m.Process)
+	known := p.newest[m.Name]
+	if m.Boot >= known.Boot || m.GossipAddr != known.GossipAddr || m.Process == 0 {
+		p.newest[m.Name] = m
+		p.setLocked(m.GossipAddr, m.Process)
+	}
 	if m.Process == 0 {
 		p.legacy[m.Name] = true
 	} else {
@@ -204,6 +216,7 @@ func (p *processTable) put(m Member) {
 func (p *processTable) noteGone(name string) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	delete(p.newest, name)
 	delete(p.legacy, name)
 }
 

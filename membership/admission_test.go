@@ -286,3 +286,14 @@ func TestAMemberOfAnEarlierReleaseGetsNoEnvelopes(t *testing.T) {
 	join(t, start(t, steady("b")), a)
 	eventually(t, "it hears of a further member", func() bool { return old.NumMembers() == 3 })
 }
+
+func TestEnvelopesAreForTheLatestRunOfAMemberInAnyOrderOfAnnouncements(t *testing.T) {
+	previous := membership.Member{Name: "a", GossipAddr: "10.0.0.1:7946", Boot: 1, Process: 100}
+	present := previous
+	present.Boot, present.Process = 2, 200
+	for _, order := range [][]membership.Member{{previous, present}, {present, previous}} {
+		if got := membership.Addressee(order...); got != present.Process {
+			t.Errorf("after %+v, envelopes are for process %d", order, got)
+		}
+	}
+}

@@ -196,3 +196,13 @@ func (t Table) Fate(name string) string {
 	}
 	return "died"
 }
+
+// Addressee returns the process for which envelopes are after some announcements at one address.
+func Addressee(announced ...Member) uint64 {
+	processes := newProcessTable(10)
+	for _, m := range announced {
+		processes.put(m)
+	}
+	process, _ := processes.at(announced[0].GossipAddr)
+	return process
+}
