@@ -39,8 +39,8 @@ var remedies = [numObstacles]string{
 	noEncoding:  "set Config.Codec or Config.Local",
 }
 
-// tolerate returns err in a Strict cache. Otherwise it marks a value as uncached, and logs the first
-// error of each obstacle.
+// tolerate returns err in a Strict cache. Otherwise it marks a value as uncached, and logs the
+// first error of each obstacle.
 func (c *Cache[K, V]) tolerate(h *head, why obstacle, err error) error {
 	if c.cfg.Strict {
 		return err
@@ -58,7 +58,7 @@ func (c *Cache[K, V]) checkLength(name string) error {
 	return origin.CheckSize("key", len(name), min(c.cfg.MaxKeyBytes, node.MaxMaxKeyBytes-aliasBytes))
 }
 
-// checkTags returns ErrTooManyTags for a value that has.
+// checkTags returns ErrTooManyTags for a value with more tags than its limit.
 func (c *Cache[K, V]) checkTags(h *head) error {
 	most := MaxTags
 	if h.is(textTags) {

@@ -38,7 +38,7 @@ func startTracing(ctx context.Context) (stop func(), _ error) {
 	}, nil
 }
 
-// continueTrace and traceParent make a load part of its caller's trace, on whichever member it runs.
+// continueTrace and traceParent make a load part of its caller's trace, wherever it runs.
 func continueTrace(r *http.Request) context.Context {
 	return propagation.TraceContext{}.Extract(r.Context(), propagation.HeaderCarrier(r.Header))
 }

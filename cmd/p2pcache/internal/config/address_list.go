@@ -15,8 +15,8 @@ type addressList struct{ to *[]string }
 // listItem matches a text between the separators of setting.SplitList.
 var listItem = regexp.MustCompile(`[^,;\s]+`)
 
-// splitAddresses is like setting.SplitList, but a path may contain the separators. It ends only where
-// another path or a HOST:PORT begins.
+// splitAddresses is like setting.SplitList, but a path may contain the separators. It ends only
+// where another path or a HOST:PORT begins.
 func splitAddresses(text string) (addrs []string) {
 	begin := 0 // of the last address
 	for _, at := range listItem.FindAllStringIndex(text, -1) {
