@@ -55,7 +55,8 @@ type Cluster struct {
 
 	snapshot      atomic.Pointer[Snapshot]
 	unreached     atomic.Pointer[Isolation] // why others cannot reach this member; nil if not known
-	hasJoined     atomic.Bool               // a snapshot has shown it on the ring, beside another member
+	hasJoined     atomic.Bool               // see noteJoined
+	joined        chan struct{}             // closed once hasJoined is set
 	published     chan struct{}             // has an element if notifyLoop must run
 	flushRequests chan chan struct{}        // makes publishLoop publish now, then close the channel
 	pushPullSlots chan struct{}             // has an element for each push-pull under way
@@ -141,6 +142,7 @@ func newCluster(cfg Config, t *gossipnet.Transport) *Cluster {
 		transport:     t,
 		gossipLog:     &gossipLog{log: s.log},
 		published:     make(chan struct{}, 1),
+		joined:        make(chan struct{}),
 		flushRequests: make(chan chan struct{}),
 		pushPullSlots: make(chan struct{}, maxPushPulls),
 		lifecycle:     make(chanMutex, 1),

@@ -86,6 +86,7 @@ func (c *Cluster) joinSeeds(ctx context.Context, seeds []seed) error {
 	}
 	contact := newFirstContact(c)
 	c.awaitSettled(ctx)
+	c.awaitFollowers(ctx)
 	if found, ok := c.aloneAtTakenAddr(); ok {
 		return found.asError()
 	}

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"time"
@@ -57,12 +58,40 @@ func (s joinState) isFirst() bool {
 
 // noteJoined sets hasJoined. To have heard of others is not enough: a member that they cannot reach
 // hears of them too, and then takes them for dead.
+//
+// Nor is it enough to be the first on the ring. The others have served alone, and their entries and
+// writes are out of reach until they are there too. If they do not follow, they are at fault.
 func (c *Cluster) noteJoined(s Snapshot) {
 	if c.hasJoined.Load() || s.NameTaken || len(s.Members) < 2 {
 		return
 	}
 	self := c.Self().Name
-	c.hasJoined.Store(slices.ContainsFunc(s.Members, func(m Member) bool { return m.Name == self && m.onRing() }))
+	switch {
+	case !slices.ContainsFunc(s.Members, func(m Member) bool { return m.Name == self && m.onRing() }):
+	case slices.ContainsFunc(s.Members, func(m Member) bool { return m.Name != self && m.onRing() }):
+		c.setJoined()
+	default:
+		time.AfterFunc(serveAloneAfter, c.setJoined)
+	}
+}
+
+func (c *Cluster) setJoined() {
+	if c.hasJoined.CompareAndSwap(false, true) {
+		close(c.joined)
+	}
+}
+
+// awaitFollowers waits for the others if this member is the first on the ring.
+func (c *Cluster) awaitFollowers(ctx context.Context) {
+	if c.hasJoined.Load() || !c.table.selfMember().onRing() || len(c.Snapshot().Members) < 2 {
+		return
+	}
+	select {
+	case <-c.joined:
+		c.awaitSettled(ctx)
+	case <-time.After(serveAloneAfter):
+	case <-ctx.Done():
+	}
 }
 
 // isOldest reports whether no other member has a lower boot ID.

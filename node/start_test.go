@@ -237,7 +237,6 @@ func TestGroupsThatAreCreatedAfterStartLoseNothingInADeploy(t *testing.T) {
 			t.Run(fmt.Sprint(setUp, size), func(t *testing.T) {
 				simulate(t, func(t *testing.T, s simulation) {
 					c := newShop(s, size.members, 200, size.replicas, time.Millisecond)
-					time.Sleep(time.Second) // or a single member would be no older than its successor
 					stop := c.serve(max(setUp/100, time.Millisecond))
 					for _, old := range c.pods() {
 						p := c.startWithoutGroups(old.Self().GossipAddr)
@@ -293,4 +292,21 @@ func TestNewIsNotReadyWithSeedsThatItHasNotTried(t *testing.T) {
 	if err := n.Ready(); !strings.Contains(fmt.Sprint(err), "node.Start") {
 		t.Errorf("got %v", err)
 	}
+}
+
+// The older member enters the ring first, and then is there alone for a moment.
+func TestAMemberThatIsOlderThanItsSeedHasJoinedOnceBothAreOnTheRing(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		f := &fleet{t: t, net: s.net}
+		older := f.startWithoutGroups("10.0.0.2:7946")
+		time.Sleep(time.Millisecond)
+		seed := f.start()
+		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: 10 * time.Millisecond} })
+		for began := time.Now(); older.Ready() != nil && time.Since(began) < time.Minute; {
+			time.Sleep(time.Millisecond)
+		}
+		if members := older.Members(); len(members) != 2 || members[0].Draining || members[1].Draining {
+			t.Errorf("it is ready with the members %+v; its seed is %s", members, seed.Self().Name)
+		}
+	})
 }
