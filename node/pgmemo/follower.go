@@ -47,6 +47,7 @@ type follower struct {
 	// isForDriver says that the program has no DB. So it needs quick polls only for Loads that use
 	// sqlcache, and for the members of earlier releases.
 	isForDriver atomic.Bool
+	suspension  suspension
 
 	life     context.Context
 	stop     context.CancelFunc
@@ -181,6 +182,7 @@ type schedule struct {
 	fullAt         time.Time     // when the last successful full poll began
 	comparedAt     time.Time     // when the last one began in which this member had to compare
 	comparisonTook time.Duration // in the database
+	isSuspended    bool
 }
 
 func (f *follower) idle() time.Duration { return min(maxIdle, f.cfg.MaxLag/3) }
@@ -191,6 +193,10 @@ func (f *follower) nextPoll(s schedule, isLeader bool) pollKind {
 	pause = min(pause, f.cfg.maxComparisonAge()*3/4)
 	isLeaderDue := isLeader && time.Since(s.polledAt) >= min(f.cfg.Poll, f.cfg.MaxLag/3)
 	switch {
+	case s.isSuspended && f.suspension.isPollDue.Swap(false):
+		return fullPoll
+	case s.isSuspended:
+		return noPoll
 	case isLeaderDue && time.Since(s.comparedAt) >= pause:
 		return comparingPoll
 	case time.Since(s.fullAt) >= f.idle():
@@ -203,12 +209,13 @@ func (f *follower) nextPoll(s schedule, isLeader bool) pollKind {
 
 func (f *follower) run() {
 	var s schedule
-	for f.pause(f.interval(), f.wake) {
+	for f.pause(f.interval(s), f.wake) {
 		if f.node.LackedQuorum(time.Now()) {
 			f.skipPoll()
 			continue
 		}
 		r, isLeader := f.takeRound(), f.poller.cursors.isOwner()
+		s.isSuspended = f.suspendIfIdle()
 		kind := f.nextPoll(s, isLeader)
 		var err error
 		switch {
@@ -239,8 +246,11 @@ func (f *follower) serve(r *round, s *schedule, due pollKind) error {
 }
 
 // interval is the pause before the follower looks for work again.
-func (f *follower) interval() time.Duration {
+func (f *follower) interval(s schedule) time.Duration {
 	interval := min(f.cfg.Poll, f.cfg.MaxLag/3)
+	if s.isSuspended {
+		interval = min(suspendedInterval, f.cfg.MaxLag/3)
+	}
 	if f.poller.cursors.isUnshared {
 		return min(interval, minSharePause)
 	}

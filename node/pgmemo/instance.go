@@ -2,7 +2,6 @@ package pgmemo
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"sync"
@@ -19,8 +18,16 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/xact"
 )
 
-// retirePause follows each attempt to retire the tables of earlier releases.
-const retirePause = time.Second
+const (
+	// retirePause follows each attempt to retire the tables of earlier releases.
+	retirePause = time.Second
+
+	// instanceComparisonPause is the least time between the comparisons of the catalog by instances.
+	instanceComparisonPause = 500 * time.Millisecond
+
+	// maxKnownAge bounds by how much short polls overestimate the ages in the list of instances.
+	maxKnownAge = 3 * time.Second
+)
 
 // instance runs the polls of package local, and confirms the writes of package sqlcache. It has a
 // connection of its own, because the follower's polls may be waiting for other members.
@@ -38,12 +45,14 @@ type instance struct {
 	lastConn       *pgx.Conn
 	isSerializable bool // by default, on lastConn
 	known          knownState
+	comparisonTime time.Duration // an estimate
+	tidiedAt       time.Time
 }
 
 // polledEpoch is where the last poll has run.
 type polledEpoch struct{ server, epoch string }
 
-func startInstance(ctx context.Context, db *DB, cfg local.Config) (*instance, error) {
+func startInstance(ctx context.Context, db *DB, cfg local.Config, hasLoads bool) (*instance, error) {
 	conn, err := newPollConnection(db.pool)
 	if err != nil {
 		return nil, err
@@ -77,12 +86,13 @@ func startInstance(ctx context.Context, db *DB, cfg local.Config) (*instance, er
 		return nil, fmt.Errorf("failed to poll the database for changes: %w", err)
 	}
 	f.isForDriver.Store(true)
+	f.suspension.isAllowed.Store(!hasLoads && cfg.Poll == 0)
 	return i, nil
 }
 
 // Poll implements local.Database.
 func (i *instance) Poll(ctx context.Context, since xact.Snapshot, kind local.Kind) (local.News, error) {
-	p := i.db.follower.poller
+	p, suspension := i.db.follower.poller, &i.db.follower.suspension
 	ctx, cancel := context.WithTimeout(ctx, p.queryTimeout)
 	defer cancel()
 	n, err := i.query(ctx, since, kind)
@@ -90,13 +100,15 @@ func (i *instance) Poll(ctx context.Context, since xact.Snapshot, kind local.Kin
 		i.conn.suspect()
 		i.known = knownState{}
 		p.revision.noteError(err)
+		suspension.isPollDue.Store(true) // the follower reports the problem
 		return local.News{}, err
 	}
 	if n.Epoch == "" {
-		return local.News{Server: n.server}, nil
+		return local.News{Server: n.server, Time: n.time}, nil
 	}
 
 	i.polled.Store(&polledEpoch{n.server, n.Epoch})
+	suspension.noteNews(n, *p.epoch.Load())
 	if n.HasTagged {
 		i.hadTagged.Store(true)
 	}
@@ -108,107 +120,13 @@ func (i *instance) Poll(ctx context.Context, since xact.Snapshot, kind local.Kin
 	}
 	return local.News{
 		Server: n.server, Epoch: n.Epoch, Snapshot: n.Snapshot, Tags: n.Tags, IsReset: n.Reset != "", HasDDL: n.DDL != "",
-		Listing: n.Listing, HasTagged: n.HasTagged, ChangesTagged: n.ChangesTagged, ComparisonAge: n.comparisonAge,
+		Listing: n.Listing, HasTagged: n.HasTagged, ChangesTagged: n.ChangesTagged, Time: n.time,
+		ComparisonAge: n.comparisonAge, ComparisonPause: i.comparisonPause(),
 	}, nil
 }
 
-// query returns news without an epoch only if no transaction has ended. If the epoch has ended, it
-// starts the next one first.
-func (i *instance) query(ctx context.Context, since xact.Snapshot, kind local.Kind) (*news, error) {
-	conn, err := i.connect(ctx)
-	if err != nil {
-		return nil, err
-	}
-	if kind <= local.Read && i.known.allowsShortPolls() {
-		found, server, err := i.read(ctx, conn, rowsSQL, since, kind)
-		if err != nil {
-			return nil, err
-		}
-		if n, ok := i.known.newsOf(found, server, since); ok {
-			return n, nil
-		}
-		kind = local.Read
-	}
-
-	newsSQL := func(since string) string { return i.db.follower.poller.revision.newsSQL(since, readsForInstance) }
-	mustTidy := kind == local.Maintain
-	for range maxEpochTries {
-		n := new(news)
-		if kind >= local.Maintain {
-			if err := i.maintain(ctx, conn, kind, mustTidy, n); err != nil {
-				return nil, err
-			}
-		}
-		began := time.Now()
-		found, server, err := i.read(ctx, conn, newsSQL, since, kind)
-		n.server = server
-		if err == nil && found != nil {
-			err = json.Unmarshal(found, n)
-		}
-		switch {
-		case err != nil:
-			return nil, err
-		case n.Reader == readsForCluster: // the schema was upgraded, and has left out untagged tables
-			kind = max(kind, local.Maintain)
-			continue
-		case n.Epoch != "":
-			i.known.remember(n, began)
-			return n, nil
-		case found == nil && server == i.polled.Load().server:
-			return n, nil
-		}
-		kind, mustTidy = local.Compare, true
-	}
-	return nil, errNoEpoch
-}
-
-func (i *instance) connect(ctx context.Context) (*pgx.Conn, error) {
-	conn, err := i.conn.get(ctx, false)
-	if err != nil || conn == i.lastConn {
-		return conn, err
-	}
-	row, err := selectRow(ctx, conn, "pg_catalog.current_setting('default_transaction_isolation')")
-	if err != nil {
-		return nil, err
-	}
-	i.lastConn, i.isSerializable = conn, string(row[0]) == "serializable"
-	return conn, nil
-}
-
-func (i *instance) maintain(ctx context.Context, conn *pgx.Conn, kind local.Kind, mustTidy bool, n *news) (err error) {
-	p := i.db.follower.poller
-	var maxAge time.Duration
-	if kind == local.Maintain {
-		maxAge = p.maxComparisonAge
-	}
-	n.comparisonAge, err = callMaintain(ctx, conn, maxAge, mustTidy)
-	if err != nil {
-		return err
-	}
-	return p.revision.refresh(ctx, conn)
-}
-
-// read returns the result of a call that takes a snapshot. That is nil for a Check if no
-// transaction has ended. Hits and writes wait for this, so it is a prepared statement if possible.
-func (i *instance) read(
-	ctx context.Context, conn *pgx.Conn, call func(since string) string, since xact.Snapshot, kind local.Kind,
-) (found []byte, server string, err error) {
-	list := func(since, mustRead string) string {
-		return "CASE WHEN " + mustRead + " OR pg_catalog.pg_current_snapshot()::text <> " + since +
-			" THEN (" + call(since+"::pg_catalog.pg_snapshot") + ")::text END, " + analysis.ServerSQL
-	}
-	mustRead := kind > local.Check
-	if i.isSerializable || !i.db.follower.poller.revision.isCurrent.Load() { // read_changes may write
-		var row [][]byte
-		row, err = selectRow(ctx, conn, list(literal(since.String()), fmt.Sprint(mustRead)))
-		if err == nil {
-			found, server = row[0], string(row[1])
-		}
-	} else {
-		err = conn.QueryRow(ctx, "SELECT "+list("$1::text", "$2::bool"), since.String(), mustRead).Scan(&found, &server)
-	}
-	i.conn.server = server
-	return found, server, err
+func (i *instance) comparisonPause() time.Duration {
+	return max(instanceComparisonPause, comparisonShare*i.comparisonTime)
 }
 
 // confirm implements tracking.Tracker.Confirm.

@@ -16,7 +16,8 @@ import (
 // startLeases connects a leases.List to the database and to the cluster.
 func startLeases(n *node.Node, pool *pgxpool.Pool, r *revision) *leases.List {
 	return leases.Start(leases.Config{
-		Member: n.Self().Name, Database: instanceTable{pool, r}, Log: n.Logger(), Send: senderFor(n),
+		Member: n.Self().Name, Address: n.Self().GossipAddr,
+		Database: instanceTable{pool, r}, Log: n.Logger(), Send: senderFor(n),
 	})
 }
 
@@ -38,8 +39,8 @@ func (t instanceTable) Renew(ctx context.Context, r leases.Renewal) (all []lease
 	if !t.revision.isCurrent.Load() {
 		return nil, errNoList
 	}
-	list, err := selectValue(ctx, t.pool, fmt.Sprintf("p2pcache.renew_instance(%s, %s, %t, %s::text[], %s::uuid[])",
-		literal(r.ID), literal(r.Member), r.WantsLease, arrayOf(r.Unreachable), arrayOf(r.WaitedOut)))
+	list, err := selectValue(ctx, t.pool, fmt.Sprintf("p2pcache.renew_instance(%s, %s, %t, %s::text[], %s::uuid[], %s)",
+		literal(r.ID), literal(r.Member), r.WantsLease, arrayOf(r.Unreachable), arrayOf(r.WaitedOut), literal(r.Address)))
 	if err != nil {
 		return nil, err
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -146,7 +147,13 @@ type news struct {
 	State  string                    // see p2pcache.current_state; empty if short polls cannot be used
 	Tables map[string]describedTable // some of those that have changed, by OID
 
-	server         string // see analysis.ServerSQL
+	circumstances
+}
+
+// circumstances are those of a poll.
+type circumstances struct {
+	server         string    // see analysis.ServerSQL
+	time           time.Time // of the server; only instances read it
 	comparisonAge  time.Duration
 	comparisonTook time.Duration
 }
@@ -315,9 +322,13 @@ func (p *poller) maintain(ctx context.Context, conn *pgx.Conn, kind pollKind, n 
 	return p.revision.refresh(ctx, conn)
 }
 
+func maintainSQL(maxAge time.Duration, mustTidy bool) string {
+	return fmt.Sprintf("p2pcache.maintain(%d, %t)", maxAge.Microseconds(), mustTidy)
+}
+
 // callMaintain returns the age of the comparison on which p2pcache.maintain has relied.
 func callMaintain(ctx context.Context, conn *pgx.Conn, maxAge time.Duration, mustTidy bool) (time.Duration, error) {
-	row, err := selectRow(ctx, conn, fmt.Sprintf("p2pcache.maintain(%d, %t)", maxAge.Microseconds(), mustTidy))
+	row, err := selectRow(ctx, conn, maintainSQL(maxAge, mustTidy))
 	if err != nil {
 		return 0, err
 	}
@@ -325,13 +336,17 @@ func callMaintain(ctx context.Context, conn *pgx.Conn, maxAge time.Duration, mus
 	return time.Duration(age) * time.Microsecond, err
 }
 
-// selectRow returns the values of a select list as texts. The simple protocol works through
-// PgBouncer. If the role's default were SERIALIZABLE, the poll could make writers fail.
-func selectRow(ctx context.Context, conn *pgx.Conn, list string) ([][]byte, error) {
-	sql := "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE; SELECT " + list
+// selectRow returns the values of some select lists as texts. These share a transaction and a round
+// trip, but no snapshot. The simple protocol works through PgBouncer. If the role's default were
+// SERIALIZABLE, the poll could make writers fail.
+func selectRow(ctx context.Context, conn *pgx.Conn, lists ...string) (row [][]byte, _ error) {
+	sql := "SET TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE; SELECT " + strings.Join(lists, "; SELECT ")
 	results, err := conn.PgConn().Exec(ctx, sql).ReadAll()
 	if err != nil {
 		return nil, err
 	}
-	return results[1].Rows[0], nil
+	for _, result := range results[1:] {
+		row = append(row, result.Rows[0]...)
+	}
+	return row, nil
 }

@@ -47,14 +47,14 @@ func (k *knownState) remember(n *news, began time.Time) {
 
 // allowsShortPolls is false while members of earlier releases poll, which changes the state.
 func (k *knownState) allowsShortPolls() bool {
-	return k.last != nil && k.last.State != "" && k.last.AllowsLeases
+	return k.last != nil && k.last.State != "" && k.last.AllowsLeases && time.Since(k.began) < maxKnownAge
 }
 
 // newsOf returns the news for a result of p2pcache.rows_after, unless a full poll is needed.
-func (k *knownState) newsOf(found []byte, server string, since xact.Snapshot) (_ *news, ok bool) {
-	n := &news{server: server}
-	if found == nil || server != k.last.server {
-		return n, server == k.last.server
+func (k *knownState) newsOf(found []byte, c circumstances, since xact.Snapshot) (_ *news, ok bool) {
+	n := &news{circumstances: c}
+	if found == nil || c.server != k.last.server {
+		return n, c.server == k.last.server
 	}
 	lines := strings.Split(string(found), "\n")
 	if len(lines) < 2 || lines[1] != k.last.State || len(lines[2:]) > maxShortChanges {

@@ -25,15 +25,15 @@ func (db *DB) Tracker() tracking.Tracker { return tracker{db} }
 // tracker implements tracking.Tracker.
 type tracker struct{ db *DB }
 
-func (t tracker) Start(ctx context.Context, cfg local.Config) (_ *local.Cache, err error) {
-	t.db.instance, err = startInstance(ctx, t.db, cfg)
+func (t tracker) Start(ctx context.Context, cfg local.Config, hasLoads bool) (_ *local.Cache, err error) {
+	t.db.instance, err = startInstance(ctx, t.db, cfg, hasLoads)
 	if err != nil {
 		return nil, err
 	}
 	return t.db.instance.results, nil
 }
 
-func (t tracker) Trouble() leases.Trouble { return t.db.follower.poller.leases.Trouble() }
+func (t tracker) Leases() *leases.List { return t.db.follower.poller.leases }
 
 func (t tracker) Confirm(ctx context.Context, w tracking.Write) error {
 	return t.db.instance.confirm(ctx, w)

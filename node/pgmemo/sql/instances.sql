@@ -8,18 +8,28 @@
 --   ended      a member has seen it withdrawn, and has waited for 200 ms
 --   unwanted   the row only says which instances its member cannot reach
 --
--- Members renew their rows every 3 s. A row's list of unreachable instances counts for 8 s. The row
--- itself counts for 20 s, and its instance stops using it after 15 s.
+-- Members renew their rows every 10 s. A row counts for 20 s, and its instance stops using it after
+-- 15 s. Its list of unreachable instances counts for 8 s, and is renewed every 3 s.
 
 CREATE OR REPLACE FUNCTION p2pcache.list_instances() RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   RETURN (
     SELECT jsonb_agg(i) FROM (
-      SELECT id, member, lease, term, unreachable,
+      SELECT id, member, address, lease, term, unreachable,
         date_part('epoch', clock_timestamp() - renewed_at) AS age
       FROM p2pcache.instances) i
     WHERE age < 20);
 END $$;
+
+-- Where the listed members gossip. It is null if there is no epoch, and so no lease.
+CREATE OR REPLACE FUNCTION p2pcache.instance_addresses() RETURNS text[]
+LANGUAGE sql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET lock_timeout = '500ms' AS $$
+  SELECT ARRAY(
+    SELECT DISTINCT address FROM jsonb_to_recordset(p2pcache.list_instances()) listed(address text)
+    WHERE address <> '')
+  WHERE (p2pcache.current_epoch()).id IS NOT NULL
+$$;
 
 -- The list without its times, but with the rows that a poll may be about to leave out. Any change
 -- of that changes the state of short polls.
@@ -33,7 +43,8 @@ END $$;
 -- Renews the row of a member, withdraws the leases of the instances that it cannot reach, and ends
 -- the terms that it has waited out. It grants the member a lease if all others can reach it.
 CREATE OR REPLACE FUNCTION p2pcache.renew_instance(
-  own_id text, own_member text, wants_lease bool, unreached text[], waited_out uuid[]) RETURNS jsonb
+  own_id text, own_member text, wants_lease bool, unreached text[], waited_out uuid[],
+  own_address text) RETURNS jsonb
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET lock_timeout = '500ms' AS $$
 DECLARE before text;
@@ -45,7 +56,7 @@ BEGIN
   WHERE id = own_id;
   IF NOT FOUND THEN
     INSERT INTO p2pcache.instances VALUES (own_id, own_member, 'unwanted', NULL, unreached,
-      clock_timestamp());
+      clock_timestamp(), own_address);
   END IF;
 
   UPDATE p2pcache.instances SET lease = 'withdrawn' WHERE lease = 'held' AND id = ANY (unreached);

@@ -1,7 +1,7 @@
 -- Polls
 --
--- A full poll calls maintain, and then news_after in another transaction, whose snapshot includes
--- what the first has written. Other polls call only news_after.
+-- A full poll calls maintain, and then news_after. If the first has written something, the second
+-- needs another transaction, whose snapshot includes that. Other polls call only news_after.
 --
 -- Their lock_timeout is below the default deadlock_timeout. So if a tool truncates the schema's
 -- tables in another order, the poll fails and not the tool.

@@ -101,7 +101,8 @@ END IF;
 -- The instances of sqlcache, and their leases: see instances.sql.
 IF pg_catalog.to_regclass('p2pcache.instances') IS NULL THEN
   CREATE UNLOGGED TABLE p2pcache.instances (
-    id text, member text, lease text, term uuid, unreachable text[], renewed_at timestamptz);
+    id text, member text, lease text, term uuid, unreachable text[], renewed_at timestamptz,
+    address text);
 END IF;
 
 -- Since when members of earlier releases have polled without a long pause, and when one last did,

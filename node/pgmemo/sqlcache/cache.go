@@ -56,7 +56,8 @@ type Config struct {
 	Tags *memo.Tags
 
 	// Follow says how the database is followed. Set its Name if the node has another Cache, or a
-	// pgmemo.DB. If Poll is set, each instance polls that often for its results too.
+	// pgmemo.DB. If Poll is set, each instance polls that often in the background. Otherwise
+	// only its queries and writes cause polls, unless it has Tags.
 	Follow pgmemo.Config
 }
 
@@ -188,7 +189,7 @@ func (c *Cache) openResults(ctx context.Context, tags *memo.Tags, opened *closer
 	c.results, err = c.tracker.Start(ctx, local.Config{
 		MaxBytes: c.cfg.MaxBytes, Strict: c.cfg.Strict, Poll: c.cfg.Follow.Poll,
 		Unmarshal: func(encoded []byte) (local.Value, error) { return unmarshalResult(encoded) },
-	})
+	}, c.cfg.Tags != nil)
 	if err != nil {
 		return err
 	}

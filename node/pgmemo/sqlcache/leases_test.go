@@ -228,7 +228,7 @@ func TestAnOlderSchemaMakesEachHitPoll(t *testing.T) {
 	execAt(t, owner, "REVOKE USAGE ON SCHEMA p2pcache FROM member")
 	stranger := must(pgx.Connect(t.Context(), dsn))(t)
 	defer stranger.Close(context.Background())
-	_, err := stranger.Exec(t.Context(), "SELECT p2pcache.renew_instance('id', 'member', true, '{}', '{}')")
+	_, err := stranger.Exec(t.Context(), "SELECT p2pcache.renew_instance('id', 'member', true, '{}', '{}', '')")
 	if !strings.Contains(describeError(err), "42501") { // insufficient_privilege
 		t.Errorf("a role that may not use the schema has enlisted: %v", err)
 	}

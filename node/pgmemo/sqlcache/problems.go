@@ -39,7 +39,7 @@ func (c *Cache) problems(isBypassing bool) (all []node.Problem) {
 			Remedy: "check that PostgreSQL and all members are responding; caching resumes automatically",
 		})
 	}
-	if message := describeTrouble(c.tracker.Trouble()); message != "" {
+	if message := describeTrouble(c.tracker.Leases().Trouble()); message != "" {
 		all = append(all, node.Problem{
 			Kind: ProblemUnreachable, Subject: group, Message: fmt.Sprintf("SQL cache %q %s", group, message),
 			Remedy: "check that all instances on this database are running, have joined one cluster, and can reach each other",

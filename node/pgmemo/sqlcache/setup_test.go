@@ -23,6 +23,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
 
@@ -127,6 +128,10 @@ func awaitLeases(t testing.TB, all ...*instance) {
 	const held = "SELECT count(*) FILTER (WHERE lease = 'held') || ' of ' || count(*) FROM p2pcache.instances"
 	eventually(t, "all instances have leases", func() bool {
 		return ask(sqlcache.Bypass(t.Context()), t, all[0], held) == fmt.Sprintf("%d of %[1]d", len(all))
+	})
+	eventually(t, "the leases count", func() bool {
+		const isOld = "SELECT (age_seconds > $1 + 0.1) IS TRUE FROM p2pcache.current_epoch()"
+		return ask(sqlcache.Bypass(t.Context()), t, all[0], isOld, leases.FirstAfter.Seconds()) == "true"
 	})
 	for _, i := range all {
 		i.cache.Poll(t.Context())

@@ -32,8 +32,13 @@ const (
 	// WaitOut is how long others wait for a lease to run out. Their clocks may run faster.
 	WaitOut = Duration + Duration/20
 
+	// FirstAfter is the age of an epoch from which on its leases count. So a program that has found
+	// no epoch, perhaps for lack of the schema, need not confirm its writes for that long.
+	FirstAfter = 1500 * time.Millisecond
+
 	// These are the times of sql/instances.sql.
-	renewEvery   = 3 * time.Second
+	renewEvery   = 10 * time.Second
+	objectEvery  = 3 * time.Second
 	objectionAge = 8 * time.Second
 	maxHolderAge = 15 * time.Second
 
@@ -61,6 +66,7 @@ type Instance struct {
 	ID string
 
 	Member      string
+	Address     string // where its member gossips, or empty
 	Lease       State
 	Term        string
 	Unreachable []string // the IDs of the instances that it cannot reach
@@ -79,6 +85,7 @@ type Listing struct {
 // Renewal has the arguments of p2pcache.renew_instance.
 type Renewal struct {
 	ID, Member  string
+	Address     string
 	WantsLease  bool
 	Unreachable []string // IDs
 	WaitedOut   []string // terms
@@ -93,6 +100,7 @@ type Database interface {
 // Config is what a List needs.
 type Config struct {
 	Member   string
+	Address  string // see Instance.Address
 	Database Database
 	Log      zerolog.Logger
 
@@ -177,7 +185,8 @@ func (l *List) Observe(listing Listing) (hasLease bool) {
 	defer l.mu.Unlock()
 	l.observeLocked(listing.Instances)
 	own, _ := l.findLocked(l.id)
-	return listing.AllowsLeases && own.Lease == Held && own.isNewerThan(maxHolderAge)
+	isAllowed := listing.AllowsLeases && listing.EpochAge >= FirstAfter.Seconds()
+	return isAllowed && own.Lease == Held && own.isNewerThan(maxHolderAge)
 }
 
 func (l *List) findLocked(id string) (_ Instance, ok bool) {
@@ -259,6 +268,13 @@ func (l *List) send(to Instance, message []byte, end time.Time) error {
 		l.noteContact(to, err)
 	}
 	return err
+}
+
+// Instances returns the last list that this member has read. The caller must not change it.
+func (l *List) Instances() []Instance {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.instances
 }
 
 // Reachable returns the other instances, except those that the last message has not reached.

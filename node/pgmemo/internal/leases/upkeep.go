@@ -145,7 +145,7 @@ func (l *List) probe() {
 }
 
 func (l *List) renewalLocked() Renewal {
-	r := Renewal{ID: l.id, Member: l.cfg.Member, WantsLease: l.wantsLease, Unreachable: []string{}, WaitedOut: []string{}}
+	r := Renewal{ID: l.id, Member: l.cfg.Member, Address: l.cfg.Address, WantsLease: l.wantsLease, Unreachable: []string{}, WaitedOut: []string{}}
 	for _, i := range l.instances {
 		if l.isUnreachableLocked(i.ID) {
 			r.Unreachable = append(r.Unreachable, i.ID)
@@ -176,6 +176,8 @@ func (l *List) nextRenewal(renewedAt time.Time) (r Renewal, isDue bool) {
 	case !needsRow:
 		return r, false
 	case l.wantsLease && own.Lease != Held && l.objectedAt.IsZero():
+		return r, true
+	case len(r.Unreachable) > 0 && time.Since(renewedAt) >= objectEvery:
 		return r, true
 	}
 	return r, !isListed || len(r.WaitedOut) > 0 || time.Since(renewedAt) >= renewEvery

@@ -15,6 +15,7 @@
 //
 //	local.go     the rule, and the path of a hit
 //	polls.go     polls, and the changes that writers announce
+//	clock.go     the server's time
 //	store.go     the results, and when each tag has changed
 //	share.go     how new results reach the other instances
 //	messages.go  the encoding of changes and results
@@ -66,6 +67,8 @@ type Cache struct {
 	needed atomic.Uint64 // the first one that begins after the last answer
 	polled atomic.Pointer[polled]
 
+	warnings atomic.Uint64 // see CatalogWarnings
+
 	polls   polls
 	sharing sharing
 
@@ -76,21 +79,31 @@ type Cache struct {
 
 // polled is the state after a poll whose changes are in the store. It is immutable.
 type polled struct {
-	number     uint64
-	readAt     time.Time // when the last one began that has read the list
-	hasLease   bool      // in that list
-	comparedAt time.Time // DDL from before this time has been noticed
-	hasTagged  bool      // see News.HasTagged
+	number    uint64
+	readAt    time.Time // when the last one began that has read the list
+	hasLease  bool      // in that list
+	hasTagged bool      // see News.HasTagged
+	clock     clockReading
+
+	comparedAt      time.Time     // DDL from before this time has been noticed
+	comparisonPause time.Duration // see News.ComparisonPause
 }
 
-// isLeased reports whether the lease is still running. The monotonic clock may stand still while
-// the machine is suspended.
+// isComparisonOlder reports whether the catalog was last compared more than some pauses ago.
+func (p *polled) isComparisonOlder(now time.Time, pauses time.Duration) bool {
+	return now.Sub(p.comparedAt) >= pauses*p.comparisonPause
+}
+
 func (p *polled) isLeased(now time.Time) bool {
-	age := max(now.Sub(p.readAt), now.Round(0).Sub(p.readAt.Round(0)))
-	return p.hasLease && age < leases.Duration
+	return p.hasLease && elapsed(p.readAt, now) < leases.Duration
 }
 
-// Start returns a Cache that polls until Close. It serves no hit before its first poll.
+// elapsed allows for a monotonic clock that stands still while the machine is suspended.
+func elapsed(from, to time.Time) time.Duration {
+	return max(to.Sub(from), to.Round(0).Sub(from.Round(0)))
+}
+
+// Start returns a Cache that polls on demand until Close. It serves no hit before its first poll.
 func Start(cfg Config) *Cache {
 	c := &Cache{cfg: cfg, store: newStore(cfg.MaxBytes)}
 	c.polled.Store(new(polled))
@@ -131,36 +144,57 @@ var (
 // Get returns a result if the rule allows it. It waits for a poll only if it has the result, and
 // for at most patience.
 func (c *Cache) Get(ctx context.Context, key string, patience time.Duration) (Value, error) {
-	// These are read first, so that the store has at least the changes of that poll.
-	now, needed, last := time.Now(), c.needed.Load(), c.polled.Load()
-	e, err := c.store.find(key, c.cfg.Unmarshal)
+	values, err := c.GetAll(ctx, []string{key}, patience)
 	if err != nil {
 		return nil, err
 	}
-	needed = max(needed, e.neededPoll)
-	if c.cfg.Strict || !last.isLeased(now) {
+	return values[0], nil
+}
+
+// GetAll is Get for several results, or none. They are validated together, so all are those of one
+// snapshot, whenever each was loaded.
+func (c *Cache) GetAll(ctx context.Context, keys []string, patience time.Duration) ([]Value, error) {
+	// These are read first, so that the store has at least the changes of that poll.
+	now, needed, last := time.Now(), c.needed.Load(), c.polled.Load()
+	entries, values := make([]*entry, len(keys)), make([]Value, len(keys))
+	for i, key := range keys {
+		e, err := c.store.find(key, c.cfg.Unmarshal)
+		if err != nil {
+			c.noteMiss(now, last)
+			return nil, err
+		}
+		entries[i], values[i] = e, e.value
+		needed = max(needed, e.neededPoll)
+	}
+	if c.cfg.Strict || !last.isLeased(now) || last.isComparisonOlder(now, pausesOfHits) {
 		needed = c.begun.Load() + 1
 	}
 
-	if last.number < needed {
+	mustWait := last.number < needed
+	if mustWait {
 		if err := c.awaitPoll(ctx, needed, patience); err != nil {
 			return nil, err
-		}
-		if !c.store.isCurrent(key, e) {
-			return nil, ErrInvalidated
 		}
 		last = c.polled.Load()
 	} else {
 		c.refresh(now, last)
 	}
 	switch {
+	case (mustWait || len(keys) > 1) && !c.store.areCurrent(keys, entries):
+		return nil, ErrInvalidated
 	case c.life.Err() != nil:
 		return nil, ErrClosed
 	case now.Sub(last.comparedAt) >= c.cfg.MaxLag:
 		return nil, ErrBehind
 	}
-	return e.value, nil
+	return values, nil
 }
+
+// Has reports whether a result is cached, and not known to be invalidated.
+func (c *Cache) Has(key string) bool { return c.store.has(key) }
+
+// Drop removes a result from this instance, so that Keep can replace it although it is valid.
+func (c *Cache) Drop(key string) { c.store.drop(key) }
 
 // Load collects the tags of a result. It is not safe for concurrent use.
 type Load struct {

@@ -12,6 +12,7 @@ import (
 const (
 	changeMessage  = 1 // epoch, from, to (as text), flags, tags
 	resultsMessage = 2 // for each result: epoch, purge, clock, key, tags, value
+	catalogMessage = 3 // nothing: see Cache.WarnOfCatalog
 )
 
 // The flags of a change.

@@ -14,11 +14,18 @@ import (
 // All polls of an instance run on one goroutine, and each serves all callers that were waiting when
 // it began. A poll after a write is followed by a message with the tags that have changed. That
 // moves the position of the other instances too, so most of their polls find nothing to read.
+//
+// Without Config.Poll, only queries and writes cause polls. After a long pause, the changes of a
+// table may have been pruned, and the next poll invalidates all results of that table.
 
 const (
-	// maintainEvery keeps the position ahead of pruning, and bounds the age of the catalog's
-	// comparison if the cluster's polls are stuck.
-	maintainEvery = 2 * time.Second
+	// maxPoll is the longest pause between the polls of Config.Poll.
+	maxPoll = 2 * time.Second
+
+	// The polls of hits compare the catalog once News.ComparisonPause has passed. A hit waits for that
+	// only after pausesOfHits. Writes and misses need it less, and cause it after pausesOfOthers.
+	pausesOfHits   = 2
+	pausesOfOthers = 4
 
 	// retryPause follows a poll that has failed. Hits go to the database meanwhile.
 	retryPause = 100 * time.Millisecond
@@ -46,7 +53,8 @@ type Database interface {
 
 // News is what a poll has found.
 type News struct {
-	Server string // see analysis.ServerSQL
+	Server string    // see analysis.ServerSQL
+	Time   time.Time // of the server
 
 	// Epoch is empty if a Check has found that no transaction has ended. So are the other fields.
 	Epoch    string
@@ -59,7 +67,8 @@ type News struct {
 	HasTagged     bool // values with cluster tags may depend on some table
 	ChangesTagged bool // on one that has changed
 
-	ComparisonAge time.Duration // of the comparison on which a Maintain relies
+	ComparisonAge   time.Duration // of the comparison on which a Maintain relies
+	ComparisonPause time.Duration // from that comparison to the next; if zero, maxPoll
 }
 
 // change has the tags that have changed between two snapshots.
@@ -76,12 +85,22 @@ type change struct {
 type round struct {
 	kind      Kind // the least that it must do
 	announces bool // a write waits for it
+	isForHit  bool
 	number    uint64
 	done      chan struct{}
 
 	server    string
 	err       error
 	announced <-chan struct{} // see leases.List.Announce
+}
+
+func (r *round) hasFailed() bool {
+	select {
+	case <-r.done:
+		return r.err != nil
+	default:
+		return false
+	}
 }
 
 // polls is the part of a Cache that this file uses.
@@ -106,6 +125,7 @@ func (p *polls) requestLocked(kind Kind) *round {
 		}
 	}
 	p.waiting.kind = max(p.waiting.kind, kind)
+	p.waiting.isForHit = p.waiting.isForHit || kind == Check
 	return p.waiting
 }
 
@@ -114,7 +134,7 @@ func (c *Cache) awaitPoll(ctx context.Context, number uint64, patience time.Dura
 	p := &c.polls
 	p.mu.Lock()
 	r, failure := p.current, p.failure
-	if r == nil || r.number < number || failure != nil {
+	if r == nil || r.number < number || r.hasFailed() {
 		r = p.requestLocked(Check)
 	}
 	p.mu.Unlock()
@@ -131,12 +151,22 @@ func (c *Cache) Refresh() { c.refresh(time.Now(), c.polled.Load()) }
 
 // refresh extends the lease before it runs out, so that steady hits never wait.
 func (c *Cache) refresh(now time.Time, last *polled) {
-	if now.Sub(last.readAt) < leases.Duration/2 || c.begun.Load() > last.number {
+	if now.Sub(last.readAt) < leases.Duration/2 {
 		return
 	}
-	c.polls.mu.Lock()
-	defer c.polls.mu.Unlock()
-	c.polls.requestLocked(Check)
+	p := &c.polls
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.current == nil || p.current.number == last.number || p.current.hasFailed() {
+		p.requestLocked(Check)
+	}
+}
+
+// noteMiss keeps the analyses current while there are no hits.
+func (c *Cache) noteMiss(now time.Time, last *polled) {
+	if last.isComparisonOlder(now, pausesOfOthers) {
+		c.refresh(now, last)
+	}
 }
 
 // Receipt is the outcome of a poll that a write has waited for.
@@ -185,54 +215,54 @@ func (c *Cache) await(ctx context.Context, r *round) error {
 func (c *Cache) TaggedChanges() uint64 { return c.polls.taggedChanges.Load() }
 
 func (c *Cache) runPolls() {
-	maintainEvery := min(maintainEvery, c.cfg.MaxLag/3)
-	ticker := time.NewTicker(min(cmp.Or(c.cfg.Poll, maintainEvery), maintainEvery))
-	defer ticker.Stop()
-	var maintainedAt time.Time
-	for hasFailed := false; ; {
+	var ticks <-chan time.Time
+	if c.cfg.Poll > 0 {
+		ticker := time.NewTicker(min(c.cfg.Poll, maxPoll, c.cfg.MaxLag/3))
+		defer ticker.Stop()
+		ticks = ticker.C
+	}
+	for {
 		isTick := false
 		select {
 		case <-c.life.Done():
 			return
 		case <-c.polls.wake:
-		case <-ticker.C:
+		case <-ticks:
 			isTick = true
 		}
-		kind := Check
-		switch {
-		case time.Since(maintainedAt) >= maintainEvery*9/10: // a tick may be early
-			kind = Maintain
-		case hasFailed, time.Since(c.polled.Load().readAt) >= leases.Duration/2:
-			kind = Read
-		}
-		r := c.beginRound(kind, isTick)
+		r := c.beginRound(isTick)
 		if r == nil {
 			continue
 		}
-		began := time.Now()
-		r.err = c.poll(r, began)
-		hasFailed = r.err != nil
-		if r.kind >= Maintain && !hasFailed {
-			maintainedAt = began
-		}
+		r.err = c.poll(r, time.Now())
 		close(r.done)
-		if hasFailed {
+		if r.err != nil {
 			c.pauseAfter(r.err)
 		}
 	}
 }
 
 // beginRound returns nil if nobody needs a poll.
-func (c *Cache) beginRound(kind Kind, isTick bool) *round {
+func (c *Cache) beginRound(isTick bool) *round {
 	p := &c.polls
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.waiting == nil && !isTick {
+	if isTick {
+		p.requestLocked(Check)
+	}
+	r := p.waiting
+	if r == nil {
 		return nil
 	}
-	r := p.requestLocked(kind)
+	hasFailed := p.current != nil && p.current.hasFailed()
+	switch now, last := time.Now(), c.polled.Load(); {
+	case r.isForHit && last.isComparisonOlder(now, 1), last.isComparisonOlder(now, pausesOfOthers):
+		r.kind = max(r.kind, Maintain)
+	case hasFailed, now.Sub(last.readAt) >= leases.Duration/2:
+		r.kind = max(r.kind, Read)
+	}
 	r.number = c.begun.Add(1)
-	p.waiting, p.current, p.failure = nil, r, nil
+	p.waiting, p.current = nil, r
 	return r
 }
 
@@ -244,6 +274,9 @@ func (c *Cache) pauseAfter(failure error) {
 	case <-c.life.Done():
 	case <-time.After(retryPause):
 	}
+	c.polls.mu.Lock()
+	c.polls.failure = nil // the next hit may come much later
+	c.polls.mu.Unlock()
 }
 
 func (c *Cache) poll(r *round, began time.Time) error {
@@ -257,6 +290,7 @@ func (c *Cache) poll(r *round, began time.Time) error {
 
 	next := *c.polled.Load()
 	next.number, r.server = r.number, news.Server
+	next.clock = clockReading{server: news.Time, began: began, ended: time.Now()}
 	if news.Epoch != "" {
 		c.applyNews(news, next.hasTagged)
 		next.readAt, next.hasLease = began, c.cfg.Leases.Observe(news.Listing)
@@ -264,6 +298,7 @@ func (c *Cache) poll(r *round, began time.Time) error {
 	}
 	if r.kind >= Maintain {
 		next.comparedAt = began.Add(-news.ComparisonAge)
+		next.comparisonPause = min(cmp.Or(news.ComparisonPause, maxPoll), c.cfg.MaxLag/(pausesOfOthers+1))
 	}
 	c.polled.Store(&next)
 	if r.announces {
@@ -331,6 +366,9 @@ func (c *Cache) Receive(message []byte) error {
 	switch {
 	case len(message) == 0:
 		c.NoteAnswer()
+		return nil
+	case message[0] == catalogMessage:
+		c.warnings.Add(1)
 		return nil
 	case message[0] == resultsMessage:
 		return c.receiveResults(message)

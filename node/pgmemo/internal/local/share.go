@@ -4,6 +4,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 )
 
 // Without sharing, each instance would load each result, again after each write. A result has the
@@ -97,3 +99,22 @@ func (c *Cache) receiveResults(message []byte) error {
 	}
 	return nil
 }
+
+// WarnOfCatalog raises the CatalogWarnings of this instance, and of the others in the last poll's
+// list that answer within a lease.
+func (c *Cache) WarnOfCatalog(ctx context.Context) {
+	c.warnings.Add(1)
+	ctx, cancel := context.WithTimeout(ctx, leases.Duration)
+	defer cancel()
+	var sends sync.WaitGroup
+	for _, to := range c.cfg.Leases.Reachable() {
+		sends.Go(func() {
+			_ = c.cfg.Send(ctx, to, []byte{catalogMessage}) // what that instance knows also expires
+		})
+	}
+	sends.Wait()
+}
+
+// CatalogWarnings counts the calls of WarnOfCatalog. They are for the DDL that polls do not show,
+// such as a new trigger on a table that no cached query reads.
+func (c *Cache) CatalogWarnings() uint64 { return c.warnings.Load() }

@@ -200,14 +200,42 @@ func (s *store) protectLocked(from *shelf, key string, e *entry) {
 	s.addLocked(&s.protected, key, e)
 }
 
-// isCurrent reports whether an entry that find has returned is still valid, after a poll that has
-// begun since it was stored.
-func (s *store) isCurrent(key string, e *entry) bool {
+// areCurrent reports whether entries that find has returned are still valid, after a poll that has
+// begun since they were stored.
+func (s *store) areCurrent(keys []string, entries []*entry) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	// The tags of an entry that was removed no longer change.
-	present, _ := s.protected.entries.Peek(key)
-	return present == e && s.isCurrentLocked(e) && e.loadedAt <= s.mark.clock
+	for i, e := range entries {
+		// The tags of an entry that was removed no longer change.
+		present, _ := s.protected.entries.Peek(keys[i])
+		if present != e || !s.isCurrentLocked(e) || e.loadedAt > s.mark.clock {
+			return false
+		}
+	}
+	return true
+}
+
+// has leaves out the received results, which may not be decodable.
+func (s *store) has(key string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.hasLocked(key)
+}
+
+func (s *store) hasLocked(key string) bool {
+	for _, sh := range []*shelf{&s.protected, &s.probation} {
+		if e, ok := sh.entries.Peek(key); ok && s.isCurrentLocked(e) && e.loadedAt <= s.mark.clock {
+			return true
+		}
+	}
+	return false
+}
+
+func (s *store) drop(key string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.protected.entries.Remove(key)
+	s.probation.entries.Remove(key)
 }
 
 func (s *store) isCurrentLocked(e *entry) bool {
@@ -224,11 +252,8 @@ func (s *store) keep(r loaded, neededPoll uint64) bool {
 	if !isComparable || r.mark.clock < s.horizon || slices.ContainsFunc(r.tags, hasChanged) {
 		return false
 	}
-	// A hit may be waiting for a poll, after which it needs the same entry.
-	for _, sh := range []*shelf{&s.protected, &s.probation} {
-		if present, ok := sh.entries.Peek(r.key); ok && s.isCurrentLocked(present) && present.loadedAt <= s.mark.clock {
-			return false
-		}
+	if s.hasLocked(r.key) { // a hit may be waiting for a poll, after which it needs the same entry
+		return false
 	}
 
 	e := &entry{value: r.value, encoded: r.encoded, loadedAt: r.mark.clock, neededPoll: neededPoll}

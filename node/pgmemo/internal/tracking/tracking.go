@@ -59,10 +59,11 @@ type Write struct {
 type Tracker interface {
 	// Start starts the polls for the results of this instance, and enlists it. It fills in the
 	// database and the network of cfg. Call it once, before the other methods. DB.Close ends it.
-	Start(ctx context.Context, cfg local.Config) (*local.Cache, error)
+	// hasLoads says that the program may have values of package memo.
+	Start(ctx context.Context, cfg local.Config, hasLoads bool) (*local.Cache, error)
 
-	// Trouble calls leases.List.Trouble.
-	Trouble() leases.Trouble
+	// Leases returns the list of the instances.
+	Leases() *leases.List
 
 	// CheckSession returns why the queries of a connection cannot be tracked, or nil.
 	CheckSession(s analysis.Session) error

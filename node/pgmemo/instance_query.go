@@ -1,0 +1,164 @@
+package pgmemo
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/xact"
+)
+
+// This file has the statements of an instance's poll. Hits and writes wait for it, so it takes one
+// round trip unless something unusual has happened.
+
+// circumstancesSQL selects the server, and its time in microseconds since 1970.
+const circumstancesSQL = analysis.ServerSQL + ", (pg_catalog.date_part('epoch', pg_catalog.clock_timestamp()) * 1e6)::int8"
+
+// instancePoll is one poll.
+type instancePoll struct {
+	*instance
+	circumstances
+	pg       *pgx.Conn
+	since    xact.Snapshot
+	kind     local.Kind // what is left to do
+	mustTidy bool       // see p2pcache.maintain
+}
+
+// query returns news without an epoch only if no transaction has ended. If the epoch has ended, it
+// starts the next one first.
+func (i *instance) query(ctx context.Context, since xact.Snapshot, kind local.Kind) (*news, error) {
+	conn, err := i.connect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	p := instancePoll{instance: i, pg: conn, since: since, kind: kind}
+	if kind == local.Maintain && time.Since(i.tidiedAt) >= maxIdle {
+		p.mustTidy, i.tidiedAt = true, time.Now()
+	}
+	if kind < local.Compare && i.known.allowsShortPolls() {
+		found, err := p.read(ctx, rowsSQL)
+		if err != nil {
+			return nil, err
+		}
+		if n, ok := i.known.newsOf(found, p.circumstances, since); ok {
+			return n, nil
+		}
+		p.kind = local.Read
+	}
+
+	newsSQL := func(since string) string { return i.db.follower.poller.revision.newsSQL(since, readsForInstance) }
+	for range maxEpochTries {
+		began := time.Now()
+		found, err := p.read(ctx, newsSQL)
+		n := &news{circumstances: p.circumstances}
+		if err == nil && found != nil {
+			err = json.Unmarshal(found, n)
+		}
+		switch {
+		case err != nil:
+			return nil, err
+		case n.Reader == readsForCluster: // the schema was upgraded, and has left out untagged tables
+			p.kind = max(p.kind, local.Maintain)
+			continue
+		case n.Epoch != "":
+			i.known.remember(n, began)
+			return n, nil
+		case found == nil && n.server == i.polled.Load().server:
+			return n, nil
+		}
+		p.kind, p.mustTidy = local.Compare, true
+	}
+	return nil, errNoEpoch
+}
+
+func (i *instance) connect(ctx context.Context) (*pgx.Conn, error) {
+	conn, err := i.conn.get(ctx, false)
+	if err != nil || conn == i.lastConn {
+		return conn, err
+	}
+	row, err := selectRow(ctx, conn, "pg_catalog.current_setting('default_transaction_isolation')")
+	if err != nil {
+		return nil, err
+	}
+	i.lastConn, i.isSerializable = conn, string(row[0]) == "serializable"
+	return conn, nil
+}
+
+// read returns the result of a call that takes a snapshot. That is nil for a Check if no
+// transaction has ended.
+func (p *instancePoll) read(ctx context.Context, call func(since string) string) (found []byte, err error) {
+	if p.kind >= local.Maintain {
+		found, err = p.maintainAndRead(ctx, call)
+		if found != nil || err != nil {
+			return found, err
+		}
+	}
+	list := func(since, mustRead string) string {
+		return listOfPoll(mustRead+" OR pg_catalog.pg_current_snapshot()::text <> "+since, call, since)
+	}
+	mustRead := p.kind > local.Check
+	if p.isSerializable || !p.db.follower.poller.revision.isCurrent.Load() { // read_changes may write
+		row, err := selectRow(ctx, p.pg, list(literal(p.since.String()), fmt.Sprint(mustRead)))
+		if err != nil {
+			return nil, err
+		}
+		return row[0], p.parseCircumstances(row[1:])
+	}
+	var micros int64
+	err = p.pg.QueryRow(ctx, "SELECT "+list("$1::text", "$2::bool"), p.since.String(), mustRead).Scan(&found, &p.server, &micros)
+	p.conn.server, p.time = p.server, time.UnixMicro(micros)
+	return found, err
+}
+
+// listOfPoll selects the result of a call if a condition holds, and then the circumstances.
+func listOfPoll(condition string, call func(since string) string, since string) string {
+	return "CASE WHEN " + condition + " THEN (" + call(since+"::pg_catalog.pg_snapshot") + ")::text END, " + circumstancesSQL
+}
+
+func (p *instancePoll) parseCircumstances(row [][]byte) error {
+	micros, err := strconv.ParseInt(string(row[1]), 10, 64)
+	p.server, p.time = string(row[0]), time.UnixMicro(micros)
+	p.conn.server = p.server
+	return err
+}
+
+// maintainAndRead returns nil if the call needs another transaction: because p2pcache.maintain has
+// written something, or because the schema may have been upgraded.
+func (p *instancePoll) maintainAndRead(ctx context.Context, call func(since string) string) (found []byte, err error) {
+	poller, began := p.db.follower.poller, time.Now()
+	var maxAge time.Duration
+	if p.kind == local.Maintain {
+		maxAge = min(p.comparisonPause(), poller.maxComparisonAge/2)
+	}
+	if !poller.revision.isCurrent.Load() {
+		p.comparisonAge, err = callMaintain(ctx, p.pg, maxAge, p.mustTidy)
+		if err != nil {
+			return nil, err
+		}
+		return nil, poller.revision.refresh(ctx, p.pg)
+	}
+
+	const isReadOnly = "pg_catalog.pg_current_xact_id_if_assigned() IS NULL"
+	row, err := selectRow(ctx, p.pg, maintainSQL(maxAge, p.mustTidy), listOfPoll(isReadOnly, call, literal(p.since.String())))
+	if err != nil {
+		return nil, err
+	}
+	age, err := strconv.ParseInt(string(row[0]), 10, 64)
+	p.comparisonAge = time.Duration(age) * time.Microsecond
+	if age == 0 {
+		p.noteComparison(time.Since(began))
+	}
+	return row[1], errors.Join(err, p.parseCircumstances(row[2:]))
+}
+
+// noteComparison lets the estimate grow slowly, because one stall must not delay the notice of DDL.
+func (i *instance) noteComparison(took time.Duration) {
+	i.comparisonTime = min(took, i.comparisonPause()/comparisonShare*5/4)
+}
