@@ -55,6 +55,22 @@ func (c *Cluster) Join(ctx context.Context, seeds ...string) error {
 	return callError("join the cluster", c.join(ctx, seeds))
 }
 
+// JoinOnce is like [Cluster.Join], but its addresses do not become seeds: they are not tried again,
+// and do not count for [Cluster.Ready]. Each must be an IP address with a port. Use it with your
+// own discovery, if members get new addresses all the time.
+func (c *Cluster) JoinOnce(ctx context.Context, addrs ...string) error {
+	return callError("join the cluster", c.joinBy(ctx, len(addrs), func(ctx context.Context, i int) error {
+		addr, err := netip.ParseAddrPort(addrs[i])
+		switch {
+		case err != nil:
+			return fmt.Errorf("invalid address %q: must be an IP address with a port", addrs[i])
+		case c.isOwnAddr(addr):
+			return errSelf
+		}
+		return c.joinAddrs(ctx, []netip.AddrPort{addr})
+	}))
+}
+
 func (c *Cluster) join(ctx context.Context, lists []string) error {
 	if c.ctx.Err() != nil {
 		return ErrClosed
@@ -63,18 +79,19 @@ func (c *Cluster) join(ctx context.Context, lists []string) error {
 	if err := c.addressBook.addSeeds(seeds, invalid); err != nil {
 		return err
 	}
-	err := c.joinSeeds(ctx, seeds)
+	err := c.joinBy(ctx, len(seeds), func(ctx context.Context, i int) error { return c.joinSeed(ctx, seeds[i]) })
 	if err != nil && invalid != nil {
 		return fmt.Errorf("%w; %w", invalid, err)
 	}
 	return cmp.Or(err, invalid)
 }
 
-func (c *Cluster) joinSeeds(ctx context.Context, seeds []seed) error {
+// joinBy makes some attempts at once, and completes the join after the first that succeeds.
+func (c *Cluster) joinBy(ctx context.Context, count int, attempt func(context.Context, int) error) error {
 	ctx, cancel := c.untilClosed(ctx)
 	defer cancel()
-	results := c.forEach(len(seeds), func(i int) error { return c.joinSeed(ctx, seeds[i]) })
-	if err := firstSuccess(ctx, results, len(seeds)); err != nil {
+	results := c.forEach(count, func(i int) error { return attempt(ctx, i) })
+	if err := firstSuccess(ctx, results, count); err != nil {
 		return err
 	}
 	// If ctx has ended, a seed has answered all the same.

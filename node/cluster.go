@@ -68,12 +68,25 @@ var ErrSeedSpeaksHTTP = membership.ErrSpeaksHTTP
 // If a live member already has this node's name, Join returns a [*NameTakenError]. The node then
 // serves through the other members, and owns no keys until that member is gone.
 func (n *Node) Join(ctx context.Context, seeds ...string) error {
+	return n.join(func() error {
+		n.invalidSeeds.note(seeds)
+		n.lastSeeds.Store(new(slices.Clone(seeds)))
+		return n.cluster.Join(cmp.Or(ctx, context.Background()), seeds...)
+	})
+}
+
+// JoinOnce is like [Node.Join], but its addresses do not become seeds: they are not tried again,
+// and do not count for [Node.Ready]. Each must be an IP address with a port. Use it with your own
+// discovery, if members get new addresses all the time.
+func (n *Node) JoinOnce(ctx context.Context, addrs ...string) error {
+	return n.join(func() error { return n.cluster.JoinOnce(cmp.Or(ctx, context.Background()), addrs...) })
+}
+
+func (n *Node) join(attempt func() error) error {
 	if n.cluster == nil {
 		return fmt.Errorf("node: cannot join the cluster: gossip is disabled; set %s", n.cfg.nameOf("Config.Gossip"))
 	}
-	n.invalidSeeds.note(seeds)
-	n.lastSeeds.Store(new(slices.Clone(seeds)))
-	err := n.cluster.Join(cmp.Or(ctx, context.Background()), seeds...)
+	err := attempt()
 	n.peers.Apply(n.cluster.Snapshot())
 	if err == nil {
 		return nil
