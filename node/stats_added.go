@@ -65,6 +65,10 @@ type SQLCacheStats struct {
 	// Statements are the most frequent ones, in descending order. The list and its texts have a
 	// bounded length. It may be slightly older than the counters.
 	Statements []SQLStatementStats
+
+	// Hints say what would make the cache save more, each with the SQL to run. They are human-readable
+	// text that may change between releases.
+	Hints []string
 }
 
 // SQLCounts says how some queries were answered.

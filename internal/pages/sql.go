@@ -27,6 +27,9 @@ const (
 type SQL struct {
 	Statements []SQLStatement `json:"statements"` // the most frequent first
 
+	// Hints are those of node.SQLCacheStats.
+	Hints []string `json:"hints,omitempty"`
+
 	// Queries are those that the databases of package pgmemo have run, the most reloaded first.
 	Queries []DatabaseQuery `json:"queries,omitempty"`
 
@@ -87,6 +90,7 @@ func (s *shownNode) ownSQL() SQL {
 	stats := s.node.Stats()
 	doc := SQL{Statements: []SQLStatement{}, Queries: databaseQueries(stats.Databases)}
 	for _, c := range stats.SQLCaches {
+		doc.Hints = append(doc.Hints, c.Hints...)
 		for _, one := range c.Statements {
 			doc.Statements = append(doc.Statements, SQLStatement{Group: c.Group, SQL: one.SQL, SQLCounts: sqlCounts(one.SQLCounts), Reason: one.Reason})
 		}
@@ -112,7 +116,10 @@ func (c *cluster) serveSQL(w http.ResponseWriter, r *http.Request) {
 	for _, own := range docs {
 		doc.Statements = append(doc.Statements, own.Statements...)
 		doc.Queries = append(doc.Queries, own.Queries...)
+		doc.Hints = append(doc.Hints, own.Hints...)
 	}
+	slices.Sort(doc.Hints)
+	doc.Hints = slices.Compact(doc.Hints)
 	doc.Statements, doc.Queries = mergeStatements(doc.Statements), mergeQueries(doc.Queries)
 	for _, f := range failures(members, errs) {
 		doc.Silent = append(doc.Silent, f.Member)

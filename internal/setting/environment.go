@@ -29,7 +29,8 @@ var ofKubernetes = regexp.MustCompile(`_(SERVICE|PORT)(_|$)`)
 
 // IsForOthers reports whether a member may ignore the variable without a warning.
 func (v Variable) IsForOthers() bool {
-	return slices.Contains(OfClients, v.Setting()) || ofKubernetes.MatchString(v.Name)
+	const ofSQLCache = "P2PCACHE_SQL_WATCH"
+	return slices.Contains(OfClients, v.Setting()) || v.Name == ofSQLCache || ofKubernetes.MatchString(v.Name)
 }
 
 // Setter parses a text, and stores the result.

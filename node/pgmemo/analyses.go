@@ -156,6 +156,7 @@ func (a *analyses) analyze(ctx context.Context, conn *pgx.Conn, sql string, vali
 	var stamp string
 	next, err := newVerdict(ctx, conn, analysis.Request{
 		SQL: sql, Settings: valid.session.Settings, IsTagged: !k.key.isLocal, GivesUp: by == byDriver,
+		AllowsServerTime: k.key.isLocal,
 		BeforeRecord: func(id string) (err error) {
 			stamp, err = stampOf(ctx, a.names.analysis(id))
 			return err
@@ -236,6 +237,11 @@ func (v *verdict) bytes() (sum int) {
 	}
 	for _, lookup := range v.query.Lookups {
 		sum += 2*bytesPerRead + len(lookup.SQL)
+	}
+	for _, clock := range v.query.Clocks {
+		for _, boundary := range clock.Boundaries {
+			sum += bytesPerRead + len(boundary.SQL)
+		}
 	}
 	return sum
 }

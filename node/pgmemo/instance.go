@@ -230,6 +230,6 @@ func (i *instance) retire(ctx context.Context) error {
 	if err := i.confirmInCluster(ctx, i.polled.Load().server); err != nil {
 		return err
 	}
-	_, err = selectValue(ctx, i.db.pool, fmt.Sprintf("p2pcache.forget_retired(%s)", literal(string(retired))))
+	_, err = selectValue(ctx, i.db.pool, fmt.Sprintf("p2pcache.forget_retired(%s)", analysis.Literal(string(retired))))
 	return err
 }

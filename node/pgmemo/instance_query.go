@@ -105,7 +105,7 @@ func (p *instancePoll) read(ctx context.Context, call func(since string) string)
 	}
 	mustRead := p.kind > local.Check
 	if p.isSerializable || !p.db.follower.poller.revision.isCurrent.Load() { // read_changes may write
-		row, err := selectRow(ctx, p.pg, list(literal(p.since.String()), fmt.Sprint(mustRead)))
+		row, err := selectRow(ctx, p.pg, list(analysis.Literal(p.since.String()), fmt.Sprint(mustRead)))
 		if err != nil {
 			return nil, err
 		}
@@ -146,7 +146,7 @@ func (p *instancePoll) maintainAndRead(ctx context.Context, call func(since stri
 	}
 
 	const isReadOnly = "pg_catalog.pg_current_xact_id_if_assigned() IS NULL"
-	row, err := selectRow(ctx, p.pg, maintainSQL(maxAge, p.mustTidy), listOfPoll(isReadOnly, call, literal(p.since.String())))
+	row, err := selectRow(ctx, p.pg, maintainSQL(maxAge, p.mustTidy), listOfPoll(isReadOnly, call, analysis.Literal(p.since.String())))
 	if err != nil {
 		return nil, err
 	}

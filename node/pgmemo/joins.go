@@ -66,7 +66,7 @@ func (b *binding) runLookup(ctx context.Context, l *analysis.Lookup) ([][]value,
 	if err != nil {
 		return nil, err
 	}
-	args, err := b.lookupArguments(ctx, l)
+	args, err := b.lookupArguments(ctx, l.Inputs)
 	if err != nil {
 		return nil, err
 	}
@@ -135,8 +135,8 @@ func (b *binding) plan(ctx context.Context, sql string, args []any) (cost float6
 }
 
 // lookupArguments returns nil if an input has no value, so that no row can match.
-func (b *binding) lookupArguments(ctx context.Context, l *analysis.Lookup) (args []any, _ error) {
-	for _, input := range l.Inputs {
+func (b *binding) lookupArguments(ctx context.Context, inputs []analysis.Input) (args []any, _ error) {
+	for _, input := range inputs {
 		values, err := b.values(ctx, input.Column)
 		if err != nil || len(values) == 0 {
 			return nil, err
@@ -162,10 +162,16 @@ func (b *binding) lookupArguments(ctx context.Context, l *analysis.Lookup) (args
 func (b *binding) selectTexts(ctx context.Context, sql string, args []any) ([][]pgtype.Text, error) {
 	batch := &pgx.Batch{}
 	batch.Queue(sessionSQLFor(b.query.HasRowSecurity))
+	if b.zone != "" {
+		batch.Queue("SELECT pg_catalog.set_config('TimeZone', $1, true)", b.zone)
+	}
 	batch.Queue(b.route.commented(sql), args...)
 	results := b.route.sender.SendBatch(ctx, batch)
 	if err := b.route.confirm(batch, results); err != nil {
 		return nil, err
+	}
+	if b.zone != "" {
+		_, _ = results.Exec() // the rows have its error too
 	}
 	rows, _ := results.Query() // the rows have the error too
 	texts, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (texts []pgtype.Text, _ error) {

@@ -10,6 +10,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 )
 
@@ -40,7 +41,7 @@ func (t instanceTable) Renew(ctx context.Context, r leases.Renewal) (all []lease
 		return nil, errNoList
 	}
 	list, err := selectValue(ctx, t.pool, fmt.Sprintf("p2pcache.renew_instance(%s, %s, %t, %s::text[], %s::uuid[], %s)",
-		literal(r.ID), literal(r.Member), r.WantsLease, arrayOf(r.Unreachable), arrayOf(r.WaitedOut), literal(r.Address)))
+		analysis.Literal(r.ID), analysis.Literal(r.Member), r.WantsLease, arrayOf(r.Unreachable), arrayOf(r.WaitedOut), analysis.Literal(r.Address)))
 	if err != nil {
 		return nil, err
 	}
@@ -52,14 +53,14 @@ func (t instanceTable) Remove(ctx context.Context, id string) error {
 	if !t.revision.isCurrent.Load() {
 		return errNoList
 	}
-	_, err := selectValue(ctx, t.pool, fmt.Sprintf("p2pcache.remove_instance(%s)", literal(id)))
+	_, err := selectValue(ctx, t.pool, fmt.Sprintf("p2pcache.remove_instance(%s)", analysis.Literal(id)))
 	return err
 }
 
 func arrayOf(texts []string) string {
 	literals := make([]string, len(texts))
 	for i, text := range texts {
-		literals[i] = literal(text)
+		literals[i] = analysis.Literal(text)
 	}
 	return "ARRAY[" + strings.Join(literals, ", ") + "]"
 }

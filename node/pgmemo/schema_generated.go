@@ -19,7 +19,7 @@ const generatedSchema = `-- Code generated from the files in node/pgmemo/sql. DO
 DO $install$
 DECLARE
   revision constant int := 3;
-  source constant text := '93da1d17e1e1d6064362d05586d6c0a9';
+  source constant text := '736020c11bc4c056b06314e3fda2e2b6';
   installed jsonb; -- see p2pcache.mark_installed
   old_tables oid[];
   had_release5_polls bool;
@@ -1124,7 +1124,16 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION p2pcache.unwatch(rel regclass) RETURNS void
-LANGUAGE sql STRICT SET search_path = pg_catalog, pg_temp AS 'SELECT p2pcache.drop_watch(rel)';
+LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
+DECLARE exclusion constant text := p2pcache.exclusion_of(rel);
+BEGIN
+  PERFORM p2pcache.drop_watch(rel);
+  IF exclusion IS NOT NULL AND pg_has_role(p2pcache.owner(), 'USAGE') THEN
+    EXECUTE format('CREATE OR REPLACE FUNCTION %s RETURNS text LANGUAGE sql STABLE '
+      'SET search_path = pg_catalog, pg_temp AS %L', exclusion, format('SELECT %L', rel));
+    PERFORM p2pcache.adopt_function(exclusion::regprocedure);
+  END IF;
+END $$;
 
 -- These procedures lock one table at a time. They commit, so they cannot have a fixed search_path.
 
@@ -1201,6 +1210,26 @@ END $$;
 -- caller's search_path.
 CREATE OR REPLACE FUNCTION p2pcache.watch_all() RETURNS TABLE (rel regclass, skipped text)
 LANGUAGE sql AS 'SELECT * FROM p2pcache.watch_schemas(pg_catalog.current_schemas(false))';
+
+-- The name of the function that says that a table was unwatched on purpose: see reminder_of.
+CREATE OR REPLACE FUNCTION p2pcache.exclusion_of(rel oid) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT replace(p2pcache.reminder_of(p2pcache.root_of(rel)), '.watched_', '.excluded_')
+$$;
+
+-- The tables whose triggers watch_schemas would change, except those that were unwatched. This is
+-- for programs that watch by themselves.
+CREATE OR REPLACE FUNCTION p2pcache.tables_to_watch(schemas name[]) RETURNS SETOF oid
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+SET plan_cache_mode = force_generic_plan SET jit = off AS $$ BEGIN
+  RETURN QUERY SELECT rel FROM (
+    SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE nspname = ANY (schemas) AND nspname <> 'p2pcache' AND c.oid >= 16384
+      AND relkind IN ('r', 'p') AND NOT relispartition ORDER BY c.oid OFFSET 0) tables(rel)
+  WHERE p2pcache.why_unwatchable(rel) IS NULL
+    AND (p2pcache.is_watched(rel) OR to_regprocedure(p2pcache.exclusion_of(rel)) IS NULL)
+    AND p2pcache.missing_triggers(rel, p2pcache.spec_with(rel, p2pcache.indexed_keys(rel))) <> '{}';
+END $$;
 
 -- Epochs
 --

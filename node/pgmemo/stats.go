@@ -178,14 +178,12 @@ func whyUncached(q *analysis.Query) string {
 
 func dependenciesOf(q *analysis.Query) (all []Dependency) {
 	for _, read := range q.Reads {
-		d := Dependency{Table: read.Table, Uses: slices.Clone(read.Uses)}
+		d := Dependency{Table: read.Table, Uses: slices.Clone(read.Uses), Hint: read.Hint()}
 		if len(read.Keys) > 0 {
 			for _, column := range read.Keys[0].Columns {
 				d.Columns = append(d.Columns, column.Name)
 				d.Joins = appendJoins(d.Joins, column)
 			}
-		} else if read.Unwatched != "" {
-			d.Hint = fmt.Sprintf("SELECT p2pcache.watch(%s, %s)", literal(read.Table), literal(read.Unwatched))
 		}
 		if !slices.ContainsFunc(all, func(other Dependency) bool { return reflect.DeepEqual(other, d) }) {
 			all = append(all, d)
@@ -201,13 +199,4 @@ func appendJoins(joins []string, column analysis.Column) []string {
 		}
 	}
 	return joins
-}
-
-// literal quotes a text for SQL, whatever standard_conforming_strings is.
-func literal(text string) string {
-	quoted := "'" + strings.NewReplacer(`'`, `''`, `\`, `\\`).Replace(text) + "'"
-	if strings.Contains(text, `\`) {
-		return "E" + quoted
-	}
-	return quoted
 }

@@ -111,84 +111,99 @@ func allowsOptionalTags(ctx context.Context) bool {
 	return localLoadOf(ctx) != nil || memo.AllowOptionalTags(ctx)
 }
 
-func (t tracker) IsAnalyzed(ctx context.Context, load *local.Load, sql string) bool {
+func (t tracker) Analysis(ctx context.Context, load *local.Load, sql string) *analysis.Query {
 	ctx = t.with(ctx, load)
 	stamp, err := stampOf(ctx, t.db.names.all())
 	if err != nil {
-		return false
+		return nil
 	}
 	_, v, err := t.db.analyses.lookup(ctx, sql, validity{stamp, *t.db.lastSession.Load()})
-	return err == nil && whyUncached(v.query) == ""
+	if err != nil || whyUncached(v.query) != "" {
+		return nil
+	}
+	return v.query
 }
 
-func (t tracker) Analyze(ctx context.Context, load *local.Load, sql string) error {
+func (t tracker) Analyze(ctx context.Context, load *local.Load, sql string) (*analysis.Query, error) {
 	db, ctx := t.db, t.with(ctx, load)
 	stamp, err := stampOf(ctx, db.names.all())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	conn, err := db.pool.Acquire(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer conn.Release()
 	session, err := db.askSession(ctx, conn.Conn())
 	if err != nil {
-		return err
+		return nil, err
 	}
 	_, v, err := db.analyses.analyze(ctx, conn.Conn(), sql, validity{stamp, session}, byDriver)
-	if err == nil && whyUncached(v.query) != "" {
-		return &analysis.Refusal{Reason: whyUncached(v.query)}
+	if err != nil {
+		return nil, err
 	}
-	return err
+	if whyUncached(v.query) != "" {
+		return nil, &analysis.Refusal{Reason: whyUncached(v.query)}
+	}
+	return v.query, nil
 }
 
-func (t tracker) HasIndirectCalls(ctx context.Context) (bool, error) {
+func (t tracker) Survey(ctx context.Context) (analysis.Survey, error) {
 	conn, err := t.db.pool.Acquire(ctx)
 	if err != nil {
-		return true, err
+		return analysis.Survey{}, err
 	}
 	defer conn.Release()
-	return analysis.HasIndirectCalls(ctx, conn.Conn())
+	return analysis.TakeSurvey(ctx, conn.Conn())
 }
 
-func (t tracker) Track(ctx context.Context, q tracking.Query) (comment string, _ error) {
+func (t tracker) Track(ctx context.Context, q tracking.Query) (tracked tracking.Tracked, _ error) {
 	db, ctx := t.db, t.with(ctx, q.Load)
 	stamp, err := stampOf(ctx, db.names.all())
 	if err == nil && q.Load == nil {
 		err = db.follower.check()
 	}
 	if err != nil {
-		return "", err
+		return tracked, err
 	}
 	r := route{validity: validity{stamp, q.Session}, sender: db.pool}
 	known, v, err := db.analyses.lookup(ctx, q.SQL, r.validity)
 	if errors.Is(err, errUnknownSession) || (err == nil && whyUncached(v.query) != "") {
-		return "", tracking.ErrNotAnalyzed
+		return tracked, tracking.ErrNotAnalyzed
 	}
 	if err != nil {
-		return "", err
+		return tracked, err
+	}
+	if q.Load != nil && v.query != q.Analysis {
+		return tracked, tracking.ErrNotAnalyzed
 	}
 	r.analysisStamp = v.stamp
 	args, err := withoutAmbiguous(v.query, q.Args)
 	if err != nil {
-		return "", err
+		return tracked, err
 	}
 	b, err := db.bind(ctx, r, q.SQL, v.query, args)
 	if err != nil {
-		return "", err
+		return tracked, err
 	}
-	known.count(b)
+	if !q.IsPart {
+		known.count(b)
+	}
 	if q.IsReload {
 		known.reloads.all.Add(1)
 	}
 	if err := b.tags.depend(ctx); err != nil {
-		return "", err
+		return tracked, err
 	}
 	if q.Load == nil && !db.follower.admitLoad(q.Session.Server) {
-		return "", tracking.ErrOtherServer
+		return tracked, tracking.ErrOtherServer
 	}
-	return r.commented(""), nil
+	tracked.Comment = r.commented("")
+	if q.Times != nil {
+		tracked.Windows, tracked.WindowsErr = b.windows(ctx, q.Times, q.Zone)
+	}
+	return tracked, nil
 }
 
 // ambiguous replaces an argument whose text depends on the driver. It cannot be encoded, so it
@@ -239,6 +254,8 @@ func hasOneMeaning(oid uint32, v any) bool {
 		return isOf(pgtype.Float4OID, pgtype.Float8OID, pgtype.NumericOID)
 	case []byte:
 		return isOf(pgtype.ByteaOID, pgtype.ByteaArrayOID, pgtype.JSONOID, pgtype.JSONBOID)
+	case time.Duration:
+		return isOf(pgtype.IntervalOID)
 	case time.Time:
 		isKey := isOf(pgtype.DateOID, pgtype.DateArrayOID)
 		return analysis.IsTime(oid) && (!isKey || v.Day() == v.UTC().Day())

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/xact"
 )
 
@@ -226,10 +227,10 @@ func (table lostTable) problem(database string) node.Problem {
 	p := node.Problem{Kind: node.ProblemTriggersLost, Subject: table.Name}
 	if table.Obstacle == "" {
 		p.Message = fmt.Sprintf("table %s in database %q has missing or disabled p2pcache triggers, so its queries run uncached", table.Name, database)
-		p.Remedy = fmt.Sprintf("as the table's owner, run SELECT p2pcache.watch(%s)", literal(table.Name))
+		p.Remedy = fmt.Sprintf("as the table's owner, run SELECT p2pcache.watch(%s)", analysis.Literal(table.Name))
 		return p
 	}
 	p.Message = fmt.Sprintf("triggers cannot see all writes to table %s in database %q, so its queries run uncached: %s", table.Name, database, table.Obstacle)
-	p.Remedy = fmt.Sprintf("undo that schema change, or stop caching the table with SELECT p2pcache.unwatch(%s)", literal(table.Name))
+	p.Remedy = fmt.Sprintf("undo that schema change, or stop caching the table with SELECT p2pcache.unwatch(%s)", analysis.Literal(table.Name))
 	return p
 }

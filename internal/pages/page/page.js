@@ -187,6 +187,7 @@ async function askSQL() {
   if (!sqlCachesOf(view.cluster).length && !databasesOf(view.cluster).length) return healthEvery;
   const doc = await ask('debug/sql', 10_000);
   showStatements(doc.statements);
+  showSQLHints(doc.hints || []);
   showReloads(doc.queries || []);
   return hotEvery(view.cluster.members.length);
 }

@@ -47,6 +47,11 @@ function sqlText(statement) {
   return text;
 }
 
+// showSQLHints lists the hints of /debug/sql.
+function showSQLHints(hints) {
+  fill('sqlHints', hints.map(hint => make('p', 'why', 'Hint: ' + brief(hint, 1000))));
+}
+
 // showStatements lists the statements of /debug/sql. The reason is below its statement, where a
 // narrow screen has room for it too.
 function showStatements(statements) {

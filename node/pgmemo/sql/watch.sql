@@ -261,7 +261,16 @@ BEGIN
 END $$;
 
 CREATE OR REPLACE FUNCTION p2pcache.unwatch(rel regclass) RETURNS void
-LANGUAGE sql STRICT SET search_path = pg_catalog, pg_temp AS 'SELECT p2pcache.drop_watch(rel)';
+LANGUAGE plpgsql STRICT SET search_path = pg_catalog, pg_temp AS $$
+DECLARE exclusion constant text := p2pcache.exclusion_of(rel);
+BEGIN
+  PERFORM p2pcache.drop_watch(rel);
+  IF exclusion IS NOT NULL AND pg_has_role(p2pcache.owner(), 'USAGE') THEN
+    EXECUTE format('CREATE OR REPLACE FUNCTION %s RETURNS text LANGUAGE sql STABLE '
+      'SET search_path = pg_catalog, pg_temp AS %L', exclusion, format('SELECT %L', rel));
+    PERFORM p2pcache.adopt_function(exclusion::regprocedure);
+  END IF;
+END $$;
 
 -- These procedures lock one table at a time. They commit, so they cannot have a fixed search_path.
 

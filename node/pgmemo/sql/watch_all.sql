@@ -51,3 +51,23 @@ END $$;
 -- caller's search_path.
 CREATE OR REPLACE FUNCTION p2pcache.watch_all() RETURNS TABLE (rel regclass, skipped text)
 LANGUAGE sql AS 'SELECT * FROM p2pcache.watch_schemas(pg_catalog.current_schemas(false))';
+
+-- The name of the function that says that a table was unwatched on purpose: see reminder_of.
+CREATE OR REPLACE FUNCTION p2pcache.exclusion_of(rel oid) RETURNS text
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
+  SELECT replace(p2pcache.reminder_of(p2pcache.root_of(rel)), '.watched_', '.excluded_')
+$$;
+
+-- The tables whose triggers watch_schemas would change, except those that were unwatched. This is
+-- for programs that watch by themselves.
+CREATE OR REPLACE FUNCTION p2pcache.tables_to_watch(schemas name[]) RETURNS SETOF oid
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp
+SET plan_cache_mode = force_generic_plan SET jit = off AS $$ BEGIN
+  RETURN QUERY SELECT rel FROM (
+    SELECT c.oid FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace
+    WHERE nspname = ANY (schemas) AND nspname <> 'p2pcache' AND c.oid >= 16384
+      AND relkind IN ('r', 'p') AND NOT relispartition ORDER BY c.oid OFFSET 0) tables(rel)
+  WHERE p2pcache.why_unwatchable(rel) IS NULL
+    AND (p2pcache.is_watched(rel) OR to_regprocedure(p2pcache.exclusion_of(rel)) IS NULL)
+    AND p2pcache.missing_triggers(rel, p2pcache.spec_with(rel, p2pcache.indexed_keys(rel))) <> '{}';
+END $$;

@@ -3,6 +3,7 @@ package sqlcache
 import (
 	"context"
 	"errors"
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
@@ -34,6 +35,12 @@ type verdict struct {
 	kind   reasonKind
 	effect analysis.Effect // at most
 
+	// These are for accepted statements.
+	query  *analysis.Query
+	wide   *wideQuery // or nil
+	tables []*table   // that it reads
+	hint   string     // see watchHint
+
 	// These are for refusals.
 	at      time.Time
 	lasts   time.Duration
@@ -41,10 +48,11 @@ type verdict struct {
 	isFinal bool   // the statement is not analyzed again
 }
 
+func (v *verdict) isAccepted() bool { return v != nil && v.query != nil }
+
 var (
-	accepted = &verdict{}
-	unknown  = &verdict{kind: notAnalyzed, reason: tracking.ErrNotAnalyzed.Error(), effect: analysis.Anything}
-	closed   = &verdict{reason: "the cache is closed", effect: analysis.Anything}
+	unknown = &verdict{kind: notAnalyzed, reason: tracking.ErrNotAnalyzed.Error(), effect: analysis.Anything}
+	closed  = &verdict{reason: "the cache is closed", effect: analysis.Anything}
 )
 
 // verdictOf returns the verdict on a statement, and has it analyzed if there is no current one. It
@@ -54,15 +62,15 @@ func (c *Cache) verdictOf(ctx context.Context, s *statement, definitions uint64,
 		return closed
 	}
 	v := s.verdict.Load()
-	if v == accepted {
+	if v.isAccepted() {
 		if s.checkedAt.Load() == definitions {
 			return v
 		}
-		if c.tracker.IsAnalyzed(ctx, c.results.BeginLoad(), s.template) {
+		if c.tracker.Analysis(ctx, c.results.BeginLoad(), s.template) == v.query {
 			s.checkedAt.Store(definitions)
 			return v
 		}
-		s.forgetVerdict()
+		s.forgetVerdict(v)
 		v = nil
 	}
 	if v != nil && v.isFinal {
@@ -91,7 +99,7 @@ func (c *Cache) verdictOf(ctx context.Context, s *statement, definitions uint64,
 }
 
 // forgetVerdict is called once DDL has outdated the analysis of an accepted statement.
-func (s *statement) forgetVerdict() { s.verdict.CompareAndSwap(accepted, nil) }
+func (s *statement) forgetVerdict(v *verdict) { s.verdict.CompareAndSwap(v, nil) }
 
 // analyzeInBackground does nothing if too many analyses run. The next use of s tries again.
 func (c *Cache) analyzeInBackground(s *statement) {
@@ -137,7 +145,7 @@ func (c *Cache) awaitAnalysis(ctx context.Context, name string, analyze func()) 
 func (c *Cache) analyzeForLoads(s *statement) {
 	ctx, cancel := context.WithTimeout(c.life, analysisTimeout)
 	defer cancel()
-	c.group.inLoad(ctx, func(ctx context.Context) { _ = c.tracker.Analyze(ctx, nil, s.template) })
+	c.group.inLoad(ctx, func(ctx context.Context) { _, _ = c.tracker.Analyze(ctx, nil, s.template) })
 }
 
 // analyze sets the verdict on a statement.
@@ -146,8 +154,10 @@ func (c *Cache) analyze(ctx context.Context, s *statement) {
 	defer cancel()
 	v := &verdict{effect: analysis.Anything, catalog: c.confirmer.catalog.Load(), lasts: minRefusal}
 	definitions := c.results.Definitions()
-	err := c.tracker.Analyze(ctx, c.results.BeginLoad(), s.template)
+	query, err := c.tracker.Analyze(ctx, c.results.BeginLoad(), s.template)
 	if err == nil {
+		accepted := &verdict{query: query, wide: wideQueryOf(s.template, query.List), hint: watchHint(query)}
+		accepted.tables = c.noteReads(ctx, query, definitions)
 		s.checkedAt.Store(definitions)
 		s.wasAccepted.Store(true)
 		s.verdict.Store(accepted)
@@ -160,6 +170,8 @@ func (c *Cache) analyze(ctx context.Context, s *statement) {
 	}
 	if last := s.verdict.Load(); last != nil && last.reason == v.reason {
 		v.lasts = min(2*last.lasts, maxRefusal)
+	} else if strings.Contains(v.reason, "p2pcache.watch(") {
+		c.noteMigration()
 	}
 	s.verdict.Store(v)
 }

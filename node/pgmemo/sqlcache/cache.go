@@ -87,13 +87,17 @@ func (cfg Config) validate() error {
 
 // Cache caches the queries of the connections that it has wrapped. It is safe for concurrent use.
 type Cache struct {
-	cfg     Config
+	cfg Config
+	startup
+
+	// These are set before isStarted.
 	node    *node.Node
 	log     zerolog.Logger
 	pool    *pgxpool.Pool // for polls, analyses and the lookups of joins
 	tracker tracking.Tracker
 	results *local.Cache
 	group   group
+	opened  closers
 
 	parser     sqltext.Parser
 	statements *statements
@@ -102,6 +106,9 @@ type Cache struct {
 	surveyor   surveyor
 	analyzing  chan struct{} // has an element for each analysis that runs
 
+	tables        sync.Map // a *table by its name
+	loggedHints   sync.Map
+	hints         ranking.List[string]
 	mostFrequent  ranking.List[node.SQLStatementStats]
 	wrongResultAt atomic.Pointer[time.Time] // when Verify last found one, or nil
 	cannotPin     atomic.Bool               // see pinSession
@@ -114,75 +121,91 @@ type Cache struct {
 }
 
 // New creates the cache of one instance of a program. Call it after [node.Start], and close it
-// before the node. dsn is a connection string for pgx, with the same role and search_path as the
-// program's connections. The cache opens a few connections of its own.
+// before the node. It is for programs that have a node anyway; others need only the driver
+// "p2pcache", or [Wrap].
+//
+// dsn is a connection string for pgx, with the same role and search_path as the program's
+// connections. The cache opens a few connections of its own.
 //
 // New installs nothing. Unlike [sql.Open] it connects, so it fails if the database is down, or
 // lacks [pgmemo.Schema]. It may then be called again.
 func New(ctx context.Context, n *node.Node, dsn string, cfg Config) (*Cache, error) {
-	c, err := start(ctx, n, dsn, cfg.withDefaults())
-	if err != nil {
+	if n == nil {
+		return nil, errors.New("sqlcache: the *node.Node argument must not be nil")
+	}
+	poolConfig, err := pgxpool.ParseConfig(dsn)
+	if err := cmp.Or(cfg.validate(), err); err != nil {
 		return nil, fmt.Errorf("sqlcache: %w", err)
+	}
+	c := newCache(cfg)
+	if err := c.start(ctx, n, cfg.Tags, poolConfig); err != nil {
+		return nil, fmt.Errorf("sqlcache: %w", errors.Join(err, c.Close()))
 	}
 	return c, nil
 }
 
-func start(ctx context.Context, n *node.Node, dsn string, cfg Config) (_ *Cache, err error) {
-	if n == nil {
-		return nil, errors.New("the *node.Node argument must not be nil")
-	}
-	if err := cfg.validate(); err != nil {
-		return nil, err
-	}
-	c := &Cache{cfg: cfg, log: n.Logger(), statements: newStatements(), analyzing: make(chan struct{}, maxAnalyses)}
-	c.node = n
+// newCache returns a Cache whose connections pass all statements through until it is started.
+func newCache(cfg Config) *Cache {
+	c := &Cache{cfg: cfg.withDefaults(), statements: newStatements(), analyzing: make(chan struct{}, maxAnalyses)}
 	c.renewals.Interval = renewalPause
+	c.confirmer.cache, c.surveyor.cache = c, c
+	c.migrated = make(chan struct{}, 1)
+	life, stop := context.WithCancel(context.Background())
+	c.life = life
+	c.close = sync.OnceValue(func() error {
+		c.mu.Lock()
+		stop()
+		c.mu.Unlock()
+		c.running.Wait()
+		return c.opened.close()
+	})
+	return c
+}
+
+// start may be called again if it has failed. If tags is nil, it creates them.
+func (c *Cache) start(ctx context.Context, n *node.Node, tags *memo.Tags, poolConfig *pgxpool.Config) (err error) {
+	c.node, c.log = n, n.Logger()
 	var opened closers
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, opened.close())
 		}
 	}()
-	c.pool, err = pgxpool.New(context.WithoutCancel(ctx), dsn)
+	c.pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), poolConfig)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	opened.add(func() error {
 		c.pool.Close()
 		return nil
 	})
-	tags, err := openTags(n, cfg, &opened)
-	if err != nil {
-		return nil, err
+	if tags == nil {
+		tags, err = openTags(n, c.cfg, &opened)
+		if err != nil {
+			return err
+		}
 	}
-	db, err := pgmemo.Follow(ctx, n, tags, c.pool, cfg.Follow)
+	db, err := pgmemo.Follow(ctx, n, tags, c.pool, c.cfg.Follow)
 	if err != nil {
-		return nil, err
+		return err
 	}
 	opened.add(db.Close)
 	c.tracker = db.Tracker()
 	if err := c.openResults(ctx, tags, &opened); err != nil {
-		return nil, err
+		return err
 	}
+	c.surveyor.run(ctx)
 	removeStats := node.AddStats(n, c.addStats)
 	opened.add(func() error {
 		removeStats()
 		return nil
 	})
 
-	life, stop := context.WithCancel(context.Background())
-	c.life, c.confirmer.cache = life, c
-	c.surveyor.cache = c
-	c.surveyor.run(ctx)
-	c.spawn(func() { c.group.run(life) })
-	c.close = sync.OnceValue(func() error {
-		c.mu.Lock()
-		stop()
-		c.mu.Unlock()
-		c.running.Wait()
-		return opened.close()
-	})
-	return c, nil
+	c.opened = append(c.opened, opened...)
+	c.spawn(func() { c.group.run(c.life) })
+	c.isStarted.Store(true)
+	c.results.NoteAnswer() // for those that have passed through
+	return nil
 }
 
 func (c *Cache) openResults(ctx context.Context, tags *memo.Tags, opened *closers) (err error) {
@@ -208,9 +231,6 @@ func groupName(cfg Config) string {
 }
 
 func openTags(n *node.Node, cfg Config, opened *closers) (*memo.Tags, error) {
-	if cfg.Tags != nil {
-		return cfg.Tags, nil
-	}
 	if _, exists := n.Group(memo.TagsGroup); exists {
 		return nil, errors.New("memo.NewTags was already called for this member; pass its result as Config.Tags")
 	}
@@ -256,6 +276,10 @@ func (c *Cache) spawn(f func()) {
 // idempotent.
 func (c *Cache) Close() error { return c.close() }
 
+// Node returns the member on which the cache runs, as for nodeadmin.Handler. That of a cache from
+// [Of] is closed with the last database of the process.
+func (c *Cache) Node() *node.Node { return c.node }
+
 // Open returns a database that connects with pgx to the dsn of [New], through the cache.
 func (c *Cache) Open() *sql.DB {
 	return sql.OpenDB(c.Connector(stdlib.GetConnector(*c.pool.Config().ConnConfig)))
@@ -279,12 +303,24 @@ func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
 	if err != nil {
 		return nil, err
 	}
+	return c.cache.wrap(ctx, opened)
+}
+
+// wrap closes the connection if it fails.
+func (c *Cache) wrap(ctx context.Context, opened driver.Conn) (driver.Conn, error) {
 	base, ok := opened.(baseConn)
 	if !ok {
 		err := fmt.Errorf("sqlcache: unsupported driver: %T does not implement the context methods of database/sql/driver; use pgx or lib/pq", opened)
 		return nil, errors.Join(err, opened.Close())
 	}
-	cn := &conn{cache: c.cache, base: base, traits: traitsOf(base), hasResetHook: mayHaveResetHook(base)}
+	if cn := c.unpark(base); cn != nil {
+		return cn, nil
+	}
+	cn := &conn{cache: c, base: base, traits: traitsOf(base), hasResetHook: mayHaveResetHook(base), isJustChecked: true}
+	if !c.isStarted.Load() {
+		cn.isSessionStale = true
+		return cn, nil
+	}
 	if err := cn.readSession(ctx); err != nil {
 		_ = base.Close() // it is probably broken
 		return nil, err

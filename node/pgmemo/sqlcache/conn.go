@@ -5,6 +5,8 @@ import (
 	"database/sql"
 	"database/sql/driver"
 	"errors"
+	"io"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
@@ -45,18 +47,24 @@ type conn struct {
 	cache        *Cache
 	base         baseConn
 	traits       traits
-	hasResetHook bool // ResetSession may run statements
+	hasResetHook bool      // ResetSession may run statements
+	owner        io.Closer // a connector that exists only for this connection, or nil
 
 	session        session
 	isSessionStale bool // a statement may have changed it
-	tx             txState
-	hasSkipped     bool            // the transaction has had a hit, of which the server knows nothing
-	unconfirmed    analysis.Effect // of the statements since the last commit
-	hasDefinitions bool            // one of these has had DDL
-	deallocations  int             // statements that may have dropped the prepared ones
-	openRows       int             // of the wrapped driver
-	isUnwrapped    bool
-	taggedChanges  uint64 // see tracking.Write
+	isJustChecked  bool // this use of the connection has needed a query for its session
+
+	tx                   txState
+	beginSentAt, begunAt time.Time       // a clean transaction has begun between these
+	hasSkipped           bool            // the transaction has had a hit, of which the server knows nothing
+	unconfirmed          analysis.Effect // of the statements since the last commit
+	hasDefinitions       bool            // one of these has had DDL
+	written              []string        // their watched targets
+	exemptedBy           *survey         // the first one by which a write among them needs no confirmation, or nil
+	deallocations        int             // statements that may have dropped the prepared ones
+	openRows             int             // of the wrapped driver
+	isUnwrapped          bool
+	taggedChanges        uint64 // see tracking.Write
 
 	mayHoldLock bool // an advisory lock of its session, since it was taken from the pool
 	isPooled    bool // a pooler may give each transaction another session
@@ -79,14 +87,21 @@ func (cn *conn) before(ctx context.Context, text *sqltext.Text) {
 	if text.Deallocates {
 		cn.deallocations++
 	}
-	cn.leaveClean()
-	cn.taggedChanges = cn.cache.results.TaggedChanges()
+	isRead := text.IsQuery && text.Effect == analysis.NoEffect && !text.SetsConfig && !text.Locks
+	if !isRead {
+		cn.leaveClean()
+	}
+	if text.Transaction == sqltext.Begins {
+		cn.beginSentAt = time.Now()
+	}
+	cn.taggedChanges = cn.cache.taggedChanges()
 	mayCallLock := text.Effect == analysis.Anything || (text.IsQuery && text.Effect != analysis.NoEffect)
 	cn.mayHoldLock = cn.mayHoldLock || text.Locks || mayCallLock
 	cn.hasDefinitions = cn.hasDefinitions || text.Defines
-	cn.unconfirmed = max(cn.unconfirmed, text.Effect)
-	isPlain := text.Effect == analysis.NoEffect && (text.IsQuery || text.Transaction == sqltext.Begins)
-	cn.isSessionStale = cn.isSessionStale || !isPlain || text.SetsConfig || text.Locks
+	effect, keepsSession := cn.narrowWrite(text)
+	cn.unconfirmed = max(cn.unconfirmed, effect)
+	keepsSession = keepsSession || isRead || text.Transaction == sqltext.Begins
+	cn.isSessionStale = cn.isSessionStale || !keepsSession
 }
 
 // leaveClean makes the rest of a transaction pass through.
@@ -100,11 +115,13 @@ func (cn *conn) leaveClean() {
 // error does not rule that out: a procedure may commit and then fail.
 func (cn *conn) after(ctx context.Context, text *sqltext.Text, err error) {
 	switch change := text.Transaction; {
+	case change == sqltext.Keeps && err != nil:
+		cn.leaveClean()
 	case change == sqltext.Keeps:
 	case err != nil:
 		cn.tx = uncertain
 	case change == sqltext.Begins && cn.tx == idle:
-		cn.tx = cleanByDefault
+		cn.tx, cn.begunAt = cleanByDefault, time.Now()
 	case change == sqltext.Begins, change == sqltext.BeginsOwn:
 		cn.tx = passing
 	default:
@@ -116,7 +133,7 @@ func (cn *conn) after(ctx context.Context, text *sqltext.Text, err error) {
 	isUndone := text.Transaction == sqltext.RollsBack && !text.Commits && err == nil
 	switch {
 	case isUndone:
-		cn.unconfirmed = analysis.NoEffect
+		cn.forgetWrites()
 	case cn.tx == idle:
 		cn.confirm(ctx)
 	case text.Commits || cn.tx == uncertain: // the open transaction may have some of the effect
@@ -127,16 +144,49 @@ func (cn *conn) after(ctx context.Context, text *sqltext.Text, err error) {
 }
 
 func (cn *conn) confirm(ctx context.Context) {
+	c := cn.cache
+	defer cn.forgetWrites()
+	if cn.exemptedBy != nil && c.surveyor.wasWarnedSince(cn.exemptedBy) {
+		cn.unconfirmed = max(cn.unconfirmed, analysis.Writes)
+	}
 	if cn.unconfirmed == analysis.NoEffect {
 		return
 	}
 	if cn.hasDefinitions {
-		cn.cache.confirmer.catalog.Add(1)
+		c.confirmer.catalog.Add(1)
+		c.noteMigration()
 	}
-	if cn.mayChangeCachedData() {
-		cn.cache.confirmer.confirm(ctx, tracking.Write{Session: cn.session.Session, Effect: cn.unconfirmed, TaggedChanges: cn.taggedChanges})
+	// A connection from before the start of the cache may not have read its session yet.
+	if !c.isStarted.Load() || (cn.session.Server == "" && !cn.tryReadSession()) {
+		c.waitOutLeases(ctx)
+		return
 	}
+	if !cn.mayChangeCachedData() {
+		return
+	}
+	began := time.Now()
+	c.confirmer.confirm(ctx, tracking.Write{Session: cn.session.Session, Effect: cn.unconfirmed, TaggedChanges: cn.taggedChanges})
+	c.countWrites(cn.written, time.Since(began))
+	if cn.hasDefinitions {
+		soon, cancel := context.WithTimeout(ctx, patienceOf(ctx, c.cfg.WriteTimeout))
+		defer cancel()
+		c.results.WarnOfCatalog(soon)
+	}
+}
+
+func (cn *conn) forgetWrites() {
 	cn.unconfirmed, cn.hasDefinitions = analysis.NoEffect, false
+	cn.written, cn.exemptedBy = cn.written[:0], nil
+}
+
+// tryReadSession reads the session after a commit, if the connection is free for that.
+func (cn *conn) tryReadSession() (ok bool) {
+	if cn.tx != idle || cn.openRows > 0 || cn.cache.life.Err() != nil {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), analysisTimeout)
+	defer cancel()
+	return cn.readSession(ctx) == nil
 }
 
 // mayChangeCachedData is false for a connection to a standby or to another database. The session
@@ -146,12 +196,8 @@ func (cn *conn) mayChangeCachedData() bool {
 	c := cn.cache
 	err := c.tracker.CheckSession(cn.session.Session)
 	isInDoubt := errors.Is(err, tracking.ErrStandby) || errors.Is(err, tracking.ErrOtherServer)
-	if isInDoubt && cn.tx == idle && cn.openRows == 0 && c.life.Err() == nil {
-		ctx, cancel := context.WithTimeout(context.Background(), analysisTimeout)
-		defer cancel()
-		if cn.readSession(ctx) == nil {
-			err = c.tracker.CheckSession(cn.session.Session)
-		}
+	if isInDoubt && cn.tryReadSession() {
+		err = c.tracker.CheckSession(cn.session.Session)
 	}
 	return !errors.Is(err, tracking.ErrStandby) && !errors.Is(err, tracking.ErrOtherDatabase)
 }
@@ -167,7 +213,7 @@ func (cn *conn) exec(ctx context.Context, text sqltext.Text, run func() (driver.
 	cn.before(ctx, &text)
 	result, err := run()
 	if text.Transaction != sqltext.Begins || err != nil {
-		cn.cache.results.NoteAnswer()
+		cn.cache.noteAnswer()
 	}
 	cn.after(ctx, &text, err)
 	return result, err
@@ -182,7 +228,9 @@ func (cn *conn) QueryContext(ctx context.Context, query string, args []driver.Na
 
 // BeginTx implements driver.ConnBeginTx.
 func (cn *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
+	cn.beginSentAt = time.Now()
 	base, err := cn.base.BeginTx(ctx, opts)
+	cn.begunAt = time.Now()
 	if err != nil {
 		return nil, err
 	}
@@ -213,11 +261,11 @@ type tx struct {
 
 // Commit implements driver.Tx.
 func (t tx) Commit() error {
-	cn, results := t.conn, t.conn.cache.results
-	cn.taggedChanges = results.TaggedChanges()
+	cn := t.conn
+	cn.taggedChanges = cn.cache.taggedChanges()
 	err := t.base.Commit()
 	if cn.tx >= passing {
-		results.NoteAnswer()
+		cn.cache.noteAnswer()
 	}
 	cn.tx, cn.hasSkipped = idle, false
 	cn.confirm(t.ctx)
@@ -228,7 +276,7 @@ func (t tx) Commit() error {
 func (t tx) Rollback() error {
 	err := t.base.Rollback()
 	t.conn.tx, t.conn.hasSkipped = idle, false
-	t.conn.unconfirmed = analysis.NoEffect
+	t.conn.forgetWrites()
 	return err
 }
 
@@ -250,19 +298,26 @@ func (cn *conn) Ping(ctx context.Context) error {
 
 // ResetSession implements driver.SessionResetter.
 func (cn *conn) ResetSession(ctx context.Context) error {
-	cn.isSessionStale = cn.isSessionStale || cn.hasResetHook || cn.session.holdsLock
-	cn.mayHoldLock = false // the program cannot tell which connection of the pool it gets
+	cn.isSessionStale = cn.isSessionStale || cn.hasResetHook
+	cn.isJustChecked = cn.hasResetHook
+	cn.forgetLocks()
 	if resetter, ok := cn.base.(driver.SessionResetter); ok {
 		return resetter.ResetSession(ctx)
 	}
 	return nil
 }
 
+// forgetLocks is for a connection from a pool. The program cannot tell which one it gets.
+func (cn *conn) forgetLocks() {
+	cn.isSessionStale = cn.isSessionStale || cn.session.holdsLock
+	cn.mayHoldLock = false
+}
+
 // IsValid implements driver.Validator. database/sql calls it when the connection returns to the
 // pool. One that was unwrapped is in an unknown state, so it is not used again.
 func (cn *conn) IsValid() bool {
 	if cn.isUnwrapped {
-		cn.cache.results.NoteAnswer()
+		cn.cache.noteAnswer()
 		cn.unconfirmed, cn.hasDefinitions, cn.taggedChanges = analysis.Anything, true, 0
 		cn.confirm(context.Background())
 		return false
@@ -278,4 +333,11 @@ func (cn *conn) Unwrap() driver.Conn {
 }
 
 // Close implements driver.Conn.
-func (cn *conn) Close() error { return cn.base.Close() }
+func (cn *conn) Close() error {
+	cn.park()
+	err := cn.base.Close()
+	if cn.owner != nil {
+		err = errors.Join(err, cn.owner.Close())
+	}
+	return err
+}

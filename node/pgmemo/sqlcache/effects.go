@@ -1,11 +1,14 @@
 package sqlcache
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
 
@@ -14,7 +17,11 @@ import (
 // two ways to rule these out: its analysis, and a survey which finds none in the whole database.
 // The survey also covers the queries that have no analysis, such as those of other schemas.
 //
-// Like a refusal, a survey is not outdated by the DDL of other instances, so it is repeated.
+// A write of a table that runs no code of a user cannot change its session either. If it reaches no
+// watched table, it needs no poll. Instances warn each other when that may have changed: after DDL,
+// and before they first cache a table.
+//
+// Like a refusal, a survey is not outdated by the DDL of other programs, so it is repeated.
 
 const (
 	// A survey is repeated after minSurveyPause, or after surveyShare times as long as it has taken.
@@ -27,10 +34,11 @@ const (
 
 // survey is immutable.
 type survey struct {
-	isClear bool // no query can call a function of a user without naming it
-	at      time.Time
-	pause   time.Duration
-	catalog uint64 // see confirmer.catalog
+	analysis.Survey
+	at       time.Time
+	pause    time.Duration
+	catalog  uint64 // see confirmer.catalog
+	warnings uint64 // see local.Cache.CatalogWarnings
 }
 
 // surveyor is safe for concurrent use.
@@ -45,21 +53,22 @@ func (s *surveyor) run(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, analysisTimeout)
 	defer cancel()
 	next := &survey{at: time.Now(), pause: minSurveyPause, catalog: s.cache.confirmer.catalog.Load()}
-	if hasCalls, err := s.cache.tracker.HasIndirectCalls(ctx); err == nil {
-		next.isClear = !hasCalls
+	next.warnings = s.cache.results.CatalogWarnings()
+	if found, err := s.cache.tracker.Survey(ctx); err == nil {
+		next.Survey = found
 		next.pause = min(max(minSurveyPause, surveyShare*time.Since(next.at)), maxRefusal)
 	}
 	s.last.Store(next)
 }
 
-// isClear reports whether the last survey is clear and current. It starts the next one if that is
-// due, which is sooner after DDL.
-func (s *surveyor) isClear() bool {
+// clear returns the last survey if it is clear and current, and else nil. It starts the next one
+// after some pauses, or sooner after DDL.
+func (s *surveyor) clear(pauses time.Duration) *survey {
 	last := s.last.Load()
-	age, pause := time.Since(last.at), last.pause
+	age, pause := time.Since(last.at), pauses*last.pause
 	isOfThisCatalog := last.catalog == s.cache.confirmer.catalog.Load()
-	if !isOfThisCatalog {
-		pause /= 10
+	if !isOfThisCatalog || s.wasWarnedSince(last) {
+		pause = last.pause / 10
 	}
 	if age >= pause && s.isRunning.CompareAndSwap(false, true) {
 		s.cache.spawn(func() { // after Close, no survey is needed again
@@ -67,20 +76,27 @@ func (s *surveyor) isClear() bool {
 			s.isRunning.Store(false)
 		})
 	}
-	return last.isClear && isOfThisCatalog && age < surveyPauses*last.pause
+	if !last.IsClear || !isOfThisCatalog || age >= surveyPauses*last.pause {
+		return nil
+	}
+	return last
+}
+
+func (s *surveyor) wasWarnedSince(last *survey) bool {
+	return last.warnings != s.cache.results.CatalogWarnings()
 }
 
 // narrowEffect lowers the effect of a query that goes to the database to what is known of it.
 func (q *call) narrowEffect(ctx context.Context) {
-	if q.analyzed < q.text.Effect && q.hasAnalyzedSession() {
-		q.text.Effect = q.analyzed
+	if q.verdict.effect < q.text.Effect && q.hasAnalyzedSession() {
+		q.text.Effect = q.verdict.effect
 	}
 	q.cache.narrowBySurvey(&q.text)
 
 	// One query for the session is cheaper than a poll, and later queries can rely on it too.
 	mayAsk := q.isSessionStale && q.tx < passing && q.openRows == 0 && ctx.Err() == nil
-	if q.analyzed < q.text.Effect && mayAsk && q.readSession(ctx) == nil && q.hasAnalyzedSession() {
-		q.text.Effect = q.analyzed
+	if q.verdict.effect < q.text.Effect && mayAsk && q.readSession(ctx) == nil && q.hasAnalyzedSession() {
+		q.text.Effect = q.verdict.effect
 	}
 }
 
@@ -91,7 +107,53 @@ func (q *call) hasAnalyzedSession() bool {
 }
 
 func (c *Cache) narrowBySurvey(text *sqltext.Text) {
-	if text.DirectEffect == analysis.NoEffect && text.Effect != analysis.NoEffect && c.surveyor.isClear() {
+	isInDoubt := text.DirectEffect == analysis.NoEffect && text.Effect != analysis.NoEffect
+	if isInDoubt && c.isStarted.Load() && c.surveyor.clear(1) != nil {
 		text.Effect = analysis.NoEffect
 	}
+}
+
+// narrowWrite returns what is known of a text that may write: its effect on cached results, and
+// whether it leaves the session alone.
+func (cn *conn) narrowWrite(text *sqltext.Text) (_ analysis.Effect, keepsSession bool) {
+	surveyor := &cn.cache.surveyor
+	switch {
+	case !cn.cache.isStarted.Load():
+		return text.DirectEffect, false
+	case text.Target == "":
+		return text.Effect, false
+	}
+	if surveyor.last.Load().Tables[text.Target].Watched != "" && !slices.Contains(cn.written, text.Target) {
+		cn.written = append(cn.written, text.Target)
+	}
+	last := surveyor.clear(surveyPauses - 1)
+	if last == nil || surveyor.wasWarnedSince(last) || cn.unconfirmed == analysis.Anything {
+		return text.Effect, false
+	}
+	switch target, isKnown := last.Tables[text.Target]; {
+	case !isKnown, target.RunsCode:
+		return text.Effect, false
+	case target.ReachesWatched:
+		return text.Effect, true
+	}
+	cn.exemptedBy = cmp.Or(cn.exemptedBy, last)
+	return analysis.NoEffect, true
+}
+
+// noteReads returns the tables of a query that is about to be cached. If one may be newly watched,
+// it first warns the instances that still skip the confirmation of its writes.
+func (c *Cache) noteReads(ctx context.Context, q *analysis.Query, definitions uint64) (tables []*table) {
+	for _, read := range q.Reads {
+		if t := c.tableOf(sqltext.TableName(read.Table)); !slices.Contains(tables, t) {
+			tables = append(tables, t)
+		}
+	}
+	isNew := func(t *table) bool { return t.warnedAt.Load() != definitions+1 }
+	if slices.ContainsFunc(tables, isNew) && c.results.Await(ctx, local.Read) == nil {
+		c.results.WarnOfCatalog(ctx)
+		for _, t := range tables {
+			t.warnedAt.Store(definitions + 1)
+		}
+	}
+	return tables
 }

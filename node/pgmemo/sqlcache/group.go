@@ -38,7 +38,7 @@ type group struct {
 }
 
 func (g *group) open(ctx context.Context, c *Cache, tags *memo.Tags) (err error) {
-	g.cache = c
+	g.cache, g.bounds = c, nil // an earlier attempt may have failed
 	g.aside, err = memo.NewAside(tags, groupName(c.cfg), memo.AsideConfig[string]{
 		MaxBytes: c.cfg.MaxBytes, Timeout: c.cfg.LookupTimeout, Auxiliary: true,
 	})
@@ -133,7 +133,7 @@ func (g *group) addStats(to *node.Stats, counts node.SQLCounts) {
 	loads.Count += g.loads[len(g.bounds)].Load()
 
 	s := &to.Groups[i]
-	s.Gets[node.SourceLocal], s.Gets[node.SourceOrigin] = counts.Hits, counts.Misses
+	s.Gets[node.SourceLocal], s.Gets[node.SourceOrigin] = counts.Hits, counts.Misses+counts.Passed
 	s.OriginLoads, s.OriginLoadSeconds, s.GetSeconds[node.SourceOrigin] = loads.Count, loads, loads
 	own, received := g.cache.results.Usage()
 	s.Owned = node.Holding{Entries: own.Entries, Bytes: own.Bytes}

@@ -1,50 +1,110 @@
 package sqlcache
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"database/sql/driver"
 	"encoding/hex"
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/jackc/pgx/v5/pgtype"
 )
 
-// keyOf returns the key of a query's result, and the arguments as plain values. It fails if an
-// argument has a type whose meaning is in doubt. pgx, unlike lib/pq, gets the program's own types.
-func keyOf(s *session, sql string, args []driver.NamedValue) (key string, plain []any, err error) {
-	var buffer [1024]byte
-	b := append(buffer[:0], s.digest[:]...)
-	b = appendText(b, sql)
-	plain = make([]any, len(args))
-	for i, arg := range args {
+// The kinds of keys.
+const (
+	wholeKey byte = iota
+	timedKey
+	partKey
+)
+
+// setKey sets the values and the key of a call. It fails if an argument has a type whose meaning is
+// in doubt. pgx, unlike lib/pq, gets the program's own types.
+func (q *call) setKey() error {
+	plain := make([]any, len(q.args))
+	for i, arg := range q.args {
 		var ok bool
 		plain[i], ok = plainValue(arg.Value, 0)
 		if arg.Name != "" {
-			return "", nil, errors.New("queries with named arguments cannot be cached")
+			return errors.New("queries with named arguments cannot be cached")
 		}
 		if !ok {
-			return "", nil, fmt.Errorf("argument %d, of type %T, cannot be part of a cache key", i+1, arg.Value)
+			return fmt.Errorf("argument %d, of type %T, cannot be part of a cache key", i+1, arg.Value)
 		}
-		if arg.Value != nil { // an int32 may be valid where an int64 is not
-			b = appendText(b, reflect.TypeOf(arg.Value).String())
-		}
-		b = appendArgument(b, plain[i])
 	}
+	values, ok := q.text.Arguments(plain)
+	if !ok || len(values) != len(q.verdict.query.Params) {
+		return errors.New("the number of arguments is wrong")
+	}
+	q.values = values
+	q.key = q.keyWithout(wholeKey)
+	return nil
+}
+
+// keyWithout returns a key that lacks the values with some numbers.
+func (q *call) keyWithout(kind byte, omitted ...int) string {
+	var buffer [1024]byte
+	b := append(append(buffer[:0], kind), q.session.digest[:]...)
+	b = appendText(appendText(b, q.text.Template), q.text.Hints)
+	for i, value := range q.values {
+		switch elements, isArray := value.([]any); {
+		case slices.Contains(omitted, i+1):
+			b = append(b, '?')
+		case isArray && q.text.IsAdded(i+1):
+			b = appendSet(b, elements)
+		default:
+			b = appendArgument(b, value)
+		}
+	}
+	var ofList reflect.Type
+	for i, arg := range q.args { // an int32 may be valid where an int64 is not
+		t, isInList := reflect.TypeOf(arg.Value), q.text.IsInList(i+1)
+		if t == nil || (isInList && t == ofList) {
+			continue
+		}
+		if isInList {
+			ofList = t
+		}
+		b = appendText(b, t.String())
+	}
+	return digestOf(b)
+}
+
+// digestOf keeps the arguments from the other instances.
+func digestOf(b []byte) string {
 	sum := sha256.Sum256(b)
-	return hex.EncodeToString(sum[:20]), plain, nil
+	return hex.EncodeToString(sum[:20])
+}
+
+// appendSet appends an IN list, whose order and duplicates do not matter.
+func appendSet(b []byte, elements []any) []byte {
+	var all []byte
+	encoded := make([][]byte, len(elements))
+	for i, element := range elements {
+		start := len(all)
+		all = appendArgument(all, element)
+		encoded[i] = all[start:]
+	}
+	slices.SortFunc(encoded, bytes.Compare)
+	encoded = slices.CompactFunc(encoded, bytes.Equal)
+	b = appendNumber(append(b, '{'), uint64(len(encoded)))
+	for _, element := range encoded {
+		b = append(b, element...)
+	}
+	return b
 }
 
 // maxDepth bounds the pointers, Valuers and slices around a value.
 const maxDepth = 4
 
-// plainValue returns an argument as a driver.Value, or as a []any of such.
+// plainValue returns an argument as a driver.Value or a time.Duration, or as a []any of such.
 func plainValue(arg any, depth int) (_ any, ok bool) {
 	switch arg := arg.(type) {
-	case nil, bool, int64, float64, time.Time, []byte:
+	case nil, bool, int64, float64, time.Time, time.Duration, []byte:
 		return arg, true
 	case string: // for a bytea, pgx takes it as hex and lib/pq as bytes
 		return arg, !strings.HasPrefix(arg, `\x`)
@@ -130,6 +190,8 @@ func appendArgument(b []byte, plain any) []byte {
 			b = appendArgument(b, element)
 		}
 		return b
+	case time.Duration:
+		return appendNumber(append(b, 'D'), uint64(plain))
 	case time.Time: // the drivers send its offset, and not the name of its zone
 		return append(plain.AppendFormat(append(b, 'T'), "2006-01-02T15:04:05.999999999Z07:00:00"), 0)
 	}

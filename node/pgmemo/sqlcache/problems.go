@@ -42,7 +42,7 @@ func (c *Cache) problems(isBypassing bool) (all []node.Problem) {
 	if message := describeTrouble(c.tracker.Leases().Trouble()); message != "" {
 		all = append(all, node.Problem{
 			Kind: ProblemUnreachable, Subject: group, Message: fmt.Sprintf("SQL cache %q %s", group, message),
-			Remedy: "check that all instances on this database are running, have joined one cluster, and can reach each other",
+			Remedy: c.tracker.Leases().Remedy(),
 		})
 	}
 	if at := c.wrongResultAt.Load(); at != nil && time.Since(*at) < wrongResultLasts {

@@ -29,17 +29,23 @@ type call struct {
 	isPrepared bool   // by the program
 	preparedAt uint64 // the local.Cache.Definitions at that time
 
-	statement *statement
-	analyzed  analysis.Effect // by the verdict on statement
-	key       string
-	plainArgs []any
-	isInLoad  bool // a loader of package memo makes the call
-	isReload  bool // its lookup has found an invalidated result
+	statement   *statement
+	verdict     *verdict
+	definitions uint64 // the local.Cache.Definitions for which the verdict holds
+	values      []any  // the arguments of the template, as plain values
+	key         string
+	layout      layout
+	isInLoad    bool // a loader of package memo makes the call
+	isReload    bool // its lookup has found an invalidated result
 }
 
 // query answers a call from the cache if it can, and else from the database. Any error is one of
 // the wrapped driver.
 func (q *call) query(ctx context.Context) (driver.Rows, error) {
+	if !q.cache.isStarted.Load() {
+		return q.send(ctx)
+	}
+	defer func() { q.isJustChecked = false }()
 	if q.text.LocksRows {
 		q.cache.statements.of(q.text.Template).countPass(reason{refused, "the query locks rows"})
 	}
@@ -50,7 +56,7 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 	q.isInLoad = !errors.Is(memo.Depend(ctx), memo.ErrNoLoad)
 	definitions := q.cache.results.Definitions()
 	v := q.cache.verdictOf(ctx, q.statement, definitions, q.isInLoad)
-	q.analyzed = v.effect
+	q.verdict, q.definitions = v, definitions
 	q.avoidOutdatedStatement(ctx, definitions, v)
 	if v.reason != "" {
 		return q.pass(ctx, reason{v.kind, v.reason})
@@ -68,9 +74,7 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 	if text := q.checkSession(); text != "" {
 		return q.pass(ctx, reason{byConnection, text})
 	}
-	var err error
-	q.key, q.plainArgs, err = keyOf(&q.session, q.sql, q.args)
-	if err != nil {
+	if err := q.setKey(); err != nil {
 		return q.pass(ctx, reason{byArgument, err.Error()})
 	}
 	if q.isInLoad {
@@ -89,7 +93,7 @@ func (q *call) avoidOutdatedStatement(ctx context.Context, definitions uint64, v
 	}
 	if mayBeOutdated && q.statement.wasAccepted.Load() {
 		q.run = func() (driver.Rows, error) {
-			comment := fmt.Sprintf("\n-- %d %t", definitions, v == accepted)
+			comment := fmt.Sprintf("\n-- %d %t", definitions, v.isAccepted())
 			return q.base.QueryContext(ctx, q.ownText(q.sql, comment), q.args)
 		}
 	}
@@ -107,7 +111,7 @@ func (q *call) checkState(ctx context.Context) reason {
 	case q.isPrepared && !q.traits.hasTypedQueries:
 		return reason{byConnection, "prepared statements cannot be cached with this driver or query execution mode"}
 	case q.tx >= passing:
-		return reason{byTransaction, "the transaction has run an uncacheable statement, such as a write, or is not READ COMMITTED"}
+		return reason{byTransaction, "the transaction has written, locked or failed, or is not READ COMMITTED"}
 	case q.openRows > 0, q.isUnwrapped:
 		return reason{byConnection, "the connection has an open result set, or is used directly through Unwrap"}
 	case q.cache.confirmer.isBehind():
@@ -135,14 +139,15 @@ func (q *call) checkSession() string {
 
 // lookUp answers a query that may be cached.
 func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
+	q.layout = q.chooseLayout(ctx)
 	began, isAdmitted := time.Now(), q.statement.admits(q.key)
-	cached, err := q.get(ctx)
+	cached, err := q.layout.get(ctx)
 	q.isReload = errors.Is(err, local.ErrInvalidated)
 	if errors.Is(err, local.ErrMissing) && isAdmitted {
 		land := q.joinFlight(ctx)
 		defer land()
 		// Even if there was no flight to wait for, one may have ended since the lookup.
-		cached, err = q.get(ctx)
+		cached, err = q.layout.get(ctx)
 	}
 	switch {
 	case err == nil:
@@ -157,20 +162,23 @@ func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
 		}
 		return rows, nil
 	}
-	return q.load(ctx, q.cache.results.BeginLoad(), time.Now())
+	return q.layout.load(ctx)
 }
 
-// get returns the result of the query if it may be served.
-func (q *call) get(ctx context.Context) (*result, error) {
+// get returns some entries if they may be served. The hit's result is the first one.
+func (q *call) get(ctx context.Context, keys ...string) (hit, error) {
 	c := q.cache
-	cached, err := c.results.Get(ctx, q.key, patienceOf(ctx, c.cfg.LookupTimeout))
+	entries, err := c.results.GetAll(ctx, keys, patienceOf(ctx, c.cfg.LookupTimeout))
 	if err != nil {
-		return nil, err
+		return hit{}, err
 	}
-	if c.group.wasPurged(ctx) {
-		return nil, local.ErrInvalidated
+	// After DDL, the entries may be from a newer analysis than the layout that interprets them.
+	isOutdated := c.results.Definitions() != q.definitions &&
+		c.tracker.Analysis(ctx, c.results.BeginLoad(), q.text.Template) != q.verdict.query
+	if isOutdated || c.group.wasPurged(ctx) {
+		return hit{}, local.ErrInvalidated
 	}
-	return cached.(*result), nil
+	return hit{entries[0].(*result), entries}, nil
 }
 
 // joinFlight waits for another query with the same key. A transaction must not: it may hold a lock
@@ -190,15 +198,15 @@ func (q *call) joinFlight(ctx context.Context) (land func()) {
 const maxFlightWait = 5 * time.Minute
 
 // serve returns a hit, whose lookup has taken some time.
-func (q *call) serve(ctx context.Context, cached *result, isAdmitted bool, took time.Duration) (driver.Rows, error) {
+func (q *call) serve(ctx context.Context, cached hit, isAdmitted bool, took time.Duration) (driver.Rows, error) {
 	share := q.cache.cfg.Verify
 	isVerified := share > 0 && rand.Float64() < share
-	q.statement.countHit(isAdmitted, isVerified, took)
+	q.statement.countHit(isAdmitted, isVerified || q.isJustChecked, took)
 	if isVerified {
 		return q.verify(ctx, cached)
 	}
 	q.hasSkipped = q.tx != idle
-	return &bufferedRows{result: cached}, nil
+	return &bufferedRows{result: cached.result}, nil
 }
 
 var (
@@ -209,12 +217,15 @@ var (
 // loadForMemo runs a query in a Load of package memo, whose value takes the place of a result. That
 // needs cluster tags, because other members may serve it.
 func (q *call) loadForMemo(ctx context.Context) (driver.Rows, error) {
-	c, s, began := q.cache, q.statement, time.Now()
-	if c.node.LackedQuorum(began) { // no analysis would be kept
+	c, s := q.cache, q.statement
+	if q.verdict.query.UsesServerTime() {
+		return q.pass(ctx, reason{refused, "a value of package memo cannot depend on the current time"})
+	}
+	if c.node.LackedQuorum(time.Now()) { // no analysis would be kept
 		return q.pass(ctx, reasonOf(node.ErrNoQuorum))
 	}
 	soon, cancel := context.WithTimeout(ctx, patienceOf(ctx, c.cfg.LookupTimeout))
-	isAnalyzed := c.tracker.IsAnalyzed(soon, nil, s.template)
+	isAnalyzed := c.tracker.Analysis(soon, nil, s.template) != nil
 	_, err := c.group.readStamp(soon) // the value then depends on the purges too
 	cancel()
 	if err != nil {
@@ -223,15 +234,25 @@ func (q *call) loadForMemo(ctx context.Context) (driver.Rows, error) {
 	if !isAnalyzed {
 		c.awaitAnalysis(ctx, "memo "+s.template, func() { c.analyzeForLoads(s) })
 	}
-	return q.load(ctx, nil, began)
+	return q.load(ctx, tracking.Query{Session: q.session.Session, SQL: s.template, Args: q.values}, nil)
 }
 
-// load runs a query that has missed, once a load depends on what it reads: see tracking.Query.
-func (q *call) load(ctx context.Context, load *local.Load, began time.Time) (driver.Rows, error) {
-	comment, err := q.track(ctx, load)
-	if errors.Is(err, tracking.ErrNotAnalyzed) && load != nil {
-		q.statement.forgetVerdict()
-		q.analyzed = analysis.Anything
+// beginLoad must be called before the query, and before anything that its tags are derived from.
+func (q *call) beginLoad() tracking.Query {
+	return tracking.Query{
+		Load: q.cache.results.BeginLoad(), Analysis: q.verdict.query,
+		Session: q.session.Session, SQL: q.text.Template, Args: q.values, IsReload: q.isReload,
+	}
+}
+
+// load runs a query that has missed, once a load depends on what it reads: see tracking.Query. keep
+// gets a complete result, and returns why it has not cached it. It is nil for package memo.
+func (q *call) load(ctx context.Context, request tracking.Query, keep func(*bufferedRows, tracking.Tracked) error) (driver.Rows, error) {
+	began := time.Now()
+	tracked, err := q.track(ctx, request)
+	if errors.Is(err, tracking.ErrNotAnalyzed) && request.Load != nil {
+		q.statement.forgetVerdict(q.verdict)
+		q.verdict = unknown
 	}
 	if err != nil {
 		q.statement.charge(time.Since(began))
@@ -247,7 +268,9 @@ func (q *call) load(ctx context.Context, load *local.Load, began time.Time) (dri
 	}
 
 	// The statement that the program or its driver has prepared may be older than the analysis.
-	q.run = func() (driver.Rows, error) { return q.base.QueryContext(ctx, q.ownText(q.sql, comment), q.args) }
+	q.run = func() (driver.Rows, error) {
+		return q.base.QueryContext(ctx, q.ownText(q.sql, tracked.Comment), q.args)
+	}
 	sent := time.Now()
 	rows, err := q.read()
 	if err != nil {
@@ -261,14 +284,15 @@ func (q *call) load(ctx context.Context, load *local.Load, began time.Time) (dri
 		unkept = errFailed
 	case rows.rest != nil:
 		unkept = errTooLarge
-	case load != nil:
-		q.cache.results.Keep(load, q.key, rows.result)
+	case keep != nil:
+		unkept = keep(rows, tracked)
 	}
 	if unkept != nil {
 		memo.SetTTL(ctx, -1)
 	}
 	q.cache.group.countLoad(queryTook)
 	q.statement.countMiss(q.isReload, queryTook, time.Since(began)-queryTook, unkept)
+	q.cache.logHint(q.statement.describe().Hint)
 	return rows, nil
 }
 
@@ -276,16 +300,10 @@ func (q *call) load(ctx context.Context, load *local.Load, began time.Time) (dri
 // queries of its own.
 const lookupsFactor = 3
 
-func (q *call) track(ctx context.Context, load *local.Load) (comment string, _ error) {
-	args, ok := q.text.Arguments(q.plainArgs)
-	if !ok {
-		return "", errFailed // it will
-	}
+func (q *call) track(ctx context.Context, request tracking.Query) (tracking.Tracked, error) {
 	ctx, cancel := context.WithTimeout(ctx, patienceOf(ctx, lookupsFactor*q.cache.cfg.LookupTimeout))
 	defer cancel()
-	return q.cache.tracker.Track(ctx, tracking.Query{
-		Load: load, Session: q.session.Session, SQL: q.text.Template, Args: args, IsReload: q.isReload,
-	})
+	return q.cache.tracker.Track(ctx, request)
 }
 
 // read runs a plain query, and reads as much of its result as could be cached.
@@ -301,7 +319,7 @@ func (q *call) read() (*bufferedRows, error) {
 func (q *call) sendPlain() (*liveRows, error) {
 	q.hasSkipped = false
 	rows, err := q.runOrReplan()
-	q.cache.results.NoteAnswer()
+	q.cache.noteAnswer()
 	end := func(err error) {
 		q.unpinSession()
 		if err != nil {
@@ -328,7 +346,7 @@ func (q *call) send(ctx context.Context) (driver.Rows, error) {
 	text := &q.text
 	q.before(ctx, text)
 	rows, err := q.runOrReplan()
-	q.cache.results.NoteAnswer()
+	q.cache.noteAnswer()
 	end := func(err error) { q.after(ctx, text, err) }
 	if err != nil {
 		end(err)

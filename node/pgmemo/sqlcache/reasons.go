@@ -63,6 +63,10 @@ func reasonOf(err error) reason {
 		return reason{}
 	case errors.Is(err, errTooLarge):
 		return reason{tooLarge, err.Error()}
+	case errors.Is(err, errNearBoundary):
+		return reason{byArgument, err.Error()}
+	case errors.Is(err, errOldTransaction):
+		return reason{byTransaction, err.Error()}
 	case errors.Is(err, errFailed):
 		return reason{failed, err.Error()}
 	case errors.Is(err, tracking.ErrNotAnalyzed):

@@ -1,6 +1,7 @@
 package sqlcache
 
 import (
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -50,7 +51,7 @@ func (c *Cache) addStats(to *node.Stats) {
 		Uncached:     make(map[string]uint64, numReasonKinds),
 		EqualResults: t.equal.Load(), Races: t.races.Load(), WrongResults: t.wrong.Load(),
 		UnconfirmedWrites: writes.UnconfirmedWrites, IsBypassing: writes.IsBypassing,
-		Statements: c.mostFrequent.Get(c.rankStatements),
+		Statements: c.mostFrequent.Get(c.rankStatements), Hints: c.hints.Get(c.rankHints),
 	}
 	for kind, label := range reasonLabels { // also those at zero, so that a rate begins there
 		s.Uncached[label] = t.uncached[kind].Load()
@@ -63,10 +64,22 @@ func (c *Cache) addStats(to *node.Stats) {
 func (c *Cache) rankStatements() (first []node.SQLStatementStats) {
 	sorted := c.Statements()
 	for _, s := range sorted[:min(len(sorted), ranking.MaxLength)] {
+		if s.Hits+s.Misses+s.Passed == 0 { // it stands for a table
+			break
+		}
 		first = append(first, node.SQLStatementStats{
 			SQL: ranking.ExcerptOf(s.SQL).String(), Reason: ranking.ExcerptOf(s.Reason).String(),
 			SQLCounts: node.SQLCounts{Hits: s.Hits, Misses: s.Misses, Passed: s.Passed, Saved: s.Saved},
 		})
+	}
+	return first
+}
+
+func (c *Cache) rankHints() (first []string) {
+	for _, s := range c.Statements() {
+		if s.Hint != "" && len(first) < ranking.MaxLength && !slices.Contains(first, s.Hint) {
+			first = append(first, s.Hint)
+		}
 	}
 	return first
 }

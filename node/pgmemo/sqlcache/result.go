@@ -10,14 +10,17 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
 
 // result has the values as the wrapped driver has returned them. It is immutable once it is cached.
 type result struct {
 	columns []column
 	rows    int
-	values  []driver.Value // row after row
-	bytes   int            // on the heap
+	values  []driver.Value    // row after row
+	bytes   int               // on the heap
+	windows []tracking.Window // see timed
 }
 
 // column has the answers of the wrapped driver's ColumnType methods.
@@ -42,6 +45,18 @@ func (r *result) addColumn(c column) {
 	r.bytes += columnBytes + len(c.name)
 }
 
+// withoutRows returns a result that shares the columns of r.
+func (r *result) withoutRows() *result {
+	return &result{columns: r.columns, bytes: columnBytes * len(r.columns)}
+}
+
+func (r *result) addRow(row []driver.Value) {
+	r.rows++
+	for _, v := range row {
+		r.addValue(v)
+	}
+}
+
 func (r *result) addValue(v driver.Value) {
 	r.values = append(r.values, v)
 	r.bytes += valueBytes
@@ -56,7 +71,7 @@ func (r *result) addValue(v driver.Value) {
 // An encoded result is resultFormat, the numbers of columns and rows, and then values: the fields
 // of each column, and the rows. A value is one of the kinds below and a varint, which for texts
 // and bytes is their length. A time is followed by the values of its nanoseconds, offset and zone.
-// Other instances depend on this.
+// The two numbers of each window come last. Other instances depend on this.
 const resultFormat = 1
 
 const (
@@ -102,6 +117,9 @@ func (r *result) Marshal() ([]byte, error) {
 		if !ok {
 			return nil, errUnshared
 		}
+	}
+	for _, w := range r.windows {
+		b = appendNumber(appendNumber(b, uint64(w.First)), uint64(w.Last))
 	}
 	return b, nil
 }
@@ -205,7 +223,10 @@ func unmarshalResult(b []byte) (*result, error) {
 	for range rows * columns {
 		r.addValue(d.value())
 	}
-	if d.err != nil || len(d.rest) > 0 {
+	for d.err == nil && len(d.rest) > 0 {
+		r.windows = append(r.windows, tracking.Window{First: int64(d.number()), Last: int64(d.number())})
+	}
+	if d.err != nil {
 		return nil, errFormat
 	}
 	return r, nil

@@ -21,6 +21,9 @@ type session struct {
 	pid             int64             // of the server's process
 	obstacle        string            // why none of its queries is cached, or ""
 
+	zone                 string // its TimeZone
+	hasStandardIntervals bool   // by its IntervalStyle
+
 	// A session also changes without a statement: by a reload of the server's configuration, or
 	// because a pooler has moved to another server. So it is read again after this time.
 	expires time.Time
@@ -80,6 +83,8 @@ func (cn *conn) readSession(ctx context.Context) error {
 	s := session{isReadCommitted: row[5] == true, obstacle: text(6)}
 	s.Session = analysis.Session{Settings: text(0), Database: text(1), Server: text(2), IsStandby: row[3] == true}
 	s.digest = sha256.Sum256(fmt.Appendf(nil, "%q %#v %q", cn.traits.name, s.Session, text(4)))
+	s.zone, _, _ = strings.Cut(text(4), "|")
+	s.hasStandardIntervals = strings.Contains(text(4), "|sql_standard|")
 	s.pid, _ = row[8].(int64)
 	s.holdsLock = cn.mayHoldLock && row[9] == true
 	cn.mayHoldLock = s.holdsLock

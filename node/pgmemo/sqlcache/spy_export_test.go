@@ -33,11 +33,11 @@ func (s *Spy) Confirm(ctx context.Context, w tracking.Write) error {
 	return s.Tracker.Confirm(ctx, w)
 }
 
-func (s *Spy) Track(ctx context.Context, q tracking.Query) (string, error) {
+func (s *Spy) Track(ctx context.Context, q tracking.Query) (tracking.Tracked, error) {
 	s.Tracks.Add(1)
 	if s.StallsTracks.Load() {
 		<-ctx.Done()
-		return "", ctx.Err()
+		return tracking.Tracked{}, ctx.Err()
 	}
 	return s.Tracker.Track(ctx, q)
 }

@@ -30,6 +30,9 @@ type Statement struct {
 	// after a miss whose result was cached.
 	Reason string
 
+	// Hint says what would make the cache save more, with the SQL to run. It is usually empty.
+	Hint string
+
 	// Saved estimates the time for which the hits would have waited for the database.
 	Saved time.Duration
 
@@ -38,13 +41,12 @@ type Statement struct {
 	Verified, Races, Wrong uint64
 }
 
-// Statements returns the queries that this instance has seen lately, the most frequent first.
+// Statements returns the queries that this instance has seen lately, the most frequent first. A
+// table whose writes cost more than its hits save is listed last, with a Hint and without counts.
 func (c *Cache) Statements() []Statement {
-	var all []Statement
+	all := c.costlyTables()
 	for _, s := range c.statements.all() {
-		s.mu.Lock()
-		all = append(all, s.counts)
-		s.mu.Unlock()
+		all = append(all, s.describe())
 	}
 	uses := func(s Statement) uint64 { return s.Hits + s.Misses + s.Passed }
 	slices.SortFunc(all, func(a, b Statement) int {
@@ -83,9 +85,7 @@ func (all *statements) of(template string) *statement {
 		return s
 	}
 	template = strings.Clone(template) // it may be a part of a far longer text
-	s := &statement{template: template, credit: firstCredit}
-	s.counts.SQL = template
-	s.totals = &all.totals
+	s := newStatement(template, &all.totals)
 	all.byTemplate.Add(template, s)
 	all.bytes += bytesPerStatement + len(template)
 	for all.bytes > maxStatementsBytes {
@@ -134,11 +134,25 @@ type statement struct {
 	wasAccepted atomic.Bool   // at any time
 	isAnalyzing atomic.Bool
 
+	timing, splitting, widening budget
+
 	mu       sync.Mutex // guards following
 	counts   Statement
 	credit   time.Duration
 	spentAt  time.Time     // when the credit was used up
 	duration time.Duration // of the query on a miss, as a moving average
+}
+
+func newStatement(template string, sums *totals) *statement {
+	return &statement{template: template, totals: sums, counts: Statement{SQL: template}, credit: firstCredit}
+}
+
+func (s *statement) describe() Statement {
+	s.mu.Lock()
+	counts := s.counts
+	s.mu.Unlock()
+	counts.Hint = s.hint(counts)
+	return counts
 }
 
 // admits reports whether a miss of a key is to be loaded into the cache. A key is in hex.
@@ -161,16 +175,21 @@ func (s *statement) queryTime() time.Duration {
 const typicalQueryTime = 200 * time.Microsecond
 
 // countHit counts a hit whose lookup has taken some time. A hit of a key that is not admitted says
-// nothing of the future, because its misses are not counted. One that is verified saves no time.
-func (s *statement) countHit(isAdmitted, isVerified bool, took time.Duration) {
+// nothing of the future, because its misses are not counted. One that takes a query saves no time.
+func (s *statement) countHit(isAdmitted, takesQuery bool, took time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	saved := cmp.Or(s.duration, typicalQueryTime)
 	s.counts.Hits++
 	s.totals.hits.Add(1)
-	if !isVerified {
+	if !takesQuery {
 		s.counts.Saved += saved
 		s.totals.saved.Add(int64(saved))
+	}
+	if v := s.verdict.Load(); v != nil {
+		for _, t := range v.tables {
+			t.saved.Add(int64(saved))
+		}
 	}
 	s.counts.Reason = ""
 	if isAdmitted {

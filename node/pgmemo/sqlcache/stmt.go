@@ -12,7 +12,7 @@ import (
 // so that the program gets its errors.
 func (cn *conn) PrepareContext(ctx context.Context, query string) (driver.Stmt, error) {
 	text := sqltext.Parse(query)
-	definitions := cn.cache.results.Definitions()
+	definitions := cn.cache.definitions()
 	base, err := cn.base.PrepareContext(ctx, query)
 	if err != nil || !text.IsQuery { // lib/pq begins a COPY here
 		cn.leaveClean()

@@ -12,7 +12,7 @@ import (
 )
 
 // verify runs a query that has hit, and returns the database's rows.
-func (q *call) verify(ctx context.Context, cached *result) (driver.Rows, error) {
+func (q *call) verify(ctx context.Context, cached hit) (driver.Rows, error) {
 	rows, err := q.read()
 	if err != nil {
 		return nil, err
@@ -33,6 +33,9 @@ func (q *call) verify(ctx context.Context, cached *result) (driver.Rows, error) 
 		s.counts.Races++
 	}
 	s.mu.Unlock()
+	if isEqual && q.verdict.query.List != nil { // the order of its rows must not depend on chance
+		return &bufferedRows{result: cached.result}, nil
+	}
 	if isWrong {
 		now := time.Now()
 		q.cache.wrongResultAt.Store(&now)
@@ -43,16 +46,16 @@ func (q *call) verify(ctx context.Context, cached *result) (driver.Rows, error) 
 	return rows, nil
 }
 
-// survivesPoll reports whether a result is still served after a poll. If a write had caused a
-// difference, it would not be.
-func (q *call) survivesPoll(ctx context.Context, cached *result) bool {
+// survivesPoll reports whether a result is still served after a poll. If a write or the clock had
+// caused a difference, it would not be.
+func (q *call) survivesPoll(ctx context.Context, cached hit) bool {
 	ctx, cancel := context.WithTimeout(ctx, q.cache.cfg.WriteTimeout)
 	defer cancel()
 	if q.cache.results.Await(ctx, local.Compare) != nil {
 		return false
 	}
-	again, err := q.get(ctx)
-	return err == nil && again == cached
+	again, err := q.layout.get(ctx)
+	return err == nil && slices.Equal(again.entries, cached.entries)
 }
 
 // sortedRows returns a text for each row, and then the names of the columns. The order of rows

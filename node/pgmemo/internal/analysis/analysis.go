@@ -11,7 +11,7 @@
 //	record.go    what polls must know of an analysis
 //	catalog.go   what the catalog says of the objects in a tree; its query is catalog.sql
 //	refusal.go   what is refused
-//	effects.go   what a refused query may change
+//	effects.go   what a refused query or a write may change; see also tables.sql
 //	scans.go     which rows of each table can affect the result
 //	values.go    the values that a condition allows for a column
 //	columns.go   which columns of each table can affect the result
@@ -19,6 +19,8 @@
 //	reads.go     the keys and the columns of each scan
 //	lookups.go   the queries that find the values of joins
 //	separable.go the arrays whose elements have independent results
+//	list.go      the lists whose results can be cached by value
+//	clock.go     the times that are only compared with columns
 //	selftest.go  queries with known results
 package analysis
 
@@ -52,6 +54,9 @@ type Query struct {
 	// element that each row belongs to. If a Column has such an array as its values, only table rows
 	// with one element in it can affect the result rows of that element.
 	Separable []int
+
+	List   *List // or nil
+	Clocks []Clock
 
 	// HasRowSecurity says that a table has row security, from which the query's roles are exempt.
 	HasRowSecurity bool
@@ -95,6 +100,8 @@ type statement struct {
 	settings  string // see Session
 	role      uint32
 	path      []string // the schemas in which a new object could hide one of the query's
+
+	allowsServerTime bool // see Request
 }
 
 // Request is a query to analyze.
@@ -103,6 +110,9 @@ type Request struct {
 	Settings string // of the connection's Session
 	IsTagged bool   // values with cluster tags will depend on it: see sql/tagged.sql
 	GivesUp  bool   // if a table stays locked
+
+	// AllowsServerTime says that the caller keeps a result only within the Boundaries of now().
+	AllowsServerTime bool
 
 	// BeforeRecord gets the query's ID. Any DDL that outdates the result invalidates the tag of
 	// that ID after the last such call.
@@ -145,6 +155,7 @@ func analyzeOnce(ctx context.Context, conn *pgx.Conn, r Request) (*Query, error)
 	if s.settings != r.Settings {
 		return nil, ErrSessionChanged
 	}
+	s.allowsServerTime = r.AllowsServerTime
 	c, err := s.check(ctx, conn)
 	if err != nil {
 		return nil, err
@@ -269,5 +280,7 @@ func (s *statement) describe(c *catalog) *Query {
 		l.SQL = l.sql()
 	}
 	q.Lookups = ls.all
+	q.Clocks = c.findClocks(s.tree, scans, q.Reads)
+	q.List = findList(c, s.tree, &q, scans)
 	return &q
 }

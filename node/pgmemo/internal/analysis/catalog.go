@@ -48,6 +48,7 @@ type relation struct {
 	Spec           spec
 	Columns        map[int]column    // see p2pcache.key_columns, also for the numbers
 	Uniques        [][]int           // the columns of each unique index
+	IndexedFirst   []int             // the first column of each index that has all rows
 	Attributes     map[int]attribute // all columns, by number
 	KnownMasks     []int64           // those of the shapes that are recorded already
 

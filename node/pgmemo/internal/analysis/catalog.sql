@@ -25,6 +25,8 @@ SELECT jsonb_build_object(
   'knownMasks', p2pcache.masks_of(p2pcache.root_of(c.oid)),
   'uniques', (SELECT jsonb_agg((indkey::int2[])[0:indnkeyatts - 1]) FROM pg_index
     WHERE indrelid = c.oid AND indisunique AND indpred IS NULL),
+  'indexedFirst', (SELECT jsonb_agg(indkey[0]) FROM pg_index
+    WHERE indrelid = c.oid AND indisvalid AND indpred IS NULL),
   'columns', (SELECT jsonb_object_agg(number, jsonb_build_object(
       'name', name, 'kind', kind,
       'isWatched', spec->'columns' ? name AND spec->'forms'->>name IS NOT DISTINCT FROM form

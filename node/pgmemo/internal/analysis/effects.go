@@ -2,6 +2,8 @@ package analysis
 
 import (
 	"context"
+	_ "embed"
+	"encoding/json"
 
 	"github.com/jackc/pgx/v5"
 
@@ -86,10 +88,31 @@ const indirectCallsSQL = `SELECT EXISTS (
   WHERE tree ~ (SELECT ':funcid (' || string_agg(oid::text, '|') || ') ' FROM pg_proc
     WHERE proname IN ('set_config', 'query_to_xml', 'pg_advisory_lock', 'pg_try_advisory_lock')))`
 
-// HasIndirectCalls reports whether some query could have an effect although its text names only
-// built-in functions that have none: through a view, a policy, an operator, a cast, a domain, or a
-// user's function with a built-in name.
-func HasIndirectCalls(ctx context.Context, conn *pgx.Conn) (bool, error) {
-	found, err := transact(ctx, conn, commit, indirectCallsSQL)
-	return string(found) != "f", err
+//go:embed tables.sql
+var tablesSQL string
+
+// Survey says what statements may do beyond what their texts show.
+type Survey struct {
+	// IsClear is false if some query could have an effect although its text names only built-in
+	// functions that have none: through a view, a policy, an operator, a cast, a domain, or a user's
+	// function with a built-in name.
+	IsClear bool
+
+	Tables map[string]Table // by name, without the schema
+}
+
+// Table says what a write of a table may do, including its cascades and its partitions.
+type Table struct {
+	RunsCode       bool // that of a user, as in a trigger, a rule or a default
+	ReachesWatched bool
+	Watched        string // its name in SQL if it is watched itself
+}
+
+// TakeSurvey reads the whole catalog.
+func TakeSurvey(ctx context.Context, conn *pgx.Conn) (s Survey, _ error) {
+	found, err := transact(ctx, conn, commit, "SELECT json_build_object('isClear', NOT ("+indirectCallsSQL+"), 'tables', (\n"+tablesSQL+"))")
+	if err == nil {
+		err = json.Unmarshal(found, &s)
+	}
+	return s, err
 }

@@ -141,7 +141,7 @@ func (s *scanner) valuesInRows(known facts, in scope, v variable, kind Kind) []V
 			inView := scope{views: append(slices.Clip(in.views), oid), resolving: in.resolving}
 			return s.valuesOfOutput(subquery{in: inView.inside(item(view, 1), used), outputs: allowed}, v.column, kind)
 		}
-		return s.valuesInTable(scan{oid, allowed, used}, in, v)
+		return s.valuesInTable(scan{relation: oid, allowed: allowed, used: used}, in, v)
 	}
 	return nil
 }

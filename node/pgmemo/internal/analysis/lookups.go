@@ -33,7 +33,7 @@ type Input struct {
 }
 
 func (l *Lookup) sql() string {
-	var key, outputs, conditions []string
+	var key, outputs []string
 	for _, c := range l.Source.Keys[0].Columns {
 		key = append(key, l.relation.Columns[c.number].TextSQL)
 	}
@@ -41,8 +41,14 @@ func (l *Lookup) sql() string {
 		name, text := l.relation.attributeOf(c.number).Identifier, l.relation.Columns[c.number].TextSQL
 		outputs = append(outputs, fmt.Sprintf("CASE WHEN r.%s IS NOT NULL THEN pg_catalog.concat(%s) END", name, text))
 	}
+	return fmt.Sprintf("SELECT pg_catalog.concat_ws(',', %s), %s FROM %s r WHERE %s",
+		strings.Join(key, ", "), strings.Join(outputs, ", "), l.relation.QualifiedName, strings.Join(l.conditions(1), " AND "))
+}
+
+// conditions returns those for the rows r. The parameters of the Inputs begin with a number.
+func (l *Lookup) conditions(first int) (conditions []string) {
 	for i, input := range l.Inputs {
-		conditions = append(conditions, l.condition(input, i+1))
+		conditions = append(conditions, l.condition(input, first+i))
 	}
 	for _, test := range l.nullTests {
 		operator := " IS NOT NULL"
@@ -51,8 +57,7 @@ func (l *Lookup) sql() string {
 		}
 		conditions = append(conditions, "r."+l.relation.attributeOf(test.column).Identifier+operator)
 	}
-	return fmt.Sprintf("SELECT pg_catalog.concat_ws(',', %s), %s FROM %s r WHERE %s",
-		strings.Join(key, ", "), strings.Join(outputs, ", "), l.relation.QualifiedName, strings.Join(conditions, " AND "))
+	return conditions
 }
 
 // parameterTypes has no type for the kinds whose parameters take that of their column.
@@ -112,9 +117,19 @@ func (ls *lookups) lookupOf(j *join) *Lookup {
 	key := &l.Source.Keys[0]
 	ls.resolve(key)
 
+	l.setInputs(*key, j.scan)
+	if i := slices.IndexFunc(ls.all, l.hasSameRows); i >= 0 {
+		return ls.all[i]
+	}
+	ls.all = append(ls.all, l)
+	return l
+}
+
+// setInputs takes a key whose joins have their Lookups, and the other facts of its scan.
+func (l *Lookup) setInputs(key Key, s scan) {
 	// The other conditions need not be watched, because the shape has their columns.
 	columns := slices.Clone(key.Columns)
-	for _, c := range l.relation.restricted(j.allowed) {
+	for _, c := range l.relation.restricted(s.allowed) {
 		if !key.covers([]int{c.number}) && !c.isJoined() && l.relation.attributeOf(c.number).IsReadable {
 			columns = append(columns, c)
 		}
@@ -123,12 +138,6 @@ func (ls *lookups) lookupOf(j *join) *Lookup {
 		isArray := len(c.Values) > 1 || c.Values[0].IsArray || c.isJoined()
 		l.Inputs = append(l.Inputs, Input{Column: c, IsArray: isArray})
 	}
-
-	if i := slices.IndexFunc(ls.all, l.hasSameRows); i >= 0 {
-		return ls.all[i]
-	}
-	ls.all = append(ls.all, l)
-	return l
 }
 
 func (l *Lookup) hasSameRows(other *Lookup) bool {

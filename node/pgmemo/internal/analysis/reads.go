@@ -286,3 +286,11 @@ func compareKeys(a, b Key) int {
 	}
 	return 1
 }
+
+// Hint returns the statement that would give a read a key, or "".
+func (r Read) Hint() string {
+	if len(r.Keys) > 0 || r.Unwatched == "" {
+		return ""
+	}
+	return fmt.Sprintf("SELECT p2pcache.watch(%s, %s)", Literal(r.Table), Literal(r.Unwatched))
+}

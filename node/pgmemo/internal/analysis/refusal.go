@@ -117,10 +117,27 @@ func (c *catalog) refuseRowSecurity(ctx context.Context, conn *pgx.Conn, s *stat
 }
 
 // refuseCode returns a reason if the result depends on more than the rows of tables.
-func (c *catalog) refuseCode(s *statement) (reason string) {
+func (c *catalog) refuseCode(s *statement) string {
+	hasServerTime := false
+	reason := c.refuseNodes(s, func(n *nodetree.Node) bool {
+		isExempt := s.allowsServerTime && c.serverTimeType(n) != 0
+		hasServerTime = hasServerTime || isExempt
+		return isExempt
+	})
+	if reason != "" || !hasServerTime {
+		return reason
+	}
+	isCompared := comparedTimes(findScans(c, s.tree)) // that needs a tree without unknown nodes
+	return c.refuseNodes(s, func(n *nodetree.Node) bool { return isCompared[n] })
+}
+
+func (c *catalog) refuseNodes(s *statement, isExempt func(*nodetree.Node) bool) (reason string) {
 	hasClockLiteral := clockLiteral.MatchString(s.sql)
 	for _, tree := range c.trees {
 		tree.Walk(func(n *nodetree.Node) bool {
+			if isExempt(n) {
+				return false
+			}
 			if hasClockLiteral && n.Kind() == "CONST" && !n.Is("constisnull") && c.isTime(n.OID("consttype")) {
 				reason = cmp.Or(reason, "a literal such as 'now' depends on the current time; pass the time as an argument that is part of the key")
 			}

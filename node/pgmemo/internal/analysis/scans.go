@@ -39,6 +39,8 @@ type scan struct {
 	relation uint32
 	allowed  map[int][]Value // by the number of a column
 	used     columnSet
+
+	comparisons []comparison // with the clock
 }
 
 // variable is a column of an entry in the range table of a query. A negative number stands for
@@ -250,7 +252,7 @@ func (s *scanner) entry(entry *nodetree.Node, index int, in scope, known facts) 
 	case entry.Int("rtekind") != relationEntry:
 		s.expression(entry, in, known)
 	case s.catalog.relations[oid].view == nil:
-		s.scans = append(s.scans, scan{oid, allowed, s.usedColumns(in, index)})
+		s.scans = append(s.scans, scan{oid, allowed, s.usedColumns(in, index), s.comparisons(in, index, s.catalog.relations[oid])})
 	case !slices.Contains(in.views, oid): // in version 15, a view has two entries for itself
 		inView := scope{views: append(slices.Clip(in.views), oid)}
 		for _, q := range s.catalog.relations[oid].view.Children() {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
@@ -110,4 +111,13 @@ func transact(ctx context.Context, conn *pgx.Conn, end, sql string, args ...any)
 		return nil, err
 	}
 	return results[3].Rows[0][0], nil
+}
+
+// Literal quotes a text for SQL, whatever standard_conforming_strings is.
+func Literal(text string) string {
+	quoted := "'" + strings.NewReplacer(`'`, `''`, `\`, `\\`).Replace(text) + "'"
+	if strings.Contains(text, `\`) {
+		return "E" + quoted
+	}
+	return quoted
 }

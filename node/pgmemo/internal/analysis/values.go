@@ -154,11 +154,11 @@ func (s *scanner) isEquality(op *nodetree.Node) bool {
 	oid, collation := op.OID("opfuncid"), op.OID("inputcollid")
 	f, isKnown := s.catalog.functions[oid]
 	isCitext := isKnown && f.IsNative && f.Name == "citext_eq"
-	return (isCitext || s.isBuiltIn(oid, equalityFunction)) && (collation == 0 || s.catalog.collations[collation])
+	return (isCitext || s.catalog.isBuiltIn(oid, equalityFunction)) && (collation == 0 || s.catalog.collations[collation])
 }
 
-func (s *scanner) isBuiltIn(oid uint32, name *regexp.Regexp) bool {
-	f, ok := s.catalog.functions[oid]
+func (c *catalog) isBuiltIn(oid uint32, name *regexp.Regexp) bool {
+	f, ok := c.functions[oid]
 	return ok && oid < firstUserOID && name.MatchString(f.Name)
 }
 
@@ -174,7 +174,7 @@ func (s *scanner) withoutCasts(expr *nodetree.Node) *nodetree.Node {
 		}
 	case kind == "COERCETODOMAIN":
 		return s.withoutCasts(expr.Field("arg"))
-	case kind == "FUNCEXPR" && len(args) == 1 && s.isBuiltIn(expr.OID("funcid"), integerCast):
+	case kind == "FUNCEXPR" && len(args) == 1 && s.catalog.isBuiltIn(expr.OID("funcid"), integerCast):
 		if inner := s.withoutCasts(args[0]); s.kindOfLeaf(inner) == Integer {
 			return inner
 		}
@@ -199,7 +199,7 @@ func (s *scanner) kindOfLeaf(expr *nodetree.Node) Kind {
 
 // argumentOfLower returns that of a call of lower for a text in the default collation, or nil.
 func (s *scanner) argumentOfLower(expr *nodetree.Node) *nodetree.Node {
-	if expr.Kind() != "FUNCEXPR" || !s.isBuiltIn(expr.OID("funcid"), lowerFunction) || expr.OID("inputcollid") != defaultCollation {
+	if expr.Kind() != "FUNCEXPR" || !s.catalog.isBuiltIn(expr.OID("funcid"), lowerFunction) || expr.OID("inputcollid") != defaultCollation {
 		return nil
 	}
 	if arg := s.withoutCasts(item(expr.Field("args"), 1)); s.kindOfLeaf(arg) == Text {
@@ -277,7 +277,7 @@ func (s *scanner) unnested(v variable, in scope) []Value {
 }
 
 func (s *scanner) resultsOfUnnest(call *nodetree.Node, in scope) []Value {
-	if call.Kind() != "FUNCEXPR" || !s.isBuiltIn(call.OID("funcid"), unnestFunction) {
+	if call.Kind() != "FUNCEXPR" || !s.catalog.isBuiltIn(call.OID("funcid"), unnestFunction) {
 		return nil
 	}
 	return s.elements(nil, in, item(call.Field("args"), 1))

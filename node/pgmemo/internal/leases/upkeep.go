@@ -114,7 +114,7 @@ func (l *List) noteContact(to Instance, err error) {
 	}
 	c.err = err
 	if isProblem := c.isProblem(); isProblem && !c.isLogged {
-		l.cfg.Log.Warn().Str("member", to.Member).Err(err).
+		l.cfg.Log.Warn().Str("member", to.Member).Err(err).Str("remedy", l.Remedy()).
 			Msg("cannot reach an instance of the SQL cache; it has lost its lease, and polls the database for each hit")
 	}
 	c.isLogged = c.isProblem()
@@ -221,4 +221,12 @@ func (l *List) Trouble() (t Trouble) {
 	slices.Sort(t.Unreachable)
 	slices.Sort(t.Objectors)
 	return t
+}
+
+// Remedy says what to do about Trouble.
+func (l *List) Remedy() string {
+	if l.cfg.Address == "" {
+		return "give all instances the same secret in P2PCACHE_SECRET_FILE; once they form a cluster, they share their results, and most hits need no poll"
+	}
+	return "check that all instances on this database are running, have the same secret, have joined one cluster, and can reach each other"
 }

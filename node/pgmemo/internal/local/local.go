@@ -206,6 +206,9 @@ type Load struct {
 // BeginLoad must be called before the query, and before anything that its tags are derived from.
 func (c *Cache) BeginLoad() *Load { return &Load{store: c.store, mark: c.store.now()} }
 
+// Fork returns a Load without tags that has begun together with l, for a part of its result.
+func (l *Load) Fork() *Load { return &Load{store: l.store, mark: l.mark} }
+
 // Depend adds tags, by their names in p2pcache.news_after.
 func (l *Load) Depend(tags ...string) {
 	for _, tag := range tags {

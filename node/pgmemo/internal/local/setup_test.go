@@ -79,7 +79,15 @@ func newWorld(t *testing.T, count int, edit ...func(*local.Config)) *world {
 	return w
 }
 
-func (w *world) settle() { time.Sleep(5 * time.Second) }
+// settle lets some seconds pass, in which each instance polls now and then.
+func (w *world) settle() {
+	for range 5 {
+		for _, i := range w.instances {
+			i.Refresh()
+		}
+		time.Sleep(time.Second)
+	}
+}
 
 func (w *world) travel() { time.Sleep(rand.N(w.maxDelay)) }
 

@@ -5,6 +5,7 @@ package tracking
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
@@ -46,7 +47,35 @@ type Query struct {
 	SQL      string
 	Args     []any
 	IsReload bool // the last result was invalidated; this is for the statistics
+	IsPart   bool // of a query that was tracked already, and so is in the statistics
+
+	// Analysis is the one on which the caller relies. If it is no longer the valid one, Track fails
+	// with ErrNotAnalyzed. It is nil for a Load of package memo.
+	Analysis *analysis.Query
+
+	// Times is nil, or has a value for each of the analysis's Clocks. One without a zone is in UTC. The
+	// zero Time needs no window. Zone is the session's TimeZone.
+	Times []time.Time
+	Zone  string
 }
+
+// Tracked is the result of Track.
+type Tracked struct {
+	// A statement that was prepared before some DDL may still mean the former objects. So the caller
+	// must have the query parsed again whenever the Comment is a new one. It may append that to it.
+	Comment string
+
+	// The result is the same while each of the Times is within its window. WindowsErr says why these
+	// are unknown.
+	Windows    []Window
+	WindowsErr error
+}
+
+// Window is a range of times, in microseconds since 1970. It includes both ends.
+type Window struct{ First, Last int64 }
+
+// Contains reports whether w has all times of another window.
+func (w Window) Contains(other Window) bool { return w.First <= other.First && other.Last <= w.Last }
 
 // Write is what a connection may have committed.
 type Write struct {
@@ -75,20 +104,17 @@ type Tracker interface {
 	// Analyze analyzes a query for Track, unless it has a valid analysis. load is as in Query, and
 	// the two kinds of loads have separate analyses. If the query cannot be cached, the error is an
 	// *analysis.Refusal.
-	Analyze(ctx context.Context, load *local.Load, sql string) error
+	Analyze(ctx context.Context, load *local.Load, sql string) (*analysis.Query, error)
 
-	// IsAnalyzed reports whether Analyze would return nil at once.
-	IsAnalyzed(ctx context.Context, load *local.Load, sql string) bool
+	// Analysis returns what Analyze would return at once, or nil.
+	Analysis(ctx context.Context, load *local.Load, sql string) *analysis.Query
 
 	// Track makes a load depend on what a query reads. The caller must run the query afterwards,
 	// with a new snapshot, on a connection with a session that CheckSession accepts.
-	//
-	// A statement that was prepared before some DDL may still mean the former objects. So the caller
-	// must have the query parsed again whenever the comment is a new one. It may append that to it.
-	Track(ctx context.Context, q Query) (comment string, _ error)
+	Track(ctx context.Context, q Query) (Tracked, error)
 
-	// HasIndirectCalls calls analysis.HasIndirectCalls.
-	HasIndirectCalls(ctx context.Context) (bool, error)
+	// Survey calls analysis.TakeSurvey.
+	Survey(ctx context.Context) (analysis.Survey, error)
 
 	// Confirm returns nil once no instance serves a result, and no member a value, that lacks a
 	// write. It compares the catalog only if the effect is analysis.Anything.

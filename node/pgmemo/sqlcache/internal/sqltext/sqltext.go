@@ -42,11 +42,19 @@ type Text struct {
 	Locks       bool // it calls a function for advisory locks
 	HasTable    bool // it is a query with FROM or TABLE
 
+	// Target is the table of a single INSERT, UPDATE or DELETE, without its schema. It is empty if the
+	// text itself may change anything else.
+	Target string
+
+	// Hints has those comments around a query that can matter, which the Template lacks.
+	Hints string
+
 	// Template is a query with parameters in place of literals and lists, and without the semicolons
 	// at its end. See Arguments.
 	Template string
 	params   int   // of the query itself
 	added    []any // the values of the replacements
+	moved    []int // the numbers of the parameters that are in lists, sorted
 }
 
 // statement has the tokens of one statement.
@@ -80,8 +88,12 @@ func Parse(sql string) Text {
 		t.Deallocates = t.Deallocates || s.is(0, "deallocate") || (s.is(0, "discard") && s.is(1, "all"))
 	}
 	t.DirectEffect = t.Effect
-	if len(statements) == 1 && statements[0].onlyReads() {
+	switch {
+	case len(statements) != 1:
+	case statements[0].onlyReads():
 		t.describeQuery(statements[0])
+	case t.Effect == analysis.Writes:
+		t.Target = statements[0].target()
 	}
 	return t
 }
@@ -89,6 +101,7 @@ func Parse(sql string) Text {
 func (t *Text) describeQuery(s statement) {
 	t.HasTable = s.has(tableWords)
 	t.setTemplate(s)
+	t.Hints = hintsIn(s.sql[:s.tokens[0].start]) + hintsIn(s.sql[s.tokens[len(s.tokens)-1].end:])
 	takesLock := false
 	for i := range s.tokens {
 		t.LocksRows = t.LocksRows || s.isLockStrength(i)

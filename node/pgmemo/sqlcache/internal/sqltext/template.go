@@ -32,6 +32,9 @@ func (t *Text) Arguments(args []any) (_ []any, ok bool) {
 	if len(args) != t.params {
 		return nil, false
 	}
+	if t.added == nil {
+		return args, true
+	}
 	type moved struct{}
 	all := slices.Clone(args)
 	for _, value := range t.added {
@@ -46,6 +49,41 @@ func (t *Text) Arguments(args []any) (_ []any, ok bool) {
 		all = append(all, value)
 	}
 	return slices.DeleteFunc(all, func(v any) bool { return v == moved{} }), true
+}
+
+// IsInList reports whether the query's parameter with a number is a part of an IN list.
+func (t *Text) IsInList(number int) bool {
+	_, found := slices.BinarySearch(t.moved, number)
+	return found
+}
+
+// IsAdded reports whether the Template's parameter with a number replaces a literal or an IN list.
+func (t *Text) IsAdded(number int) bool { return number > t.params-len(t.moved) }
+
+// WithoutList replaces "= ANY ($number)" in a Template by "IS NOT NULL", and closes the gap in the
+// numbers. It fails if the parameter is used in another way.
+func WithoutList(template string, number int) (_ string, ok bool) {
+	s := statement{template, tokenize(template, nil)}
+	var wider strings.Builder
+	copied := 0
+	for i := range s.tokens {
+		first, last, text := i, i, "$"+strconv.Itoa(s.paramNumber(i)-1)
+		if s.paramNumber(i) < number {
+			continue
+		}
+		if s.paramNumber(i) == number {
+			first, last, text = i-3, i+1, " IS NOT NULL "
+			if s.is(i+1, ":") && s.is(i+2, ":") && s.is(i+4, "[") && s.is(i+5, "]") {
+				last = i + 6
+			}
+			if !s.is(first, "=") || !s.is(i-2, "any") || !s.is(i-1, "(") || !s.is(last, ")") {
+				return "", false
+			}
+		}
+		wider.WriteString(template[copied:s.tokens[first].start] + text)
+		copied = s.tokens[last].end
+	}
+	return wider.String() + template[copied:], true
 }
 
 // setTemplate sets the Template of a query, and what Arguments needs.
@@ -65,6 +103,7 @@ func (t *Text) setTemplate(s statement) {
 		moved = append(moved, numbers...)
 	}
 	slices.Sort(moved)
+	t.moved = moved
 
 	var template strings.Builder
 	replace := func(first, last int, text string) {

@@ -116,9 +116,9 @@ func skipSpace(sql string, at int) int {
 		at = skipWhile(sql, at, func(c byte) bool { return c == ' ' || ('\t' <= c && c <= '\r') })
 		switch {
 		case strings.HasPrefix(sql[at:], "--"):
-			at = skipWhile(sql, at, func(c byte) bool { return c != '\n' && c != '\r' })
+			at = endOfLine(sql, at)
 		case strings.HasPrefix(sql[at:], "/*"):
-			at = endOfComment(sql, at)
+			at, _ = endOfComment(sql, at)
 		default:
 			return at
 		}
@@ -126,7 +126,7 @@ func skipSpace(sql string, at int) int {
 }
 
 // endOfComment allows for nested comments.
-func endOfComment(sql string, at int) int {
+func endOfComment(sql string, at int) (end int, isComplete bool) {
 	for depth := 0; at < len(sql); {
 		switch {
 		case strings.HasPrefix(sql[at:], "/*"):
@@ -139,10 +139,34 @@ func endOfComment(sql string, at int) int {
 			at++
 		}
 		if depth == 0 {
-			break
+			return at, true
 		}
 	}
-	return at
+	return at, false
+}
+
+// hintsIn returns the planner hints in a text without a statement, and a comment that the server
+// refuses because it does not end.
+func hintsIn(sql string) string {
+	var hints strings.Builder
+	for at := 0; at < len(sql); {
+		end, isComplete := at+1, true
+		switch {
+		case strings.HasPrefix(sql[at:], "--"):
+			end = endOfLine(sql, at)
+		case strings.HasPrefix(sql[at:], "/*"):
+			end, isComplete = endOfComment(sql, at)
+		}
+		if !isComplete || strings.Contains(sql[at:end], "/*+") {
+			hints.WriteString(sql[at:end])
+		}
+		at = end
+	}
+	return hints.String()
+}
+
+func endOfLine(sql string, at int) int {
+	return skipWhile(sql, at, func(c byte) bool { return c != '\n' && c != '\r' })
 }
 
 func skipWhile(sql string, at int, holds func(byte) bool) int {
