@@ -19,7 +19,7 @@ const generatedSchema = `-- Code generated from the files in node/pgmemo/sql. DO
 DO $install$
 DECLARE
   revision constant int := 3;
-  source constant text := '736020c11bc4c056b06314e3fda2e2b6';
+  source constant text := 'a8c3d3fb45aecff0a45f90b131303e4c';
   installed jsonb; -- see p2pcache.mark_installed
   old_tables oid[];
   had_release5_polls bool;
@@ -605,7 +605,8 @@ $$;
 -- operation, because PL/pgSQL prepares each condition again in each transaction.
 --
 -- The code of an operation sets the variable changed to the keys of a row of p2pcache.changes. It
--- leaves that null for all rows, and returns if nothing has changed.
+-- leaves that null for all rows, and returns if nothing has changed. Each expression costs a
+-- microsecond or two, so the code may exit the block find_keys as soon as changed is final.
 --
 -- It must never fail a writer: if a watched column was renamed or dropped, it invalidates all rows.
 -- Only reads are in its exception blocks, because a write there would take a transaction id for
@@ -637,13 +638,16 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- The PL/pgSQL that handles an update of one row in a single query. It fails for any other number.
+-- If the table needs a greater width, the planner reduces the result to null.
 CREATE OR REPLACE FUNCTION p2pcache.code_for_one_pair(spec jsonb, width int) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT format($code$
-        SELECT ARRAY[%1$s, o."#keys", n."#keys"] INTO STRICT changed
+        SELECT CASE WHEN %5$s THEN ARRAY[%1$s, o."#keys", n."#keys"] END INTO STRICT changed
         FROM (SELECT %2$s, r.* %3$s FROM old_rows r) o("#keys", %4$s),
           (SELECT %2$s, r.* %3$s FROM new_rows r) n("#keys", %4$s);$code$,
-    p2pcache.code_for_header(spec, mask), p2pcache.code_for_row_keys(spec), padding, names)
+    p2pcache.code_for_header(spec, mask), p2pcache.code_for_row_keys(spec), padding, names,
+    CASE width WHEN 61 THEN 'true'
+      ELSE $code$p2pcache.comparison_for(CASE WHEN false THEN o."#other" END) = 'none'$code$ END)
   FROM p2pcache.code_for_positions(width)
 $$;
 
@@ -697,21 +701,18 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Each session plans the queries that it runs, at a cost that grows with their width. So the first
--- one compares 20 columns, and only a wider table gets those for 61. The mask of such a table has
--- bit 62, and so 19 digits.
+-- one compares 20 columns, and only a wider table gets those for 61.
 --
 -- If the comparison fails, as it does for a virtual column, the change has its keys but no mask.
 CREATE OR REPLACE FUNCTION p2pcache.code_for_update(spec jsonb) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT format($code$
       BEGIN%s
-        IF changed[1][1] = '0' OR length(changed[1][1]) = 19 THEN
-          IF changed[1][1] <> '0' THEN%s
-          END IF;
-          IF changed[1][1] = '0' THEN
-            RETURN NULL;
-          END IF;
+        EXIT find_keys WHEN changed[1][1] <> '0';
+        IF changed IS NULL THEN%s
+          EXIT find_keys WHEN changed[1][1] <> '0';
         END IF;
+        RETURN NULL;
       EXCEPTION
       WHEN no_data_found THEN
         RETURN NULL;
@@ -738,58 +739,68 @@ CREATE OR REPLACE FUNCTION p2pcache.code_for_row_count() RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT $code$
       counter text := 'p2pcache.statement_of_' || TG_RELID::text;
-      statement text := extract(epoch FROM statement_timestamp())::text || ' ';
-      counted text := current_setting(counter, true);
-      earlier int := CASE WHEN starts_with(counted, statement)
-        THEN split_part(counted, ' ', 2)::int ELSE 0 END;
+      statement text := encode(timestamptz_send(statement_timestamp()), 'hex');
+      counted text;
+      earlier int; -- null for the first row
       shared text[];
     BEGIN
-      IF earlier > 200 THEN
-        shared := nullif(current_setting(counter || '_keys', true), '');
-        IF shared IS NULL THEN
-          RETURN NULL;
+      IF starts_with(current_setting(counter, true), statement) THEN
+        earlier := split_part(current_setting(counter), ' ', 2)::int;
+        IF earlier > 200 THEN
+          shared := nullif(current_setting(counter || '_keys', true), '');
+          IF shared IS NULL THEN
+            RETURN NULL;
+          END IF;
+        ELSE
+          counted := set_config(counter, statement || ' ' || (earlier + 1)::text, true);
+          IF earlier = 200 THEN
+            counted := set_config(counter || '_keys', '', true);
+          END IF;
         END IF;
       ELSE
-        counted := set_config(counter, statement || (earlier + 1)::text, true);
-        IF earlier = 200 THEN
-          counted := set_config(counter || '_keys', '', true);
-        END IF;
+        counted := set_config(counter, statement || ' 1', true);
       END IF;$code$
 $$;
 
--- If a column of the spec was dropped or renamed, all columns count as changed.
+-- If a column of the spec was dropped or renamed, all columns count as changed. Each assignment
+-- leaves changed with keys that cover the write, so an error in a later one needs no handling.
 CREATE OR REPLACE FUNCTION p2pcache.code_for_row(spec jsonb) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT format($code$
       DECLARE
-        r record;
+        r ALIAS FOR NEW;
+        old_keys text[];
       BEGIN
-        IF TG_OP <> 'INSERT' THEN
-          r := OLD;
+        IF TG_OP = 'INSERT' THEN
           changed := ARRAY[%1$s];
-        END IF;
-        IF TG_OP <> 'DELETE' THEN
-          r := NEW;
-          changed := changed || ARRAY[%1$s];
-        END IF;
-        IF earlier >= 200 THEN
-          changed := shared || changed;
-          changed := ARRAY[ARRAY[%2$s]];
-          IF changed = shared THEN
-            RETURN NULL;
-          END IF;
-          is_partial := '*' = ANY (changed);
-          counted := set_config(counter || '_keys',
-            CASE WHEN '*' <> ANY (changed) THEN changed::text ELSE '' END, true);
-        ELSIF TG_OP = 'UPDATE' THEN
+        ELSE
+          DECLARE
+            r ALIAS FOR OLD;
           BEGIN
-            changed := %3$s || changed;
-          EXCEPTION WHEN OTHERS THEN
-            NULL;
+            old_keys := %1$s;
           END;
+          IF TG_OP = 'DELETE' THEN
+            changed := ARRAY[old_keys];
+          ELSE
+            changed := ARRAY[old_keys, %1$s];
+            IF coalesce(earlier, 0) < 200 THEN
+              changed := %3$s || changed;
+              EXIT find_keys;
+            END IF;
+          END IF;
         END IF;
+        EXIT find_keys WHEN coalesce(earlier, 0) < 200;
+
+        changed := shared || changed;
+        changed := ARRAY[ARRAY[%2$s]];
+        IF changed = shared THEN
+          RETURN NULL;
+        END IF;
+        is_partial := '*' = ANY (changed);
+        counted := set_config(counter || '_keys',
+          CASE WHEN '*' <> ANY (changed) THEN changed::text ELSE '' END, true);
       EXCEPTION WHEN OTHERS THEN
-        changed := NULL;
+        NULL;
       END;$code$,
     p2pcache.code_for_row_keys(spec),
     string_agg(format($code$
@@ -801,6 +812,9 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- Creates or updates a trigger function, and returns its name.
+--
+-- The SET clauses are costly, but qualified names cannot take the place of the first one: the
+-- queries would be planned again whenever a writer changes its search_path.
 --
 -- The clock decides which writes prune, because random() and nextval have state that the writer
 -- could notice. A session keeps the plans of its first update. If that has many rows, JIT would
@@ -816,15 +830,18 @@ DECLARE
       mask int8;
       is_partial bool;
     %s
-      %s
+      <<find_keys>>
+      BEGIN%s
+        IF is_partial THEN
+          INSERT INTO p2pcache.changes (rel, keys) VALUES (TG_RELID, changed);
+          changed := NULL;
+        END IF;
+      END find_keys;
       INSERT INTO p2pcache.changes (rel, keys) VALUES (TG_RELID, changed);
-      IF is_partial THEN
-        INSERT INTO p2pcache.changes (rel) VALUES (TG_RELID);
-      END IF;
       IF date_part('microseconds', clock_timestamp())::int %% 997 = 0 THEN
         PERFORM p2pcache.prune_changes(5000);
       END IF;
-      RETURN NULL;
+      RETURN NEW; -- it is ignored, and unlike NULL needs no evaluation
     END $body$,
     CASE op WHEN 'row' THEN p2pcache.code_for_row_count() ELSE 'BEGIN' END,
     CASE op
