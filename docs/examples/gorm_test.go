@@ -28,6 +28,7 @@ func TestTheExampleWithGORMStartsWithOneCommand(t *testing.T) {
 	t.Run("both queries of a page hit on all members", l.cachesQueries)
 	t.Run("all members follow psql", l.followsPsql)
 	t.Run("a writer reads its writes", l.readsItsWrites)
+	t.Run("the dashboard has the queries of all members", l.hasDashboard)
 	t.Run("bad requests are refused", l.refusesBadRequests)
 	t.Run("SIGTERM leaves nothing behind", l.leavesNothing)
 }
@@ -69,6 +70,16 @@ func (l *library) readsItsWrites(t *testing.T) {
 			continue
 		}
 		l.allShow(t, title)
+	}
+}
+
+func (l *library) hasDashboard(t *testing.T) {
+	address := findAll(t, l.printed, `dashboard at http://(\S+)/,`, 1)[0]
+	password := findAll(t, l.printed, `the password (\S+)`, 1)[0]
+	request(t, "GET", "http://"+address+"/debug/sql", "", http.StatusUnauthorized)
+	page := fetch(t, "http://any:"+password+"@"+address+"/debug/sql")
+	if !strings.Contains(page, "authors") || strings.Contains(page, "silent") {
+		t.Errorf("got %s", page)
 	}
 }
 

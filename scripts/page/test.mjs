@@ -120,7 +120,7 @@ async function showsSQLCaches() {
     const real = window.fetch;
     window.stopPretending = () => { window.fetch = real; };
     window.fetch = async (path, options) => {
-      if (path === 'debug/sql') return Response.json({statements});
+      if (path === 'debug/sql') return Response.json({statements, hints: [`run SELECT p2pcache.watch('<b>', 'id')`]});
       const reply = await real(path, options);
       if (path !== 'debug/cluster') return reply;
       const doc = await reply.json(), own = doc.members.find(m => m.name === doc.self);
@@ -136,6 +136,7 @@ async function showsSQLCaches() {
   assert.equal(refused[0], `${hostile}Not cached: ${hostile}`);
   assert.equal(await page.evaluate(() => window.harmed), undefined);
   await look('light', 320);
+  assert.equal(await text('#sqlHints'), `Hint: run SELECT p2pcache.watch('<b>', 'id')`);
   await noFindings('SQL caches, 320 px');
   await look('light', 1360);
   await shoot('sql');

@@ -1,17 +1,18 @@
 // Command gorm is an ordinary GORM application whose queries are cached by package sqlcache. Only
-// this file knows of the cache: it watches the tables, and opens the database.
+// this file knows of the cache: it names the driver, and serves the dashboard.
 //
 // This starts three members and a PostgreSQL server of their own, and prints what to try:
 //
 //	docs/examples/gorm/run.sh
 //
 // With another server, run "gorm -db URL -migrate" once, and then start each member with -db and
-// the variables of node.ConfigFromEnv.
+// the variables that run.sh sets.
 package main
 
 import (
 	"context"
 	"database/sql"
+	"errors"
 	"flag"
 	"fmt"
 	"log/slog"
@@ -22,13 +23,11 @@ import (
 	"syscall"
 	"time"
 
-	_ "github.com/jackc/pgx/v5/stdlib" // the driver "pgx"
 	"gorm.io/driver/postgres"
 	"gorm.io/gorm"
 	"gorm.io/gorm/logger"
 
-	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/nodeadmin"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
 
@@ -46,7 +45,7 @@ type options struct {
 func main() {
 	var o options
 	flag.StringVar(&o.database, "db", "", "connection string; if empty, PGHOST and the like are used")
-	flag.BoolVar(&o.migrate, "migrate", false, "create and watch the tables, and exit")
+	flag.BoolVar(&o.migrate, "migrate", false, "create the tables, and exit")
 	flag.StringVar(&o.web, "web", "127.0.0.1:8080", "loopback address for requests, which need no authentication")
 	flag.Parse()
 
@@ -59,66 +58,38 @@ func main() {
 }
 
 func run(ctx context.Context, o options) error {
-	if o.migrate {
-		return migrate(ctx, o.database)
-	}
-	cfg, err := node.ConfigFromEnv()
+	pool, err := sql.Open("p2pcache", o.database) // in place of "pgx"
 	if err != nil {
 		return err
 	}
-	n, err := node.Start(ctx, cfg)
-	if err != nil {
-		return err
-	}
-	defer n.Leave(context.Background()) // hands off the entries; ctx has ended by then
-
-	starting, cancel := context.WithTimeout(ctx, startTimeout)
-	defer cancel()
-	cache, err := sqlcache.New(starting, n, o.database, sqlcache.Config{})
-	if err != nil {
-		return err
-	}
-	defer cache.Close()
-	pool := cache.Open() // in place of sql.Open("pgx", o.database)
 	defer pool.Close()
-	db, err := openGORM(pool)
-	if err != nil {
-		return err
-	}
-	return serve(ctx, n, cache, library{db}, o.web)
-}
-
-func openGORM(pool *sql.DB) (*gorm.DB, error) {
 	config := &gorm.Config{TranslateError: true, Logger: logger.Discard} // the callers log errors
-	return gorm.Open(postgres.New(postgres.Config{Conn: pool}), config)
-}
+	db, err := gorm.Open(postgres.New(postgres.Config{Conn: pool}), config)
+	if err != nil {
+		return err
+	}
+	if o.migrate {
+		return createTables(db.WithContext(ctx))
+	}
 
-// migrate is idempotent. The application's tables come first, so that watch_all finds them.
-func migrate(ctx context.Context, dsn string) error {
-	pool, err := sql.Open("pgx", dsn)
-	if err != nil {
-		return err
+	// Only the dashboard needs the cache. Queries work before it has started.
+	for began := time.Now(); sqlcache.Of(pool) == nil; time.Sleep(100 * time.Millisecond) {
+		if ctx.Err() != nil || time.Since(began) > startTimeout {
+			return errors.New("the SQL cache has not started")
+		}
 	}
-	defer pool.Close()
-	db, err := openGORM(pool)
-	if err != nil {
-		return err
-	}
-	if err := createTables(db.WithContext(ctx)); err != nil {
-		return err
-	}
-	_, err = pool.ExecContext(ctx, pgmemo.Schema+"SELECT p2pcache.watch_all()")
-	return err
+	return serve(ctx, sqlcache.Of(pool), library{db}, o.web)
 }
 
 // serve answers requests until ctx ends.
-func serve(ctx context.Context, n *node.Node, cache *sqlcache.Cache, l library, address string) error {
+func serve(ctx context.Context, cache *sqlcache.Cache, l library, address string) error {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /authors/{id}", l.showAuthor)
 	mux.HandleFunc("POST /authors/{id}/books", l.addBook)
 	mux.HandleFunc("GET /sqlcache", func(w http.ResponseWriter, r *http.Request) {
 		reply(w, r, map[string]any{"Stats": cache.Stats(), "Statements": cache.Statements()}, nil)
 	})
+	mux.Handle("/", nodeadmin.Handler(cache.Node()))
 	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return err
@@ -126,7 +97,7 @@ func serve(ctx context.Context, n *node.Node, cache *sqlcache.Cache, l library, 
 	server := &http.Server{Handler: mux, ReadHeaderTimeout: 5 * time.Second}
 	failed := make(chan error, 1)
 	go func() { failed <- server.Serve(listener) }()
-	fmt.Printf("ready web=%s gossip=%s\n", listener.Addr(), n.Self().GossipAddr)
+	fmt.Printf("ready web=%s gossip=%s\n", listener.Addr(), cache.Node().Self().GossipAddr)
 
 	select {
 	case err := <-failed:

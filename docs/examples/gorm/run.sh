@@ -38,14 +38,22 @@ EOF_TRY
   for i in "${!members[@]}"; do
     echo "  curl http://$(address_of "$i" web)/sqlcache"
   done
+  echo "Open the dashboard at http://$(address_of 0 web)/, with any name and the password $(cat "$dir/token")"
 }
+
+write_random() { (umask 077 && od -An -N32 -tx1 /dev/urandom | tr -d ' \n' >"$1"); }
 
 main() {
   read_arguments "$@"
   check_port GORM_PORT "$web_port"
+  export P2PCACHE_SQL_WATCH=all
   prepare
+  export P2PCACHE_SECRET_FILE=$dir/secret P2PCACHE_CLIENT_TOKEN_FILE=$dir/token
+  write_random "$P2PCACHE_SECRET_FILE"
+  write_random "$P2PCACHE_CLIENT_TOKEN_FILE"
   local i
   for ((i = 0; i < count; i++)); do
+    seed= # the members find each other through the database
     start_member "$i" -web "$(address "$web_port" "$i")"
   done
   announce

@@ -1,13 +1,14 @@
 // Package sqlcache caches the results of a program's PostgreSQL queries by wrapping its
 // [database/sql] driver. The program keeps its data layer, such as GORM, sqlx, ent or bun:
 //
-//	cache, err := sqlcache.New(ctx, n, dsn, sqlcache.Config{}) // after node.Start
-//	…
-//	defer cache.Close()
-//	db := cache.Open() // or sql.OpenDB(cache.Connector(base)), with a connector of pgx or lib/pq
+//	db, err := sql.Open("p2pcache", dsn)
 //
-// The database needs [github.com/p2pcache/p2pcache/node/pgmemo.Schema], and triggers on its tables:
-// run "SELECT p2pcache.watch_all()" after your migrations.
+// Importing the package registers that driver, which wraps pgx. [Wrap] makes one of lib/pq or with
+// a [Config], and [New] is for a program that has a node of its own.
+//
+// The database needs [github.com/p2pcache/p2pcache/node/pgmemo.Schema], and triggers on its tables.
+// The driver installs both if P2PCACHE_SQL_WATCH is "all". Several instances should have one secret
+// in P2PCACHE_SECRET_FILE, and then find each other through the database.
 //
 // # The promise
 //
@@ -20,8 +21,8 @@
 // No statement is refused. Whatever cannot be cached safely goes to the database: writes, locks,
 // volatile functions, unwatched tables, large results, and the queries of connections with another
 // role or with temporary tables. In a READ COMMITTED transaction, queries use the cache until the
-// first statement that cannot. Other isolation levels never do. [Cache.Statements] says why a
-// query is not cached.
+// first write, lock or error. Other isolation levels never do. [Cache.Statements] says why a query
+// is not cached, and what would help.
 //
 // The cache lowers the load on the database if less than about 30 % of the requests write. It makes
 // writes slower: each one fires triggers, and then waits until the other instances have invalidated
@@ -37,7 +38,7 @@
 // writes. They count the queries that were not cached by these reasons:
 //
 //   - not-analyzed: the text is new, or DDL has outdated its analysis.
-//   - refused: the result could change unnoticed, as with now() or an unwatched table.
+//   - refused: the result could change unnoticed, as with random() or an unwatched table.
 //   - transaction, connection, argument: its state, or its type or value, rules out the cache.
 //   - bypass: see [Bypass].
 //   - too-large, failed: the query has no result that can be cached.
@@ -49,13 +50,21 @@ package sqlcache
 
 // Files:
 //
+//	driver.go      the driver "p2pcache", Wrap and Of
+//	startup.go     how a driver's cache starts, and what its connections do until then
+//	member.go      the node of all drivers, and how it finds the others
+//	watch.go       P2PCACHE_SQL_WATCH
 //	cache.go       Cache, its Config, and the connector
 //	conn.go        a connection: the state of its transaction, and what it must confirm
 //	stmt.go        prepared statements
 //	query.go       the path of a query
+//	layout.go      the ways to cache a result
+//	clock.go       the layout for comparisons with a time
+//	lists.go       the layouts for lists
+//	pool.go        the connections of a pgxpool
 //	session.go     what a connection's results depend on
 //	drivers.go     how the wrapped drivers differ
-//	effects.go     whether a query that is not cached may have written
+//	effects.go     what a statement that is not cached may have changed
 //	key.go         the key of a result
 //	statements.go  what is known of each query, and whether caching it pays
 //	analyzer.go    analyses in the background
@@ -63,6 +72,7 @@ package sqlcache
 //	group.go       purges, and the node's group
 //	verify.go      how hits are compared with the database
 //	reasons.go     why a query is not cached
+//	hints.go       what would make the cache save more
 //	report.go      the totals, and what the node's statistics get
 //	rows.go        results as the program reads them
 //	scan.go        the destinations that only pgx can scan into

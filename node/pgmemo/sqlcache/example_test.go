@@ -9,26 +9,17 @@ import (
 
 	"github.com/lib/pq"
 
-	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
 
 // This example changes only how a program opens its database. It needs a table users (id int
-// PRIMARY KEY, name text), and a migration that has run pgmemo.Schema and
-// "SELECT p2pcache.watch_all()".
+// PRIMARY KEY, name text), and P2PCACHE_SQL_WATCH=all.
 func Example() {
 	ctx := context.Background()
-	n, err := node.New(node.Config{}) // in a cluster, call n.Join before sqlcache.New
+	db, err := sql.Open("p2pcache", os.Getenv("DATABASE_URL")) // pass it to GORM, sqlx, ent or bun
 	if err != nil {
 		log.Fatal(err)
 	}
-	defer n.Close()
-	cache, err := sqlcache.New(ctx, n, os.Getenv("DATABASE_URL"), sqlcache.Config{})
-	if err != nil {
-		log.Fatal(err)
-	}
-	defer cache.Close()
-	db := cache.Open() // pass it to GORM, sqlx, ent or bun, or use it directly
 	defer db.Close()
 
 	printName := func() {
@@ -46,20 +37,18 @@ func Example() {
 }
 
 // A program that uses lib/pq keeps it, and so the types of its values and errors.
-func ExampleCache_Connector() {
-	var cache *sqlcache.Cache // from New
-
-	base, err := pq.NewConnector(os.Getenv("DATABASE_URL"))
+func ExampleWrap() {
+	sql.Register("cached-pq", sqlcache.Wrap(&pq.Driver{}, sqlcache.Config{}))
+	db, err := sql.Open("cached-pq", os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}
-	db := sql.OpenDB(cache.Connector(base))
 	defer db.Close()
 }
 
 // This example lists the queries that go to the database, the most frequent first.
 func ExampleCache_Statements() {
-	var cache *sqlcache.Cache // from New
+	var cache *sqlcache.Cache // from Of or New
 
 	for _, s := range cache.Statements() {
 		if s.Reason != "" {
