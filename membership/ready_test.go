@@ -83,3 +83,24 @@ func TestReadyTrustsNoRefusalsInAnotherIPFamily(t *testing.T) {
 		t.Error("it is ready, although the query for IPv4 addresses may have failed")
 	}
 }
+
+func TestJoinOnceRemembersNoAddress(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(longestProbe) })
+		network := simnet.New(simnet.Config{})
+		c := start(t, memberAt(network, "10.0.0.1:7946"))
+		for _, addr := range []string{"10.0.0.2:7946", "10.0.0.1:7946", "name:7946"} {
+			if c.JoinOnce(deadline(t), addr) == nil || c.Ready() != nil {
+				t.Errorf("it has joined %s, or is not ready: %v", addr, c.Ready())
+			}
+		}
+		start(t, memberAt(network, "10.0.0.2:7946"))
+		time.Sleep(time.Minute)
+		if !c.IsAlone() {
+			t.Error("it has tried an address again")
+		}
+		if err := c.JoinOnce(deadline(t), "10.0.0.3:7946", "10.0.0.2:7946"); err != nil || c.IsAlone() {
+			t.Errorf("it has not joined: %v", err)
+		}
+	})
+}

@@ -18,7 +18,7 @@ usage: scripts/bench.sh [--quick] [--runs N] [--length T] [--only NAMES] [--prof
              and for writes to a partitioned table
   helpdesk   node/pgmemo beside the last release and no cache: hit ratios, needless reloads and the database's CPU time
              for the joins of a multi-tenant help desk, at 200 requests per second
-  blog       node/pgmemo/sqlcache beside no cache: three instances of a blog with GORM, with 5 % and 100 % writes. SELECTs served,
+  blog       node/pgmemo/sqlcache beside no cache: 3 or 12 instances of a blog with GORM, with 5 to 100 % writes. SELECTs served,
              the database's CPU time, throughput and the latency of writes, on loopback (Blog) and with a delay (DelayedBlog)
   mixed      gets with 0 to 50 % sets in a cluster of 6 members, beside as many memcached servers
   local      gets of what the process holds itself

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strconv"
 	"time"
 
@@ -22,9 +23,12 @@ var (
 	errNoWindow     = errors.New("cannot determine from the arguments for how long the comparisons with the clock keep their outcomes")
 )
 
+// fixedOffset matches the name that the server gives a zone with seconds, and does not accept.
+var fixedOffset = regexp.MustCompile(`^<([-+]\d+:\d\d:\d\d)>[-+]\d+:\d\d:[0-5]\d$`)
+
 // windows returns one for each of the query's clocks: see tracking.Query.Times.
 func (b *binding) windows(ctx context.Context, times []time.Time, zone string) ([]tracking.Window, error) {
-	b.types, b.zone = typeMaps.Get().(*pgtype.Map), zone
+	b.types, b.zone = typeMaps.Get().(*pgtype.Map), fixedOffset.ReplaceAllString(zone, "INTERVAL '$1'")
 	defer typeMaps.Put(b.types)
 	windows := make([]tracking.Window, len(times))
 	for i, at := range times {

@@ -33,27 +33,42 @@ const (
 )
 
 var (
-	pollFlag       = flag.Duration("poll", 0, "pgmemo.Config.Poll of the blog (default that of pgmemo)")
+	pollFlag       = flag.Duration("poll", 0, "pgmemo.Config.Poll of the blog (default: polls on demand)")
 	statementsFlag = flag.Bool("statements", false, "print the hits and misses of each query of the blog")
 )
 
-// blogWorkload is a way to query, and a percentage of requests that write.
+// blogWorkload is a way to query, a percentage of requests that write, and a number of instances.
 type blogWorkload struct {
-	style  blog.Style
-	writes int
+	style     blog.Style
+	writes    int
+	instances int
+}
+
+func (w blogWorkload) String() string {
+	queries := string(w.style)
+	if w.instances != blogInstances {
+		queries += fmt.Sprintf("-%d-instances", w.instances)
+	}
+	return fmt.Sprintf("queries=%s/writes=%d%%", queries, w.writes)
 }
 
 // Writes read no lists, so the style does not matter if all requests write.
-var blogWorkloads = []blogWorkload{{blog.Preload, 5}, {blog.PerRow, 5}, {blog.Preload, 100}}
+var blogWorkloads = []blogWorkload{
+	{blog.Preload, 5, blogInstances},
+	{blog.PerRow, 5, blogInstances},
+	{blog.Preload, 30, blogInstances},
+	{blog.Preload, 100, blogInstances},
+	{blog.Preload, 5, 12},
+}
 
 // BenchmarkBlog serves the same requests of a blog with GORM through sqlcache, and without a cache.
-func BenchmarkBlog(b *testing.B) { runBlogs(b, nil) }
+func BenchmarkBlog(b *testing.B) { runBlogs(b, nil, blogWorkloads) }
 
-// BenchmarkDelayedBlog is BenchmarkBlog with a host for each instance and for PostgreSQL, and a
-// delay between any two.
-func BenchmarkDelayedBlog(b *testing.B) { runBlogs(b, delayedNetwork(b)) }
+// BenchmarkDelayedBlog is the first workload of BenchmarkBlog with a host for each instance and for
+// PostgreSQL, and a delay between any two.
+func BenchmarkDelayedBlog(b *testing.B) { runBlogs(b, delayedNetwork(b), blogWorkloads[:1]) }
 
-func runBlogs(b *testing.B, hosts *network) {
+func runBlogs(b *testing.B, hosts *network, workloads []blogWorkload) {
 	requests := *requestsFlag
 	if testing.Short() {
 		requests = blogTurn
@@ -61,11 +76,11 @@ func runBlogs(b *testing.B, hosts *network) {
 	if requests < 1 {
 		b.Fatalf("-requests must be positive, got %d", requests)
 	}
-	for _, w := range blogWorkloads {
-		b.Run(fmt.Sprintf("queries=%s/writes=%d%%", w.style, w.writes), func(b *testing.B) {
+	for _, w := range workloads {
+		b.Run(w.String(), func(b *testing.B) {
 			defer stopSystemsAfter(len(started))
 			setup := BlogSetup{Style: w.style, Poll: *pollFlag}
-			blogs := []*blogSystem{deployBlog(b, p2pcache, hosts, setup), deployBlog(b, noCache, hosts, setup)}
+			blogs := []*blogSystem{deployBlog(b, p2pcache, w.instances, hosts, setup), deployBlog(b, noCache, w.instances, hosts, setup)}
 			traffic := newBlogTraffic(w.writes, blogs[0].ledger.values)
 
 			warmUp := traffic.take(requests)
@@ -78,7 +93,7 @@ func runBlogs(b *testing.B, hosts *network) {
 			endProfile := blogs[0].profile(b)
 			compareBlogs(b, blogs, traffic.take(requests), 0)
 			endProfile()
-			if *rateFlag > 0 {
+			if *rateFlag > 0 && w == blogWorkloads[0] {
 				compareBlogs(b, blogs, traffic.take(requests), *rateFlag)
 			}
 			blogs[0].compareWithDatabase(traffic)
@@ -115,14 +130,14 @@ type blogSystem struct {
 	ledger *blogLedger
 }
 
-func deployBlog(t testing.TB, name string, hosts *network, setup BlogSetup) *blogSystem {
+func deployBlog(t testing.TB, name string, instances int, hosts *network, setup BlogSetup) *blogSystem {
 	at := newSite(t, hosts)
 	s := &blogSystem{deployment: &deployment{name: name}, t: t, server: at.socket}
 	s.createTables()
 	s.ledger = newBlogLedger(readBlogFacts(t, s.server.address("public")))
 
-	addresses := make([]string, blogInstances)
-	for i := range blogInstances {
+	addresses := make([]string, instances)
+	for i := range instances {
 		hosts.onNewHost(t, func(ip string) {
 			c, err := startSelf(blogProgram, "")
 			must(t, err)
@@ -171,7 +186,7 @@ func (s *blogSystem) serve(requests []blog.Request, rate float64) (tally Tally) 
 			time.Sleep(time.Until(began.Add(time.Duration(float64(i) / rate * float64(time.Second)))))
 		}
 		callers.Go(func() error {
-			took, err := s.serveOne(s.apps[i%blogInstances], r)
+			took, err := s.serveOne(s.apps[i%len(s.apps)], r)
 			mu.Lock()
 			defer mu.Unlock()
 			tally.Operations++
@@ -216,7 +231,7 @@ func (s *blogSystem) warmUp(requests []blog.Request) {
 // compareWithDatabase checks whole responses, of which the ledger knows only some numbers.
 func (s *blogSystem) compareWithDatabase(traffic *blogTraffic) {
 	for i := range blogTurn {
-		must(s.t, s.apps[i%blogInstances].Call("BlogInstance.Compare", traffic.read(), nil))
+		must(s.t, s.apps[i%len(s.apps)].Call("BlogInstance.Compare", traffic.read(), nil))
 	}
 }
 
@@ -341,7 +356,7 @@ func (m *blogMeasurement) countSelects() (hits, selects uint64) {
 
 func TestTheBlogHasHitsAndNoStaleReads(t *testing.T) {
 	defer stopSystemsAfter(len(started))
-	s := deployBlog(t, p2pcache, nil, BlogSetup{Style: blog.Preload, Timeouts: startTimeout})
+	s := deployBlog(t, p2pcache, blogInstances, nil, BlogSetup{Style: blog.Preload, Timeouts: startTimeout})
 	traffic := newBlogTraffic(30, s.ledger.values)
 	m := s.measure()
 	m.run(traffic.take(blogTurn), 0)

@@ -45,12 +45,13 @@ CREATE TABLE unwatched AS SELECT 1 AS n;`
 
 // step is a statement of a session. Without SQL, it begins or ends a transaction through the API.
 type step struct {
-	sql     string
-	args    []any
-	isQuery bool
-	into    func() any // if set, only the first row is read, into this destination
-	begin   *sql.TxOptions
-	commits bool
+	sql         string
+	args        []any
+	isQuery     bool
+	isUnordered bool
+	into        func() any // if set, only the first row is read, into this destination
+	begin       *sql.TxOptions
+	commits     bool
 }
 
 type generator struct{ *rand.Rand }
@@ -61,6 +62,19 @@ func (g generator) id() int { return 1 + g.IntN(4) }
 
 func query(sql string, args ...any) step   { return step{sql: sql, args: args, isQuery: true} }
 func command(sql string, args ...any) step { return step{sql: sql, args: args} }
+
+func unordered(sql string, args ...any) step {
+	return step{sql: sql, args: args, isQuery: true, isUnordered: true}
+}
+
+// listed returns a value for a list.
+func (g generator) listed() any { return pick[any](g, 1, 2, 3, 4, 9, nil) }
+
+// time returns one at or near those that the authors are born at.
+func (g generator) time() time.Time {
+	offset := pick(g, 0, time.Microsecond, -time.Microsecond, 600, time.Duration(g.Int64N(int64(time.Hour))))
+	return time.Date(2001, 2, g.id(), 4, 5, 6, 7e8, time.UTC).Add(offset)
+}
 
 type authorID int32
 
@@ -92,6 +106,11 @@ func (g generator) read() step {
 		query("SELECT title, views FROM posts WHERE id = ANY ($1) ORDER BY id", pq.Array([]int64{int64(id), 5})),
 		query("SELECT p.title, a.name FROM posts p JOIN authors a ON a.id = p.author_id WHERE p.id = $1", id),
 		query("SELECT count(*) FROM authors WHERE born < $1", time.Date(2001, 2, id, 12, 0, 0, 0, time.UTC)),
+		query("SELECT name FROM authors WHERE id = $1 AND (born IS NULL OR born > $2)", id, g.time()),
+		query("SELECT p.id FROM posts p JOIN authors a ON a.id = author_id WHERE p.id = $1 AND born <= $2", id, g.time()),
+		query("SELECT count(*) FROM authors WHERE born < now() - $1::interval", pick(g, "1 day", "100 years")),
+		unordered("SELECT * FROM posts WHERE author_id IN ($1, $2, $3)", g.listed(), g.listed(), g.listed()),
+		unordered("SELECT id, views FROM posts WHERE author_id = $1 AND views IN ($2, $3, $4)", id, 0, g.listed(), g.listed()),
 		query("SELECT changing($1)", id),
 		query("SELECT title, views FROM posts WHERE views >= $2 AND id IN ($3, $1) ORDER BY id", id, 0, 6),
 		query(fmt.Sprintf("SELECT n FROM counters WHERE id IN (%d, 4) ORDER BY id", id)),
@@ -103,9 +122,11 @@ func (g generator) write() step {
 	id, n := g.id(), g.IntN(1000)
 	return pick(g,
 		command("UPDATE authors SET name = $2 WHERE id = $1", id, fmt.Sprint("name ", n)),
+		command("UPDATE authors SET born = $2 WHERE id = $1", id, pick[any](g, g.time(), g.time(), "2999-01-01Z", nil)),
+		command("UPDATE unwatched SET n = $1", n),
 		query("UPDATE counters SET n = n + 1 WHERE id = $1 RETURNING n", id),
 		query("WITH u AS (UPDATE posts SET views = views + 1 WHERE id = $1 RETURNING views) SELECT * FROM u", id),
-		command("UPDATE posts SET author_id = $2 WHERE id = $1", id, 1+g.IntN(5)),
+		command("UPDATE posts SET author_id = $2 WHERE id = $1", id, g.listed()),
 		command("INSERT INTO posts VALUES ($1, $2, 'new') ON CONFLICT DO NOTHING", 1+g.IntN(6), id),
 		command("DELETE FROM posts WHERE id = $1", 1+g.IntN(6)),
 		command(fmt.Sprintf("UPDATE counters SET n = %d WHERE id = %d; UPDATE unwatched SET n = %d", n, id, n)),

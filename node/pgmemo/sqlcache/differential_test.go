@@ -94,6 +94,9 @@ func (r *twinRun) step(s *twinSession, next step) {
 	r.t.Helper()
 	isPrepared := !r.isPooled && r.IntN(10) == 0
 	got, want := s.cached.run(r.t.Context(), next, isPrepared), s.twin.run(r.t.Context(), next, isPrepared)
+	if next.isUnordered {
+		got, want = sortedLines(got), sortedLines(want)
+	}
 	r.statements++
 	if next.isQuery {
 		r.selects++

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"net"
 	"net/rpc"
 	"os"
@@ -34,6 +35,8 @@ const programTables = `
 	CREATE TABLE details (id int PRIMARY KEY, version int8);
 	CREATE TABLE names (name text PRIMARY KEY);
 	CREATE TABLE jobs (id serial PRIMARY KEY, detail int, version int8);
+	CREATE TABLE offers (id int PRIMARY KEY, begins timestamptz, ends timestamptz);
+	INSERT INTO offers SELECT generate_series(0, 7);
 	INSERT INTO accounts (id, balance) SELECT generate_series(0, 7), 100;
 	INSERT INTO heads (id, version) SELECT generate_series(0, 7), 0;
 	INSERT INTO details SELECT generate_series(0, 7), 0;
@@ -266,6 +269,66 @@ func (p *Program) Read(n int, out *Outcome) (err error) {
 	if err == nil && detail < out.Version {
 		out.Broken = fmt.Sprintf("a read has gone back from version %d to %d", out.Version, detail)
 	}
+	return err
+}
+
+// Sum reads a list of accounts, of which two exchange money only with each other.
+func (p *Program) Sum(n int, out *Outcome) error {
+	first, other := n%programRows&^1, rand.IntN(programRows)
+	const list = "SELECT id, balance FROM accounts WHERE id IN ($1, $2, $3, $4)"
+	rows, err := p.db.QueryContext(context.Background(), list, first+1, nil, other, first)
+	if err != nil {
+		return err
+	}
+	defer rows.Close()
+	sum := 0
+	for rows.Next() {
+		var id, balance int
+		if err := rows.Scan(&id, &balance); err != nil {
+			return err
+		}
+		if id&^1 == first {
+			sum += balance
+		}
+	}
+	if sum != 200 {
+		out.Broken = fmt.Sprintf("a list has two balances with the sum %d", sum)
+	}
+	return rows.Err()
+}
+
+// Offer checks whether an offer is open now, and a moment ago. It renews one that has long ended.
+func (p *Program) Offer(n int, out *Outcome) error {
+	const (
+		offer = "SELECT begins, ends, (%s BETWEEN begins AND ends) IS TRUE FROM offers WHERE id = $1"
+		renew = "UPDATE offers SET begins = now() + interval '150 ms', ends = now() + interval '300 ms' WHERE id = $1"
+	)
+	var (
+		begins, ends sql.NullTime
+		isOpen       bool
+	)
+	from := time.Now().Truncate(time.Microsecond)
+	query, args := fmt.Sprintf(offer, "now()"), []any{n % 2}
+	isPast := n >= programRows/2
+	if isPast {
+		from = from.Add(-rand.N[time.Duration](100) * time.Millisecond)
+		query, args = fmt.Sprintf(offer, "$2"), append(args, from)
+	}
+	if err := p.db.QueryRowContext(context.Background(), query, args...).Scan(&begins, &ends, &isOpen); err != nil {
+		return err
+	}
+	to := time.Now()
+	if isPast {
+		to = from
+	}
+	isWithin, isOutside := from.After(begins.Time) && to.Before(ends.Time), to.Before(begins.Time) || from.After(ends.Time)
+	if (isOpen && isOutside) || (!isOpen && isWithin) {
+		out.Broken = fmt.Sprintf("an offer from %v to %v is open at %v: %t", begins.Time, ends.Time, from, isOpen)
+	}
+	if time.Since(ends.Time) < 100*time.Millisecond {
+		return nil
+	}
+	_, err := p.db.ExecContext(context.Background(), renew, n%2)
 	return err
 }
 

@@ -33,9 +33,9 @@ const (
 	maxTransfers = 3
 )
 
-// Three processes run transfers under locks, get-or-create, a job queue and related reads, on few
-// rows. Meanwhile they are killed, paused, cut off and left unjoined, another program runs DDL, and
-// the server restarts.
+// Three processes run transfers under locks, get-or-create, a job queue, related reads, lists and
+// comparisons with the clock, on few rows. Meanwhile they are killed, paused, cut off and left
+// unjoined, another program runs DDL, and the server restarts.
 func TestAConcurrentProgramKeepsItsInvariantsUnderFaults(t *testing.T) {
 	run := func(t *testing.T, d sqlDriver, port int, options string) {
 		server := startServer(t)
@@ -202,7 +202,7 @@ func (s *stress) work() {
 
 // operate runs one operation on a process, and reports whether that has succeeded.
 func (s *stress) operate(i int) bool {
-	methods := []string{"Transfer", "GetOrCreate", "Publish", "Work", "Read", "Read", "Reread"}
+	methods := []string{"Transfer", "GetOrCreate", "Publish", "Work", "Read", "Read", "Reread", "Sum", "Offer"}
 	method, n := methods[rand.IntN(len(methods))], rand.IntN(programRows)
 	switch isQuiet := s.isQuiet.Load(); {
 	case isQuiet && i == 0:

@@ -171,7 +171,7 @@ func testWarnings(t *testing.T, dsn string) {
 	})
 	n := nodetest.Start(t, 1, func(_ int, cfg *node.Config) { cfg.Logger = zerolog.New(io.Discard).Hook(count) })[0]
 	i, _ := startSpied(t, n, dsn, patient)
-	for _, query := range []string{"SELECT count(*) FROM pg_indexes", "SELECT current_database()", "SELECT now() FROM users"} {
+	for _, query := range []string{"SELECT count(*) FROM pg_indexes", "SELECT current_database()", "SELECT random() FROM users"} {
 		before := i.reported().Uncached["refused"]
 		eventually(t, query+" is refused", func() bool {
 			ask(t.Context(), t, i, query)

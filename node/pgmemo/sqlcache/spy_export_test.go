@@ -71,3 +71,15 @@ func Unprofitable() func(key string) bool {
 	}
 	return s.admits
 }
+
+// BudgetAfter returns the method allows of a budget with some misses, of which some had a hit.
+func BudgetAfter(misses, hits int) func() bool {
+	b := new(budget)
+	for i := range misses {
+		b.spend(queryCost)
+		if i < hits {
+			b.earn(queryCost)
+		}
+	}
+	return b.allows
+}

@@ -124,6 +124,8 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		templateOf(text) // it must not panic
+		sqltext.TableName(text)
+		sqltext.WithoutList(text, 1)
 		parsed := sqltext.Parse(text)
 		if again := sqltext.Parse(parsed.Template); parsed.IsQuery && (!again.IsQuery || again.Effect != parsed.Effect) {
 			t.Errorf("%q has the template %q, which is another kind of statement", text, parsed.Template)

@@ -1,0 +1,171 @@
+//go:build unix
+
+package sqlcache_test
+
+import (
+	"database/sql"
+	"errors"
+	"fmt"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/lib/pq"
+
+	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
+)
+
+func init() { sql.Register("cached-pq", sqlcache.Wrap(&pq.Driver{}, sqlcache.Config{})) }
+
+const plainUsers = "CREATE TABLE users (id int PRIMARY KEY, name text); INSERT INTO users VALUES (1, current_database())"
+
+// The cases set variables, and share the node of the process, so they cannot run in parallel.
+func TestDriver(t *testing.T) {
+	server := startServer(t)
+	t.Setenv("P2PCACHE_LOG_LEVEL", "error")
+	for name, test := range map[string]func(*testing.T, func() string){
+		"it passes through until there is a schema": testLateSchema,
+		"it watches the tables of migrations":       testWatchAll,
+		"instances meet through the database":       testDiscovery,
+		"databases share a node, but no result":     testTwoDatabases,
+		"an invalid setting is an error":            testInvalidSettings,
+	} {
+		t.Run(name, func(t *testing.T) {
+			test(t, func() string {
+				name := fmt.Sprint("test", databases.Add(1))
+				execAt(t, server.Address(pgtest.Port, "postgres", "postgres"), "CREATE DATABASE "+name+" OWNER app")
+				dsn := server.Address(pgtest.Port, "app", name) + " sslmode=disable"
+				execAt(t, dsn, plainUsers)
+				return dsn
+			})
+		})
+	}
+}
+
+func openByName(t *testing.T, name, dsn string) *sql.DB {
+	db := must(sql.Open(name, dsn))(t)
+	t.Cleanup(func() { check(t, db.Close()) })
+	return db
+}
+
+func started(t *testing.T, db *sql.DB) *instance {
+	t.Helper()
+	check(t, db.PingContext(t.Context()))
+	eventually(t, "the cache has started", func() bool { return sqlcache.Of(db) != nil })
+	return &instance{db, sqlcache.Of(db).Node(), sqlcache.Of(db)}
+}
+
+func testLateSchema(t *testing.T, create func() string) {
+	dsn := create()
+	db := openByName(t, "p2pcache", dsn)
+	early := must(db.Conn(t.Context()))(t)
+	defer early.Close()
+	must(early.ExecContext(t.Context(), "UPDATE users SET name = 'first'"))(t)
+	if got := ask(t.Context(), t, early, "SELECT to_regnamespace('p2pcache') IS NULL"); got != "true" || sqlcache.Of(db) != nil {
+		t.Fatal("it has installed the schema, or has started without it")
+	}
+
+	execAt(t, dsn, pgmemo.Schema+"SELECT p2pcache.watch_all()")
+	reader := startInstances(t, 1, withPgx, dsn)[0]
+	for n := 0; n < 2 || sqlcache.Of(db) == nil; n++ {
+		reader.warm(t, nameOf, 1)
+		must(early.ExecContext(t.Context(), "UPDATE users SET name = $1", fmt.Sprint(n)))(t)
+		wantName(t, reader, 1, fmt.Sprint(n))
+	}
+	i := started(t, db)
+	i.warm(t, nameOf, 1)
+	must(early.ExecContext(t.Context(), "UPDATE users SET name = 'last'"))(t)
+	wantName(t, i, 1, "last")
+	wantName(t, reader, 1, "last")
+	if self := i.node.Self(); self.HTTPAddr != "" || self.GossipAddr != "" {
+		t.Errorf("without a secret, it has opened ports: %+v", self)
+	}
+	eventually(t, "it says what a secret would gain", func() bool {
+		return strings.Contains(fmt.Sprint(i.problems(sqlcache.ProblemUnreachable)), "P2PCACHE_SECRET_FILE")
+	})
+}
+
+func testWatchAll(t *testing.T, create func() string) {
+	t.Setenv("P2PCACHE_SQL_WATCH", "all")
+	dsn := create()
+	i := started(t, openByName(t, "cached-pq", dsn))
+	i.warm(t, nameOf, 1)
+	const watched = "SELECT coalesce(string_agg(rel::text, ' ' ORDER BY rel), '') FROM p2pcache.watches"
+	must(i.ExecContext(t.Context(), "SELECT p2pcache.unwatch('users'); CREATE TABLE own (id int)"))(t)
+	eventually(t, "only the new table is watched", func() bool { return ask(t.Context(), t, i, watched) == "own" })
+	execAt(t, dsn, "CREATE TABLE foreign_made (id int)")
+	i.warm(t, "SELECT count(*) FROM foreign_made")
+}
+
+func testDiscovery(t *testing.T, create func() string) {
+	const secret = "7c1f0b9e4d2a86f35e90c4b1a7d8e263"
+	file, dsn := filepath.Join(t.TempDir(), "secret"), create()
+	check(t, os.WriteFile(file, []byte(secret), 0o600))
+	t.Setenv("P2PCACHE_SECRET_FILE", file)
+	t.Setenv("P2PCACHE_ADVERTISE", "127.0.0.1")
+	execAt(t, dsn, pgmemo.Schema+"SELECT p2pcache.watch_all()")
+	startOther := func() *instance {
+		n := must(node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Secret: []byte(secret)}))(t)
+		t.Cleanup(func() { n.Close() })
+		other, _ := startSpied(t, n, dsn, patient)
+		return other
+	}
+	earlier := startOther()
+	i := started(t, openByName(t, "p2pcache", dsn))
+	later := startOther()
+	eventually(t, "all are members", func() bool {
+		i.cache.Poll(t.Context())
+		return len(earlier.node.Members()) == 3 && len(later.node.Members()) == 3
+	})
+	awaitLeases(t, i, earlier, later)
+	wantFresh(t, later, i.writer(t))
+
+	url := "http://" + i.node.Self().HTTPAddr + "/_gocache/" + i.reported().Group + "/purge"
+	response := must(http.DefaultClient.Do(must(http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil))(t)))(t) //nolint:bodyclose // below
+	defer response.Body.Close()
+	if response.StatusCode != http.StatusUnauthorized || strings.Contains(url, ":9999/") {
+		t.Errorf("%s answers %s", url, response.Status)
+	}
+}
+
+func testTwoDatabases(t *testing.T, create func() string) {
+	t.Setenv("P2PCACHE_SQL_WATCH", "all")
+	dsn := create()
+	db := openByName(t, "p2pcache", dsn)
+	if sqlcache.Of(db) != nil {
+		t.Error("the cache has started without a connection")
+	}
+	a, b := started(t, db), started(t, openByName(t, "p2pcache", create()))
+	same, guest := started(t, openByName(t, "p2pcache", dsn)), openByName(t, "p2pcache", dsn+" role=guest")
+	for _, i := range []*instance{a, b} {
+		i.warm(t, nameOf, 1)
+		i.wantExact(t, nameOf, 1)
+	}
+	if got := describeRow(guest.QueryRowContext(t.Context(), nameOf, 1), new(string)); !strings.Contains(got, "42501") {
+		t.Errorf("another role gets %s", got)
+	}
+	check(t, errors.Join(a.Close(), b.Close()))
+	same.warm(t, nameOf, 2)
+	check(t, same.Close())
+	if a.node != b.node || !errors.Is(a.node.Ready(), node.ErrClosed) {
+		t.Errorf("the nodes differ, or the last Close has left one open: %v", a.node.Ready())
+	}
+}
+
+func testInvalidSettings(t *testing.T, create func() string) {
+	dsn := create()
+	for _, variable := range []string{"P2PCACHE_SECRET_FILE", "P2PCACHE_SQL_WATCH"} {
+		t.Setenv(variable, "missing")
+		if err := openByName(t, "p2pcache", dsn).PingContext(t.Context()); !strings.Contains(fmt.Sprint(err), variable) {
+			t.Errorf("with an invalid %s, got %v", variable, err)
+		}
+	}
+	if _, err := sqlcache.Wrap(&pq.Driver{}, sqlcache.Config{Verify: 2}).Open(dsn); !strings.Contains(fmt.Sprint(err), "Verify") {
+		t.Errorf("got %v", err)
+	}
+}
