@@ -39,6 +39,7 @@ type analyses struct {
 	count atomic.Uint64 // see Stats.Analyses
 
 	onUntracked func() // is called if an analysis finds a table whose writes could be missed
+	onTagged    func() // is called after an analysis for values with cluster tags
 
 	mu        sync.Mutex // guards following
 	known     *simplelru.LRU[analysisKey, *knownQuery]
@@ -177,6 +178,9 @@ func (a *analyses) analyze(ctx context.Context, conn *pgx.Conn, sql string, vali
 		return nil, nil, next.refusal
 	}
 	a.reportUntracked(next.query)
+	if !k.key.isLocal {
+		a.onTagged()
+	}
 	return k, next, nil
 }
 

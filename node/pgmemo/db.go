@@ -143,6 +143,7 @@ func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Po
 		return nil, fmt.Errorf("pgmemo: %w", err)
 	}
 	db.analyses.onUntracked = db.follower.poller.triggers.suspect
+	db.analyses.onTagged = db.follower.resumeLeader
 	db.report.remove = node.AddStats(n, db.addStats)
 	if err := db.Sync(ctx); err != nil && !errors.Is(err, errNoQuorum) {
 		return nil, errors.Join(err, db.Close())

@@ -183,6 +183,7 @@ type schedule struct {
 	comparedAt     time.Time     // when the last one began in which this member had to compare
 	comparisonTook time.Duration // in the database
 	isSuspended    bool
+	wasLeader      bool
 }
 
 func (f *follower) idle() time.Duration { return min(maxIdle, f.cfg.MaxLag/3) }
@@ -215,7 +216,8 @@ func (f *follower) run() {
 			continue
 		}
 		r, isLeader := f.takeRound(), f.poller.cursors.isOwner()
-		s.isSuspended = f.suspendIfIdle()
+		s.isSuspended = f.suspendIfIdle(isLeader && !s.wasLeader)
+		s.wasLeader = isLeader
 		kind := f.nextPoll(s, isLeader)
 		var err error
 		switch {

@@ -36,7 +36,7 @@ func (s *suspension) noteNews(n *news, epoch string) {
 
 // suspendIfIdle reports whether the follower needs no regular polls. It has no lag then, because no
 // value depends on them.
-func (f *follower) suspendIfIdle() bool {
+func (f *follower) suspendIfIdle(isNewLeader bool) bool {
 	if !f.suspension.isAllowed.Load() {
 		return false
 	}
@@ -44,6 +44,16 @@ func (f *follower) suspendIfIdle() bool {
 	if f.poller.hasTagged || hasProblem {
 		return false
 	}
+	if isNewLeader { // others may rely on it
+		f.suspension.isPollDue.Store(true)
+	}
 	f.noteCaughtUp(time.Now())
 	return true
+}
+
+// resumeLeader has the leader poll, so that it learns of the first values with cluster tags.
+func (f *follower) resumeLeader() {
+	if !f.poller.cursors.isOwner() {
+		f.requestRound(quickPoll)
+	}
 }

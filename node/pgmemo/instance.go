@@ -151,7 +151,7 @@ func (i *instance) confirm(ctx context.Context, w tracking.Write) error {
 	return err
 }
 
-var errWriteElsewhere = fmt.Errorf("%w; check that the cache's DSN points to the same primary", tracking.ErrOtherServer)
+var errWriteElsewhere = fmt.Errorf("%w; unless the server has restarted, check that the cache's DSN points to the same primary", tracking.ErrOtherServer)
 
 // announce waits for a poll after a write, on the write's server if it can get one there.
 func (i *instance) announce(ctx context.Context, w tracking.Write) (local.Receipt, error) {

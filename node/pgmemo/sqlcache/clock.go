@@ -45,7 +45,7 @@ func (q *call) timedLayout() *timed {
 	l := &timed{q: q, times: make([]tracking.Window, len(clocks))}
 	var omitted []int
 	for i, clock := range clocks {
-		if clock.Param == 0 {
+		if clock.Param == 0 || (clock.IsMixed && !q.traits.hasTypedQueries) || q.hasRetypedArgument() {
 			continue
 		}
 		if at, ok := q.timeOf(q.values[clock.Param-1], clock.Type); ok {
@@ -61,6 +61,18 @@ func (q *call) timedLayout() *timed {
 	}
 	q.key = q.keyWithout(timedKey, omitted...)
 	return l
+}
+
+// hasRetypedArgument reports whether pgx may send an argument otherwise than its plain value. If it
+// does not know the type of a parameter, it goes by that in Go.
+func (q *call) hasRetypedArgument() bool {
+	return !q.traits.hasTypedQueries && slices.ContainsFunc(q.args, func(arg driver.NamedValue) bool {
+		switch arg.Value.(type) {
+		case pgtype.TimestampValuer, pgtype.DateValuer, pgtype.Float4, float32, *float32:
+			return true
+		}
+		return false
+	})
 }
 
 // windowOf rounds outwards. pgx cuts off nanoseconds, and the server rounds those of lib/pq.
@@ -187,8 +199,8 @@ func (l *timed) checkWindows(ctx context.Context, tracked tracking.Tracked, bega
 		return err
 	case err != nil:
 		return &tracking.UntrackedError{Reason: err.Error()}
-	case l.q.session.hasStandardIntervals:
-		return &tracking.UntrackedError{Reason: "with the IntervalStyle sql_standard, the cache may read an interval differently"}
+	case l.q.session.hasStandardIntervals, l.q.hasRetypedArgument():
+		return &tracking.UntrackedError{Reason: "with this IntervalStyle or query execution mode, the cache may read an interval differently"}
 	}
 	if err := l.readServerTime(ctx, began); err != nil {
 		return err

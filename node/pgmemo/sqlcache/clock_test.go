@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/jackc/pgx/v5/pgtype"
+
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
 
@@ -18,14 +20,16 @@ const tokens = `CREATE TABLE tokens (name text PRIMARY KEY, user_id int REFERENC
 	FROM generate_series(1, 6) i, LATERAL (SELECT timestamptz '2030-03-10 02:07Z' + i * interval '1 hour') t(at);
 	INSERT INTO tokens VALUES ('null', 1), ('t', 3);
 	CREATE VIEW valid AS SELECT name FROM tokens WHERE expires > now();
+	CREATE FUNCTION in_tokyo() RETURNS int8 SET timezone = 'Asia/Tokyo' RETURN (SELECT count(*) FROM valid);
 	SELECT p2pcache.watch_all()`
 
 func TestComparisonsWithTheClock(t *testing.T) {
 	runCases(t, map[string]func(*testing.T, string){
-		"an argument hits between the nearest values": testTimeArguments,
-		"a token expires by the server's clock":       testExpiry,
-		"current_date ends at the session's midnight": testMidnight,
-		"other uses of now() are not cached":          testOtherUsesOfNow,
+		"an argument hits between the nearest values":  testTimeArguments,
+		"an argument without a type keeps its meaning": testUntypedTimes,
+		"a token expires by the server's clock":        testExpiry,
+		"current_date ends at the session's midnight":  testMidnight,
+		"other uses of now() are not cached":           testOtherUsesOfNow,
 	})
 }
 
@@ -74,6 +78,21 @@ func testTimeArguments(t *testing.T, dsn string) {
 			}
 		}
 		check(t, i.cache.Close())
+	}
+}
+
+func testUntypedTimes(t *testing.T, dsn string) {
+	execAt(t, dsn, tokens)
+	i := startInstances(t, 1, withPgx, dsn+" default_query_exec_mode=simple_protocol timezone=Asia/Tokyo")[0]
+	first := time.Date(2030, 3, 10, 0, 0, 0, 0, time.UTC)
+	for query, argument := range map[string]func(time.Time) any{
+		"SELECT name FROM tokens WHERE day <= $1 AND expires > $1": func(at time.Time) any { return at },
+		"SELECT name FROM tokens WHERE expires > $1":               func(at time.Time) any { return pgtype.Timestamp{Time: at, Valid: true} },
+	} {
+		i.warm(t, query, argument(first))
+		for hours := range time.Duration(20) {
+			i.wantExact(t, query, argument(first.Add(hours*time.Hour)))
+		}
 	}
 }
 
@@ -127,6 +146,7 @@ func testOtherUsesOfNow(t *testing.T, dsn string) {
 	i := startInstances(t, 1, withPgx, dsn)[0]
 	for _, query := range []string{
 		"SELECT expires - now() FROM tokens WHERE expires > now()",
+		"SELECT in_tokyo() FROM valid",
 		"SELECT max(expires) > now() FROM tokens",
 		"SELECT name FROM tokens WHERE expires > date_trunc('minute', now())",
 	} {

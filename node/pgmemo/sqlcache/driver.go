@@ -151,8 +151,8 @@ func (h *handle) Close() (err error) {
 // maxOwnConns limits the pool for analyses and lookups. The default grows with the machine.
 const maxOwnConns = 4
 
-// pqOptions are those that pgx would send to the server.
-var pqOptions = []string{"binary_parameters", "disable_prepared_binary_result", "fallback_application_name", "sslinline"}
+// pqOptions are those that pgx would send to the server, and that the cache can do without.
+var pqOptions = []string{"binary_parameters", "disable_prepared_binary_result", "fallback_application_name", "load_balance_hosts"}
 
 // poolConfigOf returns the settings of the cache's own connections, given one of the program.
 func poolConfigOf(dsn string, opened driver.Conn) (*pgxpool.Config, error) {
@@ -161,8 +161,8 @@ func poolConfigOf(dsn string, opened driver.Conn) (*pgxpool.Config, error) {
 		dsn = base.Conn().Config().ConnString()
 	}
 	config, err := pgxpool.ParseConfig(dsn)
-	if err != nil {
-		return nil, fmt.Errorf("pgx cannot use the connection string for the cache's own connections: %w", err)
+	if err != nil { // its text may have a private key
+		return nil, errors.New("pgx cannot use the connection string for the cache's own connections; remove the options that only your driver has, such as sslinline")
 	}
 	config.MaxConns = maxOwnConns
 	own := config.ConnConfig

@@ -159,6 +159,9 @@ func testTwoDatabases(t *testing.T, create func() string) {
 
 func testInvalidSettings(t *testing.T, create func() string) {
 	dsn := create()
+	if got := ask(t.Context(), t, openByName(t, "cached-pq", dsn+" sslrootcert=missing.pem"), "SELECT 1"); got != "1" {
+		t.Errorf("with a DSN that only lib/pq accepts, got %q", got)
+	}
 	for _, variable := range []string{"P2PCACHE_SECRET_FILE", "P2PCACHE_SQL_WATCH"} {
 		t.Setenv(variable, "missing")
 		if err := openByName(t, "p2pcache", dsn).PingContext(t.Context()); !strings.Contains(fmt.Sprint(err), variable) {

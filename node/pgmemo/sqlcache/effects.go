@@ -67,7 +67,7 @@ func (s *surveyor) clear(pauses time.Duration) *survey {
 	last := s.last.Load()
 	age, pause := time.Since(last.at), pauses*last.pause
 	isOfThisCatalog := last.catalog == s.cache.confirmer.catalog.Load()
-	if !isOfThisCatalog || s.wasWarnedSince(last) {
+	if s.wasWarnedSince(last) {
 		pause = last.pause / 10
 	}
 	if age >= pause && s.isRunning.CompareAndSwap(false, true) {
@@ -83,7 +83,7 @@ func (s *surveyor) clear(pauses time.Duration) *survey {
 }
 
 func (s *surveyor) wasWarnedSince(last *survey) bool {
-	return last.warnings != s.cache.results.CatalogWarnings()
+	return last.warnings != s.cache.results.CatalogWarnings() || last.catalog != s.cache.confirmer.catalog.Load()
 }
 
 // narrowEffect lowers the effect of a query that goes to the database to what is known of it.

@@ -258,7 +258,8 @@ func wideQueryOf(template string, described *analysis.List) *wideQuery {
 // widenedLayout returns nil if the call cannot be widened at present.
 func (q *call) widenedLayout(ctx context.Context, l list, narrow layout) *widened {
 	w := q.verdict.wide
-	if w == nil || q.text.Hints != "" || !q.statement.widening.allows() {
+	isEncodable := q.traits.hasTypedQueries || q.text.IsAdded(l.Param) // else a hit could hide an error
+	if w == nil || !isEncodable || q.text.Hints != "" || !q.statement.widening.allows() {
 		return nil
 	}
 	wide := &call{conn: q.conn, sql: w.sql, text: w.text, statement: w.statement, definitions: q.definitions}

@@ -114,7 +114,8 @@ func (p *sharedMember) leave(name string) {
 // startNode opens ports only with a secret. toDatabase is the address from which the machine
 // reaches the database, and so probably the other instances.
 func startNode(ctx context.Context, cfg node.Config, toDatabase net.Addr) (n *node.Node, err error) {
-	portless := node.Config{Name: cfg.Name, Logger: cfg.Logger}
+	host, _ := os.Hostname() // the name is only for messages
+	portless := node.Config{Name: cmp.Or(cfg.Name, fmt.Sprint(host, "-", os.Getpid())), Logger: cfg.Logger}
 	if len(cfg.Secret) == 0 {
 		return node.New(portless)
 	}

@@ -17,12 +17,11 @@ const parkedKey = "p2pcache/sqlcache"
 type parked struct {
 	conn     conn
 	frontend *pgproto3.Frontend
-	wasUsed  bool
+	tracer   reflect.Value // see tracerOf; the connection is unused while it has this one
 }
 
 // Write gets the trace of the first message.
 func (p *parked) Write(trace []byte) (int, error) {
-	p.wasUsed = true
 	p.frontend.Untrace()
 	return len(trace), nil
 }
@@ -34,18 +33,18 @@ func (cn *conn) park() {
 		return
 	}
 	wire := base.Conn().PgConn()
-	if mayBeTraced(wire.Frontend()) {
+	if tracer := tracerOf(wire.Frontend()); tracer.Kind() != reflect.Pointer || !tracer.IsNil() {
 		return
 	}
 	p := &parked{conn: *cn, frontend: wire.Frontend()}
 	wire.CustomData()[parkedKey] = p
 	p.frontend.Trace(p, pgproto3.TracerOptions{})
+	p.tracer = tracerOf(p.frontend).Elem().Addr()
 }
 
-// mayBeTraced looks at an unexported field, because a trace would replace one of the program.
-func mayBeTraced(frontend *pgproto3.Frontend) bool {
-	tracer := reflect.ValueOf(frontend).Elem().FieldByName("tracer")
-	return tracer.Kind() != reflect.Pointer || !tracer.IsNil()
+// tracerOf returns an unexported field, which pgx may drop. The program may have a trace too.
+func tracerOf(frontend *pgproto3.Frontend) reflect.Value {
+	return reflect.ValueOf(frontend).Elem().FieldByName("tracer")
 }
 
 // unpark returns the former state of a connection, or nil if that is not known to hold.
@@ -57,7 +56,7 @@ func (c *Cache) unpark(opened baseConn) *conn {
 	data := base.Conn().PgConn().CustomData()
 	p, _ := data[parkedKey].(*parked)
 	delete(data, parkedKey)
-	if p == nil || p.wasUsed {
+	if p == nil || tracerOf(p.frontend).Pointer() != p.tracer.Pointer() {
 		return nil
 	}
 	p.frontend.Untrace()

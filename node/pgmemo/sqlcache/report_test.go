@@ -85,6 +85,7 @@ func testQuietLog(t *testing.T, dsn string) {
 	tags, _ := leader.node.Group(memo.TagsGroup)
 	before := tags.Stats().Writes
 	execAt(t, dsn, strings.Repeat("INSERT INTO users SELECT (SELECT max(id) FROM users) + i FROM generate_series(1, 300) i;", 4))
+	leader.cache.Poll(t.Context()) // a Load would have resumed its follower
 	eventually(t, "the invalidation begins", func() bool { return tags.Stats().Writes > before })
 	check(t, leader.cache.Close())
 	if got := tags.Stats().AbandonedRemovals; got > 0 {
@@ -111,7 +112,7 @@ func testCountsOnce(t *testing.T, dsn string) {
 	if got.Group != "sql" || got.Hits != want.Hits || got.Misses != want.Misses || got.Passed != want.Passed || got.Saved <= 0 {
 		t.Errorf("the node has %+v, and the statements %+v", got, want)
 	}
-	if gets != want.Hits+want.Misses || loads != want.Misses {
+	if gets != want.Hits+want.Misses+want.Passed || loads != want.Misses {
 		t.Errorf("the groups have %d Gets and %d loads, and the statements %+v", gets, loads, want)
 	}
 	hot, _ := i.node.MostRequested(100)
@@ -171,7 +172,7 @@ func testWarnings(t *testing.T, dsn string) {
 	})
 	n := nodetest.Start(t, 1, func(_ int, cfg *node.Config) { cfg.Logger = zerolog.New(io.Discard).Hook(count) })[0]
 	i, _ := startSpied(t, n, dsn, patient)
-	for _, query := range []string{"SELECT count(*) FROM pg_indexes", "SELECT current_database()", "SELECT random() FROM users"} {
+	for _, query := range []string{"SELECT count(*) FROM pg_indexes", "SELECT current_database()", "SELECT now() FROM users"} {
 		before := i.reported().Uncached["refused"]
 		eventually(t, query+" is refused", func() bool {
 			ask(t.Context(), t, i, query)

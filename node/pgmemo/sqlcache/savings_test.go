@@ -5,12 +5,14 @@ package sqlcache_test
 import (
 	"context"
 	"database/sql"
+	"io"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgproto3"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
@@ -129,6 +131,9 @@ func testPgxPool(t *testing.T, dsn string) {
 	if i.cache.Statements()[0].Saved != saved {
 		t.Error("a hit that has taken a query counts as a saving")
 	}
+	traced := must(pool.Acquire(t.Context()))(t)
+	traced.Conn().PgConn().Frontend().Trace(io.Discard, pgproto3.TracerOptions{})
+	traced.Release()
 	must(pool.Exec(t.Context(), "SET search_path = other"))(t)
 	wantName(t, i, 1, "other")
 }

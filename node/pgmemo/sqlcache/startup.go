@@ -1,6 +1,7 @@
 package sqlcache
 
 import (
+	"cmp"
 	"context"
 	"database/sql/driver"
 	"errors"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo"
@@ -91,7 +93,7 @@ type database struct {
 	attempted context.Context // ends after the first attempt to start; nil before it
 }
 
-// awaitStart begins to start the cache at its first call. It fails only for invalid settings.
+// awaitStart begins to start the cache at its first call. It fails only for invalid variables.
 func (d *database) awaitStart(ctx context.Context, opened driver.Conn) error {
 	attempted, err := d.beginStart(opened)
 	if err != nil {
@@ -116,10 +118,7 @@ func (d *database) beginStart(opened driver.Conn) (_ context.Context, err error)
 	if err != nil {
 		return nil, err
 	}
-	s.poolConfig, err = poolConfigOf(d.dsn, opened)
-	if err != nil {
-		return nil, err
-	}
+	s.poolConfig, s.configErr = poolConfigOf(d.dsn, opened)
 	d.attempted, s.endWait = context.WithTimeout(d.cache.life, firstStartWait)
 	d.cache.spawn(s.run)
 	return d.attempted, nil
@@ -130,6 +129,7 @@ type starter struct {
 	environment
 	cache      *Cache
 	poolConfig *pgxpool.Config
+	configErr  error // in place of poolConfig
 	endWait    func()
 
 	conn     *pgx.Conn // for the looks, or nil
@@ -164,6 +164,20 @@ func (s *starter) run() {
 	}
 	s.endWait()
 	c.discover()
+}
+
+// connect treats a connection string that can never work like an obstacle: see look.
+func (s *starter) connect(ctx context.Context) (err error) {
+	if s.conn == nil && s.configErr == nil {
+		s.conn, err = pgx.ConnectConfig(ctx, s.poolConfig.ConnConfig)
+	}
+	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "42704" { // an unknown setting
+		s.configErr = fmt.Errorf("pgx does not know an option of the connection string: %w", pgErr)
+	}
+	if s.configErr != nil {
+		s.cache.leaselessAt.Store(new(time.Now()))
+	}
+	return cmp.Or(s.configErr, err)
 }
 
 func (s *starter) disconnect() {
@@ -248,11 +262,8 @@ FROM to_regnamespace('p2pcache') namespace`
 func (s *starter) look() (found installation, err error) {
 	ctx, cancel := context.WithTimeout(s.cache.life, analysisTimeout)
 	defer cancel()
-	if s.conn == nil {
-		s.conn, err = pgx.ConnectConfig(ctx, s.poolConfig.ConnConfig)
-		if err != nil {
-			return found, err
-		}
+	if err := s.connect(ctx); err != nil {
+		return found, err
 	}
 	var (
 		began   = time.Now()

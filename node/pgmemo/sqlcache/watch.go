@@ -9,6 +9,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
 // With P2PCACHE_SQL_WATCH=all, an instance watches the tables at its start, after its own DDL, and
@@ -57,17 +59,20 @@ func (c *Cache) watchMigrations() {
 func (c *Cache) watchTables() (isDone bool) {
 	ctx, cancel := context.WithTimeout(c.life, startTimeout)
 	defer cancel()
-	rows, _ := c.pool.Query(ctx, "SELECT p2pcache.tables_to_watch(current_schemas(false))") // the rows have the error too
-	tables, err := pgx.CollectRows(rows, pgx.RowTo[uint32])
+	const list = "SELECT p2pcache.tables_to_watch(current_schemas(false))::regclass::text"
+	rows, _ := c.pool.Query(ctx, list) // the rows have the error too
+	tables, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	isDone = err == nil
-	for _, oid := range tables {
+	for _, name := range tables {
 		const watch = `SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '1s'; SET LOCAL jit = off;
-			SET LOCAL plan_cache_mode = force_generic_plan; SELECT p2pcache.watch_keys(%d::oid, p2pcache.indexed_keys(%[1]d::oid))`
-		_, failure := c.pool.Exec(ctx, fmt.Sprintf(watch, oid))
+			SET LOCAL plan_cache_mode = force_generic_plan; SELECT p2pcache.watch_keys(%s, p2pcache.indexed_keys(%[1]s::regclass))`
+		_, failure := c.pool.Exec(ctx, fmt.Sprintf(watch, analysis.Literal(name)))
 		pgErr, isOfServer := errors.AsType[*pgconn.PgError](failure)
 		isDenied := isOfServer && pgErr.Code == "42501" // insufficient_privilege
 		isDone = isDone && (failure == nil || isDenied)
-		err = cmp.Or(err, failure)
+		if failure != nil {
+			err = cmp.Or(err, fmt.Errorf("table %s: %w", name, failure))
+		}
 	}
 	if err != nil && c.life.Err() == nil {
 		c.log.Warn().Err(err).Bool("retrying", !isDone).Msg("failed to watch some tables; their queries are not cached")

@@ -19,13 +19,16 @@ import (
 // already. So the query that finds the nearest values needs no tags of its own.
 //
 // A sum with days or months does not move steadily: it jumps at the end of a month, and when a zone
-// changes its offset. So does current_date. All of that happens at quarters of a local hour, so such
-// a result is valid only within one quarter.
+// changes its offset. So does current_date. In all zones since 2012, that happens only at quarters
+// of a local hour, so such a result is valid only within one quarter.
 
 // Clock is a time that a query only compares with columns.
 type Clock struct {
 	Param int    // from 1; 0 for now() and current_date
 	Type  uint32 // timestamptz, timestamp or date
+
+	// IsMixed says that a column has another type, which a literal in place of the parameter gets.
+	IsMixed bool
 
 	// Boundaries is empty for a parameter that is a date. Its result is valid for that day.
 	Boundaries []Boundary
@@ -75,6 +78,7 @@ type comparison struct {
 	time      *nodetree.Node // a parameter, or one for which serverTimeType is not 0
 	timeType  uint32
 	isShifted bool
+	isMixed   bool
 
 	timeSQL, columnSQL string // the two sides, which have one type
 	params             []int
@@ -150,6 +154,7 @@ func (d *deparser) comparison(timeSide, columnSide *nodetree.Node) (c comparison
 
 	// The server would convert the time then, and not the column. That jumps when the offset changes.
 	columnType := cmp.Or(columnSide.OID("vartype"), columnSide.OID("opresulttype"), columnSide.OID("resulttype"), columnSide.OID("funcresulttype"))
+	c.isMixed = columnType != c.timeType
 	isConverted := c.timeType == pgtype.TimestampOID && columnType == pgtype.TimestamptzOID
 	return c, d.hasColumn && !d.hasFailed && !isConverted
 }
@@ -250,6 +255,7 @@ func (c *catalog) findClocks(tree *nodetree.Node, scans []scan, reads []Read) (c
 			if at < 0 {
 				at, clocks = len(clocks), append(clocks, clock)
 			}
+			clocks[at].IsMixed = clocks[at].IsMixed || compared.isMixed
 			if clock.Type != pgtype.DateOID {
 				clocks[at].Boundaries = append(clocks[at].Boundaries, c.boundaryOf(compared, clock, s, reads[i]))
 			}

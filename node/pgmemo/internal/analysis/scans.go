@@ -99,9 +99,16 @@ type scanner struct {
 func findScans(c *catalog, tree *nodetree.Node) []scan {
 	s := &scanner{catalog: c}
 	s.expression(tree, scope{ownsArgs: true}, nil)
+	ofStatement := len(s.scans)
 	for _, oid := range slices.Sorted(maps.Keys(c.functions)) {
 		for _, tree := range c.functions[oid].trees {
 			s.expression(tree, scope{}, nil)
+		}
+	}
+	// A function may set its own TimeZone, and may share a view with the statement.
+	if len(comparedTimes(s.scans[ofStatement:])) > 0 {
+		for i := range s.scans {
+			s.scans[i].comparisons = nil
 		}
 	}
 	return s.scans

@@ -115,7 +115,7 @@ func (l *List) noteContact(to Instance, err error) {
 	c.err = err
 	if isProblem := c.isProblem(); isProblem && !c.isLogged {
 		l.cfg.Log.Warn().Str("member", to.Member).Err(err).Str("remedy", l.Remedy()).
-			Msg("cannot reach an instance of the SQL cache; it has lost its lease, and polls the database for each hit")
+			Msg("cannot reach an instance of the SQL cache; it has lost its lease, and polls the database for each hit unless it has stopped")
 	}
 	c.isLogged = c.isProblem()
 }
