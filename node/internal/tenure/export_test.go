@@ -149,6 +149,9 @@ func (s *State) Answer(q Question, now time.Time) Answer {
 	if a.Verdict == pb.Verdict_BUSY && !s.s.ownership.Writes.HasBefore(a.cohort) {
 		a.Verdict = pb.Verdict_CONFIRMS
 	}
+	if s.Wrote && !a.Requested.From.IsZero() {
+		a.Logs = []*pb.Log{{}}
+	}
 	return Answer{a.Message, a.Requested.From, a.PassedOn.From}
 }
 

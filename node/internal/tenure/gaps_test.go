@@ -113,6 +113,36 @@ func TestGapEntriesDoNotMoveToAMemberThatHasAJournalWhichTheirHolderLacks(t *tes
 	}
 }
 
+func TestGapEntriesStopMovingToTheFirstMemberThatReachesTheOtherSide(t *testing.T) {
+	for name, inView := range map[string]bool{"after gossip": true, "before gossip": false} {
+		t.Run(name, func(t *testing.T) {
+			c, all := newLendingCluster(t, 3)
+			holder, receiver, writer := all[0], all[1], all[2]
+			c.split(all[:2], all[2:])
+			writer.Wrote = true
+			clear(receiver.journals)
+			receiver.deafTo[writer.ID], writer.deafTo[receiver.ID] = false, false
+			if inView {
+				c.show(all, receiver)
+				c.show(all[1:], writer)
+			}
+			c.until("it has the journal", 6*term, func() bool { return !receiver.journals[writer.ID].IsZero() })
+			c.step() // its question reaches the holder
+			c.never("entries may move", 10*term, func() bool {
+				return holder.MayGiveTo(receiver.ID) || receiver.MayTakeFrom(holder.ID)
+			})
+			c.heal(all...)
+			if !holder.MayGiveTo(receiver.ID) || !receiver.MayTakeFrom(holder.ID) {
+				t.Error("entries may not move, although all journals have come")
+			}
+			c.messages = 0
+			if c.run(time.Minute); c.messages > 0 {
+				t.Errorf("afterwards, there are %d messages", c.messages)
+			}
+		})
+	}
+}
+
 func TestGapMemberThatHoldsEntriesInheritsAGapThatItHasToo(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	first, second, writer := all[0], all[1], all[2]

@@ -16,6 +16,9 @@ const (
 	// endedFor replaces gapFor after a graceful shutdown. The gap only has to outlast that process
 	// in the views of others.
 	endedFor = time.Minute
+
+	// refetchTerms is longer than the backoff between two questions to a peer outside the view.
+	refetchTerms = 6
 )
 
 // Gaps has for each other process the part of its journal that this member's entries may lack.
@@ -28,6 +31,7 @@ const (
 //     has never heard of. The latter begins at holdsSince, so it is always safe to forget a gap.
 //   - An entry moves only to a member that has inherited the sender's gaps. A member that already
 //     holds entries does not inherit a gap that it has filled. The sender must fill that one first.
+//     So a member that fetches the writes from the other side of a partition inherits anew.
 //   - When two members meet, each fills its gap: it fetches the other's journal, and drops the keys
 //     in it. If the journal lacks a part of the gap, it drops all that this part may have replaced.
 type Gaps struct {
@@ -165,6 +169,10 @@ func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
 	if g.number != q.gap || !hasJournal {
 		return
 	}
+	wasApart := p.WasCutOff || answer.Replaced
+	if wasApart && g.isOpen() && len(answer.Logs) > 0 && !gs.isNew() {
+		gs.inheritAnew(p, q.sent)
+	}
 	g.fetched = q.sent
 	if !gs.WasAlone() {
 		g.since = q.sent
@@ -173,6 +181,18 @@ func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
 		g.state = filled
 	}
 	gs.byID[p.ID] = g
+}
+
+// inheritAnew stops entries from the other peers until they have the journal of a writer too.
+// Tombstones are not enough to refuse stale ones: an incomplete journal leaves none, and with clock
+// skew, a value that was loaded before a write may have the higher version.
+func (gs *Gaps) inheritAnew(writer *peer, due time.Time) {
+	for _, p := range gs.peers {
+		if p != writer && p.inherited {
+			p.inherited = false
+			p.AskAfresh(due)
+		}
+	}
 }
 
 // hear notes what a message says about its sender's gaps. A new member has no entries yet, and no
@@ -325,8 +345,16 @@ func (gs *Gaps) hasFilledAny(theirs theirGaps) bool {
 	}
 	return roster.Any(gs.peers, func(p *peer) bool {
 		_, isOpen := theirs.of(p.ID)
-		return isOpen && !gs.of(p.ID).isOpen()
+		return isOpen && gs.hasFilled(p)
 	})
+}
+
+// hasFilled reports whether this member has applied the writes in its gap for a peer. After a
+// partition, it may fetch them before gossip brings that peer back, while the gap is still open.
+func (gs *Gaps) hasFilled(p *peer) bool {
+	g := gs.of(p.ID)
+	isFetching := g.state != ended && gs.r.Ticked.Sub(g.fetched) < refetchTerms*gs.r.Term
+	return !g.isOpen() || (p.WasCutOff && isFetching)
 }
 
 // HoldSince notes that this member is about to restore entries that are as old as a time.

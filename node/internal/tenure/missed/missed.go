@@ -112,7 +112,7 @@ type peer struct {
 	lastMiss period // the last one that it has acknowledged
 	caughtUp bool   // see Misses.HasCaughtUp
 
-	inherited bool // this member has inherited its gaps since it arrived: entries may come from it
+	inherited bool // this member has inherited its gaps, and still has them: entries may come from it
 	refuses   bool // its last message said that no entries may go to it
 
 	ifExcluded need // of its journal, should this member turn out to be excluded
