@@ -107,7 +107,7 @@ type Cache struct {
 	analyzing  chan struct{} // has an element for each analysis that runs
 
 	tables        sync.Map // a *table by its name
-	loggedHints   sync.Map
+	knownHints    sync.Map
 	hints         ranking.List[string]
 	mostFrequent  ranking.List[node.SQLStatementStats]
 	wrongResultAt atomic.Pointer[time.Time] // when Verify last found one, or nil

@@ -166,6 +166,10 @@ func (cn *conn) confirm(ctx context.Context) {
 	}
 	began := time.Now()
 	c.confirmer.confirm(ctx, tracking.Write{Session: cn.session.Session, Effect: cn.unconfirmed, TaggedChanges: cn.taggedChanges})
+	if c.isOfDriver && c.life.Err() != nil { // sql.DB.Close does not wait for open transactions
+		c.waitOutLeases(ctx)
+		return
+	}
 	c.countWrites(cn.written, time.Since(began))
 	if cn.hasDefinitions {
 		soon, cancel := context.WithTimeout(ctx, patienceOf(ctx, c.cfg.WriteTimeout))

@@ -76,6 +76,7 @@ func (d *cachingDriver) OpenConnector(dsn string) (driver.Connector, error) {
 	defer d.mu.Unlock()
 	if d.databases[dsn] == nil {
 		d.databases[dsn] = &database{dsn: dsn, cache: newCache(d.cfg)}
+		d.databases[dsn].cache.isOfDriver = true
 	}
 	h.database = d.databases[dsn]
 	h.database.handles++

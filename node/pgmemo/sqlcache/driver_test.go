@@ -99,7 +99,18 @@ func testWatchAll(t *testing.T, create func() string) {
 	must(i.ExecContext(t.Context(), "SELECT p2pcache.unwatch('users'); CREATE TABLE own (id int)"))(t)
 	eventually(t, "only the new table is watched", func() bool { return ask(t.Context(), t, i, watched) == "own" })
 	execAt(t, dsn, "CREATE TABLE foreign_made (id int)")
-	i.warm(t, "SELECT count(*) FROM foreign_made")
+	const count = "SELECT count(*) FROM foreign_made WHERE id = $1"
+	i.warm(t, count, 1)
+	eventually(t, "its column is watched", func() bool {
+		must(i.ExecContext(t.Context(), "INSERT INTO foreign_made VALUES (2)"))(t)
+		return i.wantExact(t, count, 1)
+	})
+
+	must(i.ExecContext(t.Context(), "CREATE TABLE last (id int)"))(t)
+	check(t, i.Close())
+	if got := ask(t.Context(), t, openByName(t, "pgx", dsn), watched); got != "own foreign_made last" {
+		t.Errorf("after Close, these are watched: %s", got)
+	}
 }
 
 func testDiscovery(t *testing.T, create func() string) {
@@ -131,6 +142,13 @@ func testDiscovery(t *testing.T, create func() string) {
 	if response.StatusCode != http.StatusUnauthorized || strings.Contains(url, ":9999/") {
 		t.Errorf("%s answers %s", url, response.Status)
 	}
+
+	open := must(i.BeginTx(t.Context(), nil))(t)
+	must(open.ExecContext(t.Context(), "UPDATE users SET name = 'after Close'"))(t)
+	check(t, i.Close())
+	later.warm(t, nameOf, 1)
+	check(t, open.Commit())
+	wantName(t, later, 1, "after Close")
 }
 
 func testTwoDatabases(t *testing.T, create func() string) {

@@ -46,12 +46,14 @@ func (s *statement) hint(counts Statement) string {
 	return v.hint
 }
 
-// logHint logs each hint once. They name only tables and columns, so their number is bounded.
+// isNewHint remembers all hints. They name only tables and columns, so their number is bounded.
+func (c *Cache) isNewHint(hint string) bool {
+	_, isKnown := c.knownHints.LoadOrStore(hint, nil)
+	return !isKnown
+}
+
 func (c *Cache) logHint(hint string) {
-	if hint == "" {
-		return
-	}
-	if _, isLogged := c.loggedHints.LoadOrStore(hint, nil); !isLogged {
+	if hint != "" && c.isNewHint(hint) {
 		c.log.Warn().Str("hint", hint).Msg("the SQL cache could save the database more work")
 	}
 }

@@ -292,7 +292,9 @@ func (q *call) load(ctx context.Context, request tracking.Query, keep func(*buff
 	}
 	q.cache.group.countLoad(queryTook)
 	q.statement.countMiss(q.isReload, queryTook, time.Since(began)-queryTook, unkept)
-	q.cache.logHint(q.statement.describe().Hint)
+	if hint := q.statement.describe().Hint; hint != "" {
+		q.cache.actOnHint(hint, q.verdict.query)
+	}
 	return rows, nil
 }
 
@@ -336,6 +338,9 @@ func (q *call) sendPlain() (*liveRows, error) {
 // pass runs a query that is not cached for some reason.
 func (q *call) pass(ctx context.Context, why reason) (driver.Rows, error) {
 	q.statement.countPass(why)
+	if q.text.HasTable {
+		q.cache.results.NoteUncached()
+	}
 	q.compareSettings()
 	q.narrowEffect(ctx)
 	return q.send(ctx)

@@ -25,6 +25,7 @@ func TestSavings(t *testing.T) {
 		"only a write that may reach a watched table waits":  testUnwatchedWrites,
 		"an uncached read ends no hits, but its error does":  testUncachedRead,
 		"a pgxpool's session is read only after another use": testPgxPool,
+		"a repaired table is cached again without a hit":     testRepairedTable,
 		"hints name the column and the table":                testHints,
 	})
 }
@@ -136,6 +137,17 @@ func testPgxPool(t *testing.T, dsn string) {
 	traced.Release()
 	must(pool.Exec(t.Context(), "SET search_path = other"))(t)
 	wantName(t, i, 1, "other")
+}
+
+func testRepairedTable(t *testing.T, dsn string) {
+	execAt(t, dsn, "ALTER TABLE users DISABLE TRIGGER USER")
+	i, _ := startSpied(t, nodetest.Start(t, 1)[0], dsn, patient)
+	eventually(t, "the query is refused", func() bool {
+		wantName(t, i, 1, "user 1")
+		return strings.Contains(reasonOf(i, nameOf), "disabled")
+	})
+	execAt(t, dsn, "SELECT p2pcache.watch('users')")
+	i.warm(t, nameOf, 1)
 }
 
 func testHints(t *testing.T, dsn string) {

@@ -17,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 )
 
@@ -34,11 +35,15 @@ const (
 	maxStartPause = 30 * time.Second
 )
 
-// startup is the part of a Cache that its connections use before it has started.
+// startup is the part of a Cache for a driver. Its connections use it before it has started.
 type startup struct {
 	isStarted   atomic.Bool
 	leaselessAt atomic.Pointer[time.Time] // when the last look began that has found no epoch
 	migrated    chan struct{}             // has a signal if there may be new tables
+	isOfDriver  bool
+
+	// hinted has the reads whose columns are to be watched. It is nil unless the cache watches all.
+	hinted chan analysis.Read
 }
 
 func (c *Cache) noteAnswer() {
@@ -70,7 +75,6 @@ func (c *Cache) waitOutLeases(ctx context.Context) {
 	select {
 	case <-time.After(patienceOf(ctx, min(leases.WaitOut, c.cfg.WriteTimeout))):
 	case <-ctx.Done():
-	case <-c.life.Done():
 	}
 }
 
@@ -118,6 +122,9 @@ func (d *database) beginStart(opened driver.Conn) (_ context.Context, err error)
 	if err != nil {
 		return nil, err
 	}
+	if s.watchesAll {
+		d.cache.hinted = make(chan analysis.Read, maxHinted)
+	}
 	s.poolConfig, s.configErr = poolConfigOf(d.dsn, opened)
 	d.attempted, s.endWait = context.WithTimeout(d.cache.life, firstStartWait)
 	d.cache.spawn(s.run)
@@ -159,11 +166,13 @@ func (s *starter) run() {
 	}
 	c.log.Info().Str("group", groupName(c.cfg)).Msg("SQL cache started")
 	if s.watchesAll {
-		c.watchTables()
-		c.spawn(c.watchMigrations)
+		c.watchTables(c.life)
 	}
 	s.endWait()
-	c.discover()
+	c.spawn(c.discover)
+	if s.watchesAll {
+		c.watchMigrations()
+	}
 }
 
 // connect treats a connection string that can never work like an obstacle: see look.

@@ -14,7 +14,8 @@ import (
 )
 
 // With P2PCACHE_SQL_WATCH=all, an instance watches the tables at its start, after its own DDL, and
-// when it finds that a query reads an unwatched one.
+// when it finds that a query reads an unwatched one. It also watches the columns that its hints
+// name.
 
 const (
 	// migrationPause is for how long there must be no DDL, so that a migration gets its locks first.
@@ -22,6 +23,11 @@ const (
 
 	// lockedPause follows an attempt that has failed, mostly because a table was locked.
 	lockedPause = 10 * time.Second
+
+	// lastWatchTimeout bounds sql.DB.Close after a migration.
+	lastWatchTimeout = 30 * time.Second
+
+	maxHinted = 64
 )
 
 func (c *Cache) noteMigration() {
@@ -39,7 +45,14 @@ func (c *Cache) watchMigrations() {
 	for {
 		select {
 		case <-c.life.Done():
+			if !since.IsZero() || len(c.migrated) > 0 { // the program may only have come to migrate
+				ctx, cancel := context.WithTimeout(context.Background(), lastWatchTimeout)
+				c.watchTables(ctx)
+				cancel()
+			}
 			return
+		case read := <-c.hinted:
+			c.watchColumn(read)
 		case <-c.migrated:
 			since = cmp.Or(since, time.Now())
 			if time.Since(since) < lockedPause { // a program may create temporary tables all the time
@@ -47,41 +60,76 @@ func (c *Cache) watchMigrations() {
 			}
 		case <-due:
 			since = time.Time{}
-			if !c.watchTables() {
+			if !c.watchTables(c.life) {
 				c.sleep(lockedPause)
 			}
 		}
 	}
 }
 
-// watchTables gives each table a transaction of its own, so that it blocks the writers of only one.
-// If it is not done, it has asked for another attempt.
-func (c *Cache) watchTables() (isDone bool) {
-	ctx, cancel := context.WithTimeout(c.life, startTimeout)
+// watchTables has asked for another attempt if it is not done.
+func (c *Cache) watchTables(ctx context.Context) (isDone bool) {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	const list = "SELECT p2pcache.tables_to_watch(current_schemas(false))::regclass::text"
 	rows, _ := c.pool.Query(ctx, list) // the rows have the error too
 	tables, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	isDone = err == nil
 	for _, name := range tables {
-		const watch = `SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '1s'; SET LOCAL jit = off;
-			SET LOCAL plan_cache_mode = force_generic_plan; SELECT p2pcache.watch_keys(%s, p2pcache.indexed_keys(%[1]s::regclass))`
-		_, failure := c.pool.Exec(ctx, fmt.Sprintf(watch, analysis.Literal(name)))
+		failure := c.watch(ctx, name, fmt.Sprintf("SELECT p2pcache.watch_keys(%s, p2pcache.indexed_keys(%[1]s::regclass))", analysis.Literal(name)))
 		pgErr, isOfServer := errors.AsType[*pgconn.PgError](failure)
 		isDenied := isOfServer && pgErr.Code == "42501" // insufficient_privilege
 		isDone = isDone && (failure == nil || isDenied)
-		if failure != nil {
-			err = cmp.Or(err, fmt.Errorf("table %s: %w", name, failure))
-		}
+		err = cmp.Or(err, failure)
 	}
-	if err != nil && c.life.Err() == nil {
+	if err != nil && !errors.Is(ctx.Err(), context.Canceled) {
 		c.log.Warn().Err(err).Bool("retrying", !isDone).Msg("failed to watch some tables; their queries are not cached")
-	}
-	if len(tables) > 0 {
-		c.confirmer.catalog.Add(1)
 	}
 	if !isDone {
 		c.noteMigration()
 	}
 	return isDone
+}
+
+// watch gives a statement a transaction of its own, so that it blocks the writers of only one
+// table. Its first lock comes before its snapshot. CREATE INDEX CONCURRENTLY holds that lock while
+// it waits for snapshots, and would be aborted for a deadlock.
+func (c *Cache) watch(ctx context.Context, table, statement string) error {
+	const settings = `SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '500ms';
+		SET LOCAL jit = off; SET LOCAL plan_cache_mode = force_generic_plan;`
+	if _, err := c.pool.Exec(ctx, settings+"LOCK TABLE "+table+" IN SHARE UPDATE EXCLUSIVE MODE;"+statement); err != nil {
+		return fmt.Errorf("table %s: %w", table, err)
+	}
+	c.confirmer.catalog.Add(1)
+	return nil
+}
+
+// actOnHint logs the hint of a query, or follows it if the cache may watch. It does so once.
+func (c *Cache) actOnHint(hint string, q *analysis.Query) {
+	if c.hinted == nil {
+		c.logHint(hint)
+		return
+	}
+	if !c.isNewHint(hint) {
+		return
+	}
+	for _, read := range q.Reads {
+		if read.Hint() == "" {
+			continue
+		}
+		select {
+		case c.hinted <- read:
+		default: // the statement keeps its hint
+		}
+	}
+}
+
+func (c *Cache) watchColumn(read analysis.Read) {
+	ctx, cancel := context.WithTimeout(c.life, startTimeout)
+	defer cancel()
+	if err := c.watch(ctx, read.Table, read.Hint()); err == nil {
+		c.log.Info().Str("sql", read.Hint()).Msg("watched another column, because a query that filters by it was reloaded often")
+	} else if c.life.Err() == nil {
+		c.log.Warn().Err(err).Str("hint", read.Hint()).Msg("failed to watch a column; writes of other rows keep reloading a query")
+	}
 }

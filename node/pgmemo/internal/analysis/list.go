@@ -28,7 +28,11 @@ var (
 // findList returns the List of a statement whose other fields are complete, or nil.
 func findList(c *catalog, tree *nodetree.Node, described *Query, scans []scan) *List {
 	q := outermostQuery(tree)
-	if len(scans) != 1 || !onlyFilters(q, scans[0].relation) || !described.IsUTF8 {
+	if len(scans) != 1 || !onlyFilters(q, scans[0].relation) {
+		return nil
+	}
+	isText := func(oid uint32) bool { return c.types[oid].Kind == Text }
+	if !described.IsUTF8 && slices.ContainsFunc(described.Params, isText) { // a valid one could fail
 		return nil
 	}
 	s, conditions := &scanner{catalog: c}, conjuncts(q.Field("jointree").Field("quals"))

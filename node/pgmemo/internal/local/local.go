@@ -160,7 +160,7 @@ func (c *Cache) GetAll(ctx context.Context, keys []string, patience time.Duratio
 	for i, key := range keys {
 		e, err := c.store.find(key, c.cfg.Unmarshal)
 		if err != nil {
-			c.noteMiss(now, last)
+			c.NoteUncached()
 			return nil, err
 		}
 		entries[i], values[i] = e, e.value

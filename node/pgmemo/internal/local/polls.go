@@ -162,9 +162,9 @@ func (c *Cache) refresh(now time.Time, last *polled) {
 	}
 }
 
-// noteMiss keeps the analyses current while there are no hits.
-func (c *Cache) noteMiss(now time.Time, last *polled) {
-	if last.isComparisonOlder(now, pausesOfOthers) {
+// NoteUncached keeps the analyses current while there are no hits. Get calls it for a miss.
+func (c *Cache) NoteUncached() {
+	if now, last := time.Now(), c.polled.Load(); last.isComparisonOlder(now, pausesOfOthers) {
 		c.refresh(now, last)
 	}
 }

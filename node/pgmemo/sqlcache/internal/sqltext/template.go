@@ -178,7 +178,7 @@ func (s statement) paramUses(params int) []int {
 	return uses
 }
 
-// array replaces the list after the keyword IN, if that has several values of one kind. A
+// array replaces the list after the keyword IN, if all its values are of one kind. A
 // parameter that is used elsewhere too may get its type from there, so it must stay.
 func (s statement) array(in int, uses []int) (_ replacement, ok bool) {
 	var literals []any
@@ -209,7 +209,7 @@ func (s statement) array(in int, uses []int) (_ replacement, ok bool) {
 	case param:
 		r.value = numbers
 	}
-	return r, s.is(last, ")") && last > first+1
+	return r, s.is(last, ")")
 }
 
 // literal returns the value of a token, and the cast that gives a parameter the same type.
