@@ -66,9 +66,10 @@ type conn struct {
 	isUnwrapped          bool
 	taggedChanges        uint64 // see tracking.Write
 
-	mayHoldLock bool // an advisory lock of its session, since it was taken from the pool
-	isPooled    bool // a pooler may give each transaction another session
-	isPinned    bool // see pinSession
+	mayHoldLock   bool // an advisory lock of its session, since it was taken from the pool
+	hasTempSchema bool // it has had one
+	isPooled      bool // a pooler may give each transaction another session
+	isPinned      bool // see pinSession
 
 	acceptedSettings string // the last ones of its session that were those of the cache
 	isOutdated       bool   // it is to be replaced, mostly because those have changed

@@ -45,14 +45,11 @@ var resultSettings = strings.Fields(`
 	pg_trgm.similarity_threshold pg_trgm.word_similarity_threshold
 	pg_trgm.strict_word_similarity_threshold`)
 
-// sessionSQL selects a session. Behind PgBouncer, analyses leave empty temporary schemas.
+// sessionSQL selects a session.
 var sessionSQL = analysis.SessionSQL + `,
  pg_catalog.concat_ws('|', pg_catalog.current_setting('` + strings.Join(resultSettings, `', true), pg_catalog.current_setting('`) + `', true)),
  pg_catalog.current_setting('default_transaction_isolation') = 'read committed',
- CASE WHEN EXISTS (SELECT FROM pg_catalog.pg_depend
-   WHERE refclassid = 2615 AND refobjid = pg_catalog.pg_my_temp_schema())
-  THEN 'the connection has temporary tables or other temporary objects'
-  WHEN pg_catalog.current_setting('standard_conforming_strings') = 'off'
+ CASE WHEN pg_catalog.current_setting('standard_conforming_strings') = 'off'
    OR pg_catalog.current_setting('transform_null_equals') = 'on'
    OR pg_catalog.current_setting('array_nulls') = 'off'
   THEN 'the connection has a non-default standard_conforming_strings, transform_null_equals or array_nulls' ELSE '' END,
@@ -61,13 +58,24 @@ var sessionSQL = analysis.SessionSQL + `,
   nullif(pg_catalog.current_setting('idle_session_timeout'), '0')::interval))::float8,
  pg_catalog.pg_backend_pid()::int8`
 
+// One of these follows. The second doubles the cost on a new connection, so it is only for one that
+// has had a temporary schema. Behind PgBouncer, analyses leave empty ones.
+const (
+	tempSchemaSQL  = ", pg_catalog.pg_my_temp_schema() <> '0'"
+	tempObjectsSQL = `, EXISTS (SELECT FROM pg_catalog.pg_depend
+ WHERE refclassid = 2615 AND refobjid = pg_catalog.pg_my_temp_schema())`
+)
+
 // locksSQL stops all other sessions from taking locks for a moment, so it is only added if needed.
 const locksSQL = `, EXISTS (SELECT FROM pg_catalog.pg_locks
  WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())`
 
 // readSession asks the server. After an error, the session stays stale.
 func (cn *conn) readSession(ctx context.Context) error {
-	sql := sessionSQL
+	sql := sessionSQL + tempSchemaSQL
+	if cn.hasTempSchema {
+		sql = sessionSQL + tempObjectsSQL
+	}
 	if cn.mayHoldLock {
 		sql += locksSQL
 	}
@@ -79,14 +87,23 @@ func (cn *conn) readSession(ctx context.Context) error {
 	if err := cmp.Or(rows.Next(row), rows.Close()); err != nil {
 		return err
 	}
+	hasTemp := row[9] == true
+	if hasTemp && !cn.hasTempSchema {
+		cn.hasTempSchema = true
+		return cn.readSession(ctx)
+	}
+
 	text := func(i int) string { return fmt.Sprintf("%s", row[i]) }
 	s := session{isReadCommitted: row[5] == true, obstacle: text(6)}
 	s.Session = analysis.Session{Settings: text(0), Database: text(1), Server: text(2), IsStandby: row[3] == true}
 	s.digest = sha256.Sum256(fmt.Appendf(nil, "%q %#v %q", cn.traits.name, s.Session, text(4)))
+	if hasTemp {
+		s.obstacle = "the connection has temporary tables or other temporary objects"
+	}
 	s.zone, _, _ = strings.Cut(text(4), "|")
 	s.hasStandardIntervals = strings.Contains(text(4), "|sql_standard|")
 	s.pid, _ = row[8].(int64)
-	s.holdsLock = cn.mayHoldLock && row[9] == true
+	s.holdsLock = cn.mayHoldLock && row[10] == true
 	cn.mayHoldLock = s.holdsLock
 	cn.isPooled = cn.isPooled || s.pid != cmp.Or(cn.traits.pid, cn.session.pid, s.pid)
 	age := cmp.Or(cn.cache.cfg.Follow.MaxLag, defaultSessionAge)
