@@ -51,9 +51,10 @@ func (f *follower) suspendIfIdle(isNewLeader bool) bool {
 	return true
 }
 
-// resumeLeader has the leader poll, so that it learns of the first values with cluster tags.
+// resumeLeader has the leader poll, so that it learns of the first values with cluster tags. With a
+// long Poll, this member's own polls are enough.
 func (f *follower) resumeLeader() {
-	if !f.poller.cursors.isOwner() {
+	if f.cfg.Poll < f.idle() && !f.poller.cursors.isOwner() {
 		f.requestRound(quickPoll)
 	}
 }

@@ -98,8 +98,8 @@ func (c *Cache) unwatchHint(name string) string {
 	if watched == "" || t.writes.Load() < minWrites || t.lost.Load() <= t.saved.Load() {
 		return ""
 	}
-	return fmt.Sprintf("the writes of table %s cost this instance more time than its hits save; "+
-		"unless other instances gain from it, run SELECT p2pcache.unwatch(%s)", watched, analysis.Literal(watched))
+	return fmt.Sprintf("the writes of table %s have cost this instance more time than its hits have saved; "+
+		"if that lasts, and holds for the other instances too, run SELECT p2pcache.unwatch(%s)", watched, analysis.Literal(watched))
 }
 
 // costlyTables returns a Statement for each table that has a hint.

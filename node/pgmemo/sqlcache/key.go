@@ -40,9 +40,39 @@ func (q *call) setKey() error {
 	if !ok || len(values) != len(q.verdict.query.Params) {
 		return errors.New("the number of arguments is wrong")
 	}
+	for i := range values {
+		isInteger := q.traits.hasTypedQueries && slices.Contains(integerTypes, q.verdict.query.Params[i])
+		if !resolveEnums(values[i:i+1], isInteger) {
+			return errors.New("an integer with methods, which pgx may send as another text, cannot be part of a cache key")
+		}
+	}
 	q.values = values
 	q.key = q.keyWithout(wholeKey)
 	return nil
+}
+
+// enum is an integer of a type with methods, such as String. pgx sends it as a number if it knows
+// that the parameter is an integer.
+type enum int64
+
+var integerTypes = []uint32{pgtype.Int2OID, pgtype.Int4OID, pgtype.Int8OID, pgtype.Int2ArrayOID, pgtype.Int4ArrayOID, pgtype.Int8ArrayOID}
+
+// resolveEnums replaces each enum by its number, and fails if there is one that is no integer.
+func resolveEnums(values []any, isInteger bool) (ok bool) {
+	for i, value := range values {
+		switch value := value.(type) {
+		case enum:
+			if !isInteger {
+				return false
+			}
+			values[i] = int64(value)
+		case []any:
+			if !resolveEnums(value, isInteger) {
+				return false
+			}
+		}
+	}
+	return true
 }
 
 // keyWithout returns a key that lacks the values with some numbers.
@@ -101,7 +131,8 @@ func appendSet(b []byte, elements []any) []byte {
 // maxDepth bounds the pointers, Valuers and slices around a value.
 const maxDepth = 4
 
-// plainValue returns an argument as a driver.Value or a time.Duration, or as a []any of such.
+// plainValue returns an argument as a driver.Value, a time.Duration or an enum, or as a []any of
+// such.
 func plainValue(arg any, depth int) (_ any, ok bool) {
 	switch arg := arg.(type) {
 	case nil, bool, int64, float64, time.Time, time.Duration, []byte:
@@ -124,6 +155,8 @@ func plainValue(arg any, depth int) (_ any, ok bool) {
 		return plainValue(value, depth+1)
 	case v.Kind() == reflect.Pointer:
 		return plainValue(v.Elem().Interface(), depth+1)
+	case v.CanInt() && v.NumMethod() > 0:
+		return enum(v.Int()), true
 	case hasOtherText(v):
 		return nil, false
 	}

@@ -3,6 +3,7 @@
 package sqlcache_test
 
 import (
+	"fmt"
 	"regexp"
 	"strings"
 	"testing"
@@ -22,6 +23,7 @@ const likes = `CREATE TABLE likes (user_id int, post int, name text, ref uuid, P
 func TestLists(t *testing.T) {
 	runCases(t, map[string]func(*testing.T, string){
 		"order, duplicates and comments are not in the key": testKeys,
+		"an integer with a String method is a number":       testEnums,
 		"a new list of known values hits":                   testSplit,
 		"a list is filtered from the rows of another key":   testWiden,
 		"rows that depend on each other are not split":      testUnsplit,
@@ -44,6 +46,26 @@ func testKeys(t *testing.T, dsn string) {
 	i.wantHit(t, true, "-- first\n"+count+"(2, 1); /* trace */")
 	i.wantHit(t, false, "/*+ SeqScan(users) */"+count+"(2, 1)")
 	i.wantHit(t, false, count+"(2, 1) /* endless")
+}
+
+// offByOne has a text that is another valid integer.
+type offByOne int
+
+func (n offByOne) String() string { return fmt.Sprint(int(n) + 1) }
+
+func testEnums(t *testing.T, dsn string) {
+	i := startInstances(t, 1, withPgx, dsn)[0]
+	for condition, arg := range map[string]any{"= $1": offByOne(1), "IN ($1)": offByOne(1), "= ANY ($1)": []offByOne{1}} {
+		query := "SELECT id, name FROM users WHERE id " + condition
+		i.warm(t, query, arg)
+		must(i.ExecContext(t.Context(), "UPDATE users SET name = random() WHERE id = 2"))(t)
+		i.wantHit(t, true, query, arg)
+	}
+	const byName = "SELECT id FROM users WHERE name = $1"
+	i.warm(t, byName, "")
+	for range 2 {
+		i.wantHit(t, false, byName, offByOne(1))
+	}
 }
 
 func testSplit(t *testing.T, dsn string) {

@@ -111,8 +111,7 @@ func (p *sharedMember) leave(name string) {
 	_ = m.node.Leave(ctx) // it is closed in any case, and nothing is lost
 }
 
-// startNode opens ports only with a secret. toDatabase is the address from which the machine
-// reaches the database, and so probably the other instances.
+// startNode opens ports only with a secret.
 func startNode(ctx context.Context, cfg node.Config, toDatabase net.Addr) (n *node.Node, err error) {
 	host, _ := os.Hostname() // the name is only for messages
 	portless := node.Config{Name: cmp.Or(cfg.Name, fmt.Sprint(host, "-", os.Getpid())), Logger: cfg.Logger}
@@ -123,7 +122,7 @@ func startNode(ctx context.Context, cfg node.Config, toDatabase net.Addr) (n *no
 	if len(cfg.Seeds) > 0 {
 		n, err = node.Start(ctx, withFreePorts(cfg))
 	} else {
-		n, err = node.New(withAddress(withFreePorts(cfg), toDatabase))
+		n, err = newNodeNear(withFreePorts(cfg), toDatabase)
 	}
 	if err == nil {
 		return n, nil
@@ -151,17 +150,24 @@ func withFreePorts(cfg node.Config) node.Config {
 	return cfg
 }
 
-func withAddress(cfg node.Config, toDatabase net.Addr) node.Config {
-	bindsAll := func(address string) bool {
-		host, _, _ := net.SplitHostPort(address)
-		return host == "" || net.ParseIP(host).IsUnspecified()
+// newNodeNear advertises the address from which the machine reaches the database, unless cfg has
+// one. If the database is local and the machine has no obvious address, it stays on loopback.
+func newNodeNear(cfg node.Config, toDatabase net.Addr) (*node.Node, error) {
+	listenHost, listenPort, _ := net.SplitHostPort(cfg.Listen) // node.New reports a bad address
+	gossipHost, gossipPort, _ := net.SplitHostPort(cfg.Gossip)
+	isAny := func(host string) bool { return host == "" || net.ParseIP(host).IsUnspecified() }
+	if cfg.Advertise != "" || cfg.AdvertiseGossip != "" || !isAny(listenHost) || !isAny(gossipHost) {
+		return node.New(cfg)
 	}
-	own, isTCP := toDatabase.(*net.TCPAddr)
-	isOpen := cfg.Advertise == "" && cfg.AdvertiseGossip == "" && bindsAll(cfg.Listen) && bindsAll(cfg.Gossip)
-	if isOpen && isTCP && own.IP.IsGlobalUnicast() {
+	if own, isTCP := toDatabase.(*net.TCPAddr); isTCP && own.IP.IsGlobalUnicast() {
 		cfg.Advertise = own.IP.String()
+		return node.New(cfg)
 	}
-	return cfg
+	if n, err := node.New(cfg); err == nil || cfg.Gossip == "" {
+		return n, err
+	}
+	cfg.Listen, cfg.Gossip = "127.0.0.1:"+listenPort, "127.0.0.1:"+gossipPort
+	return node.New(cfg)
 }
 
 // joinOnce leaves it to package leases to report an instance that stays unreachable.

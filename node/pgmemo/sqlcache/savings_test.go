@@ -6,6 +6,7 @@ import (
 	"context"
 	"database/sql"
 	"io"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -16,17 +17,20 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
 
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 func TestSavings(t *testing.T) {
 	runCases(t, map[string]func(*testing.T, string){
-		"an idle instance does not poll":                     testIdle,
-		"only a write that may reach a watched table waits":  testUnwatchedWrites,
-		"an uncached read ends no hits, but its error does":  testUncachedRead,
-		"a pgxpool's session is read only after another use": testPgxPool,
-		"a repaired table is cached again without a hit":     testRepairedTable,
-		"hints name the column and the table":                testHints,
+		"an idle instance does not poll":                         testIdle,
+		"only a write that may reach a watched table waits":      testUnwatchedWrites,
+		"an uncached read ends no hits, but its error does":      testUncachedRead,
+		"a pgxpool's session is read only after another use":     testPgxPool,
+		"a repaired table is cached again without a hit":         testRepairedTable,
+		"an idle leader resumes for the Loads of another member": testResumedLeader,
+		"hints name the column and the table":                    testHints,
 	})
 }
 
@@ -148,6 +152,27 @@ func testRepairedTable(t *testing.T, dsn string) {
 	})
 	execAt(t, dsn, "SELECT p2pcache.watch('users')")
 	i.warm(t, nameOf, 1)
+}
+
+func testResumedLeader(t *testing.T, dsn string) {
+	nodes := nodetest.Start(t, 2)
+	if nodes[0].Owners("pgmemo", "cursor", 1)[0].Name != nodes[0].Self().Name {
+		slices.Reverse(nodes)
+	}
+	startSpied(t, nodes[0], dsn+" application_name=leader", patient)
+	cfg := patient
+	cfg.Tags = must(memo.NewTags(nodes[1], node.GroupConfig{Replicas: 2}))(t)
+	other, _ := startSpied(t, nodes[1], dsn, cfg)
+	names := must(memo.NewAside(cfg.Tags, "names", memo.AsideConfig[string]{}))(t)
+	time.Sleep(500 * time.Millisecond) // for the leader's last poll
+	must(names.Load(t.Context(), "1", func(ctx context.Context) (string, error) { return ask(ctx, t, other, nameOf, 1), nil }))(t)
+
+	const lastPoll = "SELECT max(query_start)::text FROM pg_stat_activity WHERE application_name = 'leader' AND query ~ 'news_after'"
+	polls := make(map[string]bool)
+	eventually(t, "the leader polls often", func() bool {
+		polls[describeRow(other.QueryRowContext(t.Context(), lastPoll), new(string))] = true
+		return len(polls) > 20
+	})
 }
 
 func testHints(t *testing.T, dsn string) {

@@ -121,8 +121,9 @@ type List struct {
 	mu          sync.Mutex // guards following, and orders the start of goroutines with Close
 	isEnlisted  bool
 	wantsLease  bool
-	hasRow      bool                 // a renewal was attempted
-	instances   []Instance           // of the last listing
+	hasRow      bool       // a renewal was attempted
+	instances   []Instance // of the last listing
+	observedAt  time.Time
 	contacts    map[string]*contact  // by ID
 	withdrawnAt map[string]time.Time // when each term was first seen withdrawn
 	objectedAt  time.Time            // since when others cannot reach this instance, or zero

@@ -72,7 +72,7 @@ func (l *List) sleep(d time.Duration) {
 // observeLocked notes a list. The renewals and the polls may deliver theirs out of order.
 func (l *List) observeLocked(instances []Instance) {
 	now := time.Now()
-	l.instances = instances
+	l.instances, l.observedAt = instances, now
 	isObjectedTo := false
 	for _, i := range instances {
 		if _, isKnown := l.withdrawnAt[i.Term]; i.Lease == Withdrawn && !isKnown {
@@ -177,7 +177,7 @@ func (l *List) nextRenewal(renewedAt time.Time) (r Renewal, isDue bool) {
 		return r, false
 	case l.wantsLease && own.Lease != Held && l.objectedAt.IsZero():
 		return r, true
-	case len(r.Unreachable) > 0 && time.Since(renewedAt) >= objectEvery:
+	case (len(r.Unreachable) > 0 || !l.objectedAt.IsZero()) && time.Since(renewedAt) >= objectEvery:
 		return r, true
 	}
 	return r, !isListed || len(r.WaitedOut) > 0 || time.Since(renewedAt) >= renewEvery
@@ -214,7 +214,7 @@ func (l *List) Trouble() (t Trouble) {
 			t.Unreachable = append(t.Unreachable, i.Member)
 			t.Cause = c.err
 		}
-		if l.isObjector(i) && time.Since(l.objectedAt) >= problemAfter {
+		if l.isObjector(i) && l.observedAt.Sub(l.objectedAt) >= problemAfter { // an idle member's list is old
 			t.Objectors = append(t.Objectors, i.Member)
 		}
 	}

@@ -233,3 +233,22 @@ func TestAScanEvictsNoPopularResult(t *testing.T) {
 		}
 	})
 }
+
+func TestAnIdleInstanceReportsNoObjectionThatHasEnded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t, 2)
+		writer, idle := w.instances[0], w.instances[1]
+		w.settle()
+		idle.isCut.Store(true)
+		writer.write("row")
+		time.Sleep(100 * time.Millisecond)
+		idle.Refresh()
+		idle.isCut.Store(false)
+		for range 100 {
+			time.Sleep(100 * time.Millisecond)
+			if trouble := idle.list.Trouble(); trouble.Objectors != nil {
+				t.Fatalf("it reports %+v", trouble)
+			}
+		}
+	})
+}
