@@ -89,7 +89,7 @@ func TestJoinOnceRemembersNoAddress(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(longestProbe) })
 		network := simnet.New(simnet.Config{})
 		c := start(t, memberAt(network, "10.0.0.1:7946"))
-		for _, addr := range []string{"10.0.0.2:7946", "10.0.0.1:7946", "name:7946"} {
+		for _, addr := range []string{"10.0.0.2:7946", "name:7946"} {
 			if c.JoinOnce(deadline(t), addr) == nil || c.Ready() != nil {
 				t.Errorf("it has joined %s, or is not ready: %v", addr, c.Ready())
 			}

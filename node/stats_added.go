@@ -66,8 +66,8 @@ type SQLCacheStats struct {
 	// bounded length. It may be slightly older than the counters.
 	Statements []SQLStatementStats
 
-	// Hints say what would make the cache save more, each with the SQL to run. They are human-readable
-	// text that may change between releases.
+	// Hints say what would make the cache save more, each with the SQL to run. They are
+	// human-readable text that may change between releases.
 	Hints []string
 }
 

@@ -22,7 +22,8 @@ const (
 	// retirePause follows each attempt to retire the tables of earlier releases.
 	retirePause = time.Second
 
-	// instanceComparisonPause is the least time between the comparisons of the catalog by instances.
+	// instanceComparisonPause is the least time between the comparisons of the catalog by
+	// instances.
 	instanceComparisonPause = 500 * time.Millisecond
 
 	// maxKnownAge bounds by how much short polls overestimate the ages in the list of instances.

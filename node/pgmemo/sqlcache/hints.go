@@ -15,7 +15,8 @@ const (
 	minReloads    = 10
 	hitsPerReload = 20
 
-	// A hint to unwatch a table needs minWrites. Older writes and hits count half after each maxWrites.
+	// A hint to unwatch a table needs minWrites. Older writes and hits count half after each
+	// maxWrites.
 	minWrites = 100
 	maxWrites = 10_000
 

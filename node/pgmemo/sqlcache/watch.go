@@ -18,7 +18,8 @@ import (
 // name.
 
 const (
-	// migrationPause is for how long there must be no DDL, so that a migration gets its locks first.
+	// migrationPause is for how long there must be no DDL, so that a migration gets its locks
+	// first.
 	migrationPause = 500 * time.Millisecond
 
 	// lockedPause follows an attempt that has failed, mostly because a table was locked.

@@ -36,8 +36,8 @@ type Clock struct {
 
 // Boundary is the query that finds out for how long the outcomes of a comparison stay the same.
 type Boundary struct {
-	// SQL selects the microseconds to the nearest change below the time, and then above it. $1 is an
-	// array of texts: the time, and then the arguments of the query. The Inputs follow.
+	// SQL selects the microseconds to the nearest change below the time, and then above it. $1 is
+	// an array of texts: the time, and then the arguments of the query. The Inputs follow.
 	SQL    string
 	Inputs []Input
 	Params []int // the numbers of the arguments that it uses
@@ -152,7 +152,8 @@ func (d *deparser) comparison(timeSide, columnSide *nodetree.Node) (c comparison
 	c.columnSQL = d.sql(columnSide) + "::pg_catalog." + typeName
 	c.params = d.params
 
-	// The server would convert the time then, and not the column. That jumps when the offset changes.
+	// The server would convert the time then, and not the column. That jumps when the offset
+	// changes.
 	columnType := cmp.Or(columnSide.OID("vartype"), columnSide.OID("opresulttype"), columnSide.OID("resulttype"), columnSide.OID("funcresulttype"))
 	c.isMixed = columnType != c.timeType
 	isConverted := c.timeType == pgtype.TimestampOID && columnType == pgtype.TimestamptzOID

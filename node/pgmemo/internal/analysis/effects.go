@@ -94,8 +94,8 @@ var tablesSQL string
 // Survey says what statements may do beyond what their texts show.
 type Survey struct {
 	// IsClear is false if some query could have an effect although its text names only built-in
-	// functions that have none: through a view, a policy, an operator, a cast, a domain, or a user's
-	// function with a built-in name.
+	// functions that have none: through a view, a policy, an operator, a cast, a domain, or a
+	// user's function with a built-in name.
 	IsClear bool
 
 	Tables map[string]Table // by name, without the schema

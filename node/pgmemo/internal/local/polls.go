@@ -22,8 +22,9 @@ const (
 	// maxPoll is the longest pause between the polls of Config.Poll.
 	maxPoll = 2 * time.Second
 
-	// The polls of hits compare the catalog once News.ComparisonPause has passed. A hit waits for that
-	// only after pausesOfHits. Writes and misses need it less, and cause it after pausesOfOthers.
+	// The polls of hits compare the catalog once News.ComparisonPause has passed. A hit waits for
+	// that only after pausesOfHits. Writes and misses need it less, and cause it after
+	// pausesOfOthers.
 	pausesOfHits   = 2
 	pausesOfOthers = 4
 

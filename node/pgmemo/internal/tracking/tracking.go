@@ -53,20 +53,21 @@ type Query struct {
 	// with ErrNotAnalyzed. It is nil for a Load of package memo.
 	Analysis *analysis.Query
 
-	// Times is nil, or has a value for each of the analysis's Clocks. One without a zone is in UTC. The
-	// zero Time needs no window. Zone is the session's TimeZone.
+	// Times is nil, or has a value for each of the analysis's Clocks. One without a zone is in UTC.
+	// The zero Time needs no window. Zone is the session's TimeZone.
 	Times []time.Time
 	Zone  string
 }
 
 // Tracked is the result of Track.
 type Tracked struct {
-	// A statement that was prepared before some DDL may still mean the former objects. So the caller
-	// must have the query parsed again whenever the Comment is a new one. It may append that to it.
+	// A statement that was prepared before some DDL may still mean the former objects. So the
+	// caller must have the query parsed again whenever the Comment is a new one. It may append that
+	// to it.
 	Comment string
 
-	// The result is the same while each of the Times is within its window. WindowsErr says why these
-	// are unknown.
+	// The result is the same while each of the Times is within its window. WindowsErr says why
+	// these are unknown.
 	Windows    []Window
 	WindowsErr error
 }

@@ -42,8 +42,8 @@ type Text struct {
 	Locks       bool // it calls a function for advisory locks
 	HasTable    bool // it is a query with FROM or TABLE
 
-	// Target is the table of a single INSERT, UPDATE or DELETE, without its schema. It is empty if the
-	// text itself may change anything else.
+	// Target is the table of a single INSERT, UPDATE or DELETE, without its schema. It is empty if
+	// the text itself may change anything else.
 	Target string
 
 	// Hints has those comments around a query that can matter, which the Template lacks.
