@@ -137,7 +137,7 @@ func testDiscovery(t *testing.T, create func() string) {
 	wantFresh(t, later, i.writer(t))
 
 	url := "http://" + i.node.Self().HTTPAddr + "/_gocache/" + i.reported().Group + "/purge"
-	response := must(http.DefaultClient.Do(must(http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil))(t)))(t) //nolint:bodyclose // below
+	response := must(http.DefaultClient.Do(must(http.NewRequestWithContext(t.Context(), http.MethodGet, url, nil))(t)))(t)
 	defer response.Body.Close()
 	if response.StatusCode != http.StatusUnauthorized || strings.Contains(url, ":9999/") {
 		t.Errorf("%s answers %s", url, response.Status)

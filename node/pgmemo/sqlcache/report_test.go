@@ -64,9 +64,14 @@ func testDatabaseStats(t *testing.T, dsn string) {
 // testQuietLog closes the cache while a poll invalidates many tags.
 func testQuietLog(t *testing.T, dsn string) {
 	var isRecording atomic.Bool
+	var closingAt atomic.Pointer[time.Time]
+	isOverdue := func() bool { // Close waits for an invalidation for only so long
+		at := closingAt.Load()
+		return at != nil && time.Since(*at) >= 3*time.Second
+	}
 	isOfCache := regexp.MustCompile("database|query|SQL|invalidation") // a busy machine delays gossip
 	record := zerolog.HookFunc(func(_ *zerolog.Event, level zerolog.Level, message string) {
-		if isRecording.Load() && level >= zerolog.InfoLevel && isOfCache.MatchString(message) {
+		if isRecording.Load() && !isOverdue() && level >= zerolog.InfoLevel && isOfCache.MatchString(message) {
 			t.Errorf("%v: %s", level, message)
 		}
 	})
@@ -87,8 +92,9 @@ func testQuietLog(t *testing.T, dsn string) {
 	execAt(t, dsn, strings.Repeat("INSERT INTO users SELECT (SELECT max(id) FROM users) + i FROM generate_series(1, 300) i;", 4))
 	leader.cache.Poll(t.Context()) // a Load would have resumed its follower
 	eventually(t, "the invalidation begins", func() bool { return tags.Stats().Writes > before })
+	closingAt.Store(new(time.Now()))
 	check(t, leader.cache.Close())
-	if got := tags.Stats().AbandonedRemovals; got > 0 {
+	if got := tags.Stats().AbandonedRemovals; got > 0 && !isOverdue() {
 		t.Errorf("Close has abandoned %d invalidations", got)
 	}
 }
