@@ -225,7 +225,7 @@ func (l *split) keep(ctx context.Context, request tracking.Query, parts []*resul
 }
 
 // widened is the layout that filters the result of the query without its list, such as all
-// favorites of a user. If that has too many rows, its entry only says so.
+// favorites of a user. If that has too many rows, the narrow layout is used.
 type widened struct {
 	q, wide   *call
 	list      list

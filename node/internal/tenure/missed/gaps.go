@@ -31,7 +31,7 @@ const (
 //     has never heard of. The latter begins at holdsSince, so it is always safe to forget a gap.
 //   - An entry moves only to a member that has inherited the sender's gaps. A member that already
 //     holds entries does not inherit a gap that it has filled. The sender must fill that one first.
-//     So a member that fetches the writes from the other side of a partition inherits anew.
+//     So a member that fetches the writes from the other side of a partition inherits again.
 //   - When two members meet, each fills its gap: it fetches the other's journal, and drops the keys
 //     in it. If the journal lacks a part of the gap, it drops all that this part may have replaced.
 type Gaps struct {
@@ -171,7 +171,7 @@ func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
 	}
 	wasApart := p.WasCutOff || answer.Replaced
 	if wasApart && g.isOpen() && len(answer.Logs) > 0 && !gs.isNew() {
-		gs.inheritAnew(p, q.sent)
+		gs.inheritAgain(p, q.sent)
 	}
 	g.fetched = q.sent
 	if !gs.WasAlone() {
@@ -183,10 +183,10 @@ func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
 	gs.byID[p.ID] = g
 }
 
-// inheritAnew stops entries from the other peers until they have the journal of a writer too.
+// inheritAgain stops entries from the other peers until they have the journal of a writer too.
 // Tombstones are not enough to refuse stale ones: an incomplete journal leaves none, and with clock
 // skew, a value that was loaded before a write may have the higher version.
-func (gs *Gaps) inheritAnew(writer *peer, due time.Time) {
+func (gs *Gaps) inheritAgain(writer *peer, due time.Time) {
 	for _, p := range gs.peers {
 		if p != writer && p.inherited {
 			p.inherited = false
