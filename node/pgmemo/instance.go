@@ -51,7 +51,10 @@ type instance struct {
 }
 
 // polledEpoch is where the last poll has run.
-type polledEpoch struct{ server, epoch string }
+type polledEpoch struct {
+	server, epoch string
+	hasTagged     bool
+}
 
 func startInstance(ctx context.Context, db *DB, cfg local.Config, hasLoads bool) (*instance, error) {
 	conn, err := newPollConnection(db.pool)
@@ -108,7 +111,7 @@ func (i *instance) Poll(ctx context.Context, since xact.Snapshot, kind local.Kin
 		return local.News{Server: n.server, Time: n.time}, nil
 	}
 
-	i.polled.Store(&polledEpoch{n.server, n.Epoch})
+	i.polled.Store(&polledEpoch{n.server, n.Epoch, n.HasTagged})
 	suspension.noteNews(n, *p.epoch.Load())
 	if n.HasTagged {
 		i.hadTagged.Store(true)
@@ -208,6 +211,11 @@ func (i *instance) retireOnDemand(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
+		case <-time.After(maxIdle):
+			if i.polled.Load().hasTagged { // the follower keeps polling until they are retired
+				i.results.Refresh()
+			}
+			continue
 		case <-i.canRetire:
 		}
 		if err := i.retire(ctx); err != nil && ctx.Err() == nil {
