@@ -171,9 +171,13 @@ func testReasons(t *testing.T, dsn string) {
 
 func testWarnings(t *testing.T, dsn string) {
 	var warnings atomic.Int32
+	var isFlushed atomic.Bool
 	count := zerolog.HookFunc(func(_ *zerolog.Event, level zerolog.Level, message string) {
 		if level == zerolog.WarnLevel && strings.HasPrefix(message, "cannot cache a query") {
 			warnings.Add(1)
+		}
+		if message == "the last line" {
+			isFlushed.Store(true)
 		}
 	})
 	n := nodetest.Start(t, 1, func(_ int, cfg *node.Config) { cfg.Logger = zerolog.New(io.Discard).Hook(count) })[0]
@@ -185,6 +189,9 @@ func testWarnings(t *testing.T, dsn string) {
 			return i.reported().Uncached["refused"] > before
 		})
 	}
+	log := n.Logger()
+	log.Warn().Msg("the last line")
+	eventually(t, "the node has written its log", isFlushed.Load)
 	if got := warnings.Load(); got != 1 {
 		t.Errorf("got %d warnings, want one for the table users", got)
 	}
