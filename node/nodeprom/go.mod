@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270102054852-7636a31ccc64
+	github.com/p2pcache/p2pcache v0.0.0-20270102061733-4d566fe3a0b0
 	github.com/prometheus/client_golang v1.24.1
 )
 
