@@ -14,10 +14,6 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
-	"github.com/p2pcache/p2pcache/node/internal/keyscan"
-	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/nearcache"
-	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
 // Member describes a member of the cluster, as this node sees it.
@@ -169,6 +165,34 @@ func memberAt(peer string, tls bool) (membership.Member, error) {
 	return membership.Member{Name: u.Host, HTTPAddr: u.Host, Weight: DefaultWeight}, nil
 }
 
+// SetMinMembers changes [Config.MinMembers] on this node, which keeps its entries. Call it on each
+// member; they may differ meanwhile. After a raise, calls wait until the larger quorum has granted
+// a lease, usually for milliseconds. A member that is cut off serves its possibly stale entries
+// again if count is lowered to the size of its side.
+//
+// It fails for a count that [New] would refuse, for a quorum after [Node.SetPeers], and with
+// [ErrClosed]. It is safe for concurrent use.
+func (n *Node) SetMinMembers(count int) error {
+	cfg := n.cfg
+	cfg.MinMembers = count
+	err := cfg.checkMinMembers()
+	switch {
+	case err != nil:
+	case n.ctx.Err() != nil:
+		err = ErrClosed
+	case count > 1 && n.peers.View().Static:
+		err = fmt.Errorf("%s requires gossip, not a static member list", cfg.nameOf("MinMembers"))
+	default:
+		n.tenure.Quorum.SetSize(count)
+		return nil
+	}
+	return fmt.Errorf("node: cannot change the quorum: %w", err)
+}
+
+// LackedQuorum reports whether the node has been without a quorum at any time from since until now:
+// see [Config.MinMembers]. With [time.Now], it is a cheap way to read [Stats.NoQuorum].
+func (n *Node) LackedQuorum(since time.Time) bool { return n.standing.LackedQuorum(since) }
+
 // Members returns the members that this node knows, itself included, sorted by name.
 func (n *Node) Members() []Member {
 	var members []Member
@@ -293,40 +317,4 @@ func (n *Node) GroupSettings() []GroupSettings {
 		}
 	}
 	return all
-}
-
-// HeldKeys returns one page of the keys for which this node holds a fresh value, in sorted order
-// and excluding near-cache copies. The keys begin with prefix, are not less than from, and total
-// about maxBytes. Pass next as from to get the following page; next is empty after the last page.
-// Earlier pages may be empty.
-//
-// Each call scans all entries of the group, using at most a quarter of a CPU core. The scan does
-// not count as an access for eviction. If the group has a [Gateway], the keys are those that its
-// clients use, and they are found only if [Gateway.HeldAs] appends a fixed suffix.
-func (g *Group) HeldKeys(ctx context.Context, prefix, from string, maxBytes int) (keys []string, next string, err error) {
-	suffix := ""
-	if g.cfg.Gateway != nil {
-		suffix = g.cfg.Gateway.HeldAs("")
-	}
-	all := func(yield func(string, bool) bool) {
-		for held := range g.store.Scan() {
-			key, ok := strings.CutSuffix(held, suffix)
-			if !yield(key, ok && key >= from && strings.HasPrefix(key, prefix)) {
-				return
-			}
-		}
-	}
-	live := func(key string) bool {
-		var v visibility.Verdict
-		g.node.tenure.CheckPause(time.Now())
-		if e, ok := g.store.Peek(key + suffix); !ok || nearcache.IsCopy(&e) { // a check would renew its lease
-			return false
-		}
-		return g.store.PeekChecked(key+suffix, &v) && !v.Entry.Absent && v.From != keystate.FromStale
-	}
-	page, err := keyscan.Scan(cmp.Or(ctx, context.Background()), all, live, maxBytes)
-	if err = cmp.Or(g.closed(), err); err != nil {
-		return nil, "", fmt.Errorf("node: cannot list the keys of group %q: %w", g.name, err)
-	}
-	return page.Keys, page.Next, nil
 }

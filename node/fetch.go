@@ -3,11 +3,16 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
+	"strconv"
 	"time"
 
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -237,6 +242,87 @@ func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *e
 	}
 }
 
+// step is what a fetch does after a request. Single keys, ranges and batches all get it from
+// nextStep. The last two only accept replies, and leave the other steps to a fetch of the key.
+type step int
+
+const (
+	accept        step = iota // the reply ends the Get, even if it is an error of the origin
+	askAgain                  // the same member
+	awaitRing                 // the member does not own the key by its ring
+	tryNextHolder             // and after the last one, load the key here
+	loadUnstored              // for this fetch alone: the owner has no Loader, and this member has one
+)
+
+// exchange is all that the next step depends on.
+type exchange struct {
+	status  message.Status
+	version uint64
+
+	toOwner   bool // the member was to answer only as the key's owner
+	cutShort  bool // the request had less time than the fetch, and may have failed only for that
+	hasLoader bool // this member has one
+
+	// outdated says that this member knows a write that the reply lacks. The fields below are set
+	// only then.
+	outdated    bool
+	minVersion  uint64 // of that write
+	writeFailed bool   // it never reached the owner, so the reply is right
+	late        bool   // the rest of the time is needed to load the key here
+}
+
+// nextStep has the rules for retries, failover and versions.
+func nextStep(x *exchange) step {
+	switch {
+	case x.cutShort: // others may wait for the fetch, and must not get the caller's timeout
+		return askAgain
+	case x.status == message.StatusNotOwner && x.toOwner:
+		return awaitRing
+	case !x.status.IsFinal():
+		return tryNextHolder
+	case x.status == message.StatusNoOrigin && x.hasLoader:
+		return loadUnstored
+	case !x.outdated, x.writeFailed:
+		return accept
+	case x.version == 0, x.version >= x.minVersion, x.late: // another request would not help
+		return tryNextHolder
+	}
+	return askAgain // a write has overtaken the reply
+}
+
+// describe fills in the fields that depend only on the reply and the key.
+func (x *exchange) describe(g *Group, hash uint64, key string, reply *message.GetReply) {
+	x.status = reply.Status
+	x.version = reply.Version
+	x.hasLoader = g.cfg.Load != nil
+	isAbsent := reply.Status == message.StatusAbsent || reply.Status == message.StatusNoOrigin
+	hasVersion := reply.Status == message.StatusFound || (isAbsent && reply.Version > 0)
+	x.outdated = hasVersion && !g.keyState.Accepts(hash, key, reply.Version)
+}
+
+// accepts reports whether the step after a reply for a key is to accept it.
+func (g *Group) accepts(hash uint64, key string, reply *message.GetReply) bool {
+	var x exchange
+	x.describe(g, hash, key, reply)
+	return nextStep(&x) == accept
+}
+
+// takeReply turns a final reply into an outcome, which must be zero.
+func (g *Group) takeReply(hash uint64, reply *message.GetReply, out *keystate.Outcome) {
+	switch reply.Status {
+	case message.StatusFound:
+		g.sizes.Note(hash, len(reply.Data))
+		reply.Answer(&out.Answer)
+	case message.StatusAbsent, message.StatusNoOrigin:
+		g.sizes.NoteNone()
+		out.Answer = keystate.Answer{Absent: true, From: reply.From, Version: reply.Version}
+	default:
+		g.sizes.NoteNone()
+		out.From = keystate.FromPeerLoad
+		out.Err = errorOf(reply.Declined.Failure, g.cfg.Errors...)
+	}
+}
+
 // awaitSameRing is called after a member has refused a Get, because it does not own the key on its
 // own ring. Rings converge quickly after a join or a leave, so awaitSameRing waits briefly, and
 // returns true if the owner should be asked again. It returns false if the rings have differed for
@@ -320,18 +406,96 @@ func expired(ctx context.Context, until time.Time) error {
 
 var errOwnerLate = fmt.Errorf("%w: the origin is slow, or loaders on several members are waiting for each other in a cycle", context.DeadlineExceeded)
 
-// takeReply turns a final reply into an outcome, which must be zero.
-func (g *Group) takeReply(hash uint64, reply *message.GetReply, out *keystate.Outcome) {
-	switch reply.Status {
-	case message.StatusFound:
-		g.sizes.Note(hash, len(reply.Data))
-		reply.Answer(&out.Answer)
-	case message.StatusAbsent, message.StatusNoOrigin:
-		g.sizes.NoteNone()
-		out.Answer = keystate.Answer{Absent: true, From: reply.From, Version: reply.Version}
-	default:
-		g.sizes.NoteNone()
-		out.From = keystate.FromPeerLoad
-		out.Err = errorOf(reply.Declined.Failure, g.cfg.Errors...)
+// As its last resort, a fetch loads the key on this member, although a peer owns it.
+
+// inPlace returns the plan for loading a key here, after its first silent holders have not
+// answered. If this node is the next holder, it keeps the key as its own. Otherwise it loads the
+// key only for its own callers, and keeps the value briefly. It also does that if most peers do not
+// answer, because then it is probably the one that is partitioned. Neither applies if this node has
+// become the owner since the fetch took its view v.
+func (g *Group) inPlace(v *peers.View, hash uint64, silent int) load.Plan {
+	p, holders := g.asOwner(v, hash), g.holdersToAsk(v, hash)
+	isStandIn := silent >= len(holders) || (silent > 0 && g.node.peers.IsIsolated())
+	if isStandIn && !g.members.View().Owns(hash) {
+		p.Kind = lru.Hot
 	}
+	p.Holders = peers.Without(p.Holders, holders[:min(silent, len(holders))])
+	return p
+}
+
+// loadHere ends a fetch with the key's load flight, because no holder has answered.
+func (g *Group) loadHere(ctx context.Context, f *keystate.Fetch, p load.Plan) {
+	ctx, cancel := context.WithDeadline(ctx, f.Deadline)
+	defer cancel()
+	a, err := g.loader.One(ctx, f.Since, f.Hash, f.Key, p)
+	f.Answer, f.Err = a, g.errorHere(ctx, err)
+}
+
+// loadOnce loads the key for this fetch alone. This node does not hear of the key's writes. So it
+// stores nothing, and the flight has a name that no later fetch joins.
+func (f *fetch) loadOnce(ctx context.Context) (keystate.Answer, error) {
+	g, key := f.group, f.Key
+	ctx, cancel := context.WithDeadline(ctx, f.Deadline)
+	defer cancel()
+	name := key + "@" + strconv.FormatUint(g.node.clock.Now(), 10)
+	a, err := g.keyState.Loads.Do(ctx, f.Hash, name, func(ctx context.Context) keystate.Outcome {
+		a, err := g.loader.Origin.Load(ctx, key, nil)
+		if err != nil {
+			return keystate.Outcome{Answer: a, Err: err}
+		}
+		return keystate.Outcome{Answer: g.expiry.Outcome(a, lru.Owned).Answer}
+	})
+	return a, g.errorHere(ctx, err)
+}
+
+// errorHere returns the error of a load within a fetch. It wraps the error of ctx, so that the
+// fetch's other waiters do not mistake it for the end of their own context.
+func (g *Group) errorHere(ctx context.Context, err error) error {
+	if _, ofOrigin := errors.AsType[*OriginError](err); ctx.Err() != nil && errors.Is(err, ctx.Err()) && !ofOrigin {
+		return g.loadError(err)
+	}
+	return err
+}
+
+// doubts are the reasons of a fetch not to believe a later reply that the key is absent.
+type doubts struct {
+	replied error         // of the first holder that could not tell whether the key exists
+	silent  []*peers.Peer // the holders that have not replied
+}
+
+// note takes a holder's reply into account.
+func (d *doubts) note(holder *peers.Peer, reply *message.GetReply) {
+	switch {
+	case reply.Status == message.StatusNoReply && !holder.HasLeft():
+		d.silent = append(d.silent, holder)
+	case d.replied == nil && reply.Declined != nil && reply.Declined.Code == transport.Unreachable:
+		d.replied = errorOf(reply.Declined.Failure)
+	}
+}
+
+// rejectMiss turns the miss of a fetch into an error if it has doubts. Silent holders may have left
+// the ring while it has waited for them, but it is their reply that it lacks.
+func (f *fetch) rejectMiss() {
+	if f.Err != nil || !f.Absent {
+		return
+	}
+	err := f.doubts.replied
+	if err == nil && len(f.doubts.silent) > 0 && f.group.loader.ReportsUnknown() {
+		err = f.errorIfAllAreSilent()
+	}
+	if err != nil {
+		f.Outcome = keystate.Outcome{Answer: keystate.Answer{From: keystate.FromPeerLoad}, Err: err}
+	}
+}
+
+func (f *fetch) errorIfAllAreSilent() error {
+	var names []string
+	for _, holder := range f.view.Holders(f.Hash, f.group.cfg.Replicas) {
+		if !slices.Contains(f.doubts.silent, holder) {
+			return nil
+		}
+		names = append(names, holder.Name)
+	}
+	slices.Sort(names)
+	return &message.UnreachableError{Members: names, Err: errors.New("neither the key's owner nor any of its replicas responded")}
 }

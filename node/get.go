@@ -3,12 +3,15 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
@@ -201,28 +204,112 @@ func (g *Group) unsure(ctx context.Context) error {
 	return nil
 }
 
-// Held describes this node's local entry for a key, and returns false if there is none. It contacts
-// no other member, and does not count as a Get.
-func (g *Group) Held(key string) (Held, bool) {
-	if g.cfg.Gateway != nil {
-		key = g.cfg.Gateway.HeldAs(key)
+// countMiss counts a Get that the store has not answered, and that has ended with err.
+func countMiss(g *Group, from keystate.Source, key string, took time.Duration, err error) {
+	if isFailure(err) {
+		countFailure(g, key, err)
+	} else {
+		g.meter.CountMiss(from, key, took)
 	}
-	a, ok := g.store.Lookup(key)
-	if !ok {
-		withheld := g.loader.ReportsUnknown() && g.loader.Withheld(g.space.Hash(key), key) != nil
-		return Held{Withheld: withheld}, false
-	}
-	return Held{From: sources[a.From], Absent: a.Absent, Bytes: len(a.Data), TTL: a.TTL}, true
 }
 
-// Held describes a node's local entry for a key. See [Group.Held].
-type Held struct {
-	From   Source        // SourceLocal, SourceHot or SourceStale
-	Absent bool          // a negative entry: the origin does not have the key
-	Bytes  int           // the length of the value
-	TTL    time.Duration // the remaining time to live; 0: it does not expire
+// countGet counts a Get that has ended with err. missedAt is zero if the store has answered it.
+func countGet(g *Group, from keystate.Source, key string, missedAt time.Time, err error) {
+	switch {
+	case isFailure(err):
+		countFailure(g, key, err)
+	case missedAt.IsZero():
+		g.meter.CountHit(from, key)
+	default:
+		g.meter.CountMiss(from, key, time.Since(missedAt))
+	}
+}
 
-	// Withheld is set only if Group.Held returns false, in a group with replicas and without an
-	// origin. The node may have an entry, but cannot serve it yet: see UnreachableError.
-	Withheld bool
+// countFailure counts a Get for whose error isFailure is true.
+func countFailure(g *Group, key string, err error) {
+	if g.cfg.Load == nil && isUnknown(err) {
+		g.meter.UnavailableGets.Add(1)
+	}
+	g.meter.CountFailure(causeOfFailure(err), keyToCount(g, key))
+}
+
+// isFailure reports whether a Get that has ended with err counts as failed.
+func isFailure(err error) bool { return err != nil && !errors.Is(err, ErrNotFound) }
+
+// keyToCount returns "" for a key that is too long, because the hot keys would keep a copy of it.
+func keyToCount(g *Group, key string) string {
+	if len(key) > g.cfg.MaxKeyBytes {
+		return ""
+	}
+	return key
+}
+
+// After a restart of all members, a value may be in the snapshot of one that is not back yet. If
+// the origin is down, a Get must wait for that instead of failing. The key may have another owner
+// by then, so the Get begins again.
+
+// missDuringRestore is miss while a snapshot is awaited.
+func (g *Group) missDuringRestore(ctx context.Context, since time.Time, key string) (a keystate.Answer, err error) {
+	ctx, hash := cmp.Or(ctx, context.Background()), g.space.Hash(key)
+	again := g.snapshot.TryEarly(ctx, func(ctx context.Context) bool {
+		err = g.miss(ctx, since, since, hash, key, &a)
+		return !restoreMayHelp(err)
+	})
+	if !again {
+		return a, err
+	}
+	a = keystate.Answer{}
+	var v visibility.Verdict
+	if g.store.PeekChecked(key, &v) && g.serveHit(ctx, key, &v, &a) {
+		return a, nil
+	}
+	err = g.miss(ctx, since, time.Now(), hash, key, &a)
+	return a, err
+}
+
+// restoreMayHelp reports whether a Get has failed because of the origin, or was interrupted.
+func restoreMayHelp(err error) bool {
+	_, ofOrigin := errors.AsType[*OriginError](err)
+	return ofOrigin || errors.Is(err, ErrOverloaded) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
+}
+
+// In a replicated group without an origin, a Get fails if its key may exist but cannot be read:
+// see load/unknown.go. A member replies with transport.Unreachable then. Members of earlier
+// releases ask the next holder after such a reply, as after any that is not final.
+
+// checkMiss returns the error for the callers of a Get that has begun at since, and whose load or
+// fetch has ended with a and err.
+func checkMiss(ctx context.Context, g *Group, since time.Time, key string, a *keystate.Answer, err error) error {
+	if err == nil && a.Absent && g.cfg.Load == nil {
+		err = g.loader.CheckMiss(cmp.Or(ctx, context.Background()), since, key, a)
+	}
+	return unknownError(g, err)
+}
+
+// unknownError converts the error of a load or fetch for the callers of Get.
+func unknownError(g *Group, err error) error {
+	if err == nil || g.cfg.Load != nil {
+		return err
+	}
+	if missed, ok := errors.AsType[*message.UnreachableError](err); ok {
+		return &UnreachableError{Members: missed.Members, Err: fmt.Errorf("cannot determine whether the key exists: %w", missed.Err)}
+	}
+	_, ofOrigin := errors.AsType[*OriginError](err)
+	if ofOrigin && errors.Is(err, context.DeadlineExceeded) && g.loader.ReportsUnknown() {
+		return &UnreachableError{Err: errHoldersLate}
+	}
+	return err
+}
+
+var errHoldersLate = fmt.Errorf("cannot determine whether the key exists: its replicas did not respond within the load timeout: %w",
+	context.DeadlineExceeded)
+
+// isUnknown reports whether a Get has failed because the cluster cannot tell whether its key
+// exists. Such a Get is neither a hit nor a miss.
+func isUnknown(err error) bool {
+	if err == nil {
+		return false
+	}
+	_, unreachable := errors.AsType[*UnreachableError](err)
+	return unreachable
 }

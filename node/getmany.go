@@ -427,3 +427,20 @@ func (l *multiGet) release() {
 	}
 	g.multiGets.Put(l)
 }
+
+// runDuringRestore is run while a snapshot is awaited.
+func (l *multiGet) runDuringRestore(ctx context.Context) {
+	var failed []int
+	again := l.group.snapshot.TryEarly(ctx, func(ctx context.Context) bool {
+		l.run(ctx)
+		for i := range l.results {
+			if restoreMayHelp(l.results[i].Err) {
+				failed = append(failed, i)
+			}
+		}
+		return len(failed) == 0
+	})
+	if again {
+		l.getAgain(ctx, failed)
+	}
+}

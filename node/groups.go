@@ -4,6 +4,9 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -168,6 +171,42 @@ func checkGroupName(name string) error {
 
 // maxGroupName is the length of the longest group name, in bytes.
 const maxGroupName = 255
+
+// groupTable holds a node's groups. Its methods may be called concurrently.
+type groupTable struct {
+	byName sync.Map // name to *Group
+}
+
+// find returns a group that the cluster shares. To other members, a local one does not exist.
+func (t *groupTable) find(name string) (*Group, bool) {
+	g, ok := t.findAny(name)
+	if !ok || g.options.Local {
+		return nil, false
+	}
+	return g, true
+}
+
+func (t *groupTable) findAny(name string) (*Group, bool) {
+	g, ok := t.byName.Load(name)
+	if !ok {
+		return nil, false
+	}
+	return g.(*Group), true
+}
+
+// all returns the groups that the cluster shares, sorted by name.
+func (t *groupTable) all() []*Group {
+	return slices.DeleteFunc(t.allWithLocal(), func(g *Group) bool { return g.options.Local })
+}
+
+func (t *groupTable) allWithLocal() []*Group {
+	var all []*Group
+	for _, g := range t.byName.Range {
+		all = append(all, g.(*Group))
+	}
+	slices.SortFunc(all, func(a, b *Group) int { return strings.Compare(a.name, b.name) })
+	return all
+}
 
 // newGroup connects the parts of a group. They refer to each other, so each is a field of the
 // group, and none is used before all are prepared.

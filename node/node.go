@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -171,39 +169,3 @@ func (n *Node) errIfClosed() error {
 // goUntilClosed runs f with a context that ends when the node closes. It returns false, and runs
 // nothing, if the node is closed.
 func (n *Node) goUntilClosed(f func(context.Context)) bool { return n.tasks.Go(func() { f(n.ctx) }) }
-
-// groupTable holds a node's groups. Its methods may be called concurrently.
-type groupTable struct {
-	byName sync.Map // name to *Group
-}
-
-// find returns a group that the cluster shares. To other members, a local one does not exist.
-func (t *groupTable) find(name string) (*Group, bool) {
-	g, ok := t.findAny(name)
-	if !ok || g.options.Local {
-		return nil, false
-	}
-	return g, true
-}
-
-func (t *groupTable) findAny(name string) (*Group, bool) {
-	g, ok := t.byName.Load(name)
-	if !ok {
-		return nil, false
-	}
-	return g.(*Group), true
-}
-
-// all returns the groups that the cluster shares, sorted by name.
-func (t *groupTable) all() []*Group {
-	return slices.DeleteFunc(t.allWithLocal(), func(g *Group) bool { return g.options.Local })
-}
-
-func (t *groupTable) allWithLocal() []*Group {
-	var all []*Group
-	for _, g := range t.byName.Range {
-		all = append(all, g.(*Group))
-	}
-	slices.SortFunc(all, func(a, b *Group) int { return strings.Compare(a.name, b.name) })
-	return all
-}

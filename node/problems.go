@@ -2,11 +2,18 @@ package node
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode"
+
+	"github.com/p2pcache/p2pcache/node/internal/origin"
+	"github.com/p2pcache/p2pcache/node/internal/redact"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
 // Problem is a condition of a member that needs an operator's attention. It is listed in
@@ -130,4 +137,373 @@ func sortProblems(problems []Problem) {
 	slices.SortStableFunc(problems, func(a, b Problem) int {
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Subject, b.Subject))
 	})
+}
+
+// problemEntriesHidden is listed while a member hides entries that may have missed writes.
+const problemEntriesHidden ProblemKind = "entries-hidden"
+
+// clusterProblems returns the problems of this member's place in the cluster.
+func clusterProblems(n *Node, s *Stats) (problems []Problem) {
+	problems = joinProblems(n)
+	if s.NoQuorum {
+		problems = append(problems, quorumProblem(s, n.cfg.nameOf("Config.MinMembers")))
+	}
+	if hidden, ok := n.tenure.Hidden(); ok {
+		problems = append(problems, hiddenProblem(hidden))
+	}
+	return append(problems, rejectionProblems(n)...)
+}
+
+// rejectionProblems returns the only trace that a member with a wrong secret leaves in the cluster
+// that it tries to join.
+func rejectionProblems(n *Node) (problems []Problem) {
+	if n.cluster == nil {
+		return nil
+	}
+	for _, r := range n.cluster.Rejections() {
+		problems = append(problems, Problem{
+			Kind:    ProblemGossipRejected,
+			Subject: r.From.String(),
+			Message: fmt.Sprintf("rejecting gossip from %s: %s", r.From, r.Cause),
+			Remedy:  r.Remedy,
+		})
+	}
+	return problems
+}
+
+// isolationProblem returns why this member is not on the ring of its cluster. There is at most one
+// such problem: a lost address also makes a member unreachable, but has another remedy.
+func isolationProblem(n *Node) (Problem, bool) {
+	select {
+	case <-n.addressLost:
+		return Problem{
+			Kind:     ProblemAddressLost,
+			Critical: true,
+			Message:  "this machine's IP address has changed, so other members cannot reach this member at " + n.httpAddr,
+			Remedy:   "restart this member so that it advertises the new address",
+		}, true
+	default:
+	}
+	if n.cluster == nil || n.Self().GossipAddr == "" { // after SetPeers, gossip does not matter
+		return Problem{}, false
+	}
+	isolation, isolated := n.cluster.Isolation()
+	p := Problem{Kind: ProblemNotJoined, Critical: isolation.Critical, Message: isolation.Cause, Remedy: isolation.Remedy}
+	if isolation.Unreachable {
+		p.Kind = ProblemUnreachable
+	}
+	return p, isolated
+}
+
+// quorumProblem describes the lack of a quorum. setting is the name of Config.MinMembers.
+func quorumProblem(s *Stats, setting string) Problem {
+	const effect = "no quorum, so writes fail and nothing is cached: "
+	p := Problem{Kind: ProblemNoQuorum, Critical: true}
+	if s.Members < s.MinMembers {
+		p.Message = fmt.Sprintf(effect+"the cluster has %d of the required %d members", s.Members, s.MinMembers)
+		p.Remedy = "start the missing members, or repair the network between them; if the cluster was scaled down, lower " + setting +
+			" by a configuration reload or Node.SetMinMembers; do not restart members until the quorum is back, because their entries would be lost"
+		return p
+	}
+	p.Message = fmt.Sprintf(effect+"the cluster has %d members, but fewer than the required %d have granted this member a lease",
+		s.Members, s.MinMembers)
+	p.Remedy = "check that the other members are responsive, can be reached at their HTTP addresses, and run a release that supports " + setting
+	return p
+}
+
+// hiddenProblem is critical if Gets fail, because no origin can replace the hidden entries.
+func hiddenProblem(h tenure.Hidden) Problem {
+	effect := "Gets of them fail or miss"
+	if h.HasOrigin {
+		effect = "they are reloaded"
+	}
+	whom := cmp.Or(strings.Join(h.WaitsFor, ", "), "other members")
+	p := Problem{
+		Kind:     problemEntriesHidden,
+		Critical: !h.HasOrigin,
+		Message:  fmt.Sprintf("entries that may have missed writes are hidden, so %s: waiting for %s", effect, whom),
+		Remedy:   "check that those members are responsive, and repair the network to them",
+	}
+	if h.DropsIn > 0 {
+		p.Remedy += fmt.Sprintf("; otherwise the hidden entries are dropped within %v", h.DropsIn.Round(time.Second))
+	}
+	return p
+}
+
+// problemInvalidSeed is the kind of a seed that Join cannot parse.
+const problemInvalidSeed ProblemKind = "invalid-seed"
+
+// invalidSeeds remembers what Join could not parse. A member that has joined by its other seeds
+// may depend on that one at its next start. It is safe for concurrent use.
+type invalidSeeds struct {
+	mu       sync.Mutex // guards problems
+	problems []Problem
+}
+
+func (s *invalidSeeds) note(lists []string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, list := range lists {
+		err := CheckSeed(list)
+		if err == nil {
+			continue
+		}
+		p := Problem{
+			Kind:    problemInvalidSeed,
+			Message: "ignoring an " + errors.Unwrap(err).Error(), // without the prefix of package membership
+			Remedy:  "correct the list of seeds, and restart this member",
+		}
+		if len(s.problems) < maxProblemsOfKind && !slices.Contains(s.problems, p) {
+			s.problems = append(s.problems, p)
+		}
+	}
+}
+
+func (s *invalidSeeds) list() []Problem {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Clone(s.problems)
+}
+
+// joinProblems returns the problems that keep a member out of its cluster, or may do so.
+func joinProblems(n *Node) []Problem {
+	problems := n.invalidSeeds.list()
+	p, isolated := isolationProblem(n)
+	switch cutOff := n.contact.err(n.peers.View()); {
+	case cutOff != nil && isolated:
+		p.Critical = true
+		p.Message += "; " + cutOff.Error()
+	case cutOff != nil:
+		p = Problem{
+			Kind:     ProblemUnreachable,
+			Critical: true,
+			Message:  cutOff.Error(),
+			Remedy:   "check the firewalls, proxies and certificates between this member and the others' HTTP addresses",
+		}
+	case !isolated:
+		return problems
+	}
+	return append(problems, p)
+}
+
+// The following functions derive problems from a member's Stats. The functions of AddStats have run
+// by then, so what they have appended counts too.
+
+func certificateProblems(certificates []CertificateStats, now time.Time) (problems []Problem) {
+	for _, c := range certificates {
+		p := Problem{Kind: ProblemCertificate, Subject: cmp.Or(c.File, c.Subject), Remedy: "renew the certificate"}
+		name := describeCertificate(c)
+		switch {
+		case now.Before(c.NotBefore):
+			p.Critical = true
+			p.Message = fmt.Sprintf("%s is not valid until %s, so TLS handshakes fail", name, inUTC(c.NotBefore))
+			p.Remedy = "check the system clock, or install a certificate that is valid now"
+		case !c.NotAfter.IsZero() && now.After(c.NotAfter):
+			p.Critical = true
+			p.Message = fmt.Sprintf("%s expired at %s, so TLS handshakes fail", name, inUTC(c.NotAfter))
+		case c.Expiring:
+			p.Message = fmt.Sprintf("%s expires at %s", name, inUTC(c.NotAfter))
+		default:
+			continue
+		}
+		problems = append(problems, p)
+	}
+	return problems
+}
+
+// tlsFileProblems reports files that were changed without a call of Node.ReloadTLS, and that the
+// member cannot use. It still works, but may not start again.
+func tlsFileProblems(rejected error) []Problem {
+	if rejected == nil {
+		return nil
+	}
+	return []Problem{{
+		Kind:    ProblemReloadFailed,
+		Subject: "TLS files",
+		Message: "failed to reload the TLS files; keeping the previous certificates: " + rejected.Error(),
+		Remedy:  "repair the files before you restart this member; they are checked every minute",
+	}}
+}
+
+func describeCertificate(c CertificateStats) string {
+	name := "TLS certificate"
+	switch c.Kind {
+	case "ca":
+		name = "TLS CA certificate"
+	case "intermediate":
+		name = "intermediate TLS certificate"
+	}
+	if c.Subject != "" {
+		name += fmt.Sprintf(" %q", c.Subject)
+	}
+	if c.File != "" {
+		name += " in " + c.File
+	}
+	return "the " + name
+}
+
+func inUTC(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 MST") }
+
+func linkProblems(s *Stats) (problems []Problem) {
+	for _, link := range s.CutLinks {
+		problems = append(problems, Problem{
+			Kind:    ProblemLinkCut,
+			Subject: link.Member,
+			Message: fmt.Sprintf("cannot reach member %s directly; relaying requests through %s", link.Member, link.Via),
+			Remedy:  "check the firewalls and routes between the two members",
+		})
+	}
+	for _, link := range s.Encryption.Unencrypted {
+		effect := "traffic to member %s is not encrypted: %s"
+		if link.Refused {
+			effect = "refusing to send unencrypted traffic to member %s: %s"
+		}
+		cause, remedy := link.Cause, "enable encryption on both members"
+		if i := strings.LastIndex(cause, "; "); i >= 0 { // some causes end with their own remedy
+			cause, remedy = cause[:i], cause[i+len("; "):]
+		}
+		problems = append(problems, Problem{
+			Kind:     ProblemUnencrypted,
+			Critical: link.Refused,
+			Subject:  link.Member,
+			Message:  fmt.Sprintf(effect, link.Member, cause),
+			Remedy:   remedy,
+		})
+	}
+	return problems
+}
+
+// zoneProblems returns one problem for each zone, because a zone is too small for all groups alike.
+func zoneProblems(groups []GroupStats) (problems []Problem) {
+	names, loads := make(map[string][]string), make(map[string]float64)
+	for i := range groups {
+		for _, z := range groups[i].SmallZones {
+			names[z.Zone] = append(names[z.Zone], groups[i].Name)
+			loads[z.Zone] = max(loads[z.Zone], z.Load)
+		}
+	}
+	for _, zone := range slices.Sorted(maps.Keys(names)) {
+		problems = append(problems, Problem{
+			Kind:    ProblemZoneTooSmall,
+			Subject: zone,
+			Message: fmt.Sprintf("zone %q has too few members for its share of the replicas (groups: %s): each gets %.1f times as many entries "+
+				"as a member of another zone, and evicts them early", zone, firstNames(names[zone]), loads[zone]),
+			Remedy: "add members to the zone, or spread the members evenly across zones",
+		})
+	}
+	return problems
+}
+
+// firstNames returns a text such as "a, b, c and 7 more".
+func firstNames(names []string) string {
+	const most = 3
+	if len(names) <= most {
+		return strings.Join(names, ", ")
+	}
+	return fmt.Sprintf("%s and %d more", strings.Join(names[:most], ", "), len(names)-most)
+}
+
+const (
+	// snapshotPatience is how long a restore may wait for other members before that is a problem.
+	// The members of a cluster that restarts do not return at the same moment.
+	snapshotPatience = 30 * time.Second
+
+	// abandonedShownFor is for how long an abandoned invalidation is a problem. How long its stale
+	// value lives is not known.
+	abandonedShownFor = 5 * time.Minute
+)
+
+// groupProblems returns the problems of a member's groups.
+func groupProblems(groups []*Group) []Problem {
+	problems := originProblems(groups)
+	for _, g := range groups {
+		if p, ok := snapshotProblem(g); ok {
+			problems = append(problems, p)
+		}
+		if p, ok := invalidationProblem(g); ok {
+			problems = append(problems, p)
+		}
+	}
+	return problems
+}
+
+// originProblems adds the last error only to those problems that may be listed, because redacting
+// thousands of errors would slow down each scrape. groups must be sorted by name.
+func originProblems(groups []*Group) (problems []Problem) {
+	explained := make(map[bool]int) // by Problem.Critical
+	for _, g := range groups {
+		if g.options.Hidden.Gets { // its Loader has no origin
+			continue
+		}
+		failures := g.loader.Origin.Failures()
+		p, ok := originProblem(g, failures)
+		if !ok {
+			continue
+		}
+		if failures.LastError != "" && explained[p.Critical] < maxProblemsOfKind {
+			p.Message += "; last error: " + redact.Secrets(failures.LastError)
+		}
+		explained[p.Critical]++
+		problems = append(problems, p)
+	}
+	return problems
+}
+
+func originProblem(g *Group, f origin.Failures) (_ Problem, ok bool) {
+	p := Problem{Kind: ProblemOriginFailing, Subject: g.name}
+	switch {
+	case !f.IsDown && g.loader.Origin.IsBroken():
+		p.Message = fmt.Sprintf("the origin of group %q fails on this member only, so other members load on its behalf", g.name)
+		p.Remedy = "check this member's credentials for the origin, and its network"
+	case f.Failed > 0:
+		p.Critical = f.IsDown || f.FailsMostly
+		p.Message = fmt.Sprintf("the origin of group %q is failing: %d of the last %d loads failed", g.name, f.Failed, f.Calls)
+		p.Remedy = "fix the cause of the last error; if that is the origin, check that it is up, is reachable and accepts this member's credentials"
+	default:
+		return p, false
+	}
+	return p, true
+}
+
+func snapshotProblem(g *Group) (_ Problem, ok bool) {
+	if g.options.Local {
+		return Problem{}, false
+	}
+	s := g.snapshot.Status()
+	isWaiting := SnapshotState(s.State) == SnapshotWaiting && len(s.WaitingFor) > 0
+	if !isWaiting || (!s.IsStuck && time.Since(s.Since) < snapshotPatience) {
+		return Problem{}, false
+	}
+	const skip = `run "p2pcache members forget --restore NAME", or call Node.RestoreWithout; ` +
+		"invalidated or overwritten values may then reappear"
+	p := Problem{
+		Kind:    ProblemSnapshotStuck,
+		Subject: g.name,
+		Message: fmt.Sprintf("cannot restore the snapshot of group %q: waiting for %s to rejoin", g.name, firstNames(s.WaitingFor)),
+		Remedy:  "start the missing members; if one will not return, " + skip,
+	}
+	if s.IsStuck {
+		p.Message = fmt.Sprintf("cannot restore the snapshot of group %q: %s", g.name, s.Reason)
+		p.Remedy = "to skip that member, " + skip
+	}
+	return p, true
+}
+
+func invalidationProblem(g *Group) (_ Problem, ok bool) {
+	p := Problem{Kind: ProblemInvalidationsFailing, Subject: g.name}
+	pending, _ := g.retries.Stats()
+	switch {
+	case g.retries.HasAbandoned(abandonedShownFor):
+		p.Critical = true
+		p.Message = fmt.Sprintf("invalidations in group %q failed in the last %.0f minutes and will not be retried, "+
+			"so stale values may be served", g.name, abandonedShownFor.Minutes())
+		p.Remedy = "see this member's log for the keys; once all members are reachable, invalidate them again or purge the group"
+	case pending > 0:
+		p.Message = fmt.Sprintf("failed invalidations in group %q are being retried (%d pending), "+
+			"and stale values may be served until they succeed", g.name, pending)
+		p.Remedy = "check for members that are down or unreachable"
+	default:
+		return p, false
+	}
+	return p, true
 }

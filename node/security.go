@@ -1,15 +1,20 @@
 package node
 
 import (
+	"crypto/rand"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"net/http"
 	"net/netip"
 	"slices"
+	"sync/atomic"
 
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
+	"github.com/p2pcache/p2pcache/node/internal/operator"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/pool"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/transport"
@@ -202,4 +207,116 @@ func (n *Node) isMemberHost(from, to netip.Addr) bool {
 		hosts = append(hosts, poolHosts()...)
 	}
 	return n.hosts.Contains(hosts, from, to)
+}
+
+// Encryption says when connections are encrypted with the cluster's secret. They then use TLS 1.3,
+// and need no certificates. A connection is encrypted if both ends have [EncryptionAuto], or if
+// either has [EncryptionRequired]. So members with any settings work in one cluster.
+//
+// An Encryption implements [encoding.TextMarshaler] and [encoding.TextUnmarshaler] as "auto",
+// "required" or "off".
+type Encryption = transport.Encryption
+
+// The settings of [Encryption].
+const (
+	// EncryptionAuto, the zero value, encrypts wherever it can. It cannot if the other member runs
+	// an earlier release or has EncryptionOff, or if a proxy or middleware blocks HTTP upgrades.
+	// The log then names that member.
+	EncryptionAuto = transport.EncryptionAuto
+
+	// EncryptionRequired refuses to talk to members that cannot encrypt, and to clients that have
+	// the secret and do not encrypt. Clients with a token are still served unencrypted.
+	EncryptionRequired = transport.EncryptionRequired
+
+	// EncryptionOff encrypts only if the other end requires it. It saves CPU time on trusted
+	// networks. The secret still authenticates each connection, but not the data on it.
+	EncryptionOff = transport.EncryptionOff
+)
+
+// ErrNotEncrypted is wrapped in the error of a [Client] with [EncryptionRequired] whose connection
+// cannot be encrypted, and in the result of [Client.Unencrypted].
+var ErrNotEncrypted = transport.ErrNotEncrypted
+
+// ErrUnproven is wrapped in the error of a [Client] with a secret whose server does not prove that
+// it knows that secret. The server then has another secret or none, or is no member.
+var ErrUnproven = transport.ErrUnproven
+
+// checkEncryption returns an error for a setting that is unknown or cannot be met. name is that of
+// the setting, and remedy that of the secret.
+func checkEncryption(e Encryption, canEncrypt bool, name, remedy string) error {
+	switch {
+	case e > EncryptionOff:
+		return fmt.Errorf("%s must be auto, required or off, got %v", name, e)
+	case e == EncryptionRequired && !canEncrypt:
+		return fmt.Errorf("%s required needs a secret or TLS; set %s", name, remedy)
+	}
+	return nil
+}
+
+func (c Config) checkEncryption() error {
+	canEncrypt := len(c.Secret) > 0 || c.TLS != nil || c.TLSFiles != (TLSFiles{})
+	return checkEncryption(c.Encryption, canEncrypt, c.nameOf("Encryption"), c.nameOf("Secret"))
+}
+
+// authVersion returns what the node gossips about its connections.
+func (c Config) authVersion() uint32 {
+	if len(c.Secret) > 0 && c.Encryption != EncryptionOff {
+		return peers.AuthVersionEncrypts
+	}
+	return peers.AuthVersion
+}
+
+// RoundTrip implements [net/http.RoundTripper] for the pages of other members, such as those of
+// their [Config.Fallback]. The host of r's URL must be the [Member.HTTPAddr] of a member. The
+// request is encrypted like the node's own, but is not signed, and must have no body. RoundTrip is
+// safe for concurrent use.
+func (n *Node) RoundTrip(r *http.Request) (*http.Response, error) { return n.peers.RoundTrip(r) }
+
+// pagesHandler serves the paths outside of /_gocache/.
+type pagesHandler struct {
+	fallback http.Handler                  // Config.Fallback
+	admin    *atomic.Pointer[http.Handler] // the pages of package nodeadmin, if the program has them
+}
+
+// ServeHTTP implements http.Handler. An encrypted connection ends in the node, even if it was
+// opened at the server of the admin pages. So a signed request in it gets those pages despite a
+// Fallback.
+func (p pagesHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	admin := p.admin.Load()
+	isForAdmin := p.fallback == nil || (transport.IsTunneled(r) && access.IsSigned(r))
+	switch {
+	case admin != nil && isForAdmin:
+		(*admin).ServeHTTP(w, r)
+	case p.fallback != nil:
+		p.fallback.ServeHTTP(w, r)
+	default:
+		http.NotFound(w, r)
+	}
+}
+
+// pageKeys returns the keys that protect the pages for operators, or nil if nothing does.
+func (n *Node) pageKeys() *access.Keys {
+	switch {
+	case len(*n.keys.Load()) > 0:
+		keys := access.Follow(func() (all [][]byte) { // the secrets may change
+			for _, k := range *n.keys.Load() {
+				all = append(all, k.Pages)
+			}
+			return all
+		})
+		keys.SendThrough(n)
+		return keys
+	case n.cfg.RequireAuth:
+		unknown := [][]byte{[]byte(rand.Text())} // nobody can sign
+		return access.Follow(func() [][]byte { return unknown })
+	}
+	return nil
+}
+
+// Released versions of module nodeadmin call operator.Of, so it must stay a variable.
+func init() {
+	operator.Of = func(node any) operator.Node {
+		n := node.(*Node)
+		return operator.Node{Keys: n.pageKeys(), Logger: n.log, Pages: &n.pages, Context: n.ctx, Tasks: &n.tasks}
+	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/legacy"
+	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/relay"
@@ -46,6 +47,11 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 		return responseTo(err, true)
 	}
 	return h.serveGroup(ctx, g, kind, &r)
+}
+
+// isForRelay reports whether package relay answers the requests of members for a group.
+func (h *handler) isForRelay(group string) bool {
+	return relay.IsReserved(group) && !machine.Of(&h.cfg).LacksRelays
 }
 
 // admit runs the checks that all requests of members share. It returns false if the request must be
@@ -259,6 +265,16 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 	}
 	h.refused.Store(h.clock.Now())
 	return DefaultMaxValueBytes, h.holdsClients() // the group may exist by the time that clients are served
+}
+
+// maxRelayedBytes limits the value of a request that this node relays for a group. The target
+// checks its own limit, which may be higher than this node's. This node may also lack the group.
+func (h *handler) maxRelayedBytes(group string) int {
+	most, _ := serviceBytes(group)
+	if g, ok := h.groups.find(group); ok {
+		most = g.cfg.MaxValueBytes
+	}
+	return max(most, DefaultMaxValueBytes)
 }
 
 // serviceBytes is MaxValueBytes for the services whose requests have a payload.

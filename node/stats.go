@@ -2,13 +2,16 @@ package node
 
 import (
 	"cmp"
+	"fmt"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -80,115 +83,126 @@ type Stats struct {
 	Databases []DatabaseStats
 }
 
-// GroupStats is a snapshot of a group's counters on one node. They start at zero when the group is
-// created.
-type GroupStats struct {
-	Name string
-
-	// Gets counts the Gets on this node that returned a value or ErrNotFound, by source. Requests
-	// from other members are counted by those members. A stale value counts as SourceStale, even if
-	// it came from another member.
-	//
-	// An internal group, such as that of package memo's tags, reports no Gets, failed Gets or
-	// loads, because they would distort the hit ratio.
-	Gets map[Source]uint64
-
-	// FailedGets counts the Gets that returned an error other than ErrNotFound, by cause. They are
-	// not in Gets. A cause that has not occurred may be missing.
-	FailedGets map[FailureCause]uint64
-
-	// UnavailableGets is the number of Gets in a group without an origin that failed because the
-	// cluster could not tell whether the key exists. They are also in FailedGets.
-	UnavailableGets uint64
-
-	// PeerLoads is how many of the Gets from SourcePeer needed a load on the other member. The rest
-	// were hits on that member.
-	PeerLoads uint64
-
-	// Misses counts the Gets that needed a load, by cause, including those that then failed. It is
-	// nil unless the group is a cache of package memo.
-	Misses map[MissCause]uint64
-
-	// Downloads is nil unless the group has Gateway.CountsDownloads, as groups of package objects
-	// do. Each Download then counts as one Get, with the most distant source of any of its parts.
-	// Served and the counts of loads and entries still refer to parts.
-	Downloads *DownloadStats
-
-	// Served is the number of Gets that this node answered for other members.
-	Served uint64
-
-	// OriginLoads is the number of calls of Load and LoadMany, and OriginErrors is how many of them
-	// failed. ErrNotFound is not a failure. A failure counts even if a stale value was served in
-	// its place.
-	OriginLoads, OriginErrors uint64
-
-	// OriginBroken is true if the origin fails on this node but works on other members, which then
-	// run its loads: see Loader. DelegatedLoads is how many loads they have run for this node.
-	// Those count as their OriginLoads.
-	OriginBroken   bool
-	DelegatedLoads uint64
-
-	// Writes is the number of Sets, Updates and invalidations that were called on this node, one
-	// for each key or prefix. WriteErrors is how many of them had an unknown outcome.
-	Writes, WriteErrors uint64
-
-	// PendingRemovals is the number of failed invalidations that are being retried in the
-	// background: see Group.Remove. AbandonedRemovals is how many were given up, because they timed
-	// out or the group was closed. Their stale values may be served until they expire.
-	PendingRemovals   int
-	AbandonedRemovals uint64
-
-	// Revocations is the number of near-cache copies that this node has revoked as their keys'
-	// owner. LeaseWaits is how often it had to wait for the lease of an unresponsive member to
-	// expire.
-	Revocations, LeaseWaits uint64
-
-	// PeerRequests counts the requests to current members, by member and outcome.
-	PeerRequests []PeerRequests
-
-	// Owned is the size of the entries that this node holds as owner or replica, and Hot is the
-	// size of its near cache. Evictions is the number of entries evicted for lack of memory.
-	Owned, Hot Holding
-	Evictions  uint64
-
-	// MaxBytes is the group's memory budget on this node, in bytes.
-	MaxBytes int64
-
-	// SmallZones lists the zones that are too small for the group's replicas, sorted by name. A
-	// zone is listed only after the ring has been stable for a minute.
-	SmallZones []SmallZone
-
-	// Times are the group's current TTLs and timeouts on this node.
-	Times Times
-
-	// Snapshot is the status of the group's restore from disk.
-	Snapshot SnapshotStatus
-
-	// GetSeconds has the latency of Gets by source, without failed ones. Hits from SourceLocal and
-	// SourceHot are sampled.
-	GetSeconds map[Source]Histogram
-
-	// OriginLoadSeconds has the latency of the Loader's calls.
-	OriginLoadSeconds Histogram
-
-	// WriteSeconds has the latency of the Writes.
-	WriteSeconds Histogram
+// Stats returns a snapshot of the counters of the node and its groups. It is safe for concurrent
+// use.
+func (n *Node) Stats() Stats {
+	v := n.peers.View()
+	s := Stats{
+		Members: v.Reached(), RingHash: v.Ring.Fingerprint(),
+		Settled:    n.cluster == nil || n.cluster.IsSettled() && !n.tenure.IsJoining(),
+		Broadcasts: v.Broadcasts(), BroadcastsFor: slices.Clone(v.Old),
+		NoQuorum: n.standing.LacksQuorum(), MinMembers: n.tenure.Quorum.Size(),
+		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
+		Encryption: encryptionStats(n),
+	}
+	for _, waits := range n.slow.Recent() {
+		s.SlowWrites = append(s.SlowWrites, SlowWrites(waits))
+	}
+	groups := n.groups.allWithLocal()
+	for _, g := range groups {
+		s.Groups = append(s.Groups, g.Stats())
+	}
+	s.Certificates = certificateStats(n.expiries)
+	s.Problems = append(clusterProblems(n, &s), tlsFileProblems(n.certs.Rejected())...)
+	s.Problems = append(s.Problems, n.drainProblems()...)
+	s.Incomplete = n.incomplete(v, &s)
+	s.CutLinks = n.cutLinks() // after Incomplete, so that a cut that is confirmed now is in either
+	n.statsSources.addTo(&s)
+	s.Problems = listProblems(&s, groups)
+	return s
 }
 
-// SmallZone is a zone whose members are assigned far more replicas than those of another zone. They
-// evict replicas while other members still have free memory, so a crash may lose values.
-type SmallZone struct {
-	Zone string
-
-	// Load is the ratio of the entries assigned to this zone's members to those assigned in the
-	// least loaded zone, per unit of weight. It is above 1.5.
-	Load float64
+// incomplete returns Stats.Incomplete. s has the node's other statistics for v.
+//
+// The order of the checks is that of the events: a member confirms another one before it hands off
+// its keys, and a snapshot counts as restoring until its handoff has begun.
+func (n *Node) incomplete(v *peers.View, s *Stats) string {
+	switch {
+	case n.handoff.IsLeaving() || n.ctx.Err() != nil:
+		return "is shutting down"
+	case v.OffRing:
+		return "is not on the hash ring because other members cannot reach it yet"
+	case s.NoQuorum:
+		return fmt.Sprintf("has no quorum of %d members", s.MinMembers)
+	case slices.ContainsFunc(s.Problems, isCriticalJoinFailure):
+		return "has not joined the cluster"
+	case !s.Settled || n.standing.IsJoining():
+		return "is joining"
+	case !n.tenure.Trusts(0):
+		return "may have missed writes"
+	case len(v.Others) > 0 && !n.tenure.IsSettled(v.Serial):
+		return "is waiting for other members to confirm a membership change"
+	case n.tenure.IsCatchingUp():
+		return "is syncing missed writes with other members"
+	}
+	if name := n.peers.Router().Unconfirmed(); name != "" { // its relay may be the only one
+		return "is checking whether its link to " + name + " is cut"
+	}
+	for _, stats := range s.Groups {
+		if g, ok := n.groups.find(stats.Name); ok {
+			if reason := g.incomplete(stats.Snapshot); reason != "" {
+				return reason
+			}
+		}
+	}
+	if n.peers.View() != v {
+		return "is applying a membership change"
+	}
+	return ""
 }
 
-// DownloadStats counts the Downloads of a group on one node.
-type DownloadStats struct {
-	Bytes    uint64 // bytes sent to clients
-	Failures uint64 // downloads that failed, before or after their first byte
+func isCriticalJoinFailure(p Problem) bool { return p.Kind == ProblemNotJoined && p.Critical }
+
+// incomplete says why the group's entries may not be at all their holders. It returns "" if they
+// are.
+func (g *Group) incomplete(snapshot SnapshotStatus) string {
+	switch v := g.members.View(); {
+	case snapshot.State == SnapshotWaiting:
+		whom := cmp.Or(strings.Join(snapshot.WaitingFor, ", "), "other members")
+		return strings.TrimSuffix(fmt.Sprintf("cannot restore its snapshot of group %q yet; waiting for %s: %s", g.name, whom, snapshot.Reason), ": ")
+	case snapshot.State == SnapshotRestoring:
+		return fmt.Sprintf("is restoring its snapshot of group %q", g.name)
+	case g.cfg.Replicas > 1 && v.Ring.Len() < 2:
+		return fmt.Sprintf("is the only member with group %q, so its entries are not replicated", g.name)
+	case !g.handoff.IsComplete():
+		return fmt.Sprintf("is handing off or replicating entries of group %q", g.name)
+	}
+	return ""
+}
+
+// CutLink is a member that this node cannot reach directly, although other members can. The node
+// sends its requests for that member through one of those, so they take one more hop. It returns to
+// the direct route once that has worked for at least five seconds.
+type CutLink struct {
+	Member string    // the name of the member at the other end
+	Via    string    // the name of the member that relays the requests
+	Since  time.Time // when the node began to use a relay
+}
+
+func (n *Node) cutLinks() (links []CutLink) {
+	for _, c := range n.peers.Router().Cuts() {
+		links = append(links, CutLink{Member: c.Member, Via: c.Via, Since: c.Since})
+	}
+	return links
+}
+
+// SlowWrites summarizes the writes that waited more than about 250 ms for one member in the last
+// five minutes. It covers the node's own writes and those that it applies for other members. To
+// find the cause, follow the chain: the writer names the key's owner, and the owner names the
+// member that it waited for.
+type SlowWrites struct {
+	// Member is the name of the member that caused the waits.
+	Member string
+
+	// Count is the number of such waits. Longest is the duration of the longest, to within about
+	// 100 ms. Last is when the most recent one ended.
+	Count   int
+	Longest time.Duration
+	Last    time.Time
+
+	// Reason explains why the last write needed that member, for example because it owns the key.
+	// It is human-readable text that may change between releases.
+	Reason string
 }
 
 // GossipRefused counts the gossip messages that a node has refused since it started. It is zero on
@@ -224,41 +238,6 @@ type HandOver struct {
 	Took time.Duration
 }
 
-// Holding is the number and the total size of a set of entries.
-type Holding struct {
-	Entries int
-	Bytes   int64 // including keys and overhead
-}
-
-// Histogram counts durations in cumulative buckets.
-type Histogram struct {
-	Count   uint64
-	Sum     time.Duration
-	Buckets []Bucket // ascending; durations above the last bound are only in Count
-}
-
-// Bucket has the number of durations up to and including a bound.
-type Bucket struct {
-	UpTo  time.Duration
-	Count uint64
-}
-
-func histogramOf(h *meter.Histogram) Histogram {
-	count, sum, upTo := h.Snapshot()
-	buckets := make([]Bucket, len(upTo))
-	for i, n := range upTo {
-		buckets[i] = Bucket{UpTo: meter.Bounds[i], Count: n}
-	}
-	return Histogram{Count: count, Sum: sum, Buckets: buckets}
-}
-
-// PeerRequests is the number of requests to one member with the same outcome.
-type PeerRequests struct {
-	Peer  string // the member's name
-	Code  string // such as "ok" or "not-found"; "no-reply" if there was no reply
-	Count uint64
-}
-
 func (n *Node) gossipRefused() GossipRefused {
 	if n.cluster == nil {
 		return GossipRefused{}
@@ -267,80 +246,71 @@ func (n *Node) gossipRefused() GossipRefused {
 	return GossipRefused{Strangers: s.Strangers, Invalid: s.Refused, NameTaken: s.Conflicts, Excessive: s.Dropped}
 }
 
-// shownTimes returns the present times of a group, as its users have set them.
-func shownTimes(g *Group) Times {
-	t := Times(*g.expiry.Times())
-	if g.cfg.Gateway != nil {
-		t.TTL = g.cfg.Gateway.TTL()
-	}
-	return t
+// CertificateStats describes a certificate that a node's TLS handshakes depend on.
+type CertificateStats struct {
+	// Kind is "leaf" for the node's own certificate, "intermediate" or "ca".
+	Kind string
+
+	// File is empty for a certificate of Config.TLS. Subject may be empty too.
+	File, Subject string
+
+	// NotBefore and NotAfter are the first and the last time at which the certificate is valid.
+	NotBefore, NotAfter time.Time
+
+	// Expiring is true if the certificate has expired, or is overdue for renewal: in its last 30
+	// days, or in the last tenth of its lifetime if that is shorter. With a lifetime of up to a
+	// week, it is the last twentieth. The node then logs a warning every day.
+	Expiring bool
 }
 
-// initMeters prepares the group's counters. If downloads are counted, the Gets of their parts go to
-// counters that nobody reads. So a hit need not look at the kind of its group.
-func (g *Group) initMeters() {
-	top := &g.node.topKeys
-	if g.options.Hidden.Keys {
-		top = nil
+func certificateStats(m *secrets.Monitor) (all []CertificateStats) {
+	now := time.Now()
+	for _, c := range m.InUse(now) {
+		all = append(all, CertificateStats{
+			Kind: string(c.Kind), File: c.File, Subject: c.Subject, NotBefore: c.NotBefore, NotAfter: c.NotAfter,
+			Expiring: !now.Before(c.RenewBy()),
+		})
 	}
-	if w := g.cfg.Gateway; w != nil && w.CountsDownloads {
-		g.downloads = meter.NewDownloads(g.name, top)
-		top = nil
-	}
-	g.meter.Init(g.name, top, g.store.SampleHit)
+	return all
 }
 
-// Stats returns a snapshot of the group's counters on this node.
-func (g *Group) Stats() GroupStats {
-	c, held := &g.meter, g.store.Stats()
-	gets := c // has the Gets and the loads
-	if g.options.Hidden.Gets {
-		gets = new(meter.Group)
+// EncryptionStats says how a node's connections to other members are encrypted.
+type EncryptionStats struct {
+	// By is what the node can encrypt with: "tls" for [Config.TLS] or [Config.TLSFiles], else
+	// "secret" for [Config.Secret]. It is empty if the node has neither.
+	By string
+
+	// Setting is [Config.Encryption].
+	Setting Encryption
+
+	// Unencrypted lists the members whose latest connection from this node could not be encrypted
+	// with the secret, sorted by name. It is empty with TLS, with [EncryptionOff] and without a
+	// secret.
+	Unencrypted []UnencryptedLink
+}
+
+// UnencryptedLink is a member to which this node cannot encrypt its connections.
+type UnencryptedLink struct {
+	Member string
+
+	// Cause is the reason, for people to read. It may quote text from the network.
+	Cause string
+
+	// Refused is true if the node therefore sends nothing to the member, as with
+	// [EncryptionRequired]. Otherwise it sends keys and values unencrypted.
+	Refused bool
+}
+
+func encryptionStats(n *Node) EncryptionStats {
+	s := EncryptionStats{Setting: n.cfg.Encryption}
+	switch {
+	case n.cfg.TLS != nil:
+		s.By = "tls"
+	case len(n.cfg.Secret) > 0:
+		s.By = "secret"
 	}
-	s := GroupStats{
-		Name:              g.name,
-		Gets:              make(map[Source]uint64, len(sources)),
-		Served:            c.Served(),
-		UnavailableGets:   gets.UnavailableGets.Load(),
-		OriginErrors:      gets.LoadErrors.Load(),
-		OriginBroken:      g.loader.Origin.IsBroken(),
-		DelegatedLoads:    g.delegate.Delegated(),
-		Owned:             Holding(held.Owned),
-		Hot:               Holding(held.Hot),
-		Evictions:         held.Evictions,
-		MaxBytes:          g.store.MaxBytes(),
-		Times:             shownTimes(g),
-		GetSeconds:        make(map[Source]Histogram, len(sources)),
-		OriginLoadSeconds: histogramOf(&gets.LoadSeconds),
-		WriteErrors:       c.WriteErrors.Load(),
-		WriteSeconds:      histogramOf(&c.WriteSeconds),
-	}
-	if g.options.Local {
-		s.Owned.Entries, s.Owned.Bytes, s.Evictions = g.options.Own.Usage()
-	} else {
-		s.Snapshot = g.snapshotStatus()
-	}
-	s.Misses = g.misses()
-	for _, zone := range g.zones.Small() {
-		s.SmallZones = append(s.SmallZones, SmallZone(zone))
-	}
-	s.OriginLoads, s.Writes = s.OriginLoadSeconds.Count, s.WriteSeconds.Count
-	s.Revocations, s.LeaseWaits = g.near.Stats()
-	s.PendingRemovals, s.AbandonedRemovals = g.retries.Stats()
-	for _, r := range g.node.peers.View().Requests(g.name) {
-		s.PeerRequests = append(s.PeerRequests, PeerRequests(r))
-	}
-	if d := g.downloads; d != nil {
-		gets = &d.Gets
-		s.Downloads = &DownloadStats{Bytes: d.Bytes.Load(), Failures: d.Failures.Load()}
-	}
-	s.FailedGets = failedGets(gets)
-	s.PeerLoads = gets.Gets(keystate.FromPeerLoad)
-	for i, name := range sources {
-		s.Gets[name] += gets.Gets(keystate.Source(i))
-		if keystate.Source(i) != keystate.FromPeerLoad {
-			s.GetSeconds[name] = histogramOf(&gets.GetSeconds[i])
-		}
+	for _, link := range n.peers.Unencrypted() {
+		s.Unencrypted = append(s.Unencrypted, UnencryptedLink(link))
 	}
 	return s
 }
@@ -418,4 +388,124 @@ func (n *Node) relaxSampling() {
 			}
 		}
 	}
+}
+
+// AddStats lets a package that builds on a node contribute to [Node.Stats], and so to the metrics
+// and the admin dashboard. Until remove is called, each snapshot is passed to add, which appends to
+// the fields that are meant for it, such as [Stats.Problems] and [Stats.SQLCaches]. A certificate
+// that it appends to [Stats.Certificates] is listed as a problem once it is expiring.
+//
+// add must be quick and safe for concurrent use, and must not call Node.Stats. A call may still be
+// running when remove returns. remove is idempotent.
+func AddStats(n *Node, add func(*Stats)) (remove func()) {
+	sources := &n.statsSources
+	sources.mu.Lock()
+	defer sources.mu.Unlock()
+	sources.all = append(sources.all, &add)
+	return func() {
+		sources.mu.Lock()
+		defer sources.mu.Unlock()
+		sources.all = slices.DeleteFunc(sources.all, func(other *func(*Stats)) bool { return other == &add })
+	}
+}
+
+// statsSources has the functions of AddStats, in the order of its calls.
+type statsSources struct {
+	mu  sync.Mutex // guards all
+	all []*func(*Stats)
+}
+
+func (sources *statsSources) addTo(s *Stats) {
+	sources.mu.Lock()
+	all := slices.Clone(sources.all)
+	sources.mu.Unlock()
+	for _, add := range all {
+		(*add)(s)
+	}
+}
+
+// SQLCacheStats describes a cache of package
+// [github.com/p2pcache/p2pcache/node/pgmemo/sqlcache] on one node. Its counters start at zero when
+// the cache is created, and never decrease.
+type SQLCacheStats struct {
+	// Group is the name of the group that holds its results. It is unique on a node.
+	Group string
+
+	SQLCounts
+
+	// Uncached counts the Passed queries, and the Misses whose results were not cached, by reason.
+	// The reasons are a small, fixed set of words, such as "transaction" or "too-large".
+	Uncached map[string]uint64
+
+	// These count the hits that were compared with the database. Races have differed because of a
+	// concurrent write, and WrongResults without one.
+	EqualResults, Races, WrongResults uint64
+
+	// UnconfirmedWrites counts the writes that have returned before their invalidation. IsBypassing
+	// is true while one of them is still not confirmed. All queries then go to the database.
+	UnconfirmedWrites uint64
+	IsBypassing       bool
+
+	// Statements are the most frequent ones, in descending order. The list and its texts have a
+	// bounded length. It may be slightly older than the counters.
+	Statements []SQLStatementStats
+
+	// Hints say what would make the cache save more, each with the SQL to run. They are
+	// human-readable text that may change between releases.
+	Hints []string
+}
+
+// SQLCounts says how some queries were answered.
+type SQLCounts struct {
+	Hits   uint64 // from the cache
+	Misses uint64 // by the database, in order to cache the result
+	Passed uint64 // by the database, without an attempt to cache the result
+
+	// Saved estimates the time for which the hits would have waited for the database.
+	Saved time.Duration
+}
+
+// SQLStatementStats describes the queries of one node that have the same text.
+type SQLStatementStats struct {
+	// SQL has parameters in place of most literals. The others may be personal data.
+	SQL string
+
+	SQLCounts
+
+	// Reason says why the latest of these queries was not cached, or is empty. It is human-readable
+	// text that may change between releases.
+	Reason string
+}
+
+// DatabaseStats describes a database of package [github.com/p2pcache/p2pcache/node/pgmemo] on one
+// node.
+type DatabaseStats struct {
+	// Name is that of the database, followed by a slash and pgmemo's Config.Name if that is set. It
+	// is unique on a node, the same on all members, and contains no credentials.
+	Name string
+
+	// Lag is the age of the last moment up to which this node knows all commits to be invalidated.
+	// A few seconds are normal. It keeps growing while polls fail or hang. Once it has reached
+	// MaxLag, Gets of values that depend on the database fail.
+	Lag, MaxLag time.Duration
+
+	// Resets counts how often this node has invalidated all values that depend on the database,
+	// since it was opened. The first member of a cluster does that once when it starts.
+	Resets uint64
+
+	// Queries are those that have been reloaded most often on this node, in descending order of
+	// Reloads and then of Runs. The list and its texts have a bounded length. It may be a few
+	// seconds old.
+	Queries []DatabaseQueryStats
+}
+
+// DatabaseQueryStats describes the queries of one node that have the same text. Its counts restart
+// at zero if the node evicts the query's analysis, of which it keeps about 30,000.
+type DatabaseQueryStats struct {
+	// SQL may contain literals, which may be personal data. A long text lacks its middle.
+	SQL string
+
+	// Runs counts its executions in loads. Reloads is how many of these have repeated an earlier
+	// one with the same arguments, usually after an invalidation.
+	Runs, Reloads uint64
 }

@@ -2,21 +2,27 @@ package node
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"syscall"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
 
-	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
+	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/standing"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
-// This file acts on the view of the cluster. Only it and owner.go ask whether the cluster lends,
-// broadcasts or is static: see package legacy.
+// This file takes the node through changes of the cluster: it acts on each new view, waits until a
+// join is complete, and identifies and confirms other members. For pauses, see tenure/pause.go.
 
 // onViewChange is called with each new view of the cluster.
 func (n *Node) onViewChange(v *peers.View) {
@@ -123,11 +129,6 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// forPeer returns how this node loads a key that a peer has asked it for.
-func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
-	return load.Plan{Kind: lru.Owned, Holders: g.loader.HoldersElsewhere(v, hash), AsOwner: v.Owns(hash), ForPeer: v.Lends()}
-}
-
 // newOwner returns the member that has taken over the keys with hash by joining, or Self. It comes
 // before this node on every ring, so it never waits for this node's load of such a key.
 func (g *Group) newOwner(hash uint64) *peers.Peer {
@@ -137,46 +138,135 @@ func (g *Group) newOwner(hash uint64) *peers.Peer {
 	return peers.Self
 }
 
-// rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster
-// that lends: a peer would keep a hot key without a lease, and miss its writes.
-func (g *Group) rateFor(hash uint64, at time.Time) float64 {
-	if v := g.node.peers.View(); v.Lends() && len(v.Others) > 0 {
-		return 0
+const (
+	// ringTimeout is how long a Get waits for the ring that this node has just met. Package
+	// membership holds the ring back for a bit less than that.
+	ringTimeout = 1250 * time.Millisecond
+
+	// meetTimeout is how long a Get waits until the members that this node has just met know it.
+	meetTimeout = 250 * time.Millisecond
+)
+
+// awaitJoined waits briefly until the other members know this node, because a load that begins
+// before that is not stored. Usually the node has just met its first peer, and the acknowledgements
+// are on their way. The timeouts count from when the others were asked for them.
+func (n *Node) awaitJoined(ctx context.Context) {
+	if !n.standing.IsJoining() {
+		return
 	}
-	return g.rates.Observe(hash, at)
+	opened := n.cluster.Standing().Opened
+	n.awaitRing(ctx, opened.Add(ringTimeout))
+	moment, cancel := context.WithDeadline(ctx, opened.Add(meetTimeout))
+	defer cancel()
+	select {
+	case <-n.cluster.Settled():
+	case <-moment.Done():
+	}
+	n.tenure.AwaitJournals(moment)
 }
 
-// isMisdirected reports whether a Get is for the key's owner alone, and that is another member.
-func (p *peerGet) isMisdirected(hash uint64) bool {
-	v := p.group.members.View()
-	return p.IsForOwner() && v.Lends() && !v.Owns(hash)
+// awaitRing waits until the view shows the ring that this node has met, if it has met one. Until
+// then, this node would load keys that others own.
+func (n *Node) awaitRing(ctx context.Context, limit time.Time) {
+	ctx, cancel := context.WithDeadline(ctx, limit)
+	defer cancel()
+	for changed := n.peers.Changes(); len(n.peers.View().Others) == 0 && !n.cluster.IsAlone(); changed = n.peers.Changes() {
+		select {
+		case <-changed:
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
-// Stats returns a snapshot of the counters of the node and its groups. It is safe for concurrent
-// use.
-func (n *Node) Stats() Stats {
-	v := n.peers.View()
-	s := Stats{
-		Members: v.Reached(), RingHash: v.Ring.Fingerprint(),
-		Settled:    n.cluster == nil || n.cluster.IsSettled() && !n.tenure.IsJoining(),
-		Broadcasts: v.Broadcasts(), BroadcastsFor: slices.Clone(v.Old),
-		NoQuorum: n.standing.LacksQuorum(), MinMembers: n.tenure.Quorum.Size(),
-		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
-		Encryption: encryptionStats(n),
+// Members connect to each other to find out whether they can reach the addresses that they
+// advertise: see package membership. A member that others cannot reach is off the ring, and must
+// not harm the others. It still reads and writes through the members on the ring. But it stores
+// nothing, and hides what it holds, because writes may not reach it. It hands that off, and then
+// drops it. If a group has no origin, it keeps the entries that no member has accepted: that may be
+// the only copy.
+
+// dropPoll is how often a member off the ring checks whether it has handed off everything.
+const dropPoll = 100 * time.Millisecond
+
+// dropOffRing drops what this node holds once it is handed off, unless the node is back on the ring
+// by then.
+func (n *Node) dropOffRing() {
+	for began := time.Now(); !n.handoff.IsDone() && time.Since(began) < standing.DropAfter; {
+		if !task.Sleep(n.ctx, dropPoll) {
+			return
+		}
 	}
-	for _, waits := range n.slow.Recent() {
-		s.SlowWrites = append(s.SlowWrites, SlowWrites(waits))
+	if !n.peers.View().OffRing {
+		return
 	}
-	groups := n.groups.allWithLocal()
-	for _, g := range groups {
-		s.Groups = append(s.Groups, g.Stats())
+	for _, g := range n.groups.all() {
+		if g.cfg.Load != nil { // else entries that others have taken are demoted, and expire soon
+			g.local.Purge(0)
+		}
 	}
-	s.Certificates = certificateStats(n.expiries)
-	s.Problems = append(clusterProblems(n, &s), tlsFileProblems(n.certs.Rejected())...)
-	s.Problems = append(s.Problems, n.drainProblems()...)
-	s.Incomplete = n.incomplete(v, &s)
-	s.CutLinks = n.cutLinks() // after Incomplete, so that a cut that is confirmed now is in either
-	n.statsSources.addTo(&s)
-	s.Problems = listProblems(&s, groups)
-	return s
+}
+
+// connect connects to a member's HTTP address. It returns nil if that very member answers.
+//
+// Each side learns the other's current version. A member must know it before it is on the ring.
+// Otherwise, if its machine's clock is behind, it would issue versions for new values that are
+// older than those of earlier writes, and the others would invalidate these values.
+func (n *Node) connect(ctx context.Context, m membership.Member) error {
+	client, done := n.peers.ClientOf(m)
+	defer done()
+	err := message.Identify(ctx, client, m.Name, &n.clock)
+	if err != nil {
+		n.peers.SuspectLink(m.Name)
+		n.contact.suspected.Store(true)
+	}
+	return err
+}
+
+// identify answers another member that asks which member is at this address.
+func (n *Node) identify() transport.Response {
+	if n.cluster != nil {
+		n.cluster.Connected()
+		n.contact.identified.Note()
+	}
+	return message.IdentityReply(n.name, n.clock.Now())
+}
+
+// askToConfirm implements tenure.Member.Ask. Each side learns the other's current version, so a new
+// owner issues higher versions than the previous one. It also learns the other's clock, which its
+// writes need.
+func (n *Node) askToConfirm(ctx context.Context, p *peers.Peer, question []byte) ([]byte, error) {
+	m := message.Confirmation{From: n.name, Data: question, Version: n.clock.Now(), Clock: n.order.Clock()}
+	answer, err := m.Send(ctx, p)
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return nil, tenure.ErrGone
+	case errors.Is(err, message.ErrOldRelease):
+		return nil, legacy.AskRing(ctx, n.peers.View(), n.cluster, p)
+	case err != nil:
+		return nil, err
+	}
+	p.NoteSpeaks(peers.Current)
+	n.order.NoteClock(order.Member{Name: p.Name, Boot: p.Boot()}, answer.Clock)
+	return answer.Data, nil
+}
+
+// confirm answers askToConfirm.
+func (n *Node) confirm(ctx context.Context, m message.Confirmation) message.Answer {
+	if p := n.peers.View().Find(m.From); p != nil {
+		n.order.NoteClock(order.Member{Name: p.Name, Boot: p.Boot()}, m.Clock)
+	}
+	answer, err := n.tenure.Answer(ctx, m.Data)
+	return message.Answer{Data: answer, Version: n.clock.NowWrite(), Clock: n.order.Clock(), Err: err}
+}
+
+// blockedMember implements membership.Config.CutOffFrom. A member of an earlier release uses no
+// relay, so its calls fail for as long as it needs this node.
+func (n *Node) blockedMember() string {
+	for _, c := range n.peers.Router().Cuts() {
+		if c.Blocks && n.peers.View().Ring.Index(c.Member) >= 0 {
+			return c.Member
+		}
+	}
+	return ""
 }

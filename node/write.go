@@ -9,8 +9,12 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/slow"
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
 // The path of a write. The table under "A write" in docs/architecture.md has each step.
@@ -162,6 +166,14 @@ func (g *Group) writeAfterPending(ctx context.Context, key string, c *message.Ch
 // checkWritable returns a *message.UnreachableError if no write can succeed now.
 func (n *Node) checkWritable() error { return cmp.Or(n.checkQuorum(), n.checkContact()) }
 
+// checkQuorum returns a *message.UnreachableError if calls must fail for lack of a quorum.
+func (n *Node) checkQuorum() error {
+	if n.standing.LacksQuorum() {
+		return n.tenure.Quorum.Err()
+	}
+	return nil
+}
+
 // endWrite is the last step of each write of a key.
 func (g *Group) endWrite(ctx context.Context, key string, c *message.Change, started time.Time, result *message.Result) {
 	if result.Err != nil && c.IsInvalidation() {
@@ -187,77 +199,6 @@ func (g *Group) writeError(err error) error {
 	return err
 }
 
-// RemovePrefix invalidates all keys that begin with prefix, on every member. It gives the same
-// guarantee as [Group.Remove], and takes effect once for each key. Writes of those keys wait until
-// it finishes. An [*UnreachableError] names the members that it did not reach. In a group with an
-// origin, it continues in the background after ctx ends, like Remove.
-//
-// Members remember each prefix for a minute, and have capacity for about 60,000 short ones. Beyond
-// that, RemovePrefix blocks until there is capacity.
-//
-// A member of release 1 cannot invalidate by prefix. If the group has an origin, that member drops
-// all its keys instead. Otherwise it keeps them, and RemovePrefix fails with
-// [errors.ErrUnsupported].
-//
-// Each call is logged at level Info, subject to a rate limit.
-func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
-	ctx = cmp.Or(ctx, context.Background())
-	err := removePrefix(context.WithValue(ctx, nestedPurge{}, true), g, prefix)
-	g.node.purgeLog.logCall(ctx, g, prefix, err)
-	return err
-}
-
-func removePrefix(ctx context.Context, g *Group, prefix string) error {
-	if g.options.Local {
-		return g.removeLocal(ctx, []string{prefix}, true)
-	}
-	if err := cmp.Or(g.checkKey(prefix), g.closed()); err != nil {
-		return err
-	}
-	before := g.beforeRemoval(ctx, []string{prefix}, true)
-	started := time.Now()
-	err := g.removeAll(ctx, prefix)
-	g.meter.Write(time.Since(started), message.IsUnreachable(err))
-	return cmp.Or(before, g.writeError(err))
-}
-
-// removeAll invalidates a prefix on all members. A member that is cut off does not wait for them.
-func (g *Group) removeAll(ctx context.Context, prefix string) error {
-	cutOff := g.node.checkContact()
-	if cutOff == nil {
-		return g.retries.RemoveAll(ctx, prefix)
-	}
-	if g.cfg.Load != nil {
-		ended, cancel := context.WithCancel(ctx)
-		cancel()
-		_ = g.retries.RemoveAll(ended, prefix) // the invalidation is pending now, or logged as abandoned
-	}
-	return cutOff
-}
-
-// Purge invalidates all keys of the group on every member. It is [Group.RemovePrefix] with an empty
-// prefix.
-func (g *Group) Purge(ctx context.Context) error { return g.RemovePrefix(ctx, "") }
-
-// gossipPurge gossips the version of a purge, as the group's epoch. So a member that the purge did
-// not reach learns of it later, even if it was away.
-func (n *Node) gossipPurge(group string, version uint64) {
-	if n.cluster == nil {
-		return
-	}
-	if err := n.cluster.RaiseEpoch(group, version); err != nil && n.ctx.Err() == nil {
-		n.log.Warn().Err(err).Str("group", group).Msg("failed to gossip the purge; members that are unreachable now may miss it")
-	}
-}
-
-// catchUp applies the purge whose version is a gossiped epoch, unless this node has applied it. A
-// group that is created later catches up by itself.
-func (n *Node) catchUp(group string, epoch uint64) {
-	if g, ok := n.groups.find(group); ok && n.clock.Observe(epoch) && epoch > g.keyState.LastPurge() {
-		g.local.Purge(epoch)
-	}
-}
-
 // wrote drops this node's old entry for a key that it has written through the owner. It does not
 // rely on the owner, which may be unable to reach this node. Even a lease may still seem valid
 // then, if this node's clock has stopped.
@@ -269,4 +210,94 @@ func (g *Group) wrote(hash uint64, key string, version uint64, borrowed bool) {
 	if mayHold && version > g.keyState.MinVersion(hash, key) {
 		g.local.Remove(hash, key, version)
 	}
+}
+
+// owners says who orders the writes of a group's keys. It implements order.Cluster.
+type owners struct {
+	node    *Node
+	members *peers.Group
+	tenure  *tenure.Group
+	legacy  legacy.Group
+}
+
+var errNobody = &message.UnreachableError{Err: errors.New("no member is available to own the key: all members with the group have left")}
+
+// Owner implements order.Cluster.
+func (o *owners) Owner(hash uint64) (order.Member, error) {
+	v := o.members.View()
+	if p := v.Owner(hash); !p.IsSelf() {
+		leftOut := o.node.tenure.MustCatchUp(tenure.ID(p.ID))
+		return order.Member{Name: p.Name, Boot: p.Boot(), Link: p, LeftOut: leftOut}, nil
+	}
+	isLastToLeave := v.Ring.Len() == 0 && v.Me.Draining && !v.OffRing
+	if o.node.standing.IsSealed() || isLastToLeave {
+		return order.Member{}, errNobody
+	}
+	return order.Member{}, nil
+}
+
+// Begin implements order.Cluster.
+func (o *owners) Begin(ctx context.Context, hash uint64, op message.Op) (none tenure.Running, _ error) {
+	n, v := o.node, o.viewFor(ctx, hash)
+	switch {
+	case !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.standing.IsSealed():
+		return none, &message.Refusal{Code: message.NotOwner, Text: n.name + " does not own the key"}
+	case n.standing.IsOffRing():
+		return none, notNow(n.name + " has not finished joining the cluster")
+	}
+	begin := o.tenure.Begin
+	if o.IsStatic() && op.IsPlain() {
+		begin = o.legacy.BeginOnStaticList
+	}
+	r, err := begin(ctx, v.Serial, hash)
+	if err != nil {
+		return none, notNow(err.Error())
+	}
+	// A member may have said meanwhile that it has the group, and may not wait for this write.
+	if !o.members.View().HasSameOwners(v) {
+		err = notNow(tenure.ErrChanged.Error())
+	} else if !op.IsPlain() {
+		err = o.legacy.CheckUpdate(ctx, v)
+	}
+	if err != nil {
+		r.End()
+		return none, err
+	}
+	return r, nil
+}
+
+// TryBegin implements order.Cluster.
+func (o *owners) TryBegin(hash uint64) (r tenure.Running, ok bool) {
+	n, v := o.node, o.members.View()
+	if !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.standing.IsSealed() || n.standing.IsOffRing() {
+		return r, false
+	}
+	if r, ok = o.tenure.TryBegin(v.Serial); ok && !o.members.View().HasSameOwners(v) { // see Begin
+		r.End()
+		return tenure.Running{}, false
+	}
+	return r, ok
+}
+
+// CheckQuorum implements order.Cluster.
+func (o *owners) CheckQuorum() error { return o.node.checkWritable() }
+
+// IsStatic implements order.Cluster.
+func (o *owners) IsStatic() bool { return o.node.peers.View().Static }
+
+func notNow(why string) error { return &message.Refusal{Code: message.NotNow, Text: why} }
+
+// viewFor returns the view for a write that was sent to this node. If others come before this node
+// on the ring, the writer may know that they lack the group. So they are asked.
+func (o *owners) viewFor(ctx context.Context, hash uint64) *peers.View {
+	v := o.members.View()
+	for owner := v.Owner(hash); !owner.IsSelf(); owner = v.Owner(hash) {
+		began := o.node.slow.Now()
+		o.members.Check(ctx, owner)
+		o.node.slow.Waited(owner.Name, slow.Question, began)
+		if v = o.members.View(); !v.Lacks(owner) {
+			break
+		}
+	}
+	return v
 }

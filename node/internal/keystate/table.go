@@ -20,18 +20,14 @@
 // The other files have one subject each:
 //
 //	table.go       Config, the shards, and their hash tables of flights
-//	versions.go    which entries are current, and how those from other members are stored
-//	tombstones.go  the version of each key's last write, in bounded memory
+//	versions.go    the version of each key's last write, and which entries that rules out
 //	prefix.go      invalidations by prefix, and the scan that applies them to the store
-//	holds.go       writes that wait for an invalidation of many keys
 //	lag.go         origins whose replicas lag behind their writes
 //	many.go        the flights of a GetMany
-//	run.go         one call of a Loader: who waits for it, and what it waits for
-//	idle.go        the idle timeout of loads that report progress
+//	run.go         one call of a Loader: its timeouts, who waits for it, and what it waits for
 //	stale.go       stale values in place of failed or late loads, and the backoff after a failure
 //	supersede.go   loads whose inputs change while they run
 //	reload.go      the results of reloading values that could not be decoded
-//	filter.go      sets of keys in a fixed amount of memory
 package keystate
 
 import (

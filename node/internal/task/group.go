@@ -6,6 +6,8 @@ import (
 	"context"
 	"sync"
 	"time"
+
+	"golang.org/x/sync/errgroup"
 )
 
 // Group is the goroutines of one owner. The zero value is ready to use. Its methods may be called
@@ -93,4 +95,28 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	case <-ctx.Done():
 		return false
 	}
+}
+
+// MaxParallel is how many calls of Each run at a time.
+const MaxParallel = 64
+
+// Each calls do with 0 to n-1, MaxParallel at a time, and returns when all calls have.
+func Each(n int, do func(i int)) { EachUpTo(MaxParallel, n, do) }
+
+// EachUpTo is Each with at most so many calls at a time. A single call runs on the caller's
+// goroutine.
+func EachUpTo(most, n int, do func(i int)) {
+	switch n {
+	case 0:
+		return
+	case 1:
+		do(0)
+		return
+	}
+	var all errgroup.Group
+	all.SetLimit(most)
+	for i := range n {
+		all.Go(func() error { do(i); return nil })
+	}
+	_ = all.Wait() // no call fails
 }

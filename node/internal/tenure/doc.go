@@ -13,7 +13,7 @@
 //
 // Type state passes each event to the state machines, without a lock, a clock or a network:
 //
-//	state.go     time passes, or the process was paused
+//	state.go     time passes
 //	view.go      members come and go
 //	messages.go  a question or an answer is sent, or arrives
 //	polls.go     a quorum lease lapses or begins, or the size of the quorum changes
@@ -22,13 +22,14 @@
 // Node and Group run that, and show the result to the other packages:
 //
 //	node.go      the lock and the timer; which entries are hidden, and when they are dropped
+//	pause.go     how a pause of the process is detected, and what follows from it
 //	hidden.go    what an operator is told of hidden entries
 //	local.go     what the state machines ask of the stores and of gossip
 //	exchange.go  sending and answering, with the journals
 //	quorum.go    sending and answering polls, and what calls may do without a quorum
 //	report.go    the log lines for each transition
 //	group.go     a group's journal and round
-//	running.go   the start and the end of a write
+//	writes.go    the start and the end of a write
 //	entries.go   when entries may move between members
 //	replicas.go  which groups each member has
 //	modes.go     what differs if members broadcast, or are on a static list

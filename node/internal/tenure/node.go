@@ -213,25 +213,6 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 	}
 }
 
-// pausedFor returns how long the process was paused before a time, or 0. It uses the wall clock,
-// because the monotonic clock stops while a machine sleeps.
-func (n *Node) pausedFor(now time.Time) time.Duration {
-	last := n.lastTick.Load()
-	if jumped := time.Duration(now.UnixNano() - last); last != 0 && jumped > n.cfg.Timing.Pause {
-		return jumped
-	}
-	return 0
-}
-
-// CheckPause hides what the member holds if the process was paused until a moment ago. Call it with
-// the time of a request before that is served, and before anything is fetched. Hits in the process
-// skip this check, which takes longer than a hit. For them, Run finds the pause a moment later.
-func (n *Node) CheckPause(now time.Time) {
-	if n.pausedFor(n.clockAt(now)) > 0 {
-		n.update(func(*state, time.Time) {})
-	}
-}
-
 // publishPeersLocked shows other goroutines to whom writes and entries may go.
 func (n *Node) publishPeersLocked(now time.Time) {
 	s := n.state
@@ -436,13 +417,6 @@ func (n *Node) IsSettled(serial uint64) bool { return n.settled.Load() == serial
 
 // Joined returns when IsJoining last became false, or zero.
 func (n *Node) Joined() time.Time { return n.joined.Time() }
-
-// WasJustPaused reports whether the process was paused until a moment ago.
-func (n *Node) WasJustPaused() bool {
-	n.mu.Lock()
-	defer n.mu.Unlock()
-	return n.now().Sub(n.state.missed.ReturnedAt()) < n.Term()
-}
 
 // Term returns the longest Timing.Term among the members.
 func (n *Node) Term() time.Duration { return time.Duration(n.term.Load()) }

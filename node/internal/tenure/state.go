@@ -58,23 +58,6 @@ func (s *state) advance(now time.Time) {
 	s.quorum.Advance(s.isConfirmed(), now)
 }
 
-// paused notes that the process did not run from a time until now.
-func (s *state) paused(from, now time.Time) {
-	isLong := s.missed.Paused(from, now)
-	s.roster.Ticked = now
-	s.ownership.Paused()
-	s.quorum.EndLease(now)
-	s.ownership.TakeOverAll("the process was paused", now)
-	// Peers that were left out may have come back during the pause, and have left out this member
-	// in turn. Most of them are dead, so a full wait would mostly be in vain.
-	for id, p := range s.roster.Peers {
-		if isLong && p.Ask != nil && s.missed.Misses.MayReturn(id, now) {
-			s.ownership.AwaitBriefly(id, now)
-		}
-	}
-	s.advance(now)
-}
-
 // tick lets time pass. Call it at least every quarter of a term.
 func (s *state) tick(now time.Time) {
 	ran := min(max(now.Sub(s.roster.Ticked), 0), s.roster.OwnTerm/4)

@@ -1,9 +1,11 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"sync/atomic"
+	"time"
 
 	"github.com/rs/zerolog"
 	"golang.org/x/time/rate"
@@ -12,6 +14,77 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/transport"
 )
+
+// Purge invalidates all keys of the group on every member. It is [Group.RemovePrefix] with an empty
+// prefix.
+func (g *Group) Purge(ctx context.Context) error { return g.RemovePrefix(ctx, "") }
+
+// RemovePrefix invalidates all keys that begin with prefix, on every member. It gives the same
+// guarantee as [Group.Remove], and takes effect once for each key. Writes of those keys wait until
+// it finishes. An [*UnreachableError] names the members that it did not reach. In a group with an
+// origin, it continues in the background after ctx ends, like Remove.
+//
+// Members remember each prefix for a minute, and have capacity for about 60,000 short ones. Beyond
+// that, RemovePrefix blocks until there is capacity.
+//
+// A member of release 1 cannot invalidate by prefix. If the group has an origin, that member drops
+// all its keys instead. Otherwise it keeps them, and RemovePrefix fails with
+// [errors.ErrUnsupported].
+//
+// Each call is logged at level Info, subject to a rate limit.
+func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
+	ctx = cmp.Or(ctx, context.Background())
+	err := removePrefix(context.WithValue(ctx, nestedPurge{}, true), g, prefix)
+	g.node.purgeLog.logCall(ctx, g, prefix, err)
+	return err
+}
+
+func removePrefix(ctx context.Context, g *Group, prefix string) error {
+	if g.options.Local {
+		return g.removeLocal(ctx, []string{prefix}, true)
+	}
+	if err := cmp.Or(g.checkKey(prefix), g.closed()); err != nil {
+		return err
+	}
+	before := g.beforeRemoval(ctx, []string{prefix}, true)
+	started := time.Now()
+	err := g.removeAll(ctx, prefix)
+	g.meter.Write(time.Since(started), message.IsUnreachable(err))
+	return cmp.Or(before, g.writeError(err))
+}
+
+// removeAll invalidates a prefix on all members. A member that is cut off does not wait for them.
+func (g *Group) removeAll(ctx context.Context, prefix string) error {
+	cutOff := g.node.checkContact()
+	if cutOff == nil {
+		return g.retries.RemoveAll(ctx, prefix)
+	}
+	if g.cfg.Load != nil {
+		ended, cancel := context.WithCancel(ctx)
+		cancel()
+		_ = g.retries.RemoveAll(ended, prefix) // the invalidation is pending now, or logged as abandoned
+	}
+	return cutOff
+}
+
+// gossipPurge gossips the version of a purge, as the group's epoch. So a member that the purge did
+// not reach learns of it later, even if it was away.
+func (n *Node) gossipPurge(group string, version uint64) {
+	if n.cluster == nil {
+		return
+	}
+	if err := n.cluster.RaiseEpoch(group, version); err != nil && n.ctx.Err() == nil {
+		n.log.Warn().Err(err).Str("group", group).Msg("failed to gossip the purge; members that are unreachable now may miss it")
+	}
+}
+
+// catchUp applies the purge whose version is a gossiped epoch, unless this node has applied it. A
+// group that is created later catches up by itself.
+func (n *Node) catchUp(group string, epoch uint64) {
+	if g, ok := n.groups.find(group); ok && n.clock.Observe(epoch) && epoch > g.keyState.LastPurge() {
+		g.local.Purge(epoch)
+	}
+}
 
 // After a burst of so many lines, a node logs one line of that kind in a second. Each kind has its
 // own limit, so a program that invalidates prefixes all the time does not hide a purge.
