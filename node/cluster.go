@@ -191,7 +191,7 @@ func (n *Node) SetMinMembers(count int) error {
 
 // LackedQuorum reports whether the node has been without a quorum at any time from since until now:
 // see [Config.MinMembers]. With [time.Now], it is a cheap way to read [Stats.NoQuorum].
-func (n *Node) LackedQuorum(since time.Time) bool { return n.standing.LackedQuorum(since) }
+func (n *Node) LackedQuorum(since time.Time) bool { return n.state.LackedQuorum(since) }
 
 // Members returns the members that this node knows, itself included, sorted by name.
 func (n *Node) Members() []Member {

@@ -341,7 +341,7 @@ func (f *fetch) awaitSameRing(ctx context.Context, ageOfItsRing time.Duration) b
 	return true
 }
 
-// askNewOwner implements load.Loader.AskOwner. The store keeps nothing of the reply.
+// askNewOwner implements load.Group.AskOwner. The store keeps nothing of the reply.
 func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool) {
 	now := time.Now()
 	f := fetch{Fetch: new(g.keyState.Fetches.New(hash, key, now, now)), group: g}
@@ -427,7 +427,7 @@ func (g *Group) inPlace(v *peers.View, hash uint64, silent int) load.Plan {
 func (g *Group) loadHere(ctx context.Context, f *keystate.Fetch, p load.Plan) {
 	ctx, cancel := context.WithDeadline(ctx, f.Deadline)
 	defer cancel()
-	a, err := g.loader.One(ctx, f.Since, f.Hash, f.Key, p)
+	a, err := g.loads.One(ctx, f.Since, f.Hash, f.Key, p)
 	f.Answer, f.Err = a, g.errorHere(ctx, err)
 }
 
@@ -439,7 +439,7 @@ func (f *fetch) loadOnce(ctx context.Context) (keystate.Answer, error) {
 	defer cancel()
 	name := key + "@" + strconv.FormatUint(g.node.clock.Now(), 10)
 	a, err := g.keyState.Loads.Do(ctx, f.Hash, name, func(ctx context.Context) keystate.Outcome {
-		a, err := g.loader.Origin.Load(ctx, key, nil)
+		a, err := g.loads.Origin.Load(ctx, key, nil)
 		if err != nil {
 			return keystate.Outcome{Answer: a, Err: err}
 		}
@@ -480,7 +480,7 @@ func (f *fetch) rejectMiss() {
 		return
 	}
 	err := f.doubts.replied
-	if err == nil && len(f.doubts.silent) > 0 && f.group.loader.ReportsUnknown() {
+	if err == nil && len(f.doubts.silent) > 0 && f.group.loads.ReportsUnknown() {
 		err = f.errorIfAllAreSilent()
 	}
 	if err != nil {

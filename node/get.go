@@ -125,7 +125,7 @@ func errorIfAbsent(a *keystate.Answer) error {
 func (g *Group) serveHit(ctx context.Context, key string, v *visibility.Verdict, a *keystate.Answer) bool {
 	hit, refresh := g.takeHit(key, v, a)
 	if refresh {
-		g.loader.Refresh(cmp.Or(ctx, context.Background()), key)
+		g.loads.Refresh(cmp.Or(ctx, context.Background()), key)
 	}
 	return hit
 }
@@ -150,7 +150,7 @@ func (g *Group) takeHit(key string, v *visibility.Verdict, a *keystate.Answer) (
 // needsRefresh reports whether a value that is due should be refreshed now. rate is the key's
 // request rate, or 0 if this Get has yet to be counted in it.
 func (g *Group) needsRefresh(hash uint64, key string, a *keystate.Answer, rate float64) bool {
-	return g.loader.NeedsRefresh(hash, key, a, func() float64 {
+	return g.loads.NeedsRefresh(hash, key, a, func() float64 {
 		if rate > 0 {
 			return rate
 		}
@@ -171,16 +171,16 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
 	g.node.tenure.CheckPause(now)
 	g.node.awaitJoined(ctx)
-	if g.cfg.Load == nil && g.node.standing.LacksQuorum() {
+	if g.cfg.Load == nil && g.node.state.LacksQuorum() {
 		*a = keystate.Answer{From: keystate.FromLocal}
 		return g.writeError(g.node.tenure.Quorum.Err())
 	}
 	if v := g.members.View(); v.Owns(hash) {
-		if missing, ok := g.loader.Missing(hash, key); ok {
+		if missing, ok := g.loads.Missing(hash, key); ok {
 			*a = missing
 			return nil
 		}
-		*a, err = g.loader.One(ctx, since, hash, key, g.asOwner(v, hash))
+		*a, err = g.loads.One(ctx, since, hash, key, g.asOwner(v, hash))
 		return err
 	}
 	return g.keyState.Fetches.Do(ctx, since, now, hash, key, a)
@@ -188,13 +188,13 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 
 // asOwner returns how this node loads a key that it owns.
 func (g *Group) asOwner(v *peers.View, hash uint64) load.Plan {
-	return load.Plan{Kind: lru.Owned, Holders: g.loader.PreviousOwners(v, hash), AsOwner: v.Owns(hash)}
+	return load.Plan{Kind: lru.Owned, Holders: g.loads.PreviousOwners(v, hash), AsOwner: v.Owns(hash)}
 }
 
-// unsure implements load.Loader.Unsure.
+// unsure implements load.Group.Unsure.
 func (g *Group) unsure(ctx context.Context) error {
 	switch {
-	case g.node.standing.IsSealed(), g.closed() != nil: // others hold the keys now
+	case g.node.state.IsSealed(), g.closed() != nil: // others hold the keys now
 		return ErrClosed
 	case ctx.Err() != nil: // not all who may hold the key have answered
 		return g.loadError(ctx.Err())
@@ -281,7 +281,7 @@ func restoreMayHelp(err error) bool {
 // fetch has ended with a and err.
 func checkMiss(ctx context.Context, g *Group, since time.Time, key string, a *keystate.Answer, err error) error {
 	if err == nil && a.Absent && g.cfg.Load == nil {
-		err = g.loader.CheckMiss(cmp.Or(ctx, context.Background()), since, key, a)
+		err = g.loads.CheckMiss(cmp.Or(ctx, context.Background()), since, key, a)
 	}
 	return unknownError(g, err)
 }
@@ -295,7 +295,7 @@ func unknownError(g *Group, err error) error {
 		return &UnreachableError{Members: missed.Members, Err: fmt.Errorf("cannot determine whether the key exists: %w", missed.Err)}
 	}
 	_, ofOrigin := errors.AsType[*OriginError](err)
-	if ofOrigin && errors.Is(err, context.DeadlineExceeded) && g.loader.ReportsUnknown() {
+	if ofOrigin && errors.Is(err, context.DeadlineExceeded) && g.loads.ReportsUnknown() {
 		return &UnreachableError{Err: errHoldersLate}
 	}
 	return err

@@ -158,11 +158,11 @@ func (l *multiGet) run(ctx context.Context) {
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
 	g.node.tenure.CheckPause(l.now)
 	g.node.awaitJoined(ctx)
-	if g.cfg.Load == nil && g.node.standing.LacksQuorum() {
+	if g.cfg.Load == nil && g.node.state.LacksQuorum() {
 		l.failMissing(g.writeError(g.node.tenure.Quorum.Err()))
 		return
 	}
-	again := g.node.standing.MayMissWrites()
+	again := g.node.state.MayMissWrites()
 	l.view = g.members.View()
 	l.mode |= keystate.InBatch | keystate.ModeOf(ctx)
 	l.begin()
@@ -242,7 +242,7 @@ func (l *multiGet) load(ctx context.Context) {
 		l.loadTogether(ctx)
 		return
 	}
-	g.loader.Each(ctx, l.keys, l.local, func(i int) {
+	g.loads.Each(ctx, l.keys, l.local, func(i int) {
 		r, key := &l.results[i], l.keys[i]
 		if !l.room.Enter() {
 			r.Err = errOmitted
@@ -251,7 +251,7 @@ func (l *multiGet) load(ctx context.Context) {
 		defer func() { l.room.Leave(len(r.Data)) }()
 		hash, ok := g.space.Hash(key), false
 		if ctx.Err() != nil { // other keys have taken all the time
-			r.Answer, ok = g.loader.WithoutLoad(ctx, l.since, hash, key)
+			r.Answer, ok = g.loads.WithoutLoad(ctx, l.since, hash, key)
 		}
 		if !ok {
 			r.Err = g.miss(ctx, l.since, time.Now(), hash, key, &r.Answer)
@@ -262,7 +262,7 @@ func (l *multiGet) load(ctx context.Context) {
 func (l *multiGet) loadTogether(ctx context.Context) {
 	g := l.group
 	keys, v := pick(l.keys, l.local), l.view // the load may outlast the release of l
-	for n, r := range g.loader.Many(ctx, l.since, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
+	for n, r := range g.loads.Many(ctx, l.since, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
 		out := &l.results[l.local[n]]
 		out.Answer, out.Err = r.Answer, r.Err
 		l.takeRoom(out)
@@ -307,7 +307,7 @@ func (l *multiGet) answerHits(ctx context.Context) {
 		}
 	})
 	if len(due) > 0 {
-		g.loader.Refresh(ctx, due...)
+		g.loads.Refresh(ctx, due...)
 	}
 }
 

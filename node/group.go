@@ -16,13 +16,13 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/invalidation"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/propagation"
 	"github.com/p2pcache/p2pcache/node/internal/redact"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -47,7 +47,7 @@ type Group struct {
 	expiry   expiry.Policy
 	keyState keystate.Table
 	near     *nearcache.Group
-	loader   load.Loader
+	loads    load.Group
 	delegate delegate.Group
 	own      *load.Own // nil without options.Own
 
@@ -57,13 +57,13 @@ type Group struct {
 	wholeUntil atomic.Int64 // in Unix ns: see wholeFor
 
 	// A write goes through these: see write.go.
-	tenure    *tenure.Group
-	order     order.Group
-	local     order.Store
-	broadcast broadcast.Group
-	legacy    legacy.Group
-	handoff   handoff.Group
-	retries   invalidation.Retries
+	tenure      *tenure.Group
+	order       order.Group
+	local       order.Store
+	propagation propagation.Group
+	broadcast   broadcast.Group
+	handoff     handoff.Group
+	retries     invalidation.Retries
 
 	snapshot snapshot.Group
 
@@ -146,8 +146,8 @@ func (g *Group) awaitLoads() error {
 	if g.options.Own != nil {
 		g.options.Own.Close()
 	}
-	if g.loader.Origin != nil {
-		g.loader.Origin.Close()
+	if g.loads.Origin != nil {
+		g.loads.Origin.Close()
 	}
 	running := g.tasks.Close(g.loadTimeout() + closeGrace)
 	g.cancel()

@@ -17,13 +17,13 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
+	"github.com/p2pcache/p2pcache/node/internal/propagation"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/relay"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
@@ -61,7 +61,7 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	n.snapshots.Add(&g.snapshot)
 	g.members.Open()
 	g.near.Open()
-	g.broadcast.ApplyRefused()
+	g.propagation.ApplyRefused()
 	if g.members.View() != view { // it has changed, perhaps before the node had the group
 		g.noteView()
 		n.handoff.ViewChanged() // only then, because this scans all groups
@@ -253,7 +253,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	g.expiry.SetTimes(expiry.Times(cfg.Times()))
 	g.store = visibility.Store{
 		Cache: cache, Name: g.name, Space: g.space, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Clock: &n.clock,
-		Expiry: &g.expiry, Standing: &n.standing, Tenure: &n.tenure, KeyState: &g.keyState, Members: g.members,
+		Expiry: &g.expiry, MemberState: &n.state, Tenure: &n.tenure, KeyState: &g.keyState, Members: g.members,
 		Started: n.started, Meter: &g.meter, Recheck: recheck.Signal{Parent: &n.recheck}, Keys: &g.keys,
 	}
 	if g.options.Watched {
@@ -264,7 +264,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	g.handoff.Store, g.handoff.First = &g.store, cfg.HandOverFirst
 	g.handoff.Init()
 	g.keyState.Init(keystate.Config{
-		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, Standing: &n.standing, Clock: &n.clock,
+		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, MemberState: &n.state, Clock: &n.clock,
 		Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Cache: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.store.IsElsewhere,
 		Stored: n.handoff.NewReplicator(&g.handoff, cfg.MaxLoads).Stored, Error: flightError, NoRoom: g.refusals.NoRoom,
@@ -276,7 +276,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 func (g *Group) initWrites() {
 	n := g.node
 	g.tenure = n.tenure.NewGroup(tenure.GroupConfig{
-		Name: g.name, JournalBytes: tenure.JournalBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.broadcast, Cache: g.store.Cache,
+		Name: g.name, JournalBytes: tenure.JournalBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.propagation, Cache: g.store.Cache,
 		Replicas: g.cfg.Replicas, Members: g.members,
 		OnMember: func(name string) {
 			g.members.NoteHas(name)
@@ -299,22 +299,22 @@ func (g *Group) initWrites() {
 	if n.httpAddr != "" || n.cfg.SnapshotDir != "" {
 		g.local.Tenure = g.tenure
 	}
-	g.legacy = legacy.Group{Group: &g.broadcast}
-	g.broadcast = broadcast.Group{
-		Node: &n.broadcast, Context: g.tasksCtx, Tasks: &g.tasks, Cache: &g.handoff, Store: &g.local, Order: &g.order,
-		GroupTenure: g.tenure, Near: g.near,
-		Snapshot: &g.snapshot, Everyone: g.legacy, RefusedUntil: n.refused.Load(),
+	g.broadcast = broadcast.Group{Group: &g.propagation}
+	g.propagation = propagation.Group{
+		Node: &n.propagation, Context: g.tasksCtx, Tasks: &g.tasks, Entries: &g.store, GroupHandoff: &g.handoff,
+		Store: &g.local, Order: &g.order, GroupTenure: g.tenure, Near: g.near,
+		Snapshot: &g.snapshot, Everyone: g.broadcast, RefusedUntil: n.refused.Load(),
 	}
-	g.retries.Init(&g.broadcast, &n.tasks, &n.log, func(version uint64) { n.gossipPurge(g.name, version) })
+	g.retries.Init(&g.propagation, &n.tasks, &n.log, func(version uint64) { n.gossipPurge(g.name, version) })
 	generator := g.options.Generator
 	if g.cfg.OriginLag > 0 { // a value must expire when the lag is over, and only a loaded one does
 		generator = nil
 	}
 	g.order.Init(order.Config{
 		Name: g.name, Context: g.ctx, Tasks: &g.tasks, Node: &n.order, Store: &g.local, Slow: n.slow,
-		Cluster: &owners{n, g.members, g.tenure, g.legacy}, Copies: g.near, Near: g.near, Generator: generator,
-		Find: g.loader.Newest, FindHere: g.loader.NewestHere, Wrote: g.wrote,
-		MustPropagate: g.broadcast.MustPropagate, Propagate: g.broadcast.Propagate, WriteAtOld: g.legacy.WriteAtOld,
+		Cluster: &owners{n, g.members, g.tenure, g.broadcast}, Copies: g.near, Near: g.near, Generator: generator,
+		Find: g.loads.Newest, FindHere: g.loads.NewestHere, Wrote: g.wrote,
+		MustPropagate: g.propagation.MustPropagate, Propagate: g.propagation.Propagate, WriteAtOld: g.broadcast.WriteAtOld,
 	})
 }
 
@@ -323,7 +323,7 @@ func (g *Group) yield() func(parted uint64) {
 	if !g.options.Yields {
 		return nil
 	}
-	return g.broadcast.Yield
+	return g.propagation.Yield
 }
 
 // ttlOf returns the TTL for a loaded value of a key that has none of its own.
@@ -340,34 +340,34 @@ func (g *Group) initLoads() {
 	g.snapshot = snapshot.Group{
 		Node: &n.snapshots, Name: g.name, Context: g.ctx, Store: &g.store, Handoff: &g.handoff, Tenure: g.tenure,
 		MaxKeyBytes: cfg.MaxKeyBytes, MaxValueBytes: cfg.MaxValueBytes, TTLOf: g.ttlOf, Refusals: &g.refusals,
-		Zones: &g.zones, Dropped: &g.broadcast.Dropped,
+		Zones: &g.zones, Dropped: &g.propagation.Dropped,
 	}
 	g.snapshot.SetOriginID(cfg.OriginID)
-	g.loader = load.Loader{
+	g.loads = load.Group{
 		Store: &g.store, MaxLoads: cfg.MaxLoads, Made: g.made,
-		Takeover: g.tenure, Snapshot: &g.snapshot, Handoff: &n.handoff, Others: &g.broadcast, Unsure: g.unsure, Slow: n.slow,
+		GroupTenure: g.tenure, Snapshot: &g.snapshot, Handoff: &n.handoff, Others: &g.propagation, Unsure: g.unsure, Slow: n.slow,
 		AskOwner: g.askNewOwner, SelfValidating: g.options.SelfValidating, Outdated: g.outdatedVersion,
 	}
 	if cfg.LoadMany != nil {
-		g.loader.SetMaxKeys(cfg.MaxLoadKeys)
+		g.loads.SetMaxKeys(cfg.MaxLoadKeys)
 	}
 	if cfg.Load == nil {
 		return
 	}
-	g.loader.Origin = newOrigin(g, origin.Config{
+	g.loads.Origin = newOrigin(g, origin.Config{
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
 		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes, ExactTTLs: g.options.ExactTTLs,
 		Expiry: &g.expiry, KeyState: &g.keyState, Meter: &g.meter, Sizes: &g.sizes, Space: g.space, Error: g.loadError,
 		Server: n.server, Refusals: &g.refusals, Keys: &g.keys,
 	})
-	g.local.Origin = g.loader.Origin
+	g.local.Origin = g.loads.Origin
 	if g.options.Generator == nil { // a made-up value cannot be reloaded: its next load makes another
-		g.store.LetCopiesCompete(func() bool { return !g.loader.Origin.Fails() })
+		g.store.LetCopiesCompete(func() bool { return !g.loads.Origin.Fails() })
 	}
 	if g.options.Own != nil {
-		g.own = &load.Own{Loader: &g.loader, Source: g.options.Own}
+		g.own = &load.Own{Group: &g.loads, Source: g.options.Own}
 		g.own.Flights.Init(keystate.Config{
-			Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, Standing: &n.standing, Clock: &n.clock,
+			Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, MemberState: &n.state, Clock: &n.clock,
 			Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Cache: g.store.Cache, Error: flightError, SelfValidating: true,
 			Keys: &g.keys,
 		})

@@ -27,7 +27,7 @@ func (g *Group) Held(key string) (Held, bool) {
 	}
 	a, ok := g.store.Lookup(key)
 	if !ok {
-		withheld := g.loader.ReportsUnknown() && g.loader.Withheld(g.space.Hash(key), key) != nil
+		withheld := g.loads.ReportsUnknown() && g.loads.Withheld(g.space.Hash(key), key) != nil
 		return Held{Withheld: withheld}, false
 	}
 	return Held{From: sources[a.From], Absent: a.Absent, Bytes: len(a.Data), TTL: a.TTL}, true

@@ -11,12 +11,12 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/audit"
+	"github.com/p2pcache/p2pcache/node/internal/groupcachehook"
 	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/message"
-	"github.com/p2pcache/p2pcache/node/internal/pool"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -26,15 +26,15 @@ import (
 //
 //nolint:unused // the linter does not see their promoted methods
 type (
-	withMachine = machine.Setting // in Config: see machine.Use
-	withAudit   = audit.Setting   // in Config: see audit.Use
-	withPool    = pool.Setting    // in Config: see pool.Use
-	withOptions = inner.Setting   // in GroupConfig: see inner.Use
-	withInside  = inspect.Handle  // in Group: see inspect.Of
+	withMachine = machine.Setting        // in Config: see machine.Use
+	withAudit   = audit.Setting          // in Config: see audit.Use
+	withPool    = groupcachehook.Setting // in Config: see groupcachehook.Use
+	withOptions = inner.Setting          // in GroupConfig: see inner.Use
+	withInside  = inspect.Handle         // in Group: see inspect.Of
 )
 
 func (g *Group) inside() inspect.Group {
-	return inspect.Group{Process: g.node.standing.ID(), Store: &g.store, Broadcast: &g.broadcast}
+	return inspect.Group{Process: g.node.state.ID(), Store: &g.store, Propagation: &g.propagation}
 }
 
 // innerGroup implements inner.Group.
@@ -82,7 +82,7 @@ func (i innerGroup) RefreshOwn(values context.Context, keys []string) {
 func (i innerGroup) Evict(key string, version uint64) { i.group.evictUpTo(key, version) }
 
 func (i innerGroup) LimitBatches(keys int) {
-	i.group.loader.SetMaxKeys(min(keys, i.group.cfg.MaxLoadKeys))
+	i.group.loads.SetMaxKeys(min(keys, i.group.cfg.MaxLoadKeys))
 }
 
 func (i innerGroup) Go(f func(context.Context)) bool {
@@ -198,7 +198,7 @@ func (p *peerGet) loadAge(arrived keystate.Instant, a *keystate.Answer) time.Dur
 		return 0
 	case a.Began > arrived:
 		return transport.MinLoadAge
-	case p.group.node.standing.MayMissWrites(): // its clock may have stood still during a pause
+	case p.group.node.state.MayMissWrites(): // its clock may have stood still during a pause
 		return 0
 	}
 	age := time.Duration(arrived - a.Began)

@@ -63,7 +63,7 @@ func (n *Node) leave(ctx context.Context) error {
 	early, cancelEarly := context.WithTimeout(ctx, time.Until(end)/invalidationShare)
 	defer cancelEarly()
 	n.findSuccessor(early)
-	lacksQuorum := n.standing.LacksQuorum()
+	lacksQuorum := n.state.LacksQuorum()
 	if lacksQuorum {
 		brief, cancelBrief := context.WithTimeout(early, time.Until(end)/noQuorumShare)
 		n.awaitInvalidations(brief)

@@ -198,7 +198,7 @@ func newOrigin(g *Group, cfg origin.Config) *origin.Origin {
 	g.delegate = delegate.Group{
 		Name: g.name, Member: n.name, Context: g.ctx, Tasks: &g.tasks, Log: &n.log,
 		Origin: origin.New(cfg), KeyState: &g.keyState, Members: g.members, Space: g.space,
-		MaxKeyBytes: g.cfg.MaxKeyBytes, MaxLoadKeys: g.loader.MaxKeys(), Trace: n.cfg.TraceParent,
+		MaxKeyBytes: g.cfg.MaxKeyBytes, MaxLoadKeys: g.loads.MaxKeys(), Trace: n.cfg.TraceParent,
 		Encode: func(err error) (text, causes string) {
 			if failed, ok := err.(*OriginError); ok { //nolint:errorlint // only that of the flight itself
 				err = failed.Err

@@ -13,18 +13,18 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/membership"
-	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/propagation"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -63,7 +63,7 @@ type Node struct {
 	cluster *membership.Cluster // nil if the node does not gossip
 
 	clock     hlc.Clock
-	standing  standing.Node
+	state     memberstate.Node
 	tenure    tenure.Node
 	started   time.Time
 	recheck   recheck.Signal // for all groups
@@ -81,10 +81,10 @@ type Node struct {
 	refusalLines zerolog.BurstSampler // see meter.Refusals
 	purgeLog     purgeLog
 
-	order     order.Node
-	broadcast broadcast.Node
-	slow      *slow.Watch
-	refused   atomic.Uint64 // a version above those of the writes for groups that the node lacked
+	order       order.Node
+	propagation propagation.Node
+	slow        *slow.Watch
+	refused     atomic.Uint64 // a version above those of the writes for groups that the node lacked
 
 	keys  atomic.Pointer[secrets.Keyring] // of the secrets; changed while peers is locked
 	pages atomic.Pointer[http.Handler]    // of package nodeadmin; nil if the program has none
@@ -153,7 +153,7 @@ func (n *Node) close() error {
 
 // seal drops everything that the node holds, and makes it store nothing from now on.
 func (n *Node) seal() {
-	n.standing.Seal()
+	n.state.Seal()
 	for _, g := range n.groups.all() {
 		g.local.Purge(0)
 	}

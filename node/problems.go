@@ -435,7 +435,7 @@ func originProblems(groups []*Group) (problems []Problem) {
 		if g.options.Hidden.Gets { // its Loader has no origin
 			continue
 		}
-		failures := g.loader.Origin.Failures()
+		failures := g.loads.Origin.Failures()
 		p, ok := originProblem(g, failures)
 		if !ok {
 			continue
@@ -452,7 +452,7 @@ func originProblems(groups []*Group) (problems []Problem) {
 func originProblem(g *Group, f origin.Failures) (_ Problem, ok bool) {
 	p := Problem{Kind: ProblemOriginFailing, Subject: g.name}
 	switch {
-	case !f.IsDown && g.loader.Origin.IsBroken():
+	case !f.IsDown && g.loads.Origin.IsBroken():
 		p.Message = fmt.Sprintf("the origin of group %q fails on this member only, so other members load on its behalf", g.name)
 		p.Remedy = "check this member's credentials for the origin, and its network"
 	case f.Failed > 0:

@@ -163,7 +163,7 @@ func servePropagation(ctx context.Context, g *Group, w message.Propagation) tran
 		purges := &g.node.purgeLog
 		purges.line(&purges.others, g.name).Msg("purging the group at the request of another member")
 	}
-	return g.broadcast.Serve(ctx, w).Encode()
+	return g.propagation.Serve(ctx, w).Encode()
 }
 
 // withClientAddress wraps Config.RequestContext, which may be nil, for the purgeLog.

@@ -47,8 +47,8 @@ func (n *Node) checkReady() error {
 	// A member that waits for a lease does not lack a quorum yet. That keeps it ready through a
 	// short lapse, but must not make it ready.
 	quorum := &n.tenure.Quorum
-	awaitsLease := quorum.IsRequired() && quorum.ServesFor() <= 0 && !n.standing.IsOffRing()
-	if n.standing.LacksQuorum() || (awaitsLease && !n.wasReady.Load()) {
+	awaitsLease := quorum.IsRequired() && quorum.ServesFor() <= 0 && !n.state.IsOffRing()
+	if n.state.LacksQuorum() || (awaitsLease && !n.wasReady.Load()) {
 		return unready{ProblemNoQuorum, quorum.Err()}
 	}
 	return nil
@@ -73,7 +73,7 @@ func (n *Node) checkJoined() error {
 	n.peers.Apply(n.cluster.Snapshot()) // or calls might not see the ring that it has joined
 	// A member off the ring depends on the others. One that is ready stays so while that is
 	// checked, because even the first member is off the ring for a moment when it meets others.
-	if n.standing.IsOffRing() && !n.contact.works.Load() && !n.wasReady.Load() {
+	if n.state.IsOffRing() && !n.contact.works.Load() && !n.wasReady.Load() {
 		return unready{kind, errors.New("this member is not on the hash ring yet")}
 	}
 	return nil

@@ -13,9 +13,9 @@ import (
 	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
+	"github.com/p2pcache/p2pcache/node/internal/groupcachehook"
 	"github.com/p2pcache/p2pcache/node/internal/operator"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/pool"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -203,7 +203,7 @@ func (n *Node) isMemberHost(from, to netip.Addr) bool {
 			hosts = append(hosts, advertise.Host(m.HTTPAddr), advertise.Host(m.GossipAddr))
 		}
 	}
-	if poolHosts := pool.Hosts(&n.cfg); poolHosts != nil {
+	if poolHosts := groupcachehook.Hosts(&n.cfg); poolHosts != nil {
 		hosts = append(hosts, poolHosts()...)
 	}
 	return n.hosts.Contains(hosts, from, to)

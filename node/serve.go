@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
-	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
@@ -72,7 +72,7 @@ var clockSkew = message.Failure{Code: transport.BadRequest, Text: "the write's t
 // groupFor returns the group of a member's request, if the request's key is valid there.
 func (h *handler) groupFor(kind message.Kind, r *transport.Request) (*Group, error) {
 	g, ok := h.groups.find(r.Group)
-	if !ok && kind == message.KindPropagation && h.broadcast.NoteRefused(r.Group, message.ReadPropagation(r)) {
+	if !ok && kind == message.KindPropagation && h.propagation.NoteRefused(r.Group, message.ReadPropagation(r)) {
 		g, ok = h.groups.find(r.Group)
 	}
 	if !ok {
@@ -116,23 +116,23 @@ func (h *handler) serveGroup(ctx context.Context, g *Group, kind message.Kind, r
 	case message.KindPropagation:
 		return servePropagation(ctx, g, message.ReadPropagation(r))
 	case message.KindHold:
-		return g.broadcast.ServeHold(message.ReadHold(r)).Encode()
+		return g.propagation.ServeHold(message.ReadHold(r)).Encode()
 
 	case message.KindHandoff:
-		return g.broadcast.ServeHandoff(ctx, new(message.ReadHandoff(r))).Encode()
+		return g.propagation.ServeHandoff(ctx, new(message.ReadHandoff(r))).Encode()
 	case message.KindHandoffBatch:
 		return handoff.ServeBatch(ctx, message.Payload(r), h.tenure.Term(), func(ctx context.Context, m *message.Handoff) transport.Code {
 			return h.serveBatched(ctx, g, m)
 		})
 
 	case message.KindOldWrite:
-		return g.legacy.ServeUnordered(ctx, message.ReadOldWrite(r)).Encode()
+		return g.broadcast.ServeUnordered(ctx, message.ReadOldWrite(r)).Encode()
 	case message.KindOldUpdate:
 		m, invalid := readUpdate(g, r)
 		if invalid != nil {
 			return *invalid
 		}
-		return g.legacy.ServeOldUpdate(ctx, &m)
+		return g.broadcast.ServeOldUpdate(ctx, &m)
 	default:
 		return noSuchOperation
 	}
@@ -150,7 +150,7 @@ func (h *handler) serveBatched(ctx context.Context, g *Group, m *message.Handoff
 	if !h.clock.Observe(m.Version) {
 		return clockSkew.Code
 	}
-	return g.broadcast.ServeHandoff(ctx, m).Encode().Code
+	return g.propagation.ServeHandoff(ctx, m).Encode().Code
 }
 
 // serveService answers a member's request that concerns no group.
@@ -174,7 +174,7 @@ func (h *handler) serveService(ctx context.Context, kind message.Kind, r *transp
 	case message.KindMail:
 		return message.Answer{Err: n.deliver(message.ReadMail(r))}.Encode()
 	case message.KindOldRing:
-		return legacy.TellRing(ctx, n.peers.View(), &n.tenure, &n.clock)
+		return broadcast.TellRing(ctx, n.peers.View(), &n.tenure, &n.clock)
 	default:
 		return noSuchOperation
 	}

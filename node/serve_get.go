@@ -132,7 +132,7 @@ func (p *peerGet) answerMissing(hash uint64, key string, reply *message.GetReply
 	if len(key) > g.cfg.MaxKeyBytes || len(g.members.View().Others) == 0 {
 		return false
 	}
-	a, ok := g.loader.Missing(hash, key)
+	a, ok := g.loads.Missing(hash, key)
 	reply.Status = message.StatusNoOrigin
 	reply.From = a.From
 	reply.Version = a.Version
@@ -178,14 +178,14 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 		// the key.
 		return message.Decline(message.Failure{Code: transport.Unavailable, Text: "this member has not joined the cluster yet"})
 	case !held:
-		a, err = g.loader.One(ctx, p.waitingSince(), hash, key, g.forPeer(g.members.View(), hash))
+		a, err = g.loads.One(ctx, p.waitingSince(), hash, key, g.forPeer(g.members.View(), hash))
 	case p.NewerThan > 0 && a.Version <= p.NewerThan && g.cfg.Load != nil: // the peer cannot decode it
-		newer := g.loader.Reload(ctx, []load.Unusable{{Key: key, Version: p.NewerThan, Keep: true}})[0]
+		newer := g.loads.Reload(ctx, []load.Unusable{{Key: key, Version: p.NewerThan, Keep: true}})[0]
 		if !errors.Is(newer.Err, load.ErrReloaded) {
 			a, err = newer.Answer, newer.Err
 		}
 	case a.MayNeedRefresh() && g.needsRefresh(hash, key, &a, rate):
-		g.loader.Refresh(ctx, key)
+		g.loads.Refresh(ctx, key)
 	}
 	reply := p.replyWith(hash, key, rate, &a, err)
 	reply.LoadAge = p.loadAge(arrived, &a)
@@ -194,7 +194,7 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 
 // forPeer returns how this node loads a key that a peer has asked it for.
 func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
-	return load.Plan{Kind: lru.Owned, Holders: g.loader.HoldersElsewhere(v, hash), AsOwner: v.Owns(hash), ForPeer: v.Lends()}
+	return load.Plan{Kind: lru.Owned, Holders: g.loads.HoldersElsewhere(v, hash), AsOwner: v.Owns(hash), ForPeer: v.Lends()}
 }
 
 // rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster
@@ -292,7 +292,7 @@ func (p peerPeek) serve(ctx context.Context, key string) transport.Response {
 
 func (p peerPeek) isWithheld(key string) bool {
 	g := p.group
-	return g.cfg.Load == nil && g.loader.Withheld(g.space.Hash(key), key) != nil
+	return g.cfg.Load == nil && g.loads.Withheld(g.space.Hash(key), key) != nil
 }
 
 // entryOf returns the store's entry as the peer gets it, and false if the peer must not get it.

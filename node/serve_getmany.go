@@ -55,7 +55,7 @@ func (m *peerGetMany) load(ctx context.Context, missing []int) {
 	if g.cfg.LoadMany != nil && len(g.members.View().Others) > 0 { // without others, see peerGet.answer
 		var cold []int
 		cold, missing = m.sortMissing(ctx, missing)
-		for some := range slices.Chunk(cold, g.loader.KeysAtOnce()) {
+		for some := range slices.Chunk(cold, g.loads.KeysAtOnce()) {
 			if isLate() { // those with a stale value are answered one by one
 				missing = append(missing, some...)
 			} else {
@@ -63,8 +63,8 @@ func (m *peerGetMany) load(ctx context.Context, missing []int) {
 			}
 		}
 	}
-	g.loader.Each(ctx, m.keys, missing, func(i int) {
-		if isLate() && !g.loader.HasStaleValue(m.keys[i]) {
+	g.loads.Each(ctx, m.keys, missing, func(i int) {
+		if isLate() && !g.loads.HasStaleValue(m.keys[i]) {
 			m.omit(i)
 		} else {
 			m.loadAlone(ctx, i)
@@ -119,7 +119,7 @@ func beforeDeadline(ctx context.Context, g *Group, keys []string) (_ context.Con
 	keys = slices.Clone(keys) // the timer's function may outlast the request
 	hasAnswer := func(key string) bool {
 		_, ok := g.store.Lookup(key)
-		return ok || g.loader.HasStaleValue(key)
+		return ok || g.loads.HasStaleValue(key)
 	}
 	ctx, omit := context.WithCancelCause(ctx)
 	timer := time.AfterFunc(time.Until(end)/10*9, func() {
@@ -152,7 +152,7 @@ func (m *peerGetMany) sortMissing(ctx context.Context, missing []int) (cold, oth
 		}
 		others = append(others, i)
 	}
-	g.loader.Refresh(ctx, due...)
+	g.loads.Refresh(ctx, due...)
 	return cold, others
 }
 
@@ -185,7 +185,7 @@ func (m *peerGetMany) loadTogether(ctx context.Context, cold []int) (alone []int
 func (m *peerGetMany) loadNewer(ctx context.Context, keys []string) []keystate.Result {
 	g := m.group
 	v := g.members.View()
-	results := g.loader.Together(ctx, m.waitingSince(), keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) })
+	results := g.loads.Together(ctx, m.waitingSince(), keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) })
 	var indices []int
 	var unusable []load.Unusable
 	for i, r := range results {
@@ -194,7 +194,7 @@ func (m *peerGetMany) loadNewer(ctx context.Context, keys []string) []keystate.R
 			unusable = append(unusable, load.Unusable{Key: keys[i], Version: m.NewerThan, Keep: true})
 		}
 	}
-	for n, r := range g.loader.Reload(ctx, unusable) {
+	for n, r := range g.loads.Reload(ctx, unusable) {
 		results[indices[n]] = r
 	}
 	return results

@@ -18,13 +18,13 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/asynclog"
 	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/groupcachehook"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
-	"github.com/p2pcache/p2pcache/node/internal/legacy"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/pool"
+	"github.com/p2pcache/p2pcache/node/internal/propagation"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
@@ -203,15 +203,15 @@ func newNode(cfg Config) (*Node, error) {
 	n.clock.Error = machine.Of(&cfg).ClockError
 	n.ctx, n.cancel = context.WithCancel(context.Background())
 	n.hosts.Lookup, n.hosts.Go = net.DefaultResolver.LookupNetIP, n.goUntilClosed
-	n.standing.Peers = &n.peers
-	n.standing.Phase = n.tenure.Phase()
+	n.state.Peers = &n.peers
+	n.state.Phase = n.tenure.Phase()
 	n.slow = slow.New(n.log)
 	n.handoff.Init()
 	n.refusalLines = zerolog.BurstSampler{Burst: meter.MaxRefusalLines, Period: time.Second}
 	n.purgeLog.init(&n.log)
 	n.order.Init()
 	n.initTenure()
-	n.broadcast = broadcast.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, Standing: &n.standing, Slow: n.slow}
+	n.propagation = propagation.Node{Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff, MemberState: &n.state, Slow: n.slow}
 	n.snapshots.Init(snapshot.Config{
 		Dir: cfg.SnapshotDir, Cluster: cfg.Cluster, MaxAge: min(cfg.SnapshotMaxAge, expiry.MaxLife),
 		Context: n.ctx, Tasks: &n.tasks, Logger: n.log, Clock: &n.clock, Peers: &n.peers, Tenure: &n.tenure, Handoff: &n.handoff,
@@ -227,7 +227,7 @@ func newNode(cfg Config) (*Node, error) {
 	n.server = transport.NewServer(transport.ServerConfig{
 		Handler: (*handler)(n), Fallback: cfg.Fallback, Member: n.name, TLS: n.cfg.TLS, Token: cfg.ClientToken, RequireAuth: cfg.RequireAuth,
 		BasePath: cfg.BasePath, GroupcacheCompat: cfg.GroupcacheCompat, RequestContext: withClientAddress(cfg.RequestContext), Logger: cfg.Logger,
-		Process: n.standing.ID, IsMemberHost: n.isMemberHost, GuardWrites: pool.Hosts(&n.cfg) != nil, Hold: cfg.HoldRequests,
+		Process: n.state.ID, IsMemberHost: n.isMemberHost, GuardWrites: groupcachehook.Hosts(&n.cfg) != nil, Hold: cfg.HoldRequests,
 		Rounds: &n.rounds, AcceptTokens: cfg.AcceptClientTokens, Encryption: cfg.Encryption,
 	})
 	n.keys.Load().GiveHTTP(n.server)
@@ -254,7 +254,7 @@ func (n *Node) initTenure() {
 	}
 	n.tenure.Init(cfg)
 	n.near.Init(nearcache.Config{
-		Context: n.ctx, Tasks: &n.tasks, Lease: tenure.LeaseOf(cfg.Timing.Term), Standing: &n.standing, Machine: *machine.Of(&n.cfg),
+		Context: n.ctx, Tasks: &n.tasks, Lease: tenure.LeaseOf(cfg.Timing.Term), MemberState: &n.state, Machine: *machine.Of(&n.cfg),
 		Recheck: &n.recheck, Slow: n.slow,
 	})
 }
@@ -285,7 +285,7 @@ func (n *Node) newClient(m peers.Member, as peers.Process, static bool) *transpo
 		Encryption: n.cfg.Encryption, MemberEncrypts: as.Encrypts,
 		Logger: n.linkLog.For(m, n.log),
 	}
-	legacy.Adapt(&cfg, as, static)
+	broadcast.Adapt(&cfg, as, static)
 	client := transport.NewClient(cfg)
 	n.keys.Load().GiveHTTP(client)
 	return client
@@ -335,7 +335,7 @@ func (n *Node) gossip() error {
 	}
 	n.cluster = cluster
 	n.peers.SetCluster(cluster)
-	n.standing.SetCluster(cluster)
+	n.state.SetCluster(cluster)
 	n.tasks.Go(n.watchContact)
 	if err := keys.GiveGossip(cluster, nil); err != nil {
 		return err

@@ -91,7 +91,7 @@ func (n *Node) Stats() Stats {
 		Members: v.Reached(), RingHash: v.Ring.Fingerprint(),
 		Settled:    n.cluster == nil || n.cluster.IsSettled() && !n.tenure.IsJoining(),
 		Broadcasts: v.Broadcasts(), BroadcastsFor: slices.Clone(v.Old),
-		NoQuorum: n.standing.LacksQuorum(), MinMembers: n.tenure.Quorum.Size(),
+		NoQuorum: n.state.LacksQuorum(), MinMembers: n.tenure.Quorum.Size(),
 		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
 		Encryption: encryptionStats(n),
 	}
@@ -126,7 +126,7 @@ func (n *Node) incomplete(v *peers.View, s *Stats) string {
 		return fmt.Sprintf("has no quorum of %d members", s.MinMembers)
 	case slices.ContainsFunc(s.Problems, isCriticalJoinFailure):
 		return "has not joined the cluster"
-	case !s.Settled || n.standing.IsJoining():
+	case !s.Settled || n.state.IsJoining():
 		return "is joining"
 	case !n.tenure.Trusts(0):
 		return "may have missed writes"

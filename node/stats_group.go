@@ -118,7 +118,7 @@ func (g *Group) Stats() GroupStats {
 		Served:            c.Served(),
 		UnavailableGets:   gets.UnavailableGets.Load(),
 		OriginErrors:      gets.LoadErrors.Load(),
-		OriginBroken:      g.loader.Origin.IsBroken(),
+		OriginBroken:      g.loads.Origin.IsBroken(),
 		DelegatedLoads:    g.delegate.Delegated(),
 		Owned:             Holding(held.Owned),
 		Hot:               Holding(held.Hot),

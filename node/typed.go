@@ -251,7 +251,7 @@ func (g *Group) getDecodable(ctx context.Context, keys []string, decode func(i i
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
 	for some := range slices.Chunk(left, maxFlights) {
 		some = d.take(some, d.askOwners(ctx, some))
-		d.take(some, g.loader.Reload(ctx, d.unusable(some, false)))
+		d.take(some, g.loads.Reload(ctx, d.unusable(some, false)))
 	}
 	took := time.Since(call.since)
 	for i, key := range keys {
@@ -300,7 +300,7 @@ func (d *decoding) askOwners(ctx context.Context, some []int) []keystate.Result 
 	for n, u := range d.unusable(some, false) {
 		// If this node has loaded a key for itself, the owner's value could not be decoded.
 		owner := v.Owner(g.space.Hash(u.Key))
-		if owner.IsSelf() || g.loader.Reloaded(u) == nil {
+		if owner.IsSelf() || g.loads.Reloaded(u) == nil {
 			byOwner[owner] = append(byOwner[owner], n)
 		}
 	}
@@ -324,7 +324,7 @@ func (d *decoding) askOwners(ctx context.Context, some []int) []keystate.Result 
 func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) []keystate.Result {
 	g := d.group
 	if owner.IsSelf() {
-		return g.loader.Reload(ctx, d.unusable(some, true))
+		return g.loads.Reload(ctx, d.unusable(some, true))
 	}
 	m := message.Get{Nested: keystate.RunOf(ctx) != nil, Hint: keystate.HintOf(ctx)}
 	for _, i := range some {

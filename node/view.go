@@ -10,12 +10,12 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/membership"
-	"github.com/p2pcache/p2pcache/node/internal/legacy"
+	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -27,9 +27,9 @@ import (
 // onViewChange is called with each new view of the cluster.
 func (n *Node) onViewChange(v *peers.View) {
 	if v.Static {
-		n.standing.IgnoreGossip()
+		n.state.IgnoreGossip()
 	}
-	n.near.SetMembers(nearcache.ID(n.standing.ID()), nearcache.Members(v))
+	n.near.SetMembers(nearcache.ID(n.state.ID()), nearcache.Members(v))
 	for _, g := range n.groups.all() {
 		g.noteView()
 	}
@@ -37,14 +37,14 @@ func (n *Node) onViewChange(v *peers.View) {
 	n.snapshots.SetView(uint64(view.Self.ID), v) // first: it must know each member that may be confirmed
 	n.tenure.SetView(view)
 	n.handoff.ViewChanged()
-	if n.standing.SetOffRing(v.OffRing) {
+	if n.state.SetOffRing(v.OffRing) {
 		n.tasks.Go(n.dropOffRing)
 	}
 }
 
 // tenureView returns a view as package tenure needs it.
 func (n *Node) tenureView(v *peers.View) tenure.View {
-	self := tenure.Member{ID: tenure.ID(n.standing.ID()), Name: v.Me.Name, Weight: v.Me.Weight, OnRing: v.IsOnRing(peers.Self)}
+	self := tenure.Member{ID: tenure.ID(n.state.ID()), Name: v.Me.Name, Weight: v.Me.Weight, OnRing: v.IsOnRing(peers.Self)}
 	self.Entered = v.Entered
 	if v.Static {
 		self.ID = tenure.ID(xxhash.Sum64String(v.Me.Name))
@@ -93,14 +93,14 @@ func (g *Group) noteView() {
 			running.End()
 		}
 	}
-	hasEntries := len(gained) > 0 && !g.broadcast.IsEmpty()
+	hasEntries := len(gained) > 0 && !g.propagation.IsEmpty()
 	for _, m := range gained {
 		if p := v.Find(m.Name); p != nil && hasEntries {
 			g.node.tenure.AnnounceStrays(tenure.ID(p.ID)) // it may have been a member before, without the group
 		}
 	}
 	g.tenure.NoteView(v)
-	g.loader.RingChanged(len(peers.Difference(last.Ring.Members(), v.Ring.Members())) > 0)
+	g.loads.RingChanged(len(peers.Difference(last.Ring.Members(), v.Ring.Members())) > 0)
 	g.lastView.view = v
 	if v.Lends() {
 		g.near.EndUnleased()
@@ -110,16 +110,16 @@ func (g *Group) noteView() {
 // missedWritesUntil returns the last time at which the group may have missed writes that no journal
 // reports. It is zero if it never has.
 func (g *Group) missedWritesUntil(now time.Time) (until time.Time) {
-	if g.node.standing.IsJoining() {
+	if g.node.state.IsJoining() {
 		return now
 	}
 	if g.node.cluster != nil || len(g.members.View().Others) > 0 {
 		until = g.made
 	}
 	if g.members.View().Lends() && !until.IsZero() { // the writes of keys that it has gained
-		until = later(until, later(g.node.tenure.TookOver(now), g.loader.LostMember.Time()))
+		until = later(until, later(g.node.tenure.TookOver(now), g.loads.LostMember.Time()))
 	}
-	return later(until, later(g.node.tenure.Joined(), g.broadcast.Dropped.Time()))
+	return later(until, later(g.node.tenure.Joined(), g.propagation.Dropped.Time()))
 }
 
 func later(a, b time.Time) time.Time {
@@ -151,7 +151,7 @@ const (
 // before that is not stored. Usually the node has just met its first peer, and the acknowledgements
 // are on their way. The timeouts count from when the others were asked for them.
 func (n *Node) awaitJoined(ctx context.Context) {
-	if !n.standing.IsJoining() {
+	if !n.state.IsJoining() {
 		return
 	}
 	opened := n.cluster.Standing().Opened
@@ -192,7 +192,7 @@ const dropPoll = 100 * time.Millisecond
 // dropOffRing drops what this node holds once it is handed off, unless the node is back on the ring
 // by then.
 func (n *Node) dropOffRing() {
-	for began := time.Now(); !n.handoff.IsDone() && time.Since(began) < standing.DropAfter; {
+	for began := time.Now(); !n.handoff.IsDone() && time.Since(began) < memberstate.DropAfter; {
 		if !task.Sleep(n.ctx, dropPoll) {
 			return
 		}
@@ -242,7 +242,7 @@ func (n *Node) askToConfirm(ctx context.Context, p *peers.Peer, question []byte)
 	case errors.Is(err, syscall.ECONNREFUSED):
 		return nil, tenure.ErrGone
 	case errors.Is(err, message.ErrOldRelease):
-		return nil, legacy.AskRing(ctx, n.peers.View(), n.cluster, p)
+		return nil, broadcast.AskRing(ctx, n.peers.View(), n.cluster, p)
 	case err != nil:
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/legacy"
+	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -168,7 +168,7 @@ func (n *Node) checkWritable() error { return cmp.Or(n.checkQuorum(), n.checkCon
 
 // checkQuorum returns a *message.UnreachableError if calls must fail for lack of a quorum.
 func (n *Node) checkQuorum() error {
-	if n.standing.LacksQuorum() {
+	if n.state.LacksQuorum() {
 		return n.tenure.Quorum.Err()
 	}
 	return nil
@@ -214,10 +214,10 @@ func (g *Group) wrote(hash uint64, key string, version uint64, borrowed bool) {
 
 // owners says who orders the writes of a group's keys. It implements order.Cluster.
 type owners struct {
-	node    *Node
-	members *peers.Group
-	tenure  *tenure.Group
-	legacy  legacy.Group
+	node      *Node
+	members   *peers.Group
+	tenure    *tenure.Group
+	broadcast broadcast.Group
 }
 
 var errNobody = &message.UnreachableError{Err: errors.New("no member is available to own the key: all members with the group have left")}
@@ -230,7 +230,7 @@ func (o *owners) Owner(hash uint64) (order.Member, error) {
 		return order.Member{Name: p.Name, Boot: p.Boot(), Link: p, LeftOut: leftOut}, nil
 	}
 	isLastToLeave := v.Ring.Len() == 0 && v.Me.Draining && !v.OffRing
-	if o.node.standing.IsSealed() || isLastToLeave {
+	if o.node.state.IsSealed() || isLastToLeave {
 		return order.Member{}, errNobody
 	}
 	return order.Member{}, nil
@@ -240,14 +240,14 @@ func (o *owners) Owner(hash uint64) (order.Member, error) {
 func (o *owners) Begin(ctx context.Context, hash uint64, op message.Op) (none tenure.Running, _ error) {
 	n, v := o.node, o.viewFor(ctx, hash)
 	switch {
-	case !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.standing.IsSealed():
+	case !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.state.IsSealed():
 		return none, &message.Refusal{Code: message.NotOwner, Text: n.name + " does not own the key"}
-	case n.standing.IsOffRing():
+	case n.state.IsOffRing():
 		return none, notNow(n.name + " has not finished joining the cluster")
 	}
 	begin := o.tenure.Begin
 	if o.IsStatic() && op.IsPlain() {
-		begin = o.legacy.BeginOnStaticList
+		begin = o.broadcast.BeginOnStaticList
 	}
 	r, err := begin(ctx, v.Serial, hash)
 	if err != nil {
@@ -257,7 +257,7 @@ func (o *owners) Begin(ctx context.Context, hash uint64, op message.Op) (none te
 	if !o.members.View().HasSameOwners(v) {
 		err = notNow(tenure.ErrChanged.Error())
 	} else if !op.IsPlain() {
-		err = o.legacy.CheckUpdate(ctx, v)
+		err = o.broadcast.CheckUpdate(ctx, v)
 	}
 	if err != nil {
 		r.End()
@@ -269,7 +269,7 @@ func (o *owners) Begin(ctx context.Context, hash uint64, op message.Op) (none te
 // TryBegin implements order.Cluster.
 func (o *owners) TryBegin(hash uint64) (r tenure.Running, ok bool) {
 	n, v := o.node, o.members.View()
-	if !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.standing.IsSealed() || n.standing.IsOffRing() {
+	if !v.Owns(hash) || v.Ring.Len() == 0 || n.handoff.IsLeaving() || n.state.IsSealed() || n.state.IsOffRing() {
 		return r, false
 	}
 	if r, ok = o.tenure.TryBegin(v.Serial); ok && !o.members.View().HasSameOwners(v) { // see Begin

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
-	nodepool "github.com/p2pcache/p2pcache/node/internal/pool"
+	nodepool "github.com/p2pcache/p2pcache/node/internal/groupcachehook"
 	"github.com/p2pcache/p2pcache/transport"
 )
 

@@ -117,7 +117,7 @@ func (c *Cache[K, V]) keepOwn(key K, e *entry[V]) {
 	if e.isUnsendable {
 		e = e.reminder()
 	}
-	if !c.store.Standing.LacksQuorum() {
+	if !c.store.MemberState.LacksQuorum() {
 		c.decoded.put(key, e)
 	}
 }

@@ -65,7 +65,7 @@ func (c *Cache[K, V]) read(ctx context.Context, by *caller, all []*lookup[K, V])
 			outdated[l.asked] = l.outdated
 		}
 	}
-	if outdated != nil && !c.store.Standing.LacksQuorum() { // else it would evict only a hidden value
+	if outdated != nil && !c.store.MemberState.LacksQuorum() { // else it would evict only a hidden value
 		ctx = c.inner.WantNewer(ctx, outdated)
 	}
 	switch len(keys) {

@@ -1,295 +1,146 @@
-// Package broadcast propagates a write to other members, and applies the writes that they
-// propagate.
+// Package broadcast sends each write to all members, and answers the requests of releases 1 and 2.
+// A cluster needs that if it has members of those releases, or a static member list (--peers),
+// which does not tell the releases of its members: see peers.Protocol. The other rules for such
+// clusters are in the callers of peers.View.Lends and peers.View.Broadcasts.
 //
-// The owner of a key revokes its copies and applies a write first: see package order. Then
-// Propagate sends the write to the members that may have an entry of the key: see audience.go. Only
-// an invalidation of many keys goes to all members: see purge.go.
+// Such a cluster lends no copies. It broadcasts: each write goes to all members, also to those that
+// failed lately. A joiner stores nothing until all know it, and the others pass writes on to it.
 //
-// A member that misses a write gets it later, from a journal: see missed.go. A cluster with members
-// of release 1 or 2, or with a static list, sends each write to all members. Package legacy has
-// that Audience and translates the old requests, but the other rules for such a cluster are in this
-// package and in nearcache, order and tenure.
-//
-// # Who gets a write
-//
-//   - The key's replicas, one after the other in the order of the ring. A member is a replica if
-//     its place in that order is within its own number of replicas.
-//   - Members that may have strays. Until its strays are gone, a member asks the holders for their
-//     writes. So a member that joins a warm cluster sends its writes to the former holders of each
-//     key, until they have handed it off. Those that keep a backup get the value of a Set.
-//   - Leaving members, and recently failed members that have held the key. A member that is alone
-//     on its ring sends its writes to all failed members, because each of them may be alone too.
-//   - The next member on the ring, if a member that is away has owned the key. Two members then
-//     have the write in their journals.
-//
-// Only these members may have an entry, so an owner that misses a key asks no others for it.
-//
-// The recipients remember the write's version for a while, as the key's minimum version. A loaded
-// value has the version of the moment when its load began. So they can distinguish late arrivals
-// from new values. If one of them knows a higher version, the owner raises that of its entry and
-// propagates it again, unless the key was written since.
-//
-// # Invalidating many keys
-//
-// Purge and RemovePrefix first have all owners hold back the writes of their keys. The invalidation
-// gets a version above all that the owners have issued, and ends the holds. A purge is also
-// gossiped, as the epoch of the group, so that an absent member applies it when it returns.
-//
-// A load may leave nothing to keep, for example if the origin no longer has the key. The owner then
-// makes all members drop the older value before any caller gets the answer: see outdated.go.
+// Members copy only keys that are asked for often, and have no lease for them. The holders get a
+// write first. So a member that has the write can fetch only from members that got it before. A
+// member that misses a write all the same gets it later, from a log: see package tenure.
 package broadcast
 
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
-	"strings"
-	"sync"
+	"strconv"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/message"
-	"github.com/p2pcache/p2pcache/node/internal/nearcache"
-	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/propagation"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
-	"github.com/p2pcache/p2pcache/node/internal/snapshot"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
-	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Node is what the groups of a member share. Its exported fields must be set.
-type Node struct {
-	Peers    *peers.Set
-	Tenure   *tenure.Node
-	Handoff  *handoff.Manager
-	Standing *standing.Node
-	Slow     *slow.Watch
+// Group is a cache group among such members. It is the propagation.Audience of all members.
+type Group struct{ *propagation.Group }
 
-	// These are separate lists, so that many invalidations of single keys do not push out a purge.
-	refusedKeys, refusedPrefixes refusals
+// HasOthers is true, because no member is left out.
+func (Group) HasOthers(*peers.View, uint64) bool { return true }
+
+// First includes all members that a fetch asks, so that they hear of a write before the others.
+func (g Group) First(v *peers.View, _ uint64) int {
+	return max(v.MostReplicas(g.Entries.Replicas), propagation.AskedHolders)
 }
 
-// Group propagates the writes of one cache group. Its exported fields must be set, and not changed
-// later. Its methods may be called concurrently.
-type Group struct {
-	*Node
-	Context     context.Context // ends when the group is closed
-	Tasks       *task.Group
-	Cache       *handoff.Group // its name, settings and members
-	Store       *order.Store
-	Order       *order.Group
-	GroupTenure *tenure.Group // has the journal
-	Snapshot    *snapshot.Group
-	Near        *nearcache.Group
-	Everyone    Audience // while the view broadcasts
+// Others returns all members.
+func (Group) Others(v *peers.View, _ uint64) []*peers.Peer { return v.Everyone() }
 
-	// RefusedUntil is a version above those of the writes that came before the member had the
-	// group. An earlier write may arrive after them, and nothing here shows that it was replaced.
-	RefusedUntil uint64
-
-	Dropped   task.Moment // when Drop was last called
-	otherRing task.Moment // when a hold last came from a member with a different ring
-
-	otherRingOffRing task.Moment // the same, if that member was not in the view, or had no lease
-
-	forwarding sync.Map // has a key of the type forwarded for each running Forward
+// Lasting returns the holders. Copies have no lease, and so a short life.
+func (g Group) Lasting(v *peers.View, hash uint64) []*peers.Peer {
+	return v.Holders(hash, g.Entries.Replicas)
 }
 
-// Propagate sends a write of a key that this member has applied to the others that need it. It
-// returns the highest version that any of them knows of the key.
-//
-// It first sends the write to the key's holders, in the order of the ring, and then to the members
-// that keep a backup. Last, it invalidates the key on the others, concurrently. The order matters:
-// a member that has the write fetches the key only from members that got it earlier.
-func (g *Group) Propagate(ctx context.Context, applied message.Propagation) (newest uint64, err error) {
-	applied.FromOwner = true
-	if applied.Action == message.StoreKey { // so that the replicas keep it for as long as this member does
-		life := g.Cache.Expiry.NewLife(applied.TTL, 0)
-		life.Flags, life.Touched = applied.Flags, applied.Touched
-		applied.Life = g.Cache.Expiry.Send(life).Life
+// Late returns all new members. One may have fetched the key from a member that did not have the
+// write yet. It must not get the value: a later write may have ended before it joined.
+func (g Group) Late(v *peers.View) []*peers.Peer { return g.JoinedSince(v) }
+
+// PassOn returns the members that were met lately. Holders get the value too. Otherwise they would
+// have none until the owner sends it, or for ever if the owner does not know them yet.
+func (g Group) PassOn(v *peers.View, hash uint64, held, first bool) (members, withValue []*peers.Peer) {
+	switch {
+	case v.Lends(): // the last old member has just gone
+		return g.Group.PassOn(v, hash, held, first)
+	case !first:
+		return nil, nil
 	}
-	v := g.view()
-	hash := g.Store.Hash(applied.Key)
-	kept := applied.Action != message.StoreKey || g.place(ctx, hash, applied.Key) == nil
-	holders := g.sendToHolders(ctx, v, hash, applied)
-	backups := g.sendToBackups(ctx, v, hash, applied)
-	others := peers.Without(g.othersOf(v, hash, holders.lacking), append(holders.sent, backups.sent...))
-	newest, err = g.sendToOthers(ctx, v, others, applied)
-	if !kept && holders.holding == 0 {
-		lost := errors.New("no member is available to own the key: all members with the group have left")
-		err = message.Merge(err, &message.UnreachableError{Err: lost})
-	}
-	errs := slices.Concat(holders.errs, backups.errs, []error{err})
-	return max(newest, holders.newest, backups.newest), message.Merge(errs...)
+	return v.RecentJoiners(), v.Holders(hash, g.Entries.Replicas)
 }
 
-func (g *Group) view() *peers.View { return g.Cache.Members.View() }
+// Members of earlier releases confirm nothing. They tell their ring, and order writes once all
+// members have told the same one. The first release does not even do that.
 
-// holdersResult is the result of a write at the holders of its key.
-type holdersResult struct {
-	sent    []*peers.Peer // includes this member, but not leaving ones, which still need the invalidation
-	lacking []*peers.Peer // those of them that do not have the group
-	holding int           // how many have the write, as holders
-	newest  uint64        // the highest version in a reply
-	errs    []error
+// tellRingWithin is how long a request for the ring waits for earlier writes. Its sender waits for
+// twice as long.
+const tellRingWithin = 250 * time.Millisecond
+
+// AskRing asks a member of an earlier release for its ring. It returns a *tenure.OldError if the
+// member answers. On a static list, cluster may be nil.
+func AskRing(ctx context.Context, v *peers.View, cluster *membership.Cluster, p *peers.Peer) error {
+	resp, err := p.Send(ctx, transport.Request{Op: transport.Get, Group: message.RingGroup, Peer: true})
+	switch {
+	case err != nil:
+		return err
+	case resp.Code == transport.UnknownGroup:
+		p.NoteSpeaks(peers.FirstRelease)
+		return &tenure.OldError{Confirms: v.Static || cluster.IsSettled()}
+	}
+	p.NoteSpeaks(peers.Unordered)
+	if resp.Code != transport.OK && resp.Code != transport.Unavailable {
+		return fmt.Errorf("%s: %s", resp.Code, resp.Text)
+	}
+	return &tenure.OldError{Confirms: string(resp.Value) == fingerprintOf(v)}
 }
 
-// sendToBackups sends a Set to the members that keep a backup of its key. Each holder does so
-// before it sends them the invalidation. Otherwise a crash of all holders in between would leave no
-// value at all.
-func (g *Group) sendToBackups(
-	ctx context.Context, v *peers.View, hash uint64, applied message.Propagation,
-) (result holdersResult) {
-	if applied.Action != message.StoreKey {
-		return result
+func fingerprintOf(v *peers.View) string { return strconv.FormatUint(v.Ring.Fingerprint(), 16) }
+
+// TellRing answers AskRing.
+func TellRing(ctx context.Context, v *peers.View, writes *tenure.Node, clock *hlc.Clock) transport.Response {
+	ctx, cancel := context.WithTimeout(ctx, tellRingWithin)
+	defer cancel()
+	if !writes.AwaitRunning(ctx) {
+		return transport.Response{Code: transport.Unavailable, Text: "writes that began before the membership change are still in progress"}
 	}
-	result.sent = v.FindAll(g.Tenure.Audience().Backups(v, hash, v.MostReplicas(g.Cache.Replicas)))
-	if len(result.sent) == 0 {
-		return result
-	}
-	write := applied
-	write.IfHolder = true
-	newest, err := g.sendEach(result.sent, slow.Replica, func(p *peers.Peer) (uint64, error) {
-		return g.SendOrRemove(ctx, p, write)
-	})
-	result.newest = newest
-	result.errs = []error{err}
-	return result
+	return transport.Response{Value: []byte(fingerprintOf(v)), Version: clock.NowWrite(), Hit: true}
 }
 
-// sendToHolders sends a write to the holders of its key. A member gets the value if its position is
-// within its own number of replicas, and otherwise an invalidation. The next member takes the place
-// of one that does not have the group.
-func (g *Group) sendToHolders(ctx context.Context, v *peers.View, hash uint64, applied message.Propagation) holdersResult {
-	result := holdersResult{sent: []*peers.Peer{peers.Self}}
-	holders := v.First(hash, g.audience(v).First(v, hash))
-	for i := 0; i < len(holders); i++ {
-		var version uint64
-		var err error
-		began := g.Slow.Now()
-		switch p := holders[i]; {
-		case p.IsSelf() && g.Handoff.IsLeaving():
-			continue
-		case p.IsSelf():
-		case result.holding < v.ReplicasOf(p, g.Cache.Replicas):
-			version, err = g.SendOrRemove(ctx, p, applied)
-			if err != nil && applied.Action == message.StoreKey {
-				g.Handoff.Missed(g.Cache, p, strings.Clone(applied.Key))
-			}
-			g.waited(p, slow.Replica, began)
-		default:
-			version, err = g.sendToOther(ctx, v, p, applied)
-			g.waited(p, slow.Told, began)
+// CheckUpdate fails if a member is of the first release, which would lose the flags of an update.
+// On a static list, only a new question tells that such a member was upgraded.
+func (g Group) CheckUpdate(ctx context.Context, v *peers.View) error {
+	if v.Lends() {
+		return nil
+	}
+	for _, p := range v.Others {
+		if v.Static && p.Speaks() == peers.FirstRelease {
+			began := g.Slow.Now()
+			_ = AskRing(ctx, v, nil, p) // without an answer, what is known stays
+			g.Slow.Waited(p.Name, slow.Question, began)
 		}
-		result.newest = max(result.newest, version)
-		switch {
-		case errors.Is(err, message.ErrNoGroup): // the view may not show that: it ignores replies that may be old
-			result.lacking = append(result.lacking, holders[i])
-			holders = v.First(hash, len(holders)+1)
-			err = nil
-		case errors.Is(err, message.ErrLeft):
-			continue
-		case err == nil || version > 0: // it may have the write, and not have reached all joiners
-			result.holding++
+		if p.Speaks() == peers.FirstRelease {
+			return propagation.ErrFirstRelease(p.Name)
 		}
-		result.sent = append(result.sent, holders[i])
-		result.errs = append(result.errs, err)
-	}
-	return result
-}
-
-// othersOf returns who needs an invalidation of the keys with hash, after their holders have got
-// the write. If a holder was chosen for its zone, and lacks the group, any member may have taken
-// its place.
-func (g *Group) othersOf(v *peers.View, hash uint64, lacking []*peers.Peer) []*peers.Peer {
-	if slices.ContainsFunc(lacking, func(p *peers.Peer) bool { return p.Zone != "" }) {
-		return v.Everyone()
-	}
-	return g.audience(v).Others(v, hash)
-}
-
-// sendToOthers invalidates a key on the given members, and on recently failed ones. It returns the
-// highest version in a reply.
-func (g *Group) sendToOthers(
-	ctx context.Context, v *peers.View, others []*peers.Peer, applied message.Propagation,
-) (newest uint64, err error) {
-	newest, err = g.sendEach(others, slow.Told, func(p *peers.Peer) (uint64, error) {
-		return g.sendToOther(ctx, v, p, applied)
-	})
-	g.notifyFailed(ctx, applied)
-	late := g.audience(g.view()).Late(v)
-	if len(late) == 0 {
-		return newest, err
-	}
-	newer, missed := g.sendEach(late, slow.Told, func(p *peers.Peer) (uint64, error) {
-		return g.send(ctx, p, applied.AsRemoval())
-	})
-	return max(newest, newer), message.Merge(err, missed)
-}
-
-// JoinedSince returns the members that have joined since the view v.
-func (g *Group) JoinedSince(v *peers.View) []*peers.Peer {
-	if later := g.view(); later != v {
-		return peers.Without(slices.Clone(later.Others), v.Others)
 	}
 	return nil
 }
 
-// sendToOther invalidates a key on a member that is not one of its holders.
-//
-// While the ring changes, a member that has held the key until a moment ago may not know that
-// another one has taken its place, and still answer for the key. In a group without an origin, it
-// would report the key as absent after an invalidation. So it gets the new value, and keeps that if
-// it considers itself a holder.
-func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, applied message.Propagation) (uint64, error) {
-	mayMiss := applied.Action == message.StoreKey && !g.Cache.HasOrigin && time.Now().Before(v.WarmUntil())
-	if mayMiss && v.HeldBefore(g.Store.Hash(applied.Key), p, g.Cache.Replicas) {
-		applied.IfHolder = true
-		return g.SendOrRemove(ctx, p, applied)
+// Adapt changes a client's settings for a member that may not check whom a request is for. Only a
+// member that is set by hand may be a server of groupcache.
+func Adapt(cfg *transport.ClientConfig, as peers.Process, static bool) {
+	cfg.GroupcacheCompat = cfg.GroupcacheCompat && static
+	if as.Protocol == peers.FirstRelease { // or it gossips nothing
+		cfg.Member, cfg.Process, cfg.Unsigned = "", 0, !static
 	}
-	return g.send(ctx, p, applied.AsRemoval())
 }
 
-// notifyFailed sends a write to the recently failed members: see peers.Failed. A member that held
-// the key before it failed gets the value of a Set too. If this member is the one that is cut off,
-// that one may still own the key, and would have no value if it only forgot the old one.
-//
-// A process that never was a member gets no value. If it missed the next write, it would never
-// know.
-func (g *Group) notifyFailed(ctx context.Context, r message.Propagation) {
-	v := g.view()
-	failed := v.RecentlyFailed()
-	if r.Action.IsOfOneKey() {
-		failed = g.failedHolders(v, g.Store.Hash(r.Key))
-	}
-	task.Each(len(failed), func(i int) {
-		p := failed[i]
-		write := r
-		if r.Action == message.StoreKey && (!p.WasMember || !v.HeldBefore(g.Store.Hash(r.Key), p.Peer, g.Cache.Replicas)) {
-			write = r.AsRemoval()
-		}
-		defer g.waited(p.Peer, slow.Failed, g.Slow.Now())
-		p.Notify(ctx, func(ctx context.Context) error {
-			_, err := g.SendOrRemove(ctx, p.Peer, write)
-			return err
-		})
-	})
-}
+// staticPatience is how long after a static list was set a Set or Remove waits for confirmations.
+// Such lists may differ for ever, or name members that are dead.
+const staticPatience = 250 * time.Millisecond
 
-// place makes sure that some member keeps a value that was just Set here. If this member is
-// leaving, it may have handed off its entries already, so place sends the value to its next owners.
-// If this member does not hold the key, the value is handed off in the background. It fails if
-// nobody keeps the value.
-func (g *Group) place(ctx context.Context, hash uint64, key string) error {
-	switch v := g.view(); {
-	case g.Standing.IsSealed(), g.Handoff.IsLeaving() && len(v.Others) > 0:
-		if !g.Handoff.Replicate(ctx, g.Cache, hash, key) {
-			return message.ErrLeft
-		}
-	case !v.Holds(hash, g.Cache.Replicas):
-		g.Handoff.Misplaced(g.Cache, hash, key)
+// BeginOnStaticList is tenure.Group.Begin for a Set or Remove, which then proceeds unconfirmed.
+func (g Group) BeginOnStaticList(ctx context.Context, serial, hash uint64) (tenure.Running, error) {
+	since := slices.MaxFunc([]time.Time{g.Entries.Members.View().Since, g.GroupTenure.Opened()}, time.Time.Compare)
+	ctx, cancel := context.WithDeadline(ctx, since.Add(staticPatience))
+	defer cancel()
+	r, err := g.GroupTenure.Begin(ctx, serial, hash)
+	if errors.Is(err, tenure.ErrUnconfirmed) {
+		return g.Tenure.Begin(), nil
 	}
-	return nil
+	return r, err
 }

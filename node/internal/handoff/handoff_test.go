@@ -17,10 +17,10 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
@@ -79,12 +79,12 @@ func (m *member) start(host membership.Network) {
 	}
 	g.Store = &visibility.Store{
 		Cache: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Expiry: new(expiry.Policy),
-		KeyState: new(keystate.Table), Clock: new(hlc.Clock), Standing: new(standing.Node),
+		KeyState: new(keystate.Table), Clock: new(hlc.Clock), MemberState: new(memberstate.Node),
 		Near: new(nearcache.Node).NewGroup(nearcache.GroupConfig{}),
 	}
 	g.Expiry.SetTimes(expiry.Times{HotTTL: hotTTL})
 	g.KeyState.Init(keystate.Config{
-		Context: ctx, Tasks: new(task.Group), Standing: new(standing.Node), Clock: g.Clock, Timeout: time.Minute, Cache: cache, Hash: peerstest.Space.Hash,
+		Context: ctx, Tasks: new(task.Group), MemberState: new(memberstate.Node), Clock: g.Clock, Timeout: time.Minute, Cache: cache, Hash: peerstest.Space.Hash,
 		Stored: func(uint64, string) {},
 	})
 	for name := range m.peers {
@@ -143,8 +143,8 @@ func (m *member) sees(ring string) {
 
 // hides says whether the member must give no entry to others.
 func (m *member) hides(all bool) {
-	if m.group.Standing.SetOffRing(all); all {
-		pass(standing.DropAfter + moment)
+	if m.group.MemberState.SetOffRing(all); all {
+		pass(memberstate.DropAfter + moment)
 	}
 }
 

@@ -28,7 +28,7 @@ func (g *Group) HoldStrays() (release func()) {
 
 // ExpectStray must be called before an entry is stored that may be a stray.
 func (m *Manager) ExpectStray(s *visibility.Store, hash uint64) {
-	if !s.IsElsewhere(hash) || s.Standing.IsSealed() || s.Standing.IsOffRing() {
+	if !s.IsElsewhere(hash) || s.MemberState.IsSealed() || s.MemberState.IsOffRing() {
 		return
 	}
 	s.MarkStrays()

@@ -175,7 +175,7 @@ func (t *transfer) receivers(hash uint64) []*peers.Peer {
 		return t.refilled(hash)
 	}
 	g := t.group
-	receivers := t.change.NewOwners(hash, g.Replicas, g.HasOrigin)
+	receivers := t.change.NewHolders(hash, g.Replicas, g.HasOrigin)
 	wasBackup := g.Tenure.Newcomers().NeedsBackup(t.change.From, hash, g.Replicas)
 	if wasBackup && !t.again && !g.hints.isFull() { // it is not misplaced: those holders have it, or a hint
 		return slices.DeleteFunc(receivers, func(p *peers.Peer) bool { return t.change.WasOwner(p, hash, g.Replicas) })

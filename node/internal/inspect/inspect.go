@@ -6,9 +6,9 @@ package inspect
 
 import (
 	"github.com/p2pcache/p2pcache/lru"
-	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/propagation"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
@@ -26,9 +26,9 @@ func Of(group interface{ inspectHandle() *Handle }) Group { return group.inspect
 
 // Group is a group on one member.
 type Group struct {
-	Process   uint64 // the ID of the member's process
-	Store     *visibility.Store
-	Broadcast *broadcast.Group
+	Process     uint64 // the ID of the member's process
+	Store       *visibility.Store
+	Propagation *propagation.Group
 }
 
 // Entry says as what a member may serve a key.
@@ -62,7 +62,7 @@ func (g Group) Entry(key string) (kind Entry, lender uint64) {
 
 func (g Group) copyOf(key string, e *lru.Entry) (kind Entry, lender uint64) {
 	switch from, holds := g.Store.Near.LeaseOf(nearcache.Tag(e.Tag)); {
-	case !holds || g.Broadcast.Store.KeyState.Holds.Covers(key):
+	case !holds || g.Propagation.Store.KeyState.Holds.Covers(key):
 		return None, 0
 	case from != 0:
 		return Leased, uint64(from)
@@ -72,8 +72,8 @@ func (g Group) copyOf(key string, e *lru.Entry) (kind Entry, lender uint64) {
 
 // Orders reports whether the member would order a write of a key now.
 func (g Group) Orders(key string) bool {
-	b, v := g.Broadcast, g.view()
-	return b.Context.Err() == nil && !b.Standing.IsSealed() && !b.Standing.IsOffRing() && !b.Handoff.IsLeaving() && v.Ring.Len() > 0 &&
+	b, v := g.Propagation, g.view()
+	return b.Context.Err() == nil && !b.MemberState.IsSealed() && !b.MemberState.IsOffRing() && !b.Handoff.IsLeaving() && v.Ring.Len() > 0 &&
 		v.Owns(g.hash(key)) && b.GroupTenure.MayLend(v.Serial, g.hash(key))
 }
 
@@ -85,11 +85,11 @@ func (g Group) Revokes(key string, borrower uint64) bool {
 // Tells returns the names of the members that this one would tell of a write that it orders. has
 // reports whether a member has the group.
 func (g Group) Tells(key string, has func(member string) bool) []string {
-	return g.Broadcast.WouldPropagate(g.hash(key), has)
+	return g.Propagation.WouldPropagate(g.hash(key), has)
 }
 
 // PassesOn returns the names of the members to which this one would pass on a write of a key.
-func (g Group) PassesOn(key string) []string { return g.Broadcast.WouldPassOn(key) }
+func (g Group) PassesOn(key string) []string { return g.Propagation.WouldPassOn(key) }
 
 // HasLeftOut reports whether the member goes on without another process.
 func (g Group) HasLeftOut(other uint64) bool { return g.Store.Tenure.IsLeftOut(tenure.ID(other)) }

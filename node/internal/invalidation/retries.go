@@ -25,9 +25,9 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
-	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
+	"github.com/p2pcache/p2pcache/node/internal/propagation"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -51,7 +51,7 @@ func Patience(term time.Duration) time.Duration { return max(time.Minute, 30*ter
 
 // Retries has the pending invalidations of one cache group. Its methods may be called concurrently.
 type Retries struct {
-	writes    *broadcast.Group
+	writes    *propagation.Group
 	tasks     *task.Group
 	log       *zerolog.Logger
 	purged    func(version uint64)
@@ -64,7 +64,7 @@ type Retries struct {
 
 // Init prepares Retries. Call it before any other method. The group's Close must not wait for
 // tasks before it has ended the context of writes. purged is called after each purge.
-func (g *Retries) Init(writes *broadcast.Group, tasks *task.Group, log *zerolog.Logger, purged func(version uint64)) {
+func (g *Retries) Init(writes *propagation.Group, tasks *task.Group, log *zerolog.Logger, purged func(version uint64)) {
 	g.writes = writes
 	g.tasks = tasks
 	g.log = log
@@ -108,7 +108,7 @@ func (g *Retries) earlierThan(key string, op message.Op) []*retry {
 // if that can help. It returns the error for the caller, whose call began at started.
 func (g *Retries) Retry(ctx context.Context, key string, started time.Time, result message.Result) error {
 	err := result.Err
-	if !g.writes.Cache.HasOrigin || !message.IsUnreachable(err) {
+	if !g.writes.Entries.HasOrigin || !message.IsUnreachable(err) {
 		return err
 	}
 	if g.leaveToJournal(key, result) {
@@ -161,10 +161,10 @@ func (g *Retries) leaveToJournal(key string, result message.Result) bool {
 // continues. In a group without an origin, it does so only if it has begun.
 func (g *Retries) RemoveAll(ctx context.Context, prefix string) error {
 	started := time.Now()
-	hasOrigin := g.writes.Cache.HasOrigin
-	var begun *broadcast.Invalidation
+	hasOrigin := g.writes.Entries.HasOrigin
+	var begun *propagation.Invalidation
 	err := ctx.Err()
-	if err == nil || !hasOrigin || g.writes.Cache.Members.View().IsAlone() { // else it waits for a worker
+	if err == nil || !hasOrigin || g.writes.Entries.Members.View().IsAlone() { // else it waits for a worker
 		if begun, err = g.beginRemoveAll(ctx, prefix); err == nil {
 			err = begun.Wait(ctx)
 		}
@@ -187,7 +187,7 @@ func (g *Retries) RemoveAll(ctx context.Context, prefix string) error {
 	return errorFor(ctx, started, err, abandoned)
 }
 
-func (g *Retries) beginRemoveAll(ctx context.Context, prefix string) (*broadcast.Invalidation, error) {
+func (g *Retries) beginRemoveAll(ctx context.Context, prefix string) (*propagation.Invalidation, error) {
 	return g.writes.BeginRemoveAll(ctx, prefix, func(version uint64) {
 		if prefix == "" {
 			g.purged(version)
@@ -219,7 +219,7 @@ func (g *Retries) Abandon(key string, prefix bool, why error) {
 	if prefix {
 		field = "prefix"
 	}
-	g.log.Error().Err(why).Str("group", g.writes.Cache.Name).Str(field, g.writes.Cache.Keys.ForLog(key)).
+	g.log.Error().Err(why).Str("group", g.writes.Entries.Name).Str(field, g.writes.Entries.Keys.ForLog(key)).
 		Msg("invalidation failed and will not be retried; stale values may be served until they expire")
 }
 

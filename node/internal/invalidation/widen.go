@@ -17,7 +17,7 @@ func (g *Retries) widen(r *retry) (*retry, error) {
 	wider.lane.widened = true
 	pending, err := g.add(wider)
 	if pending == wider && g.logLines.Sample(zerolog.WarnLevel) {
-		g.log.Warn().Str("group", g.writes.Cache.Name).Str("prefix", g.writes.Cache.Keys.ForLog(wider.key)).
+		g.log.Warn().Str("group", g.writes.Entries.Name).Str("prefix", g.writes.Entries.Keys.ForLog(wider.key)).
 			Msg("too many pending invalidations; invalidating all keys with their common prefix instead")
 	}
 	return pending, err

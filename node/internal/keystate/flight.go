@@ -179,7 +179,7 @@ type Stamp struct {
 
 // StampAt returns the Stamp for flights that begin now.
 func (t *Table) StampAt(now time.Time) Stamp {
-	return Stamp{t.cfg.Clock.NowAt(now), t.cfg.Standing.StoresNothing()}
+	return Stamp{t.cfg.Clock.NowAt(now), t.cfg.MemberState.StoresNothing()}
 }
 
 // beginLocked makes f the flight for its key, which has none. The caller has to run it.
@@ -385,7 +385,7 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 		return false
 	case t.IsSealed():
 		return false // the group was closed, and its store is empty
-	case f.unstorable || t.cfg.Standing.StoresNothing():
+	case f.unstorable || t.cfg.MemberState.StoresNothing():
 		return false // writes may not be reaching this member
 	case out.Keep != nil:
 		return t.storeLocked(s, f.hash, f.key, *out.Keep)

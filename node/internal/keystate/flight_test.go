@@ -15,7 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -32,7 +32,7 @@ type group struct {
 	clock hlc.Clock
 	store *lru.Cache
 	fetch func(context.Context) keystate.Outcome
-	phase standing.Phase
+	phase memberstate.Phase
 	log   strings.Builder
 	stop  context.CancelFunc
 
@@ -75,7 +75,7 @@ func newLagging(t *testing.T, lag time.Duration) *group {
 			}
 			return hash
 		},
-		Tasks: tasks, Logger: zerolog.New(&g.log), Standing: &standing.Node{Phase: &g.phase},
+		Tasks: tasks, Logger: zerolog.New(&g.log), MemberState: &memberstate.Node{Phase: &g.phase},
 		Fetch:       func(ctx context.Context, f *keystate.Fetch) { f.Outcome = g.fetch(ctx) },
 		Storing:     storing{ctx, g},
 		MissedUntil: func(time.Time) time.Time { return time.Time{} },

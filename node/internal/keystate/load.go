@@ -71,7 +71,7 @@ func (c *Caller) do(
 
 // mayMissWrites is false in a self-validating group, whose callers check what they get.
 func (ls *Loads) mayMissWrites() bool {
-	return ls.table.cfg.Standing.MayMissWrites() && !ls.table.cfg.SelfValidating
+	return ls.table.cfg.MemberState.MayMissWrites() && !ls.table.cfg.SelfValidating
 }
 
 func (ls *Loads) isUnsafe(a *Answer) bool { return a.Unsafe && !ls.table.cfg.SelfValidating }

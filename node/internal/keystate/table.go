@@ -45,26 +45,26 @@ import (
 	"github.com/p2pcache/p2pcache/internal/cpu"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/redact"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // Config is what flights need of their node and group.
 type Config struct {
-	Name     string          // of the group
-	Context  context.Context // ends when the group is closed
-	Tasks    *task.Group
-	Logger   zerolog.Logger
-	Keys     *redact.Keys
-	Standing *standing.Node
-	Recheck  *recheck.Signal // announces holds and invalidations by prefix
-	Clock    *hlc.Clock
-	Timeout  time.Duration // of a flight, until SetTimeout
-	MaxTime  time.Duration // of a flight that makes progress, if longer than Timeout
-	Cache    *lru.Cache
-	Hash     func(key string) uint64
+	Name        string          // of the group
+	Context     context.Context // ends when the group is closed
+	Tasks       *task.Group
+	Logger      zerolog.Logger
+	Keys        *redact.Keys
+	MemberState *memberstate.Node
+	Recheck     *recheck.Signal // announces holds and invalidations by prefix
+	Clock       *hlc.Clock
+	Timeout     time.Duration // of a flight, until SetTimeout
+	MaxTime     time.Duration // of a flight that makes progress, if longer than Timeout
+	Cache       *lru.Cache
+	Hash        func(key string) uint64
 
 	// SelfValidating says that readers detect outdated values themselves, so no write detaches an
 	// outdated flight: see supersede.go.

@@ -25,7 +25,7 @@ import (
 
 // IsSealed reports whether the table stores nothing any more: the node is sealed, or Config.Storing
 // has ended.
-func (t *Table) IsSealed() bool { return t.cfg.Standing.IsSealed() || t.cfg.Storing.Err() != nil }
+func (t *Table) IsSealed() bool { return t.cfg.MemberState.IsSealed() || t.cfg.Storing.Err() != nil }
 
 // replaces reports whether an entry replaces another one, which this node owns. A copy of the same
 // value does not: it ends with its lease, and the owned entry may be the key's last backup.

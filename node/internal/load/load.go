@@ -71,24 +71,24 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
-// Others propagates the invalidations that loads cause: see package broadcast.
+// Others propagates the invalidations that loads cause: see package propagation.
 type Others interface {
 	DropOutdated(ctx context.Context, hash uint64, key string, loaded, held uint64)
 }
 
-// Loader runs the loads of one cache group. Set the exported fields before the first use. The
+// Group runs the loads of one cache group. Set the exported fields before the first use. The
 // methods may be called concurrently.
-type Loader struct {
+type Group struct {
 	*visibility.Store
 	Origin   *origin.Origin // nil if the group has none
 	MaxLoads int
 	Made     time.Time // when the group was created
 
-	Takeover *tenure.Group // says when the previous owner of a key has stopped writing it
-	Snapshot *snapshot.Group
-	Slow     *slow.Watch
-	Handoff  *handoff.Manager
-	Others   Others
+	GroupTenure *tenure.Group // says when the previous owner of a key has stopped writing it
+	Snapshot    *snapshot.Group
+	Slow        *slow.Watch
+	Handoff     *handoff.Manager
+	Others      Others
 
 	SelfValidating bool // see inner.Options
 
@@ -118,49 +118,49 @@ type Plan struct {
 
 // One joins or starts the load flight for a key, and returns its result or a stale value. since is
 // when the Get began.
-func (l *Loader) One(ctx context.Context, since time.Time, hash uint64, key string, p Plan) (keystate.Answer, error) {
-	if a, ok := l.WithoutLoad(ctx, since, hash, key); ok {
+func (g *Group) One(ctx context.Context, since time.Time, hash uint64, key string, p Plan) (keystate.Answer, error) {
+	if a, ok := g.WithoutLoad(ctx, since, hash, key); ok {
 		return a, nil
 	}
 	load := func(ctx context.Context) keystate.Outcome {
-		if out, ok := l.findUnlessBackingOff(ctx, hash, key, p); ok {
+		if out, ok := g.findUnlessBackingOff(ctx, hash, key, p); ok {
 			return out
 		}
-		if l.Origin == nil { // a hidden entry stays: a journal may still show that it is current
-			a, unknown := l.confirmAbsence(ctx, hash, key)
-			if err := cmp.Or(l.Unsure(ctx), unknown); err != nil {
+		if g.Origin == nil { // a hidden entry stays: a journal may still show that it is current
+			a, unknown := g.confirmAbsence(ctx, hash, key)
+			if err := cmp.Or(g.Unsure(ctx), unknown); err != nil {
 				return keystate.Outcome{Answer: keystate.Answer{From: keystate.FromOrigin}, Err: err}
 			}
 			return keystate.Outcome{Answer: a}
 		}
-		a, err := l.askOrigin(ctx, hash, key)
-		out := l.outcome(a, err, p.Kind)
-		l.dropOutdated(ctx, 0, keystate.Key{Hash: hash, Name: key}, &out)
+		a, err := g.askOrigin(ctx, hash, key)
+		out := g.outcome(a, err, p.Kind)
+		g.dropOutdated(ctx, 0, keystate.Key{Hash: hash, Name: key}, &out)
 		return out
 	}
-	if p.ForPeer && l.Origin != nil && !l.SelfValidating {
-		return l.caller(since).Follow(ctx, hash, key, load)
+	if p.ForPeer && g.Origin != nil && !g.SelfValidating {
+		return g.caller(since).Follow(ctx, hash, key, load)
 	}
-	c := l.caller(since)
-	if t := l.Expiry.Times(); l.SelfValidating && t.StaleFor == 0 && t.StaleIfError == 0 {
-		c.MayRun = !l.HasStaleValue(key) // its Loader may have set stale times of its own
+	c := g.caller(since)
+	if t := g.Expiry.Times(); g.SelfValidating && t.StaleFor == 0 && t.StaleIfError == 0 {
+		c.MayRun = !g.HasStaleValue(key) // its Loader may have set stale times of its own
 	}
 	return c.Do(ctx, hash, key, load)
 }
 
 // Missing answers for a key that is certainly absent, without a flight or a wait. It returns false
 // unless the group has no origin, this member owns the key, and Find would ask no peer.
-func (l *Loader) Missing(hash uint64, key string) (keystate.Answer, bool) {
-	if l.HasOrigin {
+func (g *Group) Missing(hash uint64, key string) (keystate.Answer, bool) {
+	if g.HasOrigin {
 		return keystate.Answer{}, false
 	}
-	v := l.Members.View()
-	version := l.Clock.Now()
-	isSure := l.Takeover.IsSettled(v.Serial) && l.Near.ActsAsOwner(hash) && !l.Standing.MayMissWrites() &&
-		!l.Snapshot.IsRestoring() && !l.mayPeek(v, hash)
+	v := g.Members.View()
+	version := g.Clock.Now()
+	isSure := g.GroupTenure.IsSettled(v.Serial) && g.Near.ActsAsOwner(hash) && !g.MemberState.MayMissWrites() &&
+		!g.Snapshot.IsRestoring() && !g.mayPeek(v, hash)
 	// The store is read after these checks, because a peer drops an entry once it has handed it
 	// off. The view is read last, because this member drops entries too when the view changes.
-	if !isSure || l.Has(key) || l.Near.IsLent(key) || l.KeyState.IsSealed() || l.Members.View() != v {
+	if !isSure || g.Has(key) || g.Near.IsLent(key) || g.KeyState.IsSealed() || g.Members.View() != v {
 		return keystate.Answer{}, false
 	}
 	return keystate.Answer{Absent: true, From: keystate.FromOrigin, Version: version}, true
@@ -168,27 +168,27 @@ func (l *Loader) Missing(hash uint64, key string) (keystate.Answer, bool) {
 
 // Find looks for a key in the store and at holders. If the key is missing, its copies must not be
 // served any more either, so Find revokes them. waits is nil unless a write waits for the key.
-func (l *Loader) Find(
+func (g *Group) Find(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
-	l.awaitSnapshot(ctx, key, waits)
-	if !l.HasOrigin {
-		_ = l.Tenure.Quorum.AwaitServing(ctx) // Unsure reports that there is no quorum
+	g.awaitSnapshot(ctx, key, waits)
+	if !g.HasOrigin {
+		_ = g.Tenure.Quorum.AwaitServing(ctx) // Unsure reports that there is no quorum
 	}
-	if v := l.Members.View(); v.Holds(hash, l.Replicas) {
-		l.Takeover.AwaitTakeover(ctx, v.Serial, hash)
+	if v := g.Members.View(); v.Holds(hash, g.Replicas) {
+		g.GroupTenure.AwaitTakeover(ctx, v.Serial, hash)
 	}
-	if waits == nil && !l.checkCaching(ctx, hash) {
+	if waits == nil && !g.checkCaching(ctx, hash) {
 		kind = lru.Hot // so that the search stores no stale value either
-	} else if !l.Standing.StoresNothing() { // else the load stores nothing either
-		l.Handoff.ExpectStray(l.Store, hash)
+	} else if !g.MemberState.StoresNothing() { // else the load stores nothing either
+		g.Handoff.ExpectStray(g.Store, hash)
 	}
-	out, ok := l.search(ctx, hash, key, kind, holders, waits)
-	if !ok && !l.SelfValidating {
-		l.Near.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
+	out, ok := g.search(ctx, hash, key, kind, holders, waits)
+	if !ok && !g.SelfValidating {
+		g.Near.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
 	}
-	if !ok && !l.HasOrigin { // no load follows that could use a stale value
-		out.Answer, ok = l.Lookup(key)
+	if !ok && !g.HasOrigin { // no load follows that could use a stale value
+		out.Answer, ok = g.Lookup(key)
 	}
 	return out, ok
 }
@@ -196,8 +196,8 @@ func (l *Loader) Find(
 // checkCaching reports whether the load with ctx may store what it finds for the keys with hash,
 // and otherwise keeps it from doing so. With a quorum, only their acting owner may. Call it before
 // the origin or a peer is asked.
-func (l *Loader) checkCaching(ctx context.Context, hash uint64) bool {
-	if l.Takeover.MayCache(l.Members.View(), hash) {
+func (g *Group) checkCaching(ctx context.Context, hash uint64) bool {
+	if g.GroupTenure.MayCache(g.Members.View(), hash) {
 		return true
 	}
 	keystate.RunOf(ctx).MarkUnsafe(hash)
@@ -205,13 +205,13 @@ func (l *Loader) checkCaching(ctx context.Context, hash uint64) bool {
 }
 
 // awaitSnapshot waits while a key may be about to be restored.
-func (l *Loader) awaitSnapshot(ctx context.Context, key string, waits *slow.Watch) {
-	if waits != nil && l.Snapshot.IsRestoring() {
-		for _, name := range l.Snapshot.Status().WaitingFor {
+func (g *Group) awaitSnapshot(ctx context.Context, key string, waits *slow.Watch) {
+	if waits != nil && g.Snapshot.IsRestoring() {
+		for _, name := range g.Snapshot.Status().WaitingFor {
 			defer waits.Waited(name, slow.Snapshot, waits.Now())
 		}
 	}
-	l.Snapshot.Await(ctx, key)
+	g.Snapshot.Await(ctx, key)
 }
 
 // maxSearches bounds the searches for a key whose writes keep overtaking the peers' replies.
@@ -220,32 +220,32 @@ const maxSearches = 8
 // search is Find without the waits for other members. It starts over if members have turned out to
 // lack the group: others hold the key then. Without an origin, it also does if the key was written
 // meanwhile. What peers held before the write is rejected then, but the key is not absent.
-func (l *Loader) search(
+func (g *Group) search(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
 	for searches := 0; searches < maxSearches; {
-		l.AwaitJournals(ctx, key, l.journalPatience(hash))
-		v := l.Members.View()
-		minVersion := l.KeyState.MinVersion(hash, key)
-		if a, ok := l.Fresh(key); ok {
+		g.AwaitJournals(ctx, key, g.journalPatience(hash))
+		v := g.Members.View()
+		minVersion := g.KeyState.MinVersion(hash, key)
+		if a, ok := g.Fresh(key); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
-		if out, ok := l.peekAt(ctx, hash, key, kind, holders); ok {
+		if out, ok := g.peekAt(ctx, hash, key, kind, holders); ok {
 			return out, true
 		}
-		if now := l.Members.View(); !now.HasSameOwners(v) && slices.ContainsFunc(holders, now.Lacks) {
-			holders = l.HoldersElsewhere(now, hash)
+		if now := g.Members.View(); !now.HasSameOwners(v) && slices.ContainsFunc(holders, now.Lacks) {
+			holders = g.HoldersElsewhere(now, hash)
 			continue
 		}
-		if out, ok := l.peekEverywhere(ctx, hash, key, kind, holders, waits); ok {
+		if out, ok := g.peekEverywhere(ctx, hash, key, kind, holders, waits); ok {
 			return out, true
 		}
 		// A peer may have handed the key off to this node, and dropped it, before it was asked.
-		if a, ok := l.Fresh(key); ok {
+		if a, ok := g.Fresh(key); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
 		// A write that arrived as an invalidation may have been a Set, so the key may exist.
-		if l.HasOrigin || l.KeyState.MinVersion(hash, key) == minVersion {
+		if g.HasOrigin || g.KeyState.MinVersion(hash, key) == minVersion {
 			break
 		}
 		searches++
@@ -256,104 +256,104 @@ func (l *Loader) search(
 // journalPatience returns how long a load waits for the journals of other members. With an origin,
 // it leaves time for the Loader. A load in place of the owner has none to spare: its caller has
 // waited for the owner already.
-func (l *Loader) journalPatience(hash uint64) time.Duration {
+func (g *Group) journalPatience(hash uint64) time.Duration {
 	switch {
-	case !l.HasOrigin:
+	case !g.HasOrigin:
 		return expiry.MaxLife
-	case l.Members.View().Owns(hash):
-		return l.Expiry.Times().LoadTimeout / 3
+	case g.Members.View().Owns(hash):
+		return g.Expiry.Times().LoadTimeout / 3
 	}
 	return 0
 }
 
 // askOrigin gets a key from the origin, which may revalidate what the store has.
-func (l *Loader) askOrigin(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
-	minVersion := l.KeyState.MinVersion(hash, key) // first: a write may come before the value is read
+func (g *Group) askOrigin(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
+	minVersion := g.KeyState.MinVersion(hash, key) // first: a write may come before the value is read
 	var previous *origin.Previous
-	if data, ok := l.Previous(key); ok {
+	if data, ok := g.Previous(key); ok {
 		previous = &origin.Previous{Data: data, MinVersion: minVersion}
 	}
-	return l.Origin.Load(ctx, key, previous)
+	return g.Origin.Load(ctx, key, previous)
 }
 
 // outcome decides what the store keeps of an answer. An entry of the kind lru.Hot was loaded in
 // place of its owner, so it gets a short TTL.
-func (l *Loader) outcome(a keystate.Answer, err error, kind lru.Kind) keystate.Outcome {
+func (g *Group) outcome(a keystate.Answer, err error, kind lru.Kind) keystate.Outcome {
 	if err != nil {
 		return keystate.Outcome{Answer: a, Err: err}
 	}
-	out := l.Expiry.Outcome(a, kind)
+	out := g.Expiry.Outcome(a, kind)
 	if kind == lru.Hot && out.Keep != nil {
-		out.Keep.TTL = keystate.Shorter(out.Keep.TTL, l.InPlaceFor())
+		out.Keep.TTL = keystate.Shorter(out.Keep.TTL, g.InPlaceFor())
 	}
 	return out
 }
 
 // leavesNothing reports whether the origin has answered, but with nothing that the store can serve.
-func (l *Loader) leavesNothing(key string, out *keystate.Outcome) bool {
+func (g *Group) leavesNothing(key string, out *keystate.Outcome) bool {
 	if out.Err != nil {
-		return errors.Is(out.Err, origin.ErrTooLarge) || l.forbidsStaleValue(key, expiry.Mark(out.Mark))
+		return errors.Is(out.Err, origin.ErrTooLarge) || g.forbidsStaleValue(key, expiry.Mark(out.Mark))
 	}
-	return out.From == keystate.FromOrigin && (out.Absent || out.NoStore || (out.Keep != nil && !l.Fits(key, *out.Keep)))
+	return out.From == keystate.FromOrigin && (out.Absent || out.NoStore || (out.Keep != nil && !g.Fits(key, *out.Keep)))
 }
 
 // dropOutdated makes all members drop a key's older value, if the outcome of its load leaves none
 // to replace that. It must be called before any caller gets the outcome. i is the key's index in
 // the Run of ctx.
-func (l *Loader) dropOutdated(ctx context.Context, i int, k keystate.Key, out *keystate.Outcome) {
-	if !l.leavesNothing(k.Name, out) {
+func (g *Group) dropOutdated(ctx context.Context, i int, k keystate.Key, out *keystate.Outcome) {
+	if !g.leavesNothing(k.Name, out) {
 		return
 	}
 	var held uint64
-	old, ok := l.Lookup(k.Name)
+	old, ok := g.Lookup(k.Name)
 	if !ok {
-		old, ok = l.InsteadOfError(k.Name, 0)
+		old, ok = g.InsteadOfError(k.Name, 0)
 	}
 	if ok && !old.Absent {
 		held = old.Version
 	}
-	l.Others.DropOutdated(ctx, k.Hash, k.Name, keystate.RunOf(ctx).Version(i), held)
+	g.Others.DropOutdated(ctx, k.Hash, k.Name, keystate.RunOf(ctx).Version(i), held)
 }
 
 // StaleValue implements keystate.StaleValues. A fresh value that was written or handed off during
 // the wait is returned too.
-func (l *Loader) StaleValue(key string, failed uint64) (keystate.Answer, bool) {
+func (g *Group) StaleValue(key string, failed uint64) (keystate.Answer, bool) {
 	read := time.Now()
-	a, ok := l.Lookup(key)
+	a, ok := g.Lookup(key)
 	if !ok || a.Absent || a.From == keystate.FromStale {
-		a, ok = l.InsteadOfError(key, expiry.Mark(failed))
+		a, ok = g.InsteadOfError(key, expiry.Mark(failed))
 	}
 	a.Until = read
 	return a, ok
 }
 
 // HasStaleValue reports whether the store has a value that may be served if a key's load fails.
-func (l *Loader) HasStaleValue(key string) bool {
-	_, ok := l.InsteadOfError(key, 0)
+func (g *Group) HasStaleValue(key string) bool {
+	_, ok := g.InsteadOfError(key, 0)
 	return ok
 }
 
 // forbidsStaleValue reports whether the store has an expired value, and a failed load has forbidden
 // all use of it. The origin has then answered, so the value must not be served after the next
 // failure either. A load that forbids only stale-if-error does not end stale-while-revalidate.
-func (l *Loader) forbidsStaleValue(key string, failed expiry.Mark) bool {
-	held, isServed := l.Lookup(key)
+func (g *Group) forbidsStaleValue(key string, failed expiry.Mark) bool {
+	held, isServed := g.Lookup(key)
 	if held.From == keystate.FromStale && failed&^expiry.ForPrevious == expiry.NeverStale {
 		isServed = false
 	}
-	_, isAllowed := l.InsteadOfError(key, failed)
-	return !isServed && !isAllowed && l.HasStaleValue(key)
+	_, isAllowed := g.InsteadOfError(key, failed)
+	return !isServed && !isAllowed && g.HasStaleValue(key)
 }
 
 // caller returns the keystate.Caller for a call that began at since. It waits for at most three
 // quarters of LoadTimeout, like a peer that has the same LoadTimeout: see keystate.Caller.Due.
-func (l *Loader) caller(since time.Time) keystate.Caller {
-	if l.Origin == nil {
-		return keystate.Caller{Loads: &l.KeyState.Loads}
+func (g *Group) caller(since time.Time) keystate.Caller {
+	if g.Origin == nil {
+		return keystate.Caller{Loads: &g.KeyState.Loads}
 	}
-	t := l.Expiry.Times()
+	t := g.Expiry.Times()
 	patience := min(cmp.Or(t.SoftTimeout, t.LoadTimeout/2), t.LoadTimeout/4*3)
-	return keystate.Caller{Loads: &l.KeyState.Loads, StaleValues: l, Since: since, Patience: patience}
+	return keystate.Caller{Loads: &g.KeyState.Loads, StaleValues: g, Since: since, Patience: patience}
 }
 
 // WithoutLoad returns a stale value if a call that began at since should not start a load. That is
@@ -361,49 +361,49 @@ func (l *Loader) caller(since time.Time) keystate.Caller {
 //
 // A load that its caller will not wait for, or only briefly, needs a spare slot, like a refresh.
 // Otherwise a large GetMany, or the retries of many keys, would push other loads out of the queue.
-func (l *Loader) WithoutLoad(ctx context.Context, since time.Time, hash uint64, key string) (keystate.Answer, bool) {
-	if l.Origin == nil || !l.HasStaleValue(key) {
+func (g *Group) WithoutLoad(ctx context.Context, since time.Time, hash uint64, key string) (keystate.Answer, bool) {
+	if g.Origin == nil || !g.HasStaleValue(key) {
 		return keystate.Answer{}, false
 	}
-	c := l.caller(since)
-	failure := l.KeyState.Loads.Failure(hash, key)
+	c := g.caller(since)
+	failure := g.KeyState.Loads.Failure(hash, key)
 	isLate := !time.Now().Before(c.Due(ctx))
 	needsSpareSlot := isLate || failure != nil
-	if failure.IsBackingOff() || (isLate && ctx.Err() != nil) || (needsSpareSlot && !l.Origin.HasSpareSlot()) {
-		return l.StaleValue(key, failure.Mark())
+	if failure.IsBackingOff() || (isLate && ctx.Err() != nil) || (needsSpareSlot && !g.Origin.HasSpareSlot()) {
+		return g.StaleValue(key, failure.Mark())
 	}
 	return keystate.Answer{}, false
 }
 
 // findUnlessBackingOff is the first step of a load. It checks the backoff again, because the
 // previous load may have failed since the call of WithoutLoad.
-func (l *Loader) findUnlessBackingOff(ctx context.Context, hash uint64, key string, p Plan) (keystate.Outcome, bool) {
-	if failure := l.KeyState.Loads.Failure(hash, key); failure.IsBackingOff() {
-		if a, ok := l.StaleValue(key, failure.Mark()); ok {
+func (g *Group) findUnlessBackingOff(ctx context.Context, hash uint64, key string, p Plan) (keystate.Outcome, bool) {
+	if failure := g.KeyState.Loads.Failure(hash, key); failure.IsBackingOff() {
+		if a, ok := g.StaleValue(key, failure.Mark()); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
 	}
-	if l.Origin != nil { // otherwise Find may use up ctx, and Unsure must see that
+	if g.Origin != nil { // otherwise Find may use up ctx, and Unsure must see that
 		var cancel context.CancelFunc
 		ctx, cancel = keystate.RunOf(ctx).Limit(ctx)
 		defer cancel()
 	}
-	out, ok := l.Find(ctx, hash, key, p.Kind, p.Holders, nil)
+	out, ok := g.Find(ctx, hash, key, p.Kind, p.Holders, nil)
 	if ok || !p.AsOwner {
 		return out, ok
 	}
-	return l.findAtNewOwner(ctx, hash, key, p.Kind)
+	return g.findAtNewOwner(ctx, hash, key, p.Kind)
 }
 
 // findAtNewOwner is the last step of a search, during which a joining member may have taken over
 // the key and its entry. With an origin, it only peeks there: the load needs the rest of the time.
-func (l *Loader) findAtNewOwner(ctx context.Context, hash uint64, key string, kind lru.Kind) (keystate.Outcome, bool) {
-	owner := l.Members.View().Owner(hash)
+func (g *Group) findAtNewOwner(ctx context.Context, hash uint64, key string, kind lru.Kind) (keystate.Outcome, bool) {
+	owner := g.Members.View().Owner(hash)
 	switch {
 	case owner.IsSelf():
 		return keystate.Outcome{}, false
-	case l.HasOrigin:
-		return l.peekAt(ctx, hash, key, kind, []*peers.Peer{owner})
+	case g.HasOrigin:
+		return g.peekAt(ctx, hash, key, kind, []*peers.Peer{owner})
 	}
-	return l.AskOwner(ctx, hash, key)
+	return g.AskOwner(ctx, hash, key)
 }

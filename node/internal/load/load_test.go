@@ -19,13 +19,13 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
@@ -35,7 +35,7 @@ import (
 // group is a Loader on the member "a". Its origin returns the key and the
 // number of the call.
 type group struct {
-	load.Loader
+	load.Group
 	set    peers.Set
 	host   membership.Network
 	calls  atomic.Int64
@@ -51,12 +51,12 @@ func newGroup(t *testing.T) *group {
 	nothing := func() {}
 	s := &visibility.Store{
 		Cache: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Clock: clock, Expiry: &expiry.Policy{Clock: clock},
-		Standing: new(standing.Node), Tenure: new(tenure.Node), KeyState: new(keystate.Table),
+		MemberState: new(memberstate.Node), Tenure: new(tenure.Node), KeyState: new(keystate.Table),
 	}
 	s.Near = new(nearcache.Node).NewGroup(nearcache.GroupConfig{Name: "g", KeyState: s.KeyState, Cache: cache})
 	s.Expiry.SetTimes(expiry.Times{TTL: time.Minute, StaleFor: time.Minute, RefreshAhead: 0.1, LoadTimeout: 10 * time.Second})
 	s.KeyState.Init(keystate.Config{
-		Context: ctx, Tasks: new(task.Group), Standing: new(standing.Node), Clock: clock, Cache: cache,
+		Context: ctx, Tasks: new(task.Group), MemberState: new(memberstate.Node), Clock: clock, Cache: cache,
 		Timeout: s.Expiry.Times().LoadTimeout,
 		Hash:    s.Space.Hash, Stored: func(uint64, string) {}, Error: same,
 	})
@@ -73,16 +73,16 @@ func newGroup(t *testing.T) *group {
 	})
 	t.Cleanup(g.set.Close)
 	s.Members = g.set.NewGroup(ctx, "g", 1, nothing)
-	g.Loader = load.Loader{
+	g.Group = load.Group{
 		Store: s, MaxLoads: 10, Others: g, Snapshot: new(snapshot.Group), Handoff: new(handoff.Manager),
-		Takeover: s.Tenure.NewGroup(tenure.GroupConfig{Name: "g"}),
+		GroupTenure: s.Tenure.NewGroup(tenure.GroupConfig{Name: "g"}),
 		Origin: origin.New(origin.Config{
 			Load: g.loadOne, LoadMany: g.loadResults, MaxLoads: 10, MaxValueBytes: 100,
 			Expiry: s.Expiry, KeyState: s.KeyState, Meter: new(meter.Group), Sizes: new(meter.Sizes), Space: s.Space, Error: same,
 		}),
 	}
 	g.SetMaxKeys(10)
-	g.Takeover.Open()
+	g.GroupTenure.Open()
 	return g
 }
 

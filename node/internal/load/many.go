@@ -15,13 +15,13 @@ import (
 
 // finishing wraps the finish of a Run, so that dropOutdated is called for each key. That waits for
 // other members, so flush finishes the keys that need it concurrently.
-func (l *Loader) finishing(
+func (g *Group) finishing(
 	ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome),
 ) (add func(int, keystate.Outcome), flush func()) {
 	var indices []int
 	var outcomes []keystate.Outcome
 	add = func(i int, out keystate.Outcome) {
-		if l.leavesNothing(keys[i].Name, &out) {
+		if g.leavesNothing(keys[i].Name, &out) {
 			indices = append(indices, i)
 			outcomes = append(outcomes, out)
 		} else {
@@ -31,7 +31,7 @@ func (l *Loader) finishing(
 	return add, func() {
 		keystate.RunOf(ctx).NoteReturn()
 		task.Each(len(indices), func(n int) {
-			l.dropOutdated(ctx, indices[n], keys[indices[n]], &outcomes[n])
+			g.dropOutdated(ctx, indices[n], keys[indices[n]], &outcomes[n])
 			finish(indices[n], outcomes[n])
 		})
 	}
@@ -40,13 +40,13 @@ func (l *Loader) finishing(
 // Each calls load with each of the indices into the keys of a GetMany, with bounded concurrency. A
 // key that is already being loaded adds nothing to the origin's queue, so it does not wait for a
 // turn.
-func (l *Loader) Each(ctx context.Context, keys []string, indices []int, load func(i int)) {
+func (g *Group) Each(ctx context.Context, keys []string, indices []int, load func(i int)) {
 	var awaitTurn func() func()
-	if l.Origin != nil && len(indices) > 1 && l.takesTurns(ctx) {
-		awaitTurn = l.Origin.Turns()
+	if g.Origin != nil && len(indices) > 1 && g.takesTurns(ctx) {
+		awaitTurn = g.Origin.Turns()
 	}
-	task.EachUpTo(origin.AtOnce(l.MaxLoads), len(indices), func(n int) {
-		if key := keys[indices[n]]; awaitTurn != nil && !l.KeyState.Loads.Has(l.Space.Hash(key), key) {
+	task.EachUpTo(origin.AtOnce(g.MaxLoads), len(indices), func(n int) {
+		if key := keys[indices[n]]; awaitTurn != nil && !g.KeyState.Loads.Has(g.Space.Hash(key), key) {
 			defer awaitTurn()()
 		}
 		load(indices[n])
@@ -56,30 +56,30 @@ func (l *Loader) Each(ctx context.Context, keys []string, indices []int, load fu
 // takesTurns reports whether a GetMany is nested, or has more time than a load. Any other caller
 // may give up soon, so its loads are queued at once, so that the origin's queue shows overload
 // early.
-func (l *Loader) takesTurns(ctx context.Context) bool {
+func (g *Group) takesTurns(ctx context.Context) bool {
 	end, limited := ctx.Deadline()
-	return !limited || keystate.RunOf(ctx) != nil || time.Until(end) > l.Expiry.Times().LoadTimeout
+	return !limited || keystate.RunOf(ctx) != nil || time.Until(end) > g.Expiry.Times().LoadTimeout
 }
 
 // SetMaxKeys sets the most keys of one call of the origin's LoadMany. It may be called at any time.
-func (l *Loader) SetMaxKeys(keys int) { l.maxKeys.Store(int64(keys)) }
+func (g *Group) SetMaxKeys(keys int) { g.maxKeys.Store(int64(keys)) }
 
 // MaxKeys returns what SetMaxKeys has set, or 0 if the origin loads one key at a time.
-func (l *Loader) MaxKeys() int { return int(l.maxKeys.Load()) }
+func (g *Group) MaxKeys() int { return int(g.maxKeys.Load()) }
 
 // KeysAtOnce returns for how many keys Many starts flights at a time.
-func (l *Loader) KeysAtOnce() int {
-	return min(l.MaxKeys(), math.MaxInt32/task.MaxParallel) * origin.AtOnce(l.MaxLoads)
+func (g *Group) KeysAtOnce() int {
+	return min(g.MaxKeys(), math.MaxInt32/task.MaxParallel) * origin.AtOnce(g.MaxLoads)
 }
 
 // Many is One for many keys. The flights that it starts share calls of the origin.
-func (l *Loader) Many(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []keystate.Result {
-	results := l.Together(ctx, since, names, plan)
-	l.Each(ctx, names, mustBeAlone(results), func(i int) {
+func (g *Group) Many(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []keystate.Result {
+	results := g.Together(ctx, since, names, plan)
+	g.Each(ctx, names, mustBeAlone(results), func(i int) {
 		r := &results[i]
 		key := names[i]
-		hash := l.Space.Hash(key)
-		r.Answer, r.Err = l.One(ctx, since, hash, key, plan(hash))
+		hash := g.Space.Hash(key)
+		r.Answer, r.Err = g.One(ctx, since, hash, key, plan(hash))
 	})
 	return results
 }
@@ -96,25 +96,25 @@ func mustBeAlone(results []keystate.Result) (indices []int) {
 
 // Together is the first step of Many. A key that must be loaded by itself fails with
 // keystate.ErrAlone.
-func (l *Loader) Together(
+func (g *Group) Together(
 	ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan,
 ) []keystate.Result {
 	var results []keystate.Result
-	for some := range slices.Chunk(l.keysOf(names), l.KeysAtOnce()) {
-		results = append(results, l.together(ctx, since, some, plan)...)
+	for some := range slices.Chunk(g.keysOf(names), g.KeysAtOnce()) {
+		results = append(results, g.together(ctx, since, some, plan)...)
 	}
 	return results
 }
 
 // together is Together for up to KeysAtOnce keys. It overwrites keys.
-func (l *Loader) together(
+func (g *Group) together(
 	ctx context.Context, since time.Time, keys []keystate.Key, plan func(hash uint64) Plan,
 ) []keystate.Result {
 	var results []keystate.Result // nil as long as all keys need a load
 	var needed []bool
 	rest := keys[:0]
 	for i, k := range keys {
-		a, ok := l.WithoutLoad(ctx, since, k.Hash, k.Name)
+		a, ok := g.WithoutLoad(ctx, since, k.Hash, k.Name)
 		if !ok {
 			rest = append(rest, k)
 			continue
@@ -126,7 +126,7 @@ func (l *Loader) together(
 		results[i].Answer = a
 		needed[i] = false
 	}
-	loaded := l.caller(since).DoMany(ctx, rest, l.MaxKeys(), l.findOrLoad(plan))
+	loaded := g.caller(since).DoMany(ctx, rest, g.MaxKeys(), g.findOrLoad(plan))
 	if results == nil {
 		return loaded
 	}
@@ -138,37 +138,37 @@ func (l *Loader) together(
 	return results
 }
 
-func (l *Loader) keysOf(names []string) []keystate.Key {
+func (g *Group) keysOf(names []string) []keystate.Key {
 	keys := make([]keystate.Key, len(names))
 	for i, name := range names {
-		keys[i] = keystate.Key{Hash: l.Space.Hash(name), Name: name}
+		keys[i] = keystate.Key{Hash: g.Space.Hash(name), Name: name}
 	}
 	return keys
 }
 
 // findOrLoad returns what the flights of Many run.
-func (l *Loader) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
+func (g *Group) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
 	return func(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 		kinds, found := make([]lru.Kind, len(keys)), make([]bool, len(keys))
 		task.Each(len(keys), func(i int) {
 			p := plan(keys[i].Hash)
-			out, ok := l.findUnlessBackingOff(ctx, keys[i].Hash, keys[i].Name, p)
+			out, ok := g.findUnlessBackingOff(ctx, keys[i].Hash, keys[i].Name, p)
 			kinds[i] = p.Kind
 			found[i] = ok
 			if ok {
 				finish(i, out)
 			}
 		})
-		add, flush := l.finishing(ctx, keys, finish)
-		l.askOriginForRest(ctx, keys, found, func(i int, a keystate.Answer, err error) {
-			add(i, l.outcome(a, err, kinds[i]))
+		add, flush := g.finishing(ctx, keys, finish)
+		g.askOriginForRest(ctx, keys, found, func(i int, a keystate.Answer, err error) {
+			add(i, g.outcome(a, err, kinds[i]))
 		})
 		flush()
 	}
 }
 
 // askOriginForRest gets the keys that are not done with one call, and calls each for them.
-func (l *Loader) askOriginForRest(
+func (g *Group) askOriginForRest(
 	ctx context.Context, keys []keystate.Key, done []bool, each func(i int, a keystate.Answer, err error),
 ) {
 	var rest []int
@@ -180,6 +180,6 @@ func (l *Loader) askOriginForRest(
 		}
 	}
 	if len(rest) > 0 {
-		l.Origin.LoadMany(ctx, names, func(n int, a keystate.Answer, err error) { each(rest[n], a, err) })
+		g.Origin.LoadMany(ctx, names, func(n int, a keystate.Answer, err error) { each(rest[n], a, err) })
 	}
 }

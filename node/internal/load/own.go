@@ -12,7 +12,7 @@ import (
 // timeouts and the statistics of the group's other loads. But no peer can join them, and their
 // results do not go to the store. The methods may be called concurrently.
 type Own struct {
-	Loader  *Loader
+	Group   *Group
 	Flights keystate.Table
 	Source  OwnSource
 }
@@ -36,23 +36,23 @@ type OwnCall struct {
 // Get joins or starts the loads of keys, and returns a result for each.
 func (o *Own) Get(ctx context.Context, call OwnCall, keys []string) []keystate.Result {
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
-	c := o.Loader.caller(call.Since)
+	c := o.Group.caller(call.Since)
 	c.Loads = &o.Flights.Loads
 	c.StaleValues = call.StaleValues
 	c.MayRun = call.StaleValues == nil
 	run := o.findOrLoad(call.Seen)
 	if len(keys) > 1 {
-		return o.Loader.runAll(ctx, c, o.Loader.keysOf(keys), run)
+		return o.Group.runAll(ctx, c, o.Group.keysOf(keys), run)
 	}
-	a, err := runAlone(ctx, c, o.Loader.keysOf(keys), run)
+	a, err := runAlone(ctx, c, o.Group.keysOf(keys), run)
 	return []keystate.Result{{Answer: a, Err: err}}
 }
 
-// Refresh is Loader.Refresh for these loads. It starts none if the origin is busy.
+// Refresh is Group.Refresh for these loads. It starts none if the origin is busy.
 func (o *Own) Refresh(values context.Context, keys []string) {
-	if o.Loader.Origin.HasSpareSlot() {
-		run := o.findOrLoad(o.Loader.KeyState.Now())
-		o.Flights.Loads.Start(values, o.Loader.keysOf(keys), max(o.Loader.MaxKeys(), 1), run)
+	if o.Group.Origin.HasSpareSlot() {
+		run := o.findOrLoad(o.Group.KeyState.Now())
+		o.Flights.Loads.Start(values, o.Group.keysOf(keys), max(o.Group.MaxKeys(), 1), run)
 	}
 }
 
@@ -72,7 +72,7 @@ func (o *Own) findOrLoad(seen keystate.Instant) keystate.LoadMany {
 		if len(rest) == 0 {
 			return
 		}
-		for n, r := range o.Loader.Origin.LoadOwn(ctx, names, o.Source.Load) {
+		for n, r := range o.Group.Origin.LoadOwn(ctx, names, o.Source.Load) {
 			finish(rest[n], keystate.Outcome{Answer: r.Answer, Err: r.Err})
 		}
 	}

@@ -20,10 +20,10 @@ import (
 
 // RingChanged must be called after each change of the group's ring. lost says that a member is no
 // longer on it.
-func (l *Loader) RingChanged(lost bool) {
-	l.peekBudget.misses.Store(0)
+func (g *Group) RingChanged(lost bool) {
+	g.peekBudget.misses.Store(0)
 	if lost {
-		l.LostMember.Note()
+		g.LostMember.Note()
 	}
 }
 
@@ -31,28 +31,28 @@ func (l *Loader) RingChanged(lost bool) {
 // node for one. If another member owns them, the rings differ, and the result is that member. It is
 // only peeked at, because two members that forward Gets could wait for each other. Otherwise the
 // result is the previous owners.
-func (l *Loader) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
+func (g *Group) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
 	if owner := v.Owner(hash); !owner.IsSelf() {
 		return []*peers.Peer{owner}
 	}
-	return l.PreviousOwners(v, hash)
+	return g.PreviousOwners(v, hash)
 }
 
 // PreviousOwners returns the peers that may hold the keys with hash from before the last changes of
 // the ring. It returns none if their entries should have arrived here by now. It also returns none
 // after many unsuccessful peeks, if a peek would only save a load.
-func (l *Loader) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
-	if !l.isWarming(v) || (l.onlySavesLoads() && !l.peekBudget.worthwhile()) {
+func (g *Group) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
+	if !g.isWarming(v) || (g.onlySavesLoads() && !g.peekBudget.worthwhile()) {
 		return nil
 	}
-	return l.worthAsking(v, hash, v.PreviousOwners(hash))
+	return g.worthAsking(v, hash, v.PreviousOwners(hash))
 }
 
 // onlySavesLoads reports whether a Get can do without what peers hold. It cannot if the origin may
 // be down, or if the group serves stale values: it needs one as soon as the first load fails.
-func (l *Loader) onlySavesLoads() bool {
-	t := l.Expiry.Times()
-	return l.HasOrigin && t.StaleFor == 0 && t.StaleIfError == 0 && l.Origin.Answers()
+func (g *Group) onlySavesLoads() bool {
+	t := g.Expiry.Times()
+	return g.HasOrigin && t.StaleFor == 0 && t.StaleIfError == 0 && g.Origin.Answers()
 }
 
 // worthAsking filters out the members that cannot have an entry for the keys with hash. So a paused
@@ -60,23 +60,23 @@ func (l *Loader) onlySavesLoads() bool {
 //
 // An owner knows who may have one, because it propagates its writes to them. But a leaving member
 // may hand off its entries to any member, which announces that only later.
-func (l *Loader) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
-	if l.mayBeAnywhere(v) || !l.Near.ActsAsOwner(hash) {
+func (g *Group) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
+	if g.mayBeAnywhere(v) || !g.Near.ActsAsOwner(hash) {
 		return members
 	}
-	holders := v.Holders(hash, l.Replicas)
-	audience := l.Tenure.Audience()
+	holders := v.Holders(hash, g.Replicas)
+	audience := g.Tenure.Audience()
 	return slices.DeleteFunc(members, func(p *peers.Peer) bool {
 		if slices.Contains(holders, p) {
 			return false
 		}
-		return !l.Tenure.MayHaveStrays(tenure.ID(p.ID)) || audience.RulesOut(p.Name, hash, v.MostReplicas(l.Replicas))
+		return !g.Tenure.MayHaveStrays(tenure.ID(p.ID)) || audience.RulesOut(p.Name, hash, v.MostReplicas(g.Replicas))
 	})
 }
 
 // mayBeAnywhere reports whether members may have entries that they have not announced.
-func (l *Loader) mayBeAnywhere(v *peers.View) bool {
-	return len(v.Leaving())+len(v.Unreached) > 0 || l.LostMember.IsWithin(peers.WarmFor)
+func (g *Group) mayBeAnywhere(v *peers.View) bool {
+	return len(v.Leaving())+len(v.Unreached) > 0 || g.LostMember.IsWithin(peers.WarmFor)
 }
 
 // isWarming reports whether entries of the group may still be on their way to this node. That is so
@@ -84,58 +84,58 @@ func (l *Loader) mayBeAnywhere(v *peers.View) bool {
 // is extended by the time that the handoff of a full store of this size may take.
 //
 // Without an origin, it also lasts while this node hides values, because its replicas have them.
-func (l *Loader) isWarming(v *peers.View) bool {
+func (g *Group) isWarming(v *peers.View) bool {
 	until := v.WarmUntil()
-	learned := l.MissedWrite.Time()
+	learned := g.MissedWrite.Time()
 	if until.IsZero() && learned.IsZero() {
 		return false
 	}
-	since := slices.MaxFunc([]time.Time{until.Add(-peers.WarmFor), l.Made, learned}, time.Time.Compare)
-	hides := !l.HasOrigin && !l.Tenure.Trusts(0)
-	return l.Tenure.IsBehind() || hides || time.Since(since) < peers.WarmFor+l.Handoff.Longest()
+	since := slices.MaxFunc([]time.Time{until.Add(-peers.WarmFor), g.Made, learned}, time.Time.Compare)
+	hides := !g.HasOrigin && !g.Tenure.Trusts(0)
+	return g.Tenure.IsBehind() || hides || time.Since(since) < peers.WarmFor+g.Handoff.Longest()
 }
 
 // Newest returns the newest of what the members hold of a key that this node owns. It returns false
 // if the key is missing, and a *message.UnreachableError too if that is not certain.
-func (l *Loader) Newest(ctx context.Context, hash uint64, key string) (_ message.Item, found bool, unknown error) {
-	out, ok := l.Find(ctx, hash, key, lru.Owned, nil, l.Slow)
+func (g *Group) Newest(ctx context.Context, hash uint64, key string) (_ message.Item, found bool, unknown error) {
+	out, ok := g.Find(ctx, hash, key, lru.Owned, nil, g.Slow)
 	a := out.Answer
 	ok = ok && a.From != keystate.FromStale
 	// The key may still be on its way from the previous owner. In a cluster without leases, this
 	// member may still have the short-lived entry from its own earlier handoff of the key. The
 	// update must not inherit that short TTL.
-	v := l.Members.View()
-	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= l.LingersFor()
-	if l.isWarming(v) && (!ok || mayBeLeftOver) {
+	v := g.Members.View()
+	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= g.LingersFor()
+	if g.isWarming(v) && (!ok || mayBeLeftOver) {
 		peeking, cancel := context.WithTimeout(ctx, lonePeekTimeout)
 		defer cancel()
-		for _, p := range l.worthAsking(v, hash, v.PreviousOwners(hash)) {
-			began := l.Slow.Now()
-			if other, held := l.peekFresh(peeking, hash, key, p); held && (!ok || replaces(&other, &a)) {
+		for _, p := range g.worthAsking(v, hash, v.PreviousOwners(hash)) {
+			began := g.Slow.Now()
+			if other, held := g.peekFresh(peeking, hash, key, p); held && (!ok || replaces(&other, &a)) {
 				a, ok = other, true
 			}
-			l.Slow.Waited(p.Name, slow.OldValue, began)
+			g.Slow.Waited(p.Name, slow.OldValue, began)
 		}
-		if !ok && !l.HasOrigin {
-			out, ok = l.peekEverywhere(ctx, hash, key, lru.Owned, nil, l.Slow)
+		if !ok && !g.HasOrigin {
+			out, ok = g.peekEverywhere(ctx, hash, key, lru.Owned, nil, g.Slow)
 			a = out.Answer
 		}
 	}
 	if !ok {
-		a, unknown = l.confirmAbsence(ctx, hash, key)
+		a, unknown = g.confirmAbsence(ctx, hash, key)
 		ok = unknown == nil && a.From != keystate.FromStale
 	}
-	return itemOf(&a), ok && !a.Absent && a.Version >= l.KeyState.MinVersion(hash, key), unknown
+	return itemOf(&a), ok && !a.Absent && a.Version >= g.KeyState.MinVersion(hash, key), unknown
 }
 
 // NewestHere is Newest without a wait, for a member that has begun to order a write of the key. If
 // sure is false, only Newest can tell.
-func (l *Loader) NewestHere(hash uint64, key string) (item message.Item, found, sure bool) {
-	if a, ok := l.Fresh(key); ok {
-		found = !a.Absent && a.Version >= l.KeyState.MinVersion(hash, key)
-		return itemOf(&a), found, found && l.Near.ActsAsOwner(hash)
+func (g *Group) NewestHere(hash uint64, key string) (item message.Item, found, sure bool) {
+	if a, ok := g.Fresh(key); ok {
+		found = !a.Absent && a.Version >= g.KeyState.MinVersion(hash, key)
+		return itemOf(&a), found, found && g.Near.ActsAsOwner(hash)
 	}
-	_, sure = l.Missing(hash, key)
+	_, sure = g.Missing(hash, key)
 	return item, false, sure
 }
 
@@ -165,11 +165,11 @@ func (f *found) isBetterThan(other *found) bool {
 }
 
 // outcomeOf returns the outcome of a load that has found a fresh value.
-func (l *Loader) outcomeOf(held *found, kind lru.Kind) keystate.Outcome {
-	out := l.outcome(held.Answer, nil, kind)
+func (g *Group) outcomeOf(held *found, kind lru.Kind) keystate.Outcome {
+	out := g.outcome(held.Answer, nil, kind)
 	if kind == lru.Owned {
 		out.Keep.Version = held.Version
-		l.Expiry.Apply(held.life, out.Keep)
+		g.Expiry.Apply(held.life, out.Keep)
 	}
 	return out
 }
@@ -177,68 +177,68 @@ func (l *Loader) outcomeOf(held *found, kind lru.Kind) keystate.Outcome {
 // peekAt asks peers, one after the other, for a fresh value of a key. If the key is to be owned
 // here, it stores the stale values that it finds. So the load that follows may revalidate them, or
 // answer with them if it fails.
-func (l *Loader) peekAt(
+func (g *Group) peekAt(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer,
 ) (keystate.Outcome, bool) {
 	if len(holders) == 0 {
 		return keystate.Outcome{}, false
 	}
-	ctx, cancel := context.WithTimeout(ctx, l.peekTimeout())
+	ctx, cancel := context.WithTimeout(ctx, g.peekTimeout())
 	defer cancel()
-	minVersion := l.KeyState.MinVersion(hash, key)
+	minVersion := g.KeyState.MinVersion(hash, key)
 	some := false
-	defer func() { l.peekBudget.note(some) }()
+	defer func() { g.peekBudget.note(some) }()
 	for _, p := range holders {
-		held, err := l.peek(ctx, hash, key, p)
+		held, err := g.peek(ctx, hash, key, p)
 		if err != nil {
 			continue
 		}
 		some = true
 		if !held.life.IsStale() {
-			return l.outcomeOf(&held, kind), true
+			return g.outcomeOf(&held, kind), true
 		}
-		l.keepStale(hash, key, kind, minVersion, &held)
+		g.keepStale(hash, key, kind, minVersion, &held)
 	}
 	return keystate.Outcome{}, false
 }
 
 // keepStale stores a stale value that a peer holds, if the key is to be owned here. minVersion is
 // the key's minimum version from before the peek.
-func (l *Loader) keepStale(hash uint64, key string, kind lru.Kind, minVersion uint64, held *found) {
+func (g *Group) keepStale(hash uint64, key string, kind lru.Kind, minVersion uint64, held *found) {
 	e := lru.Entry{Value: held.Data, Version: held.Version}
-	if kind == lru.Owned && l.Expiry.Apply(held.life, &e) {
-		l.KeyState.PutFound(hash, key, minVersion, e)
+	if kind == lru.Owned && g.Expiry.Apply(held.life, &e) {
+		g.KeyState.PutFound(hash, key, minVersion, e)
 	}
 }
 
 // peekFresh is peek without stale values.
-func (l *Loader) peekFresh(ctx context.Context, hash uint64, key string, p *peers.Peer) (keystate.Answer, bool) {
-	held, err := l.peek(ctx, hash, key, p)
+func (g *Group) peekFresh(ctx context.Context, hash uint64, key string, p *peers.Peer) (keystate.Answer, bool) {
+	held, err := g.peek(ctx, hash, key, p)
 	return held.Answer, err == nil && !held.life.IsStale()
 }
 
 // peek asks one peer for what it holds of a key. It fails with message.ErrNotHeld if the peer has
 // no value, or one that is older than a known write. After any other error, the peer may have one.
-func (l *Loader) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, error) {
+func (g *Group) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, error) {
 	// Without an origin, even a slow peer is asked: nobody else may have the key.
-	return l.sendPeek(ctx, message.Peek{AcceptsStale: true, Insist: !l.HasOrigin}, hash, key, p)
+	return g.sendPeek(ctx, message.Peek{AcceptsStale: true, Insist: !g.HasOrigin}, hash, key, p)
 }
 
-func (l *Loader) sendPeek(ctx context.Context, m message.Peek, hash uint64, key string, p *peers.Peer) (found, error) {
-	if !l.mayTakeFrom(ctx, p) {
+func (g *Group) sendPeek(ctx context.Context, m message.Peek, hash uint64, key string, p *peers.Peer) (found, error) {
+	if !g.mayTakeFrom(ctx, p) {
 		return found{}, errNotAsked
 	}
-	e, err := m.Send(ctx, p, l.Name, key)
+	e, err := m.Send(ctx, p, g.Name, key)
 	if err != nil {
 		return found{}, err
 	}
-	if !l.KeyState.Accepts(hash, key, e.Version) || l.KeyState.Lagged(hash, key, e.Version) {
+	if !g.KeyState.Accepts(hash, key, e.Version) || g.KeyState.Lagged(hash, key, e.Version) {
 		return found{}, message.ErrNotHeld
 	}
-	if l.SelfValidating && e.Version > 0 && e.Version <= l.Outdated(ctx, key) {
+	if g.SelfValidating && e.Version > 0 && e.Version <= g.Outdated(ctx, key) {
 		return found{}, message.ErrNotHeld
 	}
-	life, ok := l.Expiry.Receive(e.Sent, e.Version)
+	life, ok := g.Expiry.Receive(e.Sent, e.Version)
 	if !ok {
 		return found{}, message.ErrNotHeld
 	}
@@ -251,35 +251,35 @@ func (l *Loader) sendPeek(ctx context.Context, m message.Peek, hash uint64, key 
 // mayTakeFrom reports whether the entries of a peer may be stored. A member that has just come back
 // does not know yet which of its values are stale. Without an origin, it waits a moment for that:
 // nobody else may have the key.
-func (l *Loader) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
+func (g *Group) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
 	id := tenure.ID(p.ID)
-	if l.Members.View().IsOnRing(p) && l.Tenure.MustCatchUp(id) {
+	if g.Members.View().IsOnRing(p) && g.Tenure.MustCatchUp(id) {
 		return false
 	}
 	var patience time.Duration
-	if !l.HasOrigin {
-		patience = l.Tenure.Term()
+	if !g.HasOrigin {
+		patience = g.Tenure.Term()
 	}
-	return l.Tenure.MayTakeFrom(ctx, id, patience)
+	return g.Tenure.MayTakeFrom(ctx, id, patience)
 }
 
 // mayPeek reports whether a search for the keys with hash may ask a peer, in a group without an
 // origin. This member must act as their owner in a settled view.
-func (l *Loader) mayPeek(v *peers.View, hash uint64) bool {
-	if len(v.RecentlyFailed()) > 0 || len(l.formerHolders(v, hash)) > 0 {
+func (g *Group) mayPeek(v *peers.View, hash uint64) bool {
+	if len(v.RecentlyFailed()) > 0 || len(g.formerHolders(v, hash)) > 0 {
 		return true
 	}
-	isOnlyHolder := v.MostReplicas(l.Replicas) == 1 && !l.Tenure.AnyMayHaveStrays() && !l.mayBeAnywhere(v)
+	isOnlyHolder := v.MostReplicas(g.Replicas) == 1 && !g.Tenure.AnyMayHaveStrays() && !g.mayBeAnywhere(v)
 	if isOnlyHolder { // worthAsking would rule out everyone, after several lookups on the ring
 		return false
 	}
-	return l.isWarming(v) && len(l.worthAsking(v, hash, append(nearby(v, hash), v.PreviousOwners(hash)...))) > 0
+	return g.isWarming(v) && len(g.worthAsking(v, hash, append(nearby(v, hash), v.PreviousOwners(hash)...))) > 0
 }
 
 // formerHolders returns the peers that may have yet to hand off the keys with hash. Members of
 // releases without leases do not announce that, and PreviousOwners has to guess.
-func (l *Loader) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
-	names := l.Tenure.Audience().FormerHolders(hash, v.MostReplicas(l.Replicas))
+func (g *Group) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
+	names := g.Tenure.Audience().FormerHolders(hash, v.MostReplicas(g.Replicas))
 	for _, p := range v.Leaving() {
 		names = append(slices.Clip(names), p.Name)
 	}
@@ -295,30 +295,30 @@ func nearby(v *peers.View, hash uint64) []*peers.Peer {
 
 // peekEverywhere asks all peers that may hold a key, after those that were the likeliest. It
 // repeats that with peers that announce entries meanwhile.
-func (l *Loader) peekEverywhere(
+func (g *Group) peekEverywhere(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, likeliest []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
-	minVersion := l.KeyState.MinVersion(hash, key)
+	minVersion := g.KeyState.MinVersion(hash, key)
 	asked := slices.Clip(likeliest)
 	var present, failed []*peers.Peer
-	if !l.HasOrigin {
-		present, failed = l.lastResorts(hash)
+	if !g.HasOrigin {
+		present, failed = g.lastResorts(hash)
 		asked = slices.Clip(present)
 	}
 	for {
-		more := peers.Without(l.formerHolders(l.Members.View(), hash), asked)
+		more := peers.Without(g.formerHolders(g.Members.View(), hash), asked)
 		present = append(present, more...)
 		asked = append(asked, more...)
 		if len(present)+len(failed) == 0 {
 			return keystate.Outcome{}, false
 		}
-		held, ok := l.peekAtOnce(ctx, hash, key, present, failed, waits)
+		held, ok := g.peekAtOnce(ctx, hash, key, present, failed, waits)
 		switch {
 		case !ok:
 		case held.life.IsStale():
-			l.keepStale(hash, key, kind, minVersion, &held)
-		case l.HasOrigin:
-			return l.outcomeOf(&held, kind), true
+			g.keepStale(hash, key, kind, minVersion, &held)
+		case g.HasOrigin:
+			return g.outcomeOf(&held, kind), true
 		default:
 			return keystate.Outcome{Answer: held.Answer}, true
 		}
@@ -329,35 +329,35 @@ func (l *Loader) peekEverywhere(
 // lastResorts returns the peers that may hold a key of a group without an origin, whatever they
 // have announced. Recently failed members are among them: if only gossip has failed, one may still
 // be the owner.
-func (l *Loader) lastResorts(hash uint64) (present, failed []*peers.Peer) {
-	v := l.Members.View()
-	if !l.isWarming(v) && len(v.RecentlyFailed()) == 0 {
+func (g *Group) lastResorts(hash uint64) (present, failed []*peers.Peer) {
+	v := g.Members.View()
+	if !g.isWarming(v) && len(v.RecentlyFailed()) == 0 {
 		return nil, nil
 	}
 	for _, p := range v.RecentlyFailed() {
-		if v.MayHold(hash, p, l.Replicas) || l.Tenure.MayHaveStrays(tenure.ID(p.ID)) {
+		if v.MayHold(hash, p, g.Replicas) || g.Tenure.MayHaveStrays(tenure.ID(p.ID)) {
 			failed = append(failed, p.Peer)
 		}
 	}
-	return l.worthAsking(v, hash, nearby(v, hash)), failed
+	return g.worthAsking(v, hash, nearby(v, hash)), failed
 }
 
 // peekAtOnce asks peers at the same time, and returns the newest fresh value, or else the newest
 // stale one.
-func (l *Loader) peekAtOnce(
+func (g *Group) peekAtOnce(
 	ctx context.Context, hash uint64, key string, present, failed []*peers.Peer, waits *slow.Watch,
 ) (best found, ok bool) {
 	members := slices.Concat(present, failed)
 	var mu sync.Mutex // guards the results
 	task.Each(len(members), func(i int) {
 		defer waits.Waited(members[i].Name, slow.OldValue, waits.Now())
-		timeout := l.peekTimeout()
+		timeout := g.peekTimeout()
 		if i >= len(present) {
 			timeout = peers.NotifyTimeout
 		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		held, err := l.peek(ctx, hash, key, members[i])
+		held, err := g.peek(ctx, hash, key, members[i])
 		mu.Lock()
 		defer mu.Unlock()
 		if err == nil && (!ok || held.isBetterThan(&best)) {
@@ -379,8 +379,8 @@ const (
 
 // peekTimeout returns the timeout of a peek. It is longer without an origin, because a key would be
 // reported as absent if the peek at a busy holder timed out.
-func (l *Loader) peekTimeout() time.Duration {
-	if !l.HasOrigin {
+func (g *Group) peekTimeout() time.Duration {
+	if !g.HasOrigin {
 		return lonePeekTimeout
 	}
 	return peekTimeout

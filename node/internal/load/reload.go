@@ -25,8 +25,8 @@ type Unusable struct {
 
 // flightKey returns the key of the flight that reloads u. A member may not hear of the writes of a
 // foreign key. So callers share such a load only if the owner gave them the same version.
-func (l *Loader) flightKey(u Unusable) keystate.Key {
-	k := keystate.Key{Hash: l.Space.Hash(u.Key), Name: u.Key}
+func (g *Group) flightKey(u Unusable) keystate.Key {
+	k := keystate.Key{Hash: g.Space.Hash(u.Key), Name: u.Key}
 	if u.Foreign {
 		k.Name = string(binary.BigEndian.AppendUint64([]byte(u.Key), u.Version))
 	}
@@ -34,12 +34,12 @@ func (l *Loader) flightKey(u Unusable) keystate.Key {
 }
 
 // Reloaded returns the result of a recent reload of a key, or nil.
-func (l *Loader) Reloaded(u Unusable) *keystate.Result {
-	k := l.flightKey(u)
-	switch last := l.KeyState.Loads.Reloaded(k.Hash, k.Name); {
+func (g *Group) Reloaded(u Unusable) *keystate.Result {
+	k := g.flightKey(u)
+	switch last := g.KeyState.Loads.Reloaded(k.Hash, k.Name); {
 	case last != nil && last.Err != nil:
 		return &keystate.Result{Err: ErrReloaded}
-	case last != nil && !l.IsHidden(u.Key, last.Version):
+	case last != nil && !g.IsHidden(u.Key, last.Version):
 		return last
 	}
 	return nil
@@ -49,48 +49,48 @@ func (l *Loader) Reloaded(u Unusable) *keystate.Result {
 // reuses the results of recent reloads. If the origin fails, the entry in the store stays, because
 // other readers may be able to decode it. A value that was Set also stays if the origin does not
 // have its key.
-func (l *Loader) Reload(ctx context.Context, keys []Unusable) []keystate.Result {
+func (g *Group) Reload(ctx context.Context, keys []Unusable) []keystate.Result {
 	results := make([]keystate.Result, len(keys))
 	byName := make(map[string]Unusable)
 	var indices []int
 	var flights []keystate.Key
 	for i, u := range keys {
-		if last := l.Reloaded(u); last != nil {
+		if last := g.Reloaded(u); last != nil {
 			results[i] = *last
 			continue
 		}
-		k := l.flightKey(u)
+		k := g.flightKey(u)
 		indices = append(indices, i)
 		flights = append(flights, k)
 		byName[k.Name] = u
 	}
-	for n, r := range l.runAll(ctx, keystate.Caller{Loads: &l.KeyState.Loads}, flights, l.reload(byName)) {
+	for n, r := range g.runAll(ctx, keystate.Caller{Loads: &g.KeyState.Loads}, flights, g.reload(byName)) {
 		results[indices[n]] = r
 	}
 	task.Each(len(indices), func(n int) {
 		if u := keys[indices[n]]; u.Keep {
-			l.Near.RevokeIfLent(ctx, u.Key)
+			g.Near.RevokeIfLent(ctx, u.Key)
 		}
 	})
 	return results
 }
 
 // runAll waits for the load flights of keys. Those that it starts share calls of run, if they can.
-func (l *Loader) runAll(
+func (g *Group) runAll(
 	ctx context.Context, c keystate.Caller, keys []keystate.Key, run keystate.LoadMany,
 ) (results []keystate.Result) {
-	if l.MaxKeys() == 0 {
+	if g.MaxKeys() == 0 {
 		results = slices.Repeat([]keystate.Result{{Err: keystate.ErrAlone}}, len(keys))
 	} else {
-		for some := range slices.Chunk(keys, l.KeysAtOnce()) {
-			results = append(results, c.DoMany(ctx, some, l.MaxKeys(), run)...)
+		for some := range slices.Chunk(keys, g.KeysAtOnce()) {
+			results = append(results, c.DoMany(ctx, some, g.MaxKeys(), run)...)
 		}
 	}
 	names := make([]string, len(keys))
 	for i, k := range keys {
 		names[i] = k.Name
 	}
-	l.Each(ctx, names, mustBeAlone(results), func(i int) {
+	g.Each(ctx, names, mustBeAlone(results), func(i int) {
 		results[i].Answer, results[i].Err = runAlone(ctx, c, keys[i:i+1], run)
 	})
 	return results
@@ -105,29 +105,29 @@ func runAlone(ctx context.Context, c keystate.Caller, one []keystate.Key, run ke
 }
 
 // reload returns what the flights of Reload run. byName is indexed by flightKey.
-func (l *Loader) reload(byName map[string]Unusable) keystate.LoadMany {
+func (g *Group) reload(byName map[string]Unusable) keystate.LoadMany {
 	return func(ctx context.Context, flights []keystate.Key, finish func(int, keystate.Outcome)) {
 		keys := slices.Clone(flights)
 		done := make([]bool, len(flights))
 		for i, k := range flights {
 			u := byName[k.Name]
 			keys[i].Name = u.Key
-			l.checkCaching(ctx, k.Hash)
-			if a, ok := l.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
+			g.checkCaching(ctx, k.Hash)
+			if a, ok := g.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
 				done[i] = true
 				finish(i, keystate.Outcome{Answer: a})
-			} else if last := l.Reloaded(u); last != nil { // by a flight that just ended
+			} else if last := g.Reloaded(u); last != nil { // by a flight that just ended
 				done[i] = true
 				finish(i, keystate.Outcome{Answer: last.Answer, Err: last.Err})
 			}
 		}
-		add, flush := l.finishing(ctx, keys, finish)
+		add, flush := g.finishing(ctx, keys, finish)
 		defer flush()
 		answer := func(i int, a keystate.Answer, err error) {
 			out := keystate.Outcome{Answer: a, Err: err}
 			end := finish
-			if err == nil && (!a.Absent || !l.wasSet(keys[i].Name)) {
-				out = l.Expiry.Outcome(a, lru.Owned)
+			if err == nil && (!a.Absent || !g.wasSet(keys[i].Name)) {
+				out = g.Expiry.Outcome(a, lru.Owned)
 				if byName[flights[i].Name].Keep {
 					end = add
 				} else {
@@ -138,16 +138,16 @@ func (l *Loader) reload(byName map[string]Unusable) keystate.LoadMany {
 			end(i, out)
 		}
 		if len(keys) > 1 {
-			l.askOriginForRest(ctx, keys, done, answer)
+			g.askOriginForRest(ctx, keys, done, answer)
 		} else if !done[0] {
-			a, err := l.Origin.Load(ctx, keys[0].Name, nil) // the previous value cannot be used
+			a, err := g.Origin.Load(ctx, keys[0].Name, nil) // the previous value cannot be used
 			answer(0, a, err)
 		}
 	}
 }
 
 // wasSet reports whether the store has a value of a key that does not come from the origin.
-func (l *Loader) wasSet(key string) bool {
-	held, ok := l.Lookup(key)
+func (g *Group) wasSet(key string) bool {
+	held, ok := g.Lookup(key)
 	return ok && !held.Absent && hlc.IsWrite(held.Version)
 }

@@ -33,16 +33,16 @@ var (
 
 // ReportsUnknown reports whether the group fails a read instead of taking a key for absent that may
 // exist.
-func (l *Loader) ReportsUnknown() bool {
-	return !l.HasOrigin && l.Members.View().MostReplicas(l.Replicas) > 1
+func (g *Group) ReportsUnknown() bool {
+	return !g.HasOrigin && g.Members.View().MostReplicas(g.Replicas) > 1
 }
 
 // Withheld returns why this member does not serve an entry that it may have for a key, or nil.
-func (l *Loader) Withheld(hash uint64, key string) error {
+func (g *Group) Withheld(hash uint64, key string) error {
 	switch {
-	case l.Withholds(key):
+	case g.Withholds(key):
 		return errHidden
-	case l.Snapshot.Withholds(key) && l.KeyState.MinVersion(hash, key) == 0: // a write replaces the saved entry
+	case g.Snapshot.Withholds(key) && g.KeyState.MinVersion(hash, key) == 0: // a write replaces the saved entry
 		return errOnDisk
 	}
 	return nil
@@ -51,22 +51,22 @@ func (l *Loader) Withheld(hash uint64, key string) error {
 // confirmAbsence is called after a search has not found a key. It returns an answer that is Absent,
 // or the value if that turns up after all. It fails with a *message.UnreachableError if the key may
 // exist.
-func (l *Loader) confirmAbsence(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
+func (g *Group) confirmAbsence(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
 	absent := keystate.Answer{Absent: true, From: keystate.FromOrigin}
-	if !l.ReportsUnknown() {
+	if !g.ReportsUnknown() {
 		return absent, nil
 	}
-	withheld := l.Withheld(hash, key)
-	a, ok, silent := l.askWitnesses(ctx, hash, key)
+	withheld := g.Withheld(hash, key)
+	a, ok, silent := g.askWitnesses(ctx, hash, key)
 	if !ok { // the entry may have been handed off to this member, or have become visible
-		a, ok = l.Lookup(key)
+		a, ok = g.Lookup(key)
 	}
-	withheld = cmp.Or(withheld, l.Withheld(hash, key))
+	withheld = cmp.Or(withheld, g.Withheld(hash, key))
 	switch {
 	case ok:
 		return a, nil
 	case withheld != nil:
-		return keystate.Answer{From: keystate.FromOrigin}, l.unreachableHere(withheld)
+		return keystate.Answer{From: keystate.FromOrigin}, g.unreachableHere(withheld)
 	case silent != nil:
 		return keystate.Answer{From: keystate.FromOrigin}, silent
 	}
@@ -76,28 +76,28 @@ func (l *Loader) confirmAbsence(ctx context.Context, hash uint64, key string) (k
 // CheckMiss is called with an answer that is Absent, perhaps from another member. It fails with a
 // *message.UnreachableError if this member hides an entry of the key. It waits for the journals
 // until half a term after since, and replaces the answer if they show that the entry is current.
-func (l *Loader) CheckMiss(ctx context.Context, since time.Time, key string, a *keystate.Answer) error {
-	if !l.Withholds(key) || !l.ReportsUnknown() {
+func (g *Group) CheckMiss(ctx context.Context, since time.Time, key string, a *keystate.Answer) error {
+	if !g.Withholds(key) || !g.ReportsUnknown() {
 		return nil
 	}
-	l.AwaitJournals(ctx, key, l.Tenure.Term()/2-time.Since(since))
-	if l.Withholds(key) {
-		return l.unreachableHere(errHidden)
+	g.AwaitJournals(ctx, key, g.Tenure.Term()/2-time.Since(since))
+	if g.Withholds(key) {
+		return g.unreachableHere(errHidden)
 	}
-	if held, ok := l.Fresh(key); ok && !l.IsElsewhere(l.Space.Hash(key)) {
+	if held, ok := g.Fresh(key); ok && !g.IsElsewhere(g.Space.Hash(key)) {
 		*a = held
 	}
 	return nil
 }
 
-func (l *Loader) unreachableHere(why error) error {
-	return &message.UnreachableError{Members: []string{l.Members.View().Me.Name}, Err: why}
+func (g *Group) unreachableHere(why error) error {
+	return &message.UnreachableError{Members: []string{g.Members.View().Me.Name}, Err: why}
 }
 
 // askWitnesses returns the newest value of a key that its witnesses have. The error names those
 // that have not said whether they have one.
-func (l *Loader) askWitnesses(ctx context.Context, hash uint64, key string) (_ keystate.Answer, ok bool, _ error) {
-	members := l.witnesses(l.Members.View(), hash)
+func (g *Group) askWitnesses(ctx context.Context, hash uint64, key string) (_ keystate.Answer, ok bool, _ error) {
+	members := g.witnesses(g.Members.View(), hash)
 	if len(members) == 0 {
 		return keystate.Answer{}, false, nil
 	}
@@ -107,8 +107,8 @@ func (l *Loader) askWitnesses(ctx context.Context, hash uint64, key string) (_ k
 	var mu sync.Mutex // guards best and ok
 	var best found
 	task.Each(len(members), func(i int) {
-		held, err := l.sendPeek(ctx, message.Peek{AcceptsStale: true, IsLastResort: true}, hash, key, members[i])
-		if err != nil && !errors.Is(err, message.ErrNotHeld) && l.mayReturn(members[i], err) {
+		held, err := g.sendPeek(ctx, message.Peek{AcceptsStale: true, IsLastResort: true}, hash, key, members[i])
+		if err != nil && !errors.Is(err, message.ErrNotHeld) && g.mayReturn(members[i], err) {
 			// Only the text is kept: callers must not take the timeout of a peek for their own.
 			errs[i] = &message.UnreachableError{Members: []string{members[i].Name}, Err: errors.New(err.Error())}
 		}
@@ -122,24 +122,24 @@ func (l *Loader) askWitnesses(ctx context.Context, hash uint64, key string) (_ k
 }
 
 // witnesses returns the peers that may have an entry of the keys with hash which this member lacks.
-func (l *Loader) witnesses(v *peers.View, hash uint64) []*peers.Peer {
-	replicas := v.MostReplicas(l.Replicas)
-	names := l.Tenure.Audience().YetToHandOff(hash, replicas)
-	isNewcomer := l.isRecent(l.Made) || l.isRecent(l.Tenure.Joined())
-	mayLack := l.mayLackEntries(v, hash)
+func (g *Group) witnesses(v *peers.View, hash uint64) []*peers.Peer {
+	replicas := v.MostReplicas(g.Replicas)
+	names := g.Tenure.Audience().YetToHandOff(hash, replicas)
+	isNewcomer := g.isRecent(g.Made) || g.isRecent(g.Tenure.Joined())
+	mayLack := g.mayLackEntries(v, hash)
 	for _, p := range nearby(v, hash) {
 		id := tenure.ID(p.ID)
 		switch {
-		case l.Tenure.Audience().MayHaveAnyKey(p.Name):
-		case isNewcomer && l.Tenure.MustCatchUp(id): // it has not said what it has
-		case mayLack && !v.IsOnRing(p) && v.HeldBefore(hash, p, l.Replicas):
+		case g.Tenure.Audience().MayHaveAnyKey(p.Name):
+		case isNewcomer && g.Tenure.MustCatchUp(id): // it has not said what it has
+		case mayLack && !v.IsOnRing(p) && v.HeldBefore(hash, p, g.Replicas):
 		default:
 			continue
 		}
 		names = append(names, p.Name)
 	}
 	if mayLack {
-		for _, p := range peers.WithoutSelf(v.Holders(hash, l.Replicas)) {
+		for _, p := range peers.WithoutSelf(v.Holders(hash, g.Replicas)) {
 			names = append(names, p.Name)
 		}
 	}
@@ -148,20 +148,20 @@ func (l *Loader) witnesses(v *peers.View, hash uint64) []*peers.Peer {
 
 // mayLackEntries reports whether other holders of the keys with hash may have entries that this
 // member has not got. After a join, they announce that instead: see tenure.Audience.
-func (l *Loader) mayLackEntries(v *peers.View, hash uint64) bool {
-	hasMissedWrites := l.Standing.MayMissWrites() || !l.Tenure.Trusts(0) || l.isRecent(l.MissedWrite.Time())
-	replacesHolder := l.isRecent(l.LostMember.Time()) && !v.HasAlwaysHeld(hash, l.Replicas)
-	return !v.Holds(hash, l.Replicas) || hasMissedWrites || replacesHolder || l.Snapshot.IsRestoring()
+func (g *Group) mayLackEntries(v *peers.View, hash uint64) bool {
+	hasMissedWrites := g.MemberState.MayMissWrites() || !g.Tenure.Trusts(0) || g.isRecent(g.MissedWrite.Time())
+	replacesHolder := g.isRecent(g.LostMember.Time()) && !v.HasAlwaysHeld(hash, g.Replicas)
+	return !v.Holds(hash, g.Replicas) || hasMissedWrites || replacesHolder || g.Snapshot.IsRestoring()
 }
 
 // isRecent reports whether entries may still be on their way after an event.
-func (l *Loader) isRecent(event time.Time) bool {
-	return time.Since(event) < peers.WarmFor+l.Handoff.Longest()
+func (g *Group) isRecent(event time.Time) bool {
+	return time.Since(event) < peers.WarmFor+g.Handoff.Longest()
 }
 
 // mayReturn reports whether a peer whose peek has failed with err may still serve its entries.
-func (l *Loader) mayReturn(p *peers.Peer, err error) bool {
-	v := l.Members.View()
+func (g *Group) mayReturn(p *peers.Peer, err error) bool {
+	v := g.Members.View()
 	if slices.Contains(v.Unreached, p.ID) { // it has just left the ring, and hands off what it has
 		return true
 	}

@@ -13,7 +13,7 @@
 //	services.go   requests that are about no key
 //	errors.go     why a write has failed
 //
-// Requests of clients outside the cluster are not translated. Package legacy sends those that only
+// Requests of clients outside the cluster are not translated. Package broadcast sends those that only
 // earlier releases understand. The package has no state, and makes no decisions.
 package message
 

@@ -23,7 +23,7 @@ const (
 // IsOfOneKey reports whether the action is StoreKey or RemoveKey.
 func (a Action) IsOfOneKey() bool { return a == StoreKey || a == RemoveKey }
 
-// Propagation tells a member of a write that already has its version: see package broadcast.
+// Propagation tells a member of a write that already has its version: see package propagation.
 type Propagation struct {
 	Action Action
 
@@ -125,7 +125,7 @@ func (a Ack) Encode() transport.Response {
 	return transport.Response{Code: code, Text: a.Err.Error(), Version: a.Version}
 }
 
-// OldWrite is a write without a Version, from a member of an earlier release: see package legacy.
+// OldWrite is a write without a Version, from a member of an earlier release: see package broadcast.
 type OldWrite struct {
 	Propagation
 	SentAt uint64 // by the sender's clock, as a version; 0 if it is unknown

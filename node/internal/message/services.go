@@ -22,7 +22,7 @@ const (
 	LoadGroup         = "\x00load"
 	QuorumGroup       = "\x00quorum"
 	MailGroup         = "\x00mail"
-	RingGroup         = "\x00ring" // see package legacy
+	RingGroup         = "\x00ring" // see package broadcast
 )
 
 // IsService reports whether a group name is reserved.

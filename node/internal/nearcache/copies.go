@@ -48,7 +48,7 @@ func (g *Group) Borrow(p *peers.Peer, inPlace bool, m *message.Get) Borrowing {
 	if inPlace {
 		return b
 	}
-	m.From = g.node.cfg.Standing.ID()
+	m.From = g.node.cfg.MemberState.ID()
 	if wants != 0 {
 		b.loan = g.From(ID(p.ID))
 	}

@@ -17,10 +17,10 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -55,7 +55,7 @@ type member struct {
 
 	cluster *cluster
 	id      nearcache.ID
-	phase   standing.Phase
+	phase   memberstate.Phase
 	recheck recheck.Signal
 	keys    *keystate.Table // of the group that was opened last
 	store   *lru.Cache      // likewise; it counts the hits that borrowers report
@@ -105,7 +105,7 @@ func (c *cluster) start() *member {
 	tasks := new(task.Group)
 	c.t.Cleanup(func() { tasks.Close(time.Hour) })
 	m.Init(nearcache.Config{
-		Context: c.t.Context(), Tasks: tasks, Lease: lease, Standing: &standing.Node{Phase: &m.phase}, Recheck: &m.recheck,
+		Context: c.t.Context(), Tasks: tasks, Lease: lease, MemberState: &memberstate.Node{Phase: &m.phase}, Recheck: &m.recheck,
 	})
 	m.Group = m.open("group", directoryBytes)
 	c.members = append(c.members, m)
@@ -120,7 +120,7 @@ func (m *member) open(name string, directoryBytes int64) *nearcache.Group {
 	}
 	m.keys, m.store = new(keystate.Table), store
 	m.keys.Init(keystate.Config{
-		Standing: new(standing.Node), Context: m.cluster.t.Context(), Storing: m.cluster.t.Context(),
+		MemberState: new(memberstate.Node), Context: m.cluster.t.Context(), Storing: m.cluster.t.Context(),
 		Clock: new(hlc.Clock), Cache: store, Hash: xxhash.Sum64String,
 	})
 	g := m.NewGroup(nearcache.GroupConfig{

@@ -10,9 +10,9 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -35,13 +35,13 @@ type Member struct {
 
 // Config is what a Node needs of its member.
 type Config struct {
-	Context  context.Context // ends when the member is closed
-	Tasks    *task.Group
-	Lease    time.Duration // the duration of the leases that this member grants
-	Standing *standing.Node
-	Recheck  *recheck.Signal // announces leases that end early, or are renewed after expiry
-	Machine  machine.Machine
-	Slow     *slow.Watch
+	Context     context.Context // ends when the member is closed
+	Tasks       *task.Group
+	Lease       time.Duration // the duration of the leases that this member grants
+	MemberState *memberstate.Node
+	Recheck     *recheck.Signal // announces leases that end early, or are renewed after expiry
+	Machine     machine.Machine
+	Slow        *slow.Watch
 }
 
 // Node has the leases of a member. Call Init before any other method. The methods may be called

@@ -203,7 +203,7 @@ func (b *remoteBorrower) grant(sent uint64) Receipt {
 // then its heartbeats may still arrive, and each renewal would delay one more write.
 func (b *remoteBorrower) mayBorrowLocked(now time.Duration) bool {
 	isSlow := now < b.barredUntil || (b.sending && b.isOverdue(now))
-	return !b.dismissed && !isSlow && b.node.cfg.Standing.IsCurrent()
+	return !b.dismissed && !isSlow && b.node.cfg.MemberState.IsCurrent()
 }
 
 // isOverdue reports whether the last request with revocations should have been answered by now.

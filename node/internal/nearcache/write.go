@@ -46,7 +46,7 @@ func (g *Group) Return(write Writing) (message.Borrow, Reborrow) {
 		return message.Borrow{}, Reborrow{}
 	}
 	own := g.cfg.KeyState.BeginWrite(write.Hash, write.Key, write.At)
-	b := message.Borrow{From: g.node.cfg.Standing.ID(), Asked: own.Sent}
+	b := message.Borrow{From: g.node.cfg.MemberState.ID(), Asked: own.Sent}
 	if own.Flight == nil { // this member had no copy
 		return b, Reborrow{}
 	}

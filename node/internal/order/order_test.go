@@ -11,11 +11,11 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
@@ -77,7 +77,7 @@ func newMember(t *testing.T, name string, configure ...func(*order.Config)) *mem
 		Cache: cache, KeyState: new(keystate.Table), Clock: clock, Expiry: &expiry.Policy{Clock: clock}, Sizes: new(meter.Sizes), MaxValueBytes: 4 << 20,
 	}
 	m.store.Expiry.SetTimes(expiry.Times{})
-	m.store.KeyState.Init(keystate.Config{Context: t.Context(), Tasks: new(task.Group), Standing: new(standing.Node), Clock: m.store.Clock, Cache: cache, Hash: hash})
+	m.store.KeyState.Init(keystate.Config{Context: t.Context(), Tasks: new(task.Group), MemberState: new(memberstate.Node), Clock: m.store.Clock, Cache: cache, Hash: hash})
 	t.Cleanup(node.Close)
 	loans := new(nearcache.Node).NewGroup(nearcache.GroupConfig{KeyState: m.store.KeyState})
 	cfg := order.Config{

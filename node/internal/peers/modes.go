@@ -11,7 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Protocol says what the release of a member understands. Package legacy translates the writes of
+// Protocol says what the release of a member understands. Package broadcast translates the writes of
 // all but the Current one. Add a number only for a change that all members must act on.
 type Protocol int32
 

@@ -436,7 +436,7 @@ func (d RingDiff) MovesKeys() bool {
 	return false
 }
 
-// NewOwners returns the peers to which this node must send what it holds of the keys with hash.
+// NewHolders returns the peers to which this node must send what it holds of the keys with hash.
 // These are the members that hold them now, and did not before.
 //
 // With an origin, one node sends: the first of the previous holders that is still on the ring. If
@@ -445,7 +445,7 @@ func (d RingDiff) MovesKeys() bool {
 //
 // If the group has no origin, every node that has a copy sends it. The first holder may be dead
 // although it is still on the ring, or may never have got the entry.
-func (d RingDiff) NewOwners(hash uint64, replicas int, hasOrigin bool) []*Peer {
+func (d RingDiff) NewHolders(hash uint64, replicas int, hasOrigin bool) []*Peer {
 	var few [2 * usualReplicas]*Peer
 	before := d.From.appendHolders(few[:0:usualReplicas], hash, replicas)
 	now := d.To.appendHolders(few[usualReplicas:usualReplicas], hash, replicas)

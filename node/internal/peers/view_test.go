@@ -20,7 +20,7 @@ func TestOneMemberHandsOverWhatANewOwnerGets(t *testing.T) {
 	}
 	for i := range uint64(1000) {
 		hash := i * (^uint64(0) / 1000)
-		owners := d.NewOwners(hash, 1, true)
+		owners := d.NewHolders(hash, 1, true)
 		moved := from.Owns(hash) && !d.To.Owns(hash)
 		if moved != (len(owners) == 1 && owners[0].Name == "d") && from.Owns(hash) {
 			t.Errorf("hash %x moves from this node: %v; it is sent to %d members", hash, moved, len(owners))
@@ -38,7 +38,7 @@ func TestWithoutAnOriginEachHolderSendsItsEntryToANewOne(t *testing.T) {
 	for i := range uint64(1000) {
 		hash := i * (^uint64(0) / 1000)
 		isNew := slices.Contains(d.To.Holders(hash, 2), d.To.Find("d"))
-		if sends := len(d.NewOwners(hash, 2, false)) == 1; sends != isNew {
+		if sends := len(d.NewHolders(hash, 2, false)) == 1; sends != isNew {
 			t.Fatalf("hash %x has a new holder: %v; it is sent: %v", hash, isNew, sends)
 		}
 	}

@@ -169,7 +169,7 @@ const spillShare = 4
 func (n *Node) spill(g *Group, entries []evictedEntry) {
 	began := entries[0].at // the restore needs the writes from then on
 	entries = slices.DeleteFunc(entries, func(e evictedEntry) bool {
-		return g.Store.IsHidden(e.key, e.version) || g.Store.Standing.IsLongOffRing()
+		return g.Store.IsHidden(e.key, e.version) || g.Store.MemberState.IsLongOffRing()
 	})
 	e := &g.evicted
 	e.writing.Lock()

@@ -12,9 +12,9 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/missed"
@@ -67,7 +67,7 @@ type Node struct {
 
 	// These show the state to callers that must take no lock. They change while mu is held.
 	floor     atomic.Uint64 // values with a lower version are hidden
-	shown     standing.Phase
+	shown     memberstate.Phase
 	expects   atomic.Bool // see missed.Machine.ExpectsJournal; also true during a yield
 	joined    task.Moment // when Joining last became false
 	audience  atomic.Pointer[Audience]
@@ -403,7 +403,7 @@ func (n *Node) Trusts(version uint64) bool { return version >= n.floor.Load() }
 func (n *Node) Resumed() <-chan struct{} { return n.resumed }
 
 // Phase returns what IsBehind and IsJoining read, for the packages below this one.
-func (n *Node) Phase() *standing.Phase { return &n.shown }
+func (n *Node) Phase() *memberstate.Phase { return &n.shown }
 
 // IsBehind reports whether the member hides all its entries until journals have come, or until it
 // has a quorum.

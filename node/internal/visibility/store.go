@@ -22,12 +22,12 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/redact"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
@@ -36,16 +36,16 @@ import (
 // the first use. The methods may be called concurrently.
 type Store struct {
 	*lru.Cache
-	Started   time.Time // of the node
-	Meter     *meter.Group
-	Keys      *redact.Keys
-	Name      string             // of the group
-	Space     hashring.Namespace // hashes the group's keys
-	Replicas  int
-	HasOrigin bool
-	Clock     *hlc.Clock
-	Expiry    *expiry.Policy
-	Standing  *standing.Node
+	Started     time.Time // of the node
+	Meter       *meter.Group
+	Keys        *redact.Keys
+	Name        string             // of the group
+	Space       hashring.Namespace // hashes the group's keys
+	Replicas    int
+	HasOrigin   bool
+	Clock       *hlc.Clock
+	Expiry      *expiry.Policy
+	MemberState *memberstate.Node
 
 	// Each of these may hide an entry.
 	Tenure   *tenure.Node     // the member may have missed writes, or has no quorum
@@ -213,7 +213,7 @@ func (s *Store) Has(key string) bool {
 // Withholds reports whether the store has a value of its own for a key, which is hidden because the
 // member may have missed a write. A member that is off the ring for long will never serve it.
 func (s *Store) Withholds(key string) bool {
-	if s.Tenure.Trusts(0) || s.Standing.IsLongOffRing() {
+	if s.Tenure.Trusts(0) || s.MemberState.IsLongOffRing() {
 		return false
 	}
 	e, ok := s.Peek(key)
@@ -257,7 +257,7 @@ func (s *Store) InsteadOfError(key string, failed expiry.Mark) (a keystate.Answe
 // MayHandOff reports whether an entry that was read from the store a while ago may be given to
 // others. It must still be there: a log may have removed it since.
 func (s *Store) MayHandOff(ctx context.Context, key string, version uint64) bool {
-	if !s.Tenure.MayHandOff(ctx, version, s.HasOrigin) || s.Standing.IsLongOffRing() || s.KeyState.Prefixes.Hides(key, version) {
+	if !s.Tenure.MayHandOff(ctx, version, s.HasOrigin) || s.MemberState.IsLongOffRing() || s.KeyState.Prefixes.Hides(key, version) {
 		return false
 	}
 	held, ok := s.Peek(key)

@@ -13,9 +13,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
@@ -30,7 +30,7 @@ func newStore(t *testing.T) (*visibility.Store, *hlc.Clock) {
 	tasks := new(task.Group)
 	tasks.Close(0)
 	keys.Init(keystate.Config{
-		Recheck: &s.Recheck, Standing: new(standing.Node), Context: t.Context(), Tasks: tasks, Clock: clock,
+		Recheck: &s.Recheck, MemberState: new(memberstate.Node), Context: t.Context(), Tasks: tasks, Clock: clock,
 		Cache: cache, Hash: xxhash.Sum64String,
 	})
 	policy := &expiry.Policy{Clock: clock}

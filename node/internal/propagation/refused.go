@@ -1,4 +1,4 @@
-package broadcast
+package propagation
 
 import (
 	"slices"
@@ -85,5 +85,5 @@ func (n *Node) NoteRefused(group string, w message.Propagation) bool {
 // ApplyRefused applies the invalidations that came before the member had the group. Call it once
 // requests find the group, and before it takes over any key.
 func (g *Group) ApplyRefused() {
-	g.Learn(g.Context, slices.Concat(g.refusedPrefixes.of(g.Cache.Name), g.refusedKeys.of(g.Cache.Name)))
+	g.Learn(g.Context, slices.Concat(g.refusedPrefixes.of(g.Entries.Name), g.refusedKeys.of(g.Entries.Name)))
 }

@@ -1,4 +1,4 @@
-package broadcast_test
+package propagation_test
 
 import (
 	"context"

@@ -1,4 +1,4 @@
-package broadcast_test
+package propagation_test
 
 import (
 	"fmt"
@@ -6,15 +6,15 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/propagation"
 )
 
 func TestRefusedInvalidationsAreBoundedInBytesAndTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const last = broadcast.MaxRefused
-		var n broadcast.Node
+		const last = propagation.MaxRefused
+		var n propagation.Node
 		n.NoteRefused("g", message.Propagation{Action: message.Purge})
 		n.NoteRefused("other", message.Propagation{Action: message.Purge})
 		for i := range last + 1 {

@@ -1,4 +1,4 @@
-package broadcast_test
+package propagation_test
 
 import (
 	"testing"
@@ -13,8 +13,8 @@ func TestMissedWriteDropsALoadedValueOfAnyVersion(t *testing.T) {
 			m.loads(key)
 		}
 		m.Learn(t.Context(), missed)
-		if m.holds("k") || m.holds("p1") || !m.holds("other") || m.Cache.MissedWrite.Time().IsZero() {
-			t.Errorf("held: %v, %v, %v, want only the last; learned at %v", m.holds("k"), m.holds("p1"), m.holds("other"), m.Cache.MissedWrite.Time())
+		if m.holds("k") || m.holds("p1") || !m.holds("other") || m.Entries.MissedWrite.Time().IsZero() {
+			t.Errorf("held: %v, %v, %v, want only the last; learned at %v", m.holds("k"), m.holds("p1"), m.holds("other"), m.Entries.MissedWrite.Time())
 		}
 	})
 }

@@ -1,4 +1,4 @@
-package broadcast
+package propagation
 
 import "github.com/p2pcache/p2pcache/node/internal/peers"
 

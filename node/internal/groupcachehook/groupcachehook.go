@@ -1,5 +1,5 @@
-// Package pool is what the pool of package groupcache needs of a node, and other programs do not.
-package pool
+// Package groupcachehook lets package groupcache tell a node which hosts are in its HTTP pool.
+package groupcachehook
 
 // Setting is embedded in node.Config. It has no exported name, so it adds nothing to that API.
 type Setting struct{ hosts func() []string }

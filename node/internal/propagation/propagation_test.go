@@ -1,4 +1,4 @@
-package broadcast_test
+package propagation_test
 
 import (
 	"slices"
@@ -15,15 +15,15 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/legacy"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
+	"github.com/p2pcache/p2pcache/node/internal/propagation"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
@@ -45,7 +45,7 @@ func pass(d time.Duration) {
 
 // member is the member "a", with one group. The other members run only package tenure.
 type member struct {
-	broadcast.Group
+	propagation.Group
 	t       *testing.T
 	clock   hlc.Clock
 	peers   map[rune]*peerstest.Peer
@@ -78,7 +78,7 @@ func no() bool { return false }
 func nothing() {}
 
 func (m *member) initNode(host membership.Network) {
-	m.Node = &broadcast.Node{Peers: new(peers.Set), Tenure: m.tenures['a'], Handoff: new(handoff.Manager), Standing: new(standing.Node)}
+	m.Node = &propagation.Node{Peers: new(peers.Set), Tenure: m.tenures['a'], Handoff: new(handoff.Manager), MemberState: new(memberstate.Node)}
 	m.Handoff.Init()
 	m.Peers.Init(peers.Config{
 		Self: peers.Member{Name: "a", Weight: 1}, Context: m.t.Context(), Tasks: new(task.Group), Clock: &m.clock, Connect: peerstest.Connect(host),
@@ -95,8 +95,8 @@ func (m *member) initGroup(replicas int) {
 	}
 	flights, leases := new(keystate.Table), new(nearcache.Node)
 	m.Context, m.Tasks, m.Order = m.t.Context(), new(task.Group), new(order.Group)
-	flights.Init(keystate.Config{Context: m.Context, Tasks: new(task.Group), Standing: new(standing.Node), Clock: &m.clock, Cache: cache, Hash: peerstest.Space.Hash})
-	leases.Init(nearcache.Config{Context: m.Context, Tasks: m.Tasks, Standing: new(standing.Node)})
+	flights.Init(keystate.Config{Context: m.Context, Tasks: new(task.Group), MemberState: new(memberstate.Node), Clock: &m.clock, Cache: cache, Hash: peerstest.Space.Hash})
+	leases.Init(nearcache.Config{Context: m.Context, Tasks: m.Tasks, MemberState: new(memberstate.Node)})
 	m.Near = leases.NewGroup(nearcache.GroupConfig{Name: "g", KeyState: flights, Cache: cache})
 	m.GroupTenure = m.Tenure.NewGroup(tenure.GroupConfig{
 		Name: "g", JournalBytes: tenure.JournalBytes(0), Store: &m.Group, Cache: cache, OnMember: func(string) {},
@@ -106,15 +106,16 @@ func (m *member) initGroup(replicas int) {
 	}
 	m.Store.Expiry.SetTimes(expiry.Times{})
 	m.Order.Init(order.Config{Store: m.Store})
-	m.Cache = &handoff.Group{Store: &visibility.Store{
+	m.GroupHandoff = &handoff.Group{Store: &visibility.Store{
 		Cache: cache, Expiry: m.Store.Expiry, Name: "g", Space: peerstest.Space, KeyState: flights, Replicas: replicas, HasOrigin: true,
-		Members: m.Peers.NewGroup(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, Standing: new(standing.Node),
+		Members: m.Peers.NewGroup(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, MemberState: new(memberstate.Node),
 		Near: m.Near,
 	}}
-	m.Everyone = legacy.Group{Group: &m.Group}
+	m.Entries = m.GroupHandoff.Store
+	m.Everyone = broadcast.Group{Group: &m.Group}
 	m.Snapshot = &snapshot.Group{Node: new(snapshot.Node)}
-	m.Cache.Init()
-	m.Cache.Members.Open()
+	m.GroupHandoff.Init()
+	m.Entries.Members.Open()
 	m.GroupTenure.Open()
 }
 

@@ -1,6 +1,7 @@
-// Package standing says whether the other members know this node, and so whether their writes
-// reach it.
-package standing
+// Package memberstate says whether writes reach this member: whether it is joining, off the ring,
+// behind, or has lost its quorum or left. It only publishes what packages membership and tenure
+// have found, so that lower packages can read it without a lock.
+package memberstate
 
 import (
 	"sync/atomic"
@@ -31,7 +32,7 @@ func (p *Phase) SetNoQuorum(lacks bool) {
 	p.NoQuorum.Store(lacks)
 }
 
-// Node is the standing of one node. The zero value is a node that is alone and misses no write. Its
+// Node is the state of one node. The zero value is a node that is alone and misses no write. Its
 // methods may be called concurrently.
 type Node struct {
 	Peers *peers.Set // needed only with gossip

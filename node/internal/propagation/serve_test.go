@@ -1,4 +1,4 @@
-package broadcast_test
+package propagation_test
 
 import (
 	"testing"
@@ -98,7 +98,7 @@ func TestHandoffOfAWriteFromAnUnreachedMemberReachesAllHolders(t *testing.T) {
 					m.peers['e'].Draining = true
 					m.sees(everyone)
 				}
-				m.Handoff.Add(m.Cache)
+				m.Handoff.Add(m.GroupHandoff)
 				m.Handoff.Start(handoff.Config{Context: t.Context(), Tasks: m.Tasks, Tenure: m.Tenure})
 				w := m.set(peerstest.KeyOf(everyone, "bac"))
 				if c.journaled {

@@ -1,14 +1,14 @@
-package legacy
+package broadcast
 
 import (
 	"context"
 	"errors"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/propagation"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -24,7 +24,7 @@ const catchUpTime = 50 * time.Millisecond
 // It takes such a write for any key.
 func (g Group) ServeUnordered(ctx context.Context, m message.OldWrite) message.Ack {
 	w := m.Propagation
-	if w.Action == message.StoreKey && g.Standing.IsSealed() {
+	if w.Action == message.StoreKey && g.MemberState.IsSealed() {
 		return message.Ack{Err: message.ErrLeft}
 	}
 	clock, hash := g.Store.Clock, g.Store.Hash(w.Key)
@@ -37,7 +37,7 @@ func (g Group) ServeUnordered(ctx context.Context, m message.OldWrite) message.A
 	switch {
 	case ctx.Err() != nil:
 		return message.Ack{Err: ctx.Err()}
-	case w.Action == message.StoreKey && g.Standing.IsOffRing():
+	case w.Action == message.StoreKey && g.MemberState.IsOffRing():
 		return message.Ack{Err: &message.Refusal{Code: transport.Unavailable, Text: "this member is not on the hash ring"}}
 	case late && g.Store.KeyState.MinVersion(hash, w.Key) >= m.SentAt:
 		return message.Ack{Version: clock.Now(), Err: message.ErrSuperseded}
@@ -75,7 +75,7 @@ func (g Group) forwardUnordered(ctx context.Context, w message.Propagation, vers
 // WriteAtOld sends a write to an owner of an earlier release, as a client would. The owner then
 // tells all members by itself.
 func (g Group) WriteAtOld(ctx context.Context, owner order.Member, key string, c message.Change) message.Result {
-	r := transport.Request{Group: g.Cache.Name, Key: key, Once: true}
+	r := transport.Request{Group: g.Entries.Name, Key: key, Once: true}
 	switch c.Op {
 	case message.Set:
 		r.Op, r.Value, r.TTL = transport.Set, c.Data, c.TTL
@@ -105,7 +105,7 @@ func (g Group) WriteAtOld(ctx context.Context, owner order.Member, key string, c
 func oldError(member string, resp *transport.Response) error {
 	switch resp.Code {
 	case transport.BadRequest:
-		return broadcast.ErrFirstRelease(member)
+		return propagation.ErrFirstRelease(member)
 	case transport.UnknownGroup, transport.Unauthorized:
 		return &message.Refusal{Code: message.NotOwner, Text: member + ": " + resp.Text}
 	case transport.Overloaded:

@@ -1,4 +1,4 @@
-package broadcast
+package propagation
 
 import (
 	"context"
@@ -37,11 +37,11 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 			_, first = g.Store.Purge(w.Version)
 		}
 		if first {
-			g.Cache.MissedWrite.Note()
+			g.Entries.MissedWrite.Note()
 			lent = lent || w.Prefix || g.Near.IsLent(w.Key)
 		}
 	}
-	if oldestPrefix > 0 && g.Cache.HasOrigin {
+	if oldestPrefix > 0 && g.Entries.HasOrigin {
 		g.dropAll(func(key string, version uint64) bool {
 			return !hlc.IsWrite(version) && g.Store.KeyState.Prefixes.HasInvalidated(key, oldestPrefix-1)
 		})
@@ -54,7 +54,7 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 // Drop implements tenure.Store. Unlike a purge, it leaves no version behind: other members may hold
 // older values that are current.
 func (g *Group) Drop(kept, lost uint64, written func(key string) bool) {
-	g.Cache.MissedWrite.Note()
+	g.Entries.MissedWrite.Note()
 	g.Dropped.Note()
 	g.DetachFlights()
 	g.dropAll(func(key string, version uint64) bool {
@@ -76,7 +76,7 @@ func (g *Group) Yield(parted uint64) {
 		if hlc.IsWrite(version) || version <= saved {
 			return false
 		}
-		return version >= parted || g.Cache.IsElsewhere(g.Store.Hash(key))
+		return version >= parted || g.Entries.IsElsewhere(g.Store.Hash(key))
 	})
 	g.Near.RevokeAll()()
 }
@@ -90,7 +90,7 @@ func (g *Group) dropAll(shouldDrop func(key string, version uint64) bool) {
 }
 
 // Refill implements tenure.Store.
-func (g *Group) Refill(member string) { g.Handoff.Refill(g.Cache, member) }
+func (g *Group) Refill(member string) { g.Handoff.Refill(g.GroupHandoff, member) }
 
 // DetachFlights implements tenure.Store.
 func (g *Group) DetachFlights() { g.Store.KeyState.InvalidateAll(0, func() {}) }

@@ -1,4 +1,4 @@
-package broadcast
+package propagation
 
 import (
 	"context"
@@ -60,7 +60,7 @@ func (g *Group) mayBeElsewhere(ctx context.Context, hash uint64, invalidation *m
 	defer cancel()
 	var found, unresponsive atomic.Bool
 	task.Each(len(members), func(i int) {
-		has, err := message.HasValue(ctx, members[i], g.Cache.Name, invalidation.Key, invalidation.Version)
+		has, err := message.HasValue(ctx, members[i], g.Entries.Name, invalidation.Key, invalidation.Version)
 		if has {
 			found.Store(true)
 		} else if err != nil {

@@ -1,4 +1,4 @@
-package broadcast
+package propagation
 
 import (
 	"context"
@@ -23,7 +23,7 @@ func (g *Group) applyAndForward(ctx context.Context, w message.Propagation) mess
 	hash := g.Store.Hash(w.Key)
 	switch {
 	case w.Action != message.StoreKey:
-	case g.Standing.IsSealed():
+	case g.MemberState.IsSealed():
 		return message.Ack{Err: message.ErrLeft}
 	case w.FromOwner && w.Version < g.RefusedUntil: // a handoff brings the value, if it is current
 		w = w.AsRemoval()
@@ -48,12 +48,12 @@ func (g *Group) applyAndForward(ctx context.Context, w message.Propagation) mess
 
 // keeps reports whether this member holds the keys with hash, or keeps a backup of them.
 func (g *Group) keeps(hash uint64) bool {
-	return g.view().Holds(hash, g.Cache.Replicas) || g.Cache.NeedsBackup(hash)
+	return g.view().Holds(hash, g.Entries.Replicas) || g.Entries.NeedsBackup(hash)
 }
 
 // serveAsReplica stores the value of a write, and forwards the write.
 func (g *Group) serveAsReplica(ctx context.Context, hash uint64, w *message.Propagation) error {
-	g.Handoff.ExpectStray(g.Cache.Store, hash)
+	g.Handoff.ExpectStray(g.Entries, hash)
 	if err := g.store(ctx, hash, w); err != nil {
 		return err
 	}
@@ -64,19 +64,19 @@ func (g *Group) serveAsReplica(ctx context.Context, hash uint64, w *message.Prop
 
 // ServeHandoff stores an entry that another member has handed off.
 func (g *Group) ServeHandoff(ctx context.Context, m *message.Handoff) message.Ack {
-	if g.Standing.IsSealed() {
+	if g.MemberState.IsSealed() {
 		return message.Ack{Err: message.ErrLeft}
 	}
 	v := g.view()
 	hash := g.Store.Hash(m.Key)
 	arrived := time.Now()
-	if v.Holds(hash, g.Cache.Replicas) {
+	if v.Holds(hash, g.Entries.Replicas) {
 		// Until the takeover, the owner may apply writes without knowing this member. It propagates
 		// them to the sender, which still has the entry, and so forwards them.
 		g.GroupTenure.AwaitTakeover(ctx, v.Serial, hash)
 	}
-	g.Handoff.ExpectStray(g.Cache.Store, hash)
-	g.Cache.AwaitHolders(ctx, hash)
+	g.Handoff.ExpectStray(g.Entries, hash)
+	g.GroupHandoff.AwaitHolders(ctx, hash)
 	if err := g.checkHandoff(ctx, hash); err != nil {
 		return message.Ack{Err: err}
 	}
@@ -100,12 +100,12 @@ func (g *Group) ServeHandoff(ctx context.Context, m *message.Handoff) message.Ac
 // value off only to the holders that it has met again so far, and then drops it.
 func (g *Group) replicateLateValue(hash uint64, key string) {
 	v := g.view()
-	if len(v.Unreached) == 0 || !v.Holds(hash, g.Cache.Replicas) {
+	if len(v.Unreached) == 0 || !v.Holds(hash, g.Entries.Replicas) {
 		return
 	}
-	for _, p := range v.Holders(hash, g.Cache.Replicas) {
+	for _, p := range v.Holders(hash, g.Entries.Replicas) {
 		if !p.IsSelf() {
-			g.Handoff.Missed(g.Cache, p, key)
+			g.Handoff.Missed(g.GroupHandoff, p, key)
 		}
 	}
 }
@@ -119,8 +119,8 @@ func (g *Group) store(ctx context.Context, hash uint64, w *message.Propagation) 
 	if !g.Handoff.Accept(func() { g.Snapshot.Receive(hash, set) }) {
 		return errLeaving
 	}
-	if !g.view().Holds(hash, g.Cache.Replicas) {
-		g.Handoff.Misplaced(g.Cache, hash, w.Key)
+	if !g.view().Holds(hash, g.Entries.Replicas) {
+		g.Handoff.Misplaced(g.GroupHandoff, hash, w.Key)
 	}
 	if err == nil && g.Store.KeyState.State(hash, w.Key) != before {
 		return g.revoke(ctx, w.Key)
@@ -145,7 +145,7 @@ func (g *Group) Apply(ctx context.Context, r *message.Propagation) (version uint
 	case message.StoreKey:
 		version, first, err = g.Store.Set(hash, r)
 		// The backup is noted after the Set, so the sweep at the end of the probation finds it.
-		if err == nil && (!r.IfHolder || !g.Cache.KeepAsBackup(hash, r.Key)) {
+		if err == nil && (!r.IfHolder || !g.GroupHandoff.KeepAsBackup(hash, r.Key)) {
 			err = g.place(ctx, hash, r.Key)
 		}
 	case message.RemoveKey:

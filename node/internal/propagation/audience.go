@@ -1,4 +1,4 @@
-package broadcast
+package propagation
 
 import (
 	"slices"
@@ -18,7 +18,7 @@ import (
 // AskedHolders is how many members a fetch asks at least.
 const AskedHolders = 2
 
-// An Audience says which members get the writes of the keys with a hash. Package legacy implements
+// An Audience says which members get the writes of the keys with a hash. Package broadcast implements
 // it for clusters that broadcast every write.
 type Audience interface {
 	// HasOthers reports whether any other member needs the writes.
@@ -64,7 +64,7 @@ func (g concerned) HasOthers(v *peers.View, hash uint64) bool {
 }
 
 func (g concerned) First(v *peers.View, hash uint64) int {
-	most := v.MostReplicas(g.Cache.Replicas)
+	most := v.MostReplicas(g.Entries.Replicas)
 	if most < AskedHolders && g.Tenure.Audience().NeedsSecondJournal(hash) {
 		return AskedHolders
 	}
@@ -72,10 +72,10 @@ func (g concerned) First(v *peers.View, hash uint64) int {
 }
 
 func (g concerned) Others(v *peers.View, hash uint64) []*peers.Peer {
-	if v.HasUnknownReplicas(g.Cache.Replicas) {
+	if v.HasUnknownReplicas(g.Entries.Replicas) {
 		return v.Everyone()
 	}
-	others := v.First(hash, v.MostReplicas(g.Cache.Replicas)) // one that leaves took no value
+	others := v.First(hash, v.MostReplicas(g.Entries.Replicas)) // one that leaves took no value
 	for _, p := range append(g.withStrays(v, hash), v.Leaving()...) {
 		if !slices.Contains(others, p) {
 			others = append(others, p)
@@ -96,7 +96,7 @@ func (g *Group) withStrays(v *peers.View, hash uint64) []*peers.Peer {
 // awareWithStrays returns the names of the members with strays that know that this member has the
 // group.
 func (g *Group) awareWithStrays(v *peers.View, hash uint64) []string {
-	return g.Tenure.Audience().Told(hash, v.MostReplicas(g.Cache.Replicas))
+	return g.Tenure.Audience().Told(hash, v.MostReplicas(g.Entries.Replicas))
 }
 
 // PassOn implements Audience for concerned. It ignores first, because a write that has come from a
@@ -106,11 +106,11 @@ func (g *Group) awareWithStrays(v *peers.View, hash uint64) []string {
 // the others have answered it, it does not know their replicas. A member that hands entries off may
 // have sent the old value to a holder that the owner does not know.
 func (g *Group) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withValue []*peers.Peer) {
-	hadStray := held && !v.Holds(hash, g.Cache.Replicas) && !g.Cache.NeedsBackup(hash)
-	if hadStray || g.Cache.IsHandingOff() {
-		members = peers.WithoutSelf(v.Holders(hash, g.Cache.Replicas))
+	hadStray := held && !v.Holds(hash, g.Entries.Replicas) && !g.Entries.NeedsBackup(hash)
+	if hadStray || g.GroupHandoff.IsHandingOff() {
+		members = peers.WithoutSelf(v.Holders(hash, g.Entries.Replicas))
 	}
-	if v.Holds(hash, v.MostReplicas(g.Cache.Replicas)) || g.Tenure.IsJoining() || len(g.GroupTenure.Unaware()) > 0 {
+	if v.Holds(hash, v.MostReplicas(g.Entries.Replicas)) || g.Tenure.IsJoining() || len(g.GroupTenure.Unaware()) > 0 {
 		members = append(members, peers.Without(g.withStrays(v, hash), members)...)
 	}
 	return members, nil
@@ -118,5 +118,5 @@ func (g *Group) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withV
 
 // failedHolders returns the recently failed members that may have an entry of the keys with hash.
 func (g *Group) failedHolders(v *peers.View, hash uint64) []*peers.Failed {
-	return slices.DeleteFunc(v.RecentlyFailed(), func(p *peers.Failed) bool { return !v.MayHold(hash, p, g.Cache.Replicas) })
+	return slices.DeleteFunc(v.RecentlyFailed(), func(p *peers.Failed) bool { return !v.MayHold(hash, p, g.Entries.Replicas) })
 }

@@ -1,4 +1,4 @@
-package broadcast_test
+package propagation_test
 
 import (
 	"testing"
@@ -132,7 +132,7 @@ func TestForwardDuringAHandoffReachesTheHolders(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "b")
 		m.loads(key)
-		m.Handoff.Add(m.Cache)
+		m.Handoff.Add(m.GroupHandoff)
 		m.Handoff.Start(handoff.Config{
 			Context: t.Context(), Tasks: new(task.Group),
 			Tenure: m.Tenure,

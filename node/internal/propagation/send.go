@@ -1,4 +1,4 @@
-package broadcast
+package propagation
 
 import (
 	"context"
@@ -63,7 +63,7 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, r message.Propagation) 
 }
 
 func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, w message.Propagation) (uint64, error) {
-	ack, err := w.Send(ctx, p, g.Cache.Name)
+	ack, err := w.Send(ctx, p, g.Entries.Name)
 	switch {
 	case p.Draining && errors.Is(err, syscall.ECONNREFUSED): // gossip may take long to say so
 		return 0, message.ErrLeft
@@ -80,7 +80,7 @@ func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, w message.Propaga
 // removePrefixAtFirstRelease sends a purge to a member of release 1, which cannot invalidate by
 // prefix.
 func (g *Group) removePrefixAtFirstRelease(ctx context.Context, p *peers.Peer, w message.Propagation) (uint64, error) {
-	if !g.Cache.HasOrigin { // a purge would lose the only copies of other keys
+	if !g.Entries.HasOrigin { // a purge would lose the only copies of other keys
 		return 0, ErrFirstRelease(p.Name)
 	}
 	w.Action, w.Key = message.Purge, ""

@@ -1,4 +1,4 @@
-package broadcast
+package propagation
 
 import (
 	"context"
@@ -119,7 +119,7 @@ func (g *Group) RecordMissed(key string, version uint64, missed []string) bool {
 // hasReadableJournal reports whether other members can ask this one for the writes that they
 // missed.
 func (g *Group) hasReadableJournal() bool {
-	return g.Context.Err() == nil && !g.Standing.IsSealed() && !g.Standing.IsOffRing()
+	return g.Context.Err() == nil && !g.MemberState.IsSealed() && !g.MemberState.IsOffRing()
 }
 
 // removeAll has all members hold back the writes of the keys, and then sends them the invalidation:
@@ -192,7 +192,7 @@ func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint6
 	g.Store.KeyState.Holds.Add("", prefix, id)
 	// Recipients insist on their own ring only if they do not find the sender in their view. One
 	// without a lease may still be there, so it does not name itself.
-	from := g.Standing.ID()
+	from := g.MemberState.ID()
 	if g.Tenure.Quorum.IsRequired() && !g.needsLease() {
 		from = 0
 	}
@@ -200,7 +200,7 @@ func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint6
 	task.Each(len(v.Others), func(i int) {
 		defer g.waited(v.Others[i], slow.RemoveAll, g.Slow.Now())
 		hold := message.Hold{Prefix: prefix, ID: id, From: from, Ring: g.Peers.View().Ring.Fingerprint()}
-		if hold.Send(ctx, v.Others[i], g.Cache.Name) {
+		if hold.Send(ctx, v.Others[i], g.Entries.Name) {
 			holding[i] = v.Others[i]
 		}
 	})

@@ -1,4 +1,4 @@
-package broadcast
+package propagation
 
 import (
 	"context"
@@ -31,7 +31,7 @@ var (
 // needsLease is false for a member that is off the ring or has left. It gets no lease, and no owner
 // relies on it.
 func (g *Group) needsLease() bool {
-	return g.Tenure.Quorum.IsRequired() && !g.Standing.IsOffRing() && !g.Standing.IsSealed()
+	return g.Tenure.Quorum.IsRequired() && !g.MemberState.IsOffRing() && !g.MemberState.IsSealed()
 }
 
 func (g *Group) awaitQuorum(ctx context.Context) error {
@@ -79,7 +79,7 @@ func (g *Group) checkHandoff(ctx context.Context, hash uint64) error {
 		return err
 	}
 	isUnaware := func(p *peers.Peer) bool { return !p.IsSelf() && g.Tenure.Unheard(tenure.ID(p.ID)) > 0 }
-	if g.Cache.IsElsewhere(hash) && slices.ContainsFunc(g.view().Holders(hash, g.Cache.Replicas), isUnaware) {
+	if g.Entries.IsElsewhere(hash) && slices.ContainsFunc(g.view().Holders(hash, g.Entries.Replicas), isUnaware) {
 		return errUnheard
 	}
 	return nil
