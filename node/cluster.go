@@ -309,7 +309,7 @@ func (n *Node) GroupSettings() []GroupSettings {
 	for i, g := range groups {
 		all[i] = GroupSettings{
 			Name:          g.name,
-			TTL:           shownTimes(g).TTL,
+			TTL:           g.shownTimes().TTL,
 			Replicas:      g.cfg.Replicas,
 			MaxValueBytes: g.cfg.MaxValueBytes,
 			HasGateway:    g.cfg.Gateway != nil,

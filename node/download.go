@@ -90,7 +90,7 @@ func (d *Download) End(failure error) {
 		g.downloads.End(from, d.key, waited)
 		return
 	}
-	if g.downloads.Fail(causeOfFailure(failure), keyToCount(g, d.key), isCanceled) {
+	if g.downloads.Fail(causeOfFailure(failure), g.keyToCount(d.key), isCanceled) {
 		g.node.log.Warn().Str("group", g.name).Str("key", g.keys.ForLog(d.key)).
 			Int64("sent_bytes", bytes).Err(failure).Msg("download failed")
 	}

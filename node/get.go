@@ -73,7 +73,7 @@ func (g *Group) get(ctx context.Context, key string, a *keystate.Answer) error {
 // the store's entry.
 func (g *Group) answer(ctx context.Context, key string, found bool, v *visibility.Verdict, a *keystate.Answer) error {
 	if err := g.checkKey(key); err != nil {
-		countFailure(g, key, err)
+		g.countFailure(key, err)
 		return err
 	}
 	if found && g.serveHit(ctx, key, v, a) {
@@ -82,13 +82,13 @@ func (g *Group) answer(ctx context.Context, key string, found bool, v *visibilit
 	}
 	started := time.Now()
 	err := g.answerMiss(ctx, started, started, key, a)
-	countMiss(g, a.From, key, time.Since(started), err)
+	g.countMiss(a.From, key, time.Since(started), err)
 	return err
 }
 
 // getUncounted is get for a caller that counts the Get once it knows the outcome. since is when its
 // call began, or zero if that is now. missedAt is zero if the store has answered.
-func getUncounted(ctx context.Context, g *Group, since time.Time, key string, a *keystate.Answer) (missedAt time.Time, _ error) {
+func (g *Group) getUncounted(ctx context.Context, since time.Time, key string, a *keystate.Answer) (missedAt time.Time, _ error) {
 	if err := g.checkKey(key); err != nil {
 		return time.Time{}, err
 	}
@@ -106,7 +106,7 @@ func (g *Group) answerMiss(ctx context.Context, since, now time.Time, key string
 	} else {
 		err = g.miss(ctx, since, now, g.space.Hash(key), key, a)
 	}
-	err = checkMiss(ctx, g, since, key, a, err)
+	err = g.checkMiss(ctx, since, key, a, err)
 	if err != nil {
 		return err
 	}
@@ -205,19 +205,19 @@ func (g *Group) unsure(ctx context.Context) error {
 }
 
 // countMiss counts a Get that the store has not answered, and that has ended with err.
-func countMiss(g *Group, from keystate.Source, key string, took time.Duration, err error) {
+func (g *Group) countMiss(from keystate.Source, key string, took time.Duration, err error) {
 	if isFailure(err) {
-		countFailure(g, key, err)
+		g.countFailure(key, err)
 	} else {
 		g.meter.CountMiss(from, key, took)
 	}
 }
 
 // countGet counts a Get that has ended with err. missedAt is zero if the store has answered it.
-func countGet(g *Group, from keystate.Source, key string, missedAt time.Time, err error) {
+func (g *Group) countGet(from keystate.Source, key string, missedAt time.Time, err error) {
 	switch {
 	case isFailure(err):
-		countFailure(g, key, err)
+		g.countFailure(key, err)
 	case missedAt.IsZero():
 		g.meter.CountHit(from, key)
 	default:
@@ -226,18 +226,18 @@ func countGet(g *Group, from keystate.Source, key string, missedAt time.Time, er
 }
 
 // countFailure counts a Get for whose error isFailure is true.
-func countFailure(g *Group, key string, err error) {
+func (g *Group) countFailure(key string, err error) {
 	if g.cfg.Load == nil && isUnknown(err) {
 		g.meter.UnavailableGets.Add(1)
 	}
-	g.meter.CountFailure(causeOfFailure(err), keyToCount(g, key))
+	g.meter.CountFailure(causeOfFailure(err), g.keyToCount(key))
 }
 
 // isFailure reports whether a Get that has ended with err counts as failed.
 func isFailure(err error) bool { return err != nil && !errors.Is(err, ErrNotFound) }
 
 // keyToCount returns "" for a key that is too long, because the hot keys would keep a copy of it.
-func keyToCount(g *Group, key string) string {
+func (g *Group) keyToCount(key string) string {
 	if len(key) > g.cfg.MaxKeyBytes {
 		return ""
 	}
@@ -279,15 +279,15 @@ func restoreMayHelp(err error) bool {
 
 // checkMiss returns the error for the callers of a Get that has begun at since, and whose load or
 // fetch has ended with a and err.
-func checkMiss(ctx context.Context, g *Group, since time.Time, key string, a *keystate.Answer, err error) error {
+func (g *Group) checkMiss(ctx context.Context, since time.Time, key string, a *keystate.Answer, err error) error {
 	if err == nil && a.Absent && g.cfg.Load == nil {
 		err = g.loads.CheckMiss(cmp.Or(ctx, context.Background()), since, key, a)
 	}
-	return unknownError(g, err)
+	return g.unknownError(err)
 }
 
 // unknownError converts the error of a load or fetch for the callers of Get.
-func unknownError(g *Group, err error) error {
+func (g *Group) unknownError(err error) error {
 	if err == nil || g.cfg.Load != nil {
 		return err
 	}

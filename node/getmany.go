@@ -56,7 +56,7 @@ func (g *Group) getMany(ctx context.Context, call *manyCall, keys []string, each
 	}
 	for i, key := range keys {
 		if !call.uncounted {
-			countFailure(g, key, errLocal)
+			g.countFailure(key, errLocal)
 		}
 		each(i, &keystate.Outcome{Err: errLocal})
 	}
@@ -95,7 +95,7 @@ func (g *Group) getChunk(ctx context.Context, call *manyCall, keys []string, eac
 	}
 	for _, i := range l.missing {
 		r := &l.results[i]
-		r.Err = checkMiss(ctx, g, l.now, keys[i], &r.Answer, r.Err)
+		r.Err = g.checkMiss(ctx, l.now, keys[i], &r.Answer, r.Err)
 	}
 	l.countMisses()
 	for i := range l.results {
@@ -287,7 +287,7 @@ func (l *multiGet) answerHits(ctx context.Context) {
 		if len(key) > g.cfg.MaxKeyBytes {
 			r.Err = g.checkKey(key)
 			if !l.uncounted {
-				countFailure(g, key, r.Err)
+				g.countFailure(key, r.Err)
 			}
 			return
 		}
@@ -387,7 +387,7 @@ func (l *multiGet) countMisses() {
 	answered := l.missing[:0]
 	for _, i := range l.missing {
 		if err := l.results[i].Err; isFailure(err) {
-			countFailure(l.group, l.keys[i], err)
+			l.group.countFailure(l.keys[i], err)
 		} else {
 			answered = append(answered, i)
 		}

@@ -354,7 +354,7 @@ func (g *Group) initLoads() {
 	if cfg.Load == nil {
 		return
 	}
-	g.loads.Origin = newOrigin(g, origin.Config{
+	g.loads.Origin = g.newOrigin(origin.Config{
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
 		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes, ExactTTLs: g.options.ExactTTLs,
 		Expiry: &g.expiry, KeyState: &g.keyState, Meter: &g.meter, Sizes: &g.sizes, Space: g.space, Error: g.loadError,

@@ -53,11 +53,11 @@ func (i innerGroup) Read(ctx context.Context, since time.Time, key string, a *ke
 	if !g.options.CountsOwnGets {
 		return g.get(ctx, key, a)
 	}
-	_, err := getUncounted(ctx, g, since, key, a)
+	_, err := g.getUncounted(ctx, since, key, a)
 	return err
 }
 
-func (i innerGroup) CountFailure(key string, err error) { countFailure(i.group, key, err) }
+func (i innerGroup) CountFailure(key string, err error) { i.group.countFailure(key, err) }
 
 func (i innerGroup) ReadMany(ctx context.Context, since time.Time, keys []string, each func(int, *keystate.Outcome)) {
 	call := manyCall{since: since, uncounted: i.group.options.CountsOwnGets}

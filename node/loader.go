@@ -183,7 +183,7 @@ func (load manyLoader) loadOne(ctx context.Context, key string) (Value, error) {
 
 // newOrigin returns the Origin of a group, and connects it to package delegate, which has other
 // members run its loads while the origin fails on this member.
-func newOrigin(g *Group, cfg origin.Config) *origin.Origin {
+func (g *Group) newOrigin(cfg origin.Config) *origin.Origin {
 	cfg.Subject = g.options.Subject
 	cfg.Expected = slices.DeleteFunc(slices.Clone(g.cfg.Errors), func(err error) bool { return errors.Is(err, g.options.Denial) })
 	if g.options.Local || g.options.LoadsHere {

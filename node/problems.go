@@ -143,20 +143,20 @@ func sortProblems(problems []Problem) {
 const problemEntriesHidden ProblemKind = "entries-hidden"
 
 // clusterProblems returns the problems of this member's place in the cluster.
-func clusterProblems(n *Node, s *Stats) (problems []Problem) {
-	problems = joinProblems(n)
+func (n *Node) clusterProblems(s *Stats) (problems []Problem) {
+	problems = n.joinProblems()
 	if s.NoQuorum {
 		problems = append(problems, quorumProblem(s, n.cfg.nameOf("Config.MinMembers")))
 	}
 	if hidden, ok := n.tenure.Hidden(); ok {
 		problems = append(problems, hiddenProblem(hidden))
 	}
-	return append(problems, rejectionProblems(n)...)
+	return append(problems, n.rejectionProblems()...)
 }
 
 // rejectionProblems returns the only trace that a member with a wrong secret leaves in the cluster
 // that it tries to join.
-func rejectionProblems(n *Node) (problems []Problem) {
+func (n *Node) rejectionProblems() (problems []Problem) {
 	if n.cluster == nil {
 		return nil
 	}
@@ -173,7 +173,7 @@ func rejectionProblems(n *Node) (problems []Problem) {
 
 // isolationProblem returns why this member is not on the ring of its cluster. There is at most one
 // such problem: a lost address also makes a member unreachable, but has another remedy.
-func isolationProblem(n *Node) (Problem, bool) {
+func (n *Node) isolationProblem() (Problem, bool) {
 	select {
 	case <-n.addressLost:
 		return Problem{
@@ -266,9 +266,9 @@ func (s *invalidSeeds) list() []Problem {
 }
 
 // joinProblems returns the problems that keep a member out of its cluster, or may do so.
-func joinProblems(n *Node) []Problem {
+func (n *Node) joinProblems() []Problem {
 	problems := n.invalidSeeds.list()
-	p, isolated := isolationProblem(n)
+	p, isolated := n.isolationProblem()
 	switch cutOff := n.contact.err(n.peers.View()); {
 	case cutOff != nil && isolated:
 		p.Critical = true
@@ -417,10 +417,10 @@ const (
 func groupProblems(groups []*Group) []Problem {
 	problems := originProblems(groups)
 	for _, g := range groups {
-		if p, ok := snapshotProblem(g); ok {
+		if p, ok := g.snapshotProblem(); ok {
 			problems = append(problems, p)
 		}
-		if p, ok := invalidationProblem(g); ok {
+		if p, ok := g.invalidationProblem(); ok {
 			problems = append(problems, p)
 		}
 	}
@@ -436,7 +436,7 @@ func originProblems(groups []*Group) (problems []Problem) {
 			continue
 		}
 		failures := g.loads.Origin.Failures()
-		p, ok := originProblem(g, failures)
+		p, ok := g.originProblem(failures)
 		if !ok {
 			continue
 		}
@@ -449,7 +449,7 @@ func originProblems(groups []*Group) (problems []Problem) {
 	return problems
 }
 
-func originProblem(g *Group, f origin.Failures) (_ Problem, ok bool) {
+func (g *Group) originProblem(f origin.Failures) (_ Problem, ok bool) {
 	p := Problem{Kind: ProblemOriginFailing, Subject: g.name}
 	switch {
 	case !f.IsDown && g.loads.Origin.IsBroken():
@@ -465,7 +465,7 @@ func originProblem(g *Group, f origin.Failures) (_ Problem, ok bool) {
 	return p, true
 }
 
-func snapshotProblem(g *Group) (_ Problem, ok bool) {
+func (g *Group) snapshotProblem() (_ Problem, ok bool) {
 	if g.options.Local {
 		return Problem{}, false
 	}
@@ -489,7 +489,7 @@ func snapshotProblem(g *Group) (_ Problem, ok bool) {
 	return p, true
 }
 
-func invalidationProblem(g *Group) (_ Problem, ok bool) {
+func (g *Group) invalidationProblem() (_ Problem, ok bool) {
 	p := Problem{Kind: ProblemInvalidationsFailing, Subject: g.name}
 	pending, _ := g.retries.Stats()
 	switch {

@@ -34,12 +34,12 @@ func (g *Group) Purge(ctx context.Context) error { return g.RemovePrefix(ctx, ""
 // Each call is logged at level Info, subject to a rate limit.
 func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
 	ctx = cmp.Or(ctx, context.Background())
-	err := removePrefix(context.WithValue(ctx, nestedPurge{}, true), g, prefix)
+	err := g.removePrefix(context.WithValue(ctx, nestedPurge{}, true), prefix)
 	g.node.purgeLog.logCall(ctx, g, prefix, err)
 	return err
 }
 
-func removePrefix(ctx context.Context, g *Group, prefix string) error {
+func (g *Group) removePrefix(ctx context.Context, prefix string) error {
 	if g.options.Local {
 		return g.removeLocal(ctx, []string{prefix}, true)
 	}
@@ -158,7 +158,7 @@ func (l *purgeLog) logCall(ctx context.Context, g *Group, prefix string, err err
 // servePropagation applies another member's write, and logs it if it is a purge. Only the
 // initiator's request counts, which has a Hold. Forwarded ones may overtake it, and may even reach
 // the initiator before that has applied its own purge.
-func servePropagation(ctx context.Context, g *Group, w message.Propagation) transport.Response {
+func (g *Group) servePropagation(ctx context.Context, w message.Propagation) transport.Response {
 	if w.Action == message.Purge && w.Hold != 0 {
 		purges := &g.node.purgeLog
 		purges.line(&purges.others, g.name).Msg("purging the group at the request of another member")

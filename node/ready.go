@@ -56,7 +56,7 @@ func (n *Node) checkReady() error {
 
 // checkJoined returns an error unless the member is part of its cluster, or is the first.
 func (n *Node) checkJoined() error {
-	p, _ := isolationProblem(n)
+	p, _ := n.isolationProblem()
 	if p.Kind == ProblemAddressLost {
 		return unready{p.Kind, errors.New(p.Message + "; " + p.Remedy)}
 	}

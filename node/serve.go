@@ -99,9 +99,9 @@ func (h *handler) serveGroup(ctx context.Context, g *Group, kind message.Kind, r
 	case message.KindPeek:
 		return peerPeek{g, message.ReadPeek(r)}.serve(ctx, r.Key)
 	case message.KindPeekMany:
-		return peekEach(ctx, g, r.Keys, peerPeek{g, message.ReadPeek(r)}.serve)
+		return g.peekEach(ctx, r.Keys, peerPeek{g, message.ReadPeek(r)}.serve)
 	case message.KindHasValue:
-		return serveHasValue(g, r.Key)
+		return g.serveHasValue(r.Key)
 	case message.KindWhichHeld:
 		return message.WhichHeldReply(r.Keys, g.holds)
 
@@ -114,7 +114,7 @@ func (h *handler) serveGroup(ctx context.Context, g *Group, kind message.Kind, r
 		reply := message.WriteReply{Clock: h.order.Clock()}
 		return reply.Encode()
 	case message.KindPropagation:
-		return servePropagation(ctx, g, message.ReadPropagation(r))
+		return g.servePropagation(ctx, message.ReadPropagation(r))
 	case message.KindHold:
 		return g.propagation.ServeHold(message.ReadHold(r)).Encode()
 
@@ -128,7 +128,7 @@ func (h *handler) serveGroup(ctx context.Context, g *Group, kind message.Kind, r
 	case message.KindOldWrite:
 		return g.broadcast.ServeUnordered(ctx, message.ReadOldWrite(r)).Encode()
 	case message.KindOldUpdate:
-		m, invalid := readUpdate(g, r)
+		m, invalid := g.readUpdate(r)
 		if invalid != nil {
 			return *invalid
 		}

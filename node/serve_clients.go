@@ -156,7 +156,7 @@ func (r clientRequest) serve(ctx context.Context) transport.Response {
 	case g.cfg.Gateway != nil && !r.CachedOnly && !removesMany(r.Request):
 		return r.passToGateway(ctx)
 	case r.Op == transport.GetMany && r.CachedOnly:
-		return peekEach(ctx, g, r.Keys, r.peek)
+		return g.peekEach(ctx, r.Keys, r.peek)
 	case r.Op == transport.GetMany:
 		return r.getMany(ctx)
 	case r.Op == transport.Order:
@@ -164,7 +164,7 @@ func (r clientRequest) serve(ctx context.Context) transport.Response {
 	}
 	if err := g.checkKey(r.Key); err != nil {
 		if r.isGet() {
-			countFailure(g, r.Key, err)
+			g.countFailure(r.Key, err)
 		}
 		return responseTo(err, false)
 	}
@@ -211,7 +211,7 @@ func (r clientRequest) serveCached(resp *transport.Response) bool {
 
 // peek answers from the store alone, and never with a stale value.
 func (r clientRequest) peek(ctx context.Context, key string) transport.Response {
-	awaitHidden(ctx, r.group, key)
+	r.group.awaitHidden(ctx, key)
 	a, ok := r.group.store.Fresh(key)
 	if !ok || a.Absent {
 		return message.NotHeld()
@@ -244,8 +244,8 @@ func (r clientRequest) getHere(ctx context.Context) (a keystate.Answer, err erro
 	}
 	started := time.Now()
 	a, err = g.loads.One(ctx, started, g.space.Hash(key), key, load.Plan{Kind: lru.Owned})
-	err = unknownError(g, err)
-	countMiss(g, a.From, key, time.Since(started), err)
+	err = g.unknownError(err)
+	g.countMiss(a.From, key, time.Since(started), err)
 	return a, err
 }
 
@@ -299,7 +299,7 @@ func (r clientRequest) update(ctx context.Context) transport.Response {
 		result := r.resultOf(item, err)
 		return result.Encode()
 	}
-	m, invalid := readUpdate(g, r.Request)
+	m, invalid := g.readUpdate(r.Request)
 	if invalid != nil {
 		return *invalid
 	}
@@ -314,7 +314,7 @@ func (r clientRequest) update(ctx context.Context) transport.Response {
 
 // readUpdate returns the update in a request of a client or of an earlier release, with the group's
 // TTL. If the update is invalid, it returns the reply instead.
-func readUpdate(g *Group, r *transport.Request) (m message.Update, invalid *transport.Response) {
+func (g *Group) readUpdate(r *transport.Request) (m message.Update, invalid *transport.Response) {
 	m = message.ReadUpdate(r)
 	switch {
 	case !m.Op.IsUpdate():
@@ -409,8 +409,8 @@ func (r clientRequest) fetchPart(ctx context.Context) (transport.Response, bool)
 			g.wholeUntil.Store(now.Add(wholeFor).UnixNano())
 		}
 	}
-	out.Err = checkMiss(ctx, g, now, r.Key, &out.Answer, out.Err)
-	countMiss(g, out.From, r.Key, time.Since(now), out.Err)
+	out.Err = g.checkMiss(ctx, now, r.Key, &out.Answer, out.Err)
+	g.countMiss(out.From, r.Key, time.Since(now), out.Err)
 	resp := r.response(out.Answer, out.Err)
 	if resp.Code == transport.OK {
 		resp.Whole = whole

@@ -229,7 +229,7 @@ func (p *peerGet) replyWith(hash uint64, key string, rate float64, a *keystate.A
 	case err == context.DeadlineExceeded: //nolint:errorlint // the request's own, and not a Loader's
 		reply = p.decline(errOwnerLate)
 	case err != nil:
-		reply = p.decline(unknownError(g, err))
+		reply = p.decline(g.unknownError(err))
 	case a.Absent && g.cfg.Load == nil:
 		reply.Status = message.StatusNoOrigin
 	case a.Absent:
@@ -277,7 +277,7 @@ func (p peerPeek) serveCached(key string, maxReply int, resp *transport.Response
 }
 
 func (p peerPeek) serve(ctx context.Context, key string) transport.Response {
-	awaitHidden(ctx, p.group, key)
+	p.group.awaitHidden(ctx, key)
 	wasWithheld := p.isWithheld(key) // the entry may become visible just after the lookup
 	var v visibility.Verdict
 	p.group.store.PeekChecked(key, &v)
@@ -329,7 +329,7 @@ func (p peerPeek) isProvisional(key string, a *keystate.Answer) bool {
 // peekPatience returns how long a peek waits for a hidden entry. If a reply took much longer, the
 // peer would consider this member paused. With an origin, the peer gives up after 250 ms, and may
 // have others to ask.
-func peekPatience(g *Group) time.Duration {
+func (g *Group) peekPatience() time.Duration {
 	if g.cfg.Load != nil {
 		return 100 * time.Millisecond
 	}
@@ -338,15 +338,15 @@ func peekPatience(g *Group) time.Duration {
 
 // awaitHidden waits a moment for a hidden entry, because nobody else may have the key. A member
 // that has run alone hides all its entries for a few round trips when another one joins.
-func awaitHidden(ctx context.Context, g *Group, key string) {
-	g.store.AwaitJournals(ctx, key, peekPatience(g))
+func (g *Group) awaitHidden(ctx context.Context, key string) {
+	g.store.AwaitJournals(ctx, key, g.peekPatience())
 }
 
 // peekEach answers a peek of many keys, which share one peekPatience.
-func peekEach(
-	ctx context.Context, g *Group, keys []string, peek func(context.Context, string) transport.Response,
+func (g *Group) peekEach(
+	ctx context.Context, keys []string, peek func(context.Context, string) transport.Response,
 ) transport.Response {
-	ctx, cancel := context.WithTimeout(ctx, peekPatience(g))
+	ctx, cancel := context.WithTimeout(ctx, g.peekPatience())
 	defer cancel()
 	items := make([]transport.Response, len(keys))
 	for i, key := range keys {
@@ -360,7 +360,7 @@ func peekEach(
 }
 
 // serveHasValue answers message.HasValue. Copies do not count, because their owner revokes them.
-func serveHasValue(g *Group, key string) transport.Response {
+func (g *Group) serveHasValue(key string) transport.Response {
 	if e, ok := g.store.Peek(key); ok && !e.Absent && !nearcache.IsCopy(&e) {
 		return transport.Response{}
 	}

@@ -48,7 +48,7 @@ func (p *peerGet) serveMany(ctx context.Context, keys []string) transport.Respon
 // are omitted, and the member asks for them again.
 func (m *peerGetMany) load(ctx context.Context, missing []int) {
 	g, began := m.group, time.Now()
-	ctx, cancel := beforeDeadline(ctx, g, m.keys)
+	ctx, cancel := g.beforeDeadline(ctx, m.keys)
 	defer cancel()
 	timeOfRequest := 2 * g.loadTimeout()
 	isLate := func() bool { return ctx.Err() != nil || time.Since(began) > timeOfRequest/3 }
@@ -111,7 +111,7 @@ func (m *peerGetMany) omitInterrupted(ctx context.Context) {
 // beforeDeadline returns a context that ends with the cause errOmitted after nine tenths of the
 // time of ctx, if the store has some of keys by then. So their values reach the caller of a GetMany
 // before its deadline, even if other keys are slow.
-func beforeDeadline(ctx context.Context, g *Group, keys []string) (_ context.Context, cancel func()) {
+func (g *Group) beforeDeadline(ctx context.Context, keys []string) (_ context.Context, cancel func()) {
 	end, limited := ctx.Deadline()
 	if !limited {
 		return ctx, func() {}

@@ -93,7 +93,7 @@ func (n *Node) Stats() Stats {
 		Broadcasts: v.Broadcasts(), BroadcastsFor: slices.Clone(v.Old),
 		NoQuorum: n.state.LacksQuorum(), MinMembers: n.tenure.Quorum.Size(),
 		GossipRefused: n.gossipRefused(), HandOver: HandOver(n.handoff.Progress()),
-		Encryption: encryptionStats(n),
+		Encryption: n.encryptionStats(),
 	}
 	for _, waits := range n.slow.Recent() {
 		s.SlowWrites = append(s.SlowWrites, SlowWrites(waits))
@@ -103,7 +103,7 @@ func (n *Node) Stats() Stats {
 		s.Groups = append(s.Groups, g.Stats())
 	}
 	s.Certificates = certificateStats(n.expiries)
-	s.Problems = append(clusterProblems(n, &s), tlsFileProblems(n.certs.Rejected())...)
+	s.Problems = append(n.clusterProblems(&s), tlsFileProblems(n.certs.Rejected())...)
 	s.Problems = append(s.Problems, n.drainProblems()...)
 	s.Incomplete = n.incomplete(v, &s)
 	s.CutLinks = n.cutLinks() // after Incomplete, so that a cut that is confirmed now is in either
@@ -301,7 +301,7 @@ type UnencryptedLink struct {
 	Refused bool
 }
 
-func encryptionStats(n *Node) EncryptionStats {
+func (n *Node) encryptionStats() EncryptionStats {
 	s := EncryptionStats{Setting: n.cfg.Encryption}
 	switch {
 	case n.cfg.TLS != nil:

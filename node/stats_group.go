@@ -124,7 +124,7 @@ func (g *Group) Stats() GroupStats {
 		Hot:               Holding(held.Hot),
 		Evictions:         held.Evictions,
 		MaxBytes:          g.store.MaxBytes(),
-		Times:             shownTimes(g),
+		Times:             g.shownTimes(),
 		GetSeconds:        make(map[Source]Histogram, len(sources)),
 		OriginLoadSeconds: histogramOf(&gets.LoadSeconds),
 		WriteErrors:       c.WriteErrors.Load(),
@@ -161,7 +161,7 @@ func (g *Group) Stats() GroupStats {
 }
 
 // shownTimes returns the present times of a group, as its users have set them.
-func shownTimes(g *Group) Times {
+func (g *Group) shownTimes() Times {
 	t := Times(*g.expiry.Times())
 	if g.cfg.Gateway != nil {
 		t.TTL = g.cfg.Gateway.TTL()

@@ -68,7 +68,7 @@ func NewTypedGroup[T any](n *Node, name string, cfg GroupConfig, codec Codec[T],
 func (t Typed[T]) Get(ctx context.Context, key string) (T, error) {
 	var a keystate.Answer
 	var decoded T
-	missedAt, err := getUncounted(ctx, t.Group, time.Time{}, key, &a)
+	missedAt, err := t.Group.getUncounted(ctx, time.Time{}, key, &a)
 	if err == nil {
 		decoded, err = t.decode(key, valueOf(&a))
 		if err != nil && t.Group.cfg.Load != nil {
@@ -76,7 +76,7 @@ func (t Typed[T]) Get(ctx context.Context, key string) (T, error) {
 			return values[0], errs[0]
 		}
 	}
-	countGet(t.Group, a.From, key, missedAt, err)
+	t.Group.countGet(a.From, key, missedAt, err)
 	return decoded, err
 }
 
@@ -125,7 +125,7 @@ func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, err
 		if r.From == keystate.FromLocal || r.From == keystate.FromCopy {
 			missedAt = time.Time{}
 		}
-		countGet(g, r.From, key, missedAt, err)
+		g.countGet(r.From, key, missedAt, err)
 		all.add(key, decoded, err)
 	})
 	if len(bad) > 0 {
@@ -255,7 +255,7 @@ func (g *Group) getDecodable(ctx context.Context, keys []string, decode func(i i
 	}
 	took := time.Since(call.since)
 	for i, key := range keys {
-		countMiss(g, d.sources[i], key, took, d.errs[i])
+		g.countMiss(d.sources[i], key, took, d.errs[i])
 	}
 	return d.errs
 }
