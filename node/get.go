@@ -280,7 +280,10 @@ func restoreMayHelp(err error) bool {
 // checkMiss returns the error for the callers of a Get that has begun at since, and whose load or
 // fetch has ended with a and err.
 func (g *Group) checkMiss(ctx context.Context, since time.Time, key string, a *keystate.Answer, err error) error {
-	if err == nil && a.Absent && g.cfg.Load == nil {
+	if g.cfg.Load != nil { // the origin knows whether the key exists
+		return err
+	}
+	if err == nil && a.Absent {
 		err = g.loads.CheckMiss(cmp.Or(ctx, context.Background()), since, key, a)
 	}
 	return g.unknownError(err)

@@ -30,8 +30,7 @@ func newPeerGet(g *Group, r *transport.Request) *peerGet { return &peerGet{g, me
 // serveCached answers for one key without a wait, and reports whether it could.
 func (p *peerGet) serveCached(key string, maxReply int, resp *transport.Response) bool {
 	g := p.group
-	p.evictOutdated(key)
-	if p.NewerThan > 0 {
+	if p.NewerThan > 0 && p.evictOutdated(key) == 0 { // only a reload can answer
 		return false
 	}
 	var v visibility.Verdict
@@ -125,11 +124,11 @@ func (p *peerGet) ttlOf(a *keystate.Answer) time.Duration {
 	return ttl
 }
 
-// answerMissing answers for a key that is certainly missing, and reports whether it could. It
-// cannot while this member knows no other member: see answer.
+// answerMissing answers for a key that is certainly missing from a group without an origin, and
+// reports whether it could. It cannot while this member knows no other member: see answer.
 func (p *peerGet) answerMissing(hash uint64, key string, reply *message.GetReply) bool {
 	g := p.group
-	if len(key) > g.cfg.MaxKeyBytes || len(g.members.View().Others) == 0 {
+	if g.cfg.Load != nil || len(key) > g.cfg.MaxKeyBytes || len(g.members.View().Others) == 0 {
 		return false
 	}
 	a, ok := g.loads.Missing(hash, key)
@@ -148,7 +147,9 @@ func (p *peerGet) serve(ctx context.Context, key string) (resp transport.Respons
 
 // contextForLoads returns a context with the sender's options for the loads of some keys.
 func (p *peerGet) contextForLoads(ctx context.Context, keys ...string) context.Context {
-	ctx = p.takeOutdated(ctx, keys)
+	if p.NewerThan > 0 {
+		ctx = p.takeOutdated(ctx, keys)
+	}
 	if p.Nested {
 		ctx = keystate.Nested(ctx)
 	}

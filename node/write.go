@@ -163,15 +163,13 @@ func (g *Group) writeAfterPending(ctx context.Context, key string, c *message.Ch
 	return g.order.Write(ctx, key, c, now, until.Sub(now))
 }
 
-// checkWritable returns a *message.UnreachableError if no write can succeed now.
-func (n *Node) checkWritable() error { return cmp.Or(n.checkQuorum(), n.checkContact()) }
-
-// checkQuorum returns a *message.UnreachableError if calls must fail for lack of a quorum.
-func (n *Node) checkQuorum() error {
+// checkWritable returns a *message.UnreachableError if no write can succeed now, because this
+// member has lost its quorum, or its requests reach no other member.
+func (n *Node) checkWritable() error {
 	if n.state.LacksQuorum() {
 		return n.tenure.Quorum.Err()
 	}
-	return nil
+	return n.checkContact()
 }
 
 // endWrite is the last step of each write of a key.
@@ -279,8 +277,8 @@ func (o *owners) TryBegin(hash uint64) (r tenure.Running, ok bool) {
 	return r, ok
 }
 
-// CheckQuorum implements order.Cluster.
-func (o *owners) CheckQuorum() error { return o.node.checkWritable() }
+// CheckWritable implements order.Cluster.
+func (o *owners) CheckWritable() error { return o.node.checkWritable() }
 
 // IsStatic implements order.Cluster.
 func (o *owners) IsStatic() bool { return o.node.peers.View().Static }

@@ -171,7 +171,9 @@ func (g *Group) Missing(hash uint64, key string) (keystate.Answer, bool) {
 func (g *Group) Find(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
-	g.awaitSnapshot(ctx, key, waits)
+	if g.Snapshot.IsRestoring() {
+		g.awaitSnapshot(ctx, key, waits)
+	}
 	if !g.HasOrigin {
 		_ = g.Tenure.Quorum.AwaitServing(ctx) // Unsure reports that there is no quorum
 	}
@@ -197,7 +199,10 @@ func (g *Group) Find(
 // and otherwise keeps it from doing so. With a quorum, only their acting owner may. Call it before
 // the origin or a peer is asked.
 func (g *Group) checkCaching(ctx context.Context, hash uint64) bool {
-	if g.GroupTenure.MayCache(g.Members.View(), hash) {
+	if !g.Tenure.Quorum.IsRequired() {
+		return true
+	}
+	if v := g.Members.View(); v.Owns(hash) && g.GroupTenure.MayLend(v.Serial, hash) {
 		return true
 	}
 	keystate.RunOf(ctx).MarkUnsafe(hash)
@@ -206,7 +211,7 @@ func (g *Group) checkCaching(ctx context.Context, hash uint64) bool {
 
 // awaitSnapshot waits while a key may be about to be restored.
 func (g *Group) awaitSnapshot(ctx context.Context, key string, waits *slow.Watch) {
-	if waits != nil && g.Snapshot.IsRestoring() {
+	if waits != nil {
 		for _, name := range g.Snapshot.Status().WaitingFor {
 			defer waits.Waited(name, slow.Snapshot, waits.Now())
 		}

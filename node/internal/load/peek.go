@@ -283,6 +283,9 @@ func (g *Group) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
 	for _, p := range v.Leaving() {
 		names = append(slices.Clip(names), p.Name)
 	}
+	if len(names) == 0 {
+		return nil
+	}
 	// If another member owns the keys, it is asked separately: it may be waiting for a write that
 	// this member is ordering.
 	return peers.Without(v.FindAll(names), []*peers.Peer{v.Owner(hash)})

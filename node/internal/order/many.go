@@ -68,7 +68,7 @@ func (m *manyWrites) spawn(f func()) {
 // another member, whose clock is already known.
 func (g *Group) batchFor(batches map[string]*batch, hash uint64) *batch {
 	owner, err := g.cfg.Cluster.Owner(hash)
-	if err != nil || owner.isSelf() || owner.LeftOut || g.cfg.Cluster.CheckQuorum() != nil {
+	if err != nil || owner.isSelf() || owner.LeftOut || g.cfg.Cluster.CheckWritable() != nil {
 		return nil
 	}
 	b := batches[owner.Name]

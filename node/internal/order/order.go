@@ -86,8 +86,8 @@ type Cluster interface {
 	// TryBegin is Begin for a caller that does not wait. It returns false if Begin might.
 	TryBegin(hash uint64) (tenure.Running, bool)
 
-	// CheckQuorum fails with a *message.UnreachableError if this member must not begin a write.
-	CheckQuorum() error
+	// CheckWritable fails with a *message.UnreachableError if this member must not begin a write.
+	CheckWritable() error
 
 	// IsStatic reports whether the member list is static. Then a dead member is never replaced, and
 	// the members' lists may differ permanently.

@@ -211,7 +211,7 @@ func (m *member) write(ctx context.Context, key string, c *message.Change) (mess
 
 func (m *member) IsStatic() bool { return m.static }
 
-func (m *member) CheckQuorum() error { return nil }
+func (m *member) CheckWritable() error { return nil }
 
 func (m *member) tellOthers(_ context.Context, applied message.Propagation) (uint64, error) {
 	var tell func(message.Propagation) uint64

@@ -102,7 +102,7 @@ func (w *write) retry(ctx context.Context, owner Member, result message.Result) 
 // attempt sends the write to the key's present owner, under a new ID.
 func (w *write) attempt(ctx context.Context) (Member, message.Result) {
 	g := w.group
-	if err := g.cfg.Cluster.CheckQuorum(); err != nil {
+	if err := g.cfg.Cluster.CheckWritable(); err != nil {
 		return Member{}, message.Result{Err: err}
 	}
 	owner, err := g.cfg.Cluster.Owner(w.hash)

@@ -89,11 +89,20 @@ type health struct {
 
 // Doubts reports whether loads should be delegated.
 func (o *Origin) Doubts() bool {
+	if o.cfg.Delegate == nil {
+		return false
+	}
 	h := &o.health
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	switch {
+	case h.isBroken:
+		return true
+	case len(h.streak)+h.calls.Len() < minStreak: // too few, even if all running calls have stalled
+		return false
+	}
 	limit := h.streakLimitLocked()
-	return h.isBroken || h.countFailingLocked(limit) >= limit
+	return h.countFailingLocked(limit) >= limit
 }
 
 // State returns what this member knows of its own access to the origin.
@@ -176,7 +185,6 @@ func (h *health) note(ctx context.Context, c *Call, err error) {
 	silence := h.slots.silence(c)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	hasStalled := silence >= h.stallTimeLocked()
 	isCancelled := errors.Is(ctx.Err(), context.Canceled)
 	isUnchanged := c.previous != nil && errors.Is(err, ErrUnchanged)
 	switch {
@@ -189,7 +197,7 @@ func (h *health) note(ctx context.Context, c *Call, err error) {
 		if c.role == probing { // otherwise the Loader may have refused the key by itself
 			h.endStreakLocked(c)
 		}
-	case isCancelled && !hasStalled, h.cfg.isExpected(err):
+	case isCancelled && silence < h.stallTimeLocked(), h.cfg.isExpected(err):
 	case c.role == probing:
 		h.noteFailedProbeLocked(c, err)
 	case len(h.streak) < maxStreak:

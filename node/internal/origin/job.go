@@ -57,9 +57,6 @@ func (o *Origin) runJob(ctx context.Context, c *Call, job Job) Output {
 	return out
 }
 
-// mayDelegate reports whether a call should be offered to other members.
-func (o *Origin) mayDelegate() bool { return o.cfg.Delegate != nil && o.Doubts() }
-
 // delegate has another member run a Job. It returns no results if none has.
 func (o *Origin) delegate(ctx context.Context, job Job) ([]Result, settings) {
 	began := o.cfg.KeyState.Now() // the other member calls its Loader later

@@ -172,7 +172,7 @@ func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (keys
 // loadOne calls the Loader for a key, on this member or on another one.
 func (o *Origin) loadOne(ctx context.Context, key string, previous *Previous) (Result, settings) {
 	keys := []string{key}
-	if o.mayDelegate() {
+	if o.Doubts() {
 		if results, set := o.delegate(ctx, Job{Keys: keys, Previous: previous}); results != nil {
 			return results[0], set
 		}
@@ -190,7 +190,7 @@ func (o *Origin) callOne(ctx context.Context, c *Call) (r Result, set settings) 
 
 // loadMany is loadOne for many keys.
 func (o *Origin) loadMany(ctx context.Context, keys []string) ([]Result, settings) {
-	if o.mayDelegate() {
+	if o.Doubts() {
 		if results, set := o.delegate(ctx, Job{Keys: keys, Many: true}); results != nil {
 			return results, set
 		}

@@ -197,12 +197,6 @@ func (g *Group) MayLend(serial, hash uint64) bool {
 	return n.state.roster.View.Serial == serial && g.round != 0 && n.state.mayOrder(g.round, hash)
 }
 
-// MayCache reports whether all writes of the keys with hash reach this member in a view, as far as
-// a quorum requires it: the member acts as their owner.
-func (g *Group) MayCache(v *peers.View, hash uint64) bool {
-	return !g.node.Quorum.IsRequired() || (v.Owns(hash) && g.MayLend(v.Serial, hash))
-}
-
 // IsSettled reports whether the member has taken over all its keys in the View with a serial.
 func (g *Group) IsSettled(serial uint64) bool {
 	return g.opened.Load() && g.node.settled.Load() == serial
