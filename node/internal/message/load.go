@@ -7,7 +7,10 @@ import (
 	"math"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/p2pcache/p2pcache/internal/protofield"
+	"github.com/p2pcache/p2pcache/node/internal/message/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -53,32 +56,6 @@ type LoadItem struct {
 	Unsure       bool   // see origin.Result
 }
 
-// The payloads are protobuf messages with these fields.
-const (
-	loadFrom       = 1<<3 | protofield.Delimited
-	loadGroup      = 2<<3 | protofield.Delimited
-	loadKey        = 3<<3 | protofield.Delimited // repeated
-	loadMany       = 4<<3 | protofield.Varint
-	loadPrevious   = 5<<3 | protofield.Delimited // present even if it is empty
-	loadHint       = 6<<3 | protofield.Varint
-	loadExpected   = 7<<3 | protofield.Varint
-	loadBackground = 8<<3 | protofield.Varint
-	loadBroken     = 9<<3 | protofield.Varint
-
-	replyState   = 1<<3 | protofield.Varint
-	replyBusy    = 2<<3 | protofield.Varint
-	replyItem    = 3<<3 | protofield.Delimited // repeated
-	replyMark    = 4<<3 | protofield.Fixed64
-	replyPrivate = 5<<3 | protofield.Varint
-
-	itemTTL    = 1<<3 | protofield.Varint // int64, in nanoseconds
-	itemFailed = 2<<3 | protofield.Varint
-	itemText   = 3<<3 | protofield.Delimited
-	itemCauses = 4<<3 | protofield.Delimited
-	itemUnsure = 5<<3 | protofield.Varint
-	itemData   = 6<<3 | protofield.Delimited
-)
-
 var errLoadKeys = errors.New("invalid load request from another member: wrong number of keys")
 
 // Send returns the reply of a peer. It may fail with ErrOldRelease.
@@ -104,142 +81,90 @@ func (m *Load) Send(ctx context.Context, to *peers.Peer, trace string) (LoadRepl
 
 // Encode returns the payload of the request.
 func (m *Load) Encode() []byte {
-	b := protofield.AppendBytes(nil, loadFrom, m.From)
-	b = protofield.AppendBytes(b, loadGroup, m.Group)
+	wire := &pb.Load{
+		From: []byte(m.From), Group: []byte(m.Group), Many: m.Many, Previous: m.Previous, Hint: uint64(m.Hint),
+		Expected: uint64(m.Expected), Background: m.IsBackground, Broken: m.IsBroken,
+	}
 	for _, key := range m.Keys {
-		b = append(protofield.AppendVarint(b, loadKey, uint64(len(key))), key...)
+		wire.Keys = append(wire.Keys, []byte(key))
 	}
-	b = protofield.AppendBool(b, loadMany, m.Many)
-	if m.Previous != nil {
-		b = append(protofield.AppendVarint(b, loadPrevious, uint64(len(m.Previous))), m.Previous...)
-	}
-	b = protofield.AppendNumber(b, loadHint, uint64(m.Hint))
-	b = protofield.AppendNumber(b, loadExpected, uint64(m.Expected))
-	b = protofield.AppendBool(b, loadBackground, m.IsBackground)
-	return protofield.AppendBool(b, loadBroken, m.IsBroken)
+	return appendPayload(nil, wire)
 }
 
 // ParseLoad parses the Payload of a request of KindLoad.
 func ParseLoad(payload []byte) (Load, error) {
-	var m Load
-	if err := eachField(payload, m.set); err != nil {
+	var wire pb.Load
+	if err := parsePayload(payload, &wire); err != nil {
 		return Load{}, err
 	}
-	if len(m.Keys) == 0 || (len(m.Keys) > 1 && !m.Many) {
+	if len(wire.Keys) == 0 || (len(wire.Keys) > 1 && !wire.Many) {
 		return Load{}, errLoadKeys
+	}
+	m := Load{
+		From: string(wire.From), Group: string(wire.Group), Many: wire.Many, Previous: wire.Previous, Hint: toByte(wire.Hint),
+		Expected: toByte(wire.Expected), IsBackground: wire.Background, IsBroken: wire.Broken,
+	}
+	for _, key := range wire.Keys {
+		m.Keys = append(m.Keys, string(key))
 	}
 	return m, nil
 }
 
-func (m *Load) set(f *protofield.Field) error {
-	switch f.Tag {
-	case loadFrom:
-		m.From = string(f.Bytes)
-	case loadGroup:
-		m.Group = string(f.Bytes)
-	case loadKey:
-		if len(m.Keys) == MaxLoadKeys {
-			return errLoadKeys
-		}
-		m.Keys = append(m.Keys, string(f.Bytes))
-	case loadMany:
-		m.Many = f.Number != 0
-	case loadPrevious:
-		m.Previous = append([]byte{}, f.Bytes...) // a Loader may outlast the request
-	case loadHint:
-		m.Hint = uint8(min(f.Number, math.MaxUint8))
-	case loadExpected:
-		m.Expected = uint8(min(f.Number, math.MaxUint8))
-	case loadBackground:
-		m.IsBackground = f.Number != 0
-	case loadBroken:
-		m.IsBroken = f.Number != 0
-	}
-	return nil
-}
-
-// Encode returns the reply as it is sent.
+// Encode returns the reply as it is sent. The items come last, as in all releases. A parser takes
+// two concatenated messages for one.
 func (m LoadReply) Encode() transport.Response {
-	b := protofield.AppendNumber(nil, replyState, uint64(m.State))
-	b = protofield.AppendBool(b, replyBusy, m.IsBusy)
-	b = protofield.AppendFixed(b, replyMark, m.Mark)
-	b = protofield.AppendBool(b, replyPrivate, m.Private)
-	var head []byte
-	for i := range m.Items {
-		item := &m.Items[i]
-		head = item.appendHead(head[:0])
-		b = protofield.AppendVarint(b, replyItem, uint64(len(head)+len(item.Data)))
-		b = append(append(b, head...), item.Data...)
+	head := appendPayload(nil, &pb.LoadReply{State: uint64(m.State), Busy: m.IsBusy, Mark: m.Mark, Private: m.Private})
+	var tail pb.LoadReply
+	for _, item := range m.Items {
+		text := item.Text[:min(len(item.Text), maxErrorBytes)]
+		tail.Items = append(tail.Items, &pb.LoadItem{
+			Data: item.Data, TtlNs: int64(item.TTL),
+			Failed: item.Failed, Text: []byte(text), Causes: []byte(item.Causes), Unsure: item.Unsure,
+		})
 	}
-	return transport.Response{Value: b}
+	return transport.Response{Value: appendPayload(head, &tail)}
 }
 
-// appendHead appends everything before the data, which come last.
-func (item *LoadItem) appendHead(b []byte) []byte {
-	b = protofield.AppendNumber(b, itemTTL, uint64(item.TTL))
-	b = protofield.AppendBool(b, itemFailed, item.Failed)
-	b = protofield.AppendBytes(b, itemText, item.Text[:min(len(item.Text), maxErrorBytes)])
-	b = protofield.AppendBytes(b, itemCauses, item.Causes)
-	b = protofield.AppendBool(b, itemUnsure, item.Unsure)
-	return protofield.AppendBytesHead(b, itemData, len(item.Data))
-}
-
-// ParseLoadReply parses the value of a reply. The data of the items are parts of it.
+// ParseLoadReply parses the value of a reply.
 func ParseLoadReply(value []byte) (LoadReply, error) {
-	var m LoadReply
-	err := eachField(value, m.set)
-	return m, err
-}
-
-func (m *LoadReply) set(f *protofield.Field) error {
-	switch f.Tag {
-	case replyState:
-		m.State = uint8(min(f.Number, math.MaxUint8))
-	case replyBusy:
-		m.IsBusy = f.Number != 0
-	case replyMark:
-		m.Mark = f.Number
-	case replyPrivate:
-		m.Private = f.Number != 0
-	case replyItem:
-		if len(m.Items) == MaxLoadKeys {
-			return errLoadKeys
-		}
-		m.Items = append(m.Items, LoadItem{})
-		return eachField(f.Bytes, m.Items[len(m.Items)-1].set)
+	var wire pb.LoadReply
+	if err := parsePayload(value, &wire); err != nil {
+		return LoadReply{}, err
 	}
-	return nil
-}
-
-func (item *LoadItem) set(f *protofield.Field) error {
-	switch f.Tag {
-	case itemTTL:
-		item.TTL = time.Duration(f.Number)
-	case itemFailed:
-		item.Failed = f.Number != 0
-	case itemText:
-		item.Text = string(f.Bytes)
-	case itemCauses:
-		item.Causes = string(f.Bytes)
-	case itemUnsure:
-		item.Unsure = f.Number != 0
-	case itemData:
-		item.Data = f.Bytes
+	m := LoadReply{State: toByte(wire.State), IsBusy: wire.Busy, Mark: wire.Mark, Private: wire.Private}
+	for _, item := range wire.Items {
+		m.Items = append(m.Items, LoadItem{
+			Data: item.Data, TTL: time.Duration(item.TtlNs),
+			Failed: item.Failed, Text: string(item.Text), Causes: string(item.Causes), Unsure: item.Unsure,
+		})
 	}
-	return nil
+	return m, nil
 }
 
-func eachField(b []byte, set func(*protofield.Field) error) error {
-	for len(b) > 0 {
+func toByte(n uint64) uint8 { return uint8(min(n, math.MaxUint8)) }
+
+func appendPayload(b []byte, m proto.Message) []byte {
+	b, _ = proto.MarshalOptions{}.MarshalAppend(b, m) // cannot fail: the messages have no strings
+	return b
+}
+
+// parsePayload counts the keys or items before it parses them. An empty one takes two bytes on the
+// wire, and over a hundred in memory.
+func parsePayload(b []byte, m proto.Message) error {
+	const keyOrItem = 3<<3 | protofield.Delimited
+	count := 0
+	for rest := b; len(rest) > 0; {
 		var f protofield.Field
-		rest, ok := f.Cut(b)
-		if !ok {
-			return fmt.Errorf("invalid load message from another member: %w", protofield.ErrMalformed)
+		rest, _ = f.Cut(rest) // Unmarshal reports a malformed field
+		if f.Tag == keyOrItem {
+			count++
 		}
-		if err := set(&f); err != nil {
-			return err
-		}
-		b = rest
+	}
+	if count > MaxLoadKeys {
+		return errLoadKeys
+	}
+	if err := proto.Unmarshal(b, m); err != nil {
+		return fmt.Errorf("invalid load message from another member: %w", err)
 	}
 	return nil
 }

@@ -43,6 +43,19 @@ func TestALoadAndItsReplyKeepTheirBytes(t *testing.T) {
 	}
 }
 
+func TestALoadAndItsReplyHaveALimitOfKeys(t *testing.T) {
+	for count, isValid := range map[int]bool{message.MaxLoadKeys: true, message.MaxLoadKeys + 1: false} {
+		request := message.Load{Keys: make([]string, count), Many: true}
+		if _, err := message.ParseLoad(request.Encode()); (err == nil) != isValid {
+			t.Errorf("a request with %d keys: %v", count, err)
+		}
+		reply := message.LoadReply{Items: make([]message.LoadItem, count)}
+		if _, err := message.ParseLoadReply(reply.Encode().Value); (err == nil) != isValid {
+			t.Errorf("a reply with %d items: %v", count, err)
+		}
+	}
+}
+
 func FuzzLoad(f *testing.F) {
 	f.Add(someLoad.Encode())
 	f.Add(someLoadReply.Encode().Value)
