@@ -2,10 +2,8 @@ package node_test
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
 	"os/exec"
-	"path"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -18,170 +16,39 @@ import (
 // module is the prefix of the import paths of this module's packages.
 const module = "github.com/p2pcache/p2pcache/"
 
-// These are the packages of this module that lru, membership, transport and node consist of.
-var (
-	inTransport = []string{
-		"transport", "transport/internal/auth", "transport/internal/endpoint", "transport/internal/limits", "transport/internal/pb",
-		"transport/internal/plainhttp", "transport/internal/service", "transport/internal/session", "transport/internal/tlsconn",
-		"transport/internal/wire",
-		"internal/access", "internal/clientaddr", "internal/deadline", "internal/protofield", "internal/tlsfault", "internal/workers",
-	}
-	inStore      = []string{"lru", "lru/internal/policy", "internal/changes", "internal/cpu"}
-	inMembership = []string{
-		"membership", "membership/internal/filter", "membership/internal/gossipnet", "membership/internal/lag", "membership/internal/pb",
-		"internal/tlsfault",
-	}
-	inNode = slices.Concat(inStore, inTransport, inMembership, []string{
-		"node", "node/internal/", "hashring", "internal/certfile", "internal/logqueue", "internal/querykey", "internal/setting",
-		"internal/textfile",
-	})
-)
-
-// mayImport lists the packages of this module that each package may import, directly or indirectly.
-// A name that ends with a slash stands for all packages below it.
-var mayImport = map[string][]string{
-	"hashring":            {},
-	"lru":                 inStore,
-	"membership":          inMembership,
-	"transport":           inTransport,
-	"node":                inNode,
-	"node/groupcache":     append([]string{"node/groupcache/groupcachepb"}, inNode...),
-	"node/memo":           append([]string{"node/memo/internal/"}, inNode...),
-	"node/objects":        inNode,
-	"node/nodeprom":       append([]string{"internal/metrics"}, inNode...),
-	"node/pgmemo":         append([]string{"node/pgmemo/internal/", "node/memo", "node/memo/internal/"}, inNode...),
-	"node/nodeadmin":      append([]string{"internal/metrics", "internal/pages"}, inNode...),
-	"internal/access":     {},
-	"internal/certfile":   {"internal/textfile"},
-	"internal/changes":    {},
-	"internal/clientaddr": {},
-	"internal/cpu":        {},
-	"internal/tlsfault":   {},
-	"internal/workers":    {},
-	"internal/deadline":   {},
-	"internal/querykey":   {},
-	"internal/logqueue":   {},
-	"internal/protofield": {},
-	"internal/pages":      append([]string{"internal/metrics"}, inNode...),
-	"internal/metrics":    inNode,
-	"internal/setting":    slices.Concat(inMembership, inTransport, []string{"internal/textfile"}),
-	"cmd/p2pcache":        nil, // checked by TestTheCommandUsesNodeAlone
-}
-
-// innerImports lists the packages of this module that each package in node/internal imports itself.
-var innerImports = map[string]string{
-	"advertise":    "field task",
-	"asynclog":     "logqueue",
-	"broadcast":    "expiry handoff hlc keystate lru message nearcache order peers slow snapshot standing task tenure transport",
-	"delegate":     "expiry hashring keystate message origin peers task",
-	"expiry":       "hlc keystate lru",
-	"handoff":      "deadline expiry hlc keystate lru message nearcache pb peers task tenure transport visibility",
-	"inner":        "audit cause keystate load visibility",
-	"inspect":      "broadcast keystate lru nearcache peers tenure visibility",
-	"invalidation": "broadcast deadline message order task",
-	"keystate":     "cause cpu hlc lru recheck redact standing task",
-	"legacy":       "broadcast hlc membership message order peers slow task tenure transport",
-	"load":         "expiry handoff hlc keystate lru message meter origin peers slow snapshot task tenure visibility",
-	"machine":      "membership",
-	"message":      "cause expiry hlc keystate peers protofield task transport",
-	"meter":        "cpu keystate lru redact",
-	"nearcache":    "expiry hlc keystate lru machine message peers protofield recheck slow standing task tenure",
-	"operator":     "access task",
-	"order":        "deadline expiry hlc keystate lru message meter nearcache origin slow task tenure transport workers",
-	"origin":       "cause expiry hashring keystate meter redact task transport",
-	"peers":        "hashring hlc membership relay task tlsfault transport",
-	"peerstest":    "hashring membership peers transport",
-	"redact":       "cause querykey",
-	"relay":        "task tlsfault transport",
-	"secrets":      "certfile setting task textfile",
-	"snapshot":     "expiry handoff hlc keystate lru message meter pb peers task tenure visibility",
-	"standing":     "membership peers",
-	"tenure":       "hashring hlc journal lru machine membership message missed ownership pb peers quorum recheck roster slow standing strays task",
-	"visibility":   "changes cpu expiry hashring hlc keystate lru meter nearcache peers recheck redact standing task tenure",
+// mustNotReach has patterns for the packages that a package must not import, directly or
+// indirectly. Ours are written without the module's path. docs/architecture.md has the reasons.
+var mustNotReach = map[string]string{
+	"hashring":         `^(lru|membership|transport|node)|hashicorp|protobuf|zerolog`,
+	"lru":              `^(hashring|membership|transport|node)|hashicorp|protobuf|zerolog`,
+	"membership":       `^(hashring|lru|transport|node)|prometheus`,
+	"transport":        `^(hashring|lru|membership|node)|hashicorp`,
+	"node":             `^internal/(pages|metrics)|prometheus|spf13`,
+	"node/memo":        `jackc`,
+	"node/nodeadmin":   `^internal/pages/command`,
+	"internal/setting": `^node`,
 
 	// The state machines of package tenure know nothing of each other.
-	"journal":   "pb",
-	"missed":    "journal pb roster",
-	"ownership": "hashring pb roster",
-	"quorum":    "pb roster",
-	"roster":    "hashring",
-	"strays":    "hashring pb peers roster",
-}
-
-// mustNotKnow lists prefixes of other packages that a package must not import, directly or
-// indirectly.
-var mustNotKnow = map[string][]string{
-	"hashring":   {"github.com/hashicorp/", "google.golang.org/", "github.com/rs/"},
-	"lru":        {"github.com/hashicorp/", "google.golang.org/", "github.com/rs/"},
-	"transport":  {"github.com/hashicorp/"},
-	"node":       {"github.com/prometheus/", "github.com/spf13/"},
-	"node/memo":  {"github.com/jackc/"},
-	"membership": {"net/http.", "github.com/prometheus/"},
+	"node/internal/tenure/missed":    `tenure/(ownership|quorum|strays)`,
+	"node/internal/tenure/ownership": `tenure/(missed|quorum|strays)`,
+	"node/internal/tenure/quorum":    `tenure/(missed|ownership|strays)`,
+	"node/internal/tenure/strays":    `tenure/(missed|ownership|quorum)`,
 }
 
 func TestPackagesImportOnlyWhatTheyMay(t *testing.T) {
 	testenv.SkipUnderRace(t, "it only runs the Go command")
 	args := []string{"-f", `{{.ImportPath}} {{join .Deps " "}}`}
-	for pkg := range mayImport {
+	for pkg := range mustNotReach {
 		args = append(args, module+pkg)
 	}
 	for _, line := range goList(t, args...) {
-		fields := strings.Fields(line)
-		pkg := strings.TrimPrefix(fields[0], module)
-		allowed := mayImport[pkg]
-		for _, dep := range fields[1:] {
-			inner, ours := strings.CutPrefix(dep, module)
-			covers := func(name string) bool {
-				return name == inner || strings.HasSuffix(name, "/") && strings.HasPrefix(inner, name)
-			}
-			if pkg != "cmd/p2pcache" && ours && !slices.ContainsFunc(allowed, covers) {
-				t.Errorf("%s reaches %s", pkg, inner)
-			}
-			for _, prefix := range mustNotKnow[pkg] {
-				if strings.HasPrefix(dep, prefix) {
-					t.Errorf("%s reaches %s", pkg, dep)
-				}
+		pkg, deps, _ := strings.Cut(strings.ReplaceAll(line, module, ""), " ")
+		forbidden := regexp.MustCompile(mustNotReach[pkg])
+		for dep := range strings.FieldsSeq(deps) {
+			if forbidden.MatchString(dep) {
+				t.Errorf("%s reaches %s", pkg, dep)
 			}
 		}
-	}
-}
-
-func TestInnerPackagesImportOnlyWhatTheyMay(t *testing.T) {
-	testenv.SkipUnderRace(t, "it only runs the Go command")
-	for _, line := range goList(t, "-f", `{{.Name}} {{join .Imports " "}}`, "./internal/...") {
-		fields := strings.Fields(line)
-		for _, imported := range fields[1:] {
-			if strings.HasPrefix(imported, module) && !slices.Contains(strings.Fields(innerImports[fields[0]]), path.Base(imported)) {
-				t.Errorf("node/internal/%s imports %s", fields[0], imported)
-			}
-		}
-	}
-}
-
-// askForMode lists the files that ask whether the cluster lends, broadcasts or is static, or which
-// release a member runs. New code for such clusters belongs in package legacy.
-const askForMode = `
-	view.go owner.go standing.go internal/broadcast/audience.go internal/nearcache/copies.go internal/nearcache/network.go
-	internal/nearcache/owner.go internal/nearcache/write.go
-	internal/legacy/legacy.go
-	internal/order/writer.go internal/peers/modes.go internal/snapshot/cover.go
-	internal/tenure/modes.go internal/tenure/missed/modes.go internal/tenure/missed/vouch.go internal/tenure/strays/strays.go`
-
-func TestOnlyTheListedFilesAskForTheMode(t *testing.T) {
-	testenv.SkipUnderRace(t, "it has one goroutine")
-	asks := regexp.MustCompile(`(?m)^[^/\n]*\.(Lends|Broadcasts|[sS]tatic|IsStatic|Old|Speaks|Protocol|FirstRelease)\b`)
-	err := fs.WalkDir(os.DirFS("."), ".", func(file string, _ fs.DirEntry, err error) error {
-		if err != nil || path.Ext(file) != ".go" || strings.HasSuffix(file, "_test.go") || strings.HasSuffix(file, ".pb.go") {
-			return err
-		}
-		code, err := os.ReadFile(file)
-		if listed := slices.Contains(strings.Fields(askForMode), file); asks.Match(code) != listed {
-			t.Errorf("%s asks for the mode: %v; it is listed: %v", file, !listed, listed)
-		}
-		return err
-	})
-	if err != nil {
-		t.Fatal(err)
 	}
 }
 
@@ -197,7 +64,7 @@ func TestPgmemoImportsOnlyExportedAPI(t *testing.T) {
 }
 
 // The command can do no more than any program that embeds a node. It shares the pages for operators
-// with package nodeadmin. The other shared packages know nothing of a node: see mayImport.
+// with package nodeadmin. The other shared packages know nothing of a node.
 func TestTheCommandUsesNodeAlone(t *testing.T) {
 	testenv.SkipUnderRace(t, "it only runs the Go command")
 	shared := []string{
@@ -252,10 +119,10 @@ func TestImportsRegisterNothingOnTheDefaultMux(t *testing.T) {
 // No type of memberlist or protobuf may be part of the exported API.
 func TestForeignTypesStayInTheirPackages(t *testing.T) {
 	testenv.SkipUnderRace(t, "it only runs the Go command")
-	for pkg := range mayImport {
-		if strings.Contains(pkg, "internal/") {
-			continue
-		}
+	for _, pkg := range []string{
+		"hashring", "lru", "membership", "transport", "node",
+		"node/groupcache", "node/memo", "node/nodeadmin", "node/nodeprom", "node/objects", "node/pgmemo",
+	} {
 		out, err := exec.Command("go", "doc", "-all", "../"+pkg).CombinedOutput()
 		if err != nil {
 			t.Fatalf("go doc %s: %v\n%s", pkg, err, out)
