@@ -189,8 +189,9 @@ func (n *Node) SetMinMembers(count int) error {
 	return fmt.Errorf("node: cannot change the quorum: %w", err)
 }
 
-// LackedQuorum reports whether the node has been without a quorum at any time from since until now:
-// see [Config.MinMembers]. With [time.Now], it is a cheap way to read [Stats.NoQuorum].
+// LackedQuorum reports whether the node has lacked its quorum at any time from since until now: see
+// [Config.MinMembers]. It is for package pgmemo; programs do not need it, and read
+// [Stats.NoQuorum].
 func (n *Node) LackedQuorum(since time.Time) bool { return n.state.LackedQuorum(since) }
 
 // Members returns the members that this node knows, itself included, sorted by name.

@@ -21,7 +21,7 @@ func HandleMessages(n *Node, address string, receive func(message []byte) error)
 
 // SendMessage sends up to 1 MiB to an address of a member, which may be n itself. It returns nil
 // once the function of [HandleMessages] has returned nil there. It does not retry, and concurrent
-// messages may arrive in any order.
+// messages may arrive in any order. Programs do not need it.
 func SendMessage(ctx context.Context, n *Node, member, address string, data []byte) error {
 	if err := n.send(ctx, member, message.Mail{Address: address, Data: data}); err != nil {
 		return fmt.Errorf("cannot send a message to member %q: %w", member, err)

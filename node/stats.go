@@ -396,7 +396,7 @@ func (n *Node) relaxSampling() {
 // that it appends to [Stats.Certificates] is listed as a problem once it is expiring.
 //
 // add must be quick and safe for concurrent use, and must not call Node.Stats. A call may still be
-// running when remove returns. remove is idempotent.
+// running when remove returns. remove is idempotent. Programs do not need AddStats.
 func AddStats(n *Node, add func(*Stats)) (remove func()) {
 	sources := &n.statsSources
 	sources.mu.Lock()

@@ -47,8 +47,9 @@ func DependEach(ctx context.Context, tagsByKey map[string][]string) error {
 // IsBatch reports whether keys is the slice that the [Config.LoadMany] of ctx was called with, or a
 // non-empty part of it. The loader may have reordered the slice, but not replaced its elements.
 //
-// It is for packages that call [DependEach] on behalf of a loader. A copy does not count, because
-// it cannot be told from other IDs that happen to be equal, such as those of the keys' parents.
+// It is for packages that call [DependEach] on behalf of a loader; programs do not need it. A copy
+// does not count, because it cannot be told from other IDs that happen to be equal, such as those
+// of the keys' parents.
 func IsBatch[K any](ctx context.Context, keys []K) bool {
 	d := dependenciesOf(ctx)
 	return d != nil && d.batch != nil && d.batch.hasPart(keys)

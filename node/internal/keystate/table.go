@@ -172,29 +172,44 @@ const (
 	abandonGrace = 5 * time.Millisecond
 )
 
-// shard has the state of some of the keys.
+// shard has the state of some of the keys. Its lock is also held while one of them is stored in the
+// cache, so a check of this state and the change of the entry are one atomic step.
 type shard struct {
-	mu sync.Mutex // guards following; also held while an entry is stored
+	mu sync.Mutex // guards following; the atomics change under it, but are read without
 
-	newestWrite atomic.Uint64 // no write is newer; raised while mu is held, but read without
-	fetching    atomic.Int32  // at least the fetches that may still store a copy; changed under mu
-	hasFailures atomic.Bool   // failures has a map; set while mu is held, but read without
+	// newestWrite is at least the minimum version of every key in the shard, and never decreases.
+	// So a value that is not older needs no lookup in minVersions.
+	newestWrite atomic.Uint64
 
-	// underway has the flights that can be joined, and whose outcome may be stored. A write of a
-	// key removes the key's flights. Because mu is held when an outcome is stored, it is stored
+	// fetching is at least the number of fetches that may still store a copy. A fetch stays
+	// counted until after it has stored its copy, so a revocation sees one or the other.
+	fetching atomic.Int32
+
+	hasFailures atomic.Bool // false only if failures is empty
+
+	// underway has at most one fetch and one load for each key. Only these can be joined, and only
+	// their outcomes are stored. A write removes the flights of its key, so an outcome is stored
 	// either before the write or not at all.
 	underway [numKinds]flightMap
 
-	// superseded has the load of each key that still runs beside the one in underway. It is nil
-	// until there is one.
+	// superseded has at most one load for each key, which still runs but is not in underway. It is
+	// nil until there is one.
 	superseded map[string]*Flight
 
-	writes      waitingWrites
-	lent        directoryPart
+	// writes has a queue for each key with unfinished writes. Only the first of a queue proceeds.
+	writes waitingWrites
+
+	// lent includes every member that may serve a copy of a key. No borrower is added to a key
+	// while a write revokes its copies.
+	lent directoryPart
+
+	// minVersions has the version of each key's last write. No older entry is stored until that is
+	// forgotten: after MinVersionFor, or earlier if memory is short.
 	minVersions minVersions
-	reloads     reloads
-	failures    failures
-	lags        lags
+
+	reloads  reloads  // has no result from before the last write of its key
+	failures failures // each applies only while the store has the entry that its load was to replace
+	lags     lags     // empty unless Config.OriginLag is set
 
 	// received has the keys that other members have sent here during this member's own handoff. It
 	// is nil at other times. Two members whose rings differ may hand a key off to each other, and

@@ -53,8 +53,11 @@ func (g *Group) Init(name string, top *TopKeys, lookUp func(key string)) {
 }
 
 // Each Get of this member's callers is counted by exactly one of CountHit, CountMiss, CountMisses
-// and CountFailure. A new metric about Gets needs this file, node/stats.go, and
-// internal/metrics/metrics.go at the top of the repository.
+// and CountFailure.
+//
+// A new metric needs a counter here and a call that counts it; a field of node.GroupStats, which
+// Group.Stats fills in; a description in internal/metrics/metrics.go and a value in groups.go
+// there; a line in internal/pages/testdata/metrics.txt; and a row in docs/reference.md.
 
 // CountHit counts a Get that the store has answered.
 func (g *Group) CountHit(from keystate.Source, key string) {

@@ -10,18 +10,35 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/strays"
 )
 
-// state connects the state machines of one member. Its methods take the time as an argument.
+// state connects the state machines of one member. Its methods take the time as an argument. The
+// invariants hold between events.
 type state struct {
-	roster    *roster.Roster
-	ownership *ownership.Machine
-	missed    *missed.Machine
-	strays    *strays.Tracker
-	quorum    *quorum.Machine
-	sides     sides
-	local     local
+	// roster includes every other member of the view. It keeps a process that has left the view for
+	// at least as long as ownership awaits it. The machines below track the same processes.
+	roster *roster.Roster
 
-	leftOut  []leftOut // since the last report
-	excluded []string  // likewise
+	// ownership lets a write of a key begin only if each peer that may have owned the key has
+	// confirmed, has ended, or is left out. No round ends while missed is behind.
+	ownership *ownership.Machine
+
+	// missed knows since when each peer that is left out has missed writes. While it says that this
+	// member is behind, all entries are hidden.
+	missed *missed.Machine
+
+	// strays includes each peer that has announced entries of keys which it does not hold. Writes
+	// go to those peers too.
+	strays *strays.Tracker
+
+	// quorum is told of each peer that is left out. If a quorum is configured, no write completes
+	// until that peer is excluded or back, and entries are hidden unless the state is Serving.
+	quorum *quorum.Machine
+
+	sides sides
+	local local
+
+	// These wait to be logged, and are empty between events.
+	leftOut  []leftOut
+	excluded []string
 }
 
 // local is what the state machines ask of the stores and the gossip of their member.

@@ -1,5 +1,10 @@
 // Package config reads the settings of a node from flags, variables and a YAML file, and checks
-// them. Flags write to node.Config directly, so a new one takes one line.
+// them.
+//
+// A new field of node.Config needs a flag in settings.go, from which its variable and its key in
+// the file follow. It also needs a setter in node/config_env.go, a row in docs/reference.md, and a
+// case in the test of members whose settings differ. To change on SIGHUP, it must be applied in
+// reload.go of package serve.
 package config
 
 import (
