@@ -141,16 +141,15 @@ switch_go() {
     complain "$oldest_go does not download a Go that installs the command: $(tail -n 5 "$work/switch")"
 }
 
-# embed follows the README in a new module: its "go get" line, and then its program.
+# embed follows the README in a new module: its "go get" line, and then a build of its program.
+# A test in docs/examples runs the program.
 embed() {
-  local dir=$work/embed printed
+  local dir=$work/embed
   mkdir "$dir"
   go -C "$dir" mod init example.com/program
   (cd "$dir" && sh -c "$get_line")
   cp "$work/readme.go" "$dir/main.go"
-  if ! printed=$(go -C "$dir" run .) || [[ $printed != 630*633* ]]; then
-    complain "after \"$get_line\", the README's program does not print 630 and then 633"
-  fi
+  go -C "$dir" build . || complain "after \"$get_line\", the README's program does not build"
 }
 
 # packages lists the packages that programs can import.

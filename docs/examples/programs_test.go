@@ -1,7 +1,10 @@
 package examples_test
 
 import (
+	"bufio"
+	"errors"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"strings"
@@ -47,7 +50,7 @@ func TestTheProgramsInTheManualPrintWhatTheySay(t *testing.T) {
 		t.Fatal(err)
 	}
 	programs := 0
-	for _, page := range append(pages, "../../README.md") {
+	for _, page := range pages {
 		for _, block := range goBlock.FindAllStringSubmatch(guide(t, strings.TrimPrefix(page, "../")), -1) {
 			if !strings.HasPrefix(block[1], "package ") {
 				command(t, ".", "go", "vet", writeSource(t, "package service\n"+imports+block[1]))
@@ -63,9 +66,52 @@ func TestTheProgramsInTheManualPrintWhatTheySay(t *testing.T) {
 			}
 		}
 	}
-	if programs < 2 {
-		t.Errorf("found %d programs, want those of the README and of the guide to embedding", programs)
+	if programs == 0 {
+		t.Error("found no program, want that of the guide to embedding")
 	}
+}
+
+// The README's ports are replaced by free ones.
+func TestTheProcessesOfTheReadmeLoadTheKeyOnce(t *testing.T) {
+	readme := guide(t, "../README.md")
+	binary := filepath.Join(t.TempDir(), "program")
+	command(t, ".", "go", "build", "-o", binary, writeSource(t, goBlock.FindStringSubmatch(readme)[1]))
+	for _, addr := range []string{"127.0.0.1:8001", "127.0.0.1:8002", "127.0.0.1:8003"} {
+		readme = strings.ReplaceAll(readme, addr, freeAddr(t))
+	}
+	var lines []string
+	for _, run := range regexp.MustCompile(`(?m)^(.*) go run \.$`).FindAllStringSubmatch(readme, -1) {
+		lines = append(lines, firstLine(t, binary, strings.Fields(run[1])))
+	}
+	if len(lines) != 3 || !strings.HasPrefix(lines[0], "Tom: 630") || lines[1] != lines[0] || lines[2] != lines[0] {
+		t.Errorf("the processes print %q, want the same score three times", lines)
+	}
+}
+
+// firstLine starts a program, and returns the first line that it prints. At the end of the test, the
+// program must exit cleanly on Ctrl-C.
+func firstLine(t *testing.T, binary string, env []string) string {
+	t.Helper()
+	cmd := exec.Command(binary)
+	cmd.Env = env
+	cmd.Stderr = t.Output()
+	out, err := cmd.StdoutPipe()
+	if err == nil {
+		err = cmd.Start()
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() {
+		if err := errors.Join(cmd.Process.Signal(os.Interrupt), cmd.Wait()); err != nil {
+			t.Error(err)
+		}
+	})
+	line, err := bufio.NewReader(out).ReadString('\n')
+	if err != nil {
+		t.Fatal(err)
+	}
+	return line
 }
 
 // runProgram builds a program with the dependencies of this module, and runs it in an empty folder.
