@@ -3,6 +3,7 @@ package examples_test
 import (
 	"bufio"
 	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -76,8 +77,8 @@ func TestTheProcessesOfTheReadmeLoadTheKeyOnce(t *testing.T) {
 	readme := guide(t, "../README.md")
 	binary := filepath.Join(t.TempDir(), "program")
 	command(t, ".", "go", "build", "-o", binary, writeSource(t, goBlock.FindStringSubmatch(readme)[1]))
-	for _, addr := range []string{"127.0.0.1:8001", "127.0.0.1:8002", "127.0.0.1:8003"} {
-		readme = strings.ReplaceAll(readme, addr, freeAddr(t))
+	for i, port := range ports(t, 3) {
+		readme = strings.ReplaceAll(readme, fmt.Sprint(":", 8001+i), ":"+port)
 	}
 	var lines []string
 	for _, run := range regexp.MustCompile(`(?m)^(.*) go run \.$`).FindAllStringSubmatch(readme, -1) {
