@@ -1,8 +1,10 @@
-package node_test
+// Package docs_test checks the manual's terms, links and commands.
+package docs_test
 
 import (
 	"fmt"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -210,9 +212,13 @@ func TestEachDependencyHasItsReason(t *testing.T) {
 // requirements returns the go.mod files of all modules in go.work.
 func requirements(t *testing.T) string {
 	t.Helper()
+	files, err := exec.Command("go", "list", "-m", "-f", "{{.GoMod}}").Output()
+	if err != nil {
+		t.Fatalf("go list: %v", err)
+	}
 	var all strings.Builder
-	for _, file := range goList(t, "-m", "-f", "{{.GoMod}}") {
-		text, err := os.ReadFile(file)
+	for file := range strings.Lines(string(files)) {
+		text, err := os.ReadFile(strings.TrimSpace(file))
 		if err != nil {
 			t.Fatal(err)
 		}
