@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -60,7 +61,10 @@ func BenchmarkGetManyHit(b *testing.B) {
 		return node.Value{Data: make([]byte, 100)}, nil
 	}})
 	const atOnce = 100
-	keys := testKeys(5000 * atOnce)
+	keys := make([]string, 5000*atOnce)
+	for i := range keys {
+		keys[i] = fmt.Sprintf("user:%06d", i)
+	}
 	rand.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
 	get := func(i int) {
 		at := i * atOnce % len(keys)
@@ -120,37 +124,6 @@ func BenchmarkGetManyFromPeer(b *testing.B) {
 	for i := 0; b.Loop(); i++ {
 		get(i)
 	}
-}
-
-func TestAHitAllocatesNothing(t *testing.T) {
-	g := single(t, node.GroupConfig{})
-	mustSet(t, g, "Tom", "630")
-	if n := testing.AllocsPerRun(1000, func() { mustGet(t, g, "Tom", "630") }); n != 0 {
-		t.Errorf("%v allocations", n)
-	}
-}
-
-// A Get from a peer allocates the value, and nothing else on either node.
-func TestAGetFromAPeerAllocatesLittle(t *testing.T) {
-	nodes := nodetest.Start(t, 2)
-	o := echo()
-	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1, Load: o.load})
-	key := ownedBy(nodes[1], "scores", 1)[0]
-	get := func() {
-		if _, err := groups[0].Get(context.Background(), key); err != nil {
-			t.Fatal(err)
-		}
-	}
-	// The count includes gossip, and what the nodes do just after their start. So the least counts.
-	var counts []float64
-	for range 10 {
-		n := testing.AllocsPerRun(1000, get)
-		if n <= 2 { // two, if a pool has been emptied
-			return
-		}
-		counts = append(counts, n)
-	}
-	t.Errorf("%v allocations", counts)
 }
 
 // BenchmarkUpdate changes keys of this node and of another one, beside an ordinary Set.

@@ -2,7 +2,6 @@ package node_test
 
 import (
 	"fmt"
-	"log"
 	"os"
 	"path/filepath"
 	"strings"
@@ -66,27 +65,6 @@ func TestConfigFromEnvNamesTheVariableThatIsWrong(t *testing.T) {
 	} {
 		if _, err := configFrom(t, variables); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%s: got %v, want %q", variables, err, want)
-		}
-	}
-}
-
-func TestStartWarnsThroughTheDefaultLogger(t *testing.T) {
-	var logged logBuffer
-	defer log.SetOutput(log.Writer())
-	log.SetOutput(&logged) // where slog writes by default
-	cfg, err := configFrom(t, "GOSSIP=127.0.0.1:0|JOIN=127.0.0.1:1|SECRET=hunter2|SERVICE_HOST=x")
-	if err != nil {
-		t.Fatal(err)
-	}
-	n, err := node.Start(t.Context(), cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
-	waitFor(t, "the warning", func() bool { return strings.Contains(logged.String(), "WARN cannot join any seed") })
-	for text, want := range map[string]bool{"variable P2PCACHE_SECRET;": true, "hunter2": false, "SERVICE": false, "INFO": false} {
-		if strings.Contains(logged.String(), text) != want {
-			t.Errorf("want %q in the log: %t; got %s", text, want, &logged)
 		}
 	}
 }

@@ -3,17 +3,11 @@ package node_test
 import (
 	"context"
 	"errors"
-	"fmt"
-	"io"
 	"strconv"
 	"strings"
 	"testing"
-	"testing/synctest"
-
-	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 func TestCheckGroupRefusesWhatNewGroupRefuses(t *testing.T) {
@@ -91,50 +85,5 @@ func TestLimitsOfKeysAndValues(t *testing.T) {
 	}
 	if s := g.Stats(); s.Owned.Entries != 3 {
 		t.Errorf("%d entries are held, want the 3 that fit", s.Owned.Entries)
-	}
-}
-
-func TestOpaqueKeysAppearInNoStatisticsErrorsOrLogs(t *testing.T) {
-	const token = "s3cr3t-t0ken"
-	for _, isOpaque := range []bool{true, false} {
-		simulate(t, func(t *testing.T, s simulation) {
-			var logged logBuffer
-			nodes := s.start(2, func(_ int, cfg *node.Config) { cfg.Logger = zerolog.New(&logged) })
-			var groups []*node.Group
-			load := func(ctx context.Context, key string) (node.Value, error) {
-				switch kind, id, _ := strings.Cut(key, "|"); kind {
-				case "panic":
-					panic(key)
-				case "cycle":
-					return groups[0].Get(ctx, key)
-				default:
-					return node.Value{}, fmt.Errorf("session %q: %w", id, io.EOF)
-				}
-			}
-			groups = nodetest.Group(t, nodes, "sessions", node.GroupConfig{OpaqueKeys: isOpaque, Load: load, MaxValueBytes: 10})
-			g, ctx := groups[0], t.Context()
-			mustSet(t, g, token, "x")
-			for range 5000 {
-				mustGet(t, g, token, "x")
-			}
-			hot, _ := nodes[0].MostRequested(10)
-			shown := []any{hot, append(nodes[0].Largest(10), nodes[1].Largest(10)...)}
-			codec := node.Codec[string]{Marshal: func(v string) ([]byte, error) { return nil, errors.New(v) }}
-			shown = append(shown, node.Typed[string]{Group: g, Codec: codec}.Set(ctx, token, token, 0))
-			for _, kind := range append([]string{"cycle", "panic"}, testKeys(10)...) {
-				shown = append(shown, second(g.GetMany(ctx, []string{kind + "|" + token})))
-			}
-			if err := second(g.Get(ctx, "other|"+token)); !errors.Is(err, io.EOF) {
-				t.Errorf("got %v, want the loader's error", err)
-			}
-			g.Set(ctx, token, node.Value{Data: make([]byte, 11)})
-			g.RemovePrefix(ctx, token)
-			synctest.Wait()
-			for _, text := range append(shown, append(nodes[0].Stats().Problems, nodes[1].Stats().Problems...), &logged) {
-				if strings.Contains(fmt.Sprint(text), token) == isOpaque {
-					t.Errorf("with OpaqueKeys %t: %v", isOpaque, text)
-				}
-			}
-		})
 	}
 }

@@ -1,355 +1,41 @@
 package node_test
 
 import (
-	"bytes"
-	"context"
-	"errors"
-	"sync"
 	"testing"
-	"testing/synctest"
-	"time"
-
-	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestNodesThatLeaveAtOnceLeaveEverythingToThoseWhoStay(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(6)
-		o := echo()
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		keys := testKeys(2000)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
-		before := o.calls.Load()
-		var leaving sync.WaitGroup
-		for _, n := range nodes[3:] {
-			leaving.Go(func() {
-				if err := n.Leave(t.Context()); err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		leaving.Wait()
-		nodetest.WaitAgreed(t, nodes[:3]...)
-		for i, n := range nodes[:3] {
-			wantOwnedHeld(t, n, groups[i], keys)
-		}
-		wantLoads(t, o, before, 0, groups[1], keys)
-	})
-}
-
-func TestALeaveThatIsCutShortLeavesNothingHalfDone(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, stopped := s.fixedPeers(2)
-		o := echo()
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		keys := ownedBy(nodes[0], "scores", 200)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
-		stopped.stop()
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if err := nodes[0].Leave(ctx); err == nil {
-			t.Error("it left its entries to a node that takes none, and says nothing")
-		}
-		if s := nodes[0].Stats().HandOver; s.Running || !s.Leaving || s.Given != 0 {
-			t.Errorf("it tells of %+v", s)
-		}
-		stopped.resume()
-		for _, key := range keys {
-			mustGet(t, groups[1], key, key)
-		}
-	})
-}
-
-func TestWhatExpiresWhileANodeLeavesIsNotLeftBehind(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		var logs bytes.Buffer
-		slow := stoppable(s.listen())
-		t.Cleanup(slow.resume)
-		nodes := s.start(2, func(i int, cfg *node.Config) {
-			if i == 0 {
-				cfg.Logger = zerolog.New(&logs).Level(zerolog.WarnLevel)
-			} else {
-				cfg.Listener = slow
-			}
-		})
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{TTL: time.Second, HotTTL: -1})
-		for _, key := range ownedBy(nodes[0], "scores", 200) {
-			mustSet(t, groups[0], key, "v")
-		}
-		synctest.Wait() // for the lines that are still queued
-		logs.Reset()
-		slow.stop()
-		time.AfterFunc(1500*time.Millisecond, slow.resume)
-		if err := nodes[0].Leave(t.Context()); err != nil {
+func TestANodeThatHasLeftKeepsNothing(t *testing.T) {
+	nodes := nodetest.Start(t, 2)
+	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+	keys := append(ownedBy(nodes[0], "scores", 10), ownedBy(nodes[1], "scores", 10)...)
+	for _, key := range keys {
+		if err := groups[0].Set(t.Context(), key, node.Value{Data: []byte(key)}); err != nil {
 			t.Fatal(err)
 		}
-		if logs.Len() > 0 {
-			t.Errorf("a node that has handed over all that lives warns: %s", &logs)
-		}
-	})
-}
-
-func BenchmarkLeave(b *testing.B) {
-	const entries, size = 64 << 10, 1 << 10
-	cfg := node.GroupConfig{MaxBytes: 1 << 30, HotTTL: -1}
-	keys, value := testKeys(entries), node.Value{Data: make([]byte, size)}
-	b.SetBytes(entries * size)
-	for b.Loop() {
-		b.StopTimer()
-		nodes := nodetest.Start(b, 2)
-		groups := nodetest.Group(b, nodes, "scores", cfg)
-		leaving, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"})
-		if err != nil {
-			b.Fatal(err)
-		}
-		g := nodetest.Group(b, []*node.Node{leaving}, "scores", cfg)[0]
-		for _, key := range keys {
-			if err := g.Set(b.Context(), key, value); err != nil {
-				b.Fatal(err)
+	}
+	nodes[1].Seal()
+	for _, key := range keys[:10] {
+		for range 50 { // often enough for copies to be kept
+			if v, err := groups[1].Get(t.Context(), key); err != nil || v.String() != key {
+				t.Fatalf("Get(%q) = %q, %v", key, v, err)
 			}
-		}
-		if err := leaving.Join(b.Context(), nodes[0].Self().GossipAddr); err != nil {
-			b.Fatal(err)
-		}
-		b.StartTimer()
-		if err := leaving.Leave(b.Context()); err != nil {
-			b.Fatal(err)
-		}
-		if n := held(groups); n < entries*99/100 {
-			b.Fatalf("%d of %d entries were handed over", n, entries)
 		}
 	}
-}
-
-func TestANodeThatHasLeftKeepsNothing(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		keys := append(ownedBy(nodes[0], "scores", 10), ownedBy(nodes[1], "scores", 10)...)
-		for _, key := range keys {
-			if err := groups[0].Set(t.Context(), key, node.Value{Data: []byte(key)}); err != nil {
-				t.Fatal(err)
-			}
-		}
-		nodes[1].Empty()
-		for _, key := range keys[:10] {
-			for range 50 { // often enough for copies to be kept
-				mustGet(t, groups[1], key, key)
-			}
-		}
-		if s := groups[1].Stats(); s.Owned.Entries+s.Hot.Entries > 0 {
-			t.Errorf("it holds %d entries and %d copies", s.Owned.Entries, s.Hot.Entries)
-		}
-		drain(t, nodes[1])
-		for _, key := range keys[10:] { // it takes none, and the next owner does
-			if err := groups[0].Set(t.Context(), key, node.Value{Data: []byte("new")}); err != nil {
-				t.Errorf("Set of a key of a node that has left: %v", err)
-			}
-			mustGet(t, groups[0], key, "new")
-		}
-	})
-}
-
-// drain takes a node off the ring, as Leave does first.
-func drain(t *testing.T, n *node.Node) {
-	t.Helper()
-	if err := n.Cluster().Drain(t.Context()); err != nil {
+	if s := groups[1].Stats(); s.Owned.Entries+s.Hot.Entries > 0 {
+		t.Errorf("it holds %d entries and %d copies", s.Owned.Entries, s.Hot.Entries)
+	}
+	if err := nodes[1].Drain(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	n.Peers().DrainSelf()
-}
-
-// A caller may go on until its node is closed. It must not take a key for absent meanwhile.
-func TestAGetAtANodeThatLeavesFindsTheKeyOrFails(t *testing.T) {
-	nodes := nodetest.Start(t, 3)
-	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-	keys := testKeys(20)
-	for _, key := range keys {
-		mustSet(t, groups[0], key, key)
+	for _, key := range keys[10:] { // it takes none, and the next owner does
+		if err := groups[0].Set(t.Context(), key, node.Value{Data: []byte("new")}); err != nil {
+			t.Errorf("Set of a key of a node that has left: %v", err)
+		}
+		if v, err := groups[0].Get(t.Context(), key); err != nil || v.String() != "new" {
+			t.Fatalf("Get(%q) = %q, %v", key, v, err)
+		}
 	}
-	var callers sync.WaitGroup
-	for _, key := range keys {
-		callers.Go(func() {
-			for {
-				v, err := groups[2].Get(t.Context(), key)
-				if errors.Is(err, node.ErrClosed) {
-					return
-				}
-				if err != nil || v.String() != key {
-					t.Errorf("%s: got %q, %v", key, v, err)
-					return
-				}
-			}
-		})
-	}
-	if err := nodes[2].Leave(t.Context()); err != nil {
-		t.Error(err)
-	}
-	callers.Wait()
-}
-
-func TestWhatIsSetAtANodeThatLeavesIsNotLost(t *testing.T) {
-	for name, leave := range map[string]func(*node.Node){"as it hands over": func(n *node.Node) { n.Handoff().StopAccepting() }, "once it has": (*node.Node).Empty} {
-		t.Run(name, func(t *testing.T) {
-			nodes := nodetest.Start(t, 2)
-			groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-			keys := ownedBy(nodes[0], "scores", 10)
-			drain(t, nodes[0])
-			leave(nodes[0])
-			for i, key := range keys {
-				mustSet(t, groups[i%2], key, "set") // here and from afar
-			}
-			for _, key := range keys {
-				if _, has := groups[1].Held(key); !has {
-					t.Errorf("%q is kept by the one that leaves alone", key)
-				}
-			}
-		})
-	}
-}
-
-func TestASetThatNobodyKeepsFailsAlikeEverywhere(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		n, v := s.start(1)[0], node.Value{Data: []byte("new")}
-		n.Empty()
-		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})[0]
-		client := s.client(node.ClientConfig{Server: n.Self().HTTPAddr})
-		for _, err := range []error{g.Set(t.Context(), "Tom", v), client.Set(t.Context(), "scores", "Tom", v)} {
-			if missed := (*node.UnreachableError)(nil); !errors.As(err, &missed) {
-				t.Errorf("got %v, want an UnreachableError", err)
-			}
-		}
-	})
-}
-
-func TestALeavingNodeHandsOverWhatItOwns(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
-		o := echo()
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1, TTL: time.Hour, StaleFor: time.Hour})
-		keys := testKeys(500)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
-		if err := nodes[2].Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		nodetest.WaitAgreed(t, nodes[:2]...)
-		for _, key := range keys {
-			mustGet(t, groups[1], key, key)
-			if v, _ := groups[1].Get(t.Context(), key); v.TTL <= 0 || v.TTL > time.Hour {
-				t.Fatalf("%q came over with a TTL of %v, of one hour", key, v.TTL)
-			}
-		}
-		if n := o.calls.Load(); n != int64(len(keys)) {
-			t.Errorf("%d loads of %d keys, want each loaded once, before the node left", n, len(keys))
-		}
-	})
-}
-
-func TestARollOfRestartsUnderLoadIsHardlyNoticedByTheOrigin(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(4)
-		o := echo()
-		cfg := node.GroupConfig{Load: o.load, HotTTL: -1}
-		groups := nodetest.Group(t, nodes, "scores", cfg)
-		keys := testKeys(400)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
-		stop := make(chan struct{})
-		var readers sync.WaitGroup
-		for _, g := range groups[:2] {
-			readers.Go(func() {
-				for i := 0; ; i++ {
-					select {
-					case <-stop:
-						return
-					default:
-						if !wantGet(t, g, keys[i%len(keys)], keys[i%len(keys)]) {
-							return
-						}
-						time.Sleep(time.Millisecond)
-					}
-				}
-			})
-		}
-		before := o.calls.Load()
-		for i := 2; i < 4; i++ {
-			name := nodes[i].Self().Name
-			if err := nodes[i].Leave(t.Context()); err != nil {
-				t.Error(err)
-			}
-			n := s.node(name)
-			nodetest.Group(t, []*node.Node{n}, "scores", cfg)
-			if err := n.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-				t.Fatal(err)
-			}
-			nodes[i] = n
-			nodetest.WaitAgreed(t, nodes...)
-		}
-		close(stop)
-		readers.Wait()
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
-		n := o.calls.Load() - before
-		t.Logf("%d loads of %d resident keys over the roll", n, len(keys))
-		if n > int64(len(keys)/10) {
-			t.Errorf("%d loads of %d resident keys over the roll: half of them changed hands twice, and hardly one should be loaded", n, len(keys))
-		}
-	})
-}
-
-func TestALeaveIsSharedByItsCallers(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
-		keys := ownedBy(nodes[1], "scores", 1000)
-		for _, key := range keys {
-			mustGet(t, groups[1], key, key)
-		}
-		var all sync.WaitGroup
-		for range 3 {
-			all.Go(func() {
-				if err := nodes[1].Leave(t.Context()); err != nil {
-					t.Error(err)
-				}
-			})
-		}
-		impatient, cancel := context.WithCancel(t.Context())
-		cancel()
-		waitFor(t, "the node leaves", func() bool { return nodes[1].Self().Draining })
-		if err := nodes[1].Leave(impatient); err != nil && !errors.Is(err, context.Canceled) {
-			t.Errorf("a caller without time got %v", err)
-		}
-		all.Wait()
-		if n := groups[0].Stats().Owned.Entries; n != len(keys) {
-			t.Errorf("%d of %d entries were handed over", n, len(keys))
-		}
-	})
-}
-
-func TestCallsStillWorkInBeforeClose(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		var groups []*node.Group
-		wrote := errors.New("BeforeClose was not called")
-		nodes := s.start(3, func(i int, cfg *node.Config) {
-			if i == 0 {
-				cfg.BeforeClose = func(ctx context.Context) { wrote = groups[0].Set(ctx, "last", node.Value{Data: []byte("word")}) }
-			}
-		})
-		groups = nodetest.Group(t, nodes, "sessions", node.GroupConfig{})
-		if err := errors.Join(nodes[0].Leave(t.Context()), wrote); err != nil {
-			t.Fatal(err)
-		}
-		wantGet(t, groups[1], "last", "word")
-	})
 }

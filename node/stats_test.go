@@ -1,148 +1,39 @@
 package node_test
 
 import (
-	"context"
-	"errors"
+	"slices"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestGetsThatAPeerAnsweredByALoadAreCountedApart(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		o := &origin{answer: func(_ context.Context, key string) (node.Value, error) {
-			if key[len(key)-1] == '1' {
-				return node.Value{}, errors.New("boom")
-			}
-			return node.Value{Data: []byte(key)}, nil
-		}}
-		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})[0]
-		keys := ownedBy(nodes[1], "scores", 100)
-		for range 3 {
-			for _, key := range keys[:50] {
-				_, _ = g.Get(t.Context(), key)
-			}
-			_, _ = g.GetMany(t.Context(), keys[50:])
+func TestStatsHaveWhatIsAddedUntilItIsRemoved(t *testing.T) {
+	n, err := node.New(node.Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	add := func(group string) (remove func()) {
+		return node.AddStats(n, func(s *node.Stats) { s.SQLCaches = append(s.SQLCaches, node.SQLCacheStats{Group: group}) })
+	}
+	want := func(groups ...string) {
+		t.Helper()
+		var got []string
+		for _, c := range n.Stats().SQLCaches {
+			got = append(got, c.Group)
 		}
-		failing := 0
-		for _, key := range keys {
-			if key[len(key)-1] == '1' {
-				failing++
-			}
+		if !slices.Equal(got, groups) {
+			t.Errorf("got %q, want %q", got, groups)
 		}
-		stats, answered := g.Stats(), uint64(300-3*failing)
-		wantFailedGets(t, g, failures{node.FailureOrigin: uint64(3 * failing)})
-		if gets, loads := stats.Gets[node.SourcePeer], int(stats.PeerLoads); gets != answered || loads != 100-failing {
-			t.Errorf("%d of %d Gets from a peer needed a load; want %d of %d", loads, gets, 100-failing, answered)
-		}
-		if timed := stats.GetSeconds[node.SourcePeer].Count; timed != answered {
-			t.Errorf("%d of %d Gets from a peer were timed", timed, answered)
-		}
-	})
-}
+	}
+	removeFirst := add("first")
+	add("second")
+	want("first", "second")
+	removeFirst()
+	removeFirst()
+	want("second")
 
-func TestTheMostRequestedKeysAreKnownWhereverTheirValuesComeFrom(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: -1})[0]
-		here, there := ownedBy(nodes[0], "scores", 50), ownedBy(nodes[1], "scores", 50)
-		for range 1000 {
-			mustGet(t, g, here[0], here[0])
-			if _, err := g.GetMany(t.Context(), there[:2]); err != nil {
-				t.Fatal(err)
-			}
-			mustGet(t, g, there[0], there[0])
-		}
-		for i := range here { // others are requested once
-			mustGet(t, g, here[i], here[i])
-			mustGet(t, g, there[i], there[i])
-		}
-		top, _ := nodes[0].MostRequested(3)
-		if len(top) != 3 || top[0].Key != there[0] {
-			t.Fatalf("most requested: %+v; want %s, then %s and %s", top, there[0], here[0], there[1])
-		}
-		for i, want := range []uint64{2000, 1000, 1000} {
-			if got := top[i].Gets; top[i].Group != "scores" || got < want/2 || got > want*2 {
-				t.Errorf("%+v; want about %d Gets in scores", top[i], want)
-			}
-		}
-		if theirs, _ := nodes[1].MostRequested(3); len(theirs) > 0 {
-			t.Errorf("the peer counts %+v, although nobody has asked it", theirs)
-		}
-	})
-}
-
-func TestKeysThatAreAlwaysRequestedTogetherAreCountedAlike(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		const keys, times = 8, 5000
-		nodes := s.start(2)
-		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: -1})[0]
-		there := ownedBy(nodes[1], "scores", keys)
-		for range times {
-			if _, err := g.GetMany(t.Context(), there); err != nil {
-				t.Fatal(err)
-			}
-		}
-		top, _ := nodes[0].MostRequested(2 * keys)
-		if len(top) != keys {
-			t.Errorf("%d keys were counted, want %d", len(top), keys)
-		}
-		for _, k := range top {
-			if k.Gets < times/2 || k.Gets > times*2 {
-				t.Errorf("%s was requested %d times instead of %d", k.Key, k.Gets, times)
-			}
-		}
-	})
-}
-
-func TestTheLargestValuesOfAllGroupsAreKnown(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		n := s.node("")
-		for i, name := range []string{"a", "b"} {
-			g, err := n.NewGroup(name, node.GroupConfig{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			for size := range 20 {
-				mustSet(t, g, testKeys(20)[size], string(make([]byte, 2*size+i)))
-			}
-		}
-		got := n.Largest(3)
-		want := []node.KeySize{{"b", "user:000019", 39}, {"a", "user:000019", 38}, {"b", "user:000018", 37}}
-		for i := range want {
-			if len(got) != len(want) || got[i] != want[i] {
-				t.Fatalf("largest: %+v, want %+v", got, want)
-			}
-		}
-	})
-}
-
-func TestEachGetIsLookedAtWhileThereAreFew(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		n, err := node.New(node.Config{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
-		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: echo().load})[0]
-		for range 200_000 { // no time passes meanwhile
-			mustGet(t, g, "frequent", "frequent")
-		}
-		time.Sleep(30 * time.Second)
-		for range 37 {
-			mustGet(t, g, "rare", "rare")
-		}
-		timed := g.Stats().GetSeconds[node.SourceLocal].Count
-		if timed < 190_000 || timed > 210_000 {
-			t.Errorf("%d of 200,000 hits were timed, or stood for", timed)
-		}
-		top, _ := n.MostRequested(10)
-		if len(top) != 2 || top[0].Gets < 190_000 || top[0].Gets > 210_000 || top[1] != (node.KeyGets{Group: "scores", Key: "rare", Gets: 37}) {
-			t.Errorf("%+v; want about 200,000 Gets of frequent, and 37 of rare", top)
-		}
-	})
+	var removeItself func()
+	removeItself = node.AddStats(n, func(*node.Stats) { removeItself() }) // no lock is held
+	want("second")
 }

@@ -1,0 +1,90 @@
+package integration_test
+
+import (
+	"context"
+	"errors"
+	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+func TestAHitAllocatesNothing(t *testing.T) {
+	g := single(t, node.GroupConfig{})
+	mustSet(t, g, "Tom", "630")
+	if n := testing.AllocsPerRun(1000, func() { mustGet(t, g, "Tom", "630") }); n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
+
+// A Get from a peer allocates the value, and nothing else on either node.
+func TestAGetFromAPeerAllocatesLittle(t *testing.T) {
+	nodes := nodetest.Start(t, 2)
+	o := echo()
+	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1, Load: o.load})
+	key := ownedBy(nodes[1], "scores", 1)[0]
+	get := func() {
+		if _, err := groups[0].Get(context.Background(), key); err != nil {
+			t.Fatal(err)
+		}
+	}
+	// The count includes gossip, and what the nodes do just after their start. So the least counts.
+	var counts []float64
+	for range 10 {
+		n := testing.AllocsPerRun(1000, get)
+		if n <= 2 { // two, if a pool has been emptied
+			return
+		}
+		counts = append(counts, n)
+	}
+	t.Errorf("%v allocations", counts)
+}
+
+func TestWriteOrGetOfAPeersKeyAllocatesLittleOnBothNodes(t *testing.T) {
+	testenv.SkipUnderRace(t, "it counts allocations")
+	nodes := nodetest.Start(t, 2)
+	g := nodetest.Group(t, nodes, "scores", node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1})[0] // without copies
+	ctx, keys, value := context.Background(), ownedBy(nodes[1], "scores", 2), make([]byte, 100)
+	var last node.Item
+	for _, test := range []struct {
+		name string
+		most float64
+		call func() error
+	}{
+		{"Set", 2, func() error { return g.Set(ctx, keys[0], node.Value{Data: value}) }},
+		{"Put", 2, func() (err error) {
+			last, err = g.Update(ctx, keys[0], node.Update{Op: node.Put, Data: value})
+			return err
+		}},
+		{"Put with a cas number", 3, func() (err error) {
+			last, err = g.Update(ctx, keys[0], node.Update{Op: node.Put, Data: value, CAS: last.CAS})
+			return err
+		}},
+		{"Get", 1, func() error {
+			_, err := g.Get(ctx, keys[0])
+			return err
+		}},
+		{"Remove", 3, func() error { return g.Remove(ctx, keys[1]) }},
+		{"Get of a missing key", 2, func() error {
+			if _, err := g.Get(ctx, keys[1]); !errors.Is(err, node.ErrNotFound) {
+				return errors.Join(errors.New("the key is not missing"), err)
+			}
+			return nil
+		}},
+	} {
+		// The count includes gossip, and what the nodes do just after their start. So the least
+		// counts.
+		least := 1000.0
+		for try := 0; try < 20 && least > test.most; try++ {
+			least = min(least, testing.AllocsPerRun(1000, func() {
+				if err := test.call(); err != nil {
+					t.Fatal(err)
+				}
+			}))
+		}
+		if least > test.most {
+			t.Errorf("%s: %v allocations, want at most %v", test.name, least, test.most)
+		}
+	}
+}

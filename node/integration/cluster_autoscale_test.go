@@ -1,0 +1,428 @@
+package integration_test
+
+import (
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/netip"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/anishathalye/porcupine"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// shop is a fleet under traffic. Its sessions have no origin, and its rows have one.
+type shop struct {
+	*fleet
+	origin   *origin
+	keys     []string // of both groups
+	counters []string // sessions that are incremented
+
+	mu      sync.Mutex // guards history
+	history map[string][]porcupine.Operation
+	clock   atomic.Int64 // orders the calls in history
+	writes  slowest
+}
+
+func newShop(s simulation, members, keys, replicas int, delay time.Duration) *shop {
+	c := &shop{origin: echo(), keys: testKeys(keys), history: make(map[string][]porcupine.Operation)}
+	c.fleet = newFleet(s, members, delay, map[string]node.GroupConfig{
+		"sessions": {Replicas: replicas},
+		"rows":     {Replicas: replicas, Load: c.origin.load, HotTTL: -1},
+	})
+	for i := range 40 {
+		c.counters = append(c.counters, "counter-"+strconv.Itoa(i))
+	}
+	first := c.pods()[0]
+	inParallel(slices.Concat(c.keys, c.counters), func(key string) {
+		mustSet(c.t, first.group("sessions"), key, "0")
+	})
+	inParallel(c.keys, func(key string) { wantGet(c.t, first.group("rows"), key, key) })
+	return c
+}
+
+// serve makes calls through random pods, until stop.
+func (c *shop) serve(interval time.Duration) (stop func()) {
+	calls := []func(){c.readSession, c.addSession, c.readRow, c.readCounter, c.increment}
+	return every(interval, func() { anyOf(calls)() })
+}
+
+func (c *shop) readSession() {
+	c.call("sessions", func(g *node.Group) { wantGet(c.t, g, anyOf(c.keys), "0") })
+}
+
+func (c *shop) readRow() {
+	key := anyOf(c.keys)
+	c.call("rows", func(g *node.Group) { wantGet(c.t, g, key, key) })
+}
+
+func (c *shop) addSession() {
+	c.call("sessions", func(g *node.Group) {
+		defer c.writes.noteSince(time.Now())
+		key := anyOf(c.keys)
+		_, err := g.Update(c.t.Context(), key, node.Update{Op: node.Add, Data: []byte("second")})
+		if !errors.Is(err, node.ErrExists) {
+			c.t.Errorf("Add of the existing session %s: %v", key, err)
+		}
+	})
+}
+
+func (c *shop) readCounter() {
+	c.record(0, func(g *node.Group, key string) ([]byte, error) {
+		v, err := g.Get(c.t.Context(), key)
+		return v.Data, err
+	})
+}
+
+func (c *shop) increment() {
+	defer c.writes.noteSince(time.Now())
+	c.record(1, func(g *node.Group, key string) ([]byte, error) {
+		item, err := g.Update(c.t.Context(), key, node.Update{Op: node.Increment, Delta: 1})
+		return item.Data, err
+	})
+}
+
+// record makes a call that adds delta to a counter, and returns its value.
+func (c *shop) record(delta int, call func(g *node.Group, key string) ([]byte, error)) {
+	key := anyOf(c.counters)
+	c.call("sessions", func(g *node.Group) {
+		op := porcupine.Operation{Input: delta, Call: c.clock.Add(1)}
+		data, err := call(g, key)
+		if err != nil {
+			c.t.Errorf("%s plus %d: %v", key, delta, err)
+			return
+		}
+		op.Output, op.Return = string(data), c.clock.Add(1)
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		c.history[key] = append(c.history[key], op)
+	})
+}
+
+// check checks the history, and reads each key.
+func (c *shop) check() {
+	c.t.Helper()
+	counter := porcupine.Model{
+		Init: func() any { return 0 },
+		Step: func(state, delta, output any) (bool, any) {
+			next := state.(int) + delta.(int)
+			return output == strconv.Itoa(next), next
+		},
+	}
+	for key, history := range c.history {
+		if !porcupine.CheckOperations(counter, history) {
+			c.t.Errorf("the calls on %s are not linearizable: %v", key, history)
+		}
+	}
+	first := c.pods()[0]
+	inParallel(c.keys, func(key string) {
+		wantGet(c.t, first.group("sessions"), key, "0")
+		wantGet(c.t, first.group("rows"), key, key)
+	})
+	again := int(c.origin.calls.Load()) - len(c.keys)
+	c.t.Logf("%d of %d rows were loaded again; the longest write took %v", again, len(c.keys), c.writes.took)
+	if again > len(c.keys)/100 {
+		c.t.Errorf("%d of %d rows were loaded again", again, len(c.keys))
+	}
+}
+
+func scaleOutAndIn(t *testing.T, s simulation, members int) {
+	c := newShop(s, 3, 2000, 1, 5*time.Millisecond)
+	stop := c.serve(2 * time.Millisecond)
+	for range testenv.Size(1, 2) {
+		added := c.add(members - 3)
+		c.awaitComplete()
+		if took := c.leave(added...); took > 3*time.Second {
+			t.Errorf("the members took %v to leave", took)
+		}
+		c.awaitComplete()
+	}
+	stop()
+	c.check()
+}
+
+func TestThreeMembersBecomeManyAndThreeAgain(t *testing.T) {
+	for _, size := range testenv.First(1, []int{9, 15, 60}) {
+		simulate(t, func(t *testing.T, s simulation) { scaleOutAndIn(t, s, size) })
+	}
+}
+
+func TestWavesOfJoinsAndLeavesOverlap(t *testing.T) {
+	testenv.Long(t)
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 3, 1000, 1, 10*time.Millisecond)
+		stop := c.serve(3 * time.Millisecond)
+		oldest := c.pods()
+		var changes sync.WaitGroup
+		for wave := range 4 {
+			changes.Go(func() { c.add(3) })
+			time.Sleep(150 * time.Millisecond)
+			if wave > 1 {
+				changes.Go(func() { c.leave(oldest[wave-1]) })
+			}
+		}
+		changes.Wait()
+		c.awaitComplete()
+		stop()
+		c.check()
+	})
+}
+
+func TestNoWriteWaitsForATimeoutInASurgeDeploy(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 4, 100, 1, 5*time.Millisecond)
+		stop := c.serve(5 * time.Millisecond)
+		for step := 0; step < 12; step += testenv.Size(4, 1) { // the joiner comes at each stage of the leave
+			var leaving sync.WaitGroup
+			leaver := c.pods()[1]
+			leaving.Go(func() { c.leave(leaver) })
+			time.Sleep(time.Duration(step) * 25 * time.Millisecond)
+			c.add(1)
+			leaving.Wait()
+			c.awaitComplete()
+		}
+		stop()
+		c.check()
+		if shortestTimeout := 500 * time.Millisecond; c.writes.took >= shortestTimeout {
+			t.Errorf("a write took %v", c.writes.took)
+		}
+	})
+}
+
+// Each former member has entries for the joiner, but only one of them can have a given key.
+func TestAJoinerAsksAndTellsOnlyTheFormerHolderOfAKey(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 8, 400, 1, time.Millisecond)
+		for _, p := range c.pods() {
+			handoffOf(p.Node).Stop()
+		}
+		joiner := c.add(1)[0]
+		time.Sleep(time.Second)
+		g, key := joiner.group("sessions"), ownedBy(joiner.Node, "sessions", 200)[199]
+		mustMiss(t, g, key)
+		mustSet(t, g, key, "new")
+		former, sent := joiner.Owners("sessions", key, 2)[1].Name, g.Stats().PeerRequests
+		if len(sent) == 0 || slices.ContainsFunc(sent, func(r node.PeerRequests) bool { return r.Peer != former }) {
+			t.Errorf("it has sent %v, and the former owner is %s", sent, former)
+		}
+		endWarming()
+		inParallel(c.keys, func(key string) { wantGet(t, g, key, "0") })
+	})
+}
+
+func TestPodsInACrashLoopCostNoReplicatedValue(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 4, 600, 2, time.Millisecond)
+		stable := c.pods()[0].group("sessions")
+		want := slices.Repeat([]string{"0"}, len(c.keys)) // empty if the key is removed
+		for round := range testenv.Size(2, 3) {
+			pods := c.add(2 + round)
+			time.Sleep(2 * time.Second)
+			for i := round; i < len(c.keys); i += 4 {
+				want[i] = writeOrRemove(t, anyOf(c.pods()).group("sessions"), c.keys[i], i%3, round)
+			}
+			c.crash(pods...)
+			c.awaitComplete()
+		}
+		for i, key := range c.keys {
+			if want[i] == "" {
+				mustMiss(t, stable, key)
+			} else {
+				mustGet(t, stable, key, want[i])
+			}
+			mustGet(t, c.pods()[1].group("rows"), key, key)
+		}
+		if loads := int(c.origin.calls.Load()); loads > len(c.keys) {
+			t.Errorf("%d rows were loaded again", loads-len(c.keys))
+		}
+	})
+}
+
+// New pods join while the crashed ones are still on the ring, and Sets go on all the time.
+func TestAFastCrashLoopCostsNoReplicatedValue(t *testing.T) {
+	testenv.Long(t)
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 3, 1500, 2, time.Millisecond)
+		stable := c.pods()
+		var next atomic.Int64
+		var acknowledged sync.Map
+		stop := every(10*time.Millisecond, func() {
+			key := c.keys[int(next.Add(1))%len(c.keys)]
+			if anyOf(stable).group("sessions").Set(t.Context(), key, node.Value{Data: []byte("new")}) == nil {
+				acknowledged.Store(key, true)
+			}
+		})
+		for round := range 6 {
+			pods := c.add(2 + round%2)
+			time.Sleep(300*time.Millisecond + rand.N(2*time.Second))
+			c.crash(pods...)
+			time.Sleep(rand.N(1300 * time.Millisecond))
+			if round%3 > 0 { // as in a StatefulSet, the next ones have the same names and addresses
+				c.started -= len(pods)
+			}
+		}
+		stop()
+		c.awaitComplete()
+		for _, key := range c.keys {
+			v, err := stable[0].group("sessions").Get(t.Context(), key)
+			if _, isNew := acknowledged.Load(key); err != nil || (isNew && v.String() != "new") {
+				t.Errorf("%s is %q, %v; its Set was acknowledged: %v", key, v, err, isNew)
+			}
+		}
+	})
+}
+
+// A TTL grows by a value's time in transit, so the copy would live longer than the backup.
+func TestACopyDoesNotReplaceABackup(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 2, 100, 2, 40*time.Millisecond)
+		stable := c.pods()
+		inParallel(c.keys, func(key string) {
+			value := node.Value{Data: []byte("1"), TTL: time.Hour}
+			if err := stable[0].group("sessions").Set(t.Context(), key, value); err != nil {
+				t.Error(err)
+			}
+		})
+		pods := c.add(4)
+		c.awaitComplete()
+		for range 3 {
+			for _, p := range stable {
+				inParallel(c.keys, func(key string) { wantGet(t, p.group("sessions"), key, "1") })
+			}
+		}
+		c.crash(pods...)
+		c.awaitComplete()
+		for _, key := range c.keys {
+			wantGet(t, stable[0].group("sessions"), key, "1")
+		}
+	})
+}
+
+func TestMembersThatLackAGroupDoNotCountAsItsBackups(t *testing.T) {
+	testenv.Long(t)
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 6, 300, 2, time.Millisecond)
+		stable := c.pods()[0].group("sessions")
+		for _, p := range c.pods()[2:] {
+			if err := p.group("sessions").Close(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for _, key := range c.keys {
+			mustSet(t, stable, key, "1")
+		}
+		pods := c.add(3)
+		time.Sleep(3 * time.Second)
+		c.crash(pods...)
+		c.awaitComplete()
+		for _, key := range c.keys {
+			mustGet(t, stable, key, "1")
+		}
+	})
+}
+
+// writeOrRemove removes a key if choice is 0. Otherwise it sets the key, and returns its value.
+func writeOrRemove(t *testing.T, g *node.Group, key string, choice, round int) (value string) {
+	t.Helper()
+	if choice == 0 {
+		if err := g.Remove(t.Context(), key); err != nil {
+			t.Fatal(err)
+		}
+		return ""
+	}
+	value = fmt.Sprint("round ", round)
+	mustSet(t, g, key, value)
+	return value
+}
+
+func TestBackupsGoWithoutBeingSentAgainOnceTheNewcomersHaveRunForAWhile(t *testing.T) {
+	testenv.Long(t)
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 2, 200, 2, time.Millisecond)
+		c.add(4)
+		c.awaitComplete()
+		var rows []*node.Group
+		for _, p := range c.pods() {
+			rows = append(rows, p.group("rows"))
+		}
+		if got := held(rows); got <= 2*len(c.keys) {
+			t.Errorf("the members hold %d entries, so there are no backups", got)
+		}
+		before := c.requests(c.pods()...)
+		time.Sleep(35 * time.Second)
+		if got, sent := held(rows), c.requests(c.pods()...)-before; got != 2*len(c.keys) || sent > 10 {
+			t.Errorf("the members hold %d entries, want %d, and have sent %d requests", got, 2*len(c.keys), sent)
+		}
+		for _, p := range c.pods() {
+			if told := tenureOf(p.Node).Audience().Told(0, 6); len(told) > 0 {
+				t.Errorf("%s still tells %v of its writes", p.Self().Name, told)
+			}
+		}
+	})
+}
+
+// The sender does not know yet of another joiner, which has taken this one's place.
+func TestAJoinerGetsTheWritesOfAnEntryThatWasSentToItByMistake(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.startStoppable(2)
+		owner := nodetest.Group(t, nodes, "scores", node.GroupConfig{})[0]
+		stoppers[1].stop() // so the join does not end
+		joiner := s.node("")
+		g := nodetest.Group(t, []*node.Node{joiner}, "scores", node.GroupConfig{})[0]
+		if err := joiner.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(300 * time.Millisecond)
+		key := ownedBy(nodes[0], "scores", 1)[0]
+		s.send(joiner.Self().HTTPAddr, transport.Request{Op: transport.Set, Key: key, Version: clockOf(nodes[0]).NowWrite()})
+		if !isJoining(joiner) || g.Stats().Owned.Entries != 1 {
+			t.Fatal("the member has joined already, or has not stored the entry")
+		}
+		stoppers[1].resume()
+		if err := owner.Remove(t.Context(), key); err != nil {
+			t.Fatal(err)
+		}
+		mustMiss(t, g, key)
+	})
+}
+
+// The successor has got the new values before the journal, so none of its writes is news. The
+// journal of another group is lost.
+func TestJournalMemberThatIsReplacedInAPartitionPassesOnAllThatItHasJournaled(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 2, 100, 1, time.Millisecond)
+		writer, cutOff := c.pods()[0], c.pods()[1]
+		ip := netip.MustParseAddrPort(cutOff.Self().GossipAddr).Addr()
+		c.withdraw([]*pod{cutOff})
+		c.net.Cut(func(from, to netip.Addr) bool { return (from == ip) != (to == ip) })
+		time.Sleep(10 * time.Second)
+		for _, key := range c.keys {
+			mustSet(t, writer.group("sessions"), key, "new")
+		}
+		mustSet(t, writer.group("rows"), "any", "new")
+		if err := writer.group("rows").Close(); err != nil {
+			t.Fatal(err)
+		}
+		successor := c.add(1)[0]
+		c.awaitComplete()
+		c.leave(writer)
+		for _, key := range c.keys {
+			evict(successor.group("sessions"), key)
+		}
+		c.net.Cut(nil)
+		c.join(cutOff)
+		c.awaitComplete()
+		for _, key := range c.keys {
+			mustMiss(t, cutOff.group("sessions"), key)
+		}
+	})
+}

@@ -1,0 +1,194 @@
+package integration_test
+
+import (
+	"context"
+	"math/rand/v2"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+// row is a key of an origin whose replicas lag. Its state is a number that only grows.
+type row struct {
+	mu      sync.Mutex
+	written []time.Time // guarded by mu; when the origin got each state
+
+	settled atomic.Int64 // no Get may find an older state
+}
+
+// write gives the row a new state.
+func (r *row) write() (state int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.written = append(r.written, time.Now())
+	return len(r.written)
+}
+
+// read returns the state that a replica has which is behind by lag.
+func (r *row) read(lag time.Duration) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	state := len(r.written)
+	for state > 0 && time.Since(r.written[state-1]) < lag {
+		state--
+	}
+	return state
+}
+
+// laggingTable is an origin of some rows, whose replicas lag by up to a time.
+type laggingTable struct {
+	rows map[string]*row
+	lag  time.Duration
+}
+
+func (l *laggingTable) load(ctx context.Context, key string) (node.Value, error) {
+	state := l.rows[key].read(rand.N(l.lag))
+	if err := sleep(ctx, rand.N(2*time.Millisecond)); err != nil || state%5 == 0 {
+		return node.Value{}, node.ErrNotFound
+	}
+	return node.Value{Data: []byte(strconv.Itoa(state))}, nil
+}
+
+func (l *laggingTable) loadMany(ctx context.Context, keys []string) (map[string]node.Value, error) {
+	found := make(map[string]node.Value)
+	for _, key := range keys {
+		if v, err := l.load(ctx, key); err == nil {
+			found[key] = v
+		}
+	}
+	return found, nil
+}
+
+// check checks what a Get has found, if no state before least may be seen. The state of an absent
+// row is a multiple of five.
+func check(t *testing.T, key string, v node.Value, found bool, least int64) {
+	t.Helper()
+	if state, _ := strconv.ParseInt(v.String(), 10, 64); found && state < least {
+		t.Errorf("%q is %d, and was %d for longer than the origin lags", key, state, least)
+	}
+}
+
+func TestGetReturnsNothingOldOnceTheOriginHasCaughtUp(t *testing.T) {
+	const keys, lag = 20, 50 * time.Millisecond
+	removals := testenv.Size(30, 500)
+	simulate(t, func(t *testing.T, s simulation) {
+		l := &laggingTable{rows: make(map[string]*row), lag: lag}
+		for _, key := range testKeys(keys) {
+			l.rows[key] = &row{}
+		}
+		groups := nodetest.Group(t, s.start(3), "users", node.GroupConfig{
+			Load: l.load, LoadMany: l.loadMany, OriginLag: lag, NegativeTTL: time.Hour, StaleFor: time.Hour, Replicas: 2,
+		})
+		var writers, readers sync.WaitGroup
+		for key, r := range l.rows {
+			writers.Go(func() {
+				for range removals {
+					state := r.write()
+					if err := groups[rand.IntN(3)].Remove(t.Context(), key); err != nil {
+						t.Error(err)
+					}
+					time.AfterFunc(lag, func() { r.settled.Store(int64(state)) })
+					pauseFor(rand.N(3 * lag))
+				}
+			})
+		}
+		var stop atomic.Bool
+		for _, g := range groups {
+			readers.Go(func() {
+				for !stop.Load() {
+					readRows(t, g, l)
+					pauseFor(rand.N(lag / 2))
+				}
+			})
+		}
+		writers.Wait()
+		stop.Store(true)
+		readers.Wait()
+	})
+}
+
+// readRows gets all rows, one by one or together.
+func readRows(t *testing.T, g *node.Group, l *laggingTable) {
+	least := make(map[string]int64)
+	if rand.IntN(4) == 0 {
+		for key, r := range l.rows {
+			least[key] = r.settled.Load()
+		}
+		found, err := g.GetMany(t.Context(), testKeys(len(l.rows)))
+		if err != nil {
+			t.Error(err)
+		}
+		for key, v := range found {
+			check(t, key, v, true, least[key])
+		}
+		return
+	}
+	for key, r := range l.rows {
+		least := r.settled.Load()
+		v, err := g.Get(t.Context(), key)
+		check(t, key, v, err == nil, least)
+	}
+}
+
+func TestGetShortlyAfterAWriteLoadsAValueThatExpiresWhenTheLagEnds(t *testing.T) {
+	for name, write := range map[string]func(*node.Group) error{
+		"a removal": func(g *node.Group) error { return g.Remove(context.Background(), "Tom") },
+		"a purge":   func(g *node.Group) error { return g.Purge(context.Background()) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				o := numbered()
+				g := single(t, node.GroupConfig{Load: o.load, OriginLag: time.Second, StaleFor: time.Hour})
+				mustGet(t, g, "Tom", "1")
+				time.Sleep(time.Minute)
+				mustGet(t, g, "Tom", "1") // no write, so the TTL counts
+				if err := write(g); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(time.Second / 2)
+				mustGet(t, g, "Tom", "2")
+				time.Sleep(time.Second/2 - time.Nanosecond)
+				mustGet(t, g, "Tom", "2")
+				time.Sleep(time.Nanosecond)
+				mustGet(t, g, "Tom", "3")
+				time.Sleep(time.Hour)
+				mustGet(t, g, "Tom", "3")
+			})
+		})
+	}
+}
+
+// Another member may have written the key just before this one made the group.
+func TestGetShortlyAfterTheGroupIsMadeLoadsAValueThatExpiresWhenTheLagEnds(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		g := nodetest.Group(t, s.start(1), "scores", node.GroupConfig{Load: numbered().load, OriginLag: time.Second})[0]
+		mustGet(t, g, "Tom", "1")
+		time.Sleep(time.Second - time.Millisecond)
+		mustGet(t, g, "Tom", "1")
+		time.Sleep(time.Millisecond)
+		mustGet(t, g, "Tom", "2")
+		time.Sleep(time.Hour)
+		mustGet(t, g, "Tom", "2")
+	})
+}
+
+func TestGetFindsWhatWasSetAfterTheLagHasEnded(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		o := numbered()
+		groups := nodetest.Group(t, s.start(3), "users", node.GroupConfig{Load: o.load, OriginLag: time.Second})
+		mustSet(t, groups[0], "Tom", "630")
+		for range 2 {
+			for _, g := range groups {
+				mustGet(t, g, "Tom", "630")
+			}
+			time.Sleep(time.Minute)
+		}
+	})
+}

@@ -1,0 +1,330 @@
+package integration_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+var twoReplicas = node.GroupConfig{Replicas: 2, HotTTL: -1}
+
+func wantUnknown(t *testing.T, what string, err error) {
+	t.Helper()
+	_, unreachable := errors.AsType[*node.UnreachableError](err)
+	_, ofOrigin := errors.AsType[*node.OriginError](err)
+	if !unreachable || ofOrigin || errors.Is(err, node.ErrNotFound) {
+		t.Errorf("%s: %v, want an UnreachableError", what, err)
+	}
+}
+
+// startMutable is startStoppable for members that also send no requests while they are stopped.
+func (s simulation) startMutable(n int) (nodes []*node.Node, stoppers []*stopper) {
+	s.t.Helper()
+	nodes = nodetest.Start(s.t, n, func(i int, cfg *node.Config) {
+		l := stoppable(s.listen())
+		stoppers = append(stoppers, l)
+		cfg.Listener = l
+		s.over(i, cfg)
+		machineOf(cfg).Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
+			c, err := s.dial(ctx, network, addr)
+			if err != nil {
+				return nil, err
+			}
+			return mutedConn{c, l}, nil
+		}
+	})
+	for _, l := range stoppers {
+		s.t.Cleanup(l.resume)
+	}
+	return nodes, stoppers
+}
+
+// mutedConn fails its writes while a member is stopped.
+type mutedConn struct {
+	net.Conn
+	s *stopper
+}
+
+func (c mutedConn) Write(b []byte) (int, error) {
+	c.s.mu.Lock()
+	gate := c.s.gate
+	c.s.mu.Unlock()
+	select {
+	case <-gate:
+		return c.Conn.Write(b)
+	default:
+		return 0, net.ErrClosed
+	}
+}
+
+// awaitValue waits until a key has the value "v". No Get may miss it meanwhile.
+func awaitValue(t *testing.T, g *node.Group, key string) {
+	t.Helper()
+	waitFor(t, "the value is back", func() bool {
+		v, err := g.Get(t.Context(), key)
+		if err != nil {
+			wantUnknown(t, "Get", err)
+		}
+		return v.String() == "v" || t.Failed()
+	})
+}
+
+func TestGetReportsNoSessionAsMissingWhileTwoOfThreeMembersStall(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.startStoppable(3)
+		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
+		keys := testKeys(50)
+		for _, key := range keys {
+			mustSet(t, groups[0], key, "v")
+		}
+		stoppers[1].stop()
+		stoppers[2].stop()
+		seeAll(nodes[0]) // so they stay on its ring
+		inParallel(keys, func(key string) {
+			if _, err := groups[0].Get(t.Context(), key); err != nil {
+				wantUnknown(t, key, err)
+			}
+		})
+		stoppers[1].resume()
+		stoppers[2].resume()
+		for _, key := range keys {
+			awaitValue(t, groups[0], key)
+		}
+		mustMiss(t, groups[0], "never set")
+	})
+}
+
+func TestGetOfEachKindFailsWhileAllHoldersAreSilent(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.stoppablePeers(3)
+		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
+		key := ownedInOrder([]*node.Node{nodes[1], nodes[2], nodes[0]}, "scores")
+		own := ownedBy(nodes[0], "scores", 1)[0]
+		mustSet(t, groups[0], key, "v")
+		mustSet(t, groups[0], own, "v")
+		endWarming()
+		stoppers[1].stop()
+		stoppers[2].stop()
+
+		ctx, g := t.Context(), groups[0]
+		_, err := g.Get(ctx, key)
+		want := []string{nodes[1].Self().Name, nodes[2].Self().Name}
+		slices.Sort(want)
+		if missed, ok := errors.AsType[*node.UnreachableError](err); !ok || !slices.Equal(missed.Members, want) {
+			t.Errorf("Get: %v, want an UnreachableError that names %v", err, want)
+		}
+		values, err := g.GetMany(ctx, []string{own, key})
+		wantUnknown(t, "GetMany", err)
+		if len(values) != 1 || !strings.Contains(fmt.Sprint(err), key) {
+			t.Errorf("GetMany = %v, %v, want one value, and an error for %s", values, err, key)
+		}
+		wantUnknown(t, "GetItem", second(g.GetItem(ctx, key)))
+		wantUnknown(t, "Typed.Get", second(node.NewTyped(g, node.JSON[int]()).Get(ctx, key)))
+
+		client := s.client(node.ClientConfig{Server: nodes[0].Self().HTTPAddr})
+		wantUnknown(t, "Client.Get", second(client.Get(ctx, "scores", key)))
+		wantUnknown(t, "Client.GetItem", second(client.GetItem(ctx, "scores", key)))
+		wantUnknown(t, "Client.GetMany", second(client.GetMany(ctx, "scores", []string{own, key})))
+
+		web := http.Client{Transport: &http.Transport{DialContext: s.dial, DisableKeepAlives: true}}
+		request, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+nodes[0].Self().HTTPAddr+"/_gocache/scores/"+key, nil)
+		resp, err := web.Do(request)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if resp.StatusCode != http.StatusServiceUnavailable {
+			t.Errorf("HTTP: %s, want 503", resp.Status)
+		}
+
+		stats := g.Stats()
+		if got := stats.FailedGets[node.FailureUnavailable]; got != stats.UnavailableGets {
+			t.Errorf("%d of %d unavailable Gets are counted as failed", got, stats.UnavailableGets)
+		}
+		if misses := stats.PeerLoads + stats.Gets[node.SourceOrigin]; stats.UnavailableGets != 8 || misses != 0 {
+			t.Errorf("%d unavailable Gets and %d misses are counted, want 8 and 0", stats.UnavailableGets, misses)
+		}
+
+		if err := nodes[0].SetPeers("http://" + nodes[0].Self().HTTPAddr); err != nil {
+			t.Fatal(err)
+		}
+		mustMiss(t, g, key)
+	})
+}
+
+func TestGetMissesOnceTheCrashedHoldersHaveLeftTheRing(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		f := newFleet(s, 3, 0, map[string]node.GroupConfig{"scores": twoReplicas})
+		f.awaitComplete()
+		pods := f.pods()
+		key := ownedInOrder([]*node.Node{pods[1].Node, pods[2].Node, pods[0].Node}, "scores")
+		g := pods[0].group("scores")
+		mustSet(t, g, key, "v")
+		f.crash(pods[1], pods[2])
+		wantUnknown(t, "Get", second(g.Get(t.Context(), key)))
+		waitFor(t, "they have left the ring", func() bool { return len(pods[0].Owners("scores", key, 3)) == 1 })
+		mustMiss(t, g, key)
+	})
+}
+
+func TestGetMissesIfOneHolderAnswersOrTheGroupHasNoReplicas(t *testing.T) {
+	for stalled := range 3 {
+		simulate(t, func(t *testing.T, s simulation) {
+			nodes, stoppers := s.startStoppable(3)
+			groups := nodetest.Group(t, nodes, "scores", twoReplicas)
+			plain := nodetest.Group(t, nodes, "plain", node.GroupConfig{})
+			mustSet(t, groups[0], "Tom", "v")
+			waitFor(t, "all have their entries", func() bool {
+				return !slices.ContainsFunc(nodes, func(n *node.Node) bool { return n.Stats().Incomplete != "" })
+			})
+			stoppers[stalled].stop()
+			asker := (stalled + 1) % 3
+			inParallel(testKeys(20), func(key string) {
+				for _, g := range []*node.Group{groups[asker], plain[asker]} {
+					if _, err := g.Get(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
+						t.Errorf("member %d stalls: Get(%s %s): %v, want a miss", stalled, g.Name(), key, err)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestGetFailsAtANewHolderUntilItHasTheEntriesOfTheSilentOne(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.startStoppable(3)
+		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
+		key := ownedInOrder(nodes, "scores")
+		mustSet(t, groups[0], key, "v")
+		endWarming()
+		stoppers[1].stop()
+		seeGone(nodes[2], nodes[0])
+		stoppers[0].stop()
+		wantUnknown(t, "Get", second(groups[2].Get(t.Context(), key)))
+		stoppers[1].resume()
+		awaitValue(t, groups[2], key)
+	})
+}
+
+func TestGetAndUpdateFailAtAJoinerWhileTheFormerHoldersAreSilent(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.startMutable(3)
+		cfg := twoReplicas
+		cfg.LoadTimeout = 5 * time.Second
+		groups := nodetest.Group(t, nodes[1:], "scores", cfg)
+		key := ownedInOrder(nodes, "scores")
+		mustSet(t, groups[0], key, "v")
+		endWarming()
+		stoppers[1].stop()
+		stoppers[2].stop()
+		seeAll(nodes[0]) // so they stay on its ring
+		g := nodetest.Group(t, nodes[:1], "scores", cfg)[0]
+		wantUnknown(t, "Get", second(g.Get(t.Context(), key)))
+		inParallel([]node.Update{{Op: node.Add, Data: []byte("other")}, {Op: node.Touch}, count(1)}, func(u node.Update) {
+			wantUnknown(t, fmt.Sprint("Update ", u.Op), second(g.Update(t.Context(), key, u)))
+		})
+		stoppers[1].resume()
+		stoppers[2].resume()
+		awaitValue(t, g, key)
+	})
+}
+
+func TestGetAndUpdateFailWhileTheOwnerHidesTheOnlyEntry(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.startMutable(5)
+		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
+		key := ownedInOrder(nodes, "scores")
+		mustSet(t, groups[0], key, "v")
+		endWarming()
+		evict(groups[1], key)
+
+		// The owner's absence is noticed, and two journals are missing when it returns.
+		stoppers[0].stop()
+		for _, n := range nodes[1:] {
+			seeFailed(n, nodes[0])
+		}
+		other := ownedBy(nodes[0], "scores", 2)
+		mustSet(t, groups[1], slices.DeleteFunc(other, func(k string) bool { return k == key })[0], "other")
+		time.Sleep(time.Second) // until the others have left it out
+		stoppers[3].stop()
+		stoppers[4].stop()
+		s.wake(nodes[0], 5*time.Second)
+		stoppers[0].resume()
+		seeAll(nodes[1])
+		seeAll(nodes[2])
+		waitFor(t, "the owner doubts its entries", func() bool { return !tenureOf(nodes[0]).IsBehind() })
+		if held, ok := groups[0].Held(key); ok || !held.Withheld {
+			t.Fatalf("Held = %+v, %v, want a withheld entry", held, ok)
+		}
+		inParallel(groups[:3], func(g *node.Group) {
+			wantUnknown(t, "Get", second(g.Get(t.Context(), key)))
+			wantUnknown(t, "GetMany", second(g.GetMany(t.Context(), []string{key})))
+			wantUnknown(t, "Add", second(g.Update(t.Context(), key, node.Update{Op: node.Add})))
+		})
+		stoppers[3].resume()
+		stoppers[4].resume()
+		seeAll(nodes[3])
+		seeAll(nodes[4])
+		awaitValue(t, groups[2], key)
+	})
+}
+
+func TestGetFailsIfTheJournalsTakeLongerThanTheLoadTimeout(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.startStoppable(2)
+		cfg := twoReplicas
+		cfg.LoadTimeout = 500 * time.Millisecond
+		g := nodetest.Group(t, nodes, "scores", cfg)[0]
+		key := ownedInOrder(nodes, "scores")
+		mustSet(t, g, key, "v")
+		stoppers[1].stop()
+		s.wake(nodes[0], time.Hour)
+		wantUnknown(t, "Get", second(g.Get(t.Context(), key)))
+		awaitValue(t, g, key)
+	})
+}
+
+func TestGetFailsForAWhileIfTheKeyIsInASnapshotThatWaits(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		all := s.machines(2, twoReplicas)
+		m := all[0]
+		m.fill([]string{"kept", "deleted"})
+		stopAll(all...)
+		m.start(nil)
+		wantUnknown(t, "Get", second(m.g.Get(t.Context(), "kept")))
+		wantUnknown(t, "Delete", second(m.g.Update(t.Context(), "deleted", node.Update{Op: node.Delete})))
+		mustMiss(t, m.g, "deleted")
+		time.Sleep(time.Minute) // the other member may never return
+		mustMiss(t, m.g, "kept")
+	})
+}
+
+func TestGetFailsOnAMemberThatHidesAnEntryWhichTheOwnerLacks(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, stoppers := s.startStoppable(3)
+		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
+		key := ownedInOrder(nodes, "scores")
+		mustSet(t, groups[0], key, "v")
+		endWarming()
+		evict(groups[0], key)
+		stoppers[2].stop()
+		s.wake(nodes[1], time.Hour)
+		inParallel([]bool{false, true}, func(many bool) {
+			if many {
+				wantUnknown(t, "GetMany", second(groups[1].GetMany(t.Context(), []string{key})))
+			} else {
+				wantUnknown(t, "Get", second(groups[1].Get(t.Context(), key)))
+			}
+		})
+		awaitValue(t, groups[1], key)
+	})
+}

@@ -1,0 +1,499 @@
+package integration_test
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+// hintPause is how long after a member has missed a copy the copy is sent again at first.
+const hintPause = time.Second
+
+func TestAReplicaThatMissedACopyIsGivenItOnceItAnswers(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		o := echo()
+		cfg := node.GroupConfig{Load: o.load, Replicas: 2}
+		first := nodetest.Group(t, nodes[:1], "scores", cfg)[0]
+		keys := ownedBy(nodes[0], "scores", 100)
+		for _, key := range keys {
+			mustGet(t, first, key, key)
+		}
+		pauseFor(3 * hintPause)
+		if err := first.Remove(t.Context(), keys[0]); err != nil {
+			t.Fatal(err)
+		}
+		second := nodetest.Group(t, nodes[1:], "scores", cfg)[0] // until now it refused all copies
+		for _, key := range keys[1:] {
+			waitFor(t, "the replica has what it missed", func() bool { _, held := second.Held(key); return held })
+		}
+		pauseFor(3 * hintPause)
+		if _, held := second.Held(keys[0]); held {
+			t.Error("it was given what was removed meanwhile")
+		}
+		asked := requests(first)
+		pauseFor(10 * hintPause)
+		if n := requests(first); n != asked {
+			t.Errorf("%d requests to a replica that has missed nothing", n-asked)
+		}
+		if n := o.calls.Load(); n != int64(len(keys)) {
+			t.Errorf("%d loads of %d keys", n, len(keys))
+		}
+	})
+}
+
+// ownedOf returns how many of some keys a node owns.
+func ownedOf(n *node.Node, keys []string) int {
+	count := 0
+	for _, key := range keys {
+		if n.Owners("scores", key, 1)[0].Name == n.Self().Name {
+			count++
+		}
+	}
+	return count
+}
+
+func TestWhatMovesToAJoiningNodeIsHandedOver(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		o := echo()
+		cfg := node.GroupConfig{Load: o.load, HotTTL: 100 * time.Millisecond, TTL: time.Hour}
+		groups := nodetest.Group(t, nodes, "scores", cfg)
+		keys := testKeys(1000)
+		for _, key := range keys {
+			mustGet(t, groups[0], key, key)
+		}
+		before := o.calls.Load()
+		joined := s.restart("", nodes[0].Self().GossipAddr)
+		nodetest.WaitAgreed(t, append(nodes, joined)...)
+		// The group is made late: it has refused what came before.
+		g := nodetest.Group(t, []*node.Node{joined}, "scores", cfg)[0]
+		moved := ownedOf(joined, keys)
+		waitFor(t, "what moved has come", func() bool { return g.Stats().Owned.Entries == moved })
+		waitFor(t, "what moved has gone", func() bool { return held(append(groups, g)) == len(keys) })
+		wantOwnedHeld(t, joined, g, keys)
+		wantLoads(t, o, before, 0, g, keys)
+		for _, key := range keys {
+			if v, err := g.Get(t.Context(), key); err != nil || v.TTL <= time.Hour-time.Minute || v.TTL > time.Hour {
+				t.Fatalf("%q has %v left of one hour, %v", key, v.TTL, err)
+			}
+		}
+	})
+}
+
+func TestWhatAGroupThatIsMadeLateShouldHoldIsFoundAndHandedOver(t *testing.T) {
+	for _, replicas := range []int{1, 2} {
+		simulate(t, func(t *testing.T, s simulation) {
+			nodes := s.start(2)
+			cfg := node.GroupConfig{HotTTL: 100 * time.Millisecond, Replicas: replicas}
+			groups := nodetest.Group(t, nodes, "scores", cfg)
+			keys := testKeys(1000)
+			for _, key := range keys {
+				mustSet(t, groups[0], key, key)
+			}
+			joined := s.restart("", nodes[0].Self().GossipAddr)
+			nodetest.WaitAgreed(t, append(nodes, joined)...)
+			pauseFor(2 * time.Minute)
+			groups = append(groups, nodetest.Group(t, []*node.Node{joined}, "scores", cfg)...)
+			for _, key := range keys[:100] {
+				mustGet(t, groups[2], key, key)
+			}
+			waitFor(t, "all is where it should be", func() bool { return held(groups) == replicas*len(keys) })
+			wantOwnedHeld(t, joined, groups[2], keys)
+			for _, key := range keys {
+				mustGet(t, groups[2], key, key)
+			}
+		})
+	}
+}
+
+func TestMoreThanIsRememberedToBeRefusedIsHandedOver(t *testing.T) {
+	testenv.Long(t)
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(1)
+		cfg := node.GroupConfig{HotTTL: 100 * time.Millisecond}
+		groups := nodetest.Group(t, nodes, "scores", cfg)
+		const remembered = 16 << 10
+		keys := testKeys(11 * remembered / 10)
+		for _, key := range keys {
+			mustSet(t, groups[0], key, "value")
+		}
+		joined := s.start(1, func(_ int, cfg *node.Config) { cfg.Weight = 30 })[0] // it owns nearly all keys
+		refuses := nodetest.Group(t, []*node.Node{joined}, "scores", node.GroupConfig{MaxValueBytes: 1})[0]
+		if err := joined.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
+			t.Fatal(err)
+		}
+		waitFor(t, "more is refused than is remembered", func() bool { return nodes[0].Stats().HandOver.Refused > remembered })
+		refuses.Close()
+		groups = append(groups, nodetest.Group(t, []*node.Node{joined}, "scores", cfg)...)
+		moved := ownedOf(joined, keys)
+		waitFor(t, "what moved has come", func() bool { return groups[1].Stats().Owned.Entries == moved })
+	})
+}
+
+func TestWhatIsRefusedIsNeverCountedAsLessThanNothing(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(1)
+		for _, name := range []string{"scores", "a group of its own"} {
+			g := nodetest.Group(t, nodes, name, node.GroupConfig{})[0]
+			for _, key := range testKeys(50) {
+				mustSet(t, g, key, strings.Repeat("v", 100_000)) // large enough to take a moment
+			}
+		}
+		joined := s.node("")
+		nodetest.Group(t, []*node.Node{joined}, "a group of its own", node.GroupConfig{MaxValueBytes: 1})
+		refuses := nodetest.Group(t, []*node.Node{joined}, "scores", node.GroupConfig{MaxValueBytes: 1})[0]
+		if err := joined.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
+			t.Fatal(err)
+		}
+		waitFor(t, "both groups are refused, and left alone for a while", func() bool {
+			s := nodes[0].Stats().HandOver
+			return s.Refused > 30 && !s.Running
+		})
+		refuses.Close()
+		nodetest.Group(t, []*node.Node{joined}, "scores", node.GroupConfig{})
+		for range 6000 { // for a minute, in which the other group is offered again
+			if refused := nodes[0].Stats().HandOver.Refused; refused < 0 {
+				t.Fatalf("%d entries were refused", refused)
+			}
+			time.Sleep(10 * time.Millisecond)
+		}
+	})
+}
+
+func TestAGroupThatIsRefusedHoldsNoOtherOneUp(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(1)
+		keys := testKeys(100)
+		for _, name := range []string{"a group of its own", "scores"} {
+			g := nodetest.Group(t, nodes, name, node.GroupConfig{})[0]
+			for _, key := range keys {
+				mustSet(t, g, key, "v")
+			}
+		}
+		joined := s.node("")
+		g := nodetest.Group(t, []*node.Node{joined}, "scores", node.GroupConfig{})[0]
+		if err := joined.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.WaitAgreed(t, append(nodes, joined)...)
+		started, moved := time.Now(), ownedOf(joined, keys)
+		waitFor(t, "what moved has come", func() bool { return g.Stats().Owned.Entries == moved })
+		if took := time.Since(started); took > 10*time.Second {
+			t.Errorf("it took %v, as long as a group is offered that the other node does not have", took)
+		}
+	})
+}
+
+func TestARollOfAllNodesOneRightAfterTheOtherLoadsHardlyAnything(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		o, keys := echo(), testKeys(1000)
+		nodes, groups, cfg := s.loaded(5, o, keys)
+		before := o.calls.Load()
+		for i := range nodes {
+			name := nodes[i].Self().Name
+			if err := nodes[i].Leave(t.Context()); err != nil {
+				t.Error(err)
+			}
+			nodes[i] = s.restart(name, nodes[(i+1)%len(nodes)].Self().GossipAddr)
+			groups[i] = nodetest.Group(t, nodes[i:i+1], "scores", cfg)[0]
+		}
+		nodetest.WaitAgreed(t, nodes...)
+		// On a busy machine, some may come too late.
+		wantLoads(t, o, before, len(keys)/200, groups[2], keys)
+	})
+}
+
+func TestReplicasAreRepairedAfterADeath(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(5)
+		o := echo()
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1, Replicas: 2})
+		keys := testKeys(500)
+		for _, key := range keys {
+			mustGet(t, groups[0], key, key)
+		}
+		before := o.calls.Load()
+		for left := 5; left > 2; left-- {
+			waitFor(t, "there are two copies of each", func() bool { return held(groups[:left]) == 2*len(keys) })
+			nodes[left-1].Close() // without leaving
+			nodetest.WaitAgreed(t, nodes[:left-1]...)
+		}
+		wantLoads(t, o, before, 0, groups[0], keys)
+	})
+}
+
+func TestOwnershipThatComesBackBringsNoOldValueBack(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		cfg := node.GroupConfig{}
+		groups := nodetest.Group(t, nodes, "scores", cfg)
+		keys := testKeys(200)
+		set := func(g *node.Group, value string) {
+			for _, key := range keys {
+				if err := g.Set(t.Context(), key, node.Value{Data: []byte(value)}); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		for round := range 3 {
+			old, latest := strconv.Itoa(round), strconv.Itoa(round)+" again"
+			set(groups[0], old)
+			third := s.restart("third", nodes[0].Self().GossipAddr)
+			g := nodetest.Group(t, []*node.Node{third}, "scores", cfg)[0]
+			nodetest.WaitAgreed(t, append(nodes, third)...)
+			moved := ownedOf(third, keys)
+			waitFor(t, "what moved has come", func() bool { return g.Stats().Owned.Entries == moved })
+			if round > 0 {
+				set(g, latest)
+			} else {
+				latest = old // the values that the first owners still have come back
+			}
+			if err := third.Leave(t.Context()); err != nil {
+				t.Error(err)
+			}
+			nodetest.WaitAgreed(t, nodes...)
+			for _, g := range groups {
+				for _, key := range keys {
+					mustGet(t, g, key, latest)
+				}
+			}
+		}
+	})
+}
+
+func TestWhatIsSetWhileNodesComeAndGoIsNotLost(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(4)
+		cfg := node.GroupConfig{HotTTL: -1}
+		groups := nodetest.Group(t, nodes, "scores", cfg)
+		keys := testKeys(300)
+		latest := make([]string, len(keys))
+		stop := make(chan struct{})
+		var writers sync.WaitGroup
+		for w := range 3 {
+			writers.Go(func() {
+				for round := 0; ; round++ {
+					for i := w; i < len(keys); i += 3 {
+						select {
+						case <-stop:
+							return
+						default:
+						}
+						value := strconv.Itoa(round)
+						if err := groups[w%2].Set(t.Context(), keys[i], node.Value{Data: []byte(value)}); err != nil {
+							t.Errorf("Set of %q: %v", keys[i], err) // even if a member has left
+							return
+						}
+						latest[i] = value
+						time.Sleep(time.Millisecond)
+					}
+				}
+			})
+		}
+		for range 3 {
+			if err := nodes[3].Leave(t.Context()); err != nil {
+				t.Error(err)
+			}
+			nodetest.WaitAgreed(t, nodes[:3]...)
+			nodes[3] = s.restart("", nodes[0].Self().GossipAddr)
+			nodetest.Group(t, nodes[3:], "scores", cfg)
+			nodetest.WaitAgreed(t, nodes...)
+		}
+		close(stop)
+		writers.Wait()
+		for i, key := range keys {
+			if latest[i] != "" { // otherwise, no writer got to it
+				mustGet(t, groups[2], key, latest[i])
+			}
+		}
+	})
+}
+
+// Here a value waits for a quarter of a second before it is handed over, because the rate is
+// limited.
+func TestWhatIsHandedOverLivesNoLongerThanWhereItWas(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(1)
+		cfg := node.GroupConfig{HotTTL: -1}
+		g := nodetest.Group(t, nodes, "scores", cfg)[0]
+		keys := testKeys(8)
+		for _, key := range keys {
+			if err := g.Set(t.Context(), key, node.Value{Data: make([]byte, 512<<10), TTL: time.Hour}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		end := time.Now().Add(time.Hour)
+		joined := s.restart("joined", nodes[0].Self().GossipAddr)
+		owner := nodetest.Group(t, []*node.Node{joined}, "scores", cfg)[0]
+		waitFor(t, "what moved has come", func() bool {
+			return owner.Stats().Owned.Entries == ownedOf(joined, keys) && held([]*node.Group{g, owner}) == len(keys)
+		})
+		for _, key := range keys {
+			const rounded = 10 * time.Millisecond
+			left := time.Until(end)
+			if h, held := owner.Held(key); held && h.TTL > left+rounded {
+				t.Errorf("%q lives %v longer than it did", key, h.TTL-left)
+			}
+		}
+	})
+}
+
+// Here a node is still handing over large values for a change of the ring when keys are Set at it,
+// and the ring turns back.
+func TestWhatWasSetUnderARingThatTurnsBackIsHandedOver(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, _ := s.stoppablePeers(3)
+		large := nodetest.Group(t, nodes, "large", node.GroupConfig{Replicas: 2, HotTTL: -1})
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
+		var urls []string
+		for _, n := range nodes {
+			urls = append(urls, n.Self().HTTPAddr)
+		}
+		pauseFor(time.Minute) // so that no hand-over is running
+		for _, key := range ownedBy(nodes[0], "large", 24) {
+			if err := large[0].Set(t.Context(), key, node.Value{Data: make([]byte, 256<<10)}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		setPeers := func(urls []string) {
+			for _, n := range nodes[:2] {
+				if err := n.SetPeers(urls...); err != nil {
+					t.Fatal(err)
+				}
+			}
+		}
+		keys := ownedBy(nodes[2], "scores", 20)
+		setPeers(urls[:2])
+		waitFor(t, "the large values are on their way", func() bool { return nodes[0].Stats().HandOver.Running })
+		for _, key := range keys {
+			mustSet(t, groups[0], key, "new")
+		}
+		if !nodes[0].Stats().HandOver.Running {
+			t.Log("the large values have gone already: nothing is cut short")
+		}
+		setPeers(urls)
+		for _, key := range keys {
+			waitFor(t, "the owner has it", func() bool { _, has := groups[2].Held(key); return has })
+		}
+	})
+}
+
+func TestAKeyThatMovesHasNoStrayAndNoOldCopy(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes, keys := s.start(3), testKeys(300)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		for _, key := range keys {
+			mustSet(t, groups[0], key, "old")
+			mustGet(t, groups[1], key, "old")
+		}
+		joiner := s.node("fourth")
+		groups = append(groups, nodetest.Group(t, []*node.Node{joiner}, "scores", node.GroupConfig{})...)
+		join(t, joiner, nodes[0])
+		for _, key := range keys {
+			mustSet(t, groups[3], key, "new")
+			for _, g := range groups {
+				mustGet(t, g, key, "new")
+			}
+		}
+		time.Sleep(3 * time.Second)
+		if n := held(groups); n != len(keys) {
+			t.Errorf("%d entries of %d keys", n, len(keys))
+		}
+		before := requests(groups[3])
+		if mustSet(t, groups[3], ownedBy(joiner, "scores", 1)[0], "v"); requests(groups[3]) != before {
+			t.Errorf("the joiner still tells %d members of a write", requests(groups[3])-before)
+		}
+	})
+}
+
+// The entries stay at their old owner. The removals must reach them there: the new owner takes its
+// memory of them along when it dies.
+func TestAStrayGetsTheWritesOfItsKey(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})
+		keys := ownedBy(nodes[1], "scores", 20)
+		for _, key := range keys {
+			mustSet(t, groups[0], key, "v")
+		}
+		handoffOf(nodes[0]).Stop()
+		late := nodetest.Group(t, nodes[1:], "scores", node.GroupConfig{})[0]
+		if err := late.Remove(t.Context(), keys[1:]...); err != nil {
+			t.Fatal(err)
+		}
+		nodes[1].Close()
+		nodetest.WaitAgreed(t, nodes[0])
+		mustGet(t, groups[0], keys[0], "v")
+		for _, key := range keys[1:] {
+			mustMiss(t, groups[0], key)
+		}
+	})
+}
+
+func TestALeaveThatIsShortOfTimeHandsOverTheMostValuableEntries(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		const few, many = 50, 1000
+		load, value := echo().load, strings.Repeat("x", 2<<10)
+		f := newFleet(s, 2, 10*time.Millisecond, map[string]node.GroupConfig{
+			"a-rows": {Load: load}, "b-rows": {Load: load}, "c-tags": {Load: load, HandOverFirst: true}, "d-sessions": {},
+		})
+		stayer, leaver := f.pods()[0], f.pods()[1]
+		wanted := make(map[string][]string)
+		for name, count := range map[string]int{"a-rows": many, "b-rows": many, "c-tags": few, "d-sessions": few} {
+			keys := ownedBy(leaver.Node, name, count)
+			for _, key := range keys {
+				mustSet(t, leaver.group(name), key, value)
+			}
+			wanted[name] = keys[len(keys)-few:]
+		}
+		for _, name := range []string{"a-rows", "b-rows"} {
+			for _, key := range slices.Repeat(wanted[name], 3) {
+				mustGet(t, leaver.group(name), key, value)
+			}
+		}
+		stop := every(time.Millisecond, func() {
+			if held([]*node.Group{stayer.group("a-rows"), stayer.group("b-rows")}) > many/2 {
+				s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Cut: true} })
+			}
+		})
+		defer stop()
+		ctx, cancel := context.WithTimeout(t.Context(), 1500*time.Millisecond)
+		defer cancel()
+		if err := leaver.Leave(ctx); err == nil {
+			t.Fatal("there was time for all entries")
+		}
+		for name, keys := range wanted {
+			lost := slices.DeleteFunc(keys, func(key string) bool {
+				_, ok := stayer.group(name).Held(key)
+				return ok
+			})
+			if len(lost) > 0 {
+				t.Errorf("%s: %d of the %d most valuable entries are lost", name, len(lost), few)
+			}
+		}
+	})
+}
+
+// On a busy machine, most replies are much slower than the fastest ones.
+func TestUnevenRepliesDoNotMakeALeaveTakeAllItsTime(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 2, 1000, 1, 0)
+		c.net.Shape(func(simnet.Path) simnet.Link {
+			return simnet.Link{Delay: anyOf([]time.Duration{50 * time.Microsecond, 10 * time.Millisecond})}
+		})
+		if took := c.leave(c.pods()[1]); took > 3*time.Second {
+			t.Errorf("the leave took %v", took)
+		}
+		c.check()
+	})
+}

@@ -1,0 +1,492 @@
+package integration_test
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+func TestServeHoldsClientsUntilTheyAreLetIn(t *testing.T) {
+	t.Parallel()
+	hold := make(chan struct{})
+	n, err := node.New(node.Config{Listen: "127.0.0.1:0", ClientListen: "127.0.0.1:0", HoldClients: hold})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	g, err := n.NewGroup("locks", node.GroupConfig{MaxBytes: 1 << 20})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := g.Set(t.Context(), "a", node.Value{Data: []byte("first")}); err != nil {
+		t.Fatal(err)
+	}
+	for _, addr := range []string{n.Self().HTTPAddr, n.ClientAddr()} {
+		wantClientsHeld(t, addr)
+	}
+	close(hold)
+	reply, err := http.Get("http://" + n.ClientAddr() + "/_gocache/locks/a")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer reply.Body.Close()
+	if got, err := io.ReadAll(reply.Body); string(got) != "first" {
+		t.Errorf("got %q, %v; want the first value", got, err)
+	}
+}
+
+// statusLater sends a request in the background. The channel gets its status, or 0.
+func statusLater(t *testing.T, method, url string) <-chan int {
+	status := make(chan int, 1)
+	go func() { // ends with the test
+		defer close(status)
+		r, _ := http.NewRequestWithContext(t.Context(), method, url, nil)
+		if reply, err := http.DefaultClient.Do(r); err == nil {
+			reply.Body.Close()
+			status <- reply.StatusCode
+		}
+	}()
+	return status
+}
+
+func TestServeHoldsRequestsForTheirGroupWhileTheFallbackAnswers(t *testing.T) {
+	t.Parallel()
+	hold := make(chan struct{})
+	n, err := node.New(node.Config{Listen: "127.0.0.1:0", HoldRequests: hold, Fallback: http.NotFoundHandler()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	addr, long := n.Self().HTTPAddr, strings.Repeat("k", 100<<10)
+	put := statusLater(t, http.MethodPut, "http://"+addr+"/_gocache/locks/"+long)
+	wantClientsHeld(t, addr)
+	member := transport.NewClient(transport.ClientConfig{Addr: addr})
+	defer member.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if resp, err := member.Do(ctx, transport.Request{Op: transport.Get, Peer: true, Group: "locks", Key: "a"}); err == nil {
+		t.Errorf("a member got %v, want that it waits", resp.Code)
+	}
+	if got := <-statusLater(t, http.MethodGet, "http://"+addr+"/healthz"); got != http.StatusNotFound {
+		t.Errorf("status %d, want that of the Fallback", got)
+	}
+	if _, err := n.NewGroup("locks", node.GroupConfig{MaxKeyBytes: len(long)}); err != nil {
+		t.Fatal(err)
+	}
+	close(hold)
+	if got := <-put; got != http.StatusNoContent {
+		t.Errorf("the held PUT has the status %d", got)
+	}
+}
+
+func TestLeaveDoesNotWaitForHeldRequests(t *testing.T) {
+	t.Parallel()
+	never := make(chan struct{})
+	n, err := node.New(node.Config{Listen: "127.0.0.1:0", ClientListen: "127.0.0.1:0", HoldRequests: never, HoldClients: never})
+	if err != nil {
+		t.Fatal(err)
+	}
+	addrs := []string{n.Self().HTTPAddr, n.ClientAddr()}
+	var held []<-chan int
+	for _, addr := range addrs {
+		held = append(held, statusLater(t, http.MethodPut, "http://"+addr+"/_gocache/locks/a"))
+	}
+	wantClientsHeld(t, addrs[1]) // the PUTs arrive meanwhile
+	if err := n.Leave(t.Context()); err != nil {
+		t.Error(err)
+	}
+	for i, status := range held {
+		if got := <-status; got != http.StatusServiceUnavailable && got != 0 {
+			t.Errorf("%s: status %d, want a refusal", addrs[i], got)
+		}
+	}
+}
+
+// wantClientsHeld requires that requests in frames and in plain HTTP wait until their deadlines.
+func wantClientsHeld(t *testing.T, addr string) {
+	t.Helper()
+	const patience = 50 * time.Millisecond
+	client, err := node.NewClient(node.ClientConfig{Server: addr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	for name, call := range map[string]func(context.Context) error{
+		"Get":     func(ctx context.Context) error { _, err := client.Get(ctx, "locks", "a"); return err },
+		"GetMany": func(ctx context.Context) error { _, err := client.GetMany(ctx, "locks", []string{"a"}); return err },
+		"Set":     func(ctx context.Context) error { return client.Set(ctx, "locks", "b", node.Value{}) },
+		"plain GET": func(ctx context.Context) error {
+			r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+"/_gocache/locks/a", nil)
+			reply, err := http.DefaultClient.Do(r)
+			if err == nil {
+				reply.Body.Close()
+			}
+			return err
+		},
+	} {
+		ctx, cancel := context.WithTimeout(t.Context(), patience)
+		if err := call(ctx); !errors.Is(err, context.DeadlineExceeded) {
+			t.Errorf("%s at %s: %v, want that it waits", name, addr, err)
+		}
+		cancel()
+	}
+}
+
+func TestServeLoadsNothingForAClientThatWantsOnlyWhatIsHeld(t *testing.T) {
+	n := nodetest.Start(t, 1)[0]
+	o := echo()
+	g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: o.load})[0]
+	mustGet(t, g, "Tom", "Tom")
+	const keys = "\x0a\x03Tom\x0a\x03Ann" // the message Keys
+	for _, c := range []struct{ method, path, body string }{
+		{http.MethodGet, "scores/Ann", ""},
+		{http.MethodPost, "scores", keys},
+	} {
+		url := "http://" + n.Self().HTTPAddr + "/_gocache/" + c.path
+		r, err := http.NewRequestWithContext(t.Context(), c.method, url, strings.NewReader(c.body))
+		if err != nil {
+			t.Fatal(err)
+		}
+		r.Header.Set("Cache-Control", "only-if-cached")
+		resp, err := http.DefaultClient.Do(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if loads := o.calls.Load(); loads != 1 {
+			t.Errorf("%s: %d keys were loaded", c.method, loads-1)
+		}
+	}
+}
+
+func TestServeLoadsNoMoreForAGetManyThanItsReplyHasRoomFor(t *testing.T) {
+	for what, test := range map[string]struct {
+		peer   bool
+		owners []int
+	}{
+		"a member asks the owner": {true, []int{0}},
+		"a client asks the owner": {false, []int{0}},
+		"a client asks another":   {false, []int{1}},
+		"a client asks for all":   {false, []int{0, 1}},
+	} {
+		t.Run(what, func(t *testing.T) {
+			nodes := nodetest.Start(t, 2)
+			o := &origin{answer: func(context.Context, string) (node.Value, error) {
+				return node.Value{Data: bytes.Repeat([]byte("v"), 1<<20)}, nil
+			}}
+			nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: o.load, MaxBytes: 1 << 30})
+			var keys []string
+			for _, owner := range test.owners {
+				keys = append(keys, ownedBy(nodes[owner], "pages", transport.MaxKeys/len(test.owners))...)
+			}
+			got := byCode(askMany(t, nodes[0], test.peer, keys))
+			if loads := o.calls.Load(); loads > mostLoads*int64(len(test.owners)) {
+				t.Errorf("%d values were loaded for a reply that has room for 16", loads)
+			}
+			if got[transport.OK] < 12 || got[transport.OK]+got[transport.Omitted] != len(keys) {
+				t.Errorf("the reply has %v", got)
+			}
+		})
+	}
+}
+
+// mostLoads is how many values of 1 MiB may be loaded for a reply of 16 MiB: those that fit, and
+// some that were already being loaded.
+const mostLoads = 24
+
+// askMany sends a GetMany to a node, as a peer or as a client.
+func askMany(t *testing.T, n *node.Node, peer bool, keys []string) []transport.Response {
+	t.Helper()
+	c := transport.NewClient(transport.ClientConfig{Addr: n.Self().HTTPAddr})
+	defer c.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	resp, err := c.Do(ctx, transport.Request{Op: transport.GetMany, Group: "pages", Keys: keys, Peer: peer})
+	if err != nil || resp.Code != transport.OK || len(resp.Items) != len(keys) {
+		t.Fatalf("%v %s, %d items: %v", resp.Code, resp.Text, len(resp.Items), err)
+	}
+	return resp.Items
+}
+
+// byCode counts items by their code.
+func byCode(items []transport.Response) map[transport.Code]int {
+	counts := make(map[transport.Code]int)
+	for i := range items {
+		counts[items[i].Code]++
+	}
+	return counts
+}
+
+func TestServeAnswersAGetManyOfSmallValuesAsAWholeAfterLargeOnes(t *testing.T) {
+	nodes := nodetest.Start(t, 2)
+	nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
+		if key[0] == 'l' {
+			return node.Value{Data: make([]byte, 4<<20)}, nil
+		}
+		return node.Value{Data: []byte(key)}, nil
+	}})
+	for _, peer := range []bool{true, false} {
+		askMany(t, nodes[0], peer, []string{"large 1", "large 2", "large 3"})
+		keys := testKeys(transport.MaxKeys)
+		items := askMany(t, nodes[0], peer, keys)
+		for i := range items {
+			if string(items[i].Value) != keys[i] {
+				t.Fatalf("peer %v: %q is %v %q", peer, keys[i], items[i].Code, items[i].Value)
+			}
+		}
+	}
+}
+
+func TestServeAnswersAGetManyOfAbsentKeysAsAWhole(t *testing.T) {
+	nodes := nodetest.Start(t, 2)
+	nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: nothing})
+	for _, peer := range []bool{true, false} {
+		if got := byCode(askMany(t, nodes[0], peer, testKeys(transport.MaxKeys))); got[transport.NotFound] != transport.MaxKeys {
+			t.Errorf("peer %v: the reply has %v", peer, got)
+		}
+	}
+}
+
+func TestServeGivesAClientAllOfManyLargeValues(t *testing.T) {
+	testenv.Long(t)
+	nodes := nodetest.Start(t, 2)
+	o := &origin{answer: func(context.Context, string) (node.Value, error) {
+		return node.Value{Data: make([]byte, 1<<20)}, nil
+	}}
+	nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: o.load, MaxBytes: 1 << 30})
+	c, err := node.NewClient(node.ClientConfig{Server: nodes[0].Self().HTTPAddr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	found, err := c.GetMany(t.Context(), "pages", testKeys(50))
+	if err != nil || len(found) != 50 || o.calls.Load() != 50 {
+		t.Errorf("found %d of 50 by %d loads: %v", len(found), o.calls.Load(), err)
+	}
+}
+
+func TestServeLeavesPathsOutsideTheProtocolToTheFallback(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	n, err := node.New(node.Config{Listener: l, Fallback: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(http.StatusTeapot)
+	})})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	for path, want := range map[string]int{
+		"/": http.StatusTeapot, "/healthz": http.StatusTeapot, "/_gocache/scores/Tom": http.StatusNotFound, "/_gocache/": http.StatusBadRequest,
+	} {
+		resp, err := http.Get("http://" + n.Self().HTTPAddr + path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if resp.StatusCode != want {
+			t.Errorf("%s: %d, want %d", path, resp.StatusCode, want)
+		}
+	}
+	http.DefaultClient.CloseIdleConnections()
+}
+
+// The sender has met the member first, and a third one may hold the key.
+func TestServeTellsNoPeerThatAKeyIsMissingWhileItKnowsNoOtherMember(t *testing.T) {
+	nodes := nodetest.Start(t, 1)
+	g := nodetest.Group(t, nodes, "locks", node.GroupConfig{})[0]
+	mustSet(t, g, "other", "v") // so that it has taken over its keys
+	peer := transport.NewClient(transport.ClientConfig{Addr: nodes[0].Self().HTTPAddr})
+	defer peer.Close()
+	resp, err := peer.Do(t.Context(), transport.Request{Op: transport.Get, Peer: true, Group: "locks", Key: "a"})
+	if err != nil || resp.Code != transport.Unavailable {
+		t.Errorf("got %v, %v; want %v", resp.Code, err, transport.Unavailable)
+	}
+}
+
+// TestServeLetsNoLateWriteOvertakeLaterOnes sends writes that the network has delayed until
+// after another write.
+func TestServeLetsNoLateWriteOvertakeLaterOnes(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2, broadcasting)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		sent := uint64(time.Now().UnixNano())
+		time.Sleep(time.Second)
+		mustSet(t, groups[0], "Tom", "new")
+		time.Sleep(time.Second)
+		for _, test := range []struct {
+			op   transport.Op
+			key  string
+			sent uint64
+			want transport.Code
+		}{
+			{transport.Set, "Tom", sent, transport.Superseded},
+			{transport.Remove, "Tom", sent, transport.Superseded},
+			{transport.Set, "Ann", sent, transport.OK},
+			{transport.Remove, "Bob", sent, transport.OK},
+		} {
+			r := transport.Request{Op: test.op, Key: test.key, Sent: test.sent}
+			if code := s.send(nodes[1].Self().HTTPAddr, r); code != test.want {
+				t.Errorf("%v %s: got %v, want %v", test.op, test.key, code, test.want)
+			}
+		}
+		for _, g := range groups {
+			mustGet(t, g, "Tom", "new")
+		}
+		r := transport.Request{Op: transport.Set, Key: "Tom", Sent: uint64(time.Now().UnixNano())}
+		if code := s.send(nodes[1].Self().HTTPAddr, r); code != transport.OK {
+			t.Errorf("a write that comes in time: got %v", code)
+		}
+	})
+}
+
+// A member takes the key's owner for dead while a write is on its way there, and removes the key.
+func TestServeLetsNoLateWriteOvertakeOneThatTheOwnerHasMissed(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key := ownedBy(nodes[1], "scores", 1)[0]
+		sent := clockOf(nodes[0]).NowWrite()
+		time.Sleep(time.Second)
+		invalidateLocally(groups[0], key)
+		if code := s.send(nodes[1].Self().HTTPAddr, transport.Request{Op: transport.Set, Key: key, Sent: sent}); code != transport.OK {
+			t.Errorf("the late write: got %v", code)
+		}
+		if v, err := groups[0].Get(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
+			t.Errorf("Get(%q) = %q, %v after it was removed", key, v, err)
+		}
+	})
+}
+
+func TestServeTakesNoSetOfOthersWhileOffTheRing(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(1)
+		nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		listener := s.listen()
+		cfg := node.Config{Name: "stray", Listener: listener, Gossip: "127.0.0.1:0", Advertise: "10.9.9.9:80", Insecure: true}
+		s.over(0, &cfg)
+		stray, err := node.New(cfg)
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer stray.Close()
+		nodetest.Group(t, []*node.Node{stray}, "scores", node.GroupConfig{})
+		if err := stray.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		if code := s.send(listener.Addr().String(), transport.Request{Op: transport.Set, Key: "Tom"}); code != transport.Unavailable {
+			t.Errorf("it answers %v", code)
+		}
+	})
+}
+
+// A paused node gets a write, and then its cancellation, once it goes on.
+func TestServeDoesNotMakeAWriteThatWasGivenUpDuringAPause(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key := ownedBy(nodes[1], "scores", 1)[0]
+		s.wake(nodes[1], time.Minute)
+		c := transport.NewClient(transport.ClientConfig{Addr: nodes[1].Self().HTTPAddr, Dial: s.dial})
+		defer c.Close()
+		ctx, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Millisecond, cancel)
+		sent := uint64(time.Now().Add(-time.Second).UnixNano())
+		r := transport.Request{Op: transport.Set, Group: "scores", Key: key, Value: []byte("late"), Sent: sent, Peer: true}
+		if _, err := c.Do(ctx, r); !errors.Is(err, context.Canceled) {
+			t.Errorf("Do: %v", err)
+		}
+		time.Sleep(time.Second)
+		if held, ok := groups[1].Held(key); ok {
+			t.Errorf("it holds %+v", held)
+		}
+	})
+}
+
+func TestServeKeepsNoSetIfALaterWriteCameBeforeTheGroupWasMade(t *testing.T) {
+	for _, later := range []transport.Op{transport.Remove, transport.Set} {
+		simulate(t, func(t *testing.T, s simulation) {
+			nodes := s.start(1)
+			write := func(op transport.Op, key string, at time.Time) transport.Code {
+				version := uint64(at.UnixNano()) | 1
+				return s.send(nodes[0].Self().HTTPAddr, transport.Request{Op: op, Key: key, Version: version, Sent: version})
+			}
+			before := time.Now()
+			time.Sleep(time.Millisecond)
+			if code := write(later, "old", time.Now()); code != transport.UnknownGroup {
+				t.Fatalf("a write without the group: %v", code)
+			}
+			g := nodetest.Group(t, nodes, "scores", node.GroupConfig{})[0]
+			for key, at := range map[string]time.Time{"old": before, "new": time.Now().Add(time.Millisecond)} {
+				code := write(transport.Set, key, at)
+				if _, held := g.Held(key); code != transport.OK || held != (key == "new") {
+					t.Errorf("after a refused %v, the %s Set: %v, held: %v", later, key, code, held)
+				}
+			}
+		})
+	}
+}
+
+func TestServeKeepsNoHandoffIfItsRemovalCameBeforeTheGroupWasMade(t *testing.T) {
+	for op, removed := range map[transport.Op]string{transport.Remove: "a/old", transport.RemovePrefix: "a/", transport.Purge: ""} {
+		simulate(t, func(t *testing.T, s simulation) {
+			nodes := s.start(1)
+			addr, at := nodes[0].Self().HTTPAddr, uint64(time.Now().UnixNano())|1
+			if code := s.send(addr, transport.Request{Op: op, Key: removed, Version: at, Sent: at}); code != transport.UnknownGroup {
+				t.Fatalf("%v without the group: %v", op, code)
+			}
+			g := nodetest.Group(t, nodes, "scores", node.GroupConfig{})[0]
+			for key, version := range map[string]uint64{"a/old": at - 2, "a/new": at + 2, "b/old": at - 2} {
+				code := s.send(addr, transport.Request{Op: transport.Set, Key: key, Version: version})
+				want := key == "a/new" || key == "b/old" && op != transport.Purge
+				if _, held := g.Held(key); held != want {
+					t.Errorf("after a refused %v, the hand-over of %s: %v, held: %v", op, key, code, held)
+				}
+			}
+		})
+	}
+}
+
+// A member of an earlier release takes a second refusal of a late update for success.
+func TestServeMakesAnOldMembersUpdateHoweverLateItSeems(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
+		key, sent := ownedBy(nodes[1], "scores", 1)[0], uint64(time.Now().UnixNano())
+		time.Sleep(time.Second)
+		mustSet(t, groups[0], key, "first")
+		late := transport.Request{Op: transport.Update, Key: key, Sent: sent, Change: &transport.Change{Op: uint8(node.Put), ID: 1, Data: []byte("late")}}
+		if code := s.send(nodes[1].Self().HTTPAddr, late); code != transport.OK {
+			t.Errorf("got %v", code)
+		}
+		for _, g := range groups {
+			mustGet(t, g, key, "late")
+		}
+	})
+}
+
+func TestServeRefusesAnUpdateWithoutAnID(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		n := s.start(1)[0]
+		nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})
+		c := transport.NewClient(transport.ClientConfig{Addr: n.Self().HTTPAddr, Dial: s.dial})
+		defer c.Close()
+		resp, err := c.Do(t.Context(), transport.Request{Op: transport.Update, Group: "scores", Key: "Tom", Change: &transport.Change{Op: uint8(node.Put)}})
+		if err != nil || resp.Code != transport.BadRequest || !strings.Contains(resp.Text, "missing update id") {
+			t.Errorf("got %+v, %v", resp, err)
+		}
+	})
+}

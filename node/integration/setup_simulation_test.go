@@ -1,0 +1,382 @@
+package integration_test
+
+import (
+	"context"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/handoff"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+// simulation is a network in memory, within a synctest bubble. Time passes there only while all
+// goroutines are blocked. So nothing takes long because the machine is busy, and tests can rely on
+// counts. A goroutine that never blocks stops the time.
+type simulation struct {
+	t     testing.TB
+	net   *simnet.Network
+	jumps *sync.Map // the address of a node to how far its clock has jumped, as an *atomic.Int64
+}
+
+// simulate runs a test in a simulation.
+func simulate(t *testing.T, test func(*testing.T, simulation)) {
+	t.Helper()
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(8 * node.GossipLAN().ProbeInterval) }) // see Node.Close
+		test(t, simulation{t, simnet.New(simnet.Config{}), new(sync.Map)})
+	})
+}
+
+// start starts a cluster of n nodes.
+func (s simulation) start(n int, edit ...func(int, *node.Config)) []*node.Node {
+	s.t.Helper()
+	return nodetest.Start(s.t, n, append(edit, s.over)...)
+}
+
+// broadcasting has nodes take each other for members of an earlier release. They lend nothing, and
+// tell each other of all writes.
+func broadcasting(_ int, cfg *node.Config) { machineOf(cfg).SeemsOld = true }
+
+// loaded starts nodes with a group that has loaded some keys from an origin. It also returns the
+// group's configuration, for further nodes.
+func (s simulation) loaded(n int, o *origin, keys []string) ([]*node.Node, []*node.Group, node.GroupConfig) {
+	s.t.Helper()
+	nodes, cfg := s.start(n), node.GroupConfig{Load: o.load, HotTTL: -1}
+	groups := nodetest.Group(s.t, nodes, "scores", cfg)
+	for _, key := range keys {
+		mustGet(s.t, groups[0], key, key)
+	}
+	return nodes, groups, cfg
+}
+
+// restart starts a node, and lets it join a cluster. If name is empty, it gets a new name.
+func (s simulation) restart(name, seed string) *node.Node {
+	s.t.Helper()
+	n := s.node(name)
+	if err := n.Join(s.t.Context(), seed); err != nil {
+		s.t.Fatal(err)
+	}
+	return n
+}
+
+// node starts a node that knows no other one. If name is empty, it gets a new name.
+func (s simulation) node(name string) *node.Node {
+	s.t.Helper()
+	cfg := node.Config{Name: name, Gossip: "127.0.0.1:0"}
+	s.over(0, &cfg)
+	n, err := node.New(cfg)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(func() { n.Close() })
+	return n
+}
+
+// usedAlone starts a node that knows no other one, and sets keys there. Then the cluster sets them
+// to "new".
+func (s simulation) usedAlone(name string, cluster *node.Group, keys []string) (*node.Node, *node.Group) {
+	s.t.Helper()
+	n := s.node(name)
+	alone := nodetest.Group(s.t, []*node.Node{n}, cluster.Name(), node.GroupConfig{})[0]
+	for _, key := range keys {
+		mustSet(s.t, alone, key, "alone")
+	}
+	time.Sleep(time.Second)
+	for _, key := range keys {
+		mustSet(s.t, cluster, key, "new")
+	}
+	return n, alone
+}
+
+// client returns a client that connects over the simulated network.
+func (s simulation) client(cfg node.ClientConfig) *node.Client {
+	s.t.Helper()
+	clientMachineOf(&cfg).Dial = s.dial
+	c, err := node.NewClient(cfg)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	s.t.Cleanup(c.Close)
+	return c
+}
+
+// over makes a node listen, gossip and connect on the simulated network.
+func (s simulation) over(_ int, cfg *node.Config) {
+	if cfg.Listener == nil {
+		cfg.Listener = s.listen()
+	}
+	cfg.Listen = ""
+	machineOf(cfg).Gossip, machineOf(cfg).Dial = s.net.Host(loopback), s.dial
+	jumped := new(atomic.Int64)
+	s.jumps.Store(cfg.Listener.Addr().String(), jumped)
+	machineOf(cfg).Stood = func() time.Duration { return -time.Duration(jumped.Load()) }
+}
+
+// wake makes a node find that it was paused for d until now.
+func (s simulation) wake(n *node.Node, d time.Duration) {
+	jumped, _ := s.jumps.Load(n.Self().HTTPAddr)
+	jumped.(*atomic.Int64).Add(int64(d))
+	tenureOf(n).CheckPause(time.Now())
+}
+
+func (s simulation) dial(ctx context.Context, _, addr string) (net.Conn, error) {
+	to, err := netip.ParseAddrPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	return s.net.Host(loopback).Dial(ctx, to)
+}
+
+func (s simulation) listen() net.Listener { return s.listenAt("127.0.0.1:0") }
+
+func (s simulation) listenAt(addr string) net.Listener {
+	s.t.Helper()
+	_, l, err := s.net.Host(loopback).Listen(netip.MustParseAddrPort(addr))
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return l
+}
+
+var loopback = netip.MustParseAddr("127.0.0.1")
+
+// Gossip reaches the members at different times, so their views may differ. The following functions
+// give one node another view. From then on, gossip no longer changes that node's view.
+
+// snapshots numbers the snapshots that tests make. They are newer than all that come from gossip.
+var snapshots atomic.Uint64
+
+// seeEdited gives a node the snapshot that gossip has told it, after edit has changed a copy.
+func seeEdited(n *node.Node, edit func(*membership.Snapshot)) {
+	snapshot := gossipOf(n).Snapshot()
+	snapshot.Version = 1<<32 + snapshots.Add(1)
+	snapshot.Members, snapshot.Left = slices.Clone(snapshot.Members), slices.Clone(snapshot.Left)
+	edit(&snapshot)
+	peersOf(n).Apply(snapshot)
+}
+
+// seeAll gives a node the view that gossip has told it so far.
+func seeAll(n *node.Node) { seeEdited(n, func(*membership.Snapshot) {}) }
+
+// seeRing makes a node see only some members on the ring. It sees the others as draining.
+func seeRing(n *node.Node, ring ...*node.Node) {
+	drain := func(members []membership.Member) []membership.Member {
+		for i, m := range members {
+			members[i].Draining = !isAmong(m, ring)
+		}
+		return members
+	}
+	if !peersOf(n).View().Static {
+		seeEdited(n, func(s *membership.Snapshot) { drain(s.Members) })
+		return
+	}
+	var members []membership.Member
+	for _, m := range n.Members() {
+		members = append(members, membership.Member{Name: m.Name, HTTPAddr: m.HTTPAddr, Weight: m.Weight})
+	}
+	peersOf(n).SetStatic(n.Self().Name, drain(members))
+}
+
+// seeHeavy makes a node see some members with the largest weight, so that they own nearly all keys.
+// Use it only for reads: the order of writes assumes that the weight of a process never changes.
+func seeHeavy(n *node.Node, heavy ...*node.Node) {
+	seeEdited(n, func(s *membership.Snapshot) {
+		for i, m := range s.Members {
+			if isAmong(m, heavy) {
+				s.Members[i].Weight = node.MaxWeight
+			}
+		}
+	})
+}
+
+func isAmong(m membership.Member, nodes []*node.Node) bool {
+	return slices.ContainsFunc(nodes, func(n *node.Node) bool { return n.Self().Name == m.Name })
+}
+
+// seeFailed makes a node take a member for failed.
+func seeFailed(n, member *node.Node) {
+	seeEdited(n, func(s *membership.Snapshot) { takeOut(s, member) })
+}
+
+// seeGone makes a node believe that a member has left. So the node tells it of no writes.
+func seeGone(n, member *node.Node) {
+	seeEdited(n, func(s *membership.Snapshot) { s.Left = append(s.Left, takeOut(s, member)) })
+}
+
+func takeOut(s *membership.Snapshot, member *node.Node) membership.Member {
+	i := slices.IndexFunc(s.Members, func(m membership.Member) bool { return m.Name == member.Self().Name })
+	m := s.Members[i]
+	s.Members = slices.Delete(s.Members, i, i+1)
+	return m
+}
+
+// endWarming waits until nodes that have just met load keys without asking previous owners.
+func endWarming() { time.Sleep(peers.WarmFor + handoff.TimeFor(node.DefaultMaxBytes) + time.Second) }
+
+// removeAt starts three nodes that have all got a key that the third one owns. It calls forget,
+// changes the value at the origin, and removes the key through the first node.
+func removeAt(t *testing.T, s simulation, forget func(first, second, third *node.Node)) ([]*node.Node, []*node.Group, string) {
+	t.Helper()
+	nodes := s.start(3)
+	var state atomic.Int64
+	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: func(context.Context, string) (node.Value, error) {
+		return node.Value{Data: []byte(strconv.FormatInt(state.Load(), 10))}, nil
+	}})
+	key := ownedBy(nodes[2], "scores", 1)[0]
+	for _, g := range groups {
+		mustGet(t, g, key, "0")
+	}
+	forget(nodes[0], nodes[1], nodes[2])
+	state.Store(1)
+	if err := groups[0].Remove(t.Context(), key); err != nil {
+		t.Fatal(err)
+	}
+	return nodes, groups, key
+}
+
+// startStoppable starts a cluster whose members can be kept from reading requests. They still
+// gossip.
+func (s simulation) startStoppable(n int) (nodes []*node.Node, stoppers []*stopper) {
+	s.t.Helper()
+	nodes = s.start(n, func(_ int, cfg *node.Config) {
+		l := stoppable(s.listen())
+		cfg.Listener, stoppers = l, append(stoppers, l)
+	})
+	for _, l := range stoppers {
+		s.t.Cleanup(l.resume) // runs before Close, which waits for open requests
+	}
+	return nodes, stoppers
+}
+
+// delayRequestsTo delays the requests to a node, and their replies.
+func (s simulation) delayRequestsTo(n *node.Node, d time.Duration) {
+	port := netip.MustParseAddrPort(n.Self().HTTPAddr).Port()
+	s.net.Shape(func(p simnet.Path) simnet.Link {
+		if p.Port == port {
+			return simnet.Link{Delay: d}
+		}
+		return simnet.Link{}
+	})
+}
+
+// fixedPeers starts n nodes that know each other without gossip. The stopper is that of the last
+// one.
+func (s simulation) fixedPeers(n int) ([]*node.Node, *stopper) {
+	s.t.Helper()
+	nodes, stoppers := s.stoppablePeers(n)
+	return nodes, stoppers[n-1]
+}
+
+func (s simulation) stoppablePeers(n int) ([]*node.Node, []*stopper) {
+	s.t.Helper()
+	var nodes []*node.Node
+	var stoppers []*stopper
+	var urls []string
+	for range n {
+		l := stoppable(s.listen())
+		cfg := node.Config{Listener: l}
+		s.over(0, &cfg)
+		started, err := node.New(cfg)
+		if err != nil {
+			s.t.Fatal(err)
+		}
+		s.t.Cleanup(func() { started.Close() })
+		s.t.Cleanup(l.resume) // runs before Close, which waits for open requests
+		nodes, stoppers, urls = append(nodes, started), append(stoppers, l), append(urls, "http://"+started.Self().HTTPAddr)
+	}
+	for _, n := range nodes {
+		if err := n.SetPeers(urls...); err != nil {
+			s.t.Fatal(err)
+		}
+	}
+	return nodes, stoppers
+}
+
+// stopper is a listener whose connections can be stopped. They stay open then, and nothing is read
+// from them, as if the process had got SIGSTOP.
+type stopper struct {
+	net.Listener
+	mu   sync.Mutex
+	gate chan struct{} // guarded by mu; closed while the connections are read
+}
+
+func stoppable(l net.Listener) *stopper {
+	s := &stopper{Listener: l, gate: make(chan struct{})}
+	close(s.gate)
+	return s
+}
+
+func (s *stopper) Accept() (net.Conn, error) {
+	c, err := s.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return &stoppedConn{c, s}, nil
+}
+
+func (s *stopper) stop() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	select {
+	case <-s.gate:
+		s.gate = make(chan struct{})
+	default: // it is stopped already
+	}
+}
+
+func (s *stopper) resume() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	select {
+	case <-s.gate:
+	default:
+		close(s.gate)
+	}
+}
+
+func (s *stopper) wait() {
+	s.mu.Lock()
+	gate := s.gate
+	s.mu.Unlock()
+	<-gate
+}
+
+type stoppedConn struct {
+	net.Conn
+	s *stopper
+}
+
+func (c *stoppedConn) Read(b []byte) (int, error) {
+	c.s.wait()
+	n, err := c.Conn.Read(b)
+	c.s.wait() // the stop may have come while Read waited
+	return n, err
+}
+
+// send sends a member a write, as another member does. It returns the code of the reply.
+func (s simulation) send(addr string, r transport.Request) transport.Code {
+	s.t.Helper()
+	c := transport.NewClient(transport.ClientConfig{Addr: addr, Dial: s.dial})
+	defer c.Close()
+	r.Group, r.Peer = "scores", true
+	if r.Op == transport.Set {
+		r.Value = []byte("sent")
+	}
+	resp, err := c.Do(s.t.Context(), r)
+	if err != nil {
+		s.t.Fatal(err)
+	}
+	return resp.Code
+}

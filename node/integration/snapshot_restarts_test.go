@@ -1,0 +1,498 @@
+package integration_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+func stopInTurn(all ...*machine) {
+	for _, m := range all {
+		stopAll(m)
+	}
+}
+
+func (m *machine) remove(keys []string) {
+	if err := m.g.Remove(m.s.t.Context(), keys...); err != nil {
+		m.s.t.Fatal(err)
+	}
+}
+
+// wantFiles counts the files in the machine's directory, without the lock file.
+func (m *machine) wantFiles(want int) {
+	m.s.t.Helper()
+	files, _ := os.ReadDir(m.dir)
+	files = slices.DeleteFunc(files, func(f os.DirEntry) bool { return f.Name() == snapshot.LockName })
+	if len(files) != want {
+		m.s.t.Errorf("%s has the files %v, want %d", m.name, files, want)
+	}
+}
+
+func TestSnapshotRemovalsOfMembersThatHaveRunApartHoldOnceTheyAreBack(t *testing.T) {
+	testenv.Long(t)
+	// a has all values, and has restored them alone. b and c have run and stopped before that.
+	for name, then := range map[string]func(a, b, c, d *machine) (holder *machine){
+		"at once": func(a, _, _, _ *machine) *machine { return a },
+		"after more restarts of the holder": func(a, _, _, _ *machine) *machine {
+			for range 2 {
+				stopAll(a)
+				a.start(nil)
+				time.Sleep(2 * time.Second)
+			}
+			return a
+		},
+		"after the values have moved to a new member": func(a, _, _, d *machine) *machine {
+			d.start(a)
+			nodetest.WaitAgreed(a.s.t, a.Node, d.Node)
+			stopAll(a)
+			return d
+		},
+		"if their own snapshots are too old": func(a, _, _, _ *machine) *machine {
+			time.Sleep(11 * time.Minute)
+			return a
+		},
+		"while the holder is down again": func(a, b, c, _ *machine) *machine {
+			stopAll(a)
+			startAll(b, c)
+			a.start(b)
+			return nil
+		},
+	} {
+		simulate(t, func(t *testing.T, s simulation) {
+			t.Log(name)
+			all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
+			a, b, c := all[0], all[1], all[2]
+			a.fill(keys)
+			stopInTurn(c, b, a)
+			for _, some := range [][]string{keys[:25], keys[25:50], nil, nil, nil} {
+				startAll(b, c)
+				b.remove(some)
+				stopAll(b, c)
+			}
+			a.start(nil)
+			time.Sleep(2 * time.Second)
+			a.wantFound(keys, 100)
+			if holder := then(a, b, c, &machine{s: s, name: "new"}); holder != nil {
+				b.start(holder)
+				c.start(holder)
+			}
+			time.Sleep(2 * time.Second)
+			c.wantFound(keys[:50], 0)
+			c.wantFound(keys[50:], 50)
+		})
+	}
+}
+
+func TestSnapshotValuesOfAMemberThatHasRunApartAreKeptUnlessTheyWereRemoved(t *testing.T) {
+	for _, first := range []int{0, 1} {
+		simulate(t, func(_ *testing.T, s simulation) {
+			all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
+			stopInTurn(all...)
+			all[0].start(nil)
+			all[0].fill(keys)
+			time.Sleep(10 * time.Second)
+			stopAll(all[0])
+			all[1].start(nil)
+			all[1].remove(keys[:50])
+			all[1].fill(keys[50:60])
+			time.Sleep(10 * time.Second)
+			stopAll(all[1])
+			all[first].start(nil)
+			time.Sleep(2 * time.Second)
+			all[1-first].start(all[first])
+			time.Sleep(2 * time.Second)
+			all[0].wantFound(keys[:50], 0)
+			all[0].wantFound(keys[50:], 50)
+		})
+	}
+}
+
+func TestSnapshotRemovalsHoldIfTwoClustersMeetThatHaveStartedApart(t *testing.T) {
+	simulate(t, func(_ *testing.T, s simulation) {
+		all, keys := s.machines(4, node.GroupConfig{}), testKeys(100)
+		all[0].fill(keys)
+		stopInTurn(all[3], all[2])
+		stopAll(all[:2]...)
+		startAll(all[2:]...)
+		all[2].remove(keys[:50])
+		startAll(all[:2]...)
+		time.Sleep(5 * time.Second)
+		all[0].wantFound(keys, 100)
+		all[2].join(all[0])
+		time.Sleep(5 * time.Second)
+		all[3].wantFound(keys[:50], 0)
+		all[3].wantFound(keys[50:], 50)
+	})
+}
+
+func TestSnapshotOlderValuesGoIfAMemberHasTakenTooManyWritesApart(t *testing.T) {
+	simulate(t, func(_ *testing.T, s simulation) {
+		all, keys := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20}), testKeys(5000)
+		all[0].fill(keys[:10])
+		stopInTurn(all[1], all[0])
+		all[1].start(nil)
+		all[1].remove(keys)
+		stopAll(all[1])
+		all[0].start(nil)
+		time.Sleep(2 * time.Second)
+		all[0].fill([]string{"newer"})
+		all[1].start(all[0])
+		time.Sleep(2 * time.Second)
+		all[1].wantFound(keys[:10], 0)
+		all[1].wantFound([]string{"newer"}, 1)
+		all[0].wantLogged("while disconnected from the cluster")
+	})
+}
+
+// The logs of the processes have overflowed. So all values would go if one counted as unmet.
+func TestSnapshotDeploysCostNothingIfAMemberIsDownMeanwhile(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		all, keys := s.machines(3, node.GroupConfig{MaxBytes: 256 << 10}), strings.Fields("a b c d e f g h")
+		all[0].fill(keys)
+		stopAll(all[2])
+		for i := range 4 {
+			m, other := all[i%2], all[1-i%2]
+			m.remove(testKeys(1500))
+			if stopAll(m); i == 3 {
+				all[2].start(other)
+				time.Sleep(5 * time.Second)
+			}
+			m.start(other)
+			time.Sleep(5 * time.Second)
+		}
+		for range 2 {
+			stopAll(all...)
+			startAll(all...)
+			all[0].wantFound(keys, len(keys))
+		}
+	})
+}
+
+// The first process of m0 ends just before the second ones of the others, and has never met them.
+func TestSnapshotQuickRestartKeepsWhatWasSetBeforeAllWereBack(t *testing.T) {
+	simulate(t, func(_ *testing.T, s simulation) {
+		all, keys := s.machines(3, node.GroupConfig{}), testKeys(20)
+		all[0].remove(keys)
+		stopAll(all...)
+		startAll(all[1:]...)
+		all[1].fill(keys)
+		stopAll(all[1:]...)
+		startAll(all...)
+		time.Sleep(2 * time.Second)
+		all[0].wantFound(keys, 20)
+	})
+}
+
+func TestSnapshotOnlyAnOrderlyStopKeepsASnapshotThatIsNotRestored(t *testing.T) {
+	for crashes, want := range map[bool]int{false: 94, true: 0} {
+		simulate(t, func(_ *testing.T, s simulation) {
+			all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
+			all[0].fill(keys)
+			stopAll(all...)
+			for i := range 6 {
+				startAll(all[:2]...)
+				all[0].remove(keys[i : i+1])
+				all[0].fill([]string{fmt.Sprint("new", i)})
+				if crashes && i == 5 {
+					all[0].Close()
+					all[0].wantFiles(0)
+				}
+				stopAll(all[:2]...)
+			}
+			startAll(all...)
+			time.Sleep(2 * time.Second)
+			all[2].wantFound(keys[:6], 0)
+			if all[2].wantFound(keys, want); !crashes {
+				all[2].wantFound(strings.Fields("new0 new1 new2 new3 new4 new5"), 6)
+			}
+			all[0].wantFiles(0)
+		})
+	}
+}
+
+func TestSnapshotStopKeepsTheSnapshotOfAGroupThatWasNotMadeYet(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		m, keys := s.machines(1, node.GroupConfig{})[0], testKeys(10)
+		m.fill(keys)
+		stopAll(m)
+		n, err := node.New(node.Config{Name: m.name, SnapshotDir: m.dir})
+		if err != nil || n.Leave(t.Context()) != nil {
+			t.Fatal(err)
+		}
+		m.start(nil)
+		m.wantFound(keys, 10)
+	})
+}
+
+// fillWith sets keys to values of some length, and returns a function that counts them.
+func (m *machine) fillWith(keys []string, length int) (count func() int) {
+	value := strings.Repeat("v", length)
+	for _, key := range keys {
+		mustSet(m.s.t, m.g, key, value)
+	}
+	return func() int {
+		found, _ := m.g.GetMany(m.s.t.Context(), keys)
+		return len(found)
+	}
+}
+
+func TestSnapshotMembersWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
+	testenv.Long(t)
+	for replicas := 1; replicas <= 2; replicas++ {
+		simulate(t, func(t *testing.T, s simulation) {
+			all, keys := s.machines(4, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1, Replicas: replicas}), testKeys(1400/replicas)
+			count := all[0].fillWith(keys, 2000)
+			if count() != len(keys) {
+				t.Fatalf("only %d values fit", count())
+			}
+			stopInTurn(all[:2]...)
+			evictions := func() int { return int(all[2].g.Stats().Evictions + all[3].g.Stats().Evictions) }
+			before := evictions()
+			all[3].remove(keys[:100])
+			want := len(keys) - 100 - (evictions() - before) // tombstones need room, as all writes do
+			stopInTurn(all[2:]...)
+			for _, m := range []*machine{all[3], all[0], all[2], all[1]} {
+				m.start(map[bool]*machine{true: all[3]}[m != all[3]])
+				time.Sleep(2 * time.Second)
+			}
+			if all[0].wantFound(keys[:100], 0); count() < want {
+				t.Errorf("%d of %d values are back; a log:\n%s", count(), want, all[3].logs)
+			}
+		})
+	}
+}
+
+func TestSnapshotMembersOfAStaticListWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
+	testenv.Long(t)
+	simulate(t, func(t *testing.T, s simulation) {
+		all, keys := s.machines(3, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1}), testKeys(1000)
+		start := onStaticList(all...)
+		count := all[0].fillWith(keys, 2000)
+		for _, m := range all {
+			stopAll(m)
+			time.Sleep(10 * time.Second)
+		}
+		for i := range all {
+			start(i)
+		}
+		if time.Sleep(15 * time.Second); count() != len(keys) {
+			t.Errorf("%d of %d values are back; a log:\n%s", count(), len(keys), all[2].logs)
+		}
+	})
+}
+
+func TestSnapshotWhatIsEvictedInARollingRestartLeavesNoFile(t *testing.T) {
+	simulate(t, func(_ *testing.T, s simulation) {
+		all := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20})
+		all[0].fillWith(testKeys(700), 2000)
+		stopAll(all[0])
+		all[1].wantFiles(1)
+		all[0].start(all[1])
+		time.Sleep(time.Second)
+		all[1].wantFiles(0)
+	})
+}
+
+func TestSnapshotTwoNodesCannotUseOneDirectory(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		m, keys := s.machines(1, node.GroupConfig{})[0], testKeys(10)
+		m.fill(keys)
+		if _, err := node.New(node.Config{SnapshotDir: m.dir}); !errors.Is(err, node.ErrSnapshotDirInUse) {
+			t.Fatal(err)
+		}
+		stopAll(m)
+		m.start(nil)
+		m.wantFound(keys, 10)
+	})
+}
+
+func TestSnapshotMembersWithNewNamesRestoreAndSaySo(t *testing.T) {
+	simulate(t, func(_ *testing.T, s simulation) {
+		all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
+		all[0].fill(keys)
+		stopAll(all...)
+		all[0].name, all[1].name = "x", "y"
+		startAll(all...)
+		all[0].wantFound(keys, 100)
+		all[0].wantLogged(`"saved_by":"m0"`)
+	})
+}
+
+func TestSnapshotIsRestoredWithoutAMemberIfTheOperatorSaysSo(t *testing.T) {
+	for _, isBackEmpty := range testenv.First(1, []bool{false, true}) {
+		simulate(t, func(t *testing.T, s simulation) {
+			all := s.machines(3, node.GroupConfig{})
+			keys := append(ownedBy(all[0].Node, "g", 10), ownedBy(all[1].Node, "g", 10)...)
+			all[0].fill(keys)
+			stopAll(all...)
+			if startAll(all[:2]...); isBackEmpty {
+				os.RemoveAll(all[2].dir)
+				all[2].start(all[0])
+			}
+			all[0].remove(keys[:1])
+			time.Sleep(time.Minute)
+			all[1].wantFound(keys, 0)
+			for _, m := range all[:2] {
+				if m.RestoreWithout("m9") || !m.RestoreWithout("m2") {
+					t.Errorf("%s does not wait for m2 alone", m.name)
+				}
+			}
+			time.Sleep(2 * time.Second)
+			all[1].wantFound(keys, 19)
+			all[1].wantLogged("may reappear")
+		})
+	}
+}
+
+func TestSnapshotLoadedValuesAreRestoredOnlyForTheirOrigin(t *testing.T) {
+	for _, c := range []struct {
+		loaded, stopped, started string
+		loads                    int64
+	}{{"a", "a", "a", 1}, {"a", "a", "b", 2}, {"a", "b", "b", 2}, {"", "", "b", 1}, {"a", "a", "", 1}} {
+		simulate(t, func(t *testing.T, s simulation) {
+			o := echo()
+			m := s.machines(1, node.GroupConfig{Load: o.load, OriginID: c.loaded})[0]
+			m.found([]string{"loaded"})
+			m.fill([]string{"set"})
+			m.g.SetOriginID(c.stopped)
+			stopAll(m)
+			m.group.OriginID = c.started
+			m.start(nil)
+			if m.wantFound([]string{"loaded", "set"}, 2); o.calls.Load() != c.loads {
+				t.Errorf("%+v: %d loads", c, o.calls.Load())
+			}
+		})
+	}
+}
+
+func TestSnapshotValuesOfAFormerOriginAreNotSavedWhereverTheyHaveMoved(t *testing.T) {
+	for name, change := range map[string]func(m, other *machine){
+		"a rolling restart": func(m, other *machine) { stopAll(m); m.start(other) },
+		"SetOriginID":       func(m, _ *machine) { m.g.SetOriginID("new") },
+	} {
+		simulate(t, func(t *testing.T, s simulation) {
+			o, keys := echo(), testKeys(60)
+			all := s.machines(2, node.GroupConfig{Load: o.load, OriginID: "old", HotTTL: -1})
+			for i, m := range all {
+				all[1].found(keys[i*20 : i*20+20])
+				m.group.OriginID = "new"
+				change(m, all[1-i])
+				time.Sleep(2 * time.Second)
+			}
+			all[0].found(keys[40:])
+			stopInTurn(all...)
+			all[1].wantLogged("previous origin out of the snapshot")
+			startAll(all...)
+			time.Sleep(2 * time.Second)
+			if all[0].wantFound(keys, 60); o.calls.Load() != 100 {
+				t.Errorf("%s: %d loads, want 60 and 40 again", name, o.calls.Load())
+			}
+		})
+	}
+}
+
+func TestSnapshotOnlyALoadedValueWithoutAnExpiryGetsThePresentTTL(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		m := s.machines(1, node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
+			return node.Value{TTL: map[string]time.Duration{"own": time.Hour}[key]}, nil
+		}})[0]
+		m.found([]string{"loaded", "own"})
+		m.fill([]string{"set"})
+		stopAll(m)
+		m.group.TTL = time.Minute
+		m.start(nil)
+		for key, want := range map[string]time.Duration{"loaded": time.Minute, "own": time.Hour - time.Second, "set": 0} {
+			if held, ok := m.g.Held(key); !ok || held.TTL != want {
+				t.Errorf("%s: %+v, %v; want the TTL %v", key, held, ok, want)
+			}
+		}
+	})
+}
+
+func TestSnapshotNoGetFailsIfAllRestartWhileTheOriginIsDown(t *testing.T) {
+	for _, hangs := range testenv.First(1, []bool{false, true}) {
+		simulate(t, func(t *testing.T, s simulation) {
+			var down atomic.Bool
+			load := func(ctx context.Context, key string) (node.Value, error) {
+				if !down.Load() {
+					return node.Value{Data: []byte(key)}, nil
+				}
+				if hangs {
+					<-ctx.Done()
+				}
+				return node.Value{}, errors.New("the origin is down")
+			}
+			all := s.machines(3, node.GroupConfig{Load: load, TTL: time.Second, StaleIfError: time.Hour, SoftTimeout: time.Second / 10})
+			keys := testKeys(60)
+			all[0].found(keys)
+			down.Store(true)
+			time.Sleep(time.Minute)
+			stopAll(all...)
+			all[0].start(nil)
+			var gets sync.WaitGroup
+			for _, key := range keys[:30] {
+				gets.Go(func() { wantGet(t, all[0].g, key, key) })
+			}
+			gets.Go(func() {
+				if found, err := all[0].g.GetMany(t.Context(), keys[30:]); len(found) != 30 {
+					t.Errorf("%d of 30 keys: %v", len(found), err)
+				}
+			})
+			for _, m := range all[1:] {
+				time.Sleep(2 * time.Second)
+				m.start(all[0])
+			}
+			gets.Wait()
+		})
+	}
+}
+
+func TestSnapshotGetIsNotRepeatedIfNothingWasRestored(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		all := s.machines(2, node.GroupConfig{LoadTimeout: 10 * time.Second, Load: func(ctx context.Context, _ string) (node.Value, error) {
+			<-ctx.Done()
+			return node.Value{}, ctx.Err()
+		}})
+		all[0].fill(testKeys(10))
+		stopAll(all...)
+		all[0].start(nil)
+		began := time.Now()
+		if _, err := all[0].g.Get(t.Context(), "other"); err == nil || time.Since(began) > 11*time.Second {
+			t.Errorf("%v after %v", err, time.Since(began))
+		}
+	})
+}
+
+func TestSnapshotValueThatTheOriginHasLostIsNotRestoredLater(t *testing.T) {
+	simulate(t, func(_ *testing.T, s simulation) {
+		var gone atomic.Bool
+		all := s.machines(2, node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
+			if gone.Load() {
+				return node.Value{}, node.ErrNotFound
+			}
+			return node.Value{Data: []byte(key)}, nil
+		}})
+		keys := ownedBy(all[0].Node, "g", 3)
+		all[0].found(keys)
+		stopAll(all...)
+		gone.Store(true)
+		all[0].start(nil)
+		time.Sleep(10 * time.Second)
+		all[0].wantFound(keys[:2], 0)
+		all[1].start(all[0])
+		time.Sleep(2 * time.Second)
+		all[0].wantFound(keys, 1)
+	})
+}

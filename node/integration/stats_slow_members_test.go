@@ -1,0 +1,197 @@
+package integration_test
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node"
+	waits "github.com/p2pcache/p2pcache/node/internal/slow"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+)
+
+// trio is a cluster with a key whose owners are the owner, the third and the writer, in this order.
+type trio struct {
+	simulation
+	writer, owner, third *stoppableMember
+	key                  string
+}
+
+type stoppableMember struct {
+	*node.Node
+	*stopper
+	g    *node.Group
+	logs logBuffer
+}
+
+func (m *stoppableMember) stopFor(d time.Duration) {
+	m.stop()
+	time.AfterFunc(d, m.resume)
+}
+
+func (s simulation) trio(group node.GroupConfig, edit ...func(int, *node.Config)) *trio {
+	all := []*stoppableMember{{}, {}, {}}
+	nodes := s.start(len(all), append(edit, func(i int, cfg *node.Config) {
+		all[i].stopper = stoppable(s.listen())
+		cfg.Listener, cfg.Logger = all[i].stopper, zerolog.New(&all[i].logs)
+	})...)
+	for i, g := range nodetest.Group(s.t, nodes, "scores", group) {
+		all[i].Node, all[i].g = nodes[i], g
+		s.t.Cleanup(all[i].resume)
+	}
+	c := &trio{simulation: s, owner: all[0], third: all[1], writer: all[2], key: ownedInOrder(nodes, "scores")}
+	endWarming()
+	mustSet(s.t, c.writer.g, c.key, "1")
+	return c
+}
+
+func (c *trio) set() { _ = c.writer.g.Set(c.t.Context(), c.key, node.Value{}) }
+
+// wantBlame fails unless the Stats and the log of a member name another one, and only that.
+func (c *trio) wantBlame(by, of *stoppableMember, why waits.Reason) {
+	c.t.Helper()
+	synctest.Wait()
+	got, name := by.Stats().SlowWrites, of.Self().Name
+	if len(got) != 1 || got[0].Member != name || got[0].Reason != string(why) || got[0].Longest <= waits.Long {
+		c.t.Errorf("%s has waited for %+v, want %s: %s", by.Self().Name, got, name, why)
+	}
+	if !strings.Contains(by.logs.String(), fmt.Sprintf(`"member":%q,"reason":`, name)) {
+		c.t.Errorf("the log does not name %s:\n%s", name, &by.logs)
+	}
+}
+
+func (c *trio) wantNoBlame(members ...*stoppableMember) {
+	c.t.Helper()
+	for _, m := range members {
+		if got := m.Stats().SlowWrites; len(got) > 0 {
+			c.t.Errorf("%s has waited for %+v", m.Self().Name, got)
+		}
+	}
+}
+
+func TestEachKindOfWriteNamesAPausedOwner(t *testing.T) {
+	for name, write := range map[string]func(context.Context, *node.Group, string){
+		"Set":    func(ctx context.Context, g *node.Group, key string) { g.Set(ctx, key, node.Value{}) },
+		"Remove": func(ctx context.Context, g *node.Group, key string) { g.Remove(ctx, key) },
+		"Update": func(ctx context.Context, g *node.Group, key string) { g.Update(ctx, key, count(1)) },
+		"UpdateMany": func(ctx context.Context, g *node.Group, key string) {
+			g.UpdateMany(ctx, []node.KeyUpdate{{Key: key, Update: count(1)}})
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				c := s.trio(node.GroupConfig{})
+				c.owner.stopFor(time.Second / 2)
+				write(t.Context(), c.writer.g, c.key)
+				c.wantBlame(c.writer, c.owner, waits.Owner)
+				c.wantNoBlame(c.owner, c.third)
+			})
+		})
+	}
+}
+
+func TestAWriteNamesASilentOwnerThatLeavesTheRing(t *testing.T) {
+	simulate(t, func(_ *testing.T, s simulation) {
+		c := s.trio(node.GroupConfig{})
+		c.owner.stop()
+		time.AfterFunc(time.Second, func() { seeFailed(c.writer.Node, c.owner.Node) })
+		c.set()
+		c.wantBlame(c.writer, c.owner, waits.SilentOwner)
+	})
+}
+
+func TestAnOwnerNamesTheMemberThatItWaitsFor(t *testing.T) {
+	testenv.Long(t)
+	for _, test := range []struct {
+		why      waits.Reason
+		replicas int
+		edit     []func(int, *node.Config)
+		prepare  func(*testing.T, *trio)
+	}{
+		{why: waits.Replica, replicas: 2},
+		{why: waits.Told, edit: []func(int, *node.Config){broadcasting}},
+		{why: waits.Lease, prepare: func(t *testing.T, c *trio) { mustBorrow(t, c.third.g, c.key, "1") }},
+		{why: waits.Copy, prepare: func(t *testing.T, c *trio) {
+			mustBorrow(t, c.third.g, c.key, "1")
+			time.AfterFunc(400*time.Millisecond, c.third.resume)
+		}},
+		{why: waits.Unconfirmed, prepare: func(t *testing.T, c *trio) {
+			c.third.stop()
+			c.owner.g.Close()
+			nodetest.Group(t, []*node.Node{c.owner.Node}, "scores", node.GroupConfig{})
+		}},
+	} {
+		simulate(t, func(t *testing.T, s simulation) {
+			c := s.trio(node.GroupConfig{Replicas: test.replicas}, test.edit...)
+			if test.prepare != nil {
+				test.prepare(t, c)
+			}
+			c.third.stopFor(time.Second)
+			c.set()
+			c.wantBlame(c.writer, c.owner, waits.Owner)
+			c.wantBlame(c.owner, c.third, test.why)
+		})
+	}
+}
+
+func TestTheNextOwnerNamesTheOneThatHasNotConfirmed(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := s.trio(node.GroupConfig{})
+		c.owner.stopFor(time.Second)
+		seeRing(c.third.Node, c.third.Node, c.writer.Node)
+		seeRing(c.writer.Node, c.third.Node, c.writer.Node)
+		time.AfterFunc(time.Second/2, func() { seeRing(c.owner.Node, c.third.Node, c.writer.Node) })
+		mustSet(t, c.third.g, c.key, "2")
+		c.wantBlame(c.third, c.owner, waits.Unconfirmed)
+	})
+}
+
+func TestAPurgeNamesASilentMemberAndHeldWritesNameTheRemover(t *testing.T) {
+	for _, prefix := range []string{"", "key"} {
+		simulate(t, func(t *testing.T, s simulation) {
+			c := s.trio(node.GroupConfig{})
+			c.third.stopFor(time.Second)
+			go c.writer.g.RemovePrefix(t.Context(), prefix)
+			synctest.Wait()
+			mustSet(t, c.owner.g, c.key, "2")
+			c.wantBlame(c.writer, c.third, waits.RemoveAll)
+			c.wantBlame(c.owner, c.writer, waits.Remover)
+		})
+	}
+}
+
+func TestAnUpdateNamesAPreviousOwnerThatMayHoldTheKey(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := s.trio(node.GroupConfig{})
+		c.writer.g.Remove(t.Context(), c.key)
+		if err := c.owner.Leave(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		c.writer.stopFor(time.Second)
+		c.third.g.Update(t.Context(), c.key, node.Update{Op: node.Append})
+		c.wantBlame(c.third, c.writer, waits.OldValue)
+	})
+}
+
+func TestNobodyIsBlamedForTheOriginOrForReads(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := s.trio(node.GroupConfig{Replicas: 2, Load: func(ctx context.Context, _ string) (node.Value, error) {
+			return node.Value{}, sleep(ctx, 2*time.Second)
+		}})
+		c.writer.g.Remove(t.Context(), c.key)
+		go c.writer.g.Get(t.Context(), c.key)
+		synctest.Wait()
+		mustUpdate(t, c.writer.g, c.key, count(1))
+		c.owner.stopFor(time.Second)
+		c.writer.g.Get(t.Context(), ownedBy(c.owner.Node, "scores", 2)[1])
+		time.Sleep(5 * time.Second)
+		c.wantNoBlame(c.writer, c.owner, c.third)
+	})
+}

@@ -1,0 +1,171 @@
+package integration_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+func TestRemovePrefixTakesEffectEverywhere(t *testing.T) {
+	nodes := nodetest.Start(t, 3)
+	o := echo()
+	groups := nodetest.Group(t, nodes, "users", node.GroupConfig{Load: o.load})
+	var keys []string
+	for i := range 50 {
+		keys = append(keys, fmt.Sprintf("user:%d:name", i))
+	}
+	load := func() int64 {
+		before := o.calls.Load()
+		for _, g := range groups {
+			for _, key := range keys {
+				mustGet(t, g, key, key)
+			}
+		}
+		return o.calls.Load() - before
+	}
+	load()
+	for prefix, want := range map[string]int64{"user:1": 11, "user:1:": 1, "user:": 50, "user:12:name": 1, "nobody": 0, "": 50} {
+		if err := groups[1].RemovePrefix(t.Context(), prefix); err != nil {
+			t.Fatal(err)
+		}
+		if got := load(); got != want {
+			t.Errorf("after the removal of %q, %d keys were loaded again, want %d", prefix, got, want)
+		}
+	}
+}
+
+// TestRemovePrefixLeavesNothingOldToServeAfterTheRemoval removes a prefix again and again while
+// others read and the store is full, so that the scans take a while.
+func TestRemovePrefixLeavesNothingOldToServeAfterTheRemoval(t *testing.T) {
+	nodes := nodetest.Start(t, 3)
+	var current atomic.Int64 // the state of all keys at the origin
+	groups := nodetest.Group(t, nodes, "states", node.GroupConfig{Load: func(context.Context, string) (node.Value, error) {
+		return node.Value{Data: fmt.Append(nil, current.Load())}, nil
+	}})
+	for i := range 1000 {
+		if err := groups[0].Set(t.Context(), fmt.Sprint("other", i), node.Value{Data: []byte("x")}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	for round := int64(1); round <= 50; round++ {
+		current.Store(round)
+		if err := groups[round%3].RemovePrefix(t.Context(), "hot"); err != nil {
+			t.Fatal(err)
+		}
+		for i, g := range groups {
+			v, err := g.Get(t.Context(), fmt.Sprint("hot", round%5))
+			if err != nil || string(v.Data) != fmt.Sprint(round) {
+				t.Fatalf("node %d has %q in round %d, %v", i, v.Data, round, err)
+			}
+		}
+	}
+	mustGet(t, groups[1], "other7", "x")
+}
+
+func TestRemovePrefixWaitsAfterTooManyRemovalsAndRemovesNothingElse(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		groups := nodetest.Group(t, s.start(2), "sessions", node.GroupConfig{})
+		keys := testKeys(20)
+		for _, key := range keys {
+			mustSet(t, groups[0], key, "kept")
+		}
+		remove := func(i int, within time.Duration) error {
+			ctx, cancel := context.WithTimeout(t.Context(), within)
+			defer cancel()
+			return groups[0].RemovePrefix(ctx, fmt.Sprintf("%04000d", i))
+		}
+		const most = 2100 // of this length
+		var err error
+		for i := 0; i < most && err == nil; i++ {
+			err = remove(i, time.Second)
+		}
+		if !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("without room and time: %v", err)
+		}
+		if err := remove(most, 2*time.Minute); err != nil {
+			t.Fatalf("with time to wait: %v", err)
+		}
+		for _, key := range keys {
+			mustGet(t, groups[1], key, "kept")
+		}
+	})
+}
+
+// earlier is a member of a release that does not know the operation.
+type earlier struct{ purged atomic.Int64 }
+
+func (e *earlier) MaxValueBytes(string) (int, bool) { return 1 << 20, true }
+
+func (e *earlier) Serve(_ context.Context, r transport.Request) transport.Response {
+	switch r.Op {
+	case transport.RemovePrefix:
+		return transport.Response{Code: transport.BadRequest, Text: "no such operation"}
+	case transport.Purge:
+		e.purged.Add(1)
+	}
+	return transport.Response{Version: r.Version}
+}
+
+func TestRemovePrefixMakesOlderMembersPurgeOnlyWhatCanBeLoadedAgain(t *testing.T) {
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	e := &earlier{}
+	s := transport.NewServer(transport.ServerConfig{Handler: e})
+	s.Start(l)
+	defer s.Close()
+	n := nodetest.Start(t, 1)[0]
+	if err := n.SetPeers("http://" + l.Addr().String()); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	sessions := nodetest.Group(t, []*node.Node{n}, "sessions", node.GroupConfig{})[0]
+	if err := sessions.RemovePrefix(ctx, "user:"); !errors.Is(err, errors.ErrUnsupported) || e.purged.Load() > 0 {
+		t.Fatalf("without an origin: %d purges, %v", e.purged.Load(), err)
+	}
+	g := nodetest.Group(t, []*node.Node{n}, "users", node.GroupConfig{Load: nothing})[0]
+	if err := g.RemovePrefix(ctx, "user:"); err != nil {
+		t.Fatal(err)
+	}
+	if e.purged.Load() == 0 {
+		t.Error("the earlier member keeps what it holds")
+	}
+}
+
+func TestRemovePrefixWorksForClients(t *testing.T) {
+	nodes := nodetest.Start(t, 2)
+	groups := nodetest.Group(t, nodes, "users", node.GroupConfig{})
+	for _, key := range []string{"a/1", "a+b", "b"} {
+		if err := groups[0].Set(t.Context(), key, node.Value{Data: []byte("v")}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	c, err := node.NewClient(node.ClientConfig{Server: nodes[1].Self().HTTPAddr})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for _, prefix := range []string{"a/", "a+"} {
+		if err := c.RemovePrefix(t.Context(), "users", prefix); err != nil {
+			t.Fatal(err)
+		}
+	}
+	found, err := groups[1].GetMany(t.Context(), []string{"a/1", "a+b", "b"})
+	if err != nil || len(found) != 1 || found["b"].Data == nil {
+		t.Errorf("%v are left, %v", found, err)
+	}
+	if err := c.RemovePrefix(t.Context(), "users", strings.Repeat("x", 1<<20)); err == nil {
+		t.Error("a prefix that is longer than all keys was taken")
+	}
+}

@@ -1,0 +1,377 @@
+package integration_test
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"math"
+	"math/rand/v2"
+	"runtime"
+	"runtime/debug"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/transport"
+)
+
+func TestSetRemoveAndPurgeReachEveryCopy(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		o := numbered()
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: time.Hour})
+		read := func(want string) {
+			t.Helper()
+			for _, g := range groups {
+				for range 50 { // often enough for copies to be kept
+					mustGet(t, g, "Tom", want)
+				}
+			}
+		}
+		read("1")
+		for i, g := range groups {
+			if err := g.Set(t.Context(), "Tom", node.Value{Data: []byte("set by " + strconv.Itoa(i))}); err != nil {
+				t.Fatal(err)
+			}
+			read("set by " + strconv.Itoa(i))
+			if err := g.Remove(t.Context(), "other", "Tom"); err != nil {
+				t.Fatal(err)
+			}
+			read(strconv.Itoa(2*i + 2))
+			if err := g.Purge(t.Context()); err != nil {
+				t.Fatal(err)
+			}
+			read(strconv.Itoa(2*i + 3))
+		}
+		var hot uint64
+		for _, g := range groups {
+			hot += g.Stats().Gets[node.SourceHot]
+		}
+		if hot == 0 {
+			t.Error("no hot copy was ever used: the test showed nothing")
+		}
+	})
+}
+
+func TestRemoveNamesTheMembersItCouldNotTell(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3, broadcasting)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
+		dead, key := nodes[2].Self().Name, ownedBy(nodes[1], "scores", 1)[0]
+		mustSet(t, groups[0], key, "v") // the members agree on the ring
+		nodes[2].Close()
+		for what, err := range map[string]error{
+			"Remove": groups[0].Remove(t.Context(), key),
+			"Purge":  groups[0].Purge(t.Context()),
+		} {
+			var missed *node.UnreachableError
+			if !errors.As(err, &missed) || len(missed.Members) != 1 || missed.Members[0] != dead {
+				t.Fatalf("%s: got %v, want an UnreachableError that names %s", what, err, dead)
+			}
+			// The other members forward the write, and say it in their replies as well.
+			if said := strings.Count(err.Error(), "could not reach"); said != 1 {
+				t.Errorf("%s: %q says %d times whom it could not reach, want once", what, err, said)
+			}
+		}
+		nodetest.WaitAgreed(t, nodes[:2]...)
+		if err := groups[0].Remove(t.Context(), "Tom"); err != nil {
+			t.Errorf("once the dead member is gone: %v", err)
+		}
+	})
+}
+
+func TestWriteWhoseOwnerIsDeadWaitsForTheNextOne(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
+		key := ownedInOrder(nodes, "scores")
+		mustUpdate(t, groups[2], key, count(1))
+		nodes[0].Close()
+		synctest.Wait() // its connections have ended
+		if got := mustUpdate(t, groups[2], key, count(1)); string(got.Data) != "2" {
+			t.Errorf("the second increment returns %q", got.Data)
+		}
+	})
+}
+
+// Large values on their way to an owner must leave memory for those that owners send to replicas.
+func TestSetsOfManyLargeValuesAtOnceDoNotWaitForEachOthersMemory(t *testing.T) {
+	limit := debug.SetMemoryLimit(192 << 20) // so that the values in transit may take 16 MiB
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		debug.SetMemoryLimit(limit)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
+		value := strings.Repeat("v", 4<<20)
+		var all sync.WaitGroup
+		began := time.Now()
+		for i, key := range testKeys(testenv.Size(15, 48)) {
+			all.Go(func() { mustSet(t, groups[i%3], key, value) })
+		}
+		if all.Wait(); time.Since(began) > time.Second {
+			t.Errorf("they took %v", time.Since(began))
+		}
+	})
+}
+
+func TestWriteKeepsTheValueOfAnEarlierLoadFromBeingStored(t *testing.T) {
+	for name, write := range map[string]func(*node.Group) error{
+		"Remove": func(g *node.Group) error { return g.Remove(t.Context(), "Tom") },
+		"Purge":  func(g *node.Group) error { return g.Purge(t.Context()) },
+		"Set":    func(g *node.Group) error { return g.Set(t.Context(), "Tom", node.Value{Data: []byte("2")}) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				o := &origin{}
+				o.answer = func(ctx context.Context, _ string) (node.Value, error) {
+					v := strconv.FormatInt(o.calls.Load(), 10)
+					return node.Value{Data: []byte(v)}, sleep(ctx, time.Second)
+				}
+				g := single(t, node.GroupConfig{Load: o.load})
+				var all sync.WaitGroup
+				all.Go(func() { wantGet(t, g, "Tom", "1") })
+				time.Sleep(time.Second / 2)
+				if err := write(g); err != nil {
+					t.Fatal(err)
+				}
+				mustGet(t, g, "Tom", "2")
+				all.Wait()
+				mustGet(t, g, "Tom", "2")
+			})
+		})
+	}
+}
+
+func TestRemoveDuringLoadsLeavesNothingOld(t *testing.T) {
+	var current atomic.Int64
+	g := single(t, node.GroupConfig{Load: func(context.Context, string) (node.Value, error) {
+		v := current.Load()
+		for range rand.IntN(4) {
+			runtime.Gosched()
+		}
+		return node.Value{Data: []byte(strconv.FormatInt(v, 10))}, nil
+	}})
+	for round := int64(1); round <= int64(testenv.Size(2000, 10_000)); round++ {
+		var others sync.WaitGroup
+		for range 2 {
+			others.Go(func() { g.Get(t.Context(), "Tom") })
+		}
+		current.Store(round)
+		if err := g.Remove(t.Context(), "Tom"); err != nil {
+			t.Fatal(err)
+		}
+		mustGet(t, g, "Tom", strconv.FormatInt(round, 10))
+		others.Wait()
+	}
+}
+
+// TestRemoveLetsNoNodeServeWhatWasBefore removes keys while all nodes read them, with hot copies
+// and loads under way. The ring has just changed, so that previous owners are asked too.
+func TestRemoveLetsNoNodeServeWhatWasBefore(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		const rounds, keys = 300, 4
+		nodes := s.start(3)
+		var current [keys]atomic.Int64
+		o := &origin{answer: func(_ context.Context, key string) (node.Value, error) {
+			i, err := strconv.Atoi(key)
+			if err != nil {
+				return node.Value{}, err
+			}
+			v := current[i].Load()
+			runtime.Gosched()
+			return node.Value{Data: []byte(strconv.FormatInt(v, 10))}, nil
+		}}
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: time.Hour})
+		random := rand.New(rand.NewPCG(1, 2))
+		for round := int64(1); round <= rounds; round++ {
+			i, remover := random.IntN(keys), random.IntN(len(groups))
+			key := strconv.Itoa(i)
+			var others sync.WaitGroup
+			for _, g := range groups {
+				others.Go(func() { g.Get(t.Context(), key) })
+			}
+			current[i].Store(round)
+			if err := groups[remover].Remove(t.Context(), key); err != nil {
+				t.Fatal(err)
+			}
+			for _, g := range groups {
+				mustGet(t, g, key, strconv.FormatInt(round, 10))
+			}
+			others.Wait()
+		}
+	})
+}
+
+func TestSetsAtOnceEndAlikeOnAllReplicas(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 3})
+		keys := testKeys(50)
+		var all sync.WaitGroup
+		for i, g := range groups {
+			all.Go(func() {
+				for _, key := range keys {
+					if err := g.Set(t.Context(), key, node.Value{Data: []byte(strconv.Itoa(i))}); err != nil {
+						t.Error(err)
+					}
+				}
+			})
+		}
+		all.Wait()
+		for _, key := range keys {
+			want, err := groups[0].Get(t.Context(), key)
+			if err != nil {
+				t.Fatal(err)
+			}
+			for _, g := range groups[1:] {
+				mustGet(t, g, key, want.String())
+			}
+		}
+	})
+}
+
+// TestWriteKeepsOutOlderValuesThatComeLate sends a member copies from before a write that the
+// member knows of, as another member would.
+func TestWriteKeepsOutOlderValuesThatComeLate(t *testing.T) {
+	n := nodetest.Start(t, 1)[0]
+	g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})[0]
+	member := transport.NewClient(transport.ClientConfig{Addr: n.Self().HTTPAddr})
+	defer member.Close()
+	send := func(key string, version uint64) transport.Response {
+		t.Helper()
+		resp, err := member.Do(t.Context(), transport.Request{
+			Op: transport.Set, Group: "scores", Key: key, Value: []byte("late"), Version: version, Peer: true,
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return resp
+	}
+	if resp := send("Sam", 1); resp.Code != transport.OK {
+		t.Errorf("a copy of a key that nothing is known of: %v", resp.Code)
+	}
+	mustGet(t, g, "Sam", "late")
+	if err := errors.Join(g.Remove(t.Context(), "Tom"), g.Set(t.Context(), "Jack", node.Value{Data: []byte("new")})); err != nil {
+		t.Fatal(err)
+	}
+	if resp := send("Sam", 1); resp.Code != transport.OK {
+		t.Errorf("the same copy once more: %v", resp.Code)
+	}
+	for _, key := range []string{"Tom", "Jack"} {
+		if resp := send(key, 1); resp.Code != transport.Superseded {
+			t.Errorf("a late copy of %s: %v", key, resp.Code)
+		}
+	}
+	mustGet(t, g, "Jack", "new")
+	if _, err := g.Get(t.Context(), "Tom"); !errors.Is(err, node.ErrNotFound) {
+		t.Errorf("what was removed came back: %v", err)
+	}
+	if err := g.Purge(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	if resp := send("any", 1); resp.Code != transport.Superseded {
+		t.Errorf("a late copy after a purge: %v", resp.Code)
+	}
+	if resp := send("any", math.MaxUint64); resp.Code != transport.BadRequest {
+		t.Errorf("a version of a time to come: %v", resp.Code)
+	}
+}
+
+func TestGetThatCrossesASetIsAnswered(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
+		keys := testKeys(4)
+		set := func(g *node.Group, key string) {
+			if err := g.Set(t.Context(), key, node.Value{Data: []byte("set")}); err != nil {
+				t.Error(err)
+			}
+		}
+		for _, key := range keys {
+			set(groups[0], key)
+		}
+		var all sync.WaitGroup
+		for _, g := range groups {
+			all.Go(func() {
+				for i := range 300 {
+					set(g, keys[i%len(keys)])
+				}
+			})
+			all.Go(func() {
+				for i := range 3000 {
+					if !wantGet(t, g, keys[i%len(keys)], "set") {
+						return
+					}
+				}
+			})
+		}
+		all.Wait()
+	})
+}
+
+func TestSetThatDoesNotFitLeavesWhatWasThere(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{MaxBytes: 1 << 20})
+		if err := groups[0].Set(t.Context(), "Tom", node.Value{Data: []byte("630")}); err != nil {
+			t.Fatal(err)
+		}
+		for _, g := range groups {
+			if err := g.Set(t.Context(), "Tom", node.Value{Data: make([]byte, 1<<20)}); !errors.Is(err, node.ErrTooLarge) {
+				t.Errorf("got %v, want ErrTooLarge", err)
+			}
+			mustGet(t, g, "Tom", "630")
+		}
+	})
+}
+
+// allRequests returns the number of requests that all members have sent for a group.
+func allRequests(groups []*node.Group) (sum uint64) {
+	for _, g := range groups {
+		sum += requests(g)
+	}
+	return sum
+}
+
+var costSizes = flag.String("members", testenv.Size("5", "3,12"), "numbers of members for TestWriteCostsTheSameInAnyCluster, with commas")
+
+// A run with 200 members takes four minutes and 9 GB:
+//
+//	go test -run WriteCostsTheSame -v ./node/integration -args -members 200
+func TestWriteCostsTheSameInAnyCluster(t *testing.T) {
+	for size := range strings.SplitSeq(*costSizes, ",") {
+		members, err := strconv.Atoi(size)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Run(size, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				nodes, keys := s.start(members), testKeys(3000)
+				for _, replicas := range []int{1, 2} {
+					groups := nodetest.Group(t, nodes, "replicas"+strconv.Itoa(replicas), node.GroupConfig{Replicas: replicas})
+					for i, key := range keys {
+						mustSet(t, groups[i%members], key, "v")
+					}
+					each := float64(allRequests(groups)) / float64(len(keys))
+					t.Logf("%d members with %d replicas, just started: %.3f requests a write", members, replicas, each)
+					if each > float64(replicas)+0.05 {
+						t.Errorf("%.2f requests a write with %d replicas", each, replicas)
+					}
+				}
+			})
+		})
+	}
+}
+
+func TestSetThatDoesNotFitIsAnError(t *testing.T) {
+	g := single(t, node.GroupConfig{MaxBytes: 2 << 10})
+	if err := g.Set(t.Context(), "Tom", node.Value{Data: make([]byte, 2<<10)}); !errors.Is(err, node.ErrTooLarge) {
+		t.Errorf("got %v, want ErrTooLarge", err)
+	}
+}
