@@ -14,17 +14,9 @@ import (
 )
 
 func BenchmarkGetHit(b *testing.B) {
-	n, err := node.New(node.Config{})
-	if err != nil {
-		b.Fatal(err)
-	}
-	defer n.Close()
-	g, err := n.NewGroup("scores", node.GroupConfig{Load: func(context.Context, string) (node.Value, error) {
+	g := single(b, node.GroupConfig{Load: func(context.Context, string) (node.Value, error) {
 		return node.Value{Data: make([]byte, 100)}, nil
 	}})
-	if err != nil {
-		b.Fatal(err)
-	}
 	keys := make([]string, 1<<12)
 	for i := range keys {
 		keys[i] = "user:" + strconv.Itoa(i)

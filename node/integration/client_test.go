@@ -26,11 +26,7 @@ func TestAClientSeesTheErrorsOfTheCluster(t *testing.T) {
 	nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, MaxKeyBytes: 100, MaxValueBytes: 100})
 	ctx := t.Context()
 	for _, n := range nodes {
-		c, err := node.NewClient(node.ClientConfig{Server: "http://" + n.Self().HTTPAddr})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
+		c := newClient(t, node.ClientConfig{Server: "http://" + n.Self().HTTPAddr})
 		if v, err := c.Get(ctx, "scores", "60"); err != nil || v.String() != "n" || v.TTL <= 0 || v.TTL > time.Minute {
 			t.Errorf("got %q with %v, %v", v, v.TTL, err)
 		}
@@ -114,11 +110,7 @@ func TestTheOriginsTextReachesClientsWhereThatIsWanted(t *testing.T) {
 	o := &origin{answer: func(context.Context, string) (node.Value, error) { return node.Value{}, errors.New("table is gone") }}
 	nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, ExposeErrors: true})
 	for _, n := range nodes {
-		c, err := node.NewClient(node.ClientConfig{Server: n.Self().HTTPAddr})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer c.Close()
+		c := newClient(t, node.ClientConfig{Server: n.Self().HTTPAddr})
 		if _, err := c.Get(t.Context(), "scores", "Tom"); err == nil || err.Error() != "origin: table is gone" {
 			t.Errorf("got %v", err)
 		}

@@ -317,16 +317,12 @@ func TestMembersThatLackAGroupDoNotCountAsItsBackups(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		for _, key := range c.keys {
-			mustSet(t, stable, key, "1")
-		}
+		mustSetAll(t, stable, c.keys, "1")
 		pods := c.add(3)
 		time.Sleep(3 * time.Second)
 		c.crash(pods...)
 		c.awaitComplete()
-		for _, key := range c.keys {
-			mustGet(t, stable, key, "1")
-		}
+		mustGetAll(t, stable, c.keys, "1")
 	})
 }
 
@@ -334,9 +330,7 @@ func TestMembersThatLackAGroupDoNotCountAsItsBackups(t *testing.T) {
 func writeOrRemove(t *testing.T, g *node.Group, key string, choice, round int) (value string) {
 	t.Helper()
 	if choice == 0 {
-		if err := g.Remove(t.Context(), key); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, g, key)
 		return ""
 	}
 	value = fmt.Sprint("round ", round)
@@ -377,10 +371,8 @@ func TestAJoinerGetsTheWritesOfAnEntryThatWasSentToItByMistake(t *testing.T) {
 		owner := nodetest.Group(t, nodes, "scores", node.GroupConfig{})[0]
 		stoppers[1].stop() // so the join does not end
 		joiner := s.node("")
-		g := nodetest.Group(t, []*node.Node{joiner}, "scores", node.GroupConfig{})[0]
-		if err := joiner.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-			t.Fatal(err)
-		}
+		g := newGroup(t, joiner, "scores", node.GroupConfig{})
+		mustJoin(t, joiner, nodes[0].Self().GossipAddr)
 		time.Sleep(300 * time.Millisecond)
 		key := ownedBy(nodes[0], "scores", 1)[0]
 		s.send(joiner.Self().HTTPAddr, transport.Request{Op: transport.Set, Key: key, Version: clockOf(nodes[0]).NowWrite()})
@@ -388,9 +380,7 @@ func TestAJoinerGetsTheWritesOfAnEntryThatWasSentToItByMistake(t *testing.T) {
 			t.Fatal("the member has joined already, or has not stored the entry")
 		}
 		stoppers[1].resume()
-		if err := owner.Remove(t.Context(), key); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, owner, key)
 		mustMiss(t, g, key)
 	})
 }
@@ -405,9 +395,7 @@ func TestJournalMemberThatIsReplacedInAPartitionPassesOnAllThatItHasJournaled(t 
 		c.withdraw([]*pod{cutOff})
 		c.net.Cut(func(from, to netip.Addr) bool { return (from == ip) != (to == ip) })
 		time.Sleep(10 * time.Second)
-		for _, key := range c.keys {
-			mustSet(t, writer.group("sessions"), key, "new")
-		}
+		mustSetAll(t, writer.group("sessions"), c.keys, "new")
 		mustSet(t, writer.group("rows"), "any", "new")
 		if err := writer.group("rows").Close(); err != nil {
 			t.Fatal(err)

@@ -35,9 +35,7 @@ func TestANodeWhoseNameIsTakenOwnsNothing(t *testing.T) {
 		}
 		o := echo()
 		groups := nodetest.Group(t, []*node.Node{a, b, second}, "scores", node.GroupConfig{Load: o.load})
-		for _, key := range testKeys(100) {
-			mustGet(t, groups[2], key, key)
-		}
+		mustEcho(t, groups[2], testKeys(100))
 		if loads := groups[2].Stats().OriginLoads; loads != 0 {
 			t.Errorf("the node that owns nothing loaded %d keys", loads)
 		}
@@ -62,9 +60,7 @@ func TestANodeWhoseNameIsTakenServesNothingOld(t *testing.T) {
 			t.Errorf("Join: %v", err)
 		}
 		for round := range 20 {
-			for _, key := range keys {
-				mustGet(t, alone, key, "new")
-			}
+			mustGetAll(t, alone, keys, "new")
 			mustSet(t, groups[round%3], keys[round], "new")
 			time.Sleep(time.Second)
 		}
@@ -80,12 +76,7 @@ func (s simulation) stray(logs *logBuffer) *node.Node {
 	s.t.Helper()
 	cfg := node.Config{Name: "stray", Gossip: "127.0.0.1:0", Advertise: "10.9.9.9:80", Insecure: true, Logger: zerolog.New(logs)}
 	s.over(0, &cfg)
-	n, err := node.New(cfg)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { n.Close() })
-	return n
+	return newNode(s.t, cfg)
 }
 
 // With a single other member, no third one can tell which of the two is at fault.
@@ -108,9 +99,7 @@ func TestANodeThatNobodyReachesHarmsNobody(t *testing.T) {
 				kept := nodetest.Group(t, nodes, "kept", node.GroupConfig{})
 				loaded := nodetest.Group(t, nodes, "loaded", node.GroupConfig{Load: o.load, HotTTL: -1})
 				keys := testKeys(200)
-				for _, key := range keys {
-					mustSet(t, kept[0], key, "first")
-				}
+				mustSetAll(t, kept[0], keys, "first")
 				ring := nodes[0].Stats().RingHash
 
 				if !tt.older {
@@ -120,7 +109,7 @@ func TestANodeThatNobodyReachesHarmsNobody(t *testing.T) {
 				if err := stray.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
 					t.Error(err)
 				}
-				strays := nodetest.Group(t, []*node.Node{stray}, "kept", node.GroupConfig{})[0]
+				strays := newGroup(t, stray, "kept", node.GroupConfig{})
 				nodetest.Group(t, []*node.Node{stray}, "loaded", node.GroupConfig{Load: o.load})
 				for round := range 20 {
 					time.Sleep(time.Second)
@@ -166,11 +155,9 @@ func TestANodeOffTheRingGivesAwayWhatItHolds(t *testing.T) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "kept", node.GroupConfig{})
 		stray := s.stray(new(logBuffer))
-		alone := nodetest.Group(t, []*node.Node{stray}, "kept", node.GroupConfig{})[0]
+		alone := newGroup(t, stray, "kept", node.GroupConfig{})
 		keys := testKeys(100)
-		for _, key := range keys {
-			mustSet(t, alone, key, "alone")
-		}
+		mustSetAll(t, alone, keys, "alone")
 		if err := stray.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
 			t.Error(err)
 		}
@@ -187,7 +174,7 @@ func TestANodeOffTheRingGivesAwayWhatItHolds(t *testing.T) {
 func TestASetIsKeptWhileItIsOpenWhetherOthersKnowTheNode(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		n := s.start(1)[0]
-		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})[0]
+		g := newGroup(t, n, "scores", node.GroupConfig{})
 		for _, key := range testKeys(20) {
 			gossipOf(n).Ask()
 			mustSet(t, g, key, "v")
@@ -237,9 +224,7 @@ func TestNothingThatIsSetIsLostWhileTheFirstOthersCome(t *testing.T) {
 				keys = append(keys, key)
 			}
 		}
-		for _, key := range keys {
-			mustGet(t, g, key, key)
-		}
+		mustEcho(t, g, keys)
 	})
 }
 
@@ -251,17 +236,11 @@ func TestANodeThatHasMetOthersAsksThemWhoeverReachesIt(t *testing.T) {
 		o := echo()
 		keys := testKeys(100)
 		loaded := nodetest.Group(t, nodes, "loaded", node.GroupConfig{Load: o.load, HotTTL: -1})
-		for _, key := range keys {
-			mustGet(t, loaded[0], key, key)
-		}
+		mustEcho(t, loaded[0], keys)
 		cfg := node.Config{Name: "stray", Gossip: "127.0.0.1:0", Advertise: "10.9.9.9:80", Insecure: true}
 		s.over(0, &cfg)
-		stray, err := node.New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer stray.Close()
-		strays := nodetest.Group(t, []*node.Node{stray}, "loaded", node.GroupConfig{Load: o.load})[0]
+		stray := newNode(t, cfg)
+		strays := newGroup(t, stray, "loaded", node.GroupConfig{Load: o.load})
 		moment, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
 		defer cancel()
 		if err := stray.Join(moment, nodes[0].Self().GossipAddr); err != nil {
@@ -304,9 +283,7 @@ func TestAColdStartDoesNotStormTheOrigin(t *testing.T) {
 			}
 		}
 		for _, n := range started[1:] {
-			if err := n.Join(t.Context(), started[0].Self().GossipAddr); err != nil {
-				t.Fatal(err)
-			}
+			mustJoin(t, n, started[0].Self().GossipAddr)
 		}
 		nodetest.WaitAgreed(t, started...)
 		callers.Wait()
@@ -333,9 +310,7 @@ func TestANodeThatWasUsedAloneServesNothingOldAfterJoining(t *testing.T) {
 					t.Error(err)
 				}
 				for range 20 {
-					for _, key := range keys {
-						mustGet(t, alone, key, "new")
-					}
+					mustGetAll(t, alone, keys, "new")
 					time.Sleep(500 * time.Millisecond)
 				}
 			})
@@ -371,16 +346,14 @@ func TestAMemberThatIsAboutToEnterTheRingIsSentNoValues(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		stay, name := nodes[:2], nodes[2].Self().Name
-		if err := nodes[2].Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustLeave(t, nodes[2])
 		nodetest.WaitAgreed(t, stay...)
 		here := nodetest.Group(t, stay, "scores", node.GroupConfig{})[0]
 		for _, n := range stay {
 			seeAll(n)
 		}
 		again := s.restart(name, stay[0].Self().GossipAddr)
-		there := nodetest.Group(t, []*node.Node{again}, "scores", node.GroupConfig{})[0]
+		there := newGroup(t, again, "scores", node.GroupConfig{})
 		for _, n := range stay {
 			seeEdited(n, func(s *membership.Snapshot) {
 				m := &s.Members[slices.IndexFunc(s.Members, func(m membership.Member) bool { return m.Name == name })]
@@ -397,8 +370,6 @@ func TestAMemberThatIsAboutToEnterTheRingIsSentNoValues(t *testing.T) {
 		for _, n := range stay {
 			seeAll(n)
 		}
-		for _, key := range keys {
-			mustGet(t, there, key, "630")
-		}
+		mustGetAll(t, there, keys, "630")
 	})
 }

@@ -26,9 +26,7 @@ func TestOwnersAreTheSameOnEveryNodeAndTheSecondTakesOver(t *testing.T) {
 		for _, key := range ownedBy(nodes[2], "scores", 100) {
 			next[key] = nodes[0].Owners("scores", key, 2)[1].Name
 		}
-		if err := nodes[2].Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustLeave(t, nodes[2])
 		nodetest.WaitAgreed(t, nodes[:2]...)
 		for key, name := range next {
 			if got := nodes[0].Owners("scores", key, 1)[0].Name; got != name {
@@ -42,9 +40,7 @@ func TestAMemberThatDiesIsLostWithinThreeSeconds(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		dead, left := nodes[1].Self(), nodes[2]
-		if err := left.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustLeave(t, left)
 		nodes[1].Close()
 		time.Sleep(3 * time.Second)
 		lost := nodes[0].Lost()
@@ -83,11 +79,7 @@ func TestPeersSetByHand(t *testing.T) {
 	var nodes []*node.Node
 	var urls []string
 	for range 3 {
-		n, err := node.New(node.Config{Listen: "127.0.0.1:0", Name: "ignored", Weight: 3})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
+		n := newNode(t, node.Config{Listen: "127.0.0.1:0", Name: "ignored", Weight: 3})
 		nodes, urls = append(nodes, n), append(urls, "http://"+n.Self().HTTPAddr)
 	}
 	for i, n := range nodes {
@@ -103,9 +95,7 @@ func TestPeersSetByHand(t *testing.T) {
 	o := echo()
 	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load})
 	for _, g := range groups {
-		for _, key := range testKeys(100) {
-			mustGet(t, g, key, key)
-		}
+		mustEcho(t, g, testKeys(100))
 	}
 	if n := o.calls.Load(); n != 100 {
 		t.Errorf("%d loads of 100 keys", n)
@@ -121,9 +111,7 @@ func TestPeersSetByHand(t *testing.T) {
 	if err := nodes[0].Leave(t.Context()); err != nil {
 		t.Error(err)
 	}
-	for _, key := range testKeys(100) {
-		mustGet(t, groups[1], key, key)
-	}
+	mustEcho(t, groups[1], testKeys(100))
 }
 
 func TestNodesThatAreSetByTheNamesOfTheirHostsAgreeOnTheRing(t *testing.T) {
@@ -135,11 +123,7 @@ func TestNodesThatAreSetByTheNamesOfTheirHostsAgreeOnTheRing(t *testing.T) {
 			var nodes []*node.Node
 			var urls []string
 			for range 2 {
-				n, err := node.New(cfg)
-				if err != nil {
-					t.Fatal(err)
-				}
-				defer n.Close()
+				n := newNode(t, cfg)
 				_, port, err := net.SplitHostPort(n.Self().HTTPAddr)
 				if err != nil {
 					t.Fatal(err)
@@ -162,11 +146,7 @@ func TestPeersThatAreMissingFromAListForAMomentHideNothing(t *testing.T) {
 	var nodes []*node.Node
 	var urls []string
 	for range 3 {
-		n, err := node.New(node.Config{Listen: "127.0.0.1:0"})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
+		n := newNode(t, node.Config{Listen: "127.0.0.1:0"})
 		nodes, urls = append(nodes, n), append(urls, n.Self().HTTPAddr)
 	}
 	for _, list := range [][]string{urls, nil, urls} {

@@ -177,9 +177,7 @@ func TestALoadForAnOwnerWithoutAnOriginIsNotSharedWithGetsAfterAWrite(t *testing
 		defer first.Wait()
 		first.Go(func() { wantGet(t, loading, key, "1") })
 		time.Sleep(time.Second / 2)
-		if err := owner.Remove(t.Context(), key); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, owner, key)
 		mustGet(t, loading, key, "2")
 	})
 }
@@ -266,9 +264,9 @@ func (d *deploy) start(index int, change edit, seed *deployMember) *deployMember
 		d.t.Fatal(err)
 	}
 	d.t.Cleanup(func() { m.Close() })
-	m.rows, m.hasOrigin = nodetest.Group(d.t, []*node.Node{m.Node}, "rows", s.GroupConfig)[0], s.Load != nil || s.LoadMany != nil
+	m.rows, m.hasOrigin = newGroup(d.t, m.Node, "rows", s.GroupConfig), s.Load != nil || s.LoadMany != nil
 	s.Load, s.LoadMany = nil, nil
-	m.kept = nodetest.Group(d.t, []*node.Node{m.Node}, "kept", s.GroupConfig)[0]
+	m.kept = newGroup(d.t, m.Node, "kept", s.GroupConfig)
 	if seed != nil {
 		ctx, cancel := context.WithTimeout(d.t.Context(), time.Second)
 		defer cancel()
@@ -278,9 +276,7 @@ func (d *deploy) start(index int, change edit, seed *deployMember) *deployMember
 }
 
 func (d *deploy) restart(index int, change edit) {
-	if err := d.members[index].Leave(d.t.Context()); err != nil {
-		d.t.Fatal(err)
-	}
+	mustLeave(d.t, d.members[index].Node)
 	d.members[index] = d.start(index, change, d.members[(index+1)%deployed])
 }
 

@@ -28,9 +28,7 @@ func TestMembersMeetUnderTheirBasePath(t *testing.T) {
 		mux.Handle(path, n.Handler())
 		nodes = append(nodes, n)
 	}
-	if err := nodes[1].Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-		t.Fatal(err)
-	}
+	mustJoin(t, nodes[1], nodes[0].Self().GossipAddr)
 	nodetest.WaitAgreed(t, nodes...)
 	reachEachOther(t, nodes)
 	c, err := node.NewClient(node.ClientConfig{Server: nodes[0].Self().HTTPAddr, BasePath: path})

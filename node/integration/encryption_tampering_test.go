@@ -339,9 +339,7 @@ func TestEncryptionAppliesNoConnectionThatAProxyReplays(t *testing.T) {
 					c.replay(conn)
 				}
 			}
-			for _, key := range keys {
-				mustGet(t, owner.single, key, "newer")
-			}
+			mustGetAll(t, owner.single, keys, "newer")
 		})
 	}
 }

@@ -402,11 +402,7 @@ func TestEncryptionDoesNotDependOnClocks(t *testing.T) {
 		}
 		group := m.single.Name()
 		synctest.Test(t, func(t *testing.T) {
-			client, err := node.NewClient(cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer client.Close()
+			client := newClient(t, cfg)
 			for _, shape := range requestShapes {
 				key := keyMarker + strings.Repeat("k", shape.keyPadding)
 				err := client.Set(t.Context(), group, key, markedValue(key, shape.valueBytes))

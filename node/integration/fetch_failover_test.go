@@ -21,9 +21,7 @@ func TestFetchTriesAStoppedPeerOnceAndLoadsItsKeysOnce(t *testing.T) {
 		keys := ownedBy(nodes[3], "scores", 100)
 		stopped.stop()
 		for _, g := range groups[:3] {
-			for _, key := range keys {
-				mustGet(t, g, key, key)
-			}
+			mustEcho(t, g, keys)
 			if n := sent(g)["no-reply"]; n == 0 || n > 4 {
 				t.Errorf("%d requests of a node had no reply, want one or two and some probes", n)
 			}
@@ -55,15 +53,11 @@ func TestFetchIsAnsweredByReplicasForAStoppedOwner(t *testing.T) {
 				keys = append(keys, key)
 			}
 		}
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], keys)
 		waitFor(t, "the copies are written", func() bool { return groups[1].Stats().Owned.Entries == len(keys) })
 		before := o.calls.Load()
 		stopped.stop()
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], keys)
 		if n := o.calls.Load() - before; n != 0 {
 			t.Errorf("%d loads of keys of which there are copies", n)
 		}
@@ -82,15 +76,11 @@ func TestFetchOnANodeThatIsCutOffKeepsNothingInPlaceOfTheOthers(t *testing.T) {
 		}
 		// When the keys of nodes[1] are loaded, nodes[2] is not yet known to fail.
 		for i := range 2 {
-			for _, key := range ownedBy(nodes[i+1], "scores", 30) {
-				mustGet(t, groups[0], key, key)
-			}
+			mustEcho(t, groups[0], ownedBy(nodes[i+1], "scores", 30))
 		}
 		before := groups[0].Stats().Owned.Entries
 		for _, n := range nodes[1:3] {
-			for _, key := range ownedBy(n, "scores", 90)[30:] {
-				mustGet(t, groups[0], key, key)
-			}
+			mustEcho(t, groups[0], ownedBy(n, "scores", 90)[30:])
 		}
 		if s := groups[0].Stats(); s.Owned.Entries != before || s.Hot.Entries == 0 {
 			t.Errorf("with most peers out of reach, it keeps %d more entries as its own, and %d for a moment", s.Owned.Entries-before, s.Hot.Entries)
@@ -103,9 +93,7 @@ func TestFetchHedgesWithFewExtraRequests(t *testing.T) {
 		nodes, stoppers := s.stoppablePeers(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: -1, Replicas: 2})
 		keys := testKeys(1000)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], keys)
 		waitFor(t, "the copies are written", func() bool { return held(groups) == 2*len(keys) })
 		hops := func() (sum uint64) {
 			for _, n := range sent(groups[0]) {
@@ -137,9 +125,7 @@ func TestFetchKeepsValuesForAPeerThatGetsThemWhenItAnswersAgain(t *testing.T) {
 		all := ownedBy(nodes[2], "scores", 5000)
 		keys, others := all[:100], all[100:]
 		stopped.stop()
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], keys)
 		stopped.resume()
 		waitFor(t, "the owner holds what was loaded in its place", func() bool {
 			for _, g := range groups[:2] { // a request to the owner starts the hand-over
@@ -151,9 +137,7 @@ func TestFetchKeepsValuesForAPeerThatGetsThemWhenItAnswersAgain(t *testing.T) {
 				return !held
 			})
 		})
-		for _, key := range keys {
-			mustGet(t, groups[2], key, key)
-		}
+		mustEcho(t, groups[2], keys)
 		// The owner may still find requests whose senders have given up, and load for them.
 		if n := o.calls.Load(); n > int64(5000-len(others))+10 {
 			t.Errorf("%d loads of %d keys", n, 5000-len(others))
@@ -195,17 +179,13 @@ func TestFetchLoadsTheKeysOfAnOwnerThatDiesOnceAndNoGetFails(t *testing.T) {
 				o := echo()
 				groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, Replicas: replicas, HotTTL: -1})
 				keys := ownedBy(nodes[3], "scores", 100)
-				for _, key := range keys {
-					mustGet(t, groups[0], key, key)
-				}
+				mustEcho(t, groups[0], keys)
 				waitFor(t, "the replicas are written", func() bool { return held(groups) == replicas*len(keys) })
 				before := o.calls.Load()
 				nodes[3].Close() // it does not leave, so the others find it dead
 				for range 3 {
 					for _, g := range groups[:3] {
-						for _, key := range keys {
-							mustGet(t, g, key, key)
-						}
+						mustEcho(t, g, keys)
 					}
 				}
 				want := int64(len(keys))
@@ -235,9 +215,7 @@ func TestFetchLetsAValueExpireThatItLoadsInPlaceOfALiveOwner(t *testing.T) {
 		stoppers[0].stop()
 		mustGet(t, groups[1], key, "old")
 		state.Store("new")
-		if err := groups[0].Remove(t.Context(), key); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, groups[0], key)
 		mustGet(t, groups[1], key, "old") // it cannot reach the owner
 		time.Sleep(node.DefaultHotTTL + time.Second/3)
 		synctest.Wait() // a Get that overlaps a sweep may serve the stray that the sweep drops

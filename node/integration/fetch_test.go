@@ -50,9 +50,7 @@ func TestFetchPassesOverAMemberWithoutTheGroup(t *testing.T) {
 		nodes := s.start(3)
 		o := echo()
 		groups := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{Load: o.load})
-		for _, key := range testKeys(50) {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], testKeys(50))
 	})
 }
 

@@ -211,9 +211,7 @@ func TestGetWithoutAnOriginDoesNotBringBackWhatWasRemoved(t *testing.T) {
 				key := ownedBy(nodes[2], "scores", 1)[0]
 				mustSet(t, groups[2], key, "v")
 				forgottenByAll(nodes[0], nodes[1], nodes[2])
-				if err := groups[0].Remove(t.Context(), key); err != nil {
-					t.Fatal(err)
-				}
+				mustRemove(t, groups[0], key)
 				s.wake(nodes[2], time.Hour)
 				seeAll(nodes[0])
 				seeAll(nodes[1])

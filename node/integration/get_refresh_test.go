@@ -151,15 +151,8 @@ func TestGetLoadsAHotKeyAheadThoughAPeersClockIsAhead(t *testing.T) {
 		o := &origin{answer: func(ctx context.Context, _ string) (node.Value, error) {
 			return node.Value{Data: []byte("v")}, sleep(ctx, 100*time.Millisecond)
 		}}
-		n, err := node.New(node.Config{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
-		g, err := n.NewGroup("scores", node.GroupConfig{TTL: 10 * time.Second, Load: o.load})
-		if err != nil {
-			t.Fatal(err)
-		}
+		n := newNode(t, node.Config{})
+		g := newGroup(t, n, "scores", node.GroupConfig{TTL: 10 * time.Second, Load: o.load})
 		clockOf(n).Observe(uint64(time.Now().Add(time.Minute).UnixNano()))
 		mustGet(t, g, "Tom", "v")
 		for range 50 * 50 { // fifty seconds
@@ -196,15 +189,8 @@ func TestGetOfAPeerOrAClientLoadsAheadAsWell(t *testing.T) {
 	for who, hop := range map[string]string{"peers": "1", "clients": ""} {
 		synctest.Test(t, func(t *testing.T) {
 			o := numbered()
-			n, err := node.New(node.Config{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer n.Close()
-			g, err := n.NewGroup("scores", node.GroupConfig{TTL: 10 * time.Second, Load: o.load})
-			if err != nil {
-				t.Fatal(err)
-			}
+			n := newNode(t, node.Config{})
+			g := newGroup(t, n, "scores", node.GroupConfig{TTL: 10 * time.Second, Load: o.load})
 			mustGet(t, g, "Tom", "1")
 			for range 50 * 60 { // a minute
 				r := httptest.NewRequest("GET", "/_gocache/scores/Tom", nil)
@@ -379,12 +365,8 @@ func TestGetSharesItsContextAndItsCallsWithItsRefreshes(t *testing.T) {
 				}
 			}
 			time.Sleep(time.Second)
-			for _, key := range keys[:6] {
-				mustGet(t, groups[1], key, key)
-			}
-			for _, key := range keys[6:] {
-				mustGet(t, groups[1], key, "many")
-			}
+			mustEcho(t, groups[1], keys[:6])
+			mustGetAll(t, groups[1], keys[6:], "many")
 			if calls.Load() != 3+3+6 {
 				t.Errorf("%s: %d calls, want 3 when cold, 3 for the GetMany, and 6 for the Gets", name, calls.Load())
 			}

@@ -107,9 +107,7 @@ func TestGetRemembersAnAbsentKeyForNegativeTTL(t *testing.T) {
 		}
 		time.Sleep(time.Second)
 		get()
-		if err := g.Remove(t.Context(), "Nobody"); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, g, "Nobody")
 		get()
 		if n := o.calls.Load(); n != 3 {
 			t.Errorf("%d loads after expiry and removal, want 3", n)
@@ -159,9 +157,7 @@ func TestGetWithoutAnOriginFindsWhatAPreviousOwnerHolds(t *testing.T) {
 				t.Fatalf("got %v for a key that nobody has, want ErrNotFound", err)
 			}
 		}
-		for _, key := range keys {
-			mustGet(t, groups[1], key, key)
-		}
+		mustEcho(t, groups[1], keys)
 	})
 }
 
@@ -193,13 +189,9 @@ func TestGetOnAJoiningNodeAsksThePreviousOwnersBeforeTheOrigin(t *testing.T) {
 		nodes, groups, cfg := s.loaded(2, o, keys)
 		third := s.node("")
 		groups = append(groups, nodetest.Group(t, []*node.Node{third}, "scores", cfg)...)
-		if err := third.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-			t.Fatal(err)
-		}
+		mustJoin(t, third, nodes[0].Self().GossipAddr)
 		nodetest.WaitAgreed(t, nodes[0], nodes[1], third)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], keys)
 		if n := o.calls.Load(); n > int64(len(keys)+len(keys)/200) {
 			t.Errorf("%d loads of %d keys: the joining node did not take over warm", n, len(keys))
 		}
@@ -214,9 +206,7 @@ func TestGetWithoutALoaderFindsWhatWasSet(t *testing.T) {
 	if _, err := g.Get(t.Context(), "Tom"); !errors.Is(err, node.ErrNotFound) {
 		t.Errorf("got %v, want ErrNotFound", err)
 	}
-	if err := g.Set(t.Context(), "Tom", node.Value{Data: []byte("630")}); err != nil {
-		t.Fatal(err)
-	}
+	mustSet(t, g, "Tom", "630")
 	mustGet(t, g, "Tom", "630")
 	if err := g.Set(t.Context(), "Tom", node.Value{TTL: -1}); err == nil {
 		t.Error("a negative TTL was accepted")

@@ -83,9 +83,7 @@ func TestGetReportsNoSessionAsMissingWhileTwoOfThreeMembersStall(t *testing.T) {
 		nodes, stoppers := s.startStoppable(3)
 		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
 		keys := testKeys(50)
-		for _, key := range keys {
-			mustSet(t, groups[0], key, "v")
-		}
+		mustSetAll(t, groups[0], keys, "v")
 		stoppers[1].stop()
 		stoppers[2].stop()
 		seeAll(nodes[0]) // so they stay on its ring

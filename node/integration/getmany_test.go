@@ -292,9 +292,7 @@ func TestGetManyAfterARemoveReturnsNothingOld(t *testing.T) {
 		for i := range 300 {
 			key := keys[i%7]
 			now := states[key].Add(1)
-			if err := groups[i%3].Remove(t.Context(), key); err != nil {
-				t.Fatal(err)
-			}
+			mustRemove(t, groups[i%3], key)
 			removed[key].Store(now)
 			pauseFor(time.Millisecond)
 		}

@@ -127,9 +127,7 @@ func (s simulation) cutOffLast(members int, cfg node.GroupConfig) away {
 		}
 	})
 	a := away{s, nodes, nodetest.Group(s.t, nodes, "scores", cfg), ownedBy(nodes[members-1], "scores", 200)}
-	for _, key := range a.keys {
-		mustSet(s.t, a.groups[0], key, "v")
-	}
+	mustSetAll(s.t, a.groups[0], a.keys, "v")
 	time.Sleep(5 * time.Second) // so that no log sends these writes
 	s.net.Cut(func(from, to netip.Addr) bool { return (from == ip(members-1)) != (to == ip(members-1)) })
 	time.Sleep(40 * time.Second)
@@ -189,9 +187,7 @@ func TestJournalMemberThatHasMissedMoreThanAJournalHoldsKeepsOtherKeys(t *testin
 					next := s.restart("next"+strconv.Itoa(i), a.nodes[1].Self().GossipAddr)
 					nodetest.Group(t, []*node.Node{next}, "scores", cfg)
 					time.Sleep(10 * time.Second)
-					if err := a.nodes[i].Leave(t.Context()); err != nil {
-						t.Fatal(err)
-					}
+					mustLeave(t, a.nodes[i])
 					a.nodes[i] = next
 				}
 				g, found := a.heal(), 0
@@ -214,11 +210,9 @@ func TestJournalJoinerWithAFullJournalReplacesOnlyWhatItHasWritten(t *testing.T)
 	simulate(t, func(t *testing.T, s simulation) {
 		cfg := node.GroupConfig{MaxBytes: 1 << 20}
 		first, joiner := s.node("first"), s.node("joiner")
-		g, busy := nodetest.Group(t, []*node.Node{first}, "scores", cfg)[0], nodetest.Group(t, []*node.Node{joiner}, "scores", cfg)[0]
+		g, busy := newGroup(t, first, "scores", cfg), newGroup(t, joiner, "scores", cfg)
 		keys := testKeys(200)
-		for _, key := range keys {
-			mustSet(t, g, key, "v")
-		}
+		mustSetAll(t, g, keys, "v")
 		time.Sleep(time.Second)
 		if err := errors.Join(busy.Remove(t.Context(), keys[0]), busy.RemovePrefix(t.Context(), keys[199])); err != nil {
 			t.Fatal(err)
@@ -230,9 +224,7 @@ func TestJournalJoinerWithAFullJournalReplacesOnlyWhatItHasWritten(t *testing.T)
 		time.Sleep(10 * time.Second)
 		mustMiss(t, g, keys[0])
 		mustMiss(t, g, keys[199])
-		for _, key := range keys[1:199] {
-			mustGet(t, g, key, "v")
-		}
+		mustGetAll(t, g, keys[1:199], "v")
 	})
 }
 

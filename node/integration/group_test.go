@@ -51,9 +51,7 @@ func FuzzAnyKey(f *testing.F) {
 			}
 			c.Close()
 		}
-		if err := groups[0].Remove(t.Context(), key); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, groups[0], key)
 	})
 	f.Cleanup(func() {
 		if err := nodes[0].Close(); err != nil && !errors.Is(err, node.ErrClosed) {
@@ -138,16 +136,9 @@ func TestCloseWaitsForTheLoadsOfTheGroup(t *testing.T) {
 }
 
 func TestAClosedGroupLeavesNoMemoryBehind(t *testing.T) {
-	n, err := node.New(node.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
+	n := newNode(t, node.Config{})
 	closed := func() weak.Pointer[node.Group] {
-		g, err := n.NewGroup("scores", node.GroupConfig{Load: echo().load})
-		if err != nil {
-			t.Fatal(err)
-		}
+		g := newGroup(t, n, "scores", node.GroupConfig{Load: echo().load})
 		mustGet(t, g, "Tom", "Tom")
 		if err := g.Close(); err != nil {
 			t.Fatal(err)
@@ -240,9 +231,7 @@ func TestAFullGroupKeepsWrittenValuesThatWereHandedOver(t *testing.T) {
 		for _, key := range keys {
 			mustSet(t, groups[1], key, string(make([]byte, pageBytes)))
 		}
-		if err := nodes[1].Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustLeave(t, nodes[1])
 		wantHeld(t, keys, groups[0])
 	})
 }
@@ -268,20 +257,11 @@ func TestTheMemoryOfAGroupGrowsWithItsUse(t *testing.T) {
 		{"ten keys", node.DefaultMaxBytes, 64 << 10, 10},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			n, err := node.New(node.Config{})
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer n.Close()
+			n := newNode(t, node.Config{})
 			before := liveHeap()
 			for i := range groups {
-				g, err := n.NewGroup(strconv.Itoa(i), node.GroupConfig{MaxBytes: test.maxBytes, Load: echo().load})
-				if err != nil {
-					t.Fatal(err)
-				}
-				for _, key := range testKeys(test.keys) {
-					mustGet(t, g, key, key)
-				}
+				g := newGroup(t, n, strconv.Itoa(i), node.GroupConfig{MaxBytes: test.maxBytes, Load: echo().load})
+				mustEcho(t, g, testKeys(test.keys))
 			}
 			if each := (liveHeap() - before) / groups; each > test.most {
 				t.Errorf("a group takes %d bytes, want at most %d", each, test.most)
@@ -308,16 +288,9 @@ func TestAGroupKeepsToMaxBytesAfterManyWrites(t *testing.T) {
 		}},
 	} {
 		t.Run(test.name, func(t *testing.T) {
-			n, err := node.New(test.node)
-			if err != nil {
-				t.Fatal(err)
-			}
-			defer n.Close()
+			n := newNode(t, test.node)
 			before := liveHeap()
-			g, err := n.NewGroup("busy", test.group)
-			if err != nil {
-				t.Fatal(err)
-			}
+			g := newGroup(t, n, "busy", test.group)
 			writes := testenv.Size(20_000, 100_000)
 			value := node.Value{Data: make([]byte, 50)}
 			for i := range writes {
@@ -338,11 +311,7 @@ func TestAGroupKeepsToMaxBytesAfterManyWrites(t *testing.T) {
 // TestAnUnusedGroupTakesLittleMemory protects nodes with thousands of groups from memory that each
 // group takes even if it is unused, and from work that grows with the square of their number.
 func TestAnUnusedGroupTakesLittleMemory(t *testing.T) {
-	n, err := node.New(node.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
+	n := newNode(t, node.Config{})
 	const groups = 1000
 	names := testKeys(groups)
 	var before, after runtime.MemStats

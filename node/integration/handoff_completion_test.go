@@ -57,11 +57,7 @@ func (c *replicated) add(name string) {
 	l := &breaker{Listener: c.listen()}
 	cfg := node.Config{Name: name, Gossip: "127.0.0.1:0", Listener: l, SnapshotDir: c.dirs[name]}
 	c.over(0, &cfg)
-	n, err := node.New(cfg)
-	if err != nil {
-		c.t.Fatal(err)
-	}
-	c.t.Cleanup(func() { n.Close() })
+	n := newNode(c.t, cfg)
 	nodetest.Group(c.t, []*node.Node{n}, "sessions", c.cfg)
 	if len(c.nodes) > 0 {
 		_ = n.Join(c.t.Context(), c.nodes[0].Self().GossipAddr) // it goes on trying
@@ -256,11 +252,7 @@ func TestReplicasReturnToAMemberThatRestartsOnAStaticList(t *testing.T) {
 		start := func(l net.Listener) {
 			cfg := node.Config{Listener: l}
 			s.over(0, &cfg)
-			n, err := node.New(cfg)
-			if err != nil {
-				t.Fatal(err)
-			}
-			t.Cleanup(func() { n.Close() })
+			n := newNode(t, cfg)
 			nodetest.Group(t, []*node.Node{n}, "sessions", c.cfg)
 			if err := n.SetPeers(urls...); err != nil {
 				t.Fatal(err)
@@ -270,9 +262,7 @@ func TestReplicasReturnToAMemberThatRestartsOnAStaticList(t *testing.T) {
 		for _, l := range listeners {
 			start(l)
 		}
-		for _, key := range c.keys {
-			mustSet(t, c.group(0), key, "v")
-		}
+		mustSetAll(t, c.group(0), c.keys, "v")
 		for _, l := range listeners {
 			c.awaitComplete("a start")
 			c.crash(0)

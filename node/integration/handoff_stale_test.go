@@ -76,17 +76,10 @@ func wantServed(t *testing.T, g *node.Group, keys []string, want int) {
 // joinWith starts a member with the group, and waits until all agree on the ring.
 func (s simulation) joinWith(cfg node.GroupConfig, others ...*node.Node) (*node.Node, *node.Group) {
 	n := s.node("")
-	g := nodetest.Group(s.t, []*node.Node{n}, "scores", cfg)[0]
+	g := newGroup(s.t, n, "scores", cfg)
 	join(s.t, n, others[0])
 	nodetest.WaitAgreed(s.t, append(slices.Clone(others), n)...)
 	return n, g
-}
-
-func leaveNow(t *testing.T, n *node.Node) {
-	t.Helper()
-	if err := n.Leave(t.Context()); err != nil {
-		t.Fatal(err)
-	}
 }
 
 // move gets the entries of the first member to a second one, whose group it returns. fill stores
@@ -98,7 +91,7 @@ func byLeave(edit ...func(int, *node.Config)) move {
 		nodes := s.start(1, edit...)
 		fill(nodetest.Group(t, nodes, "scores", first)[0])
 		_, g := s.joinWith(second, nodes...)
-		leaveNow(t, nodes[0])
+		mustLeave(t, nodes[0])
 		return g
 	}
 }
@@ -140,9 +133,7 @@ func TestAnEntryTravelsWithItsStaleTimesAndMarks(t *testing.T) {
 						time.Sleep(age)
 						o.down.Store(true)
 					})
-					if err := g.Remove(t.Context(), keysOfKind("removed")...); err != nil {
-						t.Fatal(err)
-					}
+					mustRemove(t, g, keysOfKind("removed")...)
 					wantServed(t, g, standIns, len(standIns))
 					if age == 0 && name == "peeks" {
 						wantServed(t, g, others, 24)
@@ -218,9 +209,7 @@ func TestAFullMemberTakesStaleValuesOnlyWhileItsOriginFails(t *testing.T) {
 			nodes, cfg := s.start(2), o.config(1)
 			cfg.MaxBytes = 256 << 10
 			groups := nodetest.Group(t, nodes, "scores", cfg)
-			for _, key := range ownedBy(nodes[0], "scores", 10) {
-				mustGet(t, groups[0], key, key)
-			}
+			mustEcho(t, groups[0], ownedBy(nodes[0], "scores", 10))
 			time.Sleep(11 * time.Second)
 			own := ownedBy(nodes[1], "scores", 401)
 			for _, key := range own[1:] {
@@ -228,7 +217,7 @@ func TestAFullMemberTakesStaleValuesOnlyWhileItsOriginFails(t *testing.T) {
 			}
 			o.down.Store(down)
 			_, _ = groups[1].Get(t.Context(), own[0])
-			leaveNow(t, nodes[0])
+			mustLeave(t, nodes[0])
 			if p := handoffOf(nodes[0]).Progress(); p.Given+p.Refused != 10 || (p.Given == 10) != down || (p.Refused == 10) == down {
 				t.Errorf("down %v: %+v", down, p)
 			}
@@ -266,7 +255,7 @@ func TestAGetThatWaitsKeepsItsStandInIfTheKeyMoves(t *testing.T) {
 	const soft = 3 * time.Second
 	moves := map[string]func(*testing.T, simulation, node.GroupConfig, []*node.Node){
 		"join":  func(_ *testing.T, s simulation, cfg node.GroupConfig, nodes []*node.Node) { s.joinWith(cfg, nodes...) },
-		"leave": func(t *testing.T, _ simulation, _ node.GroupConfig, nodes []*node.Node) { leaveNow(t, nodes[0]) },
+		"leave": func(t *testing.T, _ simulation, _ node.GroupConfig, nodes []*node.Node) { mustLeave(t, nodes[0]) },
 	}
 	for name, move := range moves {
 		t.Run(name, func(t *testing.T) {

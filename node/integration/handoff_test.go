@@ -25,13 +25,9 @@ func TestAReplicaThatMissedACopyIsGivenItOnceItAnswers(t *testing.T) {
 		cfg := node.GroupConfig{Load: o.load, Replicas: 2}
 		first := nodetest.Group(t, nodes[:1], "scores", cfg)[0]
 		keys := ownedBy(nodes[0], "scores", 100)
-		for _, key := range keys {
-			mustGet(t, first, key, key)
-		}
+		mustEcho(t, first, keys)
 		pauseFor(3 * hintPause)
-		if err := first.Remove(t.Context(), keys[0]); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, first, keys[0])
 		second := nodetest.Group(t, nodes[1:], "scores", cfg)[0] // until now it refused all copies
 		for _, key := range keys[1:] {
 			waitFor(t, "the replica has what it missed", func() bool { _, held := second.Held(key); return held })
@@ -69,14 +65,12 @@ func TestWhatMovesToAJoiningNodeIsHandedOver(t *testing.T) {
 		cfg := node.GroupConfig{Load: o.load, HotTTL: 100 * time.Millisecond, TTL: time.Hour}
 		groups := nodetest.Group(t, nodes, "scores", cfg)
 		keys := testKeys(1000)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], keys)
 		before := o.calls.Load()
 		joined := s.restart("", nodes[0].Self().GossipAddr)
 		nodetest.WaitAgreed(t, append(nodes, joined)...)
 		// The group is made late: it has refused what came before.
-		g := nodetest.Group(t, []*node.Node{joined}, "scores", cfg)[0]
+		g := newGroup(t, joined, "scores", cfg)
 		moved := ownedOf(joined, keys)
 		waitFor(t, "what moved has come", func() bool { return g.Stats().Owned.Entries == moved })
 		waitFor(t, "what moved has gone", func() bool { return held(append(groups, g)) == len(keys) })
@@ -104,14 +98,10 @@ func TestWhatAGroupThatIsMadeLateShouldHoldIsFoundAndHandedOver(t *testing.T) {
 			nodetest.WaitAgreed(t, append(nodes, joined)...)
 			pauseFor(2 * time.Minute)
 			groups = append(groups, nodetest.Group(t, []*node.Node{joined}, "scores", cfg)...)
-			for _, key := range keys[:100] {
-				mustGet(t, groups[2], key, key)
-			}
+			mustEcho(t, groups[2], keys[:100])
 			waitFor(t, "all is where it should be", func() bool { return held(groups) == replicas*len(keys) })
 			wantOwnedHeld(t, joined, groups[2], keys)
-			for _, key := range keys {
-				mustGet(t, groups[2], key, key)
-			}
+			mustEcho(t, groups[2], keys)
 		})
 	}
 }
@@ -124,14 +114,10 @@ func TestMoreThanIsRememberedToBeRefusedIsHandedOver(t *testing.T) {
 		groups := nodetest.Group(t, nodes, "scores", cfg)
 		const remembered = 16 << 10
 		keys := testKeys(11 * remembered / 10)
-		for _, key := range keys {
-			mustSet(t, groups[0], key, "value")
-		}
+		mustSetAll(t, groups[0], keys, "value")
 		joined := s.start(1, func(_ int, cfg *node.Config) { cfg.Weight = 30 })[0] // it owns nearly all keys
-		refuses := nodetest.Group(t, []*node.Node{joined}, "scores", node.GroupConfig{MaxValueBytes: 1})[0]
-		if err := joined.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-			t.Fatal(err)
-		}
+		refuses := newGroup(t, joined, "scores", node.GroupConfig{MaxValueBytes: 1})
+		mustJoin(t, joined, nodes[0].Self().GossipAddr)
 		waitFor(t, "more is refused than is remembered", func() bool { return nodes[0].Stats().HandOver.Refused > remembered })
 		refuses.Close()
 		groups = append(groups, nodetest.Group(t, []*node.Node{joined}, "scores", cfg)...)
@@ -151,10 +137,8 @@ func TestWhatIsRefusedIsNeverCountedAsLessThanNothing(t *testing.T) {
 		}
 		joined := s.node("")
 		nodetest.Group(t, []*node.Node{joined}, "a group of its own", node.GroupConfig{MaxValueBytes: 1})
-		refuses := nodetest.Group(t, []*node.Node{joined}, "scores", node.GroupConfig{MaxValueBytes: 1})[0]
-		if err := joined.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-			t.Fatal(err)
-		}
+		refuses := newGroup(t, joined, "scores", node.GroupConfig{MaxValueBytes: 1})
+		mustJoin(t, joined, nodes[0].Self().GossipAddr)
 		waitFor(t, "both groups are refused, and left alone for a while", func() bool {
 			s := nodes[0].Stats().HandOver
 			return s.Refused > 30 && !s.Running
@@ -176,15 +160,11 @@ func TestAGroupThatIsRefusedHoldsNoOtherOneUp(t *testing.T) {
 		keys := testKeys(100)
 		for _, name := range []string{"a group of its own", "scores"} {
 			g := nodetest.Group(t, nodes, name, node.GroupConfig{})[0]
-			for _, key := range keys {
-				mustSet(t, g, key, "v")
-			}
+			mustSetAll(t, g, keys, "v")
 		}
 		joined := s.node("")
-		g := nodetest.Group(t, []*node.Node{joined}, "scores", node.GroupConfig{})[0]
-		if err := joined.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-			t.Fatal(err)
-		}
+		g := newGroup(t, joined, "scores", node.GroupConfig{})
+		mustJoin(t, joined, nodes[0].Self().GossipAddr)
 		nodetest.WaitAgreed(t, append(nodes, joined)...)
 		started, moved := time.Now(), ownedOf(joined, keys)
 		waitFor(t, "what moved has come", func() bool { return g.Stats().Owned.Entries == moved })
@@ -219,9 +199,7 @@ func TestReplicasAreRepairedAfterADeath(t *testing.T) {
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1, Replicas: 2})
 		keys := testKeys(500)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], keys)
 		before := o.calls.Load()
 		for left := 5; left > 2; left-- {
 			waitFor(t, "there are two copies of each", func() bool { return held(groups[:left]) == 2*len(keys) })
@@ -240,16 +218,14 @@ func TestOwnershipThatComesBackBringsNoOldValueBack(t *testing.T) {
 		keys := testKeys(200)
 		set := func(g *node.Group, value string) {
 			for _, key := range keys {
-				if err := g.Set(t.Context(), key, node.Value{Data: []byte(value)}); err != nil {
-					t.Fatal(err)
-				}
+				mustSet(t, g, key, value)
 			}
 		}
 		for round := range 3 {
 			old, latest := strconv.Itoa(round), strconv.Itoa(round)+" again"
 			set(groups[0], old)
 			third := s.restart("third", nodes[0].Self().GossipAddr)
-			g := nodetest.Group(t, []*node.Node{third}, "scores", cfg)[0]
+			g := newGroup(t, third, "scores", cfg)
 			nodetest.WaitAgreed(t, append(nodes, third)...)
 			moved := ownedOf(third, keys)
 			waitFor(t, "what moved has come", func() bool { return g.Stats().Owned.Entries == moved })
@@ -334,7 +310,7 @@ func TestWhatIsHandedOverLivesNoLongerThanWhereItWas(t *testing.T) {
 		}
 		end := time.Now().Add(time.Hour)
 		joined := s.restart("joined", nodes[0].Self().GossipAddr)
-		owner := nodetest.Group(t, []*node.Node{joined}, "scores", cfg)[0]
+		owner := newGroup(t, joined, "scores", cfg)
 		waitFor(t, "what moved has come", func() bool {
 			return owner.Stats().Owned.Entries == ownedOf(joined, keys) && held([]*node.Group{g, owner}) == len(keys)
 		})
@@ -375,9 +351,7 @@ func TestWhatWasSetUnderARingThatTurnsBackIsHandedOver(t *testing.T) {
 		keys := ownedBy(nodes[2], "scores", 20)
 		setPeers(urls[:2])
 		waitFor(t, "the large values are on their way", func() bool { return nodes[0].Stats().HandOver.Running })
-		for _, key := range keys {
-			mustSet(t, groups[0], key, "new")
-		}
+		mustSetAll(t, groups[0], keys, "new")
 		if !nodes[0].Stats().HandOver.Running {
 			t.Log("the large values have gone already: nothing is cut short")
 		}
@@ -423,14 +397,10 @@ func TestAStrayGetsTheWritesOfItsKey(t *testing.T) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})
 		keys := ownedBy(nodes[1], "scores", 20)
-		for _, key := range keys {
-			mustSet(t, groups[0], key, "v")
-		}
+		mustSetAll(t, groups[0], keys, "v")
 		handoffOf(nodes[0]).Stop()
 		late := nodetest.Group(t, nodes[1:], "scores", node.GroupConfig{})[0]
-		if err := late.Remove(t.Context(), keys[1:]...); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, late, keys[1:]...)
 		nodes[1].Close()
 		nodetest.WaitAgreed(t, nodes[0])
 		mustGet(t, groups[0], keys[0], "v")

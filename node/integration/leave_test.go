@@ -22,9 +22,7 @@ func TestNodesThatLeaveAtOnceLeaveEverythingToThoseWhoStay(t *testing.T) {
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
 		keys := testKeys(2000)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], keys)
 		before := o.calls.Load()
 		var leaving sync.WaitGroup
 		for _, n := range nodes[3:] {
@@ -49,9 +47,7 @@ func TestALeaveThatIsCutShortLeavesNothingHalfDone(t *testing.T) {
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
 		keys := ownedBy(nodes[0], "scores", 200)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], keys)
 		stopped.stop()
 		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 		defer cancel()
@@ -62,9 +58,7 @@ func TestALeaveThatIsCutShortLeavesNothingHalfDone(t *testing.T) {
 			t.Errorf("it tells of %+v", s)
 		}
 		stopped.resume()
-		for _, key := range keys {
-			mustGet(t, groups[1], key, key)
-		}
+		mustEcho(t, groups[1], keys)
 	})
 }
 
@@ -81,16 +75,12 @@ func TestWhatExpiresWhileANodeLeavesIsNotLeftBehind(t *testing.T) {
 			}
 		})
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{TTL: time.Second, HotTTL: -1})
-		for _, key := range ownedBy(nodes[0], "scores", 200) {
-			mustSet(t, groups[0], key, "v")
-		}
+		mustSetAll(t, groups[0], ownedBy(nodes[0], "scores", 200), "v")
 		synctest.Wait() // for the lines that are still queued
 		logs.Reset()
 		slow.stop()
 		time.AfterFunc(1500*time.Millisecond, slow.resume)
-		if err := nodes[0].Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustLeave(t, nodes[0])
 		if logs.Len() > 0 {
 			t.Errorf("a node that has handed over all that lives warns: %s", &logs)
 		}
@@ -110,19 +100,15 @@ func BenchmarkLeave(b *testing.B) {
 		if err != nil {
 			b.Fatal(err)
 		}
-		g := nodetest.Group(b, []*node.Node{leaving}, "scores", cfg)[0]
+		g := newGroup(b, leaving, "scores", cfg)
 		for _, key := range keys {
 			if err := g.Set(b.Context(), key, value); err != nil {
 				b.Fatal(err)
 			}
 		}
-		if err := leaving.Join(b.Context(), nodes[0].Self().GossipAddr); err != nil {
-			b.Fatal(err)
-		}
+		mustJoin(b, leaving, nodes[0].Self().GossipAddr)
 		b.StartTimer()
-		if err := leaving.Leave(b.Context()); err != nil {
-			b.Fatal(err)
-		}
+		mustLeave(b, leaving)
 		if n := held(groups); n < entries*99/100 {
 			b.Fatalf("%d of %d entries were handed over", n, entries)
 		}
@@ -191,7 +177,7 @@ func TestASetThatNobodyKeepsFailsAlikeEverywhere(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		n, v := s.start(1)[0], node.Value{Data: []byte("new")}
 		seal(n)
-		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})[0]
+		g := newGroup(t, n, "scores", node.GroupConfig{})
 		client := s.client(node.ClientConfig{Server: n.Self().HTTPAddr})
 		for _, err := range []error{g.Set(t.Context(), "Tom", v), client.Set(t.Context(), "scores", "Tom", v)} {
 			if missed := (*node.UnreachableError)(nil); !errors.As(err, &missed) {
@@ -207,12 +193,8 @@ func TestALeavingNodeHandsOverWhatItOwns(t *testing.T) {
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1, TTL: time.Hour, StaleFor: time.Hour})
 		keys := testKeys(500)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
-		if err := nodes[2].Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustEcho(t, groups[0], keys)
+		mustLeave(t, nodes[2])
 		nodetest.WaitAgreed(t, nodes[:2]...)
 		for _, key := range keys {
 			mustGet(t, groups[1], key, key)
@@ -233,9 +215,7 @@ func TestARollOfRestartsUnderLoadIsHardlyNoticedByTheOrigin(t *testing.T) {
 		cfg := node.GroupConfig{Load: o.load, HotTTL: -1}
 		groups := nodetest.Group(t, nodes, "scores", cfg)
 		keys := testKeys(400)
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], keys)
 		stop := make(chan struct{})
 		var readers sync.WaitGroup
 		for _, g := range groups[:2] {
@@ -261,17 +241,13 @@ func TestARollOfRestartsUnderLoadIsHardlyNoticedByTheOrigin(t *testing.T) {
 			}
 			n := s.node(name)
 			nodetest.Group(t, []*node.Node{n}, "scores", cfg)
-			if err := n.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-				t.Fatal(err)
-			}
+			mustJoin(t, n, nodes[0].Self().GossipAddr)
 			nodes[i] = n
 			nodetest.WaitAgreed(t, nodes...)
 		}
 		close(stop)
 		readers.Wait()
-		for _, key := range keys {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], keys)
 		n := o.calls.Load() - before
 		t.Logf("%d loads of %d resident keys over the roll", n, len(keys))
 		if n > int64(len(keys)/10) {
@@ -285,9 +261,7 @@ func TestALeaveIsSharedByItsCallers(t *testing.T) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
 		keys := ownedBy(nodes[1], "scores", 1000)
-		for _, key := range keys {
-			mustGet(t, groups[1], key, key)
-		}
+		mustEcho(t, groups[1], keys)
 		var all sync.WaitGroup
 		for range 3 {
 			all.Go(func() {
@@ -332,11 +306,9 @@ func TestLeaveOfTheLastMemberFindsASeedThatHasJustRestarted(t *testing.T) {
 		start := func(gossip string) (*node.Node, *node.Group) {
 			cfg := node.Config{Gossip: gossip}
 			s.over(0, &cfg)
-			n := standalone(t, cfg)
-			g := nodetest.Group(t, []*node.Node{n}, "sessions", node.GroupConfig{Replicas: 2})[0]
-			if err := n.Join(t.Context(), seedAddr); err != nil {
-				t.Fatal(err)
-			}
+			n := newNode(t, cfg)
+			g := newGroup(t, n, "sessions", node.GroupConfig{Replicas: 2})
+			mustJoin(t, n, seedAddr)
 			return n, g
 		}
 		seed, _ := start(seedAddr)
@@ -346,14 +318,12 @@ func TestLeaveOfTheLastMemberFindsASeedThatHasJustRestarted(t *testing.T) {
 		for _, key := range keys {
 			mustSet(t, g, key, key)
 		}
-		leaveNow(t, seed)
+		mustLeave(t, seed)
 		time.Sleep(10 * time.Second)
 
 		_, g = start(seedAddr)
-		leaveNow(t, last)
-		for _, key := range keys {
-			mustGet(t, g, key, key)
-		}
+		mustLeave(t, last)
+		mustEcho(t, g, keys)
 	})
 }
 
@@ -365,9 +335,7 @@ func TestLeaveSendsBatchesThatExceedTheLimitForValues(t *testing.T) {
 		wantLoads(t, o, 0, len(keys), groups[0], keys)
 
 		before := requests(groups[0])
-		if err := nodes[0].Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustLeave(t, nodes[0])
 		if sent := requests(groups[0]) - before; sent == 0 || sent > 5 {
 			t.Errorf("%d entries have taken %d requests", len(keys), sent)
 		}

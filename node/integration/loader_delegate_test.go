@@ -436,9 +436,7 @@ func TestDelegatedLoadsAreDetachedByWrites(t *testing.T) {
 		first.Go(func() { _, _ = p.groups[3].Get(t.Context(), key) })
 		time.Sleep(100 * time.Millisecond)
 		state.Store(1)
-		if err := p.groups[1].Remove(t.Context(), key); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, p.groups[1], key)
 		mustGet(t, p.groups[2], key, "1")
 		first.Wait()
 		mustGet(t, p.groups[0], key, "1")

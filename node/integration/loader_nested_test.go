@@ -233,7 +233,7 @@ func TestNestedGetsDoNotWaitForTheMemoryOfTheirCallers(t *testing.T) {
 				}
 				return node.Value{Data: []byte("root")}, nil
 			}
-			groups[i] = nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{LoadTimeout: time.Second, Load: load})[0]
+			groups[i] = newGroup(t, n, "scores", node.GroupConfig{LoadTimeout: time.Second, Load: load})
 		}
 		time.Sleep(time.Minute)
 		var all sync.WaitGroup

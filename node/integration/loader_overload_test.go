@@ -309,7 +309,7 @@ func TestNestedGetManysDoNotOverloadThemselves(t *testing.T) {
 					time.Sleep(5 * time.Millisecond)
 					return node.Value{Data: []byte(key)}, second(groups[i].GetMany(ctx, children))
 				}
-				groups[i] = nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{MaxLoads: 8, Load: load})[0]
+				groups[i] = newGroup(t, n, "scores", node.GroupConfig{MaxLoads: 8, Load: load})
 			}
 			time.Sleep(time.Minute)
 			wantGet(t, groups[0], "/", "/")

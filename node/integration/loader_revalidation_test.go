@@ -98,9 +98,7 @@ func TestPreviousReturnsNothingThatWasLoadedWhileTheOriginLagged(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &validated{value: "630"}
 		g := single(t, node.GroupConfig{Load: o.load, StaleFor: time.Minute, OriginLag: 500 * time.Millisecond})
-		if err := g.Remove(t.Context(), "Tom"); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, g, "Tom")
 		mustGet(t, g, "Tom", "630")
 		time.Sleep(2 * time.Second)
 		mustGet(t, g, "Tom", "630")
@@ -117,9 +115,7 @@ func TestAWriteDuringACheckHasTheValueLoaded(t *testing.T) {
 		mustGet(t, g, "Tom", "630")
 		synctest.Wait()
 		o.value = "631"
-		if err := g.Remove(t.Context(), "Tom"); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, g, "Tom")
 		time.Sleep(time.Second)
 		synctest.Wait()
 		o.want(t, 2, 1)
@@ -162,9 +158,7 @@ func TestAnExpiredValueIsKeptForItsLoader(t *testing.T) {
 				loads++
 				return node.Value{Data: []byte("630"), TTL: c.ttl}, nil
 			}})
-			if err := g.Remove(t.Context(), "Tom"); err != nil {
-				t.Fatal(err)
-			}
+			mustRemove(t, g, "Tom")
 			for range 3 {
 				mustGet(t, g, "Tom", "630")
 				time.Sleep(c.after)

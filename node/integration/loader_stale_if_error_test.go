@@ -204,9 +204,7 @@ func TestAValueThatMustBeCurrentDoesNotStandIn(t *testing.T) {
 			cfg := o.config(false)
 			prepare(&cfg)
 			g := single(t, cfg)
-			if err := g.Remove(t.Context(), "k"); err != nil {
-				t.Fatal(err)
-			}
+			mustRemove(t, g, "k")
 			o.begin(t, g, []string{"k"}, originHangs)
 			if v, err := g.Get(t.Context(), "k"); err == nil {
 				t.Errorf("%s: %q", name, v)

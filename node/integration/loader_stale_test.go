@@ -89,9 +89,7 @@ func TestAnExpiredValueReplacesAnErrorIfItsLoaderAllowsIt(t *testing.T) {
 			_, _ = g.Get(t.Context(), "k")
 			time.Sleep(time.Minute + c.after)
 			if c.removed {
-				if err := g.Remove(t.Context(), "k"); err != nil {
-					t.Fatal(err)
-				}
+				mustRemove(t, g, "k")
 			}
 			v, err := g.Get(t.Context(), "k")
 			if string(v.Data) != c.want || (err != nil) != (c.want == "") || loads.Load() != 2 {

@@ -67,9 +67,7 @@ func TestALogThatNobodyReadsStopsNothing(t *testing.T) {
 		}
 		nodes[2].Close() // the others log that it does not answer
 		began := time.Now()
-		for _, key := range testKeys(50) {
-			mustGet(t, groups[0], key, key)
-		}
+		mustEcho(t, groups[0], testKeys(50))
 		waitFor(t, "the ring has changed", func() bool { return len(nodes[1].Members()) == 2 })
 		if err := nodes[1].Leave(t.Context()); err != nil || time.Since(began) > time.Minute {
 			t.Errorf("after %v: %v", time.Since(began), err)
@@ -133,12 +131,8 @@ func TestOpaqueKeysAppearInNoStatisticsErrorsOrLogs(t *testing.T) {
 // loggingGroup returns a group on a node of its own, with the node's log.
 func loggingGroup(t *testing.T, cfg node.GroupConfig) (*node.Group, *logBuffer) {
 	log := new(logBuffer)
-	n, err := node.New(node.Config{Logger: zerolog.New(log)})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Close() })
-	return nodetest.Group(t, []*node.Node{n}, "scores", cfg)[0], log
+	n := newNode(t, node.Config{Logger: zerolog.New(log)})
+	return newGroup(t, n, "scores", cfg), log
 }
 
 func TestWhatIsTooLargeIsLoggedOnceInAWhile(t *testing.T) {
@@ -208,9 +202,7 @@ func TestPurgeIsLoggedOnceOnEachMember(t *testing.T) {
 		nodes := s.start(len(logs), func(i int, cfg *node.Config) { cfg.Logger = zerolog.New(&logs[i]) })
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: loadAsNamed})
 		for range purges {
-			if err := groups[0].Purge(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			mustPurge(t, groups[0])
 		}
 		time.Sleep(5 * time.Second) // for the gossip about them
 		for i := range logs {
@@ -227,8 +219,8 @@ func TestPurgeIsLoggedOnceOnEachMember(t *testing.T) {
 func TestPurgeIsLoggedWithItsClientAmongManyPrefixInvalidations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logBuffer
-		n := standalone(t, node.Config{Logger: zerolog.New(&log)})
-		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})[0]
+		n := newNode(t, node.Config{Logger: zerolog.New(&log)})
+		g := newGroup(t, n, "scores", node.GroupConfig{})
 		for range 100 {
 			g.RemovePrefix(t.Context(), querykey.Join("a", "secret"))
 		}

@@ -29,21 +29,15 @@ func TestMissedWritesNodeThatWasPausedHandsNothingOverThatWasRemovedMeanwhile(t 
 				}}
 				groups := nodetest.Group(t, nodes, "scores", cfg)
 				keys := ownedBy(nodes[2], "scores", 200)
-				for _, key := range keys {
-					mustGet(t, groups[2], key, "0")
-				}
+				mustGetAll(t, groups[2], keys, "0")
 				removed, kept := keys[:100], keys[100:]
 				forgottenByAll(nodes[0], nodes[1], nodes[2])
-				if err := groups[0].Remove(t.Context(), removed...); err != nil {
-					t.Fatal(err)
-				}
+				mustRemove(t, groups[0], removed...)
 				state.Store(1)
 				s.wake(nodes[2], time.Hour)
 				newOwners, served := nodes[:2], groups[:2]
 				if leaves {
-					if err := nodes[2].Leave(t.Context()); err != nil {
-						t.Fatal(err)
-					}
+					mustLeave(t, nodes[2])
 				} else {
 					fourth := s.restart("fourth", nodes[0].Self().GossipAddr)
 					newOwners, served = []*node.Node{fourth}, nodetest.Group(t, []*node.Node{fourth}, "scores", cfg)
@@ -110,9 +104,7 @@ func TestMissedWritesListedMemberGetsTheWritesThatItHasMissed(t *testing.T) {
 		nodes, stopped := s.fixedPeers(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
 		keys := ownedBy(nodes[0], "scores", 2)
-		for _, key := range keys {
-			mustSet(t, groups[0], key, "v")
-		}
+		mustSetAll(t, groups[0], keys, "v")
 		stopped.stop()
 		for _, key := range []string{"so that it counts as silent", keys[0]} {
 			if err := groups[0].Remove(t.Context(), key); err == nil {
@@ -167,9 +159,7 @@ func TestWriteIsBroadcastWhileTheClusterHasAMemberOfAnEarlierRelease(t *testing.
 			}
 		}
 		want(3, nodes[3].Self().Name)
-		if err := nodes[3].Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustLeave(t, nodes[3])
 		time.Sleep(25 * time.Second)
 		want(2)
 		time.Sleep(10 * time.Second)

@@ -80,9 +80,7 @@ func TestCopyOfAWriterIsReplacedWithTheReply(t *testing.T) {
 		}
 		mustSet(t, owner, key, "4")
 		mustBorrow(t, writer, key, "4")
-		if err := writer.Remove(t.Context(), key); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, writer, key)
 		mustMiss(t, writer, key)
 	})
 }
@@ -260,9 +258,7 @@ func TestCopyOfASilentBorrowerDelaysItsKeyOnceAndIsNotServedStale(t *testing.T) 
 		nodes, stoppers := s.startStoppable(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
 		keys := ownedBy(nodes[0], "scores", 4)
-		for _, key := range keys {
-			mustSet(t, groups[0], key, "old")
-		}
+		mustSetAll(t, groups[0], keys, "old")
 		for _, key := range keys[1:] {
 			mustBorrow(t, groups[1], key, "old")
 		}
@@ -522,9 +518,7 @@ func TestGetManyKeepsCopiesOfTheHotKeysAlone(t *testing.T) {
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: time.Minute})
 		const rounds, cold, hot = 20, 70, 3
 		keys := ownedBy(nodes[1], "scores", rounds*cold+hot)
-		for _, key := range keys {
-			mustGet(t, groups[1], key, key)
-		}
+		mustEcho(t, groups[1], keys)
 		for some := range slices.Chunk(keys[hot:], cold) {
 			if found, err := groups[0].GetMany(t.Context(), slices.Concat(some, keys[:hot])); err != nil || len(found) != cold+hot {
 				t.Fatalf("found %d keys, %v", len(found), err)
@@ -585,9 +579,7 @@ func TestCopyWithoutALeaseIsMadeOnlyOfAHotKey(t *testing.T) {
 		nodes := s.start(2, broadcasting)
 		o := echo()
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load})
-		for _, key := range ownedBy(nodes[0], "scores", 2000) {
-			mustGet(t, groups[1], key, key)
-		}
+		mustEcho(t, groups[1], ownedBy(nodes[0], "scores", 2000))
 		if s := groups[1].Stats(); s.Hot.Entries != 0 {
 			t.Errorf("a scan left %d hot copies", s.Hot.Entries)
 		}

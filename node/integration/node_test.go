@@ -16,7 +16,7 @@ func TestANodeThatIsClosedSaysSo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: echo().load})[0]
+	g := newGroup(t, n, "scores", node.GroupConfig{Load: echo().load})
 	mustGet(t, g, "Tom", "Tom")
 	var all sync.WaitGroup
 	for range 10 {
@@ -84,12 +84,10 @@ func TestRestartsInALoopLeaveNothingBehind(t *testing.T) {
 			t.Fatal(err)
 		}
 		defer n.Close()
-		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: echo().load})[0]
+		g := newGroup(t, n, "scores", node.GroupConfig{Load: echo().load})
 		join(t, n, seed)
 		mustGet(t, g, "Tom", "Tom")
-		if err := n.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustLeave(t, n)
 	}
 	restart()
 	descriptors := countDescriptors(t)

@@ -73,17 +73,11 @@ func TestLeaveHandsOverToAMemberThatHasJustMadeTheGroup(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(2), testKeys(20)
 		first := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})[0]
-		for _, key := range keys {
-			mustSet(t, first, key, "v")
-		}
+		mustSetAll(t, first, keys, "v")
 		time.Sleep(time.Minute) // by now, the first member seldom asks the second one
 		second := nodetest.Group(t, nodes[1:], "scores", node.GroupConfig{})[0]
-		if err := nodes[0].Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		for _, key := range keys {
-			mustGet(t, second, key, "v")
-		}
+		mustLeave(t, nodes[0])
+		mustGetAll(t, second, keys, "v")
 	})
 }
 
@@ -114,9 +108,7 @@ func TestSetAndRemoveReachAllThoughStaticListsDiffer(t *testing.T) {
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 		seeRing(nodes[0], nodes[1])
 		began := time.Now()
-		for _, key := range testKeys(30) {
-			mustSet(t, groups[0], key, "v")
-		}
+		mustSetAll(t, groups[0], testKeys(30), "v")
 		if time.Since(began) > time.Second {
 			t.Errorf("the Sets took %v", time.Since(began))
 		}
@@ -356,13 +348,9 @@ func TestReplicasAreChangedByARollingRestart(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				nodes, keys := s.start(testenv.Size(3, 4)), testKeys(60)
 				groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: change.from})
-				for _, key := range keys {
-					mustSet(t, groups[0], key, "0")
-				}
+				mustSetAll(t, groups[0], keys, "0")
 				for i, old := range nodes {
-					if err := old.Leave(t.Context()); err != nil {
-						t.Fatal(err)
-					}
+					mustLeave(t, old)
 					nodes[i] = s.node(old.Self().Name)
 					groups[i] = nodetest.Group(t, nodes[i:i+1], "scores", node.GroupConfig{Replicas: change.to})[0]
 					join(t, nodes[i], nodes[(i+1)%len(nodes)])

@@ -22,16 +22,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func standalone(t *testing.T, cfg node.Config) *node.Node {
-	t.Helper()
-	n, err := node.New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Close() })
-	return n
-}
-
 func listedOfKind(n *node.Node, kind node.ProblemKind) []node.Problem {
 	return slices.DeleteFunc(n.Stats().Problems, func(p node.Problem) bool { return p.Kind != kind })
 }
@@ -58,7 +48,7 @@ func wantNotListed(t testing.TB, n *node.Node, kind node.ProblemKind) {
 
 func TestProblemsListAFailingOriginWhileItFails(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n := standalone(t, node.Config{})
+		n := newNode(t, node.Config{})
 		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
 			if strings.HasPrefix(key, "failing") {
 				return node.Value{}, errors.New("GET https://app:hunter2@db/a?sig=hunter2 failed:\n" + strings.Repeat("long ", 1e4))
@@ -102,10 +92,10 @@ func TestProblemsListAFailingOriginWhileItFails(t *testing.T) {
 }
 
 func TestProblemsOfManyFailingGroupsAreBounded(t *testing.T) {
-	n := standalone(t, node.Config{})
+	n := newNode(t, node.Config{})
 	fail := func(ctx context.Context, _ string) (node.Value, error) { return loadAsNamed(ctx, "failing") }
 	for i := range 50 {
-		g := nodetest.Group(t, []*node.Node{n}, fmt.Sprint("g", i), node.GroupConfig{Load: fail})[0]
+		g := newGroup(t, n, fmt.Sprint("g", i), node.GroupConfig{Load: fail})
 		for _, key := range testKeys(3) {
 			g.Get(t.Context(), key)
 		}
@@ -166,7 +156,7 @@ func TestProblemsFollowFromWhatAddStatsAppends(t *testing.T) {
 		{Kind: node.ProblemUnencrypted, Critical: true, Subject: "b", Message: "refusing"}:       unencrypted(true),
 		{Kind: node.ProblemZoneTooSmall, Subject: "east", Message: "a, b, c and 2 more"}:         smallZone,
 	} {
-		n := standalone(t, node.Config{})
+		n := newNode(t, node.Config{})
 		remove := node.AddStats(n, add)
 		wantListed(t, n, want)
 		remove()
@@ -175,7 +165,7 @@ func TestProblemsFollowFromWhatAddStatsAppends(t *testing.T) {
 }
 
 func TestProblemsAreBoundedAndPrintableWhateverIsAdded(t *testing.T) {
-	n := standalone(t, node.Config{})
+	n := newNode(t, node.Config{})
 	odd := "\x1b[2J\n\xff" + strings.Repeat("é", 1000)
 	added := []node.Problem{{}, {Kind: node.ProblemKind(odd), Subject: odd, Message: odd, Remedy: odd}}
 	for i := range 1000 {
@@ -200,8 +190,8 @@ func TestProblemsListInvalidationsThatArePendingOrAbandoned(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		cfg := node.Config{Gossip: "127.0.0.1:0", MinMembers: 2}
 		s.over(0, &cfg)
-		n := standalone(t, cfg)
-		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: loadAsNamed})[0]
+		n := newNode(t, cfg)
+		g := newGroup(t, n, "scores", node.GroupConfig{Load: loadAsNamed})
 		if err := g.Remove(t.Context(), "Tom"); !errors.Is(err, node.ErrNoQuorum) {
 			t.Fatal(err)
 		}
@@ -235,12 +225,7 @@ func (s simulation) memberOn(host int, edits ...func(*node.Config)) *node.Node {
 	for _, edit := range edits {
 		edit(&cfg)
 	}
-	n, err := node.New(cfg)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { n.Close() })
-	return n
+	return newNode(s.t, cfg)
 }
 
 // wantClusterProblem checks that a member has exactly one problem, whose message and remedy have

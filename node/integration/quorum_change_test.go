@@ -112,9 +112,7 @@ func TestSetMinMembersProtectsFromTheNextPartition(t *testing.T) {
 		q.isolate(pods[0])
 		time.Sleep(5 * time.Second)
 		q.number.Add(1)
-		if err := pods[1].group("rows").Remove(t.Context(), q.keys...); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, pods[1].group("rows"), q.keys...)
 		q.wantRows(pods...)
 		wantCallsToFail(t, pods[0])
 	})

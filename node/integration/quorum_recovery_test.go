@@ -96,9 +96,7 @@ func TestUncleanRecoveryDropsTheEntriesOfAMemberThatIsKnownToBeExcluded(t *testi
 		q.setSessions(pods[0], "old")
 		q.isolate(pods[0])
 		time.Sleep(8 * time.Second)
-		if err := pods[1].group("sessions").Remove(t.Context(), q.keys...); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, pods[1].group("sessions"), q.keys...)
 		q.crash(pods[2:]...)
 		q.net.Cut(nil)
 		q.add(1)

@@ -185,9 +185,7 @@ func TestQuorumKeepsTheMinorityFromServingAndCaching(t *testing.T) {
 		}
 		wantCallsToFail(t, pods[4])
 
-		if err := pods[0].group("rows").Purge(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustPurge(t, pods[0].group("rows"))
 		if loads := q.loadsOf(func() { q.wantRows(pods[:3]...) }); loads != len(q.keys) {
 			t.Errorf("the majority ran %d loads, want one for each key", loads)
 		}
@@ -272,9 +270,7 @@ func TestQuorumHidesEntriesWhoseWritersHaveCrashed(t *testing.T) {
 		q.isolate(pods[0])
 		time.Sleep(5 * time.Second)
 		q.number.Add(1)
-		if err := pods[1].group("rows").Remove(t.Context(), q.keys...); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, pods[1].group("rows"), q.keys...)
 		q.crash(pods[1:]...)
 		q.net.Cut(nil)
 		q.add(1)

@@ -33,9 +33,7 @@ func (s simulation) membersOn(count int, edits ...func(*node.Config)) (nodes []*
 	s.t.Helper()
 	for host := 1; host <= count; host++ {
 		n := s.memberOn(host, edits...)
-		if err := n.Join(s.t.Context(), seedAt(1)); err != nil {
-			s.t.Fatal(err)
-		}
+		mustJoin(s.t, n, seedAt(1))
 		nodes = append(nodes, n)
 	}
 	time.Sleep(time.Second)

@@ -113,7 +113,7 @@ func (m *mesh) add() {
 	m.check(err)
 	m.t.Cleanup(func() { n.Close() })
 	group := func(name string, cfg node.GroupConfig) *node.Group {
-		return nodetest.Group(m.t, []*node.Node{n}, name, cfg)[0]
+		return newGroup(m.t, n, name, cfg)
 	}
 	m.loaded = append(m.loaded, group("loaded", node.GroupConfig{Replicas: 2, Load: m.load}))
 	m.kept = append(m.kept, group("kept", node.GroupConfig{Replicas: 2}))

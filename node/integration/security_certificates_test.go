@@ -43,11 +43,7 @@ func (s simulation) logged(cfg node.Config) (*node.Node, *logBuffer) {
 	logs := new(logBuffer)
 	cfg.Logger = zerolog.New(logs).Level(zerolog.WarnLevel)
 	s.over(0, &cfg)
-	n, err := node.New(cfg)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { n.Close() })
+	n := newNode(s.t, cfg)
 	return n, logs
 }
 
@@ -270,10 +266,8 @@ func TestHandshakesThatCannotEncryptAreLoggedWithTheirCause(t *testing.T) {
 		if err := n.SetPeers("http://"+n.Self().HTTPAddr, "http://"+l.Addr().String()); err != nil {
 			t.Fatal(err)
 		}
-		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: echo().load})[0]
-		for _, key := range testKeys(40) {
-			mustGet(t, g, key, key)
-		}
+		g := newGroup(t, n, "scores", node.GroupConfig{Load: echo().load})
+		mustEcho(t, g, testKeys(40))
 		wantLines(t, logs, "this member requires encryption, but the HTTP upgrade to the other member is blocked", 1)
 		wantLines(t, logs, "is not responding", 0)
 	})
@@ -323,11 +317,7 @@ func TestHandshakesKeepTheirCauseIfTheServerClosesFirst(t *testing.T) {
 			conn, err := s.dial(ctx, network, addr)
 			return lateWriter{conn}, err
 		}
-		client, err := node.NewClient(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer client.Close()
+		client := newClient(t, cfg)
 		if _, err := client.Get(t.Context(), "scores", "Tom"); err == nil || !strings.Contains(err.Error(), "certificate required") {
 			t.Errorf("error %v, want the server's alert", err)
 		}

@@ -52,21 +52,13 @@ func TestTheLogWarnsOfATokenWithoutASecret(t *testing.T) {
 
 // Members of earlier releases ask for pages like any client.
 func TestTheHostOfAnotherMemberMayBeAMember(t *testing.T) {
-	n, err := node.New(node.Config{Listen: "127.0.0.1:0", ClientToken: "t0ken"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
+	n := newNode(t, node.Config{Listen: "127.0.0.1:0", ClientToken: "t0ken"})
 	r := httptest.NewRequest("GET", "/", nil)
 	r.RemoteAddr = "127.0.0.6:4711"
 	if n.CheckClient(r) == nil || n.MayBeMember(r) {
 		t.Error("a stranger is let in")
 	}
-	other, err := node.New(node.Config{Listen: "127.0.0.1:0"})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer other.Close()
+	other := newNode(t, node.Config{Listen: "127.0.0.1:0"})
 	r.RemoteAddr = "127.0.0.1:4711"
 	if n.MayBeMember(r) {
 		t.Error("the node's own host counts")
@@ -79,11 +71,7 @@ func TestTheHostOfAnotherMemberMayBeAMember(t *testing.T) {
 func TestIsLocalTellsWhoNeedsNoSignature(t *testing.T) {
 	const here, there = "127.0.0.1:4711", "192.0.2.1:4711"
 	for _, strict := range []bool{false, true} {
-		n, err := node.New(node.Config{Secret: []byte("secret"), ClientToken: "t0ken", RequireAuth: strict})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
+		n := newNode(t, node.Config{Secret: []byte("secret"), ClientToken: "t0ken", RequireAuth: strict})
 		for _, test := range []struct {
 			from, name, value string
 			local, refused    bool
@@ -219,14 +207,8 @@ func (s simulation) joining(seed *node.Node, secret []byte) *node.Node {
 	s.t.Helper()
 	cfg := node.Config{Gossip: "127.0.0.1:0", Secret: secret}
 	s.over(0, &cfg)
-	n, err := node.New(cfg)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { n.Close() })
-	if err := n.Join(s.t.Context(), seed.Self().GossipAddr); err != nil {
-		s.t.Fatal(err)
-	}
+	n := newNode(s.t, cfg)
+	mustJoin(s.t, n, seed.Self().GossipAddr)
 	return n
 }
 
@@ -319,12 +301,8 @@ func TestAnotherClustersMemberAtADeadMembersAddressGetsAndGivesNothing(t *testin
 		nodes[1].Close()
 		reuser := start()
 		staging := nodetest.Group(t, reuser, "g", node.GroupConfig{})
-		for _, key := range keys {
-			mustSet(t, staging[0], key, "staging")
-		}
-		for _, key := range keys {
-			mustGet(t, production, key, key)
-		}
+		mustSetAll(t, staging[0], keys, "staging")
+		mustEcho(t, production, keys)
 		seeEdited(nodes[0], func(s *membership.Snapshot) { s.Members = s.Members[:1] })
 		// The dead member now counts as failed. Such members are told of writes.
 		for _, key := range keys {
@@ -352,11 +330,7 @@ func withSecret(t *testing.T, byHand bool) []*node.Node {
 	var nodes []*node.Node
 	var urls []string
 	for range 3 {
-		n, err := node.New(node.Config{Listen: "127.0.0.1:0", Secret: secret})
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { n.Close() })
+		n := newNode(t, node.Config{Listen: "127.0.0.1:0", Secret: secret})
 		nodes, urls = append(nodes, n), append(urls, n.Self().HTTPAddr)
 	}
 	for _, n := range nodes {
@@ -444,11 +418,7 @@ func TestNobodyTakesASecretOfNULBytes(t *testing.T) {
 			t.Errorf("%s: a client %v, want an error", name, c)
 		}
 	}
-	n, err := node.New(node.Config{Secret: good})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
+	n := newNode(t, node.Config{Secret: good})
 	if n.SetSecrets(nothing) == nil || n.SetSecrets(good, nothing) == nil {
 		t.Error("SetSecrets: no error")
 	}

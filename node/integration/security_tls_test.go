@@ -206,11 +206,7 @@ func secured(t *testing.T, files node.TLSFiles) *node.Node {
 func listening(t *testing.T, cfg node.Config) *node.Node {
 	t.Helper()
 	cfg.Listen, cfg.ClientListen = "127.0.0.1:0", "127.0.0.1:0"
-	n, err := node.New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Close() })
+	n := newNode(t, cfg)
 	if _, err := n.NewGroup("g", node.GroupConfig{}); err != nil {
 		t.Fatal(err)
 	}

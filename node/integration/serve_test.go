@@ -20,18 +20,9 @@ import (
 func TestServeHoldsClientsUntilTheyAreLetIn(t *testing.T) {
 	t.Parallel()
 	hold := make(chan struct{})
-	n, err := node.New(node.Config{Listen: "127.0.0.1:0", ClientListen: "127.0.0.1:0", HoldClients: hold})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
-	g, err := n.NewGroup("locks", node.GroupConfig{MaxBytes: 1 << 20})
-	if err != nil {
-		t.Fatal(err)
-	}
-	if err := g.Set(t.Context(), "a", node.Value{Data: []byte("first")}); err != nil {
-		t.Fatal(err)
-	}
+	n := newNode(t, node.Config{Listen: "127.0.0.1:0", ClientListen: "127.0.0.1:0", HoldClients: hold})
+	g := newGroup(t, n, "locks", node.GroupConfig{MaxBytes: 1 << 20})
+	mustSet(t, g, "a", "first")
 	for _, addr := range []string{n.Self().HTTPAddr, n.ClientAddr()} {
 		wantClientsHeld(t, addr)
 	}
@@ -63,11 +54,7 @@ func statusLater(t *testing.T, method, url string) <-chan int {
 func TestServeHoldsRequestsForTheirGroupWhileTheFallbackAnswers(t *testing.T) {
 	t.Parallel()
 	hold := make(chan struct{})
-	n, err := node.New(node.Config{Listen: "127.0.0.1:0", HoldRequests: hold, Fallback: http.NotFoundHandler()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
+	n := newNode(t, node.Config{Listen: "127.0.0.1:0", HoldRequests: hold, Fallback: http.NotFoundHandler()})
 	addr, long := n.Self().HTTPAddr, strings.Repeat("k", 100<<10)
 	put := statusLater(t, http.MethodPut, "http://"+addr+"/_gocache/locks/"+long)
 	wantClientsHeld(t, addr)
@@ -146,7 +133,7 @@ func wantClientsHeld(t *testing.T, addr string) {
 func TestServeLoadsNothingForAClientThatWantsOnlyWhatIsHeld(t *testing.T) {
 	n := nodetest.Start(t, 1)[0]
 	o := echo()
-	g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: o.load})[0]
+	g := newGroup(t, n, "scores", node.GroupConfig{Load: o.load})
 	mustGet(t, g, "Tom", "Tom")
 	const keys = "\x0a\x03Tom\x0a\x03Ann" // the message Keys
 	for _, c := range []struct{ method, path, body string }{
@@ -265,11 +252,7 @@ func TestServeGivesAClientAllOfManyLargeValues(t *testing.T) {
 		return node.Value{Data: make([]byte, 1<<20)}, nil
 	}}
 	nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: o.load, MaxBytes: 1 << 30})
-	c, err := node.NewClient(node.ClientConfig{Server: nodes[0].Self().HTTPAddr})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	c := newClient(t, node.ClientConfig{Server: nodes[0].Self().HTTPAddr})
 	found, err := c.GetMany(t.Context(), "pages", testKeys(50))
 	if err != nil || len(found) != 50 || o.calls.Load() != 50 {
 		t.Errorf("found %d of 50 by %d loads: %v", len(found), o.calls.Load(), err)
@@ -377,15 +360,9 @@ func TestServeTakesNoSetOfOthersWhileOffTheRing(t *testing.T) {
 		listener := s.listen()
 		cfg := node.Config{Name: "stray", Listener: listener, Gossip: "127.0.0.1:0", Advertise: "10.9.9.9:80", Insecure: true}
 		s.over(0, &cfg)
-		stray, err := node.New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer stray.Close()
+		stray := newNode(t, cfg)
 		nodetest.Group(t, []*node.Node{stray}, "scores", node.GroupConfig{})
-		if err := stray.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-			t.Fatal(err)
-		}
+		mustJoin(t, stray, nodes[0].Self().GossipAddr)
 		time.Sleep(10 * time.Second)
 		if code := s.send(listener.Addr().String(), transport.Request{Op: transport.Set, Key: "Tom"}); code != transport.Unavailable {
 			t.Errorf("it answers %v", code)

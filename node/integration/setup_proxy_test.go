@@ -306,7 +306,7 @@ func (c *proxiedCluster) add(name string, setting node.Encryption, edit ...func(
 	c.t.Cleanup(func() { m.Close() })
 	group := func(name string, cfg node.GroupConfig) *node.Group {
 		cfg.MaxKeyBytes = 32 << 10
-		return nodetest.Group(c.t, []*node.Node{m.Node}, groupMarker+name, cfg)[0]
+		return newGroup(c.t, m.Node, groupMarker+name, cfg)
 	}
 	m.single = group("Single", node.GroupConfig{HotTTL: -1})
 	m.replicated = group("Replicated", node.GroupConfig{Replicas: 2})

@@ -55,9 +55,7 @@ func (s simulation) loaded(n int, o *origin, keys []string) ([]*node.Node, []*no
 	s.t.Helper()
 	nodes, cfg := s.start(n), node.GroupConfig{Load: o.load, HotTTL: -1}
 	groups := nodetest.Group(s.t, nodes, "scores", cfg)
-	for _, key := range keys {
-		mustGet(s.t, groups[0], key, key)
-	}
+	mustEcho(s.t, groups[0], keys)
 	return nodes, groups, cfg
 }
 
@@ -65,9 +63,7 @@ func (s simulation) loaded(n int, o *origin, keys []string) ([]*node.Node, []*no
 func (s simulation) restart(name, seed string) *node.Node {
 	s.t.Helper()
 	n := s.node(name)
-	if err := n.Join(s.t.Context(), seed); err != nil {
-		s.t.Fatal(err)
-	}
+	mustJoin(s.t, n, seed)
 	return n
 }
 
@@ -76,12 +72,7 @@ func (s simulation) node(name string) *node.Node {
 	s.t.Helper()
 	cfg := node.Config{Name: name, Gossip: "127.0.0.1:0"}
 	s.over(0, &cfg)
-	n, err := node.New(cfg)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { n.Close() })
-	return n
+	return newNode(s.t, cfg)
 }
 
 // usedAlone starts a node that knows no other one, and sets keys there. Then the cluster sets them
@@ -89,14 +80,10 @@ func (s simulation) node(name string) *node.Node {
 func (s simulation) usedAlone(name string, cluster *node.Group, keys []string) (*node.Node, *node.Group) {
 	s.t.Helper()
 	n := s.node(name)
-	alone := nodetest.Group(s.t, []*node.Node{n}, cluster.Name(), node.GroupConfig{})[0]
-	for _, key := range keys {
-		mustSet(s.t, alone, key, "alone")
-	}
+	alone := newGroup(s.t, n, cluster.Name(), node.GroupConfig{})
+	mustSetAll(s.t, alone, keys, "alone")
 	time.Sleep(time.Second)
-	for _, key := range keys {
-		mustSet(s.t, cluster, key, "new")
-	}
+	mustSetAll(s.t, cluster, keys, "new")
 	return n, alone
 }
 
@@ -104,12 +91,7 @@ func (s simulation) usedAlone(name string, cluster *node.Group, keys []string) (
 func (s simulation) client(cfg node.ClientConfig) *node.Client {
 	s.t.Helper()
 	clientMachineOf(&cfg).Dial = s.dial
-	c, err := node.NewClient(cfg)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(c.Close)
-	return c
+	return newClient(s.t, cfg)
 }
 
 // over makes a node listen, gossip and connect on the simulated network.
@@ -240,9 +222,7 @@ func removeAt(t *testing.T, s simulation, forget func(first, second, third *node
 	}
 	forget(nodes[0], nodes[1], nodes[2])
 	state.Store(1)
-	if err := groups[0].Remove(t.Context(), key); err != nil {
-		t.Fatal(err)
-	}
+	mustRemove(t, groups[0], key)
 	return nodes, groups, key
 }
 
@@ -288,11 +268,7 @@ func (s simulation) stoppablePeers(n int) ([]*node.Node, []*stopper) {
 		l := stoppable(s.listen())
 		cfg := node.Config{Listener: l}
 		s.over(0, &cfg)
-		started, err := node.New(cfg)
-		if err != nil {
-			s.t.Fatal(err)
-		}
-		s.t.Cleanup(func() { started.Close() })
+		started := newNode(s.t, cfg)
 		s.t.Cleanup(l.resume) // runs before Close, which waits for open requests
 		nodes, stoppers, urls = append(nodes, started), append(stoppers, l), append(urls, "http://"+started.Self().HTTPAddr)
 	}

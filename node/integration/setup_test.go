@@ -23,19 +23,38 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// single makes a group on a node that opens no port. It can be used in a synctest bubble.
-func single(t testing.TB, cfg node.GroupConfig) *node.Group {
+// newNode starts a node, and closes it when the test ends.
+func newNode(t testing.TB, cfg node.Config) *node.Node {
 	t.Helper()
-	n, err := node.New(node.Config{})
+	n, err := node.New(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { n.Close() })
-	g, err := n.NewGroup("scores", cfg)
+	return n
+}
+
+// newClient creates a client, and closes it when the test ends.
+func newClient(t testing.TB, cfg node.ClientConfig) *node.Client {
+	t.Helper()
+	c, err := node.NewClient(cfg)
 	if err != nil {
 		t.Fatal(err)
 	}
-	return g
+	t.Cleanup(c.Close)
+	return c
+}
+
+func newGroup(t testing.TB, n *node.Node, name string, cfg node.GroupConfig) *node.Group {
+	t.Helper()
+	return nodetest.Group(t, []*node.Node{n}, name, cfg)[0]
+}
+
+// single makes a group on a node that opens no port. It can be used in a synctest bubble.
+func single(t testing.TB, cfg node.GroupConfig) *node.Group {
+	t.Helper()
+	n := newNode(t, node.Config{})
+	return newGroup(t, n, "scores", cfg)
 }
 
 // origin has a Loader that counts its calls and returns what answer returns.
@@ -76,6 +95,21 @@ func mustGet(t testing.TB, g *node.Group, key, want string) {
 	t.Helper()
 	if !wantGet(t, g, key, want) {
 		t.FailNow()
+	}
+}
+
+func mustGetAll(t testing.TB, g *node.Group, keys []string, want string) {
+	t.Helper()
+	for _, key := range keys {
+		mustGet(t, g, key, want)
+	}
+}
+
+// mustEcho gets keys one by one, and fails unless the value of each is the key: see echo.
+func mustEcho(t testing.TB, g *node.Group, keys []string) {
+	t.Helper()
+	for _, key := range keys {
+		mustGet(t, g, key, key)
 	}
 }
 
@@ -196,9 +230,7 @@ func requests(g *node.Group) (sum uint64) {
 // somewhere.
 func wantLoads(t testing.TB, o *origin, before int64, most int, g *node.Group, keys []string) {
 	t.Helper()
-	for _, key := range keys {
-		mustGet(t, g, key, key)
-	}
+	mustEcho(t, g, keys)
 	if n := o.calls.Load() - before; n > int64(most) {
 		t.Errorf("%d loads of %d resident keys", n, len(keys))
 	}
@@ -243,9 +275,7 @@ func reachEachOther(t *testing.T, nodes []*node.Node) {
 	t.Helper()
 	o := echo()
 	for _, g := range nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load}) {
-		for _, key := range testKeys(20) {
-			mustGet(t, g, key, key)
-		}
+		mustEcho(t, g, testKeys(20))
 	}
 	if n := o.calls.Load(); n != 20 {
 		t.Errorf("%d loads of 20 keys: the members do not reach each other", n)
@@ -279,9 +309,45 @@ func join(t testing.TB, n, seed *node.Node) {
 	})
 }
 
+// mustJoin fails the test unless the first attempt to join succeeds.
+func mustJoin(t testing.TB, n *node.Node, seeds ...string) {
+	t.Helper()
+	if err := n.Join(t.Context(), seeds...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func mustLeave(t testing.TB, n *node.Node) {
+	t.Helper()
+	if err := n.Leave(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+}
+
 func mustSet(t testing.TB, g *node.Group, key, value string) {
 	t.Helper()
 	if err := g.Set(t.Context(), key, node.Value{Data: []byte(value)}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func mustSetAll(t testing.TB, g *node.Group, keys []string, value string) {
+	t.Helper()
+	for _, key := range keys {
+		mustSet(t, g, key, value)
+	}
+}
+
+func mustRemove(t testing.TB, g *node.Group, keys ...string) {
+	t.Helper()
+	if err := g.Remove(t.Context(), keys...); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func mustPurge(t testing.TB, g *node.Group) {
+	t.Helper()
+	if err := g.Purge(t.Context()); err != nil {
 		t.Fatal(err)
 	}
 }

@@ -25,9 +25,7 @@ func stopInTurn(all ...*machine) {
 }
 
 func (m *machine) remove(keys []string) {
-	if err := m.g.Remove(m.s.t.Context(), keys...); err != nil {
-		m.s.t.Fatal(err)
-	}
+	mustRemove(m.s.t, m.g, keys...)
 }
 
 // wantFiles counts the files in the machine's directory, without the lock file.

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
 // wantSnapshot checks the state of the group's snapshot, whom it waits for, and a part of the
@@ -107,7 +106,7 @@ func TestSnapshotShowsWhyItIsNotRestored(t *testing.T) {
 			other.start(nil)
 			other.remove([]string{"z"})
 			other.g.Close()
-			other.g = nodetest.Group(m.s.t, []*node.Node{other.Node}, "g", other.group)[0]
+			other.g = newGroup(m.s.t, other.Node, "g", other.group)
 			other.wantSnapshot(node.SnapshotDropped, "the group was closed before")
 			m.start(other)
 			time.Sleep(5 * time.Second)
@@ -119,7 +118,7 @@ func TestSnapshotShowsWhyItIsNotRestored(t *testing.T) {
 			m.wantSnapshot(node.SnapshotDropped, "did not shut down cleanly")
 			time.Sleep(2 * time.Minute)
 			m.wantSnapshot(node.SnapshotDropped, "did not shut down cleanly")
-			m.g = nodetest.Group(m.s.t, []*node.Node{m.Node}, "later", m.group)[0]
+			m.g = newGroup(m.s.t, m.Node, "later", m.group)
 			m.wantSnapshot("", "")
 		},
 		"one of two files is missing": func(m, other *machine) {
@@ -140,7 +139,7 @@ func TestSnapshotShowsWhyItIsNotRestored(t *testing.T) {
 			}
 			defer n.Close()
 			time.Sleep(time.Hour)
-			m.g = nodetest.Group(m.s.t, []*node.Node{n}, "g", m.group)[0]
+			m.g = newGroup(m.s.t, n, "g", m.group)
 			m.wantSnapshot(node.SnapshotDropped, "before the group was created")
 		},
 	} {

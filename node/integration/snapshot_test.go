@@ -53,12 +53,8 @@ func (m *machine) start(seed *machine, edit ...func(*node.Config)) {
 		f(&cfg)
 	}
 	m.s.over(0, &cfg)
-	n, err := node.New(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { n.Close() })
-	if m.Node, m.g = n, nodetest.Group(t, []*node.Node{n}, "g", m.group)[0]; seed != nil {
+	n := newNode(t, cfg)
+	if m.Node, m.g = n, newGroup(t, n, "g", m.group); seed != nil {
 		m.join(seed)
 	}
 }
@@ -252,9 +248,7 @@ func TestSnapshotMembersThatStopTogetherLoseOnlyWhatWasWrittenMeanwhile(t *testi
 				first.start(nil)
 				first.g.Remove(t.Context(), written[:50]...)
 				first.g.RemovePrefix(t.Context(), "prefix:")
-				for _, key := range written[50:] {
-					mustSet(t, first.g, key, "new")
-				}
+				mustSetAll(t, first.g, written[50:], "new")
 				var early sync.WaitGroup
 				early.Go(func() { wantGet(t, first.g, keys[399], keys[399]) })
 				for _, m := range all {
@@ -352,7 +346,7 @@ func TestSnapshotNothingIsRestoredIfWritesMayBeUnknown(t *testing.T) {
 		"the group was closed there": func(other *machine) {
 			other.g.Remove(other.s.t.Context(), "z")
 			other.g.Close()
-			other.g = nodetest.Group(other.s.t, []*node.Node{other.Node}, "g", other.group)[0]
+			other.g = newGroup(other.s.t, other.Node, "g", other.group)
 		},
 	} {
 		simulate(t, func(_ *testing.T, s simulation) {

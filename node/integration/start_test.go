@@ -35,11 +35,7 @@ func TestANodeTellsWhenItsMachineHasAnotherAddress(t *testing.T) {
 		cfg := node.Config{Advertise: "10.0.0.1:80", Gossip: "10.0.0.1:7946", Insecure: true, Logger: zerolog.New(&logs)}
 		machineOf(&cfg).Gossip, machineOf(&cfg).Dial = s.net.Host(netip.MustParseAddr("10.0.0.1")), s.dial
 		machineOf(&cfg).Addrs = func() ([]net.Addr, error) { return *has.Load(), nil }
-		n, err := node.New(cfg)
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
+		n := newNode(t, cfg)
 
 		has.Store(machine("127.0.0.1", "172.17.0.1")) // the network is down
 		time.Sleep(time.Minute)
@@ -76,9 +72,7 @@ func TestMembersThatBindEveryAddressMeetByTheFamilyThatTheyAdvertise(t *testing.
 			})
 			o := echo()
 			for _, g := range nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load}) {
-				for _, key := range testKeys(20) {
-					mustGet(t, g, key, key)
-				}
+				mustEcho(t, g, testKeys(20))
 			}
 			if n := o.calls.Load(); n != 20 {
 				t.Errorf("%d loads of 20 keys", n)

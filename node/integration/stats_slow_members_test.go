@@ -170,9 +170,7 @@ func TestAnUpdateNamesAPreviousOwnerThatMayHoldTheKey(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := s.trio(node.GroupConfig{})
 		c.writer.g.Remove(t.Context(), c.key)
-		if err := c.owner.Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustLeave(t, c.owner.Node)
 		time.Sleep(time.Second)
 		c.writer.stopFor(time.Second)
 		c.third.g.Update(t.Context(), c.key, node.Update{Op: node.Append})

@@ -105,10 +105,7 @@ func TestTheLargestValuesOfAllGroupsAreKnown(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		n := s.node("")
 		for i, name := range []string{"a", "b"} {
-			g, err := n.NewGroup(name, node.GroupConfig{})
-			if err != nil {
-				t.Fatal(err)
-			}
+			g := newGroup(t, n, name, node.GroupConfig{})
 			for size := range 20 {
 				mustSet(t, g, testKeys(20)[size], string(make([]byte, 2*size+i)))
 			}
@@ -125,12 +122,8 @@ func TestTheLargestValuesOfAllGroupsAreKnown(t *testing.T) {
 
 func TestEachGetIsLookedAtWhileThereAreFew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		n, err := node.New(node.Config{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer n.Close()
-		g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: echo().load})[0]
+		n := newNode(t, node.Config{})
+		g := newGroup(t, n, "scores", node.GroupConfig{Load: echo().load})
 		for range 200_000 { // no time passes meanwhile
 			mustGet(t, g, "frequent", "frequent")
 		}

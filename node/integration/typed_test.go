@@ -48,9 +48,7 @@ func TestTypedValuesAreTheSameThroughEveryNode(t *testing.T) {
 		if err := scores.Remove(t.Context(), "Jack"); err != nil {
 			t.Error(err)
 		}
-		if err := g.Set(t.Context(), "Sam", node.Value{Data: []byte("not JSON")}); err != nil {
-			t.Fatal(err)
-		}
+		mustSet(t, g, "Sam", "not JSON")
 		found, err := scores.GetMany(t.Context(), []string{"Tom", "Nobody", "Sam"})
 		if len(found) != 2 || found["Tom"].Points != 630 || found["Sam"].Points != 630 || err != nil {
 			t.Errorf("got %v and %v, want Tom, and Sam as the origin has it", found, err)
@@ -67,11 +65,7 @@ func TestATypedGroupLoadsOneKeyOrMany(t *testing.T) {
 		}
 		return found, time.Minute, nil
 	}
-	n, err := node.New(node.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
+	n := newNode(t, node.Config{})
 	for name, test := range map[string]struct {
 		origin node.TypedOrigin[score]
 		points int // of each key, if two are loaded together
@@ -121,11 +115,7 @@ func TestAValueThatCannotBeEncodedFailsOnlyItsKey(t *testing.T) {
 		found := map[string]float64{"good": 1, "NaN": math.NaN(), "removed": math.NaN()}
 		return found, 0, node.KeyErrors{"broken": errors.New("broken"), "removed": node.ErrNotFound}
 	}
-	n, err := node.New(node.Config{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer n.Close()
+	n := newNode(t, node.Config{})
 	g, err := node.NewTypedGroup(n, "scores", node.GroupConfig{}, node.JSON[float64](), node.TypedOrigin[float64]{LoadMany: many})
 	if err != nil {
 		t.Fatal(err)
@@ -254,7 +244,7 @@ func TestReleasesWithOtherCodecsServeSideBySide(t *testing.T) {
 		var groups []node.Typed[string]
 		for i, n := range nodes {
 			codec := release([]string{"old", "new"}[i%2])
-			g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: o.of(codec)})[0]
+			g := newGroup(t, n, "scores", node.GroupConfig{Load: o.of(codec)})
 			groups = append(groups, node.NewTyped(g, codec))
 		}
 		var keys []string
@@ -326,7 +316,7 @@ func TestAWriteIsFinalThoughReleasesHaveOtherCodecs(t *testing.T) {
 		var groups []node.Typed[string]
 		for i, n := range nodes {
 			codec := release([]string{"old", "new"}[i])
-			groups = append(groups, node.NewTyped(nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{Load: o.of(codec)})[0], codec))
+			groups = append(groups, node.NewTyped(newGroup(t, n, "scores", node.GroupConfig{Load: o.of(codec)}), codec))
 		}
 		key := ownedBy(nodes[0], "scores", 1)[0]
 		for i := range 20 {

@@ -233,9 +233,7 @@ func TestUpdateLeavesTheSameFlagsAndCASNumbersEverywhere(t *testing.T) {
 		nodetest.WaitAgreed(t, nodes[1], nodes[2], joined)
 		mustHold(t, groups[1:], want)
 
-		if err := nodes[1].Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustLeave(t, nodes[1])
 		nodetest.WaitAgreed(t, nodes[2], joined)
 		mustHold(t, groups[2:], want)
 		for key, item := range want {
@@ -359,9 +357,7 @@ func TestUpdateSeesAllWritesBeforeIt(t *testing.T) {
 			mustSet(t, g, "Tom", "100")
 			increment(t, groups, "Tom", 3)
 			mustGet(t, g, "Tom", "103")
-			if err := groups[(i+1)%3].Remove(t.Context(), "Tom"); err != nil {
-				t.Fatal(err)
-			}
+			mustRemove(t, groups[(i+1)%3], "Tom")
 		}
 	})
 }
@@ -429,9 +425,7 @@ func TestUpdateByTouchKeepsTheCASNumberOnEveryMemberAndThroughAHandoff(t *testin
 			for range 50 { // until members keep copies
 				mustHold(t, groups, map[string]node.Item{key: read})
 			}
-			if err := nodes[0].Leave(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			mustLeave(t, nodes[0])
 			mustHold(t, groups[1:], map[string]node.Item{key: read})
 			mustUpdate(t, groups[2], key, node.Update{Op: node.Put, CAS: read.CAS})
 		})

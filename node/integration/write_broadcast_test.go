@@ -74,9 +74,7 @@ func TestPurgeReachesAMemberByGossipThatItHasMissed(t *testing.T) {
 		for _, n := range nodes[:2] {
 			seeGone(n, nodes[2])
 		}
-		if err := groups[0].Purge(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustPurge(t, groups[0])
 		waitFor(t, "the third one hears of the purge", func() bool {
 			v, err := groups[2].Get(t.Context(), key)
 			return err == nil && v.String() == "2"
@@ -89,9 +87,7 @@ func TestSetThatIsSlowGivesNoValueToAMemberThatStartsAfterItsRemoval(t *testing.
 		nodes, cfg := s.start(4), node.GroupConfig{Replicas: 4}
 		groups := nodetest.Group(t, nodes, "scores", cfg)
 		time.Sleep(time.Minute) // members forward no writes any more
-		if err := nodes[3].Leave(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustLeave(t, nodes[3])
 		nodetest.WaitAgreed(t, nodes[:3]...)
 		key := ownedBy(nodes[0], "scores", 1)[0]
 		mustSet(t, groups[0], key, "first")
@@ -109,10 +105,8 @@ func TestSetThatIsSlowGivesNoValueToAMemberThatStartsAfterItsRemoval(t *testing.
 			t.Fatal(err)
 		}
 		back := s.node(nodes[3].Self().Name)
-		g := nodetest.Group(t, []*node.Node{back}, "scores", cfg)[0]
-		if err := back.Join(t.Context(), nodes[2].Self().GossipAddr); err != nil {
-			t.Fatal(err)
-		}
+		g := newGroup(t, back, "scores", cfg)
+		mustJoin(t, back, nodes[2].Self().GossipAddr)
 		set.Wait()
 		mustMiss(t, g, key)
 	})
@@ -168,9 +162,7 @@ func TestWriteKeepsNoConnectionToALostMemberForLong(t *testing.T) {
 		key := ownedBy(nodes[0], "scores", 1)[0]
 		remove := func() {
 			t.Helper()
-			if err := groups[0].Remove(t.Context(), key); err != nil {
-				t.Fatal(err)
-			}
+			mustRemove(t, groups[0], key)
 		}
 		remove() // all have connected to all then
 		seeFailed(nodes[0], nodes[2])

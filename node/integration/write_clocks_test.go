@@ -88,9 +88,7 @@ func (c crossing) test(t *testing.T, s simulation) {
 		mustSet(t, groups[2], key, "new")
 	} else {
 		origin.Store("new")
-		if err := groups[2].Remove(t.Context(), key); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, groups[2], key)
 	}
 	if second.Load() != (write{}) {
 		t.Fatal("nothing came between: the test shows nothing")
@@ -142,9 +140,7 @@ func TestPurgeThatIsHeardOfLateLeavesWhatWasSetSince(t *testing.T) {
 					seeGone(n, nodes[2])
 				}
 				clockOf(nodes[0]).Observe(uint64(time.Now().Add(ahead).UnixNano()))
-				if err := groups[0].Purge(t.Context()); err != nil {
-					t.Fatal(err)
-				}
+				mustPurge(t, groups[0])
 				time.Sleep(time.Microsecond)
 				mustSet(t, groups[2], key, "new")
 				time.Sleep(2 * time.Second) // the third node learns of the purge by gossip
@@ -166,9 +162,7 @@ func TestPurgeIsFinalThoughAClockIsAhead(t *testing.T) {
 		if clockOf(nodes[0]).Now() > ahead {
 			t.Fatal("the first node has seen the clock that is ahead: the test shows nothing")
 		}
-		if err := groups[0].Purge(t.Context()); err != nil {
-			t.Fatal(err)
-		}
+		mustPurge(t, groups[0])
 		for _, g := range groups {
 			if v, err := g.Get(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
 				t.Errorf("Get = %q, %v after a purge", v, err)
@@ -191,26 +185,16 @@ func TestSetIsNewerThanAllBeforeItThoughTheOwnersClockIsBehind(t *testing.T) {
 				keys := testKeys(30)
 				groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: test.replicas})
 				for _, key := range keys {
-					if err := groups[0].Remove(t.Context(), key); err != nil {
-						t.Fatal(err)
-					}
+					mustRemove(t, groups[0], key)
 				}
 				behind := s.behind(10 * time.Minute)
 				groups = append(groups, nodetest.Group(t, []*node.Node{behind}, "scores", node.GroupConfig{Replicas: test.replicas})...)
-				if err := behind.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-					t.Fatal(err)
-				}
-				for _, key := range keys {
-					mustSet(t, groups[test.writer], key, "new")
-				}
+				mustJoin(t, behind, nodes[0].Self().GossipAddr)
+				mustSetAll(t, groups[test.writer], keys, "new")
 				for _, g := range groups {
-					for _, key := range keys {
-						mustGet(t, g, key, "new")
-					}
+					mustGetAll(t, g, keys, "new")
 				}
-				if err := groups[test.writer].Remove(t.Context(), keys...); err != nil {
-					t.Fatal(err)
-				}
+				mustRemove(t, groups[test.writer], keys...)
 				for _, g := range groups {
 					if v, err := g.Get(t.Context(), keys[0]); !errors.Is(err, node.ErrNotFound) {
 						t.Errorf("got %q, %v after Remove", v.Data, err)
@@ -228,9 +212,7 @@ func TestWriteVersionsOfTheOthersAreKnownToAMemberWhenItIsOnTheRing(t *testing.T
 		nodes := s.start(2)
 		behind := s.behind(10 * time.Minute)
 		written := clockOf(nodes[0]).NowWrite()
-		if err := behind.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-			t.Fatal(err)
-		}
+		mustJoin(t, behind, nodes[0].Self().GossipAddr)
 		if v := clockOf(behind).NowWrite(); v <= written {
 			t.Errorf("its next write would be %v older than one from before it joined", time.Duration(written-v))
 		}
@@ -245,9 +227,7 @@ func TestWriteThatSeemsLateIsMade(t *testing.T) {
 		behind := s.behind(40 * time.Millisecond)
 		nodes = append(nodes, behind)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		if err := behind.Join(t.Context(), nodes[0].Self().GossipAddr); err != nil {
-			t.Fatal(err)
-		}
+		mustJoin(t, behind, nodes[0].Self().GossipAddr)
 		for _, key := range testKeys(30) {
 			mustSet(t, groups[0], key, "old")
 			mustSet(t, groups[2], key, "new")
@@ -271,10 +251,5 @@ func (s simulation) behind(by time.Duration) *node.Node {
 	cfg := node.Config{Name: "behind", Gossip: "127.0.0.1:0"}
 	machineOf(&cfg).ClockError = -by
 	s.over(0, &cfg)
-	n, err := node.New(cfg)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { n.Close() })
-	return n
+	return newNode(s.t, cfg)
 }

@@ -26,9 +26,7 @@ func TestRemovePrefixTakesEffectEverywhere(t *testing.T) {
 	load := func() int64 {
 		before := o.calls.Load()
 		for _, g := range groups {
-			for _, key := range keys {
-				mustGet(t, g, key, key)
-			}
+			mustEcho(t, g, keys)
 		}
 		return o.calls.Load() - before
 	}
@@ -75,9 +73,7 @@ func TestRemovePrefixWaitsAfterTooManyRemovalsAndRemovesNothingElse(t *testing.T
 	simulate(t, func(t *testing.T, s simulation) {
 		groups := nodetest.Group(t, s.start(2), "sessions", node.GroupConfig{})
 		keys := testKeys(20)
-		for _, key := range keys {
-			mustSet(t, groups[0], key, "kept")
-		}
+		mustSetAll(t, groups[0], keys, "kept")
 		remove := func(i int, within time.Duration) error {
 			ctx, cancel := context.WithTimeout(t.Context(), within)
 			defer cancel()
@@ -94,9 +90,7 @@ func TestRemovePrefixWaitsAfterTooManyRemovalsAndRemovesNothingElse(t *testing.T
 		if err := remove(most, 2*time.Minute); err != nil {
 			t.Fatalf("with time to wait: %v", err)
 		}
-		for _, key := range keys {
-			mustGet(t, groups[1], key, "kept")
-		}
+		mustGetAll(t, groups[1], keys, "kept")
 	})
 }
 
@@ -130,11 +124,11 @@ func TestRemovePrefixMakesOlderMembersPurgeOnlyWhatCanBeLoadedAgain(t *testing.T
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
-	sessions := nodetest.Group(t, []*node.Node{n}, "sessions", node.GroupConfig{})[0]
+	sessions := newGroup(t, n, "sessions", node.GroupConfig{})
 	if err := sessions.RemovePrefix(ctx, "user:"); !errors.Is(err, errors.ErrUnsupported) || e.purged.Load() > 0 {
 		t.Fatalf("without an origin: %d purges, %v", e.purged.Load(), err)
 	}
-	g := nodetest.Group(t, []*node.Node{n}, "users", node.GroupConfig{Load: nothing})[0]
+	g := newGroup(t, n, "users", node.GroupConfig{Load: nothing})
 	if err := g.RemovePrefix(ctx, "user:"); err != nil {
 		t.Fatal(err)
 	}
@@ -146,16 +140,8 @@ func TestRemovePrefixMakesOlderMembersPurgeOnlyWhatCanBeLoadedAgain(t *testing.T
 func TestRemovePrefixWorksForClients(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	groups := nodetest.Group(t, nodes, "users", node.GroupConfig{})
-	for _, key := range []string{"a/1", "a+b", "b"} {
-		if err := groups[0].Set(t.Context(), key, node.Value{Data: []byte("v")}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	c, err := node.NewClient(node.ClientConfig{Server: nodes[1].Self().HTTPAddr})
-	if err != nil {
-		t.Fatal(err)
-	}
-	defer c.Close()
+	mustSetAll(t, groups[0], []string{"a/1", "a+b", "b"}, "v")
+	c := newClient(t, node.ClientConfig{Server: nodes[1].Self().HTTPAddr})
 	for _, prefix := range []string{"a/", "a+"} {
 		if err := c.RemovePrefix(t.Context(), "users", prefix); err != nil {
 			t.Fatal(err)

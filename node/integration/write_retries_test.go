@@ -36,9 +36,7 @@ func outdated(t *testing.T, nodes []*node.Node, replicas int, keys ...string) []
 	var db rows
 	groups := nodetest.Group(t, nodes, "rows", node.GroupConfig{Load: db.load, Replicas: replicas})
 	pauseFor(time.Second) // the members have confirmed each other
-	for _, key := range keys {
-		mustGet(t, groups[0], key, "old")
-	}
+	mustGetAll(t, groups[0], keys, "old")
 	pauseFor(time.Second) // the replicas have the values
 	db.change()
 	return groups
@@ -149,9 +147,7 @@ func TestRemoveGoesOnForAllItsKeys(t *testing.T) {
 		groups := outdated(t, s.start(3), 1, keys...)
 		_ = groups[0].Remove(endedContext(), keys...)
 		pauseFor(time.Second)
-		for _, key := range keys {
-			mustGet(t, groups[1], key, "new")
-		}
+		mustGetAll(t, groups[1], keys, "new")
 	})
 }
 
@@ -270,9 +266,7 @@ func TestRemoveWidensRemovalsWithoutRoomToTheirCommonPrefix(t *testing.T) {
 		s.delayRequestsTo(nodes[1], 0)
 		pauseFor(20 * time.Second)
 		wantRemovals(t, groups[0], 0, 0)
-		for _, key := range last {
-			mustGet(t, groups[1], key, "new")
-		}
+		mustGetAll(t, groups[1], last, "new")
 		mustGet(t, groups[1], "b", "old")
 	})
 }
@@ -309,13 +303,9 @@ func TestLeaveWaitsForPendingRemovals(t *testing.T) {
 			} else {
 				remove()
 			}
-			if err := nodes[0].Leave(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			mustLeave(t, nodes[0])
 			wantRemovals(t, groups[0], 0, 0)
-			for _, key := range keys {
-				mustGet(t, groups[1], key, "new")
-			}
+			mustGetAll(t, groups[1], keys, "new")
 		})
 	}
 }

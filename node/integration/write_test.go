@@ -37,17 +37,11 @@ func TestSetRemoveAndPurgeReachEveryCopy(t *testing.T) {
 		}
 		read("1")
 		for i, g := range groups {
-			if err := g.Set(t.Context(), "Tom", node.Value{Data: []byte("set by " + strconv.Itoa(i))}); err != nil {
-				t.Fatal(err)
-			}
+			mustSet(t, g, "Tom", "set by "+strconv.Itoa(i))
 			read("set by " + strconv.Itoa(i))
-			if err := g.Remove(t.Context(), "other", "Tom"); err != nil {
-				t.Fatal(err)
-			}
+			mustRemove(t, g, "other", "Tom")
 			read(strconv.Itoa(2*i + 2))
-			if err := g.Purge(t.Context()); err != nil {
-				t.Fatal(err)
-			}
+			mustPurge(t, g)
 			read(strconv.Itoa(2*i + 3))
 		}
 		var hot uint64
@@ -163,9 +157,7 @@ func TestRemoveDuringLoadsLeavesNothingOld(t *testing.T) {
 			others.Go(func() { g.Get(t.Context(), "Tom") })
 		}
 		current.Store(round)
-		if err := g.Remove(t.Context(), "Tom"); err != nil {
-			t.Fatal(err)
-		}
+		mustRemove(t, g, "Tom")
 		mustGet(t, g, "Tom", strconv.FormatInt(round, 10))
 		others.Wait()
 	}
@@ -197,9 +189,7 @@ func TestRemoveLetsNoNodeServeWhatWasBefore(t *testing.T) {
 				others.Go(func() { g.Get(t.Context(), key) })
 			}
 			current[i].Store(round)
-			if err := groups[remover].Remove(t.Context(), key); err != nil {
-				t.Fatal(err)
-			}
+			mustRemove(t, groups[remover], key)
 			for _, g := range groups {
 				mustGet(t, g, key, strconv.FormatInt(round, 10))
 			}
@@ -240,7 +230,7 @@ func TestSetsAtOnceEndAlikeOnAllReplicas(t *testing.T) {
 // member knows of, as another member would.
 func TestWriteKeepsOutOlderValuesThatComeLate(t *testing.T) {
 	n := nodetest.Start(t, 1)[0]
-	g := nodetest.Group(t, []*node.Node{n}, "scores", node.GroupConfig{})[0]
+	g := newGroup(t, n, "scores", node.GroupConfig{})
 	member := transport.NewClient(transport.ClientConfig{Addr: n.Self().HTTPAddr})
 	defer member.Close()
 	send := func(key string, version uint64) transport.Response {
@@ -272,9 +262,7 @@ func TestWriteKeepsOutOlderValuesThatComeLate(t *testing.T) {
 	if _, err := g.Get(t.Context(), "Tom"); !errors.Is(err, node.ErrNotFound) {
 		t.Errorf("what was removed came back: %v", err)
 	}
-	if err := g.Purge(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	mustPurge(t, g)
 	if resp := send("any", 1); resp.Code != transport.Superseded {
 		t.Errorf("a late copy after a purge: %v", resp.Code)
 	}
@@ -319,9 +307,7 @@ func TestSetThatDoesNotFitLeavesWhatWasThere(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{MaxBytes: 1 << 20})
-		if err := groups[0].Set(t.Context(), "Tom", node.Value{Data: []byte("630")}); err != nil {
-			t.Fatal(err)
-		}
+		mustSet(t, groups[0], "Tom", "630")
 		for _, g := range groups {
 			if err := g.Set(t.Context(), "Tom", node.Value{Data: make([]byte, 1<<20)}); !errors.Is(err, node.ErrTooLarge) {
 				t.Errorf("got %v, want ErrTooLarge", err)

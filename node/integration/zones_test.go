@@ -40,11 +40,7 @@ func (z *zoned) add(zones string) {
 			cfg.Logger = zerolog.New(&z.log)
 		}
 		z.over(0, &cfg)
-		n, err := node.New(cfg)
-		if err != nil {
-			z.t.Fatal(err)
-		}
-		z.t.Cleanup(func() { n.Close() })
+		n := newNode(z.t, cfg)
 		group := node.GroupConfig{Replicas: z.replicas, MaxBytes: int64(cfg.Weight) * zonedBytes, HotTTL: -1}
 		z.groups = append(z.groups, nodetest.Group(z.t, []*node.Node{n}, "scores", group)...)
 		if z.nodes = append(z.nodes, n); len(z.nodes) > 1 {
