@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/tlsfault"
 )
 
-// The tests of package node check the explanations against real handshakes.
+// The tests of package node/integration check the explanations against real handshakes.
 func TestOtherErrorsHaveNoExplanation(t *testing.T) {
 	for _, text := range []string{"", "EOF", "dial tcp 10.0.0.1:80: connect: connection refused", "net/http: TLS handshake timeout"} {
 		if got := tlsfault.Explain(text, "a", "b"); got != "" {

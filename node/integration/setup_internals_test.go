@@ -12,8 +12,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	nodemachine "github.com/p2pcache/p2pcache/node/internal/machine"
+	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/standing"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
@@ -46,24 +46,24 @@ func handoffOf(n *node.Node) *handoff.Manager   { return fieldOf[handoff.Manager
 func gossipOf(n *node.Node) *membership.Cluster { return *fieldOf[*membership.Cluster](n) }
 
 // isJoining reports whether the other members may not know n.
-func isJoining(n *node.Node) bool { return fieldOf[standing.Node](n).IsJoining() }
+func isJoining(n *node.Node) bool { return fieldOf[memberstate.Node](n).IsJoining() }
 
 // seal makes n store nothing any more, like a member that has left.
-func seal(n *node.Node) { fieldOf[standing.Node](n).Seal() }
+func seal(n *node.Node) { fieldOf[memberstate.Node](n).Seal() }
 
 // peekAt asks a member for what it holds of a key, and reports whether it holds anything.
 func peekAt(g *node.Group, member, key string) bool {
 	inside := inspect.Of(g)
-	holders := []*peers.Peer{inside.Broadcast.Peers.View().Find(member)}
+	holders := []*peers.Peer{inside.Propagation.Peers.View().Find(member)}
 	hash := inside.Store.Space.Hash(key)
-	out, ok := fieldOf[load.Loader](g).Find(inside.Broadcast.Context, hash, key, lru.Owned, holders, nil)
+	out, ok := fieldOf[load.Group](g).Find(inside.Propagation.Context, hash, key, lru.Owned, holders, nil)
 	return ok && out.Keep != nil
 }
 
 // invalidateLocally invalidates a key on one member, and tells no other.
 func invalidateLocally(g *node.Group, key string) {
 	inside := inspect.Of(g)
-	inside.Broadcast.Store.Remove(inside.Store.Space.Hash(key), key, 0)
+	inside.Propagation.Store.Remove(inside.Store.Space.Hash(key), key, 0)
 }
 
 // evict drops keys from one member's store, as if it needed the room.
@@ -76,6 +76,6 @@ func evict(g *node.Group, keys ...string) {
 // noteMissed notes that another member has missed a write.
 func noteMissed(g *node.Group, member *node.Node) {
 	inside := inspect.Of(g)
-	id := tenure.ID(fieldOf[standing.Node](member).ID())
-	inside.Broadcast.GroupTenure.Missed(id, tenure.Write{Key: "missed", Version: inside.Store.Clock.NowWrite()})
+	id := tenure.ID(fieldOf[memberstate.Node](member).ID())
+	inside.Propagation.GroupTenure.Missed(id, tenure.Write{Key: "missed", Version: inside.Store.Clock.NowWrite()})
 }
