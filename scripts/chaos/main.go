@@ -59,8 +59,7 @@ checks, each as its measured value and its limit:
     machine: with one replica, that is like a crash.
   - "Ring convergence" is the time until all members reported the same member list and the same hash ring.
 
-scripts/chaos-proof.sh shows that the scenarios can fail: each patch in scripts/chaos/proofs switches off one mechanism,
-and the scenario that guards it must then fail.
+scripts/proof.sh shows that scenarios fail if the mechanism that they test is switched off.
 
 --binary FILE tests another program, if it takes the flags of p2pcache serve, prints ready on standard output when it
 serves, and answers /_gocache/GROUP/KEY, /metrics and /debug/ring.

@@ -38,7 +38,7 @@ func newClone(t *testing.T) clone {
 	c.copy(".ci/run")
 	c.copy("bin/tools/gotestsum")
 	c.write("scripts/check/steps.txt", "tests scripts/test.sh\nproofs the patches\n")
-	c.write("scripts/lru/proofs/go.patch", "--- a/go.mod\n+++ b/go.mod\n@@ -2 +2 @@\n-go 1.26\n+go 1.27\n")
+	c.write("scripts/proofs/go.patch", "--- a/go.mod\n+++ b/go.mod\n@@ -2 +2 @@\n-go 1.26\n+go 1.27\n")
 	c.write("go.work", "go 1.26\nuse .\n")
 	c.write("go.mod", "module github.com/p2pcache/p2pcache\ngo 1.26\n")
 	c.writeTests("lru", "", "TestSmall")
@@ -141,7 +141,7 @@ func TestAFailingTestFailsBothCommands(t *testing.T) {
 
 func TestAPatchThatDoesNotApplyFailsItsStepAndTheFullCheck(t *testing.T) {
 	c := newClone(t)
-	c.write("scripts/lru/proofs/a.patch", "--- a/go.mod\n+++ b/go.mod\n@@ -2 +2 @@\n-go 1.0\n+go 1.27\n")
+	c.write("scripts/proofs/a.patch", "--- a/go.mod\n+++ b/go.mod\n@@ -2 +2 @@\n-go 1.0\n+go 1.27\n")
 	c.run(".ci/run", "proofs").want(t, 1, "a.patch does not apply")
 	c.run(".ci/run").want(t, 1, "a.patch does not apply", "FAILED: .ci/run proofs")
 }

@@ -1,4 +1,4 @@
-// Package check tests scripts/test.sh and .ci/run, and has the parts of these scripts:
+// Package check tests scripts/test.sh, scripts/proof.sh and .ci/run, and has their parts:
 //
 //	steps.txt   the steps of the full check, in their order
 //	install.sh  installs programs, and sets up the Go command
