@@ -150,12 +150,12 @@ func TestAPatchThatDoesNotApplyFailsItsStepAndTheFullCheck(t *testing.T) {
 func TestResultsArePrintedAsTheyArriveWithProgressBetweenThem(t *testing.T) {
 	c := newClone(t)
 	c.writeTests("lru", `os.WriteFile("../done", nil, 0o600)`, "TestSmall")
-	c.writeTests("node", `
+	c.writeTests("memo", `
 		for _, err := os.Stat("../done"); err != nil; _, err = os.Stat("../done") {
 			time.Sleep(10 * time.Millisecond)
 		}
 		time.Sleep(6 * time.Second)`, "TestSlow")
-	c.run("scripts/test.sh").want(t, 0, "PASS  lru", "still testing node\n", "PASS  node")
+	c.run("scripts/test.sh").want(t, 0, "PASS  lru", "still testing memo\n", "PASS  memo")
 }
 
 func TestAnUnknownStepIsRefusedBeforeAnyStepRuns(t *testing.T) {

@@ -8,10 +8,11 @@ readonly hang_limit=40m
 # slowest_first prints the packages of the workspace. At the end of a run, few tests are left, and
 # long ones would leave processors idle.
 slowest_first() {
+  local -r slow='/(integration|memo|pgmemo|differential|cmd/p2pcache)$'
   local all
   all=$(go list work)
-  grep -E '/(node|memo|pgmemo|cmd/p2pcache)$' <<<"$all" || true
-  grep -vE '/(node|memo|pgmemo|cmd/p2pcache)$' <<<"$all"
+  grep -E "$slow" <<<"$all" || true
+  grep -vE "$slow" <<<"$all"
 }
 
 # gotest ARGUMENT... is "go test" that prints each package's result as it arrives, and the output of
