@@ -122,3 +122,34 @@ func (c *pollConnection) describeError(err error) string {
 	}
 	return ranking.ExcerptOf(strings.Join(strings.Fields(text), " ")).String()
 }
+
+// behindError is an ErrBehind with its cause, and without the prefix of a package.
+type behindError struct {
+	lag, maxLag time.Duration
+	lastError   string // see Stats.LastError
+}
+
+func (e *behindError) Error() string {
+	text := fmt.Sprintf("invalidations from the database are %v behind (MaxLag is %v)", e.lag.Round(time.Millisecond), e.maxLag)
+	if e.lastError != "" {
+		text += "; the last poll failed: " + e.lastError
+	}
+	return text
+}
+
+func (e *behindError) Unwrap() error { return ErrBehind }
+
+// isBehind reports whether Gets fail at some lag. If the member had no quorum since it last caught
+// up, they load each value instead: see memo.Tags.Require.
+func (f *follower) isBehind(lag time.Duration) bool {
+	return lag >= f.cfg.MaxLag && !f.lackedQuorum()
+}
+
+// check returns ErrBehind, with the cause, if the member is behind.
+func (f *follower) check() error {
+	s := f.readStats()
+	if !f.isBehind(s.Lag) {
+		return nil
+	}
+	return &behindError{lag: s.Lag, maxLag: f.cfg.MaxLag, lastError: s.LastError}
+}

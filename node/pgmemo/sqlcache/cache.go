@@ -112,7 +112,7 @@ type Cache struct {
 	mostFrequent  ranking.List[node.SQLStatementStats]
 	wrongResultAt atomic.Pointer[time.Time] // when Verify last found one, or nil
 	cannotPin     atomic.Bool               // see pinSession
-	renewals      rate.Sometimes            // see settings.go
+	renewals      rate.Sometimes            // see compareSettings
 
 	life    context.Context // ends at Close
 	mu      sync.Mutex      // orders the start of goroutines with the end of life

@@ -61,19 +61,17 @@ package sqlcache
 //	layout.go      the ways to cache a result
 //	clock.go       the layout for comparisons with a time
 //	lists.go       the layouts for lists
-//	pool.go        the connections of a pgxpool
 //	session.go     what a connection's results depend on
-//	drivers.go     how the wrapped drivers differ
+//	drivers.go     how the wrapped drivers differ, and the connections of a pgxpool
 //	effects.go     what a statement that is not cached may have changed
 //	key.go         the key of a result
-//	statements.go  what is known of each query, and whether caching it pays
+//	statements.go  what is known of each query: whether caching it pays, or why it is not cached
 //	analyzer.go    analyses in the background
 //	confirm.go     how a write waits for its invalidation
 //	group.go       purges, and the node's group
 //	verify.go      how hits are compared with the database
-//	reasons.go     why a query is not cached
 //	hints.go       what would make the cache save more
-//	report.go      the totals, and what the node's statistics get
+//	report.go      the totals and the problems that the node's statistics get
 //	rows.go        results as the program reads them
 //	scan.go        the destinations that only pgx can scan into
 //	result.go      results as they are cached and shared

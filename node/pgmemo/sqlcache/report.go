@@ -1,11 +1,14 @@
 package sqlcache
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/ranking"
 )
 
@@ -82,4 +85,62 @@ func (c *Cache) rankHints() (first []string) {
 		}
 	}
 	return first
+}
+
+// A [Cache] adds these kinds of problems to [node.Stats], besides those of its database. Their
+// subject is the cache's group.
+const (
+	// ProblemBypassed is a warning for as long as [Stats.IsBypassing] is true.
+	ProblemBypassed node.ProblemKind = "sql-cache-bypassed"
+
+	// ProblemUnreachable is a warning while this instance and another one on the same database
+	// cannot exchange messages. The one that is not reached polls the database for each hit.
+	ProblemUnreachable node.ProblemKind = "sql-instance-unreachable"
+
+	// ProblemWrongResult is critical. It lasts for an hour after [Config.Verify] has found a wrong
+	// result.
+	ProblemWrongResult node.ProblemKind = "sql-wrong-result"
+)
+
+// wrongResultLasts is long enough for an alert to reach somebody. The instance stops caching the
+// query, so it would not find the same fault again.
+const wrongResultLasts = time.Hour
+
+// problems leaves the queries to the log, because their literals may be personal data.
+func (c *Cache) problems(isBypassing bool) (all []node.Problem) {
+	group := groupName(c.cfg)
+	if isBypassing {
+		all = append(all, node.Problem{
+			Kind: ProblemBypassed, Subject: group,
+			Message: fmt.Sprintf("SQL cache %q is bypassed because the invalidation of a write is unconfirmed; "+
+				"all queries go to the database, and other members may serve stale results", group),
+			Remedy: "check that PostgreSQL and all members are responding; caching resumes automatically",
+		})
+	}
+	if message := describeTrouble(c.tracker.Leases().Trouble()); message != "" {
+		all = append(all, node.Problem{
+			Kind: ProblemUnreachable, Subject: group, Message: fmt.Sprintf("SQL cache %q %s", group, message),
+			Remedy: c.tracker.Leases().Remedy(),
+		})
+	}
+	if at := c.wrongResultAt.Load(); at != nil && time.Since(*at) < wrongResultLasts {
+		all = append(all, node.Problem{
+			Kind: ProblemWrongResult, Subject: group, Critical: true,
+			Message: fmt.Sprintf("SQL cache %q failed verification %v ago: a query's cached result differed from the database; "+
+				"this member no longer caches that query, but other members may", group, time.Since(*at).Round(time.Second)),
+			Remedy: "find the query in this member's log, run it with sqlcache.Bypass, and report a bug",
+		})
+	}
+	return all
+}
+
+func describeTrouble(t leases.Trouble) string {
+	var parts []string
+	if len(t.Objectors) > 0 {
+		parts = append(parts, fmt.Sprintf("polls the database for each hit, because the members %q cannot reach it", t.Objectors))
+	}
+	if len(t.Unreachable) > 0 {
+		parts = append(parts, fmt.Sprintf("has withdrawn the leases of the members %q, whose hits now need a poll each: %v", t.Unreachable, t.Cause))
+	}
+	return strings.Join(parts, ", and ")
 }

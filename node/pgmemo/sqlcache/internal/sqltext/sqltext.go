@@ -7,6 +7,11 @@ package sqltext
 
 import (
 	"strings"
+	"sync/atomic"
+	"unicode"
+	"unicode/utf8"
+
+	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
@@ -292,4 +297,82 @@ func (s statement) transaction() (_ Transaction, commits bool) {
 		return RollsBack, false // COMMIT PREPARED counts as a statement that changes anything
 	}
 	return Keeps, false
+}
+
+var settingFunctions = setOf("set_config")
+
+// target returns the Target of a statement whose effect is analysis.Writes.
+func (s statement) target() string {
+	var i int
+	switch {
+	case s.has(settingFunctions), s.has(advisoryFunctions):
+		return ""
+	case s.is(0, "insert") && s.is(1, "into"), s.is(0, "delete") && s.is(1, "from"):
+		i = 2
+	case s.is(0, "update"):
+		i = 1
+	default:
+		return ""
+	}
+	if s.is(i, "only") {
+		i++
+	}
+	return s.unqualifiedName(i)
+}
+
+// TableName returns the name of a table in SQL as the catalog has it, without its schema.
+func TableName(sql string) string { return statement{sql, tokenize(sql, nil)}.unqualifiedName(0) }
+
+// unqualifiedName returns "" unless a plain name begins at a token.
+func (s statement) unqualifiedName(i int) string {
+	for s.is(i+1, ".") {
+		i += 2
+	}
+	switch text := s.text(i); {
+	case text == "", s.is(i+1, "&"): // as in U&"name"
+	case s.tokens[i].kind == quotedName && len(text) > 2:
+		return strings.ReplaceAll(text[1:len(text)-1], `""`, `"`)
+	case s.tokens[i].kind == word:
+		return strings.Map(lowerASCII, text)
+	}
+	return ""
+}
+
+func lowerASCII(r rune) rune {
+	if r < utf8.RuneSelf {
+		return unicode.ToLower(r)
+	}
+	return r
+}
+
+// These bound the memory of a Parser.
+const (
+	parserSlots  = 1024
+	maxKeptBytes = 2 << 10
+)
+
+// Parser keeps the results of Parse for recent texts, because parsing takes longer than the rest
+// of a hit. The zero value is ready to use, and it is safe for concurrent use.
+type Parser struct {
+	slots [parserSlots]atomic.Pointer[parsed] // by the hash of the text
+}
+
+type parsed struct {
+	sql  string
+	text Text
+}
+
+// Parse is like the function [Parse].
+func (p *Parser) Parse(sql string) Text {
+	if len(sql) > maxKeptBytes {
+		return Parse(sql)
+	}
+	slot := &p.slots[xxhash.Sum64String(sql)%parserSlots]
+	if last := slot.Load(); last != nil && last.sql == sql {
+		return last.text
+	}
+	sql = strings.Clone(sql) // it may be a part of a far longer text
+	text := Parse(sql)
+	slot.Store(&parsed{sql, text})
+	return text
 }

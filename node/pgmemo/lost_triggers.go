@@ -45,7 +45,7 @@ const (
 	leaderPauses = 5
 )
 
-//go:embed triggers.sql
+//go:embed lost_triggers.sql
 var triggersSQL string
 
 // triggerReport is the result of a scan. It is immutable. Members share it as JSON.
