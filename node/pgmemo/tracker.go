@@ -18,8 +18,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
 
-// Tracker returns the part of a DB that package sqlcache is built on. Its type is internal, and may
-// change with any release.
+// Tracker returns the part of a DB that package sqlcache is built on. Programs do not need it. Its
+// type is internal, and may change with any release.
 func (db *DB) Tracker() tracking.Tracker { return tracker{db} }
 
 // tracker implements tracking.Tracker.
