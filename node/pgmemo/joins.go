@@ -9,11 +9,10 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/cespare/xxhash/v2"
-	"github.com/hashicorp/golang-lru/v2/simplelru"
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgtype"
@@ -229,8 +228,7 @@ func isFewEnough(values []value) bool {
 // futileLookups remembers whether lookups cannot pay, by a hash of one with its arguments or with
 // its query. It is safe for concurrent use.
 type futileLookups struct {
-	mu       sync.Mutex // guards following
-	findings *simplelru.LRU[uint64, lookupFinding]
+	findings *lru.Cache[uint64, lookupFinding]
 }
 
 type lookupFinding struct {
@@ -239,19 +237,15 @@ type lookupFinding struct {
 }
 
 func newFutileLookups() *futileLookups {
-	findings, _ := simplelru.NewLRU[uint64, lookupFinding](maxRemembered, nil) // the size is valid
+	findings, _ := lru.New[uint64, lookupFinding](maxRemembered) // the size is valid
 	return &futileLookups{findings: findings}
 }
 
 func (f *futileLookups) set(id uint64, isFutile bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	f.findings.Add(id, lookupFinding{isFutile: isFutile, at: time.Now()})
 }
 
 func (f *futileLookups) get(id uint64) (isFutile, isKnown bool) {
-	f.mu.Lock()
-	defer f.mu.Unlock()
 	finding, ok := f.findings.Get(id)
 	isKnown = ok && time.Since(finding.at) < rememberFor
 	return isKnown && finding.isFutile, isKnown

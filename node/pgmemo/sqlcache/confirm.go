@@ -100,10 +100,8 @@ func (c *confirmer) fallBehind(w tracking.Write, cause error, isFailure bool) {
 func (c *confirmer) catchUp() {
 	for debt := c.takeDebt(); debt != nil; debt = c.takeDebt() {
 		for !c.settle(*debt) {
-			select {
-			case <-c.cache.life.Done():
+			if !c.cache.sleep(retryPause) {
 				return
-			case <-time.After(retryPause):
 			}
 		}
 		c.mu.Lock()

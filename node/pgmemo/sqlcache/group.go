@@ -59,15 +59,10 @@ func (g *group) open(ctx context.Context, c *Cache, tags *memo.Tags) (err error)
 }
 
 // run follows the group's size, and its purges while there are no hits.
-func (g *group) run(ctx context.Context) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(groupPause):
-		}
+func (g *group) run() {
+	for g.cache.sleep(groupPause) {
 		g.cache.results.Resize(g.own.Stats().MaxBytes)
-		g.check(ctx)
+		g.check(g.cache.life)
 	}
 }
 
