@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -98,7 +97,7 @@ func TestNewPartitionsAreFollowedWithoutAnotherWatch(t *testing.T) {
 	} {
 		t.Run(test.name, func(t *testing.T) { test.run(t, c) })
 	}
-	if rows := must(strconv.Atoi(c.ask(t, "SELECT count(*) FROM p2pcache.changes")))(t); rows > 250 {
+	if rows := c.askNumber(t, "SELECT count(*) FROM p2pcache.changes"); rows > 250 {
 		t.Errorf("the writes have made %d changes", rows)
 	}
 	other.is(t, "10")
@@ -177,8 +176,7 @@ func TestTheOrderOfCommitsDoesNotMatter(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, syncOnly)
 	first, second := c.query("SELECT stock FROM products WHERE id = 1"), c.query("SELECT stock FROM products WHERE id = 2")
-	slow := c.connect(t, "app")
-	must(slow.Exec(within(t), "BEGIN; UPDATE products SET stock = 6 WHERE id = 1"))(t)
+	slow := c.begin(t, "app", "UPDATE products SET stock = 6 WHERE id = 1")
 	first.is(t, "5")
 	second.is(t, "0")
 	c.change(t, "UPDATE products SET stock = 1 WHERE id = 2")

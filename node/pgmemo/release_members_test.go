@@ -10,13 +10,10 @@ import (
 	"io"
 	"maps"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
-
-	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/internal/testenv"
@@ -33,18 +30,6 @@ const (
 	firstWithPgmemo    testenv.Release = 5
 	firstWithRevision2 testenv.Release = 6
 )
-
-func buildMemberProgram(t *testing.T, source string) (path string) {
-	t.Helper()
-	path = filepath.Join(t.TempDir(), "member")
-	main := must(filepath.Abs("testdata/member/main.go"))(t)
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-o", path, main)
-	cmd.Dir = source
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build in %s: %v\n%s", source, err, out)
-	}
-	return path
-}
 
 // deployedMember is a running memberProgram. It is not safe for concurrent use.
 type deployedMember struct {
@@ -89,18 +74,14 @@ func newDeployment(t *testing.T, server *pgtest.Server, poll time.Duration) *dep
 	ctx, cancel := context.WithTimeout(t.Context(), 5*patience)
 	t.Cleanup(cancel)
 	d := &deployment{
-		database: database{server: server, name: fmt.Sprint("deployment", databases.Add(1))},
+		database: newPlainDatabase(t, server, growingTables),
 		t:        t,
 		ctx:      ctx,
 		role:     "app",
 		flags:    []string{"-poll", poll.String()},
 		watches:  "SELECT p2pcache.watch('plain'), p2pcache.watch('parts', 'id')",
 	}
-	database{server: server, name: "postgres"}.execAs(t, "postgres", "CREATE DATABASE "+d.name+" OWNER app")
-	d.exec(t, growingTables)
-	pool := must(pgxpool.New(t.Context(), d.address("app")))(t)
-	t.Cleanup(pool.Close)
-	d.sums = &growingSums{pool: pool, ctx: d.ctx}
+	d.sums = &growingSums{pool: openPool(t, d.address("app")), ctx: d.ctx}
 	return d
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
 // releaseSuite has what the scenarios with a release share.
@@ -27,12 +28,13 @@ const pollOnlyInSync = time.Hour
 func TestMembersOfEachReleaseAndOfThisTreeShareADatabase(t *testing.T) {
 	releases := testenv.Releases(t, firstWithPgmemo)
 	t.Parallel()
-	current := memberProgram{name: "this tree", path: buildMemberProgram(t, "../.."), hasRevision2: true}
+	const main = "testdata/member/main.go"
+	current := memberProgram{name: "this tree", path: dbtest.Build(t, main, "../.."), hasRevision2: true}
 	for _, release := range releases {
 		t.Run(release.String(), func(t *testing.T) {
 			old := memberProgram{
 				name:         release.String(),
-				path:         buildMemberProgram(t, release.Source(t)),
+				path:         dbtest.Build(t, main, release.Source(t)),
 				hasRevision2: release >= firstWithRevision2,
 			}
 			s := releaseSuite{server: startServer(t), old: old, current: current}

@@ -113,17 +113,15 @@ func TestTheWorkOfPruningIsBoundedBesideAnOldTransaction(t *testing.T) {
 			must(writer.Exec(within(t), "COMMIT"))(t)
 		}
 	}
-	if left := must(strconv.Atoi(d.ask(t, "SELECT count(*) FROM p2pcache.changes")))(t); left > 90_001 {
+	if left := d.askNumber(t, "SELECT count(*) FROM p2pcache.changes"); left > 90_001 {
 		t.Errorf("%d changes are left", left)
 	}
 }
 
 func TestHardenedPrivilegesAndOtherOwnersFailNoWriter(t *testing.T) {
 	t.Parallel()
-	d := database{startServer(t), "hardened"}
-	admin := database{d.server, "postgres"}
-	admin.execAs(t, "postgres", "CREATE ROLE service LOGIN; CREATE ROLE successor LOGIN")
-	admin.execAs(t, "postgres", "CREATE DATABASE hardened OWNER app")
+	d := newPlainDatabase(t, startServer(t))
+	d.execAs(t, "postgres", "CREATE ROLE service LOGIN; CREATE ROLE successor LOGIN")
 	d.exec(t, `GRANT CREATE ON SCHEMA public TO PUBLIC;
 		ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM PUBLIC, app;
 		ALTER DEFAULT PRIVILEGES REVOKE ALL ON TYPES FROM PUBLIC;

@@ -4,7 +4,6 @@ package pgmemo_test
 
 import (
 	"fmt"
-	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -61,14 +60,12 @@ func TestFollowSaysWhatAnInstallationLacks(t *testing.T) {
 
 func TestMembersNeedOnlyUsageAndWritersNothing(t *testing.T) {
 	t.Parallel()
-	d := database{startServer(t), "locked"}
-	admin := database{d.server, "postgres"}
-	admin.execAs(t, "postgres", "CREATE ROLE member LOGIN; CREATE ROLE writer LOGIN")
-	admin.execAs(t, "postgres", "CREATE DATABASE locked OWNER app")
+	d := newPlainDatabase(t, startServer(t))
+	d.execAs(t, "postgres", "CREATE ROLE member LOGIN; CREATE ROLE writer LOGIN")
 	d.exec(t, `ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO member, writer;
 		ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM PUBLIC`)
 	d.exec(t, pgmemo.Schema+shop+"GRANT USAGE ON SCHEMA p2pcache TO member")
-	admin.execAs(t, "postgres", `ALTER ROLE member SET default_transaction_read_only = on;
+	d.execAs(t, "postgres", `ALTER ROLE member SET default_transaction_read_only = on;
 		ALTER ROLE member SET default_transaction_isolation = serializable`)
 	c := startCluster(t, d, 1, syncOnly, func(cfg *pgxpool.Config) { cfg.ConnConfig.User = "member" })
 	q := c.query(stockOfTea)
@@ -189,15 +186,14 @@ func TestWritersBoundTheChangesIfNoMemberPolls(t *testing.T) {
 	unwritten := c.query("SELECT count(*) FROM categories")
 	unwritten.is(t, "2")
 	c.exec(t, "UPDATE products SET stock = 6")
-	long := c.connect(t, "app")
-	must(long.Exec(within(t), "BEGIN; DELETE FROM lines"))(t)
+	long := c.begin(t, "app", "DELETE FROM lines")
 
 	// The open transaction keeps old row versions, which would make updates of few rows slow.
 	// One statement for all rows could exceed its timeout on a busy machine.
 	for first := 101; first < 90_000; first += 10_000 {
 		c.exec(t, fmt.Sprintf("DO $$ BEGIN FOR i IN %d..%d LOOP INSERT INTO counters VALUES (i); COMMIT; END LOOP; END $$", first, first+9_999))
 	}
-	if rows := must(strconv.Atoi(c.ask(t, "SELECT count(*) FROM p2pcache.changes")))(t); rows > 60_000 {
+	if rows := c.askNumber(t, "SELECT count(*) FROM p2pcache.changes"); rows > 60_000 {
 		t.Errorf("%d changes are left", rows)
 	}
 	c.sync(t)
@@ -226,8 +222,7 @@ func TestMembersPruneWithoutAResetAndWritersDoNotWaitForThat(t *testing.T) {
 	c := startCluster(t, newDatabase(t, startServer(t), shop+counters), 1, syncOnly)
 	q := c.query(stockOfTea)
 	q.is(t, "5")
-	pruner := c.connect(t, "app")
-	must(pruner.Exec(within(t), "BEGIN; UPDATE p2pcache.pruning SET marked_at = '-infinity'; SELECT p2pcache.prune(1)"))(t)
+	pruner := c.begin(t, "app", "UPDATE p2pcache.pruning SET marked_at = '-infinity'; SELECT p2pcache.prune(1)")
 	c.exec(t, fmt.Sprintf(writeOften, 2000))
 	c.sync(t)
 	must(pruner.Exec(within(t), "COMMIT"))(t)

@@ -5,7 +5,6 @@ package pgmemo_test
 import (
 	"context"
 	"errors"
-	"fmt"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -20,54 +19,29 @@ import (
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
-// patience is far longer than anything takes on a busy machine.
-const patience = 2 * time.Minute
+const patience = dbtest.Patience
+
+var (
+	check      = dbtest.Check
+	eventually = dbtest.Eventually
+	format     = dbtest.Format
+	openPool   = dbtest.OpenPool
+	within     = dbtest.Within
+)
+
+func must[T any](v T, err error) func(testing.TB) T { return dbtest.Must(v, err) }
 
 // briefly is how long a test waits for what is not meant to happen.
 const briefly = 200 * time.Millisecond
-
-func must[T any](v T, err error) func(testing.TB) T {
-	return func(t testing.TB) T {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return v
-	}
-}
-
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-// within returns a context that ends with the test, or after patience.
-func within(t testing.TB) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-func eventually(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	for began := time.Now(); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Since(began) > patience {
-			t.Fatalf("it never held that %s", what)
-		}
-	}
-}
 
 // database is owned by the role app, which is no superuser.
 type database struct {
 	server *pgtest.Server
 	name   string
 }
-
-var databases atomic.Int64
 
 func startServer(t testing.TB, settings ...string) *pgtest.Server {
 	t.Helper()
@@ -79,11 +53,13 @@ func startServer(t testing.TB, settings ...string) *pgtest.Server {
 // newDatabase makes a database with Schema, and runs some SQL in it.
 func newDatabase(t testing.TB, server *pgtest.Server, sql string) database {
 	t.Helper()
-	d := database{server, fmt.Sprint("test", databases.Add(1))}
-	database{server, "postgres"}.execAs(t, "postgres", "CREATE DATABASE "+d.name+" OWNER app")
-	d.exec(t, pgmemo.Schema)
-	d.exec(t, sql)
-	return d
+	return newPlainDatabase(t, server, pgmemo.Schema, sql)
+}
+
+// newPlainDatabase makes one in which only some scripts have run.
+func newPlainDatabase(t testing.TB, server *pgtest.Server, scripts ...string) database {
+	t.Helper()
+	return database{server, dbtest.NewDatabase(t, server.Address(pgtest.Port, "postgres", "postgres"), scripts...)}
 }
 
 func (d database) address(role string) string { return d.server.Address(pgtest.Port, role, d.name) }
@@ -98,17 +74,12 @@ func (d database) connect(t testing.TB, role string) *pgx.Conn {
 
 func (d database) try(t testing.TB, role, sql string) error {
 	t.Helper()
-	conn := d.connect(t, role)
-	defer conn.Close(within(t))
-	_, err := conn.Exec(within(t), sql)
-	return err
+	return dbtest.Try(t, d.address(role), sql)
 }
 
 func (d database) execAs(t testing.TB, role, sql string) {
 	t.Helper()
-	if err := d.try(t, role, sql); err != nil {
-		t.Fatalf("%.300s: %v", sql, err)
-	}
+	dbtest.Exec(t, d.address(role), sql)
 }
 
 func (d database) exec(t testing.TB, sql string) {
@@ -119,33 +90,7 @@ func (d database) exec(t testing.TB, sql string) {
 // ask returns the result of a query as text.
 func (d database) ask(t testing.TB, sql string, args ...any) string {
 	t.Helper()
-	conn := d.connect(t, "app")
-	defer conn.Close(within(t))
-	return must(format(conn.Query(within(t), sql, args...)))(t)
-}
-
-// format returns rows as in "1,tea;2,coffee".
-func format(rows pgx.Rows, _ error) (string, error) {
-	lines, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (string, error) {
-		values, err := row.Values()
-		texts := make([]string, len(values))
-		for i, v := range values {
-			texts[i] = fmt.Sprint(v)
-		}
-		return strings.Join(texts, ","), err
-	})
-	return strings.Join(lines, ";"), err
-}
-
-func openPool(t testing.TB, address string, edit ...func(*pgxpool.Config)) *pgxpool.Pool {
-	t.Helper()
-	config := must(pgxpool.ParseConfig(address))(t)
-	for _, f := range edit {
-		f(config)
-	}
-	pool := must(pgxpool.NewWithConfig(context.Background(), config))(t)
-	t.Cleanup(pool.Close)
-	return pool
+	return dbtest.Ask(t, d.address("app"), sql, args...)
 }
 
 // cluster has members whose cache runs any function, by its number.

@@ -17,6 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
 
@@ -37,11 +38,8 @@ func TestDriver(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			test(t, func() string {
-				name := fmt.Sprint("test", databases.Add(1))
-				execAt(t, server.Address(pgtest.Port, "postgres", "postgres"), "CREATE DATABASE "+name+" OWNER app")
-				dsn := server.Address(pgtest.Port, "app", name) + " sslmode=disable"
-				execAt(t, dsn, plainUsers)
-				return dsn
+				name := dbtest.NewDatabase(t, server.Address(pgtest.Port, "postgres", "postgres"), plainUsers)
+				return server.Address(pgtest.Port, "app", name) + " sslmode=disable"
 			})
 		})
 	}

@@ -8,12 +8,12 @@ import (
 	"fmt"
 	"io"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
 const firstWithSQLCache testenv.Release = 6
@@ -25,16 +25,6 @@ type deployed struct {
 	address string
 	input   io.WriteCloser
 	output  *bufio.Reader
-}
-
-func buildInstance(t *testing.T, source string) (path string) {
-	path = filepath.Join(t.TempDir(), "instance")
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-o", path, must(filepath.Abs("testdata/instance/main.go"))(t))
-	cmd.Dir = source
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build in %s: %v\n%s", source, err, out)
-	}
-	return path
 }
 
 func deploy(t *testing.T, program string, args ...string) *deployed {
@@ -83,10 +73,11 @@ func wantFreshAndCached(t *testing.T, all []*deployed) {
 func TestAnUpgradeAndARollbackHaveNoStaleRead(t *testing.T) {
 	releases := testenv.Releases(t, firstWithSQLCache)
 	t.Parallel()
-	current := buildInstance(t, "../../..")
+	const main = "testdata/instance/main.go"
+	current := dbtest.Build(t, main, "../../..")
 	for _, release := range releases {
 		t.Run(release.String(), func(t *testing.T) {
-			upgradeAndRollBack(t, buildInstance(t, release.Source(t)), current)
+			upgradeAndRollBack(t, dbtest.Build(t, main, release.Source(t)), current)
 		})
 	}
 }

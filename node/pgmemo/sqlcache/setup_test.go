@@ -10,7 +10,6 @@ import (
 	"fmt"
 	"reflect"
 	"strings"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -23,36 +22,20 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
 
-// patience is far longer than anything takes on a busy machine.
-const patience = 2 * time.Minute
+const patience = dbtest.Patience
 
-func must[T any](v T, err error) func(testing.TB) T {
-	return func(t testing.TB) T {
-		t.Helper()
-		check(t, err)
-		return v
-	}
-}
+var (
+	check      = dbtest.Check
+	eventually = dbtest.Eventually
+	execAt     = dbtest.Exec
+)
 
-func check(t testing.TB, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func eventually(t testing.TB, what string, holds func() bool) {
-	t.Helper()
-	for began := time.Now(); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Since(began) > patience {
-			t.Fatalf("it never held that %s", what)
-		}
-	}
-}
+func must[T any](v T, err error) func(testing.TB) T { return dbtest.Must(v, err) }
 
 // sqlDriver makes the connector of a driver.
 type sqlDriver struct {
@@ -70,14 +53,6 @@ var (
 	drivers = []sqlDriver{withPgx, withPq}
 )
 
-// execAt runs SQL as another program.
-func execAt(t testing.TB, dsn, sql string) {
-	t.Helper()
-	conn := must(pgx.Connect(t.Context(), dsn))(t)
-	defer conn.Close(context.Background())
-	must(conn.Exec(t.Context(), sql))(t)
-}
-
 func startServer(t testing.TB) *pgtest.Server {
 	t.Helper()
 	server := pgtest.Start(t)
@@ -85,16 +60,10 @@ func startServer(t testing.TB) *pgtest.Server {
 	return server
 }
 
-var databases atomic.Int64
-
 // newDatabase returns the name of a database of the role app, in which some SQL has run.
 func newDatabase(t testing.TB, server *pgtest.Server, sql string) string {
 	t.Helper()
-	name := fmt.Sprint("test", databases.Add(1))
-	execAt(t, server.Address(pgtest.Port, "postgres", "postgres"), "CREATE DATABASE "+name+" OWNER app")
-	execAt(t, server.Address(pgtest.Port, "app", name), pgmemo.Schema)
-	execAt(t, server.Address(pgtest.Port, "app", name), sql)
-	return name
+	return dbtest.NewDatabase(t, server.Address(pgtest.Port, "postgres", "postgres"), pgmemo.Schema, sql)
 }
 
 // instance is one of a program.

@@ -10,20 +10,15 @@ import (
 	"testing"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
 // The texts are read from the source, so that a new refusal is covered too.
 func TestNoReasonHasAdviceForLoads(t *testing.T) {
-	files, err := filepath.Glob("../internal/analysis/*.go")
-	if err != nil {
-		t.Fatal(err)
-	}
+	files := dbtest.Must(filepath.Glob("../internal/analysis/*.go"))(t)
 	forLoads, found := regexp.MustCompile(`\bLoad\b|of the key`), 0
 	for _, name := range append(files, "../arguments.go", "../tracker.go") {
-		file, err := parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution)
-		if err != nil {
-			t.Fatal(err)
-		}
+		file := dbtest.Must(parser.ParseFile(token.NewFileSet(), name, nil, parser.SkipObjectResolution))(t)
 		for n := range ast.Preorder(file) {
 			text, ok := n.(*ast.BasicLit)
 			if !ok || !forLoads.MatchString(text.Value) || strings.HasSuffix(name, "_test.go") {

@@ -1,0 +1,132 @@
+// Package dbtest has what the tests of this module share: assertions, and clients of a database.
+//
+// It takes connection strings and not the servers of package pgtest, because only test files may
+// import the internal packages of another module.
+package dbtest
+
+import (
+	"context"
+	"fmt"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgxpool"
+)
+
+// Patience is far longer than anything takes on a busy machine.
+const Patience = 2 * time.Minute
+
+// Check ends the test if there is an error.
+func Check(t testing.TB, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// Must is Check for a call that also returns a value, as in Must(os.Open(name))(t).
+func Must[T any](v T, err error) func(testing.TB) T {
+	return func(t testing.TB) T {
+		t.Helper()
+		Check(t, err)
+		return v
+	}
+}
+
+// Within returns a context that ends with the test, or after Patience.
+func Within(t testing.TB) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), Patience)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+// Eventually waits for a condition, and ends the test after Patience.
+func Eventually(t testing.TB, what string, holds func() bool) {
+	t.Helper()
+	for began := time.Now(); !holds(); time.Sleep(5 * time.Millisecond) {
+		if time.Since(began) > Patience {
+			t.Fatalf("it never held that %s", what)
+		}
+	}
+}
+
+// Try runs some SQL on a new connection, and returns its error.
+func Try(t testing.TB, dsn, sql string) error {
+	t.Helper()
+	conn := Must(pgx.Connect(Within(t), dsn))(t)
+	defer conn.Close(context.Background())
+	_, err := conn.Exec(Within(t), sql)
+	return err
+}
+
+// Exec is Try for SQL that must succeed.
+func Exec(t testing.TB, dsn, sql string) {
+	t.Helper()
+	if err := Try(t, dsn, sql); err != nil {
+		t.Fatalf("%.300s: %v", sql, err)
+	}
+}
+
+// Ask runs a query on a new connection, and returns the result of Format.
+func Ask(t testing.TB, dsn, sql string, args ...any) string {
+	t.Helper()
+	conn := Must(pgx.Connect(Within(t), dsn))(t)
+	defer conn.Close(context.Background())
+	return Must(Format(conn.Query(Within(t), sql, args...)))(t)
+}
+
+// Format returns rows as in "1,tea;2,coffee".
+func Format(rows pgx.Rows, _ error) (string, error) {
+	lines, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (string, error) {
+		values, err := row.Values()
+		texts := make([]string, len(values))
+		for i, v := range values {
+			texts[i] = fmt.Sprint(v)
+		}
+		return strings.Join(texts, ","), err
+	})
+	return strings.Join(lines, ";"), err
+}
+
+// OpenPool returns a pool that is closed when the test ends.
+func OpenPool(t testing.TB, dsn string, edit ...func(*pgxpool.Config)) *pgxpool.Pool {
+	t.Helper()
+	config := Must(pgxpool.ParseConfig(dsn))(t)
+	for _, f := range edit {
+		f(config)
+	}
+	pool := Must(pgxpool.NewWithConfig(context.Background(), config))(t)
+	t.Cleanup(pool.Close)
+	return pool
+}
+
+var databases atomic.Int64
+
+// NewDatabase creates a database of the role app, runs some scripts in it, and returns its name.
+// admin is the connection string of a superuser, in the form with keywords.
+func NewDatabase(t testing.TB, admin string, scripts ...string) string {
+	t.Helper()
+	name := fmt.Sprint("test", databases.Add(1))
+	Exec(t, admin, "CREATE DATABASE "+name+" OWNER app")
+	for _, sql := range scripts {
+		Exec(t, admin+" user=app dbname="+name, sql)
+	}
+	return name
+}
+
+// Build compiles a main file with the modules in a source tree, and returns the program's path.
+func Build(t testing.TB, main, source string) string {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "program")
+	cmd := exec.CommandContext(t.Context(), "go", "build", "-o", path, Must(filepath.Abs(main))(t))
+	cmd.Dir = source
+	if out, err := cmd.CombinedOutput(); err != nil {
+		t.Fatalf("build in %s: %v\n%s", source, err, out)
+	}
+	return path
+}
