@@ -1,12 +1,14 @@
 //go:build unix
 
-package pgmemo_test
+package differential_test
 
 import (
 	"context"
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
 // unreachableFor is how long docs/trust.md lets a member serve an older value of a key whose owner
@@ -34,7 +36,7 @@ func (d *differential) killMember() {
 	})
 	dying.Wait()
 	for began := time.Now(); !d.isAgreed() && len(d.findings) == 0; {
-		if time.Since(began) > patience {
+		if time.Since(began) > dbtest.Patience {
 			d.t.Fatalf("the survivors never agreed on the ring: %+v", d.statuses())
 		}
 		d.runRoundWhileDying(func() {})

@@ -1,11 +1,12 @@
 //go:build unix
 
-package pgmemo_test
+package differential_test
 
 import (
 	"fmt"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
 // scheduledFault injects a fault, and compares what the members then serve.
@@ -79,7 +80,7 @@ func (d *differential) crashServer() {
 }
 
 func (d *differential) commitAfterCrash() {
-	check(d.t, d.retry(func() error { return d.exec("COMMIT PREPARED 'before the crash'") }))
+	dbtest.Check(d.t, d.retry(func() error { return d.exec("COMMIT PREPARED 'before the crash'") }))
 }
 
 func (d *differential) changeDefinition() {
@@ -177,7 +178,7 @@ func (d *differential) changeScores(table randomTable) {
 }
 
 func (d *differential) exec(sql string) error {
-	_, err := d.direct.Exec(within(d.t), sql)
+	_, err := d.direct.Exec(dbtest.Within(d.t), sql)
 	return err
 }
 
@@ -189,5 +190,5 @@ const inPublic = "SET LOCAL search_path = public; "
 // execUntilDone waits for the locks of the writers, and retries after a deadlock.
 func (d *differential) execUntilDone(sql string) {
 	d.t.Helper()
-	check(d.t, d.retry(func() error { return d.database.try(d.t, "app", inPublic+sql) }))
+	dbtest.Check(d.t, d.retry(func() error { return dbtest.Try(d.t, d.database.address("app"), inPublic+sql) }))
 }

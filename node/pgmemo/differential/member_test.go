@@ -1,6 +1,6 @@
 //go:build unix
 
-package pgmemo_test
+package differential_test
 
 import (
 	"context"
@@ -21,6 +21,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
 // memberVariable makes the test binary a member. Its value is a memberSettings in JSON.
@@ -86,7 +87,7 @@ type memberService struct {
 }
 
 func (s *memberService) start(settings memberSettings) (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), dbtest.Patience)
 	defer cancel()
 	s.node, err = node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Cluster: settings.Cluster})
 	if err != nil {
@@ -139,14 +140,14 @@ func (s *memberService) querySlowly(ctx context.Context, sql string, args ...any
 }
 
 func (s *memberService) Get(l Lookup, answer *Answer) (err error) {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), dbtest.Patience)
 	defer cancel()
 	*answer, err = s.caches.answer(ctx, l)
 	return err
 }
 
 func (s *memberService) Sync(struct{}, *struct{}) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), dbtest.Patience)
 	defer cancel()
 	return s.db.Sync(ctx)
 }
@@ -159,7 +160,7 @@ func (s *memberService) Repoint(server string, _ *struct{}) error {
 
 // ReplaceConnection replaces one connection of the pool, as the end of its lifetime does.
 func (s *memberService) ReplaceConnection(struct{}, *struct{}) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), dbtest.Patience)
 	defer cancel()
 	for i, conn := range s.pool.AcquireAllIdle(ctx) {
 		if i == 0 {
@@ -173,7 +174,7 @@ func (s *memberService) ReplaceConnection(struct{}, *struct{}) error {
 
 // ResetPool also uses the pool, as a program does that commits before it calls Sync.
 func (s *memberService) ResetPool(struct{}, *struct{}) error {
-	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	ctx, cancel := context.WithTimeout(context.Background(), dbtest.Patience)
 	defer cancel()
 	s.pool.Reset()
 	return s.pool.Ping(ctx)
@@ -236,11 +237,11 @@ type memberProcess struct {
 // startMemberProcess returns once the member has joined and follows the database.
 func startMemberProcess(t testing.TB, settings memberSettings) *memberProcess {
 	t.Helper()
-	cmd := exec.Command(must(os.Executable())(t))
+	cmd := exec.Command(dbtest.Must(os.Executable())(t))
 	cmd.Env = append(os.Environ(), memberVariable+"="+asJSON(settings), "GORACE=halt_on_error=1")
 	cmd.Stderr = os.Stderr
-	pipes := pipePair{must(cmd.StdoutPipe())(t), must(cmd.StdinPipe())(t)}
-	check(t, cmd.Start())
+	pipes := pipePair{dbtest.Must(cmd.StdoutPipe())(t), dbtest.Must(cmd.StdinPipe())(t)}
+	dbtest.Check(t, cmd.Start())
 	p := &memberProcess{cmd: cmd, client: rpc.NewClient(pipes)}
 	t.Cleanup(p.kill)
 	p.status(t)
@@ -263,11 +264,11 @@ func (p *memberProcess) sync() error { return p.client.Call("Member.Sync", struc
 // call calls a method that has no result.
 func (p *memberProcess) call(t testing.TB, method string, argument any) {
 	t.Helper()
-	check(t, p.client.Call("Member."+method, argument, nil))
+	dbtest.Check(t, p.client.Call("Member."+method, argument, nil))
 }
 
 func (p *memberProcess) status(t testing.TB) (status MemberStatus) {
 	t.Helper()
-	check(t, p.client.Call("Member.Status", struct{}{}, &status))
+	dbtest.Check(t, p.client.Call("Member.Status", struct{}{}, &status))
 	return status
 }

@@ -1,6 +1,6 @@
 //go:build unix
 
-package pgmemo_test
+package differential_test
 
 import (
 	"errors"
@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
 // migration makes a name mean the rows of another table. The name is new, because DDL on an object
@@ -113,7 +115,7 @@ func (d *differential) migrateDuringAnalyses() {
 // migrateAt runs a migration before a message of a first load, and reports whether the load has had
 // that many. Then the load's query must follow the writes of the new table.
 func (d *differential) migrateAt(m migration, number int) (isHeld bool) {
-	check(d.t, d.exec(inPublic+m.create))
+	dbtest.Check(d.t, d.exec(inPublic+m.create))
 	first := Lookup{queryLookup, d.newSeeds(m.from)}
 	other := Lookup{queryLookup, d.newSeeds(m.from)}
 	other.Seeds.From = "(SELECT * FROM " + m.from + ")" // another text has an analysis of its own
@@ -148,7 +150,7 @@ func (d *differential) whileHeld(l Lookup, hold Hold, meanwhile func(loads *sync
 	done := d.startRead(&loads, l)
 
 	holder := -1
-	eventually(d.t, "the load is held or has ended", func() bool {
+	dbtest.Eventually(d.t, "the load is held or has ended", func() bool {
 		holder = slices.IndexFunc(d.statuses(), func(s MemberStatus) bool { return s.IsHolding })
 		return holder >= 0 || isClosed(done)
 	})
@@ -171,7 +173,7 @@ func (d *differential) tryMigration(m migration) bool {
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == lockNotAvailable {
 		return false
 	}
-	check(d.t, err)
+	dbtest.Check(d.t, err)
 	return true
 }
 

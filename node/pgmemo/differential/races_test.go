@@ -1,12 +1,14 @@
 //go:build unix
 
-package pgmemo_test
+package differential_test
 
 import (
 	"fmt"
 	"strings"
 	"sync"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
 // joinRace is a join of the help desk, which shows the title of the row that a link leads to.
@@ -110,10 +112,10 @@ func (d *differential) raceFirstUseAt(number int) (isHeld bool) {
 	write := fmt.Sprintf("UPDATE answers SET %[1]s = %[1]s + 1 WHERE id = %d", column, racingID)
 	commit := func() { d.commit(write) }
 	if oneIn(d.rand, 2) {
-		tx := must(d.direct.Begin(within(d.t)))(d.t)
-		defer tx.Rollback(within(d.t))
-		must(tx.Exec(within(d.t), write))(d.t)
-		commit = func() { check(d.t, tx.Commit(within(d.t))) }
+		tx := dbtest.Must(d.direct.Begin(dbtest.Within(d.t)))(d.t)
+		defer tx.Rollback(dbtest.Within(d.t))
+		dbtest.Must(tx.Exec(dbtest.Within(d.t), write))(d.t)
+		commit = func() { dbtest.Check(d.t, tx.Commit(dbtest.Within(d.t))) }
 	}
 	isHeld = d.whileHeld(first, Hold{Number: number, IsReply: true}, func(pending *sync.WaitGroup) {
 		if oneIn(d.rand, 3) {
@@ -159,5 +161,5 @@ func (d *differential) compareAfterSync(lookups ...Lookup) {
 
 func (d *differential) commit(sql string) {
 	d.t.Helper()
-	check(d.t, d.retry(func() error { return d.exec(sql) }))
+	dbtest.Check(d.t, d.retry(func() error { return d.exec(sql) }))
 }

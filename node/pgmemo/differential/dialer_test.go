@@ -1,6 +1,6 @@
 //go:build unix
 
-package pgmemo_test
+package differential_test
 
 import (
 	"context"

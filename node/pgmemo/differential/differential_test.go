@@ -1,6 +1,6 @@
 //go:build unix
 
-package pgmemo_test
+package differential_test
 
 import (
 	"context"
@@ -20,6 +20,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
 // The differential test compares what three members serve with what the database has. It also fails
@@ -68,8 +69,7 @@ func TestABrokenFollowerFailsTheComparison(t *testing.T) {
 			if count := strings.Count(pgmemo.Schema, edit.old); count != 1 {
 				t.Fatalf("the schema has %q %d times, want once", edit.old, count)
 			}
-			// The script changes nothing if it finds its own checksum.
-			d := startDifferential(t, "DROP SCHEMA p2pcache CASCADE;"+strings.Replace(pgmemo.Schema, edit.old, edit.new, 1))
+			d := startDifferential(t, strings.Replace(pgmemo.Schema, edit.old, edit.new, 1))
 			defer func() { t.Log(d.summary()) }()
 			for d.stale == 0 {
 				d.runRound(nil)
@@ -124,6 +124,14 @@ type differentialCounts struct {
 	retries     atomic.Int64
 }
 
+// database is owned by the role app, which is no superuser.
+type database struct {
+	server *pgtest.Server
+	name   string
+}
+
+func (d database) address(role string) string { return d.server.Address(pgtest.Port, role, d.name) }
+
 type pooledLookup struct {
 	Lookup
 	firstRound int
@@ -132,9 +140,12 @@ type pooledLookup struct {
 
 func startDifferential(t *testing.T, schema string) *differential {
 	d := &differential{t: t, rand: seededRand(*seedFlag)}
-	server := startServer(t, "jit=off") // the estimates for tables without statistics are far too high
-	d.database = newDatabase(t, server, schema+deskSchema()+deskRows()+randomSchema+watchRandomTables())
-	d.database.execAs(t, "postgres", randomRows(d.rand))
+	// Without statistics, the estimates are so high that JIT would compile the queries.
+	server := pgtest.Start(t, "jit=off", "max_prepared_transactions=20")
+	admin := database{server, "postgres"}.address("postgres")
+	dbtest.Exec(t, admin, "CREATE ROLE app LOGIN")
+	d.database = database{server, dbtest.NewDatabase(t, admin, schema, deskSchema()+deskRows()+randomSchema+watchRandomTables())}
+	dbtest.Exec(t, d.database.address("postgres"), randomRows(d.rand))
 
 	// The label keeps the members from joining another test that gets the port of a killed one.
 	d.settings = memberSettings{Cluster: filepath.Base(server.Dir), Database: d.database.address("app")}
@@ -163,7 +174,7 @@ func startDifferential(t *testing.T, schema string) *differential {
 func (d *differential) usePrimary(server *pgtest.Server) {
 	d.database.server = server
 	d.settings.Server = server.Dir
-	d.direct = openPool(d.t, d.database.address("app")+" default_query_exec_mode=describe_exec")
+	d.direct = dbtest.OpenPool(d.t, d.database.address("app")+" default_query_exec_mode=describe_exec")
 	if *bouncerFlag {
 		server.StartBouncer(d.t, "app", "postgres")
 	}
@@ -222,7 +233,7 @@ func (d *differential) runRound(fault func(*differential)) {
 // sync calls Sync on any member, and returns when that began.
 func (d *differential) sync() time.Time {
 	began := time.Now()
-	check(d.t, pickFrom(d.rand, d.members...).sync())
+	dbtest.Check(d.t, pickFrom(d.rand, d.members...).sync())
 	return began
 }
 
@@ -284,7 +295,7 @@ func (d *differential) burst(w *randomWriter) {
 // awaitAgreement keeps out an exception in docs/trust.md: a member that cannot reach the owner of
 // a key may serve an older value.
 func (d *differential) awaitAgreement() {
-	eventually(d.t, "the members agree on the ring", d.isAgreed)
+	dbtest.Eventually(d.t, "the members agree on the ring", d.isAgreed)
 }
 
 func (d *differential) isAgreed() bool {
@@ -306,7 +317,7 @@ func (d *differential) retry(try func() error) error {
 	const maxLoggedRetries = 50
 	for began := time.Now(); ; time.Sleep(20 * time.Millisecond) {
 		err := try()
-		if err == nil || isRefusal(err) || time.Since(began) > patience {
+		if err == nil || isRefusal(err) || time.Since(began) > dbtest.Patience {
 			return err
 		}
 		if d.retries.Add(1) <= maxLoggedRetries {

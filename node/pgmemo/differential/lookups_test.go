@@ -1,6 +1,6 @@
 //go:build unix
 
-package pgmemo_test
+package differential_test
 
 import (
 	"context"
@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
 // Lookup is a read that the differential test compares. net/rpc needs it to be exported.
@@ -132,7 +133,7 @@ func (run sqlSource) uncached() *lookupSource {
 func (run sqlSource) query(ctx context.Context, seeds querySeeds) (Answer, error) {
 	began := time.Now()
 	sql, args := seeds.generate()
-	text, err := format(run(ctx, sql, args...))
+	text, err := dbtest.Format(run(ctx, sql, args...))
 	rows := strings.Split(text, ";")
 	slices.Sort(rows)
 	return Answer{Text: strings.Join(rows, ";"), LoadedAt: began}, err

@@ -1,6 +1,6 @@
 //go:build unix
 
-package pgmemo_test
+package differential_test
 
 import (
 	"errors"
@@ -9,6 +9,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
 // comparison has the answers to some lookups after a Sync. Nothing commits while it is made.
@@ -28,7 +30,7 @@ func (d *differential) ask(lookups []*pooledLookup, syncedAt time.Time) comparis
 		asking.Go(func() { c.served[i], errs[i] = d.answerAll(lookups, m.get) })
 	}
 	asking.Wait()
-	check(d.t, errors.Join(errs...))
+	dbtest.Check(d.t, errors.Join(errs...))
 
 	source := sqlSource(d.direct.Query).uncached()
 	askDatabase := func(l Lookup) (Answer, error) {
@@ -37,7 +39,7 @@ func (d *differential) ask(lookups []*pooledLookup, syncedAt time.Time) comparis
 		}
 		return source.answer(d.t.Context(), l)
 	}
-	truth := must(d.answerAll(lookups, askDatabase))(d.t)
+	truth := dbtest.Must(d.answerAll(lookups, askDatabase))(d.t)
 	batches := make(map[string]map[batchKey]BatchValue)
 	for _, served := range c.served {
 		own := slices.Clone(truth)
@@ -172,7 +174,7 @@ func (d *differential) findResets() {
 // syncAll takes the members in turn, so that they need not repeat each other's invalidations.
 func (d *differential) syncAll() {
 	for _, i := range d.rand.Perm(len(d.members)) {
-		check(d.t, d.members[i].sync())
+		dbtest.Check(d.t, d.members[i].sync())
 	}
 }
 

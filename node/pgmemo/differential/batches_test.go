@@ -1,6 +1,6 @@
 //go:build unix
 
-package pgmemo_test
+package differential_test
 
 import (
 	"cmp"
@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
 // A batchLookup reads one value for each ID. Its LoadMany runs a random query with pgmemo.Each, and
@@ -121,7 +122,7 @@ func (run sqlSource) batches(ctx context.Context, keys []batchKey) (map[batchKey
 func (run sqlSource) batch(ctx context.Context, keys []batchKey, values map[batchKey]BatchValue) error {
 	began := time.Now()
 	sql, args := keys[0].Seeds.generateBatch(keys)
-	text, err := format(run(ctx, sql, args...))
+	text, err := dbtest.Format(run(ctx, sql, args...))
 	rows := strings.Split(text, ";")
 	slices.Sort(rows)
 	var ids []int
@@ -160,7 +161,7 @@ func (d *differential) repeatBatches(seeds querySeeds, served Answer, known map[
 	for i, v := range served.Values {
 		name := fmt.Sprint(seeds, v.Batch)
 		if known[name] == nil {
-			check(d.t, d.retry(func() (err error) {
+			dbtest.Check(d.t, d.retry(func() (err error) {
 				known[name], err = sqlSource(d.direct.Query).batches(d.t.Context(), batchKeysOf(seeds, v.Batch))
 				return err
 			}))
@@ -175,11 +176,11 @@ func (d *differential) repeatBatches(seeds querySeeds, served Answer, known map[
 func (d *differential) findBatchReloads() {
 	l := Lookup{batchLookup, d.newSeeds(usersTable.name)}
 	m, health := d.members[0], d.health()
-	before := must(m.get(l))(d.t)
+	before := dbtest.Must(m.get(l))(d.t)
 	written := slices.IndexFunc(before.Values, func(v BatchValue) bool { return v.Rows != "" && len(v.Batch) > 1 })
-	check(d.t, d.exec(fmt.Sprint("UPDATE users SET score = coalesce(score, 0) % 8 + 1 WHERE id = ", written+1)))
+	dbtest.Check(d.t, d.exec(fmt.Sprint("UPDATE users SET score = coalesce(score, 0) % 8 + 1 WHERE id = ", written+1)))
 	d.syncAll()
-	after := must(m.get(l))(d.t)
+	after := dbtest.Must(m.get(l))(d.t)
 	if !slices.Equal(d.health(), health) {
 		return
 	}

@@ -1,8 +1,12 @@
 //go:build unix
 
-package pgmemo_test
+package differential_test
 
-import "time"
+import (
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
+)
 
 // switchOver moves the database to a standby. The old primary keeps running as a read-only server,
 // so its connections still work, but see no later commit.
@@ -28,13 +32,13 @@ func (d *differential) promoteStandby() {
 		w.disconnect(d.t.Context())
 	}
 	old := d.database
-	old.execAs(d.t, "postgres", "ALTER SYSTEM SET default_transaction_read_only = on")
-	old.execAs(d.t, "postgres", "SELECT pg_reload_conf()")
+	dbtest.Exec(d.t, old.address("postgres"), "ALTER SYSTEM SET default_transaction_read_only = on")
+	dbtest.Exec(d.t, old.address("postgres"), "SELECT pg_reload_conf()")
 
 	standby := database{server: d.spare, name: old.name}
-	end := old.ask(d.t, "SELECT pg_current_wal_flush_lsn()::text")
-	eventually(d.t, "the standby has all commits", func() bool {
-		return standby.ask(d.t, "SELECT pg_last_wal_replay_lsn() >= $1::text::pg_lsn", end) == "true"
+	end := dbtest.Ask(d.t, old.address("app"), "SELECT pg_current_wal_flush_lsn()::text")
+	dbtest.Eventually(d.t, "the standby has all commits", func() bool {
+		return dbtest.Ask(d.t, standby.address("app"), "SELECT pg_last_wal_replay_lsn() >= $1::text::pg_lsn", end) == "true"
 	})
 	standby.server.Promote(d.t)
 
@@ -68,7 +72,7 @@ func (d *differential) switchMembersInTurn() {
 		for _, table := range randomTables {
 			d.changeScores(table)
 		}
-		check(d.t, m.sync())
+		dbtest.Check(d.t, m.sync())
 		for _, l := range recent {
 			d.read(pickFrom(d.rand, d.members...), l.Lookup)
 		}
