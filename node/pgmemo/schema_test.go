@@ -3,9 +3,11 @@
 package pgmemo_test
 
 import (
-	"fmt"
-	"strings"
-	"sync"
+	"bytes"
+	"context"
+	"os"
+	"os/exec"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -13,19 +15,11 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
-	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
-
-func wantError(t testing.TB, err error, part string) {
-	t.Helper()
-	if err == nil || !strings.Contains(err.Error(), part) {
-		t.Errorf("got %v, want an error with %q", err, part)
-	}
-}
 
 func TestFollowSaysWhatAnInstallationLacks(t *testing.T) {
 	t.Parallel()
@@ -103,172 +97,181 @@ func TestItWorksThroughPgBouncerInTransactionMode(t *testing.T) {
 	}
 }
 
-func TestMembersMayInstallAndWatchAtTheSameTime(t *testing.T) {
+// client runs a client program of PostgreSQL in the database, and returns its output.
+func (d database) client(t testing.TB, role string, input []byte, program string, args ...string) []byte {
+	t.Helper()
+	cmd := exec.Command(filepath.Join(pgtest.Programs(t), program), append(args, "--dbname", d.address(role))...)
+	var errors bytes.Buffer
+	cmd.Stdin, cmd.Stderr = bytes.NewReader(input), &errors
+	output, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("%s: %v\n%s", program, err, &errors)
+	}
+	return output
+}
+
+func (d database) psql(t testing.TB, role string, script []byte) {
+	t.Helper()
+	d.client(t, role, script, "psql", "--no-psqlrc", "--set=ON_ERROR_STOP=1")
+}
+
+func schemaOfRelease5(t testing.TB) string {
+	return string(must(os.ReadFile("testdata/b7f46a99/schema.sql"))(t))
+}
+
+const oneProduct = `CREATE TABLE products AS SELECT 1 AS id, 5 AS stock; SELECT p2pcache.watch('products', 'id');`
+
+// followsWrites checks that a write and DDL invalidate a value, and that it is cached in between.
+func (c *cluster) followsWrites(t testing.TB) {
+	t.Helper()
+	q := c.query(stockOfTea)
+	q.is(t, c.ask(t, stockOfTea))
+	for _, sql := range []string{"UPDATE products SET stock = stock + 1", "ALTER TABLE products ALTER stock TYPE int USING stock + 1"} {
+		c.change(t, sql)
+		q.is(t, c.ask(t, stockOfTea))
+		c.sync(t)
+		q.stays(t, c.ask(t, stockOfTea))
+	}
+}
+
+func TestTheSchemaRepairsItselfIfItsTablesAreEmptied(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, startServer(t), "DROP SCHEMA p2pcache CASCADE; CREATE TABLE t (id int PRIMARY KEY, a int, b int)")
-	var running sync.WaitGroup
-	for _, column := range []string{"a", "b", "a", "b"} {
-		conn := d.connect(t, "app")
-		running.Go(func() {
-			for _, sql := range []string{pgmemo.Schema, "SELECT p2pcache.watch('t', '" + column + "')"} {
-				if _, err := conn.Exec(t.Context(), sql); err != nil {
-					t.Error(err)
-				}
-			}
+	c := startCluster(t, newDatabase(t, startServer(t), oneProduct), 1, syncOnly)
+	const write, ddl = "UPDATE products SET stock = stock + 1;", "ALTER TABLE products ALTER stock TYPE int USING stock + 1;"
+	for _, sql := range []string{
+		write + "TRUNCATE p2pcache.changes",
+		write + "DELETE FROM p2pcache.changes",
+		write + "TRUNCATE p2pcache.epoch",
+		write + "TRUNCATE p2pcache.pruning",
+		ddl + "TRUNCATE p2pcache.objects",
+		write + "DROP TABLE p2pcache.changes, p2pcache.objects CASCADE;" + pgmemo.Schema,
+	} {
+		t.Run(sql[:min(len(sql), 90)], func(t *testing.T) {
+			change{query: stockOfTea, role: "app", sql: sql}.run(t, c)
+			c.followsWrites(t)
 		})
 	}
-	running.Wait()
-	if got := d.ask(t, "SELECT rel::text, ARRAY(SELECT unnest(columns) ORDER BY 1), problem FROM p2pcache.watches"); got != "t,[a b id],<nil>" {
-		t.Errorf("got %s", got)
-	}
 }
 
-func TestWatchExplainsBadArgumentsAndLeavesNothingBehind(t *testing.T) {
+func TestARestoreSucceedsAndInvalidates(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, startServer(t), shop+events)
-	wantError(t, d.try(t, "app", "SELECT p2pcache.watch('products', 'colour')"), "no column 'colour'")
-	wantError(t, d.try(t, "app", "SELECT p2pcache.watch('named')"), "is a view")
-	wantError(t, d.try(t, "app", "SELECT p2pcache.watch(NULL)"), "null")
+	c := startCluster(t, newDatabase(t, startServer(t), oneProduct), 1, syncOnly)
+	for option, before := range map[string]string{"--data-only": "TRUNCATE products", "--clean": "SELECT"} {
+		q, dumped := c.query(stockOfTea), c.ask(t, stockOfTea)
+		q.is(t, dumped)
+		dump := c.client(t, "app", nil, "pg_dump", option)
+		c.change(t, "UPDATE products SET stock = 0")
+		q.is(t, "0")
 
-	const left = `SELECT count(*) FROM pg_trigger WHERE NOT tgisinternal
-		UNION ALL SELECT count(*) FROM pg_proc WHERE oid >= 16384 AND prorettype = 'trigger'::regtype`
-	d.exec(t, "SELECT p2pcache.unwatch(rel) FROM p2pcache.watches; SELECT p2pcache.unwatch('unwatched')")
-	if got := d.ask(t, left); got != "0;0" {
-		t.Errorf("unwatch has left triggers and functions: %s", got)
-	}
-	d.exec(t, "SELECT p2pcache.watch('events'); DROP SCHEMA p2pcache CASCADE; DELETE FROM events")
-	if got := d.ask(t, left); got != "0;0" {
-		t.Errorf("dropping the schema has left triggers and functions: %s", got)
-	}
-}
-
-// writeOften commits one statement at a time.
-const writeOften = "DO $$ BEGIN FOR i IN 1..%d LOOP UPDATE counters SET n = i WHERE id = i %% 100; COMMIT; END LOOP; END $$"
-
-const counters = `CREATE TABLE counters (id int PRIMARY KEY, n int);
-	INSERT INTO counters SELECT generate_series(0, 100), 0; SELECT p2pcache.watch('counters');`
-
-func TestWatchAllWatchesIndexedColumnsAndSaysWhatItSkips(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t), `
-		CREATE TABLE users (tenant int, id int, "E-Mail" varchar, score numeric, bio text, PRIMARY KEY (tenant, id));
-		CREATE UNIQUE INDEX ON users (lower("E-Mail")) INCLUDE (bio);
-		CREATE INDEX ON users (score);
-		CREATE TABLE posts (tenant int, author int, day date, FOREIGN KEY (tenant, author) REFERENCES users)
-			PARTITION BY RANGE (day);
-		CREATE TABLE old_posts PARTITION OF posts DEFAULT;
-		CREATE INDEX ON posts (day);
-		CREATE MATERIALIZED VIEW totals AS SELECT 1;
-		CREATE SCHEMA elsewhere;
-		CREATE TABLE elsewhere.unseen (id int)`)
-	d.execAs(t, "postgres", "CREATE TABLE foreign_owner (id int)")
-
-	const skipped = "SELECT skipped FROM p2pcache.watch_all() WHERE skipped IS NOT NULL"
-	const watched = "SELECT rel::text, columns, p2pcache.active_spec(rel)->>'keys', missing FROM p2pcache.watches ORDER BY 1"
-	const want = `posts,[tenant author day],[["tenant", "author"]],[];users,[lower(E-Mail) tenant id],[["tenant", "id"]],[]`
-	for range 2 {
-		got := d.ask(t, skipped)
-		if !strings.Contains(got, "totals is a materialized view") || !strings.Contains(got, "foreign_owner: permission denied") {
-			t.Errorf("it has skipped %s", got)
-		}
-		if got := d.ask(t, watched); got != want {
-			t.Errorf("got %s, want %s", got, want)
-		}
-	}
-}
-
-func TestWritersBoundTheChangesIfNoMemberPolls(t *testing.T) {
-	testenv.SkipUnderRace(t, "its work is in the database")
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t, "synchronous_commit=off"), shop+counters), 1, syncOnly)
-	early, open := c.query(stockOfTea), c.query("SELECT count(*) FROM lines")
-	early.is(t, "5")
-	unwritten := c.query("SELECT count(*) FROM categories")
-	unwritten.is(t, "2")
-	c.exec(t, "UPDATE products SET stock = 6")
-	long := c.begin(t, "app", "DELETE FROM lines")
-
-	// The open transaction keeps old row versions, which would make updates of few rows slow.
-	// One statement for all rows could exceed its timeout on a busy machine.
-	for first := 101; first < 90_000; first += 10_000 {
-		c.exec(t, fmt.Sprintf("DO $$ BEGIN FOR i IN %d..%d LOOP INSERT INTO counters VALUES (i); COMMIT; END LOOP; END $$", first, first+9_999))
-	}
-	if rows := c.askNumber(t, "SELECT count(*) FROM p2pcache.changes"); rows > 60_000 {
-		t.Errorf("%d changes are left", rows)
-	}
-	c.sync(t)
-	early.is(t, "6")
-	unwritten.stays(t, "2")
-
-	open.is(t, "3")
-	must(long.Exec(within(t), "COMMIT"))(t)
-	c.sync(t)
-	open.is(t, "0")
-	early.stays(t, "6")
-}
-
-func TestOneLargeTransactionCausesNoReset(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop+counters), 1, syncOnly)
-	q := c.query(stockOfTea)
-	q.is(t, "5")
-	c.exec(t, "DELETE FROM lines")
-	c.change(t, "DO $$ BEGIN FOR i IN 101..24000 LOOP INSERT INTO counters VALUES (i); END LOOP; END $$")
-	q.stays(t, "5")
-}
-
-func TestMembersPruneWithoutAResetAndWritersDoNotWaitForThat(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop+counters), 1, syncOnly)
-	q := c.query(stockOfTea)
-	q.is(t, "5")
-	pruner := c.begin(t, "app", "UPDATE p2pcache.pruning SET marked_at = '-infinity'; SELECT p2pcache.prune(1)")
-	c.exec(t, fmt.Sprintf(writeOften, 2000))
-	c.sync(t)
-	must(pruner.Exec(within(t), "COMMIT"))(t)
-	eventually(t, "no change is left", func() bool {
-		c.change(t, "UPDATE p2pcache.pruning SET marked_at = '-infinity'")
-		return c.ask(t, "SELECT count(*) FROM p2pcache.changes WHERE xid <> '0'") == "0"
-	})
-	q.stays(t, "5")
-}
-
-func TestSerializableWritersOfOtherRowsDoNotConflict(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t, "default_transaction_isolation=serializable"), counters)
-	c := startCluster(t, d, 1, syncOnly)
-	writers := []*pgx.Conn{d.connect(t, "app"), d.connect(t, "app")}
-	for i, w := range writers {
-		must(w.Exec(within(t), "BEGIN"))(t)
-		must(w.Exec(within(t), fmt.Sprintf("DO $$ BEGIN FOR i IN 1..2000 LOOP INSERT INTO counters VALUES (%d + i); END LOOP; END $$", 10000*(i+1))))(t)
+		c.exec(t, before)
+		c.psql(t, "app", dump)
 		c.sync(t)
-	}
-	if locked := d.ask(t, "SELECT DISTINCT relation::regclass::text FROM pg_locks WHERE mode = 'SIReadLock' AND relation >= 16384 AND relation::regclass::text LIKE 'p2pcache.%'"); locked != "" {
-		t.Errorf("there are predicate locks on %s", locked)
-	}
-	for _, w := range writers {
-		must(w.Exec(within(t), "COMMIT"))(t)
+		q.is(t, dumped)
+		c.followsWrites(t)
+		if got := c.ask(t, "SELECT count(*) FROM p2pcache.epoch, p2pcache.pruning"); got != "1" {
+			t.Errorf("after a restore with %s, the state has %s rows", option, got)
+		}
 	}
 }
 
-func TestOnlyOneMemberPollsOften(t *testing.T) {
+func TestHardenedPrivilegesAndOtherOwnersFailNoWriter(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 4, pgmemo.Config{})
-	var before []uint64
-	for _, m := range c.members {
-		before = append(before, m.db.Stats().Polls)
+	d := newPlainDatabase(t, startServer(t))
+	d.execAs(t, "postgres", "CREATE ROLE service LOGIN; CREATE ROLE successor LOGIN")
+	d.exec(t, `GRANT CREATE ON SCHEMA public TO PUBLIC;
+		ALTER DEFAULT PRIVILEGES REVOKE ALL ON FUNCTIONS FROM PUBLIC, app;
+		ALTER DEFAULT PRIVILEGES REVOKE ALL ON TYPES FROM PUBLIC;
+		ALTER DEFAULT PRIVILEGES REVOKE ALL ON TABLES FROM app`)
+	d.psql(t, "app", must(os.ReadFile("schema.sql"))(t))
+	d.exec(t, "ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO app;"+oneProduct+events)
+	c := startCluster(t, d, 1, syncOnly)
+	c.followsWrites(t)
+
+	d.execAs(t, "postgres", "ALTER TABLE events OWNER TO service")
+	d.execAs(t, "service", "CREATE TABLE events_3 PARTITION OF events FOR VALUES IN (3); INSERT INTO events VALUES (3, 3, 3)")
+	const atEachStart = pgmemo.Schema + "SELECT p2pcache.watch('events'), p2pcache.watch('products', 'id')"
+	d.exec(t, atEachStart)
+	d.execAs(t, "service", "ALTER TABLE events_3 DISABLE TRIGGER USER")
+	d.exec(t, atEachStart)
+
+	d.execAs(t, "postgres", `DO $$ DECLARE t text; BEGIN
+		FOR t IN SELECT tablename FROM pg_tables WHERE schemaname = 'p2pcache' LOOP
+			EXECUTE format('ALTER TABLE p2pcache.%I OWNER TO successor', t);
+		END LOOP; END $$`)
+	d.exec(t, atEachStart)
+	c.followsWrites(t)
+	d.execAs(t, "postgres", pgmemo.Schema)
+	if got := d.ask(t, "SELECT DISTINCT proowner::regrole::text FROM pg_proc WHERE pronamespace = 'p2pcache'::regnamespace"); got != "successor" {
+		t.Errorf("the functions belong to %s", got)
 	}
-	began := time.Now()
-	leader := c.members[0].node.Owners("pgmemo", "cursor", 1)[0].Name
-	for i, m := range c.members {
-		if m.node.Self().Name == leader {
-			eventually(t, "the leader polls", func() bool { return m.db.Stats().Polls > before[i]+100 })
+	c.followsWrites(t)
+}
+
+func TestAnUpgradeKeepsTheValuesTheWatchesAndTheRightsOfBackups(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, startServer(t), "DROP SCHEMA p2pcache CASCADE;"+schemaOfRelease5(t)+shop+events)
+	d.execAs(t, "postgres", `CREATE ROLE backup LOGIN; GRANT USAGE ON SCHEMA p2pcache TO backup;
+		GRANT SELECT ON ALL TABLES IN SCHEMA public, p2pcache TO backup;
+		CREATE FUNCTION upper(int) RETURNS int RETURN 1`)
+	d.exec(t, `SELECT p2pcache.poll('1:1:', false);
+		SELECT p2pcache.register(array_agg(kind), array_agg(id), '{public,pg_catalog,app}') FROM (
+			SELECT 'relation', unnest('{products,named}'::regclass[])::oid
+			UNION SELECT 'function', oid FROM pg_proc WHERE proname = 'upper'
+			UNION SELECT 'type', 'state'::regtype UNION SELECT 'role', oid FROM pg_roles
+			UNION SELECT 'operators', 0) objects(kind, id)`)
+	const state = "SELECT (SELECT id::text FROM p2pcache.epoch), count(*) FROM p2pcache.objects"
+	before := d.ask(t, state)
+
+	d.execAs(t, "postgres", pgmemo.Schema)
+	d.exec(t, "SELECT p2pcache.maintain(0)")
+	if after := d.ask(t, state); after != before {
+		t.Errorf("the epoch and the number of recorded objects were %s, and are %s", before, after)
+	}
+	d.client(t, "backup", nil, "pg_dump")
+	if got := d.ask(t, "SELECT count(*), max(problem) FROM p2pcache.watches"); got != "5,<nil>" {
+		t.Errorf("the watches and their problems are %s", got)
+	}
+}
+
+// Each member runs its own Schema when it starts, so during a deploy the two scripts take turns.
+func TestTheSchemaOfRelease6AndTodaysTakeTurnsWithoutAReset(t *testing.T) {
+	t.Parallel()
+	released := string(must(os.ReadFile("testdata/1a7ad3c8/schema.sql"))(t))
+	d := newDatabase(t, startServer(t), "DROP SCHEMA p2pcache CASCADE;"+released+oneProduct)
+	const state = "SELECT (SELECT id::text FROM p2pcache.epoch), count(*), max(problem) FROM p2pcache.watches"
+	before := d.ask(t, state)
+	for _, script := range []string{pgmemo.Schema, released} {
+		d.exec(t, script)
+		if after := d.ask(t, state); after != before {
+			t.Errorf("the epoch, the watches and their problems were %s, and are %s", before, after)
 		}
 	}
-	for i, m := range c.members {
-		polls := m.db.Stats().Polls - before[i]
-		if most := 2 + uint64(time.Since(began)/(2*time.Second)); m.node.Self().Name != leader && polls > most {
-			t.Errorf("member %d has polled %d times, want at most %d", i, polls, most)
+	startCluster(t, d, 1, syncOnly).followsWrites(t)
+}
+
+func TestPollsRestoreTheRowTriggersThatRelease5HasDisabled(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t, "autovacuum=off"), events), 1, syncOnly)
+	c.exec(t, schemaOfRelease5(t)+"SELECT p2pcache.watch('events')")
+
+	// This value has the tags that a member of release 5 would give it.
+	const kind = "SELECT kind FROM events WHERE id = 1"
+	allRows := "pg/" + c.ask(t, "SELECT 'events'::regclass::oid") + "/*"
+	old := c.function(func(ctx context.Context, m *member) (string, error) {
+		if err := memo.Depend(ctx, allRows); err != nil {
+			return "", err
 		}
-	}
+		return format(m.pool.Query(ctx, kind))
+	})
+	old.is(t, "1")
+	busy := c.begin(t, "app", "INSERT INTO events VALUES (3, 1, 0)")
+	c.change(t, "MERGE INTO events USING (SELECT 1 AS i) s ON id = i WHEN MATCHED THEN UPDATE SET kind = 2")
+	old.is(t, "2")
+
+	must(busy.Exec(within(t), "COMMIT"))(t)
+	eventually(t, "the table is tracked", func() bool {
+		c.sync(t)
+		return c.ask(t, "SELECT p2pcache.why_untracked('events'::regclass) IS NULL") == "true"
+	})
+	change{query: kind, role: "app", sql: "UPDATE events SET kind = 1"}.run(t, c)
 }

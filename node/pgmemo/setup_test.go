@@ -5,6 +5,7 @@ package pgmemo_test
 import (
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -218,5 +219,36 @@ func (f *cached) fails(t testing.TB, want error, parts ...string) {
 				t.Fatalf("the error lacks %q: %v", part, err)
 			}
 		}
+	}
+}
+
+// begin returns a connection on which some SQL has run in a transaction that stays open.
+func (d database) begin(t testing.TB, role, sql string) *pgx.Conn {
+	t.Helper()
+	conn := d.connect(t, role)
+	must(conn.Exec(within(t), "BEGIN;"+sql))(t)
+	return conn
+}
+
+// execLater runs some SQL on a connection of its own. The channel gets its error.
+func (d database) execLater(t testing.TB, sql string) <-chan error {
+	t.Helper()
+	conn, ctx, done := d.connect(t, "app"), within(t), make(chan error, 1)
+	go func() {
+		_, err := conn.Exec(ctx, sql)
+		done <- err
+	}()
+	return done
+}
+
+func (d database) askNumber(t testing.TB, sql string) int {
+	t.Helper()
+	return must(strconv.Atoi(d.ask(t, sql)))(t)
+}
+
+func wantError(t testing.TB, err error, part string) {
+	t.Helper()
+	if err == nil || !strings.Contains(err.Error(), part) {
+		t.Errorf("got %v, want an error with %q", err, part)
 	}
 }

@@ -3,7 +3,11 @@
 package differential_test
 
 import (
+	"context"
 	"fmt"
+	"slices"
+	"sync"
+	"time"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
@@ -191,4 +195,151 @@ const inPublic = "SET LOCAL search_path = public; "
 func (d *differential) execUntilDone(sql string) {
 	d.t.Helper()
 	dbtest.Check(d.t, d.retry(func() error { return dbtest.Try(d.t, d.database.address("app"), inPublic+sql) }))
+}
+
+// unreachableFor is how long docs/trust.md lets a member serve an older value of a key whose owner
+// it cannot reach.
+const unreachableFor = 5 * time.Second
+
+// killMember kills a member while it and another one are in Sync. It then writes, calls Sync and
+// compares, until the survivors have agreed on a ring without the victim.
+func (d *differential) killMember() {
+	d.reloads.noteFault()
+	d.kills++
+	i := d.rand.IntN(len(d.members))
+	victim := d.members[i]
+	d.members = slices.Delete(d.members, i, i+1)
+	delay := time.Duration(d.rand.IntN(10_000)) * time.Microsecond
+
+	var dying sync.WaitGroup
+	defer dying.Wait()
+	d.runRoundWhileDying(func() {
+		dying.Go(func() { _ = victim.sync() })
+		dying.Go(func() {
+			time.Sleep(delay)
+			victim.kill()
+		})
+	})
+	dying.Wait()
+	for began := time.Now(); !d.isAgreed() && len(d.findings) == 0; {
+		if time.Since(began) > dbtest.Patience {
+			d.t.Fatalf("the survivors never agreed on the ring: %+v", d.statuses())
+		}
+		d.runRoundWhileDying(func() {})
+	}
+}
+
+// runRoundWhileDying is a round that does not wait for the ring.
+func (d *differential) runRoundWhileDying(beforeSync func()) {
+	d.rounds++
+
+	// The readers leave out the pages. A load of one may read an older value through the exception
+	// below, and pass it to later Gets.
+	flat := slices.DeleteFunc(slices.Clone(d.pool), func(l *pooledLookup) bool { return l.Kind == pageLookup })
+	reading, stopReading := context.WithCancel(d.t.Context())
+	readers := d.startReaders(reading, flat)
+	defer readers.Wait()
+	defer stopReading()
+	d.writeDuring(nil)
+	d.changeScores(pickFrom(d.rand, randomTables...))
+
+	beforeSync()
+	syncedAt := d.sync()
+	returnedAt := time.Now()
+	stopReading()
+
+	// An invalidation goes past a dead owner only on a member that has taken it off its ring. So
+	// the exception applies only while another member still has it there.
+	isDivided := d.isDivided()
+	c := d.ask(d.pool, syncedAt)
+	if stale := c.countStale(); isDivided && stale > 0 {
+		d.excused += stale
+		time.Sleep(time.Until(returnedAt.Add(unreachableFor)))
+		c = d.ask(d.pool, syncedAt)
+	}
+	d.dying += len(d.pool) * len(d.members)
+	d.findStaleReads(c)
+}
+
+func (d *differential) isDivided() bool {
+	all := d.statuses()
+	return slices.ContainsFunc(all, func(s MemberStatus) bool { return s.RingHash != all[0].RingHash })
+}
+
+// switchOver moves the database to a standby. The old primary keeps running as a read-only server,
+// so its connections still work, but see no later commit.
+func (d *differential) switchOver() {
+	if d.spare != nil { // the old primary of the last switchover
+		d.spare.Crash()
+	}
+	d.spare = d.database.server.Standby(d.t)
+	d.runRound(nil)
+
+	isGradual := takeTurns(d.switchovers, true, false)
+	if isGradual {
+		d.switchMembersInTurn()
+	} else {
+		d.runRound((*differential).switchMembersAtOnce)
+	}
+	d.switchovers++
+}
+
+// promoteStandby leaves the members on the old primary. The writers must be paused.
+func (d *differential) promoteStandby() {
+	for _, w := range d.writers {
+		w.disconnect(d.t.Context())
+	}
+	old := d.database
+	dbtest.Exec(d.t, old.address("postgres"), "ALTER SYSTEM SET default_transaction_read_only = on")
+	dbtest.Exec(d.t, old.address("postgres"), "SELECT pg_reload_conf()")
+
+	standby := database{server: d.spare, name: old.name}
+	end := dbtest.Ask(d.t, old.address("app"), "SELECT pg_current_wal_flush_lsn()::text")
+	dbtest.Eventually(d.t, "the standby has all commits", func() bool {
+		return dbtest.Ask(d.t, standby.address("app"), "SELECT pg_last_wal_replay_lsn() >= $1::text::pg_lsn", end) == "true"
+	})
+	standby.server.Promote(d.t)
+
+	d.direct.Close()
+	d.usePrimary(standby.server)
+	d.spare = old.server
+}
+
+// switchMembersAtOnce resets all pools before the first write on the new primary. One Sync must
+// then be enough.
+func (d *differential) switchMembersAtOnce() {
+	d.writing.Lock()
+	d.promoteStandby()
+	for _, m := range d.members {
+		m.call(d.t, "Repoint", d.settings.Server)
+		m.call(d.t, "ResetPool", struct{}{})
+	}
+	d.writing.Unlock()
+	d.changeScores(pickFrom(d.rand, randomTables...))
+}
+
+// switchMembersInTurn lets the members notice the new primary one by one, and resets their pools
+// only at the end. Until then a load may read the old primary, and nothing is promised of its
+// result. But no such result may stay in a cache.
+func (d *differential) switchMembersInTurn() {
+	d.promoteStandby()
+	recent := d.pool[len(d.pool)-12:]
+	for _, m := range d.members {
+		m.call(d.t, "Repoint", d.settings.Server)
+		m.call(d.t, "ReplaceConnection", struct{}{})
+		for _, table := range randomTables {
+			d.changeScores(table)
+		}
+		dbtest.Check(d.t, m.sync())
+		for _, l := range recent {
+			d.read(pickFrom(d.rand, d.members...), l.Lookup)
+		}
+	}
+	for _, m := range d.members {
+		m.call(d.t, "ResetPool", struct{}{})
+	}
+	syncedAt := time.Now()
+	d.syncAll()
+	d.findStaleReads(d.ask(recent, syncedAt))
+	d.runRound(func(*differential) {}) // for the reload rule, this round has the fault
 }

@@ -46,18 +46,6 @@ func (c *cluster) awaitNoLag(t *testing.T) {
 	}
 }
 
-// awaitLost waits until all members list exactly some tables, and returns the last one's problems.
-func (c *cluster) awaitLost(t *testing.T, want ...string) (problems []node.Problem) {
-	t.Helper()
-	for _, m := range c.members {
-		eventually(t, fmt.Sprint("the lost tables are ", want), func() bool {
-			problems = m.problems(node.ProblemTriggersLost)
-			return slices.EqualFunc(problems, want, func(p node.Problem, table string) bool { return p.Subject == table })
-		})
-	}
-	return problems
-}
-
 func TestLagIsAWarningOnceItIsAbnormalAndCriticalAtMaxLag(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1)[0]
@@ -118,55 +106,5 @@ func TestLagHasTheCauseWithItsRemedyAndNoSecret(t *testing.T) {
 				t.Errorf("the message has %q: %s", unwanted, p.Message)
 			}
 		}
-	}
-}
-
-func TestLostTriggersAreAProblemOnAllMembersWithoutTraffic(t *testing.T) {
-	t.Parallel()
-	const odd = `public."odd ""name"" %s's"`
-	d := newDatabase(t, startServer(t), shop+events+`CREATE TABLE early (id int); CREATE TABLE parent (id int);
-		SELECT p2pcache.watch('early'), p2pcache.watch('parent'); DROP TRIGGER p2pcache_insert ON early`)
-	c := startCluster(t, d, 3, pgmemo.Config{MaxLag: 3 * time.Second})
-	c.awaitLost(t, "public.early")
-	c.exec(t, "DROP TABLE early")
-	c.awaitLost(t)
-
-	// A healthy cluster scans every 30 s with this MaxLag. The DDL on products makes it do so now.
-	q := c.query(stockOfTea)
-	q.becomes(t, q.get, "5")
-	began := time.Now()
-	c.exec(t, swapLines+`DROP TRIGGER p2pcache_update ON products; ALTER TABLE `+odd+` DISABLE TRIGGER USER;
-		ALTER TABLE events_2 DISABLE TRIGGER USER; CREATE TABLE child () INHERITS (parent)`)
-	problems := c.awaitLost(t, odd, "public.events", "public.lines", "public.parent", "public.products")
-	if took := time.Since(began); took > 25*time.Second {
-		t.Errorf("the problems have appeared after %v", took)
-	}
-	for _, p := range problems {
-		if p.Critical || !strings.Contains(p.Message, p.Subject) || !strings.Contains(p.Message, "uncached") {
-			t.Errorf("got %+v", p)
-		}
-		c.exec(t, p.Remedy[strings.Index(p.Remedy, "SELECT"):])
-	}
-	c.awaitLost(t)
-
-	// Only the analysis of a query notices these tables, because no earlier one has used them.
-	c.exec(t, `DO $$ BEGIN FOR i IN 10..34 LOOP
-		EXECUTE format('CREATE TABLE t%s (); SELECT p2pcache.watch(''t%1$s''); ALTER TABLE t%1$s DISABLE TRIGGER USER', i);
-		END LOOP; END $$`)
-	q = c.query("SELECT count(*) FROM t10")
-	q.becomes(t, q.get, "0")
-	var want []string
-	for i := range 15 {
-		want = append(want, fmt.Sprint("public.t", 10+i))
-	}
-	problems = c.awaitLost(t, append(want, c.name)...)
-	if rest := problems[15]; !strings.Contains(rest.Remedy, "CALL p2pcache.repair()") {
-		t.Errorf("the problem of the other tables is %+v", rest)
-	}
-
-	m := c.members[0]
-	check(t, m.db.Close())
-	if s := m.node.Stats(); len(s.Databases) > 0 || len(m.problems(node.ProblemTriggersLost)) > 0 {
-		t.Errorf("a closed DB still reports %+v and %+v", s.Databases, s.Problems)
 	}
 }

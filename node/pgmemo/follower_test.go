@@ -276,3 +276,32 @@ func TestPollsDoNotWaitForThePoolOrForLocksOnTables(t *testing.T) {
 	must(tx.Exec(within(t), "LOCK named, events"))(t)
 	c.sync(t)
 }
+
+func TestTheOrderOfCommitsDoesNotMatter(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, syncOnly)
+	first, second := c.query("SELECT stock FROM products WHERE id = 1"), c.query("SELECT stock FROM products WHERE id = 2")
+	slow := c.begin(t, "app", "UPDATE products SET stock = 6 WHERE id = 1")
+	first.is(t, "5")
+	second.is(t, "0")
+	c.change(t, "UPDATE products SET stock = 1 WHERE id = 2")
+	first.stays(t, "5")
+	second.is(t, "1")
+	must(slow.Exec(within(t), "COMMIT"))(t)
+	c.sync(t)
+	first.is(t, "6")
+	second.stays(t, "1")
+}
+
+func TestACommitInvalidatesWithoutSync(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, pgmemo.Config{MaxLag: patience})
+	q := c.query("SELECT stock FROM products WHERE id = 1")
+	q.is(t, "5")
+	for sql, want := range map[string]string{"UPDATE products SET stock = 6": "6", "ALTER TABLE products ALTER stock TYPE int USING 7": "7"} {
+		c.exec(t, sql)
+		for _, m := range c.members {
+			eventually(t, sql+" shows", func() bool { return must(m.cache.Get(within(t), q.number))(t) == want })
+		}
+	}
+}

@@ -4,32 +4,12 @@ package pgmemo_test
 
 import (
 	"fmt"
+	"strings"
 	"sync"
 	"testing"
 
-	"github.com/jackc/pgx/v5"
-
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
-
-// begin returns a connection on which some SQL has run in a transaction that stays open.
-func (d database) begin(t testing.TB, role, sql string) *pgx.Conn {
-	t.Helper()
-	conn := d.connect(t, role)
-	must(conn.Exec(within(t), "BEGIN;"+sql))(t)
-	return conn
-}
-
-// execLater runs some SQL on a connection of its own. The channel gets its error.
-func (d database) execLater(t testing.TB, sql string) <-chan error {
-	t.Helper()
-	conn, ctx, done := d.connect(t, "app"), within(t), make(chan error, 1)
-	go func() {
-		_, err := conn.Exec(ctx, sql)
-		done <- err
-	}()
-	return done
-}
 
 // awaitWait returns once a session waits for a lock, or pauses between its attempts.
 func (d database) awaitWait(t testing.TB) {
@@ -185,4 +165,72 @@ func membersUpgradeAtOnce(t *testing.T, d database) {
 	d.awaitWait(t)
 	must(first.Exec(within(t), "COMMIT"))(t)
 	check(t, <-second)
+}
+
+func TestMembersMayInstallAndWatchAtTheSameTime(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, startServer(t), "DROP SCHEMA p2pcache CASCADE; CREATE TABLE t (id int PRIMARY KEY, a int, b int)")
+	var running sync.WaitGroup
+	for _, column := range []string{"a", "b", "a", "b"} {
+		conn := d.connect(t, "app")
+		running.Go(func() {
+			for _, sql := range []string{pgmemo.Schema, "SELECT p2pcache.watch('t', '" + column + "')"} {
+				if _, err := conn.Exec(t.Context(), sql); err != nil {
+					t.Error(err)
+				}
+			}
+		})
+	}
+	running.Wait()
+	if got := d.ask(t, "SELECT rel::text, ARRAY(SELECT unnest(columns) ORDER BY 1), problem FROM p2pcache.watches"); got != "t,[a b id],<nil>" {
+		t.Errorf("got %s", got)
+	}
+}
+
+func TestWatchExplainsBadArgumentsAndLeavesNothingBehind(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, startServer(t), shop+events)
+	wantError(t, d.try(t, "app", "SELECT p2pcache.watch('products', 'colour')"), "no column 'colour'")
+	wantError(t, d.try(t, "app", "SELECT p2pcache.watch('named')"), "is a view")
+	wantError(t, d.try(t, "app", "SELECT p2pcache.watch(NULL)"), "null")
+
+	const left = `SELECT count(*) FROM pg_trigger WHERE NOT tgisinternal
+		UNION ALL SELECT count(*) FROM pg_proc WHERE oid >= 16384 AND prorettype = 'trigger'::regtype`
+	d.exec(t, "SELECT p2pcache.unwatch(rel) FROM p2pcache.watches; SELECT p2pcache.unwatch('unwatched')")
+	if got := d.ask(t, left); got != "0;0" {
+		t.Errorf("unwatch has left triggers and functions: %s", got)
+	}
+	d.exec(t, "SELECT p2pcache.watch('events'); DROP SCHEMA p2pcache CASCADE; DELETE FROM events")
+	if got := d.ask(t, left); got != "0;0" {
+		t.Errorf("dropping the schema has left triggers and functions: %s", got)
+	}
+}
+
+func TestWatchAllWatchesIndexedColumnsAndSaysWhatItSkips(t *testing.T) {
+	t.Parallel()
+	d := newDatabase(t, startServer(t), `
+		CREATE TABLE users (tenant int, id int, "E-Mail" varchar, score numeric, bio text, PRIMARY KEY (tenant, id));
+		CREATE UNIQUE INDEX ON users (lower("E-Mail")) INCLUDE (bio);
+		CREATE INDEX ON users (score);
+		CREATE TABLE posts (tenant int, author int, day date, FOREIGN KEY (tenant, author) REFERENCES users)
+			PARTITION BY RANGE (day);
+		CREATE TABLE old_posts PARTITION OF posts DEFAULT;
+		CREATE INDEX ON posts (day);
+		CREATE MATERIALIZED VIEW totals AS SELECT 1;
+		CREATE SCHEMA elsewhere;
+		CREATE TABLE elsewhere.unseen (id int)`)
+	d.execAs(t, "postgres", "CREATE TABLE foreign_owner (id int)")
+
+	const skipped = "SELECT skipped FROM p2pcache.watch_all() WHERE skipped IS NOT NULL"
+	const watched = "SELECT rel::text, columns, p2pcache.active_spec(rel)->>'keys', missing FROM p2pcache.watches ORDER BY 1"
+	const want = `posts,[tenant author day],[["tenant", "author"]],[];users,[lower(E-Mail) tenant id],[["tenant", "id"]],[]`
+	for range 2 {
+		got := d.ask(t, skipped)
+		if !strings.Contains(got, "totals is a materialized view") || !strings.Contains(got, "foreign_owner: permission denied") {
+			t.Errorf("it has skipped %s", got)
+		}
+		if got := d.ask(t, watched); got != want {
+			t.Errorf("got %s, want %s", got, want)
+		}
+	}
 }

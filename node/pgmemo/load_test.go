@@ -5,16 +5,11 @@ package pgmemo_test
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 	"testing"
-	"time"
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
-
-	"github.com/p2pcache/p2pcache/internal/testenv"
-	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
 type schemaKey struct{}
@@ -51,11 +46,6 @@ func startWithStatistics(t *testing.T, sql string) database {
 	return d
 }
 
-func (d database) askNumber(t testing.TB, sql string) int {
-	t.Helper()
-	return must(strconv.Atoi(d.ask(t, sql)))(t)
-}
-
 func TestALoadRunsItsQueryOnceWithTheTagsOfItsTenant(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, startWithStatistics(t, tenants(0, 1)), 1, syncOnly, useSchemaOfContext)
@@ -85,64 +75,6 @@ func TestAQueryIsTrackedIfTheProgramHasChangedItsConnection(t *testing.T) {
 	q.is(t, "1")
 	c.change(t, "UPDATE tenant_1.t SET n = 7")
 	q.is(t, "7")
-}
-
-func TestTheComparisonOfTheCatalogIsLinearInTheTenants(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), "SELECT"), 1, syncOnly, useSchemaOfContext)
-	rowsRead := func(first, last int) int {
-		c.exec(t, tenants(first, last))
-		for tenant := first; tenant <= last; tenant++ {
-			c.queryOfTenant(tenant, "SELECT max(n) FROM t").is(t, fmt.Sprint(tenant))
-		}
-		const sum = "SELECT sum(pg_stat_get_xact_tuples_returned(oid))::int FROM pg_class WHERE oid < 16384"
-		conn := c.begin(t, "app", "SELECT p2pcache.maintain(0)") // it fills the session's caches
-		defer conn.Close(within(t))
-		var before, after int
-		check(t, conn.QueryRow(within(t), sum).Scan(&before))
-		must(conn.Exec(within(t), "SELECT p2pcache.maintain(0)"))(t)
-		check(t, conn.QueryRow(within(t), sum).Scan(&after))
-		return after - before
-	}
-	count := testenv.Size(5, 20)
-	few, many := rowsRead(1, count), rowsRead(count+1, 4*count)
-	if many > 4*few {
-		t.Errorf("it reads %d rows of the catalog for %d tenants, and %d for %d", few, count, many, 4*count)
-	}
-}
-
-func TestMembersShareTheComparisonOfTheCatalog(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t, "track_functions=pl"), shop)
-	c := startCluster(t, d, 6, pgmemo.Config{Poll: 3 * time.Second, MaxLag: time.Minute})
-	const calls = "SELECT coalesce(sum(calls), 0)::int FROM pg_stat_user_functions WHERE funcname = "
-	eventually(t, "most polls compare nothing", func() bool {
-		time.Sleep(100 * time.Millisecond) // each question opens a connection
-		return d.askNumber(t, calls+"'maintain'") >= d.askNumber(t, calls+"'compare_catalog'")+len(c.members)
-	})
-}
-
-func TestMembersThatWaitForAComparisonShareTheNextOne(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t), shop)
-	d.exec(t, "SELECT p2pcache.maintain(0)")
-	const comparisons, waiting = "SELECT last_value FROM p2pcache.comparisons", "SELECT count(*) FROM pg_locks WHERE NOT granted"
-	d.exec(t, "ALTER FUNCTION p2pcache.await_turn SET lock_timeout = 0") // the machine may be slow
-	before := d.askNumber(t, comparisons)
-
-	running := d.begin(t, "app", "SELECT p2pcache.await_turn()")
-	var syncs []<-chan error
-	for range 8 {
-		syncs = append(syncs, d.execLater(t, "SELECT p2pcache.maintain(0)"))
-	}
-	eventually(t, "all wait", func() bool { return d.askNumber(t, waiting) == len(syncs) })
-	must(running.Exec(within(t), "SELECT p2pcache.maintain(0); COMMIT"))(t)
-	for _, done := range syncs {
-		check(t, <-done)
-	}
-	if got := d.askNumber(t, comparisons) - before; got != 2 {
-		t.Errorf("there were %d comparisons, want the running one and one for all that have waited", got)
-	}
 }
 
 func TestAnalysesAreKeptAndAddNoEntriesToTheStatementStatistics(t *testing.T) {
@@ -175,19 +107,6 @@ func TestAnAnalysisUsesNoJIT(t *testing.T) {
 	}).members[0].db
 	must(db.Explain(within(t), "SELECT FROM named, lines"))(t)
 	if got := d.ask(t, "SELECT left(query, 100) FROM pg_stat_statements WHERE jit_functions > 0"); got != "" {
-		t.Errorf("the server has compiled %s", got)
-	}
-}
-
-// A session keeps the plans that the trigger has made for its first update.
-func TestAnUpdateAfterABulkUpdateUsesNoJIT(t *testing.T) {
-	t.Parallel()
-	d := startWithStatistics(t, counters+"INSERT INTO counters SELECT generate_series(101, 5000), 0")
-	d.execAs(t, "postgres", `SET pg_stat_statements.track = 'all';
-		UPDATE counters SET n = 1; UPDATE counters SET n = 2 WHERE id = 1`)
-	conn := d.connect(t, "postgres")
-	const compiled = "SELECT left(query, 100) FROM pg_stat_statements WHERE jit_functions > 0"
-	if got := must(format(conn.Query(within(t), compiled)))(t); got != "" {
 		t.Errorf("the server has compiled %s", got)
 	}
 }
