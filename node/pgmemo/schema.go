@@ -13,6 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
+// Schema was released as a constant, which go:embed cannot fill. So its text is generated as Go.
 //go:generate go test -run TestSchemaIsGeneratedFromTheSQLFiles -update
 
 // These are the p2pcache.version() and the p2pcache.revision() of Schema. This package also works

@@ -15,7 +15,7 @@
 DO $install$
 DECLARE
   revision constant int := 3;
-  source constant text := 'a8c3d3fb45aecff0a45f90b131303e4c';
+  source constant text := 'e6010ef1deba51e931544fdf3f5d5d64';
   installed jsonb; -- see p2pcache.mark_installed
   old_tables oid[];
   had_release5_polls bool;
@@ -300,7 +300,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   FROM p2pcache.keys_of(spec)
 $$;
 
--- The values of one key in a bulk write: at most 399, or else "*" for all.
+-- The values of one key in a bulk write, or "*" from the bulk size: see Thresholds in triggers.sql.
 CREATE OR REPLACE FUNCTION p2pcache.bounded_keys(keys text[]) RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT CASE WHEN cardinality(keys) < 400 THEN keys ELSE '{*}' END
@@ -514,7 +514,7 @@ END IF;
 --
 -- A change and a shape each have a mask, and the change affects the shape if these overlap.
 --   bit 0         rows were inserted or deleted; each shape has it
---   bits 1 to 61  a column
+--   bits 1 to 61  a column; see Thresholds in triggers.sql
 --   bit 62        any other column
 --
 -- An ordinary table numbers its columns by their positions. So one trigger function serves all
@@ -606,7 +606,19 @@ $$;
 --
 -- It must never fail a writer: if a watched column was renamed or dropped, it invalidates all rows.
 -- Only reads are in its exception blocks, because a write there would take a transaction id for
--- each statement.
+-- each statement. testdata/triggers.golden.sql shows the generated code.
+--
+-- Thresholds. They trade the cost of a write against needless reloads, and cause no stale read.
+--    20  narrow width: the columns that an update compares first. Each session plans that query, at
+--        a cost that grows with its width, so only a wider table gets one of the mask width.
+--    61  mask width: the columns that have a bit of their own in an int8. The other three bits are
+--        for inserts and deletes, for all further columns, and for the sign.
+--   400  bulk size: from so many old and new rows, a statement records the distinct values of each
+--        key, and from so many values "*". That bounds the size of a change.
+--   200  row limit: the updated rows that reach the bulk size, because each is an old and a new
+--        one. A row trigger also records so many rows of a statement and a partition one by one.
+--   997  pruning interval: about one change in so many prunes, which bounds p2pcache.changes even
+--        if no member polls. It is prime, so that this also holds for a clock with coarse ticks.
 
 -- The SQL for the first element of the keys of an update, which has its mask.
 CREATE OR REPLACE FUNCTION p2pcache.code_for_header(spec jsonb, mask text) RETURNS text
@@ -615,7 +627,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   FROM p2pcache.keys_of(spec)
 $$;
 
--- The PL/pgSQL that records the keys of some rows, or for 400 and more their distinct values.
+-- The PL/pgSQL that records the keys of some rows, or from the bulk size their distinct values.
 CREATE OR REPLACE FUNCTION p2pcache.code_for_rows(spec jsonb, rows text) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT format($code$
@@ -667,8 +679,8 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   FROM p2pcache.code_for_positions(width)
 $$;
 
--- The PL/pgSQL that sets the variable mask for an update of several rows. If only a few of them
--- differ, it also records these.
+-- The PL/pgSQL that sets the variable mask for an update of several rows. If fewer than the row
+-- limit differ, it also records these.
 CREATE OR REPLACE FUNCTION p2pcache.code_for_update_of_many(spec jsonb) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT format($code$
@@ -696,9 +708,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
     p2pcache.code_for_header(spec, 'mask'), p2pcache.code_for_row_keys(spec))
 $$;
 
--- Each session plans the queries that it runs, at a cost that grows with their width. So the first
--- one compares 20 columns, and only a wider table gets those for 61.
---
+-- The PL/pgSQL for an update. It tries the narrow width, and then the mask width: see Thresholds.
 -- If the comparison fails, as it does for a virtual column, the change has its keys but no mask.
 CREATE OR REPLACE FUNCTION p2pcache.code_for_update(spec jsonb) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
@@ -728,7 +738,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
 $$;
 
 -- The PL/pgSQL with which a row trigger begins. It counts the rows of the client's statement in a
--- setting. Of a bulk write, it records 200 rows of a partition. Then it records the keys that all
+-- setting. Up to the row limit (see Thresholds), it records each row, and then the keys that all
 -- further rows share, and "*" for the others. A second setting has that record, or is empty once no
 -- key is left. A rollback to a savepoint undoes the settings together with the records.
 CREATE OR REPLACE FUNCTION p2pcache.code_for_row_count() RETURNS text
@@ -812,9 +822,9 @@ $$;
 -- The SET clauses are costly, but qualified names cannot take the place of the first one: the
 -- queries would be planned again whenever a writer changes its search_path.
 --
--- The clock decides which writes prune, because random() and nextval have state that the writer
--- could notice. A session keeps the plans of its first update. If that has many rows, JIT would
--- compile the joins again in each later one.
+-- The clock decides which writes prune (see Thresholds), because random() and nextval have state
+-- that the writer could notice. A session keeps the plans of its first update. If that has many
+-- rows, JIT would compile the joins again in each later one.
 CREATE OR REPLACE FUNCTION p2pcache.define_trigger_function(spec jsonb, op text) RETURNS text
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $define$
 DECLARE
@@ -2296,7 +2306,7 @@ END $$;
 --
 -- Each write through sqlcache waits for a poll, and most of what news_after reads has not changed
 -- since the last one. So an instance remembers that, together with a state. While the state stays
--- the same, rows_after is enough, which takes a third of the time. See short_polls.go.
+-- the same, rows_after is enough, which takes a third of the time. See instance_poll.go.
 
 -- A text that changes with the epoch, the shapes, the tagged tables and the leases, and whenever
 -- changes are pruned. The function has no SET clause, so that the planner inlines it. Its callers

@@ -83,7 +83,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   FROM p2pcache.keys_of(spec)
 $$;
 
--- The values of one key in a bulk write: at most 399, or else "*" for all.
+-- The values of one key in a bulk write, or "*" from the bulk size: see Thresholds in triggers.sql.
 CREATE OR REPLACE FUNCTION p2pcache.bounded_keys(keys text[]) RETURNS text[]
 LANGUAGE sql IMMUTABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT CASE WHEN cardinality(keys) < 400 THEN keys ELSE '{*}' END

@@ -2,7 +2,7 @@
 --
 -- A change and a shape each have a mask, and the change affects the shape if these overlap.
 --   bit 0         rows were inserted or deleted; each shape has it
---   bits 1 to 61  a column
+--   bits 1 to 61  a column; see Thresholds in triggers.sql
 --   bit 62        any other column
 --
 -- An ordinary table numbers its columns by their positions. So one trigger function serves all

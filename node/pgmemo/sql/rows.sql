@@ -2,7 +2,7 @@
 --
 -- Each write through sqlcache waits for a poll, and most of what news_after reads has not changed
 -- since the last one. So an instance remembers that, together with a state. While the state stays
--- the same, rows_after is enough, which takes a third of the time. See short_polls.go.
+-- the same, rows_after is enough, which takes a third of the time. See instance_poll.go.
 
 -- A text that changes with the epoch, the shapes, the tagged tables and the leases, and whenever
 -- changes are pruned. The function has no SET clause, so that the planner inlines it. Its callers
