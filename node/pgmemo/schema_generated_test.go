@@ -9,9 +9,11 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 )
 
-var update = flag.Bool("update", false, "generate schema.sql and schema_generated.go")
+var update = flag.Bool("update", false, "rewrite the generated schema and the golden files")
 
 // include matches psql's command that includes a file.
 var include = regexp.MustCompile(`(?m)^\\ir (.+)\n`)
@@ -19,11 +21,7 @@ var include = regexp.MustCompile(`(?m)^\\ir (.+)\n`)
 // generateSchema returns sql/install.sql with the files that it includes, and with their checksum.
 func generateSchema(t *testing.T) string {
 	read := func(name string) string {
-		text, err := os.ReadFile(filepath.Join("sql", name))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return string(text)
+		return string(dbtest.Must(os.ReadFile(filepath.Join("sql", name)))(t))
 	}
 	script := include.ReplaceAllStringFunc(read("install.sql"), func(command string) string {
 		return read(include.FindStringSubmatch(command)[1])
@@ -36,14 +34,16 @@ func generateSchema(t *testing.T) string {
 func TestSchemaIsGeneratedFromTheSQLFiles(t *testing.T) {
 	script := generateSchema(t)
 	const goFile = "// Code generated from the files in sql. DO NOT EDIT.\n\npackage pgmemo\n\nconst generatedSchema = `%s`\n"
-	for name, want := range map[string]string{"schema.sql": script, "schema_generated.go": fmt.Sprintf(goFile, script)} {
-		if *update {
-			if err := os.WriteFile(name, []byte(want), 0o644); err != nil {
-				t.Fatal(err)
-			}
-		}
-		if got, err := os.ReadFile(name); string(got) != want {
-			t.Errorf("%s is outdated (%v): run go generate", name, err)
-		}
+	wantFile(t, "schema.sql", script)
+	wantFile(t, "schema_generated.go", fmt.Sprintf(goFile, script))
+}
+
+func wantFile(t *testing.T, name, want string) {
+	t.Helper()
+	if *update {
+		dbtest.Check(t, os.WriteFile(name, []byte(want), 0o644))
+	}
+	if got, err := os.ReadFile(name); string(got) != want {
+		t.Errorf("%s is outdated (%v): run go test -run %s -update", name, err, t.Name())
 	}
 }
