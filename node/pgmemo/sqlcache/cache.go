@@ -112,7 +112,7 @@ type Cache struct {
 	mostFrequent  ranking.List[node.SQLStatementStats]
 	wrongResultAt atomic.Pointer[time.Time] // when Verify last found one, or nil
 	cannotPin     atomic.Bool               // see pinSession
-	renewals      rate.Sometimes            // see settings.go
+	renewals      rate.Sometimes            // see compareSettings
 
 	life    context.Context // ends at Close
 	mu      sync.Mutex      // orders the start of goroutines with the end of life
@@ -202,7 +202,7 @@ func (c *Cache) start(ctx context.Context, n *node.Node, tags *memo.Tags, poolCo
 	})
 
 	c.opened = append(c.opened, opened...)
-	c.spawn(func() { c.group.run(c.life) })
+	c.spawn(c.group.run)
 	c.isStarted.Store(true)
 	c.results.NoteAnswer() // for those that have passed through
 	return nil
