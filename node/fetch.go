@@ -20,9 +20,9 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// fetchAttempts is how many members a fetch asks at least: the key's owner, and the key's second
-// holder. All nodes that cannot reach the owner ask the same second one, so it loads the key once.
-// It also owns the key if the owner dies, unless zones have made it skip a member of the same zone.
+// fetchAttempts is the minimum number of members to try before loading locally: the owner and the
+// second holder. All nodes that cannot reach the owner ask the same second one, so it loads the key
+// once. It owns the key if the owner dies, unless a member of the owner's zone was skipped for it.
 const fetchAttempts = 2
 
 // maxRefetches bounds the requests for a key whose writes keep overtaking the replies.
@@ -473,8 +473,8 @@ func (d *doubts) note(holder *peers.Peer, reply *message.GetReply) {
 	}
 }
 
-// rejectMiss turns the miss of a fetch into an error if it has doubts. Silent holders may have left
-// the ring while it has waited for them, but it is their reply that it lacks.
+// rejectMiss turns "absent" into an error if a holder could not tell whether the key exists, or if
+// no holder replied. Holders that left the ring while the fetch waited for them still count.
 func (f *fetch) rejectMiss() {
 	if f.Err != nil || !f.Absent {
 		return

@@ -21,7 +21,7 @@ import (
 //
 //	Get    answers from the store, if package visibility allows that
 //	miss   asks the ring who owns the key
-//	load   if this node does: asks peers that may hold the key, then the Loader: package load
+//	One    if this node does: asks peers that may hold the key, then the Loader: package load
 //	fetch  if a peer does: asks the owner, else the next holder, else loads the key: fetch.go
 //
 // Concurrent misses of a key share one load and one fetch: see package keystate. GetMany does the

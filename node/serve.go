@@ -180,8 +180,8 @@ func (h *handler) serveService(ctx context.Context, kind message.Kind, r *transp
 	}
 }
 
-// StartOrder implements transport.OrderHandler. It takes revocations, heartbeats and mail, which
-// never wait, and most writes. It leaves all refusals to Serve.
+// StartOrder implements transport.OrderHandler. It handles revocations, heartbeats and SendMessage
+// requests, which never wait, and starts most writes. It leaves all refusals to Serve.
 func (h *handler) StartOrder(r *transport.Request, reply transport.Replier) bool {
 	switch kind := message.KindOf(r); {
 	case kind == message.KindLease && h.ctx.Err() == nil:

@@ -30,8 +30,8 @@ const (
 	warnEvery  = 10 * time.Second
 )
 
-// follower decides when a member polls. All its polls run on one goroutine, so a caller of sync
-// that gives up does not disturb the others.
+// follower schedules the polls for cluster tags; sqlcache has its own in instance.go. They run on
+// one goroutine, so a caller of sync that gives up does not disturb the others.
 //
 // The leader polls often: see leader.go. A member has caught up only once a poll of its own has
 // succeeded, which shows that it follows the same database.

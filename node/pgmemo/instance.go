@@ -157,7 +157,9 @@ func (i *instance) confirm(ctx context.Context, w tracking.Write) error {
 
 var errWriteElsewhere = fmt.Errorf("%w; unless the server has restarted, check that the cache's DSN points to the same primary", tracking.ErrOtherServer)
 
-// announce waits for a poll after a write, on the write's server if it can get one there.
+// announce waits for a poll after a write, and starts sending its changes to the other instances.
+// It reconnects once if the poll ran on another server than the write. If polls keep failing, it
+// succeeds once all leases have expired, unless DDL or cluster tags may be involved.
 func (i *instance) announce(ctx context.Context, w tracking.Write) (local.Receipt, error) {
 	kind, began := local.Read, time.Now()
 	if w.Effect == analysis.Anything {

@@ -95,8 +95,8 @@ func (i *instance) connect(ctx context.Context) (*pgx.Conn, error) {
 	return conn, nil
 }
 
-// read returns the result of a call that takes a snapshot. That is nil for a Check if no
-// transaction has ended.
+// read runs the SQL function call that call builds for the snapshot p.since. For a local.Check, the
+// result is nil if no transaction has ended since then.
 func (p *instancePoll) read(ctx context.Context, call func(since string) string) (found []byte, err error) {
 	if p.kind >= local.Maintain {
 		found, err = p.maintainAndRead(ctx, call)
@@ -186,7 +186,8 @@ type describedTable struct {
 	}
 }
 
-// knownState is what full polls have read in one state. The zero value knows nothing.
+// knownState caches the results of news_after for short polls, until p2pcache.current_state
+// changes. The zero value is empty.
 type knownState struct {
 	last         *news
 	began, ended time.Time // the poll of last

@@ -214,7 +214,7 @@ func (t *Table) dropCopyLocked(s *shard, hash uint64, key string) (held, read bo
 
 // OwnWrite is a write that this node sends to the key's owner.
 type OwnWrite struct {
-	// Sent is a version. This member keeps no copy of the key that it requested with a lower one.
+	// Sent is the hybrid logical time of the write. No copy of the key requested earlier is kept.
 	Sent uint64
 
 	// Flight is nil unless there was a copy. It is a fetch that the write's reply may answer. The

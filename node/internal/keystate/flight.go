@@ -97,8 +97,8 @@ var (
 )
 
 // kind distinguishes loads from the origin and fetches from peers. A fetch may wait for a load,
-// here or on a peer, but a load never waits for a fetch. So members cannot deadlock, however much
-// their rings differ.
+// here or on a peer, but a load waits for a fetch flight only if its Loader calls Get (see
+// IsNested). So differing rings cannot cause a deadlock.
 type kind uint8
 
 const (

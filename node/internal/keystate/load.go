@@ -92,8 +92,8 @@ type loadWait struct {
 	since    time.Time // when the caller joined
 }
 
-// start begins a load flight for each key that has none, in Runs of up to most keys. If wanted is
-// true, the caller joins all flights, and must call awaitLoad for each.
+// start begins a load flight for each key that has none. most limits the keys of one batch (Run).
+// If wanted is true, the caller joins all flights, and must call awaitLoad for each.
 func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool, run LoadMany) []loadWait {
 	t := c.Loads.table
 	waits := make([]loadWait, len(keys))

@@ -200,7 +200,8 @@ func (t *Table) Invalidate(hash uint64, key string, version uint64, write func(v
 func (t *Table) invalidateLocked(
 	s *shard, hash uint64, key string, version uint64, write func(version uint64),
 ) (uint64, bool) {
-	// If the same write arrives again, a value that was loaded in between really is newer.
+	// A write gets a new version if a loaded value has a higher one. A duplicate keeps its version,
+	// because that value was loaded after the first delivery.
 	if version == 0 || (version != s.minVersions.of(hash) && t.holdsNewerLoadLocked(key, version)) {
 		version = t.cfg.Clock.NowWrite()
 	}
@@ -352,7 +353,7 @@ func (s *shard) setAlarmLocked(at time.Time) {
 	}
 }
 
-// resumeDue resumes the writes whose time has come, and all whose WaitedFor is also.
+// resumeDue resumes the writes whose wake-up time has passed, and those with WaitedFor == also.
 func (s *shard) resumeDue(also Wait) {
 	var due []*Write
 	s.mu.Lock()

@@ -166,8 +166,8 @@ func (g *Group) Missing(hash uint64, key string) (keystate.Answer, bool) {
 	return keystate.Answer{Absent: true, From: keystate.FromOrigin, Version: version}, true
 }
 
-// Find looks for a key in the store and at holders. If the key is missing, its copies must not be
-// served any more either, so Find revokes them. waits is nil unless a write waits for the key.
+// Find looks for a key in the store and at holders. If the key is missing, Find revokes its copies.
+// waits records which members delay a write; it is nil for a read.
 func (g *Group) Find(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
@@ -350,8 +350,8 @@ func (g *Group) forbidsStaleValue(key string, failed expiry.Mark) bool {
 	return !isServed && !isAllowed && g.HasStaleValue(key)
 }
 
-// caller returns the keystate.Caller for a call that began at since. It waits for at most three
-// quarters of LoadTimeout, like a peer that has the same LoadTimeout: see keystate.Caller.Due.
+// caller returns the keystate.Caller for a call that began at since. It takes a stale value, if
+// any, within 3/4 of LoadTimeout, as it would for a peer: see keystate.Caller.Due.
 func (g *Group) caller(since time.Time) keystate.Caller {
 	if g.Origin == nil {
 		return keystate.Caller{Loads: &g.KeyState.Loads}

@@ -36,8 +36,8 @@ type Borrowing struct {
 	loan  *Loan     // nil unless a copy is wanted
 }
 
-// Borrow completes a Get of keys that a peer owns. m must have its At and Wants. If inPlace is
-// true, the owner has not answered, and the peer is another member.
+// Borrow fills in m.Borrow before a Get is sent to p. m.At and m.Wants must be set. If inPlace is
+// true, p must answer even if it does not own the key, and no lease is requested.
 func (g *Group) Borrow(p *peers.Peer, inPlace bool, m *message.Get) Borrowing {
 	wants := m.Wants
 	m.Borrow = message.Borrow{}
@@ -157,8 +157,8 @@ func IsCopy(e *lru.Entry) bool { return e.Kind == lru.Hot && e.Tag != 0 }
 // ValueTTL returns the remaining TTL of the value in a copy, which may exceed the copy's own.
 func ValueTTL(e *lru.Entry) time.Duration { return Tag(e.Tag).ValueTTL(e.TTL) }
 
-// AwaitCopy reports whether the store has an entry of a key. If that is a copy whose lease has
-// ended, it waits a moment for the next lease.
+// AwaitCopy reports whether the group keeps copies and the store has an entry for the key. If that
+// is a copy whose lease has ended, it waits briefly for a renewal.
 func (g *Group) AwaitCopy(ctx context.Context, key string) bool {
 	e, held := g.cfg.Cache.Peek(key)
 	if !held || !g.cfg.Expiry.Times().KeepsCopies() {

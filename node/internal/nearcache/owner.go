@@ -163,7 +163,7 @@ type remoteBorrower struct {
 	generation uint64     // a new one revokes all copies
 	hasCopies  bool       // something was lent in the generation
 	dismissed  bool       // it has left, and may not borrow
-	asked      uint64     // the latest Request.Sent of its loans
+	asked      uint64     // the highest Request.Sent that got a Receipt
 
 	until       time.Duration // when its lease ends
 	barredUntil time.Duration
@@ -181,8 +181,8 @@ type remoteBorrower struct {
 	onAnswer func(answered bool)
 }
 
-// grant returns the Receipt for a loan, or 0 if the borrower gets none. A reply to a Get has no
-// room for revocations, so it renews the lease only if none is open.
+// grant returns the Receipt for one copy, or 0 if the borrower gets none. A reply to a Get has no
+// room for revocations, so it renews the lease only if all are acknowledged.
 func (b *remoteBorrower) grant(sent uint64) Receipt {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -199,8 +199,8 @@ func (b *remoteBorrower) grant(sent uint64) Receipt {
 	return Receipt(b.generation<<1 | 1)
 }
 
-// mayBorrowLocked refuses a slow borrower before its request has ended, which will bar it. Until
-// then its heartbeats may still arrive, and each renewal would delay one more write.
+// mayBorrowLocked reports whether the borrower may get a copy or a lease renewal. It refuses once a
+// revocation is overdue, even before bar is called: each renewal would delay one more write.
 func (b *remoteBorrower) mayBorrowLocked(now time.Duration) bool {
 	isSlow := now < b.barredUntil || (b.sending && b.isOverdue(now))
 	return !b.dismissed && !isSlow && b.node.cfg.MemberState.IsCurrent()

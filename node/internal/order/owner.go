@@ -378,7 +378,7 @@ type startedJob struct {
 	job
 	request message.Write
 	replier transport.Replier
-	answer  *answer                            // for a repeated request; nil once it is complete
+	answer  *answer                            // kept for duplicates; nil once it is complete
 	stop    atomic.Pointer[context.CancelFunc] // nil unless a worker runs the job
 }
 

@@ -43,8 +43,8 @@ func (j *job) propagateWithin(ctx context.Context) (message.Item, error) {
 	}
 }
 
-// propagate sends a write that was applied here to the other members, and ends the job. Once the
-// context writer has ended, or the job has expired, the writer may have given up.
+// propagate sends a write that was applied here to the members that need it, and ends the job.
+// writer is the caller's context: its end does not cancel the sending, and only affects raise.
 func (j *job) propagate(writer context.Context, item message.Item) (message.Item, error) {
 	defer j.end()
 	ctx, cancel := context.WithTimeout(j.group.cfg.Context, PropagationTimeout)

@@ -17,9 +17,9 @@ import (
 //
 // The other instances see an unconfirmed write within a lease, and this one at once, with two
 // exceptions: DDL needs a comparison of the catalog, and the values of package memo need a poll of
-// the cluster. If either may be missing, the instance is behind: it bypasses the cache, and further
-// writes wait only for a lease. Once a confirmation has succeeded, writes wait again, and one more
-// covers those that have not.
+// the cluster. If a confirmation fails for any reason but a missing acknowledgement, the instance
+// is behind: it bypasses the cache until catchUp has confirmed all writes. Unless the caller's
+// context was the cause, writes wait for at most one lease until a retry succeeds.
 
 // retryPause is the time between the attempts of an instance that is behind.
 const retryPause = 100 * time.Millisecond
@@ -42,7 +42,8 @@ type confirmer struct {
 
 func (c *confirmer) isBehind() bool { return c.behind.Load() }
 
-// confirm waits until a write is invalidated, or gives up. ctx is that of its statement.
+// confirm waits until the results that a write has changed are invalidated, or gives up. The write
+// succeeds either way. ctx is that of its statement or transaction.
 func (c *confirmer) confirm(ctx context.Context, w tracking.Write) {
 	cache := c.cache
 	if cache.life.Err() != nil {

@@ -35,7 +35,7 @@ const (
 	cleanByDefault // it has the session's default level
 	cleanReadCommitted
 
-	// passing is any other transaction.
+	// passing is any other transaction. Its queries bypass the cache.
 	passing
 
 	// uncertain may be any of the above. It lasts until a transaction is known to have ended.
@@ -60,7 +60,7 @@ type conn struct {
 	unconfirmed          analysis.Effect // of the statements since the last commit
 	hasDefinitions       bool            // one of these has had DDL
 	written              []string        // their watched targets
-	exemptedBy           *survey         // the first one by which a write among them needs no confirmation, or nil
+	exemptedBy           *survey         // the first survey to exempt one from confirmation, or nil
 	deallocations        int             // statements that may have dropped the prepared ones
 	openRows             int             // of the wrapped driver
 	isUnwrapped          bool

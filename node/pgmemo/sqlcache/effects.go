@@ -21,7 +21,7 @@ import (
 // watched table, it needs no poll. Instances warn each other when that may have changed: after DDL,
 // and before they first cache a table.
 //
-// Like a refusal, a survey is not outdated by the DDL of other programs, so it is repeated.
+// DDL by other programs does not invalidate a survey, so it is repeated periodically.
 
 const (
 	// A survey is repeated after minSurveyPause, or after surveyShare times as long as it has taken.
@@ -48,7 +48,7 @@ type surveyor struct {
 	isRunning atomic.Bool
 }
 
-// run makes a survey. One that fails is not clear.
+// run takes a survey. If that fails, it stores one whose IsClear is false.
 func (s *surveyor) run(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, analysisTimeout)
 	defer cancel()
@@ -61,8 +61,8 @@ func (s *surveyor) run(ctx context.Context) {
 	s.last.Store(next)
 }
 
-// clear returns the last survey if it is clear and current, and else nil. It starts the next one
-// after some pauses, or sooner after DDL.
+// clear returns the last survey if it is current and IsClear is set, and else nil. It starts the
+// next one once the age reaches pauses * survey.pause, or sooner after DDL.
 func (s *surveyor) clear(pauses time.Duration) *survey {
 	last := s.last.Load()
 	age, pause := time.Since(last.at), pauses*last.pause

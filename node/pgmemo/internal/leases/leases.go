@@ -61,8 +61,8 @@ const (
 
 // Instance is a row of the list.
 type Instance struct {
-	// ID is also the address of its messages. It is random, so only the roles that may read the
-	// list can send any. It must not be logged.
+	// ID addresses messages to the instance. It is a random secret, so a sender needs a database
+	// role that can read the list. It must not be logged.
 	ID string
 
 	Member      string

@@ -122,7 +122,8 @@ func (c *Cache) Close() {
 	c.store.resize(0)
 }
 
-// NoteAnswer must be called after each answer of the database, before the program can act on it.
+// NoteAnswer makes later hits wait for a poll that begins after the call. Call it after each
+// response of the database, before the program can act on it.
 func (c *Cache) NoteAnswer() {
 	next := c.begun.Load() + 1
 	for {

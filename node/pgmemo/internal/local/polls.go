@@ -57,7 +57,7 @@ type News struct {
 	Server string    // see analysis.ServerSQL
 	Time   time.Time // of the server
 
-	// Epoch is empty if a Check has found that no transaction has ended. So are the other fields.
+	// Epoch and the fields below are zero if a Check has found that no transaction has ended.
 	Epoch    string
 	Snapshot xact.Snapshot
 	Tags     []string
@@ -113,7 +113,7 @@ type polls struct {
 	waiting *round     // nil unless callers wait for a poll to begin
 	current *round     // the last one that has begun
 	failure error      // during the pause after a poll
-	unsent  change     // since the last message of any instance; it ends at the position
+	unsent  change     // not yet announced; unsent.to is the position: the last applied snapshot
 }
 
 // requestLocked returns a poll that begins after the call.
