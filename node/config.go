@@ -246,7 +246,7 @@ type Config struct {
 
 	withMachine //nolint:unused // read through machine.Of
 	withAudit   //nolint:unused // read through audit.Of
-	withPool    //nolint:unused // read through pool.Hosts
+	withPool    //nolint:unused // read through groupcachehook.Hosts
 }
 
 // Default values for [Config].

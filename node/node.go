@@ -30,15 +30,24 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Lock order. Locks that are held together are taken in this order:
+// Lock order, for this package and its internal ones. A goroutine that holds one of these locks may
+// take only those of later lines:
 //
-//  1. peers.Set.mu, then Group.lastView.mu, then tenure.Node.mu.
-//  2. handoff.Manager.mu, lender.mu of package nearcache, or journal.Journal.mu.
-//  3. The lock of a shard of package keystate, and then Prefixes.mu.
-//  4. The locks of package lru.
+//  1. Group.changing, peers.Set.mu, tenure.Node.noting, handoff.Manager.mu
+//  2. Group.lastView.mu, nearcache.Node.mu, snapshot.Group.evicted.writing
+//  3. snapshot.Node.mu, visibility.Zones.mu
+//  4. tenure.Node.mu
+//  5. nearcache.remoteLender.mu
+//  6. keystate.shard.mu; those of one Table in the order of their indices
+//  7. the locks of package lru, whose eviction callback takes snapshot.Group.evicted.mu
 //
-// Group.changing and tenure.Node.noting are taken before any of these. The lock of task.Group may
-// be taken while any other one is held. No lock is held while a Loader runs or a peer is asked.
+// Package origin has an order of its own: health.mu, then limiter.mu.
+//
+// All other mutexes are leaves: they may be taken under those above, and only task.Group.mu is
+// taken under them, a child's before its parent's. Journal.mu is a leaf only because trimLocked
+// releases it to take tenure.Node.mu, so do not add to a journal under a lock of lines 4 to 7.
+//
+// No mutex is held while a Loader runs. Only Group.changing is held during a wait for a peer.
 
 // closeGrace is how long Close waits for Loaders that ignore the end of their context.
 const closeGrace = 5 * time.Second

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
-	nodepool "github.com/p2pcache/p2pcache/node/internal/groupcachehook"
+	"github.com/p2pcache/p2pcache/node/internal/groupcachehook"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -106,7 +106,7 @@ func (p *HTTPPool) nodeConfig(self string, reachable bool) node.Config {
 	}
 	cfg.BasePath = p.opts.BasePath
 	own := []string{hostOf(self)}
-	nodepool.Use(&cfg, func() []string { return slices.Concat(own, p.peers.Load().hosts) })
+	groupcachehook.Use(&cfg, func() []string { return slices.Concat(own, p.peers.Load().hosts) })
 	return cfg
 }
 

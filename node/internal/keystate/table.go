@@ -189,35 +189,37 @@ type shard struct {
 
 	// underway has at most one fetch and one load for each key. Only these can be joined, and only
 	// their outcomes are stored. A write removes the flights of its key, so an outcome is stored
-	// either before the write or not at all.
+	// either before the write or not at all. Only an invalidation that a load has sent itself
+	// leaves that load in place: see DropOlder.
 	underway [numKinds]flightMap
 
 	// superseded has at most one load for each key, which still runs but is not in underway. It is
 	// nil until there is one.
 	superseded map[string]*Flight
 
-	// writes has a queue for each key with unfinished writes. Only the first of a queue proceeds.
+	// writes has a queue for each key whose writes take more than one step. Only the first of a
+	// queue proceeds. A write that is OutOfTurn bypasses the queue.
 	writes waitingWrites
 
 	// lent includes every member that may serve a copy of a key. No borrower is added to a key
 	// while a write revokes its copies.
 	lent directoryPart
 
-	// minVersions has the version of each key's last write. No older entry is stored until that is
-	// forgotten: after MinVersionFor, or earlier if memory is short.
+	// minVersions has the version of each key's last write, apart from those in Prefixes. No flight
+	// or peer stores an older entry for MinVersionFor, unless memory is short.
 	minVersions minVersions
 
 	reloads  reloads  // has no result from before the last write of its key
 	failures failures // each applies only while the store has the entry that its load was to replace
 	lags     lags     // empty unless Config.OriginLag is set
 
-	// received has the keys that other members have sent here during this member's own handoff. It
+	// received has the stored keys that others have sent again during this member's handoff. It
 	// is nil at other times. Two members whose rings differ may hand a key off to each other, and
 	// then neither may drop it. A false positive only keeps a key here, to be handed off again.
 	received filter
 
-	// known has the keys for which this member has ever stored a value or seen a write. It is nil
-	// until there is one.
+	// known includes each key for which this member has ever stored an owned value, or applied a
+	// write of that single key. It is nil until there is one.
 	known filter
 }
 

@@ -155,7 +155,11 @@ func parsePayload(b []byte, m proto.Message) error {
 	count := 0
 	for rest := b; len(rest) > 0; {
 		var f protofield.Field
-		rest, _ = f.Cut(rest) // Unmarshal reports a malformed field
+		after, ok := f.Cut(rest)
+		if !ok {
+			break // Unmarshal reports that
+		}
+		rest = after
 		if f.Tag == keyOrItem {
 			count++
 		}

@@ -56,8 +56,9 @@ func (g *Group) Init(name string, top *TopKeys, lookUp func(key string)) {
 // and CountFailure.
 //
 // A new metric needs a counter here and a call that counts it; a field of node.GroupStats, which
-// Group.Stats fills in; a description in internal/metrics/metrics.go and a value in groups.go
-// there; a line in internal/pages/testdata/metrics.txt; and a row in docs/reference.md.
+// Group.Stats fills in; a description in internal/metrics/metrics.go, an entry in All, and a value
+// in groups.go there; its lines in internal/pages/testdata/metrics.txt; and a row in
+// docs/reference.md. To appear in the JSON statistics, it needs a field in internal/pages/stats.go.
 
 // CountHit counts a Get that the store has answered.
 func (g *Group) CountHit(from keystate.Source, key string) {

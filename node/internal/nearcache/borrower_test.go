@@ -165,7 +165,7 @@ func TestHitAllocatesNothing(t *testing.T) {
 	})
 }
 
-// This needs real threads. scripts/thread-proof.sh shows that it fails if steps are swapped.
+// This needs real threads.
 func TestCopyThatWasRevokedIsNotServedWhileItsLeaseIsRenewed(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		for range 300 {

@@ -50,7 +50,7 @@
 //
 // # Files
 //
-//	copies.go     a fetch at the borrower: it asks for a copy, and stores it
+//	fetch.go      a fetch at the borrower: it asks for a copy, and stores it
 //	owner.go      a fetch at the owner: it lends the key, and grants a lease
 //	borrower.go   a hit at the borrower: whether a copy may be served, and lease renewal
 //	write.go      a write at the writer, the owner and the borrowers: revocations

@@ -1,7 +1,6 @@
 // Package secrets has what protects a cluster:
 //
 //	keyring.go       the keys that are derived from its secrets
-//	parse.go         files with secrets, however they were saved
 //	certificates.go  files for TLS, which are read again when they change
 package secrets
 

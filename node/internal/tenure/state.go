@@ -21,16 +21,17 @@ type state struct {
 	// confirmed, has ended, or is left out. No round ends while missed is behind.
 	ownership *ownership.Machine
 
-	// missed knows since when each peer that is left out has missed writes. While it says that this
-	// member is behind, all entries are hidden.
+	// missed knows since when each peer that was passed to leaveOut has missed writes. While it
+	// says that this member is behind, all entries are hidden.
 	missed *missed.Machine
 
-	// strays includes each peer that has announced entries of keys which it does not hold. Writes
-	// go to those peers too.
+	// strays includes each peer that has announced entries of keys which it does not hold. Those
+	// peers also get the writes of the keys that they may have.
 	strays *strays.Tracker
 
-	// quorum is told of each peer that is left out. If a quorum is configured, no write completes
-	// until that peer is excluded or back, and entries are hidden unless the state is Serving.
+	// quorum is told of each peer that leaves the view or is passed to leaveOut. If a quorum is
+	// configured, no write completes until that peer is excluded, is back or has shut down
+	// gracefully, and entries are hidden unless the state is Serving.
 	quorum *quorum.Machine
 
 	sides sides

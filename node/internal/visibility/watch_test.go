@@ -145,7 +145,7 @@ func TestAWatchKeepsItsEntriesInAStoreThatEvictsMuch(t *testing.T) {
 	}
 }
 
-// This needs real threads. scripts/thread-proof.sh shows that it fails if steps are swapped.
+// This needs real threads.
 func TestAWatchHasEndedOnceAGetHasMissed(t *testing.T) {
 	s := newWatched(t)
 	var stop atomic.Bool

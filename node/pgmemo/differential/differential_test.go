@@ -29,7 +29,7 @@ import (
 //	go test -v -run TestCachedResultsMatchTheDatabase . -comparisons=100000 -seed=2
 //
 // The seed decides the queries, the faults and the choices of each writer, but not their timing.
-// scripts/pgmemo-proof.sh shows which defects the test finds.
+// "scripts/proof.sh postgresql" shows that the test finds a stale read.
 var (
 	seedFlag        = flag.Uint64("seed", 1, "the seed of the differential test")
 	comparisonsFlag = flag.Int("comparisons", testenv.Size(500, 3_000), "how many Gets the differential test compares at least")

@@ -204,7 +204,7 @@ func (c *Cache) start(ctx context.Context, n *node.Node, tags *memo.Tags, poolCo
 	c.opened = append(c.opened, opened...)
 	c.spawn(c.group.run)
 	c.isStarted.Store(true)
-	c.results.NoteAnswer() // for those that have passed through
+	c.results.RequirePoll() // for those that have passed through
 	return nil
 }
 

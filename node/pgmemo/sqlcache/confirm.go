@@ -149,3 +149,15 @@ type Stats struct {
 func (c *Cache) Stats() Stats {
 	return Stats{UnconfirmedWrites: c.confirmer.unconfirmed.Load(), IsBypassing: c.confirmer.isBehind()}
 }
+
+// waitOutLeases takes the place of a confirmation.
+func (c *Cache) waitOutLeases(ctx context.Context) {
+	const lasts = leases.FirstAfter - leases.FirstAfter/20 // the server's clock may run faster
+	if at := c.leaselessAt.Load(); at != nil && time.Since(*at) < lasts {
+		return
+	}
+	select {
+	case <-time.After(patienceOf(ctx, min(leases.WaitOut, c.cfg.WriteTimeout))):
+	case <-ctx.Done():
+	}
+}

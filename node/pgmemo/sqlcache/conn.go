@@ -35,8 +35,8 @@ const (
 	cleanByDefault // it has the session's default level
 	cleanReadCommitted
 
-	// passing is any other transaction. Its queries bypass the cache.
-	passing
+	// bypassing is any other transaction. Its queries bypass the cache.
+	bypassing
 
 	// uncertain may be any of the above. It lasts until a transaction is known to have ended.
 	uncertain
@@ -108,7 +108,7 @@ func (cn *conn) before(ctx context.Context, text *sqltext.Text) {
 // leaveClean makes the rest of a transaction pass through.
 func (cn *conn) leaveClean() {
 	if cn.tx == cleanByDefault || cn.tx == cleanReadCommitted {
-		cn.tx = passing
+		cn.tx = bypassing
 	}
 }
 
@@ -124,7 +124,7 @@ func (cn *conn) after(ctx context.Context, text *sqltext.Text, err error) {
 	case change == sqltext.Begins && cn.tx == idle:
 		cn.tx, cn.begunAt = cleanByDefault, time.Now()
 	case change == sqltext.Begins, change == sqltext.BeginsOwn:
-		cn.tx = passing
+		cn.tx = bypassing
 	default:
 		cn.tx = idle
 	}
@@ -241,13 +241,13 @@ func (cn *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, 
 	}
 	switch level := sql.IsolationLevel(opts.Isolation); {
 	case cn.tx != idle:
-		cn.tx = passing
+		cn.tx = bypassing
 	case level == sql.LevelDefault:
 		cn.tx = cleanByDefault
 	case level == sql.LevelReadCommitted:
 		cn.tx = cleanReadCommitted
 	default:
-		cn.tx = passing
+		cn.tx = bypassing
 	}
 	return tx{cn, base, ctx}, nil
 }
@@ -269,7 +269,7 @@ func (t tx) Commit() error {
 	cn := t.conn
 	cn.taggedChanges = cn.cache.taggedChanges()
 	err := t.base.Commit()
-	if cn.tx >= passing {
+	if cn.tx >= bypassing {
 		cn.cache.noteAnswer()
 	}
 	cn.tx, cn.hasSkipped = idle, false

@@ -61,9 +61,9 @@ func (s *surveyor) run(ctx context.Context) {
 	s.last.Store(next)
 }
 
-// clear returns the last survey if it is current and IsClear is set, and else nil. It starts the
+// lastIfClear returns the last survey if it is current and IsClear is set, and else nil. It starts the
 // next one once the age reaches pauses * survey.pause, or sooner after DDL.
-func (s *surveyor) clear(pauses time.Duration) *survey {
+func (s *surveyor) lastIfClear(pauses time.Duration) *survey {
 	last := s.last.Load()
 	age, pause := time.Since(last.at), pauses*last.pause
 	isOfThisCatalog := last.catalog == s.cache.confirmer.catalog.Load()
@@ -94,7 +94,7 @@ func (q *call) narrowEffect(ctx context.Context) {
 	q.cache.narrowBySurvey(&q.text)
 
 	// One query for the session is cheaper than a poll, and later queries can rely on it too.
-	mayAsk := q.isSessionStale && q.tx < passing && q.openRows == 0 && ctx.Err() == nil
+	mayAsk := q.isSessionStale && q.tx < bypassing && q.openRows == 0 && ctx.Err() == nil
 	if q.verdict.effect < q.text.Effect && mayAsk && q.readSession(ctx) == nil && q.hasAnalyzedSession() {
 		q.text.Effect = q.verdict.effect
 	}
@@ -108,7 +108,7 @@ func (q *call) hasAnalyzedSession() bool {
 
 func (c *Cache) narrowBySurvey(text *sqltext.Text) {
 	isInDoubt := text.DirectEffect == analysis.NoEffect && text.Effect != analysis.NoEffect
-	if isInDoubt && c.isStarted.Load() && c.surveyor.clear(1) != nil {
+	if isInDoubt && c.isStarted.Load() && c.surveyor.lastIfClear(1) != nil {
 		text.Effect = analysis.NoEffect
 	}
 }
@@ -126,7 +126,7 @@ func (cn *conn) narrowWrite(text *sqltext.Text) (_ analysis.Effect, keepsSession
 	if surveyor.last.Load().Tables[text.Target].Watched != "" && !slices.Contains(cn.written, text.Target) {
 		cn.written = append(cn.written, text.Target)
 	}
-	last := surveyor.clear(surveyPauses - 1)
+	last := surveyor.lastIfClear(surveyPauses - 1)
 	if last == nil || surveyor.wasWarnedSince(last) || cn.unconfirmed == analysis.Anything {
 		return text.Effect, false
 	}

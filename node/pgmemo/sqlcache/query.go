@@ -110,7 +110,7 @@ func (q *call) checkState(ctx context.Context) reason {
 		return reason{refused, "the query reads no table and may be a health check"}
 	case q.isPrepared && !q.traits.hasTypedQueries:
 		return reason{byConnection, "prepared statements cannot be cached with this driver or query execution mode"}
-	case q.tx >= passing:
+	case q.tx >= bypassing:
 		return reason{byTransaction, "the transaction has written, locked or failed, or is not READ COMMITTED"}
 	case q.openRows > 0, q.isUnwrapped:
 		return reason{byConnection, "the connection has an open result set, or is used directly through Unwrap"}
@@ -362,7 +362,7 @@ func (q *call) send(ctx context.Context) (driver.Rows, error) {
 
 	// The server commits a write before it sends a small result, and a program may act on the first
 	// row. It cannot rely on the commit before it has read a large result to its end.
-	mayCommit := q.tx != passing || text.Commits
+	mayCommit := q.tx != bypassing || text.Commits
 	if q.unconfirmed != analysis.NoEffect && mayCommit {
 		return readRows(live, max(q.cache.cfg.MaxResultBytes, minReadAhead)), nil
 	}

@@ -48,7 +48,7 @@ type startup struct {
 
 func (c *Cache) noteAnswer() {
 	if c.isStarted.Load() {
-		c.results.NoteAnswer()
+		c.results.RequirePoll()
 	}
 }
 
@@ -64,18 +64,6 @@ func (c *Cache) definitions() uint64 {
 		return math.MaxUint64
 	}
 	return c.results.Definitions()
-}
-
-// waitOutLeases takes the place of a confirmation.
-func (c *Cache) waitOutLeases(ctx context.Context) {
-	const lasts = leases.FirstAfter - leases.FirstAfter/20 // the server's clock may run faster
-	if at := c.leaselessAt.Load(); at != nil && time.Since(*at) < lasts {
-		return
-	}
-	select {
-	case <-time.After(patienceOf(ctx, min(leases.WaitOut, c.cfg.WriteTimeout))):
-	case <-ctx.Done():
-	}
 }
 
 // sleep reports whether the cache is still open.

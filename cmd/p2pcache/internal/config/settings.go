@@ -2,9 +2,10 @@
 // them.
 //
 // A new field of node.Config needs a flag in settings.go, from which its variable and its key in
-// the file follow. It also needs a setter in node/config_env.go, a row in docs/reference.md, and a
-// case in the test of members whose settings differ. To change on SIGHUP, it must be applied in
-// reload.go of package serve.
+// the file follow. It also needs a setter and a mention in node/config_env.go, a row in
+// docs/reference.md, and cases in layers_test.go and node/integration/config_differing_test.go. If
+// the node's messages name it, add it to ofField in internal/setting. To change on SIGHUP, it must
+// be applied in reload.go of package serve, and listed in comparedSeparately there.
 package config
 
 import (

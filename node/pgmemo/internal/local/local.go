@@ -122,9 +122,9 @@ func (c *Cache) Close() {
 	c.store.resize(0)
 }
 
-// NoteAnswer makes later hits wait for a poll that begins after the call. Call it after each
+// RequirePoll makes later hits wait for a poll that begins after the call. Call it after each
 // response of the database, before the program can act on it.
-func (c *Cache) NoteAnswer() {
+func (c *Cache) RequirePoll() {
 	next := c.begun.Load() + 1
 	for {
 		needed := c.needed.Load()

@@ -366,7 +366,7 @@ func (c *Cache) takeUnsent() (message []byte) {
 func (c *Cache) Receive(message []byte) error {
 	switch {
 	case len(message) == 0:
-		c.NoteAnswer()
+		c.RequirePoll()
 		return nil
 	case message[0] == catalogMessage:
 		c.warnings.Add(1)
@@ -376,7 +376,7 @@ func (c *Cache) Receive(message []byte) error {
 	}
 	ch, err := unmarshalChange(message)
 	if err != nil || !c.applyChange(ch) {
-		c.NoteAnswer() // the next poll has whatever the message was about
+		c.RequirePoll() // the next poll has whatever the message was about
 	}
 	return nil
 }

@@ -209,7 +209,7 @@ func (i *instance) read(row string) (v version) {
 	load := i.BeginLoad()
 	load.Depend(row)
 	w.request(func() { v = w.versionLocked(row, version(len(w.commits))) })
-	i.NoteAnswer()
+	i.RequirePoll()
 	i.Keep(load, row, v)
 	return v
 }
@@ -217,7 +217,7 @@ func (i *instance) read(row string) (v version) {
 // write changes a row, as sqlcache does.
 func (i *instance) write(row string) version {
 	number := i.world.commit(row)
-	i.NoteAnswer()
+	i.RequirePoll()
 	receipt, err := i.Announce(i.world.t.Context(), local.Read)
 	if err != nil {
 		i.world.t.Error(err)
