@@ -15,6 +15,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -24,6 +25,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/serve"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 func main() {
@@ -66,4 +68,24 @@ func printProblems(errOut io.Writer, err error) {
 	for _, problem := range mistake.Texts(err) {
 		fmt.Fprintf(errOut, "p2pcache: %s\n", sanitize.Text(problem))
 	}
+}
+
+// Exit codes. With them, scripts can distinguish a missing key from a failure.
+const (
+	exitDone     = 0
+	exitFailed   = 1
+	exitUsage    = 2
+	exitNotFound = 4
+)
+
+func exitCode(err error) int {
+	switch _, usage := errors.AsType[*mistake.Error](err); {
+	case err == nil:
+		return exitDone
+	case usage:
+		return exitUsage
+	case errors.Is(err, node.ErrNotFound), errors.Is(err, node.ErrUnknownGroup):
+		return exitNotFound
+	}
+	return exitFailed
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	_ "embed"
 	"errors"
 	"fmt"
 	"os"
@@ -190,4 +191,20 @@ func checkGroupName(name string) error {
 
 func argumentCountError(cmd *cobra.Command, usage string, args []string) error {
 	return mistake.Errorf("%s: expected %s, got %s", cmd.Name(), cmp.Or(usage, "no arguments"), english.Plural(len(args), "argument", ""))
+}
+
+var (
+	//go:embed help_origins.txt
+	originsTopic string
+	//go:embed help_memcached.txt
+	memcachedTopic string
+)
+
+// newHelpTopics returns what "help" explains besides the commands. Cobra lists a command that runs
+// nothing as a topic.
+func newHelpTopics() []*cobra.Command {
+	return []*cobra.Command{
+		{Use: "origins", Short: "File, HTTP and S3 origins: caching rules, redirects and retries", Long: originsTopic},
+		{Use: "memcached", Short: "Memcached compatibility, consistency and authentication", Long: memcachedTopic},
+	}
 }

@@ -1,6 +1,10 @@
 package main_test
 
-import "testing"
+import (
+	"strings"
+	"testing"
+	"unicode/utf8"
+)
 
 func TestAMisspeltCommandIsReportedBeforeItsFlags(t *testing.T) {
 	for _, args := range [][]string{{"member", "--server", "h:1"}, {"--server", "h:1", "member"}, {"member", "--help"}, {"--json", "member"}} {
@@ -22,4 +26,21 @@ func TestAWrongFlagIsNotReportedAsACommand(t *testing.T) {
 
 func TestAMisspeltCommandOfMembersIsNamed(t *testing.T) {
 	wantError(t, p2p("", "members", "forgt", "a"), 2, `unknown command "forgt": did you mean forget?`)
+}
+
+func TestServeNamesHelpTopicsThatFitATerminal(t *testing.T) {
+	for topic, want := range map[string]string{"origins": "no SQL origin", "memcached": "flush_all"} {
+		if !strings.Contains(p2p("", "serve", "--help").out, "p2pcache help "+topic) {
+			t.Errorf("serve --help does not name the topic %s", topic)
+		}
+		text := p2p("", "help", topic).out
+		if !strings.Contains(text, want) {
+			t.Errorf("help %s lacks %q:\n%s", topic, want, text)
+		}
+		for line := range strings.SplitSeq(text, "\n") {
+			if utf8.RuneCountInString(line) > 130 {
+				t.Errorf("help %s has a line of more than 130 columns: %s", topic, line)
+			}
+		}
+	}
 }

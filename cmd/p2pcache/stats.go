@@ -4,11 +4,13 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
-	"github.com/dustin/go-humanize"
+	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
@@ -16,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/summary"
 	"github.com/p2pcache/p2pcache/internal/pages"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 const statsHelp = `Print each member's counters since it started, in three tables:
@@ -174,3 +177,92 @@ func number(n float64) string {
 // sizeOf formats a size without the space before its unit, so that every row has the same number of
 // words.
 func sizeOf(bytes uint64) string { return strings.ReplaceAll(humanize.IBytes(bytes), " ", "") }
+
+// printFailedGets prints a row for each member on which Gets have failed, if there is one.
+func (s *session) printFailedGets(doc *pages.Cluster, group string) error {
+	var rows [][]string
+	for _, m := range doc.Members {
+		total, byCause := uint64(0), map[node.FailureCause]uint64{}
+		for _, g := range cmp.Or(m.Stats, &pages.Stats{}).Groups {
+			if group != "" && g.Name != group {
+				continue
+			}
+			total += g.Failures()
+			for cause, n := range g.FailedGets {
+				byCause[cause] += n
+			}
+		}
+		if total > 0 {
+			rows = append(rows, []string{m.Name, number(float64(total)), describeCauses(byCause)})
+		}
+	}
+	if len(rows) == 0 {
+		return nil
+	}
+	fmt.Fprintln(s.cmd.OutOrStdout())
+	return s.printTable("MEMBER\tFAILED-GETS\tCAUSES", rows)
+}
+
+// describeCauses lists the causes with their counts, the most frequent first.
+func describeCauses(counts map[node.FailureCause]uint64) string {
+	causes := slices.SortedFunc(maps.Keys(counts), func(a, b node.FailureCause) int {
+		return cmp.Or(cmp.Compare(counts[b], counts[a]), cmp.Compare(a, b))
+	})
+	texts := make([]string, len(causes))
+	for i, cause := range causes {
+		text := string(cause)
+		if cause == node.FailureBehind {
+			text = "change feed behind"
+		}
+		texts[i] = text + ": " + number(float64(counts[cause]))
+	}
+	return strings.Join(texts, "; ")
+}
+
+const restoreAdvice = `  If a member or its snapshot will not come back, run
+  "p2pcache members forget --restore NAME". Stale values may then reappear.`
+
+// printSnapshots prints a line for each state that snapshots are in, with the reasons below it.
+func (s *session) printSnapshots(all []pages.Snapshots) {
+	out := s.cmd.OutOrStdout()
+	if len(all) > 0 {
+		fmt.Fprintln(out)
+	}
+	for _, sum := range all {
+		fmt.Fprintln(out, sanitize.Line(describeSnapshots(sum)))
+		for _, reason := range sum.Reasons.First {
+			fmt.Fprintln(out, " ", sanitize.Line(reason))
+		}
+		if more := sum.Reasons.Count - len(sum.Reasons.First); more > 0 {
+			fmt.Fprintf(out, "  and %d more; use --json to list all\n", more)
+		}
+		if sum.WaitingFor.Count > 0 {
+			fmt.Fprintln(out, restoreAdvice)
+		}
+	}
+}
+
+func describeSnapshots(s pages.Snapshots) string {
+	which := fmt.Sprintf("Snapshots of %s on %s", listed(s.Groups), listed(s.Members))
+	ago := time.Duration(s.AgeSeconds) * time.Second
+	progress := fmt.Sprintf("%s of %s entries", humanize.Comma(s.Restored), humanize.Comma(s.Entries))
+	switch {
+	case s.State == node.SnapshotRestoring:
+		return fmt.Sprintf("%s are being restored: %s.", which, progress)
+	case s.State == node.SnapshotRestored:
+		return fmt.Sprintf("%s were restored %v ago: %s.", which, ago, progress)
+	case s.State == node.SnapshotDropped:
+		return fmt.Sprintf("%s were dropped %v ago.", which, ago)
+	case s.WaitingFor.Count > 0:
+		return fmt.Sprintf("%s are waiting for %s.", which, listed(s.WaitingFor))
+	}
+	return which + " are waiting to be restored."
+}
+
+// listed returns "a and b", or "a, b and 7 more".
+func listed(s pages.Sample) string {
+	if more := s.Count - len(s.First); more > 0 {
+		return fmt.Sprintf("%s and %s more", strings.Join(s.First, ", "), humanize.Comma(int64(more)))
+	}
+	return english.WordSeries(s.First, "and")
+}

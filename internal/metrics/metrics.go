@@ -165,3 +165,67 @@ var (
 )
 
 func desc(name, help string, labels ...string) *Desc { return &Desc{name, help, labels} }
+
+var (
+	certificateExpiry = desc("p2pcache_certificate_expiry_timestamp_seconds",
+		"Unix time at which the first TLS certificate in use expires, by kind: leaf, intermediate or ca, "+
+			"with the prefix origin- for those of origins.", "kind")
+	certificateExpiring = desc("p2pcache_certificate_expiring",
+		"1 if a TLS certificate of this kind has expired or is overdue for renewal, given its lifetime.", "kind")
+)
+
+// certificates reports one series for each kind. A label with the subject would start a new series
+// at a renewal.
+func (m *reporter) certificates(all []node.CertificateStats) {
+	expiry, expiring := map[string]int64{}, map[string]bool{}
+	for _, c := range all {
+		if first, ok := expiry[c.Kind]; !ok || c.NotAfter.Unix() < first {
+			expiry[c.Kind] = c.NotAfter.Unix()
+		}
+		expiring[c.Kind] = expiring[c.Kind] || c.Expiring
+	}
+	kinds := slices.Sorted(maps.Keys(expiry))
+	for _, kind := range kinds {
+		m.gauge(certificateExpiry, float64(expiry[kind]), kind)
+	}
+	for _, kind := range kinds {
+		m.flag(certificateExpiring, expiring[kind], kind)
+	}
+}
+
+var (
+	databaseLag = desc("p2pcache_database_lag_seconds",
+		"Age of the last moment up to which this member knows all commits of the database to be invalidated.", "database")
+	databaseMaxLag = desc("p2pcache_database_max_lag_seconds",
+		"Lag above which Gets of values that depend on the database fail.", "database")
+	databaseResetsTotal = desc("p2pcache_database_resets_total",
+		"Times this member invalidated all values that depend on the database.", "database")
+)
+
+// databases reports no reloads. The texts of queries may be personal data, and a sum over them
+// would decrease whenever one drops off the list. memoMissesTotal counts reloads for each cache.
+func (m *reporter) databases(all []node.DatabaseStats) {
+	for _, d := range all {
+		m.gauge(databaseLag, d.Lag.Seconds(), d.Name)
+	}
+	for _, d := range all {
+		m.gauge(databaseMaxLag, d.MaxLag.Seconds(), d.Name)
+	}
+	for _, d := range all {
+		m.counter(databaseResetsTotal, d.Resets, d.Name)
+	}
+}
+
+var unencryptedPeer = desc("p2pcache_unencrypted_peer",
+	"1 for each peer to which this member cannot encrypt, by what becomes of the traffic: sent or refused.", "peer", "traffic")
+
+// unencrypted has no label for the cause, which may quote text from the network.
+func (m *reporter) unencrypted(links []node.UnencryptedLink) {
+	for _, link := range links {
+		traffic := "sent"
+		if link.Refused {
+			traffic = "refused"
+		}
+		m.gauge(unencryptedPeer, 1, link.Member, traffic)
+	}
+}

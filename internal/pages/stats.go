@@ -276,3 +276,17 @@ func process() (memory, goroutines uint64) {
 	runtimemetrics.Read(samples)
 	return samples[0].Value.Uint64() - samples[1].Value.Uint64(), samples[2].Value.Uint64()
 }
+
+// SmallZone is a zone that is too small for a group's replicas. It has the fields of
+// node.SmallZone.
+type SmallZone struct {
+	Zone string  `json:"zone"`
+	Load float64 `json:"load"`
+}
+
+func smallZones(zones []node.SmallZone) (all []SmallZone) {
+	for _, z := range zones {
+		all = append(all, SmallZone(z))
+	}
+	return all
+}

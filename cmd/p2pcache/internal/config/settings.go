@@ -154,3 +154,8 @@ func AddSwitch(flags *pflag.FlagSet, to *bool, name, usage string) {
 	flags.Var(ParsedVar(to, "false", "bool", setting.ParseBool), name, usage)
 	flags.Lookup(name).NoOptDefVal = "true"
 }
+
+// AddEncryptionFlag adds --encryption, which serve and the client commands share.
+func AddEncryptionFlag(flags *pflag.FlagSet, to *node.Encryption, usage string) {
+	flags.Var(ParsedVar(to, to.String(), "ENCRYPTION", setting.ParseEncryption), "encryption", usage)
+}
