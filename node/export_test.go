@@ -21,7 +21,7 @@ func (n *Node) Drain(ctx context.Context) error {
 // its holders in a view has answered.
 func (g *Group) KeepsBriefly(v *peers.View, key string) bool {
 	hash := g.space.Hash(key)
-	return g.inPlace(v, hash, len(g.holdersToAsk(v, hash))).Kind == lru.Hot
+	return g.fallbackPlan(v, hash, len(g.holdersToAsk(v, hash))).Kind == lru.Hot
 }
 
 // View returns the members of the group.

@@ -36,8 +36,8 @@ type fetch struct {
 	*keystate.Fetch
 	group *Group
 
-	view   *peers.View // that the holders are from
-	passed int         // how many of them have not answered
+	view   *peers.View // the view from which the holders are chosen
+	passed int         // number of holders already tried without success
 	asked  bool        // a request was sent, so Began is no longer the present time
 	doubts doubts
 }
@@ -67,7 +67,7 @@ func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
 		}
 		f.passOver(holder, next)
 	}
-	g.loadHere(ctx, of, g.inPlace(f.view, f.Hash, f.passed))
+	g.loadHere(ctx, of, g.fallbackPlan(f.view, f.Hash, f.passed))
 }
 
 // findCopy is the first step of a fetch. Another fetch may have stored a copy a moment ago, or the
@@ -129,26 +129,27 @@ func (f *fetch) isLate() bool { return time.Until(f.Deadline) <= f.group.loadTim
 
 // visit is the state of a fetch's requests to one holder.
 type visit struct {
-	inPlace  bool      // the holder is to answer even if it does not own the key
-	deadline time.Time // of the next request
+	allowNonOwner bool      // the holder is to answer even if it does not own the key
+	deadline      time.Time // of the next request
 
-	// minVersion is that of the write which has overtaken an earlier reply, or 0. The next reply
-	// must be as new as that write, but not as new as later ones: those overlap all Gets that wait
-	// for the flight. Otherwise a key that is written all the time could never be fetched.
+	// minVersion is the version of the write that made an earlier reply stale, or 0. The next reply
+	// must include that write, but not later ones, which are concurrent with all waiting Gets.
+	// Otherwise a key that is written continuously could never be fetched.
 	minVersion uint64
 
 	request message.Get
 	reply   message.GetReply
 }
 
-// askHolder asks one holder until the fetch has its outcome, or must turn to another member. It
-// returns accept, tryNextHolder, or awaitRing after it has waited for that.
+// askHolder queries one holder, with retries. It returns accept if the fetch has its outcome,
+// tryNextHolder, or awaitRing if it has waited for the rings to converge and the fetch must
+// restart.
 func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step {
 	g := f.group
-	v := visit{inPlace: f.passed > 0, deadline: callerEnd(ctx, f.Deadline)}
+	v := visit{allowNonOwner: f.passed > 0, deadline: callerEnd(ctx, f.Deadline)}
 	for range maxRefetches {
 		f.prepare(ctx, &v)
-		borrowing := g.near.Borrow(holder, v.inPlace, &v.request)
+		borrowing := g.near.Borrow(holder, v.allowNonOwner, &v.request)
 		sent := g.instant()
 		f.send(ctx, holder, replica, &v)
 		f.doubts.note(holder, &v.reply)
@@ -158,11 +159,11 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 		case accept:
 			g.takeReply(f.Hash, &v.reply, &f.Outcome)
 			f.Answer.Began = loadBegan(sent, &v.reply)
-			g.near.Take(&borrowing, f.Key, &v.reply, &f.Outcome)
+			g.near.TakeReply(&borrowing, f.Key, &v.reply, &f.Outcome)
 			return accept
 		case loadUnstored:
 			f.Answer, f.Err = f.loadOnce(ctx)
-			g.near.Take(&borrowing, f.Key, &v.reply, &f.Outcome)
+			g.near.TakeReply(&borrowing, f.Key, &v.reply, &f.Outcome)
 			return accept
 		case tryNextHolder:
 			return tryNextHolder
@@ -170,7 +171,7 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 			if f.awaitSameRing(ctx, v.reply.Declined.RingAge) {
 				return awaitRing
 			}
-			v.inPlace = true
+			v.allowNonOwner = true
 		case askAgain:
 			if x.cutShort && ctx.Err() != nil {
 				return tryNextHolder
@@ -242,8 +243,8 @@ func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *e
 	}
 }
 
-// step is what a fetch does after a request. Single keys, ranges and batches all get it from
-// nextStep. The last two only accept replies, and leave the other steps to a fetch of the key.
+// step is what a fetch does after a request, as decided by nextStep. Range and batch requests
+// handle only accept, and fall back to a single-key fetch for any other step.
 type step int
 
 const (
@@ -261,7 +262,7 @@ type exchange struct {
 
 	toOwner   bool // the member was to answer only as the key's owner
 	cutShort  bool // the request had less time than the fetch, and may have failed only for that
-	hasLoader bool // this member has one
+	hasLoader bool // this member has a Loader
 
 	// outdated says that this member knows a write that the reply lacks. The fields below are set
 	// only then.
@@ -357,8 +358,8 @@ func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keyst
 	return keystate.Outcome{}, false
 }
 
-// callerEnd returns when the request of a fetch ends. If the caller has less time than the fetch,
-// the owner must know that, to answer with a stale value in time.
+// callerEnd returns the earlier of until and the deadline of ctx. The owner needs the caller's
+// deadline to answer with a stale value in time.
 func callerEnd(ctx context.Context, until time.Time) time.Time {
 	if end, limited := ctx.Deadline(); limited && end.Before(until) && ctx.Done() != nil {
 		return end
@@ -408,12 +409,12 @@ var errOwnerLate = fmt.Errorf("%w: the origin is slow, or loaders on several mem
 
 // As its last resort, a fetch loads the key on this member, although a peer owns it.
 
-// inPlace returns the plan for loading a key here, after its first silent holders have not
+// fallbackPlan returns the plan for loading a key here, after its first silent holders have not
 // answered. If this node is the next holder, it keeps the key as its own. Otherwise it loads the
 // key only for its own callers, and keeps the value briefly. It also does that if most peers do not
 // answer, because then it is probably the one that is partitioned. Neither applies if this node has
 // become the owner since the fetch took its view v.
-func (g *Group) inPlace(v *peers.View, hash uint64, silent int) load.Plan {
+func (g *Group) fallbackPlan(v *peers.View, hash uint64, silent int) load.Plan {
 	p, holders := g.asOwner(v, hash), g.holdersToAsk(v, hash)
 	isStandIn := silent >= len(holders) || (silent > 0 && g.node.peers.IsIsolated())
 	if isStandIn && !g.members.View().Owns(hash) {

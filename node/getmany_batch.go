@@ -218,7 +218,7 @@ func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 	// A load may continue after l is released, because others wait for it or because its end takes
 	// a moment. So plan must use neither l nor b.
 	g, v, tried := l.group, b.view, b.tried
-	plan := func(hash uint64) load.Plan { return g.inPlace(v, hash, tried) }
+	plan := func(hash uint64) load.Plan { return g.fallbackPlan(v, hash, tried) }
 	if g.cfg.LoadMany == nil {
 		l.getEach(ctx, b, func(f *keystate.Fetch) { g.loadHere(ctx, f, plan(f.Hash)) })
 		return
@@ -292,7 +292,7 @@ func (l *multiGet) finishFromReplies(
 		if g.accepts(f.Hash(), f.Key(), &reply) {
 			g.takeReply(f.Hash(), &reply, out)
 			out.Began = loadBegan(sent, &reply)
-			g.near.Take(borrowed, f.Key(), &reply, out)
+			g.near.TakeReply(borrowed, f.Key(), &reply, out)
 			endings = append(endings, keystate.Ending{Flight: items[i].take(), Outcome: out})
 		}
 	}

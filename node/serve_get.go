@@ -114,8 +114,8 @@ func (p *peerGet) answerEntry(hash uint64, key string, v *visibility.Verdict, re
 	return true
 }
 
-// ttlOf returns the TTL in the reply. A member that asks the key's owner keeps a copy at most. Any
-// other one may store the value as its own, and so serve it after its TTL.
+// ttlOf returns the TTL for the reply. If the request is for the owner only, the sender keeps at
+// most a copy. Otherwise it may store the value as a holder, and serve it stale after its TTL.
 func (p *peerGet) ttlOf(a *keystate.Answer) time.Duration {
 	if p.IsForOwner() {
 		return a.TTL
@@ -198,8 +198,8 @@ func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
 	return load.Plan{Kind: lru.Owned, Holders: g.loads.HoldersElsewhere(v, hash), AsOwner: v.Owns(hash), ForPeer: v.Lends()}
 }
 
-// rateFor counts a peer's Get, and returns the key's rate for the reply. That is 0 in a cluster
-// that lends: a peer would keep a hot key without a lease, and miss its writes.
+// rateFor counts a peer's Get, and returns the key's request rate. If copies are leased, it only
+// returns 0: a high rate would make the peer keep an unleased copy, which misses writes.
 func (g *Group) rateFor(hash uint64, at time.Time) float64 {
 	if v := g.node.peers.View(); v.Lends() && len(v.Others) > 0 {
 		return 0
@@ -242,7 +242,7 @@ func (p *peerGet) replyWith(hash uint64, key string, rate float64, a *keystate.A
 	if a.Until.After(p.At) && !p.At.IsZero() && g.near.ActsAsOwner(hash) {
 		reply.CurrentFor = a.Until.Sub(p.At)
 	}
-	if a.From != keystate.FromStale { // a peer would keep a copy of a hot key
+	if a.From != keystate.FromStale { // a high rate would make the peer cache the stale value
 		reply.Rate = rate
 	}
 	if reply.Status == message.StatusFound && !a.MayNeedRefresh() {

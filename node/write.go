@@ -177,7 +177,7 @@ func (g *Group) endWrite(ctx context.Context, key string, c *message.Change, sta
 	if result.Err != nil && c.IsInvalidation() {
 		result.Err = g.retries.Retry(ctx, key, started, *result)
 	}
-	if g.downloads == nil { // else the key is that of a part
+	if g.downloads == nil { // parts of large objects are not counted
 		g.meter.Write(time.Since(started), message.IsUnreachable(result.Err))
 	}
 }
@@ -197,10 +197,10 @@ func (g *Group) writeError(err error) error {
 	return err
 }
 
-// wrote drops this node's old entry for a key that it has written through the owner. It does not
+// dropAfterWrite drops this node's old entry for a key that it has written through the owner. It does not
 // rely on the owner, which may be unable to reach this node. Even a lease may still seem valid
 // then, if this node's clock has stopped.
-func (g *Group) wrote(hash uint64, key string, version uint64, borrowed bool) {
+func (g *Group) dropAfterWrite(hash uint64, key string, version uint64, borrowed bool) {
 	if !borrowed {
 		g.keyState.DropCopy(hash, key)
 	}

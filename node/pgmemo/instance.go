@@ -39,18 +39,18 @@ type instance struct {
 
 	polled    atomic.Pointer[polledEpoch]
 	hadTagged atomic.Bool   // some poll has seen a table with cluster tags
-	canRetire chan struct{} // has a signal if a poll has said so
+	canRetire chan struct{} // signals that an earlier release's cluster tags can be retired
 
 	// Only Poll uses these.
 	conn           *pollConnection
 	lastConn       *pgx.Conn
-	isSerializable bool // by default, on lastConn
+	isSerializable bool // lastConn's default isolation level is SERIALIZABLE
 	known          knownState
-	comparisonTime time.Duration // an estimate
+	comparisonTime time.Duration // estimated duration of a catalog comparison
 	tidiedAt       time.Time
 }
 
-// polledEpoch is where the last poll has run.
+// polledEpoch has the server and the schema epoch that the last poll has seen.
 type polledEpoch struct {
 	server, epoch string
 	hasTagged     bool
@@ -166,7 +166,7 @@ func (i *instance) announce(ctx context.Context, w tracking.Write) (local.Receip
 		kind = local.Compare
 	}
 	for hasReconnected := false; ; {
-		receipt, err := i.results.Announce(ctx, kind)
+		receipt, err := i.results.PollAndAnnounce(ctx, kind)
 		switch {
 		case err == nil && (receipt.Server == w.Session.Server || hasReconnected):
 			return receipt, nil
@@ -187,8 +187,8 @@ var leasesHaveRunOut = func() <-chan struct{} {
 	return closed
 }()
 
-// needsCluster reports whether a write may have changed a value with cluster tags. A new epoch may
-// have lost the list of their tables, while the cluster still has the values.
+// needsCluster reports whether a write may affect values with cluster tags: see sql/tagged.sql. A
+// new epoch may have lost the list of their tables, while the cluster still has the values.
 func (i *instance) needsCluster(w tracking.Write) bool {
 	isResetPending := i.hadTagged.Load() && *i.db.follower.poller.epoch.Load() != i.polled.Load().epoch
 	return isResetPending || i.results.TaggedChanges() != w.TaggedChanges

@@ -21,7 +21,7 @@ type Answer struct {
 	Due     bool          // it was read from the store shortly before the end of its TTL
 	NoStore bool          // the origin forbids caching it
 	Private bool          // only the caller that began its flight may get it
-	Unsafe  bool          // writes may have missed its load: see Run.MarkUnsafe
+	Unsafe  bool          // a write may not have detached its load: see Run.MarkUnsafe
 	From    Source
 	Flags   uint32 // of a value that was written: see FlagsOf
 	Touched uint32 // see transport.Response
@@ -144,7 +144,7 @@ type shared struct {
 	// that. The shard's mu guards the field.
 	detached chan struct{}
 
-	// superseded is closed if a review detaches a load. Use it only through supersededLocked.
+	// superseded is closed if the load's inputs have changed: see Review. Use supersededLocked.
 	superseded chan struct{}
 }
 

@@ -69,7 +69,8 @@ func (c *Caller) do(
 	return Answer{From: FromOrigin}, ctx.Err()
 }
 
-// mayMissWrites is false in a self-validating group, whose callers check what they get.
+// mayMissWrites reports whether writes may not be reaching this member. It is always false in a
+// self-validating group, whose readers detect stale values themselves.
 func (ls *Loads) mayMissWrites() bool {
 	return ls.table.cfg.MemberState.MayMissWrites() && !ls.table.cfg.SelfValidating
 }
@@ -84,7 +85,7 @@ func (load Load) ofMany(ctx context.Context, _ []Key, finish func(int, Outcome))
 type loadWait struct {
 	*Flight
 	joined  bool // another caller has begun it
-	dropped bool // its Run was dropped before, and has not returned yet
+	dropped bool // its Run was already cancelled, but has not returned yet
 
 	// outdated is closed if the caller should begin another load. It is nil unless the caller has
 	// joined one that can be superseded.

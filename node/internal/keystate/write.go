@@ -81,12 +81,12 @@ type Write struct {
 
 	// Advance sets these.
 	WaitedFor Wait   // the reason of its last wait
-	HeldBy    string // the member whose hold it has met last; the caller may clear it
+	HeldBy    string // who last blocked it with Holds.Add; the caller may clear it
 	Borrowers Slots  // nil unless it has returned Lent
 
 	from        State
 	conditional bool          // the key's State must still equal from
-	recorded    bool          // its shard knows it
+	recorded    bool          // registered with its shard, so Leave must clean up
 	revoked     bool          // no member serves a copy any more
 	resumed     chan struct{} // made by the first wait without a Resumer
 

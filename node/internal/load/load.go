@@ -195,9 +195,9 @@ func (g *Group) Find(
 	return out, ok
 }
 
-// checkCaching reports whether the load with ctx may store what it finds for the keys with hash,
-// and otherwise keeps it from doing so. With a quorum, only their acting owner may. Call it before
-// the origin or a peer is asked.
+// checkCaching reports whether the load with ctx may cache its result, and otherwise marks it
+// unsafe. With a quorum, only the key's acting owner may cache. Call it before querying the origin
+// or a peer.
 func (g *Group) checkCaching(ctx context.Context, hash uint64) bool {
 	if !g.Tenure.Quorum.IsRequired() {
 		return true
@@ -222,9 +222,9 @@ func (g *Group) awaitSnapshot(ctx context.Context, key string, waits *slow.Watch
 // maxSearches bounds the searches for a key whose writes keep overtaking the peers' replies.
 const maxSearches = 8
 
-// search is Find without the waits for other members. It starts over if members have turned out to
-// lack the group: others hold the key then. Without an origin, it also does if the key was written
-// meanwhile. What peers held before the write is rejected then, but the key is not absent.
+// search looks for a key in the store, and then at peers. It retries with new holders if one turns
+// out not to have the group. Without an origin, it also retries after a concurrent write: the
+// peers' older values are then rejected, but the key may still exist.
 func (g *Group) search(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {

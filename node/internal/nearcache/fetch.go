@@ -36,16 +36,16 @@ type Borrowing struct {
 	loan  *Loan     // nil unless a copy is wanted
 }
 
-// Borrow fills in m.Borrow before a Get is sent to p. m.At and m.Wants must be set. If inPlace is
+// Borrow fills in m.Borrow before a Get is sent to p. m.At and m.Wants must be set. If allowNonOwner is
 // true, p must answer even if it does not own the key, and no lease is requested.
-func (g *Group) Borrow(p *peers.Peer, inPlace bool, m *message.Get) Borrowing {
+func (g *Group) Borrow(p *peers.Peer, allowNonOwner bool, m *message.Get) Borrowing {
 	wants := m.Wants
 	m.Borrow = message.Borrow{}
 	if !g.cfg.Members.View().Lends() {
 		return Borrowing{loan: g.unleased()}
 	}
 	b := Borrowing{asked: m.At}
-	if inPlace {
+	if allowNonOwner {
 		return b
 	}
 	m.From = g.node.cfg.MemberState.ID()
@@ -54,7 +54,7 @@ func (g *Group) Borrow(p *peers.Peer, inPlace bool, m *message.Get) Borrowing {
 	}
 	if b.loan != nil {
 		m.Wants = wants
-		m.Asked = g.cfg.Clock.NowAt(m.At) // the flights have begun, so a later write detaches them
+		m.Asked = g.cfg.Clock.NowAt(m.At) // after the fetch began, so a later write detaches it
 	}
 	return b
 }
@@ -71,14 +71,14 @@ func (g *Group) unleased() *Loan {
 	return loan
 }
 
-// Take completes the outcome of a fetch: who may share it, and whether the store keeps a copy.
-func (g *Group) Take(b *Borrowing, key string, reply *message.GetReply, out *keystate.Outcome) {
+// TakeReply completes the outcome of a fetch: who may share it, and whether the store keeps a copy.
+func (g *Group) TakeReply(b *Borrowing, key string, reply *message.GetReply, out *keystate.Outcome) {
 	if b.asked.IsZero() {
 		g.takeUnleased(b.loan, reply, out)
 		return
 	}
 	out.Until = b.asked
-	if reply.CurrentFor != 0 { // Add would take 2 % of a GetMany
+	if reply.CurrentFor != 0 { // avoids the cost of Time.Add in the common case
 		out.Until = b.asked.Add(reply.CurrentFor)
 	}
 	if reply.Status == message.StatusFound {
@@ -86,7 +86,7 @@ func (g *Group) Take(b *Borrowing, key string, reply *message.GetReply, out *key
 	}
 }
 
-// takeUnleased is Take in a cluster that lends nothing. Each write reaches this member there, and
+// takeUnleased is TakeReply in a cluster that lends nothing. Each write reaches this member there, and
 // detaches the fetch. Only hot keys are copied.
 func (g *Group) takeUnleased(loan *Loan, reply *message.GetReply, out *keystate.Outcome) {
 	times := g.cfg.Expiry.Times()

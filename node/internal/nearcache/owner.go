@@ -39,9 +39,9 @@ func (g *Group) LendValue(b message.Borrow, hash uint64, key string, version uin
 	})
 }
 
-// Lend lends a key to a member, and returns the Receipt for the reply. It is 0 if the key is not
-// lent. The caller has read the value before. stillOwns must check again that the member is the
-// key's owner, and holds that value: a write that came before this call did not find the borrower.
+// Lend records r.From as a borrower of a key, and returns the Receipt for the reply, or 0 if the
+// key is not lent. stillOwns must check that this member still owns the key and has the value that
+// the caller has read: a write since that read would not have found the new borrower.
 func (g *Group) Lend(r Request, key string, stillOwns func() bool) Receipt {
 	b := g.node.members.Load().borrowers[r.From]
 	if b == nil {
@@ -68,8 +68,8 @@ const (
 	shortShare     = 512
 )
 
-// hasRoom reports whether the directory may grow. If not, it begins to empty it. Most of its keys
-// have long been evicted by their borrowers, and the others are soon lent again.
+// hasRoom reports whether the directory of borrowers may grow. If not, it revokes all copies in the
+// background. Borrowers have already evicted most of them, and soon fetch the others again.
 func (g *Group) hasRoom() bool {
 	if g.cfg.KeyState.Directory.Bytes() < max(g.cfg.Cache.MaxBytes()/g.directoryShare(), g.cfg.MinDirectoryBytes) {
 		return true
@@ -85,8 +85,9 @@ func (g *Group) hasRoom() bool {
 	return false
 }
 
-// directoryShare returns the divisor of the memory that the directory may take now. Emptying it
-// costs up to a fetch for each key. So it is worth its memory until an entry has cost as much.
+// directoryShare returns n such that the directory may use 1/n of the group's memory. Emptying it
+// costs up to one fetch per key. So it keeps competingShare until the memory of one entry has cost
+// one fetch: see lru.Cache.ByteCost.
 func (g *Group) directoryShare() int64 {
 	if !g.cfg.Cache.IsShort() {
 		return roomyShare
@@ -160,7 +161,7 @@ type remoteBorrower struct {
 	slot int
 
 	mu         sync.Mutex // guards following
-	generation uint64     // a new one revokes all copies
+	generation uint64     // changing it revokes all of the borrower's copies
 	hasCopies  bool       // something was lent in the generation
 	dismissed  bool       // it has left, and may not borrow
 	asked      uint64     // the highest Request.Sent that got a Receipt
@@ -225,7 +226,7 @@ func (b *remoteBorrower) renew() (reply []byte) {
 	return reply
 }
 
-// payloadLocked returns the open revocations. They must be encoded before mu is unlocked.
+// payloadLocked returns the unacknowledged revocations. Encode them before unlocking mu.
 func (b *remoteBorrower) payloadLocked() payload {
 	return payload{kind: kindRevoke, generation: b.generation, revoked: b.open, last: b.issued}
 }

@@ -13,7 +13,7 @@ import (
 
 // This file has the part of a write that concerns copies, in the order of events:
 //
-//	writer    Return drops its own copy
+//	writer    ReturnCopy drops its own copy
 //	owner     Advance revokes the other copies, and waits for the answers or the leases
 //	borrower  applyRevocations drops its copy
 //	owner     endPost takes the answer, and wakes the write
@@ -38,9 +38,9 @@ type Reborrow struct {
 	flight *keystate.Flight // Gets of the key wait for it
 }
 
-// Return drops the writer's copy of a key before a write goes to the owner. It returns the fields
+// ReturnCopy drops the writer's copy of a key before a write goes to the owner. It returns the fields
 // that tell the owner so. The caller must pass the Reborrow to EndReborrow, exactly once.
-func (g *Group) Return(write Writing) (message.Borrow, Reborrow) {
+func (g *Group) ReturnCopy(write Writing) (message.Borrow, Reborrow) {
 	v := g.cfg.Members.View()
 	if !v.Lends() {
 		return message.Borrow{}, Reborrow{}
@@ -76,8 +76,8 @@ type Write struct {
 	since   slow.Time // when it began to wait for its tickets, or for a hold
 }
 
-// Advance is keystate.Writes.Advance, and revokes the copies of the key. That takes a lease at
-// most.
+// Advance wraps keystate.Writes.Advance, and revokes the key's copies. It does not block: it
+// returns keystate.Waits until each borrower has acknowledged, or its lease has expired.
 func (g *Group) Advance(w *Write) keystate.Progress {
 	g.blameHold(w)
 	for {
@@ -197,7 +197,7 @@ func (b *remoteBorrower) hasReturned(write Request) bool {
 type ticket struct {
 	borrower *remoteBorrower
 	number   uint64
-	until    time.Duration // the end of the last lease that was granted without it
+	until    time.Duration // when the last lease granted before the revocation expires
 	awaited  bool          // a write has had to wait for it
 }
 

@@ -97,7 +97,7 @@ type Cluster interface {
 // Copies lets a writer exchange its copy of a key for one of the new value. Its methods are those
 // of nearcache.Group.
 type Copies interface {
-	Return(write nearcache.Writing) (message.Borrow, nearcache.Reborrow)
+	ReturnCopy(write nearcache.Writing) (message.Borrow, nearcache.Reborrow)
 	EndReborrow(r nearcache.Reborrow, item message.Item, receipt nearcache.Receipt) (borrowed bool)
 	LendValue(b message.Borrow, hash uint64, key string, version uint64) nearcache.Receipt
 }

@@ -150,7 +150,7 @@ func (l linkTo) DoInto(ctx context.Context, r *transport.Request, resp *transpor
 
 func (linkTo) DoAll(context.Context, []transport.Call) {}
 
-func (m *member) Return(nearcache.Writing) (message.Borrow, nearcache.Reborrow) {
+func (m *member) ReturnCopy(nearcache.Writing) (message.Borrow, nearcache.Reborrow) {
 	m.set(func() { m.borrows++ })
 	return message.Borrow{}, nearcache.Reborrow{}
 }

@@ -122,7 +122,7 @@ func (j *job) advance() (stop step, next *keystate.Write) {
 			return asleep, nil
 		case progress == keystate.Expired:
 			j.expire()
-		case progress == keystate.Changed: // purges and writes of earlier releases take no turn
+		case progress == keystate.Changed: // purges and old releases bypass the write queue
 			j.step = stepRead
 		case j.step == stepRead:
 			j.read()
@@ -344,8 +344,8 @@ func (g *Group) orderRemote(ctx context.Context, hash uint64, m *message.Write) 
 	return g.order(ctx, j, expires)
 }
 
-// answers returns the member's answers to Writes, after raising their memory limit to this group's
-// share.
+// answers returns the member's table for deduplicating Writes, after raising its memory limit to
+// this group's share.
 func (g *Group) answers() *answers {
 	all := &g.cfg.Node.orders
 	all.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
@@ -407,7 +407,7 @@ func (g *Group) Start(m *message.Write, replier transport.Replier) bool {
 	s.Resumer = s
 	s.running = running
 	stop, next := s.proceed()
-	if stop == stepDone && s.Borrowers == nil { // it has never waited, so nothing refers to it
+	if stop == stepDone && s.Borrowers == nil { // it is done, and no borrower refers to it
 		*s = startedJob{}
 		unusedJobs.Put(s)
 	} else {

@@ -42,7 +42,7 @@ type write struct {
 	now      time.Time     // when the present attempt has begun
 	until    time.Time     // no request is valid after this
 	validity time.Duration // of the next request
-	waited   slow.Wait     // for owners
+	waited   slow.Wait     // time spent waiting for owners
 }
 
 // attempt is the requests of a write that have the same ID. They all go to one process.
@@ -82,7 +82,7 @@ func (w *write) retry(ctx context.Context, owner Member, result message.Result) 
 		}
 		if w.takesPlaceOf(&owner, result.Err) {
 			j := w.newJob()
-			j.decide(message.Item{}, false) // not begin: only an owner may replace a Remove
+			j.decide(message.Item{}, false) // skips replaceRemove, which only the owner may run
 			result = j.run(ctx)
 		}
 		refused, ok := errors.AsType[*message.Refusal](result.Err)
@@ -176,7 +176,7 @@ func (w *write) begin(ctx context.Context, a *attempt, owner *Member, offset uin
 	a.request = message.Write{
 		Change: w.change, Key: w.key, At: w.now, ID: message.NewID(), Expires: cfg.Node.clock.at(a.expires) + offset,
 	}
-	a.request.Borrow, a.reborrow = cfg.Copies.Return(nearcache.Writing{
+	a.request.Borrow, a.reborrow = cfg.Copies.ReturnCopy(nearcache.Writing{
 		Owner: owner.Name, OwnerBoot: owner.Boot, Hash: w.hash, Key: w.key, At: w.now,
 		LeavesData: !w.change.Op.Removes() || cfg.Generator != nil,
 	})

@@ -292,7 +292,7 @@ func (o *Origin) call(ctx context.Context, c *Call, load func(context.Context) e
 		return settings{}, err
 	}
 	defer o.release(ctx, c)
-	c.run.Progress() // the origin has not been silent: it was not asked yet
+	c.run.Progress() // time in the queue must not count toward the idle timeout
 	started := time.Now()
 	err = keystate.ErrGoexit
 	defer func() {
@@ -391,9 +391,9 @@ type Call struct {
 	waits      bool  // it is in the queue, and has not run yet
 	held       bool  // it has a slot
 	cancelled  bool  // it was dropped, so that another Call gets its slot
-	background bool  // nobody has waited for it when it asked for a slot
+	background bool  // no caller was waiting for it when it requested a slot
 	gets       int   // how many Gets the Loader waits for
-	unwanted   place // in a list of the limiter
+	unwanted   place // position in limiter.refreshes or limiter.abandoned
 
 	heldAt time.Time // when it has last got a slot; the limiter's lock guards it too
 }

@@ -24,7 +24,7 @@ import (
 // retryPause is the time between the attempts of an instance that is behind.
 const retryPause = 100 * time.Millisecond
 
-// confirmer is safe for concurrent use.
+// confirmer confirms writes, and retries failed confirmations. It is safe for concurrent use.
 type confirmer struct {
 	cache *Cache
 
@@ -35,8 +35,8 @@ type confirmer struct {
 	unconfirmed atomic.Uint64
 
 	mu        sync.Mutex // guards following
-	isFailing bool       // no confirmation has succeeded since the last debt
-	isLogged  bool       // since the instance fell behind
+	isFailing bool       // a confirmation has failed, and no retry has succeeded yet
+	isLogged  bool       // a failure was logged since the instance fell behind
 	debt      *tracking.Write
 }
 
@@ -150,7 +150,8 @@ func (c *Cache) Stats() Stats {
 	return Stats{UnconfirmedWrites: c.confirmer.unconfirmed.Load(), IsBypassing: c.confirmer.isBehind()}
 }
 
-// waitOutLeases takes the place of a confirmation.
+// waitOutLeases waits for all current leases to expire, when a write cannot be confirmed by a poll.
+// ctx and WriteTimeout limit the wait. It returns at once if no lease can exist yet.
 func (c *Cache) waitOutLeases(ctx context.Context) {
 	const lasts = leases.FirstAfter - leases.FirstAfter/20 // the server's clock may run faster
 	if at := c.leaselessAt.Load(); at != nil && time.Since(*at) < lasts {

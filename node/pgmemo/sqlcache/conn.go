@@ -52,30 +52,30 @@ type conn struct {
 
 	session        session
 	isSessionStale bool // a statement may have changed it
-	isJustChecked  bool // this use of the connection has needed a query for its session
+	isJustChecked  bool // the session state was queried for the current use
 
 	tx                   txState
 	beginSentAt, begunAt time.Time       // a clean transaction has begun between these
 	hasSkipped           bool            // the transaction has had a hit, of which the server knows nothing
 	unconfirmed          analysis.Effect // of the statements since the last commit
-	hasDefinitions       bool            // one of these has had DDL
-	written              []string        // their watched targets
-	exemptedBy           *survey         // the first survey to exempt one from confirmation, or nil
+	hasDDL               bool            // one of these has had DDL
+	written              []string        // the watched tables that they have written
+	exemptedBy           *survey         // first survey that let a write skip confirmation, or nil
 	deallocations        int             // statements that may have dropped the prepared ones
 	openRows             int             // of the wrapped driver
 	isUnwrapped          bool
 	taggedChanges        uint64 // see tracking.Write
 
 	mayHoldLock   bool // an advisory lock of its session, since it was taken from the pool
-	hasTempSchema bool // it has had one
+	hasTempSchema bool // the session has had a temporary schema
 	isPooled      bool // a pooler may give each transaction another session
 	isPinned      bool // see pinSession
 
-	acceptedSettings string // the last ones of its session that were those of the cache
-	isOutdated       bool   // it is to be replaced, mostly because those have changed
+	acceptedSettings string // the last session settings that matched the cache's
+	isOutdated       bool   // the pool must discard it, usually after a change of settings
 }
 
-// before prepares for a text that goes to the database, and is not known to be a plain query.
+// before records the possible effects of a statement that is about to be sent to the database.
 func (cn *conn) before(ctx context.Context, text *sqltext.Text) {
 	memo.SetTTL(ctx, -1) // if ctx is that of a loader, its value has unknown dependencies
 	if text.IsSet && cn.hasSkipped {
@@ -98,22 +98,28 @@ func (cn *conn) before(ctx context.Context, text *sqltext.Text) {
 	cn.taggedChanges = cn.cache.taggedChanges()
 	mayCallLock := text.Effect == analysis.Anything || (text.IsQuery && text.Effect != analysis.NoEffect)
 	cn.mayHoldLock = cn.mayHoldLock || text.Locks || mayCallLock
-	cn.hasDefinitions = cn.hasDefinitions || text.Defines
+	cn.hasDDL = cn.hasDDL || text.Defines
 	effect, keepsSession := cn.narrowWrite(text)
 	cn.unconfirmed = max(cn.unconfirmed, effect)
 	keepsSession = keepsSession || isRead || text.Transaction == sqltext.Begins
 	cn.isSessionStale = cn.isSessionStale || !keepsSession
 }
 
-// leaveClean makes the rest of a transaction pass through.
+func (c *Cache) requirePoll() {
+	if c.isStarted.Load() {
+		c.results.RequirePoll()
+	}
+}
+
+// leaveClean makes the rest of the transaction bypass the cache.
 func (cn *conn) leaveClean() {
 	if cn.tx == cleanByDefault || cn.tx == cleanReadCommitted {
 		cn.tx = bypassing
 	}
 }
 
-// after ends a text for which before was called, and confirms what may have been committed. An
-// error does not rule that out: a procedure may commit and then fail.
+// after updates the transaction state once a statement has run, and confirms any writes that may
+// have been committed. It does so after an error too: a procedure may commit and then fail.
 func (cn *conn) after(ctx context.Context, text *sqltext.Text, err error) {
 	switch change := text.Transaction; {
 	case change == sqltext.Keeps && err != nil:
@@ -138,9 +144,9 @@ func (cn *conn) after(ctx context.Context, text *sqltext.Text, err error) {
 	case cn.tx == idle:
 		cn.confirm(ctx)
 	case text.Commits || cn.tx == uncertain: // the open transaction may have some of the effect
-		effect, hasDefinitions := cn.unconfirmed, cn.hasDefinitions
+		effect, hasDDL := cn.unconfirmed, cn.hasDDL
 		cn.confirm(ctx)
-		cn.unconfirmed, cn.hasDefinitions = effect, hasDefinitions
+		cn.unconfirmed, cn.hasDDL = effect, hasDDL
 	}
 }
 
@@ -153,7 +159,7 @@ func (cn *conn) confirm(ctx context.Context) {
 	if cn.unconfirmed == analysis.NoEffect {
 		return
 	}
-	if cn.hasDefinitions {
+	if cn.hasDDL {
 		c.confirmer.catalog.Add(1)
 		c.noteMigration()
 	}
@@ -172,7 +178,7 @@ func (cn *conn) confirm(ctx context.Context) {
 		return
 	}
 	c.countWrites(cn.written, time.Since(began))
-	if cn.hasDefinitions {
+	if cn.hasDDL {
 		soon, cancel := context.WithTimeout(ctx, patienceOf(ctx, c.cfg.WriteTimeout))
 		defer cancel()
 		c.results.WarnOfCatalog(soon)
@@ -180,7 +186,7 @@ func (cn *conn) confirm(ctx context.Context) {
 }
 
 func (cn *conn) forgetWrites() {
-	cn.unconfirmed, cn.hasDefinitions = analysis.NoEffect, false
+	cn.unconfirmed, cn.hasDDL = analysis.NoEffect, false
 	cn.written, cn.exemptedBy = cn.written[:0], nil
 }
 
@@ -218,7 +224,7 @@ func (cn *conn) exec(ctx context.Context, text sqltext.Text, run func() (driver.
 	cn.before(ctx, &text)
 	result, err := run()
 	if text.Transaction != sqltext.Begins || err != nil {
-		cn.cache.noteAnswer()
+		cn.cache.requirePoll()
 	}
 	cn.after(ctx, &text, err)
 	return result, err
@@ -270,7 +276,7 @@ func (t tx) Commit() error {
 	cn.taggedChanges = cn.cache.taggedChanges()
 	err := t.base.Commit()
 	if cn.tx >= bypassing {
-		cn.cache.noteAnswer()
+		cn.cache.requirePoll()
 	}
 	cn.tx, cn.hasSkipped = idle, false
 	cn.confirm(t.ctx)
@@ -322,8 +328,8 @@ func (cn *conn) forgetLocks() {
 // pool. One that was unwrapped is in an unknown state, so it is not used again.
 func (cn *conn) IsValid() bool {
 	if cn.isUnwrapped {
-		cn.cache.noteAnswer()
-		cn.unconfirmed, cn.hasDefinitions, cn.taggedChanges = analysis.Anything, true, 0
+		cn.cache.requirePoll()
+		cn.unconfirmed, cn.hasDDL, cn.taggedChanges = analysis.Anything, true, 0
 		cn.confirm(context.Background())
 		return false
 	}

@@ -32,7 +32,7 @@ const (
 	surveyPauses = 5
 )
 
-// survey is immutable.
+// survey is an immutable catalog scan that shows which statements may have hidden side effects.
 type survey struct {
 	analysis.Survey
 	at       time.Time

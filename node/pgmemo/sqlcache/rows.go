@@ -193,7 +193,7 @@ func (l *liveRows) note(err error) error {
 		l.err = err
 	}
 	if !l.hasOneSnapshot || !l.hasRow || l.err != nil {
-		l.conn.cache.noteAnswer()
+		l.conn.cache.requirePoll()
 	}
 	l.hasRow = true
 	return err

@@ -46,12 +46,6 @@ type startup struct {
 	hinted chan analysis.Read
 }
 
-func (c *Cache) noteAnswer() {
-	if c.isStarted.Load() {
-		c.results.RequirePoll()
-	}
-}
-
 func (c *Cache) taggedChanges() uint64 {
 	if !c.isStarted.Load() {
 		return 0

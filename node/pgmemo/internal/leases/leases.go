@@ -108,7 +108,8 @@ type Config struct {
 	Send func(ctx context.Context, to Instance, message []byte) error
 }
 
-// List is one member's view of the list, and its row there. It is safe for concurrent use.
+// List tracks the table p2pcache.instances, and maintains this member's row in it. It is safe for
+// concurrent use.
 type List struct {
 	cfg Config
 	id  string
@@ -248,7 +249,7 @@ func (l *List) notify(listing Listing, message []byte) <-chan struct{} {
 	return done
 }
 
-// endOfLeaseLocked returns when an instance's hits will need a poll that has begun after a listing.
+// endOfLeaseLocked returns the latest time at which a lease listed at listedAt can expire.
 func (l *List) endOfLeaseLocked(i Instance, listedAt time.Time) time.Time {
 	withdrawnAt, isKnown := l.withdrawnAt[i.Term]
 	switch {
@@ -265,7 +266,7 @@ func (l *List) send(to Instance, message []byte, end time.Time) error {
 	ctx, cancel := context.WithDeadline(l.life, end)
 	defer cancel()
 	err := l.cfg.Send(ctx, to, message)
-	if to.Lease == Held { // the time may have been too short otherwise
+	if to.Lease == Held { // a withdrawn lease may leave too little time to judge reachability
 		l.noteContact(to, err)
 	}
 	return err

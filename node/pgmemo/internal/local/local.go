@@ -80,7 +80,7 @@ type Cache struct {
 // polled is the state after a poll whose changes are in the store. It is immutable.
 type polled struct {
 	number    uint64
-	readAt    time.Time // when the last one began that has read the list
+	readAt    time.Time // start of the last poll that read the list of leases
 	hasLease  bool      // in that list
 	hasTagged bool      // see News.HasTagged
 	clock     clockReading

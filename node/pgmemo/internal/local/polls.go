@@ -41,9 +41,9 @@ type Kind int
 // The kinds.
 const (
 	Check    Kind = iota // reads only if a transaction has ended
-	Read                 // reads the changes and the list
-	Maintain             // and the DDL, unless some member has compared the catalog recently
-	Compare              // accepts no comparison that has begun before it
+	Read                 // reads the changes and the list of leases
+	Maintain             // also checks for DDL, unless some member has done so recently
+	Compare              // requires a check for DDL that begins after the poll does
 )
 
 // Database runs the polls. Only one runs at a time.
@@ -66,16 +66,16 @@ type News struct {
 	Listing  leases.Listing
 
 	HasTagged     bool // values with cluster tags may depend on some table
-	ChangesTagged bool // on one that has changed
+	ChangesTagged bool // one of those tables has changed
 
-	ComparisonAge   time.Duration // of the comparison on which a Maintain relies
+	ComparisonAge   time.Duration // age of the last catalog comparison (check for DDL)
 	ComparisonPause time.Duration // from that comparison to the next; if zero, maxPoll
 }
 
 // change has the tags that have changed between two snapshots.
 type change struct {
 	epoch    string
-	from     uint64 // a clock
+	from     uint64 // the Clock of the earlier snapshot
 	to       xact.Snapshot
 	tags     []tagID
 	hasDDL   bool
@@ -112,7 +112,7 @@ type polls struct {
 	mu      sync.Mutex // guards following, and orders the changes of the store's position
 	waiting *round     // nil unless callers wait for a poll to begin
 	current *round     // the last one that has begun
-	failure error      // during the pause after a poll
+	failure error      // the error of a failed poll during retryPause, otherwise nil
 	unsent  change     // not yet announced; unsent.to is the position: the last applied snapshot
 }
 
@@ -179,9 +179,9 @@ type Receipt struct {
 	Announced <-chan struct{}
 }
 
-// Announce waits for a poll that begins after the call, and has its changes sent to the other
+// PollAndAnnounce waits for a poll that begins after the call, and has its changes sent to the other
 // instances. Both continue if ctx ends.
-func (c *Cache) Announce(ctx context.Context, kind Kind) (Receipt, error) {
+func (c *Cache) PollAndAnnounce(ctx context.Context, kind Kind) (Receipt, error) {
 	c.polls.mu.Lock()
 	r := c.polls.requestLocked(max(kind, Read))
 	r.announces = true
@@ -212,7 +212,7 @@ func (c *Cache) await(ctx context.Context, r *round) error {
 }
 
 // TaggedChanges counts the polls and messages that have shown a change of a table with cluster
-// tags. If it is the same before a commit and after its Announce, the commit has changed none.
+// tags. If it is the same before a commit and after its PollAndAnnounce, the commit has changed none.
 func (c *Cache) TaggedChanges() uint64 { return c.polls.taggedChanges.Load() }
 
 func (c *Cache) runPolls() {
@@ -338,8 +338,8 @@ func (c *Cache) advanceLocked(ch change) {
 	c.store.advance(ch.to.Clock(), ch.tags, ch.hasDDL)
 }
 
-// noChangeAfter returns the empty change that begins where another one ends. An instance that gets
-// it, and is not there yet, must poll.
+// noChangeAfter returns an empty change at the end of ch. A receiver whose position is older than
+// that must poll.
 func noChangeAfter(ch change) change { return change{epoch: ch.epoch, from: ch.to.Clock(), to: ch.to} }
 
 func (ch change) followedBy(next change) change {

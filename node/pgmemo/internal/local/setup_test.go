@@ -218,7 +218,7 @@ func (i *instance) read(row string) (v version) {
 func (i *instance) write(row string) version {
 	number := i.world.commit(row)
 	i.RequirePoll()
-	receipt, err := i.Announce(i.world.t.Context(), local.Read)
+	receipt, err := i.PollAndAnnounce(i.world.t.Context(), local.Read)
 	if err != nil {
 		i.world.t.Error(err)
 		return 0
