@@ -87,8 +87,8 @@ func (f *fetch) findCopy(ctx context.Context) bool {
 	return true
 }
 
-// nextHolder returns the member to ask, which is this one after the last holder. replica is the
-// holder after that one, if it is a peer that should have the key too.
+// nextHolder returns the next holder to ask, or peers.Self once all have been tried. replica is the
+// following holder, for a hedged request, or nil if that is not a remote replica of the key.
 func (f *fetch) nextHolder() (holder, replica *peers.Peer) {
 	count := f.view.MostReplicas(f.group.cfg.Replicas)
 	if f.passed > 0 { // not earlier: finding a second holder is slower than finding the owner
@@ -141,9 +141,9 @@ type visit struct {
 	reply   message.GetReply
 }
 
-// askHolder queries one holder, with retries. It returns accept if the fetch has its outcome,
-// tryNextHolder, or awaitRing if it has waited for the rings to converge and the fetch must
-// restart.
+// askHolder queries one holder, with retries. It returns accept if the fetch has its outcome, and
+// tryNextHolder if the holder gave no usable reply. It returns awaitRing if it has waited for the
+// rings to converge, and the fetch must restart.
 func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step {
 	g := f.group
 	v := visit{allowNonOwner: f.passed > 0, deadline: callerEnd(ctx, f.Deadline)}
@@ -157,7 +157,7 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 		f.describe(ctx, holder, &v, &x)
 		switch nextStep(&x) {
 		case accept:
-			g.takeReply(f.Hash, &v.reply, &f.Outcome)
+			g.fillOutcome(f.Hash, &v.reply, &f.Outcome)
 			f.Answer.Began = loadBegan(sent, &v.reply)
 			g.near.TakeReply(&borrowing, f.Key, &v.reply, &f.Outcome)
 			return accept
@@ -255,7 +255,7 @@ const (
 	loadUnstored              // for this fetch alone: the owner has no Loader, and this member has one
 )
 
-// exchange is all that the next step depends on.
+// exchange summarizes one request and its reply. It is the only input of nextStep.
 type exchange struct {
 	status  message.Status
 	version uint64
@@ -308,8 +308,8 @@ func (g *Group) accepts(hash uint64, key string, reply *message.GetReply) bool {
 	return nextStep(&x) == accept
 }
 
-// takeReply turns a final reply into an outcome, which must be zero.
-func (g *Group) takeReply(hash uint64, reply *message.GetReply, out *keystate.Outcome) {
+// fillOutcome turns a final reply into an outcome, which must be zero.
+func (g *Group) fillOutcome(hash uint64, reply *message.GetReply, out *keystate.Outcome) {
 	switch reply.Status {
 	case message.StatusFound:
 		g.sizes.Note(hash, len(reply.Data))

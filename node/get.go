@@ -69,8 +69,8 @@ func (g *Group) get(ctx context.Context, key string, a *keystate.Answer) error {
 	return g.answer(ctx, key, found, &v, a)
 }
 
-// answer fills in what is known of a key, and counts the Get. If found is true, v is the verdict on
-// the store's entry.
+// answer serves a Get from the store, or else by a load or fetch, and records its metrics. The
+// result goes in a. If found is true, v is the verdict on the store's entry.
 func (g *Group) answer(ctx context.Context, key string, found bool, v *visibility.Verdict, a *keystate.Answer) error {
 	if err := g.checkKey(key); err != nil {
 		g.countFailure(key, err)
@@ -186,7 +186,7 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 	return g.keyState.Fetches.Do(ctx, since, now, hash, key, a)
 }
 
-// asOwner returns how this node loads a key that it owns.
+// asOwner returns the plan for loading a key as an owned entry. fallbackPlan also starts from it.
 func (g *Group) asOwner(v *peers.View, hash uint64) load.Plan {
 	return load.Plan{Kind: lru.Owned, Holders: g.loads.PreviousOwners(v, hash), AsOwner: v.Owns(hash)}
 }

@@ -290,7 +290,7 @@ func (l *multiGet) finishFromReplies(
 		f, out := items[i].flight, &l.results[items[i].result]
 		*out = keystate.Outcome{} // it may hold an expired entry of the store
 		if g.accepts(f.Hash(), f.Key(), &reply) {
-			g.takeReply(f.Hash(), &reply, out)
+			g.fillOutcome(f.Hash(), &reply, out)
 			out.Began = loadBegan(sent, &reply)
 			g.near.TakeReply(borrowed, f.Key(), &reply, out)
 			endings = append(endings, keystate.Ending{Flight: items[i].take(), Outcome: out})

@@ -404,7 +404,7 @@ func (r clientRequest) fetchPart(ctx context.Context) (transport.Response, bool)
 		g.sizes.Note(hash, int(whole.Bytes))
 		reply.Answer(&out.Answer)
 	default:
-		g.takeReply(hash, &reply, &out)
+		g.fillOutcome(hash, &reply, &out)
 		if len(reply.Data) >= transport.MinCutValue {
 			g.wholeUntil.Store(now.Add(wholeFor).UnixNano())
 		}

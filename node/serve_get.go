@@ -198,8 +198,8 @@ func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
 	return load.Plan{Kind: lru.Owned, Holders: g.loads.HoldersElsewhere(v, hash), AsOwner: v.Owns(hash), ForPeer: v.Lends()}
 }
 
-// rateFor counts a peer's Get, and returns the key's request rate. If copies are leased, it only
-// returns 0: a high rate would make the peer keep an unleased copy, which misses writes.
+// rateFor records a peer's Get, and returns the key's request rate. With leases, it records nothing
+// and returns 0: a high rate would make the peer keep an unleased copy, which misses writes.
 func (g *Group) rateFor(hash uint64, at time.Time) float64 {
 	if v := g.node.peers.View(); v.Lends() && len(v.Others) > 0 {
 		return 0

@@ -343,7 +343,7 @@ func (d *decoding) askOwner(ctx context.Context, owner *peers.Peer, some []int) 
 			continue
 		}
 		var out keystate.Outcome
-		g.takeReply(hash, &reply, &out)
+		g.fillOutcome(hash, &reply, &out)
 		if out.Err != nil || out.Version > version {
 			g.evictUpTo(key, version)
 			results[n] = keystate.Result{Answer: out.Answer, Err: out.Err}

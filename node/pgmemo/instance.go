@@ -30,8 +30,8 @@ const (
 	maxKnownAge = 3 * time.Second
 )
 
-// instance runs the polls of package local, and confirms the writes of package sqlcache. It has a
-// connection of its own, because the follower's polls may be waiting for other members.
+// instance runs the polls of package local, and confirms the writes of package sqlcache. It has its
+// own connection, because the polls for cluster tags (follower.go) may wait for other members.
 type instance struct {
 	db      *DB
 	results *local.Cache

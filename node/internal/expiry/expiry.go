@@ -85,8 +85,8 @@ func (p *Policy) noteLife(life time.Duration) {
 	}
 }
 
-// Outcome decides what the store keeps of an answer. A value with a negative TTL is returned
-// but not kept.
+// Outcome decides what the store keeps of an answer. A value with a negative TTL is returned but
+// not cached, except that an owned value marked ForPrevious is kept for revalidation only.
 func (p *Policy) Outcome(a keystate.Answer, kind lru.Kind) keystate.Outcome {
 	life := a.TTL
 	if a.TTL < 0 {

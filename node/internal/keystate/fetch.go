@@ -268,7 +268,7 @@ func AgainAfter(waited time.Duration) Mode {
 // batchPatience exceeds the latency of a batch whose keys are all cached at the owner.
 const batchPatience = 25 * time.Millisecond
 
-// ModeOf returns the Mode of a Get with a context.
+// ModeOf returns IsNested if ctx belongs to a running load, and otherwise 0.
 func ModeOf(ctx context.Context) Mode {
 	if RunOf(ctx) != nil {
 		return IsNested

@@ -14,7 +14,7 @@ import (
 // The owner of a key applies a write in three steps. Usually, all of them happen under one lock:
 //
 //  1. The write takes the key's turn, after the earlier writes of the key.
-//  2. If members have copies of the key, the caller revokes these: see copies.go.
+//  2. If members have copies of the key, the caller revokes these: see nearcache/write.go.
 //  3. Unless an invalidation of many keys holds the write back, it is stored: see Holds.
 //
 // A write that must wait needs no goroutine: it is recorded in its shard. Whatever ends the wait
@@ -290,8 +290,8 @@ func (s *shard) dequeueLocked(w *Write) (next *Write) {
 	return next
 }
 
-// Sleep makes a Write wait for its borrowers, until Wake is called or most has passed. It returns
-// Waits, Expired, or Lent if Wake has come first.
+// Sleep parks a Write until Wake is called or the duration most has passed, but does not block. It
+// returns Waits if the Write is parked, Expired if it has expired, or Lent if Wake came first.
 func (ws *Writes) Sleep(w *Write, most time.Duration) Progress {
 	s := ws.table.lockShard(w.Hash)
 	defer s.mu.Unlock()
@@ -331,7 +331,7 @@ func (s *shard) sleepLocked(w *Write, what Wait, until time.Time) Progress {
 	return Waits
 }
 
-// wakeLocked reports whether a write was asleep. Then the caller must resume it, without the lock.
+// wakeLocked unparks w. If w was parked, it returns true: the caller must unlock and resume it.
 func (s *shard) wakeLocked(w *Write) bool {
 	_, was := s.writes.asleep[w]
 	delete(s.writes.asleep, w)

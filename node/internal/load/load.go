@@ -350,8 +350,8 @@ func (g *Group) forbidsStaleValue(key string, failed expiry.Mark) bool {
 	return !isServed && !isAllowed && g.HasStaleValue(key)
 }
 
-// caller returns the keystate.Caller for a call that began at since. It takes a stale value, if
-// any, within 3/4 of LoadTimeout, as it would for a peer: see keystate.Caller.Due.
+// caller returns the keystate.Caller for a call that began at since. It falls back to a stale value
+// after SoftTimeout (default: LoadTimeout/2), capped at 3/4 of LoadTimeout: see Caller.Due.
 func (g *Group) caller(since time.Time) keystate.Caller {
 	if g.Origin == nil {
 		return keystate.Caller{Loads: &g.KeyState.Loads}

@@ -96,7 +96,7 @@ func (g *Group) takeUnleased(loan *Loan, reply *message.GetReply, out *keystate.
 	}
 }
 
-// takeLent keeps a copy of an item if its receipt allows that. out must have its Until.
+// takeLent sets out.Keep if the receipt allows a copy. It may extend out.Until, which must be set.
 func (g *Group) takeLent(b *Borrowing, key string, item *message.Item, receipt Receipt, out *keystate.Outcome) {
 	if receipt == 0 || b.loan == nil {
 		g.NoteUnlent(key, item.Version)
@@ -113,7 +113,7 @@ func (g *Group) takeLent(b *Borrowing, key string, item *message.Item, receipt R
 	}
 }
 
-// isNearlyOver reports whether an item may have expired. A shorter TTL is rounded up on the wire.
+// isNearlyOver reports whether an item's TTL is 1 ms, to which shorter ones round up on the wire.
 func isNearlyOver(item *message.Item) bool { return item.TTL == keystate.NearlyOver }
 
 // ttlLeft returns the remainder of a TTL that the owner read at or after the time read. The reply

@@ -11,7 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/message"
 )
 
-// Request is a Get or a write of another member. The zero Request is of no member.
+// Request identifies another member's Get or write. The zero value matches no member.
 type Request struct {
 	From ID
 	Sent uint64 // from that member's clock, which is strictly increasing
@@ -86,8 +86,8 @@ func (g *Group) hasRoom() bool {
 }
 
 // directoryShare returns n such that the directory may use 1/n of the group's memory. Emptying it
-// costs up to one fetch per key. So it keeps competingShare until the memory of one entry has cost
-// one fetch: see lru.Cache.ByteCost.
+// costs up to one fetch per key. So if copies compete for scarce memory, it keeps competingShare
+// until the space of each directory entry could have saved one fetch: see lru.Cache.ByteCost.
 func (g *Group) directoryShare() int64 {
 	if !g.cfg.Cache.IsShort() {
 		return roomyShare
@@ -147,8 +147,8 @@ const (
 	barredLeases = 20
 )
 
-// Receipt tells a borrower that a value is lent. It has the borrower's generation, and a bit that
-// says whether the lease is renewed. 0 means that the value is not lent.
+// Receipt tells a borrower that a value is lent; 0 means that it is not. Bit 0 is set if the lease
+// is renewed. The other bits are the borrower's generation, whose change revokes all its copies.
 type Receipt uint64
 
 func (r Receipt) generation() uint64 { return uint64(r >> 1) }

@@ -279,7 +279,7 @@ func (b *remoteBorrower) endPost(answered bool) {
 	b.unlockAndPost(n.now())
 }
 
-// beginRequestLocked reports whether revocations must be sent. Then the caller is the sender.
+// beginRequestLocked sets b.sending if revocations are due, and returns it. The caller sends them.
 func (b *remoteBorrower) beginRequestLocked(now time.Duration) bool {
 	b.sending = b.answered < b.issued && now < b.until
 	b.sent = now

@@ -106,8 +106,8 @@ func (j *job) replaceRemove() {
 	}
 }
 
-// advance takes the steps that do not block, and returns the one at which it has stopped. If the
-// job has given up the key's turn, the caller must pass next to keystate.Resume.
+// advance runs the non-blocking steps, and returns the step at which it stopped. next is the key's
+// next queued write, if the job has unblocked one. The caller must pass it to keystate.Resume.
 func (j *job) advance() (stop step, next *keystate.Write) {
 	cfg := &j.group.cfg
 	if j.step == stepBegin {
@@ -197,8 +197,8 @@ func (j *job) applied() {
 	g := j.group
 	if j.Action == keystate.Check {
 		if !g.owns(j.Hash) {
-			// The next owner may still lack the write that this refusal would reveal, so it must
-			// decide.
+			// Ownership has moved. The refusal may depend on a write that the new owner lacks, so
+			// the writer must retry there.
 			j.refused = errMoved
 		}
 		j.refuse(j.refused)

@@ -45,7 +45,7 @@ type write struct {
 	waited   slow.Wait     // time spent waiting for owners
 }
 
-// attempt is the requests of a write that have the same ID. They all go to one process.
+// attempt is one write request and its retransmissions, which share an ID and a target process.
 type attempt struct {
 	owner    Member
 	request  message.Write

@@ -154,9 +154,9 @@ type Previous struct {
 	MinVersion uint64 // of the key, before Data were read: see keystate.Table.MinVersion
 }
 
-// Load calls the Loader for a key, and resolves ErrUnchanged. previous may be nil. If the key was
-// written while the Loader ran, its answer may be about what was there before, so it is asked
-// again.
+// Load calls the Loader for a key. previous may be nil. If it is set and the Loader returns
+// ErrUnchanged, Load returns previous.Data. But if the key was written meanwhile, that data may be
+// stale, so Load calls the Loader again without it.
 func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (keystate.Answer, error) {
 	r, set := o.loadOne(ctx, key, previous)
 	v, err := r.Value, r.Err

@@ -28,7 +28,7 @@ const retryPause = 100 * time.Millisecond
 type confirmer struct {
 	cache *Cache
 
-	// catalog counts the commits of this instance whose texts have had DDL.
+	// catalog counts this instance's commits that may have included DDL.
 	catalog atomic.Uint64
 
 	behind      atomic.Bool // it changes under mu

@@ -64,7 +64,7 @@ type conn struct {
 	deallocations        int             // statements that may have dropped the prepared ones
 	openRows             int             // of the wrapped driver
 	isUnwrapped          bool
-	taggedChanges        uint64 // see tracking.Write
+	taggedChanges        uint64 // local.Cache.TaggedChanges before the commit
 
 	mayHoldLock   bool // an advisory lock of its session, since it was taken from the pool
 	hasTempSchema bool // the session has had a temporary schema
@@ -79,7 +79,7 @@ type conn struct {
 func (cn *conn) before(ctx context.Context, text *sqltext.Text) {
 	memo.SetTTL(ctx, -1) // if ctx is that of a loader, its value has unknown dependencies
 	if text.IsSet && cn.hasSkipped {
-		// SET TRANSACTION must fail after a query. If this one fails, so does the program's.
+		// The server never saw the hit. Send a query, so that it rejects a late SET TRANSACTION.
 		_, _ = cn.base.ExecContext(ctx, "SELECT", nil)
 	}
 	if text.IsSet || text.Effect != analysis.NoEffect {

@@ -41,7 +41,7 @@ type survey struct {
 	warnings uint64 // see local.Cache.CatalogWarnings
 }
 
-// surveyor is safe for concurrent use.
+// surveyor holds the latest survey, and refreshes it on demand. It is safe for concurrent use.
 type surveyor struct {
 	cache     *Cache
 	last      atomic.Pointer[survey]
@@ -61,8 +61,8 @@ func (s *surveyor) run(ctx context.Context) {
 	s.last.Store(next)
 }
 
-// lastIfClear returns the last survey if it is current and IsClear is set, and else nil. It starts the
-// next one once the age reaches pauses * survey.pause, or sooner after DDL.
+// lastIfClear returns the last survey if it is current and rules out hidden side effects, or else
+// nil. It starts a new one once the last is pauses * survey.pause old, or sooner after DDL.
 func (s *surveyor) lastIfClear(pauses time.Duration) *survey {
 	last := s.last.Load()
 	age, pause := time.Since(last.at), pauses*last.pause
@@ -113,8 +113,8 @@ func (c *Cache) narrowBySurvey(text *sqltext.Text) {
 	}
 }
 
-// narrowWrite returns what is known of a text that may write: its effect on cached results, and
-// whether it leaves the session alone.
+// narrowWrite returns a statement's effect on cached results, and whether it leaves the session
+// unchanged, using the survey of its target table. It also updates cn.written and cn.exemptedBy.
 func (cn *conn) narrowWrite(text *sqltext.Text) (_ analysis.Effect, keepsSession bool) {
 	surveyor := &cn.cache.surveyor
 	switch {

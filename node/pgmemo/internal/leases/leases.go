@@ -59,7 +59,7 @@ const (
 	Unwanted  State = "unwanted"
 )
 
-// Instance is a row of the list.
+// Instance is a row of the table p2pcache.instances.
 type Instance struct {
 	// ID addresses messages to the instance. It is a random secret, so a sender needs a database
 	// role that can read the list. It must not be logged.
@@ -180,8 +180,8 @@ func (l *List) Close() {
 	}
 }
 
-// Observe must be called with each listing, after the poll. It reports whether that has shown this
-// member a lease.
+// Observe records a listing, and reports whether it grants this member a valid lease. It must be
+// called after each poll that reads one.
 func (l *List) Observe(listing Listing) (hasLease bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -104,7 +104,7 @@ func (r *round) hasFailed() bool {
 	}
 }
 
-// polls is the part of a Cache that this file uses.
+// polls holds a Cache's pending and current polls, and the changes that it has yet to announce.
 type polls struct {
 	wake          chan struct{} // has a signal if a round may be waiting
 	taggedChanges atomic.Uint64
@@ -174,8 +174,8 @@ func (c *Cache) NoteUncached() {
 type Receipt struct {
 	Server string
 
-	// Announced is closed once no instance serves a result that lacks a commit from before the
-	// poll.
+	// Announced is closed once the results that any instance serves reflect all commits from before
+	// the poll.
 	Announced <-chan struct{}
 }
 
@@ -308,7 +308,7 @@ func (c *Cache) poll(r *round, began time.Time) error {
 	return nil
 }
 
-// applyNews moves the position to that of a poll, unless a message has moved it further.
+// applyNews invalidates a poll's tags and advances the position, unless a message already did.
 func (c *Cache) applyNews(news News, hadTagged bool) {
 	found := change{epoch: news.Epoch, to: news.Snapshot, hasDDL: news.HasDDL, isTagged: news.ChangesTagged && news.HasTagged}
 	for _, tag := range news.Tags {
@@ -361,8 +361,8 @@ func (c *Cache) takeUnsent() (message []byte) {
 	return ch.marshal()
 }
 
-// Receive applies the message of another instance. Once it has returned nil, no hit lacks a commit
-// that the sender has announced. It does not block, and does not keep the message.
+// Receive applies another instance's message. Once it has returned nil, every hit reflects the
+// commits that the sender has announced. It does not block, and does not retain the message.
 func (c *Cache) Receive(message []byte) error {
 	switch {
 	case len(message) == 0:
@@ -381,7 +381,7 @@ func (c *Cache) Receive(message []byte) error {
 	return nil
 }
 
-// applyChange reports whether the position is now at least at the end of a change.
+// applyChange applies ch if it is new. It returns false if the epoch differs or a gap precedes ch.
 func (c *Cache) applyChange(ch change) bool {
 	p := &c.polls
 	p.mu.Lock()
