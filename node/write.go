@@ -197,9 +197,9 @@ func (g *Group) writeError(err error) error {
 	return err
 }
 
-// dropAfterWrite drops this node's old entry for a key that it has written through the owner. It does not
-// rely on the owner, which may be unable to reach this node. Even a lease may still seem valid
-// then, if this node's clock has stopped.
+// dropAfterWrite drops this node's old entry for a key that it has written through the owner. It
+// does not rely on the owner, which may be unable to reach this node. Even a lease may still seem
+// valid then, if this node's clock has stopped.
 func (g *Group) dropAfterWrite(hash uint64, key string, version uint64, borrowed bool) {
 	if !borrowed {
 		g.keyState.DropCopy(hash, key)

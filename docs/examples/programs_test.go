@@ -89,8 +89,8 @@ func TestTheProcessesOfTheReadmeLoadTheKeyOnce(t *testing.T) {
 	}
 }
 
-// firstLine starts a program, and returns the first line that it prints. At the end of the test, the
-// program must exit cleanly on Ctrl-C.
+// firstLine starts a program, and returns the first line that it prints. At the end of the test,
+// the program must exit cleanly on Ctrl-C.
 func firstLine(t *testing.T, binary string, env []string) string {
 	t.Helper()
 	cmd := exec.Command(binary)

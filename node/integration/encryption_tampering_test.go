@@ -180,8 +180,8 @@ func (c *proxiedCluster) endure(a attack) {
 }
 
 func TestEncryptionAcceptsNothingThatAProxyHasAltered(t *testing.T) {
-	// Only in simulated time is it certain that a request does not fail because the machine is slow.
-	// Real sockets take other paths for reads and writes.
+	// Only in simulated time is it certain that a request does not fail because the machine is
+	// slow. Real sockets take other paths for reads and writes.
 	for _, setup := range testenv.First(1, []proxiedSetup{
 		{setting: node.EncryptionAuto},
 		{setting: node.EncryptionAuto, static: true, loopback: true},

@@ -318,7 +318,8 @@ func TestGetsOfAScanLeaveTheHotSetOfAClusterAlone(t *testing.T) {
 				}
 				time.Sleep(3 * lease) // heartbeats report the hits of copies
 				loadsFor(groups[0], "cold", 3*room, c.reads)
-				// Another member asks, so that the first one's copies do not hide what owners have lost.
+				// Another member asks, so that the first one's copies do not hide what owners have
+				// lost.
 				if lost := loadsFor(groups[1], "hot", room/4, 1); lost > 0 {
 					t.Errorf("a scan has evicted %d of %d hot keys", lost, room/4)
 				}

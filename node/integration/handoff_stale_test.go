@@ -123,7 +123,8 @@ func TestAnEntryTravelsWithItsStaleTimesAndMarks(t *testing.T) {
 			t.Run(fmt.Sprint(name, " after ", age), func(t *testing.T) {
 				simulate(t, func(t *testing.T, s simulation) {
 					var o mortalOrigin
-					// The settings of the second member do not count for the values that it takes over.
+					// The settings of the second member do not count for the values that it takes
+					// over.
 					second := node.GroupConfig{Load: o.load, StaleFor: 2 * time.Hour}
 					g := move(t, s, o.config(1), second, func(g *node.Group) {
 						wantServed(t, g, slices.Concat(standIns, others), len(standIns)+len(others))

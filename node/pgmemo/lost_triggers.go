@@ -37,8 +37,8 @@ const (
 	scanShare    = 20
 	maxScanPause = 30 * time.Second
 
-	// healthyPauses is how many pauses a report without tables lasts, which is usually a minute. The
-	// next scan finds the tables that no cached query uses.
+	// healthyPauses is how many pauses a report without tables lasts, which is usually a minute.
+	// The next scan finds the tables that no cached query uses.
 	healthyPauses = 60
 
 	// leaderPauses is how many more pauses the other members leave to the leader.

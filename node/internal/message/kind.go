@@ -13,8 +13,8 @@
 //	services.go   requests that are about no key
 //	errors.go     why a write has failed
 //
-// Requests of clients outside the cluster are not translated. Package broadcast sends those that only
-// earlier releases understand. The package has no state, and makes no decisions.
+// Requests of clients outside the cluster are not translated. Package broadcast sends those that
+// only earlier releases understand. The package has no state, and makes no decisions.
 package message
 
 import (

@@ -125,7 +125,8 @@ func (a Ack) Encode() transport.Response {
 	return transport.Response{Code: code, Text: a.Err.Error(), Version: a.Version}
 }
 
-// OldWrite is a write without a Version, from a member of an earlier release: see package broadcast.
+// OldWrite is a write without a Version, from a member of an earlier release: see package
+// broadcast.
 type OldWrite struct {
 	Propagation
 	SentAt uint64 // by the sender's clock, as a version; 0 if it is unknown

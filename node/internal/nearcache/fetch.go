@@ -36,8 +36,8 @@ type Borrowing struct {
 	loan  *Loan     // nil unless a copy is wanted
 }
 
-// Borrow fills in m.Borrow before a Get is sent to p. m.At and m.Wants must be set. If allowNonOwner is
-// true, p must answer even if it does not own the key, and no lease is requested.
+// Borrow fills in m.Borrow before a Get is sent to p. m.At and m.Wants must be set. If
+// allowNonOwner is true, p must answer even if it does not own the key, and no lease is requested.
 func (g *Group) Borrow(p *peers.Peer, allowNonOwner bool, m *message.Get) Borrowing {
 	wants := m.Wants
 	m.Borrow = message.Borrow{}
@@ -86,8 +86,8 @@ func (g *Group) TakeReply(b *Borrowing, key string, reply *message.GetReply, out
 	}
 }
 
-// takeUnleased is TakeReply in a cluster that lends nothing. Each write reaches this member there, and
-// detaches the fetch. Only hot keys are copied.
+// takeUnleased is TakeReply in a cluster that lends nothing. Each write reaches this member there,
+// and detaches the fetch. Only hot keys are copied.
 func (g *Group) takeUnleased(loan *Loan, reply *message.GetReply, out *keystate.Outcome) {
 	times := g.cfg.Expiry.Times()
 	isHot := reply.Status == message.StatusFound && reply.Rate >= g.cfg.HotQPS

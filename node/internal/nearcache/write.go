@@ -38,8 +38,8 @@ type Reborrow struct {
 	flight *keystate.Flight // Gets of the key wait for it
 }
 
-// ReturnCopy drops the writer's copy of a key before a write goes to the owner. It returns the fields
-// that tell the owner so. The caller must pass the Reborrow to EndReborrow, exactly once.
+// ReturnCopy drops the writer's copy of a key before a write goes to the owner. It returns the
+// fields that tell the owner so. The caller must pass the Reborrow to EndReborrow, exactly once.
 func (g *Group) ReturnCopy(write Writing) (message.Borrow, Reborrow) {
 	v := g.cfg.Members.View()
 	if !v.Lends() {

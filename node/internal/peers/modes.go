@@ -11,8 +11,8 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Protocol says what the release of a member understands. Package broadcast translates the writes of
-// all but the Current one. Add a number only for a change that all members must act on.
+// Protocol says what the release of a member understands. Package broadcast translates the writes
+// of all but the Current one. Add a number only for a change that all members must act on.
 type Protocol int32
 
 const (

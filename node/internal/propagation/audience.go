@@ -18,8 +18,8 @@ import (
 // AskedHolders is how many members a fetch asks at least.
 const AskedHolders = 2
 
-// An Audience says which members get the writes of the keys with a hash. Package broadcast implements
-// it for clusters that broadcast every write.
+// An Audience says which members get the writes of the keys with a hash. Package broadcast
+// implements it for clusters that broadcast every write.
 type Audience interface {
 	// HasOthers reports whether any other member needs the writes.
 	HasOthers(v *peers.View, hash uint64) bool

@@ -179,8 +179,8 @@ type Receipt struct {
 	Announced <-chan struct{}
 }
 
-// PollAndAnnounce waits for a poll that begins after the call, and has its changes sent to the other
-// instances. Both continue if ctx ends.
+// PollAndAnnounce waits for a poll that begins after the call, and has its changes sent to the
+// other instances. Both continue if ctx ends.
 func (c *Cache) PollAndAnnounce(ctx context.Context, kind Kind) (Receipt, error) {
 	c.polls.mu.Lock()
 	r := c.polls.requestLocked(max(kind, Read))
@@ -212,7 +212,8 @@ func (c *Cache) await(ctx context.Context, r *round) error {
 }
 
 // TaggedChanges counts the polls and messages that have shown a change of a table with cluster
-// tags. If it is the same before a commit and after its PollAndAnnounce, the commit has changed none.
+// tags. If it is the same before a commit and after its PollAndAnnounce, the commit has changed
+// none.
 func (c *Cache) TaggedChanges() uint64 { return c.polls.taggedChanges.Load() }
 
 func (c *Cache) runPolls() {
