@@ -398,6 +398,7 @@ func ExampleAddStats() {
 	for _, p := range n.Stats().Problems {
 		fmt.Printf("%s: %s; %s\n", p.Kind, p.Message, p.Remedy)
 	}
-	// Output: problems: 0 feed-disconnected: cannot read the change feed "orders", so cached orders
-	// may be stale; check the connection to the broker
+	// Output:
+	// problems: 0
+	// feed-disconnected: cannot read the change feed "orders", so cached orders may be stale; check the connection to the broker
 }

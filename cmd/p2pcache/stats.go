@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/dustin/go-humanize/english"
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
