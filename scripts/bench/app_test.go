@@ -21,7 +21,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/scripts/bench/limit"
 	"github.com/p2pcache/p2pcache/scripts/internal/metrics"
 )
 
@@ -123,12 +122,6 @@ func (a *App) Open(s Setup, address *string) error {
 			return err
 		}
 		a.client, *address = c, c.node.Self().GossipAddr
-	case bareProtocol:
-		m, err := limit.Listen(s.IP)
-		if err != nil {
-			return err
-		}
-		a.client, *address = limitClient{m}, m.Addr()
 	case "groupcache":
 		c, err := newGroupcacheClient(s, func(i int) []byte { return a.newCaller().value(i, 0) })
 		if err != nil {
@@ -138,10 +131,6 @@ func (a *App) Open(s Setup, address *string) error {
 	case "rueidis":
 		c, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: s.Servers})
 		a.client = redisClient{c}
-		return err
-	case redisShards:
-		c, err := newShardsClient(s.Servers)
-		a.client = c
 		return err
 	default:
 		a.client = shardingClient{newMemcachedClient(s.Servers...)}
@@ -186,8 +175,6 @@ func (s Setup) checkServers() error {
 // Join returns when an App that is a member knows all members.
 func (a *App) Join(addresses []string, _ *struct{}) error {
 	switch c := a.client.(type) {
-	case limitClient:
-		return c.Join(addresses)
 	case *groupcacheClient:
 		c.pool.Set(addresses...)
 	case *nodeClient:

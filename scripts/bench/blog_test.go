@@ -30,9 +30,13 @@ const (
 
 	// blogTurn is the number of requests in a turn.
 	blogTurn = 200
+
+	// noCache is the blog whose reads all go to a database without triggers.
+	noCache = "no-cache"
 )
 
 var (
+	requestsFlag   = flag.Int("requests", 3000, "number of requests that each blog is measured for")
 	pollFlag       = flag.Duration("poll", 0, "pgmemo.Config.Poll of the blog (default: polls on demand)")
 	statementsFlag = flag.Bool("statements", false, "print the hits and misses of each query of the blog")
 )

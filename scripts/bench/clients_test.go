@@ -4,21 +4,18 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"net"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-	"unsafe"
 
 	"github.com/bradfitz/gomemcache/memcache"
 	"github.com/golang/groupcache"
 	"github.com/redis/rueidis"
 
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/scripts/bench/limit"
 )
 
 // client is what an App uses a cache through. A missing key and a conflict are no errors. No method
@@ -91,33 +88,6 @@ func (c *nodeClient) swap(ctx context.Context, key string, value []byte, ttl tim
 		_, err = c.group.Update(ctx, key, node.Update{Op: node.Put, Data: value, TTL: ttl, CAS: old.CAS})
 	}
 	return swapResult{old.Data, err == nil}, except(err, node.ErrNotFound, node.ErrConflict)
-}
-
-// bareProtocol is the system that shows how fast embedded nodes could be: see package limit.
-const bareProtocol = "limit"
-
-// limitClient sends the messages of an add and a swap, but the owner checks no condition.
-type limitClient struct{ *limit.Member }
-
-func (c limitClient) get(_ context.Context, key string) ([]byte, error) { return c.Get(key), nil }
-
-func (c limitClient) set(_ context.Context, key string, value []byte, _ time.Duration) error {
-	c.Set(key, value)
-	return nil
-}
-
-func (c limitClient) add(ctx context.Context, key string, value []byte, ttl time.Duration) error {
-	return c.set(ctx, key, value, ttl)
-}
-
-func (c limitClient) remove(ctx context.Context, key string) error { return c.set(ctx, key, nil, 0) }
-
-func (c limitClient) swap(_ context.Context, key string, value []byte, _ time.Duration) (swapResult, error) {
-	old := c.Get(key)
-	if old != nil {
-		c.Set(key, value)
-	}
-	return swapResult{old, old != nil}, nil
 }
 
 // shardingClient speaks memcached's protocol, and picks a server by the key's hash.
@@ -195,50 +165,7 @@ func (c redisClient) swap(ctx context.Context, key string, value []byte, ttl tim
 	return swapResult{old, swapped}, err
 }
 
-// redisShards is the system with as many Redis servers as members.
-const redisShards = "rueidis-shards"
-
-// shardsClient picks a Redis server by the key's hash.
-type shardsClient []redisClient
-
-func newShardsClient(servers []string) (c shardsClient, err error) {
-	for _, server := range servers {
-		// One connection to each server gets the longest pipelines.
-		r, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{server}, PipelineMultiplex: -1})
-		if err != nil {
-			return nil, err
-		}
-		c = append(c, redisClient{r})
-	}
-	return c, nil
-}
-
-func (c shardsClient) shard(key string) redisClient {
-	hash := crc32.ChecksumIEEE(unsafe.Slice(unsafe.StringData(key), len(key))) // a copy allocates
-	return c[hash%uint32(len(c))]
-}
-
-func (c shardsClient) get(ctx context.Context, key string) ([]byte, error) {
-	return c.shard(key).get(ctx, key)
-}
-
-func (c shardsClient) set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
-	return c.shard(key).set(ctx, key, value, ttl)
-}
-
-func (c shardsClient) add(ctx context.Context, key string, value []byte, ttl time.Duration) error {
-	return c.shard(key).add(ctx, key, value, ttl)
-}
-
-func (c shardsClient) remove(ctx context.Context, key string) error {
-	return c.shard(key).remove(ctx, key)
-}
-
-func (c shardsClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) (swapResult, error) {
-	return c.shard(key).swap(ctx, key, value, ttl)
-}
-
-// groupcacheClient can only get. It keeps all idle connections, like groupcache-tuned.
+// groupcacheClient can only get. It keeps all idle connections.
 type groupcacheClient struct {
 	client // nil: there are no writes
 	url    string

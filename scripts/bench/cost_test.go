@@ -184,22 +184,17 @@ func getOnce(b *testing.B, address string) {
 }
 
 // BenchmarkMembers reports what an idle member takes that has exchanged values with all others of
-// its cluster. Those run in this process, which takes less memory. A hundred of them gossip rarely:
-// they would otherwise keep a small machine so busy that they take each other for dead.
+// its cluster. Those run in this process, which takes less memory.
 func BenchmarkMembers(b *testing.B) {
-	sizes := []int{3, 10, 100}
+	sizes := []int{3, 30}
 	if testing.Short() {
 		sizes = sizes[:1]
 	}
 	for _, size := range sizes {
 		b.Run(fmt.Sprintf("members=%d/peer=%s", size, p2pcache), func(b *testing.B) {
-			profile := "lan"
-			if size == 100 {
-				profile = "wan"
-			}
-			others, stop := startNodes(b, size-1, profile)
+			others, stop := startNodes(b, size-1)
 			defer stop()
-			m := startMember(b, "--gossip", "127.0.0.1:0", "--gossip-profile", profile, "--join", others[0].Self().GossipAddr)
+			m := startMember(b, "--gossip", "127.0.0.1:0", "--join", others[0].Self().GossipAddr)
 			defer stopSystems()
 			// On a small machine, many nodes do not all answer in time at first.
 			for until := time.Now().Add(time.Minute); ; time.Sleep(5 * time.Second) {
@@ -228,12 +223,8 @@ func BenchmarkMembers(b *testing.B) {
 // startNodes starts a cluster in this process. Call stop when it is no longer needed.
 //
 // The members join one by one: ten at a time kept two cores so busy that the joins failed.
-func startNodes(b testing.TB, count int, profile string) (nodes []*node.Node, stop func()) {
+func startNodes(b testing.TB, count int) (nodes []*node.Node, stop func()) {
 	b.Helper()
-	gossip, err := node.ParseGossipProfile(profile)
-	if err != nil {
-		b.Fatal(err)
-	}
 	stop = func() {
 		var all sync.WaitGroup
 		defer all.Wait()
@@ -242,7 +233,7 @@ func startNodes(b testing.TB, count int, profile string) (nodes []*node.Node, st
 		}
 	}
 	for i := range count {
-		n, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", GossipProfile: gossip})
+		n, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"})
 		if err == nil {
 			nodes = append(nodes, n)
 			_, err = n.NewGroup(remoteGroup, node.GroupConfig{})

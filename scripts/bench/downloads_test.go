@@ -78,7 +78,7 @@ func compareDownloads(b *testing.B, origin *objectOrigin, ours, theirs *load) {
 		b.Fatalf("the object was not cached: the origin has sent %d bytes", sent)
 	}
 	size := float64(origin.size)
-	reportFor(b, p2pcache, map[string]float64{"B/s": ours.rate() * size, "rate/nginx": ours.rate() / theirs.rate()})
+	reportFor(b, p2pcache, map[string]float64{"B/s": ours.rate() * size})
 	reportFor(b, nginx, map[string]float64{"B/s": theirs.rate() * size})
 }
 

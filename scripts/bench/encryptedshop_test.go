@@ -20,9 +20,9 @@ const (
 	encryptedNoLists = rueidisNoLists + encryptedSuffix
 )
 
-// BenchmarkEncryptedShop is BenchmarkShop for p2pcache and rueidis, with and without encryption.
+// BenchmarkEncryptedShop is BenchmarkShop with encryption, beside p2pcache without it.
 func BenchmarkEncryptedShop(b *testing.B) {
-	runShops(b, nil, []string{p2pcache, encryptedMemo, "rueidis", encryptedRueidis, rueidisNoLists, encryptedNoLists})
+	runShops(b, nil, []string{p2pcache, encryptedMemo, encryptedRueidis, encryptedNoLists})
 }
 
 // newShopSetup returns the part of a ShopSetup that follows from the name of a shop.

@@ -46,18 +46,6 @@ func BenchmarkGet(b *testing.B) {
 		kind := caches.OtterWithTTL(*ttlFlag)
 		measureHits(b, kind.Name, sequence, func() func(string) bool { return holdInCache(b, kind, keys).holds })
 	}
-	measureHits(b, plainMap, sequence, func() func(string) bool { return holdInMap(keys) })
-}
-
-// plainMap is no cache but a reference for hits: a Go map without a lock, a limit or a counter.
-const plainMap = "map"
-
-func holdInMap(keys []string) func(string) bool {
-	values := make(map[string][]byte, len(keys))
-	for _, key := range keys {
-		values[strings.Clone(key)] = make([]byte, valueLength)
-	}
-	return func(key string) bool { return len(values[key]) == valueLength }
 }
 
 // measureHits measures what hold returns, which reports whether a key was found.

@@ -11,7 +11,7 @@ import (
 func BenchmarkMemcached(b *testing.B) {
 	for _, s := range memcachedServers(b) {
 		keys := s.fill(b, smallLength, 64*manyKeys)
-		for _, callers := range []int{1, 16, 64} {
+		for _, callers := range []int{1, 64} {
 			b.Run(fmt.Sprintf("keys=1/peer=%s/callers=%d", s.name, callers), func(b *testing.B) {
 				s.measure(b, callers, s.getter(keys, smallLength, callers))
 			})

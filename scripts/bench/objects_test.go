@@ -27,12 +27,9 @@ func BenchmarkObjectStore(b *testing.B) {
 		lengths[i] = int(shortestObject * math.Pow(longestObject/shortestObject, random.Float64()))
 	}
 	for _, s := range systems(b) {
-		if s.name == frames {
-			continue // its replies would be longer than they may be
-		}
 		b.Run("peer="+s.name, func(b *testing.B) {
 			keys := s.fillWith(b, objects, func(i int) int { return lengths[i] })
-			for _, callers := range []int{1, 4, 16} {
+			for _, callers := range []int{1, 16} {
 				b.Run(fmt.Sprint("callers=", callers), func(b *testing.B) { s.measure(b, callers, s.objectGetter(keys, lengths)) })
 			}
 		})

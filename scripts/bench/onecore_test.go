@@ -36,7 +36,7 @@ func TestNodesRecoverOnOneCore(t *testing.T) {
 		t.Skip("-one-core is not given")
 	}
 	began := time.Now()
-	nodes, stop := startNodes(t, *oneCoreFlag, "lan")
+	nodes, stop := startNodes(t, *oneCoreFlag)
 	defer stop()
 	awaitAgreement(t, nodes)
 	t.Logf("%d nodes have started after %.0f s: %s", len(nodes), time.Since(began).Seconds(), describe(nodes))

@@ -111,6 +111,10 @@ func (p nodePeer) getMany(ctx context.Context, keys []string) (int, error) {
 	return sum, err
 }
 
+func (p nodePeer) set(ctx context.Context, key string, value []byte) error {
+	return p.group.Set(ctx, key, node.Value{Data: value})
+}
+
 func (p nodePeer) owns(key string) bool {
 	return p.node.Owners(p.group.Name(), key, 1)[0].Name == p.node.Self().Name
 }
@@ -128,14 +132,6 @@ type groupcachePool struct {
 	*groupcache.HTTPPool
 }
 
-type transportKey struct{}
-
-// withDefaultTransport makes a groupcache peer fetch with Go's default transport, as it does unless
-// somebody tunes it. That transport keeps two idle connections. Without it, all are kept.
-func withDefaultTransport(ctx context.Context) context.Context {
-	return context.WithValue(ctx, transportKey{}, http.DefaultTransport)
-}
-
 var theGroupcachePool = sync.OnceValues(func() (*groupcachePool, error) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -143,13 +139,9 @@ var theGroupcachePool = sync.OnceValues(func() (*groupcachePool, error) {
 	}
 	p := &groupcachePool{url: "http://" + listener.Addr().String()}
 	p.HTTPPool = groupcache.NewHTTPPoolOpts(p.url, &groupcache.HTTPPoolOptions{})
+	// Go's default transport keeps only two idle connections, which makes groupcache much slower.
 	tuned := &http.Transport{MaxIdleConnsPerHost: 1024, DisableCompression: true}
-	p.Transport = func(ctx context.Context) http.RoundTripper {
-		if chosen, ok := ctx.Value(transportKey{}).(http.RoundTripper); ok {
-			return chosen
-		}
-		return tuned
-	}
+	p.Transport = func(context.Context) http.RoundTripper { return tuned }
 	go http.Serve(listener, p) //nolint:gosec // on loopback, until the process ends
 	return p, nil
 })
@@ -224,14 +216,8 @@ const blogProgram = "blog"
 // serve runs a server of a kind until standard input ends.
 func serve(kind, join string) error {
 	switch kind {
-	case frames:
-		return serveFrames()
 	case appProgram:
 		return serveApp()
-	case nodeProgram:
-		return serveProgram(newNodeCache, join)
-	case rueidisProgram:
-		return serveProgram(newRueidisCache, join)
 	case securedProgram:
 		return serveSecured(join)
 	case handoffProgram:

@@ -23,7 +23,7 @@ func BenchmarkPipeline(b *testing.B) {
 	defer stopSystems()
 	address, _ := startFirst(b, startMemcached)
 	theirs := newPipelines(b, address)
-	ours := newPipelines(b, startCluster(b, pipelineMembers, 1, 1).addresses[0])
+	ours := newPipelines(b, startMemcachedCluster(b, pipelineMembers))
 	for _, p := range []*pipelines{ours, theirs} {
 		p.run(b) // opens the connections between the members
 		clear(p.took)
@@ -35,7 +35,7 @@ func BenchmarkPipeline(b *testing.B) {
 	for _, command := range []string{"set", "get"} {
 		b.Run("command="+command, func(b *testing.B) {
 			our, their := medianTime(ours.took[command]), medianTime(theirs.took[command])
-			reportFor(b, p2pcache, map[string]float64{"ns/pipeline": our, "time/memcached": our / their})
+			reportFor(b, p2pcache, map[string]float64{"ns/pipeline": our})
 			reportFor(b, "memcached", map[string]float64{"ns/pipeline": their})
 		})
 	}

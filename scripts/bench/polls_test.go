@@ -5,13 +5,16 @@ package bench
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"net/rpc"
+	"os/exec"
+	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
 	"time"
 
-	"golang.org/x/sync/errgroup"
+	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
 const (
@@ -20,48 +23,41 @@ const (
 )
 
 var (
-	tablesFlag = flag.String("tables", "500,5000", "numbers of tables that cached queries use, in ascending order")
-	windowFlag = flag.Duration("window", 10*time.Second, "how long the polls are measured in each round")
-	roundsFlag = flag.Int("rounds", 1, "rounds of the benchmarks that keep their set-up between rounds")
+	tablesFlag = flag.String("tables", "10,5000", "numbers of tables that cached queries use, in ascending order")
+	windowFlag = flag.Duration("window", 5*time.Second, "how long the polls are measured")
 )
 
 // BenchmarkPolls measures what the polls of idle members cost the database, and the latency of
 // Sync. Only one cluster runs at a time, because one may take all cores.
 func BenchmarkPolls(b *testing.B) {
+	if *binFlag == "" {
+		b.Skip("-bin is not given")
+	}
 	sizes := countsOf(b, "tables", *tablesFlag, tablesPerTenant)
 	clusters := countsOf(b, "members", *membersFlag, 1)
 	if testing.Short() {
 		sizes = []int{2 * tablesPerTenant}
 		clusters = []int{3, 4}
 	}
-	server := startPostgres(b, "")
-	var databases []*tenantDatabase
-	for _, v := range pgmemoVersions(b) {
-		databases = append(databases, newTenantDatabase(b, server, v))
-	}
+	db := newTenantDatabase(b, filepath.Join(*binFlag, "pgmembers"))
 	for _, tables := range sizes {
-		var setUp errgroup.Group
-		for _, db := range databases {
-			setUp.Go(func() error { return db.grow(tables / tablesPerTenant) })
-		}
-		must(b, setUp.Wait())
-		for _, db := range databases {
-			db.benchmark(b, clusters)
-		}
+		must(b, db.grow(tables/tablesPerTenant))
+		db.benchmark(b, clusters)
 	}
 }
 
 // tenantDatabase has a schema for each tenant. All schemas have tables of the same names.
 type tenantDatabase struct {
 	server  postgres
-	version pgmemoVersion
+	program string   // pgmembers
 	queries []string // one for each tenant, which reads all its tables
 }
 
-func newTenantDatabase(t testing.TB, server postgres, v pgmemoVersion) *tenantDatabase {
-	server.createDatabase(t, v.database())
-	must(t, server.execute(v.database(), v.schema(t)))
-	return &tenantDatabase{server: server, version: v}
+func newTenantDatabase(t testing.TB, program string) *tenantDatabase {
+	server := startPostgres(t, "")
+	server.createDatabase(t, pgmemoPolling)
+	must(t, server.execute(pgmemoPolling, pgmemo.Schema))
+	return &tenantDatabase{server: server, program: program}
 }
 
 // grow adds tenants up to a count, and watches their tables.
@@ -82,7 +78,7 @@ func (db *tenantDatabase) grow(count int) error {
 	}
 	// Otherwise autovacuum would process the catalog during a measurement.
 	transactions = append(transactions, "VACUUM ANALYZE")
-	return db.server.execute(db.version.database(), transactions...)
+	return db.server.execute(pgmemoPolling, transactions...)
 }
 
 // benchmark measures a cluster at each size. The queries are loaded at the first size, because
@@ -93,11 +89,9 @@ func (db *tenantDatabase) benchmark(b *testing.B, sizes []int) {
 	tables := len(db.queries) * tablesPerTenant
 	for _, members := range sizes {
 		c.call("Grow", members, nil)
-		name := fmt.Sprintf("tables=%d/members=%d/peer=%s", tables, members, db.version.name)
-		for round := range *roundsFlag {
-			reportAs(b, fmt.Sprintf("%s/round=%d", name, round+1), c.measurePolls(*windowFlag))
-		}
-		reportAs(b, name, c.measureSync())
+		figures := c.measurePolls(*windowFlag)
+		maps.Copy(figures, c.measureSync())
+		reportAs(b, fmt.Sprintf("tables=%d/members=%d/peer=%s", tables, members, p2pcache), figures)
 	}
 }
 
@@ -121,7 +115,13 @@ type health struct {
 // startCluster returns a cluster that has loaded the queries of all tenants.
 func (db *tenantDatabase) startCluster(t testing.TB, members int) *tenantCluster {
 	c := &tenantCluster{t: t, db: db, others: len(started)}
-	c.client, _ = db.version.start(t, db.server, 2)
+	cmd := exec.Command(db.program, db.server.address(pgmemoPolling)+" pool_max_conns=2")
+	in, err := cmd.StdinPipe()
+	must(t, err)
+	out, err := cmd.StdoutPipe()
+	must(t, err)
+	must(t, start(cmd))
+	c.client = rpc.NewClient(child{Reader: out, WriteCloser: in})
 	c.call("Grow", members, nil)
 	c.call("Load", db.queries, &c.failedLoads)
 	c.loaded = c.health()
@@ -133,13 +133,13 @@ func (c *tenantCluster) stop() {
 	stopSystemsAfter(c.others)
 	const terminate = `SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity
 		WHERE datname = current_database() AND backend_type = 'client backend' AND pid <> pg_backend_pid()`
-	must(c.t, c.db.server.execute(c.db.version.database(), terminate))
+	must(c.t, c.db.server.execute(pgmemoPolling, terminate))
 }
 
 func (c *tenantCluster) call(method string, args, reply any) {
 	c.t.Helper()
 	if err := c.client.Call("Cluster."+method, args, reply); err != nil {
-		c.t.Fatalf("%s: %s: %v", c.db.version.name, method, err)
+		c.t.Fatalf("%s: %v", method, err)
 	}
 }
 
@@ -179,8 +179,11 @@ func (c *tenantCluster) measureSync() map[string]float64 {
 }
 
 func TestThePollsOfTenantsAreMeasured(t *testing.T) {
-	server := startPostgres(t, "")
-	db := newTenantDatabase(t, server, buildPgmembers(t))
+	program := filepath.Join(t.TempDir(), "pgmembers")
+	if out, err := exec.Command("go", "build", "-o", program, "./pgmembers").CombinedOutput(); err != nil {
+		t.Fatalf("%v: %s", err, out)
+	}
+	db := newTenantDatabase(t, program)
 	must(t, db.grow(2))
 	c := db.startCluster(t, 2)
 	defer c.stop()
@@ -188,11 +191,11 @@ func TestThePollsOfTenantsAreMeasured(t *testing.T) {
 		t.Errorf("%d loads have failed", c.failedLoads)
 	}
 
-	before := server.cpuTime(t)
+	before := db.server.cpuTime(t)
 	if figures := c.measureSync(); figures["sync-ns"] == 0 {
 		t.Errorf("no Sync has returned: %v", figures)
 	}
-	if after := server.cpuTime(t); after <= before {
+	if after := db.server.cpuTime(t); after <= before {
 		t.Errorf("the server's CPU time went from %v to %v during polls", before, after)
 	}
 }

@@ -26,14 +26,16 @@ const (
 )
 
 var (
-	workloadsFlag   = flag.String("workloads", "52,29,14,37,12,"+readsOnly, "production workloads on loopback, or none")
+	workloadsFlag   = flag.String("workloads", "52,29,14,37,12,"+readsOnly, "production workloads of the smallest cluster, or none")
+	largerFlag      = flag.String("larger", "29", "production workloads of the larger clusters, or none")
+	keysFlag        = flag.Int("keys", 10_000, "number of keys in production workloads")
 	delayedFlag     = flag.String("delayed", "29", "production workloads with a delay between the hosts, or none")
 	rttFlag         = flag.Duration("rtt", 500*time.Microsecond, "that delay, for a round trip")
-	modesFlag       = flag.String("modes", protocol+","+embedded, "ways to use p2pcache in the production workloads")
-	concurrencyFlag = flag.Int("concurrency", 48, "callers of all programs together, in production and mixed workloads")
-	warmUpFlag      = flag.Duration("warm-up", 700*time.Millisecond, "of each system, before each production or mixed workload")
+	modesFlag       = flag.String("modes", embedded+","+protocol, "ways to use p2pcache in the production workloads")
+	concurrencyFlag = flag.Int("concurrency", 48, "callers of all programs together, in production workloads")
+	warmUpFlag      = flag.Duration("warm-up", 700*time.Millisecond, "of each system, before each production workload")
 	rateFlag        = flag.Float64("rate", 2000, "requests a second of all programs together, for the p99")
-	roundFlag       = flag.Int("round", 1, "number of the round, which decides the owners of the keys in production and mixed workloads")
+	roundFlag       = flag.Int("round", 1, "number of the round, which decides the owners of the keys in production workloads")
 )
 
 var (
@@ -56,9 +58,7 @@ func boolFlag(name, usage string) *bool {
 func BenchmarkProduction(b *testing.B) {
 	sizes, modes := countsOf(b, "members", *membersFlag, 2), strings.Split(*modesFlag, ",")
 	near, far := trafficOf(b, *workloadsFlag), trafficOf(b, *delayedFlag)
-	if testing.Short() {
-		sizes = sizes[:1]
-	}
+	slices.Sort(sizes)
 	if slices.ContainsFunc(modes, func(mode string) bool { return mode != protocol && mode != embedded }) {
 		b.Fatalf("-modes %s: want %s or %s", *modesFlag, protocol, embedded)
 	}
@@ -66,10 +66,11 @@ func BenchmarkProduction(b *testing.B) {
 		b.Fatalf("-encrypt is only for embedded nodes: add -modes %s", embedded)
 	}
 	for _, mode := range modes {
-		for _, members := range sizes {
-			compareProduction(b, mode, members, 0, near)
+		compareProduction(b, mode, sizes[0], 0, near)
+		compareProduction(b, mode, sizes[0], *rttFlag, far)
+		for _, members := range sizes[1:] {
+			compareProduction(b, mode, members, 0, trafficOf(b, *largerFlag))
 		}
-		compareProduction(b, mode, slices.Min(sizes), *rttFlag, far)
 	}
 }
 
@@ -122,27 +123,6 @@ func compareProduction(b *testing.B, mode string, members int, rtt time.Duration
 	})
 }
 
-// BenchmarkMixed gets and sets values of 200 B by memcached's protocol, with several shares of
-// sets.
-func BenchmarkMixed(b *testing.B) {
-	for _, members := range countsOf(b, "members", *membersFlag, 2) {
-		b.Run(fmt.Sprint("members=", members), func(b *testing.B) {
-			defer stopSystems()
-			t := Traffic{Name: "mixed", KeyBytes: 16, ValueBytes: nearLength, Alpha: 1}.withKeys()
-			shares := countsOf(b, "writes", *writesFlag, 0)
-			setup := Setup{MemberBytes: memberBytes(slices.Repeat([]Traffic{t}, len(shares)), members)}
-			all := deployAll(b, nil, protocol, members, setup)
-			for _, writes := range shares {
-				if writes >= 100 {
-					b.Fatalf("%d%% writes leave nothing to get", writes)
-				}
-				t.Name, t.Get, t.Set = fmt.Sprint(writes), 100-writes, writes
-				b.Run(fmt.Sprintf("writes=%d%%", writes), func(b *testing.B) { compareTraffic(b, all, t, 0) })
-			}
-		})
-	}
-}
-
 // compareTraffic measures some systems in turns: as fast as they can, then at a rate unless it is
 // 0.
 func compareTraffic(b *testing.B, systems []*deployment, t Traffic, rate float64) {
@@ -192,7 +172,7 @@ func deployAll(b *testing.B, hosts *network, mode string, members int, setup Set
 		for _, build := range baselines() {
 			systems = append(systems, &deployment{name: build.name, baseline: build.program})
 		}
-		rivals = append(rivals, "rueidis", redisShards, bareProtocol)
+		rivals = append(rivals, "rueidis")
 	}
 	for _, name := range rivals {
 		if takesPart(name) {
@@ -225,7 +205,7 @@ func (d *deployment) deploy(b *testing.B, hosts *network, mode string, members i
 	switch {
 	case d.name == "rueidis": // a single server gets the longest pipelines
 		hosts.onNewHost(b, func(ip string) { d.startServer(b, ip, &setup) })
-	case d.name == "memcached" || d.name == redisShards || mode == protocol:
+	case d.name == "memcached" || mode == protocol:
 		for range members {
 			hosts.onNewHost(b, func(ip string) { d.startServer(b, ip, &setup) })
 		}
@@ -276,7 +256,7 @@ func (d *deployment) startServer(b *testing.B, ip string, s *Setup) {
 		return
 	}
 	cmd := exec.Command("memcached", memcachedArgs(ip, port)...)
-	if d.name == "rueidis" || d.name == redisShards {
+	if d.name == "rueidis" {
 		cmd = exec.Command("redis-server", append(redisArgs(ip, port), "--protected-mode", "no")...)
 	}
 	if err := start(cmd); err != nil {
@@ -422,8 +402,8 @@ func sentSegments() uint64 {
 	return 0
 }
 
-// exactCPUTime reads the clocks of some processes. One of 24 processes runs for less of a turn than
-// a step of cpuTime.
+// exactCPUTime reads the CPU clocks of some processes. The 10 ms steps of /proc are too coarse for
+// a turn.
 func exactCPUTime(b testing.TB, pids []int) (sum time.Duration) {
 	for _, pid := range pids {
 		cpu, err := cpuClock(pid)

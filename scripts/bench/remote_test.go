@@ -181,9 +181,10 @@ func (s system) newLoad(b *testing.B, callers int, caller func(n int) func() err
 }
 
 func (l *remoteLoad) run() {
-	before := cpuTime(l.load.b, os.Getpid(), l.system.pid)
+	pids := []int{os.Getpid(), l.system.pid}
+	before := exactCPUTime(l.load.b, pids)
 	l.load.run()
-	l.cpuTime += cpuTime(l.load.b, os.Getpid(), l.system.pid) - before
+	l.cpuTime += exactCPUTime(l.load.b, pids) - before
 }
 
 func (l *remoteLoad) report() {

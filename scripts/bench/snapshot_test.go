@@ -21,21 +21,16 @@ import (
 )
 
 // BenchmarkSnapshot stops a member with a full group, copies its snapshot, and starts it again. The
-// times are from SIGTERM to the exit, and from the start until it is ready. The smaller group shows
-// whether the memory beyond the store depends on the length of the file.
+// times are from SIGTERM to the exit, and from the start until it is ready.
 func BenchmarkSnapshot(b *testing.B) {
 	if *binFlag == "" {
 		b.Skip("-bin is not given")
 	}
-	totals := []int{256, 1024}
+	mib := 1024
 	if testing.Short() {
-		totals = []int{16}
+		mib = 16
 	}
-	for _, mib := range totals {
-		for _, kib := range []int{1, 100} {
-			b.Run(fmt.Sprintf("total=%dMiB/size=%dKiB", mib, kib), func(b *testing.B) { measureSnapshot(b, mib<<20, kib<<10) })
-		}
-	}
+	b.Run(fmt.Sprintf("total=%dMiB/size=1KiB", mib), func(b *testing.B) { measureSnapshot(b, mib<<20, 1<<10) })
 }
 
 func measureSnapshot(b *testing.B, total, size int) {

@@ -20,7 +20,6 @@ import (
 	"time"
 
 	"github.com/bradfitz/gomemcache/memcache"
-	"github.com/prometheus/procfs"
 	goredis "github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
 
@@ -68,10 +67,9 @@ var startSystems = sync.OnceValues(func() ([]system, error) {
 		start func() ([]system, error)
 	}{
 		{[]string{p2pcache}, startNode},
-		{[]string{"groupcache", "groupcache-tuned"}, startGroupcache},
+		{[]string{"groupcache"}, startGroupcache},
 		{[]string{"rueidis", "go-redis"}, startRedis},
 		{[]string{"memcached"}, startMemcached},
-		{[]string{frames}, startFrames},
 	} {
 		if !slices.ContainsFunc(s.names, takesPart) {
 			continue
@@ -170,7 +168,7 @@ func startNode() ([]system, error) {
 		return nil, err
 	}
 	remote := func(key string) bool { return !p.owns(key) }
-	set := nodeCache{p.(nodePeer)}.set
+	set := p.(nodePeer).set
 	return []system{{name: p2pcache, pid: pid, holds: remote, set: set, get: p.get, getMany: p.getMany}}, nil
 }
 
@@ -180,20 +178,7 @@ func startGroupcache() ([]system, error) {
 		return nil, err
 	}
 	remote := func(key string) bool { return !p.owns(key) }
-	return []system{
-		{
-			name: "groupcache", pid: pid, holds: remote,
-			get: func(ctx context.Context, key string) (int, error) { return p.get(withDefaultTransport(ctx), key) },
-			getMany: func(ctx context.Context, keys []string) (int, error) {
-				return p.getMany(withDefaultTransport(ctx), keys)
-			},
-		},
-		{name: "groupcache-tuned", pid: pid, holds: remote, get: p.get, getMany: p.getMany},
-	}, nil
-}
-
-func startRedisServer() (address string, pid int, err error) {
-	return startServer("redis-server", func(port string) []string { return redisArgs("127.0.0.1", port) })
+	return []system{{name: "groupcache", pid: pid, holds: remote, get: p.get, getMany: p.getMany}}, nil
 }
 
 func redisArgs(ip, port string) []string {
@@ -201,7 +186,7 @@ func redisArgs(ip, port string) []string {
 }
 
 func startRedis() ([]system, error) {
-	address, pid, err := startRedisServer()
+	address, pid, err := startServer("redis-server", func(port string) []string { return redisArgs("127.0.0.1", port) })
 	if err != nil {
 		return nil, err
 	}
@@ -394,21 +379,4 @@ func (s system) fillWith(t testing.TB, count int, lengthAt func(i int) int) []st
 		}
 	}
 	return keys
-}
-
-// cpuTime is the processor time that some processes have taken, each in steps of 10 ms.
-func cpuTime(b *testing.B, pids ...int) time.Duration {
-	sum := 0.0
-	for _, pid := range pids {
-		p, err := procfs.NewProc(pid)
-		if err != nil {
-			b.Fatal(err)
-		}
-		stat, err := p.Stat()
-		if err != nil {
-			b.Fatal(err)
-		}
-		sum += stat.CPUTime()
-	}
-	return time.Duration(sum * float64(time.Second))
 }

@@ -4,12 +4,13 @@ package bench
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
 // A write is a measured statement. Its parameter counts its runs, from 0.
@@ -80,24 +81,18 @@ ANALYZE products`
 // and of an equal one that is not watched. No member runs, so the writers do all the pruning.
 func BenchmarkWatchedWrite(b *testing.B) {
 	writers := newWriters(b, wideTables, shopWatches+";"+wideWatches)
-	compareTriggers(b, writers, slices.Concat(measuredWrites, wideWrites), 1)
+	compareTriggers(b, writers, slices.Concat(measuredWrites, wideWrites))
 }
 
-// BenchmarkPartitionedWrite is BenchmarkWatchedWrite for a partitioned table. Its rounds share the
-// warm-up, and divide the turns among them.
+// BenchmarkPartitionedWrite is BenchmarkWatchedWrite for a partitioned table.
 func BenchmarkPartitionedWrite(b *testing.B) {
-	writers := newWriters(b, partitionProducts, shopWatches)
-	for round := range *roundsFlag {
-		b.Run(fmt.Sprintf("round=%d", round+1), func(b *testing.B) {
-			compareTriggers(b, writers, measuredWrites, *roundsFlag)
-		})
-	}
+	compareTriggers(b, newWriters(b, partitionProducts, shopWatches), measuredWrites)
 }
 
-// compareTriggers runs one of some rounds, and reports the CPU time of each write and writer.
-func compareTriggers(b *testing.B, writers []writer, writes []write, rounds int) {
+// compareTriggers reports the CPU time of each write and writer.
+func compareTriggers(b *testing.B, writers []writer, writes []write) {
 	for _, w := range writes {
-		turns := max(1, w.turns/rounds)
+		turns := w.turns
 		if testing.Short() {
 			turns = 1
 		}
@@ -122,7 +117,7 @@ type writer struct {
 	conn   *pgx.Conn
 }
 
-// newWriters returns a warmed-up writer for each version of the triggers, and one without triggers.
+// newWriters returns a warmed-up writer with triggers, and one without.
 // The migration changes the tables before they are watched.
 func newWriters(b *testing.B, migration, watches string) []writer {
 	server := startPostgres(b, "")
@@ -134,10 +129,8 @@ func newWriters(b *testing.B, migration, watches string) []writer {
 		b.Cleanup(func() { conn.Close(context.Background()) })
 		writers = append(writers, writer{system, conn})
 	}
-	for _, v := range pgmemoVersions(b) {
-		server.createDatabase(b, v.database())
-		add(v.name, v.database(), v.schema(b)+watches)
-	}
+	server.createDatabase(b, pgmemoPolling)
+	add(p2pcache, pgmemoPolling, pgmemo.Schema+watches)
 	add("unwatched", "unwatched", "")
 	if !testing.Short() {
 		for _, w := range writers {

@@ -1,8 +1,6 @@
 // Command pgmembers runs a cluster whose members follow a database.
-// The benchmarks build it with this tree and with the last release, so it must compile with both.
 //
-//	pgmembers schema     prints pgmemo.Schema
-//	pgmembers ADDRESS    serves a Cluster and a HelpDesk by rpc, on standard input and output
+//	pgmembers ADDRESS    serves a Cluster by rpc, on standard input and output
 package main
 
 import (
@@ -42,17 +40,9 @@ func main() {
 
 func run(args []string) error {
 	if len(args) != 1 {
-		return errors.New(`want one argument: "schema", or the address of a database`)
+		return errors.New("want one argument: the address of a database")
 	}
-	if args[0] == "schema" {
-		_, err := io.WriteString(os.Stdout, pgmemo.Schema)
-		return err
-	}
-	cluster := &Cluster{database: args[0]}
-	if err := rpc.Register(cluster); err != nil {
-		return err
-	}
-	if err := rpc.Register(&HelpDesk{cluster: cluster}); err != nil {
+	if err := rpc.Register(&Cluster{database: args[0]}); err != nil {
 		return err
 	}
 	rpc.ServeConn(struct {
@@ -75,7 +65,6 @@ type Cluster struct {
 // member is a node that follows the database.
 type member struct {
 	db     *pgmemo.DB
-	tags   *memo.Tags
 	counts *memo.Cache[string, int] // the key is a query
 }
 
@@ -173,7 +162,7 @@ func follow(n *node.Node, database string) (member, error) {
 			return count, err
 		},
 	})
-	return member{db: db, tags: tags, counts: counts}, err
+	return member{db: db, counts: counts}, err
 }
 
 // Load caches the results of some queries, each of which returns a number. It counts the Gets that
