@@ -132,6 +132,10 @@ func (a *App) Open(s Setup, address *string) error {
 		c, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: s.Servers})
 		a.client = redisClient{c}
 		return err
+	case goRedisCSC:
+		c, err := newGoRedisClient(s.Servers[0])
+		a.client = c
+		return err
 	default:
 		a.client = shardingClient{newMemcachedClient(s.Servers...)}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/bradfitz/gomemcache/memcache"
 	"github.com/golang/groupcache"
+	goredis "github.com/redis/go-redis/v9"
 	"github.com/redis/rueidis"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -131,11 +132,16 @@ func (c shardingClient) swap(_ context.Context, key string, value []byte, ttl ti
 // redisClient is Redis behind the client-side cache of rueidis, with the default settings.
 type redisClient struct{ rueidis.Client }
 
-// swapScript compares the stamps. Redis has no command for that before version 8.4.
-var swapScript = rueidis.NewLuaScript(`
+// swapSource compares the stamps. Redis has no command for that before version 8.4.
+const swapSource = `
 if redis.call('GETRANGE', KEYS[1], 0, #ARGV[1] - 1) ~= ARGV[1] then return 0 end
 redis.call('SET', KEYS[1], ARGV[2], 'EX', ARGV[3])
-return 1`)
+return 1`
+
+var (
+	swapScript        = rueidis.NewLuaScript(swapSource)
+	goRedisSwapScript = goredis.NewScript(swapSource)
+)
 
 func (c redisClient) get(ctx context.Context, key string) ([]byte, error) {
 	value, err := c.DoCache(ctx, c.B().Get().Key(key).Cache(), time.Hour).AsBytes()
@@ -162,6 +168,56 @@ func (c redisClient) swap(ctx context.Context, key string, value []byte, ttl tim
 	}
 	args := []string{string(old[:stampBytes]), rueidis.BinaryString(value), strconv.Itoa(int(ttl.Seconds()))}
 	swapped, err := swapScript.Exec(ctx, c.Client, []string{key}, args).AsBool()
+	return swapResult{old, swapped}, err
+}
+
+const (
+	goRedisPipelined = "go-redis-pipelined" // with automatic pipelining
+	goRedisCSC       = "go-redis-csc"       // also with its client-side cache
+)
+
+// newGoRedis returns a client that has a client-side cache unless that is nil.
+func newGoRedis(address string, cache *goredis.ClientSideCacheConfig) *goredis.Client {
+	// By default the pool has 10 connections a core, for which many callers would queue.
+	return goredis.NewClient(&goredis.Options{Addr: address, PoolSize: 64, Protocol: 3, ClientSideCacheConfig: cache})
+}
+
+// goRedisClient reads through the client-side cache of go-redis, and pipelines its writes. It
+// cannot pipeline the reads too, because pipelines bypass that cache.
+type goRedisClient struct{ cached, pipelined goredis.Cmdable }
+
+func newGoRedisClient(address string) (goRedisClient, error) {
+	cached := newGoRedis(address, &goredis.ClientSideCacheConfig{MaxMemoryBytes: usualMemberBytes})
+	pipelined, err := newGoRedis(address, nil).AutoPipeline()
+	return goRedisClient{cached, pipelined}, err
+}
+
+func (c goRedisClient) get(ctx context.Context, key string) ([]byte, error) {
+	value, err := c.cached.Get(ctx, key).Bytes()
+	if err != nil {
+		return nil, except(err, goredis.Nil)
+	}
+	return value, nil
+}
+
+func (c goRedisClient) set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+	return c.pipelined.Set(ctx, key, value, ttl).Err()
+}
+
+func (c goRedisClient) add(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+	return c.pipelined.SetNX(ctx, key, value, ttl).Err()
+}
+
+func (c goRedisClient) remove(ctx context.Context, key string) error {
+	return c.pipelined.Del(ctx, key).Err()
+}
+
+func (c goRedisClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) (swapResult, error) {
+	old, err := c.get(ctx, key)
+	if err != nil || len(old) < stampBytes {
+		return swapResult{old: old}, err
+	}
+	swapped, err := goRedisSwapScript.Run(ctx, c.pipelined, []string{key}, old[:stampBytes], value, int(ttl.Seconds())).Bool()
 	return swapResult{old, swapped}, err
 }
 

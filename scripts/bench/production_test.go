@@ -172,7 +172,7 @@ func deployAll(b *testing.B, hosts *network, mode string, members int, setup Set
 		for _, build := range baselines() {
 			systems = append(systems, &deployment{name: build.name, baseline: build.program})
 		}
-		rivals = append(rivals, "rueidis")
+		rivals = append(rivals, "rueidis", goRedisCSC)
 	}
 	for _, name := range rivals {
 		if takesPart(name) {
@@ -203,7 +203,7 @@ func (d *deployment) deploy(b *testing.B, hosts *network, mode string, members i
 		setup.Client, apps = "memcached", 1
 	}
 	switch {
-	case d.name == "rueidis": // a single server gets the longest pipelines
+	case d.name == "rueidis" || d.name == goRedisCSC: // a single server gets the longest pipelines
 		hosts.onNewHost(b, func(ip string) { d.startServer(b, ip, &setup) })
 	case d.name == "memcached" || mode == protocol:
 		for range members {
@@ -256,7 +256,7 @@ func (d *deployment) startServer(b *testing.B, ip string, s *Setup) {
 		return
 	}
 	cmd := exec.Command("memcached", memcachedArgs(ip, port)...)
-	if d.name == "rueidis" {
+	if d.name == "rueidis" || d.name == goRedisCSC {
 		cmd = exec.Command("redis-server", append(redisArgs(ip, port), "--protected-mode", "no")...)
 	}
 	if err := start(cmd); err != nil {

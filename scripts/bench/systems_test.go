@@ -68,7 +68,7 @@ var startSystems = sync.OnceValues(func() ([]system, error) {
 	}{
 		{[]string{p2pcache}, startNode},
 		{[]string{"groupcache"}, startGroupcache},
-		{[]string{"rueidis", "go-redis"}, startRedis},
+		{[]string{"rueidis", "go-redis", goRedisPipelined}, startRedis},
 		{[]string{"memcached"}, startMemcached},
 	} {
 		if !slices.ContainsFunc(s.names, takesPart) {
@@ -194,9 +194,30 @@ func startRedis() ([]system, error) {
 	if err != nil {
 		return nil, err
 	}
-	// By default the pool has 10 connections a core, for which many callers would queue.
-	g := goredis.NewClient(&goredis.Options{Addr: address, PoolSize: 64})
+	g := newGoRedis(address, nil)
+	pipelined, err := g.AutoPipeline()
+	if err != nil {
+		return nil, err
+	}
 	store := func(ctx context.Context, key string, value []byte) error { return g.Set(ctx, key, value, 0).Err() }
+	viaGoRedis := func(name string, client goredis.Cmdable) system {
+		return system{
+			name: name, pid: pid, store: store,
+			get: func(ctx context.Context, key string) (int, error) {
+				value, err := client.Get(ctx, key).Bytes()
+				return len(value), err
+			},
+			getMany: func(ctx context.Context, keys []string) (int, error) {
+				values, err := client.MGet(ctx, keys...).Result()
+				sum := 0
+				for _, value := range values {
+					text, _ := value.(string) // a missing value makes the sum too small
+					sum += len(text)
+				}
+				return sum, err
+			},
+		}
+	}
 	return []system{
 		{
 			name: "rueidis", address: address, pid: pid, store: store,
@@ -212,22 +233,8 @@ func startRedis() ([]system, error) {
 				return lengths(values), err
 			},
 		},
-		{
-			name: "go-redis", pid: pid, store: store,
-			get: func(ctx context.Context, key string) (int, error) {
-				value, err := g.Get(ctx, key).Bytes()
-				return len(value), err
-			},
-			getMany: func(ctx context.Context, keys []string) (int, error) {
-				values, err := g.MGet(ctx, keys...).Result()
-				sum := 0
-				for _, value := range values {
-					text, _ := value.(string) // a missing value makes the sum too small
-					sum += len(text)
-				}
-				return sum, err
-			},
-		},
+		viaGoRedis("go-redis", g),
+		viaGoRedis(goRedisPipelined, pipelined),
 	}, nil
 }
 
