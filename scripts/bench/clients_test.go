@@ -14,6 +14,7 @@ import (
 	"github.com/bradfitz/gomemcache/memcache"
 	"github.com/golang/groupcache"
 	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
 	"github.com/redis/rueidis"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -187,6 +188,7 @@ func newGoRedis(address string, cache *goredis.ClientSideCacheConfig) *goredis.C
 type goRedisClient struct{ cached, pipelined goredis.Cmdable }
 
 func newGoRedisClient(address string) (goRedisClient, error) {
+	logging.Disable() // it would log each invalidation that arrives together with a reply
 	cached := newGoRedis(address, &goredis.ClientSideCacheConfig{MaxMemoryBytes: usualMemberBytes})
 	pipelined, err := newGoRedis(address, nil).AutoPipeline()
 	return goRedisClient{cached, pipelined}, err

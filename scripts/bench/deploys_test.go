@@ -21,9 +21,9 @@ func BenchmarkDeploys(b *testing.B) {
 	if *binFlag == "" {
 		b.Skip("-bin is not given")
 	}
-	keys, args := 10_000, []string{"--json", "--counts", "--read-only"} // groupcache takes no writes
+	keys, args := 10_000, []string{"--json", "--counts", "--read-only", "--steady", "2s"} // groupcache takes no writes
 	if testing.Short() {
-		keys, args = 1000, append(args, "--duration", "5s", "--steady", "2s", "--rate", "500")
+		keys, args = 1000, append(args, "--duration", "5s")
 	}
 	args = append(args, "--keys", strconv.Itoa(keys))
 	for _, fault := range []string{"kill9", "rolling", "join", "stop3"} {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -28,9 +29,11 @@ func BenchmarkRemoteGet(b *testing.B) {
 		if err != nil || length == 0 || length > maxLength {
 			b.Fatalf("-sizes %s: %q is no length such as 100B or 10KiB", *sizesFlag, size)
 		}
+		count := min(64<<20/int(length), 8192)
+		count = max(count, 2*slices.Max(callerCounts(b))) // each caller needs keys of its own
 		for _, s := range systems(b) {
 			b.Run("size="+size+"/peer="+s.name, func(b *testing.B) {
-				keys := s.fill(b, int(length), min(max(64<<20/int(length), 256), 8192))
+				keys := s.fill(b, int(length), count)
 				for _, callers := range callerCounts(b) {
 					b.Run(fmt.Sprint("callers=", callers), func(b *testing.B) { s.measure(b, callers, s.getter(keys, int(length), callers)) })
 				}
