@@ -1,11 +1,11 @@
 // Command table makes Markdown tables of results in Go's benchmark format, with a column for each
-// system. Beside another system's median stands how many times p2pcache's it is.
+// system. Beside another system's median stands p2pcache's figure divided by it.
 //
 //	table FILE...      prints a table for each benchmark and unit
 //	table -docs DIR    writes the pages that follow from the results in DIR/benchmarks/*.txt
 //
 // With -docs, each NAME.txt gets a NAME.md, which begins with about/NAME.txt of this package. The
-// ratios go between the markers of DIR/benchmarks.md, and their picture to DIR/images.
+// summaries go between the markers of DIR/benchmarks.md and of the README.
 package main
 
 import (
@@ -34,7 +34,7 @@ func run(docs string, files []string) error {
 		if err != nil {
 			return err
 		}
-		fmt.Println(markdown(tables) + rueidisSection(tables))
+		fmt.Println(markdown(tables))
 	}
 	if docs == "" {
 		return nil
@@ -42,8 +42,11 @@ func run(docs string, files []string) error {
 	return writeDocs(docs)
 }
 
-// baseline is the system that the others are compared with.
-const baseline = "p2pcache"
+// p2pcache is the system that the others are compared with.
+const p2pcache = "p2pcache"
+
+// unmeasured stands in a cell that has no figure.
+const unmeasured = "–"
 
 // table has the results of one benchmark in one unit.
 type table struct {
@@ -99,7 +102,6 @@ func parse(name benchfmt.Name) (benchmark string, keys, row []string, system str
 		switch {
 		case key == "peer":
 			system = value
-		case key == "round": // rounds in one process need distinct names, but share a cell
 		case ok:
 			keys, row = append(keys, key), append(row, value)
 		}
@@ -118,16 +120,6 @@ func (t *table) add(row []string, system string, value float64) {
 	t.values[at] = append(t.values[at], value)
 }
 
-func (t *table) addAll(other *table) {
-	for _, row := range other.rows {
-		for _, system := range other.systems {
-			for _, value := range other.values[cell(row, system)] {
-				t.add(row, system, value)
-			}
-		}
-	}
-}
-
 // median returns the median of a cell's runs; false if there was none.
 func (t *table) median(row []string, system string) (float64, bool) {
 	values := t.values[cell(row, system)]
@@ -142,63 +134,40 @@ func median(values []float64) float64 {
 	return (sorted[(len(sorted)-1)/2] + sorted[len(sorted)/2]) / 2
 }
 
-// ratio is how many times p2pcache's figure a system's is; false if it says nothing. It is the
-// median of roundRatios if there are any, and otherwise the ratio of the medians.
-func (t *table) ratio(row []string, system string) (float64, bool) {
-	ours, ok := t.median(row, baseline)
-	theirs, there := t.median(row, system)
-	if !ok || !there || ours <= 0 || system == baseline || strings.HasSuffix(t.unit, "%") {
+// ratio divides the figure of one system by that of another. It returns the median of the rounds'
+// ratios, because the machine's speed varies more between rounds than within one. It returns false
+// if a round has no ratio.
+func (t *table) ratio(row []string, system, other string) (float64, bool) {
+	dividends := t.values[cell(row, system)]
+	divisors := t.values[cell(row, other)]
+	if len(divisors) == 0 || len(dividends) != len(divisors) || slices.Contains(divisors, 0) {
 		return 0, false
 	}
-	if ratios := t.roundRatios(row, system); ratios != nil {
-		return median(ratios), true
+	ratios := make([]float64, len(divisors))
+	for round := range ratios {
+		ratios[round] = dividends[round] / divisors[round]
 	}
-	return theirs / ours, true
-}
-
-// comparesRounds reports whether the table compares the systems round by round, and shows the
-// range. The rounds of Production differ by design. Two builds differ only a little, and so does
-// one build with and without encryption, or a blog that only writes with and without a cache.
-func (t *table) comparesRounds() bool {
-	byRound := []string{"Production", "EncryptedGet", "EncryptedShop", "Blog", "DelayedBlog"}
-	return slices.Contains(byRound, t.benchmark) || slices.ContainsFunc(t.systems, isOtherBuild)
-}
-
-// isOtherBuild reports whether a system was added by --baseline.
-func isOtherBuild(system string) bool { return strings.HasPrefix(system, "baseline") }
-
-// roundRatios returns a system's ratio to p2pcache in each round, or nil if the table does not
-// compare rounds or a round has no ratio.
-func (t *table) roundRatios(row []string, system string) (ratios []float64) {
-	ours := t.values[cell(row, baseline)]
-	theirs := t.values[cell(row, system)]
-	if !t.comparesRounds() || len(ours) != len(theirs) || slices.Contains(ours, 0) {
-		return nil
-	}
-	for round := range ours {
-		ratios = append(ratios, theirs[round]/ours[round])
-	}
-	return ratios
+	return median(ratios), true
 }
 
 func (t *table) text(row []string, system string) string {
 	value, ok := t.median(row, system)
 	if !ok {
-		return "–"
+		return unmeasured
 	}
-	text := t.format(value)
-	ratio, hasRatio := t.ratio(row, system)
-	if hasRatio {
-		text += " (" + times(ratio) + ")"
+	ratio, _ := t.ratio(row, p2pcache, system)
+	if ratio == 0 || system == p2pcache || strings.HasSuffix(t.unit, "%") {
+		return t.format(value)
 	}
-	values := t.values[cell(row, system)]
-	if !t.comparesRounds() || len(values) == 1 {
-		return text
+	return t.format(value) + " (" + times(ratio) + ")"
+}
+
+func (t *table) direction() string {
+	gains := []string{"hits-%", "bytes-hit-%", "local-%", "served-%", "syncs"}
+	if strings.HasSuffix(t.unit, "/s") || slices.Contains(gains, t.unit) {
+		return "Higher is better."
 	}
-	if ratios := t.roundRatios(row, system); hasRatio && ratios != nil {
-		return text + " [" + span(ratios) + "]"
-	}
-	return text + " [" + t.format(slices.Min(values)) + "–" + t.format(slices.Max(values)) + "]"
+	return "Lower is better."
 }
 
 func (t *table) format(value float64) string {
@@ -216,7 +185,7 @@ func (t *table) format(value float64) string {
 func markdown(tables []*table) string {
 	var sections []string
 	for _, t := range tables {
-		sections = append(sections, fmt.Sprintf("### %s, %s\n\n%s", t.benchmark, t.unit, t.grid()))
+		sections = append(sections, fmt.Sprintf("### %s, %s\n\n%s\n\n%s", t.benchmark, t.unit, t.direction(), t.grid()))
 	}
 	return strings.Join(sections, "\n")
 }
@@ -247,37 +216,12 @@ func each[T any](columns []T, text func(T) string) []string {
 	return cells
 }
 
-// groups are the rows that differ in their last key alone.
-func (t *table) groups() (groups [][][]string) {
-	for _, row := range t.rows {
-		first := row[:len(row)-1]
-		i := slices.IndexFunc(groups, func(g [][]string) bool { return slices.Equal(g[0][:len(first)], first) })
-		if i < 0 {
-			i, groups = len(groups), append(groups, nil)
-		}
-		groups[i] = append(groups[i], row)
-	}
-	return groups
-}
-
-// span returns the range of some ratios.
-func span(all []float64) string {
-	if len(all) == 0 {
-		return "–"
-	}
-	least, greatest := times(slices.Min(all)), times(slices.Max(all))
-	if least == greatest {
-		return least
-	}
-	return strings.TrimSuffix(least, "×") + "–" + greatest
-}
-
 func times(ratio float64) string {
 	switch {
-	case ratio < 1.195: // a second digit tells who is faster
+	case ratio < 0.1:
+		return fmt.Sprintf("%.2g×", ratio)
+	case ratio < 10:
 		return fmt.Sprintf("%.2f×", ratio)
-	case ratio < 9.95:
-		return fmt.Sprintf("%.1f×", ratio)
 	}
 	return fmt.Sprintf("%.0f×", ratio)
 }

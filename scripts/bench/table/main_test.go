@@ -1,6 +1,8 @@
 package main
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -19,29 +21,35 @@ BenchmarkWrites/members=3/peer=p2pcache-2              1  57000 sets/s
 PASS
 `
 
-func TestTables(t *testing.T) {
-	tables := tablesOf(t, results)
-	text := markdown(tables) + ratios(tables[0])
-	for _, want := range []string{
-		"| size | callers | p2pcache | rueidis |\n|---|---|---:|---:|\n| 100B | 1 | 40.00n | 80.00n (2.0×) |\n| 100B | 4 | 10.00n | 40.00n (4.0×) |\n",
-		"| a | 45.68 |\n", "| Get 100B | 2.0–4.0× |\n", "| 3 | 30.00Mi |\n", "| 2 | 1.500Gi |\n",
-		"### Get, sec/op\n", "### Writes, sets/s\n", "| 3 | 57.00k |\n",
-	} {
-		if !strings.Contains(text, want) {
-			t.Errorf("%q is missing in\n%s", want, text)
+func tablesOf(t *testing.T, results string) []*table {
+	t.Helper()
+	file := filepath.Join(t.TempDir(), "results.txt")
+	if err := os.WriteFile(file, []byte(results), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	tables, err := read(file)
+	if err != nil {
+		t.Fatal(err)
+	}
+	return tables
+}
+
+func wantParts(t *testing.T, text string, parts ...string) {
+	t.Helper()
+	for _, part := range parts {
+		if !strings.Contains(text, part) {
+			t.Errorf("%q is missing in\n%s", part, text)
 		}
 	}
 }
 
-func TestRoundsOfOneProcessShareACell(t *testing.T) {
-	tables := tablesOf(t, `BenchmarkPolls/members=3/round=1/peer=p2pcache-2 1 9 cpu-%
-BenchmarkPolls/members=3/round=2/peer=p2pcache-2 1 5 cpu-%
-BenchmarkPolls/members=3/round=3/peer=p2pcache-2 1 4 cpu-%
-`)
-	const want = "| members | p2pcache |\n|---|---:|\n| 3 | 5.00 |\n"
-	if got := tables[0].grid(); got != want {
-		t.Errorf("got\n%s\nwant\n%s", got, want)
-	}
+func TestTablesHaveADirectionMediansAndRatios(t *testing.T) {
+	wantParts(t, markdown(tablesOf(t, results)),
+		"### Get, sec/op\n\nLower is better.\n\n| size | callers | p2pcache | rueidis |\n",
+		"| 100B | 1 | 40.00n | 80.00n (0.50×) |\n",
+		"| 100B | 4 | 10.00n | 40.00n |\n", // the rounds do not match
+		"### Writes, sets/s\n\nHigher is better.\n",
+		"| a | 45.68 |\n", "| 3 | 30.00Mi |\n", "| 2 | 1.500Gi |\n", "| 3 | 57.00k |\n")
 }
 
 func TestAZeroHasTheUnitOfTheOtherRounds(t *testing.T) {
@@ -53,7 +61,7 @@ BenchmarkPolls/peer=p2pcache-2 1 40 cpu-ns/op
 	}
 }
 
-func TestProductionIsComparedRoundByRound(t *testing.T) {
+func TestSystemsAreComparedRoundByRound(t *testing.T) {
 	tables := tablesOf(t, `BenchmarkProduction/workload=a/peer=p2pcache-2 1 100 ops/s 0 stale-reads/million
 BenchmarkProduction/workload=a/peer=rueidis-2 1 90 ops/s 5 stale-reads/million
 BenchmarkProduction/workload=a/peer=p2pcache-2 1 200 ops/s 0 stale-reads/million
@@ -61,10 +69,5 @@ BenchmarkProduction/workload=a/peer=rueidis-2 1 220 ops/s 7 stale-reads/million
 BenchmarkProduction/workload=a/peer=p2pcache-2 1 400 ops/s 2 stale-reads/million
 BenchmarkProduction/workload=a/peer=rueidis-2 1 320 ops/s 6 stale-reads/million
 `)
-	text := markdown(tables)
-	for _, want := range []string{"| a | 200 [100–400] | 220 (0.90×) [0.80–1.10×] |\n", "| a | 0 [0–2] | 6 [5–7] |\n"} {
-		if !strings.Contains(text, want) {
-			t.Errorf("%q is missing in\n%s", want, text)
-		}
-	}
+	wantParts(t, markdown(tables), "| a | 200 | 220 (1.11×) |\n", "| a | 0 | 6 |\n")
 }

@@ -1,209 +1,255 @@
 package main
 
 import (
+	"errors"
 	"fmt"
-	"html"
-	"math"
 	"slices"
-	"strings"
 )
 
-// measures are the columns of a summary.
-var measures = []struct{ unit, title string }{
-	{"ops/s", "throughput"}, {"cpu-sec/op", "CPU time"}, {"p99-sec", "p99 latency at a fixed rate"},
-}
-
-// lead says how many times as good as the best other system p2pcache is.
-type lead struct {
-	ratio float64
-	over  string // empty if no other system was measured
-}
-
-// isYardstick reports whether a system is none that a user could pick. A summary leaves those out.
-func isYardstick(system string) bool {
-	return isOtherBuild(system) || slices.Contains([]string{"limit", "frames", "map"}, system)
-}
-
-// advantage says how many times as good as a system p2pcache is.
-func (t *table) advantage(row []string, system string) (float64, bool) {
-	ratio, ok := t.ratio(row, system)
-	if strings.HasSuffix(t.unit, "/s") { // more is better
-		ratio = 1 / ratio
-	}
-	return ratio, ok
-}
-
-// advantages returns the range of p2pcache's advantage over a system in some rows.
-func (t *table) advantages(rows [][]string, system string) string {
-	var all []float64
-	for _, row := range rows {
-		if ratio, ok := t.advantage(row, system); ok {
-			all = append(all, ratio)
-		}
-	}
-	return span(all)
-}
-
-func (t *table) lead(row []string) (least lead) {
-	for _, system := range t.systems {
-		if isYardstick(system) {
-			continue
-		}
-		ratio, ok := t.advantage(row, system)
-		if ok && (least.over == "" || ratio < least.ratio) {
-			least = lead{ratio, system}
-		}
-	}
-	return least
-}
-
-// leads returns a table with a column for each of the measures. A cell has the range over the last
-// key, and the systems that were the best other one in that range.
-func leads(columns []*table) string {
-	first := columns[0]
-	last := len(first.keys) - 1
-	titles := slices.Clone(first.keys[:last])
-	for _, m := range measures {
-		titles = append(titles, m.title)
-	}
-	text := header(titles, nil)
-	for _, rows := range first.groups() {
-		text += line(rows[0][:last], each(columns, func(t *table) string { return t.leads(rows) }))
-	}
-	return text
-}
-
-func (t *table) leads(rows [][]string) string {
-	var all []float64
-	var systems []string
-	for _, row := range rows {
-		if l := t.lead(row); l.over != "" {
-			all, systems = append(all, l.ratio), append(systems, l.over)
-		}
-	}
-	slices.Sort(systems)
-	return strings.TrimSpace(span(all) + " " + strings.Join(slices.Compact(systems), ", "))
-}
-
-// rivals returns the other systems of some tables that a user could pick.
-func rivals(tables ...*table) []string {
-	var systems []string
-	for _, t := range tables {
-		for _, s := range t.systems {
-			if s != baseline && !isYardstick(s) && !slices.Contains(systems, s) {
-				systems = append(systems, s)
-			}
-		}
-	}
-	return systems
-}
-
-// ratios returns a table of p2pcache's advantages. A cell has the range over the last key.
-func ratios(tables ...*table) string {
-	systems := rivals(tables...)
-	text := header([]string{"benchmark"}, systems)
-	for _, t := range tables {
-		for _, rows := range t.groups() {
-			name := strings.Join(append([]string{t.benchmark}, rows[0][:len(t.keys)-1]...), " ")
-			text += line([]string{name}, each(systems, func(s string) string { return t.advantages(rows, s) }))
-		}
-	}
-	return text
-}
-
-// shop returns a table that has the stale reads of each system beside p2pcache's advantage over it.
-// It leaves out the systems that againstRueidis compares.
-func shop(rates, old *table) string {
-	others := slices.DeleteFunc(rivals(rates), func(s string) bool { return s == sharedShop || isRueidis(s) })
-	systems := append([]string{baseline}, others...)
-	text := header(append(slices.Clone(rates.keys), "figure"), systems)
-	for _, row := range rates.rows {
-		text += line(append(slices.Clone(row), "p2pcache's relative throughput"), each(systems, func(s string) string {
-			return rates.advantages([][]string{row}, s)
-		}))
-		text += line(append(slices.Clone(row), "stale reads per million"), each(systems, func(s string) string {
-			return old.staleReads(row, s)
-		}))
-	}
-	return text
-}
-
-// staleReads rounds up, so that 0 means none.
-func (t *table) staleReads(row []string, system string) string {
-	reads, ok := t.median(row, system)
-	if !ok {
-		return "–"
-	}
-	return fmt.Sprintf("%.0f", math.Ceil(reads))
-}
-
-// These are the picture's dimensions, in pixels.
 const (
-	labelWidth, columnWidth = 130, 240
-	headHeight, lineHeight  = 66, 18
-	doubling                = 36 // the length of a bar for a ratio of 2
-	longestBar              = 3 * doubling
+	sharedShop = "p2pcache-shared" // has no local caches
+	noCache    = "no-cache"
+	staleReads = "stale-reads/million"
+
+	productionLabel = "%s, %s members, RTT %s, workload %s"
+	blogLabel       = "%s, %s writes, %s load"
 )
 
-// The picture has its own background, because a page's theme may differ from the system's.
-const style = `<style>
-text { font: 12px sans-serif; fill: #1f2328 } .title { font-weight: bold } .middle { text-anchor: middle } .end { text-anchor: end }
-.page { fill: #fff } .better { fill: #0969da } .worse { fill: #d1600a } .tie { fill: #8c959f }
-@media (prefers-color-scheme: dark) { text { fill: #e6edf3 } .page { fill: #0d1117 } .better { fill: #4493f8 } .worse { fill: #f0883e } }
-</style>
+var shopRivals = []string{"rueidis", "go-redis-csc", "go-redis-cache", "go-redis-tinylfu"}
+
+// summary makes the figures of benchmarks.md and of the README.
+type summary struct {
+	tables  []*table // of all benchmarks
+	missing error
+}
+
+// find returns a table. If there is none, it returns an empty one and sets s.missing.
+func (s *summary) find(benchmark, unit string) *table {
+	for _, t := range s.tables {
+		if t.benchmark == benchmark && t.unit == unit {
+			return t
+		}
+	}
+	s.missing = errors.Join(s.missing, fmt.Errorf("no results of %s in %s", benchmark, unit))
+	return &table{}
+}
+
+// sections returns the generated parts of benchmarks.md, by the names of their markers.
+func (s *summary) sections() map[string]string {
+	return map[string]string{
+		"measured":         s.measured(),
+		"shop":             s.shop(p2pcache),
+		"shared shop":      s.shop(sharedShop),
+		"stale reads":      s.staleReads(),
+		"hits":             s.hits(),
+		"blog gains":       s.blogGains(),
+		"blog costs":       s.blogCosts(),
+		"postgres":         s.postgres(),
+		"production":       s.production(),
+		"production costs": s.productionCosts(),
+		"remote":           s.remote(),
+		"local":            s.local(),
+		"encryption":       s.encryption(),
+		"encrypted shop":   s.encryptedShop(),
+	}
+}
+
+func (s *summary) measured() string {
+	first := s.find("Shop", "ops/s")
+	differs := func(t *table) bool { return t.commit != first.commit || t.cpu != first.cpu }
+	if slices.ContainsFunc(s.tables, differs) {
+		return "**The figures are not all from one commit and one CPU.** Each results file names its own.\n"
+	}
+	return fmt.Sprintf("All figures are from commit %s, on one machine: %s.\n", first.commit, first.cpu)
+}
+
+// part is the rows of one benchmark in a table of several.
+type part struct{ benchmark, label string }
+
+// compare returns a table of a system's throughput, divided by that of each rival.
+func (s *summary) compare(unit, system string, rivals []string, parts ...part) string {
+	text := header([]string{"workload"}, rivals)
+	for _, p := range parts {
+		t := s.find(p.benchmark, unit)
+		text += lines(t.rows, p.label, throughputs(t, system, rivals...))
+	}
+	return text
+}
+
+func (s *summary) shop(system string) string {
+	return s.compare("ops/s", system, shopRivals,
+		part{"Shop", "pages, %s updates"},
+		part{"DelayedShop", "pages, %s updates, RTT 0.5ms"},
+		part{"SharedRows", "%s, %s updates"})
+}
+
+// stalePages is a column with the stale reads of the shop whose throughput the summaries show.
+func (s *summary) stalePages(system string) column {
+	return column{system, func(row []string) string {
+		variant := fasterVariant(s.find("Shop", "ops/s"), row, system)
+		return medians(s.find("Shop", staleReads), variant, count).text(row)
+	}}
+}
+
+func (s *summary) staleReads() string {
+	columns := []column{s.stalePages(p2pcache).titled("with `Local`"), s.stalePages(sharedShop).titled("without `Local`")}
+	for _, rival := range shopRivals {
+		columns = append(columns, s.stalePages(rival))
+	}
+	return grid("workload", [][]string{{"1%"}, {"10%"}}, "pages, %s updates", columns...)
+}
+
+func (s *summary) hits() string {
+	t := s.find("MemoHit", "sec/hit")
+	return grid("value", [][]string{{"row"}, {"list"}}, "a %s",
+		medians(t, p2pcache, nanoseconds).titled("with `Local`"),
+		medians(t, sharedShop, nanoseconds).titled("without `Local`"))
+}
+
+var blogParts = []part{{"Blog", blogLabel}, {"DelayedBlog", blogLabel + ", RTT 0.5ms"}}
+
+func (s *summary) blogGains() string {
+	// At a fixed rate, both blogs have the same throughput.
+	isFixedRate := func(row []string) bool { return !slices.Contains(row, "full") }
+	text := header([]string{"workload"}, []string{"SELECTs served from the cache", "throughput"})
+	for _, p := range blogParts {
+		rates := s.find(p.benchmark, "ops/s")
+		rows := slices.DeleteFunc(slices.Clone(rates.rows), isFixedRate)
+		text += lines(rows, p.label, []column{
+			medians(s.find(p.benchmark, "served-%"), p2pcache, percent),
+			ratios(rates, p2pcache, noCache),
+		})
+	}
+	return text
+}
+
+func (s *summary) blogCosts() string {
+	text := header([]string{"workload"}, []string{"database CPU time", "application CPU time", "median write latency"})
+	for _, p := range blogParts {
+		database := s.find(p.benchmark, "db-cpu-sec/op")
+		text += lines(database.rows, p.label, []column{
+			ratios(database, p2pcache, noCache),
+			ratios(s.find(p.benchmark, "app-cpu-sec/op"), p2pcache, noCache),
+			ratios(s.find(p.benchmark, "write-p50-sec"), p2pcache, noCache),
+		})
+	}
+	return text
+}
+
+const postgresText = `- A commit reaches all members of an idle cluster in %s (p99). Until then, reads can be stale.
+- With the triggers, an UPDATE of one row takes %s the database CPU time that it takes without them.
+- With 1 %% updates, the shop has %s the throughput that it has with explicit invalidation, and %s stale reads per million requests.
+- If it waits for the invalidation after each update, it has %s that throughput, and no stale reads.
 `
 
-// picture returns an SVG with a bar for each row of each column.
-func picture(columns []*table) string {
-	var b strings.Builder
-	label := func(x, y int, class, text string) {
-		fmt.Fprintf(&b, "<text x=\"%d\" y=\"%d\" class=%q>%s</text>\n", x, y, class, html.EscapeString(text))
-	}
-	axis := func(column int) int { return labelWidth + column*columnWidth + columnWidth/2 }
-	label(12, 22, "", "p2pcache against the best other system. Right: p2pcache is better. Left: it is worse. "+
-		"The scale is logarithmic, and ends at 8×.")
-	for i, m := range measures {
-		label(axis(i), 50, "title middle", m.title)
-	}
-	first, y := columns[0], headHeight
-	last := len(first.keys) - 1
-	for _, rows := range first.groups() {
-		var setting []string
-		for i, key := range first.keys[:last] {
-			setting = append(setting, key+" "+rows[0][i])
-		}
-		label(12, y+6, "title", strings.Join(setting, ", "))
-		for _, row := range rows {
-			y += lineHeight
-			label(12, y+6, "", first.keys[last]+" "+row[last])
-			for i, t := range columns {
-				l := t.lead(row)
-				if l.over == "" {
-					continue
-				}
-				length := max(1, min(longestBar, int(doubling*math.Abs(math.Log2(l.ratio)))))
-				left, textX, anchor := axis(i), axis(i)-5, "end"
-				if l.ratio < 1 {
-					left, textX, anchor = axis(i)-length, axis(i)+5, ""
-				}
-				fmt.Fprintf(&b, "<rect x=\"%d\" y=\"%d\" width=\"%d\" height=\"13\" class=%q/>\n", left, y-5, length, l.verdict())
-				label(textX, y+6, anchor, times(l.ratio))
-			}
-		}
-		y += lineHeight + 8
-	}
-	return fmt.Sprintf(`<svg xmlns="http://www.w3.org/2000/svg" width="%[1]d" height="%[2]d" viewBox="0 0 %[1]d %[2]d">
-%[3]s<rect width="100%%" height="100%%" class="page"/>
-%[4]s</svg>
-`, labelWidth+len(columns)*columnWidth, y, style, &b)
+func (s *summary) postgres() string {
+	rates := s.find("PgmemoShop", "ops/s")
+	updates := []string{"1%"}
+	return fmt.Sprintf(postgresText,
+		medians(s.find("Invalidation", "p99-sec"), p2pcache, milliseconds).text([]string{"commit"}),
+		ratios(s.find("WatchedWrite", "cpu-sec/op"), p2pcache, "unwatched").text([]string{"UPDATE"}),
+		ratios(rates, "pgmemo", p2pcache).text(updates),
+		medians(s.find("PgmemoShop", staleReads), "pgmemo", count).text(updates),
+		ratios(rates, "pgmemo-sync", p2pcache).text(updates))
 }
 
-func (l lead) verdict() string {
-	switch {
-	case l.ratio < 0.9:
-		return "worse"
-	case l.ratio > 1.1:
-		return "better"
+func (s *summary) production() string {
+	rivals := []string{"rueidis", "go-redis-csc", "memcached", "groupcache"}
+	return s.compare("ops/s", p2pcache, rivals, part{"Production", productionLabel})
+}
+
+func (s *summary) productionCosts() string {
+	cpu := s.find("Production", "cpu-sec/op")
+	latency := s.find("Production", "p99-sec")
+	return grid("workload", cpu.rows, productionLabel,
+		ratios(cpu, p2pcache, "rueidis").titled("CPU time, rueidis"),
+		ratios(cpu, p2pcache, "memcached").titled("CPU time, memcached"),
+		ratios(latency, p2pcache, "rueidis").titled("p99, rueidis"),
+		ratios(latency, p2pcache, "memcached").titled("p99, memcached"))
+}
+
+func (s *summary) remote() string {
+	rivals := []string{"groupcache", "rueidis", "go-redis", "go-redis-pipelined", "memcached"}
+	return s.compare("sec/op", p2pcache, rivals,
+		part{"RemoteGet", "get %s, concurrency %s"},
+		part{"RemoteGetMany", "get 100 small values, concurrency %s"},
+		part{"ObjectStore", "get many large values, concurrency %s"},
+		part{"RemoteSet", "set 100B, concurrency %s"})
+}
+
+func (s *summary) local() string {
+	rivals := []string{"groupcache", "otter", "otter-ttl", "theine", "ristretto", "freecache", "bigcache"}
+	return s.compare("sec/op", p2pcache, rivals,
+		part{"Get", "group: get, concurrency %s"},
+		part{"Store", "store: %s, concurrency %s"})
+}
+
+func (s *summary) encryption() string {
+	cpu := s.find("EncryptedGet", "cpu-sec/op")
+	return grid("workload", cpu.rows, "get %s, concurrency %s",
+		ratios(cpu, "encrypted", p2pcache).titled("with a secret"),
+		ratios(cpu, "certificates", p2pcache).titled("with certificates"))
+}
+
+func (s *summary) encryptedShop() string {
+	rates := s.find("EncryptedShop", "ops/s")
+	columns := throughputs(rates, "p2pcache-encrypted", p2pcache, "rueidis-encrypted")
+	return grid("workload", rates.rows, "pages, %s updates",
+		columns[0].titled("p2pcache without encryption"),
+		columns[1].titled("rueidis with TLS"))
+}
+
+// readmeText takes the tables of the shop and the blog, and the ratios to memcached and groupcache.
+const readmeText = `Three instances of a shop cache pages from PostgreSQL, and 1 %% of the requests are updates. A stale read misses a finished update.
+
+%s
+Three instances of a blog use GORM at full load. The SQL cache helps if writes are rare, and it makes each write slower.
+
+%s
+From three members, a memcached client gets only %s the throughput of memcached if it mostly reads, and %s if it mostly writes.
+Concurrent gets between members have %s the throughput of groupcache for values of 100 B, and %s for 1 MiB.
+`
+
+func (s *summary) readme() string {
+	memcached := throughputs(s.find("Production", "ops/s"), p2pcache, "memcached")[0]
+	groupcache := throughputs(s.find("RemoteGet", "sec/op"), p2pcache, "groupcache")[0]
+	return fmt.Sprintf(readmeText, s.readmeShop(), s.readmeBlog(),
+		memcached.text([]string{"protocol", "3", "0ms", "52"}),
+		memcached.text([]string{"protocol", "3", "0ms", "12"}),
+		groupcache.text([]string{"100B", "64"}),
+		groupcache.text([]string{"1MiB", "64"}))
+}
+
+func (s *summary) readmeShop() string {
+	rates := s.find("Shop", "ops/s")
+	row := []string{"1%"}
+	text := header([]string{"cache"}, []string{"requests per second", "stale reads per million"})
+	for _, shop := range []struct{ system, label string }{
+		{sharedShop, "p2pcache by default: each value is loaded once for the cluster"},
+		{p2pcache, "p2pcache with `Local`: each instance loads the parts of a page itself"},
+		{"rueidis", "Redis, with the client-side cache of the Go client rueidis"},
+		{"go-redis-csc", "Redis, with the client-side cache and pipelining of go-redis"},
+		{"go-redis-cache", "Redis, with the library go-redis/cache"},
+		{"go-redis-tinylfu", "the same, and each instance keeps pages for a minute"},
+	} {
+		rate := medians(rates, fasterVariant(rates, row, shop.system), rounded)
+		text += line([]string{shop.label}, []string{rate.text(row), s.stalePages(shop.system).text(row)})
 	}
-	return "tie"
+	return text
+}
+
+func (s *summary) readmeBlog() string {
+	titles := []string{"5 % writes, no cache", "5 % writes, `sqlcache`", "30 % writes, no cache", "30 % writes, `sqlcache`"}
+	figures := func(unit string, format func(float64) string) (cells []string) {
+		t := s.find("Blog", unit)
+		for _, writes := range []string{"5%", "30%"} {
+			row := []string{"preload", writes, "full"}
+			cells = append(cells, medians(t, noCache, format).text(row), medians(t, p2pcache, format).text(row))
+		}
+		return cells
+	}
+	return header([]string{"figure"}, titles) +
+		line([]string{"database CPU time per request"}, figures("db-cpu-sec/op", microseconds)) +
+		line([]string{"requests per second"}, figures("ops/s", rounded)) +
+		line([]string{"median latency of a write"}, figures("write-p50-sec", milliseconds))
 }

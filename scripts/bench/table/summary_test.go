@@ -1,47 +1,44 @@
 package main
 
 import (
-	"os"
-	"path/filepath"
-	"strings"
+	"fmt"
 	"testing"
 )
 
-func tablesOf(t *testing.T, results string) []*table {
-	t.Helper()
-	file := filepath.Join(t.TempDir(), "results.txt")
-	if err := os.WriteFile(file, []byte(results), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	tables, err := read(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	return tables
-}
-
-func TestASummaryComparesWithTheBestOtherSystem(t *testing.T) {
-	tables := tablesOf(t, `BenchmarkWork/members=3/workload=a/peer=p2pcache-2 1 600 ops/s 40 cpu-ns/op 10 p99-ns
-BenchmarkWork/members=3/workload=a/peer=rueidis-2 1 300 ops/s 80 cpu-ns/op 10 p99-ns
-BenchmarkWork/members=3/workload=a/peer=memcached-2 1 100 ops/s 20 cpu-ns/op 30 p99-ns
-BenchmarkWork/members=3/workload=a/peer=limit-2 1 900 ops/s 10 cpu-ns/op 5 p99-ns
-BenchmarkWork/members=3/workload=b/peer=p2pcache-2 1 600 ops/s 40 cpu-ns/op 10 p99-ns
-BenchmarkWork/members=3/workload=b/peer=rueidis-2 1 200 ops/s 80 cpu-ns/op 10 p99-ns
-`)
-	if got, want := leads(tables), "| 3 | 2.0–3.0× rueidis | 0.50–2.0× memcached, rueidis | 1.00× rueidis |\n"; !strings.HasSuffix(got, want) {
-		t.Errorf("%q is missing in\n%s", want, got)
-	}
-	if got, want := picture(tables), `width="36" height="13" class="worse"`; !strings.Contains(got, want) {
-		t.Errorf("%q is missing in\n%s", want, got)
+func TestThePageNamesACommitOnlyIfAllResultsAreOfIt(t *testing.T) {
+	first := &table{benchmark: "Shop", unit: "ops/s", commit: "abc", cpu: "EPYC"}
+	s := summary{tables: []*table{first, first}}
+	wantParts(t, s.measured(), "commit abc", "EPYC")
+	for _, other := range []*table{{commit: "def", cpu: "EPYC"}, {commit: "abc", cpu: "Xeon"}} {
+		s.tables[1] = other
+		wantParts(t, s.measured(), "not all from one commit")
 	}
 }
 
-func TestTheShopShowsEvenRareStaleReads(t *testing.T) {
-	tables := tablesOf(t, `BenchmarkShop/updates=1%/peer=p2pcache-2 1 100 ops/s 0 old-pages/million
-BenchmarkShop/updates=1%/peer=go-redis-cache-2 1 200 ops/s 0.2 old-pages/million
+func TestMissingResultsAreNamed(t *testing.T) {
+	var s summary
+	s.sections()
+	wantParts(t, fmt.Sprint(s.missing), "no results of MemoHit")
+}
+
+func TestThroughputHasOneDirectionInBothUnits(t *testing.T) {
+	tables := tablesOf(t, `BenchmarkGet/size=1/peer=p2pcache-2 1 10 ns/op 400 ops/s
+BenchmarkGet/size=1/peer=otter-2 1 40 ns/op 100 ops/s
 `)
-	const want = "| 1% | p2pcache's relative throughput | – | 0.50× |\n| 1% | stale reads per million | 0 | 1 |\n"
-	if got := shop(tables[0], tables[1]); !strings.HasSuffix(got, want) {
-		t.Errorf("%q is missing in\n%s", want, got)
+	for _, in := range tables {
+		wantParts(t, lines(in.rows, "%s B", throughputs(in, p2pcache, "otter", "absent")), "| 1 B | 4.00× | – |\n")
 	}
+}
+
+func TestTheShopIsComparedWithItsFasterRueidis(t *testing.T) {
+	s := summary{tables: tablesOf(t, `
+BenchmarkShop/updates=1%/peer=p2pcache-2 1 25000 ops/s 0 stale-reads/million
+BenchmarkShop/updates=1%/peer=rueidis-2 1 10000 ops/s 9 stale-reads/million
+BenchmarkShop/updates=1%/peer=rueidis-no-lists-2 1 20000 ops/s 0.2 stale-reads/million
+BenchmarkShop/updates=10%/peer=p2pcache-2 1 30 ops/s
+BenchmarkShop/updates=10%/peer=rueidis-2 1 20 ops/s
+BenchmarkShop/updates=10%/peer=rueidis-no-lists-2 1 10 ops/s
+`)}
+	wantParts(t, s.shop(p2pcache), "| pages, 1% updates | 1.25× |", "| pages, 10% updates | 1.50× |")
+	wantParts(t, s.readme(), "| 25,000 | 0 |\n", "| 20,000 | 1 |\n")
 }
