@@ -4,21 +4,20 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"hash/crc32"
 	"net"
 	"net/http"
 	"slices"
 	"strconv"
 	"strings"
 	"time"
-	"unsafe"
 
 	"github.com/bradfitz/gomemcache/memcache"
 	"github.com/golang/groupcache"
+	goredis "github.com/redis/go-redis/v9"
+	"github.com/redis/go-redis/v9/logging"
 	"github.com/redis/rueidis"
 
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/scripts/bench/limit"
 )
 
 // client is what an App uses a cache through. A missing key and a conflict are no errors. No method
@@ -93,33 +92,6 @@ func (c *nodeClient) swap(ctx context.Context, key string, value []byte, ttl tim
 	return swapResult{old.Data, err == nil}, except(err, node.ErrNotFound, node.ErrConflict)
 }
 
-// bareProtocol is the system that shows how fast embedded nodes could be: see package limit.
-const bareProtocol = "limit"
-
-// limitClient sends the messages of an add and a swap, but the owner checks no condition.
-type limitClient struct{ *limit.Member }
-
-func (c limitClient) get(_ context.Context, key string) ([]byte, error) { return c.Get(key), nil }
-
-func (c limitClient) set(_ context.Context, key string, value []byte, _ time.Duration) error {
-	c.Set(key, value)
-	return nil
-}
-
-func (c limitClient) add(ctx context.Context, key string, value []byte, ttl time.Duration) error {
-	return c.set(ctx, key, value, ttl)
-}
-
-func (c limitClient) remove(ctx context.Context, key string) error { return c.set(ctx, key, nil, 0) }
-
-func (c limitClient) swap(_ context.Context, key string, value []byte, _ time.Duration) (swapResult, error) {
-	old := c.Get(key)
-	if old != nil {
-		c.Set(key, value)
-	}
-	return swapResult{old, old != nil}, nil
-}
-
 // shardingClient speaks memcached's protocol, and picks a server by the key's hash.
 type shardingClient struct{ *memcache.Client }
 
@@ -161,11 +133,16 @@ func (c shardingClient) swap(_ context.Context, key string, value []byte, ttl ti
 // redisClient is Redis behind the client-side cache of rueidis, with the default settings.
 type redisClient struct{ rueidis.Client }
 
-// swapScript compares the stamps. Redis has no command for that before version 8.4.
-var swapScript = rueidis.NewLuaScript(`
+// swapSource compares the stamps. Redis has no command for that before version 8.4.
+const swapSource = `
 if redis.call('GETRANGE', KEYS[1], 0, #ARGV[1] - 1) ~= ARGV[1] then return 0 end
 redis.call('SET', KEYS[1], ARGV[2], 'EX', ARGV[3])
-return 1`)
+return 1`
+
+var (
+	swapScript        = rueidis.NewLuaScript(swapSource)
+	goRedisSwapScript = goredis.NewScript(swapSource)
+)
 
 func (c redisClient) get(ctx context.Context, key string) ([]byte, error) {
 	value, err := c.DoCache(ctx, c.B().Get().Key(key).Cache(), time.Hour).AsBytes()
@@ -195,50 +172,58 @@ func (c redisClient) swap(ctx context.Context, key string, value []byte, ttl tim
 	return swapResult{old, swapped}, err
 }
 
-// redisShards is the system with as many Redis servers as members.
-const redisShards = "rueidis-shards"
+const (
+	goRedisPipelined = "go-redis-pipelined" // with automatic pipelining
+	goRedisCSC       = "go-redis-csc"       // also with its client-side cache
+)
 
-// shardsClient picks a Redis server by the key's hash.
-type shardsClient []redisClient
+// newGoRedis returns a client that has a client-side cache unless that is nil.
+func newGoRedis(address string, cache *goredis.ClientSideCacheConfig) *goredis.Client {
+	// By default the pool has 10 connections a core, for which many callers would queue.
+	return goredis.NewClient(&goredis.Options{Addr: address, PoolSize: 64, Protocol: 3, ClientSideCacheConfig: cache})
+}
 
-func newShardsClient(servers []string) (c shardsClient, err error) {
-	for _, server := range servers {
-		// One connection to each server gets the longest pipelines.
-		r, err := rueidis.NewClient(rueidis.ClientOption{InitAddress: []string{server}, PipelineMultiplex: -1})
-		if err != nil {
-			return nil, err
-		}
-		c = append(c, redisClient{r})
+// goRedisClient reads through the client-side cache of go-redis, and pipelines its writes. It
+// cannot pipeline the reads too, because pipelines bypass that cache.
+type goRedisClient struct{ cached, pipelined goredis.Cmdable }
+
+func newGoRedisClient(address string) (goRedisClient, error) {
+	logging.Disable() // it would log each invalidation that arrives together with a reply
+	cached := newGoRedis(address, &goredis.ClientSideCacheConfig{MaxMemoryBytes: usualMemberBytes})
+	pipelined, err := newGoRedis(address, nil).AutoPipeline()
+	return goRedisClient{cached, pipelined}, err
+}
+
+func (c goRedisClient) get(ctx context.Context, key string) ([]byte, error) {
+	value, err := c.cached.Get(ctx, key).Bytes()
+	if err != nil {
+		return nil, except(err, goredis.Nil)
 	}
-	return c, nil
+	return value, nil
 }
 
-func (c shardsClient) shard(key string) redisClient {
-	hash := crc32.ChecksumIEEE(unsafe.Slice(unsafe.StringData(key), len(key))) // a copy allocates
-	return c[hash%uint32(len(c))]
+func (c goRedisClient) set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+	return c.pipelined.Set(ctx, key, value, ttl).Err()
 }
 
-func (c shardsClient) get(ctx context.Context, key string) ([]byte, error) {
-	return c.shard(key).get(ctx, key)
+func (c goRedisClient) add(ctx context.Context, key string, value []byte, ttl time.Duration) error {
+	return c.pipelined.SetNX(ctx, key, value, ttl).Err()
 }
 
-func (c shardsClient) set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
-	return c.shard(key).set(ctx, key, value, ttl)
+func (c goRedisClient) remove(ctx context.Context, key string) error {
+	return c.pipelined.Del(ctx, key).Err()
 }
 
-func (c shardsClient) add(ctx context.Context, key string, value []byte, ttl time.Duration) error {
-	return c.shard(key).add(ctx, key, value, ttl)
+func (c goRedisClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) (swapResult, error) {
+	old, err := c.get(ctx, key)
+	if err != nil || len(old) < stampBytes {
+		return swapResult{old: old}, err
+	}
+	swapped, err := goRedisSwapScript.Run(ctx, c.pipelined, []string{key}, old[:stampBytes], value, int(ttl.Seconds())).Bool()
+	return swapResult{old, swapped}, err
 }
 
-func (c shardsClient) remove(ctx context.Context, key string) error {
-	return c.shard(key).remove(ctx, key)
-}
-
-func (c shardsClient) swap(ctx context.Context, key string, value []byte, ttl time.Duration) (swapResult, error) {
-	return c.shard(key).swap(ctx, key, value, ttl)
-}
-
-// groupcacheClient can only get. It keeps all idle connections, like groupcache-tuned.
+// groupcacheClient can only get. It keeps all idle connections.
 type groupcacheClient struct {
 	client // nil: there are no writes
 	url    string
