@@ -56,10 +56,10 @@ type outcome struct {
 }
 
 func breakCluster(b *testing.B, args []string) (found outcome) {
-	var out bytes.Buffer
+	var out, log bytes.Buffer
 	cmd := exec.Command(filepath.Join(*binFlag, "chaos"), args...)
 	cmd.Env = append(os.Environ(), "TMPDIR="+b.TempDir())
-	cmd.Stdout, cmd.Stderr = &out, os.Stderr
+	cmd.Stdout, cmd.Stderr = &out, &log // its verdicts do not apply to groupcache
 	err := cmd.Run()
 	if exit, ok := errors.AsType[*exec.ExitError](err); ok && exit.ExitCode() == 1 && out.Len() > 0 {
 		err = nil // a figure is beyond its limit
@@ -71,7 +71,7 @@ func breakCluster(b *testing.B, args []string) (found outcome) {
 		err = errors.New(found.Failure)
 	}
 	if err != nil {
-		b.Fatal(err)
+		b.Fatalf("%v\n%s", err, &log)
 	}
 	return found
 }
