@@ -130,13 +130,18 @@ func compareTraffic(b *testing.B, systems []*deployment, t Traffic, rate float64
 	for _, d := range systems {
 		all = append(all, d.prepare(b, t))
 	}
-	endProfile := all[0].profile(b)
+	var endProfiles []func()
+	for _, m := range all {
+		endProfiles = append(endProfiles, m.profile(b))
+	}
 	for range turns() {
 		for _, m := range all {
 			m.run()
 		}
 	}
-	endProfile()
+	for _, end := range endProfiles {
+		end()
+	}
 	measureLatencies(all, rate)
 	for _, m := range all {
 		reportFor(b, m.name, m.figures())
