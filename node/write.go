@@ -293,7 +293,8 @@ func (o *owners) viewFor(ctx context.Context, hash uint64) *peers.View {
 		began := o.node.slow.Now()
 		o.members.Check(ctx, owner)
 		o.node.slow.Waited(owner.Name, slow.Question, began)
-		if v = o.members.View(); !v.Lacks(owner) {
+		v = o.members.View()
+		if !v.Lacks(owner) {
 			break
 		}
 	}
