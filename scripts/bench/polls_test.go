@@ -23,7 +23,7 @@ const (
 )
 
 var (
-	tablesFlag = flag.String("tables", "10,1000", "numbers of tables that cached queries use, in ascending order")
+	tablesFlag = flag.String("tables", "10,5000", "numbers of tables that cached queries use, in ascending order")
 	windowFlag = flag.Duration("window", 5*time.Second, "how long the polls are measured")
 )
 

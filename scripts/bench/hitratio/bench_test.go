@@ -17,7 +17,7 @@ import (
 var (
 	tracesFlag []string
 	aloneFlag  = flag.Bool("alone", false, "compare p2pcache only with the bound, which takes much less time")
-	sizesFlag  = flag.String("sizes", "10%", "sizes of the caches, as parts of a trace's distinct keys")
+	sizesFlag  = flag.String("sizes", "2%,30%", "sizes of the caches, as parts of a trace's distinct keys")
 )
 
 func init() {
