@@ -74,11 +74,12 @@ func compareDownloads(b *testing.B, origin *objectOrigin, ours, theirs *load) {
 		ours.run()
 		theirs.run()
 	}
-	if sent := origin.sent.Load() - before; sent > origin.size/100 {
+	sent := origin.sent.Load() - before // in a full group, copies displace some of the owners' chunks
+	if sent > origin.size/4 {
 		b.Fatalf("the object was not cached: the origin has sent %d bytes", sent)
 	}
 	size := float64(origin.size)
-	reportFor(b, p2pcache, map[string]float64{"B/s": ours.rate() * size})
+	reportFor(b, p2pcache, map[string]float64{"B/s": ours.rate() * size, "reloaded-B": float64(sent)})
 	reportFor(b, nginx, map[string]float64{"B/s": theirs.rate() * size})
 }
 

@@ -20,6 +20,7 @@ var shopRivals = []string{"rueidis", "go-redis-csc", "go-redis-cache", "go-redis
 // summary makes the figures of benchmarks.md and of the README.
 type summary struct {
 	tables  []*table // of all benchmarks
+	shown   []*table // those that find has returned
 	missing error
 }
 
@@ -27,6 +28,7 @@ type summary struct {
 func (s *summary) find(benchmark, unit string) *table {
 	for _, t := range s.tables {
 		if t.benchmark == benchmark && t.unit == unit {
+			s.shown = append(s.shown, t)
 			return t
 		}
 	}
@@ -36,8 +38,7 @@ func (s *summary) find(benchmark, unit string) *table {
 
 // sections returns the generated parts of benchmarks.md, by the names of their markers.
 func (s *summary) sections() map[string]string {
-	return map[string]string{
-		"measured":         s.measured(),
+	sections := map[string]string{
 		"shop":             s.shop(p2pcache),
 		"shared shop":      s.shop(sharedShop),
 		"stale reads":      s.staleReads(),
@@ -52,15 +53,17 @@ func (s *summary) sections() map[string]string {
 		"encryption":       s.encryption(),
 		"encrypted shop":   s.encryptedShop(),
 	}
+	sections["measured"] = s.measured() // last, because it describes the others
+	return sections
 }
 
 func (s *summary) measured() string {
 	first := s.find("Shop", "ops/s")
 	differs := func(t *table) bool { return t.commit != first.commit || t.cpu != first.cpu }
-	if slices.ContainsFunc(s.tables, differs) {
+	if slices.ContainsFunc(s.shown, differs) {
 		return "**The figures are not all from one commit and one CPU.** Each results file names its own.\n"
 	}
-	return fmt.Sprintf("All figures are from commit %s, on one machine: %s.\n", first.commit, first.cpu)
+	return fmt.Sprintf("All figures on this page are from commit %s, on one machine: %s.\n", first.commit, first.cpu)
 }
 
 // part is the rows of one benchmark in a table of several.
