@@ -7,10 +7,10 @@ import (
 
 func TestThePageNamesACommitOnlyIfAllResultsAreOfIt(t *testing.T) {
 	first := &table{benchmark: "Shop", unit: "ops/s", commit: "abc", cpu: "EPYC"}
-	s := summary{tables: []*table{first, first}}
+	s := summary{tables: []*table{first}, shown: []*table{first, first}}
 	wantParts(t, s.measured(), "commit abc", "EPYC")
 	for _, other := range []*table{{commit: "def", cpu: "EPYC"}, {commit: "abc", cpu: "Xeon"}} {
-		s.tables[1] = other
+		s.shown[1] = other
 		wantParts(t, s.measured(), "not all from one commit")
 	}
 }
