@@ -111,7 +111,11 @@ func TestTheLargestValuesOfAllGroupsAreKnown(t *testing.T) {
 			}
 		}
 		got := n.Largest(3)
-		want := []node.KeySize{{"b", "user:000019", 39}, {"a", "user:000019", 38}, {"b", "user:000018", 37}}
+		want := []node.KeySize{
+			{Group: "b", Key: "user:000019", Bytes: 39},
+			{Group: "a", Key: "user:000019", Bytes: 38},
+			{Group: "b", Key: "user:000018", Bytes: 37},
+		}
 		for i := range want {
 			if len(got) != len(want) || got[i] != want[i] {
 				t.Fatalf("largest: %+v, want %+v", got, want)
