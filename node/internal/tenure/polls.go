@@ -102,6 +102,14 @@ func (s *state) hasLostPeer() bool {
 	})
 }
 
+// bypassesBusyPeer reports whether a bypass lasts until the running writes of that peer have ended.
+func (s *state) bypassesBusyPeer() bool {
+	return roster.Any(s.roster.Peers, func(p *roster.Peer) bool {
+		isAnswering := p.InView() && !p.Failed
+		return isAnswering && p.LeftOut && s.quorum.IsBypassed(p.ID) && s.ownership.IsBusy(p.ID)
+	})
+}
+
 // hasAllAnswers reports whether each peer has sent its journal in the present round, or is left
 // out. After an exclusion, those that are left out must have no lease.
 func (s *state) hasAllAnswers() bool {

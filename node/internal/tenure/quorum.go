@@ -161,19 +161,22 @@ func (q *Quorum) mayAct(lease uint64) bool {
 // Await returns nil once the member has a lease, and each other member is either sent its writes or
 // has none. It waits briefly, or until ctx ends. Call it after a write was forwarded, and before
 // that is acknowledged.
+//
+// It fails instead of waiting for a peer's running writes, because those may wait for the caller.
 func (q *Quorum) Await(ctx context.Context) error {
-	return q.await(ctx, (*quorum.Machine).BypassesNobody)
+	return q.await(ctx, (*quorum.Machine).BypassesNobody, (*state).bypassesBusyPeer)
 }
 
-// AwaitServing is Await, but also waits until the others have confirmed a new lease.
+// AwaitServing is Await for a load or a handoff. It also waits until the others have confirmed a
+// new lease, and so for their running writes.
 func (q *Quorum) AwaitServing(ctx context.Context) error {
-	return q.await(ctx, (*quorum.Machine).MayAct)
+	return q.await(ctx, (*quorum.Machine).MayAct, func(*state) bool { return false })
 }
 
 // awaitTerms bounds a wait for the quorum. It allows for a member to be left out, and excluded.
 const awaitTerms = roster.SilentTerms + 2
 
-func (q *Quorum) await(ctx context.Context, isReady func(*quorum.Machine) bool) (err error) {
+func (q *Quorum) await(ctx context.Context, isReady func(*quorum.Machine) bool, mayDeadlock func(*state) bool) error {
 	if q.mayAct(q.lease.Load()) {
 		return nil
 	}
@@ -184,7 +187,7 @@ func (q *Quorum) await(ctx context.Context, isReady func(*quorum.Machine) bool) 
 	isDone := false
 	n.await(ctx, func(s *state) bool {
 		isDone = isReady(s.quorum) && s.roster.View.Serial == n.cfg.Serial()
-		return isDone || s.quorum.State() == quorum.Lost
+		return isDone || s.quorum.State() == quorum.Lost || mayDeadlock(s)
 	})
 	if isDone {
 		return nil

@@ -37,6 +37,7 @@ type peer struct {
 	number   uint64    // an answer counts only if its question had this number
 	departed bool      // it has left the ring, so its keys wait for it; false if NotAwaited
 	objects  bool      // its last answer was no confirmation, even if that was in an earlier wait
+	isBusy   bool      // that answer said that its earlier writes still run
 
 	// These grow only while this member runs and waits, so its own pause leaves nobody out.
 	silent, objecting time.Duration
@@ -80,6 +81,9 @@ func (m *Machine) IsFenced(id roster.ID) bool {
 	p := m.peers[id]
 	return p != nil && p.isFenced()
 }
+
+// IsBusy reports whether a peer has last answered that it confirms once its running writes end.
+func (m *Machine) IsBusy(id roster.ID) bool { return m.peers[id].isBusy }
 
 // Await begins to wait for a new confirmation of a peer.
 func (m *Machine) Await(id roster.ID, now time.Time) {
@@ -157,6 +161,7 @@ func (m *Machine) Counts(id roster.ID, q *pb.Message) bool { return q.Round == m
 func (m *Machine) Answered(id roster.ID, verdict pb.Verdict) {
 	p := m.peers[id]
 	p.objects = verdict != pb.Verdict_CONFIRMS
+	p.isBusy = verdict == pb.Verdict_BUSY
 	switch {
 	case verdict == pb.Verdict_CONFIRMS:
 		p.LeftOut = false
