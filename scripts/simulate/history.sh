@@ -20,7 +20,10 @@ set -euo pipefail
 binary=$1 dir=$2 kind=$3 name=$4
 
 readonly limit=410 # seconds of real time; a history takes ten, or minutes on a busy machine
-readonly memory=4 # GiB; a history runs without garbage collection, and most need at most 1
+
+# In GiB. A history runs without garbage collection. Most need at most 1, but one in which dozens of
+# members hand off full groups over TLS needs more than 4.
+readonly memory=6
 
 case ${kind%+quorum} in
   seed) flags=(-test.run '^TestHistories$' -seed "$name" -histories 1) ;;

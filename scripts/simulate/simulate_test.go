@@ -128,8 +128,8 @@ func TestAnInvalidCommandLineIsRefused(t *testing.T) {
 func TestAHistoryThatExceedsItsMemoryIsAFinding(t *testing.T) {
 	tr := newExactTree(t)
 	tr.write("greedy", "#!/bin/bash\necho \"limit $(ulimit -d)\"\necho 'fatal error: runtime: out of memory'\nexit 2\n")
-	tr.run("scripts/simulate/history.sh ./greedy . seed 1", 1, "needs more than 4 GiB of memory")
-	if kept := tr.read("1.txt"); !strings.Contains(kept, "limit 4194304") {
-		t.Errorf("the history has no limit of 4 GiB:\n%s", kept)
+	tr.run("scripts/simulate/history.sh ./greedy . seed 1", 1, "needs more than 6 GiB of memory")
+	if kept := tr.read("1.txt"); !strings.Contains(kept, "limit 6291456") {
+		t.Errorf("the history has no limit of 6 GiB:\n%s", kept)
 	}
 }
