@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270102084110-d9473b5685a4
+	github.com/p2pcache/p2pcache v0.0.0-20270102103830-391637da65aa
 	github.com/prometheus/client_golang v1.24.1
 )
 
