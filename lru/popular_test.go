@@ -71,7 +71,8 @@ func TestPopularCopiesDisplaceOwnedEntriesThatAreNotRead(t *testing.T) {
 	} {
 		t.Run(fmt.Sprint(test), func(t *testing.T) {
 			b := newBorrower(t, test.maxBytes, test.ownedBytes, test.copyBytes)
-			if got := b.loop("hot", test.copies, 40); got < 90 {
+			// Keys that share a miss count displace each other, so some need many rounds.
+			if got := b.loop("hot", test.copies, 200); got < 90 {
 				t.Errorf("%d %% of the reads hit", got)
 			}
 		})
