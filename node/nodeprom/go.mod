@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270102103830-391637da65aa
+	github.com/p2pcache/p2pcache v0.0.0-20270102111523-33aed7d4c9f3
 	github.com/prometheus/client_golang v1.24.1
 )
 
