@@ -409,11 +409,7 @@ func TestAFileThatWaitsForOthersDoesNotDelayTheStart(t *testing.T) {
 		s.add(launch{name: "n1", ip: ipOf(1)}, node.GroupConfig{Replicas: 2})
 		s.agree(30 * time.Second)
 		s.must(s.group(0, "kept").Set(t.Context(), "key", node.Value{Data: []byte("0")}))
-		var leaves sync.WaitGroup
-		for _, m := range s.members {
-			leaves.Go(func() { s.leave(m) })
-		}
-		leaves.Wait()
+		s.leaveTogether()
 		s.add(first, node.GroupConfig{})
 		s.leave(s.members[2])
 		began := s.now()
@@ -448,4 +444,39 @@ func TestASetDoesNotReplaceItsOwnValueInASnapshot(t *testing.T) {
 		time.Sleep(restoring)
 		s.want(3, "kept", []string{"key"}, "n0")
 	})
+}
+
+func TestASnapshotThatCannotBeRestoredFailsNoGet(t *testing.T) {
+	if !hasSnapshots() {
+		t.Skip("the release has no snapshots")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		s := &script{simulation: newSimulation(t, 1)}
+		s.useDefaults()
+		s.snapshots = t.TempDir()
+		defer s.stopAll()
+		startBoth := func() {
+			s.add(launch{name: "n0", ip: ipOf(0)}, node.GroupConfig{Replicas: 2})
+			s.add(launch{name: "n1", ip: ipOf(1)}, node.GroupConfig{Replicas: 2})
+			s.agree(30 * time.Second)
+		}
+		startBoth()
+		s.must(s.group(0, "kept").Set(t.Context(), "key", node.Value{Data: []byte("0")}))
+		s.leaveTogether()
+		s.must(os.RemoveAll(filepath.Join(s.snapshots, "n1")))
+
+		startBoth()
+		time.Sleep(restoring)
+		s.want(2, "kept", []string{"key"}, "")
+		s.want(3, "kept", []string{"key"}, "")
+	})
+}
+
+// leaveTogether shuts all members down at once.
+func (s *simulation) leaveTogether() {
+	var leaves sync.WaitGroup
+	for _, m := range s.running() {
+		leaves.Go(func() { s.leave(m) })
+	}
+	leaves.Wait()
 }

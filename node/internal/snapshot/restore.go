@@ -422,12 +422,11 @@ func (p *putter) collectWrites(ctx context.Context) error {
 const withheldFor = time.Minute
 
 // Withholds reports whether a key may be in a file of this member that is likely to be restored
-// soon.
+// soon. A restore that is stuck does not count, because only an operator can complete it.
 func (g *Group) Withholds(key string) bool {
-	if !g.MayHave(key) {
-		return false
-	}
 	rs := g.restores.Load()
-	isStoring := rs != nil && slices.ContainsFunc(rs.all, func(r *restore) bool { return r.allAreIn.Load() })
-	return isStoring || time.Since(g.Tenure.Opened()) < withheldFor
+	return rs != nil && slices.ContainsFunc(rs.all, func(r *restore) bool {
+		isExpected := r.allAreIn.Load() || time.Since(g.Tenure.Opened()) < withheldFor
+		return isExpected && !r.status.Load().IsStuck && !r.finished.Load() && r.mayHave(key)
+	})
 }
