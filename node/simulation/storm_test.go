@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership/simnet"
+	"github.com/p2pcache/p2pcache/node"
 )
 
 // stormPackets is how many packets one host may send to another in a second. A read of a stream
@@ -117,4 +118,22 @@ func TestALoopOfRequestsIsAMessageStorm(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Members that are outside each other's views send their recent writes with every answer.
+func TestMembersThatLoseOnlyGossipPaceTheirQuestions(t *testing.T) {
+	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+		s.begin(cutWhere(&trouble{what: "no gossip"}, func(p simnet.Path) bool {
+			return p.Port != httpPort && crosses(p, hostsOf(s.members[:1]))
+		}))
+		var seen traffic
+		s.net.Shape(func(p simnet.Path) simnet.Link {
+			_ = seen.count(p, s.now()) // the limit below is lower
+			return s.link(p)
+		})
+		time.Sleep(notice)
+		if peak := seen.busiest(); peak > 500 {
+			t.Errorf("an idle member has sent %d packets to another in a second", peak)
+		}
+	})
 }

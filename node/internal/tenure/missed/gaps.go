@@ -188,8 +188,11 @@ func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
 // skew, a value that was loaded before a write may have the higher version.
 func (gs *Gaps) inheritAgain(writer *peer, due time.Time) {
 	for _, p := range gs.peers {
-		if p != writer && p.inherited {
-			p.inherited = false
+		if p == writer || !p.inherited {
+			continue
+		}
+		p.inherited = false
+		if p.InView() { // each answer of any other peer has a journal too, so this would never end
 			p.AskAfresh(due)
 		}
 	}
