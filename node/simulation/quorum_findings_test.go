@@ -226,3 +226,32 @@ func TestAMemberThatIsUsedBeforeItJoinsDoubtsNothing(t *testing.T) {
 		}
 	})
 }
+
+// With its new lease, the holder must exclude the crashed member again. A member that has just
+// started does not consent to that, and both stop before it would.
+func TestAMemberThatHasJustRegainedItsQuorumSavesItsEntries(t *testing.T) {
+	withQuorum(t, 2, func(q *quorate) {
+		q.snapshots = t.TempDir()
+		members := q.growTo(3)
+		holder, other, crashed := members[0], members[1], members[2]
+		restart := func(m *member) *member {
+			return q.add(func(how *launch) { *how = launch{name: m.name, ip: m.process.ip} })
+		}
+		key := keyOf(holder)
+		q.set(holder, key, newValue)
+		q.kill(crashed)
+		time.Sleep(long)
+		q.leave(other)
+		time.Sleep(notice)
+		restart(other)
+		time.Sleep(300 * time.Millisecond)
+		q.leaveTogether()
+
+		restart(other)
+		holder = restart(holder)
+		time.Sleep(notice)
+		if v, err := groupOf(holder).Get(t.Context(), key); v.String() != newValue {
+			t.Errorf("Get = %q, %v; want %q", v, err, newValue)
+		}
+	})
+}

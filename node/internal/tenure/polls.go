@@ -114,6 +114,11 @@ func (s *state) bypassesBusyPeer() bool {
 // out. After an exclusion, those that are left out must have no lease.
 func (s *state) hasAllAnswers() bool {
 	awaitsQuorum := s.missed.IsExcluded() && !s.quorum.BypassesNobody() && !s.roster.View.Unreached
+	if awaitsQuorum && s.isLeavingWithoutQuorum() { // no exclusion will come before the snapshot
+		awaitsQuorum = roster.Any(s.roster.Peers, func(p *roster.Peer) bool {
+			return s.quorum.IsBypassed(p.ID) && !p.IsGone()
+		})
+	}
 	return s.ownership.AllAgree() && !awaitsQuorum
 }
 
