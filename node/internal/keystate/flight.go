@@ -194,13 +194,20 @@ func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
 // stampLocked notes the state of the node and the key in a flight that begins.
 func (t *Table) stampLocked(s *shard, f *Flight, at Stamp) {
 	f.version, f.unstorable = at.version, at.unstorable
-	if t.cfg.OriginLag > 0 {
-		now := time.Now()
-		if until := t.lagsUntilLocked(s, f.hash, f.key, now); !until.IsZero() {
-			f.lagsUntil = new(until)
-		} else if f.kind == load && t.cfg.IsElsewhere(f.hash) {
-			f.lagsUntil = new(now.Add(t.cfg.OriginLag))
-		}
+	if t.cfg.OriginLag == 0 {
+		return
+	}
+	now := time.Now()
+	switch until := t.lagsUntilLocked(s, f.hash, f.key, now); {
+	case !until.IsZero():
+		f.lagsUntil = new(until)
+	case f.kind == load && t.cfg.IsElsewhere(f.hash):
+		f.lagsUntil = new(now.Add(t.cfg.OriginLag))
+	case f.kind == load && t.laggedLocked(s, f.hash, f.key, f.version):
+		// With clock skew, versions grow more slowly than the time. Other members would refuse
+		// this value as one that was loaded during the lag.
+		t.cfg.Clock.Observe(t.minVersionLocked(s, f.hash, f.key) + uint64(t.cfg.OriginLag))
+		f.version = t.cfg.Clock.NowAt(now)
 	}
 }
 

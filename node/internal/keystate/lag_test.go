@@ -1,9 +1,13 @@
 package keystate_test
 
 import (
+	"context"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // While the origin lags behind a write, members accept old values from each other. A write that
@@ -29,6 +33,41 @@ func TestLagIsNotRestartedByALateWrite(t *testing.T) {
 		g.InvalidateAll(late, func() {})
 		if g.Accepts(hash, key, loaded) {
 			t.Error("an old value is accepted after a late purge")
+		}
+	})
+}
+
+func TestALoadAfterTheLagIsAcceptedDespiteClockSkew(t *testing.T) {
+	const lag = time.Second
+	for _, skew := range []time.Duration{0, 20 * time.Millisecond, time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			owner, reader := newLagging(t, lag), newLagging(t, lag)
+			writer := hlc.Clock{Error: skew}
+			written := writer.NowWrite()
+			for _, g := range []*group{owner, reader} {
+				g.clock.Observe(written)
+				g.Invalidate(hash, key, written, func(uint64) {})
+			}
+			time.Sleep(lag + time.Millisecond)
+			a, err := owner.Loads.Do(t.Context(), hash, key, brings("new", 0, new(int)))
+			if err != nil || !reader.Accepts(hash, key, a.Version) {
+				t.Errorf("with a skew of %v, the value is refused (error: %v)", skew, err)
+			}
+		})
+	}
+}
+
+// The other members get the invalidation like any write, so they refuse the value after the lag.
+func TestALoadSoonAfterADroppedValueExpiresWithTheLag(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const lag = time.Second
+		g := newLagging(t, lag)
+		g.DropOlder(hash, key, g.clock.NowWrite())
+		a, err := g.Loads.Do(t.Context(), hash, key, func(context.Context) keystate.Outcome {
+			return keystate.Outcome{Answer: keystate.Answer{From: keystate.FromOrigin}}
+		})
+		if err != nil || a.TTL != lag {
+			t.Errorf("the value has a TTL of %v (error: %v), want %v", a.TTL, err, lag)
 		}
 	})
 }

@@ -81,6 +81,7 @@ func (t *Table) minVersionLocked(s *shard, hash uint64, key string) uint64 {
 func (t *Table) DropOlder(hash uint64, key string, version uint64) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
+	t.noteLagLocked(s, hash, version, s.minVersions.of(hash), false)
 	t.raiseLocked(s, hash, version)
 	s.noteWriteLocked(version)
 	if held, ok := t.cfg.Cache.Peek(key); ok && held.Version < version {
