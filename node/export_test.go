@@ -26,3 +26,10 @@ func (g *Group) KeepsBriefly(v *peers.View, key string) bool {
 
 // View returns the members of the group.
 func (g *Group) View() *peers.View { return g.members.View() }
+
+// InvalidateHereLongAgo applies a removal that reaches no other member, and then advances the
+// versions by a term.
+func (g *Group) InvalidateHereLongAgo(key string) {
+	version, _ := g.keyState.Invalidate(g.space.Hash(key), key, 0, func(uint64) {})
+	g.node.clock.Observe(version + uint64(g.node.tenure.Term()))
+}

@@ -239,6 +239,7 @@ func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *e
 	if x.outdated {
 		x.minVersion = g.keyState.MinVersion(f.Hash, f.Key)
 		x.writeFailed = f.hasFailed(x.minVersion, holder)
+		x.missed = v.minVersion > 0 && g.node.clock.Since(v.minVersion) > g.node.tenure.Term()/4
 		x.late = f.isLate()
 	}
 }
@@ -269,6 +270,7 @@ type exchange struct {
 	outdated    bool
 	minVersion  uint64 // of that write
 	writeFailed bool   // it never reached the owner, so the reply is right
+	missed      bool   // an earlier reply lacked it too, and it is too old to be in flight
 	late        bool   // the rest of the time is needed to load the key here
 }
 
@@ -285,7 +287,7 @@ func nextStep(x *exchange) step {
 		return loadUnstored
 	case !x.outdated, x.writeFailed:
 		return accept
-	case x.version == 0, x.version >= x.minVersion, x.late: // another request would not help
+	case x.version == 0, x.version >= x.minVersion, x.missed, x.late: // another request would not help
 		return tryNextHolder
 	}
 	return askAgain // a write has overtaken the reply

@@ -25,3 +25,22 @@ func TestAMemberKeepsWhatItLoadsIfItBecameTheOwnerDuringTheFetch(t *testing.T) {
 		t.Error("the new owner would load the key again")
 	}
 }
+
+func TestAFetchGivesUpOnAnOwnerThatHasMissedAWrite(t *testing.T) {
+	nodes := nodetest.Start(t, 2)
+	load := func(context.Context, string) (node.Value, error) { return node.Value{}, nil }
+	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: load})
+	reader, owner := groups[0], groups[1]
+	key := ownedBy(nodes[1], "scores", 1)[0]
+	if err := owner.Set(t.Context(), key, node.Value{Data: []byte("old")}); err != nil {
+		t.Fatal(err)
+	}
+	reader.InvalidateHereLongAgo(key)
+
+	if v, err := reader.Get(t.Context(), key); err != nil || v.String() == "old" {
+		t.Errorf("Get = %q, %v", v, err)
+	}
+	if served := owner.Stats().Served; served > 2 {
+		t.Errorf("the owner was asked %d times, want at most 2", served)
+	}
+}
