@@ -134,7 +134,7 @@ func (k *key) loadEnded(w *wait) time.Duration {
 }
 
 // beginWait notes that a Get of a key begins, and returns what notes its end. Only those are kept
-// that are slow, or give up.
+// that are slow, or give up. A Get also gives up if it takes a stale value because of its deadline.
 func (k *key) beginWait(ctx context.Context) (end func()) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -143,7 +143,10 @@ func (k *key) beginWait(ctx context.Context) (end func()) {
 	return func() {
 		k.mu.Lock()
 		defer k.mu.Unlock()
-		if w.ended, w.gaveUp = k.group.s.now(), ctx.Err() != nil; !w.gaveUp && w.ended-w.began < least(k.group.variants, softTimeoutOf) {
+		w.ended = k.group.s.now()
+		deadline, isLimited := ctx.Deadline()
+		w.gaveUp = ctx.Err() != nil || (isLimited && time.Until(deadline) <= w.ended-w.began)
+		if !w.gaveUp && w.ended-w.began < least(k.group.variants, softTimeoutOf) {
 			k.waits = slices.DeleteFunc(k.waits, func(other *wait) bool { return other == w })
 		}
 	}
