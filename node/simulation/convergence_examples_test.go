@@ -97,6 +97,23 @@ func TestAJoinerThatCrashesAtOnceExcusesOnlyItsKeysWithoutReplicas(t *testing.T)
 	})
 }
 
+func TestAnOverflowLosesAJournalOnlyAtTheStartOfAnAbsence(t *testing.T) {
+	c := mustParseCase(t, "3.pause-a.crash-b")
+	runPart(t, c.seed(), func(s *simulation) {
+		defer s.stopAll()
+		r := c.play(s)
+		r.probes.settle()
+		past, paused := r.probes.evidence(), r.members[0]
+		away := past.awaySince(paused, 0, s.now())
+		for after, want := range map[time.Duration]bool{-4 * time.Second: false, 0: true, 2 * notice: false} {
+			s.floods = []*trouble{{from: away + after, until: away + after}}
+			if got := past.lostJournal(paused, away, s.now()); got != want {
+				s.t.Errorf("an overflow %v after the start excuses a loss: %v, want %v", after, got, want)
+			}
+		}
+	})
+}
+
 func TestAValueThatNobodyWroteIsNeverExcused(t *testing.T) {
 	damaged{name: "2.partition-a.crash-b"}.check(t, probeUnreadable, func(*probe) bool { return true }, setTo("other"))
 }

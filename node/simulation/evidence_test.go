@@ -279,7 +279,8 @@ func (e evidence) nextSettled(from time.Duration) time.Duration {
 }
 
 // lostJournal is the exception for a member that was away while two members disappeared, or one
-// that had just joined, or one without a witness on its ring.
+// that had just joined, or one without a witness on its ring, or one whose writes from the start of
+// the absence were lost in an overflow.
 func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 	// A member finds out only after its return, so it also drops what was written since then.
 	away := e.awaySince(m, lastBefore(e.settled, from+1), until)
@@ -298,7 +299,7 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 		ran := w.wrong == "" && w.from < since && w.endedAt() >= until && e.isOnLastRing(w, gone[0])
 		return ran && !e.wasPaused(w, away, until) && !e.s.wereApart(w, gone[0], away, max(away, gone[0].endedAt()))
 	}
-	return gone[0].from > since-justJoined || !slices.ContainsFunc(e.members, isWitness)
+	return gone[0].from > since-justJoined || e.s.wasFloodedAround(away) || !slices.ContainsFunc(e.members, isWitness)
 }
 
 // isOnLastRing reports whether a member was on the ring of another one when that ended. If not, it
