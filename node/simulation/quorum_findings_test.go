@@ -255,3 +255,24 @@ func TestAMemberThatHasJustRegainedItsQuorumSavesItsEntries(t *testing.T) {
 		}
 	})
 }
+
+// Only the absent member takes itself for a replica, as while the setting is being raised.
+func TestAnAbsentMemberWithMoreReplicasLearnsTheWritesOfACrashedOwner(t *testing.T) {
+	for _, away := range []time.Duration{notice, long} {
+		withQuorum(t, 2, func(q *quorate) {
+			owner := q.add()
+			q.add()
+			q.cfg.Replicas = 2
+			replica := q.growTo(3)[2]
+			key := keyOf(owner, replica)
+			q.set(owner, key, oldValue)
+			heal := q.cutOff(replica)
+			time.Sleep(away)
+			q.set(owner, key, newValue)
+			q.kill(owner)
+			time.Sleep(notice)
+			heal()
+			q.wantNoOldValue(key)
+		})
+	}
+}

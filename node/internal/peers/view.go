@@ -358,6 +358,9 @@ func (v *View) ReplicasOf(p *Peer, replicas int) int {
 // MostReplicas returns the highest number of replicas that any member has.
 func (v *View) MostReplicas(replicas int) int { return max(replicas, v.most) }
 
+// ReplicasHaveDiffered reports whether a present or former member has other replicas than this one.
+func (v *View) ReplicasHaveDiffered() bool { return len(v.differing) > 0 }
+
 // HeldBefore reports whether a peer has held the keys with hash when it was last on the ring. If
 // this node knows no earlier ring with the peer, this node may have just joined, and taken a place
 // before it.

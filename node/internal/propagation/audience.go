@@ -65,7 +65,13 @@ func (g concerned) HasOthers(v *peers.View, hash uint64) bool {
 
 func (g concerned) First(v *peers.View, hash uint64) int {
 	most := v.MostReplicas(g.Entries.Replicas)
-	if most < AskedHolders && g.Tenure.Audience().NeedsSecondJournal(hash) {
+	if most >= AskedHolders {
+		return most
+	}
+	// An absent member with more replicas needs a second journal of keys that it has not owned too.
+	a := g.Tenure.Audience()
+	mayMissReplica := v.ReplicasHaveDiffered() && (a.HasAbsent() || len(v.RecentlyFailed()) > 0)
+	if mayMissReplica || a.NeedsSecondJournal(hash) {
 		return AskedHolders
 	}
 	return most

@@ -109,6 +109,9 @@ func (f *formerRing) holders(hash uint64, replicas int) (names []string) {
 	return names
 }
 
+// HasAbsent reports whether any member is away, and may return.
+func (a *Audience) HasAbsent() bool { return a.absent != nil }
+
 // NeedsSecondJournal reports whether a member that is away has owned the keys with hash. It will
 // need the journal of their writes, even if their present owner dies. So a second member must
 // record them.
