@@ -146,6 +146,11 @@ func wrongBesideBrokenOrigin(c call, err error) error {
 	if err == nil || errors.Is(err, node.ErrNotFound) {
 		return nil
 	}
+	// An owner paces a batch by its own MaxLoads, so a helper with a lower one may shed loads.
+	variants := c.key.group.variants
+	if errors.Is(err, node.ErrOverloaded) && least(variants, maxLoadsOf) < most(variants, maxLoadsOf) {
+		return nil
+	}
 	return fmt.Errorf("the origin works for %s, and the others have had time to find that out", c.at.name)
 }
 
