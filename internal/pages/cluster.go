@@ -222,3 +222,24 @@ func (c *cluster) askMembers(ctx context.Context, members []node.Member, path st
 	}
 	asked.Wait()
 }
+
+// gather returns each member's document at a path, and the names of those that have not sent it.
+// own returns that of this node.
+func gather[T any](ctx context.Context, c *cluster, path string, own func() T) (docs []T, silent []string) {
+	self, members := c.shown.node.Self().Name, c.shown.node.Members()
+	docs = make([]T, len(members))
+	errs := make([]error, len(members))
+	c.askMembers(ctx, members, path, nil, func(i int, page []byte, err error) {
+		switch {
+		case members[i].Name == self:
+			docs[i] = own()
+		case err == nil:
+			err = json.Unmarshal(page, &docs[i])
+		}
+		errs[i] = err
+	})
+	for _, f := range failures(members, errs) {
+		silent = append(silent, f.Member)
+	}
+	return docs, silent
+}

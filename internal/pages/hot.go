@@ -2,7 +2,6 @@ package pages
 
 import (
 	"cmp"
-	"encoding/json"
 	"net/http"
 	"slices"
 	"strings"
@@ -102,24 +101,9 @@ func largestKeys(n Node) []HotKey {
 
 // serveHot adds up what all members tell.
 func (c *cluster) serveHot(w http.ResponseWriter, r *http.Request) {
-	self, all := c.shown.node.Self().Name, c.shown.node.Members()
-	docs := make([]Hot, len(all))
-	errs := make([]error, len(all))
-	c.askMembers(r.Context(), all, ownHotPath, nil, func(i int, page []byte, err error) {
-		switch {
-		case all[i].Name == self:
-			docs[i] = c.shown.ownHot()
-		case err == nil:
-			err = json.Unmarshal(page, &docs[i])
-		}
-		errs[i] = err
-	})
+	docs, silent := gather(r.Context(), c, ownHotPath, c.shown.ownHot)
 	sum := mergeHot(docs)
-	for i, err := range errs {
-		if err != nil {
-			sum.Silent = append(sum.Silent, all[i].Name)
-		}
-	}
+	sum.Silent = silent
 	writeJSON(w, sum)
 }
 

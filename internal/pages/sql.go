@@ -2,7 +2,6 @@ package pages
 
 import (
 	"cmp"
-	"encoding/json"
 	"net/http"
 	"slices"
 	"strings"
@@ -100,19 +99,8 @@ func (s *shownNode) ownSQL() SQL {
 
 // serveSQL adds up the statements and queries of all members.
 func (c *cluster) serveSQL(w http.ResponseWriter, r *http.Request) {
-	self, members := c.shown.node.Self().Name, c.shown.node.Members()
-	docs := make([]SQL, len(members))
-	errs := make([]error, len(members))
-	c.askMembers(r.Context(), members, ownSQLPath, nil, func(i int, page []byte, err error) {
-		switch {
-		case members[i].Name == self:
-			docs[i] = c.shown.ownSQL()
-		case err == nil:
-			err = json.Unmarshal(page, &docs[i])
-		}
-		errs[i] = err
-	})
-	var doc SQL
+	docs, silent := gather(r.Context(), c, ownSQLPath, c.shown.ownSQL)
+	doc := SQL{Silent: silent}
 	for _, own := range docs {
 		doc.Statements = append(doc.Statements, own.Statements...)
 		doc.Queries = append(doc.Queries, own.Queries...)
@@ -121,9 +109,6 @@ func (c *cluster) serveSQL(w http.ResponseWriter, r *http.Request) {
 	slices.Sort(doc.Hints)
 	doc.Hints = slices.Compact(doc.Hints)
 	doc.Statements, doc.Queries = mergeStatements(doc.Statements), mergeQueries(doc.Queries)
-	for _, f := range failures(members, errs) {
-		doc.Silent = append(doc.Silent, f.Member)
-	}
 	writeJSON(w, doc)
 }
 
