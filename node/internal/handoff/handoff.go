@@ -63,12 +63,9 @@ func (g *Group) Init() {
 	g.hints.byPeer = make(map[string]*missed)
 }
 
-// ringsAgreeWithin is how long the owner of a key may not know a member that has got its entry.
-const ringsAgreeWithin = 5 * time.Second
-
 // IsHandingOff reports whether the holders of a key may have got an entry from this node that the
 // key's owner knows nothing of.
-func (g *Group) IsHandingOff() bool { return g.offered.IsWithin(ringsAgreeWithin) }
+func (g *Group) IsHandingOff() bool { return g.offered.IsWithin(peers.RingsAgreeWithin) }
 
 // hasMovedFrom reports whether keys may have other holders now than in v.
 func (g *Group) hasMovedFrom(v *peers.View) bool {

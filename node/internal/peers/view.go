@@ -480,15 +480,24 @@ func (p *Peer) isSameAs(other *Peer) bool {
 }
 
 // isSender reports whether this node is the first of the previous holders that is still on the
-// ring, or whether none of them is.
+// ring, or whether none of them is. One that had just joined does not count: it may have got the
+// entry when its own ring had changed already.
 func (d RingDiff) isSender(before []*Peer) bool {
 	for _, was := range before {
 		if was.IsSelf() {
 			return true
 		}
-		if i := d.To.Ring.Index(was.Name); i >= 0 && was.isSameAs(d.To.owners[i]) {
+		if i := d.To.Ring.Index(was.Name); i >= 0 && was.isSameAs(d.To.owners[i]) && !d.hadJustJoined(was) {
 			return false
 		}
 	}
 	return true
+}
+
+// RingsAgreeWithin is for how long the members may differ about one that has joined.
+const RingsAgreeWithin = 5 * time.Second
+
+func (d RingDiff) hadJustJoined(p *Peer) bool {
+	isRecent := len(d.From.previousRings) > 0 && d.To.Since.Sub(d.From.Since) < RingsAgreeWithin
+	return isRecent && d.From.previousRings[0].Index(p.Name) < 0
 }

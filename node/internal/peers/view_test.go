@@ -3,6 +3,8 @@ package peers_test
 import (
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -41,5 +43,26 @@ func TestWithoutAnOriginEachHolderSendsItsEntryToANewOne(t *testing.T) {
 		if sends := len(d.NewHolders(hash, 2, false)) == 1; sends != isNew {
 			t.Fatalf("hash %x has a new holder: %v; it is sent: %v", hash, isNew, sends)
 		}
+	}
+}
+
+// b may have seen c before it got the entry. Then nothing has changed for b, and it sends nothing.
+func TestAHolderThatHasJustJoinedIsNotTheOnlySender(t *testing.T) {
+	for pause, want := range map[time.Duration]int{time.Millisecond: 1, time.Minute: 0} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCluster(t, "a", "b")
+			from := c.View()
+			time.Sleep(pause)
+			c.members = append(c.members, membership.Member{Name: "c", HTTPAddr: "127.0.0.1:9", Weight: 1, Boot: 1})
+			c.see("a", "b", "c")
+			d := peers.RingDiff{From: from, To: c.View()}
+			var hash uint64
+			for from.Owns(hash) || d.To.Owner(hash) != d.To.Find("c") {
+				hash += ^uint64(0) / 1000
+			}
+			if got := len(d.NewHolders(hash, 2, true)); got != want {
+				t.Errorf("with %v between the joins, the entry is sent to %d members, want %d", pause, got, want)
+			}
+		})
 	}
 }
