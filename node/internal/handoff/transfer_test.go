@@ -7,6 +7,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -68,6 +69,7 @@ func TestTheFirstHolderSendsToANewReplicaAndKeepsTheEntry(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.group.Replicas = 2
 		m.sees("ab")
+		time.Sleep(peers.RingsAgreeWithin)
 		first, second := peerstest.KeyOf("abc", "ac"), peerstest.KeyOf("abc", "ca")
 		other := peerstest.KeyOf("abc", "cb") // b was the first holder, so b sends it
 		m.loads(first, second, other)
