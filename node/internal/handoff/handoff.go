@@ -172,12 +172,12 @@ func (m *Manager) Longest() time.Duration { return time.Duration(m.longest.Load(
 // ViewChanged must be called after each change of a view. It does not block.
 func (m *Manager) ViewChanged() {
 	m.changes.Add(1)
-	signal(m.wake)
+	task.Signal(m.wake)
 }
 
 // PeerAnswers must be called after a peer has answered that did not answer before. It does not
 // block.
-func (m *Manager) PeerAnswers() { signal(m.up) }
+func (m *Manager) PeerAnswers() { task.Signal(m.up) }
 
 // IsDone reports whether everything was handed over that others own now.
 func (m *Manager) IsDone() bool {
@@ -187,14 +187,6 @@ func (m *Manager) IsDone() bool {
 // MayBeBusy is the opposite of IsDone, but does not look at each group. It is also true for a
 // moment after a change that moves no keys.
 func (m *Manager) MayBeBusy() bool { return m.doneAt.Load() != m.changes.Load() }
-
-// signal makes a channel of capacity 1 hold an element.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
 
 // run hands over entries until ctx ends.
 func (m *Manager) run(ctx context.Context) {
@@ -212,7 +204,7 @@ func (m *Manager) run(ctx context.Context) {
 			sweep = m.sweep(ctx)
 		case do := <-m.asked:
 			do(ctx)
-			signal(m.strayed)
+			task.Signal(m.strayed)
 		case <-m.strayed:
 			if sweep == nil {
 				sweep = time.After(hintPause)
@@ -224,12 +216,12 @@ func (m *Manager) run(ctx context.Context) {
 				replay = time.After(hintPause)
 			}
 		case <-m.cfg.Tenure.Resumed():
-			signal(m.up)
+			task.Signal(m.up)
 		case <-m.up:
 			for _, g := range m.all() {
 				g.hints.makeDue()
 			}
-			signal(m.hinted)
+			task.Signal(m.hinted)
 		case <-replay:
 			replay = nil
 			m.replayHints(ctx)

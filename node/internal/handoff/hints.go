@@ -11,6 +11,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
@@ -151,7 +152,7 @@ func (m *Manager) hint(g *Group, p *peers.Peer, key string) (noted bool) {
 	g.hints.mu.Lock()
 	defer g.hints.mu.Unlock()
 	_, noted = g.hints.addLocked(p.Name, key).keys[key]
-	signal(m.hinted)
+	task.Signal(m.hinted)
 	return noted
 }
 
@@ -184,7 +185,7 @@ func (m *Manager) replayHints(ctx context.Context) {
 		m.logDeclined(g)
 		some, again := g.hints.endReplay()
 		if some {
-			signal(m.hinted)
+			task.Signal(m.hinted)
 		}
 		full = full || again
 	}

@@ -8,6 +8,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
@@ -27,7 +28,7 @@ func (m *Manager) Missed(g *Group, p *peers.Peer, key string) {
 func (m *Manager) Refill(g *Group, member string) {
 	if g.Members.View().MostReplicas(g.Replicas) > 1 {
 		g.hints.addRefills(map[string]bool{member: true})
-		signal(m.hinted)
+		task.Signal(m.hinted)
 	}
 }
 

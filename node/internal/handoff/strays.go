@@ -8,6 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
@@ -37,7 +38,7 @@ func (m *Manager) ExpectStray(s *visibility.Store, hash uint64) {
 			s.Tenure.AnnounceMisplaced(tenure.ID(p.ID))
 		}
 	}
-	signal(m.strayed)
+	task.Signal(m.strayed)
 }
 
 // AwaitHolders waits for a moment until the holders of a key know what ExpectStray has announced.

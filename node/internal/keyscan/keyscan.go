@@ -8,6 +8,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
@@ -88,10 +90,7 @@ func (p *pacer) step(ctx context.Context) error {
 		return nil
 	}
 	if worked := time.Since(p.began); worked >= minWork {
-		select {
-		case <-ctx.Done():
-		case <-time.After(pauseFactor * worked):
-		}
+		task.Sleep(ctx, pauseFactor*worked)
 		p.began = time.Now()
 	}
 	return ctx.Err()

@@ -51,10 +51,7 @@ func (l *Link) noteFailure(ctx context.Context, err error) (searched <-chan stru
 		return nil
 	}
 	searched, wake := l.startSearch()
-	select {
-	case wake <- struct{}{}:
-	default:
-	}
+	task.Signal(wake)
 	return searched
 }
 

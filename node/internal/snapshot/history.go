@@ -13,6 +13,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
@@ -174,12 +175,10 @@ func (n *Node) inherit(index *pb.Index) {
 	n.history.before = index.Processes
 	n.mu.Unlock()
 	n.cfg.Tasks.Go(func() {
-		select {
-		case <-time.After(n.answersFor()):
+		if task.Sleep(n.cfg.Context, n.answersFor()) { // otherwise Commit still needs them
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			n.history.before = nil
-		case <-n.cfg.Context.Done(): // Commit still needs them
 		}
 	})
 }

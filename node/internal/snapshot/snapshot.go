@@ -311,9 +311,7 @@ func (s *source) deadline() time.Time { return time.Unix(0, s.index.Saved).Add(s
 
 // expire gives up the sections whose groups were not made before the file is too old.
 func (s *source) expire() {
-	select {
-	case <-time.After(time.Until(s.deadline())):
-	case <-s.node.cfg.Context.Done():
+	if !task.Sleep(s.node.cfg.Context, time.Until(s.deadline())) {
 		return
 	}
 	for _, r := range s.restores {

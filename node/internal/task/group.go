@@ -97,6 +97,14 @@ func Sleep(ctx context.Context, d time.Duration) bool {
 	}
 }
 
+// Signal makes a channel of capacity 1 hold an element. It does not block.
+func Signal(c chan<- struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
 // MaxParallel is how many calls of Each run at a time.
 const MaxParallel = 64
 

@@ -180,14 +180,7 @@ func (n *Node) clockAt(t time.Time) time.Time {
 // update is change for an event after which a question may be due.
 func (n *Node) update(event func(s *state, now time.Time)) {
 	n.change(event)
-	signal(n.wake)
-}
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
+	task.Signal(n.wake)
 }
 
 // change passes an event to the state machines, and publishes the result. It notes a pause first,
@@ -223,7 +216,7 @@ func (n *Node) publishPeersLocked(now time.Time) {
 	n.anyStrays.Store(roster.Any(s.roster.Peers, s.mayHaveStrays))
 	catchesUp := roster.Any(s.roster.Peers, func(p *roster.Peer) bool { return s.missed.Gaps.IsCatchingUp(p.ID) })
 	if n.catchesUp.Swap(catchesUp) && !catchesUp {
-		signal(n.resumed)
+		task.Signal(n.resumed)
 	}
 }
 
@@ -257,7 +250,7 @@ func (n *Node) publishLocked(now time.Time) {
 	n.publishSettledLocked()
 	n.Quorum.publishLocked()
 	if floor < was {
-		signal(n.resumed)
+		task.Signal(n.resumed)
 	}
 	n.broadcastLocked()
 }
