@@ -224,12 +224,32 @@ func (e evidence) excusesLoss(p *probe) bool {
 	}
 	if p.by != nil && p.isSet {
 		holders := len(e.sureHolders(p, p.by, p.began, p.ended))
-		if e.lostHolders(p, p.began, max(holders, 1)) {
+		if e.lostHolders(p, p.began, max(holders, 1)) || e.missedItsHandoff(p) {
 			return true
 		}
 	}
 	oldMayWin := !p.confirmed || e.excusesStale(p)
 	return oldMayWin && e.lostHolders(p, e.settled[0], e.holdersAt(p, e.settled[0]))
+}
+
+// missedItsHandoff is the exception for a value that an unreached member has accepted while it was
+// alone, if that could not reach the others during all the time that it has for a handoff.
+func (e evidence) missedItsHandoff(p *probe) bool {
+	const handsOffFor = 15 * time.Second
+	if p.by.wrong == "" || !e.mayHold(p.by, p, p.began, p.ended) {
+		return false
+	}
+	spans := e.of[p.by]
+	i := slices.IndexFunc(spans, func(span ringSpan) bool {
+		return span.from+ringsEvery > p.ended && !slices.Contains(span.names, p.by.name)
+	})
+	if i < 0 {
+		return false
+	}
+	back := spans[i].from
+	return e.s.any(back, back+ringsEvery, func(t *trouble) bool {
+		return t.apart && t.concerns(p.by.process.ip) && t.until > back+handsOffFor-slack
+	})
 }
 
 // holdersAt counts the holders of a probe at a moment at which the cluster had settled.
