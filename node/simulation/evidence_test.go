@@ -310,7 +310,10 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 	// A member that has ended shortly before seems to have disappeared during the absence.
 	since := lastBefore(e.met, away)
 	gone := slices.DeleteFunc(slices.Clone(e.members), func(other *member) bool {
-		return other == m || other.endedAt() < since || other.endedAt() >= until || !e.disappeared(other)
+		if other == m || other.endedAt() < since || other.endedAt() >= until {
+			return true
+		}
+		return !e.disappeared(other) && !e.leftToStrangers(other, away)
 	})
 	if len(gone) != 1 {
 		return len(gone) > 1
@@ -373,6 +376,16 @@ func (e evidence) wasPaused(m *member, from, until time.Duration) bool {
 // disappeared reports whether a member has ended without passing its journal on.
 func (e evidence) disappeared(m *member) bool {
 	return holdsForAll(e.probes, func(p *probe) bool { return len(e.successors(m, p)) == 0 })
+}
+
+// leftToStrangers reports whether a member has passed its journal only to members that started
+// after a time, and served alone at first. These cannot tell which writes an absent member needs.
+func (e evidence) leftToStrangers(m *member, since time.Duration) bool {
+	isStranger := func(next *member) bool {
+		spans := e.of[next]
+		return next.from > since && len(spans) > 0 && slices.Equal(spans[0].names, []string{next.name})
+	}
+	return holdsForAll(e.probes, func(p *probe) bool { return holdsForAll(e.successors(m, p), isStranger) })
 }
 
 // describe tells of a probe's write, and of its holders by the ring of each member.
