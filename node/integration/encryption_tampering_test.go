@@ -35,6 +35,17 @@ func serverProof(p piece) bool    { return p.upgrade && !p.toMember && p.index =
 func requestData(p piece) bool    { return p.toMember && p.index > 0 && len(p.data) > smallValue/2 }
 func replyData(p piece) bool      { return !p.toMember && p.index > 0 && len(p.data) > smallValue/2 }
 
+// Replays leave out the requests to join a session, and refusals. That session may have ended, and
+// a proxy that has every upgrade refused is one of the blockades.
+
+func firstUpgrade(p piece) bool {
+	return upgradeRequest(p) && !bytes.Contains(p.data, []byte("Gocache-Session"))
+}
+
+func acceptedUpgrade(p piece) bool {
+	return upgradeReply(p) && bytes.HasPrefix(p.data, []byte("HTTP/1.1 101"))
+}
+
 // What an attack does to them.
 
 func flipBit(data []byte) []byte { return flipBitAt(data, len(data)*3/4) }
@@ -86,13 +97,13 @@ func attacks() []attack {
 		{"swap frames and tunnels", upgradeRequest, swapTunnel, true},
 		{"rewrite the host", upgradeRequest, rewrite(`Host: .*\r`, "Host: localhost\r"), true},
 		{"drop the upgrade", upgradeRequest, drop, true},
-		{"replay an upgrade", upgradeRequest, replayFirst(), false},
+		{"replay an upgrade", firstUpgrade, replayFirst(), false},
 		{"remove the answer", upgradeReply, rewrite(`;tls=on`, ""), true},
 		{"answer off", upgradeReply, rewrite(`;tls=on`, ";tls=off"), true},
 		{"remove the answer and the proof", upgradeReply, rewrite(`;tls=on|Gocache-Proof: .*\n`, ""), true},
 		{"append data to the answer", upgradeReply, sendTwice, true},
 		{"drop the answer", upgradeReply, drop, true},
-		{"replay an answer", upgradeReply, replayFirst(), false},
+		{"replay an answer", acceptedUpgrade, replayFirst(), false},
 		{"flip the client's hello", clientHello, flipBit, true},
 		{"flip the server's hello", serverHello, flipBit, true},
 		{"replay a server's hello", serverHello, replayFirst(), false},
