@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270102151924-cb3592e5b1db
+	github.com/p2pcache/p2pcache v0.0.0-20270102152700-7095c684c28a
 	github.com/prometheus/client_golang v1.24.1
 )
 
