@@ -331,8 +331,8 @@ func appendTime(b []byte, t int64, long bool) []byte {
 // A slot is one word of the index: the address of a record, how often it was used recently, and
 // some bits of its key's hash. Zero is an empty slot.
 //
-//	bits  0 to  1  uses that the policy has not counted yet, at most maxUses
-//	bits  2 to  5  frequency: uses that the policy has counted, at most maxFrequency
+//	bits  0 to  1  uses that the policy has not counted yet, at most policy.MaxUses
+//	bits  2 to  5  frequency: uses that the policy has counted, at most policy.MaxFrequency
 //	bits  6 to 23  offset in the chunk
 //	bits 24 to 47  ID of the chunk, never 0
 //	bits 48 to 63  tag: the highest bits of the hash

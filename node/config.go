@@ -90,10 +90,11 @@ type Config struct {
 	// members that ever run at once, a network partition causes no stale reads. Count the extra
 	// members of a deploy, and those that are still leaving.
 	//
-	// Without a quorum, Gets call the Loader and cache nothing. Writes, and Gets in a group without
-	// an origin, fail with ErrNoQuorum. The guarantee begins when all members have the setting.
-	// Members without it grant leases too, but those of earlier releases do not. It requires
-	// Gossip. If zero or 1, each side of a partition keeps serving. Node.SetMinMembers changes it.
+	// While the node has too few leases, Gets call the Loader and cache nothing. Writes, and Gets
+	// in a group without an origin, fail with ErrNoQuorum. The guarantee begins when all members
+	// have the setting. Members without it grant leases too, but those of earlier releases do not.
+	// It requires Gossip. If zero or 1, each side of a partition keeps serving. Node.SetMinMembers
+	// changes it.
 	MinMembers int
 
 	// UncleanRecovery keeps the entries of groups without an origin, such as sessions, when a crash

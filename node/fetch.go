@@ -124,7 +124,7 @@ func (g *Group) holdersToAsk(v *peers.View, hash uint64) []*peers.Peer {
 	return v.First(hash, max(fetchAttempts, v.MostReplicas(g.cfg.Replicas)))
 }
 
-// isLate reports whether the rest of the time is needed to load the key here.
+// isLate reports whether at most half the load timeout is left, which a local load would need.
 func (f *fetch) isLate() bool { return time.Until(f.Deadline) <= f.group.loadTimeout()/2 }
 
 // visit is the state of a fetch's requests to one holder.
@@ -271,7 +271,7 @@ type exchange struct {
 	minVersion  uint64 // of that write
 	writeFailed bool   // it never reached the owner, so the reply is right
 	missed      bool   // an earlier reply lacked it too, and it is too old to be in flight
-	late        bool   // the rest of the time is needed to load the key here
+	late        bool   // at most half the load timeout is left, which a local load needs
 }
 
 // nextStep has the rules for retries, failover and versions.
@@ -411,11 +411,11 @@ var errOwnerLate = fmt.Errorf("%w: the origin is slow, or loaders on several mem
 
 // As its last resort, a fetch loads the key on this member, although a peer owns it.
 
-// fallbackPlan returns the plan for loading a key here, after its first silent holders have not
-// answered. If this node is the next holder, it keeps the key as its own. Otherwise it loads the
-// key only for its own callers, and keeps the value briefly. It also does that if most peers do not
-// answer, because then it is probably the one that is partitioned. Neither applies if this node has
-// become the owner since the fetch took its view v.
+// fallbackPlan returns the plan for loading a key here. silent is the number of holders that the
+// fetch gave up on. If this node is the next holder, it stores the value as an owned entry.
+// Otherwise it keeps the value briefly, for its own callers only. It also does so if most peers are
+// unresponsive, because it is then probably partitioned itself. If it has become the owner since
+// the fetch took the view v, it always stores an owned entry.
 func (g *Group) fallbackPlan(v *peers.View, hash uint64, silent int) load.Plan {
 	p, holders := g.asOwner(v, hash), g.holdersToAsk(v, hash)
 	isStandIn := silent >= len(holders) || (silent > 0 && g.node.peers.IsIsolated())

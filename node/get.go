@@ -21,8 +21,8 @@ import (
 //
 //	Get    answers from the store, if package visibility allows that
 //	miss   asks the ring who owns the key
-//	One    if this node does: asks peers that may hold the key, then the Loader: package load
-//	fetch  if a peer does: asks the owner, else the next holder, else loads the key: fetch.go
+//	One    for this node's key: asks peers that may hold it, then the Loader (package load)
+//	fetch  for a peer's key: asks the owner, then the next holder, then loads it here (fetch.go)
 //
 // Concurrent misses of a key share one load and one fetch: see package keystate. GetMany does the
 // same for many keys at once: see getmany.go. The table under "A miss" in docs/architecture.md has

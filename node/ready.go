@@ -18,7 +18,7 @@ import (
 // Ready also fails
 //
 //   - from the start of [Node.Leave], and with [ErrClosed] once the node is closed;
-//   - without a quorum: see [Config.MinMembers];
+//   - while the member lacks the quorum that [Config.MinMembers] requires;
 //   - if the member has lost its name or its address;
 //   - if it sees live members by gossip, but has been unable to send a request to any of them for
 //     a few seconds. Its writes then fail at once, with an [*UnreachableError].

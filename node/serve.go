@@ -264,7 +264,8 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 		return h.maxRelayedBytes(inner), true
 	}
 	h.refused.Store(h.clock.Now())
-	return DefaultMaxValueBytes, h.holdsClients() // the group may exist by the time that clients are served
+	// While clients are held, accept an unknown group: it may be created before they are served.
+	return DefaultMaxValueBytes, h.holdsClients()
 }
 
 // maxRelayedBytes limits the value of a request that this node relays for a group. The target

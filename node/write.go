@@ -25,7 +25,7 @@ import (
 //	                    replicas: internal/order/owner.go
 //	endWrite            queues a failed invalidation for retries, and counts the write
 
-// writePatience is how long a Set or Remove waits for an owner that takes it.
+// writePatience is how long a Set or Remove retries until an owner accepts the write.
 const writePatience = 10 * time.Second
 
 // Set stores a value on the key's owner and replicas, and revokes the near-cache copies of the key.
@@ -108,7 +108,7 @@ func (g *Group) removeKeys(ctx context.Context, keys []string) error {
 // owns takes a goroutine.
 const writesAtOnce = 1024
 
-// write has the owner of a key apply a change. It waits up to patience for an owner that takes it.
+// write sends a change to the key's owner. It retries for up to patience until an owner accepts it.
 func (g *Group) write(ctx context.Context, key string, c *message.Change, patience time.Duration) (message.Item, error) {
 	if err := g.closed(); err != nil {
 		return message.Item{}, err

@@ -138,6 +138,7 @@ package memo
 //	stats.go         how a Get is counted
 //	load.go          how a value is loaded
 //	dependencies.go  how a load collects its tags
+//	each.go          the tags of each key of a LoadMany
 //	life.go          when a value expires
 //	codec.go         how a value is encoded, checked and decoded
 //	entry.go         a value with its stamps, as the group holds it and as a node keeps it

@@ -32,7 +32,7 @@ var (
 // are still served, but while any deadline is overdue, the latency of a hit grows with the number
 // of its tags.
 //
-// A member without a quorum cannot invalidate, so its consumer cannot catch up: see
+// A member that has lost its quorum cannot invalidate, so its consumer cannot catch up: see
 // [node.Config.MinMembers]. If the member has lacked a quorum since the last call, a Get loads the
 // value instead of failing.
 func (t *Tags) Require(tag string, deadline time.Time) {

@@ -105,8 +105,8 @@ func newDB(n *node.Node, pool *pgxpool.Pool, cfg Config) *DB {
 // member calls it before its first Get. Call it after [node.Start]: a member that is alone
 // cannot know the position of the others, so it may invalidate all values when it meets them.
 //
-// On a member without a quorum, Follow returns at once, and catches up when there is one: see
-// [node.Config.MinMembers]. Until then, each Get queries the database.
+// If the member lacks the quorum that [node.Config.MinMembers] requires, Follow returns at once,
+// and catches up when there is one. Until then, each Get queries the database.
 //
 // It fails if the server is a standby or is older than version 15, or if the database lacks
 // [Schema]. If that is of an earlier release, Follow upgrades it if its role may. Otherwise it
@@ -156,8 +156,9 @@ func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Po
 // one poll. It also covers the hits of package sqlcache, on all instances that use the database.
 //
 // It retries until ctx ends, and then also returns the last error. After Close, it fails with
-// [node.ErrClosed]. On a member without a quorum, it fails at once with [node.ErrNoQuorum]. That
-// member serves no cached value, and those with a quorum invalidate the commit by their own polls.
+// [node.ErrClosed]. If the member lacks its configured quorum, it fails at once with
+// [node.ErrNoQuorum]. That member serves no cached value, and those with a quorum invalidate the
+// commit by their own polls.
 func (db *DB) Sync(ctx context.Context) error {
 	if err := db.follower.sync(ctx); err != nil {
 		return fmt.Errorf("pgmemo: failed to sync with the database: %w", err)

@@ -77,7 +77,7 @@ type localLoad struct {
 
 type localLoadKey struct{}
 
-// with returns ctx if load is nil.
+// with returns a context that carries load, or ctx itself if load is nil.
 func (t tracker) with(ctx context.Context, load *local.Load) context.Context {
 	if load == nil {
 		return ctx
@@ -90,7 +90,8 @@ func localLoadOf(ctx context.Context) *localLoad {
 	return l
 }
 
-// depend drops the prefix of the tags, because instances with another Config.Name exchange them.
+// depend records that the result depends on tags. It strips the Config.Name prefix, so that the
+// tags match those in messages from instances with a different name.
 func (l *localLoad) depend(tags []string) {
 	for _, tag := range tags {
 		l.Depend(strings.TrimPrefix(tag, l.names.prefix))

@@ -168,7 +168,7 @@ func (t *Table) failed(f *Flight, err error) *Outcome {
 	return &Outcome{Answer: Answer{From: f.source()}, Err: t.cfg.Error(err)}
 }
 
-// IsShared reports whether others have joined the flight, and may still read it after its end.
+// IsShared reports whether other goroutines may read the flight after it ends, as for any load.
 func (f *Flight) IsShared() bool { return f.shared != nil }
 
 // Stamp is the state of the node when a flight begins. Flights that begin at once can share one.
@@ -325,8 +325,8 @@ func (t *Table) detach(f *Flight) {
 	s.underway[f.kind].remove(f)
 }
 
-// run runs flights that share a goroutine. load calls finish with the outcome of each. If the
-// Loader panics or calls runtime.Goexit, run fails the unfinished ones.
+// run calls the function load, which must pass the outcome of each flights[i] to its callback. If
+// load panics or calls runtime.Goexit, run fails the flights that have no outcome yet.
 func (t *Table) run(flights []*Flight, load func(finish func(i int, out Outcome))) {
 	ended := make([]bool, len(flights))
 	fail := func(err error) {

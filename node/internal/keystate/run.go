@@ -19,7 +19,7 @@ import (
 // of the context of the caller that began the Run, such as its trace. It ends after Config.Timeout,
 // and not with that caller's. For longer Runs, see idleTimeout.
 //
-// A nil *Run is always wanted. The methods may be called concurrently.
+// IsWanted returns true for a nil *Run. The methods may be called concurrently.
 type Run struct {
 	context.Context
 	values context.Context
@@ -35,10 +35,10 @@ type Run struct {
 	names   func() map[string]bool // of keys; nil if there is only one
 
 	waiters  atomic.Int64 // of all its flights; negative once it is dropped
-	kept     atomic.Bool  // one waiter was added by keep
+	kept     atomic.Bool  // keep was called, so waiters may include one that is not a caller
 	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
 	nests    atomic.Bool  // its Loader has waited for a Get
-	mayNest  atomic.Bool  // that, or another member has been asked to run its Loader
+	mayNest  atomic.Bool  // nests is set, or another member was asked to run its Loader
 	returned atomic.Bool  // its Loader has returned
 
 	restarted atomic.Bool // see Loads.Restart

@@ -35,7 +35,7 @@ const (
 	Read                  // takes the turn; the next action fails if the key's State changes
 	Check                 // changes nothing, but waits for holds, and fails if the State has changed
 	Revoke                // changes nothing, but revokes the copies
-	Nothing               // has no key: the Write only lets its caller Sleep
+	Nothing               // changes no key; RevokeAll uses it to Sleep until borrowers acknowledge
 )
 
 // Wait is what a Write waits for.
@@ -407,7 +407,7 @@ func (h *Holds) Add(member, prefix string, id uint64) uint64 {
 		return append(all, hold{member, prefix, id, time.Now().Add(MaxHold)})
 	})
 	h.table.cfg.Recheck.Announce()
-	h.table.eachShard(func(*shard) {}) // a write that has not seen the hold still has its shard's lock
+	h.table.eachShard(func(*shard) {}) // barrier: waits for writes that did not see the hold
 	return h.table.cfg.Clock.NowWrite()
 }
 

@@ -7,6 +7,8 @@
 //	rates.go      how often peers ask for a key
 //	sizes.go      how long values are
 //	room.go       how many more of them fit into a reply
+//	largest.go    the largest things whose parts are entries
+//	refusals.go   the log of what a group refuses because of a limit
 package meter
 
 import (

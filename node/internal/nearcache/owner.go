@@ -166,7 +166,7 @@ type remoteBorrower struct {
 	dismissed  bool       // it has left, and may not borrow
 	asked      uint64     // the highest Request.Sent that got a Receipt
 
-	until       time.Duration // when its lease ends
+	until       time.Duration // when the borrower's lease expires, on the clock of Node.now
 	barredUntil time.Duration
 
 	open  keys   // the revocations of the generation that it has not answered

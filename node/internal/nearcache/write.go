@@ -71,7 +71,7 @@ type Write struct {
 	// Writer has dropped its copy, and keeps none from a request that it sent before Writer.Sent.
 	Writer Request
 
-	tickets []ticket  // the revocations that it has yet to wait for
+	tickets []ticket  // the revocations that the write must still wait for
 	lapsed  bool      // it has waited for the end of a lease
 	since   slow.Time // when it began to wait for its tickets, or for a hold
 }
@@ -164,8 +164,8 @@ func (g *Group) blameHold(w *Write) {
 	w.HeldBy = ""
 }
 
-// revoke sends the revocation of a key, or of all, to some borrowers. It leaves out a writer that
-// has returned its copy.
+// revoke revokes the borrowers' copies of key, or of all the group's keys if all is true, and
+// returns the tickets to wait for. It skips a writer that has already dropped its copy.
 func (g *Group) revoke(borrowers keystate.Slots, writer Request, key string, all bool) (tickets []ticket) {
 	bySlot := g.node.members.Load().bySlot
 	for slot := range borrowers.All {
@@ -323,7 +323,7 @@ func (b *remoteBorrower) noteAnswer(last uint64) {
 	b.unlockAndAnswer(last)
 }
 
-// unlockAndAnswer notes the answer to all revocations up to a number, and resumes their writes.
+// unlockAndAnswer marks the revocations up to last as acknowledged, and wakes the waiting writes.
 func (b *remoteBorrower) unlockAndAnswer(last uint64) {
 	b.answered = max(b.answered, last)
 	b.open.keepLast(b.issued - b.answered)
@@ -379,7 +379,7 @@ func (g *Group) EndReborrow(r Reborrow, item message.Item, receipt Receipt) (bor
 		return g.cfg.KeyState.EndWrite(r.flight, nil)
 	}
 	out := &keystate.Outcome{Answer: keystate.Answer{
-		Data: keystate.Share(bytes.Clone(item.Data)), // the writer may reuse its own
+		Data: keystate.Share(bytes.Clone(item.Data)), // the caller may reuse its buffer
 		TTL:  item.TTL, Flags: item.Flags, Touched: item.Touched, Version: item.Version,
 		From: keystate.FromPeer, Until: r.asked,
 	}}

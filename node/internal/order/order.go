@@ -6,7 +6,8 @@
 //	            take the key's turn, decide the new item, revoke copies and store it, propagate it
 //	answers.go  the owner keeps its first answer for each ID, for a repeated request
 //
-// docs/architecture.md has the whole path, under "A write".
+// The job's steps use change.go, store.go and propagate.go. clock.go makes late requests expire,
+// and many.go writes many keys. docs/architecture.md has the whole path, under "A write".
 //
 // A writer never sends a write to another member while an earlier attempt may still be applied. So
 // a write that succeeds is applied exactly once, and one that fails at most once.

@@ -84,7 +84,7 @@ func (j *job) initRemote(g *Group, hash uint64, m *message.Write, expires time.T
 	j.Writer = nearcache.Request{From: nearcache.ID(m.From), Sent: m.Asked}
 }
 
-// begin is stepBegin.
+// begin chooses the next step: stepRead if the change depends on the old item, or else stepApply.
 func (j *job) begin() {
 	j.replaceRemove()
 	if readsOld(&j.change) {
@@ -137,7 +137,7 @@ func (j *job) advance() (stop step, next *keystate.Write) {
 	return j.step, cfg.Store.KeyState.Writes.Leave(&j.Write.Write)
 }
 
-// read ends stepRead, once the job has the key's turn.
+// read looks up the old item on this member, once the job has the key's turn. It ends stepRead.
 func (j *job) read() {
 	old, found, sure := j.group.cfg.FindHere(j.Hash, j.Key)
 	if !sure {
@@ -147,7 +147,7 @@ func (j *job) read() {
 	j.decide(old, found)
 }
 
-// find is stepFind.
+// find asks other members for the old item (stepFind). It blocks.
 func (j *job) find(ctx context.Context) {
 	old, found, unknown := j.group.cfg.Find(ctx, j.Hash, j.Key)
 	switch {
@@ -192,7 +192,7 @@ func (j *job) prepare() (err error) {
 	return err
 }
 
-// applied ends stepApply.
+// applied runs after stepApply. It journals the write, or refuses it if it was only a Check.
 func (j *job) applied() {
 	g := j.group
 	if j.Action == keystate.Check {

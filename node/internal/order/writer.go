@@ -248,7 +248,7 @@ func (w *write) repeat(ctx context.Context, a *attempt, reply *message.WriteRepl
 			return missed
 		}
 		err = a.request.Send(ctx, a.owner.Link, cfg.Name, reply)
-		if err == nil && reply.Clock == 0 { // the owner has not looked for the ID
+		if err == nil && reply.Clock == 0 { // rejected before deduplication: outcome unknown
 			err = errors.New(reply.Err.Error())
 		}
 	}
@@ -327,7 +327,7 @@ type noAnswer struct{ error }
 
 func (e noAnswer) Unwrap() error { return e.error }
 
-// OpenRequest is in the error of an invalidation whose request the owner may still apply.
+// OpenRequest is wrapped in the error of a failed invalidation that the owner may still apply.
 type OpenRequest struct {
 	error
 	attempt attempt
@@ -337,8 +337,9 @@ type OpenRequest struct {
 // Unwrap returns why the writer has given up.
 func (r *OpenRequest) Unwrap() error { return r.error }
 
-// Settle returns once the request cannot take effect any more, or ctx has ended. It repeats the
-// request, because the owner keeps the first answer for its ID. It must be called once at most.
+// Settle resends the request until the owner replies or refuses the connection, the request
+// expires, or ctx ends. The owner deduplicates by ID, so after a reply a delayed original has no
+// effect. Call Settle at most once.
 func (r *OpenRequest) Settle(ctx context.Context) {
 	a, cfg := &r.attempt, &r.group.cfg
 	ctx, cancel := context.WithDeadline(ctx, a.expires)

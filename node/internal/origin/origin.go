@@ -504,8 +504,8 @@ func (c *Call) Suspend() *Call {
 	return c
 }
 
-// Resume is called when a Get has ended. After the Loader's last one, it waits for a slot. If ctx
-// ends first, the Loader goes on without one.
+// Resume undoes Suspend when a Get has ended. If the Loader has no other Get in progress, Resume
+// waits for a slot. If ctx ends first, the Loader continues without a slot.
 func (c *Call) Resume(ctx context.Context) {
 	if c != nil {
 		c.run.EndWait() // first, so that the wait for a slot has a limit

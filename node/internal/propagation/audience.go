@@ -105,12 +105,12 @@ func (g *Group) awareWithStrays(v *peers.View, hash uint64) []string {
 	return g.Tenure.Audience().Told(hash, v.MostReplicas(g.Entries.Replicas))
 }
 
-// PassOn implements Audience for concerned. It ignores first, because a write that has come from a
-// journal was not forwarded.
+// PassOn implements Audience for the type concerned, which embeds Group. It forwards a write even
+// if this member has seen it before: if it came from a journal then, it was not forwarded.
 //
-// A new member may have displaced a replica, and these two may be the only ones that know it. Until
-// the others have answered it, it does not know their replicas. A member that hands entries off may
-// have sent the old value to a holder that the owner does not know.
+// A joining member may have displaced a replica, and only those two may know of that. The joiner
+// does not know the other members' replica counts until they have answered it. During a handoff,
+// this member may have sent the old value to a holder that the owner does not know.
 func (g *Group) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withValue []*peers.Peer) {
 	hadStray := held && !v.Holds(hash, g.Entries.Replicas) && !g.Entries.NeedsBackup(hash)
 	if hadStray || g.GroupHandoff.IsHandingOff() {

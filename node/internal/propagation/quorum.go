@@ -14,7 +14,7 @@ import (
 
 // With a quorum, a write succeeds only if each member that it has missed is known to have no lease:
 // see package quorum. An owner relies on the recipients of a write to forward it, so they check
-// that too. Without a quorum, the checks in this file always pass.
+// that too. If no quorum is configured, the checks in this file always pass.
 
 var (
 	errOtherRing = &message.UnreachableError{

@@ -1,7 +1,8 @@
 // Package secrets has what protects a cluster:
 //
-//	keyring.go       the keys that are derived from its secrets
-//	certificates.go  files for TLS, which are read again when they change
+//	keyring.go               the keys that are derived from its secrets
+//	certificates.go          files for TLS, which are read again when they change
+//	certificates_monitor.go  the log of certificates that are invalid, or expire soon
 package secrets
 
 import (

@@ -26,7 +26,7 @@
 //	hidden.go    what an operator is told of hidden entries
 //	local.go     what the state machines ask of the stores and of gossip
 //	exchange.go  sending and answering, with the journals
-//	quorum.go    sending and answering polls, and what calls may do without a quorum
+//	quorum.go    sending and answering polls, and what calls may do while the quorum is lost
 //	report.go    the log lines for each transition
 //	group.go     a group's journal and round
 //	writes.go    the start and the end of a write

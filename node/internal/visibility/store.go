@@ -84,8 +84,8 @@ type Verdict struct {
 // check is the one definition of whether an entry may be served. It fills in the verdict on
 // v.Entry, and reports whether the entry is visible and has not expired.
 //
-// A new reason to hide an entry belongs here. If it can arise while the entry stays in the store,
-// it must either shorten Lasts or be announced. If it can end, that must be revealed.
+// Add any new reason to hide an entry here. If it can arise while the entry is stored, it must
+// shorten Lasts or call Recheck.Announce. If it can end, Recheck.Reveal must be called first.
 func (s *Store) check(key string, v *Verdict) bool {
 	e := &v.Entry
 	v.Visible, v.Stray, v.Loan = false, false, nil
@@ -348,7 +348,7 @@ func (s *Store) NeedsBackup(hash uint64) bool {
 	return s.MayHaveStrays() && s.Tenure.Newcomers().NeedsBackup(s.Members.View(), hash, s.Replicas)
 }
 
-// IsElsewhere is that of the group's present view.
+// IsElsewhere calls peers.View.IsElsewhere on the group's current view.
 func (s *Store) IsElsewhere(hash uint64) bool { return s.Members.View().IsElsewhere(hash, s.Replicas) }
 
 // InPlaceFor returns for how long a value may be served that was loaded in place of its owner.

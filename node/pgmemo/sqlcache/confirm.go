@@ -73,8 +73,8 @@ func (c *confirmer) timeout() time.Duration {
 	return c.cache.cfg.WriteTimeout
 }
 
-// fallBehind notes an unconfirmed write. isFailure is false if the program has left too little
-// time.
+// fallBehind records an unconfirmed write, and bypasses the cache until catchUp has confirmed it.
+// isFailure is false if the caller's context cut the wait short.
 func (c *confirmer) fallBehind(w tracking.Write, cause error, isFailure bool) {
 	c.mu.Lock()
 	if c.debt != nil {
@@ -119,8 +119,8 @@ func (c *confirmer) settle(debt tracking.Write) bool {
 	return err == nil || errors.Is(err, tracking.ErrOtherServer)
 }
 
-// takeDebt returns a write that stands for all unconfirmed ones. If there is none, the instance is
-// no longer behind.
+// takeDebt removes and returns the unconfirmed writes, merged into one. If there are none, it
+// returns nil, and the instance stops bypassing the cache.
 func (c *confirmer) takeDebt() *tracking.Write {
 	c.mu.Lock()
 	debt := c.debt

@@ -51,14 +51,14 @@ type conn struct {
 	owner        io.Closer // a connector that exists only for this connection, or nil
 
 	session        session
-	isSessionStale bool // a statement may have changed it
-	isJustChecked  bool // the session state was queried for the current use
+	isSessionStale bool // a statement may have changed the session since it was read
+	isJustChecked  bool // new or just reset: a hit needs a session query, so it saves no time
 
 	tx                   txState
 	beginSentAt, begunAt time.Time       // a clean transaction has begun between these
-	hasSkipped           bool            // the transaction has had a hit, of which the server knows nothing
+	hasSkipped           bool            // the transaction had a hit that the server did not see
 	unconfirmed          analysis.Effect // of the statements since the last commit
-	hasDDL               bool            // one of these has had DDL
+	hasDDL               bool            // one of those statements included DDL
 	written              []string        // the watched tables that they have written
 	exemptedBy           *survey         // first survey that let a write skip confirmation, or nil
 	deallocations        int             // statements that may have dropped the prepared ones
@@ -263,7 +263,8 @@ func (cn *conn) Begin() (driver.Tx, error) {
 	return cn.BeginTx(context.Background(), driver.TxOptions{})
 }
 
-// tx ends its transaction even if it fails: both drivers close the connection otherwise.
+// tx wraps a driver.Tx. It treats the transaction as ended even if Commit or Rollback fails,
+// because pgx and lib/pq close a connection whose transaction is still open then.
 type tx struct {
 	conn *conn
 	base driver.Tx
@@ -318,7 +319,8 @@ func (cn *conn) ResetSession(ctx context.Context) error {
 	return nil
 }
 
-// forgetLocks is for a connection from a pool. The program cannot tell which one it gets.
+// forgetLocks runs when the pool reuses the connection. The program cannot choose its connection,
+// so it cannot rely on an advisory lock from an earlier use.
 func (cn *conn) forgetLocks() {
 	cn.isSessionStale = cn.isSessionStale || cn.session.holdsLock
 	cn.mayHoldLock = false

@@ -58,6 +58,7 @@ package sqlcache
 //	conn.go        a connection: the state of its transaction, and what it must confirm
 //	stmt.go        prepared statements
 //	query.go       the path of a query
+//	flights.go     how concurrent misses of a key wait for the first one
 //	layout.go      the ways to cache a result
 //	clock.go       the layout for comparisons with a time
 //	lists.go       the layouts for lists

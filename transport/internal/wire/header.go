@@ -23,7 +23,7 @@ const (
 	HeaderTouched = "Gocache-Touched" // how far the version is above the CAS number; absent: 0
 	HeaderQPS     = "Gocache-Qps"     // how often members ask for the key, per second
 	HeaderError   = "Gocache-Error"   // the name of a Code
-	HeaderAuth    = "Gocache-Auth"    // the signature: see auth.go
+	HeaderAuth    = "Gocache-Auth"    // the signature: see package auth
 
 	HeaderMember   = "Gocache-Member"   // the member that the request is for, escaped as in a path
 	HeaderProcess  = "Gocache-Process"  // the run of that member, as a number

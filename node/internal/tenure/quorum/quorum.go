@@ -93,8 +93,8 @@ func (m *Machine) waive() {
 	m.excludeUnconsented()
 }
 
-// excludeUnconsented gives each peer the standing that it has without a quorum, where a bypass
-// needs no consent.
+// excludeUnconsented gives each peer the standing that it has if no quorum is configured, where a
+// bypass needs no consent.
 func (m *Machine) excludeUnconsented() {
 	for _, p := range m.peers {
 		switch {

@@ -2,6 +2,7 @@
 //
 //	fingerprint.go  has their type changed?
 //	diff.go         has a codec changed a value?
+//	checksum.go     has a caller modified a shared value?
 //	size.go         how much memory does a value take?
 package introspect
 

@@ -22,9 +22,9 @@ const (
 	// maxPoll is the longest pause between the polls of Config.Poll.
 	maxPoll = 2 * time.Second
 
-	// The polls of hits compare the catalog once News.ComparisonPause has passed. A hit waits for
-	// that only after pausesOfHits. Writes and misses need it less, and cause it after
-	// pausesOfOthers.
+	// These are ages of the last catalog comparison, in units of News.ComparisonPause. At age 1, a
+	// poll for a hit compares again. At pausesOfHits, hits wait for the comparison. Writes and
+	// misses depend on it less, and start one only at pausesOfOthers.
 	pausesOfHits   = 2
 	pausesOfOthers = 4
 
