@@ -36,10 +36,10 @@ type fetch struct {
 	*keystate.Fetch
 	group *Group
 
-	view   *peers.View // the view from which the holders are chosen
-	passed int         // number of holders already tried without success
-	asked  bool        // a request was sent, so Began is no longer the present time
-	doubts doubts
+	view          *peers.View // the view from which the holders are chosen
+	passed        int         // number of holders already tried without success
+	asked         bool        // a request was sent, so Began is no longer the present time
+	absenceChecks absenceChecks
 }
 
 // fetch asks the key's owner. If that does not answer, it asks the next holder on the ring, and
@@ -152,7 +152,7 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 		borrowing := g.near.Borrow(holder, v.allowNonOwner, &v.request)
 		sent := g.instant()
 		f.send(ctx, holder, replica, &v)
-		f.doubts.note(holder, &v.reply)
+		f.absenceChecks.note(holder, &v.reply)
 		var x exchange
 		f.describe(ctx, holder, &v, &x)
 		switch nextStep(&x) {
@@ -353,8 +353,8 @@ func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keyst
 		if next != awaitRing {
 			f.Keep = nil
 			f.Until = time.Time{}
-			f.Err = cmp.Or(f.Err, f.doubts.replied)
-			return f.Outcome, next == accept || f.doubts.replied != nil
+			f.Err = cmp.Or(f.Err, f.absenceChecks.replied)
+			return f.Outcome, next == accept || f.absenceChecks.replied != nil
 		}
 	}
 	return keystate.Outcome{}, false
@@ -430,7 +430,7 @@ func (g *Group) fallbackPlan(v *peers.View, hash uint64, silent int) load.Plan {
 func (g *Group) loadHere(ctx context.Context, f *keystate.Fetch, p load.Plan) {
 	ctx, cancel := context.WithDeadline(ctx, f.Deadline)
 	defer cancel()
-	a, err := g.loads.One(ctx, f.Since, f.Hash, f.Key, p)
+	a, err := g.loads.LoadKey(ctx, f.Since, f.Hash, f.Key, p)
 	f.Answer, f.Err = a, g.errorHere(ctx, err)
 }
 
@@ -460,14 +460,14 @@ func (g *Group) errorHere(ctx context.Context, err error) error {
 	return err
 }
 
-// doubts are the reasons of a fetch not to believe a later reply that the key is absent.
-type doubts struct {
+// absenceChecks records why a fetch must not trust a later reply that the key is absent.
+type absenceChecks struct {
 	replied error         // of the first holder that could not tell whether the key exists
 	silent  []*peers.Peer // the holders that have not replied
 }
 
 // note takes a holder's reply into account.
-func (d *doubts) note(holder *peers.Peer, reply *message.GetReply) {
+func (d *absenceChecks) note(holder *peers.Peer, reply *message.GetReply) {
 	switch {
 	case reply.Status == message.StatusNoReply && !holder.HasLeft():
 		d.silent = append(d.silent, holder)
@@ -482,8 +482,8 @@ func (f *fetch) rejectMiss() {
 	if f.Err != nil || !f.Absent {
 		return
 	}
-	err := f.doubts.replied
-	if err == nil && len(f.doubts.silent) > 0 && f.group.loads.ReportsUnknown() {
+	err := f.absenceChecks.replied
+	if err == nil && len(f.absenceChecks.silent) > 0 && f.group.loads.ReportsUnknown() {
 		err = f.errorIfAllAreSilent()
 	}
 	if err != nil {
@@ -494,7 +494,7 @@ func (f *fetch) rejectMiss() {
 func (f *fetch) errorIfAllAreSilent() error {
 	var names []string
 	for _, holder := range f.view.Holders(f.Hash, f.group.cfg.Replicas) {
-		if !slices.Contains(f.doubts.silent, holder) {
+		if !slices.Contains(f.absenceChecks.silent, holder) {
 			return nil
 		}
 		names = append(names, holder.Name)

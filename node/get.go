@@ -19,10 +19,10 @@ import (
 
 // The path of a Get:
 //
-//	Get    answers from the store, if package visibility allows that
-//	miss   asks the ring who owns the key
-//	One    for this node's key: asks peers that may hold it, then the Loader (package load)
-//	fetch  for a peer's key: asks the owner, then the next holder, then loads it here (fetch.go)
+//	Get      answers from the store, if package visibility allows that
+//	miss     asks the ring who owns the key
+//	LoadKey  for this node's key: asks peers that may hold it, then the Loader (package load)
+//	fetch    for a peer's key: asks the owner, then the next holder, then loads it (fetch.go)
 //
 // Concurrent misses of a key share one load and one fetch: see package keystate. GetMany does the
 // same for many keys at once: see getmany.go. The table under "A miss" in docs/architecture.md has
@@ -180,7 +180,7 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 			*a = missing
 			return nil
 		}
-		*a, err = g.loads.One(ctx, since, hash, key, g.asOwner(v, hash))
+		*a, err = g.loads.LoadKey(ctx, since, hash, key, g.asOwner(v, hash))
 		return err
 	}
 	return g.keyState.Fetches.Do(ctx, since, now, hash, key, a)

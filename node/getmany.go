@@ -262,7 +262,7 @@ func (l *multiGet) load(ctx context.Context) {
 func (l *multiGet) loadTogether(ctx context.Context) {
 	g := l.group
 	keys, v := pick(l.keys, l.local), l.view // the load may outlast the release of l
-	for n, r := range g.loads.Many(ctx, l.since, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
+	for n, r := range g.loads.LoadKeys(ctx, l.since, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
 		out := &l.results[l.local[n]]
 		out.Answer, out.Err = r.Answer, r.Err
 		l.takeRoom(out)

@@ -223,7 +223,7 @@ func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 		l.getEach(ctx, b, func(f *keystate.Fetch) { g.loadHere(ctx, f, plan(f.Hash)) })
 		return
 	}
-	for i, r := range g.loads.Many(ctx, l.since, b.keys, plan) {
+	for i, r := range g.loads.LoadKeys(ctx, l.since, b.keys, plan) {
 		l.finish(ctx, &b.items[i], &keystate.Outcome{Answer: r.Answer, Err: r.Err})
 		l.takeRoom(&l.results[b.items[i].result])
 	}

@@ -160,7 +160,7 @@ func (h *handler) serveService(ctx context.Context, kind message.Kind, r *transp
 	case message.KindIdentity:
 		return n.identify()
 	case message.KindConfirmation:
-		return n.confirm(ctx, message.ReadConfirmation(r)).Encode()
+		return n.answerConfirmation(ctx, message.ReadConfirmation(r)).Encode()
 	case message.KindSnapshot:
 		answer, err := n.snapshots.Answer(message.Payload(r))
 		return message.Answer{Data: answer, Version: n.clock.NowWrite(), Err: err}.Encode()

@@ -243,7 +243,7 @@ func (r clientRequest) getHere(ctx context.Context) (a keystate.Answer, err erro
 		return a, nil
 	}
 	started := time.Now()
-	a, err = g.loads.One(ctx, started, g.space.Hash(key), key, load.Plan{Kind: lru.Owned})
+	a, err = g.loads.LoadKey(ctx, started, g.space.Hash(key), key, load.Plan{Kind: lru.Owned})
 	err = g.unknownError(err)
 	g.countMiss(a.From, key, time.Since(started), err)
 	return a, err

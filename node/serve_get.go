@@ -179,7 +179,7 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 		// the key.
 		return message.Decline(message.Failure{Code: transport.Unavailable, Text: "this member has not joined the cluster yet"})
 	case !held:
-		a, err = g.loads.One(ctx, p.waitingSince(), hash, key, g.forPeer(g.members.View(), hash))
+		a, err = g.loads.LoadKey(ctx, p.waitingSince(), hash, key, g.forPeer(g.members.View(), hash))
 	case p.NewerThan > 0 && a.Version <= p.NewerThan && g.cfg.Load != nil: // the peer cannot decode it
 		newer := g.loads.Reload(ctx, []load.Unusable{{Key: key, Version: p.NewerThan, Keep: true}})[0]
 		if !errors.Is(newer.Err, load.ErrReloaded) {

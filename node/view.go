@@ -251,8 +251,8 @@ func (n *Node) askToConfirm(ctx context.Context, p *peers.Peer, question []byte)
 	return answer.Data, nil
 }
 
-// confirm answers askToConfirm.
-func (n *Node) confirm(ctx context.Context, m message.Confirmation) message.Answer {
+// answerConfirmation answers the request that a peer has sent with askToConfirm.
+func (n *Node) answerConfirmation(ctx context.Context, m message.Confirmation) message.Answer {
 	if p := n.peers.View().Find(m.From); p != nil {
 		n.order.NoteClock(order.Member{Name: p.Name, Boot: p.Boot()}, m.Clock)
 	}

@@ -52,13 +52,14 @@ const (
 // Progress is the result of advancing a Write.
 type Progress uint8
 
-// The results of Advance.
+// The results of Advance and Sleep.
 const (
-	Done    Progress = iota // the action was taken
-	Changed                 // not taken: the key's State has changed since it was read
-	Expired                 // not taken: the Write timed out or was cancelled, or the group is closed
-	Lent                    // the caller must revoke the copies at Write.Borrowers, and call Advance again
-	Waits                   // the caller must leave the Write alone until it is resumed
+	Done       Progress = iota // the action was taken
+	Changed                    // not taken: the key's State has changed since it was read
+	Expired                    // not taken: timeout, cancellation, or the group is closed
+	MustRevoke                 // revoke the copies at Write.Borrowers, then Advance again
+	Waits                      // the caller must leave the Write alone until it is resumed
+	Woken                      // only from Sleep: Wake came first
 )
 
 // Resumer continues a Write that has no goroutine.
@@ -82,7 +83,7 @@ type Write struct {
 	// Advance sets these.
 	WaitedFor Wait   // the reason of its last wait
 	HeldBy    string // who last blocked it with Holds.Add; the caller may clear it
-	Borrowers Slots  // nil unless it has returned Lent
+	Borrowers Slots  // nil unless it has returned MustRevoke
 
 	from        State
 	conditional bool          // the key's State must still equal from
@@ -140,7 +141,7 @@ func (ws *Writes) Advance(w *Write) Progress {
 		return Done
 	case w.Action != Check && !w.revoked && t.Directory.beginRevokingLocked(s, w):
 		s.recordLocked(w)
-		return Lent
+		return MustRevoke
 	case w.Action == Revoke:
 		return Done
 	}
@@ -291,7 +292,7 @@ func (s *shard) dequeueLocked(w *Write) (next *Write) {
 }
 
 // Sleep parks a Write until Wake is called or the duration most has passed, but does not block. It
-// returns Waits if the Write is parked, Expired if it has expired, or Lent if Wake came first.
+// returns Waits if the Write is parked, Expired if it has expired, or Woken if Wake came first.
 func (ws *Writes) Sleep(w *Write, most time.Duration) Progress {
 	s := ws.table.lockShard(w.Hash)
 	defer s.mu.Unlock()
@@ -301,7 +302,7 @@ func (ws *Writes) Sleep(w *Write, most time.Duration) Progress {
 		return Expired
 	case w.woken:
 		w.woken = false
-		return Lent
+		return Woken
 	}
 	return s.sleepLocked(w, ForBorrowers, time.Now().Add(most))
 }

@@ -116,9 +116,9 @@ type Plan struct {
 	ForPeer bool          // the caller answers a fetch that a write does not detach: see keystate.Caller.Follow
 }
 
-// One joins or starts the load flight for a key, and returns its result or a stale value. since is
+// LoadKey joins or starts the load flight for a key, and returns its result or a stale value. since is
 // when the Get began.
-func (g *Group) One(ctx context.Context, since time.Time, hash uint64, key string, p Plan) (keystate.Answer, error) {
+func (g *Group) LoadKey(ctx context.Context, since time.Time, hash uint64, key string, p Plan) (keystate.Answer, error) {
 	if a, ok := g.WithoutLoad(ctx, since, hash, key); ok {
 		return a, nil
 	}

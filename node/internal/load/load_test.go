@@ -121,7 +121,7 @@ func plan(uint64) load.Plan { return load.Plan{Kind: lru.Owned} }
 // want loads a key, and checks its value or the text of its error.
 func (g *group) want(t *testing.T, key, want string) {
 	t.Helper()
-	a, err := g.One(t.Context(), time.Now(), g.Space.Hash(key), key, plan(0))
+	a, err := g.LoadKey(t.Context(), time.Now(), g.Space.Hash(key), key, plan(0))
 	if err == nil && string(a.Data) != want || err != nil && err.Error() != want {
 		t.Errorf("%s: %q, %v; want %s", key, a.Data, err, want)
 	}
@@ -140,7 +140,7 @@ func TestBatchHasOnlyTheKeysThatNoPeerHolds(t *testing.T) {
 			return p
 		}
 		var got []string
-		for _, r := range g.Many(t.Context(), time.Now(), []string{"a", "b", "c"}, plan) {
+		for _, r := range g.LoadKeys(t.Context(), time.Now(), []string{"a", "b", "c"}, plan) {
 			got = append(got, string(r.Data))
 		}
 		if !slices.Equal(got, []string{"a1", "held", "c1"}) || g.Len() != 3 {
@@ -152,7 +152,7 @@ func TestBatchHasOnlyTheKeysThatNoPeerHolds(t *testing.T) {
 func TestLoadInPlaceOfTheOwnerGetsAShortTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
-		_, err := g.One(t.Context(), time.Now(), g.Space.Hash("a"), "a", load.Plan{Kind: lru.Hot})
+		_, err := g.LoadKey(t.Context(), time.Now(), g.Space.Hash("a"), "a", load.Plan{Kind: lru.Hot})
 		if e, _ := g.Peek("a"); err != nil || e.TTL != 5*time.Second {
 			t.Errorf("it is kept for %v; error %v", e.TTL, err)
 		}
@@ -170,9 +170,9 @@ func TestBatchWhoseLoaderHasReturnedIsAwaitedByANestedGet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		g.Others, g.nestsInVain = slowOthers{}, true
-		go g.Many(t.Context(), time.Now(), []string{"a", "b"}, plan)
+		go g.LoadKeys(t.Context(), time.Now(), []string{"a", "b"}, plan)
 		time.Sleep(100 * time.Millisecond)
-		a, err := g.One(keystate.Nested(t.Context()), time.Now(), g.Space.Hash("a"), "a", plan(0))
+		a, err := g.LoadKey(keystate.Nested(t.Context()), time.Now(), g.Space.Hash("a"), "a", plan(0))
 		if !a.Absent || err != nil || g.calls.Load() != 1 {
 			t.Errorf("absent: %v, %v, after %d calls of the origin; want 1", a.Absent, err, g.calls.Load())
 		}
@@ -195,7 +195,7 @@ func TestLoadWithoutAnOriginReportsAbsenceOnlyIfThatIsSure(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			g := newGroup(t)
 			g.Origin, g.HasOrigin, g.Unsure = nil, false, func(context.Context) error { return unsure }
-			if a, err := g.One(t.Context(), time.Now(), 1, "a", plan(0)); a.Absent != (unsure == nil) || !errors.Is(err, unsure) {
+			if a, err := g.LoadKey(t.Context(), time.Now(), 1, "a", plan(0)); a.Absent != (unsure == nil) || !errors.Is(err, unsure) {
 				t.Errorf("unsure %v: absent %v, %v", unsure, a.Absent, err)
 			}
 		})

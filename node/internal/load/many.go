@@ -67,19 +67,19 @@ func (g *Group) SetMaxKeys(keys int) { g.maxKeys.Store(int64(keys)) }
 // MaxKeys returns what SetMaxKeys has set, or 0 if the origin loads one key at a time.
 func (g *Group) MaxKeys() int { return int(g.maxKeys.Load()) }
 
-// KeysAtOnce returns for how many keys Many starts flights at a time.
+// KeysAtOnce returns for how many keys LoadKeys starts flights at a time.
 func (g *Group) KeysAtOnce() int {
 	return min(g.MaxKeys(), math.MaxInt32/task.MaxParallel) * origin.AtOnce(g.MaxLoads)
 }
 
-// Many is One for many keys. The flights that it starts share calls of the origin.
-func (g *Group) Many(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []keystate.Result {
+// LoadKeys is LoadKey for many keys. The flights that it starts share calls of the origin.
+func (g *Group) LoadKeys(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []keystate.Result {
 	results := g.Together(ctx, since, names, plan)
 	g.Each(ctx, names, mustBeAlone(results), func(i int) {
 		r := &results[i]
 		key := names[i]
 		hash := g.Space.Hash(key)
-		r.Answer, r.Err = g.One(ctx, since, hash, key, plan(hash))
+		r.Answer, r.Err = g.LoadKey(ctx, since, hash, key, plan(hash))
 	})
 	return results
 }
@@ -94,7 +94,7 @@ func mustBeAlone(results []keystate.Result) (indices []int) {
 	return indices
 }
 
-// Together is the first step of Many. A key that must be loaded by itself fails with
+// Together is the first step of LoadKeys. A key that must be loaded by itself fails with
 // keystate.ErrAlone.
 func (g *Group) Together(
 	ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan,
@@ -146,7 +146,7 @@ func (g *Group) keysOf(names []string) []keystate.Key {
 	return keys
 }
 
-// findOrLoad returns what the flights of Many run.
+// findOrLoad returns what the flights of LoadKeys run.
 func (g *Group) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
 	return func(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 		kinds, found := make([]lru.Kind, len(keys)), make([]bool, len(keys))

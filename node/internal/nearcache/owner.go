@@ -255,7 +255,7 @@ func (b *remoteBorrower) release() {
 	b.dismissed = true
 	b.hasCopies = false
 	b.until = 0
-	b.unlockAndAnswer(b.issued)
+	b.ackAndUnlock(b.issued)
 }
 
 // dismiss notes that the borrower has left the cluster. It reports whether it still has a lease.

@@ -85,7 +85,7 @@ func (g *Group) Advance(w *Write) keystate.Progress {
 			return p
 		}
 		w.since = g.node.cfg.Slow.Now()
-		if p := g.cfg.KeyState.Writes.Advance(&w.Write); p != keystate.Lent {
+		if p := g.cfg.KeyState.Writes.Advance(&w.Write); p != keystate.MustRevoke {
 			return p
 		}
 		w.tickets = g.revoke(w.Borrowers, w.Writer, w.Key, false)
@@ -143,7 +143,7 @@ func (g *Group) awaitTickets(w *Write) keystate.Progress {
 		if p == keystate.Expired {
 			g.blameBorrower(w, slow.Copy)
 		}
-		if p != keystate.Lent {
+		if p != keystate.Woken {
 			return p
 		}
 	}
@@ -273,7 +273,7 @@ func (b *remoteBorrower) endPost(answered bool) {
 		n.cfg.Tasks.Go(b.sendOpen)
 		return
 	}
-	b.noteAnswer(b.post.last)
+	b.recordAck(b.post.last)
 	b.mu.Lock()
 	b.sending = false
 	b.unlockAndPost(n.now())
@@ -301,7 +301,7 @@ func (b *remoteBorrower) sendOpen() {
 			b.bar()
 		}
 		if err == nil {
-			b.noteAnswer(last)
+			b.recordAck(last)
 		} else if !task.Sleep(n.cfg.Context, n.cfg.Lease/10) {
 			return
 		}
@@ -318,13 +318,13 @@ func (b *remoteBorrower) nextRequest() (request []byte, last uint64, group strin
 	return b.node.encode(nil, b.payloadLocked()), b.issued, b.group
 }
 
-func (b *remoteBorrower) noteAnswer(last uint64) {
+func (b *remoteBorrower) recordAck(last uint64) {
 	b.mu.Lock()
-	b.unlockAndAnswer(last)
+	b.ackAndUnlock(last)
 }
 
-// unlockAndAnswer marks the revocations up to last as acknowledged, and wakes the waiting writes.
-func (b *remoteBorrower) unlockAndAnswer(last uint64) {
+// ackAndUnlock marks the revocations up to last as acknowledged, and wakes the waiting writes.
+func (b *remoteBorrower) ackAndUnlock(last uint64) {
 	b.answered = max(b.answered, last)
 	b.open.keepLast(b.issued - b.answered)
 	waiters := b.waiters

@@ -117,19 +117,19 @@ func (m *Member) isSelf() bool { return m.Link == nil }
 
 // Node is what the groups of a member share. Call Init before any other use.
 type Node struct {
-	clock   clock
-	owners  knownOwners
-	orders  answers      // to members
-	updates answers      // to clients, and to members of earlier releases
-	workers workers.Pool // for WriteAll, and for the writes of Start that must block
+	clock         clock
+	owners        knownOwners
+	memberAnswers answers
+	clientAnswers answers      // also those to members of earlier releases
+	workers       workers.Pool // for WriteAll, and for the writes of Start that must block
 }
 
 // Init prepares a Node.
 func (n *Node) Init() {
 	n.clock = clock{started: time.Now(), first: 1<<60 + rand.Uint64N(1<<62)}
 	n.workers.MaxIdle = idleWorkers
-	n.orders.clock = &n.clock
-	n.updates.allow(maxAnswerBytes)
+	n.memberAnswers.clock = &n.clock
+	n.clientAnswers.allow(maxAnswerBytes)
 }
 
 // idleWorkers is how many goroutines wait for the next WriteAll.

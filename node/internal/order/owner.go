@@ -347,7 +347,7 @@ func (g *Group) orderRemote(ctx context.Context, hash uint64, m *message.Write) 
 // answers returns the member's table for deduplicating Writes, after raising its memory limit to
 // this group's share.
 func (g *Group) answers() *answers {
-	all := &g.cfg.Node.orders
+	all := &g.cfg.Node.memberAnswers
 	all.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
 	return all
 }
@@ -365,7 +365,7 @@ func (g *Group) replyTo(m *message.Write, hash uint64, result message.Result) me
 // once for each ID.
 func (g *Group) ServeUpdate(ctx context.Context, m *message.Update, update func() message.Result) message.Result {
 	id := requestID{m.ID, g.cfg.Store.Hash(m.Key)}
-	return g.cfg.Node.updates.once(ctx, id, m.Stamp, true, func() message.Result { return update().ForReply(m.Op) })
+	return g.cfg.Node.clientAnswers.once(ctx, id, m.Stamp, true, func() message.Result { return update().ForReply(m.Op) })
 }
 
 // OrderHere orders an update that a member of an earlier release has sent.
@@ -471,7 +471,7 @@ func (s *startedJob) reply(result message.Result) {
 // keepAnswer keeps the job's result for a repeated request. A second call does nothing.
 func (s *startedJob) keepAnswer(result message.Result) {
 	if s.answer != nil {
-		s.group.cfg.Node.orders.end(requestID{s.request.ID, s.Hash}, s.answer, result)
+		s.group.cfg.Node.memberAnswers.end(requestID{s.request.ID, s.Hash}, s.answer, result)
 		s.answer = nil
 	}
 }

@@ -46,7 +46,7 @@ func (g *Group) audience(v *peers.View) Audience {
 	if v.Broadcasts() {
 		return g.Everyone
 	}
-	return concerned{g}
+	return leaseAudience{g}
 }
 
 // MustPropagate reports whether Propagate has anything to do for a write of the keys with hash.
@@ -55,15 +55,15 @@ func (g *Group) MustPropagate(hash uint64) bool {
 	return !v.IsAlone() && g.audience(v).HasOthers(v, hash)
 }
 
-// concerned is the Audience if all members run a release with leases.
-type concerned struct{ *Group }
+// leaseAudience is the Audience if all members run a release with leases.
+type leaseAudience struct{ *Group }
 
-func (g concerned) HasOthers(v *peers.View, hash uint64) bool {
+func (g leaseAudience) HasOthers(v *peers.View, hash uint64) bool {
 	return !v.Owns(hash) || g.Handoff.IsLeaving() || g.First(v, hash) > 1 ||
 		len(g.awareWithStrays(v, hash))+len(v.Leaving())+len(g.failedHolders(v, hash)) > 0
 }
 
-func (g concerned) First(v *peers.View, hash uint64) int {
+func (g leaseAudience) First(v *peers.View, hash uint64) int {
 	most := v.MostReplicas(g.Entries.Replicas)
 	if most >= AskedHolders {
 		return most
@@ -77,7 +77,7 @@ func (g concerned) First(v *peers.View, hash uint64) int {
 	return most
 }
 
-func (g concerned) Others(v *peers.View, hash uint64) []*peers.Peer {
+func (g leaseAudience) Others(v *peers.View, hash uint64) []*peers.Peer {
 	if v.HasUnknownReplicas(g.Entries.Replicas) {
 		return v.Everyone()
 	}
@@ -90,9 +90,9 @@ func (g concerned) Others(v *peers.View, hash uint64) []*peers.Peer {
 	return others
 }
 
-func (g concerned) Lasting(v *peers.View, hash uint64) []*peers.Peer { return g.Others(v, hash) }
+func (g leaseAudience) Lasting(v *peers.View, hash uint64) []*peers.Peer { return g.Others(v, hash) }
 
-func (concerned) Late(*peers.View) []*peers.Peer { return nil }
+func (leaseAudience) Late(*peers.View) []*peers.Peer { return nil }
 
 // withStrays returns the members that may have strays of the keys with hash.
 func (g *Group) withStrays(v *peers.View, hash uint64) []*peers.Peer {
@@ -105,7 +105,7 @@ func (g *Group) awareWithStrays(v *peers.View, hash uint64) []string {
 	return g.Tenure.Audience().Told(hash, v.MostReplicas(g.Entries.Replicas))
 }
 
-// PassOn implements Audience for the type concerned, which embeds Group. It forwards a write even
+// PassOn implements Audience for leaseAudience. It forwards a write even
 // if this member has seen it before: if it came from a journal then, it was not forwarded.
 //
 // A joining member may have displaced a replica, and only those two may know of that. The joiner

@@ -316,7 +316,7 @@ func (c *Cache) wrap(ctx context.Context, opened driver.Conn) (driver.Conn, erro
 	if cn := c.unpark(base); cn != nil {
 		return cn, nil
 	}
-	cn := &conn{cache: c, base: base, traits: traitsOf(base), hasResetHook: mayHaveResetHook(base), isJustChecked: true}
+	cn := &conn{cache: c, base: base, traits: traitsOf(base), hasResetHook: mayHaveResetHook(base), hitNeedsQuery: true}
 	if !c.isStarted.Load() {
 		cn.isSessionStale = true
 		return cn, nil

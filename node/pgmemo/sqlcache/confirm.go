@@ -37,7 +37,7 @@ type confirmer struct {
 	mu        sync.Mutex // guards following
 	isFailing bool       // a confirmation has failed, and no retry has succeeded yet
 	isLogged  bool       // a failure was logged since the instance fell behind
-	debt      *tracking.Write
+	pending   *tracking.Write
 }
 
 func (c *confirmer) isBehind() bool { return c.behind.Load() }
@@ -77,11 +77,11 @@ func (c *confirmer) timeout() time.Duration {
 // isFailure is false if the caller's context cut the wait short.
 func (c *confirmer) fallBehind(w tracking.Write, cause error, isFailure bool) {
 	c.mu.Lock()
-	if c.debt != nil {
-		w.Effect = max(w.Effect, c.debt.Effect)
-		w.TaggedChanges = min(w.TaggedChanges, c.debt.TaggedChanges)
+	if c.pending != nil {
+		w.Effect = max(w.Effect, c.pending.Effect)
+		w.TaggedChanges = min(w.TaggedChanges, c.pending.TaggedChanges)
 	}
-	c.debt = &w
+	c.pending = &w
 	c.isFailing = c.isFailing || isFailure
 	mustLog := isFailure && !c.isLogged
 	c.isLogged = c.isLogged || isFailure
@@ -99,8 +99,8 @@ func (c *confirmer) fallBehind(w tracking.Write, cause error, isFailure bool) {
 
 // catchUp polls until all writes are confirmed.
 func (c *confirmer) catchUp() {
-	for debt := c.takeDebt(); debt != nil; debt = c.takeDebt() {
-		for !c.settle(*debt) {
+	for pending := c.takePending(); pending != nil; pending = c.takePending() {
+		for !c.retry(*pending) {
 			if !c.cache.sleep(retryPause) {
 				return
 			}
@@ -111,28 +111,28 @@ func (c *confirmer) catchUp() {
 	}
 }
 
-// settle reports whether the writes so far are confirmed. Those on a server that is no longer
+// retry reports whether the writes so far are confirmed. Those on a server that is no longer
 // polled count as such: the change of the server has caused a reset, and the connections to the
 // former one use no cache.
-func (c *confirmer) settle(debt tracking.Write) bool {
-	err := c.cache.tracker.Confirm(c.cache.life, debt)
+func (c *confirmer) retry(pending tracking.Write) bool {
+	err := c.cache.tracker.Confirm(c.cache.life, pending)
 	return err == nil || errors.Is(err, tracking.ErrOtherServer)
 }
 
-// takeDebt removes and returns the unconfirmed writes, merged into one. If there are none, it
+// takePending removes and returns the unconfirmed writes, merged into one. If there are none, it
 // returns nil, and the instance stops bypassing the cache.
-func (c *confirmer) takeDebt() *tracking.Write {
+func (c *confirmer) takePending() *tracking.Write {
 	c.mu.Lock()
-	debt := c.debt
-	c.debt = nil
-	c.behind.Store(debt != nil)
-	mustLog := debt == nil && c.isLogged
-	c.isLogged = c.isLogged && debt != nil
+	pending := c.pending
+	c.pending = nil
+	c.behind.Store(pending != nil)
+	mustLog := pending == nil && c.isLogged
+	c.isLogged = c.isLogged && pending != nil
 	c.mu.Unlock()
 	if mustLog {
 		c.cache.log.Info().Msg("all pending invalidations are confirmed; SQL caching resumed")
 	}
-	return debt
+	return pending
 }
 
 // Stats are the totals of a [Cache].

@@ -52,11 +52,11 @@ type conn struct {
 
 	session        session
 	isSessionStale bool // a statement may have changed the session since it was read
-	isJustChecked  bool // new or just reset: a hit needs a session query, so it saves no time
+	hitNeedsQuery  bool // new or just reset: a hit needs a session query, so it saves no time
 
 	tx                   txState
 	beginSentAt, begunAt time.Time       // a clean transaction has begun between these
-	hasSkipped           bool            // the transaction had a hit that the server did not see
+	txHadHit             bool            // the transaction had a hit that the server did not see
 	unconfirmed          analysis.Effect // of the statements since the last commit
 	hasDDL               bool            // one of those statements included DDL
 	written              []string        // the watched tables that they have written
@@ -78,12 +78,12 @@ type conn struct {
 // before records the possible effects of a statement that is about to be sent to the database.
 func (cn *conn) before(ctx context.Context, text *sqltext.Text) {
 	memo.SetTTL(ctx, -1) // if ctx is that of a loader, its value has unknown dependencies
-	if text.IsSet && cn.hasSkipped {
+	if text.IsSet && cn.txHadHit {
 		// The server never saw the hit. Send a query, so that it rejects a late SET TRANSACTION.
 		_, _ = cn.base.ExecContext(ctx, "SELECT", nil)
 	}
 	if text.IsSet || text.Effect != analysis.NoEffect {
-		cn.hasSkipped = false
+		cn.txHadHit = false
 	}
 	if text.Deallocates {
 		cn.deallocations++
@@ -135,7 +135,7 @@ func (cn *conn) after(ctx context.Context, text *sqltext.Text, err error) {
 		cn.tx = idle
 	}
 	if text.Transaction != sqltext.Keeps {
-		cn.hasSkipped = false
+		cn.txHadHit = false
 	}
 	isUndone := text.Transaction == sqltext.RollsBack && !text.Commits && err == nil
 	switch {
@@ -279,7 +279,7 @@ func (t tx) Commit() error {
 	if cn.tx >= bypassing {
 		cn.cache.requirePoll()
 	}
-	cn.tx, cn.hasSkipped = idle, false
+	cn.tx, cn.txHadHit = idle, false
 	cn.confirm(t.ctx)
 	return err
 }
@@ -287,7 +287,7 @@ func (t tx) Commit() error {
 // Rollback implements driver.Tx.
 func (t tx) Rollback() error {
 	err := t.base.Rollback()
-	t.conn.tx, t.conn.hasSkipped = idle, false
+	t.conn.tx, t.conn.txHadHit = idle, false
 	t.conn.forgetWrites()
 	return err
 }
@@ -311,7 +311,7 @@ func (cn *conn) Ping(ctx context.Context) error {
 // ResetSession implements driver.SessionResetter.
 func (cn *conn) ResetSession(ctx context.Context) error {
 	cn.isSessionStale = cn.isSessionStale || cn.hasResetHook
-	cn.isJustChecked = cn.hasResetHook
+	cn.hitNeedsQuery = cn.hasResetHook
 	cn.forgetLocks()
 	if resetter, ok := cn.base.(driver.SessionResetter); ok {
 		return resetter.ResetSession(ctx)

@@ -45,7 +45,7 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 	if !q.cache.isStarted.Load() {
 		return q.send(ctx)
 	}
-	defer func() { q.isJustChecked = false }()
+	defer func() { q.hitNeedsQuery = false }()
 	if q.text.LocksRows {
 		q.cache.statements.of(q.text.Template).countPass(reason{refused, "the query locks rows"})
 	}
@@ -201,11 +201,11 @@ const maxFlightWait = 5 * time.Minute
 func (q *call) serve(ctx context.Context, cached hit, isAdmitted bool, took time.Duration) (driver.Rows, error) {
 	share := q.cache.cfg.Verify
 	isVerified := share > 0 && rand.Float64() < share
-	q.statement.countHit(isAdmitted, isVerified || q.isJustChecked, took)
+	q.statement.countHit(isAdmitted, isVerified || q.hitNeedsQuery, took)
 	if isVerified {
 		return q.verify(ctx, cached)
 	}
-	q.hasSkipped = q.tx != idle
+	q.txHadHit = q.tx != idle
 	return &bufferedRows{result: cached.result}, nil
 }
 
@@ -319,7 +319,7 @@ func (q *call) read() (*bufferedRows, error) {
 
 // sendPlain runs a query that changes nothing. Only an error affects its transaction.
 func (q *call) sendPlain() (*liveRows, error) {
-	q.hasSkipped = false
+	q.txHadHit = false
 	rows, err := q.runOrReplan()
 	q.cache.requirePoll()
 	end := func(err error) {
