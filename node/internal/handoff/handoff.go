@@ -65,7 +65,7 @@ func (g *Group) Init() {
 
 // IsHandingOff reports whether the holders of a key may have got an entry from this node that the
 // key's owner knows nothing of.
-func (g *Group) IsHandingOff() bool { return g.offered.IsWithin(peers.RingsAgreeWithin) }
+func (g *Group) IsHandingOff() bool { return g.offered.IsWithin(peers.JoinWindow) }
 
 // hasMovedFrom reports whether keys may have other holders now than in v.
 func (g *Group) hasMovedFrom(v *peers.View) bool {

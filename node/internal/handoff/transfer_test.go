@@ -69,7 +69,7 @@ func TestTheFirstHolderSendsToANewReplicaAndKeepsTheEntry(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.group.Replicas = 2
 		m.sees("ab")
-		time.Sleep(peers.RingsAgreeWithin)
+		time.Sleep(peers.JoinWindow)
 		first, second := peerstest.KeyOf("abc", "ac"), peerstest.KeyOf("abc", "ca")
 		other := peerstest.KeyOf("abc", "cb") // b was the first holder, so b sends it
 		m.loads(first, second, other)

@@ -22,8 +22,9 @@ const MaxPreviousOwners = 3
 // changes several times within a short time.
 const MaxPreviousRings = 4
 
-// joinWindow is how long a member counts as a recent joiner. Gossip takes much less time than that.
-const joinWindow = 5 * time.Second
+// JoinWindow is how long a member counts as a recent joiner, which some rings may still lack.
+// Gossip takes much less time than that.
+const JoinWindow = 5 * time.Second
 
 // Member is a member of the cluster. For the fields, see Member in package node.
 type Member struct {
@@ -169,7 +170,7 @@ func (v *View) Leaving() []*Peer { return slices.Clip(v.leaving) }
 func (v *View) RecentJoiners() []*Peer {
 	var joiners []*Peer
 	for _, p := range v.Others {
-		if time.Since(p.joinedAt) < joinWindow {
+		if time.Since(p.joinedAt) < JoinWindow {
 			joiners = append(joiners, p)
 		}
 	}
@@ -480,24 +481,18 @@ func (p *Peer) isSameAs(other *Peer) bool {
 }
 
 // isSender reports whether this node is the first of the previous holders that is still on the
-// ring, or whether none of them is. One that had just joined does not count: it may have got the
-// entry when its own ring had changed already.
+// ring, or whether none of them is. A recent joiner does not count: its own ring may have changed
+// before it received the entry, and then it sends nothing.
 func (d RingDiff) isSender(before []*Peer) bool {
 	for _, was := range before {
 		if was.IsSelf() {
 			return true
 		}
-		if i := d.To.Ring.Index(was.Name); i >= 0 && was.isSameAs(d.To.owners[i]) && !d.hadJustJoined(was) {
+		i := d.To.Ring.Index(was.Name)
+		isStillOnRing := i >= 0 && was.isSameAs(d.To.owners[i])
+		if isStillOnRing && d.To.Since.Sub(was.joinedAt) >= JoinWindow {
 			return false
 		}
 	}
 	return true
-}
-
-// RingsAgreeWithin is for how long the members may differ about one that has joined.
-const RingsAgreeWithin = 5 * time.Second
-
-func (d RingDiff) hadJustJoined(p *Peer) bool {
-	isRecent := len(d.From.previousRings) > 0 && d.To.Since.Sub(d.From.Since) < RingsAgreeWithin
-	return isRecent && d.From.previousRings[0].Index(p.Name) < 0
 }

@@ -47,17 +47,22 @@ func TestWithoutAnOriginEachHolderSendsItsEntryToANewOne(t *testing.T) {
 }
 
 // b may have seen c before it got the entry. Then nothing has changed for b, and it sends nothing.
+// That also holds if another member has joined between the two.
 func TestAHolderThatHasJustJoinedIsNotTheOnlySender(t *testing.T) {
 	for pause, want := range map[time.Duration]int{time.Millisecond: 1, time.Minute: 0} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, "a", "b")
+			c.members = append(c.members,
+				membership.Member{Name: "between", HTTPAddr: "127.0.0.1:8", Weight: 1, Boot: 1},
+				membership.Member{Name: "c", HTTPAddr: "127.0.0.1:9", Weight: 1, Boot: 1})
+			c.see("a", "b", "between")
 			from := c.View()
 			time.Sleep(pause)
-			c.members = append(c.members, membership.Member{Name: "c", HTTPAddr: "127.0.0.1:9", Weight: 1, Boot: 1})
-			c.see("a", "b", "c")
+			c.see("a", "b", "between", "c")
 			d := peers.RingDiff{From: from, To: c.View()}
+			holders := []*peers.Peer{from.Find("b"), peers.Self}
 			var hash uint64
-			for from.Owns(hash) || d.To.Owner(hash) != d.To.Find("c") {
+			for !slices.Equal(from.Holders(hash, 2), holders) || d.To.Owner(hash) != d.To.Find("c") {
 				hash += ^uint64(0) / 1000
 			}
 			if got := len(d.NewHolders(hash, 2, true)); got != want {
