@@ -239,7 +239,7 @@ func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *e
 	if x.outdated {
 		x.minVersion = g.keyState.MinVersion(f.Hash, f.Key)
 		x.writeFailed = f.hasFailed(x.minVersion, holder)
-		x.missed = v.minVersion > 0 && g.node.clock.Since(v.minVersion) > g.node.tenure.Term()/4
+		x.missed = x.version < v.minVersion && g.node.clock.Since(v.minVersion) > g.node.tenure.Term()/4
 		x.late = f.isLate()
 	}
 }
@@ -287,8 +287,8 @@ func nextStep(x *exchange) step {
 		return loadUnstored
 	case !x.outdated, x.writeFailed:
 		return accept
-	case x.version == 0, x.version >= x.minVersion, x.missed, x.late: // another request would not help
-		return tryNextHolder
+	case x.version == 0, x.version >= x.minVersion, x.missed, x.late:
+		return tryNextHolder // another request would not help
 	}
 	return askAgain // a write has overtaken the reply
 }

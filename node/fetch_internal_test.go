@@ -1,9 +1,13 @@
 package node //nolint:testpackage // the rules are a function of an unexported struct
 
 import (
+	"context"
 	"testing"
+	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
 func TestFetchTakesTheNextStepThatFitsTheReply(t *testing.T) {
@@ -35,5 +39,31 @@ func TestFetchTakesTheNextStepThatFitsTheReply(t *testing.T) {
 		if got := nextStep(&test.exchange); got != test.want {
 			t.Errorf("%s: step %d, want %d", name, got, test.want)
 		}
+	}
+}
+
+// The reply is that of a slow load. It includes the write that had overtaken the first reply.
+func TestFetchAsksAgainIfOnlyANewWriteHasOvertakenTheReply(t *testing.T) {
+	n, err := New(Config{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	load := func(context.Context, string) (Value, error) { return Value{}, nil }
+	g, err := n.NewGroup("scores", GroupConfig{Load: load, OriginLag: time.Millisecond})
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.InvalidateHereLongAgo("key")
+	f := fetch{group: g, Fetch: &keystate.Fetch{Hash: g.space.Hash("key"), Key: "key"}}
+	f.Deadline = time.Now().Add(time.Hour)
+	v := visit{minVersion: g.keyState.MinVersion(f.Hash, f.Key)}
+	v.reply.Status, v.reply.Version = message.StatusFound, n.clock.NowAt(time.Now())
+	g.InvalidateHereLongAgo("key")
+
+	var x exchange
+	f.describe(t.Context(), peers.Self, &v, &x)
+	if got := nextStep(&x); got != askAgain {
+		t.Errorf("step %d after %+v, want %d", got, x, askAgain)
 	}
 }
