@@ -360,6 +360,7 @@ func (s *simulation) tell(random *rand.Rand, keys []*key, states []*state, chang
 		if random.IntN(5) == 0 {
 			w.patience = time.Duration(10+random.IntN(490)) * time.Millisecond
 		}
+		at.wrote.CompareAndSwap(0, int64(w.began))
 		routes := make([]route, len(keys))
 		for i, k := range keys {
 			routes[i] = k.routeOf(at, w.began)

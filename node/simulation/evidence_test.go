@@ -248,7 +248,8 @@ func (e evidence) missedItsHandoff(p *probe) bool {
 	}
 	back := spans[i].from
 	return e.s.any(back, back+ringsEvery, func(t *trouble) bool {
-		return t.apart && t.concerns(p.by.process.ip) && t.until > back+handsOffFor-slack
+		isCutOffHolder := func(m *member) bool { return separates(t, p.by, m) && e.mayHold(m, p, back, t.until) }
+		return t.until > back+handsOffFor-slack && slices.ContainsFunc(e.members, isCutOffHolder)
 	})
 }
 
@@ -313,7 +314,7 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 		if other == m || other.endedAt() < since || other.endedAt() >= until {
 			return true
 		}
-		return !e.disappeared(other) && !e.leftToStrangers(other, away)
+		return !e.disappeared(other) && !e.leftToNewWriters(other, away)
 	})
 	if len(gone) != 1 {
 		return len(gone) > 1
@@ -322,7 +323,7 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 		ran := w.wrong == "" && w.from < since && w.endedAt() >= until && e.isOnLastRing(w, gone[0])
 		return ran && !e.wasPaused(w, away, until) && !e.s.wereApart(w, gone[0], away, max(away, gone[0].endedAt()))
 	}
-	return gone[0].from > since-justJoined || e.s.wasFloodedAround(away) || !slices.ContainsFunc(e.members, isWitness)
+	return gone[0].from > since-justJoined || e.s.overflowedAround(away) || !slices.ContainsFunc(e.members, isWitness)
 }
 
 // isOnLastRing reports whether a member was on the ring of another one when that ended. If not, it
@@ -378,14 +379,22 @@ func (e evidence) disappeared(m *member) bool {
 	return holdsForAll(e.probes, func(p *probe) bool { return len(e.successors(m, p)) == 0 })
 }
 
-// leftToStrangers reports whether a member has passed its journal only to members that started
-// after a time, and served alone at first. These cannot tell which writes an absent member needs.
-func (e evidence) leftToStrangers(m *member, since time.Duration) bool {
-	isStranger := func(next *member) bool {
-		spans := e.of[next]
-		return next.from > since && len(spans) > 0 && slices.Equal(spans[0].names, []string{next.name})
+// leftToNewWriters reports whether a member has passed its journal only to members that started
+// after a time, and accepted writes alone. These cannot tell which writes an absent member needs.
+func (e evidence) leftToNewWriters(m *member, since time.Duration) bool {
+	isNewWriter := func(next *member) bool { return next.from > since && e.wroteAlone(next) }
+	return holdsForAll(e.probes, func(p *probe) bool { return holdsForAll(e.successors(m, p), isNewWriter) })
+}
+
+// wroteAlone reports whether a write went through a member before that had met any other one.
+func (e evidence) wroteAlone(m *member) bool {
+	spans := e.of[m]
+	if len(spans) == 0 || !slices.Equal(spans[0].names, []string{m.name}) {
+		return false
 	}
-	return holdsForAll(e.probes, func(p *probe) bool { return holdsForAll(e.successors(m, p), isStranger) })
+	met, first := spans[0].until, time.Duration(m.wrote.Load())
+	isEarly := func(p *probe) bool { return p.by == m && p.began < met }
+	return (first > 0 && first < met) || slices.ContainsFunc(e.probes, isEarly)
 }
 
 // describe tells of a probe's write, and of its holders by the ring of each member.

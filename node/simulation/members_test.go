@@ -35,6 +35,7 @@ type member struct {
 	wrong   string       // why others cannot reach it; empty: they can
 	used    atomic.Bool  // it has users: mostly from when it has joined
 	met     atomic.Int64 // when it had joined, as a Duration; 0: it has not
+	wrote   atomic.Int64 // when a write through it first began, as a Duration; 0: none has
 	pausing atomic.Bool  // it is paused
 	ending  atomic.Bool  // it leaves, or was killed
 	killed  atomic.Bool  // it has ended without leaving

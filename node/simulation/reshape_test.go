@@ -124,7 +124,8 @@ func (s *simulation) overflow(at *member, g *group, members int) {
 	}
 	g.overflowed.Store(int64(s.now() + patience))
 	defer func() { g.overflowed.Store(int64(s.now())) }()
-	defer s.noteFlood(s.now())
+	defer s.noteOverflow(s.now())
+	at.wrote.CompareAndSwap(0, int64(s.now()))
 	s.timeline.add(s, "%s fills the logs of %s", at.name, g.name)
 	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
 	defer cancel()
@@ -135,19 +136,19 @@ func (s *simulation) overflow(at *member, g *group, members int) {
 	}
 }
 
-// noteFlood notes that journals were filled from a time until now.
-func (s *simulation) noteFlood(from time.Duration) {
+// noteOverflow notes that journals were filled from a time until now.
+func (s *simulation) noteOverflow(from time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.floods = append(s.floods, &trouble{from: from, until: s.now()})
+	s.fills = append(s.fills, &trouble{from: from, until: s.now()})
 }
 
-// wasFloodedAround reports whether journals were filled in the three terms before the others may
+// overflowedAround reports whether journals were filled in the three terms before the others may
 // have noticed an absence that began at a time.
-func (s *simulation) wasFloodedAround(away time.Duration) bool {
+func (s *simulation) overflowedAround(away time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.floods, func(t *trouble) bool {
+	return slices.ContainsFunc(s.fills, func(t *trouble) bool {
 		return t.during(away-s.inTerms(3*time.Second), away+s.notice)
 	})
 }

@@ -192,7 +192,8 @@ func (gs *Gaps) inheritAgain(writer *peer, due time.Time) {
 			continue
 		}
 		p.inherited = false
-		if p.InView() { // each answer of any other peer has a journal too, so this would never end
+		// A peer outside the view sends a journal with each answer, so asking it would never end.
+		if p.InView() {
 			p.AskAfresh(due)
 		}
 	}
