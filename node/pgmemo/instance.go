@@ -19,14 +19,13 @@ import (
 )
 
 const (
-	// retirePause follows each attempt to retire the tables of earlier releases.
+	// retirePause is the delay after each attempt to retire the cluster tags of earlier releases.
 	retirePause = time.Second
 
-	// instanceComparisonPause is the least time between the comparisons of the catalog by
-	// instances.
+	// instanceComparisonPause is the minimum interval between an instance's catalog comparisons.
 	instanceComparisonPause = 500 * time.Millisecond
 
-	// maxKnownAge bounds by how much short polls overestimate the ages in the list of instances.
+	// maxKnownAge limits short polls' reuse of a full poll, and so their error in Instance.Age.
 	maxKnownAge = 3 * time.Second
 )
 
@@ -41,7 +40,7 @@ type instance struct {
 	hadTagged atomic.Bool   // some poll has seen a table with cluster tags
 	canRetire chan struct{} // signals that an earlier release's cluster tags can be retired
 
-	// Only Poll uses these.
+	// Only Poll uses the following fields, except that announce also calls conn.suspect.
 	conn           *pollConnection
 	lastConn       *pgx.Conn
 	isSerializable bool // lastConn's default isolation level is SERIALIZABLE
@@ -80,7 +79,7 @@ func startInstance(ctx context.Context, db *DB, cfg local.Config, hasLoads bool)
 		conn.close()
 	})
 
-	// The first poll finds out whether the schema has a list, and the second one shows the lease.
+	// The first poll checks that the schema has a list of instances. The second reads our lease.
 	if err = i.results.Await(ctx, local.Maintain); err == nil {
 		list.Enlist(ctx, !cfg.Strict)
 		err = i.results.Await(ctx, local.Read)
@@ -158,7 +157,7 @@ func (i *instance) confirm(ctx context.Context, w tracking.Write) error {
 var errWriteElsewhere = fmt.Errorf("%w; unless the server has restarted, check that the cache's DSN points to the same primary", tracking.ErrOtherServer)
 
 // announce waits for a poll after a write, and starts sending its changes to the other instances.
-// It reconnects once if the poll ran on another server than the write. If polls keep failing, it
+// It reconnects once if the poll and the write ran on different servers. If polls keep failing, it
 // succeeds once all leases have expired, unless DDL or cluster tags may be involved.
 func (i *instance) announce(ctx context.Context, w tracking.Write) (local.Receipt, error) {
 	kind, began := local.Read, time.Now()
@@ -187,14 +186,15 @@ var leasesHaveRunOut = func() <-chan struct{} {
 	return closed
 }()
 
-// needsCluster reports whether a write may affect values with cluster tags: see sql/tagged.sql. A
-// new epoch may have lost the list of their tables, while the cluster still has the values.
+// needsCluster reports whether w may affect values with cluster tags: see sql/tagged.sql. It also
+// returns true until the follower sees a new epoch, which may have lost the list of tagged tables.
 func (i *instance) needsCluster(w tracking.Write) bool {
 	isResetPending := i.hadTagged.Load() && *i.db.follower.poller.epoch.Load() != i.polled.Load().epoch
 	return isResetPending || i.results.TaggedChanges() != w.TaggedChanges
 }
 
-// confirmInCluster waits for a poll of the cluster. The catalog has been compared already.
+// confirmInCluster waits until a follower's poll on server has invalidated the changed cluster
+// tags. It need not check for DDL, because the instance's poll has done so.
 func (i *instance) confirmInCluster(ctx context.Context, server string) error {
 	f := i.db.follower
 	for _, kind := range []pollKind{quickPoll, syncPoll} {
@@ -207,7 +207,7 @@ func (i *instance) confirmInCluster(ctx context.Context, server string) error {
 	return errWriteElsewhere
 }
 
-// retireOnDemand ends the waits for the cluster that members of earlier releases have caused.
+// retireOnDemand retires earlier releases' cluster tags, so that writes can skip confirmInCluster.
 func (i *instance) retireOnDemand(ctx context.Context) {
 	for {
 		select {

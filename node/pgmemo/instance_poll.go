@@ -19,24 +19,24 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/xact"
 )
 
-// This file has the statements of an instance's poll. Hits and writes wait for it, so it takes one
-// round trip unless something unusual has happened.
+// This file has the SQL statements of an instance's poll. Hits and writes wait for polls, so a poll
+// normally takes only one round trip.
 
 // circumstancesSQL selects the server, and its time in microseconds since 1970.
 const circumstancesSQL = analysis.ServerSQL + ", (pg_catalog.date_part('epoch', pg_catalog.clock_timestamp()) * 1e6)::int8"
 
-// instancePoll is one poll.
+// instancePoll is the state of one call of instance.query.
 type instancePoll struct {
 	*instance
 	circumstances
 	pg       *pgx.Conn
 	since    xact.Snapshot
-	kind     local.Kind // what is left to do
+	kind     local.Kind // the work that the next statement must do
 	mustTidy bool       // see p2pcache.maintain
 }
 
-// query returns news without an epoch only if no transaction has ended. If the epoch has ended, it
-// starts the next one first.
+// query runs one poll. The news has an empty Epoch only if no transaction has ended after the
+// snapshot since. If the schema's epoch has ended, query starts the next epoch first.
 func (i *instance) query(ctx context.Context, since xact.Snapshot, kind local.Kind) (*news, error) {
 	conn, err := i.connect(ctx)
 	if err != nil {
@@ -68,7 +68,7 @@ func (i *instance) query(ctx context.Context, since xact.Snapshot, kind local.Ki
 		switch {
 		case err != nil:
 			return nil, err
-		case n.Reader == readsForCluster: // the schema was upgraded, and has left out untagged tables
+		case n.Reader == readsForCluster: // schema just upgraded: n omits untagged tables
 			p.kind = max(p.kind, local.Maintain)
 			continue
 		case n.Epoch != "":
@@ -95,8 +95,8 @@ func (i *instance) connect(ctx context.Context) (*pgx.Conn, error) {
 	return conn, nil
 }
 
-// read runs the SQL function call that call builds for the snapshot p.since. For a local.Check, the
-// result is nil if no transaction has ended since then.
+// read evaluates the SQL expression that the parameter call builds for the snapshot p.since. For a
+// local.Check, the result is nil if no transaction has ended after that snapshot.
 func (p *instancePoll) read(ctx context.Context, call func(since string) string) (found []byte, err error) {
 	if p.kind >= local.Maintain {
 		found, err = p.maintainAndRead(ctx, call)
@@ -121,7 +121,7 @@ func (p *instancePoll) read(ctx context.Context, call func(since string) string)
 	return found, err
 }
 
-// listOfPoll selects the result of a call if a condition holds, and then the circumstances.
+// listOfPoll returns a select list: call's result if condition holds, and then circumstancesSQL.
 func listOfPoll(condition string, call func(since string) string, since string) string {
 	return "CASE WHEN " + condition + " THEN (" + call(since+"::pg_catalog.pg_snapshot") + ")::text END, " + circumstancesSQL
 }
@@ -133,8 +133,8 @@ func (p *instancePoll) parseCircumstances(row [][]byte) error {
 	return err
 }
 
-// maintainAndRead returns nil if the call needs another transaction: because p2pcache.maintain has
-// written something, or because the schema may have been upgraded.
+// maintainAndRead runs p2pcache.maintain, and then reads in the same transaction. It returns nil if
+// the read needs a new transaction, because maintain has written or the schema may have changed.
 func (p *instancePoll) maintainAndRead(ctx context.Context, call func(since string) string) (found []byte, err error) {
 	poller, began := p.db.follower.poller, time.Now()
 	var maxAge time.Duration
@@ -162,15 +162,15 @@ func (p *instancePoll) maintainAndRead(ctx context.Context, call func(since stri
 	return row[1], errors.Join(err, p.parseCircumstances(row[2:]))
 }
 
-// noteComparison lets the estimate grow slowly, because one stall must not delay the notice of DDL.
+// noteComparison updates comparisonTime. It limits growth, so one stall cannot delay DDL checks.
 func (i *instance) noteComparison(took time.Duration) {
 	i.comparisonTime = min(took, i.comparisonPause()/comparisonShare*5/4)
 }
 
-// A short poll reads only the changed rows, and takes the rest of its news from the last full one.
-// If anything is unusual, a full poll follows it. See sql/rows.sql.
+// A short poll reads only the changed rows, and copies the rest of its news from the last full
+// poll. If newsOf cannot use the result, a full poll follows. See sql/rows.sql.
 
-// maxShortChanges is one less than p2pcache.rows_after returns at most.
+// maxShortChanges is one below the LIMIT in p2pcache.rows_after, so that truncation is detected.
 const maxShortChanges = 50
 
 func rowsSQL(since string) string { return "p2pcache.rows_after(" + since + ")" }
@@ -190,7 +190,7 @@ type describedTable struct {
 // changes. The zero value is empty.
 type knownState struct {
 	last         *news
-	began, ended time.Time // the poll of last
+	began, ended time.Time // start and end of the poll that returned last
 	tables       map[string]describedTable
 }
 
@@ -202,7 +202,8 @@ func (k *knownState) remember(n *news, began time.Time) {
 	maps.Copy(k.tables, n.Tables)
 }
 
-// allowsShortPolls is false while members of earlier releases poll, which changes the state.
+// allowsShortPolls reports whether the last full poll is recent enough to reuse. It is false while
+// members of earlier releases poll, because each of their polls changes p2pcache.current_state.
 func (k *knownState) allowsShortPolls() bool {
 	return k.last != nil && k.last.State != "" && k.last.AllowsLeases && time.Since(k.began) < maxKnownAge
 }
@@ -228,7 +229,7 @@ func (k *knownState) newsOf(found []byte, c circumstances, since xact.Snapshot) 
 	slices.Sort(n.Tags)
 	n.Tags = slices.Compact(n.Tags)
 
-	// It is safe if a row of the list seems older than it is, and if the epoch seems younger.
+	// Overestimate the ages of the instances, and underestimate the epoch's: both errors are safe.
 	n.Epoch, n.HasTagged, n.Listing = k.last.Epoch, k.last.HasTagged, k.last.Listing
 	n.Instances = slices.Clone(n.Instances)
 	for i := range n.Instances {
@@ -238,8 +239,8 @@ func (k *knownState) newsOf(found []byte, c circumstances, since xact.Snapshot) 
 	return n, true
 }
 
-// addChange adds the tags that p2pcache.tags_of_few_rows would return, and reports whether it
-// could.
+// addChange adds to n the tags for one line of p2pcache.rows_after, as p2pcache.tags_of_few_rows
+// would compute them. It returns false if the line needs a full poll.
 func (k *knownState) addChange(n *news, change string) (ok bool) {
 	fields := strings.Split(change, "|")
 	table, isKnown := k.tables[fields[0]]

@@ -28,7 +28,7 @@ func senderFor(n *node.Node) func(context.Context, leases.Instance, []byte) erro
 	}
 }
 
-// instanceTable implements leases.Database.
+// instanceTable implements leases.Database on the table p2pcache.instances.
 type instanceTable struct {
 	pool     *pgxpool.Pool
 	revision *revision
@@ -65,7 +65,7 @@ func arrayOf(texts []string) string {
 	return "ARRAY[" + strings.Join(literals, ", ") + "]"
 }
 
-// selectValue is selectRow for one value, on any connection of a pool.
+// selectValue evaluates one SQL expression on a connection from pool, and returns it as text.
 func selectValue(ctx context.Context, pool *pgxpool.Pool, expression string) (value []byte, _ error) {
 	err := pool.AcquireFunc(ctx, func(conn *pgxpool.Conn) error {
 		row, err := selectRow(ctx, conn.Conn(), expression)

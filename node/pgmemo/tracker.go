@@ -22,7 +22,6 @@ import (
 // type is internal, and may change with any release.
 func (db *DB) Tracker() tracking.Tracker { return tracker{db} }
 
-// tracker implements tracking.Tracker.
 type tracker struct{ db *DB }
 
 func (t tracker) Start(ctx context.Context, cfg local.Config, hasLoads bool) (_ *local.Cache, err error) {
@@ -69,7 +68,7 @@ func (t tracker) RenewSettings(ctx context.Context) error {
 	return err
 }
 
-// localLoad takes the place of a Load of package memo for a result that sqlcache keeps itself.
+// localLoad collects the tags of a result that sqlcache stores, as package memo does for a value.
 type localLoad struct {
 	*local.Load
 	names tagNames
@@ -98,7 +97,7 @@ func (l *localLoad) depend(tags []string) {
 	}
 }
 
-// stampOf is memo.Stamp for both kinds of loads.
+// stampOf returns a tag's stamp, and makes the localLoad or memo load in ctx depend on the tag.
 func stampOf(ctx context.Context, tag string) (string, error) {
 	l := localLoadOf(ctx)
 	if l == nil {
@@ -207,12 +206,12 @@ func (t tracker) Track(ctx context.Context, q tracking.Query) (tracked tracking.
 	return tracked, nil
 }
 
-// ambiguous replaces an argument whose text depends on the driver. It cannot be encoded, so it
-// gives no row tags, and the query depends on the whole table.
+// ambiguous is a placeholder for an argument whose encoding depends on the driver. It cannot be
+// encoded, so it yields no row tags, and the query depends on the whole table.
 type ambiguous func()
 
-// withoutAmbiguous replaces the arguments that the program's driver may send differently than the
-// pool would. It fails for one that may mean the present time.
+// withoutAmbiguous returns args with a placeholder for each argument that the program's driver may
+// encode differently than DB.pool. It fails if an argument may mean the current time.
 func withoutAmbiguous(q *analysis.Query, args []any) ([]any, error) {
 	args = slices.Clone(args)
 	for i, oid := range q.Params[:min(len(args), len(q.Params))] {
@@ -241,9 +240,9 @@ func hasClockWord(v any) bool {
 	return false
 }
 
-// hasOneMeaning reports whether lib/pq, and pgx in all its modes, send the same value for a
-// parameter or for one of its elements. Without the type, pgx sends a []byte in hex, true as "t",
-// and a time in UTC.
+// hasOneMeaning reports whether lib/pq and all modes of pgx send the same value for v, an argument
+// or array element for a parameter of type oid. If pgx does not know the parameter's type, it sends
+// a []byte in hex, true as "t", and a time in UTC.
 func hasOneMeaning(oid uint32, v any) bool {
 	isOf := func(oids ...uint32) bool { return slices.Contains(oids, oid) }
 	switch v := v.(type) {

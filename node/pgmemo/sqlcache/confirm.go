@@ -12,16 +12,16 @@ import (
 )
 
 // A write is confirmed by a poll that begins after its commit, and by a message to each other
-// instance: see package leases. Concurrent writes share both. That needs nothing of the write's own
-// connection, so it works with any connector and through PgBouncer.
+// instance: see package leases. Concurrent writes share the poll and the messages. Neither uses the
+// write's connection, so confirmation works with any connector and through PgBouncer.
 //
-// The other instances see an unconfirmed write within a lease, and this one at once, with two
-// exceptions: DDL needs a comparison of the catalog, and the values of package memo need a poll of
-// the cluster. If a confirmation fails for any reason but a missing acknowledgement, the instance
-// is behind: it bypasses the cache until catchUp has confirmed all writes. Unless the caller's
-// context was the cause, writes wait for at most one lease until a retry succeeds.
+// Even without confirmation, this instance sees a write at once, and the others within a lease. The
+// exceptions are DDL, which needs a catalog comparison, and memo values, which need the follower's
+// poll. If a confirmation fails for any reason but a missing acknowledgement, the instance is
+// behind: it bypasses the cache until catchUp has confirmed all writes. Unless the caller's context
+// caused the failure, later writes wait at most one lease, until a retry succeeds.
 
-// retryPause is the time between the attempts of an instance that is behind.
+// retryPause is the delay between retries of a failed confirmation.
 const retryPause = 100 * time.Millisecond
 
 // confirmer confirms writes, and retries failed confirmations. It is safe for concurrent use.
@@ -31,7 +31,7 @@ type confirmer struct {
 	// catalog counts this instance's commits that may have included DDL.
 	catalog atomic.Uint64
 
-	behind      atomic.Bool // it changes under mu
+	behind      atomic.Bool // written only while mu is held
 	unconfirmed atomic.Uint64
 
 	mu        sync.Mutex // guards following
@@ -42,8 +42,8 @@ type confirmer struct {
 
 func (c *confirmer) isBehind() bool { return c.behind.Load() }
 
-// confirm waits until the results that a write has changed are invalidated, or gives up. The write
-// succeeds either way. ctx is that of its statement or transaction.
+// confirm waits until the results that w changed are invalidated, or until a timeout. The write
+// succeeds either way. ctx is the context of the write's statement or transaction.
 func (c *confirmer) confirm(ctx context.Context, w tracking.Write) {
 	cache := c.cache
 	if cache.life.Err() != nil {
@@ -111,9 +111,9 @@ func (c *confirmer) catchUp() {
 	}
 }
 
-// retry reports whether the writes so far are confirmed. Those on a server that is no longer
-// polled count as such: the change of the server has caused a reset, and the connections to the
-// former one use no cache.
+// retry tries to confirm the pending writes, and reports whether it succeeded. Writes to a server
+// that is no longer polled count as confirmed: the switch of servers has reset the cache, and
+// connections to the old server bypass it.
 func (c *confirmer) retry(pending tracking.Write) bool {
 	err := c.cache.tracker.Confirm(c.cache.life, pending)
 	return err == nil || errors.Is(err, tracking.ErrOtherServer)
@@ -140,8 +140,8 @@ type Stats struct {
 	// UnconfirmedWrites counts the writes that have returned before their invalidation.
 	UnconfirmedWrites uint64
 
-	// IsBypassing is true while one of them is still not confirmed, unless it has only been waiting
-	// for another instance. All queries then go to the database.
+	// IsBypassing is true while a failed confirmation is being retried. All queries then go to the
+	// database. A write that only timed out waiting for another instance does not cause this.
 	IsBypassing bool
 }
 

@@ -30,19 +30,19 @@ type txState uint8
 const (
 	idle txState = iota
 
-	// In these two, a transaction has run only plain queries, without an error. If it is READ
-	// COMMITTED, each has a snapshot of its own, as if there were no transaction.
-	cleanByDefault // it has the session's default level
+	// A clean transaction has run only plain queries, without an error. Under READ COMMITTED, each
+	// query has its own snapshot, as outside a transaction, so it may use the cache.
+	cleanByDefault // at the session's default isolation level
 	cleanReadCommitted
 
 	// bypassing is any other transaction. Its queries bypass the cache.
 	bypassing
 
-	// uncertain may be any of the above. It lasts until a transaction is known to have ended.
+	// uncertain means that the state is unknown. It lasts until a transaction has clearly ended.
 	uncertain
 )
 
-// conn is a connection of the program. database/sql never uses one concurrently.
+// conn wraps one of the program's connections. database/sql never uses a conn concurrently.
 type conn struct {
 	cache        *Cache
 	base         baseConn
@@ -55,18 +55,18 @@ type conn struct {
 	hitNeedsQuery  bool // new or just reset: a hit needs a session query, so it saves no time
 
 	tx                   txState
-	beginSentAt, begunAt time.Time       // a clean transaction has begun between these
+	beginSentAt, begunAt time.Time       // the clean transaction began in this interval
 	txHadHit             bool            // the transaction had a hit that the server did not see
-	unconfirmed          analysis.Effect // of the statements since the last commit
-	hasDDL               bool            // one of those statements included DDL
-	written              []string        // the watched tables that they have written
+	unconfirmed          analysis.Effect // strongest effect not yet confirmed
+	hasDDL               bool            // an unconfirmed statement included DDL
+	written              []string        // watched tables with unconfirmed writes
 	exemptedBy           *survey         // first survey that let a write skip confirmation, or nil
-	deallocations        int             // statements that may have dropped the prepared ones
-	openRows             int             // of the wrapped driver
+	deallocations        int             // counts possible drops of prepared statements
+	openRows             int             // the wrapped driver's open result sets
 	isUnwrapped          bool
 	taggedChanges        uint64 // local.Cache.TaggedChanges before the commit
 
-	mayHoldLock   bool // an advisory lock of its session, since it was taken from the pool
+	mayHoldLock   bool // may have taken a session advisory lock since it left the pool
 	hasTempSchema bool // the session has had a temporary schema
 	isPooled      bool // a pooler may give each transaction another session
 	isPinned      bool // see pinSession
@@ -77,7 +77,7 @@ type conn struct {
 
 // before records the possible effects of a statement that is about to be sent to the database.
 func (cn *conn) before(ctx context.Context, text *sqltext.Text) {
-	memo.SetTTL(ctx, -1) // if ctx is that of a loader, its value has unknown dependencies
+	memo.SetTTL(ctx, -1) // a calling memo loader must not cache: this statement is untracked
 	if text.IsSet && cn.txHadHit {
 		// The server never saw the hit. Send a query, so that it rejects a late SET TRANSACTION.
 		_, _ = cn.base.ExecContext(ctx, "SELECT", nil)
@@ -143,7 +143,7 @@ func (cn *conn) after(ctx context.Context, text *sqltext.Text, err error) {
 		cn.forgetWrites()
 	case cn.tx == idle:
 		cn.confirm(ctx)
-	case text.Commits || cn.tx == uncertain: // the open transaction may have some of the effect
+	case text.Commits || cn.tx == uncertain: // some writes may still be uncommitted
 		effect, hasDDL := cn.unconfirmed, cn.hasDDL
 		cn.confirm(ctx)
 		cn.unconfirmed, cn.hasDDL = effect, hasDDL
@@ -190,7 +190,7 @@ func (cn *conn) forgetWrites() {
 	cn.written, cn.exemptedBy = cn.written[:0], nil
 }
 
-// tryReadSession reads the session after a commit, if the connection is free for that.
+// tryReadSession rereads the session, if the connection is idle, and reports whether it succeeded.
 func (cn *conn) tryReadSession() (ok bool) {
 	if cn.tx != idle || cn.openRows > 0 || cn.cache.life.Err() != nil {
 		return false
@@ -200,9 +200,9 @@ func (cn *conn) tryReadSession() (ok bool) {
 	return cn.readSession(ctx) == nil
 }
 
-// mayChangeCachedData is false for a connection to a standby or to another database. The session
-// may be outdated: a standby keeps its connections when it is promoted, and so does a pooler when
-// its server restarts.
+// mayChangeCachedData returns false for a connection to a standby or to another database. It
+// rereads the session if the server seems wrong, because connections survive the promotion of a
+// standby, and a server restart behind a pooler.
 func (cn *conn) mayChangeCachedData() bool {
 	c := cn.cache
 	err := c.tracker.CheckSession(cn.session.Session)
@@ -319,15 +319,15 @@ func (cn *conn) ResetSession(ctx context.Context) error {
 	return nil
 }
 
-// forgetLocks runs when the pool reuses the connection. The program cannot choose its connection,
-// so it cannot rely on an advisory lock from an earlier use.
+// forgetLocks discards what is known of advisory locks when the pool reuses the connection. A
+// program cannot choose its pooled connection, so it cannot rely on a lock from an earlier use.
 func (cn *conn) forgetLocks() {
 	cn.isSessionStale = cn.isSessionStale || cn.session.holdsLock
 	cn.mayHoldLock = false
 }
 
 // IsValid implements driver.Validator. database/sql calls it when the connection returns to the
-// pool. One that was unwrapped is in an unknown state, so it is not used again.
+// pool. After Unwrap, any statement may have run, so it confirms a write and returns false.
 func (cn *conn) IsValid() bool {
 	if cn.isUnwrapped {
 		cn.cache.requirePoll()

@@ -12,23 +12,23 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
 
-// A query that may have written costs a poll, and another query for its session. Its text shows the
-// functions that it calls itself, but not those behind a view, a policy or an operator. There are
-// two ways to rule these out: its analysis, and a survey which finds none in the whole database.
-// The survey also covers the queries that have no analysis, such as those of other schemas.
+// A query that may have written costs a poll, and a query to reread the session. Its text shows the
+// functions that it calls directly, but not those behind a view, a policy or an operator. Such
+// hidden writes are ruled out by the query's analysis, or by a survey that finds none in the whole
+// database. The survey also covers queries without an analysis, such as those on other schemas.
 //
-// A write of a table that runs no code of a user cannot change its session either. If it reaches no
-// watched table, it needs no poll. Instances warn each other when that may have changed: after DDL,
-// and before they first cache a table.
+// A write that runs no user-defined code, such as a trigger, cannot change the session. If it also
+// affects no watched table, it needs no poll. Instances warn each other when a survey may be
+// outdated: after DDL, and before they first cache results from a table.
 //
 // DDL by other programs does not invalidate a survey, so it is repeated periodically.
 
 const (
-	// A survey is repeated after minSurveyPause, or after surveyShare times as long as it has taken.
+	// The pause between surveys is surveyShare times a survey's duration, at least minSurveyPause.
 	minSurveyPause = 2 * time.Second
 	surveyShare    = 100
 
-	// surveyPauses is for how many of these pauses it is used, if the next one is late.
+	// surveyPauses is the age, in multiples of survey.pause, at which a survey expires.
 	surveyPauses = 5
 )
 
@@ -62,7 +62,7 @@ func (s *surveyor) run(ctx context.Context) {
 }
 
 // lastIfClear returns the last survey if it is current and rules out hidden side effects, or else
-// nil. It starts a new one once the last is pauses * survey.pause old, or sooner after DDL.
+// nil. It starts a new survey once the last is pauses * survey.pause old, or sooner after DDL.
 func (s *surveyor) lastIfClear(pauses time.Duration) *survey {
 	last := s.last.Load()
 	age, pause := time.Since(last.at), pauses*last.pause
@@ -86,21 +86,21 @@ func (s *surveyor) wasWarnedSince(last *survey) bool {
 	return last.warnings != s.cache.results.CatalogWarnings() || last.catalog != s.cache.confirmer.catalog.Load()
 }
 
-// narrowEffect lowers the effect of a query that goes to the database to what is known of it.
+// narrowEffect lowers q.text.Effect for an uncached query, if its analysis or a survey allows that.
 func (q *call) narrowEffect(ctx context.Context) {
 	if q.verdict.effect < q.text.Effect && q.hasAnalyzedSession() {
 		q.text.Effect = q.verdict.effect
 	}
 	q.cache.narrowBySurvey(&q.text)
 
-	// One query for the session is cheaper than a poll, and later queries can rely on it too.
+	// The analysis needs a known session. Rereading it is cheaper than a poll, and is reused later.
 	mayAsk := q.isSessionStale && q.tx < bypassing && q.openRows == 0 && ctx.Err() == nil
 	if q.verdict.effect < q.text.Effect && mayAsk && q.readSession(ctx) == nil && q.hasAnalyzedSession() {
 		q.text.Effect = q.verdict.effect
 	}
 }
 
-// hasAnalyzedSession reports whether the names in a query mean the same as in its analysis.
+// hasAnalyzedSession reports whether the session resolves names as the query's analysis did.
 func (q *call) hasAnalyzedSession() bool {
 	isKnown := !q.isSessionStale && !q.isUnwrapped && q.session.obstacle == ""
 	return isKnown && q.cache.tracker.CheckSession(q.session.Session) == nil
@@ -140,8 +140,8 @@ func (cn *conn) narrowWrite(text *sqltext.Text) (_ analysis.Effect, keepsSession
 	return analysis.NoEffect, true
 }
 
-// noteReads returns the tables of a query that is about to be cached. If one may be newly watched,
-// it first warns the instances that still skip the confirmation of its writes.
+// noteReads returns the tables that q reads, before its result is cached. If a table may be newly
+// watched, it first warns all instances, whose surveys may still exempt its writes from polls.
 func (c *Cache) noteReads(ctx context.Context, q *analysis.Query, definitions uint64) (tables []*table) {
 	for _, read := range q.Reads {
 		if t := c.tableOf(sqltext.TableName(read.Table)); !slices.Contains(tables, t) {

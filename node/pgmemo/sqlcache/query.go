@@ -24,10 +24,10 @@ type call struct {
 	sql  string
 	text sqltext.Text
 	args []driver.NamedValue
-	run  func() (driver.Rows, error) // sends it to the database
+	run  func() (driver.Rows, error) // sends the query to the database
 
-	isPrepared bool   // by the program
-	preparedAt uint64 // the local.Cache.Definitions at that time
+	isPrepared bool   // the program has prepared the statement
+	preparedAt uint64 // local.Cache.Definitions when it was prepared
 
 	statement   *statement
 	verdict     *verdict
@@ -36,11 +36,11 @@ type call struct {
 	key         string
 	layout      layout
 	isInLoad    bool // a loader of package memo makes the call
-	isReload    bool // its lookup has found an invalidated result
+	isReload    bool // the cache lookup found an invalidated result
 }
 
-// query answers a call from the cache if it can, and else from the database. Any error is one of
-// the wrapped driver.
+// query answers a call from the cache if it can, and otherwise from the database. All errors come
+// from the wrapped driver, because a failure of the cache only causes a bypass.
 func (q *call) query(ctx context.Context) (driver.Rows, error) {
 	if !q.cache.isStarted.Load() {
 		return q.send(ctx)
@@ -83,9 +83,9 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 	return q.lookUp(ctx)
 }
 
-// avoidOutdatedStatement has a query parsed again after DDL. Without the cache, a prepared
-// statement whose columns have changed fails at its next use, right after the DDL. Hits and loads
-// do not use it, so it would fail days later, and abort some transaction.
+// avoidOutdatedStatement makes the server parse the query again after DDL. A prepared statement
+// whose columns have changed fails at its next use. Without the cache, that is right after the DDL.
+// Hits and loads skip the statement, so it could fail days later, and abort a transaction.
 func (q *call) avoidOutdatedStatement(ctx context.Context, definitions uint64, v *verdict) {
 	mayBeOutdated := q.traits.keepsStatements
 	if q.isPrepared {
@@ -131,13 +131,13 @@ func (q *call) checkSession() string {
 	if q.isPooled && q.cache.cannotPin.Load() {
 		return "the pooler allows no transactions, so a miss cannot check its session"
 	}
-	if q.session.holdsLock { // a hit would not tell the program that it has lost the connection
+	if q.session.holdsLock { // a hit would hide the loss of the connection, and so of the lock
 		return "the connection holds an advisory lock"
 	}
 	return q.session.obstacle
 }
 
-// lookUp answers a query that may be cached.
+// lookUp answers a cacheable query from the cache, or from the database after a miss.
 func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
 	q.layout = q.chooseLayout(ctx)
 	began, isAdmitted := time.Now(), q.statement.admits(q.key)
@@ -165,7 +165,7 @@ func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
 	return q.layout.load(ctx)
 }
 
-// get returns some entries if they may be served. The hit's result is the first one.
+// get returns the cached entries for keys, if all may be served. hit.result is the first entry.
 func (q *call) get(ctx context.Context, keys ...string) (hit, error) {
 	c := q.cache
 	entries, err := c.results.GetAll(ctx, keys, patienceOf(ctx, c.cfg.LookupTimeout))
@@ -181,8 +181,8 @@ func (q *call) get(ctx context.Context, keys ...string) (hit, error) {
 	return hit{entries[0].(*result), entries}, nil
 }
 
-// joinFlight waits for another query with the same key. A transaction must not: it may hold a lock
-// for which DDL waits, and so the other query.
+// joinFlight waits for a running load of the same key (singleflight). The caller must call land
+// when done. A transaction never waits: it may hold a lock that blocks DDL, which blocks the load.
 func (q *call) joinFlight(ctx context.Context) (land func()) {
 	patience := patienceOf(ctx, maxFlightWait)
 	if q.tx != idle {
@@ -197,7 +197,7 @@ func (q *call) joinFlight(ctx context.Context) (land func()) {
 // maxFlightWait bounds the wait of a query without a deadline.
 const maxFlightWait = 5 * time.Minute
 
-// serve returns a hit, whose lookup has taken some time.
+// serve counts a hit and returns its rows. The parameter took is the lookup's latency.
 func (q *call) serve(ctx context.Context, cached hit, isAdmitted bool, took time.Duration) (driver.Rows, error) {
 	share := q.cache.cfg.Verify
 	isVerified := share > 0 && rand.Float64() < share
@@ -214,8 +214,8 @@ var (
 	errFailed   = errors.New("no result to cache: the SQL query failed")
 )
 
-// loadForMemo runs a query in a Load of package memo, whose value takes the place of a result. That
-// needs cluster tags, because other members may serve it.
+// loadForMemo runs a query for a memo loader. The memo value is cached instead of the query's
+// result. It depends on cluster tags, because other members may serve it.
 func (q *call) loadForMemo(ctx context.Context) (driver.Rows, error) {
 	c, s := q.cache, q.statement
 	if q.verdict.query.UsesServerTime() {
@@ -226,7 +226,7 @@ func (q *call) loadForMemo(ctx context.Context) (driver.Rows, error) {
 	}
 	soon, cancel := context.WithTimeout(ctx, patienceOf(ctx, c.cfg.LookupTimeout))
 	isAnalyzed := c.tracker.Analysis(soon, nil, s.template) != nil
-	_, err := c.group.readStamp(soon) // the value then depends on the purges too
+	_, err := c.group.readStamp(soon) // makes a purge invalidate the memo value too
 	cancel()
 	if err != nil {
 		return q.pass(ctx, reasonOf(err))
@@ -237,7 +237,7 @@ func (q *call) loadForMemo(ctx context.Context) (driver.Rows, error) {
 	return q.load(ctx, tracking.Query{Session: q.session.Session, SQL: s.template, Args: q.values}, nil)
 }
 
-// beginLoad must be called before the query, and before anything that its tags are derived from.
+// beginLoad records the cache's position. Call it before the query, and before deriving its tags.
 func (q *call) beginLoad() tracking.Query {
 	return tracking.Query{
 		Load: q.cache.results.BeginLoad(), Analysis: q.verdict.query,
@@ -245,8 +245,8 @@ func (q *call) beginLoad() tracking.Query {
 	}
 }
 
-// load runs a query that has missed, once a load depends on what it reads: see tracking.Query. keep
-// gets a complete result, and returns why it has not cached it. It is nil for package memo.
+// load handles a miss: it records the query's tags, and then runs it. The callback keep caches a
+// complete result, or returns why it did not. keep is nil for a memo loader.
 func (q *call) load(ctx context.Context, request tracking.Query, keep func(*bufferedRows, tracking.Tracked) error) (driver.Rows, error) {
 	began := time.Now()
 	tracked, err := q.track(ctx, request)
@@ -298,8 +298,8 @@ func (q *call) load(ctx context.Context, request tracking.Query, keep func(*buff
 	return rows, nil
 }
 
-// lookupsFactor is how many times the LookupTimeout a load may take before its query: a join needs
-// queries of its own.
+// lookupsFactor times LookupTimeout limits the time to derive a query's tags. It is above 1 because
+// deriving the tags of a join takes extra queries.
 const lookupsFactor = 3
 
 func (q *call) track(ctx context.Context, request tracking.Query) (tracking.Tracked, error) {
@@ -335,7 +335,7 @@ func (q *call) sendPlain() (*liveRows, error) {
 	return q.watchRows(rows, true, end), nil
 }
 
-// pass runs a query that is not cached for some reason.
+// pass runs a query without the cache, and counts the reason in the statement's statistics.
 func (q *call) pass(ctx context.Context, why reason) (driver.Rows, error) {
 	q.statement.countPass(why)
 	if q.text.HasTable {
@@ -346,7 +346,7 @@ func (q *call) pass(ctx context.Context, why reason) (driver.Rows, error) {
 	return q.send(ctx)
 }
 
-// send runs any text.
+// send runs any statement, including a write, on the database. Its result is not cached.
 func (q *call) send(ctx context.Context) (driver.Rows, error) {
 	text := &q.text
 	q.before(ctx, text)
@@ -361,7 +361,7 @@ func (q *call) send(ctx context.Context) (driver.Rows, error) {
 	live := q.watchRows(rows, hasOneSnapshot, end)
 
 	// The server commits a write before it sends a small result, and a program may act on the first
-	// row. It cannot rely on the commit before it has read a large result to its end.
+	// row, so read ahead to confirm first. A large result implies no commit until its last row.
 	mayCommit := q.tx != bypassing || text.Commits
 	if q.unconfirmed != analysis.NoEffect && mayCommit {
 		return readRows(live, max(q.cache.cfg.MaxResultBytes, minReadAhead)), nil
@@ -369,11 +369,11 @@ func (q *call) send(ctx context.Context) (driver.Rows, error) {
 	return live, nil
 }
 
-// minReadAhead is far more than the server's buffer for its output, which is 8 KiB.
+// minReadAhead is in bytes. It far exceeds the server's 8 KiB output buffer.
 const minReadAhead = 1 << 20
 
-// runOrReplan repeats a query whose columns have changed since pgx prepared it, by DDL that no poll
-// has shown. The server has not begun the query, and pgx prepares it again after the error.
+// runOrReplan runs the query, and retries once if undetected DDL has changed its columns since pgx
+// prepared it. That is safe: the server has not executed the query, and pgx prepares it again.
 func (q *call) runOrReplan() (driver.Rows, error) {
 	rows, err := q.run()
 	e, ok := errors.AsType[*pgconn.PgError](err)

@@ -1,17 +1,17 @@
 // Package leases lets a writer know that no instance of sqlcache serves a result from before its
 // commit.
 //
-// An instance that holds a lease may serve hits for [Duration] after the start of a poll that has
-// shown it the lease. Without one, it polls for each hit. The list of the leases is in the
-// database, and a writer reads it after its commit. So for each instance one of these holds:
+// An instance that holds a lease may serve hits for [Duration] after the start of a poll that read
+// the lease. Without a lease, it polls for each hit. The list of leases is in the database, and a
+// writer reads it after its commit. So for each instance, one of these cases applies:
 //
-//   - It is not listed with a lease. Any poll that shows it one shows the commit too.
+//   - It is not listed with a lease. Any poll that reads a later grant sees the commit too.
 //   - It acknowledges the writer's message.
 //   - The writer waits for Duration. Each later hit needs a poll that has begun after the commit.
 //
-// The last case is slow, so the writer has the lease withdrawn. Once a member has seen that and has
-// waited for Duration, nobody waits for the instance any more. It gets a new lease when all members
-// reach it again. The rest of the protocol is in sql/instances.sql.
+// The last case is slow, so the writer withdraws the lease. Once a member has seen the withdrawal
+// and waited for Duration, writers no longer wait for the instance. It gets a new lease when all
+// members can reach it again. The rest of the protocol is in sql/instances.sql.
 package leases
 
 import (
@@ -26,17 +26,17 @@ import (
 )
 
 const (
-	// Duration is for how long a poll allows hits.
+	// Duration is how long an instance with a lease may serve hits after the start of a poll.
 	Duration = 200 * time.Millisecond
 
-	// WaitOut is how long others wait for a lease to run out. Their clocks may run faster.
+	// WaitOut is how long others wait for a lease to expire. It adds 5% for clock drift.
 	WaitOut = Duration + Duration/20
 
-	// FirstAfter is the age of an epoch from which on its leases count. So a program that has found
-	// no epoch, perhaps for lack of the schema, need not confirm its writes for that long.
+	// FirstAfter is how old an epoch must be before its leases are valid. So a program that finds
+	// no epoch, perhaps because the schema is missing, need not confirm its writes for that long.
 	FirstAfter = 1500 * time.Millisecond
 
-	// These are the times of sql/instances.sql.
+	// These intervals and maximum ages must match sql/instances.sql, which explains them.
 	renewEvery   = 10 * time.Second
 	objectEvery  = 3 * time.Second
 	objectionAge = 8 * time.Second
@@ -48,7 +48,7 @@ const (
 	databaseTimeout = 3 * time.Second
 )
 
-// State is that of an instance's lease: see sql/instances.sql.
+// State is the state of an instance's lease: see sql/instances.sql.
 type State string
 
 // The states.
@@ -70,7 +70,7 @@ type Instance struct {
 	Lease       State
 	Term        string
 	Unreachable []string // the IDs of the instances that it cannot reach
-	Age         float64  // of its last renewal, in seconds
+	Age         float64  // seconds since the row was last renewed
 }
 
 func (i Instance) isNewerThan(age time.Duration) bool { return i.Age < age.Seconds() }
@@ -88,16 +88,16 @@ type Renewal struct {
 	Address     string
 	WantsLease  bool
 	Unreachable []string // IDs
-	WaitedOut   []string // terms
+	WaitedOut   []string // the terms of withdrawn leases that have certainly expired
 }
 
-// Database changes the list.
+// Database writes to the table p2pcache.instances.
 type Database interface {
 	Renew(ctx context.Context, r Renewal) ([]Instance, error)
 	Remove(ctx context.Context, id string) error
 }
 
-// Config is what a List needs.
+// Config configures a List.
 type Config struct {
 	Member   string
 	Address  string // see Instance.Address
@@ -127,13 +127,13 @@ type List struct {
 	observedAt  time.Time
 	contacts    map[string]*contact  // by ID
 	withdrawnAt map[string]time.Time // when each term was first seen withdrawn
-	objectedAt  time.Time            // since when others cannot reach this instance, or zero
+	objectedAt  time.Time            // since when others report us unreachable, or zero
 }
 
 // contact has the outcome of the last message to an instance.
 type contact struct {
 	err      error
-	failedAt time.Time // of the first failure in a row
+	failedAt time.Time // when the current run of failures began
 	isLogged bool
 }
 
@@ -149,10 +149,10 @@ func Start(cfg Config) *List {
 	return l
 }
 
-// ID returns the address at which the member must receive messages before it enlists.
+// ID returns this member's Instance.ID. The member must handle messages to it before Enlist.
 func (l *List) ID() string { return l.id }
 
-// Enlist keeps the member in the list until Close. If the first attempt fails, later ones follow.
+// Enlist adds the member's row, and renews it until Close. Failures are retried in the background.
 func (l *List) Enlist(ctx context.Context, wantsLease bool) {
 	l.mu.Lock()
 	l.isEnlisted, l.wantsLease = true, wantsLease
@@ -200,15 +200,15 @@ func (l *List) findLocked(id string) (_ Instance, ok bool) {
 	return Instance{}, false
 }
 
-// Announce sends a message to the other instances of a listing that may have a lease. The channel
-// is closed once each has applied it, or its lease has run out. Call Observe first.
+// Announce sends message to the other listed instances that may hold a lease. The returned channel
+// is closed once each has applied the message or its lease has expired. Call Observe first.
 func (l *List) Announce(listing Listing, message []byte) <-chan struct{} {
 	listing.Instances = slices.DeleteFunc(slices.Clone(listing.Instances), func(i Instance) bool { return i.ID == l.id })
 	return l.notify(listing, message)
 }
 
-// AskToPoll is Announce with the empty message, and includes this member. It makes the next hit of
-// an instance wait for a poll.
+// AskToPoll makes the next hit on each instance that may hold a lease, including this one, wait for
+// a poll. The returned channel is closed as described for Announce.
 func (l *List) AskToPoll(listing Listing) <-chan struct{} { return l.notify(listing, nil) }
 
 func (l *List) notify(listing Listing, message []byte) <-chan struct{} {
@@ -261,7 +261,7 @@ func (l *List) endOfLeaseLocked(i Instance, listedAt time.Time) time.Time {
 	return listedAt.Add(WaitOut)
 }
 
-// send gives up at the end of an instance's lease.
+// send sends message to an instance. It times out at end, when that instance's lease expires.
 func (l *List) send(to Instance, message []byte, end time.Time) error {
 	ctx, cancel := context.WithDeadline(l.life, end)
 	defer cancel()
@@ -279,7 +279,7 @@ func (l *List) Instances() []Instance {
 	return l.instances
 }
 
-// Reachable returns the other instances, except those that the last message has not reached.
+// Reachable returns the other instances, except those to which the last send failed.
 func (l *List) Reachable() (all []Instance) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -8,8 +8,8 @@ import (
 	"time"
 )
 
-// This file has what a List does in the background. It only keeps writers from waiting, and gets
-// the member a lease: no promise depends on when it runs.
+// This file has a List's background work, which gets the member a lease and keeps writers from
+// waiting for unreachable instances. Correctness does not depend on when it runs.
 
 // problemAfter is for how long an instance may be unreachable before that is reported. Gossip needs
 // a moment to spread the news of a new member.
@@ -69,7 +69,7 @@ func (l *List) sleep(d time.Duration) {
 	}
 }
 
-// observeLocked notes a list. The renewals and the polls may deliver theirs out of order.
+// observeLocked records the list of instances. Renewals and polls may deliver lists out of order.
 func (l *List) observeLocked(instances []Instance) {
 	now := time.Now()
 	l.instances, l.observedAt = instances, now
@@ -122,8 +122,8 @@ func (l *List) noteContact(to Instance, err error) {
 
 func (c *contact) isProblem() bool { return c.err != nil && time.Since(c.failedAt) >= problemAfter }
 
-// probe tries to reach the instances that are new or unreachable. So a lease is mostly withdrawn
-// before a write has to wait for it.
+// probe sends an empty message to each new or unreachable instance, so that an unreachable instance
+// usually loses its lease before a write has to wait for it.
 func (l *List) probe() {
 	var doubtful []Instance
 	l.mu.Lock()
@@ -190,7 +190,7 @@ func (l *List) renew(ctx context.Context, r Renewal) (ok bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.hasRow = true
-	if err != nil { // the polls report a database that is down
+	if err != nil { // only a debug message, because the polls report a database outage
 		l.cfg.Log.Debug().Err(err).Msg("failed to renew the lease of the SQL cache; retrying")
 		return false
 	}
@@ -200,12 +200,12 @@ func (l *List) renew(ctx context.Context, r Renewal) (ok bool) {
 
 // Trouble says which members have been unable to exchange messages with this one for some time.
 type Trouble struct {
-	Unreachable []string // this member cannot reach their instances
-	Cause       error    // for one of these
-	Objectors   []string // they cannot reach this instance
+	Unreachable []string // members whose instances this member cannot reach
+	Cause       error    // the last error for one of the Unreachable members
+	Objectors   []string // members that cannot reach this instance
 }
 
-// Trouble returns the zero value if all is well.
+// Trouble returns the lasting connectivity problems, or the zero value if there are none.
 func (l *List) Trouble() (t Trouble) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

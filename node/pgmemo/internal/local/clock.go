@@ -8,21 +8,21 @@ import (
 )
 
 const (
-	// clockMargin is for small corrections of the server's clock.
+	// clockMargin allows for small adjustments of the server's clock.
 	clockMargin = 5 * time.Millisecond
 
-	// The rates of two clocks differ by at most one part in maxDrift, as for the leases.
+	// The two clocks' rates are assumed to differ by at most 1/maxDrift, as in package leases.
 	maxDrift = 20
 )
 
 // clockReading is the server's time at some moment of a poll.
 type clockReading struct {
 	server       time.Time
-	began, ended time.Time // the poll, by this machine's clock
+	began, ended time.Time // start and end of the poll, by the local clock
 }
 
-// ServerTime returns what the server's clock may have shown between two times of this machine. It
-// waits for a poll unless there was one within a lease, as there is for a hit.
+// ServerTime returns bounds on the server's clock during the local interval [from, to]. If no poll
+// has ended within leases.Duration, it waits for one, for at most the duration patience.
 func (c *Cache) ServerTime(ctx context.Context, from, to time.Time, patience time.Duration) (earliest, latest time.Time, _ error) {
 	r := c.polled.Load().clock
 	if elapsed(r.ended, time.Now()) >= leases.Duration {

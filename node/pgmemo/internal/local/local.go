@@ -6,10 +6,10 @@
 // A hit needs a poll that began after the database's last answer to this instance, and less than a
 // lease ago.
 //
-// An answer, such as rows, a lock or an error, can show only commits from before it. A later poll
-// has all of these, and invalidates the results that they have changed. So no hit is older than
-// anything that the instance has seen. Package leases says why the second half of the rule makes
-// it see the writes of other instances.
+// An answer, such as rows, a lock or an error, can reveal only commits that precede it. A later
+// poll sees all those commits, and invalidates the results that they changed. So no hit is older
+// than anything that the instance has seen. Package leases explains why the time limit also makes
+// hits reflect the writes of other instances.
 //
 // # Files
 //
@@ -32,16 +32,16 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 )
 
-// Value is a result. It is immutable.
+// Value is a query result. It is immutable.
 type Value interface {
-	// Size estimates its memory in bytes.
+	// Size estimates the value's memory use in bytes.
 	Size() int64
 
-	// Marshal encodes it for other instances. If that fails, it is not shared.
+	// Marshal encodes the value for other instances. If it fails, the value is not shared.
 	Marshal() ([]byte, error)
 }
 
-// Config is what a Cache needs.
+// Config configures a Cache.
 type Config struct {
 	Database Database
 	Leases   *leases.List
@@ -50,21 +50,21 @@ type Config struct {
 	Send func(ctx context.Context, to leases.Instance, message []byte) error
 
 	Unmarshal func([]byte) (Value, error)
-	MaxBytes  int64 // of its own results, and separately of those that it has received
+	MaxBytes  int64 // applies separately to own results and to unused received ones
 
 	Strict bool          // each hit needs a poll
-	Poll   time.Duration // the pause between polls without a caller; none if zero
-	MaxLag time.Duration // the age of the catalog's last comparison at which hits end
+	Poll   time.Duration // the interval of background polls; if zero, there are none
+	MaxLag time.Duration // hits stop once the last check for DDL is this old
 }
 
-// Cache is safe for concurrent use.
+// Cache holds the query results of one instance. It is safe for concurrent use.
 type Cache struct {
 	cfg   Config
 	store *store
 
 	// Polls are numbered in the order of their starts.
-	begun  atomic.Uint64 // the number of the last one that has begun
-	needed atomic.Uint64 // the first one that begins after the last answer
+	begun  atomic.Uint64 // the last poll that has begun
+	needed atomic.Uint64 // the first poll that begins after the database's last answer
 	polled atomic.Pointer[polled]
 
 	warnings atomic.Uint64 // see CatalogWarnings
@@ -81,7 +81,7 @@ type Cache struct {
 type polled struct {
 	number    uint64
 	readAt    time.Time // start of the last poll that read the list of leases
-	hasLease  bool      // in that list
+	hasLease  bool      // that list granted this instance a lease
 	hasTagged bool      // see News.HasTagged
 	clock     clockReading
 
@@ -89,7 +89,7 @@ type polled struct {
 	comparisonPause time.Duration // see News.ComparisonPause
 }
 
-// isComparisonOlder reports whether the catalog was last compared more than some pauses ago.
+// isComparisonOlder reports whether the last check for DDL is pauses * comparisonPause old or more.
 func (p *polled) isComparisonOlder(now time.Time, pauses time.Duration) bool {
 	return now.Sub(p.comparedAt) >= pauses*p.comparisonPause
 }
@@ -98,7 +98,7 @@ func (p *polled) isLeased(now time.Time) bool {
 	return p.hasLease && elapsed(p.readAt, now) < leases.Duration
 }
 
-// elapsed allows for a monotonic clock that stands still while the machine is suspended.
+// elapsed returns the larger of monotonic and wall time, as a suspend stops the monotonic clock.
 func elapsed(from, to time.Time) time.Duration {
 	return max(to.Sub(from), to.Round(0).Sub(from.Round(0)))
 }
@@ -115,7 +115,7 @@ func Start(cfg Config) *Cache {
 	return c
 }
 
-// Close ends the hits, and releases the memory.
+// Close stops the polls and frees all results. No hit is served afterwards.
 func (c *Cache) Close() {
 	c.stop()
 	c.running.Wait()
@@ -142,8 +142,8 @@ var (
 	ErrClosed      = errors.New("the cache is closed")
 )
 
-// Get returns a result if the rule allows it. It waits for a poll only if it has the result, and
-// for at most patience.
+// Get returns a result if the rule in the package comment allows a hit. It waits for a poll only if
+// the result is cached, and for at most the duration patience.
 func (c *Cache) Get(ctx context.Context, key string, patience time.Duration) (Value, error) {
 	values, err := c.GetAll(ctx, []string{key}, patience)
 	if err != nil {
@@ -152,10 +152,10 @@ func (c *Cache) Get(ctx context.Context, key string, patience time.Duration) (Va
 	return values[0], nil
 }
 
-// GetAll is Get for several results, or none. They are validated together, so all are those of one
-// snapshot, whenever each was loaded.
+// GetAll is like Get for any number of keys, including zero. The results are validated together, so
+// they are consistent with one snapshot, even if they were loaded at different times.
 func (c *Cache) GetAll(ctx context.Context, keys []string, patience time.Duration) ([]Value, error) {
-	// These are read first, so that the store has at least the changes of that poll.
+	// Load c.polled before the entries, so that the store already has that poll's invalidations.
 	now, needed, last := time.Now(), c.needed.Load(), c.polled.Load()
 	entries, values := make([]*entry, len(keys)), make([]Value, len(keys))
 	for i, key := range keys {
@@ -194,7 +194,7 @@ func (c *Cache) GetAll(ctx context.Context, keys []string, patience time.Duratio
 // Has reports whether a result is cached, and not known to be invalidated.
 func (c *Cache) Has(key string) bool { return c.store.has(key) }
 
-// Drop removes a result from this instance, so that Keep can replace it although it is valid.
+// Drop removes a result from this instance. Keep never replaces a valid result, so call Drop first.
 func (c *Cache) Drop(key string) { c.store.drop(key) }
 
 // Load collects the tags of a result. It is not safe for concurrent use.
@@ -204,27 +204,27 @@ type Load struct {
 	tags  []tagID
 }
 
-// BeginLoad must be called before the query, and before anything that its tags are derived from.
+// BeginLoad starts a Load at the current position. Call it before the query or any tag lookup.
 func (c *Cache) BeginLoad() *Load { return &Load{store: c.store, mark: c.store.now()} }
 
-// Fork returns a Load without tags that has begun together with l, for a part of its result.
+// Fork returns a Load with the starting position of l and no tags, for a part of l's result.
 func (l *Load) Fork() *Load { return &Load{store: l.store, mark: l.mark} }
 
-// Depend adds tags, by their names in p2pcache.news_after.
+// Depend makes the result depend on tags, named as p2pcache.news_after reports them.
 func (l *Load) Depend(tags ...string) {
 	for _, tag := range tags {
 		l.tags = append(l.tags, idOf(tag))
 	}
 }
 
-// Stamp is Depend for one tag, and also returns a number that is another one after each change of
-// the tag. It is for the few tags of analyses.
+// Stamp makes the result depend on tag, and returns a number that changes whenever the tag is
+// invalidated. Use it only for the tags of analyses, because the number of stamps is limited.
 func (l *Load) Stamp(tag string) uint64 {
 	l.Depend(tag)
 	return l.store.stamp(idOf(tag))
 }
 
-// Keep caches the result of a Load, unless that is known to be outdated, and shares it.
+// Keep caches the result of l and sends it to other instances, unless it is known to be stale.
 func (c *Cache) Keep(l *Load, key string, value Value) {
 	r := loaded{key: key, mark: l.mark, tags: l.tags, value: value}
 	if c.store.keep(r, c.begun.Load()+1) {
@@ -232,12 +232,12 @@ func (c *Cache) Keep(l *Load, key string, value Value) {
 	}
 }
 
-// Definitions returns a number that grows with each schema change that polls have shown, and so
-// whenever a Stamp has changed.
+// Definitions returns a counter that grows with each schema change that a poll has found. It also
+// grows whenever the value of Load.Stamp changes for any tag.
 func (c *Cache) Definitions() uint64 { return c.store.definitions.Load() }
 
-// SetPurge drops all results unless the last call had the same stamp, and reports whether it has.
-// Instances accept each other's results only if their stamps are equal.
+// SetPurge records the stamp of the latest purge. If the stamp has changed, it drops all results
+// and returns true. Instances accept each other's results only if their stamps are equal.
 func (c *Cache) SetPurge(stamp string) bool { return c.store.setPurge(stamp) }
 
 // Resize changes Config.MaxBytes.
@@ -250,5 +250,5 @@ type Usage struct {
 	Evictions uint64
 }
 
-// Usage returns that of the results which this instance has used, and that of the others.
+// Usage returns the totals for results loaded or hit here, and for received results not yet used.
 func (c *Cache) Usage() (own, received Usage) { return c.store.usage() }

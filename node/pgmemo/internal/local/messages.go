@@ -6,13 +6,13 @@ import (
 	"errors"
 )
 
-// A message begins with one of these bytes. Numbers are varints, texts have their length first, and
-// so has a list of tags, each of which is 8 bytes in little endian. Instances of all releases
-// depend on this. One that does not understand a message polls instead.
+// A message begins with one of these bytes. Numbers are varints. Strings and tag lists are prefixed
+// with their length in bytes. A tag is 8 bytes, little endian. All releases share this format. An
+// instance that cannot parse a change, or gets an unknown type, polls instead.
 const (
 	changeMessage  = 1 // epoch, from, to (as text), flags, tags
 	resultsMessage = 2 // for each result: epoch, purge, clock, key, tags, value
-	catalogMessage = 3 // nothing: see Cache.WarnOfCatalog
+	catalogMessage = 3 // no payload: see Cache.WarnOfCatalog
 )
 
 // The flags of a change.
@@ -67,7 +67,7 @@ func unmarshalChange(message []byte) (ch change, _ error) {
 	return ch, nil
 }
 
-// marshalResults returns a message with those of some results that fit, or nil if none does.
+// marshalResults returns a message with the results that fit in maxBytes, or nil if none fits.
 func marshalResults(results []loaded, maxBytes int) []byte {
 	b := []byte{resultsMessage}
 	for _, r := range results {
@@ -109,7 +109,7 @@ func unmarshalResults(message []byte) (results []loaded, _ error) {
 	return results, nil
 }
 
-// reader returns zeros once it has failed.
+// reader decodes the fields of a message. After a failure, its methods return empty values.
 type reader struct {
 	rest      []byte
 	hasFailed bool

@@ -12,26 +12,26 @@ import (
 )
 
 // All polls of an instance run on one goroutine, and each serves all callers that were waiting when
-// it began. A poll after a write is followed by a message with the tags that have changed. That
-// moves the position of the other instances too, so most of their polls find nothing to read.
+// it began. After a write's poll, the instance sends the changed tags to the other instances. That
+// advances their positions too, so most of their polls find nothing to read.
 //
 // Without Config.Poll, only queries and writes cause polls. After a long pause, the changes of a
 // table may have been pruned, and the next poll invalidates all results of that table.
 
 const (
-	// maxPoll is the longest pause between the polls of Config.Poll.
+	// maxPoll caps Config.Poll, the interval of background polls.
 	maxPoll = 2 * time.Second
 
-	// These are ages of the last catalog comparison, in units of News.ComparisonPause. At age 1, a
-	// poll for a hit compares again. At pausesOfHits, hits wait for the comparison. Writes and
-	// misses depend on it less, and start one only at pausesOfOthers.
+	// These limits are ages of the last catalog comparison, in units of News.ComparisonPause. From
+	// age 1, a poll for a hit also compares the catalog. From pausesOfHits, hits wait for that.
+	// Writes and misses depend on it less, and start a comparison only from pausesOfOthers.
 	pausesOfHits   = 2
 	pausesOfOthers = 4
 
-	// retryPause follows a poll that has failed. Hits go to the database meanwhile.
+	// retryPause is the delay after a failed poll, in which hits that need a poll use the database.
 	retryPause = 100 * time.Millisecond
 
-	// maxAnnounced bounds the tags of a message. Beyond it, the others poll for themselves.
+	// maxAnnounced limits the tags in a message. If more have changed, the receivers must poll.
 	maxAnnounced = 4096
 )
 
@@ -46,16 +46,16 @@ const (
 	Compare              // requires a check for DDL that begins after the poll does
 )
 
-// Database runs the polls. Only one runs at a time.
+// Database runs the polls. A Cache never calls Poll concurrently.
 type Database interface {
-	// Poll returns what has been committed after a snapshot.
+	// Poll returns the changes that were committed after the snapshot since.
 	Poll(ctx context.Context, since xact.Snapshot, kind Kind) (News, error)
 }
 
 // News is what a poll has found.
 type News struct {
 	Server string    // see analysis.ServerSQL
-	Time   time.Time // of the server
+	Time   time.Time // the server's clock during the poll
 
 	// Epoch and the fields below are zero if a Check has found that no transaction has ended.
 	Epoch    string
@@ -66,7 +66,7 @@ type News struct {
 	Listing  leases.Listing
 
 	HasTagged     bool // values with cluster tags may depend on some table
-	ChangesTagged bool // one of those tables has changed
+	ChangesTagged bool // a table with cluster tags has changed
 
 	ComparisonAge   time.Duration // age of the last catalog comparison (check for DDL)
 	ComparisonPause time.Duration // from that comparison to the next; if zero, maxPoll
@@ -84,8 +84,8 @@ type change struct {
 
 // round is a poll that callers wait for.
 type round struct {
-	kind      Kind // the least that it must do
-	announces bool // a write waits for it
+	kind      Kind // the minimum kind that its callers need
+	announces bool // a write waits for the poll, so its changes are sent to other instances
 	isForHit  bool
 	number    uint64
 	done      chan struct{}
@@ -111,7 +111,7 @@ type polls struct {
 
 	mu      sync.Mutex // guards following, and orders the changes of the store's position
 	waiting *round     // nil unless callers wait for a poll to begin
-	current *round     // the last one that has begun
+	current *round     // the last poll that has begun
 	failure error      // the error of a failed poll during retryPause, otherwise nil
 	unsent  change     // not yet announced; unsent.to is the position: the last applied snapshot
 }
@@ -130,7 +130,7 @@ func (p *polls) requestLocked(kind Kind) *round {
 	return p.waiting
 }
 
-// awaitPoll waits for the poll with a number, or for a later one.
+// awaitPoll waits until a poll numbered number or higher ends, for at most the duration patience.
 func (c *Cache) awaitPoll(ctx context.Context, number uint64, patience time.Duration) error {
 	p := &c.polls
 	p.mu.Lock()
@@ -147,10 +147,10 @@ func (c *Cache) awaitPoll(ctx context.Context, number uint64, patience time.Dura
 	return c.await(ctx, r)
 }
 
-// Refresh starts a poll, unless there was one lately.
+// Refresh requests a background poll, unless one is running or the lease was extended recently.
 func (c *Cache) Refresh() { c.refresh(time.Now(), c.polled.Load()) }
 
-// refresh extends the lease before it runs out, so that steady hits never wait.
+// refresh requests a poll once half the lease has passed, so that steady hits never wait.
 func (c *Cache) refresh(now time.Time, last *polled) {
 	if now.Sub(last.readAt) < leases.Duration/2 {
 		return
@@ -163,7 +163,7 @@ func (c *Cache) refresh(now time.Time, last *polled) {
 	}
 }
 
-// NoteUncached keeps the analyses current while there are no hits. Get calls it for a miss.
+// NoteUncached requests any overdue check for DDL while there are no hits. Get calls it on a miss.
 func (c *Cache) NoteUncached() {
 	if now, last := time.Now(), c.polled.Load(); last.isComparisonOlder(now, pausesOfOthers) {
 		c.refresh(now, last)
@@ -211,9 +211,9 @@ func (c *Cache) await(ctx context.Context, r *round) error {
 	}
 }
 
-// TaggedChanges counts the polls and messages that have shown a change of a table with cluster
-// tags. If it is the same before a commit and after its PollAndAnnounce, the commit has changed
-// none.
+// TaggedChanges counts the polls and messages that reported a change to a table with cluster tags.
+// If the count is the same before a commit and after its PollAndAnnounce, the commit changed no
+// such table.
 func (c *Cache) TaggedChanges() uint64 { return c.polls.taggedChanges.Load() }
 
 func (c *Cache) runPolls() {
@@ -277,7 +277,7 @@ func (c *Cache) pauseAfter(failure error) {
 	case <-time.After(retryPause):
 	}
 	c.polls.mu.Lock()
-	c.polls.failure = nil // the next hit may come much later
+	c.polls.failure = nil // a much later hit must poll, and not get this error
 	c.polls.mu.Unlock()
 }
 
@@ -339,8 +339,8 @@ func (c *Cache) advanceLocked(ch change) {
 	c.store.advance(ch.to.Clock(), ch.tags, ch.hasDDL)
 }
 
-// noChangeAfter returns an empty change at the end of ch. A receiver whose position is older than
-// that must poll.
+// noChangeAfter returns an empty change that begins and ends at ch.to. An instance that receives it
+// at an earlier position must poll.
 func noChangeAfter(ch change) change { return change{epoch: ch.epoch, from: ch.to.Clock(), to: ch.to} }
 
 func (ch change) followedBy(next change) change {
@@ -377,7 +377,7 @@ func (c *Cache) Receive(message []byte) error {
 	}
 	ch, err := unmarshalChange(message)
 	if err != nil || !c.applyChange(ch) {
-		c.RequirePoll() // the next poll has whatever the message was about
+		c.RequirePoll() // the next poll finds the changes that the message announced
 	}
 	return nil
 }

@@ -8,19 +8,19 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 )
 
-// Without sharing, each instance would load each result, again after each write. A result has the
-// clock of its load, and clocks mean the same on all instances. So the receiver checks it like one
-// of its own. Results that exceed a bound, or that a slow instance has no time for, are not sent.
+// Instances send each other new results, so that only one reloads a result after a write. A result
+// carries the clock of its load, which means the same on all instances, so the receiver validates
+// it like a local result. Results over a size limit, or for a busy receiver, are not sent.
 
 const (
-	// An instance sends at most maxSharedBytes in each sharePause to each other one, or 12.5 MiB/s.
+	// Each receiver gets at most maxSharedBytes per sharePause from one sender, or 12.5 MiB/s.
 	maxSharedBytes = 256 << 10
 	sharePause     = 20 * time.Millisecond
 
 	shareTimeout = time.Second
 )
 
-// sharing is the part of a Cache that this file uses.
+// sharing is a Cache's queue of results to send to other instances.
 type sharing struct {
 	wake   chan struct{} // has a signal if results may be waiting
 	isBusy sync.Map      // has the IDs of the instances to which a message is under way
@@ -32,7 +32,7 @@ type sharing struct {
 
 func (c *Cache) share(r loaded) {
 	s := &c.sharing
-	bytes := r.value.Size() + int64(8*len(r.tags)) // more than its encoding
+	bytes := r.value.Size() + int64(8*len(r.tags)) // overestimates the encoded size
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.bytes+bytes > 4*maxSharedBytes {
@@ -100,8 +100,8 @@ func (c *Cache) receiveResults(message []byte) error {
 	return nil
 }
 
-// WarnOfCatalog raises the CatalogWarnings of this instance, and of the others in the last poll's
-// list that answer within a lease.
+// WarnOfCatalog increments CatalogWarnings here and on all reachable instances, which marks their
+// surveys as outdated. It waits at most leases.Duration for their replies.
 func (c *Cache) WarnOfCatalog(ctx context.Context) {
 	c.warnings.Add(1)
 	ctx, cancel := context.WithTimeout(ctx, leases.Duration)
@@ -109,12 +109,12 @@ func (c *Cache) WarnOfCatalog(ctx context.Context) {
 	var sends sync.WaitGroup
 	for _, to := range c.cfg.Leases.Reachable() {
 		sends.Go(func() {
-			_ = c.cfg.Send(ctx, to, []byte{catalogMessage}) // what that instance knows also expires
+			_ = c.cfg.Send(ctx, to, []byte{catalogMessage}) // a survey also expires by age
 		})
 	}
 	sends.Wait()
 }
 
-// CatalogWarnings counts the calls of WarnOfCatalog. They are for the DDL that polls do not show,
-// such as a new trigger on a table that no cached query reads.
+// CatalogWarnings counts the warnings from WarnOfCatalog on any instance. They report DDL that
+// polls do not detect, such as a new trigger on a table that no cached query reads.
 func (c *Cache) CatalogWarnings() uint64 { return c.warnings.Load() }

@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	// maxRecent is how many changes of tags the store remembers, for the results that are still
-	// being loaded or sent. One poll has at most about 20,000.
+	// maxRecent is how many tag changes the store remembers, to validate results that are still
+	// being loaded or sent. One poll reports at most about 20,000.
 	maxRecent = 1 << 16
 
-	// maxStamps bounds the tags of analyses. Beyond it, all queries are analyzed again.
+	// maxStamps limits store.stamps. At the limit, it is cleared, and all queries are reanalyzed.
 	maxStamps = 1 << 16
 
-	// probationShare is the part of the limit up to which new results evict protected ones.
+	// New results evict protected ones only while probation is within maxBytes/probationShare.
 	probationShare = 5
 
-	// These estimate the memory of an entry, besides its key and its value.
+	// bytesPerEntry and bytesPerTag estimate an entry's memory, excluding its key and value.
 	bytesPerEntry = 256
 	bytesPerTag   = 72
 )
@@ -49,40 +49,40 @@ type loaded struct {
 	encoded []byte
 }
 
-// tag exists while an entry or a recent change refers to it.
+// tag records when a tag last changed. It exists while an entry or a recentChange refers to it.
 type tag struct {
 	id        tagID
-	changedAt uint64 // the clock of the last poll that has shown a change of it
+	changedAt uint64 // the clock of the last poll that found the tag changed
 	users     int
 }
 
-// entry is valid while none of its tags has changed after loadedAt. It is immutable.
+// entry is an immutable cached result. It is valid while none of its tags changed after loadedAt.
 type entry struct {
 	value    Value
 	encoded  []byte // in place of value, until the first use of a received result
 	tags     []*tag
-	loadedAt uint64 // a clock
+	loadedAt uint64 // the store's clock before the query began
 	bytes    int64
 
-	// neededPoll is the first poll that began after the entry was stored. The result may show
-	// commits after loadedAt, like any answer of the database.
+	// neededPoll is the first poll that began after the entry was stored. A hit must wait for it,
+	// because the result, like any answer of the database, may reveal commits after loadedAt.
 	neededPoll uint64
 }
 
-// recentChange keeps a tag in the store.
+// recentChange keeps a changed tag in store.tags, so that store.keep can reject an older load.
 type recentChange struct {
 	tag   *tag
 	clock uint64
 }
 
-// shelf has entries in the order of their last use.
+// shelf is an LRU list of entries, with their total size.
 type shelf struct {
 	entries   *simplelru.LRU[string, *entry]
 	bytes     int64
 	evictions uint64
 }
 
-// store is safe for concurrent use.
+// store holds the results, and when their tags last changed. It is safe for concurrent use.
 type store struct {
 	definitions atomic.Uint64 // see Cache.Definitions
 
@@ -90,14 +90,14 @@ type store struct {
 	mark     mark
 	maxBytes int64
 
-	// A result moves to protected with its first hit. Until then, it is in probation if this
-	// instance has loaded it. These two are a segmented LRU with one limit, so a scan evicts no
-	// popular result. The limit of received is separate.
+	// A result starts in probation if this instance loaded it, and otherwise in received. Its first
+	// hit moves it to protected. probation and protected form a segmented LRU with one limit, so a
+	// scan evicts no popular result. received has a separate limit.
 	protected, probation, received shelf
 
 	tags    map[tagID]*tag
 	recent  []recentChange // the oldest first
-	horizon uint64         // tags has all changes after this clock
+	horizon uint64         // the field tags has all changes after this clock
 
 	stamps    map[tagID]uint64
 	lastStamp uint64
@@ -140,7 +140,7 @@ func (s *store) now() mark {
 	return s.mark
 }
 
-// find returns a valid entry that has a value, or an ErrMissing.
+// find returns the valid entry for key, decoded if necessary, or an error that is an ErrMissing.
 func (s *store) find(key string, unmarshal func([]byte) (Value, error)) (*entry, error) {
 	e, err := s.findAny(key)
 	if err != nil || e.value != nil {
@@ -177,12 +177,12 @@ func (s *store) findLocked(key string, shelves ...*shelf) (*entry, error) {
 	return nil, err
 }
 
-// adopt makes a received entry one of the store's own.
+// adopt moves a received entry to the protected shelf, with its decoded value.
 func (s *store) adopt(key string, received *entry, value Value) (*entry, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if present, _ := s.received.entries.Peek(key); present != received {
-		return s.findLocked(key, &s.protected) // another caller was faster, or its tags are released
+		return s.findLocked(key, &s.protected) // it was adopted or removed meanwhile
 	}
 	e := *received
 	e.value, e.encoded = value, nil
@@ -191,7 +191,7 @@ func (s *store) adopt(key string, received *entry, value Value) (*entry, error) 
 	return &e, nil
 }
 
-// protectLocked replaces the entry on a shelf by a protected one with the same tags.
+// protectLocked removes key from a shelf, and adds e, which has the same tags, to s.protected.
 func (s *store) protectLocked(from *shelf, key string, e *entry) {
 	for _, t := range e.tags {
 		t.users++
@@ -206,7 +206,7 @@ func (s *store) areCurrent(keys []string, entries []*entry) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for i, e := range entries {
-		// The tags of an entry that was removed no longer change.
+		// A removed entry counts as invalid, because its tags may no longer be updated.
 		present, _ := s.protected.entries.Peek(keys[i])
 		if present != e || !s.isCurrentLocked(e) || e.loadedAt > s.mark.clock {
 			return false
@@ -215,7 +215,7 @@ func (s *store) areCurrent(keys []string, entries []*entry) bool {
 	return true
 }
 
-// has leaves out the received results, which may not be decodable.
+// has reports whether key has a valid entry. It ignores received ones, which may not decode.
 func (s *store) has(key string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -242,7 +242,7 @@ func (s *store) isCurrentLocked(e *entry) bool {
 	return !slices.ContainsFunc(e.tags, func(t *tag) bool { return t.changedAt > e.loadedAt })
 }
 
-// keep stores a result, and reports whether it was still valid.
+// keep stores a result and returns true, unless it may be stale or key already has a valid entry.
 func (s *store) keep(r loaded, neededPoll uint64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -252,7 +252,7 @@ func (s *store) keep(r loaded, neededPoll uint64) bool {
 	if !isComparable || r.mark.clock < s.horizon || slices.ContainsFunc(r.tags, hasChanged) {
 		return false
 	}
-	if s.hasLocked(r.key) { // a hit may be waiting for a poll, after which it needs the same entry
+	if s.hasLocked(r.key) { // replacing the entry would fail a hit that is waiting for a poll
 		return false
 	}
 
@@ -285,7 +285,7 @@ func (s *store) trimLocked() {
 		s.received.evict()
 	}
 	for s.protected.bytes+s.probation.bytes > s.maxBytes {
-		// The newest result gets its chance of a hit, even if it alone exceeds the share.
+		// Let the newest result stay for a hit, even if it alone exceeds probation's share.
 		isOverShare := s.probation.bytes > s.maxBytes/probationShare && s.probation.entries.Len() > 1
 		if isOverShare || s.probation.bytes > s.maxBytes {
 			s.probation.evict()
@@ -300,7 +300,7 @@ func (sh *shelf) evict() {
 	sh.evictions++
 }
 
-// advance applies the changes up to a later clock of the same epoch.
+// advance moves the store to a later clock of the same epoch, and invalidates the changed tags.
 func (s *store) advance(clock uint64, changed []tagID, hasDDL bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -324,7 +324,7 @@ func (s *store) advance(clock uint64, changed []tagID, hasDDL bool) {
 	}
 }
 
-// reset invalidates all tags, and moves to any position.
+// reset drops all results and tags, and moves the store to the given epoch and clock.
 func (s *store) reset(epoch string, clock uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -1,5 +1,5 @@
-// Package tracking is what package pgmemo offers to package sqlcache, whose queries run on the
-// connections of the program.
+// Package tracking defines the interface through which package sqlcache uses package pgmemo to
+// track queries that run on the program's own connections.
 package tracking
 
 import (
@@ -16,14 +16,14 @@ import (
 // ErrNotAnalyzed means that a query has no analysis, or that DDL has outdated it.
 var ErrNotAnalyzed = errors.New("cannot cache the SQL query yet: the cache has not determined which tables it reads")
 
-// These errors say where a connection leads.
+// These errors mean that a connection is to the wrong database or server.
 var (
 	ErrOtherDatabase = errors.New("the connection uses a different database than the cache's DSN")
 	ErrStandby       = errors.New("cannot use the cache on this connection: its PostgreSQL server is a standby, not the primary")
 	ErrOtherServer   = errors.New("cannot use the cache on this connection: its PostgreSQL server is not the one that the cache polls for changes")
 )
 
-// ErrOtherSettings means that names in a query may not mean the same as in its analysis.
+// ErrOtherSettings means that a connection may resolve names differently than the analysis did.
 var ErrOtherSettings = errors.New("the connection's role, search_path or encoding differs from that of the cache's DSN")
 
 // UntrackedError is a memo.ErrUntracked with its reason.
@@ -34,40 +34,40 @@ func (e *UntrackedError) Error() string { return "cannot cache the query: " + e.
 // Unwrap returns memo.ErrUntracked.
 func (e *UntrackedError) Unwrap() error { return memo.ErrUntracked }
 
-// ErrUnacknowledged means that a write has stopped waiting for some instance. That one sees it
-// within a lease, and nothing else is left to do.
+// ErrUnacknowledged means that a write timed out waiting for another instance. That instance sees
+// the write within a lease anyway, so no retry is needed.
 var ErrUnacknowledged = errors.New("another instance has not acknowledged the write in time")
 
 // Query is a query that the caller is about to run.
 type Query struct {
-	// Load gets the query's tags. If it is nil, the Load of package memo in the context does.
+	// Load receives the query's tags. If it is nil, the memo load in the context receives them.
 	Load *local.Load
 
 	Session  analysis.Session
 	SQL      string
 	Args     []any
 	IsReload bool // the last result was invalidated; this is for the statistics
-	IsPart   bool // of a query that was tracked already, and so is in the statistics
+	IsPart   bool // part of a list query that the statistics have already counted
 
-	// Analysis is the one on which the caller relies. If it is no longer the valid one, Track fails
-	// with ErrNotAnalyzed. It is nil for a Load of package memo.
+	// Analysis is the analysis that the caller relies on. If it is outdated, Track fails with
+	// ErrNotAnalyzed. It is nil for a memo load.
 	Analysis *analysis.Query
 
-	// Times is nil, or has a value for each of the analysis's Clocks. One without a zone is in UTC.
-	// The zero Time needs no window. Zone is the session's TimeZone.
+	// Times is nil, or has a value for each of Analysis.Clocks. A time without a zone is given in
+	// UTC. A zero Time needs no window. Zone is the session's TimeZone setting.
 	Times []time.Time
 	Zone  string
 }
 
 // Tracked is the result of Track.
 type Tracked struct {
-	// A statement that was prepared before some DDL may still mean the former objects. So the
-	// caller must have the query parsed again whenever the Comment is a new one. It may append that
-	// to it.
+	// Comment is an SQL comment that changes after DDL. A statement prepared earlier may still
+	// refer to the old objects, so the caller must then have the query parsed again, for example by
+	// appending Comment to its text.
 	Comment string
 
-	// The result is the same while each of the Times is within its window. WindowsErr says why
-	// these are unknown.
+	// The query's result is the same while each of Query.Times stays within its window. WindowsErr
+	// is set if the windows could not be computed.
 	Windows    []Window
 	WindowsErr error
 }
@@ -75,7 +75,7 @@ type Tracked struct {
 // Window is a range of times, in microseconds since 1970. It includes both ends.
 type Window struct{ First, Last int64 }
 
-// Contains reports whether w has all times of another window.
+// Contains reports whether other lies entirely within w.
 func (w Window) Contains(other Window) bool { return w.First <= other.First && other.Last <= w.Last }
 
 // Write is what a connection may have committed.
@@ -87,9 +87,9 @@ type Write struct {
 
 // Tracker makes values depend on queries that its caller runs. It is safe for concurrent use.
 type Tracker interface {
-	// Start starts the polls for the results of this instance, and enlists it. It fills in the
-	// database and the network of cfg. Call it once, before the other methods. DB.Close ends it.
-	// hasLoads says that the program may have values of package memo.
+	// Start starts this instance's polls, and adds it to the list of instances. It sets Database,
+	// Leases, Send and MaxLag in cfg. Call it once, before the other methods. DB.Close stops the
+	// instance. hasLoads is true if the program may cache memo values.
 	Start(ctx context.Context, cfg local.Config, hasLoads bool) (*local.Cache, error)
 
 	// Leases returns the list of the instances.
@@ -98,16 +98,16 @@ type Tracker interface {
 	// CheckSession returns why the queries of a connection cannot be tracked, or nil.
 	CheckSession(s analysis.Session) error
 
-	// RenewSettings makes CheckSession expect the settings that a new connection gets. If these have
-	// changed, as by ALTER ROLE, it replaces the connections of the pool.
+	// RenewSettings reads the settings of a new connection, and makes CheckSession expect them. If
+	// they have changed, as by ALTER ROLE, it replaces the pool's connections.
 	RenewSettings(ctx context.Context) error
 
-	// Analyze analyzes a query for Track, unless it has a valid analysis. load is as in Query, and
-	// the two kinds of loads have separate analyses. If the query cannot be cached, the error is an
-	// *analysis.Refusal.
+	// Analyze returns a query's analysis for Track, and creates it unless a valid one is cached.
+	// The parameter load is nil for a memo load; memo loads have separate analyses. If the query
+	// cannot be cached, the error is an *analysis.Refusal.
 	Analyze(ctx context.Context, load *local.Load, sql string) (*analysis.Query, error)
 
-	// Analysis returns what Analyze would return at once, or nil.
+	// Analysis returns the query's cached analysis if it is valid and allows caching, or else nil.
 	Analysis(ctx context.Context, load *local.Load, sql string) *analysis.Query
 
 	// Track makes a load depend on what a query reads. The caller must run the query afterwards,
@@ -117,7 +117,7 @@ type Tracker interface {
 	// Survey calls analysis.TakeSurvey.
 	Survey(ctx context.Context) (analysis.Survey, error)
 
-	// Confirm returns nil once no instance serves a result, and no member a value, that lacks a
-	// write. It compares the catalog only if the effect is analysis.Anything.
+	// Confirm returns nil once no result or memo value that w has made stale can be served
+	// anywhere. It checks for DDL only if w.Effect is analysis.Anything.
 	Confirm(ctx context.Context, w Write) error
 }
