@@ -24,7 +24,7 @@
 //
 //   - A Get waits only briefly for another caller's GetMany to a peer. Then it asks the owner
 //     itself.
-//   - A Get from within a Loader is nested, and says so to the owner. It does not wait for a
+//   - A Get from within a Loader is nested, and its request is marked so. It does not wait for a
 //     LoadMany that waits for a Get too, but loads its key alone. All other waits between loads are
 //     true dependencies, so a cycle among them is an error.
 //   - An owner begins loads only in the first third of a request's time. It omits the other keys,
@@ -33,8 +33,8 @@
 // # Writes during a load
 //
 // A write detaches a load at the owner, but not the fetches that wait for it at other members. So
-// the owner starts the next load for these too, and answers with the first value that it gets. A
-// Get after a write then does not wait for a load that hangs.
+// the owner also joins or starts the next load for those fetches, and answers with the first value
+// that it gets. A Get after a write then does not wait for a load that hangs.
 //
 // # Stale values
 //
@@ -84,7 +84,7 @@ type Group struct {
 	MaxLoads int
 	Made     time.Time // when the group was created
 
-	GroupTenure *tenure.Group // says when the previous owner of a key has stopped writing it
+	GroupTenure *tenure.Group // reports when a key's previous owner has stopped writing it
 	Snapshot    *snapshot.Group
 	Slow        *slow.Watch
 	Handoff     *handoff.Manager
@@ -92,32 +92,31 @@ type Group struct {
 
 	SelfValidating bool // see inner.Options
 
-	// Outdated returns the version up to which the caller with ctx cannot use a key's values, or 0.
+	// Outdated returns the highest version of keys that the caller with ctx cannot use, or 0.
 	Outdated func(ctx context.Context, keys ...string) uint64
 
-	// Unsure returns an error if a key may exist even though Find, called with ctx, has not found
-	// it.
+	// Unsure returns an error if a key may exist although Find, called with ctx, did not find it.
 	Unsure func(ctx context.Context) error
 
-	// AskOwner gets a key from the member that has taken it over from this one. It returns false if
-	// none has, or that one does not answer.
+	// AskOwner gets a key from the member that has taken it over from this node. It returns false
+	// if this node is still the owner, or if the new owner does not answer.
 	AskOwner func(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool)
 
-	maxKeys    atomic.Int64 // of one call of the origin; 0 if it loads one key at a time
+	maxKeys    atomic.Int64 // the most keys per origin call; 0 if the origin has no LoadMany
 	peekBudget peekBudget
 	LostMember task.Moment // when a member last left the group's ring
 }
 
 // Plan says how a key is loaded.
 type Plan struct {
-	Kind    lru.Kind      // of the entry that is kept
-	Holders []*peers.Peer // that may hold the key
-	AsOwner bool          // this node has owned the key when the Plan was made
-	ForPeer bool          // the caller answers a fetch that a write does not detach: see keystate.Caller.Follow
+	Kind    lru.Kind      // the kind of entry to store
+	Holders []*peers.Peer // the peers to peek at first
+	AsOwner bool          // this node owned the key when the Plan was made
+	ForPeer bool          // the load answers a peer's fetch: see keystate.Caller.Follow
 }
 
-// LoadKey joins or starts the load flight for a key, and returns its result or a stale value. since is
-// when the Get began.
+// LoadKey joins or starts the load flight for a key, and returns its result or a stale value. The
+// parameter since is the time when the Get began.
 func (g *Group) LoadKey(ctx context.Context, since time.Time, hash uint64, key string, p Plan) (keystate.Answer, error) {
 	if a, ok := g.WithoutLoad(ctx, since, hash, key); ok {
 		return a, nil
@@ -143,13 +142,13 @@ func (g *Group) LoadKey(ctx context.Context, since time.Time, hash uint64, key s
 	}
 	c := g.caller(since)
 	if t := g.Expiry.Times(); g.SelfValidating && t.StaleFor == 0 && t.StaleIfError == 0 {
-		c.MayRun = !g.HasStaleValue(key) // its Loader may have set stale times of its own
+		c.MayRun = !g.HasStaleValue(key) // the Loader may have set a stale window for this value
 	}
 	return c.Do(ctx, hash, key, load)
 }
 
-// Missing answers for a key that is certainly absent, without a flight or a wait. It returns false
-// unless the group has no origin, this member owns the key, and Find would ask no peer.
+// Missing returns an Absent answer, without a flight or a wait, if a key is certainly absent. It
+// returns false unless the group has no origin, this member owns the key, and Find asks no peer.
 func (g *Group) Missing(hash uint64, key string) (keystate.Answer, bool) {
 	if g.HasOrigin {
 		return keystate.Answer{}, false
@@ -166,8 +165,9 @@ func (g *Group) Missing(hash uint64, key string) (keystate.Answer, bool) {
 	return keystate.Answer{Absent: true, From: keystate.FromOrigin, Version: version}, true
 }
 
-// Find looks for a key in the store and at holders. If the key is missing, Find revokes its copies.
-// waits records which members delay a write; it is nil for a read.
+// Find looks for a key in the store and then at peers, starting with holders. If the key is
+// missing, Find revokes its copies, unless the group is SelfValidating. The parameter waits records
+// which members delay a write; it is nil for a read.
 func (g *Group) Find(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
@@ -182,7 +182,7 @@ func (g *Group) Find(
 	}
 	if waits == nil && !g.checkCaching(ctx, hash) {
 		kind = lru.Hot // so that the search stores no stale value either
-	} else if !g.MemberState.StoresNothing() { // else the load stores nothing either
+	} else if !g.MemberState.StoresNothing() { // a member that stores nothing creates no stray
 		g.Handoff.ExpectStray(g.Store, hash)
 	}
 	out, ok := g.search(ctx, hash, key, kind, holders, waits)
@@ -209,7 +209,7 @@ func (g *Group) checkCaching(ctx context.Context, hash uint64) bool {
 	return false
 }
 
-// awaitSnapshot waits while a key may be about to be restored.
+// awaitSnapshot waits while a snapshot that is being restored may still contain the key.
 func (g *Group) awaitSnapshot(ctx context.Context, key string, waits *slow.Watch) {
 	if waits != nil {
 		for _, name := range g.Snapshot.Status().WaitingFor {
@@ -219,11 +219,11 @@ func (g *Group) awaitSnapshot(ctx context.Context, key string, waits *slow.Watch
 	g.Snapshot.Await(ctx, key)
 }
 
-// maxSearches bounds the searches for a key whose writes keep overtaking the peers' replies.
+// maxSearches limits the retries of Group.search when writes keep overtaking the peers' replies.
 const maxSearches = 8
 
-// search looks for a key in the store, and then at peers. It retries with new holders if one turns
-// out not to have the group. Without an origin, it also retries after a concurrent write: the
+// search looks for a key in the store, and then at peers. It retries with new holders if a holder
+// turns out not to have the group. Without an origin, it also retries after a concurrent write: the
 // peers' older values are then rejected, but the key may still exist.
 func (g *Group) search(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
@@ -258,9 +258,9 @@ func (g *Group) search(
 	return keystate.Outcome{}, false
 }
 
-// journalPatience returns how long a load waits for the journals of other members. With an origin,
-// it leaves time for the Loader. A load in place of the owner has none to spare: its caller has
-// waited for the owner already.
+// journalPatience returns how long a load waits for other members' journals. With an origin, the
+// owner reserves most of LoadTimeout for the Loader. A non-owner does not wait at all, because its
+// caller has already waited for the owner.
 func (g *Group) journalPatience(hash uint64) time.Duration {
 	switch {
 	case !g.HasOrigin:
@@ -271,9 +271,9 @@ func (g *Group) journalPatience(hash uint64) time.Duration {
 	return 0
 }
 
-// askOrigin gets a key from the origin, which may revalidate what the store has.
+// askOrigin loads a key from the origin, and passes it the stored value, if any, for revalidation.
 func (g *Group) askOrigin(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
-	minVersion := g.KeyState.MinVersion(hash, key) // first: a write may come before the value is read
+	minVersion := g.KeyState.MinVersion(hash, key) // read first, to detect a concurrent write
 	var previous *origin.Previous
 	if data, ok := g.Previous(key); ok {
 		previous = &origin.Previous{Data: data, MinVersion: minVersion}
@@ -281,8 +281,8 @@ func (g *Group) askOrigin(ctx context.Context, hash uint64, key string) (keystat
 	return g.Origin.Load(ctx, key, previous)
 }
 
-// outcome decides what the store keeps of an answer. An entry of the kind lru.Hot was loaded in
-// place of its owner, so it gets a short TTL.
+// outcome decides what to store for a load's answer. An lru.Hot entry was loaded by a member that
+// does not own the key, so it gets a short TTL.
 func (g *Group) outcome(a keystate.Answer, err error, kind lru.Kind) keystate.Outcome {
 	if err != nil {
 		return keystate.Outcome{Answer: a, Err: err}
@@ -302,9 +302,9 @@ func (g *Group) leavesNothing(key string, out *keystate.Outcome) bool {
 	return out.From == keystate.FromOrigin && (out.Absent || out.NoStore || (out.Keep != nil && !g.Fits(key, *out.Keep)))
 }
 
-// dropOutdated makes all members drop a key's older value, if the outcome of its load leaves none
-// to replace that. It must be called before any caller gets the outcome. i is the key's index in
-// the Run of ctx.
+// dropOutdated invalidates a key's older value on all members, if the load's outcome has no value
+// to replace it. It must be called before any caller gets the outcome. i is the key's index in the
+// keystate.Run of ctx.
 func (g *Group) dropOutdated(ctx context.Context, i int, k keystate.Key, out *keystate.Outcome) {
 	if !g.leavesNothing(k.Name, out) {
 		return
@@ -338,9 +338,9 @@ func (g *Group) HasStaleValue(key string) bool {
 	return ok
 }
 
-// forbidsStaleValue reports whether the store has an expired value, and a failed load has forbidden
-// all use of it. The origin has then answered, so the value must not be served after the next
-// failure either. A load that forbids only stale-if-error does not end stale-while-revalidate.
+// forbidsStaleValue reports whether the store has an expired value, and failed, the Mark of a
+// failed load, forbids all use of it. The origin has then answered, so the value must not be served
+// after later failures either. Forbidding only stale-if-error does not end stale-while-revalidate.
 func (g *Group) forbidsStaleValue(key string, failed expiry.Mark) bool {
 	held, isServed := g.Lookup(key)
 	if held.From == keystate.FromStale && failed&^expiry.ForPrevious == expiry.NeverStale {
@@ -350,8 +350,8 @@ func (g *Group) forbidsStaleValue(key string, failed expiry.Mark) bool {
 	return !isServed && !isAllowed && g.HasStaleValue(key)
 }
 
-// caller returns the keystate.Caller for a call that began at since. It falls back to a stale value
-// after SoftTimeout (default: LoadTimeout/2), capped at 3/4 of LoadTimeout: see Caller.Due.
+// caller returns the keystate.Caller for a call that began at the time since. The call falls back
+// to a stale value after SoftTimeout (default: LoadTimeout/2), capped at 3/4 of LoadTimeout.
 func (g *Group) caller(since time.Time) keystate.Caller {
 	if g.Origin == nil {
 		return keystate.Caller{Loads: &g.KeyState.Loads}
@@ -361,11 +361,11 @@ func (g *Group) caller(since time.Time) keystate.Caller {
 	return keystate.Caller{Loads: &g.KeyState.Loads, StaleValues: g, Since: since, Patience: patience}
 }
 
-// WithoutLoad returns a stale value if a call that began at since should not start a load. That is
-// the case during the backoff after a failure, and if the call has no time left.
+// WithoutLoad returns a stale value if the call, which began at the time since, should not start a
+// load: during the backoff after a failed load, or when the call has no time left.
 //
-// A load that its caller will not wait for, or only briefly, needs a spare slot, like a refresh.
-// Otherwise a large GetMany, or the retries of many keys, would push other loads out of the queue.
+// If the caller is past Caller.Due, or the last load failed, a load also needs a spare origin
+// slot. Otherwise a large GetMany, or many retries, would push other loads out of the queue.
 func (g *Group) WithoutLoad(ctx context.Context, since time.Time, hash uint64, key string) (keystate.Answer, bool) {
 	if g.Origin == nil || !g.HasStaleValue(key) {
 		return keystate.Answer{}, false
@@ -388,7 +388,7 @@ func (g *Group) findUnlessBackingOff(ctx context.Context, hash uint64, key strin
 			return keystate.Outcome{Answer: a}, true
 		}
 	}
-	if g.Origin != nil { // otherwise Find may use up ctx, and Unsure must see that
+	if g.Origin != nil { // without an origin, g.Unsure must see a timeout of Find on the same ctx
 		var cancel context.CancelFunc
 		ctx, cancel = keystate.RunOf(ctx).Limit(ctx)
 		defer cancel()
@@ -400,8 +400,8 @@ func (g *Group) findUnlessBackingOff(ctx context.Context, hash uint64, key strin
 	return g.findAtNewOwner(ctx, hash, key, p.Kind)
 }
 
-// findAtNewOwner is the last step of a search, during which a joining member may have taken over
-// the key and its entry. With an origin, it only peeks there: the load needs the rest of the time.
+// findAtNewOwner asks the key's new owner, if a joining member took over the key and its entry
+// during the search. With an origin, it only peeks, to leave the remaining time for the Loader.
 func (g *Group) findAtNewOwner(ctx context.Context, hash uint64, key string, kind lru.Kind) (keystate.Outcome, bool) {
 	owner := g.Members.View().Owner(hash)
 	switch {

@@ -13,8 +13,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// finishing wraps the finish of a Run, so that dropOutdated is called for each key. That waits for
-// other members, so flush finishes the keys that need it concurrently.
+// finishing wraps the finish callback of a Run. add finishes a key at once, unless the key needs
+// dropOutdated. That call waits for other members, so flush handles all such keys concurrently.
 func (g *Group) finishing(
 	ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome),
 ) (add func(int, keystate.Outcome), flush func()) {
@@ -37,9 +37,9 @@ func (g *Group) finishing(
 	}
 }
 
-// Each calls load with each of the indices into the keys of a GetMany, with bounded concurrency. A
-// key that is already being loaded adds nothing to the origin's queue, so it does not wait for a
-// turn.
+// Each calls the function load for each of indices, which index keys, with bounded concurrency. A
+// call may first wait for a turn (see origin.Origin.Turns), unless its key is already being loaded
+// and so adds nothing to the origin's queue.
 func (g *Group) Each(ctx context.Context, keys []string, indices []int, load func(i int)) {
 	var awaitTurn func() func()
 	if g.Origin != nil && len(indices) > 1 && g.takesTurns(ctx) {
@@ -53,21 +53,21 @@ func (g *Group) Each(ctx context.Context, keys []string, indices []int, load fun
 	})
 }
 
-// takesTurns reports whether a GetMany is nested, or has more time than a load. Any other caller
-// may give up soon, so its loads are queued at once, so that the origin's queue shows overload
-// early.
+// takesTurns reports whether a GetMany throttles its loads with Origin.Turns. It does if it is
+// nested, or has more than LoadTimeout left. Other callers may give up soon, so their loads are
+// queued at once, which lets the origin's queue detect overload early.
 func (g *Group) takesTurns(ctx context.Context) bool {
 	end, limited := ctx.Deadline()
 	return !limited || keystate.RunOf(ctx) != nil || time.Until(end) > g.Expiry.Times().LoadTimeout
 }
 
-// SetMaxKeys sets the most keys of one call of the origin's LoadMany. It may be called at any time.
+// SetMaxKeys sets the maximum number of keys per LoadMany call. It may be called at any time.
 func (g *Group) SetMaxKeys(keys int) { g.maxKeys.Store(int64(keys)) }
 
 // MaxKeys returns what SetMaxKeys has set, or 0 if the origin loads one key at a time.
 func (g *Group) MaxKeys() int { return int(g.maxKeys.Load()) }
 
-// KeysAtOnce returns for how many keys LoadKeys starts flights at a time.
+// KeysAtOnce returns the maximum number of flights that LoadKeys starts at a time.
 func (g *Group) KeysAtOnce() int {
 	return min(g.MaxKeys(), math.MaxInt32/task.MaxParallel) * origin.AtOnce(g.MaxLoads)
 }
@@ -94,8 +94,8 @@ func mustBeAlone(results []keystate.Result) (indices []int) {
 	return indices
 }
 
-// Together is the first step of LoadKeys. A key that must be loaded by itself fails with
-// keystate.ErrAlone.
+// Together loads keys in batches, as the first step of LoadKeys. A key that must be loaded by
+// itself fails with keystate.ErrAlone.
 func (g *Group) Together(
 	ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan,
 ) []keystate.Result {
@@ -106,7 +106,7 @@ func (g *Group) Together(
 	return results
 }
 
-// together is Together for up to KeysAtOnce keys. It overwrites keys.
+// together implements Together for at most KeysAtOnce keys. It overwrites the slice keys.
 func (g *Group) together(
 	ctx context.Context, since time.Time, keys []keystate.Key, plan func(hash uint64) Plan,
 ) []keystate.Result {
@@ -146,7 +146,7 @@ func (g *Group) keysOf(names []string) []keystate.Key {
 	return keys
 }
 
-// findOrLoad returns what the flights of LoadKeys run.
+// findOrLoad returns the function that searches for a batch of keys, and loads those not found.
 func (g *Group) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
 	return func(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 		kinds, found := make([]lru.Kind, len(keys)), make([]bool, len(keys))
@@ -167,7 +167,7 @@ func (g *Group) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
 	}
 }
 
-// askOriginForRest gets the keys that are not done with one call, and calls each for them.
+// askOriginForRest loads each keys[i] with !done[i] in one batch, and passes the results to each.
 func (g *Group) askOriginForRest(
 	ctx context.Context, keys []keystate.Key, done []bool, each func(i int, a keystate.Answer, err error),
 ) {

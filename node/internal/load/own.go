@@ -17,19 +17,19 @@ type Own struct {
 	Source  OwnSource
 }
 
-// OwnSource loads and keeps such values.
+// OwnSource loads and stores the values of an Own.
 type OwnSource interface {
-	// Find returns the value of a key if a load has ended after an Instant.
+	// Find returns a key's value if its load ended later than the Instant after.
 	Find(key string, after keystate.Instant) (keystate.Answer, bool)
 
 	// Load is an origin.OwnLoader.
 	Load(ctx context.Context, keys []string, each func(i int, value any, err error))
 }
 
-// OwnCall is a call that needs such values.
+// OwnCall describes a call of Own.Get.
 type OwnCall struct {
-	Since       time.Time            // when it began
-	Seen        keystate.Instant     // it has seen the results of the loads that ended before this
+	Since       time.Time            // when the call began
+	Seen        keystate.Instant     // the caller has seen the loads that ended before this
 	StaleValues keystate.StaleValues // may be nil
 }
 
@@ -48,7 +48,7 @@ func (o *Own) Get(ctx context.Context, call OwnCall, keys []string) []keystate.R
 	return []keystate.Result{{Answer: a, Err: err}}
 }
 
-// Refresh is Group.Refresh for these loads. It starts none if the origin is busy.
+// Refresh starts to load keys in the background, like Group.Refresh, unless the origin is busy.
 func (o *Own) Refresh(values context.Context, keys []string) {
 	if o.Group.Origin.HasSpareSlot() {
 		run := o.findOrLoad(o.Group.KeyState.Now())
@@ -56,8 +56,8 @@ func (o *Own) Refresh(values context.Context, keys []string) {
 	}
 }
 
-// findOrLoad returns what the flights run. Another load of a key may have ended since their caller
-// has looked.
+// findOrLoad returns the function that loads a batch of keys. It first checks o.Source, because
+// another load of a key may have ended since the caller's lookup at the Instant seen.
 func (o *Own) findOrLoad(seen keystate.Instant) keystate.LoadMany {
 	return func(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 		rest, names := make([]int, 0, len(keys)), make([]string, 0, len(keys))

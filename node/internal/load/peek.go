@@ -18,8 +18,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// RingChanged must be called after each change of the group's ring. lost says that a member is no
-// longer on it.
+// RingChanged must be called after each change of the group's ring. The parameter lost is true if a
+// member has left the ring.
 func (g *Group) RingChanged(lost bool) {
 	g.peekBudget.misses.Store(0)
 	if lost {
@@ -27,10 +27,10 @@ func (g *Group) RingChanged(lost bool) {
 	}
 }
 
-// HoldersElsewhere returns the peers that may hold the keys with hash, for a peer that asks this
-// node for one. If another member owns them, the rings differ, and the result is that member. It is
-// only peeked at, because two members that forward Gets could wait for each other. Otherwise the
-// result is the previous owners.
+// HoldersElsewhere returns the peers to peek at when a peer requests a key with hash from this
+// node. If v names another owner, the two rings differ, and the result is that owner. The Get is
+// not forwarded, because two members that forward Gets could deadlock. If this node is the owner,
+// the result is PreviousOwners.
 func (g *Group) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
 	if owner := v.Owner(hash); !owner.IsSelf() {
 		return []*peers.Peer{owner}
@@ -48,8 +48,8 @@ func (g *Group) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
 	return g.worthAsking(v, hash, v.PreviousOwners(hash))
 }
 
-// onlySavesLoads reports whether a Get can do without what peers hold. It cannot if the origin may
-// be down, or if the group serves stale values: it needs one as soon as the first load fails.
+// onlySavesLoads reports whether a peek would merely save a load. That is false if the origin may
+// be down, or if the group serves stale values, which it needs as soon as the first load fails.
 func (g *Group) onlySavesLoads() bool {
 	t := g.Expiry.Times()
 	return g.HasOrigin && t.StaleFor == 0 && t.StaleIfError == 0 && g.Origin.Answers()
@@ -58,8 +58,8 @@ func (g *Group) onlySavesLoads() bool {
 // worthAsking filters out the members that cannot have an entry for the keys with hash. So a paused
 // member does not delay the misses of keys that it does not hold.
 //
-// An owner knows who may have one, because it propagates its writes to them. But a leaving member
-// may hand off its entries to any member, which announces that only later.
+// An acting owner knows who may have an entry, because it propagates writes to those members. But a
+// leaving member may hand off entries to any member, and the recipient announces them only later.
 func (g *Group) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
 	if g.mayBeAnywhere(v) || !g.Near.ActsAsOwner(hash) {
 		return members
@@ -79,11 +79,11 @@ func (g *Group) mayBeAnywhere(v *peers.View) bool {
 	return len(v.Leaving())+len(v.Unreached) > 0 || g.LostMember.IsWithin(peers.WarmFor)
 }
 
-// isWarming reports whether entries of the group may still be on their way to this node. That is so
-// for some time after the ring has changed, the group was made, or this node has missed writes. It
-// is extended by the time that the handoff of a full store of this size may take.
+// isWarming reports whether entries of the group may still be in transit to this node. That holds
+// for peers.WarmFor after the ring changed, the group was created, or this node missed writes, plus
+// the time that the handoff of a full store of this size may take.
 //
-// Without an origin, it also lasts while this node hides values, because its replicas have them.
+// Without an origin, it also holds while this node hides values, because replicas have them.
 func (g *Group) isWarming(v *peers.View) bool {
 	until := v.WarmUntil()
 	learned := g.MissedWrite.Time()
@@ -95,8 +95,8 @@ func (g *Group) isWarming(v *peers.View) bool {
 	return g.Tenure.IsBehind() || hides || time.Since(since) < peers.WarmFor+g.Handoff.Longest()
 }
 
-// Newest returns the newest of what the members hold of a key that this node owns. It returns false
-// if the key is missing, and a *message.UnreachableError too if that is not certain.
+// Newest returns the newest value that any member has for a key that this node owns. found is false
+// if there is none. unknown is a *message.UnreachableError if the key may exist nevertheless.
 func (g *Group) Newest(ctx context.Context, hash uint64, key string) (_ message.Item, found bool, unknown error) {
 	out, ok := g.Find(ctx, hash, key, lru.Owned, nil, g.Slow)
 	a := out.Answer
@@ -128,8 +128,8 @@ func (g *Group) Newest(ctx context.Context, hash uint64, key string) (_ message.
 	return itemOf(&a), ok && !a.Absent && a.Version >= g.KeyState.MinVersion(hash, key), unknown
 }
 
-// NewestHere is Newest without a wait, for a member that has begun to order a write of the key. If
-// sure is false, only Newest can tell.
+// NewestHere is a non-blocking Newest, for a member that has begun to order a write of the key. If
+// the result sure is false, the caller must call Newest instead.
 func (g *Group) NewestHere(hash uint64, key string) (item message.Item, found, sure bool) {
 	if a, ok := g.Fresh(key); ok {
 		found = !a.Absent && a.Version >= g.KeyState.MinVersion(hash, key)
@@ -143,7 +143,7 @@ func itemOf(a *keystate.Answer) message.Item {
 	return message.Item{Data: a.Data, Flags: a.Flags, TTL: a.TTL, Version: a.Version, Touched: a.Touched}
 }
 
-// replaces reports whether an answer is newer than another one, or the same with a longer TTL.
+// replaces reports whether a has a higher version than other, or the same with a longer TTL.
 func replaces(a, other *keystate.Answer) bool {
 	if a.Version != other.Version {
 		return a.Version > other.Version
@@ -174,9 +174,9 @@ func (g *Group) outcomeOf(held *found, kind lru.Kind) keystate.Outcome {
 	return out
 }
 
-// peekAt asks peers, one after the other, for a fresh value of a key. If the key is to be owned
-// here, it stores the stale values that it finds. So the load that follows may revalidate them, or
-// answer with them if it fails.
+// peekAt asks holders, in order, for a fresh value of a key. If kind is lru.Owned, it stores the
+// stale values that it finds, so that the following load can revalidate them, or serve them if the
+// origin fails.
 func (g *Group) peekAt(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer,
 ) (keystate.Outcome, bool) {
@@ -202,8 +202,8 @@ func (g *Group) peekAt(
 	return keystate.Outcome{}, false
 }
 
-// keepStale stores a stale value that a peer holds, if the key is to be owned here. minVersion is
-// the key's minimum version from before the peek.
+// keepStale stores a stale value from a peer, if kind is lru.Owned. minVersion is the key's minimum
+// version from before the peek.
 func (g *Group) keepStale(hash uint64, key string, kind lru.Kind, minVersion uint64, held *found) {
 	e := lru.Entry{Value: held.Data, Version: held.Version}
 	if kind == lru.Owned && g.Expiry.Apply(held.life, &e) {
@@ -211,7 +211,7 @@ func (g *Group) keepStale(hash uint64, key string, kind lru.Kind, minVersion uin
 	}
 }
 
-// peekFresh is peek without stale values.
+// peekFresh peeks at p, and returns false unless p has a fresh value.
 func (g *Group) peekFresh(ctx context.Context, hash uint64, key string, p *peers.Peer) (keystate.Answer, bool) {
 	held, err := g.peek(ctx, hash, key, p)
 	return held.Answer, err == nil && !held.life.IsStale()
@@ -248,9 +248,9 @@ func (g *Group) sendPeek(ctx context.Context, m message.Peek, hash uint64, key s
 	}, life}, nil
 }
 
-// mayTakeFrom reports whether the entries of a peer may be stored. A member that has just come back
-// does not know yet which of its values are stale. Without an origin, it waits a moment for that:
-// nobody else may have the key.
+// mayTakeFrom reports whether entries from p may be stored. A member that has just returned does
+// not yet know which of its values are stale. Without an origin, mayTakeFrom waits up to a term for
+// p to catch up, because no other member may have the key.
 func (g *Group) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
 	id := tenure.ID(p.ID)
 	if g.Members.View().IsOnRing(p) && g.Tenure.MustCatchUp(id) {
@@ -263,8 +263,8 @@ func (g *Group) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
 	return g.Tenure.MayTakeFrom(ctx, id, patience)
 }
 
-// mayPeek reports whether a search for the keys with hash may ask a peer, in a group without an
-// origin. This member must act as their owner in a settled view.
+// mayPeek reports whether a search for the keys with hash might ask a peer. The caller must have
+// checked that the group has no origin, and that this member is the acting owner in a settled view.
 func (g *Group) mayPeek(v *peers.View, hash uint64) bool {
 	if len(v.RecentlyFailed()) > 0 || len(g.formerHolders(v, hash)) > 0 {
 		return true
@@ -277,7 +277,7 @@ func (g *Group) mayPeek(v *peers.View, hash uint64) bool {
 }
 
 // formerHolders returns the peers that may have yet to hand off the keys with hash. Members of
-// releases without leases do not announce that, and PreviousOwners has to guess.
+// releases without leases do not announce pending handoffs, so PreviousOwners guesses for them.
 func (g *Group) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
 	names := g.Tenure.Audience().FormerHolders(hash, v.MostReplicas(g.Replicas))
 	for _, p := range v.Leaving() {
@@ -286,18 +286,18 @@ func (g *Group) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
 	if len(names) == 0 {
 		return nil
 	}
-	// If another member owns the keys, it is asked separately: it may be waiting for a write that
-	// this member is ordering.
+	// Exclude the owner, which is asked separately: it may be waiting for a write that this member
+	// is ordering.
 	return peers.Without(v.FindAll(names), []*peers.Peer{v.Owner(hash)})
 }
 
-// nearby returns the peers that are next on the ring for the keys with hash, and those that leave.
+// nearby returns the first peers on the ring for hash, and all leaving peers.
 func nearby(v *peers.View, hash uint64) []*peers.Peer {
 	return peers.WithoutSelf(append(v.First(hash, peers.MaxPreviousOwners+1), v.Leaving()...))
 }
 
-// peekEverywhere asks all peers that may hold a key, after those that were the likeliest. It
-// repeats that with peers that announce entries meanwhile.
+// peekEverywhere concurrently asks all peers that may hold a key, and then any that have announced
+// entries meanwhile. With an origin, it skips the peers in likeliest, which were already asked.
 func (g *Group) peekEverywhere(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, likeliest []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
@@ -371,12 +371,11 @@ func (g *Group) peekAtOnce(
 }
 
 const (
-	// peekTimeout bounds the peeks of one load. They are only worth it if they are faster than the
-	// origin.
+	// peekTimeout limits a round of peeks, which only help if they are faster than the origin.
 	peekTimeout = 250 * time.Millisecond
 
-	// lonePeekTimeout is the same for groups without an origin. It is so long that only a peer that
-	// is paused or dead is passed over, and not a busy one.
+	// lonePeekTimeout replaces peekTimeout in groups without an origin. It is long enough that only
+	// a paused or dead peer times out, and not a busy one.
 	lonePeekTimeout = 3 * time.Second
 )
 
@@ -405,7 +404,7 @@ func (p *peekBudget) worthwhile() bool {
 	return p.misses.Load() < maxPeekMisses || rand.N(peekEvery) == 0
 }
 
-// note counts a load that has peeked.
+// note records whether a load's peeks found a value. A success resets the count of misses.
 func (p *peekBudget) note(found bool) {
 	switch {
 	case !found:

@@ -9,23 +9,22 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
-// NeedsRefresh reports whether a key whose cached answer is due should be loaded in the background.
-// A value that is not stale yet is refreshed only if the key is so hot that many callers would
-// otherwise wait when it expires. Nothing is refreshed if the origin is busy or missing, or during
-// the backoff after a failed load. rate returns the key's requests per second.
+// NeedsRefresh reports whether to start a background load of a key whose cached answer a is due for
+// a refresh. A fresh value is refreshed only if the key is so hot that many callers would otherwise
+// wait when it expires. Nothing is refreshed if the origin is busy or missing, or during the
+// backoff after a failed load. The function rate returns the key's requests per second.
 func (g *Group) NeedsRefresh(hash uint64, key string, a *keystate.Answer, rate func() float64) bool {
 	return g.Origin != nil && (a.From == keystate.FromStale || rate() >= g.Expiry.AheadFrom(a, meter.HotQPS)) &&
 		!g.KeyState.Loads.Has(hash, key) && !g.KeyState.Loads.Failure(hash, key).IsBackingOff() && g.Origin.HasSpareSlot()
 }
 
-// Refresh starts to load keys in the background, with the values of the context of a Get. They
-// share calls of the origin. The keys of different Gets do not, because the Loader may depend on
-// the context's values.
+// Refresh starts to load keys in the background, in shared origin calls. The parameter values is a
+// Get's context, of which only the values are used. Keys from different Gets never share a call,
+// because the Loader may depend on those values.
 func (g *Group) Refresh(values context.Context, keys ...string) {
 	g.KeyState.Loads.Start(values, g.keysOf(keys), max(g.MaxKeys(), 1), g.refresh)
 }
 
-// refresh is what the flights of Refresh run.
 func (g *Group) refresh(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 	done := make([]bool, len(keys))
 	for i, k := range keys {

@@ -19,12 +19,12 @@ var ErrReloaded = errors.New("cannot reload the undecodable cached value: a rece
 type Unusable struct {
 	Key     string
 	Version uint64
-	Keep    bool // the store gets the new value
-	Foreign bool // another member owns the key, and this one loads it for itself
+	Keep    bool // store the reloaded value
+	Foreign bool // this member does not own the key, and loads it only for itself
 }
 
-// flightKey returns the key of the flight that reloads u. A member may not hear of the writes of a
-// foreign key. So callers share such a load only if the owner gave them the same version.
+// flightKey returns the key of the flight that reloads u. If u.Foreign, this member may miss the
+// key's writes, so callers share the flight only if the owner gave them the same version.
 func (g *Group) flightKey(u Unusable) keystate.Key {
 	k := keystate.Key{Hash: g.Space.Hash(u.Key), Name: u.Key}
 	if u.Foreign {
@@ -75,7 +75,7 @@ func (g *Group) Reload(ctx context.Context, keys []Unusable) []keystate.Result {
 	return results
 }
 
-// runAll waits for the load flights of keys. Those that it starts share calls of run, if they can.
+// runAll joins or starts the load flights of keys, and waits. If possible, it batches calls of run.
 func (g *Group) runAll(
 	ctx context.Context, c keystate.Caller, keys []keystate.Key, run keystate.LoadMany,
 ) (results []keystate.Result) {
@@ -96,7 +96,7 @@ func (g *Group) runAll(
 	return results
 }
 
-// runAlone is runAll for exactly one key, which shares no call of run.
+// runAlone joins or starts the flight of the single key one[0], without batching.
 func runAlone(ctx context.Context, c keystate.Caller, one []keystate.Key, run keystate.LoadMany) (keystate.Answer, error) {
 	return c.Do(ctx, one[0].Hash, one[0].Name, func(ctx context.Context) (out keystate.Outcome) {
 		run(ctx, one, func(_ int, loaded keystate.Outcome) { out = loaded })
@@ -104,7 +104,7 @@ func runAlone(ctx context.Context, c keystate.Caller, one []keystate.Key, run ke
 	})
 }
 
-// reload returns what the flights of Reload run. byName is indexed by flightKey.
+// reload returns the load function for Reload's flights. byName is indexed by flightKey's Name.
 func (g *Group) reload(byName map[string]Unusable) keystate.LoadMany {
 	return func(ctx context.Context, flights []keystate.Key, finish func(int, keystate.Outcome)) {
 		keys := slices.Clone(flights)
@@ -116,7 +116,7 @@ func (g *Group) reload(byName map[string]Unusable) keystate.LoadMany {
 			if a, ok := g.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
 				done[i] = true
 				finish(i, keystate.Outcome{Answer: a})
-			} else if last := g.Reloaded(u); last != nil { // by a flight that just ended
+			} else if last := g.Reloaded(u); last != nil { // another reload has just ended
 				done[i] = true
 				finish(i, keystate.Outcome{Answer: last.Answer, Err: last.Err})
 			}
@@ -146,7 +146,7 @@ func (g *Group) reload(byName map[string]Unusable) keystate.LoadMany {
 	}
 }
 
-// wasSet reports whether the store has a value of a key that does not come from the origin.
+// wasSet reports whether the key's stored value comes from a write, and not from the origin.
 func (g *Group) wasSet(key string) bool {
 	held, ok := g.Lookup(key)
 	return ok && !held.Absent && hlc.IsWrite(held.Version)

@@ -22,8 +22,8 @@ import (
 //   - this member hides no entry of it, and
 //   - each member that may have an entry which this one lacks has said that it has none.
 //
-// A holder that has had all entries of its keys for a while needs no other member. Members that
-// have left the cluster or were declared failed are not needed, so the errors end with the fault.
+// A holder that has had all entries of its keys for a while need not ask other members. Members
+// that have left or were declared failed are not asked, so the errors stop when the fault ends.
 
 var (
 	errHidden   = errors.New("a member that may have the key cannot serve it until it has synced the writes that it missed")
@@ -31,8 +31,8 @@ var (
 	errNotAsked = errors.New("cannot read the key from a member that is still syncing writes that it missed")
 )
 
-// ReportsUnknown reports whether the group fails a read instead of taking a key for absent that may
-// exist.
+// ReportsUnknown reports whether a read of a key that may exist but cannot be read returns an error
+// instead of a miss. That applies to replicated groups without an origin.
 func (g *Group) ReportsUnknown() bool {
 	return !g.HasOrigin && g.Members.View().MostReplicas(g.Replicas) > 1
 }
@@ -42,15 +42,15 @@ func (g *Group) Withheld(hash uint64, key string) error {
 	switch {
 	case g.Withholds(key):
 		return errHidden
-	case g.Snapshot.Withholds(key) && g.KeyState.MinVersion(hash, key) == 0: // a write replaces the saved entry
+	// A minimum version means that a write has superseded the entry in the snapshot.
+	case g.Snapshot.Withholds(key) && g.KeyState.MinVersion(hash, key) == 0:
 		return errOnDisk
 	}
 	return nil
 }
 
-// confirmAbsence is called after a search has not found a key. It returns an answer that is Absent,
-// or the value if that turns up after all. It fails with a *message.UnreachableError if the key may
-// exist.
+// confirmAbsence is called after a search has not found a key. It returns an Absent answer, or the
+// value if a last check finds one. It fails with a *message.UnreachableError if the key may exist.
 func (g *Group) confirmAbsence(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
 	absent := keystate.Answer{Absent: true, From: keystate.FromOrigin}
 	if !g.ReportsUnknown() {
@@ -73,9 +73,9 @@ func (g *Group) confirmAbsence(ctx context.Context, hash uint64, key string) (ke
 	return absent, nil
 }
 
-// CheckMiss is called with an answer that is Absent, perhaps from another member. It fails with a
-// *message.UnreachableError if this member hides an entry of the key. It waits for the journals
-// until half a term after since, and replaces the answer if they show that the entry is current.
+// CheckMiss validates the Absent answer a, which may be from another member. If this member hides
+// an entry for the key, it waits for the journals until half a term after the time since. It fails
+// with a *message.UnreachableError if the entry stays hidden, and replaces *a if it is current.
 func (g *Group) CheckMiss(ctx context.Context, since time.Time, key string, a *keystate.Answer) error {
 	if !g.Withholds(key) || !g.ReportsUnknown() {
 		return nil
@@ -94,8 +94,8 @@ func (g *Group) unreachableHere(why error) error {
 	return &message.UnreachableError{Members: []string{g.Members.View().Me.Name}, Err: why}
 }
 
-// askWitnesses returns the newest value of a key that its witnesses have. The error names those
-// that have not said whether they have one.
+// askWitnesses peeks at the peers that Group.witnesses lists, and returns the newest fresh value.
+// The error names the peers that gave no definite answer and may still have the key.
 func (g *Group) askWitnesses(ctx context.Context, hash uint64, key string) (_ keystate.Answer, ok bool, _ error) {
 	members := g.witnesses(g.Members.View(), hash)
 	if len(members) == 0 {
@@ -109,7 +109,7 @@ func (g *Group) askWitnesses(ctx context.Context, hash uint64, key string) (_ ke
 	task.Each(len(members), func(i int) {
 		held, err := g.sendPeek(ctx, message.Peek{AcceptsStale: true, IsLastResort: true}, hash, key, members[i])
 		if err != nil && !errors.Is(err, message.ErrNotHeld) && g.mayReturn(members[i], err) {
-			// Only the text is kept: callers must not take the timeout of a peek for their own.
+			// Do not wrap err: callers must not mistake a peek's timeout for their own deadline.
 			errs[i] = &message.UnreachableError{Members: []string{members[i].Name}, Err: errors.New(err.Error())}
 		}
 		mu.Lock()
@@ -131,7 +131,7 @@ func (g *Group) witnesses(v *peers.View, hash uint64) []*peers.Peer {
 		id := tenure.ID(p.ID)
 		switch {
 		case g.Tenure.Audience().MayHaveAnyKey(p.Name):
-		case isNewcomer && g.Tenure.MustCatchUp(id): // it has not said what it has
+		case isNewcomer && g.Tenure.MustCatchUp(id): // p has not announced its entries
 		case mayLack && !v.IsOnRing(p) && v.HeldBefore(hash, p, g.Replicas):
 		default:
 			continue
@@ -147,7 +147,7 @@ func (g *Group) witnesses(v *peers.View, hash uint64) []*peers.Peer {
 }
 
 // mayLackEntries reports whether other holders of the keys with hash may have entries that this
-// member has not got. After a join, they announce that instead: see tenure.Audience.
+// member lacks. It ignores joins, after which holders announce such entries: see tenure.Audience.
 func (g *Group) mayLackEntries(v *peers.View, hash uint64) bool {
 	hasMissedWrites := g.MemberState.MayMissWrites() || !g.Tenure.Trusts(0) || g.isRecent(g.MissedWrite.Time())
 	replacesHolder := g.isRecent(g.LostMember.Time()) && !v.HasAlwaysHeld(hash, g.Replicas)

@@ -16,7 +16,7 @@ import (
 type Loan struct {
 	number uint32
 	lender *remoteLender // nil if the copies need no lease
-	group  string        // in whose statistics its heartbeats are counted
+	group  string        // the name of the group whose statistics count the heartbeats
 	ended  atomic.Bool
 }
 
@@ -52,7 +52,7 @@ func (l *Loan) Tag(ttl, valueTTL time.Duration) Tag {
 
 func (t Tag) loan() uint32 { return uint32(t >> ttlBits) }
 
-// ValueTTL returns the remaining TTL of a value, given that of its copy.
+// ValueTTL returns the remaining TTL of a value, given its copy's TTL. 0 means no expiry.
 func (t Tag) ValueTTL(ttl time.Duration) time.Duration {
 	if t&forever == forever {
 		return 0
@@ -60,8 +60,8 @@ func (t Tag) ValueTTL(ttl time.Duration) time.Duration {
 	return ttl + time.Duration(t&forever)*time.Millisecond
 }
 
-// From returns the Loan for copies from a member, or nil if that lends nothing. Call it before the
-// request is sent. If all copies are revoked meanwhile, the reply then gets a Loan that has ended.
+// From returns the Loan for copies from owner, or nil if owner does not lend. Call it before
+// sending the request, so that a revocation of all copies in the meantime ends this Loan.
 func (g *Group) From(owner ID) *Loan {
 	l := g.node.members.Load().lenders[owner]
 	if l == nil {
@@ -83,7 +83,8 @@ func (g *Group) loanOf(l *remoteLender) *Loan {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	old := g.loans.Load()
-	if loan := old.byLender[l]; loan != nil || !g.open.Load() { // a group that is not open misses revocations
+	// A group that is not open gets no new Loan, because it would miss revocations.
+	if loan := old.byLender[l]; loan != nil || !g.open.Load() {
 		return loan
 	}
 	for taken := true; taken; taken = old.byNumber[g.lastLoan] != nil {
@@ -111,9 +112,9 @@ func (g *Group) endLoan(l *remoteLender) {
 	}
 }
 
-// Take records the Receipt in the reply to a request that was sent at or after asked. It reports
-// whether the value is lent. Any write of the key before covered has had to call DropCopy on this
-// member first.
+// Take records the Receipt r from a reply, and reports whether the value is lent. The parameter
+// asked is no later than when the request was sent. Any write of the key before the returned time,
+// covered, had to call DropCopy on this member first.
 //
 // covered is never in the future: revoking all copies ends the Loan without a call of DropCopy.
 func (l *Loan) Take(r Receipt, asked time.Time) (lent bool, covered time.Time) {
@@ -129,12 +130,12 @@ func (l *Loan) Take(r Receipt, asked time.Time) (lent bool, covered time.Time) {
 	return true, asked.Add(min(now.Sub(asked), l.lender.Lease))
 }
 
-// LoanOf returns the Loan of a copy that may be served, or else nil. It counts a hit for the lease.
-// The lease must have held when the copy was read, so the caller must check that
-// recheck.Signal.Reveal was not called since then.
+// LoanOf returns a copy's Loan if the copy may be served, or else nil. It counts a hit toward lease
+// renewal. The lease must already have been valid when the caller read the copy, so the caller must
+// check that recheck.Signal.Reveal has not been called since that read.
 //
-// An invalidation of many keys revokes nothing. It is sent to each member directly, and may reach
-// the owner first. So no copy is served from when the invalidation is announced.
+// A purge or prefix invalidation revokes no copies. It is sent to each member directly, and may
+// reach the owner first. So no copy is served while the invalidation's hold covers its key.
 func (g *Group) LoanOf(key string, t Tag) *Loan {
 	loan := g.loans.Load().byNumber[t.loan()]
 	if loan == nil || g.cfg.KeyState.Holds.Covers(key) {
@@ -146,8 +147,8 @@ func (g *Group) LoanOf(key string, t Tag) *Loan {
 	return loan
 }
 
-// usesPerLease is how often per lease a busy watch (see package visibility) counts a hit. That
-// earns twice the credit that its heartbeats cost.
+// usesPerLease is how many times per lease a busy watch (see package visibility) calls Loan.Use.
+// Those calls earn twice the credit that the lease's heartbeats cost.
 const usesPerLease = 4 * heartbeatCost
 
 // Use counts a hit for the lease of a Loan. It returns for how long the caller may rely on that
@@ -160,8 +161,8 @@ func (l *Loan) Use() time.Duration {
 	return min(l.lender.use(l.group), l.lender.Lease/usesPerLease)
 }
 
-// AwaitLease waits briefly for a renewal if the lease of a Loan has expired, and reports whether it
-// had. One heartbeat is cheaper than fetching each value again.
+// AwaitLease reports whether the Loan's lease had expired, and if so waits briefly for a renewal.
+// One heartbeat is cheaper than fetching each value again.
 func (l *Loan) AwaitLease(ctx context.Context) (hadEnded bool) {
 	if l.lender == nil || l.lender.use(l.group) > 0 {
 		return false
@@ -170,8 +171,8 @@ func (l *Loan) AwaitLease(ctx context.Context) (hadEnded bool) {
 	return true
 }
 
-// ReportHit tells the owner of a key that its copy was served. Otherwise the owner would evict the
-// very keys that are used most.
+// ReportHit queues a hit of a copy for the next heartbeat to the key's owner. Without these
+// reports, the owner would evict the most used keys.
 func (g *Group) ReportHit(t Tag, key string) {
 	if loan := g.loans.Load().byNumber[t.loan()]; loan != nil && loan.lender != nil {
 		loan.lender.noteHit(g.hash, key)
@@ -179,18 +180,18 @@ func (g *Group) ReportHit(t Tag, key string) {
 }
 
 const (
-	// A heartbeat is sent before the lease ends only if it saves more requests than it costs. Each
-	// hit earns a credit, and each heartbeat takes heartbeatCost of them. Without credit, the lease
+	// A lease is renewed in advance only if that saves more requests than it costs. Each hit earns
+	// one credit, and each heartbeat costs heartbeatCost credits. Without credit, the lease
 	// expires, and the next Get waits for a heartbeat.
 	heartbeatCost = 2
 
 	// maxCredit lets heartbeats continue for six leases after the last of many hits.
 	maxCredit = 12 * heartbeatCost
 
-	// reportLeases is after how many leases hits are reported, if no heartbeat was needed.
+	// After reportLeases lease durations without a heartbeat, one is sent just to report hits.
 	reportLeases = 2
 
-	// maxHitBytes bounds the hits in a heartbeat.
+	// maxHitBytes limits the size of the hits that one heartbeat reports.
 	maxHitBytes = 64 << 10
 )
 
@@ -199,7 +200,7 @@ type remoteLender struct {
 	Member
 	node *Node
 
-	// Each hit of a copy reads these. The times are Durations.
+	// Each hit of a copy reads these fields. All times are Durations on the clock of Node.now.
 	until    atomic.Int64 // when the lease ends; raised while mu is held
 	credit   atomic.Int64 // about maxCredit at most
 	renewing atomic.Bool  // keepRenewing is running
@@ -207,22 +208,22 @@ type remoteLender struct {
 	mu         sync.Mutex // guards following; held while revocations are applied
 	closed     bool
 	generation uint64        // 0 before the first message
-	applied    uint64        // the number of the last revocation
+	applied    uint64        // the sequence number of the last applied revocation
 	resumed    time.Duration // just after the last pause; 0 if there was none
 
 	hits     keys
 	reported time.Duration
 
 	failed    bool          // the last heartbeat has not renewed the lease
-	heartbeat chan struct{} // closed by the next one, or by a renewal; nil if nobody waits
+	heartbeat chan struct{} // closed when a heartbeat ends or on renewal; nil if nobody waits
 }
 
-// use counts a hit, and returns what is left of the lease. Heartbeats are counted in the statistics
-// of group.
+// use counts a hit, starts lease renewal if needed, and returns the lease's remaining time. The
+// parameter group names the group whose statistics count the heartbeats.
 func (l *remoteLender) use(group string) (left time.Duration) {
 	left = l.left()
 	leased := left > 0
-	if leased && l.credit.Load() < maxCredit { // so frequent hits only read
+	if leased && l.credit.Load() < maxCredit { // at the cap, hits avoid a contended write
 		l.credit.Add(1)
 	}
 	if !l.renewing.Load() && (!leased || l.hasCredit()) && l.renewing.CompareAndSwap(false, true) {
@@ -244,7 +245,7 @@ func (l *remoteLender) keepRenewing(group string) {
 	for {
 		request, wait := l.nextHeartbeat()
 		if request != nil {
-			// The hit of a Get that waits for this heartbeat has saved no request.
+			// The floor of -1 cancels the hit of a Get that waits here, which saves no request.
 			l.credit.Store(max(l.credit.Load()-heartbeatCost, -1))
 			wait = l.sendHeartbeat(group, request)
 		}
@@ -260,7 +261,7 @@ func (l *remoteLender) isAwaited() bool {
 	return l.heartbeat != nil && !l.closed
 }
 
-// nextHeartbeat returns the heartbeat that is due, or else when to look again.
+// nextHeartbeat returns the heartbeat that is due, or nil and the delay until the next check.
 func (l *remoteLender) nextHeartbeat() (request []byte, wait time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -280,7 +281,7 @@ func (l *remoteLender) nextHeartbeat() (request []byte, wait time.Duration) {
 	return request, 0
 }
 
-// sendHeartbeat returns how long to wait at least before the next one.
+// sendHeartbeat sends request, applies the reply, and returns the minimum delay to the next call.
 func (l *remoteLender) sendHeartbeat(group string, request []byte) time.Duration {
 	n := l.node
 	ctx, cancel := context.WithTimeout(n.cfg.Context, l.Lease)
@@ -301,8 +302,8 @@ func (l *remoteLender) sendHeartbeat(group string, request []byte) time.Duration
 	return l.Lease / 10
 }
 
-// awaitHeartbeat waits for the heartbeat that use has caused. It does not wait long, and not at all
-// if the last one has failed: the caller can still fetch the key.
+// awaitHeartbeat waits up to half a lease for the heartbeat that remoteLender.use has triggered. It
+// returns at once if the last heartbeat failed, because the caller can still fetch the key.
 func (l *remoteLender) awaitHeartbeat(ctx context.Context) {
 	l.mu.Lock()
 	if l.failed || l.left() > 0 {
@@ -321,7 +322,7 @@ func (l *remoteLender) awaitHeartbeat(ctx context.Context) {
 	}
 }
 
-// take notes the Receipt in a reply. It reports whether the value is lent, and the lease renewed.
+// take records a reply's Receipt, and reports whether the value is lent and the lease renewed.
 func (l *remoteLender) take(r Receipt, asked time.Duration) (lent, renewed bool) {
 	if r == 0 {
 		return false, false
@@ -332,7 +333,7 @@ func (l *remoteLender) take(r Receipt, asked time.Duration) (lent, renewed bool)
 	return lent, lent && r.renews() && l.extendLocked(asked)
 }
 
-// extendLocked renews the lease, unless that was asked for before a pause.
+// extendLocked renews the lease from the time asked, unless that precedes the last process pause.
 func (l *remoteLender) extendLocked(asked time.Duration) bool {
 	if asked < l.resumed {
 		return false
@@ -355,8 +356,8 @@ func (l *remoteLender) endWaitsLocked() {
 	}
 }
 
-// endLease ends the lease after a pause. If the clock has stopped, unread replies may be older than
-// they seem, so they must not renew the lease.
+// endLease ends the lease after a process pause. The clock may have stopped during the pause, so
+// replies to earlier requests may be older than they seem, and must not renew the lease.
 func (l *remoteLender) endLease() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -386,7 +387,7 @@ func (l *remoteLender) endLoansLocked() (leasedUntil time.Duration) {
 	return leasedUntil
 }
 
-// close drops all copies, and takes no more. It returns when the lease would have ended.
+// close drops the lender's copies and rejects new ones. It returns the lease's former expiry time.
 func (l *remoteLender) close() (leasedUntil time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

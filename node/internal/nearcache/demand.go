@@ -7,43 +7,43 @@ import (
 	"time"
 )
 
-// A copy costs its key's next write a request, and saves one for each hit. If this member reads a
-// key more often than it is written, most of its copies are served before they are revoked. So a
-// score goes up for each copy that was never served, and down for each other one.
+// A copy adds one request to its key's next write, and saves one request per hit. If this member
+// reads a key more often than it is written, most of its copies are served before they are revoked.
+// So a key's score rises when a copy is dropped unserved, and falls when a served copy is dropped.
 //
 // While a key is not borrowed, its fetches give the same information: a copy would have been served
 // if the next fetch returns the same version. So a key is borrowed again as soon as its writes have
 // become rare.
 
 const (
-	// scores is how many scores a group has. Keys share them. If most keys are written more often
-	// than they are read, a new key is therefore assumed to be like them.
+	// scores is the number of scores per group. Keys share scores by hash, so if most keys are
+	// written more often than they are read, a new key is assumed to behave the same way.
 	scores = 512
 
-	// A key is not borrowed once its score reaches wasteful. A key that is read twice as often as
-	// it is written gets there less than one time in a hundred.
+	// A key is not borrowed once its score reaches the threshold wasteful. For a key that is read
+	// twice as often as it is written, the probability of that is below 1%.
 	wasteful = 8
 	maxScore = 15
 
-	// One in retryEvery fetches of such a key borrows it nevertheless. Two fetches of a rare key
-	// cannot be compared, because others with its score come in between.
+	// One in retryEvery fetches borrows a key despite its score. A rare key needs this: other keys
+	// overwrite its slot in demand.fetched, so its versions cannot be compared.
 	retryEvery = 16
 
 	// A score is forgotten after scoreFor without a change.
 	scoreFor = 10 * time.Second
 )
 
-// demand has the scores. The lowest byte of each is the score, and the others are the second of its
-// last change. Concurrent changes may overwrite each other.
+// demand holds a group's scores. The low byte of each word is the score, and the upper bytes are
+// the time of its last change, in seconds. Concurrent changes may overwrite each other.
 type demand struct {
 	ofKeys [scores]atomic.Uint32
 
-	// fetched has the last fetch for each score that was not lent: the high half of the key's hash,
-	// and the low half of the version.
+	// fetched records, for each score, the last fetch whose value was not lent: the high 32 bits of
+	// the key's hash, and the low 32 bits of the version.
 	fetched [scores]atomic.Uint64
 
-	// usual is the default for unknown scores. Only the first copy of each score counts for it, so
-	// that a few keys with many writes do not keep all others from being borrowed.
+	// usual is the default for unknown scores. It is updated only when a score is first set, so
+	// that a few keys with many writes do not prevent all others from being borrowed.
 	usual atomic.Uint32
 }
 
@@ -67,7 +67,7 @@ func (g *Group) NoteDropped(key string, served bool) {
 	g.demand.Load().note(maphash.String(g.seed, key), g.second(), served)
 }
 
-// NoteUnlent notes the version of a value that was fetched, and not lent.
+// NoteUnlent records the version of a fetched value that was not lent, to update the key's score.
 func (g *Group) NoteUnlent(key string, version uint64) {
 	all := g.demand.Load()
 	if all == nil {
@@ -80,7 +80,7 @@ func (g *Group) NoteUnlent(key string, version uint64) {
 	}
 }
 
-// note counts a copy for the score of the keys with hash.
+// note lowers the score for hash if a copy was served, and otherwise raises it.
 func (d *demand) note(hash uint64, now uint32, served bool) {
 	score, known := d.scoreOf(hash, now)
 	if served {
@@ -94,7 +94,7 @@ func (d *demand) note(hash uint64, now uint32, served bool) {
 	}
 }
 
-// scoreOf returns the score of the keys with hash, or the usual one if that is not known.
+// scoreOf returns the score for hash, or d.usual if that score is unknown.
 func (d *demand) scoreOf(hash uint64, now uint32) (score uint32, known bool) {
 	if score, known = scoreIn(&d.ofKeys[hash%scores], now); !known {
 		score, _ = scoreIn(&d.usual, now)

@@ -8,14 +8,14 @@
 //     one lease for each pair of processes. A reply that lends renews it, and so does a heartbeat.
 //   - The owner says how long its leases last. The borrower's own settings do not count.
 //   - Before the owner changes a key, it revokes the copies. It waits until each borrower has
-//     answered, or until the last lease has ended that was granted without the revocation.
+//     acknowledged, or until the last lease granted without the revocation has expired.
 //   - A writer drops its own copy before it sends the write. It gets no revocation, unless it has
 //     borrowed anything with a later request.
 //   - If a revocation overtakes a reply, the borrower keeps no copy from that reply.
 //   - A lease renewal carries all revocations that the borrower has not acknowledged.
 //
-// The borrower counts a lease from when it asked, and the owner from when it answered. So the lease
-// ends first at the borrower, and only the rates of the two clocks must agree.
+// The borrower measures a lease from its request, and the owner from its reply. So the lease
+// expires first at the borrower, and only the rates of the two clocks must agree.
 //
 // All state is bounded. An owner that reaches a bound revokes all copies: those of a group if its
 // directory is full, and those of a borrower that does not answer.
@@ -39,10 +39,10 @@
 // # Which keys are borrowed
 //
 // A member borrows each key that it reads while it has free memory. After that, it borrows keys
-// that it has missed twice lately. In a group with an origin, it also borrows keys that it misses
-// often enough to displace its own: see [lru.Cache.LetCopiesCompete]. It stops borrowing a key
-// whose copies are mostly revoked unused, until fetches find it unchanged. Missing keys are not
-// lent.
+// that it has recently missed twice. In a group with an origin, it also borrows keys that it misses
+// often enough to displace owned entries: see [lru.Cache.LetCopiesCompete]. It stops borrowing a
+// key whose copies are mostly revoked unused, until fetches find the key unchanged. Missing keys
+// are not lent.
 //
 // Hits of copies are sampled, and reported with the heartbeats. Otherwise an owner would evict its
 // most requested keys. A copy expires when its value is due for a refresh, so that the owner sees
@@ -56,7 +56,7 @@
 //	write.go      a write at the writer, the owner and the borrowers: revocations
 //	demand.go     which keys are written too often to be worth a copy
 //	payload.go    the encoding of revocations and heartbeats
-//	network.go    how these are sent
+//	network.go    how revocations and heartbeats are sent
 //
-// node.go and group.go connect them. Package keystate has the directory.
+// node.go and group.go define Node and Group. Package keystate has the directory.
 package nearcache

@@ -12,8 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
-// This file has the borrower's part of a fetch: it asks for a copy, and stores the one in the
-// reply.
+// This file has the borrower's part of a fetch: it requests a copy, and stores the reply's value.
 
 // maxTTL bounds the TTL in a reply, so that sums do not overflow.
 const maxTTL = math.MaxInt64 / 4
@@ -65,13 +64,14 @@ func (g *Group) unleased() *Loan {
 		return nil
 	}
 	loan := g.Unleased()
-	if g.cfg.Members.View().Lends() { // leases have just begun, and the view change may have missed this loan
+	// If the cluster has just switched to leases, the view change may not have ended this loan.
+	if g.cfg.Members.View().Lends() {
 		g.EndUnleased()
 	}
 	return loan
 }
 
-// TakeReply completes the outcome of a fetch: who may share it, and whether the store keeps a copy.
+// TakeReply sets out.Until, which limits who may share a fetch, and out.Keep, the copy to store.
 func (g *Group) TakeReply(b *Borrowing, key string, reply *message.GetReply, out *keystate.Outcome) {
 	if b.asked.IsZero() {
 		g.takeUnleased(b.loan, reply, out)
@@ -86,8 +86,8 @@ func (g *Group) TakeReply(b *Borrowing, key string, reply *message.GetReply, out
 	}
 }
 
-// takeUnleased is TakeReply in a cluster that lends nothing. Each write reaches this member there,
-// and detaches the fetch. Only hot keys are copied.
+// takeUnleased implements TakeReply for a cluster without leases. It leaves out.Until zero, because
+// every write reaches this member and detaches the fetch. Only hot keys are copied.
 func (g *Group) takeUnleased(loan *Loan, reply *message.GetReply, out *keystate.Outcome) {
 	times := g.cfg.Expiry.Times()
 	isHot := reply.Status == message.StatusFound && reply.Rate >= g.cfg.HotQPS
@@ -116,8 +116,8 @@ func (g *Group) takeLent(b *Borrowing, key string, item *message.Item, receipt R
 // isNearlyOver reports whether an item's TTL is 1 ms, to which shorter ones round up on the wire.
 func isNearlyOver(item *message.Item) bool { return item.TTL == keystate.NearlyOver }
 
-// ttlLeft returns the remainder of a TTL that the owner read at or after the time read. The reply
-// may have waited for other keys since, and an owner revokes nothing when a value expires.
+// ttlLeft subtracts the time since read from ttl, which the owner read no earlier than that. The
+// reply may have been delayed by other keys, and an owner revokes nothing when a value expires.
 func ttlLeft(ttl time.Duration, read time.Time) (left time.Duration, unexpired bool) {
 	if ttl == 0 {
 		return 0, true
@@ -144,8 +144,7 @@ func (g *Group) leasedFor(left time.Duration, version uint64) (ttl time.Duration
 	return ttl, times.KeepsCopies()
 }
 
-// entryOf returns the store's entry for a copy. ttl is that of the copy, and left that of the
-// value.
+// entryOf returns the store's entry for a copy. ttl is the copy's TTL, and left is the value's.
 func entryOf(item *message.Item, loan *Loan, ttl, left time.Duration) *lru.Entry {
 	mark := keystate.MarkOf(item.Flags, item.Touched)
 	return &lru.Entry{Value: item.Data, TTL: ttl, Kind: lru.Hot, Mark: mark, Tag: uint64(loan.Tag(ttl, left))}
@@ -157,8 +156,8 @@ func IsCopy(e *lru.Entry) bool { return e.Kind == lru.Hot && e.Tag != 0 }
 // ValueTTL returns the remaining TTL of the value in a copy, which may exceed the copy's own.
 func ValueTTL(e *lru.Entry) time.Duration { return Tag(e.Tag).ValueTTL(e.TTL) }
 
-// AwaitCopy reports whether the group keeps copies and the store has an entry for the key. If that
-// is a copy whose lease has ended, it waits briefly for a renewal.
+// AwaitCopy reports whether the group keeps copies and the store has an entry for the key. If the
+// entry is a copy whose lease has expired, AwaitCopy first waits briefly for a renewal.
 func (g *Group) AwaitCopy(ctx context.Context, key string) bool {
 	e, held := g.cfg.Cache.Peek(key)
 	if !held || !g.cfg.Expiry.Times().KeepsCopies() {

@@ -27,13 +27,13 @@ type GroupConfig struct {
 	Expiry   *expiry.Policy
 	Recheck  *recheck.Signal // announces the end of loans
 
-	IsHidden func(key string, version uint64) bool // the entry may be older than a write
+	IsHidden func(key string, version uint64) bool // whether the entry may have missed a write
 
 	Replicas  int
 	HasOrigin bool
-	HotQPS    float64 // a key is copied without a lease from this rate on
+	HotQPS    float64 // without leases, the minimum request rate at which a key is copied
 
-	MinDirectoryBytes int64 // the directory may take this much, however small the store is
+	MinDirectoryBytes int64 // the directory may use this much, however small the store is
 }
 
 // Group lends and borrows the keys of one cache group. Its methods may be called concurrently.
@@ -43,13 +43,13 @@ type Group struct {
 	hash uint64 // of the name
 	open atomic.Bool
 
-	emptying                atomic.Bool   // all copies are being revoked, because the directory is full
-	emptiedAtCost           atomic.Uint64 // the bits of the store's ByteCost when that last began
+	emptying                atomic.Bool   // the full directory is being emptied by RevokeAll
+	emptiedAtCost           atomic.Uint64 // Float64bits of Cache.ByteCost at the last emptying
 	revocations, leaseWaits atomic.Uint64
 
 	loans  atomic.Pointer[loans]
-	demand atomic.Pointer[demand] // nil until a copy was revoked
-	seed   maphash.Seed           // of demand
+	demand atomic.Pointer[demand] // nil until a copy is dropped for a write
+	seed   maphash.Seed           // hashes keys for the demand scores
 
 	mu       sync.Mutex // held while loans is replaced; guards following
 	lastLoan uint32
@@ -68,7 +68,7 @@ func (g *Group) Open() {
 	g.open.Store(true)
 }
 
-// Close drops the group's copies, and revokes those that it has lent. That takes a lease at most.
+// Close drops the group's copies, and revokes the copies it has lent. It blocks for up to a lease.
 func (g *Group) Close() {
 	g.open.Store(false)
 	g.DropCopies()

@@ -20,19 +20,18 @@ func Members(v *peers.View) (members []Member) {
 	return members
 }
 
-// Link sends requests to a member. group is the one in whose statistics a request is counted.
+// Link sends requests to a member. The parameter group names the group whose statistics count them.
 type Link interface {
 	// Send sends a request and returns the reply. It must still work after the member is gone from
 	// SetMembers.
 	Send(ctx context.Context, group string, request []byte) (reply []byte, err error)
 
-	// Post is Send without a wait, for a request whose reply is empty. It returns false if it
-	// cannot send at once. Otherwise another goroutine calls done once, which must not block. After
-	// an answer, the caller may change the request.
+	// Post is an asynchronous Send, for a request whose reply is empty. It returns false if it
+	// cannot send at once. Otherwise another goroutine calls done once; done must not block. The
+	// caller may reuse request only after done(true).
 	Post(group string, request []byte, timeout time.Duration, done func(answered bool)) bool
 }
 
-// link implements Link.
 type link struct{ peer *peers.Peer }
 
 func (l link) Send(ctx context.Context, group string, request []byte) ([]byte, error) {

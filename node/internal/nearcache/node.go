@@ -16,7 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// MaxMessageBytes bounds a request.
+// MaxMessageBytes is the maximum size of a near-cache request.
 const MaxMessageBytes = 1 << 20
 
 // ID identifies a process of a member. It is never 0.
@@ -27,7 +27,7 @@ type Member struct {
 	ID   ID
 	Name string
 
-	// Lease is the member's Config.Lease. If zero, this member's is assumed.
+	// Lease is the member's Config.Lease. If zero, the local Config.Lease is assumed.
 	Lease time.Duration
 
 	Link Link
@@ -49,7 +49,7 @@ type Config struct {
 type Node struct {
 	cfg         Config
 	started     time.Time // all times in this package count from it
-	groups      sync.Map  // the hash of the name to *Group
+	groups      sync.Map  // maps the hash of a group's name to its *Group
 	members     atomic.Pointer[members]
 	generations atomic.Uint64 // the last generation that was given to a borrower
 
@@ -85,8 +85,8 @@ func (n *Node) stood() time.Duration {
 	return n.cfg.Machine.Stood()
 }
 
-// SetMembers sets the members that this one lends to and borrows from. Its copies from all others
-// are gone when SetMembers returns.
+// SetMembers sets the members that this node lends to and borrows from. Before it returns, it drops
+// the copies borrowed from any member that is no longer listed.
 func (n *Node) SetMembers(self ID, others []Member) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -114,7 +114,7 @@ func (n *Node) SetMembers(self ID, others []Member) {
 	n.members.Store(next)
 }
 
-// add adds a member. It gets the first free slot.
+// add registers m as a lender and as a borrower, in the first free slot.
 func (all *members) add(n *Node, m Member) {
 	slot := slices.Index(all.bySlot, nil)
 	if slot < 0 {
@@ -123,7 +123,7 @@ func (all *members) add(n *Node, m Member) {
 	}
 	m.Lease = cmp.Or(m.Lease, n.cfg.Lease)
 	b := &remoteBorrower{Member: m, node: n, slot: slot, generation: n.generations.Add(1)}
-	b.onAnswer = b.endPost // only once, because a method value allocates
+	b.onAnswer = b.endPost // cached, because creating a method value allocates
 	all.lenders[m.ID] = &remoteLender{Member: m, node: n}
 	all.borrowers[m.ID] = b
 	all.bySlot[slot] = b
@@ -138,20 +138,21 @@ func (n *Node) EndLeases() {
 	n.cfg.Recheck.Announce()
 }
 
-// Leave drops all copies and takes no more, so that no write waits for this member once it has
-// left.
+// Leave drops all copies, rejects new ones, and returns the leases to their owners, so that no
+// write waits for this member once it has left.
 func (n *Node) Leave(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Lease)
 	defer cancel()
 	var leased []*remoteLender
 	for _, l := range n.members.Load().lenders {
-		// The lease ends later at the owner.
+		// Allow one extra lease duration, because a lease expires later at the owner.
 		if until := l.close(); until != 0 && n.now() < until+l.Lease {
 			leased = append(leased, l)
 		}
 	}
 	task.Each(len(leased), func(i int) {
-		_, _ = leased[i].Link.Send(ctx, "", n.encode(nil, payload{kind: kindReturn})) // else the lease ends by itself
+		// If the request fails, the lease simply expires.
+		_, _ = leased[i].Link.Send(ctx, "", n.encode(nil, payload{kind: kindReturn}))
 	})
 }
 

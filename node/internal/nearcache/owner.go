@@ -17,15 +17,15 @@ type Request struct {
 	Sent uint64 // from that member's clock, which is strictly increasing
 }
 
-// ActsAsOwner reports whether all writes of the keys with hash go through this member now.
-// Members of earlier releases write at any holder.
+// ActsAsOwner reports whether all writes of the keys with hash go through this member now. It is
+// false in a cluster with members of early releases, which write at any holder.
 func (g *Group) ActsAsOwner(hash uint64) bool {
 	v := g.cfg.Members.View()
 	return v.Lends() && v.Owns(hash) && g.cfg.Tenure.MayLend(v.Serial, hash)
 }
 
-// LendValue lends a key's value of a version to a member, if that member wants it. It returns the
-// Receipt for the reply.
+// LendValue lends the given version of a key to the member that sent b, if b requests a copy. It
+// returns the Receipt for the reply, or 0 if the key is not lent.
 func (g *Group) LendValue(b message.Borrow, hash uint64, key string, version uint64) Receipt {
 	if !b.Wants.Has(hash) {
 		return 0
@@ -59,17 +59,17 @@ func (g *Group) Lend(r Request, key string, stillOwns func() bool) Receipt {
 	return receipt
 }
 
-// The directory of a group may take 1/roomyShare of its memory. If the store is too small for the
-// keys that the member owns, the directory would evict them, so it gets only 1/shortShare.
-// Where copies compete with owned entries, it may grow to 1/competingShare while that is worth it.
+// A group's directory may use 1/roomyShare of the group's memory. If the store is too small for the
+// member's own keys, the directory would evict them, so it gets only 1/shortShare. If copies
+// compete with owned entries, it may temporarily get 1/competingShare: see directoryShare.
 const (
 	roomyShare     = 8
 	competingShare = 16
 	shortShare     = 512
 )
 
-// hasRoom reports whether the directory of borrowers may grow. If not, it revokes all copies in the
-// background. Borrowers have already evicted most of them, and soon fetch the others again.
+// hasRoom reports whether the directory may grow. If not, it revokes all copies in the background.
+// That is cheap: borrowers have already evicted most copies, and soon refetch the rest.
 func (g *Group) hasRoom() bool {
 	if g.cfg.KeyState.Directory.Bytes() < max(g.cfg.Cache.MaxBytes()/g.directoryShare(), g.cfg.MinDirectoryBytes) {
 		return true
@@ -85,15 +85,16 @@ func (g *Group) hasRoom() bool {
 	return false
 }
 
-// directoryShare returns n such that the directory may use 1/n of the group's memory. Emptying it
-// costs up to one fetch per key. So if copies compete for scarce memory, it keeps competingShare
-// until the space of each directory entry could have saved one fetch: see lru.Cache.ByteCost.
+// directoryShare returns n such that the directory may use 1/n of the group's memory. Emptying the
+// directory costs up to one fetch per key. So if copies compete for scarce memory, n stays at
+// competingShare until each entry's space could have saved one fetch: see lru.Cache.ByteCost.
 func (g *Group) directoryShare() int64 {
 	if !g.cfg.Cache.IsShort() {
 		return roomyShare
 	}
 	cost, compete := g.cfg.Cache.ByteCost()
-	sinceEmptied := math.Abs(cost - math.Float64frombits(g.emptiedAtCost.Load())) // cost may restart at 0
+	// The difference may be negative, because the cost may restart at 0.
+	sinceEmptied := math.Abs(cost - math.Float64frombits(g.emptiedAtCost.Load()))
 	if compete && sinceEmptied*keystate.DirectoryEntryBytes < 1 {
 		return competingShare
 	}
@@ -123,8 +124,8 @@ func (g *Group) RevokeIfLent(ctx context.Context, key string) bool {
 	return g.Await(ctx, w) == keystate.Done
 }
 
-// RevokeAll begins to revoke the copies of all keys. It does not block. The caller must call wait,
-// which returns once no member serves a copy from before.
+// RevokeAll begins to revoke the copies of all keys. It does not block. The caller must call the
+// returned function, which blocks until no member serves a copy that was lent before RevokeAll.
 func (g *Group) RevokeAll() (wait func()) {
 	borrowers, forget := g.cfg.KeyState.Directory.Recall()
 	w := &Write{tickets: g.revoke(borrowers, Request{}, "", true)}
@@ -138,12 +139,12 @@ func (g *Group) RevokeAll() (wait func()) {
 }
 
 const (
-	// maxOpenBytes bounds the revocations that a borrower has not answered. If there are more, it
-	// must drop all its copies.
+	// maxOpenBytes limits the size of a borrower's unacknowledged revocations. Above the limit, all
+	// of the borrower's copies are revoked instead.
 	maxOpenBytes = 128 << 10
 
-	// barredLeases is for how many leases a borrower gets nothing after it was slow to answer. So a
-	// slow member delays the writes of its copies once, and not again for each key.
+	// barredLeases is the number of lease durations for which a slow borrower is refused copies and
+	// renewals. So a slow member delays writes once, and not again for each key.
 	barredLeases = 20
 )
 
@@ -162,28 +163,28 @@ type remoteBorrower struct {
 
 	mu         sync.Mutex // guards following
 	generation uint64     // changing it revokes all of the borrower's copies
-	hasCopies  bool       // something was lent in the generation
+	hasCopies  bool       // a copy was lent in the current generation
 	dismissed  bool       // it has left, and may not borrow
 	asked      uint64     // the highest Request.Sent that got a Receipt
 
 	until       time.Duration // when the borrower's lease expires, on the clock of Node.now
 	barredUntil time.Duration
 
-	open  keys   // the revocations of the generation that it has not answered
-	group string // of the last revocation
+	open  keys   // the unacknowledged revocations of the current generation
+	group string // the name of the last revocation's group, for statistics
 
-	issued, answered uint64   // the sequence numbers of the last issued and answered revocations
-	waiters          []waiter // woken by the next answer
+	issued, answered uint64   // sequence numbers of the last issued and acknowledged revocations
+	waiters          []waiter // woken by the next acknowledgment
 
-	sending bool          // a request is under way, or sendOpen is running
-	sent    time.Duration // when that request began; its sender may read it without mu
+	sending bool          // a revocation request is in flight, or sendOpen is running
+	sent    time.Duration // when the last request began; its sender may read this without mu
 
-	post     post // only the goroutine that has set sending uses it
+	post     post // used only by the goroutine that set b.sending
 	onAnswer func(answered bool)
 }
 
-// grant returns the Receipt for one copy, or 0 if the borrower gets none. A reply to a Get has no
-// room for revocations, so it renews the lease only if all are acknowledged.
+// grant returns the Receipt for one copy, or 0 if the borrower may not borrow. A reply to a Get
+// cannot carry revocations, so the Receipt renews the lease only if none is unacknowledged.
 func (b *remoteBorrower) grant(sent uint64) Receipt {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -201,7 +202,7 @@ func (b *remoteBorrower) grant(sent uint64) Receipt {
 }
 
 // mayBorrowLocked reports whether the borrower may get a copy or a lease renewal. It refuses once a
-// revocation is overdue, even before bar is called: each renewal would delay one more write.
+// revocation is overdue, even before b.bar is called, since each renewal would delay another write.
 func (b *remoteBorrower) mayBorrowLocked(now time.Duration) bool {
 	isSlow := now < b.barredUntil || (b.sending && b.isOverdue(now))
 	return !b.dismissed && !isSlow && b.node.cfg.MemberState.IsCurrent()
@@ -212,7 +213,7 @@ func (b *remoteBorrower) isOverdue(now time.Duration) bool {
 	return now-b.sent > b.node.cfg.Lease/2
 }
 
-// renew answers a heartbeat.
+// renew answers a heartbeat with the unacknowledged revocations and, if allowed, a lease renewal.
 func (b *remoteBorrower) renew() (reply []byte) {
 	b.mu.Lock()
 	m := b.payloadLocked()
@@ -222,7 +223,7 @@ func (b *remoteBorrower) renew() (reply []byte) {
 		b.until = now + b.node.cfg.Lease
 	}
 	reply = m.appendTo(nil)
-	b.unlockAndPost(now) // the reply may be lost, so it answers no revocation
+	b.unlockAndPost(now) // the reply may be lost, so the revocations still need their own request
 	return reply
 }
 
@@ -231,8 +232,8 @@ func (b *remoteBorrower) payloadLocked() payload {
 	return payload{kind: kindRevoke, generation: b.generation, revoked: b.open, last: b.issued}
 }
 
-// beginGenerationLocked revokes all copies. That counts as one revocation, which replaces the open
-// ones.
+// beginGenerationLocked revokes all of the borrower's copies. The new generation counts as one
+// revocation, which replaces all unacknowledged revocations.
 func (b *remoteBorrower) beginGenerationLocked() {
 	b.issued++
 	b.generation = b.node.generations.Add(1)
@@ -260,8 +261,8 @@ func (b *remoteBorrower) release() {
 
 // dismiss notes that the borrower has left the cluster. It reports whether it still has a lease.
 //
-// Its last generation begins now, not later. If the member comes back, it gets a new borrower with
-// a higher generation. A still higher one from this borrower would make it ignore the new one.
+// The final generation must begin now. If the member returns, it gets a new remoteBorrower with a
+// higher generation, which it would ignore if b later sent a still higher generation.
 func (b *remoteBorrower) dismiss() (leased bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -50,7 +50,7 @@ func (m *payload) appendTo(b []byte) []byte {
 	return append(b, m.hits.fields...)
 }
 
-// parse returns a message whose keys are parts of b.
+// parse decodes a payload. The keys in the result alias b.
 func parse(b []byte) (payload, error) {
 	m := payload{revoked: keys{fields: b}, hits: keys{fields: b}}
 	for len(b) > 0 {
@@ -118,7 +118,7 @@ func parseKey(b []byte) (groupKey, bool) {
 
 // keys is a repeated field of a message, kept in its encoded form.
 type keys struct {
-	fields []byte // after parse, those of the whole message
+	fields []byte // encoded fields; after parse, the whole message, including other fields
 	count  int
 }
 
@@ -126,10 +126,10 @@ type keys struct {
 // short keys.
 const keyBytes = 80
 
-// size is the size that limits apply to.
+// size returns the size that counts against maxOpenBytes and maxHitBytes.
 func (ks *keys) size() int { return len(ks.fields) + ks.count*keyBytes }
 
-// add appends a key of a group, or all of its keys.
+// add appends a key of a group as a field with tag t. If all is true, it means the whole group.
 func (ks *keys) add(t protofield.Tag, group uint64, name string, all bool) {
 	var before, after [2 * 10]byte
 	head := protofield.AppendFixed(before[:0], tagGroup, group)
@@ -153,7 +153,7 @@ func (ks *keys) keepLast(count uint64) {
 	ks.fields = append(ks.fields[:0], rest...)
 }
 
-// each calls do with the keys that have a tag, in their order.
+// each calls the function do for every key whose field has the tag t, in order.
 func (ks *keys) each(t protofield.Tag, do func(groupKey)) {
 	for rest := ks.fields; len(rest) > 0; {
 		var f protofield.Field

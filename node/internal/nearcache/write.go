@@ -16,7 +16,7 @@ import (
 //	writer    ReturnCopy drops its own copy
 //	owner     Advance revokes the other copies, and waits for the answers or the leases
 //	borrower  applyRevocations drops its copy
-//	owner     endPost takes the answer, and wakes the write
+//	owner     endPost records the acknowledgment, and wakes the write
 //	writer    EndReborrow keeps a copy of the new value
 
 // Often the member that writes a key is the only one that reads it. So its write returns its copy,
@@ -35,11 +35,11 @@ type Writing struct {
 // Reborrow is a write's request for a copy of the new value. The zero value asks for none.
 type Reborrow struct {
 	Borrowing
-	flight *keystate.Flight // Gets of the key wait for it
+	flight *keystate.Flight // Gets of the key wait for this flight
 }
 
-// ReturnCopy drops the writer's copy of a key before a write goes to the owner. It returns the
-// fields that tell the owner so. The caller must pass the Reborrow to EndReborrow, exactly once.
+// ReturnCopy drops the writer's copy of a key before a write is sent to the owner. It returns the
+// request fields that report the drop. The caller must pass the Reborrow to EndReborrow once.
 func (g *Group) ReturnCopy(write Writing) (message.Borrow, Reborrow) {
 	v := g.cfg.Members.View()
 	if !v.Lends() {
@@ -68,12 +68,12 @@ func (g *Group) ReturnCopy(write Writing) (message.Borrow, Reborrow) {
 type Write struct {
 	keystate.Write
 
-	// Writer has dropped its copy, and keeps none from a request that it sent before Writer.Sent.
+	// Writer is the write's sender. It keeps no copy that it requested before Writer.Sent.
 	Writer Request
 
 	tickets []ticket  // the revocations that the write must still wait for
-	lapsed  bool      // it has waited for the end of a lease
-	since   slow.Time // when it began to wait for its tickets, or for a hold
+	lapsed  bool      // the write has waited for a lease to expire
+	since   slow.Time // when the write began to wait for its tickets, or for a hold
 }
 
 // Advance wraps keystate.Writes.Advance, and revokes the key's copies. It does not block: it
@@ -92,7 +92,7 @@ func (g *Group) Advance(w *Write) keystate.Progress {
 	}
 }
 
-// Await is Advance for a caller that blocks. It returns keystate.Expired if ctx ends first.
+// Await is the blocking form of Advance. It returns keystate.Expired if ctx ends first.
 func (g *Group) Await(ctx context.Context, w *Write) keystate.Progress {
 	for {
 		if p := g.Advance(w); p != keystate.Waits {
@@ -119,8 +119,8 @@ func (g *Group) Wait(ctx context.Context, w *Write) bool {
 	return false
 }
 
-// awaitTickets returns keystate.Done if no member serves a copy that the write has revoked.
-// Otherwise the next answer, or the end of the lease, resumes the write.
+// awaitTickets returns keystate.Done if no member can still serve a copy that w has revoked. It
+// does not block: otherwise, the next acknowledgment or the lease's expiry resumes the write.
 func (g *Group) awaitTickets(w *Write) keystate.Progress {
 	for len(w.tickets) > 0 {
 		t := &w.tickets[0]
@@ -158,7 +158,7 @@ func (g *Group) blameBorrower(w *Write, why slow.Reason) {
 	}
 }
 
-// blameHold attributes the wait for a hold to the member that has asked for it.
+// blameHold attributes the write's wait for a hold to the member that requested the hold.
 func (g *Group) blameHold(w *Write) {
 	g.node.cfg.Slow.Waited(w.HeldBy, slow.Remover, w.since)
 	w.HeldBy = ""
@@ -182,8 +182,8 @@ func (g *Group) revoke(borrowers keystate.Slots, writer Request, key string, all
 	return tickets
 }
 
-// hasReturned reports whether a write is the borrower's own, and has left it no copy of the key. A
-// request that it has sent later may have overtaken the write, and borrowed the key again.
+// hasReturned reports whether this borrower sent the write, and so has already dropped its copy. It
+// returns false if a later request overtook the write, since that may have borrowed the key again.
 func (b *remoteBorrower) hasReturned(write Request) bool {
 	if write.From != b.ID {
 		return false
@@ -201,8 +201,8 @@ type ticket struct {
 	awaited  bool          // a write has had to wait for it
 }
 
-// revoke revokes a copy. It reports whether the borrower may have had one. A borrower without a
-// lease gets no request: it must ask for a lease first, and gets the revocation with that.
+// revoke issues a revocation, and reports whether the borrower may have had a copy. If its lease
+// has expired, nothing is sent: the borrower gets the revocation with its next renewal.
 func (b *remoteBorrower) revoke(g *Group, key string, all bool) (t ticket, revoked bool) {
 	b.mu.Lock()
 	revoked = b.hasCopies
@@ -219,8 +219,8 @@ func (b *remoteBorrower) revoke(g *Group, key string, all bool) (t ticket, revok
 	return t, revoked
 }
 
-// watch returns for how long the revoked copy may still be served, unless the borrower has
-// answered. If time is left, the next answer wakes the waiter.
+// watch returns the remaining time of the ticket's lease, and whether the borrower has acknowledged
+// the revocation. If the write must still wait, the next acknowledgment wakes w.
 func (t *ticket) watch(w waiter) (left time.Duration, answered bool) {
 	b := t.borrower
 	b.mu.Lock()
@@ -233,21 +233,21 @@ func (t *ticket) watch(w waiter) (left time.Duration, answered bool) {
 	return left, answered
 }
 
-// post is a request with revocations that is under way.
+// post is a revocation request in flight.
 type post struct {
 	request []byte // the buffer is reused
 	last    uint64
 }
 
-// waiter is a write that waits for an answer.
+// waiter is a write that waits for a borrower to acknowledge a revocation.
 type waiter struct {
 	keys  *keystate.Table
 	write *keystate.Write
 }
 
-// unlockAndPost sends the open revocations, unless a request is under way. Revocations that are
-// issued during a request are batched into the next one. The goroutine that reads the answer
-// resumes the writes.
+// unlockAndPost unlocks b.mu and sends the unacknowledged revocations, unless a request is in
+// flight. Revocations issued during a request are batched into the next request. The goroutine that
+// reads the reply resumes the writes.
 func (b *remoteBorrower) unlockAndPost(now time.Duration) {
 	if b.sending || !b.beginRequestLocked(now) {
 		b.mu.Unlock()
@@ -279,18 +279,18 @@ func (b *remoteBorrower) endPost(answered bool) {
 	b.unlockAndPost(n.now())
 }
 
-// beginRequestLocked sets b.sending if revocations are due, and returns it. The caller sends them.
+// beginRequestLocked reports, and stores in b.sending, whether the caller must send revocations.
 func (b *remoteBorrower) beginRequestLocked(now time.Duration) bool {
 	b.sending = b.answered < b.issued && now < b.until
 	b.sent = now
 	if !b.sending && now >= b.until {
-		b.waiters = nil // the lease has ended, so their timers have already woken them
+		b.waiters = nil // the lease has expired, so timers have already woken the waiters
 	}
 	return b.sending
 }
 
-// sendOpen sends the open revocations until all are answered, or the lease has ended. It is for a
-// connection that has failed or has yet to be made.
+// sendOpen sends the open revocations until all are acknowledged, or the lease has expired. It is
+// the blocking fallback for when Link.Post fails, as it does without a connection.
 func (b *remoteBorrower) sendOpen() {
 	n := b.node
 	for request, last, group := b.nextRequest(); request != nil; request, last, group = b.nextRequest() {
@@ -308,7 +308,7 @@ func (b *remoteBorrower) sendOpen() {
 	}
 }
 
-// nextRequest returns what sendOpen sends next. If that is nil, sendOpen must end.
+// nextRequest returns the next request for sendOpen, or nil if sendOpen must return.
 func (b *remoteBorrower) nextRequest() (request []byte, last uint64, group string) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -335,8 +335,8 @@ func (b *remoteBorrower) ackAndUnlock(last uint64) {
 	}
 }
 
-// applyRevocations drops the copies that a message revokes. If the message renews the lease, the
-// lease counts from asked.
+// applyRevocations drops the copies that m revokes. If m renews the lease, the lease starts at the
+// time asked, when the heartbeat was sent. asked is 0 if m is not a reply to a heartbeat.
 func (l *remoteLender) applyRevocations(m *payload, asked time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -346,7 +346,7 @@ func (l *remoteLender) applyRevocations(m *payload, asked time.Duration) {
 	number := m.last - uint64(m.revoked.count)
 	m.revoked.each(tagRevoked, func(key groupKey) {
 		number++
-		// A revocation that comes again would drop a later copy.
+		// Skip revocations that were already applied: a duplicate would drop a newer copy.
 		if g, ok := l.node.group(key.group); ok && number > l.applied {
 			g.drop(l, key)
 		}
@@ -357,7 +357,6 @@ func (l *remoteLender) applyRevocations(m *payload, asked time.Duration) {
 	}
 }
 
-// drop applies a revocation.
 func (g *Group) drop(from *remoteLender, revoked groupKey) {
 	if revoked.all {
 		g.endLoan(from)
@@ -369,8 +368,8 @@ func (g *Group) drop(from *remoteLender, revoked groupKey) {
 	}
 }
 
-// EndReborrow keeps a copy of the value in the reply to a write, and reports whether it could.
-// Without a reply, the receipt is 0.
+// EndReborrow stores a copy of the value that a write's reply lends, and reports whether it did. If
+// the write got no reply, pass 0 as the receipt.
 func (g *Group) EndReborrow(r Reborrow, item message.Item, receipt Receipt) (borrowed bool) {
 	if r.flight == nil {
 		return false
