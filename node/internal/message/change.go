@@ -12,7 +12,7 @@ import (
 // Op is the operation of a Change. Its numbers are part of the protocol.
 type Op uint8
 
-// The updates. Package node explains them.
+// The update operations. See Update in package node for their meanings.
 const (
 	Put Op = iota + 1
 	Add
@@ -30,7 +30,7 @@ const (
 	Set    Op = 16 // Put without flags, which members of every release can store
 	Remove Op = 17 // Delete that succeeds for a missing key too
 
-	// These requests are no writes, but are sent in the same field. No release sends 19.
+	// These codes are not writes, but share the Op field on the wire. No release sends 19.
 	opHold         Op = 18
 	opClock        Op = 20
 	opQuestion     Op = 21
@@ -39,7 +39,7 @@ const (
 	opLoad         Op = 24
 )
 
-// IsUpdate reports whether op is one of the updates.
+// IsUpdate reports whether op is an update operation, from Put to Delete.
 func (op Op) IsUpdate() bool { return op >= Put && op <= Delete }
 
 // IsPlain reports whether op is Set or Remove.
@@ -63,7 +63,7 @@ type Change struct {
 	Data    []byte
 }
 
-// IsInvalidation reports whether a change removes its key, whatever that holds.
+// IsInvalidation reports whether a change removes its key unconditionally.
 func (c *Change) IsInvalidation() bool { return c.Op.Removes() && c.CAS == 0 }
 
 func readChange(c *transport.Change) Change {
@@ -72,7 +72,7 @@ func readChange(c *transport.Change) Change {
 	}
 }
 
-// Encode returns the change as a request with an ID has it.
+// Encode returns the wire form of the change, for the request with the given ID.
 func (c *Change) Encode(id uint64) transport.Change {
 	return transport.Change{
 		ID: id, Op: uint8(c.Op), Create: c.Create, Flags: c.Flags, TTL: c.TTL, CAS: c.CAS, Delta: c.Delta, Initial: c.Initial,
@@ -83,7 +83,7 @@ func (c *Change) Encode(id uint64) transport.Change {
 // NewID returns a random ID for a request. It is never 0.
 func NewID() uint64 { return 1 + rand.Uint64N(1<<64-1) }
 
-// Item is what a key holds. After an invalidation, it has nothing but a Version.
+// Item is a key's value and metadata. After an invalidation, only its Version is set.
 type Item struct {
 	Data    []byte
 	Flags   uint32
@@ -123,7 +123,7 @@ type Result struct {
 	Err error
 }
 
-// ForReply returns the result without the data that the sender of a change has anyway.
+// ForReply returns r without its Data if op replaces the value, since the sender has that data.
 func (r Result) ForReply(op Op) Result {
 	if op.ReplacesData() {
 		r.Data = nil
@@ -131,8 +131,8 @@ func (r Result) ForReply(op Op) Result {
 	return r
 }
 
-// Encode returns the reply for a result of ForReply. The text for an *UnreachableError is its
-// cause, followed by the name of each member on a line of its own.
+// Encode returns the wire form of r. Call ForReply first. An *UnreachableError is encoded as the
+// text of its cause, followed by one line for each member's name.
 func (r *Result) Encode() (resp transport.Response) {
 	r.encodeItem(&resp)
 	if r.Err == nil {
@@ -173,7 +173,7 @@ type Update struct {
 	Change
 	Key   string
 	ID    uint64 // the same in each repetition
-	Stamp uint64 // when a member has first sent it, as a version; 0 from a client
+	Stamp uint64 // time of the first send, as a version; 0 from a client
 }
 
 // ReadUpdate returns the Update in a request.

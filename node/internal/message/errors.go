@@ -36,8 +36,8 @@ var (
 	// ErrSuperseded refuses a Propagation or a Handoff that is no newer than what the member knows.
 	ErrSuperseded = &Refusal{Code: transport.Superseded, Text: "the same or a newer version of the key already exists"}
 
-	// ErrLeft means that a member has left, or takes no values any more. A member drops all its
-	// entries before the others hear that it has left, so a write need not reach it.
+	// ErrLeft means that a member has left, or no longer accepts values. A member drops all its
+	// entries before the others learn that it has left, so a write need not reach it.
 	ErrLeft = &Refusal{Code: transport.Unavailable, Text: "this member has left the cluster"}
 
 	// ErrNoGroup means that a member does not have the group, and so needs no write either.
@@ -51,7 +51,7 @@ var (
 	ErrNoQuorum = cause.Outcome("no quorum of members")
 )
 
-// ErrorOfText returns the error for the text of a reply. It wraps ErrNoQuorum if the sender's did.
+// ErrorOfText rebuilds an error from a reply's text. It wraps ErrNoQuorum if the original did.
 func ErrorOfText(text string) error {
 	before, after, found := strings.Cut(text, ErrNoQuorum.Error())
 	if !found {
@@ -84,8 +84,8 @@ func IsUnreachable(err error) bool {
 	return ok
 }
 
-// Merge merges the errors of one call into one *UnreachableError. If there is an error of another
-// kind, it returns that.
+// Merge combines *UnreachableErrors into one, and ignores nil errors. If errs has an error of
+// another type, Merge returns the first such error instead.
 func Merge(errs ...error) error {
 	var merged UnreachableError
 	for _, err := range errs {
@@ -97,8 +97,8 @@ func Merge(errs ...error) error {
 			return err
 		}
 		if len(merged.Members) == 0 && len(missed.Members) > 0 {
-			// An error without members comes from a member that has forwarded the write. Its text
-			// would name members a second time.
+			// Prefer the cause of an error that lists Members. An error without Members comes from
+			// a member that forwarded the write, and its text would repeat member names.
 			merged.Err = missed.Err
 		}
 		merged.Members = append(merged.Members, missed.Members...)
@@ -123,7 +123,7 @@ func FailureOf(resp *transport.Response) Failure {
 	return Failure{Code: resp.Code, Text: resp.Text, Causes: resp.Causes}
 }
 
-// Response returns the reply that has only the Failure.
+// Response returns a reply that carries only f.
 func (f Failure) Response() transport.Response {
 	return transport.Response{Code: f.Code, Text: f.Text, Causes: f.Causes}
 }

@@ -40,10 +40,10 @@ func (b Borrow) encode(r *transport.Request) {
 type Get struct {
 	Borrow
 
-	At        time.Time     // when it is sent, or has arrived, by the local clock; zero: now
+	At        time.Time     // local time of sending or arrival; zero means now
 	Waited    time.Duration // for how long the caller had waited before At
 	NewerThan uint64        // the sender cannot use values up to this version
-	Nested    bool          // a load of the sender waits for the reply
+	Nested    bool          // a load on the sender is waiting for the reply
 	Hint      uint8         // for the Loader: see keystate.WithHint
 }
 
@@ -88,7 +88,7 @@ func (route *Route) exchange(ctx context.Context, r *transport.Request, resp *tr
 	return route.To.AskInto(ctx, r, resp)
 }
 
-// Send gets one key.
+// Send requests one key from route.To, and fills in reply. A failed request has StatusNoReply.
 func (m *Get) Send(ctx context.Context, route *Route, key string, reply *GetReply) {
 	r := transport.Request{Op: transport.Get, Key: key}
 	m.encode(route, &r)
@@ -114,7 +114,7 @@ func (m *Get) SendPart(
 	return resp.Whole
 }
 
-// SendHedged is Send, but if the owner is slow, it also peeks at a replica. It takes the replica's
+// SendHedged is like Send, but also peeks at replica if the owner is slow. It uses the replica's
 // value if that arrives first, and isCurrent returns true for its version.
 func (m *Get) SendHedged(
 	ctx context.Context, route *Route, key string, replica *peers.Peer, isCurrent func(version uint64) bool, reply *GetReply,
@@ -144,7 +144,7 @@ func (m *Get) SendMany(ctx context.Context, route *Route, keys []string, replies
 
 // GetReplies are the replies for the keys of a SendMany. They are decoded one at a time.
 type GetReplies struct {
-	Status Status // of the whole request; only with StatusFound are there replies
+	Status Status // of the whole request; per-key replies exist only with StatusFound
 
 	from    *peers.Peer
 	encoded transport.Response
@@ -170,7 +170,7 @@ const (
 	StatusAbsent          // the origin does not have the key
 	StatusNoOrigin        // the member does not have the key, and has no Loader
 	StatusFailed          // the load has failed, or was not admitted
-	StatusNotOwner        // the Get was for the owner, and that is another member by the receiver's ring
+	StatusNotOwner        // the Get was for the owner, and the receiver is not the owner
 	StatusDeclined        // the member cannot serve the Get, for example because it is closing
 	StatusNoReply         // the request has failed
 )
@@ -203,8 +203,8 @@ func statusOf(resp *transport.Response) Status {
 type GetReply struct {
 	Status Status
 
-	// From is where the member has got the answer. The sender of the Get sees it as FromPeer,
-	// FromPeerLoad or FromStale.
+	// From is the source of the answer on the replying member. The sender of the Get decodes it as
+	// FromPeer, FromPeerLoad or FromStale.
 	From keystate.Source
 
 	NoStore, Private bool // see keystate.Answer
@@ -220,7 +220,7 @@ type GetReply struct {
 	// LoadAge is transport.Response.LoadAge.
 	LoadAge time.Duration
 
-	// Rate is the key's Gets per second. It is 0 in a cluster that lends.
+	// Rate is the key's Gets per second. It is 0 in a cluster whose copies have leases.
 	Rate float64
 
 	// Declined is nil unless the Status is StatusFailed, StatusNotOwner or StatusDeclined.
@@ -245,7 +245,7 @@ func DeclineAsNotOwner(member string, ringAge time.Duration) GetReply {
 	return GetReply{Status: StatusNotOwner, Declined: &Declined{Failure: f, RingAge: ringAge}}
 }
 
-// Encode fills in a zero response.
+// Encode writes the reply to resp, which must be zero.
 func (m *GetReply) Encode(resp *transport.Response) {
 	resp.Waited = m.CurrentFor
 	resp.LoadAge = m.LoadAge
@@ -297,8 +297,8 @@ func (m *GetReply) decode(resp *transport.Response, err error) {
 	}
 }
 
-// sourceOf says whether a peer had stored its answer, has loaded it, or had only a stale value. A
-// hit has no Source on the wire, and neither has any reply of release 1.
+// sourceOf returns whether the peer served a hit, a newly loaded value or a stale value. Source is
+// empty on the wire for a hit, and for every reply of release 1.
 func sourceOf(resp *transport.Response) keystate.Source {
 	switch resp.Source {
 	case "":
@@ -311,7 +311,7 @@ func sourceOf(resp *transport.Response) keystate.Source {
 	return keystate.FromPeer
 }
 
-// Answer fills in a zero answer with a reply that has found a value.
+// Answer copies the value and metadata of a StatusFound reply into a, which must be zero.
 func (m *GetReply) Answer(a *keystate.Answer) {
 	a.Data = keystate.Share(m.Data)
 	a.TTL = m.TTL

@@ -43,7 +43,7 @@ const (
 	KindOldWrite                 // ReadOldWrite
 	KindOldUpdate                // ReadUpdate
 
-	// These are about no group.
+	// The following kinds are requests to a service, not to a cache group.
 
 	KindIdentity     // see Identify
 	KindConfirmation // ReadConfirmation
@@ -111,7 +111,7 @@ func kindOfOrder(r *transport.Request) Kind {
 	case opHandoffBatch:
 		return KindHandoffBatch
 	}
-	return KindWrite // also for an unknown Op: its refusal needs the owner's clock
+	return KindWrite // even for an unknown Op, whose refusal must carry the owner's clock
 }
 
 // Observe advances a clock past the versions in a request, so that the next version of this member
@@ -125,7 +125,7 @@ func Observe(clock *hlc.Clock, r *transport.Request) bool {
 	return true
 }
 
-// IsRemoval reports whether a request only makes its receiver forget keys, or prepares that.
+// IsRemoval reports whether a request is a Remove, a RemovePrefix or a Hold. A Purge is not one.
 func IsRemoval(r *transport.Request) bool {
 	if r.Op == transport.Order {
 		return Op(r.Change.Op) == Remove || Op(r.Change.Op) == opHold

@@ -20,7 +20,7 @@ const (
 	MaxLoadKeys  = 1 << 16
 	MaxLoadBytes = 64 << 20
 
-	// maxErrorBytes is where the text of an error is cut off. All keys of a batch may have it.
+	// maxErrorBytes truncates an error's text, which a reply may repeat for every key of a batch.
 	maxErrorBytes = 4 << 10
 )
 
@@ -28,19 +28,19 @@ const (
 type Load struct {
 	From, Group string
 	Keys        []string // exactly one, unless Many is set
-	Many        bool     // it is a call of LoadMany
+	Many        bool     // the receiver should call LoadMany
 	Previous    []byte   // for node.Previous; nil if there is none
 	Hint        uint8    // see keystate.WithHint
 
 	Expected     uint8 // an origin.State; the receiver declines if its own is worse
 	IsBackground bool  // no caller waits for the load
-	IsBroken     bool  // the sender knows that only its own origin fails
+	IsBroken     bool  // the sender knows that the origin fails only for itself
 }
 
 // LoadReply is the reply to a Load.
 type LoadReply struct {
 	State   uint8      // the member's origin.State
-	IsBusy  bool       // it has no spare slot for a load in the background
+	IsBusy  bool       // the member has no free slot for a background load
 	Items   []LoadItem // one for each key; none if the member has declined, or is busy
 	Mark    uint64     // an expiry.Mark
 	Private bool
@@ -51,14 +51,14 @@ type LoadItem struct {
 	Data []byte
 	TTL  time.Duration
 
-	Failed       bool   // it has returned an error, which may be that the key is missing
+	Failed       bool   // the Loader returned an error, possibly "not found"
 	Text, Causes string // of that error: see Failure
 	Unsure       bool   // see origin.Result
 }
 
 var errLoadKeys = errors.New("invalid load request from another member: wrong number of keys")
 
-// Send returns the reply of a peer. It may fail with ErrOldRelease.
+// Send sends the Load to a peer, and returns its reply. It may fail with ErrOldRelease.
 func (m *Load) Send(ctx context.Context, to *peers.Peer, trace string) (LoadReply, error) {
 	resp, err := to.Ask(ctx, &transport.Request{
 		Op: transport.Order, Group: LoadGroup, Peer: true, MaxReply: transport.MaxValueBytes, Trace: trace,
@@ -110,8 +110,8 @@ func ParseLoad(payload []byte) (Load, error) {
 	return m, nil
 }
 
-// Encode returns the reply as it is sent. The items come last, as in all releases. A parser takes
-// two concatenated messages for one.
+// Encode returns the wire form of the reply. All releases put the items last, so they are encoded
+// as a second protobuf message, which parsers merge with the first.
 func (m LoadReply) Encode() transport.Response {
 	head := appendPayload(nil, &pb.LoadReply{State: uint64(m.State), Busy: m.IsBusy, Mark: m.Mark, Private: m.Private})
 	var tail pb.LoadReply
@@ -148,8 +148,8 @@ func appendPayload(b []byte, m proto.Message) []byte {
 	return b
 }
 
-// parsePayload counts the keys or items before it parses them. An empty one takes two bytes on the
-// wire, and over a hundred in memory.
+// parsePayload unmarshals b into m. It first checks the number of keys or items, because an empty
+// one takes two bytes on the wire, but over a hundred in memory.
 func parsePayload(b []byte, m proto.Message) error {
 	const keyOrItem = 3<<3 | protofield.Delimited
 	count := 0

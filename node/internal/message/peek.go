@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Entry is a value as one member gives it to another one, which may store it as its own.
+// Entry is a value in transit between members. The receiver may store it as an owned entry.
 type Entry struct {
 	Data    []byte
 	Version uint64
@@ -21,14 +21,14 @@ type Entry struct {
 
 // Peek asks for the value that a member has stored for a key. It never starts a load.
 type Peek struct {
-	// AcceptsStale also asks for a value after its TTL, and for Entry.Life.
+	// AcceptsStale allows a value past its TTL in the reply, and requests Entry.Life.
 	AcceptsStale bool
 
 	// Insist sends the Peek even if the peer has been slow lately.
 	Insist bool
 
-	// IsLastResort also sends it if the peer's circuit breaker is open, which it may be long after
-	// a fault.
+	// IsLastResort sends the Peek even if the peer's circuit breaker is open. A breaker can stay
+	// open long after a fault has ended.
 	IsLastResort bool
 }
 
@@ -65,7 +65,7 @@ func (m Peek) Send(ctx context.Context, to *peers.Peer, group, key string) (Entr
 	case resp.Code != transport.OK:
 		return Entry{}, unexpected(&resp)
 	}
-	// A reply with a Life may be stale, so its TTL never counts.
+	// A reply with a Life may be stale, so the Life decides its expiry, never the TTL.
 	sent := expiry.Sent{TTL: resp.TTL, Flags: resp.Flags, Touched: resp.Touched, Life: resp.Life, Stale: resp.Life != ""}
 	return Entry{Data: resp.Value, Version: resp.Version, Sent: sent}, nil
 }
@@ -78,8 +78,8 @@ func (e *Entry) PeekReply() transport.Response {
 	}
 }
 
-// NotHeld returns the reply to a Peek or a HasValue that has found nothing. It must have no
-// version: earlier releases take one for the promise that the key was not written since.
+// NotHeld returns the reply to a Peek or a HasValue that found nothing. The reply must have no
+// version: earlier releases read a version as a promise that the key was not written since.
 func NotHeld() transport.Response {
 	return transport.Response{Code: transport.NotCached, Text: "not cached"}
 }
@@ -88,14 +88,14 @@ func NotHeld() transport.Response {
 // treat them alike.
 const withheldText = "withheld"
 
-// Withheld returns the reply to a Peek of a member that may have an entry, but cannot serve it yet.
+// Withheld returns the reply to a Peek when this member may have an entry but cannot serve it yet.
 func Withheld() transport.Response {
 	return transport.Response{Code: transport.NotCached, Text: withheldText}
 }
 
-// HasValue asks whether a peer has stored any value for a key, even a hidden or an expired one. The
-// sender has found the key's values before a version outdated. A member that has one replies with a
-// zero response.
+// HasValue asks whether a peer has stored any value for key, even a hidden or expired one. The
+// sender considers values older than version outdated. A peer that has a value replies with a zero
+// response.
 func HasValue(ctx context.Context, to *peers.Peer, group, key string, version uint64) (bool, error) {
 	r := peers.PeekRequest(group, key, 0)
 	r.Version = version
@@ -111,12 +111,13 @@ func HasValue(ctx context.Context, to *peers.Peer, group, key string, version ui
 	return true, nil
 }
 
-// whichHeldVersion marks the request of WhichHeld. Earlier releases would send the values. They
-// refuse this version instead, because it is too far ahead of their clocks.
+// whichHeldVersion marks a request as a WhichHeld. Earlier releases would treat it as a peek and
+// send the values, but they refuse this version because it is too far ahead of their clocks.
 const whichHeldVersion = math.MaxUint64
 
-// WhichHeld asks for which of up to transport.MaxKeys keys a peer has a value to serve. Without an
-// answer, all results are false. An earlier release is asked for each key, and may send the value.
+// WhichHeld reports, for each of up to transport.MaxKeys keys, whether a peer can serve a value. If
+// the peer does not answer, all results are false. A peer of an earlier release is asked key by
+// key, and may send the values.
 func WhichHeld(ctx context.Context, to *peers.Peer, group string, keys []string) []bool {
 	held := make([]bool, len(keys))
 	resp, err := to.Ask(ctx, &transport.Request{

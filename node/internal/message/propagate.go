@@ -23,16 +23,16 @@ const (
 // IsOfOneKey reports whether the action is StoreKey or RemoveKey.
 func (a Action) IsOfOneKey() bool { return a == StoreKey || a == RemoveKey }
 
-// Propagation tells a member of a write that already has its version: see package propagation.
+// Propagation carries a write that already has its version to a member: see package propagation.
 type Propagation struct {
 	Action Action
 
-	// FromOwner says that the member that has ordered the write of a key sends it, and waits to
-	// hear of a newer version. It is false if another member forwards the write.
+	// FromOwner is true if the sender ordered this single-key write, and needs the reply to report
+	// any newer version. It is false if the sender only forwards the write.
 	FromOwner bool
 
-	// IfHolder lets the receiver remove the key instead of storing the Entry, unless it is a holder
-	// or keeps a backup.
+	// If IfHolder is true, the receiver stores the Entry only if it is a holder of the key or keeps
+	// a backup. Otherwise it invalidates the key.
 	IfHolder bool
 
 	Key   string
@@ -88,7 +88,7 @@ func (m *Propagation) Send(ctx context.Context, to *peers.Peer, group string) (A
 		return Ack{Err: &Refusal{Code: resp.Code, Text: resp.Text}}, nil
 	case transport.UnknownGroup:
 		return Ack{Err: ErrNoGroup}, nil
-	case transport.Unavailable: // it may also be off the ring: then it hides its entries, and stores nothing
+	case transport.Unavailable: // or off the ring: it hides its entries and stores nothing
 		return Ack{Err: ErrLeft}, nil
 	}
 	if resp.Code == transport.BadRequest && m.Action == RemovePrefix {
@@ -104,7 +104,7 @@ func (m *Propagation) Offer(ctx context.Context, to *peers.Peer, group string) {
 
 // Ack is the reply to a Propagation, a Handoff or a Hold.
 type Ack struct {
-	// Version is that of the write, or a newer one that the member knows for the key.
+	// Version is the write's version, or a newer one that the member knows for the key.
 	Version uint64
 
 	// Err is an *UnreachableError if the member has applied the write, but could not forward it.
@@ -116,7 +116,7 @@ func (a Ack) Encode() transport.Response {
 	if a.Err == nil {
 		return transport.Response{Version: a.Version}
 	}
-	code := transport.Timeout // the sender would take Unavailable for success
+	code := transport.Timeout // not Unavailable, which the sender treats as success
 	if IsUnreachable(a.Err) {
 		code = transport.Unreachable
 	} else if refused, ok := errors.AsType[*Refusal](a.Err); ok {
@@ -137,8 +137,8 @@ func ReadOldWrite(r *transport.Request) OldWrite {
 	return OldWrite{Propagation: ReadPropagation(r), SentAt: r.Sent}
 }
 
-// Handoff gives an entry to a holder of its key: see package handoff. A forwarded StoreKey looks
-// the same on the wire, and is received as one.
+// Handoff transfers an entry to a holder of its key: see package handoff. A forwarded StoreKey
+// looks the same on the wire, so it is received as a Handoff.
 type Handoff struct {
 	Key string
 	Entry
@@ -147,7 +147,7 @@ type Handoff struct {
 // ReadHandoff returns the Handoff in a request.
 func ReadHandoff(r *transport.Request) Handoff { return Handoff{Key: r.Key, Entry: readEntry(r)} }
 
-// Send returns the code of the reply: see peers.Peer.Offer.
+// Send sends the Handoff through peers.Peer.Offer, and returns the code of the reply.
 func (m *Handoff) Send(ctx context.Context, to *peers.Peer, group string) (transport.Code, error) {
 	store := Propagation{Action: StoreKey, Key: m.Key, Entry: m.Entry}
 	resp, err := to.Offer(ctx, store.request(group))
@@ -166,8 +166,8 @@ func SendHandoffBatch(ctx context.Context, to *peers.Peer, group string, batch [
 	return resp.Value, nil
 }
 
-// Hold asks a member to hold back the writes of the keys with a prefix, until the RemovePrefix or
-// Purge with its ID arrives. The Ack has a version above all that the member has issued.
+// Hold asks a member to pause writes to the keys with Prefix, until the RemovePrefix or Purge with
+// this ID arrives. The Ack has a version higher than any that the member has issued.
 type Hold struct {
 	Prefix string
 	ID     uint64
@@ -180,7 +180,7 @@ func ReadHold(r *transport.Request) Hold {
 	return Hold{Prefix: r.Key, ID: r.Change.ID, From: r.Sender, Ring: r.Change.CAS}
 }
 
-// Send reports whether the peer holds the writes back, or lacks the group.
+// Send sends the Hold, and reports whether the peer has paused the writes or lacks the group.
 func (m Hold) Send(ctx context.Context, to *peers.Peer, group string) bool {
 	resp, err := to.Do(ctx, &transport.Request{
 		Op: transport.Order, Group: group, Key: m.Prefix, Peer: true, Once: true, Sender: m.From,

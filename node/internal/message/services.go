@@ -11,9 +11,9 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// A request that is about no key is addressed to a service, by a reserved group name. So a release
-// without that service answers that it has no such group. The package behind a service encodes the
-// payload.
+// A request that concerns no key is addressed to a service, by a reserved group name. A release
+// without that service therefore replies that the group is unknown. The package that implements a
+// service encodes its payload.
 const (
 	identityGroup     = "\x00member"
 	ConfirmationGroup = "\x00tenure"
@@ -71,7 +71,7 @@ type Answer struct {
 	Version uint64 // above all versions that the member has issued; 0 if the sender needs none
 	Clock   uint64 // see WriteReply; only in the answer to a Confirmation
 
-	// Err is not sent as BadRequest, which would say that the member runs an earlier release.
+	// Err is sent as Unsupported, because BadRequest would indicate an earlier release.
 	Err error
 }
 
@@ -83,8 +83,8 @@ func (a Answer) Encode() transport.Response {
 	return transport.Response{Value: a.Data, Version: a.Version, Clock: a.Clock}
 }
 
-// Identify returns nil if the member with a name answers at a client's address. Each side advances
-// its clock past that of the other.
+// Identify returns nil if the member called name answers at the address of client. Each side
+// advances its clock past the other side's clock.
 func Identify(ctx context.Context, client *transport.Client, name string, clock *hlc.Clock) error {
 	resp, err := client.Do(ctx, transport.Request{
 		Op: transport.Get, Group: identityGroup, Key: name, Peer: true, CachedOnly: true, Rare: true, Sent: clock.Now(),
@@ -121,7 +121,7 @@ func ReadConfirmation(r *transport.Request) Confirmation {
 	return Confirmation{From: r.Key, Data: r.Change.Data, Version: r.Sent, Clock: r.Change.Expires}
 }
 
-// Send also reaches a peer that is no longer a member. It may fail with ErrOldRelease.
+// Send sends the Confirmation, even to a former member. It may fail with ErrOldRelease.
 func (m Confirmation) Send(ctx context.Context, to *peers.Peer) (Answer, error) {
 	resp, err := to.Send(ctx, transport.Request{
 		Op: transport.Order, Group: ConfirmationGroup, Key: m.From, Peer: true, Rare: true, Sent: m.Version,
@@ -138,8 +138,8 @@ func (m Confirmation) Send(ctx context.Context, to *peers.Peer) (Answer, error) 
 	return Answer{Data: resp.Value, Version: resp.Version, Clock: resp.Clock}, nil
 }
 
-// AskAboutSnapshot sends a question of package snapshot, and returns the answer. version is above
-// all that the sender has issued. It may fail with ErrOldRelease.
+// AskAboutSnapshot sends a question of package snapshot, and returns the answer. version must be
+// higher than any version that the sender has issued. It may fail with ErrOldRelease.
 func AskAboutSnapshot(ctx context.Context, to *peers.Peer, question []byte, version uint64) ([]byte, error) {
 	resp, err := to.Send(ctx, transport.Request{
 		Op: transport.Order, Group: SnapshotGroup, Peer: true, Rare: true, Sent: version,
@@ -188,7 +188,7 @@ func SendLease(ctx context.Context, to *peers.Peer, group string, payload []byte
 	return resp.Value, err
 }
 
-// PostLease is SendLease without a wait, for a request whose answer is empty: see peers.Peer.Post.
+// PostLease is an asynchronous SendLease, for requests with an empty answer: see peers.Peer.Post.
 func PostLease(to *peers.Peer, group string, payload []byte, timeout time.Duration, done func(answered bool)) bool {
 	r := leaseRequest(payload)
 	r.At = time.Now()
@@ -204,7 +204,7 @@ func LeaseReply(answer []byte, err error) transport.Response {
 	return transport.Response{Value: answer}
 }
 
-// Mail is a message of a package on top of a node: see node.SendMessage.
+// Mail is a message between packages that are built on a node: see node.SendMessage.
 type Mail struct {
 	Address string
 	Data    []byte

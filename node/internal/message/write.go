@@ -17,13 +17,13 @@ type Write struct {
 	// Borrow says that the sender has dropped its copy of the key, and may ask for the new value.
 	Borrow
 
-	At       time.Time // when it is sent, or has arrived, by the local clock; zero: now
+	At       time.Time // local time of sending or arrival; zero means now
 	ID       uint64    // the same in each repetition
 	Expires  uint64    // the owner must refuse it after this reading of its clock
 	Repeated bool      // a request with this ID may have been sent before
 }
 
-// ReadWrite fills in the Write in a request.
+// ReadWrite decodes the Write in r into m.
 func ReadWrite(r *transport.Request, m *Write) {
 	c := r.Change
 	m.Change = readChange(c)
@@ -56,13 +56,13 @@ type WriteReply struct {
 	Result
 
 	// Clock is a reading of the owner's clock. It is 0 if the request was refused before the owner
-	// looked for its ID. Then the Result says nothing about earlier requests with that ID.
+	// checked for a duplicate ID. The Result then says nothing about earlier requests with that ID.
 	Clock uint64
 
 	// Receipt is not 0 if the new value is lent: see nearcache.Receipt.
 	Receipt uint64
 
-	// IsOldRelease says that the owner does not know Writes.
+	// IsOldRelease is true if the owner runs an earlier release, which does not support Write.
 	IsOldRelease bool
 }
 
@@ -86,7 +86,7 @@ func (m *WriteReply) decode(c *Change, from Link, resp *transport.Response) {
 		m.Err = &Refusal{Code: resp.Code, Text: resp.Text}
 	case resp.Code == transport.Overloaded:
 		m.Err = &Refusal{Code: NotNow, Text: resp.Text}
-	case resp.Code == transport.Internal: // it may have panicked at any point
+	case resp.Code == transport.Internal: // the owner may have panicked before or after applying it
 		m.Err = &UnreachableError{Members: []string{from.String()}, Err: errors.New(resp.Text)}
 	default:
 		m.Err = &Refusal{Code: NotOwner, Text: from.String() + ": " + resp.Text}
@@ -132,7 +132,7 @@ func (m *Write) Send(ctx context.Context, to Link, group string, reply *WriteRep
 type WriteCall struct {
 	Write *Write
 
-	Sent  bool // if it is false, the Write was left out, and must be sent by itself
+	Sent  bool // if false, the batch skipped the Write, and the caller must send it alone
 	Reply WriteReply
 	Err   error // as from Send
 }
@@ -154,8 +154,8 @@ func SendWrites(ctx context.Context, to Link, group string, writes []WriteCall) 
 	}
 }
 
-// AskClock asks an owner for a reading of its clock, which a Write needs. The reply is that to a
-// Write without a Change.
+// AskClock asks an owner for a reading of its clock, which is needed to compute Write.Expires. The
+// reply carries no item.
 func AskClock(ctx context.Context, to Link, group string) (reply WriteReply, err error) {
 	r := transport.Request{Op: transport.Order, Group: group, Peer: true, Change: &transport.Change{Op: uint8(opClock)}}
 	var resp transport.Response

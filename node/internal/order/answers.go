@@ -13,54 +13,53 @@ import (
 )
 
 const (
-	// The complete answers to members may take 1/answerShare of the largest group that they were
-	// for, within these limits. Otherwise they would take several times as much memory as a small
-	// group. The answers to clients always get maxAnswerBytes: their requests have no stamp, so an
-	// update would be applied again once its answer is forgotten.
+	// The stored answers to members may use 1/answerShare of the size of the largest group written
+	// to, clamped to these limits. A fixed limit could be several times the size of a small group.
+	// The answers to clients always get maxAnswerBytes: client requests have no stamp, so a
+	// repeated update would be applied again once its answer is evicted.
 	answerShare    = 16
 	minAnswerBytes = 256 << 10
 	maxAnswerBytes = 4 << 20
 
-	// answerBytes is what an answer takes besides its value.
+	// answerBytes is the memory overhead of an answer, excluding its value.
 	answerBytes = 256
 
-	// A value is kept with its answer if it takes at most 1/valueShare of the memory. Values above
-	// longValue bytes take at most half of the memory together, and the oldest are forgotten before
-	// their answers. Otherwise one writer's values would push out all answers.
+	// A value is stored with its answer if it uses at most 1/valueShare of the memory limit. Values
+	// over longValue bytes together use at most half of the limit, and the oldest are evicted
+	// before their answers. Otherwise one writer's values would evict all answers.
 	valueShare = 16
 	longValue  = 64
 
-	// stampSlots is the length of answers.forgotten.
 	stampSlots = 4096
 
-	// maxOvertaken bounds the entries of an overtaken.
+	// maxOvertaken bounds the size of overtaken.expiries.
 	maxOvertaken = 8192
 )
 
-// answers has the answers to the last requests. If a reply was lost, the sender repeats its
-// request, and must get the same answer. The zero value is ready to use. Its methods may be called
-// concurrently.
+// answers deduplicates requests by storing their recent results. If a reply was lost, the sender
+// repeats its request, and must get the same answer. The zero value is ready to use. Its methods
+// may be called concurrently.
 //
 // A request has the same stamp each time that it is sent, and later requests usually have higher
 // stamps. A repetition without a stored answer may have been answered and forgotten. It is safe to
 // serve only if its stamp is above those of all forgotten requests in its slot. With many slots, a
 // stamp that is far ahead affects few requests.
 type answers struct {
-	allowed atomic.Int64 // the largest argument of allow
+	allowed atomic.Int64 // memory limit in bytes, before clamping; see allow
 
-	// clock is set if the stamps are expiry times on it. It is nil if a first request cannot be
-	// distinguished from a repetition.
+	// If clock is not nil, the stamps are expiry times on this clock. It is nil for requests that
+	// do not say whether they are repetitions.
 	clock *clock
 
 	mu        sync.Mutex // guards following
 	byID      map[requestID]*answer
 	complete  []requestID // oldest first
-	bytes     int         // that the complete ones take
-	long      []*answer   // the complete ones with a long value, oldest first
-	longBytes int         // of these values
+	bytes     int         // memory used by the completed answers
+	long      []*answer   // completed answers with a value over longValue bytes, oldest first
+	longBytes int         // total size of the values in long
 	forgotten []uint64    // the highest stamp of the forgotten requests in each slot; nil at first
 	overtaken overtaken
-	spare     *answer // a forgotten one, to be used again; or nil
+	spare     *answer // an evicted answer for reuse, or nil
 }
 
 // requestID identifies a request. It includes the key's hash, so that a client's colliding IDs
@@ -76,15 +75,15 @@ type answer struct {
 	result message.Result
 }
 
-// overtaken has the requests whose repetition has come first, until they expire. The first request
-// may still arrive after the answer is forgotten, and must be refused then. No other first request
-// is ever refused.
+// overtaken tracks, until they expire, the requests whose repetition arrived before the original.
+// The original may still arrive after the answer is evicted, and must then be refused. Originals
+// that are not tracked here are never refused.
 type overtaken struct {
 	expiries map[requestID]uint64
 	earliest uint64 // none expires before this
 }
 
-// add notes a request, and reports whether there was room for it.
+// add records a request until it expires. It returns false if the table is full.
 func (o *overtaken) add(id requestID, expires, now uint64) bool {
 	if len(o.expiries) == maxOvertaken && o.earliest < now {
 		maps.DeleteFunc(o.expiries, func(_ requestID, expires uint64) bool { return expires < now })
@@ -111,13 +110,13 @@ func (a *answers) allow(bytes int64) {
 // panicked is the answer to a request that has caused a panic.
 var panicked = message.Result{Err: &message.Refusal{Code: transport.Internal, Text: "internal error"}}
 
-// unknown is the answer if the first one is no longer known, or not yet.
+// unknown returns the result that means the write may or may not have been applied.
 func unknown(err error) message.Result {
 	return message.Result{Err: &message.UnreachableError{Err: err}}
 }
 
-// once returns what serve returns for a request. It calls serve only once for each request.
-// repeated says that the request may have been sent before. A stamp of 0 is not known.
+// once calls serve at most once per request ID, and returns the stored result for duplicates. If
+// repeated is true, the request may have been sent before. stamp is 0 if the request has none.
 func (a *answers) once(
 	ctx context.Context, id requestID, stamp uint64, repeated bool, serve func() message.Result,
 ) message.Result {
@@ -143,8 +142,8 @@ func (a *answers) once(
 	return result
 }
 
-// begin returns the answer to a request, and whether it was begun before. It returns nil if the
-// answer may have been forgotten.
+// begin looks up or creates the answer for a request; known is true if it already existed. It
+// returns nil if the request may be a duplicate whose answer was evicted.
 func (a *answers) begin(id requestID, stamp uint64, repeated bool) (first *answer, known bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -183,7 +182,7 @@ func (a *answers) admitLocked(id requestID, stamp uint64, repeated bool) bool {
 	return a.clock == nil || a.overtaken.add(id, stamp, a.clock.now())
 }
 
-// end completes an answer. It forgets the oldest ones if they take too much memory.
+// end stores a request's result, and evicts the oldest answers if the memory limit is exceeded.
 func (a *answers) end(id requestID, ended *answer, result message.Result) {
 	most := int(min(max(a.allowed.Load(), minAnswerBytes), maxAnswerBytes))
 	if len(result.Data) > most/valueShare {
@@ -210,7 +209,7 @@ func (a *answers) end(id requestID, ended *answer, result message.Result) {
 	}
 }
 
-// forgetValueLocked forgets the oldest long value. Its request stays known.
+// forgetValueLocked evicts the oldest long value. Its request ID stays, to detect duplicates.
 func (a *answers) forgetValueLocked() {
 	oldest := a.long[0]
 	a.long[0] = nil
@@ -220,7 +219,6 @@ func (a *answers) forgetValueLocked() {
 	oldest.result = unknown(errForgotten)
 }
 
-// forgetLocked forgets the oldest answer.
 func (a *answers) forgetLocked() {
 	id := a.complete[0]
 	oldest := a.byID[id]

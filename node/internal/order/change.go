@@ -12,16 +12,16 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// hasCAS reports whether a client may have read a CAS number of an item. Members of earlier
-// releases give their clients the Version.
+// hasCAS reports whether cas matches the item. The item's Version matches too, because members of
+// earlier releases give it to their clients as the CAS number.
 func hasCAS(i *message.Item, cas uint64) bool { return cas == i.CAS() || cas == i.Version }
 
-// readsOld reports whether the result of a change depends on what the key holds.
+// readsOld reports whether the result of a change depends on the key's current item.
 func readsOld(c *message.Change) bool {
 	return !c.Op.IsPlain() && (c.Op != message.Put || c.CAS != 0)
 }
 
-// These refusals are final: the key is not as the change needs it.
+// These refusals are not retried: the key does not meet the change's precondition.
 var (
 	errExists    = &message.Refusal{Code: transport.Exists, Text: "the key exists"}
 	errConflict  = &message.Refusal{Code: transport.Conflict, Text: "the key was modified since it was read"}
@@ -30,7 +30,7 @@ var (
 )
 
 // decide returns the item that results from a change. found is false if there is no old item. If
-// the Version of the result is 0, it needs a new one.
+// the result's Version is 0, a new version is issued when the item is stored.
 func decide(c *message.Change, old message.Item, found bool) (message.Item, error) {
 	op := c.Op
 	counts := op == message.Increment || op == message.Decrement
@@ -66,8 +66,8 @@ func decide(c *message.Change, old message.Item, found bool) (message.Item, erro
 	return item, nil
 }
 
-// touched returns an item with another TTL and the same CAS number. Its version is the very next
-// one. So it replaces the old item everywhere, and never a write that came after the old item.
+// touched returns old with a new TTL and the same CAS number. Its version directly follows old's,
+// so it replaces old on every member, but never a later write.
 func touched(old message.Item, ttl time.Duration) message.Item {
 	item := message.Item{Data: old.Data, Flags: old.Flags, TTL: ttl}
 	next := hlc.NextWrite(old.Version)
@@ -77,7 +77,7 @@ func touched(old message.Item, ttl time.Duration) message.Item {
 	return item
 }
 
-// count returns the number that comes after n. An increment wraps around, a decrement stops at 0.
+// count adds delta to n, or subtracts it. An increment wraps around, a decrement stops at 0.
 func count(op message.Op, n, delta uint64) uint64 {
 	if op == message.Increment {
 		return n + delta

@@ -6,18 +6,18 @@ import (
 	"time"
 )
 
-// A request may be on its way for longer than its writer waits. If the owner applied it then, it
-// would replace writes that began after it had failed. So each request says when it expires.
+// A request may be delayed until after its writer has given up. If the owner applied it then, it
+// would overwrite writes that began after the failure. So each request carries an expiry time.
 //
 // That time is a reading of the owner's own clock. Each reply has a reading, and the writer adds
 // the time that has passed on its side since it got that reply. The sum is a lower bound on the
 // owner's clock, so only the rates of the clocks must agree. If a request expires too early, it is
 // refused, and the writer retries.
 
-// clock counts nanoseconds while the process runs.
+// clock is a monotonic nanosecond clock, whose readings are valid only in this process.
 type clock struct {
 	started time.Time
-	first   uint64 // random, so that a reading of another process is far off
+	first   uint64 // initial reading; random, so other processes' readings are out of range
 }
 
 func (c *clock) at(t time.Time) uint64 { return c.first + uint64(t.Sub(c.started)) }
@@ -27,7 +27,7 @@ func (c *clock) now() uint64 { return c.first + uint64(time.Since(c.started)) }
 // maxValidity is the longest time for which a request is valid.
 const maxValidity = time.Hour
 
-// timeOf returns the time of a reading. ok is false if the reading is not of this clock.
+// timeOf converts a reading to a time. ok is false if the reading is out of this clock's range.
 func (c *clock) timeOf(reading uint64, now time.Time) (t time.Time, ok bool) {
 	return c.started.Add(time.Duration(reading - c.first)), reading >= c.first && reading <= c.at(now)+uint64(maxValidity)
 }
@@ -35,24 +35,24 @@ func (c *clock) timeOf(reading uint64, now time.Time) (t time.Time, ok bool) {
 // Clock returns a reading of this member's clock, for NoteClock at another member.
 func (n *Node) Clock() uint64 { return n.clock.now() }
 
-// NoteClock notes a reading of a member's clock that has just arrived, unless it is 0. The first
-// write to that member then need not ask for one.
+// NoteClock records a reading of m's clock that has just arrived, unless it is 0. The first write
+// to m then needs no extra request for the clock.
 func (n *Node) NoteClock(m Member, reading uint64) {
 	if reading != 0 {
 		n.owners.put(m, ownerState{offset: reading - n.clock.now()})
 	}
 }
 
-// knownOwners is what a member has learned from the replies of others. The zero value knows
-// nothing. Its methods may be called concurrently.
+// knownOwners caches the clock offsets of other members, learned from their replies. The zero value
+// is empty. Its methods may be called concurrently.
 type knownOwners struct {
 	byName sync.Map     // of *knownOwner
 	added  atomic.Int64 // counts the insertions into byName
 }
 
 type ownerState struct {
-	offset   uint64    // lower bound on its clock minus this member's; 0: unknown
-	oldUntil time.Time // it counts as a member of an earlier release until then
+	offset   uint64    // lower bound on the owner's clock minus this member's; 0 if unknown
+	oldUntil time.Time // until then, the owner is assumed to run an earlier release
 }
 
 // knownOwner is the ownerState of one process. Each reply renews its offset.
@@ -62,7 +62,7 @@ type knownOwner struct {
 	oldUntil time.Time
 }
 
-// maxOwners bounds the members that are remembered. A member that is forgotten costs one request.
+// maxOwners bounds the size of knownOwners. Relearning an evicted member costs one request.
 const maxOwners = 1 << 14
 
 func (o *knownOwners) find(m Member) *knownOwner {

@@ -19,14 +19,14 @@ type One struct {
 type manyWrites struct {
 	group   *Group
 	all     []*One
-	writes  []write // one for each of all
+	writes  []write // writes[i] is the state of all[i]
 	running sync.WaitGroup
 }
 
 // batch is the writes of a WriteAll whose first requests go to one owner together.
 type batch struct {
 	owner   Member
-	offset  uint64 // of its clock
+	offset  uint64 // of the owner's clock; see ownerState.offset
 	indices []int
 }
 
@@ -64,8 +64,8 @@ func (m *manyWrites) spawn(f func()) {
 	}
 }
 
-// batchFor returns the batch for the owner of the keys with hash. It returns nil unless that is
-// another member, whose clock is already known.
+// batchFor returns the batch for the owner of the keys with hash. It returns nil unless the owner
+// is another member whose clock offset is already known.
 func (g *Group) batchFor(batches map[string]*batch, hash uint64) *batch {
 	owner, err := g.cfg.Cluster.Owner(hash)
 	if err != nil || owner.isSelf() || owner.LeftOut || g.cfg.Cluster.CheckWritable() != nil {
@@ -89,7 +89,7 @@ func (m *manyWrites) sendAlone(ctx context.Context, i int) {
 	m.all[i].Result = w.retry(ctx, owner, result)
 }
 
-// sendBatch sends the first requests of some writes. Each write that does not succeed with it
+// sendBatch sends the first request of each write in b. A write whose request fails or is not sent
 // continues on its own goroutine.
 func (m *manyWrites) sendBatch(ctx context.Context, b *batch) {
 	if len(b.indices) == 0 {

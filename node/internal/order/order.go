@@ -12,12 +12,12 @@
 // A writer never sends a write to another member while an earlier attempt may still be applied. So
 // a write that succeeds is applied exactly once, and one that fails at most once.
 //
-// A request expires before its writer's deadline, by the owner's own clock. So a write that has
-// timed out replaces no later one. If its context is cancelled instead, the request stays valid for
-// up to 2 s.
+// A request expires, by the owner's clock, before its writer's deadline. So a write that has timed
+// out cannot overwrite a later write. If the writer's context is cancelled instead, the request
+// stays valid until it expires, normally within 2 s.
 //
-// A Touch gets the version right after that of its value. So it cannot replace a later write, and
-// the CAS number stays.
+// A Touch gets the version that directly follows the touched value's version. So it cannot
+// overwrite a later write. The value keeps its CAS number.
 //
 // The package opens no connection, and does not know the ring: see Config.
 package order
@@ -50,15 +50,15 @@ type Config struct {
 
 	Generator Generator // usually nil
 
-	// Find returns the newest item that any member has for a key that this member owns. It returns
-	// false if the key is missing, and a *message.UnreachableError too if that is not certain.
+	// Find returns the newest item that any member has for a key that this member owns. If it finds
+	// none and cannot rule out that one exists, unknown is a *message.UnreachableError.
 	Find func(ctx context.Context, hash uint64, key string) (item message.Item, found bool, unknown error)
 
-	// FindHere is Find without a wait. If sure is false, only Find can tell.
+	// FindHere is the non-blocking form of Find. If sure is false, the caller must use Find.
 	FindHere func(hash uint64, key string) (item message.Item, found, sure bool)
 
-	// Wrote is called after another member has applied a write for this one. borrowed says that
-	// this one has a copy of the new value.
+	// Wrote is called after a remote owner has applied this member's write. borrowed is true if
+	// this member now has a copy of the new value.
 	Wrote func(hash uint64, key string, version uint64, borrowed bool)
 
 	// MustPropagate reports whether Propagate has anything to do for the keys with hash.
@@ -77,14 +77,14 @@ type Generator interface{ Next() []byte }
 
 // Cluster says who orders the writes of a key. Its methods are called concurrently.
 type Cluster interface {
-	// Owner returns the owner of the keys with hash. It fails if there will be none.
+	// Owner returns the owner of the keys with hash. It fails if waiting would not yield an owner.
 	Owner(hash uint64) (Member, error)
 
 	// Begin returns once this member may order a write of the keys with hash, and no other member
 	// may. That holds until End is called on the result. Begin fails with a *message.Refusal.
 	Begin(ctx context.Context, hash uint64, op message.Op) (tenure.Running, error)
 
-	// TryBegin is Begin for a caller that does not wait. It returns false if Begin might.
+	// TryBegin is the non-blocking form of Begin. It returns false if Begin might block or fail.
 	TryBegin(hash uint64) (tenure.Running, bool)
 
 	// CheckWritable fails with a *message.UnreachableError if this member must not begin a write.
@@ -103,7 +103,7 @@ type Copies interface {
 	LendValue(b message.Borrow, hash uint64, key string, version uint64) nearcache.Receipt
 }
 
-// Member is a process of a member. The zero Member is this one.
+// Member identifies one process of a cluster member. The zero Member is the local member.
 type Member struct {
 	Name string
 	Boot uint64 // differs for each process
@@ -120,7 +120,7 @@ type Node struct {
 	clock         clock
 	owners        knownOwners
 	memberAnswers answers
-	clientAnswers answers      // also those to members of earlier releases
+	clientAnswers answers      // also for updates from members of earlier releases
 	workers       workers.Pool // for WriteAll, and for the writes of Start that must block
 }
 
@@ -132,7 +132,7 @@ func (n *Node) Init() {
 	n.clientAnswers.allow(maxAnswerBytes)
 }
 
-// idleWorkers is how many goroutines wait for the next WriteAll.
+// idleWorkers is the maximum number of idle goroutines in Node.workers.
 const idleWorkers = 16
 
 // Close waits for the writes of WriteAll and Start. The groups must be closed.
@@ -144,5 +144,5 @@ type Group struct{ cfg Config }
 // Init prepares a Group. Call it before any other method.
 func (g *Group) Init(cfg Config) { g.cfg = cfg }
 
-// isOver reports whether ctx has ended, or its time is up.
+// isOver reports whether ctx is cancelled or past its deadline.
 func isOver(ctx context.Context) bool { return deadline.Err(ctx) != nil }

@@ -15,7 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// At its owner, each write is a job, and job.advance takes it through its steps. Two drivers call
+// At the key's owner, each write is a job, and job.advance runs its steps. Two drivers call
 // advance, and differ only in how they wait:
 //
 //   - job.run blocks its goroutine.
@@ -33,17 +33,17 @@ const (
 	stepPropagate             // send the write to the other members that need it; blocks
 	stepDone
 
-	// asleep is not a step of a job, but a result of advance. The job waits for the key's turn, for
-	// a borrower or for a hold, and another goroutine may already be advancing it.
+	// asleep is a result of advance, not a step. It means that the job is waiting for the key's
+	// turn, a borrower or a hold. Another goroutine may already have resumed the job.
 	asleep
 )
 
-// job is a write at the member that orders it.
+// job is the state of one write on the member that orders it, normally the key's owner.
 type job struct {
 	nearcache.Write
 	group   *Group
 	change  message.Change
-	remote  bool           // another member has sent it
+	remote  bool           // the write came from another member
 	running tenure.Running // keeps this member the key's owner until the job ends
 
 	step    step
@@ -60,7 +60,7 @@ var (
 	errForgotten = errors.New("the outcome of the write is unknown: the key's owner no longer has a record of it")
 )
 
-// errExpiredAfter has the refusal for a write that has timed out, indexed by what it waited for.
+// errExpiredAfter maps what a write was waiting for when it timed out to the refusal to return.
 var errExpiredAfter = [...]*message.Refusal{
 	keystate.ForNothing:   errExpired,
 	keystate.ForTurn:      {Code: message.NotNow, Text: "timed out waiting for earlier writes to the key"},
@@ -68,7 +68,6 @@ var errExpiredAfter = [...]*message.Refusal{
 	keystate.ForHold:      {Code: message.NotNow, Text: "timed out waiting for a purge or prefix invalidation to finish"},
 }
 
-// init makes j the job for a change of a key.
 func (j *job) init(g *Group, hash uint64, key string, c *message.Change) {
 	j.group = g
 	j.Hash = hash
@@ -76,7 +75,6 @@ func (j *job) init(g *Group, hash uint64, key string, c *message.Change) {
 	j.change = *c
 }
 
-// initRemote makes j the job for another member's request.
 func (j *job) initRemote(g *Group, hash uint64, m *message.Write, expires time.Time) {
 	j.init(g, hash, m.Key, &m.Change)
 	j.remote = true
@@ -94,8 +92,8 @@ func (j *job) begin() {
 	}
 }
 
-// replaceRemove turns a Remove into a Set of the next value, if the group has a Generator. It does
-// not for a key that the store lacks: that may never be read, and would only take memory.
+// replaceRemove turns a Remove into a Set of a generated value, if the group has a Generator. It
+// skips keys that are not in the store: their value might never be read, and would waste memory.
 func (j *job) replaceRemove() {
 	cfg := &j.group.cfg
 	if cfg.Generator == nil || j.change.Op != message.Remove {
@@ -137,7 +135,7 @@ func (j *job) advance() (stop step, next *keystate.Write) {
 	return j.step, cfg.Store.KeyState.Writes.Leave(&j.Write.Write)
 }
 
-// read looks up the old item on this member, once the job has the key's turn. It ends stepRead.
+// read looks up the old item locally, once the job has the key's turn, and chooses the next step.
 func (j *job) read() {
 	old, found, sure := j.group.cfg.FindHere(j.Hash, j.Key)
 	if !sure {
@@ -155,7 +153,7 @@ func (j *job) find(ctx context.Context) {
 		j.refuse(errExpired)
 	case unknown == nil:
 		j.decide(old, found)
-	case j.change.IsInvalidation(): // it is applied anyway, but must not report the key as missing
+	case j.change.IsInvalidation(): // apply it anyway, but do not report the key as missing
 		j.decide(old, false)
 		j.refused = unknown
 	default:
@@ -165,9 +163,9 @@ func (j *job) find(ctx context.Context) {
 
 // decide derives the new item from the old one, and prepares stepApply.
 //
-// A refused change takes that step too, but only to check that the key is still as it was read. A
-// Delete of a missing key is refused and yet applied: a load may be running, or a replica may still
-// have what this member has evicted.
+// A refused change also runs stepApply, but only to check that the key is unchanged since it was
+// read. A Delete of a missing key returns "not found" but is still applied: a load may be running,
+// or a replica may still have a value that this member has evicted.
 func (j *job) decide(old message.Item, found bool) {
 	j.item, j.refused = decide(&j.change, old, found)
 	j.usesOld = found
@@ -235,15 +233,15 @@ func (j *job) refuse(why error) {
 	j.end()
 }
 
-// end finishes the job, so that it no longer keeps this member from confirming another owner. A
-// second call does nothing.
+// end marks the job as done and releases j.running, which blocks the transfer of the key to a new
+// owner. A second call does nothing.
 func (j *job) end() {
 	j.step = stepDone
 	j.running.End()
 	j.running = tenure.Running{}
 }
 
-// resultOf returns the outcome of the job, given that of its last step.
+// resultOf returns the job's refusal if it has one, and otherwise item and err.
 func (j *job) resultOf(item message.Item, err error) message.Result {
 	if j.refused != nil {
 		return message.Result{Err: j.refused}
@@ -251,12 +249,12 @@ func (j *job) resultOf(item message.Item, err error) message.Result {
 	return message.Result{Item: item, Err: err}
 }
 
-// run takes a job to its end on the calling goroutine.
+// run executes the job's remaining steps on the calling goroutine, blocking as needed.
 func (j *job) run(ctx context.Context) message.Result {
 	cfg := &j.group.cfg
 	var stop step
-	defer func() { // after a panic, neither later writes nor the next owner must wait for the job
-		if stop != stepPropagate { // else propagate ends it, maybe in the background
+	defer func() { // even after a panic, unblock later writes and the key's next owner
+		if stop != stepPropagate { // otherwise j.propagate calls j.end, maybe in the background
 			j.end()
 		}
 		cfg.Store.KeyState.Writes.End(&j.Write.Write)
@@ -280,7 +278,8 @@ func (j *job) run(ctx context.Context) message.Result {
 	}
 }
 
-// order runs a job as the owner of its key. It waits for the ownership, but not beyond until.
+// order waits until this member may order writes to the job's key, and then runs the job. The
+// parameter until is the deadline for that wait.
 func (g *Group) order(ctx context.Context, j *job, until time.Time) message.Result {
 	if !j.change.Op.IsUpdate() && !j.change.Op.IsPlain() {
 		return message.Result{Err: errNoWrite}
@@ -315,7 +314,7 @@ func (g *Group) owns(hash uint64) bool {
 	return err == nil && owner.isSelf()
 }
 
-// Serve answers another member's Write, and blocks until it has ended.
+// Serve handles another member's Write. It blocks until the write has completed or failed.
 func (g *Group) Serve(ctx context.Context, m *message.Write) message.WriteReply {
 	hash := g.cfg.Store.Hash(m.Key)
 	expires, ok := g.cfg.Node.clock.timeOf(m.Expires, time.Now())
@@ -352,7 +351,7 @@ func (g *Group) answers() *answers {
 	return all
 }
 
-// replyTo builds the reply for a result. The clock and the receipt are new for each repetition.
+// replyTo builds the reply to m. Even a duplicate request gets a fresh clock reading and receipt.
 func (g *Group) replyTo(m *message.Write, hash uint64, result message.Result) message.WriteReply {
 	reply := message.WriteReply{Result: result, Clock: g.cfg.Node.clock.now()}
 	if result.Err == nil {
@@ -378,12 +377,12 @@ type startedJob struct {
 	job
 	request message.Write
 	replier transport.Replier
-	answer  *answer                            // kept for duplicates; nil once it is complete
+	answer  *answer                            // for duplicates; nil after keepAnswer
 	stop    atomic.Pointer[context.CancelFunc] // nil unless a worker runs the job
 }
 
-// Start is Serve for the goroutine that reads a connection, and never blocks. It returns false, and
-// has done nothing, if the Write is a repetition or if this member may not order it at once.
+// Start is a non-blocking Serve, for the goroutine that reads a connection. It does nothing and
+// returns false if the Write is repeated, invalid or cannot be ordered at once.
 func (g *Group) Start(m *message.Write, replier transport.Replier) bool {
 	hash := g.cfg.Store.Hash(m.Key)
 	expires, ok := g.cfg.Node.clock.timeOf(m.Expires, m.At)
@@ -407,7 +406,7 @@ func (g *Group) Start(m *message.Write, replier transport.Replier) bool {
 	s.Resumer = s
 	s.running = running
 	stop, next := s.proceed()
-	if stop == stepDone && s.Borrowers == nil { // it is done, and no borrower refers to it
+	if stop == stepDone && s.Borrowers == nil { // nothing refers to s any more, so reuse it
 		*s = startedJob{}
 		unusedJobs.Put(s)
 	} else {
@@ -425,7 +424,8 @@ func (s *startedJob) Resume() (next *keystate.Write) {
 	return next
 }
 
-// proceed advances the job, and then replies or passes the job to a worker, unless it is asleep.
+// proceed advances the job without blocking. It replies if the job is done, and passes the job to a
+// worker if the next step blocks. A job that is asleep continues in Resume.
 func (s *startedJob) proceed() (stop step, next *keystate.Write) {
 	defer s.endAfterPanic()
 	stop, next = s.advance()
@@ -447,7 +447,7 @@ func (s *startedJob) runOnWorker() {
 	ctx, cancel := deadline.With(s.group.cfg.Context, s.Expires)
 	defer cancel()
 	s.stop.Store(&cancel)
-	if s.HasExpired() { // Cancel may have missed s.stop
+	if s.HasExpired() { // Cancel may have run before s.stop was set
 		cancel()
 	}
 	s.reply(s.run(ctx))
@@ -476,8 +476,8 @@ func (s *startedJob) keepAnswer(result message.Result) {
 	}
 }
 
-// endAfterPanic is deferred wherever the job is entered. The goroutine may be that of a timer or of
-// another write, and the writes behind this one must get their turn.
+// endAfterPanic recovers a panic and fails the job. Every entry point defers it, because the job
+// may run on a timer's or another write's goroutine, and queued writes must still get their turn.
 func (s *startedJob) endAfterPanic() {
 	if cause := recover(); cause != nil {
 		s.end()

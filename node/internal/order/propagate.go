@@ -11,17 +11,17 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/message"
 )
 
-// PropagationTimeout bounds the time to send a write to the other members. It does not depend on
-// the writer: if that gives up, some members would be left with the old value.
+// PropagationTimeout bounds the time to send a write to the other members. The writer's deadline
+// does not apply, because stopping early would leave some members with the old value.
 const PropagationTimeout = 2 * time.Minute
 
 var errNewer = errors.New("cannot confirm the write: another member has a newer version of the key")
 
-// propagateWithin is stepPropagate. If the writer is a caller of this member, it returns when ctx
-// ends, and the propagation continues in the background.
+// propagateWithin runs stepPropagate. For a local caller's write, it returns as soon as ctx ends,
+// and the propagation continues in the background.
 func (j *job) propagateWithin(ctx context.Context) (message.Item, error) {
 	item := j.item
-	if j.remote { // the answer is kept for a repeated request
+	if j.remote { // wait for the final result, which is stored for duplicate requests
 		return j.propagate(ctx, item)
 	}
 	own := item
@@ -43,8 +43,8 @@ func (j *job) propagateWithin(ctx context.Context) (message.Item, error) {
 	}
 }
 
-// propagate sends a write that was applied here to the members that need it, and ends the job.
-// writer is the caller's context: its end does not cancel the sending, and only affects raise.
+// propagate sends a locally applied write to the members that need it, and ends the job. writer is
+// the caller's context. Its cancellation does not stop the sending, and only affects j.raise.
 func (j *job) propagate(writer context.Context, item message.Item) (message.Item, error) {
 	defer j.end()
 	ctx, cancel := context.WithTimeout(j.group.cfg.Context, PropagationTimeout)
@@ -56,12 +56,12 @@ func (j *job) propagate(writer context.Context, item message.Item) (message.Item
 	return item, j.running.AwaitQuorum(ctx)
 }
 
-// sendToOthers returns the item with its final version.
+// sendToOthers propagates the write, and returns the item with its final version.
 //
-// If a clock is ahead, a member may have loaded the key with a higher version than the write's.
-// Others may have fetched that value since, and taken it for newer. Then the version of the item is
-// raised, and it is sent again. That is needless if the key was written since, because that write
-// does the same.
+// A member whose clock is ahead may have loaded the old value with a higher version than the
+// write's, and others may have fetched that value. If a reply reports such a version, the item is
+// stored and sent again with a higher version. This is skipped if the key has been written again,
+// because the later write makes the same check.
 func (j *job) sendToOthers(ctx, writer context.Context, item message.Item) (message.Item, error) {
 	for {
 		newest, err := j.group.cfg.Propagate(ctx, j.propagationOf(&item))
@@ -91,9 +91,9 @@ func entryOf(item *message.Item) message.Entry {
 	return message.Entry{Data: item.Data, Version: item.Version, Sent: sent}
 }
 
-// raise stores an item again, and returns its new version, unless its key was written since. If the
-// writer may have given up, the higher version may be that of a later write. Then raise stores
-// nothing, and returns 0.
+// raise stores item again under a new version, which it returns. If the key has been written since,
+// it stores nothing and returns written = true. If the writer may have given up, the higher version
+// that a peer reported may belong to a later write, so raise stores nothing and returns 0.
 func (j *job) raise(ctx, writer context.Context, item message.Item) (version uint64, written bool) {
 	cfg := &j.group.cfg
 	again := &job{item: item}

@@ -18,8 +18,8 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Store applies writes to what one member holds of a group. Its methods may be called concurrently.
-// Those that return a bool report whether the member sees the write for the first time.
+// Store applies writes to one member's entries of a group. Its methods may be called concurrently.
+// A bool result reports whether the member sees the write for the first time.
 type Store struct {
 	Cache    *lru.Cache
 	KeyState *keystate.Table
@@ -31,21 +31,21 @@ type Store struct {
 
 	Refusals      *meter.Refusals
 	MaxValueBytes int
-	MaxBytesName  string // what messages call the size of the Cache
+	MaxBytesName  string // the name of the Cache's size setting, for error messages
 }
 
 // Hash returns the hash of a key.
 func (s *Store) Hash(key string) uint64 { return s.KeyState.Hash(key) }
 
-// Record adds a write to the journal, when it is applied for the first time. prefix says that it
-// has invalidated all keys that begin with key.
+// Record adds a write to the journal. Call it when the write is first applied. If prefix is true,
+// the write invalidated all keys that begin with key.
 func (s *Store) Record(key string, version uint64, prefix bool) {
 	if s.Tenure != nil {
 		s.Tenure.Record(tenure.Write{Key: key, Version: version, Prefix: prefix})
 	}
 }
 
-// entry returns what the Cache keeps of a value. It fails with a *message.Refusal.
+// entry converts a value to a cache entry. It returns a *message.Refusal if it cannot be stored.
 func (s *Store) entry(hash uint64, key string, value *message.Entry) (lru.Entry, error) {
 	if err := origin.CheckSize("value", len(value.Data), s.MaxValueBytes); err != nil {
 		s.Refusals.LongValue(key, s.MaxValueBytes)
@@ -53,7 +53,7 @@ func (s *Store) entry(hash uint64, key string, value *message.Entry) (lru.Entry,
 	}
 	s.Sizes.Note(hash, len(value.Data))
 
-	// Until a version is issued, any version of a write gives the entry the right layout.
+	// If the value has no version yet, any write version as a placeholder gives the right layout.
 	e := lru.Entry{Value: value.Data, Version: cmp.Or(value.Version, hlc.NextWrite(0))}
 	life, ok := s.Expiry.Receive(value.Sent, e.Version)
 	if !ok || !s.Expiry.Apply(life, &e) {
@@ -66,7 +66,7 @@ func (s *Store) entry(hash uint64, key string, value *message.Entry) (lru.Entry,
 		return e, &message.Refusal{Code: transport.TooLarge, Text: text}
 	}
 
-	// A stale value would evict fresh ones. These are worth more, unless the origin is down.
+	// Storing a stale value would evict fresh values, which are worth more unless the origin fails.
 	if life.IsStale() && s.Cache.IsShort() && !s.Origin.Fails() {
 		if _, held := s.Cache.Peek(key); !held {
 			return e, &message.Refusal{Code: transport.NotCached, Text: "not enough free memory to store a stale value"}
@@ -76,7 +76,7 @@ func (s *Store) entry(hash uint64, key string, value *message.Entry) (lru.Entry,
 }
 
 // Put stores a value that has a version, without a record in the journal. It fails with
-// message.ErrSuperseded if the member knows something as new of the key.
+// message.ErrSuperseded if the member already knows the same or a newer version of the key.
 func (s *Store) Put(hash uint64, key string, value *message.Entry) error {
 	e, err := s.entry(hash, key, value)
 	if err != nil {
@@ -89,8 +89,8 @@ func (s *Store) Put(hash uint64, key string, value *message.Entry) error {
 	return nil
 }
 
-// Set applies another member's write of a value, and returns its version. If the write has none,
-// this member issues one. Otherwise Set fails like Put.
+// Set applies another member's write of a value, and returns its version. If w.Version is 0, this
+// member issues a version. Otherwise Set may fail with message.ErrSuperseded, like Put.
 func (s *Store) Set(hash uint64, w *message.Propagation) (version uint64, first bool, err error) {
 	if w.Version != 0 {
 		if err := s.Put(hash, w.Key, &w.Entry); err != nil {
@@ -138,8 +138,8 @@ func (s *Store) Learn(key string, version uint64) bool {
 }
 
 // Purge invalidates all keys. It keeps values that were Set with a newer version, because a purge
-// may arrive late. It returns the version of the purge, or a newer one if it knows of newer writes.
-// If the version is 0, it keeps nothing.
+// may arrive late. It returns the version of the purge, or a newer version if it knows of newer
+// writes. If version is 0, it drops all values.
 func (s *Store) Purge(version uint64) (uint64, bool) {
 	first, overtaken := s.KeyState.InvalidateAll(version, s.Cache.Purge)
 	if first {
@@ -155,8 +155,8 @@ func (s *Store) Purge(version uint64) (uint64, bool) {
 	return s.Clock.NowWrite(), first
 }
 
-// RemovePrefix invalidates all keys that begin with a prefix. It returns a version that is above
-// those of all entries that this member holds. It waits like AwaitRoom.
+// RemovePrefix invalidates all keys that begin with prefix, and returns a version higher than that
+// of any local entry. If the table of invalidated prefixes is full, it blocks in AwaitRoom.
 func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64) (uint64, bool, error) {
 	for {
 		if first, ok := s.KeyState.Prefixes.Invalidate(prefix, version); ok {
@@ -171,7 +171,7 @@ func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64)
 	}
 }
 
-// roomCheckEvery is how often an invalidation by prefix checks whether there is room for it.
+// roomCheckEvery is the polling interval of AwaitRoom.
 const roomCheckEvery = 250 * time.Millisecond
 
 // AwaitRoom waits until the member can remember one more invalidation by prefix. It fails if ctx

@@ -16,20 +16,20 @@ import (
 )
 
 const (
-	// firstBackoff and longestBackoff bound the time before a request is sent again. It doubles.
+	// The delay before a retry starts at firstBackoff, and doubles up to longestBackoff.
 	firstBackoff   = 2 * time.Millisecond
 	longestBackoff = 100 * time.Millisecond
 
 	// firstValidity is how long a request is valid, not counting the time to transfer its value. A
-	// writer that gets no answer waits that long before it gives up, so it must be short. It
-	// doubles whenever a request has expired on its way.
+	// writer that gets no answer waits that long before it gives up, so it must be short. The
+	// validity doubles each time the owner refuses a request as expired.
 	firstValidity = 2 * time.Second
 
 	// validityPerByte allows for a network that carries 1 MB a second.
 	validityPerByte = time.Microsecond
 
-	// oldFor is how long a member that has rejected a Write as unknown is treated as an earlier
-	// release. With a static list, only another try shows that it was upgraded.
+	// oldFor is how long a member that rejects a Write as unknown is assumed to run an earlier
+	// release. With a static member list, only another request can reveal an upgrade.
 	oldFor = 10 * time.Second
 )
 
@@ -39,7 +39,7 @@ type write struct {
 	hash     uint64
 	key      string
 	change   message.Change
-	now      time.Time     // when the present attempt has begun
+	now      time.Time     // when the current attempt began
 	until    time.Time     // no request is valid after this
 	validity time.Duration // of the next request
 	waited   slow.Wait     // time spent waiting for owners
@@ -50,11 +50,11 @@ type attempt struct {
 	owner    Member
 	request  message.Write
 	expires  time.Time
-	reborrow nearcache.Reborrow // must be ended once
+	reborrow nearcache.Reborrow // must be passed to EndReborrow exactly once
 }
 
-// Write has the owner of a key apply a change. It retries while members refuse temporarily, for up
-// to patience. now is the present time.
+// Write asks the key's owner to apply the change c. It retries temporary refusals for up to the
+// duration patience. now is the current time.
 func (g *Group) Write(
 	ctx context.Context, key string, c *message.Change, now time.Time, patience time.Duration,
 ) message.Result {
@@ -71,8 +71,8 @@ func (g *Group) newWrite(key string, c *message.Change, now time.Time, patience 
 	}
 }
 
-// retry takes the result of the first attempt, and makes further attempts as long as they are
-// refused temporarily. It ends the write.
+// retry completes a write, given the owner and result of its first attempt. It makes further
+// attempts, with backoff, for as long as they are refused temporarily.
 func (w *write) retry(ctx context.Context, owner Member, result message.Result) message.Result {
 	defer w.waited.End()
 	for backoff := firstBackoff; ; backoff = min(2*backoff, longestBackoff) {
@@ -135,8 +135,8 @@ func (w *write) newJob() *job {
 	return j
 }
 
-// clockOffset returns a lower bound on how far an owner's clock is ahead, or 0 if the owner runs an
-// earlier release. If neither is known, it asks.
+// clockOffset returns a lower bound on the owner's clock minus this member's, or 0 if the owner
+// runs an earlier release. It asks the owner if the answer is not cached.
 func (w *write) clockOffset(ctx context.Context, owner *Member) (uint64, error) {
 	g := w.group
 	if known := g.cfg.Node.owners.get(*owner); known.offset != 0 || w.now.Before(known.oldUntil) {
@@ -154,7 +154,8 @@ func (w *write) clockOffset(ctx context.Context, owner *Member) (uint64, error) 
 	return offset, nil
 }
 
-// learn records what a reply reveals about an owner, and returns the offset of its clock, or 0.
+// learn caches the owner's clock offset from a reply, or that the owner runs an earlier release. It
+// returns the offset, or 0 if the reply has no clock reading.
 func (g *Group) learn(owner *Member, reply *message.WriteReply) (offset uint64) {
 	n := g.cfg.Node
 	switch {
@@ -182,8 +183,7 @@ func (w *write) begin(ctx context.Context, a *attempt, owner *Member, offset uin
 	})
 }
 
-// expiry returns when the request of the present attempt expires. That is before the writer gives
-// up.
+// expiry returns when the current attempt's request expires, at the latest at the write's deadline.
 func (w *write) expiry(ctx context.Context) time.Time {
 	expires := w.now.Add(w.validity)
 	if w.until.Before(expires) {
@@ -195,7 +195,8 @@ func (w *write) expiry(ctx context.Context) time.Time {
 	return expires
 }
 
-// finish ends an attempt whose first request has got a reply, or has failed with err.
+// finish completes an attempt, given the reply to its first request. If that request failed with
+// err instead, finish first retransmits it.
 func (w *write) finish(ctx context.Context, a *attempt, reply *message.WriteReply, err error) message.Result {
 	cfg := &w.group.cfg
 	if err != nil {
@@ -218,16 +219,16 @@ func (w *write) finish(ctx context.Context, a *attempt, reply *message.WriteRepl
 	return reply.Result
 }
 
-// abandon ends an attempt that has returned no new value.
+// abandon ends the reborrow of an attempt that returned no new value, without keeping a copy.
 func (w *write) abandon(a *attempt) { w.group.cfg.Copies.EndReborrow(a.reborrow, message.Item{}, 0) }
 
 // errLeftRing replaces transport.ErrClosed, which reads as if the caller had closed something. A
 // member's client is closed when that member leaves the ring.
 var errLeftRing = errors.New("the key's owner left the cluster before it responded")
 
-// repeat sends a request again that has failed with err, until the owner answers it. The owner may
-// have applied the change, so the request goes to no other member. repeat fails with a
-// *message.Refusal only if the request was never sent.
+// repeat retransmits a request that failed with err, until the owner answers or the writer gives
+// up. The owner may have applied the change, so the request goes to no other member. repeat fails
+// with a *message.Refusal only if the request was never sent.
 func (w *write) repeat(ctx context.Context, a *attempt, reply *message.WriteReply, err error) error {
 	cfg := &w.group.cfg
 	if errors.Is(err, transport.ErrNotSent) {
@@ -255,23 +256,23 @@ func (w *write) repeat(ctx context.Context, a *attempt, reply *message.WriteRepl
 	return nil
 }
 
-// isGone reports whether it is pointless to repeat a request that has failed with err. A member
-// that was replaced may still be alive. It could apply the request until that has expired.
+// isGone reports whether to stop retransmitting a request that failed with err. An owner that was
+// replaced, or is on a static list, may still be alive and apply the request until it expires.
 func isGone(err error, expired, static bool) bool {
 	replaced := errors.Is(err, transport.ErrClosed) || static
 	return errors.Is(err, syscall.ECONNREFUSED) || (replaced && expired)
 }
 
-// takesPlaceOf reports whether the writer itself orders a write that an owner has refused with err.
-// It does so for a Set or Remove on a static list. The owner is dead or has another list, and no
-// wait would change that. Gets go to the next owner, so that one must have the write.
+// takesPlaceOf reports whether the writer must order the write itself, after the owner refused it
+// with err. That applies to a Set or Remove on a static list: the owner is dead or has a different
+// list, so waiting would not help. Gets fail over to the next member, which must have the write.
 func (w *write) takesPlaceOf(owner *Member, err error) bool {
 	cluster := w.group.cfg.Cluster
 	refused, ok := errors.AsType[*message.Refusal](err)
 	if !ok || refused.Code != message.NotOwner || owner.isSelf() || !w.change.Op.IsPlain() || !cluster.IsStatic() {
 		return false
 	}
-	now, _ := cluster.Owner(w.hash) // differs if the owner has turned out to lack the group
+	now, _ := cluster.Owner(w.hash) // changes if the owner turned out to lack the group
 	return now.Name == owner.Name
 }
 
@@ -309,14 +310,13 @@ func unanswered(ctx context.Context, owner *Member, cause error) *message.Unreac
 	over := cmp.Or(ctx.Err(), context.DeadlineExceeded)
 	err.Err = over
 	if cause.Error() != over.Error() {
-		// The cause may be the end of another context, so only its text is kept.
+		// Keep only the text of cause: errors.Is must not match another context's error in it.
 		err.Err = fmt.Errorf("%w: %w", over, message.ErrorOfText(cause.Error()))
 	}
 	return err
 }
 
-// NoAnswer returns the refusal of a write that has not been sent, because the owner does not
-// answer.
+// NoAnswer returns the refusal for a write that was not sent because the owner is unresponsive.
 func NoAnswer(owner Member, err error) error {
 	text := fmt.Sprintf("%s is not responding: %v", owner.Name, err)
 	return noAnswer{&message.Refusal{Code: message.NotOwner, Text: text}}
@@ -334,7 +334,7 @@ type OpenRequest struct {
 	group   *Group
 }
 
-// Unwrap returns why the writer has given up.
+// Unwrap returns the error that made the writer give up.
 func (r *OpenRequest) Unwrap() error { return r.error }
 
 // Settle resends the request until the owner replies or refuses the connection, the request
@@ -354,8 +354,8 @@ func (r *OpenRequest) Settle(ctx context.Context) {
 	}
 }
 
-// OwnerOf returns the name of a key's owner, which is empty for this member. It returns false if
-// there will be none.
+// OwnerOf returns the name of a key's owner, or "" if that is this member. ok is false if
+// Cluster.Owner fails.
 func (g *Group) OwnerOf(key string) (name string, ok bool) {
 	owner, err := g.cfg.Cluster.Owner(g.cfg.Store.Hash(key))
 	return owner.Name, err == nil

@@ -15,7 +15,7 @@ import (
 //
 // Rings may differ. So a member that gets a write forwards it, as an invalidation: see PassOn.
 
-// AskedHolders is how many members a fetch asks at least.
+// AskedHolders is the minimum number of holders that a fetch tries before it gives up.
 const AskedHolders = 2
 
 // An Audience says which members get the writes of the keys with a hash. Package broadcast
@@ -27,18 +27,18 @@ type Audience interface {
 	// First returns how many members get a write in the order of the ring, the owner included.
 	First(v *peers.View, hash uint64) int
 
-	// Others returns the members that need an invalidation, unless they have got the write as
-	// holders.
+	// Others returns the members that need an invalidation. The result may include holders that
+	// already have the write.
 	Others(v *peers.View, hash uint64) []*peers.Peer
 
-	// Lasting returns those of the Others whose entries do not soon expire by themselves.
+	// Lasting returns the subset of Others whose entries do not expire soon by themselves.
 	Lasting(v *peers.View, hash uint64) []*peers.Peer
 
-	// Late returns the members that v lacks, and that need an invalidation after all others.
+	// Late returns the members that are not in v, and need an invalidation after all others.
 	Late(v *peers.View) []*peers.Peer
 
-	// PassOn returns to whom a member forwards a write, and who may get its value. held says
-	// whether the member may have had an entry, and first whether the write was new to it.
+	// PassOn returns the members to which a recipient forwards a write, and those that may get the
+	// value. held means the recipient may have had an entry; first, that the write is new to it.
 	PassOn(v *peers.View, hash uint64, held, first bool) (members, withValue []*peers.Peer)
 }
 
@@ -68,7 +68,8 @@ func (g leaseAudience) First(v *peers.View, hash uint64) int {
 	if most >= AskedHolders {
 		return most
 	}
-	// An absent member with more replicas needs a second journal of keys that it has not owned too.
+	// An absent member with a higher replica count may hold keys that it has not owned. Writes to
+	// those keys must also be recorded in a second member's journal.
 	a := g.Tenure.Audience()
 	mayMissReplica := v.ReplicasHaveDiffered() && (a.HasAbsent() || len(v.RecentlyFailed()) > 0)
 	if mayMissReplica || a.NeedsSecondJournal(hash) {
@@ -81,7 +82,7 @@ func (g leaseAudience) Others(v *peers.View, hash uint64) []*peers.Peer {
 	if v.HasUnknownReplicas(g.Entries.Replicas) {
 		return v.Everyone()
 	}
-	others := v.First(hash, v.MostReplicas(g.Entries.Replicas)) // one that leaves took no value
+	others := v.First(hash, v.MostReplicas(g.Entries.Replicas)) // a leaving holder stored no value
 	for _, p := range append(g.withStrays(v, hash), v.Leaving()...) {
 		if !slices.Contains(others, p) {
 			others = append(others, p)
@@ -105,12 +106,12 @@ func (g *Group) awareWithStrays(v *peers.View, hash uint64) []string {
 	return g.Tenure.Audience().Told(hash, v.MostReplicas(g.Entries.Replicas))
 }
 
-// PassOn implements Audience for leaseAudience. It forwards a write even
-// if this member has seen it before: if it came from a journal then, it was not forwarded.
+// PassOn implements Audience for leaseAudience. It forwards a write even if this member has seen it
+// before, because a write that was learned from a journal has not been forwarded.
 //
-// A joining member may have displaced a replica, and only those two may know of that. The joiner
-// does not know the other members' replica counts until they have answered it. During a handoff,
-// this member may have sent the old value to a holder that the owner does not know.
+// The owner may not know all recipients. A joiner may have displaced a replica, with only the two
+// of them aware of it. A joiner does not know the other members' replica counts until they answer.
+// During a handoff, this member may have sent the old value to a holder unknown to the owner.
 func (g *Group) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withValue []*peers.Peer) {
 	hadStray := held && !v.Holds(hash, g.Entries.Replicas) && !g.Entries.NeedsBackup(hash)
 	if hadStray || g.GroupHandoff.IsHandingOff() {

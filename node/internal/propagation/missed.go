@@ -51,8 +51,8 @@ func (g *Group) Learn(ctx context.Context, writes []tenure.Write) {
 	}
 }
 
-// Drop implements tenure.Store. Unlike a purge, it leaves no version behind: other members may hold
-// older values that are current.
+// Drop implements tenure.Store. Unlike a purge, it records no minimum version, because other
+// members may hold older values that are still current.
 func (g *Group) Drop(kept, lost uint64, written func(key string) bool) {
 	g.Entries.MissedWrite.Note()
 	g.Dropped.Note()
@@ -63,9 +63,9 @@ func (g *Group) Drop(kept, lost uint64, written func(key string) bool) {
 	g.Near.RevokeAll()()
 }
 
-// Yield is tenure.GroupConfig.Yield. It also drops older strays: they were loaded in place of
-// members that did not answer any more, and were still on the ring. It keeps the values of writes,
-// and those that a cluster has saved in a snapshot.
+// Yield implements tenure.GroupConfig.Yield: it drops the values loaded since the version parted.
+// It also drops older strays, which were loaded in place of unresponsive members that were still on
+// the ring. It keeps written values, and values from a snapshot that a cluster has saved.
 func (g *Group) Yield(parted uint64) {
 	if g.IsEmpty() {
 		return

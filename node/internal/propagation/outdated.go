@@ -16,21 +16,21 @@ import (
 // no new value replaces the old one at other members. So the load counts as a Remove that came just
 // before it began.
 //
-// Most such loads are of keys that nobody holds. A Remove for each would push real writes out of
-// the journals and the tombstones. So a member that lacks the key first asks the others if they
-// have it.
+// Most such loads are of keys that no member holds. A Remove for each would evict real writes from
+// the journals and the tombstones. So an owner that lacks the key first asks whether others have
+// it.
 
-// outdatedPatience is how long a load waits for other members, at each of the two steps. A Get must
-// not fail because a member is unresponsive. It is long enough to trip that member's circuit
-// breaker: see peers.Peer.Ask.
+// outdatedPatience limits each of a load's two waits for other members, in mayBeElsewhere and
+// propagateOutdated. A Get must not fail because a member is unresponsive. The time is long enough
+// to trip that member's circuit breaker: see peers.Peer.Ask.
 const outdatedPatience = 250 * time.Millisecond
 
-// DropOutdated makes all members drop what they have of a key from before a load. loaded is the
-// version of the load, and held that of this member's value, or 0 if it has none. Members that do
-// not answer in time get the invalidation later, like any write.
+// DropOutdated makes all members drop their values of key that are older than a load. loaded is the
+// load's version, and held is the version of this member's value, or 0 if it has none. Members that
+// do not answer in time get the invalidation later, like any write.
 //
-// A load in place of the owner invalidates only the value that this member has. The owner may have
-// a later one that was written, and that the origin does not know.
+// If this member is not the owner, it invalidates only versions up to held. The owner may have a
+// newer, written value that the origin does not know.
 func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loaded, held uint64) {
 	r := message.Propagation{Action: message.RemoveKey, Key: key, Entry: message.Entry{Version: hlc.PreviousWrite(loaded)}}
 	owns := g.view().Owns(hash)
@@ -45,8 +45,8 @@ func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loade
 	g.Near.RevokeIfLent(ctx, key)
 }
 
-// mayBeElsewhere reports whether a snapshot or another member may have a value that an invalidation
-// would drop. An unresponsive member counts only if this one may have held the key.
+// mayBeElsewhere reports whether a snapshot or another member may have a value that invalidation
+// would drop. It assumes so of an unresponsive member only if the key may once have been held here.
 func (g *Group) mayBeElsewhere(ctx context.Context, hash uint64, invalidation *message.Propagation) bool {
 	if g.Snapshot.MayHave(invalidation.Key) {
 		return true
@@ -84,7 +84,7 @@ func (g *Group) propagateOutdated(ctx context.Context, hash uint64, invalidation
 		defer cancel()
 		v := g.view()
 		members := peers.WithoutSelf(g.audience(v).Others(v, hash))
-		_, _ = g.sendToOthers(ctx, v, members, invalidation) // those that miss it get it from the journal
+		_, _ = g.sendToOthers(ctx, v, members, invalidation) // the journal covers any that miss it
 	}
 	if !g.Tasks.Go(propagate) {
 		return

@@ -25,15 +25,15 @@
 // Only these members may have an entry, so an owner that misses a key asks no others for it.
 //
 // The recipients remember the write's version for a while, as the key's minimum version. A loaded
-// value has the version of the moment when its load began. So they can distinguish late arrivals
-// from new values. If one of them knows a higher version, the owner raises that of its entry and
-// propagates it again, unless the key was written since.
+// value has the version of the moment when its load began, so recipients can distinguish late
+// arrivals from new values. If a recipient knows a higher version, the owner raises the version of
+// its entry and propagates it again, unless the key was written since.
 //
 // # Invalidating many keys
 //
-// Purge and RemovePrefix first have all owners hold back the writes of their keys. The invalidation
-// gets a version above all that the owners have issued, and ends the holds. A purge is also
-// gossiped, as the epoch of the group, so that an absent member applies it when it returns.
+// Purge and RemovePrefix first ask all owners to pause writes to the affected keys (a hold). The
+// invalidation gets a version above all that the owners have issued, and ends the holds. A purge is
+// also gossiped, as the group's epoch, so that an absent member applies it when it returns.
 //
 // A load may leave nothing to keep, for example if the origin no longer has the key. The owner then
 // makes all members drop the older value before any caller gets the answer: see outdated.go.
@@ -79,35 +79,35 @@ type Group struct {
 	Context      context.Context // ends when the group is closed
 	Tasks        *task.Group
 	Entries      *visibility.Store // reads the group's entries, and has its name, settings and members
-	Store        *order.Store      // applies writes to them
+	Store        *order.Store      // applies writes to the group's entries
 	GroupHandoff *handoff.Group
 	Order        *order.Group
 	GroupTenure  *tenure.Group // has the journal
 	Snapshot     *snapshot.Group
 	Near         *nearcache.Group
-	Everyone     Audience // while the view broadcasts
+	Everyone     Audience // used instead of leaseAudience while View.Broadcasts is true
 
-	// RefusedUntil is a version above those of the writes that came before the member had the
-	// group. An earlier write may arrive after them, and nothing here shows that it was replaced.
+	// RefusedUntil is higher than the version of any write that this member refused before it had
+	// the group. A Set with a lower version may be outdated by such a write, so it is not stored.
 	RefusedUntil uint64
 
 	Dropped   task.Moment // when Drop was last called
 	otherRing task.Moment // when a hold last came from a member with a different ring
 
-	otherRingOffRing task.Moment // the same, if that member was not in the view, or had no lease
+	otherRingOffRing task.Moment // like otherRing, for senders not in the view or without a lease
 
-	forwarding sync.Map // has a key of the type forwarded for each running Forward
+	forwarding sync.Map // a set of forwarded values, one for each running Forward call
 }
 
-// Propagate sends a write of a key that this member has applied to the others that need it. It
-// returns the highest version that any of them knows of the key.
+// Propagate sends a locally applied write of one key to the other members that need it. It returns
+// the highest version that any of them knows for the key.
 //
 // It first sends the write to the key's holders, in the order of the ring, and then to the members
 // that keep a backup. Last, it invalidates the key on the others, concurrently. The order matters:
 // a member that has the write fetches the key only from members that got it earlier.
 func (g *Group) Propagate(ctx context.Context, applied message.Propagation) (newest uint64, err error) {
 	applied.FromOwner = true
-	if applied.Action == message.StoreKey { // so that the replicas keep it for as long as this member does
+	if applied.Action == message.StoreKey { // replicas must expire the value when this member does
 		life := g.Entries.Expiry.NewLife(applied.TTL, 0)
 		life.Flags, life.Touched = applied.Flags, applied.Touched
 		applied.Life = g.Entries.Expiry.Send(life).Life
@@ -129,18 +129,18 @@ func (g *Group) Propagate(ctx context.Context, applied message.Propagation) (new
 
 func (g *Group) view() *peers.View { return g.Entries.Members.View() }
 
-// holdersResult is the result of a write at the holders of its key.
+// holdersResult is the outcome of sending a write to the key's holders or backups.
 type holdersResult struct {
-	sent    []*peers.Peer // includes this member, but not leaving ones, which still need the invalidation
-	lacking []*peers.Peer // those of them that do not have the group
-	holding int           // how many have the write, as holders
+	sent    []*peers.Peer // includes self; omits leaving members, which still need invalidating
+	lacking []*peers.Peer // the members in sent that do not have the group
+	holding int           // the number of holders that have applied the write
 	newest  uint64        // the highest version in a reply
 	errs    []error
 }
 
-// sendToBackups sends a Set to the members that keep a backup of its key. Each holder does so
-// before it sends them the invalidation. Otherwise a crash of all holders in between would leave no
-// value at all.
+// sendToBackups sends a Set to the members that keep a backup of its key. Each holder calls it
+// before it sends those members an invalidation. Otherwise they would drop the old value without
+// having the new one, and a crash of all holders would lose the key.
 func (g *Group) sendToBackups(
 	ctx context.Context, v *peers.View, hash uint64, applied message.Propagation,
 ) (result holdersResult) {
@@ -161,9 +161,9 @@ func (g *Group) sendToBackups(
 	return result
 }
 
-// sendToHolders sends a write to the holders of its key. A member gets the value if its position is
-// within its own number of replicas, and otherwise an invalidation. The next member takes the place
-// of one that does not have the group.
+// sendToHolders sends a write to the key's holders, one at a time in ring order. A member gets the
+// value if its position is within its own replica count, and otherwise an invalidation. A member
+// that lacks the group is replaced by the next one on the ring.
 func (g *Group) sendToHolders(ctx context.Context, v *peers.View, hash uint64, applied message.Propagation) holdersResult {
 	result := holdersResult{sent: []*peers.Peer{peers.Self}}
 	holders := v.First(hash, g.audience(v).First(v, hash))
@@ -187,13 +187,13 @@ func (g *Group) sendToHolders(ctx context.Context, v *peers.View, hash uint64, a
 		}
 		result.newest = max(result.newest, version)
 		switch {
-		case errors.Is(err, message.ErrNoGroup): // the view may not show that: it ignores replies that may be old
+		case errors.Is(err, message.ErrNoGroup): // the view may lag: it ignores old replies
 			result.lacking = append(result.lacking, holders[i])
 			holders = v.First(hash, len(holders)+1)
 			err = nil
 		case errors.Is(err, message.ErrLeft):
 			continue
-		case err == nil || version > 0: // it may have the write, and not have reached all joiners
+		case err == nil || version > 0: // version > 0: applied, but forwarding failed
 			result.holding++
 		}
 		result.sent = append(result.sent, holders[i])
@@ -202,9 +202,9 @@ func (g *Group) sendToHolders(ctx context.Context, v *peers.View, hash uint64, a
 	return result
 }
 
-// othersOf returns who needs an invalidation of the keys with hash, after their holders have got
-// the write. If a holder was chosen for its zone, and lacks the group, any member may have taken
-// its place.
+// othersOf returns the members that need an invalidation of the keys with hash, once the holders
+// have the write. lacking lists the holders without the group. If one of them has a zone, any
+// member may have replaced it, so othersOf returns all members.
 func (g *Group) othersOf(v *peers.View, hash uint64, lacking []*peers.Peer) []*peers.Peer {
 	if slices.ContainsFunc(lacking, func(p *peers.Peer) bool { return p.Zone != "" }) {
 		return v.Everyone()
@@ -241,10 +241,9 @@ func (g *Group) JoinedSince(v *peers.View) []*peers.Peer {
 
 // sendToOther invalidates a key on a member that is not one of its holders.
 //
-// While the ring changes, a member that has held the key until a moment ago may not know that
-// another one has taken its place, and still answer for the key. In a group without an origin, it
-// would report the key as absent after an invalidation. So it gets the new value, and keeps that if
-// it considers itself a holder.
+// During a ring change, a former holder may not know yet that it was replaced, and still answer for
+// the key. In a group without an origin, it would report the key as absent after an invalidation.
+// So it is sent the new value instead, and stores it if it considers itself a holder.
 func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, applied message.Propagation) (uint64, error) {
 	mayMiss := applied.Action == message.StoreKey && !g.Entries.HasOrigin && time.Now().Before(v.WarmUntil())
 	if mayMiss && v.HeldBefore(g.Store.Hash(applied.Key), p, g.Entries.Replicas) {
@@ -254,12 +253,11 @@ func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, a
 	return g.send(ctx, p, applied.AsRemoval())
 }
 
-// notifyFailed sends a write to the recently failed members: see peers.Failed. A member that held
-// the key before it failed gets the value of a Set too. If this member is the one that is cut off,
-// that one may still own the key, and would have no value if it only forgot the old one.
+// notifyFailed sends a write to the recently failed members: see peers.Failed. A former holder of
+// the key gets the value of a Set, not only an invalidation. If this member is the partitioned one,
+// the "failed" member may still own the key, and an invalidation would leave it without a value.
 //
-// A process that never was a member gets no value. If it missed the next write, it would never
-// know.
+// A process that never was a member gets no value, because it could not detect a missed write.
 func (g *Group) notifyFailed(ctx context.Context, r message.Propagation) {
 	v := g.view()
 	failed := v.RecentlyFailed()
@@ -280,10 +278,9 @@ func (g *Group) notifyFailed(ctx context.Context, r message.Propagation) {
 	})
 }
 
-// place makes sure that some member keeps a value that was just Set here. If this member is
-// leaving, it may have handed off its entries already, so place sends the value to its next owners.
-// If this member does not hold the key, the value is handed off in the background. It fails if
-// nobody keeps the value.
+// place ensures that some member keeps a value that was just Set here. A leaving member may already
+// have handed off its entries, so place sends the value to the key's next owners, and fails if none
+// accepts it. If this member is not a holder of the key, the value is handed off in the background.
 func (g *Group) place(ctx context.Context, hash uint64, key string) error {
 	switch v := g.view(); {
 	case g.MemberState.IsSealed(), g.Handoff.IsLeaving() && len(v.Others) > 0:

@@ -19,16 +19,16 @@ import (
 type Invalidation struct {
 	done    chan struct{}
 	err     error // set before done is closed
-	applied bool  // likewise
+	applied bool  // set before done is closed; see IsApplied
 }
 
-// BeginRemoveAll begins to invalidate the keys with a prefix on all members, or all keys if that is
-// empty. It calls ended with the version of the invalidation when that is over. It fails if ctx
-// ends, or the group closes, before the invalidation can begin.
+// BeginRemoveAll starts to invalidate the keys with prefix on all members, or all keys if prefix is
+// empty. When the invalidation finishes, it calls the function ended with its version. It fails if
+// ctx ends, or the group closes, before the invalidation can begin.
 func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(version uint64)) (*Invalidation, error) {
 	if prefix != "" {
-		// This comes first, so that no write is held back meanwhile. All members remember about the
-		// same prefixes.
+		// Wait for room before any writes are paused. All members remember roughly the same
+		// prefixes, so the others probably have room too.
 		if err := g.Store.AwaitRoom(ctx, prefix); err != nil {
 			return nil, err
 		}
@@ -42,8 +42,8 @@ func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(ve
 	if err := g.awaitQuorum(ctx); err != nil {
 		return nil, err
 	}
-	// A member that joins later holds no write back. It must not become an owner before the
-	// invalidation is over.
+	// A member that joins later gets no hold, so it must not become an owner before the
+	// invalidation finishes. Tenure.Begin delays its takeover until running.End.
 	r := &Invalidation{done: make(chan struct{})}
 	running := g.Tenure.Begin()
 	run := func(ctx context.Context) {
@@ -102,9 +102,9 @@ func (r *Invalidation) isOver() bool {
 	}
 }
 
-// RecordMissed records in this member's journal that some members have missed the invalidation of a
-// key, so that they fetch it later. It returns false if it does not know them all, or they cannot
-// fetch the journal.
+// RecordMissed records in this member's journal that the members named in missed lack an
+// invalidation of key, so that they fetch it later. It returns false if one of them is not in the
+// view, or if the journal cannot be fetched.
 func (g *Group) RecordMissed(key string, version uint64, missed []string) bool {
 	for _, name := range missed {
 		p := g.view().Find(name)
@@ -122,12 +122,12 @@ func (g *Group) hasReadableJournal() bool {
 	return g.Context.Err() == nil && !g.MemberState.IsSealed() && !g.MemberState.IsOffRing()
 }
 
-// removeAll has all members hold back the writes of the keys, and then sends them the invalidation:
-// see message.Hold. Its version is above all that they have issued until then.
+// removeAll asks all members to pause writes to the keys with prefix (see message.Hold), and then
+// sends them the invalidation, with a version higher than any that they have issued.
 //
-// A member of an earlier release holds nothing back, and does not report its version in advance. It
-// may have entries with a higher one, and may fetch an old value from a member that does not have
-// the invalidation yet. So if there is such a member, all get the invalidation once more.
+// A member of an earlier release pauses no writes, and does not report its version in advance. It
+// may have entries with a higher version, and may fetch an old value from a member that lacks the
+// invalidation. So if there is such a member, all members get the invalidation a second time.
 //
 // isConfirmed says that another member has acknowledged both the hold and the invalidation.
 func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, isConfirmed bool, err error) {
@@ -159,7 +159,7 @@ func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, i
 	return r.Version, confirmed.Load(), message.Merge(err, missed)
 }
 
-// ServeHold answers a member that asks this one to hold back writes.
+// ServeHold handles another member's request to pause the writes to a prefix.
 func (g *Group) ServeHold(m message.Hold) message.Ack {
 	v := g.Peers.View()
 	if m.Ring != v.Ring.Fingerprint() {
@@ -183,20 +183,20 @@ func (g *Group) revokeUnreached() {
 	}
 }
 
-// hold asks the members to hold back the writes of the keys with a prefix. It returns those that
-// do. The clock observes the version in each reply.
+// hold asks all members to pause writes to the keys with prefix, and returns the members that did.
+// This member's clock advances past the version in each reply.
 //
-// A member that lacks the group counts too. If it creates the group meanwhile, it has nothing from
-// before the invalidation, and orders no write until that is over.
+// The result includes members that lack the group. If such a member creates the group meanwhile, it
+// has no older entries, and orders no write until the invalidation finishes.
 func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint64) (holding []*peers.Peer) {
 	g.Store.KeyState.Holds.Add("", prefix, id)
-	// Recipients insist on their own ring only if they do not find the sender in their view. One
-	// without a lease may still be there, so it does not name itself.
+	// A recipient requires the sender's ring to match its own only if From is not in its view. A
+	// sender without a quorum lease may still be in that view, so it sends 0 to force the check.
 	from := g.MemberState.ID()
 	if g.Tenure.Quorum.IsRequired() && !g.needsLease() {
 		from = 0
 	}
-	holding = make([]*peers.Peer, len(v.Others)) // nil for those that do not
+	holding = make([]*peers.Peer, len(v.Others)) // nil where the hold failed
 	task.Each(len(v.Others), func(i int) {
 		defer g.waited(v.Others[i], slow.RemoveAll, g.Slow.Now())
 		hold := message.Hold{Prefix: prefix, ID: id, From: from, Ring: g.Peers.View().Ring.Fingerprint()}

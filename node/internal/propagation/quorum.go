@@ -12,9 +12,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// With a quorum, a write succeeds only if each member that it has missed is known to have no lease:
-// see package quorum. An owner relies on the recipients of a write to forward it, so they check
-// that too. If no quorum is configured, the checks in this file always pass.
+// If a quorum is configured, a write succeeds only if each member that missed it is known to have
+// no quorum lease: see package quorum. An owner relies on recipients to forward a write, so they
+// make the same check. If no quorum is configured, the checks in this file always pass.
 
 var (
 	errOtherRing = &message.UnreachableError{
@@ -28,8 +28,8 @@ var (
 	}
 )
 
-// needsLease is false for a member that is off the ring or has left. It gets no lease, and no owner
-// relies on it.
+// needsLease reports whether this member needs a quorum lease. A member that is off the ring or has
+// left needs none: it is granted no lease, and no owner relies on it.
 func (g *Group) needsLease() bool {
 	return g.Tenure.Quorum.IsRequired() && !g.MemberState.IsOffRing() && !g.MemberState.IsSealed()
 }
@@ -54,10 +54,10 @@ func (g *Group) checkRemovedAll(ctx context.Context, running tenure.Running, isC
 	return nil
 }
 
-// checkForwarded returns nil if this member may acknowledge another one's write. An initiator
-// without a lease cannot tell whether its invalidation of many keys has reached all members, so its
-// ring must be that of the recipients. A recipient without a lease cannot tell either. It answers
-// like a member that has left, which neither fails nor confirms the invalidation.
+// checkForwarded returns nil if this member may acknowledge another member's write. An initiator
+// without a quorum lease cannot know whether its invalidation of many keys reached all members, so
+// its ring must match the recipient's. A recipient without a lease cannot know either, so it
+// returns ErrLeft, which neither fails nor confirms the invalidation.
 func (g *Group) checkForwarded(ctx context.Context, action message.Action) error {
 	switch {
 	case action.IsOfOneKey() || !g.Tenure.Quorum.IsRequired():
@@ -70,7 +70,7 @@ func (g *Group) checkForwarded(ctx context.Context, action message.Action) error
 }
 
 // checkHandoff returns nil if all writes of the keys with hash will reach this member, so that it
-// may store an entry of one.
+// may store a handed-off entry for such a key.
 func (g *Group) checkHandoff(ctx context.Context, hash uint64) error {
 	if !g.Tenure.Quorum.IsRequired() {
 		return nil

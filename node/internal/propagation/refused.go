@@ -20,7 +20,7 @@ const (
 	// maxRefusedBytes bounds a list of refusals. That is room for about 2,000 short keys.
 	maxRefusedBytes = 256 << 10
 
-	// refusalBytes is what a refusal takes besides its group's name and its key.
+	// refusalBytes is the memory overhead of a refusal, excluding its group name and key.
 	refusalBytes = 96
 )
 
@@ -63,9 +63,9 @@ func (l *refusals) of(group string) (writes []tenure.Write) {
 	return writes
 }
 
-// NoteRefused notes a write for a group that the member lacks, and reports whether it is an
-// invalidation. The caller must then look for the group again: if that was created meanwhile,
-// ApplyRefused may have missed the invalidation.
+// NoteRefused records w, a write for a group that the member lacks, if it is an invalidation, and
+// reports whether it is. If so, the caller must look up the group again: if the group was created
+// meanwhile, ApplyRefused may have missed the invalidation.
 func (n *Node) NoteRefused(group string, w message.Propagation) bool {
 	if w.Action == message.StoreKey {
 		return false
@@ -82,8 +82,8 @@ func (n *Node) NoteRefused(group string, w message.Propagation) bool {
 	return true
 }
 
-// ApplyRefused applies the invalidations that came before the member had the group. Call it once
-// requests find the group, and before it takes over any key.
+// ApplyRefused applies the invalidations that arrived before the member had the group. Call it
+// after the group becomes visible to requests, and before the group takes over any key.
 func (g *Group) ApplyRefused() {
 	g.Learn(g.Context, slices.Concat(g.refusedPrefixes.of(g.Entries.Name), g.refusedKeys.of(g.Entries.Name)))
 }

@@ -30,15 +30,15 @@ func (g *Group) sendEach(
 	return slices.Max(append(versions, 0)), message.Merge(errs...)
 }
 
-// waited notes that a write has waited for a peer since a time, unless that is Self.
+// waited records in g.Slow how long a write has waited for p, unless p is this member.
 func (g *Group) waited(p *peers.Peer, why slow.Reason, since slow.Time) {
 	if !p.IsSelf() {
 		g.Slow.Waited(p.Name, why, since)
 	}
 }
 
-// SendOrRemove is send for a write of one key. If the member refuses the value of a Set, it gets an
-// invalidation instead.
+// SendOrRemove sends a write of one key to p, and returns the version in the reply. If p refuses
+// the value of a Set, it is sent an invalidation instead.
 func (g *Group) SendOrRemove(ctx context.Context, p *peers.Peer, write message.Propagation) (uint64, error) {
 	version, err := g.send(ctx, p, write)
 	_, refused := errors.AsType[*message.Refusal](err)
@@ -65,7 +65,7 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, r message.Propagation) 
 func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, w message.Propagation) (uint64, error) {
 	ack, err := w.Send(ctx, p, g.Entries.Name)
 	switch {
-	case p.Draining && errors.Is(err, syscall.ECONNREFUSED): // gossip may take long to say so
+	case p.Draining && errors.Is(err, syscall.ECONNREFUSED): // it has exited; gossip may lag
 		return 0, message.ErrLeft
 	case err != nil && ctx.Err() == nil && g.Peers.HasLeft(ctx, p):
 		return 0, message.ErrLeft

@@ -25,7 +25,7 @@ func (g *Group) applyAndForward(ctx context.Context, w message.Propagation) mess
 	case w.Action != message.StoreKey:
 	case g.MemberState.IsSealed():
 		return message.Ack{Err: message.ErrLeft}
-	case w.FromOwner && w.Version < g.RefusedUntil: // a handoff brings the value, if it is current
+	case w.FromOwner && w.Version < g.RefusedUntil: // possibly outdated; see RefusedUntil
 		w = w.AsRemoval()
 	case !w.IfHolder:
 		return message.Ack{Version: w.Version, Err: g.serveAsReplica(ctx, hash, &w)}
@@ -39,7 +39,7 @@ func (g *Group) applyAndForward(ctx context.Context, w message.Propagation) mess
 	case first && (w.FromOwner || !g.isForwarding(hash, w.Version)):
 		version, err = g.Forward(ctx, w, version, held, true)
 	case w.FromOwner:
-		// The version may be from a member that has seen no write yet.
+		// This member has seen the write before, so report any higher minimum version to the owner.
 		version = max(version, g.Store.KeyState.MinVersion(hash, w.Key))
 		version, err = g.Forward(ctx, w, version, true, false)
 	}
@@ -57,7 +57,7 @@ func (g *Group) serveAsReplica(ctx context.Context, hash uint64, w *message.Prop
 	if err := g.store(ctx, hash, w); err != nil {
 		return err
 	}
-	g.sendToBackups(ctx, g.view(), hash, *w) // if that fails, so does the invalidation that follows
+	g.sendToBackups(ctx, g.view(), hash, *w) // a failure would recur in Forward below
 	_, err := g.Forward(ctx, w.AsRemoval(), w.Version, true, false)
 	return err
 }
@@ -71,8 +71,8 @@ func (g *Group) ServeHandoff(ctx context.Context, m *message.Handoff) message.Ac
 	hash := g.Store.Hash(m.Key)
 	arrived := time.Now()
 	if v.Holds(hash, g.Entries.Replicas) {
-		// Until the takeover, the owner may apply writes without knowing this member. It propagates
-		// them to the sender, which still has the entry, and so forwards them.
+		// Until the takeover, the owner may apply writes without knowing of this member. It sends
+		// them to the handoff's sender, which still has the entry, and so forwards them here.
 		g.GroupTenure.AwaitTakeover(ctx, v.Serial, hash)
 	}
 	g.Handoff.ExpectStray(g.Entries, hash)
@@ -95,9 +95,9 @@ func (g *Group) ServeHandoff(ctx context.Context, m *message.Handoff) message.Ac
 	return message.Ack{Version: m.Version, Err: err}
 }
 
-// replicateLateValue adds hints for the other holders of a value whose write this member knew only
-// from a journal. An unreached member may have accepted that write while it was alone. It hands the
-// value off only to the holders that it has met again so far, and then drops it.
+// replicateLateValue queues a hinted handoff to the other holders, for a value whose write this
+// member knew only from a journal. An unreached member may have accepted that write while isolated.
+// That member hands the value off only to the holders that it has reached again, and then drops it.
 func (g *Group) replicateLateValue(hash uint64, key string) {
 	v := g.view()
 	if len(v.Unreached) == 0 || !v.Holds(hash, g.Entries.Replicas) {
@@ -112,7 +112,7 @@ func (g *Group) replicateLateValue(hash uint64, key string) {
 
 var errLeaving = &message.Refusal{Code: message.ErrLeft.Code, Text: "this member is shutting down"}
 
-// store stores another member's value as an entry of this member's own, unless this one is leaving.
+// store stores a value from another member as an owned entry. It fails if this member is leaving.
 func (g *Group) store(ctx context.Context, hash uint64, w *message.Propagation) (err error) {
 	before := g.Store.KeyState.State(hash, w.Key)
 	set := func() { _, _, err = g.Store.Set(hash, w) }
@@ -129,7 +129,7 @@ func (g *Group) store(ctx context.Context, hash uint64, w *message.Propagation) 
 }
 
 // revoke revokes the copies of a key that another member has written. This member may have lent the
-// key while both considered themselves its owner.
+// key while it and the other member both considered themselves the owner.
 func (g *Group) revoke(ctx context.Context, key string) error {
 	if !g.Near.RevokeIfLent(ctx, key) {
 		return ctx.Err()
@@ -144,7 +144,7 @@ func (g *Group) Apply(ctx context.Context, r *message.Propagation) (version uint
 	switch r.Action {
 	case message.StoreKey:
 		version, first, err = g.Store.Set(hash, r)
-		// The backup is noted after the Set, so the sweep at the end of the probation finds it.
+		// KeepAsBackup must follow the Set, so that the later sweep of backups finds the entry.
 		if err == nil && (!r.IfHolder || !g.GroupHandoff.KeepAsBackup(hash, r.Key)) {
 			err = g.place(ctx, hash, r.Key)
 		}
@@ -167,8 +167,8 @@ func (g *Group) Apply(ctx context.Context, r *message.Propagation) (version uint
 	return version, first, err
 }
 
-// Forward sends a write that this member has applied to members that its owner may not know: see
-// Audience.PassOn. It returns the highest of version and those in the replies.
+// Forward sends a locally applied write to members that the key's owner may not know: see
+// Audience.PassOn. It returns the maximum of the argument version and the versions in the replies.
 func (g *Group) Forward(ctx context.Context, r message.Propagation, version uint64, held, first bool) (uint64, error) {
 	var unknown, withValue []*peers.Peer
 	v := g.view()
@@ -184,7 +184,7 @@ func (g *Group) Forward(ctx context.Context, r message.Propagation, version uint
 	if _, isRunning := g.forwarding.LoadOrStore(id, struct{}{}); !isRunning {
 		defer g.forwarding.Delete(id)
 	}
-	r.FromOwner, r.IfHolder, r.Hold = false, false, 0 // they were meant for this member
+	r.FromOwner, r.IfHolder, r.Hold = false, false, 0 // these fields applied only to this member
 	newest, err := g.sendEach(unknown, slow.Told, func(p *peers.Peer) (uint64, error) {
 		if r.Action == message.StoreKey && !slices.Contains(withValue, p) {
 			return g.send(ctx, p, r.AsRemoval())
@@ -197,8 +197,8 @@ func (g *Group) Forward(ctx context.Context, r message.Propagation, version uint
 // forwarded identifies a write that this member forwards.
 type forwarded struct{ hash, version uint64 }
 
-// isForwarding reports whether a write may have come back in a cycle of members that forward it. A
-// burst of writes can make this member forget its minimum version, so that it seems to be new.
+// isForwarding reports whether this member is already forwarding the write, which may have come
+// back in a cycle. Such a write can seem new, if a burst of writes has evicted its minimum version.
 func (g *Group) isForwarding(hash, version uint64) bool {
 	_, ok := g.forwarding.Load(forwarded{hash: hash, version: version})
 	return ok
