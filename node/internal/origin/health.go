@@ -13,8 +13,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
-// The error of a load does not say whether the key, this member or the origin is at fault. So no
-// failed load is repeated. Instead, a member passes through three stages:
+// The error of a load does not show whether the key, this member or the origin is at fault, so a
+// failed load is never retried on another member. Instead, a member passes through three stages:
 //
 //   - It is in doubt after different keys have failed or stalled in a row. Its next loads are
 //     delegated to other members. That costs the origin nothing, because each load still runs once.
@@ -23,26 +23,27 @@ import (
 //   - A broken member accepts no loads of others, and keeps probing until it gets answers again.
 
 const (
-	// minStreak is how many different keys must fail in a row to cause doubt. Where errors of single
-	// keys are common, so are short streaks, and each doubt costs a probe. So a probe that ends the
-	// doubt triples the number for toleranceLasts, up to maxStreak.
+	// minStreak is how many different keys must fail in a row to cause doubt. If single keys often
+	// fail, short streaks are common, and each doubt costs a probe. So a successful probe triples
+	// the required streak, up to maxStreak, for the duration toleranceLasts.
 	minStreak      = 3
 	maxStreak      = 24
 	toleranceLasts = time.Minute
 
-	// answersToRecover keeps a member whose origin answers now and then from flapping.
+	// answersToRecover is how many answers since the last failed probe end the broken state. It
+	// prevents flapping if the origin answers only now and then.
 	answersToRecover = 3
 
-	// A call stalls after a silence of 1/stallShare of LoadTimeout, or of longestStall. That leaves
-	// time for a probe to stall too, and then for another member to load the key.
+	// A call has stalled after min(LoadTimeout/stallShare, longestStall) without progress. That
+	// leaves time for a probe to stall too, and then for another member to load the key.
 	stallShare   = 5
 	longestStall = 5 * time.Second
 
-	// brokenShownFor is for how long after its last failure a member counts as broken in its
-	// statistics. Without loads, it cannot tell that its origin works again.
+	// brokenShownFor is how long after its last failed probe a member is reported as broken. The
+	// report must expire, because an idle member cannot detect that its origin has recovered.
 	brokenShownFor = 5 * time.Minute
 
-	// brokenLogEvery is the time between the reminders in the log.
+	// brokenLogEvery is the minimum interval between warnings that this member is broken.
 	brokenLogEvery = time.Minute
 )
 
@@ -53,7 +54,7 @@ type State uint8
 // The states.
 const (
 	Works    State = iota
-	Untested       // no call has ended yet, or too few keys have failed to tell
+	Untested       // no answer yet, or fewer than minStreak keys are failing
 	Failing        // minStreak keys have failed or stalled since the last answer
 	Unusable       // the member is broken, or cannot run loads for another reason
 )
@@ -67,18 +68,18 @@ const (
 	probing // another member has just got an answer for the key
 )
 
-// health watches the calls of an Origin. Its methods may be called concurrently.
+// health detects failed and stalled Loader calls on this member. It is safe for concurrent use.
 type health struct {
 	cfg   *Config
 	slots *limiter
 
-	mu         sync.Mutex    // guards following; it is taken before the limiter's
-	calls      list.List     // of the ordinary *Call that are queued or running, the oldest first
+	mu         sync.Mutex    // guards following; lock it before limiter.mu
+	calls      list.List     // each queued or running *Call with role ordinary, oldest first
 	streak     []uint64      // the subjects that have failed since the last answer
 	answeredAt time.Time     // zero before the first answer
-	slowest    time.Duration // about the longest silence of the recent calls that were answered
+	slowest    time.Duration // decaying maximum of limiter.silence over answered calls
 
-	tolerated   int // replaces minStreak for toleranceLasts
+	tolerated   int // replaces minStreak until toleranceLasts after toleratedAt
 	toleratedAt time.Time
 
 	isBroken bool
@@ -87,7 +88,7 @@ type health struct {
 	loggedAt time.Time
 }
 
-// Doubts reports whether loads should be delegated.
+// Doubts reports whether loads should be delegated, because this member is in doubt or broken.
 func (o *Origin) Doubts() bool {
 	if o.cfg.Delegate == nil {
 		return false
@@ -141,13 +142,13 @@ func (h *health) streakLimitLocked() int {
 	return minStreak
 }
 
-// stallTimeLocked returns after which silence a call has stalled.
+// stallTimeLocked returns how long a call may make no progress before it counts as stalled.
 func (h *health) stallTimeLocked() time.Duration {
 	return max(min(h.cfg.Expiry.Times().LoadTimeout/stallShare, longestStall), 2*h.slowest)
 }
 
-// countFailingLocked counts the subjects that have failed or stalled, until it has enough. No call
-// has stalled while others are answered.
+// countFailingLocked counts the subjects that have failed or stalled, and may stop at the count
+// enough. No call counts as stalled if the origin has answered within the stall time.
 func (h *health) countFailingLocked(enough int) int {
 	limit := h.stallTimeLocked()
 	if h.calls.Len() == 0 || time.Since(h.answeredAt) < limit {
@@ -166,7 +167,7 @@ func (h *health) countFailingLocked(enough int) int {
 	return len(failing)
 }
 
-// watch lists an ordinary call until unwatch.
+// watch adds c to h.calls, where it is checked for stalls until unwatch is called.
 func (h *health) watch(c *Call) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -180,7 +181,7 @@ func (h *health) unwatch(c *Call) {
 	c.watched.leave()
 }
 
-// note takes the outcome of a call that still has its slot. ctx is that of the call.
+// note records the outcome of a call that still has its slot. ctx is the call's context.
 func (h *health) note(ctx context.Context, c *Call, err error) {
 	silence := h.slots.silence(c)
 	h.mu.Lock()
@@ -194,7 +195,7 @@ func (h *health) note(ctx context.Context, c *Call, err error) {
 		h.endStreakLocked(c)
 	case errors.Is(err, ErrNotFound):
 		h.noteAnswerLocked(silence)
-		if c.role == probing { // otherwise the Loader may have refused the key by itself
+		if c.role == probing { // in other calls, the Loader may not have asked the origin
 			h.endStreakLocked(c)
 		}
 	case isCancelled && silence < h.stallTimeLocked(), h.cfg.isExpected(err):
@@ -231,8 +232,8 @@ func (h *health) recoverLocked() {
 	h.cfg.Log.Info().Str("group", h.cfg.Group).Str("member", h.cfg.Member).Msg("the origin works on this member again")
 }
 
-// noteFailedProbeLocked reports whether the member is broken now. It is not if another call was
-// answered during the probe.
+// noteFailedProbeLocked marks the member as broken and returns true, unless the member was not
+// broken before and the origin answered another call during the probe.
 func (h *health) noteFailedProbeLocked(c *Call, cause error) bool {
 	if !h.isBroken && h.answeredAt.After(c.queuedAt) {
 		return false
@@ -250,9 +251,9 @@ func (h *health) noteFailedProbeLocked(c *Call, cause error) bool {
 
 var errStalled = errors.New("the origin is not responding")
 
-// watchProbe treats a probe as failed once it has been silent for least, and has stalled. It then
-// restarts the calls that hang, so that they are delegated before their callers time out. stop must
-// be called when the probe has ended.
+// watchProbe counts the probe c as failed once it has made no progress for both the duration least
+// and the stall time. If the member thereby becomes broken, the hanging calls are restarted, so
+// that they are delegated before their callers time out. Call stop when the probe ends.
 func (h *health) watchProbe(c *Call, least time.Duration) (stop func()) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -288,7 +289,7 @@ func (h *health) watchProbe(c *Call, least time.Duration) (stop func()) {
 	}
 }
 
-// hangingLocked returns the Runs of the ordinary calls that are silent, or are queued behind those.
+// hangingLocked returns the Runs of watched calls that are queued or idle for half the stall time.
 func (h *health) hangingLocked() (runs []*keystate.Run) {
 	for at := h.calls.Front(); at != nil; at = at.Next() {
 		c := at.Value.(*Call)
@@ -318,20 +319,20 @@ func (l *limiter) silence(c *Call) time.Duration {
 }
 
 // An origin is reported as failing if minFailures of its last maxOutcomes calls have failed, each
-// for another subject. That is rare if one call in a hundred fails, and common if one in ten does.
+// for a different subject. That is rare at an error rate of 1%, and common at 10%.
 const (
 	minFailures = 3
 	maxOutcomes = 20
 
-	// The failures are forgotten after so many answers in a row. A warm cache makes few calls, so
-	// one answer is enough once the last failure is recoveryTime old.
+	// Failures are forgotten after answersToForget answers in a row. A warm cache makes few calls,
+	// so one answer is enough once the last failure is recoveryTime old.
 	answersToForget = 10
 	recoveryTime    = 10 * time.Second
 
-	// failingShownFor is for how long an origin that gets no further calls is reported.
+	// failingShownFor is how long after its last failure an origin is reported as failing.
 	failingShownFor = 2 * time.Minute
 
-	// maxErrorBytes bounds the text that each group keeps.
+	// maxErrorBytes limits the length of Failures.LastError.
 	maxErrorBytes = 512
 )
 
@@ -339,22 +340,21 @@ const (
 type Failures struct {
 	Failed, Calls int // both are zero unless the origin is failing
 
-	// For these, expected errors are no failures.
+	// IsDown and FailsMostly do not count expected errors (see Config.Expected) as failures.
 	IsDown      bool // the latest calls have all failed
 	FailsMostly bool // more than half of the calls have failed
 
-	// LastError may contain secrets. It is also set for the probes of a broken member.
+	// LastError is the text of the latest failure, which may be a probe's. It may contain secrets.
 	LastError string
 }
 
-// outcomes has the results of the recent calls of an Origin. Its methods may be called
-// concurrently.
+// outcomes records the results of an Origin's recent calls. It is safe for concurrent use.
 type outcomes struct {
 	cfg *Config
 
 	mu        sync.Mutex // guards following
 	recent    []outcome  // up to maxOutcomes, the latest last; no subject has two failures
-	answers   int        // since the latest of the failures
+	answers   int        // answers since the latest failure in recent
 	failedAt  time.Time
 	lastError string
 }
@@ -395,7 +395,7 @@ func (o *Origin) Failures() Failures {
 	return f
 }
 
-// noteFailedCall takes a call on this member that has ended with an error. ctx is that of the call.
+// noteFailedCall records a Loader call on this member that failed. ctx is the call's context.
 func (r *outcomes) noteFailedCall(ctx context.Context, c *Call, err error) {
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled):
@@ -420,7 +420,7 @@ func (r *outcomes) noteAnswer(keys []string) {
 	r.answers++
 }
 
-// noteFailure counts the first of some keys that was not failing in that way already.
+// noteFailure records one failure, for the first key whose latest outcome is not the same failure.
 func (r *outcomes) noteFailure(keys []string, err error) {
 	text := errorText(err)
 	failure := outcome{failed: true, expected: r.cfg.isExpected(err)}
@@ -470,8 +470,8 @@ func (r *outcomes) hasRecoveredLocked() bool {
 	return r.answers >= answersToForget || (r.answers > 0 && time.Since(r.failedAt) >= recoveryTime)
 }
 
-// errorText returns the beginning of an error's text. It cuts between words, because a password in
-// a part of a URL could not be recognized later.
+// errorText returns an error's text, truncated to about maxErrorBytes. It cuts between words,
+// because a password in a truncated URL could not be recognized and redacted later.
 func errorText(err error) string {
 	if errors.Is(err, keystate.ErrGoexit) { // see Origin.call
 		return "the loader panicked or called runtime.Goexit"
@@ -483,8 +483,8 @@ func errorText(err error) string {
 	return text[:strings.LastIndexByte(text[:maxErrorBytes], ' ')+1] + "..."
 }
 
-// One key never says anything about an origin, however often it fails. So health and outcomes
-// count subjects instead of calls. A subject is what the origin takes for one key.
+// One failing key does not show that the origin is failing. So health and outcomes count distinct
+// subjects, not calls. A subject is a key, or all keys that Config.Subject maps to one string.
 
 // subject returns the hash of a key's subject.
 func (c *Config) subject(key string) uint64 {
@@ -494,8 +494,8 @@ func (c *Config) subject(key string) uint64 {
 	return c.Space.Hash(key)
 }
 
-// addSubject appends the first subject of a failed call's keys that is not among known. It adds no
-// more, because one key can fail a whole batch.
+// addSubject appends to known the first subject of a failed call's keys that it lacks. It adds at
+// most one, because a single key can fail a whole batch.
 func (c *Config) addSubject(known []uint64, keys []string) []uint64 {
 	for _, key := range keys {
 		if s := c.subject(key); !slices.Contains(known, s) {

@@ -9,14 +9,14 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 )
 
-// Job is a call of a Loader that any member can make.
+// Job describes a Loader call, so that any member can run it.
 type Job struct {
 	Keys     []string // exactly one, unless Many is set
-	Many     bool     // it is a call of LoadMany
+	Many     bool     // call LoadMany instead of Load
 	Previous *Previous
 }
 
-// Output is what a Loader has returned for a Job, and has set with its context.
+// Output is a Loader's results for a Job, and the options that it set through its context.
 type Output struct {
 	Results []Result // one for each key
 	Mark    expiry.Mark
@@ -28,13 +28,14 @@ func (j Job) Failed(err error) Output {
 	return Output{Results: slices.Repeat([]Result{{Err: err}}, len(j.Keys))}
 }
 
-// Run calls this member's Loader for another member.
+// Run runs a Job that another member has delegated, using this member's Loader.
 func (o *Origin) Run(ctx context.Context, job Job) Output {
 	return o.runJob(ctx, o.newCall(ctx, job.Keys, job.Previous), job)
 }
 
-// Probe calls this member's Loader for a key that another member has just loaded in the time took.
-// The outcome decides whether this member is broken. Probe reports whether there was an answer.
+// Probe calls this member's Loader for a key that another member has just loaded; took is that
+// load's duration. The outcome decides whether this member is broken. Probe reports whether the
+// origin answered.
 func (o *Origin) Probe(ctx context.Context, job Job, took time.Duration) bool {
 	c := o.newCall(ctx, job.Keys, nil)
 	c.role = probing
@@ -57,7 +58,7 @@ func (o *Origin) runJob(ctx context.Context, c *Call, job Job) Output {
 	return out
 }
 
-// delegate has another member run a Job. It returns no results if none has.
+// delegate asks another member to run job. It returns nil results if no member ran it.
 func (o *Origin) delegate(ctx context.Context, job Job) ([]Result, settings) {
 	began := o.cfg.KeyState.Now() // the other member calls its Loader later
 	out, ok := o.cfg.Delegate(ctx, job)
@@ -77,6 +78,6 @@ func (o *Origin) delegate(ctx context.Context, job Job) ([]Result, settings) {
 	return out.Results, settings{mark: out.Mark, private: out.Private, began: began}
 }
 
-// HasSpareSlot reports whether an unwanted load may get a slot. The loads of a broken member take
-// those of other members, and its own may be taken by calls that hang.
+// HasSpareSlot reports whether a load without callers, such as a refresh, may start. It is true on
+// a broken member, whose loads use other members' slots while hung calls may fill the local ones.
 func (o *Origin) HasSpareSlot() bool { return o.limiter.HasSpareSlot() || o.IsBroken() }

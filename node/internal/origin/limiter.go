@@ -17,7 +17,7 @@ const (
 	// waitersPerSlot is how many calls may wait for each one that runs.
 	waitersPerSlot = 10
 
-	// In overload, a call is refused after it has waited for shortWait while newer ones came.
+	// In overload, all queued calls but the newest are refused once they have waited shortWait.
 	shortWait = 100 * time.Millisecond
 )
 
@@ -27,10 +27,10 @@ const (
 // A call that nobody waits for is unwanted: a refresh, or a load whose callers have left. It does
 // not wait for a slot, and keeps its slot only while no other call waits.
 //
-// Calls get their slots in the order of their arrival, unless many are lost: see
-// strain. Then the newest one is next, because its callers have the most time left. If that goes
-// on, the origin is overloaded, and old calls are refused early. This is CoDel with adaptive LIFO
-// (Maurer, "Fail at Scale", ACM Queue 13:8).
+// Slots are granted in FIFO order. If many calls are lost (see the type strain), the order becomes
+// LIFO, because the newest call's callers have the most time left. If the losses continue, the
+// origin is overloaded, and old calls are refused early. This is CoDel with adaptive LIFO (Maurer,
+// "Fail at Scale", ACM Queue 13:8).
 type limiter struct {
 	slots    int
 	expiry   *expiry.Policy
@@ -38,25 +38,25 @@ type limiter struct {
 
 	mu         sync.Mutex // guards following, and the state of each Call
 	running    int        // calls that have a slot
-	cancelling int        // those of them that were dropped, and have not returned yet
+	cancelling int        // running calls that were preempted, and have not returned yet
 	closed     bool
 	strain     strain
 
-	// These are lists of *waiter, the oldest first. Calls in resuming have run before.
+	// Lists of *waiter, oldest first. Calls in resuming gave up their slot for a nested Get.
 	waiting, resuming list.List
 
-	// These are lists of the *Call that have a slot, and may be unwanted. The newest is last.
+	// Lists of each *Call that has a slot and may be unwanted, and so preempted. Newest last.
 	refreshes, abandoned list.List
 }
 
-// waiter is a wait for a slot.
+// waiter is a call's entry in a queue for slots.
 type waiter struct {
 	place
 	since time.Time
-	ready chan bool // gets true with a slot, and false if the wait is refused
+	ready chan bool // receives true if a slot is granted, and false if the call is refused
 }
 
-// place is where something is in a list. The zero value is nowhere.
+// place is a position in a list. The zero value is in no list.
 type place struct {
 	in *list.List
 	at *list.Element
@@ -64,7 +64,7 @@ type place struct {
 
 func (p *place) enter(l *list.List, v any) { p.leave(); p.in, p.at = l, l.PushBack(v) }
 
-// leave reports whether p was in a list.
+// leave removes p from its list, and reports whether it was in one.
 func (p *place) leave() bool {
 	if p.in == nil {
 		return false
@@ -74,8 +74,9 @@ func (p *place) leave() bool {
 	return true
 }
 
-// HasSpareSlot reports whether an unwanted call would get a slot. A quarter of the slots is kept
-// for Gets, because a Loader may ignore the end of its context.
+// HasSpareSlot reports whether an unwanted call would get a slot. A quarter of the slots is
+// reserved for Gets, because preemption does not free the slot of a Loader that ignores its
+// context.
 func (l *limiter) HasSpareSlot() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -84,12 +85,11 @@ func (l *limiter) HasSpareSlot() bool {
 
 func (l *limiter) hasSpareLocked() bool { return l.running < l.slots-l.slots/4 && !l.closed }
 
-// acquire takes a slot for a call, and waits for one if necessary. It returns ErrOverloaded if the
-// call is refused, or if there is no slot until shortly before ctx ends. The rest of the time is
-// needed to report that to other nodes that wait for the load. They would otherwise conclude that
-// the origin is slow.
+// acquire gets a slot for c, waiting if necessary. It returns ErrOverloaded if the call is refused,
+// or has no slot a tenth of LoadTimeout before its deadline. That margin lets the error reach other
+// members that wait for the load, which would otherwise conclude that the origin is slow.
 func (l *limiter) acquire(ctx context.Context, c *Call) error {
-	c.run.OnUnwanted(func() { l.noteUnwanted(c) }) // first: the callers may leave at any moment
+	c.run.OnUnwanted(func() { l.noteUnwanted(c) }) // register first: callers may leave any time
 	if l.acquireFree(c) {
 		return nil
 	}
@@ -115,7 +115,7 @@ func (l *limiter) acquire(ctx context.Context, c *Call) error {
 	return nil
 }
 
-// acquireFree is acquire for a wanted call that need not wait, and so needs no timer.
+// acquireFree is the fast path of acquire. It reports whether c is wanted and got a slot at once.
 func (l *limiter) acquireFree(c *Call) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -136,7 +136,7 @@ func (l *limiter) takeFreeLocked() bool {
 	return true
 }
 
-// awaitSlotLocked waits in a queue, and reports whether it has got a slot. It unlocks mu meanwhile.
+// awaitSlotLocked reports whether it got a slot. It unlocks mu while c waits in the queue.
 func (l *limiter) awaitSlotLocked(ctx context.Context, queue *list.List, c *Call) (got bool) {
 	if l.takeFreeLocked() {
 		return true
@@ -166,7 +166,7 @@ func (l *limiter) awaitSlotLocked(ctx context.Context, queue *list.List, c *Call
 	return got
 }
 
-// holdLocked gives a call the slot that it has waited for.
+// holdLocked marks c as holding a slot, which l.running must already count.
 func (l *limiter) holdLocked(c *Call) {
 	c.held = true
 	c.heldAt = time.Now()
@@ -198,8 +198,8 @@ func (l *limiter) markUnwantedLocked(c *Call) {
 	l.preemptLocked()
 }
 
-// release frees the slot of a call whose Loader has returned. That counts like a Get that never
-// ends. So a Get that the Loader has started, and that still runs, does not take the slot back.
+// release frees the slot of a call whose Loader has returned. It suspends the call permanently, so
+// a Get that the Loader started, and that ends later, does not reacquire the slot in resume.
 func (l *limiter) release(ctx context.Context, c *Call) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -290,7 +290,7 @@ func (l *limiter) preemptLocked() {
 		c := next.Value.(*Call)
 		c.unwanted.leave()
 		if !c.run.Drop() {
-			continue // it has a caller again
+			continue // a new caller has joined the load
 		}
 		c.cancelled, l.cancelling = true, l.cancelling+1
 		if !c.background {
@@ -299,7 +299,7 @@ func (l *limiter) preemptLocked() {
 	}
 }
 
-// Close cancels the calls that nobody waits for, now and from now on.
+// Close cancels all unwanted calls, including those that become unwanted later.
 func (l *limiter) Close() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -311,24 +311,24 @@ const (
 	// lossWeight is how many calls must get a slot to make up for one that is lost.
 	lossWeight = 4
 
-	// overloadAfter is for how long calls must keep getting lost until that is overload. A single
-	// batch whose caller leaves loses all its calls at once.
+	// overloadAfter is how long losses must continue before they count as overload. A short burst
+	// does not count, because a batch whose caller leaves loses all its calls at once.
 	overloadAfter = 300 * time.Millisecond
 
-	// strainEnds is how long after the last loss the strain is over.
+	// strainEnds is how long after the last loss strain.isHigh becomes false.
 	strainEnds = time.Second
 
-	// probeEvery is how often an abandoned load is cancelled in overload without any credit.
+	// probeEvery is how often an abandoned load may be cancelled in overload if strain.credit is 0.
 	probeEvery = 500 * time.Millisecond
 
-	// minUsable is how many slots are never withheld.
+	// minUsable is how many slots stay usable, however many loads time out: see strain.withheld.
 	minUsable = 16
 )
 
-// strain tells overload from a queue that is merely long, as in a warm-up. In overload, calls are
-// lost: they are dropped or refused, or their time in the queue is up.
+// strain distinguishes overload from a queue that is merely long, as in a warm-up. It tracks lost
+// calls, which are those that were dropped, were refused, or timed out in the queue.
 type strain struct {
-	level               int // the losses that admissions have not made up for, times lossWeight
+	level               int // rises by lossWeight per lost call, falls by 1 per granted slot
 	firstLoss, lastLoss time.Time
 
 	credit     int // how many abandoned loads may be cancelled in overload
@@ -345,14 +345,14 @@ func (s *strain) lose(slots int) {
 
 func (s *strain) admit() { s.level = max(s.level-1, 0) }
 
-// mayCancel reports whether an abandoned load may lose its slot. An origin may go on with a load
-// that is cancelled. If it is too slow for all callers, each new load slows it further, and none
-// ends. So in overload, only loads that end in time earn the credit to cancel others.
+// mayCancel reports whether an abandoned load may be preempted. An origin may keep working on a
+// cancelled load. If it is too slow for all callers, each new load then slows it further, and none
+// finishes. So in overload, only loads that finish in time earn the credit to cancel others.
 func (s *strain) mayCancel(slots int) bool {
 	return !s.isOverload(slots) || s.credit > 0 || time.Since(s.lastCancel) >= probeEvery
 }
 
-// end counts a load that the origin has answered.
+// end records a load that returned before its context ended. inTime means that callers still wait.
 func (s *strain) end(slots int, inTime bool) {
 	s.withheld = max(s.withheld-1, 0)
 	if inTime {
@@ -360,8 +360,8 @@ func (s *strain) end(slots int, inTime bool) {
 	}
 }
 
-// timeOut counts a load that has timed out. The origin may go on with that one too, so its slot is
-// withheld until another load is answered.
+// timeOut records a load that timed out. The origin may still be working on it, so in overload one
+// slot is withheld until another load returns.
 func (s *strain) timeOut(slots int) { s.withheld = min(s.withheld+1, max(slots-minUsable, 0)) }
 
 // usable returns how many slots may be taken now.
@@ -378,12 +378,13 @@ func (s *strain) cancel(slots int) {
 	s.credit, s.lastCancel = max(s.credit-1, 0), time.Now()
 }
 
-// isHigh reports whether more than one call was lost lately for each lossWeight that got a slot.
+// isHigh reports whether recent losses exceed one for every lossWeight calls that got a slot.
 func (s *strain) isHigh() bool { return s.level > 0 && time.Since(s.lastLoss) < strainEnds }
 
 func (s *strain) isOverload(slots int) bool {
 	return s.isHigh() && s.level >= overloadLevel(slots) && s.lastLoss.Sub(s.firstLoss) >= overloadAfter
 }
 
-// overloadLevel is above the slots, so that calls that all end at once do not end the overload.
+// overloadLevel returns the strain.level at which overload begins. It exceeds the number of slots,
+// so that overload does not end just because all running calls return at once.
 func overloadLevel(slots int) int { return min(slots, math.MaxInt32) + 2*lossWeight }

@@ -6,11 +6,11 @@
 //	health.go    whether the origin is failing, and whether only on this member
 //	job.go       the calls that members make for each other then
 //
-// A load belongs to no caller. If nobody waits for it any more, it keeps its slot until another
+// A load is not tied to any caller. If all its callers have left, it keeps its slot until another
 // load needs one. If it has no slot yet, it is dropped.
 //
-// The queue is served in the order of arrival, so a batch or a warm-up loses nothing. If too many
-// loads are dropped, the newest is next. If that lasts, loads that have waited long are refused.
+// The queue is normally FIFO, so that no load of a batch or a warm-up starves. If too many loads
+// are dropped, it becomes LIFO. If the drops continue, loads that have waited long are refused.
 package origin
 
 import (
@@ -49,15 +49,15 @@ type Value struct {
 	TTL  time.Duration
 }
 
-// Config is what an Origin needs of its cache group. The first fields are those of
-// node.GroupConfig.
+// Config holds an Origin's settings and dependencies. Load, LoadMany, MaxLoads and MaxValueBytes
+// come from node.GroupConfig.
 type Config struct {
 	Load                    func(ctx context.Context, key string) (Value, error)
 	LoadMany                func(ctx context.Context, keys []string) []Result // see Split
 	MaxLoads, MaxValueBytes int
 
 	ExactTTLs bool                    // see inner.Options
-	Subject   func(key string) string // likewise; may be nil
+	Subject   func(key string) string // see inner.Options; may be nil
 
 	// Expected are errors that cause no delegation, and never make the origin count as down.
 	Expected []error
@@ -70,18 +70,18 @@ type Config struct {
 	Keys     *redact.Keys
 	Space    hashring.Namespace
 
-	// Server has the memory for values in transit. If nil, there is no limit.
+	// Server limits the memory of values in transit: see Call.Reserve. If nil, there is no limit.
 	Server *transport.Server
 
 	// Error turns the error of a Loader, or ErrOverloaded, into one for the callers of Get.
 	Error func(error) error
 
-	// Delegate has another member run a Job, and returns false if none has. If nil, all calls run
-	// here, and the fields below are not needed.
+	// Delegate asks another member to run a Job, and returns false if no member ran it. If nil, all
+	// calls run on this member, and the fields below are not needed.
 	Delegate func(context.Context, Job) (Output, bool)
 
 	Log           *zerolog.Logger // must not block
-	Group, Member string          // their names
+	Group, Member string          // names of the group and of this member, for the log
 }
 
 // Origin calls the Loader of one cache group. Its methods may be called concurrently.
@@ -91,7 +91,7 @@ type Origin struct {
 	health   health
 	outcomes outcomes
 	last     atomic.Pointer[lastCall] // never nil
-	turns    chan struct{}            // has an element for each shared turn that is taken: see Turns
+	turns    chan struct{}            // semaphore that all GetMany calls share: see Turns
 }
 
 // New returns an Origin.
@@ -104,18 +104,17 @@ func New(cfg Config) *Origin {
 	return o
 }
 
-// lastCall is how the latest call of the Loader has ended.
+// lastCall records when the latest Loader call ended, and whether it failed.
 type lastCall struct {
 	at     time.Time
 	failed bool
 }
 
-// answersFor is for how long an answer shows that the origin is up. It is short, because an origin
-// that hangs ends no call.
+// answersFor is how long an answer counts as evidence that the origin is up. It is short, because
+// calls to a hung origin do not return, and so record no failure.
 const answersFor = time.Second
 
-// Answers reports whether the last call of the Loader has brought an answer, a moment ago. o may be
-// nil.
+// Answers reports whether the origin answered the latest call, within answersFor. o may be nil.
 func (o *Origin) Answers() bool {
 	if o == nil {
 		return false
@@ -127,15 +126,15 @@ func (o *Origin) Answers() bool {
 // Fails reports whether the last call of the Loader has failed. o may be nil.
 func (o *Origin) Fails() bool { return o != nil && o.last.Load().failed }
 
-// AtOnce returns how many calls one GetMany makes at a time. If there were more, they would queue.
+// AtOnce returns how many concurrent loads one GetMany may start. More than maxLoads would queue.
 func AtOnce(maxLoads int) int { return min(task.MaxParallel, maxLoads) }
 
 // turnsPerSlot is well below waitersPerSlot, to leave room in the queue for other callers.
 const turnsPerSlot = 4
 
-// Turns returns a function with which one GetMany waits for the turn of each of its loads. All
-// GetManys share a number of turns, so that together they do not overfill the queue. Each also has
-// one turn of its own, because the shared ones may be taken by loads that wait for it.
+// Turns returns a semaphore for one GetMany: call await before each load, and end after it. All
+// GetMany calls share a pool of permits, so that together they do not overfill the queue. Each also
+// has one private permit, because loads that wait for this GetMany may hold all shared ones.
 func (o *Origin) Turns() (await func() (end func())) {
 	own := make(chan struct{}, 1)
 	return func() func() {
@@ -151,7 +150,7 @@ func (o *Origin) Turns() (await func() (end func())) {
 // Previous is the last value that the Loader has returned for a key.
 type Previous struct {
 	Data       []byte
-	MinVersion uint64 // of the key, before Data were read: see keystate.Table.MinVersion
+	MinVersion uint64 // the key's keystate.Table.MinVersion before Data was read
 }
 
 // Load calls the Loader for a key. previous may be nil. If it is set and the Loader returns
@@ -188,7 +187,7 @@ func (o *Origin) callOne(ctx context.Context, c *Call) (r Result, set settings) 
 	return r, set
 }
 
-// loadMany is loadOne for many keys.
+// loadMany calls Config.LoadMany, on this member or, if Doubts is true, on another one.
 func (o *Origin) loadMany(ctx context.Context, keys []string) ([]Result, settings) {
 	if o.Doubts() {
 		if results, set := o.delegate(ctx, Job{Keys: keys, Many: true}); results != nil {
@@ -214,7 +213,7 @@ func (o *Origin) callMany(ctx context.Context, c *Call) ([]Result, settings) {
 	return results, set
 }
 
-// summarize notes the results of a batch in its Call, and returns the error that stands for them.
+// summarize records a batch's results in c, and returns one error for the whole call, or nil.
 func (o *Origin) summarize(c *Call, results []Result) (err error) {
 	c.hasValues = slices.ContainsFunc(results, func(r Result) bool { return r.Err == nil })
 	c.failedKeys, err = o.cfg.blame(c.keys, results)
@@ -224,8 +223,8 @@ func (o *Origin) summarize(c *Call, results []Result) (err error) {
 	return err
 }
 
-// LoadMany calls the Loader for many keys once, and then each with the answer for each key. The
-// error for a key may be keystate.ErrAlone.
+// LoadMany loads the keys in one Loader call, and passes each key's answer to the callback each.
+// The error is keystate.ErrAlone for a key that must be loaded again by itself.
 func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a keystate.Answer, err error)) {
 	results, set := o.loadMany(ctx, keys)
 	for i, key := range keys {
@@ -239,8 +238,8 @@ func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a
 	}
 }
 
-// LoadOwn calls a Loader whose values stay on this member, like the group's own Loader. It returns
-// a result for each key.
+// LoadOwn calls the function load, whose values stay on this member, under the same concurrency
+// limit as the group's Loader. It is never delegated. It returns a result for each key.
 func (o *Origin) LoadOwn(ctx context.Context, keys []string, load OwnLoader) []keystate.Result {
 	results := make([]keystate.Result, len(keys))
 	isCalled := false
@@ -269,10 +268,9 @@ func (o *Origin) LoadOwn(ctx context.Context, keys []string, load OwnLoader) []k
 	return results
 }
 
-// OwnLoader loads keys for this member, and calls each with the value or the error of each.
+// OwnLoader loads keys for this member, and passes each key's value or error to the callback each.
 type OwnLoader func(ctx context.Context, keys []string, each func(i int, value any, err error))
 
-// newCall returns the Call for a key, or for a batch.
 func (o *Origin) newCall(ctx context.Context, keys []string, previous *Previous) *Call {
 	c := &Call{slots: &o.limiter, run: keystate.RunOf(ctx), keys: keys, failedKeys: keys, previous: previous, server: o.cfg.Server}
 	if o.cfg.Delegate != nil {
@@ -281,8 +279,8 @@ func (o *Origin) newCall(ctx context.Context, keys []string, previous *Previous)
 	return c
 }
 
-// call runs load, which calls a Loader, once it has a slot for that. It counts the call even if the
-// Loader panics. It returns what the Loader has set with its context.
+// call waits for a slot, and then runs the function load, which calls a Loader. It returns the
+// options that the Loader set through its context. The call is counted even if the Loader panics.
 func (o *Origin) call(ctx context.Context, c *Call, load func(context.Context) error) (_ settings, err error) {
 	if c.role == ordinary {
 		o.health.watch(c)
@@ -348,13 +346,13 @@ func (o *Origin) answer(ctx context.Context, key string, v Value, set settings, 
 	if !o.cfg.ExactTTLs {
 		a.TTL = o.cfg.Expiry.Jittered(o.cfg.Expiry.TTLOrDefault(v.TTL))
 	}
-	if set.private { // it is not kept, not even for Previous
+	if set.private { // a private value is not stored, not even for Call.Previous
 		a.Private, a.TTL, a.Mark = true, -1, 0
 	}
 	return a, nil
 }
 
-// CheckSize returns ErrTooLarge, wrapped, if a key or a value has more bytes than the most.
+// CheckSize returns a wrapped ErrTooLarge if bytes > most. what names the item, such as "key".
 func CheckSize(what string, bytes, most int) error {
 	if bytes <= most {
 		return nil
@@ -375,33 +373,33 @@ type Call struct {
 	mark     atomic.Uint64 // an expiry.Mark
 	private  atomic.Bool
 
-	// These are for the Origin's health.
+	// These fields are used to track the origin's health.
 	role         role
 	keys         []string
-	failedKeys   []string // all keys, unless a LoadMany has told them apart
+	failedKeys   []string // all keys, or for a LoadMany only those that failed
 	queuedAt     time.Time
-	watched      place // the health's lock guards it
+	watched      place // position in health.calls; guarded by health.mu
 	inconclusive atomic.Bool
-	hasValues    bool // a LoadMany has returned some, so its error is that of single keys
+	hasValues    bool // a LoadMany returned some values, so its error concerns single keys
 
 	server *transport.Server
 	memory atomic.Pointer[transport.LoadMemory] // nil until Reserve is called
 
-	// The limiter's lock guards these.
-	waits      bool  // it is in the queue, and has not run yet
-	held       bool  // it has a slot
-	cancelled  bool  // it was dropped, so that another Call gets its slot
+	// limiter.mu guards these fields.
+	waits      bool  // the call is in limiter.waiting, and its Loader has not started
+	held       bool  // the call has a slot
+	cancelled  bool  // the call was preempted, so that another Call gets its slot
 	background bool  // no caller was waiting for it when it requested a slot
 	gets       int   // how many Gets the Loader waits for
 	unwanted   place // position in limiter.refreshes or limiter.abandoned
 
-	heldAt time.Time // when it has last got a slot; the limiter's lock guards it too
+	heldAt time.Time // when the call last got a slot; guarded by limiter.mu
 }
 
 // callKey is the key of the *Call in a Loader's context.
 type callKey struct{}
 
-// CallOf returns the Call that has made a context, or nil if no Loader has got the context.
+// CallOf returns the Call of a Loader's context, or nil if ctx does not derive from one.
 func CallOf(ctx context.Context) *Call {
 	c, _ := ctx.Value(callKey{}).(*Call)
 	return c
@@ -431,7 +429,7 @@ func (c *Call) Stale() expiry.Mark {
 	return expiry.Mark(c.mark.Load())
 }
 
-// KeepForPrevious has the value kept after its TTL, to be revalidated.
+// KeepForPrevious keeps the value stored after its TTL, so that the next load can revalidate it.
 func (c *Call) KeepForPrevious() {
 	if c != nil {
 		c.mark.Or(uint64(expiry.ForPrevious))
@@ -456,18 +454,18 @@ func (c *Call) SetInconclusive() {
 	}
 }
 
-// settings are what a call adds to each of its answers.
+// settings are the properties of a Loader call that apply to all its answers.
 type settings struct {
 	mark    expiry.Mark
 	private bool
-	began   keystate.Instant // of the call
+	began   keystate.Instant // when the call began
 }
 
 // minReserved is the length in bytes from which a value counts as memory in transit.
 const minReserved = 32 << 10
 
-// Reserve waits for memory for a value of so many bytes, or fails with ErrOverloaded. The memory is
-// held until the Run ends, because the store must copy the value first.
+// Reserve waits until it can reserve bytes of memory for a value, or fails with ErrOverloaded. The
+// memory stays reserved until the Run ends, because the store must copy the value first.
 func (c *Call) Reserve(ctx context.Context, bytes int) error {
 	if c == nil || c.run == nil || c.server == nil || bytes < minReserved {
 		return nil
@@ -508,7 +506,7 @@ func (c *Call) Suspend() *Call {
 // waits for a slot. If ctx ends first, the Loader continues without a slot.
 func (c *Call) Resume(ctx context.Context) {
 	if c != nil {
-		c.run.EndWait() // first, so that the wait for a slot has a limit
+		c.run.EndWait() // restart the idle timeout first, so that it limits the wait for a slot
 		c.slots.resume(ctx, c)
 		c.run.Progress()
 	}

@@ -22,9 +22,10 @@ func (r Result) IsAnswer() bool {
 // Split returns the Result for each key of a call of LoadMany. K is the type of node.KeyErrors, and
 // V that of node.Value.
 //
-// The values count if err has nothing but a K, or if it wraps ErrNotFound. Then the keys without a
-// value or an error are absent. But a Loader may return at its first ErrNotFound. So they are
-// Unsure unless err wraps ErrNotFound once for each of them, and nothing else.
+// The values are used if err is nil, wraps only a K, or wraps ErrNotFound. Keys with neither a
+// value nor an error are then absent. But a Loader may return at its first ErrNotFound. So if a
+// batch's err wraps ErrNotFound, these keys are Unsure unless it does so once for each of them, and
+// wraps no other error besides a K.
 func Split[K ~map[string]error, V ~struct {
 	Data []byte
 	TTL  time.Duration
