@@ -8,21 +8,20 @@ import (
 )
 
 const (
-	// maxFailures is after how many failures in a row a peer is no longer asked.
+	// maxFailures is how many consecutive failures open the breaker.
 	maxFailures = 3
 
-	// slowFailure is how long a failed request must have taken for one to be enough. Otherwise,
-	// without gossip, three Gets in a row would wait for a stopped peer.
+	// One failed request that took at least slowFailure opens the breaker. Otherwise, without
+	// gossip, three Gets in a row would wait for a stopped peer.
 	slowFailure = 200 * time.Millisecond
 
-	// A peer is also no longer asked if its failures, in a row or not, exceed retryShare of its
-	// replies by more than maxRetries. Each failure costs a request to another member.
+	// The breaker also opens if a peer's failures, consecutive or not, exceed retryShare of its
+	// replies by more than maxRetries. Each failure costs a retry on another member.
 	retryShare = 0.1
 	maxRetries = 20
 
-	// A peer is not asked for firstWindow at first. The window doubles whenever the peer fails
-	// again, up to longestWindow. It varies by a quarter, so that not all members probe at one
-	// moment.
+	// An open breaker waits for firstWindow before the first probe. The wait doubles with each
+	// further failure, up to longestWindow. A jitter of 25% keeps members from probing in step.
 	firstWindow   = 500 * time.Millisecond
 	longestWindow = 10 * time.Second
 )
@@ -32,21 +31,21 @@ const (
 // breaker closes when the peer answers. The zero value is closed.
 type breaker struct {
 	open     atomic.Bool
-	troubled atomic.Bool   // succeeded must take the lock, to reset what failures have changed
-	replies  atomic.Uint64 // how many there were
+	troubled atomic.Bool   // set by a failure, so that the method succeeded takes the slow path
+	replies  atomic.Uint64 // total number of replies from the peer
 
 	mu       sync.Mutex    // guards following
 	failures int           // in a row
 	retries  float64       // failures, less retryShare of the replies; never below 0
-	counted  uint64        // the replies that retries takes into account
-	window   time.Duration // how long the peer is not asked
+	counted  uint64        // the value of replies when retries was last updated
+	window   time.Duration // the current wait between probes, before jitter
 	until    time.Time     // when the peer may be probed
 	probing  bool
 	closed   time.Time // when the breaker closed last
 }
 
-// admits reports whether the peer may be asked. If not, probe says whether the caller must probe
-// it, and then call succeeded or probed.
+// admits reports whether a request may be sent to the peer. If the result probe is true, the caller
+// must probe the peer, and then call b.succeeded or b.probed.
 func (b *breaker) admits() (ok, probe bool) {
 	if !b.open.Load() {
 		return true, false
@@ -83,13 +82,13 @@ func (b *breaker) succeeded() bool {
 	return true
 }
 
-// failed notes a request that failed after some time, and reports whether it has opened the
+// failed records a request that failed after running for took. It reports whether that opened the
 // breaker.
 func (b *breaker) failed(took time.Duration) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if took > time.Since(b.closed) {
-		return false // it was sent during an outage that is over
+		return false // the request was sent before the breaker last closed
 	}
 	b.troubled.Store(true)
 	b.failures++
@@ -108,8 +107,8 @@ func (b *breaker) failed(took time.Duration) bool {
 	return true
 }
 
-// probed notes that a probe failed, unless the breaker was closed meanwhile. grow says whether the
-// window becomes longer.
+// probed records a failed probe and schedules the next one, unless the breaker has closed
+// meanwhile. If grow is true, the wait doubles.
 func (b *breaker) probed(grow bool) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

@@ -13,33 +13,33 @@ const (
 	// FailedFor is how long writes are still sent to a member that has failed.
 	FailedFor = 30 * time.Second
 
-	// NotifyTimeout bounds a request to such a member.
+	// NotifyTimeout is the timeout of a request to a failed member.
 	NotifyTimeout = 500 * time.Millisecond
 
-	// maxUnanswered is after how many unanswered writes writers no longer wait for such a member.
+	// After maxUnanswered unanswered writes in a row, writers stop waiting for a failed member.
 	maxUnanswered = 3
 
-	// maxNotifying bounds the writes that are being sent to such a member while no writer waits.
-	// Without a bound, a node that writes much would start goroutines faster than they time out.
+	// maxNotifying limits the concurrent background writes to one failed member. Without a limit, a
+	// node with many writes would start goroutines faster than they time out.
 	maxNotifying = 64
 
 	// maxUnreached bounds the members off the ring that a node remembers.
 	maxUnreached = 1024
 )
 
-// Failed is a member that has disappeared without leaving. Usually it is dead. But a member that
-// was too busy to answer, or was cut off, also counts as dead for a moment, and meanwhile serves
-// its own callers. So it is sent writes too. If it cannot be reached, the writer gets no error.
+// Failed is a member that has disappeared without a graceful leave. Usually it is dead. But an
+// overloaded or partitioned member is also declared dead for a moment, and meanwhile serves its own
+// callers. So it is still sent writes. If it cannot be reached, the writer gets no error.
 type Failed struct {
 	*Peer
 
 	// WasMember is false for a process that this node has only seen off the ring. Package tenure
-	// does not know such a process, so no log has the writes that miss it.
+	// does not track such a process, so the writes that it misses are not journaled for it.
 	WasMember bool
 
 	until      time.Time
 	expiry     *time.Timer  // closes the client at until
-	unanswered atomic.Int32 // writes in a row
+	unanswered atomic.Int32 // consecutive writes without a reply
 	notifying  atomic.Int32 // how many writes are being sent to it while no writer waits
 }
 
@@ -52,15 +52,15 @@ func (v *View) RecentlyFailed() []*Failed {
 	return slices.DeleteFunc(slices.Clone(v.failed), func(p *Failed) bool { return now.After(p.until) })
 }
 
-// IsAlone reports whether no other member is to be told of writes.
+// IsAlone reports whether there is no peer, current or recently failed, to send writes to.
 func (v *View) IsAlone() bool { return len(v.Others) == 0 && len(v.RecentlyFailed()) == 0 }
 
-// Notify calls send, which sends a write to the member, and waits until that is done or ctx ends.
-// The sending has a timeout of its own, because a writer's short deadline says nothing about the
+// Notify calls send, which sends a write to the member, and waits until it returns or ctx ends.
+// send gets a separate timeout, so that a writer's short deadline does not count against the
 // member.
 //
-// Notify does not wait for a member that has been silent for long, and sends it only as many writes
-// as maxNotifying at a time. Such a member gets the log of the writes if it comes back.
+// After maxUnanswered unanswered writes, Notify no longer waits, and skips the write if
+// maxNotifying are in flight. The member learns of skipped writes from the journal if it returns.
 func (p *Failed) Notify(ctx context.Context, send func(context.Context) error) {
 	if p.unanswered.Load() >= maxUnanswered {
 		notify := func() {
@@ -93,8 +93,8 @@ func (p *Failed) notify(send func(context.Context) error) {
 	}
 }
 
-// failedLocked returns the members that have failed: those that were in the old view, or had failed
-// before, and are not in v. It closes the clients of the others that had failed before.
+// failedLocked returns v's failed members: old's peers that have gone without draining, plus old's
+// failed members. It omits and closes each entry of old.failed that has returned or expired.
 func (s *Set) failedLocked(old, v *View) []*Failed {
 	var failed []*Failed
 	for _, p := range old.Others {
@@ -114,9 +114,9 @@ func (s *Set) failedLocked(old, v *View) []*Failed {
 	return failed
 }
 
-// newFailedLocked gives the member a new client: the old one is closed, so that nobody waits for
-// its replies. The new one closes at until, because the next change of the members, which would
-// close it, may be days away.
+// newFailedLocked returns a Failed with a new client, because the old client is closed to fail its
+// pending requests. A timer closes the new client at the time until, because the next membership
+// change, which would also close it, may be days away.
 func (s *Set) newFailedLocked(m Member, as Process, until time.Time) *Failed {
 	p := s.newPeerLocked(m, as)
 	expiry := time.AfterFunc(time.Until(until), func() { s.cfg.Tasks.Go(p.link.Close) })
@@ -128,17 +128,16 @@ func (p *Failed) close() {
 	p.link.Close()
 }
 
-// processKey tells a process from its predecessors with the same name. They may count as failed
-// still, and it refuses their requests.
+// processKey distinguishes a process from earlier ones with the same name. Those may still be
+// listed as failed, and the new process refuses requests that are addressed to them.
 type processKey struct {
 	name, addr string
 	gossiped   uint64
 }
 
-// unreachedLocked adds members off the ring to the failed ones, so that they get writes too. A
-// member that was just started, or was alone until now, may hold something, and may be on the ring
-// in a moment. It gets writes for FailedFor after it was first seen, even if it has gone and come
-// back since.
+// unreachedLocked appends the off-ring members in off to failed, so that they get writes too. A
+// member that has just started, or was alone until now, may have entries, and may soon enter the
+// ring. It gets writes for FailedFor after it was first seen, even if it has gone and come back.
 func (s *Set) unreachedLocked(off []membership.Member, failed []*Failed) []*Failed {
 	known := make(map[processKey]bool, len(failed))
 	for _, p := range failed {

@@ -15,13 +15,12 @@ import (
 
 // The owner of a key is the first member in the order of the ring that has the key's group.
 //
-// Every member counts as having every group until it replies that it does not have one. So members
-// need not announce their groups, and those of earlier releases take part. A member that lacks a
-// group is asked again from time to time. It also says so when it has made the group, before it
-// orders a write.
+// Every member is assumed to have every group until it replies UnknownGroup. So members need not
+// announce their groups, which also suits earlier releases. A member that lacks a group is probed
+// periodically. Once it creates the group, it also notifies the others before it orders a write.
 
-// The pause between two questions to a member that lacks a group doubles from firstProbe to
-// lastProbe. That must be much shorter than WarmFor, so that a new owner gets its keys in time.
+// The interval between probes of a member that lacks a group doubles from firstProbe to lastProbe.
+// lastProbe must be much shorter than WarmFor, so that a new owner gets its keys in time.
 const (
 	firstProbe = 50 * time.Millisecond
 	lastProbe  = 5 * time.Second
@@ -31,27 +30,27 @@ const (
 type Group struct {
 	set      *Set
 	name     string
-	replicas int             // of this node
+	replicas int             // this node's replica count for the group
 	ctx      context.Context // ends when the group is closed
 	onChange func()
 
-	view atomic.Pointer[View] // nil as long as no member has lacked the group, or had other replicas
+	view atomic.Pointer[View] // nil until a member lacks the group or has another replica count
 
 	mu        sync.Mutex      // guards following, and writes to view
 	lacking   map[*state]bool // replaced as a whole, because views share it
-	differing map[uint64]int  // see View; replaced as a whole too
-	changes   uint64          // of lacking and differing
+	differing map[uint64]int  // see View.differing; also replaced as a whole
+	changes   uint64          // counts the changes of lacking and differing
 	probing   bool
 }
 
-// NewGroup returns the members that have a group. ctx ends when the group is closed. onChange is
-// called after a member has turned out to lack the group, to have it again, or to have other
-// replicas than this node.
+// NewGroup returns the Group for a cache group. ctx ends when the group is closed. onChange is
+// called when a member turns out to lack the group, to have it again, or to have a different
+// replica count.
 func (s *Set) NewGroup(ctx context.Context, name string, replicas int, onChange func()) *Group {
 	return &Group{set: s, name: name, replicas: replicas, ctx: ctx, onChange: onChange}
 }
 
-// Open makes the group learn from the replies of peers, until Close.
+// Open registers the group until Close, so that replies update which peers are known to have it.
 func (g *Group) Open() { g.set.groups.Store(g.name, g) }
 
 // Close undoes Open.
@@ -110,7 +109,7 @@ func (g *Group) updateLocked() *View {
 	return &v
 }
 
-// NoteHas notes that a member has said that it has the group.
+// NoteHas records that a member has announced that it has the group.
 func (g *Group) NoteHas(member string) {
 	if p := g.set.View().Find(member); p != nil {
 		p.hadGroups.Note()
@@ -118,7 +117,7 @@ func (g *Group) NoteHas(member string) {
 	}
 }
 
-// noteGroup notes what a reply tells about a peer and a group. sent is the time of the request.
+// noteGroup records whether resp shows that p has the named group. sent is the request's send time.
 func (s *Set) noteGroup(p *state, name string, resp *transport.Response, sent time.Time) {
 	g, ok := s.groups.Load(name)
 	switch {
@@ -137,7 +136,7 @@ func (g *Group) note(p *state, lacks bool, sent time.Time) {
 	}
 }
 
-// change reports whether it has changed what is known of a peer.
+// change records whether p lacks the group, and reports whether that is new information.
 func (g *Group) change(p *state, lacks bool, sent time.Time) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -145,7 +144,7 @@ func (g *Group) change(p *state, lacks bool, sent time.Time) bool {
 		return false
 	}
 	lacking := make(map[*state]bool)
-	for _, other := range g.set.View().Others { // without those that are gone
+	for _, other := range g.set.View().Others { // drops the peers that are no longer members
 		if other.state == p && lacks || other.state != p && g.lacking[other.state] {
 			lacking[other.state] = true
 		}
@@ -177,7 +176,7 @@ func (g *Group) goesOnProbing() bool {
 	return g.probing
 }
 
-// CheckLacking is Check for all peers that lack the group, as far as is known.
+// CheckLacking calls Check concurrently for all peers that are known to lack the group.
 func (g *Group) CheckLacking(ctx context.Context) {
 	v := g.View()
 	lacking := slices.DeleteFunc(slices.Clone(v.Others), func(p *Peer) bool { return !v.Lacks(p) })
@@ -188,5 +187,5 @@ func (g *Group) CheckLacking(ctx context.Context) {
 func (g *Group) Check(ctx context.Context, p *Peer) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeouts[isDown])
 	defer cancel()
-	_, _ = p.AskAnyway(ctx, PeekRequest(g.name, "", 0)) // without a reply, what is known stays
+	_, _ = p.AskAnyway(ctx, PeekRequest(g.name, "", 0)) // Set.noteGroup records the reply
 }

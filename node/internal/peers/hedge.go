@@ -9,9 +9,9 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// AskHedged asks the owner of a key. If the reply takes longer than usual, it also calls askCopy,
-// which asks the next holder for its copy, and takes the answer that comes first. While the owner
-// is known to stall, it asks for the copy first, and asks the owner only if there is none.
+// AskHedged sends r to p, the key's owner. If the reply takes longer than usual, it also calls
+// askCopy, which asks the next holder for its replica, and returns the first answer. While p is
+// known to be stalled, it calls askCopy first, and asks p only if that finds nothing.
 func (p *Peer) AskHedged(ctx context.Context, r transport.Request, askCopy func(context.Context) (transport.Response, bool)) (transport.Response, error) {
 	if p.checking[isStalled].Load() {
 		if resp, ok := askCopy(ctx); ok {
@@ -57,11 +57,11 @@ func (p *Peer) AskHedged(ctx context.Context, r transport.Request, askCopy func(
 }
 
 const (
-	// minHedgeDelay and maxHedgeDelay bound the time after which a copy is asked for.
+	// minHedgeDelay and maxHedgeDelay bound the latency estimate that sets the hedge delay.
 	minHedgeDelay = 500 * time.Microsecond
 	maxHedgeDelay = 50 * time.Millisecond
 
-	// Of the requests to a peer, one in hedgeEvery may be hedged, and freeHedges more.
+	// One in hedgeEvery requests to a peer may be hedged, plus an initial budget of freeHedges.
 	hedgeEvery = 50
 	freeHedges = 64
 
@@ -79,9 +79,9 @@ type latency struct {
 	answered      atomic.Int64
 }
 
-// observe notes how long a reply took. A slower reply than the estimate raises it by 19 times as
-// much as a faster one lowers it. So it settles where one of 20 replies is slower. The steps are
-// larger at first, because the first replies include the time to connect. Concurrent calls may
+// observe updates the p95 estimate with a reply's latency. A reply slower than the estimate raises
+// it 19 times as much as a faster reply lowers it, so it settles where 1 in 20 is slower. The steps
+// are larger at first, because the first replies include the time to connect. Concurrent calls may
 // overwrite each other's result.
 func (t *latency) observe(took time.Duration) {
 	const firstStep, lastStep = 0.05, 0.01
@@ -103,7 +103,7 @@ func (t *latency) hedgeBudget() int64 {
 	return t.asked.Load()/hedgeEvery + freeHedges - t.hedged.Load()
 }
 
-// hedgeDelay returns how long to wait for a reply before a copy is asked for.
+// hedgeDelay returns how long to wait for a reply before sending the hedged request.
 func (t *latency) hedgeDelay() time.Duration {
 	p95 := time.Duration(math.Float64frombits(t.p95.Load()))
 	switch {

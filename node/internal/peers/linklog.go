@@ -8,11 +8,11 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// repeatAfter is how long a line about the connections to a member is not repeated.
+// repeatAfter is how long duplicates of a log line about a member's connections are suppressed.
 const repeatAfter = time.Minute
 
-// LinkLog logs for the clients of members. A client logs a problem once, but each check of a member
-// off the ring has a new client. The zero value is ready to use, and safe for concurrent use.
+// LinkLog deduplicates the logs of peer clients. A client logs a problem once, but each check of an
+// off-ring member uses a new client. The zero value is ready to use, and safe for concurrent use.
 type LinkLog struct {
 	mu    sync.Mutex          // guards following
 	last  map[string]linkLine // by member
@@ -24,7 +24,7 @@ type linkLine struct {
 	at   time.Time
 }
 
-// For returns log with the fields of a member, and without repeated lines.
+// For returns a child of log that adds the member's name and address, and drops repeated lines.
 func (l *LinkLog) For(m Member, log zerolog.Logger) zerolog.Logger {
 	dropRepeated := func(e *zerolog.Event, _ zerolog.Level, text string) {
 		if l.isRepeated(m.Name, text) {

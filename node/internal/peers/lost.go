@@ -16,8 +16,8 @@ import (
 // LostFor is how long a member that failed is listed as lost.
 const LostFor = time.Hour
 
-// maxReasonBytes bounds the text that says why a member was lost. Some of it may come from a
-// stranger at the member's address.
+// maxReasonBytes limits the length of Lost.Reason. Part of that text may come from an untrusted
+// process at the member's address.
 const maxReasonBytes = 200
 
 // Lost is a member that has failed and is not back.
@@ -28,11 +28,10 @@ type Lost struct {
 	Reason string    // such as "connection refused"
 }
 
-// maxRemembered bounds the failed members that a node remembers. Beyond that, it forgets those that
-// failed first.
+// maxRemembered limits Set.failures. Beyond it, the oldest failures are forgotten.
 const maxRemembered = 1024
 
-// failure is when a member failed, and as which process.
+// failure records when and why a member failed, and the boot ID of its process.
 type failure struct {
 	boot         uint64
 	since        time.Time
@@ -66,7 +65,7 @@ func (s *Set) Lost() []Lost {
 	defer s.mu.Unlock()
 	var lost []Lost
 	for name, f := range s.failures {
-		// Members include those that others cannot reach.
+		// View.Members includes unreached members, so these are not listed as lost.
 		if !slices.ContainsFunc(s.View().Members, func(m Member) bool { return m.Name == name }) && time.Since(f.since) < LostFor {
 			lost = append(lost, Lost{Name: name, Addr: f.addr, Since: f.since, Reason: f.reason})
 		}
@@ -86,10 +85,11 @@ func (s *Set) ForgetLost(name string) bool {
 	return true
 }
 
-// explainLocked finds out why a member has failed, once mu is unlocked. The failure detector only
-// knows that the member is silent. Another request tells a dead process from a dead machine.
+// explainLocked sends a request to p after mu is unlocked, to find out why p failed. Gossip only
+// shows that p is unresponsive. The request's error distinguishes a dead process from a dead host.
 //
-// A cluster that lags takes many live members for dead, and these requests would add to its load.
+// It does nothing while gossip lags: many live members are then declared dead, and these requests
+// would add to the load.
 func (s *Set) explainLocked(p *Failed) {
 	if c := s.cluster.Load(); c != nil && c.Lags() {
 		return
@@ -106,7 +106,7 @@ func (s *Set) explainLocked(p *Failed) {
 	})
 }
 
-// noteReason notes how a request to a member that has just failed has ended.
+// noteReason sets the reason for p's failure from err, the result of explainLocked's request.
 func (s *Set) noteReason(p *Failed, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -116,8 +116,8 @@ func (s *Set) noteReason(p *Failed, err error) {
 	}
 }
 
-// reasonOf says in plain words why a request has failed to a member that has been silent for a
-// while.
+// reasonOf turns the error of a request to a failed member into a short text for operators. silent
+// is how long the member has been unresponsive.
 func reasonOf(err error, silent time.Duration) string {
 	var timeout interface{ Timeout() bool }
 	switch {

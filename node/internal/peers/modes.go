@@ -11,26 +11,26 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Protocol says what the release of a member understands. Package broadcast translates the writes
-// of all but the Current one. Add a number only for a change that all members must act on.
+// Protocol is the protocol version of a member's release. Package broadcast translates writes for
+// versions before Current. Add a number only for a change that all members must act on.
 type Protocol int32
 
 const (
 	// FirstRelease is commit dce5e7b. It signs no replies, and has no updates, flags or removals by
-	// prefix. It gossips 0 like the next one, but no AuthVersion.
+	// prefix. Like Unordered, it gossips protocol 0, but it gossips no AuthVersion.
 	FirstRelease Protocol = iota - 1
 
-	// Unordered is commit 1f4231c. Its writers tell all members, and compare clocks.
+	// Unordered is commit 1f4231c. Its writes are broadcast, and ordered by their timestamps.
 	Unordered
 
-	// Current has owners that order writes, lend copies and keep logs. Commit 465fd8f4 speaks it.
+	// Current has owners that order writes, lease copies and keep journals, as in commit 465fd8f4.
 	Current
 )
 
 // What members gossip as membership.Member.AuthVersion. The first release gossips 0.
 const (
 	AuthVersion         = 1 // the member signs its replies
-	AuthVersionEncrypts = 2 // it also encrypts with its secret, unless the other end has that off
+	AuthVersionEncrypts = 2 // it also encrypts with its secret, unless the peer disables that
 )
 
 func protocolOf(m membership.Member) Protocol {
@@ -55,12 +55,12 @@ func (p *state) Speaks() Protocol {
 // NoteSpeaks notes the protocol that a reply of the peer has shown.
 func (p *state) NoteSpeaks(protocol Protocol) { p.answered.Store(int32(protocol)) }
 
-// refusesStaleFor is how long a peer is sent no stale entries after it has refused one. On a static
-// list, nothing tells that it was upgraded.
+// refusesStaleFor is how long a peer is sent no stale entries after it has refused one. The refusal
+// must expire, because a static member list does not show when the peer is upgraded.
 const refusesStaleFor = time.Second
 
-// Offer is Ask for a Set that hands an entry over. A peer that does not understand a stale entry
-// answers like one that has no room for it.
+// Offer sends a handoff Set request with Ask. If the peer's release rejects stale entries, Offer
+// returns the code NotCached for them, as if the peer had no room.
 func (p *Peer) Offer(ctx context.Context, r *transport.Request) (transport.Response, error) {
 	if r.Stale && p.refusedStale.IsWithin(refusesStaleFor) {
 		return transport.Response{Code: transport.NotCached}, nil
@@ -76,13 +76,13 @@ func (p *Peer) Offer(ctx context.Context, r *transport.Request) (transport.Respo
 // refusesBatchesFor is how long a peer is sent no batches after it has refused one.
 const refusesBatchesFor = 10 * time.Second
 
-// TakesBatches reports whether a peer may understand a request with many entries.
+// TakesBatches reports whether the peer is assumed to support handoff requests with many entries.
 func (p *Peer) TakesBatches() bool {
 	return !p.refusedBatch.IsWithin(refusesBatchesFor) && p.Speaks() == Current
 }
 
-// OfferBatch is Ask for a request with many entries. It fails if the peer takes no entry at
-// present. Earlier releases refuse such a request with various other codes.
+// OfferBatch sends a handoff batch with Ask. It fails if the peer is overloaded or lacks the group.
+// Any other code but OK indicates an earlier release, and makes TakesBatches false for a while.
 func (p *Peer) OfferBatch(ctx context.Context, r *transport.Request) (transport.Response, error) {
 	resp, err := p.Ask(ctx, r)
 	switch {
@@ -95,14 +95,14 @@ func (p *Peer) OfferBatch(ctx context.Context, r *transport.Request) (transport.
 	return resp, err
 }
 
-// SignsReplies reports whether a member signs its replies. Only gossip can tell that it does not.
+// SignsReplies reports whether a member signs its replies: true unless it gossips as FirstRelease.
 func (s *Set) SignsReplies(member string) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.static || !slices.ContainsFunc(s.members, func(m membership.Member) bool { return m.Name == member && protocolOf(m) == FirstRelease })
 }
 
-// Apply replaces the view by one of a snapshot, unless the view is newer.
+// Apply builds a new view from a gossip snapshot, unless the snapshot is old or the list is static.
 func (s *Set) Apply(snapshot membership.Snapshot) {
 	s.mu.Lock()
 	defer s.unlock()
@@ -128,7 +128,7 @@ func (s *Set) SetStatic(self string, members []membership.Member) bool {
 		return false
 	}
 	s.static = true
-	clear(s.failures) // nobody says whether these members have failed
+	clear(s.failures) // a static list has no failure detection
 	s.setViewLocked(self, members)
 	return true
 }
@@ -139,14 +139,14 @@ func (s *Set) connectLocked(m Member, as Process) *transport.Client {
 
 func (s *Set) mayRunGroupcache() bool { return s.cfg.Groupcache && s.View().Static }
 
-// chooseModeLocked completes the view that replaces old.
+// chooseModeLocked sets the fields behind v.Lends and v.Broadcasts, and records new failures.
 func (s *Set) chooseModeLocked(old, v *View) {
 	v.broadcastUntil = old.broadcastUntil
 	if !old.Lends() {
 		v.broadcastUntil = time.Now().Add(BroadcastFor)
 	}
 	v.Static = s.static
-	if v.Static { // such a list tells no releases, and no failures
+	if v.Static { // a static list shows neither releases nor failures
 		return
 	}
 	for _, m := range s.members {
@@ -157,45 +157,45 @@ func (s *Set) chooseModeLocked(old, v *View) {
 	s.noteFailuresLocked(old, v)
 }
 
-// BroadcastFor is how long all members are still told of each write after the last member of an
-// earlier release has gone. It may only seem dead, and the others must first clear their strays.
+// BroadcastFor is how long writes are still broadcast after the last member of an earlier release
+// has gone. That member may still be alive, and the others must first clear their strays.
 const BroadcastFor = 30 * time.Second
 
-// Lends reports whether members lend each other copies. A static list does not tell which release
-// its members run, and the lists of two members may differ for ever.
+// Lends reports whether owners lease copies to other members. That requires gossip and no member of
+// an earlier release: a static list shows no releases, and two members' lists may never agree.
 func (v *View) Lends() bool { return !v.Static && len(v.Old) == 0 }
 
-// Broadcasts reports whether all members must be told of each write.
+// Broadcasts reports whether each write must be sent to all members.
 func (v *View) Broadcasts() bool {
 	return !v.Lends() || !v.broadcastUntil.IsZero() && time.Now().Before(v.broadcastUntil)
 }
 
-// MayHold reports whether a member that has failed may still take itself for a holder of the keys
-// with hash. If this node is alone on its ring, that member may be alone on its own.
+// MayHold reports whether the failed member p may still consider itself a holder of the keys with
+// hash. If this node has no peers, p may have none either, and then holds all keys.
 func (v *View) MayHold(hash uint64, p *Failed, replicas int) bool {
 	return v.Broadcasts() || len(v.Others) == 0 || v.HeldBefore(hash, p.Peer, replicas)
 }
 
-// IsElsewhere reports whether others hold the keys with hash, and tell this node of their writes
-// only if it asks for that.
+// IsElsewhere reports whether this node is not a holder of the keys with hash, in a cluster with
+// leases. It then learns of writes to such a key only if it has borrowed the key.
 func (v *View) IsElsewhere(hash uint64, replicas int) bool {
 	return v.Lends() && !v.Holds(hash, replicas)
 }
 
-// IsTold reports whether this node gets the writes of the keys with hash without asking for them.
+// IsTold reports whether writes to the keys with hash are sent to this node even without a lease.
 func (v *View) IsTold(hash uint64, replicas int) bool {
 	return v.Broadcasts() || v.Holds(hash, replicas)
 }
 
-// maxInPlace bounds for how long a value is served that was loaded in place of its owner.
+// maxInPlace limits how long a value is served that this node loaded instead of the key's owner.
 const maxInPlace = 5 * time.Second
 
-// Unleased returns for how long entries of other members' keys may live without a lease: one that
-// was handed over, and one that was loaded in place of its owner. ttl is the group's own bound, or
-// 0 if it keeps no copies.
+// Unleased returns how long entries of other members' keys may live without a lease: handedOver
+// after a handoff, and inPlace if this node loaded the value instead of its owner. ttl is the
+// group's limit for such entries, or 0 if it keeps no copies.
 //
-// If members lend, the first goes at once: it could not be served, and would need the writes of its
-// key. The second lives for at least a moment, because a TTL of 0 is for ever.
+// If Lends is true, handedOver is 0, which drops the entry: it could not be served, and would need
+// the writes of its key. inPlace is always positive, because a TTL of 0 means no expiry.
 func (v *View) Unleased(ttl time.Duration) (handedOver, inPlace time.Duration) {
 	if v.Lends() {
 		return 0, min(cmp.Or(ttl, maxInPlace), maxInPlace)

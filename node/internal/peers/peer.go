@@ -19,24 +19,24 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Peer is a member as a View knows it: another one, or Self. A nil *Peer is no member.
+// Peer is a member in a View: either a remote member, or Self. A nil *Peer means no member.
 type Peer struct {
 	Member
 	*state
 }
 
-// Self stands for this member among the holders of a key. It has no name and no connection, so
+// Self is the sentinel for this member in a list of peers. It has no name and no connection, so
 // only IsSelf may be called on it.
 var Self = new(Peer)
 
-// IsSelf reports whether a holder is this member.
+// IsSelf reports whether p is this member.
 func (p *Peer) IsSelf() bool { return p == Self }
 
 // String returns the peer's name.
 func (p *Peer) String() string { return p.Name }
 
-// state is the connection to one process of a member, and what was learned about it. Views come and
-// go; the state stays until the process is no longer a member.
+// state is the connection to one process of a member, and what was learned about that process.
+// Successive views share it until the process is no longer a member.
 type state struct {
 	set  *Set
 	name string
@@ -47,16 +47,16 @@ type state struct {
 	breaker breaker
 	latency latency
 
-	checking [numReasons]atomic.Bool // the checks that are running
+	checking [numReasons]atomic.Bool // by reason: whether a background check is running
 	draining atomic.Bool             // the peer has announced that it leaves
 	left     atomic.Bool             // see HasLeft
 
-	refusing atomic.Pointer[time.Time] // since when: see Refusing
+	refusing atomic.Pointer[time.Time] // first refused connection: see Refusing
 
-	lackedGroup atomic.Bool // the peer has said of some group that it does not have it
+	lackedGroup atomic.Bool // the peer has replied UnknownGroup at least once
 
-	// hadGroups is when the peer last said which groups it has. A reply to an earlier request may
-	// say that it lacks one of them.
+	// hadGroups is when the peer last announced that it has a group. An UnknownGroup reply to a
+	// request sent before that time may be out of date, and is ignored.
 	hadGroups task.Moment
 
 	answered     atomic.Int32 // a Protocol: see Speaks
@@ -91,23 +91,22 @@ func processOf(m membership.Member) Process {
 	}
 }
 
-// Boot returns what tells the peer's process from others with its name. It is 0 in a static list.
+// Boot returns the boot ID, which changes when the peer restarts. It is 0 with a static list.
 func (p *state) Boot() uint64 { return p.boot }
 
 // HasLeft reports whether the peer has announced that it has finished leaving.
 func (p *state) HasLeft() bool { return p.left.Load() }
 
-// errNotAsked means that a peer was not asked, because it did not answer lately.
 var errNotAsked = errors.New("request not sent: the member has not been responding (circuit breaker open)")
 
-// Ask sends a request, unless the peer did not answer lately. If it fails, another member should be
-// asked.
+// Ask sends a request through the circuit breaker. It fails at once if the breaker is open, or if r
+// is CachedOnly and the peer is being checked for slowness. On failure, try another member.
 func (p *state) Ask(ctx context.Context, r *transport.Request) (resp transport.Response, err error) {
 	err = p.AskInto(ctx, r, &resp)
 	return resp, err
 }
 
-// AskInto is Ask for callers with memory for the reply: see transport.Client.Exchange.
+// AskInto is like Ask, but stores the reply in resp, which avoids a copy.
 func (p *state) AskInto(ctx context.Context, r *transport.Request, resp *transport.Response) error {
 	if r.CachedOnly && p.checking[isSlow].Load() && !p.breaker.open.Load() {
 		return errNotAsked
@@ -115,8 +114,8 @@ func (p *state) AskInto(ctx context.Context, r *transport.Request, resp *transpo
 	return p.askAnyway(ctx, r, resp)
 }
 
-// AskAnyway is Ask for a request that only this peer can answer: it also asks a peer that may be
-// slow.
+// AskAnyway is like Ask, but also sends r while the peer is being checked for slowness. Use it for
+// a request that only this peer can answer. It still fails if the breaker is open.
 func (p *state) AskAnyway(ctx context.Context, r *transport.Request) (resp transport.Response, err error) {
 	err = p.askAnyway(ctx, r, &resp)
 	return resp, err
@@ -137,13 +136,14 @@ func (p *state) askAnyway(ctx context.Context, r *transport.Request, resp *trans
 	return errNotAsked
 }
 
-// Do sends a request, and notes its outcome. It fails at once if the peer is no longer a member.
+// Do sends a request even if the circuit breaker is open, and records the outcome in the breaker
+// and the statistics. It fails at once if the peer is no longer a member.
 func (p *state) Do(ctx context.Context, r *transport.Request) (resp transport.Response, err error) {
 	err = p.DoInto(ctx, r, &resp)
 	return resp, err
 }
 
-// DoInto is Do for callers with memory for the reply.
+// DoInto is like Do, but stores the reply in resp.
 func (p *state) DoInto(ctx context.Context, r *transport.Request, resp *transport.Response) error {
 	at := r.At
 	if at.IsZero() {
@@ -153,7 +153,7 @@ func (p *state) DoInto(ctx context.Context, r *transport.Request, resp *transpor
 	return p.note(r, resp, withoutCause(ctx, p.link.Exchange(ctx, r, resp)), at, replies)
 }
 
-// DoAll is Do for requests that are sent together: see transport.Client.ExchangeAll.
+// DoAll is like Do, but sends several requests together: see transport.Client.ExchangeAll.
 func (p *state) DoAll(ctx context.Context, calls []transport.Call) {
 	at, replies := time.Now(), p.breaker.replies.Load()
 	p.link.ExchangeAll(ctx, calls)
@@ -164,9 +164,9 @@ func (p *state) DoAll(ctx context.Context, calls []transport.Call) {
 	}
 }
 
-// withoutCause returns the error of a request, or that of ctx if the caller has ended ctx with a
-// cause of its own. A request fails with that cause, which may be any error, even that of a refused
-// connection to the origin. It says nothing about the peer.
+// withoutCause returns err, or ctx.Err() if ctx ended with a custom cause. The request then fails
+// with that cause, which may be any error, even a refused connection to the origin, and must not be
+// blamed on the peer.
 func withoutCause(ctx context.Context, err error) error {
 	switch {
 	case err == nil || ctx.Err() == nil || context.Cause(ctx) == ctx.Err(): //nolint:errorlint // a cause may wrap it
@@ -177,8 +177,8 @@ func withoutCause(ctx context.Context, err error) error {
 	return ctx.Err()
 }
 
-// note notes the outcome of a request, and returns err. The request was sent at a time, after so
-// many replies.
+// note records a request's outcome in the statistics and the breaker, and returns err. at is when
+// the request was sent, and replies is the value of breaker.replies at that time.
 func (p *state) note(r *transport.Request, resp *transport.Response, err error, at time.Time, replies uint64) error {
 	p.Count(r.Group, resp, err)
 	p.noteRefusal(err)
@@ -197,16 +197,16 @@ func (p *state) note(r *transport.Request, resp *transport.Response, err error, 
 	case errors.Is(err, context.Canceled), errors.Is(err, transport.ErrClosed):
 	case !errors.Is(err, context.DeadlineExceeded):
 		p.fails(took, err)
-	// The peer may be paused. But if the request was not for its store alone, its origin may be
-	// slow. And if it has answered others meanwhile, it is busy.
+	// A timeout may mean that the peer is paused. But unless the request was CachedOnly, the origin
+	// may be slow instead. And a peer that has answered other requests meanwhile is only busy.
 	case r.CachedOnly && took >= slowFailure && replies == p.breaker.replies.Load():
 		p.startCheck(isSlow, r.Group, r.Key)
 	}
 	return err
 }
 
-// Send sends a request whose outcome does not count for the peer. Unlike Do, it also reaches a peer
-// that is no longer a member.
+// Send sends a request, bypassing the circuit breaker and the statistics. Unlike Do, it also
+// reaches a peer that is no longer a member, through a temporary client.
 func (p *Peer) Send(ctx context.Context, r transport.Request) (transport.Response, error) {
 	var resp transport.Response
 	var err error
@@ -223,7 +223,9 @@ func (p *Peer) Send(ctx context.Context, r transport.Request) (transport.Respons
 	return resp, err
 }
 
-// Post is Send without a goroutine: see transport.Client.Post. It counts the request for a group.
+// Post sends r asynchronously, bypassing the breaker, and counts it for group. If it returns true,
+// done is later called with whether the reply was OK. done must not block: see
+// transport.Client.Post.
 func (p *Peer) Post(group string, r *transport.Request, done func(answered bool)) bool {
 	return p.link.Post(r, func(resp transport.Response, err error) {
 		if err != nil {
@@ -235,8 +237,8 @@ func (p *Peer) Post(group string, r *transport.Request, done func(answered bool)
 	})
 }
 
-// Refusing returns how long ago the peer's address first refused a connection after its last reply,
-// or 0. If its process has ended, it did so before that.
+// Refusing returns the time since the peer's address first refused a connection after its last
+// reply, or 0. If the peer's process has exited, it exited at least that long ago.
 func (p *state) Refusing() time.Duration {
 	if since := p.refusing.Load(); since != nil {
 		return time.Since(*since)
@@ -261,7 +263,7 @@ func (p *state) Observe(resp *transport.Response) {
 	}
 }
 
-// fails notes a request that failed because of the peer.
+// fails records a failure that the peer caused, and logs a warning if that opens the breaker.
 func (p *state) fails(took time.Duration, err error) {
 	s := p.set
 	if !p.breaker.failed(took) {
@@ -284,12 +286,11 @@ const (
 	// isDown: the breaker is open. A reply closes it.
 	isDown reason = iota
 
-	// isSlow: a request that the peer answers from its store alone got no reply for a while. The
-	// peer may be paused. A peer that is only slow must not count as failed: while it is not asked,
-	// others load its keys again.
+	// isSlow: a CachedOnly request timed out, so the peer may be paused. The check must confirm
+	// that before the breaker opens, because other members would then load the peer's keys again.
 	isSlow
 
-	// isStalled: another replica has answered in the peer's place. It does so until the check ends.
+	// isStalled: a replica answered a hedged request first. It is asked first during the check.
 	isStalled
 	numReasons
 )
@@ -298,9 +299,9 @@ const (
 // keys too.
 var checkTimeouts = [numReasons]time.Duration{isDown: time.Second, isSlow: 500 * time.Millisecond, isStalled: 200 * time.Millisecond}
 
-// startCheck starts to check whether the peer answers. For a peer that is still asked, it does
-// nothing if the breaker has opened meanwhile, or if such a check is running. The breaker itself
-// admits one check at a time.
+// startCheck probes the peer in the background with a peek of key. For isSlow and isStalled, it
+// does nothing if the breaker is open, or if a check for the same reason is running. For isDown,
+// breaker.admits already allows only one probe at a time.
 func (p *state) startCheck(why reason, group, key string) {
 	if why != isDown && (p.breaker.open.Load() || !p.checking[why].CompareAndSwap(false, true)) {
 		return
@@ -330,9 +331,9 @@ func PeekRequest(group, key string, maxReply int) *transport.Request {
 	return &transport.Request{Op: transport.Get, Group: group, Key: key, Peer: true, CachedOnly: true, MaxReply: maxReply}
 }
 
-// IsIsolated reports whether most peers do not answer. Then it is most likely this node that is cut
-// off. It does not keep what it loads in place of the owners as its own, and it goes on probing
-// them often. With a single peer, there is no telling, and IsIsolated returns false.
+// IsIsolated reports whether the breakers of most peers are open, so that this node is probably
+// partitioned. It then keeps values loaded instead of their owners only briefly, and probes without
+// backoff. With a single peer, either side may be at fault, so IsIsolated returns false.
 func (s *Set) IsIsolated() bool {
 	others := s.View().Others
 	failing := 0
@@ -344,7 +345,7 @@ func (s *Set) IsIsolated() bool {
 	return len(others) > 1 && 2*failing > len(others)
 }
 
-// onUp logs that a peer is asked again.
+// onUp calls Config.OnUp and logs the recovery, after a peer's breaker has closed.
 func (s *Set) onUp(name string) {
 	s.cfg.OnUp()
 	s.cfg.Logger.Info().Str("member", name).Msg("member is responding again")
@@ -370,7 +371,7 @@ type groupOutcomes struct {
 	outcomes outcomes
 }
 
-// counts returns the outcomes of the requests for a group. They are kept only while it is open.
+// counts returns the request counters for a group. They are kept only while the group is open.
 func (p *state) counts(group string) outcomes {
 	if c := p.recent.Load(); c != nil && c.group == group {
 		return c.outcomes
@@ -380,7 +381,7 @@ func (p *state) counts(group string) outcomes {
 		c, _ = p.requests.LoadOrStore(group, &groupOutcomes{group, make(outcomes, len(transport.Codes())+1)})
 	}
 	p.recent.Store(c.(*groupOutcomes))
-	if _, open := p.set.groups.Load(group); !open { // last: Close may run at any moment
+	if _, open := p.set.groups.Load(group); !open { // checked last: Group.Close may be running
 		p.forgetCounts(group)
 	}
 	return c.(*groupOutcomes).outcomes
@@ -402,8 +403,8 @@ func (s *Set) forgetCounts(group string) {
 	}
 }
 
-// Count counts a request for a group, unless that is empty or the caller has cancelled it. Send
-// leaves that to its caller.
+// Count adds a request to the statistics of group, unless group is empty or the request was
+// cancelled. Callers of Send must call Count themselves.
 func (p *state) Count(group string, resp *transport.Response, err error) {
 	if group == "" || errors.Is(err, context.Canceled) {
 		return

@@ -25,8 +25,8 @@ func (s *Set) RoundTrip(r *http.Request) (*http.Response, error) {
 	return reply, nil
 }
 
-// memberAt returns the other member with an HTTP address. If a member that has failed had the same
-// one, it returns the one that has started last.
+// memberAt returns the member with the HTTP address addr. If several have it, as when one replaces
+// a failed member, it returns the one that started last.
 func (s *Set) memberAt(addr string) (found membership.Member, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -2,7 +2,7 @@ package peers
 
 import "github.com/p2pcache/p2pcache/node/internal/relay"
 
-// Router returns what relays requests around cut links.
+// Router returns the router that relays requests around cut links.
 func (s *Set) Router() *relay.Router { return &s.router }
 
 func (s *Set) initRouter() {
@@ -28,15 +28,15 @@ func (s *Set) linkTo(name string) *relay.Link {
 	return nil
 }
 
-// SuspectLink has the route to a member checked, if it is a peer.
+// SuspectLink triggers a check of the route to the named member, if it is a peer.
 func (s *Set) SuspectLink(name string) {
 	if l := s.linkTo(name); l != nil {
 		l.Suspect()
 	}
 }
 
-// onRoute notes that the peer has answered by a new route. The failures of the old one no longer
-// count.
+// onRoute records that the peer has answered over a new route. It closes the breaker, because the
+// failures were on the old route.
 func (p *state) onRoute() {
 	p.noteRefusal(nil)
 	if p.breaker.succeeded() {

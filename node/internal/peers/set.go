@@ -1,6 +1,6 @@
-// Package peers knows the other members of the cluster: who they are, who of them owns a key, and
-// whether they answer. A Set turns the snapshots of package membership into Views, and keeps the
-// connections.
+// Package peers tracks the other members of the cluster: who they are, which of them owns a key,
+// and whether they respond. A Set turns the snapshots of package membership into Views, and keeps
+// the connections.
 package peers
 
 import (
@@ -20,22 +20,22 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Config is what a Set needs of its node.
+// Config holds a Set's settings and dependencies.
 type Config struct {
-	Self    Member          // the node, as long as it knows no other member
+	Self    Member          // this node, until the first member list arrives
 	Context context.Context // ends when the node is closed
 	Tasks   *task.Group
 	Clock   *hlc.Clock
 	Logger  zerolog.Logger
 
-	// Connect returns a client for a member. static says that the member was set by hand, so that
-	// only its address is known. Connect is called while the Set is locked.
+	// Connect returns a client for a member. static is true for a member of a static list, of which
+	// only the address is known. Connect is called while the Set is locked.
 	Connect func(m Member, as Process, static bool) *transport.Client
 
-	// Patience is how long a member is silent, at least, before it counts as failed.
+	// Patience is the minimum time that a member is unresponsive before it is declared failed.
 	Patience time.Duration
 
-	// OnChange gets each new view while the Set is locked. It must not call the Set, nor block.
+	// OnChange receives each new view under the Set's lock. It must not call the Set or block.
 	OnChange func(v *View)
 
 	// Groupcache says that members of a static list may run golang/groupcache.
@@ -47,11 +47,11 @@ type Config struct {
 	// NoRelays keeps the Set from looking for relays. Only tests set it.
 	NoRelays bool
 
-	// OnUp is called after a peer has answered that did not answer before.
+	// OnUp is called when a peer responds again after it was unresponsive or slow.
 	OnUp func()
 }
 
-// Set knows the members of the cluster. Its methods may be called concurrently.
+// Set holds the current View and the connections to peers. Its methods may be called concurrently.
 type Set struct {
 	cfg     Config
 	view    atomic.Pointer[View]
@@ -66,8 +66,8 @@ type Set struct {
 	mu sync.Mutex // guards following
 
 	version uint64              // of the newest snapshot
-	static  bool                // SetStatic was called: snapshots do not count any more
-	members []membership.Member // of the view
+	static  bool                // SetStatic was called, so snapshots are ignored
+	members []membership.Member // the list from which the current view was built
 	self    string              // this node's name among members; empty if it is not one
 	closed  bool
 
@@ -77,8 +77,7 @@ type Set struct {
 	unreached map[processKey]time.Time // when each process off the ring was first seen
 	changed   chan struct{}            // closed when the view is replaced
 
-	// deferred are functions that unlock calls once mu is unlocked, because they may take longer
-	// than others should wait for mu.
+	// deferred holds slow functions that the method unlock calls after releasing mu.
 	deferred []func()
 }
 
@@ -91,14 +90,14 @@ func (s *Set) Init(cfg Config) {
 	s.view.Store(&View{Me: cfg.Self, Members: []Member{cfg.Self}, Ring: ring, owners: []*Peer{Self}})
 }
 
-// SetCluster is called once the node gossips.
+// SetCluster gives the Set the node's gossip cluster, once gossip has started.
 func (s *Set) SetCluster(c *membership.Cluster) { s.cluster.Store(c) }
 
 // View returns what is known of the cluster now.
 func (s *Set) View() *View { return s.view.Load() }
 
-// unlock unlocks mu, and then calls the deferred functions. They write to the log and close
-// clients. To close a client takes time, because it waits for the client's goroutines.
+// unlock releases mu, and then calls the functions in s.deferred. They write to the log and close
+// clients, which is slow because it waits for the clients' goroutines.
 func (s *Set) unlock() {
 	after := s.deferred
 	s.deferred = nil
@@ -114,7 +113,7 @@ func (s *Set) DrainSelf() {
 	s.mu.Lock()
 	defer s.unlock()
 	if s.self == "" {
-		return // it never had a peer, or is not a member
+		return // there is no member list yet, or this node is not in it
 	}
 	members := slices.Clone(s.members)
 	for i := range members {
@@ -123,8 +122,8 @@ func (s *Set) DrainSelf() {
 	s.setViewLocked(s.self, members)
 }
 
-// setViewLocked replaces the view. The members must be sorted by name. self is the name of this
-// node among them, or empty if it is not one of them.
+// setViewLocked builds and publishes a view of the members in all, which must be sorted by name.
+// self is the name of this node among them, or empty if it is not one of them.
 func (s *Set) setViewLocked(self string, all []membership.Member) {
 	if s.closed {
 		return
@@ -171,8 +170,7 @@ func (s *Set) setViewLocked(self string, all []membership.Member) {
 	}
 }
 
-// peerLocked returns the peer for a member. If there is a connection to the same process at the
-// same address, the peer keeps it.
+// peerLocked returns the Peer for m. It reuses the connection to the same process and address.
 func (s *Set) peerLocked(m membership.Member) *Peer {
 	p := s.find(m)
 	switch {
@@ -187,7 +185,7 @@ func (s *Set) peerLocked(m membership.Member) *Peer {
 	return p
 }
 
-// newPeerLocked connects to a process of a member.
+// newPeerLocked returns a Peer with a new client and a new state.
 func (s *Set) newPeerLocked(m Member, as Process) *Peer {
 	p := &Peer{m, &state{set: s, name: m.Name, Process: as, joinedAt: time.Now()}}
 	p.link = s.router.NewLink(relay.Target{Name: m.Name, Process: as.Gossiped}, s.connectLocked(m, as), p.onRoute)
@@ -195,8 +193,8 @@ func (s *Set) newPeerLocked(m Member, as Process) *Peer {
 	return p
 }
 
-// ClientOf returns a client that connects to a member without a relay: the peer's, if the member is
-// one, or a new one. Call done after use.
+// ClientOf returns a client that connects to m without a relay: the existing client if m is a peer,
+// or else a temporary one. Call done after use.
 func (s *Set) ClientOf(m membership.Member) (client *transport.Client, done func()) {
 	if p := s.find(m); p != nil {
 		return p.link.Direct(), func() {}
@@ -243,8 +241,9 @@ func (s *Set) Close() {
 	}
 }
 
-// ChangeKeys calls change, which changes the keys that Connect gives to new clients, and then give
-// with each client that exists. It returns false, and calls neither, if the Set is closed.
+// ChangeKeys rotates keys under the Set's lock. The function change must update the keys that
+// Connect uses. Then give is called with each existing client. If the Set is closed, ChangeKeys
+// calls neither, and returns false.
 func (s *Set) ChangeKeys(change func() error, give func(*transport.Client)) (ok bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -270,8 +269,8 @@ func (s *Set) Changes() <-chan struct{} {
 	return s.changed
 }
 
-// noteLeft marks the peers that have announced that they leave, and are gone. There may have been
-// no view that showed them as leaving, and they must not count as failed.
+// noteLeft marks the peers that have left gracefully as draining. A view may never have shown them
+// as draining, and without the mark failedLocked would count them as failed.
 func (s *Set) noteLeft(members []membership.Member) {
 	v := s.View()
 	for _, m := range members {
@@ -285,8 +284,8 @@ func (s *Set) noteLeft(members []membership.Member) {
 // leftTimeout is how long HasLeft waits.
 const leftTimeout = time.Second
 
-// HasLeft reports whether a peer that a request did not reach has left. If the peer has announced
-// that it leaves, HasLeft waits a moment for that.
+// HasLeft reports whether p has left gracefully, for use after a request to p has failed. If p is
+// draining, HasLeft waits up to leftTimeout for it to leave the view.
 func (s *Set) HasLeft(ctx context.Context, p *Peer) bool {
 	ctx, cancel := context.WithTimeout(ctx, leftTimeout)
 	defer cancel()

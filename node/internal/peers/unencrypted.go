@@ -14,7 +14,7 @@ import (
 type UnencryptedLink struct {
 	Member  string
 	Cause   string
-	Refused bool // nothing is sent to it
+	Refused bool // requests to the member are blocked instead of sent unencrypted
 }
 
 // unencryptedLink returns the link of a client to a member, if it is not encrypted.
@@ -27,14 +27,14 @@ func unencryptedLink(member string, c *transport.Client) (UnencryptedLink, bool)
 	return UnencryptedLink{Member: member, Cause: text, Refused: !c.MaySendUnencrypted(cause)}, true
 }
 
-// offRingLinks has the unencrypted links to members that are off the ring, whose clients last for
-// one request. A member that is refused for lack of encryption ends up there.
+// offRingLinks remembers the unencrypted links to off-ring members, whose clients last for only one
+// request. A member that is refused for lack of encryption ends up off the ring.
 type offRingLinks struct {
 	mu     sync.Mutex // guards following
 	byName map[string]UnencryptedLink
 }
 
-// note records what a client has found out, and drops the members that v no longer lists.
+// note records whether c could encrypt, and forgets members that v no longer lists as off-ring.
 func (o *offRingLinks) note(v *View, member string, c *transport.Client) {
 	link, found := unencryptedLink(member, c)
 	o.mu.Lock()

@@ -11,11 +11,10 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 )
 
-// WarmFor is how long after a change of the ring the previous owners of a key are asked for it
-// before the origin is.
+// WarmFor is how long after a ring change a load asks the key's previous owners before the origin.
 const WarmFor = 30 * time.Second
 
-// MaxPreviousOwners is how many members are asked for a key after the ring has changed.
+// MaxPreviousOwners limits how many previous owners are asked for a key after a ring change.
 const MaxPreviousOwners = 3
 
 // MaxPreviousRings is how many previous rings a View has. When a cluster is deployed, the ring
@@ -44,16 +43,16 @@ type View struct {
 	Since  time.Time // when it was made
 
 	Entered  time.Time // when this node entered the ring: see Process.Entered
-	WasFirst bool      // it has met no member that was on the ring before it
+	WasFirst bool      // this node has met no member that entered the ring before it
 
 	Me      Member
 	Members []Member // sorted by name, with this node
-	Others  []*Peer  // sorted by name, without this node and the members that nobody reaches
+	Others  []*Peer  // sorted by name; excludes this node and unreached members
 
-	Unreached []uint64 // the Process.IDs of the members that nobody reaches
+	Unreached []uint64 // the Process.IDs of the members that others cannot reach
 
 	OffRing bool // others cannot reach this node, or have another member of its name on the ring
-	Static  bool // the members were set by hand
+	Static  bool // the members come from a static list, not from gossip
 
 	Ring   *hashring.Ring // of the members that are not draining, and have the group
 	owners []*Peer        // by index on the ring
@@ -61,20 +60,20 @@ type View struct {
 
 	Old []string // the names of the members that are of an earlier release
 
-	broadcastUntil time.Time // BroadcastFor after the last view that did not lend
+	broadcastUntil time.Time // BroadcastFor after the last view in which Lends was false
 	leaving        []*Peer
-	failed         []*Failed // they get writes too
+	failed         []*Failed // failed and newly seen off-ring members, which still get writes
 
 	previousRings []*hashring.Ring // newest first
 	warmUntil     time.Time        // WarmFor after the ring's last change
 
 	// These are set in the view of a Group.
-	whole   *View           // the Set's view, from which it was made
+	whole   *View           // the Set's view, from which this view was derived
 	lacking map[*state]bool // the peers that do not have the group
 	changes uint64          // how often the Group's lacking or differing had changed
 
-	differing map[uint64]int // the replicas of the processes that have others than this node, by ID
-	most      int            // the highest of these among the Others
+	differing map[uint64]int // replica counts that differ from this node's, by Process.ID
+	most      int            // the highest count in differing among Others that have the group
 }
 
 // HasSameOwners reports whether all keys have had the same owners from one view to the other. It is
@@ -95,15 +94,15 @@ func (v *View) Lacking(yield func(name string) bool) {
 	}
 }
 
-// HasUnknownReplicas reports whether any member may take itself for a replica of this node's keys.
-// Others may not know that a member lacks the group. Then they choose the replica by that member's
-// zone. An owner with a zone chooses no differently, but one without a zone does.
+// HasUnknownReplicas reports whether any member may wrongly consider itself a replica of this
+// node's keys. A peer may not know that some member lacks the group, and then uses that member's
+// zone to choose the replicas. This changes the choice only if the owner, this node, has no zone.
 func (v *View) HasUnknownReplicas(replicas int) bool {
 	return len(v.lacking) > 0 && v.Me.Zone == "" && v.MostReplicas(replicas) > 1 &&
 		slices.ContainsFunc(v.Others, func(p *Peer) bool { return v.Lacks(p) && p.Zone != "" })
 }
 
-// IsOnRing reports whether a member is on the ring. It may be Self.
+// IsOnRing reports whether p is on the ring. p may be Self.
 func (v *View) IsOnRing(p *Peer) bool {
 	if p.IsSelf() {
 		return v.self >= 0
@@ -186,7 +185,7 @@ func (v *View) Find(name string) *Peer {
 	return v.Others[i]
 }
 
-// FindAll returns the peers with some names, as far as they have the group whose view this is.
+// FindAll returns the named peers, except for those that are unknown or lack the view's group.
 func (v *View) FindAll(names []string) (found []*Peer) {
 	for _, name := range names {
 		if p := v.Find(name); p != nil && !v.Lacks(p) && !slices.Contains(found, p) {
@@ -196,13 +195,13 @@ func (v *View) FindAll(names []string) (found []*Peer) {
 	return found
 }
 
-// has reports whether a peer of any view is a member in this one, as the same process.
+// has reports whether p, which may come from another view, is a peer in v as the same process.
 func (v *View) has(p *Peer) bool {
 	now := v.Find(p.Name)
 	return now != nil && now.state == p.state
 }
 
-// Everyone returns all members that may hold something, with this node.
+// Everyone returns Self and v.Others, which are all the members that may have entries.
 func (v *View) Everyone() []*Peer { return append([]*Peer{Self}, v.Others...) }
 
 // Reached returns the number of members that others can reach.
@@ -227,7 +226,7 @@ func (v *View) findOwners(self string) {
 	}
 }
 
-// keepPrevious adds the old view's ring to the previous rings, if v has another one.
+// keepPrevious copies old's previous rings to v, and adds old's ring if v's ring differs from it.
 func (v *View) keepPrevious(old *View) {
 	v.previousRings, v.warmUntil = old.previousRings, old.warmUntil
 	if v.Ring.Fingerprint() != old.Ring.Fingerprint() {
@@ -244,8 +243,8 @@ func memberOf(m membership.Member) Member {
 	}
 }
 
-// ringOf returns the ring of the members that are not draining. It applies few changes to the old
-// ring, but builds a new one if there are many: a change takes as long as to build 16 members.
+// ringOf returns the ring of the members that are not draining. It updates old if few members
+// differ, and otherwise builds a new ring: one update costs as much as building 16 members.
 func ringOf(old *hashring.Ring, members []Member) *hashring.Ring {
 	var want []hashring.Member
 	for _, m := range members {
@@ -268,7 +267,7 @@ func ringOf(old *hashring.Ring, members []Member) *hashring.Ring {
 	return ring
 }
 
-// PartOf returns a ring with only some of its members. Their names must be sorted.
+// PartOf returns a ring with only the named members of ring. names must be sorted.
 func PartOf(ring *hashring.Ring, names []string) *hashring.Ring {
 	var members []Member
 	for _, m := range ring.Members() {
@@ -288,7 +287,7 @@ func Difference(a, b []hashring.Member) []hashring.Member {
 	return slices.DeleteFunc(slices.Clone(a), func(m hashring.Member) bool { return in[m] })
 }
 
-// Without removes some members from a list, in place.
+// Without removes the peers listed in some from the slice all, in place.
 func Without(all, some []*Peer) []*Peer {
 	return slices.DeleteFunc(all, func(p *Peer) bool { return slices.Contains(some, p) })
 }
@@ -296,12 +295,12 @@ func Without(all, some []*Peer) []*Peer {
 // WithoutSelf removes this member from a list, in place.
 func WithoutSelf(all []*Peer) []*Peer { return slices.DeleteFunc(all, (*Peer).IsSelf) }
 
-// The ring puts the members in an order for each key, and the first one is the owner. A member
-// holds the key if its place is among the first so many as it has replicas for the group.
+// The ring orders the members for each key, and the first one is the owner. A member whose replica
+// count for the group is n holds the key if it is among the first n.
 //
-// Members may have different numbers, as during a deploy, and tell them to each other. So an owner
-// knows each member that holds its key. A member that does not tell counts as having the same
-// number as this node. In this file, the argument replicas is always that of this node.
+// Replica counts may differ, as during a deploy, so members announce them, and an owner knows each
+// holder of its key. A member that announces none is assumed to have this node's count. In this
+// file, the parameter replicas is always this node's count.
 
 // usualReplicas is how many holders of a key can be listed without an allocation.
 const usualReplicas = 4
@@ -312,7 +311,7 @@ func (v *View) First(hash uint64, count int) []*Peer {
 	return v.AppendFirst(make([]*Peer, 0, usualReplicas), hash, count)
 }
 
-// AppendFirst appends the First to dst, so that a caller can avoid an allocation.
+// AppendFirst is like First, but appends to dst, so that a caller can avoid an allocation.
 func (v *View) AppendFirst(dst []*Peer, hash uint64, count int) []*Peer {
 	if v.Ring.Len() == 0 {
 		return append(dst, Self)
@@ -348,7 +347,7 @@ func (v *View) appendHolders(dst []*Peer, hash uint64, replicas int) []*Peer {
 	return dst
 }
 
-// ReplicasOf returns the number of replicas that a member has, which may be Self.
+// ReplicasOf returns the replica count of p, which may be Self. replicas is this node's count.
 func (v *View) ReplicasOf(p *Peer, replicas int) int {
 	if p.IsSelf() {
 		return replicas
@@ -356,15 +355,15 @@ func (v *View) ReplicasOf(p *Peer, replicas int) int {
 	return cmp.Or(v.differing[p.ID], replicas)
 }
 
-// MostReplicas returns the highest number of replicas that any member has.
+// MostReplicas returns the highest replica count of any member. replicas is this node's count.
 func (v *View) MostReplicas(replicas int) int { return max(replicas, v.most) }
 
-// ReplicasHaveDiffered reports whether a present or former member has other replicas than this one.
+// ReplicasHaveDiffered reports whether a present or former peer has a different replica count.
 func (v *View) ReplicasHaveDiffered() bool { return len(v.differing) > 0 }
 
-// HeldBefore reports whether a peer has held the keys with hash when it was last on the ring. If
-// this node knows no earlier ring with the peer, this node may have just joined, and taken a place
-// before it.
+// HeldBefore reports whether p held the keys with hash on the latest previous ring that has p. If
+// there is none, it checks the current ring with one extra replica, because this node may have just
+// joined and displaced p.
 func (v *View) HeldBefore(hash uint64, p *Peer, replicas int) bool {
 	count := v.ReplicasOf(p, replicas)
 	for _, ring := range v.previousRings {
@@ -384,7 +383,7 @@ func (v *View) HasAlwaysHeld(hash uint64, replicas int) bool {
 	})
 }
 
-// NoteReplicas notes how many replicas a process has. It need not be a member yet.
+// NoteReplicas records the replica count of the process id, which need not be a member yet.
 func (g *Group) NoteReplicas(id uint64, replicas int) {
 	if g.changeReplicas(id, replicas) {
 		g.onChange()
@@ -394,7 +393,7 @@ func (g *Group) NoteReplicas(id uint64, replicas int) {
 // maxAbsentDiffering bounds the processes in Group.differing that are no members.
 const maxAbsentDiffering = 256
 
-// changeReplicas reports whether it has changed what is known of a process.
+// changeReplicas records the replica count of a process, and reports whether the count changed.
 func (g *Group) changeReplicas(id uint64, replicas int) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -404,7 +403,7 @@ func (g *Group) changeReplicas(id uint64, replicas int) bool {
 	differing := make(map[uint64]int, len(g.differing)+1)
 	maps.Copy(differing, g.differing)
 	if others := g.set.View().Others; len(differing) > len(others)+maxAbsentDiffering {
-		maps.DeleteFunc(differing, func(id uint64, _ int) bool { // each tells again if it comes back
+		maps.DeleteFunc(differing, func(id uint64, _ int) bool { // a returning process resends it
 			return !slices.ContainsFunc(others, func(p *Peer) bool { return p.ID == id })
 		})
 	}
@@ -423,7 +422,7 @@ func (g *Group) changeReplicas(id uint64, replicas int) bool {
 type RingDiff struct{ From, To *View }
 
 // MovesKeys reports whether any key may have another holder: the ring has changed, a member was
-// restarted and is empty, or it has told that it has other replicas.
+// restarted and is empty, or a member's replica count has changed.
 func (d RingDiff) MovesKeys() bool {
 	if d.From == d.To {
 		return false
@@ -469,13 +468,13 @@ func (d RingDiff) NewHolders(hash uint64, replicas int, hasOrigin bool) []*Peer 
 	return owners
 }
 
-// WasOwner reports whether a peer has held the keys with hash, as the same process.
+// WasOwner reports whether p's process was a holder of the keys with hash in d.From.
 func (d RingDiff) WasOwner(p *Peer, hash uint64, replicas int) bool {
 	var few [usualReplicas]*Peer
 	return slices.ContainsFunc(d.From.appendHolders(few[:0], hash, replicas), p.isSameAs)
 }
 
-// isSameAs reports whether a member of another view is the same process.
+// isSameAs reports whether other, which may come from another view, is the same process as p.
 func (p *Peer) isSameAs(other *Peer) bool {
 	return !other.IsSelf() && other.Name == p.Name && other.boot == p.boot
 }
