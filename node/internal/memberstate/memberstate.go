@@ -11,16 +11,16 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
-// DropAfter bounds the time in which a member off the ring hands over what it holds. The others
-// send it writes for longer than that: for peers.FailedFor.
+// DropAfter is how long a member off the ring may keep handing off its entries. It is less than
+// peers.FailedFor, the time for which the other members still send it writes.
 const DropAfter = peers.FailedFor / 2
 
-// Phase is what package tenure has found out about this node.
+// Phase holds the flags that package tenure publishes about this node.
 type Phase struct {
-	Behind  atomic.Bool // it has yet to read of writes that it has missed
+	Behind  atomic.Bool // the node hides its entries until it has journals or a quorum
 	Joining atomic.Bool // other members may not know it yet
 
-	NoQuorum    atomic.Bool               // it needs a quorum lease, has none, and expects none soon
+	NoQuorum    atomic.Bool               // a quorum lease is missing, and none is expected soon
 	quorumFound atomic.Pointer[time.Time] // when NoQuorum last became false; or nil
 }
 
@@ -50,31 +50,31 @@ func (n *Node) SetCluster(c *membership.Cluster) {
 	n.id.Store(c.Self().Process)
 }
 
-// IgnoreGossip is called once the members are set by hand.
+// IgnoreGossip is called once the node uses a static member list.
 func (n *Node) IgnoreGossip() { n.cluster.Store(nil) }
 
 // ID returns the ID of this process in gossip, or 0 without gossip.
 func (n *Node) ID() uint64 { return n.id.Load() }
 
-// Seal makes the node store nothing from now on, because the others take it for gone.
+// Seal makes the node store nothing from now on, because the other members consider it gone.
 func (n *Node) Seal() { n.sealed.Store(true) }
 
 // IsSealed reports whether Seal was called.
 func (n *Node) IsSealed() bool { return n.sealed.Load() }
 
-// IsJoining reports whether members may not know this node, so that it stores nothing.
+// IsJoining reports whether some members may not know this node yet. It then stores nothing.
 func (n *Node) IsJoining() bool {
 	c := n.cluster.Load()
 	if c == nil {
 		return false
 	}
 	v := n.Peers.View()
-	// Snapshots show no other member while this one is about to enter the ring.
+	// Membership snapshots list no other member while this node is about to enter the ring.
 	return v.OffRing || n.Phase.Joining.Load() || len(v.Others) == 0 && !c.IsSettled()
 }
 
-// IsOffRing reports whether others do not see this node on the ring. A writer that takes it for an
-// owner nevertheless knows the process that had the same address before.
+// IsOffRing reports whether this node is missing from the other members' rings. If a writer still
+// treats it as an owner, the writer's ring has an earlier process with the same address.
 func (n *Node) IsOffRing() bool {
 	c := n.cluster.Load()
 	if c == nil {
@@ -98,13 +98,13 @@ func (n *Node) IsLongOffRing() bool {
 	return since != nil && time.Since(*since) > DropAfter
 }
 
-// IsBehind reports whether this node has yet to read of writes that it has missed.
+// IsBehind reports whether this node is waiting for missed writes or for a quorum.
 func (n *Node) IsBehind() bool { return n.Phase != nil && n.Phase.Behind.Load() }
 
 // IsCurrent reports whether this node is not known to have missed a write, so that it may lend.
 func (n *Node) IsCurrent() bool { return !n.IsBehind() && !n.IsSealed() }
 
-// MayMissWrites reports whether writes may be missing this node now.
+// MayMissWrites reports whether current writes may fail to reach this node.
 func (n *Node) MayMissWrites() bool { return n.IsBehind() || n.IsJoining() }
 
 // StoresNothing reports whether this node must store nothing, because writes may not reach it.
@@ -116,12 +116,12 @@ func (n *Node) LacksQuorum() bool {
 	return n.Phase != nil && n.Phase.NoQuorum.Load() && !n.IsOffRing() && !n.IsSealed()
 }
 
-// LackedQuorum reports whether the node lacks a quorum, or has found one only after a time.
+// LackedQuorum reports whether the node has lacked a quorum at any moment after the given time.
 func (n *Node) LackedQuorum(since time.Time) bool {
 	if n.Phase == nil {
 		return false
 	}
-	if n.LacksQuorum() { // first: SetNoQuorum changes it last
+	if n.LacksQuorum() { // read NoQuorum first, because SetNoQuorum sets quorumFound before it
 		return true
 	}
 	found := n.Phase.quorumFound.Load()

@@ -13,8 +13,8 @@ import (
 // down, all of them fail.
 const maxFailureLogs = 10
 
-// Downloads counts the requests of a group whose keys are parts of larger things. A nil Downloads
-// counts nothing. The methods may be called concurrently.
+// Downloads counts the requests for whole objects in a group that stores them in parts. A nil
+// Downloads counts nothing. The methods may be called concurrently.
 type Downloads struct {
 	Gets            Group // one for each download
 	Bytes, Failures atomic.Uint64
@@ -22,14 +22,14 @@ type Downloads struct {
 	logLines zerolog.BurstSampler
 }
 
-// NewDownloads returns the counters of a group, whose downloads' keys are counted in top.
+// NewDownloads returns the counters for the named group. Downloaded keys are counted in top.
 func NewDownloads(name string, top *TopKeys) *Downloads {
 	d := &Downloads{logLines: zerolog.BurstSampler{Burst: maxFailureLogs, Period: time.Second}}
 	d.Gets.Init(name, top, nil)
 	return d
 }
 
-// Send counts bytes that a client has got.
+// Send counts bytes sent to a client.
 func (d *Downloads) Send(bytes int) {
 	if d != nil {
 		d.Bytes.Add(uint64(bytes))
@@ -39,12 +39,12 @@ func (d *Downloads) Send(bytes int) {
 // End counts a download that has not failed.
 func (d *Downloads) End(from keystate.Source, key string, waited time.Duration) {
 	if d != nil {
-		d.Gets.CountMiss(from, key, waited) // it times each one, and that is cheap enough here
+		d.Gets.CountMiss(from, key, waited) // unlike CountHit, it times every download
 	}
 }
 
-// Fail counts a download that has failed, and reports whether it is to be logged. One that its
-// client has canceled is a failed Get, but needs no attention.
+// Fail counts a failed download, and reports whether the caller should log it. A download that the
+// client canceled counts as a failed Get, but is not logged or added to Failures.
 func (d *Downloads) Fail(cause FailureCause, key string, isCanceled bool) (log bool) {
 	if d == nil {
 		return false

@@ -8,8 +8,8 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 )
 
-// LargestWholes is lru.Cache.Largest for entries that are parts of larger things. partOf returns
-// the thing of an entry, and the size that it has at least. The greatest of these sizes counts.
+// LargestWholes is like lru.Cache.Largest for objects that are stored in parts. partOf returns the
+// name of an entry's object and a lower bound on its size. An object's highest bound is its size.
 func LargestWholes(c *lru.Cache, partOf func(key string, value []byte) (string, int64), limit int) (top []lru.KeySize) {
 	if limit < 1 {
 		return nil

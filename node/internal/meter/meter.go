@@ -6,8 +6,8 @@
 //	topkeys.go    the keys that are requested most
 //	rates.go      how often peers ask for a key
 //	sizes.go      how long values are
-//	room.go       how many more of them fit into a reply
-//	largest.go    the largest things whose parts are entries
+//	room.go       how many more values fit into a reply
+//	largest.go    the largest objects that are stored in parts
 //	refusals.go   the log of what a group refuses because of a limit
 package meter
 
@@ -27,22 +27,22 @@ type Group struct {
 	name     string
 	top      *TopKeys
 	lookUp   func(key string)
-	sampling sampling // each hit reads it, so it must not share a cache line with gets
+	sampling sampling // read by each hit, so it must not share a cache line with the gets field
 
-	// GetSeconds has the durations of Gets by source. Those of FromPeerLoad are in FromPeer.
+	// GetSeconds has the latencies of Gets by source. FromPeerLoad is counted under FromPeer.
 	GetSeconds [keystate.NumSources]Histogram
 
 	LoadSeconds, WriteSeconds Histogram
 	LoadErrors, WriteErrors   atomic.Uint64
 
-	// UnavailableGets could not tell whether their key exists. They are failures too.
+	// UnavailableGets counts the failed Gets that could not determine whether their key exists.
 	UnavailableGets atomic.Uint64
 
 	failures [NumFailureCauses]atomic.Uint64
 
 	Causes [NumCauses]atomic.Uint64 // only with inner.Options.CountsOwnGets
 
-	gets   stripes // answered on this node
+	gets   stripes // Gets by this node's own callers
 	served stripes // Gets answered to peers, all under FromPeer
 }
 
@@ -69,8 +69,8 @@ func (g *Group) CountHit(from keystate.Source, key string) {
 	}
 }
 
-// sampleHit times a hit and counts its key, for all the hits that it stands for. It times a second
-// lookup, because reading the clock before every hit would take longer than the hit.
+// sampleHit records a sampled hit's latency and key, weighted by the sampling interval. It times a
+// second lookup, because reading the clock before every hit would take longer than the hit.
 func (g *Group) sampleHit(from keystate.Source, key string) {
 	started := time.Now()
 	g.lookUp(key)
@@ -84,7 +84,7 @@ func (g *Group) CountMiss(from keystate.Source, key string, took time.Duration) 
 	g.sampleKey(g.addMisses(from, 1, took), key)
 }
 
-// CountMisses is CountMiss for the keys of a GetMany that have some indices.
+// CountMisses is like CountMiss for keys[i] and results[i] of a GetMany, for each i in indices.
 func (g *Group) CountMisses(keys []string, results []keystate.Outcome, indices []int, took time.Duration) {
 	var sums, numbers [keystate.NumSources]uint64
 	for _, i := range indices {
@@ -102,8 +102,8 @@ func (g *Group) CountMisses(keys []string, results []keystate.Outcome, indices [
 	}
 }
 
-// CountFailure counts a Get that has returned an error other than "not found". key is empty if it
-// is invalid. Otherwise it is counted like that of any Get, because a hot key may fail.
+// CountFailure counts a Get that has returned an error other than "not found". Pass an empty key if
+// the key is invalid. Other keys are sampled for TopKeys, because a hot key may fail.
 func (g *Group) CountFailure(cause FailureCause, key string) {
 	number := g.failures[cause].Add(1)
 	if key != "" {
@@ -114,7 +114,7 @@ func (g *Group) CountFailure(cause FailureCause, key string) {
 // Failures returns the number of Gets that have failed for a cause.
 func (g *Group) Failures(cause FailureCause) uint64 { return g.failures[cause].Load() }
 
-// addMisses counts n misses that took the same time. It returns the number of the first one.
+// addMisses counts n misses of equal latency, and returns the first one's sequence number.
 func (g *Group) addMisses(from keystate.Source, n uint64, took time.Duration) (first uint64) {
 	last := g.gets.add(from, n)
 	if from == keystate.FromPeerLoad {
@@ -124,7 +124,7 @@ func (g *Group) addMisses(from keystate.Source, n uint64, took time.Duration) (f
 	return last - n + 1
 }
 
-// sampleKey counts the key of the Get with a number, if that Get is a sample.
+// sampleKey adds key to the top keys if the Get with the given sequence number is sampled.
 func (g *Group) sampleKey(number uint64, key string) {
 	if g.sampling.picks(number) {
 		g.top.Add(Key{g.name, key}, g.sampling.weight())
@@ -148,7 +148,7 @@ func (g *Group) Load(took time.Duration, failed bool) {
 	g.LoadSeconds.observe(took, 1)
 }
 
-// Write counts a write. unknown says that its outcome is unknown.
+// Write counts a write. If the argument unknown is true, it also counts in WriteErrors.
 func (g *Group) Write(took time.Duration, unknown bool) {
 	if unknown {
 		g.WriteErrors.Add(1)
@@ -158,9 +158,8 @@ func (g *Group) Write(took time.Duration, unknown bool) {
 
 const stripeBits = 4
 
-// stripes has a counter for each source, which many cores can add to at once. It has several cells,
-// and goroutines on different cores mostly use different ones. The counters of a cell share its
-// cache line.
+// stripes is a striped counter per source. Goroutines on different cores mostly add to different
+// cells, which avoids contention. The counters of one cell share a cache line.
 type stripes [1 << stripeBits]struct {
 	n [keystate.NumSources]atomic.Uint64
 	_ [8 - keystate.NumSources]uint64 // fills the cache line
@@ -188,34 +187,33 @@ func stripe() uint64 {
 }
 
 const (
-	// samplesAtOnce is how many Gets of a group are looked at within a second before the share of
-	// those that are is halved. To look at one takes as long as some ten hits.
+	// samplesAtOnce is the number of samples within a second after which a group's sampling rate is
+	// halved. A sample costs about as much as ten hits.
 	samplesAtOnce = 256
 
-	// maxSampleWeight is the most Gets that one sample stands for. Each cell of a counter counts by
-	// itself, so a larger one would miss much of what a short burst asks for.
+	// maxSampleWeight is the most Gets that one sample represents. Each cell of a counter is
+	// sampled separately, so a larger weight would miss most keys of a short burst.
 	maxSampleWeight = 1 << 14
 
 	// RelaxEvery is how often Group.Relax must be called.
 	RelaxEvery = time.Second
 )
 
-// sampling decides which Gets of a group are looked at more closely: hits are timed, and their keys
-// are counted. While there are few Gets, that is each of them. The methods may be called
-// concurrently.
+// sampling selects the Gets of a group whose keys are counted and, for hits, whose latency is
+// measured. At low request rates, it selects every Get. The methods may be called concurrently.
 type sampling struct {
-	// mask has the high bits that are zero in the scattered numbers of the Gets to look at.
+	// mask selects a Get if its hashed sequence number has none of these high bits set.
 	mask atomic.Uint64
 	seen atomic.Uint64 // samples since the last call of Relax
 }
 
-// picks reports whether to look at the n-th Get that a cell of a counter has counted.
+// picks reports whether to sample the n-th Get that a cell of a counter has counted.
 //
-// It scatters the numbers with Knuth's constant. If it took every eighth Get, say, and a program
-// always gets the same 100 keys with GetMany, only every fourth of them would ever be looked at.
+// It hashes n with Knuth's constant. With a fixed stride of eight, say, a program that always
+// requests the same 100 keys with GetMany would only ever have every fourth key sampled.
 func (s *sampling) picks(n uint64) bool { return n*0x9E3779B97F4A7C15&s.mask.Load() == 0 }
 
-// weight returns how many Gets a sample stands for. It must be called once for each sample.
+// weight returns how many Gets a sample represents. It must be called once for each sample.
 func (s *sampling) weight() uint64 {
 	mask := s.mask.Load()
 	weight := uint64(1) << bits.OnesCount64(mask)
@@ -225,7 +223,7 @@ func (s *sampling) weight() uint64 {
 	return weight
 }
 
-// Relax doubles the share of the Gets that are looked at, if that was few lately.
+// Relax doubles the sampling rate if there have been few samples since the last call.
 func (g *Group) Relax() {
 	s := &g.sampling
 	mask := s.mask.Load()
@@ -254,14 +252,14 @@ type Histogram struct {
 	sum    atomic.Int64 // ns
 }
 
-// observe counts a duration as often as weight says.
+// observe records weight observations of the duration d.
 func (h *Histogram) observe(d time.Duration, weight uint64) {
 	i, _ := slices.BinarySearch(Bounds[:], d)
 	h.counts[i].Add(weight)
 	h.sum.Add(int64(d) * int64(weight))
 }
 
-// Snapshot returns the number and the sum of all durations, and how many are up to each bound.
+// Snapshot returns the count and sum of all durations, and the cumulative count for each bound.
 func (h *Histogram) Snapshot() (count uint64, sum time.Duration, upTo [len(Bounds)]uint64) {
 	for i := range upTo {
 		count += h.counts[i].Load()

@@ -13,8 +13,8 @@ import (
 // Rates estimates how often peers ask for the group's hottest keys. Its methods may be called
 // concurrently.
 //
-// Each slot counts the queries for one key in the current second. If another key meets it in its
-// slot, its count goes down by one, and at zero the other key gets the slot. So a scan of many keys
+// Each slot counts the queries for one key in the current second. A query for a colliding key
+// decrements the count, and takes over the slot once the count is zero. So a scan of many keys
 // neither displaces a hot key nor looks like one.
 //
 // The slots count towards MaxBytes. They are made when the first peer asks, because a node may have
@@ -23,7 +23,7 @@ type Rates struct {
 	Store *lru.Cache // of the group
 	Since time.Time  // any fixed moment before the first query
 
-	slots atomic.Pointer[[]atomic.Uint64] // their number is a power of two
+	slots atomic.Pointer[[]atomic.Uint64] // the length is a power of two
 }
 
 const (
@@ -33,8 +33,8 @@ const (
 	minRateSlots = 64
 	maxRateSlots = 4096
 
-	// HotQPS is the rate from which on a key is hot, in queries per second of all peers together.
-	// Its value is refreshed ahead then. Peers that get no copies on lease keep one for a moment.
+	// HotQPS is the rate at which a key is hot, in queries per second from all peers together. A
+	// hot key is refreshed ahead of expiry, and peers that get no leases cache its value briefly.
 	HotQPS = 10
 )
 
@@ -67,7 +67,7 @@ func rateSlotsFor(maxBytes int64) int {
 	return 1 << (bits.Len64(uint64(wanted)) - 1)
 }
 
-// replaceSlots replaces old, which may be nil, unless another goroutine was first.
+// replaceSlots replaces the table old, which may be nil, unless another goroutine already has.
 func (r *Rates) replaceSlots(old *[]atomic.Uint64, maxBytes int64) *[]atomic.Uint64 {
 	slots := make([]atomic.Uint64, rateSlotsFor(maxBytes))
 	more := len(slots)
@@ -91,15 +91,14 @@ func (r *Rates) Prefetch(hash uint64) {
 	}
 }
 
-// rateSlot is the content of a slot.
 type rateSlot struct {
 	tag           uint16 // a part of the key's hash
-	second        uint16 // the current one; it wraps around
-	before, count uint16 // counts of the second before and of the current one
+	second        uint16 // the current second since Rates.Since; it wraps around
+	before, count uint16 // queries in the previous and in the current second
 }
 
-// after returns the slot as of a second. If that is a bit before the slot's own second, a query was
-// kept waiting, and counts as one of the slot's second.
+// after returns the slot advanced to the given second. A query that is up to lateBy seconds older
+// than the slot was delayed, and counts towards the slot's current second.
 func (s rateSlot) after(second uint16) rateSlot {
 	switch {
 	case s.second-second <= lateBy:

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// refusalPause is the least time between two lines of a group with the same cause. A value that
-	// is not kept is loaded for each Get, and one line says all about that.
+	// refusalPause is the minimum interval between a group's log lines with the same cause. An
+	// uncached value is reloaded for each Get, which would otherwise repeat the line.
 	refusalPause = 10 * time.Second
 
 	// MaxRefusalLines is how many lines all groups of a node may log in a second.
@@ -19,14 +19,14 @@ const (
 )
 
 // Refusals logs what a group refuses because of a limit that an operator can raise. A nil Refusals
-// logs nothing. The methods may be called concurrently, and with any lock.
+// logs nothing. The methods may be called concurrently, and with any lock held.
 type Refusals struct {
 	Group string
 	Keys  *redact.Keys
 	Log   *zerolog.Logger // must not block
 	Lines zerolog.Sampler // shared by all groups
 
-	next [numCauses]atomic.Int64 // from when on each cause is logged again, in Unix ns
+	next [numCauses]atomic.Int64 // when each cause may next be logged, in Unix ns
 }
 
 type cause int
@@ -39,29 +39,29 @@ const (
 	numCauses
 )
 
-// LongKey logs a key with more than most bytes.
+// LongKey logs a key that exceeds the length limit. The argument most is that limit in bytes.
 func (r *Refusals) LongKey(key string, most int) {
 	r.lineWithKey(longKey, key).Int("limit", most).Msg(`rejected a key that is too long; raise the group's option "max-key"`)
 }
 
-// LongValue logs a value with more than most bytes. Its length may be unknown.
+// LongValue logs a value that exceeds the size limit. The argument most is that limit in bytes.
 func (r *Refusals) LongValue(key string, most int) {
 	r.lineWithKey(longValue, key).Int("limit", most).Msg(`rejected a value that is too large; raise the group's option "max-value"`)
 }
 
-// NoRoom logs a value that would take too much of a group of a size.
+// NoRoom logs a value of the given bytes that is too large to cache in a group of the given size.
 func (r *Refusals) NoRoom(key string, bytes int, size int64) {
 	r.lineWithKey(noRoom, key).Int("bytes", bytes).Int64("size", size).
 		Msg("value is too large to cache; raise the group's size to more than twice the value's size")
 }
 
-// NoSlot logs a load that was refused because the most loads were running for too long.
+// NoSlot logs a load that got no slot in time. The argument most is the limit on concurrent loads.
 func (r *Refusals) NoSlot(most int) {
 	r.line(noSlot).Int("limit", most).
 		Msg("rejected a load because too many are queued for the origin; raise the group's max-loads if the origin has spare capacity")
 }
 
-// line begins a line, or returns nil if there have been too many.
+// line starts a log line, or returns nil if the line is rate-limited.
 func (r *Refusals) line(c cause) *zerolog.Event {
 	if r == nil {
 		return nil

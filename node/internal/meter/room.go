@@ -2,22 +2,21 @@ package meter
 
 import "sync"
 
-// Room keeps the values in the reply to a GetMany within a limit. Call Enter
-// before you get a value for the reply, so that no more values are in memory than fit. A nil
-// *Room has room for everything. The methods may be called concurrently.
+// Room limits the total size of the values in the reply to a GetMany. Call Enter before getting
+// each value, so that no more values are in memory than fit. A nil *Room has no limit. The methods
+// may be called concurrently.
 type Room struct {
 	size *Sizes
 
 	mu     sync.Mutex // guards following
-	ended  sync.Cond  // of mu; a value has arrived, or there is none
+	ended  sync.Cond  // uses mu; signaled by Leave
 	left   int        // bytes that are left for more values
-	coming int        // values that are being got
+	coming int        // values between Enter and Leave
 	there  int        // values and errors that are in the reply
 	bytes  int        // of the values in the reply
 }
 
-// NewRoom returns the room in an empty reply for so many bytes. size predicts the lengths of
-// values.
+// NewRoom returns a Room for an empty reply with the given byte limit. size predicts value lengths.
 func NewRoom(size *Sizes, bytes int) *Room {
 	r := &Room{size: size, left: bytes}
 	r.ended.L = &r.mu
@@ -25,8 +24,8 @@ func NewRoom(size *Sizes, bytes int) *Room {
 }
 
 // Enter waits until the reply has room for one more value of the expected length. It returns false
-// if it is full. If it returns true, call Leave when the value has arrived. An empty reply has room
-// for a value of any length.
+// if the reply is full. If it returns true, call Leave when the value has arrived. An empty reply
+// has room for a value of any length.
 func (r *Room) Enter() bool {
 	if r == nil {
 		return true
@@ -46,7 +45,7 @@ func (r *Room) Enter() bool {
 	}
 }
 
-// Leave notes the length of a value that was got after Enter. It is 0 if there is none.
+// Leave ends a successful Enter, and records the value's length, which is 0 if there is no value.
 func (r *Room) Leave(length int) {
 	if r == nil {
 		return
@@ -68,7 +67,7 @@ func (r *Room) Add(length int) {
 	r.addLocked(length)
 }
 
-// Take is Add for a value that may have no room. Then it returns false.
+// Take is like Add, but adds nothing and returns false if the value does not fit.
 func (r *Room) Take(length int) bool {
 	if r == nil {
 		return true
@@ -98,8 +97,8 @@ func (r *Room) Fit() int {
 	return r.fitLocked()
 }
 
-// fitLocked predicts the length of further values from those that the group had lately and, if
-// there are enough, from those in this reply.
+// fitLocked returns how many more values should fit. It predicts their length from the group's
+// recent values and, once the reply has enoughValues, from the values in the reply.
 func (r *Room) fitLocked() int {
 	expected, _ := r.size.Bytes()
 	left := max(0, r.left)
@@ -115,7 +114,7 @@ const (
 	// ones.
 	enoughValues = 8
 
-	// roomGrowth bounds how many values are got at once if only the values in the reply say that
-	// they are short: so many times as there are in the reply.
+	// roomGrowth limits the values in flight to this multiple of the values in the reply, if only
+	// the reply, and not the group's average, suggests that more would fit.
 	roomGrowth = 4
 )

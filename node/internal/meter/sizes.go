@@ -2,31 +2,31 @@ package meter
 
 import "sync/atomic"
 
-// Sizes predicts how long the values of a group are, from those that it had lately. With
-// that, a node decides how many values it can have in memory at a time. The zero value predicts
-// unknownSize. The methods may be called concurrently.
+// Sizes predicts the lengths of a group's values from its recent ones, so that a node can decide
+// how many values to have in memory at a time. The zero value predicts unknownSize. The methods may
+// be called concurrently.
 type Sizes struct {
 	known atomic.Int64 // the average length in bytes, plus 1; 0: not known
 	keys  keyLengths
 }
 
-// Note notes the length of a value that was loaded, fetched or Set. One of two concurrent calls may
-// get lost.
+// Note records the length of a value that was loaded, fetched or Set. Concurrent calls may lose an
+// update.
 func (s *Sizes) Note(hash uint64, length int) {
 	s.keys.note(hash, length)
 	was, now := s.known.Load(), int64(length)+1
 	switch {
 	case was == 0:
 		s.known.Store(now)
-	// The average does not matter while values are short. If it was updated nevertheless,
-	// processors would wait for each other's writes.
+	// The average does not matter while values are short, and updating it would cause cache-line
+	// contention.
 	case was > smallSize || now > smallSize:
 		s.known.Store(was + (now-was)/sizeWeight)
 	}
 }
 
-// NoteNone notes a key without a value. That matters only if no length is known yet. Without it, a
-// group whose origin has nothing would be expected to have large values for ever.
+// NoteNone records that a key has no value, which sets the average to 0 if none is known yet.
+// Otherwise a group whose origin has no values would be predicted to have large ones forever.
 func (s *Sizes) NoteNone() {
 	if s.known.Load() == 0 {
 		s.known.CompareAndSwap(0, 1)
@@ -46,8 +46,7 @@ func (s *Sizes) BytesOf(hash uint64) (expected int, known bool) {
 	return expected, known && seen
 }
 
-// IsShort reports whether the last value of a key was probably so short that its length does not
-// matter.
+// IsShort reports whether the last value of a key was probably no longer than smallSize.
 func (s *Sizes) IsShort(hash uint64) bool {
 	short, _ := s.keys.of(hash)
 	return short
@@ -65,7 +64,7 @@ const (
 	// unknownSize is the expected length of a value, in bytes, if nothing is known.
 	unknownSize = 4 << 20
 
-	// smallSize is a length in bytes up to which it does not matter how long a value is.
+	// smallSize is the length in bytes up to which a value is short, and its memory is negligible.
 	smallSize = 4 << 10
 
 	// sizeWeight is roughly how many values the average is taken over.
@@ -76,21 +75,20 @@ const (
 // a Get of a short value does not wait for memory if other values of the group are long.
 type keyLengths struct{ seen atomic.Pointer[seenLengths] }
 
-// seenLengths is made when a group has its first short value. If all values are long, their average
-// is enough. It takes 4 KiB, and 64 KiB more after the next long value.
+// seenLengths is allocated at a group's first short value; until then, the average is enough. It
+// takes 4 KiB, and 64 KiB more after the next long value.
 type seenLengths struct {
-	// short has a bit for each key whose last value was short. Keys share bits. If a bit is wrong,
-	// a long value is taken for a short one, but only once: then the key is in long.
+	// short has a bit set for each key whose last value was short. Keys share bits, so a long value
+	// may be predicted to be short, but only once: its key is then added to the long table.
 	short [512]atomic.Uint64
 
-	// long has the keys whose last value was long, by half of their hash. It is nil as long as
-	// there are none.
+	// long has the upper 32 hash bits of the keys whose last value was long. It is nil until there
+	// is such a key.
 	long atomic.Pointer[[longSlots]atomic.Uint32]
 }
 
 const longSlots = 1 << 14
 
-// note notes the length of a key's value.
 func (k *keyLengths) note(hash uint64, length int) {
 	seen := k.seen.Load()
 	if seen == nil {
@@ -110,7 +108,7 @@ func (k *keyLengths) note(hash uint64, length int) {
 	if seen.isLong(hash) {
 		seen.long.Load()[hash%longSlots].Store(0)
 	}
-	// Writing the same bit again would make processors wait for each other.
+	// Test first: rewriting a bit that is set would cause cache-line contention.
 	if word, bit := seen.shortBit(hash); word.Load()&bit == 0 {
 		word.Or(bit)
 	}

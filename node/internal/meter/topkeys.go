@@ -13,12 +13,12 @@ const (
 	// Gets always has a slot.
 	TopSlots = 256
 
-	// TopWindow is how often counting begins again. What was counted in the window before still
-	// counts, so that there is always something to tell.
+	// TopWindow is the length of a counting window. Results include the previous window, so they
+	// are not empty when a new window begins.
 	TopWindow = 5 * time.Minute
 )
 
-// Key names a key.
+// Key identifies a key by its group and name.
 type Key struct{ Group, Key string }
 
 // Count is how often a key was requested.
@@ -31,13 +31,13 @@ type Count struct {
 // may be called concurrently.
 type TopKeys struct {
 	mu    sync.Mutex // guards following
-	began time.Time  // when the window now began
+	began time.Time  // when the current window began
 	now   window
 	last  window
 }
 
-// Add counts some Gets of a key, unless another goroutine does so at this moment: nobody waits.
-// A nil TopKeys counts nothing.
+// Add adds gets to the count of key. To avoid blocking, it drops the sample if the lock is held. A
+// nil TopKeys counts nothing.
 func (c *TopKeys) Add(key Key, gets uint64) {
 	if c == nil || !c.mu.TryLock() {
 		return
@@ -47,8 +47,8 @@ func (c *TopKeys) Add(key Key, gets uint64) {
 	c.now.add(key, gets)
 }
 
-// Top returns the most requested keys, the first one most, and no more than limit. It also returns
-// for how long they were counted.
+// Top returns up to limit of the most requested keys, in descending order of Gets, and the period
+// that the counts cover.
 func (c *TopKeys) Top(limit int) (top []Count, counted time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -94,7 +94,7 @@ func compare(a, b Count) int {
 	return cmp.Or(cmp.Compare(b.Gets, a.Gets), strings.Compare(a.Group, b.Group), strings.Compare(a.Key.Key, b.Key.Key))
 }
 
-// turnLocked begins a new window if the present one is over.
+// turnLocked begins a new window if the current one has expired.
 func (c *TopKeys) turnLocked(now time.Time) {
 	switch age := now.Sub(c.began); {
 	case age < TopWindow:
@@ -105,14 +105,14 @@ func (c *TopKeys) turnLocked(now time.Time) {
 	}
 }
 
-// window counts by the algorithm Space-Saving (Metwally et al., ICDT 2005). If a key has no slot,
-// it takes the one with the fewest Gets, and inherits these. So a frequent key cannot be missed.
+// window implements the Space-Saving algorithm (Metwally et al., ICDT 2005). A new key replaces the
+// key with the fewest Gets, and inherits its count. So a frequent key cannot be missed.
 type window struct {
 	slots []count
-	index map[Key]int // of the slots
+	index map[Key]int // each key's position in slots
 }
 
-// count is the content of a slot. The key had at most gets Gets, and at least gets - inherited.
+// count is a slot. The key's true count is between the values of gets - inherited and gets.
 type count struct {
 	key             Key
 	gets, inherited uint64
@@ -121,7 +121,8 @@ type count struct {
 func (w *window) add(key Key, gets uint64) {
 	i, ok := w.index[key]
 	if !ok {
-		i = w.slotFor(Key{strings.Clone(key.Group), strings.Clone(key.Key)}) // the caller may reuse its memory
+		// Clone the strings, because the caller may reuse their memory.
+		i = w.slotFor(Key{strings.Clone(key.Group), strings.Clone(key.Key)})
 	}
 	w.slots[i].gets += gets
 }

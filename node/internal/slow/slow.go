@@ -1,11 +1,11 @@
-// Package slow tells for which members writes have waited long, and why.
+// Package slow records which members have delayed writes, and why.
 //
-// Each step of a write that waits for a member reports that itself. So a writer names the owner,
-// and the owner names the member that it has waited for in turn.
+// Each step of a write reports its own wait. So a writer's log names the owner, and the owner's log
+// names the member that the owner waited for.
 //
-// The steps are timed by a coarse clock, whose reading is one atomic load. So a fast write pays
-// next to nothing. That clock stands still while the process is paused, so a member does not blame
-// others for its own pause.
+// The steps are timed by a coarse clock that takes one atomic load to read, so the overhead is
+// negligible. The clock stops while the process is paused, so a member does not blame others for
+// its own pause.
 package slow
 
 import (
@@ -23,22 +23,22 @@ const (
 	// TickEvery is the longest time between two calls of Tick, while there are other members.
 	TickEvery = 100 * time.Millisecond
 
-	// longestTick is how much a late tick counts. A pause and the tick after it make no wait long.
+	// longestTick caps the clock's advance per Tick, so a pause plus one tick stays within Long.
 	longestTick = TickEvery * 5 / 4
 
 	// Long is the time above which a wait is reported.
 	Long = 250 * time.Millisecond
 
-	// keptMinutes is for how long a wait is remembered, and maxMembers for how many members.
+	// Waits are remembered for keptMinutes minutes, and for at most maxMembers members.
 	keptMinutes = 5
 	maxMembers  = 64
 
-	// In each logEvery, the log gets one line about a member, and maxLines about all.
+	// Each logEvery, at most one line is logged per member, and at most maxLines in total.
 	logEvery = 10 * time.Second
 	maxLines = 10
 )
 
-// Reason says why a write needs a member.
+// Reason says why a write waited for a member.
 type Reason string
 
 // The reasons.
@@ -64,12 +64,12 @@ const (
 // Time is a reading of the clock of a Watch.
 type Time time.Duration
 
-// Watch has the long waits of one member. Its methods may be called concurrently, and wait for
-// nothing but its mutex. A nil Watch notes nothing.
+// Watch records the long waits of this member's writes. Its methods may be called concurrently, and
+// block only on its mutex. A nil Watch records nothing.
 type Watch struct {
 	log    zerolog.Logger
 	made   time.Time
-	ran    atomic.Int64 // the Time
+	ran    atomic.Int64 // the clock's current reading, as a Time
 	ticked time.Time    // only Tick uses it
 
 	mu      sync.Mutex // guards following
@@ -77,9 +77,9 @@ type Watch struct {
 	lines   zerolog.BurstSampler
 }
 
-// member has the long waits for one member.
+// member has the statistics of the long waits for one peer.
 type member struct {
-	minutes [keptMinutes]minute // by their numbers, modulo the length
+	minutes [keptMinutes]minute // a ring buffer, indexed by minute.number
 	last    time.Time
 	reason  Reason
 
@@ -88,7 +88,7 @@ type member struct {
 }
 
 type minute struct {
-	number  int // since the Watch was made
+	number  int // minutes since the Watch was created
 	count   int
 	longest time.Duration
 }
@@ -118,8 +118,8 @@ func (w *Watch) Now() Time {
 	return Time(w.ran.Load())
 }
 
-// Waited notes that a write has waited for a member from a time until now. An empty name stands for
-// this member, which is never blamed.
+// Waited records that a write has waited for the named member, from the given Time until now. An
+// empty name means this member, which is never blamed.
 func (w *Watch) Waited(name string, why Reason, since Time) {
 	w.note(name, why, time.Duration(w.Now()-since))
 }
@@ -134,7 +134,7 @@ func (w *Watch) note(name string, why Reason, took time.Duration) {
 	}
 }
 
-// count counts a long wait. If a line is due, it returns for how many waits that stands.
+// count records a long wait. If a log line is due, it returns the number of waits that it covers.
 func (w *Watch) count(name string, why Reason, took time.Duration) (waits int) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -155,7 +155,7 @@ func (w *Watch) count(name string, why Reason, took time.Duration) (waits int) {
 
 func (w *Watch) minuteOf(t time.Time) int { return int(t.Sub(w.made) / time.Minute) }
 
-// memberLocked returns the member of a name. A new one may replace that with the oldest last wait.
+// memberLocked finds or adds the named member. A full map evicts the least recently awaited one.
 func (w *Watch) memberLocked(name string) *member {
 	if w.members[name] == nil {
 		if len(w.members) == maxMembers {
@@ -167,7 +167,7 @@ func (w *Watch) memberLocked(name string) *member {
 	return w.members[name]
 }
 
-// Summary is node.SlowWrites.
+// Summary describes the recent long waits for one member. See node.SlowWrites for the fields.
 type Summary struct {
 	Member  string
 	Count   int
@@ -176,7 +176,7 @@ type Summary struct {
 	Reason  string
 }
 
-// Recent returns the members that were waited for in the last minutes, sorted by name.
+// Recent summarizes the long waits of the last keptMinutes minutes, sorted by member name.
 func (w *Watch) Recent() (all []Summary) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -196,8 +196,8 @@ func (w *Watch) Recent() (all []Summary) {
 	return all
 }
 
-// Wait is a step of a write that waits for several members, or for one again and again. It adds up
-// the time for each of them. It is for one goroutine, which must call End.
+// Wait times a step of a write that waits for several members, or repeatedly for one. It sums the
+// time per member. It must be used by one goroutine, which must call End.
 type Wait struct {
 	watch *Watch
 	at    Time
@@ -213,17 +213,17 @@ type share struct {
 	took time.Duration
 }
 
-// Begin begins a Wait.
+// Begin starts timing a Wait.
 func (w *Watch) Begin() Wait { return Wait{watch: w, at: w.Now()} }
 
-// Lap reports whether time has passed since the last call, or since Begin.
+// Lap measures the time since the last Lap or Begin, for Blame, and reports whether it is above 0.
 func (w *Wait) Lap() bool {
 	now := w.watch.Now()
 	w.lap, w.at = time.Duration(now-w.at), now
 	return w.lap > 0
 }
 
-// Blame counts the time that the last Lap has found for a member.
+// Blame adds the time measured by the last Lap to the total of the named member.
 func (w *Wait) Blame(name string, why Reason) {
 	if w.first.took == 0 || w.first.name == name {
 		w.first = share{name, why, w.first.took + w.lap}
@@ -235,7 +235,7 @@ func (w *Wait) Blame(name string, why Reason) {
 	w.others[name] = share{name, why, w.others[name].took + w.lap}
 }
 
-// End notes the members whose time is long.
+// End records a slow write for each member whose total exceeds Long.
 func (w *Wait) End() {
 	w.watch.note(w.first.name, w.first.why, w.first.took)
 	for _, s := range w.others {

@@ -8,8 +8,8 @@
 //	roster     the other processes, and when each may be asked; shared by the four above
 //	journal    the record of a group's recent writes
 //
-// Members talk in questions and answers, which are the same message. One question carries all that
-// its sender has to say to the receiver, so a confirmation and a journal take one round trip.
+// Members exchange requests and replies, called questions and answers, of one message type. A
+// question carries all pending state, so a confirmation and a journal take one round trip.
 //
 // Type state passes each event to the state machines, without a lock, a clock or a network:
 //
@@ -17,15 +17,15 @@
 //	view.go      members come and go
 //	messages.go  a question or an answer is sent, or arrives
 //	polls.go     a quorum lease lapses or begins, or the size of the quorum changes
-//	sides.go     which side drops its generated values when two meet
+//	sides.go     which side drops its generated values when a partition heals
 //
-// Node and Group run that, and show the result to the other packages:
+// Node and Group drive the state type, and publish its results to other packages:
 //
 //	node.go      the lock and the timer; which entries are hidden, and when they are dropped
-//	pause.go     how a pause of the process is detected, and what follows from it
-//	hidden.go    what an operator is told of hidden entries
+//	pause.go     detecting and handling a pause of the process
+//	hidden.go    the report of hidden entries for operators
 //	local.go     what the state machines ask of the stores and of gossip
-//	exchange.go  sending and answering, with the journals
+//	exchange.go  sending and answering questions, and applying journals
 //	quorum.go    sending and answering polls, and what calls may do while the quorum is lost
 //	report.go    the log lines for each transition
 //	group.go     a group's journal and round
@@ -44,7 +44,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/strays"
 )
 
-// These are the types of the subpackages that callers need, so that they import only this package.
+// These aliases let callers use the subpackages' types without importing them.
 type (
 	// ID identifies a process of a member.
 	ID = roster.ID
@@ -56,17 +56,17 @@ type (
 	Timing = roster.Timing
 	// Write is a write without its value.
 	Write = journal.Write
-	// Audience says who may have an entry of a key besides its holders.
+	// Audience lists the members, besides a key's holders, that may have an entry for it.
 	Audience = strays.Audience
-	// Newcomers are the members that are on probation.
+	// Newcomers are the recently joined members, whose keys may still need backups.
 	Newcomers = strays.Newcomers
 )
 
-// ProbationTime is how long a member is on probation after it has joined, at least.
+// ProbationTime is the minimum time for which a joined member is one of the Newcomers.
 const ProbationTime = strays.ProbationTime
 
 // JournalBytes returns the size of the journal for a group with a memory budget.
 func JournalBytes(maxBytes int64) int { return journal.BytesFor(maxBytes) }
 
-// LeaseOf returns for how long others may serve the copies of a member with a term.
+// LeaseOf returns the duration of the near-cache leases granted by a member with the given term.
 func LeaseOf(term time.Duration) time.Duration { return ownership.LeaseOf(term) }

@@ -8,11 +8,11 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
-// This file tells other packages when entries may move between members. Type missed.Gaps and
-// package strays have the rules.
+// This file decides when entries may move between members. The rules are in missed.Gaps and in
+// package strays.
 
-// HoldsSince must be called before the member stores values of an earlier process. Members that it
-// meets for the first time then send it their journals for that much longer.
+// HoldsSince must be called before the member restores values that an earlier process saved up to
+// ago in the past. Members that it then meets for the first time send their journals that far back.
 func (n *Node) HoldsSince(ago time.Duration) {
 	n.started.Store(0)
 	n.change(func(s *state, now time.Time) { s.missed.Gaps.HoldSince(now.Add(-ago)) })
@@ -21,8 +21,8 @@ func (n *Node) HoldsSince(ago time.Duration) {
 // IsCatchingUp reports whether the member and another one have yet to exchange journals or gaps.
 func (n *Node) IsCatchingUp() bool { return n.catchesUp.Load() }
 
-// MaySave reports whether a value with a version may be saved in a snapshot. Unlike Trusts, it
-// waits for the journals, and is also true for a member that others cannot reach.
+// MaySave reports whether a value with the given version may be saved in a snapshot. Unlike Trusts,
+// it waits for pending journals, and can be true on a member that others cannot reach.
 func (n *Node) MaySave(ctx context.Context, version uint64) (may bool) {
 	if n.mayPassOnAtOnce(version) {
 		return true
@@ -34,7 +34,7 @@ func (n *Node) MaySave(ctx context.Context, version uint64) (may bool) {
 	return may
 }
 
-// MayHandOff is MaySave for a value that others get. That also needs the quorum.
+// MayHandOff is like MaySave, but for a value sent to a peer, which also requires a quorum.
 func (n *Node) MayHandOff(ctx context.Context, version uint64, hasOrigin bool) (may bool) {
 	q := &n.Quorum
 	if n.mayPassOnAtOnce(version) && (!q.IsRequired() || q.ServesFor() > 0) {
@@ -54,8 +54,8 @@ func (n *Node) mayPassOnAtOnce(version uint64) bool {
 	return n.Trusts(version) && !n.expects.Load()
 }
 
-// mayPassOnLocked reports whether a value has missed no write in a journal. If isKnown is false,
-// the caller should wait.
+// mayPassOnLocked reports whether a value with the given version has been checked against all
+// needed journals. If isKnown is false, journals are pending and the caller should wait.
 func (n *Node) mayPassOnLocked(version uint64) (may, isKnown bool) {
 	s := n.state
 	hasJournals := !s.missed.State().IsBehind() && !n.expects.Load()
@@ -64,7 +64,7 @@ func (n *Node) mayPassOnLocked(version uint64) (may, isKnown bool) {
 	return may, hasJournals || s.isLeavingWithoutQuorum()
 }
 
-// MayGiveTo reports whether another member may be sent entries: it has inherited their gaps.
+// MayGiveTo reports whether member id has inherited this member's gaps, and may be sent entries.
 func (n *Node) MayGiveTo(id ID) bool {
 	if !n.catchesUp.Load() {
 		return true
@@ -74,8 +74,8 @@ func (n *Node) MayGiveTo(id ID) bool {
 	return n.state.missed.Gaps.MayGiveTo(id)
 }
 
-// MayTakeFrom reports whether the entries of another member may be stored: this one has inherited
-// their gaps. It waits for that for up to patience, or until ctx ends.
+// MayTakeFrom reports whether entries from member id may be stored, which requires this member to
+// have inherited id's gaps. It blocks until then, for at most patience or until ctx ends.
 func (n *Node) MayTakeFrom(ctx context.Context, id ID, patience time.Duration) bool {
 	if !n.catchesUp.Load() {
 		return true
@@ -85,18 +85,18 @@ func (n *Node) MayTakeFrom(ctx context.Context, id ID, patience time.Duration) b
 	return n.await(ctx, func(s *state) bool { return s.missed.Gaps.MayTakeFrom(id) })
 }
 
-// Audience returns the present Audience.
+// Audience returns the members that currently may have entries for keys that they do not hold.
 func (n *Node) Audience() *Audience { return n.audience.Load() }
 
-// Newcomers returns the present Newcomers.
+// Newcomers returns the members that have joined recently, and are still on probation.
 func (n *Node) Newcomers() *Newcomers { return n.newcomers.Load() }
 
-// AnnounceStrays must be called before the keys of this member's entries move to a member that is
-// in its view already.
+// AnnounceStrays asks holder to send this member its writes. Call it before keys with entries here
+// move to holder, if holder is already in the view.
 func (n *Node) AnnounceStrays(holder ID) { n.announceStrays(holder, false) }
 
-// AnnounceMisplaced must be called before this member stores an entry of a key that another member
-// holds in its place.
+// AnnounceMisplaced is like AnnounceStrays, but must be called before this member stores an entry
+// for a key that already belongs to holder.
 func (n *Node) AnnounceMisplaced(holder ID) { n.announceStrays(holder, true) }
 
 func (n *Node) announceStrays(holder ID, isMisplaced bool) {
@@ -108,7 +108,7 @@ func (n *Node) announceStrays(holder ID, isMisplaced bool) {
 	}
 }
 
-// Unheard returns for how long a member has not answered an announcement, or 0.
+// Unheard returns how long an announcement of strays to holder has been unanswered, or 0.
 func (n *Node) Unheard(holder ID) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -118,16 +118,16 @@ func (n *Node) Unheard(holder ID) time.Duration {
 	return 0
 }
 
-// AwaitHeard waits until a member has answered an announcement, or ctx ends. It waits only within
-// half a term of the announcement, so a silent member delays few callers.
+// AwaitHeard waits until holder has answered an announcement of strays or has failed, or ctx ends.
+// It stops half a term after the announcement, so an unresponsive member delays few callers.
 func (n *Node) AwaitHeard(ctx context.Context, holder ID) {
 	ctx, cancel := context.WithTimeout(ctx, n.Term()/2-n.Unheard(holder))
 	defer cancel()
 	n.await(ctx, func(s *state) bool { return s.strays.UnheardSince(holder).IsZero() || s.roster.Peers[holder].Failed })
 }
 
-// CheckStrays calls hasStrays, which must not count backups. If that returns false, others stop
-// sending their writes.
+// CheckStrays calls hasStrays, which must not count backups. If hasStrays returns false, this
+// member withdraws its announcements of strays, so peers stop sending it writes for them.
 func (n *Node) CheckStrays(hasStrays func() bool) {
 	n.mu.Lock()
 	marks := n.state.strays.BeginSweep()
@@ -137,8 +137,8 @@ func (n *Node) CheckStrays(hasStrays func() bool) {
 	}
 }
 
-// MayHaveStrays reports whether another member may have strays of this member's keys. A member in
-// the view may not have said so yet.
+// MayHaveStrays reports whether member id may have strays of this member's keys. It is also true if
+// id is unknown, or has sent no message since it entered the view.
 func (n *Node) MayHaveStrays(id ID) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -20,15 +20,15 @@ const (
 	maxJournalBytes = 32 << 20
 	maxFilterBytes  = 16 << 20
 
-	// maxPushedBytes bounds each of the two in a question.
+	// maxPushedBytes bounds the writes in a question, and separately its filters.
 	maxPushedBytes = MaxQuestionBytes / 4
 
 	// Answers above smallAnswerBytes are decoded one at a time. A decoded journal takes five times
 	// its size, and all members send theirs at once.
 	smallAnswerBytes = 64 << 10
 
-	// askTerms bounds the time for one answer. It is long, because a large journal needs time, and
-	// a question that is repeated costs a slow member more than one that is waited for.
+	// askTerms is the timeout of a question, in terms. It is long because a large journal takes
+	// time, and a retry puts more load on a slow member than waiting does.
 	askTerms = 10
 )
 
@@ -68,7 +68,8 @@ func (n *Node) ask(q question) {
 	})
 }
 
-// awaitYield comes before each message, because earlier releases may send entries after any one.
+// awaitYield blocks while a yield (see sides.go) is dropping entries. It precedes each question and
+// answer, because a peer of an earlier release may start a handoff after any message.
 func (n *Node) awaitYield(ctx context.Context) {
 	n.await(ctx, func(s *state) bool { return s.sides.yielding == 0 })
 }
@@ -88,8 +89,9 @@ func parse(b []byte) (*pb.Message, error) {
 	return m, nil
 }
 
-// learn applies the journals that a member has sent, and reports whether they are complete. If this
-// member was alone, only what it got alone can be stale, and not what others hand off to it.
+// learn applies the journals sent by the member named from, and reports whether they are complete.
+// If wasAlone is set, only values from this process's time alone can be stale, so an incomplete
+// journal spares older versions, which peers have handed off.
 func (n *Node) learn(from string, parts []*pb.Log, wasAlone bool) (complete bool) {
 	complete = true
 	var kept uint64 // entries with a lower version survive an incomplete journal
@@ -117,7 +119,7 @@ func (n *Node) learn(from string, parts []*pb.Log, wasAlone bool) (complete bool
 	return complete
 }
 
-// dropLost drops the values that the missing writes of a journal may have replaced.
+// dropLost drops the values that writes missing from the journal part may have replaced.
 func (g *Group) dropLost(part *pb.Log, kept uint64) {
 	warning := g.node.cfg.Logger.Warn().Str("group", g.cfg.Name)
 	if keys := journal.DecodeFilter(part.Filter); keys != nil {
@@ -131,8 +133,8 @@ func (g *Group) dropLost(part *pb.Log, kept uint64) {
 
 func anyKey(string) bool { return true }
 
-// keepFilters moves the filters of journals that are passed on into this member's journals. This
-// member has not missed their writes, so it drops nothing for them.
+// keepFilters moves the key filters of the journals that a leaving member passes on into this
+// member's journals. This member has not missed those writes, so it drops no entries for them.
 func (n *Node) keepFilters(earlier []*pb.Log) {
 	for _, part := range earlier {
 		g, ok := n.group(part.Group)
@@ -150,8 +152,8 @@ func (n *Node) keepFilters(earlier []*pb.Log) {
 	}
 }
 
-// keepWrites adds the writes of journals that are passed on to this member's journals. Store.Learn
-// leaves out those that it knows, but it may know them only from the values that were handed off.
+// keepWrites records the writes in the journals that a leaving member passes on. Store.Learn is not
+// enough: it skips writes that it knows from handed-off values, which may be in no journal here.
 func (n *Node) keepWrites(earlier []*pb.Log) {
 	for _, part := range earlier {
 		g, ok := n.group(part.Group)
@@ -179,7 +181,7 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 		n.awaitArrival(ctx, ID(q.From))
 	}
 	n.awaitYield(ctx)
-	// These come first: writes that begin in the new cohort must know them.
+	// Record the sender's replicas and groups first: writes begun after s.answer must reach it.
 	n.noteReplicas(q, q.Groups)
 	if q.Round != 0 {
 		n.noteGroups(q)
@@ -203,8 +205,8 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 
 // addJournals adds the journals to the answer to a question.
 //
-// The writes from just before an absence matter if their owner's journal is missing. So a member
-// does not vouch if it has skipped any of them.
+// An absent member also needs the writes from just before its absence if their owner's journal is
+// missing. So the answer does not vouch if any of those writes were skipped.
 func (n *Node) addJournals(a *draft, q *pb.Message) {
 	room := journal.Room{Records: maxJournalBytes, Filters: maxFilterBytes}
 	var skipped bool
@@ -220,14 +222,14 @@ func (n *Node) addJournals(a *draft, q *pb.Message) {
 			skipped = true
 		}
 	}
-	if skipped { // the rest still saves absent members from stale values
+	if skipped { // the partial journals are still sent, to spare absent members stale reads
 		a.CompleteMs = 0
 		a.PassesLog = false
 	}
 }
 
-// readJournals returns the journals for a member with some groups. skipped says that a filter lacks
-// writes from before w.Needed.
+// readJournals returns the journaled writes in window w. groups has the hashes of the asker's
+// groups. skipped reports that a returned filter lacks writes from before w.Needed.
 func (n *Node) readJournals(w journal.Window, groups []uint64, room *journal.Room) (parts []*pb.Log, skipped bool) {
 	if w.From.IsZero() {
 		return nil, false

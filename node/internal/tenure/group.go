@@ -13,7 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
 )
 
-// GroupConfig is what a Group needs of a cache group.
+// GroupConfig holds the settings and dependencies of a Group.
 type GroupConfig struct {
 	Name         string
 	JournalBytes int
@@ -22,31 +22,31 @@ type GroupConfig struct {
 	Store        Store
 	Cache        *lru.Cache // the journal counts towards its budget
 
-	// OnMember is called if a member says that it has the group, before that member is confirmed.
+	// OnMember is called when a peer reports having the group, before that peer is confirmed.
 	OnMember func(name string)
 
-	// Members is told the replicas of the others, before this member orders a write.
+	// Members is given each peer's replica count before this member orders a write.
 	Members *peers.Group
 
-	// Yield drops what the member has loaded apart from others, from a version on: see sides.go. It
-	// is nil for most groups.
+	// Yield drops the values loaded since version parted, when this member was cut off from the
+	// others (0 if they have never met): see sides.go. It is nil for most groups.
 	Yield func(parted uint64)
 }
 
-// Store is what a member holds of a group. Its methods are called concurrently.
+// Store gives access to a group's entries on this member. Its methods are called concurrently.
 type Store interface {
 	// IsEmpty reports whether the member holds nothing, and is loading nothing.
 	IsEmpty() bool
 
-	// Learn applies writes that may have missed the member. It records those that are new to it.
+	// Learn applies writes that the member may have missed, and journals the new ones.
 	Learn(ctx context.Context, writes []Write)
 
-	// Drop drops all values that a write with a version up to lost may have replaced. It keeps
-	// those with a version below kept, and those of keys for which written is false.
+	// Drop drops all loaded values, and written values with versions up to the argument lost. It
+	// spares versions below the argument kept, and keys for which the callback written is false.
 	Drop(kept, lost uint64, written func(key string) bool)
 
-	// DetachFlights keeps further callers from joining the loads and fetches that are under way,
-	// and these from storing their results.
+	// DetachFlights closes all running loads and fetches to new callers. Their results are not
+	// stored.
 	DetachFlights()
 
 	// Refill sends another member all entries that it should hold. It does not block.
@@ -60,13 +60,13 @@ type Group struct {
 	hash    uint64 // of the name
 	journal *journal.Journal
 
-	round   uint64       // that its keys wait for; 0 unless it orders writes; Node.mu guards it
+	round   uint64       // the round that its keys await; 0 unless open; Node.mu guards it
 	running atomic.Int64 // writes that have begun, and not ended
 
 	opened, resigned atomic.Bool
 
 	view          atomic.Pointer[peers.View] // see NoteView
-	beforeAbsence atomic.Pointer[peers.View] // view, when the last absence began
+	beforeAbsence atomic.Pointer[peers.View] // the view field when the last absence began
 }
 
 // NewGroup returns a group that orders no write until Open is called.
@@ -90,42 +90,43 @@ func (g *Group) Open() {
 		g.round = s.addGroup(now)
 		s.sides.canYield = s.sides.canYield || g.cfg.Yield != nil
 	})
-	// This is a second event, so that Node.settled includes the round before anybody sees opened.
+	// Set opened in a second event, so that whoever sees it also sees the round in Node.settled.
 	g.node.change(func(*state, time.Time) { g.opened.Store(true) })
 }
 
-// Opened returns when the group was made.
+// Opened returns when NewGroup created the group.
 func (g *Group) Opened() time.Time { return g.journal.Born() }
 
-// Resign refuses further writes, and waits for those of the group that run, or until ctx ends. The
-// next owners may begin as soon as the member says that it lacks the group.
+// Resign rejects further writes, and waits until the group's running writes finish or ctx ends.
+// Call it before reporting the group as closed, because the next owners may then begin at once.
 func (g *Group) Resign(ctx context.Context) {
 	g.resigned.Store(true)
 	g.node.update(func(*state, time.Time) { g.round = 0 })
 	g.node.await(ctx, func(*state) bool { return g.running.Load() == 0 })
 }
 
-// Close gives up the journal, which then counts as lost. The store gets no more journals of others,
-// so it must serve nothing any more.
+// Close discards the journal, whose writes then count as lost. The Store no longer learns of missed
+// writes, so it must not serve any more entries.
 func (g *Group) Close() {
 	if highest, last := g.journal.Close(); highest != 0 {
 		g.lose(highest, last)
 	}
-	g.node.groups.CompareAndDelete(g.hash, g) // last: an answer finds the loss in the group or in closed
+	// Delete last, so that readJournals finds the loss in the group or in Node.closed.
+	g.node.groups.CompareAndDelete(g.hash, g)
 }
 
-// lose notes that the journal of the closed group has lost writes.
+// lose records that the closed group's journal has lost writes, up to the version highest.
 func (g *Group) lose(highest uint64, last time.Time) {
 	g.node.closed.Add(g.hash, g.cfg.Name, highest, last)
 }
 
-// ClosedJournals returns for each closed group how long ago its last write was recorded. The empty
-// name stands for groups whose names are forgotten.
+// ClosedJournals returns the age of each closed group's last journaled write, by group name. The
+// empty name covers the groups whose names are no longer remembered.
 func (n *Node) ClosedJournals() map[string]time.Duration { return n.closed.Ages(n.now()) }
 
 // NoteView must be called with the group's first view, and after each change of its ring.
 func (g *Group) NoteView(v *peers.View) {
-	g.node.CheckPause(time.Now()) // first: the change may be from after a pause
+	g.node.CheckPause(time.Now()) // so beforeAbsence gets the view from before the pause
 	g.view.Store(v)
 }
 
@@ -135,7 +136,7 @@ func (g *Group) wasStray(key string) bool {
 	return v == nil || !v.Holds(hashring.Hash(g.cfg.Name, key), g.cfg.Replicas)
 }
 
-// Record adds a write that the member has applied to the journal.
+// Record adds w, which the member has already applied, to the group's journal.
 func (g *Group) Record(w Write) { g.recordAt(w, g.node.now()) }
 
 func (g *Group) recordAt(w Write, now time.Time) {
@@ -149,16 +150,16 @@ func (g *Group) recordAt(w Write, now time.Time) {
 // ResizeJournal changes GroupConfig.JournalBytes. The oldest writes that do not fit are forgotten.
 func (g *Group) ResizeJournal(bytes int) { g.reserve(g.journal.Resize(bytes)) }
 
-// reserve may evict entries, so it runs without the lock of the journal.
+// reserve charges journal growth to the cache. It may evict, so the journal must be unlocked.
 func (g *Group) reserve(grown int) {
 	if grown != 0 {
 		g.cfg.Cache.Reserve(int64(grown))
 	}
 }
 
-// Recent calls each with the writes that were journaled within a time, and how long ago that was.
-// The keys must not be changed. If the journal has forgotten writes, it returns the age of the last
-// one.
+// Recent calls the function each for every write journaled in the last within, with its age. The
+// keys must not be modified. If the journal has discarded writes, lost is true and lostAgo is the
+// age of the newest of them.
 func (g *Group) Recent(within time.Duration, each func(key []byte, version uint64, prefix bool, ago time.Duration)) (lostAgo time.Duration, lost bool) {
 	now := g.node.now()
 	lostAt, lost := g.journal.Each(now.Add(-within), func(key []byte, version uint64, prefix bool, at time.Time) {
@@ -167,14 +168,14 @@ func (g *Group) Recent(within time.Duration, each func(key []byte, version uint6
 	return now.Sub(lostAt), lost
 }
 
-// Missed notes that a member was sent a write, and may not have got it.
+// Missed records that w was sent to member id, and may not have arrived.
 func (g *Group) Missed(id ID, w Write) {
 	now := g.node.now()
-	g.recordAt(w, now) // again: the member may have got the journal since the write began
+	g.recordAt(w, now) // again, as id may have fetched the journal since the write began
 	g.node.update(func(s *state, _ time.Time) { s.missed.Misses.Note(id, now) })
 }
 
-// Spread applies writes that no other member has been sent, and has them all ask for the journal.
+// Spread applies writes that no peer has been sent, and prompts all peers to fetch the journal.
 func (g *Group) Spread(ctx context.Context, writes []Write) {
 	began := g.node.now()
 	g.cfg.Store.Learn(ctx, writes)
@@ -185,8 +186,8 @@ func (g *Group) Spread(ctx context.Context, writes []Write) {
 	})
 }
 
-// MayLend reports whether the member may order the writes of the keys with hash now, which it owns
-// in the View with a serial.
+// MayLend reports whether the member may now lend, and order writes of, the keys with hash. serial
+// identifies the View in which it owns them; the result is false if that View is outdated.
 func (g *Group) MayLend(serial, hash uint64) bool {
 	n := g.node
 	if g.opened.Load() && !g.resigned.Load() && n.settled.Load() == serial {
@@ -197,13 +198,13 @@ func (g *Group) MayLend(serial, hash uint64) bool {
 	return n.state.roster.View.Serial == serial && g.round != 0 && n.state.mayOrder(g.round, hash)
 }
 
-// IsSettled reports whether the member has taken over all its keys in the View with a serial.
+// IsSettled reports whether the member has taken over all its keys in the View numbered serial.
 func (g *Group) IsSettled(serial uint64) bool {
 	return g.opened.Load() && g.node.settled.Load() == serial
 }
 
-// Unaware returns the names of the members that may not know yet that this one has the group. They
-// may still hold keys in its place.
+// Unaware returns the names of the peers that may not know yet that this member has the group. They
+// may still act as holders of this member's keys.
 func (g *Group) Unaware() (names []string) {
 	n := g.node
 	if g.opened.Load() && n.settled.Load() != 0 {
@@ -219,9 +220,9 @@ func (g *Group) Unaware() (names []string) {
 	return names
 }
 
-// AwaitTakeover waits until no member that answers acts as the owner of the keys with hash any
-// more, which this member holds in the View with a serial. It waits for a term at most, or until
-// ctx ends.
+// AwaitTakeover waits until no responsive peer still acts as the owner of the keys with hash, which
+// this member holds in the View numbered serial. It returns after one term at most, or when ctx
+// ends.
 func (g *Group) AwaitTakeover(ctx context.Context, serial, hash uint64) {
 	n := g.node
 	if g.opened.Load() && n.settled.Load() >= serial {

@@ -10,13 +10,13 @@ import (
 
 // Hidden describes entries that a member holds, but does not serve.
 type Hidden struct {
-	WaitsFor  []string      // the members whose journals, answers or exclusion it awaits; sorted
-	DropsIn   time.Duration // when it gives up on missing journals; 0 unless it is Doubting
-	HasOrigin bool          // all of them can be loaded again
+	WaitsFor  []string      // members whose journals, answers or exclusion are awaited; sorted
+	DropsIn   time.Duration // time left to wait for missing journals; 0 unless Doubting
+	HasOrigin bool          // all hidden entries can be reloaded from an origin
 }
 
-// noteHiddenLocked notes since when entries are hidden. The time without a quorum or off the ring
-// does not count, because the member reports those states by themselves.
+// noteHiddenLocked records when the member began to hide entries. Time without a quorum or off the
+// ring does not count, because those states are reported separately.
 func (n *Node) noteHiddenLocked(now time.Time) {
 	s := n.state
 	switch {
@@ -27,8 +27,8 @@ func (n *Node) noteHiddenLocked(now time.Time) {
 	}
 }
 
-// Hidden returns false unless the member lacks a journal, or has hidden its entries for longer than
-// a join takes, even one that has to leave out and exclude another member.
+// Hidden describes the hidden entries. ok is true only if there are some, and the member either
+// lacks a journal or has hidden them for longer than the slowest normal join (awaitTerms).
 func (n *Node) Hidden() (h Hidden, ok bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

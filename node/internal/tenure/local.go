@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// localNode implements local for a Node. Its methods are called with Node.mu.
+// localNode implements the interface local for a Node. Its methods are called with Node.mu held.
 type localNode struct{ n *Node }
 
 func (l localNode) HoldsValues() bool {
@@ -24,8 +24,8 @@ func (l localNode) HasReplicas() bool {
 	return l.anyGroup(func(g *Group) bool { return g.cfg.Replicas > 1 })
 }
 
-// Lacking also looks at the last view that each group has noted, because a member may have created
-// the group since, and AnnounceStrays may be yet to come.
+// Lacking returns the peers that lack a group. It also checks the view last passed to NoteView,
+// because a peer may have created the group since, before AnnounceStrays was called for it.
 func (l localNode) Lacking() (names []string) {
 	for g := range l.n.allGroups {
 		if noted := g.view.Load(); noted != nil {

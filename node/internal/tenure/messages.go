@@ -10,7 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
-// ErrGone means that the process of a member has ended.
+// ErrGone means that the other member's process is no longer running.
 var ErrGone = errors.New("the request failed because the other member is no longer running")
 
 // OldError means that a member runs an earlier release, which has no journal.
@@ -27,10 +27,10 @@ type question struct {
 	to Member
 }
 
-// questions returns the questions that are due, and when the next one will be. That is zero if it
-// is unknown. For each question, the caller must call answered or failed.
+// questions returns the questions that are due, and when the next is due (zero if unknown). The
+// caller must report the outcome of each question to s.answered or s.failed.
 func (s *state) questions(now time.Time) (all []question, next time.Time) {
-	var awaited, others []*roster.Peer // keys wait for the first kind
+	var awaited, others []*roster.Peer // awaited peers block keys, so they have priority
 	for id, p := range s.roster.Peers {
 		switch {
 		case p.Ask == nil || p.Progress != roster.Idle:
@@ -47,7 +47,7 @@ func (s *state) questions(now time.Time) (all []question, next time.Time) {
 	return all, next
 }
 
-// isAwaited reports whether keys wait for the answer of a peer.
+// isAwaited reports whether writes are blocked until the peer id answers.
 func (s *state) isAwaited(id ID) bool {
 	return s.ownership.IsAwaited(id) || (s.quorum.IsBypassed(id) && s.roster.Peers[id].InView())
 }
@@ -57,7 +57,7 @@ func (s *state) newQuestion(p *roster.Peer, now time.Time) question {
 	q.Unreached = s.roster.View.Unreached
 	q.ViewSum = s.roster.Sum
 	if since := s.strays.UnheardSince(p.ID); !since.IsZero() {
-		q.StraysMs = pb.Age(since.Add(-s.roster.Term), now) // with the time that the question takes
+		q.StraysMs = pb.Age(since.Add(-s.roster.Term), now) // one more term for transit
 	}
 	s.ownership.Ask(p.ID, q)
 	asked := s.missed.Ask(p.ID, q, now)
@@ -65,7 +65,7 @@ func (s *state) newQuestion(p *roster.Peer, now time.Time) question {
 	return question{asked, p.Member}
 }
 
-// newMessage begins a question or an answer for a process.
+// newMessage returns a message with the fields that questions and answers share.
 func (s *state) newMessage(to ID) *pb.Message {
 	message := &pb.Message{From: uint64(s.roster.View.Self.ID)}
 	message.MayDrop = s.tellsSidesApart() && s.sides.mayYieldTo(to)
@@ -73,9 +73,9 @@ func (s *state) newMessage(to ID) *pb.Message {
 	return message
 }
 
-// hear notes what both a question and an answer say about their sender.
+// hear records what a question or an answer reports about its sender p.
 func (s *state) hear(p *roster.Peer, message *pb.Message, isQuestion bool, now time.Time) {
-	if s.roster.HasLeft(p.ID) && !p.InView() { // its last messages do not mean that it may return
+	if s.roster.HasLeft(p.ID) && !p.InView() { // ignore late messages after a shutdown
 		return
 	}
 	p.Hear(now)
@@ -94,7 +94,7 @@ type draft struct {
 	cohort uint64 // see ownership.Machine.Verdict
 }
 
-// answer answers a question. Its sender may be unknown, because only gossip brings addresses.
+// answer drafts the answer to q. The sender may not be in the roster until gossip reports it.
 func (s *state) answer(q *pb.Message, now time.Time) draft {
 	p := s.roster.Peers[ID(q.From)]
 	if p != nil {
@@ -111,7 +111,7 @@ func (s *state) answer(q *pb.Message, now time.Time) draft {
 		s.quorum.Confirmed(p.ID, now)
 	}
 	a.Members = append(s.named(q.ViewSum != s.roster.Sum, now), a.Members...)
-	if q.Round != 0 { // gossip reports a graceful shutdown only to those that have known the process
+	if q.Round != 0 { // gossip reports a shutdown only to members that knew the process
 		a.Left = s.roster.Left()
 	}
 	return a
@@ -123,8 +123,8 @@ func (s *state) askAgain(ids []ID, now time.Time) {
 	}
 }
 
-// named returns the peers that the asker's round must know of. withView is false if the asker has
-// the same view.
+// named returns the peers to list in an answer, so that the asker's round includes them. withView
+// is false if the asker has the same view, whose members then need no listing.
 func (s *state) named(withView bool, now time.Time) (named []*pb.Member) {
 	for id, p := range s.roster.Peers {
 		mayStillOrder := !p.InView() && s.ownership.IsAwaited(id) && p.Ask != nil
@@ -139,21 +139,21 @@ func (s *state) named(withView bool, now time.Time) (named []*pb.Member) {
 	return named
 }
 
-// reading notes that the answer to a question has come. To apply its journals may take long, and
-// that is not the peer's silence.
+// reading records that the answer to q has arrived. Applying its journals may take long, and that
+// time must not count towards the peer's timeout.
 func (s *state) reading(q question) {
 	if p := s.roster.Peers[q.to.ID]; p != nil && p.Progress == roster.Asking {
 		p.Progress = roster.Reading
 	}
 }
 
-// finish ends a question. It returns the receiver, or nil if that was forgotten meanwhile.
+// finish ends the question q. It returns the asked peer, or nil if the roster has dropped it.
 func (s *state) finish(q question, failed bool, now time.Time) *roster.Peer {
 	isUrgent := s.isAwaited(q.to.ID) || (!failed && s.missed.Gaps.IsCatchingUp(q.to.ID))
 	return s.roster.Finish(q.to.ID, failed, isUrgent, now)
 }
 
-// answered notes the answer to a question. Its journals must have been applied.
+// answered handles the answer a to the question q. The journals in a must have been applied.
 func (s *state) answered(q question, a *pb.Message, now time.Time) {
 	if p := s.finish(q, false, now); p != nil {
 		s.noteAnswer(p, q, a, now)
@@ -177,8 +177,8 @@ func (s *state) noteAnswer(p *roster.Peer, q question, a *pb.Message, now time.T
 	s.advance(now)
 }
 
-// hearOfLeft notes the graceful shutdowns in an answer, if that ends a wait. Otherwise members
-// would keep telling each other of them.
+// hearOfLeft records the graceful shutdowns that an answer lists, but only while this member is
+// joining or waits for that process. Recording all would make members echo them to each other.
 func (s *state) hearOfLeft(ids []uint64, now time.Time) {
 	for _, id := range ids {
 		if s.missed.State().IsJoining() || s.ownership.IsAwaited(ID(id)) || s.ownership.IsFenced(ID(id)) {
@@ -187,8 +187,8 @@ func (s *state) hearOfLeft(ids []uint64, now time.Time) {
 	}
 }
 
-// hearOfOthers adds the processes that an answer names to the round. The round does not wait for
-// those that the sender has left out, but they miss this member's writes too.
+// hearOfOthers adds the unknown processes that an answer lists to the round. The round does not
+// wait for those that the sender has left out, but this member records that they miss its writes.
 func (s *state) hearOfOthers(named []*pb.Member, now time.Time) {
 	for _, other := range named {
 		id := ID(other.Id)
@@ -208,10 +208,10 @@ func (s *state) hearOfOthers(named []*pb.Member, now time.Time) {
 	}
 }
 
-// addEnded adds the processes that an answer names because of their journals.
+// addEnded adds the unknown processes whose journals an answer reports as passed on or lost.
 //
-// With a quorum, one that the sender expects back counts as away, so that a member which was
-// excluded waits for its journal instead of dropping its entries.
+// If a quorum is required, a process that the sender expects to return counts as Away, so that an
+// excluded member waits for that process's journal instead of dropping its own entries.
 func (s *state) addEnded(named []*pb.Member, now time.Time) {
 	for _, other := range named {
 		id := ID(other.Id)
@@ -228,7 +228,7 @@ func (s *state) addEnded(named []*pb.Member, now time.Time) {
 	}
 }
 
-// failed notes that a question has got no answer of this release.
+// failed handles a question that ended with err, which is an *OldError for an earlier release.
 func (s *state) failed(q question, err error, now time.Time) {
 	old, isOld := errors.AsType[*OldError](err)
 	p := s.finish(q, !isOld, now)

@@ -9,25 +9,26 @@ import (
 
 // This file has all rules of the package that depend on View.Lends or View.Static.
 //
-// Where members lend, a write reaches only those that need it, and leases must end. Where they
-// broadcast, neither holds. On a static list, nobody says whether a member is there, and a new
-// process has the ID of the old one.
+// If members lend, a write reaches only the members that need it, and a new owner waits for leases
+// to expire. If they broadcast, writes reach all, and there are no leases. A static list has no
+// failure detection, and a restarted member keeps its ID.
 
-// hasNewList reports whether a static list has changed. A new member on it may never ask.
+// hasNewList reports whether a static list has changed. A new member on it may never send a
+// question, so this member must begin the round.
 func (s *state) hasNewList(oldSum uint64) bool { return s.roster.View.Static && s.roster.Sum != oldSum }
 
-// tellsSidesApart is false with a static list, which does not say who is new: see sides.go.
+// tellsSidesApart reports whether sides.go applies. A static list does not show who is new.
 func (s *state) tellsSidesApart() bool { return !s.roster.View.Static }
 
-// fence waits for the leases of a peer whose process is gone.
+// fence blocks the keys of a crashed peer until the leases that it granted have expired.
 func (s *state) fence(id ID, now time.Time) {
 	if s.roster.View.Lends {
 		s.ownership.Fence(id, now)
 	}
 }
 
-// emptiedByStart returns those of this member's groups whose entries the others believe it to have,
-// although it may be a new process. Gossip would have told them.
+// emptiedByStart returns the groups that peers must refill because this member may have restarted:
+// all on a static list, where peers cannot detect a restart, and none with gossip.
 func (s *state) emptiedByStart(groups []uint64) []uint64 {
 	if s.roster.View.Static {
 		return groups
@@ -40,8 +41,8 @@ func (s *state) mayLoad(round, hash uint64) bool {
 	return !s.roster.View.Lends || (s.ownership.MayLoad(round, hash) && !s.awaitsFirstLease())
 }
 
-// loadUnconfirmed notes that this member loads a key, maybe without some confirmations. Those peers
-// may go on writing the key without knowing of that, so it needs their writes from now on.
+// loadUnconfirmed is called before this member loads a key. Peers that have not confirmed yet may
+// still write the key without knowing of the new entry, so it requests their writes from now on.
 func (s *state) loadUnconfirmed(round, hash uint64, now time.Time) {
 	if !s.roster.View.Lends || s.ownership.MayOrder(round, hash) {
 		return
@@ -53,8 +54,8 @@ func (s *state) loadUnconfirmed(round, hash uint64, now time.Time) {
 	}
 }
 
-// isLatest reports whether no later message of the same sender has listed its groups. Messages
-// overtake each other, and the sender may have created a group again.
+// isLatest reports whether message has its sender's newest list of groups, and if so records its
+// time. Messages can be reordered, and the sender may have recreated a group in between.
 func (s *state) isLatest(message *pb.Message) bool {
 	p := s.roster.Peers[ID(message.From)]
 	if p == nil || (message.GroupsAt < p.GroupsAt && !s.roster.View.Static) {
@@ -64,8 +65,8 @@ func (s *state) isLatest(message *pb.Message) bool {
 	return true
 }
 
-// admitted returns the serial of the view if TryBegin may succeed in it, or 0. A write among
-// members of earlier releases needs more checks.
+// admitted returns the serial of the view if TryBegin may succeed in it, or 0. It is always 0 if
+// members broadcast their writes, because such writes need more checks.
 func (s *state) admitted() uint64 {
 	if !s.roster.View.Lends || !s.isSettled() {
 		return 0
@@ -73,8 +74,8 @@ func (s *state) admitted() uint64 {
 	return s.roster.View.Serial
 }
 
-// MustCatchUp reports whether a member is left out, and must be asked nothing until it is back. On
-// a static list, no other member takes its place.
+// MustCatchUp reports whether member id is left out, and must get no requests until it has caught
+// up. It is always false on a static list, where no other member takes over the keys.
 func (n *Node) MustCatchUp(id ID) bool {
 	if !n.IsLeftOut(id) {
 		return false
@@ -84,8 +85,8 @@ func (n *Node) MustCatchUp(id ID) bool {
 	return !n.state.roster.View.Static
 }
 
-// awaitArrival waits for a moment until gossip has brought a member that joins. That asks before
-// most members know it. If they all objected, it would use up its rate limit with asking again.
+// awaitArrival waits up to a quarter of a term for gossip to report the joiner id. A joiner asks
+// before most members know it; if they all objected, its retries would exhaust its rate limit.
 func (n *Node) awaitArrival(ctx context.Context, id ID) {
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Term/4)
 	defer cancel()

@@ -26,11 +26,11 @@ const (
 	// tickEvery is the longest time between two readings of the clock.
 	tickEvery = slow.TickEvery
 
-	// hidesAll is above all versions.
+	// hidesAll is a value of Node.floor above all versions, so it hides every entry.
 	hidesAll = math.MaxUint64
 )
 
-// Config is what a Node needs of its member.
+// Config holds the settings and dependencies of a Node.
 type Config struct {
 	Context context.Context // ends when the member is closed
 	Tasks   *task.Group
@@ -38,14 +38,14 @@ type Config struct {
 	Logger  zerolog.Logger
 	Timing  Timing
 	Machine machine.Machine
-	Leases  interface{ EndLeases() } // they end with a pause of the process
-	Recheck *recheck.Signal          // is told when more values are hidden, or fewer
+	Leases  interface{ EndLeases() } // the near cache; called after a process pause
+	Recheck *recheck.Signal          // notified when the set of hidden values changes
 	Slow    *slow.Watch              // Run advances its clock
 
 	UncleanRecovery bool // see missed.Machine
 
-	MinMembers int           // the first size of a quorum: see Quorum.SetSize
-	Serial     func() uint64 // of the view by which writes are sent; SetView may be yet to come
+	MinMembers int           // the initial quorum size: see Quorum.SetSize
+	Serial     func() uint64 // returns the serial of the newest view; SetView may lag behind it
 }
 
 // Node runs the state machines of a member. Call Init before any other method. The methods may be
@@ -54,18 +54,18 @@ type Node struct {
 	Quorum Quorum
 
 	cfg     Config
-	gossip  *membership.Cluster // read only by Run, and after a pause, which needs lastTick
+	gossip  *membership.Cluster // set by Run before lastTick, so readable after a pause
 	started atomic.Uint64       // no entry has a lower version; 0 after a restore
-	groups  sync.Map            // the hash of the name to *Group
-	wake    chan struct{}       // holds an element if a question may be due
+	groups  sync.Map            // maps the hash of a group's name to its *Group
+	wake    chan struct{}       // wakes Run when a question may be due
 	resumed chan struct{}       // see Resumed
 
 	closed journal.Closed
 
-	decoding chan struct{} // holds an element while a large answer is decoded and applied
-	noting   sync.Mutex    // held while groups are told of a member's replicas; taken before mu
+	decoding chan struct{} // semaphore: one large answer is decoded and applied at a time
+	noting   sync.Mutex    // serializes noteReplicas; acquired before mu
 
-	// These show the state to callers that must take no lock. They change while mu is held.
+	// These fields publish the state to lock-free readers. They are written with mu held.
 	floor     atomic.Uint64 // values with a lower version are hidden
 	shown     memberstate.Phase
 	expects   atomic.Bool // see missed.Machine.ExpectsJournal; also true during a yield
@@ -74,24 +74,24 @@ type Node struct {
 	newcomers atomic.Pointer[Newcomers]
 	settledAt task.Moment   // when settled last left 0
 	settled   atomic.Uint64 // the serial of the view, if state.isSettled; else 0
-	admits    atomic.Uint64 // settled, but 0 during an event: see TryBegin
+	admits    atomic.Uint64 // state.admitted, but 0 during an event: see TryBegin
 	leftOut   atomic.Bool   // state.isLeftOut is true for some member
 	anyStrays atomic.Bool   // see AnyMayHaveStrays
 	catchesUp atomic.Bool   // missed.Gaps.IsCatchingUp is true for some member
 	term      atomic.Int64  // roster.Roster.Term
-	lastTick  atomic.Int64  // in ns since 1970; 0: pauses do not matter
+	lastTick  atomic.Int64  // Unix ns of the last event; 0 disables pause detection
 
 	mu          sync.Mutex // guards following
 	state       *state
-	changed     chan struct{} // closed when the state changes; nil if nobody waits for that
+	changed     chan struct{} // closed when the state changes; nil if nobody is waiting
 	reporter    reporter
-	doubted     uint64       // the version at which the member last caught up; a doubt hides lower ones
+	doubted     uint64       // clock at the last catch-up; Doubting hides lower versions
 	lastState   missed.State // as last published
-	lastAbsence time.Time    // when the absence was noticed that was last published
-	dropping    int          // how many losses are being dropped
+	lastAbsence time.Time    // when the last published absence was noticed
+	dropping    int          // the number of running calls of drop
 	hiddenSince time.Time    // see noteHiddenLocked
 
-	emptied map[uint64]uint64 // the hash of a closed group's name to the round that tells of that
+	emptied map[uint64]uint64 // by a closed group's hash, the round that announces the close
 }
 
 // Init prepares a Node that knows no other member.
@@ -114,8 +114,8 @@ func (n *Node) Init(cfg Config) {
 	n.newcomers.Store(new(Newcomers))
 }
 
-// Run asks other members and watches the clock, until the member is closed. gossip is nil if the
-// member does not gossip. Then no write succeeds without it, and pauses do not matter.
+// Run sends questions and polls, and detects pauses, until the member is closed. gossip is nil if
+// the member does not gossip. Pauses are then ignored, because no write can bypass this member.
 func (n *Node) Run(gossip *membership.Cluster) {
 	n.gossip = gossip
 	if gossip != nil {
@@ -177,14 +177,14 @@ func (n *Node) clockAt(t time.Time) time.Time {
 	return t
 }
 
-// update is change for an event after which a question may be due.
+// update calls n.change and then wakes Run, because the event may have made a question due.
 func (n *Node) update(event func(s *state, now time.Time)) {
 	n.change(event)
 	task.Signal(n.wake)
 }
 
-// change passes an event to the state machines, and publishes the result. It notes a pause first,
-// so that an answer from before the pause cannot end the round after it.
+// change applies event to the state machines under mu, and publishes the result. It first checks
+// for a process pause, so that an answer from before the pause cannot end the round after it.
 func (n *Node) change(event func(s *state, now time.Time)) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -206,7 +206,7 @@ func (n *Node) change(event func(s *state, now time.Time)) {
 	}
 }
 
-// publishPeersLocked shows other goroutines to whom writes and entries may go.
+// publishPeersLocked publishes which peers need writes, and whether entries may be handed off.
 func (n *Node) publishPeersLocked(now time.Time) {
 	s := n.state
 	n.expects.Store(s.missed.ExpectsJournal(now) || s.sides.yielding > 0)
@@ -220,7 +220,7 @@ func (n *Node) publishPeersLocked(now time.Time) {
 	}
 }
 
-// publishLocked shows other goroutines which entries are hidden, and which writes may begin.
+// publishLocked publishes which entries are hidden, and whether writes may begin.
 func (n *Node) publishLocked(now time.Time) {
 	s, present := n.state, n.state.missed.State()
 	n.applyLossLocked()
@@ -273,8 +273,8 @@ func (n *Node) broadcastLocked() {
 	}
 }
 
-// await waits until done returns true, or ctx ends, and returns the last result of done. It calls
-// done with the lock.
+// await waits until the callback done returns true, ctx ends or the member is closed. It returns
+// the last result of done, which it calls with mu held after each change of the state.
 func (n *Node) await(ctx context.Context, done func(*state) bool) bool {
 	for {
 		n.mu.Lock()
@@ -297,8 +297,8 @@ func (n *Node) await(ctx context.Context, done func(*state) bool) bool {
 	}
 }
 
-// applyLossLocked notes which entries are older than an absence, and begins to drop them if a
-// journal is lost. What the member stores while it doubts is newer, so a loss spares it.
+// applyLossLocked sets n.doubted when the member catches up after an absence, and starts dropping
+// older entries if a journal is lost. Entries stored while Doubting are newer, and so are kept.
 func (n *Node) applyLossLocked() {
 	m := n.state.missed
 	loss := m.Loss()
@@ -327,15 +327,15 @@ func (n *Node) applyLossLocked() {
 	n.cfg.Tasks.Go(func() { n.drop(loss) })
 }
 
-// detachFlights keeps Gets from joining the loads that began before an absence. Their results are
-// in doubt like the entries.
+// detachFlights keeps Gets from joining the loads that began before an absence, because their
+// results may have missed writes, just like stored entries.
 func (n *Node) detachFlights() {
 	for g := range n.allGroups {
 		g.cfg.Store.DetachFlights()
 	}
 }
 
-// drop drops the entries of a loss.
+// drop drops the entries that may be stale because the journals in loss will never arrive.
 func (n *Node) drop(loss missed.Loss) {
 	addNames(n.cfg.Logger.Warn(), "missing_journals", loss.Missing).Stringer("drops", loss.Values).
 		Msg("cannot sync missed writes from another member; dropping values that may be stale")
@@ -360,7 +360,7 @@ func (n *Node) group(hash uint64) (*Group, bool) {
 	return g, ok
 }
 
-// SetView must be called after each change of the cluster, once writes go to the members of v.
+// SetView must be called after each membership change, once writes are sent to the members of v.
 func (n *Node) SetView(v View) {
 	n.update(func(s *state, now time.Time) {
 		if s.setView(v, now) && s.sides.canYield && s.local.HoldsValues() {
@@ -369,7 +369,7 @@ func (n *Node) SetView(v View) {
 	})
 }
 
-// beginYieldLocked has the groups drop what they have loaded apart: see sides.go.
+// beginYieldLocked makes the groups drop the values loaded during a partition: see sides.go.
 func (n *Node) beginYieldLocked(now time.Time) {
 	var parted uint64
 	if at := n.state.sides.meeting.parted; !at.IsZero() {
@@ -388,24 +388,24 @@ func (n *Node) beginYieldLocked(now time.Time) {
 	}
 }
 
-// Trusts reports whether the member may serve a value with a version.
+// Trusts reports whether the member may serve a value with the given version.
 func (n *Node) Trusts(version uint64) bool { return version >= n.floor.Load() }
 
-// Resumed holds an element once the member may serve what it has hidden, or hand off what it has
-// held back. It is for one receiver.
+// Resumed returns a channel that is signaled when hidden entries may be served again, or a deferred
+// handoff may proceed. Only one goroutine may receive from it.
 func (n *Node) Resumed() <-chan struct{} { return n.resumed }
 
-// Phase returns what IsBehind and IsJoining read, for the packages below this one.
+// Phase returns the flags behind IsBehind and IsJoining, for packages that cannot import tenure.
 func (n *Node) Phase() *memberstate.Phase { return &n.shown }
 
-// IsBehind reports whether the member hides all its entries until journals have come, or until it
-// has a quorum.
+// IsBehind reports whether the member hides all its entries because it is waiting for journals or
+// for a quorum.
 func (n *Node) IsBehind() bool { return n.shown.Behind.Load() }
 
 // IsJoining reports whether other members may not know this one yet.
 func (n *Node) IsJoining() bool { return n.shown.Joining.Load() }
 
-// IsSettled reports whether the member waits for no other one in the View with a serial.
+// IsSettled reports whether serial identifies the current View, and no confirmation is pending.
 func (n *Node) IsSettled(serial uint64) bool { return n.settled.Load() == serial }
 
 // Joined returns when IsJoining last became false, or zero.
@@ -423,31 +423,31 @@ func (n *Node) TookOver(now time.Time) time.Time {
 	return now
 }
 
-// MayBeRunning returns the IDs of the members that have left the view lately, and are not known to
-// have ended.
+// MayBeRunning returns the IDs of the members that have recently left the view, and are not known
+// to have exited.
 func (n *Node) MayBeRunning() map[uint64]bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.state.missed.Misses.MayBeRunning(n.now())
 }
 
-// HasHadJournal reports whether the writes that a member has taken before it met this one have
-// come, or whether it has said that this one has missed none.
+// HasHadJournal reports whether this member has received the writes that member id applied before
+// the two met, or id has reported that this member missed none.
 func (n *Node) HasHadJournal(id ID) bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.state.missed.HasHadJournal(id)
 }
 
-// Forget makes MayBeRunning leave out the absent members of a name.
+// Forget excludes the absent members with the given name from the result of MayBeRunning.
 func (n *Node) Forget(name string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.state.missed.Misses.GiveUp(name)
 }
 
-// IsLeftOut reports whether this member has gone on without another one, which has not confirmed
-// or caught up since. What that one holds may be old, and a write that it orders may reach nobody.
+// IsLeftOut reports whether this member has stopped waiting for member id, and id has not confirmed
+// or caught up since. Its entries may then be stale, and a write that it orders may reach nobody.
 func (n *Node) IsLeftOut(id ID) bool {
 	if !n.leftOut.Load() {
 		return false
@@ -462,15 +462,15 @@ func (n *Node) IsLeftOut(id ID) bool {
 func (n *Node) AwaitJournals(ctx context.Context) bool { return n.await(ctx, n.hasJournals) }
 
 func (n *Node) hasJournals(s *state) bool {
-	if s.quorum.State() == quorum.Lost { // an unreached member needs no lease to catch up
+	if s.quorum.State() == quorum.Lost { // a member off the ring catches up without a lease
 		return !s.roster.View.Unreached || !s.missed.State().IsBehind()
 	}
 	return !n.shown.Behind.Load() && !s.missed.State().IsJoining()
 }
 
-// Leave waits for a term at most until the others have got what they need of the journal. Call it
-// once the member is off its own ring. It reports whether the journal is lost for members that are
-// away.
+// Leave waits up to one term for the other members to fetch this member's journal. Call it once the
+// member is off its own ring. It reports whether absent members need writes from the journal that
+// no other member has fetched.
 func (n *Node) Leave(ctx context.Context) (losesJournal bool) {
 	ctx, cancel := context.WithTimeout(ctx, n.Term())
 	defer cancel()

@@ -2,17 +2,17 @@ package tenure
 
 import "time"
 
-// CheckPause hides what the member holds if the process was paused until a moment ago. Call it with
-// the time of a request before that is served, and before anything is fetched. Hits in the process
-// skip this check, which takes longer than a hit. For them, Run finds the pause a moment later.
+// CheckPause hides the member's entries if the process has just resumed from a pause. Call it with
+// the current time before serving a request, and before a fetch. Local hits skip this check, which
+// costs more than a hit; they rely on Run, which detects the pause a moment later.
 func (n *Node) CheckPause(now time.Time) {
 	if n.pausedFor(n.clockAt(now)) > 0 {
 		n.update(func(*state, time.Time) {})
 	}
 }
 
-// pausedFor returns how long the process was paused before a time, or 0. It uses the wall clock,
-// because the monotonic clock stops while a machine sleeps.
+// pausedFor returns the time since the last event if it exceeds Timing.Pause, or else 0. It uses
+// the wall clock, because the monotonic clock stops while a machine is suspended.
 func (n *Node) pausedFor(now time.Time) time.Duration {
 	last := n.lastTick.Load()
 	if jumped := time.Duration(now.UnixNano() - last); last != 0 && jumped > n.cfg.Timing.Pause {
@@ -21,22 +21,22 @@ func (n *Node) pausedFor(now time.Time) time.Duration {
 	return 0
 }
 
-// WasJustPaused reports whether the process was paused until a moment ago.
+// WasJustPaused reports whether a pause or another absence of the member ended within a term.
 func (n *Node) WasJustPaused() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.now().Sub(n.state.missed.ReturnedAt()) < n.Term()
 }
 
-// paused notes that the process did not run from a time until now.
+// paused handles a pause of the process that lasted between the times from and now.
 func (s *state) paused(from, now time.Time) {
 	isLong := s.missed.Paused(from, now)
 	s.roster.Ticked = now
 	s.ownership.Paused()
 	s.quorum.EndLease(now)
 	s.ownership.TakeOverAll("the process was paused", now)
-	// Peers that were left out may have come back during the pause, and have left out this member
-	// in turn. Most of them are dead, so a full wait would mostly be in vain.
+	// A peer that was left out may have returned during the pause, and left out this member in
+	// turn. Most such peers are dead, so the round waits for them only briefly.
 	for id, p := range s.roster.Peers {
 		if isLong && p.Ask != nil && s.missed.Misses.MayReturn(id, now) {
 			s.ownership.AwaitBriefly(id, now)

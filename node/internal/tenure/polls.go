@@ -11,14 +11,13 @@ import (
 
 // This file connects package quorum to the other state machines.
 
-// expireLease begins each event, so that the lapse of a lease is noted before its consequences.
+// expireLease ends an expired quorum lease. It runs before each event, so none acts on that lease.
 func (s *state) expireLease(now time.Time) {
 	if s.quorum.Expire(now) {
 		s.missed.LeaseLapsed(s.quorum.MayWrite)
 	}
 }
 
-// setMinMembers changes the size of the quorum.
 func (s *state) setMinMembers(size int, now time.Time) {
 	if s.quorum.SetSize(size, now) {
 		s.expireLease(now)
@@ -37,7 +36,7 @@ func (s *state) decide(poll *quorum.Poll, now time.Time) {
 	}
 	if d.IsNewLease {
 		s.discoverGrantees(d.Grantees, now)
-		if last > 0 || s.local.HoldsEntries() { // the loads from before the first lease store nothing
+		if last > 0 || s.local.HoldsEntries() { // loads before the first lease store nothing
 			s.missed.Excluded(lapsed, now)
 		}
 		s.ownership.TakeOverAll("this member has a quorum", now)
@@ -57,9 +56,9 @@ func (s *state) discoverGrantees(grantees []*pb.Member, now time.Time) {
 	}
 }
 
-// hearOfExclusion begins the absence of a member without a lease as soon as a peer reports it. A
-// peer vouches only as long as the member has not acknowledged its journal, which may be before the
-// next poll.
+// hearOfExclusion treats this member as excluded if its lease has lapsed and a peer reports having
+// replaced it. The next poll may be too late, because the peer stops vouching once this member has
+// acknowledged its journal.
 func (s *state) hearOfExclusion(message *pb.Message, now time.Time) {
 	number, lapsed := s.quorum.Lease()
 	hasLapsed := number > 0 && !s.quorum.HasLease() && !s.roster.View.Unreached
@@ -72,17 +71,17 @@ func (s *state) hearOfExclusion(message *pb.Message, now time.Time) {
 	}
 }
 
-// hideBypass corrects a message for a peer that is left out. This member has not replaced the peer
-// as long as that is only bypassed.
+// hideBypass clears message.Replaced if the receiver is bypassed but not yet excluded. Until the
+// exclusion, this member completes no write, so it has not replaced the receiver.
 func (s *state) hideBypass(to ID, message *pb.Message) {
 	message.Replaced = message.Replaced && !s.quorum.IsBypassed(to)
 }
 
-// limitVouching corrects an answer that vouches for more than a quorum allows.
+// limitVouching clears answer.Vouches in two cases if a quorum is required.
 //
-// A member that has lost its lease before it could exclude the asker may be excluded itself. The
-// quorum may then have had members that neither of the two knows. And while the asker seemed to be
-// gone, the writes of its keys went into one journal only.
+// If this member lost its lease before it could exclude the asker, it may have been excluded
+// itself, by a quorum with members that neither of them knows. And if the asker seemed to be gone,
+// the writes of its keys were recorded in only one journal.
 func (s *state) limitVouching(to ID, answer *pb.Message) {
 	if !s.quorum.IsRequired() || !answer.Vouches {
 		return
@@ -91,8 +90,8 @@ func (s *state) limitVouching(to ID, answer *pb.Message) {
 	answer.Vouches = !mayBeExcluded && !s.missed.Misses.SeemedGone(to)
 }
 
-// hasLostPeer reports whether a peer is silent or has disappeared, and may have completed writes
-// that this member does not know.
+// hasLostPeer reports whether a peer is unresponsive or has disappeared, and so may have completed
+// writes that this member has missed.
 func (s *state) hasLostPeer() bool {
 	return roster.Any(s.roster.Peers, func(p *roster.Peer) bool {
 		if p.InView() {
@@ -102,7 +101,7 @@ func (s *state) hasLostPeer() bool {
 	})
 }
 
-// bypassesBusyPeer reports whether a bypass lasts until the running writes of that peer have ended.
+// bypassesBusyPeer reports whether a bypassed peer will confirm only once its running writes end.
 func (s *state) bypassesBusyPeer() bool {
 	return roster.Any(s.roster.Peers, func(p *roster.Peer) bool {
 		isAnswering := p.InView() && !p.Failed
@@ -110,8 +109,8 @@ func (s *state) bypassesBusyPeer() bool {
 	})
 }
 
-// hasAllAnswers reports whether each peer has sent its journal in the present round, or is left
-// out. After an exclusion, those that are left out must have no lease.
+// hasAllAnswers reports whether each peer has sent its journal in the current round, or is left
+// out. If this member was excluded, the peers that are left out must also have no quorum lease.
 func (s *state) hasAllAnswers() bool {
 	awaitsQuorum := s.missed.IsExcluded() && !s.quorum.BypassesNobody() && !s.roster.View.Unreached
 	if awaitsQuorum && s.isLeavingWithoutQuorum() { // no exclusion will come before the snapshot
@@ -122,14 +121,14 @@ func (s *state) hasAllAnswers() bool {
 	return s.ownership.AllAgree() && !awaitsQuorum
 }
 
-// isConfirmed reports whether the round is over that all keys wait for.
+// isConfirmed reports whether no round is blocking all of this member's keys.
 func (s *state) isConfirmed() bool {
 	present, _ := s.ownership.State()
 	return present != ownership.TakingOverAll
 }
 
-// mayOrder reports whether this member may order a write of the keys with hash, which it owns by
-// its ring. round is that of their group.
+// mayOrder reports whether this member may order a write of the keys with hash, which it owns on
+// its ring. round is the result of addGroup for the keys' group.
 func (s *state) mayOrder(round, hash uint64) bool {
 	return s.quorum.MayAct() && s.ownership.MayOrder(round, hash)
 }

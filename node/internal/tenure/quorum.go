@@ -17,19 +17,19 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
-// Quorum sends and answers the polls of package quorum, and shows their result. If the member needs
-// no quorum, it allows everything. Its methods may be called concurrently.
+// Quorum sends and answers the polls of package quorum, and publishes the result. If no quorum is
+// configured, it allows everything. Its methods may be called concurrently.
 type Quorum struct {
 	node    *Node
 	started time.Time
 
-	// These show the state to callers that must take no lock. They change while Node.mu is held.
+	// These fields publish the state to lock-free readers. They are written with Node.mu held.
 	size      atomic.Int64  // see SetSize
-	servesFor atomic.Int64  // the end of the lease, counted from started; 0 unless it is Serving
-	lease     atomic.Uint64 // its number
+	servesFor atomic.Int64  // lease expiry in ns since the started field; 0 unless Serving
+	lease     atomic.Uint64 // the number of the latest lease
 	actsIn    atomic.Uint64 // the serial of the view if MayAct is true; 0 during an event
 
-	hadLeaseOnRing bool // it was Serving when it was last on the ring; Node.mu guards it
+	hadLeaseOnRing bool // the member was Serving when last on the ring; Node.mu guards it
 }
 
 func (q *Quorum) init(n *Node) {
@@ -54,7 +54,7 @@ func (q *Quorum) publishLocked() {
 	if !v.Unreached {
 		q.hadLeaseOnRing = m.State() == quorum.Serving
 	}
-	q.size.Store(int64(m.Size())) // last: a goroutine that sees a quorum must see its lease
+	q.size.Store(int64(m.Size())) // last, so that whoever sees the size also sees the lease
 }
 
 // SetSize changes how many members make a quorum. With 0 or 1, the member needs none.
@@ -65,7 +65,6 @@ func (q *Quorum) SetSize(size int) {
 // Size returns how many members make a quorum.
 func (q *Quorum) Size() int { return int(q.size.Load()) }
 
-// send sends a poll to each member.
 func (q *Quorum) send(poll *quorum.Poll) {
 	request, _ := proto.Marshal(poll.Request) // cannot fail: a LeaseRequest has no strings
 	for _, to := range poll.To {
@@ -76,7 +75,7 @@ func (q *Quorum) send(poll *quorum.Poll) {
 func (q *Quorum) ask(poll *quorum.Poll, to Member, request []byte) {
 	n := q.node
 	reply, err := q.exchange(to, request)
-	// Most replies decide nothing. An event for each would cost time in proportion to the members.
+	// Most replies decide nothing, so tally them outside Node.update, which costs O(members).
 	n.mu.Lock()
 	if errors.Is(err, message.ErrOldRelease) {
 		n.state.quorum.NoteOld(to.ID)
@@ -118,8 +117,8 @@ func (q *Quorum) Answer(encoded []byte) ([]byte, error) {
 // IsRequired reports whether the member needs a quorum.
 func (q *Quorum) IsRequired() bool { return q.Size() > 1 }
 
-// ServesFor returns for how long the member may serve its entries, unless its lease is extended.
-// It reads the clock, so it is right even at the end of a pause. IsRequired must be true.
+// ServesFor returns how long the quorum lease remains valid, or at most 0 if the member may not
+// serve. It reads the clock, so it is correct right after a pause. IsRequired must be true.
 func (q *Quorum) ServesFor() time.Duration {
 	until := time.Duration(q.servesFor.Load())
 	return until - q.node.now().Sub(q.started)
@@ -148,8 +147,8 @@ func (q *Quorum) errLocked() error {
 	return fmt.Errorf("%w: %s requires %d members, but this member has recent confirmation from too few of the %d that it knows", message.ErrNoQuorum, name, size, known)
 }
 
-// mayAct reports without a lock whether the member has its lease with a number, and bypasses nobody
-// in its present view. It may return false although that is so.
+// mayAct reports whether the member still has the quorum lease with the given number, and bypasses
+// nobody in its current view. It takes no lock, so it may return a false negative.
 func (q *Quorum) mayAct(lease uint64) bool {
 	if !q.IsRequired() {
 		return true
@@ -158,22 +157,22 @@ func (q *Quorum) mayAct(lease uint64) bool {
 	return serial != 0 && serial == q.node.cfg.Serial() && q.ServesFor() > 0 && q.lease.Load() == lease
 }
 
-// Await returns nil once the member has a lease, and each other member is either sent its writes or
-// has none. It waits briefly, or until ctx ends. Call it after a write was forwarded, and before
-// that is acknowledged.
+// Await returns nil once the member has a quorum lease, and each peer either receives its writes or
+// has no lease. It waits up to awaitTerms terms, or until ctx ends. Call it after forwarding a
+// write, and before acknowledging the write.
 //
 // It fails instead of waiting for a peer's running writes, because those may wait for the caller.
 func (q *Quorum) Await(ctx context.Context) error {
 	return q.await(ctx, (*quorum.Machine).BypassesNobody, (*state).bypassesBusyPeer)
 }
 
-// AwaitServing is Await for a load or a handoff. It also waits until the others have confirmed a
-// new lease, and so for their running writes.
+// AwaitServing is like Await, but for a load or a handoff. After a new lease, it also waits for the
+// peers to confirm this member, which they do only once their running writes have ended.
 func (q *Quorum) AwaitServing(ctx context.Context) error {
 	return q.await(ctx, (*quorum.Machine).MayAct, func(*state) bool { return false })
 }
 
-// awaitTerms bounds a wait for the quorum. It allows for a member to be left out, and excluded.
+// awaitTerms bounds a wait for the quorum, in terms: enough to leave out and then exclude a peer.
 const awaitTerms = roster.SilentTerms + 2
 
 func (q *Quorum) await(ctx context.Context, isReady func(*quorum.Machine) bool, mayDeadlock func(*state) bool) error {
@@ -195,12 +194,12 @@ func (q *Quorum) await(ctx context.Context, isReady func(*quorum.Machine) bool, 
 	return q.Err()
 }
 
-// mayHandOffLocked reports whether others may get the member's entries, as far as the quorum is
-// concerned. If isDecided is false, the caller should wait for a lease.
+// mayHandOffLocked reports whether the quorum allows this member to hand off its entries. If
+// isDecided is false, the caller should wait for a lease.
 //
-// An unreached member has no lease. It still hands off the entries that were current when it left
-// the ring, if no origin can load them again. For that, it must get the journals of all members
-// that may have replaced them since.
+// A member that peers cannot reach has no lease. In a group without an origin, it still hands off
+// the entries that were current when it left the ring, provided that it can get the journals of all
+// members that may have overwritten them since.
 func (q *Quorum) mayHandOffLocked(hasOrigin bool) (may, isDecided bool) {
 	s := q.node.state
 	if !s.quorum.IsRequired() {
@@ -213,8 +212,8 @@ func (q *Quorum) mayHandOffLocked(hasOrigin bool) (may, isDecided bool) {
 	return may, may || s.isLeavingWithoutQuorum()
 }
 
-// isLeavingWithoutQuorum reports whether this member must not wait for a quorum, or for journals
-// that it would get only with one.
+// isLeavingWithoutQuorum reports whether this member is shutting down after losing its quorum. It
+// must then not wait for a quorum, or for journals that it would get only with one.
 func (s *state) isLeavingWithoutQuorum() bool {
 	v := &s.roster.View
 	return s.quorum.State() == quorum.Lost && !v.Self.OnRing && !v.Unreached

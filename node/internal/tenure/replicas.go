@@ -8,11 +8,11 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 )
 
-// Members may have different numbers of replicas for a group. Each holds the keys that its own
-// number says, so the owners must know that number: see peers.View.Holders.
+// Members may configure different replica counts for a group. Each member holds keys according to
+// its own count, so owners must know every member's count: see peers.View.Holders.
 //
-// Each question names its sender's groups with their replicas, and the answer has the receiver's.
-// Of two members, the one that has joined or made the group later asks the other in a round. So
+// Each question lists its sender's groups and replica counts, and the answer has the receiver's
+// counts. Of two members, the later one to join or create the group asks the other in a round. So
 // neither orders a write that the other would miss as a replica.
 
 // tellGroups adds this member's groups to a question.
@@ -25,7 +25,7 @@ func (n *Node) tellGroups(q *pb.Message) {
 	q.Emptied = n.emptiedGroups(q)
 }
 
-// tellReplicas adds this member's replicas in the groups of a question to the answer.
+// tellReplicas adds this member's replica count for each of the asker's groups to the answer a.
 func (n *Node) tellReplicas(a *pb.Message, groups []uint64) {
 	a.GroupsAt = n.cfg.Clock.Now()
 	a.Replicas = make([]byte, len(groups))
@@ -36,7 +36,7 @@ func (n *Node) tellReplicas(a *pb.Message, groups []uint64) {
 	}
 }
 
-// noteGroups tells the groups that the sender of a question has them.
+// noteGroups calls OnMember for each group listed in q, and Refill for each one q reports emptied.
 func (n *Node) noteGroups(q *pb.Message) {
 	var name string
 	n.mu.Lock()
@@ -56,7 +56,7 @@ func (n *Node) noteGroups(q *pb.Message) {
 	}
 }
 
-// noteReplicas tells the groups of a question how many replicas the sender of a message has.
+// noteReplicas records the sender's replica counts. message.Replicas[i] belongs to groups[i].
 func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 	n.noting.Lock()
 	defer n.noting.Unlock()
@@ -73,8 +73,8 @@ func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 	}
 }
 
-// TellClosed tells all members that this one has dropped the entries of a closed group. They would
-// otherwise notice that only with their next request, and never if the group is made again before.
+// TellClosed notifies all peers that this member has dropped the closed group's entries. Otherwise
+// they would notice only at their next request, or never if the group is recreated before that.
 func (g *Group) TellClosed() {
 	n := g.node
 	n.update(func(s *state, now time.Time) {

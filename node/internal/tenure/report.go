@@ -15,14 +15,14 @@ import (
 )
 
 const (
-	// Each state machine logs a burst of lines, and then one in a second. The last transition is
-	// never skipped, so the log ends with the present state.
+	// Each state machine may log burstLines lines at once, and then one per second. The last
+	// transition is never skipped, so the log ends with the current state.
 	burstLines = 20
 
-	// A wait that goes on is logged again after firstReminder, and then at doubling intervals.
+	// A continuing wait is logged again after firstReminder, and then at doubling intervals.
 	firstReminder = 5 * time.Second
 
-	maxNames = 10 // in one line
+	maxNames = 10 // the most names in one field of a log line
 )
 
 // leftOut is a peer that this member has stopped waiting for.
@@ -37,10 +37,10 @@ type reporter struct {
 	ownership        ownership.State     // as last logged
 	quorum           quorum.State        // as last logged
 	awaitsLargerSide bool                // as last logged
-	transitions      []missed.Transition // that wait for missedLines; at most burstLines
+	transitions      []missed.Transition // queued by the rate limit; at most burstLines
 
-	// Most waits end within milliseconds, and their transitions have the level debug. A wait becomes
-	// notable if it hides entries or lasts. Its transitions then have the level info, up to its end.
+	// Most waits end within milliseconds, and their transitions are logged at debug level. A wait
+	// that hides entries or lasts long is notable: its remaining transitions are logged at info.
 	isWaiting, isNotable bool
 
 	changed, remindAt time.Time // when the wait began or last changed notably; the next reminder
@@ -92,7 +92,7 @@ func (r *reporter) report(s *state, now time.Time) {
 	}
 }
 
-// transition begins the line for a transition. It has the given level if the wait is notable.
+// transition starts a log line, at the given level if the wait is notable, and else at debug.
 func (r *reporter) transition(level zerolog.Level, now time.Time) *zerolog.Event {
 	if !r.isNotable {
 		return r.logger.Debug()
@@ -101,7 +101,7 @@ func (r *reporter) transition(level zerolog.Level, now time.Time) *zerolog.Event
 	return r.logger.WithLevel(level)
 }
 
-// reportJournal logs that this member has applied the writes in another one's journal of a group.
+// reportJournal logs that this member has applied the writes in a peer's journal for a group.
 func (r *reporter) reportJournal(member, group string, writes int) {
 	if writes > 0 && r.journalLines.Allow() {
 		r.logger.Info().Str("member", member).Str("group", group).Int("writes", writes).
@@ -181,7 +181,7 @@ func addQuorum(line *zerolog.Event, s *state) *zerolog.Event {
 	return addNames(line.Int("known_members", 1+len(s.roster.View.Others)), "awaiting_exclusion", s.quorum.Bypassed())
 }
 
-// hiddenIn says which entries a member hides in a state. Node.publishLocked does the hiding.
+// hiddenIn describes the entries that Node.publishLocked hides in the given state.
 func hiddenIn(state missed.State) string {
 	switch {
 	case state.IsBehind():
@@ -192,7 +192,7 @@ func hiddenIn(state missed.State) string {
 	return "nothing"
 }
 
-// addDelays adds the peers whose answers or leases this member waits for to a line.
+// addDelays adds a field to line that lists the peers whose answers or leases are awaited.
 func addDelays(line *zerolog.Event, s *state, now time.Time) *zerolog.Event {
 	if !line.Enabled() {
 		return line
@@ -205,11 +205,11 @@ func addDelays(line *zerolog.Event, s *state, now time.Time) *zerolog.Event {
 	if len(delays) == 0 {
 		return line
 	}
-	// The death of a peer in gossip does not end a wait: it may only be cut off.
+	// Log the timeout: a wait continues when gossip declares a peer dead, as it may be partitioned.
 	return addNames(line, "waiting_for", delays).Dur("silence_timeout_ms", roster.SilentTerms*s.roster.Term)
 }
 
-// addAbsence adds the journals that this member needs, and from when on, to a line.
+// addAbsence adds the missing journals and the start of this member's absence to line.
 func addAbsence(line *zerolog.Event, s *state) *zerolog.Event {
 	if !line.Enabled() || s.missed.State() == missed.Current {
 		return line

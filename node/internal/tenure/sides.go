@@ -6,13 +6,13 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
-// The Loader of some groups generates its values. Members that run apart then load different values
-// for a key, and the later one would win when they meet, although nobody has written the key. So
-// when two sides meet, one yields: its members drop what they have loaded apart, before any entry
-// moves. That is the smaller side, or of equal ones the side that entered its ring later.
+// The Loader of some groups generates its values, so partitioned members load different values for
+// a key. When they meet, the later value would win, although nobody has written the key. So one
+// side yields: its members drop the values loaded during the partition, before any handoff. The
+// smaller side yields, or, if the sizes are equal, the side that entered its ring later.
 //
 // Each member decides from its own view, so both sides may yield, or neither. That only costs
-// loads: to yield is to evict, and the journals carry the writes of both sides either way.
+// loads, because a yield is an eviction, and the journals carry both sides' writes either way.
 
 // sides decides whether this member yields.
 type sides struct {
@@ -25,16 +25,16 @@ type sides struct {
 	meeting   meeting
 }
 
-// meeting counts the members of another side, which gossip may bring one by one. It ends after
-// roster.TogetherTerms, or when a peer is cut off.
+// meeting counts the members of the other side of a partition, which gossip may report one by one.
+// It ends after roster.TogetherTerms, or when a peer is cut off.
 type meeting struct {
 	began        time.Time
-	parted       time.Time // when the sides were cut off from each other; zero if they have never met
+	parted       time.Time // when the partition began; zero if the sides have never met
 	ours, theirs side
 	hasYielded   bool
 }
 
-// side describes members that have run together.
+// side describes the members on one side of a partition.
 type side struct {
 	size    int
 	entered time.Time // when the first of them entered the ring
@@ -60,8 +60,8 @@ func (s *sides) noteCutOff(id ID, now time.Time) {
 	s.meeting = meeting{}
 }
 
-// meet notes the peers that have arrived since an old view, and reports whether this member must
-// yield. It does so once in a meeting. isFirst says that it has seen no peer before.
+// meet records the peers that have arrived since the view old, and reports whether this member must
+// yield, which is at most once per meeting. isFirst is true if it has seen no peer before.
 func (s *sides) meet(old View, arrived []*roster.Peer, isFirst, wasAlone bool, now time.Time) bool {
 	v, mt, together := &s.r.View, &s.meeting, roster.TogetherTerms*s.r.Term
 	entered := v.Self.Entered
@@ -72,7 +72,7 @@ func (s *sides) meet(old View, arrived []*roster.Peer, isFirst, wasAlone bool, n
 		parted, wasCutOff := s.cutOff[p.ID]
 		delete(s.cutOff, p.ID)
 		isJoiner := (v.WasFirst || p.Entered.After(entered)) && now.Sub(p.Entered) < together
-		if isJoiner && !wasCutOff { // it is no side of its own, and yields by itself
+		if isJoiner && !wasCutOff { // a joiner is not a side, and yields in its own call of meet
 			continue
 		}
 		if now.Sub(mt.began) > together {
@@ -86,8 +86,7 @@ func (s *sides) meet(old View, arrived []*roster.Peer, isFirst, wasAlone bool, n
 	if mt.hasYielded {
 		return false
 	}
-	// A seed and its first joiners enter the ring within a moment, so their clocks cannot order
-	// them.
+	// A joiner always yields: it may enter the ring too soon after its seed for clocks to tell.
 	isJoining := isFirst && !v.WasFirst
 	if isJoining {
 		mt.began = now // else the next arrival would begin another meeting
@@ -98,8 +97,8 @@ func (s *sides) meet(old View, arrived []*roster.Peer, isFirst, wasAlone bool, n
 	return mt.hasYielded
 }
 
-// ownSide leaves out the peers that have only just arrived. Members that join a cluster at the same
-// time may see each other first, and have not run together for that.
+// ownSide returns this member's side in v, without the peers that arrived within the last term.
+// Members that join at the same time may see each other first, but do not form a side.
 func (s *sides) ownSide(v View, entered, now time.Time) side {
 	ours := side{size: 1, entered: entered}
 	for _, m := range v.Others {
@@ -110,8 +109,8 @@ func (s *sides) ownSide(v View, entered, now time.Time) side {
 	return ours
 }
 
-// mayYieldTo reports whether a yield may drop entries that a process sends now. One that was cut
-// off may see this member again before this one sees it.
+// mayYieldTo reports whether a yield may drop entries that process id sends now. That includes a
+// cut-off peer, which may see this member return, and send entries, before the yield begins.
 func (s *sides) mayYieldTo(id ID) bool {
 	_, isCutOff := s.cutOff[id]
 	return s.yielding > 0 || (s.canYield && isCutOff)

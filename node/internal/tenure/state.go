@@ -13,23 +13,23 @@ import (
 // state connects the state machines of one member. Its methods take the time as an argument. The
 // invariants hold between events.
 type state struct {
-	// roster includes every other member of the view. It keeps a process that has left the view for
-	// at least as long as ownership awaits it. The machines below track the same processes.
+	// roster includes every other member of the view. It keeps a departed process at least as long
+	// as the ownership machine awaits it. The machines below track the same processes.
 	roster *roster.Roster
 
 	// ownership lets a write of a key begin only if each peer that may have owned the key has
-	// confirmed, has ended, or is left out. No round ends while missed is behind.
+	// confirmed, has exited, or is left out. No round ends while this member is behind.
 	ownership *ownership.Machine
 
-	// missed knows since when each peer that was passed to leaveOut has missed writes. While it
-	// says that this member is behind, all entries are hidden.
+	// missed records since when each peer that was passed to leaveOut has missed writes. While its
+	// state is behind, all entries are hidden.
 	missed *missed.Machine
 
 	// strays includes each peer that has announced entries of keys which it does not hold. Those
 	// peers also get the writes of the keys that they may have.
 	strays *strays.Tracker
 
-	// quorum is told of each peer that leaves the view or is passed to leaveOut. If a quorum is
+	// quorum tracks each peer that leaves the view or is passed to leaveOut. If a quorum is
 	// configured, no write completes until that peer is excluded, is back or has shut down
 	// gracefully, and entries are hidden unless the state is Serving.
 	quorum *quorum.Machine
@@ -37,17 +37,17 @@ type state struct {
 	sides sides
 	local local
 
-	// These wait to be logged, and are empty between events.
+	// These fields queue peers for reporter to log, and are empty between events.
 	leftOut  []leftOut
 	excluded []string
 }
 
-// local is what the state machines ask of the stores and the gossip of their member.
+// local is the state machines' interface to their member's stores and gossip.
 type local interface {
 	missed.Local
 	strays.Local
 	HoldsEntries() bool // unlike HoldsValues, it does not count loads
-	Lags() bool         // its timers or the answers of others are very late
+	Lags() bool         // the member's timers or its peers' answers are very late
 }
 
 func newState(timing Timing, minMembers int, l local, now time.Time) *state {
@@ -59,10 +59,10 @@ func newState(timing Timing, minMembers int, l local, now time.Time) *state {
 	return s
 }
 
-// advance makes the transitions that are due. It ends each event.
+// advance makes the transitions that are due. It is called at the end of each event.
 //
 // The round after a join or an absence also fetches the journals. It ends only once this member has
-// caught up, so that it orders no write before.
+// caught up, so that the member orders no write while it is behind.
 func (s *state) advance(now time.Time) {
 	s.expireLease(now)
 	s.quorum.IncludeReturned(s.missed.Misses.HasCaughtUp)
@@ -76,7 +76,7 @@ func (s *state) advance(now time.Time) {
 	s.quorum.Advance(s.isConfirmed(), now)
 }
 
-// tick lets time pass. Call it at least every quarter of a term.
+// tick handles timeouts and expiry. Call it at least every quarter of a term.
 func (s *state) tick(now time.Time) {
 	ran := min(max(now.Sub(s.roster.Ticked), 0), s.roster.OwnTerm/4)
 	s.roster.Ticked = now
@@ -107,14 +107,14 @@ func (s *state) addGroup(now time.Time) (round uint64) {
 	return round
 }
 
-// leaveOut goes on without the confirmation of a peer, which misses writes from a time on.
+// leaveOut stops waiting for p's confirmation. p misses the writes after the given time.
 func (s *state) leaveOut(p *roster.Peer, since time.Time) {
 	s.ownership.LeaveOut(p.ID)
 	s.missed.LeftOut(p.ID, since)
 	s.quorum.Bypass(p.ID)
 }
 
-// giveUpOn is leaveOut after a fault. It has that logged, unless the peer was left out before.
+// giveUpOn calls leaveOut after a fault, and queues a log line unless p was already left out.
 func (s *state) giveUpOn(p *roster.Peer, why string, now time.Time) {
 	if !p.LeftOut {
 		s.leftOut = append(s.leftOut, leftOut{member: p.Label(), why: why})
@@ -122,7 +122,8 @@ func (s *state) giveUpOn(p *roster.Peer, why string, now time.Time) {
 	s.leaveOut(p, now)
 }
 
-// isLeftOut is Node.IsLeftOut. Nobody can fetch the journal of a member that is unreached.
+// isLeftOut implements Node.IsLeftOut. A peer's unfetched writes do not count while this member is
+// unreachable, because the peer cannot fetch its journal then.
 func (s *state) isLeftOut(p *roster.Peer) bool {
 	return p != nil && (p.LeftOut || (s.missed.Misses.IsReplaced(p.ID) && !s.roster.View.Unreached))
 }
@@ -133,7 +134,7 @@ func (s *state) isSettled() bool {
 	return present == ownership.Settled && s.quorum.MayAct()
 }
 
-// audience returns the present Audience, which may be the last one.
+// audience returns the current Audience. It reuses the argument last if nothing has changed.
 func (s *state) audience(last *Audience, now time.Time) *Audience {
 	return s.strays.Audience(last, func(p *roster.Peer) strays.Standing {
 		if !p.InView() {

@@ -8,7 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
-// setView notes a change of the cluster. It reports whether this member must yield: see sides.go.
+// setView applies a new view. It reports whether this member must yield: see sides.go.
 func (s *state) setView(v View, now time.Time) (mustYield bool) {
 	old, oldSum := s.roster.View, s.roster.Sum
 	s.roster.SetView(v, now)
@@ -36,8 +36,8 @@ func (s *state) setView(v View, now time.Time) (mustYield bool) {
 	return mustYield
 }
 
-// takeOverAfter begins a round if the change from an old view needs one. isFirst says that this
-// member sees others for the first time.
+// takeOverAfter begins a round if the change from the view old needs one. isFirst is true if this
+// member sees peers for the first time.
 func (s *state) takeOverAfter(old View, oldSum uint64, isFirst bool, now time.Time) {
 	v := &s.roster.View
 	var why string
@@ -61,7 +61,7 @@ func (s *state) takeOverAfter(old View, oldSum uint64, isFirst bool, now time.Ti
 	s.ownership.TakeOverAll(why, now)
 }
 
-// list notes that a member is in the view, and reports whether it was not before.
+// list records that m is in the view. arrived is true if m was not in the previous view.
 func (s *state) list(m Member, now time.Time) (p *roster.Peer, arrived bool) {
 	p, known := s.roster.Peers[m.ID]
 	if !known {
@@ -81,7 +81,7 @@ func (s *state) list(m Member, now time.Time) (p *roster.Peer, arrived bool) {
 	return p, arrived
 }
 
-// removeUnlisted notes the peers that an old view had, and the present one lacks.
+// removeUnlisted handles the peers that are in the view old, but not in the current view.
 func (s *state) removeUnlisted(old View, now time.Time) {
 	v := &s.roster.View
 	listed, addrs := make(map[ID]bool, len(v.Others)), make(map[string]bool, len(v.Others))
@@ -94,7 +94,7 @@ func (s *state) removeUnlisted(old View, now time.Time) {
 			s.depart(s.roster.Peers[m.ID], slices.Contains(v.Off, m.ID), now)
 		}
 	}
-	// An unreached peer that disappears may only be cut off, and then needs this side's journals.
+	// An unreachable peer that disappears may only be partitioned, and will need our journals.
 	for _, id := range old.Off {
 		if p := s.roster.Peers[id]; p != nil && p.Presence == roster.Gone && !slices.Contains(v.Off, id) {
 			p.Presence = roster.Away
@@ -109,13 +109,13 @@ func (s *state) removeUnlisted(old View, now time.Time) {
 	}
 }
 
-// depart notes that a peer is no longer in the view. isUnreached says that nobody reaches it.
+// depart records that p has left the view. isUnreached is true if p is listed in View.Off.
 func (s *state) depart(p *roster.Peer, isUnreached bool, now time.Time) {
 	isCutOff := !isUnreached && p.OnRing && !s.roster.HasLeft(p.ID) && !p.SaidItHasLeft()
 	p.Depart(isCutOff, now)
 	s.missed.Departed(p.ID, now)
 	s.quorum.Bypass(p.ID)
-	if isCutOff { // it may be alive, and go on as the owner
+	if isCutOff { // the peer may be alive, and still act as the owner of its keys
 		s.strays.Announce(p.ID, now)
 		s.ownership.LeftRing(p.ID, now)
 		s.missed.CutOff(now)
@@ -141,8 +141,8 @@ func (s *state) noteGone(p *roster.Peer, now time.Time) {
 	p.End()
 }
 
-// noteLeft notes the graceful shutdown of a process. That has finished its writes and revoked its
-// copies, so nobody needs its confirmation or the end of its leases.
+// noteLeft records the graceful shutdown of a process. The process has finished its writes and
+// revoked its copies, so nobody needs to wait for its confirmation or its leases.
 func (s *state) noteLeft(id ID, now time.Time) {
 	p := s.roster.Peers[id]
 	if !s.roster.NoteLeft(id, now) || p == nil {
@@ -156,7 +156,7 @@ func (s *state) noteLeft(id ID, now time.Time) {
 	}
 }
 
-// discover adds a process that may be running. A round that is under way needs its answer.
+// discover adds a process that may be running to the roster, and to the round if one is active.
 func (s *state) discover(id ID, now time.Time) *roster.Peer {
 	p := &roster.Peer{Member: Member{ID: id}, LastSeen: now}
 	s.add(p)

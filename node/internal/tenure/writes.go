@@ -13,7 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/quorum"
 )
 
-// Running is a write that has begun. No other member is confirmed for its keys until it ends.
+// Running is a write in progress. This member confirms no new owner of its keys until End.
 type Running struct {
 	node   *Node
 	cohort *ownership.Cohort
@@ -32,13 +32,13 @@ func (n *Node) count(g *Group) Running {
 
 func (r Running) isOfCurrentCohort() bool { return r.node.state.ownership.Writes.Current() == r.cohort }
 
-// MayComplete is AwaitQuorum without a wait or a lock. If it returns false, only that can tell.
+// MayComplete is the lock-free fast path of AwaitQuorum. If it returns false, call AwaitQuorum.
 func (r Running) MayComplete() bool { return r.node == nil || r.node.Quorum.mayAct(r.lease) }
 
 var errExcluded = fmt.Errorf("%w: quorum was lost during the write", message.ErrNoQuorum)
 
-// AwaitQuorum returns nil if no member that the write has missed may serve the older value. Call it
-// after the write was sent to the others. It fails with a *message.UnreachableError.
+// AwaitQuorum returns nil once no member that missed the write can serve the older value. Call it
+// after the write was sent to the peers. It fails with a *message.UnreachableError.
 func (r Running) AwaitQuorum(ctx context.Context) error {
 	if r.MayComplete() {
 		return nil
@@ -60,7 +60,7 @@ func (r Running) End() {
 	}
 	endsCohort := r.cohort.Running.Add(-1) == 0 && !r.isOfCurrentCohort()
 	endsGroup := r.group != nil && r.group.running.Add(-1) == 0 && r.group.resigned.Load()
-	if endsCohort || endsGroup { // somebody may wait for that
+	if endsCohort || endsGroup { // wake awaitCohort and Resign
 		r.node.mu.Lock()
 		defer r.node.mu.Unlock()
 		r.node.broadcastLocked()
@@ -73,11 +73,11 @@ var (
 	ErrUnconfirmed = errors.New("not all members have confirmed the key's new owner")
 )
 
-// TryBegin is Begin without a wait, a lock or an allocation. It returns false unless the member may
-// order the writes of all its keys, and also for the moment in which the state handles an event.
+// TryBegin is the fast path of Begin, without a wait, a lock or an allocation. It returns false
+// unless the member may order the writes of all its keys, and also while an event is being handled.
 //
-// A write counts itself, and then checks that it may run. An event, a new cohort and Resign first
-// make that check fail, and then read the count. So one side always sees the other.
+// A write increments the running counts, and then checks that it may run. An event, a new cohort
+// and Resign first make that check fail, and then read the counts. So none of them misses a write.
 func (g *Group) TryBegin(serial uint64) (Running, bool) {
 	n := g.node
 	n.CheckPause(time.Now())
@@ -92,9 +92,9 @@ func (g *Group) TryBegin(serial uint64) (Running, bool) {
 	return Running{}, false
 }
 
-// Begin returns once the member may order a write of the keys with hash, which it owns in the View
-// with a serial. It fails with ErrChanged if there is another View by then, and with
-// message.ErrNoQuorum if the quorum is lost. If ctx ends first, the error says what it has awaited.
+// Begin blocks until the member may order a write of the keys with hash, which it owns in the View
+// numbered serial. It fails with ErrChanged if the View changes or the group resigns, and with
+// message.ErrNoQuorum if the quorum is lost. If ctx ends first, the error says what was awaited.
 func (g *Group) Begin(ctx context.Context, serial, hash uint64) (Running, error) {
 	r, ok := g.TryBegin(serial)
 	if ok {
@@ -126,7 +126,7 @@ var slowReasons = [...]slow.Reason{
 	ownership.AwaitingLeases:    slow.Lender,
 }
 
-// awaitForWrite is await for a write. It tells package slow of the peers that keep it waiting.
+// awaitForWrite is like await, but reports the peers that delay the write to package slow.
 func (n *Node) awaitForWrite(ctx context.Context, done func(*state) bool, delays func() iter.Seq[ownership.Delay]) bool {
 	wait := n.cfg.Slow.Begin()
 	defer wait.End()
@@ -146,14 +146,15 @@ func (n *Node) awaitForWrite(ctx context.Context, done func(*state) bool, delays
 	})
 }
 
-// Begin counts something as a running write that needs no confirmation.
+// Begin registers an operation, such as a purge, as a running write, without waiting for ownership.
+// This member confirms no new owner until the caller calls End.
 func (n *Node) Begin() Running {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.count(nil)
 }
 
-// AwaitRunning waits until the writes have ended that run now. It returns false if ctx ends first.
+// AwaitRunning waits for the writes that are running now. It returns false if ctx ends first.
 func (n *Node) AwaitRunning(ctx context.Context) bool {
 	n.mu.Lock()
 	cohort := n.state.ownership.Writes.Next()
