@@ -21,14 +21,14 @@ import (
 )
 
 // fetchAttempts is the minimum number of members to try before loading locally: the owner and the
-// second holder. All nodes that cannot reach the owner ask the same second one, so it loads the key
-// once. It owns the key if the owner dies, unless a member of the owner's zone was skipped for it.
+// second holder. All nodes that cannot reach the owner ask the same second holder, so the key is
+// loaded once. That holder owns the key if the owner dies, unless zone placement skipped a member.
 const fetchAttempts = 2
 
-// maxRefetches bounds the requests for a key whose writes keep overtaking the replies.
+// maxRefetches limits a fetch's requests to one holder, as when writes keep outdating the replies.
 const maxRefetches = 8
 
-// fetch gets one key from other members. It is what a fetch flight runs.
+// fetch is the state of one attempt to get a key from other members, within a fetch flight.
 //
 // Its methods use little stack, and pass large structs by pointer. Hundreds of callers wait at a
 // time, and the CPU's cache must have room for the stacks of all.
@@ -42,8 +42,8 @@ type fetch struct {
 	absenceChecks absenceChecks
 }
 
-// fetch asks the key's owner. If that does not answer, it asks the next holder on the ring, and
-// finally this node loads the key itself. A peer whose circuit breaker is open is skipped without a
+// fetch asks the key's owner, then the next holders on the ring, until one answers. If none does,
+// this node loads the key itself. A peer whose circuit breaker is open is skipped without a
 // request: see peers.Peer.Ask.
 func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
 	f := fetch{Fetch: of, group: g}
@@ -70,8 +70,8 @@ func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
 	g.loadHere(ctx, of, g.fallbackPlan(f.view, f.Hash, f.passed))
 }
 
-// findCopy is the first step of a fetch. Another fetch may have stored a copy a moment ago, or the
-// lease of a copy may only need to be renewed.
+// findCopy answers the fetch from the local store, and reports whether it could. Another fetch may
+// have just stored a copy, or the lease of an existing copy may only need a renewal.
 func (f *fetch) findCopy(ctx context.Context) bool {
 	g := f.group
 	if !g.near.AwaitCopy(ctx, f.Key) {
@@ -87,11 +87,11 @@ func (f *fetch) findCopy(ctx context.Context) bool {
 	return true
 }
 
-// nextHolder returns the next holder to ask, or peers.Self once all have been tried. replica is the
-// following holder, for a hedged request, or nil if that is not a remote replica of the key.
+// nextHolder returns the next holder to ask, or peers.Self once all have been tried. The replica
+// result is the holder after it, for a hedged request, or nil unless that is a remote replica.
 func (f *fetch) nextHolder() (holder, replica *peers.Peer) {
 	count := f.view.MostReplicas(f.group.cfg.Replicas)
-	if f.passed > 0 { // not earlier: finding a second holder is slower than finding the owner
+	if f.passed > 0 { // only after a failure, because looking up just the owner is faster
 		count = max(count, fetchAttempts)
 	}
 	var few [fetchAttempts]*peers.Peer
@@ -106,8 +106,9 @@ func (f *fetch) nextHolder() (holder, replica *peers.Peer) {
 	return holders[0], nil
 }
 
-// passOver moves on from a holder that has not answered. If that has turned out to be no holder,
-// the fetch begins again on the present ring.
+// passOver advances past a holder that gave no usable reply. If that member does not own the key or
+// lacks the group, the fetch restarts on the current view. In a group with an origin, it skips the
+// remaining holders once isLate is true, so that the local load has enough time.
 func (f *fetch) passOver(holder *peers.Peer, why step) {
 	g := f.group
 	f.passed++
@@ -119,7 +120,7 @@ func (f *fetch) passOver(holder *peers.Peer, why step) {
 	}
 }
 
-// holdersToAsk returns the members that a fetch asks for the keys with hash, one after the other.
+// holdersToAsk returns the members that a fetch of a key with this hash asks, in order.
 func (g *Group) holdersToAsk(v *peers.View, hash uint64) []*peers.Peer {
 	return v.First(hash, max(fetchAttempts, v.MostReplicas(g.cfg.Replicas)))
 }
@@ -227,7 +228,7 @@ func (g *Group) routeTo(ctx context.Context, p *peers.Peer, deadline time.Time) 
 	return route
 }
 
-// describe fills in what nextStep must know of the last request of a visit.
+// describe summarizes the visit's last request and reply in x, as the input of nextStep.
 func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *exchange) {
 	g := f.group
 	x.toOwner = v.request.IsForOwner()
@@ -250,10 +251,10 @@ type step int
 
 const (
 	accept        step = iota // the reply ends the Get, even if it is an error of the origin
-	askAgain                  // the same member
-	awaitRing                 // the member does not own the key by its ring
-	tryNextHolder             // and after the last one, load the key here
-	loadUnstored              // for this fetch alone: the owner has no Loader, and this member has one
+	askAgain                  // send another request to the same member
+	awaitRing                 // the member denies owning the key: wait for the rings to agree
+	tryNextHolder             // ask the next holder, or load the key here if none is left
+	loadUnstored              // the owner has no Loader: load the key here, without storing it
 )
 
 // exchange summarizes one request and its reply. It is the only input of nextStep.
@@ -261,23 +262,23 @@ type exchange struct {
 	status  message.Status
 	version uint64
 
-	toOwner   bool // the member was to answer only as the key's owner
-	cutShort  bool // the request had less time than the fetch, and may have failed only for that
+	toOwner   bool // the request was owner-only: a non-owner must decline it
+	cutShort  bool // the request may have failed only because of the caller's shorter deadline
 	hasLoader bool // this member has a Loader
 
-	// outdated says that this member knows a write that the reply lacks. The fields below are set
-	// only then.
+	// outdated is true if this member knows of a write that is newer than the reply. The fields
+	// below are set only in that case.
 	outdated    bool
-	minVersion  uint64 // of that write
-	writeFailed bool   // it never reached the owner, so the reply is right
-	missed      bool   // an earlier reply lacked it too, and it is too old to be in flight
+	minVersion  uint64 // the version of that write
+	writeFailed bool   // the write never reached the owner, so the reply is correct
+	missed      bool   // two replies have lacked a write that is too old to be in transit
 	late        bool   // at most half the load timeout is left, which a local load needs
 }
 
-// nextStep has the rules for retries, failover and versions.
+// nextStep decides what a fetch does after a reply: accept it, retry, wait, or fail over.
 func nextStep(x *exchange) step {
 	switch {
-	case x.cutShort: // others may wait for the fetch, and must not get the caller's timeout
+	case x.cutShort: // callers that share the fetch must not get the first caller's timeout
 		return askAgain
 	case x.status == message.StatusNotOwner && x.toOwner:
 		return awaitRing
@@ -290,7 +291,7 @@ func nextStep(x *exchange) step {
 	case x.version == 0, x.version >= x.minVersion, x.missed, x.late:
 		return tryNextHolder // another request would not help
 	}
-	return askAgain // a write has overtaken the reply
+	return askAgain // a concurrent write has made the reply stale
 }
 
 // describe fills in the fields that depend only on the reply and the key.
@@ -303,14 +304,14 @@ func (x *exchange) describe(g *Group, hash uint64, key string, reply *message.Ge
 	x.outdated = hasVersion && !g.keyState.Accepts(hash, key, reply.Version)
 }
 
-// accepts reports whether the step after a reply for a key is to accept it.
+// accepts reports whether a reply ends the key's Get, so that no retry or failover is needed.
 func (g *Group) accepts(hash uint64, key string, reply *message.GetReply) bool {
 	var x exchange
 	x.describe(g, hash, key, reply)
 	return nextStep(&x) == accept
 }
 
-// fillOutcome turns a final reply into an outcome, which must be zero.
+// fillOutcome converts a final reply into *out, which must be the zero Outcome on entry.
 func (g *Group) fillOutcome(hash uint64, reply *message.GetReply, out *keystate.Outcome) {
 	switch reply.Status {
 	case message.StatusFound:
@@ -326,10 +327,10 @@ func (g *Group) fillOutcome(hash uint64, reply *message.GetReply, out *keystate.
 	}
 }
 
-// awaitSameRing is called after a member has refused a Get, because it does not own the key on its
-// own ring. Rings converge quickly after a join or a leave, so awaitSameRing waits briefly, and
-// returns true if the owner should be asked again. It returns false if the rings have differed for
-// long. Then the member must answer in place of the owner.
+// awaitSameRing is called after a member has declined a Get because, on its ring, it does not own
+// the key. Rings converge quickly after a join or a leave, so awaitSameRing waits briefly and
+// returns true, and the fetch restarts. If the rings have differed for too long, it returns false,
+// and the caller asks that member to answer in place of the owner.
 func (f *fetch) awaitSameRing(ctx context.Context, ageOfItsRing time.Duration) bool {
 	g := f.group
 	patience, waited := min(g.node.tenure.Term(), g.loadTimeout()/4), time.Since(f.Began)
@@ -344,7 +345,7 @@ func (f *fetch) awaitSameRing(ctx context.Context, ageOfItsRing time.Duration) b
 	return true
 }
 
-// askNewOwner implements load.Group.AskOwner. The store keeps nothing of the reply.
+// askNewOwner implements load.Group.AskOwner: it gets a key from its new owner, and stores no copy.
 func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool) {
 	now := time.Now()
 	f := fetch{Fetch: new(g.keyState.Fetches.New(hash, key, now, now)), group: g}
@@ -360,8 +361,8 @@ func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keyst
 	return keystate.Outcome{}, false
 }
 
-// callerEnd returns the earlier of until and the deadline of ctx. The owner needs the caller's
-// deadline to answer with a stale value in time.
+// callerEnd returns the earlier of the parameter until and the deadline of ctx. The owner needs the
+// caller's deadline to answer with a stale value in time.
 func callerEnd(ctx context.Context, until time.Time) time.Time {
 	if end, limited := ctx.Deadline(); limited && end.Before(until) && ctx.Done() != nil {
 		return end
@@ -369,34 +370,34 @@ func callerEnd(ctx context.Context, until time.Time) time.Time {
 	return until
 }
 
-// wasCutShort reports whether a request may have failed only because it had less time than its
-// fetch.
+// wasCutShort reports whether the visit's last request may have failed only because it used the
+// caller's deadline, which is earlier than the fetch's.
 func (f *fetch) wasCutShort(ctx context.Context, v *visit) bool {
 	left := time.Until(v.deadline)
 	switch {
 	case !v.deadline.Before(f.Deadline):
 		return false
 	case left <= 0:
-		<-ctx.Done() // its timer may fire after that of the request
+		<-ctx.Done() // the context's timer may fire slightly later than the request's
 		return true
 	}
-	// The owner sheds a request that has waited for memory for most of its time. With the fetch's
-	// full time, it may succeed.
+	// The owner sheds a request that has spent most of its timeout waiting for memory. A retry with
+	// the fetch's later deadline may succeed.
 	isOverloaded := v.reply.Declined != nil && v.reply.Declined.Code == transport.Overloaded
 	return isOverloaded && left < v.deadline.Sub(f.Began)/2
 }
 
-// hasFailed reports whether a write that a peer lacks has failed, so that the peer is right. The
-// owner of a key gets each write that succeeds, if only from a journal. But if an owner dies while
-// it propagates a write, some members may know that write and the next owner may not.
+// hasFailed reports whether the write with this version, which p's reply lacks, must have failed,
+// so that the reply is correct. An owner receives each successful write, if only from a journal.
+// But if an owner dies during propagation, some members may have a write that the next owner lacks.
 func (f *fetch) hasFailed(version uint64, p *peers.Peer) bool {
 	n := f.group.node
 	isOwner := f.group.members.View().Owner(f.Hash) == p && !n.tenure.IsLeftOut(tenure.ID(p.ID))
 	return isOwner && n.clock.Since(version) > keystate.MinVersionFor
 }
 
-// expired returns why a fetch that its caller runs must end, or nil: ctx has ended, or the flight's
-// deadline has passed. There is no timer for that deadline, and only package transport observes it.
+// expired returns an error if ctx has ended or the fetch's deadline, the parameter until, has
+// passed. That deadline has no timer: between calls of expired, only package transport enforces it.
 func expired(ctx context.Context, until time.Time) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -411,11 +412,11 @@ var errOwnerLate = fmt.Errorf("%w: the origin is slow, or loaders on several mem
 
 // As its last resort, a fetch loads the key on this member, although a peer owns it.
 
-// fallbackPlan returns the plan for loading a key here. silent is the number of holders that the
-// fetch gave up on. If this node is the next holder, it stores the value as an owned entry.
-// Otherwise it keeps the value briefly, for its own callers only. It also does so if most peers are
-// unresponsive, because it is then probably partitioned itself. If it has become the owner since
-// the fetch took the view v, it always stores an owned entry.
+// fallbackPlan returns the plan for loading a key here. The silent parameter is the number of
+// holders that the fetch gave up on. If this node is the next holder, it stores the value as an
+// owned entry. Otherwise it keeps the value briefly, for its own callers only. It also does so if
+// most peers are unresponsive, because it is then probably partitioned itself. If it has become the
+// owner since the fetch took the view v, it always stores an owned entry.
 func (g *Group) fallbackPlan(v *peers.View, hash uint64, silent int) load.Plan {
 	p, holders := g.asOwner(v, hash), g.holdersToAsk(v, hash)
 	isStandIn := silent >= len(holders) || (silent > 0 && g.node.peers.IsIsolated())
@@ -426,7 +427,7 @@ func (g *Group) fallbackPlan(v *peers.View, hash uint64, silent int) load.Plan {
 	return p
 }
 
-// loadHere ends a fetch with the key's load flight, because no holder has answered.
+// loadHere completes a fetch that no holder has answered, by joining or starting a local load.
 func (g *Group) loadHere(ctx context.Context, f *keystate.Fetch, p load.Plan) {
 	ctx, cancel := context.WithDeadline(ctx, f.Deadline)
 	defer cancel()
@@ -434,8 +435,8 @@ func (g *Group) loadHere(ctx context.Context, f *keystate.Fetch, p load.Plan) {
 	f.Answer, f.Err = a, g.errorHere(ctx, err)
 }
 
-// loadOnce loads the key for this fetch alone. This node does not hear of the key's writes. So it
-// stores nothing, and the flight has a name that no later fetch joins.
+// loadOnce loads the key for this fetch alone. This node is not notified of the key's writes, so it
+// stores nothing, and gives the load flight a unique name, which keeps later fetches from joining.
 func (f *fetch) loadOnce(ctx context.Context) (keystate.Answer, error) {
 	g, key := f.group, f.Key
 	ctx, cancel := context.WithDeadline(ctx, f.Deadline)
@@ -451,8 +452,8 @@ func (f *fetch) loadOnce(ctx context.Context) (keystate.Answer, error) {
 	return a, g.errorHere(ctx, err)
 }
 
-// errorHere returns the error of a load within a fetch. It wraps the error of ctx, so that the
-// fetch's other waiters do not mistake it for the end of their own context.
+// errorHere converts the error of a local load within a fetch. It wraps an error of ctx, so that
+// the fetch's other waiters do not mistake it for the end of their own context.
 func (g *Group) errorHere(ctx context.Context, err error) error {
 	if _, ofOrigin := errors.AsType[*OriginError](err); ctx.Err() != nil && errors.Is(err, ctx.Err()) && !ofOrigin {
 		return g.loadError(err)
@@ -462,11 +463,11 @@ func (g *Group) errorHere(ctx context.Context, err error) error {
 
 // absenceChecks records why a fetch must not trust a later reply that the key is absent.
 type absenceChecks struct {
-	replied error         // of the first holder that could not tell whether the key exists
+	replied error         // the first reply saying that the key may exist but cannot be read
 	silent  []*peers.Peer // the holders that have not replied
 }
 
-// note takes a holder's reply into account.
+// note records that a holder did not reply, or could not determine whether the key exists.
 func (d *absenceChecks) note(holder *peers.Peer, reply *message.GetReply) {
 	switch {
 	case reply.Status == message.StatusNoReply && !holder.HasLeft():

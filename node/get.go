@@ -69,8 +69,8 @@ func (g *Group) get(ctx context.Context, key string, a *keystate.Answer) error {
 	return g.answer(ctx, key, found, &v, a)
 }
 
-// answer serves a Get from the store, or else by a load or fetch, and records its metrics. The
-// result goes in a. If found is true, v is the verdict on the store's entry.
+// answer serves a Get from the store, or else by a load or fetch, and records its metrics. It
+// writes the result to *a. If found is true, v is the verdict on the store's entry.
 func (g *Group) answer(ctx context.Context, key string, found bool, v *visibility.Verdict, a *keystate.Answer) error {
 	if err := g.checkKey(key); err != nil {
 		g.countFailure(key, err)
@@ -86,8 +86,8 @@ func (g *Group) answer(ctx context.Context, key string, found bool, v *visibilit
 	return err
 }
 
-// getUncounted is get for a caller that counts the Get once it knows the outcome. since is when its
-// call began, or zero if that is now. missedAt is zero if the store has answered.
+// getUncounted is like Group.get, but records no metrics. The since parameter is when the caller's
+// call began, or zero for now. missedAt is the time of the store miss, or zero if there was none.
 func (g *Group) getUncounted(ctx context.Context, since time.Time, key string, a *keystate.Answer) (missedAt time.Time, _ error) {
 	if err := g.checkKey(key); err != nil {
 		return time.Time{}, err
@@ -120,8 +120,8 @@ func errorIfAbsent(a *keystate.Answer) error {
 	return nil
 }
 
-// serveHit answers with a visible entry, and reports whether it could. It starts a refresh if one
-// is needed.
+// serveHit fills in *a from the visible entry in v, and reports whether the entry may be served. It
+// starts a background refresh if one is needed.
 func (g *Group) serveHit(ctx context.Context, key string, v *visibility.Verdict, a *keystate.Answer) bool {
 	hit, refresh := g.takeHit(key, v, a)
 	if refresh {
@@ -130,8 +130,8 @@ func (g *Group) serveHit(ctx context.Context, key string, v *visibility.Verdict,
 	return hit
 }
 
-// takeHit is serveHit for a caller that starts the refresh. Only the owner of a key refreshes it,
-// or serves it stale.
+// takeHit is like serveHit, but only reports whether a refresh is needed, and does not start it.
+// Only the owner of a key refreshes its value, or serves the value stale.
 func (g *Group) takeHit(key string, v *visibility.Verdict, a *keystate.Answer) (hit, refresh bool) {
 	if v.Stray {
 		return false, false
@@ -147,8 +147,8 @@ func (g *Group) takeHit(key string, v *visibility.Verdict, a *keystate.Answer) (
 	return true, g.needsRefresh(hash, key, a, 0)
 }
 
-// needsRefresh reports whether a value that is due should be refreshed now. rate is the key's
-// request rate, or 0 if this Get has yet to be counted in it.
+// needsRefresh reports whether a due or stale value should be refreshed now. The rate parameter is
+// the key's requests per second, or 0 if the rate meter has not recorded this Get yet.
 func (g *Group) needsRefresh(hash uint64, key string, a *keystate.Answer, rate float64) bool {
 	return g.loads.NeedsRefresh(hash, key, a, func() float64 {
 		if rate > 0 {
@@ -158,16 +158,16 @@ func (g *Group) needsRefresh(hash uint64, key string, a *keystate.Answer, rate f
 	})
 }
 
-// miss gets a key that the store does not answer for. If this node owns the key, it joins the key's
-// load flight, and else the fetch flight. The caller passes the current time, to save a reading of
-// the clock. since is when its call began.
+// miss gets a key after a store miss. It joins or starts the key's load if this node is the owner,
+// and otherwise the key's fetch. The since parameter is when the Get began. The now parameter is
+// the current time, which saves a clock read.
 func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key string, a *keystate.Answer) (err error) {
 	ctx = cmp.Or(ctx, context.Background())
 	if err := cmp.Or(ctx.Err(), g.closed()); err != nil {
 		*a = keystate.Answer{From: keystate.FromLocal}
 		return err
 	}
-	// A Loader may call Get. While it waits here, other loads may use its slot.
+	// If this Get comes from a Loader, release that Loader's MaxLoads slot while the Get waits.
 	defer origin.CallOf(ctx).Suspend().Resume(ctx)
 	g.node.tenure.CheckPause(now)
 	g.node.awaitJoined(ctx)
@@ -191,12 +191,12 @@ func (g *Group) asOwner(v *peers.View, hash uint64) load.Plan {
 	return load.Plan{Kind: lru.Owned, Holders: g.loads.PreviousOwners(v, hash), AsOwner: v.Owns(hash)}
 }
 
-// unsure implements load.Group.Unsure.
+// unsure returns an error if a key that a load did not find may still exist (load.Group.Unsure).
 func (g *Group) unsure(ctx context.Context) error {
 	switch {
-	case g.node.state.IsSealed(), g.closed() != nil: // others hold the keys now
+	case g.node.state.IsSealed(), g.closed() != nil: // other members hold the keys now
 		return ErrClosed
-	case ctx.Err() != nil: // not all who may hold the key have answered
+	case ctx.Err() != nil: // some possible holders of the key have not answered
 		return g.loadError(ctx.Err())
 	case g.node.tenure.Quorum.IsRequired() && g.node.tenure.Quorum.ServesFor() <= 0:
 		return g.writeError(g.node.tenure.Quorum.Err())
@@ -204,7 +204,7 @@ func (g *Group) unsure(ctx context.Context) error {
 	return nil
 }
 
-// countMiss counts a Get that the store has not answered, and that has ended with err.
+// countMiss records the metrics of a Get that missed the store and ended with err.
 func (g *Group) countMiss(from keystate.Source, key string, took time.Duration, err error) {
 	if isFailure(err) {
 		g.countFailure(key, err)
@@ -213,7 +213,7 @@ func (g *Group) countMiss(from keystate.Source, key string, took time.Duration, 
 	}
 }
 
-// countGet counts a Get that has ended with err. missedAt is zero if the store has answered it.
+// countGet records the metrics of a Get that ended with err. missedAt is zero after a store hit.
 func (g *Group) countGet(from keystate.Source, key string, missedAt time.Time, err error) {
 	switch {
 	case isFailure(err):
@@ -236,7 +236,7 @@ func (g *Group) countFailure(key string, err error) {
 // isFailure reports whether a Get that has ended with err counts as failed.
 func isFailure(err error) bool { return err != nil && !errors.Is(err, ErrNotFound) }
 
-// keyToCount returns "" for a key that is too long, because the hot keys would keep a copy of it.
+// keyToCount returns key, or "" if it is too long, because the hot-key statistics would retain it.
 func (g *Group) keyToCount(key string) string {
 	if len(key) > g.cfg.MaxKeyBytes {
 		return ""
@@ -244,11 +244,11 @@ func (g *Group) keyToCount(key string) string {
 	return key
 }
 
-// After a restart of all members, a value may be in the snapshot of one that is not back yet. If
-// the origin is down, a Get must wait for that instead of failing. The key may have another owner
-// by then, so the Get begins again.
+// After a restart of all members, a value may be in the snapshot of a member that is not back yet.
+// If the origin is down, a Get must wait for that snapshot instead of failing. The key may have
+// another owner by then, so the Get starts over.
 
-// missDuringRestore is miss while a snapshot is awaited.
+// missDuringRestore wraps Group.miss while the group waits for a snapshot to be restored.
 func (g *Group) missDuringRestore(ctx context.Context, since time.Time, key string) (a keystate.Answer, err error) {
 	ctx, hash := cmp.Or(ctx, context.Background()), g.space.Hash(key)
 	again := g.snapshot.TryEarly(ctx, func(ctx context.Context) bool {
@@ -273,12 +273,12 @@ func restoreMayHelp(err error) bool {
 	return ofOrigin || errors.Is(err, ErrOverloaded) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
-// In a replicated group without an origin, a Get fails if its key may exist but cannot be read:
-// see load/unknown.go. A member replies with transport.Unreachable then. Members of earlier
-// releases ask the next holder after such a reply, as after any that is not final.
+// In a replicated group without an origin, a Get fails if its key may exist but cannot be read: see
+// load/unknown.go. A peer's Get then gets the reply transport.Unreachable. Members of earlier
+// releases treat that reply like any other that is not final, and ask the next holder.
 
-// checkMiss returns the error for the callers of a Get that has begun at since, and whose load or
-// fetch has ended with a and err.
+// checkMiss returns the error for a Get whose load or fetch returned the answer a and err. Without
+// an origin, it first verifies an "absent" answer. The since parameter is when the Get began.
 func (g *Group) checkMiss(ctx context.Context, since time.Time, key string, a *keystate.Answer, err error) error {
 	if g.cfg.Load != nil { // the origin knows whether the key exists
 		return err

@@ -39,9 +39,9 @@ type Group struct {
 	options inner.Options
 	made    time.Time
 	space   hashring.Namespace // hashes the group's keys
-	members *peers.Group       // that have the group
+	members *peers.Group       // the members that have the group
 
-	// A Get goes through these: see get.go.
+	// The components of the read path: see get.go.
 	store    visibility.Store
 	zones    visibility.Zones
 	expiry   expiry.Policy
@@ -54,9 +54,9 @@ type Group struct {
 	multiGets sync.Pool   // of *multiGet, to reuse their memory
 	splitting atomic.Bool // a GetMany is being fetched in parts: see splitBatches
 
-	wholeUntil atomic.Int64 // in Unix ns: see wholeFor
+	wholeUntil atomic.Int64 // no range requests are sent before this Unix time in ns: see wholeFor
 
-	// A write goes through these: see write.go.
+	// The components of the write path: see write.go.
 	tenure      *tenure.Group
 	order       order.Group
 	local       order.Store
@@ -67,7 +67,7 @@ type Group struct {
 
 	snapshot snapshot.Group
 
-	lastView struct { // that the group has acted on: see noteView
+	lastView struct { // the last view that noteView has processed
 		mu   sync.Mutex // guards view
 		view *peers.View
 	}
@@ -81,12 +81,12 @@ type Group struct {
 
 	downloads *meter.Downloads // nil without Gateway.CountsDownloads
 
-	// ctx ends when the group or its node closes. Loads and invalidations of many keys continue
-	// until its parent, tasksCtx, ends. stop ends ctx, and cancel ends both.
+	// ctx ends when the group or its node closes. Loads and multi-key invalidations continue until
+	// its parent, tasksCtx, ends. Calling g.stop cancels ctx, and g.cancel cancels both.
 	ctx, tasksCtx context.Context
 	stop, cancel  context.CancelFunc
 
-	tasks    task.Group // the loads; they are among the node's tasks too
+	tasks    task.Group // the group's loads, which also count as tasks of the node
 	changing sync.Mutex // held by Resize and SetTimes, so that all parts get the same settings
 	closing  sync.Once
 	closeErr error
@@ -119,13 +119,13 @@ func (g *Group) close() error {
 		n.groups.byName.CompareAndDelete(g.name, g)
 		return g.awaitLoads()
 	}
-	g.near.Close() // first: this may take a lease, and writes continue meanwhile
+	g.near.Close() // first: it may block for one lease period, and writes continue meanwhile
 	ctx, cancel := context.WithTimeout(n.ctx, closeGrace)
 	defer cancel()
 	g.tenure.Resign(ctx)
 
-	// No write reaches the group once others own its keys. So it must hold nothing by then, and
-	// nobody may join its loads.
+	// Writes stop reaching this group once other members own its keys. By then its store must be
+	// empty, and its loads must be closed to new callers.
 	g.stop()
 	g.local.Purge(0)
 
@@ -134,14 +134,14 @@ func (g *Group) close() error {
 	g.members.Close()
 	n.topKeys.Forget(g.name)
 	n.handoff.Remove(&g.handoff)
-	n.groups.byName.CompareAndDelete(g.name, g) // others take over, and the name is free
+	n.groups.byName.CompareAndDelete(g.name, g) // peers take over its keys; the name is free
 	if g.members.View().MostReplicas(g.cfg.Replicas) > 1 {
 		g.tenure.TellClosed()
 	}
 	return g.awaitLoads()
 }
 
-// awaitLoads is the last step of Close.
+// awaitLoads waits for the running loads as the last step of Close, and reports those that hang.
 func (g *Group) awaitLoads() error {
 	if g.options.Own != nil {
 		g.options.Own.Close()
@@ -151,7 +151,7 @@ func (g *Group) awaitLoads() error {
 	}
 	running := g.tasks.Close(g.loadTimeout() + closeGrace)
 	g.cancel()
-	g.retries.Wait(context.Background()) // they are abandoned at once
+	g.retries.Wait(context.Background()) // returns promptly: g.cancel has aborted the retries
 	if running > 0 {
 		return fmt.Errorf("node: close group %q: %d loads did not return after cancellation", g.name, running)
 	}
@@ -167,9 +167,8 @@ func (g *Group) closed() error {
 	return nil
 }
 
-// loadError turns a load's error into one for the callers of Get. It is ErrClosed if the node was
-// closed, ErrOverloaded if the load, or one that the Loader waited for, got no slot, and else an
-// *OriginError.
+// loadError converts a load's error for the callers of Get. It returns ErrClosed if the group or
+// node was closed, ErrOverloaded if the load or a nested load got no slot, else an *OriginError.
 func (g *Group) loadError(err error) error {
 	switch {
 	case g.closed() != nil:
@@ -191,7 +190,6 @@ func (g *Group) checkKey(key string) error {
 	return origin.CheckSize("key", len(key), g.cfg.MaxKeyBytes)
 }
 
-// checkWrite checks the key and the value of a write.
 func (g *Group) checkWrite(key string, data []byte) error {
 	if err := g.checkKey(key); err != nil || len(data) <= g.cfg.MaxValueBytes {
 		return err
@@ -202,5 +200,5 @@ func (g *Group) checkWrite(key string, data []byte) error {
 
 func (g *Group) loadTimeout() time.Duration { return g.expiry.Times().LoadTimeout }
 
-// loadsAtOnce is how many loads one GetMany starts at a time.
+// loadsAtOnce returns how many loads one GetMany starts at a time.
 func (g *Group) loadsAtOnce() int { return origin.AtOnce(g.cfg.MaxLoads) }

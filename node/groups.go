@@ -52,7 +52,7 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	if g.options.Local {
 		return n.addLocal(g)
 	}
-	n.handoff.Add(&g.handoff) // first: a sweep must not overlook a group that requests can find
+	n.handoff.Add(&g.handoff) // first: handoff must know any group that requests can find
 	if _, exists := n.groups.byName.LoadOrStore(name, g); exists {
 		n.handoff.Remove(&g.handoff)
 		g.cancel()
@@ -62,9 +62,9 @@ func (n *Node) NewGroup(name string, cfg GroupConfig) (*Group, error) {
 	g.members.Open()
 	g.near.Open()
 	g.propagation.ApplyRefused()
-	if g.members.View() != view { // it has changed, perhaps before the node had the group
+	if g.members.View() != view { // the view changed, and onViewChange may have missed this group
 		g.noteView()
-		n.handoff.ViewChanged() // only then, because this scans all groups
+		n.handoff.ViewChanged() // only after a change, because it scans all groups
 	}
 	g.tenure.Open()
 	if n.cluster != nil {
@@ -116,7 +116,7 @@ func (g *Group) Resize(maxBytes int64) error {
 		return g.store.Resize(maxBytes)
 	}
 	defer g.node.handoff.Resized(&g.handoff)
-	// These give back memory first, so that no entries are evicted for it.
+	// Shrink the group's metadata before the store, so that the store evicts no entries for it.
 	g.tenure.ResizeJournal(tenure.JournalBytes(maxBytes))
 	g.rates.Resize(maxBytes)
 	g.keyState.Shrink(maxBytes)
@@ -137,7 +137,7 @@ func (g *Group) SetTimes(t Times) error {
 	defer g.changing.Unlock()
 	was := g.expiry.Times()
 	g.expiry.SetTimes(expiry.Times(cfg.withDefaults().Times()))
-	g.store.Recheck.Announce() // values may be due sooner
+	g.store.Recheck.Announce() // values may now be due for a refresh sooner
 	g.keyState.SetTimeout(g.loadTimeout())
 	if g.own != nil {
 		g.own.Flights.SetTimeout(g.loadTimeout())
@@ -177,7 +177,7 @@ type groupTable struct {
 	byName sync.Map // name to *Group
 }
 
-// find returns a group that the cluster shares. To other members, a local one does not exist.
+// find returns the named group, unless it is a local group, which other members must not see.
 func (t *groupTable) find(name string) (*Group, bool) {
 	g, ok := t.findAny(name)
 	if !ok || g.options.Local {
@@ -194,7 +194,7 @@ func (t *groupTable) findAny(name string) (*Group, bool) {
 	return g.(*Group), true
 }
 
-// all returns the groups that the cluster shares, sorted by name.
+// all returns the distributed groups, sorted by name. It omits local groups.
 func (t *groupTable) all() []*Group {
 	return slices.DeleteFunc(t.allWithLocal(), func(g *Group) bool { return g.options.Local })
 }
@@ -208,8 +208,8 @@ func (t *groupTable) allWithLocal() []*Group {
 	return all
 }
 
-// newGroup connects the parts of a group. They refer to each other, so each is a field of the
-// group, and none is used before all are prepared.
+// newGroup creates a group and wires its components together. They refer to each other, so each is
+// a field of the Group, and none may be used before all are initialized.
 func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	options := inner.OptionsOf(&cfg)
 	cfg = cfg.withDefaults()
@@ -246,7 +246,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	return g, nil
 }
 
-// initStore prepares the parts that keep the group's entries.
+// initStore initializes the components that store the group's entries.
 func (g *Group) initStore(cache *lru.Cache) {
 	n, cfg := g.node, &g.cfg
 	g.expiry = expiry.Policy{Clock: &n.clock, NoOrigin: cfg.Load == nil}
@@ -272,7 +272,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	})
 }
 
-// initWrites prepares the parts of a group that its writes go through.
+// initWrites initializes the components of the group's write path.
 func (g *Group) initWrites() {
 	n := g.node
 	g.tenure = n.tenure.NewGroup(tenure.GroupConfig{
@@ -307,7 +307,7 @@ func (g *Group) initWrites() {
 	}
 	g.retries.Init(&g.propagation, &n.tasks, &n.log, func(version uint64) { n.gossipPurge(g.name, version) })
 	generator := g.options.Generator
-	if g.cfg.OriginLag > 0 { // a value must expire when the lag is over, and only a loaded one does
+	if g.cfg.OriginLag > 0 { // values must expire when the lag ends, and only loaded values do
 		generator = nil
 	}
 	g.order.Init(order.Config{
@@ -318,7 +318,7 @@ func (g *Group) initWrites() {
 	})
 }
 
-// yield returns tenure.GroupConfig.Yield.
+// yield returns the callback for tenure.GroupConfig.Yield, or nil unless options.Yields is set.
 func (g *Group) yield() func(parted uint64) {
 	if !g.options.Yields {
 		return nil
@@ -326,7 +326,7 @@ func (g *Group) yield() func(parted uint64) {
 	return g.propagation.Yield
 }
 
-// ttlOf returns the TTL for a loaded value of a key that has none of its own.
+// ttlOf returns the default TTL of a key, for a loaded value that does not specify a TTL.
 func (g *Group) ttlOf(key string) time.Duration {
 	if w := g.cfg.Gateway; w != nil && w.HasTTL != nil && w.HasTTL(key) {
 		return w.TTL()
@@ -334,7 +334,7 @@ func (g *Group) ttlOf(key string) time.Duration {
 	return g.expiry.Times().TTL
 }
 
-// initLoads prepares the parts of a group that get the keys that it lacks.
+// initLoads initializes the components that obtain missing keys: snapshots, loads and the origin.
 func (g *Group) initLoads() {
 	n, cfg := g.node, &g.cfg
 	g.snapshot = snapshot.Group{
@@ -361,7 +361,7 @@ func (g *Group) initLoads() {
 		Server: n.server, Refusals: &g.refusals, Keys: &g.keys,
 	})
 	g.local.Origin = g.loads.Origin
-	if g.options.Generator == nil { // a made-up value cannot be reloaded: its next load makes another
+	if g.options.Generator == nil { // a generated value cannot be reloaded: each load differs
 		g.store.LetCopiesCompete(func() bool { return !g.loads.Origin.Fails() })
 	}
 	if g.options.Own != nil {

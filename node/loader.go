@@ -161,7 +161,7 @@ func SetStale(ctx context.Context, s Stale) {
 // on an error or a missing key, nor on another Loader that Gets the value.
 func SetPrivate(ctx context.Context) { origin.CallOf(ctx).SetPrivate() }
 
-// forOrigin is the Loader as package origin calls it.
+// forOrigin adapts the Loader to the signature that package origin calls.
 func (load Loader) forOrigin(ctx context.Context, key string) (origin.Value, error) {
 	v, err := load(ctx, key)
 	return origin.Value(v), err
@@ -171,7 +171,7 @@ func (load Loader) forOrigin(ctx context.Context, key string) (origin.Value, err
 type manyLoader func(ctx context.Context, keys []string) (map[string]Value, error)
 
 func (load manyLoader) forOrigin(ctx context.Context, keys []string) []origin.Result {
-	values, err := load(ctx, slices.Clone(keys)) // it may sort them
+	values, err := load(ctx, slices.Clone(keys)) // LoadMany may reorder its argument
 	return origin.Split[KeyErrors](keys, values, err)
 }
 
@@ -181,8 +181,8 @@ func (load manyLoader) loadOne(ctx context.Context, key string) (Value, error) {
 	return Value(r.Value), r.Err
 }
 
-// newOrigin returns the Origin of a group, and connects it to package delegate, which has other
-// members run its loads while the origin fails on this member.
+// newOrigin creates the group's Origin, and connects it to package delegate. That package runs the
+// group's loads on other members while the origin is failing on this member.
 func (g *Group) newOrigin(cfg origin.Config) *origin.Origin {
 	cfg.Subject = g.options.Subject
 	cfg.Expected = slices.DeleteFunc(slices.Clone(g.cfg.Errors), func(err error) bool { return errors.Is(err, g.options.Denial) })
@@ -200,7 +200,7 @@ func (g *Group) newOrigin(cfg origin.Config) *origin.Origin {
 		Origin: origin.New(cfg), KeyState: &g.keyState, Members: g.members, Space: g.space,
 		MaxKeyBytes: g.cfg.MaxKeyBytes, MaxLoadKeys: g.loads.MaxKeys(), Trace: n.cfg.TraceParent,
 		Encode: func(err error) (text, causes string) {
-			if failed, ok := err.(*OriginError); ok { //nolint:errorlint // only that of the flight itself
+			if failed, ok := err.(*OriginError); ok { //nolint:errorlint // the outermost only
 				err = failed.Err
 			}
 			return err.Error(), cause.Encode(err, known)
@@ -222,7 +222,7 @@ func (h *handler) serveLoad(ctx context.Context, r *transport.Request) transport
 		return delegate.Declined.Encode()
 	}
 	reply := g.delegate.Serve(ctx, &m)
-	if g.closed() != nil { // the Loader may have failed only for that
+	if g.closed() != nil { // the Loader may have failed only because the group was closed
 		return delegate.Declined.Encode()
 	}
 	return reply.Encode()

@@ -18,13 +18,13 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// handler takes the requests from the network, and passes each to what answers it. A client's
-// request applies to the whole cluster: see serve_clients.go. A member's request applies to this
-// node, and is first translated by package message.
+// handler dispatches the requests that arrive from the network. A client's request applies to the
+// whole cluster: see serve_clients.go. A member's request applies only to this node, and is first
+// decoded by package message.
 //
 // Package transport offers most requests to ServeCached, ServeManyCached or StartOrder first. These
-// run on the goroutine that reads the connection, and must not block. If they decline, Serve
-// follows on a goroutine of its own.
+// methods run on the goroutine that reads the connection, and must not block. If they decline a
+// request, transport calls Serve on another goroutine.
 type handler Node
 
 // Serve implements transport.Handler.
@@ -49,13 +49,12 @@ func (h *handler) Serve(ctx context.Context, r transport.Request) transport.Resp
 	return h.serveGroup(ctx, g, kind, &r)
 }
 
-// isForRelay reports whether package relay answers the requests of members for a group.
+// isForRelay reports whether a group name is reserved for package relay, and relaying is enabled.
 func (h *handler) isForRelay(group string) bool {
 	return relay.IsReserved(group) && !machine.Of(&h.cfg).LacksRelays
 }
 
-// admit runs the checks that all requests of members share. It returns false if the request must be
-// refused.
+// admit runs the checks common to all member requests. It returns false to refuse the request.
 func (h *handler) admit(r *transport.Request) (message.Failure, bool) {
 	if h.ctx.Err() != nil {
 		return failureOf(ErrClosed, true), false
@@ -69,7 +68,7 @@ func (h *handler) admit(r *transport.Request) (message.Failure, bool) {
 
 var clockSkew = message.Failure{Code: transport.BadRequest, Text: "the write's timestamp is over 24 h ahead: check for clock skew"}
 
-// groupFor returns the group of a member's request, if the request's key is valid there.
+// groupFor returns a member request's group, or an error if it is unknown or the key is too long.
 func (h *handler) groupFor(kind message.Kind, r *transport.Request) (*Group, error) {
 	g, ok := h.groups.find(r.Group)
 	if !ok && kind == message.KindPropagation && h.propagation.NoteRefused(r.Group, message.ReadPropagation(r)) {
@@ -81,7 +80,7 @@ func (h *handler) groupFor(kind message.Kind, r *transport.Request) (*Group, err
 		}
 		return nil, unknownGroup(r.Group)
 	}
-	if message.IsRemoval(r) { // members that allow longer keys may hold this one
+	if message.IsRemoval(r) { // no length check: members with a higher limit may hold the key
 		return g, nil
 	}
 	return g, g.checkKey(r.Key)
@@ -140,8 +139,8 @@ func (h *handler) serveGroup(ctx context.Context, g *Group, kind message.Kind, r
 
 var noSuchOperation = transport.Response{Code: transport.Unsupported, Text: "unknown operation"}
 
-// serveBatched answers one entry of a batch. Earlier entries may have waited, so it repeats the
-// checks of Serve.
+// serveBatched handles one entry of a handoff batch. Earlier entries may have blocked for a while,
+// so it repeats the checks of Serve.
 func (h *handler) serveBatched(ctx context.Context, g *Group, m *message.Handoff) transport.Code {
 	if err := cmp.Or(g.closed(), g.checkKey(m.Key)); err != nil {
 		return failureOf(err, true).Code
@@ -181,7 +180,8 @@ func (h *handler) serveService(ctx context.Context, kind message.Kind, r *transp
 }
 
 // StartOrder implements transport.OrderHandler. It handles revocations, heartbeats and SendMessage
-// requests, which never wait, and starts most writes. It leaves all refusals to Serve.
+// requests, which never block, and starts most writes. It returns false for a request that Serve
+// must handle or refuse.
 func (h *handler) StartOrder(r *transport.Request, reply transport.Replier) bool {
 	switch kind := message.KindOf(r); {
 	case kind == message.KindLease && h.ctx.Err() == nil:
@@ -203,7 +203,7 @@ func (h *handler) StartOrder(r *transport.Request, reply transport.Replier) bool
 	return g.order.Start(&m, reply)
 }
 
-// ServeCached implements transport.CachedHandler. It answers a Get if the store has the answer.
+// ServeCached implements transport.CachedHandler. It answers a Get or Peek from the store alone.
 func (h *handler) ServeCached(r transport.Request) (resp transport.Response, served bool) {
 	g, ok := h.groupToRead(&r)
 	if !ok {
@@ -237,7 +237,7 @@ func (h *handler) ServeManyCached(r transport.Request, items []transport.Respons
 	return get.lookUp(r.Keys, missing, func(i int, reply message.GetReply) { reply.Encode(&items[i]) })
 }
 
-// groupToRead returns the group of a request, if its store may answer now.
+// groupToRead returns a request's group, or false if the group is unknown or the node is closed.
 func (h *handler) groupToRead(r *transport.Request) (*Group, bool) {
 	g, ok := h.groups.find(r.Group)
 	if !ok || h.ctx.Err() != nil {
@@ -264,7 +264,7 @@ func (h *handler) MaxValueBytes(group string) (int, bool) {
 		return h.maxRelayedBytes(inner), true
 	}
 	h.refused.Store(h.clock.Now())
-	// While clients are held, accept an unknown group: it may be created before they are served.
+	// While Config.HoldClients delays requests, accept an unknown group: it may be created in time.
 	return DefaultMaxValueBytes, h.holdsClients()
 }
 
@@ -278,7 +278,7 @@ func (h *handler) maxRelayedBytes(group string) int {
 	return max(most, DefaultMaxValueBytes)
 }
 
-// serviceBytes is MaxValueBytes for the services whose requests have a payload.
+// serviceBytes returns the payload limit of an internal service, identified by its reserved group.
 func serviceBytes(group string) (int, bool) {
 	switch group {
 	case message.ConfirmationGroup, message.QuorumGroup:
@@ -310,7 +310,7 @@ func (h *handler) ValueBytes(r *transport.Request) (bytes int, known bool) {
 	switch {
 	case !ok:
 		return 0, true
-	case r.Peer && r.Nested: // the requests that hold the memory may wait for this one
+	case r.Peer && r.Nested: // must not wait for memory held by a load that is waiting for it
 		return 0, true
 	case r.Op == transport.Get:
 		return g.sizes.BytesOf(g.space.Hash(r.Key))

@@ -27,7 +27,7 @@ type peerGet struct {
 
 func newPeerGet(g *Group, r *transport.Request) *peerGet { return &peerGet{g, message.ReadGet(r)} }
 
-// serveCached answers for one key without a wait, and reports whether it could.
+// serveCached answers a Get of one key without blocking, and reports whether it could.
 func (p *peerGet) serveCached(key string, maxReply int, resp *transport.Response) bool {
 	g := p.group
 	if p.NewerThan > 0 && p.evictOutdated(key) == 0 { // only a reload can answer
@@ -48,8 +48,8 @@ func (p *peerGet) serveCached(key string, maxReply int, resp *transport.Response
 	return served
 }
 
-// lookUp calls found for each key that the store answers, and appends the indices of the others to
-// missing.
+// lookUp calls the callback found for each key that the store can answer. It appends the indices of
+// the other keys to the slice missing, and returns that slice.
 func (p *peerGet) lookUp(keys []string, missing []int, found func(i int, reply message.GetReply)) []int {
 	g := p.group
 	if p.NewerThan > 0 {
@@ -77,7 +77,6 @@ func (p *peerGet) lookUp(keys []string, missing []int, found func(i int, reply m
 	return missing
 }
 
-// appendIndices appends the index of each key.
 func appendIndices(indices []int, keys []string) []int {
 	for i := range keys {
 		indices = append(indices, i)
@@ -85,8 +84,8 @@ func appendIndices(indices []int, keys []string) []int {
 	return indices
 }
 
-// answerEntry answers with a visible entry, and reports whether it could. The key is valid only
-// during the call. It sets the same fields each time, so a reply can be reused.
+// answerEntry fills in reply from the visible entry in v, and reports whether it could. It must not
+// retain key. It sets the same fields on each call, so the caller can reuse reply.
 func (p *peerGet) answerEntry(hash uint64, key string, v *visibility.Verdict, reply *message.GetReply) bool {
 	g, e := p.group, &v.Entry
 	if e.Absent || v.Stage >= expiry.Stale {
@@ -102,7 +101,7 @@ func (p *peerGet) answerEntry(hash uint64, key string, v *visibility.Verdict, re
 	if v.Stage == expiry.Due || e.Mark != 0 { // rare, so the conversion is off the common path
 		var a keystate.Answer
 		v.Answer(&a)
-		if a.Due && g.needsRefresh(hash, key, &a, reply.Rate) { // a refresh needs the context of Serve
+		if a.Due && g.needsRefresh(hash, key, &a, reply.Rate) { // refreshing needs Serve's context
 			return false
 		}
 		reply.TTL = p.ttlOf(&a)
@@ -114,8 +113,8 @@ func (p *peerGet) answerEntry(hash uint64, key string, v *visibility.Verdict, re
 	return true
 }
 
-// ttlOf returns the TTL for the reply. If the request is for the owner only, the sender keeps at
-// most a copy. Otherwise it may store the value as a holder, and serve it stale after its TTL.
+// ttlOf returns the TTL for the reply. After an owner-only request, the sender keeps at most a
+// copy. Otherwise it may store the value as a holder and serve it stale, so TTLForPeer applies.
 func (p *peerGet) ttlOf(a *keystate.Answer) time.Duration {
 	if p.IsForOwner() {
 		return a.TTL
@@ -124,8 +123,8 @@ func (p *peerGet) ttlOf(a *keystate.Answer) time.Duration {
 	return ttl
 }
 
-// answerMissing answers for a key that is certainly missing from a group without an origin, and
-// reports whether it could. It cannot while this member knows no other member: see answer.
+// answerMissing fills in reply if the group has no origin and the key is certainly absent, and
+// reports whether it did. A member that knows no peers yet cannot be certain: see peerGet.answer.
 func (p *peerGet) answerMissing(hash uint64, key string, reply *message.GetReply) bool {
 	g := p.group
 	if g.cfg.Load != nil || len(key) > g.cfg.MaxKeyBytes || len(g.members.View().Others) == 0 {
@@ -138,7 +137,7 @@ func (p *peerGet) answerMissing(hash uint64, key string, reply *message.GetReply
 	return ok
 }
 
-// serve answers for one key, and loads it on a miss.
+// serve answers a Get of one key, and loads the key on a miss.
 func (p *peerGet) serve(ctx context.Context, key string) (resp transport.Response) {
 	reply := p.answer(p.contextForLoads(ctx, key), key)
 	reply.Encode(&resp)
@@ -175,12 +174,13 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 	case p.isMisdirected(hash):
 		return message.DeclineAsNotOwner(g.node.name, time.Since(g.members.View().Since))
 	case !held && !knowsOthers && !g.store.Has(key):
-		// The peer has met this node before this node has met any other. One of the others may hold
-		// the key.
+		// The sender knows this node, but this node's view has no other members yet. A member that
+		// it does not know may hold the key.
 		return message.Decline(message.Failure{Code: transport.Unavailable, Text: "this member has not joined the cluster yet"})
 	case !held:
 		a, err = g.loads.LoadKey(ctx, p.waitingSince(), hash, key, g.forPeer(g.members.View(), hash))
-	case p.NewerThan > 0 && a.Version <= p.NewerThan && g.cfg.Load != nil: // the peer cannot decode it
+	case p.NewerThan > 0 && a.Version <= p.NewerThan && g.cfg.Load != nil:
+		// The peer cannot decode the stored value, so load a newer one.
 		newer := g.loads.Reload(ctx, []load.Unusable{{Key: key, Version: p.NewerThan, Keep: true}})[0]
 		if !errors.Is(newer.Err, load.ErrReloaded) {
 			a, err = newer.Answer, newer.Err
@@ -193,7 +193,7 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 	return reply
 }
 
-// forPeer returns how this node loads a key that a peer has asked it for.
+// forPeer returns the plan for loading a key that a peer has requested from this node.
 func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
 	return load.Plan{Kind: lru.Owned, Holders: g.loads.HoldersElsewhere(v, hash), AsOwner: v.Owns(hash), ForPeer: v.Lends()}
 }
@@ -207,13 +207,13 @@ func (g *Group) rateFor(hash uint64, at time.Time) float64 {
 	return g.rates.Observe(hash, at)
 }
 
-// isMisdirected reports whether a Get is for the key's owner alone, and that is another member.
+// isMisdirected reports whether the Get is owner-only, but this node does not own the key.
 func (p *peerGet) isMisdirected(hash uint64) bool {
 	v := p.group.members.View()
 	return p.IsForOwner() && v.Lends() && !v.Owns(hash)
 }
 
-// waitingSince returns when the sender's caller began to wait, apart from the time in the network.
+// waitingSince returns when the Get began to wait on the sending member, ignoring network latency.
 func (p *peerGet) waitingSince() time.Time {
 	if p.At.IsZero() {
 		return time.Now().Add(-p.Waited)
@@ -221,13 +221,13 @@ func (p *peerGet) waitingSince() time.Time {
 	return p.At.Add(-p.Waited)
 }
 
-// replyWith returns the reply for a key whose lookup or load has ended with a and err. rate is the
-// result of rateFor.
+// replyWith builds the reply from the answer a and the error of a key's lookup or load. The rate
+// parameter is the result of rateFor.
 func (p *peerGet) replyWith(hash uint64, key string, rate float64, a *keystate.Answer, err error) message.GetReply {
 	g := p.group
 	reply := message.GetReply{From: a.From, Item: message.Item{Version: a.Version}}
 	switch {
-	case err == context.DeadlineExceeded: //nolint:errorlint // the request's own, and not a Loader's
+	case err == context.DeadlineExceeded: //nolint:errorlint // request timeout only
 		reply = p.decline(errOwnerLate)
 	case err != nil:
 		reply = p.decline(g.unknownError(err))
@@ -265,7 +265,7 @@ type peerPeek struct {
 	message.Peek
 }
 
-// serveCached answers without a wait, and reports whether it has found the key.
+// serveCached answers a Peek without blocking if the store has the key, and reports whether it did.
 func (p peerPeek) serveCached(key string, maxReply int, resp *transport.Response) bool {
 	var v visibility.Verdict
 	p.group.store.ReadChecked(key, &v)
@@ -296,7 +296,7 @@ func (p peerPeek) isWithheld(key string) bool {
 	return g.cfg.Load == nil && g.loads.Withheld(g.space.Hash(key), key) != nil
 }
 
-// entryOf returns the store's entry as the peer gets it, and false if the peer must not get it.
+// entryOf converts the entry in v for a Peek reply. It returns false if the peer must not get it.
 func (p peerPeek) entryOf(key string, v *visibility.Verdict) (e message.Entry, ok bool) {
 	g := p.group
 	if !v.Visible || v.Entry.Absent {
@@ -319,17 +319,17 @@ func (p peerPeek) entryOf(key string, v *visibility.Verdict) (e message.Entry, o
 	return e, ok
 }
 
-// isProvisional reports whether an answer from the store may be outdated, because the origin lags
-// behind a write. A member that peeks must not get it, because it would store it with the full TTL.
+// isProvisional reports whether a stored answer may be outdated, because the origin lags behind a
+// write. A Peek must not return such a value, because the peer would store it with the full TTL.
 func (p peerPeek) isProvisional(key string, a *keystate.Answer) bool {
 	g := p.group
 	isLoadedCopy := a.From == keystate.FromCopy && !hlc.IsWrite(a.Version)
 	return g.cfg.OriginLag > 0 && isLoadedCopy && g.keyState.Lags(g.space.Hash(key), key)
 }
 
-// peekPatience returns how long a peek waits for a hidden entry. If a reply took much longer, the
-// peer would consider this member paused. With an origin, the peer gives up after 250 ms, and may
-// have others to ask.
+// peekPatience returns how long a peek waits for a hidden entry to become visible. After a much
+// slower reply, the peer would consider this member paused. In a group with an origin, the peer
+// gives up after 250 ms, and may have other members to ask.
 func (g *Group) peekPatience() time.Duration {
 	if g.cfg.Load != nil {
 		return 100 * time.Millisecond
@@ -337,13 +337,13 @@ func (g *Group) peekPatience() time.Duration {
 	return 400 * time.Millisecond
 }
 
-// awaitHidden waits a moment for a hidden entry, because nobody else may have the key. A member
-// that has run alone hides all its entries for a few round trips when another one joins.
+// awaitHidden waits briefly for a hidden entry to become visible, because no other member may have
+// the key. A standalone member hides all its entries for a few round trips when a peer joins.
 func (g *Group) awaitHidden(ctx context.Context, key string) {
 	g.store.AwaitJournals(ctx, key, g.peekPatience())
 }
 
-// peekEach answers a peek of many keys, which share one peekPatience.
+// peekEach answers a Peek of many keys. All keys share one timeout, peekPatience.
 func (g *Group) peekEach(
 	ctx context.Context, keys []string, peek func(context.Context, string) transport.Response,
 ) transport.Response {

@@ -21,8 +21,8 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// This file takes the node through changes of the cluster: it acts on each new view, waits until a
-// join is complete, and identifies and confirms other members. For pauses, see tenure/pause.go.
+// This file handles membership changes: it applies each new view, waits until a join is complete,
+// and identifies and confirms other members. For process pauses, see tenure/pause.go.
 
 // onViewChange is called with each new view of the cluster.
 func (n *Node) onViewChange(v *peers.View) {
@@ -34,7 +34,7 @@ func (n *Node) onViewChange(v *peers.View) {
 		g.noteView()
 	}
 	view := n.tenureView(v)
-	n.snapshots.SetView(uint64(view.Self.ID), v) // first: it must know each member that may be confirmed
+	n.snapshots.SetView(uint64(view.Self.ID), v) // must know members before tenure does
 	n.tenure.SetView(view)
 	n.handoff.ViewChanged()
 	if n.state.SetOffRing(v.OffRing) {
@@ -42,7 +42,7 @@ func (n *Node) onViewChange(v *peers.View) {
 	}
 }
 
-// tenureView returns a view as package tenure needs it.
+// tenureView converts a peers.View to a tenure.View.
 func (n *Node) tenureView(v *peers.View) tenure.View {
 	self := tenure.Member{ID: tenure.ID(n.state.ID()), Name: v.Me.Name, Weight: v.Me.Weight, OnRing: v.IsOnRing(peers.Self)}
 	self.Entered = v.Entered
@@ -68,13 +68,13 @@ func (n *Node) tenureView(v *peers.View) tenure.View {
 	return view
 }
 
-// noteView acts on a change of the group's view. This node must not confirm another owner between
-// the change and the end of noteView.
+// noteView updates the group's components after its view has changed. This node must not confirm
+// another owner between the change and the end of noteView.
 func (g *Group) noteView() {
 	g.lastView.mu.Lock()
 	defer g.lastView.mu.Unlock()
 	last, v := g.lastView.view, g.members.View()
-	g.store.Recheck.Announce() // other entries may be strays, even on the same ring
+	g.store.Recheck.Announce() // the set of strays may change even if the ring does not
 	if v.Ring == last.Ring && v.Lends() == last.Lends() {
 		return
 	}
@@ -82,8 +82,8 @@ func (g *Group) noteView() {
 	g.zones.NoteView(v)
 	gained := peers.Difference(v.Ring.Members(), last.Ring.Members())
 	if len(gained) > 0 || !v.IsOnRing(peers.Self) {
-		// The directory does not know which keys have moved, so all copies are revoked. That counts
-		// as a running write, so this node confirms no other owner before it is over.
+		// The directory does not know which keys have moved, so all copies are revoked. The
+		// revocation counts as a running write, so this node confirms no other owner until it ends.
 		running, wait := g.node.tenure.Begin(), g.near.RevokeAll()
 		revoke := func() {
 			wait()
@@ -96,7 +96,7 @@ func (g *Group) noteView() {
 	hasEntries := len(gained) > 0 && !g.propagation.IsEmpty()
 	for _, m := range gained {
 		if p := v.Find(m.Name); p != nil && hasEntries {
-			g.node.tenure.AnnounceStrays(tenure.ID(p.ID)) // it may have been a member before, without the group
+			g.node.tenure.AnnounceStrays(tenure.ID(p.ID)) // p may be new only to the group
 		}
 	}
 	g.tenure.NoteView(v)
@@ -108,7 +108,7 @@ func (g *Group) noteView() {
 }
 
 // missedWritesUntil returns the last time at which the group may have missed writes that no journal
-// reports. It is zero if it never has.
+// reports, or the zero time if it cannot have missed any.
 func (g *Group) missedWritesUntil(now time.Time) (until time.Time) {
 	if g.node.state.IsJoining() {
 		return now
@@ -116,7 +116,7 @@ func (g *Group) missedWritesUntil(now time.Time) (until time.Time) {
 	if g.node.cluster != nil || len(g.members.View().Others) > 0 {
 		until = g.made
 	}
-	if g.members.View().Lends() && !until.IsZero() { // the writes of keys that it has gained
+	if g.members.View().Lends() && !until.IsZero() { // it missed writes of keys that it took over
 		until = later(until, later(g.node.tenure.TookOver(now), g.loads.LostMember.Time()))
 	}
 	return later(until, later(g.node.tenure.Joined(), g.propagation.Dropped.Time()))
@@ -129,8 +129,8 @@ func later(a, b time.Time) time.Time {
 	return a
 }
 
-// newOwner returns the member that has taken over the keys with hash by joining, or Self. It comes
-// before this node on every ring, so it never waits for this node's load of such a key.
+// newOwner returns the joining member that has taken over the keys with this hash, or peers.Self.
+// That member precedes this node on every ring, so it never waits for this node's load of the key.
 func (g *Group) newOwner(hash uint64) *peers.Peer {
 	if v := g.members.View(); v.Lends() && v.IsOnRing(peers.Self) {
 		return v.Owner(hash)
@@ -139,17 +139,17 @@ func (g *Group) newOwner(hash uint64) *peers.Peer {
 }
 
 const (
-	// ringTimeout is how long a Get waits for the ring that this node has just met. Package
-	// membership holds the ring back for a bit less than that.
+	// ringTimeout limits how long a Get on a joining node waits for the cluster's ring. Package
+	// membership withholds that ring for slightly less time.
 	ringTimeout = 1250 * time.Millisecond
 
-	// meetTimeout is how long a Get waits until the members that this node has just met know it.
+	// meetTimeout limits how long a Get on a joining node waits for peers to acknowledge the join.
 	meetTimeout = 250 * time.Millisecond
 )
 
 // awaitJoined waits briefly until the other members know this node, because a load that begins
-// before that is not stored. Usually the node has just met its first peer, and the acknowledgements
-// are on their way. The timeouts count from when the others were asked for them.
+// earlier is not stored. Usually the node has just met its first peer, and the acknowledgements are
+// in transit. Both timeouts count from when the node requested the acknowledgements.
 func (n *Node) awaitJoined(ctx context.Context) {
 	if !n.state.IsJoining() {
 		return
@@ -165,8 +165,8 @@ func (n *Node) awaitJoined(ctx context.Context) {
 	n.tenure.AwaitJournals(moment)
 }
 
-// awaitRing waits until the view shows the ring that this node has met, if it has met one. Until
-// then, this node would load keys that others own.
+// awaitRing waits until the view includes the members that gossip has discovered, if there are any.
+// Until then, this node would load keys that other members own.
 func (n *Node) awaitRing(ctx context.Context, limit time.Time) {
 	ctx, cancel := context.WithDeadline(ctx, limit)
 	defer cancel()
@@ -179,18 +179,17 @@ func (n *Node) awaitRing(ctx context.Context, limit time.Time) {
 	}
 }
 
-// Members connect to each other to find out whether they can reach the addresses that they
-// advertise: see package membership. A member that others cannot reach is off the ring, and must
-// not harm the others. It still reads and writes through the members on the ring. But it stores
-// nothing, and hides what it holds, because writes may not reach it. It hands that off, and then
-// drops it. If a group has no origin, it keeps the entries that no member has accepted: that may be
-// the only copy.
+// Members connect to each other to check that their advertised addresses are reachable: see package
+// membership. An unreachable member is off the ring, and must not harm the others. It still reads
+// and writes through the members on the ring. Because writes may not reach it, it stores nothing
+// new, and hides its entries. It hands those entries off, and then drops them. In a group without
+// an origin, it keeps the entries that no member has accepted, because they may exist nowhere else.
 
 // dropPoll is how often a member off the ring checks whether it has handed off everything.
 const dropPoll = 100 * time.Millisecond
 
-// dropOffRing drops what this node holds once it is handed off, unless the node is back on the ring
-// by then.
+// dropOffRing drops this node's entries once they are handed off, or after memberstate.DropAfter.
+// It does nothing if the node is back on the ring by then.
 func (n *Node) dropOffRing() {
 	for began := time.Now(); !n.handoff.IsDone() && time.Since(began) < memberstate.DropAfter; {
 		if !task.Sleep(n.ctx, dropPoll) {
@@ -201,17 +200,17 @@ func (n *Node) dropOffRing() {
 		return
 	}
 	for _, g := range n.groups.all() {
-		if g.cfg.Load != nil { // else entries that others have taken are demoted, and expire soon
+		if g.cfg.Load != nil { // without an origin, only handed-off entries go: they expire soon
 			g.local.Purge(0)
 		}
 	}
 }
 
-// connect connects to a member's HTTP address. It returns nil if that very member answers.
+// connect dials m's HTTP address. It returns nil if m answers there, and not some other member.
 //
-// Each side learns the other's current version. A member must know it before it is on the ring.
-// Otherwise, if its machine's clock is behind, it would issue versions for new values that are
-// older than those of earlier writes, and the others would invalidate these values.
+// The two sides also exchange their hybrid logical clocks, which must happen before a member enters
+// the ring. Otherwise a member with a slow wall clock would give new values lower versions than
+// earlier writes, and the other members would invalidate those values.
 func (n *Node) connect(ctx context.Context, m membership.Member) error {
 	client, done := n.peers.ClientOf(m)
 	defer done()
@@ -232,9 +231,9 @@ func (n *Node) identify() transport.Response {
 	return message.IdentityReply(n.name, n.clock.Now())
 }
 
-// askToConfirm implements tenure.Member.Ask. Each side learns the other's current version, so a new
-// owner issues higher versions than the previous one. It also learns the other's clock, which its
-// writes need.
+// askToConfirm implements tenure.Member.Ask. The two sides exchange their current versions, so a
+// new owner issues higher versions than the previous owner. They also exchange the readings of
+// order.Node.Clock, which each side needs to send writes to the other.
 func (n *Node) askToConfirm(ctx context.Context, p *peers.Peer, question []byte) ([]byte, error) {
 	m := message.Confirmation{From: n.name, Data: question, Version: n.clock.Now(), Clock: n.order.Clock()}
 	answer, err := m.Send(ctx, p)
@@ -260,8 +259,9 @@ func (n *Node) answerConfirmation(ctx context.Context, m message.Confirmation) m
 	return message.Answer{Data: answer, Version: n.clock.NowWrite(), Clock: n.order.Clock(), Err: err}
 }
 
-// blockedMember implements membership.Config.CutOffFrom. A member of an earlier release uses no
-// relay, so its calls fail for as long as it needs this node.
+// blockedMember implements membership.Config.CutOffFrom. It returns a member of an earlier release
+// whose link to this node is cut. That member cannot use a relay, so its requests fail until this
+// node leaves the ring.
 func (n *Node) blockedMember() string {
 	for _, c := range n.peers.Router().Cuts() {
 		if c.Blocks && n.peers.View().Ring.Index(c.Member) >= 0 {

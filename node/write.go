@@ -25,7 +25,7 @@ import (
 //	                    replicas: internal/order/owner.go
 //	endWrite            queues a failed invalidation for retries, and counts the write
 
-// writePatience is how long a Set or Remove retries until an owner accepts the write.
+// writePatience limits how long a Set or Remove retries while no owner accepts the write.
 const writePatience = 10 * time.Second
 
 // Set stores a value on the key's owner and replicas, and revokes the near-cache copies of the key.
@@ -79,7 +79,7 @@ func (g *Group) beforeRemoval(ctx context.Context, keys []string, isPrefix bool)
 	if g.options.BeforeRemoval == nil {
 		return nil
 	}
-	return g.options.BeforeRemoval(ctx, slices.Clone(keys), isPrefix) // or keys would escape
+	return g.options.BeforeRemoval(ctx, slices.Clone(keys), isPrefix) // keeps keys off the heap
 }
 
 func (g *Group) removeKeys(ctx context.Context, keys []string) error {
@@ -104,11 +104,12 @@ func (g *Group) removeKeys(ctx context.Context, keys []string) error {
 	return g.writeError(message.Merge(errs...))
 }
 
-// writesAtOnce bounds the writes of one Remove that are in progress. Each key that this node
-// owns takes a goroutine.
+// writesAtOnce limits the concurrent writes of one Remove call, because each key that this node
+// owns needs a goroutine.
 const writesAtOnce = 1024
 
-// write sends a change to the key's owner. It retries for up to patience until an owner accepts it.
+// write sends a change to the key's owner, and retries until an owner accepts it. The patience
+// parameter is the time limit.
 func (g *Group) write(ctx context.Context, key string, c *message.Change, patience time.Duration) (message.Item, error) {
 	if err := g.closed(); err != nil {
 		return message.Item{}, err
@@ -125,8 +126,8 @@ func (g *Group) write(ctx context.Context, key string, c *message.Change, patien
 	return result.Item, g.writeError(result.Err)
 }
 
-// writeAll is write for many keys, with one batch for each owner. It leaves writeError to its
-// caller.
+// writeAll is like Group.write for many keys, and sends one batch to each owner. The caller must
+// convert the error in each Result with writeError.
 func (g *Group) writeAll(ctx context.Context, writes []order.One, patience time.Duration) {
 	ctx = cmp.Or(ctx, context.Background())
 	started := time.Now()
@@ -172,12 +173,12 @@ func (n *Node) checkWritable() error {
 	return n.checkContact()
 }
 
-// endWrite is the last step of each write of a key.
+// endWrite queues a failed invalidation for background retries, and records the write's metrics.
 func (g *Group) endWrite(ctx context.Context, key string, c *message.Change, started time.Time, result *message.Result) {
 	if result.Err != nil && c.IsInvalidation() {
 		result.Err = g.retries.Retry(ctx, key, started, *result)
 	}
-	if g.downloads == nil { // parts of large objects are not counted
+	if g.downloads == nil { // else the keys are parts of large objects, which are not counted
 		g.meter.Write(time.Since(started), message.IsUnreachable(result.Err))
 	}
 }
@@ -191,15 +192,15 @@ func (g *Group) writeError(err error) error {
 		return errorOf(message.Failure{Code: refused.Code, Text: refused.Text})
 	}
 	if missed, ok := errors.AsType[*message.UnreachableError](err); ok {
-		// ErrClosed alone would say that the write was not applied.
+		// Wrap ErrClosed, because a bare ErrClosed would mean that the write was not applied.
 		return &UnreachableError{Members: missed.Members, Err: cmp.Or(g.closed(), missed.Err)}
 	}
 	return err
 }
 
-// dropAfterWrite drops this node's old entry for a key that it has written through the owner. It
-// does not rely on the owner, which may be unable to reach this node. Even a lease may still seem
-// valid then, if this node's clock has stopped.
+// dropAfterWrite drops this node's old entry for a key that it has written through the owner. The
+// owner may be unable to reach this node to revoke the entry, and a lease may still seem valid if
+// this node's clock has stopped. If borrowed is true, the copy has the new value and is kept.
 func (g *Group) dropAfterWrite(hash uint64, key string, version uint64, borrowed bool) {
 	if !borrowed {
 		g.keyState.DropCopy(hash, key)
@@ -210,7 +211,7 @@ func (g *Group) dropAfterWrite(hash uint64, key string, version uint64, borrowed
 	}
 }
 
-// owners says who orders the writes of a group's keys. It implements order.Cluster.
+// owners determines which member orders the writes of each key. It implements order.Cluster.
 type owners struct {
 	node      *Node
 	members   *peers.Group
@@ -251,7 +252,8 @@ func (o *owners) Begin(ctx context.Context, hash uint64, op message.Op) (none te
 	if err != nil {
 		return none, notNow(err.Error())
 	}
-	// A member may have said meanwhile that it has the group, and may not wait for this write.
+	// While begin ran, another member may have announced that it has the group. It may then own the
+	// key without waiting for this write.
 	if !o.members.View().HasSameOwners(v) {
 		err = notNow(tenure.ErrChanged.Error())
 	} else if !op.IsPlain() {
@@ -285,8 +287,8 @@ func (o *owners) IsStatic() bool { return o.node.peers.View().Static }
 
 func notNow(why string) error { return &message.Refusal{Code: message.NotNow, Text: why} }
 
-// viewFor returns the view for a write that was sent to this node. If others come before this node
-// on the ring, the writer may know that they lack the group. So they are asked.
+// viewFor returns the view for a write that was sent to this node. If other members precede this
+// node on the ring, the writer may know that they lack the group, so viewFor checks with them.
 func (o *owners) viewFor(ctx context.Context, hash uint64) *peers.View {
 	v := o.members.View()
 	for owner := v.Owner(hash); !owner.IsSelf(); owner = v.Owner(hash) {

@@ -1,6 +1,6 @@
-// Package expiry says how long a value lives, and in which Stage it is at a moment.
+// Package expiry computes the lifetime of a value, and its Stage at a given moment.
 //
-// The store knows one TTL for each entry. That includes the time after the value's own TTL.
+// The store has a single TTL for each entry, which covers the value's TTL and its stale windows.
 package expiry
 
 import (
@@ -21,39 +21,39 @@ const MaxLife = math.MaxInt64 / 4
 // DefaultHotTTL is node.DefaultHotTTL.
 const DefaultHotTTL = 5 * time.Second
 
-// Times is node.Times, with the defaults filled in. They may change while a group is in use. So a
-// part of the group asks for them each time, and once for each decision that needs several.
+// Times is node.Times, with the defaults filled in. The settings may change while a group is in
+// use, so callers must not cache them. Call Policy.Times once per decision, for a consistent set.
 type Times struct {
 	TTL, Jitter, NegativeTTL, StaleFor, HotTTL, LoadTimeout time.Duration
 	RefreshAhead                                            float64
 	StaleIfError, SoftTimeout                               time.Duration
 }
 
-// KeepsCopies reports whether a member keeps entries of the keys that others own.
+// KeepsCopies reports whether the near cache is enabled, for keys that other members own.
 func (t *Times) KeepsCopies() bool { return t.HotTTL >= 0 }
 
-// UnleasedTTL returns the longest TTL of an entry that a member keeps of another member's key
-// without a lease. It is 0 if the member keeps none.
+// UnleasedTTL returns the maximum TTL of an entry that is cached without a lease, for a key that
+// another member owns. It returns 0 if the near cache is disabled.
 func (t *Times) UnleasedTTL() time.Duration { return max(0, cmp.Or(t.HotTTL, DefaultHotTTL)) }
 
-// Policy has the times of a cache group. Set the fields and call SetTimes before the first use. The
-// methods may be called concurrently.
+// Policy applies a group's TTL settings to its entries. Set the fields and call SetTimes before the
+// first use. The methods may be called concurrently.
 type Policy struct {
 	Clock    *hlc.Clock
-	NoOrigin bool // no load can fail, so StaleIfError does not count
+	NoOrigin bool // no load can fail, so StaleIfError is ignored
 
 	times   atomic.Pointer[Times]
 	longest atomic.Int64 // the longest TTL of an owned entry so far, in ns
 
-	// The TTL of an owned entry includes the stale times with which it was stored. The entry's Tag
-	// has the bits in which these differ from first. So it takes no memory unless they change.
+	// The field first holds the stale windows of the first SetTimes. An owned entry's Tag is the
+	// XOR of it and the windows in the entry's TTL, so the Tag takes no memory unless they change.
 	first staleTimes
 }
 
-// Times returns the present times. The caller must not change them.
+// Times returns the current settings. The caller must not modify them.
 func (p *Policy) Times() *Times { return p.times.Load() }
 
-// SetTimes replaces the times. Entries that are stored keep their life and their stale times.
+// SetTimes replaces the settings. Stored entries keep their TTL and their stale windows.
 func (p *Policy) SetTimes(t Times) {
 	if p.Times() == nil {
 		p.first = p.staleTimesOf(&t)
@@ -61,7 +61,7 @@ func (p *Policy) SetTimes(t Times) {
 	p.times.Store(&t)
 }
 
-// TTLOrDefault returns ttl, or the group's TTL if that is 0.
+// TTLOrDefault returns ttl, or the group's TTL if ttl is 0.
 func (p *Policy) TTLOrDefault(ttl time.Duration) time.Duration {
 	return cmp.Or(ttl, p.Times().TTL)
 }
@@ -75,7 +75,7 @@ func (p *Policy) Jittered(ttl time.Duration) time.Duration {
 	return ttl - rand.N(most)
 }
 
-// noteLife raises p.longest to the TTL of an entry that this node owns.
+// noteLife raises p.longest to the given TTL of an owned entry, if that TTL is longer.
 func (p *Policy) noteLife(life time.Duration) {
 	for {
 		longest := p.longest.Load()
@@ -103,28 +103,28 @@ func (p *Policy) Outcome(a keystate.Answer, kind lru.Kind) keystate.Outcome {
 		return keystate.Outcome{Answer: a, Drop: true}
 	}
 	keep := &lru.Entry{Value: a.Data, TTL: min(a.TTL, MaxLife), Kind: kind, Mark: keystate.MarkOf(a.Flags, a.Touched)}
-	if kind == lru.Owned && a.TTL > 0 { // the entry outlives its value by its stale times
+	if kind == lru.Owned && a.TTL > 0 { // extend the entry's TTL by the stale windows
 		p.apply(p.NewLife(a.TTL, Mark(a.Mark)), cmp.Or(a.Mark, keep.Mark), keep)
 	}
 	return keystate.Outcome{Answer: a, Keep: keep}
 }
 
-// Stage is a part of the life of a value.
+// Stage is a phase in the lifetime of a cached value.
 type Stage uint8
 
 // The stages, in their order.
 const (
-	Fresh   Stage = iota // it is served
-	Due                  // it is served, and refreshed in the background if it is hot
-	Stale                // its TTL is over; it is served, and refreshed in the background
-	Expired              // it may only replace the error of a load, or be revalidated
+	Fresh   Stage = iota // served as it is
+	Due                  // served, and refreshed in the background if the key is hot
+	Stale                // past its TTL, but served, and refreshed in the background
+	Expired              // kept only for stale-if-error and for revalidation
 )
 
-// StageOf returns the stage of an entry that is no copy, and what is left of the TTL of its value.
-// If the entry is fresh, it stays so for at least lasts.
+// StageOf returns the stage of an entry, which must not be a copy, and its value's remaining TTL.
+// If the entry is Fresh, the result lasts is the minimum time for which it stays Fresh.
 //
-// A value is due once no more than RefreshAhead of its life is left. One that was written never is:
-// the origin may not have it.
+// A loaded value is Due once at most the fraction RefreshAhead of its TTL is left. A written value
+// is never Due, because the origin may not have it.
 func (p *Policy) StageOf(e *lru.Entry) (_ Stage, ttl, lasts time.Duration) {
 	if e.TTL == 0 || e.Absent || e.Kind != lru.Owned {
 		return Fresh, e.TTL, OrMaxLife(e.TTL)
@@ -140,7 +140,7 @@ func (p *Policy) StageOf(e *lru.Entry) (_ Stage, ttl, lasts time.Duration) {
 	if hlc.IsWrite(e.Version) {
 		return Fresh, ttl, ttl
 	}
-	// No entry lives for longer than p.longest. That saves most hits a reading of the clock.
+	// Try the upper bound p.longest first: unlike wholeLife, it needs no clock read.
 	ahead := max(p.Times().RefreshAhead, 0)
 	lasts = ttl - time.Duration(ahead*float64(p.longest.Load()))
 	if lasts <= 0 {
@@ -159,7 +159,7 @@ func (l Life) staleStage() Stage {
 	return Stale
 }
 
-// OrMaxLife returns a TTL up to MaxLife, and MaxLife for a TTL of 0.
+// OrMaxLife returns ttl capped at MaxLife, or MaxLife if ttl is 0, which means no expiry.
 func OrMaxLife(ttl time.Duration) time.Duration {
 	if ttl == 0 {
 		return MaxLife
@@ -167,9 +167,9 @@ func OrMaxLife(ttl time.Duration) time.Duration {
 	return min(ttl, MaxLife)
 }
 
-// AheadFrom returns from how many queries per second on a value is refreshed ahead. That is hot.
-// If the time for the refresh is shorter than a second, it is less in proportion, because queries
-// are counted by the second.
+// AheadFrom returns the request rate, per second, at or above which a value is refreshed ahead of
+// its expiry. Normally that is the parameter hot. Requests are counted per second, so a refresh
+// window shorter than a second lowers the rate in proportion, but not below 2.
 func (p *Policy) AheadFrom(a *keystate.Answer, hot float64) float64 {
 	end := p.Times().RefreshAhead * p.wholeLife(a.Version, a.TTL).Seconds()
 	return min(hot, max(2, hot*end))

@@ -10,24 +10,24 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
-// Life is all that an owned entry is, besides its key, its value and its version. Entries go to
-// other members and to snapshots in this form. It does not depend on the settings of the member
-// that reads it. The zero Life is that of a value without flags that never expires.
+// Life is the metadata of an owned entry: all but its key, value and version. It is the form in
+// which entries are sent to other members and to snapshots, and does not depend on the settings of
+// the member that reads it. The zero Life describes a value without flags that never expires.
 type Life struct {
 	Expires bool // if false, the times and the Mark are zero
 
-	// Fresh is the time until the value's TTL ends. It is negative if that was some time ago.
+	// Fresh is the time until the value's TTL ends. It is negative once the TTL has ended.
 	Fresh time.Duration
 
 	// StaleFor and StaleIfError are the group's settings with which the value was first stored.
 	StaleFor, StaleIfError time.Duration
 
-	Mark           Mark   // of a value that was loaded; it overrides the group's settings
-	Flags, Touched uint32 // of a value that was written
+	Mark           Mark   // only for a loaded value; overrides the group's settings
+	Flags, Touched uint32 // only for a written value
 }
 
-// NewLife returns the Life of a value with a TTL and a mark, under the group's present times. If
-// ttl is 0, the value never expires.
+// NewLife returns the Life of a value with the given TTL and Mark, under the group's current
+// settings. If ttl is 0, the value never expires.
 func (p *Policy) NewLife(ttl time.Duration, m Mark) Life {
 	if ttl == 0 {
 		return Life{}
@@ -47,8 +47,8 @@ func (p *Policy) LifeOf(e *lru.Entry) (l Life) {
 	return l
 }
 
-// Apply makes e an owned entry with a Life: it sets its Kind, TTL, Mark and Tag. e must have its
-// Version. Apply returns false, and leaves e as it is, if nothing is left to keep.
+// Apply makes e an owned entry with the Life l, by setting its Kind, TTL, Mark and Tag. e.Version
+// must already be set. If the entry would have expired, Apply returns false and does not change e.
 func (p *Policy) Apply(l Life, e *lru.Entry) bool {
 	mark := uint64(l.Mark)
 	if hlc.IsWrite(e.Version) {
@@ -57,7 +57,7 @@ func (p *Policy) Apply(l Life, e *lru.Entry) bool {
 	return p.apply(l, mark, e)
 }
 
-// apply is Apply for a given lru.Entry.Mark.
+// apply implements Apply. The mark parameter is the value to store in e.Mark.
 func (p *Policy) apply(l Life, mark uint64, e *lru.Entry) bool {
 	if !l.Expires {
 		e.Kind, e.TTL, e.Mark, e.Tag = lru.Owned, 0, mark, 0
@@ -69,13 +69,13 @@ func (p *Policy) apply(l Life, mark uint64, e *lru.Entry) bool {
 	if ttl <= 0 {
 		return false
 	}
-	p.noteLife(max(l.Fresh, p.Times().TTL)) // a value that was handed over has lived before
+	p.noteLife(max(l.Fresh, p.Times().TTL)) // a handed-off value has used part of its TTL
 	e.Kind, e.TTL, e.Mark, e.Tag = lru.Owned, ttl, mark, uint64(t^p.first)
 	return true
 }
 
-// Aged returns what a Life is after some time, and false if nothing is left to keep then. A
-// negative d gives what it was earlier.
+// Aged returns l as it will be after the duration d, and false if the entry will have expired by
+// then. A negative d gives l as it was earlier.
 func (l Life) Aged(d time.Duration) (Life, bool) {
 	if !l.Expires {
 		return l, true
@@ -84,18 +84,16 @@ func (l Life) Aged(d time.Duration) (Life, bool) {
 	return l, l.Fresh+l.afterTTL() > 0
 }
 
-// IsStale reports whether the value's TTL is over.
+// IsStale reports whether the value's TTL has ended.
 func (l Life) IsStale() bool { return l.Expires && l.Fresh <= 0 }
 
-// IsOnlyForPrevious reports whether the value may not be served any more, not even in place of an
-// error.
+// IsOnlyForPrevious reports whether the value is past both stale windows, and cannot be served.
 func (l Life) IsOnlyForPrevious() bool { return l.Expires && l.Fresh+l.ifError() <= 0 }
 
-// whileRefreshed returns for how long after its TTL the value is served without a wait.
+// whileRefreshed returns the stale-while-revalidate window, which begins when the TTL ends.
 func (l Life) whileRefreshed() time.Duration { return l.Mark.whileRefreshed(l.StaleFor) }
 
-// ifError returns for how long after its TTL the value may replace the error of a load. A value
-// that is served without a wait may do so too.
+// ifError returns the stale-if-error window, which is never shorter than l.whileRefreshed.
 func (l Life) ifError() time.Duration { return max(l.whileRefreshed(), l.Mark.ifError(l.StaleIfError)) }
 
 // afterTTL returns for how long the store keeps the value after its TTL.
@@ -119,10 +117,10 @@ const (
 	ofExpiry = hasStaleFor | hasStaleIfError | hasMark
 )
 
-// MaxLifeBytes is the most that Append appends.
+// MaxLifeBytes is the maximum length of an encoded Life.
 const MaxLifeBytes = 1 + 4*binary.MaxVarintLen64 + 2*binary.MaxVarintLen32
 
-// Append appends the encoding of l to b. That of the zero Life is one byte.
+// Append appends the encoding of l to b. The zero Life encodes as one byte.
 func (l Life) Append(b []byte) []byte {
 	head := len(b)
 	b = append(b, 0)
@@ -142,8 +140,8 @@ func (l Life) Append(b []byte) []byte {
 	return b
 }
 
-// CutLife decodes the Life at the start of b, and returns what follows it. It returns false if b
-// begins with none, or if a number is out of range.
+// CutLife decodes the Life at the start of b, and also returns the remaining bytes. It returns
+// false if b does not begin with a valid Life, or if a number is out of range.
 func CutLife(b []byte) (l Life, rest []byte, ok bool) {
 	if len(b) == 0 || b[0] >= hasTouched<<1 || b[0]&hasFresh == 0 && b[0]&ofExpiry != 0 {
 		return Life{}, nil, false
@@ -172,9 +170,9 @@ func CutLife(b []byte) (l Life, rest []byte, ok bool) {
 	return l, rest, true
 }
 
-// staleTimes packs the StaleFor of an owned entry into its low half, and the longer one of StaleFor
-// and StaleIfError into its high half. A half has 28 bits of milliseconds, and 4 bits by which
-// these are shifted. So up to 74 hours are exact to the millisecond. Times are rounded down.
+// staleTimes packs an owned entry's StaleFor into its low 32 bits, and the larger of StaleFor and
+// StaleIfError into its high 32 bits. Each half is a 28-bit count of milliseconds and a 4-bit left
+// shift. Durations up to 74 hours are exact to the millisecond; longer ones are rounded down.
 type staleTimes uint64
 
 func newStaleTimes(staleFor, ifError time.Duration) staleTimes {
@@ -195,7 +193,7 @@ func (t staleTimes) longest() time.Duration {
 	return time.Duration(t>>36<<(t>>32&15)) * time.Millisecond
 }
 
-// staleTimesOf returns the staleTimes of values that are stored under some times.
+// staleTimesOf returns the staleTimes of values that are stored under the settings t.
 func (p *Policy) staleTimesOf(t *Times) staleTimes {
 	if p.NoOrigin {
 		return newStaleTimes(t.StaleFor, 0)
@@ -206,8 +204,8 @@ func (p *Policy) staleTimesOf(t *Times) staleTimes {
 // staleTimesIn returns the staleTimes with which an owned entry was stored.
 func (p *Policy) staleTimesIn(e *lru.Entry) staleTimes { return p.first ^ staleTimes(e.Tag) }
 
-// Mark says for how long a loaded value may be served after its TTL. The store keeps it in
-// lru.Entry.Mark. Each half is a number of seconds plus 1, and 0 stands for the group's setting.
+// Mark holds a loaded value's own stale windows, in lru.Entry.Mark: stale-while-revalidate in the
+// high half, stale-if-error in the low. Each is in seconds plus 1; 0 selects the group's setting.
 type Mark uint64
 
 const (
@@ -225,7 +223,7 @@ func NewMark(whileRefreshed, ifError time.Duration) Mark {
 	return Mark(secondsPlusOne(whileRefreshed)<<32 | secondsPlusOne(ifError))
 }
 
-// secondsPlusOne returns 0 if d is negative.
+// secondsPlusOne encodes d as one half of a Mark. A negative d gives 0, the group's setting.
 func secondsPlusOne(d time.Duration) uint64 {
 	if d < 0 {
 		return 0
@@ -233,7 +231,7 @@ func secondsPlusOne(d time.Duration) uint64 {
 	return uint64(min(d/time.Second, math.MaxInt32-1)) + 1 // 31 bits
 }
 
-// MarkOf returns the mark of an entry. What was written has none: see keystate.FlagsOf.
+// MarkOf returns an entry's Mark, or 0 for a written value, whose e.Mark holds keystate.FlagsOf.
 func MarkOf(e *lru.Entry) Mark {
 	if hlc.IsWrite(e.Version) {
 		return 0
@@ -241,8 +239,7 @@ func MarkOf(e *lru.Entry) Mark {
 	return Mark(e.Mark)
 }
 
-// whileRefreshed returns for how long an entry with this mark is served stale. staleFor is the
-// group's setting.
+// whileRefreshed returns m's stale-while-revalidate window, or the default staleFor if m has none.
 func (m Mark) whileRefreshed(staleFor time.Duration) time.Duration {
 	seconds := (m &^ ForPrevious) >> 32
 	if seconds == 0 {
@@ -251,8 +248,7 @@ func (m Mark) whileRefreshed(staleFor time.Duration) time.Duration {
 	return time.Duration(seconds-1) * time.Second
 }
 
-// ifError returns for how long an entry with this mark may replace the error of a load.
-// staleIfError is the group's setting.
+// ifError returns m's stale-if-error window, or the default staleIfError if m has none.
 func (m Mark) ifError(staleIfError time.Duration) time.Duration {
 	if uint32(m) == 0 {
 		return staleIfError
@@ -260,15 +256,15 @@ func (m Mark) ifError(staleIfError time.Duration) time.Duration {
 	return time.Duration(uint32(m)-1) * time.Second
 }
 
-// Windows returns for how long after its TTL a value with this mark is served without a wait, and
-// for how long it may replace the error of a load. The second is never shorter.
+// Windows returns the stale-while-revalidate and stale-if-error windows of a value with this Mark,
+// under the settings t. The second is never shorter than the first.
 func (m Mark) Windows(t *Times) (whileRefreshed, ifError time.Duration) {
 	l := Life{StaleFor: t.StaleFor, StaleIfError: t.StaleIfError, Mark: m}
 	return l.whileRefreshed(), l.ifError()
 }
 
-// MayReplaceError reports whether an entry may be served because a load has failed. failed is what
-// the Loader has set for that load.
+// MayReplaceError reports whether e may be served in place of a load's error (stale-if-error). The
+// failed parameter is the Mark that the Loader set during that load.
 func (p *Policy) MayReplaceError(e *lru.Entry, failed Mark) bool {
 	if p.Forbids(failed) || e.Kind != lru.Owned || e.Absent {
 		return false
@@ -277,23 +273,23 @@ func (p *Policy) MayReplaceError(e *lru.Entry, failed Mark) bool {
 	return l.Fresh+l.ifError() > 0
 }
 
-// Forbids reports whether the mark of a failed load forbids any value in place of its error.
+// Forbids reports whether the Mark that a Loader set during a failed load disables stale-if-error.
 func (p *Policy) Forbids(failed Mark) bool {
 	return failed&^ForPrevious != 0 && failed.ifError(p.Times().StaleIfError) == 0
 }
 
-// Members send each other a Life beside the TTL and the flags, which is all that older members
-// read.
+// Members send an entry's Life in addition to its TTL and flags, because members of earlier
+// releases read only the TTL and flags.
 
-// Sent is what a request or a reply says about an entry.
+// Sent is an entry's metadata as it appears in a request or a reply.
 type Sent struct {
 	TTL            time.Duration
 	Flags, Touched uint32
-	Life           string // empty if the value never expires, or comes from an older member
-	Stale          bool   // only the Life is true, so no older member may get the value
+	Life           string // empty if the value never expires, or the sender is an earlier release
+	Stale          bool   // TTL is a placeholder, so earlier releases must not get the value
 }
 
-// Send returns what another member is told about an entry with a Life.
+// Send converts a Life into the form that is sent to another member.
 func (p *Policy) Send(l Life) Sent {
 	s := Sent{Flags: l.Flags, Touched: l.Touched}
 	if !l.Expires {
@@ -307,8 +303,8 @@ func (p *Policy) Send(l Life) Sent {
 	return s
 }
 
-// Aged returns what was sent, after it has waited for some time. At least a moment of its life is
-// left, so that it still replaces an older value.
+// Aged returns s as it is after a delay of d. It leaves at least keystate.NearlyOver of the entry's
+// lifetime, so that the entry still replaces an older value at the receiver.
 func (s Sent) Aged(d time.Duration) Sent {
 	if s.TTL > 0 {
 		s.TTL = max(s.TTL-d, keystate.NearlyOver)
@@ -320,8 +316,8 @@ func (s Sent) Aged(d time.Duration) Sent {
 	return s
 }
 
-// Receive returns the Life of an entry of a version that another member has sent. It returns false
-// if that is unknown.
+// Receive returns the Life of an entry that another member has sent with the given version. It
+// returns false if s is Stale and its Life cannot be decoded.
 func (p *Policy) Receive(s Sent, version uint64) (Life, bool) {
 	if s.Life != "" || s.Stale {
 		if l, _, ok := CutLife([]byte(s.Life)); ok || s.Stale {
@@ -331,14 +327,14 @@ func (p *Policy) Receive(s Sent, version uint64) (Life, bool) {
 	l := p.NewLife(s.TTL, 0)
 	l.Flags, l.Touched = s.Flags, s.Touched
 	if !hlc.IsWrite(version) {
-		l.StaleIfError = 0 // an older member does not tell whether the origin has forbidden that
+		l.StaleIfError = 0 // earlier releases do not send whether the Loader has disabled it
 	}
 	return l, true
 }
 
-// TTLForPeer returns the TTL with which an older member may get an answer. That member may store
-// the value as an owner, and then serves it for the group's StaleFor after the TTL. If that would
-// be too long for this value, the TTL is shorter, and if nothing is left, ok is false.
+// TTLForPeer returns the TTL to send to a peer that does not get the value's Mark. The peer may
+// store the value as an owner, and serve it stale for the group's StaleFor. If the Mark allows
+// less, the TTL is shortened by the difference. If no TTL is left, ok is false.
 func (p *Policy) TTLForPeer(a *keystate.Answer) (ttl time.Duration, ok bool) {
 	if a.TTL == 0 || a.Mark == 0 {
 		return a.TTL, true
@@ -348,9 +344,9 @@ func (p *Policy) TTLForPeer(a *keystate.Answer) (ttl time.Duration, ok bool) {
 	return max(ttl, keystate.NearlyOver), ttl > 0
 }
 
-// Linger turns an entry that other members hold now into what stays of it here: a value that is
-// served for up to some time, and never after its TTL. To shorten the entry's TTL alone would make
-// a fresh value pass for a stale one. Linger returns false if nothing stays.
+// Linger limits an entry that has been handed off: it is then served for no longer than the
+// parameter most, and never stale. Shortening only e.TTL, which includes the stale windows, would
+// make a fresh value look stale. Linger returns false if no lifetime is left.
 func (p *Policy) Linger(e *lru.Entry, most time.Duration) bool {
 	l := p.LifeOf(e)
 	if l.Expires {

@@ -17,11 +17,11 @@ const (
 	// is years ahead would keep all clocks of the cluster ahead.
 	maxAhead = 24 * time.Hour
 
-	// noticedAhead is how far ahead a version must be to change the clock's pace. Machines' clocks
-	// always differ by a bit.
+	// noticedAhead is how far ahead an observed version must be for the clock to advance from it at
+	// half speed: see Clock.read. Smaller differences are normal clock skew.
 	noticedAhead = 50 * time.Millisecond
 
-	// lateAfter is how long a write may be on its way without being late.
+	// lateAfter is how long a write may be in transit before IsLate reports it as late.
 	lateAfter = 10 * time.Millisecond
 
 	// writeBit is set in the versions of writes, and not in those of loads.
@@ -30,24 +30,23 @@ const (
 
 // Clock issues versions. The zero value is ready to use. Its methods may be called concurrently.
 type Clock struct {
-	// Error is how far this machine's clock is ahead. Only simulations set it, before any other
-	// use.
+	// Error is a simulated offset, added to the wall clock. Only simulations set it, before use.
 	Error time.Duration
 
 	last  atomic.Uint64           // no version that was issued or observed is higher
-	ahead atomic.Pointer[reading] // the last version that was observed far ahead of the time; or nil
+	ahead atomic.Pointer[reading] // the last observed version beyond noticedAhead, or nil
 }
 
-// reading is an observed version, and when it was observed.
+// A reading is an observed version, and the time at which it was observed.
 type reading struct {
 	version uint64
 	at      time.Time
 }
 
-// Now issues a version for something that was loaded.
+// Now issues a version that is not a write's, such as the version of a loaded value.
 func (c *Clock) Now() uint64 { return c.NowAt(time.Now()) }
 
-// NowAt is Now for a caller that has just read the time.
+// NowAt is like Now, but uses the given current time, which saves a clock read.
 func (c *Clock) NowAt(now time.Time) uint64 { return c.issue(now, 0) }
 
 // NowWrite issues a version for a write.
@@ -56,10 +55,10 @@ func (c *Clock) NowWrite() uint64 { return c.issue(time.Now(), writeBit) }
 // IsWrite reports whether a version was issued for a write.
 func IsWrite(version uint64) bool { return version&writeBit != 0 }
 
-// NextWrite returns the lowest version of a write that is above a version.
+// NextWrite returns the lowest write version that is greater than the given version.
 func NextWrite(version uint64) uint64 { return (version + 1) | writeBit }
 
-// PreviousWrite returns the highest version of a write that is below the version of a load.
+// PreviousWrite returns the highest write version below the given version, which must be a load's.
 func PreviousWrite(version uint64) uint64 { return version - 1 }
 
 func (c *Clock) issue(now time.Time, bit uint64) uint64 {
@@ -75,9 +74,9 @@ func (c *Clock) issue(now time.Time, bit uint64) uint64 {
 	}
 }
 
-// read is what the clock shows at a time. After a version that was far ahead, it advances at half
-// the time's pace until the time has caught up. So the difference of two versions still tells how
-// much later one was issued, to a factor of two.
+// read returns the clock's value at the given time. After observing a version far in the future,
+// the clock advances from that version at half speed until wall time catches up. The difference of
+// two versions therefore still measures the time between them, within a factor of two.
 func (c *Clock) read(now time.Time) uint64 {
 	shows := uint64(now.Add(c.Error).UnixNano())
 	if r := c.ahead.Load(); r != nil {
@@ -91,15 +90,15 @@ func (c *Clock) Since(version uint64) time.Duration {
 	return time.Duration(max(0, int64(c.read(time.Now())-version)))
 }
 
-// IsLate reports whether a write was sent a while ago. Its sender tells the version of that moment;
-// 0 means that it does not tell.
+// IsLate reports whether a write has been in transit for longer than lateAfter. The sent parameter
+// is the sender's version at the time of sending, or 0 if unknown, which is never late.
 func (c *Clock) IsLate(sent uint64) bool { return sent > 0 && c.Since(sent) > lateAfter }
 
-// Observe notes another machine's version: all versions that are issued later are higher. It
-// returns false, and notes nothing, if the version is more than a day ahead.
+// Observe records another machine's version, so that all versions issued later are higher. It
+// returns false, and records nothing, if the version is more than a day ahead.
 func (c *Clock) Observe(v uint64) bool {
 	if v <= c.last.Load() {
-		return true // this is the usual case, and to read the time takes longer
+		return true // the common case, which avoids reading the wall clock
 	}
 	now := time.Now()
 	if v > uint64(now.Add(c.Error+maxAhead).UnixNano()) {

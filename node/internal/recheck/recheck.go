@@ -1,29 +1,28 @@
-// Package recheck announces that the visibility of entries changes, although they stay in the
-// store.
+// Package recheck signals that stored entries have become hidden or visible.
 //
-// A verdict of package visibility says for how long it holds. Whatever may end it sooner must call
-// Announce. Whatever stops hiding entries must call Reveal.
+// A verdict of package visibility says how long it stays valid. Code that may invalidate a verdict
+// sooner must call Announce. Code that makes hidden entries visible must call Reveal.
 package recheck
 
 import "sync/atomic"
 
-// Signal counts such changes. Its methods may be called concurrently.
+// Signal counts changes in the visibility of entries. Its methods may be called concurrently.
 type Signal struct {
-	Parent *Signal // of the node, if this one is of a group; its announcements count here too
+	Parent *Signal // the node's Signal, if this is a group's; Announced includes its count
 
 	announced atomic.Uint64
-	revealed  atomic.Uint64 // only that of the node counts
+	revealed  atomic.Uint64 // used only in the node's Signal
 }
 
-// Announce ends all earlier verdicts. Call it once a new check would see the change, and before any
-// other member or caller is told that the change was made. It does nothing if s is nil.
+// Announce invalidates all earlier verdicts. Call it once a new visibility check would see the
+// change, and before reporting the change to any member or caller. It does nothing if s is nil.
 func (s *Signal) Announce() {
 	if s != nil {
 		s.announced.Add(1)
 	}
 }
 
-// Announced returns a number that grows with each announcement. Take it before the check.
+// Announced returns a counter that grows with each Announce. Read it before computing a verdict.
 func (s *Signal) Announced() uint64 {
 	if s.Parent == nil {
 		return s.announced.Load()
@@ -31,17 +30,17 @@ func (s *Signal) Announced() uint64 {
 	return s.announced.Load() + s.Parent.announced.Load()
 }
 
-// Reveal must be called after the stale ones among some hidden entries were removed, and before the
-// others become visible. A lookup may have found a stale one, and must be repeated then. It does
-// nothing if s is nil.
+// Reveal must be called after the stale hidden entries have been removed, and before the remaining
+// ones become visible. A concurrent lookup may have read a stale entry, so it must retry when it
+// sees Revealed change. Reveal does nothing if s is nil.
 func (s *Signal) Reveal() {
 	if s != nil {
 		s.root().revealed.Add(1)
 	}
 }
 
-// Revealed returns a number that grows with each Reveal. Take it before the lookup, and before the
-// time by which that judges expiry: a removal skips an entry that has expired.
+// Revealed returns a counter that grows with each Reveal. Read it before a lookup, and before
+// reading the time that the lookup uses for expiry, because a removal skips expired entries.
 func (s *Signal) Revealed() uint64 { return s.root().revealed.Load() }
 
 func (s *Signal) root() *Signal {

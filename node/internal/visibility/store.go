@@ -1,13 +1,13 @@
-// Package visibility says which of the entries that a member holds may be served, and as what.
-// Package lru keeps them, and packages keystate and order write them.
+// Package visibility decides which of a member's entries may be served, and whether as fresh, stale
+// or a copy. Package lru stores the entries, and packages keystate and order write them.
 //
-//	store.go   the verdict on one entry, and what loads, peeks, handoffs and snapshots may take
-//	watch.go   how verdicts on many entries are remembered
+//	store.go   the verdict on one entry, and what loads, peeks, handoffs and snapshots may use
+//	watch.go   cached verdicts on many entries
 //	zones.go   the share of replicas in the store
 //
-// Eviction goes by the uses of entries, so one Get must be one use. Only the first lookup of a
-// request reads. All later ones peek. Otherwise a key that was asked for once would look popular,
-// and a scan would evict the hot set.
+// The eviction policy counts the uses of entries, so one Get must count as one use. Only a
+// request's first lookup calls a Read method; later lookups call a Peek method. Otherwise a key
+// that was requested once would look popular, and a scan would evict the hot set.
 package visibility
 
 import (
@@ -36,7 +36,7 @@ import (
 // the first use. The methods may be called concurrently.
 type Store struct {
 	*lru.Cache
-	Started     time.Time // of the node
+	Started     time.Time // when the node started
 	Meter       *meter.Group
 	Keys        *redact.Keys
 	Name        string             // of the group
@@ -49,34 +49,34 @@ type Store struct {
 
 	// Each of these may hide an entry.
 	Tenure   *tenure.Node     // the member may have missed writes, or has no quorum
-	KeyState *keystate.Table  // its prefix was removed
-	Members  *peers.Group     // it was loaded in place of its owner, long ago
-	Near     *nearcache.Group // it is a copy without a lease
+	KeyState *keystate.Table  // the entry's prefix was invalidated
+	Members  *peers.Group     // the entry was loaded in place of its owner, too long ago
+	Near     *nearcache.Group // the entry is a copy without a lease
 
-	// Recheck is where these announce that they may hide more entries than before.
+	// Recheck is signaled by the components above when they may hide more entries than before.
 	Recheck recheck.Signal
 
-	// MissedWrite is when the member last learned that it has missed a write. The owner of that
-	// time may still hold the value.
+	// MissedWrite is when the member last learned that it had missed a write. The member that owned
+	// the key at the time of the write may still hold the value.
 	MissedWrite task.Moment
 
 	strays  strays
 	changes *changes.Table // nil unless watches are enabled
 }
 
-// Verdict says whether an entry may be served, as what, and for how long that holds. It ends sooner
-// only if the entry changes, or with an announcement on Store.Recheck.
+// Verdict says whether an entry may be served, in which stage, and how long the verdict is valid.
+// It ends sooner only if the entry changes, or with an announcement on Store.Recheck.
 type Verdict struct {
 	Entry lru.Entry // as it was read
 
 	// The other fields are undefined unless the entry is visible.
-	Visible bool // it is no older than any write that has returned
+	Visible bool // the entry is no older than any write that has returned
 	Stage   expiry.Stage
 	From    keystate.Source
-	Stray   bool          // it is only for callers that cannot reach the key's owner: see Strays
-	TTL     time.Duration // what is left of the life of the value; 0: it does not expire
+	Stray   bool          // serve only to callers that cannot reach the key's owner: see Strays
+	TTL     time.Duration // the value's remaining TTL, or 0 if it does not expire
 
-	// A fresh entry that is no stray stays so for at least Lasts, and while its Loan has a lease.
+	// Lasts is how long a fresh, non-stray entry stays so at least, if its Loan remains leased.
 	Lasts time.Duration
 	Loan  *nearcache.Loan // nil unless the entry is a copy
 }
@@ -84,8 +84,8 @@ type Verdict struct {
 // check is the one definition of whether an entry may be served. It fills in the verdict on
 // v.Entry, and reports whether the entry is visible and has not expired.
 //
-// Add any new reason to hide an entry here. If it can arise while the entry is stored, it must
-// shorten Lasts or call Recheck.Announce. If it can end, Recheck.Reveal must be called first.
+// Add any new reason to hide an entry here. If the reason can arise while the entry is stored,
+// shorten v.Lasts or call Recheck.Announce. If the reason can end, call Recheck.Reveal before then.
 func (s *Store) check(key string, v *Verdict) bool {
 	e := &v.Entry
 	v.Visible, v.Stray, v.Loan = false, false, nil
@@ -123,8 +123,8 @@ func (s *Store) check(key string, v *Verdict) bool {
 	return v.Stage != expiry.Expired
 }
 
-// ReadChecked looks a key up and fills in the verdict on its entry. It reports whether there is one
-// that is visible and has not expired. The lookup counts as a use of the entry.
+// ReadChecked looks a key up and writes the verdict on its entry to v. It reports whether the entry
+// exists, is visible and has not expired. The lookup counts as a use for the eviction policy.
 func (s *Store) ReadChecked(key string, v *Verdict) bool {
 	revealed := s.Recheck.Revealed()
 	if !s.Read(key, &v.Entry) {
@@ -138,7 +138,7 @@ func (s *Store) ReadChecked(key string, v *Verdict) bool {
 	return ok
 }
 
-// PeekChecked is ReadChecked without a use.
+// PeekChecked is like ReadChecked, but does not count as a use for the eviction policy.
 func (s *Store) PeekChecked(key string, v *Verdict) bool {
 	for {
 		revealed := s.Recheck.Revealed()
@@ -150,8 +150,8 @@ func (s *Store) PeekChecked(key string, v *Verdict) bool {
 	}
 }
 
-// ReadManyChecked is ReadChecked for many keys, and calls each with the result for each. It judges
-// expiry by the time of the call.
+// ReadManyChecked is like ReadChecked for many keys. For every key, it fills in v and calls the
+// callback each. It reads the clock once, at the start, to check expiry.
 func (s *Store) ReadManyChecked(keys []string, v *Verdict, each func(i int, ok bool)) {
 	revealed := s.Recheck.Revealed()
 	s.ReadManyAt(time.Now(), keys, &v.Entry, func(i int, held bool) {
@@ -164,10 +164,10 @@ func (s *Store) ReadManyChecked(keys []string, v *Verdict, each func(i int, ok b
 	})
 }
 
-// IsPlainHit reports whether a visible entry is a value that any caller may get without more ado.
+// IsPlainHit reports whether a visible entry is a fresh, non-stray value, which any caller may get.
 func (v *Verdict) IsPlainHit() bool { return v.Stage == expiry.Fresh && !v.Stray && !v.Entry.Absent }
 
-// Answer fills in the answer that a visible entry gives.
+// Answer copies a visible entry's value and metadata into *a.
 func (v *Verdict) Answer(a *keystate.Answer) {
 	e := &v.Entry
 	a.Data, a.TTL, a.Absent, a.From, a.Version = e.Value, v.TTL, e.Absent, v.From, e.Version
@@ -175,15 +175,15 @@ func (v *Verdict) Answer(a *keystate.Answer) {
 	a.Mark, a.Due = uint64(expiry.MarkOf(e)), v.Stage == expiry.Due
 }
 
-// SampleHit looks a key up again, for a hit that the Meter has sampled. If the entry is a copy, its
-// owner will hear of the hit.
+// SampleHit looks a key up again, for a hit that the Meter has sampled. If the entry is a copy, the
+// hit is reported to the key's owner.
 func (s *Store) SampleHit(key string) {
 	if e, _ := s.Peek(key); nearcache.IsCopy(&e) {
 		s.Near.ReportHit(nearcache.Tag(e.Tag), key)
 	}
 }
 
-// Lookup returns what the store may serve of a key, even if that is stale or a stray.
+// Lookup returns the key's visible entry, even if it is stale or a stray, but not if Expired.
 func (s *Store) Lookup(key string) (a keystate.Answer, ok bool) {
 	var v Verdict
 	if !s.PeekChecked(key, &v) {
@@ -193,25 +193,26 @@ func (s *Store) Lookup(key string) (a keystate.Answer, ok bool) {
 	return a, true
 }
 
-// Fresh is Lookup without stale values.
+// Fresh is like Lookup, but returns false for a stale value.
 func (s *Store) Fresh(key string) (keystate.Answer, bool) {
 	a, ok := s.Lookup(key)
 	return a, ok && a.From != keystate.FromStale
 }
 
-// IsHidden reports whether a value that was read a while ago may be older than a write.
+// IsHidden reports whether a value read earlier must be hidden, because it may predate a write.
 func (s *Store) IsHidden(key string, version uint64) bool {
 	return !s.Tenure.Trusts(version) || s.KeyState.Prefixes.Hides(key, version) || s.IsOutlived(key, version)
 }
 
-// Has reports whether the store has something for a key, even if that is hidden.
+// Has reports whether the store has an entry for a key, even a hidden one.
 func (s *Store) Has(key string) bool {
 	_, ok := s.Peek(key)
 	return ok
 }
 
-// Withholds reports whether the store has a value of its own for a key, which is hidden because the
-// member may have missed a write. A member that is off the ring for long will never serve it.
+// Withholds reports whether the store has a value for a key, not a copy, that is hidden because the
+// member may have missed a write. It returns false if the member has been off the ring for so long
+// that it will never serve the value.
 func (s *Store) Withholds(key string) bool {
 	if s.Tenure.Trusts(0) || s.MemberState.IsLongOffRing() {
 		return false
@@ -223,8 +224,8 @@ func (s *Store) Withholds(key string) bool {
 	return !s.Tenure.Trusts(e.Version) && !s.KeyState.Prefixes.Hides(key, e.Version)
 }
 
-// AwaitJournals waits for up to patience if the store's entry for a key is hidden until the
-// other members have sent their journals.
+// AwaitJournals waits for the other members' journals, if this member has missed writes and has an
+// entry for the key, which is hidden until they arrive. The patience parameter limits the wait.
 func (s *Store) AwaitJournals(ctx context.Context, key string, patience time.Duration) {
 	if !s.Tenure.IsBehind() || !s.Has(key) {
 		return
@@ -242,8 +243,8 @@ func (s *Store) Previous(key string) (data []byte, ok bool) {
 	return e.Value, v.Visible && !e.Absent && e.Kind == lru.Owned && !hlc.IsWrite(e.Version)
 }
 
-// InsteadOfError returns the expired value of a key, if that may be served now that a load has
-// failed. failed is what the Loader has set for that load.
+// InsteadOfError returns a key's stored value, if it may be served in place of a load's error
+// (stale-if-error). The failed parameter is the Mark that the Loader set during that load.
 func (s *Store) InsteadOfError(key string, failed expiry.Mark) (a keystate.Answer, ok bool) {
 	var v Verdict
 	s.PeekChecked(key, &v)
@@ -254,8 +255,8 @@ func (s *Store) InsteadOfError(key string, failed expiry.Mark) (a keystate.Answe
 	return a, true
 }
 
-// MayHandOff reports whether an entry that was read from the store a while ago may be given to
-// others. It must still be there: a log may have removed it since.
+// MayHandOff reports whether an entry that was read earlier may be sent to other members. The entry
+// must still be in the store, because a write from a peer's journal may have removed it since.
 func (s *Store) MayHandOff(ctx context.Context, key string, version uint64) bool {
 	if !s.Tenure.MayHandOff(ctx, version, s.HasOrigin) || s.MemberState.IsLongOffRing() || s.KeyState.Prefixes.Hides(key, version) {
 		return false
@@ -264,8 +265,8 @@ func (s *Store) MayHandOff(ctx context.Context, key string, version uint64) bool
 	return ok && held.Version == version
 }
 
-// MaySave is MayHandOff for a snapshot, which has the journal of the writes that come meanwhile.
-// It needs no quorum, because a restore waits for the journals of all members.
+// MaySave is like MayHandOff, but for a snapshot, which includes a journal of concurrent writes. It
+// needs no quorum, because a restore waits for the journals of all members.
 func (s *Store) MaySave(ctx context.Context, key string, version uint64) bool {
 	if !s.Tenure.MaySave(ctx, version) || s.Members.View().OffRing {
 		return false
@@ -273,25 +274,24 @@ func (s *Store) MaySave(ctx context.Context, key string, version uint64) bool {
 	return !s.KeyState.Prefixes.Hides(key, version) && !s.IsOutlived(key, version)
 }
 
-// LifeForPeek returns the Life with which a member that peeks may get a visible value, even an
-// expired one.
+// LifeForPeek returns the Life to send with a visible value, even an expired one, in a Peek reply.
 func (s *Store) LifeForPeek(v *Verdict) expiry.Life {
 	if v.Entry.Kind == lru.Owned {
 		return s.Expiry.LifeOf(&v.Entry)
 	}
-	// A copy does not tell whether its origin allows to serve it stale.
+	// A copy does not record the value's stale windows, so the Life allows none.
 	life := expiry.Life{Expires: v.TTL > 0, Fresh: v.TTL}
 	life.Flags, life.Touched = keystate.FlagsOf(&v.Entry)
 	return life
 }
 
-// A stray is an entry of a key that this node does not hold by its ring, and has no lease for. The
-// node has owned the key before, or has loaded it because the owner did not answer. It serves a
+// A stray is an entry without a lease, on a node that is not a holder of its key on the current
+// ring. The node owned the key earlier, or loaded it because the owner did not answer. It serves a
 // stray only to callers that cannot reach the owner.
 //
-// As long as there may be one, each hit must look at the ring, and other members must send their
-// writes here: see tenure.Audience. So package handoff looks for them until the last one is
-// gone. It keeps those that are backups: see tenure.Newcomers.
+// While the store may have a stray, each hit must consult the ring, and other members must send
+// their writes here: see tenure.Audience. So package handoff scans for strays until none is left.
+// It keeps the strays that are backups: see tenure.Newcomers.
 
 // Strays says which strays a store may have.
 type Strays int32
@@ -299,11 +299,10 @@ type Strays int32
 // The values of Strays. Each includes those before it.
 const (
 	NoStrays    Strays = iota
-	OnlyBackups        // their holders have got them
+	OnlyBackups        // only strays that their holders have already received
 	AnyStrays
 )
 
-// strays says whether a group may have strays.
 type strays struct {
 	kind atomic.Int32 // a Strays; changes while mu is held
 
@@ -317,7 +316,7 @@ func (s *Store) Strays() Strays { return Strays(s.strays.kind.Load()) }
 // MayHaveStrays reports whether the store may have a stray.
 func (s *Store) MayHaveStrays() bool { return s.strays.kind.Load() != 0 }
 
-// MarkStrays must be called before the store has a stray, and after each change of the ring.
+// MarkStrays records that strays may exist. Call it before storing one, and after each ring change.
 func (s *Store) MarkStrays() {
 	s.strays.mu.Lock()
 	defer s.strays.mu.Unlock()
@@ -326,8 +325,8 @@ func (s *Store) MarkStrays() {
 	s.Recheck.Announce()
 }
 
-// CheckStrays calls find, and notes the result unless strays were marked meanwhile. It returns
-// which strays there may be.
+// CheckStrays calls the function find to scan for strays, unless there are none, and records its
+// result unless MarkStrays was called meanwhile. It returns which strays the store may have.
 func (s *Store) CheckStrays(find func() Strays) Strays {
 	s.strays.mu.Lock()
 	before, found := s.strays.marks, s.Strays()
@@ -351,21 +350,21 @@ func (s *Store) NeedsBackup(hash uint64) bool {
 // IsElsewhere calls peers.View.IsElsewhere on the group's current view.
 func (s *Store) IsElsewhere(hash uint64) bool { return s.Members.View().IsElsewhere(hash, s.Replicas) }
 
-// InPlaceFor returns for how long a value may be served that was loaded in place of its owner.
+// InPlaceFor returns how long this node may serve a value that it loaded in place of the owner.
 func (s *Store) InPlaceFor() time.Duration {
 	_, inPlace := s.Members.View().Unleased(s.Expiry.Times().UnleasedTTL())
 	return inPlace
 }
 
-// LingersFor returns how long an entry lives here after it was handed over.
+// LingersFor returns how long this node keeps an entry after handing it off.
 func (s *Store) LingersFor() time.Duration {
 	handedOver, _ := s.Members.View().Unleased(s.Expiry.Times().UnleasedTTL())
 	return handedOver
 }
 
-// IsOutlived reports whether a value that was loaded in place of the owner is too old. The owner
-// has not answered, so it may have taken writes without telling this node. If it is dead, it leaves
-// the ring before the time is over, and the value is not loaded again.
+// IsOutlived reports whether a value that was loaded in place of the owner is too old to serve. An
+// unresponsive owner may have accepted writes without notifying this node. A dead owner leaves the
+// ring before InPlaceFor has elapsed, so a crash does not cause a second load of the value.
 func (s *Store) IsOutlived(key string, version uint64) bool {
 	if !s.MayHaveStrays() || !s.HasOrigin || hlc.IsWrite(version) {
 		return false

@@ -14,8 +14,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 )
 
-// A watch looks nothing up, so the eviction policies would take its entries for unused. It reads
-// them again every useEvery, and whenever one part in useShare of the store was refilled.
+// A watch does no lookups, so the eviction policies would consider its entries unused. It therefore
+// rereads them once per useEvery, and whenever 1/useShare of the store has been rewritten.
 const (
 	useEvery = 10 * time.Second
 	useShare = 64
@@ -24,42 +24,42 @@ const (
 // KeyValue is a key and a value that it may have.
 type KeyValue struct{ Key, Value string }
 
-// Watch tells in constant time that Gets of some keys would still be plain hits of the same values.
-// It has no rules of its own: it only remembers for how long the verdicts on these entries hold. It
-// is safe for concurrent use. Its times are those of Store.Now.
+// Watch checks in constant time that Gets of some keys would still be plain hits of the same
+// values. It has no visibility rules, and only caches how long the verdicts on the entries are
+// valid. It is safe for concurrent use. Its times are on the clock of Store.Now.
 type Watch struct {
 	// Each call of Holds reads these.
 	store     *Store
-	announced uint64        // the count of Store.Recheck before the first verdict
-	verified  atomic.Uint64 // a count of changes at which the store had all values
-	leased    atomic.Int64  // until then, no lease and no verdict ends by itself
+	announced uint64        // Store.Recheck.Announced, read before the first verdict
+	verified  atomic.Uint64 // the store's change count when it last had all the values
+	leased    atomic.Int64  // no lease or verdict expires before this time
 
 	places    []changes.Place // one for each value
 	fewPlaces [4]changes.Place
 
-	until    time.Duration     // when the first verdict ends
+	until    time.Duration     // when the earliest verdict expires
 	loans    []*nearcache.Loan // one for each owner of a copy
 	fewLoans [2]*nearcache.Loan
 
 	usedAt      atomic.Int64  // when the entries were last read
-	usedAtCount atomic.Uint64 // the count of changes then
+	usedAtCount atomic.Uint64 // the store's change count at usedAt
 
 	values  []KeyValue
 	version uint64 // if not 0, the only entry must have this version, whatever its value
 }
 
-// EnableWatches must be called before the first watch. Writes of the store are slower afterwards.
+// EnableWatches must be called before the first watch. It makes writes to the store slower.
 func (s *Store) EnableWatches() { s.changes = changes.Track(s.Cache) }
 
-// Now returns the time for watches. It is the same for all stores of a node.
+// Now returns the time since the node started, which is the clock of all its watches.
 func (s *Store) Now() time.Duration { return time.Since(s.Started) }
 
-// Watch returns a watch on some values, which the caller must not change afterwards. It returns
-// those as unconfirmed that are no plain hits. The Watch is nil if there are any, or if an entry
-// has changed during the call.
+// Watch returns a watch on the given values, which the caller must not modify afterwards. The
+// values that are not plain hits are returned in unconfirmed. The Watch is nil if there are any, or
+// if an entry changed during the call.
 //
-// Each value that it looks up counts as a Get. It looks up none that previous vouches for at the
-// same index. previous may be nil, and need not hold any more.
+// Each lookup counts as a Get. Watch skips the lookup of a value that the watch previous has at the
+// same index, with a verdict that is still valid. That watch may be nil, or no longer hold.
 func (s *Store) Watch(values []KeyValue, previous *Watch) (_ *Watch, unconfirmed []KeyValue) {
 	w := new(Watch)
 	now := w.begin(s, values)
@@ -84,7 +84,7 @@ func (s *Store) Watch(values []KeyValue, previous *Watch) (_ *Watch, unconfirmed
 	return w, nil
 }
 
-// begin prepares a zero Watch, and returns the time. All that it notes comes before the lookups.
+// begin initializes a zero Watch, and returns Store.Now. It must be called before any lookup.
 func (w *Watch) begin(s *Store, values []KeyValue) (now time.Duration) {
 	now, count := s.Now(), s.changes.Count()
 	w.store, w.announced, w.until, w.values = s, s.Recheck.Announced(), now+expiry.MaxLife, values
@@ -95,13 +95,13 @@ func (w *Watch) begin(s *Store, values []KeyValue) (now time.Duration) {
 	return now
 }
 
-// vouched is values that were in the store at a count of changes, by verdicts that still hold.
+// vouched lists values whose verdicts are still valid, and the change count when they were checked.
 type vouched struct {
 	values   []KeyValue
 	verified uint64
 }
 
-// succeed takes over the verdicts of another watch, unless they have ended.
+// succeed copies the verdicts of an earlier watch into w, unless they are no longer valid.
 func (w *Watch) succeed(previous *Watch, now time.Duration) vouched {
 	if previous == nil || previous.store != w.store || previous.announced != w.announced || !previous.isLeased(now) {
 		return vouched{}
@@ -112,8 +112,8 @@ func (w *Watch) succeed(previous *Watch, now time.Duration) vouched {
 	return vouched{previous.values, min(previous.verified.Load(), w.verified.Load())}
 }
 
-// add notes the verdict on a key that was looked up after now. It returns false if the entry may
-// have changed since begin.
+// add records the verdict on a key. The now parameter must have been read before the key's lookup.
+// It returns false if the entry may have changed since Watch.begin.
 func (w *Watch) add(key string, v *Verdict, now time.Duration) (isSettled bool) {
 	place := w.store.changes.PlaceOf(key)
 	w.places, w.until = append(w.places, place), min(w.until, now+v.Lasts)
@@ -134,13 +134,13 @@ func (w *Watch) hasLoan(loan *nearcache.Loan) bool {
 	return loan == nil || slices.Contains(w.loans, loan)
 }
 
-// Holds reports whether each value was current at some time since now. It counts as a hit of each
-// for their leases and for eviction. It allocates nothing, and is false for a nil Watch.
+// Holds reports whether each value was current at or after the time in the parameter now. It counts
+// as a hit of each value for leases and eviction. It allocates nothing, and is false if w is nil.
 func (w *Watch) Holds(now time.Duration) bool {
 	if w == nil || !w.isLeased(now) {
 		return false
 	}
-	// The changes come last: the heartbeat that has renewed a lease may have revoked a copy.
+	// Check for changes last: the heartbeat that renewed a lease may also have revoked a copy.
 	s := w.store
 	return s.Recheck.Announced() == w.announced && (s.changes.Count() == w.verified.Load() || w.verify())
 }
@@ -153,8 +153,8 @@ func (w *Watch) Prefetch() {
 	}
 }
 
-// HoldsAfterRenewal is Holds after a short wait for the leases that have ended. One heartbeat for
-// each owner is cheaper than to fetch the values again.
+// HoldsAfterRenewal is like Holds, but first waits briefly for expired leases to be renewed. One
+// heartbeat for each owner is cheaper than fetching the values again.
 func (w *Watch) HoldsAfterRenewal(ctx context.Context) bool {
 	if w == nil || w.store.Recheck.Announced() != w.announced {
 		return false
@@ -165,12 +165,12 @@ func (w *Watch) HoldsAfterRenewal(ctx context.Context) bool {
 	return w.Holds(w.store.Now())
 }
 
-// isLeased reports whether no lease and no verdict has ended by itself.
+// isLeased reports whether all the watch's leases and verdicts are unexpired.
 func (w *Watch) isLeased(now time.Duration) bool {
 	return int64(now) < w.leased.Load() || w.useLeases()
 }
 
-// useLeases is the slow part of isLeased. It notes when to look again.
+// useLeases is the slow path of isLeased. It checks each lease, and updates w.leased.
 func (w *Watch) useLeases() bool {
 	now := w.store.Now()
 	left := min(w.until-now, useEvery)
@@ -187,7 +187,7 @@ func (w *Watch) useLeases() bool {
 	return true
 }
 
-// verify is called after the store has changed. It looks up only the keys that may have.
+// verify reports whether the watch survives a store change. It rereads only possibly changed keys.
 func (w *Watch) verify() bool {
 	s := w.store
 	verified, count := w.verified.Load(), s.changes.Count()
@@ -210,7 +210,7 @@ func (w *Watch) verify() bool {
 	return true
 }
 
-// covers reports whether the store has a value, by a verdict that ends no sooner than the watch.
+// covers reports whether the store has the wanted value, with a verdict that lasts until w.until.
 func (w *Watch) covers(want KeyValue) bool {
 	now := w.store.Now() // first: Lasts counts from the lookup
 	var v Verdict
@@ -232,7 +232,7 @@ func (w *Watch) useEntries() {
 	}
 }
 
-// VersionWatch is a Watch on one version of a key. It replaces Gets of that key.
+// VersionWatch is a Watch on one version of a key. Callers use it instead of repeated Gets.
 type VersionWatch struct {
 	watch   Watch
 	key     [1]KeyValue
@@ -240,8 +240,8 @@ type VersionWatch struct {
 	expires time.Duration // 0: never
 }
 
-// WatchVersion returns a watch on a version of a key, or nil unless that is a plain hit. It counts
-// as no Get.
+// WatchVersion returns a watch on a version of a key, or nil unless the store has that version as a
+// plain hit. It does not count as a Get.
 func (s *Store) WatchVersion(key string, version uint64) *VersionWatch {
 	var v Verdict
 	if !s.PeekChecked(key, &v) || !v.IsPlainHit() || v.Entry.Version != version {
@@ -260,11 +260,11 @@ func (s *Store) WatchVersion(key string, version uint64) *VersionWatch {
 	return w
 }
 
-// Holds is Watch.Holds.
+// Holds reports whether the version is still current: see Watch.Holds.
 func (w *VersionWatch) Holds(now time.Duration) bool { return w != nil && w.watch.Holds(now) }
 
-// Hit is Holds for a caller that serves the value then. It counts the Get, and returns what is left
-// of the value's life. That is 0 if it does not expire.
+// Hit is like Holds, for a caller that then serves the value. It counts a Get, and returns the
+// value's remaining TTL, or 0 if the value does not expire.
 func (w *VersionWatch) Hit(now time.Duration) (life time.Duration, ok bool) {
 	if !w.Holds(now) {
 		return 0, false

@@ -15,28 +15,28 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// The first replica of a key is in another zone than its owner. So the members of a small zone get
-// more replicas than others, and these could evict the entries that they own.
+// The first replica of a key is in a different zone from its owner. So the members of a small zone
+// get more replicas than other members, and the replicas could evict their owned entries.
 //
-// Such a member keeps as much of its memory for its own keys as the members of the least loaded
-// zone use for theirs. So it evicts an owned entry only when those are full too. A new member
-// raises no least load, so it costs no values. The rest of the memory is kept for the newest
-// replicas: without them, a crash would lose what was just written.
+// A member of a small zone therefore reserves as much memory for its own keys as the members of the
+// least loaded zone use for theirs, and evicts an owned entry only when those members are full too.
+// Adding a member never raises the lowest zone load, so it evicts no owned entries. The remaining
+// memory holds the newest replicas, without which a crash would lose recent writes.
 
 const (
-	// A zone with up to evenLoad times the least load evicts as if zones were even. The members'
-	// shares of the ring differ by about as much.
+	// A zone with up to evenLoad times the lowest zone load is treated as balanced, because the
+	// members' shares of the ring vary by about as much.
 	evenLoad = 1.05
 
-	// A zone with more than smallLoad times the least load is reported. Zones of 2+2+1 or 3+2
-	// members are not, and zones of 2+1 are.
+	// A zone with more than smallLoad times the lowest zone load is reported as too small. That
+	// happens with zones of 2+1 members, but not with 2+2+1 or 3+2.
 	smallLoad = 1.5
 
-	// minReplicaShare is the least share of the memory that is kept for replicas.
+	// minReplicaShare is the minimum fraction of the store's memory that is kept for replicas.
 	minReplicaShare = 1.0 / 32
 
-	// reportAfter is how long the ring must stay the same before a zone is reported. Even zones are
-	// uneven for a while when their members start or restart in turn.
+	// reportAfter is how long the ring must stay the same before a zone is reported. Balanced zones
+	// are briefly unbalanced during startup or a rolling restart.
 	reportAfter = time.Minute
 )
 
@@ -56,10 +56,10 @@ type Zones struct {
 
 	mu       sync.Mutex  // guards following; taken before the locks of the Store
 	ring     uint64      // the fingerprint of the last ring
-	changed  time.Time   // when that ring came
-	small    []SmallZone // on that ring
-	reported []SmallZone // on the last ring that has stayed for reportAfter
-	waiting  bool        // report is running
+	changed  time.Time   // when the ring last changed
+	small    []SmallZone // the small zones of the last ring
+	reported []SmallZone // the small zones of the last ring that was stable for reportAfter
+	waiting  bool        // the goroutine of Zones.report is running
 
 	preferOwnedUntil time.Time // zero unless endPreference is running
 }
@@ -80,8 +80,7 @@ func (z *Zones) NoteView(v *peers.View) {
 	}
 }
 
-// PreferOwned makes the Store evict the entries of other owners before any of its own keys, for
-// some time from now.
+// PreferOwned makes the Store evict other owners' entries before its own, for the duration d.
 func (z *Zones) PreferOwned(d time.Duration) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
@@ -92,7 +91,7 @@ func (z *Zones) PreferOwned(d time.Duration) {
 	}
 }
 
-// endPreference undoes PreferOwned once its time is over, and after wait at the earliest.
+// endPreference undoes PreferOwned at z.preferOwnedUntil. The wait parameter is the first sleep.
 func (z *Zones) endPreference(wait time.Duration) {
 	for wait > 0 && task.Sleep(z.Context, wait) {
 		z.mu.Lock()
@@ -110,8 +109,8 @@ func (z *Zones) renewLimitLocked() {
 	z.limitReplicasLocked(v, v.Ring.ZoneLoads(z.Store.Replicas))
 }
 
-// limitReplicasLocked limits the Store's replicas during PreferOwned, or if this member's zone gets
-// more of them than another.
+// limitReplicasLocked limits the memory for replicas during PreferOwned, or if this member's zone
+// gets more replicas than another zone. Otherwise it removes the limit.
 func (z *Zones) limitReplicasLocked(v *peers.View, loads []hashring.ZoneLoad) {
 	isReplica := func(key string) bool { return !v.Owns(z.Store.Space.Hash(key)) }
 	own := slices.IndexFunc(loads, func(l hashring.ZoneLoad) bool { return l.Zone == v.Me.Zone })
@@ -127,7 +126,7 @@ func (z *Zones) limitReplicasLocked(v *peers.View, loads []hashring.ZoneLoad) {
 	}
 }
 
-// leastLoad returns the load of the least loaded zone. There must be one.
+// leastLoad returns the load of the least loaded zone. The slice must not be empty.
 func leastLoad(loads []hashring.ZoneLoad) float64 {
 	return slices.MinFunc(loads, func(a, b hashring.ZoneLoad) int { return cmp.Compare(a.Load, b.Load) }).Load
 }
@@ -162,8 +161,8 @@ func (z *Zones) report() {
 	}
 }
 
-// settle makes the small zones the reported ones, and returns those that are new among them. If the
-// ring is too young for that, it returns how long to wait.
+// settle marks the current small zones as reported, and returns those not reported before. If the
+// ring changed less than reportAfter ago, it only returns how much longer to wait.
 func (z *Zones) settle() (news []SmallZone, wait time.Duration) {
 	z.mu.Lock()
 	defer z.mu.Unlock()
