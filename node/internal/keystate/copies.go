@@ -17,10 +17,10 @@ import (
 // DirectoryEntryBytes is the memory for one word of a key's Slots, including the map's overhead.
 const DirectoryEntryBytes = 32
 
-// Slots is a set of borrowers. Each has a slot of its own, which is a bit in words of 64.
+// Slots is a bit set of borrowers. Each borrower is assigned one bit, called its slot.
 type Slots []uint64
 
-// with returns a copy of the set with more bits in a word.
+// with returns a copy of s in which s[word] also has the bits that are set in more.
 func (s Slots) with(word int, more uint64) Slots {
 	next := make(Slots, max(len(s), word+1))
 	copy(next, s)
@@ -48,7 +48,7 @@ type Directory struct {
 	seed maphash.Seed
 
 	bytes    atomic.Int64
-	everyone atomic.Pointer[Slots] // all that ever have borrowed
+	everyone atomic.Pointer[Slots] // every member that has ever borrowed a key
 }
 
 func (d *Directory) idOf(key string) uint64 { return maphash.String(d.seed, key) }
@@ -56,8 +56,8 @@ func (d *Directory) idOf(key string) uint64 { return maphash.String(d.seed, key)
 // directoryPart is a shard's part of the directory. The shard's lock guards it.
 type directoryPart struct {
 	current  page
-	recalled []*page        // their copies are being revoked
-	revoking map[uint64]int // counts the writes of keys that must not be lent now, by their ids
+	recalled []*page        // pages that Recall has retired, until their copies are revoked
+	revoking map[uint64]int // by key ID, the writes that are revoking; such keys are not lent
 }
 
 type page struct {
@@ -65,11 +65,11 @@ type page struct {
 	// index of the word.
 	borrowers map[uint64]uint64
 
-	most int // the most words that it has had: a map does not shrink
+	most int // the peak len(borrowers), which sets the memory use: a map does not shrink
 }
 
-// NoteBorrower notes a borrower of a key. It returns false if the key must not be lent, because its
-// copies are being revoked.
+// NoteBorrower records that the member with the given slot borrows key. It returns false if the key
+// must not be lent, because a write is revoking its copies.
 func (d *Directory) NoteBorrower(key string, slot int) bool {
 	word, bit := slot/64, uint64(1)<<(slot%64)
 	for all := d.everyone.Load(); word >= len(*all) || (*all)[word]&bit == 0; all = d.everyone.Load() {
@@ -94,7 +94,7 @@ func (d *Directory) NoteBorrower(key string, slot int) bool {
 	return true
 }
 
-// Bytes returns the memory that the directory takes. It counts towards the store's budget.
+// Bytes returns the directory's memory use, which counts towards the store's budget.
 func (d *Directory) Bytes() int64 { return d.bytes.Load() }
 
 func (d *Directory) grow(bytes int64) {
@@ -129,8 +129,8 @@ func (d *Directory) borrowersLocked(s *shard, key string) (borrowers Slots) {
 	return borrowers
 }
 
-// beginRevokingLocked reports whether the key of a write is lent. Then it is not lent again until
-// the write has ended.
+// beginRevokingLocked sets w.Borrowers, and reports whether there are any. If so, NoteBorrower
+// refuses to lend the key until endRevokingLocked is called.
 func (d *Directory) beginRevokingLocked(s *shard, w *Write) bool {
 	w.Borrowers = d.borrowersLocked(s, w.Key)
 	if w.Borrowers == nil {
@@ -143,8 +143,8 @@ func (d *Directory) beginRevokingLocked(s *shard, w *Write) bool {
 	return true
 }
 
-// endRevokingLocked forgets the borrowers of a key. They stay listed until here, because a
-// concurrent write must wait for them too.
+// endRevokingLocked undoes beginRevokingLocked, and removes the key's borrowers if w has revoked
+// their copies. They stay listed until now because a concurrent write must wait for them too.
 func (d *Directory) endRevokingLocked(s *shard, w *Write) {
 	if w.Borrowers == nil {
 		return
@@ -162,7 +162,7 @@ func (d *Directory) endRevokingLocked(s *shard, w *Write) {
 }
 
 // Recall begins to empty the directory, and returns all members that may have copies. The caller
-// must revoke these, and then call forget. Until then, writes still find their borrowers.
+// must revoke those copies, and then call the function forget. Until then, writes still find them.
 func (d *Directory) Recall() (borrowers Slots, forget func()) {
 	if d.Bytes() == 0 {
 		return nil, func() {}
@@ -185,12 +185,13 @@ func (d *Directory) Recall() (borrowers Slots, forget func()) {
 	}
 }
 
-// DropCopy removes the copy of a key that its owner has revoked, unless that has expired. The fetch
-// that is under way continues for its waiters, but nobody can join it any more, and its result is
-// not stored. DropCopy reports whether there was a copy, and whether that was ever read.
+// DropCopy removes this member's unexpired copy of a key after the owner has revoked it. It also
+// detaches the key's running fetch, whose result is then not stored. The result held reports
+// whether there was a copy, and read whether the copy was ever read.
 func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
 	s := t.shard(hash)
-	if s.fetching.Load() == 0 && !t.hasCopy(key) { // in this order, because a fetch may end in between
+	// Check s.fetching first: otherwise a fetch could store its copy and end between the checks.
+	if s.fetching.Load() == 0 && !t.hasCopy(key) {
 		return false, false
 	}
 	s.mu.Lock()
@@ -198,7 +199,7 @@ func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
 	return t.dropCopyLocked(s, hash, key)
 }
 
-// hasCopy takes no lock, unlike removing a copy.
+// hasCopy reports whether the store has a copy of key. Unlike Cache.RemoveCopy, it takes no lock.
 func (t *Table) hasCopy(key string) bool {
 	e, ok := t.cfg.Cache.Peek(key)
 	return ok && e.Kind == lru.Hot
@@ -214,17 +215,18 @@ func (t *Table) dropCopyLocked(s *shard, hash uint64, key string) (held, read bo
 
 // OwnWrite is a write that this node sends to the key's owner.
 type OwnWrite struct {
-	// Sent is the hybrid logical time of the write. No copy of the key requested earlier is kept.
+	// Sent is the write's hybrid logical time. Copies of the key requested earlier are not kept.
 	Sent uint64
 
-	// Flight is nil unless there was a copy. It is a fetch that the write's reply may answer. The
-	// caller must end it with EndWrite.
+	// Flight is a fetch flight that Gets of the key can join to wait for the write's reply. It is
+	// nil if this member had no copy. Otherwise the caller must end it with EndWrite.
 	Flight *Flight
 	Read   bool // the copy was ever read
 }
 
-// BeginWrite is DropCopy before an OwnWrite. It takes all steps under one lock: a concurrent write
-// of the key with a higher version must find this one's flight.
+// BeginWrite drops this member's copy of a key, like DropCopy, before it sends a write to the
+// owner. If there was a copy, it begins OwnWrite.Flight under the same lock, so that a concurrent
+// write of the key with a higher version finds that flight and detaches it.
 func (t *Table) BeginWrite(hash uint64, key string, now time.Time) OwnWrite {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()

@@ -24,15 +24,15 @@ type Fetch struct {
 	Outcome
 }
 
-// New returns a Fetch that begins now, for a wait that began at since.
+// New returns a Fetch that begins at now. since is when the caller began to wait for the key.
 func (fs *Fetches) New(hash uint64, key string, since, now time.Time) Fetch {
 	return Fetch{Hash: hash, Key: key, Since: since, Began: now, Deadline: now.Add(fs.table.MaxTime())}
 }
 
-// Do joins the fetch flight for a key, or begins it. The caller that begins it runs it, because
-// another goroutine and a timer would cost as much as a request to a peer. If that caller's ctx
-// ends while others wait, the flight starts again for them. since is when the call began, and now
-// is the current time.
+// Do joins or begins the fetch flight for a key, and sets *a to its answer. A new flight runs on
+// the caller's goroutine, because another goroutine and a timer would cost as much as a request to
+// a peer. If ctx ends while others wait, the flight is restarted for them. The parameter since is
+// when the Get began, and now is the current time.
 func (fs *Fetches) Do(ctx context.Context, since, now time.Time, hash uint64, key string, a *Answer) (err error) {
 	t := fs.table
 	mayMissWrites := t.cfg.MemberState.MayMissWrites()
@@ -41,8 +41,8 @@ func (fs *Fetches) Do(ctx context.Context, since, now time.Time, hash uint64, ke
 	f := &own.flight
 	f.SetKey(hash, key, ModeOf(ctx))
 	other := fs.begin(f, t.StampAt(now))
-	// The joined flight may have missed a write: see Loads.Do and Answer.Covers. The caller then
-	// joins the next one, which begins after it has arrived.
+	// A joined flight began before this call, so its answer may predate a completed write: see
+	// Answer.Covers. In that case, retry once: the next flight begins after this call did.
 	if other != nil {
 		*a, err = fs.Wait(ctx, other, now, f.mode)
 		if a.Private {
@@ -52,7 +52,7 @@ func (fs *Fetches) Do(ctx context.Context, since, now time.Time, hash uint64, ke
 		if err != nil || (!mayMissWrites && a.Covers(now)) {
 			return err
 		}
-		if other.joined.Before(since) { // the next flight is for all who have waited
+		if other.joined.Before(since) { // count SoftTimeout from the earliest waiter
 			since = other.joined
 		}
 		now = time.Now()
@@ -81,13 +81,13 @@ func (fs *Fetches) Do(ctx context.Context, since, now time.Time, hash uint64, ke
 	return fs.Finish(ctx, f, &own.fetch.Outcome, a)
 }
 
-// fetchMemory is what Fetches.Do needs for one fetch. It is pooled, so that it costs no allocation.
+// fetchMemory holds the structs of one Fetches.Do call. It is pooled to avoid an allocation.
 type fetchMemory struct {
 	flight Flight
 	fetch  Fetch
 }
 
-// recycle keeps memory for the next call, unless other callers may still read the flight.
+// recycle returns the fetchMemory to the pool, unless other callers may still read its flight.
 func (fs *Fetches) recycle(own *fetchMemory) {
 	if !own.flight.IsShared() {
 		*own = fetchMemory{}
@@ -95,8 +95,8 @@ func (fs *Fetches) recycle(own *fetchMemory) {
 	}
 }
 
-// begin makes f the fetch flight for its key. If there is one already, begin leaves f as it is,
-// joins that one, and returns it.
+// begin registers f as the fetch flight for its key, and returns nil. If the key has a flight that
+// the caller may join, begin joins and returns that flight instead, and leaves f unchanged.
 func (fs *Fetches) begin(f *Flight, at Stamp) (joined *Flight) {
 	s := fs.table.lockShard(f.hash)
 	defer s.mu.Unlock()
@@ -121,8 +121,8 @@ func (fs *Fetches) joinOrBeginLocked(s *shard, f *Flight, at Stamp) (joined *Fli
 	return nil
 }
 
-// Finish ends a flight that its caller has run. If it failed because the caller's ctx has ended, it
-// is restarted for the other waiters.
+// Finish ends a flight that the caller has run, sets *a to the answer, and returns the error. If
+// the fetch failed because ctx has ended, Finish restarts it for any other waiters.
 func (fs *Fetches) Finish(ctx context.Context, f *Flight, out *Outcome, a *Answer) error {
 	left := out.Err != nil && ctx.Err() != nil
 	if !left || !fs.restartForOthers(ctx, f) {
@@ -136,8 +136,8 @@ func (fs *Fetches) Finish(ctx context.Context, f *Flight, out *Outcome, a *Answe
 	return out.Err
 }
 
-// Withdraw ends the caller's part in a flight that it has not run. The flight continues for
-// other callers that wait.
+// Withdraw releases a flight that the caller has begun but will not run. If other callers wait for
+// the flight, it runs for them on a new goroutine.
 func (fs *Fetches) Withdraw(ctx context.Context, f *Flight) {
 	if !fs.restartForOthers(ctx, f) {
 		fs.table.finish(f, fs.table.failed(f, ErrClosed)) // nobody waits, or the node is closed
@@ -147,9 +147,9 @@ func (fs *Fetches) Withdraw(ctx context.Context, f *Flight) {
 // Abandon ends a flight whose caller has panicked.
 func (fs *Fetches) Abandon(f *Flight) { fs.table.finish(f, fs.table.failed(f, ErrGoexit)) }
 
-// restartForOthers restarts a fetch on its own goroutine, when the caller that ran it leaves. It
-// keeps the values of that caller's context. It returns false if nobody else waits for the flight,
-// or the node is closed.
+// restartForOthers reruns a fetch on a new goroutine when the caller that ran it gives up. The
+// parameter values is that caller's context, of which only the values are kept. It returns false if
+// no other caller waits for the flight, or the node is closed.
 func (fs *Fetches) restartForOthers(values context.Context, f *Flight) bool {
 	t := fs.table
 	s := t.lockShard(f.hash)
@@ -206,7 +206,7 @@ func (fs *Fetches) Wait(ctx context.Context, f *Flight, joined time.Time, mode M
 	return Answer{From: FromPeerLoad, Until: time.Unix(0, 0)}, ctx.Err()
 }
 
-// leave ends a caller's wait for a fetch. The last one to leave cancels it.
+// leave removes a waiter from a fetch, and cancels the fetch if no waiter is left.
 func (fs *Fetches) leave(f *Flight) {
 	s := fs.table.lockShard(f.hash)
 	defer s.mu.Unlock()
@@ -217,8 +217,8 @@ func (fs *Fetches) leave(f *Flight) {
 	}
 }
 
-// DoUnshared runs a fetch for one caller, which has joined a fetch with a private answer. since
-// is when the call began.
+// DoUnshared runs a fetch that nobody can join and whose result is not stored. Call it after a
+// joined fetch has returned a private answer. The parameter since is when the Get began.
 func (fs *Fetches) DoUnshared(ctx context.Context, since time.Time, hash uint64, key string) (Answer, error) {
 	now := time.Now()
 	f := Flight{kind: fetch, hash: hash, key: key}
@@ -232,8 +232,8 @@ func (fs *Fetches) DoUnshared(ctx context.Context, since time.Time, hash uint64,
 	return out.Answer, out.Err
 }
 
-// Mode describes the caller of a fetch. It decides which fetches that caller may join, and who may
-// join its own.
+// Mode describes the caller of a fetch. It decides which fetches the caller may join, and which
+// other callers may join a fetch that it begins.
 type Mode uint8
 
 const (
@@ -242,11 +242,11 @@ const (
 	InBatch Mode = 1 << iota
 
 	// Again marks a caller that has already waited for a fetch without getting a usable answer. It
-	// joins no batch.
+	// does not join InBatch fetches.
 	Again
 
-	// IsNested marks a caller that a load waits for. It joins only single-key fetches of other
-	// nested callers.
+	// IsNested marks a Get that a Loader makes. To avoid deadlock, it joins only single-key fetches
+	// of other nested callers: see the rules in run.go.
 	IsNested
 
 	// waitedLong marks an Again caller that has waited for more than longWait. It joins only
@@ -257,7 +257,7 @@ const (
 // longWait exceeds most unsuccessful waits, which end after batchPatience or one round trip.
 const longWait = 2 * batchPatience
 
-// AgainAfter returns the Mode of a caller that has waited this long without a usable answer.
+// AgainAfter returns the Mode for a retry, given how long the caller has already waited.
 func AgainAfter(waited time.Duration) Mode {
 	if waited > longWait {
 		return Again | waitedLong

@@ -13,7 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 )
 
-// Answer is what is known of a key, and where it came from.
+// Answer is the value of a key or its absence, with its metadata and its source.
 type Answer struct {
 	Data    []byte
 	TTL     time.Duration // the remaining time to live; 0: it does not expire
@@ -23,9 +23,9 @@ type Answer struct {
 	Private bool          // only the caller that began its flight may get it
 	Unsafe  bool          // a write may not have detached its load: see Run.MarkUnsafe
 	From    Source
-	Flags   uint32 // of a value that was written: see FlagsOf
-	Touched uint32 // see transport.Response
-	Version uint64 // orders it against writes: see versions.go
+	Flags   uint32 // the client's flags, if the value was written: see FlagsOf
+	Touched uint32 // how much TTL changes have raised Version: see transport.Response
+	Version uint64 // orders the answer relative to writes: see versions.go
 	Mark    uint64 // lru.Entry.Mark of a value that was loaded
 
 	// Until is when the answer was last known to be current. It is zero if every write detaches the
@@ -46,7 +46,7 @@ func (a *Answer) MayNeedRefresh() bool { return a.Due || a.From == FromStale }
 // If not, a write may have returned after the owner read the key, and before that caller arrived.
 func (a *Answer) Covers(arrived time.Time) bool { return a.Until.IsZero() || arrived.Before(a.Until) }
 
-// Share prepares data from an origin or another member for an Answer. The result is never nil, and
+// Share prepares data from an origin or a peer for use as Answer.Data. The result is never nil, and
 // has no spare capacity, so that callers who append to it do not overwrite each other.
 func Share(data []byte) []byte {
 	if data == nil {
@@ -78,10 +78,10 @@ func (s Source) String() string { return sourceNames[s] }
 type Outcome struct {
 	Answer
 	Err  error
-	Keep *lru.Entry // to be stored; nil: nothing
-	Drop bool       // if nothing is stored, the store's entry is to be removed
+	Keep *lru.Entry // the entry to store, or nil
+	Drop bool       // if Keep is nil, remove the key's entry from the store
 
-	Reloaded bool // the key was loaded again: see Loads.Reloaded
+	Reloaded bool // remember this outcome as a reload's result: see Loads.Reloaded
 }
 
 // Result is the outcome of a Get.
@@ -96,9 +96,9 @@ var (
 	ErrGoexit = errors.New("the loader called runtime.Goexit")
 )
 
-// kind distinguishes loads from the origin and fetches from peers. A fetch may wait for a load,
-// here or on a peer, but a load waits for a fetch flight only if its Loader calls Get (see
-// IsNested). So differing rings cannot cause a deadlock.
+// kind distinguishes loads from the origin and fetches from peers. A fetch may wait for a load on
+// any member, but a load waits for a fetch flight only if its Loader calls Get (see IsNested). So
+// two members that each think the other owns a key cannot wait for each other.
 type kind uint8
 
 const (
@@ -110,22 +110,22 @@ const (
 // Flight is one load or fetch. The end of a caller's context ends only the caller's wait. If no
 // caller waits any more, a fetch is cancelled. A load continues unless it is dropped: see Run.
 //
-// It fills one cache line, because a GetMany has one for each key.
+// The struct is kept to one cache line, because a GetMany allocates a Flight for each key.
 type Flight struct {
 	hash       uint64
 	key        string
-	version    uint64     // issued when it began; what it loads gets this version
+	version    uint64     // issued at the start; the loaded value gets this version
 	lagsUntil  *time.Time // end of the origin's lag when it began; usually nil: see lag.go
 	kind       kind
 	unstorable bool // when it began, writes may not have been reaching this member
-	mode       Mode // of the caller that has begun a fetch
+	mode       Mode // the Mode of the caller that began a fetch
 
 	ended   bool    // it has an outcome; guarded by the shard's mu
-	waiters int32   // of a fetch; guarded by the shard's mu
+	waiters int32   // how many callers wait for a fetch; guarded by the shard's mu
 	next    *Flight // in the flightMap; guarded by the shard's mu
 
-	// shared is nil as long as nobody waits but the goroutine that runs the flight. It is set once,
-	// under the shard's mu.
+	// The shared field is nil until a goroutine other than the one that runs the flight waits for
+	// it, and never nil for a load. It is set once, under the shard's mu.
 	*shared
 }
 
@@ -140,8 +140,8 @@ type shared struct {
 	outcome Outcome       // set before done is closed
 	unsafe  atomic.Bool   // see Run.MarkUnsafe
 
-	// detached is closed if a load is detached before its end. It is nil unless somebody waits for
-	// that. The shard's mu guards the field.
+	// detached is closed if a load is detached before it ends. awaitDetached creates the channel on
+	// demand. The shard's mu guards the field.
 	detached chan struct{}
 
 	// superseded is closed if the load's inputs have changed: see Review. Use supersededLocked.
@@ -152,10 +152,9 @@ func newShared(ctx context.Context, cancel context.CancelFunc) *shared {
 	return &shared{ctx: ctx, cancel: cancel, done: make(chan struct{})}
 }
 
-// noCancel is the cancel function of flights whose context is not their own.
+// noCancel is the cancel function of a flight that uses the context of its group or its Run.
 func noCancel() {}
 
-// source returns where the answers of a flight come from.
 func (f *Flight) source() Source {
 	if f.kind == load {
 		return FromOrigin
@@ -163,7 +162,7 @@ func (f *Flight) source() Source {
 	return FromPeerLoad
 }
 
-// failed returns the outcome for an error of the flight itself, and not of its Loader or peer.
+// failed returns the outcome for an error such as ErrClosed, which no Loader or peer has returned.
 func (t *Table) failed(f *Flight, err error) *Outcome {
 	return &Outcome{Answer: Answer{From: f.source()}, Err: t.cfg.Error(err)}
 }
@@ -182,7 +181,7 @@ func (t *Table) StampAt(now time.Time) Stamp {
 	return Stamp{t.cfg.Clock.NowAt(now), t.cfg.MemberState.StoresNothing()}
 }
 
-// beginLocked makes f the flight for its key, which has none. The caller has to run it.
+// beginLocked registers f as its key's flight. The key must have none, and the caller must run f.
 func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
 	t.stampLocked(s, f, at)
 	s.underway[f.kind].add(f)
@@ -191,7 +190,7 @@ func (t *Table) beginLocked(s *shard, f *Flight, at Stamp) {
 	}
 }
 
-// stampLocked notes the state of the node and the key in a flight that begins.
+// stampLocked copies the Stamp into a new flight, and sets f.lagsUntil if the origin may lag.
 func (t *Table) stampLocked(s *shard, f *Flight, at Stamp) {
 	f.version, f.unstorable = at.version, at.unstorable
 	if t.cfg.OriginLag == 0 {
@@ -204,8 +203,8 @@ func (t *Table) stampLocked(s *shard, f *Flight, at Stamp) {
 	case f.kind == load && t.cfg.IsElsewhere(f.hash):
 		f.lagsUntil = new(now.Add(t.cfg.OriginLag))
 	case f.kind == load && t.laggedLocked(s, f.hash, f.key, f.version):
-		// With clock skew, versions grow more slowly than the time. Other members would refuse
-		// this value as one that was loaded during the lag.
+		// The lag has ended, but with clock skew f.version can still fall within it. Raise the
+		// version, or other members would reject the value as loaded during the lag.
 		t.cfg.Clock.Observe(t.minVersionLocked(s, f.hash, f.key) + uint64(t.cfg.OriginLag))
 		f.version = t.cfg.Clock.NowAt(now)
 	}
@@ -253,7 +252,7 @@ func (t *Table) shareStoredLocked(key string, out *Outcome) {
 	}
 }
 
-// complete gives an outcome the version and the expiry that follow from when its flight began.
+// complete gives out the flight's version if it has none, and caps its TTL if the origin lagged.
 func (f *Flight) complete(out *Outcome) {
 	if out.Version == 0 {
 		out.Version = f.version
@@ -266,7 +265,7 @@ func (f *Flight) complete(out *Outcome) {
 	}
 }
 
-// endLocked removes a flight that has an outcome, and reports whether the store holds that now.
+// endLocked unregisters f, stores its outcome unless f was detached, and reports whether it did.
 func (t *Table) endLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
 	if f.kind == fetch && !f.ended {
 		defer s.fetching.Add(-1) // after its copy is stored: see DropCopy
@@ -318,7 +317,7 @@ func isClosed(c <-chan struct{}) bool {
 	}
 }
 
-// detach lets the next caller begin another flight. The result of f is not stored.
+// detach closes f to new callers, who begin another flight instead. The result of f is not stored.
 func (t *Table) detach(f *Flight) {
 	s := t.lockShard(f.hash)
 	defer s.mu.Unlock()
@@ -358,8 +357,8 @@ func (t *Table) run(flights []*Flight, load func(finish func(i int, out Outcome)
 	})
 }
 
-// awaitGrace waits for abandonGrace after a flight's deadline. It does not wait for a Loader that
-// ignores the end of its context.
+// awaitGrace is called when the flight's context has ended. It waits up to abandonGrace for the
+// outcome, and then returns a timeout or ErrClosed, because a Loader may ignore its context.
 func (t *Table) awaitGrace(ctx context.Context, f *Flight) (Answer, error) {
 	patience := abandonGrace
 	if f.run != nil && f.run.timedOut.Load() {
@@ -403,11 +402,11 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 	return false
 }
 
-// storeLocked stores an entry, unless something newer is known of the key.
+// storeLocked stores e, unless the key has a newer write or a newer owned entry.
 //
-// Of two entries with the same version and value, the one with the longer TTL stays. A member that
-// hands off an entry keeps it with a short TTL. If the key comes back meanwhile, the entry with the
-// full TTL must replace that one.
+// Of two entries with the same version and value, the one with the longer TTL wins. A member keeps
+// an entry with a short TTL after handing it off. If the key is handed back meanwhile, the incoming
+// entry with the full TTL must replace the short-lived entry.
 func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool {
 	if e.Version < t.minVersionLocked(s, hash, key) || t.IsSealed() {
 		return false
@@ -418,11 +417,11 @@ func (t *Table) storeLocked(s *shard, hash uint64, key string, e lru.Entry) bool
 	}
 	if e.Kind == lru.Owned && !e.Absent {
 		t.noteKnownLocked(s, hash)
-		if !t.cfg.Cache.Fits(key, e) && t.cfg.NoRoom != nil { // the store still drops the older value
+		if !t.cfg.Cache.Fits(key, e) && t.cfg.NoRoom != nil { // Set still drops the old value
 			t.cfg.NoRoom(key, len(e.Value), t.cfg.Cache.MaxBytes())
 		}
 	}
-	if hlc.IsWrite(e.Version) { // another member got the Set
+	if hlc.IsWrite(e.Version) { // the value is from a Set that another member applied
 		s.noteWriteLocked(e.Version)
 		return t.cfg.Cache.SetProtected(key, e)
 	}

@@ -9,19 +9,19 @@ import (
 
 // An origin may answer from replicas that lag behind its writes. So for Config.OriginLag after a
 // write, a load may return the value that the write has replaced. The result of such a load expires
-// when that time is over, and later callers do not join the load any more.
+// when the lag ends, and from then on no new caller joins the load.
 //
-// The store keeps it as a hot copy, because it must end like one: it is not served stale, not
-// handed off, and not treated as the newest known value.
+// The result is stored with the kind lru.Hot, because it must behave like a copy: it is not served
+// stale, not handed off, and not treated as the newest known value.
 
 const (
-	// The lags of a group take 1/lagsDivisor of its MaxBytes, within these limits for each shard.
-	// The first minLags do not count towards MaxBytes, or they would leave nothing of a tiny one.
+	// A group's lag records use up to 1/lagsDivisor of its MaxBytes, with a limit per shard between
+	// minLags and maxLags records. The first minLags are not charged, to spare a tiny MaxBytes.
 	lagsDivisor = 16
 	minLags     = 16
 	maxLags     = 4096
 
-	// lagBytes is about what one write takes in byKey.
+	// lagBytes is the approximate memory for one write in lags.byKey.
 	lagBytes = 96
 )
 
@@ -31,15 +31,15 @@ const (
 type lags struct {
 	byKey  map[uint64]ends // by hash
 	purges ends            // for all keys
-	count  int             // of the times in byKey
-	extra  int             // for how many times beyond minLags memory is reserved
+	count  int             // the total number of times in byKey
+	extra  int             // memory is reserved for this many times, besides minLags
 }
 
 // ends are the times at which the origin catches up with some writes, in ascending order. A value
 // that is loaded while it lags behind several writes may be older than the first of them.
 type ends []time.Time
 
-// after returns the ends after a time.
+// after returns the times in e that are later than now.
 func (e ends) after(now time.Time) ends {
 	for len(e) > 0 && !e[0].After(now) {
 		e = e[1:]
@@ -60,13 +60,13 @@ func (l *lags) note(hash uint64, now, end time.Time, store *lru.Cache) {
 	l.byKey[hash] = append(left, end)
 }
 
-// mostLags returns how many times a shard may have within a budget.
+// mostLags returns the limit on a shard's lag records in a group of size maxBytes.
 func mostLags(maxBytes int64) int {
 	return int(min(max(maxBytes/lagsDivisor/shards/lagBytes, minLags), maxLags))
 }
 
-// rebuild forgets the writes that the origin has caught up with. If there are still too many for a
-// budget, it forgets all, and all keys count as written now. It updates the memory reserved in
+// rebuild drops the writes that the origin has caught up with. If too many remain for maxBytes, it
+// replaces them with one record for all keys, as after a purge. It updates the memory reserved in
 // store.
 func (l *lags) rebuild(store *lru.Cache, maxBytes int64, now, end time.Time) {
 	most := mostLags(maxBytes)
@@ -90,9 +90,9 @@ func (l *lags) rebuild(store *lru.Cache, maxBytes int64, now, end time.Time) {
 	l.extra = extra
 }
 
-// noteLagLocked records a write that this member has just seen. newest is the version of the
-// previous write of the same keys, and purge says that these are all keys. A write that arrives
-// late is not recorded, because the origin has it no later than the newer one.
+// noteLagLocked records a write that this member has just seen. The parameter newest is the highest
+// version seen before for the same keys, and purge is true for a write of all keys. An older write
+// is ignored, because the origin catches up with it no later than with the newer write.
 func (t *Table) noteLagLocked(s *shard, hash uint64, version, newest uint64, purge bool) {
 	if t.cfg.OriginLag == 0 || version <= newest {
 		return
@@ -113,14 +113,15 @@ func (t *Table) lagsUntilLocked(s *shard, hash uint64, key string, now time.Time
 	return first(now, missed, ends{t.lagsLocked(s, hash, key, now)})
 }
 
-// lagsLocked is lagsUntilLocked for the writes that this node has heard of.
+// lagsLocked returns when the next lag behind a write of key ends, or zero if none is pending.
+// Unlike lagsUntilLocked, it ignores writes that this member may have missed.
 func (t *Table) lagsLocked(s *shard, hash uint64, key string, now time.Time) time.Time {
 	end := first(now, s.lags.purges, s.lags.byKey[hash])
 	t.Prefixes.each(key, func(r prefixInvalidation) { end = first(now, ends{end}, r.lags) })
 	return end
 }
 
-// first returns the first end after a time, or zero if there is none.
+// first returns the earliest time in the lists that is later than now, or zero if there is none.
 func first(now time.Time, all ...ends) (end time.Time) {
 	for _, e := range all {
 		if e = e.after(now); len(e) > 0 && (end.IsZero() || e[0].Before(end)) {
@@ -137,7 +138,8 @@ func (t *Table) laggedLocked(s *shard, hash uint64, key string, version uint64) 
 	return t.cfg.OriginLag > 0 && !hlc.IsWrite(version) && version < t.minVersionLocked(s, hash, key)+uint64(t.cfg.OriginLag)
 }
 
-// Lagged is laggedLocked for members that peek.
+// Lagged reports whether a value with this version, such as one from a peer, was loaded while the
+// origin lagged behind the key's last write.
 func (t *Table) Lagged(hash uint64, key string, version uint64) bool {
 	if t.cfg.OriginLag == 0 {
 		return false
@@ -157,13 +159,12 @@ func (t *Table) Lags(hash uint64, key string) bool {
 	return !t.lagsUntilLocked(s, hash, key, time.Now()).IsZero()
 }
 
-// isOutdated reports whether the lag in which a flight began is over. Its result may predate the
-// write, so no new caller may get it.
+// isOutdated reports whether the flight began during an origin lag that has since ended. Its result
+// may predate the write that caused the lag, so no new caller may get it.
 func (f *Flight) isOutdated() bool { return f.lagsUntil != nil && !time.Now().Before(*f.lagsUntil) }
 
-// expireWithLag makes an outcome expire when the origin has caught up with the write before the
-// flight. It skips values that were Set, and those that a load has found at another member, because
-// they are not from the origin. f.lagsUntil must be set.
+// expireWithLag makes an outcome expire by f.lagsUntil, which must not be nil. It skips values that
+// were Set and values that a load found at another member, because neither came from the origin.
 func (f *Flight) expireWithLag(out *Outcome) {
 	a := &out.Answer
 	if out.Err != nil || hlc.IsWrite(a.Version) || (f.kind == load && a.From != FromOrigin) {
@@ -182,9 +183,9 @@ func (f *Flight) expireWithLag(out *Outcome) {
 	out.Keep.Kind = lru.Hot
 	out.Keep.TTL = Shorter(out.Keep.TTL, left)
 	if !a.Absent {
-		out.Keep.TTL = Shorter(out.Keep.TTL, a.TTL) // without the time for which it would be served stale
+		out.Keep.TTL = Shorter(out.Keep.TTL, a.TTL) // Keep.TTL included the stale window
 	}
-	if left <= 0 || out.Drop { // as a hot copy, it would be served
+	if left <= 0 || out.Drop { // a hot entry would be served as fresh
 		out.Keep = nil
 	}
 }

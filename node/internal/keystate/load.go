@@ -17,26 +17,26 @@ type Loads struct {
 	timers sync.Pool // of *time.Timer, all stopped
 }
 
-// Load is what a load flight runs.
+// Load is the function that a load flight calls to produce the outcome for its key.
 type Load func(context.Context) Outcome
 
-// Caller is one call that waits for loads. It takes a stale value if they fail or are late.
+// Caller is one Get that waits for loads. It may return a stale value if a load fails or is slow.
 type Caller struct {
 	Loads       *Loads
 	StaleValues StaleValues   // if nil, the caller waits for the outcome
 	Since       time.Time     // when the call began
-	Patience    time.Duration // until a stale value is due, from Since or from the start of the load
+	Patience    time.Duration // the wait for a load before a stale value is used: see dueFor
 
-	// MayRun lets a nested call run its own load: see mayRunInline. The call must have no stale
-	// value.
+	// MayRun lets a Get from a Loader run its load on the Loader's goroutine: see mayRunInline. Set
+	// it only if the call has no stale value, because an inline load cannot be left early.
 	MayRun bool
 }
 
-// Do joins the load flight for a key, or starts it with load, and waits for its outcome or the end
-// of ctx. It starts nothing once ctx has ended.
+// Do joins the load flight for a key, or starts one that calls the function load. It waits for the
+// outcome or the end of ctx, and starts nothing once ctx has ended.
 //
-// While this member may be missing writes, these detach no flight. So a flight that began before
-// the call may predate a write. Do then waits for it, and joins the next one.
+// A write that does not reach this member detaches no flight. So while the member may be missing
+// writes, a joined flight may predate one. Do then discards its answer, and joins the next flight.
 func (ls *Loads) Do(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
 	return Caller{Loads: ls}.Do(ctx, hash, key, load)
 }
@@ -56,7 +56,7 @@ func (c *Caller) do(
 		switch a, err := await(ctx, w); {
 		case errors.Is(err, errPrivate) && ctx.Err() == nil:
 			a, err = c.loadUnshared(ctx, Key{hash, key}, load)
-			if !errors.Is(err, ErrAlone) { // else it was restarted
+			if !errors.Is(err, ErrAlone) { // retry on ErrAlone, as after Loads.Restart
 				return a, err
 			}
 		case errors.Is(err, ErrAlone):
@@ -81,20 +81,21 @@ func (load Load) ofMany(ctx context.Context, _ []Key, finish func(int, Outcome))
 	finish(0, load(ctx))
 }
 
-// loadWait is a caller's part in a load. It has no flight if the key must be loaded by itself.
+// loadWait is one caller's wait for a load. Flight is nil if the key must not be loaded in a batch.
 type loadWait struct {
 	*Flight
 	joined  bool // another caller has begun it
 	dropped bool // its Run was already cancelled, but has not returned yet
 
-	// outdated is closed if the caller should begin another load. It is nil unless the caller has
-	// joined one that can be superseded.
+	// outdated is closed when the load is superseded, so that the caller should begin another. It
+	// is nil unless the caller has joined a load that can be superseded: see supersede.go.
 	outdated <-chan struct{}
 	since    time.Time // when the caller joined
 }
 
-// start begins a load flight for each key that has none. most limits the keys of one batch (Run).
-// If wanted is true, the caller joins all flights, and must call awaitLoad for each.
+// start begins a load flight for each key that has none, and returns a loadWait for every key. The
+// parameter most limits the keys of one Run, and values supplies the Run's context values. If
+// wanted is true, the caller becomes a waiter of all flights, and must call awaitLoad for each.
 func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool, run LoadMany) []loadWait {
 	t := c.Loads.table
 	waits := make([]loadWait, len(keys))
@@ -167,7 +168,7 @@ func (ls *Loads) Has(hash uint64, key string) bool {
 	return ls.findLocked(s, Key{hash, key}) != nil
 }
 
-// HasAny reports whether any key is being loaded whose hash satisfies is.
+// HasAny reports whether the predicate is returns true for the hash of any key being loaded.
 func (ls *Loads) HasAny(is func(hash uint64) bool) bool {
 	return slices.ContainsFunc(ls.all(), func(f *Flight) bool { return is(f.hash) })
 }
@@ -209,8 +210,8 @@ func (ls *Loads) refuse(r *Run) {
 	r.cancel()
 }
 
-// awaitLoad waits for the outcome of a load, for a stale value, or for the end of ctx. A nested Get
-// may fail with ErrCycle. It fails with ErrAlone if it must begin another flight.
+// awaitLoad waits for the outcome of a load, for a stale value, or for the end of ctx. It returns
+// ErrAlone if the caller must begin another flight. A nested Get may fail with ErrCycle.
 func (c *Caller) awaitLoad(ctx context.Context, w loadWait) (a Answer, err error) {
 	switch {
 	case w.Flight == nil:
@@ -231,7 +232,7 @@ func (c *Caller) awaitLoad(ctx context.Context, w loadWait) (a Answer, err error
 	return a, err
 }
 
-// awaitJoined is awaitLoad for a Run that counts the caller among its waiters.
+// awaitJoined waits for a load whose Run counts the caller as a waiter, and then calls Run.leave.
 func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 	defer w.run.leave()
 	w.outdated = c.watchForOutdated(w)
@@ -265,8 +266,8 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 	return c.Loads.table.awaitGrace(ctx, w.Flight)
 }
 
-// await waits until the load or ctx has ended, the load is superseded, or one of the two channels
-// is closed. If a stale value is due before that, await returns it and true.
+// await blocks until the load or ctx ends, the load is superseded, or one of the two channel
+// arguments is closed. It returns true only with a stale value that has become due before that.
 func (c *Caller) await(ctx context.Context, w loadWait, either, or <-chan struct{}) (Answer, bool) {
 	var due <-chan time.Time
 	var timer *time.Timer
@@ -279,8 +280,8 @@ func (c *Caller) await(ctx context.Context, w loadWait, either, or <-chan struct
 		select {
 		case <-w.done:
 		case <-ctx.Done():
-			// This keeps the load running. Otherwise callers that always leave early would have
-			// each load dropped, and none would run long enough for a stale value to be due.
+			// staleValue keeps the load running if the key has a stale value. Otherwise callers
+			// with short deadlines would have each load dropped before a stale value became due.
 			c.staleValue(w)
 		case <-either:
 		case <-or:
@@ -300,8 +301,8 @@ func (c *Caller) await(ctx context.Context, w loadWait, either, or <-chan struct
 	}
 }
 
-// awaitDropped waits for a load that was cancelled. Its Loader may still return a value. If each
-// caller began another load instead, these values would be wasted again and again.
+// awaitDropped waits for a load that Run.Drop has cancelled, because its Loader may still return a
+// value. If each caller began another load instead, every such value would be wasted.
 func (c *Caller) awaitDropped(ctx context.Context, w loadWait) (Answer, error) {
 	rest, cancel := context.WithTimeout(ctx, w.run.timeLeft())
 	defer cancel()
@@ -319,7 +320,7 @@ func (c *Caller) awaitDropped(ctx context.Context, w loadWait) (Answer, error) {
 // errPrivate is the result of a caller that has joined a load with a private answer.
 var errPrivate = fmt.Errorf("%w: the value is private to another caller", ErrAlone)
 
-// loadUnshared runs a load for one caller, and waits for it like Do.
+// loadUnshared runs and awaits a load that nobody can join, and whose result is not stored.
 func (c *Caller) loadUnshared(ctx context.Context, k Key, run Load) (Answer, error) {
 	now := time.Now()
 	r := c.Loads.newRun(ctx, now, now.Add(c.Loads.table.Timeout()), false)
@@ -333,24 +334,24 @@ func (c *Caller) loadUnshared(ctx context.Context, k Key, run Load) (Answer, err
 	return c.awaitLoad(ctx, loadWait{Flight: f})
 }
 
-// A write detaches a load at the owner, but not the fetches that wait for it at other members.
-// Callers that join such a fetch after the write cannot use that load, and it may hang. So the
-// owner waits for the next load too, and answers with the first value that it gets. It does not
-// give up the older load: if it did, a key that is written all the time would never be answered.
+// A write detaches a load at the owner, but not the peers' fetches that wait for that load. Callers
+// that join such a fetch after the write cannot use its result, and the load may hang. So the owner
+// also waits for the key's next load, and replies with whichever value comes first. It keeps
+// waiting for the older load, or a key that is written constantly would never be answered.
 
 const (
-	// A caller waits for a load for at least firstFollow before it begins the next one. The time
+	// Follow waits for a load for at least firstFollow before it begins the next load. The wait
 	// doubles up to longestFollow, so that frequent writes cause few loads.
 	firstFollow   = 25 * time.Millisecond
 	longestFollow = 400 * time.Millisecond
 
-	// followDelay is the wait between the write and the next load. An invalidation of many keys is
-	// applied twice, and would detach that load too.
+	// followDelay is the pause between a detach and the next load. An invalidation of many keys is
+	// applied twice, and without the pause its second pass would detach the new load too.
 	followDelay = 10 * time.Millisecond
 )
 
-// Follow is Do for a peer's fetch, which later callers on that peer may join. If the load is
-// detached, it also joins or starts the next one.
+// Follow is like Do, but serves a peer's fetch. If a write detaches the load, Follow also joins or
+// starts the next load, because callers on the peer may have joined the fetch after the write.
 func (c Caller) Follow(ctx context.Context, hash uint64, key string, load Load) (Answer, error) {
 	return c.follow(ctx, hash, key, load, firstFollow)
 }

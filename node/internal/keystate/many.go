@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// Many keys can be loaded by one call of the origin. Each of them has a load flight like any other,
-// so callers join and leave them, and writes detach them, one by one. They share only the Run.
+// One call of the origin can load many keys. Each key still has its own load flight, which callers
+// join and leave, and writes detach, independently. The flights share only the Run.
 
 // Key is a key and its hash.
 type Key struct {
@@ -15,13 +15,13 @@ type Key struct {
 	Name string
 }
 
-// LoadMany is what the load flights of many keys run together. It must call finish with the
-// outcome of each key once, as soon as that is known.
+// LoadMany is the function that loads a batch of keys. It must call the callback finish exactly
+// once for each keys[i], as soon as that key's outcome is known.
 type LoadMany func(ctx context.Context, keys []Key, finish func(i int, out Outcome))
 
-// DoMany is Do for many keys. Each call of run gets up to most of the keys that have no flight yet.
-// All calls start before DoMany waits for any flight, so two callers that need each other's keys do
-// not deadlock.
+// DoMany is like Do for many keys. It passes the keys that have no flight yet to the function run,
+// in batches whose size the parameter most limits. All batches start before DoMany waits for any
+// flight, so two callers that need each other's keys do not deadlock.
 func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) []Result {
 	if err := ctx.Err(); err != nil {
 		return slices.Repeat([]Result{{Answer{From: FromOrigin}, err}}, len(keys))
@@ -33,8 +33,8 @@ func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) 
 	for i, w := range c.start(ctx, keys, most, true, run) {
 		r := &results[i]
 		r.Answer, r.Err = c.awaitLoad(ctx, w)
-		mayHaveMissedWrite := w.joined && r.Err == nil && (mayMissWrites || c.Loads.isUnsafe(&r.Answer)) // see Do
-		if mayHaveMissedWrite || errors.Is(r.Err, errSuperseded) {
+		mayHaveMissedWrite := w.joined && r.Err == nil && (mayMissWrites || c.Loads.isUnsafe(&r.Answer))
+		if mayHaveMissedWrite || errors.Is(r.Err, errSuperseded) { // retry once: see Loads.Do
 			joined = append(joined, i)
 			second = append(second, keys[i])
 		}
@@ -45,21 +45,21 @@ func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) 
 	return results
 }
 
-// Start begins load flights like Caller.DoMany, but does not wait for them. Their context has the
-// values of the given one.
+// Start begins load flights like Caller.DoMany, but does not wait for them. The loads inherit the
+// values of the context argument, but not its cancellation.
 func (ls *Loads) Start(values context.Context, keys []Key, most int, run LoadMany) {
 	c := Caller{Loads: ls}
 	c.start(values, keys, most, false, run)
 }
 
-// A GetMany begins many fetch flights at once, in memory of its own, and runs them together. It
-// locks each shard once to begin them, and once for each reply. Locking for each key would
-// serialize the cache misses of the CPU.
+// A GetMany allocates many fetch flights itself, and begins and runs them together. It locks each
+// shard once to begin them, and once for each reply. Locking once per key would keep the CPU from
+// overlapping its cache misses.
 //
 // Flights cost a GetMany up to a tenth of its time, but without them each caller would fetch the
 // values itself. With 16 shards instead of 64, it would be only 2 % faster.
 
-// SetKey gives a zero Flight its key, and the Mode of its caller.
+// SetKey initializes a zero Flight with its key and the Mode of its caller.
 func (f *Flight) SetKey(hash uint64, key string, mode Mode) { f.hash, f.key, f.mode = hash, key, mode }
 
 // Hash returns the hash of the flight's key.
@@ -68,9 +68,9 @@ func (f *Flight) Hash() uint64 { return f.hash }
 // Key returns the flight's key.
 func (f *Flight) Key() string { return f.key }
 
-// BeginAll makes each of flights the fetch flight for its key. The caller must then run it, and end
-// it with Finish, FinishAll, Withdraw or Abandon. If a key has a flight already, BeginAll joins
-// that one instead. It sets joined[i] to the flight that it has joined for flights[i], or to nil.
+// BeginAll registers each flights[i] as the fetch flight for its key, and sets joined[i] to nil.
+// The caller must run these flights, and end them with Finish, FinishAll, Withdraw or Abandon. If a
+// key already has a joinable flight, BeginAll joins it instead, and stores it in joined[i].
 func (fs *Fetches) BeginAll(flights []Flight, at Stamp, joined []*Flight) {
 	for from := 0; from < len(flights); from += maxSorted {
 		var sorted byShard
@@ -123,7 +123,7 @@ func (b *byShard) add(i int, hash uint64) {
 	*first = uint8(i + 1)
 }
 
-// eachLocked calls do with each index, while the key's shard is locked.
+// eachLocked calls the function do with each added index, while holding the lock of its shard.
 func (b *byShard) eachLocked(t *Table, do func(s *shard, i int)) {
 	for n, first := range &b.first {
 		if first == 0 {

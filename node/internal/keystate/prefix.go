@@ -16,12 +16,12 @@ import (
 // removed them, so code that reads the store must call Hides.
 
 const (
-	// maxPrefixBytes limits the memory for the prefixes that a group remembers. A further
-	// invalidation has to wait: if an older one were forgotten, a late copy could bring its keys
-	// back.
+	// maxPrefixBytes limits the memory for a group's invalidated prefixes. At the limit, new
+	// prefixes are refused: forgetting an old prefix early would let a delayed entry restore an
+	// invalidated key.
 	maxPrefixBytes = 8 << 20
 
-	// invalidationBytes is what an invalidation takes besides its prefix.
+	// invalidationBytes is the memory overhead of an invalidation, besides its prefix.
 	invalidationBytes = 128
 
 	// Prefixes count towards a group's MaxBytes, up to 1/prefixesDivisor of it. A small group may
@@ -35,31 +35,31 @@ const (
 // prefixInvalidation is the last invalidation of a prefix.
 type prefixInvalidation struct {
 	version uint64
-	heard   time.Time // when this node heard of it
-	lags    ends      // when the lag behind this invalidation and earlier ones ends
+	heard   time.Time // when this node received it
+	lags    ends      // when the origin catches up with this and earlier invalidations
 }
 
 // Prefixes has the prefixes that were invalidated within the last minute, or wait for a scan. Its
 // methods may be called concurrently.
 type Prefixes struct {
 	table *Table
-	count atomic.Int64 // of the prefixes
+	count atomic.Int64 // len(byPrefix), readable without mu
 
 	// view is a copy of unscanned, or nil if that is empty. It is replaced while mu is held.
 	view atomic.Pointer[unscannedView]
 
 	mu       sync.RWMutex // guards the fields below
 	byPrefix map[string]prefixInvalidation
-	lengths  map[int]int // how many of the prefixes have a length
-	bytes    int         // that byPrefix takes
+	lengths  map[int]int // the number of prefixes of each length
+	bytes    int         // the memory use of byPrefix
 	reserved int64       // how much of bytes counts towards the store's budget
 	pruned   time.Time
 
-	unscanned map[string]uint64 // the versions of those for which the store has not been scanned
+	unscanned map[string]uint64 // by prefix, the versions that still await a scan of the store
 	scanning  bool
 }
 
-// each calls do with the last invalidation of each prefix of key.
+// each calls the function do with the last invalidation of each recorded prefix of key.
 func (p *Prefixes) each(key string, do func(prefixInvalidation)) {
 	if p.count.Load() == 0 {
 		return
@@ -76,15 +76,14 @@ func (p *Prefixes) each(key string, do func(prefixInvalidation)) {
 	}
 }
 
-// versionOf returns the version of the last invalidation of a prefix of key, or 0 if there was
-// none.
+// versionOf returns the version of the last invalidation of any prefix of key, or 0 if none.
 func (p *Prefixes) versionOf(key string) (last uint64) {
 	p.each(key, func(found prefixInvalidation) { last = max(last, found.version) })
 	return last
 }
 
-// add records an invalidation. lag is Config.OriginLag. first reports whether it is new to this
-// member, and ok is false if there is no room for it.
+// add records an invalidation. lag is Config.OriginLag. The result first reports whether the
+// invalidation is new to this member, and ok is false if there is no room for it.
 func (p *Prefixes) add(prefix string, version uint64, now time.Time, lag time.Duration) (first, ok bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -118,8 +117,8 @@ func (p *Prefixes) makeRoomLocked(prefix string, now time.Time) bool {
 	return p.bytes <= most
 }
 
-// pruneLocked forgets the invalidations that this node heard of more than a minute ago. It keeps
-// those whose scan has not ended: without them, Hides would let their entries come back.
+// pruneLocked forgets the invalidations that this node received more than MinVersionFor ago. It
+// keeps those whose scan has not ended, because Hides must still hide their entries.
 func (p *Prefixes) pruneLocked(now time.Time) {
 	maps.DeleteFunc(p.byPrefix, func(prefix string, old prefixInvalidation) bool {
 		if now.Sub(old.heard) < MinVersionFor || p.unscanned[prefix] != 0 {
@@ -134,8 +133,8 @@ func (p *Prefixes) pruneLocked(now time.Time) {
 	})
 }
 
-// charge counts the memory of the prefixes towards the budget of store. Once a minute, it first
-// forgets the old ones.
+// charge counts the memory of the prefixes towards the budget of the cache. At most once per
+// MinVersionFor, it first prunes the old invalidations.
 func (p *Prefixes) charge(store *lru.Cache, maxBytes int64, now time.Time) {
 	p.mu.Lock()
 	if now.Sub(p.pruned) >= MinVersionFor {
@@ -156,14 +155,14 @@ func (p *Prefixes) HasRoomFor(prefix string) bool {
 	return known || p.makeRoomLocked(prefix, time.Now())
 }
 
-// Invalidate is Table.Invalidate for all keys with a prefix. first reports whether the invalidation
-// is new to this member. If too many prefixes were invalidated recently, ok is false and nothing
-// changes. The store's entries are removed in the background.
+// Invalidate invalidates all keys with a prefix, detaches their flights, and removes their entries
+// in the background. The result first reports whether the invalidation is new to this member. If
+// too many prefixes were invalidated recently, ok is false and nothing changes.
 func (p *Prefixes) Invalidate(prefix string, version uint64) (first, ok bool) {
 	t := p.table
 	for i := range t.shards {
 		s := t.lockShard(uint64(i))
-		defer s.mu.Unlock() // after the invalidation is known, so that no shard stores anything before
+		defer s.mu.Unlock() // no shard may store anything until the invalidation is recorded
 	}
 	if first, ok = p.add(prefix, version, time.Now(), t.cfg.OriginLag); !first {
 		return first, ok
@@ -189,7 +188,7 @@ const (
 	// second time with a newer version, and one scan is enough for both.
 	scanDelay = 20 * time.Millisecond
 
-	// afterScan is for how long Hides still knows an invalidation after its scan. A Get may have
+	// afterScan is how long Hides keeps applying an invalidation after its scan. A Get may have
 	// read an entry just before the scan dropped it, and have been descheduled since.
 	afterScan = 2 * time.Second
 
@@ -239,13 +238,13 @@ func (p *Prefixes) Hides(key string, version uint64) bool {
 	return false
 }
 
-// HasInvalidated is Hides for an entry that was read from the store a while ago. It stays true
-// after the scan, for as long as the invalidation is remembered.
+// HasInvalidated reports whether a prefix invalidation of key is newer than version. Unlike Hides,
+// it stays true after the scan until the prefix is pruned, so it suits entries read a while ago.
 func (p *Prefixes) HasInvalidated(key string, version uint64) bool {
 	return version < p.versionOf(key)
 }
 
-// MayHide is a quick check that is false if Hides is false for all keys.
+// MayHide is a fast precheck: if it returns false, Hides is false for every key at this version.
 func (p *Prefixes) MayHide(version uint64) bool {
 	s := p.view.Load()
 	return s != nil && version < s.newest
@@ -297,8 +296,8 @@ func (p *Prefixes) copyUnscanned() map[string]uint64 {
 	return maps.Clone(p.unscanned)
 }
 
-// markScanned notes that the store was scanned for some invalidations. It reports whether there are
-// no others.
+// markScanned removes the given invalidations from p.unscanned, unless they were repeated with a
+// newer version. It reports whether p.unscanned is now empty.
 func (p *Prefixes) markScanned(some map[string]uint64) (all bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -6,19 +6,18 @@ const (
 	// reloadTTL is how long a member reuses the result of a reload, unless the key is written.
 	reloadTTL = time.Second
 
-	// The results of a group take about 1/reloadsDivisor of its MaxBytes, but a shard may always
-	// have minReloadBytes. Further ones are not remembered, so their keys are loaded for each
-	// reader.
+	// A group's reload results use about 1/reloadsDivisor of its MaxBytes, but each shard may use
+	// minReloadBytes. Results beyond that limit are not kept, so each reader reloads their keys.
 	reloadsDivisor = 8
 	minReloadBytes = 16 << 10
 
-	// reloadBytes is what a result and its timer take besides the key and the value.
+	// reloadBytes is the memory overhead of a result and its timer, besides the key and the value.
 	reloadBytes = 320
 )
 
 // reloads has the results of reloading keys whose values a reader could not decode. They stay for
-// reloadTTL. A write of a key removes its result, and a flight that began before the write leaves
-// none. The shard's lock guards it.
+// reloadTTL. A write of a key removes its result, and the result of a flight that began before the
+// write is not recorded. The shard's lock guards it.
 type reloads struct {
 	byKey map[string]*Result
 	bytes int64
@@ -26,7 +25,7 @@ type reloads struct {
 
 func reloadSize(key string, r *Result) int64 { return int64(reloadBytes + len(key) + len(r.Data)) }
 
-// resultBytes returns how much memory a shard may take for the results of loads.
+// resultBytes returns a shard's memory limit for reload results and, separately, for failures.
 func (t *Table) resultBytes() int64 {
 	return max(t.cfg.Cache.MaxBytes()/reloadsDivisor/shards, minReloadBytes)
 }
@@ -46,7 +45,6 @@ func (ls *Loads) Reloaded(hash uint64, key string) *Result {
 	return s.reloads.byKey[key]
 }
 
-// noteReloadLocked remembers the outcome of a reload.
 func (t *Table) noteReloadLocked(s *shard, f *Flight, out *Outcome) {
 	m := &s.reloads
 	key := f.key

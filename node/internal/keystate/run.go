@@ -15,9 +15,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/redact"
 )
 
-// Run is one call of a Load or a LoadMany, and the context of that call. The context has the values
-// of the context of the caller that began the Run, such as its trace. It ends after Config.Timeout,
-// and not with that caller's. For longer Runs, see idleTimeout.
+// Run is one call of a Load or a LoadMany, and the context of that call. It inherits the context
+// values of the caller that began it, such as the trace, but not that caller's cancellation. It
+// ends after Config.Timeout. For longer Runs, see idleTimeout.
 //
 // IsWanted returns true for a nil *Run. The methods may be called concurrently.
 type Run struct {
@@ -31,10 +31,10 @@ type Run struct {
 	shown   *redact.Keys
 	keys    []Key
 	flights []*Flight
-	parent  *Run                   // whose Loader has begun it, or nil
-	names   func() map[string]bool // of keys; nil if there is only one
+	parent  *Run                   // the Run whose Loader began this Run, or nil
+	names   func() map[string]bool // returns the set of key names; nil for a single key
 
-	waiters  atomic.Int64 // of all its flights; negative once it is dropped
+	waiters  atomic.Int64 // the callers waiting for any of its flights; negative after Drop
 	kept     atomic.Bool  // keep was called, so waiters may include one that is not a caller
 	timedOut atomic.Bool  // callers have stopped waiting for a Loader that ignores its context
 	nests    atomic.Bool  // its Loader has waited for a Get
@@ -66,8 +66,8 @@ func RunOf(ctx context.Context) *Run {
 // Nested returns a context for a Get that a load on another member waits for.
 func Nested(ctx context.Context) context.Context { return context.WithValue(ctx, runKey{}, new(Run)) }
 
-// Detached returns a context with the values of a Loader's, for work that its load does not wait
-// for.
+// Detached returns a context with the values of ctx, but without its cancellation or its Run. Use
+// it for work that a Loader starts but does not wait for.
 func Detached(ctx context.Context) context.Context {
 	return context.WithValue(context.WithoutCancel(ctx), runKey{}, nil)
 }
@@ -80,7 +80,7 @@ func WithHint(ctx context.Context, hint uint8) context.Context {
 	return context.WithValue(ctx, hintKey{}, hint)
 }
 
-// HintOf returns the hint of a Get with a context, or 0.
+// HintOf returns the hint that WithHint has put in ctx, or 0.
 func HintOf(ctx context.Context) uint8 {
 	hint, _ := ctx.Value(hintKey{}).(uint8)
 	return hint
@@ -94,7 +94,8 @@ func (r *Run) Hint() uint8 {
 	return HintOf(r.values)
 }
 
-// newRun returns a Run that ends at a deadline, unless the group allows loads that make progress.
+// newRun returns a Run that ends at deadline. If Config.MaxTime exceeds the timeout, the Run has an
+// idleTimeout instead, and ends after MaxTime at the latest.
 func (ls *Loads) newRun(values context.Context, now, deadline time.Time, many bool) *Run {
 	t := ls.table
 	r := &Run{values: values, began: now, group: t.cfg.Name, shown: t.cfg.Keys, parent: RunOf(values)}
@@ -127,9 +128,9 @@ func growStack(use bool) {
 	}
 }
 
-// mayRunInline reports whether a nested load can run on the goroutine of the Loader whose Get has
-// ctx. That Get must return at the parent's deadline, so the load gets that deadline instead of its
-// own. This is allowed if it shortens the load's timeout by at most 1 %.
+// mayRunInline reports whether a Loader's Get with ctx can run its load on the Loader's goroutine.
+// That Get must return at the parent Run's deadline, so an inline load gets that deadline instead
+// of a full timeout. This is allowed if it shortens the load's timeout by at most 1 %.
 func (ls *Loads) mayRunInline(ctx context.Context, parent *Run, deadline time.Time) bool {
 	if parent == nil || parent.Context == nil || parent.idle != nil || ctx.Done() != parent.Done() {
 		return false
@@ -148,13 +149,13 @@ func (ls *Loads) runInline(r *Run, run LoadMany) {
 	}
 }
 
-// Value implements context.Context. The Run's own values come first, because package context finds
-// out through them what cancels it.
+// Value implements context.Context. It checks r.Context before the caller's values, because package
+// context uses Value to find the parent that cancels a derived context.
 func (r *Run) Value(key any) any {
 	switch key.(type) {
 	case runKey:
 		return r
-	case hintKey: // it is not for the Gets of the Loader
+	case hintKey: // the Loader's own Gets must not inherit the hint
 		return nil
 	}
 	if v := r.Context.Value(key); v != nil {
@@ -163,7 +164,7 @@ func (r *Run) Value(key any) any {
 	return r.values.Value(key)
 }
 
-// Version returns the version of what the Run loads for its key with an index.
+// Version returns the version that the loaded value of the Run's i-th key gets.
 func (r *Run) Version(i int) uint64 { return r.flights[i].version }
 
 // MarkUnsafe notes that the writes of one of the Run's keys may not detach its load. The outcome is
@@ -209,9 +210,9 @@ func (r *Run) leave() {
 	}
 }
 
-// keep makes the Run wanted until it or open ends. A waiter that has a stale value calls it before
-// it leaves. Otherwise loads that take longer than their callers wait would take each other's
-// slots, and no stale value would ever be replaced.
+// keep adds an artificial waiter until the Run or the context open ends, so that Drop cannot cancel
+// the Run. A caller that has a stale value calls it before leaving. Otherwise slow loads would be
+// dropped to free their origin slots for each other, and no stale value would ever be replaced.
 func (r *Run) keep(open context.Context) {
 	if !r.kept.Swap(true) && r.join() {
 		stop := context.AfterFunc(open, r.leave)
@@ -222,13 +223,13 @@ func (r *Run) keep(open context.Context) {
 // IsWanted reports whether any caller waits for the Run.
 func (r *Run) IsWanted() bool { return r == nil || r.waiters.Load() > 0 }
 
-// hasCallers is IsWanted without the waiter that keep adds.
+// hasCallers reports whether the Run has a waiter other than the artificial one that keep adds.
 func (r *Run) hasCallers() bool {
 	n := r.waiters.Load()
 	return n > 1 || (n == 1 && !r.kept.Load())
 }
 
-// OnUnwanted has f called each time that the last caller stops waiting. No lock is held then.
+// OnUnwanted registers f to be called, with no lock held, whenever the last waiter leaves.
 func (r *Run) OnUnwanted(f func()) {
 	if r != nil {
 		r.mu.Lock()
@@ -237,8 +238,8 @@ func (r *Run) OnUnwanted(f func()) {
 	}
 }
 
-// Drop cancels the Run unless it is wanted, and reports whether it is dropped now. If the Loader
-// still returns a value, that is used. Otherwise later callers begin a new Run.
+// Drop cancels the Run if it has no waiters, and reports whether it is dropped now. If the Loader
+// still returns a value, that value is used. Otherwise later callers begin a new Run.
 func (r *Run) Drop() bool {
 	if r != nil && r.waiters.CompareAndSwap(0, -1) {
 		r.cancel()
@@ -258,12 +259,12 @@ func (r *Run) IsDropped() bool { return r != nil && r.waiters.Load() < 0 }
 //     each batch would begin the next one.
 //   - All other waits are true dependencies. If they form a cycle on one node, the Get fails.
 
-// ErrCycle is the error of that name in package node.
+// ErrCycle means that a Loader's Get depends on the key being loaded. It is node.ErrCycle.
 var ErrCycle = cause.Sentinel("a loader waits for its own key")
 
-// ErrAlone means that a key must be loaded by itself, and not with the others of a LoadMany. A
-// caller gets it if it must not wait for that call, and a load may return it too. Do then starts
-// over, and DoMany returns it.
+// ErrAlone means that the caller must retry the key by itself, outside any LoadMany. It is returned
+// if the caller must not wait for a shared or batched load, and a load may return it too. Do then
+// retries, whereas DoMany returns the error.
 var ErrAlone = errors.New("cannot get the key from a shared or batched load")
 
 // NoteGet must be called before the Run's Loader waits for a Get.
@@ -274,19 +275,19 @@ func (r *Run) NoteGet() {
 	}
 }
 
-// NoteMayGet must be called before another member runs the Run's Loader. That may Get another key
-// of the same batch, without a call of NoteGet on this member.
+// NoteMayGet must be called before another member runs the Run's Loader. The remote Loader may Get
+// another key of the same batch, without a call of NoteGet on this member.
 func (r *Run) NoteMayGet() {
 	if !r.mayNest.Swap(true) && r.nesting != nil {
 		close(r.nesting)
 	}
 }
 
-// NoteReturn must be called if the Run's Loader has returned, and its flights do not end at once.
-// A nested Get may wait for them from then on.
+// NoteReturn must be called if the Run's Loader has returned but its flights end later. They can no
+// longer be part of a cycle, so a nested Get may then wait for them.
 func (r *Run) NoteReturn() { r.returned.Store(true) }
 
-// isWithinBatchOf reports whether r, or a Run that has led to it, loads a key together with others.
+// isWithinBatchOf reports whether r or an ancestor of r loads the group's key as part of a batch.
 func (r *Run) isWithinBatchOf(group, key string) bool {
 	for ; r != nil; r = r.parent {
 		if r.names != nil && r.group == group && r.names()[key] {
@@ -311,7 +312,7 @@ func (r *Run) collectNames() map[string]bool {
 	return names
 }
 
-// isNesting reports whether a load is one of a LoadMany of several keys that waits for a Get.
+// isNesting reports whether f is part of a batch whose running Loader may be waiting for a Get.
 func (f *Flight) isNesting() bool {
 	select {
 	case <-f.run.nesting: // the Loader runs, so no more keys are added
@@ -321,8 +322,8 @@ func (f *Flight) isNesting() bool {
 	}
 }
 
-// ExplainTimeout adds a possible cause to the error of a Run that has timed out. The error of a
-// nested Get may have it already. The Loader need not have wrapped the error of its context.
+// ExplainTimeout adds a hint about cycles to err if the Run has timed out and its Loader called
+// Get, unless err has the hint already. err need not wrap context.DeadlineExceeded.
 func (r *Run) ExplainTimeout(err error) error {
 	const cause = "loaders on several members may be waiting for each other in a cycle"
 	if r == nil || !r.nests.Load() {
@@ -335,9 +336,9 @@ func (r *Run) ExplainTimeout(err error) error {
 	return fmt.Errorf("%w: %s", err, cause)
 }
 
-// waitFor notes that the Run's Loader waits for a flight, until stopWaiting. It fails with ErrCycle
-// if that flight waits for the Run. If two Loaders close a cycle at once, at least one finds it,
-// because each looks only after it has noted its own wait.
+// waitFor records that the Run's Loader waits for f, until stopWaiting is called. It returns
+// ErrCycle if f waits for the Run. If two Loaders close a cycle at once, at least one detects it,
+// because each searches for a cycle only after it has recorded its own wait.
 func (r *Run) waitFor(f *Flight) error {
 	r.mu.Lock()
 	r.waitsFor = append(r.waitsFor, f)
@@ -382,7 +383,7 @@ func (r *Run) stopWaiting(f *Flight) {
 	r.waitsFor = slices.Delete(r.waitsFor, i, i+1)
 }
 
-// waitForAll is waitFor for the flights of a Run that has not begun, and so can close no cycle.
+// waitForAll records a wait for all flights of a Run that has not begun, so no cycle is possible.
 func (r *Run) waitForAll(nested *Run) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -398,11 +399,11 @@ func (r *Run) stopWaitingForAll(nested *Run) {
 	}
 }
 
-// If Config.MaxTime is longer than Config.Timeout, it is the deadline of a Run, and Timeout becomes
-// an idle timeout. A Run is idle while it neither reports progress nor waits for its own member.
+// If Config.MaxTime exceeds Config.Timeout, MaxTime limits the whole Run, and Timeout becomes an
+// idle timeout. A Run is idle while it neither calls Progress nor is between BeginWait and EndWait.
 
-// idleTimeout is the parent of the context of such a Run. It ends with DeadlineExceeded once the
-// Run has been idle for too long.
+// idleTimeout is the parent context of a Run that may outlast Config.Timeout. It ends with
+// DeadlineExceeded once the Run has been idle for too long.
 type idleTimeout struct {
 	context.Context
 	cancel  context.CancelCauseFunc
@@ -411,8 +412,8 @@ type idleTimeout struct {
 
 	mu    sync.Mutex // guards following
 	timer *time.Timer
-	end   time.Time // if the Run stays idle
-	waits int       // how many of its waits are under way
+	end   time.Time // when the timeout fires if the Run stays idle
+	waits int       // calls of BeginWait without a matching EndWait
 }
 
 // newIdleTimeout returns an idleTimeout that starts now. The caller must call its stop.
@@ -433,14 +434,15 @@ func (s *idleTimeout) Err() error {
 	return s.Context.Err()
 }
 
-// Value hides the embedded context from package context, which would otherwise cancel the children
-// with that context's error. It uses AfterFunc and Err instead.
+// Value returns nil to hide the embedded context from package context, which would otherwise cancel
+// child contexts with Canceled. This way it calls AfterFunc and Err, and gets DeadlineExceeded.
 func (*idleTimeout) Value(any) any { return nil }
 
 // AfterFunc is context.AfterFunc for s.
 func (s *idleTimeout) AfterFunc(f func()) (stop func() bool) { return context.AfterFunc(s.Context, f) }
 
-// check is called by the timer. Progress only moves end, which is cheaper than resetting the timer.
+// check runs when the timer fires, and rearms it if s.end has moved. Progress only moves s.end,
+// which is cheaper than resetting the timer.
 func (s *idleTimeout) check() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -481,8 +483,7 @@ func (s *idleTimeout) restartLocked() {
 // Progress restarts the Run's idle timeout.
 func (r *Run) Progress() { r.noteActivity(0) }
 
-// BeginWait suspends the idle timeout until EndWait, because the Run's Loader waits for this
-// member.
+// BeginWait suspends the idle timeout until EndWait, while the Loader waits for memory or a Get.
 func (r *Run) BeginWait() { r.noteActivity(1) }
 
 // EndWait undoes BeginWait.
@@ -495,13 +496,13 @@ func (r *Run) noteActivity(waits int) {
 	s := r.idle
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.leftLocked() > 0 { // else the Run is about to end, and a wait within Limit may have failed
+	if s.leftLocked() > 0 { // never revive an expired Run: a wait under Limit may have timed out
 		s.restartLocked()
 	}
 	s.waits += waits
 }
 
-// SilentSince returns for how long after a time the Run has shown no progress.
+// SilentSince returns the time since t or since the Run's last progress, whichever is shorter.
 func (r *Run) SilentSince(t time.Time) time.Duration {
 	if r == nil || r.idle == nil {
 		return time.Since(t)
@@ -518,9 +519,8 @@ func (r *Run) Limit(ctx context.Context) (context.Context, context.CancelFunc) {
 	return context.WithTimeout(ctx, r.idle.left())
 }
 
-// Restart cancels a Run whose Loader hangs, and has its callers begin new loads at once. It does
-// not wait for the Loader, and nothing that this returns afterwards is stored. Call it only once
-// the Run has begun.
+// Restart cancels a Run whose Loader hangs, and makes its callers begin new loads at once. It does
+// not wait for the Loader, whose later result is not stored. Call it only once the Run has begun.
 func (ls *Loads) Restart(r *Run) {
 	for _, f := range r.flights {
 		ls.table.detach(f)

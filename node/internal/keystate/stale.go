@@ -12,9 +12,9 @@ import (
 
 // A stale value may be served in place of a load that fails or takes too long. Each caller looks it
 // up in the store at the moment when it stops waiting. So a value that was invalidated meanwhile is
-// never served, and one that has arrived meanwhile is.
+// never served, and a value that has arrived meanwhile can be.
 //
-// A failed load of a key that the store has is remembered, so that the next one can back off.
+// If a load fails while the store has the key, the failure is recorded so that retries back off.
 
 const (
 	// failureBackoff is the time from a failed load of a key to the next one, as long as callers
@@ -26,26 +26,26 @@ const (
 	retryWindow   = 2 * failureBackoff
 	retryPatience = 50 * time.Millisecond
 
-	// stalePoll is how often a caller whose patience is over looks for a stale value. A handoff or
-	// a snapshot may bring one at any moment.
+	// stalePoll is how often a caller rechecks the store if a stale value is due but there is none.
+	// A handoff or a snapshot may bring one at any moment.
 	stalePoll = 100 * time.Millisecond
 
 	// callersPoll is how often AwaitCallers checks for waiters.
 	callersPoll = 10 * time.Millisecond
 
-	// failureBytes is about what a failure takes in its map. Failures have the budget of reloads.
+	// failureBytes is the approximate memory for one Failure. Table.resultBytes limits the total.
 	failureBytes = 96
 )
 
 // StaleValues has the values that may be served in place of failed or late loads.
 type StaleValues interface {
-	// StaleValue returns what a caller may get in place of a key's load. failed is the Mark of the
-	// last load if that has failed, and else 0.
+	// StaleValue returns the value that a caller may get in place of a key's load. The parameter
+	// failed is the Failure.Mark of the key's last load, or 0 if that load did not fail.
 	StaleValue(key string, failed uint64) (Answer, bool)
 }
 
-// Due returns when the caller takes a stale value. It reserves the last quarter of the time of ctx,
-// in which the answer may have to reach another member.
+// Due returns when the caller stops waiting and uses a stale value. That is no later than three
+// quarters of the way to the deadline of ctx, because the answer may have to reach another member.
 func (c *Caller) Due(ctx context.Context) time.Time {
 	patience := c.Patience
 	if end, limited := ctx.Deadline(); limited {
@@ -54,7 +54,8 @@ func (c *Caller) Due(ctx context.Context) time.Time {
 	return c.Since.Add(patience)
 }
 
-// dueFor is Due for a load, which may have kept others waiting already.
+// dueFor returns the earlier of Due and the time at which the load f has run for c.Patience. If f
+// is a retry after a failure, the patience is at most retryPatience.
 func (c *Caller) dueFor(ctx context.Context, f *Flight) time.Time {
 	patience := c.Patience
 	if f.retries != nil {
@@ -68,8 +69,8 @@ func (c *Caller) dueFor(ctx context.Context, f *Flight) time.Time {
 	return due
 }
 
-// staleValue returns the value to serve in place of a running load. If that is indeed stale, the
-// load is kept running.
+// staleValue returns the value to serve in place of a running load. If the value is stale and not
+// fresh, it calls Run.keep, so that the load still replaces it after the caller has left.
 func (c *Caller) staleValue(w loadWait) (Answer, bool) {
 	if c.StaleValues == nil || w.isDone() {
 		return Answer{}, false
@@ -81,8 +82,8 @@ func (c *Caller) staleValue(w loadWait) (Answer, bool) {
 	return a, ok
 }
 
-// AwaitCallers waits until nobody waits for the loads that are under way now and have a stale
-// value, or until ctx ends. Call it before the store is emptied.
+// AwaitCallers waits until ctx ends, or no caller waits for a currently running load whose key has
+// a stale value. Call it before emptying the store, so that those callers can still get the value.
 func (ls *Loads) AwaitCallers(ctx context.Context, hasStaleValue func(key string) bool) {
 	for loads := ls.all(); ; {
 		loads = slices.DeleteFunc(loads, func(f *Flight) bool { return !f.run.hasCallers() || !hasStaleValue(f.key) })
@@ -106,9 +107,9 @@ func (ls *Loads) keepTimer(timer *time.Timer) {
 	ls.timers.Put(timer)
 }
 
-// staleAfterError returns the stale value for a wait that has ended with an error. A caller that
-// has left early gets none. Nor does a Get in a cycle, because its Loader would compute a new value
-// from its own stale one.
+// staleAfterError returns the stale value for a wait that has ended with an error. A caller whose
+// ctx ended before a stale value was due gets none. Nor does a Get in a cycle, because its Loader
+// would compute a new value from its own stale value.
 func (c *Caller) staleAfterError(ctx context.Context, f *Flight, err error) (Answer, bool) {
 	switch {
 	case c.StaleValues == nil || errors.Is(err, ErrAlone):
@@ -125,9 +126,9 @@ func (c *Caller) staleAfterError(ctx context.Context, f *Flight, err error) (Ans
 
 // Failure is a failed load of a key that the store has.
 type Failure struct {
-	mark uint64 // that the Loader has set
+	mark uint64 // the Answer.Mark that the failed Loader set
 	at   time.Time
-	held uint64 // the version of the store's entry; the failure does not count for another one
+	held uint64 // the stored entry's version; the failure applies only to that entry
 }
 
 // IsBackingOff reports whether it is too early to load the key again. f may be nil.
@@ -173,8 +174,8 @@ func (t *Table) failureLocked(s *shard, k Key) *Failure {
 	return nil
 }
 
-// noteFailureLocked remembers that a load has failed at a time. Without room for that, the key is
-// loaded again without a backoff.
+// noteFailureLocked records the failure of the load f, if the store has its key and f was not
+// dropped. If the shard's failures are at their memory limit, the key is retried without a backoff.
 func (t *Table) noteFailureLocked(s *shard, f *Flight, mark uint64, at time.Time) {
 	held, ok := t.cfg.Cache.Peek(f.key)
 	if !ok || f.run.IsDropped() {
@@ -192,8 +193,8 @@ func (t *Table) noteFailureLocked(s *shard, f *Flight, mark uint64, at time.Time
 	m.byHash[f.hash] = &Failure{mark: mark, at: at, held: held.Version}
 }
 
-// pruneFailuresLocked forgets the failures that are over. It scans the whole map, so it runs at
-// most once per failureBackoff.
+// pruneFailuresLocked forgets the failures that are older than retryWindow. It scans the whole map,
+// so it runs at most once per failureBackoff.
 func (s *shard) pruneFailuresLocked() {
 	m := &s.failures
 	if time.Since(m.pruned) < failureBackoff {

@@ -10,10 +10,10 @@ import (
 )
 
 // In a self-validating group, a value is outdated by a change of its inputs, and no write of its
-// key detaches its load. A caller cannot use such a load if that began before the call, and the
-// load may hang. So once such a caller has joined a load, its Loader is asked from time to time
-// whether its inputs have changed. If so, the load is superseded: it continues for its earlier
-// callers, and the later ones share a new load.
+// key detaches its load. A caller that arrives after such a change cannot use the running load,
+// which may also hang. So once a later caller has joined a load, the Loader's Review is called
+// periodically. If the inputs have changed, the load is superseded: it continues for its earlier
+// callers, and the later callers share a new load.
 //
 // A key has at most one superseded load, so inputs that change all the time cause no more than two
 // loads at a time.
@@ -24,23 +24,22 @@ const (
 	firstReview   = 25 * time.Millisecond
 	longestReview = 200 * time.Millisecond
 
-	// fetchPatience is how long a caller waits for a fetch that began before the call. Then it asks
-	// the owner itself, which otherwise would not know of a later caller.
+	// fetchPatience is how long a caller waits for a fetch that began before the call. Then it
+	// sends its own request, because the owner reviews only loads that a later caller joins.
 	fetchPatience = 200 * time.Millisecond
 )
 
 // errSuperseded is the result of a caller that must join the key's next load.
 var errSuperseded = fmt.Errorf("%w: its dependencies changed during the load", ErrAlone)
 
-// Review returns those keys of a Run whose inputs, as far as its Loader has read them, have
-// changed.
+// Review returns the keys of a Run for which an input that the Loader has read has since changed.
 type Review func(ctx context.Context) (outdated map[string]bool)
 
 // SetReview lets the Run's loads be superseded. Only its Loader may call it.
 func (r *Run) SetReview(review Review) { r.review.Store(&review) }
 
-// watchForOutdated returns the channel for loadWait.outdated. Unless that is nil, it starts the
-// reviews of the load.
+// watchForOutdated starts the load's reviews, and returns a channel that is closed if the load is
+// superseded. It returns nil unless the group is self-validating and the load predates the call.
 func (c *Caller) watchForOutdated(w loadWait) <-chan struct{} {
 	if !c.Loads.table.cfg.SelfValidating || !w.joined || c.Since.Before(w.run.began) {
 		return nil
@@ -54,9 +53,9 @@ func (c *Caller) watchForOutdated(w loadWait) <-chan struct{} {
 	return w.supersededLocked()
 }
 
-// mayStartOver reports whether the caller of a superseded load has the time for another one. A peer
-// that has already waited long does not. It takes the outdated value, and its next request has a
-// new deadline.
+// mayStartOver reports whether the caller of a superseded load has time for another load. A peer's
+// request that has already waited long does not. It gets the outdated value, and the peer's next
+// request has a new deadline.
 func (ls *Loads) mayStartOver(ctx context.Context, w loadWait) bool {
 	end, limited := ctx.Deadline()
 	return !limited || time.Until(end) >= ls.table.MaxTime() || time.Since(w.since) <= 2*longestReview
@@ -82,7 +81,7 @@ func (ls *Loads) keepReviewing(r *Run) {
 	}
 }
 
-// reviewedFlights returns none before the Loader has set a Review, because keys may still be added.
+// reviewedFlights returns r.flights, or nil before SetReview, when the slice may still be growing.
 func (r *Run) reviewedFlights() []*Flight {
 	if r.review.Load() == nil {
 		return nil
@@ -90,8 +89,8 @@ func (r *Run) reviewedFlights() []*Flight {
 	return r.flights
 }
 
-// findOutdated reviews a Run, unless its flights are in outdated already. All are outdated if its
-// Loader waits for an outdated load on this node. Loads on other members are not reviewed.
+// findOutdated reviews r once, and records the result for each flight in the map outdated. All its
+// flights are outdated if its Loader waits for an outdated local load. Remote loads are ignored.
 func (r *Run) findOutdated(ctx context.Context, outdated map[*Flight]bool) {
 	flights := r.reviewedFlights()
 	if len(flights) == 0 {
@@ -116,7 +115,7 @@ func (r *Run) findOutdated(ctx context.Context, outdated map[*Flight]bool) {
 	}
 }
 
-// supersede detaches a load, unless an earlier one of its key is still running.
+// supersede detaches f and wakes its later callers, unless the key has a running superseded load.
 func (ls *Loads) supersede(f *Flight) {
 	s := ls.table.lockShard(f.hash)
 	defer s.mu.Unlock()

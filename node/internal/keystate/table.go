@@ -51,7 +51,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// Config is what flights need of their node and group.
+// Config has the settings and dependencies of a Table, which its node and group provide.
 type Config struct {
 	Name        string          // of the group
 	Context     context.Context // ends when the group is closed
@@ -59,22 +59,22 @@ type Config struct {
 	Logger      zerolog.Logger
 	Keys        *redact.Keys
 	MemberState *memberstate.Node
-	Recheck     *recheck.Signal // announces holds and invalidations by prefix
+	Recheck     *recheck.Signal // notifies readers of holds and prefix invalidations
 	Clock       *hlc.Clock
-	Timeout     time.Duration // of a flight, until SetTimeout
-	MaxTime     time.Duration // of a flight that makes progress, if longer than Timeout
+	Timeout     time.Duration // the initial timeout of a flight: see SetTimeout
+	MaxTime     time.Duration // limits a flight that makes progress, if above Timeout
 	Cache       *lru.Cache
 	Hash        func(key string) uint64
 
-	// SelfValidating says that readers detect outdated values themselves, so no write detaches an
-	// outdated flight: see supersede.go.
+	// SelfValidating is set if readers detect outdated values themselves. No write then detaches a
+	// load whose inputs have changed: see supersede.go.
 	SelfValidating bool
 
-	// Storing may end before Context. From then on nothing is stored or scanned, but flights
-	// continue for their waiters. If it is nil, it is Context.
+	// Storing may be cancelled before Context. After that the table neither stores entries nor
+	// scans the store, but flights continue for their waiters. It defaults to Context.
 	Storing context.Context
 
-	// Fetch is what fetch flights run. It fills in the Outcome.
+	// Fetch requests f.Key from other members, and sets f.Outcome. Each fetch flight calls it.
 	Fetch func(ctx context.Context, f *Fetch)
 
 	// OriginLag is how long the origin may lag behind its writes: see lag.go. If it is zero,
@@ -82,7 +82,7 @@ type Config struct {
 	// missed a write: now if it still may, and zero if it never has.
 	OriginLag   time.Duration
 	MissedUntil func(now time.Time) time.Time
-	IsElsewhere func(hash uint64) bool // these keys' writes do not reach this member
+	IsElsewhere func(hash uint64) bool // reports whether the key's writes bypass this member
 
 	// Stored is called after the value of a load was stored.
 	Stored func(hash uint64, key string)
@@ -134,13 +134,13 @@ func (t *Table) Hash(key string) uint64 { return t.cfg.Hash(key) }
 // SetTimeout sets the timeout of the flights that begin from now on.
 func (t *Table) SetTimeout(d time.Duration) { t.timeout.Store(int64(d)) }
 
-// Timeout returns what SetTimeout has set.
+// Timeout returns the current timeout for new flights.
 func (t *Table) Timeout() time.Duration { return time.Duration(t.timeout.Load()) }
 
 // MaxTime returns how long a flight may take at most.
 func (t *Table) MaxTime() time.Duration { return max(t.Timeout(), t.cfg.MaxTime) }
 
-// Instant is a time on this member, by the clock of one Table. Unlike two readings of a coarse or
+// Instant is a time on the monotonic clock of one Table. Unlike two readings of a coarse or
 // simulated clock, two Instants are never equal, so they show which event came first.
 type Instant time.Duration
 
@@ -178,11 +178,11 @@ type shard struct {
 	mu sync.Mutex // guards following; the atomics change under it, but are read without
 
 	// newestWrite is at least the minimum version of every key in the shard, and never decreases.
-	// So a value that is not older needs no lookup in minVersions.
+	// So a value whose version is at least newestWrite needs no lookup in minVersions.
 	newestWrite atomic.Uint64
 
-	// fetching is at least the number of fetches that may still store a copy. A fetch stays
-	// counted until after it has stored its copy, so a revocation sees one or the other.
+	// fetching is at least the number of fetches that may still store a copy. It drops only after
+	// the copy is stored, so DropCopy sees either a nonzero count or the copy.
 	fetching atomic.Int32
 
 	hasFailures atomic.Bool // false only if failures is empty
@@ -193,33 +193,33 @@ type shard struct {
 	// leaves that load in place: see DropOlder.
 	underway [numKinds]flightMap
 
-	// superseded has at most one load for each key, which still runs but is not in underway. It is
-	// nil until there is one.
+	// superseded has each key's load that was detached because its inputs changed, and that still
+	// runs: see supersede.go. It is allocated on first use.
 	superseded map[string]*Flight
 
-	// writes has a queue for each key whose writes take more than one step. Only the first of a
-	// queue proceeds. A write that is OutOfTurn bypasses the queue.
+	// writes has a queue for each key whose writes could not finish under a single lock. Only the
+	// write at the head proceeds. A write with OutOfTurn set bypasses the queue.
 	writes waitingWrites
 
 	// lent includes every member that may serve a copy of a key. No borrower is added to a key
 	// while a write revokes its copies.
 	lent directoryPart
 
-	// minVersions has the version of each key's last write, apart from those in Prefixes. No flight
-	// or peer stores an older entry for MinVersionFor, unless memory is short.
+	// minVersions has the version of each key's last write; prefix invalidations are in Prefixes.
+	// Older entries are rejected for the duration MinVersionFor, or less if memory is short.
 	minVersions minVersions
 
 	reloads  reloads  // has no result from before the last write of its key
-	failures failures // each applies only while the store has the entry that its load was to replace
+	failures failures // each applies only to the entry that its load failed to replace
 	lags     lags     // empty unless Config.OriginLag is set
 
-	// received has the stored keys that others have sent again during this member's handoff. It
-	// is nil at other times. Two members whose rings differ may hand a key off to each other, and
-	// then neither may drop it. A false positive only keeps a key here, to be handed off again.
+	// received has the stored keys that other members have sent again during this member's handoff,
+	// and is nil at other times. Two members whose rings differ may hand a key off to each other,
+	// and then neither may drop it. A false positive only keeps a key until the next handoff.
 	received filter
 
 	// known includes each key for which this member has ever stored an owned value, or applied a
-	// write of that single key. It is nil until there is one.
+	// single-key write. It is allocated on first use.
 	known filter
 }
 
@@ -240,7 +240,7 @@ func (t *Table) lockShard(hash uint64) *shard {
 	return s
 }
 
-// eachShard calls do with each shard, while that is locked.
+// eachShard calls the function do with each shard in turn, while holding that shard's lock.
 func (t *Table) eachShard(do func(*shard)) {
 	for i := range t.shards {
 		s := t.lockShard(uint64(i))
@@ -267,7 +267,7 @@ type flightMap struct {
 }
 
 const (
-	// firstChains is how many chains there are at first.
+	// firstChains is the initial number of chains.
 	firstChains = 16
 
 	// The chains are doubled if there are fewer than chainsPerFlight for each flight. So most are
@@ -275,7 +275,6 @@ const (
 	chainsPerFlight = 4
 )
 
-// find returns the flight of a key, or nil if there is none.
 func (m *flightMap) find(hash uint64, key string) *Flight {
 	if m.count == 0 {
 		return nil
@@ -336,14 +335,12 @@ func (m *flightMap) remove(f *Flight) bool {
 	return false
 }
 
-// removeKey removes the flight of a key, if there is one.
 func (m *flightMap) removeKey(hash uint64, key string) {
 	if f := m.find(hash, key); f != nil {
 		m.remove(f)
 	}
 }
 
-// removePrefix removes the flights of all keys that begin with a prefix.
 func (m *flightMap) removePrefix(prefix string) {
 	for f := range m.all {
 		if strings.HasPrefix(f.key, prefix) {
@@ -352,8 +349,8 @@ func (m *flightMap) removePrefix(prefix string) {
 	}
 }
 
-// chain returns the chain of the keys with hash. The lowest bits of the hash have already chosen
-// the shard, so they are left out.
+// chain returns the head of the chain for hash. It ignores the lowest bits, which select the shard
+// and so are the same for all keys in this map.
 func (m *flightMap) chain(hash uint64) **Flight {
 	return &m.chains[hash/shards&uint64(len(m.chains)-1)]
 }

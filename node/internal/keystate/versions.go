@@ -27,8 +27,8 @@ import (
 // has ended.
 func (t *Table) IsSealed() bool { return t.cfg.MemberState.IsSealed() || t.cfg.Storing.Err() != nil }
 
-// replaces reports whether an entry replaces another one, which this node owns. A copy of the same
-// value does not: it ends with its lease, and the owned entry may be the key's last backup.
+// replaces reports whether e may overwrite the owned entry held. A copy of the same value may not:
+// a copy expires with its lease, and the owned entry may be the key's last backup.
 func replaces(e, held *lru.Entry) bool {
 	if e.Version != held.Version {
 		return e.Version > held.Version
@@ -37,8 +37,8 @@ func replaces(e, held *lru.Entry) bool {
 	return order > 0 || (order == 0 && e.Kind == lru.Owned && outlives(e.TTL, held.TTL))
 }
 
-// outlives reports whether a TTL is longer than another one, by more than what rounding adds when a
-// TTL is sent. A TTL of 0 is the longest.
+// outlives reports whether the first TTL exceeds the second by more than the rounding error of
+// sending a TTL to a peer. A TTL of 0 means no expiry.
 func outlives(ttl, other time.Duration) bool {
 	const rounded = 10 * time.Millisecond
 	return other != 0 && (ttl == 0 || ttl-rounded > other)
@@ -60,8 +60,8 @@ func (t *Table) Accepts(hash uint64, key string, version uint64) bool {
 	case !t.laggedLocked(s, hash, key, version):
 		return true
 	}
-	// A purge that comes late begins the lag of all keys. So the time since the last write of this
-	// key counts, too.
+	// The value was loaded during a lag, so it is valid only until the lag ends. A delayed purge
+	// restarts the lag of all keys, so also check the time since this key's last write.
 	return t.cfg.Clock.Now() < minVersion+uint64(t.cfg.OriginLag) && !t.lagsLocked(s, hash, key, time.Now()).IsZero()
 }
 
@@ -76,8 +76,8 @@ func (t *Table) minVersionLocked(s *shard, hash uint64, key string) uint64 {
 	return max(s.minVersions.of(hash), t.Prefixes.versionOf(key))
 }
 
-// DropOlder is Invalidate for a load that has found a key's value outdated. version is below that
-// of the load, so the load is not detached. A newer entry stays.
+// DropOlder raises a key's minimum version to version, and removes its entry if that is older. A
+// load that finds the value outdated passes a version below its own. No flight is detached.
 func (t *Table) DropOlder(hash uint64, key string, version uint64) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
@@ -103,9 +103,9 @@ func (t *Table) noteKnownLocked(s *shard, hash uint64) {
 	s.known.add(hash)
 }
 
-// Learn is Invalidate for a write from a journal, which this member may or may not have seen. It
-// reports whether the write is new. If so, it keeps only a value that was Set with this version or
-// a later one.
+// Learn applies a write from a peer's journal, and reports whether it is new to this member. If so,
+// it detaches the key's flights, and removes the entry unless that was Set with this version or
+// later.
 func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
@@ -120,8 +120,7 @@ func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
 	return true
 }
 
-// holdsNewerLoadLocked reports whether this node holds something that was loaded, not Set, and has
-// a newer version.
+// holdsNewerLoadLocked reports whether the key's entry was loaded, not Set, and is above version.
 func (t *Table) holdsNewerLoadLocked(key string, version uint64) bool {
 	held, ok := t.cfg.Cache.Peek(key)
 	return ok && held.Version > version && !hlc.IsWrite(held.Version)
@@ -140,14 +139,14 @@ func (s *shard) noteWriteLocked(version uint64) {
 	s.newestWrite.Store(max(s.newestWrite.Load(), version))
 }
 
-// InvalidateAll is Invalidate for all keys of the group. It reports whether this node hears of the
-// version for the first time, and whether the group has newer writes. If it has, write is not
-// called, and the caller removes only what is older. With a version of 0, as on a member that
-// stores nothing any more, write is always called.
+// InvalidateAll is like Invalidate for all keys of the group. The result first reports whether the
+// version is new to this node, and overtaken whether the group has newer writes. If overtaken is
+// true, the function write is not called, and the caller removes only older entries. With a version
+// of 0, as on a sealed member, write is always called.
 func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bool) {
 	for i := range t.shards {
 		s := t.lockShard(uint64(i))
-		defer s.mu.Unlock() // after write has returned, so that no shard stores anything before
+		defer s.mu.Unlock() // no shard may store anything until the function write has returned
 		s.removeFlightsLocked("")
 		first = first || version > s.minVersions.all
 		highest := s.newestWrite.Load()
@@ -164,8 +163,8 @@ func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bo
 }
 
 // PutIfNewer stores an entry that another member sent, and reports whether the store holds it now.
-// It does not if something newer is known of the key, or if the entry is too large. The version of
-// a value that was Set is remembered as a write, even if the value is soon evicted.
+// It rejects an entry that is too large, or older than the key's owned entry or last write. The
+// version of a value that was Set is remembered as a write, even if the value is soon evicted.
 func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
@@ -175,8 +174,8 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 		}
 	}
 	kept := !t.laggedLocked(s, hash, key, e.Version) && t.storeLocked(s, hash, key, e)
-	// If a newer loaded value has blocked the entry, the write is not recorded. The invalidation
-	// that follows then counts as its first arrival.
+	// If a newer loaded value has blocked the entry, do not record the write. Its invalidation,
+	// which follows, would otherwise look like a duplicate, and not get a higher version.
 	if hlc.IsWrite(e.Version) && !t.holdsNewerLoadLocked(key, e.Version) {
 		t.noteLagLocked(s, hash, e.Version, s.minVersions.of(hash), false)
 		t.raiseLocked(s, hash, e.Version)
@@ -196,9 +195,9 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 	return true
 }
 
-// PutFound stores an entry that the running load of its key has found at another member. Unlike
-// PutIfNewer, it does not detach that load. minVersion is what MinVersion has returned before the
-// member was asked: after a write, the entry is old whatever its version.
+// PutFound stores an entry that the key's running load has found at another member. Unlike
+// PutIfNewer, it does not detach that load. minVersion is the result of MinVersion before the
+// member was asked. If a write has changed it since, the entry is not stored, whatever its version.
 func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
@@ -245,14 +244,14 @@ func (t *Table) stateLocked(s *shard, hash uint64, key string) State {
 	return state
 }
 
-// IsAfter reports whether the key's last write is the one with this version.
+// IsAfter reports whether the key's last write has exactly the given version.
 func (s State) IsAfter(version uint64) bool { return s.written == version }
 
-// MarkOf returns the lru.Entry.Mark of a value that was written.
+// MarkOf packs Answer.Flags and Answer.Touched into the lru.Entry.Mark of a written value.
 func MarkOf(flags, touched uint32) uint64 { return uint64(touched)<<32 | uint64(flags) }
 
-// FlagsOf returns what MarkOf was given for an entry. The Mark of what was loaded means something
-// else, so both are 0 for that.
+// FlagsOf unpacks the flags and the touched count from the Mark of a written entry: see MarkOf. It
+// returns zeros for a loaded entry, whose Mark has another meaning.
 func FlagsOf(e *lru.Entry) (flags, touched uint32) {
 	if !hlc.IsWrite(e.Version) {
 		return 0, 0
@@ -266,15 +265,15 @@ func (t *Table) BeginHandoff() {
 	t.eachShard(func(s *shard) { s.received = newFilter(t.cfg.Cache.MaxBytes()) })
 }
 
-// EndHandoff forgets these keys.
+// EndHandoff stops the recording that BeginHandoff started, and discards the recorded keys.
 func (t *Table) EndHandoff() {
 	t.eachShard(func(s *shard) { s.received = nil })
 }
 
-// Demote makes an entry that was handed off the first to be evicted here. linger shortens its TTL,
-// and returns false if none is left. Demote does nothing if another member may have sent the key
-// since BeginHandoff. Nor does it while the key is being loaded: the entry may be needed as a stale
-// value.
+// Demote makes an entry that was handed off the first to be evicted here. The function linger
+// shortens the entry's TTL, and returns false to have it removed. Demote does nothing if another
+// member may have sent the key since BeginHandoff, or if a running load may need the entry as a
+// stale value.
 func (t *Table) Demote(hash uint64, key string, version uint64, linger func(*lru.Entry) bool) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
@@ -302,8 +301,8 @@ const (
 	// previous owner. Previous owners are asked for half as long: see peers.View.
 	MinVersionFor = time.Minute
 
-	// The tombstones of a group take 1/tombstonesDivisor of its MaxBytes, but at least 16 KiB and
-	// at most 8 MiB. The constants give these limits as places per shard.
+	// A group's tombstones use up to 1/tombstonesDivisor of its MaxBytes. That limit is at least 16
+	// KiB and at most 8 MiB, which the constants express as hash table slots (places) per shard.
 	tombstonesDivisor = 32
 	minPlaces         = 16
 	maxPlaces         = 8192
@@ -312,22 +311,22 @@ const (
 	tombstoneBytes = 16
 )
 
-// A tombstone has the version of the last write of the keys with a hash. If the version is 0, its
-// place is empty.
+// A tombstone has the version of the last write of the keys with a hash. Version 0 is an empty
+// slot.
 type tombstone struct{ hash, version uint64 }
 
-// minVersions has the minimum version of each key: that of its last write. Keys with the same hash
-// share one, which costs a load at most. The shard's lock guards it.
+// minVersions has each key's minimum version, which is the version of its last write. Keys with the
+// same hash share a tombstone, which at worst causes an extra load. The shard's lock guards it.
 type minVersions struct {
-	all uint64 // of all keys: the version of the last Purge
+	all uint64 // the minimum version of all keys, set by the last Purge
 
 	// places is a hash table with linear probing. A Go map would take twice the memory, and its
 	// size could not be accounted for.
 	places []tombstone
-	count  int // of the tombstones; at most three quarters of the places
+	count  int // the number of tombstones; at most three quarters of len(places)
 
-	// A write from a journal may be much older than MinVersionFor, and must be remembered all the
-	// same. So no tombstone is forgotten for its age until then.
+	// No tombstone is dropped for its age before keepAllUntil. Learn sets it, because a write from
+	// a journal may be much older than MinVersionFor, and must still be remembered.
 	keepAllUntil time.Time
 }
 
@@ -339,8 +338,8 @@ func (m *minVersions) of(hash uint64) uint64 {
 	return max(m.all, m.place(hash).version)
 }
 
-// place returns the tombstone of a hash, or the empty place for it. The lowest bits of the hash
-// have already chosen the shard, so they are left out.
+// place returns the slot with the tombstone of hash, or the empty slot where it belongs. It ignores
+// the lowest bits of hash, which select the shard.
 func (m *minVersions) place(hash uint64) *tombstone {
 	i := int(hash / shards % uint64(len(m.places)))
 	for m.places[i].version != 0 && m.places[i].hash != hash {
@@ -352,8 +351,8 @@ func (m *minVersions) place(hash uint64) *tombstone {
 	return &m.places[i]
 }
 
-// raiseLocked notes the version of a write, and counts the memory for it towards the store's
-// budget. The first minPlaces do not count, or they would leave nothing of a tiny budget.
+// raiseLocked raises the minimum version of the keys with hash. The memory for the tombstone counts
+// towards the store's budget, except for the first minPlaces, which would exhaust a tiny budget.
 func (t *Table) raiseLocked(s *shard, hash, version uint64) {
 	m := &s.minVersions
 	if version <= m.of(hash) {
@@ -365,7 +364,7 @@ func (t *Table) raiseLocked(s *shard, hash, version uint64) {
 	m.put(tombstone{hash, version})
 }
 
-// mostPlaces returns how many places a shard may have within a budget.
+// mostPlaces returns the limit on a shard's tombstone slots in a group of size maxBytes.
 func mostPlaces(maxBytes int64) int {
 	return int(min(max(maxBytes/tombstonesDivisor/shards/tombstoneBytes, minPlaces), maxPlaces))
 }
@@ -396,11 +395,11 @@ func (m *minVersions) put(t tombstone) {
 }
 
 // rebuild moves the tombstones that are younger than MinVersionFor to a new, half-full table. If
-// that would exceed a budget, it forgets the oldest ones early: a message is more likely to be a
+// they exceed their share of maxBytes, it drops the oldest early: a message is more likely to be a
 // little late than very late. It updates the memory reserved in store.
 func (m *minVersions) rebuild(store *lru.Cache, maxBytes int64) {
 	most := mostPlaces(maxBytes)
-	var forgotten uint64 // and all versions below
+	var forgotten uint64 // tombstones up to this version are dropped
 	if now := time.Now(); now.After(m.keepAllUntil) {
 		forgotten = uint64(now.Add(-MinVersionFor).UnixNano())
 	}
@@ -440,7 +439,7 @@ func newFilter(maxBytes int64) filter {
 	return make(filter, min(max(maxBytes/filterDivisor/shards/8, minFilterWords), maxFilterWords))
 }
 
-// bit returns the place of a hash. Its lowest bits have already chosen the shard.
+// bit returns the word and mask for hash, ignoring its lowest bits, which select the shard.
 func (f filter) bit(hash uint64) (word *uint64, mask uint64) {
 	n := hash / shards
 	return &f[n/64%uint64(len(f))], 1 << (n % 64)

@@ -13,13 +13,13 @@ import (
 
 // The owner of a key applies a write in three steps. Usually, all of them happen under one lock:
 //
-//  1. The write takes the key's turn, after the earlier writes of the key.
-//  2. If members have copies of the key, the caller revokes these: see nearcache/write.go.
-//  3. Unless an invalidation of many keys holds the write back, it is stored: see Holds.
+//  1. The write waits for its turn, which comes when the earlier writes of the key have ended.
+//  2. If members have copies of the key, the caller revokes them: see nearcache/write.go.
+//  3. The write is stored, once no purge or prefix invalidation blocks it: see Holds.
 //
-// A write that must wait needs no goroutine: it is recorded in its shard. Whatever ends the wait
-// resumes it: the earlier write, the answer to a revocation, the end of a hold, or the shard's
-// alarm.
+// A write that must wait needs no goroutine: it is recorded in its shard. It is resumed by the end
+// of the previous write, by the reply to a revocation, by the release of a hold, or by the shard's
+// timer.
 
 // Writes orders the writes of the keys that this member owns. Its methods may be called
 // concurrently.
@@ -32,8 +32,8 @@ type Action uint8
 const (
 	Store   Action = iota // stores Write.Entry
 	Remove                // removes the key's entry
-	Read                  // takes the turn; the next action fails if the key's State changes
-	Check                 // changes nothing, but waits for holds, and fails if the State has changed
+	Read                  // waits for the turn; the next action fails if the State changes
+	Check                 // changes nothing, but waits for holds, and fails if the State changed
 	Revoke                // changes nothing, but revokes the copies
 	Nothing               // changes no key; RevokeAll uses it to Sleep until borrowers acknowledge
 )
@@ -58,14 +58,14 @@ const (
 	Changed                    // not taken: the key's State has changed since it was read
 	Expired                    // not taken: timeout, cancellation, or the group is closed
 	MustRevoke                 // revoke the copies at Write.Borrowers, then Advance again
-	Waits                      // the caller must leave the Write alone until it is resumed
-	Woken                      // only from Sleep: Wake came first
+	Waits                      // parked: the caller must not use the Write until it is resumed
+	Woken                      // only from Sleep: Wake was called before Sleep
 )
 
 // Resumer continues a Write that has no goroutine.
 type Resumer interface {
-	// Resume must wait for nothing but mutexes. It may be called too early, and then finds that the
-	// Write still has to wait. If it ends the Write, it returns the result of Writes.Leave.
+	// Resume must not block, except on mutexes. It may be called spuriously, while the Write still
+	// has to wait. If it ends the Write, it returns the result of Writes.Leave, and otherwise nil.
 	Resume() (next *Write)
 }
 
@@ -77,13 +77,13 @@ type Write struct {
 	Entry     lru.Entry
 	Version   uint64    // if it is 0, Advance issues one
 	Expires   time.Time // zero: never
-	OutOfTurn bool      // it neither waits for other writes, nor makes them wait
-	Resumer   Resumer   // if it is nil, the caller waits for Resumed
+	OutOfTurn bool      // bypass the key's queue: neither wait for nor block other writes
+	Resumer   Resumer   // if nil, the caller blocks on the channel from Write.Resumed
 
 	// Advance sets these.
-	WaitedFor Wait   // the reason of its last wait
-	HeldBy    string // who last blocked it with Holds.Add; the caller may clear it
-	Borrowers Slots  // nil unless it has returned MustRevoke
+	WaitedFor Wait   // what the Write last waited for
+	HeldBy    string // the member whose hold last blocked it; the caller may clear this
+	Borrowers Slots  // nil unless Advance has returned MustRevoke
 
 	from        State
 	conditional bool          // the key's State must still equal from
@@ -91,24 +91,24 @@ type Write struct {
 	revoked     bool          // no member serves a copy any more
 	resumed     chan struct{} // made by the first wait without a Resumer
 
-	woken     bool // Wake has come since the last Sleep; the shard's lock guards it
+	woken     bool // Wake was called while not parked; the shard's lock guards it
 	cancelled atomic.Bool
 }
 
 // Resumed returns a channel that receives a value when a Write without a Resumer may continue.
 func (w *Write) Resumed() <-chan struct{} { return w.resumed }
 
-// DependOn makes a Write fail with Changed unless its key's State is still from.
+// DependOn makes a Write fail with Changed if its key's State no longer equals the given State.
 func (w *Write) DependOn(from State) { w.from, w.conditional = from, true }
 
-// Resume continues a Write that was woken, and then those that get the turn from it. It does
-// nothing for nil.
+// Resume continues a woken Write. If that ends it, Resume continues the next Write in the key's
+// queue, and so on. It does nothing if w is nil.
 func Resume(w *Write) {
 	for w != nil && w.Resumer != nil {
 		w = w.Resumer.Resume()
 	}
 	if w != nil {
-		w.resumed <- struct{}{} // it has room: a Write is resumed once for each wait
+		w.resumed <- struct{}{} // never blocks: it is buffered, and gets one value per wait
 	}
 }
 
@@ -121,7 +121,7 @@ type waitingWrites struct {
 	alarmAt time.Time // zero if it is not set
 }
 
-// Advance takes a Write as far as it gets without waiting.
+// Advance runs the steps of a Write until it is done, fails or has to wait. It does not block.
 func (ws *Writes) Advance(w *Write) Progress {
 	t := ws.table
 	s := t.lockShard(w.Hash)
@@ -157,7 +157,7 @@ func (w *Write) HasExpired() bool {
 	return w.cancelled.Load() || (!w.Expires.IsZero() && time.Until(w.Expires) <= 0)
 }
 
-// Cancel makes a Write expire now. The Write may have ended.
+// Cancel makes a Write expire now. It is safe to call after the Write has ended.
 func (ws *Writes) Cancel(w *Write) {
 	w.cancelled.Store(true)
 	ws.Wake(w)
@@ -184,14 +184,13 @@ func (ws *Writes) applyLocked(s *shard, w *Write) Progress {
 	return Done
 }
 
-// Invalidate applies a write of a key on this member. It calls write, which changes the store, with
-// the version of the write. It issues that version itself if the given one is 0, or if this member
-// holds a value that was loaded with a newer one. It detaches the key's flights, so their results
+// Invalidate applies a write of a key on this member. It calls the function write, which changes
+// the store, with the write's version. It issues a new version if the given one is 0, or if this
+// member holds a loaded value with a newer version. It detaches the key's flights, so their results
 // are not stored.
 //
-// It returns the version, and whether this node hears of it for the first time. If the group was
-// purged as of a newer version, it returns a new version instead, with which the caller has to
-// write again.
+// It returns the version, and whether the write is new to this node. If a newer purge or prefix
+// invalidation covers the key, it returns a new version, with which the caller must write again.
 func (t *Table) Invalidate(hash uint64, key string, version uint64, write func(version uint64)) (uint64, bool) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
@@ -201,8 +200,8 @@ func (t *Table) Invalidate(hash uint64, key string, version uint64, write func(v
 func (t *Table) invalidateLocked(
 	s *shard, hash uint64, key string, version uint64, write func(version uint64),
 ) (uint64, bool) {
-	// A write gets a new version if a loaded value has a higher one. A duplicate keeps its version,
-	// because that value was loaded after the first delivery.
+	// A write gets a new version if a loaded value has a higher one. A duplicate delivery keeps its
+	// version, because the value was then loaded after the write first arrived.
 	if version == 0 || (version != s.minVersions.of(hash) && t.holdsNewerLoadLocked(key, version)) {
 		version = t.cfg.Clock.NowWrite()
 	}
@@ -217,19 +216,18 @@ func (t *Table) invalidateLocked(
 	t.noteKnownLocked(s, hash)
 	s.noteWriteLocked(version)
 	write(version)
-	if version < max(s.minVersions.all, t.Prefixes.versionOf(key)) { // the writer has not heard of a purge yet
+	if version < max(s.minVersions.all, t.Prefixes.versionOf(key)) { // the writer missed a purge
 		return t.cfg.Clock.NowWrite(), first
 	}
 	return version, first
 }
 
-// isEchoLocked reports whether a write is the invalidation that a load has sent itself: see
-// DropOlder. It can come back, because members that forward it do not know its sender.
+// isEchoLocked reports whether version belongs to the invalidation that the load f itself sent: see
+// DropOlder. It can return to this member, because members that forward it do not know its sender.
 func (s *shard) isEchoLocked(f *Flight, version uint64) bool {
 	return version == hlc.PreviousWrite(f.version) && version == s.minVersions.of(f.hash)
 }
 
-// storeWrittenLocked stores the value of a write.
 func (t *Table) storeWrittenLocked(key string, e lru.Entry, version uint64) {
 	e.Version = version
 	if !t.IsSealed() {
@@ -237,17 +235,17 @@ func (t *Table) storeWrittenLocked(key string, e lru.Entry, version uint64) {
 	}
 }
 
-// Set is Invalidate for a write that stores an entry, with a version that it issues.
+// Set applies a write that stores e under a new version. Its results are as for Invalidate.
 func (t *Table) Set(hash uint64, key string, e lru.Entry) (version uint64, first bool) {
 	return t.Invalidate(hash, key, 0, func(version uint64) { t.storeWrittenLocked(key, e, version) })
 }
 
-// End passes the turn on, and lets the key be lent again. A Write that waits for Resumed may be
-// ended at any time. A second call does nothing.
+// End removes a Write from its key's queue, resumes the next Write, and lets the key be lent again.
+// A Write without a Resumer may be ended even while it is parked. A second call does nothing.
 func (ws *Writes) End(w *Write) { Resume(ws.Leave(w)) }
 
-// Leave is End for a caller that replies to its writer before the next write runs. It must then
-// pass next to Resume.
+// Leave is like End, but returns the next Write, if any, instead of resuming it, so that the caller
+// can reply to its writer first. The caller must then pass the result to Resume.
 func (ws *Writes) Leave(w *Write) (next *Write) {
 	if !w.recorded {
 		return nil
@@ -274,7 +272,7 @@ func (s *shard) recordLocked(w *Write) {
 	w.recorded = true
 }
 
-// dequeueLocked returns the write that gets the turn, if w had it.
+// dequeueLocked removes w from its key's queue. If w was the head, it returns the new head or nil.
 func (s *shard) dequeueLocked(w *Write) (next *Write) {
 	queue := s.writes.queues[w.Key]
 	switch i := slices.Index(queue, w); {
@@ -291,7 +289,7 @@ func (s *shard) dequeueLocked(w *Write) (next *Write) {
 	return next
 }
 
-// Sleep parks a Write until Wake is called or the duration most has passed, but does not block. It
+// Sleep parks a Write until Wake is called or the given duration has passed, but does not block. It
 // returns Waits if the Write is parked, Expired if it has expired, or Woken if Wake came first.
 func (ws *Writes) Sleep(w *Write, most time.Duration) Progress {
 	s := ws.table.lockShard(w.Hash)
@@ -307,7 +305,7 @@ func (ws *Writes) Sleep(w *Write, most time.Duration) Progress {
 	return s.sleepLocked(w, ForBorrowers, time.Now().Add(most))
 }
 
-// Wake resumes a Write, or ends its next Sleep at once. The Write may have ended.
+// Wake resumes a parked Write, or else makes its next Sleep return Woken. It is safe after End.
 func (ws *Writes) Wake(w *Write) {
 	s := ws.table.lockShard(w.Hash)
 	resume := s.wakeLocked(w)
@@ -339,8 +337,8 @@ func (s *shard) wakeLocked(w *Write) bool {
 	return was
 }
 
-// setAlarmLocked makes the shard's timer fire no later than at, unless that is zero. Most writes
-// are resumed long before it fires. It is not stopped then, so that one timer serves many writes.
+// setAlarmLocked makes the shard's timer fire no later than the given time, if that is not zero.
+// The timer is not stopped when a write resumes early, as most do, so one timer serves many writes.
 func (s *shard) setAlarmLocked(at time.Time) {
 	all := &s.writes
 	if at.IsZero() || (!all.alarmAt.IsZero() && !at.Before(all.alarmAt)) {
@@ -373,16 +371,15 @@ func (s *shard) resumeDue(also Wait) {
 	}
 }
 
-// A purge, or an invalidation by prefix, removes all that is older than its version. So each owner
-// must have applied all writes with a lower version before it, and none with a higher one.
-// Otherwise an increment could carry an old value past the invalidation, or a new value could be
-// removed.
+// A purge or prefix invalidation removes all entries older than its version. So each owner must
+// apply all writes with a lower version before the invalidation, and all others after it. Otherwise
+// an increment could carry an old value past the invalidation, or a new value could be removed.
 //
-// So the initiating member first asks all members to hold back the writes of these keys. Each
-// replies with its current version. The invalidation gets a higher one, and releases the holds.
+// So the initiating member first asks all members to pause the writes of these keys (a hold). Each
+// replies with a new version. The invalidation gets a higher version, and releases the holds.
 
-// MaxHold is how long a hold lasts if its initiator dies. An unresponsive member delays the
-// initiator for about two seconds.
+// MaxHold is how long a hold lasts if its initiator dies. It exceeds the roughly two seconds for
+// which an unresponsive member can delay a live initiator.
 const MaxHold = 5 * time.Second
 
 type hold struct {
@@ -396,13 +393,13 @@ type hold struct {
 type Holds struct {
 	table *Table
 
-	mu  sync.Mutex             // held while all is replaced
-	all atomic.Pointer[[]hold] // never changed
+	mu  sync.Mutex             // serializes updates of the field all
+	all atomic.Pointer[[]hold] // copy-on-write, so readers take no lock
 }
 
-// Add holds back the writes of all keys with a prefix, until Release is called with the same
-// prefix and id. It returns a version above those of all earlier writes. member is the one that has
-// asked for the hold, or "" for this one. The writes get it as Write.HeldBy.
+// Add pauses the writes of all keys with a prefix, until Release is called with the same prefix and
+// id, or MaxHold passes. It returns a version above those of all earlier writes. The parameter
+// member names the requester, or is "" for this member. Blocked writes report it in Write.HeldBy.
 func (h *Holds) Add(member, prefix string, id uint64) uint64 {
 	h.change(func(all []hold) []hold {
 		return append(all, hold{member, prefix, id, time.Now().Add(MaxHold)})
@@ -426,7 +423,7 @@ func (h *Holds) Release(prefix string, id uint64) {
 	}
 }
 
-// Covers reports whether an invalidation of many keys has been announced that includes a key.
+// Covers reports whether key is under a hold for a pending purge or prefix invalidation.
 func (h *Holds) Covers(key string) bool { return h.covering(key) != nil }
 
 // change replaces the holds by the result of edit, which gets a copy of the unexpired ones.
