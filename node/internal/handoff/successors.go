@@ -131,7 +131,7 @@ func (t *transfer) nextSuccessor(v *peers.View, o *offer) *peers.Peer {
 		case p.IsSelf():
 		case o.have >= v.ReplicasOf(p, replicas):
 			o.have++ // it is no holder in this place
-		case o.result == taken && t.change.WasOwner(p, hash, replicas):
+		case o.result == taken && t.change.WasHolder(p, hash, replicas):
 			o.have++ // it is a replica already; the first holder has got what it may have missed
 		default:
 			return p

@@ -178,7 +178,7 @@ func (t *transfer) receivers(hash uint64) []*peers.Peer {
 	receivers := t.change.NewHolders(hash, g.Replicas, g.HasOrigin)
 	wasBackup := g.Tenure.Newcomers().NeedsBackup(t.change.From, hash, g.Replicas)
 	if wasBackup && !t.again && !g.hints.isFull() { // it is not misplaced: those holders have it, or a hint
-		return slices.DeleteFunc(receivers, func(p *peers.Peer) bool { return t.change.WasOwner(p, hash, g.Replicas) })
+		return slices.DeleteFunc(receivers, func(p *peers.Peer) bool { return t.change.WasHolder(p, hash, g.Replicas) })
 	}
 	return receivers
 }

@@ -59,7 +59,7 @@ func (t *Table) noteReloadLocked(s *shard, f *Flight, out *Outcome) {
 		m.byKey = make(map[string]*Result)
 	}
 	m.byKey[key] = r
-	m.bytes = m.bytes + reloadSize(key, r)
+	m.bytes += reloadSize(key, r)
 	lasts := reloadTTL
 	if f.lagsUntil != nil {
 		lasts = min(lasts, time.Until(*f.lagsUntil))

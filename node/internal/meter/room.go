@@ -87,7 +87,7 @@ func (r *Room) addLocked(length int) {
 	r.there++
 }
 
-// Fit returns how many more values are expected to fit. In an empty reply, that is at least one.
+// Fit returns how many more values should fit, and at least 1 in an empty reply. r must not be nil.
 func (r *Room) Fit() int {
 	r.mu.Lock()
 	defer r.mu.Unlock()

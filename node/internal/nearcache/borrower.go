@@ -161,14 +161,12 @@ func (l *Loan) Use() time.Duration {
 	return min(l.lender.use(l.group), l.lender.Lease/usesPerLease)
 }
 
-// AwaitLease reports whether the Loan's lease had expired, and if so waits briefly for a renewal.
-// One heartbeat is cheaper than fetching each value again.
-func (l *Loan) AwaitLease(ctx context.Context) (hadEnded bool) {
-	if l.lender == nil || l.lender.use(l.group) > 0 {
-		return false
+// AwaitLease waits briefly for a renewal if the Loan's lease has expired. One heartbeat is cheaper
+// than fetching each value again.
+func (l *Loan) AwaitLease(ctx context.Context) {
+	if l.lender != nil && l.lender.use(l.group) <= 0 {
+		l.lender.awaitHeartbeat(ctx)
 	}
-	l.lender.awaitHeartbeat(ctx)
-	return true
 }
 
 // ReportHit queues a hit of a copy for the next heartbeat to the key's owner. Without these

@@ -468,8 +468,8 @@ func (d RingDiff) NewHolders(hash uint64, replicas int, hasOrigin bool) []*Peer 
 	return owners
 }
 
-// WasOwner reports whether p's process was a holder of the keys with hash in d.From.
-func (d RingDiff) WasOwner(p *Peer, hash uint64, replicas int) bool {
+// WasHolder reports whether p's process was a holder of the keys with hash in d.From.
+func (d RingDiff) WasHolder(p *Peer, hash uint64, replicas int) bool {
 	var few [usualReplicas]*Peer
 	return slices.ContainsFunc(d.From.appendHolders(few[:0], hash, replicas), p.isSameAs)
 }

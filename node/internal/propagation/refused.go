@@ -43,7 +43,7 @@ func (l *refusals) add(r refusal) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.list = append(l.list, r)
-	l.bytes = l.bytes + r.size()
+	l.bytes += r.size()
 	for l.bytes > maxRefusedBytes {
 		l.bytes -= l.list[0].size()
 		l.list[0] = refusal{}
