@@ -43,8 +43,8 @@ type fetch struct {
 }
 
 // fetch asks the key's owner, then the next holders on the ring, until one answers. If none does,
-// this node loads the key itself. A peer whose circuit breaker is open is skipped without a
-// request: see peers.Peer.Ask.
+// or this node is the next holder, it loads the key itself. A peer whose circuit breaker is open is
+// skipped without a request: see peers.Peer.Ask.
 func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
 	f := fetch{Fetch: of, group: g}
 	defer f.rejectMiss()
@@ -87,8 +87,8 @@ func (f *fetch) findCopy(ctx context.Context) bool {
 	return true
 }
 
-// nextHolder returns the next holder to ask, or peers.Self once all have been tried. The replica
-// result is the holder after it, for a hedged request, or nil unless that is a remote replica.
+// nextHolder returns the next holder to ask, or peers.Self if this node is next or none is left.
+// If the holder after that is a replica on another member, it is returned too, for hedging.
 func (f *fetch) nextHolder() (holder, replica *peers.Peer) {
 	count := f.view.MostReplicas(f.group.cfg.Replicas)
 	if f.passed > 0 { // only after a failure, because looking up just the owner is faster

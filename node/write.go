@@ -200,7 +200,7 @@ func (g *Group) writeError(err error) error {
 
 // dropAfterWrite drops this node's old entry for a key that it has written through the owner. The
 // owner may be unable to reach this node to revoke the entry, and a lease may still seem valid if
-// this node's clock has stopped. If borrowed is true, the copy has the new value and is kept.
+// this node's clock has stopped. The borrowed parameter is true if the copy has the new value.
 func (g *Group) dropAfterWrite(hash uint64, key string, version uint64, borrowed bool) {
 	if !borrowed {
 		g.keyState.DropCopy(hash, key)

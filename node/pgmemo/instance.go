@@ -22,7 +22,8 @@ const (
 	// retirePause is the delay after each attempt to retire the cluster tags of earlier releases.
 	retirePause = time.Second
 
-	// instanceComparisonPause is the minimum interval between an instance's catalog comparisons.
+	// instanceComparisonPause is the minimum interval between the periodic catalog comparisons,
+	// which all instances share.
 	instanceComparisonPause = 500 * time.Millisecond
 
 	// maxKnownAge limits short polls' reuse of a full poll, and so their error in Instance.Age.
@@ -187,7 +188,8 @@ var leasesHaveRunOut = func() <-chan struct{} {
 }()
 
 // needsCluster reports whether w may affect values with cluster tags: see sql/tagged.sql. It also
-// returns true until the follower sees a new epoch, which may have lost the list of tagged tables.
+// returns true while the follower and this instance are in different epochs: a new epoch may have
+// lost the list of tagged tables, while the cluster still has their values.
 func (i *instance) needsCluster(w tracking.Write) bool {
 	isResetPending := i.hadTagged.Load() && *i.db.follower.poller.epoch.Load() != i.polled.Load().epoch
 	return isResetPending || i.results.TaggedChanges() != w.TaggedChanges

@@ -121,7 +121,7 @@ const (
 )
 
 // StageOf returns the stage of an entry, which must not be a copy, and its value's remaining TTL.
-// If the entry is Fresh, the result lasts is the minimum time for which it stays Fresh.
+// For a Fresh entry, the third result is the minimum time for which it stays Fresh.
 //
 // A loaded value is Due once at most the fraction RefreshAhead of its TTL is left. A written value
 // is never Due, because the origin may not have it.

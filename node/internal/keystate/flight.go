@@ -21,7 +21,7 @@ type Answer struct {
 	Due     bool          // it was read from the store shortly before the end of its TTL
 	NoStore bool          // the origin forbids caching it
 	Private bool          // only the caller that began its flight may get it
-	Unsafe  bool          // a write may not have detached its load: see Run.MarkUnsafe
+	Unsafe  bool          // its load may have missed a write: see Run.MarkUnsafe
 	From    Source
 	Flags   uint32 // the client's flags, if the value was written: see FlagsOf
 	Touched uint32 // how much TTL changes have raised Version: see transport.Response
@@ -29,7 +29,8 @@ type Answer struct {
 	Mark    uint64 // lru.Entry.Mark of a value that was loaded
 
 	// Until is when the answer was last known to be current. It is zero if every write detaches the
-	// flight, which makes the answer current for every caller that could join.
+	// flight, which makes the answer current for every caller that could join. time.Unix(0, 0)
+	// means the opposite: the answer is current for no caller that joined.
 	Until time.Time
 
 	// Began is a lower bound on when the Loader was called for this answer. It is 0 if that is
@@ -252,7 +253,7 @@ func (t *Table) shareStoredLocked(key string, out *Outcome) {
 	}
 }
 
-// complete gives out the flight's version if it has none, and caps its TTL if the origin lagged.
+// complete defaults out.Version to the flight's version, and caps the TTL if the origin lagged.
 func (f *Flight) complete(out *Outcome) {
 	if out.Version == 0 {
 		out.Version = f.version

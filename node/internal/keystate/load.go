@@ -168,7 +168,7 @@ func (ls *Loads) Has(hash uint64, key string) bool {
 	return ls.findLocked(s, Key{hash, key}) != nil
 }
 
-// HasAny reports whether the predicate is returns true for the hash of any key being loaded.
+// HasAny reports whether the hash of any key being loaded satisfies the predicate.
 func (ls *Loads) HasAny(is func(hash uint64) bool) bool {
 	return slices.ContainsFunc(ls.all(), func(f *Flight) bool { return is(f.hash) })
 }

@@ -16,9 +16,9 @@ import (
 // removed them, so code that reads the store must call Hides.
 
 const (
-	// maxPrefixBytes limits the memory for a group's invalidated prefixes. At the limit, new
-	// prefixes are refused: forgetting an old prefix early would let a delayed entry restore an
-	// invalidated key.
+	// maxPrefixBytes limits the memory for a group's invalidated prefixes. At the limit, the
+	// invalidation of a new prefix must wait: forgetting an old prefix early would let a delayed
+	// entry restore an invalidated key.
 	maxPrefixBytes = 8 << 20
 
 	// invalidationBytes is the memory overhead of an invalidation, besides its prefix.

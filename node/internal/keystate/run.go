@@ -210,8 +210,8 @@ func (r *Run) leave() {
 	}
 }
 
-// keep adds an artificial waiter until the Run or the context open ends, so that Drop cannot cancel
-// the Run. A caller that has a stale value calls it before leaving. Otherwise slow loads would be
+// keep adds an artificial waiter, so that Drop cannot cancel the Run until it or the given context
+// ends. A caller that has a stale value calls it before leaving. Otherwise slow loads would be
 // dropped to free their origin slots for each other, and no stale value would ever be replaced.
 func (r *Run) keep(open context.Context) {
 	if !r.kept.Swap(true) && r.join() {
@@ -483,7 +483,8 @@ func (s *idleTimeout) restartLocked() {
 // Progress restarts the Run's idle timeout.
 func (r *Run) Progress() { r.noteActivity(0) }
 
-// BeginWait suspends the idle timeout until EndWait, while the Loader waits for memory or a Get.
+// BeginWait suspends the idle timeout until EndWait, while the Run waits for memory, a Get or a
+// delegated load.
 func (r *Run) BeginWait() { r.noteActivity(1) }
 
 // EndWait undoes BeginWait.

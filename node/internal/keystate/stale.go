@@ -33,7 +33,7 @@ const (
 	// callersPoll is how often AwaitCallers checks for waiters.
 	callersPoll = 10 * time.Millisecond
 
-	// failureBytes is the approximate memory for one Failure. Table.resultBytes limits the total.
+	// failureBytes is the approximate memory per Failure. Table.resultBytes is a shard's limit.
 	failureBytes = 96
 )
 

@@ -32,7 +32,7 @@ type Action uint8
 const (
 	Store   Action = iota // stores Write.Entry
 	Remove                // removes the key's entry
-	Read                  // waits for the turn; the next action fails if the State changes
+	Read                  // takes the turn; the next action fails if the State changes
 	Check                 // changes nothing, but waits for holds, and fails if the State changed
 	Revoke                // changes nothing, but revokes the copies
 	Nothing               // changes no key; RevokeAll uses it to Sleep until borrowers acknowledge

@@ -157,8 +157,9 @@ func (g *Group) Missing(hash uint64, key string) (keystate.Answer, bool) {
 	version := g.Clock.Now()
 	isSure := g.GroupTenure.IsSettled(v.Serial) && g.Near.ActsAsOwner(hash) && !g.MemberState.MayMissWrites() &&
 		!g.Snapshot.IsRestoring() && !g.mayPeek(v, hash)
-	// The store is read after these checks, because a peer drops an entry once it has handed it
-	// off. The view is read last, because this member drops entries too when the view changes.
+	// Read the store after these checks. Otherwise a peer could hand off the entry and drop it in
+	// between, and the key would seem absent. Recheck the view last, because this member also drops
+	// entries when the view changes.
 	if !isSure || g.Has(key) || g.Near.IsLent(key) || g.KeyState.IsSealed() || g.Members.View() != v {
 		return keystate.Answer{}, false
 	}
@@ -338,9 +339,9 @@ func (g *Group) HasStaleValue(key string) bool {
 	return ok
 }
 
-// forbidsStaleValue reports whether the store has an expired value, and failed, the Mark of a
-// failed load, forbids all use of it. The origin has then answered, so the value must not be served
-// after later failures either. Forbidding only stale-if-error does not end stale-while-revalidate.
+// forbidsStaleValue reports whether the Mark of a failed load forbids all use of the key's expired
+// value in the store. The origin has then answered, so the value must not be served after later
+// failures either. Forbidding only stale-if-error does not end stale-while-revalidate.
 func (g *Group) forbidsStaleValue(key string, failed expiry.Mark) bool {
 	held, isServed := g.Lookup(key)
 	if held.From == keystate.FromStale && failed&^expiry.ForPrevious == expiry.NeverStale {

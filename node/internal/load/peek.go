@@ -249,8 +249,8 @@ func (g *Group) sendPeek(ctx context.Context, m message.Peek, hash uint64, key s
 }
 
 // mayTakeFrom reports whether entries from p may be stored. A member that has just returned does
-// not yet know which of its values are stale. Without an origin, mayTakeFrom waits up to a term for
-// p to catch up, because no other member may have the key.
+// not yet know which of its values are stale. Without an origin, mayTakeFrom waits up to a term
+// until this node has inherited p's gaps, because no other member may have the key.
 func (g *Group) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
 	id := tenure.ID(p.ID)
 	if g.Members.View().IsOnRing(p) && g.Tenure.MustCatchUp(id) {
@@ -371,7 +371,7 @@ func (g *Group) peekAtOnce(
 }
 
 const (
-	// peekTimeout limits a round of peeks, which only help if they are faster than the origin.
+	// peekTimeout limits a search's peeks, which only help if they are faster than the origin.
 	peekTimeout = 250 * time.Millisecond
 
 	// lonePeekTimeout replaces peekTimeout in groups without an origin. It is long enough that only

@@ -170,7 +170,7 @@ const (
 	StatusAbsent          // the origin does not have the key
 	StatusNoOrigin        // the member does not have the key, and has no Loader
 	StatusFailed          // the load has failed, or was not admitted
-	StatusNotOwner        // the Get was for the owner, and the receiver is not the owner
+	StatusNotOwner        // the Get was for the owner, and the receiver's ring has another one
 	StatusDeclined        // the member cannot serve the Get, for example because it is closing
 	StatusNoReply         // the request has failed
 )

@@ -32,7 +32,7 @@ type Propagation struct {
 	FromOwner bool
 
 	// If IfHolder is true, the receiver stores the Entry only if it is a holder of the key or keeps
-	// a backup. Otherwise it invalidates the key.
+	// a backup. Any other receiver invalidates the key.
 	IfHolder bool
 
 	Key   string

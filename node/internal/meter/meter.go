@@ -42,7 +42,7 @@ type Group struct {
 
 	Causes [NumCauses]atomic.Uint64 // only with inner.Options.CountsOwnGets
 
-	gets   stripes // Gets by this node's own callers
+	gets   stripes // Gets by local callers and by clients, but not by peers
 	served stripes // Gets answered to peers, all under FromPeer
 }
 
@@ -148,7 +148,7 @@ func (g *Group) Load(took time.Duration, failed bool) {
 	g.LoadSeconds.observe(took, 1)
 }
 
-// Write counts a write. If the argument unknown is true, it also counts in WriteErrors.
+// Write counts a write. One whose outcome is unknown also counts in WriteErrors.
 func (g *Group) Write(took time.Duration, unknown bool) {
 	if unknown {
 		g.WriteErrors.Add(1)

@@ -44,7 +44,7 @@ func (r *Refusals) LongKey(key string, most int) {
 	r.lineWithKey(longKey, key).Int("limit", most).Msg(`rejected a key that is too long; raise the group's option "max-key"`)
 }
 
-// LongValue logs a value that exceeds the size limit. The argument most is that limit in bytes.
+// LongValue logs a value, whose length may be unknown, that exceeds the byte limit given as most.
 func (r *Refusals) LongValue(key string, most int) {
 	r.lineWithKey(longValue, key).Int("limit", most).Msg(`rejected a value that is too large; raise the group's option "max-value"`)
 }

@@ -31,7 +31,7 @@ func (g *Group) Wants(v *peers.View, hash uint64, key string) message.KeyBits {
 
 // Borrowing is the state that a fetch keeps from its request to the reply.
 type Borrowing struct {
-	asked time.Time // no later than the request was sent; zero if the cluster lends nothing
+	asked time.Time // a lower bound on the request's send time; zero without leases
 	loan  *Loan     // nil unless a copy is wanted
 }
 
@@ -116,8 +116,8 @@ func (g *Group) takeLent(b *Borrowing, key string, item *message.Item, receipt R
 // isNearlyOver reports whether an item's TTL is 1 ms, to which shorter ones round up on the wire.
 func isNearlyOver(item *message.Item) bool { return item.TTL == keystate.NearlyOver }
 
-// ttlLeft subtracts the time since read from ttl, which the owner read no earlier than that. The
-// reply may have been delayed by other keys, and an owner revokes nothing when a value expires.
+// ttlLeft returns what remains of ttl, given the earliest time at which the owner can have read it.
+// Other keys may have delayed the reply, and an owner revokes nothing when a value expires.
 func ttlLeft(ttl time.Duration, read time.Time) (left time.Duration, unexpired bool) {
 	if ttl == 0 {
 		return 0, true

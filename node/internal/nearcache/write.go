@@ -14,7 +14,7 @@ import (
 // This file has the part of a write that concerns copies, in the order of events:
 //
 //	writer    ReturnCopy drops its own copy
-//	owner     Advance revokes the other copies, and waits for the answers or the leases
+//	owner     Advance revokes the other copies; the write awaits acknowledgment or lease expiry
 //	borrower  applyRevocations drops its copy
 //	owner     endPost records the acknowledgment, and wakes the write
 //	writer    EndReborrow keeps a copy of the new value
@@ -28,7 +28,7 @@ type Writing struct {
 	OwnerBoot  uint64
 	Hash       uint64
 	Key        string
-	At         time.Time // no later than the write is sent
+	At         time.Time // a lower bound on the write's send time
 	LeavesData bool      // the key may have a value afterwards
 }
 
@@ -335,8 +335,8 @@ func (b *remoteBorrower) ackAndUnlock(last uint64) {
 	}
 }
 
-// applyRevocations drops the copies that m revokes. If m renews the lease, the lease starts at the
-// time asked, when the heartbeat was sent. asked is 0 if m is not a reply to a heartbeat.
+// applyRevocations drops the copies that m revokes. The parameter asked is the send time of the
+// heartbeat that m answers, or 0 if it answers none. A lease that m renews starts at that time.
 func (l *remoteLender) applyRevocations(m *payload, asked time.Duration) {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -44,7 +44,7 @@ type job struct {
 	group   *Group
 	change  message.Change
 	remote  bool           // the write came from another member
-	running tenure.Running // keeps this member the key's owner until the job ends
+	running tenure.Running // blocks the key's transfer to a new owner until the job ends
 
 	step    step
 	item    message.Item // the new item; it has a Version from stepPropagate on
@@ -233,8 +233,8 @@ func (j *job) refuse(why error) {
 	j.end()
 }
 
-// end marks the job as done and releases j.running, which blocks the transfer of the key to a new
-// owner. A second call does nothing.
+// end marks the job as done and releases j.running, so that the job no longer blocks the transfer
+// of the key to a new owner. A second call does nothing.
 func (j *job) end() {
 	j.step = stepDone
 	j.running.End()
@@ -308,7 +308,7 @@ func (g *Group) awaitOwnership(ctx context.Context, j *job, until time.Time) (te
 	return g.cfg.Cluster.Begin(ctx, j.Hash, j.change.Op)
 }
 
-// owns reports whether this member owns the keys with hash by its present ring.
+// owns reports whether this member owns the keys with this hash on its current ring.
 func (g *Group) owns(hash uint64) bool {
 	owner, err := g.cfg.Cluster.Owner(hash)
 	return err == nil && owner.isSelf()
@@ -360,8 +360,8 @@ func (g *Group) replyTo(m *message.Write, hash uint64, result message.Result) me
 	return reply
 }
 
-// ServeUpdate answers an update of a client, or of a member of an earlier release. It calls update
-// once for each ID.
+// ServeUpdate handles an update request from a client, or from a member of an earlier release. It
+// calls the function update at most once per request ID. Duplicates get the stored result.
 func (g *Group) ServeUpdate(ctx context.Context, m *message.Update, update func() message.Result) message.Result {
 	id := requestID{m.ID, g.cfg.Store.Hash(m.Key)}
 	return g.cfg.Node.clientAnswers.once(ctx, id, m.Stamp, true, func() message.Result { return update().ForReply(m.Op) })
@@ -394,7 +394,7 @@ func (g *Group) Start(m *message.Write, replier transport.Replier) bool {
 		return false
 	}
 	first, known := g.answers().begin(requestID{m.ID, hash}, m.Expires, false)
-	if first == nil || known { // its repetition has arrived first
+	if first == nil || known { // a retransmission may have arrived first
 		running.End()
 		return false
 	}

@@ -34,8 +34,9 @@ const (
 	// prevents flapping if the origin answers only now and then.
 	answersToRecover = 3
 
-	// A call has stalled after min(LoadTimeout/stallShare, longestStall) without progress. That
-	// leaves time for a probe to stall too, and then for another member to load the key.
+	// A call has stalled after min(LoadTimeout/stallShare, longestStall) without progress, or after
+	// 2*health.slowest if that is longer. The former leaves time for a probe to stall too, and then
+	// for another member to load the key.
 	stallShare   = 5
 	longestStall = 5 * time.Second
 
@@ -54,7 +55,7 @@ type State uint8
 // The states.
 const (
 	Works    State = iota
-	Untested       // no answer yet, or fewer than minStreak keys are failing
+	Untested       // no answer yet, or some keys are failing, but fewer than minStreak
 	Failing        // minStreak keys have failed or stalled since the last answer
 	Unusable       // the member is broken, or cannot run loads for another reason
 )
@@ -289,7 +290,7 @@ func (h *health) watchProbe(c *Call, least time.Duration) (stop func()) {
 	}
 }
 
-// hangingLocked returns the Runs of watched calls that are queued or idle for half the stall time.
+// hangingLocked returns the Runs in h.calls that are queued, or idle for half the stall time.
 func (h *health) hangingLocked() (runs []*keystate.Run) {
 	for at := h.calls.Front(); at != nil; at = at.Next() {
 		c := at.Value.(*Call)
@@ -344,7 +345,7 @@ type Failures struct {
 	IsDown      bool // the latest calls have all failed
 	FailsMostly bool // more than half of the calls have failed
 
-	// LastError is the text of the latest failure, which may be a probe's. It may contain secrets.
+	// LastError is the text of a recent failure, which may be a probe's. It may contain secrets.
 	LastError string
 }
 

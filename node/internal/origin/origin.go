@@ -4,7 +4,7 @@
 //	split.go     what the error of a LoadMany means for each of its keys
 //	limiter.go   how many calls run at once, which one is next, and which ones are refused
 //	health.go    whether the origin is failing, and whether only on this member
-//	job.go       the calls that members make for each other then
+//	job.go       calls delegated to another member when the origin fails only on this one
 //
 // A load is not tied to any caller. If all its callers have left, it keeps its slot until another
 // load needs one. If it has no slot yet, it is dropped.

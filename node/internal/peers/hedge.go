@@ -10,7 +10,7 @@ import (
 )
 
 // AskHedged sends r to p, the key's owner. If the reply takes longer than usual, it also calls
-// askCopy, which asks the next holder for its replica, and returns the first answer. While p is
+// askCopy, which asks the next holder for its value, and returns the first answer. While p is
 // known to be stalled, it calls askCopy first, and asks p only if that finds nothing.
 func (p *Peer) AskHedged(ctx context.Context, r transport.Request, askCopy func(context.Context) (transport.Response, bool)) (transport.Response, error) {
 	if p.checking[isStalled].Load() {

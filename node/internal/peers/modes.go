@@ -177,7 +177,7 @@ func (v *View) MayHold(hash uint64, p *Failed, replicas int) bool {
 }
 
 // IsElsewhere reports whether this node is not a holder of the keys with hash, in a cluster with
-// leases. It then learns of writes to such a key only if it has borrowed the key.
+// leases. It can then rely on learning of writes to such a key only if it has borrowed the key.
 func (v *View) IsElsewhere(hash uint64, replicas int) bool {
 	return v.Lends() && !v.Holds(hash, replicas)
 }

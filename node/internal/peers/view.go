@@ -58,7 +58,7 @@ type View struct {
 	owners []*Peer        // by index on the ring
 	self   int            // this node's index on the ring; -1 if it is not on it
 
-	Old []string // the names of the members that are of an earlier release
+	Old []string // the names of the members that run an earlier release
 
 	broadcastUntil time.Time // BroadcastFor after the last view in which Lends was false
 	leaving        []*Peer
@@ -70,10 +70,10 @@ type View struct {
 	// These are set in the view of a Group.
 	whole   *View           // the Set's view, from which this view was derived
 	lacking map[*state]bool // the peers that do not have the group
-	changes uint64          // how often the Group's lacking or differing had changed
+	changes uint64          // counts the updates of Group.lacking and Group.differing
 
 	differing map[uint64]int // replica counts that differ from this node's, by Process.ID
-	most      int            // the highest count in differing among Others that have the group
+	most      int            // the highest of those counts among the peers that have the group
 }
 
 // HasSameOwners reports whether all keys have had the same owners from one view to the other. It is
@@ -110,7 +110,7 @@ func (v *View) IsOnRing(p *Peer) bool {
 	return v.Ring.Index(p.Name) >= 0
 }
 
-// IsDraining reports whether this node has announced that it leaves.
+// IsDraining reports whether this node has announced that it is leaving.
 func (v *View) IsDraining() bool { return v.Me.Draining && !v.Me.Unreached }
 
 // Owns reports whether this node owns the keys with hash. If the ring is empty, it owns all keys.
@@ -390,7 +390,7 @@ func (g *Group) NoteReplicas(id uint64, replicas int) {
 	}
 }
 
-// maxAbsentDiffering bounds the processes in Group.differing that are no members.
+// maxAbsentDiffering limits the entries in Group.differing for processes that are not in the view.
 const maxAbsentDiffering = 256
 
 // changeReplicas records the replica count of a process, and reports whether the count changed.
@@ -443,10 +443,10 @@ func (d RingDiff) MovesKeys() bool {
 // These are the members that hold them now, and did not before.
 //
 // With an origin, one node sends: the first of the previous holders that is still on the ring. If
-// none of them is, every node that has a copy sends it. A node that holds a misplaced copy, because
-// it is not among the holders before or after the change, sends it to all holders.
+// none of them is, every node that has the entry sends it. A node that has the entry, but is a
+// holder neither before nor after the change, sends it to all holders.
 //
-// If the group has no origin, every node that has a copy sends it. The first holder may be dead
+// If the group has no origin, every node that has the entry sends it. The first holder may be dead
 // although it is still on the ring, or may never have got the entry.
 func (d RingDiff) NewHolders(hash uint64, replicas int, hasOrigin bool) []*Peer {
 	var few [2 * usualReplicas]*Peer

@@ -9,13 +9,14 @@ import (
 // Leased copies are revoked before a write is applied. So the write goes only to the members that
 // may have another kind of entry of its key:
 //
-//   - The key's replicas. If members have different numbers of them, the highest one counts.
+//   - The key's replicas. If members have different replica counts, the highest applies.
 //   - Members that may have strays, and members that leave: see tenure.Audience.
 //   - Recently failed members that have held the key.
 //
 // Rings may differ. So a member that gets a write forwards it, as an invalidation: see PassOn.
 
-// AskedHolders is the minimum number of holders that a fetch tries before it gives up.
+// AskedHolders mirrors fetchAttempts in package node: the minimum number of holders that a fetch
+// tries. Audience.First returns at least this if the second member on the ring needs the write.
 const AskedHolders = 2
 
 // An Audience says which members get the writes of the keys with a hash. Package broadcast
@@ -24,7 +25,7 @@ type Audience interface {
 	// HasOthers reports whether any other member needs the writes.
 	HasOthers(v *peers.View, hash uint64) bool
 
-	// First returns how many members get a write in the order of the ring, the owner included.
+	// First returns how many members get a write, counted in ring order and including the owner.
 	First(v *peers.View, hash uint64) int
 
 	// Others returns the members that need an invalidation. The result may include holders that

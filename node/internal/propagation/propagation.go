@@ -88,7 +88,8 @@ type Group struct {
 	Everyone     Audience // used instead of leaseAudience while View.Broadcasts is true
 
 	// RefusedUntil is higher than the version of any write that this member refused before it had
-	// the group. A Set with a lower version may be outdated by such a write, so it is not stored.
+	// the group. An owner's Set with a lower version may be outdated by such a write, so it is
+	// applied as an invalidation. If its value is current, a handoff brings it later.
 	RefusedUntil uint64
 
 	Dropped   task.Moment // when Drop was last called
@@ -96,7 +97,7 @@ type Group struct {
 
 	otherRingOffRing task.Moment // like otherRing, for senders not in the view or without a lease
 
-	forwarding sync.Map // a set of forwarded values, one for each running Forward call
+	forwarding sync.Map // has a key of type forwarded for each running Forward call
 }
 
 // Propagate sends a locally applied write of one key to the other members that need it. It returns

@@ -118,8 +118,8 @@ func (n *Node) Unheard(holder ID) time.Duration {
 	return 0
 }
 
-// AwaitHeard waits until holder has answered an announcement of strays or has failed, or ctx ends.
-// It stops half a term after the announcement, so an unresponsive member delays few callers.
+// AwaitHeard waits until holder answers an announcement of strays, a question to it fails, or ctx
+// ends. It stops half a term after the announcement, so an unresponsive member delays few callers.
 func (n *Node) AwaitHeard(ctx context.Context, holder ID) {
 	ctx, cancel := context.WithTimeout(ctx, n.Term()/2-n.Unheard(holder))
 	defer cancel()

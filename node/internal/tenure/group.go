@@ -60,7 +60,7 @@ type Group struct {
 	hash    uint64 // of the name
 	journal *journal.Journal
 
-	round   uint64       // the round that its keys await; 0 unless open; Node.mu guards it
+	round   uint64       // its keys await it; 0 before Open and after Resign; Node.mu guards it
 	running atomic.Int64 // writes that have begun, and not ended
 
 	opened, resigned atomic.Bool

@@ -65,8 +65,8 @@ func (s *state) isLatest(message *pb.Message) bool {
 	return true
 }
 
-// admitted returns the serial of the view if TryBegin may succeed in it, or 0. It is always 0 if
-// members broadcast their writes, because such writes need more checks.
+// admitted returns the serial of the view if TryBegin may succeed in it, or 0. It is always 0
+// unless members lend, because writes in other clusters need more checks.
 func (s *state) admitted() uint64 {
 	if !s.roster.View.Lends || !s.isSettled() {
 		return 0

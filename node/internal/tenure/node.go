@@ -54,7 +54,7 @@ type Node struct {
 	Quorum Quorum
 
 	cfg     Config
-	gossip  *membership.Cluster // set by Run before lastTick, so readable after a pause
+	gossip  *membership.Cluster // read only in Run, or after a pause; set before lastTick
 	started atomic.Uint64       // no entry has a lower version; 0 after a restore
 	groups  sync.Map            // maps the hash of a group's name to its *Group
 	wake    chan struct{}       // wakes Run when a question may be due
@@ -405,7 +405,8 @@ func (n *Node) IsBehind() bool { return n.shown.Behind.Load() }
 // IsJoining reports whether other members may not know this one yet.
 func (n *Node) IsJoining() bool { return n.shown.Joining.Load() }
 
-// IsSettled reports whether serial identifies the current View, and no confirmation is pending.
+// IsSettled reports whether serial identifies the current View, and the member may order the writes
+// of all its keys: it awaits no confirmation, fence or quorum.
 func (n *Node) IsSettled(serial uint64) bool { return n.settled.Load() == serial }
 
 // Joined returns when IsJoining last became false, or zero.

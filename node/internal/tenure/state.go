@@ -122,8 +122,8 @@ func (s *state) giveUpOn(p *roster.Peer, why string, now time.Time) {
 	s.leaveOut(p, now)
 }
 
-// isLeftOut implements Node.IsLeftOut. A peer's unfetched writes do not count while this member is
-// unreachable, because the peer cannot fetch its journal then.
+// isLeftOut implements Node.IsLeftOut. Writes that p has missed do not count while this member is
+// unreachable, because p cannot fetch this member's journal then.
 func (s *state) isLeftOut(p *roster.Peer) bool {
 	return p != nil && (p.LeftOut || (s.missed.Misses.IsReplaced(p.ID) && !s.roster.View.Unreached))
 }

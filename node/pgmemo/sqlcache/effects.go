@@ -12,8 +12,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
 
-// A query that may have written costs a poll, and a query to reread the session. Its text shows the
-// functions that it calls directly, but not those behind a view, a policy or an operator. Such
+// After a query that may have written, the cache must poll and reread the session. The SQL text
+// shows direct function calls, but not those behind a view, a policy or an operator. Such
 // hidden writes are ruled out by the query's analysis, or by a survey that finds none in the whole
 // database. The survey also covers queries without an analysis, such as those on other schemas.
 //
@@ -61,8 +61,9 @@ func (s *surveyor) run(ctx context.Context) {
 	s.last.Store(next)
 }
 
-// lastIfClear returns the last survey if it is current and rules out hidden side effects, or else
-// nil. It starts a new survey once the last is pauses * survey.pause old, or sooner after DDL.
+// lastIfClear returns the last survey if it rules out hidden side effects. It returns nil if the
+// survey has expired or predates DDL by this instance, but not after a warning: see wasWarnedSince.
+// It starts a background survey at an age of pauses * survey.pause, sooner after DDL or a warning.
 func (s *surveyor) lastIfClear(pauses time.Duration) *survey {
 	last := s.last.Load()
 	age, pause := time.Since(last.at), pauses*last.pause

@@ -361,7 +361,8 @@ func (q *call) send(ctx context.Context) (driver.Rows, error) {
 	live := q.watchRows(rows, hasOneSnapshot, end)
 
 	// The server commits a write before it sends a small result, and a program may act on the first
-	// row, so read ahead to confirm first. A large result implies no commit until its last row.
+	// row, so read ahead to confirm first. With a large result, a program cannot rely on the commit
+	// until it has read the last row.
 	mayCommit := q.tx != bypassing || text.Commits
 	if q.unconfirmed != analysis.NoEffect && mayCommit {
 		return readRows(live, max(q.cache.cfg.MaxResultBytes, minReadAhead)), nil

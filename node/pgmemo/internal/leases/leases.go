@@ -79,7 +79,7 @@ func (i Instance) isNewerThan(age time.Duration) bool { return i.Age < age.Secon
 type Listing struct {
 	Instances    []Instance
 	AllowsLeases bool    // no member of an earlier release is polling
-	EpochAge     float64 // in seconds; the list may lack the leases of the previous epoch
+	EpochAge     float64 // seconds; below WaitOut, the previous epoch may have unlisted leases
 }
 
 // Renewal has the arguments of p2pcache.renew_instance.

@@ -152,7 +152,7 @@ func (c *Cache) Get(ctx context.Context, key string, patience time.Duration) (Va
 	return values[0], nil
 }
 
-// GetAll is like Get for any number of keys, including zero. The results are validated together, so
+// GetAll is like Get, but returns the results of all keys or none. They are validated together, so
 // they are consistent with one snapshot, even if they were loaded at different times.
 func (c *Cache) GetAll(ctx context.Context, keys []string, patience time.Duration) ([]Value, error) {
 	// Load c.polled before the entries, so that the store already has that poll's invalidations.

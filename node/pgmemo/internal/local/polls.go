@@ -40,7 +40,7 @@ type Kind int
 
 // The kinds.
 const (
-	Check    Kind = iota // reads only if a transaction has ended
+	Check    Kind = iota // reads the changes only if a transaction has ended
 	Read                 // reads the changes and the list of leases
 	Maintain             // also checks for DDL, unless some member has done so recently
 	Compare              // requires a check for DDL that begins after the poll does

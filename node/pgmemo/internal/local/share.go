@@ -100,8 +100,8 @@ func (c *Cache) receiveResults(message []byte) error {
 	return nil
 }
 
-// WarnOfCatalog increments CatalogWarnings here and on all reachable instances, which marks their
-// surveys as outdated. It waits at most leases.Duration for their replies.
+// WarnOfCatalog increments CatalogWarnings here and on the reachable instances in the latest list,
+// which marks their surveys as outdated. It waits at most leases.Duration for their replies.
 func (c *Cache) WarnOfCatalog(ctx context.Context) {
 	c.warnings.Add(1)
 	ctx, cancel := context.WithTimeout(ctx, leases.Duration)
