@@ -15,15 +15,11 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/propagation"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
-
-// fetchAttempts is the minimum number of members to try before loading locally: the owner and the
-// second holder. All nodes that cannot reach the owner ask the same second holder, so the key is
-// loaded once. That holder owns the key if the owner dies, unless zone placement skipped a member.
-const fetchAttempts = 2
 
 // maxRefetches limits a fetch's requests to one holder, as when writes keep outdating the replies.
 const maxRefetches = 8
@@ -92,9 +88,9 @@ func (f *fetch) findCopy(ctx context.Context) bool {
 func (f *fetch) nextHolder() (holder, replica *peers.Peer) {
 	count := f.view.MostReplicas(f.group.cfg.Replicas)
 	if f.passed > 0 { // only after a failure, because looking up just the owner is faster
-		count = max(count, fetchAttempts)
+		count = max(count, propagation.MinFetchHolders)
 	}
-	var few [fetchAttempts]*peers.Peer
+	var few [propagation.MinFetchHolders]*peers.Peer
 	holders := f.view.AppendFirst(few[:0], f.Hash, count)
 	if f.passed >= len(holders) {
 		return peers.Self, nil
@@ -122,7 +118,7 @@ func (f *fetch) passOver(holder *peers.Peer, why step) {
 
 // holdersToAsk returns the members that a fetch of a key with this hash asks, in order.
 func (g *Group) holdersToAsk(v *peers.View, hash uint64) []*peers.Peer {
-	return v.First(hash, max(fetchAttempts, v.MostReplicas(g.cfg.Replicas)))
+	return v.First(hash, max(propagation.MinFetchHolders, v.MostReplicas(g.cfg.Replicas)))
 }
 
 // isLate reports whether at most half the load timeout is left, which a local load would need.

@@ -62,7 +62,7 @@ func TestFetchAsksAgainIfOnlyANewWriteHasOvertakenTheReply(t *testing.T) {
 	g.InvalidateHereLongAgo("key")
 
 	var x exchange
-	f.describe(t.Context(), peers.Self, &v, &x)
+	f.describe(t.Context(), new(peers.Peer), &v, &x)
 	if got := nextStep(&x); got != askAgain {
 		t.Errorf("step %d after %+v, want %d", got, x, askAgain)
 	}

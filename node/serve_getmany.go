@@ -163,7 +163,7 @@ func (m *peerGetMany) loadTogether(ctx context.Context, cold []int) (alone []int
 	arrived := g.instant()
 	keys := pick(m.keys, cold)
 	for n, result := range m.loadNewer(ctx, keys) {
-		if errors.Is(result.Err, keystate.ErrAlone) || errors.Is(result.Err, load.ErrReloaded) {
+		if errors.Is(result.Err, keystate.ErrRetryUnshared) || errors.Is(result.Err, load.ErrReloaded) {
 			alone = append(alone, cold[n])
 			continue
 		}

@@ -205,7 +205,7 @@ func (g *Group) dropAfterWrite(hash uint64, key string, version uint64, borrowed
 	if !borrowed {
 		g.keyState.DropCopy(hash, key)
 	}
-	mayHold := g.store.MayHaveStrays() || g.members.View().IsTold(hash, g.cfg.Replicas)
+	mayHold := g.store.MayHaveStrays() || g.members.View().ReceivesWrites(hash, g.cfg.Replicas)
 	if mayHold && version > g.keyState.MinVersion(hash, key) {
 		g.local.Remove(hash, key, version)
 	}

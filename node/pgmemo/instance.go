@@ -160,7 +160,7 @@ var errWriteElsewhere = fmt.Errorf("%w; unless the server has restarted, check t
 // announce waits for a poll after a write, and starts sending its changes to the other instances.
 // It reconnects once if the poll and the write ran on different servers. If polls keep failing, it
 // succeeds once all leases have expired, unless DDL or cluster tags may be involved.
-func (i *instance) announce(ctx context.Context, w tracking.Write) (local.Receipt, error) {
+func (i *instance) announce(ctx context.Context, w tracking.Write) (local.PollResult, error) {
 	kind, began := local.Read, time.Now()
 	if w.Effect == analysis.Anything {
 		kind = local.Compare
@@ -176,7 +176,7 @@ func (i *instance) announce(ctx context.Context, w tracking.Write) (local.Receip
 		case ctx.Err() != nil || errors.Is(err, local.ErrClosed):
 			return receipt, err
 		case kind == local.Read && !i.hadTagged.Load() && time.Since(began) >= leases.WaitOut:
-			return local.Receipt{Server: w.Session.Server, Announced: leasesHaveRunOut}, nil
+			return local.PollResult{Server: w.Session.Server, Announced: leasesHaveRunOut}, nil
 		}
 	}
 }

@@ -37,7 +37,7 @@ func (Group) HasOthers(*peers.View, uint64) bool { return true }
 
 // First includes all members that a fetch asks, so that they hear of a write before the others.
 func (g Group) First(v *peers.View, _ uint64) int {
-	return max(v.MostReplicas(g.Entries.Replicas), propagation.AskedHolders)
+	return max(v.MostReplicas(g.Entries.Replicas), propagation.MinFetchHolders)
 }
 
 // Others returns all members.

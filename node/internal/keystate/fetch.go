@@ -228,7 +228,7 @@ func (fs *Fetches) DoUnshared(ctx context.Context, since time.Time, hash uint64,
 	if out.Err != nil && ctx.Err() != nil {
 		return Answer{From: FromPeerLoad}, ctx.Err()
 	}
-	f.complete(&out.Outcome)
+	f.fillVersionAndTTL(&out.Outcome)
 	return out.Answer, out.Err
 }
 

@@ -225,7 +225,7 @@ func (t *Table) stampUnshared(f *Flight, now time.Time) {
 // finish ends a flight. It stores the outcome, unless the key was written since the flight began,
 // and publishes it to the waiters. It reports whether the outcome was stored.
 func (t *Table) finish(f *Flight, out *Outcome) (stored bool) {
-	f.complete(out)
+	f.fillVersionAndTTL(out)
 	s := t.lockShard(f.hash)
 	stored = t.endLocked(s, f, out)
 	if stored && len(out.Data) >= minSharedValue {
@@ -253,8 +253,8 @@ func (t *Table) shareStoredLocked(key string, out *Outcome) {
 	}
 }
 
-// complete defaults out.Version to the flight's version, and caps the TTL if the origin lagged.
-func (f *Flight) complete(out *Outcome) {
+// fillVersionAndTTL defaults out.Version to the flight's, and caps the TTL if the origin lagged.
+func (f *Flight) fillVersionAndTTL(out *Outcome) {
 	if out.Version == 0 {
 		out.Version = f.version
 	}
@@ -290,7 +290,7 @@ func (t *Table) endLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
 		}
 		return false
 	}
-	if f.kind == load && out.Err != nil && !errors.Is(out.Err, ErrAlone) {
+	if f.kind == load && out.Err != nil && !errors.Is(out.Err, ErrRetryUnshared) {
 		t.noteFailureLocked(s, f, out.Mark, out.Until)
 	}
 	if out.Reloaded {

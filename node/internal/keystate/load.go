@@ -56,10 +56,10 @@ func (c *Caller) do(
 		switch a, err := await(ctx, w); {
 		case errors.Is(err, errPrivate) && ctx.Err() == nil:
 			a, err = c.loadUnshared(ctx, Key{hash, key}, load)
-			if !errors.Is(err, ErrAlone) { // retry on ErrAlone, as after Loads.Restart
+			if !errors.Is(err, ErrRetryUnshared) { // retry on ErrRetryUnshared, as after Loads.Restart
 				return a, err
 			}
-		case errors.Is(err, ErrAlone):
+		case errors.Is(err, ErrRetryUnshared):
 		case err == nil && isFirst && w.joined && (mayMissWrites || c.Loads.isUnsafe(&a)):
 			isFirst = false
 		default:
@@ -211,11 +211,11 @@ func (ls *Loads) refuse(r *Run) {
 }
 
 // awaitLoad waits for the outcome of a load, for a stale value, or for the end of ctx. It returns
-// ErrAlone if the caller must begin another flight. A nested Get may fail with ErrCycle.
+// ErrRetryUnshared if the caller must begin another flight. A nested Get may fail with ErrCycle.
 func (c *Caller) awaitLoad(ctx context.Context, w loadWait) (a Answer, err error) {
 	switch {
 	case w.Flight == nil:
-		return Answer{From: FromOrigin}, ErrAlone
+		return Answer{From: FromOrigin}, ErrRetryUnshared
 	case w.dropped:
 		a, err = c.awaitDropped(ctx, w)
 	default:
@@ -243,7 +243,7 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 			}
 			if w.isNesting() && ctx.Err() == nil {
 				c.Loads.table.detach(w.Flight)
-				return Answer{From: FromOrigin}, ErrAlone
+				return Answer{From: FromOrigin}, ErrRetryUnshared
 			}
 		}
 		defer caller.stopWaiting(w.Flight)
@@ -255,7 +255,7 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 	case ok:
 		return a, nil
 	case w.mustStartOver() && ctx.Err() == nil:
-		return Answer{From: FromOrigin}, ErrAlone
+		return Answer{From: FromOrigin}, ErrRetryUnshared
 	case w.isDone(): // even if ctx has ended too: GetMany waits for its flights one by one
 		return w.outcome.Answer, w.outcome.Err
 	case ctx.Err() != nil:
@@ -314,11 +314,11 @@ func (c *Caller) awaitDropped(ctx context.Context, w loadWait) (Answer, error) {
 	case ctx.Err() != nil:
 		return Answer{From: FromOrigin}, ctx.Err()
 	}
-	return Answer{From: FromOrigin}, ErrAlone
+	return Answer{From: FromOrigin}, ErrRetryUnshared
 }
 
 // errPrivate is the result of a caller that has joined a load with a private answer.
-var errPrivate = fmt.Errorf("%w: the value is private to another caller", ErrAlone)
+var errPrivate = fmt.Errorf("%w: the value is private to another caller", ErrRetryUnshared)
 
 // loadUnshared runs and awaits a load that nobody can join, and whose result is not stored.
 func (c *Caller) loadUnshared(ctx context.Context, k Key, run Load) (Answer, error) {

@@ -93,7 +93,7 @@ func (fs *Fetches) FinishAll(all []Ending) {
 	for some := range slices.Chunk(all, maxSorted) {
 		var sorted byShard
 		for i, e := range some {
-			e.Flight.complete(e.Outcome)
+			e.Flight.fillVersionAndTTL(e.Outcome)
 			sorted.add(i, e.Flight.hash)
 		}
 		sorted.eachLocked(fs.table, func(s *shard, i int) { fs.table.endLocked(s, some[i].Flight, some[i].Outcome) })

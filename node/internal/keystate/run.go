@@ -262,10 +262,10 @@ func (r *Run) IsDropped() bool { return r != nil && r.waiters.Load() < 0 }
 // ErrCycle means that a Loader's Get depends on the key being loaded. It is node.ErrCycle.
 var ErrCycle = cause.Sentinel("a loader waits for its own key")
 
-// ErrAlone means that the caller must retry the key by itself, outside any LoadMany. It is returned
-// if the caller must not wait for a shared or batched load, and a load may return it too. Do then
-// retries, whereas DoMany returns the error.
-var ErrAlone = errors.New("cannot get the key from a shared or batched load")
+// ErrRetryUnshared means that the caller must retry the key by itself, outside any LoadMany. It is
+// returned if the caller must not wait for a shared or batched load, and a load may return it too.
+// Do then retries, whereas DoMany returns the error.
+var ErrRetryUnshared = errors.New("cannot get the key from a shared or batched load")
 
 // NoteGet must be called before the Run's Loader waits for a Get.
 func (r *Run) NoteGet() {

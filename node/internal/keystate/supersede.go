@@ -30,7 +30,7 @@ const (
 )
 
 // errSuperseded is the result of a caller that must join the key's next load.
-var errSuperseded = fmt.Errorf("%w: its dependencies changed during the load", ErrAlone)
+var errSuperseded = fmt.Errorf("%w: its dependencies changed during the load", ErrRetryUnshared)
 
 // Review returns the keys of a Run for which an input that the Loader has read has since changed.
 type Review func(ctx context.Context) (outdated map[string]bool)

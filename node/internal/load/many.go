@@ -87,7 +87,7 @@ func (g *Group) LoadKeys(ctx context.Context, since time.Time, names []string, p
 // mustBeAlone returns the indices of the keys that must be loaded by themselves.
 func mustBeAlone(results []keystate.Result) (indices []int) {
 	for i := range results {
-		if errors.Is(results[i].Err, keystate.ErrAlone) {
+		if errors.Is(results[i].Err, keystate.ErrRetryUnshared) {
 			indices = append(indices, i)
 		}
 	}
@@ -95,7 +95,7 @@ func mustBeAlone(results []keystate.Result) (indices []int) {
 }
 
 // Together loads keys in batches, as the first step of LoadKeys. A key that must be loaded by
-// itself fails with keystate.ErrAlone.
+// itself fails with keystate.ErrRetryUnshared.
 func (g *Group) Together(
 	ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan,
 ) []keystate.Result {

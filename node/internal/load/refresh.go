@@ -37,7 +37,7 @@ func (g *Group) refresh(ctx context.Context, keys []keystate.Key, finish func(in
 	add, flush := g.finishing(ctx, keys, finish)
 	answer := func(i int, a keystate.Answer, err error) {
 		add(i, g.outcome(a, err, lru.Owned))
-		if errors.Is(err, keystate.ErrAlone) {
+		if errors.Is(err, keystate.ErrRetryUnshared) {
 			g.Refresh(ctx, keys[i].Name)
 		}
 	}

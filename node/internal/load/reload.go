@@ -80,7 +80,7 @@ func (g *Group) runAll(
 	ctx context.Context, c keystate.Caller, keys []keystate.Key, run keystate.LoadMany,
 ) (results []keystate.Result) {
 	if g.MaxKeys() == 0 {
-		results = slices.Repeat([]keystate.Result{{Err: keystate.ErrAlone}}, len(keys))
+		results = slices.Repeat([]keystate.Result{{Err: keystate.ErrRetryUnshared}}, len(keys))
 	} else {
 		for some := range slices.Chunk(keys, g.KeysAtOnce()) {
 			results = append(results, c.DoMany(ctx, some, g.MaxKeys(), run)...)
@@ -134,7 +134,7 @@ func (g *Group) reload(byName map[string]Unusable) keystate.LoadMany {
 					out.Keep, out.Drop = nil, false
 				}
 			}
-			out.Reloaded = !errors.Is(err, keystate.ErrAlone) && ctx.Err() == nil && !a.Private
+			out.Reloaded = !errors.Is(err, keystate.ErrRetryUnshared) && ctx.Err() == nil && !a.Private
 			end(i, out)
 		}
 		if len(keys) > 1 {

@@ -224,13 +224,13 @@ func (o *Origin) summarize(c *Call, results []Result) (err error) {
 }
 
 // LoadMany loads the keys in one Loader call, and passes each key's answer to the callback each.
-// The error is keystate.ErrAlone for a key that must be loaded again by itself.
+// The error is keystate.ErrRetryUnshared for a key that must be loaded again by itself.
 func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a keystate.Answer, err error)) {
 	results, set := o.loadMany(ctx, keys)
 	for i, key := range keys {
 		r := results[i]
 		if r.Unsure {
-			each(i, keystate.Answer{From: keystate.FromOrigin}, keystate.ErrAlone)
+			each(i, keystate.Answer{From: keystate.FromOrigin}, keystate.ErrRetryUnshared)
 			continue
 		}
 		a, err := o.answer(ctx, key, r.Value, set, r.Err)

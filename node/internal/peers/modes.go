@@ -182,8 +182,8 @@ func (v *View) IsElsewhere(hash uint64, replicas int) bool {
 	return v.Lends() && !v.Holds(hash, replicas)
 }
 
-// IsTold reports whether writes to the keys with hash are sent to this node even without a lease.
-func (v *View) IsTold(hash uint64, replicas int) bool {
+// ReceivesWrites reports whether this node gets writes of the keys with hash even without a lease.
+func (v *View) ReceivesWrites(hash uint64, replicas int) bool {
 	return v.Broadcasts() || v.Holds(hash, replicas)
 }
 

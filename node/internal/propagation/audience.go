@@ -15,9 +15,11 @@ import (
 //
 // Rings may differ. So a member that gets a write forwards it, as an invalidation: see PassOn.
 
-// AskedHolders mirrors fetchAttempts in package node: the minimum number of holders that a fetch
-// tries. Audience.First returns at least this if the second member on the ring needs the write.
-const AskedHolders = 2
+// MinFetchHolders is how many members a fetch tries at least, before it loads the key locally. All
+// members that cannot reach the owner ask the same second holder, so the key is loaded once. That
+// holder owns the key if the owner dies, unless zone placement skipped a member. Audience.First
+// returns at least this number if the second holder needs a write.
+const MinFetchHolders = 2
 
 // An Audience says which members get the writes of the keys with a hash. Package broadcast
 // implements it for clusters that broadcast every write.
@@ -66,7 +68,7 @@ func (g leaseAudience) HasOthers(v *peers.View, hash uint64) bool {
 
 func (g leaseAudience) First(v *peers.View, hash uint64) int {
 	most := v.MostReplicas(g.Entries.Replicas)
-	if most >= AskedHolders {
+	if most >= MinFetchHolders {
 		return most
 	}
 	// An absent member with a higher replica count may hold keys that it has not owned. Writes to
@@ -74,7 +76,7 @@ func (g leaseAudience) First(v *peers.View, hash uint64) int {
 	a := g.Tenure.Audience()
 	mayMissReplica := v.ReplicasHaveDiffered() && (a.HasAbsent() || len(v.RecentlyFailed()) > 0)
 	if mayMissReplica || a.NeedsSecondJournal(hash) {
-		return AskedHolders
+		return MinFetchHolders
 	}
 	return most
 }

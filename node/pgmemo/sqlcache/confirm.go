@@ -28,8 +28,8 @@ const retryPause = 100 * time.Millisecond
 type confirmer struct {
 	cache *Cache
 
-	// catalog counts this instance's commits that may have included DDL.
-	catalog atomic.Uint64
+	// ddlCommits counts this instance's commits that may have included DDL.
+	ddlCommits atomic.Uint64
 
 	behind      atomic.Bool // written only while mu is held
 	unconfirmed atomic.Uint64

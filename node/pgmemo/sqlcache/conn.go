@@ -160,7 +160,7 @@ func (cn *conn) confirm(ctx context.Context) {
 		return
 	}
 	if cn.hasDDL {
-		c.confirmer.catalog.Add(1)
+		c.confirmer.ddlCommits.Add(1)
 		c.noteMigration()
 	}
 	// A connection from before the start of the cache may not have read its session yet.

@@ -37,7 +37,7 @@ type survey struct {
 	analysis.Survey
 	at       time.Time
 	pause    time.Duration
-	catalog  uint64 // see confirmer.catalog
+	catalog  uint64 // see confirmer.ddlCommits
 	warnings uint64 // see local.Cache.CatalogWarnings
 }
 
@@ -52,7 +52,7 @@ type surveyor struct {
 func (s *surveyor) run(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, analysisTimeout)
 	defer cancel()
-	next := &survey{at: time.Now(), pause: minSurveyPause, catalog: s.cache.confirmer.catalog.Load()}
+	next := &survey{at: time.Now(), pause: minSurveyPause, catalog: s.cache.confirmer.ddlCommits.Load()}
 	next.warnings = s.cache.results.CatalogWarnings()
 	if found, err := s.cache.tracker.Survey(ctx); err == nil {
 		next.Survey = found
@@ -67,7 +67,7 @@ func (s *surveyor) run(ctx context.Context) {
 func (s *surveyor) lastIfClear(pauses time.Duration) *survey {
 	last := s.last.Load()
 	age, pause := time.Since(last.at), pauses*last.pause
-	isOfThisCatalog := last.catalog == s.cache.confirmer.catalog.Load()
+	isOfThisCatalog := last.catalog == s.cache.confirmer.ddlCommits.Load()
 	if s.wasWarnedSince(last) {
 		pause = last.pause / 10
 	}
@@ -84,7 +84,7 @@ func (s *surveyor) lastIfClear(pauses time.Duration) *survey {
 }
 
 func (s *surveyor) wasWarnedSince(last *survey) bool {
-	return last.warnings != s.cache.results.CatalogWarnings() || last.catalog != s.cache.confirmer.catalog.Load()
+	return last.warnings != s.cache.results.CatalogWarnings() || last.catalog != s.cache.confirmer.ddlCommits.Load()
 }
 
 // narrowEffect lowers q.text.Effect for an uncached query, if its analysis or a survey allows that.

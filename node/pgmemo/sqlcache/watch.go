@@ -101,7 +101,7 @@ func (c *Cache) watch(ctx context.Context, table, statement string) error {
 	if _, err := c.pool.Exec(ctx, settings+"LOCK TABLE "+table+" IN SHARE UPDATE EXCLUSIVE MODE;"+statement); err != nil {
 		return fmt.Errorf("table %s: %w", table, err)
 	}
-	c.confirmer.catalog.Add(1)
+	c.confirmer.ddlCommits.Add(1)
 	return nil
 }
 

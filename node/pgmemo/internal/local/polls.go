@@ -170,8 +170,8 @@ func (c *Cache) NoteUncached() {
 	}
 }
 
-// Receipt is the outcome of a poll that a write has waited for.
-type Receipt struct {
+// PollResult is the outcome of a poll that a write has waited for.
+type PollResult struct {
 	Server string
 
 	// Announced is closed once the results that any instance serves reflect all commits from before
@@ -181,15 +181,15 @@ type Receipt struct {
 
 // PollAndAnnounce waits for a poll that begins after the call, and has its changes sent to the
 // other instances. Both continue if ctx ends.
-func (c *Cache) PollAndAnnounce(ctx context.Context, kind Kind) (Receipt, error) {
+func (c *Cache) PollAndAnnounce(ctx context.Context, kind Kind) (PollResult, error) {
 	c.polls.mu.Lock()
 	r := c.polls.requestLocked(max(kind, Read))
 	r.announces = true
 	c.polls.mu.Unlock()
 	if err := c.await(ctx, r); err != nil {
-		return Receipt{}, err
+		return PollResult{}, err
 	}
-	return Receipt{Server: r.server, Announced: r.announced}, nil
+	return PollResult{Server: r.server, Announced: r.announced}, nil
 }
 
 // Await waits for a poll that begins after the call.
