@@ -106,7 +106,7 @@ func TestAnOverflowLosesAJournalOnlyAtTheStartOfAnAbsence(t *testing.T) {
 		past, paused := r.probes.evidence(), r.members[0]
 		away := past.awaySince(paused, 0, s.now())
 		for after, want := range map[time.Duration]bool{-4 * time.Second: false, 0: true, 2 * notice: false} {
-			s.fills = []*trouble{{from: away + after, until: away + after}}
+			s.journalFills = []*trouble{{from: away + after, until: away + after}}
 			if got := past.lostJournal(paused, away, s.now()); got != want {
 				s.t.Errorf("an overflow %v after the start excuses a loss: %v, want %v", after, got, want)
 			}

@@ -140,7 +140,7 @@ func (s *simulation) overflow(at *member, g *group, members int) {
 func (s *simulation) noteOverflow(from time.Duration) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.fills = append(s.fills, &trouble{from: from, until: s.now()})
+	s.journalFills = append(s.journalFills, &trouble{from: from, until: s.now()})
 }
 
 // overflowedAround reports whether journals were filled in the three terms before the others may
@@ -148,7 +148,7 @@ func (s *simulation) noteOverflow(from time.Duration) {
 func (s *simulation) overflowedAround(away time.Duration) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.ContainsFunc(s.fills, func(t *trouble) bool {
+	return slices.ContainsFunc(s.journalFills, func(t *trouble) bool {
 		return t.during(away-s.inTerms(3*time.Second), away+s.notice)
 	})
 }
