@@ -6,9 +6,9 @@
 readonly hang_limit=40m
 
 # slowest_first prints the packages of the workspace. At the end of a run, few tests are left, and
-# long ones would leave processors idle.
+# long ones would leave processors idle, above all those that wait for real time.
 slowest_first() {
-  local -r slow='/(integration|memo|pgmemo|differential|cmd/p2pcache)$'
+  local -r slow='/(integration|memo|pgmemo|differential|sqlcache|cmd/p2pcache|membership|simulation|transport)$'
   local all
   all=$(go list work)
   grep -E "$slow" <<<"$all" || true
