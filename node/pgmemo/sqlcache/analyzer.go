@@ -42,10 +42,10 @@ type verdict struct {
 	hint   string     // see watchHint
 
 	// These are for refusals.
-	at      time.Time
-	lasts   time.Duration
-	catalog uint64 // see confirmer.ddlCommits
-	isFinal bool   // the statement is not analyzed again
+	at       time.Time
+	lasts    time.Duration
+	ddlCount uint64 // see Cache.ddlCount
+	isFinal  bool   // the statement is not analyzed again
 }
 
 func (v *verdict) isAccepted() bool { return v != nil && v.query != nil }
@@ -76,7 +76,7 @@ func (c *Cache) verdictOf(ctx context.Context, s *statement, definitions uint64,
 	if v != nil && v.isFinal {
 		return v
 	}
-	isOfThisCatalog := v != nil && v.catalog == c.confirmer.ddlCommits.Load()
+	isOfThisCatalog := v != nil && v.ddlCount == c.ddlCount()
 	if v != nil && time.Since(v.at) < v.lasts && (isOfThisCatalog || time.Since(v.at) < minRefusal) {
 		return v
 	}
@@ -152,7 +152,7 @@ func (c *Cache) analyzeForLoads(s *statement) {
 func (c *Cache) analyze(ctx context.Context, s *statement) {
 	ctx, cancel := context.WithTimeout(ctx, analysisTimeout)
 	defer cancel()
-	v := &verdict{effect: analysis.Anything, catalog: c.confirmer.ddlCommits.Load(), lasts: minRefusal}
+	v := &verdict{effect: analysis.Anything, ddlCount: c.ddlCount(), lasts: minRefusal}
 	definitions := c.results.Definitions()
 	query, err := c.tracker.Analyze(ctx, c.results.BeginLoad(), s.template)
 	if err == nil {

@@ -181,7 +181,7 @@ func (cn *conn) confirm(ctx context.Context) {
 	if cn.hasDDL {
 		soon, cancel := context.WithTimeout(ctx, patienceOf(ctx, c.cfg.WriteTimeout))
 		defer cancel()
-		c.results.WarnOfCatalog(soon)
+		c.results.WarnOfDDL(soon)
 	}
 }
 

@@ -23,6 +23,7 @@ func TestCacheMakesNoProgramMuchSlower(t *testing.T) {
 		"a stopped member stops no hit and no write":   testStoppedMember,
 		"a statement whose loads time out is given up": testSlowLoads,
 		"hits and writes need no quorum":               testNoQuorum,
+		"a query that DDL has made a write polls":      testHiddenWriteAfterDDL,
 	})
 }
 
@@ -84,6 +85,27 @@ func testPolls(t *testing.T, dsn string) {
 	must(conn.ExecContext(t.Context(), "SELECT set_config('search_path', 'other', false)"))(t)
 	if got := describeRow(conn.QueryRowContext(t.Context(), nameOf, 1), new(string)); !strings.Contains(got, "does not exist") {
 		t.Errorf("after set_config, got %s", got)
+	}
+}
+
+func testHiddenWriteAfterDDL(t *testing.T, dsn string) {
+	execAt(t, dsn, `CREATE VIEW recent AS SELECT id, now() FROM users;
+		CREATE FUNCTION touch() RETURNS int LANGUAGE sql AS 'UPDATE users SET name = name RETURNING 1'`)
+	nodes := nodetest.Start(t, 2)
+	reader, spy := startSpied(t, nodes[0], dsn, patient)
+	migrator, _ := startSpied(t, nodes[1], dsn, patient)
+	polls := func() bool {
+		before := spy.Polls.Load()
+		ask(t.Context(), t, reader, "SELECT max(id) FROM recent")
+		return spy.Polls.Load() > before
+	}
+	reader.warm(t, nameOf, 1)
+	migrator.warm(t, nameOf, 1)
+	eventually(t, "the query does not poll", func() bool { return !polls() })
+
+	must(migrator.ExecContext(t.Context(), "CREATE OR REPLACE VIEW recent AS SELECT touch() AS id, now()"))(t)
+	if !polls() {
+		t.Error("a write was not confirmed, because another instance had changed its view")
 	}
 }
 

@@ -37,8 +37,8 @@ type survey struct {
 	analysis.Survey
 	at       time.Time
 	pause    time.Duration
-	catalog  uint64 // see confirmer.ddlCommits
-	warnings uint64 // see local.Cache.CatalogWarnings
+	ddlCount uint64 // see Cache.ddlCount
+	warnings uint64 // see local.Cache.TableWarnings
 }
 
 // surveyor holds the latest survey, and refreshes it on demand. It is safe for concurrent use.
@@ -52,8 +52,8 @@ type surveyor struct {
 func (s *surveyor) run(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, analysisTimeout)
 	defer cancel()
-	next := &survey{at: time.Now(), pause: minSurveyPause, catalog: s.cache.confirmer.ddlCommits.Load()}
-	next.warnings = s.cache.results.CatalogWarnings()
+	next := &survey{at: time.Now(), pause: minSurveyPause, ddlCount: s.cache.ddlCount()}
+	next.warnings = s.cache.results.TableWarnings()
 	if found, err := s.cache.tracker.Survey(ctx); err == nil {
 		next.Survey = found
 		next.pause = min(max(minSurveyPause, surveyShare*time.Since(next.at)), maxRefusal)
@@ -62,12 +62,11 @@ func (s *surveyor) run(ctx context.Context) {
 }
 
 // lastIfClear returns the last survey if it rules out hidden side effects. It returns nil if the
-// survey has expired or predates DDL by this instance, but not after a warning: see wasWarnedSince.
-// It starts a background survey at an age of pauses * survey.pause, sooner after DDL or a warning.
+// survey has expired or predates DDL. Its Tables may still be outdated: see wasWarnedSince. It
+// starts a background survey at an age of pauses * survey.pause, and sooner after a warning.
 func (s *surveyor) lastIfClear(pauses time.Duration) *survey {
 	last := s.last.Load()
 	age, pause := time.Since(last.at), pauses*last.pause
-	isOfThisCatalog := last.catalog == s.cache.confirmer.ddlCommits.Load()
 	if s.wasWarnedSince(last) {
 		pause = last.pause / 10
 	}
@@ -77,15 +76,18 @@ func (s *surveyor) lastIfClear(pauses time.Duration) *survey {
 			s.isRunning.Store(false)
 		})
 	}
-	if !last.IsClear || !isOfThisCatalog || age >= surveyPauses*last.pause {
+	if !last.IsClear || last.ddlCount != s.cache.ddlCount() || age >= surveyPauses*last.pause {
 		return nil
 	}
 	return last
 }
 
 func (s *surveyor) wasWarnedSince(last *survey) bool {
-	return last.warnings != s.cache.results.CatalogWarnings() || last.catalog != s.cache.confirmer.ddlCommits.Load()
+	return last.warnings != s.cache.results.TableWarnings() || last.ddlCount != s.cache.ddlCount()
 }
+
+// ddlCount grows with each commit that may have included DDL, on this instance or another.
+func (c *Cache) ddlCount() uint64 { return c.confirmer.ddlCommits.Load() + c.results.DDLWarnings() }
 
 // narrowEffect lowers q.text.Effect for an uncached query, if its analysis or a survey allows that.
 func (q *call) narrowEffect(ctx context.Context) {
@@ -151,7 +153,7 @@ func (c *Cache) noteReads(ctx context.Context, q *analysis.Query, definitions ui
 	}
 	isNew := func(t *table) bool { return t.warnedAt.Load() != definitions+1 }
 	if slices.ContainsFunc(tables, isNew) && c.results.Await(ctx, local.Read) == nil {
-		c.results.WarnOfCatalog(ctx)
+		c.results.WarnOfTable(ctx)
 		for _, t := range tables {
 			t.warnedAt.Store(definitions + 1)
 		}

@@ -67,7 +67,7 @@ type Cache struct {
 	needed atomic.Uint64 // the first poll that begins after the database's last answer
 	polled atomic.Pointer[polled]
 
-	warnings atomic.Uint64 // see CatalogWarnings
+	tableWarnings, ddlWarnings atomic.Uint64
 
 	polls   polls
 	sharing sharing

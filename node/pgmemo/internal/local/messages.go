@@ -12,7 +12,8 @@ import (
 const (
 	changeMessage  = 1 // epoch, from, to (as text), flags, tags
 	resultsMessage = 2 // for each result: epoch, purge, clock, key, tags, value
-	catalogMessage = 3 // no payload: see Cache.WarnOfCatalog
+	tableMessage   = 3 // no payload: see Cache.WarnOfTable
+	ddlMessage     = 4 // no payload: see Cache.WarnOfDDL
 )
 
 // The flags of a change.

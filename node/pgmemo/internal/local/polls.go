@@ -369,8 +369,11 @@ func (c *Cache) Receive(message []byte) error {
 	case len(message) == 0:
 		c.RequirePoll()
 		return nil
-	case message[0] == catalogMessage:
-		c.warnings.Add(1)
+	case message[0] == tableMessage:
+		c.tableWarnings.Add(1)
+		return nil
+	case message[0] == ddlMessage:
+		c.ddlWarnings.Add(1)
 		return nil
 	case message[0] == resultsMessage:
 		return c.receiveResults(message)

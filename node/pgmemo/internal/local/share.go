@@ -100,21 +100,32 @@ func (c *Cache) receiveResults(message []byte) error {
 	return nil
 }
 
-// WarnOfCatalog increments CatalogWarnings here and on the reachable instances in the latest list,
-// which marks their surveys as outdated. It waits at most leases.Duration for their replies.
-func (c *Cache) WarnOfCatalog(ctx context.Context) {
-	c.warnings.Add(1)
+// WarnOfTable announces that this instance may be the first to cache results from a table. It
+// increments TableWarnings here and on the other instances.
+func (c *Cache) WarnOfTable(ctx context.Context) {
+	c.tableWarnings.Add(1)
+	c.warn(ctx, tableMessage)
+}
+
+// WarnOfDDL increments DDLWarnings on the other instances. Polls miss some DDL, such as a new
+// trigger on a table that no cached query reads.
+func (c *Cache) WarnOfDDL(ctx context.Context) { c.warn(ctx, ddlMessage) }
+
+// warn sends a message to the reachable instances, and waits at most leases.Duration for replies.
+func (c *Cache) warn(ctx context.Context, message byte) {
 	ctx, cancel := context.WithTimeout(ctx, leases.Duration)
 	defer cancel()
 	var sends sync.WaitGroup
 	for _, to := range c.cfg.Leases.Reachable() {
 		sends.Go(func() {
-			_ = c.cfg.Send(ctx, to, []byte{catalogMessage}) // a survey also expires by age
+			_ = c.cfg.Send(ctx, to, []byte{message}) // surveys and refusals also expire by age
 		})
 	}
 	sends.Wait()
 }
 
-// CatalogWarnings counts the warnings from WarnOfCatalog on any instance. They report DDL that
-// polls do not detect, such as a new trigger on a table that no cached query reads.
-func (c *Cache) CatalogWarnings() uint64 { return c.warnings.Load() }
+// TableWarnings counts the calls of WarnOfTable on any instance.
+func (c *Cache) TableWarnings() uint64 { return c.tableWarnings.Load() }
+
+// DDLWarnings counts the calls of WarnOfDDL on other instances.
+func (c *Cache) DDLWarnings() uint64 { return c.ddlWarnings.Load() }
