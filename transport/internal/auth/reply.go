@@ -56,12 +56,7 @@ func (v *Verifier) signingKey(r *http.Request) []byte {
 	if !told {
 		sum = sha256.Sum256(nil)
 	}
-	for _, key := range v.Keyring.Current().Accept {
-		if hmac.Equal(sig.mac, mac(key, sig.stamp, r, sum)) {
-			return key
-		}
-	}
-	return nil
+	return v.matchingKey(sig, r, sum)
 }
 
 // SignedWriter returns a writer that signs the reply to r, if r is signed. The caller must call

@@ -314,7 +314,7 @@ func (v *Verifier) Verify(sig *Signature, r *http.Request, sum Digest) error {
 	switch {
 	case sig == nil:
 		return nil
-	case !v.accepts(sig, r, sum):
+	case v.matchingKey(sig, r, sum) == nil:
 		return ErrBadAuth
 	case isRead(r), sig.tunneled:
 		return nil
@@ -325,14 +325,14 @@ func (v *Verifier) Verify(sig *Signature, r *http.Request, sum Digest) error {
 	return v.replays.check(sig.session, sig.number, sig.at)
 }
 
-// accepts reports whether the signature was made with one of the keys.
-func (v *Verifier) accepts(sig *Signature, r *http.Request, sum Digest) bool {
+// matchingKey returns the accepted key with which the signature was made, or nil.
+func (v *Verifier) matchingKey(sig *Signature, r *http.Request, sum Digest) []byte {
 	for _, key := range v.Keyring.Current().Accept {
 		if hmac.Equal(sig.mac, mac(key, sig.stamp, r, sum)) {
-			return true
+			return key
 		}
 	}
-	return false
+	return nil
 }
 
 // Keyring holds the keys of one side. A change of the secret replaces all of them at once, while

@@ -142,8 +142,7 @@ func expireAfter(conn net.Conn, d time.Duration) (stop func()) {
 
 // SilentIfTimeout returns ErrSilent for a time-out, and err otherwise.
 func SilentIfTimeout(err error) error {
-	var network net.Error
-	if errors.As(err, &network) && network.Timeout() {
+	if network, ok := errors.AsType[net.Error](err); ok && network.Timeout() {
 		return ErrSilent
 	}
 	return err

@@ -61,7 +61,7 @@ func (e *Endpoint) OpenSession(ctx context.Context, work *sync.WaitGroup) (*Upgr
 	try := func(ctx context.Context) (*Upgraded, error) { return e.findAndUpgrade(ctx, purpose{}) }
 	u, err := Staggered(ctx, work, try, func(u *Upgraded) { u.Conn.Close() })
 	if err == nil {
-		err = u.encrypt(ctx, e.encryptTimeout())
+		err = e.encrypt(ctx, u)
 	}
 	if err != nil {
 		return nil, err
@@ -74,7 +74,7 @@ func (e *Endpoint) OpenSession(ctx context.Context, work *sync.WaitGroup) (*Upgr
 func (e *Endpoint) JoinSession(ctx context.Context, session string) (*Upgraded, error) {
 	u, err := e.upgradeAt(ctx, e.URL().Path, purpose{session: session})
 	if err == nil {
-		err = u.encrypt(ctx, e.encryptTimeout())
+		err = e.encrypt(ctx, u)
 	}
 	if err != nil {
 		return nil, err
@@ -82,16 +82,15 @@ func (e *Endpoint) JoinSession(ctx context.Context, session string) (*Upgraded, 
 	return e.permit(u)
 }
 
-// encryptTimeout limits the TLS handshake with the key. The member has just shown that it is alive,
-// and may be busy with the handshakes of a thousand other clients.
-func (e *Endpoint) encryptTimeout() time.Duration { return 2 * e.Liveness.handshakeTimeout() }
-
 // encrypt makes the TLS handshake, if both sides have agreed on one. If that fails, it closes the
 // connection.
-func (u *Upgraded) encrypt(ctx context.Context, limit time.Duration) error {
+func (e *Endpoint) encrypt(ctx context.Context, u *Upgraded) error {
 	if u.handshake == nil {
 		return nil
 	}
+	// The member has just shown that it is alive, and may be busy with the handshakes of a thousand
+	// other clients.
+	limit := 2 * e.Liveness.handshakeTimeout()
 	conn := u.Conn
 	return within(ctx, conn, limit, func() (err error) {
 		u.Conn, u.Key, err = u.handshake.Encrypt(conn, u.keys, auth.SideClient)
@@ -153,7 +152,7 @@ func (e *Endpoint) DialTunnel(ctx context.Context, _, _ string) (net.Conn, error
 			u.abandon()
 			return nil, u.NotEncrypted
 		}
-		if err := u.encrypt(ctx, e.encryptTimeout()); err != nil {
+		if err := e.encrypt(ctx, u); err != nil {
 			return nil, err
 		}
 		e.NoteEncryption(nil)

@@ -156,8 +156,7 @@ func (p *Client) try(ctx context.Context, r wire.Request, receiver string, sent 
 
 // unwrapURL removes the URL from an error that will be logged, because it contains the key.
 func unwrapURL(err error) error {
-	var outer *url.Error
-	if errors.As(err, &outer) {
+	if outer, ok := errors.AsType[*url.Error](err); ok {
 		return outer.Err
 	}
 	return err

@@ -134,8 +134,7 @@ func (c *secureConn) ConnectionState() tls.ConnectionState {
 	defer cancel()
 	if err := c.HandshakeContext(ctx); err != nil {
 		server.http.ErrorLog.Printf("http: TLS handshake error from %s: %v", c.RemoteAddr(), err)
-		var other tls.RecordHeaderError
-		if errors.As(err, &other) && other.Conn != nil {
+		if other, ok := errors.AsType[tls.RecordHeaderError](err); ok && other.Conn != nil {
 			io.WriteString(other.Conn, "HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n")
 		}
 		limits.CloseAbruptly(c)

@@ -154,39 +154,26 @@ func (p *plainRequest) trackBody(r *http.Request, side limits.Side, body *pacedB
 	if body.body == http.NoBody {
 		return body
 	}
-	b := &transitBody{ctx: r.Context(), request: p, side: side, paced: body}
+	declared := 0
 	if _, told := auth.ContentDigest(r.Header); sig == nil || told {
-		b.length = int(min(max(r.ContentLength, 0), math.MaxInt32))
+		declared = int(min(max(r.ContentLength, 0), math.MaxInt32))
 	}
-	body.reserve, body.body = b.reserve, consumerReader{body.body, &p.Consumer}
+	body.reserve = func(more int) error {
+		return p.reserveBody(r.Context(), side, max(declared, int(body.received.Load())+more))
+	}
+	body.body = consumerReader{body.body, &p.Consumer}
 	return body
 }
 
-// transitBody reserves memory for a body: its declared length, or as much as the buffer that it is
-// read into.
-type transitBody struct {
-	ctx     context.Context
-	request *plainRequest
-	side    limits.Side
-	paced   *pacedBody
-	length  int
-}
-
-// reserve waits until there is memory for so many bytes more.
-func (b *transitBody) reserve(more int) error {
-	held := 0
-	if b.request.body != nil {
-		held = b.request.body.Bytes
-	}
-	need := max(b.length, int(b.paced.received.Load())+more)
-	if need <= held || need < wire.MinLargeValue {
+// reserveBody waits until the request's body has memory for so many bytes in all.
+func (p *plainRequest) reserveBody(ctx context.Context, side limits.Side, bytes int) (err error) {
+	if bytes < wire.MinLargeValue || (p.body != nil && bytes <= p.body.Bytes) {
 		return nil
 	}
 	// Two bodies that each hold some memory and wait for more could block each other.
-	b.request.body.Release()
-	wanted := limits.Reservation{Consumer: &b.request.Consumer, Side: b.side}
-	var err error
-	b.request.body, err = b.request.server.Transit.Reserve(b.ctx, wanted, limits.ExactSize(need))
+	p.body.Release()
+	wanted := limits.Reservation{Consumer: &p.Consumer, Side: side}
+	p.body, err = p.server.Transit.Reserve(ctx, wanted, limits.ExactSize(bytes))
 	return err
 }
 

@@ -307,9 +307,8 @@ func (f *fields) appendLines(b []byte) []byte {
 	return b
 }
 
-// quote returns s as a string of RFC 8941. Bytes other than printable ASCII become question marks.
-func quote(s string) string { return string(appendQuoted(nil, s)) }
-
+// appendQuoted appends s as a string of RFC 8941. Bytes other than printable ASCII become question
+// marks.
 func appendQuoted(b []byte, s string) []byte {
 	b = append(b, '"')
 	for i := range len(s) {

@@ -62,7 +62,7 @@ type Server struct {
 
 // NewServer returns a Server that does not listen yet. ctx ends with it.
 func NewServer(ctx context.Context, service *service.Service, conns *limits.Conns, cfg ServerConfig) *Server {
-	s := &Server{Service: service, ServerConfig: cfg, quotedMember: quote(cfg.Member), conns: conns, ctx: ctx}
+	s := &Server{Service: service, ServerConfig: cfg, quotedMember: string(appendQuoted(nil, cfg.Member)), conns: conns, ctx: ctx}
 	running, stop := context.WithCancel(ctx)
 	s.stopping, s.stop = running.Done(), stop
 	s.http = &http.Server{

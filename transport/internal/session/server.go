@@ -2,7 +2,9 @@ package session
 
 import (
 	"context"
+	"maps"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -112,11 +114,7 @@ func (ss *Server) remove(s *serverSession) {
 func (ss *Server) all() []*serverSession {
 	ss.mu.Lock()
 	defer ss.mu.Unlock()
-	all := make([]*serverSession, 0, len(ss.byID))
-	for _, s := range ss.byID {
-		all = append(all, s)
-	}
-	return all
+	return slices.Collect(maps.Values(ss.byID))
 }
 
 // Drain asks all clients to go away.

@@ -3,7 +3,6 @@ package session
 import (
 	"bytes"
 	"context"
-	"io"
 	"net"
 	"slices"
 	"sync"
@@ -279,7 +278,7 @@ func split(parts net.Buffers, most int) (first, rest net.Buffers) {
 
 // receiveLargeRequest reads the rest of a request with a large value, and starts a goroutine that
 // answers it.
-func (s *serverSession) receiveLargeRequest(rest io.Reader, f wire.Frame) error {
+func (s *serverSession) receiveLargeRequest(rest *pacedFrame, f wire.Frame) error {
 	head, begun, length, err := wire.SplitRequest(f.Message, f.Rest)
 	if err != nil {
 		return err
@@ -318,7 +317,7 @@ func (s *serverSession) receiveLargeRequest(rest io.Reader, f wire.Frame) error 
 // admitLarge is admit for a request whose value has not been read yet. It waits until there is
 // memory for the value. Nothing is read from the connection meanwhile.
 func (s *serverSession) admitLarge(
-	in *wire.RequestFrame, r wire.Request, length int, sender *limits.Consumer, rest io.Reader,
+	in *wire.RequestFrame, r wire.Request, length int, sender *limits.Consumer, rest *pacedFrame,
 ) (context.Context, *limits.Reservation, *wire.Response) {
 	if refused := s.checkAccess(in); refused != nil {
 		return nil, nil, refused
@@ -328,13 +327,9 @@ func (s *serverSession) admitLarge(
 		return nil, nil, refused
 	}
 	began := time.Now()
-	defer func() {
-		if p, ok := rest.(*pacedFrame); ok { // the wait does not count as the sender's time
-			p.began = p.began.Add(time.Since(began))
-		}
-	}()
 	wanted := limits.Reservation{Consumer: sender, Side: limits.SideOfBody(in.Op, in.Peer)}
 	value, err := s.server.Transit.Reserve(ctx, wanted, limits.ExactSize(length))
+	rest.began = rest.began.Add(time.Since(began)) // the wait does not count as the sender's time
 	if err != nil {
 		s.unregister(ctx, in.ID)
 		return nil, nil, wire.Refusal(wire.Overloaded, err)
