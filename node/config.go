@@ -266,18 +266,10 @@ const MaxMembers = membership.DefaultMaxMembers
 
 func (c Config) withDefaults() Config {
 	c.Seeds = c.seeds()
-	if c.Weight == 0 {
-		c.Weight = DefaultWeight
-	}
-	if c.Cluster == "" {
-		c.Cluster = DefaultCluster
-	}
-	if c.DrainTimeout == 0 {
-		c.DrainTimeout = DefaultDrainTimeout
-	}
-	if c.SnapshotMaxAge == 0 {
-		c.SnapshotMaxAge = DefaultSnapshotMaxAge
-	}
+	c.Weight = cmp.Or(c.Weight, DefaultWeight)
+	c.Cluster = cmp.Or(c.Cluster, DefaultCluster)
+	c.DrainTimeout = cmp.Or(c.DrainTimeout, DefaultDrainTimeout)
+	c.SnapshotMaxAge = cmp.Or(c.SnapshotMaxAge, DefaultSnapshotMaxAge)
 	return c
 }
 

@@ -310,9 +310,6 @@ var errHoldersLate = fmt.Errorf("cannot determine whether the key exists: its re
 // isUnknown reports whether a Get has failed because the cluster cannot tell whether its key
 // exists. Such a Get is neither a hit nor a miss.
 func isUnknown(err error) bool {
-	if err == nil {
-		return false
-	}
 	_, unreachable := errors.AsType[*UnreachableError](err)
 	return unreachable
 }

@@ -117,7 +117,7 @@ func (c *Cache[K, V]) decode(name string, encoded []byte) *entry[V] {
 	e := &entry[V]{head: h, name: name}
 	switch {
 	case err != nil:
-		e.stamps = []stamp{{Key: cacheTag(c.name)}}
+		e.stamps = []stamp{{Key: c.cacheTag}}
 	case h.shape != 0 && h.shape != c.shape:
 		e.isForeign = true
 	case h.is(absent):
