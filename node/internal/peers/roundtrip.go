@@ -49,6 +49,3 @@ func (b bodyThen) Close() error {
 	defer b.done()
 	return b.ReadCloser.Close()
 }
-
-// Unencrypted returns why the latest connection to the peer could not be encrypted, or nil.
-func (p *state) Unencrypted() error { return p.link.Direct().Unencrypted() }
