@@ -143,7 +143,7 @@ func (ls *Loads) mayRunInline(ctx context.Context, parent *Run, deadline time.Ti
 func (ls *Loads) runInline(r *Run, run LoadMany) {
 	r.seal()
 	r.parent.waitForAll(r)
-	defer r.parent.stopWaitingForAll(r)
+	defer r.parent.stopWaiting(r.flights...)
 	if !ls.table.cfg.Tasks.Do(func() { ls.execute(r, run) }) {
 		ls.refuse(r)
 	}
@@ -376,13 +376,6 @@ func (r *Run) pathFrom(f *Flight, seen map[*Run]bool) []*Flight {
 	return nil
 }
 
-func (r *Run) stopWaiting(f *Flight) {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	i := slices.Index(r.waitsFor, f)
-	r.waitsFor = slices.Delete(r.waitsFor, i, i+1)
-}
-
 // waitForAll records a wait for all flights of a Run that has not begun, so no cycle is possible.
 func (r *Run) waitForAll(nested *Run) {
 	r.mu.Lock()
@@ -390,10 +383,10 @@ func (r *Run) waitForAll(nested *Run) {
 	r.waitsFor = append(r.waitsFor, nested.flights...)
 }
 
-func (r *Run) stopWaitingForAll(nested *Run) {
+func (r *Run) stopWaiting(flights ...*Flight) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	for _, f := range nested.flights {
+	for _, f := range flights {
 		i := slices.Index(r.waitsFor, f)
 		r.waitsFor = slices.Delete(r.waitsFor, i, i+1)
 	}
