@@ -26,6 +26,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
@@ -96,7 +97,7 @@ func (g *Group) Load(ctx context.Context, job origin.Job) (origin.Output, bool) 
 		began := time.Now()
 		reply, err := g.send(ctx, helper, g.request(ctx, job, expected, isBroken))
 		switch {
-		case err != nil && hasEnded(ctx):
+		case err != nil && deadline.Err(ctx) != nil:
 			<-ctx.Done() // its timer may fire after that of the request
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				g.helpers.noteState(helper, origin.Failing)
@@ -121,11 +122,6 @@ func (g *Group) Load(ctx context.Context, job origin.Job) (origin.Output, bool) 
 		}
 	}
 	return origin.Output{}, false
-}
-
-func hasEnded(ctx context.Context) bool {
-	end, limited := ctx.Deadline()
-	return ctx.Err() != nil || (limited && time.Until(end) <= 0)
 }
 
 // oneByOne returns the Output after which each key of a batch is loaded by itself.

@@ -3,7 +3,6 @@ package handoff
 import (
 	"context"
 	"iter"
-	"slices"
 	"sync"
 	"time"
 
@@ -135,7 +134,7 @@ func (d *distribution) offer(ctx context.Context, key string) {
 }
 
 func (d *distribution) receivers(hash uint64) []*peers.Peer {
-	return slices.DeleteFunc(d.group.Members.View().Holders(hash, d.group.Replicas), (*peers.Peer).IsSelf)
+	return peers.WithoutSelf(d.group.Members.View().Holders(hash, d.group.Replicas))
 }
 
 // beginBatch waits for a free worker.

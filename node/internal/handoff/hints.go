@@ -161,10 +161,8 @@ func (m *Manager) hint(g *Group, p *peers.Peer, key string) (noted bool) {
 // differ usually agree by the time that the entry is sent.
 func (m *Manager) Misplaced(g *Group, hash uint64, key string) {
 	m.ExpectStray(g.Store, hash)
-	for _, p := range g.Members.View().Holders(hash, g.Replicas) {
-		if !p.IsSelf() {
-			m.hint(g, p, key)
-		}
+	for _, p := range peers.WithoutSelf(g.Members.View().Holders(hash, g.Replicas)) {
+		m.hint(g, p, key)
 	}
 }
 

@@ -74,10 +74,8 @@ func (r *Replicator) Stored(hash uint64, key string) {
 	case size > smallBytes:
 		r.sendAlone(hash, key)
 	default:
-		for _, p := range v.Holders(hash, g.Replicas) {
-			if !p.IsSelf() {
-				r.enqueue(p, queued{key, size + entryBytes})
-			}
+		for _, p := range peers.WithoutSelf(v.Holders(hash, g.Replicas)) {
+			r.enqueue(p, queued{key, size + entryBytes})
 		}
 	}
 }

@@ -33,10 +33,8 @@ func (m *Manager) ExpectStray(s *visibility.Store, hash uint64) {
 		return
 	}
 	s.MarkStrays()
-	for _, p := range s.Members.View().Holders(hash, s.Replicas) {
-		if !p.IsSelf() {
-			s.Tenure.AnnounceMisplaced(tenure.ID(p.ID))
-		}
+	for _, p := range peers.WithoutSelf(s.Members.View().Holders(hash, s.Replicas)) {
+		s.Tenure.AnnounceMisplaced(tenure.ID(p.ID))
 	}
 	task.Signal(m.strayed)
 }
@@ -48,10 +46,8 @@ func (g *Group) AwaitHolders(ctx context.Context, hash uint64) {
 	if !g.IsElsewhere(hash) {
 		return
 	}
-	for _, p := range g.Members.View().Holders(hash, g.Replicas) {
-		if !p.IsSelf() {
-			g.Tenure.AwaitHeard(ctx, tenure.ID(p.ID))
-		}
+	for _, p := range peers.WithoutSelf(g.Members.View().Holders(hash, g.Replicas)) {
+		g.Tenure.AwaitHeard(ctx, tenure.ID(p.ID))
 	}
 }
 

@@ -92,7 +92,7 @@ func (g *Group) isWarming(v *peers.View) bool {
 	}
 	since := slices.MaxFunc([]time.Time{until.Add(-peers.WarmFor), g.Made, learned}, time.Time.Compare)
 	hides := !g.HasOrigin && !g.Tenure.Trusts(0)
-	return g.Tenure.IsBehind() || hides || time.Since(since) < peers.WarmFor+g.Handoff.Longest()
+	return g.Tenure.IsBehind() || hides || g.isRecent(since)
 }
 
 // Newest returns the newest value that any member has for a key that this node owns. found is false

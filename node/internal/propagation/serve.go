@@ -103,10 +103,8 @@ func (g *Group) replicateLateValue(hash uint64, key string) {
 	if len(v.Unreached) == 0 || !v.Holds(hash, g.Entries.Replicas) {
 		return
 	}
-	for _, p := range v.Holders(hash, g.Entries.Replicas) {
-		if !p.IsSelf() {
-			g.Handoff.Missed(g.GroupHandoff, p, key)
-		}
+	for _, p := range peers.WithoutSelf(v.Holders(hash, g.Entries.Replicas)) {
+		g.Handoff.Missed(g.GroupHandoff, p, key)
 	}
 }
 
