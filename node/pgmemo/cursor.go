@@ -154,9 +154,14 @@ func (c *cursors) shareIfDue(ctx context.Context) {
 
 // share may fail, and then another member repeats some work.
 func (c *cursors) share(ctx context.Context) {
+	c.trySet(ctx, cursorKey, c.own)
+	c.sharedAt, c.isUnshared = time.Now(), false
+}
+
+// trySet shares a value as JSON, and ignores a failure.
+func (c *cursors) trySet(ctx context.Context, key string, value any) {
 	ctx, cancel := context.WithTimeout(ctx, sharePatience)
 	defer cancel()
-	data, _ := json.Marshal(c.own) // it has only strings and a bool
-	_ = c.group.Set(ctx, cursorKey, node.Value{Data: data})
-	c.sharedAt, c.isUnshared = time.Now(), false
+	data, _ := json.Marshal(value) // it has only plain fields
+	_ = c.group.Set(ctx, key, node.Value{Data: data})
 }

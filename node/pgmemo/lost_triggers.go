@@ -108,7 +108,7 @@ func (t *triggerCheck) updateIfDue(ctx context.Context) {
 		t.scan(ctx)
 	}
 	if err == nil && t.report.Load().supersedes(shared, epoch) {
-		t.share(ctx)
+		t.cursors.trySet(ctx, triggersKey, t.report.Load()) // the next update retries
 	}
 	t.updatedAt = time.Now()
 }
@@ -197,14 +197,6 @@ func (t *triggerCheck) readShared(ctx context.Context) (*triggerReport, error) {
 		return new(triggerReport), nil
 	}
 	return r, nil
-}
-
-// share may fail, and then the next update repeats it.
-func (t *triggerCheck) share(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, sharePatience)
-	defer cancel()
-	data, _ := json.Marshal(t.report.Load()) // it has only strings and a number
-	_ = t.cursors.group.Set(ctx, triggersKey, node.Value{Data: data})
 }
 
 // problems returns one for each listed table, and one for all further ones.

@@ -37,8 +37,7 @@ func (q *call) verify(ctx context.Context, cached hit) (driver.Rows, error) {
 		return &bufferedRows{result: cached.result}, nil
 	}
 	if isWrong {
-		now := time.Now()
-		q.cache.wrongResultAt.Store(&now)
+		q.cache.wrongResultAt.Store(new(time.Now()))
 		s.verdict.Store(&verdict{kind: wrongResult, reason: "caching is disabled for this query: a cached result differed from the database", effect: analysis.Anything, isFinal: true})
 		q.cache.log.Error().Str("sql", s.template).
 			Msg("verification failed: a cached result differs from the database without a concurrent write; this member no longer caches the query")

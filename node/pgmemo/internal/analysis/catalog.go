@@ -235,8 +235,7 @@ func (c *catalog) roles(s *statement) []uint32 {
 	for _, f := range c.functions {
 		roles = append(roles, f.ReadsAs)
 	}
-	slices.Sort(roles)
-	return slices.DeleteFunc(slices.Compact(roles), func(role uint32) bool { return role == 0 })
+	return slices.DeleteFunc(sortedSet(roles), func(role uint32) bool { return role == 0 })
 }
 
 // guarded returns the tables with row security.

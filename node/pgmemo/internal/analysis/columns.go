@@ -51,8 +51,7 @@ func (s *scanner) usedColumns(in scope, index int) columnSet {
 			used = append(used, r.column)
 		}
 	}
-	slices.Sort(used)
-	return slices.Compact(used)
+	return sortedSet(used)
 }
 
 // reference is a variable in a query, or in its subqueries, that refers to an entry of that query.

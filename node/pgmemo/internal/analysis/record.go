@@ -34,9 +34,9 @@ func (c *catalog) objects(s *statement) objects {
 	}
 }
 
-func sortedSet(oids []uint32) []uint32 {
-	slices.Sort(oids)
-	return slices.Compact(oids)
+func sortedSet[T int | uint32](numbers []T) []T {
+	slices.Sort(numbers)
+	return slices.Compact(numbers)
 }
 
 // id leaves out the built-in types, so that more queries share it. A collision only lets the DDL of
@@ -117,10 +117,7 @@ func (c *catalog) record(ctx context.Context, conn *pgx.Conn, s *statement, rows
 	o := c.objects(s)
 	counts, err := transact(ctx, conn, commit, recordSQL,
 		s.began, o.relations, o.functions, o.roles, o.types, o.path, c.guarded(), untracked, id, string(shapes))
-	if isLockTimeout(err) {
-		return errUnsettled
-	}
-	if err == nil && string(counts) != "t" {
+	if isLockTimeout(err) || (err == nil && string(counts) != "t") {
 		return errUnsettled
 	}
 	return err

@@ -53,8 +53,7 @@ func arraysUsedOnce(c *catalog, tree *nodetree.Node, scans []scan) (params []int
 			}
 		}
 	}
-	slices.Sort(params)
-	return slices.Compact(params)
+	return sortedSet(params)
 }
 
 func outermostQuery(tree *nodetree.Node) (q *nodetree.Node) {

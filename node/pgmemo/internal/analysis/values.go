@@ -267,7 +267,7 @@ func (s *scanner) values(known facts, in scope, expr *nodetree.Node) []Value {
 // unnested returns the values of a column of unnest in a FROM clause, or nil for other columns.
 func (s *scanner) unnested(v variable, in scope) []Value {
 	in.queries = in.queries[:v.depth+1]
-	functions := item(in.queries[v.depth].Field("rtable"), v.entry).Field("functions")
+	functions := in.entryOf(v).Field("functions")
 	for _, f := range functions.Children() {
 		if f.Int("funccolcount") != 1 {
 			return nil
