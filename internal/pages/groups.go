@@ -11,7 +11,6 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -189,10 +188,9 @@ func mergeGroups(sets []alike) []Group {
 		maps.Copy(names, set.groups)
 	}
 	groups := make([]Group, 0, len(names))
-	for name := range names {
+	for _, name := range slices.Sorted(maps.Keys(names)) {
 		groups = append(groups, mergeGroup(name, sets))
 	}
-	slices.SortFunc(groups, func(a, b Group) int { return strings.Compare(a.Name, b.Name) })
 	return groups
 }
 

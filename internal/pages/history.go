@@ -3,6 +3,7 @@ package pages
 import (
 	"encoding/json"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
@@ -143,7 +144,7 @@ func (h *history) add(stats node.Stats) {
 		h.all = make([]Step, 0, historySteps)
 	} else {
 		if len(h.all) == historySteps {
-			h.all = h.all[:copy(h.all, h.all[1:])]
+			h.all = slices.Delete(h.all, 0, 1)
 		}
 		h.all = append(h.all, now.since(h.last))
 	}

@@ -119,8 +119,8 @@ func (p *Pages) Show(n Node, log zerolog.Logger) {
 	safety := &safety{pages: p, turn: make(chan struct{}, 1)}
 	s.comparer = startComparer(cluster, log)
 	log = log.Sample(&zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second})
-	p.addHealth(public, operator)
 	for _, mux := range []*http.ServeMux{public, operator} {
+		p.addHealth(mux)
 		mux.Handle("GET "+RingPath, p.guarded(serveRing(n)))
 		mux.Handle("GET "+StatsPath, p.forMembers(p.serveStats))
 		mux.Handle("GET "+ClusterPath, p.guarded(cluster.serve))

@@ -19,12 +19,10 @@ const (
 // IsProbe reports whether r asks for health or readiness. These pages need no node.
 func IsProbe(r *http.Request) bool { return r.URL.Path == healthPath || r.URL.Path == readyPath }
 
-func (p *Pages) addHealth(muxes ...*http.ServeMux) {
-	for _, mux := range muxes {
-		for _, method := range []string{http.MethodGet, http.MethodOptions} { // HAProxy asks with OPTIONS
-			mux.HandleFunc(method+" "+healthPath, serveHealth)
-			mux.HandleFunc(method+" "+readyPath, p.serveReady)
-		}
+func (p *Pages) addHealth(mux *http.ServeMux) {
+	for _, method := range []string{http.MethodGet, http.MethodOptions} { // HAProxy asks with OPTIONS
+		mux.HandleFunc(method+" "+healthPath, serveHealth)
+		mux.HandleFunc(method+" "+readyPath, p.serveReady)
 	}
 }
 

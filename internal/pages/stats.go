@@ -251,13 +251,13 @@ func groupStats(g node.GroupStats) GroupStats {
 
 // histogram converts cumulative counts to counts for each bucket.
 func histogram(h node.Histogram) Histogram {
-	to := Histogram{Sum: h.Sum.Seconds(), Buckets: make([]uint64, 0, len(h.Buckets)+1)}
+	counts := make([]uint64, 0, len(h.Buckets)+1)
 	var below uint64
 	for _, b := range h.Buckets {
-		to.Buckets = append(to.Buckets, b.Count-below)
+		counts = append(counts, b.Count-below)
 		below = b.Count
 	}
-	return Histogram{Sum: to.Sum, Buckets: append(to.Buckets, h.Count-below)}
+	return Histogram{Sum: h.Sum.Seconds(), Buckets: append(counts, h.Count-below)}
 }
 
 func bounds(h node.Histogram) []float64 {
