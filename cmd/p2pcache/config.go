@@ -2,7 +2,6 @@ package main
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -132,9 +131,7 @@ func printCheck(out io.Writer, p config.Plan, err error) error {
 		}
 		doc.Settings = p.Effective()
 	}
-	encoder := json.NewEncoder(sanitize.JSON(out))
-	encoder.SetEscapeHTML(false)
-	if printErr := encoder.Encode(doc); printErr != nil {
+	if printErr := newJSONEncoder(out).Encode(doc); printErr != nil {
 		return printErr
 	}
 	return err
@@ -151,7 +148,6 @@ func newConfigShowCommand() *cobra.Command {
 		}
 		return s.printTable(settingsHeader, settingRows(all))
 	})
-	cmd.Use = "show"
 	cmd.Long = "Print the effective settings of a running member, and the source of each. Passwords are redacted."
 	cmd.Example = "  p2pcache config show\n  p2pcache config show --server 10.0.0.1:9999 --json"
 	return cmd

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"crypto/tls"
-	"encoding/json"
 	"fmt"
 	"net"
 	"strings"
@@ -64,7 +63,7 @@ func newCommandWithSession(name, usage, short string, ask func(context.Context, 
 	c := defaultClientFlags()
 	shared := c.flags()
 	cmd := &cobra.Command{
-		Use:               name + " " + usage,
+		Use:               strings.TrimSpace(name + " " + usage),
 		Short:             short,
 		Args:              arguments(usage),
 		ValidArgsFunction: completeArguments(usage),
@@ -204,7 +203,5 @@ func (c clientFlags) scheme() string {
 
 // printJSON prints v on one line.
 func (s *session) printJSON(v any) error {
-	encoder := json.NewEncoder(sanitize.JSON(s.cmd.OutOrStdout()))
-	encoder.SetEscapeHTML(false)
-	return encoder.Encode(v)
+	return newJSONEncoder(s.cmd.OutOrStdout()).Encode(v)
 }

@@ -20,7 +20,6 @@ With --json, the field differs is omitted for a group that is the same on all me
 
 func newGroupsCommand() *cobra.Command {
 	cmd := newClientCommand("groups", "", "List groups and the settings that differ between members", listGroups)
-	cmd.Use = "groups"
 	cmd.Long = groupsHelp
 	cmd.Example = "  p2pcache groups\n  p2pcache groups --json | jq '.groups[] | select(.differs)'"
 	return cmd

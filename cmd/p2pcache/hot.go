@@ -22,7 +22,6 @@ An object is listed under its own key, with its full size. Each download counts 
 
 func newHotCommand() *cobra.Command {
 	cmd := newClientCommand("hot", "", "Print the hot keys and the largest values", printHot)
-	cmd.Use = "hot"
 	cmd.SuggestFor = []string{"hotkeys", "bigkeys"}
 	cmd.Long = hotHelp
 	cmd.Example = "  p2pcache hot\n  p2pcache hot --json"

@@ -2,8 +2,19 @@ package main
 
 import (
 	"encoding/base64"
+	"encoding/json"
+	"io"
 	"unicode/utf8"
+
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 )
+
+// newJSONEncoder returns an encoder whose output is safe for a terminal, and has no HTML escapes.
+func newJSONEncoder(out io.Writer) *json.Encoder {
+	encoder := json.NewEncoder(sanitize.JSON(out))
+	encoder.SetEscapeHTML(false)
+	return encoder
+}
 
 // keyJSON is the part of a JSON output that identifies a key.
 type keyJSON struct {

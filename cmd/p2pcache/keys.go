@@ -153,8 +153,7 @@ func newKeyPrinter(s *session, null bool) *keyPrinter {
 	out := s.cmd.OutOrStdout()
 	p := &keyPrinter{Writer: bufio.NewWriter(out), group: s.args[0], raw: null && !terminal.IsTerminal(out)}
 	if s.json {
-		p.json = json.NewEncoder(sanitize.JSON(p.Writer))
-		p.json.SetEscapeHTML(false)
+		p.json = newJSONEncoder(p.Writer)
 	}
 	return p
 }

@@ -45,7 +45,6 @@ func newMembersCommand() *cobra.Command {
 	cmd := newLongClientCommand("members", "", "List members and their problems, and check whether it is safe to stop one", f.run)
 	config.AddSwitch(cmd.Flags(), &f.wait, "wait", "wait until it is safe to stop the next member")
 	cmd.Flags().Var(config.ParsedVar(&f.expect, "", "COUNT", setting.ParseCount(maxExpected)), "expect", "minimum number of members for a stop to be safe")
-	cmd.Use = "members"
 	cmd.Aliases = []string{"ls"}
 	cmd.SuggestFor = []string{"nodes", "peers"}
 	cmd.Long = membersHelp

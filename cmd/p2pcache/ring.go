@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -66,6 +67,15 @@ func (s *session) printTable(header string, rows [][]string) error {
 	return printTable(s.cmd.OutOrStdout(), header, rows)
 }
 
+// printExtraTable prints a table after a blank line, or nothing if it has no rows.
+func (s *session) printExtraTable(header string, rows [][]string) error {
+	if len(rows) == 0 {
+		return nil
+	}
+	fmt.Fprintln(s.cmd.OutOrStdout())
+	return s.printTable(header, rows)
+}
+
 func printTable(out io.Writer, header string, rows [][]string) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	fmt.Fprintln(w, header)
@@ -80,9 +90,4 @@ func printTable(out io.Writer, header string, rows [][]string) error {
 }
 
 // orDash returns "-" for an empty cell, so that every row has the same number of words.
-func orDash(s string) string {
-	if s == "" {
-		return "-"
-	}
-	return s
-}
+func orDash(s string) string { return cmp.Or(s, "-") }

@@ -51,7 +51,6 @@ func newStatsCommand() *cobra.Command {
 		}
 		return s.printStats(doc, group)
 	})
-	cmd.Use = "stats"
 	cmd.SuggestFor = []string{"info"}
 	cmd.Long = statsHelp
 	cmd.Example = "  p2pcache stats\n  p2pcache stats --group pages --server 10.0.0.1:9999\n  p2pcache stats --json"
@@ -119,17 +118,13 @@ func (s *session) printWrites(members []summary.Line) error {
 
 // printSlowWrites prints the members that writes of any group have lately waited for.
 func (s *session) printSlowWrites(all []pages.SlowWrites) error {
-	if len(all) == 0 {
-		return nil
-	}
 	rows := make([][]string, len(all))
 	for i, w := range all {
 		longest := time.Duration(w.LongestSeconds * float64(time.Second))
 		ago := time.Duration(w.AgeSeconds) * time.Second
 		rows[i] = []string{w.Member, number(float64(w.Count)), figure.Time(longest), ago.String(), w.Reason}
 	}
-	fmt.Fprintln(s.cmd.OutOrStdout())
-	return s.printTable("WAITED-FOR\tSLOW-WRITES\tLONGEST\tAGO\tREASON", rows)
+	return s.printExtraTable("WAITED-FOR\tSLOW-WRITES\tLONGEST\tAGO\tREASON", rows)
 }
 
 // printDownloads prints what each member has counted of each group of objects, if there is one.
@@ -143,11 +138,7 @@ func (s *session) printDownloads(doc *pages.Cluster, group string) error {
 			}
 		}
 	}
-	if len(rows) == 0 {
-		return nil
-	}
-	fmt.Fprintln(s.cmd.OutOrStdout())
-	return s.printTable("MEMBER\tGROUP\tDOWNLOADS\tSENT\tFAILED", rows)
+	return s.printExtraTable("MEMBER\tGROUP\tDOWNLOADS\tSENT\tFAILED", rows)
 }
 
 // printBroadcasting prints why each write goes to all members, if it does.
@@ -197,11 +188,7 @@ func (s *session) printFailedGets(doc *pages.Cluster, group string) error {
 			rows = append(rows, []string{m.Name, number(float64(total)), describeCauses(byCause)})
 		}
 	}
-	if len(rows) == 0 {
-		return nil
-	}
-	fmt.Fprintln(s.cmd.OutOrStdout())
-	return s.printTable("MEMBER\tFAILED-GETS\tCAUSES", rows)
+	return s.printExtraTable("MEMBER\tFAILED-GETS\tCAUSES", rows)
 }
 
 // describeCauses lists the causes with their counts, the most frequent first.

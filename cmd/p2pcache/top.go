@@ -36,7 +36,6 @@ type topFlags struct {
 func newTopCommand() *cobra.Command {
 	f := topFlags{interval: time.Second}
 	cmd := newLongClientCommand("top", "", "Show live cluster statistics", f.run)
-	cmd.Use = "top"
 	cmd.SuggestFor = []string{"monitor"}
 	cmd.Long = topHelp
 	cmd.Example = "  p2pcache top\n  p2pcache top --group pages --interval 5s\n  p2pcache top --count 1 --json"

@@ -27,7 +27,6 @@ func newVersionCommand() *cobra.Command {
 		}
 		return printVersions(cmd, versions{build: thisBuild()})
 	}
-	cmd.Use = "version"
 	cmd.Long = "Print the version and build information of this binary. With --server, also print that member's version."
 	cmd.Example = "  p2pcache version\n  p2pcache version --server 10.0.0.1:9999 --json"
 	return cmd
