@@ -4,6 +4,7 @@ import (
 	"bytes"
 	_ "embed"
 	"errors"
+	"fmt"
 	"html/template"
 	"math"
 	"os"
@@ -116,5 +117,5 @@ func tickLabel(percent float64) string {
 	case 10, 25, 75, 99.5, 99.95:
 		return ""
 	}
-	return trim(percent) + " %"
+	return fmt.Sprintf("%g %%", percent)
 }

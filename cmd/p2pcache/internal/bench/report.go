@@ -75,12 +75,10 @@ func (r Report) Write(w io.Writer) {
 		if r.MaxSeconds > 0 {
 			bar = int(p.Seconds/r.MaxSeconds*barWidth + 0.5)
 		}
-		line := fmt.Sprintf("%8s %%  %9v  %s", trim(p.Percent), span(p.Seconds), strings.Repeat("█", bar))
+		line := fmt.Sprintf("%8g %%  %9v  %s", p.Percent, span(p.Seconds), strings.Repeat("█", bar))
 		fmt.Fprintln(w, strings.TrimRight(line, " "))
 	}
 }
-
-func trim(percent float64) string { return strings.TrimSuffix(fmt.Sprintf("%g", percent), ".0") }
 
 // span returns a duration, rounded to three digits.
 func span(seconds float64) time.Duration { return figure.Round(time.Duration(seconds * 1e9)) }

@@ -103,12 +103,6 @@ func (s *Settings) fillEntry(flags *pflag.FlagSet, path string, e entry) []error
 	return nil
 }
 
-// isGiven reports whether a flag or a variable has set the setting.
-func (s *Settings) isGiven(flags *pflag.FlagSet, name string) bool {
-	f := flags.Lookup(name)
-	return f != nil && f.Changed
-}
-
 // entry is a key of the file and its value.
 type entry struct {
 	key   string

@@ -33,9 +33,9 @@ const originOptions = "url, headers, timeout, retries, retry-budget, revalidate,
 // fillGroups reads groups, which maps names to mappings of options. If a flag or a variable gives
 // groups, they replace all of these.
 func (s *Settings) fillGroups(flags *pflag.FlagSet, path string, e entry) []error {
-	r := fileReader{path: path, unused: s.isGiven(flags, GroupKey)}
+	r := fileReader{path: path, unused: flags.Changed(GroupKey)}
 	groups := r.groups(e)
-	if len(r.errs) == 0 && !s.isGiven(flags, GroupKey) {
+	if len(r.errs) == 0 && !r.unused {
 		s.groups = groups
 	}
 	return r.errs
@@ -59,9 +59,9 @@ func checkGroupKeys(path string, entries []entry) error {
 
 // fillOrigin reads origin in the form of a mapping.
 func (s *Settings) fillOrigin(flags *pflag.FlagSet, path string, e entry) []error {
-	r := fileReader{path: path, unused: s.isGiven(flags, OriginKey)}
+	r := fileReader{path: path, unused: flags.Changed(OriginKey)}
 	config := r.origin(e)
-	if len(r.errs) == 0 && !s.isGiven(flags, OriginKey) {
+	if len(r.errs) == 0 && !r.unused {
 		s.origin, s.originOptions, s.originTexts = config.Spec, config, r.texts
 		s.sources[OriginKey] = fmt.Sprintf("%s:%d: %s", path, e.line, e.key)
 	}

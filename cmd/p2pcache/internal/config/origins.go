@@ -23,8 +23,6 @@ type origins struct {
 	failed bool          // creating the shared origin failed, and the error was reported
 }
 
-func originsOf(s Settings, log zerolog.Logger) *origins { return &origins{Settings: s, log: log} }
-
 // originOf returns the configuration of a group's origin.
 func (s Settings) originOf(g groupSetting) origin.Config {
 	if g.origin != nil {

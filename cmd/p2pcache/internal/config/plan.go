@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"net"
 	"net/http"
@@ -139,7 +140,7 @@ func (s Settings) withDefaultOrigin() (Settings, error) {
 // planGroups creates the loaders of the groups, and checks that a node accepts the groups.
 func (s Settings) planGroups(log zerolog.Logger) ([]PlannedGroup, error) {
 	var errs []error
-	origins := originsOf(s, log)
+	origins := &origins{Settings: s, log: log}
 	groups := make([]PlannedGroup, len(s.groups))
 	for i, g := range s.groups {
 		g.Config.FieldNames = optionOfField
@@ -160,20 +161,10 @@ func (s Settings) planGroups(log zerolog.Logger) ([]PlannedGroup, error) {
 func (g groupSetting) IsDefault() bool { return g.Config.MaxBytes == 0 }
 
 // Where returns where the group was given, for messages.
-func (g groupSetting) Where() string {
-	if g.source != "" {
-		return g.source
-	}
-	return "--group " + g.Name
-}
+func (g groupSetting) Where() string { return cmp.Or(g.source, "--group "+g.Name) }
 
 // ProvisionalName returns the node's name for log lines until the node has chosen its own.
-func (s Settings) ProvisionalName() string {
-	if s.Name != "" {
-		return s.Name
-	}
-	return s.Listen
-}
+func (s Settings) ProvisionalName() string { return cmp.Or(s.Name, s.Listen) }
 
 // NodeConfig returns the node's configuration. Flags have written most of it.
 func (p Plan) NodeConfig(l net.Listener, pages http.Handler, log zerolog.Logger) node.Config {

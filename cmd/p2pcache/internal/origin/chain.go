@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -107,12 +108,7 @@ func (c chain) staleTime(field func(node.Stale) time.Duration) time.Duration {
 
 // isPrivate reports whether the result is meant for one client only (RFC 9111, section 4).
 func (c chain) isPrivate() bool {
-	for _, h := range c {
-		if h.control.forbidStoring() {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c, func(h hop) bool { return h.control.forbidStoring() })
 }
 
 // restrictions are the directives that apply to a result if any response of its chain has them.
@@ -167,12 +163,7 @@ func (c chain) privateFreshness() freshness {
 
 // hasAny reports whether any response has one of the directives.
 func (c chain) hasAny(names ...string) bool {
-	for _, h := range c {
-		if h.control.hasAny(names...) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(c, func(h hop) bool { return h.control.hasAny(names...) })
 }
 
 func deltaSeconds(directive string, d time.Duration) string {

@@ -123,12 +123,8 @@ func (c Config) withDefaults() Config {
 	if len(c.NotFound) == 0 {
 		c.NotFound = []int{http.StatusNotFound, http.StatusGone}
 	}
-	if c.RetryBudget == 0 {
-		c.RetryBudget = DefaultRetryBudget
-	}
-	if c.RevalidateBytes == 0 {
-		c.RevalidateBytes = DefaultRevalidateBytes
-	}
+	c.RetryBudget = cmp.Or(c.RetryBudget, DefaultRetryBudget)
+	c.RevalidateBytes = cmp.Or(c.RevalidateBytes, DefaultRevalidateBytes)
 	return c
 }
 

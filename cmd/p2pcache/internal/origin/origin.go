@@ -82,12 +82,12 @@ func (none) Loader(string, int) (node.Loader, error) { return nil, nil }
 // hidingOrigin takes the contents of variables out of an origin's errors, which reach the log,
 // traces and clients. A variable can put a token into any part of a URL.
 type hidingOrigin struct {
-	from Origin
+	Origin
 	used variables.Used
 }
 
 func (h hidingOrigin) Loader(group string, maxBytes int) (node.Loader, error) {
-	load, err := h.from.Loader(group, maxBytes)
+	load, err := h.Origin.Loader(group, maxBytes)
 	if load == nil || err != nil {
 		return nil, h.used.HideError(err)
 	}
@@ -98,16 +98,12 @@ func (h hidingOrigin) Loader(group string, maxBytes int) (node.Loader, error) {
 }
 
 func (h hidingOrigin) Objects(group string) (Objects, error) {
-	from, err := h.from.Objects(group)
+	from, err := h.Origin.Objects(group)
 	if from == nil || err != nil {
 		return nil, h.used.HideError(err)
 	}
 	return hidingObjects{from, h.used}, nil
 }
-
-func (h hidingOrigin) ID(group string) string { return h.from.ID(group) }
-
-func (h hidingOrigin) TLSFiles() *TLSFiles { return h.from.TLSFiles() }
 
 type hidingObjects struct {
 	from Objects

@@ -284,14 +284,13 @@ func (s *server) nodeError(err error) error {
 // inUse returns an error that names the flag whose port is in use. It cannot be --listen, because
 // that port was opened already.
 func (s *server) inUse(err error) error {
-	if s.plan.ClientListen == "" {
-		return config.PortError("gossip", s.plan.Gossip, err)
+	if s.plan.ClientListen != "" {
+		l, clientsErr := s.plan.Open("client-listen", s.plan.ClientListen)
+		if clientsErr != nil {
+			return clientsErr
+		}
+		l.Close()
 	}
-	l, clientsErr := s.plan.Open("client-listen", s.plan.ClientListen)
-	if clientsErr != nil {
-		return clientsErr
-	}
-	l.Close()
 	return config.PortError("gossip", s.plan.Gossip, err)
 }
 

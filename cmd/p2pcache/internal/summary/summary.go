@@ -87,6 +87,7 @@ func Of(now, before *pages.Cluster, group string) (members []Line, all Line) {
 			}
 		}
 	}
+	all = Line{Member: "all", Share: 1, Seconds: seconds}
 	var total sum
 	var bounds []float64
 	for _, m := range now.Members {
@@ -106,8 +107,6 @@ func Of(now, before *pages.Cluster, group string) (members []Line, all Line) {
 		all.Memory += line.Memory
 		members = append(members, line)
 	}
-	memory := all.Memory
-	all = Line{Member: "all", Share: 1, Memory: memory, Seconds: seconds}
 	all.fill(total, bounds)
 	return members, all
 }
