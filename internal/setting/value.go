@@ -57,7 +57,7 @@ func ParseLevel(text string) (zerolog.Level, error) {
 	return zerolog.ParseLevel(level)
 }
 
-// ParseGossipProfile parses a profile. Its durations may have all
+// ParseGossipProfile parses a profile. Its durations may have any form that ParseDuration accepts.
 func ParseGossipProfile(text string) (membership.Profile, error) {
 	var fields []string
 	for field := range strings.SplitSeq(strings.ToLower(text), ",") {
