@@ -83,8 +83,13 @@ func fasterVariant(rates *table, row []string, system string) string {
 	return system
 }
 
-// count rounds up, so that 0 means none.
-func count(n float64) string { return humanize.Commaf(math.Ceil(n)) }
+// count rounds as the pages of the benchmarks do, except that 0 means none.
+func count(n float64) string {
+	if n > 0 {
+		n = max(n, 1)
+	}
+	return humanize.Commaf(math.Round(n))
+}
 
 // rounded keeps three significant digits.
 func rounded(n float64) string {
