@@ -87,7 +87,7 @@ func (g *Group) answer(ctx context.Context, key string, found bool, v *visibilit
 }
 
 // getUncounted is like Group.get, but records no metrics. The since parameter is when the caller's
-// call began, or zero for now. missedAt is the time of the store miss, or zero if there was none.
+// call began; zero means the current time. missedAt is the time of the store miss, or zero.
 func (g *Group) getUncounted(ctx context.Context, since time.Time, key string, a *keystate.Answer) (missedAt time.Time, _ error) {
 	if err := g.checkKey(key); err != nil {
 		return time.Time{}, err

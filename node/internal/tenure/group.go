@@ -90,7 +90,7 @@ func (g *Group) Open() {
 		g.round = s.addGroup(now)
 		s.sides.canYield = s.sides.canYield || g.cfg.Yield != nil
 	})
-	// Set opened in a second event, so that whoever sees it also sees the round in Node.settled.
+	// Set opened in a second event, so that its readers also see the round in Node.settled.
 	g.node.change(func(*state, time.Time) { g.opened.Store(true) })
 }
 

@@ -54,7 +54,7 @@ func (q *Quorum) publishLocked() {
 	if !v.Unreached {
 		q.hadLeaseOnRing = m.State() == quorum.Serving
 	}
-	q.size.Store(int64(m.Size())) // last, so that whoever sees the size also sees the lease
+	q.size.Store(int64(m.Size())) // last, so that a reader of the size also sees the lease
 }
 
 // SetSize changes how many members make a quorum. With 0 or 1, the member needs none.
