@@ -19,7 +19,7 @@ const generatedSchema = `-- Code generated from the files in node/pgmemo/sql. DO
 DO $install$
 DECLARE
   revision constant int := 3;
-  source constant text := 'e6010ef1deba51e931544fdf3f5d5d64';
+  source constant text := 'b249e214962aa99e00ff2664e19268e9';
   installed jsonb; -- see p2pcache.mark_installed
   old_tables oid[];
   had_release5_polls bool;
@@ -2551,6 +2551,28 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
     WHERE strpos(key, '=') > 0 AND rel IN (SELECT rel FROM tables WHERE NOT is_whole));
 END $$;
 
+-- The partitioned tables to which its watch has given statement triggers.
+CREATE OR REPLACE FUNCTION p2pcache.outdated_roots() RETURNS oid[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN ARRAY(
+    SELECT tgrelid FROM pg_trigger WHERE tgname = 'p2pcache_update' AND tgenabled = 'A'
+      AND (SELECT relkind = 'p' AND NOT relispartition FROM pg_class WHERE oid = tgrelid));
+END $$;
+
+-- Whether the triggers from its watch of a partitioned table still fire for all writes. Each leaf
+-- needs a row trigger, or else four statement triggers on itself and on each of its ancestors.
+CREATE OR REPLACE FUNCTION p2pcache.has_release5_triggers(root oid) RETURNS bool
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN root = ANY (p2pcache.outdated_roots()) AND NOT EXISTS (
+    WITH firing AS (
+      SELECT rel, array_agg(op) AS ops FROM p2pcache.triggers_on(p2pcache.family_of(root))
+      WHERE is_always AND spec = p2pcache.active_spec(root) GROUP BY rel)
+    SELECT FROM pg_class leaf, pg_partition_ancestors(leaf.oid) target
+    WHERE leaf.oid = ANY (p2pcache.family_of(root)) AND relkind = 'r'
+      AND leaf.oid NOT IN (SELECT rel FROM firing WHERE ops @> '{row}')
+      AND target NOT IN (SELECT rel FROM firing WHERE ops @> '{insert,update,delete,truncate}'));
+END $$;
+
 -- What programs of release 5 call if their script has not run since this one.
 
 CREATE OR REPLACE FUNCTION p2pcache.family(rel oid) RETURNS SETOF oid
@@ -2571,21 +2593,27 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT p2pcache.ac
 CREATE OR REPLACE FUNCTION p2pcache.obstacle(rel oid) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT p2pcache.why_unwatchable(rel)';
 
+-- Release 5 fails a load that has a problem, so its own triggers must count. A busy table keeps
+-- these after the upgrade, and a statement that has waited for the upgrade still sees them.
 CREATE OR REPLACE FUNCTION p2pcache.problem(rel oid) RETURNS text
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   SELECT CASE
     WHEN relrowsecurity THEN rel::regclass || ' has row security: query it outside of a Load'
+    WHEN p2pcache.has_release5_triggers(p2pcache.root_of(rel)) THEN p2pcache.why_unwatchable(rel)
     ELSE p2pcache.why_untracked(rel) END
   FROM pg_class WHERE oid = rel
 $$;
 
+-- A table with the triggers of release 5 stays untracked for later members.
 CREATE OR REPLACE FUNCTION p2pcache.register(kinds text[], ids oid[], path name[]) RETURNS bool
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
   SELECT NOT p2pcache.record_analysis(pg_current_snapshot(),
     coalesce(array_agg(id) FILTER (WHERE kind = 'relation'), '{}'),
     coalesce(array_agg(id) FILTER (WHERE kind = 'function'), '{}'),
     coalesce(array_agg(id) FILTER (WHERE kind = 'role'), '{}'),
-    coalesce(array_agg(id) FILTER (WHERE kind = 'type'), '{}'), path, '{}', '{}',
+    coalesce(array_agg(id) FILTER (WHERE kind = 'type'), '{}'), path, '{}',
+    ARRAY(SELECT root FROM unnest(p2pcache.outdated_roots()) root
+      WHERE root = ANY (ids) AND p2pcache.why_untracked(root) IS NOT NULL),
     NULL, '[{"rel": 0, "id": "", "key": 0, "scope": 0, "mask": 0}]')
   FROM unnest(kinds, ids) given(kind, id)
 $$;
@@ -2648,14 +2676,6 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   END IF;
 EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN
   RETURN;
-END $$;
-
--- The partitioned tables to which its watch has given statement triggers.
-CREATE OR REPLACE FUNCTION p2pcache.outdated_roots() RETURNS oid[]
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN ARRAY(
-    SELECT tgrelid FROM pg_trigger WHERE tgname = 'p2pcache_update' AND tgenabled = 'A'
-      AND (SELECT relkind = 'p' AND NOT relispartition FROM pg_class WHERE oid = tgrelid));
 END $$;
 
 -- If it has started last, its watch has disabled the row triggers again, and it caches values that

@@ -30,6 +30,7 @@ func TestInstallingHarmsNoOtherSession(t *testing.T) {
 		"uninstall fails no writer":         uninstallFailsNoWriter,
 		"an upgrade waits for no backup":    upgradeWaitsForNoBackup,
 		"an upgrade yields to a writer":     upgradeYieldsToAWriter,
+		"an upgrade fails no older reader":  upgradeFailsNoOlderReader,
 		"members upgrade at once":           membersUpgradeAtOnce,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, newDatabase(t, server, shop+events)) })
@@ -155,6 +156,34 @@ func upgradeYieldsToAWriter(t *testing.T, d database) {
 		t.Errorf("these tables have problems: %s", got)
 	}
 	must(writer.Exec(within(t), "COMMIT"))(t)
+
+	// Release 5 keeps using the triggers that are left, for as long as they fire.
+	d.exec(t, acceptedByRelease5("logs"))
+	d.exec(t, "SELECT p2pcache.register('{relation}', ARRAY['logs'::regclass::oid], '{}')")
+	if got := d.ask(t, "SELECT rel::regclass::text FROM p2pcache.untracked"); got != "logs" {
+		t.Errorf("the tables that Sync invalidates for later members are %q, want logs", got)
+	}
+	d.exec(t, "ALTER TABLE all_logs DISABLE TRIGGER p2pcache_delete")
+	wantError(t, d.try(t, "app", acceptedByRelease5("logs")), "has a trigger that was disabled")
+}
+
+// acceptedByRelease5 returns SQL that fails if release 5 would refuse the queries of a table. As in
+// its analysis, a single statement locks the partitions and then checks the triggers.
+func acceptedByRelease5(table string) string {
+	return `DO $$ DECLARE reason text; BEGIN
+		SELECT p2pcache.problem(min(part)) INTO reason FROM p2pcache.family('` + table + `'::regclass) part;
+		ASSERT reason IS NULL, reason;
+		END $$`
+}
+
+// A statement that waits for the upgrade calls the new functions, but still sees the old triggers.
+func upgradeFailsNoOlderReader(t *testing.T, d database) {
+	d.installRelease5(t)
+	upgrader := d.begin(t, "app", upgrade+"; LOCK events")
+	analyzed := d.execLater(t, acceptedByRelease5("events"))
+	d.awaitWait(t)
+	must(upgrader.Exec(within(t), "COMMIT"))(t)
+	check(t, <-analyzed)
 }
 
 func membersUpgradeAtOnce(t *testing.T, d database) {
