@@ -15,7 +15,7 @@
 DO $install$
 DECLARE
   revision constant int := 3;
-  source constant text := 'b249e214962aa99e00ff2664e19268e9';
+  source constant text := '68c9ee5789972014c79074f50b836981';
   installed jsonb; -- see p2pcache.mark_installed
   old_tables oid[];
   had_release5_polls bool;
@@ -2199,7 +2199,8 @@ END $$;
 --
 -- The reader is "cluster" or "sync" for a poll that invalidates cluster tags, and "instance" for
 -- one of sqlcache. For Sync, the tag "OID" of each untracked table counts too. Its values are not
--- cached, but a later Get could otherwise share a load that has begun before the Sync.
+-- cached, but a later Get could otherwise share a load that has begun before the Sync. Release 5
+-- does cache them if the table still has its triggers, so then "OID/*" counts as well.
 --
 -- state and tables are for rows_after. The state has a sequence, so it is read before that decides
 -- about the leases.
@@ -2272,7 +2273,8 @@ BEGIN
     END IF;
   END IF;
   IF reader = 'sync' THEN
-    tags := tags || ARRAY(SELECT rel::text FROM p2pcache.untracked);
+    tags := tags || ARRAY(SELECT rel::text FROM p2pcache.untracked
+      UNION ALL SELECT rel || '/*' FROM p2pcache.untracked WHERE has_release5_values);
   END IF;
   IF reader = 'instance' AND NOT is_all_tagged THEN
     state := (SELECT * FROM p2pcache.current_state());
@@ -2600,7 +2602,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   FROM pg_class WHERE oid = rel
 $$;
 
--- A table with the triggers of release 5 stays untracked for later members.
+-- A table with the triggers of release 5 counts as untracked, because they may miss a MERGE.
 CREATE OR REPLACE FUNCTION p2pcache.register(kinds text[], ids oid[], path name[]) RETURNS bool
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
   SELECT NOT p2pcache.record_analysis(pg_current_snapshot(),
@@ -2681,9 +2683,10 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '10ms'
 DECLARE root oid;
 BEGIN
   FOREACH root IN ARRAY p2pcache.outdated_roots() LOOP
-    CONTINUE WHEN p2pcache.missing_triggers(root, p2pcache.active_spec(root)) = '{}';
     INSERT INTO p2pcache.changes (rel) VALUES (root);
     BEGIN
+      -- Release 5 refuses a table with both kinds of triggers, so the drop must get its lock too.
+      PERFORM p2pcache.lock_family(root, 'ACCESS EXCLUSIVE', may_fail => true);
       PERFORM p2pcache.set_triggers(root, '[]', may_fail => true);
       PERFORM p2pcache.drop_surplus_triggers(root);
     EXCEPTION WHEN OTHERS THEN

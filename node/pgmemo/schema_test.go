@@ -268,7 +268,13 @@ func TestPollsRestoreTheRowTriggersThatRelease5HasDisabled(t *testing.T) {
 	c.change(t, "MERGE INTO events USING (SELECT 1 AS i) s ON id = i WHEN MATCHED THEN UPDATE SET kind = 2")
 	old.is(t, "2")
 
+	// A backup lets polls create triggers, but not drop them. Release 5 refuses a mix of both kinds.
+	backup := c.begin(t, "app", "LOCK events IN ACCESS SHARE MODE")
 	must(busy.Exec(within(t), "COMMIT"))(t)
+	c.sync(t)
+	c.exec(t, acceptedByRelease5("events"))
+
+	must(backup.Exec(within(t), "COMMIT"))(t)
 	eventually(t, "the table is tracked", func() bool {
 		c.sync(t)
 		return c.ask(t, "SELECT p2pcache.why_untracked('events'::regclass) IS NULL") == "true"

@@ -160,8 +160,10 @@ func upgradeYieldsToAWriter(t *testing.T, d database) {
 	// Release 5 keeps using the triggers that are left, for as long as they fire.
 	d.exec(t, acceptedByRelease5("logs"))
 	d.exec(t, "SELECT p2pcache.register('{relation}', ARRAY['logs'::regclass::oid], '{}')")
-	if got := d.ask(t, "SELECT rel::regclass::text FROM p2pcache.untracked"); got != "logs" {
-		t.Errorf("the tables that Sync invalidates for later members are %q, want logs", got)
+	const syncInvalidatesAllRows = `SELECT p2pcache.news_after(pg_current_snapshot(), 'sync')->'tags'
+		@> to_jsonb('logs'::regclass::oid || '/*')`
+	if d.ask(t, syncInvalidatesAllRows) != "true" {
+		t.Error("Sync keeps values whose triggers may have missed a MERGE")
 	}
 	d.exec(t, "ALTER TABLE all_logs DISABLE TRIGGER p2pcache_delete")
 	wantError(t, d.try(t, "app", acceptedByRelease5("logs")), "has a trigger that was disabled")

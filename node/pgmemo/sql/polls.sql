@@ -212,7 +212,8 @@ END $$;
 --
 -- The reader is "cluster" or "sync" for a poll that invalidates cluster tags, and "instance" for
 -- one of sqlcache. For Sync, the tag "OID" of each untracked table counts too. Its values are not
--- cached, but a later Get could otherwise share a load that has begun before the Sync.
+-- cached, but a later Get could otherwise share a load that has begun before the Sync. Release 5
+-- does cache them if the table still has its triggers, so then "OID/*" counts as well.
 --
 -- state and tables are for rows_after. The state has a sequence, so it is read before that decides
 -- about the leases.
@@ -285,7 +286,8 @@ BEGIN
     END IF;
   END IF;
   IF reader = 'sync' THEN
-    tags := tags || ARRAY(SELECT rel::text FROM p2pcache.untracked);
+    tags := tags || ARRAY(SELECT rel::text FROM p2pcache.untracked
+      UNION ALL SELECT rel || '/*' FROM p2pcache.untracked WHERE has_release5_values);
   END IF;
   IF reader = 'instance' AND NOT is_all_tagged THEN
     state := (SELECT * FROM p2pcache.current_state());

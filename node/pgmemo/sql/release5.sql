@@ -115,7 +115,7 @@ LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
   FROM pg_class WHERE oid = rel
 $$;
 
--- A table with the triggers of release 5 stays untracked for later members.
+-- A table with the triggers of release 5 counts as untracked, because they may miss a MERGE.
 CREATE OR REPLACE FUNCTION p2pcache.register(kinds text[], ids oid[], path name[]) RETURNS bool
 LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
   SELECT NOT p2pcache.record_analysis(pg_current_snapshot(),
@@ -196,9 +196,10 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '10ms'
 DECLARE root oid;
 BEGIN
   FOREACH root IN ARRAY p2pcache.outdated_roots() LOOP
-    CONTINUE WHEN p2pcache.missing_triggers(root, p2pcache.active_spec(root)) = '{}';
     INSERT INTO p2pcache.changes (rel) VALUES (root);
     BEGIN
+      -- Release 5 refuses a table with both kinds of triggers, so the drop must get its lock too.
+      PERFORM p2pcache.lock_family(root, 'ACCESS EXCLUSIVE', may_fail => true);
       PERFORM p2pcache.set_triggers(root, '[]', may_fail => true);
       PERFORM p2pcache.drop_surplus_triggers(root);
     EXCEPTION WHEN OTHERS THEN
