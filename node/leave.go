@@ -77,11 +77,7 @@ func (n *Node) leave(ctx context.Context) error {
 	n.drain(ctx)
 	n.tenure.AwaitRunning(ctx)
 	errs := []error{n.handOffAll(ctx, saver)}
-	n.near.Leave(ctx)
-	if n.tenure.Leave(ctx) && saver == nil { // a snapshot has the journal
-		n.log.Warn().Msg("shutting down before unreachable members received recent writes; " +
-			"if they are still running, purge their groups to avoid stale reads")
-	}
+	n.releaseOthers(ctx, saver)
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Leave(ctx))
 	}
@@ -178,6 +174,19 @@ func (n *Node) handOffAll(ctx context.Context, saver *snapshot.Saver) error {
 	}
 	n.findNewHolders(handing)
 	return n.handoff.Leave(handing, saver != nil)
+}
+
+// releaseOthers returns this node's near-cache leases, and passes its journal on. It leaves half of
+// ctx's time for the announcement that follows. Without that, the others would take the shutdown
+// for a crash, and drop all their entries if it ends their quorum.
+func (n *Node) releaseOthers(ctx context.Context, saver *snapshot.Saver) {
+	ctx, cancel := withoutShare(ctx, 2)
+	defer cancel()
+	n.near.Leave(ctx)
+	if n.tenure.Leave(ctx) && saver == nil { // a snapshot has the journal
+		n.log.Warn().Msg("shutting down before unreachable members received recent writes; " +
+			"if they are still running, purge their groups to avoid stale reads")
+	}
 }
 
 // withoutShare returns a context that ends earlier than ctx, by 1/share of its remaining time.

@@ -276,3 +276,39 @@ func TestAnAbsentMemberWithMoreReplicasLearnsTheWritesOfACrashedOwner(t *testing
 		})
 	}
 }
+
+// The handoff takes all its time, and the rest is too short to return the lease of a copy. Unless
+// the member still announces the end of its shutdown, the survivor takes it for a crash.
+func TestAShutdownThatRunsOutOfTimeCostsTheSurvivorNoEntry(t *testing.T) {
+	withQuorum(t, 2, func(q *quorate) {
+		members := q.growTo(2)
+		survivor, leaver := members[0], members[1]
+		key := keyOf(survivor)
+		q.set(survivor, key, newValue)
+		q.set(leaver, keyOf(leaver), newValue)
+		for range 10 {
+			if _, err := groupOf(leaver).Get(q.t.Context(), key); err != nil {
+				q.t.Fatal(err)
+			}
+		}
+		q.begin(&trouble{what: "slow requests", link: func(p simnet.Path) simnet.Link {
+			if p.Port == httpPort {
+				return simnet.Link{Delay: 100 * time.Millisecond}
+			}
+			return simnet.Link{}
+		}})
+
+		ctx, cancel := context.WithTimeout(q.t.Context(), 50*time.Millisecond)
+		defer cancel()
+		q.end(leaver)
+		if err := leaver.Leave(ctx); err == nil {
+			q.t.Fatal("Leave has had enough time")
+		}
+		q.stop(leaver)
+		time.Sleep(notice)
+		q.growTo(2)
+		if v, err := groupOf(survivor).Get(q.t.Context(), key); err != nil || v.String() != newValue {
+			q.t.Errorf("Get = %q, %v; want %q", v, err, newValue)
+		}
+	})
+}
