@@ -268,7 +268,7 @@ func TestPollsRestoreTheRowTriggersThatRelease5HasDisabled(t *testing.T) {
 	c.change(t, "MERGE INTO events USING (SELECT 1 AS i) s ON id = i WHEN MATCHED THEN UPDATE SET kind = 2")
 	old.is(t, "2")
 
-	// A backup lets polls create triggers, but not drop them. Release 5 refuses a mix of both kinds.
+	// During a backup, polls can create triggers but not drop any. Release 5 refuses such a mix.
 	backup := c.begin(t, "app", "LOCK events IN ACCESS SHARE MODE")
 	must(busy.Exec(within(t), "COMMIT"))(t)
 	c.sync(t)
