@@ -75,7 +75,9 @@ func (n *Node) leave(ctx context.Context) error {
 	n.handoff.Stop()
 	n.saveIfAlone(ctx, saver)
 	n.drain(ctx)
-	n.tenure.AwaitRunning(ctx)
+	if !n.tenure.AwaitRunning(ctx) {
+		n.log.Warn().Msg("shutdown timed out while writes were running; other members treat it as a crash; raise the drain timeout")
+	}
 	errs := []error{n.handOffAll(ctx, saver)}
 	n.releaseOthers(ctx, saver)
 	if n.cluster != nil {

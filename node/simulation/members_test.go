@@ -64,6 +64,11 @@ func (l memberLog) Write(line []byte) (int, error) {
 	if bytes.Contains(line, []byte("ran out of time to save")) { // only that excuses a loss in an orderly stop
 		l.s.noteLossOfAll()
 	}
+	if bytes.Contains(line, []byte("timed out while writes were running")) {
+		l.s.mu.Lock()
+		defer l.s.mu.Unlock()
+		l.s.cutShort = append(l.s.cutShort, l.s.now())
+	}
 	return len(line), nil
 }
 

@@ -277,38 +277,64 @@ func TestAnAbsentMemberWithMoreReplicasLearnsTheWritesOfACrashedOwner(t *testing
 	}
 }
 
-// The handoff takes all its time, and the rest is too short to return the lease of a copy. Unless
-// the member still announces the end of its shutdown, the survivor takes it for a crash.
-func TestAShutdownThatRunsOutOfTimeCostsTheSurvivorNoEntry(t *testing.T) {
+// leaveInHaste has a member leave within less time than any request takes. Before that, borrower
+// gets a near-cache copy of a key, and then meanwhile begins to run.
+func (q *quorate) leaveInHaste(leaver, borrower *member, key string, meanwhile func()) {
+	q.t.Helper()
+	for range 10 {
+		if _, err := groupOf(borrower).Get(q.t.Context(), key); err != nil {
+			q.t.Fatal(err)
+		}
+	}
+	defer q.begin(&trouble{what: "slow requests", link: func(p simnet.Path) simnet.Link {
+		if p.Port == httpPort {
+			return simnet.Link{Delay: 100 * time.Millisecond}
+		}
+		return simnet.Link{}
+	}})()
+	q.closing.Go(meanwhile)
+	time.Sleep(time.Millisecond)
+
+	ctx, cancel := context.WithTimeout(q.t.Context(), 50*time.Millisecond)
+	defer cancel()
+	q.end(leaver)
+	if err := leaver.Leave(ctx); err == nil {
+		q.t.Fatal("Leave has had enough time")
+	}
+	q.stop(leaver)
+}
+
+// The time is too short to return the lease of a copy. Unless the member still announces the end of
+// its shutdown, the survivor takes it for a crash.
+func TestAShutdownThatTimesOutCostsTheSurvivorNoEntry(t *testing.T) {
 	withQuorum(t, 2, func(q *quorate) {
 		members := q.growTo(2)
 		survivor, leaver := members[0], members[1]
 		key := keyOf(survivor)
 		q.set(survivor, key, newValue)
-		q.set(leaver, keyOf(leaver), newValue)
-		for range 10 {
-			if _, err := groupOf(leaver).Get(q.t.Context(), key); err != nil {
-				q.t.Fatal(err)
-			}
-		}
-		q.begin(&trouble{what: "slow requests", link: func(p simnet.Path) simnet.Link {
-			if p.Port == httpPort {
-				return simnet.Link{Delay: 100 * time.Millisecond}
-			}
-			return simnet.Link{}
-		}})
-
-		ctx, cancel := context.WithTimeout(q.t.Context(), 50*time.Millisecond)
-		defer cancel()
-		q.end(leaver)
-		if err := leaver.Leave(ctx); err == nil {
-			q.t.Fatal("Leave has had enough time")
-		}
-		q.stop(leaver)
+		q.leaveInHaste(leaver, leaver, key, func() {})
 		time.Sleep(notice)
 		q.growTo(2)
 		if v, err := groupOf(survivor).Get(q.t.Context(), key); err != nil || v.String() != newValue {
 			q.t.Errorf("Get = %q, %v; want %q", v, err, newValue)
+		}
+		if q.mayHaveDroppedAll(0, q.now()) {
+			q.t.Error("the model would have excused a loss")
+		}
+	})
+}
+
+func TestAShutdownThatTimesOutDuringAWriteWarnsThatItCountsAsACrash(t *testing.T) {
+	withQuorum(t, 2, func(q *quorate) {
+		members := q.growTo(2)
+		survivor, leaver := members[0], members[1]
+		key := keyOf(leaver)
+		q.set(leaver, key, oldValue)
+		q.leaveInHaste(leaver, survivor, key, func() {
+			_ = groupOf(leaver).Remove(q.t.Context(), key) // it waits for the revocation of the copy
+		})
+		if !q.mayHaveDroppedAll(0, q.now()) {
+			q.t.Error("the member has not warned")
 		}
 	})
 }

@@ -189,7 +189,15 @@ func (s *simulation) mayHaveDroppedAll(from, until time.Duration) bool {
 	if s.recoversEntries(from, until) {
 		return false
 	}
-	return s.quorum.size > 0 && s.any(from, until, endsLease) && s.crashesWithin(from-s.notice, until) > 0
+	lostJournal := s.crashesWithin(from-s.notice, until) > 0 || s.wasCutShort(from-s.notice, until)
+	return s.quorum.size > 0 && s.any(from, until, endsLease) && lostJournal
+}
+
+// wasCutShort reports whether a shutdown has timed out during writes within a time.
+func (s *simulation) wasCutShort(from, until time.Duration) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.ContainsFunc(s.cutShort, func(at time.Duration) bool { return at >= from && at <= until })
 }
 
 // lostJournalWithQuorum is lostJournal for a member whose absence is a time without a quorum. Only
