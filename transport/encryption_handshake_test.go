@@ -287,13 +287,32 @@ func TestAnAbandonedTLSHandshakeDoesNotDelayShutdown(t *testing.T) {
 	})
 }
 
+// lateReader is a connection whose reads return late.
+type lateReader struct{ net.Conn }
+
+// Read implements net.Conn.
+func (l lateReader) Read(b []byte) (int, error) {
+	n, err := l.Conn.Read(b)
+	time.Sleep(20 * time.Millisecond)
+	return n, err
+}
+
 // TestEncryptionBlamesNoCertificateForARefusedKey has a client that is a step ahead in a rotation.
-// The request may also fail in a write, before the alert is read.
+// Its first connection is slow, so those for large values get the alert before it. The request may
+// also fail in a write, before the alert is read.
 func TestEncryptionBlamesNoCertificateForARefusedKey(t *testing.T) {
 	addr := serve(t, mirror(transport.EncryptionAuto))
 	for way, exchange := range exchanges {
 		c := connect(t, transport.ClientConfig{Addr: addr})
 		c.SetKeys([]byte("next"), clusterKey)
+		var dials atomic.Int32
+		c.DialWith(func(ctx context.Context, network, addr string) (net.Conn, error) {
+			conn, err := new(net.Dialer).DialContext(ctx, network, addr)
+			if dials.Add(1) == 1 {
+				return lateReader{conn}, err
+			}
+			return conn, err
+		})
 		err := exchange(within(t), c)
 		if err == nil || strings.Contains(tlsfault.OfMember(err), "certificate") {
 			t.Errorf("%s: got %v", way, err)

@@ -185,7 +185,7 @@ func (s *session) serveLargeConn(u *endpoint.Upgraded, queue <-chan largeRequest
 	defer lc.conn.Close()
 	if u.FirstFrame != nil {
 		if _, err := lc.conn.Write(u.FirstFrame); err != nil {
-			s.close(fmt.Errorf("transport: %w", err))
+			s.fail(err)
 			return
 		}
 	}
@@ -196,7 +196,7 @@ func (s *session) serveLargeConn(u *endpoint.Upgraded, queue <-chan largeRequest
 			err = s.receiveLargeReply(lc, f)
 		}
 		if err != nil {
-			s.close(fmt.Errorf("transport: %w", err))
+			s.fail(err)
 			return
 		}
 	}

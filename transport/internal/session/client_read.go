@@ -3,7 +3,6 @@ package session
 import (
 	"context"
 	"errors"
-	"fmt"
 	"os"
 	"time"
 
@@ -32,7 +31,7 @@ func (s *session) readLoop() {
 		s.polling.on = false
 		for solo := 0; solo < soloReplies; {
 			if err := s.readFrames(); err != nil {
-				s.close(fmt.Errorf("transport: %w", err))
+				s.fail(err)
 				return
 			}
 			if solo++; s.lastBatch.Load() != 1 || s.calls.active.Load() > 0 || s.posted.Swap(false) {
@@ -54,7 +53,7 @@ func (s *session) readUntilReply(ctx context.Context, c *call) {
 	for len(c.done) == 0 && !isDone(ctx) {
 		s.polling.on = s.client.rounds.calls.Load() == 1 // other callers may need the processor
 		if err := s.readFrames(); err != nil {
-			s.close(fmt.Errorf("transport: %w", err))
+			s.fail(err)
 			return
 		}
 	}
@@ -107,7 +106,7 @@ func (s *session) readFrames() error {
 			err = s.handleFrame(f)
 		}
 		if err != nil {
-			return s.client.ExplainAlert(err)
+			return err
 		}
 		if f.Kind == wire.KindReply {
 			replies++

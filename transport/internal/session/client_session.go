@@ -106,6 +106,9 @@ func (s *session) wait() {
 	s.work.Wait()
 }
 
+// fail ends the session after a read or a write on any of its connections has failed.
+func (s *session) fail(err error) { s.close(endpoint.WithPrefix(s.client.ExplainAlert(err))) }
+
 // close ends the session, and all its calls, with an error.
 func (s *session) close(why error) {
 	s.end(why)
