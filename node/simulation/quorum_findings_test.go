@@ -338,3 +338,31 @@ func TestAShutdownThatTimesOutDuringAWriteWarnsThatItCountsAsACrash(t *testing.T
 		}
 	})
 }
+
+// With their new lease, the survivors must exclude the crashed members again. The member that has
+// just started does not consent to that yet, and is cut off before it would.
+func TestALeaseThatLapsesAgainNeedsNoJournalOfAnEarlierCrash(t *testing.T) {
+	withQuorum(t, 3, func(q *quorate) {
+		members := q.growTo(5)
+		holder, absent := members[0], members[2]
+		key := keyOf(holder)
+		q.set(holder, key, newValue)
+		for _, crashed := range members[3:] {
+			q.kill(crashed)
+			time.Sleep(long)
+		}
+		healAbsent := q.cutOff(absent)
+		time.Sleep(notice)
+		joined := q.add()
+		time.Sleep(300 * time.Millisecond)
+		healJoined := q.cutOff(joined)
+		time.Sleep(notice)
+		healAbsent()
+		time.Sleep(notice) // so that the next lease is a new one
+		healJoined()
+		time.Sleep(long)
+		if v, err := groupOf(holder).Get(q.t.Context(), key); v.String() != newValue {
+			q.t.Errorf("Get = %q, %v; want %q", v, err, newValue)
+		}
+	})
+}

@@ -14,7 +14,7 @@ import (
 // expireLease ends an expired quorum lease. It runs before each event, so none acts on that lease.
 func (s *state) expireLease(now time.Time) {
 	if s.quorum.Expire(now) {
-		s.missed.LeaseLapsed(s.quorum.MayWrite)
+		s.missed.LeaseLapsed(s.quorum.MayWrite, now)
 	}
 }
 

@@ -28,11 +28,18 @@ func (m *Machine) recoversUncleanly() bool {
 
 // LeaseLapsed notes that writes may miss this member from now on. mayWrite reports whether a peer
 // could complete any at this moment.
-func (m *Machine) LeaseLapsed(mayWrite func(roster.ID) bool) {
+//
+// A new lease voids all exclusions until they are repeated. If it lapses before that, a peer that
+// has given no sign of life since the previous lapse counts as it did then, as if this member had
+// been without a lease throughout. Otherwise it would need the journal of every earlier crash.
+func (m *Machine) LeaseLapsed(mayWrite func(roster.ID) bool, now time.Time) {
+	previous := m.lapsedAt
+	m.lapsedAt = now
 	m.absence.voucher = ""
 	for id, p := range m.peers {
+		isStillAbsent := p.ifExcluded == notNeeded && !p.InView() && p.LastSeen.Before(previous)
 		switch {
-		case !mayWrite(id):
+		case !mayWrite(id) || isStillAbsent:
 			p.ifExcluded = notNeeded
 		case p.InView() && m.hasStrays(id):
 			p.ifExcluded = strayOwner

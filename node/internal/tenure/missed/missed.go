@@ -86,7 +86,8 @@ type Machine struct {
 	state       State        // only become changes it
 	transitions []Transition // since the last TakeTransitions
 	absence     absence
-	loss        Loss // since the last ClearLoss
+	loss        Loss      // since the last ClearLoss
+	lapsedAt    time.Time // of the last LeaseLapsed
 
 	started       time.Time  // the journal has no earlier write
 	completeSince time.Time  // the journal has all writes from then on; zero before the join
