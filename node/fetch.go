@@ -11,6 +11,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/message"
@@ -298,6 +299,12 @@ func (x *exchange) describe(g *Group, hash uint64, key string, reply *message.Ge
 	isAbsent := reply.Status == message.StatusAbsent || reply.Status == message.StatusNoOrigin
 	hasVersion := reply.Status == message.StatusFound || (isAbsent && reply.Version > 0)
 	x.outdated = hasVersion && !g.keyState.Accepts(hash, key, reply.Version)
+
+	// A load that finds nothing may invalidate the key: see propagation.Group.DropOutdated. Its own
+	// result cannot lag behind that invalidation.
+	if x.outdated && isAbsent {
+		x.outdated = g.keyState.MinVersion(hash, key) != hlc.PreviousWrite(reply.Version)
+	}
 }
 
 // accepts reports whether a reply ends the key's Get, so that no retry or failover is needed.

@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"strconv"
 	"sync"
@@ -190,5 +191,41 @@ func TestGetFindsWhatWasSetAfterTheLagHasEnded(t *testing.T) {
 			}
 			time.Sleep(time.Minute)
 		}
+	})
+}
+
+// For a while after a crash, a load that finds nothing also invalidates the key, because the failed
+// member may still hold a value. That must not keep the absence from being cached.
+func TestGetCachesAnAbsenceAfterACrashAlthoughTheOriginLags(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		var loads atomic.Int64
+		load := func(context.Context, string) (node.Value, error) {
+			loads.Add(1)
+			return node.Value{}, node.ErrNotFound
+		}
+		nodes := s.start(3)
+		groups := nodetest.Group(t, nodes, "users", node.GroupConfig{
+			Load: load, OriginLag: time.Second, NegativeTTL: time.Hour, Replicas: 3,
+		})
+		mustSet(t, groups[0], "Tom", "630")
+		mustRemove(t, groups[0], "Tom")
+		nodes[2].Close()
+		time.Sleep(10 * time.Second)
+		wantLoads := func(want int64) {
+			t.Helper()
+			for i := range 20 {
+				if _, err := groups[i%2].Get(t.Context(), "Tom"); !errors.Is(err, node.ErrNotFound) {
+					t.Fatalf("Get returns %v", err)
+				}
+				time.Sleep(300 * time.Millisecond)
+			}
+			if got := loads.Swap(0); got != want {
+				t.Errorf("%d loads, want %d", got, want)
+			}
+		}
+		wantLoads(1)
+		mustRemove(t, groups[0], "Tom")
+		time.Sleep(time.Second / 2)
+		wantLoads(2) // one during the lag, and one after it
 	})
 }

@@ -2,6 +2,7 @@ package propagation
 
 import (
 	"context"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -67,8 +68,16 @@ func (g *Group) mayBeElsewhere(ctx context.Context, hash uint64, invalidation *m
 			unresponsive.Store(true)
 		}
 	})
-	isUnsure := unresponsive.Load() || len(g.failedHolders(v, hash)) > 0
+	isUnsure := unresponsive.Load() || g.holderFailedSinceWrite(v, hash, invalidation.Key)
 	return found.Load() || (isUnsure && g.Store.KeyState.MayHaveHeld(hash))
+}
+
+// holderFailedSinceWrite reports whether a holder of key has failed since the key's last write. One
+// that failed earlier drops its value when it learns of that write. Invalidating the key again with
+// each load would also restart its OriginLag each time, so that no result would stay cached.
+func (g *Group) holderFailedSinceWrite(v *peers.View, hash uint64, key string) bool {
+	sinceWrite := g.Store.Clock.Since(g.Store.KeyState.MinVersion(hash, key))
+	return slices.ContainsFunc(g.failedHolders(v, hash), func(p *peers.Failed) bool { return p.Age() < sinceWrite })
 }
 
 // propagateOutdated sends an invalidation to all members that need it, concurrently. It continues
