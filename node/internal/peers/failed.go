@@ -43,9 +43,6 @@ type Failed struct {
 	notifying  atomic.Int32 // how many writes are being sent to it while no writer waits
 }
 
-// Age returns how long ago the member failed.
-func (p *Failed) Age() time.Duration { return FailedFor - time.Until(p.until) }
-
 // RecentlyFailed returns the members that failed within the last FailedFor.
 func (v *View) RecentlyFailed() []*Failed {
 	if len(v.failed) == 0 {

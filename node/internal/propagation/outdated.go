@@ -2,7 +2,6 @@ package propagation
 
 import (
 	"context"
-	"slices"
 	"sync/atomic"
 	"time"
 
@@ -48,6 +47,9 @@ func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loade
 
 // mayBeElsewhere reports whether a snapshot or another member may have a value that invalidation
 // would drop. It assumes so of an unresponsive member only if the key may once have been held here.
+//
+// While the origin lags, that assumption is left to the first load after the lag. Each invalidation
+// would restart the lag, so that no result of a load would ever outlast it.
 func (g *Group) mayBeElsewhere(ctx context.Context, hash uint64, invalidation *message.Propagation) bool {
 	if g.Snapshot.MayHave(invalidation.Key) {
 		return true
@@ -68,16 +70,9 @@ func (g *Group) mayBeElsewhere(ctx context.Context, hash uint64, invalidation *m
 			unresponsive.Store(true)
 		}
 	})
-	isUnsure := unresponsive.Load() || g.holderFailedSinceWrite(v, hash, invalidation.Key)
-	return found.Load() || (isUnsure && g.Store.KeyState.MayHaveHeld(hash))
-}
-
-// holderFailedSinceWrite reports whether a holder of key has failed since the key's last write. One
-// that failed earlier drops its value when it learns of that write. Invalidating the key again with
-// each load would also restart its OriginLag each time, so that no result would stay cached.
-func (g *Group) holderFailedSinceWrite(v *peers.View, hash uint64, key string) bool {
-	sinceWrite := g.Store.Clock.Since(g.Store.KeyState.MinVersion(hash, key))
-	return slices.ContainsFunc(g.failedHolders(v, hash), func(p *peers.Failed) bool { return p.Age() < sinceWrite })
+	isUnsure := unresponsive.Load() || len(g.failedHolders(v, hash)) > 0
+	state := g.Store.KeyState
+	return found.Load() || (isUnsure && state.MayHaveHeld(hash) && !state.Lags(hash, invalidation.Key))
 }
 
 // propagateOutdated sends an invalidation to all members that need it, concurrently. It continues

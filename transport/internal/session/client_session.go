@@ -106,7 +106,7 @@ func (s *session) wait() {
 	s.work.Wait()
 }
 
-// fail ends the session after a read or a write on any of its connections has failed.
+// fail ends the session with the error of a connection. Any connection may get a TLS alert first.
 func (s *session) fail(err error) { s.close(endpoint.WithPrefix(s.client.ExplainAlert(err))) }
 
 // close ends the session, and all its calls, with an error.

@@ -29,9 +29,9 @@ func (m *Machine) recoversUncleanly() bool {
 // LeaseLapsed notes that writes may miss this member from now on. mayWrite reports whether a peer
 // could complete any at this moment.
 //
-// A new lease voids all exclusions until they are repeated. If it lapses before that, a peer that
-// has given no sign of life since the previous lapse counts as it did then, as if this member had
-// been without a lease throughout. Otherwise it would need the journal of every earlier crash.
+// A new lease voids all exclusions until they are repeated. If it lapses before that, this member
+// must not need the journal of every peer that has ever crashed. So a journal stays unneeded if its
+// peer has been absent since before the previous lapse, as it would in one long absence.
 func (m *Machine) LeaseLapsed(mayWrite func(roster.ID) bool, now time.Time) {
 	previous := m.lapsedAt
 	m.lapsedAt = now
