@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270102212009-f6d5c1fa26c0
+	github.com/p2pcache/p2pcache v0.0.0-20270102233603-21812d1091c8
 	github.com/prometheus/client_golang v1.24.1
 )
 
