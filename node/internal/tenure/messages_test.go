@@ -1,6 +1,7 @@
 package tenure_test
 
 import (
+	"context"
 	"testing"
 	"time"
 
@@ -34,6 +35,28 @@ func TestQuestionsBetweenTwoUnreachedMembersBackOff(t *testing.T) {
 	c.run(20 * time.Second)
 	if c.messages > 60 {
 		t.Errorf("%d messages in 20 s", c.messages)
+	}
+}
+
+func TestJournalsThatArriveOutOfOrderAreAcknowledged(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	sender, receiver := all[0], all[1]
+	sender.SetView(tenure.View{Self: sender.Member, Others: []tenure.Member{receiver.Member}, Unreached: true, Lends: true}, c.now)
+	var delayed []tenure.Question
+	for range 2 {
+		c.now = c.now.Add(term / 2)
+		sender.Miss(receiver.ID, c.now)
+		q := sender.Step(c.now)[0]
+		sender.Failed(q, context.DeadlineExceeded, c.now)
+		delayed = append(delayed, q)
+	}
+	receiver.Answer(delayed[1], c.now)
+	receiver.Answer(delayed[0], c.now)
+	c.show(all, sender)
+	c.run(10 * term)
+	c.messages = 0
+	if c.run(time.Minute); c.messages > 0 {
+		t.Errorf("the sender keeps announcing its journal: %d messages in a minute", c.messages)
 	}
 }
 

@@ -117,10 +117,12 @@ func (m *Machine) knowsOfPartition(p *peer) bool {
 	})
 }
 
-// noteApplied notes that the journal which the peer has sent with a miss number has been applied.
-func (p *peer) noteApplied(number uint64) {
-	p.applied = number
-	p.mostApplied = max(p.mostApplied, number)
+// noteApplied notes that the journal which a peer has sent with a miss number has been applied. One
+// that arrives late must not lower the number, or the newer one would never be acknowledged.
+func (m *Machine) noteApplied(p *peer, number uint64) {
+	if !m.hasApplied(p, number) {
+		p.applied = number
+	}
 	p.fetch = afterQuestion[p.fetch]
 }
 
@@ -168,7 +170,7 @@ func (m *Machine) windowToPush(p *peer, now time.Time) journal.Window {
 // says that it is for the present round.
 func (m *Machine) Answered(id roster.ID, q Question, answer *pb.Message, inRound bool, now time.Time) {
 	p, a := m.peers[id], &m.absence
-	p.noteApplied(answer.Missed)
+	m.noteApplied(p, answer.Missed)
 	// A peer that objects may not know this member, and so not what it has missed.
 	if q.WasAlone || answer.Verdict != pb.Verdict_OBJECTS {
 		p.fetch = upToDate
@@ -271,7 +273,7 @@ func (m *Machine) Answer(q, answer *pb.Message, now time.Time) (reply Reply) {
 	id := roster.ID(q.From)
 	p := m.peerOrStranger(id)
 	if q.PushesLog {
-		p.noteApplied(q.Missed)
+		m.noteApplied(p, q.Missed)
 	}
 	if !p.fetch.isPending() && !m.Gaps.WasAlone() && !m.Gaps.of(id).isRequested() {
 		p.fetch = upToDate

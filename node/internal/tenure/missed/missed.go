@@ -105,9 +105,9 @@ type peers map[roster.ID]*peer
 type peer struct {
 	*roster.Peer
 
-	fetch                fetch  // of its journal
-	applied, mostApplied uint64 // the last and the highest of its miss numbers that were fetched
-	saidReplaced         bool   // its last message said that it has replaced this member
+	fetch        fetch  // of its journal
+	applied      uint64 // the latest of its miss numbers that was fetched: see Machine.hasApplied
+	saidReplaced bool   // its last message said that it has replaced this member
 
 	miss     miss   // of this member's journal
 	lastMiss period // the last one that it has acknowledged

@@ -41,7 +41,7 @@ func (m *Machine) hasApplied(p *peer, number uint64) bool {
 	if m.r.View.Static {
 		return number == p.applied
 	}
-	return number <= p.mostApplied
+	return number <= p.applied
 }
 
 // CutOff must be called after a peer has left the view without a graceful shutdown. It finds out
