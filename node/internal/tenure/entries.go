@@ -40,10 +40,11 @@ func (n *Node) MayHandOff(ctx context.Context, version uint64, hasOrigin bool) (
 	if n.mayPassOnAtOnce(version) && (!q.IsRequired() || q.ServesFor() > 0) {
 		return true
 	}
-	n.await(ctx, func(*state) bool {
+	n.await(ctx, func(s *state) bool {
 		isCurrent, isKnown := n.mayPassOnLocked(version)
 		isAllowed, isDecided := q.mayHandOffLocked(hasOrigin)
-		may = isCurrent && isAllowed
+		mustReload := hasOrigin && s.missed.Gaps.MayLoseGap()
+		may = isCurrent && isAllowed && !mustReload
 		return isKnown && isDecided
 	})
 	return may

@@ -30,3 +30,24 @@ func FuzzAnswer(f *testing.F) {
 		}
 	})
 }
+
+// The receiver has started after the writer was cut off, so it never asks for the earlier writes.
+func TestUnreachedMemberThatLacksAJournalHandsOffNoLoadedValue(t *testing.T) {
+	self, writer, receiver := tenure.Member{ID: 1}, tenure.Member{ID: 2, OnRing: true}, tenure.Member{ID: 3, OnRing: true}
+	var n tenure.Node
+	n.Init(tenure.Config{
+		Context: t.Context(), Clock: new(hlc.Clock), Timing: tenure.Timing{Pause: time.Minute, Term: time.Minute},
+	})
+	n.SetView(tenure.View{Self: self, Others: []tenure.Member{writer}, Unreached: true, Lends: true})
+	n.SkipRound()
+	if !n.MayHandOff(t.Context(), 1, true) {
+		t.Error("it hands off nothing, although it has all journals")
+	}
+	n.SetView(tenure.View{Self: self, Others: []tenure.Member{receiver}, Off: []tenure.ID{writer.ID}, Unreached: true, Lends: true})
+	n.SkipRound()
+	for _, hasOrigin := range []bool{false, true} {
+		if may := n.MayHandOff(t.Context(), 1, hasOrigin); may == hasOrigin {
+			t.Errorf("in a group with an origin (%v), MayHandOff = %v", hasOrigin, may)
+		}
+	}
+}

@@ -247,6 +247,15 @@ func (gs *Gaps) MayGiveTo(id roster.ID) bool {
 	return !gs.IsCatchingUp(id) || (!gs.peers[id].refuses && !gs.lacksWrites(gs.of(id)))
 }
 
+// MayLoseGap reports whether this member is unreached, and has a gap for a peer that it cannot ask.
+// The receiver of its entries would not know that they may lack those writes.
+func (gs *Gaps) MayLoseGap() bool {
+	return gs.r.View.Unreached && roster.Any(gs.peers, func(p *peer) bool {
+		g := gs.of(p.ID)
+		return g.isOpen() && g.state != ended && (p.Failed || !p.InView())
+	})
+}
+
 // describe returns the gaps for a message. It returns nil if this member is new: the receiver
 // inherits from the same members as this one.
 func (gs *Gaps) describe(now time.Time) *pb.Gaps {
