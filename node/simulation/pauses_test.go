@@ -60,10 +60,17 @@ func (s *simulation) pause(m *member, p pause) {
 // inPlaceFor is for how long a member may serve what it has loaded in place of the key's owner.
 const inPlaceFor = 5 * time.Second
 
+// wasJustPaused reports whether a member is paused at a time, or was so recently that the calls
+// which failed in the pause may still keep its circuit breakers open.
+func (s *simulation) wasJustPaused(m *member, at time.Duration) bool {
+	const untilFirstReply = 100 * time.Millisecond
+	return s.any(at-untilFirstReply, at, func(t *trouble) bool { return t.pauses() && t.concerns(m.process.ip) })
+}
+
 // loadedInPause reports whether the member of a Get has just loaded the state with a number in
-// place of the owner, during its own pause. A real process starts no load then. Here its callers go
-// on, and their clock readings can hide the pause from it. So it acts like a member that cannot
-// reach the owner: see "No stale reads after a write" in docs/trust.md. c.key.mu is held.
+// place of the owner, because of its own pause. A real process sends no request then. Here its
+// callers go on, and their clock readings can hide the pause from it. So it acts like a member that
+// cannot reach the owner: see "No stale reads after a write" in docs/trust.md. c.key.mu is held.
 func loadedInPause(c call, found int) bool {
 	return slices.ContainsFunc(c.key.loads, func(l *load) bool {
 		isFound := l.number == found || (found == 0 && l.absent)

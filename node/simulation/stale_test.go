@@ -107,7 +107,7 @@ func (k *key) beginRead(l *load) (end func()) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	l.kept = k.keptLoad(l.at)
-	l.standsIn = l.at.pausing.Load() && k.ownerFor(l.at) != l.at
+	l.standsIn = k.group.s.wasJustPaused(l.at, l.began) && k.ownerFor(l.at) != l.at
 	r := &read{began: l.began, ended: ongoing}
 	k.reads = append(k.reads, r)
 	return func() {
