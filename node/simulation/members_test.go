@@ -337,31 +337,31 @@ func (s *simulation) join(m *member) {
 
 // startTwice has a member started a second time, on another machine, until somebody notices.
 func (s *simulation) startTwice(m *member, ip netip.Addr, lasts time.Duration) {
+	ctx, noticed := context.WithCancel(s.t.Context())
+	defer noticed()
+	s.closing.Go(func() { s.watchName(ctx, m, ip) }) // the Gets in start may take long
 	second := s.start(launch{
 		name: m.name + "'", ip: ip, taken: m.name, alone: lasts, wrong: "with the name of " + m.name,
 	})
-	end := func() {}
-	if s.takesName(second, m, lasts) {
-		end = s.begin(&trouble{what: m.name + " has lost its name", members: []netip.Addr{m.process.ip}, apart: true})
-		time.Sleep(lasts)
-	}
+	time.Sleep(lasts)
 	s.kill(second)
-	time.AfterFunc(s.notice, end)
 }
 
-// takesName waits for a time, or until a third member has a process on its ring in place of the
-// first one with its name. That happens if the first one was taken for dead. The others then do not
-// admit it, so it is cut off from them.
-func (s *simulation) takesName(second, first *member, within time.Duration) bool {
-	isOnRing := func(known node.Member) bool { return known.HTTPAddr == second.Self().HTTPAddr && !known.Draining }
-	for end := s.now() + within; s.now() < end; time.Sleep(ringsEvery) {
-		for _, third := range s.healthy() {
-			if third != first && slices.ContainsFunc(third.Members(), isOnRing) {
-				return true
-			}
+// watchName makes it a trouble, until shortly after ctx ends, once a third member has the process
+// at an address on its ring in place of the first one with its name. That happens if the first one
+// was taken for dead. The others then do not admit it, so it is cut off from them.
+func (s *simulation) watchName(ctx context.Context, first *member, second netip.Addr) {
+	addr := netip.AddrPortFrom(second, gossipPort).String()
+	isOnRing := func(known node.Member) bool { return known.GossipAddr == addr && !known.Draining }
+	prefersSecond := func(third *member) bool { return third != first && slices.ContainsFunc(third.Members(), isOnRing) }
+	for !slices.ContainsFunc(s.healthy(), prefersSecond) {
+		if sleep(ctx, ringsEvery); ctx.Err() != nil {
+			return
 		}
 	}
-	return false
+	end := s.begin(&trouble{what: first.name + " has lost its name", members: []netip.Addr{first.process.ip}, apart: true})
+	<-ctx.Done()
+	time.AfterFunc(s.notice, end)
 }
 
 func (m *member) hasJoined(now time.Duration) {
