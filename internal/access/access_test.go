@@ -2,9 +2,12 @@ package access_test
 
 import (
 	"context"
+	"crypto/tls"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
+	"net/http/httptrace"
 	"net/url"
 	"strings"
 	"testing"
@@ -189,5 +192,25 @@ func TestAClientWithASecretBelievesNobodyElse(t *testing.T) {
 		}
 		c.Close()
 		s.Close()
+	}
+}
+
+// net/http may read the alert and close the connection before it writes the request. It may then
+// report only the error of that write.
+func TestAWriteToARejectedConnectionReturnsTheAlert(t *testing.T) {
+	server := httptest.NewUnstartedServer(nil)
+	server.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
+	server.StartTLS()
+	defer server.Close()
+	var writeErr error
+	ctx := httptrace.WithClientTrace(t.Context(), &httptrace.ClientTrace{GotConn: func(got httptrace.GotConnInfo) {
+		_, _ = io.Copy(io.Discard, got.Conn)
+		got.Conn.Close()
+		_, writeErr = io.WriteString(got.Conn, "GET")
+	}})
+	client := access.NewClient(nil, func() *tls.Config { return server.Client().Transport.(*http.Transport).TLSClientConfig })
+	_, err := client.Get(ctx, server.URL, "/", nil)
+	if !strings.Contains(fmt.Sprint(writeErr), "certificate required") {
+		t.Errorf("the write returns %v, and Get returns %v", writeErr, err)
 	}
 }

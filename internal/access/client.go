@@ -5,11 +5,12 @@ import (
 	"crypto/tls"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/url"
 	"strings"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/tlsfault"
 )
 
 // maxPageBytes limits how much is read of a page. It is a thousand times the size for a large
@@ -36,10 +37,7 @@ type Client struct {
 func NewClient(keys *Keys, config func() *tls.Config) *Client {
 	return &Client{keys: keys, http: http.Client{
 		Transport: &http.Transport{
-			DialTLSContext: func(ctx context.Context, network, addr string) (net.Conn, error) {
-				return (&tls.Dialer{Config: config()}).DialContext(ctx, network, addr)
-			},
-			MaxIdleConnsPerHost: 2, IdleConnTimeout: 30 * time.Second,
+			DialTLSContext: tlsfault.Dialer(config), MaxIdleConnsPerHost: 2, IdleConnTimeout: 30 * time.Second,
 		},
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}}

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/p2pcache/p2pcache/internal/access"
+	"github.com/p2pcache/p2pcache/internal/tlsfault"
 )
 
 const (
@@ -86,7 +87,7 @@ func postForget(ctx context.Context, keys *access.Keys, config *tls.Config, to s
 	}
 	keys.Sign(req)
 	req.Header["Idempotency-Key"] = nil // net/http may retry if an idle connection turns out closed
-	direct := &http.Transport{TLSClientConfig: config, DisableKeepAlives: true}
+	direct := &http.Transport{DialTLSContext: tlsfault.Dialer(func() *tls.Config { return config }), DisableKeepAlives: true}
 	reply, err := keys.Transport(direct).RoundTrip(req)
 	if err != nil {
 		return doc, err

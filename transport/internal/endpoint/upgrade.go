@@ -15,6 +15,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/tlsfault"
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/tlsconn"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
@@ -203,7 +204,7 @@ func (e *Endpoint) upgrade(ctx context.Context, conn net.Conn, path string, p pu
 		token = "" // the key grants more, and this request is not encrypted
 	}
 	if _, err := io.WriteString(conn, h.Request(path, token)); err != nil {
-		return nil, alertOr(conn, err)
+		return nil, tlsfault.AlertOr(conn, err)
 	}
 	header, early, err := e.readUpgradeReply(conn)
 	if err != nil {
@@ -292,35 +293,11 @@ func firstLine(reply *http.Response) string {
 	return strings.TrimSpace(text)
 }
 
-// alertOr returns the TLS alert with which the member has closed conn, or else writeErr. In TLS
-// 1.3, the server checks the client's certificate after the client has finished its handshake. So
-// the first write may fail with a reset, while the alert that has the cause is still unread.
-//
-// The read ends with the broken connection, or at the time limit of the handshake.
-func alertOr(conn net.Conn, writeErr error) error {
-	if _, secure := conn.(*tls.Conn); !secure {
-		return writeErr
-	}
-	_, err := conn.Read(make([]byte, 1))
-	if alertIn(err) != nil {
-		return err
-	}
-	return writeErr
-}
-
 // ExplainAlert returns the error of a read from an upgraded connection. Without certificates, an
 // alert belongs to the handshake with the key, although it arrives later and names a certificate.
 func (e *Endpoint) ExplainAlert(err error) error {
-	if alert := alertIn(err); alert != nil && e.TLS == nil {
+	if alert := tlsfault.AlertIn(err); alert != nil && e.TLS == nil {
 		return auth.HandshakeError(alert)
 	}
 	return err
-}
-
-// alertIn returns the TLS alert from the other side that err wraps, or nil.
-func alertIn(err error) error {
-	if alert, ok := errors.AsType[*net.OpError](err); ok && alert.Op == "remote error" {
-		return alert
-	}
-	return nil
 }
