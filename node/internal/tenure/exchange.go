@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
@@ -219,6 +220,9 @@ func (n *Node) addJournals(a *draft, q *pb.Message) {
 	for _, part := range a.EarlierLogs {
 		if part.Lost != 0 && (part.Filter == nil || !q.TakesFilters) {
 			part.Lost, part.Filter = 0, nil // the asker would drop its own values
+			skipped = true
+		}
+		if q.CompleteMs == 0 && !slices.Contains(q.Groups, part.Group) { // a joiner may yet create it
 			skipped = true
 		}
 	}

@@ -564,6 +564,22 @@ func TestMissedWritesJournalThatWasPassedOnCountsThoughItsKeeperWasPausedToo(t *
 	}
 }
 
+func TestMissedWritesJournalIsPassedOnToAMemberThatIsStillJoining(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	began, joiner := c.now, c.start()
+	all[0].stopped = true
+	c.show([]*member{all[0], all[1], joiner}, all[1], joiner)
+	c.run(4 * step)
+	c.show([]*member{all[1], joiner}, all[1], joiner)
+	if c.leave(all[1], joiner); orders(joiner, 0)() {
+		t.Fatal("the joiner has not waited for the paused member")
+	}
+	c.run(6 * term)
+	if !c.comesBack(all[0], began, joiner) {
+		t.Error("it drops its values, although the other member has left gracefully")
+	}
+}
+
 func TestMissedWritesPausesInARowCostOnlyTheStraysOfAnOwnerThatCrashes(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	all[0].AnnounceStrays(all[2].ID, c.now)

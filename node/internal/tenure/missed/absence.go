@@ -205,7 +205,7 @@ func (m *Machine) HearOfEnded(from roster.ID, answer *pb.Message, now time.Time)
 	// A member that broadcasts does not say that it passes its journal on, but how far that goes.
 	m.peers[from].journalIsHere = answer.PassesLog || answer.CompleteMs > 0
 	if m.peers[from].journalIsHere {
-		m.tookJournal(now)
+		m.tookJournal(answer, now)
 	}
 	for _, named := range answer.Members {
 		p := m.peers[roster.ID(named.Id)]

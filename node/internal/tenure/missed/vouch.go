@@ -34,10 +34,11 @@ func (m *Machine) coversMiss(p *peer, now time.Time) bool {
 }
 
 // tookJournal notes that a leaving member has passed its journal on. That stays complete for the
-// absent peers, even if this member misses other writes later, as it does while it is unreached.
-func (m *Machine) tookJournal(now time.Time) {
+// absent peers, even if this member is still joining, or misses other writes later.
+func (m *Machine) tookJournal(answer *pb.Message, now time.Time) {
 	for _, p := range m.peers {
-		p.miss.hasPassed = m.coversMiss(p, now)
+		isInAnswer := answer.PassesLog && pb.Duration(answer.CompleteMs) > now.Sub(p.miss.began)
+		p.miss.hasPassed = m.coversMiss(p, now) || (isInAnswer && p.miss.unmet == 0)
 	}
 }
 
@@ -51,7 +52,7 @@ func (m *Machine) passOn(p *peer, q, answer *pb.Message, now time.Time) journal.
 	answer.PassesLog = isOffRing && v.Lends && !v.Unreached
 	var w journal.Window
 	// Two unreached members would journal each other's journals again with every answer.
-	if isOffRing && q.CompleteMs != 0 && (!v.Unreached || !q.Unreached) {
+	if answer.PassesLog || (isOffRing && q.CompleteMs != 0 && (!v.Unreached || !q.Unreached)) {
 		w = m.windowForAbsent(q, answer, now)
 	}
 	if v.Lends {
