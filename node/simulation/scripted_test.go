@@ -268,6 +268,31 @@ func TestTheLogOutlivesARollingRestartDuringAPause(t *testing.T) {
 	})
 }
 
+// The third member belongs to another service, so its journals have no writes of these groups.
+func TestAMemberThatLacksAGroupDoesNotStandInForItsJournal(t *testing.T) {
+	for name, stop := range map[string]func(*simulation, *member){"leave": (*simulation).leave, "kill": (*simulation).kill} {
+		t.Run(name, func(t *testing.T) {
+			playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+				own := s.ownedBy(0)
+				s.start(launch{name: "n2", ip: ipOf(2)})
+				private, err := s.members[0].NewGroup("private", node.GroupConfig{})
+				s.must(err)
+				s.must(private.Set(s.t.Context(), own[0], node.Value{Data: []byte("0")}))
+				time.Sleep(long)
+				s.pause(s.members[0], pause{lasts: long})
+				time.Sleep(long / 2)
+				s.both(1, func(g *node.Group) error { return g.Remove(s.t.Context(), own...) })
+				stop(s.simulation, s.members[1])
+				s.add(launch{name: "n3", ip: ipOf(3)}, node.GroupConfig{})
+				time.Sleep(long)
+				s.want(0, "kept", own, "")
+				s.want(0, "loaded", own, "1")
+				s.want(0, "private", own[:1], "0")
+			})
+		})
+	}
+}
+
 // The replica sees the owner leave, and sends its entries to the next replica. The owner's last
 // removals reach it only then.
 func TestAReplicaPassesAWriteOnToWhomItHasHandedTheKey(t *testing.T) {

@@ -63,6 +63,7 @@ func (n *Node) ask(q question) {
 	}
 	n.update(func(s *state, now time.Time) {
 		s.answered(q, a, now)
+		n.noteVouchingLocked(a, q.Groups, now)
 		if !complete {
 			s.missed.GotIncomplete(q.to.ID, now)
 		}

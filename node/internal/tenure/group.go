@@ -65,6 +65,9 @@ type Group struct {
 
 	opened, resigned atomic.Bool
 
+	shared    atomic.Bool // a peer has reported having the group
+	vouchedAt time.Time   // see Node.noteVouchingLocked; Node.mu guards it
+
 	view          atomic.Pointer[peers.View] // see NoteView
 	beforeAbsence atomic.Pointer[peers.View] // the view field when the last absence began
 }
@@ -78,7 +81,7 @@ func (n *Node) NewGroup(cfg GroupConfig) *Group {
 		return n.state.missed.Absences(born, n.now())
 	}
 	return &Group{
-		cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name),
+		cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), vouchedAt: born,
 		journal: journal.New(cfg.JournalBytes, born, away),
 	}
 }

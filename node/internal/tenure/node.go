@@ -3,6 +3,7 @@ package tenure
 import (
 	"context"
 	"math"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -301,11 +302,12 @@ func (n *Node) await(ctx context.Context, done func(*state) bool) bool {
 // older entries if a journal is lost. Entries stored while Doubting are newer, and so are kept.
 func (n *Node) applyLossLocked() {
 	m := n.state.missed
-	loss := m.Loss()
+	loss, unvouched := m.Loss(), n.unvouchedLocked()
+	isLost := loss.Values != 0 || len(unvouched) > 0
 	caughtUp := n.lastState.IsBehind() && !m.State().IsBehind()
 	if caughtUp || (loss.Values != 0 && n.lastState != missed.Doubting) {
 		n.doubted = n.cfg.Clock.Now()
-		if m.State() == missed.Doubting || loss.Values != 0 {
+		if m.State() == missed.Doubting || isLost {
 			n.detachFlights()
 		}
 	}
@@ -316,7 +318,7 @@ func (n *Node) applyLossLocked() {
 			g.beforeAbsence.Store(g.view.Load())
 		}
 	}
-	if loss.Values == 0 {
+	if !isLost {
 		return
 	}
 	if loss.UpTo == 0 || loss.UpTo > n.doubted {
@@ -324,7 +326,7 @@ func (n *Node) applyLossLocked() {
 	}
 	m.ClearLoss()
 	n.dropping++
-	n.cfg.Tasks.Go(func() { n.drop(loss) })
+	n.cfg.Tasks.Go(func() { n.drop(loss, unvouched) })
 }
 
 // detachFlights keeps Gets from joining the loads that began before an absence, because their
@@ -336,15 +338,16 @@ func (n *Node) detachFlights() {
 }
 
 // drop drops the entries that may be stale because the journals in loss will never arrive.
-func (n *Node) drop(loss missed.Loss) {
+func (n *Node) drop(loss missed.Loss, unvouched []*Group) {
 	addNames(n.cfg.Logger.Warn(), "missing_journals", loss.Missing).Stringer("drops", loss.Values).
+		Int("groups_without_journals", len(unvouched)).
 		Msg("cannot sync missed writes from another member; dropping values that may be stale")
 	for g := range n.allGroups {
 		switch {
+		case loss.Values == missed.All, loss.Values == missed.Loaded && g.cfg.HasOrigin, slices.Contains(unvouched, g):
+			g.cfg.Store.Drop(0, loss.UpTo, anyKey)
 		case loss.Values == missed.Strays:
 			g.cfg.Store.Drop(0, loss.UpTo, g.wasStray)
-		case loss.Values == missed.All || g.cfg.HasOrigin:
-			g.cfg.Store.Drop(0, loss.UpTo, anyKey)
 		}
 	}
 	n.update(func(*state, time.Time) { n.dropping-- })

@@ -69,8 +69,34 @@ func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 	for i, hash := range groups {
 		if g, ok := n.group(hash); ok && message.Replicas[i] > 0 {
 			g.cfg.Members.NoteReplicas(message.From, int(message.Replicas[i]))
+			g.shared.Store(true)
 		}
 	}
+}
+
+// noteVouchingLocked records for which groups the answer a stands in for the journals of members
+// that are gone. Its sender has no writes of a group that it lacks. Early releases list no groups.
+func (n *Node) noteVouchingLocked(a *pb.Message, groups []uint64, now time.Time) {
+	vouches := a.Vouches || a.HasPassedLogs || a.KeptPassedLogs
+	for i, hash := range groups {
+		if g, ok := n.group(hash); ok && vouches && (i >= len(a.Replicas) || a.Replicas[i] > 0) {
+			g.vouchedAt = now
+		}
+	}
+}
+
+// unvouchedLocked returns the groups whose entries are lost in the absence that has just ended.
+func (n *Node) unvouchedLocked() (groups []*Group) {
+	if !n.state.missed.TakeIndirect() {
+		return nil
+	}
+	_, noticed := n.state.missed.Absence()
+	for g := range n.allGroups {
+		if g.shared.Load() && g.vouchedAt.Before(noticed) {
+			groups = append(groups, g)
+		}
+	}
+	return groups
 }
 
 // TellClosed notifies all peers that this member has dropped the closed group's entries. Otherwise

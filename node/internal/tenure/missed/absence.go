@@ -76,6 +76,7 @@ type absence struct {
 
 	replaced bool // a peer has said that it took over this member's keys
 	excluded bool // see Machine.IsExcluded
+	indirect bool // it does without a journal, because other journals have the same writes
 	evidence evidence
 
 	// These are names of peers, or empty. With a voucher, one journal may be missing. With a
@@ -218,6 +219,7 @@ func (m *Machine) HearOfEnded(from roster.ID, answer *pb.Message, now time.Time)
 			p.journalIsHere = p.journalIsHere || answer.PassesLog
 			if answer.Vouches || answer.HasPassedLogs || answer.KeptPassedLogs {
 				p.journalCame = true
+				a.indirect = a.indirect || m.state != Current
 				m.NeedsNoJournal(p.ID)
 			}
 		case p.journalCame: // only the sender lacks it
@@ -265,6 +267,8 @@ func (a *absence) mayLack(needs []need, vouched bool) bool {
 
 func (a *absence) isVouchedFor() bool { return a.voucher != "" }
 
+func (a *absence) isIndirect() bool { return a.indirect || (a.isVouchedFor() && len(a.needed) > 0) }
+
 func (a *absence) lacksNothing() bool { return a.mayLack(a.lacking(anyPeer), a.isVouchedFor()) }
 
 // costOf returns what this member must drop if it lacks journals that it cannot do without.
@@ -300,8 +304,9 @@ func (m *Machine) catchUp(now time.Time) bool {
 		} else if len(a.needed) > 0 {
 			why = fmt.Sprintf("%s confirmed that other members have all writes of %v", a.voucher, m.Missing())
 		}
+		a.indirect = a.isIndirect()
 		clear(a.needed)
-	case a.replaced || (wasPaused && m.local.Suspected().After(a.pausedAt)):
+	case m.wasNoticed():
 		a.doubtsSince = now
 		why = "other members marked this member as down, and some missed writes are not synced yet"
 	case wasPaused && now.Sub(a.to) < m.r.Term/4: // gossip from the pause may still be unread
@@ -319,6 +324,12 @@ func (m *Machine) catchUp(now time.Time) bool {
 		m.become(Doubting, why)
 	}
 	return true
+}
+
+// wasNoticed reports whether another member may have taken over keys during the absence.
+func (m *Machine) wasNoticed() bool {
+	a := &m.absence
+	return a.replaced || (!a.pausedAt.IsZero() && m.local.Suspected().After(a.pausedAt))
 }
 
 // resolveDoubt is the transition out of Doubting. It waits while a journal may still come.
@@ -370,6 +381,7 @@ func (m *Machine) endDoubt(lost Values, why string, now time.Time) {
 		m.loss.Missing = m.Missing()
 		m.completeSince = now
 	}
+	a.indirect = lost&Loaded == 0 && a.isIndirect()
 	a.needed = nil
 	a.doubtsSince = time.Time{}
 	a.hopelessAt = time.Time{}
@@ -378,6 +390,16 @@ func (m *Machine) endDoubt(lost Values, why string, now time.Time) {
 
 // Loss returns what this member must drop.
 func (m *Machine) Loss() Loss { return m.loss }
+
+// TakeIndirect reports, once for each absence, that this member has caught up through the journals
+// of others. Those have no writes of the groups that their members lack.
+func (m *Machine) TakeIndirect() bool {
+	if m.state != Current || !m.absence.indirect {
+		return false
+	}
+	m.absence.indirect = false
+	return m.wasNoticed()
+}
 
 // ClearLoss must be called once Local.IsDropping is true for the Loss.
 func (m *Machine) ClearLoss() { m.loss = Loss{} }
