@@ -295,8 +295,7 @@ async function showsGroupsThatDiffer() {
   for (const [name, group] of [['a', 'pages=8MiB,ttl=1h,replicas=2'], ['b', 'pages=8MiB,ttl=5s,max-value=1KiB'], ['c', '<b>page=8MiB']]) {
     nodes.push(await startNode(binary, name, ['--origin', 'none', '--group', 'same=1MiB', '--group', group, ...(nodes.length ? ['--join', nodes[0].gossip] : [])]));
   }
-  first = nodes[0];
-  await page.goto(`http://${first.listen}/`);
+  await visit(nodes[0]);
   await until(() => /Group pages differs between members in ttl, replicas, max-value, and is missing on c/.test(document.getElementById('problems').textContent));
   const rows = await page.$$eval('#differences tr', all => all.map(row => [...row.cells].map(c => c.textContent).join('|').replace(/, max-value.*/, '')));
   assert.deepEqual(rows, ['<b>page|c|present', '<b>page|a, b|missing', 'pages|a|ttl 3,600 s, replicas 2', 'pages|b|ttl 5 s, replicas 1', 'pages|c|missing']);
