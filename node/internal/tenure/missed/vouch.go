@@ -36,9 +36,11 @@ func (m *Machine) coversMiss(p *peer, now time.Time) bool {
 // tookJournal notes that a leaving member has passed its journal on. That stays complete for the
 // absent peers, even if this member is still joining, or misses other writes later.
 func (m *Machine) tookJournal(answer *pb.Message, now time.Time) {
+	// Earlier releases claim to pass a joiner their journal, but send none.
+	hasOthers := roster.Any(m.peers, func(p *peer) bool { return p.journalIsHere && uint64(p.ID) != answer.From })
 	for _, p := range m.peers {
-		isInAnswer := answer.PassesLog && pb.Duration(answer.CompleteMs) > now.Sub(p.miss.began)
-		p.miss.hasPassed = m.coversMiss(p, now) || (isInAnswer && p.miss.unmet == 0)
+		isInAnswer := answer.PassesLog && p.miss.unmet == 0 && pb.Duration(answer.CompleteMs) > now.Sub(p.miss.began)
+		p.miss.hasPassed = m.coversMiss(p, now) || (isInAnswer && (p.miss.hasPassed || !hasOthers))
 	}
 }
 
