@@ -114,26 +114,7 @@ func (k keyTemplate) url(key string) (text string, ok bool) {
 // encodePath is percentEncode, but keeps slashes.
 func encodePath(s string) string { return strings.ReplaceAll(percentEncode(s), "%2F", "/") }
 
-const upperHex = "0123456789ABCDEF"
-
 // percentEncode encodes all bytes of s except the unreserved ones (RFC 3986, section 2.3).
 func percentEncode(s string) string {
-	var b strings.Builder
-	b.Grow(len(s))
-	for i := range len(s) {
-		if c := s[i]; isUnreserved(c) {
-			b.WriteByte(c)
-		} else {
-			b.Write([]byte{'%', upperHex[c>>4], upperHex[c&15]})
-		}
-	}
-	return b.String()
-}
-
-func isUnreserved(c byte) bool {
-	switch {
-	case 'a' <= c && c <= 'z', 'A' <= c && c <= 'Z', '0' <= c && c <= '9':
-		return true
-	}
-	return c == '-' || c == '.' || c == '_' || c == '~'
+	return strings.ReplaceAll(url.QueryEscape(s), "+", "%20") // a + of s has become %2B
 }
