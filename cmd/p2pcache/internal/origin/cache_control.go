@@ -109,9 +109,6 @@ func seconds(s string) (int64, bool) {
 	if s == "" || strings.Trim(s, "0123456789") != "" {
 		return 0, false
 	}
-	n, err := strconv.ParseInt(s, 10, 64)
-	if err != nil || n > maxDeltaSeconds { // there are only digits, so the number is too large
-		return maxDeltaSeconds, true
-	}
-	return n, true
+	n, _ := strconv.ParseInt(s, 10, 64) // digits can only overflow, and then n is the highest int64
+	return min(n, maxDeltaSeconds), true
 }

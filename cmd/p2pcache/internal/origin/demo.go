@@ -22,7 +22,7 @@ type demo struct {
 func (d demo) Loader(group string, _ int) (node.Loader, error) {
 	return func(_ context.Context, key string) (node.Value, error) {
 		d.log.Info().Str("group", group).Str("key", key).Msg("demo origin: search " + printable(key))
-		score, ok := score(key)
+		score, ok := demoScores[key]
 		if !ok {
 			return node.Value{}, node.ErrNotFound
 		}
@@ -30,17 +30,7 @@ func (d demo) Loader(group string, _ int) (node.Loader, error) {
 	}, nil
 }
 
-func score(player string) (string, bool) {
-	switch player {
-	case "Tom":
-		return "630", true
-	case "Jack":
-		return "589", true
-	case "Sam":
-		return "567", true
-	}
-	return "", false
-}
+var demoScores = map[string]string{"Tom": "630", "Jack": "589", "Sam": "567"}
 
 // printable returns key as it is if it is safe and clear to print, and quoted otherwise. Keys come
 // from strangers, and the message may be printed on a terminal.

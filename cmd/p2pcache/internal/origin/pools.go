@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"crypto/x509"
 	"errors"
-	"net"
 	"net/http"
 	"net/url"
 	"sync/atomic"
@@ -65,7 +64,8 @@ func (t *transport) newOriginPool(to peer, content *tlsContent, ofProxy *tls.Con
 	p.TLSClientConfig = config
 	// net/http would use config for the proxy too. It calls DialTLSContext only for the first hop.
 	if t.hasHTTPSProxy(t.tls.home) {
-		p.DialTLSContext = dialTLS(ofProxy)
+		dialer := tls.Dialer{NetDialer: newDialer(), Config: ofProxy}
+		p.DialTLSContext = dialer.DialContext
 	}
 	return p
 }
@@ -76,11 +76,6 @@ func (t *transport) hasHTTPSProxy(target *url.URL) bool {
 	}
 	proxy, _ := t.proxy(&http.Request{URL: target}) // each request reports the error
 	return proxy != nil && proxy.Scheme == "https"
-}
-
-func dialTLS(config *tls.Config) func(ctx context.Context, network, address string) (net.Conn, error) {
-	dialer := tls.Dialer{NetDialer: newDialer(), Config: config}
-	return dialer.DialContext
 }
 
 // withAuthorities returns roots with more CAs. For both, nil means those of the system.

@@ -1,6 +1,7 @@
 package origin
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -111,10 +112,7 @@ func (p hostPattern) matches(u *url.URL, originScheme string) bool {
 	if p.scheme == "" {
 		schemes = []string{"https", originScheme}
 	}
-	port := p.port
-	if port == "" {
-		port = portOf(&url.URL{Scheme: u.Scheme})
-	}
+	port := cmp.Or(p.port, portOf(&url.URL{Scheme: u.Scheme}))
 	if !slices.Contains(schemes, u.Scheme) || portOf(u) != port {
 		return false
 	}

@@ -59,11 +59,7 @@ type busyError struct{ error }
 
 // isBusy reports whether a reply with this status invites the client to try again later.
 func isBusy(status int) bool {
-	switch status {
-	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
-		return true
-	}
-	return false
+	return isThrottling(status) || status == http.StatusBadGateway || status == http.StatusGatewayTimeout
 }
 
 // isFailure reports whether a reply with this status says nothing about the key, only that the
@@ -75,11 +71,9 @@ func isFailure(status int) bool {
 // retryable reports whether a failed request may be made again: it did not reach the service, was
 // interrupted, or the service was busy.
 func retryable(err error) bool {
-	if _, busy := errors.AsType[busyError](err); busy {
-		return true
-	}
+	_, busy := errors.AsType[busyError](err)
 	_, sent := errors.AsType[transportError](err)
-	return sent
+	return busy || sent
 }
 
 // transportError is a failure to send a request or to receive its reply.
