@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"math/rand/v2"
@@ -164,9 +165,7 @@ func (r *Result) count(took time.Duration, bytes int, write bool, err error) {
 		r.Absent++
 	case err != nil:
 		r.Errors++
-		if r.First == nil {
-			r.First = err
-		}
+		r.First = cmp.Or(r.First, err)
 		return
 	}
 	r.Bytes += int64(bytes)
@@ -182,7 +181,5 @@ func (r *run) add(own Result) {
 	r.result.Errors += own.Errors
 	r.result.Bytes += own.Bytes
 	r.result.Times.Merge(own.Times)
-	if r.result.First == nil {
-		r.result.First = own.First
-	}
+	r.result.First = cmp.Or(r.result.First, own.First)
 }

@@ -105,10 +105,7 @@ func Run(ctx context.Context, cfg Config, p *Progress) error {
 	err := send(ctx, cfg, keys, p)
 	close(keys)
 	callers.Wait()
-	if err == nil {
-		err = first
-	}
-	return err
+	return cmp.Or(err, first)
 }
 
 // numberedKey is a key and its position in the list, from 0.

@@ -63,7 +63,8 @@ func (s *server) startMemcached(all []memcachedListener) {
 		s.memcached = append(s.memcached, server)
 	}
 	for _, l := range all {
-		go servers[l.allowsPlain].Serve(holdListener(l.Listener, s.joined)) // ends with closeMemcached
+		held := &heldListener{Listener: l.Listener, until: s.joined, closed: make(chan struct{})}
+		go servers[l.allowsPlain].Serve(held) // ends with closeMemcached
 		s.log.Info().Stringer("addr", l.Addr()).Str("group", s.plan.MemcachedGroup()).Msg("serving the memcached protocol")
 	}
 }
@@ -105,10 +106,6 @@ type heldListener struct {
 	until   <-chan struct{}
 	closed  chan struct{}
 	closing sync.Once
-}
-
-func holdListener(l net.Listener, until <-chan struct{}) net.Listener {
-	return &heldListener{Listener: l, until: until, closed: make(chan struct{})}
 }
 
 // Accept implements net.Listener.

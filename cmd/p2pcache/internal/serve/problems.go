@@ -1,6 +1,7 @@
 package serve
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 	"sync"
@@ -70,10 +71,7 @@ func reloadProblem(file string, r reloadResult) node.Problem {
 
 // restartProblem describes changed settings that a running member cannot apply.
 func restartProblem(file string, settings []string) node.Problem {
-	where := "the configuration"
-	if file != "" {
-		where = file
-	}
+	where := cmp.Or(file, "the configuration")
 	return node.Problem{
 		Kind:    problemRestartRequired,
 		Subject: file,

@@ -179,10 +179,7 @@ func (w writeSum) minus(o writeSum) writeSum {
 }
 
 func difference(a, b uint64) uint64 {
-	if b > a {
-		return 0
-	}
-	return a - b
+	return a - min(a, b)
 }
 
 func (l *Line) fill(s sum, bounds []float64) {

@@ -10,6 +10,7 @@ import (
 	"math"
 	"net/http"
 	"os"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -69,12 +70,7 @@ func Wanted() bool {
 	if isVariable("OTEL_SDK_DISABLED", "true") || isVariable("OTEL_TRACES_EXPORTER", "none") {
 		return false
 	}
-	for _, name := range endpoints {
-		if os.Getenv(name) != "" {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(endpoints[:], func(name string) bool { return os.Getenv(name) != "" })
 }
 
 // isVariable reports whether an environment variable has this value, in any letter case.
