@@ -95,6 +95,7 @@ func (s *simulation) whyGone(st *state, c call) excuse {
 		when(s.wasApart(unsettled, c.ended) && !s.waitsForPaused(st, c), "pause"),
 		when(overflowed && s.troubled(s.unsettledSince(st.told), c.ended), "journal overflow"),
 		when(s.mayHaveDroppedAll(s.unsettledSince(st.told), c.ended), "no quorum, and a crash"),
+		when(s.crashedWithoutWitness(st), "a crash while all were paused"),
 	)
 	return when(why != none && !s.isAtHand(st, c), why)
 }
@@ -121,6 +122,20 @@ func (s *simulation) holdersMayHaveCrashed(g *group, st *state) bool {
 		from, holders = settled.at, min(holders, settled.members)
 	}
 	return s.crashesWithin(from, now)+closed >= holders
+}
+
+// crashedWithoutWitness reports whether a member has crashed during or just before a pause of all
+// others, which ended after a write. Its journal is lost: see "Members that return" in trust.md.
+func (s *simulation) crashedWithoutWitness(st *state) bool {
+	s.mu.Lock()
+	crashes := slices.Clone(s.crashes)
+	s.mu.Unlock()
+	return slices.ContainsFunc(crashes, func(at time.Duration) bool {
+		others := slices.DeleteFunc(s.everyone(), func(m *member) bool { return m.wrong != "" || m.from > at || m.endedAt() <= at })
+		return len(others) > 0 && holdsForAll(others, func(m *member) bool {
+			return s.any(max(at, st.told), at+s.notice, func(t *trouble) bool { return t.pauses() && t.concerns(m.process.ip) })
+		})
+	})
 }
 
 // crashesWithin counts how often what a member held may have gone with it within a time.
