@@ -269,7 +269,7 @@ func TestTheLogOutlivesARollingRestartDuringAPause(t *testing.T) {
 }
 
 // The third member belongs to another service, so its journals have no writes of these groups.
-func TestAMemberThatLacksAGroupDoesNotStandInForItsJournal(t *testing.T) {
+func TestAMemberDoesNotVouchForAGroupThatItLacks(t *testing.T) {
 	for name, stop := range map[string]func(*simulation, *member){"leave": (*simulation).leave, "kill": (*simulation).kill} {
 		t.Run(name, func(t *testing.T) {
 			playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {

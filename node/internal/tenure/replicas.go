@@ -74,7 +74,7 @@ func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 	}
 }
 
-// noteVouchingLocked records for which groups the answer a stands in for the journals of members
+// noteVouchingLocked records the groups for which the answer a replaces the journals of members
 // that are gone. Its sender has no writes of a group that it lacks. Early releases list no groups.
 func (n *Node) noteVouchingLocked(a *pb.Message, groups []uint64, now time.Time) {
 	vouches := a.Vouches || a.HasPassedLogs || a.KeptPassedLogs
