@@ -21,6 +21,7 @@ readonly releases=(
   21ef5e2d1203d4269dace65440c8734845c7370a
   b7f46a99542053ba141cb62051845659019c087d
   1a7ad3c8998eacac8b24e45956f1be25a9bbdc3a
+  0209462c3861ad34ffc333c3036e6c2e61e4a01b
 )
 
 # The first two releases require a version of this module that not every proxy serves. Only "p2pcache top" uses it.
