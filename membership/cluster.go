@@ -51,6 +51,7 @@ type Cluster struct {
 	addressBook *addressBook
 	transport   *gossipnet.Transport
 	gossipLog   *gossipLog
+	acks        acks
 	list        *memberlist.Memberlist
 
 	snapshot      atomic.Pointer[Snapshot]

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"log"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -65,7 +66,7 @@ func (c *Cluster) memberlistConfig() *memberlist.Config {
 	l.BindAddr, l.BindPort = t.Bound().Addr().String(), int(t.Bound().Port())
 	l.ProtocolVersion = protocolVersion
 	l.Delegate, l.Events, l.Alive, l.Conflict = d, d, d, d
-	probes := probeWatcher{l, d.lag, c.cfg.HasCutLinks}
+	probes := probeWatcher{l, d.lag, &c.acks, c.cfg.HasCutLinks}
 	l.Ping, l.DisableTcpPingsForNode = probes, probes.onLateProbe
 	l.Logger = log.New(c.gossipLog, "", 0)
 	// MetricLabels must stay nil: memberlist appends to it from many goroutines at once.
@@ -94,6 +95,7 @@ func (c *Cluster) memberlistConfig() *memberlist.Config {
 type probeWatcher struct {
 	config      *memberlist.Config
 	lag         *lag.Meter
+	acks        *acks
 	hasCutLinks func() bool // may be nil
 }
 
@@ -101,7 +103,8 @@ type probeWatcher struct {
 func (probeWatcher) AckPayload() []byte { return nil }
 
 // NotifyPingComplete is called when a member has answered a probe in time.
-func (w probeWatcher) NotifyPingComplete(_ *memberlist.Node, took time.Duration, _ []byte) {
+func (w probeWatcher) NotifyPingComplete(n *memberlist.Node, took time.Duration, _ []byte) {
+	w.acks.add(ack{n.Name, time.Now().Add(-took)})
 	w.lag.Answered(took)
 	w.adaptNextProbe()
 }
@@ -121,6 +124,40 @@ func (w probeWatcher) adaptNextProbe() {
 	default:
 		w.config.IndirectChecks = indirectProbes
 	}
+}
+
+// acks has the latest probes that were answered. The zero value is empty.
+type acks struct {
+	mu     sync.Mutex // guards following
+	latest [64]ack    // a ring buffer
+	next   int
+}
+
+type ack struct {
+	member string
+	probed time.Time
+}
+
+func (a *acks) add(latest ack) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.latest[a.next] = latest
+	a.next = (a.next + 1) % len(a.latest)
+}
+
+// Acked returns when this member sent the last probe that the named member has answered, so that
+// member was still running then. It returns the zero time if none of the last 64 answers is from
+// that member.
+func (c *Cluster) Acked(name string) time.Time {
+	c.acks.mu.Lock()
+	defer c.acks.mu.Unlock()
+	var last time.Time
+	for _, a := range c.acks.latest {
+		if a.member == name && a.probed.After(last) {
+			last = a.probed
+		}
+	}
+	return last
 }
 
 // gossipLog receives the log lines of memberlist, such as "[WARN] memberlist: text", and logs them
