@@ -346,7 +346,7 @@ func (g *Group) initLoads() {
 	g.loads = load.Group{
 		Store: &g.store, MaxLoads: cfg.MaxLoads, Made: g.made,
 		GroupTenure: g.tenure, Snapshot: &g.snapshot, Handoff: &n.handoff, Others: &g.propagation, Unsure: g.unsure, Slow: n.slow,
-		AskOwner: g.askNewOwner, SelfValidating: g.options.SelfValidating, Outdated: g.outdatedVersion,
+		Acked: n.acked, AskOwner: g.askNewOwner, SelfValidating: g.options.SelfValidating, Outdated: g.outdatedVersion,
 	}
 	if cfg.LoadMany != nil {
 		g.loads.SetMaxKeys(cfg.MaxLoadKeys)

@@ -58,14 +58,26 @@ func (n *Node) tenureView(v *peers.View) tenure.View {
 		view.Off = append(view.Off, tenure.ID(id))
 	}
 	for _, p := range v.Others {
-		view.Others = append(view.Others, tenure.Member{
+		other := tenure.Member{
 			ID: tenure.ID(p.ID), Name: p.Name, Addr: p.HTTPAddr, Weight: p.Weight, Term: p.Term, OnRing: v.IsOnRing(p),
 			Ask:      func(ctx context.Context, question []byte) ([]byte, error) { return n.askToConfirm(ctx, p, question) },
 			Poll:     func(ctx context.Context, request []byte) ([]byte, error) { return message.Poll(ctx, p, request) },
 			Refusing: p.Refusing, HasLeft: p.HasLeft, Entered: p.Entered(),
-		})
+		}
+		if !v.Static {
+			other.Acked = func() time.Time { return n.acked(p.Name) }
+		}
+		view.Others = append(view.Others, other)
 	}
 	return view
+}
+
+// acked returns when a member last answered a gossip probe of this node, or zero.
+func (n *Node) acked(name string) time.Time {
+	if n.cluster == nil {
+		return time.Time{}
+	}
+	return n.cluster.Acked(name)
 }
 
 // noteView updates the group's components after its view has changed. This node must not confirm
@@ -75,6 +87,7 @@ func (g *Group) noteView() {
 	defer g.lastView.mu.Unlock()
 	last, v := g.lastView.view, g.members.View()
 	g.store.Recheck.Announce() // the set of strays may change even if the ring does not
+	g.loads.DropStandIns(v)
 	if v.Ring == last.Ring && v.Lends() == last.Lends() {
 		return
 	}

@@ -63,6 +63,16 @@ func (g *Group) Drop(kept, lost uint64, written func(key string) bool) {
 	g.Near.RevokeAll()()
 }
 
+// DropBetween implements tenure.Store.
+func (g *Group) DropBetween(from, until uint64) {
+	g.Dropped.Note()
+	g.DetachFlights()
+	if from < until {
+		g.dropAll(func(_ string, version uint64) bool { return from <= version && version < until })
+	}
+	g.Near.RevokeAll()()
+}
+
 // Yield implements tenure.GroupConfig.Yield: it drops the values loaded since the version parted.
 // It also drops older strays, which were loaded in place of unresponsive members that were still on
 // the ring. It keeps written values, and values from a snapshot that a cluster has saved.

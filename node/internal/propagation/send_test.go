@@ -56,5 +56,6 @@ type learner struct {
 func (learner) IsEmpty() bool                                    { return true }
 func (learner) DetachFlights()                                   {}
 func (learner) Refill(string)                                    {}
+func (learner) DropBetween(_, _ uint64)                          {}
 func (learner) Drop(_, _ uint64, _ func(string) bool)            {}
 func (l learner) Learn(_ context.Context, writes []tenure.Write) { l.last.Store(&writes) }

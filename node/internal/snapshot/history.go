@@ -171,6 +171,7 @@ func (n *Node) inherit(index *pb.Index) {
 		}
 		sortJournals(p)
 	}
+	n.cfg.Tenure.RestoreContacts(index.Contacts, since(index.Saved))
 	n.mu.Lock()
 	n.history.before = index.Processes
 	n.mu.Unlock()

@@ -39,6 +39,7 @@ func (s *Saver) Save(ctx context.Context) {
 		return
 	}
 	s.index.Saved = now()
+	s.index.Contacts = s.node.cfg.Tenure.LostContacts()
 	s.saveGroups(ctx)
 	if s.w.err != nil && s.dropSpills() {
 		s.saveGroups(ctx)

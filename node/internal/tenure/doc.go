@@ -22,6 +22,7 @@
 // Node and Group drive the state type, and publish its results to other packages:
 //
 //	node.go      the lock and the timer; which entries are hidden, and when they are dropped
+//	unproven.go  hiding and dropping the entries that a missing journal may have made stale
 //	pause.go     detecting and handling a pause of the process
 //	hidden.go    the report of hidden entries for operators
 //	local.go     what the state machines ask of the stores and of gossip

@@ -62,6 +62,7 @@ func (n *Node) ask(q question) {
 		n.keepWrites(a.EarlierLogs)
 	}
 	n.update(func(s *state, now time.Time) {
+		n.noteLackingLocked(a, now)
 		s.answered(q, a, now)
 		n.noteVouchingLocked(a, q.Groups, now)
 		if !complete {
@@ -192,7 +193,10 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 		n.learn("(unreached)", q.Logs, false)
 	}
 	var a draft
-	n.update(func(s *state, now time.Time) { a = s.answer(q, now) })
+	n.update(func(s *state, now time.Time) {
+		a = s.answer(q, now)
+		n.markLackingLocked(a.Message, q.Groups, now)
+	})
 	if a.Verdict == pb.Verdict_BUSY {
 		ctx, cancel := context.WithTimeout(ctx, n.cfg.Timing.Term/4)
 		defer cancel()

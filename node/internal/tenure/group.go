@@ -45,6 +45,9 @@ type Store interface {
 	// spares versions below the argument kept, and keys for which the callback written is false.
 	Drop(kept, lost uint64, written func(key string) bool)
 
+	// DropBetween is Drop for the values with versions from the argument from to below until.
+	DropBetween(from, until uint64)
+
 	// DetachFlights closes all running loads and fetches to new callers. Their results are not
 	// stored.
 	DetachFlights()
@@ -66,6 +69,7 @@ type Group struct {
 	opened, resigned atomic.Bool
 
 	shared    atomic.Bool // a peer has reported having the group
+	passedFor time.Time   // see Node.markLackingLocked; Node.mu guards it
 	vouchedAt time.Time   // see Node.noteVouchingLocked; Node.mu guards it
 
 	view          atomic.Pointer[peers.View] // see NoteView
@@ -81,10 +85,12 @@ func (n *Node) NewGroup(cfg GroupConfig) *Group {
 		return n.state.missed.Absences(born, n.now())
 	}
 	return &Group{
-		cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), vouchedAt: born,
+		cfg: cfg, node: n, hash: hashOf(cfg.Name), vouchedAt: born, passedFor: born,
 		journal: journal.New(cfg.JournalBytes, born, away),
 	}
 }
+
+func hashOf(group string) uint64 { return xxhash.Sum64String(group) }
 
 // Open begins to take over the group's keys. The member must already answer requests for them.
 func (g *Group) Open() {

@@ -149,7 +149,8 @@ func (s *state) reading(q question) {
 
 // finish ends the question q. It returns the asked peer, or nil if the roster has dropped it.
 func (s *state) finish(q question, failed bool, now time.Time) *roster.Peer {
-	isUrgent := s.isAwaited(q.to.ID) || (!failed && s.missed.Gaps.IsCatchingUp(q.to.ID))
+	isSyncing := s.missed.Gaps.IsCatchingUp(q.to.ID) || len(q.Owed) > 0
+	isUrgent := s.isAwaited(q.to.ID) || (!failed && isSyncing)
 	return s.roster.Finish(q.to.ID, failed, isUrgent, now)
 }
 

@@ -67,7 +67,8 @@ type Node struct {
 	noting   sync.Mutex    // serializes noteReplicas; acquired before mu
 
 	// These fields publish the state to lock-free readers. They are written with mu held.
-	floor     atomic.Uint64 // values with a lower version are hidden
+	floor     atomic.Uint64            // values with a lower version are hidden
+	unproven  atomic.Pointer[unproven] // nil unless the member has debts
 	shown     memberstate.Phase
 	expects   atomic.Bool // see missed.Machine.ExpectsJournal; also true during a yield
 	joined    task.Moment // when Joining last became false
@@ -91,6 +92,9 @@ type Node struct {
 	lastAbsence time.Time    // when the last published absence was noticed
 	dropping    int          // the number of running calls of drop
 	hiddenSince time.Time    // see noteHiddenLocked
+
+	debtFloor uint64          // see unproven.floor
+	givenUp   [][]missed.Debt // the debts of each running call of dropUnproven
 
 	emptied map[uint64]uint64 // by a closed group's hash, the round that announces the close
 }
@@ -225,6 +229,7 @@ func (n *Node) publishPeersLocked(now time.Time) {
 func (n *Node) publishLocked(now time.Time) {
 	s, present := n.state, n.state.missed.State()
 	n.applyLossLocked()
+	n.applyDebtsLocked()
 	awaitsJournals := present.IsBehind() || s.missed.AwaitsLargerSide(now) || s.quorum.State() != quorum.Serving
 	floor := uint64(0)
 	switch {
@@ -417,6 +422,9 @@ func (n *Node) Joined() time.Time { return n.joined.Time() }
 
 // Term returns the longest Timing.Term among the members.
 func (n *Node) Term() time.Duration { return time.Duration(n.term.Load()) }
+
+// Pause returns Timing.Pause.
+func (n *Node) Pause() time.Duration { return n.cfg.Timing.Pause }
 
 // TookOver returns when the member last took over keys: now if it is still doing so, and zero if it
 // never has.

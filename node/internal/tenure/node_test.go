@@ -40,6 +40,13 @@ func TestUnreachedMemberThatLacksAJournalHandsOffNoLoadedValue(t *testing.T) {
 	})
 	n.SetView(tenure.View{Self: self, Others: []tenure.Member{writer}, Unreached: true, Lends: true})
 	n.SkipRound()
+	if n.MayHandOff(t.Context(), 1, true) {
+		t.Error("it hands off what it has loaded alone, although it may not have heard of all writers")
+	}
+	for _, isUnreached := range []bool{false, true} {
+		n.SetView(tenure.View{Self: self, Others: []tenure.Member{writer}, Unreached: isUnreached, Lends: true})
+		n.SkipRound()
+	}
 	if !n.MayHandOff(t.Context(), 1, true) {
 		t.Error("it hands off nothing, although it has all journals")
 	}

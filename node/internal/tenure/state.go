@@ -96,6 +96,7 @@ func (s *state) tick(now time.Time) {
 	}
 	s.quorum.Grantor.Expire(now)
 	s.missed.Gaps.Expire(now)
+	s.missed.ExpireContacts()
 	s.strays.Tick(now)
 	s.advance(now)
 }

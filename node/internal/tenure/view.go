@@ -128,7 +128,7 @@ func (s *state) depart(p *roster.Peer, isUnreached bool, now time.Time) {
 	s.noteGone(p, now)
 	s.leaveOut(p, now)
 	if !isUnreached {
-		s.missed.Gaps.End(p.ID, now)
+		s.missed.Ended(p.ID, now)
 	}
 }
 

@@ -105,6 +105,9 @@ func (s *Store) check(key string, v *Verdict) bool {
 		v.TTL, v.Lasts = nearcache.ValueTTL(e), min(expiry.OrMaxLife(e.TTL), leased)
 		return v.Visible
 	}
+	if s.Tenure.Doubts(s.Name, e.Version) {
+		return false
+	}
 	if s.MayHaveStrays() {
 		if s.IsOutlived(key, e.Version) {
 			return false
@@ -201,7 +204,8 @@ func (s *Store) Fresh(key string) (keystate.Answer, bool) {
 
 // IsHidden reports whether a value read earlier must be hidden, because it may predate a write.
 func (s *Store) IsHidden(key string, version uint64) bool {
-	return !s.Tenure.Trusts(version) || s.KeyState.Prefixes.Hides(key, version) || s.IsOutlived(key, version)
+	mayLackWrite := !s.Tenure.Trusts(version) || s.Tenure.Doubts(s.Name, version)
+	return mayLackWrite || s.KeyState.Prefixes.Hides(key, version) || s.IsOutlived(key, version)
 }
 
 // Has reports whether the store has an entry for a key, even a hidden one.
@@ -262,13 +266,16 @@ func (s *Store) MayHandOff(ctx context.Context, key string, version uint64) bool
 		return false
 	}
 	held, ok := s.Peek(key)
-	return ok && held.Version == version
+	return ok && held.Version == version && s.IsProven(version)
 }
+
+// IsProven reports whether a value with a version may leave this member: see tenure.Node.Proves.
+func (s *Store) IsProven(version uint64) bool { return s.Tenure.Proves(s.Name, version) }
 
 // MaySave is like MayHandOff, but for a snapshot, which includes a journal of concurrent writes. It
 // needs no quorum, because a restore waits for the journals of all members.
 func (s *Store) MaySave(ctx context.Context, key string, version uint64) bool {
-	if !s.Tenure.MaySave(ctx, version) || s.Members.View().OffRing {
+	if !s.Tenure.MaySave(ctx, version) || s.Members.View().OffRing || !s.IsProven(version) {
 		return false
 	}
 	return !s.KeyState.Prefixes.Hides(key, version) && !s.IsOutlived(key, version)

@@ -242,8 +242,11 @@ type Window struct {
 
 // Join returns the smallest window that includes both.
 func (w Window) Join(other Window) Window {
-	if w.From.IsZero() {
+	switch {
+	case w.From.IsZero():
 		return other
+	case other.From.IsZero():
+		return w
 	}
 	return Window{
 		From:   slices.MinFunc([]time.Time{w.From, other.From}, time.Time.Compare),

@@ -35,7 +35,11 @@ func (m *Machine) recoversUncleanly() bool {
 func (m *Machine) LeaseLapsed(mayWrite func(roster.ID) bool, now time.Time) {
 	previous := m.lapsedAt
 	m.lapsedAt = now
+	if m.absence.witness != "" { // it has made up for the journals that were needed so far
+		clear(m.absence.needed)
+	}
 	m.absence.voucher = ""
+	m.absence.witness = ""
 	for id, p := range m.peers {
 		isStillAbsent := p.ifExcluded == notNeeded && !p.InView() && p.LastSeen.Before(previous)
 		switch {
@@ -98,11 +102,6 @@ func (m *Machine) IsExcluded() bool { return m.absence.excluded }
 func (ms *Misses) HasCaughtUp(id roster.ID) bool {
 	p := ms.peers[id]
 	return p.caughtUp || !p.miss.isNoted()
-}
-
-func (p *peer) noteBypass() {
-	p.caughtUp = false
-	p.miss.sent.included = false
 }
 
 // SeemedGone reports whether a peer was unreached, or has refused connections, while it missed

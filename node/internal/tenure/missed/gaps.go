@@ -40,6 +40,8 @@ type Gaps struct {
 	hasStrays func(roster.ID) bool
 
 	stage      stage
+	beganEmpty bool              // it has been in the stage joinsEmpty
+	isBetween  bool              // its first round has found two sides of a partition
 	byID       map[roster.ID]gap // has all peers in the view
 	began      time.Time         // this process has stored nothing before
 	holdsSince time.Time         // no entry is older, whichever members have held it; not after began
@@ -84,6 +86,13 @@ func (gs *Gaps) WasAlone() bool { return gs.stage != joined }
 // isNew reports whether this member has no entries of its own, and so takes on any gap.
 func (gs *Gaps) isNew() bool { return gs.stage == joinsEmpty }
 
+// takesAnyGap reports whether this member inherits even a gap that it has filled.
+func (gs *Gaps) takesAnyGap() bool { return gs.isNew() && !gs.isBetween }
+
+// concernsNoEntry reports whether a gap is from before this member has stored anything, and none of
+// the members that have given it entries has that gap.
+func (gs *Gaps) concernsNoEntry(g gap) bool { return gs.beganEmpty && g.state == unnoted }
+
 // BeginFirstRound must be called before the peers of a new view are added. It reports whether they
 // are the first ones. The caller must then call Join.
 func (m *Machine) BeginFirstRound(now time.Time) bool {
@@ -95,6 +104,7 @@ func (m *Machine) BeginFirstRound(now time.Time) bool {
 		gs.stage = joinsHolding
 	default:
 		gs.stage = joinsEmpty
+		gs.beganEmpty = true
 		gs.began, gs.holdsSince = now, now
 	}
 	return true
@@ -157,8 +167,11 @@ func (gs *Gaps) open(id roster.ID, now time.Time) {
 	gs.byID[id] = g
 }
 
-// End notes the graceful shutdown of a process.
-func (gs *Gaps) End(id roster.ID, now time.Time) { gs.byID[id] = gap{state: ended, since: now} }
+// Ended notes the graceful shutdown of a process.
+func (m *Machine) Ended(id roster.ID, now time.Time) {
+	m.Gaps.byID[id] = gap{state: ended, since: now}
+	m.contacts.of(id).hasLeft = true
+}
 
 // fill notes that the journal in the answer to a question has been applied.
 func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
@@ -169,8 +182,7 @@ func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
 	if g.number != q.gap || !hasJournal {
 		return
 	}
-	wasApart := p.WasCutOff || answer.Replaced
-	if wasApart && g.isOpen() && len(answer.Logs) > 0 && !gs.isNew() {
+	if q.WantsContacts && g.isOpen() && len(answer.Logs) > 0 {
 		gs.inheritAgain(p, q.sent)
 	}
 	g.fetched = q.sent
@@ -187,6 +199,7 @@ func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
 // Tombstones are not enough to refuse stale ones: an incomplete journal leaves none, and with clock
 // skew, a value that was loaded before a write may have the higher version.
 func (gs *Gaps) inheritAgain(writer *peer, due time.Time) {
+	gs.isBetween = gs.isNew()
 	for _, p := range gs.peers {
 		if p == writer || !p.inherited {
 			continue
@@ -234,7 +247,9 @@ func (gs *Gaps) MayTakeFrom(id roster.ID) bool {
 }
 
 // mayTakeFrom is true for a new member, because its round brings the gaps of all peers.
-func (gs *Gaps) mayTakeFrom(p *peer) bool { return p.inherited || gs.isNew() || !gs.areChecked() }
+func (gs *Gaps) mayTakeFrom(p *peer) bool {
+	return p.inherited || gs.takesAnyGap() || !gs.areChecked()
+}
 
 // MayGiveTo reports whether a process may store the entries of this member.
 //
@@ -248,12 +263,14 @@ func (gs *Gaps) MayGiveTo(id roster.ID) bool {
 }
 
 // MayLoseGap reports whether this member is unreached, and has a gap for a peer that it cannot ask.
-// The receiver of its entries would not know that they may lack those writes.
+// If it has never joined, there may be such peers that it has not heard of. The receiver of its
+// entries would not know that they may lack those writes.
 func (gs *Gaps) MayLoseGap() bool {
-	return gs.r.View.Unreached && roster.Any(gs.peers, func(p *peer) bool {
+	cannotAsk := func(p *peer) bool {
 		g := gs.of(p.ID)
 		return g.isOpen() && g.state != ended && (p.Failed || !p.InView())
-	})
+	}
+	return gs.r.View.Unreached && (gs.WasAlone() || roster.Any(gs.peers, cannotAsk))
 }
 
 // describe returns the gaps for a message. It returns nil if this member is new: the receiver
@@ -315,7 +332,7 @@ func (t theirGaps) of(id roster.ID) (since time.Time, isOpen bool) {
 func (gs *Gaps) inherit(from roster.ID, message *pb.Message, now time.Time) (askAgain []roster.ID, ok bool) {
 	measured := message.MeasuredAt(now)
 	theirs := decodeGaps(message.Gaps, from, measured)
-	if !gs.isNew() && gs.hasFilledAny(theirs) {
+	if !gs.takesAnyGap() && gs.hasFilledAny(theirs) {
 		return nil, false
 	}
 	widen := func(id roster.ID, since time.Time) {

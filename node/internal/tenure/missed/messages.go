@@ -41,7 +41,9 @@ func (m *Machine) NeedsQuestion(id roster.ID, now time.Time) bool {
 	p := m.peers[id]
 	isUnheard := p.Presence == roster.Unheard
 	switch {
-	case p.fetch.isPending():
+	case p.fetch.isPending(), m.Debts.NeedAnswerOf(id, now):
+		return true
+	case p.InView() && (p.needsVisit || m.contacts.lastMet.After(p.toldAt)):
 		return true
 	case isUnheard && now.Sub(p.Arrived) > m.r.Term/4: // a joiner would have asked by now
 		return true
@@ -72,6 +74,9 @@ func (m *Machine) Hear(id roster.ID, message *pb.Message, isQuestion bool, now t
 	p.ended = time.Time{}
 	m.Misses.acknowledged(p, message.Seen, now)
 	m.Gaps.hear(p, message, now)
+	if isQuestion && !message.Unreached {
+		m.contacts.saw(p.Peer, now)
+	}
 	isRepeated := p.saidReplaced
 	p.saidReplaced = message.Replaced
 	if message.Replaced && m.state != Current {
@@ -133,6 +138,7 @@ func (m *Machine) Ask(id roster.ID, q *pb.Message, now time.Time) Question {
 	q.AgeMs = pb.Age(g.since, now)
 	q.WasAlone = m.Gaps.WasAlone() || g.isRequested()
 	q.Inherited = g.state == inherited
+	m.askForContacts(p, g, q, now)
 	if p.refuses { // it does not ask for the gaps if this member is not in its view
 		q.Gaps = m.Gaps.describe(now)
 	}
@@ -175,7 +181,7 @@ func (m *Machine) Answered(id roster.ID, q Question, answer *pb.Message, inRound
 	if q.WasAlone || answer.Verdict != pb.Verdict_OBJECTS {
 		p.fetch = upToDate
 	}
-	m.Gaps.fill(p, q, answer)
+	m.fill(p, q, answer, now)
 	if answer.CompleteMs > 0 {
 		m.completeSince = earlier(m.completeSince, now.Add(-pb.Duration(answer.CompleteMs)))
 	}
@@ -254,7 +260,7 @@ func (m *Machine) AnsweredByOld(id roster.ID, q Question, now time.Time) {
 		m.outnumbered = false
 	}
 	empty := &pb.Message{Verdict: pb.Verdict_CONFIRMS}
-	m.Gaps.fill(p, q, empty)
+	m.fill(p, q, empty, now)
 	m.Inherit(id, q, empty, now)
 	if !p.LeftOut && p.InView() { // it has its own rules for missed writes
 		p.miss = miss{}
@@ -275,6 +281,7 @@ func (m *Machine) Answer(q, answer *pb.Message, now time.Time) (reply Reply) {
 	if q.PushesLog {
 		m.noteApplied(p, q.Missed)
 	}
+	m.hearQuestion(q, now)
 	if !p.fetch.isPending() && !m.Gaps.WasAlone() && !m.Gaps.of(id).isRequested() {
 		p.fetch = upToDate
 	}
@@ -294,6 +301,6 @@ func (m *Machine) Answer(q, answer *pb.Message, now time.Time) (reply Reply) {
 	}
 	m.vouch(p, answer, now)
 	reply.PassedOn = m.passOn(p, q, answer, now)
-	reply.Requested = m.Misses.windowFor(p, q, now)
+	reply.Requested = m.Misses.windowFor(p, q, now).Join(m.listContacts(p, q, answer, now))
 	return reply
 }

@@ -21,6 +21,8 @@
 //	messages.go  what questions and answers say about all that
 //	misses.go    what the peers have missed of this member's journal
 //	gaps.go      what this member's entries may lack, and to whom they may move
+//	contacts.go  which processes this member knows to have run, and to whom it reports them
+//	debts.go     the journals without which this member keeps no value that has an origin
 //	vouch.go     when a member vouches, and how a leaving one passes its journal on
 //	exclusion.go the absence of a member that has lost its quorum
 //	modes.go     the other rules that depend on the kind of cluster
@@ -74,6 +76,7 @@ type Local interface {
 type Machine struct {
 	Gaps   Gaps
 	Misses Misses
+	Debts  Debts
 
 	// UncleanRecovery keeps entries without an origin after a lost quorum: see exclusion.go.
 	UncleanRecovery bool
@@ -86,6 +89,7 @@ type Machine struct {
 	state       State        // only become changes it
 	transitions []Transition // since the last TakeTransitions
 	absence     absence
+	contacts    contacts
 	loss        Loss      // since the last ClearLoss
 	lapsedAt    time.Time // of the last LeaseLapsed
 
@@ -115,6 +119,9 @@ type peer struct {
 
 	inherited bool // this member has inherited its gaps, and still has them: entries may come from it
 	refuses   bool // its last message said that no entries may go to it
+
+	toldAt     time.Time // it knows of all that this member has met before then
+	needsVisit bool      // see Machine.visitNeighbor
 
 	ifExcluded need // of its journal, should this member turn out to be excluded
 
@@ -153,7 +160,9 @@ func New(r *roster.Roster, local Local, hasStrays func(roster.ID) bool, now time
 	return &Machine{
 		Gaps:   Gaps{r: r, peers: all, hasStrays: hasStrays, byID: make(map[roster.ID]gap), began: now, holdsSince: now},
 		Misses: Misses{r: r, peers: all},
+		Debts:  Debts{r: r, byID: make(map[roster.ID]*debt)},
 		r:      r, peers: all, local: local, hasStrays: hasStrays, started: now,
+		contacts: contacts{byID: make(map[roster.ID]*contact)},
 	}
 }
 
@@ -205,7 +214,9 @@ func (m *Machine) Advance(allAnswered bool, now time.Time) bool {
 			return false
 		}
 		m.Gaps.endFirstRound()
+		m.contacts.reportRestored(now)
 	}
+	m.Debts.advance(now)
 	switch {
 	case m.state == Doubting:
 		m.resolveDoubt(now)
@@ -226,6 +237,7 @@ func (m *Machine) Forget(id roster.ID) { delete(m.peers, id) }
 func (m *Machine) Discovered(id roster.ID, inRound bool, now time.Time) {
 	p := m.peers[id]
 	p.ifExcluded = newcomer
+	p.toldAt = now
 	if inRound {
 		m.needJournal(p, newcomer)
 	}
@@ -252,21 +264,32 @@ func (m *Machine) Arrived(id roster.ID, wasKnown bool, now time.Time) {
 
 // Departed notes that a peer has left the view, so that each misses the writes of the other.
 func (m *Machine) Departed(id roster.ID, now time.Time) {
-	m.peers[id].inherited = false
-	m.peers[id].noteBypass()
-	m.Misses.Note(id, now)
-	m.Gaps.open(id, now)
+	p := m.peers[id]
+	p.inherited = false
+	m.contacts.noteAck(p.Peer, now)
+	m.Debts.informantDeparted(id)
+	m.bypass(p, now)
 }
 
 // LeftOut notes that this member has gone on without the confirmation of a peer since a time.
 func (m *Machine) LeftOut(id roster.ID, since time.Time) {
 	p := m.peers[id]
-	p.noteBypass()
-	m.Misses.Note(id, since)
+	m.bypass(p, since)
 	if !p.IsOnRing() {
 		p.miss.replaced = true
 	}
-	m.Gaps.open(id, since)
+}
+
+// bypass notes that writes succeed without a peer from a time on.
+func (m *Machine) bypass(p *peer, since time.Time) {
+	m.Misses.Note(p.ID, since)
+	m.Gaps.open(p.ID, since)
+	if !p.miss.bypassed {
+		m.visitNeighbor(p)
+	}
+	p.caughtUp = false
+	p.miss.bypassed = true
+	p.miss.sent.included = false
 }
 
 // ExpectsJournal reports whether a peer has writes for this member, or has just arrived and may

@@ -28,6 +28,7 @@ type miss struct {
 	number   uint64    // grows with each missed write; the peer acknowledges a journal with it
 	began    time.Time // of the first one
 	since    time.Time // of the first one that it has not acknowledged; not before began
+	bypassed bool      // it has been outside the view or left out, so writes have succeeded without it
 	replaced bool      // this member has acted as the owner of its keys
 	wasGone  bool      // it has seemed to be gone meanwhile
 
@@ -93,7 +94,7 @@ func (ms *Misses) acknowledged(p *peer, number uint64, now time.Time) {
 	default:
 		p.miss = miss{
 			number: ms.r.NextNumber(), began: last.began, since: last.sent.at,
-			replaced: last.replaced && !last.sent.inView, wasGone: last.wasGone,
+			replaced: last.replaced && !last.sent.inView, wasGone: last.wasGone, bypassed: last.bypassed,
 		}
 	}
 }

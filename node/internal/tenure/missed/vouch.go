@@ -56,6 +56,7 @@ func (m *Machine) passOn(p *peer, q, answer *pb.Message, now time.Time) journal.
 	// Two unreached members would journal each other's journals again with every answer.
 	if answer.PassesLog || (isOffRing && q.CompleteMs != 0 && (!v.Unreached || !q.Unreached)) {
 		w = m.windowForAbsent(q, answer, now)
+		m.passContacts(w, answer, now)
 	}
 	if v.Lends {
 		awaySince := now.Add(-pb.Duration(q.PausedMs))

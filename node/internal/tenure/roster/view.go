@@ -30,6 +30,9 @@ type Member struct {
 	// Refusing returns for how long its address has refused connections. It may be nil.
 	Refusing func() time.Duration
 
+	// Acked returns when it last answered a gossip probe, or zero. It may be nil.
+	Acked func() time.Time
+
 	// HasLeft reports whether it has announced the end of a graceful shutdown. It may be nil.
 	HasLeft func() bool
 }

@@ -10,12 +10,11 @@
 package pb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -35,9 +34,10 @@ type Index struct {
 	Sections []*Section             `protobuf:"bytes,5,rep,name=sections,proto3" json:"sections,omitempty"`
 	// The process that has written the file, and then those before it.
 	Processes     []*Process `protobuf:"bytes,6,rep,name=processes,proto3" json:"processes,omitempty"`
-	Kept          []*Kept    `protobuf:"bytes,7,rep,name=kept,proto3" json:"kept,omitempty"`        // other files of the directory that belong to the snapshot
-	Past          *Past      `protobuf:"bytes,8,opt,name=past,proto3" json:"past,omitempty"`        // of the entries, as of saved
-	Spilled       bool       `protobuf:"varint,9,opt,name=spilled,proto3" json:"spilled,omitempty"` // the entries were evicted, so they may not fit beside the others
+	Kept          []*Kept    `protobuf:"bytes,7,rep,name=kept,proto3" json:"kept,omitempty"`          // other files of the directory that belong to the snapshot
+	Past          *Past      `protobuf:"bytes,8,opt,name=past,proto3" json:"past,omitempty"`          // of the entries, as of saved
+	Spilled       bool       `protobuf:"varint,9,opt,name=spilled,proto3" json:"spilled,omitempty"`   // the entries were evicted, so they may not fit beside the others
+	Contacts      []byte     `protobuf:"bytes,10,opt,name=contacts,proto3" json:"contacts,omitempty"` // see tenure.Node.LostContacts; as of saved
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -133,6 +133,13 @@ func (x *Index) GetSpilled() bool {
 		return x.Spilled
 	}
 	return false
+}
+
+func (x *Index) GetContacts() []byte {
+	if x != nil {
+		return x.Contacts
+	}
+	return nil
 }
 
 // Kept is a file that is not restored yet. It has an Index of its own.
@@ -1041,7 +1048,7 @@ var File_snapshot_proto protoreflect.FileDescriptor
 
 const file_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x0esnapshot.proto\x12\x11p2pcache.snapshot\"\xd1\x02\n" +
+	"\x0esnapshot.proto\x12\x11p2pcache.snapshot\"\xed\x02\n" +
 	"\x05Index\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x18\n" +
 	"\astopped\x18\x02 \x01(\x10R\astopped\x12\x14\n" +
@@ -1051,7 +1058,9 @@ const file_snapshot_proto_rawDesc = "" +
 	"\tprocesses\x18\x06 \x03(\v2\x1a.p2pcache.snapshot.ProcessR\tprocesses\x12+\n" +
 	"\x04kept\x18\a \x03(\v2\x17.p2pcache.snapshot.KeptR\x04kept\x12+\n" +
 	"\x04past\x18\b \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x12\x18\n" +
-	"\aspilled\x18\t \x01(\bR\aspilled\"2\n" +
+	"\aspilled\x18\t \x01(\bR\aspilled\x12\x1a\n" +
+	"\bcontacts\x18\n" +
+	" \x01(\fR\bcontacts\"2\n" +
 	"\x04Kept\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x16\n" +
 	"\x06groups\x18\x02 \x03(\fR\x06groups\"X\n" +

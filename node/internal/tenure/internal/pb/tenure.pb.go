@@ -9,12 +9,11 @@
 package pb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -113,6 +112,9 @@ type Message struct {
 	IsNew bool `protobuf:"varint,33,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
 	// The sender may yet drop its older values for a missing log, and with them what it is sent.
 	MayDrop bool `protobuf:"varint,38,opt,name=may_drop,json=mayDrop,proto3" json:"may_drop,omitempty"`
+	// Processes whose writes the receiver may lack. A question has those that the sender has met
+	// again, and an answer those that it was in contact with while the receiver was away.
+	Contacts []*Contact `protobuf:"bytes,46,rep,name=contacts,proto3" json:"contacts,omitempty"`
 	// Not 0 if the sender needs a confirmation. A repeated question has the same number.
 	Round uint64 `protobuf:"fixed64,5,opt,name=round,proto3" json:"round,omitempty"`
 	// The sender is on its own ring.
@@ -140,8 +142,12 @@ type Message struct {
 	// The xxHashes of the groups whose entries the sender may have lost without a change of the ring.
 	Emptied []uint64 `protobuf:"fixed64,31,rep,packed,name=emptied,proto3" json:"emptied,omitempty"`
 	// The sender is unreached, so logs has the writes that the receiver has missed.
-	PushesLog bool    `protobuf:"varint,36,opt,name=pushes_log,json=pushesLog,proto3" json:"pushes_log,omitempty"`
-	Verdict   Verdict `protobuf:"varint,13,opt,name=verdict,proto3,enum=p2pcache.tenure.Verdict" json:"verdict,omitempty"`
+	PushesLog bool `protobuf:"varint,36,opt,name=pushes_log,json=pushesLog,proto3" json:"pushes_log,omitempty"`
+	// The sender's entries may lack the writes of the receiver's contacts within age_ms.
+	WantsContacts bool `protobuf:"varint,47,opt,name=wants_contacts,json=wantsContacts,proto3" json:"wants_contacts,omitempty"`
+	// The answer must have these contacts in any case.
+	Owed    []uint64 `protobuf:"fixed64,48,rep,packed,name=owed,proto3" json:"owed,omitempty"`
+	Verdict Verdict  `protobuf:"varint,13,opt,name=verdict,proto3,enum=p2pcache.tenure.Verdict" json:"verdict,omitempty"`
 	// The logs have all writes that the receiver has missed, also those of other owners.
 	Witness bool `protobuf:"varint,14,opt,name=witness,proto3" json:"witness,omitempty"`
 	// Members that the receiver may not have heard of.
@@ -168,9 +174,12 @@ type Message struct {
 	// Members that have lately left in order. They order no writes, and have revoked their copies.
 	Left []uint64 `protobuf:"fixed64,42,rep,packed,name=left,proto3" json:"left,omitempty"`
 	// The sender's time of day, in Unix milliseconds, when it has measured the ages of its gaps.
-	ClockMs       int64 `protobuf:"varint,44,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	ClockMs int64 `protobuf:"varint,44,opt,name=clock_ms,json=clockMs,proto3" json:"clock_ms,omitempty"`
+	// With passes_log: how many milliseconds back earlier_logs goes, and the contacts of that time.
+	PassedMs       uint64     `protobuf:"varint,49,opt,name=passed_ms,json=passedMs,proto3" json:"passed_ms,omitempty"`
+	PassedContacts []*Contact `protobuf:"bytes,50,rep,name=passed_contacts,json=passedContacts,proto3" json:"passed_contacts,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Message) Reset() {
@@ -315,6 +324,13 @@ func (x *Message) GetMayDrop() bool {
 	return false
 }
 
+func (x *Message) GetContacts() []*Contact {
+	if x != nil {
+		return x.Contacts
+	}
+	return nil
+}
+
 func (x *Message) GetRound() uint64 {
 	if x != nil {
 		return x.Round
@@ -413,6 +429,20 @@ func (x *Message) GetPushesLog() bool {
 	return false
 }
 
+func (x *Message) GetWantsContacts() bool {
+	if x != nil {
+		return x.WantsContacts
+	}
+	return false
+}
+
+func (x *Message) GetOwed() []uint64 {
+	if x != nil {
+		return x.Owed
+	}
+	return nil
+}
+
 func (x *Message) GetVerdict() Verdict {
 	if x != nil {
 		return x.Verdict
@@ -504,6 +534,127 @@ func (x *Message) GetClockMs() int64 {
 	return 0
 }
 
+func (x *Message) GetPassedMs() uint64 {
+	if x != nil {
+		return x.PassedMs
+	}
+	return 0
+}
+
+func (x *Message) GetPassedContacts() []*Contact {
+	if x != nil {
+		return x.PassedContacts
+	}
+	return nil
+}
+
+// Contact is evidence that a process was running, and so may have ordered writes.
+type Contact struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// 0 stands for the processes that the sender has forgotten.
+	Id   uint64 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name []byte `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	// How many milliseconds ago it was last known to run.
+	SeenMs uint64 `protobuf:"varint,3,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`
+	InView bool   `protobuf:"varint,4,opt,name=in_view,json=inView,proto3" json:"in_view,omitempty"`
+	// It has left, or its address refuses connections.
+	Gone bool `protobuf:"varint,5,opt,name=gone,proto3" json:"gone,omitempty"`
+	// It may have gone on without the receiver, even if that has noticed nothing.
+	Apart bool `protobuf:"varint,6,opt,name=apart,proto3" json:"apart,omitempty"`
+	// Not 0 if it has left, and the logs in the message have its writes of so many milliseconds.
+	PassedMs uint64 `protobuf:"varint,7,opt,name=passed_ms,json=passedMs,proto3" json:"passed_ms,omitempty"`
+	// The groups of the question for which passed_ms does not hold.
+	Lacking       []uint64 `protobuf:"fixed64,8,rep,packed,name=lacking,proto3" json:"lacking,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Contact) Reset() {
+	*x = Contact{}
+	mi := &file_tenure_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Contact) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Contact) ProtoMessage() {}
+
+func (x *Contact) ProtoReflect() protoreflect.Message {
+	mi := &file_tenure_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Contact.ProtoReflect.Descriptor instead.
+func (*Contact) Descriptor() ([]byte, []int) {
+	return file_tenure_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Contact) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Contact) GetName() []byte {
+	if x != nil {
+		return x.Name
+	}
+	return nil
+}
+
+func (x *Contact) GetSeenMs() uint64 {
+	if x != nil {
+		return x.SeenMs
+	}
+	return 0
+}
+
+func (x *Contact) GetInView() bool {
+	if x != nil {
+		return x.InView
+	}
+	return false
+}
+
+func (x *Contact) GetGone() bool {
+	if x != nil {
+		return x.Gone
+	}
+	return false
+}
+
+func (x *Contact) GetApart() bool {
+	if x != nil {
+		return x.Apart
+	}
+	return false
+}
+
+func (x *Contact) GetPassedMs() uint64 {
+	if x != nil {
+		return x.PassedMs
+	}
+	return 0
+}
+
+func (x *Contact) GetLacking() []uint64 {
+	if x != nil {
+		return x.Lacking
+	}
+	return nil
+}
+
 // Gaps says which logs have writes that the entries of a member may lack.
 type Gaps struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -520,7 +671,7 @@ type Gaps struct {
 
 func (x *Gaps) Reset() {
 	*x = Gaps{}
-	mi := &file_tenure_proto_msgTypes[1]
+	mi := &file_tenure_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -532,7 +683,7 @@ func (x *Gaps) String() string {
 func (*Gaps) ProtoMessage() {}
 
 func (x *Gaps) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[1]
+	mi := &file_tenure_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -545,7 +696,7 @@ func (x *Gaps) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gaps.ProtoReflect.Descriptor instead.
 func (*Gaps) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{1}
+	return file_tenure_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Gaps) GetComplete() []uint64 {
@@ -587,7 +738,7 @@ type Gap struct {
 
 func (x *Gap) Reset() {
 	*x = Gap{}
-	mi := &file_tenure_proto_msgTypes[2]
+	mi := &file_tenure_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -599,7 +750,7 @@ func (x *Gap) String() string {
 func (*Gap) ProtoMessage() {}
 
 func (x *Gap) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[2]
+	mi := &file_tenure_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -612,7 +763,7 @@ func (x *Gap) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Gap.ProtoReflect.Descriptor instead.
 func (*Gap) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{2}
+	return file_tenure_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Gap) GetId() uint64 {
@@ -653,7 +804,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_tenure_proto_msgTypes[3]
+	mi := &file_tenure_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -665,7 +816,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[3]
+	mi := &file_tenure_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -678,7 +829,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{3}
+	return file_tenure_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Member) GetId() uint64 {
@@ -753,7 +904,7 @@ type Log struct {
 
 func (x *Log) Reset() {
 	*x = Log{}
-	mi := &file_tenure_proto_msgTypes[4]
+	mi := &file_tenure_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -765,7 +916,7 @@ func (x *Log) String() string {
 func (*Log) ProtoMessage() {}
 
 func (x *Log) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[4]
+	mi := &file_tenure_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -778,7 +929,7 @@ func (x *Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Log.ProtoReflect.Descriptor instead.
 func (*Log) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{4}
+	return file_tenure_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Log) GetGroup() uint64 {
@@ -824,7 +975,7 @@ type Filter struct {
 
 func (x *Filter) Reset() {
 	*x = Filter{}
-	mi := &file_tenure_proto_msgTypes[5]
+	mi := &file_tenure_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -836,7 +987,7 @@ func (x *Filter) String() string {
 func (*Filter) ProtoMessage() {}
 
 func (x *Filter) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[5]
+	mi := &file_tenure_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -849,7 +1000,7 @@ func (x *Filter) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Filter.ProtoReflect.Descriptor instead.
 func (*Filter) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{5}
+	return file_tenure_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Filter) GetHashes() []uint32 {
@@ -886,7 +1037,7 @@ type Write struct {
 
 func (x *Write) Reset() {
 	*x = Write{}
-	mi := &file_tenure_proto_msgTypes[6]
+	mi := &file_tenure_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -898,7 +1049,7 @@ func (x *Write) String() string {
 func (*Write) ProtoMessage() {}
 
 func (x *Write) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[6]
+	mi := &file_tenure_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -911,7 +1062,7 @@ func (x *Write) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Write.ProtoReflect.Descriptor instead.
 func (*Write) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{6}
+	return file_tenure_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Write) GetKey() []byte {
@@ -951,7 +1102,7 @@ type LeaseRequest struct {
 
 func (x *LeaseRequest) Reset() {
 	*x = LeaseRequest{}
-	mi := &file_tenure_proto_msgTypes[7]
+	mi := &file_tenure_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -963,7 +1114,7 @@ func (x *LeaseRequest) String() string {
 func (*LeaseRequest) ProtoMessage() {}
 
 func (x *LeaseRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[7]
+	mi := &file_tenure_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -976,7 +1127,7 @@ func (x *LeaseRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseRequest.ProtoReflect.Descriptor instead.
 func (*LeaseRequest) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{7}
+	return file_tenure_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *LeaseRequest) GetFrom() uint64 {
@@ -1023,7 +1174,7 @@ type LeaseReply struct {
 
 func (x *LeaseReply) Reset() {
 	*x = LeaseReply{}
-	mi := &file_tenure_proto_msgTypes[8]
+	mi := &file_tenure_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1035,7 +1186,7 @@ func (x *LeaseReply) String() string {
 func (*LeaseReply) ProtoMessage() {}
 
 func (x *LeaseReply) ProtoReflect() protoreflect.Message {
-	mi := &file_tenure_proto_msgTypes[8]
+	mi := &file_tenure_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1048,7 +1199,7 @@ func (x *LeaseReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LeaseReply.ProtoReflect.Descriptor instead.
 func (*LeaseReply) Descriptor() ([]byte, []int) {
-	return file_tenure_proto_rawDescGZIP(), []int{8}
+	return file_tenure_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *LeaseReply) GetStreak() uint64 {
@@ -1076,8 +1227,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xe1\n" +
-	"\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xb2\f\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -1097,7 +1247,8 @@ const file_tenure_proto_rawDesc = "" +
 	"lacks_gaps\x18  \x01(\bR\tlacksGaps\x12)\n" +
 	"\x04gaps\x18# \x01(\v2\x15.p2pcache.tenure.GapsR\x04gaps\x12\x15\n" +
 	"\x06is_new\x18! \x01(\bR\x05isNew\x12\x19\n" +
-	"\bmay_drop\x18& \x01(\bR\amayDrop\x12\x14\n" +
+	"\bmay_drop\x18& \x01(\bR\amayDrop\x124\n" +
+	"\bcontacts\x18. \x03(\v2\x18.p2pcache.tenure.ContactR\bcontacts\x12\x14\n" +
 	"\x05round\x18\x05 \x01(\x06R\x05round\x12\x19\n" +
 	"\bhas_keys\x18\x06 \x01(\bR\ahasKeys\x12!\n" +
 	"\fhas_receiver\x18\a \x01(\bR\vhasReceiver\x12\x1c\n" +
@@ -1113,7 +1264,9 @@ const file_tenure_proto_rawDesc = "" +
 	"\rtakes_filters\x18\x1e \x01(\bR\ftakesFilters\x12\x18\n" +
 	"\aemptied\x18\x1f \x03(\x06R\aemptied\x12\x1d\n" +
 	"\n" +
-	"pushes_log\x18$ \x01(\bR\tpushesLog\x122\n" +
+	"pushes_log\x18$ \x01(\bR\tpushesLog\x12%\n" +
+	"\x0ewants_contacts\x18/ \x01(\bR\rwantsContacts\x12\x12\n" +
+	"\x04owed\x180 \x03(\x06R\x04owed\x122\n" +
 	"\averdict\x18\r \x01(\x0e2\x18.p2pcache.tenure.VerdictR\averdict\x12\x18\n" +
 	"\awitness\x18\x0e \x01(\bR\awitness\x121\n" +
 	"\amembers\x18\x0f \x03(\v2\x17.p2pcache.tenure.MemberR\amembers\x12(\n" +
@@ -1129,7 +1282,18 @@ const file_tenure_proto_rawDesc = "" +
 	"\n" +
 	"passes_log\x18\x18 \x01(\bR\tpassesLog\x12\x12\n" +
 	"\x04left\x18* \x03(\x06R\x04left\x12\x19\n" +
-	"\bclock_ms\x18, \x01(\x03R\aclockMs\"\x97\x01\n" +
+	"\bclock_ms\x18, \x01(\x03R\aclockMs\x12\x1b\n" +
+	"\tpassed_ms\x181 \x01(\x04R\bpassedMs\x12A\n" +
+	"\x0fpassed_contacts\x182 \x03(\v2\x18.p2pcache.tenure.ContactR\x0epassedContacts\"\xc0\x01\n" +
+	"\aContact\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
+	"\aseen_ms\x18\x03 \x01(\x04R\x06seenMs\x12\x17\n" +
+	"\ain_view\x18\x04 \x01(\bR\x06inView\x12\x12\n" +
+	"\x04gone\x18\x05 \x01(\bR\x04gone\x12\x14\n" +
+	"\x05apart\x18\x06 \x01(\bR\x05apart\x12\x1b\n" +
+	"\tpassed_ms\x18\a \x01(\x04R\bpassedMs\x12\x18\n" +
+	"\alacking\x18\b \x03(\x06R\alacking\"\x97\x01\n" +
 	"\x04Gaps\x12\x1a\n" +
 	"\bcomplete\x18\x01 \x03(\x06R\bcomplete\x12(\n" +
 	"\x04open\x18\x02 \x03(\v2\x14.p2pcache.tenure.GapR\x04open\x12\x1b\n" +
@@ -1189,36 +1353,39 @@ func file_tenure_proto_rawDescGZIP() []byte {
 }
 
 var file_tenure_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_tenure_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_tenure_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_tenure_proto_goTypes = []any{
 	(Verdict)(0),         // 0: p2pcache.tenure.Verdict
 	(*Message)(nil),      // 1: p2pcache.tenure.Message
-	(*Gaps)(nil),         // 2: p2pcache.tenure.Gaps
-	(*Gap)(nil),          // 3: p2pcache.tenure.Gap
-	(*Member)(nil),       // 4: p2pcache.tenure.Member
-	(*Log)(nil),          // 5: p2pcache.tenure.Log
-	(*Filter)(nil),       // 6: p2pcache.tenure.Filter
-	(*Write)(nil),        // 7: p2pcache.tenure.Write
-	(*LeaseRequest)(nil), // 8: p2pcache.tenure.LeaseRequest
-	(*LeaseReply)(nil),   // 9: p2pcache.tenure.LeaseReply
+	(*Contact)(nil),      // 2: p2pcache.tenure.Contact
+	(*Gaps)(nil),         // 3: p2pcache.tenure.Gaps
+	(*Gap)(nil),          // 4: p2pcache.tenure.Gap
+	(*Member)(nil),       // 5: p2pcache.tenure.Member
+	(*Log)(nil),          // 6: p2pcache.tenure.Log
+	(*Filter)(nil),       // 7: p2pcache.tenure.Filter
+	(*Write)(nil),        // 8: p2pcache.tenure.Write
+	(*LeaseRequest)(nil), // 9: p2pcache.tenure.LeaseRequest
+	(*LeaseReply)(nil),   // 10: p2pcache.tenure.LeaseReply
 }
 var file_tenure_proto_depIdxs = []int32{
-	2,  // 0: p2pcache.tenure.Message.gaps:type_name -> p2pcache.tenure.Gaps
-	0,  // 1: p2pcache.tenure.Message.verdict:type_name -> p2pcache.tenure.Verdict
-	4,  // 2: p2pcache.tenure.Message.members:type_name -> p2pcache.tenure.Member
-	5,  // 3: p2pcache.tenure.Message.logs:type_name -> p2pcache.tenure.Log
-	5,  // 4: p2pcache.tenure.Message.earlier_logs:type_name -> p2pcache.tenure.Log
-	3,  // 5: p2pcache.tenure.Gaps.open:type_name -> p2pcache.tenure.Gap
-	3,  // 6: p2pcache.tenure.Gaps.missed:type_name -> p2pcache.tenure.Gap
-	7,  // 7: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
-	6,  // 8: p2pcache.tenure.Log.filter:type_name -> p2pcache.tenure.Filter
-	4,  // 9: p2pcache.tenure.LeaseRequest.exclude:type_name -> p2pcache.tenure.Member
-	4,  // 10: p2pcache.tenure.LeaseReply.grantees:type_name -> p2pcache.tenure.Member
-	11, // [11:11] is the sub-list for method output_type
-	11, // [11:11] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	3,  // 0: p2pcache.tenure.Message.gaps:type_name -> p2pcache.tenure.Gaps
+	2,  // 1: p2pcache.tenure.Message.contacts:type_name -> p2pcache.tenure.Contact
+	0,  // 2: p2pcache.tenure.Message.verdict:type_name -> p2pcache.tenure.Verdict
+	5,  // 3: p2pcache.tenure.Message.members:type_name -> p2pcache.tenure.Member
+	6,  // 4: p2pcache.tenure.Message.logs:type_name -> p2pcache.tenure.Log
+	6,  // 5: p2pcache.tenure.Message.earlier_logs:type_name -> p2pcache.tenure.Log
+	2,  // 6: p2pcache.tenure.Message.passed_contacts:type_name -> p2pcache.tenure.Contact
+	4,  // 7: p2pcache.tenure.Gaps.open:type_name -> p2pcache.tenure.Gap
+	4,  // 8: p2pcache.tenure.Gaps.missed:type_name -> p2pcache.tenure.Gap
+	8,  // 9: p2pcache.tenure.Log.writes:type_name -> p2pcache.tenure.Write
+	7,  // 10: p2pcache.tenure.Log.filter:type_name -> p2pcache.tenure.Filter
+	5,  // 11: p2pcache.tenure.LeaseRequest.exclude:type_name -> p2pcache.tenure.Member
+	5,  // 12: p2pcache.tenure.LeaseReply.grantees:type_name -> p2pcache.tenure.Member
+	13, // [13:13] is the sub-list for method output_type
+	13, // [13:13] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_tenure_proto_init() }
@@ -1232,7 +1399,7 @@ func file_tenure_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_tenure_proto_rawDesc), len(file_tenure_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
