@@ -112,7 +112,7 @@ func TestAnInvalidSequenceIsNoCase(t *testing.T) {
 
 func TestANameSufficesToRunACase(t *testing.T) {
 	safe := regexp.MustCompile(`^[a-z0-9.-]+$`)
-	for _, c := range slices.Concat(enumerate(enumeratedSteps), sampleCases(1)) {
+	for _, c := range listCases(1) {
 		parsed := mustParseCase(t, c.String())
 		if parsed.size != c.size || !slices.Equal(parsed.steps, c.steps) || !safe.MatchString(c.String()) {
 			t.Errorf("%#v has the name %q, which is %#v", c, c, parsed)
@@ -123,8 +123,8 @@ func TestANameSufficesToRunACase(t *testing.T) {
 func TestASeedChoosesTheLongerCases(t *testing.T) {
 	first := sampleCases(1)
 	for _, c := range first {
-		if len(c.steps) <= enumeratedSteps || len(c.steps) > sampledSteps {
-			t.Errorf("%v has %d steps", c, len(c.steps))
+		if !c.varies() || len(c.steps) > sampledSteps {
+			t.Errorf("%v is enumerated, or too long", c)
 		}
 	}
 	if fmt.Sprint(first) != fmt.Sprint(sampleCases(1)) || fmt.Sprint(first) == fmt.Sprint(sampleCases(2)) {

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"slices"
 	"strconv"
 	"strings"
@@ -24,16 +23,32 @@ import (
 //	pause-a       a stands still until a heal, or until the faults end
 //	restart-ab    a is killed if it runs, and starts again on the side of b
 //
-// For example, 2.partition-a.join-b has a member join b while a is cut off.
+// For example, 2.partition-a.join-b has a member join b while a is cut off. Only sampled cases have
+// these further steps:
+//
+//	reject-ab     like partition-ab, but a firewall refuses new connections
+//	move-ab       a moves to the side of b
+//	deploy-a      each running member on the side of a leaves after a successor has joined
+//	replace-a     the same, but each is killed
+//	slow-a        a reads no HTTP, and still gossips
+//	delay-ab      what a sends to b takes up to 6 s
+//	late-a        a message of a to each other member is held back for one or two minutes
+//	close-a       a closes the groups with an origin
+//	open-a        a creates them
+//	age           the clocks of all members jump by hours
+//	age-a         the same only on the side of a
+//	wait          an hour passes
+//
+// The steps slow, delay and late last until the next step has been taken. Two settings may precede
+// the steps, in this order:
+//
+//	lack-a        a starts without the groups with an origin
+//	skew-a        the clock of a is ahead
+//
+// A hash of the name decides all else, such as the times.
 
-const (
-	// enumeratedSteps is the length up to which all sequences of steps are cases.
-	enumeratedSteps = 3
-
-	// The sample has sampledCases cases of up to sampledSteps steps.
-	sampledCases = 200
-	sampledSteps = 7
-)
+// enumeratedSteps is the length up to which all sequences of basic steps are cases.
+const enumeratedSteps = 3
 
 // caseSizes are the numbers of members with which a case begins.
 var caseSizes = []int{2, 3}
@@ -50,6 +65,14 @@ func (s step) String() string {
 	}
 	return s.kind + "-" + s.members
 }
+
+func (s step) is(kinds ...string) bool { return slices.Contains(kinds, s.kind) }
+
+// isBasic reports whether the step is of a kind that is enumerated.
+func (s step) isBasic() bool { return basicWeights[s.kind] > 0 }
+
+// isSetting reports whether the step applies from the start of its case.
+func (s step) isSetting() bool { return s.is("lack", "skew") }
 
 // member returns the index of the step's i-th member.
 func (s step) member(i int) int { return int(s.members[i] - 'a') }
@@ -75,6 +98,32 @@ func (c smallCase) then(s step) smallCase {
 	return smallCase{c.size, append(slices.Clip(c.steps), s)}
 }
 
+// has reports whether the case has a step of any of some kinds.
+func (c smallCase) has(kinds ...string) bool {
+	return slices.ContainsFunc(c.steps, func(s step) bool { return s.is(kinds...) })
+}
+
+func (c smallCase) isBasic() bool { return holdsForAll(c.steps, step.isBasic) }
+
+// varies reports whether the case draws its times, clocks and kinds of pauses. All enumerated cases
+// have the same ones, so that none misses a fault by chance.
+func (c smallCase) varies() bool { return len(c.steps) > enumeratedSteps || !c.isBasic() }
+
+// validSteps returns all steps that may follow the case.
+func (c smallCase) validSteps() []step {
+	l := c.layout()
+	steps := slices.Concat(l.steps(), l.furtherSteps())
+	for i := range c.size {
+		if len(c.steps) == 0 && c.size > 1 {
+			steps = append(steps, step{"lack", letter(i)})
+		}
+		if holdsForAll(c.steps, func(s step) bool { return s.is("lack") }) {
+			steps = append(steps, step{"skew", letter(i)})
+		}
+	}
+	return steps
+}
+
 // parseCase returns the case of a name. Any valid sequence is a case, even if it is not listed.
 func parseCase(name string) (smallCase, error) {
 	parts := strings.Split(name, ".")
@@ -84,14 +133,14 @@ func parseCase(name string) (smallCase, error) {
 	}
 	c := smallCase{size: size}
 	for _, part := range parts[1:] {
-		valid := c.layout().steps()
+		valid := c.validSteps()
 		i := slices.IndexFunc(valid, func(s step) bool { return s.String() == part })
 		if i < 0 {
 			return smallCase{}, fmt.Errorf("case %q: %q cannot follow %v: want one of %v", name, part, c, valid)
 		}
 		c = c.then(valid[i])
 	}
-	if len(c.steps) == 0 {
+	if holdsForAll(c.steps, step.isSetting) {
 		return smallCase{}, errors.New("case " + strconv.Quote(name) + ": want at least one step")
 	}
 	return c, nil
@@ -105,6 +154,8 @@ type place struct {
 	status   status
 	side     int // members on different sides cannot reach each other
 	restarts int
+	rejects  bool // connections between it and other sides are refused
+	lacks    bool // it does not have the groups with an origin
 }
 
 type status int
@@ -132,20 +183,48 @@ func (c smallCase) layout() layout {
 func (l layout) after(s step) layout {
 	l = slices.Clone(l)
 	switch s.kind {
-	case "partition":
+	case "partition", "reject":
 		l.split(s)
 	case "heal":
 		l.heal(s)
 	case "join":
-		l = append(l, place{side: l[s.member(0)].side})
+		l = append(l, l[s.member(0)].beside())
 	case "leave", "crash":
 		l[s.member(0)].status = hasEnded
 	case "pause":
 		l[s.member(0)].status = isPaused
 	case "restart":
-		l[s.member(0)] = place{side: l[s.member(1)].side, restarts: l[s.member(0)].restarts + 1}
+		restarts := l[s.member(0)].restarts + 1
+		l[s.member(0)] = l[s.member(1)].beside()
+		l[s.member(0)].restarts = restarts
+	case "move":
+		to := l[s.member(1)]
+		l[s.member(0)].side, l[s.member(0)].rejects = to.side, to.rejects
+	case "lack", "close", "open":
+		l[s.member(0)].lacks = s.kind != "open"
+	case "deploy", "replace":
+		for _, part := range l.parts(s) {
+			l = l.after(part)
+		}
 	}
 	return l
+}
+
+// beside returns the place of a member that starts on the same side.
+func (p place) beside() place { return place{side: p.side, rejects: p.rejects} }
+
+// parts returns the steps of which a deploy or a replacement consists, or else the step itself.
+func (l layout) parts(s step) (parts []step) {
+	end, ok := map[string]string{"deploy": "leave", "replace": "crash"}[s.kind]
+	if !ok {
+		return []step{s}
+	}
+	for i, p := range l {
+		if p.status == runs && p.side == l[s.member(0)].side {
+			parts = append(parts, step{"join", letter(i)}, step{end, letter(i)})
+		}
+	}
+	return parts
 }
 
 func (l layout) split(s step) {
@@ -158,6 +237,7 @@ func (l layout) split(s step) {
 	}
 	for i := range s.members {
 		l[s.member(i)].side = unused
+		l[s.member(i)].rejects = s.kind == "reject"
 	}
 }
 
@@ -167,7 +247,7 @@ func (l layout) heal(s step) {
 		return
 	}
 	for i := range l {
-		l[i].side = 0
+		l[i].side, l[i].rejects = 0, false
 	}
 }
 
@@ -191,7 +271,7 @@ func (l layout) live() (members []int) {
 	return members
 }
 
-// steps returns all steps that are valid in a layout. The last member neither leaves nor crashes.
+// steps returns the basic steps that are valid. The last member neither leaves nor crashes.
 func (l layout) steps() (steps []step) {
 	sides, live := l.sides(), l.live()
 	for _, first := range sides {
@@ -218,6 +298,44 @@ func (l layout) steps() (steps []step) {
 		}
 		for _, first := range sides {
 			steps = append(steps, step{"restart", letter(i) + letter(first)})
+		}
+	}
+	return steps
+}
+
+// furtherSteps returns the valid steps that are not basic.
+func (l layout) furtherSteps() []step {
+	sides, steps := l.sides(), []step{{kind: "age"}, {kind: "wait"}}
+	for _, first := range sides {
+		for _, s := range l.partitions(l[first].side) {
+			steps = append(steps, step{"reject", s.members})
+		}
+		if joins := len(l.parts(step{"deploy", letter(first)})) / 2; joins > 0 && len(l)+joins <= mostMembers {
+			steps = append(steps, step{"deploy", letter(first)}, step{"replace", letter(first)})
+		}
+		if len(sides) > 1 {
+			steps = append(steps, step{"age", letter(first)})
+		}
+	}
+	for _, i := range l.live() {
+		for _, first := range sides {
+			if l[first].side != l[i].side {
+				steps = append(steps, step{"move", letter(i) + letter(first)})
+			}
+		}
+		if l[i].status != runs {
+			continue
+		}
+		steps = append(steps, step{"slow", letter(i)}, step{"late", letter(i)})
+		if l[i].lacks {
+			steps = append(steps, step{"open", letter(i)})
+		} else {
+			steps = append(steps, step{"close", letter(i)})
+		}
+		for _, j := range l.live() {
+			if j != i && l[j].side == l[i].side {
+				steps = append(steps, step{"delay", letter(i) + letter(j)})
+			}
 		}
 	}
 	return steps
@@ -304,33 +422,4 @@ func enumerate(steps int) (cases []smallCase) {
 		cases, shorter = append(cases, longer...), longer
 	}
 	return cases
-}
-
-// sampleCases returns cases of different shapes that are too long to be enumerated.
-func sampleCases(seed uint64) (cases []smallCase) {
-	random, seen := rand.New(rand.NewPCG(seed, 2200)), make(map[string]bool)
-	for len(cases) < sampledCases {
-		c := smallCase{size: oneOf(random, caseSizes...)}
-		for range enumeratedSteps + 1 + random.IntN(sampledSteps-enumeratedSteps) {
-			c = c.then(drawStep(random, c.layout().steps()))
-		}
-		shape := c.shape()
-		if !seen[shape] {
-			seen[shape] = true
-			cases = append(cases, c)
-		}
-	}
-	return cases
-}
-
-// drawStep draws a kind first, because most valid steps are restarts.
-func drawStep(random *rand.Rand, valid []step) step {
-	var kinds []string
-	for _, s := range valid {
-		if !slices.Contains(kinds, s.kind) {
-			kinds = append(kinds, s.kind)
-		}
-	}
-	kind := oneOf(random, kinds...)
-	return oneOf(random, slices.DeleteFunc(valid, func(s step) bool { return s.kind != kind })...)
 }

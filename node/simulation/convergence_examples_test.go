@@ -76,7 +76,7 @@ func TestALostValueIsExcusedOnlyIfAllItsHoldersCrashed(t *testing.T) {
 func TestAJoinerThatCrashesAtOnceExcusesOnlyItsKeysWithoutReplicas(t *testing.T) {
 	runPart(t, 1, func(s *simulation) {
 		defer s.stopAll()
-		r := startCase(s, 2, false)
+		r := startCase(s, smallCase{size: 2})
 		time.Sleep(time.Millisecond)
 		joiner := s.start(launch{name: "c", ip: ipOf(2)})
 		time.Sleep(ringsEvery / 2)
@@ -143,7 +143,7 @@ func (d damaged) check(t *testing.T, want verdict, chosen func(*probe) bool, app
 			if !chosen(p) {
 				continue
 			}
-			err := p.call(s, s.running()[0], func(ctx context.Context, g *node.Group) error { return apply(ctx, g, p.key) })
+			err := p.group.call(s, s.running()[0], func(ctx context.Context, g *node.Group) error { return apply(ctx, g, p.key) })
 			if err != nil {
 				s.t.Fatal(err)
 			}

@@ -23,6 +23,9 @@ const (
 	oldValue = "old"
 	newValue = "new"
 	noValue  = ""
+
+	// standInValue is oldValue, if a member has loaded it in place of a slow owner.
+	standInValue = "old, loaded in place of the owner"
 )
 
 // convergence is the keys of the convergence check, and what it knows about the cluster.
@@ -33,6 +36,9 @@ type convergence struct {
 	rings   ringLog
 	calls   sync.WaitGroup
 	unwatch func()
+
+	quiet time.Duration             // from the last meeting of the members to the check; 0: a second more than notice
+	slow  atomic.Pointer[slowOwner] // nil: no member is slow
 }
 
 // probeGroup is a group of the convergence check. Nothing in it expires or is evicted.
@@ -40,6 +46,7 @@ type probeGroup struct {
 	name     string
 	replicas int
 	origin   bool
+	partial  bool              // some members lack it at times
 	probes   map[string]*probe // by their keys
 }
 
@@ -51,7 +58,8 @@ type probe struct {
 	next  string // its value after the write
 	isSet bool   // the write is a Set, and not a Remove
 
-	changed atomic.Bool // the origin has next
+	changed atomic.Bool               // the origin has next
+	standIn atomic.Pointer[slowOwner] // in whose place standInValue was loaded last
 
 	// The write sets these. Read them only after convergence.calls has been waited for.
 	by           *member // nil if there was no write
@@ -61,15 +69,21 @@ type probe struct {
 
 // addConvergence gives all members that start from now on the groups of the convergence check.
 func (s *simulation) addConvergence(keysPerGroup int) *convergence {
+	return s.addProbes(keysPerGroup, keysPerGroup)
+}
+
+// addProbes is addConvergence with so many keys in each group without and with an origin.
+func (s *simulation) addProbes(kept, loaded int) *convergence {
 	c, random := &convergence{s: s}, s.random(2100)
 	for _, origin := range []bool{false, true} {
 		for _, replicas := range []int{1, oneOf(random, 2, 2, 3)} {
 			g := &probeGroup{replicas: replicas, origin: origin, probes: make(map[string]*probe)}
 			g.name = fmt.Sprint("kept", replicas)
+			keys := kept
 			if origin {
-				g.name = fmt.Sprint("loaded", replicas)
+				g.name, keys = fmt.Sprint("loaded", replicas), loaded
 			}
-			for i := range keysPerGroup {
+			for i := range keys {
 				p := &probe{group: g, key: fmt.Sprint("probe/", i)}
 				p.drawWrite(random)
 				g.probes[p.key] = p
@@ -93,15 +107,21 @@ func (p *probe) drawWrite(random *rand.Rand) {
 	}
 }
 
-// makeProbeGroups makes the groups of the convergence check on a member, if the history has one.
-func (s *simulation) makeProbeGroups(m *member) {
+// makeProbeGroups makes the groups of the convergence check that a member lacks, if the history has
+// that check. withPartial includes the groups that only some members have.
+func (s *simulation) makeProbeGroups(m *member, withPartial bool) {
 	if s.convergence == nil {
 		return
 	}
 	for _, g := range s.convergence.groups {
+		if _, has := m.Group(g.name); has || (g.partial && !withPartial) {
+			continue
+		}
 		cfg := node.GroupConfig{Replicas: g.replicas, MaxBytes: 4 << 20}
 		if g.origin {
-			cfg.Load = g.load
+			cfg.Load = func(ctx context.Context, key string) (node.Value, error) {
+				return s.convergence.load(ctx, g.probes[key], m)
+			}
 		}
 		if _, err := m.NewGroup(g.name, cfg); err != nil {
 			s.broken("%s makes a group: %v", m.name, err)
@@ -109,17 +129,34 @@ func (s *simulation) makeProbeGroups(m *member) {
 	}
 }
 
-// load is the group's Loader.
-func (g *probeGroup) load(ctx context.Context, key string) (node.Value, error) {
-	p, value := g.probes[key], oldValue
+// load loads a probe at a member.
+func (c *convergence) load(ctx context.Context, p *probe, at *member) (node.Value, error) {
+	value := oldValue
 	if p.changed.Load() {
 		value = p.next
+	} else if slow := c.slow.Load(); slow != nil && slow.isOwnerFor(at, p) {
+		p.standIn.Store(slow)
+		value = standInValue
 	}
 	sleep(ctx, 2*time.Millisecond) // a write may overtake the load
 	if value == noValue {
-		return node.Value{}, noRow(key)
+		return node.Value{}, noRow(p.key)
 	}
 	return node.Value{Data: []byte(value)}, nil
+}
+
+// isOwnerFor reports whether a member hears the slow one's gossip, and takes it for a probe's owner.
+func (s *slowOwner) isOwnerFor(m *member, p *probe) bool {
+	owners := m.Owners(p.group.name, p.key, 1)
+	return slices.Contains(s.gossipsWith, m) && len(owners) > 0 && owners[0].Name == s.name
+}
+
+// wasWrittenBySlowOwner reports whether a probe was written through its owner while that was slow,
+// and another member loaded it in its place. That member knew of the owner, so it needs no news of
+// the write to know that it must not keep the value.
+func (p *probe) wasWrittenBySlowOwner() bool {
+	slow := p.standIn.Load()
+	return slow != nil && p.by == slow.member && slow.trouble.during(p.began, p.began)
 }
 
 // fill stores the old values, and begins to watch the rings. Call it while nothing is wrong.
@@ -129,7 +166,7 @@ func (c *convergence) fill() {
 	c.awaitReplicas()
 	members := s.healthy()
 	for _, p := range c.probes {
-		at := oneOf(random, members...)
+		at := oneOf(random, p.group.among(members)...)
 		c.calls.Go(func() {
 			if err := c.fillProbe(p, at); err != nil {
 				s.broken("%s stores the old value of %v, and nothing is wrong: %v", at.name, p, err)
@@ -146,8 +183,19 @@ func (c *convergence) fillProbe(p *probe, at *member) error {
 		_, err := c.get(p, at)
 		return err
 	}
-	return p.call(c.s, at, func(ctx context.Context, g *node.Group) error {
+	return p.group.call(c.s, at, func(ctx context.Context, g *node.Group) error {
 		return g.Set(ctx, p.key, node.Value{Data: []byte(oldValue)})
+	})
+}
+
+// among returns those of some members that have the group, if others may lack it.
+func (g *probeGroup) among(members []*member) []*member {
+	if !g.partial {
+		return members
+	}
+	return slices.DeleteFunc(slices.Clone(members), func(m *member) bool {
+		_, has := m.Group(g.name)
+		return !has
 	})
 }
 
@@ -165,20 +213,20 @@ func (c *convergence) awaitReplicas() {
 	}
 }
 
-// call calls a function with the probe's group on a member.
-func (p *probe) call(s *simulation, at *member, f func(context.Context, *node.Group) error) error {
-	g, ok := at.Group(p.group.name)
+// call calls a function with the group on a member.
+func (g *probeGroup) call(s *simulation, at *member, f func(context.Context, *node.Group) error) error {
+	made, ok := at.Group(g.name)
 	if !ok {
 		return node.ErrClosed
 	}
 	ctx, cancel := context.WithTimeout(s.t.Context(), patience)
 	defer cancel()
-	return f(ctx, g)
+	return f(ctx, made)
 }
 
 // get returns the value of a probe at a member, or noValue if it is not found.
 func (c *convergence) get(p *probe, at *member) (value string, err error) {
-	err = p.call(c.s, at, func(ctx context.Context, g *node.Group) error {
+	err = p.group.call(c.s, at, func(ctx context.Context, g *node.Group) error {
 		v, err := g.Get(ctx, p.key)
 		value = v.String()
 		return err
@@ -202,24 +250,57 @@ func (c *convergence) share(i, shares int) []*probe {
 func (c *convergence) use(random *rand.Rand, written []*probe, within time.Duration) {
 	for turn, p := range written {
 		writeAt := durationBelow(random, within)
-		c.callAfter(writeAt, turn, func(at *member) { c.write(p, at) })
+		c.callAfter(writeAt, p.group, turn, func(at *member) { c.write(p, at) })
 
 		// A read shortly before the write is the likeliest to leave an old value behind.
 		readAt := writeAt - durationBelow(random, oneOf(random, 3*time.Millisecond, time.Second, 10*time.Second))
-		c.callAfter(readAt, random.IntN(1000), func(at *member) { _, _ = c.get(p, at) })
+		c.callAfter(readAt, p.group, random.IntN(1000), func(at *member) { _, _ = c.get(p, at) })
 		if other := oneOf(random, c.probes...); turn%2 == 0 {
-			c.callAfter(writeAt, random.IntN(1000), func(at *member) { _, _ = c.get(other, at) })
+			c.callAfter(writeAt, other.group, random.IntN(1000), func(at *member) { _, _ = c.get(other, at) })
 		}
 	}
 }
 
-// callAfter calls a function after a delay, with the member whose turn it is. A paused member has
-// no turn, because its users are paused too.
-func (c *convergence) callAfter(delay time.Duration, turn int, f func(*member)) {
+// readAndWrite is like use, but all members read each probe before its write. So each side has the
+// old value, and so has each member that cannot reach the owner.
+func (c *convergence) readAndWrite(random *rand.Rand, written []*probe, within time.Duration) {
+	const longestRead = 2 * time.Second
+	for turn, p := range written {
+		readAt := durationBelow(random, max(within/3, within-longestRead))
+		c.calls.Go(func() {
+			time.Sleep(readAt)
+			readers := c.callers(p.group)
+			read := make(chan struct{}, len(readers))
+			for _, at := range readers {
+				c.calls.Go(func() {
+					_, _ = c.get(p, at)
+					read <- struct{}{}
+				})
+			}
+			ctx, cancel := context.WithTimeout(c.s.t.Context(), longestRead)
+			defer cancel()
+			for range readers {
+				select {
+				case <-read:
+				case <-ctx.Done():
+				}
+			}
+			c.callAfter(time.Millisecond, p.group, turn, func(at *member) { c.write(p, at) })
+		})
+	}
+}
+
+// callers returns the members whose users may call a group. Those of a paused one are paused too.
+func (c *convergence) callers(g *probeGroup) []*member {
+	return slices.DeleteFunc(g.among(c.s.usable()), func(m *member) bool { return m.pausing.Load() })
+}
+
+// callAfter calls a function after a delay, with the caller of a group whose turn it is.
+func (c *convergence) callAfter(delay time.Duration, g *probeGroup, turn int, f func(*member)) {
 	c.calls.Add(1)
 	time.AfterFunc(delay, func() {
 		defer c.calls.Done()
-		members := slices.DeleteFunc(c.s.usable(), func(m *member) bool { return m.pausing.Load() })
+		members := c.callers(g)
 		if len(members) > 0 && !c.s.t.Failed() {
 			f(members[turn%len(members)])
 		}
@@ -231,7 +312,7 @@ func (c *convergence) write(p *probe, at *member) {
 	c.noteRings()
 	p.changed.Store(true)
 	p.by, p.began = at, c.s.now()
-	err := p.call(c.s, at, func(ctx context.Context, g *node.Group) error {
+	err := p.group.call(c.s, at, func(ctx context.Context, g *node.Group) error {
 		if p.isSet {
 			return g.Set(ctx, p.key, node.Value{Data: []byte(p.next)})
 		}
@@ -267,7 +348,7 @@ func (c *convergence) check() convergenceResult {
 func (c *convergence) settle() {
 	c.calls.Wait()
 	c.s.agree(2 * time.Minute)
-	time.Sleep(c.s.notice + time.Second)
+	time.Sleep(cmp.Or(c.quiet, c.s.notice+time.Second))
 	c.s.agree(2 * time.Minute)
 	c.unwatch()
 }
@@ -295,6 +376,9 @@ func (c *convergence) judgeAll() (result convergenceResult, findings []wrongProb
 			result.mayBeLost++
 		}
 		worst, answers := c.readEverywhere(p, members)
+		if strings.Contains(answers, standInValue) && p.wasWrittenBySlowOwner() {
+			mayBeStale = false
+		}
 		switch {
 		case worst == probeCurrent:
 		case worst == probeStale && mayBeStale:
@@ -359,10 +443,11 @@ func (c *convergence) readEverywhere(p *probe, members []*member) (worst verdict
 
 // judge judges a value of the probe. A write that was not confirmed may have taken effect or not.
 func (p *probe) judge(value string) verdict {
+	isOld := value == oldValue || value == standInValue
 	switch {
-	case value == oldValue && p.confirmed:
+	case isOld && p.confirmed:
 		return probeStale
-	case value == oldValue, value == p.next && p.by != nil:
+	case isOld, value == p.next && p.by != nil:
 		return probeCurrent
 	case value == noValue && !p.group.origin:
 		return probeLost

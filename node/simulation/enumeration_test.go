@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -27,13 +28,16 @@ const (
 	// stepTime is the time after each step of an enumerated case. In about half of it, members
 	// notice a failure and take over its keys.
 	stepTime = 10 * time.Second
+
+	// quietTime is the time from the last meeting of the members until no value may be stale.
+	quietTime = 10 * time.Second
 )
 
-// usualCases are those that run without flags. They have each kind of step.
+// usualCases are those that run without flags. The first two run even in short tests.
 var usualCases = []string{
 	"2.partition-a.join-b",
+	"3.lack-c.skew-a.reject-a.open-c",
 	"2.partition-a.restart-bb.heal",
-	"3.partition-a.leave-b.join-b",
 	"3.pause-a.crash-b.heal-a",
 	"3.partition-ab.partition-a.restart-ac",
 	"2.pause-b.leave-a.join-a.restart-aa",
@@ -43,7 +47,7 @@ var usualCases = []string{
 // TestEnumeration runs small cases, and ends each with the convergence check: see cases_test.go.
 func TestEnumeration(t *testing.T) {
 	if *listsCases {
-		for _, c := range slices.Concat(enumerate(enumeratedSteps), sampleCases(*firstSeed)) {
+		for _, c := range listCases(*firstSeed) {
 			if !*forcesQuorum || (c.size > 2 && c.size >= c.quorum()) { // else it cannot store the probes
 				fmt.Println("case", c)
 			}
@@ -100,36 +104,28 @@ func (c smallCase) run(s *simulation) {
 	c.play(s).probes.check()
 }
 
-// play takes the steps of a case, with writes after each, and ends the faults. All enumerated cases
-// have the same settings, so that none misses a fault by chance. Longer ones vary.
+// play takes the steps of a case, with writes after each, and ends the faults.
 func (c smallCase) play(s *simulation) *caseRun {
 	if *forcesQuorum {
 		s.useQuorum(c.quorum())
 	}
-	varies := len(c.steps) > enumeratedSteps
-	if *forcesQuorum && varies {
+	if *forcesQuorum && c.varies() {
 		s.drawUnclean()
 	}
-	r := startCase(s, c.size, varies)
-	for i, step := range c.steps {
-		lasts := stepTime
-		if r.varies {
-			lasts = oneOf(r.choices, 200*time.Millisecond, 2*time.Second, 5*time.Second, stepTime, stepTime, long)
-		}
+	r := startCase(s, c)
+	steps := slices.DeleteFunc(slices.Clone(c.steps), step.isSetting)
+	for i, step := range steps {
+		lasts := r.timeOf(step)
 		// A step may take seconds, so the writes begin with it.
-		r.probes.use(r.choices, r.probes.share(i, len(c.steps)), lasts)
+		r.use(r.probes.share(i, len(steps)), lasts)
 		over := time.After(lasts)
 		r.take(step)
 		<-over
-		if lasts >= stepTime {
+		if lasts >= stepTime && c.isBasic() {
 			r.checkSides()
 		}
 	}
-	for i := range r.members {
-		r.endPause(i)
-	}
-	s.calm()
-	s.restoreQuorum()
+	r.endFaults()
 	return r
 }
 
@@ -138,35 +134,134 @@ type caseRun struct {
 	*simulation
 	probes  *convergence
 	choices *rand.Rand
-	varies  bool // times, clocks, releases and kinds of pauses are drawn
+	varies  bool                  // see smallCase.varies
+	ahead   map[int]time.Duration // the clocks of the members with a skew step
 
 	layout     layout
 	members    []*member      // the last process of each member of the layout
 	resume     map[int]func() // ends the pause of a member
 	partitions []func()       // end the partitions
+	endBrief   func()         // ends the fault that lasts until the next step; nil: there is none
+	late       sync.WaitGroup // messages that are held back
+	forgetting sync.Once      // see writeOtherKeys
 }
 
-// startCase starts a cluster in which all probes have their old values.
-func startCase(s *simulation, size int, varies bool) *caseRun {
+// startCase starts the cluster of a case, with its settings. All probes have their old values.
+func startCase(s *simulation, c smallCase) *caseRun {
 	s.useDefaults()
-	s.clocks, s.mixed = s.clocks && varies, s.mixed && varies
+	s.clocks = s.clocks && c.varies()
+	s.mixed = s.mixed && c.varies() && c.isBasic() // earlier releases do not survive the other steps
 	r := &caseRun{
-		simulation: s, probes: s.addConvergence(probesOfCase), choices: s.random(2201), varies: varies,
-		layout: make(layout, size), resume: make(map[int]func()),
+		simulation: s, choices: s.random(2201), varies: c.varies(), ahead: make(map[int]time.Duration),
+		layout: make(layout, c.size), resume: make(map[int]func()),
 	}
-	for i := range size {
+	if c.isBasic() {
+		r.probes = s.addConvergence(probesOfCase)
+	} else {
+		r.probes = s.addProbes(probesOfCase/2, 2*probesOfCase)
+	}
+	r.probes.quiet = quietTime
+	for _, g := range r.probes.groups {
+		g.partial = g.origin && c.has("lack", "close")
+	}
+	for _, setting := range c.steps {
+		if setting.is("lack") {
+			r.layout = r.layout.after(setting)
+		}
+		if setting.is("skew") {
+			r.ahead[setting.member(0)] = oneOf(r.choices, 2*time.Second, time.Minute, 10*time.Minute)
+		}
+	}
+	for i := range c.size {
 		r.members = append(r.members, r.startMember(i))
 	}
-	if !varies || r.choices.IntN(2) == 0 {
-		time.Sleep(long) // the first members do not count as just joined
+	// After that time, the first members do not count as just joined.
+	if r.varies {
+		time.Sleep(oneOf(r.choices, 0, 0, justJoined+time.Second, justJoined+time.Second, long))
+	} else {
+		time.Sleep(long)
 	}
 	r.probes.fill()
 	return r
 }
 
+// timeOf returns the time from the beginning of a step to that of the next one.
+func (r *caseRun) timeOf(s step) time.Duration {
+	const second = time.Second
+	switch {
+	case !r.varies:
+		return stepTime
+	case s.is("slow"): // Gets wait 1.5 s for an owner, and it soon leaves the ring
+		return oneOf(r.choices, 2*second, 5*second/2, 3*second, 4*second, 8*second)
+	case s.is("late"):
+		return second / 5
+	case r.choices.IntN(40) == 0:
+		return long
+	default:
+		return oneOf(r.choices, second/5, 2*second, 5*second, 7*second, 7*second, stepTime)
+	}
+}
+
+// use writes some probes within a time, and returns at once.
+func (r *caseRun) use(written []*probe, within time.Duration) {
+	if r.varies {
+		half := len(written) / 2
+		r.probes.readAndWrite(r.choices, written[:half], within)
+		written = written[half:]
+	}
+	r.probes.use(r.choices, written, within)
+}
+
+// endFaults ends all faults, and gives each member all groups.
+func (r *caseRun) endFaults() {
+	r.endBriefFault()
+	lacks := func(p place) bool { return p.lacks && p.status == runs }
+	if slices.ContainsFunc(r.layout, lacks) && r.choices.IntN(2) == 0 {
+		r.openProbeGroups()
+		time.Sleep(2 * time.Second)
+	}
+	for i := range r.members {
+		r.endPause(i)
+	}
+	r.refusing.Store(nil)
+	r.calm()
+	r.restoreQuorum()
+	r.late.Wait()
+	if slices.ContainsFunc(r.layout, func(p place) bool { return p.lacks }) {
+		time.Sleep(oneOf(r.choices, 0, notice))
+		r.openProbeGroups()
+	}
+}
+
+func (r *caseRun) endBriefFault() {
+	if r.endBrief != nil {
+		r.endBrief()
+		r.endBrief = nil
+	}
+}
+
 // take takes a step.
 func (r *caseRun) take(s step) {
 	r.timeline.add(r.simulation, "step %v", s)
+	endEarlier := r.endBrief
+	r.endBrief = nil
+	for i, part := range r.layout.parts(s) {
+		if i > 0 {
+			time.Sleep(oneOf(r.choices, 500*time.Millisecond, 4*time.Second, 4*time.Second))
+		}
+		r.takePart(part)
+	}
+	if endEarlier == nil {
+		return
+	}
+	if s.is("join") { // the handoff follows in a moment
+		time.Sleep(time.Second)
+	}
+	endEarlier()
+}
+
+// takePart takes a step that has no parts.
+func (r *caseRun) takePart(s step) {
 	before := r.layout
 	r.layout = before.after(s)
 	if s.kind == "restart" && before[s.member(0)].status != hasEnded {
@@ -188,6 +283,20 @@ func (r *caseRun) take(s step) {
 		r.beginPause(s.member(0))
 	case s.kind == "restart":
 		r.members[s.member(0)] = r.startMember(s.member(0))
+	case s.kind == "slow":
+		r.endBrief = r.beginSlow(s.member(0))
+	case s.kind == "delay":
+		r.endBrief = r.beginDelay(s.member(0), s.member(1))
+	case s.kind == "late":
+		r.endBrief = r.holdBack(s.member(0))
+	case s.kind == "close":
+		r.closeProbeGroups(r.members[s.member(0)])
+	case s.kind == "open":
+		r.makeProbeGroups(r.members[s.member(0)], true)
+	case s.kind == "age":
+		r.age(func(p place) bool { return s.members == "" || p.side == r.layout[s.member(0)].side })
+	case s.kind == "wait":
+		r.wait()
 	}
 }
 
@@ -198,7 +307,8 @@ func (r *caseRun) startMember(i int) *member {
 			m.used.Store(true)
 		}
 	})
-	return r.start(launch{name: letter(i), ip: ipOf(i), clockError: r.clockError(r.choices)})
+	clockError := r.clockError(r.choices) + r.ahead[i]
+	return r.start(launch{name: letter(i), ip: ipOf(i), clockError: clockError, lacksProbes: r.layout[i].lacks})
 }
 
 func (r *caseRun) crash(i int) {
@@ -245,7 +355,11 @@ func (r *caseRun) endPause(i int) {
 func (r *caseRun) connectSides() {
 	sideOf := make(map[netip.Addr]int)
 	hosts := make(map[int][]netip.Addr)
+	var rejecting []netip.Addr
 	for i, p := range r.layout {
+		if p.rejects {
+			rejecting = append(rejecting, ipOf(i))
+		}
 		if p.side != noSide {
 			sideOf[ipOf(i)] = p.side
 			hosts[p.side] = append(hosts[p.side], ipOf(i))
@@ -256,11 +370,16 @@ func (r *caseRun) connectSides() {
 		to, hasTo := sideOf[p.To]
 		return simnet.Link{Cut: hasFrom && hasTo && from != to}
 	}
+	refuses := func(p simnet.Path) bool {
+		return link(p).Cut && (slices.Contains(rejecting, p.From) || slices.Contains(rejecting, p.To))
+	}
+	r.refusing.Store(&refuses)
 	old := r.partitions
 	r.partitions = nil
 	for _, first := range r.layout.sides()[1:] {
 		side := hosts[r.layout[first].side]
-		r.partitions = append(r.partitions, r.begin(&trouble{what: "cut off: " + list(side), members: side, apart: true, link: link}))
+		t := &trouble{what: "cut off: " + list(side), members: side, apart: true, link: link, rejects: len(rejecting) > 0}
+		r.partitions = append(r.partitions, r.begin(t))
 	}
 	for _, end := range old {
 		end()

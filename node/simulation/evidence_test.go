@@ -34,7 +34,32 @@ func (e evidence) excusesStale(p *probe) bool {
 		mayBeReversed := e.clockWasBehind(p) && e.s.isInNewCluster(w, e.settled[0])
 		return mayBeReversed || (!p.group.origin && e.s.mayBeUndone(w, e.s.now()))
 	}
-	return e.tookName(p) || (e.wasOnOneSide(p) && (e.holdersDied(p) || e.clockWasBehind(p)))
+	switch {
+	case e.tookName(p):
+		return true
+	case !e.wasOnOneSide(p):
+		return false
+	case p.group.partial:
+		return e.knowersGone(p)
+	case p.group.origin && !e.s.mixed:
+		return e.holdersDied(p) && e.knowersGone(p)
+	default:
+		return e.holdersDied(p) || e.clockWasBehind(p) || e.journalWasGivenUp(p)
+	}
+}
+
+// journalWasGivenUp is the exception for a write in a group without an origin whose holders no
+// longer expect the other side back. Either an hour has passed before the sides met, or a holder has
+// left while a firewall made the other side seem to have exited.
+func (e evidence) journalWasGivenUp(p *probe) bool {
+	met := firstAfter(e.met, p.ended)
+	leftBehindFirewall := func(m *member) bool {
+		left := m.endedAt()
+		return left < met && e.s.any(p.began, left, func(t *trouble) bool { return t.rejects })
+	}
+	holders, _ := e.holdersOfWrite(p)
+	tookHours := e.s.any(p.began, met, func(t *trouble) bool { return t.hours })
+	return tookHours || slices.ContainsFunc(holders, leftBehindFirewall)
 }
 
 // tookName is the exception for a process that is started with the name of a live member.

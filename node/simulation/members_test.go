@@ -132,16 +132,17 @@ func wrongAddress(random *rand.Rand, ip netip.Addr, other *member) (addr, what s
 
 // launch is how a member is started.
 type launch struct {
-	name       string
-	dir        string // its directory for snapshots; if empty, that of its name
-	ip         netip.Addr
-	clockError time.Duration
-	alone      time.Duration  // for how long it is used before it joins the others
-	advertise  string         // the address that it advertises, if others cannot reach it there
-	taken      string         // the name that it has been given, if that is another member's
-	wrong      string         // what is wrong with it, if it must stay off the ring
-	without    []*sharedGroup // the groups that it does not make
-	inWave     bool           // others start with it, so it is no seed until it has joined
+	name        string
+	dir         string // its directory for snapshots; if empty, that of its name
+	ip          netip.Addr
+	clockError  time.Duration
+	alone       time.Duration  // for how long it is used before it joins the others
+	advertise   string         // the address that it advertises, if others cannot reach it there
+	taken       string         // the name that it has been given, if that is another member's
+	wrong       string         // what is wrong with it, if it must stay off the ring
+	without     []*sharedGroup // the groups that it does not make
+	lacksProbes bool           // it does not make the probes' groups that only some members have
+	inWave      bool           // others start with it, so it is no seed until it has joined
 }
 
 func (l launch) String() string {
@@ -176,6 +177,7 @@ func (s *simulation) start(how launch) *member {
 		name: name, process: newProcess(s.net, ip, how.clockError), from: s.now(), wrong: how.wrong, nameTaken: how.taken != "",
 		dir: dir, inWave: how.inWave, closed: make(chan struct{}),
 	}
+	m.process.refusing = &s.refusing
 	_, l, err := m.process.Listen(netip.AddrPortFrom(ip, httpPort))
 	if err != nil {
 		s.broken("%s listens: %v", name, err)
@@ -212,7 +214,7 @@ func (s *simulation) start(how launch) *member {
 		}
 	}
 	s.makeFilled(m)
-	s.makeProbeGroups(m)
+	s.makeProbeGroups(m, !how.lacksProbes)
 	s.mu.Lock()
 	s.members = append(s.members, m)
 	s.mu.Unlock()

@@ -35,6 +35,11 @@ type process struct {
 	clockError time.Duration
 	seemsOld   bool // its node passes for one of an earlier release, so the cluster broadcasts
 
+	refusing *atomic.Pointer[func(simnet.Path) bool] // that of the simulation; nil: no firewall
+
+	// hold reports whether a connection's data is held back from a write of some size on.
+	hold atomic.Pointer[func(c *lateConn, size int) bool]
+
 	lag atomic.Int64 // how long it takes for each packet and each read, as a Duration
 
 	mu     sync.Mutex
@@ -74,6 +79,13 @@ func (p *process) freeze() {
 	if p.paused != nil && p.frozen.IsZero() {
 		p.frozen = time.Now()
 	}
+}
+
+// skip makes the clock that freeze stops jump ahead.
+func (p *process) skip(d time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.stood -= d
 }
 
 func (p *process) stoodStill() time.Duration {
@@ -206,11 +218,26 @@ func (p *process) Listen(addr netip.AddrPort) (membership.PacketConn, net.Listen
 // Dial implements membership.Network.
 func (p *process) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, error) {
 	p.running()
+	if p.isRefused(addr) {
+		return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
+	}
 	conn, err := p.host.Dial(ctx, addr)
 	if err != nil {
 		return nil, err
 	}
+	if addr.Port() == httpPort {
+		conn = &lateConn{Conn: conn, process: p, to: addr.Addr()}
+	}
 	return p.own(conn)
+}
+
+// isRefused reports whether a firewall refuses a connection to an address.
+func (p *process) isRefused(addr netip.AddrPort) bool {
+	if p.refusing == nil {
+		return false
+	}
+	refuses := p.refusing.Load()
+	return refuses != nil && (*refuses)(simnet.Path{From: p.ip, To: addr.Addr(), Port: addr.Port()})
 }
 
 func (p *process) dialHTTP(ctx context.Context, _, addr string) (net.Conn, error) {

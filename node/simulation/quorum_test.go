@@ -244,9 +244,12 @@ func (m *member) knows(other *member) bool {
 
 // quorum returns the smallest quorum that is more than half of the case's members at all times.
 func (c smallCase) quorum() int {
-	most := c.size
-	for i := range c.steps {
-		most = max(most, len(smallCase{c.size, c.steps[:i+1]}.layout().live()))
+	most, l := c.size, make(layout, c.size)
+	for _, s := range c.steps {
+		for _, part := range l.parts(s) {
+			l = l.after(part)
+			most = max(most, len(l.live()))
+		}
 	}
 	return most/2 + 1
 }

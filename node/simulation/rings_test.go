@@ -28,12 +28,12 @@ type ringLog struct {
 // ring says who owns the probes.
 type ring struct {
 	names  []string   // of its members, sorted
-	owners [][]string // for each probe, these names in the order in which they own it
+	owners [][]string // for each probe, these names in the order in which they own it; nil: it is partial
 }
 
 // holders returns the names of a probe's owner and replicas.
 func (r *ring) holders(p *probe) []string {
-	return r.owners[p.index][:min(p.group.replicas, len(r.names))]
+	return r.owners[p.index][:min(p.group.replicas, len(r.owners[p.index]))]
 }
 
 // ringSpan is a time in which a member had a ring. It changed between two looks, so spans overlap.
@@ -91,8 +91,9 @@ func (c *convergence) noteRings() {
 // ringOfLocked returns a member's ring. It does not ask Stats for the hash, which is slow.
 func (c *convergence) ringOfLocked(m *member) *ring {
 	owners := func(p *probe) []node.Member { return m.Owners(p.group.name, p.key, 2*mostMembers) }
+	first := c.probes[slices.IndexFunc(c.probes, func(p *probe) bool { return !p.group.partial })]
 	var id []byte
-	for _, owner := range owners(c.probes[0]) {
+	for _, owner := range owners(first) {
 		id = append(id, owner.Name...)
 		id = append(id, 0, byte(owner.Weight))
 		id = append(id, owner.Zone...)
@@ -103,11 +104,14 @@ func (c *convergence) ringOfLocked(m *member) *ring {
 	}
 	r := &ring{owners: make([][]string, len(c.probes))}
 	for _, p := range c.probes {
+		if p.group.partial {
+			continue
+		}
 		for _, owner := range owners(p) {
 			r.owners[p.index] = append(r.owners[p.index], owner.Name)
 		}
 	}
-	r.names = slices.Sorted(slices.Values(r.owners[0]))
+	r.names = slices.Sorted(slices.Values(r.owners[first.index]))
 	c.rings.byID[string(id)] = r
 	return r
 }
