@@ -2,6 +2,7 @@ package simulation_test
 
 import (
 	"fmt"
+	"maps"
 	"regexp"
 	"slices"
 	"strings"
@@ -103,6 +104,8 @@ func TestAnInvalidSequenceIsNoCase(t *testing.T) {
 		"", "2", "2.", "x.join-a", "0.join-a", "2.jump-a", "2.crash-c", "2.heal", "2.heal-a", "2.partition-ab",
 		"2.crash-a.crash-a", "2.crash-a.crash-b", "2.crash-a.leave-b", "2.crash-a.pause-a", "2.crash-a.partition-a",
 		"2.pause-a.leave-a", "2.pause-a.pause-a", "2.partition-a.partition-a", "2.partition-a.heal.heal",
+		"2.skew-a", "2.skew-a.lack-b.join-a", "2.join-a.skew-a", "2.move-ab", "2.open-a", "2.lack-a.close-a", "2.age-a",
+		"2.pause-a.slow-a", "2.partition-a.delay-ab", "2.deploy-a.crash-a", "4.deploy-a.deploy-e",
 	} {
 		if c, err := parseCase(name); err == nil {
 			t.Errorf("%q is the case %v", name, c)
@@ -116,6 +119,25 @@ func TestANameSufficesToRunACase(t *testing.T) {
 		parsed := mustParseCase(t, c.String())
 		if parsed.size != c.size || !slices.Equal(parsed.steps, c.steps) || !safe.MatchString(c.String()) {
 			t.Errorf("%#v has the name %q, which is %#v", c, c, parsed)
+		}
+	}
+}
+
+func TestADeployReplacesTheRunningMembersOfOneSide(t *testing.T) {
+	l := mustParseCase(t, "4.reject-a.pause-c").layout()
+	if got, want := fmt.Sprint(l.parts(step{"deploy", "b"})), "[join-b leave-b join-d leave-d]"; got != want {
+		t.Errorf("a deploy is %s, want %s", got, want)
+	}
+	if successor := l.after(step{"replace", "a"})[4]; successor.side != l[0].side || !successor.rejects {
+		t.Errorf("the successor of a is %+v, want it behind the same firewall", successor)
+	}
+}
+
+func TestTheFirstCasesHaveAllCheapKindsOfSteps(t *testing.T) {
+	first := listCases(1)[:300]
+	for _, kind := range slices.Concat(slices.Collect(maps.Keys(changeWeights)), []string{"lack", "skew"}) {
+		if !slices.ContainsFunc(first, func(c smallCase) bool { return c.has(kind) }) {
+			t.Errorf("no early case has the step %s", kind)
 		}
 	}
 }

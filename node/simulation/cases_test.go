@@ -28,6 +28,7 @@ import (
 //
 //	reject-ab     like partition-ab, but a firewall refuses new connections
 //	move-ab       a moves to the side of b
+//	cross-ab      a new member starts on the side of a, and moves to that of b
 //	deploy-a      each running member on the side of a leaves after a successor has joined
 //	replace-a     the same, but each is killed
 //	slow-a        a reads no HTTP, and still gossips
@@ -202,7 +203,7 @@ func (l layout) after(s step) layout {
 		l[s.member(0)].side, l[s.member(0)].rejects = to.side, to.rejects
 	case "lack", "close", "open":
 		l[s.member(0)].lacks = s.kind != "open"
-	case "deploy", "replace":
+	case "cross", "deploy", "replace":
 		for _, part := range l.parts(s) {
 			l = l.after(part)
 		}
@@ -213,8 +214,11 @@ func (l layout) after(s step) layout {
 // beside returns the place of a member that starts on the same side.
 func (p place) beside() place { return place{side: p.side, rejects: p.rejects} }
 
-// parts returns the steps of which a deploy or a replacement consists, or else the step itself.
+// parts returns the steps of which a step consists, or else the step itself.
 func (l layout) parts(s step) (parts []step) {
+	if s.kind == "cross" {
+		return []step{{"join", s.members[:1]}, {"move", letter(len(l)) + s.members[1:]}}
+	}
 	end, ok := map[string]string{"deploy": "leave", "replace": "crash"}[s.kind]
 	if !ok {
 		return []step{s}
@@ -315,6 +319,11 @@ func (l layout) furtherSteps() []step {
 		}
 		if len(sides) > 1 {
 			steps = append(steps, step{"age", letter(first)})
+		}
+		for _, other := range sides {
+			if other != first && len(l) < mostMembers {
+				steps = append(steps, step{"cross", letter(first) + letter(other)})
+			}
 		}
 	}
 	for _, i := range l.live() {

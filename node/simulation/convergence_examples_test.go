@@ -23,12 +23,18 @@ type damaged struct {
 
 func TestAStaleValueIsExcusedOnlyIfItsHoldersCrashedInThePartition(t *testing.T) {
 	throughB := func(_ *caseRun, p *probe) bool { return p.by.name == "b" }
+	onlyAtB := func(r *caseRun, p *probe) bool {
+		past := r.probes.evidence()
+		isLate := p.ended > r.members[1].endedAt()-exchangeTime
+		return past.holdersDied(p) && (!p.group.origin || isLate)
+	}
 	for _, d := range testenv.First(2, []damaged{
 		{name: "2.partition-a"},
 		{name: "2.partition-a.crash-b", excused: throughB},
 		{name: "2.partition-a.leave-b", excused: throughB}, // it has nobody to pass its journal to
 		{name: "3.partition-a.leave-b"},
 		{name: "2.partition-a.heal.crash-b"},
+		{name: "3.partition-a.crash-b", excused: onlyAtB}, // c knows that a has missed writes
 		{name: "3.crash-a"},
 		{name: "3.pause-a.crash-b"},
 	}) {

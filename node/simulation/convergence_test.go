@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -340,7 +341,16 @@ func (c *convergence) check() convergenceResult {
 	for _, f := range findings[:min(shown, len(findings))] {
 		fmt.Fprintf(&text, "%v is %v: %s\n%s", f.probe, f.verdict, f.answers, c.evidence().describe(f.probe))
 	}
-	c.s.broken("after the cluster has settled, %d of %d keys are wrong:\n%s", len(findings), len(c.probes), text.String())
+	counts := make(map[string]int)
+	for _, f := range findings {
+		counts[fmt.Sprintf("%v in %s", f.verdict, f.probe.group.name)]++
+	}
+	var kinds []string
+	for _, kind := range slices.Sorted(maps.Keys(counts)) {
+		kinds = append(kinds, fmt.Sprint(counts[kind], " ", kind))
+	}
+	c.s.broken("after the cluster has settled, %d of %d keys are wrong (%s):\n%s",
+		len(findings), len(c.probes), strings.Join(kinds, ", "), text.String())
 	return result
 }
 

@@ -117,7 +117,7 @@ func (c smallCase) play(s *simulation) *caseRun {
 	for i, step := range steps {
 		lasts := r.timeOf(step)
 		// A step may take seconds, so the writes begin with it.
-		r.use(r.probes.share(i, len(steps)), lasts)
+		r.use(r.shareOf(i, len(steps)), lasts)
 		over := time.After(lasts)
 		r.take(step)
 		<-over
@@ -197,9 +197,27 @@ func (r *caseRun) timeOf(s step) time.Duration {
 		return second / 5
 	case r.choices.IntN(40) == 0:
 		return long
+	case s.is("partition", "reject", "pause", "cross") && r.choices.IntN(2) == 0:
+		return 8 * second // the sides take over each other's keys, and then write
 	default:
 		return oneOf(r.choices, second/5, 2*second, 5*second, 7*second, 7*second, stepTime)
 	}
+}
+
+// shareOf returns the probes to write after the i-th of some steps. If the case varies, the first
+// step gets about half of them, because its writes meet all later changes.
+func (r *caseRun) shareOf(i, steps int) (written []*probe) {
+	if !r.varies {
+		return r.probes.share(i, steps)
+	}
+	shares := 2*steps - 1
+	if i > 0 {
+		return r.probes.share(steps-1+i, shares)
+	}
+	for j := range steps {
+		written = append(written, r.probes.share(j, shares)...)
+	}
+	return written
 }
 
 // use writes some probes within a time, and returns at once.
@@ -216,7 +234,7 @@ func (r *caseRun) use(written []*probe, within time.Duration) {
 func (r *caseRun) endFaults() {
 	r.endBriefFault()
 	lacks := func(p place) bool { return p.lacks && p.status == runs }
-	if slices.ContainsFunc(r.layout, lacks) && r.choices.IntN(2) == 0 {
+	if slices.ContainsFunc(r.layout, lacks) && r.choices.IntN(4) > 0 {
 		r.openProbeGroups()
 		time.Sleep(2 * time.Second)
 	}
@@ -320,7 +338,7 @@ func (r *caseRun) crash(i int) {
 func (r *caseRun) beginPause(i int) {
 	var p pause
 	if r.varies {
-		p = pause{frozen: r.choices.IntN(3) == 0, deaf: r.choices.IntN(3) == 0}
+		p = pause{frozen: r.choices.IntN(3) == 0, deaf: r.choices.IntN(2) == 0}
 	}
 	m := r.members[i]
 	t := &trouble{what: m.name + " " + p.String(), members: []netip.Addr{m.process.ip}, apart: true, pause: &p}

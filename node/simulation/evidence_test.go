@@ -326,12 +326,15 @@ func (e evidence) nextSettled(from time.Duration) time.Duration {
 
 // lostJournal is the exception for a member that was away while two members disappeared, or one
 // that had just joined, or one without a witness on its ring, or one whose writes from the start of
-// the absence were lost in an overflow.
+// the absence were lost in an overflow. It also applies to an absence of hours.
 func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 	// A member finds out only after its return, so it also drops what was written since then.
 	away := e.awaySince(m, lastBefore(e.settled, from+1), until)
 	if away == ongoing {
 		return false
+	}
+	if e.s.any(away, until, func(t *trouble) bool { return t.hours }) {
+		return true // members keep a journal for an absent one for an hour
 	}
 	// A member that has ended shortly before seems to have disappeared during the absence.
 	since := lastBefore(e.met, away)

@@ -25,9 +25,9 @@ var (
 	basicWeights = weights{"partition": 1, "heal": 1, "join": 1, "leave": 1, "crash": 1, "pause": 1, "restart": 1}
 
 	// A stale value needs a fault in which a write is missed, and then a change that loses the news.
-	faultWeights  = weights{"partition": 4, "reject": 3, "pause": 3, "slow": 3, "delay": 1, "late": 1}
+	faultWeights  = weights{"partition": 4, "reject": 3, "pause": 5, "slow": 2, "delay": 1, "late": 1}
 	changeWeights = weights{
-		"join": 12, "leave": 12, "crash": 12, "deploy": 8, "replace": 6, "restart": 4, "move": 20,
+		"join": 12, "leave": 18, "crash": 14, "deploy": 8, "replace": 6, "restart": 4, "move": 10, "cross": 20,
 		"heal": 4, "partition": 3, "reject": 3, "pause": 3, "slow": 3, "delay": 3, "late": 1,
 		"close": 3, "open": 10, "age": 6,
 	}
@@ -79,7 +79,7 @@ func drawBasicCase(random *rand.Rand) smallCase {
 // drawCase draws settings, a fault, and mostly a few changes.
 func drawCase(random *rand.Rand) smallCase {
 	c := smallCase{size: oneOf(random, 2, 2, 3, 3, 3, 3, 3, 4)}
-	if random.IntN(3) == 0 {
+	if random.IntN(5) < 2 {
 		c = c.then(step{"lack", letter(random.IntN(c.size))})
 	}
 	if random.IntN(2) == 0 {
@@ -113,13 +113,16 @@ func (c smallCase) drawStep(random *rand.Rand, weight weights) step {
 }
 
 // lastMember returns the letter of the member that the last step has started, or else named first.
-// It is empty if there is none.
+// It is empty if there is none, or if that member lacks groups or is paused, and so does little.
 func (c smallCase) lastMember() string {
 	if len(c.steps) == 0 {
 		return ""
 	}
 	last := c.steps[len(c.steps)-1]
-	if last.is("join", "deploy", "replace") {
+	if last.is("lack", "pause") {
+		return ""
+	}
+	if last.is("join", "cross", "deploy", "replace") {
 		return letter(len(c.layout()) - 1)
 	}
 	return last.members[:min(1, len(last.members))]
