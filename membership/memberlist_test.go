@@ -37,6 +37,26 @@ func TestAMemberHearsThatItWasSuspected(t *testing.T) {
 	})
 }
 
+func TestAckedNeverDatesAMemberAfterItsLastAnswer(t *testing.T) {
+	t.Parallel()
+	simulate(t, 0, func(s *simulation) {
+		for i := range 2 {
+			s.start(i, 0)
+		}
+		s.agree(5*time.Second, s.numbers()...)
+		time.Sleep(time.Second)
+		cut := time.Now()
+		s.net.Cut(func(from, _ netip.Addr) bool { return from == ipOf(1) })
+		time.Sleep(5 * time.Second)
+		if at := s.members[0].Acked(s.members[1].Self().Name); at.After(cut) || cut.Sub(at) > time.Second {
+			t.Errorf("a member that answered until %v has last acked at %v", cut, at)
+		}
+		if at := s.members[0].Acked("stranger"); !at.IsZero() {
+			t.Errorf("an unknown member has last acked at %v", at)
+		}
+	})
+}
+
 var slowMembers = flag.Int("slow-members", testenv.Size(12, 30), "number of members for TestSlowMembersAgreeAgain")
 
 const (

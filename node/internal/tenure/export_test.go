@@ -99,6 +99,25 @@ func (s *State) MayGiveTo(id ID) bool   { return s.s.missed.Gaps.MayGiveTo(id) }
 func (s *State) MayTakeFrom(id ID) bool { return s.s.missed.Gaps.MayTakeFrom(id) }
 func (s *State) Gaps() int              { return s.s.missed.Gaps.Len() }
 
+// Debts returns the members whose journals keep entries from leaving, and those that hide entries.
+func (s *State) Debts() (withhold, hide []string) {
+	for _, d := range s.s.missed.Debts.Open() {
+		withhold = append(withhold, d.Member)
+		if d.Hides {
+			hide = append(hide, d.Member)
+		}
+	}
+	return withhold, hide
+}
+
+// TakeDrops returns the members for whose journals entries were given up since the last call.
+func (s *State) TakeDrops() []string { return membersOf(s.s.missed.Debts.TakeDue().Drop) }
+
+// Restore passes the contacts of a snapshot from another state to this one.
+func (s *State) Restore(from *State, now time.Time) {
+	s.s.missed.RestoreContacts(from.s.missed.LostContacts(now), now)
+}
+
 const MaxAbsent = roster.MaxAbsent
 
 func (s *State) AnnounceStrays(id ID, now time.Time) { s.s.strays.Announce(id, now) }

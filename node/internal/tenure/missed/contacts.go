@@ -142,9 +142,11 @@ func (m *Machine) visitNeighbor(lost *peer) {
 	}
 }
 
+// describe returns a contact for a message. Its age ignores the wall clock, unlike that of a gap,
+// because here the lower age is the safe one.
 func (m *Machine) describe(id roster.ID, now time.Time) *pb.Contact {
 	c, p := m.contacts.byID[id], m.peerOrStranger(id)
-	described := &pb.Contact{Id: uint64(id), Name: []byte(c.name), SeenMs: pb.Age(c.seen, now), InView: p.InView()}
+	described := &pb.Contact{Id: uint64(id), Name: []byte(c.name), SeenMs: pb.Millis(now.Sub(c.seen)), InView: p.InView()}
 	described.Gone = !p.InView() && (p.IsGone() || !c.passedFrom.IsZero())
 	return described
 }
@@ -209,7 +211,7 @@ func (m *Machine) listContacts(p *peer, q, answer *pb.Message, now time.Time) (w
 		described := m.describe(id, now)
 		described.Apart = p.miss.bypassed
 		if m.hasJournalSince(c, parted) {
-			described.PassedMs = pb.Age(c.passedFrom, now)
+			described.PassedMs = pb.Millis(now.Sub(c.passedFrom))
 			w = w.Join(journal.Window{From: c.seen, Needed: c.seen})
 		}
 		answer.Contacts = append(answer.Contacts, described)
@@ -230,13 +232,13 @@ func (m *Machine) passContacts(w journal.Window, answer *pb.Message, now time.Ti
 	}
 	m.noteAcks(now)
 	from := w.From
-	answer.PassedMs = pb.Age(from, now)
+	answer.PassedMs = pb.Millis(now.Sub(from))
 	if from.Before(m.started) { // the window has the whole journal
 		from = time.Time{}
 		answer.PassedMs = math.MaxUint64
 	}
 	if m.contacts.forgotten.After(from) {
-		answer.PassedContacts = append(answer.PassedContacts, &pb.Contact{SeenMs: pb.Age(m.contacts.forgotten, now)})
+		answer.PassedContacts = append(answer.PassedContacts, &pb.Contact{SeenMs: pb.Millis(now.Sub(m.contacts.forgotten))})
 	}
 	for id, c := range m.contacts.byID {
 		if c.seen.Before(from) {
@@ -244,7 +246,7 @@ func (m *Machine) passContacts(w journal.Window, answer *pb.Message, now time.Ti
 		}
 		described := m.describe(id, now)
 		if !c.passedFrom.IsZero() {
-			described.PassedMs = pb.Age(c.passedFrom, now)
+			described.PassedMs = pb.Millis(now.Sub(c.passedFrom))
 		}
 		answer.PassedContacts = append(answer.PassedContacts, described)
 	}

@@ -1,0 +1,184 @@
+package tenure_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure"
+)
+
+// talk has members exchange messages with all in their views, as gossip probes would show.
+func (c *cluster) talk(members ...*member) {
+	for _, m := range members {
+		m.AddGroup(c.clockOf(m))
+	}
+	c.run(3 * term)
+}
+
+// wantDrops fails unless a member has given up entries for just the journals of some others.
+func (c *cluster) wantDrops(m *member, of ...*member) {
+	c.t.Helper()
+	var want []string
+	for _, lost := range of {
+		want = append(want, lost.Name)
+	}
+	got := slices.Sorted(slices.Values(m.TakeDrops()))
+	if withhold, _ := m.Debts(); !slices.Equal(got, want) || len(withhold) > 0 {
+		c.t.Errorf("%s drops entries for %v and withholds some for %v, want %v and none", m.Name, got, withhold, want)
+	}
+}
+
+func TestDebtsOneFaultCostsNothing(t *testing.T) {
+	for name, fault := range map[string]func(*cluster, []*member) []*member{
+		"crash": func(c *cluster, all []*member) []*member {
+			c.crash(all[0], all[1:]...)
+			return append(all[1:], c.join(all[1:]...))
+		},
+		"leave": func(c *cluster, all []*member) []*member {
+			joiner := c.join(all...)
+			c.leave(all[0], append(all[1:], joiner)...)
+			return append(all[1:], joiner)
+		},
+		"pause": func(c *cluster, all []*member) []*member {
+			began := c.replace(all[0], all[1:]...)
+			c.talk(all[1:]...)
+			c.wake(all[0], began)
+			return all
+		},
+		"partition": func(c *cluster, all []*member) []*member {
+			c.split(all[:2], all[2:])
+			c.talk(all...)
+			return all
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, all := newLendingCluster(t, 5)
+			c.talk(all...)
+			left := fault(c, all)
+			c.heal(left...)
+			for _, m := range left {
+				c.wantDrops(m)
+			}
+		})
+	}
+}
+
+func TestDebtsLostJournalCostsTheOtherSideWhateverItsSize(t *testing.T) {
+	for _, writers := range []int{2, 4} {
+		c, all := newLendingCluster(t, 5)
+		side, other := all[:writers], all[writers:]
+		c.split(side, other)
+		c.talk(all...)
+		c.crash(side[0], side[1:]...)
+		c.heal(all[1:]...)
+		for _, m := range other {
+			c.wantDrops(m, side[0])
+		}
+		for _, m := range side[1:] {
+			c.wantDrops(m)
+		}
+	}
+}
+
+func TestDebtsJournalsThatWerePassedOnCostNothing(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	far, last := all[0], all[1]
+	c.split(all[:1], all[1:])
+	for range 3 {
+		next := c.join(last)
+		c.leave(last, next)
+		c.run(2 * time.Minute)
+		last = next
+	}
+	c.heal(far, last)
+	c.wantDrops(far)
+	c.wantDrops(last)
+}
+
+func TestDebtsLossIsPassedOnWithAJournal(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	c.split(all[:1], all[1:])
+	c.talk(all...)
+	c.crash(all[1], all[2])
+	next := c.join(all[2])
+	c.leave(all[2], next)
+	c.heal(all[0], next)
+	c.wantDrops(all[0], all[1])
+}
+
+func TestDebtsLossIsSavedInASnapshot(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	c.split(all[:1], all[1:])
+	c.talk(all...)
+	c.crash(all[1], all[2])
+	all[2].dead = true
+	next := c.start()
+	next.Restore(all[2].State, c.now)
+	c.heal(all[0], next)
+	c.run(3 * term)
+	c.wantDrops(all[0], all[1])
+}
+
+func TestDebtsSidesThatHaveNeverMetNeedTheJournalsOfMembersThatHaveLeft(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	stranger := c.start()
+	stranger.Holds = true
+	c.talk(all...)
+	c.leave(all[0], all[1])
+	c.heal(stranger, all[1])
+	c.wantDrops(stranger, all[0])
+}
+
+func TestDebtsSilentMemberOnlyHidesEntriesUntilItReturns(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	c.split(all[:1], all[1:])
+	c.talk(all...)
+	c.split(all[1:2], all[2:])
+	delete(all[0].deafTo, all[1].ID)
+	delete(all[1].deafTo, all[0].ID)
+	c.show(all[:2], all[:2]...)
+	c.run(term)
+	if withhold, hide := all[0].Debts(); len(withhold) != 1 || len(hide) != 0 {
+		t.Errorf("at first, it withholds entries for %v and hides them for %v", withhold, hide)
+	}
+	c.run(time.Minute)
+	if _, hide := all[0].Debts(); !slices.Equal(hide, []string{all[2].Name}) {
+		t.Errorf("after a minute, it hides entries for %v", hide)
+	}
+	c.heal(all...)
+	c.wantDrops(all[0])
+}
+
+func TestDebtsMemberThatOnlyAPeerHasMetIsReported(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	c.split(all[:1], all[1:])
+	delete(all[0].deafTo, all[1].ID)
+	delete(all[1].deafTo, all[0].ID)
+	c.show(all[:2], all[0])
+	c.show(all, all[1])
+	c.run(time.Minute)
+	if _, hide := all[2].Debts(); len(hide) > 0 {
+		t.Errorf("it hides entries for %v, which a peer still reaches", hide)
+	}
+	c.crash(all[0], all[1:]...)
+	c.heal(all[1:]...)
+	c.wantDrops(all[1])
+	c.wantDrops(all[2], all[0])
+}
+
+func TestDebtsOutlastTheMemoryOfContacts(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	c.split(all[:1], all[1:])
+	view := tenure.View{Self: all[1].Member, Lends: true}
+	for i := range 2 * tenure.MaxAbsent {
+		acked := func() time.Time { return c.now }
+		view.Others = append(view.Others, tenure.Member{ID: tenure.ID(100 + i), Name: "passing", Acked: acked})
+	}
+	all[1].SetView(view, c.now)
+	c.show(nil, all[1])
+	c.heal(all...)
+	if drops := all[0].TakeDrops(); len(drops) > tenure.MaxAbsent+1 || !slices.Contains(drops, "(unknown)") {
+		t.Errorf("it drops entries for %d journals, want a bounded number with the forgotten ones", len(drops))
+	}
+}
