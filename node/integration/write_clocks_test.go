@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"net"
+	"net/netip"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -252,4 +253,35 @@ func (s simulation) behind(by time.Duration) *node.Node {
 	machineOf(&cfg).ClockError = -by
 	s.over(0, &cfg)
 	return newNode(s.t, cfg)
+}
+
+func TestInvalidationInAPartitionBeatsAnEarlierSetByAFastClock(t *testing.T) {
+	for name, invalidate := range map[string]func(*node.Group) error{
+		"Remove":       func(g *node.Group) error { return g.Remove(context.Background(), "key") },
+		"RemovePrefix": func(g *node.Group) error { return g.RemovePrefix(context.Background(), "k") },
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				f := newFleet(s, 1, time.Millisecond, map[string]node.GroupConfig{"scores": {Load: echo().load}})
+				f.edit = func(cfg *node.Config) { machineOf(cfg).ClockError = 5 * time.Second }
+				slow, fast := f.pods()[0].group("scores"), f.add(1)[0].group("scores")
+				f.awaitComplete()
+				s.net.Cut(func(from, to netip.Addr) bool { return from != to })
+				time.Sleep(15 * time.Second)
+				mustSet(t, fast, "key", "old")
+				time.Sleep(time.Second)
+				if err := invalidate(slow); err != nil {
+					t.Fatal(err)
+				}
+				time.Sleep(10 * time.Second)
+				mustSet(t, fast, "key2", "later")
+				s.net.Cut(nil)
+				time.Sleep(15 * time.Second)
+				for _, g := range []*node.Group{slow, fast} {
+					mustEcho(t, g, []string{"key"})
+					mustGet(t, g, "key2", "later")
+				}
+			})
+		})
+	}
 }

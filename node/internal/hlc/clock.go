@@ -85,6 +85,9 @@ func (c *Clock) read(now time.Time) uint64 {
 	return shows
 }
 
+// Wall returns this machine's clock in the unit of a version. It ignores observed versions.
+func (c *Clock) Wall() uint64 { return uint64(time.Now().Add(c.Error).UnixNano()) }
+
 // Since returns how long ago a version was issued.
 func (c *Clock) Since(version uint64) time.Duration {
 	return time.Duration(max(0, int64(c.read(time.Now())-version)))

@@ -23,6 +23,7 @@
 //
 //	node.go      the lock and the timer; which entries are hidden, and when they are dropped
 //	unproven.go  hiding and dropping the entries that a missing journal may have made stale
+//	skew.go      values that only a wrong clock has made newer than a missed write
 //	pause.go     detecting and handling a pause of the process
 //	hidden.go    the report of hidden entries for operators
 //	local.go     what the state machines ask of the stores and of gossip

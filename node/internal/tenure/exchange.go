@@ -58,6 +58,7 @@ func (n *Node) ask(q question) {
 	complete := true
 	if parts := append(a.Logs, a.EarlierLogs...); len(parts) > 0 {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
+		n.dropUnordered(q.Message, a)
 		complete = n.learn(q.to.Name, parts, q.WasAlone && !q.Inherited)
 		n.keepWrites(a.EarlierLogs)
 	}
@@ -206,6 +207,7 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 	}
 	n.tellReplicas(a.Message, q.Groups)
 	n.addJournals(&a, q)
+	a.SlowestClock = n.cfg.Clock.Wall() - uint64(n.passedLag.Load())
 	return proto.Marshal(a.Message)
 }
 

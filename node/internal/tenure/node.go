@@ -63,6 +63,8 @@ type Node struct {
 
 	closed journal.Closed
 
+	passedLag atomic.Int64 // in ns: how far the clocks of the journals passed on here were behind
+
 	decoding chan struct{} // semaphore: one large answer is decoded and applied at a time
 	noting   sync.Mutex    // serializes noteReplicas; acquired before mu
 

@@ -178,8 +178,10 @@ type Message struct {
 	// With passes_log: how many milliseconds back earlier_logs goes, and the contacts of that time.
 	PassedMs       uint64     `protobuf:"varint,49,opt,name=passed_ms,json=passedMs,proto3" json:"passed_ms,omitempty"`
 	PassedContacts []*Contact `protobuf:"bytes,50,rep,name=passed_contacts,json=passedContacts,proto3" json:"passed_contacts,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// No clock that has issued the versions in the logs shows less now. It has the unit of a version.
+	SlowestClock  uint64 `protobuf:"fixed64,51,opt,name=slowest_clock,json=slowestClock,proto3" json:"slowest_clock,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Message) Reset() {
@@ -546,6 +548,13 @@ func (x *Message) GetPassedContacts() []*Contact {
 		return x.PassedContacts
 	}
 	return nil
+}
+
+func (x *Message) GetSlowestClock() uint64 {
+	if x != nil {
+		return x.SlowestClock
+	}
+	return 0
 }
 
 // Contact is evidence that a process was running, and so may have ordered writes.
@@ -1227,7 +1236,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xb2\f\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xd7\f\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -1284,7 +1293,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\x04left\x18* \x03(\x06R\x04left\x12\x19\n" +
 	"\bclock_ms\x18, \x01(\x03R\aclockMs\x12\x1b\n" +
 	"\tpassed_ms\x181 \x01(\x04R\bpassedMs\x12A\n" +
-	"\x0fpassed_contacts\x182 \x03(\v2\x18.p2pcache.tenure.ContactR\x0epassedContacts\"\xc0\x01\n" +
+	"\x0fpassed_contacts\x182 \x03(\v2\x18.p2pcache.tenure.ContactR\x0epassedContacts\x12#\n" +
+	"\rslowest_clock\x183 \x01(\x06R\fslowestClock\"\xc0\x01\n" +
 	"\aContact\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
