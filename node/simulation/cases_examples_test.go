@@ -115,7 +115,7 @@ func TestAnInvalidSequenceIsNoCase(t *testing.T) {
 
 func TestANameSufficesToRunACase(t *testing.T) {
 	safe := regexp.MustCompile(`^[a-z0-9.-]+$`)
-	for _, c := range listCases(1) {
+	for _, c := range slices.Concat(enumerate(enumeratedSteps), sampleCases(1, 200)) {
 		parsed := mustParseCase(t, c.String())
 		if parsed.size != c.size || !slices.Equal(parsed.steps, c.steps) || !safe.MatchString(c.String()) {
 			t.Errorf("%#v has the name %q, which is %#v", c, c, parsed)
@@ -133,23 +133,23 @@ func TestADeployReplacesTheRunningMembersOfOneSide(t *testing.T) {
 	}
 }
 
-func TestTheFirstCasesHaveAllCheapKindsOfSteps(t *testing.T) {
-	first := listCases(1)[:300]
+func TestASmallSampleHasAllCheapKindsOfSteps(t *testing.T) {
+	first := sampleCases(1, 200)
 	for _, kind := range slices.Concat(slices.Collect(maps.Keys(changeWeights)), []string{"lack", "skew"}) {
 		if !slices.ContainsFunc(first, func(c smallCase) bool { return c.has(kind) }) {
-			t.Errorf("no early case has the step %s", kind)
+			t.Errorf("no case has the step %s", kind)
 		}
 	}
 }
 
 func TestASeedChoosesTheLongerCases(t *testing.T) {
-	first := sampleCases(1)
+	first := sampleCases(1, 100)
 	for _, c := range first {
 		if !c.varies() || len(c.steps) > sampledSteps {
 			t.Errorf("%v is enumerated, or too long", c)
 		}
 	}
-	if fmt.Sprint(first) != fmt.Sprint(sampleCases(1)) || fmt.Sprint(first) == fmt.Sprint(sampleCases(2)) {
+	if fmt.Sprint(first) != fmt.Sprint(sampleCases(1, 100)) || fmt.Sprint(first) == fmt.Sprint(sampleCases(2, 100)) {
 		t.Error("the sample does not follow from the seed")
 	}
 }

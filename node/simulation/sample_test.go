@@ -39,15 +39,15 @@ const waitEvery = 600
 
 // listCases returns all cases of a run. They are mixed, so each part of the list has all kinds.
 func listCases(seed uint64) []smallCase {
-	cases := slices.Concat(enumerate(enumeratedSteps), sampleCases(seed))
+	cases := slices.Concat(enumerate(enumeratedSteps), sampleCases(seed, sampledCases))
 	rand.New(rand.NewPCG(seed, 2202)).Shuffle(len(cases), func(i, j int) { cases[i], cases[j] = cases[j], cases[i] })
 	return cases
 }
 
-// sampleCases returns different cases that are not enumerated.
-func sampleCases(seed uint64) (cases []smallCase) {
+// sampleCases returns so many different cases that are not enumerated.
+func sampleCases(seed uint64, count int) (cases []smallCase) {
 	random, seen := rand.New(rand.NewPCG(seed, 2200)), make(map[string]bool)
-	for len(cases) < sampledCases {
+	for len(cases) < count {
 		draw := drawCase
 		if len(cases)%basicEvery == 0 {
 			draw = drawBasicCase
