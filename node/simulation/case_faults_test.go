@@ -1,6 +1,7 @@
 package simulation_test
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
@@ -193,7 +194,21 @@ func (c *lateConn) Close() error {
 		return c.Conn.Close()
 	}
 	c.endTrouble() // the sender uses another connection from now on
-	return c.SetReadDeadline(time.Now())
+	return c.Conn.SetReadDeadline(time.Now())
+}
+
+// SetReadDeadline does nothing after Close, which ends all reads with a deadline.
+func (c *lateConn) SetReadDeadline(t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.isClosed {
+		return net.ErrClosed
+	}
+	return c.Conn.SetReadDeadline(t)
+}
+
+func (c *lateConn) SetDeadline(t time.Time) error {
+	return cmp.Or(c.SetReadDeadline(t), c.SetWriteDeadline(t))
 }
 
 // CloseWrite does nothing while data is held back.

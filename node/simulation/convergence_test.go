@@ -146,7 +146,7 @@ func (c *convergence) load(ctx context.Context, p *probe, at *member) (node.Valu
 	return node.Value{Data: []byte(value)}, nil
 }
 
-// isOwnerFor reports whether a member hears the slow one's gossip, and takes it for a probe's owner.
+// isOwnerFor reports whether a member gossips with the slow one, and takes it for a probe's owner.
 func (s *slowOwner) isOwnerFor(m *member, p *probe) bool {
 	owners := m.Owners(p.group.name, p.key, 1)
 	return slices.Contains(s.gossipsWith, m) && len(owners) > 0 && owners[0].Name == s.name

@@ -49,8 +49,8 @@ func (e evidence) excusesStale(p *probe) bool {
 }
 
 // journalWasGivenUp is the exception for a write in a group without an origin whose holders no
-// longer expect the other side back. Either an hour has passed before the sides met, or a holder has
-// left while a firewall made the other side seem to have exited.
+// longer expect the other side back. Either an hour has passed before the sides met, or a holder
+// has left while a firewall made the other side seem to have exited.
 func (e evidence) journalWasGivenUp(p *probe) bool {
 	met := firstAfter(e.met, p.ended)
 	leftBehindFirewall := func(m *member) bool {
