@@ -19,12 +19,28 @@ type Change struct {
 	Initial uint64
 	Data    []byte
 
-	// Expires is the reading of the receiver's clock after which it must refuse an Order. The
-	// sender computes it from Response.Clock.
+	// Expires is the reading of the receiver's clock after which it must refuse an Order or a
+	// member's Set. The sender computes it from Response.Clock.
 	Expires uint64
 
 	// Repeated says that an Order with this ID may have been sent before.
 	Repeated bool
+}
+
+// expiryOfSet returns the Change.Expires of a Set, or 0 if r is none or has none.
+func expiryOfSet(r *Request) uint64 {
+	if r.Op != Set || r.Change == nil {
+		return 0
+	}
+	return r.Change.Expires
+}
+
+// changeOfSet returns the Change of a member's Set, which is nil if expires is 0.
+func changeOfSet(expires uint64) *Change {
+	if expires == 0 {
+		return nil
+	}
+	return &Change{Expires: expires}
 }
 
 // The fields of the message Update.

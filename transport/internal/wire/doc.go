@@ -186,6 +186,9 @@
 //     by its own ring. Otherwise it forgets the key.
 //   - "Cache-Control: gocache-life=HEX" is the life of a value that expires. It replaces
 //     Gocache-Ttl and the flags.
+//   - "Cache-Control: gocache-expires=N" is a reading of the receiver's clock, 30 s after the
+//     sender last checked the value. The receiver answers "conflict" if it cannot rule out a write
+//     since that check. Releases 1 to 7 neither send nor read it.
 //   - "Gocache-Ttl: stale" says that only the life tells how long the value lives.
 //
 // # Fields of reads and orders

@@ -2,7 +2,9 @@ package wire
 
 import (
 	"encoding/hex"
+	"fmt"
 	"net/http"
+	"strconv"
 	"strings"
 )
 
@@ -18,8 +20,9 @@ const (
 
 // These are directives of Cache-Control, which all releases sign: see partDirective.
 const (
-	lifeDirective  = "gocache-life="
-	staleDirective = "gocache-stale"
+	lifeDirective    = "gocache-life="
+	staleDirective   = "gocache-stale"
+	expiresDirective = "gocache-expires="
 )
 
 // frameOp returns the number of a request's operation in a frame.
@@ -47,24 +50,34 @@ func decodeLife(text string) string {
 	return string(validLife(life))
 }
 
-// SetLife sets the header fields for the Life and Stale of a member's Set.
+// SetLife sets the header fields for the Life, Stale and Change of a member's Set.
 func SetLife(h http.Header, r *Request) {
 	if validLife(r.Life) != "" {
 		h.Add("Cache-Control", lifeDirective+hex.EncodeToString([]byte(r.Life)))
+	}
+	if expires := expiryOfSet(r); expires != 0 {
+		h.Add("Cache-Control", expiresDirective+strconv.FormatUint(expires, 10))
 	}
 	if r.Stale {
 		h.Set(HeaderTTL, staleTTL)
 	}
 }
 
-// ParseSet parses the header fields for the TTL, Life, Stale and CachedOnly of a Set. r must have
-// its Peer.
+// ParseSet parses the header fields for the TTL, Life, Stale, Change and CachedOnly of a Set. r
+// must have its Peer.
 func ParseSet(h http.Header, r *Request) (err error) {
 	if r.Peer {
 		r.CachedOnly, r.Stale = HasDirective(h, "only-if-cached"), FirstValue(h, HeaderTTL) == staleTTL
 		for directive := range directives(h) {
 			if text, found := strings.CutPrefix(directive, lifeDirective); found {
 				r.Life = decodeLife(text)
+			}
+			if text, found := strings.CutPrefix(directive, expiresDirective); found {
+				expires, err := strconv.ParseUint(text, 10, 64)
+				if err != nil {
+					return fmt.Errorf("gocache-expires must be an unsigned integer, got %q", text)
+				}
+				r.Change = changeOfSet(expires)
 			}
 		}
 	}

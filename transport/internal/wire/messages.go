@@ -37,6 +37,7 @@ const (
 	requestStale      = 21<<3 | protofield.Varint
 	requestWaited     = 22<<3 | protofield.Varint
 	requestHint       = 23<<3 | protofield.Varint
+	requestExpires    = 24<<3 | protofield.Fixed64
 )
 
 var errLateValue = errors.New("malformed binary protocol message: the payload is not the last field, or the fields before it are too long")
@@ -88,6 +89,7 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 		if r.Life != "" {
 			b = appendLife(b, requestLife, r.Life)
 		}
+		b = protofield.AppendWideFixed(b, requestExpires, expiryOfSet(r))
 		if r.Part != nil {
 			b = protofield.AppendWideVarint(b, requestPartFrom, protowire.EncodeZigZag(r.Part.From))
 			b = protofield.AppendWideVarint(b, requestPartBytes, uint64(r.Part.Bytes))
@@ -119,6 +121,7 @@ type RequestFrame struct {
 	touched    uint32
 	Sender     uint64
 	Wants      uint64
+	expires    uint64
 	waited     time.Duration
 	nested     bool
 	hint       uint8
@@ -178,6 +181,8 @@ func (in *RequestFrame) set(f *protofield.Field) {
 		in.Sender = f.Number
 	case requestWants:
 		in.Wants = f.Number
+	case requestExpires:
+		in.expires = f.Number
 	case requestNested:
 		in.nested = f.Number != 0
 	case requestWaited:
@@ -225,6 +230,7 @@ func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
 		r.TTL, r.CachedOnly = in.ttl, in.cachedOnly && in.Peer
 		if in.Peer {
 			r.Life, r.Stale = string(validLife(in.life)), in.stale
+			r.Change = changeOfSet(in.expires)
 		}
 	case Order:
 		if in.Peer {

@@ -64,7 +64,8 @@ type Request struct {
 	// releases ignore it.
 	Life string
 
-	// Change is what an Update or an Order does. If nil, it reads the key.
+	// Change is what an Update or an Order does. If nil, it reads the key. A member's Set may have
+	// one with only Expires, which earlier releases ignore.
 	Change *Change
 
 	// Once keeps a Client from sending the request again if its connection ends. If the request
