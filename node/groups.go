@@ -262,6 +262,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	g.zones = visibility.Zones{Store: &g.store, Context: g.ctx, Tasks: &n.tasks, Log: &n.log}
 	g.zones.NoteView(g.lastView.view)
 	g.handoff.Store, g.handoff.First = &g.store, cfg.HandOverFirst
+	g.handoff.Clocks = &n.order
 	g.handoff.Init()
 	g.keyState.Init(keystate.Config{
 		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, MemberState: &n.state, Clock: &n.clock,

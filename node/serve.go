@@ -120,7 +120,9 @@ func (h *handler) serveGroup(ctx context.Context, g *Group, kind message.Kind, r
 	case message.KindHandoff:
 		return g.propagation.ServeHandoff(ctx, new(message.ReadHandoff(r))).Encode()
 	case message.KindHandoffBatch:
+		check := message.ReadCheck(r)
 		return handoff.ServeBatch(ctx, message.Payload(r), h.tenure.Term(), func(ctx context.Context, m *message.Handoff) transport.Code {
+			m.Check = check
 			return h.serveBatched(ctx, g, m)
 		})
 

@@ -91,6 +91,7 @@ func (g *Group) noteView() {
 	if v.Ring == last.Ring && v.Lends() == last.Lends() {
 		return
 	}
+	g.propagation.RingChanged.Note()
 	g.store.MarkStrays()
 	g.zones.NoteView(v)
 	gained := peers.Difference(v.Ring.Members(), last.Ring.Members())

@@ -9,6 +9,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
+	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
@@ -93,8 +94,8 @@ func inBatches(entries iter.Seq[held]) iter.Seq[*batch] {
 	}
 }
 
-// checkValidFor is for how long after its check an entry may be sent. The receiver rejects an entry
-// that a write has replaced meanwhile, but does not remember writes for ever.
+// checkValidFor is for how long a check is reused. An older one would more often be refused, and a
+// member of release 1 to 7 would not even notice its age.
 const checkValidFor = time.Second
 
 // check sets isCurrent, unless that was done lately. now may be a little in the past. It may wait
@@ -156,7 +157,11 @@ func (g *Group) sendRoutes(ctx context.Context, rs routes) iter.Seq2[sent, sendR
 			}
 		}
 	}
-	task.Each(len(rs), func(i int) { rs[i].results = g.sendMany(ctx, rs[i].to, rs[i].offers) })
+	task.Each(len(rs), func(i int) {
+		r := &rs[i]
+		r.results = g.sendMany(ctx, r.to, r.offers)
+		g.resendUnproven(ctx, r.to, r.offers, r.results)
+	})
 	return func(yield func(sent, sendResult) bool) {
 		for _, r := range rs {
 			for i, o := range r.offers {
@@ -165,6 +170,33 @@ func (g *Group) sendRoutes(ctx context.Context, rs routes) iter.Seq2[sent, sendR
 				}
 			}
 		}
+	}
+}
+
+// resendUnproven checks the offers whose result is unproven again, resends them at once, and
+// updates their results. After order.MaxSends attempts, they are postponed.
+func (g *Group) resendUnproven(ctx context.Context, p *peers.Peer, offers []*offer, results []sendResult) {
+	for sends := 1; sends < order.MaxSends; sends++ {
+		if !slices.Contains(results, unproven) || !g.Clocks.ReadClock(ctx, p, g.Name) {
+			break
+		}
+		var indices []int
+		var again []*offer // copies, because the goroutines of other routes read the offers
+		now := time.Now()
+		for i, result := range results {
+			if result == unproven {
+				o := &offer{held: offers[i].held}
+				g.check(ctx, o, now)
+				indices = append(indices, i)
+				again = append(again, o)
+			}
+		}
+		for n, result := range g.sendMany(ctx, p, again) {
+			results[indices[n]] = result
+		}
+	}
+	for i := range results {
+		results[i] = min(results[i], postponed)
 	}
 }
 

@@ -8,6 +8,9 @@
 // member of an earlier release gets a request for each entry, and no stale entry that it would
 // serve as fresh. A full member takes stale entries only if its last load has failed.
 //
+// Each request says when its entries were last checked, so that a late one cannot undo a write: see
+// keystate.Transit. Entries that a member refuses for that reason are checked and sent again.
+//
 // A holder is sent all its entries if it has closed its group, has restarted on a static list, or
 // may have lost its snapshot. A member is complete while it has nothing to send.
 package handoff
@@ -25,6 +28,7 @@ import (
 	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
+	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -34,7 +38,8 @@ import (
 // Group is the hand-overs of one cache group.
 type Group struct {
 	*visibility.Store
-	First bool // a leaving node hands it over before other groups with an origin
+	Clocks *order.Node // dates the check of each entry by its receiver's clock
+	First  bool        // a leaving node hands it over before other groups with an origin
 
 	changed  time.Time    // when run last began a hand-over for a change of the ring
 	declined atomic.Int64 // entries since the last line in the log: see reviewDeclined
@@ -54,7 +59,7 @@ type Group struct {
 	pending   []*peers.View // completed, and later views under which entries may have come; for run alone
 }
 
-// Init prepares a Group whose Store is set, and empty.
+// Init prepares a Group whose Clocks and Store are set. The Store must be empty.
 func (g *Group) Init() {
 	g.pending = []*peers.View{g.Members.View()}
 	g.completed.Store(g.pending[0])

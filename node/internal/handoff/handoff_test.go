@@ -19,6 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
+	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -82,6 +83,8 @@ func (m *member) start(host membership.Network) {
 		KeyState: new(keystate.Table), Clock: new(hlc.Clock), MemberState: new(memberstate.Node),
 		Near: new(nearcache.Node).NewGroup(nearcache.GroupConfig{}),
 	}
+	g.Clocks = new(order.Node)
+	g.Clocks.Init()
 	g.Expiry.SetTimes(expiry.Times{HotTTL: hotTTL})
 	g.KeyState.Init(keystate.Config{
 		Context: ctx, Tasks: new(task.Group), MemberState: new(memberstate.Node), Clock: g.Clock, Timeout: time.Minute, Cache: cache, Hash: peerstest.Space.Hash,

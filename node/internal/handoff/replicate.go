@@ -185,12 +185,13 @@ func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key stri
 		return false
 	}
 	for _, p := range v.Holders(hash, g.Replicas) {
+		checked := time.Now()
 		switch e, ok := g.Peek(key); {
 		case !ok || e.Kind != lru.Owned || e.Absent:
 			return has
 		case p.IsSelf():
 		default:
-			result := g.send(ctx, p, &held{key, e, time.Now()})
+			result := g.sendFresh(ctx, p, held{key, e, checked})
 			has = has || result == taken || result == needless
 			if result == postponed {
 				m.hint(g, p, key)
@@ -198,4 +199,11 @@ func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key stri
 		}
 	}
 	return has
+}
+
+// sendFresh sends an entry that was just read from the store, which counts as its check.
+func (g *Group) sendFresh(ctx context.Context, p *peers.Peer, h held) sendResult {
+	results := []sendResult{g.send(ctx, p, &h, h.read)}
+	g.resendUnproven(ctx, p, []*offer{{held: h}}, results)
+	return results[0]
 }

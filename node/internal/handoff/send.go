@@ -27,6 +27,7 @@ const (
 	unwanted                    // it is stale, and the peer is full or of an older release
 	declined                    // the peer will not take it, for example because of its limits
 	postponed                   // the peer may take it later
+	unproven                    // the peer needs a newer check: see resendUnproven
 )
 
 const (
@@ -61,15 +62,16 @@ func (g *Group) sendSingle(ctx context.Context, p *peers.Peer, o offer) sendResu
 	if !o.isCurrent {
 		return postponed
 	}
-	return g.send(ctx, p, &o.held)
+	return g.send(ctx, p, &o.held, o.checked)
 }
 
 // send sends an entry to a peer, in a request of its own.
-func (g *Group) send(ctx context.Context, p *peers.Peer, h *held) sendResult {
+func (g *Group) send(ctx context.Context, p *peers.Peer, h *held, checked time.Time) sendResult {
 	r, result := g.handoffOf(p, h)
 	if result != taken {
 		return result
 	}
+	r.Expires = g.Clocks.ExpiryAt(p, checked)
 	code, err := r.Send(ctx, p, g.Name)
 	if err != nil {
 		return postponed
@@ -83,6 +85,7 @@ func (g *Group) sendBatch(ctx context.Context, p *peers.Peer, offers []*offer, r
 	request := encoders.Get().(*encoder)
 	defer request.release()
 	request.reserve(offers)
+	firstCheck := time.Now()
 	for i, o := range offers {
 		results[i] = postponed
 		if !o.isCurrent {
@@ -92,6 +95,9 @@ func (g *Group) sendBatch(ctx context.Context, p *peers.Peer, offers []*offer, r
 		r, results[i] = g.handoffOf(p, &o.held)
 		if results[i] == taken {
 			request.add(&r, i)
+			if o.checked.Before(firstCheck) {
+				firstCheck = o.checked
+			}
 		}
 	}
 	if len(request.indices) == 0 {
@@ -99,7 +105,7 @@ func (g *Group) sendBatch(ctx context.Context, p *peers.Peer, offers []*offer, r
 	}
 	ctx, cancel := context.WithTimeout(ctx, batchTimeout)
 	defer cancel()
-	codes, err := message.SendHandoffBatch(ctx, p, g.Name, request.data)
+	codes, err := message.SendHandoffBatch(ctx, p, g.Name, request.data, g.Clocks.ExpiryAt(p, firstCheck))
 	if err != nil {
 		request.data = nil // the transport may still read it
 		for _, i := range request.indices {
@@ -138,6 +144,8 @@ func (g *Group) resultOf(ctx context.Context, p *peers.Peer, h *held, code trans
 	case transport.TooLarge:
 		g.dropOlder(ctx, p, h)
 		return declined
+	case message.ErrUnproven.Code:
+		return unproven
 	case transport.NotCached:
 		return unwanted
 	case transport.BadRequest, transport.Unsupported:
@@ -226,7 +234,7 @@ func ServeBatch(ctx context.Context, payload []byte, term time.Duration, serve f
 		if waited := time.Since(arrived); waited >= time.Millisecond {
 			sent = sent.Aged(waited)
 		}
-		m = message.Handoff{Key: string(e.Key), Entry: message.Entry{Data: e.Value, Version: e.Version, Sent: sent}}
+		m = message.Handoff{Key: string(e.Key), Entry: message.Entry{Data: e.Value, Version: e.Version, Sent: sent}, InBatch: true}
 		codes[i] = byte(serve(ctx, &m))
 	}
 	return transport.Response{Value: codes}

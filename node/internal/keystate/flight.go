@@ -395,7 +395,12 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 	case f.unstorable || t.cfg.MemberState.StoresNothing():
 		return false // writes may not be reaching this member
 	case out.Keep != nil:
-		return t.storeLocked(s, f.hash, f.key, *out.Keep)
+		stored := t.storeLocked(s, f.hash, f.key, *out.Keep)
+		if stored {
+			isTaken := out.Keep.Kind == lru.Owned && out.Answer.From != FromOrigin
+			s.minVersions.setContested(f.hash, isTaken)
+		}
+		return stored
 	}
 	if held, ok := t.cfg.Cache.Peek(f.key); !ok || held.Kind != lru.Owned || held.Version < out.Version {
 		t.cfg.Cache.Remove(f.key)

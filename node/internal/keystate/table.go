@@ -21,6 +21,8 @@
 //
 //	table.go       Config, the shards, and their hash tables of flights
 //	versions.go    the version of each key's last write, and which entries that rules out
+//	tombstones.go  the hash table of those versions, and what it forgets
+//	transit.go     the proof that a value from another member undoes no write
 //	prefix.go      invalidations by prefix, and the scan that applies them to the store
 //	lag.go         origins whose replicas lag behind their writes
 //	many.go        the flights of a GetMany
@@ -161,6 +163,9 @@ func (t *Table) Now() Instant {
 		}
 	}
 }
+
+// elapsed returns the time since Init. Unlike Now, it writes no shared memory.
+func (t *Table) elapsed() time.Duration { return time.Since(t.instants.zero) }
 
 const (
 	// shards is the number of locks that the keys are spread over. Only misses and writes take

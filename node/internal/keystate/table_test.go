@@ -87,8 +87,8 @@ func TestTombstonesAreForgottenOldestFirst(t *testing.T) {
 	if n := g.remembered(writes); n < 1024 {
 		t.Errorf("%d writes are remembered, want one for each KiB of the budget", n)
 	}
-	if reserved := g.store.Bytes() - empty; reserved != 16<<10 {
-		t.Errorf("%d bytes are reserved, want a 32nd of the budget less 16 KiB", reserved)
+	if reserved := g.store.Bytes() - empty; reserved != 24<<10 {
+		t.Errorf("%d bytes are reserved, want 3/64 of the budget less 24 KiB", reserved)
 	}
 }
 

@@ -2,7 +2,6 @@ package keystate
 
 import (
 	"bytes"
-	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
@@ -82,7 +81,7 @@ func (t *Table) DropOlder(hash uint64, key string, version uint64) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	t.noteLagLocked(s, hash, version, s.minVersions.of(hash), false)
-	t.raiseLocked(s, hash, version)
+	t.raiseLocked(s, hash, version, t.elapsed())
 	s.noteWriteLocked(version)
 	if held, ok := t.cfg.Cache.Peek(key); ok && held.Version < version {
 		t.cfg.Cache.Remove(key)
@@ -106,16 +105,22 @@ func (t *Table) noteKnownLocked(s *shard, hash uint64) {
 // Learn applies a write from a peer's journal, and reports whether it is new to this member. If so,
 // it detaches the key's flights, and removes the entry unless that was Set with this version or
 // later.
+//
+// A known write counts as new if a loaded value has since been taken from another member, which may
+// have missed the write. A value that this member has loaded since is current, and stays.
 func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
-	if version <= t.minVersionLocked(s, hash, key) {
+	held, ok := t.cfg.Cache.Peek(key)
+	isLoaded := ok && !hlc.IsWrite(held.Version)
+	mayPredateWrite := isLoaded && s.minVersions.find(hash).isContested()
+	if version <= t.minVersionLocked(s, hash, key) && !mayPredateWrite {
+		t.raiseLocked(s, hash, version, t.elapsed()) // an older value may be in transit
 		return false
 	}
-	if held, ok := t.cfg.Cache.Peek(key); ok && (held.Version < version || !hlc.IsWrite(held.Version)) {
+	if isLoaded || (ok && held.Version < version) {
 		t.cfg.Cache.Remove(key)
 	}
-	s.minVersions.keepAllUntil = time.Now().Add(MinVersionFor)
 	t.invalidateLocked(s, hash, key, version, func(uint64) {})
 	return true
 }
@@ -142,12 +147,14 @@ func (s *shard) noteWriteLocked(version uint64) {
 // InvalidateAll is like Invalidate for all keys of the group. The result first reports whether the
 // version is new to this node, and overtaken whether the group has newer writes. If overtaken is
 // true, the function write is not called, and the caller removes only older entries. With a version
-// of 0, as on a sealed member, write is always called.
+// of 0, as on a sealed member, write is always called. With any version, the values that are in
+// transit to this member must be checked again: see Receive.
 func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bool) {
 	for i := range t.shards {
 		s := t.lockShard(uint64(i))
 		defer s.mu.Unlock() // no shard may store anything until the function write has returned
 		s.removeFlightsLocked("")
+		s.minVersions.allArrived = t.elapsed()
 		first = first || version > s.minVersions.all
 		highest := s.newestWrite.Load()
 		overtaken = overtaken || highest > version || (highest == version && s.minVersions.all < version)
@@ -162,12 +169,15 @@ func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bo
 	return first, overtaken
 }
 
-// PutIfNewer stores an entry that another member sent, and reports whether the store holds it now.
-// It rejects an entry that is too large, or older than the key's owned entry or last write. The
+// PutIfNewer stores an entry from a snapshot, and reports whether the store holds it now. It
+// rejects an entry that is too large, or older than the key's owned entry or last write. The
 // version of a value that was Set is remembered as a write, even if the value is soon evicted.
 func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
-	s := t.lockShard(hash)
-	defer s.mu.Unlock()
+	return t.Receive(hash, key, e, Transit{IsBulk: true}) == Held
+}
+
+// putLocked is PutIfNewer for an entry that needs no further proof.
+func (t *Table) putLocked(s *shard, hash uint64, key string, e lru.Entry, transit Transit) bool {
 	if s.received != nil {
 		if _, held := t.cfg.Cache.Peek(key); held {
 			s.received.add(hash)
@@ -178,7 +188,7 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 	// which follows, would otherwise look like a duplicate, and not get a higher version.
 	if hlc.IsWrite(e.Version) && !t.holdsNewerLoadLocked(key, e.Version) {
 		t.noteLagLocked(s, hash, e.Version, s.minVersions.of(hash), false)
-		t.raiseLocked(s, hash, e.Version)
+		t.raiseLocked(s, hash, e.Version, t.arrivalOf(e.Version, transit))
 		s.noteWriteLocked(e.Version)
 		s.reloads.remove(key)
 	}
@@ -186,6 +196,7 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 		held, ok := t.cfg.Cache.Peek(key)
 		return ok && held.Version == e.Version // another member has sent it already
 	}
+	s.minVersions.setContested(hash, !hlc.IsWrite(e.Version))
 	for k := range s.underway {
 		// If this machine's clock is ahead, a flight from before a write can have a newer version.
 		if f := s.underway[k].find(hash, key); f != nil && (f.version < e.Version || hlc.IsWrite(e.Version)) {
@@ -202,7 +213,7 @@ func (t *Table) PutFound(hash uint64, key string, minVersion uint64, e lru.Entry
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	if f := s.underway[load].find(hash, key); f != nil && t.minVersionLocked(s, hash, key) == minVersion {
-		t.storeOutcomeLocked(s, f, &Outcome{Keep: &e})
+		t.storeOutcomeLocked(s, f, &Outcome{Answer: Answer{From: FromPeer}, Keep: &e})
 	}
 }
 
@@ -246,6 +257,9 @@ func (t *Table) stateLocked(s *shard, hash uint64, key string) State {
 
 // IsAfter reports whether the key's last write has exactly the given version.
 func (s State) IsAfter(version uint64) bool { return s.written == version }
+
+// IsLast reports whether the newer of the key's entry and its last write has the given version.
+func (s State) IsLast(version uint64) bool { return max(s.held, s.written) == version }
 
 // MarkOf packs Answer.Flags and Answer.Touched into the lru.Entry.Mark of a written value.
 func MarkOf(flags, touched uint32) uint64 { return uint64(touched)<<32 | uint64(flags) }
@@ -295,80 +309,6 @@ func (t *Table) Demote(hash uint64, key string, version uint64, linger func(*lru
 	t.cfg.Cache.Demote(key, rest.TTL)
 }
 
-const (
-	// MinVersionFor is how long a node remembers that a key was written. An older value that
-	// arrives later than that is accepted as new, be it from a handoff, a propagated write or a
-	// previous owner. Previous owners are asked for half as long: see peers.View.
-	MinVersionFor = time.Minute
-
-	// A group's tombstones use up to 1/tombstonesDivisor of its MaxBytes. That limit is at least 16
-	// KiB and at most 8 MiB, which the constants express as hash table slots (places) per shard.
-	tombstonesDivisor = 32
-	minPlaces         = 16
-	maxPlaces         = 8192
-
-	firstPlaces    = 4
-	tombstoneBytes = 16
-)
-
-// A tombstone has the version of the last write of the keys with a hash. Version 0 is an empty
-// slot.
-type tombstone struct{ hash, version uint64 }
-
-// minVersions has each key's minimum version, which is the version of its last write. Keys with the
-// same hash share a tombstone, which at worst causes an extra load. The shard's lock guards it.
-type minVersions struct {
-	all uint64 // the minimum version of all keys, set by the last Purge
-
-	// places is a hash table with linear probing. A Go map would take twice the memory, and its
-	// size could not be accounted for.
-	places []tombstone
-	count  int // the number of tombstones; at most three quarters of len(places)
-
-	// No tombstone is dropped for its age before keepAllUntil. Learn sets it, because a write from
-	// a journal may be much older than MinVersionFor, and must still be remembered.
-	keepAllUntil time.Time
-}
-
-// of returns the minimum version of the keys with hash.
-func (m *minVersions) of(hash uint64) uint64 {
-	if m.count == 0 {
-		return m.all
-	}
-	return max(m.all, m.place(hash).version)
-}
-
-// place returns the slot with the tombstone of hash, or the empty slot where it belongs. It ignores
-// the lowest bits of hash, which select the shard.
-func (m *minVersions) place(hash uint64) *tombstone {
-	i := int(hash / shards % uint64(len(m.places)))
-	for m.places[i].version != 0 && m.places[i].hash != hash {
-		i++
-		if i == len(m.places) {
-			i = 0
-		}
-	}
-	return &m.places[i]
-}
-
-// raiseLocked raises the minimum version of the keys with hash. The memory for the tombstone counts
-// towards the store's budget, except for the first minPlaces, which would exhaust a tiny budget.
-func (t *Table) raiseLocked(s *shard, hash, version uint64) {
-	m := &s.minVersions
-	if version <= m.of(hash) {
-		return
-	}
-	if m.count >= len(m.places)*3/4 {
-		m.rebuild(t.cfg.Cache, t.cfg.Cache.MaxBytes())
-	}
-	m.put(tombstone{hash, version})
-}
-
-// mostPlaces returns the limit on a shard's tombstone slots in a group of size maxBytes.
-func mostPlaces(maxBytes int64) int {
-	return int(min(max(maxBytes/tombstonesDivisor/shards/tombstoneBytes, minPlaces), maxPlaces))
-}
-
 // Shrink releases the memory that exceeds the table's share of maxBytes. Call it before the store
 // is resized to maxBytes, or the store would evict entries to make up for that memory.
 func (t *Table) Shrink(maxBytes int64) {
@@ -376,52 +316,13 @@ func (t *Table) Shrink(maxBytes int64) {
 	now := time.Now()
 	t.eachShard(func(s *shard) {
 		if len(s.minVersions.places) > mostPlaces(maxBytes) {
-			s.minVersions.rebuild(store, maxBytes)
+			s.minVersions.rebuild(store, maxBytes, t.elapsed())
 		}
 		if minLags+s.lags.extra > mostLags(maxBytes) {
 			s.lags.rebuild(store, maxBytes, now, now.Add(t.cfg.OriginLag))
 		}
 	})
 	t.Prefixes.charge(store, maxBytes, now)
-}
-
-// put adds or replaces a tombstone. There must be room for it.
-func (m *minVersions) put(t tombstone) {
-	place := m.place(t.hash)
-	if place.version == 0 {
-		m.count++
-	}
-	*place = t
-}
-
-// rebuild moves the tombstones that are younger than MinVersionFor to a new, half-full table. If
-// they exceed their share of maxBytes, it drops the oldest early: a message is more likely to be a
-// little late than very late. It updates the memory reserved in store.
-func (m *minVersions) rebuild(store *lru.Cache, maxBytes int64) {
-	most := mostPlaces(maxBytes)
-	var forgotten uint64 // tombstones up to this version are dropped
-	if now := time.Now(); now.After(m.keepAllUntil) {
-		forgotten = uint64(now.Add(-MinVersionFor).UnixNano())
-	}
-	young := make([]uint64, 0, m.count)
-	for _, t := range m.places {
-		if t.version > forgotten {
-			young = append(young, t.version)
-		}
-	}
-	if surplus := len(young) - most/2; surplus > 0 {
-		slices.Sort(young)
-		forgotten = young[surplus-1]
-	}
-	old := m.places
-	m.places = make([]tombstone, min(max(2*len(young), firstPlaces), most))
-	m.count = 0
-	for _, t := range old {
-		if t.version > forgotten {
-			m.put(t)
-		}
-	}
-	store.Reserve(int64(max(len(m.places), minPlaces)-max(len(old), minPlaces)) * tombstoneBytes)
 }
 
 // filter is a set of hashes in a fixed amount of memory: a Bloom filter with one hash function. It

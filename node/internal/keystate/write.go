@@ -212,7 +212,7 @@ func (t *Table) invalidateLocked(
 	s.reloads.remove(key)
 	t.noteLagLocked(s, hash, version, s.minVersions.of(hash), false)
 	first := version > s.minVersions.of(hash)
-	t.raiseLocked(s, hash, version)
+	t.raiseLocked(s, hash, version, t.elapsed())
 	t.noteKnownLocked(s, hash)
 	s.noteWriteLocked(version)
 	write(version)

@@ -36,6 +36,10 @@ var (
 	// ErrSuperseded refuses a Propagation or a Handoff that is no newer than what the member knows.
 	ErrSuperseded = &Refusal{Code: transport.Superseded, Text: "the same or a newer version of the key already exists"}
 
+	// ErrUnproven refuses a value that a write may have replaced since its sender checked it. The
+	// sender reads the member's clock, checks the value again, and resends it.
+	ErrUnproven = &Refusal{Code: transport.Conflict, Text: "the key may have been written while the value was in transit"}
+
 	// ErrLeft means that a member has left, or no longer accepts values. A member drops all its
 	// entries before the others learn that it has left, so a write need not reach it.
 	ErrLeft = &Refusal{Code: transport.Unavailable, Text: "this member has left the cluster"}

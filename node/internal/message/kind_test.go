@@ -219,7 +219,14 @@ func handoffCases() []requestCase {
 	set := transport.Request{
 		Op: transport.Set, Group: "g", Key: "k", Value: data, Version: 21, TTL: time.Minute, Flags: 22, Touched: 23, Life: "life",
 	}
+	checked := message.Handoff{Key: "k", Entry: entry, Check: message.Check{Expires: 1 << 62}}
+	checkedSet := set
+	checkedSet.Change = &transport.Change{Expires: 1 << 62}
 	return []requestCase{{
+		name: "Handoff with a Check",
+		send: func(ctx context.Context, to *member) { _, _ = checked.Send(ctx, to.peer, "g") },
+		wire: checkedSet, kind: message.KindHandoff, read: checked,
+	}, {
 		name: "Handoff",
 		send: func(ctx context.Context, to *member) { _, _ = fresh.Send(ctx, to.peer, "g") },
 		wire: set, kind: message.KindHandoff, read: fresh,
@@ -234,8 +241,8 @@ func handoffCases() []requestCase {
 		wire: set, kind: message.KindHandoff, read: fresh,
 	}, {
 		name: "batch of Handoffs",
-		send: func(ctx context.Context, to *member) { _, _ = message.SendHandoffBatch(ctx, to.peer, "g", data) },
-		wire: transport.Request{Op: transport.Order, Group: "g", Change: &transport.Change{Op: 23, Data: data}},
+		send: func(ctx context.Context, to *member) { _, _ = message.SendHandoffBatch(ctx, to.peer, "g", data, 24) },
+		wire: transport.Request{Op: transport.Order, Group: "g", Change: &transport.Change{Op: 23, Data: data, Expires: 24}},
 		kind: message.KindHandoffBatch, read: data,
 	}}
 }

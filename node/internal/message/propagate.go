@@ -3,6 +3,7 @@ package message
 import (
 	"context"
 	"errors"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -38,6 +39,27 @@ type Propagation struct {
 	Key   string
 	Entry        // only its Version, unless the Action is StoreKey
 	Hold  uint64 // the ID of the Hold that a RemovePrefix or a Purge ends
+
+	Check // only if the Action is StoreKey
+}
+
+// Check says when the sender of a value last found it current: see keystate.Transit. It is zero in
+// a request from release 1 to 7.
+type Check struct {
+	// Expires is what is sent: the receiver's clock, keystate.MaxTransit after the check.
+	Expires uint64
+
+	// Checked is the time of the check on this member's clock, and is not sent. order.Node converts
+	// between the two fields.
+	Checked time.Time
+}
+
+// ReadCheck returns the Check in a StoreKey, a Handoff or a batch of them.
+func ReadCheck(r *transport.Request) Check {
+	if r.Change == nil {
+		return Check{}
+	}
+	return Check{Expires: r.Change.Expires}
 }
 
 // AsRemoval returns the Propagation that only removes the older values of m's key.
@@ -47,7 +69,7 @@ func (m *Propagation) AsRemoval() Propagation {
 
 // ReadPropagation returns the Propagation in a request.
 func ReadPropagation(r *transport.Request) Propagation {
-	m := Propagation{Action: Action(r.Op), IfHolder: r.CachedOnly, Key: r.Key, Entry: readEntry(r)}
+	m := Propagation{Action: Action(r.Op), IfHolder: r.CachedOnly, Key: r.Key, Entry: readEntry(r), Check: ReadCheck(r)}
 	if m.Action.IsOfOneKey() {
 		m.FromOwner = r.Sent > 0
 	} else {
@@ -69,6 +91,9 @@ func (m *Propagation) request(group string) *transport.Request {
 	if m.FromOwner {
 		r.Sent = m.Version
 	}
+	if m.Expires != 0 {
+		r.Change = &transport.Change{Expires: m.Expires}
+	}
 	return r
 }
 
@@ -86,6 +111,8 @@ func (m *Propagation) Send(ctx context.Context, to *peers.Peer, group string) (A
 		return Ack{Version: resp.Version, Err: &UnreachableError{Err: ErrorOfText(resp.Text)}}, nil
 	case transport.Superseded, transport.TooLarge:
 		return Ack{Err: &Refusal{Code: resp.Code, Text: resp.Text}}, nil
+	case ErrUnproven.Code:
+		return Ack{Err: ErrUnproven}, nil
 	case transport.UnknownGroup:
 		return Ack{Err: ErrNoGroup}, nil
 	case transport.Unavailable: // or off the ring: it hides its entries and stores nothing
@@ -142,23 +169,30 @@ func ReadOldWrite(r *transport.Request) OldWrite {
 type Handoff struct {
 	Key string
 	Entry
+	Check
+
+	InBatch bool // only a Handoff that is not can be a forwarded StoreKey
 }
 
 // ReadHandoff returns the Handoff in a request.
-func ReadHandoff(r *transport.Request) Handoff { return Handoff{Key: r.Key, Entry: readEntry(r)} }
+func ReadHandoff(r *transport.Request) Handoff {
+	return Handoff{Key: r.Key, Entry: readEntry(r), Check: ReadCheck(r)}
+}
 
 // Send sends the Handoff through peers.Peer.Offer, and returns the code of the reply.
 func (m *Handoff) Send(ctx context.Context, to *peers.Peer, group string) (transport.Code, error) {
-	store := Propagation{Action: StoreKey, Key: m.Key, Entry: m.Entry}
+	store := Propagation{Action: StoreKey, Key: m.Key, Entry: m.Entry, Check: m.Check}
 	resp, err := to.Offer(ctx, store.request(group))
 	return resp.Code, err
 }
 
 // SendHandoffBatch sends the Handoffs that package handoff has encoded, and returns the code for
-// each. It returns nil if the peer refuses the batch, as release 4 and earlier ones do.
-func SendHandoffBatch(ctx context.Context, to *peers.Peer, group string, batch []byte) (codes []byte, err error) {
+// each. It returns nil if the peer refuses the batch, as release 4 and earlier ones do. expires
+// is the Check.Expires of the entry that was checked first.
+func SendHandoffBatch(ctx context.Context, to *peers.Peer, group string, batch []byte, expires uint64) (codes []byte, err error) {
 	resp, err := to.OfferBatch(ctx, &transport.Request{
-		Op: transport.Order, Group: group, Peer: true, Change: &transport.Change{Op: uint8(opHandoffBatch), Data: batch},
+		Op: transport.Order, Group: group, Peer: true,
+		Change: &transport.Change{Op: uint8(opHandoffBatch), Data: batch, Expires: expires},
 	})
 	if err != nil || resp.Code != transport.OK {
 		return nil, err

@@ -31,6 +31,7 @@ func TestPropagationHasAnAckForEachCode(t *testing.T) {
 		transport.Superseded:   {Err: &message.Refusal{Code: transport.Superseded, Text: "why"}},
 		transport.TooLarge:     {Err: &message.Refusal{Code: transport.TooLarge, Text: "why"}},
 		transport.UnknownGroup: {Err: message.ErrNoGroup},
+		transport.Conflict:     {Err: message.ErrUnproven},
 		transport.Unavailable:  {Err: message.ErrLeft},
 	}
 	overBoth(t, func(t *testing.T, m *member) {
@@ -85,12 +86,12 @@ func TestHandoffReturnsTheCodeOfItsReply(t *testing.T) {
 func TestHandoffBatchHasNoCodesIfItIsRefused(t *testing.T) {
 	overBoth(t, func(t *testing.T, m *member) {
 		m.replyWith(transport.Response{Value: []byte{0, 4}})
-		codes, err := message.SendHandoffBatch(t.Context(), m.peer, "g", data)
+		codes, err := message.SendHandoffBatch(t.Context(), m.peer, "g", data, 0)
 		wantEqual(t, "error", err, nil)
 		wantEqual(t, "codes", codes, []byte{0, 4})
 
 		m.replyWith(transport.Response{Code: transport.Unsupported, Value: []byte{0, 4}})
-		codes, err = message.SendHandoffBatch(t.Context(), m.peer, "g", data)
+		codes, err = message.SendHandoffBatch(t.Context(), m.peer, "g", data, 0)
 		wantEqual(t, "error after a refusal", err, nil)
 		wantEqual(t, "codes after a refusal", codes, []byte(nil))
 	})

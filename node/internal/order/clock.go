@@ -39,7 +39,8 @@ func (n *Node) Clock() uint64 { return n.clock.now() }
 // to m then needs no extra request for the clock.
 func (n *Node) NoteClock(m Member, reading uint64) {
 	if reading != 0 {
-		n.owners.put(m, ownerState{offset: reading - n.clock.now()})
+		now := n.clock.now()
+		n.owners.put(m, ownerState{offset: reading - now, read: now})
 	}
 }
 
@@ -52,6 +53,7 @@ type knownOwners struct {
 
 type ownerState struct {
 	offset   uint64    // lower bound on the owner's clock minus this member's; 0 if unknown
+	read     uint64    // this member's clock when it learned the offset
 	oldUntil time.Time // until then, the owner is assumed to run an earlier release
 }
 
@@ -59,6 +61,7 @@ type ownerState struct {
 type knownOwner struct {
 	boot     uint64
 	offset   atomic.Uint64
+	read     atomic.Uint64
 	oldUntil time.Time
 }
 
@@ -74,7 +77,7 @@ func (o *knownOwners) find(m Member) *knownOwner {
 
 func (o *knownOwners) get(m Member) ownerState {
 	if known := o.find(m); known != nil {
-		return ownerState{known.offset.Load(), known.oldUntil}
+		return ownerState{offset: known.offset.Load(), oldUntil: known.oldUntil}
 	}
 	return ownerState{}
 }
@@ -82,6 +85,7 @@ func (o *knownOwners) get(m Member) ownerState {
 func (o *knownOwners) put(m Member, state ownerState) {
 	if known := o.find(m); known != nil && known.oldUntil.Equal(state.oldUntil) {
 		known.offset.Store(state.offset)
+		known.read.Store(state.read)
 		return
 	}
 	if o.added.Add(1)%maxOwners == 0 {
@@ -89,5 +93,6 @@ func (o *knownOwners) put(m Member, state ownerState) {
 	}
 	known := &knownOwner{boot: m.Boot, oldUntil: state.oldUntil}
 	known.offset.Store(state.offset)
+	known.read.Store(state.read)
 	o.byName.Store(m.Name, known)
 }

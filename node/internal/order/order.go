@@ -7,7 +7,8 @@
 //	answers.go  the owner keeps its first answer for each ID, for a repeated request
 //
 // The job's steps use change.go, store.go and propagate.go. clock.go makes late requests expire,
-// and many.go writes many keys. docs/architecture.md has the whole path, under "A write".
+// transit.go does so for values that are sent to other members, and many.go writes many keys.
+// docs/architecture.md has the whole path, under "A write".
 //
 // A writer never sends a write to another member while an earlier attempt may still be applied. So
 // a write that succeeds is applied exactly once, and one that fails at most once.

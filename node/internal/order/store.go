@@ -76,24 +76,29 @@ func (s *Store) entry(hash uint64, key string, value *message.Entry) (lru.Entry,
 }
 
 // Put stores a value that has a version, without a record in the journal. It fails with
-// message.ErrSuperseded if the member already knows the same or a newer version of the key.
-func (s *Store) Put(hash uint64, key string, value *message.Entry) error {
+// message.ErrSuperseded if the member already knows the same or a newer version of the key, and
+// with message.ErrUnproven if a write may have replaced the value in transit.
+func (s *Store) Put(hash uint64, key string, value *message.Entry, transit keystate.Transit) error {
 	e, err := s.entry(hash, key, value)
 	if err != nil {
 		return err
 	}
 	e.Version = value.Version
-	if !s.KeyState.PutIfNewer(hash, key, e) {
+	switch s.KeyState.Receive(hash, key, e, transit) {
+	case keystate.Held:
+		return nil
+	case keystate.Unproven:
+		return message.ErrUnproven
+	default:
 		return message.ErrSuperseded
 	}
-	return nil
 }
 
 // Set applies another member's write of a value, and returns its version. If w.Version is 0, this
-// member issues a version. Otherwise Set may fail with message.ErrSuperseded, like Put.
+// member issues a version. Otherwise Set may fail like Put.
 func (s *Store) Set(hash uint64, w *message.Propagation) (version uint64, first bool, err error) {
 	if w.Version != 0 {
-		if err := s.Put(hash, w.Key, &w.Entry); err != nil {
+		if err := s.Put(hash, w.Key, &w.Entry, keystate.Transit{Checked: w.Checked}); err != nil {
 			return 0, false, err
 		}
 		if w.FromOwner {

@@ -160,8 +160,9 @@ func (g *Group) learn(owner *Member, reply *message.WriteReply) (offset uint64) 
 	n := g.cfg.Node
 	switch {
 	case reply.Clock != 0:
-		offset = reply.Clock - n.clock.now()
-		n.owners.put(*owner, ownerState{offset: offset})
+		now := n.clock.now()
+		offset = reply.Clock - now
+		n.owners.put(*owner, ownerState{offset: offset, read: now})
 	case reply.IsOldRelease:
 		n.owners.put(*owner, ownerState{oldUntil: time.Now().Add(oldFor)})
 	}

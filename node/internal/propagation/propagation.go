@@ -88,9 +88,12 @@ type Group struct {
 	Everyone     Audience // used instead of leaseAudience while View.Broadcasts is true
 
 	// RefusedUntil is higher than the version of any write that this member refused before it had
-	// the group. An owner's Set with a lower version may be outdated by such a write, so it is
-	// applied as an invalidation. If its value is current, a handoff brings it later.
+	// the group. A Set with a lower version from an owner of release 1 to 7, which has no
+	// message.Check, may be outdated by such a write. So it is applied as an invalidation. If its
+	// value is current, a handoff brings it later.
 	RefusedUntil uint64
+
+	RingChanged task.Moment // when the group's ring last changed; the node notes it
 
 	Dropped   task.Moment // when Drop was last called
 	otherRing task.Moment // when a hold last came from a member with a different ring
@@ -112,6 +115,7 @@ func (g *Group) Propagate(ctx context.Context, applied message.Propagation) (new
 		life := g.Entries.Expiry.NewLife(applied.TTL, 0)
 		life.Flags, life.Touched = applied.Flags, applied.Touched
 		applied.Life = g.Entries.Expiry.Send(life).Life
+		applied.Checked = time.Now()
 	}
 	v := g.view()
 	hash := g.Store.Hash(applied.Key)

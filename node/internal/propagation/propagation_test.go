@@ -114,6 +114,8 @@ func (m *member) initGroup(replicas int) {
 	m.Entries = m.GroupHandoff.Store
 	m.Everyone = broadcast.Group{Group: &m.Group}
 	m.Snapshot = &snapshot.Group{Node: new(snapshot.Node)}
+	m.GroupHandoff.Clocks = new(order.Node)
+	m.GroupHandoff.Clocks.Init()
 	m.GroupHandoff.Init()
 	m.Entries.Members.Open()
 	m.GroupTenure.Open()

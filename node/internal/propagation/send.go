@@ -5,9 +5,12 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"syscall"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -38,9 +41,13 @@ func (g *Group) waited(p *peers.Peer, why slow.Reason, since slow.Time) {
 }
 
 // SendOrRemove sends a write of one key to p, and returns the version in the reply. If p refuses
-// the value of a Set, it is sent an invalidation instead.
+// the value of a Set, it is sent an invalidation instead. If only the proof was missing, a hint
+// brings it the key's current value later.
 func (g *Group) SendOrRemove(ctx context.Context, p *peers.Peer, write message.Propagation) (uint64, error) {
 	version, err := g.send(ctx, p, write)
+	if errors.Is(err, message.ErrUnproven) {
+		defer g.Handoff.Missed(g.GroupHandoff, p, strings.Clone(write.Key))
+	}
 	_, refused := errors.AsType[*message.Refusal](err)
 	if refused && !errors.Is(err, message.ErrLeft) && write.Action == message.StoreKey {
 		return g.send(ctx, p, write.AsRemoval())
@@ -52,6 +59,7 @@ func (g *Group) SendOrRemove(ctx context.Context, p *peers.Peer, write message.P
 // newer one that the member knows. It fails with a *message.UnreachableError or *message.Refusal.
 func (g *Group) send(ctx context.Context, p *peers.Peer, r message.Propagation) (uint64, error) {
 	if p.IsSelf() {
+		r.Check = message.Check{} // it is not in transit
 		version, _, err := g.Apply(ctx, &r)
 		return version, err
 	}
@@ -63,7 +71,7 @@ func (g *Group) send(ctx context.Context, p *peers.Peer, r message.Propagation) 
 }
 
 func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, w message.Propagation) (uint64, error) {
-	ack, err := w.Send(ctx, p, g.Entries.Name)
+	ack, err := g.sendChecked(ctx, p, w)
 	switch {
 	case p.Draining && errors.Is(err, syscall.ECONNREFUSED): // it has exited; gossip may lag
 		return 0, message.ErrLeft
@@ -75,6 +83,32 @@ func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, w message.Propaga
 		return g.removePrefixAtFirstRelease(ctx, p, w)
 	}
 	return ack.Version, ack.Err
+}
+
+// sendChecked sends a write to p. While p answers a Set with message.ErrUnproven, it checks the
+// value again and resends it, up to order.MaxSends times.
+func (g *Group) sendChecked(ctx context.Context, p *peers.Peer, w message.Propagation) (message.Ack, error) {
+	if w.Action != message.StoreKey {
+		return w.Send(ctx, p, g.Entries.Name)
+	}
+	if w.Checked.IsZero() { // this member has just applied it, for a member of an earlier release
+		w.Checked = time.Now()
+	}
+	clocks := g.GroupHandoff.Clocks
+	for sends := 1; ; sends++ {
+		w.Expires = clocks.ExpiryAt(p, w.Checked)
+		ack, err := w.Send(ctx, p, g.Entries.Name)
+		if !errors.Is(ack.Err, message.ErrUnproven) || sends == order.MaxSends {
+			return ack, err
+		}
+		if !clocks.ReadClock(ctx, p, g.Entries.Name) {
+			return ack, nil
+		}
+		w.Checked = time.Now()
+		if !g.Store.KeyState.State(g.Store.Hash(w.Key), w.Key).IsLast(w.Version) {
+			return ack, nil
+		}
+	}
 }
 
 // removePrefixAtFirstRelease sends a purge to a member of release 1, which cannot invalidate by

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
@@ -12,6 +13,7 @@ import (
 
 // Serve applies a write that another member has ordered.
 func (g *Group) Serve(ctx context.Context, w message.Propagation) message.Ack {
+	w.Checked = g.GroupHandoff.Clocks.CheckedAt(w.Expires)
 	ack := g.applyAndForward(ctx, w)
 	if ack.Err == nil {
 		ack.Err = g.checkForwarded(ctx, w.Action)
@@ -25,7 +27,7 @@ func (g *Group) applyAndForward(ctx context.Context, w message.Propagation) mess
 	case w.Action != message.StoreKey:
 	case g.MemberState.IsSealed():
 		return message.Ack{Err: message.ErrLeft}
-	case w.FromOwner && w.Version < g.RefusedUntil: // possibly outdated; see RefusedUntil
+	case w.FromOwner && w.Checked.IsZero() && w.Version < g.RefusedUntil:
 		w = w.AsRemoval()
 	case !w.IfHolder:
 		return message.Ack{Version: w.Version, Err: g.serveAsReplica(ctx, hash, &w)}
@@ -54,7 +56,11 @@ func (g *Group) keeps(hash uint64) bool {
 // serveAsReplica stores the value of a write, and forwards the write.
 func (g *Group) serveAsReplica(ctx context.Context, hash uint64, w *message.Propagation) error {
 	g.Handoff.ExpectStray(g.Entries, hash)
-	if err := g.store(ctx, hash, w); err != nil {
+	set := func() error {
+		_, _, err := g.Store.Set(hash, w)
+		return err
+	}
+	if err := g.store(ctx, hash, w.Key, set); err != nil {
 		return err
 	}
 	g.sendToBackups(ctx, g.view(), hash, *w) // a failure would recur in Forward below
@@ -70,6 +76,7 @@ func (g *Group) ServeHandoff(ctx context.Context, m *message.Handoff) message.Ac
 	v := g.view()
 	hash := g.Store.Hash(m.Key)
 	arrived := time.Now()
+	transit := keystate.Transit{Checked: g.GroupHandoff.Clocks.CheckedAt(m.Expires), IsBulk: m.InBatch}
 	if v.Holds(hash, g.Entries.Replicas) {
 		// Until the takeover, the owner may apply writes without knowing of this member. It sends
 		// them to the handoff's sender, which still has the entry, and so forwards them here.
@@ -83,16 +90,29 @@ func (g *Group) ServeHandoff(ctx context.Context, m *message.Handoff) message.Ac
 	if g.view().IsDraining() { // the next owners may already have peeked here, and found nothing
 		return message.Ack{Err: errLeaving}
 	}
-	w := message.Propagation{Action: message.StoreKey, Key: m.Key, Entry: m.Entry}
+	if !transit.Checked.IsZero() && !g.getsWritesSince(hash, transit.Checked) {
+		return message.Ack{Err: message.ErrUnproven}
+	}
+	entry := m.Entry
 	if waited := time.Since(arrived); waited >= time.Millisecond {
-		w.Sent = w.Aged(waited)
+		entry.Sent = entry.Aged(waited)
 	}
 	before := g.Store.KeyState.State(hash, m.Key)
-	err := g.store(ctx, hash, &w)
+	err := g.store(ctx, hash, m.Key, func() error { return g.Store.Put(hash, m.Key, &entry, transit) })
 	if before.IsAfter(m.Version) && g.Store.KeyState.State(hash, m.Key) != before {
 		g.replicateLateValue(hash, m.Key)
 	}
 	return message.Ack{Version: m.Version, Err: err}
+}
+
+// getsWritesSince reports whether the writes of the keys with hash have been sent to this member
+// since a handoff's sender checked its entry. The owner sends them to a holder. Any other member
+// depends on the sender, which forwards them only briefly: see handoff.Group.IsHandingOff.
+func (g *Group) getsWritesSince(hash uint64, checked time.Time) bool {
+	if time.Since(checked) < peers.JoinWindow {
+		return true
+	}
+	return g.view().Holds(hash, g.Entries.Replicas) && g.RingChanged.Time().Before(checked)
 }
 
 // replicateLateValue queues a hinted handoff to the other holders, for a value whose write this
@@ -110,18 +130,19 @@ func (g *Group) replicateLateValue(hash uint64, key string) {
 
 var errLeaving = &message.Refusal{Code: message.ErrLeft.Code, Text: "this member is shutting down"}
 
-// store stores a value from another member as an owned entry. It fails if this member is leaving.
-func (g *Group) store(ctx context.Context, hash uint64, w *message.Propagation) (err error) {
-	before := g.Store.KeyState.State(hash, w.Key)
-	set := func() { _, _, err = g.Store.Set(hash, w) }
+// store calls put, which stores a value from another member as an owned entry. It fails if this
+// member is leaving.
+func (g *Group) store(ctx context.Context, hash uint64, key string, put func() error) (err error) {
+	before := g.Store.KeyState.State(hash, key)
+	set := func() { err = put() }
 	if !g.Handoff.Accept(func() { g.Snapshot.Receive(hash, set) }) {
 		return errLeaving
 	}
 	if !g.view().Holds(hash, g.Entries.Replicas) {
-		g.Handoff.Misplaced(g.GroupHandoff, hash, w.Key)
+		g.Handoff.Misplaced(g.GroupHandoff, hash, key)
 	}
-	if err == nil && g.Store.KeyState.State(hash, w.Key) != before {
-		return g.revoke(ctx, w.Key)
+	if err == nil && g.Store.KeyState.State(hash, key) != before {
+		return g.revoke(ctx, key)
 	}
 	return err
 }
