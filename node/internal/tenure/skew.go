@@ -24,14 +24,14 @@ func (n *Node) dropUnordered(q, a *pb.Message) {
 	if len(a.EarlierLogs) > 0 && lag > n.passedLag.Load() {
 		n.passedLag.Store(lag)
 	}
-	// GroupsAt is from before the answer, so the delay of the network does not pass for a skew.
+	now := n.cfg.Clock.Now() // the delay of the answer counts as skew, which is the safe side
 	wereApart := q.WantsContacts || a.Replaced
-	if !wereApart || q.GroupsAt <= a.SlowestClock {
+	if !wereApart || now <= a.SlowestClock {
 		return
 	}
 	for _, part := range a.Logs {
 		if g, ok := n.group(part.Group); ok && g.cfg.HasOrigin {
-			g.dropSetWithin(part, q.GroupsAt-a.SlowestClock)
+			g.dropSetWithin(part, now-a.SlowestClock)
 		}
 	}
 }
@@ -42,22 +42,24 @@ func (g *Group) dropSetWithin(part *pb.Log, skew uint64) {
 	if part.Lost != 0 {
 		part.Lost += skew
 	}
+	isUnordered := func(key string, w *pb.Write) bool {
+		held, _ := g.cfg.Cache.Peek(key)
+		return hlc.IsWrite(held.Version) && w.Version < held.Version && held.Version < w.Version+skew
+	}
 	var prefixes []*pb.Write
-	latest := make(map[string]uint64)
+	unordered := make(map[string]bool)
 	for _, w := range part.Writes {
 		if w.Prefix {
 			prefixes = append(prefixes, w)
-		} else if held, ok := g.cfg.Cache.Peek(string(w.Key)); ok && hlc.IsWrite(held.Version) {
-			latest[string(w.Key)] = max(latest[string(w.Key)], w.Version)
+		} else if isUnordered(string(w.Key), w) {
+			unordered[string(w.Key)] = true
 		}
 	}
-	if len(prefixes)+len(latest) == 0 {
+	if len(prefixes)+len(unordered) == 0 {
 		return
 	}
 	g.cfg.Store.Drop(0, math.MaxUint64, func(key string) bool {
-		held, _ := g.cfg.Cache.Peek(key)
-		isWithinSkew := func(write uint64) bool { return write < held.Version && held.Version < write+skew }
-		isOfKey := func(w *pb.Write) bool { return strings.HasPrefix(key, string(w.Key)) && isWithinSkew(w.Version) }
-		return hlc.IsWrite(held.Version) && (isWithinSkew(latest[key]) || slices.ContainsFunc(prefixes, isOfKey))
+		invalidates := func(w *pb.Write) bool { return strings.HasPrefix(key, string(w.Key)) && isUnordered(key, w) }
+		return unordered[key] || slices.ContainsFunc(prefixes, invalidates)
 	})
 }
