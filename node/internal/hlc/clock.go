@@ -88,6 +88,15 @@ func (c *Clock) read(now time.Time) uint64 {
 // Wall returns this machine's clock in the unit of a version. It ignores observed versions.
 func (c *Clock) Wall() uint64 { return uint64(time.Now().Add(c.Error).UnixNano()) }
 
+// Before returns a version that is at least as high as all that were issued more than d ago.
+func (c *Clock) Before(d time.Duration) uint64 {
+	now := c.Now()
+	if now > c.Wall()+uint64(noticedAhead) { // it advances at half speed
+		d /= 2
+	}
+	return now - uint64(d)
+}
+
 // Since returns how long ago a version was issued.
 func (c *Clock) Since(version uint64) time.Duration {
 	return time.Duration(max(0, int64(c.read(time.Now())-version)))

@@ -85,18 +85,15 @@ func (g *Group) dropMoved(s *standIn, v *peers.View, unheard time.Duration) {
 		owner := v.Owner(hash)
 		return wasStandIn && (owner.IsSelf() || owner.ID != s.owner.ID || v.Holds(hash, g.Replicas))
 	}
-	now := g.Clock.Now()
-	announced := now - uint64(unheard)
-	until := g.lastUnproven(s, v, now)
-	if until < announced {
+	until := g.lastUnproven(s, v, unheard)
+	if until == 0 {
 		return
 	}
-	from := announced - uint64(g.KeyState.MaxTime()) // a load has its version before it announces
 	if g.KeyState.Loads.HasAny(hasMoved) {
 		g.KeyState.InvalidateAll(0, func() {})
 	}
 	for key, version := range g.Scan() {
-		if version < from || version > until || hlc.IsWrite(version) {
+		if version > until || hlc.IsWrite(version) {
 			continue
 		}
 		if hash := g.Space.Hash(key); hasMoved(hash) {
@@ -105,15 +102,16 @@ func (g *Group) dropMoved(s *standIn, v *peers.View, unheard time.Duration) {
 	}
 }
 
-// lastUnproven returns the version after which an owner was down. now is the present version.
-func (g *Group) lastUnproven(s *standIn, v *peers.View, now uint64) uint64 {
-	refusing := s.owner.Refusing()
-	if refusing > 0 && time.Since(g.Acked(s.owner.Name)) < refusing { // a firewall refuses for it
-		return math.MaxUint64
+// lastUnproven returns the version after which an owner was down, or 0 if it was for all loads.
+func (g *Group) lastUnproven(s *standIn, v *peers.View, unheard time.Duration) uint64 {
+	successor := v.Find(s.owner.Name)
+	hasRestarted := successor != nil && successor.ID != s.owner.ID // acks have only the name
+	if !hasRestarted && time.Since(g.Acked(s.owner.Name)) < unheard {
+		return math.MaxUint64 // it still gossips, so only a firewall can have refused connections
 	}
-	hasFailed := slices.ContainsFunc(v.RecentlyFailed(), func(p *peers.Failed) bool { return p.ID == s.owner.ID })
-	if hasFailed { // gossip declares no member dead that has answered within this time
-		return min(s.silentUntil, now-uint64(g.Tenure.Pause()))
+	if !slices.ContainsFunc(v.RecentlyFailed(), func(p *peers.Failed) bool { return p.ID == s.owner.ID }) {
+		return s.silentUntil
 	}
-	return s.silentUntil
+	// Gossip has suspected the owner for some time before it has declared it dead.
+	return min(s.silentUntil, g.Clock.Before(g.Tenure.Pause()))
 }

@@ -207,7 +207,7 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 	}
 	n.tellReplicas(a.Message, q.Groups)
 	n.addJournals(&a, q)
-	a.SlowestClock = n.cfg.Clock.Wall() - uint64(n.passedLag.Load())
+	a.SlowestClock = n.slowestClock()
 	return proto.Marshal(a.Message)
 }
 

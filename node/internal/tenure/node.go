@@ -63,6 +63,7 @@ type Node struct {
 
 	closed journal.Closed
 
+	born      time.Time    // when Init was called
 	passedLag atomic.Int64 // in ns: how far the clocks of the journals passed on here were behind
 
 	decoding chan struct{} // semaphore: one large answer is decoded and applied at a time
@@ -104,6 +105,7 @@ type Node struct {
 // Init prepares a Node that knows no other member.
 func (n *Node) Init(cfg Config) {
 	n.cfg = cfg
+	n.born = time.Now()
 	n.wake = make(chan struct{}, 1)
 	n.resumed = make(chan struct{}, 1)
 	n.reporter = newReporter(cfg.Logger)

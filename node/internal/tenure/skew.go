@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
@@ -13,6 +14,18 @@ import (
 // a value that was Set here before a write of the other side has the higher version, and survives
 // that side's journal. So in a group with an origin, such a value must be newer by more than the
 // skew. Otherwise it is dropped, and the origin decides.
+
+// slowestClock returns pb.Message.SlowestClock.
+func (n *Node) slowestClock() uint64 {
+	return n.cfg.Clock.Wall() - uint64(n.passedLag.Load()) - uint64(max(n.clockStep(), 0))
+}
+
+// clockStep returns how far the wall clock was set forward since the start. A skew that has been
+// corrected is still in the earlier versions.
+func (n *Node) clockStep() time.Duration {
+	now := time.Now()
+	return now.Round(0).Sub(n.born) - now.Sub(n.born)
+}
 
 // dropUnordered applies that rule to the journals in the answer a to the question q. Call it before
 // they are applied.
@@ -24,7 +37,8 @@ func (n *Node) dropUnordered(q, a *pb.Message) {
 	if len(a.EarlierLogs) > 0 && lag > n.passedLag.Load() {
 		n.passedLag.Store(lag)
 	}
-	now := n.cfg.Clock.Now() // the delay of the answer counts as skew, which is the safe side
+	// The delay of the answer counts as skew, which is the safe side.
+	now := n.cfg.Clock.Now() + uint64(max(-n.clockStep(), 0))
 	wereApart := q.WantsContacts || a.Replaced
 	if !wereApart || now <= a.SlowestClock {
 		return

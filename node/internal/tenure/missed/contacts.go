@@ -40,9 +40,10 @@ type contact struct {
 	isRestored bool // it is from a snapshot
 
 	// These say which of its writes this member's entries reflect.
-	syncedAt time.Time // those until then
-	isFinal  bool      // all: it was leaving when it sent its journal
-	relayed  groups    // all of these groups: another member has sent its journal
+	syncedAt  time.Time // those until then
+	isFinal   bool      // all: it was leaving when it sent its journal
+	hasPushed bool      // all that it had ordered before it became unreached
+	relayed   groups    // all of these groups: another member has sent its journal
 
 	// passedFrom is not zero if this member's journal has all its writes from then on. They were
 	// recorded here after seen.
@@ -136,7 +137,7 @@ func (m *Machine) visitNeighbor(lost *peer) {
 			next = p
 		}
 	}
-	if next != nil && next.Acked != nil && next.Acked().IsZero() {
+	if next != nil && next.Acked != nil && m.r.Ticked.Sub(next.Acked()) > roster.TogetherTerms*m.r.Term {
 		next.needsVisit = true
 		next.AskAt(m.r.Ticked)
 	}

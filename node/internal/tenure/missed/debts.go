@@ -37,10 +37,11 @@ type debt struct {
 	groups groups    // that lack the journal
 	isOwn  bool      // only the entries that this process has loaded before it joined are concerned
 
-	informant roster.ID // a peer that has the process in its view, or may have its journal; or 0
-	isGone    bool      // the process has ended, says a peer
-	taken     time.Time
-	waitsFor  time.Time // entries are served until then
+	informant  roster.ID // a peer that has the process in its view, or may have its journal; or 0
+	isGone     bool      // the process has ended, says a peer
+	taken      time.Time
+	waitsFor   time.Time // entries are served until then
+	isFetching bool      // the process has answered from outside the view
 
 	hiddenAt time.Time // when the entries were last hidden; zero before the first time
 	mayGrow  bool      // the process may have ordered writes after hiddenAt
@@ -80,6 +81,7 @@ func (m *Machine) fill(p *peer, q Question, answer *pb.Message, now time.Time) {
 	if isInContact || q.Unreached {
 		c.syncedAt = q.sent
 		c.isFinal = p.InView() && !p.OnRing
+		c.hasPushed = false
 	}
 	m.Debts.answered(p.ID, c, now)
 
@@ -116,11 +118,13 @@ func (m *Machine) hearQuestion(q *pb.Message, now time.Time) {
 		return
 	}
 	c := m.contacts.of(from)
-	if hasWrites && !c.isFinal {
+	if hasWrites && !c.hasPushed {
 		c.seen = now
+		c.tookOver = false
 		m.contacts.meet(c, now)
 	}
-	c.isFinal = true
+	c.syncedAt = now
+	c.hasPushed = true
 	m.Debts.answered(from, c, now)
 }
 
@@ -148,6 +152,7 @@ func (m *Machine) hearOfContact(from roster.ID, reported *pb.Contact, q *Questio
 		d.isOwn = m.Gaps.WasAlone() && !m.Gaps.holdsSince.Before(m.Gaps.began)
 	}
 	d.seen = later(d.seen, seen)
+	d.mayGrow = d.mayGrow || seen.After(d.hiddenAt)
 	d.groups = c.relayed.inverse()
 	d.isGone = d.isGone || reported.Gone
 	if reported.InView || q == nil {
@@ -174,6 +179,8 @@ func (m *Machine) mayLackWrites(reported *pb.Contact, seen time.Time, isAnswer b
 		return false
 	case isAnswer && !reported.InView: // after a pause, the gap begins later than the missed writes
 		return true
+	case c.hasPushed, m.r.Ticked.Sub(seen) > gapFor: // the gap stays open, or is forgotten
+		return false
 	}
 	return g.isOpen() && g.since.Before(seen)
 }
@@ -206,6 +213,7 @@ func (ds *Debts) answered(id roster.ID, c *contact, now time.Time) {
 		delete(ds.byID, id)
 	default:
 		d.waitsFor = now.Add(refetchTerms * ds.r.Term)
+		d.isFetching = true
 	}
 }
 
@@ -253,18 +261,19 @@ func (ds *Debts) NeedAnswerOf(id roster.ID, now time.Time) bool {
 
 // advance hides the entries for the debts that are overdue, and gives up those that no journal can
 // pay any more. Hiding comes first, because a silent process may still return.
-func (ds *Debts) advance(now time.Time) {
+func (ds *Debts) advance(cs *contacts, now time.Time) {
 	for id, d := range ds.byID {
 		p := ds.r.Peers[id]
 		switch {
 		case ds.isInView(id) || ds.isInView(d.informant) || now.Before(d.waitsFor):
 			d.mayGrow = true
-		case d.mayGrow || d.hiddenAt.IsZero():
+		case d.mayGrow:
 			d.mayGrow = false
 			d.hiddenAt = now
 			ds.due.Hide = append(ds.due.Hide, d.export())
 		case d.isGone || (p != nil && ds.r.HasEnded(p)) || now.Sub(d.hiddenAt) > doubtFor:
 			ds.due.Drop = append(ds.due.Drop, d.export())
+			cs.of(id).syncedAt = d.hiddenAt
 			delete(ds.byID, id)
 		}
 	}
@@ -304,10 +313,12 @@ func (ds *Debts) TakeDue() Due {
 }
 
 // Open returns the debts because of which entries must not go to other members. It leaves out the
-// processes in the view: the gaps prevent a handoff to a member that has their journals.
+// processes that answer. The gaps prevent a handoff to a member that has their journals, and each
+// answer from outside the view is reported to all peers.
 func (ds *Debts) Open() (open []Debt) {
 	for id, d := range ds.byID {
-		if !ds.isInView(id) || !d.hiddenAt.IsZero() {
+		answers := ds.isInView(id) || d.isFetching
+		if !answers || !d.hiddenAt.IsZero() {
 			open = append(open, d.export())
 		}
 	}

@@ -216,7 +216,7 @@ func (m *Machine) Advance(allAnswered bool, now time.Time) bool {
 		m.Gaps.endFirstRound()
 		m.contacts.reportRestored(now)
 	}
-	m.Debts.advance(now)
+	m.Debts.advance(&m.contacts, now)
 	switch {
 	case m.state == Doubting:
 		m.resolveDoubt(now)
