@@ -23,6 +23,7 @@ const (
 	savedByRelease4 = "testdata/snapshots/21ef5e2d"
 	savedByRelease5 = "testdata/snapshots/b7f46a99"
 	savedByRelease6 = "testdata/snapshots/1a7ad3c8"
+	savedByRelease7 = "testdata/snapshots/0209462c"
 	savedItemsFile  = "items.txt"
 )
 
@@ -43,7 +44,12 @@ var removedAfterAStop = []string{
 }
 
 func TestTheSnapshotsOfAReleasedClusterAreRestoredWhole(t *testing.T) {
-	clusters := map[string]string{"release 4": savedByRelease4, "release 5": savedByRelease5, "release 6": savedByRelease6}
+	clusters := map[string]string{
+		"release 4": savedByRelease4,
+		"release 5": savedByRelease5,
+		"release 6": savedByRelease6,
+		"release 7": savedByRelease7,
+	}
 	if *saveClusterTo != "" {
 		simulate(t, func(_ *testing.T, s simulation) { s.saveCluster(*saveClusterTo) })
 		clusters["today"] = *saveClusterTo

@@ -23,6 +23,7 @@ const (
 	savedByRelease4 = "testdata/21ef5e2d"
 	savedByRelease5 = "testdata/b7f46a99" // its values have type fingerprints
 	savedByRelease6 = "testdata/1a7ad3c8"
+	savedByRelease7 = "testdata/0209462c"
 )
 
 var saveTo = flag.String("save", "", "save a snapshot of today's values in this new `directory`")
@@ -137,7 +138,11 @@ func TestTheValuesOfAReleaseAreRestoredWithTheirTagsAndTTLs(t *testing.T) {
 		{"the TTL ends", func(*catalog) error { time.Sleep(59*time.Minute + time.Second); return nil }, allLoads},
 	}
 	snapshots := map[string]string{
-		"release 4": savedByRelease4, "release 5": savedByRelease5, "release 6": savedByRelease6, "today": today,
+		"release 4": savedByRelease4,
+		"release 5": savedByRelease5,
+		"release 6": savedByRelease6,
+		"release 7": savedByRelease7,
+		"today":     today,
 	}
 	for writer, saved := range snapshots {
 		for _, change := range changes {
