@@ -134,6 +134,43 @@ func TestABusyTagCostsAGetTwoLoadsInARowAndAKeyTwoAtATime(t *testing.T) {
 	})
 }
 
+// After SoftTimeout, a Get also takes a value that another load has stored. That load began after
+// the Get, so the Get may use its value even if the tag has changed again.
+func TestAGetUsesTheValueOfALaterLoadThatOvertakesItsOwn(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		var loads atomic.Int64
+		load := func(context.Context, int) (int, error) {
+			query := 4 * time.Second
+			if loads.Add(1) == 1 {
+				query = 9 * time.Second
+			}
+			time.Sleep(query)
+			return 1, nil
+		}
+		tags := func(int) []string { return []string{"scores"} }
+		boards := caches(c, "boards", func(int) ints { return ints{Tags: tags, Load: load} })
+		for member, cache := range boards {
+			loads.Store(0)
+			var readers sync.WaitGroup
+			for range 2 {
+				readers.Go(func() {
+					if _, err := cache.Get(t.Context(), 0); err != nil {
+						t.Error(err)
+					}
+				})
+				time.Sleep(time.Second)
+				c.check(c.tags[0].Remove(t.Context(), "scores"))
+				time.Sleep(time.Second)
+			}
+			readers.Wait()
+			if got := loads.Load(); got != 2 {
+				t.Errorf("two Gets on member %d have caused %d loads", member, got)
+			}
+			time.Sleep(5 * time.Second) // until the slow load has ended
+		}
+	})
+}
+
 // hangOnce returns a Load of rows that hangs after its first query once hangs is set. It returns
 // what it has read when it receives from resume, which may be nil.
 func (c *cluster) hangOnce(hangs *atomic.Bool, resume <-chan struct{}) func(context.Context, int) (int, error) {

@@ -147,6 +147,10 @@ type shared struct {
 
 	// superseded is closed if the load's inputs have changed: see Review. Use supersededLocked.
 	superseded chan struct{}
+
+	// successor is the last load of the key that has ended since this one was superseded, or zero.
+	// The shard's mu guards the field.
+	successor successor
 }
 
 func newShared(ctx context.Context, cancel context.CancelFunc) *shared {
@@ -292,6 +296,9 @@ func (t *Table) endLocked(s *shard, f *Flight, out *Outcome) (stored bool) {
 	}
 	if f.kind == load && out.Err != nil && !errors.Is(out.Err, ErrRetryUnshared) {
 		t.noteFailureLocked(s, f, out.Mark, out.Until)
+	}
+	if earlier := s.superseded[f.key]; earlier != nil && f.kind == load {
+		earlier.successor = successor{version: out.Version, began: out.Began}
 	}
 	if out.Reloaded {
 		t.noteReloadLocked(s, f, out)

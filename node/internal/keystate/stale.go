@@ -71,15 +71,35 @@ func (c *Caller) dueFor(ctx context.Context, f *Flight) time.Time {
 
 // staleValue returns the value to serve in place of a running load. If the value is stale and not
 // fresh, it calls Run.keep, so that the load still replaces it after the caller has left.
+//
+// The store does not know Answer.Began, and without it a self-validating caller may have to wait
+// for another load. So a value that a load has just stored must not be returned as a plain hit:
+//
+//  1. The caller sees that its load is not done.
+//  2. The load stores its value, and ends.
+//  3. The caller finds that value in the store. It must take the load's outcome instead.
 func (c *Caller) staleValue(w loadWait) (Answer, bool) {
 	if c.StaleValues == nil || w.isDone() {
 		return Answer{}, false
 	}
 	a, ok := c.StaleValues.StaleValue(w.key, w.retries.Mark())
-	if ok && a.From == FromStale && !w.dropped {
+	if !ok {
+		return Answer{}, false
+	}
+	s := c.Loads.table.lockShard(w.hash) // a load stores its value and ends under this lock
+	ended, successor := w.ended, w.successor
+	s.mu.Unlock()
+	if ended {
+		return Answer{}, false
+	}
+	if successor.began != 0 && a.Version == successor.version && a.From != FromStale {
+		a.From = FromOrigin // the reply for a hit does not carry Began
+		a.Began = successor.began
+	}
+	if a.From == FromStale && !w.dropped {
 		w.run.keep(c.Loads.table.cfg.Storing)
 	}
-	return a, ok
+	return a, true
 }
 
 // AwaitCallers waits until ctx ends, or no caller waits for a currently running load whose key has

@@ -32,6 +32,13 @@ const (
 // errSuperseded is the result of a caller that must join the key's next load.
 var errSuperseded = fmt.Errorf("%w: its dependencies changed during the load", ErrRetryUnshared)
 
+// successor is a load that has ended before the load that it superseded. The callers of the latter
+// may find its value in the store, and need to know when it began: see Caller.staleValue.
+type successor struct {
+	version uint64
+	began   Instant
+}
+
 // Review returns the keys of a Run for which an input that the Loader has read has since changed.
 type Review func(ctx context.Context) (outdated map[string]bool)
 
