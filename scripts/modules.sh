@@ -16,7 +16,7 @@ Installs and embeds the commit that is checked out, as people do, but from a loc
   - a library module of release 4 or later does not build with today's version of a module that it requires
   - the command cannot be installed from the tags that scripts/release.sh makes
 
-It upgrades programs of the oldest and the newest release, and with TEST_TIER=long of all.
+It upgrades programs and modules of the oldest and the newest release, and with TEST_TIER=long of all.
 
   --update           let all modules require the commit that is checked out. Commit what this changes.
   --update VERSION   let them require a version that has no tags yet. scripts/release.sh --tag does that.
@@ -330,8 +330,13 @@ check() {
     for commit in "${commits[@]:1:${#commits[@]}-2}"; do upgrade "$commit"; done
     for commit in "${commits[@]:1:2}"; do upgrade_nodeadmin "$commit"; done # releases 2 and 3
   fi
-  say "the modules of release 4 and later build with today's"
-  for commit in "${commits[@]:3}"; do build_released "$commit"; done
+  say "the modules of release 4, and those of the newest, build with today's"
+  build_released "${commits[3]}"
+  build_released "${commits[${#commits[@]} - 1]}"
+  if [ "${TEST_TIER:-}" = long ]; then
+    say "so do those of the releases in between"
+    for commit in "${commits[@]:4:${#commits[@]}-5}"; do build_released "$commit"; done
+  fi
   say "the command can be installed from the tags of a release"
   release
   return "$failed"
