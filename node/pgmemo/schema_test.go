@@ -234,19 +234,28 @@ func TestAnUpgradeKeepsTheValuesTheWatchesAndTheRightsOfBackups(t *testing.T) {
 }
 
 // Each member runs its own Schema when it starts, so during a deploy the two scripts take turns.
-func TestTheSchemaOfRelease6AndTodaysTakeTurnsWithoutAReset(t *testing.T) {
+func TestTheSchemaOfRelease6OrLaterAndTodaysTakeTurnsWithoutAReset(t *testing.T) {
 	t.Parallel()
-	released := string(must(os.ReadFile("testdata/1a7ad3c8/schema.sql"))(t))
-	d := newDatabase(t, startServer(t), "DROP SCHEMA p2pcache CASCADE;"+released+oneProduct)
-	const state = "SELECT (SELECT id::text FROM p2pcache.epoch), count(*), max(problem) FROM p2pcache.watches"
-	before := d.ask(t, state)
-	for _, script := range []string{pgmemo.Schema, released} {
-		d.exec(t, script)
-		if after := d.ask(t, state); after != before {
-			t.Errorf("the epoch, the watches and their problems were %s, and are %s", before, after)
-		}
+	server := startServer(t)
+	schemas := map[string]string{
+		"release 6": "testdata/1a7ad3c8/schema.sql", // revision 2
+		"release 7": "testdata/0209462c/schema.sql", // revision 3
 	}
-	startCluster(t, d, 1, syncOnly).followsWrites(t)
+	for release, file := range schemas {
+		t.Run(release, func(t *testing.T) {
+			released := string(must(os.ReadFile(file))(t))
+			d := newDatabase(t, server, "DROP SCHEMA p2pcache CASCADE;"+released+oneProduct)
+			const state = "SELECT (SELECT id::text FROM p2pcache.epoch), count(*), max(problem) FROM p2pcache.watches"
+			before := d.ask(t, state)
+			for _, script := range []string{pgmemo.Schema, released} {
+				d.exec(t, script)
+				if after := d.ask(t, state); after != before {
+					t.Errorf("the epoch, the watches and their problems were %s, and are %s", before, after)
+				}
+			}
+			startCluster(t, d, 1, syncOnly).followsWrites(t)
+		})
+	}
 }
 
 func TestPollsRestoreTheRowTriggersThatRelease5HasDisabled(t *testing.T) {

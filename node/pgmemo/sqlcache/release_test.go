@@ -77,6 +77,7 @@ func TestAnUpgradeAndARollbackHaveNoStaleRead(t *testing.T) {
 	current := dbtest.Build(t, main, "../../..")
 	for _, release := range releases {
 		t.Run(release.String(), func(t *testing.T) {
+			t.Parallel()
 			upgradeAndRollBack(t, dbtest.Build(t, main, release.Source(t)), current)
 		})
 	}
