@@ -43,6 +43,7 @@ type contact struct {
 	syncedAt  time.Time // those until then
 	isFinal   bool      // all: it was leaving when it sent its journal
 	hasPushed bool      // all that it had ordered before it became unreached
+	isGivenUp bool      // the entries from before syncedAt were dropped for lack of its journal
 	relayed   groups    // all of these groups: another member has sent its journal
 
 	// passedFrom is not zero if this member's journal has all its writes from then on. They were
@@ -185,9 +186,8 @@ func (m *Machine) partedFrom(p *peer, q *pb.Message, now time.Time) time.Time {
 	}
 	// The gap for a member that has joined meanwhile is as old as the asker's entries. Such a member
 	// was told when the asker has left.
-	isSameParting := p.miss.began.Sub(gapBegan) < roster.TogetherTerms*m.r.Term
 	hasOlderEntries := q.WasAlone || p.miss.unmet != 0
-	if q.WantsContacts && (isSameParting || hasOlderEntries) {
+	if q.WantsContacts && (p.miss.isSameParting(gapBegan, m.r.Term) || hasOlderEntries) {
 		return earlier(gapBegan, p.miss.began)
 	}
 	return p.miss.began

@@ -82,6 +82,7 @@ func (m *Machine) fill(p *peer, q Question, answer *pb.Message, now time.Time) {
 		c.syncedAt = q.sent
 		c.isFinal = p.InView() && !p.OnRing
 		c.hasPushed = false
+		c.isGivenUp = false
 	}
 	m.Debts.answered(p.ID, c, now)
 
@@ -170,14 +171,18 @@ func (m *Machine) mayLackWrites(reported *pb.Contact, seen time.Time, isAnswer b
 	if known := m.contacts.byID[id]; known != nil {
 		c = *known
 	}
+	// If this member's clock was suspended, its last journal of a process seems newer than it is.
+	// It may not know that yet, so it does not rely on that time for one that was lost meanwhile.
+	wasLost := isAnswer && !reported.InView
+	isDatable := c.syncedAt.After(m.absence.to) && (!wasLost || c.hasPushed || c.isGivenUp)
 	switch {
-	case c.isFinal, !c.syncedAt.Before(seen) && g.state != inherited:
+	case c.isFinal, isDatable && !c.syncedAt.Before(seen) && g.state != inherited:
 		return false
 	case reported.Apart:
 		return true
 	case c.hasLeft, m.Gaps.concernsNoEntry(g):
 		return false
-	case isAnswer && !reported.InView: // after a pause, the gap begins later than the missed writes
+	case wasLost: // after a pause, the gap begins later than the missed writes
 		return true
 	case c.hasPushed, m.r.Ticked.Sub(seen) > gapFor: // the gap stays open, or is forgotten
 		return false
@@ -274,6 +279,7 @@ func (ds *Debts) advance(cs *contacts, now time.Time) {
 		case d.isGone || (p != nil && ds.r.HasEnded(p)) || now.Sub(d.hiddenAt) > doubtFor:
 			ds.due.Drop = append(ds.due.Drop, d.export())
 			cs.of(id).syncedAt = d.hiddenAt
+			cs.of(id).isGivenUp = true
 			delete(ds.byID, id)
 		}
 	}

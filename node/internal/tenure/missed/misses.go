@@ -56,6 +56,12 @@ type period struct{ from, until time.Time }
 // isNoted reports whether the peer has missed a write since this member heard of it.
 func (m *miss) isNoted() bool { return m.number != m.unmet }
 
+// isSameParting reports whether the peer's gap, which began at a time, is from the fault that has
+// made this member bypass the peer, or from a later one.
+func (m *miss) isSameParting(gapBegan time.Time, term time.Duration) bool {
+	return m.bypassed && m.began.Sub(gapBegan) < roster.TogetherTerms*term
+}
+
 // Note notes that a process misses the writes that were journaled at a time, and maybe later ones.
 func (ms *Misses) Note(id roster.ID, at time.Time) {
 	p := ms.peers[id]
@@ -114,6 +120,12 @@ func (ms *Misses) windowFor(p *peer, q *pb.Message, now time.Time) (w journal.Wi
 	}
 	if q.Inherited {
 		w = w.Join(journal.Window{From: ms.windowSince(ms.firstAround(gapBegan)).From, Needed: gapBegan})
+	}
+	// The asker may have noticed a partition first. It has kept the values of this member's keys
+	// that it has loaded since shortly before that.
+	if q.WantsContacts && p.miss.isSameParting(gapBegan, ms.r.Term) {
+		loadsSince := gapBegan.Add(-ms.r.Term)
+		w = w.Join(journal.Window{From: loadsSince, Needed: loadsSince})
 	}
 	if q.StraysMs > 0 { // a few strays are not worth all entries
 		w = w.Join(ms.bestEffortSince(measured.Add(-pb.Duration(q.StraysMs)), now))
