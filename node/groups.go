@@ -255,6 +255,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 		Cache: cache, Name: g.name, Space: g.space, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Clock: &n.clock,
 		Expiry: &g.expiry, MemberState: &n.state, Tenure: &n.tenure, KeyState: &g.keyState, Members: g.members,
 		Started: n.started, Meter: &g.meter, Recheck: recheck.Signal{Parent: &n.recheck}, Keys: &g.keys,
+		Acked: n.acked,
 	}
 	if g.options.Watched {
 		g.store.EnableWatches()
@@ -347,7 +348,7 @@ func (g *Group) initLoads() {
 	g.loads = load.Group{
 		Store: &g.store, MaxLoads: cfg.MaxLoads, Made: g.made,
 		GroupTenure: g.tenure, Snapshot: &g.snapshot, Handoff: &n.handoff, Others: &g.propagation, Unsure: g.unsure, Slow: n.slow,
-		Acked: n.acked, AskOwner: g.askNewOwner, SelfValidating: g.options.SelfValidating, Outdated: g.outdatedVersion,
+		AskOwner: g.askNewOwner, SelfValidating: g.options.SelfValidating, Outdated: g.outdatedVersion,
 	}
 	if cfg.LoadMany != nil {
 		g.loads.SetMaxKeys(cfg.MaxLoadKeys)

@@ -35,7 +35,7 @@ import (
 //
 //  1. Group.changing, peers.Set.mu, tenure.Node.noting, handoff.Manager.mu
 //  2. Group.lastView.mu, nearcache.Node.mu, snapshot.Group.evicted.writing
-//  3. snapshot.Node.mu, visibility.Zones.mu
+//  3. snapshot.Node.mu, visibility.Zones.mu, visibility.standIns.mu
 //  4. tenure.Node.mu
 //  5. nearcache.remoteLender.mu
 //  6. keystate.shard.mu; those of one Table in the order of their indices

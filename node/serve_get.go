@@ -299,7 +299,7 @@ func (p peerPeek) isWithheld(key string) bool {
 // entryOf converts the entry in v for a Peek reply. It returns false if the peer must not get it.
 func (p peerPeek) entryOf(key string, v *visibility.Verdict) (e message.Entry, ok bool) {
 	g := p.group
-	if !v.Visible || v.Entry.Absent || !g.store.IsProven(v.Entry.Version) {
+	if !v.Visible || v.Entry.Absent || !g.store.IsProven(key, v.Entry.Version) {
 		return e, false
 	}
 	var a keystate.Answer

@@ -5,7 +5,6 @@
 //	load.go     one key: where to look, when to ask the origin, and when to serve a stale value
 //	peek.go     which peers to ask for their cached value, and whether that is worthwhile
 //	unknown.go  when a key that was not found may still exist
-//	standin.go  values that were loaded in place of their owner
 //	many.go     loads of many keys that share calls of the origin
 //	refresh.go  background loads of keys that the store has
 //	reload.go   loads of keys whose values a reader cannot decode
@@ -103,10 +102,6 @@ type Group struct {
 	// if this node is still the owner, or if the new owner does not answer.
 	AskOwner func(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool)
 
-	// Acked returns when a member last answered a gossip probe, or zero.
-	Acked func(member string) time.Time
-
-	standIns   standIns
 	maxKeys    atomic.Int64 // the most keys per origin call; 0 if the origin has no LoadMany
 	peekBudget peekBudget
 	LostMember task.Moment // when a member last left the group's ring
@@ -192,8 +187,8 @@ func (g *Group) Find(
 		g.Handoff.ExpectStray(g.Store, hash)
 	}
 	out, ok := g.search(ctx, hash, key, kind, holders, waits)
-	if g.HasOrigin && g.MayHaveStrays() {
-		g.noteStandIn(hash)
+	if run := keystate.RunOf(ctx); run != nil && waits == nil {
+		g.NoteStandIn(hash, run.Version(0))
 	}
 	if !ok && !g.SelfValidating {
 		g.Near.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails

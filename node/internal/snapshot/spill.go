@@ -134,7 +134,8 @@ func (g *Group) unwatchEvictions() {
 
 func (g *Group) noteEvicted(key string, held lru.Entry) {
 	// By the time of the spill, the member may have dropped doubted entries, and trust all again.
-	if !isOwnValue(&held) || g.mayBeOfFormerOrigin(&held) || !g.Store.Tenure.Trusts(held.Version) || !g.Store.IsProven(held.Version) {
+	isCurrent := g.Store.Tenure.Trusts(held.Version) && g.Store.Tenure.Proves(g.Name, held.Version)
+	if !isOwnValue(&held) || g.mayBeOfFormerOrigin(&held) || !isCurrent {
 		return
 	}
 	e := &g.evicted

@@ -114,7 +114,7 @@ func (n *Node) Unheard(holder ID) time.Duration {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if since := n.state.strays.UnheardSince(holder); !since.IsZero() {
-		return n.now().Sub(since)
+		return max(n.now().Sub(since), 1)
 	}
 	return 0
 }

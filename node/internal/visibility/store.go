@@ -2,6 +2,7 @@
 // or a copy. Package lru stores the entries, and packages keystate and order write them.
 //
 //	store.go   the verdict on one entry, and what loads, peeks, handoffs and snapshots may use
+//	standin.go values that were loaded in place of their owner
 //	watch.go   cached verdicts on many entries
 //	zones.go   the share of replicas in the store
 //
@@ -60,8 +61,12 @@ type Store struct {
 	// the key at the time of the write may still hold the value.
 	MissedWrite task.Moment
 
-	strays  strays
-	changes *changes.Table // nil unless watches are enabled
+	// Acked returns when a member last answered a gossip probe, or zero.
+	Acked func(member string) time.Time
+
+	standIns standIns
+	strays   strays
+	changes  *changes.Table // nil unless watches are enabled
 }
 
 // Verdict says whether an entry may be served, in which stage, and how long the verdict is valid.
@@ -266,16 +271,19 @@ func (s *Store) MayHandOff(ctx context.Context, key string, version uint64) bool
 		return false
 	}
 	held, ok := s.Peek(key)
-	return ok && held.Version == version && s.IsProven(version)
+	return ok && held.Version == version && s.IsProven(key, version)
 }
 
-// IsProven reports whether a value with a version may leave this member: see tenure.Node.Proves.
-func (s *Store) IsProven(version uint64) bool { return s.Tenure.Proves(s.Name, version) }
+// IsProven reports whether a value may leave this member. One that may lack a write is served here
+// for a few more seconds, but another member would keep it.
+func (s *Store) IsProven(key string, version uint64) bool {
+	return s.Tenure.Proves(s.Name, version) && !s.isUnheardStandIn(key, version)
+}
 
 // MaySave is like MayHandOff, but for a snapshot, which includes a journal of concurrent writes. It
 // needs no quorum, because a restore waits for the journals of all members.
 func (s *Store) MaySave(ctx context.Context, key string, version uint64) bool {
-	if !s.Tenure.MaySave(ctx, version) || s.Members.View().OffRing || !s.IsProven(version) {
+	if !s.Tenure.MaySave(ctx, version) || s.Members.View().OffRing || !s.IsProven(key, version) {
 		return false
 	}
 	return !s.KeyState.Prefixes.Hides(key, version) && !s.IsOutlived(key, version)

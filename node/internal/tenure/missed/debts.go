@@ -38,6 +38,7 @@ type debt struct {
 	isOwn  bool      // only the entries that this process has loaded before it joined are concerned
 
 	informant  roster.ID // a peer that has the process in its view, or may have its journal; or 0
+	wasLost    bool      // a peer does not have the process in its view, although this member still may
 	isGone     bool      // the process has ended, says a peer
 	taken      time.Time
 	waitsFor   time.Time // entries are served until then
@@ -155,6 +156,7 @@ func (m *Machine) hearOfContact(from roster.ID, reported *pb.Contact, q *Questio
 	d.seen = later(d.seen, seen)
 	d.mayGrow = d.mayGrow || seen.After(d.hiddenAt)
 	d.groups = c.relayed.inverse()
+	d.wasLost = d.wasLost || !reported.InView
 	d.isGone = d.isGone || reported.Gone
 	if reported.InView || q == nil {
 		d.informant = from
@@ -323,7 +325,9 @@ func (ds *Debts) TakeDue() Due {
 // answer from outside the view is reported to all peers.
 func (ds *Debts) Open() (open []Debt) {
 	for id, d := range ds.byID {
-		answers := ds.isInView(id) || d.isFetching
+		p := ds.r.Peers[id]
+		seemsWell := ds.isInView(id) && !d.wasLost && !p.Failed && !p.LeftOut
+		answers := seemsWell || d.isFetching
 		if !answers || !d.hiddenAt.IsZero() {
 			open = append(open, d.export())
 		}
