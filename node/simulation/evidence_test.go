@@ -342,7 +342,7 @@ func (e evidence) lostJournal(m *member, from, until time.Duration) bool {
 		if other == m || other.endedAt() < since || other.endedAt() >= until {
 			return true
 		}
-		return !e.disappeared(other) && !e.leftToNewWriters(other, away)
+		return !e.disappeared(other) && !e.leftToNewWriters(other, away) && !e.leftOtherSide(other, m)
 	})
 	if len(gone) != 1 {
 		return len(gone) > 1
@@ -405,6 +405,16 @@ func (e evidence) wasPaused(m *member, from, until time.Duration) bool {
 // disappeared reports whether a member has ended without passing its journal on.
 func (e evidence) disappeared(m *member) bool {
 	return holdsForAll(e.probes, func(p *probe) bool { return len(e.successors(m, p)) == 0 })
+}
+
+// leftOtherSide reports whether a member has left while it was not in contact with a third one
+// besides the absent member. For that third one, it has disappeared with its journal.
+func (e evidence) leftOtherSide(m, absent *member) bool {
+	left, gone := m.endedAt(), e.goneAt(m)
+	return slices.ContainsFunc(e.members, func(third *member) bool {
+		ran := third != m && third != absent && third.wrong == "" && third.from < left && third.endedAt() > gone
+		return ran && e.s.wereApart(m, third, left, gone)
+	})
 }
 
 // leftToNewWriters reports whether a member has passed its journal only to members that started

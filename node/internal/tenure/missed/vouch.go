@@ -1,6 +1,7 @@
 package missed
 
 import (
+	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
@@ -39,7 +40,11 @@ func (m *Machine) tookJournal(answer *pb.Message, now time.Time) {
 	// Earlier releases claim to pass a joiner their journal, but send none.
 	hasOthers := roster.Any(m.peers, func(p *peer) bool { return p.journalIsHere && uint64(p.ID) != answer.From })
 	for _, p := range m.peers {
-		isInAnswer := answer.PassesLog && p.miss.unmet == 0 && pb.Duration(answer.CompleteMs) > now.Sub(p.miss.began)
+		isNamed := slices.ContainsFunc(answer.Members, func(named *pb.Member) bool {
+			return roster.ID(named.Id) == p.ID && named.MissedMs > 0 && named.MissedMs <= answer.CompleteMs
+		})
+		reachesMiss := p.miss.unmet == 0 && pb.Duration(answer.CompleteMs) > now.Sub(p.miss.began)
+		isInAnswer := answer.PassesLog && (isNamed || reachesMiss)
 		p.miss.hasPassed = m.coversMiss(p, now) || (isInAnswer && (p.miss.hasPassed || !hasOthers))
 	}
 }
