@@ -42,6 +42,8 @@ var usualCases = []string{
 	"3.partition-ab.partition-a.restart-ac",
 	"2.pause-b.leave-a.join-a.restart-aa",
 	"2.partition-a.restart-aa.join-a.leave-a.restart-aa.join-b.join-b",
+	"3.pause-c.deploy-a",
+	"2.pause-b.partition-a.deploy-a",
 }
 
 // TestEnumeration runs small cases, and ends each with the convergence check: see cases_test.go.

@@ -404,7 +404,7 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 	case out.Keep != nil:
 		stored := t.storeLocked(s, f.hash, f.key, *out.Keep)
 		if stored {
-			isTaken := out.Keep.Kind == lru.Owned && out.Answer.From != FromOrigin
+			isTaken := out.Keep.Kind == lru.Owned && out.From != FromOrigin
 			s.minVersions.setContested(f.hash, isTaken)
 		}
 		return stored

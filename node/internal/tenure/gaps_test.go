@@ -170,6 +170,22 @@ func TestGapJoinerFetchesAJournalAgainForTheGapsThatItInherits(t *testing.T) {
 	c.wantJournal(joiner, all[1], began)
 }
 
+func TestGapJoinerGetsNoEntriesWhileTheAnswerWithTheGapsIsLost(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	holder := all[0]
+	c.split(all[:1], all[1:])
+	joiner := c.start()
+	joiner.deafTo[holder.ID] = true
+	c.show([]*member{holder, joiner}, holder, joiner)
+	isAnswerToJoiner := func(e *exchange) bool { return e.from == joiner && e.answered }
+	c.never("entries may move", term, func() bool {
+		c.under = slices.DeleteFunc(c.under, isAnswerToJoiner)
+		return holder.MayGiveTo(joiner.ID)
+	})
+	clear(joiner.deafTo)
+	c.until("entries may move", 6*term, func() bool { return holder.MayGiveTo(joiner.ID) })
+}
+
 func TestGapOrderlyJoinFetchesNoEarlierWrites(t *testing.T) {
 	c, all := newLendingCluster(t, 5)
 	for _, m := range all {

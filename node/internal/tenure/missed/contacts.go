@@ -59,13 +59,12 @@ func (cs *contacts) of(id roster.ID) *contact {
 }
 
 // saw notes that a peer was running at a time. Once it has passed its journal on, that is no news.
-func (cs *contacts) saw(p *roster.Peer, at time.Time) *contact {
+func (cs *contacts) saw(p *roster.Peer, at time.Time) {
 	c := cs.of(p.ID)
 	c.name = p.Name
 	if c.passedFrom.IsZero() {
 		c.seen = later(c.seen, at)
 	}
-	return c
 }
 
 // noteAck adds the evidence of gossip for a peer that is in the view, or has just left it.

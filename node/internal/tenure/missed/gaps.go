@@ -141,6 +141,18 @@ func (gs *Gaps) lacksWrites(g gap) bool {
 	return g.isOpen() && g.state != ended && gs.r.Ticked.Sub(g.fetched) > roster.SilentTerms*gs.r.Term
 }
 
+// lacksWritesOfAbsent is lacksWrites for any process that this member has lost contact with.
+func (gs *Gaps) lacksWritesOfAbsent() bool {
+	for id, g := range gs.byID {
+		p := gs.peers[id]
+		isAbsent := p == nil || !p.InView() || p.WasCutOff
+		if isAbsent && gs.lacksWrites(g) {
+			return true
+		}
+	}
+	return false
+}
+
 // arrived records the gap for a peer that has come into the view.
 func (gs *Gaps) arrived(p *peer) {
 	p.inherited = false
@@ -213,10 +225,12 @@ func (gs *Gaps) inheritAgain(writer *peer, due time.Time) {
 }
 
 // hear notes what a message says about its sender's gaps. A new member has no entries yet, and no
-// writes but those that it announces. So a join needs no question to the joiner.
+// writes but those that it announces. So an orderly join needs no question to the joiner.
 func (gs *Gaps) hear(p *peer, message *pb.Message, now time.Time) {
+	// A new member inherits from the answer to its question, but that answer may be lost.
+	mustInherit := message.LacksGaps && (!message.IsNew || gs.lacksWritesOfAbsent())
 	// A member that leaves cannot keep its entries, so it takes the risk that they are dropped.
-	p.refuses = (message.LacksGaps && !message.IsNew) || (message.MayDrop && gs.r.View.Self.OnRing)
+	p.refuses = mustInherit || (message.MayDrop && gs.r.View.Self.OnRing)
 	if !message.IsNew || !p.InView() {
 		return
 	}
