@@ -1,10 +1,10 @@
 // Package visibility decides which of a member's entries may be served, and whether as fresh, stale
 // or a copy. Package lru stores the entries, and packages keystate and order write them.
 //
-//	store.go   the verdict on one entry, and what loads, peeks, handoffs and snapshots may use
-//	standin.go values that were loaded in place of their owner
-//	watch.go   cached verdicts on many entries
-//	zones.go   the share of replicas in the store
+//	store.go    the verdict on one entry, and what loads, peeks, handoffs and snapshots may use
+//	standin.go  values that were loaded in place of their owner
+//	watch.go    cached verdicts on many entries
+//	zones.go    the share of replicas in the store
 //
 // The eviction policy counts the uses of entries, so one Get must count as one use. Only a
 // request's first lookup calls a Read method; later lookups call a Peek method. Otherwise a key
