@@ -80,6 +80,22 @@ func TestGapMembersExchangeJournalsThoughNeitherHasHeardOfTheOther(t *testing.T)
 	c.wantJournal(holder, writer, wroteAt)
 }
 
+// The firewall refuses connections, so the writer takes the other member for gone, and forgets it.
+func TestGapForgottenMemberGetsTheWritesFromBeforeItNoticedThePartition(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	writer, other := all[0], all[1]
+	c.run(time.Minute)
+	began := c.now
+	writer.Wrote = true
+	c.crash(other, writer)
+	c.run(2 * term)
+	c.show(all[1:], other)
+	c.run(11 * time.Minute)
+	other.dead = false
+	c.heal(all...)
+	c.wantJournal(other, writer, began)
+}
+
 // The member's clock stands still, so it dates the partition too late.
 func TestGapInheritedGapBeginsWhenItsWriterHasNotedIt(t *testing.T) {
 	c, all := newLendingCluster(t, 2)

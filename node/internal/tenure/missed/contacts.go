@@ -35,6 +35,8 @@ type contact struct {
 	seen time.Time // it was running then
 	met  time.Time // when this member found that it had gone on with other members; or zero
 
+	bypassedAt time.Time // when writes began to succeed without it; zero while the roster has it
+
 	tookOver   bool // at that meeting, it had taken over keys of this member
 	hasLeft    bool // it has shut down gracefully while in the view
 	isRestored bool // it is from a snapshot

@@ -230,8 +230,14 @@ func (m *Machine) Advance(allAnswered bool, now time.Time) bool {
 // Add adds a peer.
 func (m *Machine) Add(p *roster.Peer) { m.peers[p.ID] = &peer{Peer: p} }
 
-// Forget removes a peer.
-func (m *Machine) Forget(id roster.ID) { delete(m.peers, id) }
+// Forget removes a peer. It may only seem to be gone, so its contact keeps when its miss began. Its
+// own gap begins when it has noticed the partition, which may be later.
+func (m *Machine) Forget(id roster.ID) {
+	if last := m.peers[id].miss; last.bypassed {
+		m.contacts.of(id).bypassedAt = last.began
+	}
+	delete(m.peers, id)
+}
 
 // Discovered notes a new peer that may be running. inRound says that a round is under way.
 func (m *Machine) Discovered(id roster.ID, inRound bool, now time.Time) {
@@ -244,6 +250,11 @@ func (m *Machine) Discovered(id roster.ID, inRound bool, now time.Time) {
 	if m.local.HasWritten() {
 		number := m.r.NextNumber()
 		p.miss = miss{number: number, began: now, since: now, unmet: number}
+	}
+	if c := m.contacts.byID[id]; c != nil && !c.bypassedAt.IsZero() && !c.hasLeft {
+		m.Misses.Note(id, c.bypassedAt)
+		p.miss.bypassed = true
+		c.bypassedAt = time.Time{}
 	}
 }
 
