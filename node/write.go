@@ -55,9 +55,9 @@ func (g *Group) Set(ctx context.Context, key string, v Value) error {
 //
 // In a group with an origin, ctx limits only how long the caller waits. After an
 // [*UnreachableError], the invalidation is pending: it is retried in the background for up to a
-// minute, or longer with a slow gossip profile, even if the key's owner crashes. Later writes of
-// the key through this node wait for it. A retry may delete a later write made through another
-// member, so keep locks in a group without an origin.
+// minute, even if the key's owner crashes. It is retried for longer with a slow gossip profile, and
+// while there is no quorum. Later writes of the key through this node wait for it. A retry may
+// delete a later write made through another member, so keep locks in a group without an origin.
 //
 // If too many invalidations are pending, all keys with their common prefix are invalidated instead.
 // An invalidation that cannot be completed is logged, and counted in

@@ -188,14 +188,14 @@ func TestProblemsAreBoundedAndPrintableWhateverIsAdded(t *testing.T) {
 
 func TestProblemsListInvalidationsThatArePendingOrAbandoned(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		cfg := node.Config{Gossip: "127.0.0.1:0", MinMembers: 2}
-		s.over(0, &cfg)
-		n := newNode(t, cfg)
-		g := newGroup(t, n, "scores", node.GroupConfig{Load: loadAsNamed})
-		if err := g.Remove(t.Context(), "Tom"); !errors.Is(err, node.ErrNoQuorum) {
-			t.Fatal(err)
+		nodes, _ := s.fixedPeers(2) // without gossip, nobody replaces the owner
+		n, g := nodes[0], outdated(t, nodes, 1)[0]
+		key := ownedBy(nodes[1], "rows", 1)[0]
+		s.delayRequestsTo(nodes[1], time.Hour)
+		if err := g.Remove(cancelledAfter(time.Second), key); err == nil {
+			t.Fatal("Remove has succeeded without the key's owner")
 		}
-		want := node.Problem{Kind: node.ProblemInvalidationsFailing, Subject: "scores", Message: "1 pending"}
+		want := node.Problem{Kind: node.ProblemInvalidationsFailing, Subject: "rows", Message: "1 pending"}
 		wantListed(t, n, want)
 		time.Sleep(2 * time.Minute)
 		want.Critical, want.Message = true, "will not be retried"

@@ -346,6 +346,31 @@ func TestQuorumAppliesToMembersThatStartApart(t *testing.T) {
 	})
 }
 
+func TestQuorumLossOfMinutesAbandonsNoInvalidation(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		q := newQuorate(s, 3, 2)
+		pods := q.pods()
+		q.wantRows(pods...)
+		q.isolate(pods[0])
+		time.Sleep(5 * time.Second)
+		q.number.Add(1)
+		rows := pods[0].group("rows")
+		for _, key := range q.keys {
+			if err := rows.Remove(t.Context(), key); !errors.Is(err, node.ErrNoQuorum) {
+				t.Fatalf("Remove returned %v, want ErrNoQuorum", err)
+			}
+		}
+		time.Sleep(130 * time.Second)
+		q.net.Cut(nil)
+		q.awaitComplete()
+		time.Sleep(5 * time.Second)
+		q.wantRows(pods...)
+		if s := rows.Stats(); s.PendingRemovals > 0 || s.AbandonedRemovals > 0 {
+			t.Errorf("%d invalidations are pending and %d abandoned, want all applied", s.PendingRemovals, s.AbandonedRemovals)
+		}
+	})
+}
+
 func TestQuorumLossSharesAndLimitsLoads(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		q := newQuorate(s, 1, 2)

@@ -60,7 +60,7 @@ type retry struct {
 	open   []func(context.Context) error
 	repeat bool // another attempt is needed in any case
 
-	until time.Time // then it is abandoned
+	until time.Time // then it is abandoned, unless a quorum was lacking
 	after *retry    // of the same target, which had begun when this one was added; or nil
 	begun bool
 	done  chan struct{} // closed when it was applied, widened or abandoned
@@ -107,28 +107,48 @@ func (g *Retries) work(l lane) {
 	}
 }
 
-// finish retries an invalidation until it is applied, or returns why it gives up.
-func (g *Retries) finish(r *retry) (err error) {
-	ctx, cancel := context.WithDeadline(g.writes.Context, r.until)
-	defer cancel()
-	repeat := r.repeat
-	for _, wait := range r.open {
-		repeat = wait(ctx) != nil || repeat
-	}
-	if !repeat {
+// finish retries an invalidation until it is applied, or returns why it gives up. It does not give
+// up for lack of a quorum, because the members that have one would stay stale.
+func (g *Retries) finish(r *retry) error {
+	if !g.awaitOpen(r) && !r.repeat {
 		return nil
 	}
+	isOver, err := g.attemptUntil(r, r.until)
+	for isOver && g.lackedQuorum.IsWithin(g.patience()) {
+		isOver, err = g.attemptUntil(r, time.Now().Add(g.patience()))
+	}
+	return err
+}
+
+// awaitOpen waits for the open attempts of an invalidation, and reports whether one has failed.
+func (g *Retries) awaitOpen(r *retry) (failed bool) {
+	ctx, cancel := context.WithDeadline(g.writes.Context, r.until)
+	defer cancel()
+	for _, wait := range r.open {
+		failed = wait(ctx) != nil || failed
+	}
+	return failed
+}
+
+// attemptUntil makes attempts while members are unreachable. isOver says that the time has run out.
+func (g *Retries) attemptUntil(r *retry, until time.Time) (isOver bool, err error) {
+	ctx, cancel := context.WithDeadline(g.writes.Context, until)
+	defer cancel()
 	err = ctx.Err()
 	for backoff := firstBackoff; ctx.Err() == nil; backoff = min(2*backoff, longestBackoff) {
-		if err = r.attempt(ctx); !message.IsUnreachable(err) {
-			return err
+		err = r.attempt(ctx)
+		if !message.IsUnreachable(err) {
+			return false, err
+		}
+		if errors.Is(err, message.ErrNoQuorum) {
+			g.lackedQuorum.Note()
 		}
 		task.Sleep(ctx, backoff)
 	}
 	if g.writes.Context.Err() != nil {
-		return errClosed
+		return false, errClosed
 	}
-	return err
+	return true, err
 }
 
 // await reports whether invalidations have ended before ctx.

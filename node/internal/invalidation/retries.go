@@ -45,8 +45,8 @@ var (
 	errEarlier = errors.New("an earlier invalidation of the key is still pending")
 )
 
-// Patience returns for how long an invalidation is pending at most. With slow gossip, a dead member
-// is replaced later, so the time grows with the term of package tenure.
+// Patience returns for how long an invalidation is pending while there is a quorum. With slow
+// gossip, a dead member is replaced later, so the time grows with the term of package tenure.
 func Patience(term time.Duration) time.Duration { return max(time.Minute, 30*term) }
 
 // Retries has the pending invalidations of one cache group. Its methods may be called concurrently.
@@ -60,6 +60,7 @@ type Retries struct {
 	abandoned atomic.Uint64
 
 	lastAbandoned task.Moment
+	lackedQuorum  task.Moment // when an attempt last failed for that reason
 }
 
 // Init prepares Retries. Call it before any other method. The group's Close must not wait for
