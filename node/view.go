@@ -87,7 +87,7 @@ func (g *Group) noteView() {
 	defer g.lastView.mu.Unlock()
 	last, v := g.lastView.view, g.members.View()
 	g.store.Recheck.Announce() // the set of strays may change even if the ring does not
-	g.store.DropStandIns(v)
+	g.store.DropMovedStandIns(v)
 	if v.Ring == last.Ring && v.Lends() == last.Lends() {
 		return
 	}

@@ -73,6 +73,9 @@ func (g *Group) DropBetween(from, until uint64) {
 	g.Near.RevokeAll()()
 }
 
+// DropStandIns implements tenure.Store.
+func (g *Group) DropStandIns(owner tenure.ID) { g.Entries.DropStandIns(owner) }
+
 // Yield implements tenure.GroupConfig.Yield: it drops the values loaded since the version parted.
 // It also drops older strays, which were loaded in place of unresponsive members that were still on
 // the ring. It keeps written values, and values from a snapshot that a cluster has saved.

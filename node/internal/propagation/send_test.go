@@ -54,6 +54,7 @@ type learner struct {
 }
 
 func (learner) IsEmpty() bool                                    { return true }
+func (learner) DropStandIns(tenure.ID)                           {}
 func (learner) DetachFlights()                                   {}
 func (learner) Refill(string)                                    {}
 func (learner) DropBetween(_, _ uint64)                          {}

@@ -38,7 +38,7 @@ func (n *Node) ask(q question) {
 	n.awaitYield(n.cfg.Context)
 	q.TakesFilters = true
 	n.tellGroups(q.Message)
-	q.Logs, _ = n.readJournals(q.Pushed, nil, &journal.Room{Records: maxPushedBytes, Filters: maxPushedBytes})
+	q.Logs = n.readJournals(q.Pushed, nil, &journal.Room{Records: maxPushedBytes, Filters: maxPushedBytes}).parts
 	answer, err := n.exchange(q)
 	if len(answer) > smallAnswerBytes {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
@@ -55,6 +55,7 @@ func (n *Node) ask(q question) {
 	}
 	n.noteReplicas(a, q.Groups)
 	n.keepFilters(a.EarlierLogs)
+	n.dropLoadedInPlace(q, a)
 	complete := true
 	if parts := append(a.Logs, a.EarlierLogs...); len(parts) > 0 {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
@@ -217,13 +218,19 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 // missing. So the answer does not vouch if any of those writes were skipped.
 func (n *Node) addJournals(a *draft, q *pb.Message) {
 	room := journal.Room{Records: maxJournalBytes, Filters: maxFilterBytes}
-	var skipped bool
-	a.Logs, skipped = n.readJournals(a.Requested, q.Groups, &room)
-	if skipped {
+	requested := n.readJournals(a.Requested, q.Groups, &room)
+	a.Logs = requested.parts
+	if len(requested.partial) > 0 {
+		a.PartialGroups = requested.partial
+		a.PartialMs = pb.Millis(max(n.now().Sub(a.Requested.Needed), 0))
+	}
+	if requested.skipped {
 		a.Vouches, a.Witness, a.HasPassedLogs = false, false, false
 		a.KeptPassedLogs = false
 	}
-	a.EarlierLogs, skipped = n.readJournals(a.PassedOn, q.Groups, &room)
+	passed := n.readJournals(a.PassedOn, q.Groups, &room)
+	a.EarlierLogs = passed.parts
+	skipped := passed.skipped
 	for _, part := range a.EarlierLogs {
 		if part.Lost != 0 && (part.Filter == nil || !q.TakesFilters) {
 			part.Lost, part.Filter = 0, nil // the asker would drop its own values
@@ -239,24 +246,38 @@ func (n *Node) addJournals(a *draft, q *pb.Message) {
 	}
 }
 
+// excerpt is what the journals have of a window.
+type excerpt struct {
+	parts   []*pb.Log
+	partial []uint64 // the groups that lack writes from before Window.Needed
+	skipped bool     // one of them has a filter
+}
+
 // readJournals returns the journaled writes in window w. groups has the hashes of the asker's
-// groups. skipped reports that a returned filter lacks writes from before w.Needed.
-func (n *Node) readJournals(w journal.Window, groups []uint64, room *journal.Room) (parts []*pb.Log, skipped bool) {
+// groups.
+func (n *Node) readJournals(w journal.Window, groups []uint64, room *journal.Room) (e excerpt) {
 	if w.From.IsZero() {
-		return nil, false
+		return e
 	}
 	for g := range n.allGroups {
 		part, lacksEarlier := g.journal.Read(w, room)
+		if lacksEarlier {
+			e.partial = append(e.partial, g.hash)
+		}
 		if part == nil {
 			continue
 		}
 		part.Group = g.hash
-		parts = append(parts, part)
-		skipped = skipped || (lacksEarlier && part.Filter != nil)
+		e.parts = append(e.parts, part)
+		e.skipped = e.skipped || (lacksEarlier && part.Filter != nil)
 	}
 	wasOpen := func(hash uint64) bool {
 		g, ok := n.group(hash)
 		return ok && g.Opened().Before(w.Needed)
 	}
-	return append(parts, n.closed.Read(w.Needed, groups, wasOpen)...), skipped
+	e.parts = append(e.parts, n.closed.Read(w.Needed, groups, wasOpen)...)
+	for _, part := range n.closed.Read(w.From, groups, wasOpen) {
+		e.partial = append(e.partial, part.Group)
+	}
+	return e
 }

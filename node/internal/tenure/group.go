@@ -48,6 +48,9 @@ type Store interface {
 	// DropBetween is Drop for the values with versions from the argument from to below until.
 	DropBetween(from, until uint64)
 
+	// DropStandIns drops the values that were loaded in place of an owner which has not heard so.
+	DropStandIns(owner ID)
+
 	// DetachFlights closes all running loads and fetches to new callers. Their results are not
 	// stored.
 	DetachFlights()

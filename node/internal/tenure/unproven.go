@@ -10,6 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/missed"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
 // This file applies missed.Debts to the groups that have an origin.
@@ -114,7 +115,7 @@ func (n *Node) beginHiding(debts []missed.Debt, was *unproven) {
 // dropUnproven drops the entries that some debts hide. They stay hidden until it has ended.
 func (n *Node) dropUnproven(u *unproven) {
 	addNames(n.cfg.Logger.Warn(), "missing_journals", membersOf(u.debts)).
-		Msg("cannot sync missed writes: a member that ran while this one was away is down; dropping values that may be stale")
+		Msg("cannot sync missed writes: a process that ran while this member was away has ended; dropping values that may be stale")
 	for g := range n.allGroups {
 		if from, until, _ := u.versions(g.hash); g.cfg.HasOrigin && until > 0 {
 			g.cfg.Store.DropBetween(from, until)
@@ -130,6 +131,27 @@ func membersOf(debts []missed.Debt) (names []string) {
 		names = append(names, d.Member)
 	}
 	return names
+}
+
+// partingTerms bounds how long before a gap the loads in place of the lost peer have begun.
+const partingTerms = 5
+
+// dropLoadedInPlace drops what this member has loaded in place of a peer, in the groups for which
+// the peer's answer lacks writes of that time. A few such values are not worth all entries.
+func (n *Node) dropLoadedInPlace(q question, a *pb.Message) {
+	for _, hash := range a.PartialGroups {
+		g, ok := n.group(hash)
+		if !ok || !g.cfg.HasOrigin {
+			continue
+		}
+		g.cfg.Store.DropStandIns(q.to.ID)
+		if q.WantsContacts { // those from before the peer has left the view may be owned by now
+			lastMissing := pb.Duration(a.PartialMs)
+			parted := min(pb.Duration(q.AgeMs), lastMissing+roster.TogetherTerms*n.Term())
+			from := n.cfg.Clock.Now() - uint64(parted+partingTerms*n.Term())
+			g.cfg.Store.DropBetween(from, n.cfg.Clock.Before(lastMissing)+1)
+		}
+	}
 }
 
 // A journal that a leaving member passes on is kept in the journals of the receiver's groups. So a

@@ -104,9 +104,19 @@ func (s *Store) isUnheardStandIn(key string, version uint64) bool {
 	return in != nil && version >= in.first && s.unheardOf(in) > 0
 }
 
-// DropStandIns drops the stand-ins without proof whose keys have moved in the view v. Call it after
-// each change of the view, before package tenure learns of that, and before any handoff.
-func (s *Store) DropStandIns(v *peers.View) {
+// DropStandIns drops the stand-ins of an owner that has lost the writes which would prove them.
+func (s *Store) DropStandIns(owner tenure.ID) {
+	all := &s.standIns
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	if in := all.byOwner[uint64(owner)]; in != nil && s.unheardOf(in) > 0 {
+		s.dropLoaded(math.MaxUint64, func(hash uint64) bool { return s.isStandIn(in, hash) })
+	}
+}
+
+// DropMovedStandIns drops the stand-ins without proof whose keys have moved in the view v. Call it
+// after each change of the view, before package tenure learns of that, and before any handoff.
+func (s *Store) DropMovedStandIns(v *peers.View) {
 	all := &s.standIns
 	all.mu.Lock()
 	defer all.mu.Unlock()
@@ -142,18 +152,26 @@ func (s *Store) dropMoved(in *standIn, v *peers.View, until uint64) {
 	if until < in.first {
 		return
 	}
-	hasMoved := func(hash uint64) bool {
-		wasStandIn := in.view.IsElsewhere(hash, s.Replicas) && in.view.Owner(hash).ID == in.owner.ID
-		return wasStandIn && (v.Holds(hash, s.Replicas) || v.Owner(hash).ID != in.owner.ID)
-	}
-	if s.KeyState.Loads.HasAny(hasMoved) {
+	s.dropLoaded(until, func(hash uint64) bool {
+		return s.isStandIn(in, hash) && (v.Holds(hash, s.Replicas) || v.Owner(hash).ID != in.owner.ID)
+	})
+}
+
+// isStandIn reports whether a loaded value of the keys with hash would be one of some stand-ins.
+func (s *Store) isStandIn(in *standIn, hash uint64) bool {
+	return in.view.IsElsewhere(hash, s.Replicas) && in.view.Owner(hash).ID == in.owner.ID
+}
+
+// dropLoaded drops the running loads of some keys, and their loaded values up to a version.
+func (s *Store) dropLoaded(until uint64, matches func(hash uint64) bool) {
+	if s.KeyState.Loads.HasAny(matches) {
 		s.KeyState.InvalidateAll(0, func() {})
 	}
 	for key, version := range s.Scan() {
 		if version > until || hlc.IsWrite(version) {
 			continue
 		}
-		if hash := s.Space.Hash(key); hasMoved(hash) {
+		if hash := s.Space.Hash(key); matches(hash) {
 			s.KeyState.DropIf(hash, key, func(held lru.Entry) bool { return held.Version == version })
 		}
 	}

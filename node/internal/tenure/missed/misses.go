@@ -124,10 +124,9 @@ func (ms *Misses) windowFor(p *peer, q *pb.Message, now time.Time) (w journal.Wi
 	// The asker may have noticed a partition first. It has kept the values of this member's keys
 	// that it has loaded since shortly before that.
 	if q.WantsContacts && p.miss.isSameParting(gapBegan, ms.r.Term) {
-		loadsSince := gapBegan.Add(-ms.r.Term)
-		w = w.Join(journal.Window{From: loadsSince, Needed: loadsSince})
+		w = w.Join(ms.bestEffortSince(gapBegan.Add(-ms.r.Term), now))
 	}
-	if q.StraysMs > 0 { // a few strays are not worth all entries
+	if q.StraysMs > 0 {
 		w = w.Join(ms.bestEffortSince(measured.Add(-pb.Duration(q.StraysMs)), now))
 	}
 	return w
@@ -138,7 +137,7 @@ func (ms *Misses) windowSince(since time.Time) journal.Window {
 	return journal.Window{From: since.Add(-earlierTerms * ms.r.Term), Needed: since}
 }
 
-// bestEffortSince returns a window in which forgotten writes cost its receiver nothing.
+// bestEffortSince returns a window in which forgotten writes do not cost its receiver all entries.
 func (ms *Misses) bestEffortSince(since, now time.Time) journal.Window {
 	return journal.Window{From: since, Needed: now.Add(ms.r.Term)}
 }

@@ -179,7 +179,11 @@ type Message struct {
 	PassedMs       uint64     `protobuf:"varint,49,opt,name=passed_ms,json=passedMs,proto3" json:"passed_ms,omitempty"`
 	PassedContacts []*Contact `protobuf:"bytes,50,rep,name=passed_contacts,json=passedContacts,proto3" json:"passed_contacts,omitempty"`
 	// No clock that has issued the versions in the logs shows less now. It has the unit of a version.
-	SlowestClock  uint64 `protobuf:"fixed64,51,opt,name=slowest_clock,json=slowestClock,proto3" json:"slowest_clock,omitempty"`
+	SlowestClock uint64 `protobuf:"fixed64,51,opt,name=slowest_clock,json=slowestClock,proto3" json:"slowest_clock,omitempty"`
+	// The groups whose logs leave out writes that the asker may have needed for values which it has
+	// loaded in place of the sender. Those writes are at least partial_ms old.
+	PartialGroups []uint64 `protobuf:"fixed64,52,rep,packed,name=partial_groups,json=partialGroups,proto3" json:"partial_groups,omitempty"`
+	PartialMs     uint64   `protobuf:"varint,53,opt,name=partial_ms,json=partialMs,proto3" json:"partial_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -553,6 +557,20 @@ func (x *Message) GetPassedContacts() []*Contact {
 func (x *Message) GetSlowestClock() uint64 {
 	if x != nil {
 		return x.SlowestClock
+	}
+	return 0
+}
+
+func (x *Message) GetPartialGroups() []uint64 {
+	if x != nil {
+		return x.PartialGroups
+	}
+	return nil
+}
+
+func (x *Message) GetPartialMs() uint64 {
+	if x != nil {
+		return x.PartialMs
 	}
 	return 0
 }
@@ -1236,7 +1254,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xd7\f\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x9d\r\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -1294,7 +1312,10 @@ const file_tenure_proto_rawDesc = "" +
 	"\bclock_ms\x18, \x01(\x03R\aclockMs\x12\x1b\n" +
 	"\tpassed_ms\x181 \x01(\x04R\bpassedMs\x12A\n" +
 	"\x0fpassed_contacts\x182 \x03(\v2\x18.p2pcache.tenure.ContactR\x0epassedContacts\x12#\n" +
-	"\rslowest_clock\x183 \x01(\x06R\fslowestClock\"\xc0\x01\n" +
+	"\rslowest_clock\x183 \x01(\x06R\fslowestClock\x12%\n" +
+	"\x0epartial_groups\x184 \x03(\x06R\rpartialGroups\x12\x1d\n" +
+	"\n" +
+	"partial_ms\x185 \x01(\x04R\tpartialMs\"\xc0\x01\n" +
 	"\aContact\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
