@@ -96,6 +96,22 @@ func TestDebtsJournalsThatWerePassedOnCostNothing(t *testing.T) {
 	c.wantDrops(last)
 }
 
+// After an hour, the leaving member tells its successor nothing of the paused one.
+func TestDebtsMemberThatHasLeftDuringALongPauseIsNoContact(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	paused, writer := all[0], all[1]
+	writer.HasLeft = hasLeft
+	c.show(all, paused)
+	began := c.replace(paused, writer)
+	c.now = c.now.Add(2 * time.Hour)
+	c.run(5 * term)
+	next := c.join(writer)
+	c.leave(writer, next)
+	c.comesBack(paused, began, next)
+	c.run(6 * term)
+	c.wantDrops(paused, writer)
+}
+
 func TestDebtsLossIsPassedOnWithAJournal(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.split(all[:1], all[1:])

@@ -76,11 +76,15 @@ func (n *Node) MayGiveTo(id ID) bool {
 }
 
 // MayTakeFrom reports whether entries from member id may be stored, which requires this member to
-// have inherited id's gaps. It blocks until then, for at most patience or until ctx ends.
+// have inherited id's gaps. It blocks until then, for at most patience or until ctx ends. Just
+// after the gaps were asked for again, it waits for up to half a term in any case.
 func (n *Node) MayTakeFrom(ctx context.Context, id ID, patience time.Duration) bool {
 	if !n.catchesUp.Load() {
 		return true
 	}
+	n.mu.Lock()
+	patience = max(patience, n.state.missed.Gaps.InheritsUntil(id).Sub(n.now()))
+	n.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	return n.await(ctx, func(s *state) bool { return s.missed.Gaps.MayTakeFrom(id) })

@@ -182,7 +182,9 @@ func (gs *Gaps) open(id roster.ID, now time.Time) {
 // Ended notes the graceful shutdown of a process.
 func (m *Machine) Ended(id roster.ID, now time.Time) {
 	m.Gaps.byID[id] = gap{state: ended, since: now}
-	m.contacts.of(id).hasLeft = true
+	if !m.state.IsBehind() { // else it may have been in the view only because this member was away
+		m.contacts.of(id).hasLeft = true
+	}
 }
 
 // fill notes that the journal in the answer to a question has been applied.
@@ -217,6 +219,7 @@ func (gs *Gaps) inheritAgain(writer *peer, due time.Time) {
 			continue
 		}
 		p.inherited = false
+		p.inheritsUntil = due.Add(gs.r.Term / 2)
 		// A peer outside the view sends a journal with each answer, so asking it would never end.
 		if p.InView() {
 			p.AskAfresh(due)
@@ -258,6 +261,15 @@ func (gs *Gaps) IsCatchingUp(id roster.ID) bool {
 // MayTakeFrom reports whether this member may store the entries of a process.
 func (gs *Gaps) MayTakeFrom(id roster.ID) bool {
 	return !gs.IsCatchingUp(id) || gs.mayTakeFrom(gs.peers[id])
+}
+
+// InheritsUntil returns until when it is worth waiting for MayTakeFrom, because this member has
+// just asked for the gaps of a process again. That also happens if several members join at once.
+func (gs *Gaps) InheritsUntil(id roster.ID) time.Time {
+	if p := gs.peers[id]; p != nil {
+		return p.inheritsUntil
+	}
+	return time.Time{}
 }
 
 // mayTakeFrom is true for a new member, because its round brings the gaps of all peers.

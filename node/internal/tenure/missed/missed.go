@@ -120,6 +120,8 @@ type peer struct {
 	inherited bool // this member has inherited its gaps, and still has them: entries may come from it
 	refuses   bool // its last message said that no entries may go to it
 
+	inheritsUntil time.Time // see Gaps.InheritsUntil
+
 	toldAt     time.Time // it knows of all that this member has met before then
 	needsVisit bool      // see Machine.visitNeighbor
 
