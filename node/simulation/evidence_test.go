@@ -49,7 +49,7 @@ func (e evidence) excusesStale(p *probe) bool {
 }
 
 // journalWasGivenUp is the exception for a write in a group without an origin whose holders no
-// longer expect the other side back. Either an hour has passed before the sides met, or a holder
+// longer expect the other side back. Either the partition has lasted an hour, or a holder
 // has left while a firewall made the other side seem to have exited.
 func (e evidence) journalWasGivenUp(p *probe) bool {
 	met := firstAfter(e.met, p.ended)
@@ -58,7 +58,7 @@ func (e evidence) journalWasGivenUp(p *probe) bool {
 		return left < met && e.s.any(p.began, left, func(t *trouble) bool { return t.rejects })
 	}
 	holders, _ := e.holdersOfWrite(p)
-	tookHours := e.s.any(p.began, met, func(t *trouble) bool { return t.hours })
+	tookHours := e.s.any(lastBefore(e.met, p.began), met, func(t *trouble) bool { return t.hours })
 	return tookHours || slices.ContainsFunc(holders, leftBehindFirewall)
 }
 
