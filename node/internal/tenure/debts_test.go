@@ -97,19 +97,28 @@ func TestDebtsJournalsThatWerePassedOnCostNothing(t *testing.T) {
 }
 
 // After an hour, the leaving member tells its successor nothing of the paused one.
-func TestDebtsMemberThatHasLeftDuringALongPauseIsNoContact(t *testing.T) {
-	c, all := newLendingCluster(t, 2)
-	paused, writer := all[0], all[1]
-	writer.HasLeft = hasLeft
-	c.show(all, paused)
-	began := c.replace(paused, writer)
-	c.now = c.now.Add(2 * time.Hour)
-	c.run(5 * term)
-	next := c.join(writer)
-	c.leave(writer, next)
-	c.comesBack(paused, began, next)
-	c.run(6 * term)
-	c.wantDrops(paused, writer)
+func TestDebtsLeaveDuringALongPauseCostsThePausedMember(t *testing.T) {
+	for name, isRevived := range map[string]bool{"known": false, "revived by old gossip": true} {
+		t.Run(name, func(t *testing.T) {
+			c, all := newLendingCluster(t, 2)
+			paused, writer := all[0], all[1]
+			writer.HasLeft = hasLeft
+			c.show(all, paused)
+			began := c.replace(paused, writer)
+			c.now = c.now.Add(2 * time.Hour)
+			c.run(5 * term)
+			next := c.join(writer)
+			c.leave(writer, next)
+			c.under = nil
+			c.wake(paused, began)
+			if isRevived {
+				c.show(c.members, paused, next)
+				c.run(4 * step)
+			}
+			c.heal(paused, next)
+			c.wantDrops(paused, writer)
+		})
+	}
 }
 
 func TestDebtsLossIsPassedOnWithAJournal(t *testing.T) {

@@ -186,6 +186,9 @@ func (m *Machine) mayLackWrites(reported *pb.Contact, seen time.Time, isAnswer b
 		return false
 	case wasLost: // after a pause, the gap begins later than the missed writes
 		return true
+	case isAnswer && m.state.IsBehind() && seen.After(m.absence.from):
+		// This member's old gossip may have brought a process that has ended back into both views.
+		return true
 	case c.hasPushed, m.r.Ticked.Sub(seen) > gapFor: // the gap stays open, or is forgotten
 		return false
 	}
