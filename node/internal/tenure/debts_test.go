@@ -121,6 +121,27 @@ func TestDebtsLeaveDuringALongPauseCostsThePausedMember(t *testing.T) {
 	}
 }
 
+// The joiner's gap for the survivor begins after the crash, so the survivor tells it nothing.
+func TestDebtsMemberReportsALossToThoseThatHaveItsEntries(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	holder, writer, survivor := all[0], all[1], all[2]
+	for _, m := range all[1:] {
+		m.deafTo[holder.ID], holder.deafTo[m.ID] = true, true
+	}
+	c.show(all[1:], all[1:]...)
+	c.show([]*member{survivor}, holder)
+	c.run(term)
+	c.talk(all[1:]...)
+	c.crash(writer, survivor)
+	c.show(nil, holder)
+	c.run(3 * term)
+	joiner := c.join(holder)
+	c.heal(holder, survivor, joiner)
+	c.run(6 * term)
+	c.wantDrops(holder, writer)
+	c.wantDrops(joiner, writer)
+}
+
 func TestDebtsLossIsPassedOnWithAJournal(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.split(all[:1], all[1:])

@@ -14,7 +14,8 @@ import (
 // A member that lacks the journal must learn that fact: see debts.go. It travels in four ways:
 //
 //   - An answer lists the processes that its sender has seen since it parted from the asker.
-//   - A member that meets a process which has gone on without it reports that to its peers.
+//   - A member that meets a process which has gone on without it reports that to its peers,
+//     and also the journals that it finds lost. The peers may have got its entries.
 //   - A member that passes its journal on, or saves a snapshot, includes its contacts.
 //   - A member that crashes passes nothing on. But others have seen it, so its own journal is
 //     missing, which costs as much as all journals that it knew of.
@@ -172,6 +173,7 @@ func (m *Machine) askForContacts(p *peer, g gap, q *pb.Message, now time.Time) {
 			q.Contacts = append(q.Contacts, described)
 		}
 	}
+	q.Contacts = append(q.Contacts, m.Debts.describeLost(p.toldAt, now)...)
 }
 
 // partedFrom returns since when the sender of a question may have missed the writes of this

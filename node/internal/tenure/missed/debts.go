@@ -255,6 +255,17 @@ func (ds *Debts) reportedBy(informant roster.ID) (ids []uint64) {
 	return ids
 }
 
+// describeLost returns as contacts the processes of the debts that were taken after a time, unless
+// all informants have them in their views.
+func (ds *Debts) describeLost(after, now time.Time) (lost []*pb.Contact) {
+	for id, d := range ds.byID {
+		if d.wasLost && d.taken.After(after) {
+			lost = append(lost, &pb.Contact{Id: uint64(id), Name: []byte(d.name), SeenMs: pb.Millis(now.Sub(d.seen)), Gone: d.isGone})
+		}
+	}
+	return lost
+}
+
 // NeedAnswerOf reports whether a peer must be asked for its own journal, or about that of another
 // process. Gossip usually brings that other one within a term.
 func (ds *Debts) NeedAnswerOf(id roster.ID, now time.Time) bool {
