@@ -32,8 +32,8 @@ func TestAStaleValueWithAnOriginIsExcusedOnlyIfAllThatKnewHaveGone(t *testing.T)
 		"the neighbor crashes too":      {[]life{{until: 30}, {until: 40}}, true},
 		"successors overlap":            {[]life{{until: 30}, {from: 25, until: 40}, {from: 35}}, false},
 		"a successor comes too late":    {[]life{{until: 30}, {from: 25, until: 40}, {from: 39}}, true},
-		"its heir crashes":              {[]life{{until: 22, leaves: true}, {until: 30}}, true},
-		"one of its heirs crashes soon": {[]life{{until: 21, leaves: true}, {until: 22}, {}}, true},
+		"its successor crashes":         {[]life{{until: 22, leaves: true}, {until: 30}}, true},
+		"one successor crashes soon":    {[]life{{until: 21, leaves: true}, {until: 22}, {}}, true},
 	} {
 		past, p := pastOf(append(example.side, life{isFar: true}))
 		if got := past.excusesStale(p); got != example.excused {
