@@ -40,11 +40,16 @@ func (n *Node) dropUnordered(q, a *pb.Message) {
 	// The delay of the answer counts as skew, which is the safe side.
 	now := n.cfg.Clock.Now() + uint64(max(-n.clockStep(), 0))
 	wereApart := q.WantsContacts || a.Replaced
-	if !wereApart || now <= a.SlowestClock {
+	if !wereApart {
 		return
 	}
 	for _, part := range a.Logs {
-		if g, ok := n.group(part.Group); ok && g.cfg.HasOrigin {
+		g, ok := n.group(part.Group)
+		if !ok || !g.cfg.HasOrigin {
+			continue
+		}
+		g.journal.EndChunk() // the peer needs this member's own versions for the same rule
+		if now > a.SlowestClock {
 			g.dropSetWithin(part, now-a.SlowestClock)
 		}
 	}

@@ -171,6 +171,15 @@ func (j *Journal) Resize(bytes int) (grown int) {
 	return j.trimLocked()
 }
 
+// EndChunk keeps later writes from being merged into the present records of their keys.
+func (j *Journal) EndChunk() {
+	j.mu.Lock()
+	defer j.mu.Unlock()
+	if len(j.newest) > 0 {
+		j.endChunkLocked()
+	}
+}
+
 // endChunkLocked adds an empty chunk, so that all others may be forgotten.
 func (j *Journal) endChunkLocked() {
 	j.resizeOffsetsLocked(0)
