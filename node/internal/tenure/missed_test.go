@@ -21,7 +21,7 @@ func TestMissedWritesPausedMemberServesNothingUntilItHasAllJournals(t *testing.T
 			t.Errorf("the journal of %s begins at %v, and the pause at %v", m.Name, from, began)
 		}
 	}
-	c.run(term)
+	c.run(3 * term) // it reports whom it has met, possibly after a backoff
 	c.messages = 0
 	if c.run(time.Minute); c.messages > 0 || all[0].Loss() != tenure.NoLoss {
 		t.Errorf("afterwards, there are %d messages, and the loss is %v", c.messages, all[0].Loss())
