@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270103110835-1394a7da31a6
+	github.com/p2pcache/p2pcache v0.0.0-20270103111404-fc67b641ae03
 	github.com/prometheus/client_golang v1.24.1
 )
 
