@@ -32,8 +32,9 @@ Run nothing else on the machine.
   --runs N      rounds, each with new processes (default 3 or 1)
   --length T    how long each system is measured for a figure, in each round (default 300ms to 3s)
   --only NAMES  runs only these Go benchmarks, as in 'Shop|SharedRows'
-  --baseline B  adds other builds of p2pcache to local, remote, handoff and the embedded mode of production.
-                B is a list of releases and of copies of bin/bench.test, as in release-6,old.test
+  --baseline B  adds other builds of p2pcache to shop, local, remote, handoff and the embedded mode of production.
+                B is a list of releases and of copies of bin/bench.test, as in release-6,old.test.
+                The shop needs release 7 or later
   --profile     leaves CPU profiles of the last round in bin/benchmarks. For one instance in shop, production and
                 blog, there is also NAME.allocs.pprof; subtract the set-up with "-base NAME.allocs-base.pprof"
   --docs        leaves the results in docs/benchmarks, and then does what --pages does. It ignores GOFLAGS
@@ -127,11 +128,12 @@ build() {
 # The release's own benchmarks would do other work.
 build_release() {
   local -r root=$PWD workspace=$PWD/bin/release-$1.work
-  local source
+  local source tags=release
+  if (($1 >= 7)); then tags=''; fi # it has all that the benchmarks use
   source=$(scripts/released.sh --source "$1")
   cp scripts/go.work "$workspace"
   go work edit -dropuse . -use "$root/scripts" -replace "github.com/p2pcache/p2pcache=$(realpath "$source")" "$workspace"
-  GOWORK=$workspace go -C scripts test -c -vet=off -tags release -o "$root/bin/release-$1.test" ./bench
+  GOWORK=$workspace go -C scripts test -c -vet=off -tags "$tags" -o "$root/bin/release-$1.test" ./bench
 }
 
 # add_baselines builds the releases among the baselines, and passes all baselines to the benchmarks.
@@ -181,6 +183,7 @@ run() {
     shop)
       measure Shop 3 1s -heap 16 &&
         measure DelayedShop 3 500ms -heap 16 -rate 0 -warm-up 300ms &&
+        measure Bestsellers 3 500ms -heap 16 -rate 0 -warm-up 300ms &&
         measure SharedRows 3 500ms -heap 16 -rate 0 &&
         measure MemoHit 3 300ms
       ;;

@@ -23,7 +23,7 @@ import (
 
 var (
 	turnsFlag    = flag.Bool("turns", false, "measure each system in a process of its own, in short turns")
-	baselineFlag = flag.String("baseline", "", "with -turns, and for embedded nodes: other builds of this program, as in a.test,b.test")
+	baselineFlag = flag.String("baseline", "", "with -turns, for embedded nodes and for shops: other builds of this program, as in a.test,b.test")
 )
 
 // baseline is another build of this program, whose p2pcache takes part too.
