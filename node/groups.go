@@ -323,7 +323,8 @@ func (g *Group) initWrites() {
 		Name: g.name, Context: g.ctx, Tasks: &g.tasks, Node: &n.order, Store: &g.local, Slow: n.slow,
 		Cluster: &owners{n, g.members, g.tenure, g.broadcast}, Copies: g.near, Near: g.near, Generator: generator,
 		Find: g.loads.Newest, FindHere: g.loads.NewestHere, Wrote: g.dropAfterWrite,
-		MustPropagate: g.propagation.MustPropagate, Propagate: g.propagation.Propagate, WriteAtOld: g.broadcast.WriteAtOld,
+		MustPropagate: g.propagation.MustPropagate, Propagate: g.propagation.Propagate, Post: g.propagation.Post,
+		WriteAtOld: g.broadcast.WriteAtOld,
 	})
 }
 

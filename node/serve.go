@@ -22,9 +22,9 @@ import (
 // whole cluster: see serve_clients.go. A member's request applies only to this node, and is first
 // decoded by package message.
 //
-// Package transport offers most requests to ServeCached, ServeManyCached or StartOrder first. These
-// methods run on the goroutine that reads the connection, and must not block. If they decline a
-// request, transport calls Serve on another goroutine.
+// Package transport offers most requests to ServeCached, ServeManyCached, ServeSet or StartOrder
+// first. These methods run on the goroutine that reads the connection, and must not block. If they
+// decline a request, transport calls Serve on another goroutine.
 type handler Node
 
 // Serve implements transport.Handler.
@@ -203,6 +203,20 @@ func (h *handler) StartOrder(r *transport.Request, reply transport.Replier) bool
 	var m message.Write
 	message.ReadWrite(r, &m)
 	return g.order.Start(&m, reply)
+}
+
+// ServeSet applies the new stamp of a tag at its replica, if that does not block. Package transport
+// offers it the small Sets of members.
+func (h *handler) ServeSet(r transport.Request) (transport.Response, bool) {
+	g, ok := h.groupToRead(&r)
+	if !ok || g.options.Generator == nil || message.KindOf(&r) != message.KindPropagation {
+		return transport.Response{}, false
+	}
+	if g.closed() != nil || len(r.Key) > g.cfg.MaxKeyBytes || !message.Observe(&h.clock, &r) {
+		return transport.Response{}, false
+	}
+	ack, served := g.propagation.ServeAtOnce(message.ReadPropagation(&r))
+	return ack.Encode(), served
 }
 
 // ServeCached implements transport.CachedHandler. It answers a Get or Peek from the store alone.

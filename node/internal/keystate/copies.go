@@ -140,15 +140,17 @@ func (d *Directory) beginRevokingLocked(s *shard, w *Write) bool {
 		s.lent.revoking = make(map[uint64]int)
 	}
 	s.lent.revoking[d.idOf(w.Key)]++
+	w.isRevoking = true
 	return true
 }
 
 // endRevokingLocked undoes beginRevokingLocked, and removes the key's borrowers if w has revoked
 // their copies. They stay listed until now because a concurrent write must wait for them too.
 func (d *Directory) endRevokingLocked(s *shard, w *Write) {
-	if w.Borrowers == nil {
+	if !w.isRevoking { // a Write may sleep and leave again, when the key has new borrowers
 		return
 	}
+	w.isRevoking = false
 	id := d.idOf(w.Key)
 	if w.revoked {
 		for word := range w.Borrowers {
@@ -197,6 +199,22 @@ func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return t.dropCopyLocked(s, hash, key)
+}
+
+// ReplaceCopy is like DropCopy, but stores next in place of an older copy that has the same Tag and
+// no TTL. The Tag names the loan, so both values are from one owner, whose versions only grow.
+func (t *Table) ReplaceCopy(hash uint64, key string, next lru.Entry) {
+	s := t.lockShard(hash)
+	defer s.mu.Unlock()
+	s.underway[fetch].removeKey(hash, key)
+	e, ok := t.cfg.Cache.Peek(key)
+	if !ok || e.Kind != lru.Hot {
+		return
+	}
+	succeeds := e.Tag == next.Tag && e.TTL == 0 && e.Version < next.Version
+	if !succeeds || !t.storeLocked(s, hash, key, next) {
+		t.cfg.Cache.RemoveCopy(key)
+	}
 }
 
 // hasCopy reports whether the store has a copy of key. Unlike Cache.RemoveCopy, it takes no lock.

@@ -80,7 +80,12 @@ type Write struct {
 	OutOfTurn bool      // bypass the key's queue: neither wait for nor block other writes
 	Resumer   Resumer   // if nil, the caller blocks on the channel from Write.Resumed
 
+	// KeepsBorrowers applies a Store without revoking the key's copies. The caller must then
+	// replace the copies at Keepers.
+	KeepsBorrowers bool
+
 	// Advance sets these.
+	Keepers   Slots  // with KeepsBorrowers, the borrowers when the Write was applied
 	WaitedFor Wait   // what the Write last waited for
 	HeldBy    string // the member whose hold last blocked it; the caller may clear this
 	Borrowers Slots  // nil unless Advance has returned MustRevoke
@@ -88,6 +93,7 @@ type Write struct {
 	from        State
 	conditional bool          // the key's State must still equal from
 	recorded    bool          // registered with its shard, so Leave must clean up
+	isRevoking  bool          // it keeps the key from being lent
 	revoked     bool          // no member serves a copy any more
 	resumed     chan struct{} // made by the first wait without a Resumer
 
@@ -139,7 +145,7 @@ func (ws *Writes) Advance(w *Write) Progress {
 		s.recordLocked(w)
 		w.DependOn(t.stateLocked(s, w.Hash, w.Key))
 		return Done
-	case w.Action != Check && !w.revoked && t.Directory.beginRevokingLocked(s, w):
+	case w.Action != Check && !w.revoked && !w.KeepsBorrowers && t.Directory.beginRevokingLocked(s, w):
 		s.recordLocked(w)
 		return MustRevoke
 	case w.Action == Revoke:
@@ -172,6 +178,9 @@ func (ws *Writes) applyLocked(s *shard, w *Write) Progress {
 		return Changed
 	case w.Action == Check:
 		return Done
+	}
+	if w.KeepsBorrowers {
+		w.Keepers = t.Directory.borrowersLocked(s, w.Key)
 	}
 	t.cfg.Clock.Observe(w.Version) // so that the next write has a higher one
 	w.Version, _ = t.invalidateLocked(s, w.Hash, w.Key, w.Version, func(version uint64) {

@@ -124,6 +124,14 @@ func (m *Propagation) Send(ctx context.Context, to *peers.Peer, group string) (A
 	return Ack{Err: &UnreachableError{Members: []string{to.Name}, Err: unexpected(&resp)}}, nil
 }
 
+// Post is an asynchronous Send: see peers.Peer.Post.
+func (m *Propagation) Post(to *peers.Peer, group string, timeout time.Duration, done func(applied bool)) bool {
+	r := m.request(group)
+	r.At = time.Now()
+	r.Until = r.At.Add(timeout)
+	return to.Post(group, r, done)
+}
+
 // Offer sends a Propagation unless the peer's circuit breaker is open, and ignores the outcome.
 func (m *Propagation) Offer(ctx context.Context, to *peers.Peer, group string) {
 	_, _ = to.Ask(ctx, m.request(group))

@@ -397,6 +397,6 @@ func (l *remoteLender) noteHit(group uint64, key string) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.hits.size()+keyBytes+len(key) <= maxHitBytes {
-		l.hits.add(tagHits, group, key, false)
+		l.hits.add(tagHits, group, key, false, replacement{})
 	}
 }

@@ -8,7 +8,8 @@
 //     one lease for each pair of processes. A reply that lends renews it, and so does a heartbeat.
 //   - The owner says how long its leases last. The borrower's own settings do not count.
 //   - Before the owner changes a key, it revokes the copies. It waits until each borrower has
-//     acknowledged, or until the last lease granted without the revocation has expired.
+//     acknowledged, or until the last lease granted without the revocation has expired. For a tag
+//     of package memo, it does so right after the change: see replace.go.
 //   - A writer drops its own copy before it sends the write. It gets no revocation, unless it has
 //     borrowed anything with a later request.
 //   - If a revocation overtakes a reply, the borrower keeps no copy from that reply.
@@ -54,6 +55,7 @@
 //	owner.go      a fetch at the owner: it lends the key, and grants a lease
 //	borrower.go   a hit at the borrower: whether a copy may be served, and lease renewal
 //	write.go      a write at the writer, the owner and the borrowers: revocations
+//	replace.go    revocations that carry the key's new value
 //	demand.go     which keys are written too often to be worth a copy
 //	payload.go    the encoding of revocations and heartbeats
 //	network.go    how revocations and heartbeats are sent

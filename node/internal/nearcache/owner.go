@@ -128,7 +128,7 @@ func (g *Group) RevokeIfLent(ctx context.Context, key string) bool {
 // returned function, which blocks until no member serves a copy that was lent before RevokeAll.
 func (g *Group) RevokeAll() (wait func()) {
 	borrowers, forget := g.cfg.KeyState.Directory.Recall()
-	w := &Write{tickets: g.revoke(borrowers, Request{}, "", true)}
+	w := &Write{tickets: g.revoke(borrowers, Request{}, "", true, replacement{}), isBlameless: true}
 	w.Action = keystate.Nothing
 	w.OutOfTurn = true
 	return func() {

@@ -26,9 +26,11 @@ const (
 	tagRenewed    = 6<<3 | protofield.Varint
 	tagHits       = 7<<3 | protofield.Delimited
 
-	tagGroup = 1<<3 | protofield.Fixed64
-	tagName  = 2<<3 | protofield.Delimited
-	tagAll   = 3<<3 | protofield.Varint
+	tagGroup       = 1<<3 | protofield.Fixed64
+	tagName        = 2<<3 | protofield.Delimited
+	tagAll         = 3<<3 | protofield.Varint
+	tagNextVersion = 4<<3 | protofield.Fixed64
+	tagNextValue   = 5<<3 | protofield.Delimited
 )
 
 // payload is the Message of lend.proto.
@@ -93,6 +95,13 @@ type groupKey struct {
 	group uint64
 	name  []byte
 	all   bool
+	next  replacement
+}
+
+// replacement is the value that a revocation offers in place of a copy, or else zero.
+type replacement struct {
+	version uint64
+	value   []byte
 }
 
 func parseKey(b []byte) (groupKey, bool) {
@@ -110,6 +119,10 @@ func parseKey(b []byte) (groupKey, bool) {
 			k.name = f.Bytes
 		case tagAll:
 			k.all = f.Number != 0
+		case tagNextVersion:
+			k.next.version = f.Number
+		case tagNextValue:
+			k.next.value = f.Bytes
 		}
 		b = rest
 	}
@@ -130,11 +143,13 @@ const keyBytes = 80
 func (ks *keys) size() int { return len(ks.fields) + ks.count*keyBytes }
 
 // add appends a key of a group as a field with tag t. If all is true, it means the whole group.
-func (ks *keys) add(t protofield.Tag, group uint64, name string, all bool) {
-	var before, after [2 * 10]byte
+func (ks *keys) add(t protofield.Tag, group uint64, name string, all bool, next replacement) {
+	var before, after [4 * 10]byte
 	head := protofield.AppendFixed(before[:0], tagGroup, group)
 	head = protofield.AppendBytesHead(head, tagName, len(name))
 	tail := protofield.AppendBool(after[:0], tagAll, all)
+	tail = protofield.AppendFixed(tail, tagNextVersion, next.version)
+	tail = protofield.AppendBytes(tail, tagNextValue, next.value)
 
 	b := protofield.AppendVarint(ks.fields, t, uint64(len(head)+len(name)+len(tail)))
 	b = append(b, head...)

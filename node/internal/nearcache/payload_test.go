@@ -12,13 +12,16 @@ import (
 
 // rebuilt returns keys that were parsed as add would have encoded them.
 func rebuilt(parsed keys, t protofield.Tag) (ks keys) {
-	parsed.each(t, func(k groupKey) { ks.add(t, k.group, string(k.name), k.all) })
+	parsed.each(t, func(k groupKey) { ks.add(t, k.group, string(k.name), k.all, k.next) })
 	return ks
 }
 
 // Members of earlier releases use the generated code.
 func FuzzMessagesAreThoseOfTheGeneratedCode(f *testing.F) {
-	some := []*pb.Key{{Group: 7, Key: bytes.Repeat([]byte("k"), 300)}, {Group: 1 << 63, All: true}, {}}
+	some := []*pb.Key{
+		{Group: 7, Key: bytes.Repeat([]byte("k"), 300)}, {Group: 1 << 63, All: true}, {},
+		{Group: 7, Key: []byte("tag"), NextVersion: 9, NextValue: []byte("12345678")},
+	}
 	for _, m := range []*pb.Message{
 		{},
 		{From: 2, Kind: pb.Kind_REVOKE, Generation: 1<<64 - 1, Revoked: some, Last: 3, Renewed: true},
@@ -54,8 +57,8 @@ func TestRevocationIsEncodedAndParsedWithoutAnAllocation(t *testing.T) {
 	var open keys
 	var request []byte
 	allocations := testing.AllocsPerRun(100, func() {
-		open.add(tagRevoked, 1, "answered", false)
-		open.add(tagRevoked, 1, "open", false)
+		open.add(tagRevoked, 1, "answered", false, replacement{})
+		open.add(tagRevoked, 1, "open", false, replacement{})
 		open.keepLast(1)
 		request = (&payload{from: 2, kind: kindRevoke, generation: 1, last: 2, revoked: open}).appendTo(request[:0])
 		m, err := parse(request)

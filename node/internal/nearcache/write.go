@@ -74,6 +74,8 @@ type Write struct {
 	tickets []ticket  // the revocations that the write must still wait for
 	lapsed  bool      // the write has waited for a lease to expire
 	since   slow.Time // when the write began to wait for its tickets, or for a hold
+
+	isBlameless bool // its wait delays no write, as in RevokeAll
 }
 
 // Advance wraps keystate.Writes.Advance, and revokes the key's copies. It does not block: it
@@ -88,7 +90,7 @@ func (g *Group) Advance(w *Write) keystate.Progress {
 		if p := g.cfg.KeyState.Writes.Advance(&w.Write); p != keystate.MustRevoke {
 			return p
 		}
-		w.tickets = g.revoke(w.Borrowers, w.Writer, w.Key, false)
+		w.tickets = g.revoke(w.Borrowers, w.Writer, w.Key, false, replacement{})
 	}
 }
 
@@ -150,10 +152,9 @@ func (g *Group) awaitTickets(w *Write) keystate.Progress {
 	return keystate.Done
 }
 
-// blameBorrower attributes the wait for the first ticket to its borrower: see package slow. The
-// wait of RevokeAll delays no write, so it is not counted.
+// blameBorrower attributes the wait for the first ticket to its borrower: see package slow.
 func (g *Group) blameBorrower(w *Write, why slow.Reason) {
-	if len(w.tickets) > 0 && w.tickets[0].awaited && w.Action != keystate.Nothing {
+	if len(w.tickets) > 0 && w.tickets[0].awaited && !w.isBlameless {
 		g.node.cfg.Slow.Waited(w.tickets[0].borrower.Name, why, w.since)
 	}
 }
@@ -166,14 +167,14 @@ func (g *Group) blameHold(w *Write) {
 
 // revoke revokes the borrowers' copies of key, or of all the group's keys if all is true, and
 // returns the tickets to wait for. It skips a writer that has already dropped its copy.
-func (g *Group) revoke(borrowers keystate.Slots, writer Request, key string, all bool) (tickets []ticket) {
+func (g *Group) revoke(borrowers keystate.Slots, writer Request, key string, all bool, next replacement) (tickets []ticket) {
 	bySlot := g.node.members.Load().bySlot
 	for slot := range borrowers.All {
 		b := bySlot[slot]
 		if b == nil || b.hasReturned(writer) {
 			continue
 		}
-		t, revoked := b.revoke(g, key, all)
+		t, revoked := b.revoke(g, key, all, next)
 		tickets = append(tickets, t)
 		if revoked {
 			g.revocations.Add(1)
@@ -203,12 +204,12 @@ type ticket struct {
 
 // revoke issues a revocation, and reports whether the borrower may have had a copy. If its lease
 // has expired, nothing is sent: the borrower gets the revocation with its next renewal.
-func (b *remoteBorrower) revoke(g *Group, key string, all bool) (t ticket, revoked bool) {
+func (b *remoteBorrower) revoke(g *Group, key string, all bool, next replacement) (t ticket, revoked bool) {
 	b.mu.Lock()
 	revoked = b.hasCopies
 	if revoked {
 		b.issued++
-		b.open.add(tagRevoked, g.hash, key, all)
+		b.open.add(tagRevoked, g.hash, key, all, next)
 		if b.open.size() > maxOpenBytes {
 			b.beginGenerationLocked()
 		}
@@ -363,6 +364,9 @@ func (g *Group) drop(from *remoteLender, revoked groupKey) {
 		return
 	}
 	key := string(revoked.name)
+	if g.replace(from, key, revoked.next) {
+		return
+	}
 	if held, served := g.cfg.KeyState.DropCopy(g.cfg.KeyState.Hash(key), key); held {
 		g.NoteDropped(key, served)
 	}

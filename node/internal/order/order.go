@@ -69,6 +69,10 @@ type Config struct {
 	// the highest version that any of them knows for the key.
 	Propagate func(ctx context.Context, applied message.Propagation) (newest uint64, err error)
 
+	// Post is Propagate without blocking. If it returns true, it calls done once, which must not
+	// block. Unless that reports that the write is complete, the caller must still call Propagate.
+	Post func(hash uint64, applied message.Propagation, done func(isComplete bool)) bool
+
 	// WriteAtOld sends a write to an owner of an earlier release.
 	WriteAtOld func(ctx context.Context, owner Member, key string, c message.Change) message.Result
 }

@@ -94,6 +94,7 @@ func newMember(t *testing.T, name string, configure ...func(*order.Config)) *mem
 			return item, found, item.Flags != unsure
 		},
 		Propagate: m.tellOthers, MustPropagate: func(uint64) bool { return m.mustTell == nil || m.mustTell() },
+		Post:   func(uint64, message.Propagation, func(bool)) bool { return false },
 		Copies: m, Near: loans, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },
 		WriteAtOld: func(context.Context, order.Member, string, message.Change) message.Result {
 			m.set(func() { m.atOld++ })

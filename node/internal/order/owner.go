@@ -30,6 +30,7 @@ const (
 	stepRead                  // take the key's turn, and read the old item; only if the change needs it
 	stepFind                  // ask other members for the old item; blocks
 	stepApply                 // take the key's turn, revoke its copies, and store the new item
+	stepConfirm               // wait for the replica and the borrowers of a generated value: see generated.go
 	stepPropagate             // send the write to the other members that need it; blocks
 	stepDone
 
@@ -50,6 +51,11 @@ type job struct {
 	item    message.Item // the new item; it has a Version from stepPropagate on
 	usesOld bool         // item is derived from the old one
 	refused error        // why the change is not applied; usually nil
+
+	// These are for a generated value: see generated.go.
+	isGenerated bool
+	replica     atomic.Int32 // see replicaIsCurrent
+	postedUntil time.Time
 }
 
 var (
@@ -92,18 +98,6 @@ func (j *job) begin() {
 	}
 }
 
-// replaceRemove turns a Remove into a Set of a generated value, if the group has a Generator. It
-// skips keys that are not in the store: their value might never be read, and would waste memory.
-func (j *job) replaceRemove() {
-	cfg := &j.group.cfg
-	if cfg.Generator == nil || j.change.Op != message.Remove {
-		return
-	}
-	if _, held := cfg.Store.Cache.Peek(j.Key); held {
-		j.change = message.Change{Op: message.Set, Data: cfg.Generator.Next(), TTL: cfg.Store.Expiry.TTLOrDefault(0)}
-	}
-}
-
 // advance runs the non-blocking steps, and returns the step at which it stopped. next is the key's
 // next queued write, if the job has unblocked one. The caller must pass it to keystate.Resume.
 func (j *job) advance() (stop step, next *keystate.Write) {
@@ -132,7 +126,11 @@ func (j *job) advance() (stop step, next *keystate.Write) {
 		return stepFind, nil
 	}
 	// Members order the propagated writes of a key by their versions, so the next write may begin.
-	return j.step, cfg.Store.KeyState.Writes.Leave(&j.Write.Write)
+	next = cfg.Store.KeyState.Writes.Leave(&j.Write.Write)
+	if j.step == stepConfirm && !j.confirm() {
+		return asleep, next
+	}
+	return j.step, next
 }
 
 // read looks up the old item locally, once the job has the key's turn, and chooses the next step.
@@ -206,9 +204,12 @@ func (j *job) applied() {
 	if j.usesOld {
 		g.cfg.Store.Cache.Get(j.Key) // counts as a use for eviction
 	}
-	if g.cfg.MustPropagate(j.Hash) || !j.running.MayComplete() {
+	switch {
+	case j.isGenerated:
+		j.announce()
+	case g.cfg.MustPropagate(j.Hash) || !j.running.MayComplete():
 		j.step = stepPropagate
-	} else {
+	default:
 		j.end()
 	}
 }
@@ -221,9 +222,12 @@ func (j *job) record() {
 
 // expire ends a job that has timed out, or was cancelled.
 func (j *job) expire() {
-	if j.group.cfg.Context.Err() != nil {
+	switch {
+	case j.step == stepConfirm: // it is applied, so the others must get it
+		j.step = stepPropagate
+	case j.group.cfg.Context.Err() != nil:
 		j.refuse(errClosed)
-	} else {
+	default:
 		j.refuse(errExpiredAfter[j.WaitedFor])
 	}
 }
@@ -406,7 +410,7 @@ func (g *Group) Start(m *message.Write, replier transport.Replier) bool {
 	s.Resumer = s
 	s.running = running
 	stop, next := s.proceed()
-	if stop == stepDone && s.Borrowers == nil { // nothing refers to s any more, so reuse it
+	if stop == stepDone && s.Borrowers == nil && !s.isGenerated { // nothing refers to s any more, so reuse it
 		*s = startedJob{}
 		unusedJobs.Put(s)
 	} else {

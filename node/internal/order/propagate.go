@@ -50,6 +50,9 @@ func (j *job) propagate(writer context.Context, item message.Item) (message.Item
 	ctx, cancel := context.WithTimeout(j.group.cfg.Context, PropagationTimeout)
 	defer cancel()
 	item, err := j.sendToOthers(ctx, writer, item)
+	if !j.group.cfg.Near.AwaitReplaced(ctx, &j.Write) {
+		err = message.Merge(err, &message.UnreachableError{Err: ctx.Err()})
+	}
 	if err != nil {
 		return item, err
 	}

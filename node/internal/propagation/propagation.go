@@ -110,13 +110,7 @@ type Group struct {
 // that keep a backup. Last, it invalidates the key on the others, concurrently. The order matters:
 // a member that has the write fetches the key only from members that got it earlier.
 func (g *Group) Propagate(ctx context.Context, applied message.Propagation) (newest uint64, err error) {
-	applied.FromOwner = true
-	if applied.Action == message.StoreKey { // replicas must expire the value when this member does
-		life := g.Entries.Expiry.NewLife(applied.TTL, 0)
-		life.Flags, life.Touched = applied.Flags, applied.Touched
-		applied.Life = g.Entries.Expiry.Send(life).Life
-		applied.Checked = time.Now()
-	}
+	g.markAsOwn(&applied)
 	v := g.view()
 	hash := g.Store.Hash(applied.Key)
 	kept := applied.Action != message.StoreKey || g.place(ctx, hash, applied.Key) == nil
@@ -130,6 +124,17 @@ func (g *Group) Propagate(ctx context.Context, applied message.Propagation) (new
 	}
 	errs := slices.Concat(holders.errs, backups.errs, []error{err})
 	return max(newest, holders.newest, backups.newest), message.Merge(errs...)
+}
+
+// markAsOwn completes a write that this member has just applied as the key's owner.
+func (g *Group) markAsOwn(applied *message.Propagation) {
+	applied.FromOwner = true
+	if applied.Action == message.StoreKey { // replicas must expire the value when this member does
+		life := g.Entries.Expiry.NewLife(applied.TTL, 0)
+		life.Flags, life.Touched = applied.Flags, applied.Touched
+		applied.Life = g.Entries.Expiry.Send(life).Life
+		applied.Checked = time.Now()
+	}
 }
 
 func (g *Group) view() *peers.View { return g.Entries.Members.View() }

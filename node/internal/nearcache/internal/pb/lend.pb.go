@@ -9,12 +9,11 @@
 package pb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -183,9 +182,13 @@ func (x *Message) GetHits() []*Key {
 type Key struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The xxHash of the group's name.
-	Group         uint64 `protobuf:"fixed64,1,opt,name=group,proto3" json:"group,omitempty"`
-	Key           []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
-	All           bool   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
+	Group uint64 `protobuf:"fixed64,1,opt,name=group,proto3" json:"group,omitempty"`
+	Key   []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
+	All   bool   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
+	// In a revocation, the key's new value, which has no TTL. The receiver may keep it in place of an
+	// older copy from the sender, and is still a borrower then. Releases 1 to 7 only drop the copy.
+	NextVersion   uint64 `protobuf:"fixed64,4,opt,name=next_version,json=nextVersion,proto3" json:"next_version,omitempty"`
+	NextValue     []byte `protobuf:"bytes,5,opt,name=next_value,json=nextValue,proto3" json:"next_value,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -241,6 +244,20 @@ func (x *Key) GetAll() bool {
 	return false
 }
 
+func (x *Key) GetNextVersion() uint64 {
+	if x != nil {
+		return x.NextVersion
+	}
+	return 0
+}
+
+func (x *Key) GetNextValue() []byte {
+	if x != nil {
+		return x.NextValue
+	}
+	return nil
+}
+
 var File_lend_proto protoreflect.FileDescriptor
 
 const file_lend_proto_rawDesc = "" +
@@ -256,11 +273,14 @@ const file_lend_proto_rawDesc = "" +
 	"\arevoked\x18\x04 \x03(\v2\x12.p2pcache.lend.KeyR\arevoked\x12\x12\n" +
 	"\x04last\x18\x05 \x01(\x04R\x04last\x12\x18\n" +
 	"\arenewed\x18\x06 \x01(\bR\arenewed\x12&\n" +
-	"\x04hits\x18\a \x03(\v2\x12.p2pcache.lend.KeyR\x04hits\"?\n" +
+	"\x04hits\x18\a \x03(\v2\x12.p2pcache.lend.KeyR\x04hits\"\x81\x01\n" +
 	"\x03Key\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x06R\x05group\x12\x10\n" +
 	"\x03key\x18\x02 \x01(\fR\x03key\x12\x10\n" +
-	"\x03all\x18\x03 \x01(\bR\x03all*6\n" +
+	"\x03all\x18\x03 \x01(\bR\x03all\x12!\n" +
+	"\fnext_version\x18\x04 \x01(\x06R\vnextVersion\x12\x1d\n" +
+	"\n" +
+	"next_value\x18\x05 \x01(\fR\tnextValue*6\n" +
 	"\x04Kind\x12\v\n" +
 	"\aUNKNOWN\x10\x00\x12\n" +
 	"\n" +
