@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/propagation"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -157,7 +158,7 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 		case accept:
 			g.fillOutcome(f.Hash, &v.reply, &f.Outcome)
 			f.Answer.Began = loadBegan(sent, &v.reply)
-			g.near.TakeReply(&borrowing, f.Key, &v.reply, &f.Outcome)
+			g.takeReply(&borrowing, f.Key, &v.reply, &f.Outcome)
 			return accept
 		case loadUnstored:
 			f.Answer, f.Err = f.loadOnce(ctx)
@@ -200,7 +201,16 @@ func (f *fetch) prepare(ctx context.Context, v *visit) {
 		At: now, Waited: now.Sub(f.Since), NewerThan: g.outdatedVersion(ctx, f.Key),
 		Nested: keystate.RunOf(ctx) != nil, Hint: keystate.HintOf(ctx),
 	}
-	v.request.Wants = g.near.Wants(g.members.View(), f.Hash, f.Key)
+	v.request.WantsLease = g.leases.IsOffered(ctx)
+	v.request.Wants = g.wantsCopy(ctx, g.members.View(), f.Hash, f.Key)
+}
+
+// wantsCopy returns the bit that asks the owner for a copy of a key, or 0.
+func (g *Group) wantsCopy(ctx context.Context, v *peers.View, hash uint64, key string) message.KeyBits {
+	if g.outdatedVersion(ctx, key) != 0 { // see inner.Group.WantNewer
+		return 0
+	}
+	return g.near.Wants(v, hash, key)
 }
 
 // send sends the request of a visit. If the holder is slow, a replica is asked for its value too.
@@ -309,6 +319,9 @@ func (x *exchange) describe(g *Group, hash uint64, key string, reply *message.Ge
 
 // accepts reports whether a reply ends the key's Get, so that no retry or failover is needed.
 func (g *Group) accepts(hash uint64, key string, reply *message.GetReply) bool {
+	if reply.Status == message.StatusFound {
+		return g.keyState.Accepts(hash, key, reply.Version)
+	}
 	var x exchange
 	x.describe(g, hash, key, reply)
 	return nextStep(&x) == accept
@@ -327,6 +340,14 @@ func (g *Group) fillOutcome(hash uint64, reply *message.GetReply, out *keystate.
 		g.sizes.NoteNone()
 		out.From = keystate.FromPeerLoad
 		out.Err = errorOf(reply.Declined.Failure, g.cfg.Errors...)
+	}
+}
+
+// takeReply decides whether an accepted reply is kept as a copy, and who may share it.
+func (g *Group) takeReply(b *nearcache.Borrowing, key string, reply *message.GetReply, out *keystate.Outcome) {
+	g.near.TakeReply(b, key, reply, out)
+	if g.options.SelfValidating && reply.Status == message.StatusFound { // each caller checks it
+		out.Until = time.Time{}
 	}
 }
 

@@ -167,8 +167,7 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 		*a = keystate.Answer{From: keystate.FromLocal}
 		return err
 	}
-	// If this Get comes from a Loader, release that Loader's MaxLoads slot while the Get waits.
-	defer origin.CallOf(ctx).Suspend().Resume(ctx)
+	defer g.suspendLoader(ctx).Resume(ctx)
 	g.node.tenure.CheckPause(now)
 	g.node.awaitJoined(ctx)
 	if g.cfg.Load == nil && g.node.state.LacksQuorum() {
@@ -276,6 +275,14 @@ func restoreMayHelp(err error) bool {
 // In a replicated group without an origin, a Get fails if its key may exist but cannot be read: see
 // load/unknown.go. A peer's Get then gets the reply transport.Unreachable. Members of earlier
 // releases treat that reply like any other that is not final, and ask the next holder.
+
+// suspendLoader releases the MaxLoads slot of the Loader that makes a Get, if there is one.
+func (g *Group) suspendLoader(ctx context.Context) *origin.Call {
+	if g.options.Generator != nil {
+		return origin.CallOf(ctx).SuspendForLeaf()
+	}
+	return origin.CallOf(ctx).Suspend()
+}
 
 // checkMiss returns the error for a Get whose load or fetch returned the answer a and err. Without
 // an origin, it first verifies an "absent" answer. The since parameter is when the Get began.

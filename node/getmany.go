@@ -11,7 +11,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
-	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
@@ -155,7 +154,7 @@ func (l *multiGet) run(ctx context.Context) {
 	if len(l.missing) == 0 || l.isOver(ctx) || l.isFull() {
 		return
 	}
-	defer origin.CallOf(ctx).Suspend().Resume(ctx)
+	defer g.suspendLoader(ctx).Resume(ctx)
 	g.node.tenure.CheckPause(l.now)
 	g.node.awaitJoined(ctx)
 	if g.cfg.Load == nil && g.node.state.LacksQuorum() {

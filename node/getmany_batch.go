@@ -254,8 +254,9 @@ func (l *multiGet) ask(ctx context.Context, now, until time.Time, b *batch, begi
 		At: now, Waited: now.Sub(l.since), NewerThan: g.outdatedVersion(ctx, keys...),
 		Nested: l.mode&keystate.IsNested != 0, Hint: keystate.HintOf(ctx),
 	}
+	m.WantsLease = g.leases.IsOffered(ctx)
 	for _, item := range items {
-		m.Wants |= g.near.Wants(l.view, item.flight.Hash(), item.flight.Key())
+		m.Wants |= g.wantsCopy(ctx, l.view, item.flight.Hash(), item.flight.Key())
 	}
 	borrowed := g.near.Borrow(b.owner, b.tried > 0, &m)
 	route := g.routeTo(ctx, b.owner, until)
@@ -292,7 +293,7 @@ func (l *multiGet) finishFromReplies(
 		if g.accepts(f.Hash(), f.Key(), &reply) {
 			g.fillOutcome(f.Hash(), &reply, out)
 			out.Began = loadBegan(sent, &reply)
-			g.near.TakeReply(borrowed, f.Key(), &reply, out)
+			g.takeReply(borrowed, f.Key(), &reply, out)
 			endings = append(endings, keystate.Ending{Flight: items[i].take(), Outcome: out})
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/invalidation"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/loadlease"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -49,7 +50,8 @@ type Group struct {
 	near     *nearcache.Group
 	loads    load.Group
 	delegate delegate.Group
-	own      *load.Own // nil without options.Own
+	own      *load.Own        // nil without options.Own
+	leases   *loadlease.Group // nil without options.Lessee
 
 	multiGets sync.Pool   // of *multiGet, to reuse their memory
 	splitting atomic.Bool // a GetMany is being fetched in parts: see splitBatches
@@ -145,6 +147,7 @@ func (g *Group) close() error {
 // awaitLoads waits for the running loads as the last step of Close, and reports those that hang.
 func (g *Group) awaitLoads() error {
 	g.node.memory.count(g)
+	g.leases.Close()
 	if g.options.Own != nil {
 		g.options.Own.Close()
 	}

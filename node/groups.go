@@ -18,6 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/loadlease"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
@@ -271,11 +272,16 @@ func (g *Group) initStore(cache *lru.Cache) {
 	g.handoff.Clocks = &n.order
 	g.handoff.IsAuxiliary = g.options.Hidden.Loss
 	g.handoff.Init()
+	replicator := n.handoff.NewReplicator(&g.handoff, cfg.MaxLoads)
+	stored := func(hash uint64, key string) {
+		g.leases.NoteStored(hash)
+		replicator.Stored(hash, key)
+	}
 	g.keyState.Init(keystate.Config{
 		Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, MemberState: &n.state, Clock: &n.clock,
 		Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Cache: cache, Hash: g.space.Hash, Fetch: g.fetch,
 		OriginLag: cfg.OriginLag, MissedUntil: g.missedWritesUntil, IsElsewhere: g.store.IsElsewhere,
-		Stored: n.handoff.NewReplicator(&g.handoff, cfg.MaxLoads).Stored, Error: flightError, NoRoom: g.refusals.NoRoom,
+		Stored: stored, Error: flightError, NoRoom: g.refusals.NoRoom,
 		Recheck: &g.store.Recheck, SelfValidating: g.options.SelfValidating, Keys: &g.keys,
 		OnCallerValue: g.noteCallerValue,
 	})
@@ -364,11 +370,20 @@ func (g *Group) initLoads() {
 	if cfg.Load == nil {
 		return
 	}
+	var recall func(context.Context, []string) []origin.Recalled
+	if g.options.Lessee != nil {
+		g.leases = &loadlease.Group{
+			Loads: &g.loads, Delegate: &g.delegate, Handoff: &g.handoff, Lessee: g.options.Lessee,
+			Context: g.ctx, Tasks: &g.tasks, IsLeaving: n.isLeaving.Load,
+			Store: func(ctx context.Context, m *message.Handoff) { g.propagation.ServeHandoff(ctx, m) },
+		}
+		recall = g.leases.Recall
+	}
 	g.loads.Origin = g.newOrigin(origin.Config{
 		Load: cfg.Load.forOrigin, LoadMany: manyLoader(cfg.LoadMany).forOrigin,
 		MaxLoads: cfg.MaxLoads, MaxValueBytes: cfg.MaxValueBytes, ExactTTLs: g.options.ExactTTLs,
 		Expiry: &g.expiry, KeyState: &g.keyState, Meter: &g.meter, Sizes: &g.sizes, Space: g.space, Error: g.loadError,
-		Server: n.server, Refusals: &g.refusals, Keys: &g.keys,
+		Server: n.server, Refusals: &g.refusals, Keys: &g.keys, Recall: recall,
 	})
 	g.local.Origin = g.loads.Origin
 	if g.options.Generator == nil { // a generated value cannot be reloaded: each load differs
@@ -376,10 +391,14 @@ func (g *Group) initLoads() {
 	}
 	if g.options.Own != nil {
 		g.own = &load.Own{Group: &g.loads, Source: g.options.Own}
-		g.own.Flights.Init(keystate.Config{
+		flights := keystate.Config{
 			Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, MemberState: &n.state, Clock: &n.clock,
 			Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Cache: g.store.Cache, Error: flightError, SelfValidating: true,
 			Keys: &g.keys,
-		})
+		}
+		if g.leases != nil { // other members get these values
+			flights.OnCallerValue = g.noteCallerValue
+		}
+		g.own.Flights.Init(flights)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/loadlease"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
@@ -43,6 +44,8 @@ type innerGroup struct{ group *Group }
 func (i innerGroup) Exported() any { return i.group }
 
 func (i innerGroup) Store() *visibility.Store { return &i.group.store }
+
+func (i innerGroup) Leases() *loadlease.Group { return i.group.leases }
 
 func (i innerGroup) Audit() *audit.Log { return audit.Of(&i.group.node.cfg) }
 

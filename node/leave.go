@@ -72,6 +72,9 @@ func (n *Node) leave(ctx context.Context) error {
 	} else {
 		n.awaitInvalidations(early)
 	}
+	for _, g := range n.groups.all() {
+		g.leases.Leave(early)
+	}
 	saver := n.snapshots.BeginLeave(early)
 	n.handoff.Stop()
 	n.saveIfAlone(ctx, saver)

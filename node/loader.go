@@ -222,7 +222,11 @@ func (h *handler) serveLoad(ctx context.Context, r *transport.Request) transport
 	if !ok {
 		return delegate.Declined.Encode()
 	}
-	reply := g.delegate.Serve(ctx, &m)
+	serve := g.delegate.Serve
+	if m.IsRecall {
+		serve = g.leases.ServeRecall
+	}
+	reply := serve(ctx, &m)
 	if g.closed() != nil { // the Loader may have failed only because the group was closed
 		return delegate.Declined.Encode()
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/loadlease"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -40,7 +41,8 @@ func (p *peerGet) serveCached(key string, maxReply int, resp *transport.Response
 	if v.Visible {
 		served = !isTooLong(&v, maxReply) && p.answerEntry(g.space.Hash(key), key, &v, &reply)
 	} else {
-		served = p.answerMissing(g.space.Hash(key), key, &reply)
+		hash := g.space.Hash(key)
+		served = p.answerWithLease(hash, key, &reply) || p.answerMissing(hash, key, &reply)
 	}
 	if served {
 		reply.Encode(resp)
@@ -68,6 +70,8 @@ func (p *peerGet) lookUp(keys []string, missing []int, found func(i int, reply m
 		g.store.ReadManyChecked(some, &v, func(i int, _ bool) {
 			if v.Visible && p.answerEntry(hashes[i], some[i], &v, &reply) {
 				found(first+i, reply)
+			} else if leased := (message.GetReply{}); !v.Visible && p.answerWithLease(hashes[i], some[i], &leased) {
+				found(first+i, leased)
 			} else {
 				missing = append(missing, first+i)
 			}
@@ -137,6 +141,20 @@ func (p *peerGet) answerMissing(hash uint64, key string, reply *message.GetReply
 	return ok
 }
 
+// answerWithLease fills in reply if the sender may load a missing key itself, and reports whether
+// it did. The reply is private, because other callers of the sender's fetch may not know leases.
+func (p *peerGet) answerWithLease(hash uint64, key string, reply *message.GetReply) bool {
+	g := p.group
+	if !p.WantsLease || !p.IsForOwner() || len(key) > g.cfg.MaxKeyBytes || !g.leases.Grant(p.From, hash, key) {
+		return false
+	}
+	reply.Item = message.Item{Data: []byte(loadlease.Granted), Version: g.node.clock.Now()}
+	reply.From = keystate.FromOrigin
+	reply.NoStore = true
+	reply.Private = true
+	return true
+}
+
 // serve answers a Get of one key, and loads the key on a miss.
 func (p *peerGet) serve(ctx context.Context, key string) (resp transport.Response) {
 	reply := p.answer(p.contextForLoads(ctx, key), key)
@@ -164,6 +182,9 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 	arrived := g.instant()
 	hash := g.space.Hash(key)
 	rate := g.rateFor(hash, p.At)
+	if leased := (message.GetReply{}); p.answerWithLease(hash, key, &leased) {
+		return leased
+	}
 	knowsOthers := len(g.members.View().Others) > 0
 	a, held := g.store.Lookup(key)
 	if !held && knowsOthers {

@@ -56,6 +56,7 @@ func (g *Group) relaxSampling() {
 // sweep frees the memory of the group's expired entries.
 func (g *Group) sweep() {
 	g.store.RemoveExpired()
+	g.leases.RemoveExpired()
 	if g.options.Own != nil {
 		g.options.Own.RemoveExpired()
 	}

@@ -88,6 +88,7 @@ func (g *Group) noteView() {
 	last, v := g.lastView.view, g.members.View()
 	g.store.Recheck.Announce() // the set of strays may change even if the ring does not
 	g.store.DropMovedStandIns(v)
+	g.leases.NoteViewChange()
 	if v.Ring == last.Ring && v.Lends() == last.Lends() {
 		return
 	}

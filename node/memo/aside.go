@@ -184,8 +184,8 @@ func (a *Aside[V]) check(ctx context.Context, e *entry[V]) error {
 	}
 	l := lookup[string, V]{entry: e}
 	l.unconfirmed = a.own.confirm(&l)
-	now, err := a.own.tags.read(ctx, appendTags(nil, l.unconfirmed))
-	if !a.own.compare(&l, now, err) {
+	now := a.own.tags.read(ctx, appendTags(nil, l.unconfirmed))
+	if !a.own.compare(&l, &now) {
 		return ErrInvalidated
 	}
 	return l.err
@@ -266,8 +266,7 @@ func (a *Aside[V]) readOwnTag(ctx context.Context) ([]stamp, error) {
 	ctx, cancel := context.WithTimeout(ctx, a.cfg.Timeout)
 	defer cancel()
 	stamps := []stamp{{Key: a.own.cacheTag}}
-	now, err := a.own.tags.read(ctx, appendTags(nil, stamps))
-	return stamps, a.own.tags.fillIn(stamps, now, err)
+	return stamps, a.own.tags.stampAll(ctx, stamps)
 }
 
 // share leaves a value with the key's owner, in the background.

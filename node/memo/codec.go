@@ -16,19 +16,27 @@ import (
 // ones take 1/checkShare of the time. An idle member saves none of that up, or it would spend it
 // under load.
 const (
-	checkBurst = 100 * time.Millisecond
-	checkShare = 100
+	checkBurst = 20 * time.Millisecond
+	checkShare = 1000
 )
 
 // codecChecker remembers the checks of a cache. It is safe for concurrent use.
 type codecChecker[V any] struct {
-	spent  atomic.Int64 // in ns
-	next   atomic.Int64 // when the next check is allowed after checkBurst, by the clock of the watches
-	warned sync.Map     // each introspect.Change.Field that was logged
+	checks     atomic.Int64
+	spent      atomic.Int64 // in ns
+	next       atomic.Int64 // when the next check is allowed after checkBurst, by the clock of the watches
+	warned     sync.Map     // each introspect.Change.Field that was logged
+	hasChanged atomic.Bool  // a check has found that the codec changes a value
 
 	// last is the value that was checked last. The Get that has caused its load may be on this
 	// node, and then need not decode it again.
 	last atomic.Pointer[checked[V]]
+}
+
+// trustsCodec reports whether the checks so far suggest that values survive the codec.
+func (k *codecChecker[V]) trustsCodec() bool {
+	const enough = 100
+	return !k.hasChanged.Load() && (k.checks.Load() >= enough || k.spent.Load() >= int64(checkBurst))
 }
 
 type checked[V any] struct {
@@ -65,9 +73,14 @@ func (c *Cache[K, V]) checkSome(v V, data []byte) {
 	if c.checker.spent.Load() >= int64(checkBurst) && int64(began) < c.checker.next.Load() {
 		return
 	}
-	c.warnOf(c.changes(v, data, introspect.Diff), "cached values differ from loaded values because Config.Codec does not preserve some fields; "+
+	changes := c.changes(v, data, introspect.Diff)
+	if len(changes) > 0 {
+		c.checker.hasChanged.Store(true)
+	}
+	c.warnOf(changes, "cached values differ from loaded values because Config.Codec does not preserve some fields; "+
 		"export them with concrete types, or use another codec")
 	took := c.store.Now() - began
+	c.checker.checks.Add(1)
 	c.checker.spent.Add(int64(took))
 	c.checker.next.Store(int64(began + checkShare*took))
 }
@@ -168,16 +181,22 @@ func (c *Cache[K, V]) audit(e *entry[V]) {
 
 // sizeOf returns the heap size of an entry, without the texts of its stamps.
 func (c *Cache[K, V]) sizeOf(e *entry[V]) int64 {
+	if c.staysHere(&e.head) {
+		return c.sizeWith(e, c.liveSizer.Size)
+	}
+	return c.sizeWith(e, c.sizer.Size)
+}
+
+// sizeWith is sizeOf with an estimate for caches without a Config.Size.
+func (c *Cache[K, V]) sizeWith(e *entry[V], estimate func(*V) int64) int64 {
 	bytes := int64(entryBytes + 2*len(e.name) + stampBytes*len(e.stamps))
 	switch {
 	case e.err != nil || e.isForeign || e.isUnsendable || e.is(absent):
 		return bytes
 	case c.cfg.Size != nil:
 		return bytes + max(c.cfg.Size(e.value), 0)
-	case c.staysHere(&e.head):
-		return bytes + c.liveSizer.Size(&e.value)
 	}
-	return bytes + c.sizer.Size(&e.value)
+	return bytes + estimate(&e.value)
 }
 
 // initLiveSizer is for values that were never decoded, and so may refer to objects that are in use.

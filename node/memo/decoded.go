@@ -89,14 +89,6 @@ func (d *decoded[K, V]) peek(key K) *entry[V] {
 	return nil
 }
 
-// getByName is get for a key that is not == to the one under which its entry is kept.
-func (d *decoded[K, V]) getByName(name string) *entry[V] {
-	if key, ok := d.keyOf(name); ok {
-		return d.get(key)
-	}
-	return nil
-}
-
 // keyOf returns the key under which the entry with a name is kept, if names are indexed.
 func (d *decoded[K, V]) keyOf(name string) (key K, ok bool) {
 	if !d.indexesNames {
@@ -119,7 +111,7 @@ func (d *decoded[K, V]) put(key K, e *entry[V]) {
 		oldKey = key
 	}
 	old := d.peek(oldKey)
-	if d.isClosed || (old != nil && e.isOwn && old.began > e.began) {
+	if d.isClosed || old.isLaterThan(e) {
 		return
 	}
 	if e.is(unkept) || e.bytes > maxBytes-maxBytes/4 {
@@ -128,6 +120,9 @@ func (d *decoded[K, V]) put(key K, e *entry[V]) {
 	}
 	if oldKey != key {
 		d.replaceLocked(oldKey, nil)
+	}
+	if old != nil && old.isLeased && e.kept == 0 { // a Get whose grant is late must not load it again
+		e.kept = old.kept
 	}
 	if old != nil && old.used.Load() {
 		e.used.Store(true)

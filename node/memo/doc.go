@@ -1,9 +1,9 @@
 // Package memo is a typed, distributed read-through cache for the results of Go functions, with
 // tag-based invalidation and automatic dependency tracking.
 //
-// A [Cache] wraps a function that loads a value, such as a SQL query. Each key has one owner in the
-// cluster, which runs the function once however many callers ask (singleflight, or cache stampede
-// protection). Other members keep the value in a near cache, so most Gets never leave the process.
+// A [Cache] wraps a function that loads a value, such as a SQL query. The function runs once in the
+// cluster, however many callers ask (singleflight, or cache stampede protection). Each key has one
+// owner, and other members keep its value in a near cache, so most Gets never leave the process.
 //
 // Create one [Tags] for each [node.Node], and one Cache for each function. Do the same on every
 // member:
@@ -26,7 +26,7 @@
 // does that for you.
 //
 // With [Config.Local], each member instead loads and keeps its own values, with the same
-// invalidation. That suits values that are cheap to compute.
+// invalidation. That suits values that cannot be encoded, or are cheaper to compute than to fetch.
 //
 // Values are shared: a member decodes a value once, and returns the same one to all its callers.
 // Never modify a value, or anything that it points to. A test with
@@ -84,6 +84,11 @@
 // requested. A Get accepts the result of any load that began after it, so it waits for at most two
 // loads even if its tags change all the time. At most two loads of a key run at a time.
 //
+// A value that only one member's loaders need is loaded on that member, under a load lease from its
+// owner. So the reload of a page, its list and its row needs no request between members. If anyone
+// else asks for such a value, the owner takes it from that member and ends the lease. Caches with
+// more than one replica, and members with a static member list, take no leases.
+//
 // A cache hit does no decoding or allocation, and its latency does not depend on the number of
 // tags. After any tag is invalidated, the next hit of each value spends about a nanosecond per tag
 // of that value. Both hold as long as the member has enough memory for the tags, and their near
@@ -125,6 +130,17 @@ package memo
 // callers share. A Get may always return the result of a load that began after it, so it terminates
 // even if its tags change all the time.
 //
+// After a row has changed, the reload of its page and its list must do this at the least:
+//
+//  1. The writer sends the invalidation to the tag's owner.
+//  2. That sends the new stamp to its replica and its borrowers, all at once, and then replies.
+//  3. The page's owner sees in its watch that the stamp differs. It runs the three loaders, which
+//     hit the other rows, and encodes the page.
+//  4. Each other reader asks that owner once, and decodes the page.
+//
+// A healthy cluster sends no other request, and does not encode the row or the list until they have
+// lasted for two seconds. scripts/paths.sh lists the functions that such a reload executes.
+//
 // Files:
 //
 //	memo.go          Cache
@@ -132,6 +148,7 @@ package memo
 //	bypass.go        a Get that skips the cache
 //	renew.go         which values a Get may return, and how it gets a newer one
 //	own.go           values that a member loads for itself, as in a Local cache
+//	lease.go         parts that a member loads in place of their owners
 //	uncacheable.go   values that are returned, although they cannot be cached
 //	inexact.go       values that the default codec would change
 //	aside.go         Aside, whose callers load the values

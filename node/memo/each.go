@@ -33,8 +33,7 @@ func DependEach(ctx context.Context, tagsByKey map[string][]string) error {
 			stamps = append(stamps, stamp{Key: userTag(tag)})
 		}
 	}
-	now, err := d.tags.read(ctx, appendTags(nil, stamps))
-	err = d.tags.fillIn(stamps, now, err)
+	err := d.tags.stampAll(ctx, stamps)
 
 	shared := head{stamps: d.addByKey(indexes, stamps)}
 	if err != nil {

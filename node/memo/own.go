@@ -11,9 +11,14 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
-// An own entry has no value in the group behind it. Only its stamps and its times say whether it
+// An own entry needs no value in the store behind it. Only its stamps and its times say whether it
 // may be served. All entries of a Local cache are own ones. A shared cache has them for keys whose
 // owners cannot give a value that this member may use.
+//
+// It also has them for values that it has loaded under a lease, or has fetched in place of outdated
+// ones, which saves their copies in the store. These have a version, and are served only until they
+// are due. Then the member reads the group's value, so only owners refresh values and serve stale
+// ones.
 
 const (
 	// failurePause is the time from a failed load of a stale entry to the next one, as in a group.
@@ -51,6 +56,7 @@ func (c *Cache[K, V]) loadHere(ctx context.Context, by *caller, all []*lookup[K,
 		l := loading[i]
 		l.entry, _ = r.Decoded.(*entry[V])
 		l.err, l.from, l.loadBegan = r.Err, r.From, r.Began
+		l.mark, l.isPrivate = expiry.Mark(r.Mark), r.Private
 		l.isRead = true
 		now := c.store.Now()
 		if l.entry != nil {
@@ -69,7 +75,7 @@ type ownEntries[K comparable, V any] struct{ *Cache[K, V] }
 func (c ownEntries[K, V]) Find(asked string, after keystate.Instant) (keystate.Answer, bool) {
 	name, _ := cutName(asked)
 	key, _ := c.keys.parse(name) // it comes from this member
-	e := c.decoded.peek(c.keptKey(name, key))
+	e := c.lastEntry(key, name)
 	if e == nil || e.kept <= after || e.name != name || (e.expires != 0 && c.store.Now() >= e.expires) {
 		return keystate.Answer{}, false
 	}
@@ -79,14 +85,22 @@ func (c ownEntries[K, V]) Find(asked string, after keystate.Instant) (keystate.A
 // Load keeps the entries itself, because a refresh has no caller.
 func (c ownEntries[K, V]) Load(ctx context.Context, keys []string, each func(i int, value any, err error)) {
 	began, call := c.store.KeyState.Now(), origin.CallOf(ctx)
+	version := c.store.Clock.Now()
 	loads := newLoads[K, V](keys)
+	for _, l := range loads {
+		l.isLeased = c.leases.HasHeld(l.asked)
+	}
 	c.load(ctx, loads)
 	entries := make([]*entry[V], len(loads))
 	for i, l := range loads {
 		if call.IsPrivate() {
 			l.head.flags |= unkept
 		}
-		if l.err == nil {
+		switch {
+		case l.err != nil:
+		case l.isLeased:
+			entries[i] = c.leasedEntryOf(l, version)
+		default:
 			entries[i] = c.entryOf(l)
 		}
 	}
@@ -100,6 +114,9 @@ func (c ownEntries[K, V]) Load(ctx context.Context, keys []string, each func(i i
 		}
 		e := entries[i]
 		c.makeOwn(e, began, l.head.life, call.Stale())
+		if e.isLeased {
+			c.writeBack(e)
+		}
 		c.keepOwn(key, e)
 		each(i, e, nil)
 	}
@@ -174,6 +191,7 @@ func (c *Cache[K, V]) entryOf(l *load[K, V]) *entry[V] {
 // makeOwn sets the times of an entry that has a life left. began orders it among those of its key.
 func (c *Cache[K, V]) makeOwn(e *entry[V], began keystate.Instant, life time.Duration, stale expiry.Mark) {
 	e.isOwn, e.began, e.kept = true, began, c.store.KeyState.Now()
+	e.mark = stale
 	if life == 0 {
 		return
 	}
@@ -182,9 +200,13 @@ func (c *Cache[K, V]) makeOwn(e *entry[V], began keystate.Instant, life time.Dur
 	e.expires = c.store.Now() + min(life, expiry.MaxLife)
 	e.due = e.expires
 	e.staleUntil, e.standsInUntil = e.expires, e.expires+ifError
-	if c.staysHere(&e.head) { // else the next Get returns to the group
+	switch { // otherwise the next Get returns to the group when the entry expires
+	case c.staysHere(&e.head):
 		e.due -= time.Duration(max(times.RefreshAhead, 0) * float64(min(life, expiry.MaxLife)))
 		e.staleUntil += whileRefreshed
+	case e.isVersioned: // in the last third of its life, other values may have it reloaded
+		e.due -= time.Duration(max(times.RefreshAhead, 1.0/dueShare) * float64(min(e.life, expiry.MaxLife)))
+		e.standsInUntil = e.expires
 	}
 }
 
@@ -206,11 +228,14 @@ func (e *entry[V]) hasFailedWithin(d, now time.Duration) bool {
 // If that needs a refresh, it notes so.
 func (c *Cache[K, V]) serveOwn(l *lookup[K, V]) bool {
 	e, now := l.entry, c.store.Now()
-	l.from, l.life = keystate.FromLocal, e.lifeAt(now)
+	l.from, l.life = e.from, e.lifeAt(now)
 	isFailing := now < e.standsInUntil && e.hasFailedWithin(failureLasts, now) && c.staysHere(&e.head)
 	switch {
-	case e.expires == 0 || now < e.due:
+	case !e.isDue(now):
 		return true
+	case e.isVersioned:
+		l.entry, l.unconfirmed = nil, nil
+		return false
 	case now < e.expires:
 		l.needsRefresh = e.wasDue.Swap(true) // a key that is read only once more is not hot
 	case now < e.staleUntil || isFailing:

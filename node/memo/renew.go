@@ -7,6 +7,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // A Get may return a value if each of its stamps was current at some time during the Get, or if its
@@ -42,40 +43,73 @@ const (
 // renew checks the entries of some lookups, and replaces those that the Get may not return.
 func (c *Cache[K, V]) renew(ctx context.Context, by *caller, open []*lookup[K, V]) {
 	for open = c.check(ctx, by, open); len(open) > 0; open = c.check(ctx, by, open) {
+		pauseFor(ctx, open)
 		c.read(ctx, by, open)
 		c.loadHere(ctx, by, open)
 	}
 }
 
+// pauseFor waits for the longest pause of some lookups.
+func pauseFor[K comparable, V any](ctx context.Context, all []*lookup[K, V]) {
+	var longest time.Duration
+	for _, l := range all {
+		longest = max(longest, l.pause)
+		l.pause = 0
+	}
+	if longest > 0 {
+		task.Sleep(ctx, longest) // if ctx ends, the next read fails
+	}
+}
+
 // read gets the group's values for those lookups whose source is an owner.
 func (c *Cache[K, V]) read(ctx context.Context, by *caller, all []*lookup[K, V]) {
-	var reading []*lookup[K, V]
-	var keys []string
-	var outdated map[string]uint64
+	var reading, plain, newer []*lookup[K, V]
 	for _, l := range all {
-		if l.source == fromHere {
-			continue
+		if c.takesLease(ctx, l) {
+			l.entry, l.source = nil, fromHere
 		}
-		reading = append(reading, l)
-		keys = append(keys, l.asked)
-		if l.outdated != 0 {
-			if outdated == nil {
-				outdated = make(map[string]uint64, len(all))
-			}
-			outdated[l.asked] = l.outdated
+		if l.source != fromHere {
+			reading = append(reading, l)
 		}
 	}
-	if outdated != nil && !c.store.MemberState.LacksQuorum() { // else it would evict only a hidden value
-		ctx = c.inner.WantNewer(ctx, outdated)
+	// A request has one outdated version for all its keys, and the owner evicts each of them up to
+	// that. So a key shares such a request only if its owner has just sent an outdated value.
+	for _, l := range reading {
+		if l.outdated != 0 && (l.isRead || len(reading) == 1) {
+			newer = append(newer, l)
+		} else {
+			plain = append(plain, l)
+		}
+	}
+	c.readTogether(ctx, by, plain)
+	c.readTogether(c.wantNewer(ctx, newer), by, newer)
+}
+
+// wantNewer returns a context for the reads of some lookups that have rejected a value.
+func (c *Cache[K, V]) wantNewer(ctx context.Context, all []*lookup[K, V]) context.Context {
+	if len(all) == 0 || c.store.MemberState.LacksQuorum() { // it would evict only a hidden value
+		return ctx
+	}
+	outdated := make(map[string]uint64, len(all))
+	for _, l := range all {
+		outdated[l.asked] = l.outdated
+	}
+	return c.inner.WantNewer(ctx, outdated)
+}
+
+func (c *Cache[K, V]) readTogether(ctx context.Context, by *caller, reading []*lookup[K, V]) {
+	keys := make([]string, len(reading))
+	for i, l := range reading {
+		keys[i] = l.asked
 	}
 	switch len(keys) {
 	case 0:
 	case 1: // so that it is loaded by Load, and not by LoadMany
 		var a keystate.Answer
 		err := c.inner.Read(ctx, c.since(by), keys[0], &a)
-		c.take(reading[0], &a, err)
+		c.take(by, reading[0], &a, err)
 	default:
-		c.inner.ReadMany(ctx, c.since(by), keys, func(i int, r *keystate.Outcome) { c.take(reading[i], &r.Answer, r.Err) })
+		c.inner.ReadMany(ctx, c.since(by), keys, func(i int, r *keystate.Outcome) { c.take(by, reading[i], &r.Answer, r.Err) })
 	}
 }
 
@@ -91,8 +125,7 @@ func (c *Cache[K, V]) check(ctx context.Context, by *caller, all []*lookup[K, V]
 			tags = appendTags(tags, l.unconfirmed)
 		}
 	}
-	slices.Sort(tags)
-	now, err := c.tags.read(ctx, slices.Compact(tags))
+	now := c.tags.read(ctx, tags)
 	return slices.DeleteFunc(all, func(l *lookup[K, V]) bool {
 		switch {
 		case l.err != nil:
@@ -101,13 +134,13 @@ func (c *Cache[K, V]) check(ctx context.Context, by *caller, all []*lookup[K, V]
 			return false
 		case l.isLoadedAfter(by):
 			l.isExempt = c.isBehindForQuorum(l.entry, by)
-			return !c.disagrees(by, l, now) && c.accept(l)
+			return !c.disagrees(by, l, &now) && c.accept(l)
 		case c.isBehindForQuorum(l.entry, by): // the owner keeps its value for the other members
 			l.source = fromHere
 			l.discard()
 			return false
 		}
-		return c.compare(l, now, err) && (l.err != nil || c.accept(l))
+		return c.compare(l, &now) && (l.err != nil || c.accept(l))
 	})
 }
 
@@ -130,36 +163,61 @@ func (c *Cache[K, V]) confirm(l *lookup[K, V]) (unconfirmed []stamp) {
 	return unconfirmed
 }
 
+// rejectIfRefuted rejects the last entry of a lookup if this member knows that one of its stamps
+// has changed. That is the usual cause of a miss, and needs no read of the value or its tags.
+func (c *Cache[K, V]) rejectIfRefuted(l *lookup[K, V]) {
+	if l.entry == nil {
+		return
+	}
+	now, isRefuted := l.lastWatch.Refutation()
+	if !isRefuted {
+		return
+	}
+	l.outcome.rejected = meter.LostTag
+	if followsInvalidation(string(now.Value)) {
+		l.outcome.rejected = meter.Invalidation
+	}
+	c.tags.warnOfEvictions()
+	l.reject(now.Version)
+}
+
 // compare rejects the entry of a lookup and returns false if one of its stamps has changed. If a
-// present stamp is missing, the lookup fails with readErr.
-func (c *Cache[K, V]) compare(l *lookup[K, V], now map[string]reading, readErr error) bool {
+// present stamp is missing, the lookup fails.
+func (c *Cache[K, V]) compare(l *lookup[K, V], now *readings) bool {
 	cause := meter.Unknown
+	var changed uint64
 	for _, s := range l.unconfirmed {
-		is, known := now[s.Key]
+		is, known := now.of(s.Key)
 		switch {
 		case !known:
-			l.err = readErr
+			l.err = now.err
 			return true
 		case is.stamp == s.Value:
+			continue
 		case s.Value == "" || followsInvalidation(is.stamp):
 			cause = meter.Invalidation
 		case cause == meter.Unknown:
 			cause = meter.LostTag
 		}
+		changed = max(changed, is.version)
 	}
 	if cause != meter.Unknown {
 		l.outcome.rejected = cause
 		c.tags.warnOfEvictions()
-		l.reject()
+		l.reject(changed)
 	}
 	return cause == meter.Unknown
 }
 
-// reject prepares a lookup to ask for a newer value than its entry.
-func (l *lookup[K, V]) reject() {
-	if l.isRead { // else the entry is an own one, and the owner's value may be newer
-		l.outdated = l.entry.cas
+// reject prepares a lookup to ask for a newer value than its entry. changed is the version of a
+// stamp that the entry lacks. If that is the earlier one, as after a partition, the owner may have
+// a value that is earlier too, and yet current.
+func (l *lookup[K, V]) reject(changed uint64) {
+	e := l.entry
+	if l.isRead || (e.hasVersion() && e.cas < changed) {
+		l.outdated = e.cas
 	}
+	l.hadLease = e.isLeased
 	l.rejections++
 	if isLoad(l.from) && l.loadBegan == 0 {
 		l.rejections += untimedRejections - 1
@@ -208,22 +266,34 @@ type disagreement struct {
 // longestRemoval is longer than it takes the owner of a tag to tell its replicas of a removal.
 const longestRemoval = time.Second
 
+// disagreementPauses are the waits for a new stamp to reach the owner of a value.
+var disagreementPauses = [...]time.Duration{0, 2 * time.Millisecond, 10 * time.Millisecond}
+
 // disagrees reports whether a load that began after the Get has missed a stamp that is older than
-// the Get. Then the owner may have missed an invalidation, and each further Get would cause another
-// load there. So the lookup turns to this member. If that lasts, it is logged.
-func (c *Cache[K, V]) disagrees(by *caller, l *lookup[K, V], now map[string]reading) bool {
+// the Get. A new stamp is probably on its way to the owner, so the lookup asks again. Otherwise
+// the owner may have missed an invalidation, and each further Get would cause another load there.
+// So the lookup turns to this member. If that lasts, it is logged.
+func (c *Cache[K, V]) disagrees(by *caller, l *lookup[K, V], now *readings) bool {
 	waited := c.tags.store.Now() - by.began
 	i := slices.IndexFunc(l.unconfirmed, func(s stamp) bool {
-		is, known := now[s.Key]
+		is, known := now.of(s.Key)
 		return known && s.Value != "" && s.Value != is.stamp && c.store.Clock.Since(is.version) > waited
 	})
 	if i < 0 || l.source == fromHere {
 		return false
 	}
 	tag := l.unconfirmed[i].Key
+	is, _ := now.of(tag)
+	mayAskAgain := l.disagreements < len(disagreementPauses) && l.rejections+1 < maxRejections
+	if mayAskAgain && c.store.Clock.Since(is.version) < longestRemoval {
+		l.pause = disagreementPauses[l.disagreements]
+		l.disagreements++
+		l.reject(is.version)
+		return true
+	}
 	switch first := c.disagreement.Load(); {
 	case first == nil || !c.tags.hasHere(first.stamp):
-		c.disagreement.Store(&disagreement{stamp{Key: tag, Value: now[tag].stamp}, time.Now()})
+		c.disagreement.Store(&disagreement{stamp{Key: tag, Value: is.stamp}, time.Now()})
 	case time.Since(first.since) > longestRemoval:
 		c.warnings.Do(func() {
 			log := c.tags.node.Logger()

@@ -70,6 +70,10 @@ func TestEachGetCountsOnceAndEachMissHasItsCause(t *testing.T) {
 				ids := sequence(0, keys)
 				wantCause(node.MissFirstUse, ids)
 				read(t.Context(), rows[0], ids)
+				for _, id := range ids {
+					c.evict("rows", textOf(id))
+				}
+				wantCause(node.MissEviction, ids)
 				c.check(rows[1].Remove(t.Context(), ids...))
 				wantCause(node.MissInvalidation, ids)
 				group, _ := c.nodes[1].Group("rows")
@@ -77,10 +81,6 @@ func TestEachGetCountsOnceAndEachMissHasItsCause(t *testing.T) {
 				wantCause(node.MissInvalidation, ids)
 				c.evict(memo.TagsGroup, "cache rows")
 				wantCause(node.MissLostTag, ids)
-				for _, id := range ids {
-					c.evict("rows", textOf(id))
-				}
-				wantCause(node.MissEviction, ids)
 				time.Sleep(time.Minute)
 				wantCause(node.MissExpiry, ids)
 				wantCause(node.MissUncached, sequence(missingFrom, keys))

@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -220,41 +221,84 @@ func appendTags(tags []string, stamps []stamp) []string {
 type reading struct {
 	stamp   string
 	version uint64
+	isKnown bool
 	isNew   bool // the tag had none before this read
 }
 
 // followsInvalidation reports whether a stamp has replaced one that was removed, and not lost.
 func followsInvalidation(stamp string) bool { return stamp == "" || stamp[0]&afterInvalidation != 0 }
 
-// read returns the present stamps of some tags, with one request to each owner. A tag is missing
-// only if there is an error.
-func (t *Tags) read(ctx context.Context, tags []string) (now map[string]reading, err error) {
-	if len(tags) == 0 {
-		return nil, nil
-	}
-	now = make(map[string]reading, len(tags))
-	t.inner.ReadMany(ctx, time.Time{}, tags, func(i int, r *keystate.Outcome) {
-		switch {
-		case r.Err == nil:
-			now[tags[i]] = reading{string(r.Data), r.Version, isLoad(r.From)}
-		case err == nil: // thousands of tags may have the same
-			err = fmt.Errorf("memo: failed to read tag %q: %w", t.store.Keys.ForError(tags[i]), r.Err)
-		}
-	})
-	return now, err
+// readings has the present stamps of some tags.
+type readings struct {
+	tags []string // sorted, without duplicates
+	now  []reading
+	err  error // why some of them are not known
 }
 
-// fillIn sets the values of some stamps from the results of read. If one has none, it returns why.
-func (t *Tags) fillIn(stamps []stamp, now map[string]reading, readErr error) (err error) {
+// of returns false for a tag that could not be read.
+func (r *readings) of(tag string) (_ reading, known bool) {
+	i, ok := slices.BinarySearch(r.tags, tag)
+	if !ok {
+		return reading{}, false
+	}
+	return r.now[i], r.now[i].isKnown
+}
+
+// read returns the present stamps of some tags, with one request to each owner. It reorders tags.
+func (t *Tags) read(ctx context.Context, tags []string) (r readings) {
+	if len(tags) == 0 {
+		return r
+	}
+	slices.Sort(tags)
+	r.tags = slices.Compact(tags)
+	r.now = make([]reading, len(r.tags))
+	var missing []string
+	var v visibility.Verdict
+	for i, tag := range r.tags {
+		if t.store.ReadChecked(tag, &v) && v.IsPlainHit() {
+			t.store.Meter.CountHit(v.From, tag)
+			r.now[i] = reading{stamp: string(v.Entry.Value), version: v.Entry.Version, isKnown: true}
+		} else {
+			missing = append(missing, tag)
+		}
+	}
+	if len(missing) > 0 {
+		r.err = t.fetch(ctx, missing, r)
+	}
+	return r
+}
+
+// fetch fills in the readings of the tags that this member lacks, and returns the first error.
+func (t *Tags) fetch(ctx context.Context, missing []string, into readings) (err error) {
+	t.inner.ReadMany(ctx, time.Time{}, missing, func(n int, r *keystate.Outcome) {
+		i, _ := slices.BinarySearch(into.tags, missing[n])
+		switch {
+		case r.Err == nil:
+			into.now[i] = reading{stamp: string(r.Data), version: r.Version, isKnown: true, isNew: isLoad(r.From)}
+		case err == nil: // thousands of tags may have the same
+			err = fmt.Errorf("memo: failed to read tag %q: %w", t.store.Keys.ForError(missing[n]), r.Err)
+		}
+	})
+	return err
+}
+
+// fillIn sets the values of some stamps. If one has none, it returns why.
+func (t *Tags) fillIn(stamps []stamp, now *readings) (err error) {
 	for i, s := range stamps {
-		if value := now[s.Key].stamp; len(value) == stampLength {
-			stamps[i].Value = value
+		if is, _ := now.of(s.Key); len(is.stamp) == stampLength {
+			stamps[i].Value = is.stamp
 		} else if err == nil {
 			tag := t.store.Keys.ForError(s.Key)
-			err = cmp.Or(readErr, fmt.Errorf("memo: invalidation tag %q is corrupt because a Set overwrote it; invalidate the tag to repair it", tag))
+			err = cmp.Or(now.err, fmt.Errorf("memo: invalidation tag %q is corrupt because a Set overwrote it; invalidate the tag to repair it", tag))
 		}
 	}
 	return err
+}
+
+// stampAll reads the tags of some stamps, and sets their values.
+func (t *Tags) stampAll(ctx context.Context, stamps []stamp) error {
+	now := t.read(ctx, appendTags(nil, stamps))
+	return t.fillIn(stamps, &now)
 }
 
 // hasHere reports whether this node's store has a stamp.

@@ -95,7 +95,7 @@ func (g *Group) Load(ctx context.Context, job origin.Job) (origin.Output, bool) 
 			break
 		}
 		began := time.Now()
-		reply, err := g.send(ctx, helper, g.request(ctx, job, expected, isBroken))
+		reply, err := g.Send(ctx, helper, g.request(ctx, job, expected, isBroken))
 		switch {
 		case err != nil && deadline.Err(ctx) != nil:
 			<-ctx.Done() // its timer may fire after that of the request
@@ -141,8 +141,8 @@ func (g *Group) request(ctx context.Context, job origin.Job, expected origin.Sta
 	return m
 }
 
-// send sends a request, and waits for the reply in place of the Loader.
-func (g *Group) send(ctx context.Context, to *peers.Peer, m *message.Load) (message.LoadReply, error) {
+// Send sends a request, and waits for the reply in place of the Loader.
+func (g *Group) Send(ctx context.Context, to *peers.Peer, m *message.Load) (message.LoadReply, error) {
 	run := keystate.RunOf(ctx)
 	run.NoteMayGet()
 	run.BeginWait() // the helper applies the idle timeout

@@ -11,6 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/cause"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/loadlease"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
@@ -46,6 +47,9 @@ type Options struct {
 
 	// Own allows Group.LoadOwn and Group.RefreshOwn.
 	Own OwnEntries
+
+	// Lessee lets nested Gets load keys on their own member, under a lease. It needs Own.
+	Lessee loadlease.Lessee
 
 	// Local makes a group that has only those loads. Other members are told that this one lacks the
 	// group, and a removal only calls BeforeRemoval.
@@ -131,6 +135,9 @@ type Group interface {
 	// Store returns the group's entries. They are only for reading and for watches.
 	Store() *visibility.Store
 
+	// Leases returns nil without Options.Lessee.
+	Leases() *loadlease.Group
+
 	// Audit returns nil unless package nodetest has started the member.
 	Audit() *audit.Log
 
@@ -173,6 +180,7 @@ type Group interface {
 
 	// WantNewer evicts the values of some keys up to a version for each. Gets with the returned
 	// context have the keys' owners do so too. That is no write: a Get may still join an earlier
-	// fetch, or ask an owner of an earlier release.
+	// fetch, or ask an owner of an earlier release. These Gets borrow no copies, because a key that
+	// has just changed may soon do so again, and the caller keeps what it has decoded.
 	WantNewer(ctx context.Context, versions map[string]uint64) context.Context
 }

@@ -108,7 +108,7 @@ func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool
 		deadline, _ = caller.Deadline()
 	}
 	for i, k := range keys {
-		if wanted && most > 1 && caller.isWithinBatchOf(t.cfg.Name, k.Name) {
+		if wanted && most > 1 && caller.isWithinBatchOf(c.Loads, k.Name) {
 			continue
 		}
 		s := t.lockShard(k.Hash)
@@ -200,6 +200,9 @@ func (ls *Loads) startRun(r *Run, run LoadMany) {
 func (ls *Loads) execute(r *Run, run LoadMany) {
 	defer r.cancel()
 	ls.table.run(r.flights, func(finish func(int, Outcome)) { run(r, r.keys, finish) })
+	if timer := r.reviews.Load(); timer != nil {
+		timer.Stop()
+	}
 }
 
 // refuse ends a Run that cannot start because the group is closed.

@@ -29,6 +29,7 @@ type Run struct {
 	onValue func(values context.Context, key any) // see Config.OnCallerValue
 
 	began   time.Time
+	loads   *Loads
 	group   string
 	shown   *redact.Keys
 	keys    []Key
@@ -45,8 +46,10 @@ type Run struct {
 
 	restarted atomic.Bool // see Loads.Restart
 
-	review     atomic.Pointer[Review] // nil until the Loader sets one
-	isReviewed atomic.Bool            // a goroutine reviews the Run until it ends
+	review     atomic.Pointer[Review]     // nil until the Loader sets one
+	remote     atomic.Pointer[[]string]   // see SetRemote
+	isReviewed atomic.Bool                // a goroutine will review the Run until it ends
+	reviews    atomic.Pointer[time.Timer] // starts that goroutine
 
 	// nesting is closed when mayNest is set. It is nil if the Run was begun for one key.
 	nesting chan struct{}
@@ -100,7 +103,10 @@ func (r *Run) Hint() uint8 {
 // idleTimeout instead, and ends after MaxTime at the latest.
 func (ls *Loads) newRun(values context.Context, now, deadline time.Time, many bool) *Run {
 	t := ls.table
-	r := &Run{values: values, began: now, group: t.cfg.Name, shown: t.cfg.Keys, parent: RunOf(values), onValue: t.cfg.OnCallerValue}
+	r := &Run{
+		values: values, began: now, loads: ls, group: t.cfg.Name, shown: t.cfg.Keys,
+		parent: RunOf(values), onValue: t.cfg.OnCallerValue,
+	}
 	if many {
 		r.nesting = make(chan struct{})
 	}
@@ -293,10 +299,10 @@ func (r *Run) NoteMayGet() {
 // longer be part of a cycle, so a nested Get may then wait for them.
 func (r *Run) NoteReturn() { r.returned.Store(true) }
 
-// isWithinBatchOf reports whether r or an ancestor of r loads the group's key as part of a batch.
-func (r *Run) isWithinBatchOf(group, key string) bool {
+// isWithinBatchOf reports whether r or an ancestor of r loads a key as part of a batch of ls.
+func (r *Run) isWithinBatchOf(ls *Loads, key string) bool {
 	for ; r != nil; r = r.parent {
-		if r.names != nil && r.group == group && r.names()[key] {
+		if r.names != nil && r.loads == ls && r.names()[key] {
 			return true
 		}
 	}

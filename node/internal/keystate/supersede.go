@@ -45,6 +45,18 @@ type Review func(ctx context.Context) (outdated map[string]bool)
 // SetReview lets the Run's loads be superseded. Only its Loader may call it.
 func (r *Run) SetReview(review Review) { r.review.Store(&review) }
 
+// SetRemote is SetReview for a Run that waits for other members' loads of some keys. Only those can
+// tell whether these are outdated. So later callers get a new load, which asks them again.
+func (r *Run) SetRemote(keys []string) {
+	r.remote.Store(&keys)
+	r.SetReview(func(context.Context) map[string]bool { return nil })
+}
+
+func (r *Run) isRemote(key string) bool {
+	keys := r.remote.Load()
+	return keys != nil && slices.Contains(*keys, key)
+}
+
 // watchForOutdated starts the load's reviews, and returns a channel that is closed if the load is
 // superseded. It returns nil unless the group is self-validating and the load predates the call.
 func (c *Caller) watchForOutdated(w loadWait) <-chan struct{} {
@@ -52,8 +64,8 @@ func (c *Caller) watchForOutdated(w loadWait) <-chan struct{} {
 		return nil
 	}
 	if !w.run.isReviewed.Swap(true) {
-		ls := c.Loads // so that c does not escape
-		ls.table.cfg.Tasks.Go(func() { ls.keepReviewing(w.run) })
+		ls, r := c.Loads, w.run // so that c and w do not escape
+		r.reviews.Store(time.AfterFunc(firstReview, func() { ls.table.cfg.Tasks.Do(func() { ls.keepReviewing(r) }) }))
 	}
 	s := c.Loads.table.lockShard(w.hash)
 	defer s.mu.Unlock()
@@ -76,15 +88,16 @@ func (f *Flight) supersededLocked() chan struct{} {
 }
 
 func (ls *Loads) keepReviewing(r *Run) {
-	for interval := firstReview; task.Sleep(r.Context, interval); interval = min(2*interval, longestReview) {
+	for interval := 2 * firstReview; r.Context.Err() == nil; interval = min(2*interval, longestReview) {
 		// r.Context lacks the Run, so the reads of the review do not count as nested Gets.
 		outdated := make(map[*Flight]bool)
 		r.findOutdated(r.Context, outdated)
 		for _, f := range r.reviewedFlights() {
-			if outdated[f] {
+			if outdated[f] || r.isRemote(f.key) {
 				ls.supersede(f)
 			}
 		}
+		task.Sleep(r.Context, interval)
 	}
 }
 

@@ -153,17 +153,23 @@ func (g *Group) Missing(hash uint64, key string) (keystate.Answer, bool) {
 	if g.HasOrigin {
 		return keystate.Answer{}, false
 	}
-	v := g.Members.View()
 	version := g.Clock.Now()
+	v := g.Members.View()
+	if !g.IsNowhere(hash, key) || g.Near.IsLent(key) || g.Members.View() != v {
+		return keystate.Answer{}, false
+	}
+	return keystate.Answer{Absent: true, From: keystate.FromOrigin, Version: version}, true
+}
+
+// IsNowhere reports whether this member owns a key, lacks it, and would ask no peer for it.
+func (g *Group) IsNowhere(hash uint64, key string) bool {
+	v := g.Members.View()
 	isSure := g.GroupTenure.IsSettled(v.Serial) && g.Near.ActsAsOwner(hash) && !g.MemberState.MayMissWrites() &&
 		!g.Snapshot.IsRestoring() && !g.mayPeek(v, hash)
 	// Read the store after these checks. Otherwise a peer could hand off the entry and drop it in
 	// between, and the key would seem absent. Recheck the view last, because this member also drops
 	// entries when the view changes.
-	if !isSure || g.Has(key) || g.Near.IsLent(key) || g.KeyState.IsSealed() || g.Members.View() != v {
-		return keystate.Answer{}, false
-	}
-	return keystate.Answer{Absent: true, From: keystate.FromOrigin, Version: version}, true
+	return isSure && !g.Has(key) && !g.KeyState.IsSealed() && g.Members.View() == v
 }
 
 // Find looks for a key in the store and then at peers, starting with holders. If the key is

@@ -264,7 +264,7 @@ func (g *Group) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
 }
 
 // mayPeek reports whether a search for the keys with hash might ask a peer. The caller must have
-// checked that the group has no origin, and that this member is the acting owner in a settled view.
+// checked that this member is the acting owner in a settled view.
 func (g *Group) mayPeek(v *peers.View, hash uint64) bool {
 	if len(v.RecentlyFailed()) > 0 || len(g.formerHolders(v, hash)) > 0 {
 		return true

@@ -45,14 +45,23 @@ type Get struct {
 	NewerThan uint64        // the sender cannot use values up to this version
 	Nested    bool          // a load on the sender is waiting for the reply
 	Hint      uint8         // for the Loader: see keystate.WithHint
+
+	// WantsLease offers to load the keys that the owner lacks: see package loadlease.
+	WantsLease bool
 }
+
+// wantsLease is a bit in the Flags of a Get, which releases 1 to 7 ignore.
+const wantsLease = 1
 
 // IsForOwner reports whether only the key's owner may answer. Others reply with StatusNotOwner.
 func (m *Get) IsForOwner() bool { return m.From != 0 }
 
 // ReadGet returns the Get in a request.
 func ReadGet(r *transport.Request) Get {
-	return Get{Borrow: readBorrow(r), At: r.At, Waited: r.Waited, NewerThan: r.Version, Nested: r.Nested, Hint: r.Hint}
+	return Get{
+		Borrow: readBorrow(r), At: r.At, Waited: r.Waited, NewerThan: r.Version, Nested: r.Nested, Hint: r.Hint,
+		WantsLease: r.Flags&wantsLease != 0,
+	}
 }
 
 // Route says where a Get goes, and for how long its sender waits.
@@ -78,6 +87,9 @@ func (m *Get) encode(route *Route, r *transport.Request) {
 	r.Version = m.NewerThan
 	r.Nested = m.Nested
 	r.Hint = m.Hint
+	if m.WantsLease {
+		r.Flags = wantsLease
+	}
 	m.Borrow.encode(r)
 }
 

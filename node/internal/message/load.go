@@ -35,6 +35,10 @@ type Load struct {
 	Expected     uint8 // an origin.State; the receiver declines if its own is worse
 	IsBackground bool  // no caller waits for the load
 	IsBroken     bool  // the sender knows that the origin fails only for itself
+
+	// IsRecall asks for values that the receiver loads under the sender's lease: see package
+	// loadlease. Only Group, Keys, Many and Hint count then.
+	IsRecall bool
 }
 
 // LoadReply is the reply to a Load.
@@ -54,6 +58,10 @@ type LoadItem struct {
 	Failed       bool   // the Loader returned an error, possibly "not found"
 	Text, Causes string // of that error: see Failure
 	Unsure       bool   // see origin.Result
+
+	// These are only in the reply to a recall: see origin.Recalled.
+	Mark           uint64
+	Private, IsNew bool
 }
 
 var errLoadKeys = errors.New("invalid load request from another member: wrong number of keys")
@@ -83,7 +91,7 @@ func (m *Load) Send(ctx context.Context, to *peers.Peer, trace string) (LoadRepl
 func (m *Load) Encode() []byte {
 	wire := &pb.Load{
 		From: []byte(m.From), Group: []byte(m.Group), Many: m.Many, Previous: m.Previous, Hint: uint64(m.Hint),
-		Expected: uint64(m.Expected), Background: m.IsBackground, Broken: m.IsBroken,
+		Expected: uint64(m.Expected), Background: m.IsBackground, Broken: m.IsBroken, Recall: m.IsRecall,
 	}
 	for _, key := range m.Keys {
 		wire.Keys = append(wire.Keys, []byte(key))
@@ -102,7 +110,7 @@ func ParseLoad(payload []byte) (Load, error) {
 	}
 	m := Load{
 		From: string(wire.From), Group: string(wire.Group), Many: wire.Many, Previous: wire.Previous, Hint: toByte(wire.Hint),
-		Expected: toByte(wire.Expected), IsBackground: wire.Background, IsBroken: wire.Broken,
+		Expected: toByte(wire.Expected), IsBackground: wire.Background, IsBroken: wire.Broken, IsRecall: wire.Recall,
 	}
 	for _, key := range wire.Keys {
 		m.Keys = append(m.Keys, string(key))
@@ -120,6 +128,7 @@ func (m LoadReply) Encode() transport.Response {
 		tail.Items = append(tail.Items, &pb.LoadItem{
 			Data: item.Data, TtlNs: int64(item.TTL),
 			Failed: item.Failed, Text: []byte(text), Causes: []byte(item.Causes), Unsure: item.Unsure,
+			Mark: item.Mark, Private: item.Private, New: item.IsNew,
 		})
 	}
 	return transport.Response{Value: appendPayload(head, &tail)}
@@ -136,6 +145,7 @@ func ParseLoadReply(value []byte) (LoadReply, error) {
 		m.Items = append(m.Items, LoadItem{
 			Data: item.Data, TTL: time.Duration(item.TtlNs),
 			Failed: item.Failed, Text: string(item.Text), Causes: string(item.Causes), Unsure: item.Unsure,
+			Mark: item.Mark, Private: item.Private, IsNew: item.New,
 		})
 	}
 	return m, nil

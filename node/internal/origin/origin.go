@@ -5,6 +5,7 @@
 //	limiter.go   how many calls run at once, which one is next, and which ones are refused
 //	hung.go      calls that ignore the end of their context
 //	health.go    whether the origin is failing, and whether only on this member
+//	recall.go    keys that a lessee loads in place of this member
 //	job.go       calls delegated to another member when the origin fails only on this one
 //
 // A load is not tied to any caller. If all its callers have left, it keeps its slot until another
@@ -76,6 +77,10 @@ type Config struct {
 
 	// Error turns the error of a Loader, or ErrOverloaded, into one for the callers of Get.
 	Error func(error) error
+
+	// Recall gets the keys that other members load under a lease. It returns nil if there are none,
+	// and otherwise a result for each key. It may be nil.
+	Recall func(ctx context.Context, keys []string) []Recalled
 
 	// Delegate asks another member to run a Job, and returns false if no member ran it. If nil, all
 	// calls run on this member, and the fields below are not needed.
@@ -159,6 +164,9 @@ type Previous struct {
 // ErrUnchanged, Load returns previous.Data. But if the key was written meanwhile, that data may be
 // stale, so Load calls the Loader again without it.
 func (o *Origin) Load(ctx context.Context, key string, previous *Previous) (keystate.Answer, error) {
+	if a, ok, err := o.recallOne(ctx, key); ok {
+		return a, err
+	}
 	r, set := o.loadOne(ctx, key, previous)
 	v, err := r.Value, r.Err
 	if previous != nil && errors.Is(err, ErrUnchanged) {
@@ -228,6 +236,10 @@ func (o *Origin) summarize(c *Call, results []Result) (err error) {
 // LoadMany loads the keys in one Loader call, and passes each key's answer to the callback each.
 // The error is keystate.ErrRetryUnshared for a key that must be loaded again by itself.
 func (o *Origin) LoadMany(ctx context.Context, keys []string, each func(i int, a keystate.Answer, err error)) {
+	keys, each = o.recallMany(ctx, keys, each)
+	if len(keys) == 0 {
+		return
+	}
 	results, set := o.loadMany(ctx, keys)
 	for i, key := range keys {
 		r := results[i]
@@ -505,6 +517,14 @@ func (c *Call) releaseMemory() {
 func (c *Call) Suspend() *Call {
 	if c != nil {
 		c.run.NoteGet()
+	}
+	return c.SuspendForLeaf()
+}
+
+// SuspendForLeaf is Suspend for a Get whose own loads get no other keys. It cannot be part of a
+// cycle, so nested Gets may still wait for c's batch.
+func (c *Call) SuspendForLeaf() *Call {
+	if c != nil {
 		c.run.BeginWait()
 		c.releaseMemory()
 		c.slots.suspend(c)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/changes"
 	"github.com/p2pcache/p2pcache/internal/cpu"
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
@@ -58,16 +59,16 @@ func (s *Store) Now() time.Duration { return time.Since(s.Started) }
 // values that are not plain hits are returned in unconfirmed. The Watch is nil if there are any, or
 // if an entry changed during the call.
 //
-// Each lookup counts as a Get. Watch skips the lookup of a value that the watch previous has at the
-// same index, with a verdict that is still valid. That watch may be nil, or no longer hold.
+// Each lookup counts as a Get. Watch skips the lookup of a value that the watch previous has in
+// about the same order, with a verdict that is still valid. That watch may be nil or outdated.
 func (s *Store) Watch(values []KeyValue, previous *Watch) (_ *Watch, unconfirmed []KeyValue) {
 	w := new(Watch)
 	now := w.begin(s, values)
 	known := w.succeed(previous, now)
 	isSettled := true
 	var v Verdict
-	for i, want := range values {
-		if i < len(known.values) && known.values[i] == want && !s.changes.Since(known.verified, previous.places[i]) {
+	for _, want := range values {
+		if i, ok := known.find(want); ok && !s.changes.Since(known.verified, previous.places[i]) {
 			w.places = append(w.places, previous.places[i])
 			continue
 		}
@@ -99,6 +100,25 @@ func (w *Watch) begin(s *Store, values []KeyValue) (now time.Duration) {
 type vouched struct {
 	values   []KeyValue
 	verified uint64
+	next     int // the index after that of the last key that was found
+	missed   int // how many keys in a row were not found
+}
+
+// find returns the index of a value. It looks only a little beyond the last one, which is enough if
+// a list has gained or lost an element.
+func (k *vouched) find(want KeyValue) (index int, ok bool) {
+	const reach = 4
+	for _, from := range [...]int{k.next, k.next + k.missed} { // those keys were added, or replaced others
+		for i := from; i < min(from+reach, len(k.values)); i++ {
+			if k.values[i].Key == want.Key {
+				k.next = i + 1
+				k.missed = 0
+				return i, k.values[i].Value == want.Value
+			}
+		}
+	}
+	k.missed++
+	return 0, false
 }
 
 // succeed copies the verdicts of an earlier watch into w, unless they are no longer valid.
@@ -109,7 +129,7 @@ func (w *Watch) succeed(previous *Watch, now time.Duration) vouched {
 	w.until, w.loans = previous.until, append(w.loans, previous.loans...)
 	w.usedAt.Store(previous.usedAt.Load())
 	w.usedAtCount.Store(previous.usedAtCount.Load())
-	return vouched{previous.values, min(previous.verified.Load(), w.verified.Load())}
+	return vouched{values: previous.values, verified: min(previous.verified.Load(), w.verified.Load())}
 }
 
 // add records the verdict on a key. The now parameter must have been read before the key's lookup.
@@ -143,6 +163,22 @@ func (w *Watch) Holds(now time.Duration) bool {
 	// Check for changes last: the heartbeat that renewed a lease may also have revoked a copy.
 	s := w.store
 	return s.Recheck.Announced() == w.announced && (s.changes.Count() == w.verified.Load() || w.verify())
+}
+
+// Refutation returns a current entry that differs from the watched value of its key, if the store
+// has one. w may be nil.
+func (w *Watch) Refutation() (_ lru.Entry, ok bool) {
+	if w == nil {
+		return lru.Entry{}, false
+	}
+	s, verified := w.store, w.verified.Load()
+	var v Verdict
+	for i, place := range w.places {
+		if s.changes.Since(verified, place) && s.PeekChecked(w.values[i].Key, &v) && v.IsPlainHit() && !w.isHit(w.values[i], &v) {
+			return v.Entry, true
+		}
+	}
+	return lru.Entry{}, false
 }
 
 // Prefetch loads what Holds reads into the CPU's cache. w may be nil.

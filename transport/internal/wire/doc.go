@@ -52,7 +52,8 @@
 //     reply's value are a Message of package nearcache.
 //   - ORDER_LOAD for the group %00load asks a member to call its loader for one whose origin fails.
 //     The field data and the reply's value are described in node/internal/message/load.go. An older
-//     member replies unknown-group or bad-request.
+//     member replies unknown-group or bad-request. With the field recall, it asks for the values of
+//     a load lease: see Copies.
 //   - ORDER_BATCH hands off or replicates many entries. The field data is a handoff Batch of up
 //     to 256 KiB. Releases 5 and 6 apply the group's limit for values to it. After any other code
 //     than ok, unknown-group and overloaded, the sender makes a SET for each entry.
@@ -75,7 +76,8 @@
 // Gocache-Wants asks for a loan, and a reply with Gocache-Loan grants it. In a POST, each item has
 // a loan of its own. ORDER_LEND has three kinds:
 //   - REVOKE comes from the owner. The borrower drops these copies, keeps fetches that are under
-//     way from storing them, and then replies.
+//     way from storing them, and then replies. If a key has a next_value, the borrower may keep
+//     that in place of its copy.
 //   - RENEW comes from a borrower. The reply has all unanswered revocations, which the borrower
 //     applies first. If the reply has the field renewed, the lease counts from the request.
 //   - RETURN comes from a borrower that leaves. It will serve no copy again.
@@ -91,6 +93,10 @@
 //
 // An owner has an epoch for each borrower. A higher epoch revokes all copies, and a message with a
 // lower one does not count.
+//
+// In frames, a member's read with bit 0 in its flags offers to load the keys that the owner lacks.
+// The private value "\0leased" accepts that, and grants a load lease: see package loadlease.
+// Releases 1 to 7 ignore the bit and next_value.
 //
 // # Parts of objects
 //

@@ -32,6 +32,7 @@ type Load struct {
 	Expected      uint64                 `protobuf:"varint,7,opt,name=expected,proto3" json:"expected,omitempty"`
 	Background    bool                   `protobuf:"varint,8,opt,name=background,proto3" json:"background,omitempty"`
 	Broken        bool                   `protobuf:"varint,9,opt,name=broken,proto3" json:"broken,omitempty"`
+	Recall        bool                   `protobuf:"varint,10,opt,name=recall,proto3" json:"recall,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -129,6 +130,13 @@ func (x *Load) GetBroken() bool {
 	return false
 }
 
+func (x *Load) GetRecall() bool {
+	if x != nil {
+		return x.Recall
+	}
+	return false
+}
+
 type LoadReply struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	State         uint64                 `protobuf:"varint,1,opt,name=state,proto3" json:"state,omitempty"`
@@ -206,13 +214,17 @@ func (x *LoadReply) GetPrivate() bool {
 }
 
 type LoadItem struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	TtlNs         int64                  `protobuf:"varint,1,opt,name=ttl_ns,json=ttlNs,proto3" json:"ttl_ns,omitempty"`
-	Failed        bool                   `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"`
-	Text          []byte                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
-	Causes        []byte                 `protobuf:"bytes,4,opt,name=causes,proto3" json:"causes,omitempty"`
-	Unsure        bool                   `protobuf:"varint,5,opt,name=unsure,proto3" json:"unsure,omitempty"`
-	Data          []byte                 `protobuf:"bytes,6,opt,name=data,proto3" json:"data,omitempty"`
+	state  protoimpl.MessageState `protogen:"open.v1"`
+	TtlNs  int64                  `protobuf:"varint,1,opt,name=ttl_ns,json=ttlNs,proto3" json:"ttl_ns,omitempty"`
+	Failed bool                   `protobuf:"varint,2,opt,name=failed,proto3" json:"failed,omitempty"`
+	Text   []byte                 `protobuf:"bytes,3,opt,name=text,proto3" json:"text,omitempty"`
+	Causes []byte                 `protobuf:"bytes,4,opt,name=causes,proto3" json:"causes,omitempty"`
+	Unsure bool                   `protobuf:"varint,5,opt,name=unsure,proto3" json:"unsure,omitempty"`
+	Data   []byte                 `protobuf:"bytes,6,opt,name=data,proto3" json:"data,omitempty"`
+	// Only in the reply to a recall.
+	Mark          uint64 `protobuf:"fixed64,7,opt,name=mark,proto3" json:"mark,omitempty"`
+	Private       bool   `protobuf:"varint,8,opt,name=private,proto3" json:"private,omitempty"`
+	New           bool   `protobuf:"varint,9,opt,name=new,proto3" json:"new,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -289,12 +301,33 @@ func (x *LoadItem) GetData() []byte {
 	return nil
 }
 
+func (x *LoadItem) GetMark() uint64 {
+	if x != nil {
+		return x.Mark
+	}
+	return 0
+}
+
+func (x *LoadItem) GetPrivate() bool {
+	if x != nil {
+		return x.Private
+	}
+	return false
+}
+
+func (x *LoadItem) GetNew() bool {
+	if x != nil {
+		return x.New
+	}
+	return false
+}
+
 var File_load_proto protoreflect.FileDescriptor
 
 const file_load_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"load.proto\x12\rp2pcache.load\"\xee\x01\n" +
+	"load.proto\x12\rp2pcache.load\"\x86\x02\n" +
 	"\x04Load\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\fR\x04from\x12\x14\n" +
 	"\x05group\x18\x02 \x01(\fR\x05group\x12\x12\n" +
@@ -306,21 +339,26 @@ const file_load_proto_rawDesc = "" +
 	"\n" +
 	"background\x18\b \x01(\bR\n" +
 	"background\x12\x16\n" +
-	"\x06broken\x18\t \x01(\bR\x06brokenB\v\n" +
+	"\x06broken\x18\t \x01(\bR\x06broken\x12\x16\n" +
+	"\x06recall\x18\n" +
+	" \x01(\bR\x06recallB\v\n" +
 	"\t_previous\"\x92\x01\n" +
 	"\tLoadReply\x12\x14\n" +
 	"\x05state\x18\x01 \x01(\x04R\x05state\x12\x12\n" +
 	"\x04busy\x18\x02 \x01(\bR\x04busy\x12-\n" +
 	"\x05items\x18\x03 \x03(\v2\x17.p2pcache.load.LoadItemR\x05items\x12\x12\n" +
 	"\x04mark\x18\x04 \x01(\x06R\x04mark\x12\x18\n" +
-	"\aprivate\x18\x05 \x01(\bR\aprivate\"\x91\x01\n" +
+	"\aprivate\x18\x05 \x01(\bR\aprivate\"\xd1\x01\n" +
 	"\bLoadItem\x12\x15\n" +
 	"\x06ttl_ns\x18\x01 \x01(\x03R\x05ttlNs\x12\x16\n" +
 	"\x06failed\x18\x02 \x01(\bR\x06failed\x12\x12\n" +
 	"\x04text\x18\x03 \x01(\fR\x04text\x12\x16\n" +
 	"\x06causes\x18\x04 \x01(\fR\x06causes\x12\x16\n" +
 	"\x06unsure\x18\x05 \x01(\bR\x06unsure\x12\x12\n" +
-	"\x04data\x18\x06 \x01(\fR\x04dataB@Z>github.com/p2pcache/p2pcache/node/internal/message/internal/pbb\x06proto3"
+	"\x04data\x18\x06 \x01(\fR\x04data\x12\x12\n" +
+	"\x04mark\x18\a \x01(\x06R\x04mark\x12\x18\n" +
+	"\aprivate\x18\b \x01(\bR\aprivate\x12\x10\n" +
+	"\x03new\x18\t \x01(\bR\x03newB@Z>github.com/p2pcache/p2pcache/node/internal/message/internal/pbb\x06proto3"
 
 var (
 	file_load_proto_rawDescOnce sync.Once

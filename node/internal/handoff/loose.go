@@ -1,0 +1,54 @@
+package handoff
+
+import (
+	"context"
+	"time"
+
+	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/message"
+)
+
+// Loose is a loaded entry that is not in the store. No write reaches it, so it must be of a group
+// whose readers detect outdated values.
+type Loose struct {
+	Key    string
+	Entry  lru.Entry
+	Loaded time.Time // when Entry.TTL began
+}
+
+// HandOverLoose sends entries to the owners of their keys. It passes those to keep that this member
+// owns, or that their owners cannot take now. If sends is false, it passes all to keep.
+func (g *Group) HandOverLoose(ctx context.Context, entries []Loose, sends bool, keep func(*message.Handoff)) {
+	keepHere := func(h *held) {
+		if life, lives := g.lifeOf(h); lives {
+			entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: g.Expiry.Send(life)}
+			keep(&message.Handoff{Key: h.key, Entry: entry, InBatch: true})
+		}
+	}
+	all := func(yield func(held) bool) {
+		for _, e := range entries {
+			if !yield(held{e.Key, e.Entry, e.Loaded}) {
+				return
+			}
+		}
+	}
+	for b := range inBatches(all) {
+		v, now := g.Members.View(), time.Now()
+		for i := range b.offers {
+			o := &b.offers[i]
+			o.isCurrent = true
+			o.checked = now
+			if owner := v.Owner(g.Space.Hash(o.key)); sends && !owner.IsSelf() {
+				b.routes.add(owner, o)
+			} else {
+				keepHere(&o.held)
+			}
+		}
+		for s, result := range g.sendRoutes(ctx, b.routes) {
+			if result == postponed {
+				keepHere(&s.held)
+			}
+		}
+		b.release()
+	}
+}
