@@ -10,6 +10,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -26,6 +27,9 @@ import (
 // concurrent ones, unless the group has a LoadMany. GetMany starts no more concurrent loads than
 // each owner allows. Each load has its own LoadTimeout, so only ctx limits the total time.
 // SoftTimeout applies once to the whole call.
+//
+// Concurrent calls share the fetch of a key if its value is large or may enter the near cache. They
+// always share its load.
 //
 // Values from the same reply share a buffer of up to 16 MiB. Use [Value.Clone] to retain one of
 // them for long.
@@ -128,7 +132,8 @@ type multiGet struct {
 // remoteKey is a key that a peer owns.
 type remoteKey struct {
 	owner  *peers.Peer
-	result int // index of the key
+	result int             // index of the key
+	wants  message.KeyBits // asks for a copy of the key, or is 0
 }
 
 // newMultiGet returns a multiGet for keys. Call release when it is no longer needed.
@@ -164,7 +169,7 @@ func (l *multiGet) run(ctx context.Context) {
 	again := g.node.state.MayMissWrites()
 	l.view = g.members.View()
 	l.mode |= keystate.InBatch | keystate.ModeOf(ctx)
-	l.begin()
+	l.begin(ctx)
 	if l.splitBatches() {
 		defer g.splitting.Store(false)
 	}
@@ -338,26 +343,27 @@ func (l *multiGet) isFull() bool {
 
 // begin begins or joins a flight for each missing key that a peer owns, and adds the flights that
 // it has begun to the batches.
-func (l *multiGet) begin() {
-	l.findOwners()
+func (l *multiGet) begin(ctx context.Context) {
+	l.findOwners(ctx)
 	l.joined = slices.Grow(l.joined, len(l.flights))[:len(l.flights)]
 	l.group.keyState.Fetches.BeginAll(l.flights, l.group.keyState.StampAt(l.now), l.joined)
 	for n, key := range l.remote {
 		if l.joined[n] == nil {
-			batchTo(&l.batches, key.owner).add(&l.flights[n], key.result)
+			batchTo(&l.batches, key.owner).add(batchItem{&l.flights[n], key.result, key.wants})
 		}
 	}
 }
 
 // findOwners divides the missing keys into local and remote ones. It hashes several keys before it
 // finds their owners. That lets the CPU overlap the cache misses of their ring lookups.
-func (l *multiGet) findOwners() {
+func (l *multiGet) findOwners(ctx context.Context) {
+	g, withoutCopy := l.group, l.modeWithoutCopy()
 	var hashes [prefetchKeys]uint64
 	var owners [prefetchKeys]*peers.Peer
 	l.flights = slices.Grow(l.flights, len(l.missing))
 	for some := range slices.Chunk(l.missing, prefetchKeys) {
 		for n, i := range some {
-			hashes[n] = l.group.space.Hash(l.keys[i])
+			hashes[n] = g.space.Hash(l.keys[i])
 		}
 		for n := range some {
 			owners[n] = l.view.Owner(hashes[n])
@@ -367,11 +373,33 @@ func (l *multiGet) findOwners() {
 				l.local = append(l.local, i)
 				continue
 			}
-			l.remote = append(l.remote, remoteKey{owners[n], i})
+			mode, wants := l.mode, g.wantsCopy(ctx, l.view, hashes[n], l.keys[i])
+			if wants == 0 {
+				mode = withoutCopy
+			}
+			l.remote = append(l.remote, remoteKey{owners[n], i, wants})
 			l.flights = l.flights[:len(l.remote)] // release has cleared it
-			l.flights[len(l.flights)-1].SetKey(hashes[n], l.keys[i], l.mode)
+			l.flights[len(l.flights)-1].SetKey(hashes[n], l.keys[i], mode)
 		}
 	}
+}
+
+// maxUnsharedBytes is the length up to which sharing a fetch costs more than it saves.
+const maxUnsharedBytes = 4 << 10
+
+// modeWithoutCopy returns the Mode of the flights for which no copy is wanted.
+func (l *multiGet) modeWithoutCopy() keystate.Mode {
+	g := l.group
+	bytes, known := g.sizes.Bytes()
+	switch {
+	case !known || bytes > maxUnsharedBytes:
+	case !l.view.Lends(): // the owner decides about copies
+	case g.cfg.OriginLag > 0: // the flight limits the TTL
+	case g.options.SelfValidating: // an invalidation makes all callers miss at once
+	default:
+		return l.mode | keystate.Unshared
+	}
+	return l.mode
 }
 
 // countMisses counts the keys that the store has not answered. It leaves out those that were

@@ -33,6 +33,7 @@ type batch struct {
 type batchItem struct {
 	flight *keystate.Flight // nil once it has ended
 	result int              // index of the key in the multiGet
+	wants  message.KeyBits  // see remoteKey
 }
 
 // take removes the item's flight, and returns it. The caller must end it or pass it on.
@@ -55,9 +56,15 @@ func batchTo(all *[]batch, owner *peers.Peer) *batch {
 	return &(*all)[n]
 }
 
-func (b *batch) add(f *keystate.Flight, result int) {
-	b.items = append(b.items, batchItem{f, result})
-	b.keys = append(b.keys, f.Key())
+func (b *batch) add(item batchItem) {
+	b.items = append(b.items, item)
+	b.keys = append(b.keys, item.flight.Key())
+}
+
+// takeFrom moves an item of another batch, with its flight, to b.
+func (b *batch) takeFrom(item *batchItem) {
+	b.add(*item)
+	item.flight = nil
 }
 
 const (
@@ -176,11 +183,11 @@ func (l *multiGet) askOwner(ctx context.Context, b *batch) {
 // if all have ended.
 func (b *batch) takeLeft() (left *batch) {
 	for i := range b.items {
-		if f := b.items[i].take(); f != nil {
+		if b.items[i].flight != nil {
 			if left == nil {
 				left = &batch{owner: b.owner, tried: b.tried, view: b.view}
 			}
-			left.add(f, b.items[i].result)
+			left.takeFrom(&b.items[i])
 		}
 	}
 	return left
@@ -194,14 +201,13 @@ func (l *multiGet) askNext(ctx context.Context, b *batch) {
 		v, tried = later, 0
 	}
 	for i := range b.items {
-		f := b.items[i].take()
 		owner := peers.Self
-		if holders := l.group.holdersToAsk(v, f.Hash()); tried < len(holders) {
+		if holders := l.group.holdersToAsk(v, b.items[i].flight.Hash()); tried < len(holders) {
 			owner = holders[tried]
 		}
 		to := batchTo(&next, owner)
 		to.tried, to.view = tried, v
-		to.add(f, b.items[i].result)
+		to.takeFrom(&b.items[i])
 	}
 	task.Each(len(next), func(i int) {
 		if next[i].owner.IsSelf() {
@@ -256,7 +262,7 @@ func (l *multiGet) ask(ctx context.Context, now, until time.Time, b *batch, begi
 	}
 	m.WantsLease = g.leases.IsOffered(ctx)
 	for _, item := range items {
-		m.Wants |= g.wantsCopy(ctx, l.view, item.flight.Hash(), item.flight.Key())
+		m.Wants |= item.wants
 	}
 	borrowed := g.near.Borrow(b.owner, b.tried > 0, &m)
 	route := g.routeTo(ctx, b.owner, until)
@@ -290,12 +296,18 @@ func (l *multiGet) finishFromReplies(
 		}
 		f, out := items[i].flight, &l.results[items[i].result]
 		*out = keystate.Outcome{} // it may hold an expired entry of the store
-		if g.accepts(f.Hash(), f.Key(), &reply) {
-			g.fillOutcome(f.Hash(), &reply, out)
-			out.Began = loadBegan(sent, &reply)
-			g.takeReply(borrowed, f.Key(), &reply, out)
-			endings = append(endings, keystate.Ending{Flight: items[i].take(), Outcome: out})
+		if !g.accepts(f.Hash(), f.Key(), &reply) {
+			continue
 		}
+		g.fillOutcome(f.Hash(), &reply, out)
+		out.Began = loadBegan(sent, &reply)
+		if items[i].take().EndsAlone(out) {
+			g.near.NoteUnlent(f.Key(), out.Version)
+			l.takeRoom(out)
+			continue
+		}
+		g.takeReply(borrowed, f.Key(), &reply, out)
+		endings = append(endings, keystate.Ending{Flight: f, Outcome: out})
 	}
 	return true
 }

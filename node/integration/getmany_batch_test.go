@@ -101,7 +101,9 @@ func TestGetManyWhoseCallersLeaveUsesNoMemoryOfThoseWhoStay(t *testing.T) {
 func TestGetManyFetchesAgainWithOneRequest(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: -1})
+		// With a lag, even small values share their fetches.
+		cfg := node.GroupConfig{Load: echo().load, HotTTL: -1, OriginLag: time.Millisecond}
+		groups := nodetest.Group(t, nodes, "scores", cfg)
 		keys := ownedBy(nodes[1], "scores", 20)
 		wantMany(t, groups[0], keys)
 		const roundTrip = 100 * time.Millisecond
@@ -115,6 +117,27 @@ func TestGetManyFetchesAgainWithOneRequest(t *testing.T) {
 		wantMany(t, groups[0], keys)
 		if took := time.Since(began); took > 2*roundTrip {
 			t.Errorf("it took %v for %d keys, and a request takes %v", took, len(keys), roundTrip)
+		}
+	})
+}
+
+func TestGetManyWaitsForNoOtherFetchOfSmallValuesWithoutCopies(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(2)
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: -1})
+		keys := ownedBy(nodes[1], "scores", 20)
+		wantMany(t, groups[0], keys)
+		const roundTrip = 10 * time.Millisecond
+		s.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: roundTrip / 2} })
+		s.wake(nodes[0], time.Hour)
+		var other sync.WaitGroup
+		other.Go(func() { wantMany(t, groups[0], keys) })
+		defer other.Wait()
+		time.Sleep(roundTrip / 10)
+		began := time.Now()
+		wantMany(t, groups[0], keys)
+		if took := time.Since(began); took > roundTrip*3/2 {
+			t.Errorf("it took %v, and a request takes %v", took, roundTrip)
 		}
 	})
 }

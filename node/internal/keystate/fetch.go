@@ -249,6 +249,10 @@ const (
 	// of other nested callers: see the rules in run.go.
 	IsNested
 
+	// Unshared marks a fetch of a batch that is in no flightMap. It joins no other fetch, nobody
+	// joins it, and its outcome is not stored. It takes no lock.
+	Unshared
+
 	// waitedLong marks an Again caller that has waited for more than longWait. It joins only
 	// fetches of other such callers, because a newer fetch would restart the owner's SoftTimeout.
 	waitedLong

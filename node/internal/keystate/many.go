@@ -56,8 +56,8 @@ func (ls *Loads) Start(values context.Context, keys []Key, most int, run LoadMan
 // shard once to begin them, and once for each reply. Locking once per key would keep the CPU from
 // overlapping its cache misses.
 //
-// Flights cost a GetMany up to a tenth of its time, but without them each caller would fetch the
-// values itself. With 16 shards instead of 64, it would be only 2 % faster.
+// Registered flights cost a GetMany of small values up to a fifth of its time. They are needed to
+// store a copy, and worthwhile to share a large value. The other keys are Unshared.
 
 // SetKey initializes a zero Flight with its key and the Mode of its caller.
 func (f *Flight) SetKey(hash uint64, key string, mode Mode) { f.hash, f.key, f.mode = hash, key, mode }
@@ -75,11 +75,26 @@ func (fs *Fetches) BeginAll(flights []Flight, at Stamp, joined []*Flight) {
 	for from := 0; from < len(flights); from += maxSorted {
 		var sorted byShard
 		for i := range min(maxSorted, len(flights)-from) {
-			sorted.add(i, flights[from+i].hash)
+			if f := &flights[from+i]; f.mode&Unshared != 0 {
+				f.beginUnshared(at)
+			} else {
+				sorted.add(i, f.hash)
+			}
 		}
 		sorted.eachLocked(fs.table, func(s *shard, i int) { joined[from+i] = fs.joinOrBeginLocked(s, &flights[from+i], at) })
 	}
 }
+
+// beginUnshared marks the flight as ended, so that its end changes nothing in the shard.
+func (f *Flight) beginUnshared(at Stamp) {
+	f.version = at.version
+	f.waiters = 1
+	f.ended = true
+}
+
+// EndsAlone reports whether a flight needs no FinishAll, because its outcome is complete and
+// concerns nobody else.
+func (f *Flight) EndsAlone(out *Outcome) bool { return f.mode&Unshared != 0 && out.Version != 0 }
 
 // Ending is a fetch flight that its caller has run, and its outcome.
 type Ending struct {
