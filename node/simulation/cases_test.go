@@ -84,6 +84,8 @@ func letter(member int) string { return string(rune('a' + member)) }
 type smallCase struct {
 	size  int
 	steps []step
+
+	memoProbes int // how many probes are tags of package memo; no part of the name
 }
 
 func (c smallCase) String() string {
@@ -96,7 +98,7 @@ func (c smallCase) String() string {
 
 // then returns the case with one more step.
 func (c smallCase) then(s step) smallCase {
-	return smallCase{c.size, append(slices.Clip(c.steps), s)}
+	return smallCase{size: c.size, steps: append(slices.Clip(c.steps), s)}
 }
 
 // has reports whether the case has a step of any of some kinds.

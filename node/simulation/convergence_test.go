@@ -49,6 +49,13 @@ type probeGroup struct {
 	origin   bool
 	partial  bool              // some members lack it at times
 	probes   map[string]*probe // by their keys
+	layer    probeLayer        // what callers read in place of the group; or nil
+}
+
+// probeLayer has values that are made of probes: see memo_probes_test.go.
+type probeLayer interface {
+	open(m *member, cfg node.GroupConfig) error // makes the group, too
+	get(ctx context.Context, p *probe, at *member) (string, error)
 }
 
 // probe is a key that has oldValue before the faults, and is written at most once.
@@ -87,18 +94,26 @@ func (s *simulation) addProbes(kept, loaded int) *convergence {
 			for i := range keys {
 				p := &probe{group: g, key: fmt.Sprint("probe/", i)}
 				p.drawWrite(random)
-				g.probes[p.key] = p
-				c.probes = append(c.probes, p)
+				c.addProbe(p)
 			}
 			c.groups = append(c.groups, g)
 		}
 	}
+	c.shuffle(random)
+	s.convergence = c
+	return c
+}
+
+func (c *convergence) addProbe(p *probe) {
+	p.group.probes[p.key] = p
+	c.probes = append(c.probes, p)
+}
+
+func (c *convergence) shuffle(random *rand.Rand) {
 	random.Shuffle(len(c.probes), func(i, j int) { c.probes[i], c.probes[j] = c.probes[j], c.probes[i] })
 	for i, p := range c.probes {
 		p.index = i
 	}
-	s.convergence = c
-	return c
 }
 
 func (p *probe) drawWrite(random *rand.Rand) {
@@ -118,16 +133,22 @@ func (s *simulation) makeProbeGroups(m *member, withPartial bool) {
 		if _, has := m.Group(g.name); has || (g.partial && !withPartial) {
 			continue
 		}
-		cfg := node.GroupConfig{Replicas: g.replicas, MaxBytes: 4 << 20}
-		if g.origin {
-			cfg.Load = func(ctx context.Context, key string) (node.Value, error) {
-				return s.convergence.load(ctx, g.probes[key], m)
-			}
-		}
-		if _, err := m.NewGroup(g.name, cfg); err != nil {
+		if err := s.convergence.open(g, m); err != nil {
 			s.broken("%s makes a group: %v", m.name, err)
 		}
 	}
+}
+
+func (c *convergence) open(g *probeGroup, m *member) error {
+	cfg := node.GroupConfig{Replicas: g.replicas, MaxBytes: 4 << 20}
+	if g.layer != nil {
+		return g.layer.open(m, cfg)
+	}
+	if g.origin {
+		cfg.Load = func(ctx context.Context, key string) (node.Value, error) { return c.load(ctx, g.probes[key], m) }
+	}
+	_, err := m.NewGroup(g.name, cfg)
+	return err
 }
 
 // load loads a probe at a member.
@@ -227,7 +248,11 @@ func (g *probeGroup) call(s *simulation, at *member, f func(context.Context, *no
 
 // get returns the value of a probe at a member, or noValue if it is not found.
 func (c *convergence) get(p *probe, at *member) (value string, err error) {
-	err = p.group.call(c.s, at, func(ctx context.Context, g *node.Group) error {
+	err = p.group.call(c.s, at, func(ctx context.Context, g *node.Group) (err error) {
+		if layer := p.group.layer; layer != nil {
+			value, err = layer.get(ctx, p, at)
+			return err
+		}
 		v, err := g.Get(ctx, p.key)
 		value = v.String()
 		return err

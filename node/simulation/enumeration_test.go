@@ -23,7 +23,7 @@ var (
 )
 
 const (
-	probesOfCase = 40 // in each of the four groups of the convergence check
+	probesOfCase = 40 // in each of the five groups of the convergence check
 
 	// stepTime is the time after each step of an enumerated case. In about half of it, members
 	// notice a failure and take over its keys.
@@ -104,6 +104,7 @@ func (c smallCase) seed() uint64 {
 // run runs a case, and checks that the cluster converges.
 func (c smallCase) run(s *simulation) {
 	defer s.stopAll()
+	c.memoProbes = probesOfCase
 	c.play(s).probes.check()
 }
 
@@ -167,6 +168,7 @@ func startCase(s *simulation, c smallCase) *caseRun {
 	for _, g := range r.probes.groups {
 		g.partial = g.origin && c.has("lack", "close")
 	}
+	r.probes.addMemoProbes(c.memoProbes)
 	for _, setting := range c.steps {
 		if setting.is("lack") {
 			r.layout = r.layout.after(setting)

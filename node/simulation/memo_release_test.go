@@ -7,3 +7,5 @@ package simulation_test
 const hasMemo = false
 
 func (s *simulation) runMemo() {}
+
+func (c *convergence) addMemoProbes(int) {}

@@ -21,10 +21,10 @@ type wider struct {
 func (c *caches) newCache(level int) (cache, error) {
 	narrow := c.config(level)
 	if !c.isWider {
-		narrow.Strict = true
+		narrow.Strict = c.strict
 		return memo.New(c.tags, levelNames[level], localIf(c.isLocal[level], narrow))
 	}
-	cfg := memo.Config[string, wider]{GroupConfig: narrow.GroupConfig, Version: narrow.Version, Tags: narrow.Tags, Strict: true}
+	cfg := memo.Config[string, wider]{GroupConfig: narrow.GroupConfig, Version: narrow.Version, Tags: narrow.Tags, Strict: c.strict}
 	if narrow.Load != nil {
 		cfg.Load = func(ctx context.Context, key string) (wider, error) {
 			v, err := narrow.Load(ctx, key)

@@ -45,6 +45,8 @@ type nest struct {
 	local   [levels]int  // so many of three members make the cache Local
 	depends bool         // rows and lists get their tags from Depend
 	lenient bool         // a page leaves out the lists that fail
+	strict  bool         // the caches are Strict, so each value is encoded at once
+	direct  int          // one in so many reads is of any level, and the others are of pages
 	dice    dice
 
 	mu   sync.Mutex
@@ -110,6 +112,12 @@ func newNest(g *group, random *rand.Rand) *nest {
 	for level := range levels {
 		n.local[level] = oneOf(random, 0, 0, 0, 1, 3, 3)
 	}
+	n.strict, n.direct = random.IntN(3) == 0, oneOf(random, 1, 10, 100)
+	if n.direct > 1 { // so that rows and lists are mostly loaded under leases
+		for _, level := range []int{rowLevel, listLevel} {
+			n.configs[level].Replicas, n.local[level] = 1, 0
+		}
+	}
 	return n
 }
 
@@ -118,6 +126,7 @@ func (n *nest) String() (text string) {
 		text += fmt.Sprintf("\n  %s: for many keys %v, %d replicas, Local on %d of 3 members, %s",
 			levelNames[level], n.many[level], cfg.Replicas, n.local[level], timesOf(cfg))
 	}
+	text += fmt.Sprintf("\n  Strict: %v, one in %d reads is of any level", n.strict, n.direct)
 	return text + fmt.Sprintf("\n  pages leave out lists that fail: %v, tags come from Depend: %v", n.lenient, n.depends)
 }
 
@@ -175,9 +184,16 @@ func (n *nest) ownLevel(k *key) int {
 	return listLevel
 }
 
+func (n *nest) levelToRead() int {
+	if n.dice.below(n.direct) > 0 {
+		return pageLevel
+	}
+	return n.dice.below(levels)
+}
+
 // get gets the key of a call, or a value that may be made of it.
 func (n *nest) get(ctx context.Context, c call) error {
-	tags, level := c.at.last[n.g.index].Load(), n.dice.below(levels)
+	tags, level := c.at.last[n.g.index].Load(), n.levelToRead()
 	if tags == nil {
 		return node.ErrClosed
 	}
@@ -190,7 +206,7 @@ func (n *nest) get(ctx context.Context, c call) error {
 
 // getMany gets all keys of a level.
 func (n *nest) getMany(ctx context.Context, c call) {
-	if tags, level := c.at.groups[n.g.index].Load(), n.dice.below(levels); tags != nil {
+	if tags, level := c.at.groups[n.g.index].Load(), n.levelToRead(); tags != nil {
 		_, _ = n.cachesOf(tags).getAll(ctx, c, level, n.keysOf(level))
 	}
 }
