@@ -83,6 +83,7 @@ func (s *summary) shop(system string) string {
 	return s.compare("ops/s", system, shopRivals,
 		part{"Shop", "pages, %s updates"},
 		part{"DelayedShop", "pages, %s updates, RTT 0.5ms"},
+		part{"Bestsellers", "pages with bestsellers, %s updates"},
 		part{"SharedRows", "%s, %s updates"})
 }
 
