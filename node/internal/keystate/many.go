@@ -105,7 +105,8 @@ type Ending struct {
 // FinishAll ends fetch flights with what a peer has answered. Their outcomes are final, even if the
 // caller's context has ended.
 func (fs *Fetches) FinishAll(all []Ending) {
-	for some := range slices.Chunk(all, maxSorted) {
+	for from := 0; from < len(all); from += maxSorted { // slices.Chunk would move all to the heap
+		some := all[from:min(from+maxSorted, len(all))]
 		var sorted byShard
 		for i, e := range some {
 			e.Flight.fillVersionAndTTL(e.Outcome)
