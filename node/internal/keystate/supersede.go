@@ -88,7 +88,7 @@ func (f *Flight) supersededLocked() chan struct{} {
 }
 
 func (ls *Loads) keepReviewing(r *Run) {
-	for interval := 2 * firstReview; r.Context.Err() == nil; interval = min(2*interval, longestReview) {
+	for interval := 2 * firstReview; r.Err() == nil; interval = min(2*interval, longestReview) {
 		// r.Context lacks the Run, so the reads of the review do not count as nested Gets.
 		outdated := make(map[*Flight]bool)
 		r.findOutdated(r.Context, outdated)
