@@ -121,7 +121,8 @@ func (d *decoded[K, V]) put(key K, e *entry[V]) {
 	if oldKey != key {
 		d.replaceLocked(oldKey, nil)
 	}
-	if old != nil && old.isLeased && e.kept == 0 { // a Get whose grant is late must not load it again
+	// A Get that was granted a lease before its recall must find e, or it would load the key again.
+	if old != nil && old.hasVersion() && e.kept == 0 {
 		e.kept = old.kept
 	}
 	if old != nil && old.used.Load() {
