@@ -140,9 +140,7 @@ func (c lessee[K, V]) Recall(ctx context.Context, keys []string, mayLoad bool) [
 			continue
 		}
 		l.key = key
-		if e := c.lastEntry(key, name); e != nil && e.isLeased && !e.isUnsendable {
-			l.entry = e
-		}
+		l.entry = c.leasedEntry(key, name)
 		open = append(open, l)
 	}
 	if mayLoad {
@@ -155,6 +153,19 @@ func (c lessee[K, V]) Recall(ctx context.Context, keys []string, mayLoad bool) [
 		results[i] = c.recalled(&by, &lookups[i])
 	}
 	return results
+}
+
+// leasedEntry returns the result of the member's last leased load of a key, or nil. The owner's
+// answer to an earlier recall may have replaced it here, although the owner has not stored it.
+func (c *Cache[K, V]) leasedEntry(key K, name string) *entry[V] {
+	e := c.lastEntry(key, name)
+	if e != nil && !e.isLeased {
+		e, _ = c.leases.Unwritten(name).(*entry[V])
+	}
+	if e == nil || e.isUnsendable {
+		return nil
+	}
+	return e
 }
 
 // recalled returns the answer to a recall. It leaves the key to the owner if the lookup has failed

@@ -167,11 +167,5 @@ func (g *Group) answer(ctx context.Context, keys []string) []origin.Recalled {
 	for _, key := range keys {
 		g.changeLease(key, func(l *lease) { l.recalled = g.now() })
 	}
-	answers := g.Lessee.Recall(ctx, keys, g.isFit())
-	for i, a := range answers {
-		if a.IsAnswered && a.Err == nil {
-			g.forget(keys[i]) // the owner stores it
-		}
-	}
-	return answers
+	return g.Lessee.Recall(ctx, keys, g.isFit())
 }

@@ -97,12 +97,6 @@ func (g *Group) Unwritten(key string) any {
 	return nil
 }
 
-func (g *Group) forget(key string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.forgetLocked(key)
-}
-
 func (g *Group) forgetLocked(key string) {
 	if v := g.values[key]; v != nil {
 		g.unwrittenBytes -= v.Bytes
