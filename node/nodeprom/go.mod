@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270103174753-a54323baaea1
+	github.com/p2pcache/p2pcache v0.0.0-20270104033649-30581789dfbb
 	github.com/prometheus/client_golang v1.24.1
 )
 
