@@ -15,7 +15,7 @@ import (
 // see package loadlease. Its entry is an own one with a version: see own.go.
 //
 // Most such values are invalidated again, or only ever read here. So they are encoded when they
-// leave the member, and until then a deep copy stands in for the decoded value.
+// leave the member, and until then a deep copy is used instead of the decoded value.
 
 // takesLease reports whether a lookup that would ask the owner may load its key here instead.
 func (c *Cache[K, V]) takesLease(ctx context.Context, l *lookup[K, V]) bool {
