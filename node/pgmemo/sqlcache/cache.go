@@ -88,7 +88,8 @@ func (cfg Config) validate() error {
 
 // Cache caches the queries of the connections that it has wrapped. It is safe for concurrent use.
 type Cache struct {
-	cfg Config
+	cfg     Config
+	process *local.Process
 	startup
 
 	// These are set before isStarted.
@@ -132,6 +133,13 @@ type Cache struct {
 // New installs nothing. Unlike [sql.Open] it connects, so it fails if the database is down, or
 // lacks [pgmemo.Schema]. It may then be called again.
 func New(ctx context.Context, n *node.Node, dsn string, cfg Config) (*Cache, error) {
+	return newIn(ctx, &thisProcess, n, dsn, cfg)
+}
+
+// thisProcess is global, because the guarantee is about all that a process has seen.
+var thisProcess local.Process
+
+func newIn(ctx context.Context, process *local.Process, n *node.Node, dsn string, cfg Config) (*Cache, error) {
 	if n == nil {
 		return nil, errors.New("sqlcache: the *node.Node argument must not be nil")
 	}
@@ -139,7 +147,7 @@ func New(ctx context.Context, n *node.Node, dsn string, cfg Config) (*Cache, err
 	if err := cmp.Or(cfg.validate(), err); err != nil {
 		return nil, fmt.Errorf("sqlcache: %w", err)
 	}
-	c := newCache(cfg)
+	c := newCache(process, cfg)
 	if err := c.start(ctx, n, cfg.Tags, poolConfig); err != nil {
 		return nil, fmt.Errorf("sqlcache: %w", errors.Join(err, c.Close()))
 	}
@@ -147,8 +155,11 @@ func New(ctx context.Context, n *node.Node, dsn string, cfg Config) (*Cache, err
 }
 
 // newCache returns a Cache whose connections pass all statements through until it is started.
-func newCache(cfg Config) *Cache {
-	c := &Cache{cfg: cfg.withDefaults(), statements: newStatements(), analyzing: make(chan struct{}, maxAnalyses)}
+func newCache(process *local.Process, cfg Config) *Cache {
+	c := &Cache{
+		cfg: cfg.withDefaults(), process: process,
+		statements: newStatements(), analyzing: make(chan struct{}, maxAnalyses),
+	}
 	c.renewals.Interval = renewalPause
 	c.confirmer.cache, c.surveyor.cache = c, c
 	c.migrated = make(chan struct{}, 1)
@@ -207,13 +218,12 @@ func (c *Cache) start(ctx context.Context, n *node.Node, tags *memo.Tags, poolCo
 	c.opened = append(c.opened, opened...)
 	c.spawn(c.group.run)
 	c.isStarted.Store(true)
-	c.results.RequirePoll() // for those that have passed through
 	return nil
 }
 
 func (c *Cache) openResults(ctx context.Context, tags *memo.Tags, opened *closers) (err error) {
 	c.results, err = c.tracker.Start(ctx, local.Config{
-		MaxBytes: c.cfg.MaxBytes, Strict: c.cfg.Strict, Poll: c.cfg.Follow.Poll,
+		Process: c.process, MaxBytes: c.cfg.MaxBytes, Strict: c.cfg.Strict, Poll: c.cfg.Follow.Poll,
 		Unmarshal: func(encoded []byte) (local.Value, error) { return unmarshalResult(encoded) },
 	}, c.cfg.Tags != nil)
 	if err != nil {

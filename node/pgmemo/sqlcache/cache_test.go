@@ -168,7 +168,7 @@ func testVerify(t *testing.T, dsn string) {
 func testMemo(t *testing.T, dsn string) {
 	n := nodetest.Start(t, 1)[0]
 	tags := must(memo.NewTags(n, node.GroupConfig{}))(t)
-	cache := must(sqlcache.New(t.Context(), n, dsn, sqlcache.Config{Tags: tags, LookupTimeout: patience, WriteTimeout: patience}))(t)
+	cache := must(sqlcache.NewIn(t.Context(), new(sqlcache.Process), n, dsn, sqlcache.Config{Tags: tags, LookupTimeout: patience, WriteTimeout: patience}))(t)
 	defer cache.Close()
 	db := cache.Open()
 	defer db.Close()

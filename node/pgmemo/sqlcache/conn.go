@@ -105,12 +105,6 @@ func (cn *conn) before(ctx context.Context, text *sqltext.Text) {
 	cn.isSessionStale = cn.isSessionStale || !keepsSession
 }
 
-func (c *Cache) requirePoll() {
-	if c.isStarted.Load() {
-		c.results.RequirePoll()
-	}
-}
-
 // leaveClean makes the rest of the transaction bypass the cache.
 func (cn *conn) leaveClean() {
 	if cn.tx == cleanByDefault || cn.tx == cleanReadCommitted {
@@ -224,7 +218,7 @@ func (cn *conn) exec(ctx context.Context, text sqltext.Text, run func() (driver.
 	cn.before(ctx, &text)
 	result, err := run()
 	if text.Transaction != sqltext.Begins || err != nil {
-		cn.cache.requirePoll()
+		cn.cache.process.RequirePoll()
 	}
 	cn.after(ctx, &text, err)
 	return result, err
@@ -277,7 +271,7 @@ func (t tx) Commit() error {
 	cn.taggedChanges = cn.cache.taggedChanges()
 	err := t.base.Commit()
 	if cn.tx >= bypassing {
-		cn.cache.requirePoll()
+		cn.cache.process.RequirePoll()
 	}
 	cn.tx, cn.txHadHit = idle, false
 	cn.confirm(t.ctx)
@@ -330,7 +324,7 @@ func (cn *conn) forgetLocks() {
 // pool. After Unwrap, any statement may have run, so it confirms a write and returns false.
 func (cn *conn) IsValid() bool {
 	if cn.isUnwrapped {
-		cn.cache.requirePoll()
+		cn.cache.process.RequirePoll()
 		cn.unconfirmed, cn.hasDDL, cn.taggedChanges = analysis.Anything, true, 0
 		cn.confirm(context.Background())
 		return false

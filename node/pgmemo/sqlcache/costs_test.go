@@ -29,7 +29,7 @@ func TestCacheMakesNoProgramMuchSlower(t *testing.T) {
 
 // startSpied starts an instance on a node.
 func startSpied(t *testing.T, n *node.Node, dsn string, cfg sqlcache.Config) (*instance, *sqlcache.Spy) {
-	cache := must(sqlcache.New(t.Context(), n, dsn, cfg))(t)
+	cache := must(sqlcache.NewIn(t.Context(), new(sqlcache.Process), n, dsn, cfg))(t)
 	spy, db := cache.Spy(), cache.Open()
 	t.Cleanup(func() {
 		db.Close()

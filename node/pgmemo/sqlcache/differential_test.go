@@ -14,6 +14,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/internal/testenv"
+	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
 
@@ -193,7 +194,14 @@ func compareWithTwin(t *testing.T, server *pgtest.Server, d sqlDriver, port int)
 		}
 		return dsn
 	}
-	instances := startInstances(t, 3, d, dsnOfNew(), func(cfg *sqlcache.Config) { cfg.MaxResultBytes = 16 << 10 })
+	dsn, nodes := dsnOfNew(), nodetest.Start(t, 3)
+	small := func(cfg *sqlcache.Config) { cfg.MaxResultBytes = 16 << 10 }
+	withTwoPools := new(sqlcache.Process)
+	instances := []*instance{
+		startPool(t, withTwoPools, nodes[0], d, dsn, small),
+		startPool(t, withTwoPools, nodes[1], d, dsn+" application_name=second", small),
+		startPool(t, new(sqlcache.Process), nodes[2], d, dsn, small),
+	}
 	twin := sql.OpenDB(d.connector(t, dsnOfNew()))
 	defer twin.Close()
 	for i := range 2 * len(instances) {

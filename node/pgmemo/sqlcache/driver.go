@@ -75,7 +75,7 @@ func (d *cachingDriver) OpenConnector(dsn string) (driver.Connector, error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.databases[dsn] == nil {
-		d.databases[dsn] = &database{dsn: dsn, cache: newCache(d.cfg)}
+		d.databases[dsn] = &database{dsn: dsn, cache: newCache(&thisProcess, d.cfg)}
 		d.databases[dsn].cache.isOfDriver = true
 	}
 	h.database = d.databases[dsn]

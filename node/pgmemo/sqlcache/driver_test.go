@@ -34,6 +34,7 @@ func TestDriver(t *testing.T) {
 		"it watches the tables of migrations":       testWatchAll,
 		"instances meet through the database":       testDiscovery,
 		"databases share a node, but no result":     testTwoDatabases,
+		"a lock in one pool counts for the others":  testTwoPools,
 		"an invalid setting is an error":            testInvalidSettings,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -170,6 +171,22 @@ func testTwoDatabases(t *testing.T, create func() string) {
 	check(t, same.Close())
 	if a.node != b.node || !errors.Is(a.node.Ready(), node.ErrClosed) {
 		t.Errorf("the nodes differ, or the last Close has left one open: %v", a.node.Ready())
+	}
+}
+
+func testTwoPools(t *testing.T, create func() string) {
+	dsn := create()
+	execAt(t, dsn, pgmemo.Schema+"SELECT p2pcache.watch_all()")
+	data, other := started(t, openByName(t, "p2pcache", dsn)), openByName(t, "pgx", dsn)
+	awaitLeases(t, data)
+	for _, locks := range []*sql.DB{
+		openByName(t, "cached-pq", dsn),
+		openByName(t, "p2pcache", dsn+" role=guest"), // its cache cannot start
+	} {
+		wantFresh(t, data, func(update string) {
+			must(other.ExecContext(t.Context(), update))(t)
+			must(locks.ExecContext(t.Context(), "SELECT pg_advisory_xact_lock(1)"))(t)
+		})
 	}
 }
 

@@ -11,6 +11,13 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
 
+// Process is what the caches of one process share.
+type Process = local.Process
+
+// NewIn is New for a cache in a simulated process. Otherwise the statements of one test or instance
+// would make all others poll, and so hide their stale reads.
+var NewIn = newIn
+
 // Recode decodes a result, and encodes it again.
 func Recode(encoded []byte) ([]byte, error) {
 	r, err := unmarshalResult(encoded)

@@ -15,8 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/lib/pq"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -69,7 +67,15 @@ type pipes struct {
 
 // Program is one instance. Package rpc needs it, and the types of its methods, exported.
 type Program struct {
-	gate  *gate
+	gate *gate
+	pool
+
+	// locks is where the program locks and takes jobs. It reads their rows in the first pool.
+	locks pool
+}
+
+// pool has a cache of its own.
+type pool struct {
 	node  *node.Node
 	cache *sqlcache.Cache
 	db    *sql.DB
@@ -79,17 +85,29 @@ type ProgramSetup struct{ Driver, DSN, Seed string }
 
 // Start returns the address for a Join.
 func (p *Program) Start(s ProgramSetup, address *string) error {
-	ctx := context.Background()
-	listener, err := new(net.ListenConfig).Listen(ctx, "tcp", "127.0.0.1:0")
+	listener, err := new(net.ListenConfig).Listen(context.Background(), "tcp", "127.0.0.1:0")
 	if err != nil {
 		return err
 	}
 	p.gate = &gate{Listener: listener}
-	p.node, err = node.New(node.Config{Listener: p.gate, Gossip: "127.0.0.1:0"})
-	if err != nil {
+	if err := p.open(s, node.Config{Listener: p.gate}); err != nil {
 		return err
 	}
 	*address = p.node.Self().GossipAddr
+	s.DSN, s.Seed = s.DSN+" application_name=locks", *address
+	if err := p.locks.open(s, node.Config{Listen: "127.0.0.1:0"}); err != nil {
+		return err
+	}
+	return p.Reconnect(struct{}{}, nil)
+}
+
+func (p *pool) open(s ProgramSetup, cfg node.Config) (err error) {
+	ctx := context.Background()
+	cfg.Gossip = "127.0.0.1:0"
+	p.node, err = node.New(cfg)
+	if err != nil {
+		return err
+	}
 	if s.Seed != "" {
 		_ = p.node.Join(ctx, s.Seed) // it keeps trying
 	}
@@ -97,24 +115,16 @@ func (p *Program) Start(s ProgramSetup, address *string) error {
 	if err != nil {
 		return err
 	}
-	return p.open(s)
-}
-
-func (p *Program) open(s ProgramSetup) error {
-	if s.Driver == withPq.name {
-		base, err := pq.NewConnector(s.DSN + " sslmode=disable")
-		if err != nil {
-			return err
-		}
-		p.db = sql.OpenDB(p.cache.Connector(base))
-	} else {
-		config, err := pgx.ParseConfig(s.DSN)
-		if err != nil {
-			return err
-		}
-		p.db = sql.OpenDB(p.cache.Connector(stdlib.GetConnector(*config)))
+	if s.Driver != withPq.name {
+		p.db = p.cache.Open()
+		return nil
 	}
-	return p.Reconnect(struct{}{}, nil)
+	base, err := pq.NewConnector(s.DSN + " sslmode=disable")
+	if err != nil {
+		return err
+	}
+	p.db = sql.OpenDB(p.cache.Connector(base))
+	return nil
 }
 
 func (p *Program) Join(seed string, _ *struct{}) error {
@@ -134,8 +144,10 @@ func (p *Program) Cut(isCut bool, _ *struct{}) error {
 
 // Reconnect closes the idle connections.
 func (p *Program) Reconnect(_ struct{}, _ *struct{}) error {
-	p.db.SetMaxIdleConns(0)
-	p.db.SetMaxIdleConns(10)
+	for _, db := range []*sql.DB{p.db, p.locks.db} {
+		db.SetMaxIdleConns(0)
+		db.SetMaxIdleConns(10)
+	}
 	return nil
 }
 
@@ -160,7 +172,7 @@ func (p *Program) number(query string, args ...any) (n int64, err error) {
 	return n, err
 }
 
-func (p *Program) transact(f func(context.Context, *sql.Tx) error) error {
+func (p *pool) transact(f func(context.Context, *sql.Tx) error) error {
 	ctx := context.Background()
 	tx, err := p.db.BeginTx(ctx, nil)
 	if err != nil {
@@ -173,14 +185,15 @@ func (p *Program) transact(f func(context.Context, *sql.Tx) error) error {
 	return tx.Commit()
 }
 
-// Transfer moves money between two accounts under a lock, and reads their balances from the pool.
+// Transfer moves money between two accounts under a lock, and reads their balances outside it.
 func (p *Program) Transfer(n int, out *Outcome) error {
 	first := n % programRows &^ 1
 	lock := "SELECT pg_advisory_xact_lock($1)"
 	if first >= programRows/2 {
 		lock = "SELECT FROM accounts WHERE id = $1 FOR UPDATE"
 	}
-	return p.transact(func(ctx context.Context, tx *sql.Tx) error {
+	locking := []*pool{&p.pool, &p.locks}[n%2]
+	return locking.transact(func(ctx context.Context, tx *sql.Tx) error {
 		if _, err := tx.ExecContext(ctx, lock, first); err != nil {
 			return err
 		}
@@ -245,7 +258,7 @@ func (p *Program) Work(_ int, out *Outcome) error {
 	const take = `DELETE FROM jobs WHERE id = (SELECT id FROM jobs ORDER BY id DESC LIMIT 1 FOR UPDATE SKIP LOCKED)
 		RETURNING detail, version`
 	var detail, least int64
-	err := p.db.QueryRowContext(context.Background(), take).Scan(&detail, &least)
+	err := p.locks.db.QueryRowContext(context.Background(), take).Scan(&detail, &least)
 	if errors.Is(err, sql.ErrNoRows) {
 		return nil
 	}

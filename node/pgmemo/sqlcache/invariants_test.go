@@ -33,9 +33,9 @@ const (
 	maxTransfers = 3
 )
 
-// Three processes run transfers under locks, get-or-create, a job queue, related reads, lists and
-// comparisons with the clock, on few rows. Meanwhile they are killed, paused, cut off and left
-// unjoined, another program runs DDL, and the server restarts.
+// Three processes with two pools each run transfers under locks, get-or-create, a job queue,
+// related reads, lists and comparisons with the clock, on few rows. Meanwhile they are killed,
+// paused, cut off and left unjoined, another program runs DDL, and the server restarts.
 func TestAConcurrentProgramKeepsItsInvariantsUnderFaults(t *testing.T) {
 	run := func(t *testing.T, d sqlDriver, port int, options string) {
 		server := startServer(t)

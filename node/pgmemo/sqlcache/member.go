@@ -60,8 +60,8 @@ type sharedMember struct {
 	current *member
 }
 
-// process is global like the registry of drivers, and like the ports that the variables name.
-var process sharedMember
+// driversMember is global like the registry of drivers, and like the ports that the variables name.
+var driversMember sharedMember
 
 // join returns the member for a cache until that is closed, and gives the cache its name there.
 func (p *sharedMember) join(ctx context.Context, c *Cache, cfg node.Config, found installation) (*member, error) {

@@ -41,7 +41,7 @@ func testNewSearchPath(t *testing.T, dsn string) {
 func testSlowAnalysis(t *testing.T, dsn string) {
 	n := nodetest.Start(t, 1)[0]
 	tags := must(memo.NewTags(n, node.GroupConfig{}))(t)
-	cache := must(sqlcache.New(t.Context(), n, dsn, sqlcache.Config{Tags: tags, LookupTimeout: 50 * time.Millisecond}))(t)
+	cache := must(sqlcache.NewIn(t.Context(), new(sqlcache.Process), n, dsn, sqlcache.Config{Tags: tags, LookupTimeout: 50 * time.Millisecond}))(t)
 	defer cache.Close()
 	db := cache.Open()
 	defer db.Close()

@@ -321,7 +321,7 @@ func (q *call) read() (*bufferedRows, error) {
 func (q *call) sendPlain() (*liveRows, error) {
 	q.txHadHit = false
 	rows, err := q.runOrReplan()
-	q.cache.requirePoll()
+	q.cache.process.RequirePoll()
 	end := func(err error) {
 		q.unpinSession()
 		if err != nil {
@@ -351,7 +351,7 @@ func (q *call) send(ctx context.Context) (driver.Rows, error) {
 	text := &q.text
 	q.before(ctx, text)
 	rows, err := q.runOrReplan()
-	q.cache.requirePoll()
+	q.cache.process.RequirePoll()
 	end := func(err error) { q.after(ctx, text, err) }
 	if err != nil {
 		end(err)

@@ -193,7 +193,7 @@ func (l *liveRows) note(err error) error {
 		l.err = err
 	}
 	if !l.hasOneSnapshot || !l.hasRow || l.err != nil {
-		l.conn.cache.requirePoll()
+		l.conn.cache.process.RequirePoll()
 	}
 	l.hasRow = true
 	return err

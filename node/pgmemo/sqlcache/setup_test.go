@@ -79,16 +79,22 @@ func startInstances(t testing.TB, count int, d sqlDriver, dsn string, edit ...fu
 	t.Helper()
 	var all []*instance
 	for _, n := range nodetest.Start(t, count) {
-		cfg := sqlcache.Config{LookupTimeout: patience, WriteTimeout: patience, Follow: pgmemo.Config{Poll: time.Minute, MaxLag: time.Hour}}
-		for _, f := range edit {
-			f(&cfg)
-		}
-		cache := must(sqlcache.New(t.Context(), n, dsn, cfg))(t)
-		db := sql.OpenDB(cache.Connector(d.connector(t, dsn)))
-		t.Cleanup(func() { check(t, errors.Join(db.Close(), cache.Close())) })
-		all = append(all, &instance{db, n, cache})
+		all = append(all, startPool(t, new(sqlcache.Process), n, d, dsn, edit...))
 	}
 	return all
+}
+
+// startPool is like startInstances for one pool of a process, with a cache of its own.
+func startPool(t testing.TB, process *sqlcache.Process, n *node.Node, d sqlDriver, dsn string, edit ...func(*sqlcache.Config)) *instance {
+	t.Helper()
+	cfg := sqlcache.Config{LookupTimeout: patience, WriteTimeout: patience, Follow: pgmemo.Config{Poll: time.Minute, MaxLag: time.Hour}}
+	for _, f := range edit {
+		f(&cfg)
+	}
+	cache := must(sqlcache.NewIn(t.Context(), process, n, dsn, cfg))(t)
+	db := sql.OpenDB(cache.Connector(d.connector(t, dsn)))
+	t.Cleanup(func() { check(t, errors.Join(db.Close(), cache.Close())) })
+	return &instance{db, n, cache}
 }
 
 // awaitLeases waits until just these instances are listed, and all have a lease and know that.

@@ -218,7 +218,7 @@ func (s *starter) start(found installation) error {
 	}
 	if s.member == nil {
 		var err error
-		s.member, err = process.join(ctx, c, s.node, found)
+		s.member, err = driversMember.join(ctx, c, s.node, found)
 		if err != nil {
 			return err
 		}

@@ -26,7 +26,7 @@ type clockReading struct {
 func (c *Cache) ServerTime(ctx context.Context, from, to time.Time, patience time.Duration) (earliest, latest time.Time, _ error) {
 	r := c.polled.Load().clock
 	if elapsed(r.ended, time.Now()) >= leases.Duration {
-		if err := c.awaitPoll(ctx, c.begun.Load()+1, patience); err != nil {
+		if err := c.awaitPoll(ctx, c.process.nextPoll(), patience); err != nil {
 			return earliest, latest, err
 		}
 		r = c.polled.Load().clock

@@ -3,8 +3,8 @@
 //
 // # The rule
 //
-// A hit needs a poll that began after the database's last answer to this instance, and less than a
-// lease ago.
+// A hit needs a poll that began after the last answer of a database to this process, and less than
+// a lease ago.
 //
 // An answer, such as rows, a lock or an error, can reveal only commits that precede it. A later
 // poll sees all those commits, and invalidates the results that they changed. So no hit is older
@@ -14,6 +14,7 @@
 // # Files
 //
 //	local.go     the rule, and the path of a hit
+//	process.go   which poll the hits of a process need
 //	polls.go     polls, and the changes that writers announce
 //	clock.go     the server's time
 //	store.go     the results, and when each tag has changed
@@ -43,6 +44,7 @@ type Value interface {
 
 // Config configures a Cache.
 type Config struct {
+	Process  *Process
 	Database Database
 	Leases   *leases.List
 
@@ -59,13 +61,10 @@ type Config struct {
 
 // Cache holds the query results of one instance. It is safe for concurrent use.
 type Cache struct {
-	cfg   Config
-	store *store
-
-	// Polls are numbered in the order of their starts.
-	begun  atomic.Uint64 // the last poll that has begun
-	needed atomic.Uint64 // the first poll that begins after the database's last answer
-	polled atomic.Pointer[polled]
+	cfg     Config
+	process *Process
+	store   *store
+	polled  atomic.Pointer[polled]
 
 	tableWarnings, ddlWarnings atomic.Uint64
 
@@ -105,7 +104,7 @@ func elapsed(from, to time.Time) time.Duration {
 
 // Start returns a Cache that polls on demand until Close. It serves no hit before its first poll.
 func Start(cfg Config) *Cache {
-	c := &Cache{cfg: cfg, store: newStore(cfg.MaxBytes)}
+	c := &Cache{cfg: cfg, process: cfg.Process, store: newStore(cfg.MaxBytes)}
 	c.polled.Store(new(polled))
 	c.polls.wake = make(chan struct{}, 1)
 	c.sharing.wake = make(chan struct{}, 1)
@@ -120,18 +119,6 @@ func (c *Cache) Close() {
 	c.stop()
 	c.running.Wait()
 	c.store.resize(0)
-}
-
-// RequirePoll makes later hits wait for a poll that begins after the call. Call it after each
-// response of the database, before the program can act on it.
-func (c *Cache) RequirePoll() {
-	next := c.begun.Load() + 1
-	for {
-		needed := c.needed.Load()
-		if needed >= next || c.needed.CompareAndSwap(needed, next) {
-			return
-		}
-	}
 }
 
 // The errors of Get, besides those of a poll.
@@ -156,8 +143,9 @@ func (c *Cache) Get(ctx context.Context, key string, patience time.Duration) (Va
 // they are consistent with one snapshot, even if they were loaded at different times.
 func (c *Cache) GetAll(ctx context.Context, keys []string, patience time.Duration) ([]Value, error) {
 	// Load c.polled before the entries, so that the store already has that poll's invalidations.
-	now, needed, last := time.Now(), c.needed.Load(), c.polled.Load()
+	now, needed, last := time.Now(), c.process.needed.Load(), c.polled.Load()
 	entries, values := make([]*entry, len(keys)), make([]Value, len(keys))
+	var neededByEntries uint64
 	for i, key := range keys {
 		e, err := c.store.find(key, c.cfg.Unmarshal)
 		if err != nil {
@@ -165,10 +153,11 @@ func (c *Cache) GetAll(ctx context.Context, keys []string, patience time.Duratio
 			return nil, err
 		}
 		entries[i], values[i] = e, e.value
-		needed = max(needed, e.neededPoll)
+		neededByEntries = max(neededByEntries, e.neededPoll)
 	}
+	needed = max(needed, neededByEntries)
 	if c.cfg.Strict || !last.isLeased(now) || last.isComparisonOlder(now, pausesOfHits) {
-		needed = c.begun.Load() + 1
+		needed = c.process.nextPoll()
 	}
 
 	mustWait := last.number < needed
@@ -188,6 +177,8 @@ func (c *Cache) GetAll(ctx context.Context, keys []string, patience time.Duratio
 	case now.Sub(last.comparedAt) >= c.cfg.MaxLag:
 		return nil, ErrBehind
 	}
+	// A result from another instance may show a commit that the process's other caches lack.
+	c.process.require(neededByEntries)
 	return values, nil
 }
 
@@ -227,7 +218,7 @@ func (l *Load) Stamp(tag string) uint64 {
 // Keep caches the result of l and sends it to other instances, unless it is known to be stale.
 func (c *Cache) Keep(l *Load, key string, value Value) {
 	r := loaded{key: key, mark: l.mark, tags: l.tags, value: value}
-	if c.store.keep(r, c.begun.Load()+1) {
+	if c.store.keep(r, c.process.nextPoll()) {
 		c.share(r)
 	}
 }

@@ -27,22 +27,24 @@ func (h *highest) raise(to version) version {
 	return h.version
 }
 
-// A read must have all commits up to the last one that its instance has seen, and up to the last
-// write that has returned on any instance.
+// A read must have all commits up to the last one that its process has seen, and up to the last
+// write that has returned in any process. Two of the caches are in one process.
 func TestNoReadIsStaleOrGoesBackInTime(t *testing.T) {
 	for range testenv.Size(10, 500) {
 		synctest.Test(t, func(t *testing.T) {
-			w := newWorld(t, 3)
+			shared := new(local.Process)
+			processes := []*local.Process{shared, shared, new(local.Process)}
+			w := newWorld(t, len(processes), func(cfg *local.Config) { cfg.Process, processes = processes[0], processes[1:] })
 			w.settle()
+			seenBy := map[*local.Process]*highest{shared: {}, w.instances[2].process: {}}
 			var confirmed highest
 			var callers sync.WaitGroup
 			end, writeEvery := time.Now().Add(10*time.Second), 2+rand.IntN(100)
 			for _, i := range w.instances {
-				var seen highest
 				for range 2 {
 					callers.Go(func() {
 						for ; time.Now().Before(end); time.Sleep(rand.N(20 * time.Millisecond)) {
-							operate(i, writeEvery, &seen, &confirmed)
+							operate(i, writeEvery, seenBy[i.process], &confirmed)
 						}
 					})
 				}

@@ -263,7 +263,7 @@ func (c *Cache) beginRound(isTick bool) *round {
 	case hasFailed, now.Sub(last.readAt) >= leases.Duration/2:
 		r.kind = max(r.kind, Read)
 	}
-	r.number = c.begun.Add(1)
+	r.number = c.process.begun.Add(1)
 	p.waiting, p.current = nil, r
 	return r
 }
@@ -367,7 +367,7 @@ func (c *Cache) takeUnsent() (message []byte) {
 func (c *Cache) Receive(message []byte) error {
 	switch {
 	case len(message) == 0:
-		c.RequirePoll()
+		c.process.RequirePoll()
 		return nil
 	case message[0] == tableMessage:
 		c.tableWarnings.Add(1)
@@ -380,7 +380,7 @@ func (c *Cache) Receive(message []byte) error {
 	}
 	ch, err := unmarshalChange(message)
 	if err != nil || !c.applyChange(ch) {
-		c.RequirePoll() // the next poll finds the changes that the message announced
+		c.process.RequirePoll() // the next poll finds the changes that the message announced
 	}
 	return nil
 }

@@ -51,10 +51,11 @@ type listed struct {
 
 type instance struct {
 	*local.Cache
-	world *world
-	list  *leases.List
-	isCut atomic.Bool // no message reaches it
-	loads atomic.Int64
+	world   *world
+	process *local.Process
+	list    *leases.List
+	isCut   atomic.Bool // no message reaches it
+	loads   atomic.Int64
 }
 
 // newWorld returns once the instances have their leases, and know each other.
@@ -64,10 +65,11 @@ func newWorld(t *testing.T, count int, edit ...func(*local.Config)) *world {
 		i := &instance{world: w}
 		i.list = leases.Start(leases.Config{Member: strconv.Itoa(n), Database: w, Send: w.send})
 		cfg := local.Config{Database: w, Leases: i.list, Send: w.send, Unmarshal: unmarshalVersion, MaxBytes: 1 << 20, MaxLag: time.Minute}
+		cfg.Process = new(local.Process)
 		for _, f := range edit {
 			f(&cfg)
 		}
-		i.Cache = local.Start(cfg)
+		i.Cache, i.process = local.Start(cfg), cfg.Process
 		w.instances = append(w.instances, i)
 		t.Cleanup(func() {
 			i.Close()
@@ -209,7 +211,7 @@ func (i *instance) read(row string) (v version) {
 	load := i.BeginLoad()
 	load.Depend(row)
 	w.request(func() { v = w.versionLocked(row, version(len(w.commits))) })
-	i.RequirePoll()
+	i.process.RequirePoll()
 	i.Keep(load, row, v)
 	return v
 }
@@ -217,7 +219,7 @@ func (i *instance) read(row string) (v version) {
 // write changes a row, as sqlcache does.
 func (i *instance) write(row string) version {
 	number := i.world.commit(row)
-	i.RequirePoll()
+	i.process.RequirePoll()
 	receipt, err := i.PollAndAnnounce(i.world.t.Context(), local.Read)
 	if err != nil {
 		i.world.t.Error(err)

@@ -95,7 +95,7 @@ func (c *Cache) receiveResults(message []byte) error {
 		return err
 	}
 	for _, r := range results {
-		c.store.keep(r, c.begun.Load()+1)
+		c.store.keep(r, c.process.nextPoll())
 	}
 	return nil
 }
