@@ -149,13 +149,13 @@ func (t tracker) Analyze(ctx context.Context, load *local.Load, sql string) (*an
 	return v.query, nil
 }
 
-func (t tracker) Survey(ctx context.Context) (analysis.Survey, error) {
+func (t tracker) Survey(ctx context.Context, trustedNames []string) (analysis.Survey, error) {
 	conn, err := t.db.pool.Acquire(ctx)
 	if err != nil {
 		return analysis.Survey{}, err
 	}
 	defer conn.Release()
-	return analysis.TakeSurvey(ctx, conn.Conn())
+	return analysis.TakeSurvey(ctx, conn.Conn(), trustedNames)
 }
 
 func (t tracker) Track(ctx context.Context, q tracking.Query) (tracked tracking.Tracked, _ error) {

@@ -66,6 +66,10 @@ type conn struct {
 	isUnwrapped          bool
 	taggedChanges        uint64 // local.Cache.TaggedChanges before the commit
 
+	// hasUncachedRead is true after a statement that was taken for a read. In a transaction, the
+	// server must confirm that before the next use of the cache.
+	hasUncachedRead bool
+
 	mayHoldLock   bool // may have taken a session advisory lock since it left the pool
 	hasTempSchema bool // the session has had a temporary schema
 	isPooled      bool // a pooler may give each transaction another session
@@ -92,6 +96,7 @@ func (cn *conn) before(ctx context.Context, text *sqltext.Text) {
 	if !isRead {
 		cn.leaveClean()
 	}
+	cn.hasUncachedRead = isRead
 	if text.Transaction == sqltext.Begins {
 		cn.beginSentAt = time.Now()
 	}
@@ -214,6 +219,7 @@ func (cn *conn) ExecContext(ctx context.Context, query string, args []driver.Nam
 }
 
 func (cn *conn) exec(ctx context.Context, text sqltext.Text, run func() (driver.Result, error)) (driver.Result, error) {
+	cn.cache.widenBySurvey(&text)
 	cn.cache.narrowBySurvey(&text)
 	cn.before(ctx, &text)
 	result, err := run()
@@ -233,7 +239,7 @@ func (cn *conn) QueryContext(ctx context.Context, query string, args []driver.Na
 
 // BeginTx implements driver.ConnBeginTx.
 func (cn *conn) BeginTx(ctx context.Context, opts driver.TxOptions) (driver.Tx, error) {
-	cn.beginSentAt = time.Now()
+	cn.beginSentAt, cn.hasUncachedRead = time.Now(), false
 	base, err := cn.base.BeginTx(ctx, opts)
 	cn.begunAt = time.Now()
 	if err != nil {

@@ -21,7 +21,8 @@ import (
 // affects no watched table, it needs no poll. Instances warn each other when a survey may be
 // outdated: after DDL, and before they first cache results from a table.
 //
-// DDL by other programs does not invalidate a survey, so it is repeated periodically.
+// DDL by other programs does not invalidate a survey, so it is repeated periodically. No rollback
+// invalidates a result, so a transaction does not rely on it: see conn.hasUncachedRead.
 
 const (
 	// The pause between surveys is surveyShare times a survey's duration, at least minSurveyPause.
@@ -54,7 +55,7 @@ func (s *surveyor) run(ctx context.Context) {
 	defer cancel()
 	next := &survey{at: time.Now(), pause: minSurveyPause, ddlCount: s.cache.ddlCount()}
 	next.warnings = s.cache.results.TableWarnings()
-	if found, err := s.cache.tracker.Survey(ctx); err == nil {
+	if found, err := s.cache.tracker.Survey(ctx, sqltext.TrustedNames()); err == nil {
 		next.Survey = found
 		next.pause = min(max(minSurveyPause, surveyShare*time.Since(next.at)), maxRefusal)
 	}
@@ -107,6 +108,13 @@ func (q *call) narrowEffect(ctx context.Context) {
 func (q *call) hasAnalyzedSession() bool {
 	isKnown := !q.isSessionStale && !q.isUnwrapped && q.session.obstacle == ""
 	return isKnown && q.cache.tracker.CheckSession(q.session.Session) == nil
+}
+
+// widenBySurvey raises the effect of a text that calls a user's function by a trusted name.
+func (c *Cache) widenBySurvey(text *sqltext.Text) {
+	if c.isStarted.Load() {
+		text.Distrust(c.surveyor.last.Load().VolatileNames)
+	}
 }
 
 func (c *Cache) narrowBySurvey(text *sqltext.Text) {

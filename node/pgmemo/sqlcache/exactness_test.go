@@ -17,7 +17,10 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
+	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
 
 // runCases runs each case on a database of its own.
@@ -44,6 +47,8 @@ func TestCacheChangesNoResult(t *testing.T) {
 		"an analysis does not wait for a migration":         testAnalysisBesideMigration,
 		"a statement from before DDL fails no transaction":  testOutdatedStatement,
 		"a lost advisory lock fails the next query":         testLostLock,
+		"a user's function may have any name":               testNamesakes,
+		"a hidden write ends a transaction's use of it":     testHiddenWriteInTransaction,
 	})
 }
 
@@ -445,5 +450,42 @@ func TestCacheFollowsItsServer(t *testing.T) {
 	check(t, rename(promoted, "promoted"))
 	if got := reader.cache.Stats(); got.UnconfirmedWrites != before+1 {
 		t.Errorf("a write on a server that is not polled has given %+v", got)
+	}
+}
+
+func testNamesakes(t *testing.T, dsn string) {
+	const create = `CREATE FUNCTION %q(point, point, point) RETURNS int LANGUAGE sql AS 'UPDATE users SET name = name RETURNING 1';`
+	names := sqltext.TrustedNames()
+	var functions strings.Builder
+	for _, name := range names {
+		fmt.Fprintf(&functions, create, name)
+	}
+	execAt(t, dsn, functions.String())
+	i, spy := startSpied(t, nodetest.Start(t, 1)[0], dsn, patient)
+	for _, name := range []string{"rollup", "CUBE", "sets", "filter", "zone", "conflict", "max", "nextval"} {
+		before := spy.Comparisons.Load()
+		must(i.ExecContext(t.Context(), "SELECT "+name+"(point '0,0', point '0,0', point '0,0')"))(t)
+		if spy.Comparisons.Load() == before {
+			t.Errorf("a call of %s was not confirmed like that of any user's function", name)
+		}
+	}
+	conn := must(pgx.Connect(t.Context(), dsn))(t)
+	defer conn.Close(context.Background())
+	if found := must(analysis.TakeSurvey(t.Context(), conn, names))(t).VolatileNames; len(found) != len(names) {
+		t.Errorf("the survey has found %d of %d names", len(found), len(names))
+	}
+}
+
+// Another program creates the function, so the instance's last survey lacks it.
+func testHiddenWriteInTransaction(t *testing.T, dsn string) {
+	i := startInstances(t, 1, withPgx, dsn)[0]
+	i.warm(t, nameOf, 1)
+	execAt(t, dsn, `CREATE FUNCTION rollup() RETURNS void LANGUAGE sql AS $$UPDATE users SET name = 'uncommitted'$$`)
+	for id := 1; id <= 2; id++ { // a hit and a miss
+		tx := must(i.BeginTx(t.Context(), nil))(t)
+		must(tx.ExecContext(t.Context(), "SELECT rollup()"))(t)
+		wantName(t, tx, id, "uncommitted")
+		check(t, tx.Rollback())
+		wantName(t, i, id, fmt.Sprint("user ", id))
 	}
 }

@@ -46,6 +46,7 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 		return q.send(ctx)
 	}
 	defer func() { q.hitNeedsQuery = false }()
+	q.cache.widenBySurvey(&q.text)
 	if q.text.LocksRows {
 		q.cache.statements.of(q.text.Template).countPass(reason{refused, "the query locks rows"})
 	}
@@ -64,11 +65,14 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 	if why := q.checkState(ctx); why.text != "" {
 		return q.pass(ctx, why)
 	}
-	if q.isSessionStale || time.Now().After(q.session.expires) {
+	if q.mustReadSession() {
 		if err := q.readSession(ctx); err != nil { // the query would have failed in the same way
 			memo.SetTTL(ctx, -1)
 			q.leaveClean()
 			return nil, err
+		}
+		if why := q.checkState(ctx); why.text != "" { // the transaction may have turned out to write
+			return q.pass(ctx, why)
 		}
 	}
 	if text := q.checkSession(); text != "" {

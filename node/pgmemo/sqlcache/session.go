@@ -58,7 +58,8 @@ var sessionSQL = analysis.SessionSQL + `,
  extract(epoch FROM least(
   nullif(pg_catalog.current_setting('idle_in_transaction_session_timeout'), '0')::interval,
   nullif(pg_catalog.current_setting('idle_session_timeout'), '0')::interval))::float8,
- pg_catalog.pg_backend_pid()::int8`
+ pg_catalog.pg_backend_pid()::int8,
+ pg_catalog.pg_current_xact_id_if_assigned() IS NOT NULL`
 
 // One of these follows. The second doubles the cost on a new connection, so it is only for one that
 // has had a temporary schema. Behind PgBouncer, analyses leave empty ones.
@@ -71,6 +72,11 @@ const (
 // locksSQL stops all other sessions from taking locks for a moment, so it is only added if needed.
 const locksSQL = `, EXISTS (SELECT FROM pg_catalog.pg_locks
  WHERE locktype = 'advisory' AND pid = pg_catalog.pg_backend_pid())`
+
+func (cn *conn) mustReadSession() bool {
+	mayHaveWritten := cn.hasUncachedRead && cn.tx != idle
+	return cn.isSessionStale || mayHaveWritten || time.Now().After(cn.session.expires)
+}
 
 // readSession asks the server. After an error, the session stays stale.
 func (cn *conn) readSession(ctx context.Context) error {
@@ -89,7 +95,7 @@ func (cn *conn) readSession(ctx context.Context) error {
 	if err := cmp.Or(rows.Next(row), rows.Close()); err != nil {
 		return err
 	}
-	hasTemp := row[9] == true
+	hasTemp := row[10] == true
 	if hasTemp && !cn.hasTempSchema {
 		cn.hasTempSchema = true
 		return cn.readSession(ctx)
@@ -105,7 +111,7 @@ func (cn *conn) readSession(ctx context.Context) error {
 	s.zone, _, _ = strings.Cut(text(4), "|")
 	s.hasStandardIntervals = strings.Contains(text(4), "|sql_standard|")
 	s.pid, _ = row[8].(int64)
-	s.holdsLock = cn.mayHoldLock && row[10] == true
+	s.holdsLock = cn.mayHoldLock && row[11] == true
 	cn.mayHoldLock = s.holdsLock
 	cn.isPooled = cn.isPooled || s.pid != cmp.Or(cn.traits.pid, cn.session.pid, s.pid)
 	age := cmp.Or(cn.cache.cfg.Follow.MaxLag, defaultSessionAge)
@@ -113,7 +119,11 @@ func (cn *conn) readSession(ctx context.Context) error {
 		age = min(age, time.Duration(seconds*float64(time.Second))/idleShare)
 	}
 	s.expires = time.Now().Add(age)
-	cn.session, cn.isSessionStale = s, false
+	cn.session, cn.isSessionStale, cn.hasUncachedRead = s, false, false
+	if hasWritten := row[9] == true; hasWritten {
+		cn.leaveClean()
+		cn.unconfirmed = max(cn.unconfirmed, analysis.Writes)
+	}
 	if cn.cache.tracker.CheckSession(s.Session) == nil {
 		cn.acceptedSettings = s.Settings
 	}

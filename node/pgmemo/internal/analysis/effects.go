@@ -67,6 +67,13 @@ func (c *catalog) effect() Effect {
 	return effect
 }
 
+// namesakesSQL selects the functions of users that have one of the names $1. Extensions such as
+// citext and pgcrypto overload built-in functions, so theirs count only if they can run any SQL.
+const namesakesSQL = `SELECT proname, provolatile FROM pg_proc p
+WHERE proname = ANY ($1::name[]) AND oid >= 16384 AND pronamespace <> 'p2pcache'::regnamespace
+  AND (provolatile = 'v' AND probin IS NULL OR NOT EXISTS (SELECT FROM pg_depend
+    WHERE classid = 'pg_proc'::regclass AND objid = p.oid AND deptype = 'e' OFFSET 0))`
+
 // The functions of extensions are left out, because views such as pg_stat_statements call them.
 // A function of a row can be called like a column, as in t.f.
 const indirectCallsSQL = `SELECT EXISTS (
@@ -79,7 +86,6 @@ const indirectCallsSQL = `SELECT EXISTS (
           classid = ANY ('{pg_rewrite,pg_policy,pg_operator,pg_cast}'::regclass[])
           OR (classid = 'pg_constraint'::regclass
             AND (SELECT contypid <> 0 FROM pg_constraint WHERE oid = d.objid))) OFFSET 0)
-      OR EXISTS (SELECT FROM pg_proc WHERE proname = p.proname AND oid < 16384 OFFSET 0)
       OR (pronargs - pronargdefaults <= 1
         AND (SELECT typtype IN ('c', 'p') FROM pg_type WHERE oid = p.proargtypes[0])))
 ) OR EXISTS (
@@ -93,10 +99,13 @@ var tablesSQL string
 
 // Survey says what statements may do beyond what their texts show.
 type Survey struct {
-	// IsClear is false if some query could have an effect although its text names only built-in
-	// functions that have none: through a view, a policy, an operator, a cast, a domain, or a
-	// user's function with a built-in name.
+	// IsClear is false if some query could have an effect although its text calls only trusted
+	// names: through a view, a policy, an operator, a cast, a domain, or a user's function with such
+	// a name.
 	IsClear bool
+
+	// VolatileNames are the trusted names that a user's volatile function has.
+	VolatileNames []string
 
 	Tables map[string]Table // by name, without the schema
 }
@@ -108,9 +117,16 @@ type Table struct {
 	Watched        string // its name in SQL if it is watched itself
 }
 
-// TakeSurvey reads the whole catalog.
-func TakeSurvey(ctx context.Context, conn *pgx.Conn) (s Survey, _ error) {
-	found, err := transact(ctx, conn, commit, "SELECT json_build_object('isClear', NOT ("+indirectCallsSQL+"), 'tables', (\n"+tablesSQL+"))")
+// TakeSurvey reads the whole catalog. trustedNames are those that the caller takes for built-in
+// functions when it finds them in a text.
+func TakeSurvey(ctx context.Context, conn *pgx.Conn, trustedNames []string) (s Survey, _ error) {
+	sql := `WITH namesakes AS (` + namesakesSQL + `)
+SELECT json_build_object(
+  'isClear', NOT EXISTS (TABLE namesakes) AND NOT (` + indirectCallsSQL + `),
+  'volatileNames', (SELECT json_agg(DISTINCT proname) FROM namesakes WHERE provolatile = 'v'),
+  'tables', (
+` + tablesSQL + `))`
+	found, err := transact(ctx, conn, commit, sql, trustedNames)
 	if err == nil {
 		err = json.Unmarshal(found, &s)
 	}

@@ -115,7 +115,7 @@ type Tracker interface {
 	Track(ctx context.Context, q Query) (Tracked, error)
 
 	// Survey calls analysis.TakeSurvey.
-	Survey(ctx context.Context) (analysis.Survey, error)
+	Survey(ctx context.Context, trustedNames []string) (analysis.Survey, error)
 
 	// Confirm returns nil once no result or memo value that w has made stale can be served
 	// anywhere. It checks for DDL only if w.Effect is analysis.Anything.

@@ -1,6 +1,40 @@
 package sqltext
 
-// A call of any other name counts as one that may run DDL, which costs a comparison of the catalog.
+import (
+	"maps"
+	"slices"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+)
+
+// trustedNames are taken for built-in. A call of any other name counts as one that may run DDL,
+// which costs a comparison of the catalog.
+var trustedNames = func() wordSet {
+	all := maps.Clone(pureFunctions)
+	maps.Copy(all, lockFunctions)
+	maps.Copy(all, settingFunctions)
+	return all
+}()
+
+// TrustedNames returns the names whose calls Parse takes for built-in. Users may give any of them
+// to a function, even some keywords, so the database must confirm that they have not.
+func TrustedNames() []string { return slices.Sorted(maps.Keys(trustedNames)) }
+
+// Distrust gives the text the largest effect if it calls one of some TrustedNames.
+func (t *Text) Distrust(names []string) {
+	if len(names) == 0 || t.Effect != analysis.Writes {
+		return
+	}
+	s := statement{t.sql, tokenize(t.sql, nil)}
+	for i := range s.tokens {
+		if s.is(i+1, "(") && slices.ContainsFunc(names, func(name string) bool { return s.is(i, name) }) {
+			t.Effect, t.DirectEffect, t.Target = analysis.Anything, analysis.Anything, ""
+			return
+		}
+	}
+}
+
+var settingFunctions = setOf("set_config")
 
 // pureFunctions are built-in functions that change nothing that a cached query can read, and
 // keywords that may precede a parenthesis.

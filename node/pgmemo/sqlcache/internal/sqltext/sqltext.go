@@ -30,6 +30,8 @@ const (
 
 // Text describes a text that a program sends.
 type Text struct {
+	sql string
+
 	// IsQuery is true for a single SELECT, VALUES, TABLE or WITH without a locking clause, and
 	// without a keyword that writes. LocksRows is true for one that has such a clause.
 	IsQuery, LocksRows bool
@@ -72,7 +74,7 @@ type statement struct {
 func Parse(sql string) Text {
 	var buffer [96]token
 	statements := split(statement{sql, tokenize(sql, buffer[:0])})
-	var t Text
+	t := Text{sql: sql}
 	for i, s := range statements {
 		effect := s.effect()
 		t.Effect = max(t.Effect, effect)
@@ -267,8 +269,7 @@ func (s statement) isCall(i int) bool {
 	for s.is(first-1, ".") {
 		first -= 2
 	}
-	isBuiltIn := s.isOneOf(i, pureFunctions) || s.isOneOf(i, lockFunctions) || s.is(i, "set_config")
-	isKnown := isBuiltIn && (first == i || (first == i-2 && s.is(first, "pg_catalog")))
+	isKnown := s.isOneOf(i, trustedNames) && (first == i || (first == i-2 && s.is(first, "pg_catalog")))
 	return !isKnown && !s.isOneOf(first-1, beforeTables)
 }
 
@@ -298,8 +299,6 @@ func (s statement) transaction() (_ Transaction, commits bool) {
 	}
 	return Keeps, false
 }
-
-var settingFunctions = setOf("set_config")
 
 // target returns the Target of a statement whose effect is analysis.Writes.
 func (s statement) target() string {
@@ -354,12 +353,7 @@ const (
 // Parser keeps the results of Parse for recent texts, because parsing takes longer than the rest
 // of a hit. The zero value is ready to use, and it is safe for concurrent use.
 type Parser struct {
-	slots [parserSlots]atomic.Pointer[parsed] // by the hash of the text
-}
-
-type parsed struct {
-	sql  string
-	text Text
+	slots [parserSlots]atomic.Pointer[Text] // by the hash of the text
 }
 
 // Parse is like the function [Parse].
@@ -369,10 +363,10 @@ func (p *Parser) Parse(sql string) Text {
 	}
 	slot := &p.slots[xxhash.Sum64String(sql)%parserSlots]
 	if last := slot.Load(); last != nil && last.sql == sql {
-		return last.text
+		return *last
 	}
 	sql = strings.Clone(sql) // it may be a part of a far longer text
 	text := Parse(sql)
-	slot.Store(&parsed{sql, text})
+	slot.Store(&text)
 	return text
 }
