@@ -19,7 +19,7 @@ import (
 // See analysis.Clock for why a result is valid within its windows.
 
 var (
-	errCostlyWindow = errors.New("finding the times nearest to the clock would scan a large table; add an index on the compared column")
+	errCostlyWindow = errors.New("finding the times nearest to the clock would read far more rows than the query; add an index on the compared column")
 	errNoWindow     = errors.New("cannot determine from the arguments for how long the comparisons with the clock keep their outcomes")
 )
 
@@ -57,11 +57,10 @@ func (b *binding) distances(ctx context.Context, boundary analysis.Boundary, at 
 	if err != nil {
 		return 0, 0, err
 	}
-	if b.isCostly(ctx, boundary.SQL, args) {
+	rows, err := b.selectIfCheap(ctx, tracking.Statement{SQL: boundary.SQL, Args: args}, tagSet{})
+	if errors.Is(err, tracking.ErrCostly) {
 		return 0, 0, errCostlyWindow
 	}
-	b.db.lookups.Add(1)
-	rows, err := b.selectTexts(ctx, boundary.SQL, args)
 	if _, isRejected := errors.AsType[*pgconn.PgError](err); isRejected { // its text may have an argument
 		return 0, 0, errNoWindow
 	}

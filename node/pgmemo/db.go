@@ -75,6 +75,7 @@ type DB struct {
 	analyses *analyses
 	follower *follower
 	futile   *futileLookups
+	costs    *costs
 	reloads  *reloads
 	report   *report
 	instance *instance // nil unless the DB is that of package sqlcache
@@ -96,6 +97,7 @@ func newDB(n *node.Node, pool *pgxpool.Pool, cfg Config) *DB {
 		names:          names,
 		analyses:       newAnalyses(n.Logger(), names),
 		futile:         newFutileLookups(),
+		costs:          newCosts(),
 		reloads:        new(reloads),
 		report:         new(report),
 	}

@@ -5,9 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -18,22 +16,17 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
 
 // See analysis.Lookup for why a join is tracked correctly.
 
 const (
-	// maxLookupRows bounds the work of a lookup. The query itself may read far fewer rows, because of
-	// a LIMIT.
+	// maxLookupRows bounds the result of a lookup. See costs.go for the rows that it reads.
 	maxLookupRows = 1000
 
 	// maxBatchRows replaces it for the keys of Each, and also bounds their tags.
 	maxBatchRows = 20_000
-
-	// A lookup counts as costly if it scans a table at more than minScanCost in the planner's units,
-	// or about 5 ms, and at more than maxCostRatio times the cost of its query.
-	minScanCost  = 1000
-	maxCostRatio = 4
 
 	// These bound what a member remembers of lookups.
 	rememberFor   = 10 * time.Minute
@@ -78,59 +71,50 @@ func (b *binding) runLookup(ctx context.Context, l *analysis.Lookup) ([][]value,
 	}
 	sql := fmt.Sprintf("%s LIMIT %d", l.SQL, most+1)
 	id := xxhash.Sum64String(fmt.Sprintf("%s %q", sql, args))
-	if isFutile, _ := b.db.futile.get(id); isFutile || !allowsOptionalTags(ctx) || b.isCostly(ctx, sql, args) {
+	if b.db.futile.has(id) || !allowsOptionalTags(ctx) {
 		return nil, errNoKey
 	}
 
-	if err := tags.depend(ctx); err != nil {
-		return nil, err
+	rows, err := b.selectIfCheap(ctx, tracking.Statement{SQL: sql, Args: args}, tags)
+	if errors.Is(err, tracking.ErrCostly) {
+		return nil, errNoKey
 	}
-	b.db.lookups.Add(1)
-	rows, err := b.selectTexts(ctx, sql, args)
 	_, isRejected := errors.AsType[*pgconn.PgError](err) // the query itself reports a bad argument
 	if err != nil && !isRejected {
 		return nil, err
 	}
 	outputs, ok := b.outputsOf(l, sources, rows)
 	if isRejected || !ok || len(rows) > most || !slices.ContainsFunc(outputs, isFewEnough) {
-		b.db.futile.set(id, true)
+		b.db.futile.add(id)
 		return nil, errNoKey
 	}
 	return outputs, nil
 }
 
-// isCostly reports whether a lookup lacks an index that the query has. It leaves out some of the
-// query's conditions, and an index may need these.
-func (b *binding) isCostly(ctx context.Context, sql string, args []any) bool {
-	id := xxhash.Sum64String(sql + b.sql)
-	isCostly, isKnown := b.db.futile.get(id)
-	if isKnown {
-		return isCostly
+// selectIfCheap runs an added query, unless it fails with tracking.ErrCostly. It first makes the
+// load depend on some tags.
+func (b *binding) selectIfCheap(ctx context.Context, added tracking.Statement, tags tagSet) ([][]pgtype.Text, error) {
+	q := addedQuery{added: added, own: tracking.Statement{SQL: b.sql, Args: b.args}, selectValue: b.selectValue}
+	account, err := b.db.costs.admit(ctx, q)
+	if err != nil {
+		return nil, err
 	}
-	cost, scansTable, err := b.plan(ctx, sql, args)
-	if err == nil && scansTable && cost > minScanCost {
-		var ofQuery float64
-		ofQuery, _, err = b.plan(ctx, b.sql, b.args)
-		isCostly = err == nil && cost > maxCostRatio*ofQuery
+	if err := tags.depend(ctx); err != nil {
+		return nil, err
 	}
-	if err == nil { // else the lookup or the query reports it
-		b.db.futile.set(id, isCostly)
-	}
-	return isCostly
+	b.db.lookups.Add(1)
+	began := time.Now()
+	rows, err := b.selectTexts(ctx, added.SQL, added.Args)
+	account.settle(ctx, q, began, err)
+	return rows, err
 }
 
-var totalCost = regexp.MustCompile(`\(cost=[\d.]+\.\.([\d.]+) `)
-
-// plan returns the estimated cost of a query, and whether it has a sequential scan.
-func (b *binding) plan(ctx context.Context, sql string, args []any) (cost float64, scansTable bool, err error) {
-	lines, err := b.selectTexts(ctx, "EXPLAIN "+sql, args)
-	for _, line := range lines {
-		if match := totalCost.FindStringSubmatch(line[0].String); match != nil && cost == 0 {
-			cost, _ = strconv.ParseFloat(match[1], 64) // without a cost, the lookup runs
-		}
-		scansTable = scansTable || strings.Contains(line[0].String, "Seq Scan")
+func (b *binding) selectValue(ctx context.Context, sql string, args []any) ([]byte, error) {
+	rows, err := b.selectTexts(ctx, sql, args)
+	if err != nil {
+		return nil, err
 	}
-	return cost, scansTable, err
+	return []byte(rows[0][0].String), nil
 }
 
 // lookupArguments returns nil if an input has no value, so that no row can match.
@@ -225,28 +209,20 @@ func isFewEnough(values []value) bool {
 	return true
 }
 
-// futileLookups remembers whether lookups cannot pay, by a hash of one with its arguments or with
-// its query. It is safe for concurrent use.
+// futileLookups remembers the lookups that have found too many rows, by a hash of one with its
+// arguments. It is safe for concurrent use.
 type futileLookups struct {
-	findings *lru.Cache[uint64, lookupFinding]
-}
-
-type lookupFinding struct {
-	isFutile bool
-	at       time.Time
+	foundAt *lru.Cache[uint64, time.Time]
 }
 
 func newFutileLookups() *futileLookups {
-	findings, _ := lru.New[uint64, lookupFinding](maxRemembered) // the size is valid
-	return &futileLookups{findings: findings}
+	foundAt, _ := lru.New[uint64, time.Time](maxRemembered) // the size is valid
+	return &futileLookups{foundAt: foundAt}
 }
 
-func (f *futileLookups) set(id uint64, isFutile bool) {
-	f.findings.Add(id, lookupFinding{isFutile: isFutile, at: time.Now()})
-}
+func (f *futileLookups) add(id uint64) { f.foundAt.Add(id, time.Now()) }
 
-func (f *futileLookups) get(id uint64) (isFutile, isKnown bool) {
-	finding, ok := f.findings.Get(id)
-	isKnown = ok && time.Since(finding.at) < rememberFor
-	return isKnown && finding.isFutile, isKnown
+func (f *futileLookups) has(id uint64) bool {
+	at, ok := f.foundAt.Get(id)
+	return ok && time.Since(at) < rememberFor
 }

@@ -158,6 +158,23 @@ func (t tracker) Survey(ctx context.Context, trustedNames []string) (analysis.Su
 	return analysis.TakeSurvey(ctx, conn.Conn(), trustedNames)
 }
 
+func (t tracker) RunIfCheap(ctx context.Context, added, own tracking.Statement, run func()) error {
+	q := addedQuery{added: added, own: own, selectValue: t.selectValue}
+	account, err := t.db.costs.admit(ctx, q)
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	run()
+	account.settle(ctx, q, began, nil)
+	return nil
+}
+
+func (t tracker) selectValue(ctx context.Context, sql string, args []any) (value []byte, err error) {
+	err = t.db.pool.QueryRow(ctx, sql, args...).Scan(&value)
+	return value, err
+}
+
 func (t tracker) Track(ctx context.Context, q tracking.Query) (tracked tracking.Tracked, _ error) {
 	db, ctx := t.db, t.with(ctx, q.Load)
 	stamp, err := stampOf(ctx, db.names.all())

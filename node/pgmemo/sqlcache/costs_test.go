@@ -3,8 +3,10 @@
 package sqlcache_test
 
 import (
+	"errors"
 	"fmt"
 	"net"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -13,6 +15,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
 
@@ -24,6 +27,7 @@ func TestCacheMakesNoProgramMuchSlower(t *testing.T) {
 		"a statement whose loads time out is given up": testSlowLoads,
 		"hits and writes need no quorum":               testNoQuorum,
 		"a query that DDL has made a write polls":      testHiddenWriteAfterDDL,
+		"no added query keeps reading a whole tenant":  testAddedQueries,
 	})
 }
 
@@ -128,6 +132,45 @@ func testLists(t *testing.T, dsn string) {
 	kept, changed := ask(t.Context(), t, i, short, few...), ask(t.Context(), t, i, long, many...)
 	if after := totals(i); kept != "user 2" || changed != "new" || after.Hits != before.Hits+1 || after.Misses != before.Misses+1 {
 		t.Errorf("got %q and %q, and %+v after %+v", kept, changed, after, before)
+	}
+}
+
+// The statistics predate the large tenant, so only a measurement shows what its queries cost.
+func testAddedQueries(t *testing.T, dsn string) {
+	const (
+		tenantRows = 20_000
+		writes     = 100
+		rowsRead   = `SELECT sum(idx_tup_read) + (SELECT seq_tup_read FROM pg_stat_user_tables WHERE relname = 'tickets')
+			FROM pg_stat_user_indexes WHERE relname = 'tickets'`
+	)
+	execAt(t, dsn, fmt.Sprintf(`CREATE TABLE tickets (tenant int, number int, is_urgent bool, assignee int, due timestamptz,
+			PRIMARY KEY (tenant, number)) WITH (autovacuum_enabled = off);
+		INSERT INTO tickets SELECT t, n, true, 1, now() FROM generate_series(2, 200) t, generate_series(1, 100) n ORDER BY t;
+		ANALYZE tickets;
+		INSERT INTO tickets SELECT 1, n, n = 1, 1, now() FROM generate_series(1, %d) n;
+		SELECT p2pcache.watch_all()`, tenantRows))
+	read := func() (rows int) {
+		eventually(t, "all connections have reported", func() bool {
+			return dbtest.Ask(t, dsn, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()") == "1"
+		})
+		return must(strconv.Atoi(dbtest.Ask(t, dsn, "SELECT ("+rowsRead+")::int")))(t)
+	}
+	for _, query := range []string{
+		"SELECT number FROM tickets WHERE tenant = $1 AND number IN (1, 2) AND is_urgent",
+		"SELECT name FROM tickets JOIN users ON id = assignee WHERE tenant = $1 AND number < 3 AND is_urgent",
+		"SELECT number FROM tickets WHERE tenant = $1 AND number < 3 AND due < now()",
+	} {
+		before := read()
+		i := startInstances(t, 1, withPgx, dsn)[0]
+		i.warm(t, query, 2)
+		for range writes {
+			must(i.ExecContext(t.Context(), "UPDATE tickets SET is_urgent = NOT is_urgent, due = now() - interval '1 h' WHERE tenant = 1 AND number = 1"))(t)
+			i.wantExact(t, query, 1)
+		}
+		check(t, errors.Join(i.Close(), i.cache.Close()))
+		if scans := (read() - before) / tenantRows; scans > writes/2 {
+			t.Errorf("%s has read the tenant %d times for %d writes", query, scans, writes)
+		}
 	}
 }
 

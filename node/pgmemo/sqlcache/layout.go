@@ -82,6 +82,8 @@ func (b *budget) allows() bool {
 
 func (b *budget) earn(gain int) { b.spend(-gain) }
 
+func (b *budget) suspend() { b.spend(maxDebt + 1) }
+
 func (b *budget) spend(cost int) {
 	b.mu.Lock()
 	defer b.mu.Unlock()

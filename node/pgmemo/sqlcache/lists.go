@@ -196,7 +196,7 @@ func (l *split) load(ctx context.Context) (driver.Rows, error) {
 				return l.keep(ctx, request, parts)
 			}
 		}
-		q.statement.splitting.spend(maxDebt + 1) // the driver has another form for the values
+		q.statement.splitting.suspend() // the driver has another form for the values
 		return nil
 	})
 }
@@ -312,6 +312,26 @@ func (l *widened) load(ctx context.Context) (driver.Rows, error) {
 	if l.isTooWide {
 		return l.narrow.load(ctx)
 	}
+	var (
+		rows    driver.Rows
+		loadErr error
+	)
+	added := tracking.Statement{SQL: l.wide.text.Template, Args: l.wide.values}
+	own := tracking.Statement{SQL: l.q.text.Template, Args: l.q.values}
+	soon, cancel := l.q.limitLookups(ctx)
+	defer cancel()
+	err := l.q.cache.tracker.RunIfCheap(soon, added, own, func() { rows, loadErr = l.loadWide(ctx) })
+	if err != nil {
+		l.q.statement.widening.suspend()
+	}
+	if rows != nil || loadErr != nil {
+		return rows, loadErr
+	}
+	return l.narrow.load(ctx)
+}
+
+// loadWide returns no rows if the wide query has too many.
+func (l *widened) loadWide(ctx context.Context) (driver.Rows, error) {
 	s, began := l.q.statement, time.Now()
 	loaded, err := whole{l.wide}.load(ctx)
 	if err != nil {
@@ -325,8 +345,5 @@ func (l *widened) load(ctx context.Context) (driver.Rows, error) {
 		}
 	}
 	s.widening.spend(queryCost + maxWideRows)
-	if err := loaded.Close(); err != nil {
-		return nil, err
-	}
-	return l.narrow.load(ctx)
+	return nil, loaded.Close()
 }

@@ -306,8 +306,12 @@ func (q *call) load(ctx context.Context, request tracking.Query, keep func(*buff
 // deriving the tags of a join takes extra queries.
 const lookupsFactor = 3
 
+func (q *call) limitLookups(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(ctx, patienceOf(ctx, lookupsFactor*q.cache.cfg.LookupTimeout))
+}
+
 func (q *call) track(ctx context.Context, request tracking.Query) (tracking.Tracked, error) {
-	ctx, cancel := context.WithTimeout(ctx, patienceOf(ctx, lookupsFactor*q.cache.cfg.LookupTimeout))
+	ctx, cancel := q.limitLookups(ctx)
 	defer cancel()
 	return q.cache.tracker.Track(ctx, request)
 }

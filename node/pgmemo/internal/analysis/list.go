@@ -15,7 +15,7 @@ type List struct {
 	Output int    // the index of the column in the result
 	Type   uint32 // one of keyTypes; a value of it is valid for the column and for the parameter
 
-	// CanWiden says that the query is also cheap without the condition, and cannot fail for any
+	// CanWiden says that the query has an index without the condition too, and cannot fail for any
 	// row.
 	CanWiden bool
 }

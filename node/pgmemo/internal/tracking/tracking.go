@@ -38,6 +38,15 @@ func (e *UntrackedError) Unwrap() error { return memo.ErrUntracked }
 // the write within a lease anyway, so no retry is needed.
 var ErrUnacknowledged = errors.New("another instance has not acknowledged the write in time")
 
+// ErrCostly means that a query of the cache would cost the server far more than the program's own.
+var ErrCostly = errors.New("the query that the cache would add is too costly")
+
+// Statement is a text with its arguments.
+type Statement struct {
+	SQL  string
+	Args []any
+}
+
 // Query is a query that the caller is about to run.
 type Query struct {
 	// Load receives the query's tags. If it is nil, the memo load in the context receives them.
@@ -113,6 +122,10 @@ type Tracker interface {
 	// Track makes a load depend on what a query reads. The caller must run the query afterwards,
 	// with a new snapshot, on a connection with a session that CheckSession accepts.
 	Track(ctx context.Context, q Query) (Tracked, error)
+
+	// RunIfCheap calls run, which sends the query added in place of the program's own. It returns
+	// an error only if it has not called run, mostly ErrCostly.
+	RunIfCheap(ctx context.Context, added, own Statement, run func()) error
 
 	// Survey calls analysis.TakeSurvey.
 	Survey(ctx context.Context, trustedNames []string) (analysis.Survey, error)
