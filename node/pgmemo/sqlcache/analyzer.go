@@ -36,10 +36,9 @@ type verdict struct {
 	effect analysis.Effect // at most
 
 	// These are for accepted statements.
-	query  *analysis.Query
-	wide   *wideQuery // or nil
-	tables []*table   // that it reads
-	hint   string     // see watchHint
+	query *analysis.Query
+	wide  *wideQuery // or nil
+	hint  string     // see watchHint
 
 	// These are for refusals.
 	at       time.Time
@@ -157,7 +156,7 @@ func (c *Cache) analyze(ctx context.Context, s *statement) {
 	query, err := c.tracker.Analyze(ctx, c.results.BeginLoad(), s.template)
 	if err == nil {
 		accepted := &verdict{query: query, wide: wideQueryOf(s.template, query.List), hint: watchHint(query)}
-		accepted.tables = c.noteReads(ctx, query, definitions)
+		c.warnOfReads(ctx, query, definitions)
 		s.checkedAt.Store(definitions)
 		s.wasAccepted.Store(true)
 		s.verdict.Store(accepted)

@@ -109,7 +109,7 @@ type Cache struct {
 	surveyor   surveyor
 	analyzing  chan struct{} // has an element for each analysis that runs
 
-	tables        sync.Map // a *table by its name
+	warnedAt      sync.Map // the local.Cache.Definitions of the last warning, by the OID of a table
 	knownHints    sync.Map
 	hints         ranking.List[string]
 	mostFrequent  ranking.List[node.SQLStatementStats]

@@ -59,7 +59,6 @@ type conn struct {
 	txHadHit             bool            // the transaction had a hit that the server did not see
 	unconfirmed          analysis.Effect // strongest effect not yet confirmed
 	hasDDL               bool            // an unconfirmed statement included DDL
-	written              []string        // watched tables with unconfirmed writes
 	exemptedBy           *survey         // first survey that let a write skip confirmation, or nil
 	deallocations        int             // counts possible drops of prepared statements
 	openRows             int             // the wrapped driver's open result sets
@@ -170,13 +169,11 @@ func (cn *conn) confirm(ctx context.Context) {
 	if !cn.mayChangeCachedData() {
 		return
 	}
-	began := time.Now()
 	c.confirmer.confirm(ctx, tracking.Write{Session: cn.session.Session, Effect: cn.unconfirmed, TaggedChanges: cn.taggedChanges})
 	if c.isOfDriver && c.life.Err() != nil { // sql.DB.Close does not wait for open transactions
 		c.waitOutLeases(ctx)
 		return
 	}
-	c.countWrites(cn.written, time.Since(began))
 	if cn.hasDDL {
 		soon, cancel := context.WithTimeout(ctx, patienceOf(ctx, c.cfg.WriteTimeout))
 		defer cancel()
@@ -185,8 +182,7 @@ func (cn *conn) confirm(ctx context.Context) {
 }
 
 func (cn *conn) forgetWrites() {
-	cn.unconfirmed, cn.hasDDL = analysis.NoEffect, false
-	cn.written, cn.exemptedBy = cn.written[:0], nil
+	cn.unconfirmed, cn.hasDDL, cn.exemptedBy = analysis.NoEffect, false, nil
 }
 
 // tryReadSession rereads the session, if the connection is idle, and reports whether it succeeded.

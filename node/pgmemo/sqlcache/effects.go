@@ -125,7 +125,7 @@ func (c *Cache) narrowBySurvey(text *sqltext.Text) {
 }
 
 // narrowWrite returns a statement's effect on cached results, and whether it leaves the session
-// unchanged, using the survey of its target table. It also updates cn.written and cn.exemptedBy.
+// unchanged, using the survey of its target table. It also updates cn.exemptedBy.
 func (cn *conn) narrowWrite(text *sqltext.Text) (_ analysis.Effect, keepsSession bool) {
 	surveyor := &cn.cache.surveyor
 	switch {
@@ -133,9 +133,6 @@ func (cn *conn) narrowWrite(text *sqltext.Text) (_ analysis.Effect, keepsSession
 		return text.DirectEffect, false
 	case text.Target == "":
 		return text.Effect, false
-	}
-	if surveyor.last.Load().Tables[text.Target].Watched != "" && !slices.Contains(cn.written, text.Target) {
-		cn.written = append(cn.written, text.Target)
 	}
 	last := surveyor.lastIfClear(surveyPauses - 1)
 	if last == nil || surveyor.wasWarnedSince(last) || cn.unconfirmed == analysis.Anything {
@@ -151,20 +148,17 @@ func (cn *conn) narrowWrite(text *sqltext.Text) (_ analysis.Effect, keepsSession
 	return analysis.NoEffect, true
 }
 
-// noteReads returns the tables that q reads, before its result is cached. If a table may be newly
-// watched, it first warns all instances, whose surveys may still exempt its writes from polls.
-func (c *Cache) noteReads(ctx context.Context, q *analysis.Query, definitions uint64) (tables []*table) {
-	for _, read := range q.Reads {
-		if t := c.tableOf(sqltext.TableName(read.Table)); !slices.Contains(tables, t) {
-			tables = append(tables, t)
-		}
+// warnOfReads is called before a result of q is cached. If one of its tables may be newly watched,
+// it warns all instances, whose surveys may still exempt that table's writes from polls.
+func (c *Cache) warnOfReads(ctx context.Context, q *analysis.Query, definitions uint64) {
+	isNew := func(read analysis.Read) bool {
+		at, _ := c.warnedAt.Load(read.Root)
+		return at != definitions
 	}
-	isNew := func(t *table) bool { return t.warnedAt.Load() != definitions+1 }
-	if slices.ContainsFunc(tables, isNew) && c.results.Await(ctx, local.Read) == nil {
+	if slices.ContainsFunc(q.Reads, isNew) && c.results.Await(ctx, local.Read) == nil {
 		c.results.WarnOfTable(ctx)
-		for _, t := range tables {
-			t.warnedAt.Store(definitions + 1)
+		for _, read := range q.Reads {
+			c.warnedAt.Store(read.Root, definitions)
 		}
 	}
-	return tables
 }

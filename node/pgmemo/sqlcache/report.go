@@ -67,7 +67,7 @@ func (c *Cache) addStats(to *node.Stats) {
 func (c *Cache) rankStatements() (first []node.SQLStatementStats) {
 	sorted := c.Statements()
 	for _, s := range sorted[:min(len(sorted), ranking.MaxLength)] {
-		if s.Hits+s.Misses+s.Passed == 0 { // it stands for a table
+		if s.Hits+s.Misses+s.Passed == 0 { // its first query is still running
 			break
 		}
 		first = append(first, node.SQLStatementStats{

@@ -30,7 +30,7 @@ func TestSavings(t *testing.T) {
 		"a pgxpool's session is read only after another use":     testPgxPool,
 		"a repaired table is cached again without a hit":         testRepairedTable,
 		"an idle leader resumes for the Loads of another member": testResumedLeader,
-		"hints name the column and the table":                    testHints,
+		"a hint names the column to watch":                       testHints,
 	})
 }
 
@@ -182,13 +182,13 @@ func testHints(t *testing.T, dsn string) {
 	if hint := i.cache.Statements()[0].Hint; hint != "" {
 		t.Errorf("without a reload, got %q", hint)
 	}
-	eventually(t, "the node has two hints", func() bool {
+	eventually(t, "the node has a hint", func() bool {
 		must(i.ExecContext(t.Context(), "UPDATE users SET name = random() WHERE id = 2"))(t)
 		ask(t.Context(), t, i, idOf, "user 1")
-		return len(i.reported().Hints) == 2
+		return len(i.reported().Hints) == 1
 	})
 	got := i.cache.Statements()
-	if !strings.HasSuffix(got[0].Hint, "SELECT p2pcache.watch('users', 'name')") || !strings.HasSuffix(got[1].Hint, "SELECT p2pcache.unwatch('users')") {
+	if !strings.HasSuffix(got[0].Hint, "SELECT p2pcache.watch('users', 'name')") {
 		t.Errorf("got %+v", got)
 	}
 }

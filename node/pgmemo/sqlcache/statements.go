@@ -48,10 +48,9 @@ type Statement struct {
 	Verified, Races, Wrong uint64
 }
 
-// Statements returns the queries that this instance has seen lately, the most frequent first. A
-// table whose writes cost more than its hits save is listed last, with a Hint and without counts.
+// Statements returns the queries that this instance has seen lately, the most frequent first.
 func (c *Cache) Statements() []Statement {
-	all := c.costlyTables()
+	var all []Statement
 	for _, s := range c.statements.all() {
 		all = append(all, s.describe())
 	}
@@ -192,11 +191,6 @@ func (s *statement) countHit(isAdmitted, takesQuery bool, took time.Duration) {
 	if !takesQuery {
 		s.counts.Saved += saved
 		s.totals.saved.Add(int64(saved))
-	}
-	if v := s.verdict.Load(); v != nil {
-		for _, t := range v.tables {
-			t.saved.Add(int64(saved))
-		}
 	}
 	s.counts.Reason = ""
 	if isAdmitted {

@@ -107,11 +107,11 @@ func (c *Cache) watch(ctx context.Context, table, statement string) error {
 
 // actOnHint logs the hint of a query, or follows it if the cache may watch. It does so once.
 func (c *Cache) actOnHint(hint string, q *analysis.Query) {
-	if c.hinted == nil {
-		c.logHint(hint)
+	if !c.isNewHint(hint) {
 		return
 	}
-	if !c.isNewHint(hint) {
+	if c.hinted == nil {
+		c.log.Warn().Str("hint", hint).Msg("the SQL cache could save the database more work")
 		return
 	}
 	for _, read := range q.Reads {

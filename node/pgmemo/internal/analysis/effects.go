@@ -114,7 +114,6 @@ type Survey struct {
 type Table struct {
 	RunsCode       bool // that of a user, as in a trigger, a rule or a default
 	ReachesWatched bool
-	Watched        string // its name in SQL if it is watched itself
 }
 
 // TakeSurvey reads the whole catalog. trustedNames are those that the caller takes for built-in

@@ -29,6 +29,5 @@ WITH RECURSIVE tables AS (
 SELECT coalesce(json_object_agg(relname, described), '{}') FROM (
   SELECT relname, json_build_object(
     'runsCode', bool_or(oid IN (SELECT rel FROM marks WHERE runs_code)),
-    'reachesWatched', bool_or(oid IN (SELECT rel FROM marks WHERE NOT runs_code)),
-    'watched', min(oid::regclass::text) FILTER (WHERE oid IN (SELECT rel FROM triggers WHERE is_ours))
+    'reachesWatched', bool_or(oid IN (SELECT rel FROM marks WHERE NOT runs_code))
   ) AS described FROM tables GROUP BY relname) names

@@ -319,9 +319,6 @@ func (s statement) target() string {
 	return s.unqualifiedName(i)
 }
 
-// TableName returns the name of a table in SQL as the catalog has it, without its schema.
-func TableName(sql string) string { return statement{sql, tokenize(sql, nil)}.unqualifiedName(0) }
-
 // unqualifiedName returns "" unless a plain name begins at a token.
 func (s statement) unqualifiedName(i int) string {
 	for s.is(i+1, ".") {

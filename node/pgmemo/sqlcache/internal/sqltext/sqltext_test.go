@@ -125,7 +125,6 @@ func FuzzParse(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		templateOf(text) // it must not panic
-		sqltext.TableName(text)
 		sqltext.WithoutList(text, 1)
 		parsed := sqltext.Parse(text)
 		if again := sqltext.Parse(parsed.Template); parsed.IsQuery && (!again.IsQuery || again.Effect != parsed.Effect) {
