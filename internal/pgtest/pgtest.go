@@ -177,6 +177,9 @@ func (s *Server) Log(t testing.TB) string {
 	return string(text)
 }
 
+// BouncerPoolSize is the number of PgBouncer's server connections for each role and database.
+const BouncerPoolSize = 6
+
 // StartBouncer starts PgBouncer in transaction mode at BouncerPort, for some roles.
 func (s *Server) StartBouncer(t testing.TB, roles ...string) {
 	t.Helper()
@@ -202,10 +205,10 @@ listen_port = %[3]d
 auth_type = trust
 auth_file = users.txt
 pool_mode = %[4]s
-default_pool_size = 6
+default_pool_size = %[5]d
 server_round_robin = 1
 server_login_retry = 1
-`, s.Dir, Port, BouncerPort, mode)
+`, s.Dir, Port, BouncerPort, mode, BouncerPoolSize)
 	for name, text := range map[string]string{"users.txt": users.String(), "pgbouncer.ini": config} {
 		if err := os.WriteFile(filepath.Join(s.Dir, name), []byte(text), 0o644); err != nil {
 			t.Fatal(err)

@@ -132,7 +132,7 @@ func (l *timed) readServerTime(ctx context.Context, since time.Time) error {
 			return errOldTransaction
 		}
 	}
-	earliest, latest, err := q.cache.results.ServerTime(ctx, from, to, patienceOf(ctx, q.cache.cfg.LookupTimeout))
+	earliest, latest, err := q.cache.results.ServerTime(ctx, from, to, q.pollPatience)
 	l.times[i] = windowOf(earliest, latest)
 	return err
 }

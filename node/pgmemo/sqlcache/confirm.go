@@ -43,14 +43,15 @@ type confirmer struct {
 func (c *confirmer) isBehind() bool { return c.behind.Load() }
 
 // confirm waits until the results that w changed are invalidated, or until a timeout. The write
-// succeeds either way. ctx is the context of the write's statement or transaction.
-func (c *confirmer) confirm(ctx context.Context, w tracking.Write) {
+// succeeds either way. ctx is the context of the write's statement or transaction, and most is
+// the caller's own limit.
+func (c *confirmer) confirm(ctx context.Context, w tracking.Write, most time.Duration) {
 	cache := c.cache
 	if cache.life.Err() != nil {
 		return
 	}
 	timeout := c.timeout()
-	patience := patienceOf(ctx, timeout)
+	patience := patienceOf(ctx, min(timeout, most))
 	limited, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
 	err := cache.tracker.Confirm(limited, w)

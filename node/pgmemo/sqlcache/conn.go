@@ -10,6 +10,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
@@ -169,7 +170,11 @@ func (cn *conn) confirm(ctx context.Context) {
 	if !cn.mayChangeCachedData() {
 		return
 	}
-	c.confirmer.confirm(ctx, tracking.Write{Session: cn.session.Session, Effect: cn.unconfirmed, TaggedChanges: cn.taggedChanges})
+	most := c.cfg.WriteTimeout
+	if cn.holdsPooledConnection() { // as after COMMIT AND CHAIN; the end of all leases confirms too
+		most = leases.WaitOut
+	}
+	c.confirmer.confirm(ctx, tracking.Write{Session: cn.session.Session, Effect: cn.unconfirmed, TaggedChanges: cn.taggedChanges}, most)
 	if c.isOfDriver && c.life.Err() != nil { // sql.DB.Close does not wait for open transactions
 		c.waitOutLeases(ctx)
 		return

@@ -3,6 +3,8 @@
 package sqlcache_test
 
 import (
+	"context"
+	"database/sql"
 	"errors"
 	"fmt"
 	"net"
@@ -13,6 +15,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
@@ -28,6 +31,7 @@ func TestCacheMakesNoProgramMuchSlower(t *testing.T) {
 		"hits and writes need no quorum":               testNoQuorum,
 		"a query that DDL has made a write polls":      testHiddenWriteAfterDDL,
 		"no added query keeps reading a whole tenant":  testAddedQueries,
+		"queries pass through while polls are slow":    testSlowPolls,
 	})
 }
 
@@ -172,6 +176,53 @@ func testAddedQueries(t *testing.T, dsn string) {
 			t.Errorf("%s has read the tenant %d times for %d writes", query, scans, writes)
 		}
 	}
+}
+
+// The polls are slow, but faster than LookupTimeout.
+func testSlowPolls(t *testing.T, dsn string) {
+	i, _ := startSpied(t, nodetest.Start(t, 1)[0], dsn, sqlcache.Config{Strict: true})
+	i.warm(t, nameOf, 1)
+	const slowed = `ALTER FUNCTION p2pcache.rows_after RENAME TO fast;
+		CREATE FUNCTION p2pcache.rows_after(pg_snapshot) RETURNS text LANGUAGE sql AS 'SELECT p2pcache.fast($1) FROM pg_sleep(0.06)'`
+	execAt(t, dsn, slowed)
+	eventually(t, "a query does not wait", func() bool {
+		execAt(t, dsn, "SELECT pg_current_xact_id()") // so that the next poll has something to read
+		wantName(t, i, 1, "user 1")
+		return strings.Contains(reasonOf(i, nameOf), "take much longer")
+	})
+	execAt(t, dsn, "DROP FUNCTION p2pcache.rows_after; ALTER FUNCTION p2pcache.fast RENAME TO rows_after")
+	i.warm(t, nameOf, 1)
+}
+
+func TestATransactionMayHoldTheLastConnectionOfAPooler(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	server.StartBouncer(t, "app")
+	dsn := server.Address(pgtest.BouncerPort, "app", newDatabase(t, server, users)) + " default_query_exec_mode=exec"
+	i := startInstances(t, 1, withPgx, dsn)[0]
+	const joined = "SELECT b.name FROM users a JOIN users b ON b.name = a.name WHERE a.id = $1"
+	must(i.ExecContext(t.Context(), "SELECT p2pcache.watch('users', 'name')"))(t)
+	i.warm(t, nameOf, 1)
+	i.warm(t, joined, 1)
+
+	var last *sql.Tx
+	for range pgtest.BouncerPoolSize {
+		last = must(i.BeginTx(t.Context(), nil))(t)
+		defer last.Rollback()
+	}
+	ctx, cancel := context.WithTimeout(t.Context(), patience/2)
+	defer cancel()
+	began := time.Now()
+	for id := 2; id > 0; id-- { // misses, and then what would be hits
+		ask(ctx, t, last, nameOf, id)
+		ask(ctx, t, last, joined, id)
+	}
+	must(last.ExecContext(ctx, "UPDATE users SET name = 'new'; COMMIT AND CHAIN"))(t)
+	if took := time.Since(began); took >= patience/4 {
+		t.Errorf("the transaction has taken %v", took)
+	}
+	check(t, last.Rollback())
+	wantName(t, i, 1, "new")
 }
 
 // gate is a listener whose connections read nothing while it is locked.

@@ -37,6 +37,8 @@ type call struct {
 	layout      layout
 	isInLoad    bool // a loader of package memo makes the call
 	isReload    bool // the cache lookup found an invalidated result
+
+	pollPatience time.Duration // for how long the lookup may wait for a poll; zero if polls are slow
 }
 
 // query answers a call from the cache if it can, and otherwise from the database. All errors come
@@ -116,6 +118,8 @@ func (q *call) checkState(ctx context.Context) reason {
 		return reason{byConnection, "prepared statements cannot be cached with this driver or query execution mode"}
 	case q.tx >= bypassing:
 		return reason{byTransaction, "the transaction has written, locked or failed, or is not READ COMMITTED"}
+	case q.holdsPooledConnection() && (!q.isInLoad || len(q.verdict.query.Lookups) > 0):
+		return reason{byTransaction, "the transaction holds a connection of a pooler, which a poll or a lookup may need"}
 	case q.openRows > 0, q.isUnwrapped:
 		return reason{byConnection, "the connection has an open result set, or is used directly through Unwrap"}
 	case q.cache.confirmer.isBehind():
@@ -143,9 +147,12 @@ func (q *call) checkSession() string {
 
 // lookUp answers a cacheable query from the cache, or from the database after a miss.
 func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
-	q.layout = q.chooseLayout(ctx)
+	q.layout, q.pollPatience = q.chooseLayout(ctx), q.patienceForPolls(ctx)
 	began, isAdmitted := time.Now(), q.statement.admits(q.key)
 	cached, err := q.layout.get(ctx)
+	if err != nil && q.pollPatience == 0 {
+		return q.passWhilePollsAreSlow()
+	}
 	q.isReload = errors.Is(err, local.ErrInvalidated)
 	if errors.Is(err, local.ErrMissing) && isAdmitted {
 		land := q.joinFlight(ctx)
@@ -169,10 +176,41 @@ func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
 	return q.layout.load(ctx)
 }
 
+// Polls are slow for a query if they take slowPollFactor times as long as the query, and a share of
+// LookupTimeout more. If the server is overloaded, both take longer, and hits still relieve it.
+const (
+	slowPollFactor = 4
+	slowPollShare  = 10
+)
+
+func (q *call) patienceForPolls(ctx context.Context) time.Duration {
+	timeout, latency := q.cache.cfg.LookupTimeout, q.cache.results.PollLatency()
+	if margin := timeout / slowPollShare; latency > margin {
+		if latency > min(timeout, margin+slowPollFactor*q.statement.queryTime()) {
+			return 0
+		}
+	}
+	return max(patienceOf(ctx, timeout), 1)
+}
+
+// passWhilePollsAreSlow keeps both times current that patienceForPolls compares. It loads nothing,
+// because the lookups of a load would probably be as slow as the polls.
+func (q *call) passWhilePollsAreSlow() (driver.Rows, error) {
+	q.cache.results.Refresh()
+	q.statement.countPass(reason{unavailable, "polls of the database take much longer than the query"})
+	sent := time.Now()
+	rows, err := q.sendPlain()
+	if err != nil {
+		return nil, err
+	}
+	q.statement.noteQueryTime(time.Since(sent))
+	return rows, nil
+}
+
 // get returns the cached entries for keys, if all may be served. hit.result is the first entry.
 func (q *call) get(ctx context.Context, keys ...string) (hit, error) {
 	c := q.cache
-	entries, err := c.results.GetAll(ctx, keys, patienceOf(ctx, c.cfg.LookupTimeout))
+	entries, err := c.results.GetAll(ctx, keys, q.pollPatience)
 	if err != nil {
 		return hit{}, err
 	}

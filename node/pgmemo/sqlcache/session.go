@@ -130,6 +130,10 @@ func (cn *conn) readSession(ctx context.Context) error {
 	return nil
 }
 
+// holdsPooledConnection reports whether the cache's own queries may have to wait, in the queue of a
+// pooler, until the transaction of this connection ends.
+func (cn *conn) holdsPooledConnection() bool { return cn.isPooled && cn.tx != idle }
+
 // pinSession reports whether the next query will run in the session that was last read. Behind a
 // transaction pooler, it may get one in which another client has left a setting, and its result
 // would be cached for all. So it runs in one transaction with a check, until unpinSession.

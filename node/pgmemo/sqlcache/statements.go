@@ -146,7 +146,8 @@ type statement struct {
 	counts   Statement
 	credit   time.Duration
 	spentAt  time.Time     // when the credit was used up
-	duration time.Duration // of the query on a miss, as a moving average
+	duration time.Duration // of the query, as a moving average
+	timed    int           // the runs in that average
 }
 
 func newStatement(template string, sums *totals) *statement {
@@ -175,6 +176,18 @@ func (s *statement) queryTime() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.duration
+}
+
+func (s *statement) noteQueryTime(took time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.noteQueryTimeLocked(took)
+}
+
+func (s *statement) noteQueryTimeLocked(took time.Duration) {
+	const maxTimed = 8
+	s.timed = min(s.timed+1, maxTimed)
+	s.duration += (took - s.duration) / time.Duration(s.timed)
 }
 
 // typicalQueryTime applies until this instance has run a query: its hits may come from others.
@@ -209,7 +222,7 @@ func (s *statement) countMiss(isReload bool, queryTook, overhead time.Duration, 
 	why := reasonOf(unkept)
 	s.counts.Reason = why.text
 	s.totals.countMiss(why)
-	s.duration += (queryTook - s.duration) / time.Duration(min(s.counts.Misses, 8))
+	s.noteQueryTimeLocked(queryTook)
 	s.addCreditLocked(-min(overhead, maxOverhead))
 }
 

@@ -108,6 +108,7 @@ func (r *round) hasFailed() bool {
 type polls struct {
 	wake          chan struct{} // has a signal if a round may be waiting
 	taggedChanges atomic.Uint64
+	latency       latency
 
 	mu      sync.Mutex // guards following, and orders the changes of the store's position
 	waiting *round     // nil unless callers wait for a poll to begin
@@ -115,6 +116,32 @@ type polls struct {
 	failure error      // the error of a failed poll during retryPause, otherwise nil
 	unsent  change     // not yet announced; unsent.to is the position: the last applied snapshot
 }
+
+// latency says how long polls take at present. Only read is safe for concurrent use.
+type latency struct {
+	runningSince atomic.Pointer[time.Time] // nil between polls
+	recent       atomic.Int64              // the shorter of the last two, so that one stall is no trend
+	last         time.Duration
+}
+
+func (l *latency) begin(now time.Time) { l.runningSince.Store(&now) }
+
+func (l *latency) end(took time.Duration) {
+	l.recent.Store(int64(min(took, l.last)))
+	l.last = took
+	l.runningSince.Store(nil)
+}
+
+func (l *latency) read() time.Duration {
+	recent := time.Duration(l.recent.Load())
+	if since := l.runningSince.Load(); since != nil {
+		return max(recent, time.Since(*since))
+	}
+	return recent
+}
+
+// PollLatency returns how long the recent polls have taken, or the running one if that is longer.
+func (c *Cache) PollLatency() time.Duration { return c.polls.latency.read() }
 
 // requestLocked returns a poll that begins after the call.
 func (p *polls) requestLocked(kind Kind) *round {
@@ -236,7 +263,10 @@ func (c *Cache) runPolls() {
 		if r == nil {
 			continue
 		}
-		r.err = c.poll(r, time.Now())
+		began := time.Now()
+		c.polls.latency.begin(began)
+		r.err = c.poll(r, began)
+		c.polls.latency.end(time.Since(began))
 		close(r.done)
 		if r.err != nil {
 			c.pauseAfter(r.err)
