@@ -60,6 +60,14 @@ func (c *pollConnection) close() {
 	c.own.Close()
 }
 
+// disconnect closes the connection until the next poll.
+func (c *pollConnection) disconnect() {
+	ctx, cancel := context.WithTimeout(context.Background(), reconnectTimeout)
+	defer cancel()
+	c.drop(ctx)
+	c.own.Reset()
+}
+
 // suspect makes the next poll reconnect.
 func (c *pollConnection) suspect() { c.isSuspect.Store(true) }
 

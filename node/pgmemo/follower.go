@@ -144,11 +144,15 @@ func (f *follower) requestRound(kind pollKind) *round {
 		f.waiting = &round{done: make(chan struct{})}
 	}
 	f.waiting.kind = max(f.waiting.kind, kind)
+	f.signal()
+	return f.waiting
+}
+
+func (f *follower) signal() {
 	select {
 	case f.wake <- struct{}{}:
 	default:
 	}
-	return f.waiting
 }
 
 func (f *follower) takeRound() *round {
@@ -211,6 +215,10 @@ func (f *follower) nextPoll(s schedule, isLeader bool) pollKind {
 func (f *follower) run() {
 	var s schedule
 	for f.pause(f.interval(s), f.wake) {
+		if f.restIfUnneeded() {
+			s.isSuspended = true
+			continue
+		}
 		if f.node.LackedQuorum(time.Now()) {
 			f.skipPoll()
 			continue
@@ -282,7 +290,7 @@ func (f *follower) poll(s *schedule, kind pollKind) error {
 // and the callers of sync retry soon.
 func (f *follower) pauseAfterFailure(isLeader bool) {
 	f.pause(retryPause, nil)
-	if !isLeader && f.pause(f.idle()/2-retryPause, f.wake) {
+	if !isLeader && f.pause(f.idle()/2-retryPause, f.wake) && !f.suspension.mayRest.Load() {
 		f.requestRound(syncPoll)
 	}
 }
@@ -361,6 +369,9 @@ func (f *follower) readStatsAndRemedy() (_ Stats, remedy string) {
 // The results of sqlcache need no follower. So that of a program without Loads is suspended while
 // no member has values with cluster tags, and the database has no problem to report. It still polls
 // for the members that ask it, and when its instance has seen something that it must report.
+//
+// While the program has no connection, the follower even rests: it closes its connection, and polls
+// only for the members that ask it.
 
 const (
 	// suspendedInterval is the pause after which a suspended follower looks for work.
@@ -374,6 +385,8 @@ const (
 type suspension struct {
 	isAllowed atomic.Bool
 	isPollDue atomic.Bool
+
+	mayRest, isResting atomic.Bool
 
 	requestedAt time.Time // by noteNews
 }
@@ -400,6 +413,25 @@ func (f *follower) suspendIfIdle(isNewLeader bool) bool {
 	if isNewLeader { // others may rely on it
 		f.suspension.isPollDue.Store(true)
 	}
+	f.noteCaughtUp(time.Now())
+	return true
+}
+
+// restIfUnneeded reports whether the follower rests, and has no round to serve.
+func (f *follower) restIfUnneeded() bool {
+	servesOthers := func() bool { return f.poller.hasTagged && len(f.node.Members()) > 1 }
+	isResting := f.suspension.mayRest.Load() && !servesOthers()
+	f.suspension.isResting.Store(isResting)
+	if !isResting {
+		return false
+	}
+	f.mu.Lock()
+	hasRound := f.waiting != nil
+	f.mu.Unlock()
+	if hasRound {
+		return false
+	}
+	f.poller.conn.disconnect()
 	f.noteCaughtUp(time.Now())
 	return true
 }

@@ -41,7 +41,7 @@ type instance struct {
 	hadTagged atomic.Bool   // some poll has seen a table with cluster tags
 	canRetire chan struct{} // signals that an earlier release's cluster tags can be retired
 
-	// Only Poll uses the following fields, except that announce also calls conn.suspect.
+	polling        sync.Mutex // guards following, except that announce also calls conn.suspect
 	conn           *pollConnection
 	lastConn       *pgx.Conn
 	isSerializable bool // lastConn's default isolation level is SERIALIZABLE
@@ -99,6 +99,8 @@ func (i *instance) Poll(ctx context.Context, since xact.Snapshot, kind local.Kin
 	p, suspension := i.db.follower.poller, &i.db.follower.suspension
 	ctx, cancel := context.WithTimeout(ctx, p.queryTimeout)
 	defer cancel()
+	i.polling.Lock()
+	defer i.polling.Unlock()
 	n, err := i.query(ctx, since, kind)
 	if err != nil {
 		i.conn.suspect()
@@ -127,6 +129,26 @@ func (i *instance) Poll(ctx context.Context, since xact.Snapshot, kind local.Kin
 		Listing: n.Listing, HasTagged: n.HasTagged, ChangesTagged: n.ChangesTagged, Time: n.time,
 		ComparisonAge: n.comparisonAge, ComparisonPause: i.comparisonPause(),
 	}, nil
+}
+
+// setResting implements tracking.Tracker.SetResting. The follower decides, so it takes two calls to
+// close all connections.
+func (i *instance) setResting(mayRest bool) {
+	f := i.db.follower
+	if f.suspension.mayRest.Swap(mayRest) != mayRest {
+		f.signal()
+	}
+	isResting := mayRest && f.suspension.isResting.Load()
+	f.poller.leases.SetResting(isResting)
+	i.results.SetResting(isResting)
+	if !isResting {
+		return
+	}
+	i.db.pool.Reset()
+	if i.polling.TryLock() {
+		i.conn.disconnect()
+		i.polling.Unlock()
+	}
 }
 
 func (i *instance) comparisonPause() time.Duration {
@@ -216,7 +238,8 @@ func (i *instance) retireOnDemand(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		case <-time.After(maxIdle):
-			if i.polled.Load().hasTagged { // the follower keeps polling until they are retired
+			// The follower keeps polling until they are retired.
+			if i.polled.Load().hasTagged && !i.db.follower.suspension.isResting.Load() {
 				i.results.Refresh()
 			}
 			continue

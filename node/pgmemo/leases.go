@@ -43,6 +43,7 @@ func (t instanceTable) Renew(ctx context.Context, r leases.Renewal) (all []lease
 	list, err := selectValue(ctx, t.pool, fmt.Sprintf("p2pcache.renew_instance(%s, %s, %t, %s::text[], %s::uuid[], %s)",
 		analysis.Literal(r.ID), analysis.Literal(r.Member), r.WantsLease, arrayOf(r.Unreachable), arrayOf(r.WaitedOut), analysis.Literal(r.Address)))
 	if err != nil {
+		t.revision.noteError(err)
 		return nil, err
 	}
 	err = json.Unmarshal(list, &all)

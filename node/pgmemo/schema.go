@@ -116,7 +116,10 @@ func upgradeSchema(ctx context.Context, conn *pgx.Conn, log zerolog.Logger) erro
 
 // revision tracks whether the database has the schemaRevision. A migration may install that at any
 // time, and a rollback may install an older one. It is safe for concurrent use.
-type revision struct{ isCurrent atomic.Bool }
+type revision struct {
+	isCurrent atomic.Bool
+	failures  atomic.Uint64 // calls of noteError; after each, the schema may be gone
+}
 
 // refresh looks for an upgrade.
 func (r *revision) refresh(ctx context.Context, conn *pgx.Conn) error {
@@ -130,8 +133,9 @@ func (r *revision) refresh(ctx context.Context, conn *pgx.Conn) error {
 	return err
 }
 
-// noteError takes that of a poll.
+// noteError takes that of a poll, or of the renewal of a lease.
 func (r *revision) noteError(err error) {
+	r.failures.Add(1)
 	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "42883" { // undefined_function
 		r.isCurrent.Store(false)
 	}

@@ -34,6 +34,10 @@ func (t tracker) Start(ctx context.Context, cfg local.Config, hasLoads bool) (_ 
 
 func (t tracker) Leases() *leases.List { return t.db.follower.poller.leases }
 
+func (t tracker) SetResting(isResting bool) { t.db.instance.setResting(isResting) }
+
+func (t tracker) Failures() uint64 { return t.db.follower.poller.revision.failures.Load() }
+
 func (t tracker) Confirm(ctx context.Context, w tracking.Write) error {
 	return t.db.instance.confirm(ctx, w)
 }

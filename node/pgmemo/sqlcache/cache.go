@@ -90,11 +90,11 @@ func (cfg Config) validate() error {
 type Cache struct {
 	cfg     Config
 	process *local.Process
-	startup
+	log     zerolog.Logger // for a driver, it is set at the first connection
+	lifecycle
 
-	// These are set before isStarted.
+	// These are set before the first period.
 	node    *node.Node
-	log     zerolog.Logger
 	pool    *pgxpool.Pool // for polls, analyses and the lookups of joins
 	tracker tracking.Tracker
 	leases  *leases.List // the tracker's
@@ -128,7 +128,8 @@ type Cache struct {
 // "p2pcache", or [Wrap].
 //
 // dsn is a connection string for pgx, with the same role and search_path as the program's
-// connections. The cache opens a few connections of its own.
+// connections. The cache opens a few connections of its own. It closes them while the program has
+// none, unless it has [Config.Tags].
 //
 // New installs nothing. Unlike [sql.Open] it connects, so it fails if the database is down, or
 // lacks [pgmemo.Schema]. It may then be called again.
@@ -148,9 +149,12 @@ func newIn(ctx context.Context, process *local.Process, n *node.Node, dsn string
 		return nil, fmt.Errorf("sqlcache: %w", err)
 	}
 	c := newCache(process, cfg)
+	c.log = n.Logger()
 	if err := c.start(ctx, n, cfg.Tags, poolConfig); err != nil {
 		return nil, fmt.Errorf("sqlcache: %w", errors.Join(err, c.Close()))
 	}
+	s := &supervisor{cache: c, poolConfig: poolConfig}
+	c.spawn(func() { s.run(func() {}) })
 	return c, nil
 }
 
@@ -162,7 +166,8 @@ func newCache(process *local.Process, cfg Config) *Cache {
 	}
 	c.renewals.Interval = renewalPause
 	c.confirmer.cache, c.surveyor.cache = c, c
-	c.migrated = make(chan struct{}, 1)
+	c.wake, c.migrated = make(chan struct{}, 1), make(chan struct{}, 1)
+	c.requests = make(chan func())
 	life, stop := context.WithCancel(context.Background())
 	c.life = life
 	c.close = sync.OnceValue(func() error {
@@ -177,7 +182,7 @@ func newCache(process *local.Process, cfg Config) *Cache {
 
 // start may be called again if it has failed. If tags is nil, it creates them.
 func (c *Cache) start(ctx context.Context, n *node.Node, tags *memo.Tags, poolConfig *pgxpool.Config) (err error) {
-	c.node, c.log = n, n.Logger()
+	c.node = n
 	var opened closers
 	defer func() {
 		if err != nil {
@@ -217,7 +222,7 @@ func (c *Cache) start(ctx context.Context, n *node.Node, tags *memo.Tags, poolCo
 
 	c.opened = append(c.opened, opened...)
 	c.spawn(c.group.run)
-	c.isStarted.Store(true)
+	c.beginPeriod()
 	return nil
 }
 
@@ -326,15 +331,18 @@ func (c *Cache) wrap(ctx context.Context, opened driver.Conn) (driver.Conn, erro
 		err := fmt.Errorf("sqlcache: unsupported driver: %T does not implement the context methods of database/sql/driver; use pgx or lib/pq", opened)
 		return nil, errors.Join(err, opened.Close())
 	}
+	c.noteOpened()
 	if cn := c.unpark(base); cn != nil {
 		return cn, nil
 	}
+	c.process.RequirePoll() // the database may have been dropped and created again
 	cn := &conn{cache: c, base: base, traits: traitsOf(base), hasResetHook: mayHaveResetHook(base), hitNeedsQuery: true}
 	if !c.isStarted.Load() {
 		cn.isSessionStale = true
 		return cn, nil
 	}
 	if err := cn.readSession(ctx); err != nil {
+		c.closes.Add(1)
 		_ = base.Close() // it is probably broken
 		return nil, err
 	}

@@ -46,16 +46,17 @@ func (c *confirmer) isBehind() bool { return c.behind.Load() }
 // succeeds either way. ctx is the context of the write's statement or transaction, and most is
 // the caller's own limit.
 func (c *confirmer) confirm(ctx context.Context, w tracking.Write, most time.Duration) {
-	cache := c.cache
-	if cache.life.Err() != nil {
+	period := c.cache.period.Load().ctx
+	if period.Err() != nil {
 		return
 	}
 	timeout := c.timeout()
 	patience := patienceOf(ctx, min(timeout, most))
 	limited, cancel := context.WithTimeout(ctx, patience)
 	defer cancel()
-	err := cache.tracker.Confirm(limited, w)
-	if err == nil || cache.life.Err() != nil {
+	defer context.AfterFunc(period, cancel)() // without the schema, nobody has a lease
+	err := c.cache.tracker.Confirm(limited, w)
+	if err == nil || period.Err() != nil {
 		return
 	}
 	c.unconfirmed.Add(1)
@@ -114,10 +115,10 @@ func (c *confirmer) catchUp() {
 
 // retry tries to confirm the pending writes, and reports whether it succeeded. Writes to a server
 // that is no longer polled count as confirmed: the switch of servers has reset the cache, and
-// connections to the old server bypass it.
+// connections to the old server bypass it. So do writes to a database whose schema is gone.
 func (c *confirmer) retry(pending tracking.Write) bool {
-	err := c.cache.tracker.Confirm(c.cache.life, pending)
-	return err == nil || errors.Is(err, tracking.ErrOtherServer)
+	err := c.cache.tracker.Confirm(c.cache.period.Load().ctx, pending)
+	return err == nil || errors.Is(err, tracking.ErrOtherServer) || !c.cache.isStarted.Load()
 }
 
 // takePending removes and returns the unconfirmed writes, merged into one. If there are none, it
@@ -152,14 +153,23 @@ func (c *Cache) Stats() Stats {
 }
 
 // waitOutLeases waits for all current leases to expire, when a write cannot be confirmed by a poll.
-// ctx and WriteTimeout limit the wait. It returns at once if no lease can exist yet.
+// ctx and WriteTimeout limit the wait. It ends as soon as a look shows that no lease can exist yet.
 func (c *Cache) waitOutLeases(ctx context.Context) {
-	const lasts = leases.FirstAfter - leases.FirstAfter/20 // the server's clock may run faster
-	if at := c.leaselessAt.Load(); at != nil && time.Since(*at) < lasts {
+	const checkEvery = 5 * time.Millisecond
+	if c.isLeaseless() {
 		return
 	}
-	select {
-	case <-time.After(patienceOf(ctx, min(leases.WaitOut, c.cfg.WriteTimeout))):
-	case <-ctx.Done():
+	ctx, cancel := context.WithTimeout(ctx, patienceOf(ctx, min(leases.WaitOut, c.cfg.WriteTimeout)))
+	defer cancel()
+	for sleep(ctx, checkEvery) {
+		if c.isLeaseless() {
+			return
+		}
 	}
+}
+
+func (c *Cache) isLeaseless() bool {
+	const lasts = leases.FirstAfter - leases.FirstAfter/20 // the server's clock may run faster
+	at := c.leaselessAt.Load()
+	return at != nil && time.Since(*at) < lasts
 }

@@ -136,6 +136,9 @@ func (cn *conn) after(ctx context.Context, text *sqltext.Text, err error) {
 	if text.Transaction != sqltext.Keeps {
 		cn.txHadHit = false
 	}
+	if text.HasTable && err == nil {
+		cn.cache.noteUsed()
+	}
 	isUndone := text.Transaction == sqltext.RollsBack && !text.Commits && err == nil
 	switch {
 	case isUndone:
@@ -158,6 +161,7 @@ func (cn *conn) confirm(ctx context.Context) {
 	if cn.unconfirmed == analysis.NoEffect {
 		return
 	}
+	c.noteUsed()
 	if cn.hasDDL {
 		c.confirmer.ddlCommits.Add(1)
 		c.noteMigration()
@@ -350,6 +354,7 @@ func (cn *conn) Unwrap() driver.Conn {
 func (cn *conn) Close() error {
 	cn.park()
 	err := cn.base.Close()
+	cn.cache.closes.Add(1)
 	if cn.owner != nil {
 		err = errors.Join(err, cn.owner.Close())
 	}

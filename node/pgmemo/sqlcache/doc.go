@@ -1,10 +1,14 @@
 // Package sqlcache caches the results of a program's PostgreSQL queries by wrapping its
 // [database/sql] driver. The program keeps its data layer, such as GORM, sqlx, ent or bun:
 //
-//	db, err := sql.Open("p2pcache", dsn)
+//	sql.Register("cached", sqlcache.Wrap(&pq.Driver{}, sqlcache.Config{}))
+//	db, err := sql.Open("cached", dsn)
 //
-// Importing the package registers that driver, which wraps pgx. [Wrap] makes one of lib/pq or with
-// a [Config], and [New] is for a program that has a node of its own.
+// [Wrap] the driver that the program already uses. Importing the package also registers the driver
+// "p2pcache", which wraps pgx. [New] is for a program that has a node of its own.
+//
+// Many programs gain nothing: the cache pays if they repeat costly queries, and seldom write.
+// Compare the database's CPU time with and without it.
 //
 // The database needs [github.com/p2pcache/p2pcache/node/pgmemo.Schema], and triggers on its tables.
 // The driver installs both if P2PCACHE_SQL_WATCH is "all". Several instances should have one secret
@@ -12,22 +16,22 @@
 //
 // # The promise
 //
-// No hit is older than anything that the database has shown to its instance, so locks, queues and
-// unique keys work as they do without the cache. Once a write or a commit through the driver has
-// returned, every instance sees it, even if the instances cannot reach each other. The writes of
-// other programs are seen within 200 ms, or at once with [Config.Strict]. docs/trust.md lists the
+// An instance is a process, with all its pools that use the cache. No hit is older than anything
+// that the database has shown to its instance, so locks, queues and unique keys work as they do
+// without the cache. Once a write or a commit through the driver has returned, every instance sees
+// it, even if the instances cannot reach each other. The writes of other programs are seen within
+// 200 ms, so a read after a NOTIFY needs [Bypass] or [Config.Strict]. docs/trust.md lists the
 // exceptions.
 //
 // No statement is refused. Whatever cannot be cached safely goes to the database: writes, locks,
 // volatile functions, unwatched tables, large results, and the queries of connections with another
 // role or with temporary tables. In a READ COMMITTED transaction, queries use the cache until the
-// first write, lock or error. Other isolation levels never do. [Cache.Statements] says why a query
-// is not cached, and what would help.
+// first write, lock or error. Other isolation levels never do, nor do transactions behind a pooler.
+// [Cache.Statements] says why a query is not cached, and what would help.
 //
-// The cache lowers the load on the database if less than about 30 % of the requests write. It makes
-// writes slower: each one fires triggers, and then waits until the other instances have invalidated
-// its results, or for 210 ms if one does not answer. That wait never fails the write: see
-// [Config.WriteTimeout].
+// Writes are slower: each one fires triggers, and then waits until the other instances have
+// invalidated its results, or for 210 ms if one does not answer. That wait never fails the write:
+// see [Config.WriteTimeout].
 //
 // Instances share results, but never arguments, and SQL only to show it on the admin dashboard. A
 // result can thus be in the memory of any instance.
@@ -45,13 +49,14 @@
 //   - unprofitable: the statement's hits save less time than its misses cost.
 //   - wrong-result: see [Config.Verify].
 //   - unconfirmed-write: see [Config.WriteTimeout].
-//   - unavailable: a poll or an analysis has failed or timed out.
+//   - unavailable: a poll or an analysis has failed or timed out, or polls are slow.
 package sqlcache
 
 // Files:
 //
 //	driver.go      the driver "p2pcache", Wrap and Of
-//	startup.go     how a driver's cache starts, and what its connections do until then
+//	supervisor.go  when a cache is started, and when it closes its connections
+//	startup.go     what a start needs of the database
 //	member.go      the node of all drivers, and how it finds the others
 //	watch.go       P2PCACHE_SQL_WATCH
 //	cache.go       Cache, its Config, and the connector

@@ -13,42 +13,69 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/jackc/pgx/v5/stdlib"
+	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
-func init() { sql.Register("p2pcache", Wrap(stdlib.GetDefaultDriver(), Config{})) }
+func init() {
+	d := newDriver(stdlib.GetDefaultDriver(), Config{})
+	d.isDefault = true
+	sql.Register("p2pcache", d)
+}
 
 // Wrap returns a driver for [sql.Register] that caches the queries of base, which is that of pgx's
-// package stdlib or of lib/pq. The driver "p2pcache" is that of pgx with the zero Config.
+// package stdlib or of lib/pq. Wrap the one that the program was written for: drivers differ in
+// their errors and in how they send arguments. The driver "p2pcache" is that of pgx with the zero
+// Config.
 //
-// A database's cache starts with its first connection, and ends with [sql.DB.Close]. Until the
-// database has [pgmemo.Schema], statements pass through. All such caches of a process share a node,
-// which comes from [node.ConfigFromEnv], so cfg.Tags must be nil. An invalid cfg fails [sql.Open],
-// and an invalid variable fails each connection.
-func Wrap(base driver.Driver, cfg Config) driver.Driver {
+// A database's cache starts with its first connection, and ends with [sql.DB.Close]. While the
+// database lacks [pgmemo.Schema], statements pass through. All such caches of a process share a
+// node, which comes from [node.ConfigFromEnv], so cfg.Tags must be nil. An invalid cfg fails
+// [sql.Open], and an invalid variable fails each connection.
+func Wrap(base driver.Driver, cfg Config) driver.Driver { return newDriver(base, cfg) }
+
+func newDriver(base driver.Driver, cfg Config) *cachingDriver {
 	return &cachingDriver{base: base, cfg: cfg, databases: make(map[string]*database)}
 }
 
 // Of returns the cache of a database that was opened with the driver "p2pcache", or with one from
-// [Wrap]. It returns nil for any other, and until the cache has started. [sql.DB.Ping] waits some
-// seconds for that. Close the database, and not its cache.
+// [Wrap]. It returns nil for any other, and while the cache has not started. [sql.DB.Ping] waits
+// some seconds for that. Close the database, and not its cache.
+//
+// If P2PCACHE_SQL_WATCH is "all", the schema is installed only once the database has a table and
+// the program has used it. The first call of Of after a connection counts as such a use, and waits
+// some seconds too.
 func Of(db *sql.DB) *Cache {
 	if db == nil {
 		return nil
 	}
-	if h, ok := db.Driver().(*handle); ok && h.database.cache.isStarted.Load() {
-		return h.database.cache
+	h, ok := db.Driver().(*handle)
+	if !ok {
+		return nil
 	}
-	return nil
+	c := h.database.cache
+	if !c.isStarted.Load() {
+		h.database.requestStart()
+	}
+	if !c.isStarted.Load() {
+		return nil
+	}
+	return c
 }
 
 // cachingDriver is safe for concurrent use.
 type cachingDriver struct {
 	base driver.Driver
 	cfg  Config
+
+	isDefault bool      // it is the driver "p2pcache", for which the program has not chosen pgx
+	pqWarning sync.Once // see warnOfPq
 
 	mu        sync.Mutex           // guards databases, and their handles
 	databases map[string]*database // by DSN
@@ -122,7 +149,22 @@ func (h *handle) Connect(ctx context.Context) (opened driver.Conn, err error) {
 	if err := h.database.awaitStart(ctx, opened); err != nil {
 		return nil, errors.Join(fmt.Errorf("sqlcache: %w", err), opened.Close())
 	}
+	if h.isDefault {
+		h.pqWarning.Do(func() { warnOfPq(h.database.cache.log) })
+	}
 	return h.database.cache.wrap(ctx, opened)
+}
+
+func warnOfPq(log zerolog.Logger) {
+	db, err := sql.Open("postgres", "") // lib/pq registers this name; Open does not connect
+	if err != nil {
+		return
+	}
+	defer db.Close()
+	if isOfPq(db.Driver()) {
+		log.Warn().Str("remedy", `sql.Register("cached", sqlcache.Wrap(&pq.Driver{}, sqlcache.Config{}))`).
+			Msg(`the driver "p2pcache" uses pgx, but this program also has lib/pq, whose errors and arrays differ; wrap the driver that the program was written for`)
+	}
 }
 
 // Driver implements driver.Connector.
@@ -147,6 +189,79 @@ func (h *handle) Close() (err error) {
 		err = errors.Join(err, h.database.cache.Close())
 	}
 	return err
+}
+
+// firstStartWait limits how long a connection, or Of, waits for an attempt to start.
+const firstStartWait = 5 * time.Second
+
+// database is the cache of all sql.DBs that have one driver and one DSN.
+type database struct {
+	dsn       string
+	cache     *Cache
+	handles   int
+	requested sync.Once // see requestStart
+
+	mu        sync.Mutex      // guards attempted
+	attempted context.Context // ends after the first attempt to start; nil before it
+}
+
+// awaitStart begins to start the cache at its first call. It fails only for invalid variables.
+func (d *database) awaitStart(ctx context.Context, opened driver.Conn) error {
+	attempted, err := d.beginStart(opened)
+	if err != nil {
+		return err
+	}
+	select {
+	case <-attempted.Done():
+	case <-ctx.Done():
+	case <-time.After(patienceOf(ctx, firstStartWait)):
+	}
+	return nil
+}
+
+func (d *database) beginStart(opened driver.Conn) (_ context.Context, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.attempted != nil {
+		return d.attempted, nil
+	}
+	c := d.cache
+	s := &supervisor{cache: c}
+	s.environment, err = readEnvironment()
+	if err != nil {
+		return nil, err
+	}
+	c.log = s.node.Logger
+	if s.watchesAll {
+		c.hinted = make(chan analysis.Read, maxHinted)
+	}
+	s.poolConfig, s.configErr = poolConfigOf(d.dsn, opened)
+	attempted, endWait := context.WithTimeout(c.life, firstStartWait)
+	d.attempted = attempted
+	c.spawn(func() { s.run(endWait) })
+	return attempted, nil
+}
+
+// requestStart counts as a use of the database, and waits for the next attempt to start. It does so
+// only once, because a program may ask for the cache all through a restore.
+func (d *database) requestStart() {
+	c := d.cache
+	d.mu.Lock()
+	watchesAll := c.hinted != nil // it is set at the first connection
+	d.mu.Unlock()
+	if !watchesAll {
+		return
+	}
+	d.requested.Do(func() {
+		c.noteUsed()
+		attempted, endWait := context.WithTimeout(c.life, firstStartWait)
+		defer endWait()
+		select {
+		case c.requests <- endWait:
+		case <-attempted.Done():
+		}
+		<-attempted.Done()
+	})
 }
 
 // maxOwnConns limits the pool for analyses and lookups. The default grows with the machine.

@@ -80,7 +80,8 @@ func scanZones(types *pgtype.Map) (zones []string) {
 	return zones
 }
 
-func isOfPq(base driver.Conn) bool {
+// isOfPq takes a connection or a driver.
+func isOfPq(base any) bool {
 	return reflect.Indirect(reflect.ValueOf(base)).Type().PkgPath() == "github.com/lib/pq"
 }
 

@@ -7,6 +7,7 @@ import (
 	"log"
 	"os"
 
+	"github.com/jackc/pgx/v5/stdlib"
 	"github.com/lib/pq"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
@@ -16,7 +17,8 @@ import (
 // PRIMARY KEY, name text), and P2PCACHE_SQL_WATCH=all.
 func Example() {
 	ctx := context.Background()
-	db, err := sql.Open("p2pcache", os.Getenv("DATABASE_URL")) // pass it to GORM, sqlx, ent or bun
+	sql.Register("cached", sqlcache.Wrap(&pq.Driver{}, sqlcache.Config{}))
+	db, err := sql.Open("cached", os.Getenv("DATABASE_URL")) // pass it to GORM, sqlx, ent or bun
 	if err != nil {
 		log.Fatal(err)
 	}
@@ -36,10 +38,10 @@ func Example() {
 	printName()
 }
 
-// A program that uses lib/pq keeps it, and so the types of its values and errors.
+// A program that uses pgx wraps that. This one also compares 1 % of its hits with the database.
 func ExampleWrap() {
-	sql.Register("cached-pq", sqlcache.Wrap(&pq.Driver{}, sqlcache.Config{}))
-	db, err := sql.Open("cached-pq", os.Getenv("DATABASE_URL"))
+	sql.Register("cached-pgx", sqlcache.Wrap(stdlib.GetDefaultDriver(), sqlcache.Config{Verify: 0.01}))
+	db, err := sql.Open("cached-pgx", os.Getenv("DATABASE_URL"))
 	if err != nil {
 		log.Fatal(err)
 	}

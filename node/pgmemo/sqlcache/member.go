@@ -187,6 +187,9 @@ func joinOnce(ctx context.Context, n *node.Node, addresses ...string) {
 func (c *Cache) discover() {
 	for pause := time.Duration(0); c.node.Self().GossipAddr != "" && c.sleep(pause); {
 		pause = discoverEvery
+		if c.isResting.Load() { // its list is old
+			continue
+		}
 		members := c.node.Members()
 		var joins sync.WaitGroup
 		for _, listed := range c.leases.Instances() {

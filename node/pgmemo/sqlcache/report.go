@@ -90,7 +90,8 @@ func (c *Cache) rankHints() (first []string) {
 // A [Cache] adds these kinds of problems to [node.Stats], besides those of its database. Their
 // subject is the cache's group.
 const (
-	// ProblemBypassed is a warning for as long as [Stats.IsBypassing] is true.
+	// ProblemBypassed is a warning for as long as [Stats.IsBypassing] is true, and while the database
+	// or its schema p2pcache is gone.
 	ProblemBypassed node.ProblemKind = "sql-cache-bypassed"
 
 	// ProblemUnreachable is a warning while this instance and another one on the same database
@@ -109,7 +110,13 @@ const wrongResultLasts = time.Hour
 // problems leaves the queries to the log, because their literals may be personal data.
 func (c *Cache) problems(isBypassing bool) (all []node.Problem) {
 	group := groupName(c.cfg)
-	if isBypassing {
+	if p := c.period.Load(); p != nil && p.ctx.Err() != nil {
+		all = append(all, node.Problem{
+			Kind: ProblemBypassed, Subject: group,
+			Message: fmt.Sprintf("SQL cache %q is bypassed because the database or its schema p2pcache is gone", group),
+			Remedy:  "run pgmemo.Schema as the database owner, and watch the tables again; caching resumes automatically",
+		})
+	} else if isBypassing {
 		all = append(all, node.Problem{
 			Kind: ProblemBypassed, Subject: group,
 			Message: fmt.Sprintf("SQL cache %q is bypassed because the invalidation of a write is unconfirmed; "+

@@ -31,53 +31,84 @@ const (
 	maxHinted = 64
 )
 
-func (c *Cache) noteMigration() {
-	select {
-	case c.migrated <- struct{}{}:
-	default:
-	}
-}
+func (c *Cache) noteMigration() { signal(c.migrated) }
 
-func (c *Cache) watchMigrations() {
+// watchAll lasts for a period. It calls endWait once it has tried to watch the present tables.
+func (c *Cache) watchAll(ctx context.Context, endWait func()) {
+	c.watchTables(ctx, c.pool)
+	endWait()
 	var (
 		due   <-chan time.Time
 		since time.Time // when the first signal came that is not handled yet
 	)
 	for {
 		select {
-		case <-c.life.Done():
-			if !since.IsZero() || len(c.migrated) > 0 { // the program may only have come to migrate
-				ctx, cancel := context.WithTimeout(context.Background(), lastWatchTimeout)
-				c.watchTables(ctx)
-				cancel()
+		case <-ctx.Done():
+			if !since.IsZero() {
+				c.noteMigration() // for watchLastMigration
 			}
 			return
 		case read := <-c.hinted:
-			c.watchColumn(read)
+			c.watchColumn(ctx, read)
 		case <-c.migrated:
 			since = cmp.Or(since, time.Now())
 			if time.Since(since) < lockedPause { // a program may create temporary tables all the time
 				due = time.After(migrationPause)
 			}
 		case <-due:
+			if c.isResting.Load() {
+				due = time.After(migrationPause)
+				continue
+			}
 			since = time.Time{}
-			if !c.watchTables(c.life) {
-				c.sleep(lockedPause)
+			if !c.watchTables(ctx, c.pool) {
+				sleep(ctx, lockedPause)
 			}
 		}
 	}
 }
 
+// watchLastMigration is called at Close, because the program may only have come to migrate.
+func (s *supervisor) watchLastMigration() {
+	c := s.cache
+	if len(c.migrated) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), lastWatchTimeout)
+	defer cancel()
+	s.disconnect() // Close may have interrupted a query
+	found, err := s.read(ctx)
+	if err != nil || found.obstacle != "" || found.isRestoring || !found.hasTable {
+		return // the next start has the same obstacle, and reports it
+	}
+	if err := s.install(ctx, found); err != nil {
+		c.log.Warn().Err(err).Msg("failed to watch the tables; their queries are not cached")
+		return
+	}
+	c.isResting.Store(false)
+	c.watchTables(ctx, s.conn)
+}
+
+// executor is a pgx.Conn or a pgxpool.Pool.
+type executor interface {
+	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
+	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
+}
+
 // watchTables has asked for another attempt if it is not done.
-func (c *Cache) watchTables(ctx context.Context) (isDone bool) {
+func (c *Cache) watchTables(ctx context.Context, db executor) (isDone bool) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	const list = "SELECT p2pcache.tables_to_watch(current_schemas(false))::regclass::text"
-	rows, _ := c.pool.Query(ctx, list) // the rows have the error too
+	rows, _ := db.Query(ctx, list, pgx.QueryExecModeExec) // the rows have the error too
 	tables, err := pgx.CollectRows(rows, pgx.RowTo[string])
 	isDone = err == nil
 	for _, name := range tables {
-		failure := c.watch(ctx, name, fmt.Sprintf("SELECT p2pcache.watch_keys(%s, p2pcache.indexed_keys(%[1]s::regclass))", analysis.Literal(name)))
+		if c.isResting.Load() {
+			isDone = false
+			break
+		}
+		failure := c.watch(ctx, db, name, fmt.Sprintf("SELECT p2pcache.watch_keys(%s, p2pcache.indexed_keys(%[1]s::regclass))", analysis.Literal(name)))
 		pgErr, isOfServer := errors.AsType[*pgconn.PgError](failure)
 		isDenied := isOfServer && pgErr.Code == "42501" // insufficient_privilege
 		isDone = isDone && (failure == nil || isDenied)
@@ -95,10 +126,10 @@ func (c *Cache) watchTables(ctx context.Context) (isDone bool) {
 // watch gives a statement a transaction of its own, so that it blocks the writers of only one
 // table. Its first lock comes before its snapshot. CREATE INDEX CONCURRENTLY holds that lock while
 // it waits for snapshots, and would be aborted for a deadlock.
-func (c *Cache) watch(ctx context.Context, table, statement string) error {
+func (c *Cache) watch(ctx context.Context, db executor, table, statement string) error {
 	const settings = `SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL lock_timeout = '500ms';
 		SET LOCAL jit = off; SET LOCAL plan_cache_mode = force_generic_plan;`
-	if _, err := c.pool.Exec(ctx, settings+"LOCK TABLE "+table+" IN SHARE UPDATE EXCLUSIVE MODE;"+statement); err != nil {
+	if _, err := db.Exec(ctx, settings+"LOCK TABLE "+table+" IN SHARE UPDATE EXCLUSIVE MODE;"+statement); err != nil {
 		return fmt.Errorf("table %s: %w", table, err)
 	}
 	c.confirmer.ddlCommits.Add(1)
@@ -125,12 +156,12 @@ func (c *Cache) actOnHint(hint string, q *analysis.Query) {
 	}
 }
 
-func (c *Cache) watchColumn(read analysis.Read) {
-	ctx, cancel := context.WithTimeout(c.life, startTimeout)
+func (c *Cache) watchColumn(ctx context.Context, read analysis.Read) {
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	if err := c.watch(ctx, read.Table, read.Hint()); err == nil {
+	if err := c.watch(ctx, c.pool, read.Table, read.Hint()); err == nil {
 		c.log.Info().Str("sql", read.Hint()).Msg("watched another column, because a query that filters by it was reloaded often")
-	} else if c.life.Err() == nil {
+	} else if !errors.Is(ctx.Err(), context.Canceled) {
 		c.log.Warn().Err(err).Str("hint", read.Hint()).Msg("failed to watch a column; writes of other rows keep reloading a query")
 	}
 }

@@ -122,6 +122,7 @@ type List struct {
 	mu          sync.Mutex // guards following, and orders the start of goroutines with Close
 	isEnlisted  bool
 	wantsLease  bool
+	isResting   bool
 	hasRow      bool       // a renewal was attempted
 	instances   []Instance // of the last listing
 	observedAt  time.Time
@@ -160,6 +161,16 @@ func (l *List) Enlist(ctx context.Context, wantsLease bool) {
 	l.mu.Unlock()
 	l.renew(ctx, r)
 	l.signal()
+}
+
+// SetResting stops or resumes the renewals. Meanwhile the row expires, as if the member had paused.
+func (l *List) SetResting(isResting bool) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.isResting && !isResting {
+		l.signal()
+	}
+	l.isResting = isResting
 }
 
 // Close removes the member's row. The member must have stopped serving hits. Close is idempotent.

@@ -28,6 +28,9 @@ func (l *List) run() {
 	defer probes.Wait()
 	isProbing := make(chan struct{}, 1)
 	for l.pause() {
+		if l.rests() {
+			continue
+		}
 		if r, isDue := l.nextRenewal(renewedAt); isDue {
 			renewedAt = time.Now()
 			if !l.renew(l.life, r) {
@@ -60,6 +63,12 @@ func (l *List) pause() bool {
 	case <-tick:
 	}
 	return l.life.Err() == nil
+}
+
+func (l *List) rests() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.isResting
 }
 
 func (l *List) sleep(d time.Duration) {
@@ -209,6 +218,9 @@ type Trouble struct {
 func (l *List) Trouble() (t Trouble) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
+	if l.isResting { // nothing would end them
+		return t
+	}
 	for _, i := range l.instances {
 		if c := l.contacts[i.ID]; c != nil && c.isProblem() {
 			t.Unreachable = append(t.Unreachable, i.Member)

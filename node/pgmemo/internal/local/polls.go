@@ -109,6 +109,7 @@ type polls struct {
 	wake          chan struct{} // has a signal if a round may be waiting
 	taggedChanges atomic.Uint64
 	latency       latency
+	isResting     atomic.Bool
 
 	mu      sync.Mutex // guards following, and orders the changes of the store's position
 	waiting *round     // nil unless callers wait for a poll to begin
@@ -243,6 +244,9 @@ func (c *Cache) await(ctx context.Context, r *round) error {
 // such table.
 func (c *Cache) TaggedChanges() uint64 { return c.polls.taggedChanges.Load() }
 
+// SetResting stops or resumes the polls of Config.Poll.
+func (c *Cache) SetResting(isResting bool) { c.polls.isResting.Store(isResting) }
+
 func (c *Cache) runPolls() {
 	var ticks <-chan time.Time
 	if c.cfg.Poll > 0 {
@@ -257,7 +261,7 @@ func (c *Cache) runPolls() {
 			return
 		case <-c.polls.wake:
 		case <-ticks:
-			isTick = true
+			isTick = !c.polls.isResting.Load()
 		}
 		r := c.beginRound(isTick)
 		if r == nil {

@@ -104,6 +104,14 @@ type Tracker interface {
 	// Leases returns the list of the instances.
 	Leases() *leases.List
 
+	// SetResting stops or resumes the queries in the background, unless the memo values of other
+	// members need them. While they are stopped, each call closes the connections that are not in
+	// use. The other methods open new ones if they need any.
+	SetResting(isResting bool)
+
+	// Failures counts the polls and the renewals of the lease that have failed.
+	Failures() uint64
+
 	// CheckSession returns why the queries of a connection cannot be tracked, or nil.
 	CheckSession(s analysis.Session) error
 

@@ -1,0 +1,217 @@
+package sqlcache
+
+import (
+	"context"
+	"errors"
+	"math"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/pgconn"
+	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
+)
+
+// A cache is either started, or its connections pass all statements through while it looks at the
+// database every second: see startup.go. It returns to that state if the schema or the database is
+// gone, as after the reset of a test suite.
+//
+// In either state, it rests while the program has no connection. It then closes its own, and sends
+// no query in the background, because DROP DATABASE and CREATE DATABASE with a TEMPLATE fail while
+// anybody is connected. A resting cache keeps its results, and a statement may use it at any time:
+// the poll that it needs opens a connection again.
+
+const (
+	// restAfter, and three times superviseEvery, must stay below the 3 s that the guide promises.
+	restAfter      = 2 * time.Second
+	superviseEvery = 200 * time.Millisecond
+)
+
+// lifecycle is the part of a Cache that its connections share with its supervisor.
+type lifecycle struct {
+	isOfDriver bool
+
+	isStarted   atomic.Bool
+	period      atomic.Pointer[period]    // the last one; nil before the first start
+	leaselessAt atomic.Pointer[time.Time] // when the last look began that has found no epoch
+
+	opens, closes atomic.Uint64 // of the program's connections
+	isResting     atomic.Bool
+	isUsed        atomic.Bool // a statement on a table has succeeded since the last look
+
+	wake     chan struct{} // has a signal if a connection has ended a rest
+	requests chan func()   // each asks for an attempt to start, and is called after it
+	migrated chan struct{} // has a signal if there may be new tables
+
+	// hinted has the reads whose columns are to be watched. It is nil unless the cache watches all.
+	hinted chan analysis.Read
+}
+
+// period is the time for which a cache stays started.
+type period struct {
+	ctx context.Context // also ends at Close
+	end context.CancelFunc
+}
+
+func (c *Cache) beginPeriod() {
+	ctx, end := context.WithCancel(c.life)
+	c.period.Store(&period{ctx, end})
+	c.isStarted.Store(true)
+}
+
+func (c *Cache) noteOpened() {
+	c.opens.Add(1)
+	if c.isResting.Load() {
+		signal(c.wake)
+	}
+}
+
+func (c *Cache) noteUsed() {
+	if !c.isStarted.Load() {
+		c.isUsed.Store(true)
+	}
+}
+
+func signal(to chan<- struct{}) {
+	select {
+	case to <- struct{}{}:
+	default:
+	}
+}
+
+func (c *Cache) taggedChanges() uint64 {
+	if !c.isStarted.Load() {
+		return 0
+	}
+	return c.results.TaggedChanges()
+}
+
+func (c *Cache) definitions() uint64 {
+	if !c.isStarted.Load() {
+		return math.MaxUint64
+	}
+	return c.results.Definitions()
+}
+
+// sleep reports whether the cache is still open.
+func (c *Cache) sleep(d time.Duration) bool { return sleep(c.life, d) }
+
+// sleep reports whether ctx has not ended.
+func sleep(ctx context.Context, d time.Duration) bool {
+	select {
+	case <-time.After(d):
+	case <-ctx.Done():
+	}
+	return ctx.Err() == nil
+}
+
+// supervisor changes the states of a Cache. One goroutine uses it.
+type supervisor struct {
+	environment // zero for a cache from New
+	cache       *Cache
+	poolConfig  *pgxpool.Config
+	configErr   error // in place of poolConfig
+
+	opens    uint64    // lifecycle.opens at the last step
+	activeAt time.Time // the last step that has found a connection
+
+	conn     *pgx.Conn // for the looks, or nil
+	lookAt   time.Time // when the next one is due
+	failures uint64    // Tracker.Failures before the last one
+	attempts attempts
+
+	member   *member // nil until the database is ready
+	watching sync.WaitGroup
+}
+
+// run lasts until Close. It calls endWait after its first attempt to start.
+func (s *supervisor) run(endWait func()) {
+	c := s.cache
+	ticker := time.NewTicker(superviseEvery)
+	defer ticker.Stop()
+	s.activeAt = time.Now()
+	for c.life.Err() == nil {
+		s.step(endWait)
+		endWait = func() {}
+		select {
+		case <-c.life.Done():
+		case <-ticker.C:
+		case <-c.wake:
+		case endWait = <-c.requests:
+			s.activeAt, s.lookAt = time.Now(), time.Time{}
+		}
+	}
+	s.watching.Wait()
+	if s.watchesAll {
+		s.watchLastMigration()
+	}
+	s.disconnect()
+}
+
+// step does what is due, and then has endWait called.
+func (s *supervisor) step(endWait func()) {
+	c := s.cache
+	wasStarted, isIdle := c.isStarted.Load(), s.isProgramIdle()
+	c.isResting.Store(isIdle)
+	switch {
+	case isIdle:
+		s.disconnect()
+	case wasStarted:
+		s.checkSchema()
+	default:
+		s.startIfDue()
+	}
+
+	// Values of memo caches need polls even if the program has no connection.
+	if hasStarted := c.period.Load() != nil; hasStarted && c.cfg.Tags == nil {
+		c.tracker.SetResting(isIdle || !c.isStarted.Load())
+	}
+	if s.watchesAll && !wasStarted && c.isStarted.Load() {
+		ctx := c.period.Load().ctx
+		s.watching.Go(func() { c.watchAll(ctx, endWait) })
+		return
+	}
+	endWait()
+}
+
+// isProgramIdle reports whether the program has had no connection for restAfter, and has no write
+// that is yet to be confirmed.
+func (s *supervisor) isProgramIdle() bool {
+	c := s.cache
+	opens := c.opens.Load()
+	if opens != s.opens || opens != c.closes.Load() {
+		s.opens, s.activeAt = opens, time.Now()
+	}
+	return time.Since(s.activeAt) >= restAfter && !c.confirmer.isBehind()
+}
+
+// checkSchema looks at the database if polls have failed, and ends the period if it is gone.
+func (s *supervisor) checkSchema() {
+	c := s.cache
+	failures := c.tracker.Failures()
+	if failures == s.failures || time.Now().Before(s.lookAt) {
+		return
+	}
+	s.failures = failures
+	found, err := s.look()
+	s.disconnect()
+	pgErr, isOfServer := errors.AsType[*pgconn.PgError](err)
+	lacksDatabase := isOfServer && pgErr.Code == "3D000" // invalid_catalog_name
+	if !lacksDatabase && (err != nil || found.hasSchema) {
+		return
+	}
+
+	// Other instances may have leases from just before the look.
+	if !c.sleep(leases.WaitOut) {
+		return
+	}
+	c.isStarted.Store(false)
+	c.period.Load().end()
+	s.watching.Wait()
+	s.attempts, s.lookAt = attempts{}, time.Time{}
+	c.log.Warn().Err(err).Msg("the database or its schema p2pcache is gone; all statements go to the database until the SQL cache has started again")
+}
