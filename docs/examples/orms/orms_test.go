@@ -109,8 +109,7 @@ type program struct {
 	caches []*sqlcache.Cache
 }
 
-// start gives the instances so much time that a busy machine causes no stale read. They poll so
-// seldom that only the confirmation of a write can explain its effect.
+// start gives the instances so much time that a busy machine causes no stale read.
 func start(t *testing.T, server *pgtest.Server, name string, connect connect) *program {
 	execAs(t, server, "postgres", "postgres", "CREATE DATABASE "+name+" OWNER app")
 	execAs(t, server, "app", name, pgmemo.Schema)

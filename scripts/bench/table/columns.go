@@ -99,5 +99,4 @@ func rounded(n float64) string {
 
 func percent(n float64) string            { return fmt.Sprintf("%.0f %%", n) }
 func milliseconds(seconds float64) string { return fmt.Sprintf("%.1f ms", seconds*1e3) }
-func microseconds(seconds float64) string { return rounded(seconds*1e6) + " µs" }
 func nanoseconds(seconds float64) string  { return rounded(seconds*1e9) + " ns" }

@@ -203,11 +203,8 @@ func (s *summary) encryptedShop() string {
 		columns[1].titled("rueidis with TLS"))
 }
 
-// readmeText takes the tables of the shop and the blog, and the ratios to memcached and groupcache.
+// readmeText takes the table of the shop, and the ratios to memcached and groupcache.
 const readmeText = `Three instances of a shop cache pages from PostgreSQL, and 1 %% of the requests are updates. A stale read misses a finished update.
-
-%s
-Three instances of a blog use GORM at full load. The SQL cache helps if writes are rare, and it makes each write slower.
 
 %s
 From three members, a memcached client gets only %s the throughput of memcached if it mostly reads, and %s if it mostly writes.
@@ -217,7 +214,7 @@ Concurrent gets between members have %s the throughput of groupcache for values 
 func (s *summary) readme() string {
 	memcached := throughputs(s.find("Production", "ops/s"), p2pcache, "memcached")[0]
 	groupcache := throughputs(s.find("RemoteGet", "sec/op"), p2pcache, "groupcache")[0]
-	return fmt.Sprintf(readmeText, s.readmeShop(), s.readmeBlog(),
+	return fmt.Sprintf(readmeText, s.readmeShop(),
 		memcached.text([]string{"protocol", "3", "0ms", "52"}),
 		memcached.text([]string{"protocol", "3", "0ms", "12"}),
 		groupcache.text([]string{"100B", "64"}),
@@ -240,20 +237,4 @@ func (s *summary) readmeShop() string {
 		text += line([]string{shop.label}, []string{rate.text(row), s.stalePages(shop.system).text(row)})
 	}
 	return text
-}
-
-func (s *summary) readmeBlog() string {
-	titles := []string{"5 % writes, no cache", "5 % writes, `sqlcache`", "30 % writes, no cache", "30 % writes, `sqlcache`"}
-	figures := func(unit string, format func(float64) string) (cells []string) {
-		t := s.find("Blog", unit)
-		for _, writes := range []string{"5%", "30%"} {
-			row := []string{"preload", writes, "full"}
-			cells = append(cells, medians(t, noCache, format).text(row), medians(t, p2pcache, format).text(row))
-		}
-		return cells
-	}
-	return header([]string{"figure"}, titles) +
-		line([]string{"database CPU time per request"}, figures("db-cpu-sec/op", microseconds)) +
-		line([]string{"requests per second"}, figures("ops/s", rounded)) +
-		line([]string{"median latency of a write"}, figures("write-p50-sec", milliseconds))
 }
