@@ -153,7 +153,7 @@ func newIn(ctx context.Context, process *local.Process, n *node.Node, dsn string
 	if err := c.start(ctx, n, cfg.Tags, poolConfig); err != nil {
 		return nil, fmt.Errorf("sqlcache: %w", errors.Join(err, c.Close()))
 	}
-	s := &supervisor{cache: c, poolConfig: poolConfig}
+	s := &supervisor{cache: c, poolConfig: poolConfig, tracker: c.tracker}
 	c.spawn(func() { s.run(func() {}) })
 	return c, nil
 }

@@ -136,7 +136,7 @@ func (cn *conn) after(ctx context.Context, text *sqltext.Text, err error) {
 	if text.Transaction != sqltext.Keeps {
 		cn.txHadHit = false
 	}
-	if text.HasTable && err == nil {
+	if usesTable := text.HasTable || cn.unconfirmed != analysis.NoEffect; usesTable && err == nil {
 		cn.cache.noteUsed()
 	}
 	isUndone := text.Transaction == sqltext.RollsBack && !text.Commits && err == nil
@@ -161,7 +161,6 @@ func (cn *conn) confirm(ctx context.Context) {
 	if cn.unconfirmed == analysis.NoEffect {
 		return
 	}
-	c.noteUsed()
 	if cn.hasDDL {
 		c.confirmer.ddlCommits.Add(1)
 		c.noteMigration()
@@ -283,6 +282,9 @@ func (t tx) Commit() error {
 	err := t.base.Commit()
 	if cn.tx >= bypassing {
 		cn.cache.process.RequirePoll()
+	}
+	if cn.unconfirmed != analysis.NoEffect && err == nil { // a look may have missed its new tables
+		cn.cache.noteUsed()
 	}
 	cn.tx, cn.txHadHit = idle, false
 	cn.confirm(t.ctx)

@@ -23,10 +23,12 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
-func init() {
+func init() { sql.Register("p2pcache", newDefaultDriver()) }
+
+func newDefaultDriver() *cachingDriver {
 	d := newDriver(stdlib.GetDefaultDriver(), Config{})
 	d.isDefault = true
-	sql.Register("p2pcache", d)
+	return d
 }
 
 // Wrap returns a driver for [sql.Register] that caches the queries of base, which is that of pgx's

@@ -6,12 +6,15 @@ import (
 	"database/sql"
 	"errors"
 	"fmt"
+	"log/slog"
 	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
+	"github.com/jackc/pgx/v5"
 	"github.com/lib/pq"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
@@ -35,6 +38,9 @@ func TestDriver(t *testing.T) {
 		"instances meet through the database":       testDiscovery,
 		"databases share a node, but no result":     testTwoDatabases,
 		"a lock in one pool counts for the others":  testTwoPools,
+		"it installs nothing in an unused database": testUnusedDatabase,
+		"a program may come only to migrate":        testOnlyMigration,
+		"it warns once of lib/pq":                   testPqWarning,
 		"an invalid setting is an error":            testInvalidSettings,
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -187,6 +193,78 @@ func testTwoPools(t *testing.T, create func() string) {
 			must(other.ExecContext(t.Context(), update))(t)
 			must(locks.ExecContext(t.Context(), "SELECT pg_advisory_xact_lock(1)"))(t)
 		})
+	}
+}
+
+const hasSchema = "SELECT to_regnamespace('p2pcache') IS NOT NULL"
+
+func testUnusedDatabase(t *testing.T, create func() string) {
+	t.Setenv("P2PCACHE_SQL_WATCH", "all")
+	dsn := create()
+	db := openByName(t, "p2pcache", dsn)
+	check(t, db.PingContext(t.Context()))
+	if dbtest.Ask(t, dsn, hasSchema) != "false" {
+		t.Error("a ping has installed the schema")
+	}
+	i := started(t, db)
+	i.warm(t, nameOf, 1)
+
+	db.SetMaxIdleConns(0)
+	recreate(t, dsn)
+	db.SetMaxIdleConns(2)
+	eventually(t, "the cache has noticed", func() bool {
+		describeRow(db.QueryRowContext(t.Context(), nameOf, 1), new(string))
+		return sqlcache.Of(db) == nil
+	})
+	restore := must(pgx.Connect(t.Context(), dsn+" application_name=pg_restore"))(t)
+	must(restore.Exec(t.Context(), plainUsers))(t)
+	for began := time.Now(); time.Since(began) < 1200*time.Millisecond; time.Sleep(50 * time.Millisecond) {
+		ask(t.Context(), t, db, nameOf, 1)
+	}
+	if dbtest.Ask(t, dsn, hasSchema) != "false" {
+		t.Error("it has installed the schema during a restore")
+	}
+	check(t, restore.Close(t.Context()))
+	i.warm(t, nameOf, 1)
+}
+
+func testOnlyMigration(t *testing.T, create func() string) {
+	t.Setenv("P2PCACHE_SQL_WATCH", "all")
+	dsn := create()
+	execAt(t, dsn, "DROP TABLE users")
+	for _, step := range []struct{ sql, wantSchema string }{
+		{"CREATE SCHEMA empty; SELECT FROM pg_class", "false"},
+		{plainUsers, "true"},
+	} {
+		db := openByName(t, "p2pcache", dsn)
+		must(db.ExecContext(t.Context(), step.sql))(t)
+		check(t, db.Close())
+		if got := dbtest.Ask(t, dsn, hasSchema); got != step.wantSchema {
+			t.Fatalf("after %s, the schema exists: %s", step.sql, got)
+		}
+	}
+	if got := dbtest.Ask(t, dsn, "SELECT rel::text FROM p2pcache.watches"); got != "users" {
+		t.Errorf("these are watched: %s", got)
+	}
+}
+
+func testPqWarning(t *testing.T, create func() string) {
+	t.Setenv("P2PCACHE_LOG_LEVEL", "warn")
+	path := filepath.Join(t.TempDir(), "log")
+	file := must(os.Create(path))(t)
+	defer file.Close()
+	defer slog.SetDefault(slog.Default())
+	slog.SetDefault(slog.New(slog.NewTextHandler(file, nil)))
+	dsn, d := create(), sqlcache.DefaultDriver()
+	for _, db := range []*sql.DB{
+		openByName(t, "cached-pq", dsn),
+		sql.OpenDB(must(d.OpenConnector(dsn))(t)),
+		sql.OpenDB(must(d.OpenConnector(dsn))(t)),
+	} {
+		check(t, errors.Join(db.PingContext(t.Context()), db.Close()))
+	}
+	if log := string(must(os.ReadFile(path))(t)); strings.Count(log, "lib/pq") != 1 {
+		t.Errorf("the log has\n%s", log)
 	}
 }
 

@@ -76,6 +76,12 @@ func (s *Spy) Track(ctx context.Context, q tracking.Query) (tracking.Tracked, er
 // Poll waits for a poll, whatever its outcome.
 func (c *Cache) Poll(ctx context.Context) { _ = c.results.Await(ctx, local.Read) }
 
+// IsResting reports whether the program has had no connection for a while.
+func (c *Cache) IsResting() bool { return c.isResting.Load() }
+
+// DefaultDriver returns a new driver that is like "p2pcache".
+func DefaultDriver() driver.DriverContext { return newDefaultDriver() }
+
 // TaggedChanges counts the polls after which a write waits for the cluster.
 func (c *Cache) TaggedChanges() uint64 { return c.results.TaggedChanges() }
 

@@ -101,7 +101,7 @@ func (s *supervisor) attempt() error {
 	if err := s.install(ctx, found); err != nil {
 		return err
 	}
-	if s.cache.period.Load() != nil {
+	if s.tracker != nil {
 		return s.startAgain(ctx)
 	}
 	return s.start(ctx, found)
@@ -132,6 +132,7 @@ func (s *supervisor) start(ctx context.Context, found installation) (err error) 
 	if err := c.start(ctx, s.member.node, s.member.tags, config); err != nil {
 		return err
 	}
+	s.tracker = c.tracker
 	c.spawn(c.discover)
 	return nil
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
 
 // A cache is either started, or its connections pass all statements through while it looks at the
@@ -124,7 +125,8 @@ type supervisor struct {
 	failures uint64    // Tracker.Failures before the last one
 	attempts attempts
 
-	member   *member // nil until the database is ready
+	member   *member          // nil until the database is ready
+	tracker  tracking.Tracker // nil before the first period
 	watching sync.WaitGroup
 }
 
@@ -167,8 +169,8 @@ func (s *supervisor) step(endWait func()) {
 	}
 
 	// Values of memo caches need polls even if the program has no connection.
-	if hasStarted := c.period.Load() != nil; hasStarted && c.cfg.Tags == nil {
-		c.tracker.SetResting(isIdle || !c.isStarted.Load())
+	if s.tracker != nil && c.cfg.Tags == nil {
+		s.tracker.SetResting(isIdle || !c.isStarted.Load())
 	}
 	if s.watchesAll && !wasStarted && c.isStarted.Load() {
 		ctx := c.period.Load().ctx
@@ -192,7 +194,7 @@ func (s *supervisor) isProgramIdle() bool {
 // checkSchema looks at the database if polls have failed, and ends the period if it is gone.
 func (s *supervisor) checkSchema() {
 	c := s.cache
-	failures := c.tracker.Failures()
+	failures := s.tracker.Failures()
 	if failures == s.failures || time.Now().Before(s.lookAt) {
 		return
 	}
