@@ -39,6 +39,10 @@ const (
 	timeoutShare = 100
 )
 
+// customPlanSQL makes a prepared statement run as EXPLAIN shows it. Its generic plan may expect to
+// reach the LIMIT early, and scan the whole table for a rare value.
+const customPlanSQL = "SELECT pg_catalog.set_config('plan_cache_mode', 'force_custom_plan', true)"
+
 // addedQuery is one that the cache sends besides the program's own, or in place of it.
 type addedQuery struct {
 	added, own tracking.Statement
@@ -137,7 +141,7 @@ func (a *account) hasExpired() bool {
 	return !a.refusedUntil.IsZero() && time.Now().After(a.refusedUntil)
 }
 
-// exceeds reports whether the added query is costly, by some form of EXPLAIN and a cost in its plan.
+// exceeds reports whether the added query is costly, by a form of EXPLAIN and a cost in its plan.
 func (q addedQuery) exceeds(ctx context.Context, explain string, costOf func(planNode) float64, free float64) (bool, error) {
 	added, err := q.plan(ctx, explain, q.added)
 	if err != nil || costOf(added) <= free {

@@ -145,18 +145,18 @@ func (b *binding) lookupArguments(ctx context.Context, inputs []analysis.Input) 
 func (b *binding) selectTexts(ctx context.Context, sql string, args []any) ([][]pgtype.Text, error) {
 	batch := &pgx.Batch{}
 	batch.Queue(sessionSQLFor(b.query.HasRowSecurity))
-	if b.zone != "" {
-		batch.Queue("SELECT pg_catalog.set_config('TimeZone', $1, true)", b.zone)
+	if b.zone == "" {
+		batch.Queue(customPlanSQL)
+	} else {
+		batch.Queue(customPlanSQL+", pg_catalog.set_config('TimeZone', $1, true)", b.zone)
 	}
 	batch.Queue(b.route.commented(sql), args...)
 	results := b.route.sender.SendBatch(ctx, batch)
 	if err := b.route.confirm(batch, results); err != nil {
 		return nil, err
 	}
-	if b.zone != "" {
-		_, _ = results.Exec() // the rows have its error too
-	}
-	rows, _ := results.Query() // the rows have the error too
+	_, _ = results.Exec()
+	rows, _ := results.Query() // the rows have both errors too
 	texts, err := pgx.CollectRows(rows, func(row pgx.CollectableRow) (texts []pgtype.Text, _ error) {
 		for _, raw := range row.RawValues() {
 			texts = append(texts, pgtype.Text{String: string(raw), Valid: raw != nil})

@@ -15,6 +15,9 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+	"github.com/jackc/pgx/v5/stdlib"
+
 	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -32,6 +35,8 @@ func TestCacheMakesNoProgramMuchSlower(t *testing.T) {
 		"a query that DDL has made a write polls":      testHiddenWriteAfterDDL,
 		"no added query keeps reading a whole tenant":  testAddedQueries,
 		"queries pass through while polls are slow":    testSlowPolls,
+		"no added query gets a generic plan":           testGenericPlans,
+		"a bypassing transaction adds one query":       testBypassingTransaction,
 	})
 }
 
@@ -141,40 +146,75 @@ func testLists(t *testing.T, dsn string) {
 
 // The statistics predate the large tenant, so only a measurement shows what its queries cost.
 func testAddedQueries(t *testing.T, dsn string) {
-	const (
-		tenantRows = 20_000
-		writes     = 100
-		rowsRead   = `SELECT sum(idx_tup_read) + (SELECT seq_tup_read FROM pg_stat_user_tables WHERE relname = 'tickets')
-			FROM pg_stat_user_indexes WHERE relname = 'tickets'`
-	)
 	execAt(t, dsn, fmt.Sprintf(`CREATE TABLE tickets (tenant int, number int, is_urgent bool, assignee int, due timestamptz,
 			PRIMARY KEY (tenant, number)) WITH (autovacuum_enabled = off);
 		INSERT INTO tickets SELECT t, n, true, 1, now() FROM generate_series(2, 200) t, generate_series(1, 100) n ORDER BY t;
 		ANALYZE tickets;
 		INSERT INTO tickets SELECT 1, n, n = 1, 1, now() FROM generate_series(1, %d) n;
 		SELECT p2pcache.watch_all()`, tenantRows))
-	read := func() (rows int) {
-		eventually(t, "all connections have reported", func() bool {
-			return dbtest.Ask(t, dsn, "SELECT count(*) FROM pg_stat_activity WHERE datname = current_database()") == "1"
-		})
-		return must(strconv.Atoi(dbtest.Ask(t, dsn, "SELECT ("+rowsRead+")::int")))(t)
-	}
 	for _, query := range []string{
 		"SELECT number FROM tickets WHERE tenant = $1 AND number IN (1, 2) AND is_urgent",
 		"SELECT name FROM tickets JOIN users ON id = assignee WHERE tenant = $1 AND number < 3 AND is_urgent",
 		"SELECT number FROM tickets WHERE tenant = $1 AND number < 3 AND due < now()",
 	} {
-		before := read()
-		i := startInstances(t, 1, withPgx, dsn)[0]
-		i.warm(t, query, 2)
-		for range writes {
-			must(i.ExecContext(t.Context(), "UPDATE tickets SET is_urgent = NOT is_urgent, due = now() - interval '1 h' WHERE tenant = 1 AND number = 1"))(t)
-			i.wantExact(t, query, 1)
-		}
-		check(t, errors.Join(i.Close(), i.cache.Close()))
-		if scans := (read() - before) / tenantRows; scans > writes/2 {
-			t.Errorf("%s has read the tenant %d times for %d writes", query, scans, writes)
-		}
+		wantFewScans(t, dsn, query, 2)
+	}
+}
+
+// Two tenants have nearly all rows, so a generic plan expects to reach its LIMIT soon.
+func testGenericPlans(t *testing.T, dsn string) {
+	execAt(t, dsn, fmt.Sprintf(`CREATE TABLE tickets (tenant int, number int, is_urgent bool, assignee int, due timestamptz,
+			PRIMARY KEY (tenant, number));
+		INSERT INTO tickets SELECT 2 + n %% 2, n, true, 1, now() FROM generate_series(1, %d) n ORDER BY random();
+		INSERT INTO tickets VALUES (1, 1, true, 1, now());
+		ANALYZE tickets;
+		SELECT p2pcache.watch_all()`, tenantRows))
+	wantFewScans(t, dsn, "SELECT number, due FROM tickets WHERE tenant = $1 AND number IN (1, 2)", 1)
+	wantFewScans(t, dsn, "SELECT name, due FROM tickets JOIN users ON id = assignee WHERE tenant = $1 AND number BETWEEN 1 AND 2", 1)
+}
+
+const tenantRows = 20_000
+
+// wantFewScans warms a query for some tenant, and then reloads it often for the first one.
+func wantFewScans(t *testing.T, dsn, query string, warmTenant int) {
+	t.Helper()
+	const (
+		writes   = 100
+		write    = "UPDATE tickets SET is_urgent = NOT is_urgent, due = now() - interval '1 h' WHERE tenant = 1 AND number = 1"
+		rowsRead = `SELECT (sum(idx_tup_read) + (SELECT seq_tup_read FROM pg_stat_user_tables WHERE relname = 'tickets'))::int
+			FROM pg_stat_user_indexes WHERE relname = 'tickets'`
+	)
+	read := func() int {
+		eventually(t, "all connections have reported", func() bool { return connectionsTo(t, dsn) == "0" })
+		return must(strconv.Atoi(dbtest.Ask(t, dsn, rowsRead)))(t)
+	}
+	before := read()
+	i := startInstances(t, 1, withPgx, dsn)[0]
+	i.warm(t, query, warmTenant)
+	for range writes {
+		i.writer(t)(write)
+		i.wantExact(t, query, 1)
+	}
+	check(t, errors.Join(i.Close(), i.cache.Close()))
+	if scans := (read() - before) / tenantRows; scans > writes/2 {
+		t.Errorf("%s has read %d rows %d times, for %d writes", query, tenantRows, scans, writes)
+	}
+}
+
+func testBypassingTransaction(t *testing.T, dsn string) {
+	const reads = 10
+	config, queries := must(pgx.ParseConfig(dsn+" default_transaction_isolation=serializable"))(t), new(queryCounter)
+	config.Tracer = queries
+	i := startInstances(t, 1, withPgx, dsn)[0].connect(t, stdlib.GetConnector(*config))
+	i.warm(t, nameOf, 1)
+	tx := must(i.BeginTx(t.Context(), nil))(t)
+	defer tx.Rollback()
+	queries.Store(0)
+	for range reads {
+		wantName(t, tx, 1, "user 1")
+	}
+	if got := queries.Load(); got > reads+1 {
+		t.Errorf("%d reads have taken %d queries", reads, got)
 	}
 }
 

@@ -3,6 +3,7 @@
 package sqlcache_test
 
 import (
+	"context"
 	"database/sql"
 	"errors"
 	"fmt"
@@ -217,15 +218,23 @@ func testUnusedDatabase(t *testing.T, create func() string) {
 		return sqlcache.Of(db) == nil
 	})
 	restore := must(pgx.Connect(t.Context(), dsn+" application_name=pg_restore"))(t)
-	must(restore.Exec(t.Context(), plainUsers))(t)
-	for began := time.Now(); time.Since(began) < 1200*time.Millisecond; time.Sleep(50 * time.Millisecond) {
-		ask(t.Context(), t, db, nameOf, 1)
+	defer restore.Close(context.Background())
+	for _, step := range []struct{ sql, isEarly string }{
+		{plainUsers, hasSchema},
+		{"CREATE TABLE notes (id int)", "SELECT count(*) > 1 FROM p2pcache.watches"}, // the cache has started
+	} {
+		must(restore.Exec(t.Context(), step.sql))(t)
+		for began := time.Now(); time.Since(began) < 1200*time.Millisecond; time.Sleep(50 * time.Millisecond) {
+			must(restore.Exec(t.Context(), "CREATE INDEX IF NOT EXISTS slow ON users (id)"))(t)
+			ask(t.Context(), t, db, nameOf, 1)
+			describeRow(db.QueryRowContext(t.Context(), "SELECT count(*) FROM notes"), new(string))
+		}
+		if dbtest.Ask(t, dsn, step.isEarly) != "false" {
+			t.Errorf("it has changed the database during a restore: %s", step.isEarly)
+		}
+		must(restore.Exec(t.Context(), "SELECT 1"))(t) // as if a pooler had reused the connection
+		i.warm(t, nameOf, 1)
 	}
-	if dbtest.Ask(t, dsn, hasSchema) != "false" {
-		t.Error("it has installed the schema during a restore")
-	}
-	check(t, restore.Close(t.Context()))
-	i.warm(t, nameOf, 1)
 }
 
 func testOnlyMigration(t *testing.T, create func() string) {

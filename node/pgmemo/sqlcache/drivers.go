@@ -24,6 +24,11 @@ type traits struct {
 	// hasTypedQueries is true if a query sends its arguments like a prepared statement.
 	hasTypedQueries bool
 
+	// customPlan are the first arguments of a query that must not get a generic plan. If there is no
+	// way to prevent that, mayUseGenericPlan is true.
+	customPlan        []driver.NamedValue
+	mayUseGenericPlan bool
+
 	// pid is the process ID that the driver got when it connected, or 0. A pooler makes one up.
 	pid int64
 }
@@ -31,7 +36,12 @@ type traits struct {
 func traitsOf(base driver.Conn) traits {
 	t := traits{name: fmt.Sprintf("%T", base), keepsStatements: true, pid: pidOf(base)}
 	if conn, isPgx := base.(*stdlib.Conn); isPgx {
-		mode := conn.Conn().Config().DefaultQueryExecMode
+		config := conn.Conn().Config()
+		mode := config.DefaultQueryExecMode
+		if mode == pgx.QueryExecModeCacheStatement {
+			t.customPlan = []driver.NamedValue{{Value: pgx.QueryExecModeCacheDescribe}}
+			t.mayUseGenericPlan = config.DescriptionCacheCapacity == 0
+		}
 		t.hasTypedQueries = mode != pgx.QueryExecModeExec && mode != pgx.QueryExecModeSimpleProtocol
 		t.keepsStatements = t.hasTypedQueries
 		t.name += fmt.Sprint(t.hasTypedQueries, scanZones(conn.Conn().TypeMap()))

@@ -259,7 +259,7 @@ func wideQueryOf(template string, described *analysis.List) *wideQuery {
 func (q *call) widenedLayout(ctx context.Context, l list, narrow layout) *widened {
 	w := q.verdict.wide
 	isEncodable := q.traits.hasTypedQueries || q.text.IsAdded(l.Param) // else a hit could hide an error
-	if w == nil || !isEncodable || q.text.Hints != "" || !q.statement.widening.allows() {
+	if w == nil || !isEncodable || q.text.Hints != "" || q.traits.mayUseGenericPlan || !q.statement.widening.allows() {
 		return nil
 	}
 	wide := &call{conn: q.conn, sql: w.sql, text: w.text, statement: w.statement, definitions: q.definitions}
@@ -279,6 +279,7 @@ func (q *call) widenedLayout(ctx context.Context, l list, narrow layout) *widene
 	if !wide.verdict.isAccepted() || wide.setKey() != nil {
 		return nil
 	}
+	wide.args = slices.Concat(q.traits.customPlan, wide.args)
 	return &widened{q: q, wide: wide, list: l, narrow: narrow}
 }
 

@@ -78,6 +78,7 @@ func (q *call) query(ctx context.Context) (driver.Rows, error) {
 		}
 	}
 	if text := q.checkSession(); text != "" {
+		q.leaveClean() // or each of its queries would read the session
 		return q.pass(ctx, reason{byConnection, text})
 	}
 	if err := q.setKey(); err != nil {

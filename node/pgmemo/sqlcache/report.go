@@ -90,8 +90,8 @@ func (c *Cache) rankHints() (first []string) {
 // A [Cache] adds these kinds of problems to [node.Stats], besides those of its database. Their
 // subject is the cache's group.
 const (
-	// ProblemBypassed is a warning for as long as [Stats.IsBypassing] is true, and while the database
-	// or its schema p2pcache is gone.
+	// ProblemBypassed is a warning for as long as [Stats.IsBypassing] is true, and while the
+	// database or its schema p2pcache is gone or unusable.
 	ProblemBypassed node.ProblemKind = "sql-cache-bypassed"
 
 	// ProblemUnreachable is a warning while this instance and another one on the same database
@@ -113,8 +113,8 @@ func (c *Cache) problems(isBypassing bool) (all []node.Problem) {
 	if p := c.period.Load(); p != nil && p.ctx.Err() != nil {
 		all = append(all, node.Problem{
 			Kind: ProblemBypassed, Subject: group,
-			Message: fmt.Sprintf("SQL cache %q is bypassed because the database or its schema p2pcache is gone", group),
-			Remedy:  "run pgmemo.Schema as the database owner, and watch the tables again; caching resumes automatically",
+			Message: fmt.Sprintf("SQL cache %q is bypassed because the database or its schema p2pcache is gone or unusable", group),
+			Remedy:  "see the log for the cause; if the schema is gone, run pgmemo.Schema and watch the tables again; caching resumes automatically",
 		})
 	} else if isBypassing {
 		all = append(all, node.Problem{

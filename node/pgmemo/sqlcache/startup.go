@@ -21,7 +21,7 @@ import (
 // last found without an epoch. At other times, a write waits for a whole lease.
 //
 // A database without an epoch may be about to be restored, and whatever the cache creates there
-// would make the restore fail. So the cache waits while pg_restore runs. If it is to install the
+// would make the restore fail. So the cache waits while a restore runs. If it is to install the
 // schema or triggers, it also waits until the database has a table and the program has used it.
 
 const (
@@ -43,7 +43,7 @@ type attempts struct {
 var (
 	errNoSchema = errors.New("the database lacks the schema p2pcache; set " + watchVariable +
 		"=all, or run pgmemo.Schema and SELECT p2pcache.watch_all() after your migrations")
-	errRestoring = errors.New("pg_restore is connected to the database")
+	errRestoring = errors.New("pg_restore or psql is changing the database")
 	errUnused    = errors.New("the program has not used a table yet")
 	errPausing   = errors.New("the last attempt has failed")
 )
@@ -156,6 +156,7 @@ type installation struct {
 	hasSchema   bool
 	hasTable    bool // of the program
 	isRestoring bool
+	isStandby   bool
 	isPooled    bool
 	localAddr   net.Addr // of the connection
 	addresses   []string // see p2pcache.instance_addresses
@@ -163,12 +164,19 @@ type installation struct {
 
 func (i installation) hasEpoch() bool { return i.addresses != nil }
 
+// isRestoringSQL needs more than the name, which a pooler's connection keeps after the restore. The
+// statements of another role may be hidden.
+const isRestoringSQL = `EXISTS (SELECT FROM pg_stat_activity
+ WHERE datname = current_database() AND application_name IN ('pg_restore', 'psql') AND pid <> pg_backend_pid()
+  AND CASE WHEN state IS NULL THEN application_name = 'pg_restore'
+   ELSE query ~ '(CREATE|ALTER|COPY) ' AND (state <> 'idle' OR state_change > now() - interval '2 s') END)`
+
 const installationSQL = `SELECT current_database()::text, pg_backend_pid()::int8, namespace IS NOT NULL,
  EXISTS (SELECT FROM pg_proc WHERE proname = 'instance_addresses' AND pronamespace = namespace),
  EXISTS (SELECT FROM pg_class c
   WHERE c.oid >= 16384 AND relkind IN ('r', 'p') AND relpersistence <> 't' AND relnamespace IS DISTINCT FROM namespace
    AND NOT EXISTS (SELECT FROM pg_depend WHERE classid = 'pg_class'::regclass AND objid = c.oid AND deptype = 'e' OFFSET 0)),
- EXISTS (SELECT FROM pg_stat_activity WHERE datname = current_database() AND application_name = 'pg_restore'),
+ ` + isRestoringSQL + `, pg_is_in_recovery(),
  CASE WHEN current_setting('server_version_num')::int < 150000 THEN 'PostgreSQL 15 or newer is required'
   WHEN pg_is_in_recovery() THEN 'the PostgreSQL server is a standby'
   WHEN NOT has_schema_privilege(namespace, 'USAGE')
@@ -201,7 +209,7 @@ func (s *supervisor) read(ctx context.Context) (found installation, err error) {
 		hasList bool
 	)
 	row := s.conn.QueryRow(ctx, installationSQL, pgx.QueryExecModeExec)
-	err = row.Scan(&found.database, &pid, &found.hasSchema, &hasList, &found.hasTable, &found.isRestoring, &found.obstacle)
+	err = row.Scan(&found.database, &pid, &found.hasSchema, &hasList, &found.hasTable, &found.isRestoring, &found.isStandby, &found.obstacle)
 	if err == nil && hasList && found.obstacle == "" {
 		err = s.conn.QueryRow(ctx, "SELECT p2pcache.instance_addresses()", pgx.QueryExecModeExec).Scan(&found.addresses)
 	}

@@ -120,10 +120,11 @@ type supervisor struct {
 	opens    uint64    // lifecycle.opens at the last step
 	activeAt time.Time // the last step that has found a connection
 
-	conn     *pgx.Conn // for the looks, or nil
-	lookAt   time.Time // when the next one is due
-	failures uint64    // Tracker.Failures before the last one
-	attempts attempts
+	conn       *pgx.Conn // for the looks, or nil
+	lookAt     time.Time // when the next one is due
+	failures   uint64    // Tracker.Failures before the last one
+	lacksEpoch bool      // polls have failed, and then the last look has found no epoch
+	attempts   attempts
 
 	member   *member          // nil until the database is ready
 	tracker  tracking.Tracker // nil before the first period
@@ -191,19 +192,28 @@ func (s *supervisor) isProgramIdle() bool {
 	return time.Since(s.activeAt) >= restAfter && !c.confirmer.isBehind()
 }
 
-// checkSchema looks at the database if polls have failed, and ends the period if it is gone.
+// checkSchema looks at the database if polls have failed, and ends the period if they must.
 func (s *supervisor) checkSchema() {
 	c := s.cache
 	failures := s.tracker.Failures()
-	if failures == s.failures || time.Now().Before(s.lookAt) {
+	if time.Now().Before(s.lookAt) {
+		return
+	}
+	if failures == s.failures {
+		s.lacksEpoch = false
 		return
 	}
 	s.failures = failures
 	found, err := s.look()
 	s.disconnect()
 	pgErr, isOfServer := errors.AsType[*pgconn.PgError](err)
-	lacksDatabase := isOfServer && pgErr.Code == "3D000" // invalid_catalog_name
-	if !lacksDatabase && (err != nil || found.hasSchema) {
+	isGone := (isOfServer && pgErr.Code == "3D000") || (err == nil && !found.hasSchema) // invalid_catalog_name
+
+	// After a restart of the server, the next poll starts an epoch. If none does, the schema is
+	// unusable, as for lack of a privilege.
+	lackedEpoch := s.lacksEpoch
+	s.lacksEpoch = err == nil && !found.hasEpoch() && !found.isStandby
+	if isUnusable := lackedEpoch && s.lacksEpoch; !isGone && !isUnusable {
 		return
 	}
 
@@ -214,6 +224,6 @@ func (s *supervisor) checkSchema() {
 	c.isStarted.Store(false)
 	c.period.Load().end()
 	s.watching.Wait()
-	s.attempts, s.lookAt = attempts{}, time.Time{}
-	c.log.Warn().Err(err).Msg("the database or its schema p2pcache is gone; all statements go to the database until the SQL cache has started again")
+	s.attempts, s.lookAt, s.lacksEpoch = attempts{}, time.Time{}, false
+	c.log.Warn().Err(err).Msg("the database or its schema p2pcache is gone or unusable; all statements go to the database until the SQL cache has started again")
 }

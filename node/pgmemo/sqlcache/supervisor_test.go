@@ -24,6 +24,7 @@ func TestCacheFollowsItsProgramAndItsDatabase(t *testing.T) {
 		"it has no connection while the program has none":  testRest,
 		"it keeps polling for the values of memo":          testNoRestWithTags,
 		"no write waits while the schema is gone":          testLostSchema,
+		"no write waits while the schema is unusable":      testUnusableSchema,
 		"a new database with the old name has its results": testNewDatabase,
 	})
 }
@@ -107,6 +108,19 @@ func testLostSchema(t *testing.T, dsn string) {
 	if left := i.problems(sqlcache.ProblemBypassed); len(left) > 0 {
 		t.Errorf("the problems are still %+v", left)
 	}
+}
+
+func testUnusableSchema(t *testing.T, dsn string) {
+	i := startInstances(t, 1, withPgx, dsn)[0]
+	i.warm(t, nameOf, 1)
+	execAt(t, dsn, "REVOKE USAGE ON SCHEMA p2pcache FROM app")
+	began := time.Now()
+	i.writer(t)("DO 'BEGIN END'")
+	if took := time.Since(began); took >= patience {
+		t.Errorf("a write has waited for %v", took)
+	}
+	execAt(t, dsn, "GRANT USAGE ON SCHEMA p2pcache TO app")
+	i.warm(t, nameOf, 1)
 }
 
 func testNewDatabase(t *testing.T, dsn string) {

@@ -92,19 +92,22 @@ func (s *supervisor) watchLastMigration() {
 // executor is a pgx.Conn or a pgxpool.Pool.
 type executor interface {
 	Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error)
-	Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error)
+	QueryRow(ctx context.Context, sql string, args ...any) pgx.Row
 }
 
 // watchTables has asked for another attempt if it is not done.
 func (c *Cache) watchTables(ctx context.Context, db executor) (isDone bool) {
 	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	const list = "SELECT p2pcache.tables_to_watch(current_schemas(false))::regclass::text"
-	rows, _ := db.Query(ctx, list, pgx.QueryExecModeExec) // the rows have the error too
-	tables, err := pgx.CollectRows(rows, pgx.RowTo[string])
+	const list = "SELECT ARRAY(SELECT p2pcache.tables_to_watch(current_schemas(false))::regclass::text), " + isRestoringSQL
+	var (
+		tables      []string
+		isRestoring bool
+	)
+	err := db.QueryRow(ctx, list, pgx.QueryExecModeExec).Scan(&tables, &isRestoring)
 	isDone = err == nil
 	for _, name := range tables {
-		if c.isResting.Load() {
+		if isRestoring || c.isResting.Load() { // a dump has the triggers after the rows
 			isDone = false
 			break
 		}

@@ -100,8 +100,8 @@ var tablesSQL string
 // Survey says what statements may do beyond what their texts show.
 type Survey struct {
 	// IsClear is false if some query could have an effect although its text calls only trusted
-	// names: through a view, a policy, an operator, a cast, a domain, or a user's function with such
-	// a name.
+	// names: through a view, a policy, an operator, a cast, a domain, or a user's function with
+	// such a name.
 	IsClear bool
 
 	// VolatileNames are the trusted names that a user's volatile function has.

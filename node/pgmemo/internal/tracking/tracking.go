@@ -131,8 +131,9 @@ type Tracker interface {
 	// with a new snapshot, on a connection with a session that CheckSession accepts.
 	Track(ctx context.Context, q Query) (Tracked, error)
 
-	// RunIfCheap calls run, which sends the query added in place of the program's own. It returns
-	// an error only if it has not called run, mostly ErrCostly.
+	// RunIfCheap calls run, which sends the query added in place of the program's own, and has
+	// the server plan it for its arguments. It returns an error only if it has not called run,
+	// mostly ErrCostly.
 	RunIfCheap(ctx context.Context, added, own Statement, run func()) error
 
 	// Survey calls analysis.TakeSurvey.
