@@ -57,7 +57,8 @@ func (b *binding) distances(ctx context.Context, boundary analysis.Boundary, at 
 	if err != nil {
 		return 0, 0, err
 	}
-	rows, err := b.selectIfCheap(ctx, tracking.Statement{SQL: boundary.SQL, Args: args}, tagSet{})
+	q := addedQuery{added: tracking.Statement{SQL: boundary.SQL, Args: args}, isSkewed: boundary.IsSkewed}
+	rows, err := b.selectIfCheap(ctx, q, tagSet{})
 	if errors.Is(err, tracking.ErrCostly) {
 		return 0, 0, errCostlyWindow
 	}

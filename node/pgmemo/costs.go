@@ -17,8 +17,8 @@ import (
 // and queries without their lists. Each lacks some conditions of the program's query, so it may
 // read far more rows, however few it returns.
 //
-// The planner's estimate keeps the worst ones from running at all. But estimates are wrong for
-// skewed data, so EXPLAIN ANALYZE also counts the work of a sample of the runs. The sample is by
+// The planner's estimate keeps the worst ones from running at all. But estimates can be far too
+// low, so EXPLAIN ANALYZE also counts the work of a sample of the runs. The sample is by
 // time: the longer a run takes, the likelier it is measured. Time alone would not do, because it
 // also grows with the load of the machine.
 
@@ -46,6 +46,7 @@ const customPlanSQL = "SELECT pg_catalog.set_config('plan_cache_mode', 'force_cu
 // addedQuery is one that the cache sends besides the program's own, or in place of it.
 type addedQuery struct {
 	added, own tracking.Statement
+	isSkewed   bool // an estimate holds only for its arguments, so each run needs one
 
 	// selectValue returns the only value of a query.
 	selectValue func(ctx context.Context, sql string, args []any) ([]byte, error)
@@ -65,18 +66,26 @@ func newCosts() *costs {
 func (c *costs) admit(ctx context.Context, q addedQuery) (*account, error) {
 	id := xxhash.Sum64String(q.added.SQL + q.own.SQL)
 	a, ok := c.accounts.Get(id)
-	if !ok || a.hasExpired() {
-		isCostly, err := q.exceeds(ctx, "EXPLAIN (FORMAT JSON) ", planNode.estimate, freeEstimate)
-		if err != nil {
-			return nil, err
-		}
+	isNew := !ok || a.hasExpired()
+	if !isNew && a.isRefused() {
+		return nil, tracking.ErrCostly
+	}
+	if !isNew && !q.isSkewed {
+		return a, nil
+	}
+
+	isCostly, err := q.exceeds(ctx, "EXPLAIN (FORMAT JSON) ", planNode.estimate, freeEstimate)
+	if err != nil {
+		return nil, err
+	}
+	if isNew {
 		a = new(account)
-		if isCostly {
+		if isCostly && !q.isSkewed {
 			a.refuseFor(rememberFor)
 		}
 		c.accounts.Add(id, a)
 	}
-	if a.isRefused() {
+	if isCostly {
 		return nil, tracking.ErrCostly
 	}
 	return a, nil

@@ -75,7 +75,7 @@ func (b *binding) runLookup(ctx context.Context, l *analysis.Lookup) ([][]value,
 		return nil, errNoKey
 	}
 
-	rows, err := b.selectIfCheap(ctx, tracking.Statement{SQL: sql, Args: args}, tags)
+	rows, err := b.selectIfCheap(ctx, addedQuery{added: tracking.Statement{SQL: sql, Args: args}, isSkewed: l.IsSkewed()}, tags)
 	if errors.Is(err, tracking.ErrCostly) {
 		return nil, errNoKey
 	}
@@ -91,10 +91,10 @@ func (b *binding) runLookup(ctx context.Context, l *analysis.Lookup) ([][]value,
 	return outputs, nil
 }
 
-// selectIfCheap runs an added query, unless it fails with tracking.ErrCostly. It first makes the
-// load depend on some tags.
-func (b *binding) selectIfCheap(ctx context.Context, added tracking.Statement, tags tagSet) ([][]pgtype.Text, error) {
-	q := addedQuery{added: added, own: tracking.Statement{SQL: b.sql, Args: b.args}, selectValue: b.selectValue}
+// selectIfCheap runs a query besides the binding's own, unless it fails with tracking.ErrCostly. It
+// first makes the load depend on some tags.
+func (b *binding) selectIfCheap(ctx context.Context, q addedQuery, tags tagSet) ([][]pgtype.Text, error) {
+	q.own, q.selectValue = tracking.Statement{SQL: b.sql, Args: b.args}, b.selectValue
 	account, err := b.db.costs.admit(ctx, q)
 	if err != nil {
 		return nil, err
@@ -104,7 +104,7 @@ func (b *binding) selectIfCheap(ctx context.Context, added tracking.Statement, t
 	}
 	b.db.lookups.Add(1)
 	began := time.Now()
-	rows, err := b.selectTexts(ctx, added.SQL, added.Args)
+	rows, err := b.selectTexts(ctx, q.added.SQL, q.added.Args)
 	account.settle(ctx, q, began, err)
 	return rows, err
 }

@@ -89,7 +89,7 @@ func (cfg Config) validate() error {
 // Cache caches the queries of the connections that it has wrapped. It is safe for concurrent use.
 type Cache struct {
 	cfg     Config
-	process *local.Process
+	process *process
 	log     zerolog.Logger // for a driver, it is set at the first connection
 	lifecycle
 
@@ -137,10 +137,7 @@ func New(ctx context.Context, n *node.Node, dsn string, cfg Config) (*Cache, err
 	return newIn(ctx, &thisProcess, n, dsn, cfg)
 }
 
-// thisProcess is global, because the guarantee is about all that a process has seen.
-var thisProcess local.Process
-
-func newIn(ctx context.Context, process *local.Process, n *node.Node, dsn string, cfg Config) (*Cache, error) {
+func newIn(ctx context.Context, p *process, n *node.Node, dsn string, cfg Config) (*Cache, error) {
 	if n == nil {
 		return nil, errors.New("sqlcache: the *node.Node argument must not be nil")
 	}
@@ -148,7 +145,7 @@ func newIn(ctx context.Context, process *local.Process, n *node.Node, dsn string
 	if err := cmp.Or(cfg.validate(), err); err != nil {
 		return nil, fmt.Errorf("sqlcache: %w", err)
 	}
-	c := newCache(process, cfg)
+	c := newCache(p, cfg)
 	c.log = n.Logger()
 	if err := c.start(ctx, n, cfg.Tags, poolConfig); err != nil {
 		return nil, fmt.Errorf("sqlcache: %w", errors.Join(err, c.Close()))
@@ -159,9 +156,9 @@ func newIn(ctx context.Context, process *local.Process, n *node.Node, dsn string
 }
 
 // newCache returns a Cache whose connections pass all statements through until it is started.
-func newCache(process *local.Process, cfg Config) *Cache {
+func newCache(p *process, cfg Config) *Cache {
 	c := &Cache{
-		cfg: cfg.withDefaults(), process: process,
+		cfg: cfg.withDefaults(), process: p,
 		statements: newStatements(), analyzing: make(chan struct{}, maxAnalyses),
 	}
 	c.renewals.Interval = renewalPause
@@ -228,7 +225,7 @@ func (c *Cache) start(ctx context.Context, n *node.Node, tags *memo.Tags, poolCo
 
 func (c *Cache) openResults(ctx context.Context, tags *memo.Tags, opened *closers) (err error) {
 	c.results, err = c.tracker.Start(ctx, local.Config{
-		Process: c.process, MaxBytes: c.cfg.MaxBytes, Strict: c.cfg.Strict, Poll: c.cfg.Follow.Poll,
+		Process: &c.process.Process, MaxBytes: c.cfg.MaxBytes, Strict: c.cfg.Strict, Poll: c.cfg.Follow.Poll,
 		Unmarshal: func(encoded []byte) (local.Value, error) { return unmarshalResult(encoded) },
 	}, c.cfg.Tags != nil)
 	if err != nil {
@@ -317,7 +314,7 @@ type connector struct {
 
 // Connect implements driver.Connector.
 func (c connector) Connect(ctx context.Context) (driver.Conn, error) {
-	opened, err := c.base.Connect(ctx)
+	opened, err := c.cache.process.connect(ctx, c.base.Connect)
 	if err != nil {
 		return nil, err
 	}
@@ -342,7 +339,7 @@ func (c *Cache) wrap(ctx context.Context, opened driver.Conn) (driver.Conn, erro
 		return cn, nil
 	}
 	if err := cn.readSession(ctx); err != nil {
-		c.closes.Add(1)
+		c.noteClosed()
 		_ = base.Close() // it is probably broken
 		return nil, err
 	}

@@ -356,7 +356,7 @@ func (cn *conn) Unwrap() driver.Conn {
 func (cn *conn) Close() error {
 	cn.park()
 	err := cn.base.Close()
-	cn.cache.closes.Add(1)
+	cn.cache.noteClosed()
 	if cn.owner != nil {
 		err = errors.Join(err, cn.owner.Close())
 	}

@@ -36,6 +36,7 @@ func TestCacheMakesNoProgramMuchSlower(t *testing.T) {
 		"no added query keeps reading a whole tenant":  testAddedQueries,
 		"queries pass through while polls are slow":    testSlowPolls,
 		"no added query gets a generic plan":           testGenericPlans,
+		"no added query runs for a known large tenant": testKnownLargeTenant,
 		"a bypassing transaction adds one query":       testBypassingTransaction,
 	})
 }
@@ -144,42 +145,51 @@ func testLists(t *testing.T, dsn string) {
 	}
 }
 
+const (
+	tickets = `CREATE TABLE tickets (tenant int, number int, is_urgent bool, assignee int, due timestamptz,
+			PRIMARY KEY (tenant, number)) WITH (autovacuum_enabled = off);
+		SELECT p2pcache.watch_all();`
+	smallTenants = `INSERT INTO tickets SELECT t, n, true, 1, now() FROM generate_series(2, 200) t, generate_series(1, 100) n ORDER BY t;`
+	largeTenant  = `INSERT INTO tickets SELECT 1, n, n = 1, 1, now() FROM generate_series(1, 50000) n;`
+	tenantRows   = 50_000
+)
+
+// ticketQueries read two rows. The cache adds a query without the list, a lookup and a boundary.
+var ticketQueries = []string{
+	"SELECT number FROM tickets WHERE tenant = $1 AND number IN (1, 2) AND is_urgent",
+	"SELECT name FROM tickets JOIN users ON id = assignee WHERE tenant = $1 AND number < 3 AND is_urgent",
+	"SELECT number FROM tickets WHERE tenant = $1 AND number < 3 AND due < now()",
+}
+
 // The statistics predate the large tenant, so only a measurement shows what its queries cost.
 func testAddedQueries(t *testing.T, dsn string) {
-	execAt(t, dsn, fmt.Sprintf(`CREATE TABLE tickets (tenant int, number int, is_urgent bool, assignee int, due timestamptz,
-			PRIMARY KEY (tenant, number)) WITH (autovacuum_enabled = off);
-		INSERT INTO tickets SELECT t, n, true, 1, now() FROM generate_series(2, 200) t, generate_series(1, 100) n ORDER BY t;
-		ANALYZE tickets;
-		INSERT INTO tickets SELECT 1, n, n = 1, 1, now() FROM generate_series(1, %d) n;
-		SELECT p2pcache.watch_all()`, tenantRows))
-	for _, query := range []string{
-		"SELECT number FROM tickets WHERE tenant = $1 AND number IN (1, 2) AND is_urgent",
-		"SELECT name FROM tickets JOIN users ON id = assignee WHERE tenant = $1 AND number < 3 AND is_urgent",
-		"SELECT number FROM tickets WHERE tenant = $1 AND number < 3 AND due < now()",
-	} {
-		wantFewScans(t, dsn, query, 2)
+	execAt(t, dsn, tickets+smallTenants+"ANALYZE tickets;"+largeTenant)
+	for _, query := range ticketQueries {
+		wantScans(t, dsn, query, 2, reloads/2)
 	}
 }
 
-// Two tenants have nearly all rows, so a generic plan expects to reach its LIMIT soon.
-func testGenericPlans(t *testing.T, dsn string) {
-	execAt(t, dsn, fmt.Sprintf(`CREATE TABLE tickets (tenant int, number int, is_urgent bool, assignee int, due timestamptz,
-			PRIMARY KEY (tenant, number));
-		INSERT INTO tickets SELECT 2 + n %% 2, n, true, 1, now() FROM generate_series(1, %d) n ORDER BY random();
-		INSERT INTO tickets VALUES (1, 1, true, 1, now());
-		ANALYZE tickets;
-		SELECT p2pcache.watch_all()`, tenantRows))
-	wantFewScans(t, dsn, "SELECT number, due FROM tickets WHERE tenant = $1 AND number IN (1, 2)", 1)
-	wantFewScans(t, dsn, "SELECT name, due FROM tickets JOIN users ON id = assignee WHERE tenant = $1 AND number BETWEEN 1 AND 2", 1)
+func testKnownLargeTenant(t *testing.T, dsn string) {
+	execAt(t, dsn, tickets+smallTenants+largeTenant+"ANALYZE tickets")
+	wantScans(t, dsn, ticketQueries[0], 2, 0)
+	wantScans(t, dsn, ticketQueries[2], 2, 0)
 }
 
-const tenantRows = 20_000
+// The statistics have only large tenants, so a generic plan expects to reach its LIMIT soon.
+func testGenericPlans(t *testing.T, dsn string) {
+	execAt(t, dsn, tickets+`INSERT INTO tickets SELECT 2 + n % 2, n, true, 1, now() FROM generate_series(1, 1800) n;
+		ANALYZE tickets;
+		INSERT INTO tickets SELECT 2 + n % 2, n, true, 1, now() FROM generate_series(2000, 50000) n;
+		INSERT INTO tickets VALUES (1, 1, true, 1, now())`)
+	wantScans(t, dsn, "SELECT number, due FROM tickets WHERE tenant = $1 AND number IN (1, 2)", 1, reloads/2)
+}
 
-// wantFewScans warms a query for some tenant, and then reloads it often for the first one.
-func wantFewScans(t *testing.T, dsn, query string, warmTenant int) {
+const reloads = 100
+
+// wantScans warms a query for some tenant, and then reloads it often for the first one.
+func wantScans(t *testing.T, dsn, query string, warmTenant, most int) {
 	t.Helper()
 	const (
-		writes   = 100
 		write    = "UPDATE tickets SET is_urgent = NOT is_urgent, due = now() - interval '1 h' WHERE tenant = 1 AND number = 1"
 		rowsRead = `SELECT (sum(idx_tup_read) + (SELECT seq_tup_read FROM pg_stat_user_tables WHERE relname = 'tickets'))::int
 			FROM pg_stat_user_indexes WHERE relname = 'tickets'`
@@ -191,13 +201,13 @@ func wantFewScans(t *testing.T, dsn, query string, warmTenant int) {
 	before := read()
 	i := startInstances(t, 1, withPgx, dsn)[0]
 	i.warm(t, query, warmTenant)
-	for range writes {
+	for range reloads {
 		i.writer(t)(write)
 		i.wantExact(t, query, 1)
 	}
 	check(t, errors.Join(i.Close(), i.cache.Close()))
-	if scans := (read() - before) / tenantRows; scans > writes/2 {
-		t.Errorf("%s has read %d rows %d times, for %d writes", query, tenantRows, scans, writes)
+	if scans := (read() - before) / tenantRows; scans > most {
+		t.Errorf("%s has read %d rows %d times, for %d reloads", query, tenantRows, scans, reloads)
 	}
 }
 

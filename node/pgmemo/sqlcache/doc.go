@@ -57,6 +57,7 @@ package sqlcache
 //	driver.go      the driver "p2pcache", Wrap and Of
 //	supervisor.go  when a cache is started, and when it closes its connections
 //	startup.go     what a start needs of the database
+//	process.go     what all caches of a process share
 //	member.go      the node of all drivers, and how it finds the others
 //	watch.go       P2PCACHE_SQL_WATCH
 //	cache.go       Cache, its Config, and the connector

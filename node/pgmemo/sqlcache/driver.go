@@ -139,12 +139,8 @@ type handle struct {
 
 // Connect implements driver.Connector. The wrapped driver comes first, so the program gets its
 // errors while the server is down.
-func (h *handle) Connect(ctx context.Context) (opened driver.Conn, err error) {
-	if h.connector != nil {
-		opened, err = h.connector.Connect(ctx)
-	} else {
-		opened, err = h.base.Open(h.database.dsn)
-	}
+func (h *handle) Connect(ctx context.Context) (driver.Conn, error) {
+	opened, err := h.database.cache.process.connect(ctx, h.connectBase)
 	if err != nil {
 		return nil, err
 	}
@@ -155,6 +151,13 @@ func (h *handle) Connect(ctx context.Context) (opened driver.Conn, err error) {
 		h.pqWarning.Do(func() { warnOfPq(h.database.cache.log) })
 	}
 	return h.database.cache.wrap(ctx, opened)
+}
+
+func (h *handle) connectBase(ctx context.Context) (driver.Conn, error) {
+	if h.connector != nil {
+		return h.connector.Connect(ctx)
+	}
+	return h.base.Open(h.database.dsn)
 }
 
 func warnOfPq(log zerolog.Logger) {
@@ -209,6 +212,8 @@ type database struct {
 
 // awaitStart begins to start the cache at its first call. It fails only for invalid variables.
 func (d *database) awaitStart(ctx context.Context, opened driver.Conn) error {
+	d.cache.noteOpened()
+	defer d.cache.noteClosed()
 	attempted, err := d.beginStart(opened)
 	if err != nil {
 		return err
@@ -255,6 +260,8 @@ func (d *database) requestStart() {
 		return
 	}
 	d.requested.Do(func() {
+		c.noteOpened() // the supervisor rests otherwise
+		defer c.noteClosed()
 		c.noteUsed()
 		attempted, endWait := context.WithTimeout(c.life, firstStartWait)
 		defer endWait()

@@ -41,6 +41,7 @@ func TestDriver(t *testing.T) {
 		"a lock in one pool counts for the others":  testTwoPools,
 		"it installs nothing in an unused database": testUnusedDatabase,
 		"a program may come only to migrate":        testOnlyMigration,
+		"a start does not block a DROP DATABASE":    testDropDuringStart,
 		"it warns once of lib/pq":                   testPqWarning,
 		"an invalid setting is an error":            testInvalidSettings,
 	} {
@@ -255,6 +256,16 @@ func testOnlyMigration(t *testing.T, create func() string) {
 	if got := dbtest.Ask(t, dsn, "SELECT rel::text FROM p2pcache.watches"); got != "users" {
 		t.Errorf("these are watched: %s", got)
 	}
+}
+
+func testDropDuringStart(t *testing.T, create func() string) {
+	t.Setenv("P2PCACHE_SQL_WATCH", "all")
+	dsn := create()
+	db := openByName(t, "p2pcache", dsn)
+	wantName(t, db, 2, "")
+	db.SetMaxIdleConns(0)
+	database, admin := asAdmin(t, dsn)
+	execAt(t, admin, "DROP DATABASE "+database)
 }
 
 func testPqWarning(t *testing.T, create func() string) {

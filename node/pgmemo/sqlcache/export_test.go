@@ -12,7 +12,7 @@ import (
 )
 
 // Process is what the caches of one process share.
-type Process = local.Process
+type Process = process
 
 // NewIn is New for a cache in a simulated process. Otherwise the statements of one test or instance
 // would make all others poll, and so hide their stale reads.

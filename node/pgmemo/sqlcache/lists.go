@@ -341,7 +341,8 @@ func (l *widened) loadWide(ctx context.Context) (driver.Rows, error) {
 	if rows, ok := loaded.(*bufferedRows); ok && rows.rest == nil && !rows.hasFailed() {
 		if filtered, ok := l.filter(rows.result); ok {
 			s.widening.spend(rows.rows - filtered.rows)
-			s.countMiss(l.q.isReload, time.Since(began), 0, nil)
+			// The program's own query is not timed, and may be far faster.
+			s.countMiss(l.q.isReload, min(time.Since(began), maxOverhead), 0, nil)
 			return &bufferedRows{result: filtered}, nil
 		}
 	}

@@ -48,29 +48,27 @@ var (
 	errPausing   = errors.New("the last attempt has failed")
 )
 
-func (s *supervisor) startIfDue() {
+func (s *supervisor) tryStart(ctx context.Context) {
 	c, a := s.cache, &s.attempts
-	isUseNew := a.awaitsUse && c.isUsed.Load()
-	if time.Now().Before(s.lookAt) && !isUseNew {
-		return
-	}
-	err := s.attempt()
+	err := s.attempt(ctx)
 	a.awaitsUse = errors.Is(err, errUnused)
 	switch {
 	case err == nil:
 		s.disconnect()
 		s.lookAt = time.Time{}
 		c.log.Info().Str("group", groupName(c.cfg)).Msg("SQL cache started")
-	case !a.isLogged && !a.awaitsUse && c.life.Err() == nil:
+	case ctx.Err() != nil: // the next attempt need not wait
+		a.pause, a.retryAt = 0, time.Time{}
+	case !a.isLogged && !a.awaitsUse:
 		a.isLogged = true
 		c.log.Warn().Err(err).Msg("cannot start the SQL cache; all statements go to the database until it has started")
 	}
 }
 
-func (s *supervisor) attempt() error {
+func (s *supervisor) attempt(ctx context.Context) error {
 	a := &s.attempts
 	a.isUsed = s.cache.isUsed.Swap(false) || a.isUsed
-	found, err := s.look()
+	found, err := s.look(ctx)
 	if err != nil {
 		s.disconnect()
 		return err
@@ -96,7 +94,7 @@ func (s *supervisor) attempt() error {
 	}
 	a.pause = min(max(2*a.pause, lookEvery/2), maxStartPause)
 	a.retryAt = time.Now().Add(a.pause)
-	ctx, cancel := context.WithTimeout(s.cache.life, startTimeout)
+	ctx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
 	if err := s.install(ctx, found); err != nil {
 		return err
@@ -185,10 +183,10 @@ const installationSQL = `SELECT current_database()::text, pg_backend_pid()::int8
 FROM to_regnamespace('p2pcache') namespace`
 
 // look also notes if there is no epoch.
-func (s *supervisor) look() (installation, error) {
+func (s *supervisor) look(ctx context.Context) (installation, error) {
 	began := time.Now()
 	s.lookAt = began.Add(lookEvery)
-	found, err := s.read(s.cache.life)
+	found, err := s.read(ctx)
 
 	// With an obstacle, or a connection string that can never work, the writes count as another
 	// program's.

@@ -24,7 +24,8 @@ import (
 // In either state, it rests while the program has no connection. It then closes its own, and sends
 // no query in the background, because DROP DATABASE and CREATE DATABASE with a TEMPLATE fail while
 // anybody is connected. A resting cache keeps its results, and a statement may use it at any time:
-// the poll that it needs opens a connection again.
+// the poll that it needs opens a connection again. So it also rests while the server has no room
+// for the program's connections: see process.connect.
 
 const (
 	// restAfter, and three times superviseEvery, must stay below the 3 s that the guide promises.
@@ -71,6 +72,8 @@ func (c *Cache) noteOpened() {
 	}
 }
 
+func (c *Cache) noteClosed() { c.closes.Add(1) }
+
 func (c *Cache) noteUsed() {
 	if !c.isStarted.Load() {
 		c.isUsed.Store(true)
@@ -110,15 +113,16 @@ func sleep(ctx context.Context, d time.Duration) bool {
 	return ctx.Err() == nil
 }
 
-// supervisor changes the states of a Cache. One goroutine uses it.
+// supervisor changes the states of a Cache. It is not safe for concurrent use.
 type supervisor struct {
 	environment // zero for a cache from New
 	cache       *Cache
 	poolConfig  *pgxpool.Config
 	configErr   error // in place of poolConfig
 
-	opens    uint64    // lifecycle.opens at the last step
-	activeAt time.Time // the last step that has found a connection
+	// Only isProgramIdle uses these.
+	opens    uint64    // lifecycle.opens at its last call
+	activeAt time.Time // its last call that has found a connection
 
 	conn       *pgx.Conn // for the looks, or nil
 	lookAt     time.Time // when the next one is due
@@ -126,9 +130,10 @@ type supervisor struct {
 	lacksEpoch bool      // polls have failed, and then the last look has found no epoch
 	attempts   attempts
 
-	member   *member          // nil until the database is ready
-	tracker  tracking.Tracker // nil before the first period
-	watching sync.WaitGroup
+	member    *member          // nil until the database is ready
+	tracker   tracking.Tracker // nil before the first period
+	watching  sync.WaitGroup
+	isCrowded bool // see process.isCrowded
 }
 
 // run lasts until Close. It calls endWait after its first attempt to start.
@@ -145,7 +150,7 @@ func (s *supervisor) run(endWait func()) {
 		case <-ticker.C:
 		case <-c.wake:
 		case endWait = <-c.requests:
-			s.activeAt, s.lookAt = time.Now(), time.Time{}
+			s.lookAt = time.Time{}
 		}
 	}
 	s.watching.Wait()
@@ -163,15 +168,17 @@ func (s *supervisor) step(endWait func()) {
 	switch {
 	case isIdle:
 		s.disconnect()
+	case time.Now().Before(s.lookAt) && !(s.attempts.awaitsUse && c.isUsed.Load()):
 	case wasStarted:
 		s.checkSchema()
 	default:
-		s.startIfDue()
+		s.whileProgramIsActive(s.tryStart)
 	}
+	s.checkCrowding()
 
 	// Values of memo caches need polls even if the program has no connection.
 	if s.tracker != nil && c.cfg.Tags == nil {
-		s.tracker.SetResting(isIdle || !c.isStarted.Load())
+		s.tracker.SetResting(isIdle || s.isCrowded || !c.isStarted.Load())
 	}
 	if s.watchesAll && !wasStarted && c.isStarted.Load() {
 		ctx := c.period.Load().ctx
@@ -192,19 +199,46 @@ func (s *supervisor) isProgramIdle() bool {
 	return time.Since(s.activeAt) >= restAfter && !c.confirmer.isBehind()
 }
 
+func (s *supervisor) checkCrowding() {
+	wasCrowded := s.isCrowded
+	s.isCrowded = s.cache.process.isCrowded()
+	if !s.isCrowded {
+		return
+	}
+	s.disconnect()
+	if !wasCrowded {
+		s.cache.log.Warn().Str("remedy", "raise max_connections or the CONNECTION LIMIT, or lower SetMaxOpenConns").
+			Msg("PostgreSQL has refused a connection of the program; the SQL cache keeps no idle connection for a minute, so writes may be slower")
+	}
+}
+
+// whileProgramIsActive ends the context of f if the program becomes idle. A new connection waits
+// for a DROP DATABASE, which waits for those that f has opened before.
+func (s *supervisor) whileProgramIsActive(f func(context.Context)) {
+	ctx, cancel := context.WithCancel(s.cache.life)
+	var checking sync.WaitGroup
+	defer checking.Wait()
+	defer cancel()
+	checking.Go(func() {
+		for sleep(ctx, superviseEvery) {
+			if s.isProgramIdle() {
+				cancel()
+			}
+		}
+	})
+	f(ctx)
+}
+
 // checkSchema looks at the database if polls have failed, and ends the period if they must.
 func (s *supervisor) checkSchema() {
 	c := s.cache
 	failures := s.tracker.Failures()
-	if time.Now().Before(s.lookAt) {
-		return
-	}
 	if failures == s.failures {
 		s.lacksEpoch = false
 		return
 	}
 	s.failures = failures
-	found, err := s.look()
+	found, err := s.look(c.life)
 	s.disconnect()
 	pgErr, isOfServer := errors.AsType[*pgconn.PgError](err)
 	isGone := (isOfServer && pgErr.Code == "3D000") || (err == nil && !found.hasSchema) // invalid_catalog_name

@@ -23,6 +23,7 @@ func TestCacheFollowsItsProgramAndItsDatabase(t *testing.T) {
 	runCases(t, map[string]func(*testing.T, string){
 		"it has no connection while the program has none":  testRest,
 		"it keeps polling for the values of memo":          testNoRestWithTags,
+		"it makes room for the program's connections":      testCrowded,
 		"no write waits while the schema is gone":          testLostSchema,
 		"no write waits while the schema is unusable":      testUnusableSchema,
 		"a new database with the old name has its results": testNewDatabase,
@@ -80,6 +81,26 @@ func testNoRestWithTags(t *testing.T, dsn string) {
 	eventually(t, "the program counts as idle", i.cache.IsResting)
 	execAt(t, dsn, "UPDATE users SET name = 'new'")
 	eventually(t, "the value is invalidated", func() bool { return must(names.Get(t.Context(), 1))(t) == "new" })
+}
+
+func testCrowded(t *testing.T, dsn string) {
+	const limit = 6
+	i := startInstances(t, 1, withPq, dsn)[0]
+	i.warm(t, nameOf, 1)
+	database, admin := asAdmin(t, dsn)
+	execAt(t, admin, fmt.Sprintf("ALTER DATABASE %s CONNECTION LIMIT %d", database, limit))
+	eventually(t, "the program gets all connections", func() bool { // a busy machine may need longer
+		for range limit {
+			conn, err := i.Conn(t.Context())
+			if err != nil {
+				return false
+			}
+			defer conn.Close()
+		}
+		return true
+	})
+	i.writer(t)("UPDATE users SET name = 'new'")
+	wantName(t, i, 1, "new")
 }
 
 func testLostSchema(t *testing.T, dsn string) {

@@ -70,7 +70,16 @@ type column struct {
 	TextSQL string // see p2pcache.code_for_value
 	Schema  string // that has its equality operator; empty for pg_catalog
 
-	RowsPerValue float64 // as ANALYZE has estimated it; 0: unknown
+	// These are as ANALYZE has estimated them; 0: unknown.
+	RowsPerValue float64
+	MostRows     float64 // of one value
+}
+
+// hasCommonValue reports whether an index on a column may find many rows for some values, however
+// few it finds for others.
+func (c column) hasCommonValue() bool {
+	const manyRows = 1000
+	return c.MostRows > manyRows
 }
 
 // attribute is any column.

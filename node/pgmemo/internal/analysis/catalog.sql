@@ -40,6 +40,9 @@ SELECT jsonb_build_object(
         ORDER BY oid LIMIT 1) END,
       'rowsPerValue', (
         SELECT min(reltuples / greatest(n_distinct, -n_distinct * reltuples, 1)) FROM pg_stats
+        WHERE schemaname = nspname AND tablename = relname AND pg_stats.attname = name::name),
+      'mostRows', (
+        SELECT max(reltuples * most_common_freqs[1]) FROM pg_stats
         WHERE schemaname = nspname AND tablename = relname AND pg_stats.attname = name::name)))
     FROM p2pcache.key_columns(c.oid) JOIN pg_attribute ON attrelid = c.oid AND attnum = abs(number))))
   FROM pg_class c JOIN pg_namespace n ON n.oid = relnamespace, p2pcache.active_spec(c.oid) spec

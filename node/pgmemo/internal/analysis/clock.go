@@ -41,6 +41,8 @@ type Boundary struct {
 	SQL    string
 	Inputs []Input
 	Params []int // the numbers of the arguments that it uses
+
+	IsSkewed bool // see Lookup.IsSkewed
 }
 
 // UsesServerTime reports whether the result is valid only within the Boundaries of now().
@@ -293,7 +295,7 @@ func (c *catalog) boundaryOf(compared comparison, clock Clock, s scan, read Read
 		}
 		below = append(below, micros(compared.timeSQL)+" - "+nearest("max", " <= "))
 		above = append(above, nearest("min", " >= ")+" - "+micros(compared.timeSQL))
-		b.Inputs, b.Params = rows.Inputs, compared.params
+		b.Inputs, b.Params, b.IsSkewed = rows.Inputs, compared.params, rows.IsSkewed()
 	}
 	b.SQL = fmt.Sprintf("SELECT least(%s)::int8::text, least(%s)::int8::text", strings.Join(below, ", "), strings.Join(above, ", "))
 	return b

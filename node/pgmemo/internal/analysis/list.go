@@ -115,15 +115,17 @@ func isPlainValue(n *nodetree.Node) bool {
 	return n.Kind() == "VAR" || n.Kind() == "PARAM" || n.Kind() == "CONST"
 }
 
-// hasWiderKey reports whether an index finds the rows of a scan by one value of another column than
-// that of the list. If the list has unique keys, its single rows are invalidated less often.
+// hasWiderKey reports whether an index finds few rows of a scan by any one value of another column
+// than that of the list. If the list has unique keys, its single rows are invalidated less often.
 func (c *catalog) hasWiderKey(s scan, listed int) bool {
 	r := c.relations[s.relation]
 	if slices.ContainsFunc(r.Uniques, func(numbers []int) bool { return slices.Equal(numbers, []int{listed}) }) {
 		return false
 	}
 	return slices.ContainsFunc(r.restricted(s.allowed), func(column Column) bool {
-		isIndexed := r.Columns[column.number].IsWatched && slices.Contains(r.IndexedFirst, column.number)
-		return isIndexed && column.number != listed && column.Kind != Boolean && !column.Values[0].IsArray
+		described := r.Columns[column.number]
+		isIndexed := described.IsWatched && slices.Contains(r.IndexedFirst, column.number)
+		findsFew := column.Kind != Boolean && !column.Values[0].IsArray && !described.hasCommonValue()
+		return isIndexed && findsFew && column.number != listed
 	})
 }

@@ -32,6 +32,18 @@ type Input struct {
 	IsArray bool // else it has at most one value
 }
 
+// IsSkewed reports whether the statistics suggest that its cost varies widely with its arguments.
+func (l *Lookup) IsSkewed() bool {
+	var key Key
+	for _, input := range l.Inputs {
+		key.Columns = append(key.Columns, input.Column)
+	}
+	r := l.relation
+	return !slices.ContainsFunc(r.Uniques, key.covers) && slices.ContainsFunc(key.Columns, func(c Column) bool {
+		return slices.Contains(r.IndexedFirst, c.number) && r.Columns[c.number].hasCommonValue()
+	})
+}
+
 func (l *Lookup) sql() string {
 	var key, outputs []string
 	for _, c := range l.Source.Keys[0].Columns {

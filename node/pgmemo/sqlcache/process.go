@@ -1,0 +1,58 @@
+package sqlcache
+
+import (
+	"context"
+	"database/sql/driver"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
+)
+
+const (
+	// After the program was refused a connection, the caches keep no idle one for crowdedFor.
+	crowdedFor = time.Minute
+
+	// crowdedRetries give the supervisors the two steps that they need to close their connections.
+	crowdedRetries = 4
+)
+
+// process is what all caches of a process share. The zero value is ready to use, and it is safe for
+// concurrent use.
+type process struct {
+	local.Process
+	refusedAt atomic.Pointer[time.Time] // when a server last had no room for the program
+}
+
+// thisProcess is global, because the guarantee is about all that a process has seen.
+var thisProcess process
+
+// connect opens a connection of the program. If the server has no room, the caches' connections may
+// be the cause. So it has them closed, and tries again.
+func (p *process) connect(ctx context.Context, open func(context.Context) (driver.Conn, error)) (driver.Conn, error) {
+	for retries := 0; ; retries++ {
+		opened, err := open(ctx)
+		if !isTooManyConnections(err) {
+			return opened, err
+		}
+		p.refusedAt.Store(new(time.Now()))
+		if retries == crowdedRetries || !sleep(ctx, superviseEvery) {
+			return nil, err
+		}
+	}
+}
+
+func (p *process) isCrowded() bool {
+	at := p.refusedAt.Load()
+	return at != nil && time.Since(*at) < crowdedFor
+}
+
+func isTooManyConnections(err error) bool {
+	type withState interface { // the errors of pgx and of lib/pq
+		error
+		SQLState() string
+	}
+	found, ok := errors.AsType[withState](err)
+	return ok && found.SQLState() == "53300"
+}
