@@ -57,7 +57,10 @@ func (b *binding) distances(ctx context.Context, boundary analysis.Boundary, at 
 	if err != nil {
 		return 0, 0, err
 	}
-	q := addedQuery{added: tracking.Statement{SQL: boundary.SQL, Args: args}, isSkewed: boundary.IsSkewed}
+	q := addedQuery{added: tracking.Statement{SQL: boundary.SQL, Args: args}}
+	if boundary.IsSkewed {
+		q.skewedArgs = args[1:] // the first one has the time
+	}
 	rows, err := b.selectIfCheap(ctx, q, tagSet{})
 	if errors.Is(err, tracking.ErrCostly) {
 		return 0, 0, errCostlyWindow

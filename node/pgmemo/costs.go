@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -46,7 +47,9 @@ const customPlanSQL = "SELECT pg_catalog.set_config('plan_cache_mode', 'force_cu
 // addedQuery is one that the cache sends besides the program's own, or in place of it.
 type addedQuery struct {
 	added, own tracking.Statement
-	isSkewed   bool // an estimate holds only for its arguments, so each run needs one
+
+	// skewedArgs are those with which its cost varies widely, or nil. It is judged for each of them.
+	skewedArgs []any
 
 	// selectValue returns the only value of a query.
 	selectValue func(ctx context.Context, sql string, args []any) ([]byte, error)
@@ -54,7 +57,7 @@ type addedQuery struct {
 
 // costs remembers which added queries may run. It is safe for concurrent use.
 type costs struct {
-	accounts *lru.Cache[uint64, *account] // by the hash of both texts
+	accounts *lru.Cache[uint64, *account] // by the hash of both texts and the skewedArgs
 }
 
 func newCosts() *costs {
@@ -64,34 +67,39 @@ func newCosts() *costs {
 
 // admit fails with tracking.ErrCostly unless a query may run. Call account.settle after the run.
 func (c *costs) admit(ctx context.Context, q addedQuery) (*account, error) {
-	id := xxhash.Sum64String(q.added.SQL + q.own.SQL)
+	id := xxhash.Sum64String(fmt.Sprintf("%s %s %q", q.added.SQL, q.own.SQL, q.skewedArgs))
 	a, ok := c.accounts.Get(id)
-	isNew := !ok || a.hasExpired()
-	if !isNew && a.isRefused() {
-		return nil, tracking.ErrCostly
-	}
-	if !isNew && !q.isSkewed {
-		return a, nil
-	}
-
-	isCostly, err := q.exceeds(ctx, "EXPLAIN (FORMAT JSON) ", planNode.estimate, freeEstimate)
-	if err != nil {
-		return nil, err
-	}
-	if isNew {
-		a = new(account)
-		if isCostly && !q.isSkewed {
-			a.refuseFor(rememberFor)
+	if !ok || a.hasExpired() {
+		var err error
+		a, err = openAccount(ctx, q)
+		if err != nil {
+			return nil, err
 		}
 		c.accounts.Add(id, a)
 	}
-	if isCostly {
+	if a.isRefused() {
 		return nil, tracking.ErrCostly
 	}
 	return a, nil
 }
 
-// account belongs to an added query, whatever its arguments are. It is safe for concurrent use.
+func openAccount(ctx context.Context, q addedQuery) (*account, error) {
+	began := time.Now()
+	isCostly, err := q.exceeds(ctx, "EXPLAIN (FORMAT JSON) ", planNode.estimate, freeEstimate)
+	if err != nil {
+		return nil, err
+	}
+	a := new(account)
+	if isCostly {
+		a.refuseFor(rememberFor)
+	}
+	if q.skewedArgs != nil { // most runs are the first for their arguments
+		a.credit = measurementShare * time.Since(began)
+	}
+	return a, nil
+}
+
+// account belongs to an added query and its skewedArgs. It is safe for concurrent use.
 type account struct {
 	mu           sync.Mutex    // guards following
 	credit       time.Duration // for how long runs may take until one is measured

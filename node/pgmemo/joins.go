@@ -75,7 +75,11 @@ func (b *binding) runLookup(ctx context.Context, l *analysis.Lookup) ([][]value,
 		return nil, errNoKey
 	}
 
-	rows, err := b.selectIfCheap(ctx, addedQuery{added: tracking.Statement{SQL: sql, Args: args}, isSkewed: l.IsSkewed()}, tags)
+	q := addedQuery{added: tracking.Statement{SQL: sql, Args: args}}
+	if l.IsSkewed() {
+		q.skewedArgs = args
+	}
+	rows, err := b.selectIfCheap(ctx, q, tags)
 	if errors.Is(err, tracking.ErrCostly) {
 		return nil, errNoKey
 	}
