@@ -47,8 +47,8 @@ func newDriver(base driver.Driver, cfg Config) *cachingDriver {
 }
 
 // Of returns the cache of a database that was opened with the driver "p2pcache", or with one from
-// [Wrap]. It returns nil for any other, and while the cache has not started. [sql.DB.Ping] waits
-// some seconds for that. Close the database, and not its cache.
+// [Wrap]. It returns nil for any other, and until the cache has started. [sql.DB.Ping] waits some
+// seconds for that. Close the database, and not its cache.
 //
 // If P2PCACHE_SQL_WATCH is "all", the schema is installed only once the database has a table and
 // the program has used it. The first call of Of after a connection counts as such a use, and waits
@@ -62,10 +62,10 @@ func Of(db *sql.DB) *Cache {
 		return nil
 	}
 	c := h.database.cache
-	if !c.isStarted.Load() {
+	if c.period.Load() == nil {
 		h.database.requestStart()
 	}
-	if !c.isStarted.Load() {
+	if c.period.Load() == nil {
 		return nil
 	}
 	return c

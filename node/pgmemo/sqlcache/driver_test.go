@@ -216,7 +216,7 @@ func testUnusedDatabase(t *testing.T, create func() string) {
 	db.SetMaxIdleConns(2)
 	eventually(t, "the cache has noticed", func() bool {
 		describeRow(db.QueryRowContext(t.Context(), nameOf, 1), new(string))
-		return sqlcache.Of(db) == nil
+		return len(i.problems(sqlcache.ProblemBypassed)) > 0
 	})
 	restore := must(pgx.Connect(t.Context(), dsn+" application_name=pg_restore"))(t)
 	defer restore.Close(context.Background())

@@ -165,10 +165,11 @@ func (s *supervisor) step(endWait func()) {
 	c := s.cache
 	wasStarted, isIdle := c.isStarted.Load(), s.isProgramIdle()
 	c.isResting.Store(isIdle)
+	isUseNew := s.attempts.awaitsUse && c.isUsed.Load()
 	switch {
 	case isIdle:
 		s.disconnect()
-	case time.Now().Before(s.lookAt) && !(s.attempts.awaitsUse && c.isUsed.Load()):
+	case time.Now().Before(s.lookAt) && !isUseNew:
 	case wasStarted:
 		s.checkSchema()
 	default:
@@ -229,7 +230,8 @@ func (s *supervisor) whileProgramIsActive(f func(context.Context)) {
 	f(ctx)
 }
 
-// checkSchema looks at the database if polls have failed, and ends the period if they must.
+// checkSchema looks at the database if polls have failed, and ends the period if the schema is gone
+// or unusable.
 func (s *supervisor) checkSchema() {
 	c := s.cache
 	failures := s.tracker.Failures()
@@ -241,7 +243,8 @@ func (s *supervisor) checkSchema() {
 	found, err := s.look(c.life)
 	s.disconnect()
 	pgErr, isOfServer := errors.AsType[*pgconn.PgError](err)
-	isGone := (isOfServer && pgErr.Code == "3D000") || (err == nil && !found.hasSchema) // invalid_catalog_name
+	lacksDatabase := isOfServer && pgErr.Code == "3D000" // invalid_catalog_name
+	isGone := lacksDatabase || (err == nil && !found.hasSchema)
 
 	// After a restart of the server, the next poll starts an epoch. If none does, the schema is
 	// unusable, as for lack of a privilege.
