@@ -41,6 +41,8 @@ type instance struct {
 	hadTagged atomic.Bool   // some poll has seen a table with cluster tags
 	canRetire chan struct{} // signals that an earlier release's cluster tags can be retired
 
+	isDisconnectDue atomic.Bool // see setResting
+
 	polling        sync.Mutex // guards following, except that announce also calls conn.suspect
 	conn           *pollConnection
 	lastConn       *pgx.Conn
@@ -101,6 +103,7 @@ func (i *instance) Poll(ctx context.Context, since xact.Snapshot, kind local.Kin
 	defer cancel()
 	i.polling.Lock()
 	defer i.polling.Unlock()
+	defer i.disconnectIfDueLocked()
 	n, err := i.query(ctx, since, kind)
 	if err != nil {
 		i.conn.suspect()
@@ -145,9 +148,16 @@ func (i *instance) setResting(mayRest bool) {
 		return
 	}
 	i.db.pool.Reset()
-	if i.polling.TryLock() {
-		i.conn.disconnect()
+	i.isDisconnectDue.Store(true)
+	if i.polling.TryLock() { // else the poll that holds it disconnects
+		i.disconnectIfDueLocked()
 		i.polling.Unlock()
+	}
+}
+
+func (i *instance) disconnectIfDueLocked() {
+	if i.isDisconnectDue.Swap(false) {
+		i.conn.disconnect()
 	}
 }
 

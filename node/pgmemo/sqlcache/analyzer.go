@@ -102,7 +102,7 @@ func (s *statement) forgetVerdict(v *verdict) { s.verdict.CompareAndSwap(v, nil)
 
 // analyzeInBackground does nothing if too many analyses run. The next use of s tries again.
 func (c *Cache) analyzeInBackground(s *statement) {
-	if !s.isAnalyzing.CompareAndSwap(false, true) {
+	if c.awaitsWatch.Load() || !s.isAnalyzing.CompareAndSwap(false, true) {
 		return
 	}
 	select {

@@ -114,6 +114,7 @@ type Cache struct {
 	hints         ranking.List[string]
 	mostFrequent  ranking.List[node.SQLStatementStats]
 	wrongResultAt atomic.Pointer[time.Time] // when Verify last found one, or nil
+	hasPooler     atomic.Bool               // some connection has gone through one
 	cannotPin     atomic.Bool               // see pinSession
 	renewals      rate.Sometimes            // see compareSettings
 
@@ -186,6 +187,9 @@ func (c *Cache) start(ctx context.Context, n *node.Node, tags *memo.Tags, poolCo
 			err = errors.Join(err, opened.close())
 		}
 	}()
+	if c.cfg.Tags == nil { // the values of memo caches fail without polls
+		poolConfig.BeforeConnect = c.process.yield
+	}
 	c.pool, err = pgxpool.NewWithConfig(context.WithoutCancel(ctx), poolConfig)
 	if err != nil {
 		return err

@@ -174,8 +174,8 @@ func (cn *conn) confirm(ctx context.Context) {
 		return
 	}
 	most := c.cfg.WriteTimeout
-	if cn.holdsPooledConnection() { // as after COMMIT AND CHAIN; the end of all leases confirms too
-		most = leases.WaitOut
+	if cn.mayBlockPolls() {
+		most = leases.WaitOut // then all leases have ended anyway
 	}
 	c.confirmer.confirm(ctx, tracking.Write{Session: cn.session.Session, Effect: cn.unconfirmed, TaggedChanges: cn.taggedChanges}, most)
 	if c.isOfDriver && c.life.Err() != nil { // sql.DB.Close does not wait for open transactions

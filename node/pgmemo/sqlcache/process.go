@@ -7,6 +7,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/jackc/pgx/v5"
+
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
 )
 
@@ -16,6 +18,10 @@ const (
 
 	// crowdedRetries give the supervisors the two steps that they need to close their connections.
 	crowdedRetries = 4
+
+	// queuedAfter is when the first query of a connection counts as a refusal. A pooler in session
+	// mode refuses nothing, but lets it wait until another client disconnects.
+	queuedAfter = 500 * time.Millisecond
 )
 
 // process is what all caches of a process share. The zero value is ready to use, and it is safe for
@@ -23,6 +29,7 @@ const (
 type process struct {
 	local.Process
 	refusedAt atomic.Pointer[time.Time] // when a server last had no room for the program
+	retrying  atomic.Int64              // connections of the program that wait for room
 }
 
 // thisProcess is global, because the guarantee is about all that a process has seen.
@@ -31,16 +38,35 @@ var thisProcess process
 // connect opens a connection of the program. If the server has no room, the caches' connections may
 // be the cause. So it has them closed, and tries again.
 func (p *process) connect(ctx context.Context, open func(context.Context) (driver.Conn, error)) (driver.Conn, error) {
-	for retries := 0; ; retries++ {
-		opened, err := open(ctx)
-		if !isTooManyConnections(err) {
-			return opened, err
+	opened, err := open(ctx)
+	if !isTooManyConnections(err) {
+		return opened, err
+	}
+	p.retrying.Add(1)
+	defer p.retrying.Add(-1)
+	for range crowdedRetries {
+		p.noteRefusal()
+		if !sleep(ctx, superviseEvery) {
+			break
 		}
-		p.refusedAt.Store(new(time.Now()))
-		if retries == crowdedRetries || !sleep(ctx, superviseEvery) {
-			return nil, err
+		opened, err = open(ctx)
+		if !isTooManyConnections(err) {
+			break
 		}
 	}
+	return opened, err
+}
+
+func (p *process) noteRefusal() { p.refusedAt.Store(new(time.Now())) }
+
+var errNoRoom = errors.New("the server has no room for the program's own connections")
+
+// yield is a pgxpool.Config.BeforeConnect. It keeps a cache from taking the room that it has made.
+func (p *process) yield(context.Context, *pgx.ConnConfig) error {
+	if p.retrying.Load() > 0 {
+		return errNoRoom
+	}
+	return nil
 }
 
 func (p *process) isCrowded() bool {

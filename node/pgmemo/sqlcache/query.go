@@ -198,7 +198,7 @@ func (q *call) patienceForPolls(ctx context.Context) time.Duration {
 // because the lookups of a load would probably be as slow as the polls.
 func (q *call) passWhilePollsAreSlow() (driver.Rows, error) {
 	q.cache.results.Refresh()
-	q.statement.countPass(reason{unavailable, "polls of the database take much longer than the query"})
+	q.statement.countPass(reason{unavailable, "polls of the database fail, or take much longer than the query"})
 	sent := time.Now()
 	rows, err := q.sendPlain()
 	if err != nil {

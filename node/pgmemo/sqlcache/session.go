@@ -87,6 +87,9 @@ func (cn *conn) readSession(ctx context.Context) error {
 	if cn.mayHoldLock {
 		sql += locksSQL
 	}
+	if isFirst := cn.session.Server == ""; isFirst && cn.cache.hasPooler.Load() {
+		defer time.AfterFunc(queuedAfter, cn.cache.process.noteRefusal).Stop()
+	}
 	rows, err := cn.base.QueryContext(ctx, cn.ownText(sql, ""), nil)
 	if err != nil {
 		return err
@@ -114,6 +117,9 @@ func (cn *conn) readSession(ctx context.Context) error {
 	s.holdsLock = cn.mayHoldLock && row[11] == true
 	cn.mayHoldLock = s.holdsLock
 	cn.isPooled = cn.isPooled || s.pid != cmp.Or(cn.traits.pid, cn.session.pid, s.pid)
+	if cn.isPooled {
+		cn.cache.hasPooler.Store(true)
+	}
 	age := cmp.Or(cn.cache.cfg.Follow.MaxLag, defaultSessionAge)
 	if seconds, hasTimeout := row[7].(float64); hasTimeout {
 		age = min(age, time.Duration(seconds*float64(time.Second))/idleShare)
@@ -133,6 +139,13 @@ func (cn *conn) readSession(ctx context.Context) error {
 // holdsPooledConnection reports whether the cache's own queries may have to wait, in the queue of a
 // pooler, until the transaction of this connection ends.
 func (cn *conn) holdsPooledConnection() bool { return cn.isPooled && cn.tx != idle }
+
+// mayBlockPolls is holdsPooledConnection after a commit, which may have begun another transaction.
+// If a pooler is in session mode and has no room, even an idle connection holds one of its own.
+func (cn *conn) mayBlockPolls() bool {
+	mayLackRoom := cn.cache.process.isCrowded() || cn.cache.confirmer.isBehind()
+	return cn.holdsPooledConnection() || (cn.isPooled && mayLackRoom)
+}
 
 // pinSession reports whether the next query will run in the session that was last read. Behind a
 // transaction pooler, it may get one in which another client has left a setting, and its result

@@ -54,7 +54,6 @@ func (s *supervisor) tryStart(ctx context.Context) {
 	a.awaitsUse = errors.Is(err, errUnused)
 	switch {
 	case err == nil:
-		s.disconnect()
 		s.lookAt = time.Time{}
 		c.log.Info().Str("group", groupName(c.cfg)).Msg("SQL cache started")
 	case ctx.Err() != nil: // the next attempt need not wait
@@ -72,6 +71,10 @@ func (s *supervisor) attempt(ctx context.Context) error {
 	if err != nil {
 		s.disconnect()
 		return err
+	}
+	if found.isPooled { // in session mode, an idle connection would keep one of the program waiting
+		s.cache.hasPooler.Store(true)
+		defer s.disconnect()
 	}
 	a.isUsed = a.isUsed && found.hasTable
 	switch {
@@ -99,6 +102,7 @@ func (s *supervisor) attempt(ctx context.Context) error {
 	if err := s.install(ctx, found); err != nil {
 		return err
 	}
+	s.disconnect()
 	if s.tracker != nil {
 		return s.startAgain(ctx)
 	}

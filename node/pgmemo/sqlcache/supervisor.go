@@ -45,6 +45,9 @@ type lifecycle struct {
 	isResting     atomic.Bool
 	isUsed        atomic.Bool // a statement on a table has succeeded since the last look
 
+	// awaitsWatch delays analyses, which would refuse the tables that are about to be watched.
+	awaitsWatch atomic.Bool
+
 	wake     chan struct{} // has a signal if a connection has ended a rest
 	requests chan func()   // each asks for an attempt to start, and is called after it
 	migrated chan struct{} // has a signal if there may be new tables
@@ -62,6 +65,7 @@ type period struct {
 func (c *Cache) beginPeriod() {
 	ctx, end := context.WithCancel(c.life)
 	c.period.Store(&period{ctx, end})
+	c.awaitsWatch.Store(c.hinted != nil)
 	c.isStarted.Store(true)
 }
 
@@ -208,8 +212,8 @@ func (s *supervisor) checkCrowding() {
 	}
 	s.disconnect()
 	if !wasCrowded {
-		s.cache.log.Warn().Str("remedy", "raise max_connections or the CONNECTION LIMIT, or lower SetMaxOpenConns").
-			Msg("PostgreSQL has refused a connection of the program; the SQL cache keeps no idle connection for a minute, so writes may be slower")
+		s.cache.log.Warn().Str("remedy", "raise max_connections, the CONNECTION LIMIT or the pooler's pool size, or lower SetMaxOpenConns").
+			Msg("the database or its pooler has no room for a connection of the program; the SQL cache keeps no idle connection for a minute, so writes may be slower")
 	}
 }
 

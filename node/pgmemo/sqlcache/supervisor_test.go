@@ -6,11 +6,13 @@ import (
 	"context"
 	"database/sql"
 	"fmt"
+	"strings"
 	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -89,9 +91,22 @@ func testCrowded(t *testing.T, dsn string) {
 	i.warm(t, nameOf, 1)
 	database, admin := asAdmin(t, dsn)
 	execAt(t, admin, fmt.Sprintf("ALTER DATABASE %s CONNECTION LIMIT %d", database, limit))
+	i.SetMaxIdleConns(limit)
+	wantRoom(t, i, limit)
+
+	i.writer(t)("UPDATE users SET name = 'new'")
+	wantName(t, i, 1, "new")
+	if reason := reasonOf(i, nameOf); !strings.Contains(reason, "polls of the database fail") {
+		t.Errorf("without room for a poll, the reason is %q", reason)
+	}
+}
+
+// wantRoom waits until the program can use some connections at once.
+func wantRoom(t *testing.T, i *instance, count int) {
+	t.Helper()
 	eventually(t, "the program gets all connections", func() bool { // a busy machine may need longer
-		for range limit {
-			conn, err := i.Conn(t.Context())
+		for range count {
+			conn, err := i.Conn(dbtest.Within(t))
 			if err != nil {
 				return false
 			}
@@ -99,8 +114,16 @@ func testCrowded(t *testing.T, dsn string) {
 		}
 		return true
 	})
-	i.writer(t)("UPDATE users SET name = 'new'")
-	wantName(t, i, 1, "new")
+}
+
+func TestCacheMakesRoomInAPoolerWithSessions(t *testing.T) {
+	t.Parallel()
+	server := startServer(t)
+	server.StartBouncerIn(t, "session", "app")
+	dsn := server.Address(pgtest.BouncerPort, "app", newDatabase(t, server, users))
+	i := startInstances(t, 1, withPgx, dsn)[0]
+	i.warm(t, nameOf, 1)
+	wantRoom(t, i, pgtest.BouncerPoolSize)
 }
 
 func testLostSchema(t *testing.T, dsn string) {

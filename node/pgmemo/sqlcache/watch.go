@@ -36,6 +36,7 @@ func (c *Cache) noteMigration() { signal(c.migrated) }
 // watchAll lasts for a period. It calls endWait once it has tried to watch the present tables.
 func (c *Cache) watchAll(ctx context.Context, endWait func()) {
 	c.watchTables(ctx, c.pool)
+	c.awaitsWatch.Store(false)
 	endWait()
 	var (
 		due   <-chan time.Time

@@ -3,6 +3,7 @@ package local
 import (
 	"cmp"
 	"context"
+	"math"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -127,8 +128,12 @@ type latency struct {
 
 func (l *latency) begin(now time.Time) { l.runningSince.Store(&now) }
 
-func (l *latency) end(took time.Duration) {
-	l.recent.Store(int64(min(took, l.last)))
+func (l *latency) end(took time.Duration, err error) {
+	recent := min(took, l.last)
+	if err != nil {
+		recent = math.MaxInt64
+	}
+	l.recent.Store(int64(recent))
 	l.last = took
 	l.runningSince.Store(nil)
 }
@@ -142,6 +147,7 @@ func (l *latency) read() time.Duration {
 }
 
 // PollLatency returns how long the recent polls have taken, or the running one if that is longer.
+// After a failed poll, it is the longest duration.
 func (c *Cache) PollLatency() time.Duration { return c.polls.latency.read() }
 
 // requestLocked returns a poll that begins after the call.
@@ -270,7 +276,7 @@ func (c *Cache) runPolls() {
 		began := time.Now()
 		c.polls.latency.begin(began)
 		r.err = c.poll(r, began)
-		c.polls.latency.end(time.Since(began))
+		c.polls.latency.end(time.Since(began), r.err)
 		close(r.done)
 		if r.err != nil {
 			c.pauseAfter(r.err)
