@@ -235,10 +235,15 @@ func testSlowPolls(t *testing.T, dsn string) {
 	const slowed = `ALTER FUNCTION p2pcache.rows_after RENAME TO fast;
 		CREATE FUNCTION p2pcache.rows_after(pg_snapshot) RETURNS text LANGUAGE sql AS 'SELECT p2pcache.fast($1) FROM pg_sleep(0.06)'`
 	execAt(t, dsn, slowed)
-	eventually(t, "a query does not wait", func() bool {
+	passed := 0
+	eventually(t, "several queries in a row do not wait", func() bool {
 		execAt(t, dsn, "SELECT pg_current_xact_id()") // so that the next poll has something to read
 		wantName(t, i, 1, "user 1")
-		return strings.Contains(reasonOf(i, nameOf), "take much longer")
+		passed++
+		if !strings.Contains(reasonOf(i, nameOf), "take much longer") {
+			passed = 0
+		}
+		return passed == 4
 	})
 	execAt(t, dsn, "DROP FUNCTION p2pcache.rows_after; ALTER FUNCTION p2pcache.fast RENAME TO rows_after")
 	i.warm(t, nameOf, 1)

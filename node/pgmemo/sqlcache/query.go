@@ -182,12 +182,16 @@ func (q *call) lookUp(ctx context.Context) (driver.Rows, error) {
 const (
 	slowPollFactor = 4
 	slowPollShare  = 10
+
+	// Hits do not time their query, so one in retimedCalls passes anyway if polls may be slow.
+	retimedCalls = 32
 )
 
 func (q *call) patienceForPolls(ctx context.Context) time.Duration {
 	timeout, latency := q.cache.cfg.LookupTimeout, q.cache.results.PollLatency()
 	if margin := timeout / slowPollShare; latency > margin {
-		if latency > min(timeout, margin+slowPollFactor*q.statement.queryTime()) {
+		isSlow := latency > min(timeout, margin+slowPollFactor*q.statement.queryTime())
+		if isSlow || rand.IntN(retimedCalls) == 0 {
 			return 0
 		}
 	}
