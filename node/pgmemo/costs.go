@@ -48,7 +48,7 @@ const customPlanSQL = "SELECT pg_catalog.set_config('plan_cache_mode', 'force_cu
 type addedQuery struct {
 	added, own tracking.Statement
 
-	// skewedArgs are those with which its cost varies widely, or nil. It is judged for each of them.
+	// skewedArgs are those with which its cost varies widely, or nil. Each has its own account.
 	skewedArgs []any
 
 	// selectValue returns the only value of a query.

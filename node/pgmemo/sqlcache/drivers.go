@@ -24,8 +24,8 @@ type traits struct {
 	// hasTypedQueries is true if a query sends its arguments like a prepared statement.
 	hasTypedQueries bool
 
-	// customPlan are the first arguments of a query that must not get a generic plan. If there is no
-	// way to prevent that, mayUseGenericPlan is true.
+	// customPlan are the first arguments of a query that must not get a generic plan. If there is
+	// no way to prevent that, mayUseGenericPlan is true.
 	customPlan        []driver.NamedValue
 	mayUseGenericPlan bool
 
