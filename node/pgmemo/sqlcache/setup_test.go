@@ -102,8 +102,9 @@ func awaitLeases(t testing.TB, all ...*instance) {
 	t.Helper()
 	const held = "SELECT count(*) FILTER (WHERE lease = 'held') || ' of ' || count(*) FROM p2pcache.instances"
 	eventually(t, "all instances have leases", func() bool {
-		for _, i := range all { // an idle one would not notice that it may ask for its lease again
-			i.cache.Poll(t.Context())
+		for _, i := range all {
+			check(t, i.PingContext(t.Context())) // without a connection, it rests and renews nothing
+			i.cache.Poll(t.Context())            // shows it that it may ask for its lease again
 		}
 		return ask(sqlcache.Bypass(t.Context()), t, all[0], held) == fmt.Sprintf("%d of %[1]d", len(all))
 	})
