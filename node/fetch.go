@@ -207,7 +207,7 @@ func (f *fetch) prepare(ctx context.Context, v *visit) {
 
 // wantsCopy returns the bit that asks the owner for a copy of a key, or 0.
 func (g *Group) wantsCopy(ctx context.Context, v *peers.View, hash uint64, key string) message.KeyBits {
-	if g.outdatedVersion(ctx, key) != 0 { // see inner.Group.WantNewer
+	if g.outdatedVersion(ctx, key) != 0 { // see inner.Backend.WantNewer
 		return 0
 	}
 	return g.near.Wants(v, hash, key)
@@ -310,8 +310,8 @@ func (x *exchange) describe(g *Group, hash uint64, key string, reply *message.Ge
 	hasVersion := reply.Status == message.StatusFound || (isAbsent && reply.Version > 0)
 	x.outdated = hasVersion && !g.keyState.Accepts(hash, key, reply.Version)
 
-	// A load that finds nothing may invalidate the key: see propagation.Group.DropOutdated. Its own
-	// result cannot lag behind that invalidation.
+	// A load that finds nothing may invalidate the key: see propagation.Fanout.DropOutdated. Its
+	// own result cannot lag behind that invalidation.
 	if x.outdated && isAbsent {
 		x.outdated = g.keyState.MinVersion(hash, key) != hlc.PreviousWrite(reply.Version)
 	}
@@ -369,7 +369,8 @@ func (f *fetch) awaitSameRing(ctx context.Context, ageOfItsRing time.Duration) b
 	return true
 }
 
-// askNewOwner implements load.Group.AskOwner: it gets a key from its new owner, and stores no copy.
+// askNewOwner implements load.Runner.AskOwner: it gets a key from its new owner, and stores no
+// copy.
 func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool) {
 	now := time.Now()
 	f := fetch{Fetch: new(g.keyState.Fetches.New(hash, key, now, now)), group: g}

@@ -175,7 +175,7 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 		return g.writeError(g.node.tenure.Quorum.Err())
 	}
 	if v := g.members.View(); v.Owns(hash) {
-		if missing, ok := g.loads.Missing(hash, key); ok {
+		if missing, ok := g.loads.CertainlyAbsent(hash, key); ok {
 			*a = missing
 			return nil
 		}
@@ -190,7 +190,7 @@ func (g *Group) asOwner(v *peers.View, hash uint64) load.Plan {
 	return load.Plan{Kind: lru.Owned, Holders: g.loads.PreviousOwners(v, hash), AsOwner: v.Owns(hash)}
 }
 
-// unsure returns an error if a key that a load did not find may still exist (load.Group.Unsure).
+// unsure returns an error if a key that a load did not find may still exist (load.Runner.Unsure).
 func (g *Group) unsure(ctx context.Context) error {
 	switch {
 	case g.node.state.IsSealed(), g.closed() != nil: // other members hold the keys now

@@ -40,18 +40,18 @@ type Group struct {
 	options inner.Options
 	made    time.Time
 	space   hashring.Namespace // hashes the group's keys
-	members *peers.Group       // the members that have the group
+	members *peers.Roster      // the members that have the group
 
 	// The components of the read path: see get.go.
 	store    visibility.Store
 	zones    visibility.Zones
 	expiry   expiry.Policy
 	keyState keystate.Table
-	near     *nearcache.Group
-	loads    load.Group
-	delegate delegate.Group
-	own      *load.Own        // nil without options.Own
-	leases   *loadlease.Group // nil without options.Lessee
+	near     *nearcache.Coordinator
+	loads    load.Runner
+	delegate delegate.Dispatcher
+	own      *load.Own           // nil without options.Own
+	leases   *loadlease.Registry // nil without options.Lessee
 
 	multiGets sync.Pool   // of *multiGet, to reuse their memory
 	splitting atomic.Bool // a GetMany is being fetched in parts: see splitBatches
@@ -59,15 +59,15 @@ type Group struct {
 	wholeUntil atomic.Int64 // no range requests are sent before this Unix time in ns: see wholeFor
 
 	// The components of the write path: see write.go.
-	tenure      *tenure.Group
-	order       order.Group
+	tenure      *tenure.Claim
+	order       order.Sequencer
 	local       order.Store
-	propagation propagation.Group
-	broadcast   broadcast.Group
-	handoff     handoff.Group
+	propagation propagation.Fanout
+	broadcast   broadcast.AllMembers
+	handoff     handoff.Rebalancer
 	retries     invalidation.Retries
 
-	snapshot snapshot.Group
+	snapshot snapshot.Keeper
 
 	lastView struct { // the last view that noteView has processed
 		mu   sync.Mutex // guards view
@@ -78,7 +78,7 @@ type Group struct {
 	keys       redact.Keys
 	callerKeys sync.Map // the types of context keys that noteCallerValue has dealt with
 
-	meter meter.Group
+	meter meter.Counters
 	rates meter.Rates
 	sizes meter.Sizes
 
@@ -89,7 +89,7 @@ type Group struct {
 	ctx, tasksCtx context.Context
 	stop, cancel  context.CancelFunc
 
-	tasks    task.Group // the group's loads, which also count as tasks of the node
+	tasks    task.Scope // the group's loads, which also count as tasks of the node
 	changing sync.Mutex // held by Resize and SetTimes, so that all parts get the same settings
 	closing  sync.Once
 	closeErr error

@@ -235,7 +235,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	g.tasks.Parent = &n.tasks
 	g.tasksCtx, g.cancel = context.WithCancel(n.ctx)
 	g.ctx, g.stop = context.WithCancel(g.tasksCtx)
-	g.members = n.peers.NewGroup(g.ctx, name, cfg.Replicas, func() {
+	g.members = n.peers.NewRoster(g.ctx, name, cfg.Replicas, func() {
 		g.noteView()
 		n.handoff.ViewChanged()
 	})
@@ -247,7 +247,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	g.initWrites()
 	g.initLoads()
 	if options.Made != nil {
-		options.Made(innerGroup{g})
+		options.Made(backend{g})
 	}
 	return g, nil
 }
@@ -290,7 +290,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 // initWrites initializes the components of the group's write path.
 func (g *Group) initWrites() {
 	n := g.node
-	g.tenure = n.tenure.NewGroup(tenure.GroupConfig{
+	g.tenure = n.tenure.NewClaim(tenure.ClaimConfig{
 		Name: g.name, JournalBytes: tenure.JournalBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.propagation, Cache: g.store.Cache,
 		Replicas: g.cfg.Replicas, Members: g.members,
 		OnMember: func(name string) {
@@ -300,7 +300,7 @@ func (g *Group) initWrites() {
 		Yield: g.yield(),
 	})
 	g.tenure.NoteView(g.lastView.view)
-	g.near = n.near.NewGroup(nearcache.GroupConfig{
+	g.near = n.near.NewCoordinator(nearcache.CoordinatorConfig{
 		Name: g.name, Cache: g.store.Cache, KeyState: &g.keyState, Members: g.members, Tenure: g.tenure,
 		Clock: &n.clock, IsHidden: g.store.IsHidden, Recheck: &g.store.Recheck, MinDirectoryBytes: 1 << 10,
 		Replicas: g.cfg.Replicas, HasOrigin: g.cfg.Load != nil, Expiry: &g.expiry, HotQPS: meter.HotQPS,
@@ -314,10 +314,10 @@ func (g *Group) initWrites() {
 	if n.httpAddr != "" || n.cfg.SnapshotDir != "" {
 		g.local.Tenure = g.tenure
 	}
-	g.broadcast = broadcast.Group{Group: &g.propagation}
-	g.propagation = propagation.Group{
-		Node: &n.propagation, Context: g.tasksCtx, Tasks: &g.tasks, Entries: &g.store, GroupHandoff: &g.handoff,
-		Store: &g.local, Order: &g.order, GroupTenure: g.tenure, Near: g.near,
+	g.broadcast = broadcast.AllMembers{Fanout: &g.propagation}
+	g.propagation = propagation.Fanout{
+		Node: &n.propagation, Context: g.tasksCtx, Tasks: &g.tasks, Entries: &g.store, Rebalancer: &g.handoff,
+		Store: &g.local, Order: &g.order, Claim: g.tenure, Near: g.near,
 		Snapshot: &g.snapshot, Everyone: g.broadcast, RefusedUntil: n.refused.Load(),
 	}
 	g.retries.Init(&g.propagation, &n.tasks, &n.log, func(version uint64) { n.gossipPurge(g.name, version) })
@@ -353,15 +353,15 @@ func (g *Group) ttlOf(key string) time.Duration {
 // initLoads initializes the components that obtain missing keys: snapshots, loads and the origin.
 func (g *Group) initLoads() {
 	n, cfg := g.node, &g.cfg
-	g.snapshot = snapshot.Group{
+	g.snapshot = snapshot.Keeper{
 		Node: &n.snapshots, Name: g.name, Context: g.ctx, Store: &g.store, Handoff: &g.handoff, Tenure: g.tenure,
 		MaxKeyBytes: cfg.MaxKeyBytes, MaxValueBytes: cfg.MaxValueBytes, TTLOf: g.ttlOf, Refusals: &g.refusals,
 		Zones: &g.zones, Dropped: &g.propagation.Dropped,
 	}
 	g.snapshot.SetOriginID(cfg.OriginID)
-	g.loads = load.Group{
+	g.loads = load.Runner{
 		Store: &g.store, MaxLoads: cfg.MaxLoads, Made: g.made,
-		GroupTenure: g.tenure, Snapshot: &g.snapshot, Handoff: &n.handoff, Others: &g.propagation, Unsure: g.unsure, Slow: n.slow,
+		Claim: g.tenure, Snapshot: &g.snapshot, Handoff: &n.handoff, Others: &g.propagation, Unsure: g.unsure, Slow: n.slow,
 		AskOwner: g.askNewOwner, SelfValidating: g.options.SelfValidating, Outdated: g.outdatedVersion,
 	}
 	if cfg.LoadMany != nil {
@@ -372,7 +372,7 @@ func (g *Group) initLoads() {
 	}
 	var recall func(context.Context, []string) []origin.Recalled
 	if g.options.Lessee != nil {
-		g.leases = &loadlease.Group{
+		g.leases = &loadlease.Registry{
 			Loads: &g.loads, Delegate: &g.delegate, Handoff: &g.handoff, Lessee: g.options.Lessee,
 			Context: g.ctx, Tasks: &g.tasks, IsLeaving: n.isLeaving.Load,
 			Store: func(ctx context.Context, m *message.Handoff) { g.propagation.ServeHandoff(ctx, m) },

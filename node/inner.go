@@ -34,24 +34,24 @@ type (
 	withInside  = inspect.Handle         // in Group: see inspect.Of
 )
 
-func (g *Group) inside() inspect.Group {
-	return inspect.Group{Process: g.node.state.ID(), Store: &g.store, Propagation: &g.propagation}
+func (g *Group) inside() inspect.Probe {
+	return inspect.Probe{Process: g.node.state.ID(), Store: &g.store, Propagation: &g.propagation}
 }
 
-// innerGroup implements inner.Group.
-type innerGroup struct{ group *Group }
+// backend implements inner.Backend.
+type backend struct{ group *Group }
 
-func (i innerGroup) Exported() any { return i.group }
+func (i backend) Exported() any { return i.group }
 
-func (i innerGroup) Store() *visibility.Store { return &i.group.store }
+func (i backend) Store() *visibility.Store { return &i.group.store }
 
-func (i innerGroup) Leases() *loadlease.Group { return i.group.leases }
+func (i backend) Leases() *loadlease.Registry { return i.group.leases }
 
-func (i innerGroup) Audit() *audit.Log { return audit.Of(&i.group.node.cfg) }
+func (i backend) Audit() *audit.Log { return audit.Of(&i.group.node.cfg) }
 
-func (i innerGroup) Err() error { return i.group.closed() }
+func (i backend) Err() error { return i.group.closed() }
 
-func (i innerGroup) Read(ctx context.Context, since time.Time, key string, a *keystate.Answer) error {
+func (i backend) Read(ctx context.Context, since time.Time, key string, a *keystate.Answer) error {
 	g := i.group
 	if !g.options.CountsOwnGets {
 		return g.get(ctx, key, a)
@@ -60,35 +60,35 @@ func (i innerGroup) Read(ctx context.Context, since time.Time, key string, a *ke
 	return err
 }
 
-func (i innerGroup) CountFailure(key string, err error) { i.group.countFailure(key, err) }
+func (i backend) CountFailure(key string, err error) { i.group.countFailure(key, err) }
 
-func (i innerGroup) ReadMany(ctx context.Context, since time.Time, keys []string, each func(int, *keystate.Outcome)) {
+func (i backend) ReadMany(ctx context.Context, since time.Time, keys []string, each func(int, *keystate.Outcome)) {
 	call := manyCall{since: since, uncounted: i.group.options.CountsOwnGets}
 	i.group.getChunks(ctx, &call, keys, each)
 }
 
-func (i innerGroup) LogPurge(ctx context.Context, err error) {
+func (i backend) LogPurge(ctx context.Context, err error) {
 	i.group.node.purgeLog.logCall(cmp.Or(ctx, context.Background()), i.group, "", err)
 }
 
-func (i innerGroup) LoadOwn(ctx context.Context, call inner.OwnCall, keys []string) []keystate.Result {
+func (i backend) LoadOwn(ctx context.Context, call inner.OwnCall, keys []string) []keystate.Result {
 	if err := i.group.closed(); err != nil {
 		return slices.Repeat([]keystate.Result{{Err: err}}, len(keys))
 	}
 	return i.group.own.Get(ctx, call, keys)
 }
 
-func (i innerGroup) RefreshOwn(values context.Context, keys []string) {
+func (i backend) RefreshOwn(values context.Context, keys []string) {
 	i.group.own.Refresh(values, keys)
 }
 
-func (i innerGroup) Evict(key string, version uint64) { i.group.evictUpTo(key, version) }
+func (i backend) Evict(key string, version uint64) { i.group.evictUpTo(key, version) }
 
-func (i innerGroup) LimitBatches(keys int) {
+func (i backend) LimitBatches(keys int) {
 	i.group.loads.SetMaxKeys(min(keys, i.group.cfg.MaxLoadKeys))
 }
 
-func (i innerGroup) Go(f func(context.Context)) bool {
+func (i backend) Go(f func(context.Context)) bool {
 	return i.group.tasks.Go(func() { f(i.group.ctx) })
 }
 
@@ -113,7 +113,7 @@ func (c GroupConfig) AsAuxiliary() GroupConfig {
 // outdatedKey is the context key of the versions that were passed to a group's WantNewer.
 type outdatedKey struct{ group *Group }
 
-func (i innerGroup) WantNewer(ctx context.Context, versions map[string]uint64) context.Context {
+func (i backend) WantNewer(ctx context.Context, versions map[string]uint64) context.Context {
 	for key, version := range versions {
 		i.group.evictUpTo(key, version)
 	}
@@ -124,7 +124,7 @@ func (i innerGroup) WantNewer(ctx context.Context, versions map[string]uint64) c
 // of release 4 always do.
 const reloadHint = 255
 
-func (i innerGroup) Reload(ctx context.Context, versions map[string]uint64) {
+func (i backend) Reload(ctx context.Context, versions map[string]uint64) {
 	d := decoding{group: i.group, keys: slices.Sorted(maps.Keys(versions))}
 	var all []int
 	for n, key := range d.keys {

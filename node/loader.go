@@ -196,7 +196,7 @@ func (g *Group) newOrigin(cfg origin.Config) *origin.Origin {
 	cfg.Group = g.name
 	cfg.Member = n.name
 	known := append(slices.Clone(g.cfg.Errors), ErrNotFound, ErrOverloaded, ErrTooLarge, ErrUnchanged, context.DeadlineExceeded)
-	g.delegate = delegate.Group{
+	g.delegate = delegate.Dispatcher{
 		Name: g.name, Member: n.name, Context: g.ctx, Tasks: &g.tasks, Log: &n.log,
 		Origin: origin.New(cfg), KeyState: &g.keyState, Members: g.members, Space: g.space,
 		MaxKeyBytes: g.cfg.MaxKeyBytes, MaxLoadKeys: g.loads.MaxKeys(), Trace: n.cfg.TraceParent,

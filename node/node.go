@@ -34,16 +34,16 @@ import (
 // take only those of later lines:
 //
 //  1. Group.changing, peers.Set.mu, tenure.Node.noting, handoff.Manager.mu
-//  2. Group.lastView.mu, nearcache.Node.mu, snapshot.Group.evicted.writing
+//  2. Group.lastView.mu, nearcache.Node.mu, snapshot.Keeper.evicted.writing
 //  3. snapshot.Node.mu, visibility.Zones.mu, visibility.standIns.mu
 //  4. tenure.Node.mu
 //  5. nearcache.remoteLender.mu
 //  6. keystate.shard.mu; those of one Table in the order of their indices
-//  7. the locks of package lru, whose eviction callback takes snapshot.Group.evicted.mu
+//  7. the locks of package lru, whose eviction callback takes snapshot.Keeper.evicted.mu
 //
 // Package origin has an order of its own: health.mu, then limiter.mu.
 //
-// All other mutexes are leaves: they may be taken under those above, and only task.Group.mu is
+// All other mutexes are leaves: they may be taken under those above, and only task.Scope.mu is
 // taken under them, a child's before its parent's. Journal.mu is a leaf only because trimLocked
 // releases it to take tenure.Node.mu, so do not add to a journal under a lock of lines 4 to 7.
 //
@@ -65,7 +65,7 @@ type Node struct {
 
 	ctx    context.Context // ends when the node closes
 	cancel context.CancelFunc
-	tasks  task.Group
+	tasks  task.Scope
 
 	server  *transport.Server
 	rounds  transport.Rounds    // of the server and all clients

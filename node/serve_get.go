@@ -134,7 +134,7 @@ func (p *peerGet) answerMissing(hash uint64, key string, reply *message.GetReply
 	if g.cfg.Load != nil || len(key) > g.cfg.MaxKeyBytes || len(g.members.View().Others) == 0 {
 		return false
 	}
-	a, ok := g.loads.Missing(hash, key)
+	a, ok := g.loads.CertainlyAbsent(hash, key)
 	reply.Status = message.StatusNoOrigin
 	reply.From = a.From
 	reply.Version = a.Version

@@ -110,7 +110,7 @@ func (g *Group) Stats() GroupStats {
 	c, held := &g.meter, g.store.Stats()
 	gets := c // has the Gets and the loads
 	if g.options.Hidden.Gets {
-		gets = new(meter.Group)
+		gets = new(meter.Counters)
 	}
 	s := GroupStats{
 		Name:              g.name,
@@ -307,7 +307,7 @@ var failureCauses = [meter.NumFailureCauses]FailureCause{
 }
 
 // failedGets returns GroupStats.FailedGets. It is nil if no Get has failed.
-func failedGets(m *meter.Group) (counts map[FailureCause]uint64) {
+func failedGets(m *meter.Counters) (counts map[FailureCause]uint64) {
 	for cause, name := range failureCauses {
 		count := m.Failures(meter.FailureCause(cause))
 		if count == 0 {

@@ -20,7 +20,7 @@ import (
 // The path of a write. The table under "A write" in docs/architecture.md has each step.
 //
 //	write               waits for pending invalidations of the key; usually there are none
-//	order.Group.Write   sends the write to the key's owner: internal/order/writer.go
+//	order.Sequencer.Write   sends the write to the key's owner: internal/order/writer.go
 //	order.job           the owner revokes the key's copies, stores the value, and sends it to the
 //	                    replicas: internal/order/owner.go
 //	endWrite            queues a failed invalidation for retries, and counts the write
@@ -214,9 +214,9 @@ func (g *Group) dropAfterWrite(hash uint64, key string, version uint64, borrowed
 // owners determines which member orders the writes of each key. It implements order.Cluster.
 type owners struct {
 	node      *Node
-	members   *peers.Group
-	tenure    *tenure.Group
-	broadcast broadcast.Group
+	members   *peers.Roster
+	tenure    *tenure.Claim
+	broadcast broadcast.AllMembers
 }
 
 var errNobody = &message.UnreachableError{Err: errors.New("no member is available to own the key: all members with the group have left")}

@@ -56,7 +56,7 @@ func peekAt(g *node.Group, member, key string) bool {
 	inside := inspect.Of(g)
 	holders := []*peers.Peer{inside.Propagation.Peers.View().Find(member)}
 	hash := inside.Store.Space.Hash(key)
-	out, ok := fieldOf[load.Group](g).Find(inside.Propagation.Context, hash, key, lru.Owned, holders, nil)
+	out, ok := fieldOf[load.Runner](g).Find(inside.Propagation.Context, hash, key, lru.Owned, holders, nil)
 	return ok && out.Keep != nil
 }
 
@@ -77,5 +77,5 @@ func evict(g *node.Group, keys ...string) {
 func noteMissed(g *node.Group, member *node.Node) {
 	inside := inspect.Of(g)
 	id := tenure.ID(fieldOf[memberstate.Node](member).ID())
-	inside.Propagation.GroupTenure.Missed(id, tenure.Write{Key: "missed", Version: inside.Store.Clock.NowWrite()})
+	inside.Propagation.Claim.Missed(id, tenure.Write{Key: "missed", Version: inside.Store.Clock.NowWrite()})
 }

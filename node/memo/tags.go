@@ -32,7 +32,7 @@ const TagsGroup = "memo-tags"
 type Tags struct {
 	node  *node.Node
 	group *node.Group
-	inner inner.Group
+	inner inner.Backend
 	store *visibility.Store
 	lag   time.Duration
 
@@ -84,7 +84,7 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	return t, nil
 }
 
-func (t *Tags) attach(g inner.Group) {
+func (t *Tags) attach(g inner.Backend) {
 	t.group, t.inner, t.store = g.Exported().(*node.Group), g, g.Store()
 }
 

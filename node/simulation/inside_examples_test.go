@@ -1,4 +1,4 @@
-//go:build !noinspect && !nowrites
+//go:build !noprobe
 
 package simulation_test
 

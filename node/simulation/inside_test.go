@@ -26,7 +26,7 @@ const inspectEvery = 200 * time.Millisecond
 
 // inside is a group on one member.
 type inside struct {
-	inspect.Group
+	groupProbe
 	*member
 }
 

@@ -29,39 +29,39 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Group is a cache group among such members. It is the propagation.Audience of all members.
-type Group struct{ *propagation.Group }
+// AllMembers is the propagation.Audience of a cache group in such a cluster.
+type AllMembers struct{ *propagation.Fanout }
 
 // HasOthers is true, because no member is left out.
-func (Group) HasOthers(*peers.View, uint64) bool { return true }
+func (AllMembers) HasOthers(*peers.View, uint64) bool { return true }
 
 // First includes all members that a fetch asks, so that they hear of a write before the others.
-func (g Group) First(v *peers.View, _ uint64) int {
-	return max(v.MostReplicas(g.Entries.Replicas), propagation.MinFetchHolders)
+func (a AllMembers) First(v *peers.View, _ uint64) int {
+	return max(v.MostReplicas(a.Entries.Replicas), propagation.MinFetchHolders)
 }
 
 // Others returns all members.
-func (Group) Others(v *peers.View, _ uint64) []*peers.Peer { return v.Everyone() }
+func (AllMembers) Others(v *peers.View, _ uint64) []*peers.Peer { return v.Everyone() }
 
 // Lasting returns the holders. Copies have no lease, and so a short life.
-func (g Group) Lasting(v *peers.View, hash uint64) []*peers.Peer {
-	return v.Holders(hash, g.Entries.Replicas)
+func (a AllMembers) Lasting(v *peers.View, hash uint64) []*peers.Peer {
+	return v.Holders(hash, a.Entries.Replicas)
 }
 
 // Late returns all new members. One may have fetched the key from a member that did not have the
 // write yet. It must not get the value: a later write may have ended before it joined.
-func (g Group) Late(v *peers.View) []*peers.Peer { return g.JoinedSince(v) }
+func (a AllMembers) Late(v *peers.View) []*peers.Peer { return a.JoinedSince(v) }
 
 // PassOn returns the members that were met lately. Holders get the value too. Otherwise they would
 // have none until the owner sends it, or for ever if the owner does not know them yet.
-func (g Group) PassOn(v *peers.View, hash uint64, held, first bool) (members, withValue []*peers.Peer) {
+func (a AllMembers) PassOn(v *peers.View, hash uint64, held, first bool) (members, withValue []*peers.Peer) {
 	switch {
 	case v.Lends(): // the last old member has just gone
-		return g.Group.PassOn(v, hash, held, first)
+		return a.Fanout.PassOn(v, hash, held, first)
 	case !first:
 		return nil, nil
 	}
-	return v.RecentJoiners(), v.Holders(hash, g.Entries.Replicas)
+	return v.RecentJoiners(), v.Holders(hash, a.Entries.Replicas)
 }
 
 // Members of earlier releases confirm nothing. They tell their ring, and order writes once all
@@ -103,15 +103,15 @@ func TellRing(ctx context.Context, v *peers.View, writes *tenure.Node, clock *hl
 
 // CheckUpdate fails if a member is of the first release, which would lose the flags of an update.
 // On a static list, only a new question tells that such a member was upgraded.
-func (g Group) CheckUpdate(ctx context.Context, v *peers.View) error {
+func (a AllMembers) CheckUpdate(ctx context.Context, v *peers.View) error {
 	if v.Lends() {
 		return nil
 	}
 	for _, p := range v.Others {
 		if v.Static && p.Speaks() == peers.FirstRelease {
-			began := g.Slow.Now()
+			began := a.Slow.Now()
 			_ = AskRing(ctx, v, nil, p) // without an answer, what is known stays
-			g.Slow.Waited(p.Name, slow.Question, began)
+			a.Slow.Waited(p.Name, slow.Question, began)
 		}
 		if p.Speaks() == peers.FirstRelease {
 			return propagation.ErrFirstRelease(p.Name)
@@ -133,14 +133,14 @@ func Adapt(cfg *transport.ClientConfig, as peers.Process, static bool) {
 // Such lists may differ for ever, or name members that are dead.
 const staticPatience = 250 * time.Millisecond
 
-// BeginOnStaticList is tenure.Group.Begin for a Set or Remove, which then proceeds unconfirmed.
-func (g Group) BeginOnStaticList(ctx context.Context, serial, hash uint64) (tenure.Running, error) {
-	since := slices.MaxFunc([]time.Time{g.Entries.Members.View().Since, g.GroupTenure.Opened()}, time.Time.Compare)
+// BeginOnStaticList is tenure.Claim.Begin for a Set or Remove, which then proceeds unconfirmed.
+func (a AllMembers) BeginOnStaticList(ctx context.Context, serial, hash uint64) (tenure.Running, error) {
+	since := slices.MaxFunc([]time.Time{a.Entries.Members.View().Since, a.Claim.Opened()}, time.Time.Compare)
 	ctx, cancel := context.WithDeadline(ctx, since.Add(staticPatience))
 	defer cancel()
-	r, err := g.GroupTenure.Begin(ctx, serial, hash)
+	r, err := a.Claim.Begin(ctx, serial, hash)
 	if errors.Is(err, tenure.ErrUnconfirmed) {
-		return g.Tenure.Begin(), nil
+		return a.Tenure.Begin(), nil
 	}
 	return r, err
 }

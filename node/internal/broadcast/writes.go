@@ -22,13 +22,13 @@ const catchUpTime = 50 * time.Millisecond
 
 // ServeUnordered answers a write without a version, which a member of an earlier release has sent.
 // It takes such a write for any key.
-func (g Group) ServeUnordered(ctx context.Context, m message.OldWrite) message.Ack {
+func (a AllMembers) ServeUnordered(ctx context.Context, m message.OldWrite) message.Ack {
 	w := m.Propagation
-	if w.Action == message.StoreKey && g.MemberState.IsSealed() {
+	if w.Action == message.StoreKey && a.MemberState.IsSealed() {
 		return message.Ack{Err: message.ErrLeft}
 	}
-	clock, hash := g.Store.Clock, g.Store.Hash(w.Key)
-	if clock.IsLate(m.SentAt) && g.Tenure.WasJustPaused() {
+	clock, hash := a.Store.Clock, a.Store.Hash(w.Key)
+	if clock.IsLate(m.SentAt) && a.Tenure.WasJustPaused() {
 		task.Sleep(ctx, catchUpTime) // the cancellation of the write may have arrived too, or a newer write
 	}
 	// The sender of a late write may have given up, and a newer write may have been made since. If
@@ -37,22 +37,22 @@ func (g Group) ServeUnordered(ctx context.Context, m message.OldWrite) message.A
 	switch {
 	case ctx.Err() != nil:
 		return message.Ack{Err: ctx.Err()}
-	case w.Action == message.StoreKey && g.MemberState.IsOffRing():
+	case w.Action == message.StoreKey && a.MemberState.IsOffRing():
 		return message.Ack{Err: &message.Refusal{Code: transport.Unavailable, Text: "this member is not on the hash ring"}}
-	case late && g.Store.KeyState.MinVersion(hash, w.Key) >= m.SentAt:
+	case late && a.Store.KeyState.MinVersion(hash, w.Key) >= m.SentAt:
 		return message.Ack{Version: clock.Now(), Err: message.ErrSuperseded}
 	case late: // this member may not know the newer write
 		w.Version = m.SentAt
 	}
-	version, first, err := g.Apply(ctx, &w)
+	version, first, err := a.Apply(ctx, &w)
 	switch {
 	case errors.Is(err, message.ErrSuperseded):
 		version = clock.Now()
 	case err != nil:
 	case first:
-		version, err = g.forwardUnordered(ctx, w, version)
+		version, err = a.forwardUnordered(ctx, w, version)
 	default:
-		version = max(version, g.Store.KeyState.MinVersion(hash, w.Key))
+		version = max(version, a.Store.KeyState.MinVersion(hash, w.Key))
 	}
 	return message.Ack{Version: version, Err: err}
 }
@@ -60,22 +60,22 @@ func (g Group) ServeUnordered(ctx context.Context, m message.OldWrite) message.A
 // forwardUnordered is Forward for a write whose version this member has issued. The writer takes
 // the version in the reply for that of the write. So if a joiner knows a newer one, the write is
 // applied again with that.
-func (g Group) forwardUnordered(ctx context.Context, w message.Propagation, version uint64) (uint64, error) {
+func (a AllMembers) forwardUnordered(ctx context.Context, w message.Propagation, version uint64) (uint64, error) {
 	w.Version = version
-	newest, err := g.Forward(ctx, w, version, true, true)
+	newest, err := a.Forward(ctx, w, version, true, true)
 	if newest == version || !w.Action.IsOfOneKey() {
 		return newest, err
 	}
 	w.Version = newest
-	_, err = g.SendOrRemove(ctx, peers.Self, w)
-	_, missed := g.Forward(ctx, w, newest, true, true)
+	_, err = a.SendOrRemove(ctx, peers.Self, w)
+	_, missed := a.Forward(ctx, w, newest, true, true)
 	return newest, message.Merge(err, missed)
 }
 
 // WriteAtOld sends a write to an owner of an earlier release, as a client would. The owner then
 // tells all members by itself.
-func (g Group) WriteAtOld(ctx context.Context, owner order.Member, key string, c message.Change) message.Result {
-	r := transport.Request{Group: g.Entries.Name, Key: key, Once: true}
+func (a AllMembers) WriteAtOld(ctx context.Context, owner order.Member, key string, c message.Change) message.Result {
+	r := transport.Request{Group: a.Entries.Name, Key: key, Once: true}
 	switch c.Op {
 	case message.Set:
 		r.Op, r.Value, r.TTL = transport.Set, c.Data, c.TTL
@@ -120,9 +120,9 @@ func oldError(member string, resp *transport.Response) error {
 // owner of its key.
 //
 // The update is never refused as late. Its sender would take a second such refusal for success.
-func (g Group) ServeOldUpdate(ctx context.Context, m *message.Update) transport.Response {
-	result := g.Order.ServeUpdate(ctx, m, func() message.Result {
-		result := g.Order.OrderHere(ctx, m)
+func (a AllMembers) ServeOldUpdate(ctx context.Context, m *message.Update) transport.Response {
+	result := a.Order.ServeUpdate(ctx, m, func() message.Result {
+		result := a.Order.OrderHere(ctx, m)
 		result.Version, result.Touched = result.CAS(), 0
 		return result
 	})
@@ -134,7 +134,7 @@ func (g Group) ServeOldUpdate(ctx context.Context, m *message.Update) transport.
 		resp.Code = transport.Timeout
 	}
 	if resp.Version == 0 { // if the sender's clock is behind, it learns that
-		resp.Version = g.Store.Clock.Now()
+		resp.Version = a.Store.Clock.Now()
 	}
 	return resp
 }

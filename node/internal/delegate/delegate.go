@@ -44,17 +44,17 @@ const (
 	probePause = time.Second
 )
 
-// Group delegates the loads of one cache group, and runs those of other members. Set the exported
-// fields before the first use. The methods may be called concurrently.
-type Group struct {
+// Dispatcher delegates the loads of one cache group, and runs those of other members. Set the
+// exported fields before the first use. The methods may be called concurrently.
+type Dispatcher struct {
 	Name, Member string          // of the group, and of this member
 	Context      context.Context // ends when the group is closed
-	Tasks        *task.Group
+	Tasks        *task.Scope
 	Log          *zerolog.Logger
 
 	Origin   *origin.Origin // nil if the group's loads cannot be delegated
 	KeyState *keystate.Table
-	Members  *peers.Group
+	Members  *peers.Roster
 	Space    hashring.Namespace
 
 	MaxKeyBytes int
@@ -77,34 +77,34 @@ type Group struct {
 }
 
 // Init must be called after the exported fields are set.
-func (g *Group) Init() { g.warnings.Interval = time.Minute }
+func (d *Dispatcher) Init() { d.warnings.Interval = time.Minute }
 
 // Delegated returns how many loads other members have run for this one.
-func (g *Group) Delegated() uint64 { return g.delegated.Load() }
+func (d *Dispatcher) Delegated() uint64 { return d.delegated.Load() }
 
 // Load implements origin.Config.Delegate.
-func (g *Group) Load(ctx context.Context, job origin.Job) (origin.Output, bool) {
+func (d *Dispatcher) Load(ctx context.Context, job origin.Job) (origin.Output, bool) {
 	if len(job.Keys) > message.MaxLoadKeys {
 		return oneByOne(job), true
 	}
-	isBroken := g.Origin.State() == origin.Unusable
-	candidates := peers.WithoutSelf(g.Members.View().First(g.Space.Hash(g.Member), maxHelpers+1))
+	isBroken := d.Origin.State() == origin.Unusable
+	candidates := peers.WithoutSelf(d.Members.View().First(d.Space.Hash(d.Member), maxHelpers+1))
 	for range maxRequests {
-		helper, expected := g.helpers.choose(candidates, isBroken)
+		helper, expected := d.helpers.choose(candidates, isBroken)
 		if helper == nil {
 			break
 		}
 		began := time.Now()
-		reply, err := g.Send(ctx, helper, g.request(ctx, job, expected, isBroken))
+		reply, err := d.Send(ctx, helper, d.request(ctx, job, expected, isBroken))
 		switch {
 		case err != nil && deadline.Err(ctx) != nil:
 			<-ctx.Done() // its timer may fire after that of the request
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
-				g.helpers.noteState(helper, origin.Failing)
+				d.helpers.noteState(helper, origin.Failing)
 			}
 			return job.Failed(ctx.Err()), true
 		case err != nil:
-			g.helpers.noteState(helper, origin.Unusable)
+			d.helpers.noteState(helper, origin.Unusable)
 			if !isBroken && !errors.Is(err, message.ErrOldRelease) { // the time may be needed here
 				return origin.Output{}, false
 			}
@@ -112,12 +112,12 @@ func (g *Group) Load(ctx context.Context, job origin.Job) (origin.Output, bool) 
 			return job.Failed(origin.ErrOverloaded), true
 		case reply.IsBusy: // a caller has joined the load, so the next request may queue
 		case len(reply.Items) == 0:
-			g.helpers.noteState(helper, origin.State(reply.State))
+			d.helpers.noteState(helper, origin.State(reply.State))
 		default:
-			out := g.outputOf(&reply)
-			g.delegated.Add(1)
-			g.helpers.noteState(helper, origin.State(reply.State))
-			g.probeIfDue(ctx, job, out, time.Since(began))
+			out := d.outputOf(&reply)
+			d.delegated.Add(1)
+			d.helpers.noteState(helper, origin.State(reply.State))
+			d.probeIfDue(ctx, job, out, time.Since(began))
 			return out, true
 		}
 	}
@@ -129,10 +129,10 @@ func oneByOne(job origin.Job) origin.Output {
 	return origin.Output{Results: slices.Repeat([]origin.Result{{Err: origin.ErrNotFound, Unsure: true}}, len(job.Keys))}
 }
 
-func (g *Group) request(ctx context.Context, job origin.Job, expected origin.State, isBroken bool) *message.Load {
+func (d *Dispatcher) request(ctx context.Context, job origin.Job, expected origin.State, isBroken bool) *message.Load {
 	run := keystate.RunOf(ctx)
 	m := &message.Load{
-		From: g.Member, Group: g.Name, Keys: job.Keys, Many: job.Many, Hint: run.Hint(),
+		From: d.Member, Group: d.Name, Keys: job.Keys, Many: job.Many, Hint: run.Hint(),
 		Expected: uint8(expected), IsBackground: !run.IsWanted(), IsBroken: isBroken,
 	}
 	if job.Previous != nil && len(job.Previous.Data) <= maxPreviousBytes {
@@ -142,15 +142,15 @@ func (g *Group) request(ctx context.Context, job origin.Job, expected origin.Sta
 }
 
 // Send sends a request, and waits for the reply in place of the Loader.
-func (g *Group) Send(ctx context.Context, to *peers.Peer, m *message.Load) (message.LoadReply, error) {
+func (d *Dispatcher) Send(ctx context.Context, to *peers.Peer, m *message.Load) (message.LoadReply, error) {
 	run := keystate.RunOf(ctx)
 	run.NoteMayGet()
 	run.BeginWait() // the helper applies the idle timeout
 	defer run.EndWait()
-	defer context.AfterFunc(g.Context, func() { dropWhenUnwanted(run) })()
+	defer context.AfterFunc(d.Context, func() { dropWhenUnwanted(run) })()
 	var trace string
-	if g.Trace != nil {
-		trace = g.Trace(ctx)
+	if d.Trace != nil {
+		trace = d.Trace(ctx)
 	}
 	return m.Send(ctx, to, trace)
 }
@@ -160,14 +160,14 @@ func dropWhenUnwanted(run *keystate.Run) {
 	run.Drop()
 }
 
-func (g *Group) outputOf(reply *message.LoadReply) origin.Output {
+func (d *Dispatcher) outputOf(reply *message.LoadReply) origin.Output {
 	out := origin.Output{Results: make([]origin.Result, len(reply.Items)), Mark: expiry.Mark(reply.Mark), Private: reply.Private}
 	for i, item := range reply.Items {
 		r := &out.Results[i]
 		r.Value = origin.Value{Data: item.Data, TTL: item.TTL}
 		r.Unsure = item.Unsure
 		if item.Failed {
-			r.Err = g.Decode(item.Text, item.Causes)
+			r.Err = d.Decode(item.Text, item.Causes)
 		}
 	}
 	return out
@@ -176,38 +176,38 @@ func (g *Group) outputOf(reply *message.LoadReply) origin.Output {
 // probeIfDue takes a key for which a helper has returned a value in the time took, and loads it on
 // this member too, in the background. A missing key would prove nothing, because a Loader may
 // report that without asking its origin.
-func (g *Group) probeIfDue(ctx context.Context, job origin.Job, out origin.Output, took time.Duration) {
+func (d *Dispatcher) probeIfDue(ctx context.Context, job origin.Job, out origin.Output, took time.Duration) {
 	hasValue := func(r origin.Result) bool { return r.Err == nil || errors.Is(r.Err, origin.ErrUnchanged) }
 	i := slices.IndexFunc(out.Results, hasValue)
-	if i < 0 || !g.Origin.Doubts() || !g.beginProbe() {
+	if i < 0 || !d.Origin.Doubts() || !d.beginProbe() {
 		return
 	}
 	probe := origin.Job{Keys: []string{job.Keys[i]}, Many: job.Many}
 	values := keystate.WithHint(keystate.Detached(ctx), keystate.RunOf(ctx).Hint())
-	g.Tasks.Go(func() {
-		a, _ := g.runUnshared(values, probe.Keys[0], func(ctx context.Context) any { return g.Origin.Probe(ctx, probe, took) })
+	d.Tasks.Go(func() {
+		a, _ := d.runUnshared(values, probe.Keys[0], func(ctx context.Context) any { return d.Origin.Probe(ctx, probe, took) })
 		isAnswered, _ := a.(bool)
-		g.endProbe(isAnswered)
+		d.endProbe(isAnswered)
 	})
 }
 
 // beginProbe reports whether a probe may begin. Until endProbe, no other one may.
-func (g *Group) beginProbe() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func (d *Dispatcher) beginProbe() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
 	now := time.Now()
-	if now.Before(g.nextProbe) {
+	if now.Before(d.nextProbe) {
 		return false
 	}
-	g.nextProbe = now.Add(expiry.MaxLife)
+	d.nextProbe = now.Add(expiry.MaxLife)
 	return true
 }
 
-func (g *Group) endProbe(isAnswered bool) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.nextProbe = time.Now()
+func (d *Dispatcher) endProbe(isAnswered bool) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.nextProbe = time.Now()
 	if !isAnswered {
-		g.nextProbe = g.nextProbe.Add(probePause)
+		d.nextProbe = d.nextProbe.Add(probePause)
 	}
 }

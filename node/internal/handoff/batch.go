@@ -100,14 +100,14 @@ const checkValidFor = time.Second
 
 // check sets isCurrent, unless that was done lately. now may be a little in the past. It may wait
 // for the journals of other members. A write that comes later finds IsHandingOff true.
-func (g *Group) check(ctx context.Context, o *offer, now time.Time) {
+func (rb *Rebalancer) check(ctx context.Context, o *offer, now time.Time) {
 	if now.Sub(o.checked) <= checkValidFor {
 		return
 	}
-	if g.offered.Time().Before(now) {
-		g.offered.Note()
+	if rb.offered.Time().Before(now) {
+		rb.offered.Note()
 	}
-	o.isCurrent = g.MayHandOff(ctx, o.key, o.entry.Version)
+	o.isCurrent = rb.MayHandOff(ctx, o.key, o.entry.Version)
 	o.checked = now
 }
 
@@ -148,19 +148,19 @@ func (b *batch) routeTo(to *peers.Peer) {
 }
 
 // sendRoutes sends all members their offers at the same time, and returns the result of each.
-func (g *Group) sendRoutes(ctx context.Context, rs routes) iter.Seq2[sent, sendResult] {
+func (rb *Rebalancer) sendRoutes(ctx context.Context, rs routes) iter.Seq2[sent, sendResult] {
 	for range 2 { // a check that has waited outdates the ones before it
 		now := time.Now()
 		for _, r := range rs {
 			for _, o := range r.offers {
-				g.check(ctx, o, now)
+				rb.check(ctx, o, now)
 			}
 		}
 	}
 	task.Each(len(rs), func(i int) {
 		r := &rs[i]
-		r.results = g.sendMany(ctx, r.to, r.offers)
-		g.resendUnproven(ctx, r.to, r.offers, r.results)
+		r.results = rb.sendMany(ctx, r.to, r.offers)
+		rb.resendUnproven(ctx, r.to, r.offers, r.results)
 	})
 	return func(yield func(sent, sendResult) bool) {
 		for _, r := range rs {
@@ -175,9 +175,9 @@ func (g *Group) sendRoutes(ctx context.Context, rs routes) iter.Seq2[sent, sendR
 
 // resendUnproven checks the offers whose result is unproven again, resends them at once, and
 // updates their results. After order.MaxSends attempts, they are postponed.
-func (g *Group) resendUnproven(ctx context.Context, p *peers.Peer, offers []*offer, results []sendResult) {
+func (rb *Rebalancer) resendUnproven(ctx context.Context, p *peers.Peer, offers []*offer, results []sendResult) {
 	for sends := 1; sends < order.MaxSends; sends++ {
-		if !slices.Contains(results, unproven) || !g.Clocks.ReadClock(ctx, p, g.Name) {
+		if !slices.Contains(results, unproven) || !rb.Clocks.ReadClock(ctx, p, rb.Name) {
 			break
 		}
 		var indices []int
@@ -186,12 +186,12 @@ func (g *Group) resendUnproven(ctx context.Context, p *peers.Peer, offers []*off
 		for i, result := range results {
 			if result == unproven {
 				o := &offer{held: offers[i].held}
-				g.check(ctx, o, now)
+				rb.check(ctx, o, now)
 				indices = append(indices, i)
 				again = append(again, o)
 			}
 		}
-		for n, result := range g.sendMany(ctx, p, again) {
+		for n, result := range rb.sendMany(ctx, p, again) {
 			results[indices[n]] = result
 		}
 	}
@@ -208,18 +208,18 @@ type sent struct {
 
 // deliver sends each entry of a batch to some holders of its key, and sets its result to the worst
 // of theirs. If that is postponed, some have a hint, and get the entry later.
-func (m *Manager) deliver(ctx context.Context, g *Group, b *batch, holdersOf func(hash uint64) []*peers.Peer) {
+func (m *Manager) deliver(ctx context.Context, rb *Rebalancer, b *batch, holdersOf func(hash uint64) []*peers.Peer) {
 	for i := range b.offers {
 		o := &b.offers[i]
-		for _, p := range holdersOf(g.Space.Hash(o.key)) {
+		for _, p := range holdersOf(rb.Space.Hash(o.key)) {
 			b.routes.add(p, o)
 		}
 	}
-	for s, result := range g.sendRoutes(ctx, b.routes) {
-		result = g.reviewDeclined(result)
+	for s, result := range rb.sendRoutes(ctx, b.routes) {
+		result = rb.reviewDeclined(result)
 		s.result = max(s.result, result)
 		if result == postponed {
-			m.hint(g, s.to, s.key)
+			m.hint(rb, s.to, s.key)
 		}
 	}
 }
@@ -231,20 +231,20 @@ const declineFor = 2 * time.Minute
 // reviewDeclined returns postponed if an entry needs a further attempt. After declineFor, an entry
 // that its holder declines counts as evicted there. Otherwise it would stay here as a stray, and be
 // sent again for ever.
-func (g *Group) reviewDeclined(result sendResult) sendResult {
+func (rb *Rebalancer) reviewDeclined(result sendResult) sendResult {
 	if result != declined {
 		return result
 	}
-	if time.Since(g.changed) <= declineFor {
+	if time.Since(rb.changed) <= declineFor {
 		return postponed
 	}
-	g.declined.Add(1)
+	rb.declined.Add(1)
 	return declined
 }
 
-func (m *Manager) logDeclined(g *Group) {
-	if n := g.declined.Swap(0); n > 0 {
-		m.cfg.Logger.Warn().Str("group", g.Name).Int64("entries", n).
+func (m *Manager) logDeclined(rb *Rebalancer) {
+	if n := rb.declined.Swap(0); n > 0 {
+		m.cfg.Logger.Warn().Str("group", rb.Name).Int64("entries", n).
 			Msg("failed to hand off entries: their new owners or replicas rejected them; check that all members have the same key, value and memory limits")
 	}
 }

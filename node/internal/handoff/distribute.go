@@ -34,10 +34,10 @@ type Source struct {
 
 // Distribute sends each entry of a source to all other holders of its key, and demotes it if this
 // node is none of them. It returns false if ctx ends, or Stop is called, before the source ends.
-func (m *Manager) Distribute(ctx context.Context, g *Group, source Source) bool {
+func (m *Manager) Distribute(ctx context.Context, rb *Rebalancer, source Source) bool {
 	bytes := max(m.heldBytes(), float64(source.Bytes+source.Entries*entryCost))
 	d := &distribution{
-		manager: m, group: g, rate: newRate(rateFor(bytes, shareTime)),
+		manager: m, transfers: rb, rate: newRate(rateFor(bytes, shareTime)),
 		workers:  make(chan struct{}, servingWorkers),
 		progress: Progress{Entries: source.Len},
 	}
@@ -60,14 +60,14 @@ func (m *Manager) Distribute(ctx context.Context, g *Group, source Source) bool 
 
 // distribution is a call of Distribute. It works in turns, during which Manager.run waits.
 type distribution struct {
-	manager  *Manager
-	group    *Group
-	rate     *rate.Limiter
-	workers  chan struct{} // holds an element for each batch that is being sent or filled
-	sending  sync.WaitGroup
-	filling  *batch
-	progress Progress // as of the end of the last turn
-	turn     turn
+	manager   *Manager
+	transfers *Rebalancer
+	rate      *rate.Limiter
+	workers   chan struct{} // holds an element for each batch that is being sent or filled
+	sending   sync.WaitGroup
+	filling   *batch
+	progress  Progress // as of the end of the last turn
+	turn      turn
 }
 
 // turn is a time in which a distribution may use the fields that are otherwise for run alone.
@@ -99,7 +99,7 @@ func (d *distribution) beginTurn(ctx context.Context) bool {
 		return false
 	}
 	m.progress.resume(d.progress)
-	d.group.KeyState.BeginHandoff()
+	d.transfers.KeyState.BeginHandoff()
 	d.beginBatch()
 	return true
 }
@@ -107,7 +107,7 @@ func (d *distribution) beginTurn(ctx context.Context) bool {
 func (d *distribution) endTurn() {
 	d.send(d.turn.ctx, d.filling)
 	d.sending.Wait()
-	d.group.KeyState.EndHandoff()
+	d.transfers.KeyState.EndHandoff()
 	d.manager.progress.end()
 	d.progress = d.manager.Progress()
 	close(d.turn.ended)
@@ -116,25 +116,25 @@ func (d *distribution) endTurn() {
 // offer adds the store's entry of a key to the batch, and sends that if it is full. Only then does
 // it wait for the rate and for a free worker: during a wait, the entry could be evicted.
 func (d *distribution) offer(ctx context.Context, key string) {
-	g := d.group
+	rb := d.transfers
 	d.manager.progress.update(func(p *progress) { p.Seen++ })
-	e, ok := g.Peek(key)
-	if !ok || e.Kind != lru.Owned || e.Absent || len(d.receivers(g.Space.Hash(key))) == 0 {
+	e, ok := rb.Peek(key)
+	if !ok || e.Kind != lru.Owned || e.Absent || len(d.receivers(rb.Space.Hash(key))) == 0 {
 		return
 	}
 	h := held{key, e, time.Now()}
-	if d.filling.hasRoomFor(&h, int(min(g.MaxBytes()/storeShare, maxBatchBytes))) {
-		g.check(ctx, d.filling.add(h), h.read)
+	if d.filling.hasRoomFor(&h, int(min(rb.MaxBytes()/storeShare, maxBatchBytes))) {
+		rb.check(ctx, d.filling.add(h), h.read)
 		return
 	}
 	rest := newBatch()
-	g.check(ctx, rest.add(h), h.read)
+	rb.check(ctx, rest.add(h), h.read)
 	d.send(ctx, d.filling, rest)
 	d.beginBatch()
 }
 
 func (d *distribution) receivers(hash uint64) []*peers.Peer {
-	return peers.WithoutSelf(d.group.Members.View().Holders(hash, d.group.Replicas))
+	return peers.WithoutSelf(d.transfers.Members.View().Holders(hash, d.transfers.Replicas))
 }
 
 // beginBatch waits for a free worker.
@@ -158,12 +158,12 @@ func (d *distribution) send(ctx context.Context, all ...*batch) {
 
 func (d *distribution) deliver(ctx context.Context, b *batch) {
 	defer b.release()
-	g := d.group
-	d.manager.deliver(ctx, g, b, d.receivers)
-	d.manager.count(g, b)
+	rb := d.transfers
+	d.manager.deliver(ctx, rb, b, d.receivers)
+	d.manager.count(rb, b)
 	for i := range b.offers {
 		if o := &b.offers[i]; o.result != postponed {
-			g.demoteIfDelivered(o.key, o.entry.Version)
+			rb.demoteIfDelivered(o.key, o.entry.Version)
 		}
 	}
 }

@@ -20,8 +20,8 @@ func HandOverPace(bytes float64) (serving, leaving float64) {
 const MaxHints = maxHints
 
 // Hints returns how many hints a group has.
-func (g *Group) Hints() int {
-	g.hints.mu.Lock()
-	defer g.hints.mu.Unlock()
-	return g.hints.count
+func (rb *Rebalancer) Hints() int {
+	rb.hints.mu.Lock()
+	defer rb.hints.mu.Unlock()
+	return rb.hints.count
 }

@@ -35,8 +35,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
-// Group is the hand-overs of one cache group.
-type Group struct {
+// Rebalancer has the state of one cache group's handoffs, which a Manager runs.
+type Rebalancer struct {
 	*visibility.Store
 	Clocks *order.Node // dates the check of each entry by its receiver's clock
 	First  bool        // a leaving node hands it over before other groups with an origin
@@ -61,28 +61,28 @@ type Group struct {
 	pending   []*peers.View // completed, and later views under which entries may have come; for run alone
 }
 
-// Init prepares a Group whose Clocks and Store are set. The Store must be empty.
-func (g *Group) Init() {
-	g.pending = []*peers.View{g.Members.View()}
-	g.completed.Store(g.pending[0])
-	g.changed, g.swept = time.Now(), new(tenure.Newcomers)
-	g.singles = semaphore.NewWeighted(maxSingles)
-	g.hints.byPeer = make(map[string]*missed)
+// Init prepares a Rebalancer whose Clocks and Store are set. The Store must be empty.
+func (rb *Rebalancer) Init() {
+	rb.pending = []*peers.View{rb.Members.View()}
+	rb.completed.Store(rb.pending[0])
+	rb.changed, rb.swept = time.Now(), new(tenure.Newcomers)
+	rb.singles = semaphore.NewWeighted(maxSingles)
+	rb.hints.byPeer = make(map[string]*missed)
 }
 
 // IsHandingOff reports whether the holders of a key may have got an entry from this node that the
 // key's owner knows nothing of.
-func (g *Group) IsHandingOff() bool { return g.offered.IsWithin(peers.JoinWindow) }
+func (rb *Rebalancer) IsHandingOff() bool { return rb.offered.IsWithin(peers.JoinWindow) }
 
 // hasMovedFrom reports whether keys may have other holders now than in v.
-func (g *Group) hasMovedFrom(v *peers.View) bool {
-	return peers.RingDiff{From: v, To: g.Members.View()}.MovesKeys()
+func (rb *Rebalancer) hasMovedFrom(v *peers.View) bool {
+	return peers.RingDiff{From: v, To: rb.Members.View()}.MovesKeys()
 }
 
 // Config is what a Manager needs of its node.
 type Config struct {
 	Context context.Context // ends when the node is closed
-	Tasks   *task.Group
+	Tasks   *task.Scope
 	Logger  zerolog.Logger
 	Tenure  *tenure.Node
 }
@@ -103,10 +103,10 @@ type Manager struct {
 	changes atomic.Uint64 // counts the calls of ViewChanged
 	doneAt  atomic.Uint64 // changes, when run last found IsDone true
 
-	groupsMu sync.Mutex               // guards groups and sorted, and writes to longest
-	groups   map[*Group]time.Duration // each with its part of longest
-	sorted   []*Group                 // by name; nil after groups has changed
-	longest  atomic.Int64             // in ns: see Longest
+	groupsMu sync.Mutex                    // guards groups and sorted, and writes to longest
+	groups   map[*Rebalancer]time.Duration // each with its part of longest
+	sorted   []*Rebalancer                 // by name; nil after groups has changed
+	longest  atomic.Int64                  // in ns: see Longest
 
 	mu      sync.RWMutex // held while leaving is set; read-locked while a copy is stored
 	leaving atomic.Bool
@@ -114,7 +114,7 @@ type Manager struct {
 
 // Init prepares a Manager. Call it before any other method.
 func (m *Manager) Init() {
-	m.groups = make(map[*Group]time.Duration)
+	m.groups = make(map[*Rebalancer]time.Duration)
 	m.wake, m.hinted, m.up = make(chan struct{}, 1), make(chan struct{}, 1), make(chan struct{}, 1)
 	m.strayed, m.asked = make(chan struct{}, 1), make(chan func(context.Context))
 }
@@ -132,45 +132,45 @@ func (m *Manager) Start(cfg Config) {
 }
 
 // Add makes the Manager hand over the entries of a group, until Remove.
-func (m *Manager) Add(g *Group) {
+func (m *Manager) Add(rb *Rebalancer) {
 	m.groupsMu.Lock()
 	defer m.groupsMu.Unlock()
 	m.sorted = nil
-	m.noteSizeLocked(g)
+	m.noteSizeLocked(rb)
 }
 
 // Remove undoes Add.
-func (m *Manager) Remove(g *Group) {
+func (m *Manager) Remove(rb *Rebalancer) {
 	m.groupsMu.Lock()
 	defer m.groupsMu.Unlock()
-	m.longest.Add(-int64(m.groups[g]))
-	delete(m.groups, g)
+	m.longest.Add(-int64(m.groups[rb]))
+	delete(m.groups, rb)
 	m.sorted = nil
 }
 
 // all returns the groups, sorted by name. The caller may change the slice.
-func (m *Manager) all() []*Group {
+func (m *Manager) all() []*Rebalancer {
 	m.groupsMu.Lock()
 	defer m.groupsMu.Unlock()
 	if m.sorted == nil {
-		m.sorted = slices.SortedFunc(maps.Keys(m.groups), func(a, b *Group) int { return strings.Compare(a.Name, b.Name) })
+		m.sorted = slices.SortedFunc(maps.Keys(m.groups), func(a, b *Rebalancer) int { return strings.Compare(a.Name, b.Name) })
 	}
 	return slices.Clone(m.sorted)
 }
 
 // Resized must be called after a group has changed its size.
-func (m *Manager) Resized(g *Group) {
+func (m *Manager) Resized(rb *Rebalancer) {
 	m.groupsMu.Lock()
 	defer m.groupsMu.Unlock()
-	if _, ok := m.groups[g]; ok { // it may have been removed meanwhile
-		m.noteSizeLocked(g)
+	if _, ok := m.groups[rb]; ok { // it may have been removed meanwhile
+		m.noteSizeLocked(rb)
 	}
 }
 
-func (m *Manager) noteSizeLocked(g *Group) {
-	needs := TimeFor(g.MaxBytes())
-	m.longest.Add(int64(needs - m.groups[g]))
-	m.groups[g] = needs
+func (m *Manager) noteSizeLocked(rb *Rebalancer) {
+	needs := TimeFor(rb.MaxBytes())
+	m.longest.Add(int64(needs - m.groups[rb]))
+	m.groups[rb] = needs
 }
 
 // Longest returns how long a member with the same groups may need to hand over its entries.
@@ -188,7 +188,7 @@ func (m *Manager) PeerAnswers() { task.Signal(m.up) }
 
 // IsDone reports whether everything was handed over that others own now.
 func (m *Manager) IsDone() bool {
-	return !slices.ContainsFunc(m.all(), func(g *Group) bool { return g.hasMovedFrom(g.completed.Load()) })
+	return !slices.ContainsFunc(m.all(), func(rb *Rebalancer) bool { return rb.hasMovedFrom(rb.completed.Load()) })
 }
 
 // MayBeBusy is the opposite of IsDone, but does not look at each group. It is also true for a
@@ -225,8 +225,8 @@ func (m *Manager) run(ctx context.Context) {
 		case <-m.cfg.Tenure.Resumed():
 			task.Signal(m.up)
 		case <-m.up:
-			for _, g := range m.all() {
-				g.hints.makeDue()
+			for _, rb := range m.all() {
+				rb.hints.makeDue()
 			}
 			task.Signal(m.hinted)
 		case <-replay:
@@ -239,20 +239,20 @@ func (m *Manager) run(ctx context.Context) {
 // handOffChange hands over what the rings have given to other members. If all is true, it looks for
 // misplaced entries even if no ring has changed.
 func (m *Manager) handOffChange(ctx context.Context, all bool) {
-	moved := slices.DeleteFunc(m.all(), func(g *Group) bool {
-		return !all && !slices.ContainsFunc(g.pending, g.hasMovedFrom)
+	moved := slices.DeleteFunc(m.all(), func(rb *Rebalancer) bool {
+		return !all && !slices.ContainsFunc(rb.pending, rb.hasMovedFrom)
 	})
 	if len(moved) == 0 {
 		return
 	}
-	for _, g := range moved {
-		g.restoreBackups()
+	for _, rb := range moved {
+		rb.restoreBackups()
 	}
 	m.progress.begin(moved, false)
 	defer m.progress.end()
 	pace, done := m.servingRate(), true
-	for _, g := range moved {
-		done = m.handOffGroup(ctx, g, pace, all) && done
+	for _, rb := range moved {
+		done = m.handOffGroup(ctx, rb, pace, all) && done
 	}
 	if s := m.Progress(); done && s.Given+s.Refused > 0 {
 		m.cfg.Logger.Info().Int64("entries", s.Given).Int64("bytes", s.Bytes).Int64("refused", s.Refused).Dur("took_ms", s.Took).
@@ -263,34 +263,34 @@ func (m *Manager) handOffChange(ctx context.Context, all bool) {
 // handOffGroup hands over what a group's ring has given to other members since the last complete
 // hand-over. If the ring has changed several times since then, entries may have come under any of
 // the rings in between. It returns false if the ring has changed meanwhile.
-func (m *Manager) handOffGroup(ctx context.Context, g *Group, pace *rate.Limiter, all bool) bool {
-	now, stopped := g.Members.View(), false
+func (m *Manager) handOffGroup(ctx context.Context, rb *Rebalancer, pace *rate.Limiter, all bool) bool {
+	now, stopped := rb.Members.View(), false
 	if !all {
-		g.changed = time.Now()
+		rb.changed = time.Now()
 	}
 	current := func() bool {
-		stopped = stopped || ctx.Err() != nil || g.hasMovedFrom(now) // even if the ring turns back
+		stopped = stopped || ctx.Err() != nil || rb.hasMovedFrom(now) // even if the ring turns back
 		return !stopped
 	}
-	for _, from := range g.pending {
+	for _, from := range rb.pending {
 		if d := (peers.RingDiff{From: from, To: now}); all || d.MovesKeys() {
-			t := &transfer{manager: m, group: g, change: d, current: current, rate: pace, workers: servingWorkers, again: all}
-			g.KeyState.BeginHandoff()
+			t := &transfer{manager: m, transfers: rb, change: d, current: current, rate: pace, workers: servingWorkers, again: all}
+			rb.KeyState.BeginHandoff()
 			t.run(ctx)
 			t.runStale(ctx)
 			t.demote()
-			g.KeyState.EndHandoff()
+			rb.KeyState.EndHandoff()
 		}
 	}
 	ended := current()
-	if ended && !g.hints.isFull() {
-		g.pending = nil
+	if ended && !rb.hints.isFull() {
+		rb.pending = nil
 	}
-	g.pending = append(g.pending, now)
-	if len(g.pending) > peers.MaxPreviousRings+1 {
-		g.pending = slices.Delete(g.pending, 1, 2)
+	rb.pending = append(rb.pending, now)
+	if len(rb.pending) > peers.MaxPreviousRings+1 {
+		rb.pending = slices.Delete(rb.pending, 1, 2)
 	}
-	g.completed.Store(g.pending[0])
+	rb.completed.Store(rb.pending[0])
 	return ended
 }
 

@@ -148,10 +148,10 @@ func (h *hints) endReplay() (some, again bool) {
 
 // hint notes that a peer should get a copy of a key, and has not taken it. It returns false if
 // there is no room for that.
-func (m *Manager) hint(g *Group, p *peers.Peer, key string) (noted bool) {
-	g.hints.mu.Lock()
-	defer g.hints.mu.Unlock()
-	_, noted = g.hints.addLocked(p.Name, key).keys[key]
+func (m *Manager) hint(rb *Rebalancer, p *peers.Peer, key string) (noted bool) {
+	rb.hints.mu.Lock()
+	defer rb.hints.mu.Unlock()
+	_, noted = rb.hints.addLocked(p.Name, key).keys[key]
 	task.Signal(m.hinted)
 	return noted
 }
@@ -159,29 +159,29 @@ func (m *Manager) hint(g *Group, p *peers.Peer, key string) (noted bool) {
 // Misplaced has an entry sent to the key's holders that this node keeps although it is none of
 // them. The holders did not answer, or the member that sent the entry sees another ring. Rings that
 // differ usually agree by the time that the entry is sent.
-func (m *Manager) Misplaced(g *Group, hash uint64, key string) {
-	m.ExpectStray(g.Store, hash)
-	for _, p := range peers.WithoutSelf(g.Members.View().Holders(hash, g.Replicas)) {
-		m.hint(g, p, key)
+func (m *Manager) Misplaced(rb *Rebalancer, hash uint64, key string) {
+	m.ExpectStray(rb.Store, hash)
+	for _, p := range peers.WithoutSelf(rb.Members.View().Holders(hash, rb.Replicas)) {
+		m.hint(rb, p, key)
 	}
 }
 
 // replayHints sends members the copies that they have missed.
 func (m *Manager) replayHints(ctx context.Context) {
 	full, pace := false, m.servingRate()
-	for _, g := range m.all() {
-		g.KeyState.BeginHandoff()
+	for _, rb := range m.all() {
+		rb.KeyState.BeginHandoff()
 		var sent []held
-		for name, missed := range g.hints.take() {
-			sent = append(sent, m.replayTo(ctx, pace, g, name, missed)...)
+		for name, missed := range rb.hints.take() {
+			sent = append(sent, m.replayTo(ctx, pace, rb, name, missed)...)
 		}
 		for _, h := range sent {
-			g.demoteIfDelivered(h.key, h.entry.Version)
+			rb.demoteIfDelivered(h.key, h.entry.Version)
 		}
-		m.refill(ctx, g, pace)
-		g.KeyState.EndHandoff()
-		m.logDeclined(g)
-		some, again := g.hints.endReplay()
+		m.refill(ctx, rb, pace)
+		rb.KeyState.EndHandoff()
+		m.logDeclined(rb)
+		some, again := rb.hints.endReplay()
 		if some {
 			task.Signal(m.hinted)
 		}
@@ -194,17 +194,17 @@ func (m *Manager) replayHints(ctx context.Context) {
 
 // replayTo sends a member the copies that it has missed, and returns those that it has now. It
 // stops if the member does not take one, or if the ring changes.
-func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, g *Group, name string, missed *missed) (sent []held) {
-	v := g.Members.View()
+func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, rb *Rebalancer, name string, missed *missed) (sent []held) {
+	v := rb.Members.View()
 	p := v.Find(name)
 	if p == nil {
 		return nil // the ring has changed, and so its new owners get what they need
 	}
-	for b := range inBatches(g.hinted(ctx, v, p, missed)) {
+	for b := range inBatches(rb.hinted(ctx, v, p, missed)) {
 		before := len(sent)
-		if !g.hasMovedFrom(v) {
+		if !rb.hasMovedFrom(v) {
 			waitFor(ctx, pace, b.cost())
-			sent = g.replay(ctx, p, b, sent)
+			sent = rb.replay(ctx, p, b, sent)
 		}
 		for _, h := range sent[before:] {
 			delete(missed.keys, h.key)
@@ -215,23 +215,23 @@ func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, g *Group, na
 			break
 		}
 	}
-	g.hints.putBack(name, missed, len(sent) > 0)
+	rb.hints.putBack(name, missed, len(sent) > 0)
 	return sent
 }
 
 // hinted returns the entries that a member has missed and may get now. It forgets the hints that
 // are of no use.
-func (g *Group) hinted(ctx context.Context, v *peers.View, p *peers.Peer, missed *missed) iter.Seq[held] {
+func (rb *Rebalancer) hinted(ctx context.Context, v *peers.View, p *peers.Peer, missed *missed) iter.Seq[held] {
 	return func(yield func(held) bool) {
 		hidden := 0
 		for key := range missed.keys {
-			h, wanted := g.wantedBy(v, p, key)
+			h, wanted := rb.wantedBy(v, p, key)
 			switch {
-			case g.hasMovedFrom(v) || hidden == maxHidden:
+			case rb.hasMovedFrom(v) || hidden == maxHidden:
 				return
 			case !wanted:
 				delete(missed.keys, key)
-			case !g.MayHandOff(ctx, key, h.entry.Version):
+			case !rb.MayHandOff(ctx, key, h.entry.Version):
 				hidden++
 			case !yield(h):
 				return
@@ -241,12 +241,12 @@ func (g *Group) hinted(ctx context.Context, v *peers.View, p *peers.Peer, missed
 }
 
 // replay sends a batch to a member, and appends the entries that need no further attempt to sent.
-func (g *Group) replay(ctx context.Context, p *peers.Peer, b *batch, sent []held) []held {
+func (rb *Rebalancer) replay(ctx context.Context, p *peers.Peer, b *batch, sent []held) []held {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
 	b.routeTo(p)
-	for s, result := range g.sendRoutes(ctx, b.routes) {
-		if g.reviewDeclined(result) != postponed {
+	for s, result := range rb.sendRoutes(ctx, b.routes) {
+		if rb.reviewDeclined(result) != postponed {
 			sent = append(sent, s.held)
 		}
 	}
@@ -254,11 +254,11 @@ func (g *Group) replay(ctx context.Context, p *peers.Peer, b *batch, sent []held
 }
 
 // wantedBy returns what the store holds of a key, and whether a member should get it.
-func (g *Group) wantedBy(v *peers.View, p *peers.Peer, key string) (h held, wanted bool) {
-	e, ok := g.Peek(key)
+func (rb *Rebalancer) wantedBy(v *peers.View, p *peers.Peer, key string) (h held, wanted bool) {
+	e, ok := rb.Peek(key)
 	h = held{key, e, time.Now()}
 	if !ok || e.Kind != lru.Owned || e.Absent {
 		return h, false
 	}
-	return h, slices.Contains(v.Holders(g.Space.Hash(key), g.Replicas), p)
+	return h, slices.Contains(v.Holders(rb.Space.Hash(key), rb.Replicas), p)
 }

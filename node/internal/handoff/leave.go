@@ -29,21 +29,21 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	pace := m.leavingRate(ctx)
 	d := newDeparture(ctx, m, saves)
 	var transfers []*transfer
-	for _, g := range m.all() {
+	for _, rb := range m.all() {
 		transfers = append(transfers, &transfer{
-			manager: m, group: g, change: peers.RingDiff{From: g.completed.Load(), To: g.Members.View()},
-			current: func() bool { return ctx.Err() == nil && hasSuccessor(g.Members.View()) },
+			manager: m, transfers: rb, change: peers.RingDiff{From: rb.completed.Load(), To: rb.Members.View()},
+			current: func() bool { return ctx.Err() == nil && hasSuccessor(rb.Members.View()) },
 			rate:    pace, departure: d,
 		})
 	}
 	for level := range numUrgencies {
-		urgent := slices.DeleteFunc(slices.Clone(transfers), func(t *transfer) bool { return t.group.urgency() != level })
+		urgent := slices.DeleteFunc(slices.Clone(transfers), func(t *transfer) bool { return t.transfers.urgency() != level })
 		sendAll(ctx, leaveWorkers, inTurns(urgent, (*transfer).fresh))
 	}
 	sendAll(ctx, leaveWorkers, inTurns(transfers, (*transfer).leftStale))
 	for _, t := range transfers {
 		slices.Sort(t.moved)
-		t.group.given = t.moved
+		t.transfers.given = t.moved
 	}
 	err := m.report(leftoverOf(transfers), saves, deadline.Err(ctx))
 	m.awaitCallers(ctx)
@@ -55,16 +55,16 @@ type urgency int
 
 const (
 	irreplaceable urgency = iota // the group has no origin
-	costly                       // see Group.First
+	costly                       // see Rebalancer.First
 	reloadable
 	numUrgencies
 )
 
-func (g *Group) urgency() urgency {
+func (rb *Rebalancer) urgency() urgency {
 	switch {
-	case !g.HasOrigin:
+	case !rb.HasOrigin:
 		return irreplaceable
-	case g.First:
+	case rb.First:
 		return costly
 	}
 	return reloadable
@@ -76,7 +76,7 @@ func inTurns(transfers []*transfer, entriesOf func(*transfer) entries) entries {
 	return func(yield func(*transfer, *batch) bool) {
 		var waiting []func() (*transfer, *batch, bool)
 		for _, t := range transfers {
-			if t.group.Len() > 0 {
+			if t.transfers.Len() > 0 {
 				next, stop := iter.Pull2(entriesOf(t))
 				defer stop()
 				waiting = append(waiting, next)
@@ -103,21 +103,21 @@ func (m *Manager) awaitCallers(ctx context.Context) {
 	end, _ := ctx.Deadline()
 	ctx, cancel := context.WithTimeout(ctx, time.Until(end)/2)
 	defer cancel()
-	for _, g := range m.all() {
-		g.KeyState.Loads.AwaitCallers(ctx, func(key string) bool {
-			e, ok := g.Peek(key)
-			return ok && g.HasOrigin && g.Expiry.MayReplaceError(&e, 0)
+	for _, rb := range m.all() {
+		rb.KeyState.Loads.AwaitCallers(ctx, func(key string) bool {
+			e, ok := rb.Peek(key)
+			return ok && rb.HasOrigin && rb.Expiry.MayReplaceError(&e, 0)
 		})
 	}
 }
 
 // WasHandedOver reports whether another member has taken an entry. Call it after Leave has
 // returned.
-func (g *Group) WasHandedOver(key string, version uint64) bool {
-	if len(g.given) == 0 {
+func (rb *Rebalancer) WasHandedOver(key string, version uint64) bool {
+	if len(rb.given) == 0 {
 		return false
 	}
-	_, found := slices.BinarySearch(g.given, g.idOf(key, version))
+	_, found := slices.BinarySearch(rb.given, rb.idOf(key, version))
 	return found
 }
 

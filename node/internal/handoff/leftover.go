@@ -20,34 +20,34 @@ type leftover struct {
 
 func leftoverOf(transfers []*transfer) (all leftover) {
 	for _, t := range transfers {
-		left, v := t.left(), t.group.Members.View()
+		left, v := t.left(), t.transfers.Members.View()
 		if left == 0 {
 			continue
 		}
-		all.add(t.group, left)
+		all.add(t.transfers, left)
 		all.isRefused = all.isRefused || hasSuccessor(v)
-		if t.group.isIrreplaceable() && t.hasSurvivors(v) {
+		if t.transfers.isIrreplaceable() && t.hasSurvivors(v) {
 			all.lost += left
 		}
 	}
 	return all
 }
 
-func (l *leftover) add(g *Group, entries int64) {
+func (l *leftover) add(rb *Rebalancer, entries int64) {
 	l.entries += entries
-	l.groups = append(l.groups, g.Name)
-	if g.isIrreplaceable() {
+	l.groups = append(l.groups, rb.Name)
+	if rb.isIrreplaceable() {
 		l.withoutOrigin += entries
 	}
 }
 
-func (g *Group) isIrreplaceable() bool { return !g.HasOrigin && !g.IsAuxiliary }
+func (rb *Rebalancer) isIrreplaceable() bool { return !rb.HasOrigin && !rb.IsAuxiliary }
 
 // left returns how many entries of a finished transfer no member has taken.
 func (t *transfer) left() int64 {
 	left := t.refused.Load()
 	if t.stopped { // else, what was not seen was removed or replaced meanwhile
-		left += max(int64(t.group.Stats().Owned.Entries)-t.seen, 0)
+		left += max(int64(t.transfers.Stats().Owned.Entries)-t.seen, 0)
 	}
 	return left
 }
@@ -115,9 +115,9 @@ func (l *leftover) addTo(line *zerolog.Event) *zerolog.Event {
 // cannot keep its entries, so only those that a program has stored are worth a warning.
 func (m *Manager) LeaveAlone() {
 	var left leftover
-	for _, g := range m.all() {
-		if entries := g.Stats().Owned.Entries; entries > 0 && g.isIrreplaceable() {
-			left.add(g, int64(entries))
+	for _, rb := range m.all() {
+		if entries := rb.Stats().Owned.Entries; entries > 0 && rb.isIrreplaceable() {
+			left.add(rb, int64(entries))
 		}
 	}
 	if left.entries > 0 {

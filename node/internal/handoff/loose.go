@@ -18,10 +18,10 @@ type Loose struct {
 
 // HandOverLoose sends entries to the owners of their keys. It passes those to keep that this member
 // owns, or that their owners cannot take now. If sends is false, it passes all to keep.
-func (g *Group) HandOverLoose(ctx context.Context, entries []Loose, sends bool, keep func(*message.Handoff)) {
+func (rb *Rebalancer) HandOverLoose(ctx context.Context, entries []Loose, sends bool, keep func(*message.Handoff)) {
 	keepHere := func(h *held) {
-		if life, lives := g.lifeOf(h); lives {
-			entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: g.Expiry.Send(life)}
+		if life, lives := rb.lifeOf(h); lives {
+			entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: rb.Expiry.Send(life)}
 			keep(&message.Handoff{Key: h.key, Entry: entry, InBatch: true})
 		}
 	}
@@ -33,18 +33,18 @@ func (g *Group) HandOverLoose(ctx context.Context, entries []Loose, sends bool, 
 		}
 	}
 	for b := range inBatches(all) {
-		v, now := g.Members.View(), time.Now()
+		v, now := rb.Members.View(), time.Now()
 		for i := range b.offers {
 			o := &b.offers[i]
 			o.isCurrent = true
 			o.checked = now
-			if owner := v.Owner(g.Space.Hash(o.key)); sends && !owner.IsSelf() {
+			if owner := v.Owner(rb.Space.Hash(o.key)); sends && !owner.IsSelf() {
 				b.routes.add(owner, o)
 			} else {
 				keepHere(&o.held)
 			}
 		}
-		for s, result := range g.sendRoutes(ctx, b.routes) {
+		for s, result := range rb.sendRoutes(ctx, b.routes) {
 			if result == postponed {
 				keepHere(&s.held)
 			}

@@ -38,10 +38,10 @@ func (p *progress) update(change func(*progress)) {
 	change(p)
 }
 
-func (p *progress) begin(groups []*Group, leaving bool) {
+func (p *progress) begin(groups []*Rebalancer, leaving bool) {
 	first := Progress{Leaving: leaving}
-	for _, g := range groups {
-		first.Entries += int64(g.Stats().Owned.Entries)
+	for _, rb := range groups {
+		first.Entries += int64(rb.Stats().Owned.Entries)
 	}
 	p.resume(first)
 }

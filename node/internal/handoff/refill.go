@@ -18,44 +18,44 @@ import (
 // that it should hold. If it still lacks the group, its first reply changes the group's ring.
 
 // Missed notes that a holder of a key has not taken its new value.
-func (m *Manager) Missed(g *Group, p *peers.Peer, key string) {
-	if !m.hint(g, p, key) {
-		m.Refill(g, p.Name)
+func (m *Manager) Missed(rb *Rebalancer, p *peers.Peer, key string) {
+	if !m.hint(rb, p, key) {
+		m.Refill(rb, p.Name)
 	}
 }
 
 // Refill has a member sent all entries of a group that both it and this node hold.
-func (m *Manager) Refill(g *Group, member string) {
-	if g.Members.View().MostReplicas(g.Replicas) > 1 {
-		g.hints.addRefills(map[string]bool{member: true})
+func (m *Manager) Refill(rb *Rebalancer, member string) {
+	if rb.Members.View().MostReplicas(rb.Replicas) > 1 {
+		rb.hints.addRefills(map[string]bool{member: true})
 		task.Signal(m.hinted)
 	}
 }
 
 // refill sends the refills that are due. If the ring changes meanwhile, they are due again.
-func (m *Manager) refill(ctx context.Context, g *Group, pace *rate.Limiter) {
-	members := g.hints.takeRefills()
+func (m *Manager) refill(ctx context.Context, rb *Rebalancer, pace *rate.Limiter) {
+	members := rb.hints.takeRefills()
 	if len(members) == 0 {
 		return
 	}
-	m.progress.begin([]*Group{g}, false)
+	m.progress.begin([]*Rebalancer{rb}, false)
 	defer m.progress.end()
-	v := g.Members.View()
+	v := rb.Members.View()
 	t := &transfer{
-		manager: m, group: g, change: peers.RingDiff{From: v, To: v}, refills: members,
-		current: func() bool { return ctx.Err() == nil && !g.hasMovedFrom(v) }, rate: pace, workers: servingWorkers,
+		manager: m, transfers: rb, change: peers.RingDiff{From: v, To: v}, refills: members,
+		current: func() bool { return ctx.Err() == nil && !rb.hasMovedFrom(v) }, rate: pace, workers: servingWorkers,
 	}
 	t.run(ctx)
 	t.runStale(ctx)
 	if t.stopped {
-		g.hints.addRefills(members)
+		rb.hints.addRefills(members)
 	}
 }
 
 // refilled returns the members of a refill that hold the keys with hash. If this node does not hold
 // them, it returns all holders, because the entry is demoted once it was sent.
 func (t *transfer) refilled(hash uint64) []*peers.Peer {
-	holders := t.change.To.Holders(hash, t.group.Replicas)
+	holders := t.change.To.Holders(hash, t.transfers.Replicas)
 	all := !slices.Contains(holders, peers.Self)
 	return slices.DeleteFunc(holders, func(p *peers.Peer) bool { return p.IsSelf() || (!all && !t.refills[p.Name]) })
 }
@@ -82,7 +82,7 @@ func (h *hints) takeRefills() (members map[string]bool) {
 }
 
 // IsComplete reports whether this node has sent all that other members should get of the group.
-func (g *Group) IsComplete() bool {
+func (rb *Rebalancer) IsComplete() bool {
 	// A hand-over and a sweep add their hints before they end, so these are looked at last.
-	return !g.hasMovedFrom(g.completed.Load()) && g.Strays() != visibility.AnyStrays && g.hints.isDone()
+	return !rb.hasMovedFrom(rb.completed.Load()) && rb.Strays() != visibility.AnyStrays && rb.hints.isDone()
 }

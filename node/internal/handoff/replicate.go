@@ -29,8 +29,8 @@ const (
 // Replicator copies the entries that loads have stored to their other replicas, in the background.
 // If too many are waiting, it gives up: a copy only saves a load. It is safe for concurrent use.
 type Replicator struct {
-	manager *Manager
-	group   *Group
+	manager   *Manager
+	transfers *Rebalancer
 
 	sending, begun *semaphore.Weighted // of large entries
 
@@ -50,9 +50,9 @@ type queued struct {
 }
 
 // NewReplicator returns a Replicator that sends at most so many large entries at a time.
-func (m *Manager) NewReplicator(g *Group, most int) *Replicator {
+func (m *Manager) NewReplicator(rb *Rebalancer, most int) *Replicator {
 	return &Replicator{
-		manager: m, group: g,
+		manager: m, transfers: rb,
 		sending: semaphore.NewWeighted(int64(most)),
 		begun:   semaphore.NewWeighted(int64(min(most, math.MaxInt32)) * (1 + waitingPerCopy)),
 	}
@@ -61,20 +61,20 @@ func (m *Manager) NewReplicator(g *Group, most int) *Replicator {
 // Stored must be called after a load has stored a key. If this node is leaving, the entry goes to
 // the next owners. If the key's holders did not answer, they get it later.
 func (r *Replicator) Stored(hash uint64, key string) {
-	m, g := r.manager, r.group
-	v := g.Members.View()
-	e, ok := g.Peek(key)
+	m, rb := r.manager, r.transfers
+	v := rb.Members.View()
+	e, ok := rb.Peek(key)
 	switch size := len(key) + len(e.Value); {
 	case !ok || e.Kind != lru.Owned:
 	case m.IsLeaving():
 		r.sendAlone(hash, key)
-	case !v.Holds(hash, g.Replicas):
-		m.Misplaced(g, hash, key)
-	case v.MostReplicas(g.Replicas) == 1 || !v.Owns(hash) || e.Absent:
+	case !v.Holds(hash, rb.Replicas):
+		m.Misplaced(rb, hash, key)
+	case v.MostReplicas(rb.Replicas) == 1 || !v.Owns(hash) || e.Absent:
 	case size > smallBytes:
 		r.sendAlone(hash, key)
 	default:
-		for _, p := range peers.WithoutSelf(v.Holders(hash, g.Replicas)) {
+		for _, p := range peers.WithoutSelf(v.Holders(hash, rb.Replicas)) {
 			r.enqueue(p, queued{key, size + entryBytes})
 		}
 	}
@@ -94,7 +94,7 @@ func (r *Replicator) sendAlone(hash uint64, key string) {
 		}
 		defer r.sending.Release(1)
 		if _, ok := r.read(ctx, key); ok {
-			m.Replicate(ctx, r.group, hash, key)
+			m.Replicate(ctx, r.transfers, hash, key)
 		}
 	})
 }
@@ -102,11 +102,11 @@ func (r *Replicator) sendAlone(hash uint64, key string) {
 // read returns the entry of a key if that is worth a copy. A value that is never served is loaded
 // for each Get, and would be sent each time.
 func (r *Replicator) read(ctx context.Context, key string) (held, bool) {
-	g := r.group
-	e, ok := g.Peek(key)
+	rb := r.transfers
+	e, ok := rb.Peek(key)
 	h := held{key, e, time.Now()}
 	isValue := ok && e.Kind == lru.Owned && !e.Absent
-	return h, isValue && !g.Expiry.LifeOf(&e).IsOnlyForPrevious() && g.MayHandOff(ctx, key, e.Version)
+	return h, isValue && !rb.Expiry.LifeOf(&e).IsOnlyForPrevious() && rb.MayHandOff(ctx, key, e.Version)
 }
 
 func (r *Replicator) enqueue(p *peers.Peer, e queued) {
@@ -155,7 +155,7 @@ func (r *Replicator) nextBatch(p *peers.Peer) (batch []queued) {
 
 // sendQueued leaves out the keys that have moved since they were queued. A transfer has those.
 func (r *Replicator) sendQueued(p *peers.Peer, keys []queued) {
-	m, g := r.manager, r.group
+	m, rb := r.manager, r.transfers
 	ctx, cancel := context.WithTimeout(m.cfg.Context, replicateTimeout)
 	defer cancel()
 	isReceiver := func(holder *peers.Peer) bool { return !holder.IsSelf() && holder.ID == p.ID }
@@ -163,38 +163,38 @@ func (r *Replicator) sendQueued(p *peers.Peer, keys []queued) {
 	defer b.release()
 	for _, e := range keys {
 		h, ok := r.read(ctx, e.key)
-		v, hash := g.Members.View(), g.Space.Hash(e.key)
-		if ok && (v.Owns(hash) || m.IsLeaving()) && slices.ContainsFunc(v.Holders(hash, g.Replicas), isReceiver) {
+		v, hash := rb.Members.View(), rb.Space.Hash(e.key)
+		if ok && (v.Owns(hash) || m.IsLeaving()) && slices.ContainsFunc(v.Holders(hash, rb.Replicas), isReceiver) {
 			o := b.add(h)
 			o.isCurrent, o.checked = true, h.read
 		}
 	}
 	b.routeTo(p)
-	for s, result := range g.sendRoutes(ctx, b.routes) {
+	for s, result := range rb.sendRoutes(ctx, b.routes) {
 		if result == postponed {
-			m.hint(g, p, s.key)
+			m.hint(rb, p, s.key)
 		}
 	}
 }
 
 // Replicate sends what the store holds of a key to its other holders, and reports whether any of
 // them has it. A node does so if it owns the key or is leaving.
-func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key string) (has bool) {
-	v := g.Members.View()
+func (m *Manager) Replicate(ctx context.Context, rb *Rebalancer, hash uint64, key string) (has bool) {
+	v := rb.Members.View()
 	if !v.Owns(hash) && !m.IsLeaving() {
 		return false
 	}
-	for _, p := range v.Holders(hash, g.Replicas) {
+	for _, p := range v.Holders(hash, rb.Replicas) {
 		checked := time.Now()
-		switch e, ok := g.Peek(key); {
+		switch e, ok := rb.Peek(key); {
 		case !ok || e.Kind != lru.Owned || e.Absent:
 			return has
 		case p.IsSelf():
 		default:
-			result := g.sendFresh(ctx, p, held{key, e, checked})
+			result := rb.sendFresh(ctx, p, held{key, e, checked})
 			has = has || result == taken || result == needless
 			if result == postponed {
-				m.hint(g, p, key)
+				m.hint(rb, p, key)
 			}
 		}
 	}
@@ -202,8 +202,8 @@ func (m *Manager) Replicate(ctx context.Context, g *Group, hash uint64, key stri
 }
 
 // sendFresh sends an entry that was just read from the store, which counts as its check.
-func (g *Group) sendFresh(ctx context.Context, p *peers.Peer, h held) sendResult {
-	results := []sendResult{g.send(ctx, p, &h, h.read)}
-	g.resendUnproven(ctx, p, []*offer{{held: h}}, results)
+func (rb *Rebalancer) sendFresh(ctx context.Context, p *peers.Peer, h held) sendResult {
+	results := []sendResult{rb.send(ctx, p, &h, h.read)}
+	rb.resendUnproven(ctx, p, []*offer{{held: h}}, results)
 	return results[0]
 }

@@ -40,16 +40,16 @@ const (
 )
 
 // sendMany sends checked offers to a peer, and returns a result for each.
-func (g *Group) sendMany(ctx context.Context, p *peers.Peer, offers []*offer) []sendResult {
+func (rb *Rebalancer) sendMany(ctx context.Context, p *peers.Peer, offers []*offer) []sendResult {
 	results := make([]sendResult, len(offers))
-	if len(offers) > 1 && p.TakesBatches() && g.sendBatch(ctx, p, offers, results) {
+	if len(offers) > 1 && p.TakesBatches() && rb.sendBatch(ctx, p, offers, results) {
 		return results
 	}
 	task.EachUpTo(maxSingles, len(offers), func(i int) {
 		results[i] = postponed
-		if offers[i].isCurrent && g.singles.Acquire(ctx, 1) == nil {
-			defer g.singles.Release(1)
-			results[i] = g.sendSingle(ctx, p, *offers[i])
+		if offers[i].isCurrent && rb.singles.Acquire(ctx, 1) == nil {
+			defer rb.singles.Release(1)
+			results[i] = rb.sendSingle(ctx, p, *offers[i])
 		}
 	})
 	return results
@@ -57,31 +57,31 @@ func (g *Group) sendMany(ctx context.Context, p *peers.Peer, offers []*offer) []
 
 // sendSingle sends an offer that may have waited for many others. o is a copy, because other
 // goroutines read the offer.
-func (g *Group) sendSingle(ctx context.Context, p *peers.Peer, o offer) sendResult {
-	g.check(ctx, &o, time.Now())
+func (rb *Rebalancer) sendSingle(ctx context.Context, p *peers.Peer, o offer) sendResult {
+	rb.check(ctx, &o, time.Now())
 	if !o.isCurrent {
 		return postponed
 	}
-	return g.send(ctx, p, &o.held, o.checked)
+	return rb.send(ctx, p, &o.held, o.checked)
 }
 
 // send sends an entry to a peer, in a request of its own.
-func (g *Group) send(ctx context.Context, p *peers.Peer, h *held, checked time.Time) sendResult {
-	r, result := g.handoffOf(p, h)
+func (rb *Rebalancer) send(ctx context.Context, p *peers.Peer, h *held, checked time.Time) sendResult {
+	r, result := rb.handoffOf(p, h)
 	if result != taken {
 		return result
 	}
-	r.Expires = g.Clocks.ExpiryAt(p, checked)
-	code, err := r.Send(ctx, p, g.Name)
+	r.Expires = rb.Clocks.ExpiryAt(p, checked)
+	code, err := r.Send(ctx, p, rb.Name)
 	if err != nil {
 		return postponed
 	}
-	return g.resultOf(ctx, p, h, code)
+	return rb.resultOf(ctx, p, h, code)
 }
 
 // sendBatch sends offers in one request, and sets their results. It returns false if the peer does
 // not understand that.
-func (g *Group) sendBatch(ctx context.Context, p *peers.Peer, offers []*offer, results []sendResult) bool {
+func (rb *Rebalancer) sendBatch(ctx context.Context, p *peers.Peer, offers []*offer, results []sendResult) bool {
 	request := encoders.Get().(*encoder)
 	defer request.release()
 	request.reserve(offers)
@@ -92,7 +92,7 @@ func (g *Group) sendBatch(ctx context.Context, p *peers.Peer, offers []*offer, r
 			continue
 		}
 		var r message.Handoff
-		r, results[i] = g.handoffOf(p, &o.held)
+		r, results[i] = rb.handoffOf(p, &o.held)
 		if results[i] == taken {
 			request.add(&r, i)
 			if o.checked.Before(firstCheck) {
@@ -105,7 +105,7 @@ func (g *Group) sendBatch(ctx context.Context, p *peers.Peer, offers []*offer, r
 	}
 	ctx, cancel := context.WithTimeout(ctx, batchTimeout)
 	defer cancel()
-	codes, err := message.SendHandoffBatch(ctx, p, g.Name, request.data, g.Clocks.ExpiryAt(p, firstCheck))
+	codes, err := message.SendHandoffBatch(ctx, p, rb.Name, request.data, rb.Clocks.ExpiryAt(p, firstCheck))
 	if err != nil {
 		request.data = nil // the transport may still read it
 		for _, i := range request.indices {
@@ -117,32 +117,32 @@ func (g *Group) sendBatch(ctx context.Context, p *peers.Peer, offers []*offer, r
 		return false
 	}
 	for n, i := range request.indices {
-		results[i] = g.resultOf(ctx, p, &offers[i].held, transport.Code(codes[n]))
+		results[i] = rb.resultOf(ctx, p, &offers[i].held, transport.Code(codes[n]))
 	}
 	return true
 }
 
 // handoffOf returns the request that gives an entry to a peer, with the result taken. Any other
 // result says why none is sent.
-func (g *Group) handoffOf(p *peers.Peer, h *held) (message.Handoff, sendResult) {
-	life, lives := g.lifeOf(h)
-	if !lives || g.KeyState.Prefixes.HasInvalidated(h.key, h.entry.Version) { // a peer that joined later would not know
+func (rb *Rebalancer) handoffOf(p *peers.Peer, h *held) (message.Handoff, sendResult) {
+	life, lives := rb.lifeOf(h)
+	if !lives || rb.KeyState.Prefixes.HasInvalidated(h.key, h.entry.Version) { // a peer that joined later would not know
 		return message.Handoff{}, needless
 	}
-	if !g.Tenure.MayGiveTo(tenure.ID(p.ID)) {
+	if !rb.Tenure.MayGiveTo(tenure.ID(p.ID)) {
 		return message.Handoff{}, postponed
 	}
-	entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: g.Expiry.Send(life)}
+	entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: rb.Expiry.Send(life)}
 	return message.Handoff{Key: h.key, Entry: entry}, taken
 }
 
 // resultOf acts on the code with which a peer has answered the handoff of an entry.
-func (g *Group) resultOf(ctx context.Context, p *peers.Peer, h *held, code transport.Code) sendResult {
+func (rb *Rebalancer) resultOf(ctx context.Context, p *peers.Peer, h *held, code transport.Code) sendResult {
 	switch code {
 	case transport.OK, transport.Superseded:
 		return taken
 	case transport.TooLarge:
-		g.dropOlder(ctx, p, h)
+		rb.dropOlder(ctx, p, h)
 		return declined
 	case message.ErrUnproven.Code:
 		return unproven
@@ -157,18 +157,18 @@ func (g *Group) resultOf(ctx context.Context, p *peers.Peer, h *held, code trans
 
 // dropOlder makes a peer drop what it has from before a loaded value that is too large for it. It
 // would serve that again if this node failed. The owner of a write has done so already.
-func (g *Group) dropOlder(ctx context.Context, p *peers.Peer, h *held) {
+func (rb *Rebalancer) dropOlder(ctx context.Context, p *peers.Peer, h *held) {
 	if !hlc.IsWrite(h.entry.Version) {
 		removal := message.Propagation{Action: message.RemoveKey, Key: h.key}
 		removal.Version = hlc.PreviousWrite(h.entry.Version)
-		removal.Offer(ctx, p, g.Name) // if it is lost, the value stays until it expires
+		removal.Offer(ctx, p, rb.Name) // if it is lost, the value stays until it expires
 	}
 }
 
 // lifeOf returns the present Life of an entry that may have been read long ago, and false if that
 // is over.
-func (g *Group) lifeOf(h *held) (expiry.Life, bool) {
-	return g.Expiry.LifeOf(&h.entry).Aged(time.Since(h.read))
+func (rb *Rebalancer) lifeOf(h *held) (expiry.Life, bool) {
+	return rb.Expiry.LifeOf(&h.entry).Aged(time.Since(h.read))
 }
 
 // encoder builds a pb.Batch one entry at a time, so that it needs no memory for each. In protobuf,

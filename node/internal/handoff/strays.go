@@ -18,13 +18,13 @@ const sweepRest = 9
 
 // HoldStrays has all members tell this one of their writes, at least until release is called. Then
 // the store may get an entry of any key.
-func (g *Group) HoldStrays() (release func()) {
-	g.straysHeld.Add(1)
-	g.MarkStrays()
-	for _, p := range g.Members.View().Others {
-		g.Tenure.AnnounceMisplaced(tenure.ID(p.ID))
+func (rb *Rebalancer) HoldStrays() (release func()) {
+	rb.straysHeld.Add(1)
+	rb.MarkStrays()
+	for _, p := range rb.Members.View().Others {
+		rb.Tenure.AnnounceMisplaced(tenure.ID(p.ID))
 	}
-	return func() { g.straysHeld.Add(-1) }
+	return func() { rb.straysHeld.Add(-1) }
 }
 
 // ExpectStray must be called before an entry is stored that may be a stray.
@@ -42,12 +42,12 @@ func (m *Manager) ExpectStray(s *visibility.Store, hash uint64) {
 // AwaitHolders waits for a moment until the holders of a key know what ExpectStray has announced.
 // The sender of a stray drops its own entry once this node has taken it, so they must ask here
 // then.
-func (g *Group) AwaitHolders(ctx context.Context, hash uint64) {
-	if !g.IsElsewhere(hash) {
+func (rb *Rebalancer) AwaitHolders(ctx context.Context, hash uint64) {
+	if !rb.IsElsewhere(hash) {
 		return
 	}
-	for _, p := range peers.WithoutSelf(g.Members.View().Holders(hash, g.Replicas)) {
-		g.Tenure.AwaitHeard(ctx, tenure.ID(p.ID))
+	for _, p := range peers.WithoutSelf(rb.Members.View().Holders(hash, rb.Replicas)) {
+		rb.Tenure.AwaitHeard(ctx, tenure.ID(p.ID))
 	}
 }
 
@@ -56,8 +56,8 @@ func (g *Group) AwaitHolders(ctx context.Context, hash uint64) {
 func (m *Manager) sweep(ctx context.Context) (again <-chan time.Time) {
 	began, found := time.Now(), visibility.NoStrays
 	m.cfg.Tenure.CheckStrays(func() bool {
-		for _, g := range m.all() {
-			found = max(found, g.CheckStrays(func() visibility.Strays { return m.sweepGroup(ctx, g) }))
+		for _, rb := range m.all() {
+			found = max(found, rb.CheckStrays(func() visibility.Strays { return m.sweepGroup(ctx, rb) }))
 		}
 		return found == visibility.AnyStrays
 	})
@@ -68,100 +68,100 @@ func (m *Manager) sweep(ctx context.Context) (again <-chan time.Time) {
 }
 
 // sweepGroup returns which strays a group still has, or may get from a load or a write.
-func (m *Manager) sweepGroup(ctx context.Context, g *Group) (found visibility.Strays) {
-	v, newcomers := g.Members.View(), g.Tenure.Newcomers()
-	if g.hasMovedFrom(g.completed.Load()) || g.straysHeld.Load() > 0 {
+func (m *Manager) sweepGroup(ctx context.Context, rb *Rebalancer) (found visibility.Strays) {
+	v, newcomers := rb.Members.View(), rb.Tenure.Newcomers()
+	if rb.hasMovedFrom(rb.completed.Load()) || rb.straysHeld.Load() > 0 {
 		return visibility.AnyStrays
 	}
-	if newcomers.MayNeedBackups(g.Replicas) {
+	if newcomers.MayNeedBackups(rb.Replicas) {
 		found = visibility.OnlyBackups
 	}
-	if found == g.Strays() && newcomers == g.swept {
+	if found == rb.Strays() && newcomers == rb.swept {
 		return found
 	}
-	isStray := func(hash uint64) bool { return v.IsElsewhere(hash, g.Replicas) }
-	if g.KeyState.Loads.HasAny(isStray) { // first: a load that ends meanwhile is in the store then
+	isStray := func(hash uint64) bool { return v.IsElsewhere(hash, rb.Replicas) }
+	if rb.KeyState.Loads.HasAny(isStray) { // first: a load that ends meanwhile is in the store then
 		found = visibility.AnyStrays
 	}
-	for key := range g.Scan() {
+	for key := range rb.Scan() {
 		if ctx.Err() != nil {
 			return visibility.AnyStrays
 		}
-		if hash := g.Space.Hash(key); isStray(hash) {
-			found = max(found, m.clearStray(g, v, hash, key))
+		if hash := rb.Space.Hash(key); isStray(hash) {
+			found = max(found, m.clearStray(rb, v, hash, key))
 		}
 	}
-	g.swept = newcomers
+	rb.swept = newcomers
 	return found
 }
 
 // clearStray drops the entry of a key that others hold, if it is of no use to them. Otherwise it
 // has the entry sent to them, or keeps it as a backup. It returns what is left.
-func (m *Manager) clearStray(g *Group, v *peers.View, hash uint64, key string) (left visibility.Strays) {
-	e, ok := g.Peek(key)
+func (m *Manager) clearStray(rb *Rebalancer, v *peers.View, hash uint64, key string) (left visibility.Strays) {
+	e, ok := rb.Peek(key)
 	if !ok || nearcache.IsCopy(&e) {
 		return visibility.NoStrays
 	}
-	isDelivered := e.Kind == lru.Owned && !e.Absent && !g.hints.has(key) && !g.hints.isFull()
-	wasBackup := g.swept.NeedsBackup(v, hash, g.Replicas)
+	isDelivered := e.Kind == lru.Owned && !e.Absent && !rb.hints.has(key) && !rb.hints.isFull()
+	wasBackup := rb.swept.NeedsBackup(v, hash, rb.Replicas)
 	switch {
-	case isDelivered && g.NeedsBackup(hash):
+	case isDelivered && rb.NeedsBackup(hash):
 		return visibility.OnlyBackups
-	case g.hasMovedFrom(v): // this node may hold the key again; the next sweep will tell
-	case isDelivered && wasBackup, g.IsOutlived(key, e.Version), e.Kind == lru.Owned && e.Absent:
-		g.KeyState.DropIf(hash, key, func(now lru.Entry) bool { return now.Version == e.Version })
+	case rb.hasMovedFrom(v): // this node may hold the key again; the next sweep will tell
+	case isDelivered && wasBackup, rb.IsOutlived(key, e.Version), e.Kind == lru.Owned && e.Absent:
+		rb.KeyState.DropIf(hash, key, func(now lru.Entry) bool { return now.Version == e.Version })
 		return visibility.NoStrays
-	case e.Kind == lru.Owned && !g.hints.has(key):
+	case e.Kind == lru.Owned && !rb.hints.has(key):
 		// It goes once no holder has a hint. New hints for those that have it would put that off
 		// for ever.
-		m.Misplaced(g, hash, strings.Clone(key))
+		m.Misplaced(rb, hash, strings.Clone(key))
 	default: // it is on its way; or it is only for this node's callers, and expires
-		m.ExpectStray(g.Store, hash)
+		m.ExpectStray(rb.Store, hash)
 	}
 	return visibility.AnyStrays
 }
 
 // demote makes an entry that other members hold now the first to be evicted here, and shortens its
 // life, unless it is a backup.
-func (g *Group) demote(key string, version uint64) {
-	hash, most := g.Space.Hash(key), g.LingersFor()
-	if !g.KeepAsBackup(hash, key) {
-		g.KeyState.Demote(hash, key, version, func(e *lru.Entry) bool { return g.Expiry.Linger(e, most) })
+func (rb *Rebalancer) demote(key string, version uint64) {
+	hash, most := rb.Space.Hash(key), rb.LingersFor()
+	if !rb.KeepAsBackup(hash, key) {
+		rb.KeyState.Demote(hash, key, version, func(e *lru.Entry) bool { return rb.Expiry.Linger(e, most) })
 	}
 }
 
 // demoteIfDelivered demotes an entry that was sent, unless this node holds its key, or a holder
 // still lacks it.
-func (g *Group) demoteIfDelivered(key string, version uint64) {
-	if !g.Members.View().Holds(g.Space.Hash(key), g.Replicas) && !g.hints.has(key) {
-		g.demote(key, version)
+func (rb *Rebalancer) demoteIfDelivered(key string, version uint64) {
+	if !rb.Members.View().Holds(rb.Space.Hash(key), rb.Replicas) && !rb.hints.has(key) {
+		rb.demote(key, version)
 	}
 }
 
 // KeepAsBackup reports whether the store's entry of a key is needed as a backup. It is then the
 // first to be evicted, so that backups do not displace other entries.
-func (g *Group) KeepAsBackup(hash uint64, key string) bool {
-	if !g.NeedsBackup(hash) {
+func (rb *Rebalancer) KeepAsBackup(hash uint64, key string) bool {
+	if !rb.NeedsBackup(hash) {
 		return false
 	}
-	g.SetDemoted(key, true)
-	g.hasDemoted.Store(true)
-	if !g.IsElsewhere(hash) { // the ring has just changed, and restoreBackups may have run
-		g.SetDemoted(key, false)
+	rb.SetDemoted(key, true)
+	rb.hasDemoted.Store(true)
+	if !rb.IsElsewhere(hash) { // the ring has just changed, and restoreBackups may have run
+		rb.SetDemoted(key, false)
 	}
 	return true
 }
 
 // restoreBackups makes ordinary entries of the backups whose keys this node holds again.
-func (g *Group) restoreBackups() {
-	if !g.hasDemoted.Swap(false) {
+func (rb *Rebalancer) restoreBackups() {
+	if !rb.hasDemoted.Swap(false) {
 		return
 	}
-	for key := range g.Scan() {
-		if g.IsElsewhere(g.Space.Hash(key)) {
-			g.hasDemoted.Store(true)
+	for key := range rb.Scan() {
+		if rb.IsElsewhere(rb.Space.Hash(key)) {
+			rb.hasDemoted.Store(true)
 		} else {
-			g.SetDemoted(key, false)
+			rb.SetDemoted(key, false)
 		}
 	}
 }

@@ -65,16 +65,16 @@ type placement struct {
 // joined and takes no entries yet. So entries are offered again until ctx ends, or gossip shows
 // that no member stays.
 func (d *departure) place(ctx context.Context, t *transfer, b *batch) {
-	g := t.group
+	rb := t.transfers
 	for i := range b.offers {
 		b.offers[i].result = postponed
 	}
 	for pause := minSuccessorPause; ; pause = min(2*pause, maxSuccessorPause) {
-		v := g.Members.View()
+		v := rb.Members.View()
 		if d.attempt(ctx, t, v, b) || ctx.Err() != nil {
 			return
 		}
-		if g.hasMovedFrom(v) {
+		if rb.hasMovedFrom(v) {
 			continue
 		}
 		if !d.hasHope(v) || !task.Sleep(ctx, pause) {
@@ -86,13 +86,13 @@ func (d *departure) place(ctx context.Context, t *transfer, b *batch) {
 // attempt offers a batch to the members of v, and reports whether no further attempt is needed.
 func (d *departure) attempt(ctx context.Context, t *transfer, v *peers.View, b *batch) (isDone bool) {
 	d.limit.enter()
-	g, started := t.group, time.Now()
+	rb, started := t.transfers, time.Now()
 	insists := !v.Static && started.Before(d.insistsUntil)
-	wasRecovering := g.Tenure.MayRecover()
+	wasRecovering := rb.Tenure.MayRecover()
 	t.sendToSuccessors(ctx, v, b, insists)
 	took := time.Since(started)
-	isRecovering := wasRecovering || g.Tenure.MayRecover()
-	if g.needsAttempt(b, insists && isRecovering) {
+	isRecovering := wasRecovering || rb.Tenure.MayRecover()
+	if rb.needsAttempt(b, insists && isRecovering) {
 		d.limit.leave(took, 0) // beside a refused connection, all replies would seem slow
 		return false
 	}
@@ -103,11 +103,11 @@ func (d *departure) attempt(ctx context.Context, t *transfer, v *peers.View, b *
 // needsAttempt reports whether a batch has entries that a member may still take. An entry that a
 // write has replaced or invalidated is not lost, so its result becomes needless. One that is not
 // current counts only if mayBecomeCurrent is true.
-func (g *Group) needsAttempt(b *batch, mayBecomeCurrent bool) (needs bool) {
+func (rb *Rebalancer) needsAttempt(b *batch, mayBecomeCurrent bool) (needs bool) {
 	for i := range b.offers {
 		switch o := &b.offers[i]; {
 		case o.result != postponed:
-		case g.isOutdated(&o.held):
+		case rb.isOutdated(&o.held):
 			o.result = needless
 		case o.isDeclined && !o.isPostponed:
 			o.result = declined
@@ -118,9 +118,9 @@ func (g *Group) needsAttempt(b *batch, mayBecomeCurrent bool) (needs bool) {
 	return needs
 }
 
-func (g *Group) isOutdated(h *held) bool {
-	now, ok := g.Peek(h.key)
-	return !ok || now.Version != h.entry.Version || g.KeyState.Prefixes.HasInvalidated(h.key, now.Version)
+func (rb *Rebalancer) isOutdated(h *held) bool {
+	now, ok := rb.Peek(h.key)
+	return !ok || now.Version != h.entry.Version || rb.KeyState.Prefixes.HasInvalidated(h.key, now.Version)
 }
 
 // hasSuccessor reports whether a member of a group's view stays.
@@ -155,14 +155,14 @@ func (d *departure) hasHope(v *peers.View) bool {
 // one on the ring replaces a member that refuses it. If insists is true, a member that may take it
 // later is not replaced.
 func (t *transfer) sendToSuccessors(ctx context.Context, v *peers.View, b *batch, insists bool) {
-	g := t.group
-	most, now := v.MostReplicas(g.Replicas), time.Now()
+	rb := t.transfers
+	most, now := v.MostReplicas(rb.Replicas), time.Now()
 	for i := range b.offers {
 		o := &b.offers[i]
 		o.placement = placement{}
 		if o.result == postponed {
 			o.checked = time.Time{}
-			g.check(ctx, o, now)
+			rb.check(ctx, o, now)
 		}
 		if o.result != postponed || !o.isCurrent {
 			o.have = most
@@ -178,7 +178,7 @@ func (t *transfer) sendToSuccessors(ctx context.Context, v *peers.View, b *batch
 		if len(b.routes) == 0 {
 			return
 		}
-		for s, result := range g.sendRoutes(ctx, b.routes) {
+		for s, result := range rb.sendRoutes(ctx, b.routes) {
 			switch {
 			case result < declined:
 				s.have++
@@ -200,7 +200,7 @@ func (t *transfer) sendToSuccessors(ctx context.Context, v *peers.View, b *batch
 
 // nextSuccessor returns the next member that should get an entry, or nil if there is none.
 func (t *transfer) nextSuccessor(v *peers.View, o *offer) *peers.Peer {
-	hash, replicas := t.group.Space.Hash(o.key), t.group.Replicas
+	hash, replicas := t.transfers.Space.Hash(o.key), t.transfers.Replicas
 	most := v.MostReplicas(replicas)
 	var few [4]*peers.Peer
 	for o.have < most && o.next < min(most+maxSuccessors, v.Ring.Len()) {

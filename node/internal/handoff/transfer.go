@@ -18,14 +18,14 @@ import (
 
 // transfer hands over the entries of a group, hottest first. Call run, and then runStale.
 type transfer struct {
-	manager *Manager
-	group   *Group
-	change  peers.RingDiff
-	refills map[string]bool // if not nil, the members that get all entries that they hold
-	current func() bool     // whether to go on
-	rate    *rate.Limiter
-	workers int
-	again   bool // holders may lack entries that have no hint
+	manager   *Manager
+	transfers *Rebalancer
+	change    peers.RingDiff
+	refills   map[string]bool // if not nil, the members that get all entries that they hold
+	current   func() bool     // whether to go on
+	rate      *rate.Limiter
+	workers   int
+	again     bool // holders may lack entries that have no hint
 
 	departure *departure // only if the node leaves
 
@@ -46,12 +46,14 @@ func (t *transfer) isLeaving() bool { return t.departure != nil }
 // remember millions. Among a million entries, two have the same ID once in 30 million times.
 type entryID uint64
 
-func (g *Group) idOf(key string, version uint64) entryID { return entryID(g.Space.Hash(key) ^ version) }
+func (rb *Rebalancer) idOf(key string, version uint64) entryID {
+	return entryID(rb.Space.Hash(key) ^ version)
+}
 
 // run hands over the fresh entries that other members should get of the group.
 func (t *transfer) run(ctx context.Context) {
 	if !t.concernsAnyKey() {
-		t.noteSeen(t.group.Stats().Owned.Entries)
+		t.noteSeen(t.transfers.Stats().Owned.Entries)
 		return
 	}
 	sendAll(ctx, t.workers, t.fresh())
@@ -65,14 +67,14 @@ func (t *transfer) noteSeen(entries int) {
 // concernsAnyKey reports whether a node that stays has an entry to send or to demote. Often it has
 // none, as when another member leaves, and a scan is much faster than a pass in the order of use.
 func (t *transfer) concernsAnyKey() bool {
-	g := t.group
-	for key := range g.Scan() {
-		hash := g.Space.Hash(key)
-		concerns := !t.change.To.Holds(hash, g.Replicas) || len(t.receivers(hash)) > 0
+	rb := t.transfers
+	for key := range rb.Scan() {
+		hash := rb.Space.Hash(key)
+		concerns := !t.change.To.Holds(hash, rb.Replicas) || len(t.receivers(hash)) > 0
 		if !concerns {
 			continue
 		}
-		if e, ok := g.Peek(key); ok && e.Kind == lru.Owned {
+		if e, ok := rb.Peek(key); ok && e.Kind == lru.Owned {
 			return true
 		}
 	}
@@ -89,12 +91,12 @@ type entries = iter.Seq2[*transfer, *batch]
 func (t *transfer) fresh() entries {
 	return t.picked(func(h held) bool {
 		sends := !h.entry.Absent && t.shouldSend(h)
-		switch life, _ := t.group.lifeOf(&h); {
+		switch life, _ := t.transfers.lifeOf(&h); {
 		case sends && life.IsStale():
-			t.stale = append(t.stale, t.group.idOf(h.key, h.entry.Version))
+			t.stale = append(t.stale, t.transfers.idOf(h.key, h.entry.Version))
 			return false
 		case sends, h.entry.Absent:
-		case t.group.HasOrigin && !t.isLeaving():
+		case t.transfers.HasOrigin && !t.isLeaving():
 			t.markMoved(&h)
 		default:
 			// Others should have the entry already. But if the ring changes fast, each of them may
@@ -114,7 +116,7 @@ func (t *transfer) leftStale() entries {
 	}
 	slices.Sort(t.stale)
 	return t.picked(func(h held) bool {
-		_, found := slices.BinarySearch(t.stale, t.group.idOf(h.key, h.entry.Version))
+		_, found := slices.BinarySearch(t.stale, t.transfers.idOf(h.key, h.entry.Version))
 		return found
 	})
 }
@@ -122,7 +124,7 @@ func (t *transfer) leftStale() entries {
 // picked returns the owned entries for which pick returns true, hottest first.
 func (t *transfer) picked(pick func(held) bool) entries {
 	each := func(yield func(held) bool) {
-		for key, e := range t.group.All() {
+		for key, e := range t.transfers.All() {
 			h := held{key, e, time.Now()}
 			if !t.current() {
 				t.stopped = true
@@ -163,14 +165,14 @@ func sendAll(ctx context.Context, workers int, all entries) {
 
 // shouldSend reports whether an entry must be handed over.
 func (t *transfer) shouldSend(h held) bool {
-	hash, g := t.group.Space.Hash(h.key), t.group
+	hash, rb := t.transfers.Space.Hash(h.key), t.transfers
 	// The entry may have been handed over and demoted before: it lives no longer than such an entry
 	// does.
-	demoted := h.entry.TTL > 0 && h.entry.TTL <= g.LingersFor()
+	demoted := h.entry.TTL > 0 && h.entry.TTL <= rb.LingersFor()
 	// If From is a later view, a transfer for the completed one has handed over all entries from
 	// before.
-	between := g.completed.Load() != t.change.From
-	if demoted && (between || !t.change.From.Holds(hash, g.Replicas)) {
+	between := rb.completed.Load() != t.change.From
+	if demoted && (between || !t.change.From.Holds(hash, rb.Replicas)) {
 		return false
 	}
 	return t.isLeaving() || len(t.receivers(hash)) > 0
@@ -181,11 +183,11 @@ func (t *transfer) receivers(hash uint64) []*peers.Peer {
 	if t.refills != nil {
 		return t.refilled(hash)
 	}
-	g := t.group
-	receivers := t.change.NewHolders(hash, g.Replicas, g.HasOrigin)
-	wasBackup := g.Tenure.Newcomers().NeedsBackup(t.change.From, hash, g.Replicas)
-	if wasBackup && !t.again && !g.hints.isFull() { // it is not misplaced: those holders have it, or a hint
-		return slices.DeleteFunc(receivers, func(p *peers.Peer) bool { return t.change.WasHolder(p, hash, g.Replicas) })
+	rb := t.transfers
+	receivers := t.change.NewHolders(hash, rb.Replicas, rb.HasOrigin)
+	wasBackup := rb.Tenure.Newcomers().NeedsBackup(t.change.From, hash, rb.Replicas)
+	if wasBackup && !t.again && !rb.hints.isFull() { // it is not misplaced: those holders have it, or a hint
+		return slices.DeleteFunc(receivers, func(p *peers.Peer) bool { return t.change.WasHolder(p, hash, rb.Replicas) })
 	}
 	return receivers
 }
@@ -196,7 +198,7 @@ func (t *transfer) send(ctx context.Context, b *batch) {
 	if t.isLeaving() {
 		t.departure.place(ctx, t, b)
 	} else {
-		t.manager.deliver(ctx, t.group, b, t.receivers)
+		t.manager.deliver(ctx, t.transfers, b, t.receivers)
 	}
 	for i := range b.offers {
 		o := &b.offers[i]
@@ -207,7 +209,7 @@ func (t *transfer) send(ctx context.Context, b *batch) {
 			t.hasDeclined.Store(true)
 		}
 	}
-	t.refused.Add(t.manager.count(t.group, b))
+	t.refused.Add(t.manager.count(t.transfers, b))
 }
 
 // hasMoved reports whether an entry with a result must be demoted, or left out of a snapshot.
@@ -219,14 +221,14 @@ func (t *transfer) hasMoved(result sendResult) bool {
 }
 
 // count adds the results of a batch to the progress, and returns how many entries were refused.
-func (m *Manager) count(g *Group, b *batch) (refused int64) {
+func (m *Manager) count(rb *Rebalancer, b *batch) (refused int64) {
 	var given, bytes int64
 	for i := range b.offers {
 		o := &b.offers[i]
 		if o.result == taken {
 			given++
 			bytes += int64(o.size())
-		} else if _, lives := g.lifeOf(&o.held); lives && o.result != needless {
+		} else if _, lives := rb.lifeOf(&o.held); lives && o.result != needless {
 			refused++
 		}
 	}
@@ -241,12 +243,12 @@ func (m *Manager) count(g *Group, b *batch) (refused int64) {
 // markMoved notes an entry that other members have now, unless this node is still one of its
 // holders.
 func (t *transfer) markMoved(h *held) {
-	if !t.isLeaving() && (t.change.To.Holds(t.group.Space.Hash(h.key), t.group.Replicas) || t.group.hints.has(h.key)) {
+	if !t.isLeaving() && (t.change.To.Holds(t.transfers.Space.Hash(h.key), t.transfers.Replicas) || t.transfers.hints.has(h.key)) {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.moved = append(t.moved, t.group.idOf(h.key, h.entry.Version))
+	t.moved = append(t.moved, t.transfers.idOf(h.key, h.entry.Version))
 }
 
 // demote makes the moved entries the first to be evicted here, and shortens their life. Call it
@@ -256,13 +258,13 @@ func (t *transfer) demote() {
 		return
 	}
 	slices.Sort(t.moved)
-	g := t.group
-	for key, version := range g.Scan() {
+	rb := t.transfers
+	for key, version := range rb.Scan() {
 		if !t.current() {
 			return
 		}
-		if _, gone := slices.BinarySearch(t.moved, g.idOf(key, version)); gone {
-			g.demote(key, version)
+		if _, gone := slices.BinarySearch(t.moved, rb.idOf(key, version)); gone {
+			rb.demote(key, version)
 		}
 	}
 }
@@ -307,8 +309,8 @@ func (m *Manager) leavingRate(ctx context.Context) *rate.Limiter {
 // heldBytes returns how many bytes count if everything that this node owns is handed over.
 func (m *Manager) heldBytes() float64 {
 	var held int64
-	for _, g := range m.all() {
-		s := g.Store.Stats().Owned
+	for _, rb := range m.all() {
+		s := rb.Store.Stats().Owned
 		held += s.Bytes + int64(s.Entries)*entryCost
 	}
 	return float64(held)
@@ -346,10 +348,10 @@ const (
 // DrainTime estimates how long Leave would take at full speed.
 func (m *Manager) DrainTime() time.Duration {
 	var bytes, entries float64
-	for _, g := range m.all() {
+	for _, rb := range m.all() {
 		// An entry goes to its first holder, and to the one that replaces this node.
-		receivers := min(g.Replicas, 2, max(g.Members.View().Ring.Len()-1, 0))
-		owned := g.Store.Stats().Owned
+		receivers := min(rb.Replicas, 2, max(rb.Members.View().Ring.Len()-1, 0))
+		owned := rb.Store.Stats().Owned
 		bytes += float64(receivers) * float64(owned.Bytes)
 		entries += float64(receivers * owned.Entries)
 	}

@@ -14,8 +14,8 @@ import (
 
 func TestAnEntryKeepsItsVersionItsFlagsAndItsExpiry(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		version := m.group.Clock.NowWrite()
-		m.group.Set(peerstest.KeyOf("ab", "b"), lru.Entry{Value: []byte("v"), TTL: time.Hour, Version: version, Mark: keystate.MarkOf(3, 4)})
+		version := m.transfers.Clock.NowWrite()
+		m.transfers.Set(peerstest.KeyOf("ab", "b"), lru.Entry{Value: []byte("v"), TTL: time.Hour, Version: version, Mark: keystate.MarkOf(3, 4)})
 		pass(time.Minute)
 		m.sees("ab")
 		got := m.peers['b'].Requests()
@@ -33,8 +33,8 @@ func TestCopiesAndMissingKeysAreNotHandedOver(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		keys := peerstest.KeysOf("ab", "b", 3)
 		m.loads(keys[0])
-		m.group.Set(keys[1], lru.Entry{Value: []byte("v"), Kind: lru.Hot, Version: m.group.Clock.Now()})
-		m.group.Set(keys[2], lru.Entry{Absent: true, Version: m.group.Clock.Now()})
+		m.transfers.Set(keys[1], lru.Entry{Value: []byte("v"), Kind: lru.Hot, Version: m.transfers.Clock.Now()})
+		m.transfers.Set(keys[2], lru.Entry{Absent: true, Version: m.transfers.Clock.Now()})
 		m.sees("ab")
 		m.hasSent('b', keys[0])
 	})
@@ -44,7 +44,7 @@ func TestAKeyThatWasRemovedByItsPrefixIsNotHandedOver(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf("ab", "b")
 		m.loads(key)
-		m.group.KeyState.Prefixes.Invalidate(key, m.group.Clock.NowWrite()) // the scan begins later
+		m.transfers.KeyState.Prefixes.Invalidate(key, m.transfers.Clock.NowWrite()) // the scan begins later
 		m.sees("ab")
 		m.hasSent('b')
 	})
@@ -67,7 +67,7 @@ func TestIfNothingIsLentAnEntryLivesOnForHotTTLAfterItsHandOver(t *testing.T) {
 
 func TestTheFirstHolderSendsToANewReplicaAndKeepsTheEntry(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		m.group.Replicas = 2
+		m.transfers.Replicas = 2
 		m.sees("ab")
 		time.Sleep(peers.JoinWindow)
 		first, second := peerstest.KeyOf("abc", "ac"), peerstest.KeyOf("abc", "ca")
@@ -84,7 +84,7 @@ func TestTheFirstHolderSendsToANewReplicaAndKeepsTheEntry(t *testing.T) {
 
 func TestWithoutAnOriginAMemberSendsEachKeyThatItLoses(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		m.group.Replicas, m.group.HasOrigin = 2, false
+		m.transfers.Replicas, m.transfers.HasOrigin = 2, false
 		m.sees("ab")
 		key := peerstest.KeyOf("abc", "cb")
 		m.loads(key)

@@ -35,17 +35,17 @@ func OptionsOf(c GroupConfig) Options { return *cmp.Or(c.innerSetting().options,
 // Options are further settings of a group. The zero value is a plain group.
 type Options struct {
 	// Made gets the group before any Loader or other function of these Options is called.
-	Made func(Group)
+	Made func(Backend)
 
 	// Watched allows watches on the store.
 	Watched bool
 
 	// SelfValidating promises that a reader can tell from a value whether it is outdated. It allows
-	// Group.WantNewer, and answers have their Began. A load then revokes no copies of the key, and
-	// can be superseded: see keystate.Review.
+	// Backend.WantNewer, and answers have their Began. A load then revokes no copies of the key,
+	// and can be superseded: see keystate.Review.
 	SelfValidating bool
 
-	// Own allows Group.LoadOwn and Group.RefreshOwn.
+	// Own allows Backend.LoadOwn and Backend.RefreshOwn.
 	Own OwnEntries
 
 	// Lessee lets nested Gets load keys on their own member, under a lease. It needs Own.
@@ -69,8 +69,8 @@ type Options struct {
 	// ExactTTLs leaves the group's TTL and Jitter to the Loader. A TTL of 0 never ends.
 	ExactTTLs bool
 
-	// CountsOwnGets leaves it to the caller of Group.Read and Group.ReadMany to count a Get, and
-	// the cause of a miss, in the store's Meter. One Get of that caller may take several reads.
+	// CountsOwnGets leaves it to the caller of Backend.Read and Backend.ReadMany to count a Get,
+	// and the cause of a miss, in the store's Meter. One Get of that caller may take several reads.
 	CountsOwnGets bool
 
 	Hidden Hidden
@@ -118,7 +118,7 @@ type OwnEntries interface {
 	Close()
 }
 
-// OwnCall is a call of Group.LoadOwn.
+// OwnCall is a call of Backend.LoadOwn.
 type OwnCall = load.OwnCall
 
 // Generator makes up values. It is called concurrently.
@@ -127,8 +127,9 @@ type Generator interface {
 	Next() []byte
 }
 
-// Group is a group on one member. Its methods may be called concurrently.
-type Group interface {
+// Backend gives a package on top of node access to one group. Its methods may be called
+// concurrently.
+type Backend interface {
 	// Exported returns the *node.Group.
 	Exported() any
 
@@ -136,7 +137,7 @@ type Group interface {
 	Store() *visibility.Store
 
 	// Leases returns nil without Options.Lessee.
-	Leases() *loadlease.Group
+	Leases() *loadlease.Registry
 
 	// Audit returns nil unless package nodetest has started the member.
 	Audit() *audit.Log

@@ -51,8 +51,8 @@ func Patience(term time.Duration) time.Duration { return max(time.Minute, 30*ter
 
 // Retries has the pending invalidations of one cache group. Its methods may be called concurrently.
 type Retries struct {
-	writes    *propagation.Group
-	tasks     *task.Group
+	writes    *propagation.Fanout
+	tasks     *task.Scope
 	log       *zerolog.Logger
 	purged    func(version uint64)
 	logLines  zerolog.BurstSampler
@@ -65,7 +65,7 @@ type Retries struct {
 
 // Init prepares Retries. Call it before any other method. The group's Close must not wait for
 // tasks before it has ended the context of writes. purged is called after each purge.
-func (g *Retries) Init(writes *propagation.Group, tasks *task.Group, log *zerolog.Logger, purged func(version uint64)) {
+func (g *Retries) Init(writes *propagation.Fanout, tasks *task.Scope, log *zerolog.Logger, purged func(version uint64)) {
 	g.writes = writes
 	g.tasks = tasks
 	g.log = log

@@ -66,7 +66,7 @@ func newLagging(t *testing.T, lag time.Duration) *group {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithCancel(t.Context())
-	tasks := new(task.Group)
+	tasks := new(task.Scope)
 	g := &group{store: store, stop: func() { cancel(); tasks.Close(0) }}
 	g.Init(keystate.Config{
 		Context: ctx, Clock: &g.clock, Timeout: timeout, Cache: store, Hash: func(string) uint64 {

@@ -58,7 +58,7 @@ import (
 type Config struct {
 	Name        string          // of the group
 	Context     context.Context // ends when the group is closed
-	Tasks       *task.Group
+	Tasks       *task.Scope
 	Logger      zerolog.Logger
 	Keys        *redact.Keys
 	MemberState *memberstate.Node

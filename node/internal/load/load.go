@@ -76,19 +76,19 @@ type Others interface {
 	DropOutdated(ctx context.Context, hash uint64, key string, loaded, held uint64)
 }
 
-// Group runs the loads of one cache group. Set the exported fields before the first use. The
+// Runner runs the loads of one cache group. Set the exported fields before the first use. The
 // methods may be called concurrently.
-type Group struct {
+type Runner struct {
 	*visibility.Store
 	Origin   *origin.Origin // nil if the group has none
 	MaxLoads int
 	Made     time.Time // when the group was created
 
-	GroupTenure *tenure.Group // reports when a key's previous owner has stopped writing it
-	Snapshot    *snapshot.Group
-	Slow        *slow.Watch
-	Handoff     *handoff.Manager
-	Others      Others
+	Claim    *tenure.Claim // reports when a key's previous owner has stopped writing it
+	Snapshot *snapshot.Keeper
+	Slow     *slow.Watch
+	Handoff  *handoff.Manager
+	Others   Others
 
 	SelfValidating bool // see inner.Options
 
@@ -117,90 +117,91 @@ type Plan struct {
 
 // LoadKey joins or starts the load flight for a key, and returns its result or a stale value. The
 // parameter since is the time when the Get began.
-func (g *Group) LoadKey(ctx context.Context, since time.Time, hash uint64, key string, p Plan) (keystate.Answer, error) {
-	if a, ok := g.WithoutLoad(ctx, since, hash, key); ok {
+func (r *Runner) LoadKey(ctx context.Context, since time.Time, hash uint64, key string, p Plan) (keystate.Answer, error) {
+	if a, ok := r.WithoutLoad(ctx, since, hash, key); ok {
 		return a, nil
 	}
 	load := func(ctx context.Context) keystate.Outcome {
-		if out, ok := g.findUnlessBackingOff(ctx, hash, key, p); ok {
+		if out, ok := r.findUnlessBackingOff(ctx, hash, key, p); ok {
 			return out
 		}
-		if g.Origin == nil { // a hidden entry stays: a journal may still show that it is current
-			a, unknown := g.confirmAbsence(ctx, hash, key)
-			if err := cmp.Or(g.Unsure(ctx), unknown); err != nil {
+		if r.Origin == nil { // a hidden entry stays: a journal may still show that it is current
+			a, unknown := r.confirmAbsence(ctx, hash, key)
+			if err := cmp.Or(r.Unsure(ctx), unknown); err != nil {
 				return keystate.Outcome{Answer: keystate.Answer{From: keystate.FromOrigin}, Err: err}
 			}
 			return keystate.Outcome{Answer: a}
 		}
-		a, err := g.askOrigin(ctx, hash, key)
-		out := g.outcome(a, err, p.Kind)
-		g.dropOutdated(ctx, 0, keystate.Key{Hash: hash, Name: key}, &out)
+		a, err := r.askOrigin(ctx, hash, key)
+		out := r.outcome(a, err, p.Kind)
+		r.dropOutdated(ctx, 0, keystate.Key{Hash: hash, Name: key}, &out)
 		return out
 	}
-	if p.ForPeer && g.Origin != nil && !g.SelfValidating {
-		return g.caller(since).Follow(ctx, hash, key, load)
+	if p.ForPeer && r.Origin != nil && !r.SelfValidating {
+		return r.caller(since).Follow(ctx, hash, key, load)
 	}
-	c := g.caller(since)
-	if t := g.Expiry.Times(); g.SelfValidating && t.StaleFor == 0 && t.StaleIfError == 0 {
-		c.MayRun = !g.HasStaleValue(key) // the Loader may have set a stale window for this value
+	c := r.caller(since)
+	if t := r.Expiry.Times(); r.SelfValidating && t.StaleFor == 0 && t.StaleIfError == 0 {
+		c.MayRun = !r.HasStaleValue(key) // the Loader may have set a stale window for this value
 	}
 	return c.Do(ctx, hash, key, load)
 }
 
-// Missing returns an Absent answer, without a flight or a wait, if a key is certainly absent. It
-// returns false unless the group has no origin, this member owns the key, and Find asks no peer.
-func (g *Group) Missing(hash uint64, key string) (keystate.Answer, bool) {
-	if g.HasOrigin {
+// CertainlyAbsent returns an Absent answer, without a flight or a wait, if a key is certainly
+// absent. It returns false unless the group has no origin, this member owns the key, and Find asks
+// no peer.
+func (r *Runner) CertainlyAbsent(hash uint64, key string) (keystate.Answer, bool) {
+	if r.HasOrigin {
 		return keystate.Answer{}, false
 	}
-	version := g.Clock.Now()
-	v := g.Members.View()
-	if !g.IsNowhere(hash, key) || g.Near.IsLent(key) || g.Members.View() != v {
+	version := r.Clock.Now()
+	v := r.Members.View()
+	if !r.IsNowhere(hash, key) || r.Near.IsLent(key) || r.Members.View() != v {
 		return keystate.Answer{}, false
 	}
 	return keystate.Answer{Absent: true, From: keystate.FromOrigin, Version: version}, true
 }
 
 // IsNowhere reports whether this member owns a key, lacks it, and would ask no peer for it.
-func (g *Group) IsNowhere(hash uint64, key string) bool {
-	v := g.Members.View()
-	isSure := g.GroupTenure.IsSettled(v.Serial) && g.Near.ActsAsOwner(hash) && !g.MemberState.MayMissWrites() &&
-		!g.Snapshot.IsRestoring() && !g.mayPeek(v, hash)
+func (r *Runner) IsNowhere(hash uint64, key string) bool {
+	v := r.Members.View()
+	isSure := r.Claim.IsSettled(v.Serial) && r.Near.ActsAsOwner(hash) && !r.MemberState.MayMissWrites() &&
+		!r.Snapshot.IsRestoring() && !r.mayPeek(v, hash)
 	// Read the store after these checks. Otherwise a peer could hand off the entry and drop it in
 	// between, and the key would seem absent. Recheck the view last, because this member also drops
 	// entries when the view changes.
-	return isSure && !g.Has(key) && !g.KeyState.IsSealed() && g.Members.View() == v
+	return isSure && !r.Has(key) && !r.KeyState.IsSealed() && r.Members.View() == v
 }
 
 // Find looks for a key in the store and then at peers, starting with holders. If the key is
 // missing, Find revokes its copies, unless the group is SelfValidating. The parameter waits records
 // which members delay a write; it is nil for a read.
-func (g *Group) Find(
+func (r *Runner) Find(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
-	if g.Snapshot.IsRestoring() {
-		g.awaitSnapshot(ctx, key, waits)
+	if r.Snapshot.IsRestoring() {
+		r.awaitSnapshot(ctx, key, waits)
 	}
-	if !g.HasOrigin {
-		_ = g.Tenure.Quorum.AwaitServing(ctx) // Unsure reports that there is no quorum
+	if !r.HasOrigin {
+		_ = r.Tenure.Quorum.AwaitServing(ctx) // Unsure reports that there is no quorum
 	}
-	if v := g.Members.View(); v.Holds(hash, g.Replicas) {
-		g.GroupTenure.AwaitTakeover(ctx, v.Serial, hash)
+	if v := r.Members.View(); v.Holds(hash, r.Replicas) {
+		r.Claim.AwaitTakeover(ctx, v.Serial, hash)
 	}
-	if waits == nil && !g.checkCaching(ctx, hash) {
+	if waits == nil && !r.checkCaching(ctx, hash) {
 		kind = lru.Hot // so that the search stores no stale value either
-	} else if !g.MemberState.StoresNothing() { // a member that stores nothing creates no stray
-		g.Handoff.ExpectStray(g.Store, hash)
+	} else if !r.MemberState.StoresNothing() { // a member that stores nothing creates no stray
+		r.Handoff.ExpectStray(r.Store, hash)
 	}
-	out, ok := g.search(ctx, hash, key, kind, holders, waits)
+	out, ok := r.search(ctx, hash, key, kind, holders, waits)
 	if run := keystate.RunOf(ctx); run != nil && waits == nil {
-		g.NoteStandIn(hash, run.Version(0))
+		r.NoteStandIn(hash, run.Version(0))
 	}
-	if !ok && !g.SelfValidating {
-		g.Near.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
+	if !ok && !r.SelfValidating {
+		r.Near.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
 	}
-	if !ok && !g.HasOrigin { // no load follows that could use a stale value
-		out.Answer, ok = g.Lookup(key)
+	if !ok && !r.HasOrigin { // no load follows that could use a stale value
+		out.Answer, ok = r.Lookup(key)
 	}
 	return out, ok
 }
@@ -208,11 +209,11 @@ func (g *Group) Find(
 // checkCaching reports whether the load with ctx may cache its result, and otherwise marks it
 // unsafe. With a quorum, only the key's acting owner may cache. Call it before querying the origin
 // or a peer.
-func (g *Group) checkCaching(ctx context.Context, hash uint64) bool {
-	if !g.Tenure.Quorum.IsRequired() {
+func (r *Runner) checkCaching(ctx context.Context, hash uint64) bool {
+	if !r.Tenure.Quorum.IsRequired() {
 		return true
 	}
-	if v := g.Members.View(); v.Owns(hash) && g.GroupTenure.MayLend(v.Serial, hash) {
+	if v := r.Members.View(); v.Owns(hash) && r.Claim.MayLend(v.Serial, hash) {
 		return true
 	}
 	keystate.RunOf(ctx).MarkUnsafe(hash)
@@ -220,47 +221,47 @@ func (g *Group) checkCaching(ctx context.Context, hash uint64) bool {
 }
 
 // awaitSnapshot waits while a snapshot that is being restored may still contain the key.
-func (g *Group) awaitSnapshot(ctx context.Context, key string, waits *slow.Watch) {
+func (r *Runner) awaitSnapshot(ctx context.Context, key string, waits *slow.Watch) {
 	if waits != nil {
-		for _, name := range g.Snapshot.Status().WaitingFor {
+		for _, name := range r.Snapshot.Status().WaitingFor {
 			defer waits.Waited(name, slow.Snapshot, waits.Now())
 		}
 	}
-	g.Snapshot.Await(ctx, key)
+	r.Snapshot.Await(ctx, key)
 }
 
-// maxSearches limits the retries of Group.search when writes keep overtaking the peers' replies.
+// maxSearches limits the retries of Runner.search when writes keep overtaking the peers' replies.
 const maxSearches = 8
 
 // search looks for a key in the store, and then at peers. It retries with new holders if a holder
 // turns out not to have the group. Without an origin, it also retries after a concurrent write: the
 // peers' older values are then rejected, but the key may still exist.
-func (g *Group) search(
+func (r *Runner) search(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
 	for searches := 0; searches < maxSearches; {
-		g.AwaitJournals(ctx, key, g.journalPatience(hash))
-		v := g.Members.View()
-		minVersion := g.KeyState.MinVersion(hash, key)
-		if a, ok := g.Fresh(key); ok {
+		r.AwaitJournals(ctx, key, r.journalPatience(hash))
+		v := r.Members.View()
+		minVersion := r.KeyState.MinVersion(hash, key)
+		if a, ok := r.Fresh(key); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
-		if out, ok := g.peekAt(ctx, hash, key, kind, holders); ok {
+		if out, ok := r.peekAt(ctx, hash, key, kind, holders); ok {
 			return out, true
 		}
-		if now := g.Members.View(); !now.HasSameOwners(v) && slices.ContainsFunc(holders, now.Lacks) {
-			holders = g.HoldersElsewhere(now, hash)
+		if now := r.Members.View(); !now.HasSameOwners(v) && slices.ContainsFunc(holders, now.Lacks) {
+			holders = r.HoldersElsewhere(now, hash)
 			continue
 		}
-		if out, ok := g.peekEverywhere(ctx, hash, key, kind, holders, waits); ok {
+		if out, ok := r.peekEverywhere(ctx, hash, key, kind, holders, waits); ok {
 			return out, true
 		}
 		// A peer may have handed the key off to this node, and dropped it, before it was asked.
-		if a, ok := g.Fresh(key); ok {
+		if a, ok := r.Fresh(key); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
 		// A write that arrived as an invalidation may have been a Set, so the key may exist.
-		if g.HasOrigin || g.KeyState.MinVersion(hash, key) == minVersion {
+		if r.HasOrigin || r.KeyState.MinVersion(hash, key) == minVersion {
 			break
 		}
 		searches++
@@ -271,104 +272,104 @@ func (g *Group) search(
 // journalPatience returns how long a load waits for other members' journals. With an origin, the
 // owner reserves most of LoadTimeout for the Loader. A non-owner does not wait at all, because its
 // caller has already waited for the owner.
-func (g *Group) journalPatience(hash uint64) time.Duration {
+func (r *Runner) journalPatience(hash uint64) time.Duration {
 	switch {
-	case !g.HasOrigin:
+	case !r.HasOrigin:
 		return expiry.MaxLife
-	case g.Members.View().Owns(hash):
-		return g.Expiry.Times().LoadTimeout / 3
+	case r.Members.View().Owns(hash):
+		return r.Expiry.Times().LoadTimeout / 3
 	}
 	return 0
 }
 
 // askOrigin loads a key from the origin, and passes it the stored value, if any, for revalidation.
-func (g *Group) askOrigin(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
-	minVersion := g.KeyState.MinVersion(hash, key) // read first, to detect a concurrent write
+func (r *Runner) askOrigin(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
+	minVersion := r.KeyState.MinVersion(hash, key) // read first, to detect a concurrent write
 	var previous *origin.Previous
-	if data, ok := g.Previous(key); ok {
+	if data, ok := r.Previous(key); ok {
 		previous = &origin.Previous{Data: data, MinVersion: minVersion}
 	}
-	return g.Origin.Load(ctx, key, previous)
+	return r.Origin.Load(ctx, key, previous)
 }
 
 // outcome decides what to store for a load's answer. An lru.Hot entry was loaded by a member that
 // does not own the key, so it gets a short TTL.
-func (g *Group) outcome(a keystate.Answer, err error, kind lru.Kind) keystate.Outcome {
+func (r *Runner) outcome(a keystate.Answer, err error, kind lru.Kind) keystate.Outcome {
 	if err != nil {
 		return keystate.Outcome{Answer: a, Err: err}
 	}
-	out := g.Expiry.Outcome(a, kind)
+	out := r.Expiry.Outcome(a, kind)
 	if kind == lru.Hot && out.Keep != nil {
-		out.Keep.TTL = keystate.Shorter(out.Keep.TTL, g.InPlaceFor())
+		out.Keep.TTL = keystate.Shorter(out.Keep.TTL, r.InPlaceFor())
 	}
 	return out
 }
 
 // leavesNothing reports whether the origin has answered, but with nothing that the store can serve.
-func (g *Group) leavesNothing(key string, out *keystate.Outcome) bool {
+func (r *Runner) leavesNothing(key string, out *keystate.Outcome) bool {
 	if out.Err != nil {
-		return errors.Is(out.Err, origin.ErrTooLarge) || g.forbidsStaleValue(key, expiry.Mark(out.Mark))
+		return errors.Is(out.Err, origin.ErrTooLarge) || r.forbidsStaleValue(key, expiry.Mark(out.Mark))
 	}
-	return out.From == keystate.FromOrigin && (out.Absent || out.NoStore || (out.Keep != nil && !g.Fits(key, *out.Keep)))
+	return out.From == keystate.FromOrigin && (out.Absent || out.NoStore || (out.Keep != nil && !r.Fits(key, *out.Keep)))
 }
 
 // dropOutdated invalidates a key's older value on all members, if the load's outcome has no value
 // to replace it. It must be called before any caller gets the outcome. i is the key's index in the
 // keystate.Run of ctx.
-func (g *Group) dropOutdated(ctx context.Context, i int, k keystate.Key, out *keystate.Outcome) {
-	if !g.leavesNothing(k.Name, out) {
+func (r *Runner) dropOutdated(ctx context.Context, i int, k keystate.Key, out *keystate.Outcome) {
+	if !r.leavesNothing(k.Name, out) {
 		return
 	}
 	var held uint64
-	old, ok := g.Lookup(k.Name)
+	old, ok := r.Lookup(k.Name)
 	if !ok {
-		old, ok = g.InsteadOfError(k.Name, 0)
+		old, ok = r.InsteadOfError(k.Name, 0)
 	}
 	if ok && !old.Absent {
 		held = old.Version
 	}
-	g.Others.DropOutdated(ctx, k.Hash, k.Name, keystate.RunOf(ctx).Version(i), held)
+	r.Others.DropOutdated(ctx, k.Hash, k.Name, keystate.RunOf(ctx).Version(i), held)
 }
 
 // StaleValue implements keystate.StaleValues. A fresh value that was written or handed off during
 // the wait is returned too.
-func (g *Group) StaleValue(key string, failed uint64) (keystate.Answer, bool) {
+func (r *Runner) StaleValue(key string, failed uint64) (keystate.Answer, bool) {
 	read := time.Now()
-	a, ok := g.Lookup(key)
+	a, ok := r.Lookup(key)
 	if !ok || a.Absent || a.From == keystate.FromStale {
-		a, ok = g.InsteadOfError(key, expiry.Mark(failed))
+		a, ok = r.InsteadOfError(key, expiry.Mark(failed))
 	}
 	a.Until = read
 	return a, ok
 }
 
 // HasStaleValue reports whether the store has a value that may be served if a key's load fails.
-func (g *Group) HasStaleValue(key string) bool {
-	_, ok := g.InsteadOfError(key, 0)
+func (r *Runner) HasStaleValue(key string) bool {
+	_, ok := r.InsteadOfError(key, 0)
 	return ok
 }
 
 // forbidsStaleValue reports whether the Mark of a failed load forbids all use of the key's expired
 // value in the store. The origin has then answered, so the value must not be served after later
 // failures either. Forbidding only stale-if-error does not end stale-while-revalidate.
-func (g *Group) forbidsStaleValue(key string, failed expiry.Mark) bool {
-	held, isServed := g.Lookup(key)
+func (r *Runner) forbidsStaleValue(key string, failed expiry.Mark) bool {
+	held, isServed := r.Lookup(key)
 	if held.From == keystate.FromStale && failed&^expiry.ForPrevious == expiry.NeverStale {
 		isServed = false
 	}
-	_, isAllowed := g.InsteadOfError(key, failed)
-	return !isServed && !isAllowed && g.HasStaleValue(key)
+	_, isAllowed := r.InsteadOfError(key, failed)
+	return !isServed && !isAllowed && r.HasStaleValue(key)
 }
 
 // caller returns the keystate.Caller for a call that began at the time since. The call falls back
 // to a stale value after SoftTimeout (default: LoadTimeout/2), capped at 3/4 of LoadTimeout.
-func (g *Group) caller(since time.Time) keystate.Caller {
-	if g.Origin == nil {
-		return keystate.Caller{Loads: &g.KeyState.Loads}
+func (r *Runner) caller(since time.Time) keystate.Caller {
+	if r.Origin == nil {
+		return keystate.Caller{Loads: &r.KeyState.Loads}
 	}
-	t := g.Expiry.Times()
+	t := r.Expiry.Times()
 	patience := min(cmp.Or(t.SoftTimeout, t.LoadTimeout/2), t.LoadTimeout/4*3)
-	return keystate.Caller{Loads: &g.KeyState.Loads, StaleValues: g, Since: since, Patience: patience}
+	return keystate.Caller{Loads: &r.KeyState.Loads, StaleValues: r, Since: since, Patience: patience}
 }
 
 // WithoutLoad returns a stale value if the call, which began at the time since, should not start a
@@ -376,49 +377,49 @@ func (g *Group) caller(since time.Time) keystate.Caller {
 //
 // If the caller is past Caller.Due, or the last load failed, a load also needs a spare origin
 // slot. Otherwise a large GetMany, or many retries, would push other loads out of the queue.
-func (g *Group) WithoutLoad(ctx context.Context, since time.Time, hash uint64, key string) (keystate.Answer, bool) {
-	if g.Origin == nil || !g.HasStaleValue(key) {
+func (r *Runner) WithoutLoad(ctx context.Context, since time.Time, hash uint64, key string) (keystate.Answer, bool) {
+	if r.Origin == nil || !r.HasStaleValue(key) {
 		return keystate.Answer{}, false
 	}
-	c := g.caller(since)
-	failure := g.KeyState.Loads.Failure(hash, key)
+	c := r.caller(since)
+	failure := r.KeyState.Loads.Failure(hash, key)
 	isLate := !time.Now().Before(c.Due(ctx))
 	needsSpareSlot := isLate || failure != nil
-	if failure.IsBackingOff() || (isLate && ctx.Err() != nil) || (needsSpareSlot && !g.Origin.HasSpareSlot()) {
-		return g.StaleValue(key, failure.Mark())
+	if failure.IsBackingOff() || (isLate && ctx.Err() != nil) || (needsSpareSlot && !r.Origin.HasSpareSlot()) {
+		return r.StaleValue(key, failure.Mark())
 	}
 	return keystate.Answer{}, false
 }
 
 // findUnlessBackingOff is the first step of a load. It checks the backoff again, because the
 // previous load may have failed since the call of WithoutLoad.
-func (g *Group) findUnlessBackingOff(ctx context.Context, hash uint64, key string, p Plan) (keystate.Outcome, bool) {
-	if failure := g.KeyState.Loads.Failure(hash, key); failure.IsBackingOff() {
-		if a, ok := g.StaleValue(key, failure.Mark()); ok {
+func (r *Runner) findUnlessBackingOff(ctx context.Context, hash uint64, key string, p Plan) (keystate.Outcome, bool) {
+	if failure := r.KeyState.Loads.Failure(hash, key); failure.IsBackingOff() {
+		if a, ok := r.StaleValue(key, failure.Mark()); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
 	}
-	if g.Origin != nil { // without an origin, g.Unsure must see a timeout of Find on the same ctx
+	if r.Origin != nil { // without an origin, r.Unsure must see a timeout of Find on the same ctx
 		var cancel context.CancelFunc
 		ctx, cancel = keystate.RunOf(ctx).Limit(ctx)
 		defer cancel()
 	}
-	out, ok := g.Find(ctx, hash, key, p.Kind, p.Holders, nil)
+	out, ok := r.Find(ctx, hash, key, p.Kind, p.Holders, nil)
 	if ok || !p.AsOwner {
 		return out, ok
 	}
-	return g.findAtNewOwner(ctx, hash, key, p.Kind)
+	return r.findAtNewOwner(ctx, hash, key, p.Kind)
 }
 
 // findAtNewOwner asks the key's new owner, if a joining member took over the key and its entry
 // during the search. With an origin, it only peeks, to leave the remaining time for the Loader.
-func (g *Group) findAtNewOwner(ctx context.Context, hash uint64, key string, kind lru.Kind) (keystate.Outcome, bool) {
-	owner := g.Members.View().Owner(hash)
+func (r *Runner) findAtNewOwner(ctx context.Context, hash uint64, key string, kind lru.Kind) (keystate.Outcome, bool) {
+	owner := r.Members.View().Owner(hash)
 	switch {
 	case owner.IsSelf():
 		return keystate.Outcome{}, false
-	case g.HasOrigin:
-		return g.peekAt(ctx, hash, key, kind, []*peers.Peer{owner})
+	case r.HasOrigin:
+		return r.peekAt(ctx, hash, key, kind, []*peers.Peer{owner})
 	}
-	return g.AskOwner(ctx, hash, key)
+	return r.AskOwner(ctx, hash, key)
 }

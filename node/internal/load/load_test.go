@@ -35,7 +35,7 @@ import (
 // group is a Loader on the member "a". Its origin returns the key and the
 // number of the call.
 type group struct {
-	load.Group
+	load.Runner
 	set    peers.Set
 	host   membership.Network
 	calls  atomic.Int64
@@ -53,18 +53,18 @@ func newGroup(t *testing.T) *group {
 		Cache: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Clock: clock, Expiry: &expiry.Policy{Clock: clock},
 		MemberState: new(memberstate.Node), Tenure: new(tenure.Node), KeyState: new(keystate.Table),
 	}
-	s.Near = new(nearcache.Node).NewGroup(nearcache.GroupConfig{Name: "g", KeyState: s.KeyState, Cache: cache})
+	s.Near = new(nearcache.Node).NewCoordinator(nearcache.CoordinatorConfig{Name: "g", KeyState: s.KeyState, Cache: cache})
 	s.Expiry.SetTimes(expiry.Times{TTL: time.Minute, StaleFor: time.Minute, RefreshAhead: 0.1, LoadTimeout: 10 * time.Second})
 	s.KeyState.Init(keystate.Config{
-		Context: ctx, Tasks: new(task.Group), MemberState: new(memberstate.Node), Clock: clock, Cache: cache,
+		Context: ctx, Tasks: new(task.Scope), MemberState: new(memberstate.Node), Clock: clock, Cache: cache,
 		Timeout: s.Expiry.Times().LoadTimeout,
 		Hash:    s.Space.Hash, Stored: func(uint64, string) {}, Error: same,
 	})
 	s.Tenure.Init(tenure.Config{
-		Context: ctx, Tasks: new(task.Group), Clock: clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
+		Context: ctx, Tasks: new(task.Scope), Clock: clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
 	})
 	g.set.Init(peers.Config{
-		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Tasks: new(task.Group), Clock: clock, Connect: peerstest.Connect(g.host),
+		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Tasks: new(task.Scope), Clock: clock, Connect: peerstest.Connect(g.host),
 		Patience: time.Second,
 		OnChange: func(v *peers.View) {
 			s.Tenure.SetView(tenure.View{Serial: v.Serial, Self: tenure.Member{ID: 'a', Name: "a"}})
@@ -72,17 +72,17 @@ func newGroup(t *testing.T) *group {
 		OnUp: nothing,
 	})
 	t.Cleanup(g.set.Close)
-	s.Members = g.set.NewGroup(ctx, "g", 1, nothing)
-	g.Group = load.Group{
-		Store: s, MaxLoads: 10, Others: g, Snapshot: new(snapshot.Group), Handoff: new(handoff.Manager),
-		GroupTenure: s.Tenure.NewGroup(tenure.GroupConfig{Name: "g"}),
+	s.Members = g.set.NewRoster(ctx, "g", 1, nothing)
+	g.Runner = load.Runner{
+		Store: s, MaxLoads: 10, Others: g, Snapshot: new(snapshot.Keeper), Handoff: new(handoff.Manager),
+		Claim: s.Tenure.NewClaim(tenure.ClaimConfig{Name: "g"}),
 		Origin: origin.New(origin.Config{
 			Load: g.loadOne, LoadMany: g.loadResults, MaxLoads: 10, MaxValueBytes: 100,
-			Expiry: s.Expiry, KeyState: s.KeyState, Meter: new(meter.Group), Sizes: new(meter.Sizes), Space: s.Space, Error: same,
+			Expiry: s.Expiry, KeyState: s.KeyState, Meter: new(meter.Counters), Sizes: new(meter.Sizes), Space: s.Space, Error: same,
 		}),
 	}
 	g.SetMaxKeys(10)
-	g.GroupTenure.Open()
+	g.Claim.Open()
 	return g
 }
 

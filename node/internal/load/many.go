@@ -15,13 +15,13 @@ import (
 
 // finishing wraps the finish callback of a Run. add finishes a key at once, unless the key needs
 // dropOutdated. That call waits for other members, so flush handles all such keys concurrently.
-func (g *Group) finishing(
+func (r *Runner) finishing(
 	ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome),
 ) (add func(int, keystate.Outcome), flush func()) {
 	var indices []int
 	var outcomes []keystate.Outcome
 	add = func(i int, out keystate.Outcome) {
-		if g.leavesNothing(keys[i].Name, &out) {
+		if r.leavesNothing(keys[i].Name, &out) {
 			indices = append(indices, i)
 			outcomes = append(outcomes, out)
 		} else {
@@ -31,7 +31,7 @@ func (g *Group) finishing(
 	return add, func() {
 		keystate.RunOf(ctx).NoteReturn()
 		task.Each(len(indices), func(n int) {
-			g.dropOutdated(ctx, indices[n], keys[indices[n]], &outcomes[n])
+			r.dropOutdated(ctx, indices[n], keys[indices[n]], &outcomes[n])
 			finish(indices[n], outcomes[n])
 		})
 	}
@@ -40,13 +40,13 @@ func (g *Group) finishing(
 // Each calls the function load for each of indices, which index keys, with bounded concurrency. A
 // call may first wait for a turn (see origin.Origin.Turns), unless its key is already being loaded
 // and so adds nothing to the origin's queue.
-func (g *Group) Each(ctx context.Context, keys []string, indices []int, load func(i int)) {
+func (r *Runner) Each(ctx context.Context, keys []string, indices []int, load func(i int)) {
 	var awaitTurn func() func()
-	if g.Origin != nil && len(indices) > 1 && g.takesTurns(ctx) {
-		awaitTurn = g.Origin.Turns()
+	if r.Origin != nil && len(indices) > 1 && r.takesTurns(ctx) {
+		awaitTurn = r.Origin.Turns()
 	}
-	task.EachUpTo(origin.AtOnce(g.MaxLoads), len(indices), func(n int) {
-		if key := keys[indices[n]]; awaitTurn != nil && !g.KeyState.Loads.Has(g.Space.Hash(key), key) {
+	task.EachUpTo(origin.AtOnce(r.MaxLoads), len(indices), func(n int) {
+		if key := keys[indices[n]]; awaitTurn != nil && !r.KeyState.Loads.Has(r.Space.Hash(key), key) {
 			defer awaitTurn()()
 		}
 		load(indices[n])
@@ -56,30 +56,30 @@ func (g *Group) Each(ctx context.Context, keys []string, indices []int, load fun
 // takesTurns reports whether a GetMany throttles its loads with Origin.Turns. It does if it is
 // nested, or has more than LoadTimeout left. Other callers may give up soon, so their loads are
 // queued at once, which lets the origin's queue detect overload early.
-func (g *Group) takesTurns(ctx context.Context) bool {
+func (r *Runner) takesTurns(ctx context.Context) bool {
 	end, limited := ctx.Deadline()
-	return !limited || keystate.RunOf(ctx) != nil || time.Until(end) > g.Expiry.Times().LoadTimeout
+	return !limited || keystate.RunOf(ctx) != nil || time.Until(end) > r.Expiry.Times().LoadTimeout
 }
 
 // SetMaxKeys sets the maximum number of keys per LoadMany call. It may be called at any time.
-func (g *Group) SetMaxKeys(keys int) { g.maxKeys.Store(int64(keys)) }
+func (r *Runner) SetMaxKeys(keys int) { r.maxKeys.Store(int64(keys)) }
 
 // MaxKeys returns what SetMaxKeys has set, or 0 if the origin loads one key at a time.
-func (g *Group) MaxKeys() int { return int(g.maxKeys.Load()) }
+func (r *Runner) MaxKeys() int { return int(r.maxKeys.Load()) }
 
 // KeysAtOnce returns the maximum number of flights that LoadKeys starts at a time.
-func (g *Group) KeysAtOnce() int {
-	return min(g.MaxKeys(), math.MaxInt32/task.MaxParallel) * origin.AtOnce(g.MaxLoads)
+func (r *Runner) KeysAtOnce() int {
+	return min(r.MaxKeys(), math.MaxInt32/task.MaxParallel) * origin.AtOnce(r.MaxLoads)
 }
 
 // LoadKeys is LoadKey for many keys. The flights that it starts share calls of the origin.
-func (g *Group) LoadKeys(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []keystate.Result {
-	results := g.Together(ctx, since, names, plan)
-	g.Each(ctx, names, mustBeAlone(results), func(i int) {
-		r := &results[i]
+func (r *Runner) LoadKeys(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []keystate.Result {
+	results := r.Together(ctx, since, names, plan)
+	r.Each(ctx, names, mustBeAlone(results), func(i int) {
+		result := &results[i]
 		key := names[i]
-		hash := g.Space.Hash(key)
-		r.Answer, r.Err = g.LoadKey(ctx, since, hash, key, plan(hash))
+		hash := r.Space.Hash(key)
+		result.Answer, result.Err = r.LoadKey(ctx, since, hash, key, plan(hash))
 	})
 	return results
 }
@@ -96,25 +96,25 @@ func mustBeAlone(results []keystate.Result) (indices []int) {
 
 // Together loads keys in batches, as the first step of LoadKeys. A key that must be loaded by
 // itself fails with keystate.ErrRetryUnshared.
-func (g *Group) Together(
+func (r *Runner) Together(
 	ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan,
 ) []keystate.Result {
 	var results []keystate.Result
-	for some := range slices.Chunk(g.keysOf(names), g.KeysAtOnce()) {
-		results = append(results, g.together(ctx, since, some, plan)...)
+	for some := range slices.Chunk(r.keysOf(names), r.KeysAtOnce()) {
+		results = append(results, r.together(ctx, since, some, plan)...)
 	}
 	return results
 }
 
 // together implements Together for at most KeysAtOnce keys. It overwrites the slice keys.
-func (g *Group) together(
+func (r *Runner) together(
 	ctx context.Context, since time.Time, keys []keystate.Key, plan func(hash uint64) Plan,
 ) []keystate.Result {
 	var results []keystate.Result // nil as long as all keys need a load
 	var needed []bool
 	rest := keys[:0]
 	for i, k := range keys {
-		a, ok := g.WithoutLoad(ctx, since, k.Hash, k.Name)
+		a, ok := r.WithoutLoad(ctx, since, k.Hash, k.Name)
 		if !ok {
 			rest = append(rest, k)
 			continue
@@ -126,7 +126,7 @@ func (g *Group) together(
 		results[i].Answer = a
 		needed[i] = false
 	}
-	loaded := g.caller(since).DoMany(ctx, rest, g.MaxKeys(), g.findOrLoad(plan))
+	loaded := r.caller(since).DoMany(ctx, rest, r.MaxKeys(), r.findOrLoad(plan))
 	if results == nil {
 		return loaded
 	}
@@ -138,37 +138,37 @@ func (g *Group) together(
 	return results
 }
 
-func (g *Group) keysOf(names []string) []keystate.Key {
+func (r *Runner) keysOf(names []string) []keystate.Key {
 	keys := make([]keystate.Key, len(names))
 	for i, name := range names {
-		keys[i] = keystate.Key{Hash: g.Space.Hash(name), Name: name}
+		keys[i] = keystate.Key{Hash: r.Space.Hash(name), Name: name}
 	}
 	return keys
 }
 
 // findOrLoad returns the function that searches for a batch of keys, and loads those not found.
-func (g *Group) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
+func (r *Runner) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
 	return func(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 		kinds, found := make([]lru.Kind, len(keys)), make([]bool, len(keys))
 		task.Each(len(keys), func(i int) {
 			p := plan(keys[i].Hash)
-			out, ok := g.findUnlessBackingOff(ctx, keys[i].Hash, keys[i].Name, p)
+			out, ok := r.findUnlessBackingOff(ctx, keys[i].Hash, keys[i].Name, p)
 			kinds[i] = p.Kind
 			found[i] = ok
 			if ok {
 				finish(i, out)
 			}
 		})
-		add, flush := g.finishing(ctx, keys, finish)
-		g.askOriginForRest(ctx, keys, found, func(i int, a keystate.Answer, err error) {
-			add(i, g.outcome(a, err, kinds[i]))
+		add, flush := r.finishing(ctx, keys, finish)
+		r.askOriginForRest(ctx, keys, found, func(i int, a keystate.Answer, err error) {
+			add(i, r.outcome(a, err, kinds[i]))
 		})
 		flush()
 	}
 }
 
 // askOriginForRest loads each keys[i] with !done[i] in one batch, and passes the results to each.
-func (g *Group) askOriginForRest(
+func (r *Runner) askOriginForRest(
 	ctx context.Context, keys []keystate.Key, done []bool, each func(i int, a keystate.Answer, err error),
 ) {
 	var rest []int
@@ -180,6 +180,6 @@ func (g *Group) askOriginForRest(
 		}
 	}
 	if len(rest) > 0 {
-		g.Origin.LoadMany(ctx, names, func(n int, a keystate.Answer, err error) { each(rest[n], a, err) })
+		r.Origin.LoadMany(ctx, names, func(n int, a keystate.Answer, err error) { each(rest[n], a, err) })
 	}
 }

@@ -12,7 +12,7 @@ import (
 // timeouts and the statistics of the group's other loads. But no peer can join them, and their
 // results do not go to the store. The methods may be called concurrently.
 type Own struct {
-	Group   *Group
+	Group   *Runner
 	Flights keystate.Table
 	Source  OwnSource
 }
@@ -48,7 +48,7 @@ func (o *Own) Get(ctx context.Context, call OwnCall, keys []string) []keystate.R
 	return []keystate.Result{{Answer: a, Err: err}}
 }
 
-// Refresh starts to load keys in the background, like Group.Refresh, unless the origin is busy.
+// Refresh starts to load keys in the background, like Runner.Refresh, unless the origin is busy.
 func (o *Own) Refresh(values context.Context, keys []string) {
 	if o.Group.Origin.HasSpareSlot() {
 		run := o.findOrLoad(o.Group.KeyState.Now())

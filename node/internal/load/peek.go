@@ -20,10 +20,10 @@ import (
 
 // RingChanged must be called after each change of the group's ring. The parameter lost is true if a
 // member has left the ring.
-func (g *Group) RingChanged(lost bool) {
-	g.peekBudget.misses.Store(0)
+func (r *Runner) RingChanged(lost bool) {
+	r.peekBudget.misses.Store(0)
 	if lost {
-		g.LostMember.Note()
+		r.LostMember.Note()
 	}
 }
 
@@ -31,28 +31,28 @@ func (g *Group) RingChanged(lost bool) {
 // node. If v names another owner, the two rings differ, and the result is that owner. The Get is
 // not forwarded, because two members that forward Gets could deadlock. If this node is the owner,
 // the result is PreviousOwners.
-func (g *Group) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
+func (r *Runner) HoldersElsewhere(v *peers.View, hash uint64) []*peers.Peer {
 	if owner := v.Owner(hash); !owner.IsSelf() {
 		return []*peers.Peer{owner}
 	}
-	return g.PreviousOwners(v, hash)
+	return r.PreviousOwners(v, hash)
 }
 
 // PreviousOwners returns the peers that may hold the keys with hash from before the last changes of
 // the ring. It returns none if their entries should have arrived here by now. It also returns none
 // after many unsuccessful peeks, if a peek would only save a load.
-func (g *Group) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
-	if !g.isWarming(v) || (g.onlySavesLoads() && !g.peekBudget.worthwhile()) {
+func (r *Runner) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
+	if !r.isWarming(v) || (r.onlySavesLoads() && !r.peekBudget.worthwhile()) {
 		return nil
 	}
-	return g.worthAsking(v, hash, v.PreviousOwners(hash))
+	return r.worthAsking(v, hash, v.PreviousOwners(hash))
 }
 
 // onlySavesLoads reports whether a peek would merely save a load. That is false if the origin may
 // be down, or if the group serves stale values, which it needs as soon as the first load fails.
-func (g *Group) onlySavesLoads() bool {
-	t := g.Expiry.Times()
-	return g.HasOrigin && t.StaleFor == 0 && t.StaleIfError == 0 && g.Origin.Answers()
+func (r *Runner) onlySavesLoads() bool {
+	t := r.Expiry.Times()
+	return r.HasOrigin && t.StaleFor == 0 && t.StaleIfError == 0 && r.Origin.Answers()
 }
 
 // worthAsking filters out the members that cannot have an entry for the keys with hash. So a paused
@@ -60,23 +60,23 @@ func (g *Group) onlySavesLoads() bool {
 //
 // An acting owner knows who may have an entry, because it propagates writes to those members. But a
 // leaving member may hand off entries to any member, and the recipient announces them only later.
-func (g *Group) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
-	if g.mayBeAnywhere(v) || !g.Near.ActsAsOwner(hash) {
+func (r *Runner) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
+	if r.mayBeAnywhere(v) || !r.Near.ActsAsOwner(hash) {
 		return members
 	}
-	holders := v.Holders(hash, g.Replicas)
-	audience := g.Tenure.Audience()
+	holders := v.Holders(hash, r.Replicas)
+	audience := r.Tenure.Audience()
 	return slices.DeleteFunc(members, func(p *peers.Peer) bool {
 		if slices.Contains(holders, p) {
 			return false
 		}
-		return !g.Tenure.MayHaveStrays(tenure.ID(p.ID)) || audience.RulesOut(p.Name, hash, v.MostReplicas(g.Replicas))
+		return !r.Tenure.MayHaveStrays(tenure.ID(p.ID)) || audience.RulesOut(p.Name, hash, v.MostReplicas(r.Replicas))
 	})
 }
 
 // mayBeAnywhere reports whether members may have entries that they have not announced.
-func (g *Group) mayBeAnywhere(v *peers.View) bool {
-	return len(v.Leaving())+len(v.Unreached) > 0 || g.LostMember.IsWithin(peers.WarmFor)
+func (r *Runner) mayBeAnywhere(v *peers.View) bool {
+	return len(v.Leaving())+len(v.Unreached) > 0 || r.LostMember.IsWithin(peers.WarmFor)
 }
 
 // isWarming reports whether entries of the group may still be in transit to this node. That holds
@@ -84,58 +84,58 @@ func (g *Group) mayBeAnywhere(v *peers.View) bool {
 // the time that the handoff of a full store of this size may take.
 //
 // Without an origin, it also holds while this node hides values, because replicas have them.
-func (g *Group) isWarming(v *peers.View) bool {
+func (r *Runner) isWarming(v *peers.View) bool {
 	until := v.WarmUntil()
-	learned := g.MissedWrite.Time()
+	learned := r.MissedWrite.Time()
 	if until.IsZero() && learned.IsZero() {
 		return false
 	}
-	since := slices.MaxFunc([]time.Time{until.Add(-peers.WarmFor), g.Made, learned}, time.Time.Compare)
-	hides := !g.HasOrigin && !g.Tenure.Trusts(0)
-	return g.Tenure.IsBehind() || hides || g.isRecent(since)
+	since := slices.MaxFunc([]time.Time{until.Add(-peers.WarmFor), r.Made, learned}, time.Time.Compare)
+	hides := !r.HasOrigin && !r.Tenure.Trusts(0)
+	return r.Tenure.IsBehind() || hides || r.isRecent(since)
 }
 
 // Newest returns the newest value that any member has for a key that this node owns. found is false
 // if there is none. unknown is a *message.UnreachableError if the key may exist nevertheless.
-func (g *Group) Newest(ctx context.Context, hash uint64, key string) (_ message.Item, found bool, unknown error) {
-	out, ok := g.Find(ctx, hash, key, lru.Owned, nil, g.Slow)
+func (r *Runner) Newest(ctx context.Context, hash uint64, key string) (_ message.Item, found bool, unknown error) {
+	out, ok := r.Find(ctx, hash, key, lru.Owned, nil, r.Slow)
 	a := out.Answer
 	ok = ok && a.From != keystate.FromStale
 	// The key may still be on its way from the previous owner. In a cluster without leases, this
 	// member may still have the short-lived entry from its own earlier handoff of the key. The
 	// update must not inherit that short TTL.
-	v := g.Members.View()
-	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= g.LingersFor()
-	if g.isWarming(v) && (!ok || mayBeLeftOver) {
+	v := r.Members.View()
+	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= r.LingersFor()
+	if r.isWarming(v) && (!ok || mayBeLeftOver) {
 		peeking, cancel := context.WithTimeout(ctx, lonePeekTimeout)
 		defer cancel()
-		for _, p := range g.worthAsking(v, hash, v.PreviousOwners(hash)) {
-			began := g.Slow.Now()
-			if other, held := g.peekFresh(peeking, hash, key, p); held && (!ok || replaces(&other, &a)) {
+		for _, p := range r.worthAsking(v, hash, v.PreviousOwners(hash)) {
+			began := r.Slow.Now()
+			if other, held := r.peekFresh(peeking, hash, key, p); held && (!ok || replaces(&other, &a)) {
 				a, ok = other, true
 			}
-			g.Slow.Waited(p.Name, slow.OldValue, began)
+			r.Slow.Waited(p.Name, slow.OldValue, began)
 		}
-		if !ok && !g.HasOrigin {
-			out, ok = g.peekEverywhere(ctx, hash, key, lru.Owned, nil, g.Slow)
+		if !ok && !r.HasOrigin {
+			out, ok = r.peekEverywhere(ctx, hash, key, lru.Owned, nil, r.Slow)
 			a = out.Answer
 		}
 	}
 	if !ok {
-		a, unknown = g.confirmAbsence(ctx, hash, key)
+		a, unknown = r.confirmAbsence(ctx, hash, key)
 		ok = unknown == nil && a.From != keystate.FromStale
 	}
-	return itemOf(&a), ok && !a.Absent && a.Version >= g.KeyState.MinVersion(hash, key), unknown
+	return itemOf(&a), ok && !a.Absent && a.Version >= r.KeyState.MinVersion(hash, key), unknown
 }
 
 // NewestHere is a non-blocking Newest, for a member that has begun to order a write of the key. If
 // the result sure is false, the caller must call Newest instead.
-func (g *Group) NewestHere(hash uint64, key string) (item message.Item, found, sure bool) {
-	if a, ok := g.Fresh(key); ok {
-		found = !a.Absent && a.Version >= g.KeyState.MinVersion(hash, key)
-		return itemOf(&a), found, found && g.Near.ActsAsOwner(hash)
+func (r *Runner) NewestHere(hash uint64, key string) (item message.Item, found, sure bool) {
+	if a, ok := r.Fresh(key); ok {
+		found = !a.Absent && a.Version >= r.KeyState.MinVersion(hash, key)
+		return itemOf(&a), found, found && r.Near.ActsAsOwner(hash)
 	}
-	_, sure = g.Missing(hash, key)
+	_, sure = r.CertainlyAbsent(hash, key)
 	return item, false, sure
 }
 
@@ -165,11 +165,11 @@ func (f *found) isBetterThan(other *found) bool {
 }
 
 // outcomeOf returns the outcome of a load that has found a fresh value.
-func (g *Group) outcomeOf(held *found, kind lru.Kind) keystate.Outcome {
-	out := g.outcome(held.Answer, nil, kind)
+func (r *Runner) outcomeOf(held *found, kind lru.Kind) keystate.Outcome {
+	out := r.outcome(held.Answer, nil, kind)
 	if kind == lru.Owned {
 		out.Keep.Version = held.Version
-		g.Expiry.Apply(held.life, out.Keep)
+		r.Expiry.Apply(held.life, out.Keep)
 	}
 	return out
 }
@@ -177,68 +177,68 @@ func (g *Group) outcomeOf(held *found, kind lru.Kind) keystate.Outcome {
 // peekAt asks holders, in order, for a fresh value of a key. If kind is lru.Owned, it stores the
 // stale values that it finds, so that the following load can revalidate them, or serve them if the
 // origin fails.
-func (g *Group) peekAt(
+func (r *Runner) peekAt(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer,
 ) (keystate.Outcome, bool) {
 	if len(holders) == 0 {
 		return keystate.Outcome{}, false
 	}
-	ctx, cancel := context.WithTimeout(ctx, g.peekTimeout())
+	ctx, cancel := context.WithTimeout(ctx, r.peekTimeout())
 	defer cancel()
-	minVersion := g.KeyState.MinVersion(hash, key)
+	minVersion := r.KeyState.MinVersion(hash, key)
 	some := false
-	defer func() { g.peekBudget.note(some) }()
+	defer func() { r.peekBudget.note(some) }()
 	for _, p := range holders {
-		held, err := g.peek(ctx, hash, key, p)
+		held, err := r.peek(ctx, hash, key, p)
 		if err != nil {
 			continue
 		}
 		some = true
 		if !held.life.IsStale() {
-			return g.outcomeOf(&held, kind), true
+			return r.outcomeOf(&held, kind), true
 		}
-		g.keepStale(hash, key, kind, minVersion, &held)
+		r.keepStale(hash, key, kind, minVersion, &held)
 	}
 	return keystate.Outcome{}, false
 }
 
 // keepStale stores a stale value from a peer, if kind is lru.Owned. minVersion is the key's minimum
 // version from before the peek.
-func (g *Group) keepStale(hash uint64, key string, kind lru.Kind, minVersion uint64, held *found) {
+func (r *Runner) keepStale(hash uint64, key string, kind lru.Kind, minVersion uint64, held *found) {
 	e := lru.Entry{Value: held.Data, Version: held.Version}
-	if kind == lru.Owned && g.Expiry.Apply(held.life, &e) {
-		g.KeyState.PutFound(hash, key, minVersion, e)
+	if kind == lru.Owned && r.Expiry.Apply(held.life, &e) {
+		r.KeyState.PutFound(hash, key, minVersion, e)
 	}
 }
 
 // peekFresh peeks at p, and returns false unless p has a fresh value.
-func (g *Group) peekFresh(ctx context.Context, hash uint64, key string, p *peers.Peer) (keystate.Answer, bool) {
-	held, err := g.peek(ctx, hash, key, p)
+func (r *Runner) peekFresh(ctx context.Context, hash uint64, key string, p *peers.Peer) (keystate.Answer, bool) {
+	held, err := r.peek(ctx, hash, key, p)
 	return held.Answer, err == nil && !held.life.IsStale()
 }
 
 // peek asks one peer for what it holds of a key. It fails with message.ErrNotHeld if the peer has
 // no value, or one that is older than a known write. After any other error, the peer may have one.
-func (g *Group) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, error) {
+func (r *Runner) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, error) {
 	// Without an origin, even a slow peer is asked: nobody else may have the key.
-	return g.sendPeek(ctx, message.Peek{AcceptsStale: true, Insist: !g.HasOrigin}, hash, key, p)
+	return r.sendPeek(ctx, message.Peek{AcceptsStale: true, Insist: !r.HasOrigin}, hash, key, p)
 }
 
-func (g *Group) sendPeek(ctx context.Context, m message.Peek, hash uint64, key string, p *peers.Peer) (found, error) {
-	if !g.mayTakeFrom(ctx, p) {
+func (r *Runner) sendPeek(ctx context.Context, m message.Peek, hash uint64, key string, p *peers.Peer) (found, error) {
+	if !r.mayTakeFrom(ctx, p) {
 		return found{}, errNotAsked
 	}
-	e, err := m.Send(ctx, p, g.Name, key)
+	e, err := m.Send(ctx, p, r.Name, key)
 	if err != nil {
 		return found{}, err
 	}
-	if !g.KeyState.Accepts(hash, key, e.Version) || g.KeyState.Lagged(hash, key, e.Version) {
+	if !r.KeyState.Accepts(hash, key, e.Version) || r.KeyState.Lagged(hash, key, e.Version) {
 		return found{}, message.ErrNotHeld
 	}
-	if g.SelfValidating && e.Version > 0 && e.Version <= g.Outdated(ctx, key) {
+	if r.SelfValidating && e.Version > 0 && e.Version <= r.Outdated(ctx, key) {
 		return found{}, message.ErrNotHeld
 	}
-	life, ok := g.Expiry.Receive(e.Sent, e.Version)
+	life, ok := r.Expiry.Receive(e.Sent, e.Version)
 	if !ok {
 		return found{}, message.ErrNotHeld
 	}
@@ -251,35 +251,35 @@ func (g *Group) sendPeek(ctx context.Context, m message.Peek, hash uint64, key s
 // mayTakeFrom reports whether entries from p may be stored. A member that has just returned does
 // not yet know which of its values are stale. Without an origin, mayTakeFrom waits up to a term
 // until this node has inherited p's gaps, because no other member may have the key.
-func (g *Group) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
+func (r *Runner) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
 	id := tenure.ID(p.ID)
-	if g.Members.View().IsOnRing(p) && g.Tenure.MustCatchUp(id) {
+	if r.Members.View().IsOnRing(p) && r.Tenure.MustCatchUp(id) {
 		return false
 	}
 	var patience time.Duration
-	if !g.HasOrigin {
-		patience = g.Tenure.Term()
+	if !r.HasOrigin {
+		patience = r.Tenure.Term()
 	}
-	return g.Tenure.MayTakeFrom(ctx, id, patience)
+	return r.Tenure.MayTakeFrom(ctx, id, patience)
 }
 
 // mayPeek reports whether a search for the keys with hash might ask a peer. The caller must have
 // checked that this member is the acting owner in a settled view.
-func (g *Group) mayPeek(v *peers.View, hash uint64) bool {
-	if len(v.RecentlyFailed()) > 0 || len(g.formerHolders(v, hash)) > 0 {
+func (r *Runner) mayPeek(v *peers.View, hash uint64) bool {
+	if len(v.RecentlyFailed()) > 0 || len(r.formerHolders(v, hash)) > 0 {
 		return true
 	}
-	isOnlyHolder := v.MostReplicas(g.Replicas) == 1 && !g.Tenure.AnyMayHaveStrays() && !g.mayBeAnywhere(v)
+	isOnlyHolder := v.MostReplicas(r.Replicas) == 1 && !r.Tenure.AnyMayHaveStrays() && !r.mayBeAnywhere(v)
 	if isOnlyHolder { // worthAsking would rule out everyone, after several lookups on the ring
 		return false
 	}
-	return g.isWarming(v) && len(g.worthAsking(v, hash, append(nearby(v, hash), v.PreviousOwners(hash)...))) > 0
+	return r.isWarming(v) && len(r.worthAsking(v, hash, append(nearby(v, hash), v.PreviousOwners(hash)...))) > 0
 }
 
 // formerHolders returns the peers that may have yet to hand off the keys with hash. Members of
 // releases without leases do not announce pending handoffs, so PreviousOwners guesses for them.
-func (g *Group) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
-	names := g.Tenure.Audience().FormerHolders(hash, v.MostReplicas(g.Replicas))
+func (r *Runner) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
+	names := r.Tenure.Audience().FormerHolders(hash, v.MostReplicas(r.Replicas))
 	for _, p := range v.Leaving() {
 		names = append(slices.Clip(names), p.Name)
 	}
@@ -298,30 +298,30 @@ func nearby(v *peers.View, hash uint64) []*peers.Peer {
 
 // peekEverywhere concurrently asks all peers that may hold a key, and then any that have announced
 // entries meanwhile. With an origin, it skips the peers in likeliest, which were already asked.
-func (g *Group) peekEverywhere(
+func (r *Runner) peekEverywhere(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, likeliest []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
-	minVersion := g.KeyState.MinVersion(hash, key)
+	minVersion := r.KeyState.MinVersion(hash, key)
 	asked := slices.Clip(likeliest)
 	var present, failed []*peers.Peer
-	if !g.HasOrigin {
-		present, failed = g.lastResorts(hash)
+	if !r.HasOrigin {
+		present, failed = r.lastResorts(hash)
 		asked = slices.Clip(present)
 	}
 	for {
-		more := peers.Without(g.formerHolders(g.Members.View(), hash), asked)
+		more := peers.Without(r.formerHolders(r.Members.View(), hash), asked)
 		present = append(present, more...)
 		asked = append(asked, more...)
 		if len(present)+len(failed) == 0 {
 			return keystate.Outcome{}, false
 		}
-		held, ok := g.peekAtOnce(ctx, hash, key, present, failed, waits)
+		held, ok := r.peekAtOnce(ctx, hash, key, present, failed, waits)
 		switch {
 		case !ok:
 		case held.life.IsStale():
-			g.keepStale(hash, key, kind, minVersion, &held)
-		case g.HasOrigin:
-			return g.outcomeOf(&held, kind), true
+			r.keepStale(hash, key, kind, minVersion, &held)
+		case r.HasOrigin:
+			return r.outcomeOf(&held, kind), true
 		default:
 			return keystate.Outcome{Answer: held.Answer}, true
 		}
@@ -332,35 +332,35 @@ func (g *Group) peekEverywhere(
 // lastResorts returns the peers that may hold a key of a group without an origin, whatever they
 // have announced. Recently failed members are among them: if only gossip has failed, one may still
 // be the owner.
-func (g *Group) lastResorts(hash uint64) (present, failed []*peers.Peer) {
-	v := g.Members.View()
-	if !g.isWarming(v) && len(v.RecentlyFailed()) == 0 {
+func (r *Runner) lastResorts(hash uint64) (present, failed []*peers.Peer) {
+	v := r.Members.View()
+	if !r.isWarming(v) && len(v.RecentlyFailed()) == 0 {
 		return nil, nil
 	}
 	for _, p := range v.RecentlyFailed() {
-		if v.MayHold(hash, p, g.Replicas) || g.Tenure.MayHaveStrays(tenure.ID(p.ID)) {
+		if v.MayHold(hash, p, r.Replicas) || r.Tenure.MayHaveStrays(tenure.ID(p.ID)) {
 			failed = append(failed, p.Peer)
 		}
 	}
-	return g.worthAsking(v, hash, nearby(v, hash)), failed
+	return r.worthAsking(v, hash, nearby(v, hash)), failed
 }
 
 // peekAtOnce asks peers at the same time, and returns the newest fresh value, or else the newest
 // stale one.
-func (g *Group) peekAtOnce(
+func (r *Runner) peekAtOnce(
 	ctx context.Context, hash uint64, key string, present, failed []*peers.Peer, waits *slow.Watch,
 ) (best found, ok bool) {
 	members := slices.Concat(present, failed)
 	var mu sync.Mutex // guards the results
 	task.Each(len(members), func(i int) {
 		defer waits.Waited(members[i].Name, slow.OldValue, waits.Now())
-		timeout := g.peekTimeout()
+		timeout := r.peekTimeout()
 		if i >= len(present) {
 			timeout = peers.NotifyTimeout
 		}
 		ctx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		held, err := g.peek(ctx, hash, key, members[i])
+		held, err := r.peek(ctx, hash, key, members[i])
 		mu.Lock()
 		defer mu.Unlock()
 		if err == nil && (!ok || held.isBetterThan(&best)) {
@@ -381,8 +381,8 @@ const (
 
 // peekTimeout returns the timeout of a peek. It is longer without an origin, because a key would be
 // reported as absent if the peek at a busy holder timed out.
-func (g *Group) peekTimeout() time.Duration {
-	if !g.HasOrigin {
+func (r *Runner) peekTimeout() time.Duration {
+	if !r.HasOrigin {
 		return lonePeekTimeout
 	}
 	return peekTimeout

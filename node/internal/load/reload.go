@@ -25,8 +25,8 @@ type Unusable struct {
 
 // flightKey returns the key of the flight that reloads u. If u.Foreign, this member may miss the
 // key's writes, so callers share the flight only if the owner gave them the same version.
-func (g *Group) flightKey(u Unusable) keystate.Key {
-	k := keystate.Key{Hash: g.Space.Hash(u.Key), Name: u.Key}
+func (r *Runner) flightKey(u Unusable) keystate.Key {
+	k := keystate.Key{Hash: r.Space.Hash(u.Key), Name: u.Key}
 	if u.Foreign {
 		k.Name = string(binary.BigEndian.AppendUint64([]byte(u.Key), u.Version))
 	}
@@ -34,12 +34,12 @@ func (g *Group) flightKey(u Unusable) keystate.Key {
 }
 
 // Reloaded returns the result of a recent reload of a key, or nil.
-func (g *Group) Reloaded(u Unusable) *keystate.Result {
-	k := g.flightKey(u)
-	switch last := g.KeyState.Loads.Reloaded(k.Hash, k.Name); {
+func (r *Runner) Reloaded(u Unusable) *keystate.Result {
+	k := r.flightKey(u)
+	switch last := r.KeyState.Loads.Reloaded(k.Hash, k.Name); {
 	case last != nil && last.Err != nil:
 		return &keystate.Result{Err: ErrReloaded}
-	case last != nil && !g.IsHidden(u.Key, last.Version):
+	case last != nil && !r.IsHidden(u.Key, last.Version):
 		return last
 	}
 	return nil
@@ -49,48 +49,48 @@ func (g *Group) Reloaded(u Unusable) *keystate.Result {
 // reuses the results of recent reloads. If the origin fails, the entry in the store stays, because
 // other readers may be able to decode it. A value that was Set also stays if the origin does not
 // have its key.
-func (g *Group) Reload(ctx context.Context, keys []Unusable) []keystate.Result {
+func (r *Runner) Reload(ctx context.Context, keys []Unusable) []keystate.Result {
 	results := make([]keystate.Result, len(keys))
 	byName := make(map[string]Unusable)
 	var indices []int
 	var flights []keystate.Key
 	for i, u := range keys {
-		if last := g.Reloaded(u); last != nil {
+		if last := r.Reloaded(u); last != nil {
 			results[i] = *last
 			continue
 		}
-		k := g.flightKey(u)
+		k := r.flightKey(u)
 		indices = append(indices, i)
 		flights = append(flights, k)
 		byName[k.Name] = u
 	}
-	for n, r := range g.runAll(ctx, keystate.Caller{Loads: &g.KeyState.Loads}, flights, g.reload(byName)) {
-		results[indices[n]] = r
+	for n, result := range r.runAll(ctx, keystate.Caller{Loads: &r.KeyState.Loads}, flights, r.reload(byName)) {
+		results[indices[n]] = result
 	}
 	task.Each(len(indices), func(n int) {
 		if u := keys[indices[n]]; u.Keep {
-			g.Near.RevokeIfLent(ctx, u.Key)
+			r.Near.RevokeIfLent(ctx, u.Key)
 		}
 	})
 	return results
 }
 
 // runAll joins or starts the load flights of keys, and waits. If possible, it batches calls of run.
-func (g *Group) runAll(
+func (r *Runner) runAll(
 	ctx context.Context, c keystate.Caller, keys []keystate.Key, run keystate.LoadMany,
 ) (results []keystate.Result) {
-	if g.MaxKeys() == 0 {
+	if r.MaxKeys() == 0 {
 		results = slices.Repeat([]keystate.Result{{Err: keystate.ErrRetryUnshared}}, len(keys))
 	} else {
-		for some := range slices.Chunk(keys, g.KeysAtOnce()) {
-			results = append(results, c.DoMany(ctx, some, g.MaxKeys(), run)...)
+		for some := range slices.Chunk(keys, r.KeysAtOnce()) {
+			results = append(results, c.DoMany(ctx, some, r.MaxKeys(), run)...)
 		}
 	}
 	names := make([]string, len(keys))
 	for i, k := range keys {
 		names[i] = k.Name
 	}
-	g.Each(ctx, names, mustBeAlone(results), func(i int) {
+	r.Each(ctx, names, mustBeAlone(results), func(i int) {
 		results[i].Answer, results[i].Err = runAlone(ctx, c, keys[i:i+1], run)
 	})
 	return results
@@ -105,29 +105,29 @@ func runAlone(ctx context.Context, c keystate.Caller, one []keystate.Key, run ke
 }
 
 // reload returns the load function for Reload's flights. byName is indexed by flightKey's Name.
-func (g *Group) reload(byName map[string]Unusable) keystate.LoadMany {
+func (r *Runner) reload(byName map[string]Unusable) keystate.LoadMany {
 	return func(ctx context.Context, flights []keystate.Key, finish func(int, keystate.Outcome)) {
 		keys := slices.Clone(flights)
 		done := make([]bool, len(flights))
 		for i, k := range flights {
 			u := byName[k.Name]
 			keys[i].Name = u.Key
-			g.checkCaching(ctx, k.Hash)
-			if a, ok := g.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
+			r.checkCaching(ctx, k.Hash)
+			if a, ok := r.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
 				done[i] = true
 				finish(i, keystate.Outcome{Answer: a})
-			} else if last := g.Reloaded(u); last != nil { // another reload has just ended
+			} else if last := r.Reloaded(u); last != nil { // another reload has just ended
 				done[i] = true
 				finish(i, keystate.Outcome{Answer: last.Answer, Err: last.Err})
 			}
 		}
-		add, flush := g.finishing(ctx, keys, finish)
+		add, flush := r.finishing(ctx, keys, finish)
 		defer flush()
 		answer := func(i int, a keystate.Answer, err error) {
 			out := keystate.Outcome{Answer: a, Err: err}
 			end := finish
-			if err == nil && (!a.Absent || !g.wasSet(keys[i].Name)) {
-				out = g.Expiry.Outcome(a, lru.Owned)
+			if err == nil && (!a.Absent || !r.wasSet(keys[i].Name)) {
+				out = r.Expiry.Outcome(a, lru.Owned)
 				if byName[flights[i].Name].Keep {
 					end = add
 				} else {
@@ -138,16 +138,16 @@ func (g *Group) reload(byName map[string]Unusable) keystate.LoadMany {
 			end(i, out)
 		}
 		if len(keys) > 1 {
-			g.askOriginForRest(ctx, keys, done, answer)
+			r.askOriginForRest(ctx, keys, done, answer)
 		} else if !done[0] {
-			a, err := g.Origin.Load(ctx, keys[0].Name, nil) // the previous value cannot be used
+			a, err := r.Origin.Load(ctx, keys[0].Name, nil) // the previous value cannot be used
 			answer(0, a, err)
 		}
 	}
 }
 
 // wasSet reports whether the key's stored value comes from a write, and not from the origin.
-func (g *Group) wasSet(key string) bool {
-	held, ok := g.Lookup(key)
+func (r *Runner) wasSet(key string) bool {
+	held, ok := r.Lookup(key)
 	return ok && !held.Absent && hlc.IsWrite(held.Version)
 }

@@ -33,17 +33,17 @@ var (
 
 // ReportsUnknown reports whether a read of a key that may exist but cannot be read returns an error
 // instead of a miss. That applies to replicated groups without an origin.
-func (g *Group) ReportsUnknown() bool {
-	return !g.HasOrigin && g.Members.View().MostReplicas(g.Replicas) > 1
+func (r *Runner) ReportsUnknown() bool {
+	return !r.HasOrigin && r.Members.View().MostReplicas(r.Replicas) > 1
 }
 
 // Withheld returns why this member does not serve an entry that it may have for a key, or nil.
-func (g *Group) Withheld(hash uint64, key string) error {
+func (r *Runner) Withheld(hash uint64, key string) error {
 	switch {
-	case g.Withholds(key):
+	case r.Withholds(key):
 		return errHidden
 	// A minimum version means that a write has superseded the entry in the snapshot.
-	case g.Snapshot.Withholds(key) && g.KeyState.MinVersion(hash, key) == 0:
+	case r.Snapshot.Withholds(key) && r.KeyState.MinVersion(hash, key) == 0:
 		return errOnDisk
 	}
 	return nil
@@ -51,22 +51,22 @@ func (g *Group) Withheld(hash uint64, key string) error {
 
 // confirmAbsence is called after a search has not found a key. It returns an Absent answer, or the
 // value if a last check finds one. It fails with a *message.UnreachableError if the key may exist.
-func (g *Group) confirmAbsence(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
+func (r *Runner) confirmAbsence(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
 	absent := keystate.Answer{Absent: true, From: keystate.FromOrigin}
-	if !g.ReportsUnknown() {
+	if !r.ReportsUnknown() {
 		return absent, nil
 	}
-	withheld := g.Withheld(hash, key)
-	a, ok, silent := g.askWitnesses(ctx, hash, key)
+	withheld := r.Withheld(hash, key)
+	a, ok, silent := r.askWitnesses(ctx, hash, key)
 	if !ok { // the entry may have been handed off to this member, or have become visible
-		a, ok = g.Lookup(key)
+		a, ok = r.Lookup(key)
 	}
-	withheld = cmp.Or(withheld, g.Withheld(hash, key))
+	withheld = cmp.Or(withheld, r.Withheld(hash, key))
 	switch {
 	case ok:
 		return a, nil
 	case withheld != nil:
-		return keystate.Answer{From: keystate.FromOrigin}, g.unreachableHere(withheld)
+		return keystate.Answer{From: keystate.FromOrigin}, r.unreachableHere(withheld)
 	case silent != nil:
 		return keystate.Answer{From: keystate.FromOrigin}, silent
 	}
@@ -76,28 +76,28 @@ func (g *Group) confirmAbsence(ctx context.Context, hash uint64, key string) (ke
 // CheckMiss validates the Absent answer a, which may be from another member. If this member hides
 // an entry for the key, it waits for the journals until half a term after the time since. It fails
 // with a *message.UnreachableError if the entry stays hidden, and replaces *a if it is current.
-func (g *Group) CheckMiss(ctx context.Context, since time.Time, key string, a *keystate.Answer) error {
-	if !g.Withholds(key) || !g.ReportsUnknown() {
+func (r *Runner) CheckMiss(ctx context.Context, since time.Time, key string, a *keystate.Answer) error {
+	if !r.Withholds(key) || !r.ReportsUnknown() {
 		return nil
 	}
-	g.AwaitJournals(ctx, key, g.Tenure.Term()/2-time.Since(since))
-	if g.Withholds(key) {
-		return g.unreachableHere(errHidden)
+	r.AwaitJournals(ctx, key, r.Tenure.Term()/2-time.Since(since))
+	if r.Withholds(key) {
+		return r.unreachableHere(errHidden)
 	}
-	if held, ok := g.Fresh(key); ok && !g.IsElsewhere(g.Space.Hash(key)) {
+	if held, ok := r.Fresh(key); ok && !r.IsElsewhere(r.Space.Hash(key)) {
 		*a = held
 	}
 	return nil
 }
 
-func (g *Group) unreachableHere(why error) error {
-	return &message.UnreachableError{Members: []string{g.Members.View().Me.Name}, Err: why}
+func (r *Runner) unreachableHere(why error) error {
+	return &message.UnreachableError{Members: []string{r.Members.View().Me.Name}, Err: why}
 }
 
-// askWitnesses peeks at the peers that Group.witnesses lists, and returns the newest fresh value.
+// askWitnesses peeks at the peers that Runner.witnesses lists, and returns the newest fresh value.
 // The error names the peers that gave no definite answer and may still have the key.
-func (g *Group) askWitnesses(ctx context.Context, hash uint64, key string) (_ keystate.Answer, ok bool, _ error) {
-	members := g.witnesses(g.Members.View(), hash)
+func (r *Runner) askWitnesses(ctx context.Context, hash uint64, key string) (_ keystate.Answer, ok bool, _ error) {
+	members := r.witnesses(r.Members.View(), hash)
 	if len(members) == 0 {
 		return keystate.Answer{}, false, nil
 	}
@@ -107,8 +107,8 @@ func (g *Group) askWitnesses(ctx context.Context, hash uint64, key string) (_ ke
 	var mu sync.Mutex // guards best and ok
 	var best found
 	task.Each(len(members), func(i int) {
-		held, err := g.sendPeek(ctx, message.Peek{AcceptsStale: true, IsLastResort: true}, hash, key, members[i])
-		if err != nil && !errors.Is(err, message.ErrNotHeld) && g.mayReturn(members[i], err) {
+		held, err := r.sendPeek(ctx, message.Peek{AcceptsStale: true, IsLastResort: true}, hash, key, members[i])
+		if err != nil && !errors.Is(err, message.ErrNotHeld) && r.mayReturn(members[i], err) {
 			// Do not wrap err: callers must not mistake a peek's timeout for their own deadline.
 			errs[i] = &message.UnreachableError{Members: []string{members[i].Name}, Err: errors.New(err.Error())}
 		}
@@ -122,24 +122,24 @@ func (g *Group) askWitnesses(ctx context.Context, hash uint64, key string) (_ ke
 }
 
 // witnesses returns the peers that may have an entry of the keys with hash which this member lacks.
-func (g *Group) witnesses(v *peers.View, hash uint64) []*peers.Peer {
-	replicas := v.MostReplicas(g.Replicas)
-	names := g.Tenure.Audience().YetToHandOff(hash, replicas)
-	isNewcomer := g.isRecent(g.Made) || g.isRecent(g.Tenure.Joined())
-	mayLack := g.mayLackEntries(v, hash)
+func (r *Runner) witnesses(v *peers.View, hash uint64) []*peers.Peer {
+	replicas := v.MostReplicas(r.Replicas)
+	names := r.Tenure.Audience().YetToHandOff(hash, replicas)
+	isNewcomer := r.isRecent(r.Made) || r.isRecent(r.Tenure.Joined())
+	mayLack := r.mayLackEntries(v, hash)
 	for _, p := range nearby(v, hash) {
 		id := tenure.ID(p.ID)
 		switch {
-		case g.Tenure.Audience().MayHaveAnyKey(p.Name):
-		case isNewcomer && g.Tenure.MustCatchUp(id): // p has not announced its entries
-		case mayLack && !v.IsOnRing(p) && v.HeldBefore(hash, p, g.Replicas):
+		case r.Tenure.Audience().MayHaveAnyKey(p.Name):
+		case isNewcomer && r.Tenure.MustCatchUp(id): // p has not announced its entries
+		case mayLack && !v.IsOnRing(p) && v.HeldBefore(hash, p, r.Replicas):
 		default:
 			continue
 		}
 		names = append(names, p.Name)
 	}
 	if mayLack {
-		for _, p := range peers.WithoutSelf(v.Holders(hash, g.Replicas)) {
+		for _, p := range peers.WithoutSelf(v.Holders(hash, r.Replicas)) {
 			names = append(names, p.Name)
 		}
 	}
@@ -148,20 +148,20 @@ func (g *Group) witnesses(v *peers.View, hash uint64) []*peers.Peer {
 
 // mayLackEntries reports whether other holders of the keys with hash may have entries that this
 // member lacks. It ignores joins, after which holders announce such entries: see tenure.Audience.
-func (g *Group) mayLackEntries(v *peers.View, hash uint64) bool {
-	hasMissedWrites := g.MemberState.MayMissWrites() || !g.Tenure.Trusts(0) || g.isRecent(g.MissedWrite.Time())
-	replacesHolder := g.isRecent(g.LostMember.Time()) && !v.HasAlwaysHeld(hash, g.Replicas)
-	return !v.Holds(hash, g.Replicas) || hasMissedWrites || replacesHolder || g.Snapshot.IsRestoring()
+func (r *Runner) mayLackEntries(v *peers.View, hash uint64) bool {
+	hasMissedWrites := r.MemberState.MayMissWrites() || !r.Tenure.Trusts(0) || r.isRecent(r.MissedWrite.Time())
+	replacesHolder := r.isRecent(r.LostMember.Time()) && !v.HasAlwaysHeld(hash, r.Replicas)
+	return !v.Holds(hash, r.Replicas) || hasMissedWrites || replacesHolder || r.Snapshot.IsRestoring()
 }
 
 // isRecent reports whether entries may still be on their way after an event.
-func (g *Group) isRecent(event time.Time) bool {
-	return time.Since(event) < peers.WarmFor+g.Handoff.Longest()
+func (r *Runner) isRecent(event time.Time) bool {
+	return time.Since(event) < peers.WarmFor+r.Handoff.Longest()
 }
 
 // mayReturn reports whether a peer whose peek has failed with err may still serve its entries.
-func (g *Group) mayReturn(p *peers.Peer, err error) bool {
-	v := g.Members.View()
+func (r *Runner) mayReturn(p *peers.Peer, err error) bool {
+	v := r.Members.View()
 	if slices.Contains(v.Unreached, p.ID) { // it has just left the ring, and hands off what it has
 		return true
 	}

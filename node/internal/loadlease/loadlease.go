@@ -57,7 +57,7 @@ const (
 	minRecords     = 256
 )
 
-// Lessee loads and keeps the values of a Group. Its methods may be called concurrently.
+// Lessee loads and keeps the values of a Registry. Its methods may be called concurrently.
 type Lessee interface {
 	// MayLease reports whether a key can be loaded under a lease. It must not keep the key.
 	MayLease(key string) bool
@@ -70,15 +70,16 @@ type Lessee interface {
 	Encode(value any) []byte
 }
 
-// Group has the leases of one cache group, both as an owner and as a lessee. Set the exported
-// fields before the first use. The methods may be called concurrently. A nil Group has no leases.
-type Group struct {
-	Loads     *load.Group
-	Delegate  *delegate.Group
-	Handoff   *handoff.Group
+// Registry has the leases of one cache group, both as an owner and as a lessee. Set the exported
+// fields before the first use. The methods may be called concurrently. A nil Registry has no
+// leases.
+type Registry struct {
+	Loads     *load.Runner
+	Delegate  *delegate.Dispatcher
+	Handoff   *handoff.Rebalancer
 	Lessee    Lessee
 	Context   context.Context // ends when the group is closed
-	Tasks     *task.Group
+	Tasks     *task.Scope
 	IsLeaving func() bool
 
 	// Store stores an entry on this member, as if another member had handed it off.
@@ -104,117 +105,119 @@ type grant struct {
 
 // lease is a lessee's record of a key. The lessee may begin a load at the time now if
 //
-//	max(recalled, Group.viewChanged, now-leaseTerm) < asked
+//	max(recalled, Registry.viewChanged, now-leaseTerm) < asked
 type lease struct {
 	asked    keystate.Instant // no later than the request that the owner has granted
 	recalled keystate.Instant
 }
 
-func (g *Group) now() keystate.Instant { return g.Loads.KeyState.Now() }
+func (reg *Registry) now() keystate.Instant { return reg.Loads.KeyState.Now() }
 
 // recordTime is how long both members remember a lease, with its last load and write-back.
-func (g *Group) recordTime() keystate.Instant {
-	return keystate.Instant(leaseTerm + g.Loads.KeyState.MaxTime() + writeBackDelay + writeBackTimeout)
+func (reg *Registry) recordTime() keystate.Instant {
+	return keystate.Instant(leaseTerm + reg.Loads.KeyState.MaxTime() + writeBackDelay + writeBackTimeout)
 }
 
-func (g *Group) maxRecords() int { return max(int(g.Loads.MaxBytes()/bytesPerRecord), minRecords) }
+func (reg *Registry) maxRecords() int {
+	return max(int(reg.Loads.MaxBytes()/bytesPerRecord), minRecords)
+}
 
 // isFit reports whether this member may load keys for others. It may not if the group has replicas,
 // which must get a value at once, or if its own requests to the origin may fail.
-func (g *Group) isFit() bool {
-	loads := g.Loads
+func (reg *Registry) isFit() bool {
+	loads := reg.Loads
 	v := loads.Members.View()
-	isMember := v.Lends() && !v.OffRing && !g.IsLeaving() && !loads.MemberState.MayMissWrites()
+	isMember := v.Lends() && !v.OffRing && !reg.IsLeaving() && !loads.MemberState.MayMissWrites()
 	return isMember && v.MostReplicas(loads.Replicas) == 1 && !loads.Origin.Fails() && !loads.Origin.Doubts()
 }
 
 // hasRoomLocked reports whether this member has the memory for more leases.
-func (g *Group) hasRoomLocked() bool {
-	return len(g.held) < g.maxRecords() && g.unwrittenBytes < g.maxUnwrittenBytes()
+func (reg *Registry) hasRoomLocked() bool {
+	return len(reg.held) < reg.maxRecords() && reg.unwrittenBytes < reg.maxUnwrittenBytes()
 }
 
-// offerKey is the context key of the *keystate.Run whose Get offers to load the keys of a Group.
-type offerKey struct{ *Group }
+// offerKey is the context key of the *keystate.Run whose Get offers to load the keys of a Registry.
+type offerKey struct{ *Registry }
 
 // Offer returns a context whose fetches ask for leases, if it is a loader's, and if this member can
 // load so many keys at once. Otherwise the owners share that work. Pass loads to EndOffer when the
 // Get has ended.
-func (g *Group) Offer(ctx context.Context, keys int) (_ context.Context, loads int) {
+func (reg *Registry) Offer(ctx context.Context, keys int) (_ context.Context, loads int) {
 	run := keystate.RunOf(ctx)
-	if g == nil || run == nil || !g.isFit() {
+	if reg == nil || run == nil || !reg.isFit() {
 		return ctx, 0
 	}
-	perLoad := max(g.Loads.MaxKeys(), 1)
+	perLoad := max(reg.Loads.MaxKeys(), 1)
 	loads = (keys + perLoad - 1) / perLoad
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if !g.hasRoomLocked() || g.offered+loads > g.Loads.MaxLoads {
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	if !reg.hasRoomLocked() || reg.offered+loads > reg.Loads.MaxLoads {
 		return ctx, 0
 	}
-	g.offered += loads
-	return context.WithValue(ctx, offerKey{g}, run), loads
+	reg.offered += loads
+	return context.WithValue(ctx, offerKey{reg}, run), loads
 }
 
 // EndOffer undoes Offer.
-func (g *Group) EndOffer(loads int) {
+func (reg *Registry) EndOffer(loads int) {
 	if loads == 0 {
 		return
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.offered -= loads
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	reg.offered -= loads
 }
 
 // IsOffered reports whether ctx is from Offer. The loads that its Get begins inherit no offer.
-func (g *Group) IsOffered(ctx context.Context) bool {
-	if g == nil {
+func (reg *Registry) IsOffered(ctx context.Context) bool {
+	if reg == nil {
 		return false
 	}
-	run, ok := ctx.Value(offerKey{g}).(*keystate.Run)
+	run, ok := ctx.Value(offerKey{reg}).(*keystate.Run)
 	return ok && run == keystate.RunOf(ctx)
 }
 
 // Grant gives a process the lease of a key, and reports whether it could. It does not block, and
 // does not keep the key.
-func (g *Group) Grant(lessee, hash uint64, key string) bool {
-	if g == nil || !g.Lessee.MayLease(key) || g.Loads.Members.View().MostReplicas(g.Loads.Replicas) > 1 {
+func (reg *Registry) Grant(lessee, hash uint64, key string) bool {
+	if reg == nil || !reg.Lessee.MayLease(key) || reg.Loads.Members.View().MostReplicas(reg.Loads.Replicas) > 1 {
 		return false
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now := g.now()
-	last, isKnown := g.granted[hash]
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	now := reg.now()
+	last, isKnown := reg.granted[hash]
 	switch {
-	case !isKnown && len(g.granted) >= g.maxRecords():
+	case !isKnown && len(reg.granted) >= reg.maxRecords():
 		return false
 	case now < last.until && last.isShared:
 		return false
-	case now < last.until && last.lessee != lessee && g.find(last.lessee) != nil:
+	case now < last.until && last.lessee != lessee && reg.find(last.lessee) != nil:
 		return false
-	case g.find(lessee) == nil:
+	case reg.find(lessee) == nil:
 		return false
 	}
 	// A load that begins after these checks waits for mu in Recall, and then finds the grant. One
 	// that has begun earlier is either still running, or has stored its value.
-	if g.Loads.KeyState.Loads.Has(hash, key) || !g.Loads.IsNowhere(hash, key) {
+	if reg.Loads.KeyState.Loads.Has(hash, key) || !reg.Loads.IsNowhere(hash, key) {
 		return false
 	}
-	if g.granted == nil {
-		g.granted = make(map[uint64]grant)
+	if reg.granted == nil {
+		reg.granted = make(map[uint64]grant)
 	}
-	g.granted[hash] = grant{lessee: lessee, until: now + g.recordTime()}
+	reg.granted[hash] = grant{lessee: lessee, until: now + reg.recordTime()}
 	return true
 }
 
 // find returns the member with a process ID, or nil if that is gone.
-func (g *Group) find(id uint64) *peers.Peer {
+func (reg *Registry) find(id uint64) *peers.Peer {
 	switch id {
 	case 0: // as members of release 2 have
 		return nil
-	case g.Loads.MemberState.ID():
+	case reg.Loads.MemberState.ID():
 		return peers.Self
 	}
-	others := g.Loads.Members.View().Others
+	others := reg.Loads.Members.View().Others
 	if i := slices.IndexFunc(others, func(p *peers.Peer) bool { return p.ID == id }); i >= 0 {
 		return others[i]
 	}
@@ -223,86 +226,86 @@ func (g *Group) find(id uint64) *peers.Peer {
 
 // TakeOwn takes the lease of a key that this member owns, and reports whether it could. Call it
 // only if the Get has made an offer.
-func (g *Group) TakeOwn(key string) bool {
-	hash, asked := g.Loads.Space.Hash(key), g.now()
-	if !g.Loads.Members.View().Owns(hash) || !g.Grant(g.Loads.MemberState.ID(), hash, key) {
+func (reg *Registry) TakeOwn(key string) bool {
+	hash, asked := reg.Loads.Space.Hash(key), reg.now()
+	if !reg.Loads.Members.View().Owns(hash) || !reg.Grant(reg.Loads.MemberState.ID(), hash, key) {
 		return false
 	}
-	g.Take(key, asked)
+	reg.Take(key, asked)
 	return true
 }
 
 // Take records a lease that the owner has granted after the time asked.
-func (g *Group) Take(key string, asked keystate.Instant) {
-	g.changeLease(key, func(l *lease) { l.asked = max(l.asked, asked) })
+func (reg *Registry) Take(key string, asked keystate.Instant) {
+	reg.changeLease(key, func(l *lease) { l.asked = max(l.asked, asked) })
 }
 
-func (g *Group) changeLease(key string, change func(*lease)) {
-	hash := g.Loads.Space.Hash(key)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.held == nil {
-		g.held = make(map[uint64]lease)
+func (reg *Registry) changeLease(key string, change func(*lease)) {
+	hash := reg.Loads.Space.Hash(key)
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	if reg.held == nil {
+		reg.held = make(map[uint64]lease)
 	}
-	l := g.held[hash]
+	l := reg.held[hash]
 	change(&l)
-	g.held[hash] = l
+	reg.held[hash] = l
 }
 
 // Holds reports whether this member may load a key without asking its owner.
-func (g *Group) Holds(key string) bool {
-	if g == nil || !g.isFit() {
+func (reg *Registry) Holds(key string) bool {
+	if reg == nil || !reg.isFit() {
 		return false
 	}
-	hash, now := g.Loads.Space.Hash(key), g.now()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	l := g.held[hash]
-	return l.asked > max(l.recalled, g.viewChanged, now-keystate.Instant(leaseTerm))
+	hash, now := reg.Loads.Space.Hash(key), reg.now()
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	l := reg.held[hash]
+	return l.asked > max(l.recalled, reg.viewChanged, now-keystate.Instant(leaseTerm))
 }
 
 // HasHeld reports whether a load that begins now is for the key's owner. The lease may have ended
 // since the load was decided on, as it does with a recall.
-func (g *Group) HasHeld(key string) bool {
-	if g == nil {
+func (reg *Registry) HasHeld(key string) bool {
+	if reg == nil {
 		return false
 	}
-	hash := g.Loads.Space.Hash(key)
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	_, ok := g.held[hash]
+	hash := reg.Loads.Space.Hash(key)
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	_, ok := reg.held[hash]
 	return ok
 }
 
 // NoteViewChange ends this member's leases, because a new owner would not know of them, and writes
 // their values back. It does not block.
-func (g *Group) NoteViewChange() {
-	if g == nil {
+func (reg *Registry) NoteViewChange() {
+	if reg == nil {
 		return
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.viewChanged = g.now()
-	if len(g.values) > 0 {
-		g.hurryLocked()
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	reg.viewChanged = reg.now()
+	if len(reg.values) > 0 {
+		reg.hurryLocked()
 	}
 }
 
 // RemoveExpired frees the records that are no longer needed.
-func (g *Group) RemoveExpired() {
-	if g == nil {
+func (reg *Registry) RemoveExpired() {
+	if reg == nil {
 		return
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	now := g.now()
-	oldest := now - g.recordTime()
-	maps.DeleteFunc(g.granted, func(_ uint64, r grant) bool { return r.until < now })
-	maps.DeleteFunc(g.held, func(_ uint64, l lease) bool { return max(l.asked, l.recalled) < oldest })
-	if len(g.granted) == 0 { // a map never shrinks
-		g.granted = nil
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	now := reg.now()
+	oldest := now - reg.recordTime()
+	maps.DeleteFunc(reg.granted, func(_ uint64, r grant) bool { return r.until < now })
+	maps.DeleteFunc(reg.held, func(_ uint64, l lease) bool { return max(l.asked, l.recalled) < oldest })
+	if len(reg.granted) == 0 { // a map never shrinks
+		reg.granted = nil
 	}
-	if len(g.held) == 0 {
-		g.held = nil
+	if len(reg.held) == 0 {
+		reg.held = nil
 	}
 }

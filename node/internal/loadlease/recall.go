@@ -30,8 +30,8 @@ type recall struct {
 }
 
 // Recall implements origin.Config.Recall. ctx is that of the owner's load.
-func (g *Group) Recall(ctx context.Context, keys []string) []origin.Recalled {
-	recalls := g.sortByLessee(keys)
+func (reg *Registry) Recall(ctx context.Context, keys []string) []origin.Recalled {
+	recalls := reg.sortByLessee(keys)
 	if len(recalls) == 0 {
 		return nil
 	}
@@ -41,11 +41,11 @@ func (g *Group) Recall(ctx context.Context, keys []string) []origin.Recalled {
 	results := make([]origin.Recalled, len(keys))
 	task.Each(len(recalls), func(n int) {
 		r := &recalls[n]
-		answers, err := g.ask(ctx, r)
+		answers, err := reg.ask(ctx, r)
 		if err != nil { // it may still load the keys, so its grants stay
 			return
 		}
-		g.share(r.keys)
+		reg.share(r.keys)
 		for i, answer := range answers {
 			results[r.indices[i]] = answer
 		}
@@ -53,19 +53,19 @@ func (g *Group) Recall(ctx context.Context, keys []string) []origin.Recalled {
 	return results
 }
 
-func (g *Group) sortByLessee(keys []string) (all []recall) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if len(g.granted) == 0 {
+func (reg *Registry) sortByLessee(keys []string) (all []recall) {
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	if len(reg.granted) == 0 {
 		return nil
 	}
-	now := g.now()
+	now := reg.now()
 	for i, key := range keys {
-		record := g.granted[g.Loads.Space.Hash(key)]
+		record := reg.granted[reg.Loads.Space.Hash(key)]
 		if now >= record.until {
 			continue
 		}
-		lessee := g.find(record.lessee)
+		lessee := reg.find(record.lessee)
 		if lessee == nil {
 			continue
 		}
@@ -90,72 +90,72 @@ func remoteKeys(recalls []recall) (keys []string) {
 }
 
 // ask returns a lessee's answer for each key, or none.
-func (g *Group) ask(ctx context.Context, r *recall) (answers []origin.Recalled, err error) {
+func (reg *Registry) ask(ctx context.Context, r *recall) (answers []origin.Recalled, err error) {
 	run := keystate.RunOf(ctx)
 	if r.lessee.IsSelf() {
 		run.BeginWait()
 		defer run.EndWait()
-		return g.answer(keystate.WithHint(ctx, run.Hint()), r.keys), ctx.Err()
+		return reg.answer(keystate.WithHint(ctx, run.Hint()), r.keys), ctx.Err()
 	}
-	m := &message.Load{Group: g.Loads.Name, Keys: r.keys, Many: true, Hint: run.Hint(), IsRecall: true}
-	reply, err := g.Delegate.Send(ctx, r.lessee, m)
+	m := &message.Load{Group: reg.Loads.Name, Keys: r.keys, Many: true, Hint: run.Hint(), IsRecall: true}
+	reply, err := reg.Delegate.Send(ctx, r.lessee, m)
 	for _, item := range reply.Items {
-		answers = append(answers, g.resultOf(&item))
+		answers = append(answers, reg.resultOf(&item))
 	}
 	return answers, err
 }
 
 // share notes that the leases of some keys have ended. The owner's load may have been superseded,
 // and then stores nothing. So the next one must still ask the lessee.
-func (g *Group) share(keys []string) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	until := g.now() + keystate.Instant(sharedFor)
+func (reg *Registry) share(keys []string) {
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	until := reg.now() + keystate.Instant(sharedFor)
 	for _, key := range keys {
-		hash := g.Loads.Space.Hash(key)
-		if record, ok := g.granted[hash]; ok && !record.isShared {
-			g.granted[hash] = grant{lessee: record.lessee, isShared: true, until: until}
+		hash := reg.Loads.Space.Hash(key)
+		if record, ok := reg.granted[hash]; ok && !record.isShared {
+			reg.granted[hash] = grant{lessee: record.lessee, isShared: true, until: until}
 		}
 	}
 }
 
 // NoteStored must be called when a load of the group has stored its value.
-func (g *Group) NoteStored(hash uint64) {
-	if g == nil {
+func (reg *Registry) NoteStored(hash uint64) {
+	if reg == nil {
 		return
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if record := g.granted[hash]; record.isShared {
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	if record := reg.granted[hash]; record.isShared {
 		record.lessee = 0
-		g.granted[hash] = record
+		reg.granted[hash] = record
 	}
 }
 
-func (g *Group) resultOf(item *message.LoadItem) origin.Recalled {
+func (reg *Registry) resultOf(item *message.LoadItem) origin.Recalled {
 	r := origin.Recalled{
 		Value: origin.Value{Data: item.Data, TTL: item.TTL}, Mark: expiry.Mark(item.Mark), Private: item.Private,
 		IsAnswered: !item.Unsure, IsNew: item.IsNew,
 	}
 	if item.Failed {
-		r.Err = g.Delegate.Decode(item.Text, item.Causes)
+		r.Err = reg.Delegate.Decode(item.Text, item.Causes)
 	}
 	return r
 }
 
 // ServeRecall answers another member's recall.
-func (g *Group) ServeRecall(ctx context.Context, m *message.Load) (reply message.LoadReply) {
-	if g == nil {
+func (reg *Registry) ServeRecall(ctx context.Context, m *message.Load) (reply message.LoadReply) {
+	if reg == nil {
 		return reply
 	}
 	ctx = keystate.Nested(ctx) // the owner's load waits, and so may a load on this member
-	for _, r := range g.answer(keystate.WithHint(ctx, m.Hint), m.Keys) {
+	for _, r := range reg.answer(keystate.WithHint(ctx, m.Hint), m.Keys) {
 		item := message.LoadItem{
 			Data: r.Data, TTL: r.TTL, Mark: uint64(r.Mark), Private: r.Private, Unsure: !r.IsAnswered, IsNew: r.IsNew,
 		}
 		if r.Err != nil {
 			item.Failed = true
-			item.Text, item.Causes = g.Delegate.Encode(r.Err)
+			item.Text, item.Causes = reg.Delegate.Encode(r.Err)
 		}
 		reply.Items = append(reply.Items, item)
 	}
@@ -163,9 +163,9 @@ func (g *Group) ServeRecall(ctx context.Context, m *message.Load) (reply message
 }
 
 // answer ends this member's leases of some keys, and returns their values.
-func (g *Group) answer(ctx context.Context, keys []string) []origin.Recalled {
+func (reg *Registry) answer(ctx context.Context, keys []string) []origin.Recalled {
 	for _, key := range keys {
-		g.changeLease(key, func(l *lease) { l.recalled = g.now() })
+		reg.changeLease(key, func(l *lease) { l.recalled = reg.now() })
 	}
-	return g.Lessee.Recall(ctx, keys, g.isFit())
+	return reg.Lessee.Recall(ctx, keys, reg.isFit())
 }

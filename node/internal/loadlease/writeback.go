@@ -39,7 +39,7 @@ type Loaded struct {
 	Needed time.Duration
 }
 
-// unwritten has the values that the owners may lack. Group.mu guards it.
+// unwritten has the values that the owners may lack. Registry.mu guards it.
 type unwritten struct {
 	values         map[string]*unwrittenValue
 	unwrittenBytes int64
@@ -54,150 +54,150 @@ type unwrittenValue struct {
 	Loaded
 	key       string
 	at, due   time.Time
-	isSending bool // guarded by Group.mu
+	isSending bool // guarded by Registry.mu
 }
 
-func (g *Group) maxUnwrittenBytes() int64 { return g.Loads.MaxBytes() / unwrittenShare }
+func (reg *Registry) maxUnwrittenBytes() int64 { return reg.Loads.MaxBytes() / unwrittenShare }
 
 // WriteBack has a value written back soon, in place of any older one. It does not block.
-func (g *Group) WriteBack(key string, l Loaded) {
+func (reg *Registry) WriteBack(key string, l Loaded) {
 	now, delay := time.Now(), writeBackDelay
 	if l.Needed != 0 {
 		delay = min(delay, l.Needed/2)
 	}
 	v := &unwrittenValue{Loaded: l, key: key, at: now, due: now.Add(delay)}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if old := g.values[key]; g.isClosed || (old != nil && old.Version > l.Version) {
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	if old := reg.values[key]; reg.isClosed || (old != nil && old.Version > l.Version) {
 		return
 	}
-	g.forgetLocked(key)
-	if g.values == nil {
-		g.values = make(map[string]*unwrittenValue)
+	reg.forgetLocked(key)
+	if reg.values == nil {
+		reg.values = make(map[string]*unwrittenValue)
 	}
-	g.values[key] = v
-	g.unwrittenBytes += l.Bytes
-	if g.unwrittenBytes >= g.maxUnwrittenBytes() || g.IsLeaving() {
-		g.hurryLocked()
+	reg.values[key] = v
+	reg.unwrittenBytes += l.Bytes
+	if reg.unwrittenBytes >= reg.maxUnwrittenBytes() || reg.IsLeaving() {
+		reg.hurryLocked()
 	} else {
-		g.scheduleLocked(v.due)
+		reg.scheduleLocked(v.due)
 	}
 }
 
 // Unwritten returns the Loaded.Value of a key that its owner may still lack, or nil.
-func (g *Group) Unwritten(key string) any {
-	if g == nil {
+func (reg *Registry) Unwritten(key string) any {
+	if reg == nil {
 		return nil
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if v := g.values[key]; v != nil {
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	if v := reg.values[key]; v != nil {
 		return v.Value
 	}
 	return nil
 }
 
-func (g *Group) forgetLocked(key string) {
-	if v := g.values[key]; v != nil {
-		g.unwrittenBytes -= v.Bytes
-		delete(g.values, key)
+func (reg *Registry) forgetLocked(key string) {
+	if v := reg.values[key]; v != nil {
+		reg.unwrittenBytes -= v.Bytes
+		delete(reg.values, key)
 	}
 }
 
 // hurryLocked has all values written back at once.
-func (g *Group) hurryLocked() {
-	g.isHurried = true
-	g.scheduleLocked(time.Now())
+func (reg *Registry) hurryLocked() {
+	reg.isHurried = true
+	reg.scheduleLocked(time.Now())
 }
 
 // scheduleLocked begins a write-back no later than at a time.
-func (g *Group) scheduleLocked(at time.Time) {
-	if !g.timerAt.IsZero() && !at.Before(g.timerAt) {
+func (reg *Registry) scheduleLocked(at time.Time) {
+	if !reg.timerAt.IsZero() && !at.Before(reg.timerAt) {
 		return
 	}
-	g.timerAt = at
-	if g.timer != nil {
-		g.timer.Reset(time.Until(at))
+	reg.timerAt = at
+	if reg.timer != nil {
+		reg.timer.Reset(time.Until(at))
 		return
 	}
-	g.timer = time.AfterFunc(time.Until(at), func() {
-		g.Tasks.Do(func() { g.writeBack(g.Context, g.takeDue(), true) })
+	reg.timer = time.AfterFunc(time.Until(at), func() {
+		reg.Tasks.Do(func() { reg.writeBack(reg.Context, reg.takeDue(), true) })
 	})
 }
 
 // takeDue returns the values to send now, and schedules the others.
-func (g *Group) takeDue() (due []*unwrittenValue) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func (reg *Registry) takeDue() (due []*unwrittenValue) {
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
 	soon := time.Now().Add(writeBackSlack)
-	g.timerAt = time.Time{}
-	for _, v := range g.values {
+	reg.timerAt = time.Time{}
+	for _, v := range reg.values {
 		switch {
 		case v.isSending:
-		case g.isHurried || v.due.Before(soon):
+		case reg.isHurried || v.due.Before(soon):
 			v.isSending = true
 			due = append(due, v)
 		default:
-			g.scheduleLocked(v.due)
+			reg.scheduleLocked(v.due)
 		}
 	}
-	g.isHurried = false
+	reg.isHurried = false
 	return due
 }
 
 // Leave moves the unwritten values to this member's store, so that the shutdown hands them off or
 // saves them. Their owners may be shutting down too. Call it before the member drains.
-func (g *Group) Leave(ctx context.Context) {
-	if g == nil {
+func (reg *Registry) Leave(ctx context.Context) {
+	if reg == nil {
 		return
 	}
-	g.mu.Lock()
-	all := slices.Collect(maps.Values(g.values))
-	g.mu.Unlock()
-	g.writeBack(ctx, all, false)
+	reg.mu.Lock()
+	all := slices.Collect(maps.Values(reg.values))
+	reg.mu.Unlock()
+	reg.writeBack(ctx, all, false)
 }
 
 // Close drops the unwritten values, and all later ones.
-func (g *Group) Close() {
-	if g == nil {
+func (reg *Registry) Close() {
+	if reg == nil {
 		return
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.timer != nil {
-		g.timer.Stop()
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
+	if reg.timer != nil {
+		reg.timer.Stop()
 	}
-	g.unwritten = unwritten{isClosed: true}
+	reg.unwritten = unwritten{isClosed: true}
 }
 
-func (g *Group) writeBack(ctx context.Context, values []*unwrittenValue, sends bool) {
-	defer g.endWriteBack(values)
+func (reg *Registry) writeBack(ctx context.Context, values []*unwrittenValue, sends bool) {
+	defer reg.endWriteBack(values)
 	slices.SortFunc(values, func(a, b *unwrittenValue) int { return cmp.Compare(a.key, b.key) }) // for the replay of simulations
 	entries := make([]handoff.Loose, 0, len(values))
 	for _, v := range values {
-		data := g.Lessee.Encode(v.Value)
+		data := reg.Lessee.Encode(v.Value)
 		if data == nil {
 			continue
 		}
-		e := g.Loads.Expiry.Outcome(keystate.Answer{Data: data, TTL: v.TTL, Mark: uint64(v.Mark)}, lru.Owned).Keep
+		e := reg.Loads.Expiry.Outcome(keystate.Answer{Data: data, TTL: v.TTL, Mark: uint64(v.Mark)}, lru.Owned).Keep
 		e.Version = v.Version
 		entries = append(entries, handoff.Loose{Key: v.key, Entry: *e, Loaded: v.at})
 	}
 	sending, cancel := context.WithTimeout(ctx, writeBackTimeout)
 	defer cancel()
-	g.Handoff.HandOverLoose(sending, entries, sends, func(m *message.Handoff) { g.Store(sending, m) })
+	reg.Handoff.HandOverLoose(sending, entries, sends, func(m *message.Handoff) { reg.Store(sending, m) })
 }
 
 // endWriteBack forgets some values, unless they were replaced meanwhile.
-func (g *Group) endWriteBack(values []*unwrittenValue) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
+func (reg *Registry) endWriteBack(values []*unwrittenValue) {
+	reg.mu.Lock()
+	defer reg.mu.Unlock()
 	for _, v := range values {
-		if g.values[v.key] == v {
-			g.forgetLocked(v.key)
+		if reg.values[v.key] == v {
+			reg.forgetLocked(v.key)
 		}
 	}
-	if len(g.values) == 0 { // a map never shrinks
-		g.values = nil
+	if len(reg.values) == 0 { // a map never shrinks
+		reg.values = nil
 	}
 }

@@ -55,7 +55,7 @@ func newMember(t *testing.T, plain bool) *member {
 	m.client = transport.NewClient(transport.ClientConfig{Addr: addr, Plain: plain})
 	set := new(peers.Set)
 	set.Init(peers.Config{
-		Self: peers.Member{Name: "a", Weight: 1}, Context: t.Context(), Clock: m.clock, Tasks: new(task.Group),
+		Self: peers.Member{Name: "a", Weight: 1}, Context: t.Context(), Clock: m.clock, Tasks: new(task.Scope),
 		Connect:  func(peers.Member, peers.Process, bool) *transport.Client { return m.client },
 		OnChange: func(*peers.View) {}, OnUp: func() {},
 	})

@@ -16,7 +16,7 @@ const maxFailureLogs = 10
 // Downloads counts the requests for whole objects in a group that stores them in parts. A nil
 // Downloads counts nothing. The methods may be called concurrently.
 type Downloads struct {
-	Gets            Group // one for each download
+	Gets            Counters // one for each download
 	Bytes, Failures atomic.Uint64
 
 	logLines zerolog.BurstSampler

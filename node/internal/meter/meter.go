@@ -21,9 +21,9 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
-// Group has the counters of one cache group. Call Init before any other method. The methods may be
-// called concurrently.
-type Group struct {
+// Counters count the events of one cache group. Call Init before any other method. The methods may
+// be called concurrently.
+type Counters struct {
 	name     string
 	top      *TopKeys
 	lookUp   func(key string)
@@ -48,10 +48,10 @@ type Group struct {
 
 // Init prepares the counters of a group, whose keys are counted in top. lookUp is called for a
 // sample of the hits, and must look the key up again: see sampleHit.
-func (g *Group) Init(name string, top *TopKeys, lookUp func(key string)) {
-	g.name = name
-	g.top = top
-	g.lookUp = lookUp
+func (c *Counters) Init(name string, top *TopKeys, lookUp func(key string)) {
+	c.name = name
+	c.top = top
+	c.lookUp = lookUp
 }
 
 // Each Get of this member's callers is counted by exactly one of CountHit, CountMiss, CountMisses
@@ -63,97 +63,97 @@ func (g *Group) Init(name string, top *TopKeys, lookUp func(key string)) {
 // docs/reference.md. To appear in the JSON statistics, it needs a field in internal/pages/stats.go.
 
 // CountHit counts a Get that the store has answered.
-func (g *Group) CountHit(from keystate.Source, key string) {
-	if g.sampling.picks(g.gets.add(from, 1)) {
-		g.sampleHit(from, key)
+func (c *Counters) CountHit(from keystate.Source, key string) {
+	if c.sampling.picks(c.gets.add(from, 1)) {
+		c.sampleHit(from, key)
 	}
 }
 
 // sampleHit records a sampled hit's latency and key, weighted by the sampling interval. It times a
 // second lookup, because reading the clock before every hit would take longer than the hit.
-func (g *Group) sampleHit(from keystate.Source, key string) {
+func (c *Counters) sampleHit(from keystate.Source, key string) {
 	started := time.Now()
-	g.lookUp(key)
-	weight := g.sampling.weight()
-	g.GetSeconds[from].observe(time.Since(started), weight)
-	g.top.Add(Key{g.name, key}, weight)
+	c.lookUp(key)
+	weight := c.sampling.weight()
+	c.GetSeconds[from].observe(time.Since(started), weight)
+	c.top.Add(Key{c.name, key}, weight)
 }
 
 // CountMiss counts a Get that the store has not answered.
-func (g *Group) CountMiss(from keystate.Source, key string, took time.Duration) {
-	g.sampleKey(g.addMisses(from, 1, took), key)
+func (c *Counters) CountMiss(from keystate.Source, key string, took time.Duration) {
+	c.sampleKey(c.addMisses(from, 1, took), key)
 }
 
 // CountMisses is like CountMiss for keys[i] and results[i] of a GetMany, for each i in indices.
-func (g *Group) CountMisses(keys []string, results []keystate.Outcome, indices []int, took time.Duration) {
+func (c *Counters) CountMisses(keys []string, results []keystate.Outcome, indices []int, took time.Duration) {
 	var sums, numbers [keystate.NumSources]uint64
 	for _, i := range indices {
 		sums[results[i].From]++
 	}
 	for from, n := range sums {
 		if n > 0 {
-			numbers[from] = g.addMisses(keystate.Source(from), n, took)
+			numbers[from] = c.addMisses(keystate.Source(from), n, took)
 		}
 	}
 	for _, i := range indices {
 		from := results[i].From
-		g.sampleKey(numbers[from], keys[i])
+		c.sampleKey(numbers[from], keys[i])
 		numbers[from]++
 	}
 }
 
 // CountFailure counts a Get that has returned an error other than "not found". Pass an empty key if
 // the key is invalid. Other keys are sampled for TopKeys, because a hot key may fail.
-func (g *Group) CountFailure(cause FailureCause, key string) {
-	number := g.failures[cause].Add(1)
+func (c *Counters) CountFailure(cause FailureCause, key string) {
+	number := c.failures[cause].Add(1)
 	if key != "" {
-		g.sampleKey(number, key)
+		c.sampleKey(number, key)
 	}
 }
 
 // Failures returns the number of Gets that have failed for a cause.
-func (g *Group) Failures(cause FailureCause) uint64 { return g.failures[cause].Load() }
+func (c *Counters) Failures(cause FailureCause) uint64 { return c.failures[cause].Load() }
 
 // addMisses counts n misses of equal latency, and returns the first one's sequence number.
-func (g *Group) addMisses(from keystate.Source, n uint64, took time.Duration) (first uint64) {
-	last := g.gets.add(from, n)
+func (c *Counters) addMisses(from keystate.Source, n uint64, took time.Duration) (first uint64) {
+	last := c.gets.add(from, n)
 	if from == keystate.FromPeerLoad {
 		from = keystate.FromPeer
 	}
-	g.GetSeconds[from].observe(took, n)
+	c.GetSeconds[from].observe(took, n)
 	return last - n + 1
 }
 
 // sampleKey adds key to the top keys if the Get with the given sequence number is sampled.
-func (g *Group) sampleKey(number uint64, key string) {
-	if g.sampling.picks(number) {
-		g.top.Add(Key{g.name, key}, g.sampling.weight())
+func (c *Counters) sampleKey(number uint64, key string) {
+	if c.sampling.picks(number) {
+		c.top.Add(Key{c.name, key}, c.sampling.weight())
 	}
 }
 
 // Gets returns the number of Gets that were answered from a source.
-func (g *Group) Gets(from keystate.Source) uint64 { return g.gets.sum(from) }
+func (c *Counters) Gets(from keystate.Source) uint64 { return c.gets.sum(from) }
 
 // CountServed counts Gets that were answered to peers.
-func (g *Group) CountServed(gets int) { g.served.add(keystate.FromPeer, uint64(gets)) }
+func (c *Counters) CountServed(gets int) { c.served.add(keystate.FromPeer, uint64(gets)) }
 
 // Served returns the sum of all calls of CountServed.
-func (g *Group) Served() uint64 { return g.served.sum(keystate.FromPeer) }
+func (c *Counters) Served() uint64 { return c.served.sum(keystate.FromPeer) }
 
 // Load counts a call of the Loader.
-func (g *Group) Load(took time.Duration, failed bool) {
+func (c *Counters) Load(took time.Duration, failed bool) {
 	if failed {
-		g.LoadErrors.Add(1)
+		c.LoadErrors.Add(1)
 	}
-	g.LoadSeconds.observe(took, 1)
+	c.LoadSeconds.observe(took, 1)
 }
 
 // Write counts a write. One whose outcome is unknown also counts in WriteErrors.
-func (g *Group) Write(took time.Duration, unknown bool) {
+func (c *Counters) Write(took time.Duration, unknown bool) {
 	if unknown {
-		g.WriteErrors.Add(1)
+		c.WriteErrors.Add(1)
 	}
-	g.WriteSeconds.observe(took, 1)
+	c.WriteSeconds.observe(took, 1)
 }
 
 const stripeBits = 4
@@ -195,7 +195,7 @@ const (
 	// sampled separately, so a larger weight would miss most keys of a short burst.
 	maxSampleWeight = 1 << 14
 
-	// RelaxEvery is how often Group.Relax must be called.
+	// RelaxEvery is how often Counters.Relax must be called.
 	RelaxEvery = time.Second
 )
 
@@ -224,8 +224,8 @@ func (s *sampling) weight() uint64 {
 }
 
 // Relax doubles the sampling rate if there have been few samples since the last call.
-func (g *Group) Relax() {
-	s := &g.sampling
+func (c *Counters) Relax() {
+	s := &c.sampling
 	mask := s.mask.Load()
 	if s.seen.Swap(0) < samplesAtOnce/4 {
 		s.mask.CompareAndSwap(mask, mask<<1)

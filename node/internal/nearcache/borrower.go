@@ -62,53 +62,53 @@ func (t Tag) ValueTTL(ttl time.Duration) time.Duration {
 
 // From returns the Loan for copies from owner, or nil if owner does not lend. Call it before
 // sending the request, so that a revocation of all copies in the meantime ends this Loan.
-func (g *Group) From(owner ID) *Loan {
-	l := g.node.members.Load().lenders[owner]
+func (c *Coordinator) From(owner ID) *Loan {
+	l := c.node.members.Load().lenders[owner]
 	if l == nil {
 		return nil
 	}
-	return g.loanOf(l)
+	return c.loanOf(l)
 }
 
 // Unleased returns the Loan for copies that need no lease, because every write reaches this member.
-func (g *Group) Unleased() *Loan { return g.loanOf(nil) }
+func (c *Coordinator) Unleased() *Loan { return c.loanOf(nil) }
 
 // EndUnleased drops the copies that need no lease.
-func (g *Group) EndUnleased() { g.endLoan(nil) }
+func (c *Coordinator) EndUnleased() { c.endLoan(nil) }
 
-func (g *Group) loanOf(l *remoteLender) *Loan {
-	if loan := g.loans.Load().byLender[l]; loan != nil {
+func (c *Coordinator) loanOf(l *remoteLender) *Loan {
+	if loan := c.loans.Load().byLender[l]; loan != nil {
 		return loan
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	old := g.loans.Load()
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	old := c.loans.Load()
 	// A group that is not open gets no new Loan, because it would miss revocations.
-	if loan := old.byLender[l]; loan != nil || !g.open.Load() {
+	if loan := old.byLender[l]; loan != nil || !c.open.Load() {
 		return loan
 	}
-	for taken := true; taken; taken = old.byNumber[g.lastLoan] != nil {
-		g.lastLoan = g.lastLoan%maxLoan + 1
+	for taken := true; taken; taken = old.byNumber[c.lastLoan] != nil {
+		c.lastLoan = c.lastLoan%maxLoan + 1
 	}
-	loan := &Loan{number: g.lastLoan, lender: l, group: g.cfg.Name}
+	loan := &Loan{number: c.lastLoan, lender: l, group: c.cfg.Name}
 	next := old.clone()
 	next.byNumber[loan.number] = loan
 	next.byLender[l] = loan
-	g.loans.Store(next)
+	c.loans.Store(next)
 	return loan
 }
 
-func (g *Group) endLoan(l *remoteLender) {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	old := g.loans.Load()
+func (c *Coordinator) endLoan(l *remoteLender) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	old := c.loans.Load()
 	if loan := old.byLender[l]; loan != nil {
 		loan.ended.Store(true)
 		next := old.clone()
 		delete(next.byNumber, loan.number)
 		delete(next.byLender, l)
-		g.loans.Store(next)
-		g.cfg.Recheck.Announce()
+		c.loans.Store(next)
+		c.cfg.Recheck.Announce()
 	}
 }
 
@@ -136,9 +136,9 @@ func (l *Loan) Take(r Receipt, asked time.Time) (lent bool, covered time.Time) {
 //
 // A purge or prefix invalidation revokes no copies. It is sent to each member directly, and may
 // reach the owner first. So no copy is served while the invalidation's hold covers its key.
-func (g *Group) LoanOf(key string, t Tag) *Loan {
-	loan := g.loans.Load().byNumber[t.loan()]
-	if loan == nil || g.cfg.KeyState.Holds.Covers(key) {
+func (c *Coordinator) LoanOf(key string, t Tag) *Loan {
+	loan := c.loans.Load().byNumber[t.loan()]
+	if loan == nil || c.cfg.KeyState.Holds.Covers(key) {
 		return nil
 	}
 	if loan.lender != nil && loan.lender.use(loan.group) <= 0 {
@@ -171,9 +171,9 @@ func (l *Loan) AwaitLease(ctx context.Context) {
 
 // ReportHit queues a hit of a copy for the next heartbeat to the key's owner. Without these
 // reports, the owner would evict the most used keys.
-func (g *Group) ReportHit(t Tag, key string) {
-	if loan := g.loans.Load().byNumber[t.loan()]; loan != nil && loan.lender != nil {
-		loan.lender.noteHit(g.hash, key)
+func (c *Coordinator) ReportHit(t Tag, key string) {
+	if loan := c.loans.Load().byNumber[t.loan()]; loan != nil && loan.lender != nil {
+		loan.lender.noteHit(c.hash, key)
 	}
 }
 
@@ -379,8 +379,8 @@ func (l *remoteLender) acceptGenerationLocked(generation uint64) bool {
 func (l *remoteLender) endLoansLocked() (leasedUntil time.Duration) {
 	leasedUntil = time.Duration(l.until.Swap(0))
 	l.applied = 0
-	for g := range l.node.allGroups {
-		g.endLoan(l)
+	for c := range l.node.allCoordinators {
+		c.endLoan(l)
 	}
 	return leasedUntil
 }

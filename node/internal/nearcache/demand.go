@@ -50,33 +50,33 @@ type demand struct {
 const demandBytes = (4 + 8) * scores
 
 // IsWorthBorrowing reports whether a copy of a key would probably be served before it is revoked.
-func (g *Group) IsWorthBorrowing(key string) bool {
-	all := g.demand.Load()
+func (c *Coordinator) IsWorthBorrowing(key string) bool {
+	all := c.demand.Load()
 	if all == nil {
 		return true
 	}
-	score, _ := all.scoreOf(maphash.String(g.seed, key), g.second())
+	score, _ := all.scoreOf(maphash.String(c.seed, key), c.second())
 	return score < wasteful || rand.N(retryEvery) == 0
 }
 
 // NoteDropped notes that a copy was dropped for a write, and whether it was ever served.
-func (g *Group) NoteDropped(key string, served bool) {
-	if g.demand.Load() == nil && g.demand.CompareAndSwap(nil, new(demand)) {
-		g.cfg.Cache.Reserve(demandBytes)
+func (c *Coordinator) NoteDropped(key string, served bool) {
+	if c.demand.Load() == nil && c.demand.CompareAndSwap(nil, new(demand)) {
+		c.cfg.Cache.Reserve(demandBytes)
 	}
-	g.demand.Load().note(maphash.String(g.seed, key), g.second(), served)
+	c.demand.Load().note(maphash.String(c.seed, key), c.second(), served)
 }
 
 // NoteUnlent records the version of a fetched value that was not lent, to update the key's score.
-func (g *Group) NoteUnlent(key string, version uint64) {
-	all := g.demand.Load()
+func (c *Coordinator) NoteUnlent(key string, version uint64) {
+	all := c.demand.Load()
 	if all == nil {
 		return
 	}
-	hash := maphash.String(g.seed, key)
+	hash := maphash.String(c.seed, key)
 	this := hash>>32<<32 | uint64(uint32(version))
 	if last := all.fetched[hash%scores].Swap(this); last>>32 == this>>32 {
-		all.note(hash, g.second(), last == this)
+		all.note(hash, c.second(), last == this)
 	}
 }
 
@@ -113,4 +113,4 @@ func scoreIn(slot *atomic.Uint32, now uint32) (score uint32, known bool) {
 	return s & (isKnown - 1), true
 }
 
-func (g *Group) second() uint32 { return uint32(g.node.now() / time.Second) }
+func (c *Coordinator) second() uint32 { return uint32(c.node.now() / time.Second) }

@@ -60,5 +60,5 @@
 //	payload.go    the encoding of revocations and heartbeats
 //	network.go    how revocations and heartbeats are sent
 //
-// node.go and group.go define Node and Group. Package keystate has the directory.
+// node.go and coordinator.go define Node and Coordinator. Package keystate has the directory.
 package nearcache

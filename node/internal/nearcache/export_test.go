@@ -13,11 +13,11 @@ const (
 )
 
 // AwaitLease is Loan.AwaitLease for a copy.
-func (g *Group) AwaitLease(ctx context.Context, t Tag) {
-	if loan := g.loans.Load().byNumber[t.loan()]; loan != nil {
+func (c *Coordinator) AwaitLease(ctx context.Context, t Tag) {
+	if loan := c.loans.Load().byNumber[t.loan()]; loan != nil {
 		loan.AwaitLease(ctx)
 	}
 }
 
 // UseUpLoans has the numbers of the group's loans begin again.
-func (g *Group) UseUpLoans() { g.lastLoan = maxLoan }
+func (c *Coordinator) UseUpLoans() { c.lastLoan = maxLoan }

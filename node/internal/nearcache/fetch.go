@@ -18,12 +18,12 @@ import (
 const maxTTL = math.MaxInt64 / 4
 
 // Wants returns the bit that asks for a copy of a key, or 0 if a copy would be of no use.
-func (g *Group) Wants(v *peers.View, hash uint64, key string) message.KeyBits {
-	if !g.cfg.Expiry.Times().KeepsCopies() || !v.Lends() {
+func (c *Coordinator) Wants(v *peers.View, hash uint64, key string) message.KeyBits {
+	if !c.cfg.Expiry.Times().KeepsCopies() || !v.Lends() {
 		return 0
 	}
-	isReplica := g.cfg.Replicas > 1 && v.Holds(hash, g.cfg.Replicas)
-	if isReplica || !g.cfg.Cache.WantsCopy(key) || !g.IsWorthBorrowing(key) {
+	isReplica := c.cfg.Replicas > 1 && v.Holds(hash, c.cfg.Replicas)
+	if isReplica || !c.cfg.Cache.WantsCopy(key) || !c.IsWorthBorrowing(key) {
 		return 0
 	}
 	return message.BitOf(hash)
@@ -37,44 +37,44 @@ type Borrowing struct {
 
 // Borrow fills in m.Borrow before a Get is sent to p. m.At and m.Wants must be set. If
 // allowNonOwner is true, p must answer even if it does not own the key, and no lease is requested.
-func (g *Group) Borrow(p *peers.Peer, allowNonOwner bool, m *message.Get) Borrowing {
+func (c *Coordinator) Borrow(p *peers.Peer, allowNonOwner bool, m *message.Get) Borrowing {
 	wants := m.Wants
 	m.Borrow = message.Borrow{}
-	if !g.cfg.Members.View().Lends() {
-		return Borrowing{loan: g.unleased()}
+	if !c.cfg.Members.View().Lends() {
+		return Borrowing{loan: c.unleased()}
 	}
 	b := Borrowing{asked: m.At}
 	if allowNonOwner {
 		return b
 	}
-	m.From = g.node.cfg.MemberState.ID()
+	m.From = c.node.cfg.MemberState.ID()
 	if wants != 0 {
-		b.loan = g.From(ID(p.ID))
+		b.loan = c.From(ID(p.ID))
 	}
 	if b.loan != nil {
 		m.Wants = wants
-		m.Asked = g.cfg.Clock.NowAt(m.At) // after the fetch began, so a later write detaches it
+		m.Asked = c.cfg.Clock.NowAt(m.At) // after the fetch began, so a later write detaches it
 	}
 	return b
 }
 
 // unleased returns the loan for copies without a lease, or nil if the group keeps none.
-func (g *Group) unleased() *Loan {
-	if !g.cfg.Expiry.Times().KeepsCopies() {
+func (c *Coordinator) unleased() *Loan {
+	if !c.cfg.Expiry.Times().KeepsCopies() {
 		return nil
 	}
-	loan := g.Unleased()
+	loan := c.Unleased()
 	// If the cluster has just switched to leases, the view change may not have ended this loan.
-	if g.cfg.Members.View().Lends() {
-		g.EndUnleased()
+	if c.cfg.Members.View().Lends() {
+		c.EndUnleased()
 	}
 	return loan
 }
 
 // TakeReply sets out.Until, which limits who may share a fetch, and out.Keep, the copy to store.
-func (g *Group) TakeReply(b *Borrowing, key string, reply *message.GetReply, out *keystate.Outcome) {
+func (c *Coordinator) TakeReply(b *Borrowing, key string, reply *message.GetReply, out *keystate.Outcome) {
 	if b.asked.IsZero() {
-		g.takeUnleased(b.loan, reply, out)
+		c.takeUnleased(b.loan, reply, out)
 		return
 	}
 	out.Until = b.asked
@@ -82,33 +82,33 @@ func (g *Group) TakeReply(b *Borrowing, key string, reply *message.GetReply, out
 		out.Until = b.asked.Add(reply.CurrentFor)
 	}
 	if reply.Status == message.StatusFound {
-		g.takeLent(b, key, &reply.Item, Receipt(reply.Receipt), out)
+		c.takeLent(b, key, &reply.Item, Receipt(reply.Receipt), out)
 	}
 }
 
 // takeUnleased implements TakeReply for a cluster without leases. It leaves out.Until zero, because
 // every write reaches this member and detaches the fetch. Only hot keys are copied.
-func (g *Group) takeUnleased(loan *Loan, reply *message.GetReply, out *keystate.Outcome) {
-	times := g.cfg.Expiry.Times()
-	isHot := reply.Status == message.StatusFound && reply.Rate >= g.cfg.HotQPS
+func (c *Coordinator) takeUnleased(loan *Loan, reply *message.GetReply, out *keystate.Outcome) {
+	times := c.cfg.Expiry.Times()
+	isHot := reply.Status == message.StatusFound && reply.Rate >= c.cfg.HotQPS
 	if isHot && loan != nil && times.KeepsCopies() && !isNearlyOver(&reply.Item) {
 		out.Keep = entryOf(&reply.Item, loan, keystate.Shorter(reply.TTL, times.UnleasedTTL()), reply.TTL)
 	}
 }
 
 // takeLent sets out.Keep if the receipt allows a copy. It may extend out.Until, which must be set.
-func (g *Group) takeLent(b *Borrowing, key string, item *message.Item, receipt Receipt, out *keystate.Outcome) {
+func (c *Coordinator) takeLent(b *Borrowing, key string, item *message.Item, receipt Receipt, out *keystate.Outcome) {
 	if receipt == 0 || b.loan == nil {
-		g.NoteUnlent(key, item.Version)
+		c.NoteUnlent(key, item.Version)
 		return
 	}
 	lent, covered := b.loan.Take(receipt, b.asked)
 	if left, unexpired := ttlLeft(item.TTL, out.Until); lent && unexpired && !isNearlyOver(item) {
-		if ttl, ok := g.leasedFor(left, item.Version); ok {
+		if ttl, ok := c.leasedFor(left, item.Version); ok {
 			out.Keep = entryOf(item, b.loan, ttl, left)
 		}
 	}
-	if covered.After(out.Until) && !g.cfg.KeyState.Holds.Covers(key) {
+	if covered.After(out.Until) && !c.cfg.KeyState.Holds.Covers(key) {
 		out.Until = covered
 	}
 }
@@ -128,11 +128,11 @@ func ttlLeft(ttl time.Duration, read time.Time) (left time.Duration, unexpired b
 
 // leasedFor returns the TTL of a copy, given the remaining TTL of its value. The copy expires when
 // its value is due for a refresh, so that the owner sees how often the key is requested then.
-func (g *Group) leasedFor(left time.Duration, version uint64) (ttl time.Duration, ok bool) {
-	times := g.cfg.Expiry.Times()
+func (c *Coordinator) leasedFor(left time.Duration, version uint64) (ttl time.Duration, ok bool) {
+	times := c.cfg.Expiry.Times()
 	ttl = min(left, maxTTL)
-	if ttl > 0 && g.cfg.HasOrigin && times.RefreshAhead > 0 && !hlc.IsWrite(version) {
-		wholeTTL := g.cfg.Clock.Since(version) + ttl
+	if ttl > 0 && c.cfg.HasOrigin && times.RefreshAhead > 0 && !hlc.IsWrite(version) {
+		wholeTTL := c.cfg.Clock.Since(version) + ttl
 		ttl -= time.Duration(times.RefreshAhead * float64(wholeTTL))
 		if ttl <= 0 {
 			return 0, false
@@ -158,12 +158,12 @@ func ValueTTL(e *lru.Entry) time.Duration { return Tag(e.Tag).ValueTTL(e.TTL) }
 
 // AwaitCopy reports whether the group keeps copies and the store has an entry for the key. If the
 // entry is a copy whose lease has expired, AwaitCopy first waits briefly for a renewal.
-func (g *Group) AwaitCopy(ctx context.Context, key string) bool {
-	e, held := g.cfg.Cache.Peek(key)
-	if !held || !g.cfg.Expiry.Times().KeepsCopies() {
+func (c *Coordinator) AwaitCopy(ctx context.Context, key string) bool {
+	e, held := c.cfg.Cache.Peek(key)
+	if !held || !c.cfg.Expiry.Times().KeepsCopies() {
 		return false
 	}
-	if loan := g.loans.Load().byNumber[Tag(e.Tag).loan()]; IsCopy(&e) && loan != nil {
+	if loan := c.loans.Load().byNumber[Tag(e.Tag).loan()]; IsCopy(&e) && loan != nil {
 		loan.AwaitLease(ctx)
 	}
 	return true

@@ -36,7 +36,7 @@ type Member struct {
 // Config is what a Node needs of its member.
 type Config struct {
 	Context     context.Context // ends when the member is closed
-	Tasks       *task.Group
+	Tasks       *task.Scope
 	Lease       time.Duration // the duration of the leases that this member grants
 	MemberState *memberstate.Node
 	Recheck     *recheck.Signal // announces leases that end early, or are renewed after expiry
@@ -49,7 +49,7 @@ type Config struct {
 type Node struct {
 	cfg         Config
 	started     time.Time // all times in this package count from it
-	groups      sync.Map  // maps the hash of a group's name to its *Group
+	groups      sync.Map  // maps the hash of a group's name to its *Coordinator
 	members     atomic.Pointer[members]
 	generations atomic.Uint64 // the last generation that was given to a borrower
 
@@ -186,17 +186,17 @@ func (n *Node) Serve(request []byte) (reply []byte, err error) {
 }
 
 func (n *Node) countHit(hit groupKey) {
-	if g, ok := n.group(hit.group); ok {
-		g.cfg.Cache.Get(string(hit.name)) // a borrower has served its copy, which counts as a use
+	if c, ok := n.group(hit.group); ok {
+		c.cfg.Cache.Get(string(hit.name)) // a borrower has served its copy, which counts as a use
 	}
 }
 
-func (n *Node) group(hash uint64) (*Group, bool) {
+func (n *Node) group(hash uint64) (*Coordinator, bool) {
 	found, _ := n.groups.Load(hash)
-	g, ok := found.(*Group)
-	return g, ok
+	c, ok := found.(*Coordinator)
+	return c, ok
 }
 
-func (n *Node) allGroups(yield func(*Group) bool) {
-	n.groups.Range(func(_, g any) bool { return yield(g.(*Group)) })
+func (n *Node) allCoordinators(yield func(*Coordinator) bool) {
+	n.groups.Range(func(_, c any) bool { return yield(c.(*Coordinator)) })
 }

@@ -254,7 +254,7 @@ func TestReadNeverReturnsAStaleValue(t *testing.T) {
 	for range *histories {
 		inCluster(t, 4, func(c *cluster, owner *member, others []*member) {
 			var h history
-			owner.Group = owner.open("group", int64(3+rand.N(20))*keystate.DirectoryEntryBytes)
+			owner.Coordinator = owner.open("group", int64(3+rand.N(20))*keystate.DirectoryEntryBytes)
 			c.delay(func(request) (there, back time.Duration) { return anyDelay(), anyDelay() })
 			ctx, cancel := context.WithTimeout(c.t.Context(), 60*lease)
 			defer cancel()

@@ -19,41 +19,41 @@ type Request struct {
 
 // ActsAsOwner reports whether all writes of the keys with hash go through this member now. It is
 // false in a cluster with members of early releases, which write at any holder.
-func (g *Group) ActsAsOwner(hash uint64) bool {
-	v := g.cfg.Members.View()
-	return v.Lends() && v.Owns(hash) && g.cfg.Tenure.MayLend(v.Serial, hash)
+func (c *Coordinator) ActsAsOwner(hash uint64) bool {
+	v := c.cfg.Members.View()
+	return v.Lends() && v.Owns(hash) && c.cfg.Tenure.MayLend(v.Serial, hash)
 }
 
 // LendValue lends the given version of a key to the member that sent b, if b requests a copy. It
 // returns the Receipt for the reply, or 0 if the key is not lent.
-func (g *Group) LendValue(b message.Borrow, hash uint64, key string, version uint64) Receipt {
+func (c *Coordinator) LendValue(b message.Borrow, hash uint64, key string, version uint64) Receipt {
 	if !b.Wants.Has(hash) {
 		return 0
 	}
-	return g.Lend(Request{From: ID(b.From), Sent: b.Asked}, key, func() bool {
-		if !g.ActsAsOwner(hash) {
+	return c.Lend(Request{From: ID(b.From), Sent: b.Asked}, key, func() bool {
+		if !c.ActsAsOwner(hash) {
 			return false
 		}
-		e, held := g.cfg.Cache.Peek(key)
-		return held && e.Kind == lru.Owned && e.Version == version && !g.cfg.IsHidden(key, e.Version)
+		e, held := c.cfg.Cache.Peek(key)
+		return held && e.Kind == lru.Owned && e.Version == version && !c.cfg.IsHidden(key, e.Version)
 	})
 }
 
 // Lend records r.From as a borrower of a key, and returns the Receipt for the reply, or 0 if the
 // key is not lent. stillOwns must check that this member still owns the key and has the value that
 // the caller has read: a write since that read would not have found the new borrower.
-func (g *Group) Lend(r Request, key string, stillOwns func() bool) Receipt {
-	b := g.node.members.Load().borrowers[r.From]
+func (c *Coordinator) Lend(r Request, key string, stillOwns func() bool) Receipt {
+	b := c.node.members.Load().borrowers[r.From]
 	if b == nil {
 		return 0
 	}
 	// The receipt is issued first, so that a revocation of this copy belongs to its generation or a
 	// later one.
 	receipt := b.grant(r.Sent)
-	if receipt == 0 || !g.hasRoom() || !g.cfg.KeyState.Directory.NoteBorrower(key, b.slot) {
+	if receipt == 0 || !c.hasRoom() || !c.cfg.KeyState.Directory.NoteBorrower(key, b.slot) {
 		return 0
 	}
-	if !g.open.Load() || !stillOwns() {
+	if !c.open.Load() || !stillOwns() {
 		return 0
 	}
 	return receipt
@@ -70,16 +70,16 @@ const (
 
 // hasRoom reports whether the directory may grow. If not, it revokes all copies in the background.
 // That is cheap: borrowers have already evicted most copies, and soon refetch the rest.
-func (g *Group) hasRoom() bool {
-	if g.cfg.KeyState.Directory.Bytes() < max(g.cfg.Cache.MaxBytes()/g.directoryShare(), g.cfg.MinDirectoryBytes) {
+func (c *Coordinator) hasRoom() bool {
+	if c.cfg.KeyState.Directory.Bytes() < max(c.cfg.Cache.MaxBytes()/c.directoryShare(), c.cfg.MinDirectoryBytes) {
 		return true
 	}
-	if g.emptying.CompareAndSwap(false, true) {
-		cost, _ := g.cfg.Cache.ByteCost()
-		g.emptiedAtCost.Store(math.Float64bits(cost))
-		g.node.cfg.Tasks.Go(func() {
-			defer g.emptying.Store(false)
-			g.RevokeAll()()
+	if c.emptying.CompareAndSwap(false, true) {
+		cost, _ := c.cfg.Cache.ByteCost()
+		c.emptiedAtCost.Store(math.Float64bits(cost))
+		c.node.cfg.Tasks.Go(func() {
+			defer c.emptying.Store(false)
+			c.RevokeAll()()
 		})
 	}
 	return false
@@ -88,13 +88,13 @@ func (g *Group) hasRoom() bool {
 // directoryShare returns n such that the directory may use 1/n of the group's memory. Emptying the
 // directory costs up to one fetch per key. So if copies compete for scarce memory, n stays at
 // competingShare until each entry's space could have saved one fetch: see lru.Cache.ByteCost.
-func (g *Group) directoryShare() int64 {
-	if !g.cfg.Cache.IsShort() {
+func (c *Coordinator) directoryShare() int64 {
+	if !c.cfg.Cache.IsShort() {
 		return roomyShare
 	}
-	cost, compete := g.cfg.Cache.ByteCost()
+	cost, compete := c.cfg.Cache.ByteCost()
 	// The difference may be negative, because the cost may restart at 0.
-	sinceEmptied := math.Abs(cost - math.Float64frombits(g.emptiedAtCost.Load()))
+	sinceEmptied := math.Abs(cost - math.Float64frombits(c.emptiedAtCost.Load()))
 	if compete && sinceEmptied*keystate.DirectoryEntryBytes < 1 {
 		return competingShare
 	}
@@ -104,37 +104,37 @@ func (g *Group) directoryShare() int64 {
 // Shrink revokes all copies if the directory exceeds its share of maxBytes. Call it before the
 // store is resized to maxBytes, or the store would evict entries to make up for the directory. It
 // takes a lease at most.
-func (g *Group) Shrink(maxBytes int64) {
-	if g.cfg.KeyState.Directory.Bytes() > max(maxBytes/roomyShare, g.cfg.MinDirectoryBytes) {
-		g.RevokeAll()()
+func (c *Coordinator) Shrink(maxBytes int64) {
+	if c.cfg.KeyState.Directory.Bytes() > max(maxBytes/roomyShare, c.cfg.MinDirectoryBytes) {
+		c.RevokeAll()()
 	}
 }
 
 // IsLent reports whether a member may have a copy of a key.
-func (g *Group) IsLent(key string) bool { return g.cfg.KeyState.Directory.Borrowers(key) != nil }
+func (c *Coordinator) IsLent(key string) bool { return c.cfg.KeyState.Directory.Borrowers(key) != nil }
 
 // RevokeIfLent revokes the copies of a key that has changed already, or that the store has lost. It
 // returns false if ctx ends first.
-func (g *Group) RevokeIfLent(ctx context.Context, key string) bool {
-	if !g.IsLent(key) {
+func (c *Coordinator) RevokeIfLent(ctx context.Context, key string) bool {
+	if !c.IsLent(key) {
 		return true
 	}
-	w := &Write{Write: keystate.Write{Hash: g.cfg.KeyState.Hash(key), Key: key, Action: keystate.Revoke, OutOfTurn: true}}
-	defer g.cfg.KeyState.Writes.End(&w.Write)
-	return g.Await(ctx, w) == keystate.Done
+	w := &Write{Write: keystate.Write{Hash: c.cfg.KeyState.Hash(key), Key: key, Action: keystate.Revoke, OutOfTurn: true}}
+	defer c.cfg.KeyState.Writes.End(&w.Write)
+	return c.Await(ctx, w) == keystate.Done
 }
 
 // RevokeAll begins to revoke the copies of all keys. It does not block. The caller must call the
 // returned function, which blocks until no member serves a copy that was lent before RevokeAll.
-func (g *Group) RevokeAll() (wait func()) {
-	borrowers, forget := g.cfg.KeyState.Directory.Recall()
-	w := &Write{tickets: g.revoke(borrowers, Request{}, "", true, replacement{}), isBlameless: true}
+func (c *Coordinator) RevokeAll() (wait func()) {
+	borrowers, forget := c.cfg.KeyState.Directory.Recall()
+	w := &Write{tickets: c.revoke(borrowers, Request{}, "", true, replacement{}), isBlameless: true}
 	w.Action = keystate.Nothing
 	w.OutOfTurn = true
 	return func() {
 		defer forget()
-		defer g.cfg.KeyState.Writes.End(&w.Write)
-		g.Await(g.node.cfg.Context, w)
+		defer c.cfg.KeyState.Writes.End(&w.Write)
+		c.Await(c.node.cfg.Context, w)
 	}
 }
 

@@ -130,17 +130,17 @@ func TestRevokeIfLentRevokesOnlyWhatIsLent(t *testing.T) {
 
 func TestRevokeAllDropsOnlyTheCopiesOfItsGroupAndOwner(t *testing.T) {
 	inCluster(t, 3, func(_ *cluster, owner *member, others []*member) {
-		b, first := others[0], owner.Group
+		b, first := others[0], owner.Coordinator
 		b.borrow(owner, "k")
 		b.borrow(others[1], "of another owner")
-		firstAtB, firstStore := b.Group, b.store
-		owner.Group = owner.open("second", directoryBytes)
-		b.Group = b.open("second", directoryBytes)
+		firstAtB, firstStore := b.Coordinator, b.store
+		owner.Coordinator = owner.open("second", directoryBytes)
+		b.Coordinator = b.open("second", directoryBytes)
 		b.borrow(owner, "of another group")
 		if first.RevokeAll()(); !b.serves("of another group") {
 			t.Error("the copy of another group is gone")
 		}
-		if b.Group, b.store = firstAtB, firstStore; b.serves("k") || !b.serves("of another owner") {
+		if b.Coordinator, b.store = firstAtB, firstStore; b.serves("k") || !b.serves("of another owner") {
 			t.Error("the owner's copies must go, and no other one")
 		}
 	})
@@ -173,7 +173,7 @@ func TestRevokeAllKeepsAKeyThatIsLentMeanwhileInTheDirectory(t *testing.T) {
 func TestDirectoryThatIsFullRevokesAllAndLendsAgain(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		const room = 10
-		owner.Group = owner.open("group", room*keystate.DirectoryEntryBytes)
+		owner.Coordinator = owner.open("group", room*keystate.DirectoryEntryBytes)
 		for i := range room {
 			b.borrow(owner, strconv.Itoa(i))
 		}

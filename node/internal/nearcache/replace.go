@@ -27,37 +27,37 @@ func MayReplace() bool { return rand.N(revokeEvery) != 0 }
 
 // Replace begins to replace the copies after a Write with KeepsBorrowers was applied. It does not
 // block. The write must not return before Replaced or AwaitReplaced has confirmed that.
-func (g *Group) Replace(w *Write) {
+func (c *Coordinator) Replace(w *Write) {
 	if w.Keepers == nil {
 		return
 	}
-	w.since = g.node.cfg.Slow.Now()
-	w.tickets = g.revoke(w.Keepers, w.Writer, w.Key, false, replacement{version: w.Version, value: w.Entry.Value})
+	w.since = c.node.cfg.Slow.Now()
+	w.tickets = c.revoke(w.Keepers, w.Writer, w.Key, false, replacement{version: w.Version, value: w.Entry.Value})
 }
 
 // Replaced returns keystate.Done if no member serves a copy from before Replace. Like Advance, it
 // does not block.
-func (g *Group) Replaced(w *Write) keystate.Progress { return g.awaitTickets(w) }
+func (c *Coordinator) Replaced(w *Write) keystate.Progress { return c.awaitTickets(w) }
 
 // AwaitReplaced is the blocking form of Replaced, for a Write that may have ended or expired. It
 // returns false if ctx ends first.
-func (g *Group) AwaitReplaced(ctx context.Context, w *Write) bool {
+func (c *Coordinator) AwaitReplaced(ctx context.Context, w *Write) bool {
 	if len(w.tickets) == 0 {
 		return true
 	}
 	rest := &Write{Write: keystate.Write{Hash: w.Hash, Action: keystate.Nothing, OutOfTurn: true}, tickets: w.tickets, since: w.since}
-	defer g.cfg.KeyState.Writes.End(&rest.Write)
-	return g.Await(ctx, rest) == keystate.Done
+	defer c.cfg.KeyState.Writes.End(&rest.Write)
+	return c.Await(ctx, rest) == keystate.Done
 }
 
 // replace applies a revocation at the borrower. It returns false, and does nothing, if that has no
 // usable replacement.
-func (g *Group) replace(from *remoteLender, key string, next replacement) bool {
-	loan := g.loans.Load().byLender[from]
-	if next.version == 0 || loan == nil || !g.cfg.Clock.Observe(next.version) {
+func (c *Coordinator) replace(from *remoteLender, key string, next replacement) bool {
+	loan := c.loans.Load().byLender[from]
+	if next.version == 0 || loan == nil || !c.cfg.Clock.Observe(next.version) {
 		return false
 	}
 	e := lru.Entry{Value: bytes.Clone(next.value), Kind: lru.Hot, Version: next.version, Tag: uint64(loan.Tag(0, 0))}
-	g.cfg.KeyState.ReplaceCopy(g.cfg.KeyState.Hash(key), key, e)
+	c.cfg.KeyState.ReplaceCopy(c.cfg.KeyState.Hash(key), key, e)
 	return true
 }

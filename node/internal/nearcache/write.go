@@ -40,24 +40,24 @@ type Reborrow struct {
 
 // ReturnCopy drops the writer's copy of a key before a write is sent to the owner. It returns the
 // request fields that report the drop. The caller must pass the Reborrow to EndReborrow once.
-func (g *Group) ReturnCopy(write Writing) (message.Borrow, Reborrow) {
-	v := g.cfg.Members.View()
+func (c *Coordinator) ReturnCopy(write Writing) (message.Borrow, Reborrow) {
+	v := c.cfg.Members.View()
 	if !v.Lends() {
 		return message.Borrow{}, Reborrow{}
 	}
-	own := g.cfg.KeyState.BeginWrite(write.Hash, write.Key, write.At)
-	b := message.Borrow{From: g.node.cfg.MemberState.ID(), Asked: own.Sent}
+	own := c.cfg.KeyState.BeginWrite(write.Hash, write.Key, write.At)
+	b := message.Borrow{From: c.node.cfg.MemberState.ID(), Asked: own.Sent}
 	if own.Flight == nil { // this member had no copy
 		return b, Reborrow{}
 	}
-	g.NoteDropped(write.Key, own.Read)
-	wants := g.Wants(v, write.Hash, write.Key)
+	c.NoteDropped(write.Key, own.Read)
+	wants := c.Wants(v, write.Hash, write.Key)
 	var loan *Loan
 	if p := v.Find(write.Owner); wants != 0 && write.LeavesData && p != nil && p.Boot() == write.OwnerBoot {
-		loan = g.From(ID(p.ID))
+		loan = c.From(ID(p.ID))
 	}
 	if loan == nil {
-		g.cfg.KeyState.EndWrite(own.Flight, nil)
+		c.cfg.KeyState.EndWrite(own.Flight, nil)
 		return b, Reborrow{}
 	}
 	b.Wants = wants
@@ -80,27 +80,27 @@ type Write struct {
 
 // Advance wraps keystate.Writes.Advance, and revokes the key's copies. It does not block: it
 // returns keystate.Waits until each borrower has acknowledged, or its lease has expired.
-func (g *Group) Advance(w *Write) keystate.Progress {
-	g.blameHold(w)
+func (c *Coordinator) Advance(w *Write) keystate.Progress {
+	c.blameHold(w)
 	for {
-		if p := g.awaitTickets(w); p != keystate.Done {
+		if p := c.awaitTickets(w); p != keystate.Done {
 			return p
 		}
-		w.since = g.node.cfg.Slow.Now()
-		if p := g.cfg.KeyState.Writes.Advance(&w.Write); p != keystate.MustRevoke {
+		w.since = c.node.cfg.Slow.Now()
+		if p := c.cfg.KeyState.Writes.Advance(&w.Write); p != keystate.MustRevoke {
 			return p
 		}
-		w.tickets = g.revoke(w.Borrowers, w.Writer, w.Key, false, replacement{})
+		w.tickets = c.revoke(w.Borrowers, w.Writer, w.Key, false, replacement{})
 	}
 }
 
 // Await is the blocking form of Advance. It returns keystate.Expired if ctx ends first.
-func (g *Group) Await(ctx context.Context, w *Write) keystate.Progress {
+func (c *Coordinator) Await(ctx context.Context, w *Write) keystate.Progress {
 	for {
-		if p := g.Advance(w); p != keystate.Waits {
+		if p := c.Advance(w); p != keystate.Waits {
 			return p
 		}
-		if !g.Wait(ctx, w) {
+		if !c.Wait(ctx, w) {
 			return keystate.Expired
 		}
 	}
@@ -108,7 +108,7 @@ func (g *Group) Await(ctx context.Context, w *Write) keystate.Progress {
 
 // Wait blocks after Advance has returned keystate.Waits, until the write may continue. It returns
 // false if ctx has ended.
-func (g *Group) Wait(ctx context.Context, w *Write) bool {
+func (c *Coordinator) Wait(ctx context.Context, w *Write) bool {
 	select {
 	case <-w.Resumed():
 	case <-ctx.Done():
@@ -116,34 +116,34 @@ func (g *Group) Wait(ctx context.Context, w *Write) bool {
 	if ctx.Err() == nil {
 		return true
 	}
-	g.blameHold(w)
-	g.blameBorrower(w, slow.Copy)
+	c.blameHold(w)
+	c.blameBorrower(w, slow.Copy)
 	return false
 }
 
 // awaitTickets returns keystate.Done if no member can still serve a copy that w has revoked. It
 // does not block: otherwise, the next acknowledgment or the lease's expiry resumes the write.
-func (g *Group) awaitTickets(w *Write) keystate.Progress {
+func (c *Coordinator) awaitTickets(w *Write) keystate.Progress {
 	for len(w.tickets) > 0 {
 		t := &w.tickets[0]
-		left, answered := t.watch(waiter{g.cfg.KeyState, &w.Write})
+		left, answered := t.watch(waiter{c.cfg.KeyState, &w.Write})
 		if answered || left <= 0 {
 			if !answered && t.awaited && !w.lapsed {
 				w.lapsed = true
-				g.leaseWaits.Add(1)
+				c.leaseWaits.Add(1)
 			}
 			if answered {
-				g.blameBorrower(w, slow.Copy)
+				c.blameBorrower(w, slow.Copy)
 			} else {
-				g.blameBorrower(w, slow.Lease)
+				c.blameBorrower(w, slow.Lease)
 			}
 			w.tickets = w.tickets[1:]
 			continue
 		}
 		t.awaited = true
-		p := g.cfg.KeyState.Writes.Sleep(&w.Write, left)
+		p := c.cfg.KeyState.Writes.Sleep(&w.Write, left)
 		if p == keystate.Expired {
-			g.blameBorrower(w, slow.Copy)
+			c.blameBorrower(w, slow.Copy)
 		}
 		if p != keystate.Woken {
 			return p
@@ -153,31 +153,31 @@ func (g *Group) awaitTickets(w *Write) keystate.Progress {
 }
 
 // blameBorrower attributes the wait for the first ticket to its borrower: see package slow.
-func (g *Group) blameBorrower(w *Write, why slow.Reason) {
+func (c *Coordinator) blameBorrower(w *Write, why slow.Reason) {
 	if len(w.tickets) > 0 && w.tickets[0].awaited && !w.isBlameless {
-		g.node.cfg.Slow.Waited(w.tickets[0].borrower.Name, why, w.since)
+		c.node.cfg.Slow.Waited(w.tickets[0].borrower.Name, why, w.since)
 	}
 }
 
 // blameHold attributes the write's wait for a hold to the member that requested the hold.
-func (g *Group) blameHold(w *Write) {
-	g.node.cfg.Slow.Waited(w.HeldBy, slow.Remover, w.since)
+func (c *Coordinator) blameHold(w *Write) {
+	c.node.cfg.Slow.Waited(w.HeldBy, slow.Remover, w.since)
 	w.HeldBy = ""
 }
 
 // revoke revokes the borrowers' copies of key, or of all the group's keys if all is true, and
 // returns the tickets to wait for. It skips a writer that has already dropped its copy.
-func (g *Group) revoke(borrowers keystate.Slots, writer Request, key string, all bool, next replacement) (tickets []ticket) {
-	bySlot := g.node.members.Load().bySlot
+func (c *Coordinator) revoke(borrowers keystate.Slots, writer Request, key string, all bool, next replacement) (tickets []ticket) {
+	bySlot := c.node.members.Load().bySlot
 	for slot := range borrowers.All {
 		b := bySlot[slot]
 		if b == nil || b.hasReturned(writer) {
 			continue
 		}
-		t, revoked := b.revoke(g, key, all, next)
+		t, revoked := b.revoke(c, key, all, next)
 		tickets = append(tickets, t)
 		if revoked {
-			g.revocations.Add(1)
+			c.revocations.Add(1)
 		}
 	}
 	return tickets
@@ -204,17 +204,17 @@ type ticket struct {
 
 // revoke issues a revocation, and reports whether the borrower may have had a copy. If its lease
 // has expired, nothing is sent: the borrower gets the revocation with its next renewal.
-func (b *remoteBorrower) revoke(g *Group, key string, all bool, next replacement) (t ticket, revoked bool) {
+func (b *remoteBorrower) revoke(c *Coordinator, key string, all bool, next replacement) (t ticket, revoked bool) {
 	b.mu.Lock()
 	revoked = b.hasCopies
 	if revoked {
 		b.issued++
-		b.open.add(tagRevoked, g.hash, key, all, next)
+		b.open.add(tagRevoked, c.hash, key, all, next)
 		if b.open.size() > maxOpenBytes {
 			b.beginGenerationLocked()
 		}
 	}
-	b.group = g.cfg.Name
+	b.group = c.cfg.Name
 	t = ticket{borrower: b, number: b.issued, until: b.until}
 	b.unlockAndPost(b.node.now())
 	return t, revoked
@@ -348,8 +348,8 @@ func (l *remoteLender) applyRevocations(m *payload, asked time.Duration) {
 	m.revoked.each(tagRevoked, func(key groupKey) {
 		number++
 		// Skip revocations that were already applied: a duplicate would drop a newer copy.
-		if g, ok := l.node.group(key.group); ok && number > l.applied {
-			g.drop(l, key)
+		if c, ok := l.node.group(key.group); ok && number > l.applied {
+			c.drop(l, key)
 		}
 	})
 	l.applied = max(l.applied, m.last)
@@ -358,37 +358,37 @@ func (l *remoteLender) applyRevocations(m *payload, asked time.Duration) {
 	}
 }
 
-func (g *Group) drop(from *remoteLender, revoked groupKey) {
+func (c *Coordinator) drop(from *remoteLender, revoked groupKey) {
 	if revoked.all {
-		g.endLoan(from)
+		c.endLoan(from)
 		return
 	}
 	key := string(revoked.name)
-	if g.replace(from, key, revoked.next) {
+	if c.replace(from, key, revoked.next) {
 		return
 	}
-	if held, served := g.cfg.KeyState.DropCopy(g.cfg.KeyState.Hash(key), key); held {
-		g.NoteDropped(key, served)
+	if held, served := c.cfg.KeyState.DropCopy(c.cfg.KeyState.Hash(key), key); held {
+		c.NoteDropped(key, served)
 	}
 }
 
 // EndReborrow stores a copy of the value that a write's reply lends, and reports whether it did. If
 // the write got no reply, pass 0 as the receipt.
-func (g *Group) EndReborrow(r Reborrow, item message.Item, receipt Receipt) (borrowed bool) {
+func (c *Coordinator) EndReborrow(r Reborrow, item message.Item, receipt Receipt) (borrowed bool) {
 	if r.flight == nil {
 		return false
 	}
 	if receipt == 0 {
-		return g.cfg.KeyState.EndWrite(r.flight, nil)
+		return c.cfg.KeyState.EndWrite(r.flight, nil)
 	}
 	out := &keystate.Outcome{Answer: keystate.Answer{
 		Data: keystate.Share(bytes.Clone(item.Data)), // the caller may reuse its buffer
 		TTL:  item.TTL, Flags: item.Flags, Touched: item.Touched, Version: item.Version,
 		From: keystate.FromPeer, Until: r.asked,
 	}}
-	g.takeLent(&r.Borrowing, r.flight.Key(), &item, receipt, out)
+	c.takeLent(&r.Borrowing, r.flight.Key(), &item, receipt, out)
 	if out.Keep == nil {
 		out = nil
 	}
-	return g.cfg.KeyState.EndWrite(r.flight, out)
+	return c.cfg.KeyState.EndWrite(r.flight, out)
 }

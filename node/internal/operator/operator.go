@@ -2,7 +2,7 @@
 //
 // This package is API, although it is internal. Released versions of the module nodeadmin import
 // it, and a program may build them with any later version of this module. So only add to it. That
-// also holds for the types of Node's fields, such as the method Go of [task.Group].
+// also holds for the types of Node's fields, such as the method Go of [task.Scope].
 // scripts/modules.sh checks this.
 package operator
 
@@ -32,7 +32,7 @@ type Node struct {
 
 	// Context ends when the node closes, which then waits for Tasks.
 	Context context.Context
-	Tasks   *task.Group
+	Tasks   *task.Scope
 }
 
 // Of returns what the pages need of a *node.Node. Package node sets it.

@@ -26,7 +26,7 @@ const (
 // replaceRemove turns a Remove into a Set of a generated value, if the group has a Generator. It
 // skips keys that are not in the store: their value might never be read, and would waste memory.
 func (j *job) replaceRemove() {
-	cfg := &j.group.cfg
+	cfg := &j.sequencer.cfg
 	if cfg.Generator == nil || j.change.Op != message.Remove {
 		return
 	}
@@ -39,7 +39,7 @@ func (j *job) replaceRemove() {
 
 // announce begins to send a generated value that was just stored, and chooses the next step.
 func (j *job) announce() {
-	cfg := &j.group.cfg
+	cfg := &j.sequencer.cfg
 	j.step = stepConfirm
 	if cfg.MustPropagate(j.Hash) {
 		j.replica.Store(replicaIsAwaited)
@@ -57,7 +57,7 @@ func (j *job) endPost(isComplete bool) {
 	} else {
 		j.replica.Store(replicaIsUnsure)
 	}
-	j.group.cfg.Store.KeyState.Writes.Wake(&j.Write.Write)
+	j.sequencer.cfg.Store.KeyState.Writes.Wake(&j.Write.Write)
 }
 
 // confirm runs stepConfirm, after the job has left the key's queue. It returns false if the job is
@@ -80,7 +80,7 @@ func (j *job) confirm() bool {
 }
 
 func (j *job) awaitOthers() keystate.Progress {
-	cfg := &j.group.cfg
+	cfg := &j.sequencer.cfg
 	switch state, left := j.replica.Load(), time.Until(j.postedUntil); {
 	case state == replicaIsCurrent:
 		return cfg.Near.Replaced(&j.Write)

@@ -17,10 +17,10 @@ type One struct {
 
 // manyWrites is one call of WriteAll.
 type manyWrites struct {
-	group   *Group
-	all     []*One
-	writes  []write // writes[i] is the state of all[i]
-	running sync.WaitGroup
+	sequencer *Sequencer
+	all       []*One
+	writes    []write // writes[i] is the state of all[i]
+	running   sync.WaitGroup
 }
 
 // batch is the writes of a WriteAll whose first requests go to one owner together.
@@ -32,13 +32,13 @@ type batch struct {
 
 // WriteAll is Write for many keys at a time. The writes are independent, and none waits for another
 // one. Only their first requests are sent together, by one goroutine for each owner.
-func (g *Group) WriteAll(ctx context.Context, all []*One, now time.Time, patience time.Duration) {
-	m := manyWrites{group: g, all: all, writes: make([]write, len(all))}
+func (s *Sequencer) WriteAll(ctx context.Context, all []*One, now time.Time, patience time.Duration) {
+	m := manyWrites{sequencer: s, all: all, writes: make([]write, len(all))}
 	batches := make(map[string]*batch)
 	var alone []int
 	for i, one := range all {
-		m.writes[i] = g.newWrite(one.Key, &one.Change, now, patience)
-		if b := g.batchFor(batches, m.writes[i].hash); b != nil {
+		m.writes[i] = s.newWrite(one.Key, &one.Change, now, patience)
+		if b := s.batchFor(batches, m.writes[i].hash); b != nil {
 			b.indices = append(b.indices, i)
 		} else {
 			alone = append(alone, i)
@@ -59,21 +59,21 @@ func (m *manyWrites) spawn(f func()) {
 		defer m.running.Done()
 		f()
 	}
-	if !m.group.cfg.Node.workers.Go(run) {
+	if !m.sequencer.cfg.Node.workers.Go(run) {
 		run()
 	}
 }
 
 // batchFor returns the batch for the owner of the keys with hash. It returns nil unless the owner
 // is another member whose clock offset is already known.
-func (g *Group) batchFor(batches map[string]*batch, hash uint64) *batch {
-	owner, err := g.cfg.Cluster.Owner(hash)
-	if err != nil || owner.isSelf() || owner.LeftOut || g.cfg.Cluster.CheckWritable() != nil {
+func (s *Sequencer) batchFor(batches map[string]*batch, hash uint64) *batch {
+	owner, err := s.cfg.Cluster.Owner(hash)
+	if err != nil || owner.isSelf() || owner.LeftOut || s.cfg.Cluster.CheckWritable() != nil {
 		return nil
 	}
 	b := batches[owner.Name]
 	if b == nil {
-		b = &batch{owner: owner, offset: g.cfg.Node.owners.get(owner).offset}
+		b = &batch{owner: owner, offset: s.cfg.Node.owners.get(owner).offset}
 		batches[owner.Name] = b
 	}
 	if b.offset == 0 || b.owner.Boot != owner.Boot {
@@ -101,7 +101,7 @@ func (m *manyWrites) sendBatch(ctx context.Context, b *batch) {
 		m.writes[i].begin(ctx, &attempts[n], &b.owner, b.offset)
 		calls[n].Write = &attempts[n].request
 	}
-	message.SendWrites(ctx, b.owner.Link, m.group.cfg.Name, calls)
+	message.SendWrites(ctx, b.owner.Link, m.sequencer.cfg.Name, calls)
 	for n, i := range b.indices {
 		w, a, call := &m.writes[i], &attempts[n], &calls[n]
 		finish := func() { m.all[i].Result = w.retry(ctx, b.owner, w.finish(ctx, a, &call.Reply, call.Err)) }

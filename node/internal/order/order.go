@@ -1,8 +1,8 @@
 // Package order serializes the writes of each key at its owner. Set, Remove and Update share a
 // path:
 //
-//	writer.go   Group.Write sends the write to the key's owner, which may be this member
-//	owner.go    Group.Start or Group.Serve receives it, and a job takes it through its steps:
+//	writer.go   Sequencer.Write sends the write to the key's owner, which may be this member
+//	owner.go    Sequencer.Start or Serve receives it, and a job takes it through its steps:
 //	            take the key's turn, decide the new item, revoke copies and store it, propagate it
 //	answers.go  the owner keeps its first answer for each ID, for a repeated request
 //
@@ -37,16 +37,16 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// Config is what a Group needs of its node.
+// Config is what a Sequencer needs of its node.
 type Config struct {
 	Name    string
 	Context context.Context // ends when the group is closed
-	Tasks   *task.Group
+	Tasks   *task.Scope
 	Node    *Node
 	Store   *Store
 	Cluster Cluster
 	Copies  Copies
-	Near    *nearcache.Group
+	Near    *nearcache.Coordinator
 	Slow    *slow.Watch
 
 	Generator Generator // usually nil
@@ -101,7 +101,7 @@ type Cluster interface {
 }
 
 // Copies lets a writer exchange its copy of a key for one of the new value. Its methods are those
-// of nearcache.Group.
+// of nearcache.Coordinator.
 type Copies interface {
 	ReturnCopy(write nearcache.Writing) (message.Borrow, nearcache.Reborrow)
 	EndReborrow(r nearcache.Reborrow, item message.Item, receipt nearcache.Receipt) (borrowed bool)
@@ -143,11 +143,11 @@ const idleWorkers = 16
 // Close waits for the writes of WriteAll and Start. The groups must be closed.
 func (n *Node) Close() { n.workers.Close() }
 
-// Group orders the writes of one cache group. Its methods may be called concurrently.
-type Group struct{ cfg Config }
+// Sequencer orders the writes of one cache group. Its methods may be called concurrently.
+type Sequencer struct{ cfg Config }
 
-// Init prepares a Group. Call it before any other method.
-func (g *Group) Init(cfg Config) { g.cfg = cfg }
+// Init prepares a Sequencer. Call it before any other method.
+func (s *Sequencer) Init(cfg Config) { s.cfg = cfg }
 
 // isOver reports whether ctx is cancelled or past its deadline.
 func isOver(ctx context.Context) bool { return deadline.Err(ctx) != nil }

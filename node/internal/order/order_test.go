@@ -28,7 +28,7 @@ const (
 
 // member has a group whose requests are calls of functions. Tests set its fields before they write.
 type member struct {
-	order.Group
+	order.Sequencer
 	name  string
 	node  *order.Node
 	store order.Store
@@ -77,11 +77,11 @@ func newMember(t *testing.T, name string, configure ...func(*order.Config)) *mem
 		Cache: cache, KeyState: new(keystate.Table), Clock: clock, Expiry: &expiry.Policy{Clock: clock}, Sizes: new(meter.Sizes), MaxValueBytes: 4 << 20,
 	}
 	m.store.Expiry.SetTimes(expiry.Times{})
-	m.store.KeyState.Init(keystate.Config{Context: t.Context(), Tasks: new(task.Group), MemberState: new(memberstate.Node), Clock: m.store.Clock, Cache: cache, Hash: hash})
+	m.store.KeyState.Init(keystate.Config{Context: t.Context(), Tasks: new(task.Scope), MemberState: new(memberstate.Node), Clock: m.store.Clock, Cache: cache, Hash: hash})
 	t.Cleanup(node.Close)
-	loans := new(nearcache.Node).NewGroup(nearcache.GroupConfig{KeyState: m.store.KeyState})
+	loans := new(nearcache.Node).NewCoordinator(nearcache.CoordinatorConfig{KeyState: m.store.KeyState})
 	cfg := order.Config{
-		Name: "users", Context: t.Context(), Tasks: new(task.Group), Node: node, Store: &m.store, Cluster: m,
+		Name: "users", Context: t.Context(), Tasks: new(task.Scope), Node: node, Store: &m.store, Cluster: m,
 		Find: func(ctx context.Context, _ uint64, key string) (message.Item, bool, error) {
 			item, found := m.item(key)
 			if item.Flags == unsure {

@@ -42,10 +42,10 @@ const (
 // job is the state of one write on the member that orders it, normally the key's owner.
 type job struct {
 	nearcache.Write
-	group   *Group
-	change  message.Change
-	remote  bool           // the write came from another member
-	running tenure.Running // blocks the key's transfer to a new owner until the job ends
+	sequencer *Sequencer
+	change    message.Change
+	remote    bool           // the write came from another member
+	running   tenure.Running // blocks the key's transfer to a new owner until the job ends
 
 	step    step
 	item    message.Item // the new item; it has a Version from stepPropagate on
@@ -74,15 +74,15 @@ var errExpiredAfter = [...]*message.Refusal{
 	keystate.ForHold:      {Code: message.NotNow, Text: "timed out waiting for a purge or prefix invalidation to finish"},
 }
 
-func (j *job) init(g *Group, hash uint64, key string, c *message.Change) {
-	j.group = g
+func (j *job) init(s *Sequencer, hash uint64, key string, c *message.Change) {
+	j.sequencer = s
 	j.Hash = hash
 	j.Key = key
 	j.change = *c
 }
 
-func (j *job) initRemote(g *Group, hash uint64, m *message.Write, expires time.Time) {
-	j.init(g, hash, m.Key, &m.Change)
+func (j *job) initRemote(s *Sequencer, hash uint64, m *message.Write, expires time.Time) {
+	j.init(s, hash, m.Key, &m.Change)
 	j.remote = true
 	j.Expires = expires
 	j.Writer = nearcache.Request{From: nearcache.ID(m.From), Sent: m.Asked}
@@ -101,7 +101,7 @@ func (j *job) begin() {
 // advance runs the non-blocking steps, and returns the step at which it stopped. next is the key's
 // next queued write, if the job has unblocked one. The caller must pass it to keystate.Resume.
 func (j *job) advance() (stop step, next *keystate.Write) {
-	cfg := &j.group.cfg
+	cfg := &j.sequencer.cfg
 	if j.step == stepBegin {
 		j.begin()
 	}
@@ -135,7 +135,7 @@ func (j *job) advance() (stop step, next *keystate.Write) {
 
 // read looks up the old item locally, once the job has the key's turn, and chooses the next step.
 func (j *job) read() {
-	old, found, sure := j.group.cfg.FindHere(j.Hash, j.Key)
+	old, found, sure := j.sequencer.cfg.FindHere(j.Hash, j.Key)
 	if !sure {
 		j.step = stepFind
 		return
@@ -145,7 +145,7 @@ func (j *job) read() {
 
 // find asks other members for the old item (stepFind). It blocks.
 func (j *job) find(ctx context.Context) {
-	old, found, unknown := j.group.cfg.Find(ctx, j.Hash, j.Key)
+	old, found, unknown := j.sequencer.cfg.Find(ctx, j.Hash, j.Key)
 	switch {
 	case isOver(ctx): // some holders of the key may not have answered
 		j.refuse(errExpired)
@@ -184,15 +184,15 @@ func (j *job) prepare() (err error) {
 	}
 	j.Action = keystate.Store
 	value := entryOf(&j.item)
-	j.Entry, err = j.group.cfg.Store.entry(j.Hash, j.Key, &value)
+	j.Entry, err = j.sequencer.cfg.Store.entry(j.Hash, j.Key, &value)
 	return err
 }
 
 // applied runs after stepApply. It journals the write, or refuses it if it was only a Check.
 func (j *job) applied() {
-	g := j.group
+	s := j.sequencer
 	if j.Action == keystate.Check {
-		if !g.owns(j.Hash) {
+		if !s.owns(j.Hash) {
 			// Ownership has moved. The refusal may depend on a write that the new owner lacks, so
 			// the writer must retry there.
 			j.refused = errMoved
@@ -202,12 +202,12 @@ func (j *job) applied() {
 	}
 	j.record()
 	if j.usesOld {
-		g.cfg.Store.Cache.Get(j.Key) // counts as a use for eviction
+		s.cfg.Store.Cache.Get(j.Key) // counts as a use for eviction
 	}
 	switch {
 	case j.isGenerated:
 		j.announce()
-	case g.cfg.MustPropagate(j.Hash) || !j.running.MayComplete():
+	case s.cfg.MustPropagate(j.Hash) || !j.running.MayComplete():
 		j.step = stepPropagate
 	default:
 		j.end()
@@ -217,7 +217,7 @@ func (j *job) applied() {
 // record gives the item the version with which it was stored, and adds the write to the journal.
 func (j *job) record() {
 	j.item.Version = j.Version
-	j.group.cfg.Store.Record(j.Key, j.Version, false)
+	j.sequencer.cfg.Store.Record(j.Key, j.Version, false)
 }
 
 // expire ends a job that has timed out, or was cancelled.
@@ -225,7 +225,7 @@ func (j *job) expire() {
 	switch {
 	case j.step == stepConfirm: // it is applied, so the others must get it
 		j.step = stepPropagate
-	case j.group.cfg.Context.Err() != nil:
+	case j.sequencer.cfg.Context.Err() != nil:
 		j.refuse(errClosed)
 	default:
 		j.refuse(errExpiredAfter[j.WaitedFor])
@@ -255,7 +255,7 @@ func (j *job) resultOf(item message.Item, err error) message.Result {
 
 // run executes the job's remaining steps on the calling goroutine, blocking as needed.
 func (j *job) run(ctx context.Context) message.Result {
-	cfg := &j.group.cfg
+	cfg := &j.sequencer.cfg
 	var stop step
 	defer func() { // even after a panic, unblock later writes and the key's next owner
 		if stop != stepPropagate { // otherwise j.propagate calls j.end, maybe in the background
@@ -284,11 +284,11 @@ func (j *job) run(ctx context.Context) message.Result {
 
 // order waits until this member may order writes to the job's key, and then runs the job. The
 // parameter until is the deadline for that wait.
-func (g *Group) order(ctx context.Context, j *job, until time.Time) message.Result {
+func (s *Sequencer) order(ctx context.Context, j *job, until time.Time) message.Result {
 	if !j.change.Op.IsUpdate() && !j.change.Op.IsPlain() {
 		return message.Result{Err: errNoWrite}
 	}
-	running, err := g.awaitOwnership(ctx, j, until)
+	running, err := s.awaitOwnership(ctx, j, until)
 	if err != nil {
 		return message.Result{Err: err}
 	}
@@ -300,8 +300,8 @@ func (g *Group) order(ctx context.Context, j *job, until time.Time) message.Resu
 	return j.run(ctx)
 }
 
-func (g *Group) awaitOwnership(ctx context.Context, j *job, until time.Time) (tenure.Running, error) {
-	if running, ok := g.cfg.Cluster.TryBegin(j.Hash); ok {
+func (s *Sequencer) awaitOwnership(ctx context.Context, j *job, until time.Time) (tenure.Running, error) {
+	if running, ok := s.cfg.Cluster.TryBegin(j.Hash); ok {
 		return running, nil
 	}
 	if j.remote && isOver(ctx) {
@@ -309,71 +309,71 @@ func (g *Group) awaitOwnership(ctx context.Context, j *job, until time.Time) (te
 	}
 	ctx, cancel := deadline.With(ctx, until)
 	defer cancel()
-	return g.cfg.Cluster.Begin(ctx, j.Hash, j.change.Op)
+	return s.cfg.Cluster.Begin(ctx, j.Hash, j.change.Op)
 }
 
 // owns reports whether this member owns the keys with this hash on its current ring.
-func (g *Group) owns(hash uint64) bool {
-	owner, err := g.cfg.Cluster.Owner(hash)
+func (s *Sequencer) owns(hash uint64) bool {
+	owner, err := s.cfg.Cluster.Owner(hash)
 	return err == nil && owner.isSelf()
 }
 
 // Serve handles another member's Write. It blocks until the write has completed or failed.
-func (g *Group) Serve(ctx context.Context, m *message.Write) message.WriteReply {
-	hash := g.cfg.Store.Hash(m.Key)
-	expires, ok := g.cfg.Node.clock.timeOf(m.Expires, time.Now())
+func (s *Sequencer) Serve(ctx context.Context, m *message.Write) message.WriteReply {
+	hash := s.cfg.Store.Hash(m.Key)
+	expires, ok := s.cfg.Node.clock.timeOf(m.Expires, time.Now())
 	if !ok && m.Repeated { // an earlier process at this address may have applied the write
-		return g.replyTo(m, hash, unknown(errForgotten))
+		return s.replyTo(m, hash, unknown(errForgotten))
 	}
 	if !ok {
-		return g.replyTo(m, hash, message.Result{Err: errExpired})
+		return s.replyTo(m, hash, message.Result{Err: errExpired})
 	}
-	result := g.answers().once(ctx, requestID{m.ID, hash}, m.Expires, m.Repeated, func() message.Result {
+	result := s.answers().once(ctx, requestID{m.ID, hash}, m.Expires, m.Repeated, func() message.Result {
 		ctx, cancel := deadline.With(ctx, expires)
 		defer cancel()
-		return g.orderRemote(ctx, hash, m).ForReply(m.Op)
+		return s.orderRemote(ctx, hash, m).ForReply(m.Op)
 	})
-	return g.replyTo(m, hash, result)
+	return s.replyTo(m, hash, result)
 }
 
 // orderRemote orders another member's write. ctx ends when the writer may have given up.
-func (g *Group) orderRemote(ctx context.Context, hash uint64, m *message.Write) message.Result {
+func (s *Sequencer) orderRemote(ctx context.Context, hash uint64, m *message.Write) message.Result {
 	expires, _ := ctx.Deadline()
 	j := new(job)
-	j.initRemote(g, hash, m, expires)
+	j.initRemote(s, hash, m, expires)
 	if expires.IsZero() {
 		expires = time.Now().Add(maxValidity)
 	}
-	return g.order(ctx, j, expires)
+	return s.order(ctx, j, expires)
 }
 
 // answers returns the member's table for deduplicating Writes, after raising its memory limit to
 // this group's share.
-func (g *Group) answers() *answers {
-	all := &g.cfg.Node.memberAnswers
-	all.allow(g.cfg.Store.Cache.MaxBytes() / answerShare)
+func (s *Sequencer) answers() *answers {
+	all := &s.cfg.Node.memberAnswers
+	all.allow(s.cfg.Store.Cache.MaxBytes() / answerShare)
 	return all
 }
 
 // replyTo builds the reply to m. Even a duplicate request gets a fresh clock reading and receipt.
-func (g *Group) replyTo(m *message.Write, hash uint64, result message.Result) message.WriteReply {
-	reply := message.WriteReply{Result: result, Clock: g.cfg.Node.clock.now()}
+func (s *Sequencer) replyTo(m *message.Write, hash uint64, result message.Result) message.WriteReply {
+	reply := message.WriteReply{Result: result, Clock: s.cfg.Node.clock.now()}
 	if result.Err == nil {
-		reply.Receipt = uint64(g.cfg.Copies.LendValue(m.Borrow, hash, m.Key, result.Version))
+		reply.Receipt = uint64(s.cfg.Copies.LendValue(m.Borrow, hash, m.Key, result.Version))
 	}
 	return reply
 }
 
 // ServeUpdate handles an update request from a client, or from a member of an earlier release. It
 // calls the function update at most once per request ID. Duplicates get the stored result.
-func (g *Group) ServeUpdate(ctx context.Context, m *message.Update, update func() message.Result) message.Result {
-	id := requestID{m.ID, g.cfg.Store.Hash(m.Key)}
-	return g.cfg.Node.clientAnswers.once(ctx, id, m.Stamp, true, func() message.Result { return update().ForReply(m.Op) })
+func (s *Sequencer) ServeUpdate(ctx context.Context, m *message.Update, update func() message.Result) message.Result {
+	id := requestID{m.ID, s.cfg.Store.Hash(m.Key)}
+	return s.cfg.Node.clientAnswers.once(ctx, id, m.Stamp, true, func() message.Result { return update().ForReply(m.Op) })
 }
 
 // OrderHere orders an update that a member of an earlier release has sent.
-func (g *Group) OrderHere(ctx context.Context, m *message.Update) message.Result {
-	return g.orderRemote(ctx, g.cfg.Store.Hash(m.Key), &message.Write{Key: m.Key, Change: m.Change})
+func (s *Sequencer) OrderHere(ctx context.Context, m *message.Update) message.Result {
+	return s.orderRemote(ctx, s.cfg.Store.Hash(m.Key), &message.Write{Key: m.Key, Change: m.Change})
 }
 
 // startedJob is a job without a goroutine of its own.
@@ -387,34 +387,34 @@ type startedJob struct {
 
 // Start is a non-blocking Serve, for the goroutine that reads a connection. It does nothing and
 // returns false if the Write is repeated, invalid or cannot be ordered at once.
-func (g *Group) Start(m *message.Write, replier transport.Replier) bool {
-	hash := g.cfg.Store.Hash(m.Key)
-	expires, ok := g.cfg.Node.clock.timeOf(m.Expires, m.At)
+func (s *Sequencer) Start(m *message.Write, replier transport.Replier) bool {
+	hash := s.cfg.Store.Hash(m.Key)
+	expires, ok := s.cfg.Node.clock.timeOf(m.Expires, m.At)
 	if !ok || m.Repeated || (!m.Op.IsPlain() && !m.Op.IsUpdate()) {
 		return false
 	}
-	running, ok := g.cfg.Cluster.TryBegin(hash)
+	running, ok := s.cfg.Cluster.TryBegin(hash)
 	if !ok {
 		return false
 	}
-	first, known := g.answers().begin(requestID{m.ID, hash}, m.Expires, false)
+	first, known := s.answers().begin(requestID{m.ID, hash}, m.Expires, false)
 	if first == nil || known { // a retransmission may have arrived first
 		running.End()
 		return false
 	}
-	s := unusedJobs.Get().(*startedJob)
-	s.initRemote(g, hash, m, expires)
-	s.request = *m
-	s.replier = replier
-	s.answer = first
-	s.Resumer = s
-	s.running = running
-	stop, next := s.proceed()
-	if stop == stepDone && s.Borrowers == nil && !s.isGenerated { // nothing refers to s any more, so reuse it
-		*s = startedJob{}
-		unusedJobs.Put(s)
+	j := unusedJobs.Get().(*startedJob)
+	j.initRemote(s, hash, m, expires)
+	j.request = *m
+	j.replier = replier
+	j.answer = first
+	j.Resumer = j
+	j.running = running
+	stop, next := j.proceed()
+	if stop == stepDone && j.Borrowers == nil && !j.isGenerated { // nothing refers to j any more, so reuse it
+		*j = startedJob{}
+		unusedJobs.Put(j)
 	} else {
-		replier.OnCancel(s)
+		replier.OnCancel(j)
 	}
 	keystate.Resume(next)
 	return true
@@ -439,7 +439,7 @@ func (s *startedJob) proceed() (stop step, next *keystate.Write) {
 		s.reply(s.resultOf(s.item, nil))
 	default:
 		s.Resumer = nil
-		if !s.group.cfg.Node.workers.Go(s.runOnWorker) {
+		if !s.sequencer.cfg.Node.workers.Go(s.runOnWorker) {
 			s.runOnWorker() // the node is closed, so this does not block
 		}
 	}
@@ -448,7 +448,7 @@ func (s *startedJob) proceed() (stop step, next *keystate.Write) {
 
 func (s *startedJob) runOnWorker() {
 	defer s.endAfterPanic()
-	ctx, cancel := deadline.With(s.group.cfg.Context, s.Expires)
+	ctx, cancel := deadline.With(s.sequencer.cfg.Context, s.Expires)
 	defer cancel()
 	s.stop.Store(&cancel)
 	if s.HasExpired() { // Cancel may have run before s.stop was set
@@ -459,7 +459,7 @@ func (s *startedJob) runOnWorker() {
 
 // Cancel implements transport.Canceler.
 func (s *startedJob) Cancel() {
-	s.group.cfg.Store.KeyState.Writes.Cancel(&s.Write.Write)
+	s.sequencer.cfg.Store.KeyState.Writes.Cancel(&s.Write.Write)
 	if stop := s.stop.Load(); stop != nil {
 		(*stop)()
 	}
@@ -468,14 +468,14 @@ func (s *startedJob) Cancel() {
 func (s *startedJob) reply(result message.Result) {
 	result = result.ForReply(s.request.Op)
 	s.keepAnswer(result)
-	reply := s.group.replyTo(&s.request, s.Hash, result)
+	reply := s.sequencer.replyTo(&s.request, s.Hash, result)
 	s.replier.Reply(reply.Encode())
 }
 
 // keepAnswer keeps the job's result for a repeated request. A second call does nothing.
 func (s *startedJob) keepAnswer(result message.Result) {
 	if s.answer != nil {
-		s.group.cfg.Node.memberAnswers.end(requestID{s.request.ID, s.Hash}, s.answer, result)
+		s.sequencer.cfg.Node.memberAnswers.end(requestID{s.request.ID, s.Hash}, s.answer, result)
 		s.answer = nil
 	}
 }
@@ -487,6 +487,6 @@ func (s *startedJob) endAfterPanic() {
 		s.end()
 		s.keepAnswer(panicked)
 		s.replier.Panicked(cause)
-		s.group.cfg.Store.KeyState.Writes.End(&s.Write.Write)
+		s.sequencer.cfg.Store.KeyState.Writes.End(&s.Write.Write)
 	}
 }

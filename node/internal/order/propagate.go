@@ -31,7 +31,7 @@ func (j *job) propagateWithin(ctx context.Context) (message.Item, error) {
 		sent, err := j.propagate(ctx, own)
 		done <- message.Result{Item: sent, Err: err}
 	}
-	if !j.group.cfg.Tasks.Go(run) {
+	if !j.sequencer.cfg.Tasks.Go(run) {
 		run()
 	}
 	select {
@@ -47,10 +47,10 @@ func (j *job) propagateWithin(ctx context.Context) (message.Item, error) {
 // the caller's context. Its cancellation does not stop the sending, and only affects j.raise.
 func (j *job) propagate(writer context.Context, item message.Item) (message.Item, error) {
 	defer j.end()
-	ctx, cancel := context.WithTimeout(j.group.cfg.Context, PropagationTimeout)
+	ctx, cancel := context.WithTimeout(j.sequencer.cfg.Context, PropagationTimeout)
 	defer cancel()
 	item, err := j.sendToOthers(ctx, writer, item)
-	if !j.group.cfg.Near.AwaitReplaced(ctx, &j.Write) {
+	if !j.sequencer.cfg.Near.AwaitReplaced(ctx, &j.Write) {
 		err = message.Merge(err, &message.UnreachableError{Err: ctx.Err()})
 	}
 	if err != nil {
@@ -67,7 +67,7 @@ func (j *job) propagate(writer context.Context, item message.Item) (message.Item
 // because the later write makes the same check.
 func (j *job) sendToOthers(ctx, writer context.Context, item message.Item) (message.Item, error) {
 	for {
-		newest, err := j.group.cfg.Propagate(ctx, j.propagationOf(&item))
+		newest, err := j.sequencer.cfg.Propagate(ctx, j.propagationOf(&item))
 		if newest <= item.Version || j.change.Op == message.Touch { // a Touch must not bring an old value back
 			return item, err
 		}
@@ -98,9 +98,9 @@ func entryOf(item *message.Item) message.Entry {
 // it stores nothing and returns written = true. If the writer may have given up, the higher version
 // that a peer reported may belong to a later write, so raise stores nothing and returns 0.
 func (j *job) raise(ctx, writer context.Context, item message.Item) (version uint64, written bool) {
-	cfg := &j.group.cfg
+	cfg := &j.sequencer.cfg
 	again := &job{item: item}
-	again.init(j.group, j.Hash, j.Key, &j.change)
+	again.init(j.sequencer, j.Hash, j.Key, &j.change)
 	again.item.Version = 0
 	again.OutOfTurn = true
 	again.Writer = j.Writer

@@ -27,7 +27,7 @@ type Store struct {
 	Expiry   *expiry.Policy
 	Sizes    *meter.Sizes
 	Origin   *origin.Origin // nil if the group has none
-	Tenure   *tenure.Group  // has the journal; nil if no member will ever read it
+	Tenure   *tenure.Claim  // has the journal; nil if no member will ever read it
 
 	Refusals      *meter.Refusals
 	MaxValueBytes int

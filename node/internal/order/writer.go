@@ -33,16 +33,16 @@ const (
 	oldFor = 10 * time.Second
 )
 
-// write is one call of Group.Write. It makes attempts until an owner gives a final answer.
+// write is one call of Sequencer.Write. It makes attempts until an owner gives a final answer.
 type write struct {
-	group    *Group
-	hash     uint64
-	key      string
-	change   message.Change
-	now      time.Time     // when the current attempt began
-	until    time.Time     // no request is valid after this
-	validity time.Duration // of the next request
-	waited   slow.Wait     // time spent waiting for owners
+	sequencer *Sequencer
+	hash      uint64
+	key       string
+	change    message.Change
+	now       time.Time     // when the current attempt began
+	until     time.Time     // no request is valid after this
+	validity  time.Duration // of the next request
+	waited    slow.Wait     // time spent waiting for owners
 }
 
 // attempt is one write request and its retransmissions, which share an ID and a target process.
@@ -55,19 +55,19 @@ type attempt struct {
 
 // Write asks the key's owner to apply the change c. It retries temporary refusals for up to the
 // duration patience. now is the current time.
-func (g *Group) Write(
+func (s *Sequencer) Write(
 	ctx context.Context, key string, c *message.Change, now time.Time, patience time.Duration,
 ) message.Result {
-	w := g.newWrite(key, c, now, patience)
+	w := s.newWrite(key, c, now, patience)
 	owner, result := w.attempt(ctx)
 	return w.retry(ctx, owner, result)
 }
 
-func (g *Group) newWrite(key string, c *message.Change, now time.Time, patience time.Duration) write {
+func (s *Sequencer) newWrite(key string, c *message.Change, now time.Time, patience time.Duration) write {
 	transfer := time.Duration(len(c.Data)) * validityPerByte
 	return write{
-		group: g, hash: g.cfg.Store.Hash(key), key: key, change: *c,
-		now: now, until: now.Add(patience + transfer), validity: firstValidity + transfer, waited: g.cfg.Slow.Begin(),
+		sequencer: s, hash: s.cfg.Store.Hash(key), key: key, change: *c,
+		now: now, until: now.Add(patience + transfer), validity: firstValidity + transfer, waited: s.cfg.Slow.Begin(),
 	}
 }
 
@@ -101,16 +101,16 @@ func (w *write) retry(ctx context.Context, owner Member, result message.Result) 
 
 // attempt sends the write to the key's present owner, under a new ID.
 func (w *write) attempt(ctx context.Context) (Member, message.Result) {
-	g := w.group
-	if err := g.cfg.Cluster.CheckWritable(); err != nil {
+	s := w.sequencer
+	if err := s.cfg.Cluster.CheckWritable(); err != nil {
 		return Member{}, message.Result{Err: err}
 	}
-	owner, err := g.cfg.Cluster.Owner(w.hash)
+	owner, err := s.cfg.Cluster.Owner(w.hash)
 	switch {
 	case err != nil:
 		return owner, message.Result{Err: err}
 	case owner.isSelf():
-		return owner, g.order(ctx, w.newJob(), w.until)
+		return owner, s.order(ctx, w.newJob(), w.until)
 	case owner.LeftOut:
 		err = &message.Refusal{Code: message.NotNow, Text: owner.Name + " was unreachable and has not responded since"}
 		return owner, message.Result{Err: err}
@@ -120,34 +120,34 @@ func (w *write) attempt(ctx context.Context) (Member, message.Result) {
 	case err != nil:
 		return owner, message.Result{Err: err}
 	case offset == 0:
-		return owner, g.cfg.WriteAtOld(ctx, owner, w.key, w.change)
+		return owner, s.cfg.WriteAtOld(ctx, owner, w.key, w.change)
 	}
 	var a attempt
 	var reply message.WriteReply
 	w.begin(ctx, &a, &owner, offset)
-	err = a.request.Send(ctx, owner.Link, g.cfg.Name, &reply)
+	err = a.request.Send(ctx, owner.Link, s.cfg.Name, &reply)
 	return owner, w.finish(ctx, &a, &reply, err)
 }
 
 func (w *write) newJob() *job {
 	j := new(job)
-	j.init(w.group, w.hash, w.key, &w.change)
+	j.init(w.sequencer, w.hash, w.key, &w.change)
 	return j
 }
 
 // clockOffset returns a lower bound on the owner's clock minus this member's, or 0 if the owner
 // runs an earlier release. It asks the owner if the answer is not cached.
 func (w *write) clockOffset(ctx context.Context, owner *Member) (uint64, error) {
-	g := w.group
-	if known := g.cfg.Node.owners.get(*owner); known.offset != 0 || w.now.Before(known.oldUntil) {
+	s := w.sequencer
+	if known := s.cfg.Node.owners.get(*owner); known.offset != 0 || w.now.Before(known.oldUntil) {
 		return known.offset, nil
 	}
-	reply, err := message.AskClock(ctx, owner.Link, g.cfg.Name)
+	reply, err := message.AskClock(ctx, owner.Link, s.cfg.Name)
 	if err != nil {
 		return 0, NoAnswer(*owner, err)
 	}
 	w.now = time.Now()
-	offset := g.learn(owner, &reply)
+	offset := s.learn(owner, &reply)
 	if reply.Clock == 0 && !reply.IsOldRelease {
 		return 0, reply.Err
 	}
@@ -156,8 +156,8 @@ func (w *write) clockOffset(ctx context.Context, owner *Member) (uint64, error) 
 
 // learn caches the owner's clock offset from a reply, or that the owner runs an earlier release. It
 // returns the offset, or 0 if the reply has no clock reading.
-func (g *Group) learn(owner *Member, reply *message.WriteReply) (offset uint64) {
-	n := g.cfg.Node
+func (s *Sequencer) learn(owner *Member, reply *message.WriteReply) (offset uint64) {
+	n := s.cfg.Node
 	switch {
 	case reply.Clock != 0:
 		now := n.clock.now()
@@ -172,7 +172,7 @@ func (g *Group) learn(owner *Member, reply *message.WriteReply) (offset uint64) 
 // begin prepares the request of an attempt, and drops this member's copy of the key. The caller
 // must send the request and call finish, or else call abandon.
 func (w *write) begin(ctx context.Context, a *attempt, owner *Member, offset uint64) {
-	cfg := &w.group.cfg
+	cfg := &w.sequencer.cfg
 	a.owner = *owner
 	a.expires = w.expiry(ctx)
 	a.request = message.Write{
@@ -199,7 +199,7 @@ func (w *write) expiry(ctx context.Context) time.Time {
 // finish completes an attempt, given the reply to its first request. If that request failed with
 // err instead, finish first retransmits it.
 func (w *write) finish(ctx context.Context, a *attempt, reply *message.WriteReply, err error) message.Result {
-	cfg := &w.group.cfg
+	cfg := &w.sequencer.cfg
 	if err != nil {
 		err = w.repeat(ctx, a, reply, err)
 	}
@@ -207,7 +207,7 @@ func (w *write) finish(ctx context.Context, a *attempt, reply *message.WriteRepl
 		w.abandon(a)
 		return message.Result{Err: err}
 	}
-	w.group.learn(&a.owner, reply)
+	w.sequencer.learn(&a.owner, reply)
 	if reply.Version == 0 {
 		w.abandon(a)
 		if refused, ok := errors.AsType[*message.Refusal](reply.Err); ok && refused.Code == message.Expired {
@@ -221,7 +221,9 @@ func (w *write) finish(ctx context.Context, a *attempt, reply *message.WriteRepl
 }
 
 // abandon ends the reborrow of an attempt that returned no new value, without keeping a copy.
-func (w *write) abandon(a *attempt) { w.group.cfg.Copies.EndReborrow(a.reborrow, message.Item{}, 0) }
+func (w *write) abandon(a *attempt) {
+	w.sequencer.cfg.Copies.EndReborrow(a.reborrow, message.Item{}, 0)
+}
 
 // errLeftRing replaces transport.ErrClosed, which reads as if the caller had closed something. A
 // member's client is closed when that member leaves the ring.
@@ -231,7 +233,7 @@ var errLeftRing = errors.New("the key's owner left the cluster before it respond
 // up. The owner may have applied the change, so the request goes to no other member. repeat fails
 // with a *message.Refusal only if the request was never sent.
 func (w *write) repeat(ctx context.Context, a *attempt, reply *message.WriteReply, err error) error {
-	cfg := &w.group.cfg
+	cfg := &w.sequencer.cfg
 	if errors.Is(err, transport.ErrNotSent) {
 		return NoAnswer(a.owner, err)
 	}
@@ -245,7 +247,7 @@ func (w *write) repeat(ctx context.Context, a *attempt, reply *message.WriteRepl
 			}
 			missed := unanswered(ctx, &a.owner, err)
 			if w.change.Op.Removes() && time.Now().Before(a.expires) {
-				missed.Err = &OpenRequest{error: missed.Err, attempt: *a, group: w.group}
+				missed.Err = &OpenRequest{error: missed.Err, attempt: *a, sequencer: w.sequencer}
 			}
 			return missed
 		}
@@ -268,7 +270,7 @@ func isGone(err error, expired, static bool) bool {
 // with err. That applies to a Set or Remove on a static list: the owner is dead or has a different
 // list, so waiting would not help. Gets fail over to the next member, which must have the write.
 func (w *write) takesPlaceOf(owner *Member, err error) bool {
-	cluster := w.group.cfg.Cluster
+	cluster := w.sequencer.cfg.Cluster
 	refused, ok := errors.AsType[*message.Refusal](err)
 	if !ok || refused.Code != message.NotOwner || owner.isSelf() || !w.change.Op.IsPlain() || !cluster.IsStatic() {
 		return false
@@ -278,7 +280,7 @@ func (w *write) takesPlaceOf(owner *Member, err error) bool {
 }
 
 func (w *write) hasGivenUp(ctx context.Context) bool {
-	return isOver(ctx) || w.group.cfg.Context.Err() != nil || time.Now().After(w.until)
+	return isOver(ctx) || w.sequencer.cfg.Context.Err() != nil || time.Now().After(w.until)
 }
 
 // blame attributes the time of a slow attempt to its owner.
@@ -331,8 +333,8 @@ func (e noAnswer) Unwrap() error { return e.error }
 // OpenRequest is wrapped in the error of a failed invalidation that the owner may still apply.
 type OpenRequest struct {
 	error
-	attempt attempt
-	group   *Group
+	attempt   attempt
+	sequencer *Sequencer
 }
 
 // Unwrap returns the error that made the writer give up.
@@ -342,7 +344,7 @@ func (r *OpenRequest) Unwrap() error { return r.error }
 // expires, or ctx ends. The owner deduplicates by ID, so after a reply a delayed original has no
 // effect. Call Settle at most once.
 func (r *OpenRequest) Settle(ctx context.Context) {
-	a, cfg := &r.attempt, &r.group.cfg
+	a, cfg := &r.attempt, &r.sequencer.cfg
 	ctx, cancel := context.WithDeadline(ctx, a.expires)
 	defer cancel()
 	defer cfg.Slow.Waited(a.owner.Name, slow.SilentOwner, cfg.Slow.Now())
@@ -357,7 +359,7 @@ func (r *OpenRequest) Settle(ctx context.Context) {
 
 // OwnerOf returns the name of a key's owner, or "" if that is this member. ok is false if
 // Cluster.Owner fails.
-func (g *Group) OwnerOf(key string) (name string, ok bool) {
-	owner, err := g.cfg.Cluster.Owner(g.cfg.Store.Hash(key))
+func (s *Sequencer) OwnerOf(key string) (name string, ok bool) {
+	owner, err := s.cfg.Cluster.Owner(s.cfg.Store.Hash(key))
 	return owner.Name, err == nil
 }

@@ -66,7 +66,7 @@ type Config struct {
 
 	Expiry   *expiry.Policy
 	KeyState *keystate.Table
-	Meter    *meter.Group
+	Meter    *meter.Counters
 	Sizes    *meter.Sizes
 	Refusals *meter.Refusals
 	Keys     *redact.Keys

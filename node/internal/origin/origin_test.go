@@ -18,13 +18,13 @@ import (
 )
 
 // newOrigin returns an Origin with one slot, and its counters.
-func newOrigin(cfg origin.Config) (*origin.Origin, *meter.Group) {
+func newOrigin(cfg origin.Config) (*origin.Origin, *meter.Counters) {
 	if cfg.KeyState == nil {
 		cfg.KeyState = new(keystate.Table)
 		cfg.KeyState.Init(keystate.Config{})
 	}
 	cfg.MaxLoads, cfg.MaxValueBytes = 1, 5
-	cfg.Expiry, cfg.Meter, cfg.Sizes = new(expiry.Policy), new(meter.Group), new(meter.Sizes)
+	cfg.Expiry, cfg.Meter, cfg.Sizes = new(expiry.Policy), new(meter.Counters), new(meter.Sizes)
 	cfg.Expiry.SetTimes(expiry.Times{TTL: time.Minute, NegativeTTL: time.Second, LoadTimeout: 10 * time.Second})
 	cfg.Error = func(err error) error { return fmt.Errorf("origin: %w", err) }
 	return origin.New(cfg), cfg.Meter

@@ -24,7 +24,7 @@ import (
 type Config struct {
 	Self    Member          // this node, until the first member list arrives
 	Context context.Context // ends when the node is closed
-	Tasks   *task.Group
+	Tasks   *task.Scope
 	Clock   *hlc.Clock
 	Logger  zerolog.Logger
 
@@ -59,7 +59,7 @@ type Set struct {
 	router  relay.Router
 	offRing offRingLinks
 
-	groups sync.Map // name to *Group
+	groups sync.Map // name to *Roster
 
 	isolationLogged atomic.Bool // it was logged that most peers do not answer
 

@@ -35,7 +35,7 @@ func newCluster(t *testing.T, names ...string) *cluster {
 		return nil, &net.OpError{Op: "dial", Err: syscall.ECONNREFUSED}
 	}}
 	c.Init(peers.Config{
-		Self: peers.Member{Name: "a", Weight: 1}, Context: t.Context(), Clock: new(hlc.Clock), Tasks: new(task.Group),
+		Self: peers.Member{Name: "a", Weight: 1}, Context: t.Context(), Clock: new(hlc.Clock), Tasks: new(task.Scope),
 		Connect: func(m peers.Member, _ peers.Process, _ bool) *transport.Client {
 			return transport.NewClient(transport.ClientConfig{
 				Addr: m.HTTPAddr, Dial: func(ctx context.Context, _, _ string) (net.Conn, error) { return c.dial(ctx) },

@@ -67,10 +67,10 @@ type View struct {
 	previousRings []*hashring.Ring // newest first
 	warmUntil     time.Time        // WarmFor after the ring's last change
 
-	// These are set in the view of a Group.
+	// These are set in the view of a Roster.
 	whole   *View           // the Set's view, from which this view was derived
 	lacking map[*state]bool // the peers that do not have the group
-	changes uint64          // counts the updates of Group.lacking and Group.differing
+	changes uint64          // counts the updates of Roster.lacking and Roster.differing
 
 	differing map[uint64]int // replica counts that differ from this node's, by Process.ID
 	most      int            // the highest of those counts among the peers that have the group
@@ -384,36 +384,36 @@ func (v *View) HasAlwaysHeld(hash uint64, replicas int) bool {
 }
 
 // NoteReplicas records the replica count of the process id, which need not be a member yet.
-func (g *Group) NoteReplicas(id uint64, replicas int) {
-	if g.changeReplicas(id, replicas) {
-		g.onChange()
+func (r *Roster) NoteReplicas(id uint64, replicas int) {
+	if r.changeReplicas(id, replicas) {
+		r.onChange()
 	}
 }
 
-// maxAbsentDiffering limits the entries in Group.differing for processes that are not in the view.
+// maxAbsentDiffering limits the entries in Roster.differing for processes that are not in the view.
 const maxAbsentDiffering = 256
 
 // changeReplicas records the replica count of a process, and reports whether the count changed.
-func (g *Group) changeReplicas(id uint64, replicas int) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if replicas == cmp.Or(g.differing[id], g.replicas) {
+func (r *Roster) changeReplicas(id uint64, replicas int) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if replicas == cmp.Or(r.differing[id], r.replicas) {
 		return false
 	}
-	differing := make(map[uint64]int, len(g.differing)+1)
-	maps.Copy(differing, g.differing)
-	if others := g.set.View().Others; len(differing) > len(others)+maxAbsentDiffering {
+	differing := make(map[uint64]int, len(r.differing)+1)
+	maps.Copy(differing, r.differing)
+	if others := r.set.View().Others; len(differing) > len(others)+maxAbsentDiffering {
 		maps.DeleteFunc(differing, func(id uint64, _ int) bool { // a returning process resends it
 			return !slices.ContainsFunc(others, func(p *Peer) bool { return p.ID == id })
 		})
 	}
 	differing[id] = replicas
-	if replicas == g.replicas {
+	if replicas == r.replicas {
 		delete(differing, id)
 	}
-	g.differing = differing
-	g.changes++
-	g.updateLocked()
+	r.differing = differing
+	r.changes++
+	r.updateLocked()
 	return true
 }
 

@@ -45,48 +45,48 @@ type Audience interface {
 	PassOn(v *peers.View, hash uint64, held, first bool) (members, withValue []*peers.Peer)
 }
 
-func (g *Group) audience(v *peers.View) Audience {
+func (f *Fanout) audience(v *peers.View) Audience {
 	if v.Broadcasts() {
-		return g.Everyone
+		return f.Everyone
 	}
-	return leaseAudience{g}
+	return leaseAudience{f}
 }
 
 // MustPropagate reports whether Propagate has anything to do for a write of the keys with hash.
-func (g *Group) MustPropagate(hash uint64) bool {
-	v := g.view()
-	return !v.IsAlone() && g.audience(v).HasOthers(v, hash)
+func (f *Fanout) MustPropagate(hash uint64) bool {
+	v := f.view()
+	return !v.IsAlone() && f.audience(v).HasOthers(v, hash)
 }
 
 // leaseAudience is the Audience if all members run a release with leases.
-type leaseAudience struct{ *Group }
+type leaseAudience struct{ *Fanout }
 
-func (g leaseAudience) HasOthers(v *peers.View, hash uint64) bool {
-	return !v.Owns(hash) || g.Handoff.IsLeaving() || g.First(v, hash) > 1 ||
-		len(g.awareWithStrays(v, hash))+len(v.Leaving())+len(g.failedHolders(v, hash)) > 0
+func (a leaseAudience) HasOthers(v *peers.View, hash uint64) bool {
+	return !v.Owns(hash) || a.Handoff.IsLeaving() || a.First(v, hash) > 1 ||
+		len(a.awareWithStrays(v, hash))+len(v.Leaving())+len(a.failedHolders(v, hash)) > 0
 }
 
-func (g leaseAudience) First(v *peers.View, hash uint64) int {
-	most := v.MostReplicas(g.Entries.Replicas)
+func (a leaseAudience) First(v *peers.View, hash uint64) int {
+	most := v.MostReplicas(a.Entries.Replicas)
 	if most >= MinFetchHolders {
 		return most
 	}
 	// An absent member with a higher replica count may hold keys that it has not owned. Writes to
 	// those keys must also be recorded in a second member's journal.
-	a := g.Tenure.Audience()
-	mayMissReplica := v.ReplicasHaveDiffered() && (a.HasAbsent() || len(v.RecentlyFailed()) > 0)
-	if mayMissReplica || a.NeedsSecondJournal(hash) {
+	all := a.Tenure.Audience()
+	mayMissReplica := v.ReplicasHaveDiffered() && (all.HasAbsent() || len(v.RecentlyFailed()) > 0)
+	if mayMissReplica || all.NeedsSecondJournal(hash) {
 		return MinFetchHolders
 	}
 	return most
 }
 
-func (g leaseAudience) Others(v *peers.View, hash uint64) []*peers.Peer {
-	if v.HasUnknownReplicas(g.Entries.Replicas) {
+func (a leaseAudience) Others(v *peers.View, hash uint64) []*peers.Peer {
+	if v.HasUnknownReplicas(a.Entries.Replicas) {
 		return v.Everyone()
 	}
-	others := v.First(hash, v.MostReplicas(g.Entries.Replicas)) // a leaving holder stored no value
-	for _, p := range append(g.withStrays(v, hash), v.Leaving()...) {
+	others := v.First(hash, v.MostReplicas(a.Entries.Replicas)) // a leaving holder stored no value
+	for _, p := range append(a.withStrays(v, hash), v.Leaving()...) {
 		if !slices.Contains(others, p) {
 			others = append(others, p)
 		}
@@ -94,19 +94,19 @@ func (g leaseAudience) Others(v *peers.View, hash uint64) []*peers.Peer {
 	return others
 }
 
-func (g leaseAudience) Lasting(v *peers.View, hash uint64) []*peers.Peer { return g.Others(v, hash) }
+func (a leaseAudience) Lasting(v *peers.View, hash uint64) []*peers.Peer { return a.Others(v, hash) }
 
 func (leaseAudience) Late(*peers.View) []*peers.Peer { return nil }
 
 // withStrays returns the members that may have strays of the keys with hash.
-func (g *Group) withStrays(v *peers.View, hash uint64) []*peers.Peer {
-	return v.FindAll(append(g.GroupTenure.Unaware(), g.awareWithStrays(v, hash)...))
+func (f *Fanout) withStrays(v *peers.View, hash uint64) []*peers.Peer {
+	return v.FindAll(append(f.Claim.Unaware(), f.awareWithStrays(v, hash)...))
 }
 
 // awareWithStrays returns the names of the members with strays that know that this member has the
 // group.
-func (g *Group) awareWithStrays(v *peers.View, hash uint64) []string {
-	return g.Tenure.Audience().Told(hash, v.MostReplicas(g.Entries.Replicas))
+func (f *Fanout) awareWithStrays(v *peers.View, hash uint64) []string {
+	return f.Tenure.Audience().Told(hash, v.MostReplicas(f.Entries.Replicas))
 }
 
 // PassOn implements Audience for leaseAudience. It forwards a write even if this member has seen it
@@ -115,18 +115,18 @@ func (g *Group) awareWithStrays(v *peers.View, hash uint64) []string {
 // The owner may not know all recipients. A joiner may have displaced a replica, with only the two
 // of them aware of it. A joiner does not know the other members' replica counts until they answer.
 // During a handoff, this member may have sent the old value to a holder unknown to the owner.
-func (g *Group) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withValue []*peers.Peer) {
-	hadStray := held && !v.Holds(hash, g.Entries.Replicas) && !g.Entries.NeedsBackup(hash)
-	if hadStray || g.GroupHandoff.IsHandingOff() {
-		members = peers.WithoutSelf(v.Holders(hash, g.Entries.Replicas))
+func (f *Fanout) PassOn(v *peers.View, hash uint64, held, _ bool) (members, withValue []*peers.Peer) {
+	hadStray := held && !v.Holds(hash, f.Entries.Replicas) && !f.Entries.NeedsBackup(hash)
+	if hadStray || f.Rebalancer.IsHandingOff() {
+		members = peers.WithoutSelf(v.Holders(hash, f.Entries.Replicas))
 	}
-	if v.Holds(hash, v.MostReplicas(g.Entries.Replicas)) || g.Tenure.IsJoining() || len(g.GroupTenure.Unaware()) > 0 {
-		members = append(members, peers.Without(g.withStrays(v, hash), members)...)
+	if v.Holds(hash, v.MostReplicas(f.Entries.Replicas)) || f.Tenure.IsJoining() || len(f.Claim.Unaware()) > 0 {
+		members = append(members, peers.Without(f.withStrays(v, hash), members)...)
 	}
 	return members, nil
 }
 
 // failedHolders returns the recently failed members that may have an entry of the keys with hash.
-func (g *Group) failedHolders(v *peers.View, hash uint64) []*peers.Failed {
-	return slices.DeleteFunc(v.RecentlyFailed(), func(p *peers.Failed) bool { return !v.MayHold(hash, p, g.Entries.Replicas) })
+func (f *Fanout) failedHolders(v *peers.View, hash uint64) []*peers.Failed {
+	return slices.DeleteFunc(v.RecentlyFailed(), func(p *peers.Failed) bool { return !v.MayHold(hash, p, f.Entries.Replicas) })
 }

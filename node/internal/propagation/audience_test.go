@@ -132,9 +132,9 @@ func TestForwardDuringAHandoffReachesTheHolders(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "b")
 		m.loads(key)
-		m.Handoff.Add(m.GroupHandoff)
+		m.Handoff.Add(m.Rebalancer)
 		m.Handoff.Start(handoff.Config{
-			Context: t.Context(), Tasks: new(task.Group),
+			Context: t.Context(), Tasks: new(task.Scope),
 			Tenure: m.Tenure,
 		})
 		m.Handoff.ViewChanged()

@@ -7,12 +7,12 @@ import "github.com/p2pcache/p2pcache/node/internal/peers"
 // WouldPropagate returns the names of the members to which Propagate would send a write of the keys
 // with hash. has reports whether a member has the group, which Propagate would learn from the
 // replies.
-func (g *Group) WouldPropagate(hash uint64, has func(member string) bool) []string {
-	if !g.MustPropagate(hash) {
+func (f *Fanout) WouldPropagate(hash uint64, has func(member string) bool) []string {
+	if !f.MustPropagate(hash) {
 		return nil
 	}
-	v := g.view()
-	recipients := v.First(hash, g.audience(v).First(v, hash))
+	v := f.view()
+	recipients := v.First(hash, f.audience(v).First(v, hash))
 	var lacking []*peers.Peer
 	for i := 0; i < len(recipients); i++ {
 		if !recipients[i].IsSelf() && !has(recipients[i].Name) {
@@ -20,18 +20,18 @@ func (g *Group) WouldPropagate(hash uint64, has func(member string) bool) []stri
 			recipients = v.First(hash, len(recipients)+1)
 		}
 	}
-	recipients = append(recipients, g.othersOf(v, hash, lacking)...)
-	for _, p := range g.failedHolders(v, hash) {
+	recipients = append(recipients, f.othersOf(v, hash, lacking)...)
+	for _, p := range f.failedHolders(v, hash) {
 		recipients = append(recipients, p.Peer)
 	}
 	return namesOf(recipients)
 }
 
 // WouldPassOn returns the names of the members to which this one would forward a write of a key.
-func (g *Group) WouldPassOn(key string) []string {
-	_, held := g.Store.Cache.Peek(key)
-	v := g.view()
-	members, _ := g.audience(v).PassOn(v, g.Store.Hash(key), held, true)
+func (f *Fanout) WouldPassOn(key string) []string {
+	_, held := f.Store.Cache.Peek(key)
+	v := f.view()
+	members, _ := f.audience(v).PassOn(v, f.Store.Hash(key), held, true)
 	return namesOf(members)
 }
 

@@ -31,18 +31,18 @@ const outdatedPatience = 250 * time.Millisecond
 //
 // If this member is not the owner, it invalidates only versions up to held. The owner may have a
 // newer, written value that the origin does not know.
-func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loaded, held uint64) {
+func (f *Fanout) DropOutdated(ctx context.Context, hash uint64, key string, loaded, held uint64) {
 	r := message.Propagation{Action: message.RemoveKey, Key: key, Entry: message.Entry{Version: hlc.PreviousWrite(loaded)}}
-	owns := g.view().Owns(hash)
+	owns := f.view().Owns(hash)
 	if !owns {
 		r.Version = min(r.Version, hlc.NextWrite(held))
 	}
-	if held > 0 || (owns && g.mayBeElsewhere(ctx, hash, &r)) {
-		g.Store.KeyState.DropOlder(hash, key, r.Version)
-		g.Store.Record(key, r.Version, false)
-		g.propagateOutdated(ctx, hash, r)
+	if held > 0 || (owns && f.mayBeElsewhere(ctx, hash, &r)) {
+		f.Store.KeyState.DropOlder(hash, key, r.Version)
+		f.Store.Record(key, r.Version, false)
+		f.propagateOutdated(ctx, hash, r)
 	}
-	g.Near.RevokeIfLent(ctx, key)
+	f.Near.RevokeIfLent(ctx, key)
 }
 
 // mayBeElsewhere reports whether a snapshot or another member may have a value that invalidation
@@ -50,47 +50,47 @@ func (g *Group) DropOutdated(ctx context.Context, hash uint64, key string, loade
 //
 // While the origin lags, that assumption is left to the first load after the lag. Each invalidation
 // would restart the lag, so that no result of a load would ever outlast it.
-func (g *Group) mayBeElsewhere(ctx context.Context, hash uint64, invalidation *message.Propagation) bool {
-	if g.Snapshot.MayHave(invalidation.Key) {
+func (f *Fanout) mayBeElsewhere(ctx context.Context, hash uint64, invalidation *message.Propagation) bool {
+	if f.Snapshot.MayHave(invalidation.Key) {
 		return true
 	}
-	if !g.MustPropagate(hash) {
+	if !f.MustPropagate(hash) {
 		return false
 	}
-	v := g.view()
-	members := peers.WithoutSelf(g.audience(v).Lasting(v, hash))
+	v := f.view()
+	members := peers.WithoutSelf(f.audience(v).Lasting(v, hash))
 	ctx, cancel := context.WithTimeout(ctx, outdatedPatience)
 	defer cancel()
 	var found, unresponsive atomic.Bool
 	task.Each(len(members), func(i int) {
-		has, err := message.HasValue(ctx, members[i], g.Entries.Name, invalidation.Key, invalidation.Version)
+		has, err := message.HasValue(ctx, members[i], f.Entries.Name, invalidation.Key, invalidation.Version)
 		if has {
 			found.Store(true)
 		} else if err != nil {
 			unresponsive.Store(true)
 		}
 	})
-	isUnsure := unresponsive.Load() || len(g.failedHolders(v, hash)) > 0
-	state := g.Store.KeyState
+	isUnsure := unresponsive.Load() || len(f.failedHolders(v, hash)) > 0
+	state := f.Store.KeyState
 	return found.Load() || (isUnsure && state.MayHaveHeld(hash) && !state.Lags(hash, invalidation.Key))
 }
 
 // propagateOutdated sends an invalidation to all members that need it, concurrently. It continues
 // in the background if that takes long.
-func (g *Group) propagateOutdated(ctx context.Context, hash uint64, invalidation message.Propagation) {
-	if !g.MustPropagate(hash) {
+func (f *Fanout) propagateOutdated(ctx context.Context, hash uint64, invalidation message.Propagation) {
+	if !f.MustPropagate(hash) {
 		return
 	}
 	done := make(chan struct{})
 	propagate := func() {
 		defer close(done)
-		ctx, cancel := context.WithTimeout(g.Context, order.PropagationTimeout)
+		ctx, cancel := context.WithTimeout(f.Context, order.PropagationTimeout)
 		defer cancel()
-		v := g.view()
-		members := peers.WithoutSelf(g.audience(v).Others(v, hash))
-		_, _ = g.sendToOthers(ctx, v, members, invalidation) // the journal covers any that miss it
+		v := f.view()
+		members := peers.WithoutSelf(f.audience(v).Others(v, hash))
+		_, _ = f.sendToOthers(ctx, v, members, invalidation) // the journal covers any that miss it
 	}
-	if !g.Tasks.Go(propagate) {
+	if !f.Tasks.Go(propagate) {
 		return
 	}
 	select {

@@ -72,20 +72,20 @@ type Node struct {
 	refusedKeys, refusedPrefixes refusals
 }
 
-// Group propagates the writes of one cache group. Its exported fields must be set, and not changed
+// Fanout propagates the writes of one cache group. Its exported fields must be set, and not changed
 // later. Its methods may be called concurrently.
-type Group struct {
+type Fanout struct {
 	*Node
-	Context      context.Context // ends when the group is closed
-	Tasks        *task.Group
-	Entries      *visibility.Store // reads the group's entries, and has its name, settings and members
-	Store        *order.Store      // applies writes to the group's entries
-	GroupHandoff *handoff.Group
-	Order        *order.Group
-	GroupTenure  *tenure.Group // has the journal
-	Snapshot     *snapshot.Group
-	Near         *nearcache.Group
-	Everyone     Audience // used instead of leaseAudience while View.Broadcasts is true
+	Context    context.Context // ends when the group is closed
+	Tasks      *task.Scope
+	Entries    *visibility.Store // reads the group's entries, and has its name, settings and members
+	Store      *order.Store      // applies writes to the group's entries
+	Rebalancer *handoff.Rebalancer
+	Order      *order.Sequencer
+	Claim      *tenure.Claim // has the journal
+	Snapshot   *snapshot.Keeper
+	Near       *nearcache.Coordinator
+	Everyone   Audience // used instead of leaseAudience while View.Broadcasts is true
 
 	// RefusedUntil is higher than the version of any write that this member refused before it had
 	// the group. A Set with a lower version from an owner of release 1 to 7, which has no
@@ -109,15 +109,15 @@ type Group struct {
 // It first sends the write to the key's holders, in the order of the ring, and then to the members
 // that keep a backup. Last, it invalidates the key on the others, concurrently. The order matters:
 // a member that has the write fetches the key only from members that got it earlier.
-func (g *Group) Propagate(ctx context.Context, applied message.Propagation) (newest uint64, err error) {
-	g.markAsOwn(&applied)
-	v := g.view()
-	hash := g.Store.Hash(applied.Key)
-	kept := applied.Action != message.StoreKey || g.place(ctx, hash, applied.Key) == nil
-	holders := g.sendToHolders(ctx, v, hash, applied)
-	backups := g.sendToBackups(ctx, v, hash, applied)
-	others := peers.Without(g.othersOf(v, hash, holders.lacking), append(holders.sent, backups.sent...))
-	newest, err = g.sendToOthers(ctx, v, others, applied)
+func (f *Fanout) Propagate(ctx context.Context, applied message.Propagation) (newest uint64, err error) {
+	f.markAsOwn(&applied)
+	v := f.view()
+	hash := f.Store.Hash(applied.Key)
+	kept := applied.Action != message.StoreKey || f.place(ctx, hash, applied.Key) == nil
+	holders := f.sendToHolders(ctx, v, hash, applied)
+	backups := f.sendToBackups(ctx, v, hash, applied)
+	others := peers.Without(f.othersOf(v, hash, holders.lacking), append(holders.sent, backups.sent...))
+	newest, err = f.sendToOthers(ctx, v, others, applied)
 	if !kept && holders.holding == 0 {
 		lost := errors.New("no member is available to own the key: all members with the group have left")
 		err = message.Merge(err, &message.UnreachableError{Err: lost})
@@ -127,17 +127,17 @@ func (g *Group) Propagate(ctx context.Context, applied message.Propagation) (new
 }
 
 // markAsOwn completes a write that this member has just applied as the key's owner.
-func (g *Group) markAsOwn(applied *message.Propagation) {
+func (f *Fanout) markAsOwn(applied *message.Propagation) {
 	applied.FromOwner = true
 	if applied.Action == message.StoreKey { // replicas must expire the value when this member does
-		life := g.Entries.Expiry.NewLife(applied.TTL, 0)
+		life := f.Entries.Expiry.NewLife(applied.TTL, 0)
 		life.Flags, life.Touched = applied.Flags, applied.Touched
-		applied.Life = g.Entries.Expiry.Send(life).Life
+		applied.Life = f.Entries.Expiry.Send(life).Life
 		applied.Checked = time.Now()
 	}
 }
 
-func (g *Group) view() *peers.View { return g.Entries.Members.View() }
+func (f *Fanout) view() *peers.View { return f.Entries.Members.View() }
 
 // holdersResult is the outcome of sending a write to the key's holders or backups.
 type holdersResult struct {
@@ -151,20 +151,20 @@ type holdersResult struct {
 // sendToBackups sends a Set to the members that keep a backup of its key. Each holder calls it
 // before it sends those members an invalidation. Otherwise they would drop the old value without
 // having the new one, and a crash of all holders would lose the key.
-func (g *Group) sendToBackups(
+func (f *Fanout) sendToBackups(
 	ctx context.Context, v *peers.View, hash uint64, applied message.Propagation,
 ) (result holdersResult) {
 	if applied.Action != message.StoreKey {
 		return result
 	}
-	result.sent = v.FindAll(g.Tenure.Audience().Backups(v, hash, v.MostReplicas(g.Entries.Replicas)))
+	result.sent = v.FindAll(f.Tenure.Audience().Backups(v, hash, v.MostReplicas(f.Entries.Replicas)))
 	if len(result.sent) == 0 {
 		return result
 	}
 	write := applied
 	write.IfHolder = true
-	newest, err := g.sendEach(result.sent, slow.Replica, func(p *peers.Peer) (uint64, error) {
-		return g.SendOrRemove(ctx, p, write)
+	newest, err := f.sendEach(result.sent, slow.Replica, func(p *peers.Peer) (uint64, error) {
+		return f.SendOrRemove(ctx, p, write)
 	})
 	result.newest = newest
 	result.errs = []error{err}
@@ -174,26 +174,26 @@ func (g *Group) sendToBackups(
 // sendToHolders sends a write to the key's holders, one at a time in ring order. A member gets the
 // value if its position is within its own replica count, and otherwise an invalidation. A member
 // that lacks the group is replaced by the next one on the ring.
-func (g *Group) sendToHolders(ctx context.Context, v *peers.View, hash uint64, applied message.Propagation) holdersResult {
+func (f *Fanout) sendToHolders(ctx context.Context, v *peers.View, hash uint64, applied message.Propagation) holdersResult {
 	result := holdersResult{sent: []*peers.Peer{peers.Self}}
-	holders := v.First(hash, g.audience(v).First(v, hash))
+	holders := v.First(hash, f.audience(v).First(v, hash))
 	for i := 0; i < len(holders); i++ {
 		var version uint64
 		var err error
-		began := g.Slow.Now()
+		began := f.Slow.Now()
 		switch p := holders[i]; {
-		case p.IsSelf() && g.Handoff.IsLeaving():
+		case p.IsSelf() && f.Handoff.IsLeaving():
 			continue
 		case p.IsSelf():
-		case result.holding < v.ReplicasOf(p, g.Entries.Replicas):
-			version, err = g.SendOrRemove(ctx, p, applied)
+		case result.holding < v.ReplicasOf(p, f.Entries.Replicas):
+			version, err = f.SendOrRemove(ctx, p, applied)
 			if err != nil && applied.Action == message.StoreKey {
-				g.Handoff.Missed(g.GroupHandoff, p, strings.Clone(applied.Key))
+				f.Handoff.Missed(f.Rebalancer, p, strings.Clone(applied.Key))
 			}
-			g.waited(p, slow.Replica, began)
+			f.waited(p, slow.Replica, began)
 		default:
-			version, err = g.sendToOther(ctx, v, p, applied)
-			g.waited(p, slow.Told, began)
+			version, err = f.sendToOther(ctx, v, p, applied)
+			f.waited(p, slow.Told, began)
 		}
 		result.newest = max(result.newest, version)
 		switch {
@@ -215,35 +215,35 @@ func (g *Group) sendToHolders(ctx context.Context, v *peers.View, hash uint64, a
 // othersOf returns the members that need an invalidation of the keys with hash, once the holders
 // have the write. lacking lists the holders without the group. If one of them has a zone, any
 // member may have replaced it, so othersOf returns all members.
-func (g *Group) othersOf(v *peers.View, hash uint64, lacking []*peers.Peer) []*peers.Peer {
+func (f *Fanout) othersOf(v *peers.View, hash uint64, lacking []*peers.Peer) []*peers.Peer {
 	if slices.ContainsFunc(lacking, func(p *peers.Peer) bool { return p.Zone != "" }) {
 		return v.Everyone()
 	}
-	return g.audience(v).Others(v, hash)
+	return f.audience(v).Others(v, hash)
 }
 
 // sendToOthers invalidates a key on the given members, and on recently failed ones. It returns the
 // highest version in a reply.
-func (g *Group) sendToOthers(
+func (f *Fanout) sendToOthers(
 	ctx context.Context, v *peers.View, others []*peers.Peer, applied message.Propagation,
 ) (newest uint64, err error) {
-	newest, err = g.sendEach(others, slow.Told, func(p *peers.Peer) (uint64, error) {
-		return g.sendToOther(ctx, v, p, applied)
+	newest, err = f.sendEach(others, slow.Told, func(p *peers.Peer) (uint64, error) {
+		return f.sendToOther(ctx, v, p, applied)
 	})
-	g.notifyFailed(ctx, applied)
-	late := g.audience(g.view()).Late(v)
+	f.notifyFailed(ctx, applied)
+	late := f.audience(f.view()).Late(v)
 	if len(late) == 0 {
 		return newest, err
 	}
-	newer, missed := g.sendEach(late, slow.Told, func(p *peers.Peer) (uint64, error) {
-		return g.send(ctx, p, applied.AsRemoval())
+	newer, missed := f.sendEach(late, slow.Told, func(p *peers.Peer) (uint64, error) {
+		return f.send(ctx, p, applied.AsRemoval())
 	})
 	return max(newest, newer), message.Merge(err, missed)
 }
 
 // JoinedSince returns the members that have joined since the view v.
-func (g *Group) JoinedSince(v *peers.View) []*peers.Peer {
-	if later := g.view(); later != v {
+func (f *Fanout) JoinedSince(v *peers.View) []*peers.Peer {
+	if later := f.view(); later != v {
 		return peers.Without(slices.Clone(later.Others), v.Others)
 	}
 	return nil
@@ -254,13 +254,13 @@ func (g *Group) JoinedSince(v *peers.View) []*peers.Peer {
 // During a ring change, a former holder may not know yet that it was replaced, and still answer for
 // the key. In a group without an origin, it would report the key as absent after an invalidation.
 // So it is sent the new value instead, and stores it if it considers itself a holder.
-func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, applied message.Propagation) (uint64, error) {
-	mayMiss := applied.Action == message.StoreKey && !g.Entries.HasOrigin && time.Now().Before(v.WarmUntil())
-	if mayMiss && v.HeldBefore(g.Store.Hash(applied.Key), p, g.Entries.Replicas) {
+func (f *Fanout) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, applied message.Propagation) (uint64, error) {
+	mayMiss := applied.Action == message.StoreKey && !f.Entries.HasOrigin && time.Now().Before(v.WarmUntil())
+	if mayMiss && v.HeldBefore(f.Store.Hash(applied.Key), p, f.Entries.Replicas) {
 		applied.IfHolder = true
-		return g.SendOrRemove(ctx, p, applied)
+		return f.SendOrRemove(ctx, p, applied)
 	}
-	return g.send(ctx, p, applied.AsRemoval())
+	return f.send(ctx, p, applied.AsRemoval())
 }
 
 // notifyFailed sends a write to the recently failed members: see peers.Failed. A former holder of
@@ -268,21 +268,21 @@ func (g *Group) sendToOther(ctx context.Context, v *peers.View, p *peers.Peer, a
 // the "failed" member may still own the key, and an invalidation would leave it without a value.
 //
 // A process that never was a member gets no value, because it could not detect a missed write.
-func (g *Group) notifyFailed(ctx context.Context, r message.Propagation) {
-	v := g.view()
+func (f *Fanout) notifyFailed(ctx context.Context, r message.Propagation) {
+	v := f.view()
 	failed := v.RecentlyFailed()
 	if r.Action.IsOfOneKey() {
-		failed = g.failedHolders(v, g.Store.Hash(r.Key))
+		failed = f.failedHolders(v, f.Store.Hash(r.Key))
 	}
 	task.Each(len(failed), func(i int) {
 		p := failed[i]
 		write := r
-		if r.Action == message.StoreKey && (!p.WasMember || !v.HeldBefore(g.Store.Hash(r.Key), p.Peer, g.Entries.Replicas)) {
+		if r.Action == message.StoreKey && (!p.WasMember || !v.HeldBefore(f.Store.Hash(r.Key), p.Peer, f.Entries.Replicas)) {
 			write = r.AsRemoval()
 		}
-		defer g.waited(p.Peer, slow.Failed, g.Slow.Now())
+		defer f.waited(p.Peer, slow.Failed, f.Slow.Now())
 		p.Notify(ctx, func(ctx context.Context) error {
-			_, err := g.SendOrRemove(ctx, p.Peer, write)
+			_, err := f.SendOrRemove(ctx, p.Peer, write)
 			return err
 		})
 	})
@@ -291,14 +291,14 @@ func (g *Group) notifyFailed(ctx context.Context, r message.Propagation) {
 // place ensures that some member keeps a value that was just Set here. A leaving member may already
 // have handed off its entries, so place sends the value to the key's next owners, and fails if none
 // accepts it. If this member is not a holder of the key, the value is handed off in the background.
-func (g *Group) place(ctx context.Context, hash uint64, key string) error {
-	switch v := g.view(); {
-	case g.MemberState.IsSealed(), g.Handoff.IsLeaving() && len(v.Others) > 0:
-		if !g.Handoff.Replicate(ctx, g.GroupHandoff, hash, key) {
+func (f *Fanout) place(ctx context.Context, hash uint64, key string) error {
+	switch v := f.view(); {
+	case f.MemberState.IsSealed(), f.Handoff.IsLeaving() && len(v.Others) > 0:
+		if !f.Handoff.Replicate(ctx, f.Rebalancer, hash, key) {
 			return message.ErrLeft
 		}
-	case !v.Holds(hash, g.Entries.Replicas):
-		g.Handoff.Misplaced(g.GroupHandoff, hash, key)
+	case !v.Holds(hash, f.Entries.Replicas):
+		f.Handoff.Misplaced(f.Rebalancer, hash, key)
 	}
 	return nil
 }

@@ -45,7 +45,7 @@ func pass(d time.Duration) {
 
 // member is the member "a", with one group. The other members run only package tenure.
 type member struct {
-	propagation.Group
+	propagation.Fanout
 	t       *testing.T
 	clock   hlc.Clock
 	peers   map[rune]*peerstest.Peer
@@ -61,7 +61,7 @@ func asMember(t *testing.T, replicas int, test func(t *testing.T, m *member)) {
 		for _, name := range everyone {
 			m.peers[name], m.tenures[name] = peerstest.Listen(t, host, name), new(tenure.Node)
 			m.tenures[name].Init(tenure.Config{
-				Context: t.Context(), Tasks: new(task.Group), Clock: &m.clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
+				Context: t.Context(), Tasks: new(task.Scope), Clock: &m.clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
 			})
 			go m.tenures[name].Run(nil)
 		}
@@ -81,7 +81,7 @@ func (m *member) initNode(host membership.Network) {
 	m.Node = &propagation.Node{Peers: new(peers.Set), Tenure: m.tenures['a'], Handoff: new(handoff.Manager), MemberState: new(memberstate.Node)}
 	m.Handoff.Init()
 	m.Peers.Init(peers.Config{
-		Self: peers.Member{Name: "a", Weight: 1}, Context: m.t.Context(), Tasks: new(task.Group), Clock: &m.clock, Connect: peerstest.Connect(host),
+		Self: peers.Member{Name: "a", Weight: 1}, Context: m.t.Context(), Tasks: new(task.Scope), Clock: &m.clock, Connect: peerstest.Connect(host),
 		Patience: time.Second,
 		OnChange: m.noteView, OnUp: nothing,
 	})
@@ -94,31 +94,31 @@ func (m *member) initGroup(replicas int) {
 		m.t.Fatal(err)
 	}
 	flights, leases := new(keystate.Table), new(nearcache.Node)
-	m.Context, m.Tasks, m.Order = m.t.Context(), new(task.Group), new(order.Group)
-	flights.Init(keystate.Config{Context: m.Context, Tasks: new(task.Group), MemberState: new(memberstate.Node), Clock: &m.clock, Cache: cache, Hash: peerstest.Space.Hash})
+	m.Context, m.Tasks, m.Order = m.t.Context(), new(task.Scope), new(order.Sequencer)
+	flights.Init(keystate.Config{Context: m.Context, Tasks: new(task.Scope), MemberState: new(memberstate.Node), Clock: &m.clock, Cache: cache, Hash: peerstest.Space.Hash})
 	leases.Init(nearcache.Config{Context: m.Context, Tasks: m.Tasks, MemberState: new(memberstate.Node)})
-	m.Near = leases.NewGroup(nearcache.GroupConfig{Name: "g", KeyState: flights, Cache: cache})
-	m.GroupTenure = m.Tenure.NewGroup(tenure.GroupConfig{
-		Name: "g", JournalBytes: tenure.JournalBytes(0), Store: &m.Group, Cache: cache, OnMember: func(string) {},
+	m.Near = leases.NewCoordinator(nearcache.CoordinatorConfig{Name: "g", KeyState: flights, Cache: cache})
+	m.Claim = m.Tenure.NewClaim(tenure.ClaimConfig{
+		Name: "g", JournalBytes: tenure.JournalBytes(0), Store: &m.Fanout, Cache: cache, OnMember: func(string) {},
 	})
 	m.Store = &order.Store{
 		Cache: cache, KeyState: flights, Clock: &m.clock, Expiry: &expiry.Policy{Clock: &m.clock}, Sizes: new(meter.Sizes), MaxValueBytes: 1 << 20,
 	}
 	m.Store.Expiry.SetTimes(expiry.Times{})
 	m.Order.Init(order.Config{Store: m.Store})
-	m.GroupHandoff = &handoff.Group{Store: &visibility.Store{
+	m.Rebalancer = &handoff.Rebalancer{Store: &visibility.Store{
 		Cache: cache, Expiry: m.Store.Expiry, Name: "g", Space: peerstest.Space, KeyState: flights, Replicas: replicas, HasOrigin: true,
-		Members: m.Peers.NewGroup(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, MemberState: new(memberstate.Node),
+		Members: m.Peers.NewRoster(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, MemberState: new(memberstate.Node),
 		Near: m.Near,
 	}}
-	m.Entries = m.GroupHandoff.Store
-	m.Everyone = broadcast.Group{Group: &m.Group}
-	m.Snapshot = &snapshot.Group{Node: new(snapshot.Node)}
-	m.GroupHandoff.Clocks = new(order.Node)
-	m.GroupHandoff.Clocks.Init()
-	m.GroupHandoff.Init()
+	m.Entries = m.Rebalancer.Store
+	m.Everyone = broadcast.AllMembers{Fanout: &m.Fanout}
+	m.Snapshot = &snapshot.Keeper{Node: new(snapshot.Node)}
+	m.Rebalancer.Clocks = new(order.Node)
+	m.Rebalancer.Clocks.Init()
+	m.Rebalancer.Init()
 	m.Entries.Members.Open()
-	m.GroupTenure.Open()
+	m.Claim.Open()
 }
 
 // noteView gives all members of a view that same view.
@@ -251,7 +251,7 @@ func TestPropagationReachesAllIfAReplicaInAnotherZoneLacksTheGroup(t *testing.T)
 func TestPropagationReplacesAReplicaThatHasJustCreatedOtherGroups(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.peers['b'].Answers(transport.Response{Code: transport.UnknownGroup}, 10*time.Millisecond)
-		time.AfterFunc(5*time.Millisecond, func() { m.Peers.NewGroup(t.Context(), "other", 1, nothing).NoteHas("b") })
+		time.AfterFunc(5*time.Millisecond, func() { m.Peers.NewRoster(t.Context(), "other", 1, nothing).NoteHas("b") })
 		m.tells(m.set(peerstest.KeyOf(everyone, "abc")))
 		m.hasSent("b:set c:set")
 	})

@@ -25,44 +25,44 @@ type Invalidation struct {
 // BeginRemoveAll starts to invalidate the keys with prefix on all members, or all keys if prefix is
 // empty. When the invalidation finishes, it calls the function ended with its version. It fails if
 // ctx ends, or the group closes, before the invalidation can begin.
-func (g *Group) BeginRemoveAll(ctx context.Context, prefix string, ended func(version uint64)) (*Invalidation, error) {
+func (f *Fanout) BeginRemoveAll(ctx context.Context, prefix string, ended func(version uint64)) (*Invalidation, error) {
 	if prefix != "" {
 		// Wait for room before any writes are paused. All members remember roughly the same
 		// prefixes, so the others probably have room too.
-		if err := g.Store.AwaitRoom(ctx, prefix); err != nil {
+		if err := f.Store.AwaitRoom(ctx, prefix); err != nil {
 			return nil, err
 		}
 	}
-	if !g.Tenure.AwaitMembers(ctx) {
-		if g.Context.Err() != nil {
+	if !f.Tenure.AwaitMembers(ctx) {
+		if f.Context.Err() != nil {
 			return nil, &message.Refusal{Code: message.NotNow, Text: "the group is closed"}
 		}
 		return nil, &message.UnreachableError{Err: ctx.Err()}
 	}
-	if err := g.awaitQuorum(ctx); err != nil {
+	if err := f.awaitQuorum(ctx); err != nil {
 		return nil, err
 	}
 	// A member that joins later gets no hold, so it must not become an owner before the
 	// invalidation finishes. Tenure.Begin delays its takeover until running.End.
 	r := &Invalidation{done: make(chan struct{})}
-	running := g.Tenure.Begin()
+	running := f.Tenure.Begin()
 	run := func(ctx context.Context) {
 		defer close(r.done)
-		version, isConfirmed, err := g.removeAll(ctx, prefix)
+		version, isConfirmed, err := f.removeAll(ctx, prefix)
 		if err == nil {
-			err = g.checkRemovedAll(ctx, running, isConfirmed)
+			err = f.checkRemovedAll(ctx, running, isConfirmed)
 		}
 		running.End()
 		ended(version)
 		r.err = err
-		r.applied = err == nil || (message.IsUnreachable(err) && g.hasReadableJournal())
+		r.applied = err == nil || (message.IsUnreachable(err) && f.hasReadableJournal())
 	}
 	detached := func() {
-		ctx, cancel := context.WithTimeout(g.Context, order.PropagationTimeout)
+		ctx, cancel := context.WithTimeout(f.Context, order.PropagationTimeout)
 		defer cancel()
 		run(ctx)
 	}
-	if g.view().IsAlone() || !g.Tasks.Go(detached) {
+	if f.view().IsAlone() || !f.Tasks.Go(detached) {
 		run(ctx)
 	}
 	return r, nil
@@ -105,21 +105,21 @@ func (r *Invalidation) isOver() bool {
 // RecordMissed records in this member's journal that the members named in missed lack an
 // invalidation of key, so that they fetch it later. It returns false if one of them is not in the
 // view, or if the journal cannot be fetched.
-func (g *Group) RecordMissed(key string, version uint64, missed []string) bool {
+func (f *Fanout) RecordMissed(key string, version uint64, missed []string) bool {
 	for _, name := range missed {
-		p := g.view().Find(name)
-		if p == nil || !g.hasReadableJournal() {
+		p := f.view().Find(name)
+		if p == nil || !f.hasReadableJournal() {
 			return false
 		}
-		g.GroupTenure.Missed(tenure.ID(p.ID), tenure.Write{Key: key, Version: version})
+		f.Claim.Missed(tenure.ID(p.ID), tenure.Write{Key: key, Version: version})
 	}
 	return true
 }
 
 // hasReadableJournal reports whether other members can ask this one for the writes that they
 // missed.
-func (g *Group) hasReadableJournal() bool {
-	return g.Context.Err() == nil && !g.MemberState.IsSealed() && !g.MemberState.IsOffRing()
+func (f *Fanout) hasReadableJournal() bool {
+	return f.Context.Err() == nil && !f.MemberState.IsSealed() && !f.MemberState.IsOffRing()
 }
 
 // removeAll asks all members to pause writes to the keys with prefix (see message.Hold), and then
@@ -130,17 +130,17 @@ func (g *Group) hasReadableJournal() bool {
 // invalidation. So if there is such a member, all members get the invalidation a second time.
 //
 // isConfirmed says that another member has acknowledged both the hold and the invalidation.
-func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, isConfirmed bool, err error) {
-	r := message.Propagation{Action: message.RemovePrefix, Key: prefix, Hold: g.Store.Clock.NowWrite()}
+func (f *Fanout) removeAll(ctx context.Context, prefix string) (version uint64, isConfirmed bool, err error) {
+	r := message.Propagation{Action: message.RemovePrefix, Key: prefix, Hold: f.Store.Clock.NowWrite()}
 	if prefix == "" {
 		r.Action = message.Purge
 	}
-	v := g.view()
-	holding := g.hold(ctx, v, prefix, r.Hold)
-	r.Version = g.Store.Clock.NowWrite()
+	v := f.view()
+	holding := f.hold(ctx, v, prefix, r.Hold)
+	r.Version = f.Store.Clock.NowWrite()
 	var confirmed atomic.Bool
-	again, err := g.sendEach(v.Everyone(), slow.RemoveAll, func(p *peers.Peer) (uint64, error) {
-		version, err := g.send(ctx, p, r)
+	again, err := f.sendEach(v.Everyone(), slow.RemoveAll, func(p *peers.Peer) (uint64, error) {
+		version, err := f.send(ctx, p, r)
 		if !slices.Contains(holding, p) {
 			return version, err
 		}
@@ -149,37 +149,37 @@ func (g *Group) removeAll(ctx context.Context, prefix string) (version uint64, i
 		}
 		return 0, err
 	})
-	rest := g.JoinedSince(v)
+	rest := f.JoinedSince(v)
 	if again > 0 {
 		r.Version = max(r.Version, again)
-		rest = g.view().Everyone()
+		rest = f.view().Everyone()
 	}
-	_, missed := g.sendEach(rest, slow.RemoveAll, func(p *peers.Peer) (uint64, error) { return g.send(ctx, p, r) })
-	g.notifyFailed(ctx, r)
+	_, missed := f.sendEach(rest, slow.RemoveAll, func(p *peers.Peer) (uint64, error) { return f.send(ctx, p, r) })
+	f.notifyFailed(ctx, r)
 	return r.Version, confirmed.Load(), message.Merge(err, missed)
 }
 
 // ServeHold handles another member's request to pause the writes to a prefix.
-func (g *Group) ServeHold(m message.Hold) message.Ack {
-	v := g.Peers.View()
+func (f *Fanout) ServeHold(m message.Hold) message.Ack {
+	v := f.Peers.View()
 	if m.Ring != v.Ring.Fingerprint() {
-		g.otherRing.Note()
+		f.otherRing.Note()
 	}
 	var initiator string
 	if i := slices.IndexFunc(v.Others, func(p *peers.Peer) bool { return p.ID == m.From }); i >= 0 {
 		initiator = v.Others[i].Name
 	} else if m.Ring != v.Ring.Fingerprint() {
-		g.otherRingOffRing.Note()
+		f.otherRingOffRing.Note()
 	}
-	return message.Ack{Version: g.Store.KeyState.Holds.Add(initiator, m.Prefix, m.ID)}
+	return message.Ack{Version: f.Store.KeyState.Holds.Add(initiator, m.Prefix, m.ID)}
 }
 
 // revokeUnreached is called after an invalidation of many keys. If the initiating member has a
 // different ring, it may not know a member that has copies from this one. Then all copies are
 // revoked.
-func (g *Group) revokeUnreached() {
-	if g.otherRing.IsWithin(keystate.MaxHold) {
-		g.Near.RevokeAll()()
+func (f *Fanout) revokeUnreached() {
+	if f.otherRing.IsWithin(keystate.MaxHold) {
+		f.Near.RevokeAll()()
 	}
 }
 
@@ -188,19 +188,19 @@ func (g *Group) revokeUnreached() {
 //
 // The result includes members that lack the group. If such a member creates the group meanwhile, it
 // has no older entries, and orders no write until the invalidation finishes.
-func (g *Group) hold(ctx context.Context, v *peers.View, prefix string, id uint64) (holding []*peers.Peer) {
-	g.Store.KeyState.Holds.Add("", prefix, id)
+func (f *Fanout) hold(ctx context.Context, v *peers.View, prefix string, id uint64) (holding []*peers.Peer) {
+	f.Store.KeyState.Holds.Add("", prefix, id)
 	// A recipient requires the sender's ring to match its own only if From is not in its view. A
 	// sender without a quorum lease may still be in that view, so it sends 0 to force the check.
-	from := g.MemberState.ID()
-	if g.Tenure.Quorum.IsRequired() && !g.needsLease() {
+	from := f.MemberState.ID()
+	if f.Tenure.Quorum.IsRequired() && !f.needsLease() {
 		from = 0
 	}
 	holding = make([]*peers.Peer, len(v.Others)) // nil where the hold failed
 	task.Each(len(v.Others), func(i int) {
-		defer g.waited(v.Others[i], slow.RemoveAll, g.Slow.Now())
-		hold := message.Hold{Prefix: prefix, ID: id, From: from, Ring: g.Peers.View().Ring.Fingerprint()}
-		if hold.Send(ctx, v.Others[i], g.Entries.Name) {
+		defer f.waited(v.Others[i], slow.RemoveAll, f.Slow.Now())
+		hold := message.Hold{Prefix: prefix, ID: id, From: from, Ring: f.Peers.View().Ring.Fingerprint()}
+		if hold.Send(ctx, v.Others[i], f.Entries.Name) {
 			holding[i] = v.Others[i]
 		}
 	})

@@ -30,25 +30,25 @@ var (
 
 // needsLease reports whether this member needs a quorum lease. A member that is off the ring or has
 // left needs none: it is granted no lease, and no owner relies on it.
-func (g *Group) needsLease() bool {
-	return g.Tenure.Quorum.IsRequired() && !g.MemberState.IsOffRing() && !g.MemberState.IsSealed()
+func (f *Fanout) needsLease() bool {
+	return f.Tenure.Quorum.IsRequired() && !f.MemberState.IsOffRing() && !f.MemberState.IsSealed()
 }
 
-func (g *Group) awaitQuorum(ctx context.Context) error {
-	if !g.needsLease() {
+func (f *Fanout) awaitQuorum(ctx context.Context) error {
+	if !f.needsLease() {
 		return nil
 	}
-	return g.Tenure.Quorum.Await(ctx)
+	return f.Tenure.Quorum.Await(ctx)
 }
 
 // checkRemovedAll returns nil if an invalidation of many keys may succeed, once all members in the
 // view have it. An initiator without a lease may know too few members, or none. It relies on the
 // lease of a recipient: see checkForwarded.
-func (g *Group) checkRemovedAll(ctx context.Context, running tenure.Running, isConfirmed bool) error {
+func (f *Fanout) checkRemovedAll(ctx context.Context, running tenure.Running, isConfirmed bool) error {
 	switch {
-	case g.needsLease():
+	case f.needsLease():
 		return running.AwaitQuorum(ctx)
-	case g.Tenure.Quorum.IsRequired() && !isConfirmed:
+	case f.Tenure.Quorum.IsRequired() && !isConfirmed:
 		return errUnconfirmed
 	}
 	return nil
@@ -58,28 +58,28 @@ func (g *Group) checkRemovedAll(ctx context.Context, running tenure.Running, isC
 // without a quorum lease cannot know whether its invalidation of many keys reached all members, so
 // its ring must match the recipient's. A recipient without a lease cannot know either, so it
 // returns ErrLeft, which neither fails nor confirms the invalidation.
-func (g *Group) checkForwarded(ctx context.Context, action message.Action) error {
+func (f *Fanout) checkForwarded(ctx context.Context, action message.Action) error {
 	switch {
-	case action.IsOfOneKey() || !g.Tenure.Quorum.IsRequired():
-	case !g.needsLease():
+	case action.IsOfOneKey() || !f.Tenure.Quorum.IsRequired():
+	case !f.needsLease():
 		return message.ErrLeft
-	case g.otherRingOffRing.IsWithin(keystate.MaxHold):
+	case f.otherRingOffRing.IsWithin(keystate.MaxHold):
 		return errOtherRing
 	}
-	return g.awaitQuorum(ctx)
+	return f.awaitQuorum(ctx)
 }
 
 // checkHandoff returns nil if all writes of the keys with hash will reach this member, so that it
 // may store a handed-off entry for such a key.
-func (g *Group) checkHandoff(ctx context.Context, hash uint64) error {
-	if !g.Tenure.Quorum.IsRequired() {
+func (f *Fanout) checkHandoff(ctx context.Context, hash uint64) error {
+	if !f.Tenure.Quorum.IsRequired() {
 		return nil
 	}
-	if err := g.Tenure.Quorum.AwaitServing(ctx); err != nil {
+	if err := f.Tenure.Quorum.AwaitServing(ctx); err != nil {
 		return err
 	}
-	isUnaware := func(p *peers.Peer) bool { return !p.IsSelf() && g.Tenure.Unheard(tenure.ID(p.ID)) > 0 }
-	if g.Entries.IsElsewhere(hash) && slices.ContainsFunc(g.view().Holders(hash, g.Entries.Replicas), isUnaware) {
+	isUnaware := func(p *peers.Peer) bool { return !p.IsSelf() && f.Tenure.Unheard(tenure.ID(p.ID)) > 0 }
+	if f.Entries.IsElsewhere(hash) && slices.ContainsFunc(f.view().Holders(hash, f.Entries.Replicas), isUnaware) {
 		return errUnheard
 	}
 	return nil

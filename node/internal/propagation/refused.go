@@ -84,6 +84,6 @@ func (n *Node) NoteRefused(group string, w message.Propagation) bool {
 
 // ApplyRefused applies the invalidations that arrived before the member had the group. Call it
 // after the group becomes visible to requests, and before the group takes over any key.
-func (g *Group) ApplyRefused() {
-	g.Learn(g.Context, slices.Concat(g.refusedPrefixes.of(g.Entries.Name), g.refusedKeys.of(g.Entries.Name)))
+func (f *Fanout) ApplyRefused() {
+	f.Learn(f.Context, slices.Concat(f.refusedPrefixes.of(f.Entries.Name), f.refusedKeys.of(f.Entries.Name)))
 }

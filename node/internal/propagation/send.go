@@ -19,12 +19,12 @@ import (
 )
 
 // sendEach calls send for all members concurrently. It returns the highest version in a reply.
-func (g *Group) sendEach(
+func (f *Fanout) sendEach(
 	members []*peers.Peer, why slow.Reason, send func(*peers.Peer) (uint64, error),
 ) (newest uint64, err error) {
 	versions, errs := make([]uint64, len(members)), make([]error, len(members))
 	task.Each(len(members), func(i int) {
-		defer g.waited(members[i], why, g.Slow.Now())
+		defer f.waited(members[i], why, f.Slow.Now())
 		versions[i], errs[i] = send(members[i])
 		if errors.Is(errs[i], message.ErrLeft) {
 			errs[i] = nil
@@ -33,79 +33,79 @@ func (g *Group) sendEach(
 	return slices.Max(append(versions, 0)), message.Merge(errs...)
 }
 
-// waited records in g.Slow how long a write has waited for p, unless p is this member.
-func (g *Group) waited(p *peers.Peer, why slow.Reason, since slow.Time) {
+// waited records in f.Slow how long a write has waited for p, unless p is this member.
+func (f *Fanout) waited(p *peers.Peer, why slow.Reason, since slow.Time) {
 	if !p.IsSelf() {
-		g.Slow.Waited(p.Name, why, since)
+		f.Slow.Waited(p.Name, why, since)
 	}
 }
 
 // SendOrRemove sends a write of one key to p, and returns the version in the reply. If p refuses
 // the value of a Set, it is sent an invalidation instead. If only the proof was missing, a hint
 // brings it the key's current value later.
-func (g *Group) SendOrRemove(ctx context.Context, p *peers.Peer, write message.Propagation) (uint64, error) {
-	version, err := g.send(ctx, p, write)
+func (f *Fanout) SendOrRemove(ctx context.Context, p *peers.Peer, write message.Propagation) (uint64, error) {
+	version, err := f.send(ctx, p, write)
 	if errors.Is(err, message.ErrUnproven) {
-		defer g.Handoff.Missed(g.GroupHandoff, p, strings.Clone(write.Key))
+		defer f.Handoff.Missed(f.Rebalancer, p, strings.Clone(write.Key))
 	}
 	_, refused := errors.AsType[*message.Refusal](err)
 	if refused && !errors.Is(err, message.ErrLeft) && write.Action == message.StoreKey {
-		return g.send(ctx, p, write.AsRemoval())
+		return f.send(ctx, p, write.AsRemoval())
 	}
 	return version, err
 }
 
 // send applies a write at a member, which may be Self. It returns the version of the write, or a
 // newer one that the member knows. It fails with a *message.UnreachableError or *message.Refusal.
-func (g *Group) send(ctx context.Context, p *peers.Peer, r message.Propagation) (uint64, error) {
+func (f *Fanout) send(ctx context.Context, p *peers.Peer, r message.Propagation) (uint64, error) {
 	if p.IsSelf() {
 		r.Check = message.Check{} // it is not in transit
-		version, _, err := g.Apply(ctx, &r)
+		version, _, err := f.Apply(ctx, &r)
 		return version, err
 	}
-	version, err := g.sendToPeer(ctx, p, r)
+	version, err := f.sendToPeer(ctx, p, r)
 	if missed, ok := errors.AsType[*message.UnreachableError](err); ok && len(missed.Members) > 0 {
-		g.GroupTenure.Missed(tenure.ID(p.ID), tenure.Write{Key: r.Key, Version: r.Version, Prefix: !r.Action.IsOfOneKey()})
+		f.Claim.Missed(tenure.ID(p.ID), tenure.Write{Key: r.Key, Version: r.Version, Prefix: !r.Action.IsOfOneKey()})
 	}
 	return version, err
 }
 
-func (g *Group) sendToPeer(ctx context.Context, p *peers.Peer, w message.Propagation) (uint64, error) {
-	ack, err := g.sendChecked(ctx, p, w)
+func (f *Fanout) sendToPeer(ctx context.Context, p *peers.Peer, w message.Propagation) (uint64, error) {
+	ack, err := f.sendChecked(ctx, p, w)
 	switch {
 	case p.Draining && errors.Is(err, syscall.ECONNREFUSED): // it has exited; gossip may lag
 		return 0, message.ErrLeft
-	case err != nil && ctx.Err() == nil && g.Peers.HasLeft(ctx, p):
+	case err != nil && ctx.Err() == nil && f.Peers.HasLeft(ctx, p):
 		return 0, message.ErrLeft
 	case err != nil:
 		return 0, &message.UnreachableError{Members: []string{p.Name}, Err: err}
 	case errors.Is(ack.Err, message.ErrOldRelease):
-		return g.removePrefixAtFirstRelease(ctx, p, w)
+		return f.removePrefixAtFirstRelease(ctx, p, w)
 	}
 	return ack.Version, ack.Err
 }
 
 // sendChecked sends a write to p. While p answers a Set with message.ErrUnproven, it checks the
 // value again and resends it, up to order.MaxSends times.
-func (g *Group) sendChecked(ctx context.Context, p *peers.Peer, w message.Propagation) (message.Ack, error) {
+func (f *Fanout) sendChecked(ctx context.Context, p *peers.Peer, w message.Propagation) (message.Ack, error) {
 	if w.Action != message.StoreKey {
-		return w.Send(ctx, p, g.Entries.Name)
+		return w.Send(ctx, p, f.Entries.Name)
 	}
 	if w.Checked.IsZero() { // this member has just applied it, for a member of an earlier release
 		w.Checked = time.Now()
 	}
-	clocks := g.GroupHandoff.Clocks
+	clocks := f.Rebalancer.Clocks
 	for sends := 1; ; sends++ {
 		w.Expires = clocks.ExpiryAt(p, w.Checked)
-		ack, err := w.Send(ctx, p, g.Entries.Name)
+		ack, err := w.Send(ctx, p, f.Entries.Name)
 		if !errors.Is(ack.Err, message.ErrUnproven) || sends == order.MaxSends {
 			return ack, err
 		}
-		if !clocks.ReadClock(ctx, p, g.Entries.Name) {
+		if !clocks.ReadClock(ctx, p, f.Entries.Name) {
 			return ack, nil
 		}
 		w.Checked = time.Now()
-		if !g.Store.KeyState.State(g.Store.Hash(w.Key), w.Key).IsLast(w.Version) {
+		if !f.Store.KeyState.State(f.Store.Hash(w.Key), w.Key).IsLast(w.Version) {
 			return ack, nil
 		}
 	}
@@ -113,12 +113,12 @@ func (g *Group) sendChecked(ctx context.Context, p *peers.Peer, w message.Propag
 
 // removePrefixAtFirstRelease sends a purge to a member of release 1, which cannot invalidate by
 // prefix.
-func (g *Group) removePrefixAtFirstRelease(ctx context.Context, p *peers.Peer, w message.Propagation) (uint64, error) {
-	if !g.Entries.HasOrigin { // a purge would lose the only copies of other keys
+func (f *Fanout) removePrefixAtFirstRelease(ctx context.Context, p *peers.Peer, w message.Propagation) (uint64, error) {
+	if !f.Entries.HasOrigin { // a purge would lose the only copies of other keys
 		return 0, ErrFirstRelease(p.Name)
 	}
 	w.Action, w.Key = message.Purge, ""
-	return g.send(ctx, p, w)
+	return f.send(ctx, p, w)
 }
 
 // ErrFirstRelease returns the error for an operation that a member of the first release does not

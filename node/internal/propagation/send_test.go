@@ -33,7 +33,7 @@ func TestPropagationNamesAndRecordsAMemberThatMissesTheWrite(t *testing.T) {
 	asMember(t, 3, func(t *testing.T, m *member) {
 		m.peers['c'].Answers(transport.Response{Code: transport.Internal}, 0)
 		var learned atomic.Pointer[[]tenure.Write]
-		m.tenures['c'].NewGroup(tenure.GroupConfig{Name: "g", Store: learner{&learned}, OnMember: func(string) {}}).Open()
+		m.tenures['c'].NewClaim(tenure.ClaimConfig{Name: "g", Store: learner{&learned}, OnMember: func(string) {}}).Open()
 		pass(settled)
 		r := m.set(peerstest.KeyOf(everyone, "acb"))
 		_, err := m.Propagate(t.Context(), r)

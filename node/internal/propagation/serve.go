@@ -12,119 +12,119 @@ import (
 )
 
 // Serve applies a write that another member has ordered.
-func (g *Group) Serve(ctx context.Context, w message.Propagation) message.Ack {
-	w.Checked = g.GroupHandoff.Clocks.CheckedAt(w.Expires)
-	ack := g.applyAndForward(ctx, w)
+func (f *Fanout) Serve(ctx context.Context, w message.Propagation) message.Ack {
+	w.Checked = f.Rebalancer.Clocks.CheckedAt(w.Expires)
+	ack := f.applyAndForward(ctx, w)
 	if ack.Err == nil {
-		ack.Err = g.checkForwarded(ctx, w.Action)
+		ack.Err = f.checkForwarded(ctx, w.Action)
 	}
 	return ack
 }
 
-func (g *Group) applyAndForward(ctx context.Context, w message.Propagation) message.Ack {
-	hash := g.Store.Hash(w.Key)
+func (f *Fanout) applyAndForward(ctx context.Context, w message.Propagation) message.Ack {
+	hash := f.Store.Hash(w.Key)
 	switch {
 	case w.Action != message.StoreKey:
-	case g.MemberState.IsSealed():
+	case f.MemberState.IsSealed():
 		return message.Ack{Err: message.ErrLeft}
-	case w.FromOwner && w.Checked.IsZero() && w.Version < g.RefusedUntil:
+	case w.FromOwner && w.Checked.IsZero() && w.Version < f.RefusedUntil:
 		w = w.AsRemoval()
 	case !w.IfHolder:
-		return message.Ack{Version: w.Version, Err: g.serveAsReplica(ctx, hash, &w)}
-	case !g.keeps(hash):
+		return message.Ack{Version: w.Version, Err: f.serveAsReplica(ctx, hash, &w)}
+	case !f.keeps(hash):
 		w = w.AsRemoval()
 	}
-	_, held := g.Store.Cache.Peek(w.Key)
-	version, first, err := g.Apply(ctx, &w)
+	_, held := f.Store.Cache.Peek(w.Key)
+	version, first, err := f.Apply(ctx, &w)
 	switch {
 	case err != nil:
-	case first && (w.FromOwner || !g.isForwarding(hash, w.Version)):
-		version, err = g.Forward(ctx, w, version, held, true)
+	case first && (w.FromOwner || !f.isForwarding(hash, w.Version)):
+		version, err = f.Forward(ctx, w, version, held, true)
 	case w.FromOwner:
 		// This member has seen the write before, so report any higher minimum version to the owner.
-		version = max(version, g.Store.KeyState.MinVersion(hash, w.Key))
-		version, err = g.Forward(ctx, w, version, true, false)
+		version = max(version, f.Store.KeyState.MinVersion(hash, w.Key))
+		version, err = f.Forward(ctx, w, version, true, false)
 	}
 	return message.Ack{Version: version, Err: err}
 }
 
 // keeps reports whether this member holds the keys with hash, or keeps a backup of them.
-func (g *Group) keeps(hash uint64) bool {
-	return g.view().Holds(hash, g.Entries.Replicas) || g.Entries.NeedsBackup(hash)
+func (f *Fanout) keeps(hash uint64) bool {
+	return f.view().Holds(hash, f.Entries.Replicas) || f.Entries.NeedsBackup(hash)
 }
 
 // serveAsReplica stores the value of a write, and forwards the write.
-func (g *Group) serveAsReplica(ctx context.Context, hash uint64, w *message.Propagation) error {
-	g.Handoff.ExpectStray(g.Entries, hash)
+func (f *Fanout) serveAsReplica(ctx context.Context, hash uint64, w *message.Propagation) error {
+	f.Handoff.ExpectStray(f.Entries, hash)
 	set := func() error {
-		_, _, err := g.Store.Set(hash, w)
+		_, _, err := f.Store.Set(hash, w)
 		return err
 	}
-	if err := g.store(ctx, hash, w.Key, set); err != nil {
+	if err := f.store(ctx, hash, w.Key, set); err != nil {
 		return err
 	}
-	g.sendToBackups(ctx, g.view(), hash, *w) // a failure would recur in Forward below
-	_, err := g.Forward(ctx, w.AsRemoval(), w.Version, true, false)
+	f.sendToBackups(ctx, f.view(), hash, *w) // a failure would recur in Forward below
+	_, err := f.Forward(ctx, w.AsRemoval(), w.Version, true, false)
 	return err
 }
 
 // ServeHandoff stores an entry that another member has handed off.
-func (g *Group) ServeHandoff(ctx context.Context, m *message.Handoff) message.Ack {
-	if g.MemberState.IsSealed() {
+func (f *Fanout) ServeHandoff(ctx context.Context, m *message.Handoff) message.Ack {
+	if f.MemberState.IsSealed() {
 		return message.Ack{Err: message.ErrLeft}
 	}
-	v := g.view()
-	hash := g.Store.Hash(m.Key)
+	v := f.view()
+	hash := f.Store.Hash(m.Key)
 	arrived := time.Now()
-	transit := keystate.Transit{Checked: g.GroupHandoff.Clocks.CheckedAt(m.Expires), IsBulk: m.InBatch}
-	if v.Holds(hash, g.Entries.Replicas) {
+	transit := keystate.Transit{Checked: f.Rebalancer.Clocks.CheckedAt(m.Expires), IsBulk: m.InBatch}
+	if v.Holds(hash, f.Entries.Replicas) {
 		// Until the takeover, the owner may apply writes without knowing of this member. It sends
 		// them to the handoff's sender, which still has the entry, and so forwards them here.
-		g.GroupTenure.AwaitTakeover(ctx, v.Serial, hash)
+		f.Claim.AwaitTakeover(ctx, v.Serial, hash)
 	}
-	g.Handoff.ExpectStray(g.Entries, hash)
-	g.GroupHandoff.AwaitHolders(ctx, hash)
-	if err := g.checkHandoff(ctx, hash); err != nil {
+	f.Handoff.ExpectStray(f.Entries, hash)
+	f.Rebalancer.AwaitHolders(ctx, hash)
+	if err := f.checkHandoff(ctx, hash); err != nil {
 		return message.Ack{Err: err}
 	}
-	if g.view().IsDraining() { // the next owners may already have peeked here, and found nothing
+	if f.view().IsDraining() { // the next owners may already have peeked here, and found nothing
 		return message.Ack{Err: errLeaving}
 	}
-	if !transit.Checked.IsZero() && !g.getsWritesSince(hash, transit.Checked) {
+	if !transit.Checked.IsZero() && !f.getsWritesSince(hash, transit.Checked) {
 		return message.Ack{Err: message.ErrUnproven}
 	}
 	entry := m.Entry
 	if waited := time.Since(arrived); waited >= time.Millisecond {
 		entry.Sent = entry.Aged(waited)
 	}
-	before := g.Store.KeyState.State(hash, m.Key)
-	err := g.store(ctx, hash, m.Key, func() error { return g.Store.Put(hash, m.Key, &entry, transit) })
-	if before.IsAfter(m.Version) && g.Store.KeyState.State(hash, m.Key) != before {
-		g.replicateLateValue(hash, m.Key)
+	before := f.Store.KeyState.State(hash, m.Key)
+	err := f.store(ctx, hash, m.Key, func() error { return f.Store.Put(hash, m.Key, &entry, transit) })
+	if before.IsAfter(m.Version) && f.Store.KeyState.State(hash, m.Key) != before {
+		f.replicateLateValue(hash, m.Key)
 	}
 	return message.Ack{Version: m.Version, Err: err}
 }
 
 // getsWritesSince reports whether the writes of the keys with hash have been sent to this member
 // since a handoff's sender checked its entry. The owner sends them to a holder. Any other member
-// depends on the sender, which forwards them only briefly: see handoff.Group.IsHandingOff.
-func (g *Group) getsWritesSince(hash uint64, checked time.Time) bool {
+// depends on the sender, which forwards them only briefly: see handoff.Rebalancer.IsHandingOff.
+func (f *Fanout) getsWritesSince(hash uint64, checked time.Time) bool {
 	if time.Since(checked) < peers.JoinWindow {
 		return true
 	}
-	return g.view().Holds(hash, g.Entries.Replicas) && g.RingChanged.Time().Before(checked)
+	return f.view().Holds(hash, f.Entries.Replicas) && f.RingChanged.Time().Before(checked)
 }
 
 // replicateLateValue queues a hinted handoff to the other holders, for a value whose write this
 // member knew only from a journal. An unreached member may have accepted that write while isolated.
 // That member hands the value off only to the holders that it has reached again, and then drops it.
-func (g *Group) replicateLateValue(hash uint64, key string) {
-	v := g.view()
-	if len(v.Unreached) == 0 || !v.Holds(hash, g.Entries.Replicas) {
+func (f *Fanout) replicateLateValue(hash uint64, key string) {
+	v := f.view()
+	if len(v.Unreached) == 0 || !v.Holds(hash, f.Entries.Replicas) {
 		return
 	}
-	for _, p := range peers.WithoutSelf(v.Holders(hash, g.Entries.Replicas)) {
-		g.Handoff.Missed(g.GroupHandoff, p, key)
+	for _, p := range peers.WithoutSelf(v.Holders(hash, f.Entries.Replicas)) {
+		f.Handoff.Missed(f.Rebalancer, p, key)
 	}
 }
 
@@ -132,25 +132,25 @@ var errLeaving = &message.Refusal{Code: message.ErrLeft.Code, Text: "this member
 
 // store calls put, which stores a value from another member as an owned entry. It fails if this
 // member is leaving.
-func (g *Group) store(ctx context.Context, hash uint64, key string, put func() error) (err error) {
-	before := g.Store.KeyState.State(hash, key)
+func (f *Fanout) store(ctx context.Context, hash uint64, key string, put func() error) (err error) {
+	before := f.Store.KeyState.State(hash, key)
 	set := func() { err = put() }
-	if !g.Handoff.Accept(func() { g.Snapshot.Receive(hash, set) }) {
+	if !f.Handoff.Accept(func() { f.Snapshot.Receive(hash, set) }) {
 		return errLeaving
 	}
-	if !g.view().Holds(hash, g.Entries.Replicas) {
-		g.Handoff.Misplaced(g.GroupHandoff, hash, key)
+	if !f.view().Holds(hash, f.Entries.Replicas) {
+		f.Handoff.Misplaced(f.Rebalancer, hash, key)
 	}
-	if err == nil && g.Store.KeyState.State(hash, key) != before {
-		return g.revoke(ctx, key)
+	if err == nil && f.Store.KeyState.State(hash, key) != before {
+		return f.revoke(ctx, key)
 	}
 	return err
 }
 
 // revoke revokes the copies of a key that another member has written. This member may have lent the
 // key while it and the other member both considered themselves the owner.
-func (g *Group) revoke(ctx context.Context, key string) error {
-	if !g.Near.RevokeIfLent(ctx, key) {
+func (f *Fanout) revoke(ctx context.Context, key string) error {
+	if !f.Near.RevokeIfLent(ctx, key) {
 		return ctx.Err()
 	}
 	return nil
@@ -158,57 +158,57 @@ func (g *Group) revoke(ctx context.Context, key string) error {
 
 // Apply applies a write on this member alone. It returns the version of the write, or a newer one,
 // and whether this member sees the write for the first time.
-func (g *Group) Apply(ctx context.Context, r *message.Propagation) (version uint64, first bool, err error) {
-	hash := g.Store.Hash(r.Key)
+func (f *Fanout) Apply(ctx context.Context, r *message.Propagation) (version uint64, first bool, err error) {
+	hash := f.Store.Hash(r.Key)
 	switch r.Action {
 	case message.StoreKey:
-		version, first, err = g.Store.Set(hash, r)
+		version, first, err = f.Store.Set(hash, r)
 		// KeepAsBackup must follow the Set, so that the later sweep of backups finds the entry.
-		if err == nil && (!r.IfHolder || !g.GroupHandoff.KeepAsBackup(hash, r.Key)) {
-			err = g.place(ctx, hash, r.Key)
+		if err == nil && (!r.IfHolder || !f.Rebalancer.KeepAsBackup(hash, r.Key)) {
+			err = f.place(ctx, hash, r.Key)
 		}
 	case message.RemoveKey:
-		version, first = g.Store.Remove(hash, r.Key, r.Version)
+		version, first = f.Store.Remove(hash, r.Key, r.Version)
 	case message.RemovePrefix:
-		defer g.Store.KeyState.Holds.Release(r.Key, r.Hold)
-		version, first, err = g.Store.RemovePrefix(ctx, r.Key, r.Version)
+		defer f.Store.KeyState.Holds.Release(r.Key, r.Hold)
+		version, first, err = f.Store.RemovePrefix(ctx, r.Key, r.Version)
 	case message.Purge:
-		defer g.Store.KeyState.Holds.Release("", r.Hold)
-		version, first = g.Store.Purge(r.Version)
+		defer f.Store.KeyState.Holds.Release("", r.Hold)
+		version, first = f.Store.Purge(r.Version)
 	}
 	switch {
 	case err != nil:
 	case r.Action.IsOfOneKey():
-		err = g.revoke(ctx, r.Key)
+		err = f.revoke(ctx, r.Key)
 	default:
-		g.revokeUnreached()
+		f.revokeUnreached()
 	}
 	return version, first, err
 }
 
 // Forward sends a locally applied write to members that the key's owner may not know: see
 // Audience.PassOn. It returns the maximum of the argument version and the versions in the replies.
-func (g *Group) Forward(ctx context.Context, r message.Propagation, version uint64, held, first bool) (uint64, error) {
+func (f *Fanout) Forward(ctx context.Context, r message.Propagation, version uint64, held, first bool) (uint64, error) {
 	var unknown, withValue []*peers.Peer
-	v := g.view()
+	v := f.view()
 	if r.Action.IsOfOneKey() {
-		unknown, withValue = g.audience(v).PassOn(v, g.Store.Hash(r.Key), held, first)
+		unknown, withValue = f.audience(v).PassOn(v, f.Store.Hash(r.Key), held, first)
 	} else {
 		unknown = v.RecentJoiners()
 	}
 	if len(unknown) == 0 {
 		return version, nil
 	}
-	id := forwarded{hash: g.Store.Hash(r.Key), version: r.Version}
-	if _, isRunning := g.forwarding.LoadOrStore(id, struct{}{}); !isRunning {
-		defer g.forwarding.Delete(id)
+	id := forwarded{hash: f.Store.Hash(r.Key), version: r.Version}
+	if _, isRunning := f.forwarding.LoadOrStore(id, struct{}{}); !isRunning {
+		defer f.forwarding.Delete(id)
 	}
 	r.FromOwner, r.IfHolder, r.Hold = false, false, 0 // these fields applied only to this member
-	newest, err := g.sendEach(unknown, slow.Told, func(p *peers.Peer) (uint64, error) {
+	newest, err := f.sendEach(unknown, slow.Told, func(p *peers.Peer) (uint64, error) {
 		if r.Action == message.StoreKey && !slices.Contains(withValue, p) {
-			return g.send(ctx, p, r.AsRemoval())
+			return f.send(ctx, p, r.AsRemoval())
 		}
-		return g.SendOrRemove(ctx, p, r)
+		return f.SendOrRemove(ctx, p, r)
 	})
 	return max(newest, version), err
 }
@@ -218,7 +218,7 @@ type forwarded struct{ hash, version uint64 }
 
 // isForwarding reports whether this member is already forwarding the write, which may have come
 // back in a cycle. Such a write can seem new, if a burst of writes has evicted its minimum version.
-func (g *Group) isForwarding(hash, version uint64) bool {
-	_, ok := g.forwarding.Load(forwarded{hash: hash, version: version})
+func (f *Fanout) isForwarding(hash, version uint64) bool {
+	_, ok := f.forwarding.Load(forwarded{hash: hash, version: version})
 	return ok
 }

@@ -65,7 +65,7 @@ func TestHandoffValueAgesWhileItWaits(t *testing.T) {
 	for _, ttl := range []time.Duration{time.Minute, time.Second / 2} {
 		for _, fromOldMember := range []bool{false, true} {
 			asMember(t, 1, func(t *testing.T, m *member) {
-				m.GroupTenure = m.Tenure.NewGroup(tenure.GroupConfig{Name: "not open", JournalBytes: tenure.JournalBytes(0), Cache: m.Store.Cache})
+				m.Claim = m.Tenure.NewClaim(tenure.ClaimConfig{Name: "not open", JournalBytes: tenure.JournalBytes(0), Cache: m.Store.Cache})
 				r, began := m.set(peerstest.KeyOf(everyone, "a")), time.Now()
 				r.TTL = ttl
 				if !fromOldMember {
@@ -98,7 +98,7 @@ func TestHandoffOfAWriteFromAnUnreachedMemberReachesAllHolders(t *testing.T) {
 					m.peers['e'].Draining = true
 					m.sees(everyone)
 				}
-				m.Handoff.Add(m.GroupHandoff)
+				m.Handoff.Add(m.Rebalancer)
 				m.Handoff.Start(handoff.Config{Context: t.Context(), Tasks: m.Tasks, Tenure: m.Tenure})
 				w := m.set(peerstest.KeyOf(everyone, "bac"))
 				if c.journaled {

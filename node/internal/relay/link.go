@@ -32,7 +32,7 @@ import (
 // first link is made.
 type Router struct {
 	Self   string // the member's name
-	Tasks  *task.Group
+	Tasks  *task.Scope
 	Logger zerolog.Logger
 
 	// EncryptedOnly says that the member requires encryption. A relay must not undo that.

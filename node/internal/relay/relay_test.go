@@ -74,7 +74,7 @@ func inCluster(t *testing.T, names string, test func(t *testing.T, members map[r
 		for _, name := range names {
 			m := &member{links: make(map[string]*relay.Link)}
 			m.Router = relay.Router{
-				Self: string(name), Tasks: new(task.Group),
+				Self: string(name), Tasks: new(task.Scope),
 				Links: func() []*relay.Link { return slices.Collect(maps.Values(m.links)) },
 				Find:  func(name string) *relay.Link { return m.links[name] },
 			}

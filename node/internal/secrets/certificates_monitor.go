@@ -39,7 +39,7 @@ type notice struct {
 
 // StartMonitor checks the certificates now, and then periodically until ctx ends. files and fixed
 // may be nil.
-func StartMonitor(ctx context.Context, tasks *task.Group, files *Certificates, fixed *tls.Config, log zerolog.Logger) *Monitor {
+func StartMonitor(ctx context.Context, tasks *task.Scope, files *Certificates, fixed *tls.Config, log zerolog.Logger) *Monitor {
 	m := &Monitor{files: files, fixed: fixedSets(fixed), log: log}
 	if files == nil && len(m.fixed) == 0 {
 		return m

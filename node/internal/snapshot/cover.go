@@ -166,9 +166,9 @@ func (n *Node) Answer(question []byte) ([]byte, error) {
 }
 
 func (n *Node) answer(q *pb.Question) *pb.Answer {
-	g := n.group(q.Group)
-	if g != nil && q.Sending {
-		g.Zones.PreferOwned(preferOwnedFor)
+	k := n.group(q.Group)
+	if k != nil && q.Sending {
+		k.Zones.PreferOwned(preferOwnedFor)
 	}
 	own, before := n.current()
 	stopped := now() - q.StoppedNsAgo
@@ -178,8 +178,8 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 		Moving: slices.ContainsFunc(restores, (*restore).isMoving) || n.cfg.Handoff.MayBeBusy(),
 	}
 	from, _ := relevantFrom(own, q, stopped)
-	if g != nil && q.WantsWrites {
-		own.Logs = append(own.Logs, n.journalSince(g, from-n.slack()))
+	if k != nil && q.WantsWrites {
+		own.Logs = append(own.Logs, n.journalSince(k, from-n.slack()))
 		sortJournals(own)
 	}
 	var covered []uint64
@@ -253,7 +253,7 @@ func (p *putter) askForWrites(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	p.written = newWrites(p.section.Applied, p.group.Store.Space.Hash)
+	p.written = newWrites(p.section.Applied, p.keeper.Store.Space.Hash)
 	past := p.past()
 	for _, a := range answers {
 		p.written.add(a.Writes)
@@ -262,7 +262,7 @@ func (p *putter) askForWrites(ctx context.Context) error {
 	if n.cfg.Peers.View().Static {
 		return nil
 	}
-	unmet, err := p.unmetWrites(ctx, p.group, past)
+	unmet, err := p.unmetWrites(ctx, p.keeper, past)
 	if err != nil {
 		return err
 	}

@@ -35,7 +35,7 @@ const (
 // their writes has told them first.
 func (p *putter) announce() (stop func()) {
 	n := p.node
-	ctx, cancel := context.WithCancel(p.group.Context)
+	ctx, cancel := context.WithCancel(p.keeper.Context)
 	q := &pb.Question{Group: p.section.Group, Sending: true}
 	n.cfg.Tasks.Go(func() {
 		tick := time.NewTicker(announceEvery)
@@ -72,7 +72,7 @@ func (p *putter) isStray(key string, offset int64) bool {
 		_, found := slices.BinarySearch(p.strays, offset)
 		return found
 	}
-	store := p.group.Store
+	store := p.keeper.Store
 	if store.Members.View().Holds(store.Space.Hash(key), store.Replicas) {
 		return false
 	}
@@ -89,7 +89,7 @@ func (p *putter) sendStrays() error {
 	if entries == 0 {
 		return nil
 	}
-	store := p.group.Store
+	store := p.keeper.Store
 	return p.distribute(entries, p.isStray, func(key string, saved *entry) bool {
 		// A demoted entry from another file would be sent with its shortened TTL.
 		hash := store.Space.Hash(key)
@@ -120,7 +120,7 @@ func (p *putter) distribute(entries int64, pick func(key string, offset int64) b
 		})
 	}
 	source := handoff.Source{Keys: keys, Len: entries, Entries: p.section.Entries, Bytes: p.section.End - p.section.Begin}
-	if !p.node.cfg.Handoff.Distribute(p.group.Context, p.group.Handoff, source) {
+	if !p.node.cfg.Handoff.Distribute(p.keeper.Context, p.keeper.Handoff, source) {
 		return errStopped
 	}
 	return err
@@ -129,17 +129,17 @@ func (p *putter) distribute(entries int64, pick func(key string, offset int64) b
 // putAgain stores a replica that was evicted since putHeld, because its owner may lack it. It
 // returns false if the member is leaving.
 func (p *putter) putAgain(key string, saved *entry) bool {
-	g := p.group
-	hash := g.Store.Space.Hash(key)
-	if g.Store.Has(key) || g.Store.Members.View().Owns(hash) || p.isSmaller() || !p.knowsAllWrites() {
+	k := p.keeper
+	hash := k.Store.Space.Hash(key)
+	if k.Store.Has(key) || k.Store.Members.View().Owns(hash) || p.isSmaller() || !p.knowsAllWrites() {
 		return true
 	}
 	e, ok := p.revive(key, saved, new(leftOut))
-	if !ok || p.written.replace(hash, key, e.Version) || !g.isWithinLimits(key, e.Value) {
+	if !ok || p.written.replace(hash, key, e.Version) || !k.isWithinLimits(key, e.Value) {
 		return true
 	}
 	return p.node.cfg.Handoff.Accept(func() {
-		g.Store.KeyState.PutIfNewer(hash, key, e)
+		k.Store.KeyState.PutIfNewer(hash, key, e)
 		if !p.knowsAllWrites() { // the scan of a drop may have passed the key
 			p.dropVersion(key, e.Version)
 		}
@@ -149,11 +149,11 @@ func (p *putter) putAgain(key string, saved *entry) bool {
 // knowsAllWrites reports whether written has all writes so far. Otherwise, an entry that is gone
 // from the store may have been invalidated, and not evicted.
 func (p *putter) knowsAllWrites() bool {
-	return !p.hasLostWrites && p.group.Dropped.Time().Before(p.began)
+	return !p.hasLostWrites && p.keeper.Dropped.Time().Before(p.began)
 }
 
 func (p *putter) dropVersion(key string, version uint64) {
-	store := p.group.Store
+	store := p.keeper.Store
 	store.KeyState.DropIf(store.Space.Hash(key), key, func(held lru.Entry) bool {
 		return held.Kind == lru.Owned && held.Version == version
 	})
@@ -162,7 +162,7 @@ func (p *putter) dropVersion(key string, version uint64) {
 // othersLackHeld reports whether the entries from putHeld have holders that cannot have saved them.
 // before is the view from before putHeld.
 func (p *putter) othersLackHeld(before *peers.View) bool {
-	store := p.group.Store
+	store := p.keeper.Store
 	ring := peers.RingDiff{From: before, To: store.Members.View()}
 	switch {
 	case ring.MovesKeys():
@@ -174,6 +174,6 @@ func (p *putter) othersLackHeld(before *peers.View) bool {
 }
 
 func (p *putter) hasReplicas() bool {
-	v := p.group.Store.Members.View()
-	return len(v.Others) > 0 && v.MostReplicas(p.group.Store.Replicas) > 1
+	v := p.keeper.Store.Members.View()
+	return len(v.Others) > 0 && v.MostReplicas(p.keeper.Store.Replicas) > 1
 }

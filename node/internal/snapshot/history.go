@@ -88,40 +88,40 @@ func (n *Node) SetView(self uint64, v *peers.View) {
 }
 
 // Add must be called before a group takes writes.
-func (n *Node) Add(g *Group) {
+func (n *Node) Add(k *Keeper) {
 	n.mu.Lock()
-	n.groups[g.Name] = g
-	g.outdated.Store(n.outdated[g.Name])
+	n.groups[k.Name] = k
+	k.outdated.Store(n.outdated[k.Name])
 	n.mu.Unlock()
-	g.expect(n.restores[g.Name])
+	k.expect(n.restores[k.Name])
 }
 
-// Remove must be called when a group is closed, after tenure.Group.Close.
-func (n *Node) Remove(g *Group) {
+// Remove must be called when a group is closed, after tenure.Claim.Close.
+func (n *Node) Remove(k *Keeper) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.groups[g.Name] == g { // there may be a new one of its name
-		delete(n.groups, g.Name)
+	if n.groups[k.Name] == k { // there may be a new one of its name
+		delete(n.groups, k.Name)
 	}
 }
 
-func (n *Node) group(name []byte) *Group {
+func (n *Node) group(name []byte) *Keeper {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.groups[string(name)]
 }
 
-func (n *Node) allGroups() []*Group {
+func (n *Node) allKeepers() []*Keeper {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return slices.SortedFunc(maps.Values(n.groups), func(a, b *Group) int { return strings.Compare(a.Name, b.Name) })
+	return slices.SortedFunc(maps.Values(n.groups), func(a, b *Keeper) int { return strings.Compare(a.Name, b.Name) })
 }
 
 // journalSince returns a group's journal from a time on.
-func (n *Node) journalSince(g *Group, from int64) *pb.Log {
+func (n *Node) journalSince(k *Keeper, from int64) *pb.Log {
 	at := now()
-	journal := &pb.Log{Group: []byte(g.Name)}
-	lostAgo, lost := g.Tenure.Recent(time.Duration(at-from), func(key []byte, version uint64, prefix bool, ago time.Duration) {
+	journal := &pb.Log{Group: []byte(k.Name)}
+	lostAgo, lost := k.Tenure.Recent(time.Duration(at-from), func(key []byte, version uint64, prefix bool, ago time.Duration) {
 		journal.Writes = append(journal.Writes, &pb.Write{Key: key, Version: version, Prefix: prefix, At: at - int64(ago), Learned: version < n.history.bornVersion})
 	})
 	if lost {
@@ -208,7 +208,7 @@ func (n *Node) current() (own *pb.Process, before []*pb.Process) {
 // processes returns what a snapshot has of this process and the earlier ones. A member that has
 // disappeared counts as present, unless it is known to have ended: it may have gone on elsewhere.
 func (n *Node) processes(version uint64) []*pb.Process {
-	groups := n.allGroups()
+	groups := n.allKeepers()
 	own, before := n.current()
 	unsure := n.cfg.Tenure.MayBeRunning()
 	own.Self = &pb.Member{Id: own.Self.GetId(), Name: own.Self.GetName(), Until: now()}
@@ -218,8 +218,8 @@ func (n *Node) processes(version uint64) []*pb.Process {
 			own.Met[i] = &pb.Member{Id: m.Id, Name: m.Name, Until: present}
 		}
 	}
-	for _, g := range groups {
-		own.Logs = append(own.Logs, pack(n.journalSince(g, own.Born)))
+	for _, k := range groups {
+		own.Logs = append(own.Logs, pack(n.journalSince(k, own.Born)))
 	}
 	all, room := []*pb.Process{own}, maxBeforeBytes
 	for _, p := range before {

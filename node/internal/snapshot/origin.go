@@ -14,42 +14,42 @@ import (
 // that gets another origin tells the others when that was. No member saves what was loaded before.
 
 // SetOriginID implements node.Group.SetOriginID. The first call must come before Add.
-func (g *Group) SetOriginID(id string) {
+func (k *Keeper) SetOriginID(id string) {
 	var hash uint64
 	if id != "" {
 		hash = xxhash.Sum64String(id)
 	}
-	if g.origin.Load() == hash { // a program may call this for each load
+	if k.origin.Load() == hash { // a program may call this for each load
 		return
 	}
-	n, others := g.Node, g.Node.cfg.Peers.View().Others
+	n, others := k.Node, k.Node.cfg.Peers.View().Others
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	hasChanged := g.origin.Swap(hash) != hash
-	if n.groups[g.Name] != g {
-		hasChanged = slices.ContainsFunc(n.restores[g.Name], func(r *restore) bool { return !r.begun.Load() && r.isOfOtherOrigin(g) })
+	hasChanged := k.origin.Swap(hash) != hash
+	if n.groups[k.Name] != k {
+		hasChanged = slices.ContainsFunc(n.restores[k.Name], func(r *restore) bool { return !r.begun.Load() && r.isOfOtherOrigin(k) })
 	}
 	if hasChanged {
-		n.outdateLocked(g.Name, n.cfg.Clock.Now())
+		n.outdateLocked(k.Name, n.cfg.Clock.Now())
 		n.meetAgainLocked(others)
 	}
 }
 
 // isOfOtherOrigin reports whether the group had another origin when a section was saved.
-func (r *restore) isOfOtherOrigin(g *Group) bool {
-	was, is := r.section.Origin, g.origin.Load()
+func (r *restore) isOfOtherOrigin(k *Keeper) bool {
+	was, is := r.section.Origin, k.origin.Load()
 	return was != 0 && is != 0 && was != is
 }
 
 // mayBeOfFormerOrigin reports whether an entry was loaded before a member got another origin.
-func (g *Group) mayBeOfFormerOrigin(e *lru.Entry) bool {
-	return !hlc.IsWrite(e.Version) && e.Version < g.outdated.Load()
+func (k *Keeper) mayBeOfFormerOrigin(e *lru.Entry) bool {
+	return !hlc.IsWrite(e.Version) && e.Version < k.outdated.Load()
 }
 
 func (n *Node) outdateLocked(group string, below uint64) {
 	n.outdated[group] = max(n.outdated[group], below)
-	if g := n.groups[group]; g != nil {
-		g.outdated.Store(n.outdated[group])
+	if k := n.groups[group]; k != nil {
+		k.outdated.Store(n.outdated[group])
 	}
 }
 

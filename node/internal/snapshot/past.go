@@ -217,8 +217,8 @@ func (n *Node) beginPastLocked() {
 		return
 	}
 	m.begun = true
-	for _, g := range n.groups {
-		if g.Store.Len() > 0 {
+	for _, k := range n.groups {
+		if k.Store.Len() > 0 {
 			return
 		}
 	}
@@ -311,8 +311,8 @@ func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
 	}
 	theirs := decodePast(a.Past, now())
 	unmet := writesByGroup(a.Unmet)
-	for _, g := range n.allGroups() {
-		n.spread(g, unmet.of(g), p.Name)
+	for _, keeper := range n.allKeepers() {
+		n.spread(keeper, unmet.of(keeper), p.Name)
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -334,9 +334,9 @@ func writesByGroup(journals []*pb.Log) groupWrites {
 	return writes
 }
 
-func (w groupWrites) of(g *Group) []*pb.Write { return slices.Concat(w[""], w[g.Name]) }
+func (w groupWrites) of(k *Keeper) []*pb.Write { return slices.Concat(w[""], w[k.Name]) }
 
-func (n *Node) spread(g *Group, unmet []*pb.Write, from string) {
+func (n *Node) spread(k *Keeper, unmet []*pb.Write, from string) {
 	var writes []tenure.Write
 	for _, w := range unmet {
 		if n.cfg.Clock.Observe(w.Version) {
@@ -346,18 +346,18 @@ func (n *Node) spread(g *Group, unmet []*pb.Write, from string) {
 	if len(writes) == 0 {
 		return
 	}
-	g.Tenure.Spread(g.Context, writes)
+	k.Tenure.Spread(k.Context, writes)
 	if slices.ContainsFunc(writes, func(w tenure.Write) bool { return w.Prefix && w.Key == "" }) {
-		n.cfg.Logger.Warn().Str("group", g.Name).Str("peer", from).
+		n.cfg.Logger.Warn().Str("group", k.Name).Str("peer", from).
 			Msg("a member purged the group or overflowed its write journal while disconnected from the cluster; dropping values that may be stale")
 		return
 	}
-	n.cfg.Logger.Info().Str("group", g.Name).Str("peer", from).Int("writes", len(writes)).Msg("applied writes that a member accepted while disconnected from the cluster")
+	n.cfg.Logger.Info().Str("group", k.Name).Str("peer", from).Int("writes", len(writes)).Msg("applied writes that a member accepted while disconnected from the cluster")
 }
 
 // unmetWrites returns the writes that the entries of a restore may lack from before their stop. It
 // adds their processes to the past of the entries.
-func (r *restore) unmetWrites(ctx context.Context, g *Group, p past) (writes []*pb.Write, err error) {
+func (r *restore) unmetWrites(ctx context.Context, keeper *Keeper, p past) (writes []*pb.Write, err error) {
 	n, others := r.node, r.node.cfg.Peers.View().Others
 	q := &pb.Question{Group: r.section.Group, Meeting: &pb.Meeting{Past: p.encode(now())}}
 	answers, errs := make([]*pb.Answer, len(others)), make([]error, len(others))
@@ -371,7 +371,7 @@ func (r *restore) unmetWrites(ctx context.Context, g *Group, p past) (writes []*
 		return nil, err
 	}
 	for _, a := range append(answers, n.answerMeeting(q)) {
-		writes = append(writes, writesByGroup(a.Unmet).of(g)...)
+		writes = append(writes, writesByGroup(a.Unmet).of(keeper)...)
 		for _, k := range a.Earlier {
 			p.learn(k.Id, decodeKnown(k, now()).born)
 		}
@@ -439,15 +439,15 @@ func (n *Node) apartUntil(meeting *pb.Meeting, theirs past) int64 {
 
 // ownJournals is unmetJournals for this process.
 func (n *Node) ownJournals(group []byte, until int64) []*pb.Log {
-	var open []*Group
+	var open []*Keeper
 	if len(group) == 0 {
-		open = n.allGroups()
-	} else if g := n.group(group); g != nil {
-		open = append(open, g)
+		open = n.allKeepers()
+	} else if k := n.group(group); k != nil {
+		open = append(open, k)
 	}
 	own, _ := n.current()
-	for _, g := range open {
-		own.Logs = append(own.Logs, n.journalSince(g, own.Born))
+	for _, k := range open {
+		own.Logs = append(own.Logs, n.journalSince(k, own.Born))
 	}
 	sortJournals(own)
 	own.Version = n.cfg.Clock.NowWrite()

@@ -26,9 +26,9 @@ const (
 // putter stores the entries of a restore whose keys were not written.
 type putter struct {
 	*restore
-	group *Group
-	began time.Time     // before it asked for the writes
-	age   time.Duration // of the file
+	keeper *Keeper
+	began  time.Time     // before it asked for the writes
+	age    time.Duration // of the file
 
 	written       *writes
 	learned       int64 // when written last got the member's own journal
@@ -60,7 +60,7 @@ func (p *putter) putAll() error {
 // those that would cause an eviction: that would take the hottest ones, which come first.
 func (p *putter) putHeld() error {
 	isSmaller := p.isSmaller()
-	room := float64(min(p.group.Store.MaxBytes(), p.section.End-p.section.Begin))
+	room := float64(min(p.keeper.Store.MaxBytes(), p.section.End-p.section.Begin))
 	return p.each(func(key string, e *entry, offset int64) bool {
 		switch {
 		case p.isStray(key, offset):
@@ -77,11 +77,11 @@ func (p *putter) putHeld() error {
 
 // isSmaller reports whether the group is smaller than when the entries were saved.
 func (p *putter) isSmaller() bool {
-	return p.group.Store.MaxBytes() < cmp.Or(p.section.MaxBytes, p.section.End-p.section.Begin)
+	return p.keeper.Store.MaxBytes() < cmp.Or(p.section.MaxBytes, p.section.End-p.section.Begin)
 }
 
 func (p *putter) hasRoomFor(key string, e *entry) bool {
-	store := p.group.Store
+	store := p.keeper.Store
 	return store.Bytes()+int64(len(key)+len(e.value)) <= store.MaxBytes()-store.MaxBytes()/spareShare
 }
 
@@ -96,7 +96,7 @@ func (p *putter) each(do func(key string, e *entry, offset int64) bool) error {
 			checkAt = offset + checkBytes
 			p.noteTime()
 		}
-		goesOn = p.group.Context.Err() == nil && do(string(key), e, offset)
+		goesOn = p.keeper.Context.Err() == nil && do(string(key), e, offset)
 		return goesOn
 	})
 	if !goesOn {
@@ -114,7 +114,7 @@ func (p *putter) noteTime() {
 	}
 	from := p.learned - int64(relearnEvery)
 	p.learned = now()
-	journal := p.node.journalSince(p.group, from)
+	journal := p.node.journalSince(p.keeper, from)
 	p.written.add(journal.Writes)
 	p.hasLostWrites = p.hasLostWrites || journal.CompleteAfter >= from
 }
@@ -122,30 +122,30 @@ func (p *putter) noteTime() {
 // put stores an entry, unless it has expired or may have been replaced. Its place in the file is
 // from 0 to 1. put returns false if the member is leaving.
 func (p *putter) put(key string, saved *entry, place float64) bool {
-	g, hash := p.group, p.group.Store.Space.Hash(key)
+	k, hash := p.keeper, p.keeper.Store.Space.Hash(key)
 	e, ok := p.revive(key, saved, &p.leftOut)
 	if !ok || p.written.replace(hash, key, e.Version) {
 		return true
 	}
-	if !g.allows(key, e.Value) {
+	if !k.allows(key, e.Value) {
 		p.leftOut.unfit++
 		return true
 	}
 	return p.node.cfg.Handoff.Accept(func() {
-		if g.Store.KeyState.PutIfNewer(hash, key, e) {
+		if k.Store.KeyState.PutIfNewer(hash, key, e) {
 			p.stored.Add(1)
-			g.markHot(key, place)
+			k.markHot(key, place)
 		}
 	})
 }
 
 // allows reports whether a saved entry is within the group's limits, and logs it if not.
-func (g *Group) allows(key string, value []byte) bool {
+func (k *Keeper) allows(key string, value []byte) bool {
 	switch {
-	case len(key) > g.MaxKeyBytes:
-		g.Refusals.LongKey(key, g.MaxKeyBytes)
-	case len(value) > g.MaxValueBytes:
-		g.Refusals.LongValue(key, g.MaxValueBytes)
+	case len(key) > k.MaxKeyBytes:
+		k.Refusals.LongKey(key, k.MaxKeyBytes)
+	case len(value) > k.MaxValueBytes:
+		k.Refusals.LongValue(key, k.MaxValueBytes)
 	default:
 		return true
 	}
@@ -153,26 +153,26 @@ func (g *Group) allows(key string, value []byte) bool {
 }
 
 // isWithinLimits is allows without the log.
-func (g *Group) isWithinLimits(key string, value []byte) bool {
-	return len(key) <= g.MaxKeyBytes && len(value) <= g.MaxValueBytes
+func (k *Keeper) isWithinLimits(key string, value []byte) bool {
+	return len(key) <= k.MaxKeyBytes && len(value) <= k.MaxValueBytes
 }
 
 // revive returns what the store keeps of a saved entry. If that is nothing, it counts the entry in
 // left, and returns false.
 func (p *putter) revive(key string, saved *entry, left *leftOut) (lru.Entry, bool) {
-	g, e, isLoaded := p.group, lru.Entry{Value: saved.value, Version: saved.version}, !hlc.IsWrite(saved.version)
-	if isLoaded && p.isOfOtherOrigin(g) {
+	k, e, isLoaded := p.keeper, lru.Entry{Value: saved.value, Version: saved.version}, !hlc.IsWrite(saved.version)
+	if isLoaded && p.isOfOtherOrigin(k) {
 		left.ofOtherOrigin++
 		return e, false
 	}
-	policy, life := g.Store.Expiry, saved.life
+	policy, life := k.Store.Expiry, saved.life
 	if p.format == 1 && life.Expires {
 		present := policy.NewLife(life.Fresh, life.Mark)
 		life.StaleFor, life.StaleIfError = present.StaleFor, present.StaleIfError
 	}
 	life, ok := life.Aged(p.age)
 	if isLoaded && !life.Expires {
-		life = policy.NewLife(policy.Jittered(g.TTLOf(key)), 0)
+		life = policy.NewLife(policy.Jittered(k.TTLOf(key)), 0)
 	}
 	if !ok || !policy.Apply(life, &e) {
 		left.expired++
@@ -182,10 +182,10 @@ func (p *putter) revive(key string, saved *entry, left *leftOut) (lru.Entry, boo
 
 // markHot counts uses of an entry whose place in the file is from 0 to 1. The hottest entries are
 // stored first, so without uses they would also be evicted first.
-func (g *Group) markHot(key string, place float64) {
+func (k *Keeper) markHot(key string, place float64) {
 	for _, hotBefore := range [...]float64{0.5, 0.25, 0.125} {
 		if place < hotBefore {
-			g.Store.Get(key)
+			k.Store.Get(key)
 		}
 	}
 }

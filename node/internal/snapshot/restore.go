@@ -105,32 +105,32 @@ type restores struct {
 }
 
 // expect has Gets wait for some restores, unless an earlier group of the name has begun them.
-func (g *Group) expect(all []*restore) {
+func (k *Keeper) expect(all []*restore) {
 	rs := &restores{storing: make(chan struct{}, 1)}
 	for _, r := range all {
 		if r.begun.CompareAndSwap(false, true) {
 			r.waitUntil.Store(now() + int64(patience))
 			rs.all = append(rs.all, r)
 			if !r.wasAlone() {
-				g.saved.Store(max(g.saved.Load(), r.index.Saved))
+				k.saved.Store(max(k.saved.Load(), r.index.Saved))
 			}
 		}
 	}
 	if len(rs.all) > 0 {
 		rs.running.Store(int64(len(rs.all)))
 		rs.ended, rs.end = context.WithCancel(context.Background())
-		g.restores.Store(rs)
+		k.restores.Store(rs)
 	}
 }
 
 // Await waits while a key that the member lacks may be about to be restored, here or elsewhere.
 // With an origin, it keeps half of the time of ctx for the load.
-func (g *Group) Await(ctx context.Context, key string) {
-	rs := g.restores.Load()
+func (k *Keeper) Await(ctx context.Context, key string) {
+	rs := k.restores.Load()
 	if rs == nil {
 		return
 	}
-	hasOrigin := g.Store.HasOrigin
+	hasOrigin := k.Store.HasOrigin
 	end, limited := ctx.Deadline()
 	if hasOrigin {
 		if !limited {
@@ -140,7 +140,7 @@ func (g *Group) Await(ctx context.Context, key string) {
 		ctx, cancel = context.WithTimeout(ctx, time.Until(end)/2)
 		defer cancel()
 	}
-	rs.await(ctx, func(r *restore) bool { return (!hasOrigin || r.allAreIn.Load() || r.mayHave(key)) && !g.Store.Has(key) })
+	rs.await(ctx, func(r *restore) bool { return (!hasOrigin || r.allAreIn.Load() || r.mayHave(key)) && !k.Store.Has(key) })
 }
 
 // await waits while one of the restores that Gets wait for is needed.
@@ -156,22 +156,22 @@ func (rs *restores) await(ctx context.Context, isNeeded func(*restore) bool) {
 
 // SavedByCluster returns the version of the moment when the group's snapshot was saved. It is 0 if
 // there is none, or if its member ran alone.
-func (g *Group) SavedByCluster() uint64 { return uint64(g.saved.Load()) }
+func (k *Keeper) SavedByCluster() uint64 { return uint64(k.saved.Load()) }
 
 // IsRestoring reports whether Await may wait.
-func (g *Group) IsRestoring() bool { return g.restores.Load() != nil }
+func (k *Keeper) IsRestoring() bool { return k.restores.Load() != nil }
 
 // IsAwaited reports whether Gets that fail should be repeated after a restore: see TryEarly.
-func (g *Group) IsAwaited() bool {
-	rs := g.restores.Load()
-	return rs != nil && g.Store.HasOrigin && slices.ContainsFunc(rs.all, (*restore).isAwaited)
+func (k *Keeper) IsAwaited() bool {
+	rs := k.restores.Load()
+	return rs != nil && k.Store.HasOrigin && slices.ContainsFunc(rs.all, (*restore).isAwaited)
 }
 
 // TryEarly calls get, which gets keys that may be in the snapshots of members that are not back
 // yet. The origin usually has them sooner. But if get fails, or still waits when all is restored,
 // TryEarly returns true once the keys should be got again.
-func (g *Group) TryEarly(ctx context.Context, get func(context.Context) (ok bool)) (again bool) {
-	rs := g.restores.Load()
+func (k *Keeper) TryEarly(ctx context.Context, get func(context.Context) (ok bool)) (again bool) {
+	rs := k.restores.Load()
 	if rs == nil {
 		get(ctx)
 		return false
@@ -188,24 +188,24 @@ func (g *Group) TryEarly(ctx context.Context, get func(context.Context) (ok bool
 }
 
 // MayHave reports whether a key may be in a file of this member that is not restored yet.
-func (g *Group) MayHave(key string) bool {
-	rs := g.restores.Load()
+func (k *Keeper) MayHave(key string) bool {
+	rs := k.restores.Load()
 	return rs != nil && slices.ContainsFunc(rs.all, func(r *restore) bool { return !r.finished.Load() && r.mayHave(key) })
 }
 
 // Restore restores a group that is open, if the snapshot has it. If the member has been alone, that
 // is done when Restore returns. That needs a single file: the restores wait for each other.
-func (g *Group) Restore() {
-	rs := g.restores.Load()
+func (k *Keeper) Restore() {
+	rs := k.restores.Load()
 	if rs == nil {
 		return
 	}
 	for _, r := range rs.all {
 		run := func() {
-			r.run(g)
+			r.run(k)
 			r.waitUntil.Store(0)
 			if rs.running.Add(-1) == 0 {
-				g.restores.Store(nil)
+				k.restores.Store(nil)
 				rs.end()
 			}
 		}
@@ -219,20 +219,20 @@ func (g *Group) Restore() {
 // errStopped means that the member or the group has stopped before a restore was finished.
 var errStopped = errors.New("stopped")
 
-func (r *restore) run(g *Group) {
+func (r *restore) run(k *Keeper) {
 	n := r.node
-	ctx, cancel := context.WithDeadline(g.Context, r.deadline())
+	ctx, cancel := context.WithDeadline(k.Context, r.deadline())
 	defer cancel()
-	switch err := r.restore(ctx, g); {
+	switch err := r.restore(ctx, k); {
 	case err == nil:
-	case errors.Is(err, errStopped) || g.Context.Err() != nil:
+	case errors.Is(err, errStopped) || k.Context.Err() != nil:
 		r.showStop()
 		return // an orderly stop keeps the section
 	default:
 		r.showFailure(ctx, err)
 		r.finish()
 		if r.section.Entries > 0 {
-			n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Int64("entries", r.section.Entries).Msg("discarded the snapshot because its values may be stale")
+			n.cfg.Logger.Warn().Err(err).Str("group", k.Name).Int64("entries", r.section.Entries).Msg("discarded the snapshot because its values may be stale")
 		}
 	}
 	r.inPlace.Store(true)
@@ -249,12 +249,12 @@ func (r *restore) awaitOthers(ctx context.Context, isBusy func(*pb.Answer) bool)
 }
 
 // restore sets finished unless it fails.
-func (r *restore) restore(ctx context.Context, g *Group) error {
+func (r *restore) restore(ctx context.Context, k *Keeper) error {
 	n, began := r.node, time.Now()
 	if err := r.check(ctx); err != nil {
 		return err
 	}
-	if err := r.awaitMembers(ctx, g); err != nil {
+	if err := r.awaitMembers(ctx, k); err != nil {
 		return err
 	}
 	if r.section.Entries == 0 {
@@ -264,7 +264,7 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	if r.index.Spilled { // it needs the room that the other entries take on their way
 		r.awaitOthers(ctx, (*pb.Answer).GetMoving)
 	}
-	storing := g.restores.Load().storing
+	storing := k.restores.Load().storing
 	select {
 	case storing <- struct{}{}:
 		defer func() { <-storing }()
@@ -273,9 +273,9 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	}
 	// From here on, others tell this member of the writes of all keys, not only of those that it
 	// holds.
-	releaseStrays := g.Handoff.HoldStrays()
+	releaseStrays := k.Handoff.HoldStrays()
 	n.cfg.Tenure.HoldsSince(since(r.index.Stopped - n.slack()))
-	p := &putter{restore: r, group: g, began: time.Now(), learned: now()}
+	p := &putter{restore: r, keeper: k, began: time.Now(), learned: now()}
 	if err := p.collectWrites(ctx); err != nil {
 		releaseStrays()
 		return err
@@ -295,7 +295,7 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 	sendRest := func() {
 		// The other holders usually restore the same entries, so no Get waits for this. But their
 		// files may be lost, or lack entries that they had evicted.
-		if !isSent && task.Sleep(g.Context, replicatePause) {
+		if !isSent && task.Sleep(k.Context, replicatePause) {
 			_ = p.sendHeld() // after a failure, some entries only lack replicas
 		}
 		r.doneReading()
@@ -311,7 +311,7 @@ func (r *restore) restore(ctx context.Context, g *Group) error {
 // are left to send.
 func (p *putter) place(waited time.Duration) (isSent bool, err error) {
 	began := time.Now()
-	before := p.group.Store.Members.View()
+	before := p.keeper.Store.Members.View()
 	if err := p.putAll(); err != nil {
 		return false, err
 	}
@@ -324,10 +324,10 @@ func (p *putter) place(waited time.Duration) (isSent bool, err error) {
 
 func (p *putter) logResult(waited, took time.Duration) {
 	log, stored := p.node.cfg.Logger, p.stored.Load()
-	log.Info().Str("group", p.group.Name).Int64("entries", stored).Int64("dropped", p.section.Entries-stored).
+	log.Info().Str("group", p.keeper.Name).Int64("entries", stored).Int64("dropped", p.section.Entries-stored).
 		Dur("waited_ms", waited).Dur("took_ms", took).Msg("restored the snapshot")
 	if p.leftOut.ofOtherOrigin > 0 {
-		log.Warn().Str("group", p.group.Name).Int64("entries", p.leftOut.ofOtherOrigin).
+		log.Warn().Str("group", p.keeper.Name).Int64("entries", p.leftOut.ofOtherOrigin).
 			Msg("the group's origin has changed; not restoring values that were loaded from the previous origin")
 	}
 }
@@ -369,7 +369,7 @@ func (n *Node) backOff(ctx context.Context, d time.Duration) time.Duration {
 
 // awaitMembers returns nil once a member answers for each process whose journal is needed. From
 // then on, Gets wait for as long as restoring may take.
-func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
+func (r *restore) awaitMembers(ctx context.Context, k *Keeper) (err error) {
 	n, began, told, toldLost := r.node, time.Now(), false, false
 	expects := slices.ContainsFunc(r.writer.Met, func(m *pb.Member) bool {
 		return m.Until < r.index.Stopped && since(m.Until) < n.cfg.MaxAge
@@ -387,7 +387,7 @@ func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 			return nil
 		case err == nil:
 			r.allAreIn.Store(true)
-			r.waitUntil.Store(now() + int64(patience+handoff.TimeFor(g.Store.MaxBytes())))
+			r.waitUntil.Store(now() + int64(patience+handoff.TimeFor(k.Store.MaxBytes())))
 			return nil
 		case errors.Is(err, errUnknown) || ctx.Err() != nil:
 			return err
@@ -395,12 +395,12 @@ func (r *restore) awaitMembers(ctx context.Context, g *Group) (err error) {
 			r.waitUntil.Store(0)
 			if !toldLost && r.section.Entries > 0 {
 				told, toldLost = true, true
-				n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Int64("entries", r.section.Entries).
+				n.cfg.Logger.Warn().Err(err).Str("group", k.Name).Int64("entries", r.section.Entries).
 					Msg("cannot restore the snapshot because its values may be stale; to restore it anyway, run \"p2pcache members forget --restore NAME\"")
 			}
 		case !told && time.Since(began) > patience:
 			told = true
-			n.cfg.Logger.Warn().Err(err).Str("group", g.Name).Msg("cannot restore the snapshot until other members rejoin; serving without it for now")
+			n.cfg.Logger.Warn().Err(err).Str("group", k.Name).Msg("cannot restore the snapshot until other members rejoin; serving without it for now")
 		}
 	}
 }
@@ -423,10 +423,10 @@ const withheldFor = time.Minute
 
 // Withholds reports whether a key may be in a file of this member that is likely to be restored
 // soon. A restore that is stuck does not count, because only an operator can complete it.
-func (g *Group) Withholds(key string) bool {
-	rs := g.restores.Load()
+func (k *Keeper) Withholds(key string) bool {
+	rs := k.restores.Load()
 	return rs != nil && slices.ContainsFunc(rs.all, func(r *restore) bool {
-		isExpected := r.allAreIn.Load() || time.Since(g.Tenure.Opened()) < withheldFor
+		isExpected := r.allAreIn.Load() || time.Since(k.Tenure.Opened()) < withheldFor
 		return isExpected && !r.status.Load().IsStuck && !r.finished.Load() && r.mayHave(key)
 	})
 }

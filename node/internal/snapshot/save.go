@@ -71,15 +71,15 @@ func (s *Saver) saveGroups(ctx context.Context) {
 	if !s.beginFile() {
 		return
 	}
-	groups, left := s.node.allGroups(), float64(1)
-	for _, g := range groups {
-		left += float64(g.Store.Bytes())
+	groups, left := s.node.allKeepers(), float64(1)
+	for _, k := range groups {
+		left += float64(k.Store.Bytes())
 	}
-	for _, g := range groups {
+	for _, k := range groups {
 		end, _ := ctx.Deadline()
-		bytes := float64(g.Store.Bytes())
+		bytes := float64(k.Store.Bytes())
 		share, cancel := context.WithTimeout(ctx, time.Duration(float64(time.Until(end))*min(1, minShare+bytes/max(left, 1))))
-		s.index.Sections, left = append(s.index.Sections, s.saveGroup(share, g)), left-bytes
+		s.index.Sections, left = append(s.index.Sections, s.saveGroup(share, k)), left-bytes
 		cancel()
 	}
 }
@@ -87,20 +87,20 @@ func (s *Saver) saveGroups(ctx context.Context) {
 // minShare is the part of the time that a group gets even if it is small.
 const minShare = 0.1
 
-func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
-	section, unseen, outdated := g.newSection(s.w), int64(g.Store.Len()), 0
+func (s *Saver) saveGroup(ctx context.Context, k *Keeper) *pb.Section {
+	section, unseen, outdated := k.newSection(s.w), int64(k.Store.Len()), 0
 	// First: a write that comes during the loop may have missed its entry.
-	section.Applied = s.node.journalSince(g, s.index.Stopped-2*s.node.slack()).Writes
-	for key, e := range g.Store.All() {
+	section.Applied = s.node.journalSince(k, s.index.Stopped-2*s.node.slack()).Writes
+	for key, e := range k.Store.All() {
 		blockEnded := false
 		unseen--
 		switch {
-		case !isOwnValue(&e) || g.Handoff.WasHandedOver(key, e.Version):
-		case g.mayBeOfFormerOrigin(&e):
+		case !isOwnValue(&e) || k.Handoff.WasHandedOver(key, e.Version):
+		case k.mayBeOfFormerOrigin(&e):
 			outdated++
-		case g.Store.MaySave(ctx, key, e.Version):
+		case k.Store.MaySave(ctx, key, e.Version):
 			section.Entries++
-			blockEnded = s.w.add(key, g.entryOf(&e, s.index.Saved))
+			blockEnded = s.w.add(key, k.entryOf(&e, s.index.Saved))
 		case ctx.Err() != nil: // the journals that would show whether it is current have not come
 			s.left++
 		}
@@ -110,26 +110,26 @@ func (s *Saver) saveGroup(ctx context.Context, g *Group) *pb.Section {
 		}
 	}
 	section.End = s.w.endBlock(nil)
-	g.spillEvicted()
+	k.spillEvicted()
 	if outdated > 0 {
-		s.node.cfg.Logger.Warn().Str("group", g.Name).Int("entries", outdated).Msg("the group's origin changed on a member; leaving values from the previous origin out of the snapshot")
+		s.node.cfg.Logger.Warn().Str("group", k.Name).Int("entries", outdated).Msg("the group's origin changed on a member; leaving values from the previous origin out of the snapshot")
 	}
 	return section
 }
 
 // newSection returns the section for the entries that w writes next.
-func (g *Group) newSection(w *writer) *pb.Section {
+func (k *Keeper) newSection(w *writer) *pb.Section {
 	return &pb.Section{
-		Group: []byte(g.Name), Begin: w.offset,
-		MaxBytes: g.Store.MaxBytes(), Replicas: int32(g.Store.Replicas), Origin: g.origin.Load(),
+		Group: []byte(k.Name), Begin: w.offset,
+		MaxBytes: k.Store.MaxBytes(), Replicas: int32(k.Store.Replicas), Origin: k.origin.Load(),
 	}
 }
 
 func isOwnValue(e *lru.Entry) bool { return e.Kind == lru.Owned && !e.Absent }
 
 // entryOf returns an entry that was just read from the store, for a file that was begun at a time.
-func (g *Group) entryOf(e *lru.Entry, saved int64) *entry {
-	life := g.Store.Expiry.LifeOf(e)
+func (k *Keeper) entryOf(e *lru.Entry, saved int64) *entry {
+	life := k.Store.Expiry.LifeOf(e)
 	if life.Expires { // saves the others a reading of the clock
 		life, _ = life.Aged(-since(saved))
 	}

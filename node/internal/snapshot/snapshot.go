@@ -30,7 +30,7 @@
 // are between running processes, which answer for themselves and measure ages by their own clocks.
 // Here, all of them may have ended: a successor answers from a file, times must survive a restart,
 // and no missing journal can be vouched for, because nobody has run throughout. Releases also fix
-// both formats. Only the last step is shared: tenure.Group.Spread applies what past.go finds.
+// both formats. Only the last step is shared: tenure.Claim.Spread applies what past.go finds.
 //
 // A snapshot is one or more files, and each of them is restored by these rules.
 //
@@ -79,7 +79,7 @@ type Config struct {
 	MaxAge       time.Duration
 
 	Context context.Context // ends when the member is closed
-	Tasks   *task.Group
+	Tasks   *task.Scope
 	Logger  zerolog.Logger
 	Clock   *hlc.Clock
 	Peers   *peers.Set
@@ -101,7 +101,7 @@ type Node struct {
 	mu       sync.Mutex // guards following
 	history  history
 	meetings meetings
-	groups   map[string]*Group
+	groups   map[string]*Keeper
 	spills   []*spill
 	outdated map[string]uint64 // by group: values that were loaded with a lower version may be of a former origin
 	without  map[string]bool   // the names of the members that no restore waits for
@@ -112,14 +112,15 @@ type Node struct {
 	sawLeaver      time.Time // when the view last had a member that leaves
 }
 
-// Group is what snapshots need of a cache group. Set the exported fields before the first use.
-type Group struct {
+// Keeper saves and restores the entries of one cache group. Set the exported fields before the
+// first use.
+type Keeper struct {
 	Node    *Node
 	Name    string
 	Context context.Context // ends when the group is closed
 	Store   *visibility.Store
-	Handoff *handoff.Group
-	Tenure  *tenure.Group
+	Handoff *handoff.Rebalancer
+	Tenure  *tenure.Claim
 	Zones   *visibility.Zones
 	Dropped *task.Moment // when entries were last dropped because a journal was missing
 
@@ -140,7 +141,7 @@ type Group struct {
 func (n *Node) Init(cfg Config) {
 	n.cfg = cfg
 	n.dir = dir{path: cfg.Dir, log: cfg.Logger, sync: syncDir}
-	n.groups = make(map[string]*Group)
+	n.groups = make(map[string]*Keeper)
 	n.outdated = make(map[string]uint64)
 	n.without = make(map[string]bool)
 	n.history = history{

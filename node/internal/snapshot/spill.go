@@ -66,18 +66,18 @@ func (n *Node) noteLeaversLocked(v *peers.View) {
 		return
 	}
 	groups := slices.Collect(maps.Values(n.groups))
-	for _, g := range groups {
-		g.watchEvictions()
+	for _, k := range groups {
+		k.watchEvictions()
 	}
 	n.watchesLeavers = true
 	n.cfg.Tasks.Go(func() {
 		for task.Sleep(n.cfg.Context, spillEvery) && n.hasLeavers() {
-			for _, g := range groups {
-				g.spillEvicted()
+			for _, k := range groups {
+				k.spillEvicted()
 			}
 		}
-		for _, g := range groups {
-			g.unwatchEvictions()
+		for _, k := range groups {
+			k.unwatchEvictions()
 		}
 	})
 }
@@ -95,70 +95,70 @@ func (n *Node) hasLeavers() bool {
 
 // Receive calls store, which stores an entry with a hash that another member hands off. If that
 // member may be leaving, it spills what the group evicts meanwhile.
-func (g *Group) Receive(hash uint64, store func()) {
-	if g.Node.cfg.Dir == "" || !g.mayBeFromLeaver(hash) {
+func (k *Keeper) Receive(hash uint64, store func()) {
+	if k.Node.cfg.Dir == "" || !k.mayBeFromLeaver(hash) {
 		store()
 		return
 	}
-	g.watchEvictions()
+	k.watchEvictions()
 	store()
-	g.unwatchEvictions() // before the reply, so that the sender waits for a slow disk
+	k.unwatchEvictions() // before the reply, so that the sender waits for a slow disk
 }
 
-func (g *Group) mayBeFromLeaver(hash uint64) bool {
-	v := g.Store.Members.View()
-	return len(v.Leaving()) > 0 || !v.Holds(hash, g.Store.Replicas)
+func (k *Keeper) mayBeFromLeaver(hash uint64) bool {
+	v := k.Store.Members.View()
+	return len(v.Leaving()) > 0 || !v.Holds(hash, k.Store.Replicas)
 }
 
-func (g *Group) watchEvictions() {
-	e := &g.evicted
+func (k *Keeper) watchEvictions() {
+	e := &k.evicted
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	e.watchers++
 	if e.watchers == 1 {
-		g.Store.OnEvict(g.noteEvicted)
+		k.Store.OnEvict(k.noteEvicted)
 	}
 }
 
 // unwatchEvictions undoes a call of watchEvictions, and spills what was evicted.
-func (g *Group) unwatchEvictions() {
-	e := &g.evicted
+func (k *Keeper) unwatchEvictions() {
+	e := &k.evicted
 	e.mu.Lock()
 	e.watchers--
 	if e.watchers == 0 {
-		g.Store.OnEvict(nil)
+		k.Store.OnEvict(nil)
 	}
 	e.mu.Unlock()
-	g.spillEvicted()
+	k.spillEvicted()
 }
 
-func (g *Group) noteEvicted(key string, held lru.Entry) {
+func (k *Keeper) noteEvicted(key string, held lru.Entry) {
 	// By the time of the spill, the member may have dropped doubted entries, and trust all again.
-	isCurrent := g.Store.Tenure.Trusts(held.Version) && g.Store.Tenure.Proves(g.Name, held.Version)
-	if !isOwnValue(&held) || g.mayBeOfFormerOrigin(&held) || !isCurrent {
+	isCurrent := k.Store.Tenure.Trusts(held.Version) && k.Store.Tenure.Proves(k.Name, held.Version)
+	if !isOwnValue(&held) || k.mayBeOfFormerOrigin(&held) || !isCurrent {
 		return
 	}
-	e := &g.evicted
+	e := &k.evicted
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	// Loads and writes do not wait for a slow disk, so what they evict needs a bound.
-	if e.watchers > 0 && e.bytes < g.Store.MaxBytes()/2 {
-		saved := &entry{held.Value, held.Version, g.Store.Expiry.LifeOf(&held)}
+	if e.watchers > 0 && e.bytes < k.Store.MaxBytes()/2 {
+		saved := &entry{held.Value, held.Version, k.Store.Expiry.LifeOf(&held)}
 		e.entries = append(e.entries, evictedEntry{key: key, at: now(), entry: saved})
 		e.bytes += int64(len(key) + len(held.Value))
 	}
 }
 
 // spillEvicted writes the entries that were collected.
-func (g *Group) spillEvicted() {
-	e := &g.evicted
+func (k *Keeper) spillEvicted() {
+	e := &k.evicted
 	e.mu.Lock()
 	entries := e.entries
 	e.entries = nil
 	e.bytes = 0
 	e.mu.Unlock()
 	if len(entries) > 0 {
-		g.Node.spill(g, entries)
+		k.Node.spill(k, entries)
 	}
 }
 
@@ -167,26 +167,26 @@ func (g *Group) spillEvicted() {
 const spillShare = 4
 
 // spill writes entries that were evicted a moment ago.
-func (n *Node) spill(g *Group, entries []evictedEntry) {
+func (n *Node) spill(k *Keeper, entries []evictedEntry) {
 	began := entries[0].at // the restore needs the writes from then on
 	entries = slices.DeleteFunc(entries, func(e evictedEntry) bool {
-		return g.Store.IsHidden(e.key, e.version) || g.Store.MemberState.IsLongOffRing()
+		return k.Store.IsHidden(e.key, e.version) || k.Store.MemberState.IsLongOffRing()
 	})
-	e := &g.evicted
+	e := &k.evicted
 	e.writing.Lock()
 	defer e.writing.Unlock()
-	if s := e.spill; s == nil || since(s.began) > n.cfg.MaxAge/spillShare || s.section.Origin != g.origin.Load() || !s.add(entries) {
-		e.spill = n.newSpill(g, began)
+	if s := e.spill; s == nil || since(s.began) > n.cfg.MaxAge/spillShare || s.section.Origin != k.origin.Load() || !s.add(entries) {
+		e.spill = n.newSpill(k, began)
 		e.spill.add(entries)
 	}
 }
 
 // newSpill begins a spill. If the file cannot be made, the spill drops all that it gets.
-func (n *Node) newSpill(g *Group, began int64) *spill {
+func (n *Node) newSpill(k *Keeper, began int64) *spill {
 	ctx, cancel := context.WithTimeout(n.cfg.Context, n.cfg.MaxAge)
 	s := &spill{node: n, began: began, stop: cancel}
 	s.file, s.w = n.dir.newFile()
-	s.section = g.newSection(s.w)
+	s.section = k.newSection(s.w)
 	n.mu.Lock()
 	n.spills = append(n.spills, s)
 	n.mu.Unlock()
@@ -199,7 +199,7 @@ func (n *Node) newSpill(g *Group, began int64) *spill {
 			n.spills = slices.DeleteFunc(n.spills, func(other *spill) bool { return other == s })
 		}
 	})
-	n.cfg.Logger.Info().Str("group", g.Name).
+	n.cfg.Logger.Info().Str("group", k.Name).
 		Msg("not enough memory for all entries from a departing member; saving evicted entries to disk in case the whole cluster is stopping")
 	return s
 }

@@ -67,13 +67,13 @@ func (u *unused) addKept(groups [][]byte, why error) {
 }
 
 // Status returns what has become of the entries that the group had on disk.
-func (g *Group) Status() Status {
-	n := g.Node
-	if whole := n.unused.whole; whole.State != "" && g.Tenure.Opened().Sub(whole.Since) < startLasts {
+func (k *Keeper) Status() Status {
+	n := k.Node
+	if whole := n.unused.whole; whole.State != "" && k.Tenure.Opened().Sub(whole.Since) < startLasts {
 		return whole
 	}
-	parts := slices.Clone(n.unused.byGroup[g.Name])
-	for _, r := range n.restores[g.Name] {
+	parts := slices.Clone(n.unused.byGroup[k.Name])
+	for _, r := range n.restores[k.Name] {
 		if r.section.Entries > 0 { // an empty section only makes Gets wait for other members
 			part := *r.status.Load()
 			part.Entries, part.Restored = r.section.Entries, r.stored.Load()

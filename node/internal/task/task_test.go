@@ -11,17 +11,17 @@ import (
 
 func TestCloseWaitsForWhatRuns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var g task.Group
+		var s task.Scope
 		var ended atomic.Int32
 		for range 10 {
-			if !g.Go(func() { time.Sleep(time.Second); ended.Add(1) }) {
+			if !s.Go(func() { time.Sleep(time.Second); ended.Add(1) }) {
 				t.Fatal("an open group refuses a goroutine")
 			}
 		}
-		if running := g.Close(time.Minute); running != 0 || ended.Load() != 10 {
+		if running := s.Close(time.Minute); running != 0 || ended.Load() != 10 {
 			t.Errorf("%d still run, and %d have ended", running, ended.Load())
 		}
-		if g.Go(func() { t.Error("a closed group runs something") }) {
+		if s.Go(func() { t.Error("a closed group runs something") }) {
 			t.Error("a closed group takes a goroutine")
 		}
 	})
@@ -29,12 +29,12 @@ func TestCloseWaitsForWhatRuns(t *testing.T) {
 
 func TestCloseGivesUpInTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var g task.Group
+		var s task.Scope
 		stop := make(chan struct{})
 		defer close(stop)
-		g.Go(func() { <-stop })
+		s.Go(func() { <-stop })
 		began := time.Now()
-		if running := g.Close(time.Second); running != 1 || time.Since(began) != time.Second {
+		if running := s.Close(time.Second); running != 1 || time.Since(began) != time.Second {
 			t.Errorf("%d still run after %v", running, time.Since(began))
 		}
 	})
@@ -67,8 +67,8 @@ func TestEachCallsAllWithinItsLimit(t *testing.T) {
 
 func TestAParentWaitsForAndRefusesTheGoroutinesOfItsChild(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var parent task.Group
-		child := task.Group{Parent: &parent}
+		var parent task.Scope
+		child := task.Scope{Parent: &parent}
 		child.Go(func() { time.Sleep(time.Minute) })
 		if running := parent.Close(time.Second); running != 1 {
 			t.Errorf("the parent counts %d goroutines", running)

@@ -20,17 +20,17 @@ func TestJournalClosedJournalCountsAsLostEvenIfItsNameIsForgotten(t *testing.T) 
 	synctest.Test(t, func(t *testing.T) {
 		var n tenure.Node
 		n.Init(tenure.Config{Context: t.Context(), Clock: new(hlc.Clock), Timing: tenure.Timing{Pause: time.Second, Term: time.Second}})
-		open := func(name string) *tenure.Group {
-			g := n.NewGroup(tenure.GroupConfig{Name: name, JournalBytes: tenure.JournalBytes(0)})
-			g.Open()
-			return g
+		open := func(name string) *tenure.Claim {
+			c := n.NewClaim(tenure.ClaimConfig{Name: name, JournalBytes: tenure.JournalBytes(0)})
+			c.Open()
+			return c
 		}
 		open("stays")
 		time.Sleep(time.Minute)
 		for i := range 2 * maxClosed {
-			g := open(strconv.Itoa(i))
-			g.Close()
-			g.Record(tenure.Write{Key: "late", Version: 1})
+			c := open(strconv.Itoa(i))
+			c.Close()
+			c.Record(tenure.Write{Key: "late", Version: 1})
 			time.Sleep(time.Millisecond)
 		}
 		if kept := len(n.ClosedJournals()); kept > maxClosed+1 {

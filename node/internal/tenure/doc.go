@@ -19,7 +19,7 @@
 //	polls.go     a quorum lease lapses or begins, or the size of the quorum changes
 //	sides.go     which side drops its generated values when a partition heals
 //
-// Node and Group drive the state type, and publish its results to other packages:
+// Node and Claim drive the state type, and publish its results to other packages:
 //
 //	node.go      the lock and the timer; which entries are hidden, and when they are dropped
 //	unproven.go  hiding and dropping the entries that a missing journal may have made stale
@@ -30,7 +30,7 @@
 //	exchange.go  sending and answering questions, and applying journals
 //	quorum.go    sending and answering polls, and what calls may do while the quorum is lost
 //	report.go    the log lines for each transition
-//	group.go     a group's journal and round
+//	claim.go     a group's journal and round
 //	writes.go    the start and the end of a write
 //	entries.go   when entries may move between members
 //	replicas.go  which groups each member has

@@ -104,13 +104,13 @@ func (n *Node) learn(from string, parts []*pb.Log, wasAlone bool) (complete bool
 		kept = n.started.Load()
 	}
 	for _, part := range parts {
-		g, ok := n.group(part.Group)
+		c, ok := n.group(part.Group)
 		if !ok {
 			continue
 		}
 		if part.Lost != 0 {
 			complete = false
-			g.dropLost(part, kept)
+			c.dropLost(part, kept)
 		}
 		writes := make([]Write, 0, len(part.Writes))
 		for _, w := range part.Writes {
@@ -118,22 +118,22 @@ func (n *Node) learn(from string, parts []*pb.Log, wasAlone bool) (complete bool
 				writes = append(writes, Write{Key: string(w.Key), Version: w.Version, Prefix: w.Prefix})
 			}
 		}
-		g.cfg.Store.Learn(n.cfg.Context, writes)
-		n.reporter.reportJournal(from, g.cfg.Name, len(writes))
+		c.cfg.Store.Learn(n.cfg.Context, writes)
+		n.reporter.reportJournal(from, c.cfg.Name, len(writes))
 	}
 	return complete
 }
 
 // dropLost drops the values that writes missing from the journal part may have replaced.
-func (g *Group) dropLost(part *pb.Log, kept uint64) {
-	warning := g.node.cfg.Logger.Warn().Str("group", g.cfg.Name)
+func (c *Claim) dropLost(part *pb.Log, kept uint64) {
+	warning := c.node.cfg.Logger.Warn().Str("group", c.cfg.Name)
 	if keys := journal.DecodeFilter(part.Filter); keys != nil {
 		warning.Msg("this member missed more writes than another member's write journal retains; dropping keys that may be stale")
-		g.cfg.Store.Drop(kept, part.Lost, keys.Has)
+		c.cfg.Store.Drop(kept, part.Lost, keys.Has)
 		return
 	}
 	warning.Msg("cannot sync missed writes: another member's write journal overflowed, or the group was closed there; dropping values that may be stale")
-	g.cfg.Store.Drop(kept, part.Lost, anyKey)
+	c.cfg.Store.Drop(kept, part.Lost, anyKey)
 }
 
 func anyKey(string) bool { return true }
@@ -142,16 +142,16 @@ func anyKey(string) bool { return true }
 // member's journals. This member has not missed those writes, so it drops no entries for them.
 func (n *Node) keepFilters(earlier []*pb.Log) {
 	for _, part := range earlier {
-		g, ok := n.group(part.Group)
+		c, ok := n.group(part.Group)
 		keys := journal.DecodeFilter(part.Filter)
 		if !ok || keys == nil {
 			continue
 		}
 		now := n.now()
-		grown, isOpen := g.journal.AddKeys(keys, part.Lost, now)
-		g.reserve(grown)
+		grown, isOpen := c.journal.AddKeys(keys, part.Lost, now)
+		c.reserve(grown)
 		if !isOpen {
-			g.lose(part.Lost, now)
+			c.lose(part.Lost, now)
 		}
 		part.Lost = 0
 	}
@@ -161,13 +161,13 @@ func (n *Node) keepFilters(earlier []*pb.Log) {
 // enough: it skips writes that it knows from handed-off values, which may be in no journal here.
 func (n *Node) keepWrites(earlier []*pb.Log) {
 	for _, part := range earlier {
-		g, ok := n.group(part.Group)
+		c, ok := n.group(part.Group)
 		if !ok {
 			continue
 		}
 		for _, w := range part.Writes {
 			if n.cfg.Clock.Observe(w.Version) {
-				g.Record(Write{Key: string(w.Key), Version: w.Version, Prefix: w.Prefix})
+				c.Record(Write{Key: string(w.Key), Version: w.Version, Prefix: w.Prefix})
 			}
 		}
 	}
@@ -259,21 +259,21 @@ func (n *Node) readJournals(w journal.Window, groups []uint64, room *journal.Roo
 	if w.From.IsZero() {
 		return e
 	}
-	for g := range n.allGroups {
-		part, lacksEarlier := g.journal.Read(w, room)
+	for c := range n.allClaims {
+		part, lacksEarlier := c.journal.Read(w, room)
 		if lacksEarlier {
-			e.partial = append(e.partial, g.hash)
+			e.partial = append(e.partial, c.hash)
 		}
 		if part == nil {
 			continue
 		}
-		part.Group = g.hash
+		part.Group = c.hash
 		e.parts = append(e.parts, part)
 		e.skipped = e.skipped || (lacksEarlier && part.Filter != nil)
 	}
 	wasOpen := func(hash uint64) bool {
-		g, ok := n.group(hash)
-		return ok && g.Opened().Before(w.Needed)
+		c, ok := n.group(hash)
+		return ok && c.Opened().Before(w.Needed)
 	}
 	e.parts = append(e.parts, n.closed.Read(w.Needed, groups, wasOpen)...)
 	for _, part := range n.closed.Read(w.From, groups, wasOpen) {

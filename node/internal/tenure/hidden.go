@@ -38,7 +38,7 @@ func (n *Node) Hidden() (h Hidden, ok bool) {
 	if n.hiddenSince.IsZero() || !isLasting || !s.local.HoldsEntries() {
 		return Hidden{}, false
 	}
-	h.HasOrigin = !localNode{n}.anyGroup(func(g *Group) bool { return !g.cfg.HasOrigin && g.cfg.Cache.Len() > 0 })
+	h.HasOrigin = !localNode{n}.anyGroup(func(c *Claim) bool { return !c.cfg.HasOrigin && c.cfg.Cache.Len() > 0 })
 	if isDoubting {
 		h.WaitsFor, h.DropsIn = s.missed.Doubt(now)
 	} else {

@@ -9,28 +9,28 @@ import (
 type localNode struct{ n *Node }
 
 func (l localNode) HoldsValues() bool {
-	return l.anyGroup(func(g *Group) bool { return !g.cfg.Store.IsEmpty() })
+	return l.anyGroup(func(c *Claim) bool { return !c.cfg.Store.IsEmpty() })
 }
 
 func (l localNode) HoldsEntries() bool {
-	return l.anyGroup(func(g *Group) bool { return g.cfg.Cache.Len() > 0 })
+	return l.anyGroup(func(c *Claim) bool { return c.cfg.Cache.Len() > 0 })
 }
 
 func (l localNode) HasWritten() bool {
-	return l.anyGroup(func(g *Group) bool { return !g.journal.IsEmpty() }) || !l.n.closed.IsEmpty()
+	return l.anyGroup(func(c *Claim) bool { return !c.journal.IsEmpty() }) || !l.n.closed.IsEmpty()
 }
 
 func (l localNode) HasReplicas() bool {
-	return l.anyGroup(func(g *Group) bool { return g.cfg.Replicas > 1 })
+	return l.anyGroup(func(c *Claim) bool { return c.cfg.Replicas > 1 })
 }
 
 // Lacking returns the peers that lack a group. It also checks the view last passed to NoteView,
 // because a peer may have created the group since, before AnnounceStrays was called for it.
 func (l localNode) Lacking() (names []string) {
-	for g := range l.n.allGroups {
-		if noted := g.view.Load(); noted != nil {
+	for c := range l.n.allClaims {
+		if noted := c.view.Load(); noted != nil {
 			names = slices.AppendSeq(names, noted.Lacking)
-			names = slices.AppendSeq(names, g.cfg.Members.View().Lacking)
+			names = slices.AppendSeq(names, c.cfg.Members.View().Lacking)
 		}
 	}
 	slices.Sort(names)
@@ -42,9 +42,9 @@ func (l localNode) IsDropping() bool     { return l.n.dropping > 0 }
 func (l localNode) Lags() bool           { return l.n.gossip != nil && l.n.gossip.Lags() }
 func (l localNode) Suspected() time.Time { return l.n.clockAt(l.n.gossip.Suspected()) }
 
-func (l localNode) anyGroup(is func(*Group) bool) bool {
-	for g := range l.n.allGroups {
-		if is(g) {
+func (l localNode) anyGroup(is func(*Claim) bool) bool {
+	for c := range l.n.allClaims {
+		if is(c) {
 			return true
 		}
 	}

@@ -34,7 +34,7 @@ const (
 // Config holds the settings and dependencies of a Node.
 type Config struct {
 	Context context.Context // ends when the member is closed
-	Tasks   *task.Group
+	Tasks   *task.Scope
 	Clock   *hlc.Clock
 	Logger  zerolog.Logger
 	Timing  Timing
@@ -57,7 +57,7 @@ type Node struct {
 	cfg     Config
 	gossip  *membership.Cluster // read only in Run, or after a pause; set before lastTick
 	started atomic.Uint64       // no entry has a lower version; 0 after a restore
-	groups  sync.Map            // maps the hash of a group's name to its *Group
+	groups  sync.Map            // maps the hash of a group's name to its *Claim
 	wake    chan struct{}       // wakes Run when a question may be due
 	resumed chan struct{}       // see Resumed
 
@@ -323,8 +323,8 @@ func (n *Node) applyLossLocked() {
 	n.lastState = m.State()
 	if _, noticed := m.Absence(); !noticed.Equal(n.lastAbsence) {
 		n.lastAbsence = noticed
-		for g := range n.allGroups {
-			g.beforeAbsence.Store(g.view.Load())
+		for c := range n.allClaims {
+			c.beforeAbsence.Store(c.view.Load())
 		}
 	}
 	if !isLost {
@@ -341,35 +341,35 @@ func (n *Node) applyLossLocked() {
 // detachFlights keeps Gets from joining the loads that began before an absence, because their
 // results may have missed writes, just like stored entries.
 func (n *Node) detachFlights() {
-	for g := range n.allGroups {
-		g.cfg.Store.DetachFlights()
+	for c := range n.allClaims {
+		c.cfg.Store.DetachFlights()
 	}
 }
 
 // drop drops the entries that may be stale because the journals in loss will never arrive.
-func (n *Node) drop(loss missed.Loss, unvouched []*Group) {
+func (n *Node) drop(loss missed.Loss, unvouched []*Claim) {
 	addNames(n.cfg.Logger.Warn(), "missing_journals", loss.Missing).Stringer("drops", loss.Values).
 		Int("groups_without_journals", len(unvouched)).
 		Msg("cannot sync missed writes from another member; dropping values that may be stale")
-	for g := range n.allGroups {
+	for c := range n.allClaims {
 		switch {
-		case loss.Values == missed.All, loss.Values == missed.Loaded && g.cfg.HasOrigin, slices.Contains(unvouched, g):
-			g.cfg.Store.Drop(0, loss.UpTo, anyKey)
+		case loss.Values == missed.All, loss.Values == missed.Loaded && c.cfg.HasOrigin, slices.Contains(unvouched, c):
+			c.cfg.Store.Drop(0, loss.UpTo, anyKey)
 		case loss.Values == missed.Strays:
-			g.cfg.Store.Drop(0, loss.UpTo, g.wasStray)
+			c.cfg.Store.Drop(0, loss.UpTo, c.wasStray)
 		}
 	}
 	n.update(func(*state, time.Time) { n.dropping-- })
 }
 
-func (n *Node) allGroups(yield func(*Group) bool) {
-	n.groups.Range(func(_, g any) bool { return yield(g.(*Group)) })
+func (n *Node) allClaims(yield func(*Claim) bool) {
+	n.groups.Range(func(_, c any) bool { return yield(c.(*Claim)) })
 }
 
-func (n *Node) group(hash uint64) (*Group, bool) {
+func (n *Node) group(hash uint64) (*Claim, bool) {
 	found, _ := n.groups.Load(hash)
-	g, ok := found.(*Group)
-	return g, ok
+	c, ok := found.(*Claim)
+	return c, ok
 }
 
 // SetView must be called after each membership change, once writes are sent to the members of v.
@@ -388,9 +388,9 @@ func (n *Node) beginYieldLocked(now time.Time) {
 		parted = n.cfg.Clock.Now() - uint64(now.Sub(at))
 	}
 	started := n.cfg.Tasks.Go(func() {
-		for g := range n.allGroups {
-			if g.cfg.Yield != nil {
-				g.cfg.Yield(parted)
+		for c := range n.allClaims {
+			if c.cfg.Yield != nil {
+				c.cfg.Yield(parted)
 			}
 		}
 		n.update(func(s *state, _ time.Time) { s.sides.yielding-- })

@@ -27,7 +27,7 @@ func startVoter(t *testing.T, id tenure.ID) *voter {
 	v := &voter{id: id}
 	v.Init(tenure.Config{
 		Context:    t.Context(),
-		Tasks:      new(task.Group),
+		Tasks:      new(task.Scope),
 		Clock:      new(hlc.Clock),
 		Recheck:    new(recheck.Signal),
 		Timing:     tenure.Timing{Pause: quorumTerm, Term: quorumTerm},

@@ -18,9 +18,9 @@ import (
 // tellGroups adds this member's groups to a question.
 func (n *Node) tellGroups(q *pb.Message) {
 	q.GroupsAt = n.cfg.Clock.Now()
-	for g := range n.allGroups {
-		q.Groups = append(q.Groups, g.hash)
-		q.Replicas = append(q.Replicas, byte(g.cfg.Replicas))
+	for c := range n.allClaims {
+		q.Groups = append(q.Groups, c.hash)
+		q.Replicas = append(q.Replicas, byte(c.cfg.Replicas))
 	}
 	q.Emptied = n.emptiedGroups(q)
 }
@@ -30,8 +30,8 @@ func (n *Node) tellReplicas(a *pb.Message, groups []uint64) {
 	a.GroupsAt = n.cfg.Clock.Now()
 	a.Replicas = make([]byte, len(groups))
 	for i, hash := range groups {
-		if g, ok := n.group(hash); ok {
-			a.Replicas[i] = byte(g.cfg.Replicas)
+		if c, ok := n.group(hash); ok {
+			a.Replicas[i] = byte(c.cfg.Replicas)
 		}
 	}
 }
@@ -45,13 +45,13 @@ func (n *Node) noteGroups(q *pb.Message) {
 	}
 	n.mu.Unlock()
 	for _, hash := range q.Groups {
-		if g, ok := n.group(hash); ok {
-			g.cfg.OnMember(name)
+		if c, ok := n.group(hash); ok {
+			c.cfg.OnMember(name)
 		}
 	}
 	for _, hash := range q.Emptied {
-		if g, ok := n.group(hash); ok && name != "" {
-			g.cfg.Store.Refill(name)
+		if c, ok := n.group(hash); ok && name != "" {
+			c.cfg.Store.Refill(name)
 		}
 	}
 }
@@ -67,9 +67,9 @@ func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 		return
 	}
 	for i, hash := range groups {
-		if g, ok := n.group(hash); ok && message.Replicas[i] > 0 {
-			g.cfg.Members.NoteReplicas(message.From, int(message.Replicas[i]))
-			g.shared.Store(true)
+		if c, ok := n.group(hash); ok && message.Replicas[i] > 0 {
+			c.cfg.Members.NoteReplicas(message.From, int(message.Replicas[i]))
+			c.shared.Store(true)
 		}
 	}
 }
@@ -79,21 +79,21 @@ func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 func (n *Node) noteVouchingLocked(a *pb.Message, groups []uint64, now time.Time) {
 	vouches := a.Vouches || a.HasPassedLogs || a.KeptPassedLogs
 	for i, hash := range groups {
-		if g, ok := n.group(hash); ok && vouches && (i >= len(a.Replicas) || a.Replicas[i] > 0) {
-			g.vouchedAt = now
+		if c, ok := n.group(hash); ok && vouches && (i >= len(a.Replicas) || a.Replicas[i] > 0) {
+			c.vouchedAt = now
 		}
 	}
 }
 
 // unvouchedLocked returns the groups whose entries are lost in the absence that has just ended.
-func (n *Node) unvouchedLocked() (groups []*Group) {
+func (n *Node) unvouchedLocked() (groups []*Claim) {
 	if !n.state.missed.TakeIndirect() {
 		return nil
 	}
 	_, noticed := n.state.missed.Absence()
-	for g := range n.allGroups {
-		if g.shared.Load() && g.vouchedAt.Before(noticed) {
-			groups = append(groups, g)
+	for c := range n.allClaims {
+		if c.shared.Load() && c.vouchedAt.Before(noticed) {
+			groups = append(groups, c)
 		}
 	}
 	return groups
@@ -101,13 +101,13 @@ func (n *Node) unvouchedLocked() (groups []*Group) {
 
 // TellClosed notifies all peers that this member has dropped the closed group's entries. Otherwise
 // they would notice only at their next request, or never if the group is recreated before that.
-func (g *Group) TellClosed() {
-	n := g.node
+func (c *Claim) TellClosed() {
+	n := c.node
 	n.update(func(s *state, now time.Time) {
 		if n.emptied == nil {
 			n.emptied = make(map[uint64]uint64)
 		}
-		n.emptied[g.hash] = s.addGroup(now)
+		n.emptied[c.hash] = s.addGroup(now)
 	})
 }
 

@@ -17,7 +17,7 @@ import (
 // sides decides whether this member yields.
 type sides struct {
 	r        *roster.Roster
-	canYield bool // this member has had a group with a GroupConfig.Yield
+	canYield bool // this member has had a group with a ClaimConfig.Yield
 	yielding int  // how many yields are under way
 
 	partition time.Time        // when the last partition began

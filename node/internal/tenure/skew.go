@@ -44,25 +44,25 @@ func (n *Node) dropUnordered(q, a *pb.Message) {
 		return
 	}
 	for _, part := range a.Logs {
-		g, ok := n.group(part.Group)
-		if !ok || !g.cfg.HasOrigin {
+		c, ok := n.group(part.Group)
+		if !ok || !c.cfg.HasOrigin {
 			continue
 		}
-		g.journal.EndChunk() // the peer needs this member's own versions for the same rule
+		c.journal.EndChunk() // the peer needs this member's own versions for the same rule
 		if now > a.SlowestClock {
-			g.dropSetWithin(part, now-a.SlowestClock)
+			c.dropSetWithin(part, now-a.SlowestClock)
 		}
 	}
 }
 
 // dropSetWithin drops the values that were Set less than skew after a write in a journal. For
 // the writes that the journal has lost, it raises their version instead.
-func (g *Group) dropSetWithin(part *pb.Log, skew uint64) {
+func (c *Claim) dropSetWithin(part *pb.Log, skew uint64) {
 	if part.Lost != 0 {
 		part.Lost += skew
 	}
 	isUnordered := func(key string, w *pb.Write) bool {
-		held, _ := g.cfg.Cache.Peek(key)
+		held, _ := c.cfg.Cache.Peek(key)
 		return hlc.IsWrite(held.Version) && w.Version < held.Version && held.Version < w.Version+skew
 	}
 	var prefixes []*pb.Write
@@ -77,7 +77,7 @@ func (g *Group) dropSetWithin(part *pb.Log, skew uint64) {
 	if len(prefixes)+len(unordered) == 0 {
 		return
 	}
-	g.cfg.Store.Drop(0, math.MaxUint64, func(key string) bool {
+	c.cfg.Store.Drop(0, math.MaxUint64, func(key string) bool {
 		invalidates := func(w *pb.Write) bool { return strings.HasPrefix(key, string(w.Key)) && isUnordered(key, w) }
 		return unordered[key] || slices.ContainsFunc(prefixes, invalidates)
 	})

@@ -57,11 +57,11 @@ func (n *Node) Proves(group string, version uint64) bool {
 }
 
 func (n *Node) isUnproven(u *unproven, group string, version uint64, isLeaving bool) bool {
-	g, ok := n.group(hashOf(group))
-	if !ok || !g.cfg.HasOrigin {
+	c, ok := n.group(hashOf(group))
+	if !ok || !c.cfg.HasOrigin {
 		return false
 	}
-	from, until, withheldUntil := u.versions(g.hash)
+	from, until, withheldUntil := u.versions(c.hash)
 	if isLeaving {
 		until = withheldUntil
 	}
@@ -104,9 +104,9 @@ func (n *Node) beginHiding(debts []missed.Debt, was *unproven) {
 			Msg("cannot sync missed writes from an unreachable member; reloading older values until it responds")
 	}
 	n.cfg.Tasks.Go(func() {
-		for g := range n.allGroups {
-			if g.cfg.HasOrigin {
-				g.cfg.Store.DropBetween(0, 0)
+		for c := range n.allClaims {
+			if c.cfg.HasOrigin {
+				c.cfg.Store.DropBetween(0, 0)
 			}
 		}
 	})
@@ -116,9 +116,9 @@ func (n *Node) beginHiding(debts []missed.Debt, was *unproven) {
 func (n *Node) dropUnproven(u *unproven) {
 	addNames(n.cfg.Logger.Warn(), "missing_journals", membersOf(u.debts)).
 		Msg("cannot sync missed writes: a process that ran while this member was away has ended; dropping values that may be stale")
-	for g := range n.allGroups {
-		if from, until, _ := u.versions(g.hash); g.cfg.HasOrigin && until > 0 {
-			g.cfg.Store.DropBetween(from, until)
+	for c := range n.allClaims {
+		if from, until, _ := u.versions(c.hash); c.cfg.HasOrigin && until > 0 {
+			c.cfg.Store.DropBetween(from, until)
 		}
 	}
 	n.update(func(*state, time.Time) {
@@ -140,22 +140,22 @@ const partingTerms = 5
 // the peer's answer lacks writes of that time. A few such values are not worth all entries.
 func (n *Node) dropLoadedInPlace(q question, a *pb.Message) {
 	for _, hash := range a.PartialGroups {
-		g, ok := n.group(hash)
-		if !ok || !g.cfg.HasOrigin {
+		c, ok := n.group(hash)
+		if !ok || !c.cfg.HasOrigin {
 			continue
 		}
-		g.cfg.Store.DropStandIns(q.to.ID)
+		c.cfg.Store.DropStandIns(q.to.ID)
 		if q.WantsContacts { // those from before the peer has left the view may be owned by now
 			lastMissing := pb.Duration(a.PartialMs)
 			parted := min(pb.Duration(q.AgeMs), lastMissing+roster.TogetherTerms*n.Term())
 			from := n.cfg.Clock.Now() - uint64(parted+partingTerms*n.Term())
-			g.cfg.Store.DropBetween(from, n.cfg.Clock.Before(lastMissing)+1)
+			c.cfg.Store.DropBetween(from, n.cfg.Clock.Before(lastMissing)+1)
 		}
 	}
 }
 
 // A journal that a leaving member passes on is kept in the journals of the receiver's groups. So a
-// group has none of the contacts that were last seen before Group.passedFor: it did not exist yet,
+// group has none of the contacts that were last seen before Claim.passedFor: it did not exist yet,
 // or the member in between lacked it.
 
 // markLackingLocked adds to the contacts of an answer which of the asker's groups lack their
@@ -167,7 +167,7 @@ func (n *Node) markLackingLocked(a *pb.Message, groups []uint64, now time.Time) 
 		}
 		seen := now.Add(-pb.Duration(c.SeenMs))
 		for _, hash := range groups {
-			if g, ok := n.group(hash); !ok || seen.Before(g.passedFor) {
+			if claim, ok := n.group(hash); !ok || seen.Before(claim.passedFor) {
 				c.Lacking = append(c.Lacking, hash)
 			}
 		}
@@ -180,8 +180,8 @@ func (n *Node) noteLackingLocked(a *pb.Message, now time.Time) {
 	for _, c := range a.PassedContacts {
 		seen := now.Add(rounding - pb.Duration(c.SeenMs))
 		for _, hash := range c.Lacking {
-			if g, ok := n.group(hash); ok && seen.After(g.passedFor) {
-				g.passedFor = seen
+			if claim, ok := n.group(hash); ok && seen.After(claim.passedFor) {
+				claim.passedFor = seen
 			}
 		}
 	}

@@ -17,15 +17,15 @@ import (
 type Running struct {
 	node   *Node
 	cohort *ownership.Cohort
-	group  *Group // nil if Resign does not wait for it
+	claim  *Claim // nil if Resign does not wait for it
 	lease  uint64 // the number of the quorum lease under which it began
 }
 
-func (n *Node) count(g *Group) Running {
-	r := Running{n, n.state.ownership.Writes.Current(), g, n.Quorum.lease.Load()}
+func (n *Node) count(c *Claim) Running {
+	r := Running{n, n.state.ownership.Writes.Current(), c, n.Quorum.lease.Load()}
 	r.cohort.Running.Add(1)
-	if g != nil {
-		g.running.Add(1)
+	if c != nil {
+		c.running.Add(1)
 	}
 	return r
 }
@@ -59,7 +59,7 @@ func (r Running) End() {
 		return
 	}
 	endsCohort := r.cohort.Running.Add(-1) == 0 && !r.isOfCurrentCohort()
-	endsGroup := r.group != nil && r.group.running.Add(-1) == 0 && r.group.resigned.Load()
+	endsGroup := r.claim != nil && r.claim.running.Add(-1) == 0 && r.claim.resigned.Load()
 	if endsCohort || endsGroup { // wake awaitCohort and Resign
 		r.node.mu.Lock()
 		defer r.node.mu.Unlock()
@@ -78,14 +78,14 @@ var (
 //
 // A write increments the running counts, and then checks that it may run. An event, a new cohort
 // and Resign first make that check fail, and then read the counts. So none of them misses a write.
-func (g *Group) TryBegin(serial uint64) (Running, bool) {
-	n := g.node
+func (c *Claim) TryBegin(serial uint64) (Running, bool) {
+	n := c.node
 	n.CheckPause(time.Now())
-	if serial == 0 || !g.opened.Load() {
+	if serial == 0 || !c.opened.Load() {
 		return Running{}, false
 	}
-	r := n.count(g)
-	if n.admits.Load() == serial && !g.resigned.Load() && r.isOfCurrentCohort() {
+	r := n.count(c)
+	if n.admits.Load() == serial && !c.resigned.Load() && r.isOfCurrentCohort() {
 		return r, true
 	}
 	r.End()
@@ -95,28 +95,28 @@ func (g *Group) TryBegin(serial uint64) (Running, bool) {
 // Begin blocks until the member may order a write of the keys with hash, which it owns in the View
 // numbered serial. It fails with ErrChanged if the View changes or the group resigns, and with
 // message.ErrNoQuorum if the quorum is lost. If ctx ends first, the error says what was awaited.
-func (g *Group) Begin(ctx context.Context, serial, hash uint64) (Running, error) {
-	r, ok := g.TryBegin(serial)
+func (c *Claim) Begin(ctx context.Context, serial, hash uint64) (Running, error) {
+	r, ok := c.TryBegin(serial)
 	if ok {
 		return r, nil
 	}
 	err := ErrUnconfirmed
-	g.node.awaitForWrite(ctx, func(s *state) bool {
+	c.node.awaitForWrite(ctx, func(s *state) bool {
 		switch {
-		case s.roster.View.Serial != serial || g.round == 0:
+		case s.roster.View.Serial != serial || c.round == 0:
 			err = ErrChanged
-		case s.mayOrder(g.round, hash):
-			r = g.node.count(g)
+		case s.mayOrder(c.round, hash):
+			r = c.node.count(c)
 			err = nil
 		case !s.quorum.BypassesNobody():
-			err = g.node.Quorum.errLocked()
+			err = c.node.Quorum.errLocked()
 			return s.quorum.State() == quorum.Lost
 		default:
 			err = ErrUnconfirmed
 			return false
 		}
 		return true
-	}, func() iter.Seq[ownership.Delay] { return g.node.state.ownership.DelaysOf(g.round, hash) })
+	}, func() iter.Seq[ownership.Delay] { return c.node.state.ownership.DelaysOf(c.round, hash) })
 	return r, err
 }
 

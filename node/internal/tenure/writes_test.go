@@ -16,14 +16,14 @@ import (
 )
 
 // settledGroup returns a group of member 1, which member 2 has confirmed in the view with serial 1.
-func settledGroup(t *testing.T, store emptyStore) (*tenure.Node, *tenure.Group) {
+func settledGroup(t *testing.T, store emptyStore) (*tenure.Node, *tenure.Claim) {
 	n := new(tenure.Node)
 	n.Init(tenure.Config{Context: t.Context(), Clock: new(hlc.Clock), Timing: tenure.Timing{Pause: time.Hour, Term: time.Hour}})
-	g := n.NewGroup(tenure.GroupConfig{Name: "g", Store: store})
-	g.Open()
+	c := n.NewClaim(tenure.ClaimConfig{Name: "g", Store: store})
+	c.Open()
 	n.SetView(viewOfTwo(1))
 	n.SkipRound()
-	return n, g
+	return n, c
 }
 
 func viewOfTwo(serial uint64) tenure.View {
@@ -43,10 +43,10 @@ func (s emptyStore) IsEmpty() bool {
 }
 
 func TestOwnershipSettledMemberBeginsAWriteWithoutALockOrAnAllocation(t *testing.T) {
-	n, g := settledGroup(t, emptyStore{})
+	n, c := settledGroup(t, emptyStore{})
 	defer n.Lock()()
 	allocs := testing.AllocsPerRun(100, func() {
-		r, err := g.Begin(t.Context(), 1, 0)
+		r, err := c.Begin(t.Context(), 1, 0)
 		if r.End(); err != nil || n.IsLeftOut(2) {
 			t.Errorf("Begin: %v; the other member is left out: %v", err, n.IsLeftOut(2))
 		}
@@ -60,12 +60,12 @@ func TestOwnershipSettledMemberBeginsAWriteWithoutALockOrAnAllocation(t *testing
 func TestOwnershipNoWaitOverlooksARunningWrite(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	question, _ := proto.Marshal(&pb.Message{From: 2, Round: 1, HasKeys: true, HasReceiver: true})
-	waits := map[string]func(context.Context, *tenure.Node, *tenure.Group) bool{
-		"Resign": func(ctx context.Context, _ *tenure.Node, g *tenure.Group) bool {
-			g.Resign(ctx)
+	waits := map[string]func(context.Context, *tenure.Node, *tenure.Claim) bool{
+		"Resign": func(ctx context.Context, _ *tenure.Node, c *tenure.Claim) bool {
+			c.Resign(ctx)
 			return ctx.Err() == nil
 		},
-		"a confirmation in the next view": func(ctx context.Context, n *tenure.Node, _ *tenure.Group) bool {
+		"a confirmation in the next view": func(ctx context.Context, n *tenure.Node, _ *tenure.Claim) bool {
 			n.SetView(viewOfTwo(2))
 			var a pb.Message
 			answer, err := n.Answer(ctx, question)
@@ -77,11 +77,11 @@ func TestOwnershipNoWaitOverlooksARunningWrite(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			defer cancel()
 			for i := 0; i < 60 && !t.Failed(); i++ {
-				n, g := settledGroup(t, emptyStore{})
+				n, c := settledGroup(t, emptyStore{})
 				var over atomic.Bool
 				var writer sync.WaitGroup
-				writer.Go(func() { writeUntil(t, g, &over) })
-				if runtime.Gosched(); !wait(ctx, n, g) {
+				writer.Go(func() { writeUntil(t, c, &over) })
+				if runtime.Gosched(); !wait(ctx, n, c) {
 					t.Error("the wait has not ended with the writes")
 				}
 				over.Store(true)
@@ -93,9 +93,9 @@ func TestOwnershipNoWaitOverlooksARunningWrite(t *testing.T) {
 
 // writeUntil writes in the view with serial 1 until that is refused. The test fails if a write runs
 // once over is true.
-func writeUntil(t *testing.T, g *tenure.Group, over *atomic.Bool) {
+func writeUntil(t *testing.T, c *tenure.Claim, over *atomic.Bool) {
 	for {
-		r, ok := g.TryBegin(1)
+		r, ok := c.TryBegin(1)
 		late := ok && over.Load()
 		if r.End(); late {
 			t.Error("a write runs after the wait")
@@ -109,9 +109,9 @@ func writeUntil(t *testing.T, g *tenure.Group, over *atomic.Bool) {
 // A new view finds no running write, and so no strays. A write must not begin just after that.
 func TestOwnershipNoWriteBeginsWhileTheViewChanges(t *testing.T) {
 	var asked func()
-	n, g := settledGroup(t, emptyStore{asked: &asked})
+	n, c := settledGroup(t, emptyStore{asked: &asked})
 	began := true
-	asked = func() { _, began = g.TryBegin(1) }
+	asked = func() { _, began = c.TryBegin(1) }
 	next := viewOfTwo(2)
 	next.Others = append(next.Others, tenure.Member{ID: 3, OnRing: true})
 	if n.SetView(next); began {

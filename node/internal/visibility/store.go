@@ -38,7 +38,7 @@ import (
 type Store struct {
 	*lru.Cache
 	Started     time.Time // when the node started
-	Meter       *meter.Group
+	Meter       *meter.Counters
 	Keys        *redact.Keys
 	Name        string             // of the group
 	Space       hashring.Namespace // hashes the group's keys
@@ -49,10 +49,10 @@ type Store struct {
 	MemberState *memberstate.Node
 
 	// Each of these may hide an entry.
-	Tenure   *tenure.Node     // the member may have missed writes, or has no quorum
-	KeyState *keystate.Table  // the entry's prefix was invalidated
-	Members  *peers.Group     // the entry was loaded in place of its owner, too long ago
-	Near     *nearcache.Group // the entry is a copy without a lease
+	Tenure   *tenure.Node           // the member may have missed writes, or has no quorum
+	KeyState *keystate.Table        // the entry's prefix was invalidated
+	Members  *peers.Roster          // the entry was loaded in place of its owner, too long ago
+	Near     *nearcache.Coordinator // the entry is a copy without a lease
 
 	// Recheck is signaled by the components above when they may hide more entries than before.
 	Recheck recheck.Signal

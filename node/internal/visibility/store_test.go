@@ -24,10 +24,10 @@ import (
 func newStore(t *testing.T) (*visibility.Store, *hlc.Clock) {
 	t.Helper()
 	cache, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
-	s, clock, keys := &visibility.Store{Started: time.Now(), Meter: new(meter.Group)}, new(hlc.Clock), new(keystate.Table)
+	s, clock, keys := &visibility.Store{Started: time.Now(), Meter: new(meter.Counters)}, new(hlc.Clock), new(keystate.Table)
 	s.Meter.Init("g", new(meter.TopKeys), s.SampleHit)
 	// Without goroutines, the entries of a removed prefix stay in the cache.
-	tasks := new(task.Group)
+	tasks := new(task.Scope)
 	tasks.Close(0)
 	keys.Init(keystate.Config{
 		Recheck: &s.Recheck, MemberState: new(memberstate.Node), Context: t.Context(), Tasks: tasks, Clock: clock,
@@ -36,7 +36,7 @@ func newStore(t *testing.T) (*visibility.Store, *hlc.Clock) {
 	policy := &expiry.Policy{Clock: clock}
 	policy.SetTimes(expiry.Times{StaleFor: time.Minute})
 	s.Cache, s.Expiry, s.KeyState, s.Tenure = cache, policy, keys, new(tenure.Node)
-	s.Near = new(nearcache.Node).NewGroup(nearcache.GroupConfig{Cache: cache, KeyState: keys, Recheck: &s.Recheck})
+	s.Near = new(nearcache.Node).NewCoordinator(nearcache.CoordinatorConfig{Cache: cache, KeyState: keys, Recheck: &s.Recheck})
 	return s, clock
 }
 

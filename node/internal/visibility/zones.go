@@ -49,7 +49,7 @@ type SmallZone struct {
 type Zones struct {
 	Store   *Store
 	Context context.Context // ends when the group is closed
-	Tasks   *task.Group
+	Tasks   *task.Scope
 
 	mu       sync.Mutex  // guards following; taken before the locks of the Store
 	ring     uint64      // the fingerprint of the last ring

@@ -55,7 +55,7 @@ func (c *Cohorts) Current() *Cohort { return c.current.Load() }
 // Next begins a cohort, and returns its number.
 func (c *Cohorts) Next() uint64 {
 	last := c.Current()
-	c.current.Store(&Cohort{number: last.number + 1}) // before the count is read: see tenure.Group.TryBegin
+	c.current.Store(&Cohort{number: last.number + 1}) // before the count is read: see tenure.Claim.TryBegin
 	c.earlier = slices.DeleteFunc(append(c.earlier, last), func(e *Cohort) bool { return e.Running.Load() == 0 })
 	return last.number + 1
 }

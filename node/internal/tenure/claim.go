@@ -13,8 +13,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/journal"
 )
 
-// GroupConfig holds the settings and dependencies of a Group.
-type GroupConfig struct {
+// ClaimConfig holds the settings and dependencies of a Claim.
+type ClaimConfig struct {
 	Name         string
 	JournalBytes int
 	Replicas     int
@@ -26,7 +26,7 @@ type GroupConfig struct {
 	OnMember func(name string)
 
 	// Members is given each peer's replica count before this member orders a write.
-	Members *peers.Group
+	Members *peers.Roster
 
 	// Yield drops the values loaded since version parted, when this member was cut off from the
 	// others (0 if they have never met): see sides.go. It is nil for most groups.
@@ -59,9 +59,9 @@ type Store interface {
 	Refill(member string)
 }
 
-// Group is the tenure of a member in one cache group. Its methods may be called concurrently.
-type Group struct {
-	cfg     GroupConfig
+// Claim is the tenure of a member in one cache group. Its methods may be called concurrently.
+type Claim struct {
+	cfg     ClaimConfig
 	node    *Node
 	hash    uint64 // of the name
 	journal *journal.Journal
@@ -79,15 +79,15 @@ type Group struct {
 	beforeAbsence atomic.Pointer[peers.View] // the view field when the last absence began
 }
 
-// NewGroup returns a group that orders no write until Open is called.
-func (n *Node) NewGroup(cfg GroupConfig) *Group {
+// NewClaim returns a group that orders no write until Open is called.
+func (n *Node) NewClaim(cfg ClaimConfig) *Claim {
 	born := n.now()
 	away := func() journal.Absences {
 		n.mu.Lock()
 		defer n.mu.Unlock()
 		return n.state.missed.Absences(born, n.now())
 	}
-	return &Group{
+	return &Claim{
 		cfg: cfg, node: n, hash: hashOf(cfg.Name), vouchedAt: born, passedFor: born,
 		journal: journal.New(cfg.JournalBytes, born, away),
 	}
@@ -96,40 +96,40 @@ func (n *Node) NewGroup(cfg GroupConfig) *Group {
 func hashOf(group string) uint64 { return xxhash.Sum64String(group) }
 
 // Open begins to take over the group's keys. The member must already answer requests for them.
-func (g *Group) Open() {
-	g.node.groups.Store(g.hash, g)
-	g.node.update(func(s *state, now time.Time) {
-		g.round = s.addGroup(now)
-		s.sides.canYield = s.sides.canYield || g.cfg.Yield != nil
+func (c *Claim) Open() {
+	c.node.groups.Store(c.hash, c)
+	c.node.update(func(s *state, now time.Time) {
+		c.round = s.addGroup(now)
+		s.sides.canYield = s.sides.canYield || c.cfg.Yield != nil
 	})
 	// Set opened in a second event, so that its readers also see the round in Node.settled.
-	g.node.change(func(*state, time.Time) { g.opened.Store(true) })
+	c.node.change(func(*state, time.Time) { c.opened.Store(true) })
 }
 
-// Opened returns when NewGroup created the group.
-func (g *Group) Opened() time.Time { return g.journal.Born() }
+// Opened returns when NewClaim created the group.
+func (c *Claim) Opened() time.Time { return c.journal.Born() }
 
 // Resign rejects further writes, and waits until the group's running writes finish or ctx ends.
 // Call it before reporting the group as closed, because the next owners may then begin at once.
-func (g *Group) Resign(ctx context.Context) {
-	g.resigned.Store(true)
-	g.node.update(func(*state, time.Time) { g.round = 0 })
-	g.node.await(ctx, func(*state) bool { return g.running.Load() == 0 })
+func (c *Claim) Resign(ctx context.Context) {
+	c.resigned.Store(true)
+	c.node.update(func(*state, time.Time) { c.round = 0 })
+	c.node.await(ctx, func(*state) bool { return c.running.Load() == 0 })
 }
 
 // Close discards the journal, whose writes then count as lost. The Store no longer learns of missed
 // writes, so it must not serve any more entries.
-func (g *Group) Close() {
-	if highest, last := g.journal.Close(); highest != 0 {
-		g.lose(highest, last)
+func (c *Claim) Close() {
+	if highest, last := c.journal.Close(); highest != 0 {
+		c.lose(highest, last)
 	}
 	// Delete last, so that readJournals finds the loss in the group or in Node.closed.
-	g.node.groups.CompareAndDelete(g.hash, g)
+	c.node.groups.CompareAndDelete(c.hash, c)
 }
 
 // lose records that the closed group's journal has lost writes, up to the version highest.
-func (g *Group) lose(highest uint64, last time.Time) {
-	g.node.closed.Add(g.hash, g.cfg.Name, highest, last)
+func (c *Claim) lose(highest uint64, last time.Time) {
+	c.node.closed.Add(c.hash, c.cfg.Name, highest, last)
 }
 
 // ClosedJournals returns the age of each closed group's last journaled write, by group name. The
@@ -137,61 +137,61 @@ func (g *Group) lose(highest uint64, last time.Time) {
 func (n *Node) ClosedJournals() map[string]time.Duration { return n.closed.Ages(n.now()) }
 
 // NoteView must be called with the group's first view, and after each change of its ring.
-func (g *Group) NoteView(v *peers.View) {
-	g.node.CheckPause(time.Now()) // so beforeAbsence gets the view from before the pause
-	g.view.Store(v)
+func (c *Claim) NoteView(v *peers.View) {
+	c.node.CheckPause(time.Now()) // so beforeAbsence gets the view from before the pause
+	c.view.Store(v)
 }
 
 // wasStray reports whether the member did not hold a key when its last absence began.
-func (g *Group) wasStray(key string) bool {
-	v := g.beforeAbsence.Load()
-	return v == nil || !v.Holds(hashring.Hash(g.cfg.Name, key), g.cfg.Replicas)
+func (c *Claim) wasStray(key string) bool {
+	v := c.beforeAbsence.Load()
+	return v == nil || !v.Holds(hashring.Hash(c.cfg.Name, key), c.cfg.Replicas)
 }
 
 // Record adds w, which the member has already applied, to the group's journal.
-func (g *Group) Record(w Write) { g.recordAt(w, g.node.now()) }
+func (c *Claim) Record(w Write) { c.recordAt(w, c.node.now()) }
 
-func (g *Group) recordAt(w Write, now time.Time) {
-	grown, ok := g.journal.Add(w, now)
-	g.reserve(grown)
+func (c *Claim) recordAt(w Write, now time.Time) {
+	grown, ok := c.journal.Add(w, now)
+	c.reserve(grown)
 	if !ok {
-		g.lose(w.Version, now)
+		c.lose(w.Version, now)
 	}
 }
 
-// ResizeJournal changes GroupConfig.JournalBytes. The oldest writes that do not fit are forgotten.
-func (g *Group) ResizeJournal(bytes int) { g.reserve(g.journal.Resize(bytes)) }
+// ResizeJournal changes ClaimConfig.JournalBytes. The oldest writes that do not fit are forgotten.
+func (c *Claim) ResizeJournal(bytes int) { c.reserve(c.journal.Resize(bytes)) }
 
 // reserve charges journal growth to the cache. It may evict, so the journal must be unlocked.
-func (g *Group) reserve(grown int) {
+func (c *Claim) reserve(grown int) {
 	if grown != 0 {
-		g.cfg.Cache.Reserve(int64(grown))
+		c.cfg.Cache.Reserve(int64(grown))
 	}
 }
 
 // Recent calls the function each for every write journaled in the last within, with its age. The
 // keys must not be modified. If the journal has discarded writes, lost is true and lostAgo is the
 // age of the newest of them.
-func (g *Group) Recent(within time.Duration, each func(key []byte, version uint64, prefix bool, ago time.Duration)) (lostAgo time.Duration, lost bool) {
-	now := g.node.now()
-	lostAt, lost := g.journal.Each(now.Add(-within), func(key []byte, version uint64, prefix bool, at time.Time) {
+func (c *Claim) Recent(within time.Duration, each func(key []byte, version uint64, prefix bool, ago time.Duration)) (lostAgo time.Duration, lost bool) {
+	now := c.node.now()
+	lostAt, lost := c.journal.Each(now.Add(-within), func(key []byte, version uint64, prefix bool, at time.Time) {
 		each(key, version, prefix, now.Sub(at))
 	})
 	return now.Sub(lostAt), lost
 }
 
 // Missed records that w was sent to member id, and may not have arrived.
-func (g *Group) Missed(id ID, w Write) {
-	now := g.node.now()
-	g.recordAt(w, now) // again, as id may have fetched the journal since the write began
-	g.node.update(func(s *state, _ time.Time) { s.missed.Misses.Note(id, now) })
+func (c *Claim) Missed(id ID, w Write) {
+	now := c.node.now()
+	c.recordAt(w, now) // again, as id may have fetched the journal since the write began
+	c.node.update(func(s *state, _ time.Time) { s.missed.Misses.Note(id, now) })
 }
 
 // Spread applies writes that no peer has been sent, and prompts all peers to fetch the journal.
-func (g *Group) Spread(ctx context.Context, writes []Write) {
-	began := g.node.now()
-	g.cfg.Store.Learn(ctx, writes)
-	g.node.update(func(s *state, _ time.Time) {
+func (c *Claim) Spread(ctx context.Context, writes []Write) {
+	began := c.node.now()
+	c.cfg.Store.Learn(ctx, writes)
+	c.node.update(func(s *state, _ time.Time) {
 		for id := range s.roster.Peers {
 			s.missed.Misses.Note(id, began)
 		}
@@ -200,32 +200,32 @@ func (g *Group) Spread(ctx context.Context, writes []Write) {
 
 // MayLend reports whether the member may now lend, and order writes of, the keys with hash. serial
 // identifies the View in which it owns them; the result is false if that View is outdated.
-func (g *Group) MayLend(serial, hash uint64) bool {
-	n := g.node
-	if g.opened.Load() && !g.resigned.Load() && n.settled.Load() == serial {
+func (c *Claim) MayLend(serial, hash uint64) bool {
+	n := c.node
+	if c.opened.Load() && !c.resigned.Load() && n.settled.Load() == serial {
 		return true
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	return n.state.roster.View.Serial == serial && g.round != 0 && n.state.mayOrder(g.round, hash)
+	return n.state.roster.View.Serial == serial && c.round != 0 && n.state.mayOrder(c.round, hash)
 }
 
 // IsSettled reports whether the member has taken over all its keys in the View numbered serial.
-func (g *Group) IsSettled(serial uint64) bool {
-	return g.opened.Load() && g.node.settled.Load() == serial
+func (c *Claim) IsSettled(serial uint64) bool {
+	return c.opened.Load() && c.node.settled.Load() == serial
 }
 
 // Unaware returns the names of the peers that may not know yet that this member has the group. They
 // may still act as holders of this member's keys.
-func (g *Group) Unaware() (names []string) {
-	n := g.node
-	if g.opened.Load() && n.settled.Load() != 0 {
+func (c *Claim) Unaware() (names []string) {
+	n := c.node
+	if c.opened.Load() && n.settled.Load() != 0 {
 		return nil
 	}
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	for id, p := range n.state.roster.Peers {
-		if p.InView() && (!g.opened.Load() || n.state.ownership.MayBeUnaware(id, g.round)) {
+		if p.InView() && (!c.opened.Load() || n.state.ownership.MayBeUnaware(id, c.round)) {
 			names = append(names, p.Name)
 		}
 	}
@@ -235,17 +235,17 @@ func (g *Group) Unaware() (names []string) {
 // AwaitTakeover waits until no responsive peer still acts as the owner of the keys with hash, which
 // this member holds in the View numbered serial. It returns after one term at most, or when ctx
 // ends.
-func (g *Group) AwaitTakeover(ctx context.Context, serial, hash uint64) {
-	n := g.node
-	if g.opened.Load() && n.settled.Load() >= serial {
+func (c *Claim) AwaitTakeover(ctx context.Context, serial, hash uint64) {
+	n := c.node
+	if c.opened.Load() && n.settled.Load() >= serial {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.Term())
 	defer cancel()
 	n.await(ctx, func(s *state) bool {
-		return s.roster.View.Serial >= serial && g.opened.Load() && s.mayLoad(g.round, hash)
+		return s.roster.View.Serial >= serial && c.opened.Load() && s.mayLoad(c.round, hash)
 	})
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.state.loadUnconfirmed(g.round, hash, n.now())
+	n.state.loadUnconfirmed(c.round, hash, n.now())
 }

@@ -51,7 +51,7 @@ type request struct {
 // member is a Node with one group, and a tiny store. A value is the number of its key's writes.
 type member struct {
 	nearcache.Node
-	*nearcache.Group
+	*nearcache.Coordinator
 
 	cluster *cluster
 	id      nearcache.ID
@@ -102,18 +102,18 @@ func (c *cluster) start() *member {
 		values:  make(map[string]int),
 		fetches: make(map[string]*fetch),
 	}
-	tasks := new(task.Group)
+	tasks := new(task.Scope)
 	c.t.Cleanup(func() { tasks.Close(time.Hour) })
 	m.Init(nearcache.Config{
 		Context: c.t.Context(), Tasks: tasks, Lease: lease, MemberState: &memberstate.Node{Phase: &m.phase}, Recheck: &m.recheck,
 	})
-	m.Group = m.open("group", directoryBytes)
+	m.Coordinator = m.open("group", directoryBytes)
 	c.members = append(c.members, m)
 	return m
 }
 
 // open opens a group that uses the member's store.
-func (m *member) open(name string, directoryBytes int64) *nearcache.Group {
+func (m *member) open(name string, directoryBytes int64) *nearcache.Coordinator {
 	store, err := lru.New(lru.Config{MaxBytes: 8 * directoryBytes, IgnoreOverhead: true})
 	if err != nil {
 		m.cluster.t.Fatal(err)
@@ -123,11 +123,11 @@ func (m *member) open(name string, directoryBytes int64) *nearcache.Group {
 		MemberState: new(memberstate.Node), Context: m.cluster.t.Context(), Storing: m.cluster.t.Context(),
 		Clock: new(hlc.Clock), Cache: store, Hash: xxhash.Sum64String,
 	})
-	g := m.NewGroup(nearcache.GroupConfig{
+	c := m.NewCoordinator(nearcache.CoordinatorConfig{
 		Name: name, KeyState: m.keys, Cache: store, MinDirectoryBytes: directoryBytes,
 	})
-	g.Open()
-	return g
+	c.Open()
+	return c
 }
 
 // know sets the members that a member knows.
@@ -462,8 +462,8 @@ func TestCloseLeavesNoCopyAndDelaysNoWrite(t *testing.T) {
 
 func TestCloseLeavesTheNextGroupOfTheSameName(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
-		earlier := b.Group
-		b.Group = b.open("group", directoryBytes)
+		earlier := b.Coordinator
+		b.Coordinator = b.open("group", directoryBytes)
 		earlier.Close()
 		b.borrow(owner, "k")
 		if owner.write("k"); b.serves("k") {

@@ -10,11 +10,11 @@ import (
 	"golang.org/x/sync/errgroup"
 )
 
-// Group is the goroutines of one owner. The zero value is ready to use. Its methods may be called
-// concurrently.
-type Group struct {
+// Scope tracks the goroutines of one owner. The zero value is ready to use. Its methods may be
+// called concurrently.
+type Scope struct {
 	// Parent, if not nil, owns the goroutines as well: it waits for them, and may refuse them.
-	Parent *Group
+	Parent *Scope
 
 	mu      sync.Mutex // guards following
 	running int
@@ -23,66 +23,66 @@ type Group struct {
 
 // Go runs f in a goroutine. It returns false, and runs nothing, if the group or its parent is
 // closed.
-func (g *Group) Go(f func()) bool {
-	if !g.begin() {
+func (s *Scope) Go(f func()) bool {
+	if !s.begin() {
 		return false
 	}
 	go func() {
-		defer g.end()
+		defer s.end()
 		f()
 	}()
 	return true
 }
 
 // Do is Go on the caller's goroutine.
-func (g *Group) Do(f func()) bool {
-	if !g.begin() {
+func (s *Scope) Do(f func()) bool {
+	if !s.begin() {
 		return false
 	}
-	defer g.end()
+	defer s.end()
 	f()
 	return true
 }
 
 // begin counts a goroutine in the group and in its parents, unless one of them is closed.
-func (g *Group) begin() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.idle != nil || g.Parent != nil && !g.Parent.begin() {
+func (s *Scope) begin() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.idle != nil || s.Parent != nil && !s.Parent.begin() {
 		return false
 	}
-	g.running++
+	s.running++
 	return true
 }
 
-func (g *Group) end() {
-	if g.Parent != nil {
-		defer g.Parent.end()
+func (s *Scope) end() {
+	if s.Parent != nil {
+		defer s.Parent.end()
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.running--
-	if g.idle != nil && g.running == 0 {
-		close(g.idle)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.running--
+	if s.idle != nil && s.running == 0 {
+		close(s.idle)
 	}
 }
 
 // Close refuses new goroutines, and waits for those that run until none is left or the time is up.
 // It returns how many still run. It must be called once.
-func (g *Group) Close(timeout time.Duration) (running int) {
-	g.mu.Lock()
-	g.idle = make(chan struct{})
-	if g.running == 0 {
-		close(g.idle)
+func (s *Scope) Close(timeout time.Duration) (running int) {
+	s.mu.Lock()
+	s.idle = make(chan struct{})
+	if s.running == 0 {
+		close(s.idle)
 	}
-	g.mu.Unlock()
+	s.mu.Unlock()
 	select {
-	case <-g.idle:
+	case <-s.idle:
 	case <-time.After(timeout):
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.running
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.running
 }
 
 // Sleep waits for d. It returns false if ctx ends first.

@@ -16,13 +16,13 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// GroupConfig is what a Group needs of a cache group.
-type GroupConfig struct {
+// CoordinatorConfig is what a Coordinator needs of a cache group.
+type CoordinatorConfig struct {
 	Name     string
 	Cache    *lru.Cache
 	KeyState *keystate.Table // has the directory
-	Members  *peers.Group
-	Tenure   *tenure.Group
+	Members  *peers.Roster
+	Tenure   *tenure.Claim
 	Clock    *hlc.Clock
 	Expiry   *expiry.Policy
 	Recheck  *recheck.Signal // announces the end of loans
@@ -36,9 +36,10 @@ type GroupConfig struct {
 	MinDirectoryBytes int64 // the directory may use this much, however small the store is
 }
 
-// Group lends and borrows the keys of one cache group. Its methods may be called concurrently.
-type Group struct {
-	cfg  GroupConfig
+// Coordinator lends and borrows the keys of one cache group. Its methods may be called
+// concurrently.
+type Coordinator struct {
+	cfg  CoordinatorConfig
 	node *Node
 	hash uint64 // of the name
 	open atomic.Bool
@@ -55,39 +56,39 @@ type Group struct {
 	lastLoan uint32
 }
 
-// NewGroup returns a group that neither lends nor borrows until Open is called.
-func (n *Node) NewGroup(cfg GroupConfig) *Group {
-	g := &Group{cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), seed: maphash.MakeSeed()}
-	g.loans.Store(noLoans)
-	return g
+// NewCoordinator returns a group that neither lends nor borrows until Open is called.
+func (n *Node) NewCoordinator(cfg CoordinatorConfig) *Coordinator {
+	c := &Coordinator{cfg: cfg, node: n, hash: xxhash.Sum64String(cfg.Name), seed: maphash.MakeSeed()}
+	c.loans.Store(noLoans)
+	return c
 }
 
 // Open makes the group lend and borrow, until Close.
-func (g *Group) Open() {
-	g.node.groups.Store(g.hash, g)
-	g.open.Store(true)
+func (c *Coordinator) Open() {
+	c.node.groups.Store(c.hash, c)
+	c.open.Store(true)
 }
 
 // Close drops the group's copies, and revokes the copies it has lent. It blocks for up to a lease.
-func (g *Group) Close() {
-	g.open.Store(false)
-	g.DropCopies()
-	g.node.groups.CompareAndDelete(g.hash, g)
-	g.RevokeAll()()
+func (c *Coordinator) Close() {
+	c.open.Store(false)
+	c.DropCopies()
+	c.node.groups.CompareAndDelete(c.hash, c)
+	c.RevokeAll()()
 }
 
 // DropCopies drops the group's copies, including those of running fetches.
-func (g *Group) DropCopies() {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	for _, loan := range g.loans.Swap(noLoans).byNumber {
+func (c *Coordinator) DropCopies() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, loan := range c.loans.Swap(noLoans).byNumber {
 		loan.ended.Store(true)
 	}
-	g.cfg.Recheck.Announce()
+	c.cfg.Recheck.Announce()
 }
 
 // Stats returns how many copies this member has revoked, and how often it has waited for the end of
 // a lease.
-func (g *Group) Stats() (revocations, leaseWaits uint64) {
-	return g.revocations.Load(), g.leaseWaits.Load()
+func (c *Coordinator) Stats() (revocations, leaseWaits uint64) {
+	return c.revocations.Load(), c.leaseWaits.Load()
 }

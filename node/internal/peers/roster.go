@@ -26,8 +26,9 @@ const (
 	lastProbe  = 5 * time.Second
 )
 
-// Group is the cluster as one cache group sees it. Its methods may be called concurrently.
-type Group struct {
+// Roster tracks which members have a cache group, and gives it its View. Its methods may be called
+// concurrently.
+type Roster struct {
 	set      *Set
 	name     string
 	replicas int             // this node's replica count for the group
@@ -43,48 +44,48 @@ type Group struct {
 	probing   bool
 }
 
-// NewGroup returns the Group for a cache group. ctx ends when the group is closed. onChange is
+// NewRoster returns the Roster for a cache group. ctx ends when the group is closed. onChange is
 // called when a member turns out to lack the group, to have it again, or to have a different
 // replica count.
-func (s *Set) NewGroup(ctx context.Context, name string, replicas int, onChange func()) *Group {
-	return &Group{set: s, name: name, replicas: replicas, ctx: ctx, onChange: onChange}
+func (s *Set) NewRoster(ctx context.Context, name string, replicas int, onChange func()) *Roster {
+	return &Roster{set: s, name: name, replicas: replicas, ctx: ctx, onChange: onChange}
 }
 
 // Open registers the group until Close, so that replies update which peers are known to have it.
-func (g *Group) Open() { g.set.groups.Store(g.name, g) }
+func (r *Roster) Open() { r.set.groups.Store(r.name, r) }
 
 // Close undoes Open.
-func (g *Group) Close() {
-	if g.set.groups.CompareAndDelete(g.name, g) {
-		g.set.forgetCounts(g.name)
+func (r *Roster) Close() {
+	if r.set.groups.CompareAndDelete(r.name, r) {
+		r.set.forgetCounts(r.name)
 	}
 }
 
 // View returns what is known of the cluster now, with a ring of the members that have the group.
-func (g *Group) View() *View {
-	whole, v := g.set.View(), g.view.Load()
+func (r *Roster) View() *View {
+	whole, v := r.set.View(), r.view.Load()
 	switch {
 	case v == nil:
 		return whole
 	case v.whole == whole:
 		return v
 	}
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	return g.updateLocked()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.updateLocked()
 }
 
 // updateLocked makes the group's view from the Set's, unless it is up to date.
-func (g *Group) updateLocked() *View {
-	whole, old := g.set.View(), g.view.Load()
+func (r *Roster) updateLocked() *View {
+	whole, old := r.set.View(), r.view.Load()
 	if old == nil {
 		old = whole
 	}
-	if old.whole == whole && old.changes == g.changes {
+	if old.whole == whole && old.changes == r.changes {
 		return old
 	}
 	v := *whole
-	v.whole, v.lacking, v.differing, v.changes = whole, g.lacking, g.differing, g.changes
+	v.whole, v.lacking, v.differing, v.changes = whole, r.lacking, r.differing, r.changes
 	for _, p := range v.Others {
 		if !v.Lacks(p) {
 			v.most = max(v.most, v.differing[p.ID])
@@ -105,87 +106,87 @@ func (g *Group) updateLocked() *View {
 	}
 	v.findOwners(self)
 	v.keepPrevious(old)
-	g.view.Store(&v)
+	r.view.Store(&v)
 	return &v
 }
 
 // NoteHas records that a member has announced that it has the group.
-func (g *Group) NoteHas(member string) {
-	if p := g.set.View().Find(member); p != nil {
+func (r *Roster) NoteHas(member string) {
+	if p := r.set.View().Find(member); p != nil {
 		p.hadGroups.Note()
-		g.note(p.state, false, time.Time{})
+		r.note(p.state, false, time.Time{})
 	}
 }
 
 // noteGroup records whether resp shows that p has the named group. sent is the request's send time.
 func (s *Set) noteGroup(p *state, name string, resp *transport.Response, sent time.Time) {
-	g, ok := s.groups.Load(name)
+	r, ok := s.groups.Load(name)
 	switch {
 	case !ok || s.mayRunGroupcache(): // golang/groupcache answers no probe
 	case resp.Code == transport.UnknownGroup:
 		p.lackedGroup.Store(true)
-		g.(*Group).note(p, true, sent)
-	case (resp.Code == transport.OK || resp.Code == transport.NotCached) && g.(*Group).View().lacking[p]:
-		g.(*Group).note(p, false, sent)
+		r.(*Roster).note(p, true, sent)
+	case (resp.Code == transport.OK || resp.Code == transport.NotCached) && r.(*Roster).View().lacking[p]:
+		r.(*Roster).note(p, false, sent)
 	}
 }
 
-func (g *Group) note(p *state, lacks bool, sent time.Time) {
-	if g.change(p, lacks, sent) {
-		g.onChange()
+func (r *Roster) note(p *state, lacks bool, sent time.Time) {
+	if r.change(p, lacks, sent) {
+		r.onChange()
 	}
 }
 
 // change records whether p lacks the group, and reports whether that is new information.
-func (g *Group) change(p *state, lacks bool, sent time.Time) bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.lacking[p] == lacks || lacks && sent.Before(p.hadGroups.Time()) {
+func (r *Roster) change(p *state, lacks bool, sent time.Time) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.lacking[p] == lacks || lacks && sent.Before(p.hadGroups.Time()) {
 		return false
 	}
 	lacking := make(map[*state]bool)
-	for _, other := range g.set.View().Others { // drops the peers that are no longer members
-		if other.state == p && lacks || other.state != p && g.lacking[other.state] {
+	for _, other := range r.set.View().Others { // drops the peers that are no longer members
+		if other.state == p && lacks || other.state != p && r.lacking[other.state] {
 			lacking[other.state] = true
 		}
 	}
-	if maps.Equal(lacking, g.lacking) {
+	if maps.Equal(lacking, r.lacking) {
 		return false
 	}
-	g.lacking = lacking
-	g.changes++
-	g.updateLocked()
-	if lacks && !g.probing {
-		g.probing = g.set.cfg.Tasks.Go(g.probe)
+	r.lacking = lacking
+	r.changes++
+	r.updateLocked()
+	if lacks && !r.probing {
+		r.probing = r.set.cfg.Tasks.Go(r.probe)
 	}
 	return true
 }
 
 // probe asks the members that lack the group whether they still do, until there are none.
-func (g *Group) probe() {
-	for pause := firstProbe; task.Sleep(g.ctx, pause-rand.N(pause/4)) && g.goesOnProbing(); pause = min(2*pause, lastProbe) {
-		g.CheckLacking(g.ctx)
+func (r *Roster) probe() {
+	for pause := firstProbe; task.Sleep(r.ctx, pause-rand.N(pause/4)) && r.goesOnProbing(); pause = min(2*pause, lastProbe) {
+		r.CheckLacking(r.ctx)
 	}
 }
 
 // goesOnProbing reports whether any peer lacks the group. If none does, probe must end.
-func (g *Group) goesOnProbing() bool {
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	g.probing = slices.ContainsFunc(g.set.View().Others, func(p *Peer) bool { return g.lacking[p.state] })
-	return g.probing
+func (r *Roster) goesOnProbing() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.probing = slices.ContainsFunc(r.set.View().Others, func(p *Peer) bool { return r.lacking[p.state] })
+	return r.probing
 }
 
 // CheckLacking calls Check concurrently for all peers that are known to lack the group.
-func (g *Group) CheckLacking(ctx context.Context) {
-	v := g.View()
+func (r *Roster) CheckLacking(ctx context.Context) {
+	v := r.View()
 	lacking := slices.DeleteFunc(slices.Clone(v.Others), func(p *Peer) bool { return !v.Lacks(p) })
-	task.Each(len(lacking), func(i int) { g.Check(ctx, lacking[i]) })
+	task.Each(len(lacking), func(i int) { r.Check(ctx, lacking[i]) })
 }
 
 // Check asks a peer whether it has the group. The next View shows the answer, if there is one.
-func (g *Group) Check(ctx context.Context, p *Peer) {
+func (r *Roster) Check(ctx context.Context, p *Peer) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeouts[isDown])
 	defer cancel()
-	_, _ = p.AskAnyway(ctx, PeekRequest(g.name, "", 0)) // Set.noteGroup records the reply
+	_, _ = p.AskAnyway(ctx, PeekRequest(r.name, "", 0)) // Set.noteGroup records the reply
 }
