@@ -119,7 +119,7 @@ func (g *Group) Resize(maxBytes int64) error {
 		defer g.options.Own.Trim()
 	}
 	if g.options.Local {
-		return g.store.Resize(maxBytes)
+		return g.store.Raw.Resize(maxBytes)
 	}
 	defer g.node.handoff.Resized(&g.handoff)
 	// Shrink the group's metadata before the store, so that the store evicts no entries for it.
@@ -127,7 +127,7 @@ func (g *Group) Resize(maxBytes int64) error {
 	g.rates.Resize(maxBytes)
 	g.keyState.Shrink(maxBytes)
 	g.near.Shrink(maxBytes)
-	return g.store.Resize(maxBytes)
+	return g.store.Raw.Resize(maxBytes)
 }
 
 // SetTimes replaces the group's TTLs and timeouts on this node. Cached entries keep their remaining
@@ -258,7 +258,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 	g.expiry = expiry.Policy{Clock: &n.clock, NoOrigin: cfg.Load == nil}
 	g.expiry.SetTimes(expiry.Times(cfg.Times()))
 	g.store = visibility.Store{
-		Cache: cache, Name: g.name, Space: g.space, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Clock: &n.clock,
+		Raw: cache, Name: g.name, Space: g.space, Replicas: cfg.Replicas, HasOrigin: cfg.Load != nil, Clock: &n.clock,
 		Expiry: &g.expiry, MemberState: &n.state, Tenure: &n.tenure, KeyState: &g.keyState, Members: g.members,
 		Started: n.started, Meter: &g.meter, Recheck: recheck.Signal{Parent: &n.recheck}, Keys: &g.keys,
 		Acked: n.acked,
@@ -291,7 +291,7 @@ func (g *Group) initStore(cache *lru.Cache) {
 func (g *Group) initWrites() {
 	n := g.node
 	g.tenure = n.tenure.NewClaim(tenure.ClaimConfig{
-		Name: g.name, JournalBytes: tenure.JournalBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.propagation, Cache: g.store.Cache,
+		Name: g.name, JournalBytes: tenure.JournalBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.propagation, Cache: g.store.Raw,
 		Replicas: g.cfg.Replicas, Members: g.members,
 		OnMember: func(name string) {
 			g.members.NoteHas(name)
@@ -301,13 +301,13 @@ func (g *Group) initWrites() {
 	})
 	g.tenure.NoteView(g.lastView.view)
 	g.near = n.near.NewCoordinator(nearcache.CoordinatorConfig{
-		Name: g.name, Cache: g.store.Cache, KeyState: &g.keyState, Members: g.members, Tenure: g.tenure,
+		Name: g.name, Cache: g.store.Raw, KeyState: &g.keyState, Members: g.members, Tenure: g.tenure,
 		Clock: &n.clock, IsHidden: g.store.IsHidden, Recheck: &g.store.Recheck, MinDirectoryBytes: 1 << 10,
 		Replicas: g.cfg.Replicas, HasOrigin: g.cfg.Load != nil, Expiry: &g.expiry, HotQPS: meter.HotQPS,
 	})
 	g.store.Near = g.near
 	g.local = order.Store{
-		Cache: g.store.Cache, KeyState: &g.keyState, Clock: &n.clock, Expiry: &g.expiry, Sizes: &g.sizes, MaxValueBytes: g.cfg.MaxValueBytes,
+		Cache: g.store.Raw, KeyState: &g.keyState, Clock: &n.clock, Expiry: &g.expiry, Sizes: &g.sizes, MaxValueBytes: g.cfg.MaxValueBytes,
 		Refusals:     &g.refusals,
 		MaxBytesName: g.cfg.nameOf("MaxBytes"),
 	}
@@ -387,13 +387,13 @@ func (g *Group) initLoads() {
 	})
 	g.local.Origin = g.loads.Origin
 	if g.options.Generator == nil { // a generated value cannot be reloaded: each load differs
-		g.store.LetCopiesCompete(func() bool { return !g.loads.Origin.Fails() })
+		g.store.Raw.LetCopiesCompete(func() bool { return !g.loads.Origin.Fails() })
 	}
 	if g.options.Own != nil {
 		g.own = &load.Own{Group: &g.loads, Source: g.options.Own}
 		flights := keystate.Config{
 			Name: g.name, Context: g.tasksCtx, Storing: g.ctx, Tasks: &g.tasks, Logger: n.log, MemberState: &n.state, Clock: &n.clock,
-			Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Cache: g.store.Cache, Error: flightError, SelfValidating: true,
+			Timeout: g.loadTimeout(), MaxTime: cfg.MaxLoadTime, Cache: g.store.Raw, Error: flightError, SelfValidating: true,
 			Keys: &g.keys,
 		}
 		if g.leases != nil { // other members get these values

@@ -105,7 +105,7 @@ func (g *Group) HeldKeys(ctx context.Context, prefix, from string, maxBytes int)
 		suffix = g.cfg.Gateway.HeldAs("")
 	}
 	all := func(yield func(string, bool) bool) {
-		for held := range g.store.Scan() {
+		for held := range g.store.Raw.Scan() {
 			key, ok := strings.CutSuffix(held, suffix)
 			if !yield(key, ok && key >= from && strings.HasPrefix(key, prefix)) {
 				return
@@ -115,7 +115,7 @@ func (g *Group) HeldKeys(ctx context.Context, prefix, from string, maxBytes int)
 	live := func(key string) bool {
 		var v visibility.Verdict
 		g.node.tenure.CheckPause(time.Now())
-		if e, ok := g.store.Peek(key + suffix); !ok || nearcache.IsCopy(&e) { // a check would renew its lease
+		if e, ok := g.store.Raw.Peek(key + suffix); !ok || nearcache.IsCopy(&e) { // a check would renew its lease
 			return false
 		}
 		return g.store.PeekChecked(key+suffix, &v) && !v.Entry.Absent && v.From != keystate.FromStale

@@ -123,7 +123,7 @@ const findSuccessorWithin = time.Second
 func (n *Node) findSuccessor(ctx context.Context) {
 	seeds, isAlone := n.lastSeeds.Load(), len(n.peers.View().Others) == 0
 	gossips := n.Self().GossipAddr != "" // false after SetPeers
-	hasEntries := slices.ContainsFunc(n.groups.all(), func(g *Group) bool { return g.store.Len() > 0 })
+	hasEntries := slices.ContainsFunc(n.groups.all(), func(g *Group) bool { return g.store.Raw.Len() > 0 })
 	if seeds == nil || !isAlone || !hasEntries || !gossips {
 		return
 	}

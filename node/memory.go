@@ -48,7 +48,7 @@ func (b *memoryBudget) count(g *Group) {
 	if g.ctx.Err() != nil {
 		return
 	}
-	bytes := float64(g.store.MaxBytes())
+	bytes := float64(g.store.Raw.MaxBytes())
 	if g.options.Own != nil && !g.options.Local { // a memo cache also keeps its values decoded
 		bytes *= 2
 	}

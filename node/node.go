@@ -153,7 +153,7 @@ func (n *Node) close() error {
 	n.order.Close()
 	running := n.tasks.Close(closeGrace)
 	for _, g := range n.groups.all() {
-		g.store.Purge()
+		g.store.Raw.Purge()
 	}
 	n.snapshots.Close()
 	if running > 0 {

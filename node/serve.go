@@ -340,6 +340,6 @@ func (h *handler) Stores(group, key string, value []byte) bool {
 	if !ok || len(value) == 0 {
 		return false
 	}
-	e, ok := g.store.Peek(key)
+	e, ok := g.store.Raw.Peek(key)
 	return ok && len(e.Value) == len(value) && &e.Value[0] == &value[0]
 }

@@ -383,7 +383,7 @@ func (g *Group) peekEach(
 
 // serveHasValue answers message.HasValue. Copies do not count, because their owner revokes them.
 func (g *Group) serveHasValue(key string) transport.Response {
-	if e, ok := g.store.Peek(key); ok && !e.Absent && !nearcache.IsCopy(&e) {
+	if e, ok := g.store.Raw.Peek(key); ok && !e.Absent && !nearcache.IsCopy(&e) {
 		return transport.Response{}
 	}
 	return message.NotHeld()

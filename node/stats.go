@@ -374,11 +374,11 @@ func (g *Group) largest(limit int) []lru.KeySize {
 	case w == nil:
 		prefix := g.options.Hidden.KeyPrefix
 		isHidden := func(k lru.KeySize) bool { return prefix != "" && strings.HasPrefix(k.Key, prefix) }
-		return slices.DeleteFunc(g.store.Largest(limit), isHidden)
+		return slices.DeleteFunc(g.store.Raw.Largest(limit), isHidden)
 	case w.PartOf == nil:
 		return nil
 	default:
-		return meter.LargestWholes(g.store.Cache, w.PartOf, limit)
+		return meter.LargestWholes(g.store.Raw, w.PartOf, limit)
 	}
 }
 

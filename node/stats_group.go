@@ -107,7 +107,7 @@ type GroupStats struct {
 
 // Stats returns a snapshot of the group's counters on this node.
 func (g *Group) Stats() GroupStats {
-	c, held := &g.meter, g.store.Stats()
+	c, held := &g.meter, g.store.Raw.Stats()
 	gets := c // has the Gets and the loads
 	if g.options.Hidden.Gets {
 		gets = new(meter.Counters)
@@ -123,7 +123,7 @@ func (g *Group) Stats() GroupStats {
 		Owned:             Holding(held.Owned),
 		Hot:               Holding(held.Hot),
 		Evictions:         held.Evictions,
-		MaxBytes:          g.store.MaxBytes(),
+		MaxBytes:          g.store.Raw.MaxBytes(),
 		Times:             g.shownTimes(),
 		GetSeconds:        make(map[Source]Histogram, len(sources)),
 		OriginLoadSeconds: histogramOf(&gets.LoadSeconds),

@@ -110,7 +110,7 @@ func (c *replicated) awaitComplete(after string) {
 			}
 			inside := inspect.Of(c.group(i))
 			if kind, _ := inside.Entry(key); kind == inspect.Held {
-				e, _ := inside.Store.Peek(key)
+				e, _ := inside.Store.Raw.Peek(key)
 				values = append(values, string(e.Value))
 			}
 		}

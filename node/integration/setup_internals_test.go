@@ -69,7 +69,7 @@ func invalidateLocally(g *node.Group, key string) {
 // evict drops keys from one member's store, as if it needed the room.
 func evict(g *node.Group, keys ...string) {
 	for _, key := range keys {
-		inspect.Of(g).Store.Remove(key)
+		inspect.Of(g).Store.Raw.Remove(key)
 	}
 }
 

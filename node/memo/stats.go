@@ -79,7 +79,7 @@ func (c *Cache[K, V]) guessCause(keyTag reading, life time.Duration) meter.Cause
 		return c.guessLocalCause(mayHaveExpired)
 	case !mayHaveExpired && followsInvalidation(keyTag.stamp):
 		return meter.Invalidation
-	case !mayHaveExpired || c.store.IsShort():
+	case !mayHaveExpired || c.store.Raw.IsShort():
 		return meter.Eviction
 	}
 	return meter.Expiry

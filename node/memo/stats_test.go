@@ -42,7 +42,7 @@ func (c *cluster) wantMisses(name string, want map[node.MissCause]uint64) {
 func (c *cluster) evict(group, key string) {
 	for _, n := range c.nodes {
 		g, _ := n.Group(group)
-		inspect.Of(g).Store.Remove(key)
+		inspect.Of(g).Store.Raw.Remove(key)
 	}
 }
 

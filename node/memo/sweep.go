@@ -58,7 +58,7 @@ func (t *Tags) noteNewTags(tags []string) {
 	}
 	s := &t.sweeps
 	made := s.madeBytes.Add(int64(size * t.store.Replicas)) // it gets as many from other owners
-	if made < t.store.MaxBytes()/checksPerBudget || !s.isRunning.CompareAndSwap(false, true) {
+	if made < t.store.Raw.MaxBytes()/checksPerBudget || !s.isRunning.CompareAndSwap(false, true) {
 		return
 	}
 	s.madeBytes.Store(0)
@@ -66,7 +66,7 @@ func (t *Tags) noteNewTags(tags []string) {
 	s.checked.Note()
 	t.inner.Go(func(ctx context.Context) {
 		defer s.isRunning.Store(false)
-		if t.store.Stats().Owned.Bytes > t.store.MaxBytes()/2 {
+		if t.store.Raw.Stats().Owned.Bytes > t.store.Raw.MaxBytes()/2 {
 			t.sweep(ctx, grace)
 		}
 	})
@@ -89,7 +89,7 @@ func (t *Tags) sweep(ctx context.Context, grace time.Duration) {
 	}
 	began := time.Now()
 	slices.Sort(used)
-	for tag, version := range t.store.Scan() {
+	for tag, version := range t.store.Raw.Scan() {
 		_, isUsed := slices.BinarySearch(used, uint32(t.store.Space.Hash(tag)))
 		if !isUsed && t.store.Clock.Since(version) >= time.Since(asked)+oldest+grace && t.holds(tag) {
 			t.inner.Evict(tag, version)
@@ -100,7 +100,7 @@ func (t *Tags) sweep(ctx context.Context, grace time.Duration) {
 
 // holds reports whether this member has a tag as its owner or replica.
 func (t *Tags) holds(tag string) bool {
-	e, ok := t.store.Peek(tag)
+	e, ok := t.store.Raw.Peek(tag)
 	return ok && e.Kind == lru.Owned
 }
 
@@ -158,8 +158,8 @@ func (c *Cache[K, V]) usedStamps(yield func([]stamp) bool) {
 			return
 		}
 	}
-	for name := range c.store.Scan() {
-		e, ok := c.store.Peek(name)
+	for name := range c.store.Raw.Scan() {
+		e, ok := c.store.Raw.Peek(name)
 		if !ok || e.Kind != lru.Owned {
 			continue
 		}

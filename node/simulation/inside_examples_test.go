@@ -77,7 +77,7 @@ func TestAReplicaMustBeKnownToItsOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := lendKey(t, 0)
 		l.third.Store.Replicas = 3
-		l.third.Store.Set(lentKey, lru.Entry{Value: []byte("0"), Kind: lru.Owned, Version: 1})
+		l.third.Store.Raw.Set(lentKey, lru.Entry{Value: []byte("0"), Kind: lru.Owned, Version: 1})
 		wantError(t, l.checkKey(), "as a replica")
 	})
 }
@@ -85,7 +85,7 @@ func TestAReplicaMustBeKnownToItsOwner(t *testing.T) {
 func TestAStrayMustBecomeKnownToItsOwner(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := lendKey(t, 0)
-		l.third.Store.Set(lentKey, lru.Entry{Value: []byte("0"), Kind: lru.Owned, Version: 1})
+		l.third.Store.Raw.Set(lentKey, lru.Entry{Value: []byte("0"), Kind: lru.Owned, Version: 1})
 		wantError(t, l.checkKey(), "")
 		time.Sleep(notice + time.Second)
 		wantError(t, l.checkKey(), "would not tell it of a write")
@@ -128,7 +128,7 @@ func TestAWriteReachesAReplicaBehindAMemberWithoutTheGroup(t *testing.T) {
 			s.t.Error("the check says that a write would not reach n2")
 		}
 		s.must(s.group(0, name).Set(s.t.Context(), key, node.Value{Data: []byte("1")}))
-		if e, _ := replica.Store.Peek(key); string(e.Value) != "1" {
+		if e, _ := replica.Store.Raw.Peek(key); string(e.Value) != "1" {
 			s.t.Errorf("n2 has %q, want the value of the Set", e.Value)
 		}
 	})

@@ -107,7 +107,7 @@ func (rb *Rebalancer) check(ctx context.Context, o *offer, now time.Time) {
 	if rb.offered.Time().Before(now) {
 		rb.offered.Note()
 	}
-	o.isCurrent = rb.MayHandOff(ctx, o.key, o.entry.Version)
+	o.isCurrent = rb.Store.MayHandOff(ctx, o.key, o.entry.Version)
 	o.checked = now
 }
 
@@ -177,7 +177,7 @@ func (rb *Rebalancer) sendRoutes(ctx context.Context, rs routes) iter.Seq2[sent,
 // updates their results. After order.MaxSends attempts, they are postponed.
 func (rb *Rebalancer) resendUnproven(ctx context.Context, p *peers.Peer, offers []*offer, results []sendResult) {
 	for sends := 1; sends < order.MaxSends; sends++ {
-		if !slices.Contains(results, unproven) || !rb.Clocks.ReadClock(ctx, p, rb.Name) {
+		if !slices.Contains(results, unproven) || !rb.Clocks.ReadClock(ctx, p, rb.Store.Name) {
 			break
 		}
 		var indices []int
@@ -211,7 +211,7 @@ type sent struct {
 func (m *Manager) deliver(ctx context.Context, rb *Rebalancer, b *batch, holdersOf func(hash uint64) []*peers.Peer) {
 	for i := range b.offers {
 		o := &b.offers[i]
-		for _, p := range holdersOf(rb.Space.Hash(o.key)) {
+		for _, p := range holdersOf(rb.Store.Space.Hash(o.key)) {
 			b.routes.add(p, o)
 		}
 	}
@@ -244,7 +244,7 @@ func (rb *Rebalancer) reviewDeclined(result sendResult) sendResult {
 
 func (m *Manager) logDeclined(rb *Rebalancer) {
 	if n := rb.declined.Swap(0); n > 0 {
-		m.cfg.Logger.Warn().Str("group", rb.Name).Int64("entries", n).
+		m.cfg.Logger.Warn().Str("group", rb.Store.Name).Int64("entries", n).
 			Msg("failed to hand off entries: their new owners or replicas rejected them; check that all members have the same key, value and memory limits")
 	}
 }

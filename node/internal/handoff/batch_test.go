@@ -52,17 +52,17 @@ func TestAHandoffTakesFewRoundTrips(t *testing.T) {
 			pass(time.Second)
 		},
 		"a refill": func(m *member) {
-			m.transfers.Replicas = 2
+			m.rebalancer.Store.Replicas = 2
 			m.sees("ab")
 			m.loads(keys...)
-			m.Refill(&m.transfers, "b")
+			m.Refill(&m.rebalancer, "b")
 			pass(time.Second)
 		},
 		"a snapshot": func(m *member) {
 			m.static = true
 			m.sees("ab")
 			m.loads(keys...)
-			go m.Distribute(m.t.Context(), &m.transfers, handoff.Source{Keys: slices.Values(keys)})
+			go m.Distribute(m.t.Context(), &m.rebalancer, handoff.Source{Keys: slices.Values(keys)})
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -93,13 +93,13 @@ func TestAMemberOfAnEarlierReleaseGetsARequestForEachEntry(t *testing.T) {
 
 func TestAnEntryThatIsRemovedWhileItsBatchWaitsIsNeitherSentNorLost(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		m.transfers.HasOrigin = false
+		m.rebalancer.Store.HasOrigin = false
 		m.sees("ab")
 		keys := peerstest.KeysOf("ab", "a", 3)
 		m.loads(keys...)
 		m.peers['b'].Answers(refusal, 0)
 		time.AfterFunc(moment+time.Millisecond, func() {
-			m.transfers.Remove(keys[0])
+			m.rebalancer.Store.Raw.Remove(keys[0])
 			m.peers['b'].Requests()
 			m.peers['b'].Answers(transport.Response{}, 0)
 		})

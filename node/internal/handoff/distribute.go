@@ -37,7 +37,7 @@ type Source struct {
 func (m *Manager) Distribute(ctx context.Context, rb *Rebalancer, source Source) bool {
 	bytes := max(m.heldBytes(), float64(source.Bytes+source.Entries*entryCost))
 	d := &distribution{
-		manager: m, transfers: rb, rate: newRate(rateFor(bytes, shareTime)),
+		manager: m, rebalancer: rb, rate: newRate(rateFor(bytes, shareTime)),
 		workers:  make(chan struct{}, servingWorkers),
 		progress: Progress{Entries: source.Len},
 	}
@@ -60,14 +60,14 @@ func (m *Manager) Distribute(ctx context.Context, rb *Rebalancer, source Source)
 
 // distribution is a call of Distribute. It works in turns, during which Manager.run waits.
 type distribution struct {
-	manager   *Manager
-	transfers *Rebalancer
-	rate      *rate.Limiter
-	workers   chan struct{} // holds an element for each batch that is being sent or filled
-	sending   sync.WaitGroup
-	filling   *batch
-	progress  Progress // as of the end of the last turn
-	turn      turn
+	manager    *Manager
+	rebalancer *Rebalancer
+	rate       *rate.Limiter
+	workers    chan struct{} // holds an element for each batch that is being sent or filled
+	sending    sync.WaitGroup
+	filling    *batch
+	progress   Progress // as of the end of the last turn
+	turn       turn
 }
 
 // turn is a time in which a distribution may use the fields that are otherwise for run alone.
@@ -99,7 +99,7 @@ func (d *distribution) beginTurn(ctx context.Context) bool {
 		return false
 	}
 	m.progress.resume(d.progress)
-	d.transfers.KeyState.BeginHandoff()
+	d.rebalancer.Store.KeyState.BeginHandoff()
 	d.beginBatch()
 	return true
 }
@@ -107,7 +107,7 @@ func (d *distribution) beginTurn(ctx context.Context) bool {
 func (d *distribution) endTurn() {
 	d.send(d.turn.ctx, d.filling)
 	d.sending.Wait()
-	d.transfers.KeyState.EndHandoff()
+	d.rebalancer.Store.KeyState.EndHandoff()
 	d.manager.progress.end()
 	d.progress = d.manager.Progress()
 	close(d.turn.ended)
@@ -116,14 +116,14 @@ func (d *distribution) endTurn() {
 // offer adds the store's entry of a key to the batch, and sends that if it is full. Only then does
 // it wait for the rate and for a free worker: during a wait, the entry could be evicted.
 func (d *distribution) offer(ctx context.Context, key string) {
-	rb := d.transfers
+	rb := d.rebalancer
 	d.manager.progress.update(func(p *progress) { p.Seen++ })
-	e, ok := rb.Peek(key)
-	if !ok || e.Kind != lru.Owned || e.Absent || len(d.receivers(rb.Space.Hash(key))) == 0 {
+	e, ok := rb.Store.Raw.Peek(key)
+	if !ok || e.Kind != lru.Owned || e.Absent || len(d.receivers(rb.Store.Space.Hash(key))) == 0 {
 		return
 	}
 	h := held{key, e, time.Now()}
-	if d.filling.hasRoomFor(&h, int(min(rb.MaxBytes()/storeShare, maxBatchBytes))) {
+	if d.filling.hasRoomFor(&h, int(min(rb.Store.Raw.MaxBytes()/storeShare, maxBatchBytes))) {
 		rb.check(ctx, d.filling.add(h), h.read)
 		return
 	}
@@ -134,7 +134,7 @@ func (d *distribution) offer(ctx context.Context, key string) {
 }
 
 func (d *distribution) receivers(hash uint64) []*peers.Peer {
-	return peers.WithoutSelf(d.transfers.Members.View().Holders(hash, d.transfers.Replicas))
+	return peers.WithoutSelf(d.rebalancer.Store.Members.View().Holders(hash, d.rebalancer.Store.Replicas))
 }
 
 // beginBatch waits for a free worker.
@@ -158,7 +158,7 @@ func (d *distribution) send(ctx context.Context, all ...*batch) {
 
 func (d *distribution) deliver(ctx context.Context, b *batch) {
 	defer b.release()
-	rb := d.transfers
+	rb := d.rebalancer
 	d.manager.deliver(ctx, rb, b, d.receivers)
 	d.manager.count(rb, b)
 	for i := range b.offers {

@@ -37,7 +37,7 @@ import (
 
 // Rebalancer has the state of one cache group's handoffs, which a Manager runs.
 type Rebalancer struct {
-	*visibility.Store
+	Store  *visibility.Store
 	Clocks *order.Node // dates the check of each entry by its receiver's clock
 	First  bool        // a leaving node hands it over before other groups with an origin
 
@@ -63,7 +63,7 @@ type Rebalancer struct {
 
 // Init prepares a Rebalancer whose Clocks and Store are set. The Store must be empty.
 func (rb *Rebalancer) Init() {
-	rb.pending = []*peers.View{rb.Members.View()}
+	rb.pending = []*peers.View{rb.Store.Members.View()}
 	rb.completed.Store(rb.pending[0])
 	rb.changed, rb.swept = time.Now(), new(tenure.Newcomers)
 	rb.singles = semaphore.NewWeighted(maxSingles)
@@ -76,7 +76,7 @@ func (rb *Rebalancer) IsHandingOff() bool { return rb.offered.IsWithin(peers.Joi
 
 // hasMovedFrom reports whether keys may have other holders now than in v.
 func (rb *Rebalancer) hasMovedFrom(v *peers.View) bool {
-	return peers.RingDiff{From: v, To: rb.Members.View()}.MovesKeys()
+	return peers.RingDiff{From: v, To: rb.Store.Members.View()}.MovesKeys()
 }
 
 // Config is what a Manager needs of its node.
@@ -153,7 +153,7 @@ func (m *Manager) all() []*Rebalancer {
 	m.groupsMu.Lock()
 	defer m.groupsMu.Unlock()
 	if m.sorted == nil {
-		m.sorted = slices.SortedFunc(maps.Keys(m.groups), func(a, b *Rebalancer) int { return strings.Compare(a.Name, b.Name) })
+		m.sorted = slices.SortedFunc(maps.Keys(m.groups), func(a, b *Rebalancer) int { return strings.Compare(a.Store.Name, b.Store.Name) })
 	}
 	return slices.Clone(m.sorted)
 }
@@ -168,7 +168,7 @@ func (m *Manager) Resized(rb *Rebalancer) {
 }
 
 func (m *Manager) noteSizeLocked(rb *Rebalancer) {
-	needs := TimeFor(rb.MaxBytes())
+	needs := TimeFor(rb.Store.Raw.MaxBytes())
 	m.longest.Add(int64(needs - m.groups[rb]))
 	m.groups[rb] = needs
 }
@@ -264,7 +264,7 @@ func (m *Manager) handOffChange(ctx context.Context, all bool) {
 // hand-over. If the ring has changed several times since then, entries may have come under any of
 // the rings in between. It returns false if the ring has changed meanwhile.
 func (m *Manager) handOffGroup(ctx context.Context, rb *Rebalancer, pace *rate.Limiter, all bool) bool {
-	now, stopped := rb.Members.View(), false
+	now, stopped := rb.Store.Members.View(), false
 	if !all {
 		rb.changed = time.Now()
 	}
@@ -274,12 +274,12 @@ func (m *Manager) handOffGroup(ctx context.Context, rb *Rebalancer, pace *rate.L
 	}
 	for _, from := range rb.pending {
 		if d := (peers.RingDiff{From: from, To: now}); all || d.MovesKeys() {
-			t := &transfer{manager: m, transfers: rb, change: d, current: current, rate: pace, workers: servingWorkers, again: all}
-			rb.KeyState.BeginHandoff()
+			t := &transfer{manager: m, rebalancer: rb, change: d, current: current, rate: pace, workers: servingWorkers, again: all}
+			rb.Store.KeyState.BeginHandoff()
 			t.run(ctx)
 			t.runStale(ctx)
 			t.demote()
-			rb.KeyState.EndHandoff()
+			rb.Store.KeyState.EndHandoff()
 		}
 	}
 	ended := current()

@@ -46,12 +46,12 @@ func pass(d time.Duration) {
 // member is the member "a", with one group.
 type member struct {
 	handoff.Manager
-	t         *testing.T
-	transfers handoff.Rebalancer
-	set       peers.Set
-	peers     map[rune]*peerstest.Peer
-	tenures   map[rune]*tenure.Node
-	version   uint64 // of the last snapshot
+	t          *testing.T
+	rebalancer handoff.Rebalancer
+	set        peers.Set
+	peers      map[rune]*peerstest.Peer
+	tenures    map[rune]*tenure.Node
+	version    uint64 // of the last snapshot
 
 	static  bool        // the members are set by hand, so they lend no copies
 	unheard atomic.Bool // the questions of package tenure are lost
@@ -72,43 +72,43 @@ func asMember(t *testing.T, test func(t *testing.T, m *member)) {
 }
 
 func (m *member) start(host membership.Network) {
-	ctx, rb := m.t.Context(), &m.transfers
+	ctx, rb := m.t.Context(), &m.rebalancer
 	nothing := func() {}
 	cache, err := lru.New(lru.Config{MaxBytes: 64 << 20})
 	if err != nil {
 		m.t.Fatal(err)
 	}
 	rb.Store = &visibility.Store{
-		Cache: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Expiry: new(expiry.Policy),
+		Raw: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Expiry: new(expiry.Policy),
 		KeyState: new(keystate.Table), Clock: new(hlc.Clock), MemberState: new(memberstate.Node),
 		Near: new(nearcache.Node).NewCoordinator(nearcache.CoordinatorConfig{}),
 	}
 	rb.Clocks = new(order.Node)
 	rb.Clocks.Init()
-	rb.Expiry.SetTimes(expiry.Times{HotTTL: hotTTL})
-	rb.KeyState.Init(keystate.Config{
-		Context: ctx, Tasks: new(task.Scope), MemberState: new(memberstate.Node), Clock: rb.Clock, Timeout: time.Minute, Cache: cache, Hash: peerstest.Space.Hash,
+	rb.Store.Expiry.SetTimes(expiry.Times{HotTTL: hotTTL})
+	rb.Store.KeyState.Init(keystate.Config{
+		Context: ctx, Tasks: new(task.Scope), MemberState: new(memberstate.Node), Clock: rb.Store.Clock, Timeout: time.Minute, Cache: cache, Hash: peerstest.Space.Hash,
 		Stored: func(uint64, string) {},
 	})
 	for name := range m.peers {
 		m.tenures[name] = new(tenure.Node)
 		m.tenures[name].Init(tenure.Config{
-			Context: ctx, Tasks: new(task.Scope), Clock: rb.Clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
+			Context: ctx, Tasks: new(task.Scope), Clock: rb.Store.Clock, Timing: tenure.Timing{Pause: time.Second, Term: time.Second},
 		})
 		go m.tenures[name].Run(nil)
 	}
-	rb.Tenure = m.tenures['a']
+	rb.Store.Tenure = m.tenures['a']
 	m.Init()
 	m.set.Init(peers.Config{
-		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Tasks: new(task.Scope), Clock: rb.Clock, Connect: peerstest.Connect(host),
+		Self: peers.Member{Name: "a", Weight: 1}, Context: ctx, Tasks: new(task.Scope), Clock: rb.Store.Clock, Connect: peerstest.Connect(host),
 		Patience: time.Second,
 		OnChange: m.noteView, OnUp: nothing,
 	})
 	m.t.Cleanup(m.set.Close)
-	rb.Members = m.set.NewRoster(ctx, rb.Name, rb.Replicas, nothing)
+	rb.Store.Members = m.set.NewRoster(ctx, rb.Store.Name, rb.Store.Replicas, nothing)
 	rb.Init()
 	m.Add(rb)
-	m.Start(handoff.Config{Context: ctx, Tasks: new(task.Scope), Tenure: rb.Tenure})
+	m.Start(handoff.Config{Context: ctx, Tasks: new(task.Scope), Tenure: rb.Store.Tenure})
 }
 
 func (m *member) noteView(v *peers.View) {
@@ -126,7 +126,7 @@ func (m *member) noteView(v *peers.View) {
 	for i, self := range all {
 		m.tenures[rune(self.ID)].SetView(tenure.View{Serial: v.Serial, Self: self, Others: slices.Concat(all[:i], all[i+1:]), Lends: v.Lends()})
 	}
-	m.transfers.MarkStrays()
+	m.rebalancer.Store.MarkStrays()
 	m.ViewChanged()
 }
 
@@ -146,7 +146,7 @@ func (m *member) sees(ring string) {
 
 // hides says whether the member must give no entry to others.
 func (m *member) hides(all bool) {
-	if m.transfers.MemberState.SetOffRing(all); all {
+	if m.rebalancer.Store.MemberState.SetOffRing(all); all {
 		pass(memberstate.DropAfter + moment)
 	}
 }
@@ -154,12 +154,12 @@ func (m *member) hides(all bool) {
 // loads stores loaded values that do not expire.
 func (m *member) loads(keys ...string) {
 	for _, key := range keys {
-		m.transfers.Set(key, lru.Entry{Value: []byte("v"), Version: m.transfers.Clock.Now()})
+		m.rebalancer.Store.Raw.Set(key, lru.Entry{Value: []byte("v"), Version: m.rebalancer.Store.Clock.Now()})
 	}
 }
 
 func (m *member) holds(key string) bool {
-	_, ok := m.transfers.Get(key)
+	_, ok := m.rebalancer.Store.Raw.Get(key)
 	return ok
 }
 
@@ -181,7 +181,7 @@ func TestEachNewOwnerGetsItsKeysAndNoOthers(t *testing.T) {
 		if p := m.Progress(); p.Running || p.Entries != 15 || p.Seen != 15 || p.Given != 10 || p.Refused != 0 {
 			t.Errorf("the progress is %+v", p)
 		}
-		if held := slices.Sorted(maps.Keys(maps.Collect(m.transfers.Scan()))); !slices.Equal(held, slices.Sorted(slices.Values(own))) {
+		if held := slices.Sorted(maps.Keys(maps.Collect(m.rebalancer.Store.Raw.Scan()))); !slices.Equal(held, slices.Sorted(slices.Values(own))) {
 			t.Errorf("the member still holds %q, want %q", held, own)
 		}
 	})
@@ -203,14 +203,14 @@ func TestAHandOverIsDoneOnceTheNewOwnerHasAnswered(t *testing.T) {
 func TestAMemberIsHandingOverForFiveSecondsAfterItsLastOffer(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.loads(peerstest.KeyOf("abc", "ca"))
-		if m.sees("ab"); m.transfers.IsHandingOff() {
+		if m.sees("ab"); m.rebalancer.IsHandingOff() {
 			t.Error("handing over, though no key has moved")
 		}
 		m.sees("abc")
-		if pass(4 * time.Second); !m.transfers.IsHandingOff() {
+		if pass(4 * time.Second); !m.rebalancer.IsHandingOff() {
 			t.Error("not handing over 4 s after an offer")
 		}
-		if pass(time.Second); m.transfers.IsHandingOff() {
+		if pass(time.Second); m.rebalancer.IsHandingOff() {
 			t.Error("still handing over after 5 s")
 		}
 	})
@@ -229,11 +229,11 @@ func TestALeavingMemberAcceptsNoCopy(t *testing.T) {
 
 func TestOnlyTheOwnerReplicatesAKey(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		m.transfers.Replicas = 2
+		m.rebalancer.Store.Replicas = 2
 		m.sees("abc")
 		own, other := peerstest.KeyOf("abc", "ab"), peerstest.KeyOf("abc", "ba")
 		m.loads(own, other)
-		if !m.Replicate(t.Context(), &m.transfers, peerstest.Space.Hash(own), own) || m.Replicate(t.Context(), &m.transfers, peerstest.Space.Hash(other), other) {
+		if !m.Replicate(t.Context(), &m.rebalancer, peerstest.Space.Hash(own), own) || m.Replicate(t.Context(), &m.rebalancer, peerstest.Space.Hash(other), other) {
 			t.Error("Replicate must succeed for the member's own key alone")
 		}
 		m.hasSent('b', own)

@@ -161,7 +161,7 @@ func (m *Manager) hint(rb *Rebalancer, p *peers.Peer, key string) (noted bool) {
 // differ usually agree by the time that the entry is sent.
 func (m *Manager) Misplaced(rb *Rebalancer, hash uint64, key string) {
 	m.ExpectStray(rb.Store, hash)
-	for _, p := range peers.WithoutSelf(rb.Members.View().Holders(hash, rb.Replicas)) {
+	for _, p := range peers.WithoutSelf(rb.Store.Members.View().Holders(hash, rb.Store.Replicas)) {
 		m.hint(rb, p, key)
 	}
 }
@@ -170,7 +170,7 @@ func (m *Manager) Misplaced(rb *Rebalancer, hash uint64, key string) {
 func (m *Manager) replayHints(ctx context.Context) {
 	full, pace := false, m.servingRate()
 	for _, rb := range m.all() {
-		rb.KeyState.BeginHandoff()
+		rb.Store.KeyState.BeginHandoff()
 		var sent []held
 		for name, missed := range rb.hints.take() {
 			sent = append(sent, m.replayTo(ctx, pace, rb, name, missed)...)
@@ -179,7 +179,7 @@ func (m *Manager) replayHints(ctx context.Context) {
 			rb.demoteIfDelivered(h.key, h.entry.Version)
 		}
 		m.refill(ctx, rb, pace)
-		rb.KeyState.EndHandoff()
+		rb.Store.KeyState.EndHandoff()
 		m.logDeclined(rb)
 		some, again := rb.hints.endReplay()
 		if some {
@@ -195,7 +195,7 @@ func (m *Manager) replayHints(ctx context.Context) {
 // replayTo sends a member the copies that it has missed, and returns those that it has now. It
 // stops if the member does not take one, or if the ring changes.
 func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, rb *Rebalancer, name string, missed *missed) (sent []held) {
-	v := rb.Members.View()
+	v := rb.Store.Members.View()
 	p := v.Find(name)
 	if p == nil {
 		return nil // the ring has changed, and so its new owners get what they need
@@ -231,7 +231,7 @@ func (rb *Rebalancer) hinted(ctx context.Context, v *peers.View, p *peers.Peer, 
 				return
 			case !wanted:
 				delete(missed.keys, key)
-			case !rb.MayHandOff(ctx, key, h.entry.Version):
+			case !rb.Store.MayHandOff(ctx, key, h.entry.Version):
 				hidden++
 			case !yield(h):
 				return
@@ -255,10 +255,10 @@ func (rb *Rebalancer) replay(ctx context.Context, p *peers.Peer, b *batch, sent 
 
 // wantedBy returns what the store holds of a key, and whether a member should get it.
 func (rb *Rebalancer) wantedBy(v *peers.View, p *peers.Peer, key string) (h held, wanted bool) {
-	e, ok := rb.Peek(key)
+	e, ok := rb.Store.Raw.Peek(key)
 	h = held{key, e, time.Now()}
 	if !ok || e.Kind != lru.Owned || e.Absent {
 		return h, false
 	}
-	return h, slices.Contains(v.Holders(rb.Space.Hash(key), rb.Replicas), p)
+	return h, slices.Contains(v.Holders(rb.Store.Space.Hash(key), rb.Store.Replicas), p)
 }

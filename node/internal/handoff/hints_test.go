@@ -65,14 +65,14 @@ func TestAPeerThatAnswersAgainEndsThePause(t *testing.T) {
 
 func TestAHintIsForgottenIfItIsOfNoUse(t *testing.T) {
 	for name, change := range map[string]func(m *member, key string){
-		"the key was removed": func(m *member, key string) { m.transfers.Remove(key) },
+		"the key was removed": func(m *member, key string) { m.rebalancer.Store.Raw.Remove(key) },
 		"the member has gone": func(m *member, _ string) { m.sees("a") },
 	} {
 		t.Run(name, func(t *testing.T) {
 			withHint(t, func(t *testing.T, m *member, _ *peerstest.Peer, key string) {
 				m.hasSent('b', key)
 				change(m, key)
-				if pass(time.Minute); m.transfers.Hints() != 0 {
+				if pass(time.Minute); m.rebalancer.Hints() != 0 {
 					t.Error("the hint is still there")
 				}
 				m.hasSent('b')
@@ -104,8 +104,8 @@ func TestKeysForWhichThereIsNoRoomInTheHintsAreSentLater(t *testing.T) {
 		m.loads(keys...)
 		m.hides(true)
 		m.sees("ab")
-		if pass(10 * time.Second); m.transfers.Hints() != handoff.MaxHints {
-			t.Errorf("%d hints, want %d", m.transfers.Hints(), handoff.MaxHints)
+		if pass(10 * time.Second); m.rebalancer.Hints() != handoff.MaxHints {
+			t.Errorf("%d hints, want %d", m.rebalancer.Hints(), handoff.MaxHints)
 		}
 		m.hides(false)
 		pass(time.Minute)

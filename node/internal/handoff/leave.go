@@ -31,19 +31,19 @@ func (m *Manager) Leave(ctx context.Context, saves bool) error {
 	var transfers []*transfer
 	for _, rb := range m.all() {
 		transfers = append(transfers, &transfer{
-			manager: m, transfers: rb, change: peers.RingDiff{From: rb.completed.Load(), To: rb.Members.View()},
-			current: func() bool { return ctx.Err() == nil && hasSuccessor(rb.Members.View()) },
+			manager: m, rebalancer: rb, change: peers.RingDiff{From: rb.completed.Load(), To: rb.Store.Members.View()},
+			current: func() bool { return ctx.Err() == nil && hasSuccessor(rb.Store.Members.View()) },
 			rate:    pace, departure: d,
 		})
 	}
 	for level := range numUrgencies {
-		urgent := slices.DeleteFunc(slices.Clone(transfers), func(t *transfer) bool { return t.transfers.urgency() != level })
+		urgent := slices.DeleteFunc(slices.Clone(transfers), func(t *transfer) bool { return t.rebalancer.urgency() != level })
 		sendAll(ctx, leaveWorkers, inTurns(urgent, (*transfer).fresh))
 	}
 	sendAll(ctx, leaveWorkers, inTurns(transfers, (*transfer).leftStale))
 	for _, t := range transfers {
 		slices.Sort(t.moved)
-		t.transfers.given = t.moved
+		t.rebalancer.given = t.moved
 	}
 	err := m.report(leftoverOf(transfers), saves, deadline.Err(ctx))
 	m.awaitCallers(ctx)
@@ -62,7 +62,7 @@ const (
 
 func (rb *Rebalancer) urgency() urgency {
 	switch {
-	case !rb.HasOrigin:
+	case !rb.Store.HasOrigin:
 		return irreplaceable
 	case rb.First:
 		return costly
@@ -76,7 +76,7 @@ func inTurns(transfers []*transfer, entriesOf func(*transfer) entries) entries {
 	return func(yield func(*transfer, *batch) bool) {
 		var waiting []func() (*transfer, *batch, bool)
 		for _, t := range transfers {
-			if t.transfers.Len() > 0 {
+			if t.rebalancer.Store.Raw.Len() > 0 {
 				next, stop := iter.Pull2(entriesOf(t))
 				defer stop()
 				waiting = append(waiting, next)
@@ -104,9 +104,9 @@ func (m *Manager) awaitCallers(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, time.Until(end)/2)
 	defer cancel()
 	for _, rb := range m.all() {
-		rb.KeyState.Loads.AwaitCallers(ctx, func(key string) bool {
-			e, ok := rb.Peek(key)
-			return ok && rb.HasOrigin && rb.Expiry.MayReplaceError(&e, 0)
+		rb.Store.KeyState.Loads.AwaitCallers(ctx, func(key string) bool {
+			e, ok := rb.Store.Raw.Peek(key)
+			return ok && rb.Store.HasOrigin && rb.Store.Expiry.MayReplaceError(&e, 0)
 		})
 	}
 }

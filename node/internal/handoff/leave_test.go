@@ -62,7 +62,7 @@ func TestTheNextSuccessorGetsWhatOneRefusesForLong(t *testing.T) {
 func TestALeaveRetriesWhileItHasTime(t *testing.T) {
 	for _, hasOrigin := range []bool{true, false} {
 		asMember(t, func(t *testing.T, m *member) {
-			m.transfers.HasOrigin = hasOrigin
+			m.rebalancer.Store.HasOrigin = hasOrigin
 			m.sees("ab")
 			m.loads(peerstest.KeyOf("ab", "a"))
 			m.peers['b'].Answers(refusal, 0)
@@ -79,7 +79,7 @@ func TestALeaveRetriesWhileItHasTime(t *testing.T) {
 
 func TestALeaveEndsOnceNoMemberStays(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		m.transfers.HasOrigin = false
+		m.rebalancer.Store.HasOrigin = false
 		m.sees("ab")
 		m.loads(peerstest.KeyOf("ab", "a"))
 		m.peers['b'].Answers(refusal, 0)
@@ -98,7 +98,7 @@ func TestALeaveEndsOnceNoMemberStays(t *testing.T) {
 
 func TestALeaveFromAStaticListWaitsOnlyBriefly(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		m.static, m.transfers.HasOrigin = true, false
+		m.static, m.rebalancer.Store.HasOrigin = true, false
 		m.sees("ab")
 		m.loads(peerstest.KeyOf("ab", "a"))
 		m.peers['b'].Answers(refusal, 0)
@@ -111,7 +111,7 @@ func TestALeaveFromAStaticListWaitsOnlyBriefly(t *testing.T) {
 func TestDeclinedEntriesFailALeaveIfTheyHaveNoOrigin(t *testing.T) {
 	for _, hasOrigin := range []bool{true, false} {
 		asMember(t, func(t *testing.T, m *member) {
-			m.transfers.HasOrigin = hasOrigin
+			m.rebalancer.Store.HasOrigin = hasOrigin
 			m.sees("ab")
 			m.loads(peerstest.KeysOf("ab", "a", 3)...)
 			m.peers['b'].Answers(transport.Response{Code: transport.TooLarge}, 0)
@@ -126,7 +126,7 @@ func TestDeclinedEntriesFailALeaveIfTheyHaveNoOrigin(t *testing.T) {
 
 func TestAReplicaGetsALeaversKeyOnlyIfItIsTheFirstHolder(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		m.transfers.Replicas = 3
+		m.rebalancer.Store.Replicas = 3
 		m.sees("abcd")
 		key := peerstest.KeyOf("abcd", "abcd")
 		m.loads(key)

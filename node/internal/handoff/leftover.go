@@ -20,13 +20,13 @@ type leftover struct {
 
 func leftoverOf(transfers []*transfer) (all leftover) {
 	for _, t := range transfers {
-		left, v := t.left(), t.transfers.Members.View()
+		left, v := t.left(), t.rebalancer.Store.Members.View()
 		if left == 0 {
 			continue
 		}
-		all.add(t.transfers, left)
+		all.add(t.rebalancer, left)
 		all.isRefused = all.isRefused || hasSuccessor(v)
-		if t.transfers.isIrreplaceable() && t.hasSurvivors(v) {
+		if t.rebalancer.isIrreplaceable() && t.hasSurvivors(v) {
 			all.lost += left
 		}
 	}
@@ -35,19 +35,19 @@ func leftoverOf(transfers []*transfer) (all leftover) {
 
 func (l *leftover) add(rb *Rebalancer, entries int64) {
 	l.entries += entries
-	l.groups = append(l.groups, rb.Name)
+	l.groups = append(l.groups, rb.Store.Name)
 	if rb.isIrreplaceable() {
 		l.withoutOrigin += entries
 	}
 }
 
-func (rb *Rebalancer) isIrreplaceable() bool { return !rb.HasOrigin && !rb.IsAuxiliary }
+func (rb *Rebalancer) isIrreplaceable() bool { return !rb.Store.HasOrigin && !rb.IsAuxiliary }
 
 // left returns how many entries of a finished transfer no member has taken.
 func (t *transfer) left() int64 {
 	left := t.refused.Load()
 	if t.stopped { // else, what was not seen was removed or replaced meanwhile
-		left += max(int64(t.transfers.Stats().Owned.Entries)-t.seen, 0)
+		left += max(int64(t.rebalancer.Store.Raw.Stats().Owned.Entries)-t.seen, 0)
 	}
 	return left
 }
@@ -116,7 +116,7 @@ func (l *leftover) addTo(line *zerolog.Event) *zerolog.Event {
 func (m *Manager) LeaveAlone() {
 	var left leftover
 	for _, rb := range m.all() {
-		if entries := rb.Stats().Owned.Entries; entries > 0 && rb.isIrreplaceable() {
+		if entries := rb.Store.Raw.Stats().Owned.Entries; entries > 0 && rb.isIrreplaceable() {
 			left.add(rb, int64(entries))
 		}
 	}

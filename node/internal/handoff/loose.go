@@ -21,7 +21,7 @@ type Loose struct {
 func (rb *Rebalancer) HandOverLoose(ctx context.Context, entries []Loose, sends bool, keep func(*message.Handoff)) {
 	keepHere := func(h *held) {
 		if life, lives := rb.lifeOf(h); lives {
-			entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: rb.Expiry.Send(life)}
+			entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: rb.Store.Expiry.Send(life)}
 			keep(&message.Handoff{Key: h.key, Entry: entry, InBatch: true})
 		}
 	}
@@ -33,12 +33,12 @@ func (rb *Rebalancer) HandOverLoose(ctx context.Context, entries []Loose, sends 
 		}
 	}
 	for b := range inBatches(all) {
-		v, now := rb.Members.View(), time.Now()
+		v, now := rb.Store.Members.View(), time.Now()
 		for i := range b.offers {
 			o := &b.offers[i]
 			o.isCurrent = true
 			o.checked = now
-			if owner := v.Owner(rb.Space.Hash(o.key)); sends && !owner.IsSelf() {
+			if owner := v.Owner(rb.Store.Space.Hash(o.key)); sends && !owner.IsSelf() {
 				b.routes.add(owner, o)
 			} else {
 				keepHere(&o.held)

@@ -41,7 +41,7 @@ func (p *progress) update(change func(*progress)) {
 func (p *progress) begin(groups []*Rebalancer, leaving bool) {
 	first := Progress{Leaving: leaving}
 	for _, rb := range groups {
-		first.Entries += int64(rb.Stats().Owned.Entries)
+		first.Entries += int64(rb.Store.Raw.Stats().Owned.Entries)
 	}
 	p.resume(first)
 }

@@ -26,7 +26,7 @@ func (m *Manager) Missed(rb *Rebalancer, p *peers.Peer, key string) {
 
 // Refill has a member sent all entries of a group that both it and this node hold.
 func (m *Manager) Refill(rb *Rebalancer, member string) {
-	if rb.Members.View().MostReplicas(rb.Replicas) > 1 {
+	if rb.Store.Members.View().MostReplicas(rb.Store.Replicas) > 1 {
 		rb.hints.addRefills(map[string]bool{member: true})
 		task.Signal(m.hinted)
 	}
@@ -40,9 +40,9 @@ func (m *Manager) refill(ctx context.Context, rb *Rebalancer, pace *rate.Limiter
 	}
 	m.progress.begin([]*Rebalancer{rb}, false)
 	defer m.progress.end()
-	v := rb.Members.View()
+	v := rb.Store.Members.View()
 	t := &transfer{
-		manager: m, transfers: rb, change: peers.RingDiff{From: v, To: v}, refills: members,
+		manager: m, rebalancer: rb, change: peers.RingDiff{From: v, To: v}, refills: members,
 		current: func() bool { return ctx.Err() == nil && !rb.hasMovedFrom(v) }, rate: pace, workers: servingWorkers,
 	}
 	t.run(ctx)
@@ -55,7 +55,7 @@ func (m *Manager) refill(ctx context.Context, rb *Rebalancer, pace *rate.Limiter
 // refilled returns the members of a refill that hold the keys with hash. If this node does not hold
 // them, it returns all holders, because the entry is demoted once it was sent.
 func (t *transfer) refilled(hash uint64) []*peers.Peer {
-	holders := t.change.To.Holders(hash, t.transfers.Replicas)
+	holders := t.change.To.Holders(hash, t.rebalancer.Store.Replicas)
 	all := !slices.Contains(holders, peers.Self)
 	return slices.DeleteFunc(holders, func(p *peers.Peer) bool { return p.IsSelf() || (!all && !t.refills[p.Name]) })
 }
@@ -84,5 +84,5 @@ func (h *hints) takeRefills() (members map[string]bool) {
 // IsComplete reports whether this node has sent all that other members should get of the group.
 func (rb *Rebalancer) IsComplete() bool {
 	// A hand-over and a sweep add their hints before they end, so these are looked at last.
-	return !rb.hasMovedFrom(rb.completed.Load()) && rb.Strays() != visibility.AnyStrays && rb.hints.isDone()
+	return !rb.hasMovedFrom(rb.completed.Load()) && rb.Store.Strays() != visibility.AnyStrays && rb.hints.isDone()
 }

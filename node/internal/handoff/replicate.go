@@ -29,8 +29,8 @@ const (
 // Replicator copies the entries that loads have stored to their other replicas, in the background.
 // If too many are waiting, it gives up: a copy only saves a load. It is safe for concurrent use.
 type Replicator struct {
-	manager   *Manager
-	transfers *Rebalancer
+	manager    *Manager
+	rebalancer *Rebalancer
 
 	sending, begun *semaphore.Weighted // of large entries
 
@@ -52,7 +52,7 @@ type queued struct {
 // NewReplicator returns a Replicator that sends at most so many large entries at a time.
 func (m *Manager) NewReplicator(rb *Rebalancer, most int) *Replicator {
 	return &Replicator{
-		manager: m, transfers: rb,
+		manager: m, rebalancer: rb,
 		sending: semaphore.NewWeighted(int64(most)),
 		begun:   semaphore.NewWeighted(int64(min(most, math.MaxInt32)) * (1 + waitingPerCopy)),
 	}
@@ -61,20 +61,20 @@ func (m *Manager) NewReplicator(rb *Rebalancer, most int) *Replicator {
 // Stored must be called after a load has stored a key. If this node is leaving, the entry goes to
 // the next owners. If the key's holders did not answer, they get it later.
 func (r *Replicator) Stored(hash uint64, key string) {
-	m, rb := r.manager, r.transfers
-	v := rb.Members.View()
-	e, ok := rb.Peek(key)
+	m, rb := r.manager, r.rebalancer
+	v := rb.Store.Members.View()
+	e, ok := rb.Store.Raw.Peek(key)
 	switch size := len(key) + len(e.Value); {
 	case !ok || e.Kind != lru.Owned:
 	case m.IsLeaving():
 		r.sendAlone(hash, key)
-	case !v.Holds(hash, rb.Replicas):
+	case !v.Holds(hash, rb.Store.Replicas):
 		m.Misplaced(rb, hash, key)
-	case v.MostReplicas(rb.Replicas) == 1 || !v.Owns(hash) || e.Absent:
+	case v.MostReplicas(rb.Store.Replicas) == 1 || !v.Owns(hash) || e.Absent:
 	case size > smallBytes:
 		r.sendAlone(hash, key)
 	default:
-		for _, p := range peers.WithoutSelf(v.Holders(hash, rb.Replicas)) {
+		for _, p := range peers.WithoutSelf(v.Holders(hash, rb.Store.Replicas)) {
 			r.enqueue(p, queued{key, size + entryBytes})
 		}
 	}
@@ -94,7 +94,7 @@ func (r *Replicator) sendAlone(hash uint64, key string) {
 		}
 		defer r.sending.Release(1)
 		if _, ok := r.read(ctx, key); ok {
-			m.Replicate(ctx, r.transfers, hash, key)
+			m.Replicate(ctx, r.rebalancer, hash, key)
 		}
 	})
 }
@@ -102,11 +102,11 @@ func (r *Replicator) sendAlone(hash uint64, key string) {
 // read returns the entry of a key if that is worth a copy. A value that is never served is loaded
 // for each Get, and would be sent each time.
 func (r *Replicator) read(ctx context.Context, key string) (held, bool) {
-	rb := r.transfers
-	e, ok := rb.Peek(key)
+	rb := r.rebalancer
+	e, ok := rb.Store.Raw.Peek(key)
 	h := held{key, e, time.Now()}
 	isValue := ok && e.Kind == lru.Owned && !e.Absent
-	return h, isValue && !rb.Expiry.LifeOf(&e).IsOnlyForPrevious() && rb.MayHandOff(ctx, key, e.Version)
+	return h, isValue && !rb.Store.Expiry.LifeOf(&e).IsOnlyForPrevious() && rb.Store.MayHandOff(ctx, key, e.Version)
 }
 
 func (r *Replicator) enqueue(p *peers.Peer, e queued) {
@@ -155,7 +155,7 @@ func (r *Replicator) nextBatch(p *peers.Peer) (batch []queued) {
 
 // sendQueued leaves out the keys that have moved since they were queued. A transfer has those.
 func (r *Replicator) sendQueued(p *peers.Peer, keys []queued) {
-	m, rb := r.manager, r.transfers
+	m, rb := r.manager, r.rebalancer
 	ctx, cancel := context.WithTimeout(m.cfg.Context, replicateTimeout)
 	defer cancel()
 	isReceiver := func(holder *peers.Peer) bool { return !holder.IsSelf() && holder.ID == p.ID }
@@ -163,8 +163,8 @@ func (r *Replicator) sendQueued(p *peers.Peer, keys []queued) {
 	defer b.release()
 	for _, e := range keys {
 		h, ok := r.read(ctx, e.key)
-		v, hash := rb.Members.View(), rb.Space.Hash(e.key)
-		if ok && (v.Owns(hash) || m.IsLeaving()) && slices.ContainsFunc(v.Holders(hash, rb.Replicas), isReceiver) {
+		v, hash := rb.Store.Members.View(), rb.Store.Space.Hash(e.key)
+		if ok && (v.Owns(hash) || m.IsLeaving()) && slices.ContainsFunc(v.Holders(hash, rb.Store.Replicas), isReceiver) {
 			o := b.add(h)
 			o.isCurrent, o.checked = true, h.read
 		}
@@ -180,13 +180,13 @@ func (r *Replicator) sendQueued(p *peers.Peer, keys []queued) {
 // Replicate sends what the store holds of a key to its other holders, and reports whether any of
 // them has it. A node does so if it owns the key or is leaving.
 func (m *Manager) Replicate(ctx context.Context, rb *Rebalancer, hash uint64, key string) (has bool) {
-	v := rb.Members.View()
+	v := rb.Store.Members.View()
 	if !v.Owns(hash) && !m.IsLeaving() {
 		return false
 	}
-	for _, p := range v.Holders(hash, rb.Replicas) {
+	for _, p := range v.Holders(hash, rb.Store.Replicas) {
 		checked := time.Now()
-		switch e, ok := rb.Peek(key); {
+		switch e, ok := rb.Store.Raw.Peek(key); {
 		case !ok || e.Kind != lru.Owned || e.Absent:
 			return has
 		case p.IsSelf():

@@ -72,7 +72,7 @@ func (rb *Rebalancer) send(ctx context.Context, p *peers.Peer, h *held, checked 
 		return result
 	}
 	r.Expires = rb.Clocks.ExpiryAt(p, checked)
-	code, err := r.Send(ctx, p, rb.Name)
+	code, err := r.Send(ctx, p, rb.Store.Name)
 	if err != nil {
 		return postponed
 	}
@@ -105,7 +105,7 @@ func (rb *Rebalancer) sendBatch(ctx context.Context, p *peers.Peer, offers []*of
 	}
 	ctx, cancel := context.WithTimeout(ctx, batchTimeout)
 	defer cancel()
-	codes, err := message.SendHandoffBatch(ctx, p, rb.Name, request.data, rb.Clocks.ExpiryAt(p, firstCheck))
+	codes, err := message.SendHandoffBatch(ctx, p, rb.Store.Name, request.data, rb.Clocks.ExpiryAt(p, firstCheck))
 	if err != nil {
 		request.data = nil // the transport may still read it
 		for _, i := range request.indices {
@@ -126,13 +126,13 @@ func (rb *Rebalancer) sendBatch(ctx context.Context, p *peers.Peer, offers []*of
 // result says why none is sent.
 func (rb *Rebalancer) handoffOf(p *peers.Peer, h *held) (message.Handoff, sendResult) {
 	life, lives := rb.lifeOf(h)
-	if !lives || rb.KeyState.Prefixes.HasInvalidated(h.key, h.entry.Version) { // a peer that joined later would not know
+	if !lives || rb.Store.KeyState.Prefixes.HasInvalidated(h.key, h.entry.Version) { // a peer that joined later would not know
 		return message.Handoff{}, needless
 	}
-	if !rb.Tenure.MayGiveTo(tenure.ID(p.ID)) {
+	if !rb.Store.Tenure.MayGiveTo(tenure.ID(p.ID)) {
 		return message.Handoff{}, postponed
 	}
-	entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: rb.Expiry.Send(life)}
+	entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: rb.Store.Expiry.Send(life)}
 	return message.Handoff{Key: h.key, Entry: entry}, taken
 }
 
@@ -161,14 +161,14 @@ func (rb *Rebalancer) dropOlder(ctx context.Context, p *peers.Peer, h *held) {
 	if !hlc.IsWrite(h.entry.Version) {
 		removal := message.Propagation{Action: message.RemoveKey, Key: h.key}
 		removal.Version = hlc.PreviousWrite(h.entry.Version)
-		removal.Offer(ctx, p, rb.Name) // if it is lost, the value stays until it expires
+		removal.Offer(ctx, p, rb.Store.Name) // if it is lost, the value stays until it expires
 	}
 }
 
 // lifeOf returns the present Life of an entry that may have been read long ago, and false if that
 // is over.
 func (rb *Rebalancer) lifeOf(h *held) (expiry.Life, bool) {
-	return rb.Expiry.LifeOf(&h.entry).Aged(time.Since(h.read))
+	return rb.Store.Expiry.LifeOf(&h.entry).Aged(time.Since(h.read))
 }
 
 // encoder builds a pb.Batch one entry at a time, so that it needs no memory for each. In protobuf,

@@ -15,9 +15,9 @@ import (
 // loadsWith stores loaded values that are fresh for some time, and then stand in for an hour.
 func (m *member) loadsWith(fresh time.Duration, keys ...string) {
 	for _, key := range keys {
-		e := lru.Entry{Value: []byte("v"), Version: m.transfers.Clock.Now()}
-		m.transfers.Expiry.Apply(expiry.Life{Expires: true, Fresh: fresh, StaleIfError: time.Hour}, &e)
-		m.transfers.Set(key, e)
+		e := lru.Entry{Value: []byte("v"), Version: m.rebalancer.Store.Clock.Now()}
+		m.rebalancer.Store.Expiry.Apply(expiry.Life{Expires: true, Fresh: fresh, StaleIfError: time.Hour}, &e)
+		m.rebalancer.Store.Raw.Set(key, e)
 	}
 }
 
@@ -46,8 +46,8 @@ func TestAStaleEntryIsNotOfferedAgainToAnOlderMember(t *testing.T) {
 		m.peers['b'].Answers(transport.Response{Code: transport.BadRequest}, 0)
 		m.sees("ab")
 		pass(time.Minute)
-		if p, sent := m.Progress(), len(m.peers['b'].Keys()); sent > 50 || p.Given != 0 || p.Refused != 100 || m.transfers.Len() > 0 {
-			t.Errorf("%d were sent, %d are left; the progress is %+v", sent, m.transfers.Len(), p)
+		if p, sent := m.Progress(), len(m.peers['b'].Keys()); sent > 50 || p.Given != 0 || p.Refused != 100 || m.rebalancer.Store.Raw.Len() > 0 {
+			t.Errorf("%d were sent, %d are left; the progress is %+v", sent, m.rebalancer.Store.Raw.Len(), p)
 		}
 	})
 }
@@ -80,8 +80,8 @@ func TestAnEntryLingersAsAFreshValueOrNotAtAll(t *testing.T) {
 		m.loadsWith(-time.Second, keys[2])
 		m.sees("ab")
 		for i, want := range []time.Duration{hotTTL - moment, time.Minute - moment} {
-			e, _ := m.transfers.Get(keys[i])
-			if got := m.transfers.Expiry.LifeOf(&e); got != (expiry.Life{Expires: true, Fresh: want}) {
+			e, _ := m.rebalancer.Store.Raw.Get(keys[i])
+			if got := m.rebalancer.Store.Expiry.LifeOf(&e); got != (expiry.Life{Expires: true, Fresh: want}) {
 				t.Errorf("an entry lingers as %+v, want %v", got, want)
 			}
 		}

@@ -14,7 +14,7 @@ import (
 // withKeyOfB runs a test with a member that has no strays, and a key that b owns.
 func withKeyOfB(t *testing.T, test func(t *testing.T, m *member, key string)) {
 	asMember(t, func(t *testing.T, m *member) {
-		if m.sees("ab"); m.transfers.MayHaveStrays() {
+		if m.sees("ab"); m.rebalancer.Store.MayHaveStrays() {
 			t.Fatal("an empty group may have strays")
 		}
 		test(t, m, peerstest.KeyOf("ab", "b"))
@@ -23,15 +23,15 @@ func withKeyOfB(t *testing.T, test func(t *testing.T, m *member, key string)) {
 
 // stores stores an entry that may be a stray.
 func (m *member) stores(key string, e lru.Entry) {
-	e.Version = m.transfers.Clock.Now()
-	m.ExpectStray(m.transfers.Store, peerstest.Space.Hash(key))
-	m.transfers.Set(key, e)
+	e.Version = m.rebalancer.Store.Clock.Now()
+	m.ExpectStray(m.rebalancer.Store, peerstest.Space.Hash(key))
+	m.rebalancer.Store.Raw.Set(key, e)
 }
 
 // hasStrays checks what the group knows of strays, and what it has told b.
 func (m *member) hasStrays(want bool) {
 	m.t.Helper()
-	if may, told := m.transfers.MayHaveStrays(), m.tenures['b'].MayHaveStrays('a'); may != want || told != want {
+	if may, told := m.rebalancer.Store.MayHaveStrays(), m.tenures['b'].MayHaveStrays('a'); may != want || told != want {
 		m.t.Errorf("the group may have strays: %v, and has told: %v; want %v", may, told, want)
 	}
 }
@@ -66,7 +66,7 @@ func TestACopyIsAStrayOnlyIfItHasNoLease(t *testing.T) {
 			e := lru.Entry{Value: []byte("v"), Kind: lru.Hot, Tag: tag}
 			m.stores(key, e)
 			var v visibility.Verdict
-			m.transfers.PeekChecked(key, &v)
+			m.rebalancer.Store.PeekChecked(key, &v)
 			if v.Stray != (tag == 0) {
 				t.Errorf("a copy with tag %d is a stray: %v", tag, v.Stray)
 			}
@@ -81,8 +81,8 @@ func TestACopyIsAStrayOnlyIfItHasNoLease(t *testing.T) {
 
 func TestALoadOfAnotherMembersKeyCountsAsAStray(t *testing.T) {
 	withKeyOfB(t, func(t *testing.T, m *member, key string) {
-		m.ExpectStray(m.transfers.Store, peerstest.Space.Hash(key))
-		go m.transfers.KeyState.Loads.Do(t.Context(), peerstest.Space.Hash(key), key, func(context.Context) keystate.Outcome {
+		m.ExpectStray(m.rebalancer.Store, peerstest.Space.Hash(key))
+		go m.rebalancer.Store.KeyState.Loads.Do(t.Context(), peerstest.Space.Hash(key), key, func(context.Context) keystate.Outcome {
 			time.Sleep(4 * time.Second)
 			return keystate.Outcome{}
 		})
@@ -114,7 +114,7 @@ func TestIfNothingIsLentThereAreNoStrays(t *testing.T) {
 		m.static = true
 		m.sees("ab")
 		m.stores(peerstest.KeyOf("ab", "b"), lru.Entry{Value: []byte("v")})
-		if m.transfers.MayHaveStrays() {
+		if m.rebalancer.Store.MayHaveStrays() {
 			t.Error("the group may have strays")
 		}
 		pass(time.Minute)

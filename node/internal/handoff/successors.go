@@ -65,12 +65,12 @@ type placement struct {
 // joined and takes no entries yet. So entries are offered again until ctx ends, or gossip shows
 // that no member stays.
 func (d *departure) place(ctx context.Context, t *transfer, b *batch) {
-	rb := t.transfers
+	rb := t.rebalancer
 	for i := range b.offers {
 		b.offers[i].result = postponed
 	}
 	for pause := minSuccessorPause; ; pause = min(2*pause, maxSuccessorPause) {
-		v := rb.Members.View()
+		v := rb.Store.Members.View()
 		if d.attempt(ctx, t, v, b) || ctx.Err() != nil {
 			return
 		}
@@ -86,12 +86,12 @@ func (d *departure) place(ctx context.Context, t *transfer, b *batch) {
 // attempt offers a batch to the members of v, and reports whether no further attempt is needed.
 func (d *departure) attempt(ctx context.Context, t *transfer, v *peers.View, b *batch) (isDone bool) {
 	d.limit.enter()
-	rb, started := t.transfers, time.Now()
+	rb, started := t.rebalancer, time.Now()
 	insists := !v.Static && started.Before(d.insistsUntil)
-	wasRecovering := rb.Tenure.MayRecover()
+	wasRecovering := rb.Store.Tenure.MayRecover()
 	t.sendToSuccessors(ctx, v, b, insists)
 	took := time.Since(started)
-	isRecovering := wasRecovering || rb.Tenure.MayRecover()
+	isRecovering := wasRecovering || rb.Store.Tenure.MayRecover()
 	if rb.needsAttempt(b, insists && isRecovering) {
 		d.limit.leave(took, 0) // beside a refused connection, all replies would seem slow
 		return false
@@ -119,8 +119,8 @@ func (rb *Rebalancer) needsAttempt(b *batch, mayBecomeCurrent bool) (needs bool)
 }
 
 func (rb *Rebalancer) isOutdated(h *held) bool {
-	now, ok := rb.Peek(h.key)
-	return !ok || now.Version != h.entry.Version || rb.KeyState.Prefixes.HasInvalidated(h.key, now.Version)
+	now, ok := rb.Store.Raw.Peek(h.key)
+	return !ok || now.Version != h.entry.Version || rb.Store.KeyState.Prefixes.HasInvalidated(h.key, now.Version)
 }
 
 // hasSuccessor reports whether a member of a group's view stays.
@@ -155,8 +155,8 @@ func (d *departure) hasHope(v *peers.View) bool {
 // one on the ring replaces a member that refuses it. If insists is true, a member that may take it
 // later is not replaced.
 func (t *transfer) sendToSuccessors(ctx context.Context, v *peers.View, b *batch, insists bool) {
-	rb := t.transfers
-	most, now := v.MostReplicas(rb.Replicas), time.Now()
+	rb := t.rebalancer
+	most, now := v.MostReplicas(rb.Store.Replicas), time.Now()
 	for i := range b.offers {
 		o := &b.offers[i]
 		o.placement = placement{}
@@ -200,7 +200,7 @@ func (t *transfer) sendToSuccessors(ctx context.Context, v *peers.View, b *batch
 
 // nextSuccessor returns the next member that should get an entry, or nil if there is none.
 func (t *transfer) nextSuccessor(v *peers.View, o *offer) *peers.Peer {
-	hash, replicas := t.transfers.Space.Hash(o.key), t.transfers.Replicas
+	hash, replicas := t.rebalancer.Store.Space.Hash(o.key), t.rebalancer.Store.Replicas
 	most := v.MostReplicas(replicas)
 	var few [4]*peers.Peer
 	for o.have < most && o.next < min(most+maxSuccessors, v.Ring.Len()) {

@@ -18,14 +18,14 @@ import (
 
 // transfer hands over the entries of a group, hottest first. Call run, and then runStale.
 type transfer struct {
-	manager   *Manager
-	transfers *Rebalancer
-	change    peers.RingDiff
-	refills   map[string]bool // if not nil, the members that get all entries that they hold
-	current   func() bool     // whether to go on
-	rate      *rate.Limiter
-	workers   int
-	again     bool // holders may lack entries that have no hint
+	manager    *Manager
+	rebalancer *Rebalancer
+	change     peers.RingDiff
+	refills    map[string]bool // if not nil, the members that get all entries that they hold
+	current    func() bool     // whether to go on
+	rate       *rate.Limiter
+	workers    int
+	again      bool // holders may lack entries that have no hint
 
 	departure *departure // only if the node leaves
 
@@ -47,13 +47,13 @@ func (t *transfer) isLeaving() bool { return t.departure != nil }
 type entryID uint64
 
 func (rb *Rebalancer) idOf(key string, version uint64) entryID {
-	return entryID(rb.Space.Hash(key) ^ version)
+	return entryID(rb.Store.Space.Hash(key) ^ version)
 }
 
 // run hands over the fresh entries that other members should get of the group.
 func (t *transfer) run(ctx context.Context) {
 	if !t.concernsAnyKey() {
-		t.noteSeen(t.transfers.Stats().Owned.Entries)
+		t.noteSeen(t.rebalancer.Store.Raw.Stats().Owned.Entries)
 		return
 	}
 	sendAll(ctx, t.workers, t.fresh())
@@ -67,14 +67,14 @@ func (t *transfer) noteSeen(entries int) {
 // concernsAnyKey reports whether a node that stays has an entry to send or to demote. Often it has
 // none, as when another member leaves, and a scan is much faster than a pass in the order of use.
 func (t *transfer) concernsAnyKey() bool {
-	rb := t.transfers
-	for key := range rb.Scan() {
-		hash := rb.Space.Hash(key)
-		concerns := !t.change.To.Holds(hash, rb.Replicas) || len(t.receivers(hash)) > 0
+	rb := t.rebalancer
+	for key := range rb.Store.Raw.Scan() {
+		hash := rb.Store.Space.Hash(key)
+		concerns := !t.change.To.Holds(hash, rb.Store.Replicas) || len(t.receivers(hash)) > 0
 		if !concerns {
 			continue
 		}
-		if e, ok := rb.Peek(key); ok && e.Kind == lru.Owned {
+		if e, ok := rb.Store.Raw.Peek(key); ok && e.Kind == lru.Owned {
 			return true
 		}
 	}
@@ -91,12 +91,12 @@ type entries = iter.Seq2[*transfer, *batch]
 func (t *transfer) fresh() entries {
 	return t.picked(func(h held) bool {
 		sends := !h.entry.Absent && t.shouldSend(h)
-		switch life, _ := t.transfers.lifeOf(&h); {
+		switch life, _ := t.rebalancer.lifeOf(&h); {
 		case sends && life.IsStale():
-			t.stale = append(t.stale, t.transfers.idOf(h.key, h.entry.Version))
+			t.stale = append(t.stale, t.rebalancer.idOf(h.key, h.entry.Version))
 			return false
 		case sends, h.entry.Absent:
-		case t.transfers.HasOrigin && !t.isLeaving():
+		case t.rebalancer.Store.HasOrigin && !t.isLeaving():
 			t.markMoved(&h)
 		default:
 			// Others should have the entry already. But if the ring changes fast, each of them may
@@ -116,7 +116,7 @@ func (t *transfer) leftStale() entries {
 	}
 	slices.Sort(t.stale)
 	return t.picked(func(h held) bool {
-		_, found := slices.BinarySearch(t.stale, t.transfers.idOf(h.key, h.entry.Version))
+		_, found := slices.BinarySearch(t.stale, t.rebalancer.idOf(h.key, h.entry.Version))
 		return found
 	})
 }
@@ -124,7 +124,7 @@ func (t *transfer) leftStale() entries {
 // picked returns the owned entries for which pick returns true, hottest first.
 func (t *transfer) picked(pick func(held) bool) entries {
 	each := func(yield func(held) bool) {
-		for key, e := range t.transfers.All() {
+		for key, e := range t.rebalancer.Store.Raw.All() {
 			h := held{key, e, time.Now()}
 			if !t.current() {
 				t.stopped = true
@@ -165,14 +165,14 @@ func sendAll(ctx context.Context, workers int, all entries) {
 
 // shouldSend reports whether an entry must be handed over.
 func (t *transfer) shouldSend(h held) bool {
-	hash, rb := t.transfers.Space.Hash(h.key), t.transfers
+	hash, rb := t.rebalancer.Store.Space.Hash(h.key), t.rebalancer
 	// The entry may have been handed over and demoted before: it lives no longer than such an entry
 	// does.
-	demoted := h.entry.TTL > 0 && h.entry.TTL <= rb.LingersFor()
+	demoted := h.entry.TTL > 0 && h.entry.TTL <= rb.Store.LingersFor()
 	// If From is a later view, a transfer for the completed one has handed over all entries from
 	// before.
 	between := rb.completed.Load() != t.change.From
-	if demoted && (between || !t.change.From.Holds(hash, rb.Replicas)) {
+	if demoted && (between || !t.change.From.Holds(hash, rb.Store.Replicas)) {
 		return false
 	}
 	return t.isLeaving() || len(t.receivers(hash)) > 0
@@ -183,11 +183,11 @@ func (t *transfer) receivers(hash uint64) []*peers.Peer {
 	if t.refills != nil {
 		return t.refilled(hash)
 	}
-	rb := t.transfers
-	receivers := t.change.NewHolders(hash, rb.Replicas, rb.HasOrigin)
-	wasBackup := rb.Tenure.Newcomers().NeedsBackup(t.change.From, hash, rb.Replicas)
+	rb := t.rebalancer
+	receivers := t.change.NewHolders(hash, rb.Store.Replicas, rb.Store.HasOrigin)
+	wasBackup := rb.Store.Tenure.Newcomers().NeedsBackup(t.change.From, hash, rb.Store.Replicas)
 	if wasBackup && !t.again && !rb.hints.isFull() { // it is not misplaced: those holders have it, or a hint
-		return slices.DeleteFunc(receivers, func(p *peers.Peer) bool { return t.change.WasHolder(p, hash, rb.Replicas) })
+		return slices.DeleteFunc(receivers, func(p *peers.Peer) bool { return t.change.WasHolder(p, hash, rb.Store.Replicas) })
 	}
 	return receivers
 }
@@ -198,7 +198,7 @@ func (t *transfer) send(ctx context.Context, b *batch) {
 	if t.isLeaving() {
 		t.departure.place(ctx, t, b)
 	} else {
-		t.manager.deliver(ctx, t.transfers, b, t.receivers)
+		t.manager.deliver(ctx, t.rebalancer, b, t.receivers)
 	}
 	for i := range b.offers {
 		o := &b.offers[i]
@@ -209,7 +209,7 @@ func (t *transfer) send(ctx context.Context, b *batch) {
 			t.hasDeclined.Store(true)
 		}
 	}
-	t.refused.Add(t.manager.count(t.transfers, b))
+	t.refused.Add(t.manager.count(t.rebalancer, b))
 }
 
 // hasMoved reports whether an entry with a result must be demoted, or left out of a snapshot.
@@ -243,12 +243,12 @@ func (m *Manager) count(rb *Rebalancer, b *batch) (refused int64) {
 // markMoved notes an entry that other members have now, unless this node is still one of its
 // holders.
 func (t *transfer) markMoved(h *held) {
-	if !t.isLeaving() && (t.change.To.Holds(t.transfers.Space.Hash(h.key), t.transfers.Replicas) || t.transfers.hints.has(h.key)) {
+	if !t.isLeaving() && (t.change.To.Holds(t.rebalancer.Store.Space.Hash(h.key), t.rebalancer.Store.Replicas) || t.rebalancer.hints.has(h.key)) {
 		return
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.moved = append(t.moved, t.transfers.idOf(h.key, h.entry.Version))
+	t.moved = append(t.moved, t.rebalancer.idOf(h.key, h.entry.Version))
 }
 
 // demote makes the moved entries the first to be evicted here, and shortens their life. Call it
@@ -258,8 +258,8 @@ func (t *transfer) demote() {
 		return
 	}
 	slices.Sort(t.moved)
-	rb := t.transfers
-	for key, version := range rb.Scan() {
+	rb := t.rebalancer
+	for key, version := range rb.Store.Raw.Scan() {
 		if !t.current() {
 			return
 		}
@@ -310,7 +310,7 @@ func (m *Manager) leavingRate(ctx context.Context) *rate.Limiter {
 func (m *Manager) heldBytes() float64 {
 	var held int64
 	for _, rb := range m.all() {
-		s := rb.Store.Stats().Owned
+		s := rb.Store.Raw.Stats().Owned
 		held += s.Bytes + int64(s.Entries)*entryCost
 	}
 	return float64(held)
@@ -350,8 +350,8 @@ func (m *Manager) DrainTime() time.Duration {
 	var bytes, entries float64
 	for _, rb := range m.all() {
 		// An entry goes to its first holder, and to the one that replaces this node.
-		receivers := min(rb.Replicas, 2, max(rb.Members.View().Ring.Len()-1, 0))
-		owned := rb.Store.Stats().Owned
+		receivers := min(rb.Store.Replicas, 2, max(rb.Store.Members.View().Ring.Len()-1, 0))
+		owned := rb.Store.Raw.Stats().Owned
 		bytes += float64(receivers) * float64(owned.Bytes)
 		entries += float64(receivers * owned.Entries)
 	}

@@ -14,8 +14,8 @@ import (
 
 func TestAnEntryKeepsItsVersionItsFlagsAndItsExpiry(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		version := m.transfers.Clock.NowWrite()
-		m.transfers.Set(peerstest.KeyOf("ab", "b"), lru.Entry{Value: []byte("v"), TTL: time.Hour, Version: version, Mark: keystate.MarkOf(3, 4)})
+		version := m.rebalancer.Store.Clock.NowWrite()
+		m.rebalancer.Store.Raw.Set(peerstest.KeyOf("ab", "b"), lru.Entry{Value: []byte("v"), TTL: time.Hour, Version: version, Mark: keystate.MarkOf(3, 4)})
 		pass(time.Minute)
 		m.sees("ab")
 		got := m.peers['b'].Requests()
@@ -33,8 +33,8 @@ func TestCopiesAndMissingKeysAreNotHandedOver(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		keys := peerstest.KeysOf("ab", "b", 3)
 		m.loads(keys[0])
-		m.transfers.Set(keys[1], lru.Entry{Value: []byte("v"), Kind: lru.Hot, Version: m.transfers.Clock.Now()})
-		m.transfers.Set(keys[2], lru.Entry{Absent: true, Version: m.transfers.Clock.Now()})
+		m.rebalancer.Store.Raw.Set(keys[1], lru.Entry{Value: []byte("v"), Kind: lru.Hot, Version: m.rebalancer.Store.Clock.Now()})
+		m.rebalancer.Store.Raw.Set(keys[2], lru.Entry{Absent: true, Version: m.rebalancer.Store.Clock.Now()})
 		m.sees("ab")
 		m.hasSent('b', keys[0])
 	})
@@ -44,7 +44,7 @@ func TestAKeyThatWasRemovedByItsPrefixIsNotHandedOver(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf("ab", "b")
 		m.loads(key)
-		m.transfers.KeyState.Prefixes.Invalidate(key, m.transfers.Clock.NowWrite()) // the scan begins later
+		m.rebalancer.Store.KeyState.Prefixes.Invalidate(key, m.rebalancer.Store.Clock.NowWrite()) // the scan begins later
 		m.sees("ab")
 		m.hasSent('b')
 	})
@@ -67,7 +67,7 @@ func TestIfNothingIsLentAnEntryLivesOnForHotTTLAfterItsHandOver(t *testing.T) {
 
 func TestTheFirstHolderSendsToANewReplicaAndKeepsTheEntry(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		m.transfers.Replicas = 2
+		m.rebalancer.Store.Replicas = 2
 		m.sees("ab")
 		time.Sleep(peers.JoinWindow)
 		first, second := peerstest.KeyOf("abc", "ac"), peerstest.KeyOf("abc", "ca")
@@ -84,7 +84,7 @@ func TestTheFirstHolderSendsToANewReplicaAndKeepsTheEntry(t *testing.T) {
 
 func TestWithoutAnOriginAMemberSendsEachKeyThatItLoses(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
-		m.transfers.Replicas, m.transfers.HasOrigin = 2, false
+		m.rebalancer.Store.Replicas, m.rebalancer.Store.HasOrigin = 2, false
 		m.sees("ab")
 		key := peerstest.KeyOf("abc", "cb")
 		m.loads(key)

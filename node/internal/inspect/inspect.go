@@ -44,7 +44,7 @@ const (
 
 // Entry returns as what the member may serve a key. If that is Leased, it also returns the lender.
 func (p Probe) Entry(key string) (kind Entry, lender uint64) {
-	e, ok := p.Store.Peek(key)
+	e, ok := p.Store.Raw.Peek(key)
 	if !ok || p.Store.IsHidden(key, e.Version) {
 		return None, 0
 	}

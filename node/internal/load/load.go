@@ -79,7 +79,7 @@ type Others interface {
 // Runner runs the loads of one cache group. Set the exported fields before the first use. The
 // methods may be called concurrently.
 type Runner struct {
-	*visibility.Store
+	Store    *visibility.Store
 	Origin   *origin.Origin // nil if the group has none
 	MaxLoads int
 	Made     time.Time // when the group was created
@@ -141,7 +141,7 @@ func (r *Runner) LoadKey(ctx context.Context, since time.Time, hash uint64, key 
 		return r.caller(since).Follow(ctx, hash, key, load)
 	}
 	c := r.caller(since)
-	if t := r.Expiry.Times(); r.SelfValidating && t.StaleFor == 0 && t.StaleIfError == 0 {
+	if t := r.Store.Expiry.Times(); r.SelfValidating && t.StaleFor == 0 && t.StaleIfError == 0 {
 		c.MayRun = !r.HasStaleValue(key) // the Loader may have set a stale window for this value
 	}
 	return c.Do(ctx, hash, key, load)
@@ -151,12 +151,12 @@ func (r *Runner) LoadKey(ctx context.Context, since time.Time, hash uint64, key 
 // absent. It returns false unless the group has no origin, this member owns the key, and Find asks
 // no peer.
 func (r *Runner) CertainlyAbsent(hash uint64, key string) (keystate.Answer, bool) {
-	if r.HasOrigin {
+	if r.Store.HasOrigin {
 		return keystate.Answer{}, false
 	}
-	version := r.Clock.Now()
-	v := r.Members.View()
-	if !r.IsNowhere(hash, key) || r.Near.IsLent(key) || r.Members.View() != v {
+	version := r.Store.Clock.Now()
+	v := r.Store.Members.View()
+	if !r.IsNowhere(hash, key) || r.Store.Near.IsLent(key) || r.Store.Members.View() != v {
 		return keystate.Answer{}, false
 	}
 	return keystate.Answer{Absent: true, From: keystate.FromOrigin, Version: version}, true
@@ -164,13 +164,13 @@ func (r *Runner) CertainlyAbsent(hash uint64, key string) (keystate.Answer, bool
 
 // IsNowhere reports whether this member owns a key, lacks it, and would ask no peer for it.
 func (r *Runner) IsNowhere(hash uint64, key string) bool {
-	v := r.Members.View()
-	isSure := r.Claim.IsSettled(v.Serial) && r.Near.ActsAsOwner(hash) && !r.MemberState.MayMissWrites() &&
+	v := r.Store.Members.View()
+	isSure := r.Claim.IsSettled(v.Serial) && r.Store.Near.ActsAsOwner(hash) && !r.Store.MemberState.MayMissWrites() &&
 		!r.Snapshot.IsRestoring() && !r.mayPeek(v, hash)
 	// Read the store after these checks. Otherwise a peer could hand off the entry and drop it in
 	// between, and the key would seem absent. Recheck the view last, because this member also drops
 	// entries when the view changes.
-	return isSure && !r.Has(key) && !r.KeyState.IsSealed() && r.Members.View() == v
+	return isSure && !r.Store.Has(key) && !r.Store.KeyState.IsSealed() && r.Store.Members.View() == v
 }
 
 // Find looks for a key in the store and then at peers, starting with holders. If the key is
@@ -182,26 +182,26 @@ func (r *Runner) Find(
 	if r.Snapshot.IsRestoring() {
 		r.awaitSnapshot(ctx, key, waits)
 	}
-	if !r.HasOrigin {
-		_ = r.Tenure.Quorum.AwaitServing(ctx) // Unsure reports that there is no quorum
+	if !r.Store.HasOrigin {
+		_ = r.Store.Tenure.Quorum.AwaitServing(ctx) // Unsure reports that there is no quorum
 	}
-	if v := r.Members.View(); v.Holds(hash, r.Replicas) {
+	if v := r.Store.Members.View(); v.Holds(hash, r.Store.Replicas) {
 		r.Claim.AwaitTakeover(ctx, v.Serial, hash)
 	}
 	if waits == nil && !r.checkCaching(ctx, hash) {
 		kind = lru.Hot // so that the search stores no stale value either
-	} else if !r.MemberState.StoresNothing() { // a member that stores nothing creates no stray
+	} else if !r.Store.MemberState.StoresNothing() { // a member that stores nothing creates no stray
 		r.Handoff.ExpectStray(r.Store, hash)
 	}
 	out, ok := r.search(ctx, hash, key, kind, holders, waits)
 	if run := keystate.RunOf(ctx); run != nil && waits == nil {
-		r.NoteStandIn(hash, run.Version(0))
+		r.Store.NoteStandIn(hash, run.Version(0))
 	}
 	if !ok && !r.SelfValidating {
-		r.Near.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
+		r.Store.Near.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
 	}
-	if !ok && !r.HasOrigin { // no load follows that could use a stale value
-		out.Answer, ok = r.Lookup(key)
+	if !ok && !r.Store.HasOrigin { // no load follows that could use a stale value
+		out.Answer, ok = r.Store.Lookup(key)
 	}
 	return out, ok
 }
@@ -210,10 +210,10 @@ func (r *Runner) Find(
 // unsafe. With a quorum, only the key's acting owner may cache. Call it before querying the origin
 // or a peer.
 func (r *Runner) checkCaching(ctx context.Context, hash uint64) bool {
-	if !r.Tenure.Quorum.IsRequired() {
+	if !r.Store.Tenure.Quorum.IsRequired() {
 		return true
 	}
-	if v := r.Members.View(); v.Owns(hash) && r.Claim.MayLend(v.Serial, hash) {
+	if v := r.Store.Members.View(); v.Owns(hash) && r.Claim.MayLend(v.Serial, hash) {
 		return true
 	}
 	keystate.RunOf(ctx).MarkUnsafe(hash)
@@ -240,16 +240,16 @@ func (r *Runner) search(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
 	for searches := 0; searches < maxSearches; {
-		r.AwaitJournals(ctx, key, r.journalPatience(hash))
-		v := r.Members.View()
-		minVersion := r.KeyState.MinVersion(hash, key)
-		if a, ok := r.Fresh(key); ok {
+		r.Store.AwaitJournals(ctx, key, r.journalPatience(hash))
+		v := r.Store.Members.View()
+		minVersion := r.Store.KeyState.MinVersion(hash, key)
+		if a, ok := r.Store.Fresh(key); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
 		if out, ok := r.peekAt(ctx, hash, key, kind, holders); ok {
 			return out, true
 		}
-		if now := r.Members.View(); !now.HasSameOwners(v) && slices.ContainsFunc(holders, now.Lacks) {
+		if now := r.Store.Members.View(); !now.HasSameOwners(v) && slices.ContainsFunc(holders, now.Lacks) {
 			holders = r.HoldersElsewhere(now, hash)
 			continue
 		}
@@ -257,11 +257,11 @@ func (r *Runner) search(
 			return out, true
 		}
 		// A peer may have handed the key off to this node, and dropped it, before it was asked.
-		if a, ok := r.Fresh(key); ok {
+		if a, ok := r.Store.Fresh(key); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
 		// A write that arrived as an invalidation may have been a Set, so the key may exist.
-		if r.HasOrigin || r.KeyState.MinVersion(hash, key) == minVersion {
+		if r.Store.HasOrigin || r.Store.KeyState.MinVersion(hash, key) == minVersion {
 			break
 		}
 		searches++
@@ -274,19 +274,19 @@ func (r *Runner) search(
 // caller has already waited for the owner.
 func (r *Runner) journalPatience(hash uint64) time.Duration {
 	switch {
-	case !r.HasOrigin:
+	case !r.Store.HasOrigin:
 		return expiry.MaxLife
-	case r.Members.View().Owns(hash):
-		return r.Expiry.Times().LoadTimeout / 3
+	case r.Store.Members.View().Owns(hash):
+		return r.Store.Expiry.Times().LoadTimeout / 3
 	}
 	return 0
 }
 
 // askOrigin loads a key from the origin, and passes it the stored value, if any, for revalidation.
 func (r *Runner) askOrigin(ctx context.Context, hash uint64, key string) (keystate.Answer, error) {
-	minVersion := r.KeyState.MinVersion(hash, key) // read first, to detect a concurrent write
+	minVersion := r.Store.KeyState.MinVersion(hash, key) // read first, to detect a concurrent write
 	var previous *origin.Previous
-	if data, ok := r.Previous(key); ok {
+	if data, ok := r.Store.Previous(key); ok {
 		previous = &origin.Previous{Data: data, MinVersion: minVersion}
 	}
 	return r.Origin.Load(ctx, key, previous)
@@ -298,9 +298,9 @@ func (r *Runner) outcome(a keystate.Answer, err error, kind lru.Kind) keystate.O
 	if err != nil {
 		return keystate.Outcome{Answer: a, Err: err}
 	}
-	out := r.Expiry.Outcome(a, kind)
+	out := r.Store.Expiry.Outcome(a, kind)
 	if kind == lru.Hot && out.Keep != nil {
-		out.Keep.TTL = keystate.Shorter(out.Keep.TTL, r.InPlaceFor())
+		out.Keep.TTL = keystate.Shorter(out.Keep.TTL, r.Store.InPlaceFor())
 	}
 	return out
 }
@@ -310,7 +310,7 @@ func (r *Runner) leavesNothing(key string, out *keystate.Outcome) bool {
 	if out.Err != nil {
 		return errors.Is(out.Err, origin.ErrTooLarge) || r.forbidsStaleValue(key, expiry.Mark(out.Mark))
 	}
-	return out.From == keystate.FromOrigin && (out.Absent || out.NoStore || (out.Keep != nil && !r.Fits(key, *out.Keep)))
+	return out.From == keystate.FromOrigin && (out.Absent || out.NoStore || (out.Keep != nil && !r.Store.Raw.Fits(key, *out.Keep)))
 }
 
 // dropOutdated invalidates a key's older value on all members, if the load's outcome has no value
@@ -321,9 +321,9 @@ func (r *Runner) dropOutdated(ctx context.Context, i int, k keystate.Key, out *k
 		return
 	}
 	var held uint64
-	old, ok := r.Lookup(k.Name)
+	old, ok := r.Store.Lookup(k.Name)
 	if !ok {
-		old, ok = r.InsteadOfError(k.Name, 0)
+		old, ok = r.Store.InsteadOfError(k.Name, 0)
 	}
 	if ok && !old.Absent {
 		held = old.Version
@@ -335,9 +335,9 @@ func (r *Runner) dropOutdated(ctx context.Context, i int, k keystate.Key, out *k
 // the wait is returned too.
 func (r *Runner) StaleValue(key string, failed uint64) (keystate.Answer, bool) {
 	read := time.Now()
-	a, ok := r.Lookup(key)
+	a, ok := r.Store.Lookup(key)
 	if !ok || a.Absent || a.From == keystate.FromStale {
-		a, ok = r.InsteadOfError(key, expiry.Mark(failed))
+		a, ok = r.Store.InsteadOfError(key, expiry.Mark(failed))
 	}
 	a.Until = read
 	return a, ok
@@ -345,7 +345,7 @@ func (r *Runner) StaleValue(key string, failed uint64) (keystate.Answer, bool) {
 
 // HasStaleValue reports whether the store has a value that may be served if a key's load fails.
 func (r *Runner) HasStaleValue(key string) bool {
-	_, ok := r.InsteadOfError(key, 0)
+	_, ok := r.Store.InsteadOfError(key, 0)
 	return ok
 }
 
@@ -353,11 +353,11 @@ func (r *Runner) HasStaleValue(key string) bool {
 // value in the store. The origin has then answered, so the value must not be served after later
 // failures either. Forbidding only stale-if-error does not end stale-while-revalidate.
 func (r *Runner) forbidsStaleValue(key string, failed expiry.Mark) bool {
-	held, isServed := r.Lookup(key)
+	held, isServed := r.Store.Lookup(key)
 	if held.From == keystate.FromStale && failed&^expiry.ForPrevious == expiry.NeverStale {
 		isServed = false
 	}
-	_, isAllowed := r.InsteadOfError(key, failed)
+	_, isAllowed := r.Store.InsteadOfError(key, failed)
 	return !isServed && !isAllowed && r.HasStaleValue(key)
 }
 
@@ -365,11 +365,11 @@ func (r *Runner) forbidsStaleValue(key string, failed expiry.Mark) bool {
 // to a stale value after SoftTimeout (default: LoadTimeout/2), capped at 3/4 of LoadTimeout.
 func (r *Runner) caller(since time.Time) keystate.Caller {
 	if r.Origin == nil {
-		return keystate.Caller{Loads: &r.KeyState.Loads}
+		return keystate.Caller{Loads: &r.Store.KeyState.Loads}
 	}
-	t := r.Expiry.Times()
+	t := r.Store.Expiry.Times()
 	patience := min(cmp.Or(t.SoftTimeout, t.LoadTimeout/2), t.LoadTimeout/4*3)
-	return keystate.Caller{Loads: &r.KeyState.Loads, StaleValues: r, Since: since, Patience: patience}
+	return keystate.Caller{Loads: &r.Store.KeyState.Loads, StaleValues: r, Since: since, Patience: patience}
 }
 
 // WithoutLoad returns a stale value if the call, which began at the time since, should not start a
@@ -382,7 +382,7 @@ func (r *Runner) WithoutLoad(ctx context.Context, since time.Time, hash uint64, 
 		return keystate.Answer{}, false
 	}
 	c := r.caller(since)
-	failure := r.KeyState.Loads.Failure(hash, key)
+	failure := r.Store.KeyState.Loads.Failure(hash, key)
 	isLate := !time.Now().Before(c.Due(ctx))
 	needsSpareSlot := isLate || failure != nil
 	if failure.IsBackingOff() || (isLate && ctx.Err() != nil) || (needsSpareSlot && !r.Origin.HasSpareSlot()) {
@@ -394,7 +394,7 @@ func (r *Runner) WithoutLoad(ctx context.Context, since time.Time, hash uint64, 
 // findUnlessBackingOff is the first step of a load. It checks the backoff again, because the
 // previous load may have failed since the call of WithoutLoad.
 func (r *Runner) findUnlessBackingOff(ctx context.Context, hash uint64, key string, p Plan) (keystate.Outcome, bool) {
-	if failure := r.KeyState.Loads.Failure(hash, key); failure.IsBackingOff() {
+	if failure := r.Store.KeyState.Loads.Failure(hash, key); failure.IsBackingOff() {
 		if a, ok := r.StaleValue(key, failure.Mark()); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
@@ -414,11 +414,11 @@ func (r *Runner) findUnlessBackingOff(ctx context.Context, hash uint64, key stri
 // findAtNewOwner asks the key's new owner, if a joining member took over the key and its entry
 // during the search. With an origin, it only peeks, to leave the remaining time for the Loader.
 func (r *Runner) findAtNewOwner(ctx context.Context, hash uint64, key string, kind lru.Kind) (keystate.Outcome, bool) {
-	owner := r.Members.View().Owner(hash)
+	owner := r.Store.Members.View().Owner(hash)
 	switch {
 	case owner.IsSelf():
 		return keystate.Outcome{}, false
-	case r.HasOrigin:
+	case r.Store.HasOrigin:
 		return r.peekAt(ctx, hash, key, kind, []*peers.Peer{owner})
 	}
 	return r.AskOwner(ctx, hash, key)

@@ -50,7 +50,7 @@ func newGroup(t *testing.T) *group {
 	ctx, g, clock := t.Context(), &group{host: simnet.New(simnet.Config{}).Host(peerstest.Loopback)}, new(hlc.Clock)
 	nothing := func() {}
 	s := &visibility.Store{
-		Cache: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Clock: clock, Expiry: &expiry.Policy{Clock: clock},
+		Raw: cache, Name: "g", Space: peerstest.Space, Replicas: 1, HasOrigin: true, Clock: clock, Expiry: &expiry.Policy{Clock: clock},
 		MemberState: new(memberstate.Node), Tenure: new(tenure.Node), KeyState: new(keystate.Table),
 	}
 	s.Near = new(nearcache.Node).NewCoordinator(nearcache.CoordinatorConfig{Name: "g", KeyState: s.KeyState, Cache: cache})
@@ -121,7 +121,7 @@ func plan(uint64) load.Plan { return load.Plan{Kind: lru.Owned} }
 // want loads a key, and checks its value or the text of its error.
 func (g *group) want(t *testing.T, key, want string) {
 	t.Helper()
-	a, err := g.LoadKey(t.Context(), time.Now(), g.Space.Hash(key), key, plan(0))
+	a, err := g.LoadKey(t.Context(), time.Now(), g.Store.Space.Hash(key), key, plan(0))
 	if err == nil && string(a.Data) != want || err != nil && err.Error() != want {
 		t.Errorf("%s: %q, %v; want %s", key, a.Data, err, want)
 	}
@@ -131,11 +131,11 @@ func TestBatchHasOnlyTheKeysThatNoPeerHolds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		self, peer := peerstest.Listen(t, g.host, 'a'), peerstest.Listen(t, g.host, 'b')
-		peer.Answers(transport.Response{Value: []byte("held"), Version: g.Clock.Now()}, 0)
+		peer.Answers(transport.Response{Value: []byte("held"), Version: g.Store.Clock.Now()}, 0)
 		g.set.SetStatic("a", []membership.Member{self.Member, peer.Member})
 		plan := func(hash uint64) (p load.Plan) {
-			if p.Kind = lru.Owned; hash == g.Space.Hash("b") {
-				p.Holders = g.Members.View().Others
+			if p.Kind = lru.Owned; hash == g.Store.Space.Hash("b") {
+				p.Holders = g.Store.Members.View().Others
 			}
 			return p
 		}
@@ -143,8 +143,8 @@ func TestBatchHasOnlyTheKeysThatNoPeerHolds(t *testing.T) {
 		for _, r := range g.LoadKeys(t.Context(), time.Now(), []string{"a", "b", "c"}, plan) {
 			got = append(got, string(r.Data))
 		}
-		if !slices.Equal(got, []string{"a1", "held", "c1"}) || g.Len() != 3 {
-			t.Errorf("%q, and %d entries", got, g.Len())
+		if !slices.Equal(got, []string{"a1", "held", "c1"}) || g.Store.Raw.Len() != 3 {
+			t.Errorf("%q, and %d entries", got, g.Store.Raw.Len())
 		}
 	})
 }
@@ -152,8 +152,8 @@ func TestBatchHasOnlyTheKeysThatNoPeerHolds(t *testing.T) {
 func TestLoadInPlaceOfTheOwnerGetsAShortTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
-		_, err := g.LoadKey(t.Context(), time.Now(), g.Space.Hash("a"), "a", load.Plan{Kind: lru.Hot})
-		if e, _ := g.Peek("a"); err != nil || e.TTL != 5*time.Second {
+		_, err := g.LoadKey(t.Context(), time.Now(), g.Store.Space.Hash("a"), "a", load.Plan{Kind: lru.Hot})
+		if e, _ := g.Store.Raw.Peek("a"); err != nil || e.TTL != 5*time.Second {
 			t.Errorf("it is kept for %v; error %v", e.TTL, err)
 		}
 	})
@@ -172,7 +172,7 @@ func TestBatchWhoseLoaderHasReturnedIsAwaitedByANestedGet(t *testing.T) {
 		g.Others, g.nestsInVain = slowOthers{}, true
 		go g.LoadKeys(t.Context(), time.Now(), []string{"a", "b"}, plan)
 		time.Sleep(100 * time.Millisecond)
-		a, err := g.LoadKey(keystate.Nested(t.Context()), time.Now(), g.Space.Hash("a"), "a", plan(0))
+		a, err := g.LoadKey(keystate.Nested(t.Context()), time.Now(), g.Store.Space.Hash("a"), "a", plan(0))
 		if !a.Absent || err != nil || g.calls.Load() != 1 {
 			t.Errorf("absent: %v, %v, after %d calls of the origin; want 1", a.Absent, err, g.calls.Load())
 		}
@@ -194,7 +194,7 @@ func TestLoadWithoutAnOriginReportsAbsenceOnlyIfThatIsSure(t *testing.T) {
 	for _, unsure := range []error{nil, io.EOF} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newGroup(t)
-			g.Origin, g.HasOrigin, g.Unsure = nil, false, func(context.Context) error { return unsure }
+			g.Origin, g.Store.HasOrigin, g.Unsure = nil, false, func(context.Context) error { return unsure }
 			if a, err := g.LoadKey(t.Context(), time.Now(), 1, "a", plan(0)); a.Absent != (unsure == nil) || !errors.Is(err, unsure) {
 				t.Errorf("unsure %v: absent %v, %v", unsure, a.Absent, err)
 			}

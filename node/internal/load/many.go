@@ -46,7 +46,7 @@ func (r *Runner) Each(ctx context.Context, keys []string, indices []int, load fu
 		awaitTurn = r.Origin.Turns()
 	}
 	task.EachUpTo(origin.AtOnce(r.MaxLoads), len(indices), func(n int) {
-		if key := keys[indices[n]]; awaitTurn != nil && !r.KeyState.Loads.Has(r.Space.Hash(key), key) {
+		if key := keys[indices[n]]; awaitTurn != nil && !r.Store.KeyState.Loads.Has(r.Store.Space.Hash(key), key) {
 			defer awaitTurn()()
 		}
 		load(indices[n])
@@ -58,7 +58,7 @@ func (r *Runner) Each(ctx context.Context, keys []string, indices []int, load fu
 // queued at once, which lets the origin's queue detect overload early.
 func (r *Runner) takesTurns(ctx context.Context) bool {
 	end, limited := ctx.Deadline()
-	return !limited || keystate.RunOf(ctx) != nil || time.Until(end) > r.Expiry.Times().LoadTimeout
+	return !limited || keystate.RunOf(ctx) != nil || time.Until(end) > r.Store.Expiry.Times().LoadTimeout
 }
 
 // SetMaxKeys sets the maximum number of keys per LoadMany call. It may be called at any time.
@@ -78,7 +78,7 @@ func (r *Runner) LoadKeys(ctx context.Context, since time.Time, names []string, 
 	r.Each(ctx, names, mustBeAlone(results), func(i int) {
 		result := &results[i]
 		key := names[i]
-		hash := r.Space.Hash(key)
+		hash := r.Store.Space.Hash(key)
 		result.Answer, result.Err = r.LoadKey(ctx, since, hash, key, plan(hash))
 	})
 	return results
@@ -141,7 +141,7 @@ func (r *Runner) together(
 func (r *Runner) keysOf(names []string) []keystate.Key {
 	keys := make([]keystate.Key, len(names))
 	for i, name := range names {
-		keys[i] = keystate.Key{Hash: r.Space.Hash(name), Name: name}
+		keys[i] = keystate.Key{Hash: r.Store.Space.Hash(name), Name: name}
 	}
 	return keys
 }

@@ -51,7 +51,7 @@ func (o *Own) Get(ctx context.Context, call OwnCall, keys []string) []keystate.R
 // Refresh starts to load keys in the background, like Runner.Refresh, unless the origin is busy.
 func (o *Own) Refresh(values context.Context, keys []string) {
 	if o.Group.Origin.HasSpareSlot() {
-		run := o.findOrLoad(o.Group.KeyState.Now())
+		run := o.findOrLoad(o.Group.Store.KeyState.Now())
 		o.Flights.Loads.Start(values, o.Group.keysOf(keys), max(o.Group.MaxKeys(), 1), run)
 	}
 }

@@ -51,8 +51,8 @@ func (r *Runner) PreviousOwners(v *peers.View, hash uint64) []*peers.Peer {
 // onlySavesLoads reports whether a peek would merely save a load. That is false if the origin may
 // be down, or if the group serves stale values, which it needs as soon as the first load fails.
 func (r *Runner) onlySavesLoads() bool {
-	t := r.Expiry.Times()
-	return r.HasOrigin && t.StaleFor == 0 && t.StaleIfError == 0 && r.Origin.Answers()
+	t := r.Store.Expiry.Times()
+	return r.Store.HasOrigin && t.StaleFor == 0 && t.StaleIfError == 0 && r.Origin.Answers()
 }
 
 // worthAsking filters out the members that cannot have an entry for the keys with hash. So a paused
@@ -61,16 +61,16 @@ func (r *Runner) onlySavesLoads() bool {
 // An acting owner knows who may have an entry, because it propagates writes to those members. But a
 // leaving member may hand off entries to any member, and the recipient announces them only later.
 func (r *Runner) worthAsking(v *peers.View, hash uint64, members []*peers.Peer) []*peers.Peer {
-	if r.mayBeAnywhere(v) || !r.Near.ActsAsOwner(hash) {
+	if r.mayBeAnywhere(v) || !r.Store.Near.ActsAsOwner(hash) {
 		return members
 	}
-	holders := v.Holders(hash, r.Replicas)
-	audience := r.Tenure.Audience()
+	holders := v.Holders(hash, r.Store.Replicas)
+	audience := r.Store.Tenure.Audience()
 	return slices.DeleteFunc(members, func(p *peers.Peer) bool {
 		if slices.Contains(holders, p) {
 			return false
 		}
-		return !r.Tenure.MayHaveStrays(tenure.ID(p.ID)) || audience.RulesOut(p.Name, hash, v.MostReplicas(r.Replicas))
+		return !r.Store.Tenure.MayHaveStrays(tenure.ID(p.ID)) || audience.RulesOut(p.Name, hash, v.MostReplicas(r.Store.Replicas))
 	})
 }
 
@@ -86,13 +86,13 @@ func (r *Runner) mayBeAnywhere(v *peers.View) bool {
 // Without an origin, it also holds while this node hides values, because replicas have them.
 func (r *Runner) isWarming(v *peers.View) bool {
 	until := v.WarmUntil()
-	learned := r.MissedWrite.Time()
+	learned := r.Store.MissedWrite.Time()
 	if until.IsZero() && learned.IsZero() {
 		return false
 	}
 	since := slices.MaxFunc([]time.Time{until.Add(-peers.WarmFor), r.Made, learned}, time.Time.Compare)
-	hides := !r.HasOrigin && !r.Tenure.Trusts(0)
-	return r.Tenure.IsBehind() || hides || r.isRecent(since)
+	hides := !r.Store.HasOrigin && !r.Store.Tenure.Trusts(0)
+	return r.Store.Tenure.IsBehind() || hides || r.isRecent(since)
 }
 
 // Newest returns the newest value that any member has for a key that this node owns. found is false
@@ -104,8 +104,8 @@ func (r *Runner) Newest(ctx context.Context, hash uint64, key string) (_ message
 	// The key may still be on its way from the previous owner. In a cluster without leases, this
 	// member may still have the short-lived entry from its own earlier handoff of the key. The
 	// update must not inherit that short TTL.
-	v := r.Members.View()
-	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= r.LingersFor()
+	v := r.Store.Members.View()
+	mayBeLeftOver := ok && !a.Absent && a.TTL > 0 && a.TTL <= r.Store.LingersFor()
 	if r.isWarming(v) && (!ok || mayBeLeftOver) {
 		peeking, cancel := context.WithTimeout(ctx, lonePeekTimeout)
 		defer cancel()
@@ -116,7 +116,7 @@ func (r *Runner) Newest(ctx context.Context, hash uint64, key string) (_ message
 			}
 			r.Slow.Waited(p.Name, slow.OldValue, began)
 		}
-		if !ok && !r.HasOrigin {
+		if !ok && !r.Store.HasOrigin {
 			out, ok = r.peekEverywhere(ctx, hash, key, lru.Owned, nil, r.Slow)
 			a = out.Answer
 		}
@@ -125,15 +125,15 @@ func (r *Runner) Newest(ctx context.Context, hash uint64, key string) (_ message
 		a, unknown = r.confirmAbsence(ctx, hash, key)
 		ok = unknown == nil && a.From != keystate.FromStale
 	}
-	return itemOf(&a), ok && !a.Absent && a.Version >= r.KeyState.MinVersion(hash, key), unknown
+	return itemOf(&a), ok && !a.Absent && a.Version >= r.Store.KeyState.MinVersion(hash, key), unknown
 }
 
 // NewestHere is a non-blocking Newest, for a member that has begun to order a write of the key. If
 // the result sure is false, the caller must call Newest instead.
 func (r *Runner) NewestHere(hash uint64, key string) (item message.Item, found, sure bool) {
-	if a, ok := r.Fresh(key); ok {
-		found = !a.Absent && a.Version >= r.KeyState.MinVersion(hash, key)
-		return itemOf(&a), found, found && r.Near.ActsAsOwner(hash)
+	if a, ok := r.Store.Fresh(key); ok {
+		found = !a.Absent && a.Version >= r.Store.KeyState.MinVersion(hash, key)
+		return itemOf(&a), found, found && r.Store.Near.ActsAsOwner(hash)
 	}
 	_, sure = r.CertainlyAbsent(hash, key)
 	return item, false, sure
@@ -169,7 +169,7 @@ func (r *Runner) outcomeOf(held *found, kind lru.Kind) keystate.Outcome {
 	out := r.outcome(held.Answer, nil, kind)
 	if kind == lru.Owned {
 		out.Keep.Version = held.Version
-		r.Expiry.Apply(held.life, out.Keep)
+		r.Store.Expiry.Apply(held.life, out.Keep)
 	}
 	return out
 }
@@ -185,7 +185,7 @@ func (r *Runner) peekAt(
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.peekTimeout())
 	defer cancel()
-	minVersion := r.KeyState.MinVersion(hash, key)
+	minVersion := r.Store.KeyState.MinVersion(hash, key)
 	some := false
 	defer func() { r.peekBudget.note(some) }()
 	for _, p := range holders {
@@ -206,8 +206,8 @@ func (r *Runner) peekAt(
 // version from before the peek.
 func (r *Runner) keepStale(hash uint64, key string, kind lru.Kind, minVersion uint64, held *found) {
 	e := lru.Entry{Value: held.Data, Version: held.Version}
-	if kind == lru.Owned && r.Expiry.Apply(held.life, &e) {
-		r.KeyState.PutFound(hash, key, minVersion, e)
+	if kind == lru.Owned && r.Store.Expiry.Apply(held.life, &e) {
+		r.Store.KeyState.PutFound(hash, key, minVersion, e)
 	}
 }
 
@@ -221,24 +221,24 @@ func (r *Runner) peekFresh(ctx context.Context, hash uint64, key string, p *peer
 // no value, or one that is older than a known write. After any other error, the peer may have one.
 func (r *Runner) peek(ctx context.Context, hash uint64, key string, p *peers.Peer) (found, error) {
 	// Without an origin, even a slow peer is asked: nobody else may have the key.
-	return r.sendPeek(ctx, message.Peek{AcceptsStale: true, Insist: !r.HasOrigin}, hash, key, p)
+	return r.sendPeek(ctx, message.Peek{AcceptsStale: true, Insist: !r.Store.HasOrigin}, hash, key, p)
 }
 
 func (r *Runner) sendPeek(ctx context.Context, m message.Peek, hash uint64, key string, p *peers.Peer) (found, error) {
 	if !r.mayTakeFrom(ctx, p) {
 		return found{}, errNotAsked
 	}
-	e, err := m.Send(ctx, p, r.Name, key)
+	e, err := m.Send(ctx, p, r.Store.Name, key)
 	if err != nil {
 		return found{}, err
 	}
-	if !r.KeyState.Accepts(hash, key, e.Version) || r.KeyState.Lagged(hash, key, e.Version) {
+	if !r.Store.KeyState.Accepts(hash, key, e.Version) || r.Store.KeyState.Lagged(hash, key, e.Version) {
 		return found{}, message.ErrNotHeld
 	}
 	if r.SelfValidating && e.Version > 0 && e.Version <= r.Outdated(ctx, key) {
 		return found{}, message.ErrNotHeld
 	}
-	life, ok := r.Expiry.Receive(e.Sent, e.Version)
+	life, ok := r.Store.Expiry.Receive(e.Sent, e.Version)
 	if !ok {
 		return found{}, message.ErrNotHeld
 	}
@@ -253,14 +253,14 @@ func (r *Runner) sendPeek(ctx context.Context, m message.Peek, hash uint64, key 
 // until this node has inherited p's gaps, because no other member may have the key.
 func (r *Runner) mayTakeFrom(ctx context.Context, p *peers.Peer) bool {
 	id := tenure.ID(p.ID)
-	if r.Members.View().IsOnRing(p) && r.Tenure.MustCatchUp(id) {
+	if r.Store.Members.View().IsOnRing(p) && r.Store.Tenure.MustCatchUp(id) {
 		return false
 	}
 	var patience time.Duration
-	if !r.HasOrigin {
-		patience = r.Tenure.Term()
+	if !r.Store.HasOrigin {
+		patience = r.Store.Tenure.Term()
 	}
-	return r.Tenure.MayTakeFrom(ctx, id, patience)
+	return r.Store.Tenure.MayTakeFrom(ctx, id, patience)
 }
 
 // mayPeek reports whether a search for the keys with hash might ask a peer. The caller must have
@@ -269,7 +269,7 @@ func (r *Runner) mayPeek(v *peers.View, hash uint64) bool {
 	if len(v.RecentlyFailed()) > 0 || len(r.formerHolders(v, hash)) > 0 {
 		return true
 	}
-	isOnlyHolder := v.MostReplicas(r.Replicas) == 1 && !r.Tenure.AnyMayHaveStrays() && !r.mayBeAnywhere(v)
+	isOnlyHolder := v.MostReplicas(r.Store.Replicas) == 1 && !r.Store.Tenure.AnyMayHaveStrays() && !r.mayBeAnywhere(v)
 	if isOnlyHolder { // worthAsking would rule out everyone, after several lookups on the ring
 		return false
 	}
@@ -279,7 +279,7 @@ func (r *Runner) mayPeek(v *peers.View, hash uint64) bool {
 // formerHolders returns the peers that may have yet to hand off the keys with hash. Members of
 // releases without leases do not announce pending handoffs, so PreviousOwners guesses for them.
 func (r *Runner) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
-	names := r.Tenure.Audience().FormerHolders(hash, v.MostReplicas(r.Replicas))
+	names := r.Store.Tenure.Audience().FormerHolders(hash, v.MostReplicas(r.Store.Replicas))
 	for _, p := range v.Leaving() {
 		names = append(slices.Clip(names), p.Name)
 	}
@@ -301,15 +301,15 @@ func nearby(v *peers.View, hash uint64) []*peers.Peer {
 func (r *Runner) peekEverywhere(
 	ctx context.Context, hash uint64, key string, kind lru.Kind, likeliest []*peers.Peer, waits *slow.Watch,
 ) (keystate.Outcome, bool) {
-	minVersion := r.KeyState.MinVersion(hash, key)
+	minVersion := r.Store.KeyState.MinVersion(hash, key)
 	asked := slices.Clip(likeliest)
 	var present, failed []*peers.Peer
-	if !r.HasOrigin {
+	if !r.Store.HasOrigin {
 		present, failed = r.lastResorts(hash)
 		asked = slices.Clip(present)
 	}
 	for {
-		more := peers.Without(r.formerHolders(r.Members.View(), hash), asked)
+		more := peers.Without(r.formerHolders(r.Store.Members.View(), hash), asked)
 		present = append(present, more...)
 		asked = append(asked, more...)
 		if len(present)+len(failed) == 0 {
@@ -320,7 +320,7 @@ func (r *Runner) peekEverywhere(
 		case !ok:
 		case held.life.IsStale():
 			r.keepStale(hash, key, kind, minVersion, &held)
-		case r.HasOrigin:
+		case r.Store.HasOrigin:
 			return r.outcomeOf(&held, kind), true
 		default:
 			return keystate.Outcome{Answer: held.Answer}, true
@@ -333,12 +333,12 @@ func (r *Runner) peekEverywhere(
 // have announced. Recently failed members are among them: if only gossip has failed, one may still
 // be the owner.
 func (r *Runner) lastResorts(hash uint64) (present, failed []*peers.Peer) {
-	v := r.Members.View()
+	v := r.Store.Members.View()
 	if !r.isWarming(v) && len(v.RecentlyFailed()) == 0 {
 		return nil, nil
 	}
 	for _, p := range v.RecentlyFailed() {
-		if v.MayHold(hash, p, r.Replicas) || r.Tenure.MayHaveStrays(tenure.ID(p.ID)) {
+		if v.MayHold(hash, p, r.Store.Replicas) || r.Store.Tenure.MayHaveStrays(tenure.ID(p.ID)) {
 			failed = append(failed, p.Peer)
 		}
 	}
@@ -382,7 +382,7 @@ const (
 // peekTimeout returns the timeout of a peek. It is longer without an origin, because a key would be
 // reported as absent if the peek at a busy holder timed out.
 func (r *Runner) peekTimeout() time.Duration {
-	if !r.HasOrigin {
+	if !r.Store.HasOrigin {
 		return lonePeekTimeout
 	}
 	return peekTimeout

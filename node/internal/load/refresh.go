@@ -14,22 +14,22 @@ import (
 // wait when it expires. Nothing is refreshed if the origin is busy or missing, or during the
 // backoff after a failed load. The function rate returns the key's requests per second.
 func (r *Runner) NeedsRefresh(hash uint64, key string, a *keystate.Answer, rate func() float64) bool {
-	return r.Origin != nil && (a.From == keystate.FromStale || rate() >= r.Expiry.AheadFrom(a, meter.HotQPS)) &&
-		!r.KeyState.Loads.Has(hash, key) && !r.KeyState.Loads.Failure(hash, key).IsBackingOff() && r.Origin.HasSpareSlot()
+	return r.Origin != nil && (a.From == keystate.FromStale || rate() >= r.Store.Expiry.AheadFrom(a, meter.HotQPS)) &&
+		!r.Store.KeyState.Loads.Has(hash, key) && !r.Store.KeyState.Loads.Failure(hash, key).IsBackingOff() && r.Origin.HasSpareSlot()
 }
 
 // Refresh starts to load keys in the background, in shared origin calls. The parameter values is a
 // Get's context, of which only the values are used. Keys from different Gets never share a call,
 // because the Loader may depend on those values.
 func (r *Runner) Refresh(values context.Context, keys ...string) {
-	r.KeyState.Loads.Start(values, r.keysOf(keys), max(r.MaxKeys(), 1), r.refresh)
+	r.Store.KeyState.Loads.Start(values, r.keysOf(keys), max(r.MaxKeys(), 1), r.refresh)
 }
 
 func (r *Runner) refresh(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
 	done := make([]bool, len(keys))
 	for i, k := range keys {
 		r.checkCaching(ctx, k.Hash)
-		if a, ok := r.Lookup(k.Name); ok && (!a.MayNeedRefresh() || r.KeyState.Loads.Failure(k.Hash, k.Name).IsBackingOff()) {
+		if a, ok := r.Store.Lookup(k.Name); ok && (!a.MayNeedRefresh() || r.Store.KeyState.Loads.Failure(k.Hash, k.Name).IsBackingOff()) {
 			done[i] = true
 			finish(i, keystate.Outcome{Answer: a})
 		}

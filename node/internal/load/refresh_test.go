@@ -12,12 +12,12 @@ import (
 
 // refresh refreshes the key "a", and returns what the store has afterwards.
 func (g *group) refresh(rate float64) string {
-	a, _ := g.Lookup("a")
-	if g.NeedsRefresh(g.Space.Hash("a"), "a", &a, func() float64 { return rate }) {
+	a, _ := g.Store.Lookup("a")
+	if g.NeedsRefresh(g.Store.Space.Hash("a"), "a", &a, func() float64 { return rate }) {
 		g.Refresh(context.Background(), "a")
 	}
 	time.Sleep(10 * time.Millisecond)
-	a, _ = g.Lookup("a")
+	a, _ = g.Store.Lookup("a")
 	return string(a.Data)
 }
 
@@ -52,13 +52,13 @@ func TestReloadRunsOnceForAllCallersAndIsKeptOnlyOnRequest(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			g := newGroup(t)
 			g.want(t, "a", "a1")
-			old, _ := g.Lookup("a")
+			old, _ := g.Store.Lookup("a")
 			for range 2 {
 				if r := g.Reload(t.Context(), []load.Unusable{{Key: "a", Version: old.Version, Keep: keep}})[0]; string(r.Data) != "a2" {
 					t.Errorf("keep %v: %q, %v", keep, r.Data, r.Err)
 				}
 			}
-			if a, _ := g.Lookup("a"); string(a.Data) != stored {
+			if a, _ := g.Store.Lookup("a"); string(a.Data) != stored {
 				t.Errorf("keep %v: the store has %q", keep, a.Data)
 			}
 		})

@@ -26,7 +26,7 @@ type Unusable struct {
 // flightKey returns the key of the flight that reloads u. If u.Foreign, this member may miss the
 // key's writes, so callers share the flight only if the owner gave them the same version.
 func (r *Runner) flightKey(u Unusable) keystate.Key {
-	k := keystate.Key{Hash: r.Space.Hash(u.Key), Name: u.Key}
+	k := keystate.Key{Hash: r.Store.Space.Hash(u.Key), Name: u.Key}
 	if u.Foreign {
 		k.Name = string(binary.BigEndian.AppendUint64([]byte(u.Key), u.Version))
 	}
@@ -36,10 +36,10 @@ func (r *Runner) flightKey(u Unusable) keystate.Key {
 // Reloaded returns the result of a recent reload of a key, or nil.
 func (r *Runner) Reloaded(u Unusable) *keystate.Result {
 	k := r.flightKey(u)
-	switch last := r.KeyState.Loads.Reloaded(k.Hash, k.Name); {
+	switch last := r.Store.KeyState.Loads.Reloaded(k.Hash, k.Name); {
 	case last != nil && last.Err != nil:
 		return &keystate.Result{Err: ErrReloaded}
-	case last != nil && !r.IsHidden(u.Key, last.Version):
+	case last != nil && !r.Store.IsHidden(u.Key, last.Version):
 		return last
 	}
 	return nil
@@ -64,12 +64,12 @@ func (r *Runner) Reload(ctx context.Context, keys []Unusable) []keystate.Result 
 		flights = append(flights, k)
 		byName[k.Name] = u
 	}
-	for n, result := range r.runAll(ctx, keystate.Caller{Loads: &r.KeyState.Loads}, flights, r.reload(byName)) {
+	for n, result := range r.runAll(ctx, keystate.Caller{Loads: &r.Store.KeyState.Loads}, flights, r.reload(byName)) {
 		results[indices[n]] = result
 	}
 	task.Each(len(indices), func(n int) {
 		if u := keys[indices[n]]; u.Keep {
-			r.Near.RevokeIfLent(ctx, u.Key)
+			r.Store.Near.RevokeIfLent(ctx, u.Key)
 		}
 	})
 	return results
@@ -113,7 +113,7 @@ func (r *Runner) reload(byName map[string]Unusable) keystate.LoadMany {
 			u := byName[k.Name]
 			keys[i].Name = u.Key
 			r.checkCaching(ctx, k.Hash)
-			if a, ok := r.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
+			if a, ok := r.Store.Lookup(u.Key); u.Keep && ok && a.Version > u.Version {
 				done[i] = true
 				finish(i, keystate.Outcome{Answer: a})
 			} else if last := r.Reloaded(u); last != nil { // another reload has just ended
@@ -127,7 +127,7 @@ func (r *Runner) reload(byName map[string]Unusable) keystate.LoadMany {
 			out := keystate.Outcome{Answer: a, Err: err}
 			end := finish
 			if err == nil && (!a.Absent || !r.wasSet(keys[i].Name)) {
-				out = r.Expiry.Outcome(a, lru.Owned)
+				out = r.Store.Expiry.Outcome(a, lru.Owned)
 				if byName[flights[i].Name].Keep {
 					end = add
 				} else {
@@ -148,6 +148,6 @@ func (r *Runner) reload(byName map[string]Unusable) keystate.LoadMany {
 
 // wasSet reports whether the key's stored value comes from a write, and not from the origin.
 func (r *Runner) wasSet(key string) bool {
-	held, ok := r.Lookup(key)
+	held, ok := r.Store.Lookup(key)
 	return ok && !held.Absent && hlc.IsWrite(held.Version)
 }

@@ -34,16 +34,16 @@ var (
 // ReportsUnknown reports whether a read of a key that may exist but cannot be read returns an error
 // instead of a miss. That applies to replicated groups without an origin.
 func (r *Runner) ReportsUnknown() bool {
-	return !r.HasOrigin && r.Members.View().MostReplicas(r.Replicas) > 1
+	return !r.Store.HasOrigin && r.Store.Members.View().MostReplicas(r.Store.Replicas) > 1
 }
 
 // Withheld returns why this member does not serve an entry that it may have for a key, or nil.
 func (r *Runner) Withheld(hash uint64, key string) error {
 	switch {
-	case r.Withholds(key):
+	case r.Store.Withholds(key):
 		return errHidden
 	// A minimum version means that a write has superseded the entry in the snapshot.
-	case r.Snapshot.Withholds(key) && r.KeyState.MinVersion(hash, key) == 0:
+	case r.Snapshot.Withholds(key) && r.Store.KeyState.MinVersion(hash, key) == 0:
 		return errOnDisk
 	}
 	return nil
@@ -59,7 +59,7 @@ func (r *Runner) confirmAbsence(ctx context.Context, hash uint64, key string) (k
 	withheld := r.Withheld(hash, key)
 	a, ok, silent := r.askWitnesses(ctx, hash, key)
 	if !ok { // the entry may have been handed off to this member, or have become visible
-		a, ok = r.Lookup(key)
+		a, ok = r.Store.Lookup(key)
 	}
 	withheld = cmp.Or(withheld, r.Withheld(hash, key))
 	switch {
@@ -77,27 +77,27 @@ func (r *Runner) confirmAbsence(ctx context.Context, hash uint64, key string) (k
 // an entry for the key, it waits for the journals until half a term after the time since. It fails
 // with a *message.UnreachableError if the entry stays hidden, and replaces *a if it is current.
 func (r *Runner) CheckMiss(ctx context.Context, since time.Time, key string, a *keystate.Answer) error {
-	if !r.Withholds(key) || !r.ReportsUnknown() {
+	if !r.Store.Withholds(key) || !r.ReportsUnknown() {
 		return nil
 	}
-	r.AwaitJournals(ctx, key, r.Tenure.Term()/2-time.Since(since))
-	if r.Withholds(key) {
+	r.Store.AwaitJournals(ctx, key, r.Store.Tenure.Term()/2-time.Since(since))
+	if r.Store.Withholds(key) {
 		return r.unreachableHere(errHidden)
 	}
-	if held, ok := r.Fresh(key); ok && !r.IsElsewhere(r.Space.Hash(key)) {
+	if held, ok := r.Store.Fresh(key); ok && !r.Store.IsElsewhere(r.Store.Space.Hash(key)) {
 		*a = held
 	}
 	return nil
 }
 
 func (r *Runner) unreachableHere(why error) error {
-	return &message.UnreachableError{Members: []string{r.Members.View().Me.Name}, Err: why}
+	return &message.UnreachableError{Members: []string{r.Store.Members.View().Me.Name}, Err: why}
 }
 
 // askWitnesses peeks at the peers that Runner.witnesses lists, and returns the newest fresh value.
 // The error names the peers that gave no definite answer and may still have the key.
 func (r *Runner) askWitnesses(ctx context.Context, hash uint64, key string) (_ keystate.Answer, ok bool, _ error) {
-	members := r.witnesses(r.Members.View(), hash)
+	members := r.witnesses(r.Store.Members.View(), hash)
 	if len(members) == 0 {
 		return keystate.Answer{}, false, nil
 	}
@@ -123,23 +123,23 @@ func (r *Runner) askWitnesses(ctx context.Context, hash uint64, key string) (_ k
 
 // witnesses returns the peers that may have an entry of the keys with hash which this member lacks.
 func (r *Runner) witnesses(v *peers.View, hash uint64) []*peers.Peer {
-	replicas := v.MostReplicas(r.Replicas)
-	names := r.Tenure.Audience().YetToHandOff(hash, replicas)
-	isNewcomer := r.isRecent(r.Made) || r.isRecent(r.Tenure.Joined())
+	replicas := v.MostReplicas(r.Store.Replicas)
+	names := r.Store.Tenure.Audience().YetToHandOff(hash, replicas)
+	isNewcomer := r.isRecent(r.Made) || r.isRecent(r.Store.Tenure.Joined())
 	mayLack := r.mayLackEntries(v, hash)
 	for _, p := range nearby(v, hash) {
 		id := tenure.ID(p.ID)
 		switch {
-		case r.Tenure.Audience().MayHaveAnyKey(p.Name):
-		case isNewcomer && r.Tenure.MustCatchUp(id): // p has not announced its entries
-		case mayLack && !v.IsOnRing(p) && v.HeldBefore(hash, p, r.Replicas):
+		case r.Store.Tenure.Audience().MayHaveAnyKey(p.Name):
+		case isNewcomer && r.Store.Tenure.MustCatchUp(id): // p has not announced its entries
+		case mayLack && !v.IsOnRing(p) && v.HeldBefore(hash, p, r.Store.Replicas):
 		default:
 			continue
 		}
 		names = append(names, p.Name)
 	}
 	if mayLack {
-		for _, p := range peers.WithoutSelf(v.Holders(hash, r.Replicas)) {
+		for _, p := range peers.WithoutSelf(v.Holders(hash, r.Store.Replicas)) {
 			names = append(names, p.Name)
 		}
 	}
@@ -149,9 +149,9 @@ func (r *Runner) witnesses(v *peers.View, hash uint64) []*peers.Peer {
 // mayLackEntries reports whether other holders of the keys with hash may have entries that this
 // member lacks. It ignores joins, after which holders announce such entries: see tenure.Audience.
 func (r *Runner) mayLackEntries(v *peers.View, hash uint64) bool {
-	hasMissedWrites := r.MemberState.MayMissWrites() || !r.Tenure.Trusts(0) || r.isRecent(r.MissedWrite.Time())
-	replacesHolder := r.isRecent(r.LostMember.Time()) && !v.HasAlwaysHeld(hash, r.Replicas)
-	return !v.Holds(hash, r.Replicas) || hasMissedWrites || replacesHolder || r.Snapshot.IsRestoring()
+	hasMissedWrites := r.Store.MemberState.MayMissWrites() || !r.Store.Tenure.Trusts(0) || r.isRecent(r.Store.MissedWrite.Time())
+	replacesHolder := r.isRecent(r.LostMember.Time()) && !v.HasAlwaysHeld(hash, r.Store.Replicas)
+	return !v.Holds(hash, r.Store.Replicas) || hasMissedWrites || replacesHolder || r.Snapshot.IsRestoring()
 }
 
 // isRecent reports whether entries may still be on their way after an event.
@@ -161,7 +161,7 @@ func (r *Runner) isRecent(event time.Time) bool {
 
 // mayReturn reports whether a peer whose peek has failed with err may still serve its entries.
 func (r *Runner) mayReturn(p *peers.Peer, err error) bool {
-	v := r.Members.View()
+	v := r.Store.Members.View()
 	if slices.Contains(v.Unreached, p.ID) { // it has just left the ring, and hands off what it has
 		return true
 	}

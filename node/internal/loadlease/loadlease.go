@@ -111,24 +111,24 @@ type lease struct {
 	recalled keystate.Instant
 }
 
-func (reg *Registry) now() keystate.Instant { return reg.Loads.KeyState.Now() }
+func (reg *Registry) now() keystate.Instant { return reg.Loads.Store.KeyState.Now() }
 
 // recordTime is how long both members remember a lease, with its last load and write-back.
 func (reg *Registry) recordTime() keystate.Instant {
-	return keystate.Instant(leaseTerm + reg.Loads.KeyState.MaxTime() + writeBackDelay + writeBackTimeout)
+	return keystate.Instant(leaseTerm + reg.Loads.Store.KeyState.MaxTime() + writeBackDelay + writeBackTimeout)
 }
 
 func (reg *Registry) maxRecords() int {
-	return max(int(reg.Loads.MaxBytes()/bytesPerRecord), minRecords)
+	return max(int(reg.Loads.Store.Raw.MaxBytes()/bytesPerRecord), minRecords)
 }
 
 // isFit reports whether this member may load keys for others. It may not if the group has replicas,
 // which must get a value at once, or if its own requests to the origin may fail.
 func (reg *Registry) isFit() bool {
 	loads := reg.Loads
-	v := loads.Members.View()
-	isMember := v.Lends() && !v.OffRing && !reg.IsLeaving() && !loads.MemberState.MayMissWrites()
-	return isMember && v.MostReplicas(loads.Replicas) == 1 && !loads.Origin.Fails() && !loads.Origin.Doubts()
+	v := loads.Store.Members.View()
+	isMember := v.Lends() && !v.OffRing && !reg.IsLeaving() && !loads.Store.MemberState.MayMissWrites()
+	return isMember && v.MostReplicas(loads.Store.Replicas) == 1 && !loads.Origin.Fails() && !loads.Origin.Doubts()
 }
 
 // hasRoomLocked reports whether this member has the memory for more leases.
@@ -180,7 +180,7 @@ func (reg *Registry) IsOffered(ctx context.Context) bool {
 // Grant gives a process the lease of a key, and reports whether it could. It does not block, and
 // does not keep the key.
 func (reg *Registry) Grant(lessee, hash uint64, key string) bool {
-	if reg == nil || !reg.Lessee.MayLease(key) || reg.Loads.Members.View().MostReplicas(reg.Loads.Replicas) > 1 {
+	if reg == nil || !reg.Lessee.MayLease(key) || reg.Loads.Store.Members.View().MostReplicas(reg.Loads.Store.Replicas) > 1 {
 		return false
 	}
 	reg.mu.Lock()
@@ -199,7 +199,7 @@ func (reg *Registry) Grant(lessee, hash uint64, key string) bool {
 	}
 	// A load that begins after these checks waits for mu in Recall, and then finds the grant. One
 	// that has begun earlier is either still running, or has stored its value.
-	if reg.Loads.KeyState.Loads.Has(hash, key) || !reg.Loads.IsNowhere(hash, key) {
+	if reg.Loads.Store.KeyState.Loads.Has(hash, key) || !reg.Loads.IsNowhere(hash, key) {
 		return false
 	}
 	if reg.granted == nil {
@@ -214,10 +214,10 @@ func (reg *Registry) find(id uint64) *peers.Peer {
 	switch id {
 	case 0: // as members of release 2 have
 		return nil
-	case reg.Loads.MemberState.ID():
+	case reg.Loads.Store.MemberState.ID():
 		return peers.Self
 	}
-	others := reg.Loads.Members.View().Others
+	others := reg.Loads.Store.Members.View().Others
 	if i := slices.IndexFunc(others, func(p *peers.Peer) bool { return p.ID == id }); i >= 0 {
 		return others[i]
 	}
@@ -227,8 +227,8 @@ func (reg *Registry) find(id uint64) *peers.Peer {
 // TakeOwn takes the lease of a key that this member owns, and reports whether it could. Call it
 // only if the Get has made an offer.
 func (reg *Registry) TakeOwn(key string) bool {
-	hash, asked := reg.Loads.Space.Hash(key), reg.now()
-	if !reg.Loads.Members.View().Owns(hash) || !reg.Grant(reg.Loads.MemberState.ID(), hash, key) {
+	hash, asked := reg.Loads.Store.Space.Hash(key), reg.now()
+	if !reg.Loads.Store.Members.View().Owns(hash) || !reg.Grant(reg.Loads.Store.MemberState.ID(), hash, key) {
 		return false
 	}
 	reg.Take(key, asked)
@@ -241,7 +241,7 @@ func (reg *Registry) Take(key string, asked keystate.Instant) {
 }
 
 func (reg *Registry) changeLease(key string, change func(*lease)) {
-	hash := reg.Loads.Space.Hash(key)
+	hash := reg.Loads.Store.Space.Hash(key)
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
 	if reg.held == nil {
@@ -257,7 +257,7 @@ func (reg *Registry) Holds(key string) bool {
 	if reg == nil || !reg.isFit() {
 		return false
 	}
-	hash, now := reg.Loads.Space.Hash(key), reg.now()
+	hash, now := reg.Loads.Store.Space.Hash(key), reg.now()
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
 	l := reg.held[hash]
@@ -270,7 +270,7 @@ func (reg *Registry) HasHeld(key string) bool {
 	if reg == nil {
 		return false
 	}
-	hash := reg.Loads.Space.Hash(key)
+	hash := reg.Loads.Store.Space.Hash(key)
 	reg.mu.Lock()
 	defer reg.mu.Unlock()
 	_, ok := reg.held[hash]

@@ -61,7 +61,7 @@ func (reg *Registry) sortByLessee(keys []string) (all []recall) {
 	}
 	now := reg.now()
 	for i, key := range keys {
-		record := reg.granted[reg.Loads.Space.Hash(key)]
+		record := reg.granted[reg.Loads.Store.Space.Hash(key)]
 		if now >= record.until {
 			continue
 		}
@@ -97,7 +97,7 @@ func (reg *Registry) ask(ctx context.Context, r *recall) (answers []origin.Recal
 		defer run.EndWait()
 		return reg.answer(keystate.WithHint(ctx, run.Hint()), r.keys), ctx.Err()
 	}
-	m := &message.Load{Group: reg.Loads.Name, Keys: r.keys, Many: true, Hint: run.Hint(), IsRecall: true}
+	m := &message.Load{Group: reg.Loads.Store.Name, Keys: r.keys, Many: true, Hint: run.Hint(), IsRecall: true}
 	reply, err := reg.Delegate.Send(ctx, r.lessee, m)
 	for _, item := range reply.Items {
 		answers = append(answers, reg.resultOf(&item))
@@ -112,7 +112,7 @@ func (reg *Registry) share(keys []string) {
 	defer reg.mu.Unlock()
 	until := reg.now() + keystate.Instant(sharedFor)
 	for _, key := range keys {
-		hash := reg.Loads.Space.Hash(key)
+		hash := reg.Loads.Store.Space.Hash(key)
 		if record, ok := reg.granted[hash]; ok && !record.isShared {
 			reg.granted[hash] = grant{lessee: record.lessee, isShared: true, until: until}
 		}

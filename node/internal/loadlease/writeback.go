@@ -57,7 +57,9 @@ type unwrittenValue struct {
 	isSending bool // guarded by Registry.mu
 }
 
-func (reg *Registry) maxUnwrittenBytes() int64 { return reg.Loads.MaxBytes() / unwrittenShare }
+func (reg *Registry) maxUnwrittenBytes() int64 {
+	return reg.Loads.Store.Raw.MaxBytes() / unwrittenShare
+}
 
 // WriteBack has a value written back soon, in place of any older one. It does not block.
 func (reg *Registry) WriteBack(key string, l Loaded) {
@@ -179,7 +181,7 @@ func (reg *Registry) writeBack(ctx context.Context, values []*unwrittenValue, se
 		if data == nil {
 			continue
 		}
-		e := reg.Loads.Expiry.Outcome(keystate.Answer{Data: data, TTL: v.TTL, Mark: uint64(v.Mark)}, lru.Owned).Keep
+		e := reg.Loads.Store.Expiry.Outcome(keystate.Answer{Data: data, TTL: v.TTL, Mark: uint64(v.Mark)}, lru.Owned).Keep
 		e.Version = v.Version
 		entries = append(entries, handoff.Loose{Key: v.key, Entry: *e, Loaded: v.at})
 	}

@@ -107,7 +107,7 @@ func (m *member) initGroup(replicas int) {
 	m.Store.Expiry.SetTimes(expiry.Times{})
 	m.Order.Init(order.Config{Store: m.Store})
 	m.Rebalancer = &handoff.Rebalancer{Store: &visibility.Store{
-		Cache: cache, Expiry: m.Store.Expiry, Name: "g", Space: peerstest.Space, KeyState: flights, Replicas: replicas, HasOrigin: true,
+		Raw: cache, Expiry: m.Store.Expiry, Name: "g", Space: peerstest.Space, KeyState: flights, Replicas: replicas, HasOrigin: true,
 		Members: m.Peers.NewRoster(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, MemberState: new(memberstate.Node),
 		Near: m.Near,
 	}}

@@ -218,7 +218,7 @@ func (n *Node) beginPastLocked() {
 	}
 	m.begun = true
 	for _, k := range n.groups {
-		if k.Store.Len() > 0 {
+		if k.Store.Raw.Len() > 0 {
 			return
 		}
 	}

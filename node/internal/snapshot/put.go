@@ -60,7 +60,7 @@ func (p *putter) putAll() error {
 // those that would cause an eviction: that would take the hottest ones, which come first.
 func (p *putter) putHeld() error {
 	isSmaller := p.isSmaller()
-	room := float64(min(p.keeper.Store.MaxBytes(), p.section.End-p.section.Begin))
+	room := float64(min(p.keeper.Store.Raw.MaxBytes(), p.section.End-p.section.Begin))
 	return p.each(func(key string, e *entry, offset int64) bool {
 		switch {
 		case p.isStray(key, offset):
@@ -77,12 +77,12 @@ func (p *putter) putHeld() error {
 
 // isSmaller reports whether the group is smaller than when the entries were saved.
 func (p *putter) isSmaller() bool {
-	return p.keeper.Store.MaxBytes() < cmp.Or(p.section.MaxBytes, p.section.End-p.section.Begin)
+	return p.keeper.Store.Raw.MaxBytes() < cmp.Or(p.section.MaxBytes, p.section.End-p.section.Begin)
 }
 
 func (p *putter) hasRoomFor(key string, e *entry) bool {
 	store := p.keeper.Store
-	return store.Bytes()+int64(len(key)+len(e.value)) <= store.MaxBytes()-store.MaxBytes()/spareShare
+	return store.Raw.Bytes()+int64(len(key)+len(e.value)) <= store.Raw.MaxBytes()-store.Raw.MaxBytes()/spareShare
 }
 
 // each calls do with the entries, and with how many bytes of entries are read. It fails with
@@ -185,7 +185,7 @@ func (p *putter) revive(key string, saved *entry, left *leftOut) (lru.Entry, boo
 func (k *Keeper) markHot(key string, place float64) {
 	for _, hotBefore := range [...]float64{0.5, 0.25, 0.125} {
 		if place < hotBefore {
-			k.Store.Get(key)
+			k.Store.Raw.Get(key)
 		}
 	}
 }

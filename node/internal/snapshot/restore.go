@@ -387,7 +387,7 @@ func (r *restore) awaitMembers(ctx context.Context, k *Keeper) (err error) {
 			return nil
 		case err == nil:
 			r.allAreIn.Store(true)
-			r.waitUntil.Store(now() + int64(patience+handoff.TimeFor(k.Store.MaxBytes())))
+			r.waitUntil.Store(now() + int64(patience+handoff.TimeFor(k.Store.Raw.MaxBytes())))
 			return nil
 		case errors.Is(err, errUnknown) || ctx.Err() != nil:
 			return err

@@ -73,11 +73,11 @@ func (s *Saver) saveGroups(ctx context.Context) {
 	}
 	groups, left := s.node.allKeepers(), float64(1)
 	for _, k := range groups {
-		left += float64(k.Store.Bytes())
+		left += float64(k.Store.Raw.Bytes())
 	}
 	for _, k := range groups {
 		end, _ := ctx.Deadline()
-		bytes := float64(k.Store.Bytes())
+		bytes := float64(k.Store.Raw.Bytes())
 		share, cancel := context.WithTimeout(ctx, time.Duration(float64(time.Until(end))*min(1, minShare+bytes/max(left, 1))))
 		s.index.Sections, left = append(s.index.Sections, s.saveGroup(share, k)), left-bytes
 		cancel()
@@ -88,10 +88,10 @@ func (s *Saver) saveGroups(ctx context.Context) {
 const minShare = 0.1
 
 func (s *Saver) saveGroup(ctx context.Context, k *Keeper) *pb.Section {
-	section, unseen, outdated := k.newSection(s.w), int64(k.Store.Len()), 0
+	section, unseen, outdated := k.newSection(s.w), int64(k.Store.Raw.Len()), 0
 	// First: a write that comes during the loop may have missed its entry.
 	section.Applied = s.node.journalSince(k, s.index.Stopped-2*s.node.slack()).Writes
-	for key, e := range k.Store.All() {
+	for key, e := range k.Store.Raw.All() {
 		blockEnded := false
 		unseen--
 		switch {
@@ -121,7 +121,7 @@ func (s *Saver) saveGroup(ctx context.Context, k *Keeper) *pb.Section {
 func (k *Keeper) newSection(w *writer) *pb.Section {
 	return &pb.Section{
 		Group: []byte(k.Name), Begin: w.offset,
-		MaxBytes: k.Store.MaxBytes(), Replicas: int32(k.Store.Replicas), Origin: k.origin.Load(),
+		MaxBytes: k.Store.Raw.MaxBytes(), Replicas: int32(k.Store.Replicas), Origin: k.origin.Load(),
 	}
 }
 

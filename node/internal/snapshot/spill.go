@@ -116,7 +116,7 @@ func (k *Keeper) watchEvictions() {
 	defer e.mu.Unlock()
 	e.watchers++
 	if e.watchers == 1 {
-		k.Store.OnEvict(k.noteEvicted)
+		k.Store.Raw.OnEvict(k.noteEvicted)
 	}
 }
 
@@ -126,7 +126,7 @@ func (k *Keeper) unwatchEvictions() {
 	e.mu.Lock()
 	e.watchers--
 	if e.watchers == 0 {
-		k.Store.OnEvict(nil)
+		k.Store.Raw.OnEvict(nil)
 	}
 	e.mu.Unlock()
 	k.spillEvicted()
@@ -142,7 +142,7 @@ func (k *Keeper) noteEvicted(key string, held lru.Entry) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	// Loads and writes do not wait for a slow disk, so what they evict needs a bound.
-	if e.watchers > 0 && e.bytes < k.Store.MaxBytes()/2 {
+	if e.watchers > 0 && e.bytes < k.Store.Raw.MaxBytes()/2 {
 		saved := &entry{held.Value, held.Version, k.Store.Expiry.LifeOf(&held)}
 		e.entries = append(e.entries, evictedEntry{key: key, at: now(), entry: saved})
 		e.bytes += int64(len(key) + len(held.Value))

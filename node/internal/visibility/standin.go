@@ -193,7 +193,7 @@ func (s *Store) dropLoaded(in *standIn, until uint64, matches func(hash uint64) 
 	if hasLoads {
 		s.KeyState.InvalidateAll(0, func() {})
 	}
-	for key, version := range s.Scan() {
+	for key, version := range s.Raw.Scan() {
 		if version > until || hlc.IsWrite(version) {
 			continue
 		}

@@ -36,7 +36,9 @@ import (
 // Store is the lru.Cache of a group with the rules of visibility. Set the exported fields before
 // the first use. The methods may be called concurrently.
 type Store struct {
-	*lru.Cache
+	// Raw has all entries, including the hidden ones. Serve none of them without a Verdict.
+	Raw *lru.Cache
+
 	Started     time.Time // when the node started
 	Meter       *meter.Counters
 	Keys        *redact.Keys
@@ -135,7 +137,7 @@ func (s *Store) check(key string, v *Verdict) bool {
 // exists, is visible and has not expired. The lookup counts as a use for the eviction policy.
 func (s *Store) ReadChecked(key string, v *Verdict) bool {
 	revealed := s.Recheck.Revealed()
-	if !s.Read(key, &v.Entry) {
+	if !s.Raw.Read(key, &v.Entry) {
 		v.Visible = false
 		return false
 	}
@@ -150,7 +152,7 @@ func (s *Store) ReadChecked(key string, v *Verdict) bool {
 func (s *Store) PeekChecked(key string, v *Verdict) bool {
 	for {
 		revealed := s.Recheck.Revealed()
-		v.Entry, v.Visible = s.Peek(key)
+		v.Entry, v.Visible = s.Raw.Peek(key)
 		ok := v.Visible && s.check(key, v)
 		if s.Recheck.Revealed() == revealed {
 			return ok
@@ -162,7 +164,7 @@ func (s *Store) PeekChecked(key string, v *Verdict) bool {
 // callback each. It reads the clock once, at the start, to check expiry.
 func (s *Store) ReadManyChecked(keys []string, v *Verdict, each func(i int, ok bool)) {
 	revealed := s.Recheck.Revealed()
-	s.ReadManyAt(time.Now(), keys, &v.Entry, func(i int, held bool) {
+	s.Raw.ReadManyAt(time.Now(), keys, &v.Entry, func(i int, held bool) {
 		v.Visible = false
 		ok := held && s.check(keys[i], v)
 		if v.Visible && s.Recheck.Revealed() != revealed {
@@ -186,7 +188,7 @@ func (v *Verdict) Answer(a *keystate.Answer) {
 // SampleHit looks a key up again, for a hit that the Meter has sampled. If the entry is a copy, the
 // hit is reported to the key's owner.
 func (s *Store) SampleHit(key string) {
-	if e, _ := s.Peek(key); nearcache.IsCopy(&e) {
+	if e, _ := s.Raw.Peek(key); nearcache.IsCopy(&e) {
 		s.Near.ReportHit(nearcache.Tag(e.Tag), key)
 	}
 }
@@ -214,11 +216,11 @@ func (s *Store) IsHidden(key string, version uint64) bool {
 }
 
 // RemoveExpired frees the memory of the expired entries, which otherwise waits for later writes.
-func (s *Store) RemoveExpired() { s.Stats() } // lru.Cache.Stats is documented to do that
+func (s *Store) RemoveExpired() { s.Raw.Stats() } // lru.Cache.Stats is documented to do that
 
 // Has reports whether the store has an entry for a key, even a hidden one.
 func (s *Store) Has(key string) bool {
-	_, ok := s.Peek(key)
+	_, ok := s.Raw.Peek(key)
 	return ok
 }
 
@@ -229,7 +231,7 @@ func (s *Store) Withholds(key string) bool {
 	if s.Tenure.Trusts(0) || s.MemberState.IsLongOffRing() {
 		return false
 	}
-	e, ok := s.Peek(key)
+	e, ok := s.Raw.Peek(key)
 	if !ok || e.Absent || nearcache.IsCopy(&e) {
 		return false
 	}
@@ -273,7 +275,7 @@ func (s *Store) MayHandOff(ctx context.Context, key string, version uint64) bool
 	if !s.Tenure.MayHandOff(ctx, version, s.HasOrigin) || s.MemberState.IsLongOffRing() || s.KeyState.Prefixes.Hides(key, version) {
 		return false
 	}
-	held, ok := s.Peek(key)
+	held, ok := s.Raw.Peek(key)
 	return ok && held.Version == version && s.IsProven(key, version)
 }
 

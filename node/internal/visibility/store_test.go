@@ -35,7 +35,7 @@ func newStore(t *testing.T) (*visibility.Store, *hlc.Clock) {
 	})
 	policy := &expiry.Policy{Clock: clock}
 	policy.SetTimes(expiry.Times{StaleFor: time.Minute})
-	s.Cache, s.Expiry, s.KeyState, s.Tenure = cache, policy, keys, new(tenure.Node)
+	s.Raw, s.Expiry, s.KeyState, s.Tenure = cache, policy, keys, new(tenure.Node)
 	s.Near = new(nearcache.Node).NewCoordinator(nearcache.CoordinatorConfig{Cache: cache, KeyState: keys, Recheck: &s.Recheck})
 	return s, clock
 }
@@ -72,7 +72,7 @@ func TestTheEntriesOfARemovedPrefixAreHidden(t *testing.T) {
 		s.KeyState.PutIfNewer(xxhash.Sum64String(key), key, lru.Entry{Kind: lru.Owned, Version: clock.Now()})
 	}
 	s.KeyState.Prefixes.Invalidate("a/", clock.NowWrite())
-	_, held := s.Get("a/1")
+	_, held := s.Raw.Get("a/1")
 	_, served := s.Lookup("a/1")
 	if _, revalidated := s.Previous("a/1"); !held || served || revalidated {
 		t.Errorf("held %v: %s", held, uses(s, "a/1"))
@@ -86,7 +86,7 @@ func TestTheEntriesOfARemovedPrefixAreHidden(t *testing.T) {
 func TestALongReadFindsNoEntryThatHasExpiredBeforeAReveal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newStore(t)
-		s.Set("b", lru.Entry{Kind: lru.Hot, TTL: time.Second})
+		s.Raw.Set("b", lru.Entry{Kind: lru.Hot, TTL: time.Second})
 		s.ReadManyChecked([]string{"a", "b"}, new(visibility.Verdict), func(i int, found bool) {
 			if found {
 				t.Errorf("key %d was found", i)

@@ -50,7 +50,7 @@ type Watch struct {
 }
 
 // EnableWatches must be called before the first watch. It makes writes to the store slower.
-func (s *Store) EnableWatches() { s.changes = changes.Track(s.Cache) }
+func (s *Store) EnableWatches() { s.changes = changes.Track(s.Raw) }
 
 // Now returns the time since the node started, which is the clock of all its watches.
 func (s *Store) Now() time.Duration { return time.Since(s.Started) }
@@ -240,7 +240,7 @@ func (w *Watch) verify() bool {
 	if isSettled {
 		w.verified.Store(count)
 	}
-	if count > w.usedAtCount.Load()+uint64(s.MaxBytes()/useShare/changes.BytesPerCount) {
+	if count > w.usedAtCount.Load()+uint64(s.Raw.MaxBytes()/useShare/changes.BytesPerCount) {
 		w.useEntries()
 	}
 	return true
@@ -262,7 +262,7 @@ func (w *Watch) useEntries() {
 	w.usedAt.Store(int64(s.Now()))
 	w.usedAtCount.Store(s.changes.Count())
 	for _, want := range w.values {
-		if e, ok := s.Get(want.Key); ok && nearcache.IsCopy(&e) {
+		if e, ok := s.Raw.Get(want.Key); ok && nearcache.IsCopy(&e) {
 			s.Near.ReportHit(nearcache.Tag(e.Tag), want.Key)
 		}
 	}

@@ -30,7 +30,7 @@ func newWatched(t *testing.T) watched {
 func (s watched) set(key, value string, ttl time.Duration) {
 	e := s.Expiry.Outcome(keystate.Answer{Data: []byte(value), TTL: ttl}, lru.Owned).Keep
 	e.Version = s.clock.Now()
-	s.Set(key, *e)
+	s.Raw.Set(key, *e)
 }
 
 // watch watches keys for the value "v".
@@ -50,8 +50,8 @@ func (s watched) isHit(key string) bool {
 func TestAWatchEndsWhenAGetWouldMiss(t *testing.T) {
 	for name, change := range map[string]func(s watched){
 		"a new value": func(s watched) { s.set("b", "new", 0) },
-		"a removal":   func(s watched) { s.Remove("b") },
-		"a purge":     func(s watched) { s.Purge() },
+		"a removal":   func(s watched) { s.Raw.Remove("b") },
+		"a purge":     func(s watched) { s.Raw.Purge() },
 		"a prefix":    func(s watched) { s.KeyState.Prefixes.Invalidate("b", s.clock.NowWrite()) },
 		"the TTL":     func(watched) { time.Sleep(time.Hour) },
 		"a shorter TTL": func(s watched) {
@@ -59,7 +59,7 @@ func TestAWatchEndsWhenAGetWouldMiss(t *testing.T) {
 			time.Sleep(time.Second)
 		},
 		"an eviction": func(s watched) {
-			s.Demote("b", time.Hour)
+			s.Raw.Demote("b", time.Hour)
 			for i := range 2000 {
 				s.set(strconv.Itoa(i), string(make([]byte, 1<<10)), 0)
 			}
@@ -118,13 +118,13 @@ func TestWritesOfOtherKeysNeitherEndAWatchNorMakeItAllocate(t *testing.T) {
 	for i := range 5000 { // half of the places have a watched key
 		key := strconv.Itoa(i)
 		s.set(key, "1", 0)
-		s.Remove(key)
+		s.Raw.Remove(key)
 		if !w.Holds(s.Now()) {
 			t.Fatalf("the watch has ended with the key %s", key)
 		}
 	}
 	allocs := testing.AllocsPerRun(1000, func() {
-		s.Set("other", lru.Entry{})
+		s.Raw.Set("other", lru.Entry{})
 		w.Holds(s.Now())
 	})
 	if allocs != 0 {
@@ -154,19 +154,19 @@ func TestAWatchHasEndedOnceAGetHasMissed(t *testing.T) {
 	defer stop.Store(true)
 	writer.Go(func() {
 		for n := 0; !stop.Load(); n++ {
-			s.Set("key", lru.Entry{Value: strconv.AppendInt(nil, int64(n), 10)})
+			s.Raw.Set("key", lru.Entry{Value: strconv.AppendInt(nil, int64(n), 10)})
 			if n%3 == 0 {
-				s.Remove("key")
+				s.Raw.Remove("key")
 			}
 		}
 	})
 	checked := 0
 	for end := time.Now().Add(time.Second); time.Now().Before(end) || checked == 0; {
-		first, _ := s.Peek("key")
+		first, _ := s.Raw.Peek("key")
 		value := string(first.Value)
 		w, _ := s.Watch([]visibility.KeyValue{{Key: "key", Value: value}}, nil)
 		for w != nil {
-			e, held := s.Peek("key")
+			e, held := s.Raw.Peek("key")
 			hasMissed := !held || string(e.Value) != value
 			holds := w.Holds(s.Now())
 			if hasMissed && holds {

@@ -113,13 +113,13 @@ func (z *Zones) limitReplicasLocked(v *peers.View, loads []hashring.ZoneLoad) {
 	own := slices.IndexFunc(loads, func(l hashring.ZoneLoad) bool { return l.Zone == v.Me.Zone })
 	switch {
 	case !v.IsOnRing(peers.Self):
-		z.Store.LimitReplicas(0, nil)
+		z.Store.Raw.LimitReplicas(0, nil)
 	case !z.preferOwnedUntil.IsZero():
-		z.Store.LimitReplicas(0, isReplica)
+		z.Store.Raw.LimitReplicas(0, isReplica)
 	case own < 0 || loads[own].Load <= evenLoad*leastLoad(loads):
-		z.Store.LimitReplicas(0, nil)
+		z.Store.Raw.LimitReplicas(0, nil)
 	default:
-		z.Store.LimitReplicas(max(1-1/leastLoad(loads), minReplicaShare), isReplica)
+		z.Store.Raw.LimitReplicas(max(1-1/leastLoad(loads), minReplicaShare), isReplica)
 	}
 }
 
