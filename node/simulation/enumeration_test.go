@@ -105,7 +105,16 @@ func (c smallCase) seed() uint64 {
 func (c smallCase) run(s *simulation) {
 	defer s.stopAll()
 	c.memoProbes = probesOfCase
-	c.play(s).probes.check()
+	s.t.Logf("transcript:\n%s", c.playAndCheck(s))
+}
+
+// playAndCheck returns the transcript.
+func (c smallCase) playAndCheck(s *simulation) string {
+	r := c.play(s)
+	began := s.now()
+	r.probes.check()
+	r.endScene("all faults have ended, and each member reads each key", began)
+	return r.transcript.format(r.probes.probes)
 }
 
 // play takes the steps of a case, with writes after each, and ends the faults.
@@ -119,12 +128,13 @@ func (c smallCase) play(s *simulation) *caseRun {
 	r := startCase(s, c)
 	steps := slices.DeleteFunc(slices.Clone(c.steps), step.isSetting)
 	for i, step := range steps {
-		lasts := r.timeOf(step)
+		began, lasts := s.now(), r.timeOf(step)
 		// A step may take seconds, so the writes begin with it.
 		r.use(r.shareOf(i, len(steps)), lasts)
 		over := time.After(lasts)
 		r.take(step)
 		<-over
+		r.endScene(step.sentence(), began)
 		if lasts >= stepTime && c.isBasic() {
 			r.checkSides()
 		}
@@ -141,6 +151,7 @@ type caseRun struct {
 	varies  bool                  // see smallCase.varies
 	ahead   map[int]time.Duration // the clocks of the members with a skew step
 
+	transcript transcript
 	layout     layout
 	members    []*member      // the last process of each member of the layout
 	resume     map[int]func() // ends the pause of a member
