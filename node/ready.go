@@ -81,11 +81,13 @@ func (n *Node) checkJoined() error {
 
 // unready is the cause of an error of Ready.
 type unready struct {
-	kind ProblemKind
-	error
+	kind  ProblemKind
+	cause error
 }
 
-func (e unready) Unwrap() error { return e.error }
+func (e unready) Error() string { return e.cause.Error() }
+
+func (e unready) Unwrap() error { return e.cause }
 
 // Kind is what the probe answers. Everybody may send one, and the error's text has addresses.
 func (e unready) Kind() ProblemKind { return e.kind }

@@ -181,9 +181,9 @@ func (h *handler) serveService(ctx context.Context, kind message.Kind, r *transp
 	}
 }
 
-// StartOrder implements transport.OrderHandler. It handles revocations, heartbeats and SendMessage
-// requests, which never block, and starts most writes. It returns false for a request that Serve
-// must handle or refuse.
+// StartOrder handles revocations, heartbeats and SendMessage requests, which never block, and
+// starts most writes. It returns false for a request that Serve must handle or refuse. The name is
+// that of the released interface transport.OrderHandler.
 func (h *handler) StartOrder(r *transport.Request, reply transport.Replier) bool {
 	switch kind := message.KindOf(r); {
 	case kind == message.KindLease && h.ctx.Err() == nil:

@@ -103,7 +103,8 @@ type (
 	// StoringHandler is a Handler that returns values from a store.
 	StoringHandler = wire.StoringHandler
 
-	// OrderHandler is a Handler that answers some Orders of members without a goroutine for each.
+	// OrderHandler is a Handler that answers members' writes, revocations, heartbeats and messages
+	// without a goroutine for each. Despite the name, all of these arrive as Order requests.
 	OrderHandler = wire.OrderHandler
 
 	// Replier answers one Order of an OrderHandler.

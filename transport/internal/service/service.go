@@ -81,7 +81,8 @@ func (s *Service) Serve(ctx context.Context, r wire.Request) (resp wire.Response
 	return resp
 }
 
-// StartOrder calls the OrderHandler, and turns a panic into an error reply.
+// StartOrder passes a write, revocation, heartbeat or message to the OrderHandler, and turns a
+// panic into an error reply.
 func (s *Service) StartOrder(r *wire.Request, reply wire.Replier) (started bool) {
 	defer func() {
 		if cause := recover(); cause != nil {

@@ -47,14 +47,16 @@ type SetHandler interface {
 	ServeSet(r Request) (Response, bool)
 }
 
-// OrderHandler is a Handler that answers some Orders of members without a goroutine for each.
+// OrderHandler is a Handler that answers members' writes, revocations, heartbeats and messages
+// without a goroutine for each. Despite the name, all of these arrive as Order requests.
 type OrderHandler interface {
 	Handler
 
-	// StartOrder is called for a member's Order by the goroutine that reads its connection, so it
-	// waits for nothing but mutexes. If it returns false, it has done nothing, and Serve is called
-	// as usual. Otherwise it calls reply.Reply exactly once: before it returns, or later from any
-	// goroutine. r and all that it refers to stay valid and unchanged until then.
+	// StartOrder handles a member's write, revocation, heartbeat or message. It is called by the
+	// goroutine that reads the connection, so it waits for nothing but mutexes. If it returns
+	// false, it has done nothing, and Serve is called as usual. Otherwise it calls reply.Reply
+	// exactly once: before it returns, or later from any goroutine. r and all that it refers to
+	// stay valid and unchanged until then.
 	//
 	// r.Key shares its memory with r.Change.Data, so a key that is kept for long should be cloned.
 	// Orders in plain HTTP, with a trace or with a large value always go to Serve.
