@@ -27,9 +27,9 @@ import (
 // A member that has restarted has neither ID of its previous run. Usually it joins through a seed.
 // If it cannot, the others must find it: see isRestartOf.
 //
-// Members of earlier releases know no envelopes. What they send is admitted, and they get none.
-// While one of them is alive, nobody gets any: any member may have been rolled back, and that one
-// sends to the addresses of failed members anyway.
+// What a member without envelopes sends is admitted, and it gets none. While such a member is
+// alive, nobody gets any: any member may have been rolled back, and that one sends to the addresses
+// of failed members anyway.
 
 // seedlessAfter is how long after Start a member counts as one without seeds, if Join was not
 // called.
@@ -146,7 +146,7 @@ func (c *Cluster) possibleSeeds() []uint32 {
 }
 
 // processTable remembers which process was last announced at each gossip address, also after its
-// member is gone. The ID of a member of an earlier release is 0.
+// member is gone. The ID of a member without envelopes is 0.
 type processTable struct {
 	limit int // of the entries in recent
 
@@ -157,7 +157,7 @@ type processTable struct {
 	recent, older map[string]uint64
 
 	newest map[string]Member // of each live member, the announcement with the highest Boot
-	legacy map[string]bool   // live members of earlier releases, by name
+	legacy map[string]bool   // live members without envelopes, by name
 }
 
 func newProcessTable(maxMembers int) *processTable {

@@ -50,7 +50,7 @@ type Config struct {
 	Weight int
 
 	// AuthVersion tells the others how this member authenticates over HTTP. This package only
-	// distributes it. Members of release 1 report 0.
+	// distributes it. Members that do not sign their replies report 0.
 	AuthVersion uint32
 
 	// Protocol is the version of the member-to-member protocol that this member speaks. This

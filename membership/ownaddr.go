@@ -104,8 +104,8 @@ func (c *Cluster) checkOwnAddr() {
 }
 
 // pushPullOwnAddr returns nil if a member answers at the address that this one advertises. It may
-// be of another cluster, which must not merge with this one. A member of an earlier release hangs
-// up on an envelope, so it is asked again without one.
+// be of another cluster, which must not merge with this one. A member that does not know envelopes
+// hangs up on one, so it is asked again without one.
 func (c *Cluster) pushPullOwnAddr() error {
 	own := c.transport.Advertised()
 	switch err := <-c.pushPull(c.ctx, thisMember, own); {

@@ -181,7 +181,7 @@ func (w *reachWatcher) tryEnterRing(self Member) time.Duration {
 		}
 	}
 	result := w.checkReach(others, 2*w.c.connectTimeout())
-	cannotTell := ring > 0 && result.asked == 0 // all on the ring are of earlier releases
+	cannotTell := ring > 0 && result.asked == 0 // none on the ring has reachability checks
 	if wait := w.c.table.untilDiscovered(); cannotTell && wait > 0 {
 		return wait
 	}
@@ -351,8 +351,8 @@ func (t *table) reachState() (self Member, exempt bool) {
 }
 
 // reachCandidates returns members to ask to connect to this one: those on the ring first, in random
-// order otherwise. Members of earlier releases cannot be asked. ring is the number of all other
-// members on the ring.
+// order otherwise. Members without reachability checks cannot be asked. ring is the number of all
+// other members on the ring.
 func (t *table) reachCandidates() (ask []Member, ring int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -396,8 +396,8 @@ func (t *table) untilOlderEntered(self Member, others []Member) time.Duration {
 }
 
 // enterRing puts this member on the ring. It returns false if the member is there already, or must
-// not enter. The member gets a new boot ID, as if it had restarted: otherwise members of earlier
-// releases would regard it as draining until its next start.
+// not enter. The member gets a new boot ID, as if it had restarted: otherwise members without
+// reachability checks would regard it as draining until its next start.
 func (t *table) enterRing() bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()

@@ -104,8 +104,8 @@ type GroupConfig struct {
 	// members own. If zero, a copy lives as long as its value, because a write revokes it. A
 	// negative value disables the near cache.
 	//
-	// With a static member list, or while the cluster has members of release 1 or 2, only hot keys
-	// (ten Gets a second) are copied, and zero means DefaultHotTTL.
+	// With a static member list, or while the cluster has members whose release lacks near-cache
+	// leases, only hot keys (ten Gets a second) are copied, and zero means DefaultHotTTL.
 	HotTTL time.Duration
 
 	// Replicas is the number of members that store each key, including its owner. The others are
@@ -157,8 +157,8 @@ type GroupConfig struct {
 	// not list the error of a wrong password.
 	//
 	// errors.Is matches most errors on every member without this list: see OriginError. A listed
-	// one also matches if only a method Is finds it, and with members up to release 6. The texts
-	// must be distinct. One load can propagate up to eight of them.
+	// one also matches if only a method Is finds it, and on members whose release matches only
+	// listed errors. The texts must be distinct. One load can propagate up to eight of them.
 	Errors []error
 
 	// ExposeErrors sends the text of Loader errors to external clients as well as to members. That

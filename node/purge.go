@@ -27,9 +27,8 @@ func (g *Group) Purge(ctx context.Context) error { return g.RemovePrefix(ctx, ""
 // Members remember each prefix for a minute, and have capacity for about 60,000 short ones. Beyond
 // that, RemovePrefix blocks until there is capacity.
 //
-// A member of release 1 cannot invalidate by prefix. If the group has an origin, that member drops
-// all its keys instead. Otherwise it keeps them, and RemovePrefix fails with
-// [errors.ErrUnsupported].
+// A member whose release cannot invalidate by prefix drops all its keys instead, if the group has
+// an origin. Otherwise it keeps them, and RemovePrefix fails with [errors.ErrUnsupported].
 //
 // Each call is logged at level Info, subject to a rate limit.
 func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {

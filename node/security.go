@@ -173,8 +173,8 @@ func (n *Node) clientTLS() *tls.Config {
 }
 
 // SignsReplies reports whether a member signs its replies, which proves that it knows the cluster's
-// secret. All members do, except those of release 1. It returns true for an unknown name, and for
-// members of a static list, whose release is unknown.
+// secret. Only members of a release without signed replies do not. It returns true for an unknown
+// name, and for members of a static list, whose release is unknown.
 func (n *Node) SignsReplies(member string) bool { return n.peers.SignsReplies(member) }
 
 // IsLocal reports whether r was sent by a program on this machine, and not through a proxy. If

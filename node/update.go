@@ -62,8 +62,8 @@ func (u *Update) change() message.Change {
 // partitioned, an Add may succeed twice, and a counter may lose increments.
 //
 // Update fails with [ErrExists], [ErrConflict], [ErrNotNumber], [ErrNotFound], [ErrTooLarge] or
-// [ErrClosed]. While the cluster has members of release 1, which would lose the flags, it fails
-// with [errors.ErrUnsupported].
+// [ErrClosed]. While the cluster has members whose release lacks Update, and would lose the flags,
+// it fails with [errors.ErrUnsupported].
 //
 // An [*UnreachableError] has one of two meanings. If the update was applied but did not reach every
 // member, the Item is returned with the error. If the owner did not report the outcome, the Item is

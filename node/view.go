@@ -274,9 +274,8 @@ func (n *Node) answerConfirmation(ctx context.Context, m message.Confirmation) m
 	return message.Answer{Data: answer, Version: n.clock.NowWrite(), Clock: n.order.Clock(), Err: err}
 }
 
-// blockedMember implements membership.Config.CutOffFrom. It returns a member of an earlier release
-// whose link to this node is cut. That member cannot use a relay, so its requests fail until this
-// node leaves the ring.
+// blockedMember implements membership.Config.CutOffFrom. It returns a member without relays whose
+// link to this node is cut. That member's requests fail until this node leaves the ring.
 func (n *Node) blockedMember() string {
 	for _, c := range n.peers.Router().Cuts() {
 		if c.Blocks && n.peers.View().Ring.Index(c.Member) >= 0 {

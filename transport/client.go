@@ -38,16 +38,16 @@ type ClientConfig struct {
 	TLSNow func() *tls.Config
 
 	// Member is the expected name of the member at Addr. If it is set, the Client rejects any other
-	// member, including members of release 1, which do not report their name. If empty, any member
-	// may answer.
+	// member, including members whose release does not report their name. If empty, any member may
+	// answer.
 	Member string
 
 	// Process is the expected ID of the member's process. If it is set, a server with a different
 	// ServerConfig.Process rejects the requests. If zero, any process may answer.
 	Process uint64
 
-	// Unsigned accepts unsigned plain HTTP responses even if Key is set, because members of release
-	// 1 do not sign them. If false, the Client accepts nothing from a server that does not know the
+	// Unsigned accepts unsigned plain HTTP responses even if Key is set, for a member whose release
+	// does not sign them. If false, the Client accepts nothing from a server that does not know the
 	// Key.
 	Unsigned bool
 

@@ -57,7 +57,7 @@ func (c *Client) Get(ctx context.Context, base, path string, query url.Values) (
 	return c.get(ctx, base, path, query, c.keys != nil)
 }
 
-// GetUnsigned is Get for nodes of the first release, which cannot prove anything.
+// GetUnsigned is Get for nodes without signed replies, which cannot prove anything.
 func (c *Client) GetUnsigned(ctx context.Context, base, path string, query url.Values) (Page, error) {
 	return c.get(ctx, base, path, query, false)
 }

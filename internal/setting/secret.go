@@ -27,8 +27,8 @@ const maxSecretBytes = 64 << 10
 type Secrets struct {
 	All [][]byte
 
-	// recoded reports whether the file is in UTF-16 or begins with a byte order mark. Commit
-	// dce5e7b reads another secret from such a file.
+	// recoded reports whether the file is in UTF-16 or begins with a byte order mark. A member that
+	// does not decode secret files reads another secret from such a file.
 	recoded bool
 }
 
@@ -124,7 +124,7 @@ func readSecretFile(path string) (Secrets, error) {
 	return Secrets{All: all, recoded: !bytes.Equal(firstLine(text), all[0])}, nil
 }
 
-// firstLine returns the secret that commit dce5e7b reads from text.
+// firstLine returns the secret that a member reads from text if it does not decode secret files.
 func firstLine(text []byte) []byte {
 	line, _, _ := bytes.Cut(bytes.TrimSpace(text), []byte("\n"))
 	return bytes.TrimSpace(line)

@@ -22,14 +22,15 @@ import (
 // several seconds.
 const sharePatience = time.Second
 
-// typedName returns the name under which the members of one shape share a key. Releases 4 and 5
-// take it for an alias of a name that begins with aliasMark, and refuse that with errKey.
+// typedName returns the name under which the members of one shape share a key. A member without
+// typed names takes it for an alias of a name that begins with aliasMark, and refuses that with
+// errKey.
 func typedName(name string, shape uint32) string {
 	return fmt.Sprintf("%s%016x%s%s", aliasMark, shape, aliasMark, name)
 }
 
-// isRefused reports whether an error says that the owner cannot load the key that was asked for.
-// Release 4 sends only the text of errKey.
+// isRefused reports whether an error says that the owner cannot load the key that was asked for. It
+// compares texts, because an owner that does not list errKey in its Errors sends only the text.
 func (l *lookup[K, V]) isRefused(err error) bool {
 	switch {
 	case err == nil:

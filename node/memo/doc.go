@@ -95,10 +95,10 @@
 // cache is enabled. If a value's tags do not fit, every Get reloads it, although concurrent Gets
 // still share one load. [node.GroupStats.Misses] counts the misses by cause.
 //
-// Sometimes the owner cannot give a value that the caller may use: it has another Go type, it runs
-// release 4 or 5 and the tags keep changing, or the two disagree about a tag. The caller's member
-// then loads the value itself. Members of one type share such values. Expect a few extra loads
-// during failures and deploys, and with a static member list.
+// Sometimes the owner cannot give a value that the caller may use: it has another Go type, its
+// release does not report when a load began and the tags keep changing, or the two disagree about a
+// tag. The caller's member then loads the value itself. Members of one type share such values.
+// Expect a few extra loads during failures and deploys, and with a static member list.
 //
 // # Invalidating from outside the cluster
 //

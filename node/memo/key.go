@@ -21,9 +21,10 @@ import (
 // field, or moves one, encodes the old keys alike. JSON would not do: it replaces bytes that are no
 // UTF-8.
 //
-// A name uses MarshalText only for a struct with unexported fields, because release 4 lists a UUID
-// by its 16 elements. A key also has a readable text, which uses MarshalText wherever it can, and
-// has times in UTC. A value has a tag for each of the two.
+// A name uses MarshalText only for a struct with unexported fields, because all members must agree
+// on names, and those without textTags list a UUID by its 16 elements. A key also has a readable
+// text, which uses MarshalText wherever it can, and has times in UTC. A value has a tag for each of
+// the two.
 
 const queryMark = "?"
 
@@ -325,8 +326,8 @@ const (
 	plainForm form = iota
 	typedForm      // see deploy.go
 
-	// aliasForm is aliasMark, 16 digits and the name. Members of releases 4 and 5 make up such keys
-	// to get a load that began after their Get. Nothing is kept under them.
+	// aliasForm is aliasMark, 16 digits and the name. Members that do not use a reply's LoadAge
+	// make up such keys to get a load that began after their Get. Nothing is kept under them.
 	aliasForm
 )
 

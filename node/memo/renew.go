@@ -28,7 +28,7 @@ import (
 const maxRejections = 5
 
 // untimedRejections is how many rejections a load counts for if the reply does not say when it
-// began. Owners of releases 4 and 5 never do, so a Get gives up on them after two loads.
+// began. Owners without LoadAge never do, so a Get gives up on them after two loads.
 const untimedRejections = 3
 
 // source is where a lookup reads next.

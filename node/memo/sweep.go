@@ -73,7 +73,7 @@ func (t *Tags) noteNewTags(tags []string) {
 }
 
 // sweep drops the tags that no value has, unless they are younger than grace. It drops none if a
-// member does not answer, or is of release 4.
+// member does not answer, or cannot list the tags that it uses.
 func (t *Tags) sweep(ctx context.Context, grace time.Duration) {
 	asked := time.Now()
 	questions := t.usesKeys()

@@ -38,7 +38,7 @@ type Tags struct {
 
 	bypass    atomic.Pointer[func(context.Context) bool]
 	deadlines deadlines
-	users     *users // a pointer, because Tags is comparable in release 4
+	users     *users // a pointer, because the released API has a comparable Tags
 	sweeps    sweeps
 
 	evictionCheck rate.Sometimes

@@ -19,7 +19,7 @@ import (
 //
 // None of them is kept, nor is any value that is built from them.
 
-// notSent is no value of any format. Up to release 6, members take it for an error.
+// notSent is no value of any format. Members that do not know it take it for an error.
 const notSent = "\x00unsent"
 
 // obstacle is why a value cannot be cached.

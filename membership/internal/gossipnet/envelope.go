@@ -11,9 +11,9 @@ import (
 // process may have it by now.
 //
 // An envelope comes before the label: envelopeMessage, and then Process and Cluster in eight bytes
-// each. On a stream, a count in one byte and the Seeds in four bytes each follow. Members of
-// earlier releases refuse what has an envelope. It is not encrypted: it keeps out mistakes, and the
-// key keeps out strangers.
+// each. On a stream, a count in one byte and the Seeds in four bytes each follow. Members without
+// envelopes refuse what has one. It is not encrypted: it keeps out mistakes, and the key keeps out
+// strangers.
 type Envelope struct {
 	Process uint64   // ID of the receiver's process; 0 if the sender does not know it
 	Cluster uint64   // ID of the sender's cluster

@@ -24,7 +24,7 @@ import (
 // A tunnel is a stream. It begins with a TunnelHead of package filter and the gossip address of the
 // sender. Each packet has a header: a byte that is 1 if the sender receives nothing over UDP, the
 // milliseconds since the stream was opened in four bytes, and the length of the packet in two.
-// Members of earlier releases refuse tunnels, so none is opened to them.
+// Members without reachability checks refuse tunnels, so none is opened to them.
 //
 // If the network fails for a while, TCP keeps what was sent and delivers it later. Old gossip could
 // then say that living members are dead. So packets older than maxPacketAge are dropped.

@@ -1,7 +1,8 @@
-// Package broadcast sends each write to all members, and answers the requests of releases 1 and 2.
-// A cluster needs that if it has members of those releases, or a static member list (--peers),
-// which does not tell the releases of its members: see peers.Protocol. The other rules for such
-// clusters are in the callers of peers.View.Lends and peers.View.Broadcasts.
+// Package broadcast sends each write to all members, and answers the requests of members that
+// cannot order writes. A cluster needs that if it has such members, or a static member list
+// (--peers), which does not tell what its members can do: see peers.Protocol and
+// docs/internals/compatibility.md. The other rules for such clusters are in the callers of
+// peers.View.Lends and peers.View.Broadcasts.
 //
 // Such a cluster lends no copies. It broadcasts: each write goes to all members, also to those that
 // failed lately. A joiner stores nothing until all know it, and the others pass writes on to it.
@@ -64,14 +65,14 @@ func (a AllMembers) PassOn(v *peers.View, hash uint64, held, first bool) (member
 	return v.RecentJoiners(), v.Holders(hash, a.Entries.Replicas)
 }
 
-// Members of earlier releases confirm nothing. They tell their ring, and order writes once all
-// members have told the same one. The first release does not even do that.
+// Members without confirmations tell their ring instead, and order writes once all members have
+// told the same one. A peers.FirstRelease member does not tell its ring either.
 
 // tellRingWithin is how long a request for the ring waits for earlier writes. Its sender waits for
 // twice as long.
 const tellRingWithin = 250 * time.Millisecond
 
-// AskRing asks a member of an earlier release for its ring. It returns a *tenure.OldError if the
+// AskRing asks a member without confirmations for its ring. It returns a *tenure.OldError if the
 // member answers. On a static list, cluster may be nil.
 func AskRing(ctx context.Context, v *peers.View, cluster *membership.Cluster, p *peers.Peer) error {
 	resp, err := p.Send(ctx, transport.Request{Op: transport.Get, Group: message.RingGroup, Peer: true})
@@ -101,8 +102,8 @@ func TellRing(ctx context.Context, v *peers.View, writes *tenure.Node, clock *hl
 	return transport.Response{Value: []byte(fingerprintOf(v)), Version: clock.NowWrite(), Hit: true}
 }
 
-// CheckUpdate fails if a member is of the first release, which would lose the flags of an update.
-// On a static list, only a new question tells that such a member was upgraded.
+// CheckUpdate fails if a member lacks updates, because it would lose their flags. On a static list,
+// only a new question tells that such a member was upgraded.
 func (a AllMembers) CheckUpdate(ctx context.Context, v *peers.View) error {
 	if v.Lends() {
 		return nil

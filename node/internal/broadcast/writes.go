@@ -13,15 +13,15 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// In earlier releases, the writer itself sends a write to all members. The first holder of the key
-// issues its version. That member compares clocks to decide whether the write is late, and the
+// A member that cannot order writes sends each of its own to all members. The first holder of the
+// key issues its version. That member compares clocks to decide whether the write is late, and the
 // writer makes the write again if any member knows a newer version.
 
 // catchUpTime is how long a member takes to read what has arrived while it was paused.
 const catchUpTime = 50 * time.Millisecond
 
-// ServeUnordered answers a write without a version, which a member of an earlier release has sent.
-// It takes such a write for any key.
+// ServeUnordered answers a write without a version, from a member that cannot order writes. It
+// takes such a write for any key.
 func (a AllMembers) ServeUnordered(ctx context.Context, m message.OldWrite) message.Ack {
 	w := m.Propagation
 	if w.Action == message.StoreKey && a.MemberState.IsSealed() {
@@ -72,7 +72,7 @@ func (a AllMembers) forwardUnordered(ctx context.Context, w message.Propagation,
 	return newest, message.Merge(err, missed)
 }
 
-// WriteAtOld sends a write to an owner of an earlier release, as a client would. The owner then
+// WriteAtOld sends a write to an owner that cannot order writes, as a client would. The owner then
 // tells all members by itself.
 func (a AllMembers) WriteAtOld(ctx context.Context, owner order.Member, key string, c message.Change) message.Result {
 	r := transport.Request{Group: a.Entries.Name, Key: key, Once: true}
@@ -100,8 +100,8 @@ func (a AllMembers) WriteAtOld(ctx context.Context, owner order.Member, key stri
 	return message.DecodeResult(&c, &resp)
 }
 
-// oldError returns the error in the reply of an earlier release to a client's write, if its code
-// means something else there than in the reply to a message.Write.
+// oldError returns the error in the reply of an owner without orders to a client's write, if its
+// code means something else there than in the reply to a message.Write.
 func oldError(member string, resp *transport.Response) error {
 	switch resp.Code {
 	case transport.BadRequest:
@@ -116,8 +116,8 @@ func oldError(member string, resp *transport.Response) error {
 	return nil
 }
 
-// ServeOldUpdate answers an update that a member of an earlier release has sent to this one, as the
-// owner of its key.
+// ServeOldUpdate answers an update from a member that cannot order writes. This member is the owner
+// of its key.
 //
 // The update is never refused as late. Its sender would take a second such refusal for success.
 func (a AllMembers) ServeOldUpdate(ctx context.Context, m *message.Update) transport.Response {

@@ -278,15 +278,15 @@ func (p *Policy) Forbids(failed Mark) bool {
 	return failed&^ForPrevious != 0 && failed.ifError(p.Times().StaleIfError) == 0
 }
 
-// Members send an entry's Life in addition to its TTL and flags, because members of earlier
-// releases read only the TTL and flags.
+// Members send an entry's Life in addition to its TTL and flags, because members without lives read
+// only the TTL and flags.
 
 // Sent is an entry's metadata as it appears in a request or a reply.
 type Sent struct {
 	TTL            time.Duration
 	Flags, Touched uint32
-	Life           string // empty if the value never expires, or the sender is an earlier release
-	Stale          bool   // TTL is a placeholder, so earlier releases must not get the value
+	Life           string // empty if the value never expires, or the sender lacks lives
+	Stale          bool   // TTL is a placeholder, so members without lives must not get the value
 }
 
 // Send converts a Life into the form that is sent to another member.
@@ -327,7 +327,7 @@ func (p *Policy) Receive(s Sent, version uint64) (Life, bool) {
 	l := p.NewLife(s.TTL, 0)
 	l.Flags, l.Touched = s.Flags, s.Touched
 	if !hlc.IsWrite(version) {
-		l.StaleIfError = 0 // earlier releases do not send whether the Loader has disabled it
+		l.StaleIfError = 0 // only a life tells whether the Loader has disabled it
 	}
 	return l, true
 }

@@ -5,8 +5,9 @@
 // not take is remembered as a hint, and sent again later: see hints.go.
 //
 // Entries travel in batches: see batch.go. The most requested ones go first, and stale ones last. A
-// member of an earlier release gets a request for each entry, and no stale entry that it would
-// serve as fresh. A full member takes stale entries only if its last load has failed.
+// member without batches gets a request for each entry. One without lives gets no stale entry,
+// which it would serve as fresh. A full member takes stale entries only if its last load has
+// failed.
 //
 // Each request says when its entries were last checked, so that a late one cannot undo a write: see
 // keystate.Transit. Entries that a member refuses for that reason are checked and sent again.

@@ -24,15 +24,15 @@ type sendResult uint8
 const (
 	taken     sendResult = iota // the peer has it now, or something newer
 	needless                    // it has expired or was removed, so it was not sent
-	unwanted                    // it is stale, and the peer is full or of an older release
+	unwanted                    // it is stale, and the peer is full or lacks lives
 	declined                    // the peer will not take it, for example because of its limits
 	postponed                   // the peer may take it later
 	unproven                    // the peer needs a newer check: see resendUnproven
 )
 
 const (
-	// batchTimeout bounds a request with many entries. A member of release 5 or 6 may wait again for
-	// each of them.
+	// batchTimeout bounds a request with many entries. A member of an earlier release may wait
+	// again for each of them.
 	batchTimeout = time.Minute
 
 	// maxSingles is how many entries of a group are sent at a time to members that take no batches.

@@ -181,7 +181,7 @@ type Backend interface {
 
 	// WantNewer evicts the values of some keys up to a version for each. Gets with the returned
 	// context have the keys' owners do so too. That is no write: a Get may still join an earlier
-	// fetch, or ask an owner of an earlier release. These Gets borrow no copies, because a key that
-	// has just changed may soon do so again, and the caller keeps what it has decoded.
+	// fetch, or ask an owner that does not evict on request. These Gets borrow no copies, because a
+	// key that has just changed may soon do so again, and the caller keeps what it has decoded.
 	WantNewer(ctx context.Context, versions map[string]uint64) context.Context
 }

@@ -30,7 +30,7 @@ const MaxTransit = 30 * time.Second
 // Transit describes how a value has come from another member.
 type Transit struct {
 	// Checked is no later than the sender's last check that the value is current. It is zero if the
-	// sender runs release 1 to 7. Then only versions are compared.
+	// sender lacks transit checks. Then only versions are compared.
 	Checked time.Time
 
 	// IsBulk is true for an entry of a batch or a snapshot, which is never the delivery of a write.

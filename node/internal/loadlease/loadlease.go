@@ -212,7 +212,7 @@ func (reg *Registry) Grant(lessee, hash uint64, key string) bool {
 // find returns the member with a process ID, or nil if that is gone.
 func (reg *Registry) find(id uint64) *peers.Peer {
 	switch id {
-	case 0: // as members of release 2 have
+	case 0: // a member that gossips no process ID
 		return nil
 	case reg.Loads.Store.MemberState.ID():
 		return peers.Self

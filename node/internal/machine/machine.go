@@ -31,10 +31,11 @@ type Machine struct {
 	// machine does in a pause. The node cannot see that time pass.
 	Stood func() time.Duration
 
-	// SeemsOld has the node gossip that it is of an earlier release, so that all broadcast.
+	// SeemsOld has the node gossip that it cannot order writes, so that all broadcast.
 	SeemsOld bool
 
-	// LacksRelays has the node neither use nor be a relay, like release 5.
+	// LacksRelays has the node neither use nor be a relay, like a member of a release without
+	// relays.
 	LacksRelays bool
 }
 

@@ -167,8 +167,8 @@ func DecodeResult(c *Change, resp *transport.Response) (r Result) {
 	return r
 }
 
-// Update is a Change from a client, or from a member of an earlier release. Unlike a Write, it does
-// not expire.
+// Update is a Change from a client, or from a member that cannot order writes. Unlike a Write, it
+// does not expire.
 type Update struct {
 	Change
 	Key   string

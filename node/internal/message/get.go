@@ -50,7 +50,7 @@ type Get struct {
 	WantsLease bool
 }
 
-// wantsLease is a bit in the Flags of a Get, which releases 1 to 7 ignore.
+// wantsLease is a bit in the Flags of a Get, which a peer without load leases ignores.
 const wantsLease = 1
 
 // IsForOwner reports whether only the key's owner may answer. Others reply with StatusNotOwner.
@@ -110,7 +110,7 @@ func (m *Get) Send(ctx context.Context, route *Route, key string, reply *GetRepl
 }
 
 // SendPart gets a part of a key's value. whole is nil if the reply has the whole value instead, as
-// it does for small values and from earlier releases.
+// it does for small values and from a peer that cannot send parts.
 func (m *Get) SendPart(
 	ctx context.Context, route *Route, key string, part *transport.Part, reply *GetReply,
 ) (whole *transport.Whole) {
@@ -310,7 +310,7 @@ func (m *GetReply) decode(resp *transport.Response, err error) {
 }
 
 // sourceOf returns whether the peer served a hit, a newly loaded value or a stale value. Source is
-// empty on the wire for a hit, and for every reply of release 1.
+// empty on the wire for a hit, and for every reply of a peer that does not report sources.
 func sourceOf(resp *transport.Response) keystate.Source {
 	switch resp.Source {
 	case "":

@@ -79,7 +79,8 @@ func (e *Entry) PeekReply() transport.Response {
 }
 
 // NotHeld returns the reply to a Peek or a HasValue that found nothing. The reply must have no
-// version: earlier releases read a version as a promise that the key was not written since.
+// version: members that cannot order writes read a version as a promise that the key was not
+// written since.
 func NotHeld() transport.Response {
 	return transport.Response{Code: transport.NotCached, Text: "not cached"}
 }
@@ -111,13 +112,13 @@ func HasValue(ctx context.Context, to *peers.Peer, group, key string, version ui
 	return true, nil
 }
 
-// whichHeldVersion marks a request as a WhichHeld. Earlier releases would treat it as a peek and
-// send the values, but they refuse this version because it is too far ahead of their clocks.
+// whichHeldVersion marks a request as a WhichHeld. A peer without WhichHeld would treat it as a
+// peek and send the values, but it refuses this version because it is too far ahead of its clock.
 const whichHeldVersion = math.MaxUint64
 
 // WhichHeld reports, for each of up to transport.MaxKeys keys, whether a peer can serve a value. If
-// the peer does not answer, all results are false. A peer of an earlier release is asked key by
-// key, and may send the values.
+// the peer does not answer, all results are false. A peer that does not know the request is asked
+// key by key, and may send the values.
 func WhichHeld(ctx context.Context, to *peers.Peer, group string, keys []string) []bool {
 	held := make([]bool, len(keys))
 	resp, err := to.Ask(ctx, &transport.Request{

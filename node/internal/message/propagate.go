@@ -44,7 +44,7 @@ type Propagation struct {
 }
 
 // Check says when the sender of a value last found it current: see keystate.Transit. It is zero in
-// a request from release 1 to 7.
+// a request from a member without transit checks.
 type Check struct {
 	// Expires is what is sent: the receiver's clock, keystate.MaxTransit after the check.
 	Expires uint64
@@ -160,7 +160,7 @@ func (a Ack) Encode() transport.Response {
 	return transport.Response{Code: code, Text: a.Err.Error(), Version: a.Version}
 }
 
-// OldWrite is a write without a Version, from a member of an earlier release: see package
+// OldWrite is a write without a Version, from a member that cannot order writes: see package
 // broadcast.
 type OldWrite struct {
 	Propagation
@@ -195,8 +195,8 @@ func (m *Handoff) Send(ctx context.Context, to *peers.Peer, group string) (trans
 }
 
 // SendHandoffBatch sends the Handoffs that package handoff has encoded, and returns the code for
-// each. It returns nil if the peer refuses the batch, as release 4 and earlier ones do. expires
-// is the Check.Expires of the entry that was checked first.
+// each. It returns nil if the peer refuses the batch, as one without batches does. expires is the
+// Check.Expires of the entry that was checked first.
 func SendHandoffBatch(ctx context.Context, to *peers.Peer, group string, batch []byte, expires uint64) (codes []byte, err error) {
 	resp, err := to.OfferBatch(ctx, &transport.Request{
 		Op: transport.Order, Group: group, Peer: true,

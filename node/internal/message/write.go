@@ -62,7 +62,7 @@ type WriteReply struct {
 	// Receipt is not 0 if the new value is lent: see nearcache.Receipt.
 	Receipt uint64
 
-	// IsOldRelease is true if the owner runs an earlier release, which does not support Write.
+	// IsOldRelease is true if the owner cannot order writes, and so does not support Write.
 	IsOldRelease bool
 }
 

@@ -54,7 +54,7 @@ type knownOwners struct {
 type ownerState struct {
 	offset   uint64    // lower bound on the owner's clock minus this member's; 0 if unknown
 	read     uint64    // this member's clock when it learned the offset
-	oldUntil time.Time // until then, the owner is assumed to run an earlier release
+	oldUntil time.Time // until then, the owner is assumed not to order writes
 }
 
 // knownOwner is the ownerState of one process. Each reply renews its offset.

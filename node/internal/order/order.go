@@ -73,7 +73,7 @@ type Config struct {
 	// block. Unless that reports that the write is complete, the caller must still call Propagate.
 	Post func(hash uint64, applied message.Propagation, done func(isComplete bool)) bool
 
-	// WriteAtOld sends a write to an owner of an earlier release.
+	// WriteAtOld sends a write to an owner that cannot order writes.
 	WriteAtOld func(ctx context.Context, owner Member, key string, c message.Change) message.Result
 }
 
@@ -125,7 +125,7 @@ type Node struct {
 	clock         clock
 	owners        knownOwners
 	memberAnswers answers
-	clientAnswers answers      // also for updates from members of earlier releases
+	clientAnswers answers      // also for updates from members that cannot order writes
 	workers       workers.Pool // for WriteAll, and for the writes of Start that must block
 }
 

@@ -114,7 +114,7 @@ func (j *job) advance() (stop step, next *keystate.Write) {
 			return asleep, nil
 		case progress == keystate.Expired:
 			j.expire()
-		case progress == keystate.Changed: // purges and old releases bypass the write queue
+		case progress == keystate.Changed: // purges and unordered writes bypass the write queue
 			j.step = stepRead
 		case j.step == stepRead:
 			j.read()
@@ -364,14 +364,14 @@ func (s *Sequencer) replyTo(m *message.Write, hash uint64, result message.Result
 	return reply
 }
 
-// ServeUpdate handles an update request from a client, or from a member of an earlier release. It
-// calls the function update at most once per request ID. Duplicates get the stored result.
+// ServeUpdate handles an update request from a client, or from a member that cannot order writes.
+// It calls the function update at most once per request ID. Duplicates get the stored result.
 func (s *Sequencer) ServeUpdate(ctx context.Context, m *message.Update, update func() message.Result) message.Result {
 	id := requestID{m.ID, s.cfg.Store.Hash(m.Key)}
 	return s.cfg.Node.clientAnswers.once(ctx, id, m.Stamp, true, func() message.Result { return update().ForReply(m.Op) })
 }
 
-// OrderHere orders an update that a member of an earlier release has sent.
+// OrderHere orders an update from a member that cannot order writes.
 func (s *Sequencer) OrderHere(ctx context.Context, m *message.Update) message.Result {
 	return s.orderRemote(ctx, s.cfg.Store.Hash(m.Key), &message.Write{Key: m.Key, Change: m.Change})
 }

@@ -25,7 +25,7 @@ const (
 )
 
 // ExpiryAt returns the message.Check.Expires for a value that was checked at the given time, and is
-// sent to p. If p's clock is unknown, p will refuse the value, unless it runs release 1 to 7.
+// sent to p. If p's clock is unknown, p will refuse the value, unless it lacks transit checks.
 func (n *Node) ExpiryAt(p *peers.Peer, checked time.Time) uint64 {
 	known := n.owners.find(Member{Name: p.Name, Boot: p.Boot()})
 	if known == nil {

@@ -28,8 +28,8 @@ const (
 	// validityPerByte allows for a network that carries 1 MB a second.
 	validityPerByte = time.Microsecond
 
-	// oldFor is how long a member that rejects a Write as unknown is assumed to run an earlier
-	// release. With a static member list, only another request can reveal an upgrade.
+	// oldFor is how long a member that rejects a Write as unknown is assumed not to order writes.
+	// With a static member list, only another request can reveal an upgrade.
 	oldFor = 10 * time.Second
 )
 
@@ -136,7 +136,7 @@ func (w *write) newJob() *job {
 }
 
 // clockOffset returns a lower bound on the owner's clock minus this member's, or 0 if the owner
-// runs an earlier release. It asks the owner if the answer is not cached.
+// cannot order writes. It asks the owner if the answer is not cached.
 func (w *write) clockOffset(ctx context.Context, owner *Member) (uint64, error) {
 	s := w.sequencer
 	if known := s.cfg.Node.owners.get(*owner); known.offset != 0 || w.now.Before(known.oldUntil) {
@@ -154,7 +154,7 @@ func (w *write) clockOffset(ctx context.Context, owner *Member) (uint64, error) 
 	return offset, nil
 }
 
-// learn caches the owner's clock offset from a reply, or that the owner runs an earlier release. It
+// learn caches the owner's clock offset from a reply, or that the owner cannot order writes. It
 // returns the offset, or 0 if the reply has no clock reading.
 func (s *Sequencer) learn(owner *Member, reply *message.WriteReply) (offset uint64) {
 	n := s.cfg.Node

@@ -12,22 +12,23 @@ import (
 )
 
 // Protocol is the protocol version of a member's release. Package broadcast translates writes for
-// versions before Current. Add a number only for a change that all members must act on.
+// versions before Current. Add a number only for a change that all members must act on: see
+// docs/internals/compatibility.md.
 type Protocol int32
 
 const (
-	// FirstRelease is commit dce5e7b. It signs no replies, and has no updates, flags or removals by
-	// prefix. Like Unordered, it gossips protocol 0, but it gossips no AuthVersion.
+	// FirstRelease signs no replies, and has no updates, flags or removals by prefix. Like
+	// Unordered, it gossips protocol 0, but it gossips no AuthVersion.
 	FirstRelease Protocol = iota - 1
 
-	// Unordered is commit 1f4231c. Its writes are broadcast, and ordered by their timestamps.
+	// Unordered has writes that are broadcast, and ordered by their timestamps.
 	Unordered
 
-	// Current has owners that order writes, lease copies and keep journals, as in commit 465fd8f4.
+	// Current has owners that order writes, lease copies and keep journals.
 	Current
 )
 
-// What members gossip as membership.Member.AuthVersion. The first release gossips 0.
+// What members gossip as membership.Member.AuthVersion. A FirstRelease member gossips 0.
 const (
 	AuthVersion         = 1 // the member signs its replies
 	AuthVersionEncrypts = 2 // it also encrypts with its secret, unless the peer disables that
@@ -82,7 +83,7 @@ func (p *Peer) TakesBatches() bool {
 }
 
 // OfferBatch sends a handoff batch with Ask. It fails if the peer is overloaded or lacks the group.
-// Any other code but OK indicates an earlier release, and makes TakesBatches false for a while.
+// Any other code but OK indicates a peer without batches, and makes TakesBatches false for a while.
 func (p *Peer) OfferBatch(ctx context.Context, r *transport.Request) (transport.Response, error) {
 	resp, err := p.Ask(ctx, r)
 	switch {
@@ -157,12 +158,13 @@ func (s *Set) chooseModeLocked(old, v *View) {
 	s.noteFailuresLocked(old, v)
 }
 
-// BroadcastFor is how long writes are still broadcast after the last member of an earlier release
-// has gone. That member may still be alive, and the others must first clear their strays.
+// BroadcastFor is how long writes are still broadcast after the last member that cannot order
+// writes has gone. That member may still be alive, and the others must first clear their strays.
 const BroadcastFor = 30 * time.Second
 
-// Lends reports whether owners lease copies to other members. That requires gossip and no member of
-// an earlier release: a static list shows no releases, and two members' lists may never agree.
+// Lends reports whether owners lease copies to other members. That requires gossip and that all
+// members have near-cache leases: a static list shows no protocols, and two members' lists may
+// never agree.
 func (v *View) Lends() bool { return !v.Static && len(v.Old) == 0 }
 
 // Broadcasts reports whether each write must be sent to all members.

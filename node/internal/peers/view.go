@@ -58,7 +58,7 @@ type View struct {
 	owners []*Peer        // by index on the ring
 	self   int            // this node's index on the ring; -1 if it is not on it
 
-	Old []string // the names of the members that run an earlier release
+	Old []string // the names of the members whose Protocol is below Current
 
 	broadcastUntil time.Time // BroadcastFor after the last view in which Lends was false
 	leaving        []*Peer

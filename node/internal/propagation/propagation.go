@@ -6,9 +6,9 @@
 // an invalidation of many keys goes to all members: see purge.go.
 //
 // A member that misses a write gets it later, from a journal: see missed.go. A cluster with members
-// of release 1 or 2, or with a static list, sends each write to all members. Package broadcast has
-// that Audience and translates the old requests, but the other rules for such a cluster are in this
-// package and in nearcache, order and tenure.
+// that cannot order writes, or with a static list, sends each write to all members. Package
+// broadcast has that Audience and translates the old requests, but the other rules for such a
+// cluster are in this package and in nearcache, order and tenure.
 //
 // # Who gets a write
 //
@@ -88,7 +88,7 @@ type Fanout struct {
 	Everyone   Audience // used instead of leaseAudience while View.Broadcasts is true
 
 	// RefusedUntil is higher than the version of any write that this member refused before it had
-	// the group. A Set with a lower version from an owner of release 1 to 7, which has no
+	// the group. A Set with a lower version from an owner without transit checks, which sends no
 	// message.Check, may be outdated by such a write. So it is applied as an invalidation. If its
 	// value is current, a handoff brings it later.
 	RefusedUntil uint64

@@ -14,7 +14,8 @@ import (
 // A member that lacks a group refuses an invalidation, and the sender continues without it. But an
 // older entry may be on its way to that member, and arrive after it has created the group. So the
 // member keeps such invalidations for as long as a group would, and a new group begins by applying
-// them. Only entries from releases 1 to 7 need this: all others have a message.Check.
+// them. Only entries from members without transit checks need this: all others have a
+// message.Check.
 
 const (
 	// maxRefusedBytes bounds a list of refusals. That is room for about 2,000 short keys.

@@ -91,7 +91,7 @@ func (f *Fanout) sendChecked(ctx context.Context, p *peers.Peer, w message.Propa
 	if w.Action != message.StoreKey {
 		return w.Send(ctx, p, f.Entries.Name)
 	}
-	if w.Checked.IsZero() { // this member has just applied it, for a member of an earlier release
+	if w.Checked.IsZero() { // this member has just applied it, for a sender of unordered writes
 		w.Checked = time.Now()
 	}
 	clocks := f.Rebalancer.Clocks
@@ -111,8 +111,7 @@ func (f *Fanout) sendChecked(ctx context.Context, p *peers.Peer, w message.Propa
 	}
 }
 
-// removePrefixAtFirstRelease sends a purge to a member of release 1, which cannot invalidate by
-// prefix.
+// removePrefixAtFirstRelease sends a purge to a member that cannot invalidate by prefix.
 func (f *Fanout) removePrefixAtFirstRelease(ctx context.Context, p *peers.Peer, w message.Propagation) (uint64, error) {
 	if !f.Entries.HasOrigin { // a purge would lose the only copies of other keys
 		return 0, ErrFirstRelease(p.Name)
@@ -121,7 +120,7 @@ func (f *Fanout) removePrefixAtFirstRelease(ctx context.Context, p *peers.Peer, 
 	return f.send(ctx, p, w)
 }
 
-// ErrFirstRelease returns the error for an operation that a member of the first release does not
+// ErrFirstRelease returns the error for an operation that a peers.FirstRelease member does not
 // know.
 func ErrFirstRelease(member string) error {
 	text := fmt.Sprintf("%v: member %s runs an earlier release; upgrade it", errors.ErrUnsupported, member)

@@ -13,7 +13,7 @@ import (
 // ErrGone means that the other member's process is no longer running.
 var ErrGone = errors.New("the request failed because the other member is no longer running")
 
-// OldError means that a member runs an earlier release, which has no journal.
+// OldError means that a member's release has neither confirmations nor a journal.
 type OldError struct {
 	Confirms bool // it has the same ring, and no earlier writes under way
 }
@@ -229,7 +229,8 @@ func (s *state) addEnded(named []*pb.Member, now time.Time) {
 	}
 }
 
-// failed handles a question that ended with err, which is an *OldError for an earlier release.
+// failed handles a question that ended with err, which is an *OldError for a member without
+// confirmations.
 func (s *state) failed(q question, err error, now time.Time) {
 	old, isOld := errors.AsType[*OldError](err)
 	p := s.finish(q, !isOld, now)

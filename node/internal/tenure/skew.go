@@ -30,7 +30,7 @@ func (n *Node) clockStep() time.Duration {
 // dropUnordered applies that rule to the journals in the answer a to the question q. Call it before
 // they are applied.
 func (n *Node) dropUnordered(q, a *pb.Message) {
-	if a.SlowestClock == 0 { // an earlier release
+	if a.SlowestClock == 0 { // the peer does not report the slowest clock
 		return
 	}
 	lag := int64(n.cfg.Clock.Wall() - a.SlowestClock)

@@ -113,7 +113,7 @@ func (h *Handshake) Encrypts() bool {
 	return answer == answerOn
 }
 
-// IsAnswered reports whether the server has understood the offer. Earlier releases do not.
+// IsAnswered reports whether the server has understood the offer. One without encryption does not.
 func (h *Handshake) IsAnswered() bool {
 	_, ok := param(h.ServerNonce, paramTLS)
 	return ok

@@ -154,9 +154,9 @@ func parseSignature(field string) (*Signature, error) {
 // claims to be a member passes. Clients then pass as well, unless there is a token.
 //
 // A signed write passes once, and only if it does not name another verifier as its receiver. A
-// signed read may pass again: an attacker who recorded it has seen its reply as well. Members of
-// the first releases name no receiver. Their writes can therefore be recorded and replayed at
-// another member, or at a member that has restarted.
+// signed read may pass again: an attacker who recorded it has seen its reply as well. A write that
+// names no receiver also passes. It can therefore be recorded and replayed at another member, or at
+// a member that has restarted.
 type Verifier struct {
 	Keyring     *Keyring
 	receiver    string // this verifier's name, new with each start

@@ -128,8 +128,8 @@ func (e *Endpoint) permit(u *Upgraded) (*Upgraded, error) {
 }
 
 // abandon closes a connection that is not encrypted. It must not send the proof: a man in the
-// middle could keep the connection, and would be a member. The ping keeps an earlier release from
-// logging a failed handshake.
+// middle could keep the connection, and would be a member. The ping keeps a member without
+// encryption from logging a failed handshake.
 func (u *Upgraded) abandon() {
 	_, _ = u.Conn.Write(wire.AppendSignal(nil, wire.KindPing, 0)) // the socket's buffer is empty
 	u.Conn.Close()

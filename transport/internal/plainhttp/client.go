@@ -226,7 +226,8 @@ func (p *Client) verifyMember(ctx context.Context, conn net.Conn) error {
 }
 
 // A write that is signed for one receiver cannot be replayed at another member. Each verifier has
-// its own name. Clients learn it from replies, and sign it. Earlier releases have no such names.
+// its own name. Clients learn it from replies, and sign it. If the replies have no name, writes
+// name no receiver.
 
 // receiver is the name of a member's verifier, as far as a client knows it.
 type receiver struct {

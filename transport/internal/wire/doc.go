@@ -54,9 +54,9 @@
 //     The field data and the reply's value are described in node/internal/message/load.go. An older
 //     member replies unknown-group or bad-request. With the field recall, it asks for the values of
 //     a load lease: see Copies.
-//   - ORDER_BATCH hands off or replicates many entries. The field data is a handoff Batch of up
-//     to 256 KiB. Releases 5 and 6 apply the group's limit for values to it. After any other code
-//     than ok, unknown-group and overloaded, the sender makes a SET for each entry.
+//   - ORDER_BATCH hands off or replicates many entries. The field data is a handoff Batch of up to
+//     256 KiB. Members without large batches apply the group's limit for values to it. After any
+//     other code than ok, unknown-group and overloaded, the sender makes a SET for each entry.
 //
 // The field expires is the owner's last clock, plus the time since that reply, plus how long the
 // request is valid, which is at most an hour. The field repeated is set if the id may have been
@@ -96,7 +96,7 @@
 //
 // In frames, a member's read with bit 0 in its flags offers to load the keys that the owner lacks.
 // The private value "\0leased" accepts that, and grants a load lease: see package loadlease.
-// Releases 1 to 7 ignore the bit and next_value.
+// Members without load leases ignore the bit and next_value.
 //
 // # Parts of objects
 //
@@ -121,15 +121,16 @@
 // # Older members
 //
 // Members of all releases work in one cluster. Their replies, or their metadata in gossip
-// (meta.proto), tell what they lack. Each release also lacks what the later ones lack.
-//   - Release 5 lacks encryption with the secret. Its metadata has auth_version 1, like that of a
-//     member that has it turned off; members that encrypt have 2.
-//   - Release 3 lacks lives, which are described below. It replies bad-request to a stale value.
-//   - Release 2 lacks copies on lease, confirmations, journals, orders, and envelopes in gossip.
-//     Its metadata has protocol 0 and process 0, and it replies bad-request to an order.
-//   - Release 1 lacks updates, removal by prefix, signed replies, Gocache-Member, and checks of
-//     reachability. Its metadata has auth_version 0, and it replies unknown-group to a GET for the
-//     group %00ring.
+// (meta.proto), tell what they lack. A member that lacks an item of this list also lacks those
+// above it. The releases are in docs/internals/compatibility.md.
+//   - Encryption with the secret. A member without it has auth_version 1 or less. One that has it
+//     turned off has 1, and members that encrypt have 2.
+//   - Lives, which are described below. A member without them replies bad-request to a stale value.
+//   - Copies on lease, confirmations, journals, orders, and envelopes in gossip. A member without
+//     them has protocol 0 and process 0, and it replies bad-request to an order.
+//   - Updates, removal by prefix, signed replies, Gocache-Member, and checks of reachability. A
+//     member without them has auth_version 0, and it replies unknown-group to a GET for the group
+//     %00ring.
 //
 // A member without lives serves a value for its own stale-for after the TTL. If the value's Loader
 // allows less, shorten the TTL by the difference. If nothing is left, send the value as a stale
@@ -143,8 +144,8 @@
 //
 // If a member has no confirmations, ask for its ring instead: send a GET for the group %00ring,
 // with Gocache-Hop. The value is the ring's fingerprint, in hex. Equal fingerprints count as a
-// confirmation. These members ask in the same way. Release 1 tells no ring, and counts as
-// confirming once gossip has settled.
+// confirmation. These members ask in the same way. A member that tells no ring counts as confirming
+// once gossip has settled.
 //
 // If a member has no orders:
 //   - If it owns the key, send it the write as a client would. It tells all others.
@@ -158,7 +159,7 @@
 // A member without envelopes refuses gossip that has one (see membership/internal/gossipnet). Send
 // no envelope to anybody while it is alive, and accept its gossip without one.
 //
-// If a member runs release 1:
+// If a member has no updates, and so none of the listed capabilities:
 //   - Reply unsupported to all updates, because it would lose the flags.
 //   - It refuses the removal of a prefix with a 400. If the group has an origin, send it a purge
 //     instead. Otherwise it keeps its keys, and the removal fails as unsupported.
@@ -194,7 +195,7 @@
 //     Gocache-Ttl and the flags.
 //   - "Cache-Control: gocache-expires=N" is a reading of the receiver's clock, 30 s after the
 //     sender last checked the value. The receiver answers "conflict" if it cannot rule out a write
-//     since that check. Releases 1 to 7 neither send nor read it.
+//     since that check. Members without transit checks neither send nor read it.
 //   - "Gocache-Ttl: stale" says that only the life tells how long the value lives.
 //
 // # Fields of reads and orders

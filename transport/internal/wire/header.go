@@ -48,7 +48,8 @@ const (
 	TypeRaw      = "application/octet-stream"
 	TypeProtobuf = "application/x-protobuf"
 
-	// TypeOrder is that of an Order and of its reply. Earlier releases refuse a PATCH with it.
+	// TypeOrder is that of an Order and of its reply. Members without orders refuse a PATCH with
+	// it.
 	TypeOrder = "application/x-gocache-order"
 )
 

@@ -11,8 +11,9 @@ import (
 // MaxLife limits Request.Life and Response.Life, in bytes. A longer one is not passed on.
 const MaxLife = 64
 
-// Earlier releases ignore a Life, and would serve a stale value as fresh. So a Set with Stale has a
-// form that they refuse: another operation in frames, and a TTL that is no number in plain HTTP.
+// Members without lives ignore a Life, and would serve a stale value as fresh. So a Set with Stale
+// has a form that they refuse: another operation in frames, and a TTL that is no number in plain
+// HTTP.
 const (
 	opSetStale = 8
 	staleTTL   = "stale"

@@ -48,8 +48,8 @@ const MaxErrorText = 4 << 10
 // MaxCauses limits Response.Causes, in bytes.
 const MaxCauses = 640
 
-// maxFailure limits the text and the causes of an error together. Up to release 6, members have no
-// room for more in a reply.
+// maxFailure limits the text and the causes of an error together. Members without chained causes
+// have no room for more in a reply.
 const maxFailure = MaxErrorText + 64
 
 func cutCauses[T string | []byte](causes T) T { return causes[:min(len(causes), MaxCauses)] }

@@ -95,9 +95,9 @@ type Request struct {
 	// does not own the key any more, but may not know that yet: if it knows, it forgets the key.
 	CachedOnly bool
 
-	// Stale says in a member's Set that only Life tells how long the value lives. Earlier releases
-	// refuse such a Set as a BadRequest. In a member's Get with CachedOnly, it asks for
-	// Response.Life, and accepts a value after its TTL. Earlier releases ignore that.
+	// Stale says in a member's Set that only Life tells how long the value lives. Members without
+	// lives refuse such a Set as a BadRequest. In a member's Get with CachedOnly, it asks for
+	// Response.Life, and accepts a value after its TTL. Members without lives ignore that.
 	Stale bool
 
 	// Version orders what members tell each other about a key. Clients send 0.
@@ -109,7 +109,7 @@ type Request struct {
 
 	// Sent is when a member's write without a Version was sent, as a version. If the write arrives
 	// late, the receiver orders it by that time. If zero, it is ordered by its arrival. Only
-	// earlier releases send such writes. In a write of a key with a Version, it asks for the
+	// members without orders send such writes. In a write of a key with a Version, it asks for the
 	// version of a newer write, if the receiver knows one. In a Purge or RemovePrefix, it names the
 	// hold that ends. In a Get, GetMany or Order, it tells the time.
 	Sent uint64
@@ -118,8 +118,8 @@ type Request struct {
 	// receiver to answer only as the key's owner. In an Order, it says that the member keeps no copy
 	// of the key that it has asked for before Sent. Clients send 0.
 	//
-	// Sender and Wants are not for members of earlier releases. In frames, those ignore them. In
-	// plain HTTP, they take the signature for wrong.
+	// Sender and Wants are not for members without copies on lease. In frames, those ignore them.
+	// In plain HTTP, they take the signature for wrong.
 	Sender uint64
 
 	// Wants says of which keys the sender of a Get, GetMany or Order wants to borrow a copy. It is a

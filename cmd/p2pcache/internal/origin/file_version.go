@@ -28,7 +28,7 @@ type fileVersion struct {
 	made           int64  // in Unix nanoseconds; 0 unless the version is sampled
 }
 
-// Members of release 465fd8f4 write and compare only the first line of a version.
+// Members without file digests write and compare only the first line of a version.
 const (
 	timeAndSizeFormat = `"%x-%x"`
 	fileVersionFormat = timeAndSizeFormat + "\n%x %x %x"

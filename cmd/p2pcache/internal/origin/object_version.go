@@ -20,10 +20,10 @@ import (
 //
 // An identity covers the validator and the size. A pin covers the identity and the stable parts of
 // the redirect's target, and is the only line that this release compares. The others are for
-// earlier releases: 465fd8f4 compares the first line, and 21ef5e2d the first or the last. Both
-// write versions without a pin.
+// members without pins, which write none. Some of those compare only the first line, and some the
+// first or the last.
 
-// pinPrefix tells a pin from the lines that earlier releases write.
+// pinPrefix tells a pin from the lines that members without pins write.
 const pinPrefix = "at "
 
 func (a answer) hasStrongETag() bool {
@@ -129,8 +129,9 @@ func (a answer) scopeIn(version string) (scope redirectTarget, ok bool) {
 	return redirectTarget{}, false
 }
 
-// hasUnpinned reports whether version is the one that release 21ef5e2d gives the answer's validator
-// after any redirect. Such a version does not tell whether the path of the redirect is stable.
+// hasUnpinned reports whether version is the one that a member without pins may give the answer's
+// validator after any redirect. Such a version does not tell whether the path of the redirect is
+// stable.
 func (a answer) hasUnpinned(version string) bool {
 	_, rest, _ := strings.Cut(version, "\n")
 	return wasRedirected(a.Response) && rest != "" && rest == a.identity()

@@ -31,7 +31,7 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-// rowID has a text form, which release 4 ignores.
+// rowID has a text form, which members without text tags ignore.
 type rowID int
 
 func (id rowID) MarshalText() ([]byte, error) { return fmt.Append(nil, "row-", int(id)), nil }

@@ -55,8 +55,8 @@ type Column struct {
 }
 
 // Shape is a key, or none, with the columns that a query uses. Each shape has tags of its own, so
-// that an update invalidates only those whose columns it has changed. The zero Shape stands for
-// the tags of release 5, which each write of a row invalidates.
+// that an update invalidates only those whose columns it has changed. The zero Shape stands for the
+// tags of members without column masks, which each write of a row invalidates.
 type Shape struct {
 	ID string
 

@@ -16,7 +16,7 @@ func Age(since, now time.Time) uint64 { return Millis(max(now.Sub(since), now.Ro
 // sender were suspended, its ages are too low, and its wall clock is behind by as much. A clock
 // that is merely slow makes the ages too high, which is safe.
 func (m *Message) MeasuredAt(now time.Time) time.Time {
-	if m.ClockMs == 0 { // an earlier release
+	if m.ClockMs == 0 { // the sender does not report its wall clock
 		return now
 	}
 	return now.Add(-Duration(uint64(max(now.UnixMilli()-m.ClockMs, 0))))

@@ -1,5 +1,5 @@
-// Instance is a program with sqlcache that builds with this tree, and with release 6 and later. It
-// prints its gossip address, and then answers each line of its input with one line.
+// Instance is a program with sqlcache that builds with this tree, and with each release that has
+// sqlcache. It prints its gossip address, and then answers each line of its input with one line.
 //
 //	instance DSN [SEED]
 package main
