@@ -7,6 +7,23 @@
 // Other members keep the keys that they read in a coherent near cache: most reads never leave the
 // process, and a write revokes the near-cache copies before it returns.
 //
+// # The names that a program needs
+//
+// In the order of use:
+//
+//  1. [ConfigFromEnv] returns a [Config], with which [Start] starts a [Node].
+//  2. [Node.NewGroup] creates a [Group] from a [GroupConfig].
+//  3. The group's [Loader] returns a [Value], or [ErrNotFound].
+//  4. [Group.Get] reads a key, and [Group.Remove] invalidates it.
+//  5. [Node.Ready] answers the readiness probe, and [Node.Leave] shuts the member down.
+//
+// Most other names are for tools, and a program can ignore them:
+//
+//   - Statistics: [Stats], [GroupStats], [Problem], and the types of their fields.
+//   - The client: [Client] and [ClientConfig], for jobs that are not members.
+//   - Hooks for the server and our other packages, such as [Gateway], [Download], [WithHint],
+//     [SendMessage], [CheckGroup] and [Node.RoundTrip].
+//
 // # Choosing a package
 //
 // This package provides the cluster member, [Node], and a cache of byte slices, [Group]. Most
@@ -114,8 +131,7 @@
 // While all members are responsive, the calls on a key are linearizable, including reads from the
 // near cache. However, Gets that overlap a write may see the old and the new value in any order if
 // the origin has changed, or if [GroupConfig.Replicas] is above 1. The same applies with a static
-// member list, and during an upgrade from release 1 or 2 (see [upgrading]), where each write is
-// sent to all members.
+// member list, and during some [upgrades], where each write is sent to all members.
 //
 // A member serves near-cache copies only while it holds a lease from their owner, which lasts half
 // a second with the default gossip profile. If a member does not acknowledge a revocation, the
@@ -152,6 +168,6 @@
 // [Config.SnapshotDir] to keep entries across a restart of the whole cluster. [Node.Close] stops
 // the node immediately, which the other members treat as a crash.
 //
-// [upgrading]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/upgrading.md#mixed-version-clusters
+// [upgrades]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/upgrading.md#mixed-version-clusters
 // [guarantees]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/trust.md
 package node

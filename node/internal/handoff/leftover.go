@@ -13,7 +13,7 @@ import (
 type leftover struct {
 	entries       int64
 	withoutOrigin int64    // those of the program that cannot be reloaded
-	lost          int64    // withoutOrigin, if the cluster goes on without them
+	lost          int64    // withoutOrigin, if the cluster keeps running without them
 	groups        []string // that have any entries left
 	isRefused     bool     // one of the groups has members that did not take them
 }

@@ -190,6 +190,16 @@ func (d *Directory) Recall() (borrowers Slots, forget func()) {
 // DropCopy removes this member's unexpired copy of a key after the owner has revoked it. It also
 // detaches the key's running fetch, whose result is then not stored. The result held reports
 // whether there was a copy, and read whether the copy was ever read.
+//
+// The fetch matters, because a revocation races with the reply that lends the key:
+//
+//  1. Borrower B starts a fetch. Owner O records B in its directory, and replies with the value.
+//  2. The reply is delayed. A write reaches O, which sends B a revocation.
+//  3. The revocation arrives first. B has no copy, and acknowledges. O forgets B, and the write
+//     returns.
+//  4. The reply arrives. B would store the old value, which no later write would revoke.
+//
+// Step 3 detaches the fetch. So no later Get joins it, and endLocked stores nothing in step 4.
 func (t *Table) DropCopy(hash uint64, key string) (held, read bool) {
 	s := t.shard(hash)
 	// Check s.fetching first: otherwise a fetch could store its copy and end between the checks.

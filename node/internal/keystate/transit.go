@@ -7,7 +7,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 )
 
-// A value that one member sends to another races with the writes of its key:
+// A value that one member sends to another, as in a handoff, races with the writes of its key:
 //
 //  1. Member A checks that its value is current, and sends it to B. The request is delayed.
 //  2. The key is written. B applies the write and records a tombstone. The write returns.

@@ -206,6 +206,16 @@ func (t *Table) Invalidate(hash uint64, key string, version uint64, write func(v
 	return t.invalidateLocked(s, hash, key, version, write)
 }
 
+// invalidateLocked detaches the key's flights, and then calls write. Removing the entry is not
+// enough, because a write races with a load:
+//
+//  1. Get A misses, and starts a load, which reads the old row.
+//  2. The program commits a new row. Its Remove finds no entry, and returns nil.
+//  3. Get B misses, joins the load of step 1, and would return the old row.
+//  4. The load ends, and would store the old row until it expires.
+//
+// Step 2 detaches the load. So B starts another one in step 3, and endLocked stores nothing in step
+// 4. A still gets the old row, which is correct, because A began before the Remove returned.
 func (t *Table) invalidateLocked(
 	s *shard, hash uint64, key string, version uint64, write func(version uint64),
 ) (uint64, bool) {

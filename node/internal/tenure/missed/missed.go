@@ -1,6 +1,6 @@
 // Package missed decides whether a member may serve its entries, which may have missed writes. It
 // is a state machine without a lock, a clock or a network, which package tenure drives. "Missed
-// writes" in docs/architecture.md has its diagram.
+// writes" in docs/internals/architecture.md has its diagram.
 //
 // Each member has a journal of the writes that it orders or is sent, and notes since when each peer
 // has missed them. Each message says whether its receiver has missed writes. The receiver then
@@ -86,7 +86,15 @@ type Machine struct {
 	local     Local
 	hasStrays func(roster.ID) bool // this member may have entries of that peer's keys
 
-	state       State        // only become changes it
+	// state is changed only by become. Package tenure derives from it the version floor, below
+	// which entries are hidden. With caughtUp as the version at the end of the last absence:
+	//
+	//	state ∈ {Behind, JoiningBehind}  ⇒  floor = ∞
+	//	state = Doubting                 ⇒  floor ≥ caughtUp
+	//
+	// Gaps and Debts have the invariants on the journals that a member in any state may lack.
+	state State
+
 	transitions []Transition // since the last TakeTransitions
 	absence     absence
 	contacts    contacts

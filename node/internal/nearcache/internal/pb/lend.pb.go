@@ -186,7 +186,7 @@ type Key struct {
 	Key   []byte `protobuf:"bytes,2,opt,name=key,proto3" json:"key,omitempty"`
 	All   bool   `protobuf:"varint,3,opt,name=all,proto3" json:"all,omitempty"`
 	// In a revocation, the key's new value, which has no TTL. The receiver may keep it in place of an
-	// older copy from the sender, and is still a borrower then. Releases 1 to 7 only drop the copy.
+	// older copy from the sender, and is still a borrower then. It may also just drop the copy.
 	NextVersion   uint64 `protobuf:"fixed64,4,opt,name=next_version,json=nextVersion,proto3" json:"next_version,omitempty"`
 	NextValue     []byte `protobuf:"bytes,5,opt,name=next_value,json=nextValue,proto3" json:"next_value,omitempty"`
 	unknownFields protoimpl.UnknownFields
