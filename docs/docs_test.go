@@ -3,6 +3,7 @@ package docs_test
 
 import (
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,28 +18,36 @@ import (
 // manual returns the text of each page of the manual, by its path.
 func manual(t *testing.T) map[string]string {
 	t.Helper()
-	files, err := filepath.Glob("../docs/*.md")
-	if err != nil || len(files) == 0 {
-		t.Fatalf("found no pages: %v", err)
-	}
+	return read(t, "../docs/*.md", "../docs/internals/*.md", "../README.md", "../CONTRIBUTING.md", "../SECURITY.md")
+}
+
+// read returns the text of each file that matches one of some patterns, by its path.
+func read(t *testing.T, patterns ...string) map[string]string {
+	t.Helper()
 	pages := make(map[string]string)
-	for _, file := range append(files, "../README.md", "../CONTRIBUTING.md", "../SECURITY.md") {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
+	for _, pattern := range patterns {
+		files, err := filepath.Glob(pattern)
+		if err != nil || len(files) == 0 {
+			t.Fatalf("no page matches %s: %v", pattern, err)
 		}
-		pages[file] = string(text)
+		for _, file := range files {
+			text, err := os.ReadFile(file)
+			if err != nil {
+				t.Fatal(err)
+			}
+			pages[file] = string(text)
+		}
 	}
 	return pages
 }
 
-// upgradingPage is the only page on earlier releases.
-const upgradingPage = "../docs/upgrading.md"
+// pagesOnReleases has one page for users, and one for maintainers.
+var pagesOnReleases = []string{"../docs/upgrading.md", "../docs/internals/compatibility.md"}
 
-func TestOnlyThePageOnUpgradingDescribesEarlierReleases(t *testing.T) {
+func TestOnlyTwoPagesDescribeEarlierReleases(t *testing.T) {
 	earlier := regexp.MustCompile(`(?i)\b(releases?\s+\d|(earlier|older)\s+releases?)\b`)
 	for file, text := range manual(t) {
-		if found := earlier.FindAllString(text, -1); len(found) > 0 && file != upgradingPage {
+		if found := earlier.FindAllString(text, -1); len(found) > 0 && !slices.Contains(pagesOnReleases, file) {
 			t.Errorf("%s has %q: link to docs/upgrading.md instead", file, found)
 		}
 	}
@@ -72,10 +81,10 @@ var (
 	commit    = regexp.MustCompile(`\b[0-9a-f]{7,8}\b`)
 )
 
-func TestOnlyThePageOnArchitectureNeedsItsGlossary(t *testing.T) {
+func TestUserPagesHaveNoInternalTerms(t *testing.T) {
 	testenv.SkipUnderRace(t, "it has one goroutine")
 	for file, text := range manual(t) {
-		if words := innerWord.FindAllString(text, -1); len(words) > 0 && file != "../docs/architecture.md" {
+		if words := innerWord.FindAllString(text, -1); len(words) > 0 && !strings.HasPrefix(file, "../docs/internals/") {
 			t.Errorf("%s has %q", file, words)
 		}
 	}
@@ -89,7 +98,7 @@ func TestCommonQuestionsHaveAHeadingInStandardTerms(t *testing.T) {
 	}
 	for _, term := range []string{
 		"stampede", "singleflight", "invalidation", "transaction", "split-brain", "autoscal",
-		"how-much-memory", "hit-ratio", "stale-if-error", "near-cache",
+		"how-much-memory", "hit-ratio", "stale-if-error", "near-cache", "testing", "vulnerability",
 	} {
 		if !slices.ContainsFunc(headings, func(heading string) bool { return strings.Contains(heading, term) }) {
 			t.Errorf("no heading has %q", term)
@@ -129,19 +138,23 @@ func anchors(text string) (all []string) {
 // headings.
 func TestLinksInTheDocsLeadSomewhere(t *testing.T) {
 	testenv.SkipUnderRace(t, "it has one goroutine")
-	files, err := filepath.Glob("../docs/*.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	tables, _ := filepath.Glob("../docs/benchmarks/*.md") // the pattern is valid
-	for _, file := range slices.Concat(files, tables, []string{"../README.md", "../CONTRIBUTING.md", "../SECURITY.md", "../CHANGELOG.md"}) {
-		text, err := os.ReadFile(file)
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, link := range mdLink.FindAllStringSubmatch(codeBlock.ReplaceAllString(string(text), ""), -1) {
+	pages := manual(t)
+	maps.Copy(pages, read(t, "../docs/benchmarks/*.md", "../CHANGELOG.md"))
+	for file, text := range pages {
+		for _, link := range mdLink.FindAllStringSubmatch(codeBlock.ReplaceAllString(text, ""), -1) {
 			checkLink(t, file, link[1], link[2])
 		}
+	}
+}
+
+// Released programs print these links, or have them in their documentation.
+func TestLinksOfReleasesKeepWorking(t *testing.T) {
+	for _, link := range []string{
+		"deploy.md", "embedding.md", "groupcache.md", "memcached.md", "objects.md", "operations.md", "postgres.md",
+		"production.md", "protocol.md", "reference.md", "trust.md", "upgrading.md#mixed-version-clusters",
+	} {
+		path, anchor, _ := strings.Cut(link, "#")
+		checkLink(t, "../docs/a release", path, anchor)
 	}
 }
 
@@ -171,10 +184,10 @@ var (
 	named    = regexp.MustCompile(`[\w-]+(?:\.[\w-]+)*(?:/[\w-]+)+`)
 )
 
-// TestEachDependencyHasItsReason checks that docs/architecture.md gives a reason for each module
-// that the modules in go.work require, and for no other module.
+// TestEachDependencyHasItsReason checks that docs/internals/architecture.md gives a reason for each
+// module that the modules in go.work require, and for no other module.
 func TestEachDependencyHasItsReason(t *testing.T) {
-	page, err := os.ReadFile("../docs/architecture.md")
+	page, err := os.ReadFile("../docs/internals/architecture.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -199,12 +212,12 @@ func TestEachDependencyHasItsReason(t *testing.T) {
 			}
 		}
 		if !found {
-			t.Errorf("docs/architecture.md does not say why %s is there", path)
+			t.Errorf("docs/internals/architecture.md does not say why %s is there", path)
 		}
 	}
 	for name, there := range reasons {
 		if !there {
-			t.Errorf("docs/architecture.md has %s, which no go.mod has", name)
+			t.Errorf("docs/internals/architecture.md has %s, which no go.mod has", name)
 		}
 	}
 }

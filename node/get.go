@@ -25,8 +25,8 @@ import (
 //	fetch    for a peer's key: asks the owner, then the next holder, then loads it (fetch.go)
 //
 // Concurrent misses of a key share one load and one fetch: see package keystate. GetMany does the
-// same for many keys at once: see getmany.go. The table under "A miss" in docs/architecture.md has
-// each step, on both members.
+// same for many keys at once: see getmany.go. The table under "A miss" in
+// docs/internals/architecture.md has each step, on both members.
 
 // Get returns a key's value: from local memory if possible, and otherwise from the key's owner,
 // which loads it from the origin on a miss. Concurrent Gets of a key share one load across the

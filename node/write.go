@@ -17,7 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-// The path of a write. The table under "A write" in docs/architecture.md has each step.
+// The path of a write. The table under "A write" in docs/internals/architecture.md has each step.
 //
 //	write               waits for pending invalidations of the key; usually there are none
 //	order.Sequencer.Write   sends the write to the key's owner: internal/order/writer.go

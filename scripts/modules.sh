@@ -208,7 +208,7 @@ build_released() {
   while [ "${#old[@]}" -gt 0 ]; do
     go -C "$dir" get "$upgraded@main"
     if ! go -C "$dir" build -mod=mod "${old[@]/%//...}"; then
-      complain "the modules of commit $1 do not build with today's $upgraded: see CONTRIBUTING.md"
+      complain "the modules of commit $1 do not build with today's $upgraded: see docs/internals/compatibility.md"
       return
     fi
     upgraded=${old[0]}

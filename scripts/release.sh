@@ -27,7 +27,7 @@ Go finds each module by a tag of its own, such as cmd/p2pcache/v0.2.0. So do not
   4. Add the release's commit to scripts/released.sh, its date and "go get" line to CHANGELOG.md, and its upgrade steps to
      docs/upgrading.md. The API is compared with each release in that script. scripts/modules.sh builds its modules with
      today's, and the tests of mixed clusters run against it.
-  5. If the release stores data in a new way, add files that it has written to testdata: see CONTRIBUTING.md.
+  5. If the release stores data in a new way, add files that it has written to testdata: see docs/internals/compatibility.md.
 EOF_USAGE
 }
 

@@ -45,9 +45,10 @@ func TestTheManualHasTheMetricsThatThereAre(t *testing.T) {
 	for _, p := range append(nodes, serve(t, "--group", "files=1MiB,chunk=1KiB", "--origin", "file:.")) {
 		served = append(served, allMatches(`(?m)^# TYPE (p2pcache_\w+) `, p.ask(http.MethodGet, "/metrics", "").body)...)
 	}
-	explained := allMatches("(?m)^\\| `(p2pcache_\\w+)` \\|", readManual(t, "docs/reference.md"))
+	references := readManual(t, "docs/reference.md") + readManual(t, "docs/postgres-reference.md")
+	explained := allMatches("(?m)^\\| `(p2pcache_\\w+)` \\|", references)
 	if missing := without(served, explained); len(missing) > 0 {
-		t.Errorf("docs/reference.md does not explain %q", missing)
+		t.Errorf("the references do not explain %q", missing)
 	}
 	served = append(served, "p2pcache_unencrypted_peer")  // needs a member that cannot encrypt
 	served = append(served, "p2pcache_broadcasting_for")  // needs a member of an earlier release
@@ -63,7 +64,7 @@ func TestTheManualHasTheMetricsThatThereAre(t *testing.T) {
 	// These need a snapshot.
 	served = append(served, "p2pcache_snapshot_state", "p2pcache_snapshot_waiting_for")
 	if gone := without(explained, served); len(gone) > 0 {
-		t.Errorf("docs/reference.md explains %q, and no node has it", gone)
+		t.Errorf("the references explain %q, and no node has it", gone)
 	}
 }
 
@@ -77,16 +78,19 @@ func TestTheManualsNameFlagsThatThereAre(t *testing.T) {
 	known = append(known, allMatches(flag, p2p("", "members", "forget", "--help").out)...)
 	// Each manual has the flags of other programs that it may name.
 	for name, foreign := range map[string][]string{
-		"README.md":          nil,
-		"SECURITY.md":        nil,
-		"docs/deploy.md":     nil,
-		"docs/embedding.md":  nil,
-		"docs/groupcache.md": nil,
-		"docs/memcached.md":  nil,
-		"docs/objects.md":    nil,
-		"docs/operations.md": nil,
-		"docs/production.md": nil,
-		"docs/reference.md":  nil,
+		"README.md":               nil,
+		"SECURITY.md":             nil,
+		"docs/deploy.md":          nil,
+		"docs/embedding.md":       nil,
+		"docs/groupcache.md":      nil,
+		"docs/memcached.md":       nil,
+		"docs/objects.md":         nil,
+		"docs/operations.md":      nil,
+		"docs/production.md":      nil,
+		"docs/reference.md":       nil,
+		"docs/memo.md":            nil,
+		"docs/troubleshooting.md": nil,
+		"docs/trust.md":           nil,
 	} {
 		if unknown := without(allMatches(flag, readManual(t, name)), slices.Concat(known, foreign)); len(unknown) > 0 {
 			t.Errorf("%s names flags %q, which no command has", name, unknown)

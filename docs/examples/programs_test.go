@@ -27,6 +27,7 @@ import (
 	"log"
 	"log/slog"
 	"net/http"
+	"testing"
 	"time"
 
 	"github.com/jackc/pgx/v5"
@@ -36,12 +37,14 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodeadmin"
+	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
 )
 
 var _ = []any{time.Now, node.New, errors.Join, sql.Open, log.Print, slog.Default, http.Get, memo.TagsGroup, nodeadmin.Handler}
 var _ = []any{context.Background, pgx.Connect, pgxpool.New, pgmemo.Follow, sqlcache.New, stdlib.OpenDB, driver.ErrSkip}
+var _ = []any{testing.Testing, nodetest.Start}
 `
 
 // A comment behind a call of fmt.Println says what it prints. A function must only compile.
@@ -68,7 +71,7 @@ func TestTheProgramsInTheManualPrintWhatTheySay(t *testing.T) {
 		}
 	}
 	if programs == 0 {
-		t.Error("found no program, want that of the guide to embedding")
+		t.Error("found no program, want that of the guide to memo")
 	}
 }
 

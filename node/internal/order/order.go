@@ -8,7 +8,7 @@
 //
 // The job's steps use change.go, store.go and propagate.go. clock.go makes late requests expire,
 // transit.go does so for values that are sent to other members, and many.go writes many keys.
-// docs/architecture.md has the whole path, under "A write".
+// docs/internals/architecture.md has the whole path, under "A write".
 //
 // A writer never sends a write to another member while an earlier attempt may still be applied. So
 // a write that succeeds is applied exactly once, and one that fails at most once.

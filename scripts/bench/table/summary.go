@@ -207,7 +207,8 @@ func (s *summary) encryptedShop() string {
 const readmeText = `Three instances of a shop cache pages from PostgreSQL, and 1 %% of the requests are updates. A stale read misses a finished update.
 
 %s
-From three members, a memcached client gets only %s the throughput of memcached if it mostly reads, and %s if it mostly writes.
+From three members, a memcached client gets only %s or %s the throughput of memcached in two workloads that mostly read, and %s in one
+that mostly writes.
 Concurrent gets between members have %s the throughput of groupcache for values of 100 B, and %s for 1 MiB.
 `
 
@@ -216,6 +217,7 @@ func (s *summary) readme() string {
 	groupcache := throughputs(s.find("RemoteGet", "sec/op"), p2pcache, "groupcache")[0]
 	return fmt.Sprintf(readmeText, s.readmeShop(),
 		memcached.text([]string{"protocol", "3", "0ms", "52"}),
+		memcached.text([]string{"protocol", "3", "0ms", "29"}),
 		memcached.text([]string{"protocol", "3", "0ms", "12"}),
 		groupcache.text([]string{"100B", "64"}),
 		groupcache.text([]string{"1MiB", "64"}))
@@ -226,8 +228,7 @@ func (s *summary) readmeShop() string {
 	row := []string{"1%"}
 	text := header([]string{"cache"}, []string{"requests per second", "stale reads per million"})
 	for _, shop := range []struct{ system, label string }{
-		{sharedShop, "p2pcache by default: each value is loaded once for the cluster"},
-		{p2pcache, "p2pcache with `Local`: each instance loads the parts of a page itself"},
+		{sharedShop, "p2pcache, with the default settings"},
 		{"rueidis", "Redis, with the client-side cache of the Go client rueidis"},
 		{"go-redis-csc", "Redis, with the client-side cache and pipelining of go-redis"},
 		{"go-redis-cache", "Redis, with the library go-redis/cache"},

@@ -79,10 +79,10 @@
 //
 // # Encryption
 //
-// docs/protocol.md describes the offer, the key pair and the TLS handshake. The ALPN protocol is
-// the hash of all parts of a proof, including the eighth, and then of a line with "process", a
-// space, and the value of Gocache-Process, or 0 if there is none. Each side presents the key pair
-// of the secret in use, and accepts that of any of its secrets.
+// docs/internals/protocol.md describes the offer, the key pair and the TLS handshake. The ALPN
+// protocol is the hash of all parts of a proof, including the eighth, and then of a line with
+// "process", a space, and the value of Gocache-Process, or 0 if there is none. Each side presents
+// the key pair of the secret in use, and accepts that of any of its secrets.
 //
 // A server answers "on" if both settings are auto, or if either is required. Under TLS with
 // certificates, a client offers off, and a server's required counts as auto. So there is a second

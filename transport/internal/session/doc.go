@@ -1,8 +1,8 @@
 // Package session carries many requests at a time over one connection, in frames. The connection is
 // upgraded from plain HTTP. Client is one side of it, and Server the other.
 //
-// docs/protocol.md describes the upgrade and the kinds of frames. The comment of package auth has
-// the rest about proofs and encryption.
+// docs/internals/protocol.md describes the upgrade and the kinds of frames. The comment of package
+// auth has the rest about proofs and encryption.
 //
 // # Versions
 //

@@ -2,8 +2,8 @@
 // replies, the frames of a session, and the paths and header fields of plain HTTP.
 //
 // docs/protocol.md describes the protocol for clients. This comment describes the messages that
-// only members send, and then their header fields. docs/architecture.md has the rules behind them.
-// The comments of packages session and auth describe frames and signatures.
+// only members send, and then their header fields. docs/internals/architecture.md has the rules
+// behind them. The comments of packages session and auth describe frames and signatures.
 //
 // # Versions
 //

@@ -1,6 +1,6 @@
 // Package ownership decides whether a member may order the writes of a key that it owns by its
 // ring. It is a state machine without a lock, a clock or a network, which package tenure drives.
-// "Ownership transfer" in docs/architecture.md has its diagram.
+// "Ownership transfer" in docs/internals/architecture.md has its diagram.
 //
 // A member keeps ordering the keys that it has owned all along. For others, it needs confirmations:
 //

@@ -1,6 +1,6 @@
 // Package quorum keeps a member from serving entries while others write without it. It is a state
 // machine without a lock, a clock or a network, which package tenure drives. "Quorum" in
-// docs/architecture.md has its diagram.
+// docs/internals/architecture.md has its diagram.
 //
 // The other state machines are correct as long as no member is bypassed: left out of a round, or
 // dropped from the view. With a quorum, a bypass needs the consent of the cluster:

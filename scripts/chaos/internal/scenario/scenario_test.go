@@ -182,7 +182,7 @@ func TestAnUpgradeRunsForEachReleaseWithTheProtocolsThatItHas(t *testing.T) {
 }
 
 func TestThePromisesNameScenariosThatThereAre(t *testing.T) {
-	promises, err := os.ReadFile("../../../../docs/trust.md")
+	promises, err := os.ReadFile("../../../../docs/internals/guarantees.md")
 	if err != nil {
 		t.Fatal(err)
 	}
