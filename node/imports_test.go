@@ -17,7 +17,8 @@ import (
 const module = "github.com/p2pcache/p2pcache/"
 
 // mustNotReach has patterns for the packages that a package must not import, directly or
-// indirectly. Ours are written without the module's path. docs/architecture.md has the reasons.
+// indirectly. Ours are written without the module's path. docs/internals/architecture.md has the
+// reasons.
 var mustNotReach = map[string]string{
 	"hashring":         `^(lru|membership|transport|node)|hashicorp|protobuf|zerolog`,
 	"lru":              `^(hashring|membership|transport|node)|hashicorp|protobuf|zerolog`,

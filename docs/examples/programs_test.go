@@ -27,6 +27,7 @@ import (
 	"log"
 	"log/slog"
 	"net/http"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -44,10 +45,11 @@ import (
 
 var _ = []any{time.Now, node.New, errors.Join, sql.Open, log.Print, slog.Default, http.Get, memo.TagsGroup, nodeadmin.Handler}
 var _ = []any{context.Background, pgx.Connect, pgxpool.New, pgmemo.Follow, sqlcache.New, stdlib.OpenDB, driver.ErrSkip}
-var _ = []any{testing.Testing, nodetest.Start}
+var _ = []any{testing.Testing, nodetest.Start, atomic.AddInt64}
 `
 
-// A comment behind a call of fmt.Println says what it prints. A function must only compile.
+// A comment behind a call of fmt.Println says what it prints. A test must pass, and any other
+// function must only compile.
 func TestTheProgramsInTheManualPrintWhatTheySay(t *testing.T) {
 	pages, err := filepath.Glob("../*.md")
 	if err != nil {
@@ -56,6 +58,10 @@ func TestTheProgramsInTheManualPrintWhatTheySay(t *testing.T) {
 	programs := 0
 	for _, page := range pages {
 		for _, block := range goBlock.FindAllStringSubmatch(guide(t, strings.TrimPrefix(page, "../")), -1) {
+			if strings.HasPrefix(block[1], "func Test") {
+				runTest(t, "package service\n"+imports+block[1])
+				continue
+			}
 			if !strings.HasPrefix(block[1], "package ") {
 				command(t, ".", "go", "vet", writeSource(t, "package service\n"+imports+block[1]))
 				continue
@@ -125,6 +131,17 @@ func runProgram(t *testing.T, program string) string {
 	binary := filepath.Join(dir, "program")
 	command(t, ".", "go", "build", "-o", binary, writeSource(t, program))
 	return command(t, dir, binary)
+}
+
+func runTest(t *testing.T, code string) {
+	t.Helper()
+	path := filepath.Join(t.TempDir(), "service_test.go")
+	if err := os.WriteFile(path, []byte(code), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	if out := command(t, ".", "go", "test", "-v", path); !strings.Contains(out, "--- PASS") {
+		t.Errorf("no test has run:\n%s", out)
+	}
 }
 
 func writeSource(t *testing.T, code string) (path string) {
