@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestAHostsNameForLoopbackIsRefusedForAMemberAmongOtherMachines(t *testing.T) {
+func TestLoopbackHostNameIsRefusedWithRemotePeers(t *testing.T) {
 	const says = ", which other machines cannot reach; use this machine's IP address or 0.0.0.0"
 	wrongCalls{
 		{"serve --listen localhost:0 --gossip 0.0.0.0:0 --insecure", says},

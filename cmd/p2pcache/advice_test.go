@@ -54,7 +54,7 @@ func memberWith(t *testing.T, cfg node.Config) *node.Node {
 	return n
 }
 
-func TestAdviceFitsTheCauseAndComesOnce(t *testing.T) {
+func TestAdviceFitsCauseAndPrintsOnce(t *testing.T) {
 	authority := certstest.NewAuthority(t)
 	files := authority.Issue(t, t.TempDir(), 1)
 	foreign := certstest.NewAuthority(t).Issue(t, t.TempDir(), 2)

@@ -50,7 +50,7 @@ func TestAFileThatIsTooLargeIsNotRead(t *testing.T) {
 	wantError(t, p2p("", "config", "check", "/dev/zero"), 2, "exceeds the size limit of 4.0 MiB")
 }
 
-func TestAliasesCannotMakeMoreOfAFileThanItsLimit(t *testing.T) {
+func TestConfigAliasExpansionIsBounded(t *testing.T) {
 	testenv.SkipUnderRace(t, "it has one goroutine")
 	var fields strings.Builder
 	for i := range 10_000 {
@@ -65,7 +65,7 @@ func TestAliasesCannotMakeMoreOfAFileThanItsLimit(t *testing.T) {
 	}
 }
 
-func TestOfManyProblemsTheFirstAreTold(t *testing.T) {
+func TestConfigReportsOnlyFirstErrors(t *testing.T) {
 	var text strings.Builder
 	for i := range 5000 {
 		fmt.Fprintf(&text, "colour%d: blue\n", i)

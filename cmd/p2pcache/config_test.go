@@ -31,7 +31,7 @@ groups:
   demo: {size: 1MiB, origin: demo}
 `
 
-func TestAGoodFileIsSaidToBeGood(t *testing.T) {
+func TestConfigCheckAcceptsValidFile(t *testing.T) {
 	t.Setenv("PAGES_TOKEN", "token")
 	path := file(t, "conf.yaml", goodFile)
 	good := path + " is valid: group pages (origin http://127.0.0.1:1/{group}/{key}), group sessions (origin none), group demo (origin demo)\n"
@@ -44,12 +44,12 @@ func TestAGoodFileIsSaidToBeGood(t *testing.T) {
 	}
 }
 
-func TestTheFileThatIsNamedIsChecked(t *testing.T) {
+func TestConfigCheckReadsNamedFile(t *testing.T) {
 	t.Setenv("P2PCACHE_CONFIG", file(t, "good.yaml", "zone: z\n"))
 	wantError(t, p2p("", "config", "check", file(t, "bad.yaml", "weight: heavy\n")), 2, "bad.yaml:1: weight")
 }
 
-func TestTheFileThatHelpShowsIsGood(t *testing.T) {
+func TestHelpExampleConfigIsValid(t *testing.T) {
 	t.Setenv("BACKEND_TOKEN", "token")
 	help := p2p("", "help", "config").out
 	_, shown, _ := strings.Cut(help, "name: node1")
@@ -62,7 +62,7 @@ func TestTheFileThatHelpShowsIsGood(t *testing.T) {
 	}
 }
 
-func TestAllThatIsWrongIsSaidAtOnceWithItsLine(t *testing.T) {
+func TestConfigReportsAllErrorsWithLines(t *testing.T) {
 	path := file(t, "conf.yaml", `listen: 0.0.0.0:1
 weight: heavy
 colour: blue
@@ -110,7 +110,7 @@ groups:
 	}
 }
 
-func TestWhatContradictsItselfIsSaidWithItsPlace(t *testing.T) {
+func TestConfigConflictsNameTheirSource(t *testing.T) {
 	t.Setenv("P2PCACHE_PEERS", "http://127.0.0.1:1")
 	path := file(t, "conf.yaml", `listen: 0.0.0.0:1
 join: [127.0.0.1:2, 'no:where']

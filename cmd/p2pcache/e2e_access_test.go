@@ -85,7 +85,7 @@ func TestAWrongTokenIsRefusedOnTheNodesMachineToo(t *testing.T) {
 	wantError(t, wrong, 1, "rejected the token in --token-file")
 }
 
-func TestWhatComesThroughAProxyIsNotLocal(t *testing.T) {
+func TestProxiedRequestsAreNotLocal(t *testing.T) {
 	t.Parallel()
 	p := serve(t, "--secret-file", file(t, "secret", "one secret of the cluster\n"), "--client-token-file", file(t, "token", "t0ken\n"))
 	for _, line := range []string{"Forwarded: for=192.0.2.1", "X-Forwarded-For: 192.0.2.1", "Via: 1.1 proxy", "X-Real-IP: 192.0.2.1", "X-Forwarded-Host: cache.example"} {
@@ -117,7 +117,7 @@ func TestATokenIsEnforcedWithoutASecret(t *testing.T) {
 	}
 }
 
-func TestABrowserThatTellsNoLanguageIsStillOne(t *testing.T) {
+func TestBrowserIsDetectedWithEmptyAcceptLanguage(t *testing.T) {
 	t.Parallel()
 	p := serve(t)
 	for _, path := range protectedPaths {
@@ -128,7 +128,7 @@ func TestABrowserThatTellsNoLanguageIsStillOne(t *testing.T) {
 	}
 }
 
-func TestRequireAuthAsksOnTheNodesMachineToo(t *testing.T) {
+func TestRequireAuthAppliesToLocalClients(t *testing.T) {
 	t.Parallel()
 	secret, token := file(t, "secret", "one secret of the cluster\n"), file(t, "token", "t0ken\n")
 	for name, args := range map[string][]string{
@@ -164,7 +164,7 @@ func TestRequireAuthAsksOnTheNodesMachineToo(t *testing.T) {
 	}
 }
 
-func TestRequireAuthNeedsWhatCouldBeShown(t *testing.T) {
+func TestRequireAuthNeedsSecretOrToken(t *testing.T) {
 	token := file(t, "token", "t0ken\n")
 	wrongCalls{
 		{"serve --require-auth", "--require-auth needs a secret or a token to authenticate clients; set --secret-file FILE or --client-token-file FILE"},
@@ -202,8 +202,8 @@ func TestAnUnwantedUploadIsRefusedAtOnce(t *testing.T) {
 	}
 }
 
-// TestWhoGoesOnSendingLearnsWhyItIsRefused sends all of a large value before it reads the reply.
-func TestWhoGoesOnSendingLearnsWhyItIsRefused(t *testing.T) {
+// TestRefusedUploadReceivesReason sends all of a large value before it reads the reply.
+func TestRefusedUploadReceivesReason(t *testing.T) {
 	t.Parallel()
 	p := serve(t, "--group", "notes=64MiB", "--client-token-file", file(t, "token", "t0ken\n"))
 	const length = 32 << 20
@@ -222,9 +222,9 @@ func TestWhoGoesOnSendingLearnsWhyItIsRefused(t *testing.T) {
 	}
 }
 
-// TestStrangersTakeLittleMemory sends several large values at once. Their signatures can only be
-// verified when all of a value has arrived.
-func TestStrangersTakeLittleMemory(t *testing.T) {
+// TestUnauthenticatedClientsTakeLittleMemory sends several large values at once. Their signatures
+// can only be verified when all of a value has arrived.
+func TestUnauthenticatedClientsTakeLittleMemory(t *testing.T) {
 	t.Parallel()
 	p := serveMeasured(t, "", "--group", "notes=64MiB", "--secret-file", file(t, "secret", "one secret of the cluster\n"))
 	before := p.peakMemory()
@@ -277,7 +277,7 @@ func (p *process) peakMemory() int {
 	return (field("VmHWM:") - field("RssFile:")) << 10
 }
 
-func TestALongHeaderAndManyIdleConnectionsMakeRoomForOthers(t *testing.T) {
+func TestServeLimitsHeadersAndIdleConnections(t *testing.T) {
 	t.Parallel()
 	p := serve(t, "--group", "notes=1MiB", "--group", "long=8MiB,max-key=100KiB")
 	path := func(length int) string { return "/_gocache/long/" + strings.Repeat("%ff", length) }

@@ -27,7 +27,7 @@ func datedCA(t *testing.T, to time.Duration) *certtest.Cert {
 	return certtest.New(t, certtest.Spec{Name: "ca", From: -9000 * time.Hour, To: to * time.Hour, CA: true})
 }
 
-func TestConfigCheckNamesCertificatesThatAreNotValid(t *testing.T) {
+func TestConfigCheckNamesInvalidCertificates(t *testing.T) {
 	ca, path := datedCA(t, 9000), file(t, "check.yaml", "groups: {notes: 1MiB}")
 	for _, c := range []struct {
 		files node.TLSFiles

@@ -71,7 +71,7 @@ func owners(p *process) string {
 	return all.String()
 }
 
-func TestAKilledProcessIsNotMissedAndComesBackToItsKeys(t *testing.T) {
+func TestKilledMemberFailsOverAndRegainsItsKeys(t *testing.T) {
 	t.Parallel()
 	args := []string{"--gossip-profile", "lan", "--origin", "http://" + echoOrigin(t) + "/{key}", "--group", "scores=1MiB"}
 	rest, addrs := cluster(t, 2, args...), freePorts(t, 2)
@@ -106,7 +106,7 @@ func echoOrigin(t testing.TB) string {
 	return s.Listener.Addr().String()
 }
 
-func TestAHerdOnThreeProcessesLoadsOnce(t *testing.T) {
+func TestStampedeOnThreeProcessesLoadsOnce(t *testing.T) {
 	t.Parallel()
 	var loads atomic.Int64
 	origin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -132,7 +132,7 @@ func TestAHerdOnThreeProcessesLoadsOnce(t *testing.T) {
 	}
 }
 
-func TestALeavingProcessHandsOverWhatItHolds(t *testing.T) {
+func TestLeavingProcessHandsOffEntries(t *testing.T) {
 	t.Parallel()
 	nodes := cluster(t, 3, "--group", "notes=1MiB")
 	for i := range 100 {
@@ -153,7 +153,7 @@ func TestALeavingProcessHandsOverWhatItHolds(t *testing.T) {
 	}
 }
 
-func TestAProcessWhoseSeedIsAwayServesAloneAndJoinsLater(t *testing.T) {
+func TestServeRunsStandaloneUntilSeedIsUp(t *testing.T) {
 	t.Parallel()
 	seed := freePorts(t, 1)[0]
 	early := serve(t, "--join", seed)
@@ -165,7 +165,7 @@ func TestAProcessWhoseSeedIsAwayServesAloneAndJoinsLater(t *testing.T) {
 	awaitAgreement(t, waitTimeout, early, late)
 }
 
-func TestPeersNamedByHandAreOneCacheWithoutGossip(t *testing.T) {
+func TestStaticPeersFormClusterWithoutGossip(t *testing.T) {
 	t.Parallel()
 	addrs := freePorts(t, 2)
 	peers := "http://" + addrs[0] + ",http://" + addrs[1]

@@ -31,7 +31,7 @@ func openConnections(t *testing.T, addr string, n int, text string) {
 const upgrade = "GET /_gocache/ HTTP/1.1\r\nHost: x\r\nConnection: Upgrade\r\nUpgrade: gocache\r\n" +
 	"Gocache-Frames: 1\r\nGocache-Nonce: one\r\n\r\n"
 
-func TestAProcessThatMayOpenFewFilesServesAllTheSame(t *testing.T) {
+func TestServeWorksWithLowDescriptorLimit(t *testing.T) {
 	t.Parallel()
 	for _, files := range []int{64, 256} {
 		t.Run(fmt.Sprint(files), func(t *testing.T) {

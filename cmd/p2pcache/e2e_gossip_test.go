@@ -48,7 +48,7 @@ func TestAFloodOfGossipPacketsLeavesTheLogSmall(t *testing.T) {
 }
 
 // Both clusters have the same secret, label and names, as after copying one manifest.
-func TestClustersStayApartIfOneGetsAnAddressOfTheOther(t *testing.T) {
+func TestClustersStayApartAfterAddressReuse(t *testing.T) {
 	t.Parallel()
 	secret := "--secret-file=" + file(t, "secret", "a secret of the members")
 	production, staging := serve(t, secret, "--name", "node1"), serve(t, secret, "--name", "node1", slowSuspicion)

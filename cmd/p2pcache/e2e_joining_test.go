@@ -46,7 +46,7 @@ func (p *process) awaitJoining(asked <-chan struct{}) {
 	}
 }
 
-func TestClientsWaitUntilANodeHasFoundThatNoSeedAnswers(t *testing.T) {
+func TestClientsWaitUntilSeedsAreTried(t *testing.T) {
 	t.Parallel()
 	const seedTimeout = 750 * time.Millisecond
 	if _, err := binary(); err != nil { // the build must not count as waiting
@@ -80,7 +80,7 @@ func TestClientsWaitUntilANodeHasFoundThatNoSeedAnswers(t *testing.T) {
 	p.awaitReady(out)
 }
 
-func TestANodeThatHoldsClientsBackEndsOnSIGTERM(t *testing.T) {
+func TestSIGTERMStopsNodeWhileClientsWait(t *testing.T) {
 	t.Parallel()
 	seed, asked := silentSeed(t)
 	p, out := launch(t, memcached, "--group", "locks=1MiB", "--join", seed)
@@ -93,7 +93,7 @@ func TestANodeThatHoldsClientsBackEndsOnSIGTERM(t *testing.T) {
 	}
 }
 
-func TestNodesThatStartAtOnceAndNameEachOtherServeTheirClients(t *testing.T) {
+func TestMutualSeedsStartingTogetherServeClients(t *testing.T) {
 	t.Parallel()
 	seeds, listens := freePorts(t, 3), freePorts(t, 3)
 	var nodes []*process

@@ -109,7 +109,8 @@ func TestColdLargeValuesAreAllServedInBoundedMemory(t *testing.T) {
 	}
 }
 
-func TestSlowDownloadsOfStoredValuesDoNotDisplaceEachOther(t *testing.T) {
+// The downloads are of values that the cache already stores.
+func TestSlowDownloadsDoNotDisplaceEachOther(t *testing.T) {
 	t.Parallel()
 	p := serveMeasured(t, "export GOMEMLIMIT=341MiB", "--origin", "http://"+sizedOrigin(t)+"/{key}", "--group", "files=256MiB")
 	var downloads []*http.Response

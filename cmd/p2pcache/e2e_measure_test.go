@@ -24,7 +24,7 @@ func awaitStats(t testing.TB, members int, ask func() result) {
 	})
 }
 
-func TestTheToolsThatMeasureACluster(t *testing.T) {
+func TestMeasurementCommandsWorkOnCluster(t *testing.T) {
 	t.Parallel()
 	nodes := cluster(t, 3, "--group", "notes=1MiB")
 	at := func(args ...string) result { return tool(t, append(args, "--server", nodes[0].listen)...) }
@@ -64,7 +64,7 @@ func TestTheToolsThatMeasureACluster(t *testing.T) {
 	wantError(t, at("bench", "nowhere", "--duration", "10ms", "--fill"), 4, "unknown group")
 }
 
-func TestWarmLoadsAListAndGoesOnWhereItEnded(t *testing.T) {
+func TestWarmLoadsListAndResumes(t *testing.T) {
 	t.Parallel()
 	addrs := freePorts(t, 2) // addresses that no other process takes after the node was killed
 	p := serve(t, "--listen", addrs[0], "--gossip", addrs[1], "--origin", "http://"+echoOrigin(t)+"/{key}", "--group", "pages=1MiB")
@@ -90,7 +90,7 @@ func TestWarmLoadsAListAndGoesOnWhereItEnded(t *testing.T) {
 	wantError(t, tool(t, "warm", "pages", "/absent"), 2, "FILE: open /absent")
 }
 
-func TestAWarmTellsItsProgressAndHowToGoOn(t *testing.T) {
+func TestWarmReportsProgressAndHowToResume(t *testing.T) {
 	t.Parallel()
 	p := serve(t, "--origin", "http://"+echoOrigin(t)+"/{key}", "--group", "pages=1MiB")
 	warm := startTool(t, "warm", "pages", "-", "--server", p.listen)

@@ -175,7 +175,7 @@ func TestMemcachedsClientsLogInWithTheToken(t *testing.T) {
 	}
 }
 
-func TestTheManualNamesMemcachedsClientsAsTheyAreTested(t *testing.T) {
+func TestManualListsTestedMemcachedClients(t *testing.T) {
 	manual := readManual(t, "docs/memcached.md")
 	named := allMatches(`\(\.\./scripts/memcached/([^/)]+)`, manual)
 	tested := []string{sessionProgram}

@@ -31,7 +31,7 @@ nsenter --target "$0" --net sh -ec "ip address add $1.1/24 dev to$1; ip link set
 shift
 exec "$@"`
 
-func TestMemcachedsTextClientsLogInFromAnotherNetworkNamespace(t *testing.T) {
+func TestMemcachedTextLoginFromOtherNetworkNamespace(t *testing.T) {
 	testenv.Check(t)
 	t.Parallel()
 	isolate := []string{"--net", "--map-root-user"}

@@ -54,7 +54,7 @@ func valueReply(key, value string) string {
 	return fmt.Sprintf("VALUE %s 0 %d\r\n%s\r\nEND\r\n", key, len(value), value)
 }
 
-func TestAHerdOfMemcachedsClientsLoadsOnce(t *testing.T) {
+func TestMemcachedStampedeLoadsOnce(t *testing.T) {
 	t.Parallel()
 	var loads atomic.Int64
 	origin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -95,7 +95,7 @@ func (c memcachedClient) setDespiteDeath(key string, unknown *int) error {
 	return nil
 }
 
-func TestADeathCostsMemcachedsClientsOnlyTheWritesThatWereUnderWay(t *testing.T) {
+func TestMemcachedCrashFailsOnlyInFlightWrites(t *testing.T) {
 	t.Parallel()
 	nodes := cluster(t, 3, "--gossip-profile=lan", memcached, "--origin", "http://"+echoOrigin(t)+"/{key}", "--group", "pages=8MiB")
 	var clients sync.WaitGroup
@@ -126,7 +126,7 @@ func TestADeathCostsMemcachedsClientsOnlyTheWritesThatWereUnderWay(t *testing.T)
 	clients.Wait()
 }
 
-func TestMemcachedsClientsAreAnsweredWhileAProcessLeaves(t *testing.T) {
+func TestMemcachedServesDuringLeave(t *testing.T) {
 	t.Parallel()
 	nodes := cluster(t, 2, memcached, "--group", "pages=8MiB")
 	c := nodes[1].memcachedClient()
@@ -218,7 +218,8 @@ func TestMemcachedIsServedOnEveryAddress(t *testing.T) {
 	}
 }
 
-func TestMemcachedRequiresTLSOnAnExposedAddressNextToALocalOne(t *testing.T) {
+// The member also listens on a local address.
+func TestMemcachedRequiresTLSOnExposedAddress(t *testing.T) {
 	t.Parallel()
 	files := certstest.NewAuthority(t).Issue(t, t.TempDir(), 2)
 	p := serve(t, append(tlsFlags(files), "--memcached", "0.0.0.0:0", memcached, "--group", "pages=1MiB")...)
@@ -241,7 +242,7 @@ func TestMemcachedRequiresTLSOnAnExposedAddressNextToALocalOne(t *testing.T) {
 	}
 }
 
-func TestMemcachedsClientsAreLetInOnlyWhereTheSettingsSaySo(t *testing.T) {
+func TestMemcachedAccessFollowsSettings(t *testing.T) {
 	t.Parallel()
 	config := file(t, "config.yaml", "group: scores=1MiB") // checking it starts nothing
 	token := " --client-token-file " + file(t, "token", "0123456789abcdef0123")

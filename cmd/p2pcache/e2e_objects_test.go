@@ -89,7 +89,8 @@ func TestCommandsWorkOnObjects(t *testing.T) {
 	wantLoaded("small", true)
 }
 
-func TestGetAndWarmReadAnObjectThatWasReplacedAfterItsInfoWasCached(t *testing.T) {
+// The object is replaced after its Info was cached.
+func TestGetAndWarmReadReplacedObject(t *testing.T) {
 	t.Parallel()
 	path := file(t, "k", "")
 	p := serve(t, "--group", "site=64MiB,chunk=1MiB", "--origin", "file:"+filepath.Dir(path))
@@ -148,7 +149,8 @@ func TestConfigCheckReadsTheOptionChunk(t *testing.T) {
 	}
 }
 
-func TestANodeDoesNotServeIfOnlyOneSideTakesAGroupForObjects(t *testing.T) {
+// Only one of the members treats the group as a group of objects.
+func TestJoinerExitsOnObjectsSettingMismatch(t *testing.T) {
 	t.Parallel()
 	origin := "file:" + filepath.Dir(file(t, "k", "content"))
 	for _, groups := range [][2]string{{"site=8MiB", "site=8MiB,chunk=1KiB"}, {"site=8MiB,chunk=1KiB", "site=8MiB"}} {

@@ -100,7 +100,7 @@ func TestKeysListsObjectsAndNotTheirParts(t *testing.T) {
 	want(t, tool(t, "keys", "site", "--server", p.listen), 0, "large\n")
 }
 
-func TestALostMemberIsForgottenByAllAndOnlyForOperators(t *testing.T) {
+func TestForgetIsClusterWideAndNeedsOperator(t *testing.T) {
 	t.Parallel()
 	secret, token := file(t, "secret", "one secret of the cluster\n"), file(t, "token", "t0ken\n")
 	nodes := cluster(t, 3, "--gossip-profile=lan", "--secret-file", secret, "--client-token-file", token, "--require-auth")
@@ -122,7 +122,7 @@ func TestALostMemberIsForgottenByAllAndOnlyForOperators(t *testing.T) {
 	}
 }
 
-func TestNeitherATokenNorAWebPageHasAnOperatorsRights(t *testing.T) {
+func TestTokensAndWebPagesLackOperatorRights(t *testing.T) {
 	t.Parallel()
 	token := []string{"--client-token-file", file(t, "token", "t0ken\n")}
 	for _, args := range [][]string{token, append(token, "--secret-file", file(t, "secret", "one secret of the cluster\n"))} {

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestEveryMemberTellsItsClientsThatTheOriginsValueIsTooLarge(t *testing.T) {
+func TestOversizedValueIsReportedByEveryMember(t *testing.T) {
 	t.Parallel()
 	from := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 		io.WriteString(w, strings.Repeat("x", 2<<10))
@@ -21,7 +21,7 @@ func TestEveryMemberTellsItsClientsThatTheOriginsValueIsTooLarge(t *testing.T) {
 	}
 }
 
-func TestARedirectToAnotherHostIsFollowedOnceThatIsListed(t *testing.T) {
+func TestCrossHostRedirectNeedsAllowlist(t *testing.T) {
 	t.Parallel()
 	cdn := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "content") }))
 	defer cdn.Close()

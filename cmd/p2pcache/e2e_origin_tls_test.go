@@ -20,7 +20,8 @@ func mutualTLSConfig(url string, f node.TLSFiles) string {
 groups: {values: 16MiB, files: {size: 16MiB, chunk: 1MiB}}`, url, f.CA, f.Cert, f.Key)
 }
 
-func TestHUPRenewsTheClientCertificateOfAnOriginAndKeepsItsValues(t *testing.T) {
+// The cached values survive the reload.
+func TestHUPRenewsOriginClientCertificate(t *testing.T) {
 	t.Parallel()
 	authority := certstest.NewAuthority(t)
 	from := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -79,7 +80,7 @@ func TestConfigCheckReadsTheTLSOptionsOfAnOrigin(t *testing.T) {
 	}
 }
 
-func TestAnExpiredCertificateOfAnOriginIsNamedAndStopsNoMember(t *testing.T) {
+func TestExpiredOriginCertificateIsReportedNotFatal(t *testing.T) {
 	t.Parallel()
 	authority := certstest.NewAuthority(t)
 	dir := t.TempDir()

@@ -9,7 +9,7 @@ import (
 	"testing"
 )
 
-func TestStaleValuesStandInWhileTheOriginFailsOrHangs(t *testing.T) {
+func TestStaleIfErrorCoversFailingOrHungOrigin(t *testing.T) {
 	t.Parallel()
 	var down atomic.Bool
 	origin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -38,7 +38,7 @@ func TestStaleValuesStandInWhileTheOriginFailsOrHangs(t *testing.T) {
 	}
 }
 
-func TestAValueThatTheOriginHasRefusedOrReplacedDoesNotStandInLater(t *testing.T) {
+func TestStaleIfErrorSkipsRefusedOrReplacedValue(t *testing.T) {
 	t.Parallel()
 	var status, length atomic.Int64
 	origin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {

@@ -41,7 +41,7 @@ var wrongOrigins = []string{
 	"http://127.0.0.1/{key}#hunter2",
 }
 
-func TestAWrongOriginIsRefusedWithoutItsPassword(t *testing.T) {
+func TestOriginErrorHidesPassword(t *testing.T) {
 	for _, origin := range wrongOrigins {
 		quoted := strings.ReplaceAll(origin, "'", "''")
 		alone := file(t, "alone.yaml", "groups: {g: {size: 1MiB}}\norigin: '"+quoted+"'\n")
@@ -68,7 +68,7 @@ func TestAWrongOriginIsRefusedWithoutItsPassword(t *testing.T) {
 	}
 }
 
-func TestAVariableIsRefusedWithoutItsPassword(t *testing.T) {
+func TestVariableErrorHidesPassword(t *testing.T) {
 	t.Setenv("P2PCACHE_GROUP", "g=1MiB,origin=http://user:hunter2@127.0.0.1/{key}")
 	r := tool(t, "serve")
 	wantError(t, r, 2, "unknown option")
@@ -104,7 +104,7 @@ func leakyOrigin(t *testing.T) (host string) {
 	return s.Listener.Addr().String()
 }
 
-func TestNodesNeverTellTheirOriginsPasswords(t *testing.T) {
+func TestNodesNeverRevealOriginPasswords(t *testing.T) {
 	t.Parallel()
 	host, away := leakyOrigin(t), freePorts(t, 1)[0]
 	config := "log-level: trace\ngroups:\n" +

@@ -95,7 +95,7 @@ func TestASignalDrainsAndExitsWith0(t *testing.T) {
 	}
 }
 
-func TestANodeOutlivesWhoReadsItsLog(t *testing.T) {
+func TestNodeSurvivesClosedLogPipe(t *testing.T) {
 	t.Parallel()
 	p := serve(t)
 	p.logs.close()
@@ -243,7 +243,7 @@ func TestEveryLogLineIsJSONWithTimeAndNode(t *testing.T) {
 	}
 }
 
-func TestASecretKeepsStrangersOut(t *testing.T) {
+func TestSecretKeepsOutsidersOut(t *testing.T) {
 	t.Parallel()
 	secret, other := file(t, "secret", "one secret\n"), file(t, "other", "another\n")
 	nodes := cluster(t, 2, "--secret-file", secret)

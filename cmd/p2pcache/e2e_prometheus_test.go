@@ -58,7 +58,7 @@ func clusterLabels(t testing.TB, rules string) []string {
 }
 
 // PromQL cannot name a list of labels, so each rule repeats it.
-func TestTheRulesAndTheDashboardIdentifyAClusterByTheSameLabels(t *testing.T) {
+func TestRulesAndDashboardShareClusterLabels(t *testing.T) {
 	t.Parallel()
 	rules, err := os.ReadFile(filepath.Join("..", "..", "docs", "prometheus", "alerts.yml"))
 	if err != nil {

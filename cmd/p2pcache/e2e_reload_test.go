@@ -48,7 +48,7 @@ func TestHUPRefusesToRemoveEveryGroup(t *testing.T) {
 	}
 }
 
-func TestHUPTakesAFileWithoutGroupsIfNoGroupIsLost(t *testing.T) {
+func TestHUPAcceptsNoGroupsIfNoneIsLost(t *testing.T) {
 	t.Parallel()
 	for _, flags := range [][]string{nil, {"--origin", "demo"}, {"--group", "a=1MiB"}} {
 		path := file(t, "conf.yaml", "")

@@ -19,7 +19,7 @@ func TestWaitFailsAfterItsTimeLimitAndSaysWhy(t *testing.T) {
 	wantError(t, p2p("", "members", "--wait", "--expect", "2", "--timeout", "2s"), 1, "sees 1 of 2 members")
 }
 
-func TestWaitOutlastsAStartButNotARefusal(t *testing.T) {
+func TestWaitRetriesDuringStartButNotOnRefusal(t *testing.T) {
 	var asked atomic.Int64
 	starting := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {

@@ -268,7 +268,7 @@ func TestTheClusterScriptRefusesAPortInUse(t *testing.T) {
 	}
 }
 
-func TestTheClusterScriptSaysWhichNodeEndedAsItStarted(t *testing.T) {
+func TestClusterScriptNamesNodeThatFailedToStart(t *testing.T) {
 	s := startScript(t, "2", "--origin", "nonsense", "--group", "a=1MiB")
 	if code := s.exitCode(); code != 1 {
 		t.Errorf("exit code %d, want 1", code)
@@ -280,7 +280,7 @@ func TestTheClusterScriptSaysWhichNodeEndedAsItStarted(t *testing.T) {
 	s.wantNothingLeft()
 }
 
-func TestTheClusterScriptRefusesArgumentsThatMakeNoSense(t *testing.T) {
+func TestClusterScriptRejectsInvalidArguments(t *testing.T) {
 	needShell(t)
 	for _, c := range []struct {
 		env, arg, want string

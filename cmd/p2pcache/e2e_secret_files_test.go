@@ -12,7 +12,7 @@ import (
 
 const longSecret = "Zm9vYmFyYmF6cXV4Zm9vYmFyYmF6"
 
-func TestAProcessWarnsOfFilesThatTellASecretToOthers(t *testing.T) {
+func TestServeWarnsOfReadableSecretFiles(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("no such permissions here")
 	}

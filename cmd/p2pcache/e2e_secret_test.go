@@ -81,7 +81,7 @@ func (k secretCluster) awaitAnswers(t *testing.T, p *process, secret string) {
 	})
 }
 
-func TestTheSecretChangesWhileAllServe(t *testing.T) {
+func TestSecretRotatesWithoutDowntime(t *testing.T) {
 	t.Parallel()
 	k := startSecretCluster(t, "before")
 	rounds, stop := k.load(t)
@@ -110,7 +110,7 @@ func TestTheSecretChangesWhileAllServe(t *testing.T) {
 	wantError(t, tool(t, "stats", "--server", k.nodes[0].listen, "--secret-file", file(t, "old", "before")), 1, "the secrets differ")
 }
 
-func TestASecretFileHasFewLinesAndATokenFileOne(t *testing.T) {
+func TestSecretAndTokenFilesHaveLineLimits(t *testing.T) {
 	lines := file(t, "lines", "1\n2\n\n3\n4\n5\n")
 	wantError(t, p2p("", "get", "g", "k", "--secret-file", lines), 2, "at most 4 secrets, one per line with the active one first, got 5")
 	wantError(t, p2p("", "get", "g", "k", "--token-file", lines), 2, "exactly one token, got 5 lines")

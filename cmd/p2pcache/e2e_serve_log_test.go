@@ -7,7 +7,7 @@ import (
 	"testing"
 )
 
-func TestTheLogBeginsWithTheStartAlsoIfThereAreWarnings(t *testing.T) {
+func TestStartLineIsLoggedBeforeWarnings(t *testing.T) {
 	t.Parallel()
 	p := serve(t, "--name", "first", memcached, "--admin", "127.0.0.1:0", "--group", "a=1MiB", "--group", "b=1MiB", "--memcached-group", "a",
 		"--origin", "http://user:hunter2@127.0.0.1:1/{key}", "--origin", "none")

@@ -47,7 +47,7 @@ func unprivileged(t *testing.T) (dir string, command func(args ...string) *exec.
 	}
 }
 
-func TestASnapshotThatCannotBeOpenedStopsTheStartAndStays(t *testing.T) {
+func TestUnreadableSnapshotFailsStartAndIsKept(t *testing.T) {
 	t.Parallel()
 	dir, command := unprivileged(t)
 	start := func(group string) *process {

@@ -55,7 +55,7 @@ func TestObjectsSurviveARestart(t *testing.T) {
 	}
 }
 
-func TestAFullDiskCostsOneLineAndAColdStart(t *testing.T) {
+func TestFullDiskLogsOnceAndStartsCold(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	p := serveUnder(t, "ulimit -f 8", snapshotArgs(dir)...) // a write beyond a few KiB fails
@@ -72,7 +72,7 @@ func TestAFullDiskCostsOneLineAndAColdStart(t *testing.T) {
 	serve(t, snapshotArgs(dir)...).want(value("kept", "k"), reply{http.StatusNotFound, "not found\n"})
 }
 
-func TestAStartThatFailsOnAMissingOriginLeavesTheSnapshot(t *testing.T) {
+func TestSnapshotSurvivesMissingOriginAtStart(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	args := snapshotArgs(dir)
@@ -88,7 +88,7 @@ func TestAStartThatFailsOnAMissingOriginLeavesTheSnapshot(t *testing.T) {
 	serve(t, args...).want(value("kept", "k"), reply{http.StatusOK, "v"})
 }
 
-func TestAStartThatFailsOnAPortInUseLeavesTheSnapshot(t *testing.T) {
+func TestSnapshotSurvivesPortInUseAtStart(t *testing.T) {
 	t.Parallel()
 	for _, flag := range []string{"--listen", "--gossip", "--memcached", "--admin", "--client-listen"} {
 		t.Run(flag, func(t *testing.T) {
@@ -206,7 +206,7 @@ func TestAStartingNodeIsHealthyAndASignalKeepsItsSnapshot(t *testing.T) {
 	}
 }
 
-func TestMembersRestoreWithoutOneThatNeverComesBack(t *testing.T) {
+func TestRestoreProceedsWithoutLostMember(t *testing.T) {
 	t.Parallel()
 	dirs, names := []string{t.TempDir(), t.TempDir()}, []string{"stays", "gone"}
 	start := func(i int, more ...string) *process {

@@ -53,7 +53,7 @@ func launchUnread(t *testing.T, args ...string) *process {
 	return p
 }
 
-func TestANodeWhoseOutputIsStalledServesAndEnds(t *testing.T) {
+func TestStalledOutputBlocksNeitherServingNorExit(t *testing.T) {
 	t.Parallel()
 	addrs := freePorts(t, 2)
 	p := launchUnread(t, "--listen", addrs[0], "--gossip", addrs[1])
@@ -69,7 +69,7 @@ func TestANodeWhoseOutputIsStalledServesAndEnds(t *testing.T) {
 	}
 }
 
-func TestANodeThatFailsEndsAlthoughItsOutputIsStalled(t *testing.T) {
+func TestFailedNodeExitsDespiteStalledOutput(t *testing.T) {
 	t.Parallel()
 	if code := launchUnread(t, "--listen", "no address").exitCode(); code != 2 {
 		t.Errorf("exit code %d, want 2", code)

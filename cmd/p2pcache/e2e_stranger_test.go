@@ -10,9 +10,9 @@ import (
 	"testing"
 )
 
-// TestCommandsBelieveNoServerThatKnowsNoSecret runs commands that have the cluster's secret against
-// a server that accepts everything. An attacker could start one at the address of a dead node.
-func TestCommandsBelieveNoServerThatKnowsNoSecret(t *testing.T) {
+// TestCommandsRejectUnauthenticatedServer runs commands that have the cluster's secret against a
+// server that accepts everything. An attacker could start one at the address of a dead node.
+func TestCommandsRejectUnauthenticatedServer(t *testing.T) {
 	var told strings.Builder
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)

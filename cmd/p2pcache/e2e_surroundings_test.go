@@ -14,7 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
-func TestAProcessWarnsIfItsGroupsDoNotFitIntoItsMemory(t *testing.T) {
+func TestServeWarnsIfGroupsExceedMemory(t *testing.T) {
 	t.Parallel()
 	for limit, warned := range map[string]bool{"100MiB": true, "300MiB": false} {
 		p := serveUnder(t, "export GOMEMLIMIT="+limit, "--group", "a=128MiB", "--group", "b=64MiB")
@@ -26,7 +26,7 @@ func TestAProcessWarnsIfItsGroupsDoNotFitIntoItsMemory(t *testing.T) {
 }
 
 // A process that waits for its settings has only just begun.
-func TestHUPEndsNoProcessThatIsStarting(t *testing.T) {
+func TestHUPDuringStartupIsHarmless(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("no such signal here")
 	}

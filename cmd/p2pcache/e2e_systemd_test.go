@@ -79,7 +79,7 @@ func TestAMemberServesAlthoughSystemdCannotBeNotified(t *testing.T) {
 	p.terminate()
 }
 
-func TestConfigReloadFailsIfTheMemberRejectsTheConfiguration(t *testing.T) {
+func TestConfigReloadFailsIfMemberRejectsIt(t *testing.T) {
 	t.Parallel()
 	path, socket := file(t, "conf.yaml", "groups: {a: 1MiB}"), socketPath(t)
 	p := serveUnder(t, "export P2PCACHE_RELOAD_SOCKET="+socket, "--config", path)

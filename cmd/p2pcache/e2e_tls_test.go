@@ -15,7 +15,7 @@ func tlsFlags(f node.TLSFiles) []string {
 	return []string{"--tls-cert", f.Cert, "--tls-key", f.Key, "--tls-ca", f.CA}
 }
 
-func TestMembersWithCertificatesAreOneCacheForThoseWithOne(t *testing.T) {
+func TestMutualTLSClusterNeedsClientCertificate(t *testing.T) {
 	t.Parallel()
 	authority := certstest.NewAuthority(t)
 	args := func(i int64) []string {
@@ -44,7 +44,7 @@ func TestMembersWithCertificatesAreOneCacheForThoseWithOne(t *testing.T) {
 	first.reload(`reloaded=[]`) // no file has changed
 }
 
-func TestTheAuthorityChangesWhileMembersServe(t *testing.T) {
+func TestCARotatesWithoutDowntime(t *testing.T) {
 	t.Parallel()
 	before, after := certstest.NewAuthority(t), certstest.NewAuthority(t)
 	var files [2]node.TLSFiles
@@ -93,7 +93,7 @@ func TestTheAuthorityChangesWhileMembersServe(t *testing.T) {
 	}
 }
 
-func TestOutsideClientsHaveAListenerAndATokenOfTheirOwn(t *testing.T) {
+func TestExternalClientsHaveOwnListenerAndToken(t *testing.T) {
 	t.Parallel()
 	token := file(t, "token", "t0ken\n")
 	p := serve(t, "--secret-file", file(t, "secret", "s3cret"), "--client-listen", "127.0.0.1:0", "--client-token-file", token)
@@ -117,7 +117,7 @@ func TestOutsideClientsNeedNoCertificateWhereMembersDo(t *testing.T) {
 	}
 }
 
-func TestTLSThatCannotBeIsRefused(t *testing.T) {
+func TestInvalidTLSSettingsAreRejected(t *testing.T) {
 	f := certstest.NewAuthority(t).Issue(t, t.TempDir(), 1)
 	for want, args := range map[string][]string{
 		"--tls-cert: certificate and key files must be set together": {"--tls-cert", f.Cert},
@@ -131,7 +131,7 @@ func TestTLSThatCannotBeIsRefused(t *testing.T) {
 	wantError(t, p2p("", "get", "g", "k", "--tls-ca", "/absent"), 2, "TLS files: open /absent")
 }
 
-func TestTheOperatorsAddressHasProfilesAndTheNodesHasNone(t *testing.T) {
+func TestProfilesAreServedOnlyOnAdminAddress(t *testing.T) {
 	t.Parallel()
 	p := serve(t, "--admin", "127.0.0.1:0")
 	admin := &process{t: t, listen: p.address("serving the admin dashboard"), logs: p.logs}
@@ -148,7 +148,7 @@ func TestTheOperatorsAddressHasProfilesAndTheNodesHasNone(t *testing.T) {
 	}
 }
 
-func TestWithASecretThePagesAreForThoseWhoKnowIt(t *testing.T) {
+func TestPagesRequireSecretIfSet(t *testing.T) {
 	t.Parallel()
 	secret := filepath.Join(t.TempDir(), "secret")
 	if err := os.WriteFile(secret, []byte("s3cret"), 0o600); err != nil {

@@ -55,7 +55,7 @@ func TestANodeStartsWithTwoTokens(t *testing.T) {
 	}
 }
 
-func TestHUPTakesAnotherTokenFileButNeitherAFirstNorNone(t *testing.T) {
+func TestHUPReplacesButCannotAddOrRemoveTokenFile(t *testing.T) {
 	t.Parallel()
 	with := func(token string) string { return "client-token-file: " + file(t, "token", token) + "\n" }
 	path := file(t, "conf.yaml", with(oldToken))

@@ -52,7 +52,7 @@ func (p *process) wantInTrace(key string) {
 	}
 }
 
-func TestLoadsAreTracedToTheOriginWhereTheEnvironmentAsksForIt(t *testing.T) {
+func TestOriginLoadsAreTracedIfEnvironmentEnablesIt(t *testing.T) {
 	var c collector
 	endpoint := httptest.NewServer(&c)
 	defer endpoint.Close()

@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
-func TestAMemberThatRequiresEncryptionSendsAnEarlierReleaseNothing(t *testing.T) {
+func TestRequiredEncryptionSendsNothingToOldRelease(t *testing.T) {
 	releases := testenv.Releases(t, firstRelease)
 	current, err := binary()
 	if err != nil {

@@ -166,9 +166,9 @@ func (k *mixedCluster) read() {
 	}
 }
 
-// TestASecretFileThatTheFirstReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade follows the steps that
-// the changelog gives for such files. No request may fail.
-func TestASecretFileThatTheFirstReleaseReadsOtherwiseIsReplacedBeforeAnUpgrade(t *testing.T) {
+// TestUpgradeAfterReplacingIncompatibleSecretFile follows the steps that the changelog gives for
+// such files. No request may fail.
+func TestUpgradeAfterReplacingIncompatibleSecretFile(t *testing.T) {
 	testenv.Check(t)
 	first := firstRelease.Binary(t)
 	const fresh = "cmVwbGFjZWQgYmVmb3JlIGFuIHVwZ3JhZGU=\n"
@@ -229,10 +229,9 @@ func (k secretCluster) upgrade(t *testing.T, i int) {
 	}
 }
 
-// TestOnlyATouchedValueHasAnotherCASNumberAfterARollback pins an exception in the changelog. A
-// touch raises a value's version and keeps its cas number. The second release has one number for
-// both.
-func TestOnlyATouchedValueHasAnotherCASNumberAfterARollback(t *testing.T) {
+// TestRollbackChangesCASOnlyOfTouchedValues pins an exception in the changelog. A touch raises a
+// value's version and keeps its cas number. The second release has one number for both.
+func TestRollbackChangesCASOnlyOfTouchedValues(t *testing.T) {
 	testenv.Long(t)
 	old := secondRelease.Binary(t)
 	current, err := binary()

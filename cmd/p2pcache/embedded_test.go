@@ -63,7 +63,7 @@ func TestTheToolsWorkWithProgramsThatEmbedANode(t *testing.T) {
 	}
 }
 
-func TestTheToolsOfStrangersSeeNothingOfAnEmbeddedNode(t *testing.T) {
+func TestEmbeddedNodeRejectsUnauthenticatedTools(t *testing.T) {
 	_, servers := embeddedCluster(t, "one secret of the cluster")
 	r := p2p("", "stats", "--server", servers[0], "--secret-file", file(t, "secret", "another secret of others\n"))
 	wantError(t, r, 1, "the secrets differ")

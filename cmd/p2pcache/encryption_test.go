@@ -107,7 +107,7 @@ func TestEncryptionCoversThePagesAtEachPort(t *testing.T) {
 	}
 }
 
-func TestEncryptionThatFailsIsWarnedOfOrRefused(t *testing.T) {
+func TestEncryptionFailureWarnsOrRefuses(t *testing.T) {
 	useSecret(t)
 	nodes := nodetest.Start(t, 1, func(_ int, cfg *node.Config) { cfg.Secret = []byte(sharedSecret) })
 	nodetest.Group(t, nodes, "notes", node.GroupConfig{})
@@ -139,7 +139,7 @@ func TestEncryptionThatFailsIsWarnedOfOrRefused(t *testing.T) {
 	wantError(t, p2p("", "members", "--encryption", "required"), 2, "needs a secret or TLS; set --secret-file")
 }
 
-func TestEncryptionThatFailsBetweenMembersIsNamed(t *testing.T) {
+func TestEncryptionFailureBetweenMembersIsReported(t *testing.T) {
 	useSecret(t)
 	for setting, want := range map[node.Encryption]struct{ line, traffic string }{
 		node.EncryptionAuto:     {"Not encrypted", "sent"},

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-func TestTheLifeOfKeysIsChanged(t *testing.T) {
+func TestExpireChangesTTL(t *testing.T) {
 	startNode(t)
 	for _, key := range []string{"a", "b"} {
 		want(t, p2p("", "put", "notes", key, "v"), 0, "")

@@ -18,7 +18,7 @@ func (e *endless) Read(p []byte) (int, error) {
 	return len(p), nil
 }
 
-func TestAFileThatNoGroupCouldTakeIsNotRead(t *testing.T) {
+func TestOversizedInputFileIsNotRead(t *testing.T) {
 	startNode(t)
 	for _, size := range []int64{1 << 31, 1 << 40} {
 		sparse := file(t, "sparse", "")
@@ -60,7 +60,7 @@ func TestAValueIsReadFromFilesAndPipesAlone(t *testing.T) {
 	}
 }
 
-func TestInputThatGrowsOrNeverEndsIsReadUpToTheLimit(t *testing.T) {
+func TestEndlessInputIsReadUpToLimit(t *testing.T) {
 	const most = 1 << 20
 	for _, size := range []int64{0, 10, most} {
 		e := &endless{}

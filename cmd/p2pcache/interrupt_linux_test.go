@@ -82,7 +82,8 @@ func brimfulPipe(t *testing.T) *os.File {
 	return pipe
 }
 
-func TestInterruptEndsACommandThatReadsANamedPipeAndWaitsForASilentServer(t *testing.T) {
+// The command reads a named pipe and waits for an unresponsive server.
+func TestInterruptEndsCommandBlockedOnPipeAndServer(t *testing.T) {
 	t.Parallel()
 	for command, text := range map[string]string{
 		"warm notes":      "interrupted after line 0; to resume",

@@ -21,7 +21,7 @@ func TestAListOfKeysIsRemoved(t *testing.T) {
 	want(t, p2p("", "rm", "notes", "--file", "-"), 0, "")
 }
 
-func TestAKeyThatCannotBeRemovedIsNamedAndTheOthersGoOn(t *testing.T) {
+func TestRemoveReportsFailedKeyAndContinues(t *testing.T) {
 	startNode(t)
 	want(t, p2p("", "put", "notes", "last", "v"), 0, "")
 	long := strings.Repeat("k", 4097)

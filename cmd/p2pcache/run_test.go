@@ -48,7 +48,7 @@ func (calls wrongCalls) check(t *testing.T) {
 	}
 }
 
-func TestAWrongCallExitsWith2AndSaysHowToMendIt(t *testing.T) {
+func TestUsageErrorExitsWith2AndRemedy(t *testing.T) {
 	wrongCalls{
 		{"", "no command given\nSee 'p2pcache --help'."},
 		{"sevre", `unknown command "sevre": did you mean serve?` + "\nSee 'p2pcache --help'."},
@@ -89,7 +89,7 @@ func TestAWrongCallExitsWith2AndSaysHowToMendIt(t *testing.T) {
 	}.check(t)
 }
 
-func TestWrongSettingsExitWith2AndSayHowToMendThem(t *testing.T) {
+func TestInvalidSettingsExitWith2AndRemedy(t *testing.T) {
 	wrongCalls{
 		{"serve now", "serve: expected no arguments, got 1 argument\nSee 'p2pcache serve --help'."},
 		{"serve --nope", "unknown flag: --nope\nSee 'p2pcache serve --help'."},
@@ -129,7 +129,7 @@ func TestWrongSettingsExitWith2AndSayHowToMendThem(t *testing.T) {
 	}.check(t)
 }
 
-func TestAGroupWithoutANameIsAWrongCall(t *testing.T) {
+func TestUnnamedGroupIsUsageError(t *testing.T) {
 	for _, args := range [][]string{{"get", "", "k"}, {"put", "", "k", "v"}, {"rm", "", "k"}, {"purge", ""}, {"owner", "", "k"}, {"bench", ""}, {"warm", "", "-"}} {
 		if r := p2p("", args...); r.code != 2 || !strings.Contains(r.err, "GROUP must not be empty") {
 			t.Errorf("%q: exit %d, %q; want 2 and that it is empty", args, r.code, r.err)
@@ -164,7 +164,7 @@ func TestVersion(t *testing.T) {
 	}
 }
 
-func TestAPortInUseIsSaidInOneLine(t *testing.T) {
+func TestPortInUseIsReportedInOneLine(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -204,7 +204,7 @@ func TestASecretFileMustHoldASecret(t *testing.T) {
 	}
 }
 
-func TestASecretThatOthersCanReadIsWarnedOf(t *testing.T) {
+func TestWorldReadableSecretCausesWarning(t *testing.T) {
 	if runtime.GOOS == "windows" {
 		t.Skip("no such permissions here")
 	}

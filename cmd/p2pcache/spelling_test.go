@@ -42,7 +42,7 @@ var spellings = map[string]spelling{
 	"yes":             {[]string{"--insecure=yes", "--group=p=64MiB"}, "INSECURE=Yes\nGROUP=p=64MiB", "insecure=yes", ""},
 }
 
-func TestSettingsAreReadAsPeopleWriteThem(t *testing.T) {
+func TestSettingsAcceptCommonSpellings(t *testing.T) {
 	files, err := filepath.Glob("testdata/settings/*.yaml")
 	if err != nil || len(files) != len(spellings) {
 		t.Fatalf("%d files for %d spellings, %v", len(files), len(spellings), err)
@@ -163,7 +163,7 @@ func TestConfigCheckShowsWhereEachSettingComesFrom(t *testing.T) {
 	}
 }
 
-func TestANodeTellsItsSettings(t *testing.T) {
+func TestNodeReportsItsSettings(t *testing.T) {
 	t.Parallel()
 	path := file(t, "conf.yaml", "log-level: info\nweight: 2\ngroups: {a: 1MiB}\n")
 	p := serve(t, "--config", path)
@@ -185,7 +185,7 @@ func TestANodeTellsItsSettings(t *testing.T) {
 	show("log-level conf.yaml:3 debug", "weight conf.yaml:2 2", "groups.a conf.yaml:3 1MiB")
 }
 
-func TestKeyListsAreReadAsPeopleSaveThem(t *testing.T) {
+func TestKeyListsLoadInCommonEncodings(t *testing.T) {
 	startNode(t)
 	for _, key := range []string{"home", "a/b", "empty"} {
 		want(t, p2p("", "put", "notes", key, "v"), 0, "")
@@ -200,7 +200,7 @@ func TestKeyListsAreReadAsPeopleSaveThem(t *testing.T) {
 	}
 }
 
-func TestNoVariableOfACommandIsSaidToBeUnknown(t *testing.T) {
+func TestCommandVariablesAreNotReportedUnknown(t *testing.T) {
 	names := regexp.MustCompile(`P2PCACHE_\w+`).FindAllString(p2p("", "get", "--help").out, -1)
 	if len(names) < 3 {
 		t.Fatalf("help tells of the variables %q", names)

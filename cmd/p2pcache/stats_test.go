@@ -110,7 +110,7 @@ func TestStatsCountsTheWritesOfANode(t *testing.T) {
 	}
 }
 
-func TestStatsTellsOfSnapshots(t *testing.T) {
+func TestStatsReportsSnapshots(t *testing.T) {
 	stats := &pages.Stats{Groups: []pages.GroupStats{
 		{Name: "files", Snapshot: &pages.Snapshot{State: "dropped", AgeSeconds: 90.5, Reason: "too old"}},
 		{Name: "notes", Snapshot: &pages.Snapshot{State: "waiting", WaitingFor: []string{"d\x1b"}}},
@@ -139,7 +139,7 @@ Snapshots of pages on a and b are being restored: 8 of 2,000 entries.
 	}
 }
 
-func TestStatsNamesTheMembersThatWritesHaveWaitedFor(t *testing.T) {
+func TestStatsNamesMembersThatDelayWrites(t *testing.T) {
 	doc := pages.Cluster{SlowWrites: []pages.SlowWrites{
 		{Member: "b", Count: 3, LongestSeconds: 1.5, AgeSeconds: 12.3, Reason: "it owns the key"},
 	}}

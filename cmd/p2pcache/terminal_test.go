@@ -80,7 +80,7 @@ var printingCommands = [][]string{
 	{"bench", hostile, "--duration", "1ms", "--callers", "1"}, {"stats", "--group", hostile}, {"get", "notes", "k", "--timeout", hostile},
 }
 
-func TestWhatANodeSaysCannotControlATerminal(t *testing.T) {
+func TestNodeOutputCannotControlTerminal(t *testing.T) {
 	server := hostileNode(t)
 	for _, command := range printingCommands {
 		for _, args := range [][]string{command, append(command[:len(command):len(command)], "--json")} {
@@ -130,7 +130,7 @@ func TestJSONKeepsTheMeaningOfWhatItEscapes(t *testing.T) {
 	}
 }
 
-func TestAShellIsOfferedNoGroupThatItCannotShow(t *testing.T) {
+func TestCompletionOmitsUnprintableGroups(t *testing.T) {
 	// Nothing is offered if the shell would have to wait too long.
 	eventually(t, waitTimeout, "notes alone is offered", func() bool {
 		r := p2p("", "__complete", "get", "--server", hostileNode(t), "")

@@ -49,7 +49,7 @@ func wantError(t testing.TB, got result, code int, text string) {
 	}
 }
 
-func TestWhatIsPutIsGotByteByByte(t *testing.T) {
+func TestPutAndGetPreserveBytes(t *testing.T) {
 	startNode(t)
 	raw := "a\x00b\xff\n\r\n"
 	want(t, p2p("", "put", "notes", "k", "v"), 0, "")
@@ -98,7 +98,7 @@ func TestAnAnswerInJSON(t *testing.T) {
 	want(t, p2p("", "purge", "notes", "--json"), 0, `{"purged":"notes"}`+"\n")
 }
 
-func TestExitCodesTellAMissFromAFailure(t *testing.T) {
+func TestExitCodesDistinguishMissFromFailure(t *testing.T) {
 	startNode(t)
 	want(t, p2p("", "put", "notes", "k", "v"), 0, "")
 	want(t, p2p("", "rm", "notes", "k", "absent"), 0, "")
@@ -147,7 +147,7 @@ func TestMembersAndOwnersInJSON(t *testing.T) {
 	want(t, p2p("", "owner", "notes", "\xff", "--json"), 0, `{"group":"notes","key_base64":"/w==","owners":[`+member+"]}\n")
 }
 
-func TestTheVersionOfANodeStandsBesideThisOne(t *testing.T) {
+func TestVersionShowsClientAndNode(t *testing.T) {
 	self, own := startNode(t).Self(), p2p("", "version")
 	version := strings.Fields(own.out)[1]
 	want(t, p2p("", "version", "--server", self.HTTPAddr), 0, own.out+"node alone "+version+"\n")
@@ -156,7 +156,7 @@ func TestTheVersionOfANodeStandsBesideThisOne(t *testing.T) {
 	}
 }
 
-func TestWhoKnowsRedisOrConsulFindsTheCommands(t *testing.T) {
+func TestRedisAndConsulCommandAliasesWork(t *testing.T) {
 	startNode(t)
 	want(t, p2p("", "set", "notes", "k", "v"), 0, "")
 	want(t, p2p("", "get", "notes", "k"), 0, "v")
@@ -171,7 +171,7 @@ func TestWhoKnowsRedisOrConsulFindsTheCommands(t *testing.T) {
 	}.check(t)
 }
 
-func TestANodeThatIsNotThereIsNamed(t *testing.T) {
+func TestUnreachableNodeIsNamed(t *testing.T) {
 	addr := freePorts(t, 1)[0]
 	for _, args := range [][]string{{"get", "g", "k"}, {"put", "g", "k", "v"}, {"rm", "g", "k"}, {"purge", "g"}, {"members"}, {"owner", "g", "k"}, {"version"}} {
 		r := p2p("", append(args, "--server", addr)...)
@@ -180,7 +180,7 @@ func TestANodeThatIsNotThereIsNamed(t *testing.T) {
 	}
 }
 
-func TestANodeThatDoesNotAnswerIsWaitedForAsLongAsTimeoutSays(t *testing.T) {
+func TestTimeoutBoundsWaitForUnresponsiveNode(t *testing.T) {
 	release := make(chan struct{})
 	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-release }))
 	defer s.Close()

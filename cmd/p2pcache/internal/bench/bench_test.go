@@ -93,7 +93,7 @@ func TestTheEndOfARunIsNoFailure(t *testing.T) {
 	})
 }
 
-func TestEachAnswerIsCountedWithItsTime(t *testing.T) {
+func TestRepliesAreCountedWithLatency(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		target := newSlow(100*time.Millisecond, nil)
 		rep := run(t, config(), target).Report()
@@ -112,7 +112,7 @@ func TestEachAnswerIsCountedWithItsTime(t *testing.T) {
 	})
 }
 
-func TestWithARateTheTimeCountsFromWhenARequestWasDue(t *testing.T) {
+func TestFixedRateLatencyCountsFromScheduledTime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		// This rate is too high for a target that takes 100 ms.
 		c := config(func(c *bench.Config) { c.Callers, c.Rate = 1, 20 })
@@ -127,7 +127,7 @@ func TestWithARateTheTimeCountsFromWhenARequestWasDue(t *testing.T) {
 	})
 }
 
-func TestFailuresAndAbsenceAreToldApart(t *testing.T) {
+func TestFailuresAndMissesAreCountedSeparately(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		broken := errors.New("broken")
 		for fails, want := range map[error][2]bool{nil: {false, false}, bench.ErrAbsent: {false, true}, broken: {true, false}} {
@@ -177,7 +177,7 @@ func TestFillStoresEveryKeyOnce(t *testing.T) {
 	}
 }
 
-func TestKeysThatCannotBeAreRefused(t *testing.T) {
+func TestInvalidKeysAreRejected(t *testing.T) {
 	for _, keys := range []bench.Keys{{}, {Count: bench.MaxKeys + 1}, {Count: 1, Zipf: -1}, {Count: 1, Zipf: math.NaN()}, {Count: 1, Zipf: math.Inf(1)}} {
 		c := config(func(c *bench.Config) { c.Keys = keys })
 		if _, err := bench.Run(context.Background(), c, newSlow(0, nil), new(atomic.Int64)); err == nil {

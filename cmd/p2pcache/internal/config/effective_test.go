@@ -9,7 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 )
 
-func TestAfterAReloadEachGroupHasTheSettingsThatItRunsWith(t *testing.T) {
+func TestEffectiveGroupSettingsFollowReload(t *testing.T) {
 	was, err := planOf(t, "weight: 1\ngroups: {a: {size: 1MiB, replicas: 1}, a.b: {size: 1MiB}}", zerolog.Nop())
 	if err != nil {
 		t.Fatal(err)

@@ -41,7 +41,7 @@ func TestAGroupIsANameASizeAndOptions(t *testing.T) {
 	}
 }
 
-func TestABadGroupIsRefusedWithWhatToWrite(t *testing.T) {
+func TestInvalidGroupErrorSuggestsFix(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                       "must be NAME=SIZE",
 		"scores":                 "must be NAME=SIZE",

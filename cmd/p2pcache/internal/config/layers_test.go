@@ -31,7 +31,7 @@ func resolve(t testing.TB, args ...string) config.Resolved {
 	return s
 }
 
-func TestAFlagWinsOverAVariableOverTheFileOverTheDefault(t *testing.T) {
+func TestPrecedenceIsFlagVariableFileDefault(t *testing.T) {
 	path := file(t, "conf.yaml", "name: of-file\nzone: of-file\nweight: 3\nlog-format: json\n")
 	t.Setenv("P2PCACHE_NAME", "of-variable")
 	t.Setenv("P2PCACHE_ZONE", "of-variable")

@@ -27,13 +27,13 @@ func TestTheOriginAndTheGroupsCompleteEachOther(t *testing.T) {
 	}
 }
 
-func TestPeersByHandTurnGossipOff(t *testing.T) {
+func TestStaticPeersDisableGossip(t *testing.T) {
 	if s := resolve(t, "--peers", "http://127.0.0.1:1,http://127.0.0.1:2"); s.Gossip != "off" {
 		t.Errorf("gossips on %s, want off", s.Gossip)
 	}
 }
 
-func TestSettingsThatContradictEachOtherAreRefused(t *testing.T) {
+func TestConflictingSettingsAreRejected(t *testing.T) {
 	for _, c := range []struct {
 		args []string
 		want string

@@ -8,7 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-func TestEncryptionIsReadFromTheFileAsPeopleAndToolsWriteIt(t *testing.T) {
+func TestEncryptionSettingAcceptsCommonSpellings(t *testing.T) {
 	for text, want := range map[string]node.Encryption{
 		"auto": node.EncryptionAuto, "Required": node.EncryptionRequired,
 		"off": node.EncryptionOff, "'off'": node.EncryptionOff, "OFF": node.EncryptionOff, "false": node.EncryptionOff,

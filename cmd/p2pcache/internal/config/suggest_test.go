@@ -10,7 +10,7 @@ import (
 
 func serveFlags() []string { return config.FlagNames(new(config.Default()).Flags()) }
 
-func TestAnUnknownFlagGetsTheSuggestionThatFitsItsMeaning(t *testing.T) {
+func TestUnknownFlagGetsSuggestion(t *testing.T) {
 	for want, all := range map[string]string{
 		"join":              "seeds seed retry_join initial-cluster replicaof jion joins",
 		"listen":            "bind bind_addr port listen-peer-urls lisen",
@@ -36,7 +36,7 @@ func TestAnUnknownFlagGetsTheSuggestionThatFitsItsMeaning(t *testing.T) {
 	}
 }
 
-func TestAnUnknownKeyGetsTheSuggestionThatFitsItsPlace(t *testing.T) {
+func TestUnknownKeyGetsSuggestionForItsSection(t *testing.T) {
 	for text, want := range map[string]string{
 		"seeds: ['127.0.0.1:1']":                           "did you mean join?",
 		"groups: {a: {maxmemory: 1MiB}}":                   "did you mean size?",
@@ -53,7 +53,7 @@ func TestAnUnknownKeyGetsTheSuggestionThatFitsItsPlace(t *testing.T) {
 	}
 }
 
-func TestAnUnknownVariableGetsTheSuggestionThatFitsTheCommand(t *testing.T) {
+func TestUnknownVariableGetsSuggestionForCommand(t *testing.T) {
 	t.Setenv("P2PCACHE_HOST", "127.0.0.1")
 	for isClient, want := range map[bool]string{false: "P2PCACHE_LISTEN?", true: "P2PCACHE_SERVER?"} {
 		if got := strings.Join(config.Misspelt(isClient), "\n"); !strings.Contains(got, want) {

@@ -33,7 +33,7 @@ func TestVariablesAreFilledIntoValuesOnce(t *testing.T) {
 	}
 }
 
-func TestAMistakeWithAVariableHasItsLineAndNoContent(t *testing.T) {
+func TestVariableErrorShowsLineButNotValue(t *testing.T) {
 	t.Setenv("TOKEN", "hunter2")
 	t.Setenv("EMPTY", "")
 	for text, want := range map[string]string{

@@ -64,7 +64,7 @@ func TestEveryKeyIsAskedForOnce(t *testing.T) {
 	}
 }
 
-func TestAListIsReadAsPeopleSaveIt(t *testing.T) {
+func TestListLoadsInCommonEncodings(t *testing.T) {
 	for list, want := range map[string][]string{
 		"\ufeffa\r\n\r\n \n\ufeffb\n\n":  {"a", "b"},
 		"\n\n":                           nil,
@@ -102,7 +102,7 @@ func TestAKeyIsNotKeptWaitingForTheNext(t *testing.T) {
 	}
 }
 
-func TestAKeyThatNoGroupTakesIsLeftOutAndNamed(t *testing.T) {
+func TestInvalidKeyIsSkippedAndReported(t *testing.T) {
 	long := strings.Repeat("x", 1<<20)
 	for _, test := range []struct {
 		list string
@@ -132,7 +132,7 @@ func TestAKeyThatNoGroupTakesIsLeftOutAndNamed(t *testing.T) {
 	}
 }
 
-func TestARunGoesOnWhereTheLastOneEnded(t *testing.T) {
+func TestRunResumesFromCheckpoint(t *testing.T) {
 	var a asked
 	var p keylist.Progress
 	list := "a\nb\nbroken\nd\nabsent\n"
@@ -164,7 +164,7 @@ func TestARateIsKept(t *testing.T) {
 	})
 }
 
-func TestARunEndsWhenItIsTold(t *testing.T) {
+func TestRunEndsOnCancel(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithCancel(context.Background())
 		time.AfterFunc(time.Second, cancel)
@@ -241,7 +241,7 @@ func TestAFailureTakesNoMemoryForTheKeysAfterIt(t *testing.T) {
 	}
 }
 
-func TestTheFirstKeysThatDoNotExistAreRemembered(t *testing.T) {
+func TestFirstMissingKeysAreRecorded(t *testing.T) {
 	var a asked
 	var p keylist.Progress
 	list := "a\nabsent 1\nb\n" + strings.Repeat("absent\n", 10)

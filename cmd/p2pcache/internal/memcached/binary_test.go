@@ -171,7 +171,7 @@ func TestTheVersionIsThreeNumbers(t *testing.T) {
 	}
 }
 
-func TestARequestOfTheWrongShapeEndsTheConnection(t *testing.T) {
+func TestMalformedRequestClosesConnection(t *testing.T) {
 	_, addr := start(t, memcached.Config{})
 	get := packet{op: opGet, key: "a"}.String()
 	for _, request := range []string{
@@ -188,7 +188,7 @@ func TestARequestOfTheWrongShapeEndsTheConnection(t *testing.T) {
 	dial(t, addr).wantsEnd(packet{op: opQuit}.String(), 0)
 }
 
-func TestAValueThatIsTooLargeRemovesTheOldOne(t *testing.T) {
+func TestOversizedValueRemovesOldValue(t *testing.T) {
 	_, addr := start(t, memcached.Config{MaxValueBytes: 10})
 	c := dial(t, addr)
 	c.exchange(packet{op: opSet, key: "a", extras: words(0, 0), value: "old"})
@@ -198,7 +198,7 @@ func TestAValueThatIsTooLargeRemovesTheOldOne(t *testing.T) {
 	}
 }
 
-func TestALengthThatARequestAnnouncesTakesNoMemory(t *testing.T) {
+func TestDeclaredLengthAllocatesNothing(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, stop := startPiped(memcached.Config{})
 		defer stop()

@@ -36,7 +36,7 @@ func TestMain(m *testing.M) {
 	_, _ = io.Copy(io.Discard, os.Stdin)
 }
 
-func TestTenThousandIdleConnectionsTakeNoMoreThanDocumented(t *testing.T) {
+func TestIdleConnectionMemoryMatchesDocs(t *testing.T) {
 	testenv.SkipUnderRace(t, "it measures memory")
 	const documented = 8 << 10 // in docs/reference.md, of a connection
 	conns := 10_000

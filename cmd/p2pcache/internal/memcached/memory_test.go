@@ -116,7 +116,7 @@ func TestAnAnnouncedValueTakesNoMemoryAndNoTime(t *testing.T) {
 	})
 }
 
-func TestOfTwoValuesThatFillTheMemoryOneIsStored(t *testing.T) {
+func TestOneOfTwoMemoryFillingValuesIsStored(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, stop := startPiped(oneMiB)
 		defer stop()
@@ -164,7 +164,7 @@ func keysOf(n, length int) string {
 	return keys.String()
 }
 
-func TestAGetOfManyKeysFetchesNoMoreThanItsMemoryAtOnce(t *testing.T) {
+func TestMultiGetStaysWithinMemoryBudget(t *testing.T) {
 	const memory = 16 << 20
 	for what, keys := range map[string]string{
 		"long values": keysOf(20, 4<<20), "long values behind short ones": keysOf(200, 10) + keysOf(60, 1<<20),

@@ -32,7 +32,7 @@ func (c *failingCache) UpdateMany(ctx context.Context, updates []node.KeyUpdate)
 
 func (c *failingCache) Purge(context.Context) error { return c.err }
 
-func TestAWriteWhoseOutcomeIsUnknownIsNotRepeated(t *testing.T) {
+func TestWriteWithUnknownOutcomeIsNotRetried(t *testing.T) {
 	for _, err := range []error{&node.UnreachableError{Err: errors.New("no answer")}, context.DeadlineExceeded} {
 		failing := &failingCache{cache: newCache(), err: err}
 		failing.items["a"] = node.Item{Data: []byte("1"), CAS: 7}
@@ -49,7 +49,7 @@ func TestAWriteWhoseOutcomeIsUnknownIsNotRepeated(t *testing.T) {
 	}
 }
 
-func TestFlushAllSucceedsOnlyIfTheMemberThatWasNotToldIsDead(t *testing.T) {
+func TestFlushAllSucceedsOnlyIfMissedMemberIsDead(t *testing.T) {
 	for err, want := range map[error]string{
 		&node.UnreachableError{Members: []string{"a"}, Err: syscall.ECONNREFUSED}:      "OK\r\n",
 		&node.UnreachableError{Members: []string{"a"}, Err: context.DeadlineExceeded}:  unknownOutcome,
@@ -85,7 +85,7 @@ func (c *contendedCache) Update(ctx context.Context, key string, u node.Update) 
 	return c.cache.Update(ctx, key, u)
 }
 
-func TestACommandDoesNotMixWithTheWriteOfAnotherClient(t *testing.T) {
+func TestCommandsAreAtomicAcrossClients(t *testing.T) {
 	for _, c := range []struct {
 		command string
 		other   node.UpdateOp
@@ -113,7 +113,7 @@ func TestACommandDoesNotMixWithTheWriteOfAnotherClient(t *testing.T) {
 	}
 }
 
-func TestANumberThatIsCreatedWithAPastTimeIsNotStored(t *testing.T) {
+func TestCounterCreatedExpiredIsNotStored(t *testing.T) {
 	_, addr := start(t, memcached.Config{Cache: newCache()})
 	c := dial(t, addr)
 	c.wants("ma n N-1 J5 v\r\nmg n v\r\n", "VA 1\r\n5\r\nEN\r\n")

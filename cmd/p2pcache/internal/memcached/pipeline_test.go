@@ -38,7 +38,8 @@ func (c distant) UpdateMany(ctx context.Context, updates []node.KeyUpdate) {
 	updateEach(ctx, c, updates)
 }
 
-func TestOnlyRunsOfGetsOrOfSetsOrDeletesOfDifferentKeysRunTogether(t *testing.T) {
+// These are runs of gets, and runs of sets or deletes of different keys.
+func TestPipelineBatchesOnlyIndependentCommands(t *testing.T) {
 	var sets, gets, deletes, values strings.Builder
 	for i := range 200 {
 		fmt.Fprintf(&sets, "set k%d 0 0 3\r\n%03d\r\n", i, i)
@@ -109,14 +110,14 @@ func groupWithBadKey(t *testing.T) *node.Group {
 	return g
 }
 
-func TestAKeyThatFailsInARunIsNotTakenForMissing(t *testing.T) {
+func TestFailedKeyInPipelineIsNotAMiss(t *testing.T) {
 	_, addr := start(t, memcached.Config{Cache: groupWithBadKey(t), MaxValueBytes: 100})
 	dial(t, addr).wants("mg bad v\r\nmg none v\r\nmg ok v\r\n", "SERVER_ERROR the origin failed\r\nEN\r\nVA 2\r\nok\r\n")
 }
 
 // Dalli takes an error for the end of its multi-get. It would then take the values behind the error
 // for those of its next gets.
-func TestAKeyThatFailsIsMissingFromAQuietMultiGet(t *testing.T) {
+func TestQuietMultiGetOmitsFailedKey(t *testing.T) {
 	_, addr := start(t, memcached.Config{Cache: groupWithBadKey(t), MaxValueBytes: 100})
 	text, c := dial(t, addr), dial(t, addr)
 	text.wants("mg bad v q\r\nmg ok v q\r\nmg bad v q T9\r\nmg ok q !\r\nmn\r\n", "VA 2\r\nok\r\nCLIENT_ERROR invalid flag\r\nMN\r\n")

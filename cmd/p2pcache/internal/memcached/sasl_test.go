@@ -71,7 +71,8 @@ func TestWithoutATokenThereIsNoSASL(t *testing.T) {
 	}
 }
 
-func TestClientsWithoutTheTokenNeitherStayNorPushOutOthers(t *testing.T) {
+// Nor do they stay connected.
+func TestUnauthenticatedClientsCannotEvictOthers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := guarded()
 		cfg.MaxConns = 2

@@ -262,7 +262,7 @@ func TestAnEndlessLineIsRefused(t *testing.T) {
 	dial(t, addr).wants("mn\r\n", "MN\r\n")
 }
 
-func TestClientsThatDisconnectWithinAValueLeaveNothingBehind(t *testing.T) {
+func TestDisconnectMidValueLeaksNothing(t *testing.T) {
 	_, addr := start(t, memcached.Config{MaxValueBytes: 1 << 20, MaxArriving: 1 << 20})
 	for range 10 {
 		c := dial(t, addr)

@@ -20,7 +20,7 @@ func (written) Stats() node.GroupStats {
 	}
 }
 
-func TestStatsTellsOfWrites(t *testing.T) {
+func TestStatsReportsWrites(t *testing.T) {
 	p, stop := startPiped(memcached.Config{Cache: written{newCache()}})
 	defer stop()
 	c := p.dial(t)
@@ -50,7 +50,7 @@ func TestRepliesToPipelinedStatsDoNotPileUp(t *testing.T) {
 	}
 }
 
-func TestStatsHasTheSubjectsThatToolsAskFor(t *testing.T) {
+func TestStatsSupportsCommonSubcommands(t *testing.T) {
 	_, addr := start(t, memcached.Config{})
 	c := dial(t, addr)
 	for _, step := range [][2]string{

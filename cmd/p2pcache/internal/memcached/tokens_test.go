@@ -35,7 +35,7 @@ func TestOnlyTheClientsOfARemovedTokenAreDisconnected(t *testing.T) {
 	dial(t, addr).wants(setOf("a", "app the token"), "CLIENT_ERROR authentication failure")
 }
 
-func TestAClientThatNeedsNoTokenOutlastsTheOneThatItHasShown(t *testing.T) {
+func TestLocalClientSurvivesRemovalOfItsToken(t *testing.T) {
 	s, addr := start(t, memcached.Config{Tokens: []string{"old"}})
 	local := dial(t, addr)
 	local.wants(setOf("a", "app old"), "STORED\r\n")

@@ -54,7 +54,7 @@ var errSilent = &node.UnreachableError{Members: []string{"b"}, Err: context.Dead
 
 const unknownLine = "SERVER_ERROR the key may exist, but its replicas are unavailable; retry later\r\n"
 
-func TestAKeyThatMayExistFailsItsGetAfterAllValues(t *testing.T) {
+func TestUnavailableKeyFailsGetAfterOtherValues(t *testing.T) {
 	const value = "VALUE ok 0 1\r\nv\r\n"
 	c := dial(t, startStalled(t, errSilent))
 	c.wants("get stalled\r\n", unknownLine)
@@ -66,7 +66,7 @@ func TestAKeyThatMayExistFailsItsGetAfterAllValues(t *testing.T) {
 	c.wants("mg stalled v q\r\nmg none v\r\n", unknownLine+"EN\r\n")
 }
 
-func TestAKeyThatMayExistFailsItsBinaryGetAfterAllValues(t *testing.T) {
+func TestUnavailableKeyFailsBinaryGetAfterOtherValues(t *testing.T) {
 	c := dial(t, startStalled(t, errSilent))
 	io.WriteString(c, packet{op: opGetKQ, key: "stalled", opaque: 7}.String())
 	got := c.exchange(packet{op: opGetKQ, key: "ok"})
@@ -78,7 +78,7 @@ func TestAKeyThatMayExistFailsItsBinaryGetAfterAllValues(t *testing.T) {
 	}
 }
 
-func TestAKeyThatMayExistIsNotCountedAsAMiss(t *testing.T) {
+func TestUnavailableKeyIsNotAMiss(t *testing.T) {
 	c := dial(t, startStalled(t, errSilent))
 	c.wants("get stalled none\r\n", unknownLine)
 	io.WriteString(c, "stats\r\n")

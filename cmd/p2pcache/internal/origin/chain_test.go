@@ -34,7 +34,7 @@ func (o timedObjects) Stat(ctx context.Context, key string) (objects.Info, error
 	return o.Objects.Stat(origin.WithTimes(ctx, o.times), key)
 }
 
-func TestAResponseOnAChainWithoutATimeHasThatOfTheGroup(t *testing.T) {
+func TestRedirectChainDefaultsToGroupTTL(t *testing.T) {
 	ttl, stale := node.Times{TTL: time.Minute}, node.Times{StaleFor: 20 * time.Second, StaleIfError: time.Hour}
 	for _, c := range []struct {
 		group                  node.Times
@@ -62,7 +62,7 @@ func TestAResponseOnAChainWithoutATimeHasThatOfTheGroup(t *testing.T) {
 	}
 }
 
-func TestAStaleValueStandsInIfOnlyOneResponseHasStaleIfError(t *testing.T) {
+func TestStaleIfErrorOfOneResponseCoversRedirectChain(t *testing.T) {
 	s, _ := startStore(t, redirectTo(tagged("old", "Cache-Control", "max-age=0, stale-if-error=600"), http.StatusFound, "max-age=0"))
 	load := loader(t, s.url+"/{key}", "g")
 	g := groupOf(t, func(ctx context.Context, key string) (node.Value, error) {

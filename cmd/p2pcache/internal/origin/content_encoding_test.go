@@ -14,7 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-func TestOnlyGzipThatWasNotAskedForIsDecoded(t *testing.T) {
+func TestOnlyUnrequestedGzipIsDecoded(t *testing.T) {
 	var b bytes.Buffer
 	w := gzip.NewWriter(&b)
 	io.WriteString(w, "value")
@@ -50,7 +50,7 @@ func TestOnlyGzipThatWasNotAskedForIsDecoded(t *testing.T) {
 }
 
 // The same service would send the same data again.
-func TestADamagedValueIsNotAskedForAgain(t *testing.T) {
+func TestCorruptValueIsNotRetried(t *testing.T) {
 	var whole bytes.Buffer
 	w := gzip.NewWriter(&whole)
 	fmt.Fprint(w, "value")

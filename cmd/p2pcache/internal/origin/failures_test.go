@@ -40,7 +40,7 @@ func broken(t *testing.T) (load node.Loader, log *bytes.Buffer) {
 	return load, log
 }
 
-func TestAFailureIsLoggedWithItsReasonAndNotFoundIsNone(t *testing.T) {
+func TestFailuresAreLoggedButNotFoundIsNot(t *testing.T) {
 	load, log := broken(t)
 	v, err := load(t.Context(), "404")
 	wantNotFound(t, v, err)
@@ -56,7 +56,7 @@ func TestAFailureIsLoggedWithItsReasonAndNotFoundIsNone(t *testing.T) {
 	}
 }
 
-func TestALoadThatNobodyWaitsForIsNoFailure(t *testing.T) {
+func TestAbandonedLoadIsNotAFailure(t *testing.T) {
 	load, log := broken(t)
 	ctx, cancel := context.WithCancel(t.Context())
 	cancel()
@@ -65,7 +65,7 @@ func TestALoadThatNobodyWaitsForIsNoFailure(t *testing.T) {
 	}
 }
 
-func TestAnOriginThatIsDownFillsNoLog(t *testing.T) {
+func TestOriginOutageDoesNotFloodLog(t *testing.T) {
 	dir := t.TempDir()
 	key := strings.Repeat("k", 250)
 	if err := os.Symlink(key, filepath.Join(dir, key)); err != nil {

@@ -39,7 +39,7 @@ func TestAFileIsAValue(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoFileInTheDirectoryIsNotFound(t *testing.T) {
+func TestNonFileKeysAreNotFound(t *testing.T) {
 	outer := t.TempDir()
 	dir := filepath.Join(outer, "values")
 	write(t, dir, "Tom", "630")
@@ -103,7 +103,7 @@ func TestGroupsMayHaveDirectoriesOfTheirOwn(t *testing.T) {
 	}
 }
 
-func TestADirectoryThatIsReplacedIsReadAnew(t *testing.T) {
+func TestReplacedDirectoryIsReread(t *testing.T) {
 	outer := t.TempDir()
 	write(t, outer, "old/Tom", "630")
 	write(t, outer, "new/Tom", "631")
@@ -156,7 +156,7 @@ func FuzzFileKey(f *testing.F) {
 	})
 }
 
-func TestAGroupThatAFileOriginCannotServeIsRefusedAtTheStart(t *testing.T) {
+func TestFileOriginRejectsUnservableGroupAtStart(t *testing.T) {
 	dir := t.TempDir()
 	write(t, dir, "scores/Tom", "630")
 	for _, c := range []struct{ spec, group string }{

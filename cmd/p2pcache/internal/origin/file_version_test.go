@@ -80,7 +80,8 @@ func forBothSizes(t *testing.T, test func(t *testing.T, size int64)) {
 	t.Run("sampled", func(t *testing.T) { test(t, sampledBytes) })
 }
 
-func TestMembersThatShareAFileNoticeAReplacementWithItsSizeAndTime(t *testing.T) {
+// The replacement has the same size and modification time.
+func TestSharedFileReplacementIsDetected(t *testing.T) {
 	forBothSizes(t, func(t *testing.T, size int64) {
 		for _, replace := range []func(current, next string){
 			func(current, _ string) { release(t, current, size, 'n') },
@@ -106,7 +107,7 @@ func TestMembersThatShareAFileNoticeAReplacementWithItsSizeAndTime(t *testing.T)
 	})
 }
 
-func TestAMemberNoticesThatAnOlderDirectoryHasTakenThePlaceOfItsOwn(t *testing.T) {
+func TestSwapToOlderDirectoryIsDetected(t *testing.T) {
 	forBothSizes(t, func(t *testing.T, size int64) {
 		dir, next := release(t, t.TempDir(), size, 'o'), release(t, t.TempDir(), size, 'n')
 		owner, reader := member(t, dir), member(t, dir)

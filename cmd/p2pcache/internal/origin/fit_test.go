@@ -22,7 +22,7 @@ func raw(text string) http.HandlerFunc {
 }
 
 // An empty want means that the reply must not be believed.
-func TestOnlyAReplyThatFitsItsRequestIsBelieved(t *testing.T) {
+func TestReplyMustMatchRequest(t *testing.T) {
 	for reply, want := range map[string]struct{ value, object string }{
 		"200 OK\nContent-Length: 5\n\nvalue":                                           {"value", "value"},
 		"200 OK\nContent-Range: bytes 0-4/5\n\nvalue":                                  {"value", "value"},
@@ -49,7 +49,7 @@ func TestOnlyAReplyThatFitsItsRequestIsBelieved(t *testing.T) {
 	}
 }
 
-func TestTheEndOfAConnectionIsNotTheEndOfARange(t *testing.T) {
+func TestClosedConnectionDoesNotCompleteRange(t *testing.T) {
 	short := raw("200 OK\nContent-Range: bytes 0-4/5\n\nval")
 	s, g := startStore(t, once(short, ranged("value", time.Time{}, "Etag", `"1"`)))
 	g.want("k", "value")

@@ -18,7 +18,7 @@ const (
 	group   = 0 // the TTL of the group applies
 )
 
-func TestCacheControlSetsTheLife(t *testing.T) {
+func TestCacheControlSetsTTL(t *testing.T) {
 	for _, c := range []struct {
 		cacheControl, age string
 		want              time.Duration
@@ -94,7 +94,7 @@ func TestCacheControlMayHaveManyLines(t *testing.T) {
 	}
 }
 
-func TestDatesSetTheLifeOfAReply(t *testing.T) {
+func TestDateHeadersSetTTL(t *testing.T) {
 	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	at := func(d time.Duration) string { return now.Add(d).Format(http.TimeFormat) }
 	for name, c := range map[string]struct {
@@ -160,7 +160,7 @@ func TestADateOfHTTPHasThreeFormats(t *testing.T) {
 	}
 }
 
-func TestAValueWithoutALifetimeIsFreshForAPartOfItsAge(t *testing.T) {
+func TestHeuristicFreshnessIsFractionOfAge(t *testing.T) {
 	changed := ""
 	s := service(t, func(w http.ResponseWriter, _ *http.Request) { w.Header().Set("Last-Modified", changed) })
 	for age, want := range map[time.Duration]time.Duration{100 * time.Hour: 10 * time.Hour, 10_000 * time.Hour: 24 * time.Hour} {
@@ -175,7 +175,7 @@ func TestAValueWithoutALifetimeIsFreshForAPartOfItsAge(t *testing.T) {
 }
 
 // After its life, a value is served as its reply allows, and else as its group does.
-func TestAReplySaysForHowLongItMayBeStale(t *testing.T) {
+func TestReplySetsStaleWindows(t *testing.T) {
 	n, err := node.New(node.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -237,7 +237,7 @@ func TestAReplySaysForHowLongItMayBeStale(t *testing.T) {
 	}
 }
 
-func TestAReplyOverridesTheGroupsStaleIfErrorOnlyIfItSaysSo(t *testing.T) {
+func TestReplyOverridesStaleIfErrorOnlyExplicitly(t *testing.T) {
 	n, err := node.New(node.Config{})
 	if err != nil {
 		t.Fatal(err)
@@ -290,7 +290,7 @@ func TestAReplyOverridesTheGroupsStaleIfErrorOnlyIfItSaysSo(t *testing.T) {
 	}
 }
 
-func TestAMissingKeyHasTheLifeThatTheReplyGivesIt(t *testing.T) {
+func TestReplySetsNegativeTTL(t *testing.T) {
 	for control, want := range map[string]time.Duration{"": group, "max-age=60": time.Minute, "no-store": notKept} {
 		for _, status := range []int{http.StatusNotFound, http.StatusGone} {
 			s := service(t, func(w http.ResponseWriter, _ *http.Request) {
@@ -305,7 +305,7 @@ func TestAMissingKeyHasTheLifeThatTheReplyGivesIt(t *testing.T) {
 	}
 }
 
-func TestAnAncientValueHasTheLongestGuessedLife(t *testing.T) {
+func TestHeuristicFreshnessIsCapped(t *testing.T) {
 	h := http.Header{"Last-Modified": {"Mon, 01 Jan 1601 00:00:00 GMT"}}
 	if got := origin.GuessedTTL(h, 1); got != 24*time.Hour {
 		t.Errorf("the TTL is %v, want 24h", got)

@@ -24,7 +24,7 @@ func service(t testing.TB, serve http.HandlerFunc) *httptest.Server {
 	return s
 }
 
-func TestAReplyIsAValueWithItsLife(t *testing.T) {
+func TestReplyBecomesValueWithTTL(t *testing.T) {
 	s := service(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "max-age=60")
 		w.Header().Set("Age", "10")
@@ -72,7 +72,7 @@ func TestAReplyOverTheLimitIsTooLarge(t *testing.T) {
 	}
 }
 
-func TestAReplyThatBreaksOffIsAnError(t *testing.T) {
+func TestTruncatedReplyIsAnError(t *testing.T) {
 	s := service(t, func(w http.ResponseWriter, _ *http.Request) {
 		w.Header().Set("Content-Length", "10")
 		io.WriteString(w, "123")
@@ -116,7 +116,7 @@ func TestALoadEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func TestAnErrorDoesNotTellTheURL(t *testing.T) {
+func TestErrorOmitsURL(t *testing.T) {
 	s := service(t, func(http.ResponseWriter, *http.Request) {})
 	target := strings.Replace(s.URL, "http://", "http://user:pw@", 1)
 	s.Close()

@@ -45,7 +45,7 @@ func wantIDs(t *testing.T, origins ...[]origin.Config) {
 	}
 }
 
-func TestAServiceKeepsItsIDWithOtherCredentialsAndSpellings(t *testing.T) {
+func TestServiceIDIgnoresCredentialsAndSpelling(t *testing.T) {
 	const url = "http://h/g/{key}"
 	t.Setenv("P2P_TEST_TOKEN", "t0ken")
 	fields := func(name, value string) origin.Config {

@@ -51,7 +51,8 @@ func TestAFutureTimeIsNoCondition(t *testing.T) {
 	g.want("k", "new")
 }
 
-func TestAValidatorThatCannotShowTheNextChangeJoinsNoChunks(t *testing.T) {
+// The validator might stay the same after the next change.
+func TestUnreliableValidatorJoinsNoChunks(t *testing.T) {
 	now := time.Now().UTC()
 	date := now.Format(http.TimeFormat)
 	for name, fields := range map[string][]string{
@@ -86,7 +87,7 @@ func TestA304WithoutTheSuffixOfAnEncodingConfirmsAValue(t *testing.T) {
 	}
 }
 
-func TestAnInfoHasTheAgeTheDateAndTheExposedFieldsOfItsReply(t *testing.T) {
+func TestInfoHasAgeDateAndExposedHeaders(t *testing.T) {
 	ahead, behind := time.Now().Add(time.Hour).UTC().Format(http.TimeFormat), time.Now().Add(-time.Hour).UTC().Format(http.TimeFormat)
 	for date, least := range map[string]int{ahead: 20, behind: 3590} {
 		_, g := startStore(t, tagged("content", "Date", date, "Age", "20, 0", "Access-Control-Expose-Headers", "Content-Range"))

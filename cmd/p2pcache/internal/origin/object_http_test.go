@@ -260,7 +260,7 @@ func TestAnEmptyObject(t *testing.T) {
 	g.want("416", "")
 }
 
-func TestAnObjectThatIsTooLargeToReadWhole(t *testing.T) {
+func TestObjectTooLargeToReadWhole(t *testing.T) {
 	large := strings.Repeat("x", groupBytes/2+1)
 	for _, serve := range []http.HandlerFunc{ignoring(tagged(large), "Range"), withoutLength(large)} {
 		_, g := startStore(t, serve)
@@ -270,7 +270,7 @@ func TestAnObjectThatIsTooLargeToReadWhole(t *testing.T) {
 	}
 }
 
-func TestCacheControlSaysWhatIsSentAgain(t *testing.T) {
+func TestCacheControlGovernsRefetch(t *testing.T) {
 	for control, want := range map[string]struct{ sent, confirmed int64 }{
 		`no-cache="Set-Cookie", max-age=600`: {0, 0}, `no-cache="Content-Type", max-age=600`: {0, 1},
 		"max-age=600": {0, 0}, "no-cache": {0, 1}, "no-store": {objectBytes + chunkBytes, 0}, "private, max-age=600": {objectBytes + chunkBytes, 0},
@@ -297,7 +297,7 @@ func TestTheSameVersionGetsTheNewFields(t *testing.T) {
 }
 
 // S3 keeps the ETag if only an object's fields are replaced, and its 304 has only some of them.
-func TestAConfirmationWithAnotherTimeBringsTheNewFields(t *testing.T) {
+func TestRevalidationWithNewTimeUpdatesHeaders(t *testing.T) {
 	likeS3 := func(changed time.Time, kind string) http.HandlerFunc {
 		return func(w http.ResponseWriter, r *http.Request) {
 			if r.Header.Get("If-None-Match") != `"1"` {
@@ -415,7 +415,7 @@ func TestADownloadOutlastsAFailure(t *testing.T) {
 }
 
 // S3 throttles without a Retry-After.
-func TestADownloadOutlastsMoreSlowDownsThanItHasRetries(t *testing.T) {
+func TestDownloadSurvivesThrottlingBeyondRetryLimit(t *testing.T) {
 	var refusals atomic.Int64
 	s, _ := startStore(t, func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.Header.Get("Range"), fmt.Sprintf("bytes=%d-", 10*chunkBytes)) && refusals.Add(1) <= 2 {
@@ -509,7 +509,7 @@ func TestAColdSmallObjectCostsOneRequest(t *testing.T) {
 	}
 }
 
-func TestAnETagThatIsARecentTimeJoinsNoChunks(t *testing.T) {
+func TestRecentTimestampETagJoinsNoChunks(t *testing.T) {
 	now := time.Now()
 	likeNginx := func(content string) http.HandlerFunc {
 		return ranged(content, now, "Date", now.UTC().Format(http.TimeFormat), "Etag", fmt.Sprintf(`"%x-%x"`, now.Unix(), len(content)))
@@ -521,7 +521,8 @@ func TestAnETagThatIsARecentTimeJoinsNoChunks(t *testing.T) {
 	g.want("k", newContent)
 }
 
-func TestAJustPublishedObjectThatDoesNotFitIsReadWhenItsTimeIsStrong(t *testing.T) {
+// The object was just published, so its modification time is still a weak validator.
+func TestNewOversizedObjectWaitsForStrongValidator(t *testing.T) {
 	t.Parallel()
 	large, published := randomText(3, groupBytes), time.Now()
 	var asked atomic.Int64

@@ -31,7 +31,7 @@ func trickling(serve http.HandlerFunc, piece int, pause func(*http.Request)) htt
 	}
 }
 
-func TestTimeLimitsAreForSilence(t *testing.T) {
+func TestTimeoutsAreIdleTimeouts(t *testing.T) {
 	t.Parallel()
 	const limit = 2 * time.Second
 	content := oldContent[:chunkBytes-1]
@@ -90,7 +90,7 @@ func failingFor(d time.Duration, fail, serve http.HandlerFunc) http.HandlerFunc 
 	}
 }
 
-func TestADownloadOutlastsAnOriginThatFailsForAMoment(t *testing.T) {
+func TestDownloadSurvivesBriefOriginFailure(t *testing.T) {
 	t.Parallel()
 	for name, fail := range map[string]http.HandlerFunc{"429": status(429), "500": status(500), "503": status(503), "reset": cut} {
 		t.Run(name, func(t *testing.T) {
@@ -117,7 +117,7 @@ func TestARefusedChunkIsNotAskedForAgain(t *testing.T) {
 	}
 }
 
-func TestWhileManyChunksAreSlowOneBeginsAtATime(t *testing.T) {
+func TestSlowChunksLimitConcurrentStarts(t *testing.T) {
 	s, g := startStore(t, tagged(oldContent))
 	version := g.want("k", oldContent).Version
 	read := func(limit time.Duration) error {
@@ -147,7 +147,7 @@ func TestWhileManyChunksAreSlowOneBeginsAtATime(t *testing.T) {
 	}
 }
 
-func TestAReplyThatWasClosedBeforeItsTurnIsAskedForAgain(t *testing.T) {
+func TestReplyClosedWhileQueuedIsRetried(t *testing.T) {
 	t.Parallel()
 	content := strings.Repeat("x", groupBytes/5) // two of these take turns
 	whole := ignoring(tagged(content), "Range")
@@ -175,7 +175,7 @@ func TestAReplyThatWasClosedBeforeItsTurnIsAskedForAgain(t *testing.T) {
 	g.want("second", content)
 }
 
-func TestWholeObjectsThatAlwaysBreakAreNotAskedForWithoutEnd(t *testing.T) {
+func TestWholeObjectRetriesAreBounded(t *testing.T) {
 	t.Parallel()
 	whole := ignoring(tagged(strings.Repeat("x", groupBytes/5)), "Range")
 	var asked atomic.Int64

@@ -58,7 +58,7 @@ func TestAStableTargetIsPartOfTheVersion(t *testing.T) {
 	}
 }
 
-func TestClientsCannotConfirmOneTargetWithTheValidatorsOfAnother(t *testing.T) {
+func TestClientValidatorsAreScopedToRedirectTarget(t *testing.T) {
 	s, g := startStore(t, redirecting(inTurn("/old")))
 	before, again := g.want("k", oldContent), g.want("k", oldContent)
 	s.set(redirecting(inTurn("/new")))
@@ -68,12 +68,12 @@ func TestClientsCannotConfirmOneTargetWithTheValidatorsOfAnother(t *testing.T) {
 	}
 }
 
-func TestARedirectThatMovesDuringAStatIsNotTakenForASignedOne(t *testing.T) {
+func TestRedirectMovedDuringStatIsNotTreatedAsSigned(t *testing.T) {
 	s, g := startStore(t, redirecting(inTurn("/new", "/old")))
 	g.wantChanged("k", func() { s.set(redirecting(inTurn("/new"))) })
 }
 
-func TestARedirectThatIsNoLongerSignedBecomesPartOfTheVersion(t *testing.T) {
+func TestRedirectJoinsVersionOnceUnsigned(t *testing.T) {
 	s, g := startStore(t, redirecting(func() string { return "/" + rand.Text() }))
 	g.want("k", oldContent)
 	s.set(redirecting(inTurn("/old")))
@@ -84,7 +84,7 @@ func TestARedirectThatIsNoLongerSignedBecomesPartOfTheVersion(t *testing.T) {
 }
 
 // Most signatures change only once a second, so consecutive requests lead to the same URL.
-func TestASignatureThatChangesDuringADownloadDoesNotCutIt(t *testing.T) {
+func TestDownloadSurvivesSignatureChange(t *testing.T) {
 	expiry := time.Now().Add(time.Hour).Unix()
 	for _, format := range []string{"/%d/file", "/%x/file", "/exp=%d000~acl=*/file", "/file?md5=x&expires=%d", "/file?X-Amz-Signature=x%d"} {
 		s, g := startStore(t, redirecting(inTurn(fmt.Sprintf(format, expiry))))
@@ -95,7 +95,7 @@ func TestASignatureThatChangesDuringADownloadDoesNotCutIt(t *testing.T) {
 	}
 }
 
-func TestAChunkIsAskedForAgainIfTheRedirectChoosesAnotherMirror(t *testing.T) {
+func TestChunkIsRetriedIfMirrorChanges(t *testing.T) {
 	s, g := startStore(t, redirecting(inTurn("/old")))
 	got, err := g.readAround("k", func() { s.set(redirecting(inTurn("/new/1", "/new/2", "/old", "/new/1", "/old"))) })
 	if got != oldContent {
@@ -175,7 +175,7 @@ func TestClientsGetTheStrictestLimitsOfARedirect(t *testing.T) {
 	}
 }
 
-func TestAnInfoOfRelease4KeepsItsChunksUnlessItsRedirectHasMoved(t *testing.T) {
+func TestRelease4InfoKeepsChunksUnlessRedirectMoved(t *testing.T) {
 	line := func(hashed string) string { return fmt.Sprintf("%016x-%d", xxhash.Sum64String(hashed), objectBytes) }
 	released := objects.Info{Size: objectBytes, Version: line(`"1" /old `) + "\n" + line(`"1" `)}
 	for name, location := range map[string]func() string{

@@ -54,7 +54,7 @@ func wantNotFound(t testing.TB, v node.Value, err error) {
 	}
 }
 
-func TestASpecThatNamesNoOriginIsRefusedWithTheForms(t *testing.T) {
+func TestInvalidSpecErrorListsValidForms(t *testing.T) {
 	for spec, want := range map[string]string{
 		"":                           origin.Specs,
 		"redis://x":                  origin.Specs,

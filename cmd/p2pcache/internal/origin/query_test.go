@@ -11,7 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/objects"
 )
 
-func TestAKeptQueryJoinsThatOfTheTemplate(t *testing.T) {
+func TestKeptQueryMergesWithTemplateQuery(t *testing.T) {
 	echo := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { _, _ = w.Write([]byte(r.RequestURI)) }))
 	defer echo.Close()
 	for template, keys := range map[string]map[string]string{

@@ -14,7 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 )
 
-func TestTheShortestLifeOfARedirectCounts(t *testing.T) {
+func TestRedirectChainUsesShortestTTL(t *testing.T) {
 	for _, c := range []struct {
 		status        int
 		first, second string

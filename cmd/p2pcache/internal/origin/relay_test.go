@@ -147,7 +147,7 @@ func loadAll(t *testing.T, load node.Loader, key string, count int) {
 	loads.Wait()
 }
 
-func TestLoadsSurviveConnectionsThatGoSilent(t *testing.T) {
+func TestLoadsSurviveUnresponsiveConnections(t *testing.T) {
 	const timeLimit = 4 * time.Second // for 100 TLS handshakes at once, with the race detector on a busy machine
 	for name, test := range map[string]struct {
 		protocol int

@@ -118,7 +118,7 @@ func TestAPauseEndsAfterAMinute(t *testing.T) {
 	})
 }
 
-func TestAServiceThatAnswersAgainEndsItsPause(t *testing.T) {
+func TestRecoveredServiceEndsPause(t *testing.T) {
 	for _, c := range []struct {
 		status int
 		asked  time.Duration // before the pause, or after it began

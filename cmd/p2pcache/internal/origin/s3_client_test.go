@@ -20,7 +20,7 @@ import (
 
 const directoryBucket = "b--use1-az4--x-s3"
 
-func TestOnlyFieldsThatProxiesKeepAreSigned(t *testing.T) {
+func TestSignatureCoversOnlyProxySafeHeaders(t *testing.T) {
 	s3test.Setenv(t, service(t, func(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprintln(w, r.Host, r.RequestURI, r.UserAgent(), r.Header["Accept-Encoding"], r.Header["Range"], r.Header["Authorization"])
 	}).URL)

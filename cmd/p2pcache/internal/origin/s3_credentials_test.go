@@ -32,7 +32,7 @@ func TestAPublicBucketIsAskedWithoutASignature(t *testing.T) {
 	wantData(t, configured(t, origin.Config{Spec: "s3://b"}), "k", "signature:")
 }
 
-func TestASourceOfCredentialsIsAskedAtALoadAndItsFailureIsAnError(t *testing.T) {
+func TestCredentialsResolveAtLoadAndReportFailure(t *testing.T) {
 	bucketAsked := failingBucket(t, 1, 403, "AccessDenied")
 	withoutKeys(t)
 	source, sourceAsked := failing(t, 100, status(http.StatusNotFound))
@@ -47,7 +47,7 @@ func TestASourceOfCredentialsIsAskedAtALoadAndItsFailureIsAnError(t *testing.T) 
 	}
 }
 
-func TestTheOutputOfACredentialProcessIsInNoError(t *testing.T) {
+func TestErrorsOmitCredentialProcessOutput(t *testing.T) {
 	testenv.Program(t, "sh", "dash")
 	failingBucket(t, 0, 0, "")
 	withoutKeys(t)
@@ -104,7 +104,7 @@ func writeCredentials(t *testing.T, text string) {
 	}
 }
 
-func TestARequestWithAnExpiredTokenIsRepeatedEvenWithoutRetries(t *testing.T) {
+func TestExpiredTokenIsRetriedEvenWithoutRetries(t *testing.T) {
 	var valid atomic.Int64
 	tokenBucket(t, &valid, func() {})
 	load := configured(t, origin.Config{Spec: "s3://b", Retries: -1})
@@ -133,7 +133,7 @@ func TestADownloadWaitsForATokenThatIsRenewedLate(t *testing.T) {
 	}
 }
 
-func TestAFileThatIsBeingWrittenCostsNoCredentials(t *testing.T) {
+func TestPartlyWrittenFileKeepsCredentials(t *testing.T) {
 	var valid atomic.Int64
 	tokenBucket(t, &valid, func() {})
 	from, load := originOf(t, origin.Config{Spec: "s3://b"})

@@ -73,7 +73,7 @@ func TestAKeyCompletesNoDotSegmentOfTheTemplate(t *testing.T) {
 	}
 }
 
-func TestAGroupThatLeadsToAnotherPathIsRefusedAtTheStart(t *testing.T) {
+func TestPathTraversalInGroupIsRejectedAtStart(t *testing.T) {
 	for _, group := range []string{".", "..", "../private", "a/..", `a\..\b`, "%2e%2e", "..;"} {
 		from, err := origin.New(origin.Config{Spec: "http://127.0.0.1/{group}/{key}"}, zerolog.Nop())
 		if err != nil {

@@ -81,7 +81,7 @@ func status(code int) http.HandlerFunc {
 
 func cut(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }
 
-func TestWhatMayPassIsAskedAgain(t *testing.T) {
+func TestTransientErrorsAreRetried(t *testing.T) {
 	for name, c := range map[string]struct {
 		fail    http.HandlerFunc
 		times   int64
@@ -138,7 +138,7 @@ func TestARequestHasATimeLimit(t *testing.T) {
 	}
 }
 
-func TestAValueThatIsStillGoodIsNotSentAgain(t *testing.T) {
+func TestRevalidationSkipsUnchangedBody(t *testing.T) {
 	version, sent := "1", 0
 	s := service(t, func(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("ETag", `"`+version+`"`)
@@ -165,7 +165,7 @@ func TestAValueThatIsStillGoodIsNotSentAgain(t *testing.T) {
 	want("version 2", 2)
 }
 
-func TestEachValueThatTheGroupHoldsCanBeConfirmed(t *testing.T) {
+func TestEveryCachedValueCanBeRevalidated(t *testing.T) {
 	const keys = 2000
 	sent, value := 0, strings.Repeat("x", 1000)
 	s := service(t, func(w http.ResponseWriter, r *http.Request) {
@@ -188,7 +188,7 @@ func TestEachValueThatTheGroupHoldsCanBeConfirmed(t *testing.T) {
 	}
 }
 
-func TestAConfirmationUpdatesWhatItSays(t *testing.T) {
+func TestRevalidationUpdatesMetadata(t *testing.T) {
 	etag, control := `"1"`, "max-age=60"
 	s := service(t, func(w http.ResponseWriter, r *http.Request) {
 		if control != "" {
@@ -213,7 +213,7 @@ func TestAConfirmationUpdatesWhatItSays(t *testing.T) {
 	}
 }
 
-func TestWhatMustNotBeKeptIsAskedForWhole(t *testing.T) {
+func TestUncacheableValueIsFetchedUnconditionally(t *testing.T) {
 	for name, c := range map[string]struct {
 		config  origin.Config
 		control string
@@ -242,7 +242,7 @@ func TestWhatMustNotBeKeptIsAskedForWhole(t *testing.T) {
 }
 
 // Last-Modified has whole seconds. So do the times from which some servers derive ETags.
-func TestWhatMayChangeWithinTheSecondIsAskedForWhole(t *testing.T) {
+func TestJustModifiedValueIsFetchedUnconditionally(t *testing.T) {
 	sent := time.Date(2026, 1, 2, 15, 4, 5, 0, time.UTC)
 	for age, conditional := range map[time.Duration]bool{0: false, time.Second: false, 2 * time.Second: true, time.Hour: true} {
 		asked := false
@@ -320,7 +320,7 @@ func TestTheHostCanBeNamed(t *testing.T) {
 	}
 }
 
-func TestAConfigThatCannotBeIsRefused(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	const spec = "http://h/{key}"
 	for want, c := range map[string]origin.Config{
 		"the variable P2P_UNSET is not set":                                    {Headers: map[string]string{"A": "${P2P_UNSET}"}},

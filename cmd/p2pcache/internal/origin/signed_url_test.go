@@ -42,7 +42,7 @@ func signedAt(format, file string, seconds int) func() string {
 	).Replace(format))
 }
 
-func TestOnlyTheSignatureOfATargetIsNoPartOfTheVersion(t *testing.T) {
+func TestVersionIgnoresOnlyTargetSignature(t *testing.T) {
 	for name, format := range signedURLs {
 		t.Run(name, func(t *testing.T) {
 			s, g := startStore(t, redirecting(signedAt(format, "old", 0)))

@@ -32,7 +32,7 @@ func savePEM(t *testing.T, path, text string) string {
 	return path
 }
 
-func TestTLSFilesAreReadAsPeopleSaveThem(t *testing.T) {
+func TestTLSFilesLoadInCommonEncodings(t *testing.T) {
 	ca := certstest.NewAuthority(t)
 	s := startHTTPS(t, ca.Issue(t, t.TempDir(), 1), echoClient, requireCertificate)
 	files := ca.Issue(t, t.TempDir(), 2)
@@ -52,7 +52,7 @@ func TestTLSFilesAreReadAsPeopleSaveThem(t *testing.T) {
 	}
 }
 
-func TestTLSOptionsThatCannotWorkAreErrors(t *testing.T) {
+func TestInvalidTLSOptionsAreRejected(t *testing.T) {
 	ca := certstest.NewAuthority(t)
 	good := ca.Issue(t, t.TempDir(), 1)
 	other := ca.Issue(t, t.TempDir(), 2)

@@ -268,7 +268,7 @@ func TestTLSFailureNamesItsRemedyAndIsNotRetried(t *testing.T) {
 }
 
 // With TLS 1.3, the handshake succeeds for the client, and the server rejects it afterwards.
-func TestTLSRejectionAfterTheHandshakeNamesTheClientCertificate(t *testing.T) {
+func TestTLSLateRejectionNamesClientCertificate(t *testing.T) {
 	files := certstest.NewAuthority(t).Issue(t, t.TempDir(), 1)
 	for name, s := range map[string]*httpsServer{
 		"an alert":             startHTTPS(t, files, echoClient, requireCertificate),

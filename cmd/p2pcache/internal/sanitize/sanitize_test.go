@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 )
 
-func TestALineShowsWhatWouldControlATerminal(t *testing.T) {
+func TestLineEscapesControlCharacters(t *testing.T) {
 	for text, want := range map[string]string{
 		"":           "",
 		"Tom":        "Tom",

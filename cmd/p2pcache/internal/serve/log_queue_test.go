@@ -96,7 +96,7 @@ func (d *disk) Write(b []byte) (int, error) {
 	return d.content.Write(b)
 }
 
-func TestLinesThatAFullDiskRefusedAreReportedLater(t *testing.T) {
+func TestLinesLostToFullDiskAreReportedLater(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var out disk
 		log := serve.OpenLog(&out, "json")

@@ -40,7 +40,7 @@ func TestOriginCertificatesAreWatchedWithoutLoads(t *testing.T) {
 	})
 }
 
-func TestOriginTLSFilesThatCannotBeUsedAreAProblem(t *testing.T) {
+func TestUnusableOriginTLSFilesAreAProblem(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		authority := certstest.NewAuthority(t)
 		dir := t.TempDir()

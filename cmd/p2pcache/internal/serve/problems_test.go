@@ -104,7 +104,7 @@ func TestTheProblemOfAReloadShowsNoSecret(t *testing.T) {
 	}
 }
 
-func TestAChangeThatNeedsARestartIsAProblemUntilItIsReverted(t *testing.T) {
+func TestPendingRestartIsAProblemUntilReverted(t *testing.T) {
 	path := save(t, filepath.Join(t.TempDir(), "conf.yaml"), oneGroup)
 	reload := serve.ReloadProblems(t, "--config", path)
 	save(t, path, "groups: {a: '1MiB,replicas=2'}\nweight: 2")
@@ -126,7 +126,7 @@ func TestGroupsAboveTheMemoryLimitAreAProblem(t *testing.T) {
 	wantProblem(t, reload(), "memory-overcommitted", "")
 }
 
-func TestAMemberThatPeersOmitsHasAProblem(t *testing.T) {
+func TestMemberMissingFromPeersIsAProblem(t *testing.T) {
 	reload := serve.ReloadProblems(t, "--peers", "http://"+silentPort(t))
 	wantProblem(t, reload(), "not-in-peers", "--peers does not list this member")
 }

@@ -46,7 +46,7 @@ func silentPort(t testing.TB) string {
 	return l.Addr().String()
 }
 
-func TestANodeThatHasJoinedDoesNotSayThatItIsAlone(t *testing.T) {
+func TestJoinedNodeDoesNotLogStandalone(t *testing.T) {
 	t.Parallel()
 	for _, members := range []int{1, 2} {
 		var logs output
@@ -60,7 +60,7 @@ func TestANodeThatHasJoinedDoesNotSayThatItIsAlone(t *testing.T) {
 	}
 }
 
-func TestASeedThatIsTheHTTPPortOfAMemberIsTold(t *testing.T) {
+func TestSeedWithHTTPPortIsDiagnosed(t *testing.T) {
 	t.Parallel()
 	seed, n := nodetest.Start(t, 1)[0], nodetest.Start(t, 1)[0]
 	const want = "HTTP, not gossip; --join needs the seed's --gossip address"
@@ -76,7 +76,7 @@ func TestASeedThatIsTheHTTPPortOfAMemberIsTold(t *testing.T) {
 	}
 }
 
-func TestOfTooManySeedsTheFirstAreTriedAndTheOthersNamed(t *testing.T) {
+func TestExcessSeedsAreSkippedAndNamed(t *testing.T) {
 	t.Parallel()
 	var seeds []string
 	for i := range node.MaxSeeds + 2 {

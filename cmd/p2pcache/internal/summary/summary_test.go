@@ -35,7 +35,7 @@ func member(name string, stats *pages.Stats) pages.MemberStats {
 	return pages.MemberStats{Member: pages.Member{Name: name}, Share: 0.5, Stats: stats}
 }
 
-func TestSinceEachMemberBegan(t *testing.T) {
+func TestTotalsSinceMemberStart(t *testing.T) {
 	members, all := summary.Of(cluster(0, member("one", counted(1, 100)), member("two", counted(1, 300))), nil, "")
 	if len(members) != 2 || members[0].Gets != 200 || members[1].Gets != 600 || all.Gets != 800 || all.Loads != 80 || all.HitRatio != 0.9 {
 		t.Errorf("%+v, all %+v", members, all)

@@ -89,7 +89,7 @@ func TestTheScreenFollowsTheCluster(t *testing.T) {
 	}
 }
 
-func TestALookThatTellsNothingNewIsPassedOver(t *testing.T) {
+func TestUnchangedSampleIsSkipped(t *testing.T) {
 	cfg := top.Config{Interval: time.Millisecond, Looks: 2, Look: func(context.Context) (*pages.Cluster, error) { return moment(1), nil }}
 	m, cmd := look(t, top.New(cfg, moment(0)), top.New(cfg, moment(0)).Init())
 	m, cmd = look(t, m, cmd)
@@ -99,7 +99,7 @@ func TestALookThatTellsNothingNewIsPassedOver(t *testing.T) {
 	}
 }
 
-func TestItEndsAfterSoManyLooks(t *testing.T) {
+func TestEndsAfterSampleCount(t *testing.T) {
 	cfg := top.Config{Interval: time.Millisecond, Looks: 1, Look: func(context.Context) (*pages.Cluster, error) { return moment(1), nil }}
 	m := top.New(cfg, moment(0))
 	if _, cmd := m.Update(m.Init()()); cmd == nil || cmd() != tea.Quit() {

@@ -25,7 +25,7 @@ func start(t testing.TB) *traces.Tracer {
 	})
 }
 
-func TestNothingIsTracedUnlessTheEnvironmentAsksForIt(t *testing.T) {
+func TestTracingIsOffUnlessEnvironmentEnablesIt(t *testing.T) {
 	t.Setenv("OTEL_EXPORTER_OTLP_ENDPOINT", "")
 	if start(t) != nil {
 		t.Error("traced without an endpoint")

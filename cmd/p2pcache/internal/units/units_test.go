@@ -6,7 +6,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/units"
 )
 
-func TestSizesAreReadAsPeopleWriteThem(t *testing.T) {
+func TestSizesParseInCommonFormats(t *testing.T) {
 	for text, want := range map[string]uint64{
 		"1000000": 1e6, "1,000,000": 1e6, "64MiB": 64 << 20, "64 MiB": 64 << 20, " 64 mib ": 64 << 20, "64Mi": 64 << 20, "64MB": 64e6, "64M": 64e6,
 		"1.5GiB": 3 << 29, "1,024 KiB": 1 << 20, "5 B": 5,

@@ -29,7 +29,7 @@ func TestMergeKeysAddWhatIsNotThere(t *testing.T) {
 	}
 }
 
-func TestAMistakeHasItsLineAndWhatToDo(t *testing.T) {
+func TestErrorHasLineAndRemedy(t *testing.T) {
 	for text, want := range map[string]string{
 		"a: b\nc:\n\td: e\n":          "line 3: YAML does not allow tabs for indentation; use spaces",
 		"a: 1\nb:\u00a02\nc: 3\n":     "line 2: found a no-break space; replace it with a regular space",
@@ -75,7 +75,7 @@ func TestAnUnusualSpaceIsNamedOnlyIfItIsTheCause(t *testing.T) {
 	}
 }
 
-func TestMergeKeysCannotMakeMuchOfAFile(t *testing.T) {
+func TestMergeKeyExpansionIsBounded(t *testing.T) {
 	var text strings.Builder
 	text.WriteString("a0: &a0 {x: 1}\n")
 	for i := range 30 {
