@@ -52,7 +52,7 @@ func TestConfigFromEnvOpensOnlyThePortsThatItNeeds(t *testing.T) {
 	}
 }
 
-func TestConfigFromEnvNamesTheVariableThatIsWrong(t *testing.T) {
+func TestConfigFromEnvNamesInvalidVariable(t *testing.T) {
 	for variables, want := range map[string]string{
 		"LISTEN=:9999|INSECURE=true":           "set P2PCACHE_SECRET_FILE",
 		"CLIENT_LISTEN=:9999":                  "P2PCACHE_CLIENT_LISTEN :9999 can be reached",

@@ -8,7 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-func TestConfigThatCannotWorkIsRefused(t *testing.T) {
+func TestInvalidConfigIsRejected(t *testing.T) {
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func TestCheckRefusesWhatNewRefuses(t *testing.T) {
 	}
 }
 
-func TestCheckLeavesOutWhatDependsOnTheMachine(t *testing.T) {
+func TestCheckSkipsMachineDependentSettings(t *testing.T) {
 	for _, cfg := range []node.Config{
 		{Listen: "0.0.0.0:9999", Gossip: "0.0.0.0:7946", Insecure: true},
 		{Listen: "[::]:9999", Gossip: "0.0.0.0:7946", Insecure: true},

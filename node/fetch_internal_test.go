@@ -10,7 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
-func TestFetchTakesTheNextStepThatFitsTheReply(t *testing.T) {
+func TestFetchNextStepFollowsReply(t *testing.T) {
 	for name, test := range map[string]struct {
 		exchange
 		want step
@@ -43,7 +43,7 @@ func TestFetchTakesTheNextStepThatFitsTheReply(t *testing.T) {
 }
 
 // The reply is that of a slow load. It includes the write that had overtaken the first reply.
-func TestFetchAsksAgainIfOnlyANewWriteHasOvertakenTheReply(t *testing.T) {
+func TestFetchRetriesIfOnlyNewWriteOvertookReply(t *testing.T) {
 	n, err := New(Config{})
 	if err != nil {
 		t.Fatal(err)

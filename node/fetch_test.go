@@ -8,7 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestAMemberKeepsWhatItLoadsIfItBecameTheOwnerDuringTheFetch(t *testing.T) {
+func TestFetchKeepsLoadAfterBecomingOwner(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	load := func(context.Context, string) (node.Value, error) { return node.Value{}, nil }
 	g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: load})[0]

@@ -26,7 +26,7 @@ func TestCheckGroupRefusesWhatNewGroupRefuses(t *testing.T) {
 	}
 }
 
-func TestGroupConfigThatCannotWorkIsRefused(t *testing.T) {
+func TestInvalidGroupConfigIsRejected(t *testing.T) {
 	n, err := node.New(node.Config{})
 	if err != nil {
 		t.Fatal(err)

@@ -204,7 +204,7 @@ func readTenant(ctx context.Context, _ string) (node.Value, error) {
 	return node.Value{Data: []byte(tenant)}, nil
 }
 
-func TestALoaderThatReadsItsCallersValueGetsOneWarning(t *testing.T) {
+func TestLoaderReadingCallerContextWarnsOnce(t *testing.T) {
 	withLog(t, node.Config{}, func(t *testing.T, n *logged) {
 		orders := n.group("orders", node.GroupConfig{Load: readTenant})
 		missAtOnce(t.Context(), orders, 5)

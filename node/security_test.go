@@ -38,7 +38,7 @@ func TestWrongClientTokensChangeNothing(t *testing.T) {
 	}
 }
 
-func TestFIPSOnlyRefusesWhatItCannotProtect(t *testing.T) {
+func TestFIPSOnlyRejectsUnprotectableConfig(t *testing.T) {
 	testenv.FIPSOnly(t, func() {
 		for want, cfg := range map[string]node.Config{
 			"fips140=only": {Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Secret: []byte("a secret that is long enough")},

@@ -7,7 +7,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-func TestStatsHaveWhatIsAddedUntilItIsRemoved(t *testing.T) {
+func TestStatsIncludeAddedSourceUntilRemoved(t *testing.T) {
 	n, err := node.New(node.Config{})
 	if err != nil {
 		t.Fatal(err)

@@ -34,7 +34,7 @@ func parseCore(t *testing.T) (*token.FileSet, []*ast.File) {
 	return positions, files
 }
 
-func TestStyleAnIfHeaderHasOnlyWhatItsConditionNeeds(t *testing.T) {
+func TestStyleIfInitServesItsCondition(t *testing.T) {
 	testenv.SkipUnderRace(t, "it has one goroutine")
 	positions, files := parseCore(t)
 	for _, file := range files {

@@ -68,7 +68,7 @@ func TestAGetEndsWithItsContext(t *testing.T) {
 	}
 }
 
-func TestAGetterGoesOnWithoutItsCallersForTenSeconds(t *testing.T) {
+func TestGetterOutlivesCallersByTenSeconds(t *testing.T) {
 	t.Parallel()
 	ctx, leave := context.WithCancel(t.Context())
 	began, ended := time.Now(), make(chan time.Duration)
@@ -131,7 +131,7 @@ func TestAGroupStaysWithinItsSize(t *testing.T) {
 }
 
 // Here each key is owned by this process or by a peer that is a PeerPicker's.
-func TestSomeOfWhatPeersReturnIsKept(t *testing.T) {
+func TestSomePeerValuesAreCached(t *testing.T) {
 	for _, p := range startAll(t, 2, program{Mount: "/cache/", Sender: "me"}) {
 		for range 5 {
 			getAll(t, []*process{p})

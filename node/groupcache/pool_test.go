@@ -68,7 +68,7 @@ func TestProcessesLoadEachKeyOnce(t *testing.T) {
 	}
 }
 
-func TestProcessesThatRequireEncryptionDoNotUseGroupcachesProtocol(t *testing.T) {
+func TestRequiredEncryptionDisablesGroupcacheProtocol(t *testing.T) {
 	processes := startAll(t, 2, program{Mount: "/cache/", Sender: "me", Secret: "the secret"})
 	getAll(t, processes)
 	for _, p := range processes {
@@ -106,7 +106,7 @@ func TestAProcessOutsideOfTheListOnlyAsks(t *testing.T) {
 	}
 }
 
-func TestTheGettersOwnErrorIsReturnedWhoeverOwnsTheKey(t *testing.T) {
+func TestGetterErrorIsReturnedForAnyOwner(t *testing.T) {
 	for _, p := range startAll(t, 2, program{Mount: "default"}) {
 		if got := p.page(t, "/get?key=missing"); got != "missing: true" {
 			t.Error(got)
@@ -114,7 +114,7 @@ func TestTheGettersOwnErrorIsReturnedWhoeverOwnsTheKey(t *testing.T) {
 	}
 }
 
-func TestTheRestServesWhatADeadProcessOwned(t *testing.T) {
+func TestSurvivorsServeKeysOfDeadProcess(t *testing.T) {
 	processes := startAll(t, 3, program{Mount: "default"})
 	getAll(t, processes)
 	processes[0].kill()
@@ -137,7 +137,7 @@ func TestTheNodeRemovesKeysEverywhere(t *testing.T) {
 	}
 }
 
-func TestAProcessThatLeavesHandsOverWhatItHolds(t *testing.T) {
+func TestLeavingProcessHandsOffEntries(t *testing.T) {
 	processes := startAll(t, 3, program{Mount: "default"})
 	getAll(t, processes)
 	processes[0].page(t, "/leave")

@@ -105,7 +105,7 @@ func TestAClientGetsManyKeysAtOnce(t *testing.T) {
 	})
 }
 
-func TestTheOriginsTextReachesClientsWhereThatIsWanted(t *testing.T) {
+func TestOriginErrorTextReachesClientsIfEnabled(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	o := &origin{answer: func(context.Context, string) (node.Value, error) { return node.Value{}, errors.New("table is gone") }}
 	nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, ExposeErrors: true})

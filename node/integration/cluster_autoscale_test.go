@@ -150,7 +150,7 @@ func scaleOutAndIn(t *testing.T, s simulation, members int) {
 	c.check()
 }
 
-func TestThreeMembersBecomeManyAndThreeAgain(t *testing.T) {
+func TestClusterScalesOutAndBackIn(t *testing.T) {
 	for _, size := range testenv.First(1, []int{9, 15, 60}) {
 		simulate(t, func(t *testing.T, s simulation) { scaleOutAndIn(t, s, size) })
 	}
@@ -199,7 +199,7 @@ func TestNoWriteWaitsForATimeoutInASurgeDeploy(t *testing.T) {
 }
 
 // Each former member has entries for the joiner, but only one of them can have a given key.
-func TestAJoinerAsksAndTellsOnlyTheFormerHolderOfAKey(t *testing.T) {
+func TestJoinerContactsOnlyFormerHolder(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 8, 400, 1, time.Millisecond)
 		for _, p := range c.pods() {
@@ -307,7 +307,7 @@ func TestACopyDoesNotReplaceABackup(t *testing.T) {
 	})
 }
 
-func TestMembersThatLackAGroupDoNotCountAsItsBackups(t *testing.T) {
+func TestMembersWithoutGroupAreNotBackups(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 6, 300, 2, time.Millisecond)
@@ -338,7 +338,8 @@ func writeOrRemove(t *testing.T, g *node.Group, key string, choice, round int) (
 	return value
 }
 
-func TestBackupsGoWithoutBeingSentAgainOnceTheNewcomersHaveRunForAWhile(t *testing.T) {
+// They are not sent again first.
+func TestBackupsAreDroppedOnceJoinersAreStable(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 2, 200, 2, time.Millisecond)
@@ -365,7 +366,7 @@ func TestBackupsGoWithoutBeingSentAgainOnceTheNewcomersHaveRunForAWhile(t *testi
 }
 
 // The sender does not know yet of another joiner, which has taken this one's place.
-func TestAJoinerGetsTheWritesOfAnEntryThatWasSentToItByMistake(t *testing.T) {
+func TestJoinerGetsWritesOfMisdirectedEntry(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(2)
 		owner := nodetest.Group(t, nodes, "scores", node.GroupConfig{})[0]
@@ -387,7 +388,7 @@ func TestAJoinerGetsTheWritesOfAnEntryThatWasSentToItByMistake(t *testing.T) {
 
 // The successor has got the new values before the journal, so none of its writes is news. The
 // journal of another group is lost.
-func TestJournalMemberThatIsReplacedInAPartitionPassesOnAllThatItHasJournaled(t *testing.T) {
+func TestJournalIsPassedOnWhenReplacedInPartition(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := newShop(s, 2, 100, 1, time.Millisecond)
 		writer, cutOff := c.pods()[0], c.pods()[1]

@@ -20,7 +20,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestANodeWhoseNameIsTakenOwnsNothing(t *testing.T) {
+func TestNodeWithDuplicateNameOwnsNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		a := s.node("a")
 		b := s.restart("b", a.Self().GossipAddr)
@@ -49,7 +49,7 @@ func TestANodeWhoseNameIsTakenOwnsNothing(t *testing.T) {
 }
 
 // The others wrote while the node was alone, and do not send it later writes either.
-func TestANodeWhoseNameIsTakenServesNothingOld(t *testing.T) {
+func TestNodeWithDuplicateNameServesNothingStale(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -80,7 +80,7 @@ func (s simulation) stray(logs *logBuffer) *node.Node {
 }
 
 // With a single other member, no third one can tell which of the two is at fault.
-func TestANodeThatNobodyReachesHarmsNobody(t *testing.T) {
+func TestUnreachableNodeHarmsNoMember(t *testing.T) {
 	for _, tt := range testenv.First(1, []struct {
 		members int
 		older   bool // the node that nobody reaches has started first
@@ -150,7 +150,7 @@ func TestANodeThatNobodyReachesHarmsNobody(t *testing.T) {
 }
 
 // Here a node that was alone holds entries when it joins others that cannot reach it.
-func TestANodeOffTheRingGivesAwayWhatItHolds(t *testing.T) {
+func TestNodeOffRingHandsOffEntries(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "kept", node.GroupConfig{})
@@ -171,7 +171,7 @@ func TestANodeOffTheRingGivesAwayWhatItHolds(t *testing.T) {
 	})
 }
 
-func TestASetIsKeptWhileItIsOpenWhetherOthersKnowTheNode(t *testing.T) {
+func TestSetIsKeptWhileJoinIsUnconfirmed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		n := s.start(1)[0]
 		g := newGroup(t, n, "scores", node.GroupConfig{})
@@ -183,7 +183,7 @@ func TestASetIsKeptWhileItIsOpenWhetherOthersKnowTheNode(t *testing.T) {
 	})
 }
 
-func TestALoadIsKeptWhileItIsOpenWhetherOthersKnowTheNode(t *testing.T) {
+func TestLoadIsKeptWhileJoinIsUnconfirmed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		o := echo()
@@ -200,7 +200,7 @@ func TestALoadIsKeptWhileItIsOpenWhetherOthersKnowTheNode(t *testing.T) {
 	})
 }
 
-func TestNothingThatIsSetIsLostWhileTheFirstOthersCome(t *testing.T) {
+func TestSetsSurviveFirstJoins(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(1)
 		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})[0]
@@ -230,7 +230,7 @@ func TestNothingThatIsSetIsLostWhileTheFirstOthersCome(t *testing.T) {
 
 // A node that has just met others has no view of them until it is clear whether it will be on the
 // ring itself.
-func TestANodeThatHasMetOthersAsksThemWhoeverReachesIt(t *testing.T) {
+func TestJoinerAsksPeersBeforeEnteringRing(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		o := echo()
@@ -297,7 +297,7 @@ func TestAColdStartDoesNotStormTheOrigin(t *testing.T) {
 }
 
 // Seeds may be down when a node starts. It then serves alone, until it finds them.
-func TestANodeThatWasUsedAloneServesNothingOldAfterJoining(t *testing.T) {
+func TestStandaloneNodeServesNothingStaleAfterJoin(t *testing.T) {
 	for _, members := range []int{1, 2, 3} {
 		t.Run(fmt.Sprint(members), func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -318,7 +318,7 @@ func TestANodeThatWasUsedAloneServesNothingOldAfterJoining(t *testing.T) {
 	}
 }
 
-func TestMembersThatWereUsedAloneForAMomentTrustWhatTheyAreGiven(t *testing.T) {
+func TestBrieflyStandaloneMembersAcceptHandoff(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		o, keys := echo(), testKeys(300)
 		nodes, groups, cfg := s.loaded(3, o, keys)
@@ -342,7 +342,7 @@ func TestMembersThatWereUsedAloneForAMomentTrustWhatTheyAreGiven(t *testing.T) {
 
 // A write to a member off the ring may be lost, and no log has it. That member may be on its own
 // ring already. If it had taken the value of an earlier write, it would serve that.
-func TestAMemberThatIsAboutToEnterTheRingIsSentNoValues(t *testing.T) {
+func TestJoinerGetsNoValuesBeforeEnteringRing(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		stay, name := nodes[:2], nodes[2].Self().Name

@@ -11,7 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestOwnersAreTheSameOnEveryNodeAndTheSecondTakesOver(t *testing.T) {
+func TestOwnersAgreeAndSecondTakesOver(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		for _, key := range testKeys(100) {
@@ -61,7 +61,7 @@ func TestAMemberThatDiesIsLostWithinThreeSeconds(t *testing.T) {
 	})
 }
 
-func TestAMemberThatIsLeftOutByHandIsNotLost(t *testing.T) {
+func TestManuallyRemovedPeerIsNotLost(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		n, other := s.node(""), s.node("")
 		for _, peers := range [][]string{{other.Self().HTTPAddr}, nil} {
@@ -75,7 +75,7 @@ func TestAMemberThatIsLeftOutByHandIsNotLost(t *testing.T) {
 	})
 }
 
-func TestPeersSetByHand(t *testing.T) {
+func TestStaticPeers(t *testing.T) {
 	var nodes []*node.Node
 	var urls []string
 	for range 3 {
@@ -114,7 +114,7 @@ func TestPeersSetByHand(t *testing.T) {
 	mustEcho(t, groups[1], testKeys(100))
 }
 
-func TestNodesThatAreSetByTheNamesOfTheirHostsAgreeOnTheRing(t *testing.T) {
+func TestPeersSetByHostNameAgreeOnRing(t *testing.T) {
 	for name, cfg := range map[string]node.Config{
 		"on one address":   {Listen: "localhost:0"},
 		"on all addresses": {Listen: ":0", Advertise: "192.0.2.1", Insecure: true},
@@ -142,7 +142,7 @@ func TestNodesThatAreSetByTheNamesOfTheirHostsAgreeOnTheRing(t *testing.T) {
 	}
 }
 
-func TestPeersThatAreMissingFromAListForAMomentHideNothing(t *testing.T) {
+func TestBrieflyUnlistedPeersHideNothing(t *testing.T) {
 	var nodes []*node.Node
 	var urls []string
 	for range 3 {

@@ -96,7 +96,7 @@ var notCompared = strings.Fields(`
 	RequestContext TraceParent Fallback Logger BeforeClose FieldNames OpaqueKeys
 	Gateway Replicas GossipProfile`)
 
-func TestEachSettingIsKnownToDifferOrToBeEqual(t *testing.T) {
+func TestEverySettingIsClassifiedAsSharedOrLocal(t *testing.T) {
 	listed := map[string]int{}
 	for name := range mayDiffer {
 		listed[name]++
@@ -116,7 +116,7 @@ func TestEachSettingIsKnownToDifferOrToBeEqual(t *testing.T) {
 	}
 }
 
-func TestARollingRestartThatChangesASettingKeepsThePromises(t *testing.T) {
+func TestRollingSettingChangeKeepsGuarantees(t *testing.T) {
 	for name, change := range testenv.Only(mayDiffer, "Load") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -135,7 +135,7 @@ func TestARollingRestartThatChangesASettingKeepsThePromises(t *testing.T) {
 	}
 }
 
-func TestAMemberThatDiffersInWhatMustBeEqualIsRefusedAndLogged(t *testing.T) {
+func TestMismatchedSharedSettingIsRejectedAndLogged(t *testing.T) {
 	for name, c := range testenv.Only(mustBeEqual, "Secret") {
 		for which, edits := range map[string][2]edit{"the joiner": {unchanged, c.edit}, "the others": {c.edit, unchanged}} {
 			t.Run(name+" of "+which, func(t *testing.T) {
@@ -164,7 +164,7 @@ func TestMembersWithDifferentBasePathsExchangeLongKeys(t *testing.T) {
 	})
 }
 
-func TestALoadForAnOwnerWithoutAnOriginIsNotSharedWithGetsAfterAWrite(t *testing.T) {
+func TestLoadForOriginlessOwnerIsNotSharedAfterWrite(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, o := s.start(2), new(origin)
 		o.answer = func(ctx context.Context, _ string) (node.Value, error) {

@@ -44,7 +44,7 @@ func TestMembersMeetUnderTheirBasePath(t *testing.T) {
 const longest = time.Duration(math.MaxInt64)
 
 // The fields are found by reflection, so that a new duration is tested too.
-func TestTheLongestDurationMeansVeryLongInEachSetting(t *testing.T) {
+func TestMaxDurationWorksInEverySetting(t *testing.T) {
 	for _, field := range reflect.VisibleFields(reflect.TypeFor[node.GroupConfig]()) {
 		if field.Type != reflect.TypeFor[time.Duration]() || field.Name == "OriginLag" { // that has a limit
 			continue
@@ -60,7 +60,7 @@ func TestTheLongestDurationMeansVeryLongInEachSetting(t *testing.T) {
 	}
 }
 
-func TestTheLongestDurationMeansVeryLongInCalls(t *testing.T) {
+func TestMaxDurationWorksInCalls(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3, func(_ int, cfg *node.Config) { cfg.DrainTimeout = longest })
 		o := &origin{answer: func(ctx context.Context, key string) (node.Value, error) {

@@ -190,7 +190,7 @@ func (c *proxiedCluster) endure(a attack) {
 	c.forget()
 }
 
-func TestEncryptionAcceptsNothingThatAProxyHasAltered(t *testing.T) {
+func TestEncryptionRejectsTamperedData(t *testing.T) {
 	// Only in simulated time is it certain that a request does not fail because the machine is
 	// slow. Real sockets take other paths for reads and writes.
 	for _, setup := range testenv.First(1, []proxiedSetup{
@@ -214,7 +214,7 @@ func TestEncryptionAcceptsNothingThatAProxyHasAltered(t *testing.T) {
 }
 
 // This is the control: the flipped bits are those of a value.
-func TestEncryptionOffAcceptsAValueThatAProxyHasAltered(t *testing.T) {
+func TestEncryptionOffAcceptsTamperedValue(t *testing.T) {
 	proxiedSetup{setting: node.EncryptionOff}.run(t, 2, func(t *testing.T, c *proxiedCluster) {
 		sender, owner := c.members[0], c.members[1]
 		key := owner.newKey(owner.single, 0)
@@ -228,7 +228,7 @@ func TestEncryptionOffAcceptsAValueThatAProxyHasAltered(t *testing.T) {
 	})
 }
 
-func TestEncryptionAutoNamesAMemberWhoseUpgradesAreBlocked(t *testing.T) {
+func TestEncryptionAutoReportsBlockedUpgrades(t *testing.T) {
 	for _, static := range []bool{false, true} {
 		for _, blockade := range blockades {
 			proxiedSetup{setting: node.EncryptionAuto, static: static}.run(t, 2, func(t *testing.T, c *proxiedCluster) {
@@ -280,7 +280,7 @@ func (c *proxiedCluster) wantPlainHTTPToBeSigned(blockade attack) {
 	}
 }
 
-func TestEncryptionRequiredSendsNothingToAMemberWhoseUpgradesAreBlocked(t *testing.T) {
+func TestEncryptionRequiredSendsNothingWithoutUpgrade(t *testing.T) {
 	for _, static := range []bool{false, true} {
 		proxiedSetup{setting: node.EncryptionRequired, static: static}.run(t, 2, func(t *testing.T, c *proxiedCluster) {
 			sender, owner := c.members[0], c.members[1]
@@ -312,7 +312,7 @@ func TestEncryptionRequiredSendsNothingToAMemberWhoseUpgradesAreBlocked(t *testi
 }
 
 // A flipped bit may block the upgrade, as in the name of the protocol. The client must say so then.
-func TestEncryptionIsNotLostSilentlyByAnyFlippedBitOfAnUpgrade(t *testing.T) {
+func TestEncryptionHasNoSilentDowngradeOnBitFlip(t *testing.T) {
 	const longestHeader = 300
 	proxiedSetup{setting: node.EncryptionAuto, static: true}.run(t, 1, func(t *testing.T, c *proxiedCluster) {
 		m := c.members[0]
@@ -332,7 +332,7 @@ func TestEncryptionIsNotLostSilentlyByAnyFlippedBitOfAnUpgrade(t *testing.T) {
 	})
 }
 
-func TestEncryptionAppliesNoConnectionThatAProxyReplays(t *testing.T) {
+func TestEncryptionRejectsReplayedConnection(t *testing.T) {
 	for _, static := range []bool{false, true} {
 		proxiedSetup{static: static, loopback: true}.run(t, 2, func(t *testing.T, c *proxiedCluster) {
 			sender, owner := c.members[0], c.members[1]

@@ -274,7 +274,8 @@ func TestEncryptionFailsNoRequestWhileTheSecretIsRotated(t *testing.T) {
 	}
 }
 
-func TestEncryptionChangesInARollingRestartWithoutAFailedRequest(t *testing.T) {
+// No request may fail.
+func TestEncryptionChangesInRollingRestart(t *testing.T) {
 	// Each setting is followed by each other one.
 	settings := []node.Encryption{
 		node.EncryptionAuto, node.EncryptionRequired, node.EncryptionOff, node.EncryptionAuto,
@@ -432,7 +433,7 @@ func TestEncryptionLetsDistantMembersFormACluster(t *testing.T) {
 }
 
 // A member that has failed, or is off the ring, is still sent writes for a while.
-func TestEncryptionStatsNameAMemberForAsLongAsItIsSentWrites(t *testing.T) {
+func TestEncryptionStatsListMemberWhileItGetsWrites(t *testing.T) {
 	proxiedSetup{}.run(t, 2, func(t *testing.T, c *proxiedCluster) {
 		sender, owner := c.members[0], c.members[1]
 		c.setAlteration(blockades[0].alter)

@@ -16,7 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestErrorsAreTheSameOnEveryNodeAndAreNotLoadedAgain(t *testing.T) {
+func TestErrorsMatchOnAllNodesWithoutReload(t *testing.T) {
 	nodes := nodetest.Start(t, 3)
 	for name, test := range map[string]struct {
 		answer func(ctx context.Context) (node.Value, error)
@@ -59,7 +59,7 @@ func TestTheOriginsTextReachesPeers(t *testing.T) {
 	}
 }
 
-func TestThisPackagesErrorsOfALoaderAreTheOrigins(t *testing.T) {
+func TestNodeErrorsFromLoaderBecomeOriginErrors(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	for name, err := range map[string]error{
 		"too large": node.ErrTooLarge, "closed": node.ErrClosed, "unknown group": node.ErrUnknownGroup, "cancelled": context.Canceled,
@@ -109,7 +109,7 @@ func TestAProgramsOwnErrorsAreFoundOnEveryMember(t *testing.T) {
 	}
 }
 
-func TestErrorsThatMembersCannotTellApartAreRefused(t *testing.T) {
+func TestIndistinguishableErrorsAreRejected(t *testing.T) {
 	for _, known := range [][]error{{nil}, {io.EOF, nil}, {io.EOF, errors.New("EOF")}} {
 		if err := node.CheckGroup("scores", node.GroupConfig{Errors: known}); err == nil || !strings.Contains(err.Error(), "Errors[") {
 			t.Errorf("%v: %v", known, err)

@@ -13,7 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestFetchTriesAStoppedPeerOnceAndLoadsItsKeysOnce(t *testing.T) {
+func TestFetchTriesStoppedPeerOnceAndLoadsOnce(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stopped := s.fixedPeers(4)
 		o := echo()
@@ -67,7 +67,7 @@ func TestFetchIsAnsweredByReplicasForAStoppedOwner(t *testing.T) {
 	})
 }
 
-func TestFetchOnANodeThatIsCutOffKeepsNothingInPlaceOfTheOthers(t *testing.T) {
+func TestFetchOnIsolatedNodeDoesNotOwnPeerKeys(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.stoppablePeers(4)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
@@ -117,7 +117,7 @@ func TestFetchHedgesWithFewExtraRequests(t *testing.T) {
 	})
 }
 
-func TestFetchKeepsValuesForAPeerThatGetsThemWhenItAnswersAgain(t *testing.T) {
+func TestFetchHandsOffValuesToRecoveredPeer(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stopped := s.fixedPeers(3)
 		o := echo()
@@ -171,7 +171,8 @@ func TestFetchStillAsksAPeerThatIsSlow(t *testing.T) {
 	})
 }
 
-func TestFetchLoadsTheKeysOfAnOwnerThatDiesOnceAndNoGetFails(t *testing.T) {
+// Its keys are loaded once, and no Get fails.
+func TestFetchFailsOverFromDeadOwner(t *testing.T) {
 	for _, replicas := range []int{1, 2} {
 		t.Run(fmt.Sprintf("replicas=%d", replicas), func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -201,7 +202,7 @@ func TestFetchLoadsTheKeysOfAnOwnerThatDiesOnceAndNoGetFails(t *testing.T) {
 	}
 }
 
-func TestFetchLetsAValueExpireThatItLoadsInPlaceOfALiveOwner(t *testing.T) {
+func TestFetchExpiresValueLoadedForLiveOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(2)
 		var state atomic.Value

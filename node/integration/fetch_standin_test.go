@@ -11,7 +11,8 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-func TestFetchDropsWhatItLoadedInPlaceOfASlowOwnerIfTheKeyMoves(t *testing.T) {
+// The value was loaded in place of a slow owner.
+func TestFetchDropsFailoverValueIfKeyMoves(t *testing.T) {
 	for name, move := range map[string]func(*fleet, *pod){
 		"crash": func(f *fleet, owner *pod) { f.crash(owner) },
 		"leave": func(_ *fleet, owner *pod) { _ = owner.Leave(context.Background()) }, // it may time out

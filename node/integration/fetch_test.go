@@ -45,7 +45,7 @@ func TestGetLoadsAKeyOnceInTheWholeCluster(t *testing.T) {
 	})
 }
 
-func TestFetchPassesOverAMemberWithoutTheGroup(t *testing.T) {
+func TestFetchSkipsMemberWithoutGroup(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		o := echo()
@@ -54,7 +54,8 @@ func TestFetchPassesOverAMemberWithoutTheGroup(t *testing.T) {
 	})
 }
 
-func TestFetchNeitherHangsNorIsForwardedTwiceIfRingsDiffer(t *testing.T) {
+// It neither hangs nor is forwarded twice.
+func TestFetchTerminatesIfRingsDiffer(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		o := &origin{answer: func(ctx context.Context, key string) (node.Value, error) {
@@ -110,7 +111,7 @@ func TestFetchNeitherHangsNorIsForwardedTwiceIfRingsDiffer(t *testing.T) {
 }
 
 // The caller that began the fetch gives up. The others still get the value, and it is loaded once.
-func TestFetchGoesOnForThoseWhoStay(t *testing.T) {
+func TestFetchContinuesForRemainingCallers(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		var loads atomic.Int32
@@ -153,7 +154,7 @@ func TestFetchGoesOnForThoseWhoStay(t *testing.T) {
 }
 
 // The key is written so often that each reply of its owner is outdated when it arrives.
-func TestGetOverASlowNetworkIsAnsweredThoughTheKeyIsWrittenAllTheTime(t *testing.T) {
+func TestGetSucceedsUnderConstantWritesOnSlowNetwork(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, LoadTimeout: 4 * time.Second, HotTTL: -1})

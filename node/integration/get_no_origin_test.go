@@ -27,7 +27,7 @@ func TestGetWithoutAnOriginLoadsNothingAhead(t *testing.T) {
 	}
 }
 
-func TestGetWithoutAnOriginServesWhatIsHeldIfNobodyKnowsBetter(t *testing.T) {
+func TestGetWithoutOriginFallsBackToHeldValue(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		first := stoppable(s.listen())
 		nodes := s.start(2, func(i int, cfg *node.Config) {
@@ -74,7 +74,7 @@ func TestGetWithoutAnOriginWaitsForASlowPeer(t *testing.T) {
 }
 
 // If gossip is lost, a member can be taken for dead that still answers requests.
-func TestGetWithoutAnOriginFindsWhatTheOnlyOtherMemberHoldsThoughItSeemsDead(t *testing.T) {
+func TestGetWithoutOriginAsksOnlyPeerDespiteSuspicion(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -85,7 +85,7 @@ func TestGetWithoutAnOriginFindsWhatTheOnlyOtherMemberHoldsThoughItSeemsDead(t *
 	})
 }
 
-func TestGetWithoutAnOriginFindsWhatIsSetMeanwhile(t *testing.T) {
+func TestGetWithoutOriginFindsConcurrentSet(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, slow := s.fixedPeers(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -127,7 +127,7 @@ func TestGetIsConfirmedByALeavingMemberThatHoldsTheKey(t *testing.T) {
 }
 
 // After a member has joined, it may own keys that a leaving member still holds.
-func TestGetWithoutAnOriginFindsWhatALeavingMemberHolds(t *testing.T) {
+func TestGetWithoutOriginFindsValueOnLeaver(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -150,7 +150,7 @@ func TestGetWithoutAnOriginFindsWhatALeavingMemberHolds(t *testing.T) {
 	})
 }
 
-func TestGetWithoutAnOriginFindsWhatIsHandedOverDuringAPeek(t *testing.T) {
+func TestGetWithoutOriginFindsHandoffDuringPeek(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, slow := s.fixedPeers(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -167,7 +167,7 @@ func TestGetWithoutAnOriginFindsWhatIsHandedOverDuringAPeek(t *testing.T) {
 }
 
 // A peer that has just answered again may still count as one that does not.
-func TestGetWithoutAnOriginAsksAPeerThoughItDidNotAnswerLately(t *testing.T) {
+func TestGetWithoutOriginAsksRecentlyUnresponsivePeer(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, owner := s.fixedPeers(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -199,7 +199,7 @@ func TestGetWithoutAnOriginAsksAPeerThoughItDidNotAnswerLately(t *testing.T) {
 
 // A member that a removal has missed hears of it from the others, when a key is asked for or soon
 // after the gap. It must remember that when these are gone.
-func TestGetWithoutAnOriginDoesNotBringBackWhatWasRemoved(t *testing.T) {
+func TestGetWithoutOriginDoesNotResurrectRemovedKey(t *testing.T) {
 	for name, hear := range map[string]func(*testing.T, *node.Group, string){
 		"asked for": mustMiss,
 		"swept":     func(*testing.T, *node.Group, string) { pauseFor(15 * time.Second) },

@@ -76,7 +76,7 @@ func check(t *testing.T, key string, v node.Value, found bool, least int64) {
 	}
 }
 
-func TestGetReturnsNothingOldOnceTheOriginHasCaughtUp(t *testing.T) {
+func TestGetIsFreshOnceOriginCatchesUp(t *testing.T) {
 	const keys, lag = 20, 50 * time.Millisecond
 	removals := testenv.Size(30, 500)
 	simulate(t, func(t *testing.T, s simulation) {
@@ -138,7 +138,7 @@ func readRows(t *testing.T, g *node.Group, l *laggingTable) {
 	}
 }
 
-func TestGetShortlyAfterAWriteLoadsAValueThatExpiresWhenTheLagEnds(t *testing.T) {
+func TestGetAfterWriteExpiresWithOriginLag(t *testing.T) {
 	for name, write := range map[string]func(*node.Group) error{
 		"a removal": func(g *node.Group) error { return g.Remove(context.Background(), "Tom") },
 		"a purge":   func(g *node.Group) error { return g.Purge(context.Background()) },
@@ -167,7 +167,7 @@ func TestGetShortlyAfterAWriteLoadsAValueThatExpiresWhenTheLagEnds(t *testing.T)
 }
 
 // Another member may have written the key just before this one made the group.
-func TestGetShortlyAfterTheGroupIsMadeLoadsAValueThatExpiresWhenTheLagEnds(t *testing.T) {
+func TestGetInNewGroupExpiresWithOriginLag(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		g := nodetest.Group(t, s.start(1), "scores", node.GroupConfig{Load: numbered().load, OriginLag: time.Second})[0]
 		mustGet(t, g, "Tom", "1")
@@ -180,7 +180,7 @@ func TestGetShortlyAfterTheGroupIsMadeLoadsAValueThatExpiresWhenTheLagEnds(t *te
 	})
 }
 
-func TestGetFindsWhatWasSetAfterTheLagHasEnded(t *testing.T) {
+func TestGetFindsSetValueAfterOriginLag(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		o := numbered()
 		groups := nodetest.Group(t, s.start(3), "users", node.GroupConfig{Load: o.load, OriginLag: time.Second})
@@ -196,7 +196,7 @@ func TestGetFindsWhatWasSetAfterTheLagHasEnded(t *testing.T) {
 
 // For a while after a crash, a load that finds nothing also invalidates the key, because the failed
 // member may still hold a value. That must not keep the absence from being cached.
-func TestGetCachesAnAbsenceAfterACrashAlthoughTheOriginLags(t *testing.T) {
+func TestGetCachesMissAfterCrashDespiteOriginLag(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var loads atomic.Int64
 		load := func(context.Context, string) (node.Value, error) {

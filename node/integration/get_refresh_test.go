@@ -91,7 +91,7 @@ func readFor(b *testing.B, g *node.Group, keys []string, d time.Duration) time.D
 	return times[len(times)*99/100]
 }
 
-func TestGetKeepsToMaxLoadsThoughManyKeysExpireAtOnce(t *testing.T) {
+func TestGetHonorsMaxLoadsOnMassExpiry(t *testing.T) {
 	const most = 8
 	var running, peak atomic.Int64
 	g := single(t, node.GroupConfig{
@@ -124,7 +124,7 @@ func TestGetKeepsToMaxLoadsThoughManyKeysExpireAtOnce(t *testing.T) {
 	}
 }
 
-func TestGetLoadsAHotKeyAheadSoThatNobodyWaits(t *testing.T) {
+func TestGetRefreshesHotKeyAhead(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{}
 		o.answer = func(ctx context.Context, _ string) (node.Value, error) {
@@ -146,7 +146,7 @@ func TestGetLoadsAHotKeyAheadSoThatNobodyWaits(t *testing.T) {
 	})
 }
 
-func TestGetLoadsAHotKeyAheadThoughAPeersClockIsAhead(t *testing.T) {
+func TestGetRefreshesAheadDespiteClockSkew(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{answer: func(ctx context.Context, _ string) (node.Value, error) {
 			return node.Value{Data: []byte("v")}, sleep(ctx, 100*time.Millisecond)
@@ -165,7 +165,8 @@ func TestGetLoadsAHotKeyAheadThoughAPeersClockIsAhead(t *testing.T) {
 	})
 }
 
-func TestGetLoadsAHotValueAheadInTimeThoughItOutlivesTheGroupsTTL(t *testing.T) {
+// The hot value has a longer TTL than its group.
+func TestGetRefreshesAheadBeyondGroupTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{answer: func(ctx context.Context, _ string) (node.Value, error) {
 			return node.Value{Data: []byte("v"), TTL: 10 * time.Minute}, sleep(ctx, 3*time.Second)
@@ -185,7 +186,7 @@ func TestGetLoadsAHotValueAheadInTimeThoughItOutlivesTheGroupsTTL(t *testing.T) 
 	})
 }
 
-func TestGetOfAPeerOrAClientLoadsAheadAsWell(t *testing.T) {
+func TestGetFromPeerOrClientRefreshesAhead(t *testing.T) {
 	for who, hop := range map[string]string{"peers": "1", "clients": ""} {
 		synctest.Test(t, func(t *testing.T) {
 			o := numbered()
@@ -210,7 +211,7 @@ func TestGetOfAPeerOrAClientLoadsAheadAsWell(t *testing.T) {
 	}
 }
 
-func TestGetDoesNotLoadAColdKeyAhead(t *testing.T) {
+func TestGetDoesNotRefreshColdKeyAhead(t *testing.T) {
 	for name, cfg := range map[string]node.GroupConfig{
 		"cold": {TTL: 10 * time.Second},
 		"off":  {TTL: 10 * time.Second, RefreshAhead: -1},
@@ -238,7 +239,7 @@ func TestGetDoesNotLoadAColdKeyAhead(t *testing.T) {
 	}
 }
 
-func TestGetIsNotHeldUpByALoadAheadThatFails(t *testing.T) {
+func TestGetIsNotDelayedByFailedRefresh(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{}
 		o.answer = func(context.Context, string) (node.Value, error) {
@@ -297,7 +298,7 @@ func TestGetServesAStaleValueAtOnceAndRefreshesItOnce(t *testing.T) {
 	})
 }
 
-func TestGetServesNoStaleValueOnceTheOriginHasLostItsKey(t *testing.T) {
+func TestGetServesNothingStaleAfterOriginDeletesKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &origin{}
 		o.answer = func(context.Context, string) (node.Value, error) {

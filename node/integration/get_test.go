@@ -55,7 +55,7 @@ func TestGetKeepsAValueForItsTTL(t *testing.T) {
 	}
 }
 
-func TestGetTellsTheTimeLeft(t *testing.T) {
+func TestGetReportsRemainingTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := single(t, node.GroupConfig{TTL: time.Minute, StaleFor: time.Hour, Load: numbered().load})
 		mustGet(t, g, "Tom", "1")
@@ -134,7 +134,7 @@ func TestGetWorksWithTTLsOfAnyLength(t *testing.T) {
 
 // Without an origin, nobody else is asked after a peek. So peeks must go on, even after many in
 // vain.
-func TestGetWithoutAnOriginFindsWhatAPreviousOwnerHolds(t *testing.T) {
+func TestGetWithoutOriginFindsValueOnPreviousOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(5)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -163,7 +163,7 @@ func TestGetWithoutAnOriginFindsWhatAPreviousOwnerHolds(t *testing.T) {
 
 // A member needs minutes to hand over gigabytes, and those of early releases do not say when they
 // are done.
-func TestGetAsksPreviousOwnersAsLongAsTheyMayHandOver(t *testing.T) {
+func TestGetAsksPreviousOwnersDuringHandoff(t *testing.T) {
 	for size, asked := range map[int64]bool{64 << 20: false, 4 << 30: true} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(2, broadcasting)
@@ -183,7 +183,7 @@ func TestGetAsksPreviousOwnersAsLongAsTheyMayHandOver(t *testing.T) {
 	}
 }
 
-func TestGetOnAJoiningNodeAsksThePreviousOwnersBeforeTheOrigin(t *testing.T) {
+func TestGetOnJoinerAsksPreviousOwnersBeforeOrigin(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		o, keys := echo(), testKeys(300)
 		nodes, groups, cfg := s.loaded(2, o, keys)
@@ -257,7 +257,7 @@ func TestGetAfterAWriteDoesNotWaitForTheLoadBeforeIt(t *testing.T) {
 	}
 }
 
-func TestGetOfAKeyThatIsRemovedAllTheTimeIsAnsweredByItsFirstLoad(t *testing.T) {
+func TestGetLoadsOnceUnderConstantRemovals(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		o := &origin{answer: func(ctx context.Context, key string) (node.Value, error) {
@@ -330,7 +330,7 @@ func TestGetsOfAScanLeaveTheHotSetOfAClusterAlone(t *testing.T) {
 
 // If a caller appends to a value, it must not overwrite what other callers got. An empty value is
 // not nil, because JSON would turn nil into null.
-func TestWhatIsFoundHasNoRoomBehindItAndIsNeverNil(t *testing.T) {
+func TestGetResultHasNoSpareCapacityAndIsNeverNil(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		load := func(_ context.Context, key string) (node.Value, error) {
@@ -387,7 +387,7 @@ func TestWhatIsFoundHasNoRoomBehindItAndIsNeverNil(t *testing.T) {
 	})
 }
 
-func TestThoseWhoShareALoadMayAppendToWhatTheyGet(t *testing.T) {
+func TestSharedLoadResultIsSafeToAppendTo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		body := append(make([]byte, 0, 100), "hello"...)
 		g := single(t, node.GroupConfig{Load: func(ctx context.Context, _ string) (node.Value, error) {

@@ -78,7 +78,7 @@ func awaitValue(t *testing.T, g *node.Group, key string) {
 	})
 }
 
-func TestGetReportsNoSessionAsMissingWhileTwoOfThreeMembersStall(t *testing.T) {
+func TestGetReportsNoFalseMissWhileMajorityStalls(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(3)
 		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
@@ -101,7 +101,8 @@ func TestGetReportsNoSessionAsMissingWhileTwoOfThreeMembersStall(t *testing.T) {
 	})
 }
 
-func TestGetOfEachKindFailsWhileAllHoldersAreSilent(t *testing.T) {
+// This holds for each kind of Get.
+func TestGetFailsWhileAllHoldersAreUnresponsive(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.stoppablePeers(3)
 		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
@@ -174,7 +175,7 @@ func TestGetMissesOnceTheCrashedHoldersHaveLeftTheRing(t *testing.T) {
 	})
 }
 
-func TestGetMissesIfOneHolderAnswersOrTheGroupHasNoReplicas(t *testing.T) {
+func TestGetMissesIfOneHolderAnswersOrNoReplicas(t *testing.T) {
 	for stalled := range 3 {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes, stoppers := s.startStoppable(3)
@@ -197,7 +198,8 @@ func TestGetMissesIfOneHolderAnswersOrTheGroupHasNoReplicas(t *testing.T) {
 	}
 }
 
-func TestGetFailsAtANewHolderUntilItHasTheEntriesOfTheSilentOne(t *testing.T) {
+// The former holder is unresponsive.
+func TestGetFailsOnNewHolderUntilHandoff(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(3)
 		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
@@ -213,7 +215,8 @@ func TestGetFailsAtANewHolderUntilItHasTheEntriesOfTheSilentOne(t *testing.T) {
 	})
 }
 
-func TestGetAndUpdateFailAtAJoinerWhileTheFormerHoldersAreSilent(t *testing.T) {
+// The former holders are unresponsive.
+func TestGetAndUpdateFailOnJoinerWithoutHolders(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startMutable(3)
 		cfg := twoReplicas
@@ -276,7 +279,7 @@ func TestGetAndUpdateFailWhileTheOwnerHidesTheOnlyEntry(t *testing.T) {
 	})
 }
 
-func TestGetFailsIfTheJournalsTakeLongerThanTheLoadTimeout(t *testing.T) {
+func TestGetFailsIfJournalsExceedLoadTimeout(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(2)
 		cfg := twoReplicas
@@ -291,7 +294,7 @@ func TestGetFailsIfTheJournalsTakeLongerThanTheLoadTimeout(t *testing.T) {
 	})
 }
 
-func TestGetFailsForAWhileIfTheKeyIsInASnapshotThatWaits(t *testing.T) {
+func TestGetFailsWhileKeyIsInPendingSnapshot(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all := s.machines(2, twoReplicas)
 		m := all[0]
@@ -306,7 +309,7 @@ func TestGetFailsForAWhileIfTheKeyIsInASnapshotThatWaits(t *testing.T) {
 	})
 }
 
-func TestGetFailsOnAMemberThatHidesAnEntryWhichTheOwnerLacks(t *testing.T) {
+func TestGetFailsIfHiddenEntryIsMissingOnOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(3)
 		groups := nodetest.Group(t, nodes, "scores", twoReplicas)

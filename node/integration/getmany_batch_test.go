@@ -58,7 +58,7 @@ func TestGetManyEndsWhenItsNodeOrAnOwnerCloses(t *testing.T) {
 
 // Callers give up at different moments while others wait for flights of theirs. The memory of those
 // flights must not be reused.
-func TestGetManyWhoseCallersLeaveUsesNoMemoryOfThoseWhoStay(t *testing.T) {
+func TestGetManyAbandonedCallsShareNoMemory(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1, Load: func(ctx context.Context, key string) (node.Value, error) {
@@ -121,7 +121,8 @@ func TestGetManyFetchesAgainWithOneRequest(t *testing.T) {
 	})
 }
 
-func TestGetManyWaitsForNoOtherFetchOfSmallValuesWithoutCopies(t *testing.T) {
+// The near cache is off.
+func TestGetManyOfSmallValuesWaitsForNoOtherFetch(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: -1})
@@ -142,7 +143,7 @@ func TestGetManyWaitsForNoOtherFetchOfSmallValuesWithoutCopies(t *testing.T) {
 	})
 }
 
-func TestGetManyGoesOnWithoutAnOwnerThatIsStopped(t *testing.T) {
+func TestGetManyFailsOverFromStoppedOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stopped := s.fixedPeers(3)
 		o := echo()
@@ -204,7 +205,7 @@ func TestGetManyAsksEachOwnerOnce(t *testing.T) {
 	})
 }
 
-func TestGetManyAsksTogetherForKeysThatAReplyHasNoRoomFor(t *testing.T) {
+func TestGetManyBatchesKeysThatOverflowReply(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -287,7 +288,7 @@ func TestGetManySplitsLargeValuesIntoSeveralRequests(t *testing.T) {
 	}
 }
 
-func TestGetManyGoesOnWithoutAnOwnerThatIsGone(t *testing.T) {
+func TestGetManyFailsOverFromDeadOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		o := echo()

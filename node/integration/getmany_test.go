@@ -18,7 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestGetManyTellsTheSameTTLAsEachOtherWayToAHit(t *testing.T) {
+func TestGetManyReportsSameTTLAsOtherReads(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, TTL: time.Minute, StaleFor: time.Hour, HotTTL: -1})
@@ -64,7 +64,7 @@ func TestGetManyAndGetsShareTheirFlights(t *testing.T) {
 	})
 }
 
-func TestGetManyReturnsWhatItHasAtItsDeadline(t *testing.T) {
+func TestGetManyReturnsPartialResultAtDeadline(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: func(ctx context.Context, key string) (node.Value, error) {
@@ -89,7 +89,7 @@ func TestGetManyReturnsWhatItHasAtItsDeadline(t *testing.T) {
 	})
 }
 
-func TestGetManyOfMoreThanMayBeLoadedAtOnce(t *testing.T) {
+func TestGetManyBeyondLoadLimit(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		for _, g := range nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, MaxLoads: 2}) {
@@ -120,7 +120,7 @@ func TestGetManyMovesTheClockPastTheVersionsThatItGets(t *testing.T) {
 	})
 }
 
-func TestGetManyReturnsWhatIsFoundAndTheErrorsOfTheRest(t *testing.T) {
+func TestGetManyReturnsValuesAndPerKeyErrors(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		boom := errors.New("boom")
@@ -301,7 +301,8 @@ func TestGetManyAfterARemoveReturnsNothingOld(t *testing.T) {
 	})
 }
 
-func TestGetManyWithADeadlineReturnsAnOwnersOtherValuesThoughOneKeyIsSlow(t *testing.T) {
+// With a deadline, the other values of the same owner are still returned.
+func TestGetManySlowKeyDoesNotBlockOthers(t *testing.T) {
 	for _, many := range []bool{false, true} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(2)

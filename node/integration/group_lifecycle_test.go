@@ -18,7 +18,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestAGroupThatWaitsForALoadToCloseServesNothingOld(t *testing.T) {
+// Close is waiting for a load.
+func TestClosingGroupServesNothingStale(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		keys := ownedBy(nodes[0], "scores", 2)
@@ -59,7 +60,7 @@ func TestAGroupThatWaitsForALoadToCloseServesNothingOld(t *testing.T) {
 	})
 }
 
-func TestCloseDoesNotWaitForTheScanAfterARemovalByPrefix(t *testing.T) {
+func TestCloseDoesNotWaitForPrefixScan(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		g := outdated(t, s.start(1), 1, "key")[0]
 		err := g.RemovePrefix(t.Context(), "k")
@@ -88,7 +89,7 @@ func TestCloseDoesNotWaitForTheWritesOfOtherGroups(t *testing.T) {
 	})
 }
 
-func TestAGroupThatIsMadeAgainInheritsNoCounts(t *testing.T) {
+func TestRecreatedGroupResetsCounters(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		cfg := node.GroupConfig{Load: echo().load}
@@ -151,7 +152,8 @@ func countHeld(g *node.Group, keys []string) (n int) {
 	return n
 }
 
-func TestJournalClosedGroupCostsAMemberItsValuesOnlyIfThatHasMissedWrites(t *testing.T) {
+// A member drops its values only if it has missed writes.
+func TestJournalOfClosedGroupMattersOnlyIfMissed(t *testing.T) {
 	for name, c := range map[string]struct{ writes, again bool }{
 		"no writes": {false, true}, "writes": {true, false}, "writes, and made again": {true, true},
 	} {
@@ -174,7 +176,7 @@ func TestJournalClosedGroupCostsAMemberItsValuesOnlyIfThatHasMissedWrites(t *tes
 	}
 }
 
-func TestJournalMemberThatHasMissedMoreThanAJournalHoldsKeepsOtherKeys(t *testing.T) {
+func TestJournalOverflowKeepsUnwrittenKeys(t *testing.T) {
 	for name, replaced := range map[string]bool{"from the same members": false, "from their successors": true} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -206,7 +208,7 @@ func TestJournalMemberThatHasMissedMoreThanAJournalHoldsKeepsOtherKeys(t *testin
 	}
 }
 
-func TestJournalJoinerWithAFullJournalReplacesOnlyWhatItHasWritten(t *testing.T) {
+func TestJournalFullOnJoinerReplacesOnlyItsKeys(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		cfg := node.GroupConfig{MaxBytes: 1 << 20}
 		first, joiner := s.node("first"), s.node("joiner")
@@ -285,7 +287,7 @@ func costsOfGroups(t *testing.T, count int) map[string]uint64 {
 	return costs
 }
 
-func TestAGroupCostsTheSameHoweverManyThereAre(t *testing.T) {
+func TestGroupCostIsIndependentOfGroupCount(t *testing.T) {
 	testenv.SkipUnderRace(t, "it measures memory")
 	few, many := costsOfGroups(t, 200), costsOfGroups(t, 3000)
 	for step, bytes := range many {
@@ -295,7 +297,7 @@ func TestAGroupCostsTheSameHoweverManyThereAre(t *testing.T) {
 	}
 }
 
-func TestANewOriginForManyGroupsIsToldInFewMessages(t *testing.T) {
+func TestOriginChangeOfManyGroupsTakesFewMessages(t *testing.T) {
 	const count, mostBytes = 1000, 10_000 // a message about all of them allocates over 100,000
 	simulate(t, func(t *testing.T, s simulation) {
 		cfg := node.GroupConfig{MaxBytes: 1 << 20, Load: echo().load, OriginID: "old"}

@@ -186,7 +186,7 @@ func wantHeld(t *testing.T, keys []string, groups ...*node.Group) {
 	}
 }
 
-func TestAFullGroupKeepsWhatWasWrittenOnAllReplicas(t *testing.T) {
+func TestFullGroupKeepsWritesOnAllReplicas(t *testing.T) {
 	session := bytes.Repeat([]byte("s"), pageBytes)
 	for name, write := range map[string]func(context.Context, *node.Group, string) error{
 		"Set": func(ctx context.Context, g *node.Group, key string) error {
@@ -216,7 +216,7 @@ func TestAFullGroupKeepsWhatWasWrittenOnAllReplicas(t *testing.T) {
 	}
 }
 
-func TestAFullGroupKeepsWrittenValuesThatWereHandedOver(t *testing.T) {
+func TestFullGroupKeepsHandedOffWrites(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "pages", pages)
@@ -382,7 +382,7 @@ func TestNewTimesApplyOnlyToNewEntries(t *testing.T) {
 	})
 }
 
-func TestANewStaleForAppliesToWhatIsLoadedOrSetLater(t *testing.T) {
+func TestNewStaleForAppliesToLaterEntries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := single(t, node.GroupConfig{Load: echo().load, TTL: time.Minute})
 		store := func(name string) {

@@ -200,7 +200,7 @@ func TestCompleteMeansThatEntriesAreAtAllTheirHolders(t *testing.T) {
 	}
 }
 
-func TestCompleteEntriesBeforeEachChangeMeanThatNothingIsLost(t *testing.T) {
+func TestCompleteBeforeEachChangeLosesNothing(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(_ *testing.T, s simulation) {
 		c := s.replicated(4, 2+rand.N(2))
@@ -241,7 +241,7 @@ func TestReplicasReturnToAMemberThatHasLostItsSnapshot(t *testing.T) {
 	})
 }
 
-func TestReplicasReturnToAMemberThatRestartsOnAStaticList(t *testing.T) {
+func TestReplicasReturnAfterRestartOnStaticList(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := &replicated{simulation: s, cfg: node.GroupConfig{Replicas: 2}, keys: testKeys(200)}
 		listeners := []net.Listener{s.listen(), s.listen(), s.listen()}
@@ -272,7 +272,7 @@ func TestReplicasReturnToAMemberThatRestartsOnAStaticList(t *testing.T) {
 	})
 }
 
-func TestCompleteIsNotReportedByTheOnlyHolderOfAGroupWithReplicas(t *testing.T) {
+func TestCompleteNeedsSecondHolderWithReplicas(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := s.replicated(2, 2)
 		c.crash(1)

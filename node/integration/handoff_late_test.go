@@ -63,7 +63,7 @@ func (c holdingConn) Close() error {
 	return c.Conn.Close()
 }
 
-func TestALateHandoffDoesNotUndoARemoveThatItsReceiverHasForgotten(t *testing.T) {
+func TestLateHandoffDoesNotUndoForgottenRemove(t *testing.T) {
 	for name, c := range map[string]struct {
 		delay    time.Duration
 		maxBytes int64

@@ -152,7 +152,7 @@ func TestAnEntryTravelsWithItsStaleTimesAndMarks(t *testing.T) {
 	}
 }
 
-func TestReplicasStandInWithTheTimesOfTheOwner(t *testing.T) {
+func TestReplicasServeStaleWithOwnersTimes(t *testing.T) {
 	for _, times := range []node.GroupConfig{{StaleFor: time.Minute}, {StaleIfError: time.Minute}} {
 		simulate(t, func(t *testing.T, s simulation) {
 			var o mortalOrigin
@@ -181,7 +181,7 @@ func TestReplicasStandInWithTheTimesOfTheOwner(t *testing.T) {
 	}
 }
 
-func TestPeeksInVainMakeNoGetOfACachedKeyFail(t *testing.T) {
+func TestFailedPeeksDoNotFailCachedGets(t *testing.T) {
 	for _, groupTimes := range []bool{true, false} {
 		simulate(t, func(t *testing.T, s simulation) {
 			var o mortalOrigin
@@ -252,7 +252,7 @@ func TestOnlyAWrittenValueOfAnOlderMemberGetsStaleIfError(t *testing.T) {
 	})
 }
 
-func TestAGetThatWaitsKeepsItsStandInIfTheKeyMoves(t *testing.T) {
+func TestWaitingGetKeepsStaleValueIfKeyMoves(t *testing.T) {
 	const soft = 3 * time.Second
 	moves := map[string]func(*testing.T, simulation, node.GroupConfig, []*node.Node){
 		"join":  func(_ *testing.T, s simulation, cfg node.GroupConfig, nodes []*node.Node) { s.joinWith(cfg, nodes...) },

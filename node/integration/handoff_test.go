@@ -18,7 +18,7 @@ import (
 // hintPause is how long after a member has missed a copy the copy is sent again at first.
 const hintPause = time.Second
 
-func TestAReplicaThatMissedACopyIsGivenItOnceItAnswers(t *testing.T) {
+func TestHandoffRepairsReplicaOnceItAnswers(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		o := echo()
@@ -58,7 +58,7 @@ func ownedOf(n *node.Node, keys []string) int {
 	return count
 }
 
-func TestWhatMovesToAJoiningNodeIsHandedOver(t *testing.T) {
+func TestHandoffMovesKeysToJoiner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		o := echo()
@@ -84,7 +84,7 @@ func TestWhatMovesToAJoiningNodeIsHandedOver(t *testing.T) {
 	})
 }
 
-func TestWhatAGroupThatIsMadeLateShouldHoldIsFoundAndHandedOver(t *testing.T) {
+func TestHandoffFillsGroupCreatedLate(t *testing.T) {
 	for _, replicas := range []int{1, 2} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(2)
@@ -106,7 +106,8 @@ func TestWhatAGroupThatIsMadeLateShouldHoldIsFoundAndHandedOver(t *testing.T) {
 	}
 }
 
-func TestMoreThanIsRememberedToBeRefusedIsHandedOver(t *testing.T) {
+// More entries are handed off than the sender can remember as refused.
+func TestHandoffExceedsRefusedKeyLimit(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(1)
@@ -126,7 +127,7 @@ func TestMoreThanIsRememberedToBeRefusedIsHandedOver(t *testing.T) {
 	})
 }
 
-func TestWhatIsRefusedIsNeverCountedAsLessThanNothing(t *testing.T) {
+func TestHandoffRefusedCountIsNeverNegative(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(1)
 		for _, name := range []string{"scores", "a group of its own"} {
@@ -154,7 +155,7 @@ func TestWhatIsRefusedIsNeverCountedAsLessThanNothing(t *testing.T) {
 	})
 }
 
-func TestAGroupThatIsRefusedHoldsNoOtherOneUp(t *testing.T) {
+func TestHandoffOfRefusedGroupBlocksNoOther(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(1)
 		keys := testKeys(100)
@@ -174,7 +175,7 @@ func TestAGroupThatIsRefusedHoldsNoOtherOneUp(t *testing.T) {
 	})
 }
 
-func TestARollOfAllNodesOneRightAfterTheOtherLoadsHardlyAnything(t *testing.T) {
+func TestFastRollingRestartCausesFewLoads(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		o, keys := echo(), testKeys(1000)
 		nodes, groups, cfg := s.loaded(5, o, keys)
@@ -210,7 +211,7 @@ func TestReplicasAreRepairedAfterADeath(t *testing.T) {
 	})
 }
 
-func TestOwnershipThatComesBackBringsNoOldValueBack(t *testing.T) {
+func TestReturningOwnershipRestoresNoStaleValue(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		cfg := node.GroupConfig{}
@@ -247,7 +248,7 @@ func TestOwnershipThatComesBackBringsNoOldValueBack(t *testing.T) {
 	})
 }
 
-func TestWhatIsSetWhileNodesComeAndGoIsNotLost(t *testing.T) {
+func TestSetsSurviveMembershipChurn(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4)
 		cfg := node.GroupConfig{HotTTL: -1}
@@ -297,7 +298,7 @@ func TestWhatIsSetWhileNodesComeAndGoIsNotLost(t *testing.T) {
 
 // Here a value waits for a quarter of a second before it is handed over, because the rate is
 // limited.
-func TestWhatIsHandedOverLivesNoLongerThanWhereItWas(t *testing.T) {
+func TestHandoffDoesNotExtendTTL(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(1)
 		cfg := node.GroupConfig{HotTTL: -1}
@@ -326,7 +327,7 @@ func TestWhatIsHandedOverLivesNoLongerThanWhereItWas(t *testing.T) {
 
 // Here a node is still handing over large values for a change of the ring when keys are Set at it,
 // and the ring turns back.
-func TestWhatWasSetUnderARingThatTurnsBackIsHandedOver(t *testing.T) {
+func TestHandoffMovesSetsAfterRingReverts(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, _ := s.stoppablePeers(3)
 		large := nodetest.Group(t, nodes, "large", node.GroupConfig{Replicas: 2, HotTTL: -1})
@@ -362,7 +363,7 @@ func TestWhatWasSetUnderARingThatTurnsBackIsHandedOver(t *testing.T) {
 	})
 }
 
-func TestAKeyThatMovesHasNoStrayAndNoOldCopy(t *testing.T) {
+func TestMovedKeyLeavesNoStrayOrStaleCopy(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(3), testKeys(300)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -410,7 +411,7 @@ func TestAStrayGetsTheWritesOfItsKey(t *testing.T) {
 	})
 }
 
-func TestALeaveThatIsShortOfTimeHandsOverTheMostValuableEntries(t *testing.T) {
+func TestLeaveShortOfTimeHandsOffBestEntries(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		const few, many = 50, 1000
 		load, value := echo().load, strings.Repeat("x", 2<<10)

@@ -21,7 +21,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestNodesThatLeaveAtOnceLeaveEverythingToThoseWhoStay(t *testing.T) {
+func TestConcurrentLeavesHandOffEverything(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(6)
 		o := echo()
@@ -157,7 +157,7 @@ func TestLeaveOutlastsAFailureOfAllPorts(t *testing.T) {
 
 // A newcomer takes over keys of the leaving member, which then needs its journal. The newcomer's
 // port refuses connections, but it has not crashed.
-func TestLeaveWaitsForTheJournalOfAMemberThatItCannotReachYet(t *testing.T) {
+func TestLeaveWaitsForJournalOfUnreachedMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var fromLeaver, toLeaver atomic.Bool
 		nodes := nodetest.Start(t, 2, s.over, func(i int, cfg *node.Config) {
@@ -196,7 +196,7 @@ func TestLeaveWaitsForTheJournalOfAMemberThatItCannotReachYet(t *testing.T) {
 
 // The entries for a newcomer wait at their previous owner, beside a value that this one has loaded
 // in the newcomer's place. A further change of the ring must cost only that value.
-func TestEntriesThatAwaitTheirHandoffAreNotDroppedWithStandIns(t *testing.T) {
+func TestPendingHandoffsOutliveFailoverValues(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var isClosed atomic.Bool
 		nodes := nodetest.Start(t, 2, s.over, func(i int, cfg *node.Config) {
@@ -222,7 +222,7 @@ func TestEntriesThatAwaitTheirHandoffAreNotDroppedWithStandIns(t *testing.T) {
 	})
 }
 
-func TestLeaveFailsIfTheRemainingMembersLackAGroupOfSessions(t *testing.T) {
+func TestLeaveFailsIfPeersLackSessionGroup(t *testing.T) {
 	sessions := node.GroupConfig{}
 	for isLoss, cfg := range map[bool]node.GroupConfig{true: sessions, false: sessions.AsAuxiliary()} {
 		simulate(t, func(t *testing.T, s simulation) {
@@ -236,7 +236,7 @@ func TestLeaveFailsIfTheRemainingMembersLackAGroupOfSessions(t *testing.T) {
 	}
 }
 
-func TestALeaveThatIsCutShortLeavesNothingHalfDone(t *testing.T) {
+func TestInterruptedLeaveLeavesNothingHalfDone(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stopped := s.fixedPeers(2)
 		o := echo()
@@ -257,7 +257,7 @@ func TestALeaveThatIsCutShortLeavesNothingHalfDone(t *testing.T) {
 	})
 }
 
-func TestWhatExpiresWhileANodeLeavesIsNotLeftBehind(t *testing.T) {
+func TestLeaveDoesNotWarnOfExpiredEntries(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var logs bytes.Buffer
 		slow := stoppable(s.listen())
@@ -320,7 +320,7 @@ func drain(t *testing.T, n *node.Node) {
 }
 
 // A caller may go on until its node is closed. It must not take a key for absent meanwhile.
-func TestAGetAtANodeThatLeavesFindsTheKeyOrFails(t *testing.T) {
+func TestGetOnLeavingNodeFindsKeyOrFails(t *testing.T) {
 	nodes := nodetest.Start(t, 3)
 	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 	keys := testKeys(20)
@@ -348,7 +348,7 @@ func TestAGetAtANodeThatLeavesFindsTheKeyOrFails(t *testing.T) {
 	callers.Wait()
 }
 
-func TestWhatIsSetAtANodeThatLeavesIsNotLost(t *testing.T) {
+func TestSetOnLeavingNodeIsNotLost(t *testing.T) {
 	for name, leave := range map[string]func(*node.Node){"as it hands over": func(n *node.Node) { handoffOf(n).StopAccepting() }, "once it has": seal} {
 		t.Run(name, func(t *testing.T) {
 			nodes := nodetest.Start(t, 2)
@@ -368,7 +368,7 @@ func TestWhatIsSetAtANodeThatLeavesIsNotLost(t *testing.T) {
 	}
 }
 
-func TestASetThatNobodyKeepsFailsAlikeEverywhere(t *testing.T) {
+func TestUnstoredSetFailsAlikeOnAllNodes(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		n, v := s.start(1)[0], node.Value{Data: []byte("new")}
 		seal(n)
@@ -382,7 +382,7 @@ func TestASetThatNobodyKeepsFailsAlikeEverywhere(t *testing.T) {
 	})
 }
 
-func TestALeavingNodeHandsOverWhatItOwns(t *testing.T) {
+func TestLeaveHandsOffOwnedEntries(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		o := echo()
@@ -403,7 +403,7 @@ func TestALeavingNodeHandsOverWhatItOwns(t *testing.T) {
 	})
 }
 
-func TestARollOfRestartsUnderLoadIsHardlyNoticedByTheOrigin(t *testing.T) {
+func TestRollingRestartUnderLoadSparesOrigin(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4)
 		o := echo()
@@ -495,7 +495,7 @@ func TestCallsStillWorkInBeforeClose(t *testing.T) {
 	})
 }
 
-func TestLeaveOfTheLastMemberFindsASeedThatHasJustRestarted(t *testing.T) {
+func TestLeaveOfLastMemberFindsRestartedSeed(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		const seedAddr = "127.0.0.1:7946"
 		start := func(gossip string) (*node.Node, *node.Group) {
@@ -538,7 +538,7 @@ func TestLeaveSendsBatchesThatExceedTheLimitForValues(t *testing.T) {
 	})
 }
 
-func TestLeaveIsKnownInAdvanceToTakeTooLong(t *testing.T) {
+func TestLeavePredictsThatItWillTimeOut(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		const kind = "drain-timeout-short"
 		var log logBuffer

@@ -232,7 +232,7 @@ func TestDelegationFindsTheOnlyMemberThatWorks(t *testing.T) {
 	})
 }
 
-func TestDelegationAvoidsBrokenMembersWithoutLoadsOfTheirOwn(t *testing.T) {
+func TestDelegationAvoidsIdleBrokenMembers(t *testing.T) {
 	withPods(t, nil, func(t *testing.T, p *pods) {
 		p.set(denied, 1, 2, 3)
 		if failed := p.failures(20, 1500*time.Millisecond, 3); failed > 3+2 {
@@ -262,7 +262,7 @@ func TestDelegationEndsWhenTheOriginWorksAgain(t *testing.T) {
 	}
 }
 
-func TestDelegationRescuesTheGetsThatWaitForAHangingOrigin(t *testing.T) {
+func TestDelegationRescuesGetsFromHungOrigin(t *testing.T) {
 	withPods(t, nil, func(t *testing.T, p *pods) {
 		p.set(dropped, 3)
 		var callers sync.WaitGroup
@@ -284,7 +284,7 @@ func TestDelegationRescuesTheGetsThatWaitForAHangingOrigin(t *testing.T) {
 	})
 }
 
-func TestDelegationRescuesAGetWhoseOwnLoadOfAPrivateValueHangs(t *testing.T) {
+func TestDelegationRescuesHungPrivateLoad(t *testing.T) {
 	withPods(t, nil, func(t *testing.T, p *pods) {
 		private := p.newKey(3)
 		p.answer = func(ctx context.Context, _ int, key string) (node.Value, error) {
@@ -548,7 +548,7 @@ func TestDelegationWorksWithHelpersWhoseSettingsDiffer(t *testing.T) {
 	})
 }
 
-func TestDelegationGoesOnIfAHelperCloses(t *testing.T) {
+func TestDelegationContinuesIfHelperCloses(t *testing.T) {
 	withPods(t, nil, func(t *testing.T, p *pods) {
 		p.breakLast()
 		p.answer = func(ctx context.Context, _ int, key string) (node.Value, error) {

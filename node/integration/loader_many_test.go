@@ -173,7 +173,7 @@ func TestOnlyTheKeysOfADeadOwnerAreLoadedAgain(t *testing.T) {
 
 // Loads that have yet to begin must not use the memory of the GetMany that began them: it belongs
 // to other callers by then.
-func TestACallerMayLeaveWhenTheKeysOfADeadOwnerBeginToLoad(t *testing.T) {
+func TestCallerMayCancelDuringFailoverLoad(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stopped := s.fixedPeers(3)
 		var leave context.CancelFunc
@@ -302,7 +302,7 @@ func TestAClientsGetManyCausesOneCallForEachOwner(t *testing.T) {
 	})
 }
 
-func TestAnErrorOfLoadManyFailsOnlyWhatItNames(t *testing.T) {
+func TestLoadManyErrorFailsOnlyNamedKeys(t *testing.T) {
 	errLocked := errors.New("the row is locked")
 	for name, fail := range map[string]func(values map[string]node.Value, absent []string) (map[string]node.Value, error){
 		"KeyErrors": func(values map[string]node.Value, _ []string) (map[string]node.Value, error) {

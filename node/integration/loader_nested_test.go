@@ -150,7 +150,7 @@ func TestACycleThroughTwoGroupsIsFound(t *testing.T) {
 	}
 }
 
-func TestTheTimeoutOfACycleAcrossMembersSaysThatItMayBeOne(t *testing.T) {
+func TestCrossMemberCycleTimeoutMentionsCycle(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
@@ -182,7 +182,7 @@ func TestACycleThroughGetManyIsFoundAfterFewLoads(t *testing.T) {
 	})
 }
 
-func TestTheTimeoutMentionsACycleThoughTheLoaderHasAnErrorOfItsOwn(t *testing.T) {
+func TestCycleHintSurvivesLoaderError(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		keys := []string{ownedBy(nodes[0], "scores", 1)[0], ownedBy(nodes[1], "scores", 1)[0]}

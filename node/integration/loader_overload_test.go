@@ -32,7 +32,7 @@ func slow(takes time.Duration) *origin {
 	}}
 }
 
-func TestAValueIsKeptThoughAllItsCallersHaveLeft(t *testing.T) {
+func TestLoadIsCachedAfterAllCallersLeave(t *testing.T) {
 	for _, many := range []bool{false, true} {
 		simulate(t, func(t *testing.T, s simulation) {
 			o, rows, keys := slow(time.Second), &table{takes: time.Second}, testKeys(20)
@@ -61,7 +61,7 @@ func TestAValueIsKeptThoughAllItsCallersHaveLeft(t *testing.T) {
 	}
 }
 
-func TestALoadWithoutCallersGivesItsSlotToOneThatWaits(t *testing.T) {
+func TestAbandonedLoadYieldsItsSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := single(t, node.GroupConfig{MaxLoads: 2, Load: slow(time.Second).load})
 		getWithin(t, g, "older", time.Millisecond)
@@ -131,7 +131,7 @@ func overload(t *testing.T, g *node.Group, perSecond, seconds int) (answers []in
 	return answers[:seconds], refusals
 }
 
-func TestInOverloadTheOriginWorksForCallersThatStillWait(t *testing.T) {
+func TestOverloadServesWaitingCallers(t *testing.T) {
 	for _, c := range testenv.First(1, []struct {
 		slots int
 		takes time.Duration
@@ -148,7 +148,7 @@ func TestInOverloadTheOriginWorksForCallersThatStillWait(t *testing.T) {
 	}
 }
 
-func TestLoadsEndInOverloadThoughEachTakesLongerThanCallersWait(t *testing.T) {
+func TestOverloadCompletesLoadsSlowerThanCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := single(t, node.GroupConfig{MaxLoads: 20, Load: slow(2 * time.Second).load})
 		if overload(t, g, 100, 10); g.Stats().Owned.Entries < 15 {
@@ -178,7 +178,7 @@ func TestInOverloadFewerLoadsRunAfterLoadsHaveTimedOut(t *testing.T) {
 	})
 }
 
-func TestLoadsThatHangDoNotKeepTheSlotsFromOthers(t *testing.T) {
+func TestHungLoadsReleaseTheirSlots(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := single(t, node.GroupConfig{MaxLoads: 20, Load: func(ctx context.Context, key string) (node.Value, error) {
 			if crc32.ChecksumIEEE([]byte(key))%10 < 3 {
@@ -244,7 +244,7 @@ func TestRefreshesGiveWayToGets(t *testing.T) {
 }
 
 // Each load loses its slot to the next one, and is asked for again before it returns.
-func TestTheValueOfALoaderThatIgnoresItsContextIsKept(t *testing.T) {
+func TestLoaderIgnoringContextIsStillCached(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := single(t, node.GroupConfig{MaxLoads: 1, Load: func(context.Context, string) (node.Value, error) {
 			time.Sleep(time.Second)
@@ -278,7 +278,7 @@ func TestAGetManyWhoseCallerHasLeftBeginsNoMoreLoads(t *testing.T) {
 }
 
 // The error of LoadMany does not say which keys are absent. So all are loaded again one by one.
-func TestKeysThatAreLoadedOneByOneMayTakeLongerThanARequest(t *testing.T) {
+func TestSequentialLoadsMayOutlastRequestTimeout(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{

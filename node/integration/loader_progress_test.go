@@ -44,7 +44,7 @@ func wantTimeout(t *testing.T, g *node.Group, key string, after time.Duration) {
 	}
 }
 
-func TestALoadThatMakesProgressIsWaitedForOnEachMember(t *testing.T) {
+func TestProgressExtendsLoadOnEveryMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, o := s.start(2), &origin{answer: progressing(5 * silentFor)}
 		groups, keys := nodetest.Group(t, nodes, "scores", longLoads(o.load)), ownedBy(nodes[1], "scores", 3)
@@ -59,7 +59,7 @@ func TestALoadThatMakesProgressIsWaitedForOnEachMember(t *testing.T) {
 	})
 }
 
-func TestALoadEndsAfterItsSilence(t *testing.T) {
+func TestLoadEndsAfterIdleTimeout(t *testing.T) {
 	for name, fallSilent := range map[string]func(*testing.T, context.Context){
 		"a derived context": func(t *testing.T, ctx context.Context) {
 			ctx, cancel := context.WithCancel(ctx)
@@ -95,7 +95,7 @@ func TestProgressHelpsOnlyUntilMaxLoadTime(t *testing.T) {
 	}
 }
 
-func TestAStaleValueStandsInForALongLoadAfterTheUsualTime(t *testing.T) {
+func TestStaleValueIsServedDuringLongLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := longLoads(progressing(time.Minute))
 		cfg.TTL, cfg.StaleIfError = time.Second, time.Hour
@@ -109,7 +109,7 @@ func TestAStaleValueStandsInForALongLoadAfterTheUsualTime(t *testing.T) {
 	})
 }
 
-func TestAWaitForAGetIsNoSilence(t *testing.T) {
+func TestNestedGetDoesNotCountAsIdle(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		inner := single(t, longLoads(progressing(time.Minute)))
 		wantTimeout(t, single(t, longLoads(func(ctx context.Context, key string) (node.Value, error) {
@@ -149,7 +149,7 @@ func TestLongLoadsWaitForSlotsAndMemoryOnlyByLoadTimeout(t *testing.T) {
 	}
 }
 
-func TestTheNextOwnerTakesOverALongLoadFromOneThatStops(t *testing.T) {
+func TestNextOwnerTakesOverLongLoadFromStoppedOne(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, owner := s.fixedPeers(3)
 		groups := nodetest.Group(t, nodes, "scores", longLoads(progressing(5*silentFor)))

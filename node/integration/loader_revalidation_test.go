@@ -44,7 +44,7 @@ func (o *validated) want(t *testing.T, loads, checks int) {
 	}
 }
 
-func TestAnUnchangedValueGetsANewLife(t *testing.T) {
+func TestRevalidationRenewsTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &validated{value: "630"}
 		g := single(t, node.GroupConfig{Load: o.load, StaleFor: time.Minute})
@@ -68,7 +68,7 @@ func TestAnUnchangedValueGetsANewLife(t *testing.T) {
 	})
 }
 
-func TestPreviousReturnsOnlyWhatALoaderBrought(t *testing.T) {
+func TestPreviousReturnsOnlyLoadedValues(t *testing.T) {
 	for name, write := range map[string]func(*node.Group) error{
 		"Set": func(g *node.Group) error {
 			return g.Set(context.Background(), "Tom", node.Value{Data: []byte("1"), TTL: time.Second})
@@ -94,7 +94,7 @@ func TestPreviousReturnsOnlyWhatALoaderBrought(t *testing.T) {
 	}
 }
 
-func TestPreviousReturnsNothingThatWasLoadedWhileTheOriginLagged(t *testing.T) {
+func TestPreviousSkipsValuesLoadedDuringOriginLag(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &validated{value: "630"}
 		g := single(t, node.GroupConfig{Load: o.load, StaleFor: time.Minute, OriginLag: 500 * time.Millisecond})
@@ -106,7 +106,7 @@ func TestPreviousReturnsNothingThatWasLoadedWhileTheOriginLagged(t *testing.T) {
 	})
 }
 
-func TestAWriteDuringACheckHasTheValueLoaded(t *testing.T) {
+func TestWriteDuringRevalidationForcesLoad(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &validated{value: "630", takes: time.Second}
 		g := single(t, node.GroupConfig{Load: o.load, StaleFor: time.Minute})
@@ -170,7 +170,7 @@ func TestAnExpiredValueIsKeptForItsLoader(t *testing.T) {
 	}
 }
 
-func TestAValueThatIsKeptForItsLoaderReplacesNoError(t *testing.T) {
+func TestValueKeptForRevalidationMasksNoError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		down := false
 		g := single(t, node.GroupConfig{Load: func(ctx context.Context, _ string) (node.Value, error) {
@@ -224,7 +224,7 @@ func wantNoneHeld(t *testing.T, groups []*node.Group, keys []string) {
 	}
 }
 
-func TestALoadThatLeavesNothingToKeepDropsTheOldValueEverywhere(t *testing.T) {
+func TestUncacheableLoadDropsOldValueEverywhere(t *testing.T) {
 	for name, row := range testenv.Only(map[string]func() *changingRow{
 		"absent":    func() *changingRow { return &changingRow{err: node.ErrNotFound} },
 		"not kept":  func() *changingRow { return &changingRow{value: node.Value{Data: []byte("newer"), TTL: -1}} },
@@ -278,7 +278,7 @@ func TestAReplicaDropsItsValueIfTheNextOneIsTooLargeForIt(t *testing.T) {
 	})
 }
 
-func TestKeysThatNeverExistedCostAStoppedReplicaNothing(t *testing.T) {
+func TestMissingKeysCostStoppedReplicaNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(2)
 		r := &changingRow{err: node.ErrNotFound}

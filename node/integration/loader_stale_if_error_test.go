@@ -91,7 +91,7 @@ func wantAllWithin(ctx context.Context, t *testing.T, g *node.Group, keys []stri
 	}
 }
 
-func TestAStaleValueStandsInOnEveryMemberWhileItsLoadGoesOn(t *testing.T) {
+func TestStaleValueIsServedEverywhereDuringLoad(t *testing.T) {
 	for _, mode := range []func(int, *node.Config){func(int, *node.Config) {}, broadcasting} {
 		simulate(t, func(t *testing.T, s simulation) {
 			var o outage
@@ -119,7 +119,7 @@ func TestAStaleValueStandsInOnEveryMemberWhileItsLoadGoesOn(t *testing.T) {
 	}
 }
 
-func TestAStaleValueStandsInWhateverTheTimeoutsOfTheMembersAre(t *testing.T) {
+func TestStaleValueIsServedWithAnyMemberTimeouts(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var o outage
 		nodes := s.start(2)
@@ -143,7 +143,7 @@ func TestAStaleValueStandsInWhateverTheTimeoutsOfTheMembersAre(t *testing.T) {
 	})
 }
 
-func TestACallerWithLittleTimeGetsTheStaleValueBeforeItsDeadline(t *testing.T) {
+func TestStaleValueIsServedBeforeShortDeadline(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var o outage
 		nodes := s.start(2)
@@ -169,7 +169,7 @@ func TestACallerWithLittleTimeGetsTheStaleValueBeforeItsDeadline(t *testing.T) {
 }
 
 // Clients with a timeout of their own just disconnect.
-func TestCallersThatLeaveEarlyGetTheStaleValueOnceItsLoadIsLate(t *testing.T) {
+func TestCallersCancelingEarlyGetStaleOnceLoadIsLate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var o outage
 		cfg, keys := o.config(false), testKeys(3)
@@ -186,7 +186,7 @@ func TestCallersThatLeaveEarlyGetTheStaleValueOnceItsLoadIsLate(t *testing.T) {
 	})
 }
 
-func TestAValueThatMustBeCurrentDoesNotStandIn(t *testing.T) {
+func TestStaleValueIsNotServedIfFreshnessIsRequired(t *testing.T) {
 	for name, prepare := range map[string]func(cfg *node.GroupConfig){
 		"within OriginLag": func(cfg *node.GroupConfig) { cfg.OriginLag = time.Second },
 		"must revalidate": func(cfg *node.GroupConfig) {
@@ -213,7 +213,7 @@ func TestAValueThatMustBeCurrentDoesNotStandIn(t *testing.T) {
 	}
 }
 
-func TestAKeyWithAStaleValueIsLoadedOnceASecondWhileItsOriginFails(t *testing.T) {
+func TestStaleKeyReloadsOncePerSecondInOutage(t *testing.T) {
 	for name, c := range map[string]struct {
 		trouble
 		many bool
@@ -313,7 +313,7 @@ func TestSlowLoadsOfStaleKeysDoNotTakeEachOthersSlots(t *testing.T) {
 	})
 }
 
-func TestAStaleValueStandsInForALoadThatIsRefused(t *testing.T) {
+func TestStaleValueIsServedIfLoadIsShed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var o outage
 		cfg, keys := o.config(false), testKeys(40)
@@ -349,7 +349,7 @@ func TestANestedGetGetsAStaleValue(t *testing.T) {
 	})
 }
 
-func TestAReplicasStaleValueStandsInWhileTheOwnerIsSilent(t *testing.T) {
+func TestStaleReplicaCoversUnresponsiveOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var o outage
 		nodes, stoppers := s.startStoppable(3)
@@ -366,7 +366,7 @@ func TestAReplicasStaleValueStandsInWhileTheOwnerIsSilent(t *testing.T) {
 	})
 }
 
-func TestAValueThatIsWrittenDuringTheWaitNeverStandsIn(t *testing.T) {
+func TestStaleValueIsDroppedByWriteDuringWait(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var o outage
 		nodes, ctx := s.start(2), t.Context()
@@ -395,7 +395,7 @@ func TestAValueThatIsWrittenDuringTheWaitNeverStandsIn(t *testing.T) {
 	})
 }
 
-func TestNoStaleValueStandsInOnceTheOriginHasAnswered(t *testing.T) {
+func TestStaleValueIsNotServedAfterOriginAnswers(t *testing.T) {
 	for name, answer := range map[string]trouble{
 		"not found": func(context.Context) error { return node.ErrNotFound },
 		"refused":   func(ctx context.Context) error { node.SetStale(ctx, node.Stale{}); return errors.New("forbidden") },
@@ -415,7 +415,7 @@ func TestNoStaleValueStandsInOnceTheOriginHasAnswered(t *testing.T) {
 }
 
 // Each key has one writer, which raises its number at the origin and then writes it.
-func TestNoRemovedValueStandsInAmongOtherCallsInAFullCache(t *testing.T) {
+func TestStaleIfErrorNeverServesRemovedValue(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var o outage
 		var rows, written [40]atomic.Int64
@@ -511,7 +511,7 @@ func TestSoftTimeoutDoesNotBeginAnewAtTheNextOwner(t *testing.T) {
 	}
 }
 
-func TestAValueThatTheOriginHasRefusedOrReplacedDoesNotStandInLater(t *testing.T) {
+func TestStaleIfErrorSkipsRefusedOrReplacedValue(t *testing.T) {
 	for name, answer := range map[string]trouble{
 		"refused":   func(ctx context.Context) error { node.SetStale(ctx, node.Stale{}); return errors.New("forbidden") },
 		"too large": func(context.Context) error { return node.ErrTooLarge },

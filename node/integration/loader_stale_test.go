@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-func TestAValueIsStaleForAsLongAsItsLoaderSays(t *testing.T) {
+func TestLoaderSetsStaleWindow(t *testing.T) {
 	groups := node.Stale{WhileRefreshed: -1}
 	for name, c := range map[string]struct {
 		stale    *node.Stale

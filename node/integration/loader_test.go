@@ -88,7 +88,7 @@ func wantGetIn(ctx context.Context, t testing.TB, g *node.Group, key string) {
 	}
 }
 
-func TestCallersOfOneKeyShareOneLoadAndLeaveAtTheirOwnDeadlines(t *testing.T) {
+func TestCallersShareLoadAndKeepOwnDeadlines(t *testing.T) {
 	const callers = 1000
 	boom := errors.New("boom")
 	for name, answer := range map[string]func(context.Context, string) (node.Value, error){
@@ -132,7 +132,7 @@ func TestCallersOfOneKeyShareOneLoadAndLeaveAtTheirOwnDeadlines(t *testing.T) {
 	}
 }
 
-func TestALoaderThatPanicsOrGoexitsIsAnErrorAndTheKeyLivesOn(t *testing.T) {
+func TestLoaderPanicOrGoexitFailsOnlyThatLoad(t *testing.T) {
 	for name, fail := range map[string]func(){
 		"panic":     func() { panic("boom") },
 		"Goexit":    runtime.Goexit,
@@ -159,7 +159,7 @@ func TestALoaderThatPanicsOrGoexitsIsAnErrorAndTheKeyLivesOn(t *testing.T) {
 	}
 }
 
-func TestALoaderThatIgnoresItsContextHoldsNobodyBeyondLoadTimeout(t *testing.T) {
+func TestLoadTimeoutBoundsLoaderIgnoringContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		stuck := make(chan struct{})
 		o := &origin{}
@@ -210,7 +210,7 @@ func TestTooManyLoadsAreRefused(t *testing.T) {
 	})
 }
 
-func TestAValueThatIsRefusedIsNotReturned(t *testing.T) {
+func TestOversizedLoadedValueIsNotReturned(t *testing.T) {
 	g := single(t, node.GroupConfig{MaxValueBytes: 2, Load: func(context.Context, string) (node.Value, error) {
 		return node.Value{Data: []byte("long")}, nil
 	}})
@@ -223,7 +223,7 @@ type angry struct{}
 
 func (angry) String() string { panic("no") }
 
-func TestAPanicValueThatPanicsIsAPanicLikeOthers(t *testing.T) {
+func TestPanickingPanicValueIsRecovered(t *testing.T) {
 	g := single(t, node.GroupConfig{Load: func(context.Context, string) (node.Value, error) { panic(angry{}) }})
 	var failed *node.OriginError
 	if _, err := g.Get(t.Context(), "Tom"); !errors.As(err, &failed) {
@@ -231,7 +231,7 @@ func TestAPanicValueThatPanicsIsAPanicLikeOthers(t *testing.T) {
 	}
 }
 
-func TestALoadWhoseTurnDoesNotComeIsOverloadOnEveryNode(t *testing.T) {
+func TestLoadQueueTimeoutIsOverloadOnEveryNode(t *testing.T) {
 	for i := range 3 { // each in a new cluster, because a load that hangs for long loses its slot
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(3)
@@ -261,7 +261,7 @@ func TestALoadWhoseTurnDoesNotComeIsOverloadOnEveryNode(t *testing.T) {
 }
 
 // The first caller gives up while its load runs.
-func TestALoaderFindsTheValuesOfTheGetThatBeganIt(t *testing.T) {
+func TestLoaderSeesCallersContextValues(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
 		g := single(t, node.GroupConfig{Load: func(ctx context.Context, _ string) (node.Value, error) {
@@ -340,7 +340,7 @@ func tracing(_ int, cfg *node.Config) {
 // moreThanAnyBudget is a length that only the oldest load can reserve.
 const moreThanAnyBudget = math.MaxInt32
 
-func TestLoadsThatReserveMemoryTakeTurnsUntilTheirTimeIsShort(t *testing.T) {
+func TestMemoryReservationsQueueUntilNearDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := single(t, node.GroupConfig{LoadTimeout: 10 * time.Second, Load: func(ctx context.Context, key string) (node.Value, error) {
 			if err := node.Reserve(ctx, moreThanAnyBudget); err != nil {
@@ -365,7 +365,7 @@ func TestLoadsThatReserveMemoryTakeTurnsUntilTheirTimeIsShort(t *testing.T) {
 	})
 }
 
-func TestALoaderThatGetsAKeyLeavesItsMemoryToThatLoad(t *testing.T) {
+func TestNestedGetReusesLoadersMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var g *node.Group
 		g = single(t, node.GroupConfig{Load: func(ctx context.Context, key string) (node.Value, error) {
@@ -527,7 +527,7 @@ func TestPrivateLoadsStayWithinMaxLoads(t *testing.T) {
 	})
 }
 
-func TestAValueThatIsOnlyNotKeptIsShared(t *testing.T) {
+func TestUncachedValueIsStillShared(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &sessions{}
 		g := single(t, node.GroupConfig{Load: o.load})

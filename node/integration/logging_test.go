@@ -51,7 +51,7 @@ func TestStartWarnsThroughTheDefaultLogger(t *testing.T) {
 	}
 }
 
-func TestALogThatNobodyReadsStopsNothing(t *testing.T) {
+func TestBlockedLogStopsNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		log := blockedLog(make(chan struct{}))
 		defer close(log)
@@ -135,7 +135,7 @@ func loggingGroup(t *testing.T, cfg node.GroupConfig) (*node.Group, *logBuffer) 
 	return newGroup(t, n, "scores", cfg), log
 }
 
-func TestWhatIsTooLargeIsLoggedOnceInAWhile(t *testing.T) {
+func TestOversizedValueLogIsRateLimited(t *testing.T) {
 	large := make([]byte, 600<<10)
 	load := func(context.Context, string) (node.Value, error) { return node.Value{Data: large}, nil }
 	refuse := func(context.Context, string) (node.Value, error) { return node.Value{}, node.ErrTooLarge }
@@ -216,7 +216,7 @@ func TestPurgeIsLoggedOnceOnEachMember(t *testing.T) {
 	})
 }
 
-func TestPurgeIsLoggedWithItsClientAmongManyPrefixInvalidations(t *testing.T) {
+func TestPurgeLogNamesClientAmongPrefixInvalidations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logBuffer
 		n := newNode(t, node.Config{Logger: zerolog.New(&log)})
@@ -250,7 +250,7 @@ func TestPurgeIsLoggedWithTheAddressOfAClient(t *testing.T) {
 	})
 }
 
-func TestAWholeClusterStopsPromptlyAndWarnsOnlyOfWhatItDrops(t *testing.T) {
+func TestClusterShutdownIsPromptAndWarnsOnlyOfDrops(t *testing.T) {
 	for name, pause := range map[string]time.Duration{"at once": 0, "overlapping": 5 * time.Millisecond, "in turn": 10 * time.Second} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -291,7 +291,7 @@ func TestAWholeClusterStopsPromptlyAndWarnsOnlyOfWhatItDrops(t *testing.T) {
 	}
 }
 
-func TestLeaveWarnsIfAMemberThatStaysRejectsEntriesWithoutAnOrigin(t *testing.T) {
+func TestLeaveWarnsIfOriginlessEntriesAreRejected(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var log logBuffer
 		nodes := s.start(2, func(_ int, cfg *node.Config) { cfg.Logger = zerolog.New(&log) })

@@ -18,7 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestMissedWritesNodeThatWasPausedHandsNothingOverThatWasRemovedMeanwhile(t *testing.T) {
+func TestMissedWritesPausedNodeHandsOffNoRemovedKey(t *testing.T) {
 	for name, leaves := range map[string]bool{"to one that joins": false, "as it leaves": true} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -86,7 +86,8 @@ func startDeaf(t testing.TB, s simulation, group, seed string) (listen func()) {
 	return listen
 }
 
-func TestMissedWritesWriteThatTheOwnerNeverGotDoesNotHideItsValueForEver(t *testing.T) {
+// The owner never receives the write.
+func TestMissedWritesLostWriteHidesValueTemporarily(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -99,7 +100,7 @@ func TestMissedWritesWriteThatTheOwnerNeverGotDoesNotHideItsValueForEver(t *test
 	})
 }
 
-func TestMissedWritesListedMemberGetsTheWritesThatItHasMissed(t *testing.T) {
+func TestMissedWritesReachStaticListMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stopped := s.fixedPeers(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
@@ -120,7 +121,7 @@ func TestMissedWritesListedMemberGetsTheWritesThatItHasMissed(t *testing.T) {
 	})
 }
 
-func TestOwnershipJoinerGoesOnWithoutAMemberThatNeverHearsOfIt(t *testing.T) {
+func TestOwnershipJoinerSkipsUnawareMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		seed := s.start(1)[0].Self().GossipAddr
 		startDeaf(t, s, "scores", seed)
@@ -134,7 +135,7 @@ func TestOwnershipJoinerGoesOnWithoutAMemberThatNeverHearsOfIt(t *testing.T) {
 	})
 }
 
-func TestMissedWritesMemberThatAWriteHasMissedGetsTheJournal(t *testing.T) {
+func TestMissedWritesAreRepairedFromJournal(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		_, groups, key := removeAt(t, s, forgottenByAll)
 		waitFor(t, "the third one gets the write", func() bool {
@@ -144,7 +145,7 @@ func TestMissedWritesMemberThatAWriteHasMissedGetsTheJournal(t *testing.T) {
 	})
 }
 
-func TestWriteIsBroadcastWhileTheClusterHasAMemberOfAnEarlierRelease(t *testing.T) {
+func TestWriteIsBroadcastInMixedVersionCluster(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4, func(i int, cfg *node.Config) { machineOf(cfg).SeemsOld = i == 3 })
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -170,7 +171,7 @@ func TestWriteIsBroadcastWhileTheClusterHasAMemberOfAnEarlierRelease(t *testing.
 
 // Here the owner stands still, and the others go on without it. When it continues, it still takes
 // itself for the owner.
-func TestOwnershipOwnerThatStoodStillDecidesNothingFromBefore(t *testing.T) {
+func TestOwnershipPausedOwnerIsFenced(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})

@@ -99,7 +99,7 @@ func TestCopiesOfHotKeysDisplaceUnreadValuesInAFullGroup(t *testing.T) {
 	}
 }
 
-func TestCopiesOfHotKeysDisplaceNoValuesThatCannotBeReloaded(t *testing.T) {
+func TestHotCopiesSpareUnreloadableValues(t *testing.T) {
 	for _, source := range []catalogSource{fromSets, fromGenerator, fromOrigin} {
 		simulate(t, func(t *testing.T, s simulation) {
 			c := newCatalog(t, s, source, 100, 1000)

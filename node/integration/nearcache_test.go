@@ -131,7 +131,7 @@ func TestGetDoesNotWaitLongForAWriteOfItsMember(t *testing.T) {
 	})
 }
 
-func TestCopyLivesAsLongAsItsValueAndTellsItsTTL(t *testing.T) {
+func TestCopyHasTTLOfItsValue(t *testing.T) {
 	for _, test := range []struct {
 		hotTTL, ttl, left time.Duration
 		fetches           uint64
@@ -192,7 +192,7 @@ func TestCopyFromASlowReplyEndsWithItsValue(t *testing.T) {
 	})
 }
 
-func TestCopyTellsTheTTLOfAValueThatIsNeverServedStale(t *testing.T) {
+func TestCopyReportsTTLOfNeverStaleValue(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{StaleFor: time.Hour, Load: func(ctx context.Context, key string) (node.Value, error) {
@@ -253,7 +253,8 @@ func TestCopyIsServedWithoutAllocating(t *testing.T) {
 	})
 }
 
-func TestCopyOfASilentBorrowerDelaysItsKeyOnceAndIsNotServedStale(t *testing.T) {
+// The borrower does not serve the stale copy.
+func TestCopyOfUnresponsiveBorrowerDelaysWriteOnce(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, stoppers := s.startStoppable(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -282,7 +283,7 @@ func TestCopyOfASilentBorrowerDelaysItsKeyOnceAndIsNotServedStale(t *testing.T) 
 	})
 }
 
-func TestCopyIsRarelyMadeOfAKeyThatIsWrittenMoreOftenThanRead(t *testing.T) {
+func TestCopyIsRareForWriteHeavyKey(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -334,7 +335,7 @@ func TestFetchDoesNotShareAnOldReplyWithALateCaller(t *testing.T) {
 	}
 }
 
-func TestFetchSharesALoadWithCallersThatComeDuringItThoughNothingIsKept(t *testing.T) {
+func TestFetchSharesUncachedLoadWithLateCallers(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		o := &origin{answer: func(ctx context.Context, _ string) (node.Value, error) {
@@ -435,7 +436,8 @@ func TestCopyIsNotServedOnceItsOwnerHasMadeAPurge(t *testing.T) {
 	})
 }
 
-func TestCopyIsRevokedByARemovalByPrefixThoughTheRemoverDoesNotKnowItsMember(t *testing.T) {
+// The remover does not know the member that has the copy.
+func TestCopyOnUnknownMemberIsRevokedByRemovePrefix(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})

@@ -21,7 +21,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestOwnershipOnlyMembersThatHaveAGroupOwnItsKeys(t *testing.T) {
+func TestOwnershipRequiresGroup(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, o, keys := s.start(7), echo(), testKeys(100)
@@ -46,7 +46,7 @@ func TestOwnershipOnlyMembersThatHaveAGroupOwnItsKeys(t *testing.T) {
 	})
 }
 
-func TestOwnershipMemberThatMakesAGroupLateTakesItsKeysOverAndLosesNone(t *testing.T) {
+func TestOwnershipLateGroupTakesOverWithoutLoss(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(testenv.Size(4, 8)), testKeys(60)
 		cfg := node.GroupConfig{HotTTL: 100 * time.Millisecond}
@@ -69,7 +69,7 @@ func TestOwnershipMemberThatMakesAGroupLateTakesItsKeysOverAndLosesNone(t *testi
 	})
 }
 
-func TestLeaveHandsOverToAMemberThatHasJustMadeTheGroup(t *testing.T) {
+func TestLeaveHandsOffToNewlyCreatedGroup(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(2), testKeys(20)
 		first := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})[0]
@@ -81,7 +81,7 @@ func TestLeaveHandsOverToAMemberThatHasJustMadeTheGroup(t *testing.T) {
 	})
 }
 
-func TestRemoveAppliesARemovalOnceThoughAMemberMakesTheGroupMeanwhile(t *testing.T) {
+func TestRemoveAppliesOnceDuringGroupCreation(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		g := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{})[0]
@@ -144,7 +144,7 @@ func TestReplicasOfAValueAllExistThoughAnOwnerLacksTheGroup(t *testing.T) {
 
 // The former owner has not heard of the new one yet, when somebody who has writes the key. The
 // members broadcast, because otherwise a former owner without strays is not told of the write.
-func TestGetOnAFormerOwnerFindsWhatWasSetWhileAnotherMemberJoined(t *testing.T) {
+func TestGetOnFormerOwnerFindsSetMadeDuringJoin(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2, broadcasting)
 		nodes = append(nodes, s.restart("third", nodes[1].Self().GossipAddr))
@@ -157,7 +157,7 @@ func TestGetOnAFormerOwnerFindsWhatWasSetWhileAnotherMemberJoined(t *testing.T) 
 	})
 }
 
-func TestOwnershipSetUnderARingThatIsOutOfDateWaitsForItsOwner(t *testing.T) {
+func TestOwnershipSetWithOutdatedRingWaitsForOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -172,7 +172,7 @@ func TestOwnershipSetUnderARingThatIsOutOfDateWaitsForItsOwner(t *testing.T) {
 }
 
 // Here each member takes itself for the owner of all keys for a while.
-func TestOwnershipOnlyOneMemberDecidesThoughTheirRingsDiffer(t *testing.T) {
+func TestOwnershipIsExclusiveIfRingsDiffer(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -194,7 +194,7 @@ func TestOwnershipOnlyOneMemberDecidesThoughTheirRingsDiffer(t *testing.T) {
 
 // Here the ring changes while the result of an increment is on its way to the next owner, which
 // holds the number from before.
-func TestOwnershipNewOwnerWaitsForTheLastDecisionOfTheOldOne(t *testing.T) {
+func TestOwnershipNewOwnerWaitsForLastWriteOfOld(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 2})
@@ -222,7 +222,7 @@ func TestOwnershipNewOwnerWaitsForTheLastDecisionOfTheOldOne(t *testing.T) {
 	})
 }
 
-func TestOwnershipMemberThatSeesAnotherRingDoesNotStopTheOthers(t *testing.T) {
+func TestOwnershipDivergentRingBlocksNoOthers(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -247,7 +247,7 @@ func TestOwnershipMemberThatSeesAnotherRingDoesNotStopTheOthers(t *testing.T) {
 }
 
 // Here the owner cannot order the key, because a member sees another ring.
-func TestWriteThatWasGivenUpWhileItWaitedIsNotMade(t *testing.T) {
+func TestWriteAbandonedWhileQueuedIsNotApplied(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4)
 		seeRing(nodes[3], nodes[3]) // first, or it would confirm the group
@@ -268,7 +268,7 @@ func TestWriteThatWasGivenUpWhileItWaitedIsNotMade(t *testing.T) {
 
 // On the ring of all, the zone of the first member makes the last one its replica. The last one has
 // no reason to ask the first one, so it never learns that this lacks the group.
-func TestWriteReachesAMemberThatTakesItselfForAReplicaInAnotherZone(t *testing.T) {
+func TestWriteReachesPresumedReplicaInOtherZone(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(4, func(i int, cfg *node.Config) { cfg.Zone = []string{"a", "", "", "b"}[i] })
 		var members []hashring.Member
@@ -317,7 +317,7 @@ func wantHeldByOwnReplicas(t *testing.T, nodes []*node.Node, groups []*node.Grou
 	}
 }
 
-func TestReplicasMayDifferBetweenMembersAndNothingOldIsServed(t *testing.T) {
+func TestReplicasMayDifferWithoutStaleReads(t *testing.T) {
 	for _, replicas := range [][]int{{1, 2, 2}, {2, 1, 1}, {1, 3, 1, 2}} {
 		t.Run(fmt.Sprint(replicas), func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -372,7 +372,7 @@ func TestReplicasAreChangedByARollingRestart(t *testing.T) {
 	}
 }
 
-func TestReplicasOfAGroupThatIsMadeAgainAreToldToTheOthers(t *testing.T) {
+func TestReplicasOfRecreatedGroupAreAnnounced(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, keys := s.start(3), testKeys(30)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -419,7 +419,7 @@ func mustNotServe(t *testing.T, g *node.Group, key, value string) {
 	}
 }
 
-func TestCopyIsLeasedForAsLongAsItsOwnerSays(t *testing.T) {
+func TestCopyLeaseIsSetByOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, groups, stoppers := s.startSlow(1)
 		key := ownedBy(nodes[0], "scores", 1)[0]
@@ -432,7 +432,7 @@ func TestCopyIsLeasedForAsLongAsItsOwnerSays(t *testing.T) {
 	})
 }
 
-func TestOwnershipNextOwnerWaitsForTheLongerLeasesOfAMemberThatHasCrashed(t *testing.T) {
+func TestOwnershipWaitsForLongerLeasesOfCrashedOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, groups, _ := s.startSlow(0, 2)
 		key := ownedInOrder(nodes, "scores")
@@ -447,7 +447,7 @@ func TestOwnershipNextOwnerWaitsForTheLongerLeasesOfAMemberThatHasCrashed(t *tes
 }
 
 // A member does not notice a pause that is shorter than its own term.
-func TestOwnershipSilentMemberIsWaitedForByItsOwnTerm(t *testing.T) {
+func TestOwnershipWaitUsesUnresponsiveMembersTerm(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, groups, stoppers := s.startSlow(0)
 		key, began := ownedInOrder(nodes, "scores"), time.Now()
@@ -507,7 +507,7 @@ func TestRemoveWorksThroughMembersThatAllowOnlyShorterKeys(t *testing.T) {
 	})
 }
 
-func TestGetOfAMissingKeyIsNotDelayedByAStoppedMemberThatDoesNotHoldIt(t *testing.T) {
+func TestGetMissIsNotDelayedByStoppedNonHolder(t *testing.T) {
 	testenv.Long(t)
 	for name, cfg := range map[string]node.GroupConfig{
 		"no origin": {}, "replicas": {Replicas: 2}, "origin": {Load: nothing}, "origin and replicas": {Load: nothing, Replicas: 2},

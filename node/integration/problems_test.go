@@ -106,7 +106,7 @@ func TestProblemsOfManyFailingGroupsAreBounded(t *testing.T) {
 	}
 }
 
-func TestProblemsListAnOriginThatFailsOnOneMemberAsAWarning(t *testing.T) {
+func TestProblemsWarnOfOriginFailingOnOneMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		broken := nodetest.Group(t, nodes[:1], "scores", node.GroupConfig{Load: func(context.Context, string) (node.Value, error) {
@@ -186,7 +186,7 @@ func TestProblemsAreBoundedAndPrintableWhateverIsAdded(t *testing.T) {
 	}
 }
 
-func TestProblemsListInvalidationsThatArePendingOrAbandoned(t *testing.T) {
+func TestProblemsListPendingOrAbandonedInvalidations(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, _ := s.fixedPeers(2) // without gossip, nobody replaces the owner
 		n, g := nodes[0], outdated(t, nodes, 1)[0]
@@ -312,7 +312,7 @@ func TestProblemsBlameNoSettingForAProxyWithoutABackend(t *testing.T) {
 	})
 }
 
-func TestProblemsOfASilentSeedEndWhenTheMemberIsJoined(t *testing.T) {
+func TestProblemsOfUnresponsiveSeedEndOnJoin(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		s.net.Cut(func(_, to netip.Addr) bool { return to == hostIP(7) })
 		n := s.memberOn(1)
@@ -446,7 +446,7 @@ func TestProblemsSayWhyThereIsNoQuorum(t *testing.T) {
 	})
 }
 
-func TestProblemsOfASeedNameTheHostThatItKeepsRejecting(t *testing.T) {
+func TestProblemsOfSeedNameRejectedHost(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		seed := s.memberOn(1)
 		joiner := s.memberOn(2, func(cfg *node.Config) { cfg.Secret = []byte("a mistyped secret") })

@@ -89,7 +89,7 @@ func TestUncleanRecoveryKeepsTheEntriesOfSeveralSurvivors(t *testing.T) {
 	})
 }
 
-func TestUncleanRecoveryDropsTheEntriesOfAMemberThatIsKnownToBeExcluded(t *testing.T) {
+func TestUncleanRecoveryDropsEntriesOfExcludedMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		q := newQuorate(s, 5, 3, withUncleanRecovery)
 		pods := q.pods()

@@ -230,7 +230,7 @@ func TestQuorumPreventsStaleReadsInAnyPartition(t *testing.T) {
 }
 
 // A member that returns is off the ring for a while, and needs no lease. At first it has no peers.
-func TestQuorumFailsAPurgeThatNoOtherMemberHasConfirmed(t *testing.T) {
+func TestQuorumFailsUnconfirmedPurge(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		q := newQuorate(s, 3, 2)
 		away := q.pods()[0]
@@ -285,7 +285,7 @@ func TestQuorumHidesEntriesWhoseWritersHaveCrashed(t *testing.T) {
 	})
 }
 
-func TestQuorumKeepsTheEntriesThatNobodyHasWritten(t *testing.T) {
+func TestQuorumKeepsUnwrittenEntries(t *testing.T) {
 	faults := map[string]func(*quorate, []*pod){
 		"one member is cut off": func(q *quorate, pods []*pod) { q.isolate(pods[0]) },
 		"all are cut off": func(q *quorate, _ []*pod) {
@@ -467,7 +467,7 @@ func TestQuorumSettingIsChecked(t *testing.T) {
 
 // A member notes a new miss with each write that fails to reach a peer, so the peer never has
 // acknowledged all of them.
-func TestQuorumIncludesAReturningMemberThatKeepsMissingWrites(t *testing.T) {
+func TestQuorumIncludesReturningMemberMissingWrites(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		q := newQuorate(s, 3, 2)
 		pods := q.pods()
@@ -484,7 +484,7 @@ func TestQuorumIncludesAReturningMemberThatKeepsMissingWrites(t *testing.T) {
 
 // A member that has left needs no lease. This one has lost its gossip, and takes another member for
 // dead. The others detect failures more slowly, so they still have it on their rings.
-func TestQuorumFailsThePurgeOfALeaverThatKnowsTooFewMembers(t *testing.T) {
+func TestQuorumFailsPurgeOfLeaverWithTooFewPeers(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		q := newQuorate(s, 2, 2, func(f *fleet) {
 			f.edit = func(cfg *node.Config) { cfg.GossipProfile.SuspicionMult = 30 }

@@ -103,7 +103,7 @@ func TestReadyNeedsAReasonToBeTheFirstMember(t *testing.T) {
 	}
 }
 
-func TestReadyFirstMemberStaysSoWhateverItsSeedsDoLater(t *testing.T) {
+func TestReadyFirstMemberIgnoresLaterSeedChanges(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		first := s.memberOn(1)
 		first.Join(t.Context(), seedAt(1)+", "+seedAt(2), seedAt(3))
@@ -194,7 +194,7 @@ func TestReadyFailsOnlyOnTheMemberThatIsCutOff(t *testing.T) {
 	}
 }
 
-func TestReadyLeavesOneOfTwoMembersThatCannotExchangeRequests(t *testing.T) {
+func TestReadyKeepsOneOfTwoDisconnectedMembers(t *testing.T) {
 	for _, fromTheStart := range []bool{false, true} {
 		simulate(t, func(t *testing.T, s simulation) {
 			fault := &requestFault{breaks: func(_, _ netip.Addr) bool { return true }}

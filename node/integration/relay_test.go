@@ -393,7 +393,7 @@ func (m *mesh) wantOffRing(names string) {
 }
 
 // A link may be idle until long after it was cut, and in a large cluster no check may use it.
-func TestACutLinkFailsNoCallThatFindsIt(t *testing.T) {
+func TestCutLinkDiscoveryFailsNoCall(t *testing.T) {
 	for _, kind := range testenv.First(2, cutKinds) {
 		t.Run(kind.name, func(t *testing.T) {
 			simulate(t, func(_ *testing.T, s simulation) {
@@ -405,7 +405,7 @@ func TestACutLinkFailsNoCallThatFindsIt(t *testing.T) {
 	}
 }
 
-func TestACutLinkThatComesAndGoesStaysRelayed(t *testing.T) {
+func TestFlappingLinkStaysRelayed(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		m := startMesh(s, 3, nil)
@@ -472,7 +472,7 @@ func TestACutLinkCarriesLargeValuesAndLongKeys(t *testing.T) {
 
 func lacksRelays(i int, cfg *node.Config) { machineOf(cfg).LacksRelays = i == 2 }
 
-func TestACutLinkToAnEarlierReleaseTakesTheOtherEndOffTheRing(t *testing.T) {
+func TestCutLinkToOldReleaseTakesOtherEndOffRing(t *testing.T) {
 	testenv.Long(t)
 	for _, kind := range []cutKind{dropsAll, {name: "refused", refuses: true}} {
 		t.Run(kind.name, func(t *testing.T) {

@@ -55,7 +55,7 @@ func wantLines(t *testing.T, logs *logBuffer, text string, want int) {
 	}
 }
 
-func TestCertificatesThatAreNotValidAreNamedAtTheStart(t *testing.T) {
+func TestInvalidCertificatesAreReportedAtStart(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		ca := newCA(t, "ca")
 		old := certtest.New(t, certtest.Spec{Name: "old", From: -9 * oneDay, To: -oneDay, CA: true})
@@ -106,7 +106,7 @@ func TestCertificatesAreMonitoredWithoutConnections(t *testing.T) {
 	})
 }
 
-func TestCertificatesThatAreValidAreNotReplacedByInvalidOnes(t *testing.T) {
+func TestInvalidCertificatesDoNotReplaceValidOnes(t *testing.T) {
 	for _, explicit := range []bool{false, true} {
 		simulate(t, func(t *testing.T, s simulation) {
 			dir, ca := t.TempDir(), newCA(t, "ca")
@@ -180,7 +180,7 @@ func handshakeFaults(t *testing.T, ca *certtest.Cert) map[string]handshakeFault 
 	}
 }
 
-func TestHandshakesThatFailAreLoggedWithTheirCauseAtBothEnds(t *testing.T) {
+func TestHandshakeFailuresAreLoggedAtBothEnds(t *testing.T) {
 	for _, gossip := range testenv.First(1, []string{"127.0.0.1:0", ""}) {
 		simulate(t, func(t *testing.T, s simulation) {
 			ca := newCA(t, "ca")
@@ -257,7 +257,7 @@ func TestHandshakesOfHealthCheckersAndScannersAreNotLogged(t *testing.T) {
 	})
 }
 
-func TestHandshakesThatCannotEncryptAreLoggedWithTheirCause(t *testing.T) {
+func TestHandshakeEncryptionFailuresLogCause(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		proxy, l := &http.Server{Handler: http.NotFoundHandler()}, s.listen()
 		go proxy.Serve(l)
@@ -273,7 +273,8 @@ func TestHandshakesThatCannotEncryptAreLoggedWithTheirCause(t *testing.T) {
 	})
 }
 
-func TestHandshakesThatFailExplainCutLinksAndUnreachedMembers(t *testing.T) {
+// They explain cut links too.
+func TestHandshakeFailuresExplainUnreachableMembers(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		ca, other := newCA(t, "ca"), newCA(t, "other")

@@ -51,7 +51,7 @@ func TestTheLogWarnsOfATokenWithoutASecret(t *testing.T) {
 }
 
 // Members of earlier releases ask for pages like any client.
-func TestTheHostOfAnotherMemberMayBeAMember(t *testing.T) {
+func TestMemberHostsAreRecognized(t *testing.T) {
 	n := newNode(t, node.Config{Listen: "127.0.0.1:0", ClientToken: "t0ken"})
 	r := httptest.NewRequest("GET", "/", nil)
 	r.RemoteAddr = "127.0.0.6:4711"
@@ -68,7 +68,7 @@ func TestTheHostOfAnotherMemberMayBeAMember(t *testing.T) {
 	}
 }
 
-func TestIsLocalTellsWhoNeedsNoSignature(t *testing.T) {
+func TestIsLocalDecidesWhoNeedsNoSignature(t *testing.T) {
 	const here, there = "127.0.0.1:4711", "192.0.2.1:4711"
 	for _, strict := range []bool{false, true} {
 		n := newNode(t, node.Config{Secret: []byte("secret"), ClientToken: "t0ken", RequireAuth: strict})
@@ -94,7 +94,7 @@ func TestIsLocalTellsWhoNeedsNoSignature(t *testing.T) {
 	}
 }
 
-func TestArcsAreTheRingAsItIs(t *testing.T) {
+func TestArcsMatchRing(t *testing.T) {
 	nodes := nodetest.Start(t, 3)
 	const points = 1 << 12
 	arcs, count := nodes[0].Arcs(points), map[string]int{}
@@ -122,7 +122,7 @@ func TestAKeyIsAtOnePositionOnAllNodes(t *testing.T) {
 	}
 }
 
-func TestWhatANodeHolds(t *testing.T) {
+func TestHeldDescribesEntryWithoutCountingGet(t *testing.T) {
 	nodes := nodetest.Start(t, 1)
 	g := nodetest.Group(t, nodes, "notes", node.GroupConfig{})[0]
 	if _, ok := g.Held("k"); ok {
@@ -212,7 +212,7 @@ func (s simulation) joining(seed *node.Node, secret []byte) *node.Node {
 	return n
 }
 
-func TestWhatSecretsMustBe(t *testing.T) {
+func TestSecretsAreValidated(t *testing.T) {
 	guarded := func(cfg *node.Config) { cfg.Secret = []byte("secret") }
 	many := strings.Fields("1 2 3 4 5")
 	for want, test := range map[string]struct {
@@ -251,7 +251,7 @@ func TestWhatSecretsMustBe(t *testing.T) {
 
 // A member has died, and a server that does not know the secret was started at its address. Until
 // the others find that the member is dead, they send requests there.
-func TestAStrangerAtADeadMembersAddressIsBelievedNothing(t *testing.T) {
+func TestImpostorAtDeadMembersAddressIsRejected(t *testing.T) {
 	for _, byHand := range []bool{false, true} {
 		nodes := withSecret(t, byHand)
 		o := echo()
@@ -281,7 +281,7 @@ func TestAStrangerAtADeadMembersAddressIsBelievedNothing(t *testing.T) {
 
 // A member has died. A member of another cluster has got its address, and has the same name and
 // secret, as after copying one manifest.
-func TestAnotherClustersMemberAtADeadMembersAddressGetsAndGivesNothing(t *testing.T) {
+func TestForeignMemberAtDeadMembersAddressIsIsolated(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		start := func() []*node.Node {
 			return s.start(2, func(i int, cfg *node.Config) {
@@ -406,7 +406,7 @@ func TestASecretProtectsTheCluster(t *testing.T) {
 	}
 }
 
-func TestNobodyTakesASecretOfNULBytes(t *testing.T) {
+func TestSecretOfNULBytesIsRejected(t *testing.T) {
 	nothing, good := make([]byte, 32), []byte("a secret of sixteen bytes or more")
 	for name, cfg := range map[string]node.Config{
 		"Secret": {Secret: nothing}, "one byte": {Secret: nothing[:1]}, "AcceptSecrets": {Secret: good, AcceptSecrets: [][]byte{nothing}},
@@ -424,7 +424,7 @@ func TestNobodyTakesASecretOfNULBytes(t *testing.T) {
 	}
 }
 
-func TestWhatOtherMachinesReachNeedsASecret(t *testing.T) {
+func TestExposedListenerNeedsSecret(t *testing.T) {
 	for _, addr := range []string{":0", "0.0.0.0:0", "[::]:0"} {
 		for field, cfg := range map[string]node.Config{
 			"Listen":       {Listen: addr},

@@ -65,7 +65,7 @@ func TestCertificatesAreReadAnew(t *testing.T) {
 	}
 }
 
-func TestCertificateFilesThatCannotBeUsedAreAProblem(t *testing.T) {
+func TestUnusableCertificateFilesAreAProblem(t *testing.T) {
 	authority, dir := newAuthority(t), t.TempDir()
 	files := authority.write(t, dir)
 	n := secured(t, files)
@@ -131,7 +131,7 @@ func serveOutside(t *testing.T, n *node.Node, roots *x509.CertPool) {
 	}
 }
 
-func TestTLSFilesAreReadAtOnceWhereThatIsAskedFor(t *testing.T) {
+func TestTLSFilesReloadOnRequest(t *testing.T) {
 	before, after := newAuthority(t), newAuthority(t)
 	dir := t.TempDir()
 	n := secured(t, before.write(t, dir))
@@ -155,7 +155,7 @@ func TestTLSFilesAreReadAtOnceWhereThatIsAskedFor(t *testing.T) {
 	}
 }
 
-func TestWithoutAnAuthorityNobodyNeedsACertificate(t *testing.T) {
+func TestNoClientCertificateIsNeededWithoutCA(t *testing.T) {
 	files := newAuthority(t).write(t, t.TempDir())
 	ca := files.CA
 	files.CA = ""
@@ -164,7 +164,7 @@ func TestWithoutAnAuthorityNobodyNeedsACertificate(t *testing.T) {
 	}
 }
 
-func TestTLSFilesSayWhatIsWrongWithThem(t *testing.T) {
+func TestTLSFileErrorsNameCause(t *testing.T) {
 	f, other := newAuthority(t).write(t, t.TempDir()), newAuthority(t).write(t, t.TempDir())
 	for want, files := range map[string]node.TLSFiles{
 		"certificate and key files must be set together": {Cert: f.Cert},
@@ -180,7 +180,7 @@ func TestTLSFilesSayWhatIsWrongWithThem(t *testing.T) {
 	}
 }
 
-func TestWhatTLSFilesMustBe(t *testing.T) {
+func TestTLSFilesAreValidated(t *testing.T) {
 	files := newAuthority(t).write(t, t.TempDir())
 	for what, cfg := range map[string]node.Config{
 		"Cert is required": {TLSFiles: node.TLSFiles{CA: files.CA}},

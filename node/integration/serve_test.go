@@ -51,7 +51,7 @@ func statusLater(t *testing.T, method, url string) <-chan int {
 	return status
 }
 
-func TestServeHoldsRequestsForTheirGroupWhileTheFallbackAnswers(t *testing.T) {
+func TestServeHoldsGroupRequestsButNotFallback(t *testing.T) {
 	t.Parallel()
 	hold := make(chan struct{})
 	n := newNode(t, node.Config{Listen: "127.0.0.1:0", HoldRequests: hold, Fallback: http.NotFoundHandler()})
@@ -130,7 +130,7 @@ func wantClientsHeld(t *testing.T, addr string) {
 	}
 }
 
-func TestServeLoadsNothingForAClientThatWantsOnlyWhatIsHeld(t *testing.T) {
+func TestServeLoadsNothingForCacheOnlyRequest(t *testing.T) {
 	n := nodetest.Start(t, 1)[0]
 	o := echo()
 	g := newGroup(t, n, "scores", node.GroupConfig{Load: o.load})
@@ -157,7 +157,7 @@ func TestServeLoadsNothingForAClientThatWantsOnlyWhatIsHeld(t *testing.T) {
 	}
 }
 
-func TestServeLoadsNoMoreForAGetManyThanItsReplyHasRoomFor(t *testing.T) {
+func TestServeLimitsGetManyLoadsToReplySize(t *testing.T) {
 	for what, test := range map[string]struct {
 		peer   bool
 		owners []int
@@ -215,7 +215,7 @@ func byCode(items []transport.Response) map[transport.Code]int {
 	return counts
 }
 
-func TestServeAnswersAGetManyOfSmallValuesAsAWholeAfterLargeOnes(t *testing.T) {
+func TestServeAnswersSmallGetManyWholeAfterLargeOne(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
 	nodetest.Group(t, nodes, "pages", node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
 		if key[0] == 'l' {
@@ -287,7 +287,7 @@ func TestServeLeavesPathsOutsideTheProtocolToTheFallback(t *testing.T) {
 }
 
 // The sender has met the member first, and a third one may hold the key.
-func TestServeTellsNoPeerThatAKeyIsMissingWhileItKnowsNoOtherMember(t *testing.T) {
+func TestServeReportsNoMissBeforeKnowingPeers(t *testing.T) {
 	nodes := nodetest.Start(t, 1)
 	g := nodetest.Group(t, nodes, "locks", node.GroupConfig{})[0]
 	mustSet(t, g, "other", "v") // so that it has taken over its keys
@@ -336,7 +336,7 @@ func TestServeLetsNoLateWriteOvertakeLaterOnes(t *testing.T) {
 }
 
 // A member takes the key's owner for dead while a write is on its way there, and removes the key.
-func TestServeLetsNoLateWriteOvertakeOneThatTheOwnerHasMissed(t *testing.T) {
+func TestServeRejectsWriteOlderThanMissedOne(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -371,7 +371,7 @@ func TestServeTakesNoSetOfOthersWhileOffTheRing(t *testing.T) {
 }
 
 // A paused node gets a write, and then its cancellation, once it goes on.
-func TestServeDoesNotMakeAWriteThatWasGivenUpDuringAPause(t *testing.T) {
+func TestServeDropsWriteAbandonedDuringPause(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -393,7 +393,7 @@ func TestServeDoesNotMakeAWriteThatWasGivenUpDuringAPause(t *testing.T) {
 	})
 }
 
-func TestServeKeepsNoSetIfALaterWriteCameBeforeTheGroupWasMade(t *testing.T) {
+func TestServeDropsSetSupersededBeforeGroupCreation(t *testing.T) {
 	for _, later := range []transport.Op{transport.Remove, transport.Set} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(1)
@@ -417,7 +417,7 @@ func TestServeKeepsNoSetIfALaterWriteCameBeforeTheGroupWasMade(t *testing.T) {
 	}
 }
 
-func TestServeKeepsNoHandoffIfItsRemovalCameBeforeTheGroupWasMade(t *testing.T) {
+func TestServeDropsHandoffRemovedBeforeGroupCreation(t *testing.T) {
 	for op, removed := range map[transport.Op]string{transport.Remove: "a/old", transport.RemovePrefix: "a/", transport.Purge: ""} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(1)
@@ -438,7 +438,7 @@ func TestServeKeepsNoHandoffIfItsRemovalCameBeforeTheGroupWasMade(t *testing.T) 
 }
 
 // A member of an earlier release takes a second refusal of a late update for success.
-func TestServeMakesAnOldMembersUpdateHoweverLateItSeems(t *testing.T) {
+func TestServeAppliesLateUpdateFromOldRelease(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})

@@ -97,7 +97,8 @@ func TestSnapshotReplicasGetTheirShareAgainAfterARestore(t *testing.T) {
 	})
 }
 
-func TestSnapshotValuesThatTheJournalEvictsAroundAShutdownAreRestored(t *testing.T) {
+// The journal evicts them around a shutdown.
+func TestSnapshotRestoresValuesEvictedByJournal(t *testing.T) {
 	for name, hasLeft := range map[string]bool{"while the member leaves": false, "right after": true} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -126,7 +127,7 @@ func TestSnapshotValuesThatTheJournalEvictsAroundAShutdownAreRestored(t *testing
 
 // After a restore, both members forward writes to each other. A small group soon forgets which
 // writes it has seen.
-func TestRemoveOfManyKeysAfterARestoreIsNotForwardedInCircles(t *testing.T) {
+func TestRemoveAfterRestoreIsNotForwardedInCircles(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all := s.machines(2, node.GroupConfig{MaxBytes: 256 << 10, Replicas: 2})
 		keys := testKeys(1500)

@@ -38,7 +38,7 @@ func (m *machine) wantFiles(want int) {
 	}
 }
 
-func TestSnapshotRemovalsOfMembersThatHaveRunApartHoldOnceTheyAreBack(t *testing.T) {
+func TestSnapshotRemovalsMadeApartHoldAfterRejoin(t *testing.T) {
 	testenv.Long(t)
 	// a has all values, and has restored them alone. b and c have run and stopped before that.
 	for name, then := range map[string]func(a, b, c, d *machine) (holder *machine){
@@ -93,7 +93,7 @@ func TestSnapshotRemovalsOfMembersThatHaveRunApartHoldOnceTheyAreBack(t *testing
 	}
 }
 
-func TestSnapshotValuesOfAMemberThatHasRunApartAreKeptUnlessTheyWereRemoved(t *testing.T) {
+func TestSnapshotValuesSetApartStayUnlessRemoved(t *testing.T) {
 	for _, first := range []int{0, 1} {
 		simulate(t, func(_ *testing.T, s simulation) {
 			all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
@@ -117,7 +117,7 @@ func TestSnapshotValuesOfAMemberThatHasRunApartAreKeptUnlessTheyWereRemoved(t *t
 	}
 }
 
-func TestSnapshotRemovalsHoldIfTwoClustersMeetThatHaveStartedApart(t *testing.T) {
+func TestSnapshotRemovalsHoldWhenClustersMerge(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all, keys := s.machines(4, node.GroupConfig{}), testKeys(100)
 		all[0].fill(keys)
@@ -135,7 +135,8 @@ func TestSnapshotRemovalsHoldIfTwoClustersMeetThatHaveStartedApart(t *testing.T)
 	})
 }
 
-func TestSnapshotOlderValuesGoIfAMemberHasTakenTooManyWritesApart(t *testing.T) {
+// A member has taken too many writes while it ran apart from the others.
+func TestSnapshotDropsOlderValuesOnJournalOverflow(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all, keys := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20}), testKeys(5000)
 		all[0].fill(keys[:10])
@@ -179,7 +180,8 @@ func TestSnapshotDeploysCostNothingIfAMemberIsDownMeanwhile(t *testing.T) {
 }
 
 // The first process of m0 ends just before the second ones of the others, and has never met them.
-func TestSnapshotQuickRestartKeepsWhatWasSetBeforeAllWereBack(t *testing.T) {
+// The values are set before all members are back.
+func TestSnapshotQuickRestartKeepsEarlySets(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all, keys := s.machines(3, node.GroupConfig{}), testKeys(20)
 		all[0].remove(keys)
@@ -193,7 +195,7 @@ func TestSnapshotQuickRestartKeepsWhatWasSetBeforeAllWereBack(t *testing.T) {
 	})
 }
 
-func TestSnapshotOnlyAnOrderlyStopKeepsASnapshotThatIsNotRestored(t *testing.T) {
+func TestSnapshotUnrestoredIsKeptOnlyOnCleanStop(t *testing.T) {
 	for crashes, want := range map[bool]int{false: 94, true: 0} {
 		simulate(t, func(_ *testing.T, s simulation) {
 			all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
@@ -220,7 +222,7 @@ func TestSnapshotOnlyAnOrderlyStopKeepsASnapshotThatIsNotRestored(t *testing.T) 
 	}
 }
 
-func TestSnapshotStopKeepsTheSnapshotOfAGroupThatWasNotMadeYet(t *testing.T) {
+func TestSnapshotOfUncreatedGroupSurvivesStop(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m, keys := s.machines(1, node.GroupConfig{})[0], testKeys(10)
 		m.fill(keys)
@@ -246,7 +248,7 @@ func (m *machine) fillWith(keys []string, length int) (count func() int) {
 	}
 }
 
-func TestSnapshotMembersWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
+func TestSnapshotFullGroupsSurviveSequentialStop(t *testing.T) {
 	testenv.Long(t)
 	for replicas := 1; replicas <= 2; replicas++ {
 		simulate(t, func(t *testing.T, s simulation) {
@@ -272,7 +274,7 @@ func TestSnapshotMembersWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) 
 	}
 }
 
-func TestSnapshotMembersOfAStaticListWithFullGroupsLoseNothingIfTheyStopInTurn(t *testing.T) {
+func TestSnapshotFullStaticPeersSurviveSequentialStop(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		all, keys := s.machines(3, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1}), testKeys(1000)
@@ -291,7 +293,7 @@ func TestSnapshotMembersOfAStaticListWithFullGroupsLoseNothingIfTheyStopInTurn(t
 	})
 }
 
-func TestSnapshotWhatIsEvictedInARollingRestartLeavesNoFile(t *testing.T) {
+func TestSnapshotEvictionsInRollingRestartLeaveNoFile(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		all := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20})
 		all[0].fillWith(testKeys(700), 2000)
@@ -328,7 +330,7 @@ func TestSnapshotMembersWithNewNamesRestoreAndSaySo(t *testing.T) {
 	})
 }
 
-func TestSnapshotIsRestoredWithoutAMemberIfTheOperatorSaysSo(t *testing.T) {
+func TestSnapshotRestoreCanBeForcedWithoutMember(t *testing.T) {
 	for _, isBackEmpty := range testenv.First(1, []bool{false, true}) {
 		simulate(t, func(t *testing.T, s simulation) {
 			all := s.machines(3, node.GroupConfig{})
@@ -375,7 +377,8 @@ func TestSnapshotLoadedValuesAreRestoredOnlyForTheirOrigin(t *testing.T) {
 	}
 }
 
-func TestSnapshotValuesOfAFormerOriginAreNotSavedWhereverTheyHaveMoved(t *testing.T) {
+// This holds wherever the values have moved.
+func TestSnapshotSkipsValuesOfFormerOrigin(t *testing.T) {
 	for name, change := range map[string]func(m, other *machine){
 		"a rolling restart": func(m, other *machine) { stopAll(m); m.start(other) },
 		"SetOriginID":       func(m, _ *machine) { m.g.SetOriginID("new") },
@@ -401,7 +404,8 @@ func TestSnapshotValuesOfAFormerOriginAreNotSavedWhereverTheyHaveMoved(t *testin
 	}
 }
 
-func TestSnapshotOnlyALoadedValueWithoutAnExpiryGetsThePresentTTL(t *testing.T) {
+// It applies only to loaded values.
+func TestSnapshotAppliesCurrentTTLOnlyIfNoExpiry(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
 			return node.Value{TTL: map[string]time.Duration{"own": time.Hour}[key]}, nil
@@ -473,7 +477,7 @@ func TestSnapshotGetIsNotRepeatedIfNothingWasRestored(t *testing.T) {
 	})
 }
 
-func TestSnapshotValueThatTheOriginHasLostIsNotRestoredLater(t *testing.T) {
+func TestSnapshotDoesNotRestoreValueDeletedAtOrigin(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		var gone atomic.Bool
 		all := s.machines(2, node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {

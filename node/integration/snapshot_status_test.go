@@ -35,7 +35,7 @@ func (s simulation) stopped(n int) []*machine {
 	return all
 }
 
-func TestSnapshotShowsForWhomItWaits(t *testing.T) {
+func TestSnapshotShowsAwaitedMembers(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all := s.stopped(3)
 		all[0].start(nil)
@@ -59,7 +59,7 @@ func TestSnapshotShowsForWhomItWaits(t *testing.T) {
 	})
 }
 
-func TestSnapshotIsRestoringUntilItsEntriesAreAtTheirHolders(t *testing.T) {
+func TestSnapshotIsRestoringUntilHandoffCompletes(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all := s.stopped(2)
 		for _, m := range all {

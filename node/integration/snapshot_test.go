@@ -164,7 +164,7 @@ func TestSnapshotRemovalWhileANodeLeavesIsInItsSnapshot(t *testing.T) {
 	})
 }
 
-func TestSnapshotThatCannotBeUsedCostsALineAndAColdStart(t *testing.T) {
+func TestSnapshotUnusableLogsOnceAndStartsCold(t *testing.T) {
 	edit := func(change func([]byte) []byte) func(*machine, *node.Config) {
 		return func(m *machine, _ *node.Config) {
 			data, _ := os.ReadFile(m.file())
@@ -195,7 +195,7 @@ func TestSnapshotThatCannotBeUsedCostsALineAndAColdStart(t *testing.T) {
 	}
 }
 
-func TestSnapshotThatCannotBeSavedCostsALine(t *testing.T) {
+func TestSnapshotSaveFailureLogsOnce(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{})[0]
 		os.RemoveAll(m.dir)
@@ -205,7 +205,7 @@ func TestSnapshotThatCannotBeSavedCostsALine(t *testing.T) {
 	})
 }
 
-func TestSnapshotDirectoryThatCannotBeMadeShowsAtTheStart(t *testing.T) {
+func TestSnapshotDirectoryErrorShowsAtStart(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{})[0]
 		stopAll(m)
@@ -237,7 +237,7 @@ func TestSnapshotSmallerGroupGetsTheHottestEntries(t *testing.T) {
 	})
 }
 
-func TestSnapshotMembersThatStopTogetherLoseOnlyWhatWasWrittenMeanwhile(t *testing.T) {
+func TestSnapshotJointStopLosesOnlyConcurrentWrites(t *testing.T) {
 	for _, replicas := range testenv.First(1, []int{1, 2}) {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(4, node.GroupConfig{Replicas: replicas}), testKeys(400)
@@ -303,7 +303,8 @@ func TestSnapshotMembersThatStopOneByOneLoseNothing(t *testing.T) {
 	}
 }
 
-func TestSnapshotWhatAMemberHasRemovedAloneBetweenTwoRestartsIsGoneOnceItIsBack(t *testing.T) {
+// A member removes keys while it runs alone between two restarts.
+func TestSnapshotStandaloneRemovalHoldsAfterRejoin(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all, keys := s.machines(2, node.GroupConfig{}), testKeys(100)
 		all[0].fill(keys)
@@ -324,7 +325,7 @@ func TestSnapshotWhatAMemberHasRemovedAloneBetweenTwoRestartsIsGoneOnceItIsBack(
 	})
 }
 
-func TestSnapshotGroupThatClosesWithoutWritesKeepsNoSnapshotFromBeingRestored(t *testing.T) {
+func TestSnapshotIsRestoredAfterUnwrittenGroupCloses(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all := s.machines(2, node.GroupConfig{})
 		keys := ownedBy(all[0].Node, "g", 20)
@@ -382,7 +383,7 @@ func TestSnapshotWaitsForAMemberThatComesLate(t *testing.T) {
 	}
 }
 
-func TestSnapshotWaitsForAVanishedMemberUnlessThatIsForgotten(t *testing.T) {
+func TestSnapshotWaitsForLostMemberUnlessForgotten(t *testing.T) {
 	for forgets, want := range map[bool]int{false: 0, true: 100} {
 		simulate(t, func(_ *testing.T, s simulation) {
 			m, keys := s.machines(1, node.GroupConfig{})[0], testKeys(100)
@@ -419,7 +420,8 @@ func (s simulation) vanish(m *machine) string {
 	return other.name
 }
 
-func TestSnapshotRollingRestartNeedsNoSnapshotAndWaitsForNone(t *testing.T) {
+// No member waits for one either.
+func TestSnapshotIsNotNeededInRollingRestart(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
 		all[0].fill(keys)
@@ -477,7 +479,7 @@ func TestSnapshotMembersOfAStaticListRestoreToo(t *testing.T) {
 	}
 }
 
-func TestSnapshotSmallerGroupGetsTheHottestOfManyShortEntries(t *testing.T) {
+func TestSnapshotSmallerGroupGetsHottestShortEntries(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{})[0]
 		keys := make([]string, 8000)

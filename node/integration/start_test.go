@@ -20,7 +20,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestANodeTellsWhenItsMachineHasAnotherAddress(t *testing.T) {
+func TestNodeReportsChangedHostAddress(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		machine := func(ips ...string) *[]net.Addr {
 			var all []net.Addr
@@ -59,7 +59,7 @@ func TestANodeTellsWhenItsMachineHasAnotherAddress(t *testing.T) {
 	})
 }
 
-func TestMembersThatBindEveryAddressMeetByTheFamilyThatTheyAdvertise(t *testing.T) {
+func TestWildcardBindUsesAdvertisedFamily(t *testing.T) {
 	if l, err := net.Listen("tcp", "[::1]:0"); err != nil {
 		t.Skip("this machine has no IPv6")
 	} else {
@@ -81,7 +81,7 @@ func TestMembersThatBindEveryAddressMeetByTheFamilyThatTheyAdvertise(t *testing.
 	}
 }
 
-func TestANodeThatOthersWouldNotFindIsRefused(t *testing.T) {
+func TestUnreachableAdvertiseAddressIsRejected(t *testing.T) {
 	for name, test := range map[string]struct {
 		cfg  node.Config
 		says string
@@ -118,14 +118,14 @@ func TestANodeThatOthersWouldNotFindIsRefused(t *testing.T) {
 
 // Debian resolves a machine's own name to 127.0.1.1. Allowing foreign HTTP addresses would not
 // help, so the error must not suggest that.
-func TestANameForAnotherLoopbackAddressIsNamedAsTheCause(t *testing.T) {
+func TestOtherLoopbackNameIsReportedAsCause(t *testing.T) {
 	_, err := node.New(node.Config{Listen: "localhost:0", Gossip: "127.0.0.2:0"})
 	if err == nil || !strings.Contains(err.Error(), ", which other machines cannot reach; use this machine's IP") {
 		t.Errorf("a name for another IP of loopback than that of gossip: %v", err)
 	}
 }
 
-func TestANodeMayBeReachedThroughWhatForwardsToIt(t *testing.T) {
+func TestNodeMayAdvertiseProxyOrNATAddress(t *testing.T) {
 	for name, cfg := range map[string]node.Config{
 		"a proxy":                 {Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Advertise: elsewhere + ":80"},
 		"translated addresses":    {Listen: "0.0.0.0:0", Gossip: "0.0.0.0:0", Advertise: elsewhere, Insecure: true},
@@ -142,7 +142,7 @@ func TestANodeMayBeReachedThroughWhatForwardsToIt(t *testing.T) {
 	}
 }
 
-func TestANodeWarnsOfWhatMayNotArrive(t *testing.T) {
+func TestNodeWarnsOfPossiblyUnreachableAddress(t *testing.T) {
 	for says, cfg := range map[string]node.Config{
 		"members on other machines cannot join": {Gossip: "0.0.0.0:0", Insecure: true},
 		"set Listen to 127.0.0.2:":              {Advertise: "127.0.0.2"},
@@ -162,7 +162,7 @@ func TestANodeWarnsOfWhatMayNotArrive(t *testing.T) {
 	}
 }
 
-func TestAListenerOutlivesANewThatFails(t *testing.T) {
+func TestListenerSurvivesFailedNew(t *testing.T) {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
@@ -206,7 +206,7 @@ func TestAListenerOutlivesANewThatFails(t *testing.T) {
 	waitFor(t, "what New opened is closed", func() bool { return countDescriptors(t) <= descriptors })
 }
 
-func TestANodeInAServerOfOnesOwn(t *testing.T) {
+func TestNodeMountsInCustomServer(t *testing.T) {
 	var nodes []*node.Node
 	for range 2 {
 		server := httptest.NewUnstartedServer(nil)
@@ -225,7 +225,7 @@ func TestANodeInAServerOfOnesOwn(t *testing.T) {
 	reachEachOther(t, nodes)
 }
 
-func TestGroupsThatAreCreatedAfterStartLoseNothingInADeploy(t *testing.T) {
+func TestGroupsCreatedAfterStartSurviveDeploy(t *testing.T) {
 	for _, setUp := range testenv.First(2, []time.Duration{0, time.Second, 10 * time.Millisecond, 10 * time.Second, 2 * time.Minute}) {
 		for _, size := range testenv.First(2, []struct{ members, replicas int }{{3, 2}, {1, 1}, {3, 1}, {2, 2}}) {
 			t.Run(fmt.Sprint(setUp, size), func(t *testing.T) {
@@ -320,7 +320,7 @@ func TestNewIsNotReadyWithSeedsThatItHasNotTried(t *testing.T) {
 }
 
 // The older member enters the ring first, and then is there alone for a moment.
-func TestAMemberThatIsOlderThanItsSeedHasJoinedOnceBothAreOnTheRing(t *testing.T) {
+func TestOlderMemberIsReadyOnceSeedIsOnRing(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		f := &fleet{t: t, net: s.net}
 		older := f.startWithoutGroups("10.0.0.2:7946")

@@ -96,7 +96,7 @@ func TestEachKindOfWriteNamesAPausedOwner(t *testing.T) {
 	}
 }
 
-func TestAWriteNamesASilentOwnerThatLeavesTheRing(t *testing.T) {
+func TestWriteNamesUnresponsiveOwnerLeavingRing(t *testing.T) {
 	simulate(t, func(_ *testing.T, s simulation) {
 		c := s.trio(node.GroupConfig{})
 		c.owner.stop()
@@ -140,7 +140,7 @@ func TestAnOwnerNamesTheMemberThatItWaitsFor(t *testing.T) {
 	}
 }
 
-func TestTheNextOwnerNamesTheOneThatHasNotConfirmed(t *testing.T) {
+func TestNextOwnerNamesUnconfirmedOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		c := s.trio(node.GroupConfig{})
 		c.owner.stopFor(time.Second)
@@ -152,7 +152,8 @@ func TestTheNextOwnerNamesTheOneThatHasNotConfirmed(t *testing.T) {
 	})
 }
 
-func TestAPurgeNamesASilentMemberAndHeldWritesNameTheRemover(t *testing.T) {
+// The purge names the unresponsive member, and the writes that it holds name the remover.
+func TestPurgeWaitsNameUnresponsiveMemberAndRemover(t *testing.T) {
 	for _, prefix := range []string{"", "key"} {
 		simulate(t, func(t *testing.T, s simulation) {
 			c := s.trio(node.GroupConfig{})

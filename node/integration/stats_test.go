@@ -13,7 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestGetsThatAPeerAnsweredByALoadAreCountedApart(t *testing.T) {
+func TestPeerGetsWithLoadAreCountedSeparately(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		o := &origin{answer: func(_ context.Context, key string) (node.Value, error) {
@@ -47,7 +47,7 @@ func TestGetsThatAPeerAnsweredByALoadAreCountedApart(t *testing.T) {
 	})
 }
 
-func TestTheMostRequestedKeysAreKnownWhereverTheirValuesComeFrom(t *testing.T) {
+func TestHotKeysCountGetsFromEverySource(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, HotTTL: -1})[0]
@@ -78,7 +78,7 @@ func TestTheMostRequestedKeysAreKnownWhereverTheirValuesComeFrom(t *testing.T) {
 	})
 }
 
-func TestKeysThatAreAlwaysRequestedTogetherAreCountedAlike(t *testing.T) {
+func TestHotKeysRequestedTogetherCountAlike(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		const keys, times = 8, 5000
 		nodes := s.start(2)
@@ -124,7 +124,7 @@ func TestTheLargestValuesOfAllGroupsAreKnown(t *testing.T) {
 	})
 }
 
-func TestEachGetIsLookedAtWhileThereAreFew(t *testing.T) {
+func TestSamplingCoversEveryGetAtLowRate(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := newNode(t, node.Config{})
 		g := newGroup(t, n, "scores", node.GroupConfig{Load: echo().load})

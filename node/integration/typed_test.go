@@ -126,7 +126,7 @@ func TestAValueThatCannotBeEncodedFailsOnlyItsKey(t *testing.T) {
 	}
 }
 
-func TestEachErrorOfATypedGetManyTellsItsKey(t *testing.T) {
+func TestTypedGetManyErrorsNameTheirKeys(t *testing.T) {
 	for name, load := range map[string]node.Loader{"without an origin": nil, "with an origin": echo().load} {
 		t.Run(name, func(t *testing.T) {
 			g := single(t, node.GroupConfig{Load: load, MaxKeyBytes: 4})
@@ -140,7 +140,7 @@ func TestEachErrorOfATypedGetManyTellsItsKey(t *testing.T) {
 	}
 }
 
-func TestWhatCannotBeDecodedIsLoadedAgainOnceForAllNodes(t *testing.T) {
+func TestUndecodableValueReloadsOncePerCluster(t *testing.T) {
 	for name, replicas := range map[string]int{"": 1, "with replicas": 2} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -205,7 +205,7 @@ func wantTyped(t *testing.T, g node.Typed[string], key, want string) {
 	}
 }
 
-func TestWhatTheOriginHasWrongIsLoadedOnceASecond(t *testing.T) {
+func TestUndecodableOriginValueLoadsOncePerSecond(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := echo()
 		g := node.NewTyped(single(t, node.GroupConfig{Load: o.load}), release("1"))
@@ -221,7 +221,7 @@ func TestWhatTheOriginHasWrongIsLoadedOnceASecond(t *testing.T) {
 	})
 }
 
-func TestWithoutAnOriginWhatCannotBeDecodedIsAnError(t *testing.T) {
+func TestUndecodableValueWithoutOriginIsAnError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := node.NewTyped(single(t, node.GroupConfig{}), release("1"))
 		mustSet(t, g.Group, "Tom", "damaged")
@@ -272,7 +272,7 @@ func TestReleasesWithOtherCodecsServeSideBySide(t *testing.T) {
 	})
 }
 
-func TestARowThatHasVanishedIsNotFoundWithAnyCodec(t *testing.T) {
+func TestDeletedRowIsNotFoundWithAnyCodec(t *testing.T) {
 	for reader := range 2 {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(3)
@@ -337,7 +337,7 @@ func TestAWriteIsFinalThoughReleasesHaveOtherCodecs(t *testing.T) {
 	})
 }
 
-func TestWhatIsSetWhileADamagedValueIsLoadedAgainStays(t *testing.T) {
+func TestSetDuringReloadOfCorruptValueIsKept(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		codec := release("1")

@@ -56,7 +56,7 @@ func TestUpdateLosesNoIncrement(t *testing.T) {
 	})
 }
 
-func TestUpdateLosesNoIncrementWhileMembersComeAndGo(t *testing.T) {
+func TestUpdateLosesNoIncrementDuringChurn(t *testing.T) {
 	for _, cfg := range []node.GroupConfig{{}, {Replicas: 2}, {Load: nothing}} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(3)
@@ -100,7 +100,7 @@ func isOpen(c <-chan struct{}) bool {
 	}
 }
 
-func TestUpdateTellsItsResultThoughAMemberIsDead(t *testing.T) {
+func TestUpdateReturnsResultDespiteDeadMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, _ := s.fixedPeers(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -121,7 +121,7 @@ func TestUpdateTellsItsResultThoughAMemberIsDead(t *testing.T) {
 	})
 }
 
-func TestUpdatesAreThoseOfMemcached(t *testing.T) {
+func TestUpdatesMatchMemcached(t *testing.T) {
 	const most = "18446744073709551615"
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
@@ -317,9 +317,9 @@ func TestUpdateLetsManyMembersPutTheSameKeyOverASlowNetwork(t *testing.T) {
 	})
 }
 
-// TestUpdateThatMayBeForgottenIsNotMadeAgain repeats an update after so many others that the
-// answer to the first one is forgotten.
-func TestUpdateThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
+// TestUpdateIsNotRetriedIfPossiblyForgotten repeats an update after so many others that the answer
+// to the first one is forgotten.
+func TestUpdateIsNotRetriedIfPossiblyForgotten(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -385,7 +385,7 @@ func TestUpdateUndoesNoSet(t *testing.T) {
 }
 
 // The owner tells the members that it can reach. The writer is none of them.
-func TestUpdateMakesItsMemberForgetTheKeyThoughTheOwnerDoesNotTellIt(t *testing.T) {
+func TestUpdateDropsWritersCopyWithoutRevocation(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -404,7 +404,8 @@ func TestUpdateMakesItsMemberForgetTheKeyThoughTheOwnerDoesNotTellIt(t *testing.
 	})
 }
 
-func TestUpdateByTouchKeepsTheCASNumberOnEveryMemberAndThroughAHandoff(t *testing.T) {
+// It does so on every member, and through a handoff.
+func TestUpdateByTouchKeepsCASNumber(t *testing.T) {
 	for _, cfg := range []node.GroupConfig{{Replicas: 2}, {Load: echo().load}} {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(3)

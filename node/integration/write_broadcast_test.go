@@ -15,7 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestWriteIsPassedOnToMembersThatHaveJustCome(t *testing.T) {
+func TestWriteIsForwardedToRecentJoiners(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
@@ -33,7 +33,7 @@ func TestWriteIsPassedOnToMembersThatHaveJustCome(t *testing.T) {
 	})
 }
 
-func TestWriteIsToldToAMemberThatSeemsDead(t *testing.T) {
+func TestWriteReachesSuspectedMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		_, groups, key := removeAt(t, s, func(first, second, third *node.Node) {
 			seeFailed(first, third)
@@ -43,7 +43,7 @@ func TestWriteIsToldToAMemberThatSeemsDead(t *testing.T) {
 	})
 }
 
-func TestWriteOutdatesEarlierAnswersThatItsKeyIsAbsent(t *testing.T) {
+func TestWriteInvalidatesEarlierMisses(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3, broadcasting)
 		var there atomic.Bool
@@ -64,7 +64,7 @@ func TestWriteOutdatesEarlierAnswersThatItsKeyIsAbsent(t *testing.T) {
 	})
 }
 
-func TestPurgeReachesAMemberByGossipThatItHasMissed(t *testing.T) {
+func TestPurgeReachesMissedMemberByGossip(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		o := numbered()
@@ -82,7 +82,7 @@ func TestPurgeReachesAMemberByGossipThatItHasMissed(t *testing.T) {
 	})
 }
 
-func TestSetThatIsSlowGivesNoValueToAMemberThatStartsAfterItsRemoval(t *testing.T) {
+func TestSetDelayedPastRemovalSkipsLaterJoiner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, cfg := s.start(4), node.GroupConfig{Replicas: 4}
 		groups := nodetest.Group(t, nodes, "scores", cfg)
@@ -112,7 +112,8 @@ func TestSetThatIsSlowGivesNoValueToAMemberThatStartsAfterItsRemoval(t *testing.
 	})
 }
 
-func TestWriteWithoutTimeDoesNotMakeALostMemberCountAsSilent(t *testing.T) {
+// The member is lost. Writes that time out early must not mark it as unresponsive.
+func TestWriteWithShortDeadlineDoesNotBlameMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		third := stoppable(s.listen())
 		nodes := s.start(3, broadcasting, func(i int, cfg *node.Config) {

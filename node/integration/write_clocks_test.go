@@ -126,7 +126,7 @@ func (s simulation) giveOld(to *node.Node, key string) {
 	}
 }
 
-func TestPurgeThatIsHeardOfLateLeavesWhatWasSetSince(t *testing.T) {
+func TestPurgeArrivingLateKeepsNewerSets(t *testing.T) {
 	for name, ahead := range map[string]time.Duration{"": 0, "though a clock is ahead": time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
@@ -172,9 +172,9 @@ func TestPurgeIsFinalThoughAClockIsAhead(t *testing.T) {
 	})
 }
 
-// TestSetIsNewerThanAllBeforeItThoughTheOwnersClockIsBehind sets keys that were removed. They now
-// belong to a member that has just joined, has seen no write yet, and has a clock that is behind.
-func TestSetIsNewerThanAllBeforeItThoughTheOwnersClockIsBehind(t *testing.T) {
+// TestSetVersionIsNewestDespiteSlowOwnerClock sets keys that were removed. They now belong to a
+// member that has just joined, has seen no write yet, and has a clock that is behind.
+func TestSetVersionIsNewestDespiteSlowOwnerClock(t *testing.T) {
 	for _, test := range []struct {
 		through  string
 		writer   int
@@ -208,7 +208,7 @@ func TestSetIsNewerThanAllBeforeItThoughTheOwnersClockIsBehind(t *testing.T) {
 
 // A member that nobody can reach may know of earlier writes. If it then gets a value with an older
 // version, it has the value's owner forget that.
-func TestWriteVersionsOfTheOthersAreKnownToAMemberWhenItIsOnTheRing(t *testing.T) {
+func TestWriteVersionsAreKnownOnEnteringRing(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		behind := s.behind(10 * time.Minute)
@@ -255,7 +255,7 @@ func (s simulation) behind(by time.Duration) *node.Node {
 	return newNode(s.t, cfg)
 }
 
-func TestInvalidationInAPartitionBeatsAnEarlierSetByAFastClock(t *testing.T) {
+func TestInvalidationInPartitionBeatsFastClockSet(t *testing.T) {
 	for name, invalidate := range map[string]func(*node.Group) error{
 		"Remove":       func(g *node.Group) error { return g.Remove(context.Background(), "key") },
 		"RemovePrefix": func(g *node.Group) error { return g.RemovePrefix(context.Background(), "k") },

@@ -41,9 +41,9 @@ func TestRemovePrefixTakesEffectEverywhere(t *testing.T) {
 	}
 }
 
-// TestRemovePrefixLeavesNothingOldToServeAfterTheRemoval removes a prefix again and again while
-// others read and the store is full, so that the scans take a while.
-func TestRemovePrefixLeavesNothingOldToServeAfterTheRemoval(t *testing.T) {
+// TestRemovePrefixLeavesNoStaleValue removes a prefix again and again while others read and the
+// store is full, so that the scans take a while.
+func TestRemovePrefixLeavesNoStaleValue(t *testing.T) {
 	nodes := nodetest.Start(t, 3)
 	var current atomic.Int64 // the state of all keys at the origin
 	groups := nodetest.Group(t, nodes, "states", node.GroupConfig{Load: func(context.Context, string) (node.Value, error) {
@@ -69,7 +69,8 @@ func TestRemovePrefixLeavesNothingOldToServeAfterTheRemoval(t *testing.T) {
 	mustGet(t, groups[1], "other7", "x")
 }
 
-func TestRemovePrefixWaitsAfterTooManyRemovalsAndRemovesNothingElse(t *testing.T) {
+// After too many removals it waits, and removes nothing else.
+func TestRemovePrefixThrottlesWithoutWidening(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		groups := nodetest.Group(t, s.start(2), "sessions", node.GroupConfig{})
 		keys := testKeys(20)
@@ -109,7 +110,7 @@ func (e *earlier) Serve(_ context.Context, r transport.Request) transport.Respon
 	return transport.Response{Version: r.Version}
 }
 
-func TestRemovePrefixMakesOlderMembersPurgeOnlyWhatCanBeLoadedAgain(t *testing.T) {
+func TestRemovePrefixOnOldMembersPurgesOnlyReloadable(t *testing.T) {
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)

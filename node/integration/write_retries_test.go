@@ -95,7 +95,7 @@ func forEachRemoval(t *testing.T, test func(t *testing.T, s simulation, remove f
 	}
 }
 
-func TestRemoveRetriesARemovalAfterItsContextAndTheDeathOfTheOwner(t *testing.T) {
+func TestRemoveRetriesAfterCancelAndOwnerDeath(t *testing.T) {
 	forEachRemoval(t, func(t *testing.T, s simulation, remove func(*node.Group, string) error) {
 		nodes := s.start(3)
 		key := ownedInOrder(nodes, "rows")
@@ -151,7 +151,7 @@ func TestRemoveGoesOnForAllItsKeys(t *testing.T) {
 	})
 }
 
-func TestRemoveTakesARemovalToAReplicaThatItsDeadOwnerHasMissed(t *testing.T) {
+func TestRemoveRetryReachesReplicaOfDeadOwner(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		key := ownedInOrder(nodes, "rows")
@@ -167,7 +167,7 @@ func TestRemoveTakesARemovalToAReplicaThatItsDeadOwnerHasMissed(t *testing.T) {
 	})
 }
 
-func TestWriteIsNotHeldUpByARemovalThatWasMade(t *testing.T) {
+func TestWriteIsNotDelayedByCompletedRemoval(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, _ := s.fixedPeers(3)
 		key := ownedBy(nodes[1], "rows", 1)[0]
@@ -182,7 +182,7 @@ func TestWriteIsNotHeldUpByARemovalThatWasMade(t *testing.T) {
 	})
 }
 
-func TestRemovePrefixTakesARemovalToAMemberThatItHasMissed(t *testing.T) {
+func TestRemovePrefixRetriesMissedMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		key := ownedBy(nodes[1], "rows", 1)[0]
@@ -251,7 +251,7 @@ func TestRemoveBoundsThePendingRemovals(t *testing.T) {
 	})
 }
 
-func TestRemoveWidensRemovalsWithoutRoomToTheirCommonPrefix(t *testing.T) {
+func TestRemoveWidensToCommonPrefixOnOverflow(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
@@ -310,7 +310,7 @@ func TestLeaveWaitsForPendingRemovals(t *testing.T) {
 	}
 }
 
-func TestRemoveGoesOnIfItsClientHangsUpWhileClientsAreHeld(t *testing.T) {
+func TestRemoveContinuesIfHeldClientDisconnects(t *testing.T) {
 	for _, path := range []string{"/rows/key", "/rows?prefix=k", "/rows"} {
 		simulate(t, func(t *testing.T, s simulation) {
 			held := make(chan struct{})
@@ -329,7 +329,8 @@ func TestRemoveGoesOnIfItsClientHangsUpWhileClientsAreHeld(t *testing.T) {
 	}
 }
 
-func TestRemoveOfAClientIsAnsweredByItsDeadlineAndGoesOn(t *testing.T) {
+// The client gets its reply by the deadline.
+func TestRemoveContinuesAfterClientDeadline(t *testing.T) {
 	for _, path := range []string{"/rows/KEY", "/rows?prefix=KEY", "/rows"} {
 		simulate(t, func(t *testing.T, s simulation) {
 			n, g, keys, _ := stuck(t, s, 1)

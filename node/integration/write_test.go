@@ -54,7 +54,7 @@ func TestSetRemoveAndPurgeReachEveryCopy(t *testing.T) {
 	})
 }
 
-func TestRemoveNamesTheMembersItCouldNotTell(t *testing.T) {
+func TestRemoveNamesUnreachedMembers(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})
@@ -96,7 +96,7 @@ func TestWriteWhoseOwnerIsDeadWaitsForTheNextOne(t *testing.T) {
 }
 
 // Large values on their way to an owner must leave memory for those that owners send to replicas.
-func TestSetsOfManyLargeValuesAtOnceDoNotWaitForEachOthersMemory(t *testing.T) {
+func TestSetsOfLargeValuesDoNotDeadlockOnMemory(t *testing.T) {
 	limit := debug.SetMemoryLimit(192 << 20) // so that the values in transit may take 16 MiB
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
@@ -114,7 +114,7 @@ func TestSetsOfManyLargeValuesAtOnceDoNotWaitForEachOthersMemory(t *testing.T) {
 	})
 }
 
-func TestWriteKeepsTheValueOfAnEarlierLoadFromBeingStored(t *testing.T) {
+func TestWriteDiscardsResultOfEarlierLoad(t *testing.T) {
 	for name, write := range map[string]func(*node.Group) error{
 		"Remove": func(g *node.Group) error { return g.Remove(t.Context(), "Tom") },
 		"Purge":  func(g *node.Group) error { return g.Purge(t.Context()) },
@@ -163,9 +163,9 @@ func TestRemoveDuringLoadsLeavesNothingOld(t *testing.T) {
 	}
 }
 
-// TestRemoveLetsNoNodeServeWhatWasBefore removes keys while all nodes read them, with hot copies
-// and loads under way. The ring has just changed, so that previous owners are asked too.
-func TestRemoveLetsNoNodeServeWhatWasBefore(t *testing.T) {
+// TestRemoveLeavesNoStaleReadOnAnyNode removes keys while all nodes read them, with hot copies and
+// loads under way. The ring has just changed, so that previous owners are asked too.
+func TestRemoveLeavesNoStaleReadOnAnyNode(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		const rounds, keys = 300, 4
 		nodes := s.start(3)
@@ -198,7 +198,8 @@ func TestRemoveLetsNoNodeServeWhatWasBefore(t *testing.T) {
 	})
 }
 
-func TestSetsAtOnceEndAlikeOnAllReplicas(t *testing.T) {
+// The Sets are concurrent.
+func TestSetsConvergeOnAllReplicas(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 3})
@@ -226,9 +227,9 @@ func TestSetsAtOnceEndAlikeOnAllReplicas(t *testing.T) {
 	})
 }
 
-// TestWriteKeepsOutOlderValuesThatComeLate sends a member copies from before a write that the
-// member knows of, as another member would.
-func TestWriteKeepsOutOlderValuesThatComeLate(t *testing.T) {
+// TestWriteRejectsLateOlderValues sends a member copies from before a write that the member knows
+// of, as another member would.
+func TestWriteRejectsLateOlderValues(t *testing.T) {
 	n := nodetest.Start(t, 1)[0]
 	g := newGroup(t, n, "scores", node.GroupConfig{})
 	member := transport.NewClient(transport.ClientConfig{Addr: n.Self().HTTPAddr})
@@ -271,7 +272,7 @@ func TestWriteKeepsOutOlderValuesThatComeLate(t *testing.T) {
 	}
 }
 
-func TestGetThatCrossesASetIsAnswered(t *testing.T) {
+func TestGetRacingSetIsAnswered(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
@@ -303,7 +304,7 @@ func TestGetThatCrossesASetIsAnswered(t *testing.T) {
 	})
 }
 
-func TestSetThatDoesNotFitLeavesWhatWasThere(t *testing.T) {
+func TestSetOfOversizedValueKeepsOldValue(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{MaxBytes: 1 << 20})

@@ -116,7 +116,7 @@ func TestAMemberInASmallZoneCostsNoValues(t *testing.T) {
 	}
 }
 
-func TestAZoneThatShrinksKeepsWhatItOwns(t *testing.T) {
+func TestShrinkingZoneKeepsOwnedEntries(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		z := &zoned{simulation: s, replicas: 2}
 		z.add("aaabb")

@@ -113,7 +113,8 @@ func TestAsideValuesAreInvalidatedOnAllMembers(t *testing.T) {
 	})
 }
 
-func TestAsideServesNoValueThatFailedExpiresOrWasInvalidatedDuringItsLoad(t *testing.T) {
+// The invalidation comes during the load.
+func TestAsideServesNoFailedExpiredOrInvalidatedValue(t *testing.T) {
 	withAsides(t, sharedAsJSON, func(t *testing.T, a asides) {
 		for key, end := range map[string]func(context.Context) error{
 			"failed":      func(context.Context) error { return errDown },

@@ -24,7 +24,7 @@ type account struct {
 
 func loadAccount(context.Context, int) (account, error) { return account{"ann", "c0ffee"}, nil }
 
-func TestAFieldThatTheUsersCodecLosesCausesOneWarningWithoutItsValue(t *testing.T) {
+func TestLossyCodecWarnsOnceWithoutValue(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		accounts := must(memo.New(c.tags[0], "accounts", memo.Config[int, account]{Codec: node.JSON[account](), Load: loadAccount}))(t)
 		time.Sleep(5 * time.Second)
@@ -167,7 +167,7 @@ func TestAMemberOffTheRingLoadsItsOwnType(t *testing.T) {
 	})
 }
 
-func TestValuesThatTheLastOldMemberHandsOverAreReplacedOnce(t *testing.T) {
+func TestHandoffFromLastOldMemberIsReplacedOnce(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		var loads atomic.Int64
 		readOld, _ := deployed(c, 0, oldProduct{"tea"}, node.JSON[oldProduct](), &loads)

@@ -12,7 +12,7 @@ import (
 
 // The last member has a wrong password. Its rows are Local in one case, so that only the lists that
 // it owns can be loaded elsewhere.
-func TestAMemberWhoseDatabaseFailsFailsNoOtherMembersGets(t *testing.T) {
+func TestDatabaseFailureOnOneMemberSparesOthers(t *testing.T) {
 	for _, isLocal := range []bool{false, true} {
 		inCluster(t, node.GroupConfig{Replicas: 2}, func(t *testing.T, c *cluster) {
 			const broken, rowsOfList = 2, 20

@@ -113,7 +113,7 @@ func TestAnOwnerOfRelease4RefusesATypedNameByItsText(t *testing.T) {
 	})
 }
 
-func TestCachesThatAreCreatedAfterStartReloadNothingInADeploy(t *testing.T) {
+func TestCachesCreatedAfterStartSurviveDeploy(t *testing.T) {
 	tagsConfig, ids := node.GroupConfig{Replicas: 2}, sequence(0, 200)
 	for _, setUp := range testenv.First(2, []time.Duration{0, time.Second, 10 * time.Millisecond, 40 * time.Second}) {
 		inCluster(t, tagsConfig, func(t *testing.T, c *cluster) {

@@ -96,7 +96,7 @@ func TestDependEachInALoadGivesTheValueAllTags(t *testing.T) {
 	must(c.Get(t.Context(), 1))(t)
 }
 
-func TestMaxTagsLimitsEachValueOfDependEachAndNotTheirSum(t *testing.T) {
+func TestMaxTagsAppliesPerValueOfDependEach(t *testing.T) {
 	perKey := memo.MaxTags / 2
 	c := newEachCache(t, func(ctx context.Context, ids []int) error {
 		tagsByKey := make(map[string][]string)

@@ -48,7 +48,7 @@ func FuzzAHeadIsRefusedOrKept(f *testing.F) {
 	})
 }
 
-func TestDecodedValuesStayWithinTheirBoundAndThoseInUseStay(t *testing.T) {
+func TestDecodedValuesAreBoundedAndKeptWhileUsed(t *testing.T) {
 	d := decoded[int, int]{maxBytes: func() int64 { return 1000 }, now: func() time.Duration { return 0 }}
 	d.put(-1, &entry[int]{bytes: 10})
 	for key := range 1000 {

@@ -48,7 +48,7 @@ type identified struct {
 
 func (a identified) Equal(b identified) bool { return a.ID == b.ID }
 
-func TestAGetReturnsWhatLoadHasReturned(t *testing.T) {
+func TestGetReturnsExactlyLoadedValue(t *testing.T) {
 	berlin := must(time.LoadLocation("Europe/Berlin"))(t)
 	seen := time.Date(2027, time.March, 24, 9, 0, 0, 0, time.UTC)
 	rows := []struct {
@@ -197,7 +197,7 @@ func TestInexactValuesStayWithinMaxBytes(t *testing.T) {
 	})
 }
 
-func TestStrictKeepsWhatItHasNeverRefused(t *testing.T) {
+func TestStrictKeepsRawJSONUnchanged(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		const spaced = `{"a": "<"}`
 		for _, documents := range caches(c, "documents", func(int) memo.Config[int, json.RawMessage] {

@@ -310,7 +310,7 @@ func TestAGetOfACachesGroupTakesNoLease(t *testing.T) {
 	})
 }
 
-func TestALeasedValueThatJSONWouldChangeKeepsItsStaleWindow(t *testing.T) {
+func TestInexactLeasedValueKeepsStaleWindow(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		const notUTF8 = "\xff"
 		names := caches(c, "names", func(int) memo.Config[int, string] {
@@ -448,7 +448,7 @@ func TestACycleThroughLeasedKeysFails(t *testing.T) {
 	})
 }
 
-func TestALeasedLoadThatReadsItsCallersContextIsLogged(t *testing.T) {
+func TestLeasedLoadReadingCallerContextIsLogged(t *testing.T) {
 	type tenantKey struct{}
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		rows := caches(c, "rows", func(int) memo.Config[int, bool] {

@@ -33,7 +33,7 @@ func TestAValueWithAStalePartIsCachedBriefly(t *testing.T) {
 	})
 }
 
-func TestAListIsLoadedAFewTimesPerTTLHoweverItsRowsAreJittered(t *testing.T) {
+func TestJitteredRowsReloadListFewTimesPerTTL(t *testing.T) {
 	const ttl, rounds, rowsOfList = 10 * time.Second, 8, 100
 	for _, jitter := range testenv.First(1, []time.Duration{ttl / 4, 0, ttl / 100, ttl}) {
 		inCluster(t, defaults, func(t *testing.T, c *cluster) {
@@ -66,7 +66,7 @@ func TestAListIsLoadedAFewTimesPerTTLHoweverItsRowsAreJittered(t *testing.T) {
 	}
 }
 
-func TestPartsThatFailToReloadEarlyStillStandIn(t *testing.T) {
+func TestPartsAreServedStaleIfEarlyReloadFails(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		s := c.shop(node.GroupConfig{TTL: time.Minute, Jitter: 10 * time.Second, StaleIfError: time.Hour}, defaults)
 		must(s.rows[0].GetMany(t.Context(), sequence(0, 30)))(t)

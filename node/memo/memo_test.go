@@ -17,7 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestARemovalReachesAllThatWasMadeOfItAndCausesOneLoadOfEach(t *testing.T) {
+func TestInvalidationReloadsEachDependentOnce(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		s := c.shop(defaults, defaults)
 		c.db.delay.Store(int64(10 * time.Millisecond))
@@ -61,7 +61,7 @@ func TestAMissingKeyIsADependency(t *testing.T) {
 	}
 }
 
-func TestAValueExpiresWithThoseThatItWasMadeOf(t *testing.T) {
+func TestValueExpiresWithItsDependencies(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		s := c.shop(node.GroupConfig{TTL: time.Minute}, node.GroupConfig{TTL: time.Hour})
 		must(s.rows[0].Get(t.Context(), 0))(t)
@@ -190,7 +190,8 @@ func TestLoadManyGetsTheKeysOfAGetManyTogether(t *testing.T) {
 	}
 }
 
-func TestOptionalTagsEndAtHalfOfTheLimitAndFailNoOuterValue(t *testing.T) {
+// They fail no outer value.
+func TestOptionalTagsAreCappedAtHalfOfLimit(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		const perCall = memo.MaxTags / 4
 		part := must(memo.New(c.tags[0], "part", memo.Config[int, int]{Load: func(ctx context.Context, key int) (count int, err error) {
@@ -213,7 +214,7 @@ func TestOptionalTagsEndAtHalfOfTheLimitAndFailNoOuterValue(t *testing.T) {
 	})
 }
 
-func TestTheLimitOfTagsIsThatOfEachValue(t *testing.T) {
+func TestTagLimitIsPerValue(t *testing.T) {
 	inCluster(t, defaults, testTheLimitOfTags) // in real time, a busy machine would exceed LoadTimeout
 }
 

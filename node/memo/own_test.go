@@ -99,7 +99,7 @@ func TestALocalValueIsServedStaleUnlessItWasRemoved(t *testing.T) {
 	})
 }
 
-func TestAHotLocalValueIsRefreshedAheadAndAMissingOneIsDropped(t *testing.T) {
+func TestLocalRefreshAheadRenewsHotAndDropsMissing(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		rows := c.localRows(node.GroupConfig{TTL: 100 * time.Second, StaleFor: time.Hour})
 		c.wantRow(rows, 1, 0, 1)
@@ -176,7 +176,7 @@ func TestLocalLoadsHaveTheLimitsOfOtherLoads(t *testing.T) {
 	})
 }
 
-func TestALocalCacheStaysWithinMaxBytesAndCountsWhatItDoes(t *testing.T) {
+func TestLocalCacheHonorsMaxBytesAndKeepsStats(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		const maxBytes, keys = 32 << 10, 200
 		rows := c.localRows(node.GroupConfig{MaxBytes: maxBytes, TTL: time.Minute})
@@ -273,7 +273,7 @@ func inBothKinds(t *testing.T, cfg func(*cluster) ints, test func(t *testing.T, 
 	}
 }
 
-func TestAValueThatIsRemovedDuringAFailingLoadDoesNotStandIn(t *testing.T) {
+func TestValueRemovedDuringFailedLoadIsNotServed(t *testing.T) {
 	config := func(c *cluster) ints {
 		return ints{GroupConfig: node.GroupConfig{TTL: time.Minute, StaleIfError: time.Hour}, Load: c.db.row}
 	}

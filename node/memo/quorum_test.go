@@ -139,7 +139,7 @@ func (q *quorate) wantNoCaching(members ...int) {
 	}
 }
 
-func TestQuorumLossLoadsOnceForEachGetAndKeepsTheCachedValues(t *testing.T) {
+func TestQuorumLossLoadsPerGetAndKeepsCachedValues(t *testing.T) {
 	withQuorum(t, quorateSize, func(t *testing.T, q *quorate) {
 		all := sequence(0, quorateSize)
 		time.Sleep(time.Minute) // longer than the probation of new members
@@ -165,7 +165,7 @@ func TestQuorumLossLoadsOnceForEachGetAndKeepsTheCachedValues(t *testing.T) {
 	})
 }
 
-func TestQuorumThatIsNotReachedYetCachesNothing(t *testing.T) {
+func TestQuorumNotYetReachedCachesNothing(t *testing.T) {
 	withQuorum(t, 2, func(t *testing.T, q *quorate) {
 		q.wantNoCaching(0, 1)
 
@@ -228,7 +228,7 @@ func TestQuorumLossServesNoStaleValueAndRepeatsNoFailedLoad(t *testing.T) {
 	})
 }
 
-func TestQuorumPreventsStaleValuesWhileAPartitionBeginsAndEnds(t *testing.T) {
+func TestQuorumPreventsStaleReadsAcrossPartition(t *testing.T) {
 	withQuorum(t, quorateSize, func(t *testing.T, q *quorate) {
 		const keys = 4
 		var least [keys]atomic.Int64

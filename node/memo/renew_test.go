@@ -17,7 +17,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/memo"
 )
 
-func TestNoPageIsOlderThanAFinishedUpdateWhileUpdatesNeverStop(t *testing.T) {
+func TestPagesAreFreshUnderConstantUpdates(t *testing.T) {
 	brief := node.GroupConfig{TTL: 30 * time.Millisecond, StaleFor: time.Second}
 	for _, cfg := range []node.GroupConfig{{}, {Replicas: 2}, {HotTTL: -1}, brief} {
 		inCluster(t, node.GroupConfig{Replicas: 2}, func(t *testing.T, c *cluster) {
@@ -53,7 +53,7 @@ func TestNoPageIsOlderThanAFinishedUpdateWhileUpdatesNeverStop(t *testing.T) {
 	}
 }
 
-func TestARefreshThatBeganBeforeARemovalIsNotServedAfterIt(t *testing.T) {
+func TestRefreshOlderThanRemovalIsNotServed(t *testing.T) {
 	inCluster(t, defaults, func(_ *testing.T, c *cluster) {
 		s := c.shop(node.GroupConfig{TTL: time.Minute, StaleFor: time.Hour}, defaults)
 		s.wantPage(span{0, 1}, "1")
@@ -68,7 +68,7 @@ func TestARefreshThatBeganBeforeARemovalIsNotServedAfterIt(t *testing.T) {
 	})
 }
 
-func TestAStaleValueStandsInUnlessItWasRemoved(t *testing.T) {
+func TestStaleValueIsServedUnlessRemoved(t *testing.T) {
 	for _, cfg := range []node.GroupConfig{{StaleFor: time.Hour}, {StaleIfError: time.Hour}} {
 		inCluster(t, defaults, func(t *testing.T, c *cluster) {
 			cfg.TTL, cfg.Errors = time.Minute, []error{errDown}
@@ -89,7 +89,7 @@ func TestAStaleValueStandsInUnlessItWasRemoved(t *testing.T) {
 	}
 }
 
-func TestWhatALaggingOriginHasAnsweredIsGoneAfterTheLag(t *testing.T) {
+func TestValueFromLaggingOriginExpiresAfterLag(t *testing.T) {
 	inCluster(t, node.GroupConfig{OriginLag: time.Second}, func(t *testing.T, c *cluster) {
 		s := c.shop(node.GroupConfig{OriginLag: time.Second}, defaults)
 		s.wantPage(span{0, 2}, "2")
@@ -110,7 +110,7 @@ func (c *cluster) peerRequests(i int) (sum uint64) {
 	return sum
 }
 
-func TestAColdValueFetchesItsTagsWithOneRequestToEachOwner(t *testing.T) {
+func TestColdValueFetchesTagsOncePerOwner(t *testing.T) {
 	inCluster(t, node.GroupConfig{HotTTL: -1}, func(t *testing.T, c *cluster) {
 		s := c.shop(defaults, defaults)
 		must(s.pages[0].Get(t.Context(), span{0, 50}))(t)
@@ -174,7 +174,7 @@ func TestLoadsDoNotMultiplyWhileMembersDisagreeAboutATag(t *testing.T) {
 	})
 }
 
-func TestANewValueOfAnOwnerThatHasMissedARemovalIsNotServed(t *testing.T) {
+func TestValueOfOwnerThatMissedRemovalIsNotServed(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		other := must(node.New(node.Config{}))(t)
 		defer other.Close()
@@ -196,7 +196,7 @@ func TestANewValueOfAnOwnerThatHasMissedARemovalIsNotServed(t *testing.T) {
 	})
 }
 
-func TestGetsGoOnRightAfterAMemberHasDied(t *testing.T) {
+func TestGetsSucceedRightAfterMemberDies(t *testing.T) {
 	inCluster(t, node.GroupConfig{Replicas: 2}, func(t *testing.T, c *cluster) {
 		s := c.shop(node.GroupConfig{Replicas: 2}, node.GroupConfig{Replicas: 2})
 		for id := range 10 {
@@ -277,7 +277,7 @@ func TestAValueThatCannotBeDecodedIsReplaced(t *testing.T) {
 }
 
 // During a removal, the owner of a tag may have the new stamp while its replica has the old one.
-func TestAValueThatWasLoadedDuringARemovalIsNotServedAfterIt(t *testing.T) {
+func TestValueLoadedDuringRemovalIsNotServed(t *testing.T) {
 	inCluster(t, node.GroupConfig{Replicas: 2}, func(t *testing.T, c *cluster) {
 		s := c.shop(defaults, defaults)
 		for id := range testenv.Size(24, 120) {

@@ -135,7 +135,7 @@ func (s *sides) update(member int, ids ...int) {
 	s.check(s.rows[member].Remove(s.t.Context(), ids...))
 }
 
-func TestAMemberThatHasReadAloneCostsTheClusterNoStamp(t *testing.T) {
+func TestStandaloneReadsCostClusterNoStamp(t *testing.T) {
 	for _, tags := range tagConfigs {
 		for _, cluster := range [][]int{{0}, {0, 1, 2}} {
 			withSides(t, fmt.Sprint(len(cluster), " members"), tags, func(s *sides) {
@@ -268,7 +268,7 @@ func (s *sides) forgetRemovals(member int) {
 	}
 }
 
-func TestStampsFromTheSnapshotOfALoneMemberCostTheClusterNothing(t *testing.T) {
+func TestLoneMembersSnapshotStampsCostNothing(t *testing.T) {
 	withSides(t, "saved later", node.GroupConfig{Replicas: 2}, func(s *sides) {
 		s.dirs[2] = s.t.TempDir()
 		s.start(0, 1, 2)

@@ -54,7 +54,8 @@ func TestFailedGetsBehindADeadlineAreNoHits(t *testing.T) {
 	})
 }
 
-func TestFailedGetsIncludeBadKeysAndBypassedLoadsButNoUndecodableValues(t *testing.T) {
+// They do not count undecodable values.
+func TestFailedGetsCountBadKeysAndBypassedLoads(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		codec := node.JSON[int]()
 		codec.Unmarshal = func([]byte) (int, error) { return 0, errors.New("undecodable") }

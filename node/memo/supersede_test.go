@@ -76,7 +76,8 @@ func (g *gauge) add(n int) (most int) {
 	return g.most
 }
 
-func TestABusyTagCostsAGetTwoLoadsInARowAndAKeyTwoAtATime(t *testing.T) {
+// A Get causes at most two loads in a row, and a key has at most two at a time.
+func TestBusyTagBoundsLoadsPerGetAndPerKey(t *testing.T) {
 	const query = 8 * time.Second // a request has the time for only one load
 	inEachKind(t, func(t *testing.T, c *cluster, k kind) {
 		var score, removed, loads atomic.Int64
@@ -136,7 +137,7 @@ func TestABusyTagCostsAGetTwoLoadsInARowAndAKeyTwoAtATime(t *testing.T) {
 
 // After SoftTimeout, a Get also takes a value that another load has stored. That load began after
 // the Get, so the Get may use its value even if the tag has changed again.
-func TestAGetUsesTheValueOfALaterLoadThatOvertakesItsOwn(t *testing.T) {
+func TestGetUsesLaterLoadThatFinishesFirst(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		var loads atomic.Int64
 		load := func(context.Context, int) (int, error) {

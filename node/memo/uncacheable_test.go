@@ -53,7 +53,7 @@ func (c *cluster) reports(name string, isStrict func(member int) bool) []*memo.C
 	})
 }
 
-func TestWhatCannotBeCachedIsStillReturned(t *testing.T) {
+func TestUncacheableValueIsStillReturned(t *testing.T) {
 	for key := range obstacles {
 		t.Run(key, func(t *testing.T) {
 			inCluster(t, defaults, func(t *testing.T, c *cluster) {
@@ -96,7 +96,7 @@ func TestWhatCannotBeCachedIsStillReturned(t *testing.T) {
 	}
 }
 
-func TestConcurrentGetsShareTheLoadsOfWhatCannotBeCached(t *testing.T) {
+func TestConcurrentGetsShareUncacheableLoads(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		reports := c.reports("reports", nil)
 		c.db.delay.Store(int64(time.Second))
@@ -117,7 +117,7 @@ func TestConcurrentGetsShareTheLoadsOfWhatCannotBeCached(t *testing.T) {
 	})
 }
 
-func TestACallerLoadsWhatExceedsTheLimitsOfAStrictOwner(t *testing.T) {
+func TestCallerLoadsValueOverStrictOwnersLimits(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		for _, key := range []string{"many tags", "large value"} {
 			isOwner := func(i int) bool { return c.nodes[i].Owners(key, key, 1)[0] == c.nodes[i].Self() }

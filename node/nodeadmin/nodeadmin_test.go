@@ -181,7 +181,7 @@ func TestWithRequireAuthThePagesNeedTheToken(t *testing.T) {
 	}
 }
 
-func TestTheNodesOwnAddressServesWhatMembersAskFor(t *testing.T) {
+func TestNodeAddressServesMemberRequests(t *testing.T) {
 	own := http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "own") })
 	for _, c := range []struct {
 		fallback            http.Handler

@@ -16,7 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/objects"
 )
 
-func TestAReplyThatLacksAChunkBeginsOnlyWithTheCurrentVersion(t *testing.T) {
+func TestReplyMissingChunkNeedsCurrentVersion(t *testing.T) {
 	const size = 600 * chunk // more than are looked for at a time
 	var b bucket
 	nodes := nodetest.Start(t, 3)
@@ -35,7 +35,7 @@ func TestAReplyThatLacksAChunkBeginsOnlyWithTheCurrentVersion(t *testing.T) {
 	}
 }
 
-func TestConfirmingAVersionLoadsNothingThatIsNotNeeded(t *testing.T) {
+func TestRevalidationLoadsOnlyNeededData(t *testing.T) {
 	var b bucket
 	nodes := nodetest.Start(t, 3)
 	groupOn(t, b.config(), nodes...)
@@ -109,7 +109,8 @@ func TestClientsHaveAnObjectConfirmedOnceASecond(t *testing.T) {
 	b.wantAsked(t, 2, len(data))
 }
 
-func TestIfTheOriginFailsAConfirmationTheClientGetsTheCachedVersionAndIsTold(t *testing.T) {
+// The reply says that the origin has failed.
+func TestFailedRevalidationServesCachedVersion(t *testing.T) {
 	for name, stats := range map[string]int64{"at once": 1, "when it is asked for the content": 2} {
 		var b bucket
 		var asked atomic.Int64

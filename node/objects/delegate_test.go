@@ -10,7 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/objects"
 )
 
-func TestAMemberWithWrongCredentialsFailsNoOtherMembersDownloads(t *testing.T) {
+func TestWrongCredentialsOnOneMemberSpareOthers(t *testing.T) {
 	var b bucket
 	nodes := nodetest.Start(t, 3)
 	groups := groupOn(t, b.config(), nodes[:2]...)

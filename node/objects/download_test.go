@@ -80,7 +80,7 @@ func counted(groups ...*objects.Group) string {
 	return fmt.Sprintf("%d gets, %d misses, %d writes, %d bytes", gets, misses, writes, sent)
 }
 
-func TestCacheStatusAndAgeTellWhereAReplyCameFrom(t *testing.T) {
+func TestCacheStatusAndAgeShowReplySource(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bucket
 		cfg := b.config()
@@ -109,7 +109,7 @@ func TestCacheStatusAndAgeTellWhereAReplyCameFrom(t *testing.T) {
 	})
 }
 
-func TestAllRepliesKeepExpiresAndOnlyTheOriginLetsOtherSitesRead(t *testing.T) {
+func TestRepliesKeepExpiresAndOnlyOriginsCORS(t *testing.T) {
 	var b bucket
 	n := nodetest.Start(t, 1)[0]
 	groupOn(t, b.config(), n)
@@ -200,7 +200,7 @@ func TestEachWayToReadAnObjectIsOneGet(t *testing.T) {
 	}
 }
 
-func TestAnObjectThatIsRefusedWholeAndThenOpenedIsOneGet(t *testing.T) {
+func TestOpenAfterRefusedWholeReadIsOneGet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		cfg := new(bucket).config()
 		cfg.Stat = func(context.Context, string) (objects.Info, error) {
@@ -278,7 +278,7 @@ func TestAFailedOrCutDownloadIsCountedAndLogged(t *testing.T) {
 	}
 }
 
-func TestACanceledDownloadIsAFailedGetOnlyBeforeItsFirstByte(t *testing.T) {
+func TestCanceledDownloadFailsGetOnlyBeforeFirstByte(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watch(t, new(bucket).config())
 		for _, sent := range []int{0, 1} {

@@ -123,7 +123,7 @@ func TestARefusalHasACodeAndDoesNotDescribeTheObject(t *testing.T) {
 	}
 }
 
-func TestTheLastBytesOfNothingAreNoPart(t *testing.T) {
+func TestSuffixRangeOfEmptyObjectIsNotPartial(t *testing.T) {
 	var b bucket
 	nodes := append(nodetest.Start(t, 1), nodetest.Start(t, 1)...)
 	groupOn(t, b.config(), nodes[0])

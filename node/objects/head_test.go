@@ -43,7 +43,7 @@ func TestTheFirstChunkComesWithTheInfo(t *testing.T) {
 	}
 }
 
-func TestAFirstChunkThatIsLostIsReadOrFoundChanged(t *testing.T) {
+func TestLostFirstChunkIsRereadOrFoundChanged(t *testing.T) {
 	var b bucket
 	n := nodetest.Start(t, 1)[0]
 	g := groupOn(t, b.withHeads(new(atomic.Int64)), n)[0]

@@ -147,7 +147,7 @@ func TestAStaleInfoIsForgottenIfItsVersionIsGone(t *testing.T) {
 	})
 }
 
-func TestAFullCacheServesADeliveredObjectOrSaysThatItDoesNotFit(t *testing.T) {
+func TestFullCacheServesOrRejectsDeliveredObject(t *testing.T) {
 	const size = 1 << 20
 	var b bucket
 	cfg := b.config()
@@ -169,7 +169,7 @@ func TestAFullCacheServesADeliveredObjectOrSaysThatItDoesNotFit(t *testing.T) {
 	b.wantAsked(t, 2, 0)
 }
 
-func TestReadIsAskedIfStatGoesOnAfterDeliverHasFailed(t *testing.T) {
+func TestReadIsUsedIfStatIgnoresFailedDeliver(t *testing.T) {
 	var b bucket
 	data, cfg := b.put("a", "1", content(1, 3*chunk)), b.config()
 	cfg.Stat = func(ctx context.Context, key string) (objects.Info, error) {

@@ -111,7 +111,7 @@ func liveBytes() int {
 	return int(m.HeapAlloc)
 }
 
-func TestStalledDownloadsStayWithinTheMemoryForValuesInTransit(t *testing.T) {
+func TestStalledDownloadsStayWithinTransitBudget(t *testing.T) {
 	for _, ranges := range []string{"", "bytes=0-999999,1500000-"} {
 		withCrowd(t, func(c *crowd) {
 			const clients, each = 80, 100 << 10 // each has buffers, beside its chunks
@@ -124,7 +124,7 @@ func TestStalledDownloadsStayWithinTheMemoryForValuesInTransit(t *testing.T) {
 	}
 }
 
-func TestStalledDownloadsKeepNobodyWaitingAndCanGoOn(t *testing.T) {
+func TestStalledDownloadsBlockNobodyAndResume(t *testing.T) {
 	withCrowd(t, func(c *crowd) {
 		load := func(context.Context, string) (node.Value, error) { return node.Value{Data: c.data}, nil }
 		if _, err := c.node.NewGroup("plain", node.GroupConfig{Load: load}); err != nil {
@@ -144,7 +144,7 @@ func TestStalledDownloadsKeepNobodyWaitingAndCanGoOn(t *testing.T) {
 	})
 }
 
-func TestDownloadsThatWaitForTheOriginLeaveRoomForCachedOnes(t *testing.T) {
+func TestPendingDownloadsLeaveRoomForCachedOnes(t *testing.T) {
 	withCrowd(t, func(c *crowd) {
 		c.wantSoon("files/a")
 		c.stall(40, "hung", c.Context().Done())

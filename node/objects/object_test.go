@@ -61,7 +61,7 @@ func TestAReaderInOrderReadsAFewChunksAhead(t *testing.T) {
 	})
 }
 
-func TestAnObjectThatIsReplacedFailsAndTheNextOneIsNew(t *testing.T) {
+func TestReplacedObjectFailsAndReopensAsNew(t *testing.T) {
 	var b bucket
 	groups := groupOn(t, b.config(), nodetest.Start(t, 3)...)
 	b.put("a", "1", content(1, 10*chunk))

@@ -291,7 +291,7 @@ func TestAWrongConfigIsRefused(t *testing.T) {
 	}
 }
 
-func TestANewTTLIsThatOfAnInfo(t *testing.T) {
+func TestNewTTLAppliesToInfo(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bucket
 		b.put("k", "v1", content(1, 3*chunk))

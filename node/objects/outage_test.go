@@ -9,7 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/objects"
 )
 
-func TestAnExpiredInfoStandsInWhileStatHangs(t *testing.T) {
+func TestExpiredInfoIsServedWhileStatHangs(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b bucket
 		cfg, outage := b.config(), time.Now().Add(time.Minute)

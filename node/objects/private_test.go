@@ -72,7 +72,7 @@ func TestReadersOfAPrivateObjectDoNotWaitInLine(t *testing.T) {
 }
 
 // A member of an earlier release could not load it, and no other member has the previous Info.
-func TestAReadersOwnInfoIsLoadedOnItsMemberAndSharesTheChunks(t *testing.T) {
+func TestPrivateInfoLoadsLocallyAndSharesChunks(t *testing.T) {
 	const readers = 12
 	var b bucket
 	var started, ended sync.WaitGroup

@@ -78,7 +78,7 @@ func TestLargeDeliveriesTakeTurns(t *testing.T) {
 	}
 }
 
-func TestDeliveriesThatNeedAllMembersTakeTurnsInTheCluster(t *testing.T) {
+func TestClusterSizedDeliveriesTakeTurns(t *testing.T) {
 	o := slowOrigin{data: content(1, 700_000), expected: 700_000, pause: time.Millisecond}
 	o.wantAll(t, groupOn(t, o.config(), nodetest.Start(t, 3)...), 9, 1)
 }

@@ -82,7 +82,7 @@ func TestALoadOnAServerThatIsNotPolledIsNotCached(t *testing.T) {
 	q.stays(t, "6")
 }
 
-func TestWhatAMemberHasLoadedFromTheFormerPrimaryIsInvalidated(t *testing.T) {
+func TestFailoverInvalidatesValuesOfFormerPrimary(t *testing.T) {
 	t.Parallel()
 	c, names, next := startSwitchover(t, 2)
 	early, late := c.members[0], c.members[1]

@@ -137,7 +137,8 @@ func (c interruptedConn) Write(message []byte) (int, error) {
 	return c.Conn.Write(message)
 }
 
-func TestDDLAndAnotherAnalysisMayPassAnAnalysisAtAnyMessage(t *testing.T) {
+// Another analysis may overtake it too.
+func TestAnalysisSurvivesRacingDDLAtAnyMessage(t *testing.T) {
 	t.Parallel()
 	var beforeWrite atomic.Pointer[func()]
 	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly, func(cfg *pgxpool.Config) {

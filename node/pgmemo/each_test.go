@@ -78,7 +78,8 @@ func touchProduct(id int) string {
 	return fmt.Sprintf("WITH old AS (DELETE FROM products WHERE id = %d RETURNING *) INSERT INTO products TABLE old", id)
 }
 
-func TestEachTakesEffectOnlyIfTheRowsOfOneKeyCannotAffectAnother(t *testing.T) {
+// The rows of one key must not be able to affect another key.
+func TestEachAppliesOnlyToIndependentKeys(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
 	const byID = " FROM products WHERE id = ANY ($1)"

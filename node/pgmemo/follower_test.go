@@ -40,7 +40,7 @@ func (c *cluster) resetPools() {
 	}
 }
 
-func TestAMemberThatIsBehindFailsOnlyGetsOfValuesFromTheDatabase(t *testing.T) {
+func TestLaggingMemberFailsOnlyDatabaseValues(t *testing.T) {
 	t.Parallel()
 	const maxLag = time.Second
 	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, pgmemo.Config{MaxLag: maxLag})
@@ -120,7 +120,7 @@ func TestSyncRetriesUntilItsContextEndsOrTheDBIsClosed(t *testing.T) {
 	c.query(stockOfTea).is(t, "5")
 }
 
-func TestChangesThatACrashOfTheServerHasLostInvalidate(t *testing.T) {
+func TestChangesLostInServerCrashInvalidate(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, syncOnly)
 	committed, prepared := c.query(stockOfTea), c.query("SELECT name FROM categories WHERE id = 1")
@@ -137,7 +137,7 @@ func TestChangesThatACrashOfTheServerHasLostInvalidate(t *testing.T) {
 	prepared.is(t, "tea")
 }
 
-func TestADatabaseThatIsReplacedByAnOldCopyInvalidates(t *testing.T) {
+func TestRestoreOfOldDatabaseCopyInvalidates(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
 	admin := database{c.server, "postgres"}

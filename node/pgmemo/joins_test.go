@@ -110,7 +110,7 @@ func TestALookupRunsOnlyWhereItCanPay(t *testing.T) {
 	}
 }
 
-func TestALookupDoesNotScanATableThatItsQueryHasAnIndexFor(t *testing.T) {
+func TestLookupDoesNotScanIndexedTable(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t), helpDesk+`
 		CREATE TABLE logins (name text, team int, deleted date, level int);

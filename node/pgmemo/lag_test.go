@@ -46,7 +46,7 @@ func (c *cluster) awaitNoLag(t *testing.T) {
 	}
 }
 
-func TestLagIsAWarningOnceItIsAbnormalAndCriticalAtMaxLag(t *testing.T) {
+func TestLagWarnsWhenAbnormalAndIsCriticalAtMaxLag(t *testing.T) {
 	t.Parallel()
 	n := nodetest.Start(t, 1)[0]
 	for _, test := range []struct {

@@ -124,7 +124,7 @@ func TestOnlyOneMemberPollsOften(t *testing.T) {
 }
 
 // The member that owns the cursor can open no connection any more, as after a new password.
-func TestALeaderThatCannotConnectFailsNoOtherMembersGets(t *testing.T) {
+func TestDisconnectedLeaderFailsNoOtherMembersGets(t *testing.T) {
 	d := newDatabase(t, startServer(t), `
 		CREATE TABLE counters (id int PRIMARY KEY, n int);
 		INSERT INTO counters SELECT generate_series(0, 99), 0;

@@ -77,7 +77,7 @@ func TestAQueryIsTrackedIfTheProgramHasChangedItsConnection(t *testing.T) {
 	q.is(t, "7")
 }
 
-func TestAnalysesAreKeptAndAddNoEntriesToTheStatementStatistics(t *testing.T) {
+func TestAnalysesAreCachedAndAddNoStatementStats(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, startWithStatistics(t, shop), 1, syncOnly)
 	db := c.members[0].db

@@ -46,7 +46,7 @@ func (c *lineCounter) Write(line []byte) (int, error) {
 const swapLines = `CREATE TABLE copy (LIKE lines INCLUDING ALL); INSERT INTO copy TABLE lines;
 	DROP TABLE lines; ALTER TABLE copy RENAME TO lines;`
 
-func TestATableThatHasLostItsTriggersRunsUncachedUntilTheNextWatch(t *testing.T) {
+func TestTableWithoutTriggersIsUncachedUntilWatch(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t), shop+events), 3, syncOnly)
 	for _, test := range []struct{ table, column, sql string }{
@@ -155,7 +155,7 @@ func TestAGetAfterSyncSharesNoEarlierLoadOfAnUncachedTable(t *testing.T) {
 	gets.Wait()
 }
 
-func TestAWatchedTableThatOthersWriteWithoutTriggersRunsUncached(t *testing.T) {
+func TestTableWrittenWithoutTriggersIsUncached(t *testing.T) {
 	t.Parallel()
 	server := startServer(t, "wal_level=logical")
 	publisher := newDatabase(t, server, "CREATE TABLE t (id int PRIMARY KEY); CREATE PUBLICATION p FOR TABLE t")
@@ -180,7 +180,7 @@ func TestAWatchedTableThatOthersWriteWithoutTriggersRunsUncached(t *testing.T) {
 	c.exec(t, "INSERT INTO events VALUES (0, 1); UPDATE events SET size = 2; DELETE FROM events")
 }
 
-func TestARoleCachesATableForAsLongAsItIsExemptFromRowSecurity(t *testing.T) {
+func TestRoleCachesTableWhileExemptFromRowSecurity(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t, startServer(t), `CREATE TABLE drafts AS SELECT 1 AS id;
 		ALTER TABLE drafts ENABLE ROW LEVEL SECURITY; GRANT SELECT ON drafts TO PUBLIC;

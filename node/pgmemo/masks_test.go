@@ -8,7 +8,7 @@ import (
 	"testing"
 )
 
-func TestAnUpdateInvalidatesOnlyTheQueriesThatUseItsColumns(t *testing.T) {
+func TestUpdateInvalidatesOnlyQueriesOfItsColumns(t *testing.T) {
 	t.Parallel()
 	const columns = "(id int, tenant int, name text, rank int, price numeric, extra json, mask int, loop int, PRIMARY KEY (id))"
 	server := startServer(t)
@@ -51,7 +51,7 @@ func TestAnUpdateInvalidatesOnlyTheQueriesThatUseItsColumns(t *testing.T) {
 	}
 }
 
-func TestViewsAndSubqueriesUseOnlyTheColumnsThatCanAffectTheResult(t *testing.T) {
+func TestViewsAndSubqueriesUseOnlyRelevantColumns(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t), `
 		CREATE TABLE t (a int, b int, c int);

@@ -58,7 +58,7 @@ func TestOneLargeTransactionCausesNoReset(t *testing.T) {
 	q.stays(t, "5")
 }
 
-func TestMembersPruneWithoutAResetAndWritersDoNotWaitForThat(t *testing.T) {
+func TestPruningNeedsNoResetAndBlocksNoWriter(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t), shop+counters), 1, syncOnly)
 	q := c.query(stockOfTea)

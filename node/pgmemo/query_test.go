@@ -54,7 +54,8 @@ func describe(info pgmemo.QueryInfo) string {
 	return strings.Join(slices.Compact(all), " ")
 }
 
-func TestAQueryDependsOnRowsOnlyIfNoOthersCanAffectIt(t *testing.T) {
+// It is safe if no other rows can affect the result.
+func TestQueryDependsOnRowsOnlyIfSafe(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t), shop+`
 		CREATE FUNCTION stock_of(id int) RETURNS int RETURN (SELECT stock FROM products p WHERE p.id = $1)`), 1, syncOnly)
@@ -134,7 +135,7 @@ func TestAQueryDependsOnRowsOnlyIfNoOthersCanAffectIt(t *testing.T) {
 	}
 }
 
-func TestWhatCouldChangeUnnoticedIsRefusedOnAllMembers(t *testing.T) {
+func TestUntrackableQueriesAreRefusedOnAllMembers(t *testing.T) {
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t), shop+`
 		CREATE FUNCTION lies(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT count(*)::int FROM unwatched';

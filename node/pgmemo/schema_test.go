@@ -21,7 +21,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
-func TestFollowSaysWhatAnInstallationLacks(t *testing.T) {
+func TestFollowReportsIncompleteInstallation(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t, startServer(t), shop)
 	n := nodetest.Start(t, 1)[0]
@@ -207,7 +207,7 @@ func TestHardenedPrivilegesAndOtherOwnersFailNoWriter(t *testing.T) {
 	c.followsWrites(t)
 }
 
-func TestAnUpgradeKeepsTheValuesTheWatchesAndTheRightsOfBackups(t *testing.T) {
+func TestUpgradeKeepsValuesWatchesAndBackupRights(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t, startServer(t), "DROP SCHEMA p2pcache CASCADE;"+schemaOfRelease5(t)+shop+events)
 	d.execAs(t, "postgres", `CREATE ROLE backup LOGIN; GRANT USAGE ON SCHEMA p2pcache TO backup;
@@ -234,7 +234,8 @@ func TestAnUpgradeKeepsTheValuesTheWatchesAndTheRightsOfBackups(t *testing.T) {
 }
 
 // Each member runs its own Schema when it starts, so during a deploy the two scripts take turns.
-func TestTheSchemaOfRelease6OrLaterAndTodaysTakeTurnsWithoutAReset(t *testing.T) {
+// The other script is that of release 6 or a later one.
+func TestSchemaAlternatesWithRelease6WithoutReset(t *testing.T) {
 	t.Parallel()
 	server := startServer(t)
 	schemas := map[string]string{

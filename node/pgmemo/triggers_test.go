@@ -180,7 +180,7 @@ func TestABulkWriteOfOneTenantKeepsTheRowsOfOthers(t *testing.T) {
 	qs.reloads(t, "INSERT INTO users SELECT generate_series(3, 500), 1", "joined1 joined2 user1 user2")
 }
 
-func TestAPollFindsTheSameTagsOfFewRowsAsWithTheQueryForMany(t *testing.T) {
+func TestPollQueriesForFewAndManyRowsAgree(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t, startServer(t), `
 		CREATE TABLE t (id int PRIMARY KEY, tenant int, a int, b int);
@@ -237,7 +237,7 @@ func TestAPollOfABatchedImportIsBounded(t *testing.T) {
 	}
 }
 
-func TestAnUpdateThatCannotBeComparedInvalidatesAllColumnsOfItsRows(t *testing.T) {
+func TestIncomparableUpdateInvalidatesAllColumns(t *testing.T) {
 	t.Parallel()
 	d := newDatabase(t, startServer(t), `CREATE TABLE t (tenant int, a int, b int);
 		INSERT INTO t SELECT least(i, 3), 0, 0 FROM generate_series(1, 100003) i;

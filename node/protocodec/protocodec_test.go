@@ -32,7 +32,7 @@ func TestMessagesAreTheSameThroughEveryNode(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoMessageIsAnError(t *testing.T) {
+func TestInvalidMessageIsAnError(t *testing.T) {
 	if got, err := protocodec.New[*durationpb.Duration]().Unmarshal([]byte("\xff")); err == nil || got != nil {
 		t.Errorf("got %v, %v", got, err)
 	}

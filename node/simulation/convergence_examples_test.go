@@ -21,7 +21,7 @@ type damaged struct {
 	ahead   time.Duration               // the check takes the clock of a for so much ahead
 }
 
-func TestAStaleValueIsExcusedOnlyIfItsHoldersCrashedInThePartition(t *testing.T) {
+func TestStaleExcuseNeedsHolderCrashInPartition(t *testing.T) {
 	throughB := func(_ *caseRun, p *probe) bool { return p.by.name == "b" }
 	onlyAtB := func(r *caseRun, p *probe) bool {
 		past := r.probes.evidence()
@@ -44,7 +44,7 @@ func TestAStaleValueIsExcusedOnlyIfItsHoldersCrashedInThePartition(t *testing.T)
 	}
 }
 
-func TestClocksExcuseOnlyASetThatIsWithinTheirDifference(t *testing.T) {
+func TestClockSkewExcusesOnlySetsWithinSkew(t *testing.T) {
 	setThroughB := func(_ *caseRun, p *probe) bool { return p.by.name == "b" && !p.group.origin }
 	for _, d := range []damaged{
 		{name: "2.partition-a", ahead: time.Minute, excused: setThroughB},
@@ -79,7 +79,7 @@ func TestALostValueIsExcusedOnlyIfAllItsHoldersCrashed(t *testing.T) {
 }
 
 // The member lives for less than the time between two looks at the rings.
-func TestAJoinerThatCrashesAtOnceExcusesOnlyItsKeysWithoutReplicas(t *testing.T) {
+func TestCrashedJoinerExcusesOnlyUnreplicatedKeys(t *testing.T) {
 	runPart(t, 1, func(s *simulation) {
 		defer s.stopAll()
 		r := startCase(s, smallCase{size: 2})
@@ -174,7 +174,7 @@ func (d damaged) check(t *testing.T, want verdict, chosen func(*probe) bool, app
 }
 
 // The writer is unreached, and the only other member on its side orders the write while it leaves.
-func TestAStaleValueIsExcusedIfItsOwnerWasLeavingAnEmptySide(t *testing.T) {
+func TestOwnerLeavingEmptySideExcusesStaleValue(t *testing.T) {
 	const second = time.Second
 	for began, want := range map[time.Duration]bool{21 * second: true, 26 * second: false} {
 		away, leaver := &member{name: "away"}, &member{name: "leaver"}

@@ -36,7 +36,7 @@ func (o *operation) failing(err error) *operation {
 	return o
 }
 
-func TestTheModelTellsWhetherCallsAreLinearizable(t *testing.T) {
+func TestModelChecksLinearizability(t *testing.T) {
 	const noOrder, sameCAS = "no order", "two writes have the CAS number"
 	var (
 		timeout   = context.DeadlineExceeded
@@ -134,7 +134,7 @@ func TestACheckThatRunsOutOfStepsIsAFinding(t *testing.T) {
 	wantError(t, checkOrder(history, leeway{}, 100), "too few steps")
 }
 
-func TestTheModelTellsWhetherWritesTookEffectOnce(t *testing.T) {
+func TestModelChecksThatWritesApplyOnce(t *testing.T) {
 	for _, c := range []struct{ value, want string }{
 		{"made last", ""},
 		{"made failed last", ""},

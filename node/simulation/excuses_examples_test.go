@@ -115,7 +115,8 @@ func (e *excuseExample) wantReload(want excuse) {
 	}
 }
 
-func TestAPartitionExcusesAStaleValueOnTheOtherSideUntilTheSidesMeet(t *testing.T) {
+// The excuse applies to the side opposite the writer.
+func TestPartitionExcusesStaleValueUntilHealed(t *testing.T) {
 	askModel(t, node.GroupConfig{}, 0, func(e *excuseExample) {
 		heal := e.cutOff(e.ring[0])
 		e.set(e.ring[0])
@@ -131,7 +132,7 @@ func TestAPartitionExcusesAStaleValueOnTheOtherSideUntilTheSidesMeet(t *testing.
 	})
 }
 
-func TestAStaleValueIsExcusedIfTheWriterCrashesBeforeTheSidesMeet(t *testing.T) {
+func TestWriterCrashBeforeHealExcusesStaleValue(t *testing.T) {
 	askModel(t, node.GroupConfig{}, 0, func(e *excuseExample) {
 		heal := e.cutOff(e.ring[2])
 		e.set(e.ring[2])
@@ -156,7 +157,7 @@ func TestAMemberThatJoinsTheWritersSideKnowsItsWrites(t *testing.T) {
 	})
 }
 
-func TestAJoinerMayGetAStaleValueFromItsOwnerWhileTheSidesMeet(t *testing.T) {
+func TestJoinerMayReadStaleFromOwnerDuringHeal(t *testing.T) {
 	askModel(t, node.GroupConfig{}, 0, func(e *excuseExample) {
 		heal := e.cutOff(e.ring[0])
 		e.set(e.ring[1])
@@ -168,7 +169,7 @@ func TestAJoinerMayGetAStaleValueFromItsOwnerWhileTheSidesMeet(t *testing.T) {
 	})
 }
 
-func TestClocksExcuseOnlyASetOfTheOtherSideWithinTheirDifference(t *testing.T) {
+func TestClockSkewExcusesOnlyOtherSidesCloseSets(t *testing.T) {
 	askModel(t, node.GroupConfig{}, 4*time.Second, func(e *excuseExample) {
 		fast, writer := e.healthyNamed("n2"), e.healthyNamed("n0")
 		e.cutOff(fast)
@@ -188,7 +189,7 @@ func TestClocksExcuseOnlyASetOfTheOtherSideWithinTheirDifference(t *testing.T) {
 	})
 }
 
-func TestAPauseThatItsMemberHasSeenExcusesNoLossOfALaterSet(t *testing.T) {
+func TestDetectedPauseExcusesNoLossOfLaterSet(t *testing.T) {
 	for _, c := range []struct {
 		pause pause
 		want  excuse
@@ -205,7 +206,8 @@ func TestAPauseThatItsMemberHasSeenExcusesNoLossOfALaterSet(t *testing.T) {
 	}
 }
 
-func TestALoadInAPauseExcusesAStaleValueOnlyBrieflyAndNotAtTheOwner(t *testing.T) {
+// It is no excuse at the owner.
+func TestLoadInPauseExcusesStaleValueOnlyBriefly(t *testing.T) {
 	const lasts = 4 * time.Second
 	for i, want := range []excuse{none, "loaded in a pause"} {
 		askModel(t, node.GroupConfig{LoadTimeout: loadTimeout}, 0, func(e *excuseExample) {
@@ -240,7 +242,7 @@ func TestAnUnreachedMemberIsExcusedOnlyWhileItIsAlone(t *testing.T) {
 	})
 }
 
-func TestOriginLagExcusesOnlyWhatALoadHasFoundSinceTheWrite(t *testing.T) {
+func TestOriginLagExcusesOnlyLoadsAfterWrite(t *testing.T) {
 	const lag = 3 * time.Second
 	askModel(t, node.GroupConfig{LoadTimeout: loadTimeout, OriginLag: lag}, 0, func(e *excuseExample) {
 		owner := e.ring[0]
@@ -253,7 +255,8 @@ func TestOriginLagExcusesOnlyWhatALoadHasFoundSinceTheWrite(t *testing.T) {
 	})
 }
 
-func TestAPartitionExcusesALostValueOnlyAwayFromItsOwnerUntilTheClusterSettles(t *testing.T) {
+// The excuse ends when the cluster settles.
+func TestPartitionExcusesLossOnlyAwayFromOwner(t *testing.T) {
 	askModel(t, node.GroupConfig{}, 0, func(e *excuseExample) {
 		heal := e.cutOff(e.ring[2])
 		e.wantLost(e.ring[1], none)
@@ -266,7 +269,7 @@ func TestAPartitionExcusesALostValueOnlyAwayFromItsOwnerUntilTheClusterSettles(t
 	})
 }
 
-func TestAnOwnerOnTheSmallerSideMayHideItsValuesOnlyWhenTheSidesMeet(t *testing.T) {
+func TestMinorityOwnerMayHideValuesOnlyOnHeal(t *testing.T) {
 	askModel(t, node.GroupConfig{}, 0, func(e *excuseExample) {
 		heal := e.cutOff(e.ring[0])
 		e.wantLost(e.ring[0], none)

@@ -67,7 +67,7 @@ func TestNoGetIsOlderThanARefusalOfAnOwnerThatLeaves(t *testing.T) {
 
 // Nobody can reach n1, so the new process of n0 does not know that it misses writes. What n1 has
 // loaded has a higher version than the write, because its clock is ahead.
-func TestAnUnreachedMemberThatHasServedAloneHandsOverNothingOld(t *testing.T) {
+func TestUnreachedMemberHandsOffNothingStale(t *testing.T) {
 	playOnce(t, 1, false, node.GroupConfig{}, func(s *script) {
 		refusing := netip.AddrPortFrom(refusesHost, httpPort).String()
 		s.add(launch{name: "n1", ip: ipOf(1), clockError: 3 * time.Minute, advertise: refusing, wrong: "unreached"}, node.GroupConfig{})
@@ -87,7 +87,7 @@ func TestAnUnreachedMemberThatHasServedAloneHandsOverNothingOld(t *testing.T) {
 // Each member finds the other one silent just before the network heals, so its next requests fail
 // at once. n1 has loaded a key in place of n0, and n0 is back from a pause. If n0 left n1 out
 // before it could send one more question, it would not learn that n1 needs its writes.
-func TestAMemberThatWasSilentIsAskedAgainBeforeItIsLeftOut(t *testing.T) {
+func TestUnresponsiveMemberIsRetriedBeforeExclusion(t *testing.T) {
 	playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
 		key := s.ownedBy(0)[:1]
 		s.must(s.group(0, "loaded").Remove(s.t.Context(), s.ownedBy(1)[0])) // n0 has a copy
@@ -123,7 +123,7 @@ func (s *script) invalidate(member int, keys ...string) {
 
 // Two members go off the ring together. Each may have ordered writes that only it has logged, so
 // each hides what it holds until the other one is back.
-func TestMembersThatAreOffTheRingTogetherWaitForEachOthersLogs(t *testing.T) {
+func TestMembersOffRingWaitForEachOthersLogs(t *testing.T) {
 	playOnce(t, 5, false, node.GroupConfig{}, func(s *script) {
 		written, kept, off := s.ownedBy(0)[:1], s.ownedBy(2), []netip.Addr{ipOf(0), ipOf(1)}
 		for round := range testenv.Size(1, 5) { // the order of the messages differs
@@ -163,7 +163,7 @@ func (p *process) jump(by time.Duration) {
 }
 
 // n1 makes the group late, and takes the place of n2 as a replica. The owner hears of that first.
-func TestAReplicaThatIsPushedOutByALateGroupMissesNoWrite(t *testing.T) {
+func TestReplicaDisplacedByLateGroupMissesNoWrite(t *testing.T) {
 	playOnce(t, 3, false, node.GroupConfig{Replicas: 2}, func(s *script) {
 		key := []string{s.keyOf("kept", "n0", "n1", "n2")}
 		s.must(s.group(1, "kept").Close())
@@ -250,7 +250,7 @@ func (s *simulation) writeThrough(m *member, k *key, remove bool) {
 // Only the owner knows the removal, and it crashes before the partition ends. The value of the
 // other side then returns, even at the member that has removed it: see "Split brain" in
 // docs/trust.md.
-func TestTheModelAllowsTheValueOfAPartitionIfAllWhoKnewALaterWriteHaveCrashed(t *testing.T) {
+func TestModelAllowsStaleValueIfAllWitnessesCrash(t *testing.T) {
 	judged(t, 7700240, 3, func(s *simulation, members []*member) {
 		k := s.groups[1].keys[0]
 		var ring []*member
@@ -278,7 +278,7 @@ func TestTheModelAllowsTheValueOfAPartitionIfAllWhoKnewALaterWriteHaveCrashed(t 
 }
 
 // The writes of one key fill its part of the table of lags: see the limits in docs/reference.md.
-func TestTheModelAllowsTwiceTheLagIfTheTableOfLagsIsFull(t *testing.T) {
+func TestModelAllowsDoubleLagIfLagTableIsFull(t *testing.T) {
 	judged(t, 2401587, 1, func(s *simulation, members []*member) {
 		k, random := s.groups[0].keys[0], s.random(2)
 		for range 200 {

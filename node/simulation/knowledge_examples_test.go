@@ -15,7 +15,8 @@ type life struct {
 }
 
 // The first process orders a write at 20 s. The one that is far runs in the end.
-func TestAStaleValueWithAnOriginIsExcusedOnlyIfAllThatKnewHaveGone(t *testing.T) {
+// The group has an origin. A witness is a member that knew of the write.
+func TestStaleLoadIsExcusedOnlyIfWitnessesAreGone(t *testing.T) {
 	for name, example := range map[string]struct {
 		side    []life
 		excused bool

@@ -49,7 +49,7 @@ func (s *simulation) newClusterMayReverse(w majorityWrite, k *key, st *state, fo
 	return s.isInNewCluster(w, earlier.told)
 }
 
-func TestAClusterIsNewOnlyIfNoneOfItsMembersHasMetAnEarlierOne(t *testing.T) {
+func TestClusterIsNewOnlyWithoutEarlierContacts(t *testing.T) {
 	const second = time.Second
 	for name, example := range map[string]struct {
 		cut, heals time.Duration // of the earlier member; the others start at 20 s and 30 s
@@ -75,7 +75,7 @@ func TestAClusterIsNewOnlyIfNoneOfItsMembersHasMetAnEarlierOne(t *testing.T) {
 	}
 }
 
-func TestAWriteOfNewMembersWinsAgainstAnEarlierOneBeyondTheClockSkew(t *testing.T) {
+func TestWriteOfNewMembersWinsBeyondClockSkew(t *testing.T) {
 	for name, unclean := range map[string]bool{"after a shutdown": false, "after an unclean recovery": true} {
 		t.Run(name, func(t *testing.T) {
 			if unclean && !hasUncleanRecovery() {

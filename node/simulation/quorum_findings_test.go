@@ -109,7 +109,7 @@ func (q *quorate) cutOff(members ...*member) (heal func()) {
 }
 
 // The checks of reachability keep the versions of all members close.
-func TestAWriteInTheMajorityWinsAgainstAnEarlierOneWithAFastClock(t *testing.T) {
+func TestMajorityWriteBeatsEarlierFastClockWrite(t *testing.T) {
 	withQuorum(t, 2, func(q *quorate) {
 		fast := q.add(func(how *launch) { how.clockError = 10 * time.Minute })
 		members := q.growTo(3)
@@ -153,7 +153,8 @@ func TestMembersWithoutAQuorumDoNotVouchForEachOther(t *testing.T) {
 }
 
 // No second journal has the writes of the keys of a member that is off the ring.
-func TestAnUnreachedMemberDoesNotBringBackWhatACrashedOwnerHasReplaced(t *testing.T) {
+// The owner replaces the value, and then crashes.
+func TestUnreachedMemberResurrectsNoReplacedValue(t *testing.T) {
 	for name, lasts := range testenv.Only(map[string]time.Duration{"it hands off": 3 * time.Second, "it returns": long}, "it hands off") {
 		t.Run(name, func(t *testing.T) {
 			withQuorum(t, 3, func(q *quorate) {
@@ -204,7 +205,7 @@ func TestAGetDoesNotJoinALoadFromBeforeAnExclusion(t *testing.T) {
 }
 
 // The newcomer has only a load under way, so it does not need the journal of the lost member.
-func TestAMemberThatIsUsedBeforeItJoinsDoubtsNothing(t *testing.T) {
+func TestMemberUsedBeforeJoinDoubtsNothing(t *testing.T) {
 	withQuorum(t, 3, func(q *quorate) {
 		q.cfg.LoadTimeout = time.Minute
 		q.cfg.Load = func(ctx context.Context, _ string) (node.Value, error) {
@@ -229,7 +230,7 @@ func TestAMemberThatIsUsedBeforeItJoinsDoubtsNothing(t *testing.T) {
 
 // With its new lease, the holder must exclude the crashed member again. A member that has just
 // started does not consent to that, and both stop before it would.
-func TestAMemberThatHasJustRegainedItsQuorumSavesItsEntries(t *testing.T) {
+func TestMemberSavesEntriesRightAfterRegainingQuorum(t *testing.T) {
 	withQuorum(t, 2, func(q *quorate) {
 		q.snapshots = t.TempDir()
 		members := q.growTo(3)
@@ -257,7 +258,7 @@ func TestAMemberThatHasJustRegainedItsQuorumSavesItsEntries(t *testing.T) {
 }
 
 // Only the absent member takes itself for a replica, as while the setting is being raised.
-func TestAnAbsentMemberWithMoreReplicasLearnsTheWritesOfACrashedOwner(t *testing.T) {
+func TestAbsentMemberLearnsWritesOfCrashedOwner(t *testing.T) {
 	for _, away := range []time.Duration{notice, long} {
 		withQuorum(t, 2, func(q *quorate) {
 			owner := q.add()
@@ -324,7 +325,7 @@ func TestAShutdownThatTimesOutCostsTheSurvivorNoEntry(t *testing.T) {
 	})
 }
 
-func TestAShutdownThatTimesOutDuringAWriteWarnsThatItCountsAsACrash(t *testing.T) {
+func TestShutdownTimeoutDuringWriteWarnsOfCrash(t *testing.T) {
 	withQuorum(t, 2, func(q *quorate) {
 		members := q.growTo(2)
 		survivor, leaver := members[0], members[1]
@@ -341,7 +342,7 @@ func TestAShutdownThatTimesOutDuringAWriteWarnsThatItCountsAsACrash(t *testing.T
 
 // With their new lease, the survivors must exclude the crashed members again. The member that has
 // just started does not consent to that yet, and is cut off before it would.
-func TestALeaseThatLapsesAgainNeedsNoJournalOfAnEarlierCrash(t *testing.T) {
+func TestSecondLeaseLapseNeedsNoJournalOfOldCrash(t *testing.T) {
 	withQuorum(t, 3, func(q *quorate) {
 		members := q.growTo(5)
 		holder, absent := members[0], members[2]

@@ -347,7 +347,7 @@ func TestARemovalWithASlowClockOutlastsASnapshot(t *testing.T) {
 
 // n0 has a value that n1 has removed. They see each other, but one of them leaves before
 // n1 has sent its log.
-func TestAMeetingThatIsCutShortLosesNoRemoval(t *testing.T) {
+func TestInterruptedRejoinLosesNoRemoval(t *testing.T) {
 	if !hasSnapshots() {
 		t.Skip("the release has no snapshots")
 	}

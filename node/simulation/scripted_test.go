@@ -109,7 +109,7 @@ func (s *script) both(member int, write func(*node.Group) error) {
 // long is longer than members that seem dead are sent writes.
 const long = 40 * time.Second
 
-func TestAPauseCostsWhatWasWrittenMeanwhile(t *testing.T) {
+func TestPauseCostsOnlyKeysWrittenMeanwhile(t *testing.T) {
 	for _, p := range testenv.First(1, []pause{{}, {deaf: true}, {frozen: true, deaf: true}}) {
 		t.Run(p.String(), func(t *testing.T) {
 			play(t, 3, node.GroupConfig{}, func(s *script) {
@@ -151,7 +151,7 @@ func TestMembersThatArePausedInTurnServeNothingOld(t *testing.T) {
 	})
 }
 
-func TestAPausedMemberDelaysTheWritesOfOtherKeysOnlyAtFirst(t *testing.T) {
+func TestPausedMemberDelaysOtherKeysOnlyAtFirst(t *testing.T) {
 	play(t, 3, node.GroupConfig{}, func(s *script) {
 		key := s.ownedBy(0)[0]
 		s.pause(s.members[2], pause{lasts: long})
@@ -200,7 +200,7 @@ func TestAnOwnerThatHidesAValueAsksItsReplica(t *testing.T) {
 }
 
 // The member doubts its older values while the other one is silent, and drops them when that dies.
-func TestALostJournalSparesWhatWasSetAfterThePause(t *testing.T) {
+func TestLostJournalSparesSetsAfterPause(t *testing.T) {
 	playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
 		own := s.ownedBy(0)
 		s.pause(s.members[0], pause{lasts: 10 * time.Second})
@@ -229,7 +229,7 @@ func TestAPauseOfAllCostsNoLoad(t *testing.T) {
 	})
 }
 
-func TestAPausedMemberServesNothingOldThoughTheOwnerOfThatTimeIsKilled(t *testing.T) {
+func TestPausedMemberServesNothingStaleIfOwnerDies(t *testing.T) {
 	for size, untouched := range map[int]string{2: "1", 3: "0"} { // the third member is a witness
 		t.Run(fmt.Sprint(size, " members"), func(t *testing.T) {
 			play(t, size, node.GroupConfig{}, func(s *script) {
@@ -295,7 +295,7 @@ func TestAMemberDoesNotVouchForAGroupThatItLacks(t *testing.T) {
 
 // The replica sees the owner leave, and sends its entries to the next replica. The owner's last
 // removals reach it only then.
-func TestAReplicaPassesAWriteOnToWhomItHasHandedTheKey(t *testing.T) {
+func TestReplicaForwardsWriteToHandoffTarget(t *testing.T) {
 	play(t, 3, node.GroupConfig{Replicas: 2}, func(s *script) {
 		own := slices.DeleteFunc(s.ownedBy(0), func(key string) bool {
 			return s.members[0].Owners("kept", key, 2)[1].Name != "n1"
@@ -316,7 +316,7 @@ func TestAReplicaPassesAWriteOnToWhomItHasHandedTheKey(t *testing.T) {
 }
 
 // The joiner knows of no earlier write, so it would take any value that is handed over to it.
-func TestAMemberThatWasAwayGivesNothingOldToAJoiner(t *testing.T) {
+func TestReturningMemberGivesJoinerNothingStale(t *testing.T) {
 	play(t, 2, node.GroupConfig{}, func(s *script) {
 		own := s.ownedBy(0)
 		s.pause(s.members[0], pause{lasts: 2 * long, deaf: true, frozen: true})
@@ -368,7 +368,7 @@ func TestNoValueSurvivesThatTheOtherSideHasRemoved(t *testing.T) {
 	})
 }
 
-func TestAMemberWhoseClockStoodStillSeesItsOwnWrite(t *testing.T) {
+func TestMemberWithFrozenClockReadsOwnWrite(t *testing.T) {
 	play(t, 2, node.GroupConfig{}, func(s *script) {
 		key := s.ownedBy(1)[:1]
 		for range 3 {
@@ -380,7 +380,7 @@ func TestAMemberWhoseClockStoodStillSeesItsOwnWrite(t *testing.T) {
 	})
 }
 
-func TestMembersThatAreAloneOnTheirRingsTellEachOtherOfWrites(t *testing.T) {
+func TestMembersAloneOnRingsExchangeWrites(t *testing.T) {
 	play(t, 2, node.GroupConfig{}, func(s *script) {
 		key := s.ownedBy(0)[:1]
 		s.begin(&trouble{what: "no gossip", link: func(p simnet.Path) simnet.Link { return simnet.Link{Cut: p.Port != httpPort} }})

@@ -29,7 +29,8 @@ func (s *simulation) waitsForPaused(st *state, c call) bool {
 	return true
 }
 
-func TestPausedHoldersOnTheRingExcuseAMissOnlyWithoutReplicas(t *testing.T) {
+// The holders are still on the ring.
+func TestPausedHoldersExcuseMissOnlyWithoutReplicas(t *testing.T) {
 	for replicas, want := range map[int]excuse{1: "pause", 2: none} {
 		askModel(t, node.GroupConfig{Replicas: replicas}, 0, func(e *excuseExample) {
 			holders := []netip.Addr{e.ring[0].process.ip, e.ring[1].process.ip}

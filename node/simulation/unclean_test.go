@@ -80,7 +80,8 @@ func (s *simulation) hasMetAny(m *member, others []*member, from, until time.Dur
 	})
 }
 
-func TestUncleanRecoveryExcusesAStaleValueOnlyIfNoWitnessWasReached(t *testing.T) {
+// A stale value is excused only if no member that knew of the write was reached.
+func TestUncleanRecoveryExcusesOnlyUnwitnessedWrites(t *testing.T) {
 	const second = time.Second
 	for name, example := range map[string]struct {
 		unclean                bool
@@ -110,7 +111,8 @@ func TestUncleanRecoveryExcusesAStaleValueOnlyIfNoWitnessWasReached(t *testing.T
 	}
 }
 
-func TestWithUncleanRecoveryACrashThatEndsTheQuorumExcusesNoLossOfReplicas(t *testing.T) {
+// A crash ends the quorum.
+func TestUncleanRecoveryExcusesNoReplicaLoss(t *testing.T) {
 	if !hasUncleanRecovery() {
 		t.Skip("the release has no UncleanRecovery")
 	}

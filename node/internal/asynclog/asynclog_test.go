@@ -14,7 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/asynclog"
 )
 
-func TestALogThatBlocksCostsLinesAndNoTime(t *testing.T) {
+func TestBlockedLogDropsLinesWithoutDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		reader, writer := io.Pipe()
 		q := asynclog.New(zerolog.New(writer))
@@ -40,7 +40,7 @@ func TestALogThatBlocksCostsLinesAndNoTime(t *testing.T) {
 	})
 }
 
-func TestALineIsWhatTheLoggerItselfWouldWrite(t *testing.T) {
+func TestLineMatchesUnderlyingLogger(t *testing.T) {
 	write := func(wrap func(zerolog.Logger) (zerolog.Logger, func())) string {
 		var written strings.Builder
 		log, flush := wrap(zerolog.New(&written).Level(zerolog.InfoLevel).With().Str("app", "shop").Logger())

@@ -59,7 +59,7 @@ func TestAValueGoesThroughItsStates(t *testing.T) {
 	}
 }
 
-func TestAnEntryKeepsTheStaleForWithWhichItWasStored(t *testing.T) {
+func TestEntryKeepsOriginalStaleFor(t *testing.T) {
 	for _, staleFor := range []time.Duration{0, 5 * second, 10 * second, time.Hour} {
 		for _, mark := range []expiry.Mark{0, expiry.NewMark(-1, 0)} {
 			wants := map[time.Duration]string{89 * second: "fresh", 91 * second: "due", 100*second + staleFor: "gone"}
@@ -81,7 +81,7 @@ func TestAnEntryKeepsTheStaleForWithWhichItWasStored(t *testing.T) {
 	}
 }
 
-func TestWhatIsKeptOfAnAnswer(t *testing.T) {
+func TestOutcomeDecidesHowLongAnswerIsKept(t *testing.T) {
 	for want, c := range map[string]struct {
 		a    keystate.Answer
 		kind lru.Kind

@@ -17,7 +17,7 @@ func policyWith(t expiry.Times) *expiry.Policy {
 	return p
 }
 
-func TestALifeDoesNotDependOnTheSettingsOfItsReader(t *testing.T) {
+func TestLifeIgnoresReaderSettings(t *testing.T) {
 	from := policyWith(expiry.Times{StaleFor: 1500 * time.Millisecond, StaleIfError: 30 * 24 * time.Hour})
 	to := policyWith(expiry.Times{StaleFor: time.Hour})
 	written := *from.Outcome(keystate.Answer{TTL: second}, lru.Owned).Keep
@@ -118,7 +118,7 @@ func FuzzCutLife(f *testing.F) {
 	})
 }
 
-func TestAnExpiredValueReplacesAnErrorOnlyIfBothLoadsAllowIt(t *testing.T) {
+func TestStaleIfErrorNeedsBothLoadsToAllowIt(t *testing.T) {
 	p := newPolicy()
 	e := load(p, second, expiry.NewMark(0, time.Minute)|expiry.ForPrevious)
 	e.TTL -= time.Minute

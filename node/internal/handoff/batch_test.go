@@ -78,7 +78,7 @@ func TestAHandoffTakesFewRoundTrips(t *testing.T) {
 	}
 }
 
-func TestAMemberOfAnEarlierReleaseGetsARequestForEachEntry(t *testing.T) {
+func TestOldReleaseGetsOneRequestPerEntry(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		keys := peerstest.KeysOf("ab", "b", 100)
 		m.peers['b'].Unpack = nil
@@ -91,7 +91,8 @@ func TestAMemberOfAnEarlierReleaseGetsARequestForEachEntry(t *testing.T) {
 	})
 }
 
-func TestAnEntryThatIsRemovedWhileItsBatchWaitsIsNeitherSentNorLost(t *testing.T) {
+// It is not sent, and does not count as lost.
+func TestEntryRemovedFromPendingBatchIsSkipped(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.rebalancer.Store.HasOrigin = false
 		m.sees("ab")

@@ -187,7 +187,7 @@ func TestEachNewOwnerGetsItsKeysAndNoOthers(t *testing.T) {
 	})
 }
 
-func TestAHandOverIsDoneOnceTheNewOwnerHasAnswered(t *testing.T) {
+func TestHandoffCompletesOnNewOwnersReply(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.loads(peerstest.KeyOf("ab", "b"))
 		m.peers['b'].Answers(transport.Response{}, 2*moment)
@@ -200,7 +200,7 @@ func TestAHandOverIsDoneOnceTheNewOwnerHasAnswered(t *testing.T) {
 	})
 }
 
-func TestAMemberIsHandingOverForFiveSecondsAfterItsLastOffer(t *testing.T) {
+func TestHandoffStaysActiveFiveSecondsAfterLastOffer(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.loads(peerstest.KeyOf("abc", "ca"))
 		if m.sees("ab"); m.rebalancer.IsHandingOff() {

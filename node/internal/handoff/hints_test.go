@@ -24,7 +24,7 @@ func withHint(t *testing.T, test func(t *testing.T, m *member, b *peerstest.Peer
 	})
 }
 
-func TestThePauseBeforeAHintDoublesUpToALimit(t *testing.T) {
+func TestHintBackoffDoublesUpToLimit(t *testing.T) {
 	withHint(t, func(t *testing.T, _ *member, b *peerstest.Peer, _ string) {
 		pass(50 * time.Second)
 		var pauses []int
@@ -52,7 +52,7 @@ func TestAnEntryIsDemotedOnlyOnceItsHolderHasTakenIt(t *testing.T) {
 	})
 }
 
-func TestAPeerThatAnswersAgainEndsThePause(t *testing.T) {
+func TestPeerRecoveryEndsBackoff(t *testing.T) {
 	withHint(t, func(t *testing.T, m *member, b *peerstest.Peer, key string) {
 		pass(16 * time.Second) // a pause of 15 s has just begun
 		b.Requests()
@@ -63,7 +63,7 @@ func TestAPeerThatAnswersAgainEndsThePause(t *testing.T) {
 	})
 }
 
-func TestAHintIsForgottenIfItIsOfNoUse(t *testing.T) {
+func TestUselessHintIsDropped(t *testing.T) {
 	for name, change := range map[string]func(m *member, key string){
 		"the key was removed": func(m *member, key string) { m.rebalancer.Store.Raw.Remove(key) },
 		"the member has gone": func(m *member, _ string) { m.sees("a") },
@@ -96,7 +96,7 @@ func TestAnEntryWaitsUntilItIsKnownToBeCurrent(t *testing.T) {
 	})
 }
 
-func TestKeysForWhichThereIsNoRoomInTheHintsAreSentLater(t *testing.T) {
+func TestHintOverflowIsSentLater(t *testing.T) {
 	testenv.Long(t)
 	asMember(t, func(t *testing.T, m *member) {
 		m.static = true

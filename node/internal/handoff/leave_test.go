@@ -39,7 +39,7 @@ func TestALeavingMemberGivesEachKeyToItsNextOwner(t *testing.T) {
 	})
 }
 
-func TestTheNextSuccessorGetsWhatOneRefusesForLong(t *testing.T) {
+func TestLeaveTriesNextSuccessorAfterLongRefusal(t *testing.T) {
 	for refusesFor, isReplaced := range map[time.Duration]bool{3 * time.Second: false, time.Hour: true} {
 		asMember(t, func(t *testing.T, m *member) {
 			m.sees("abcd")
@@ -139,7 +139,7 @@ func TestAReplicaGetsALeaversKeyOnlyIfItIsTheFirstHolder(t *testing.T) {
 	})
 }
 
-func TestALeavingMemberSendsNothingThatMayBeOld(t *testing.T) {
+func TestLeaveSendsNoPossiblyStaleEntry(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.sees("ab")
 		m.loads(peerstest.KeyOf("ab", "a"))
@@ -151,7 +151,7 @@ func TestALeavingMemberSendsNothingThatMayBeOld(t *testing.T) {
 	})
 }
 
-func TestALeaveThatRunsOutOfTimeSaysWhatIsLeft(t *testing.T) {
+func TestLeaveTimeoutReportsRemainingEntries(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.sees("ab")
 		m.loads(peerstest.KeysOf("ab", "a", 100)...)

@@ -49,7 +49,7 @@ func TestASweepSendsAStrayToItsHolder(t *testing.T) {
 	})
 }
 
-func TestASweepDropsAStrayThatSaysThatItsKeyIsMissing(t *testing.T) {
+func TestSweepDropsNegativeStray(t *testing.T) {
 	withKeyOfB(t, func(t *testing.T, m *member, key string) {
 		m.stores(key, lru.Entry{Absent: true})
 		if pass(3 * time.Second); m.holds(key) {
@@ -93,7 +93,8 @@ func TestALoadOfAnotherMembersKeyCountsAsAStray(t *testing.T) {
 	})
 }
 
-func TestWhatWasLoadedInPlaceOfASilentOwnerLivesForFiveSeconds(t *testing.T) {
+// The value was loaded in place of an unresponsive owner.
+func TestFailoverValueExpiresAfterFiveSeconds(t *testing.T) {
 	withKeyOfB(t, func(t *testing.T, m *member, key string) {
 		m.unheard.Store(true)
 		m.stores(key, lru.Entry{Value: []byte("v"), Kind: lru.Hot})
@@ -109,7 +110,7 @@ func TestWhatWasLoadedInPlaceOfASilentOwnerLivesForFiveSeconds(t *testing.T) {
 	})
 }
 
-func TestIfNothingIsLentThereAreNoStrays(t *testing.T) {
+func TestNoStraysWithoutLending(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.static = true
 		m.sees("ab")

@@ -29,7 +29,7 @@ func TestAnEntryKeepsItsVersionItsFlagsAndItsExpiry(t *testing.T) {
 	})
 }
 
-func TestCopiesAndMissingKeysAreNotHandedOver(t *testing.T) {
+func TestHandoffSkipsCopiesAndMissingKeys(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		keys := peerstest.KeysOf("ab", "b", 3)
 		m.loads(keys[0])
@@ -40,7 +40,7 @@ func TestCopiesAndMissingKeysAreNotHandedOver(t *testing.T) {
 	})
 }
 
-func TestAKeyThatWasRemovedByItsPrefixIsNotHandedOver(t *testing.T) {
+func TestHandoffSkipsKeysRemovedByPrefix(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf("ab", "b")
 		m.loads(key)
@@ -50,7 +50,7 @@ func TestAKeyThatWasRemovedByItsPrefixIsNotHandedOver(t *testing.T) {
 	})
 }
 
-func TestIfNothingIsLentAnEntryLivesOnForHotTTLAfterItsHandOver(t *testing.T) {
+func TestHandoffWithoutLendingKeepsEntryForHotTTL(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.static = true
 		own, moved := peerstest.KeyOf("ab", "a"), peerstest.KeyOf("ab", "b")
@@ -82,7 +82,7 @@ func TestTheFirstHolderSendsToANewReplicaAndKeepsTheEntry(t *testing.T) {
 	})
 }
 
-func TestWithoutAnOriginAMemberSendsEachKeyThatItLoses(t *testing.T) {
+func TestHandoffWithoutOriginSendsEveryLostKey(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		m.rebalancer.Store.Replicas, m.rebalancer.Store.HasOrigin = 2, false
 		m.sees("ab")
@@ -93,7 +93,7 @@ func TestWithoutAnOriginAMemberSendsEachKeyThatItLoses(t *testing.T) {
 	})
 }
 
-func TestNothingIsDemotedIfTheRingTurnsBackDuringAHandOver(t *testing.T) {
+func TestHandoffDemotesNothingIfRingReverts(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		taken, slow := peerstest.KeyOf("abc", "b"), peerstest.KeyOf("abc", "c")
 		m.loads(taken, slow)
@@ -107,7 +107,7 @@ func TestNothingIsDemotedIfTheRingTurnsBackDuringAHandOver(t *testing.T) {
 	})
 }
 
-func TestAnAdaptiveLimitFollowsHowLongRepliesTake(t *testing.T) {
+func TestAdaptiveLimitFollowsLatency(t *testing.T) {
 	late, bytes := false, 256<<10
 	limit := handoff.NewAdaptiveLimit(func() bool { return late })
 	replies := func(n int, took time.Duration) int {
@@ -133,7 +133,7 @@ func TestAnAdaptiveLimitFollowsHowLongRepliesTake(t *testing.T) {
 	}
 }
 
-func TestLittleIsHandedOverSlowlyAndMuchAtTheRateThatIsAllowed(t *testing.T) {
+func TestHandoffRateScalesWithBacklog(t *testing.T) {
 	const mb = 1 << 20
 	for _, c := range []struct{ held, serving, leaving float64 }{
 		{0, 2 * mb, 2 * mb},

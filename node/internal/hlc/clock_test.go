@@ -25,7 +25,7 @@ func TestVersionsRise(t *testing.T) {
 	})
 }
 
-func TestWhatFollowsAMessageIsNewer(t *testing.T) {
+func TestVersionAfterMessageIsNewer(t *testing.T) {
 	ahead, behind := hlc.Clock{Error: time.Hour}, hlc.Clock{Error: -time.Hour}
 	sent := ahead.NowWrite()
 	if !behind.Observe(sent) {

@@ -41,7 +41,7 @@ func TestPagesHaveEachLiveKeyOnceAndInOrder(t *testing.T) {
 	}
 }
 
-func TestAScanWorksAQuarterOfTheTimeAndEndsWithItsContext(t *testing.T) {
+func TestScanUsesQuarterOfTimeAndHonorsContext(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
 		defer cancel()

@@ -131,7 +131,7 @@ func TestLoadIsSharedByItsCallers(t *testing.T) {
 	})
 }
 
-func TestLoadThatAWriteOvertakesIsNotStored(t *testing.T) {
+func TestLoadOvertakenByWriteIsNotStored(t *testing.T) {
 	behind := uint64(0) // a version from before the load
 	for name, write := range map[string]func(*group){
 		"a copy whose writer has a clock that is behind": func(g *group) {
@@ -158,7 +158,7 @@ func TestLoadThatAWriteOvertakesIsNotStored(t *testing.T) {
 }
 
 // While a node is behind, a write may have missed a load that began before it.
-func TestLoadThatRunsAlreadyIsNotTrustedWhileBehind(t *testing.T) {
+func TestLoadInFlightIsNotTrustedWhileBehind(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, runs := newGroup(t), 0
 		g.phase.Behind.Store(true)
@@ -205,7 +205,7 @@ func TestLoadFailsOnAClosedNode(t *testing.T) {
 }
 
 // The caller that began a fetch runs it. If that caller leaves, the others must not fail.
-func TestFetchContinuesWithoutTheCallerThatBeganIt(t *testing.T) {
+func TestFetchContinuesWithoutFirstCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, runs := newGroup(t), 0
 		g.fetch = brings("v", timeout/2, &runs)

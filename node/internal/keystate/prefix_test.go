@@ -54,7 +54,7 @@ func TestPrefixInvalidationIsAWriteOfItsKeys(t *testing.T) {
 }
 
 // While a scan runs, a removal may arrive late. Its version is older than that of the first one.
-func TestPrefixInvalidationThatArrivesLateIsScannedForToo(t *testing.T) {
+func TestPrefixInvalidationArrivingLateIsScanned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		for _, name := range []string{"a:1", "b:1"} {

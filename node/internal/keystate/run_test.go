@@ -14,7 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
-func TestRunIsDroppedOnlyWhileNobodyWaitsForAnyOfItsKeys(t *testing.T) {
+func TestRunIsDroppedOnlyWithoutWaiters(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, began := newGroup(t), time.Now()
 		var events []string
@@ -54,7 +54,7 @@ func (g *group) needing(next map[string]string, key string) keystate.Load {
 	}
 }
 
-func TestCycleFailsAtOnceEvenIfSeveralCallersHaveBegunIt(t *testing.T) {
+func TestCycleFailsAtOnceWithSeveralCallers(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g, began := newGroup(t), time.Now()
 		keys, next := []string{"a", "b", "c"}, map[string]string{"a": "b", "b": "c", "c": "a"}

@@ -15,7 +15,7 @@ type lookup func() (keystate.Answer, bool)
 
 func (l lookup) StaleValue(string, uint64) (keystate.Answer, bool) { return l() }
 
-func TestACallerGetsTheOutcomeOfALoadThatEndsWhileItLooksForAStaleValue(t *testing.T) {
+func TestLoadFinishingDuringStaleLookupWins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		defer g.stop()

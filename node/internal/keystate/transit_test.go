@@ -52,7 +52,7 @@ func TestAValueInTransitNeedsANewCheckAfter(t *testing.T) {
 	}
 }
 
-func TestAValueThatWasCheckedBeforeTheGroupExistedIsUnproven(t *testing.T) {
+func TestValueCheckedBeforeGroupCreationIsUnproven(t *testing.T) {
 	g := newGroup(t)
 	transit := keystate.Transit{Checked: time.Now().Add(-time.Second)}
 	if got := g.Receive(hash, key, lru.Entry{Version: g.clock.NowWrite()}, transit); got != keystate.Unproven {
@@ -60,7 +60,8 @@ func TestAValueThatWasCheckedBeforeTheGroupExistedIsUnproven(t *testing.T) {
 	}
 }
 
-func TestALargeHandoffOfWrittenValuesNeitherRefusesItselfNorForgetsWrites(t *testing.T) {
+// The entries are written values. None is refused, and no write is forgotten.
+func TestLargeHandoffKeepsEntriesAndTombstones(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		version := g.clock.NowWrite()
@@ -79,7 +80,7 @@ func TestALargeHandoffOfWrittenValuesNeitherRefusesItselfNorForgetsWrites(t *tes
 	})
 }
 
-func TestAKnownWriteDropsOnlyALoadedValueFromAnotherMember(t *testing.T) {
+func TestKnownWriteDropsOnlyValueLoadedByPeer(t *testing.T) {
 	loadFrom := func(from keystate.Source) func(*group) {
 		return func(g *group) {
 			g.store.Remove(key)
@@ -118,7 +119,8 @@ func TestAKnownWriteDropsOnlyALoadedValueFromAnotherMember(t *testing.T) {
 	}
 }
 
-func TestAResentValueIsRefusedOnlyForAForgottenWriteOfItsOwnKey(t *testing.T) {
+// The write is one that the table has forgotten.
+func TestResentValueIsRefusedOnlyForOwnKeysWrite(t *testing.T) {
 	for isWritten, want := range map[bool]keystate.Reception{false: keystate.Held, true: keystate.Unproven} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newGroup(t)

@@ -32,7 +32,7 @@ func TestHandoffDoesNotDemoteWhatComesBack(t *testing.T) {
 }
 
 // Two members may issue the same version for concurrent writes.
-func TestVersionWithTwoValuesEndsAlikeInAnyOrder(t *testing.T) {
+func TestVersionTieConvergesInAnyOrder(t *testing.T) {
 	for _, order := range [][]string{{"a", "b"}, {"b", "a"}} {
 		g := newGroup(t)
 		version := g.clock.NowWrite()
@@ -47,7 +47,7 @@ func TestVersionWithTwoValuesEndsAlikeInAnyOrder(t *testing.T) {
 	}
 }
 
-func TestWriteThatWasDecidedFromAnOlderStateIsNotApplied(t *testing.T) {
+func TestWriteBasedOnOlderStateIsNotApplied(t *testing.T) {
 	for name, between := range map[string]func(*group){
 		"nothing":     func(*group) {},
 		"a write":     func(g *group) { g.Invalidate(hash, key, 0, func(uint64) {}) },

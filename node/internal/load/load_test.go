@@ -166,7 +166,7 @@ func (slowOthers) DropOutdated(context.Context, uint64, string, uint64, uint64) 
 	time.Sleep(time.Second)
 }
 
-func TestBatchWhoseLoaderHasReturnedIsAwaitedByANestedGet(t *testing.T) {
+func TestNestedGetAwaitsFinishingBatch(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
 		g.Others, g.nestsInVain = slowOthers{}, true
@@ -190,7 +190,7 @@ func TestStaleValueReplacesTheErrorOfItsLoad(t *testing.T) {
 	})
 }
 
-func TestLoadWithoutAnOriginReportsAbsenceOnlyIfThatIsSure(t *testing.T) {
+func TestLoadWithoutOriginReportsOnlyCertainMiss(t *testing.T) {
 	for _, unsure := range []error{nil, io.EOF} {
 		synctest.Test(t, func(t *testing.T) {
 			g := newGroup(t)

@@ -230,7 +230,7 @@ func TestGetOfAPartAcceptsOnlyThatPartOrTheWholeValue(t *testing.T) {
 	})
 }
 
-func TestGetTakesOnlyACurrentValueOfAReplica(t *testing.T) {
+func TestGetAcceptsOnlyCurrentReplicaValue(t *testing.T) {
 	const ownersVersion = 9
 	for name, c := range map[string]struct {
 		newerThan, want uint64

@@ -343,7 +343,7 @@ func TestObserveRefusesOnlyAVersionThatIsFarAhead(t *testing.T) {
 	}
 }
 
-func TestIsRemovalIsTrueForWhatOnlyForgetsKeys(t *testing.T) {
+func TestIsRemovalMatchesOnlyInvalidations(t *testing.T) {
 	for op := transport.Get; op < transport.Order; op++ {
 		r := transport.Request{Op: op, Change: &transport.Change{Op: 17}}
 		wantEqual(t, op, message.IsRemoval(&r), op == transport.Remove || op == transport.RemovePrefix)

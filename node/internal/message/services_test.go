@@ -42,7 +42,7 @@ func TestServicesReturnTheirAnswers(t *testing.T) {
 	})
 }
 
-func TestServicesTellAnEarlierReleaseFromAFailure(t *testing.T) {
+func TestServicesDistinguishOldReleaseFromFailure(t *testing.T) {
 	overBoth(t, func(t *testing.T, m *member) {
 		for _, code := range errorCodes() {
 			want := func(isOld bool) error {
@@ -63,7 +63,7 @@ func TestServicesTellAnEarlierReleaseFromAFailure(t *testing.T) {
 	})
 }
 
-func TestPostLeaseSendsWhatSendLeaseDoes(t *testing.T) {
+func TestPostLeaseMatchesSendLease(t *testing.T) {
 	m := newMember(t, false)
 	for _, code := range []transport.Code{transport.OK, transport.BadRequest} {
 		m.failWith(code)

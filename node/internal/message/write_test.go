@@ -66,12 +66,12 @@ func TestWriteRepliesSurviveTheWire(t *testing.T) {
 	})
 }
 
-func TestWriteReplyDoesNotTurnTheLinesOfACauseIntoMembers(t *testing.T) {
+func TestWriteReplyDoesNotParseCauseAsMembers(t *testing.T) {
 	result := message.Result{Err: &message.UnreachableError{Members: []string{"c"}, Err: errors.Join(errWhy, errWhy)}}
 	wantEqual(t, "reply", result.Encode(), transport.Response{Code: transport.Unreachable, Text: "why why\nc"})
 }
 
-func TestWriteReplyTakesAnyOtherErrorForAnUnknownOutcome(t *testing.T) {
+func TestWriteReplyMapsOtherErrorsToUnknownOutcome(t *testing.T) {
 	result := message.Result{Err: errWhy}
 	wantEqual(t, "reply", result.Encode(), transport.Response{Code: transport.Unreachable, Text: "why"})
 }
@@ -130,7 +130,7 @@ func TestWriteSaysThatItWasNotSent(t *testing.T) {
 	})
 }
 
-func TestWritesThatAreSentTogetherGetTheirOwnReplies(t *testing.T) {
+func TestBatchedWritesGetOwnReplies(t *testing.T) {
 	overBoth(t, func(t *testing.T, m *member) {
 		m.answerWith(func(r *transport.Request) transport.Response {
 			return transport.Response{Value: []byte(r.Key), Version: r.Change.ID, Clock: 7}

@@ -11,7 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
 
-func TestRatesLetAScanNeitherLookHotNorDisplaceAHotKey(t *testing.T) {
+func TestRatesResistScans(t *testing.T) {
 	store, _ := lru.New(lru.Config{MaxBytes: 1 << 20})
 	now := time.Now()
 	rates, hot := meter.Rates{Store: store, Since: now}, xxhash.Sum64String("hot")

@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
 )
 
-func TestLeaseCountsFromWhenTheKeyWasAskedFor(t *testing.T) {
+func TestLeaseCountsFromRequestTime(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		c.cut()
 		f := b.ask(owner, "k").answer()
@@ -26,7 +26,7 @@ func TestLeaseCountsFromWhenTheKeyWasAskedFor(t *testing.T) {
 	})
 }
 
-func TestLeaseCountsFromWhenTheHeartbeatWasSent(t *testing.T) {
+func TestLeaseCountsFromHeartbeatSendTime(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		time.Sleep(lease)
@@ -89,7 +89,7 @@ func TestHeartbeatsAreAtMostOneForEachRareHit(t *testing.T) {
 	}
 }
 
-func TestHeartbeatsAreSavedByRepliesThatRenewTheLease(t *testing.T) {
+func TestHeartbeatsAreSkippedIfRepliesRenewLease(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		for range 40 {
 			b.borrow(owner, "k")
@@ -102,7 +102,7 @@ func TestHeartbeatsAreSavedByRepliesThatRenewTheLease(t *testing.T) {
 	})
 }
 
-func TestHeartbeatToASilentOwnerDelaysAGetBrieflyAndOnce(t *testing.T) {
+func TestHeartbeatToUnresponsiveOwnerDelaysGetOnce(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.cut()
@@ -121,7 +121,7 @@ func TestHeartbeatToASilentOwnerDelaysAGetBrieflyAndOnce(t *testing.T) {
 	})
 }
 
-func TestRevocationThatComesAgainDropsNoLaterCopy(t *testing.T) {
+func TestRepeatedRevocationKeepsLaterCopy(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k", "other")
 		time.Sleep(lease)
@@ -135,7 +135,7 @@ func TestRevocationThatComesAgainDropsNoLaterCopy(t *testing.T) {
 	})
 }
 
-func TestReplyFromBeforeAllCopiesWereRevokedLendsNothing(t *testing.T) {
+func TestReplyOlderThanRevokeAllLendsNothing(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		late := b.ask(owner, "k").answer()
 		owner.know()

@@ -9,7 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
 )
 
-func TestReplyThatARevocationHasOvertakenLeavesNoCopy(t *testing.T) {
+func TestReplyOvertakenByRevocationLeavesNoCopy(t *testing.T) {
 	for name, revoke := range map[string]func(owner *member){
 		"of the key":  func(owner *member) { owner.write("k") },
 		"of all keys": func(owner *member) { owner.RevokeAll()() },
@@ -85,7 +85,7 @@ func TestReplyThatRenewsNoLeaseCoversNoLateCaller(t *testing.T) {
 	})
 }
 
-func TestCopyThatWasReadWithoutALeaseIsNotServedOnTheNextOne(t *testing.T) {
+func TestCopyReadWithoutLeaseIsNotServedOnNextLease(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k", "other")
 		time.Sleep(lease)
@@ -99,7 +99,7 @@ func TestCopyThatWasReadWithoutALeaseIsNotServedOnTheNextOne(t *testing.T) {
 	})
 }
 
-func TestCopyWhoseLoanEndsWhileItIsReadIsNotServed(t *testing.T) {
+func TestCopyIsNotServedIfLoanEndsDuringRead(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		tag := b.copyOf("k").tag
@@ -110,7 +110,8 @@ func TestCopyWhoseLoanEndsWhileItIsReadIsNotServed(t *testing.T) {
 	})
 }
 
-func TestLoanWithoutALeaseNeedsNoHeartbeatAndEndsAllItsCopies(t *testing.T) {
+// Its end also ends all its copies.
+func TestLoanWithoutLeaseNeedsNoHeartbeat(t *testing.T) {
 	inPair(t, func(c *cluster, _, b *member) {
 		b.store.Set("k", lru.Entry{Kind: lru.Hot, Tag: uint64(b.Unleased().Tag(0, 0))})
 		if !b.keepsServing("k", 3*lease) || c.requests(pb.Kind_RENEW) != 0 {
@@ -166,7 +167,7 @@ func TestHitAllocatesNothing(t *testing.T) {
 }
 
 // This needs real threads.
-func TestCopyThatWasRevokedIsNotServedWhileItsLeaseIsRenewed(t *testing.T) {
+func TestRevokedCopyIsNotServedDuringRenewal(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		for range 300 {
 			b.borrow(owner, "k", "other")

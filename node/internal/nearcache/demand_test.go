@@ -33,7 +33,7 @@ func borrowedShare(owner, b *member, reads, writes int) float64 {
 	return borrowed / fetches
 }
 
-func TestDemandBorrowsAKeyThatIsReadMoreOftenThanWritten(t *testing.T) {
+func TestDemandBorrowsReadHeavyKey(t *testing.T) {
 	for _, test := range []struct {
 		reads, writes int
 		least, most   float64
@@ -76,7 +76,7 @@ func newKeysBorrowed(b *member) (count int) {
 	return count
 }
 
-func TestDemandBorrowsNoNewKeysSoonAfterMostCopiesWereUnused(t *testing.T) {
+func TestDemandBacksOffAfterUnusedCopies(t *testing.T) {
 	inPair(t, func(_ *cluster, _, b *member) {
 		if dropUnused(b, 30); newKeysBorrowed(b) > 200 {
 			t.Errorf("%d of 1,000 new keys are borrowed", newKeysBorrowed(b))

@@ -19,7 +19,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/nearcache/internal/pb"
 )
 
-func TestMemberThatIsUnknownNeitherLendsNorBorrows(t *testing.T) {
+func TestUnknownMemberNeitherLendsNorBorrows(t *testing.T) {
 	inPair(t, func(c *cluster, owner, _ *member) {
 		stranger := c.start()
 		if stranger.know(owner); stranger.borrows(owner, "k") || owner.From(stranger.id) != nil {
@@ -28,7 +28,7 @@ func TestMemberThatIsUnknownNeitherLendsNorBorrows(t *testing.T) {
 	})
 }
 
-func TestMemberThatComesBackDoesNotReviveTheCopiesItLent(t *testing.T) {
+func TestReturningMemberDoesNotReviveLentCopies(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		if b.know(); b.serves("k") || owner.write("k") != 0 {
@@ -41,7 +41,7 @@ func TestMemberThatComesBackDoesNotReviveTheCopiesItLent(t *testing.T) {
 	})
 }
 
-func TestRevocationWaitsForABorrowerThatIsNoLongerAMember(t *testing.T) {
+func TestRevocationWaitsForDepartedBorrower(t *testing.T) {
 	for name, test := range map[string]struct{ delay, want time.Duration }{
 		"it answers":   {moment, moment},
 		"it is silent": {lost, lease},
@@ -61,7 +61,7 @@ func TestRevocationWaitsForABorrowerThatIsNoLongerAMember(t *testing.T) {
 	}
 }
 
-func TestBorrowerThatComesBackLosesItsCopies(t *testing.T) {
+func TestReturningBorrowerLosesCopies(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		time.Sleep(lease)
@@ -75,7 +75,7 @@ func TestBorrowerThatComesBackLosesItsCopies(t *testing.T) {
 
 // The owner has two records of the borrower for a while. The earlier one must not get a generation
 // that outranks the later one.
-func TestBorrowerThatComesBackWithinItsLeaseCanBorrowAgain(t *testing.T) {
+func TestBorrowerReturningWithinLeaseCanBorrowAgain(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		owner.know()
@@ -115,7 +115,7 @@ func TestLeaveEndsTheWaitOfAWrite(t *testing.T) {
 	})
 }
 
-func TestLeaveWaitsOneLeaseForASilentOwner(t *testing.T) {
+func TestLeaveWaitsOneLeaseForUnresponsiveOwner(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.cut()

@@ -26,7 +26,7 @@ func TestRevocationWaitsForAllBorrowersAtOnce(t *testing.T) {
 	})
 }
 
-func TestRevocationWaitsForASilentBorrowerUntilItsLeaseEnds(t *testing.T) {
+func TestRevocationWaitsOutUnresponsiveBorrowersLease(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.cut()
@@ -62,7 +62,7 @@ func TestHeartbeatsDoNotProlongTheWaitOfAWrite(t *testing.T) {
 	})
 }
 
-func TestRevocationCostsNoRequestToAnIdleBorrowerAndReachesItLater(t *testing.T) {
+func TestRevocationIsDeferredForIdleBorrower(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k", "other")
 		time.Sleep(lease)
@@ -121,7 +121,7 @@ func TestReplyRenewsTheLeaseAgainOnceAHeartbeatHasRevoked(t *testing.T) {
 	})
 }
 
-func TestRevocationsThatComeDuringARequestShareTheNextOne(t *testing.T) {
+func TestRevocationsDuringRequestAreBatched(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		c.delayKind(pb.Kind_REVOKE, moment, moment)
 		var writes sync.WaitGroup
@@ -162,7 +162,7 @@ func TestRevocationsBeyondTheLimitRevokeAllCopies(t *testing.T) {
 	})
 }
 
-func TestBorrowerThatIsSlowDelaysWritesOnce(t *testing.T) {
+func TestSlowBorrowerDelaysWritesOnce(t *testing.T) {
 	for name, delay := range map[string]time.Duration{"slow": 3 * lease / 5, "silent": lost} {
 		t.Run(name, func(t *testing.T) {
 			inPair(t, func(c *cluster, owner, b *member) {
@@ -196,7 +196,7 @@ func TestLeaseIsNotRenewedWhileARevocationIsOverdue(t *testing.T) {
 	})
 }
 
-func TestLeaseIsNotGrantedByAnOwnerThatMayHaveMissedWrites(t *testing.T) {
+func TestLeaseIsRefusedAfterPossiblyMissedWrites(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		owner.phase.Behind.Store(true)

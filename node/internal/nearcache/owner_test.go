@@ -44,7 +44,7 @@ func TestRevocationSkipsAWriterThatHasReturnedItsCopy(t *testing.T) {
 	})
 }
 
-func TestRevocationReachesAWriterWhoseFetchHasOvertakenTheWrite(t *testing.T) {
+func TestRevocationReachesWriterAfterRacingFetch(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		earlier := b.ask(owner, "other")
 		write := b.beginWrite("k")
@@ -56,7 +56,7 @@ func TestRevocationReachesAWriterWhoseFetchHasOvertakenTheWrite(t *testing.T) {
 	})
 }
 
-func TestLendRefusesAValueThatWasReplacedSinceItWasRead(t *testing.T) {
+func TestLendRefusesValueReplacedSinceRead(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		read := owner.value("k")
 		owner.write("k")
@@ -101,7 +101,7 @@ func TestRevocationIsAwaitedByAllConcurrentWrites(t *testing.T) {
 	})
 }
 
-func TestRevocationThatIsCancelledLeavesTheKeyInTheDirectory(t *testing.T) {
+func TestCancelledRevocationKeepsDirectoryEntry(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.cut()
@@ -157,7 +157,7 @@ func TestRevokeAllStillLetsAWriteWaitForTheBorrower(t *testing.T) {
 	})
 }
 
-func TestRevokeAllKeepsAKeyThatIsLentMeanwhileInTheDirectory(t *testing.T) {
+func TestRevokeAllKeepsConcurrentlyLentKey(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		b.borrow(owner, "k")
 		c.delayKind(pb.Kind_REVOKE, 0, 10*moment)
@@ -170,7 +170,7 @@ func TestRevokeAllKeepsAKeyThatIsLentMeanwhileInTheDirectory(t *testing.T) {
 	})
 }
 
-func TestDirectoryThatIsFullRevokesAllAndLendsAgain(t *testing.T) {
+func TestFullDirectoryRevokesAllAndLendsAgain(t *testing.T) {
 	inPair(t, func(_ *cluster, owner, b *member) {
 		const room = 10
 		owner.Coordinator = owner.open("group", room*keystate.DirectoryEntryBytes)
@@ -200,7 +200,7 @@ func TestDirectoryReusesTheRoomOfRevokedKeys(t *testing.T) {
 	})
 }
 
-func TestRevokeAllThatOverlapsAnotherReleasesEachByteOnce(t *testing.T) {
+func TestRevokeAllOverlapReleasesBytesOnce(t *testing.T) {
 	inPair(t, func(c *cluster, owner, b *member) {
 		c.delayKind(pb.Kind_REVOKE, moment, moment)
 		var waits []func()

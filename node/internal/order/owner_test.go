@@ -15,7 +15,8 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestOwnerLetsConcurrentWritesOfAKeyTakeTurnsWithoutWaitingForBroadcasts(t *testing.T) {
+// Concurrent writes of a key take turns without waiting for each other's broadcasts.
+func TestOwnerSerializesWritesButNotBroadcasts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const writes = 100
 		writer, owner := pair(t)
@@ -38,7 +39,7 @@ func TestOwnerLetsConcurrentWritesOfAKeyTakeTurnsWithoutWaitingForBroadcasts(t *
 	})
 }
 
-func TestOwnerKeepsTheAnswersForASmallGroupInLittleMemory(t *testing.T) {
+func TestOwnerRepliesOfSmallGroupTakeLittleMemory(t *testing.T) {
 	liveHeap := func() int64 {
 		runtime.GC()
 		var m runtime.MemStats
@@ -65,7 +66,7 @@ func TestOwnerKeepsTheAnswersForASmallGroupInLittleMemory(t *testing.T) {
 	})
 }
 
-func TestOwnerGivesATouchTheSameCASNumberAndAHigherVersion(t *testing.T) {
+func TestOwnerTouchKeepsCASAndRaisesVersion(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		first := writer.must(t, set("v"))
@@ -85,7 +86,7 @@ func TestOwnerGivesATouchTheSameCASNumberAndAHigherVersion(t *testing.T) {
 	})
 }
 
-func TestOwnerTellsTheOthersOfADeleteOfAMissingKey(t *testing.T) {
+func TestOwnerPropagatesDeleteOfMissingKey(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner := newMember(t, "owner")
 		_, err := owner.write(t.Context(), key, &message.Change{Op: message.Delete})
@@ -95,7 +96,7 @@ func TestOwnerTellsTheOthersOfADeleteOfAMissingKey(t *testing.T) {
 	})
 }
 
-func TestOwnerTellsAllOfAWriteThoughItsCallerHasGivenUp(t *testing.T) {
+func TestOwnerPropagatesWriteAfterCallerCancels(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		owner, told := newMember(t, "owner"), make(chan string)
 		owner.tell = func(r message.Propagation) uint64 { time.Sleep(time.Second); told <- string(r.Data); return r.Version }
@@ -113,7 +114,7 @@ func TestOwnerTellsAllOfAWriteThoughItsCallerHasGivenUp(t *testing.T) {
 }
 
 // Another member has loaded the key, and its clock is a minute ahead.
-func TestOwnerRaisesAVersionOnlyIfThatReplacesNoLaterWrite(t *testing.T) {
+func TestOwnerRaisesVersionOnlyWithoutLaterWrite(t *testing.T) {
 	for name, test := range map[string]struct {
 		change    message.Change
 		meanwhile func(t *testing.T, owner *member)
@@ -176,7 +177,7 @@ func TestOwnerPutsARemovalOfManyKeysBetweenTwoWrites(t *testing.T) {
 	}
 }
 
-func TestOwnerSparesOtherKeysDuringAHoldAndEndsItIfItsRemoverDies(t *testing.T) {
+func TestOwnerHoldSparesOtherKeysAndEndsWithRemover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		began := time.Now()
@@ -232,7 +233,7 @@ func TestOwnerKeepsWaitingWritesInOrderWithoutGoroutines(t *testing.T) {
 }
 
 // Refusals, and updates of an item that is not sure, go on with a goroutine.
-func TestOwnerBuildsWaitingUpdatesOnEachOtherInTheirOrder(t *testing.T) {
+func TestOwnerChainsQueuedUpdatesInOrder(t *testing.T) {
 	for _, flags := range []uint32{0, unsure} {
 		synctest.Test(t, func(t *testing.T) {
 			owner, answers := newMember(t, "owner"), make(replies, 6)

@@ -31,7 +31,7 @@ func losing(after bool, err error, between func()) link {
 	}
 }
 
-func TestWriteIsMadeOnceThoughItsRequestOrItsReplyIsLost(t *testing.T) {
+func TestWriteAppliesOnceDespiteLostRequestOrReply(t *testing.T) {
 	for _, delivered := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			writer, owner := pair(t)
@@ -44,7 +44,8 @@ func TestWriteIsMadeOnceThoughItsRequestOrItsReplyIsLost(t *testing.T) {
 	}
 }
 
-func TestWriteIsNotReplacedByTheRepetitionOfAnEarlierSetEvenIfTheKeyHasMoved(t *testing.T) {
+// This holds even if the key has moved.
+func TestWriteSurvivesRetryOfEarlierSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		writer.link = losing(true, io.EOF, func() {
@@ -74,7 +75,7 @@ func TestWriteRequestKeepsItsRefusal(t *testing.T) {
 	})
 }
 
-func TestWriteGoesToTheNextOwnerOnlyIfTheFirstCannotHaveIt(t *testing.T) {
+func TestWriteFailsOverOnlyIfNotDelivered(t *testing.T) {
 	for name, test := range map[string]struct {
 		err  error
 		want string // at the next owner
@@ -127,7 +128,8 @@ func TestWriteThatArrivesAfterItsDeadlineIsNotApplied(t *testing.T) {
 	})
 }
 
-func TestWriteIsMadeOverALinkThatIsSlowerThanItsFirstValidity(t *testing.T) {
+// The link's latency exceeds the first validity period of the write.
+func TestWriteSucceedsOverSlowLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		writer.link = func(_ context.Context, _ *transport.Request, deliver func() transport.Response) (transport.Response, error) {
@@ -139,7 +141,7 @@ func TestWriteIsMadeOverALinkThatIsSlowerThanItsFirstValidity(t *testing.T) {
 	})
 }
 
-func TestWriteThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
+func TestWriteIsNotRetriedIfPossiblyForgotten(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		other := newMember(t, "other")
@@ -160,7 +162,7 @@ func TestWriteThatMayBeForgottenIsNotMadeAgain(t *testing.T) {
 	})
 }
 
-func TestWriteThatIsRepeatedIsNotMadeByAnotherProcessAtTheOwnersAddress(t *testing.T) {
+func TestWriteRetryIsRefusedByNewProcessAtAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, _ := pair(t)
 		restarted := newMember(t, "owner")
@@ -192,7 +194,7 @@ func TestWriterGivesUpIfNobodyOrdersTheKey(t *testing.T) {
 	})
 }
 
-func TestWriterWithAStaticListOrdersASetThatTheOwnerDoesNotTake(t *testing.T) {
+func TestWriterOnStaticListOrdersDeclinedSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		writer.static, owner.refuse = true, &message.Refusal{Code: message.NotOwner}
@@ -210,7 +212,7 @@ type constant string
 
 func (c constant) Next() []byte { return []byte(c) }
 
-func TestOwnerAloneTurnsARemoveIntoASetOfTheNextValue(t *testing.T) {
+func TestOnlyOwnerTurnsRemoveIntoGeneratedSet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := newMember(t, "writer", func(cfg *order.Config) { cfg.Generator = constant("next") })
 		m.must(t, set("1"))
@@ -225,7 +227,8 @@ func TestOwnerAloneTurnsARemoveIntoASetOfTheNextValue(t *testing.T) {
 	})
 }
 
-func TestWriterSendsOneOrderAndThenTheOldRequestsToAnOwnerThatDoesNotKnowOrders(t *testing.T) {
+// It sends one order, and from then on the old requests.
+func TestWriterFallsBackForOwnerWithoutOrders(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, _ := pair(t)
 		orders := 0
@@ -252,7 +255,7 @@ func flood(ctx context.Context, t *testing.T, writer *member) {
 	}
 }
 
-func TestWriteThatIsRepeatedAndExpiresLateHoldsUpNoOtherWrite(t *testing.T) {
+func TestWriteRetryExpiringLateBlocksNoOtherWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		if err := owner.store.Cache.Resize(64 << 20); err != nil {
@@ -280,7 +283,7 @@ func TestWriteThatIsRepeatedAndExpiresLateHoldsUpNoOtherWrite(t *testing.T) {
 	})
 }
 
-func TestWriteRequestThatComesLongAfterItsRepetitionIsRefused(t *testing.T) {
+func TestWriteArrivingLongAfterItsRetryIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		writer, owner := pair(t)
 		var late func() transport.Response
@@ -298,7 +301,8 @@ func TestWriteRequestThatComesLongAfterItsRepetitionIsRefused(t *testing.T) {
 	})
 }
 
-func TestOwnerLetsNoLongAnswersToOneClientPushOutThoseToOthers(t *testing.T) {
+// Long replies to one client must not evict those to others.
+func TestOwnerIsolatesStoredRepliesPerClient(t *testing.T) {
 	owner, made := newMember(t, "owner"), 0
 	update := func(id uint64, reply []byte) transport.Response {
 		result := owner.ServeUpdate(t.Context(), &message.Update{Key: key, ID: id}, func() message.Result {

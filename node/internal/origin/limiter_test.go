@@ -11,7 +11,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 )
 
-func TestLoadsBeyondTheQueueAreRefusedAtOnceAndTheOthersBeforeTheirDeadline(t *testing.T) {
+// Loads beyond the queue are refused at once, and queued ones before their deadline.
+func TestFullQueueShedsLoadsBeforeDeadline(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o, _ := newOrigin(origin.Config{Load: func(ctx context.Context, _ string) (origin.Value, error) {
 			<-ctx.Done()

@@ -40,7 +40,7 @@ func describe(a keystate.Answer, err error) string {
 	return fmt.Sprintf("%q for %v", a.Data, a.TTL)
 }
 
-func TestWhatALoaderReturnsBecomesAnAnswer(t *testing.T) {
+func TestLoaderResultBecomesAnswer(t *testing.T) {
 	for want, c := range map[string]struct {
 		v      origin.Value
 		err    error
@@ -80,7 +80,7 @@ func TestAnUnchangedValueIsKeptUnlessItsKeyWasWritten(t *testing.T) {
 	}
 }
 
-func TestKeysThatLoadManyLeavesOutAreAbsent(t *testing.T) {
+func TestKeysOmittedByLoadManyAreAbsent(t *testing.T) {
 	o, counts := newOrigin(origin.Config{LoadMany: func(_ context.Context, keys []string) []origin.Result {
 		return origin.Split[keyErrors](keys, map[string]origin.Value{"b": {Data: []byte("2")}}, nil)
 	}})

@@ -19,7 +19,7 @@ type noRow struct{}
 func (noRow) Error() string     { return "no row" }
 func (noRow) Is(err error) bool { return errors.Is(err, origin.ErrNotFound) }
 
-func TestAnErrorOfLoadManyMakesNoKeyAbsentThatMayExist(t *testing.T) {
+func TestLoadManyErrorCausesNoFalseMiss(t *testing.T) {
 	notFound, failed := fmt.Errorf("row: %w", origin.ErrNotFound), keyErrors{"b": io.EOF}
 	for _, c := range []struct {
 		found string // of the keys a, b and c

@@ -40,7 +40,7 @@ func TestABreakerOpensAfterOneSlowFailure(t *testing.T) {
 	}
 }
 
-func TestABreakerOpensWhenTooManyRequestsAreMadeTwice(t *testing.T) {
+func TestBreakerOpensOnHighFailureRate(t *testing.T) {
 	var b peers.Breaker
 	fails := func(replies int) (n int) {
 		for n = 1; n < 1000 && !b.Failed(time.Millisecond); n++ {
@@ -92,7 +92,7 @@ func TestABreakersWindowsGrowAndLetOneProbeThrough(t *testing.T) {
 	})
 }
 
-func TestAProbeOfBeforeABreakerWasClosedDoesNotCount(t *testing.T) {
+func TestBreakerIgnoresProbeFromBeforeClose(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var b peers.Breaker
 		b.Failed(time.Second)

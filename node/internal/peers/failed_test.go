@@ -32,7 +32,8 @@ func TestAMemberThatVanishesHasFailedForSomeTime(t *testing.T) {
 	})
 }
 
-func TestANewProcessOffTheRingGetsWritesBesideItsFailedPredecessor(t *testing.T) {
+// The new process is off the ring.
+func TestWritesReachNewProcessAndFailedPredecessor(t *testing.T) {
 	for _, addr := range []string{"127.0.0.1:2", "127.0.0.1:9"} { // the old address, and a new one
 		synctest.Test(t, func(t *testing.T) {
 			c := newCluster(t, "a", "b")

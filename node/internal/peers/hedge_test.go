@@ -8,7 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
-func TestHedgesBeginWhereOneOfTwentyIsSlower(t *testing.T) {
+func TestHedgesStartAt95thPercentile(t *testing.T) {
 	var latency peers.Latency
 	if after := latency.HedgeAfter(); after != 50*time.Millisecond {
 		t.Errorf("a peer that never answered is hedged after %v", after)
@@ -27,7 +27,7 @@ func TestHedgesBeginWhereOneOfTwentyIsSlower(t *testing.T) {
 	}
 }
 
-func TestWhatANewConnectionTookIsSoonForgotten(t *testing.T) {
+func TestConnectLatencyIsSoonForgotten(t *testing.T) {
 	var latency peers.Latency
 	latency.Observe(20 * time.Millisecond)
 	for range 150 {

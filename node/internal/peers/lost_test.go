@@ -21,7 +21,7 @@ func (c *cluster) lost() (names []string) {
 	return names
 }
 
-func TestAMemberThatVanishesIsLostForAnHourOrUntilItIsBack(t *testing.T) {
+func TestVanishedMemberIsLostForHourOrUntilBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		c := newCluster(t, "a", "b", "c", "d")
 		c.see("a", "c", "d")

@@ -13,7 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestTheCauseWithWhichACallerLeavesDoesNotCountAgainstAPeer(t *testing.T) {
+func TestCallerCancellationIsNotPeerFailure(t *testing.T) {
 	const after = 300 * time.Millisecond // one failure that takes so long opens the breaker
 	ends := map[error]func(context.Context, error) (context.Context, context.CancelFunc){
 		context.Canceled: func(ctx context.Context, cause error) (context.Context, context.CancelFunc) {

@@ -11,7 +11,7 @@ import (
 )
 
 // Each key has one sender when the ring changes, and its new owner gets it.
-func TestOneMemberHandsOverWhatANewOwnerGets(t *testing.T) {
+func TestOneMemberHandsOffToNewOwner(t *testing.T) {
 	c := newCluster(t, "a", "b", "c")
 	from := c.View()
 	c.members = append(c.members, membership.Member{Name: "d", HTTPAddr: "127.0.0.1:9", Weight: 1, Boot: 1})

@@ -65,7 +65,7 @@ func TestAudienceHasALeavingMember(t *testing.T) {
 	})
 }
 
-func TestAudienceHasAFailedMemberOnlyForItsKeysAndOnlyForAWhile(t *testing.T) {
+func TestAudienceHasFailedMemberBrieflyForItsKeys(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		m.sees("abcd")
 		m.tells(m.set(peerstest.KeyOf(everyone, "a")))
@@ -80,7 +80,7 @@ func TestAudienceHasAFailedMemberOnlyForItsKeysAndOnlyForAWhile(t *testing.T) {
 	})
 }
 
-func TestAudienceHasASecondJournalForTheKeysOfAnAbsentMember(t *testing.T) {
+func TestAudienceAddsSecondJournalForAbsentMember(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		m.sees("abcd")
 		pass(peers.FailedFor + settled)
@@ -91,7 +91,8 @@ func TestAudienceHasASecondJournalForTheKeysOfAnAbsentMember(t *testing.T) {
 	})
 }
 
-func TestAudienceIsEveryoneUntilAWhileAfterTheLastOldMember(t *testing.T) {
+// It stays so for a while after the last old member has gone.
+func TestAudienceIsEveryoneInMixedVersionCluster(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "ac")
 		m.seesOldMember()

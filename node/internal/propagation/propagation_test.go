@@ -208,7 +208,7 @@ func (m *member) hasSent(want string) {
 	}
 }
 
-func TestPropagationReachesHoldersInTheOrderOfTheRingAndBeforeAllOthers(t *testing.T) {
+func TestPropagationReachesHoldersFirstInRingOrder(t *testing.T) {
 	asMember(t, 3, func(t *testing.T, m *member) {
 		const delay = 10 * time.Millisecond
 		m.seesOldMember()
@@ -234,7 +234,7 @@ func TestPropagationReplacesAReplicaThatLacksTheGroup(t *testing.T) {
 }
 
 // Without b, the zones make d the replica. It may know that already, and serve the key.
-func TestPropagationReachesAllIfAReplicaInAnotherZoneLacksTheGroup(t *testing.T) {
+func TestPropagationBroadcastsIfZoneReplicaLacksGroup(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		for name, zone := range map[rune]string{'a': "x", 'b': "y", 'c': "x", 'd': "z"} {
 			m.peers[name].Zone = zone
@@ -248,7 +248,7 @@ func TestPropagationReachesAllIfAReplicaInAnotherZoneLacksTheGroup(t *testing.T)
 }
 
 // The replica tells of its other groups meanwhile, so the view ignores its reply.
-func TestPropagationReplacesAReplicaThatHasJustCreatedOtherGroups(t *testing.T) {
+func TestPropagationReplacesReplicaWithStaleRoster(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.peers['b'].Answers(transport.Response{Code: transport.UnknownGroup}, 10*time.Millisecond)
 		time.AfterFunc(5*time.Millisecond, func() { m.Peers.NewRoster(t.Context(), "other", 1, nothing).NoteHas("b") })

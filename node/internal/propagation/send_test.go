@@ -21,7 +21,8 @@ func TestPropagationInvalidatesAReplicaThatRefusesTheValue(t *testing.T) {
 	})
 }
 
-func TestPropagationInvalidatesALeavingReplicaWithoutAnError(t *testing.T) {
+// The write does not fail.
+func TestPropagationInvalidatesLeavingReplica(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.peers['b'].Answers(transport.Response{Code: transport.Unavailable}, 0)
 		m.tells(m.set(peerstest.KeyOf(everyone, "ab")))
@@ -29,7 +30,7 @@ func TestPropagationInvalidatesALeavingReplicaWithoutAnError(t *testing.T) {
 	})
 }
 
-func TestPropagationNamesAndRecordsAMemberThatMissesTheWrite(t *testing.T) {
+func TestPropagationNamesAndRecordsMissedMember(t *testing.T) {
 	asMember(t, 3, func(t *testing.T, m *member) {
 		m.peers['c'].Answers(transport.Response{Code: transport.Internal}, 0)
 		var learned atomic.Pointer[[]tenure.Write]

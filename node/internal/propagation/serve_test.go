@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestForwardOfAForwardedWriteHappensOnlyTheFirstTime(t *testing.T) {
+func TestForwardedWriteIsForwardedAgainOnlyOnce(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.hearsOfStrays('c')
 		r := m.remove(peerstest.KeyOf(everyone, "ba"))
@@ -23,7 +23,7 @@ func TestForwardOfAForwardedWriteHappensOnlyTheFirstTime(t *testing.T) {
 	})
 }
 
-func TestForwardHappensThoughAJournalHasBroughtTheWriteFirst(t *testing.T) {
+func TestForwardHappensEvenIfJournalCameFirst(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.hearsOfStrays('c')
 		r := m.remove(peerstest.KeyOf(everyone, "ba"))
@@ -33,7 +33,8 @@ func TestForwardHappensThoughAJournalHasBroughtTheWriteFirst(t *testing.T) {
 	})
 }
 
-func TestServeKeepsAValueForAFormerHolderOnlyOnAHolder(t *testing.T) {
+// The value is addressed to a former holder.
+func TestServeKeepsValueOnlyOnCurrentHolder(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		for _, owner := range []string{"a", "b"} {
 			key := peerstest.KeyOf(everyone, owner)
@@ -82,7 +83,7 @@ func TestHandoffValueAgesWhileItWaits(t *testing.T) {
 }
 
 // An unreached member pushes its journal, and then hands off to the holders that it knows.
-func TestHandoffOfAWriteFromAnUnreachedMemberReachesAllHolders(t *testing.T) {
+func TestHandoffFromUnreachedMemberReachesAllHolders(t *testing.T) {
 	for name, c := range map[string]struct {
 		unreached, journaled bool
 		want                 string

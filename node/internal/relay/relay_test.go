@@ -110,7 +110,7 @@ func write(t *testing.T, members map[rune]*member, key string) (resp transport.R
 	return resp, err
 }
 
-func TestARefusedRequestIsRelayedInThePinnedFormat(t *testing.T) {
+func TestRefusedRequestIsRelayedInPinnedFormat(t *testing.T) {
 	inCluster(t, "abc", func(t *testing.T, members map[rune]*member) {
 		resp, err := write(t, members, "k")
 		if err != nil || string(resp.Value) != "c" {
@@ -139,7 +139,7 @@ func TestOnlyTheTargetsErrorsAreReplies(t *testing.T) {
 	})
 }
 
-func TestTheEndOfARelayIsNotTakenForThatOfTheTarget(t *testing.T) {
+func TestRelayFailureIsNotTargetFailure(t *testing.T) {
 	inCluster(t, "abc", func(t *testing.T, members map[rune]*member) {
 		_, _ = write(t, members, "k")
 		for _, end := range []func(){func() { members['a'].server.Close() }, members['b'].links["a"].Close} {
@@ -153,7 +153,7 @@ func TestTheEndOfARelayIsNotTakenForThatOfTheTarget(t *testing.T) {
 	})
 }
 
-func TestAWriteThatMayBeAppliedIsNotSentAgain(t *testing.T) {
+func TestPossiblyAppliedWriteIsNotResent(t *testing.T) {
 	inCluster(t, "abcd", func(t *testing.T, members map[rune]*member) {
 		time.AfterFunc(time.Second, func() {
 			for _, name := range "ad" {

@@ -52,7 +52,7 @@ func rewrite(t *testing.T, path string, by func(string) string) {
 	}
 }
 
-func TestCertificatesLoadHoweverTheirFilesWereSaved(t *testing.T) {
+func TestCertificatesLoadInCommonEncodings(t *testing.T) {
 	for name, save := range map[string]func(string) string{
 		"lines of Windows": func(s string) string { return strings.ReplaceAll(s, "\n", "\r\n") },
 		"a mark":           func(s string) string { return mark + s },

@@ -53,7 +53,7 @@ func TestEachPurposeHasAKeyOfItsOwn(t *testing.T) {
 	}
 }
 
-func TestSecretsThatProtectNothingAreRefused(t *testing.T) {
+func TestIneffectiveSecretsAreRejected(t *testing.T) {
 	for want, all := range map[string]string{"empty": ",a", "only of NUL bytes": "a,\x00\x00", "the limit is 4": "a,b,c,d,e"} {
 		list := bytes.Split([]byte(all), []byte(","))
 		if _, err := secrets.NewKeyring(list[0], list[1:]); err == nil || !strings.Contains(err.Error(), want) {

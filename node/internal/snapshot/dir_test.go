@@ -10,7 +10,7 @@ import (
 	"github.com/rs/zerolog"
 )
 
-func TestADirectoryThatCannotBeSyncedCostsOneWarning(t *testing.T) {
+func TestDirectorySyncFailureWarnsOnce(t *testing.T) {
 	var log strings.Builder
 	d := &dir{path: t.TempDir(), log: zerolog.New(&log), sync: func(string) error { return syscall.EINVAL }}
 	file, err := d.create()
@@ -29,7 +29,7 @@ func TestADirectoryThatCannotBeSyncedCostsOneWarning(t *testing.T) {
 	}
 }
 
-func TestASnapshotThatCannotBeMarkedAsInUseStays(t *testing.T) {
+func TestSnapshotIsKeptIfMarkingInUseFails(t *testing.T) {
 	// The name of the snapshot fits into a path, but the longer one of a file in use does not.
 	d := &dir{path: t.TempDir(), sync: syncDir}
 	for os.WriteFile(d.join(newName()), nil, 0o600) == nil {

@@ -42,7 +42,7 @@ func TestEitherLockKeepsANodeOut(t *testing.T) {
 	}
 }
 
-func TestALockFileThatCannotBeOpenedCostsAWarning(t *testing.T) {
+func TestLockFileOpenFailureWarns(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log strings.Builder
 		d := &dir{path: t.TempDir(), log: zerolog.New(&log)}

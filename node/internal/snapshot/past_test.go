@@ -3,7 +3,7 @@ package snapshot
 import "testing"
 
 // A process that was empty at 100 has no value that could lack the writes of an earlier one.
-func TestAMergedPastLacksWhatEitherOneLacks(t *testing.T) {
+func TestMergedPastLacksWhatEitherLacks(t *testing.T) {
 	const id = 1
 	for name, c := range map[string]struct {
 		born, seen             int64

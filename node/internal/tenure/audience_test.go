@@ -33,7 +33,7 @@ func (c *cluster) wantTold(owner *member, hash uint64, want ...*member) {
 	}
 }
 
-func TestStraysJoinerKnowsTheFormerOwnerBehindOtherJoiners(t *testing.T) {
+func TestStraysJoinerKnowsOwnerBeforeOtherJoiners(t *testing.T) {
 	c, all := newWarmCluster(t, 3)
 	first := c.join(all...)
 	first.Holds = true
@@ -42,7 +42,7 @@ func TestStraysJoinerKnowsTheFormerOwnerBehindOtherJoiners(t *testing.T) {
 	c.wantTold(second, c.hashOf(second, all[2], first), all[2])
 }
 
-func TestStraysMemberThatAnnouncesAStrayIsToldOfAllKeysAgain(t *testing.T) {
+func TestStraysAnnouncementRestoresWritesOfAllKeys(t *testing.T) {
 	c, all := newWarmCluster(t, 3)
 	joiner := c.join(all...)
 	all[0].AnnounceStrays(joiner.ID, c.now)
@@ -59,7 +59,8 @@ func TestStraysFormerRingLosesTheMembersThatLeave(t *testing.T) {
 	c.wantTold(joiner, hash, all[0], all[1])
 }
 
-func TestStraysMemberWithReplicasIsToldUntilTheJoinerHasPassedItsProbation(t *testing.T) {
+// It gets them until the joiner has passed its probation.
+func TestStraysReplicaGetsWritesDuringProbation(t *testing.T) {
 	c, all := newWarmCluster(t, 2)
 	all[0].Replicates = true
 	joiner := c.join(all...)
@@ -83,7 +84,7 @@ func TestStraysMemberWithReplicasIsToldUntilTheJoinerHasPassedItsProbation(t *te
 	}
 }
 
-func TestStraysMemberThatIsSilentAtTheEndOfItsProbationStaysOnIt(t *testing.T) {
+func TestStraysUnresponsiveMemberStaysOnProbation(t *testing.T) {
 	c, all := newWarmCluster(t, 2)
 	all[0].Replicates = true
 	joiner := c.join(all...)
@@ -95,7 +96,7 @@ func TestStraysMemberThatIsSilentAtTheEndOfItsProbationStaysOnIt(t *testing.T) {
 }
 
 // A joiner with a zone may make a member the replica of a key whose former owner had no zone.
-func TestStraysFormerRingLimitsNothingIfOnlySomeMembersHaveZones(t *testing.T) {
+func TestStraysFormerRingIsIgnoredWithPartialZones(t *testing.T) {
 	c, all := newWarmCluster(t, 3)
 	all[1].zone, all[2].zone = "a", "b"
 	joiner := c.join(all...)

@@ -15,7 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 )
 
-func TestJournalClosedJournalCountsAsLostEvenIfItsNameIsForgotten(t *testing.T) {
+func TestJournalClosedCountsAsLostAfterNameExpires(t *testing.T) {
 	const maxClosed = 4096
 	synctest.Test(t, func(t *testing.T) {
 		var n tenure.Node

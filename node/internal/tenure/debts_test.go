@@ -64,7 +64,7 @@ func TestDebtsOneFaultCostsNothing(t *testing.T) {
 	}
 }
 
-func TestDebtsLostJournalCostsTheOtherSideWhateverItsSize(t *testing.T) {
+func TestDebtsLostJournalAffectsSideOfAnySize(t *testing.T) {
 	for _, writers := range []int{2, 4} {
 		c, all := newLendingCluster(t, 5)
 		side, other := all[:writers], all[writers:]
@@ -97,7 +97,7 @@ func TestDebtsJournalsThatWerePassedOnCostNothing(t *testing.T) {
 }
 
 // After an hour, the leaving member tells its successor nothing of the paused one.
-func TestDebtsLeaveDuringALongPauseCostsThePausedMember(t *testing.T) {
+func TestDebtsLeaveDuringLongPauseCostsPausedMember(t *testing.T) {
 	for name, isRevived := range map[string]bool{"known": false, "revived by old gossip": true} {
 		t.Run(name, func(t *testing.T) {
 			c, all := newLendingCluster(t, 2)
@@ -122,7 +122,7 @@ func TestDebtsLeaveDuringALongPauseCostsThePausedMember(t *testing.T) {
 }
 
 // The joiner's gap for the survivor begins after the crash, so the survivor tells it nothing.
-func TestDebtsMemberReportsALossToThoseThatHaveItsEntries(t *testing.T) {
+func TestDebtsLossIsReportedToEntryHolders(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	holder, writer, survivor := all[0], all[1], all[2]
 	for _, m := range all[1:] {
@@ -166,7 +166,7 @@ func TestDebtsLossIsSavedInASnapshot(t *testing.T) {
 	c.wantDrops(all[0], all[1])
 }
 
-func TestDebtsSidesThatHaveNeverMetNeedTheJournalsOfMembersThatHaveLeft(t *testing.T) {
+func TestDebtsUnmetSidesNeedJournalsOfLeavers(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	stranger := c.start()
 	stranger.Holds = true
@@ -176,7 +176,8 @@ func TestDebtsSidesThatHaveNeverMetNeedTheJournalsOfMembersThatHaveLeft(t *testi
 	c.wantDrops(stranger, all[0])
 }
 
-func TestDebtsSilentMemberOnlyHidesEntriesUntilItReturns(t *testing.T) {
+// They are served again once it returns.
+func TestDebtsUnresponsiveMemberOnlyHidesEntries(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.split(all[:1], all[1:])
 	c.talk(all...)
@@ -196,7 +197,7 @@ func TestDebtsSilentMemberOnlyHidesEntriesUntilItReturns(t *testing.T) {
 	c.wantDrops(all[0])
 }
 
-func TestDebtsMemberThatOnlyAPeerHasMetIsReported(t *testing.T) {
+func TestDebtsMemberKnownOnlyToPeerIsReported(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.split(all[:1], all[1:])
 	delete(all[0].deafTo, all[1].ID)

@@ -69,7 +69,7 @@ func TestGapOutlivesTheMembersThatHaveHeldAnEntry(t *testing.T) {
 	}
 }
 
-func TestGapMembersExchangeJournalsThoughNeitherHasHeardOfTheOther(t *testing.T) {
+func TestGapMutuallyUnknownMembersExchangeJournals(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	c.split(all[:1], all[1:])
 	writer := c.replaceByJoiner(all[0])
@@ -81,7 +81,8 @@ func TestGapMembersExchangeJournalsThoughNeitherHasHeardOfTheOther(t *testing.T)
 }
 
 // The firewall refuses connections, so the writer takes the other member for gone, and forgets it.
-func TestGapForgottenMemberGetsTheWritesFromBeforeItNoticedThePartition(t *testing.T) {
+// That member must also get the writes from before it noticed the partition.
+func TestGapForgottenMemberGetsEarlyPartitionWrites(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	writer, other := all[0], all[1]
 	c.run(time.Minute)
@@ -109,7 +110,8 @@ func TestGapInheritedGapBeginsWhenItsWriterHasNotedIt(t *testing.T) {
 	c.wantJournal(joiner, all[0], began)
 }
 
-func TestGapEntriesDoNotMoveToAMemberThatHasAJournalWhichTheirHolderLacks(t *testing.T) {
+// The receiver has a journal that the holder of the entries lacks.
+func TestGapBlocksHandoffToMemberWithNewerJournal(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	holder, receiver, writer := all[0], all[1], all[2]
 	c.split(all[:1], all[1:])
@@ -129,7 +131,7 @@ func TestGapEntriesDoNotMoveToAMemberThatHasAJournalWhichTheirHolderLacks(t *tes
 	}
 }
 
-func TestGapEntriesStopMovingToTheFirstMemberThatReachesTheOtherSide(t *testing.T) {
+func TestGapStopsHandoffToFirstReconnectedMember(t *testing.T) {
 	for name, inView := range map[string]bool{"after gossip": true, "before gossip": false} {
 		t.Run(name, func(t *testing.T) {
 			c, all := newLendingCluster(t, 3)
@@ -159,7 +161,7 @@ func TestGapEntriesStopMovingToTheFirstMemberThatReachesTheOtherSide(t *testing.
 	}
 }
 
-func TestGapMemberThatHoldsEntriesInheritsAGapThatItHasToo(t *testing.T) {
+func TestGapIsInheritedByHolderThatAlsoHasIt(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	first, second, writer := all[0], all[1], all[2]
 	began := c.split(all[:1], all[1:])
@@ -174,7 +176,7 @@ func TestGapMemberThatHoldsEntriesInheritsAGapThatItHasToo(t *testing.T) {
 }
 
 // The joiner has seeds on both sides, which have not met yet.
-func TestGapJoinerFetchesAJournalAgainForTheGapsThatItInherits(t *testing.T) {
+func TestGapJoinerRefetchesJournalForInheritedGaps(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.split(all[:1], all[1:])
 	c.run(time.Minute)
@@ -186,7 +188,7 @@ func TestGapJoinerFetchesAJournalAgainForTheGapsThatItInherits(t *testing.T) {
 	c.wantJournal(joiner, all[1], began)
 }
 
-func TestGapJoinerGetsNoEntriesWhileTheAnswerWithTheGapsIsLost(t *testing.T) {
+func TestGapJoinerGetsNoEntriesWhileGapReplyIsLost(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	holder := all[0]
 	c.split(all[:1], all[1:])
@@ -225,7 +227,7 @@ func TestGapOrderlyJoinFetchesNoEarlierWrites(t *testing.T) {
 	}
 }
 
-func TestGapUnreachedMemberPushesWhatItHasWrittenAlone(t *testing.T) {
+func TestGapUnreachedMemberPushesStandaloneWrites(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began, alone := c.now, c.start()
 	alone.Holds, alone.Wrote = true, true
@@ -246,7 +248,7 @@ func TestGapUnreachedMemberPushesWhatItHasWrittenAlone(t *testing.T) {
 	}
 }
 
-func TestGapUnreachedMemberFetchesTheJournalsBeforeItHandsOff(t *testing.T) {
+func TestGapUnreachedMemberGetsJournalsBeforeHandoff(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	holder, receiver, writer := all[0], all[1], all[2]
 	holder.Holds = true
@@ -304,7 +306,7 @@ func TestGapPartitionWithAJoinAndACrashIsNoPause(t *testing.T) {
 }
 
 // The other side is quicker to take over, because it has noticed the partition earlier.
-func TestGapPartitionIsNoPauseForAMemberThatHasNotTakenOverYet(t *testing.T) {
+func TestGapPartitionBeforeTakeoverIsNoPause(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[0].deafTo[all[1].ID], all[1].deafTo[all[0].ID] = true, true
 	c.show(nil, all[1])
@@ -317,7 +319,7 @@ func TestGapPartitionIsNoPauseForAMemberThatHasNotTakenOverYet(t *testing.T) {
 }
 
 // The holder's clock stood still, and the writer has not reached it since.
-func TestGapJoinerInheritsAGapOfWhichOnlyTheWriterKnows(t *testing.T) {
+func TestGapJoinerInheritsGapKnownOnlyToWriter(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	holder, writer := all[0], all[1]
 	began := c.replace(holder, writer)
@@ -341,7 +343,7 @@ func (c *cluster) writeWhileClockStands(m *member) (writer *member, wroteAt time
 	return writer, wroteAt
 }
 
-func TestGapIncludesTheTimeInWhichTheClockStoodStill(t *testing.T) {
+func TestGapIncludesFrozenClockTime(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	c.crash(all[1], all[0])
 	writer, wroteAt := c.writeWhileClockStands(all[0])
@@ -349,7 +351,7 @@ func TestGapIncludesTheTimeInWhichTheClockStoodStill(t *testing.T) {
 	c.wantJournal(all[0], writer, wroteAt)
 }
 
-func TestGapInheritedGapIncludesTheTimeInWhichTheClockStoodStill(t *testing.T) {
+func TestGapInheritedIncludesFrozenClockTime(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	c.crash(all[1], all[0])
 	writer, wroteAt := c.writeWhileClockStands(all[0])

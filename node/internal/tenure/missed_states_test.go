@@ -42,7 +42,7 @@ func TestMissedWritesJoinerThatIsPausedIsStillJoining(t *testing.T) {
 	c.becomes(joiner, "current")
 }
 
-func TestMissedWritesPausedMemberIsBehindUntilAllHaveAnswered(t *testing.T) {
+func TestMissedWritesPausedMemberIsBehindUntilAllReply(t *testing.T) {
 	c, all := newCluster(t, 3)
 	c.wake(all[0], c.replace(all[0], all[1:]...))
 	c.is(all[0], "behind")

@@ -8,7 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
-func TestMissedWritesPausedMemberServesNothingUntilItHasAllJournals(t *testing.T) {
+func TestPausedMemberServesNothingWithoutAllJournals(t *testing.T) {
 	c, all := newCluster(t, 3)
 	began := c.replace(all[0], all[1:]...)
 	c.wake(all[0], began)
@@ -28,7 +28,7 @@ func TestMissedWritesPausedMemberServesNothingUntilItHasAllJournals(t *testing.T
 	}
 }
 
-func TestMissedWritesPauseOfAllCostsNothingThoughAMemberDies(t *testing.T) {
+func TestPauseOfAllCostsNothingDespiteCrash(t *testing.T) {
 	c, all := newCluster(t, 3)
 	began := c.now
 	c.now, all[2].dead = c.now.Add(time.Minute), true
@@ -40,7 +40,7 @@ func TestMissedWritesPauseOfAllCostsNothingThoughAMemberDies(t *testing.T) {
 	}
 }
 
-func TestMissedWritesMemberWhoseClockStoodStillIsTold(t *testing.T) {
+func TestMemberWithFrozenClockLearnsOfMissedWrites(t *testing.T) {
 	c, all := newCluster(t, 3)
 	c.replace(all[0], all[1:]...)
 	all[0].deafTo = map[tenure.ID]bool{all[1].ID: true, all[2].ID: true}
@@ -56,7 +56,7 @@ func TestMissedWritesMemberWhoseClockStoodStillIsTold(t *testing.T) {
 	}
 }
 
-func TestMissedWritesBothSidesOfAPartitionGetTheJournalsAndGoOnServing(t *testing.T) {
+func TestPartitionSidesSwapJournalsAndKeepServing(t *testing.T) {
 	c, all := newCluster(t, 2)
 	began := c.now
 	all[0].deafTo[all[1].ID], all[1].deafTo[all[0].ID] = true, true
@@ -73,7 +73,7 @@ func TestMissedWritesBothSidesOfAPartitionGetTheJournalsAndGoOnServing(t *testin
 	}
 }
 
-func TestMissedWritesMemberThatMissesOneWriteGetsTheJournal(t *testing.T) {
+func TestOneMissedWriteFetchesJournal(t *testing.T) {
 	c, all := newCluster(t, 2)
 	all[0].Miss(all[1].ID, c.now)
 	c.never("it stops serving", term, all[1].IsBehind)
@@ -82,7 +82,7 @@ func TestMissedWritesMemberThatMissesOneWriteGetsTheJournal(t *testing.T) {
 	}
 }
 
-func TestMissedWritesMemberThatWasUsedAloneAndTheOthersExchangeTheirJournals(t *testing.T) {
+func TestStandaloneMemberExchangesJournalsOnJoin(t *testing.T) {
 	c, all := newCluster(t, 2)
 	began, alone := c.now, c.start()
 	alone.Holds, alone.Wrote = true, true
@@ -102,7 +102,7 @@ func TestMissedWritesMemberThatWasUsedAloneAndTheOthersExchangeTheirJournals(t *
 }
 
 // After a restart at another address, others ignore the new process until the old one is dead.
-func TestMissedWritesJoinerGetsTheJournalOfAMemberThatHearsOfItLate(t *testing.T) {
+func TestJoinerGetsJournalOfLateInformedMember(t *testing.T) {
 	c, all := newCluster(t, 2)
 	joiner := c.start()
 	c.show(c.members, joiner, all[0])
@@ -132,7 +132,7 @@ func doubting(t *testing.T, fault func(*member)) (*cluster, []*member) {
 	return c, all
 }
 
-func TestMissedWritesValuesAreDroppedIfTheirLastOwnerIsGoneWithItsJournal(t *testing.T) {
+func TestValuesAreDroppedIfLastOwnersJournalIsLost(t *testing.T) {
 	c, all := doubting(t, func(m *member) { m.dead = true })
 	c.until("it drops them", 6*term, func() bool {
 		if all[0].Loss() == tenure.NoLoss && !all[0].Doubts() {
@@ -143,7 +143,7 @@ func TestMissedWritesValuesAreDroppedIfTheirLastOwnerIsGoneWithItsJournal(t *tes
 }
 
 // Each pause is too short for a write to succeed without the member.
-func TestMissedWritesShortPausesCountTogetherOnlyIfTheMemberHasHardlyRunBetweenThem(t *testing.T) {
+func TestShortPausesAddUpOnlyIfBackToBack(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
 		runs    time.Duration
@@ -176,7 +176,7 @@ func TestMissedWritesShortPausesCountTogetherOnlyIfTheMemberHasHardlyRunBetweenT
 	}
 }
 
-func TestMissedWritesValuesAreHiddenUntilASilentOwnerAnswers(t *testing.T) {
+func TestValuesAreHiddenUntilUnresponsiveOwnerAnswers(t *testing.T) {
 	c, all := doubting(t, func(m *member) { m.stopped = true })
 	c.never("it serves or drops what it holds", time.Minute, func() bool { return !all[0].Doubts() || all[0].Loss() != tenure.NoLoss })
 	all[1].stopped = false
@@ -186,19 +186,19 @@ func TestMissedWritesValuesAreHiddenUntilASilentOwnerAnswers(t *testing.T) {
 	}
 }
 
-func TestMissedWritesValuesAreNotHiddenForEver(t *testing.T) {
+func TestValuesAreNotHiddenForever(t *testing.T) {
 	c, all := doubting(t, func(m *member) { m.stopped = true })
 	c.until("it drops them", 6*time.Minute, func() bool { return all[0].Loss() == tenure.LoseAll && !all[0].Doubts() })
 }
 
-func TestMissedWritesMemberOfAnEarlierReleaseCostsWhatCanBeLoaded(t *testing.T) {
+func TestOldReleaseMemberCostsReloadableValues(t *testing.T) {
 	_, all := doubting(t, func(m *member) { m.old = true })
 	if all[0].Loss() != tenure.LoseLoaded {
 		t.Errorf("the loss is %v", all[0].Loss())
 	}
 }
 
-func TestMissedWritesWitnessMakesUpForAJournalThatIsGone(t *testing.T) {
+func TestWitnessCompensatesForLostJournal(t *testing.T) {
 	c, all := newCluster(t, 3)
 	began := c.replace(all[0], all[1:]...)
 	all[1].dead = true
@@ -211,7 +211,7 @@ func TestMissedWritesWitnessMakesUpForAJournalThatIsGone(t *testing.T) {
 	}
 }
 
-func TestMissedWritesMemberThatWasOnlySuspectedKeepsItsValuesThoughAnotherOneDies(t *testing.T) {
+func TestSuspectedMemberKeepsValuesDespitePeerCrash(t *testing.T) {
 	c, all := newCluster(t, 3)
 	began := c.now
 	all[0].stopped, all[1].dead = true, true
@@ -224,7 +224,7 @@ func TestMissedWritesMemberThatWasOnlySuspectedKeepsItsValuesThoughAnotherOneDie
 	}
 }
 
-func TestMissedWritesMemberThatJoinedDuringThePauseIsNoWitness(t *testing.T) {
+func TestJoinerDuringPauseIsNoWitness(t *testing.T) {
 	c, all := newCluster(t, 2)
 	began, joiner := c.replace(all[0], all[1]), c.start()
 	c.show([]*member{all[1], joiner}, all[1], joiner)
@@ -237,7 +237,7 @@ func TestMissedWritesMemberThatJoinedDuringThePauseIsNoWitness(t *testing.T) {
 }
 
 // The paused member has no proof that it was replaced, until a new member tells it.
-func TestMissedWritesProofOfAnAbsenceMayComeLate(t *testing.T) {
+func TestProofOfAbsenceMayComeLate(t *testing.T) {
 	c, all := newCluster(t, 2)
 	began, joiner := c.replace(all[0], all[1]), c.start()
 	c.show([]*member{all[1], joiner}, all[1], joiner)
@@ -255,7 +255,7 @@ func TestMissedWritesProofOfAnAbsenceMayComeLate(t *testing.T) {
 	}
 }
 
-func TestMissedWritesAmongMembersOfAnEarlierReleaseOnlyTheSmallerSideDrops(t *testing.T) {
+func TestOnlyMinorityDropsValuesAmongOldReleases(t *testing.T) {
 	for away, want := range map[int]any{1: tenure.NoLoss, 3: tenure.LoseLoaded} {
 		c, all := newCluster(t, 4)
 		for _, m := range all[1:] {
@@ -273,7 +273,7 @@ func TestMissedWritesAmongMembersOfAnEarlierReleaseOnlyTheSmallerSideDrops(t *te
 	}
 }
 
-func TestMissedWritesSmallerSideOfAPartitionHidesItsValuesUntilItHasTheJournals(t *testing.T) {
+func TestMinorityHidesValuesUntilJournalsArrive(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	cutOff, others := all[0], all[1:]
 	for _, m := range others {
@@ -306,7 +306,7 @@ func (c *cluster) comesBack(m *member, began time.Time, others ...*member) (keep
 	return !m.Doubts() && m.Loss() == tenure.NoLoss
 }
 
-func TestMissedWritesOneJournalMayBeMissingButNotTwo(t *testing.T) {
+func TestOneJournalMayBeMissingButNotTwo(t *testing.T) {
 	for crashes, want := range []bool{true, true, false} {
 		c, all := newLendingCluster(t, 5)
 		began := c.replace(all[0], all[1:]...)
@@ -319,7 +319,7 @@ func TestMissedWritesOneJournalMayBeMissingButNotTwo(t *testing.T) {
 	}
 }
 
-func TestMissedWritesNoJournalMayBeMissingIfNobodyVouches(t *testing.T) {
+func TestAllJournalsAreNeededWithoutWitness(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.replace(all[0], all[1])
 	joiner := c.join(all[1])
@@ -328,7 +328,8 @@ func TestMissedWritesNoJournalMayBeMissingIfNobodyVouches(t *testing.T) {
 	}
 }
 
-func TestMissedWritesValuesAreHiddenUntilOneOfTwoSilentMembersAnswers(t *testing.T) {
+// Both peers are unresponsive at first.
+func TestValuesAreHiddenUntilOneOfTwoPeersAnswers(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	began := c.replace(all[0], all[1:]...)
 	all[1].stopped, all[2].stopped = true, true
@@ -341,7 +342,7 @@ func TestMissedWritesValuesAreHiddenUntilOneOfTwoSilentMembersAnswers(t *testing
 	}
 }
 
-func TestMissedWritesValuesAreHiddenUntilASilentMemberVouches(t *testing.T) {
+func TestValuesAreHiddenUntilUnresponsivePeerVouches(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	away, crashed, voucher := all[0], all[1], all[2]
 	began := c.replace(away, crashed, voucher)
@@ -360,7 +361,7 @@ func TestMissedWritesValuesAreHiddenUntilASilentMemberVouches(t *testing.T) {
 	}
 }
 
-func TestMissedWritesJournalsOfMembersThatLeftInOrderAreNotMissing(t *testing.T) {
+func TestJournalsOfGracefulLeaversAreNotMissing(t *testing.T) {
 	c, all := newLendingCluster(t, 5)
 	began := c.replace(all[0], all[1:]...)
 	c.leave(all[1], all[2:]...)
@@ -370,7 +371,7 @@ func TestMissedWritesJournalsOfMembersThatLeftInOrderAreNotMissing(t *testing.T)
 	}
 }
 
-func TestMissedWritesRollingRestartDuringAPauseCostsNothing(t *testing.T) {
+func TestRollingRestartDuringPauseCostsNothing(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	began, running := c.replace(all[0], all[1:]...), all[1:]
 	for _, old := range all[1:] {
@@ -383,7 +384,7 @@ func TestMissedWritesRollingRestartDuringAPauseCostsNothing(t *testing.T) {
 	}
 }
 
-func TestMissedWritesJournalOfAMemberThatJoinedAndDiedDuringThePauseIsMissing(t *testing.T) {
+func TestJoinAndCrashDuringPauseLosesJournal(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	began := c.replace(all[0], all[1:]...)
 	c.crash(c.join(all[1:]...), all[1:]...)
@@ -392,7 +393,7 @@ func TestMissedWritesJournalOfAMemberThatJoinedAndDiedDuringThePauseIsMissing(t 
 	}
 }
 
-func TestMissedWritesMemberThatHasLentDuringAnAbsenceIsNoWitness(t *testing.T) {
+func TestLenderDuringAbsenceIsNoWitness(t *testing.T) {
 	for _, test := range []struct{ before, during, after, witness bool }{
 		{witness: true},
 		{before: true, witness: true},
@@ -415,7 +416,7 @@ func TestMissedWritesMemberThatHasLentDuringAnAbsenceIsNoWitness(t *testing.T) {
 }
 
 // The joiner takes keys that the absent member has owned, and comes before it on the ring.
-func TestMissedWritesJoinerThatAloneHasJournaledAKeyOfAnAbsentMemberIsNotExcused(t *testing.T) {
+func TestJoinerWithOnlyJournalOfKeyIsNotExcused(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	began := c.replace(all[0], all[1:]...)
 	joiner := c.join(all[1:]...)
@@ -425,7 +426,7 @@ func TestMissedWritesJoinerThatAloneHasJournaledAKeyOfAnAbsentMemberIsNotExcused
 }
 
 // The member is paused before it has handed its entries to the joiner.
-func TestMissedWritesStraysDoNotSurviveTheOnlyJournalOfTheirKeys(t *testing.T) {
+func TestStraysAreDroppedWithTheirOnlyJournal(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	all[0].Holds = true
 	joiner := c.join(all...)
@@ -438,7 +439,7 @@ func TestMissedWritesStraysDoNotSurviveTheOnlyJournalOfTheirKeys(t *testing.T) {
 	}
 }
 
-func TestMissedWritesNobodyVouchesForATimeWithoutSecondJournals(t *testing.T) {
+func TestVouchingNeedsSecondJournals(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	began := c.replace(all[0], all[1:]...)
 	c.run(61 * time.Minute)
@@ -447,7 +448,7 @@ func TestMissedWritesNobodyVouchesForATimeWithoutSecondJournals(t *testing.T) {
 	}
 }
 
-func TestMissedWritesJournalsThatWereLostLongAgoAreStillMissing(t *testing.T) {
+func TestLongLostJournalsStayMissing(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.replace(all[0], all[1])
 	first := c.join(all[1])
@@ -460,7 +461,7 @@ func TestMissedWritesJournalsThatWereLostLongAgoAreStillMissing(t *testing.T) {
 }
 
 // Gossip never takes the paused member for dead, but a joiner goes on without it.
-func TestMissedWritesJoinerThatLeftOutAMemberInItsViewIsNotExcused(t *testing.T) {
+func TestJoinerThatBypassedMemberIsNotExcused(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.now
 	all[0].stopped = true
@@ -476,7 +477,7 @@ func TestMissedWritesJoinerThatLeftOutAMemberInItsViewIsNotExcused(t *testing.T)
 }
 
 // A member falls silent long before the pause. The joiner hears of it only during the pause.
-func TestMissedWritesJoinerDoesNotTakeAnEarlierLossForANewOne(t *testing.T) {
+func TestJoinerDoesNotMistakeOldLossForNew(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.replace(all[2], all[:2]...)
 	c.run(time.Minute)
@@ -488,7 +489,7 @@ func TestMissedWritesJoinerDoesNotTakeAnEarlierLossForANewOne(t *testing.T) {
 
 // The joiner objects until gossip has told it of the member, which acknowledges its journal
 // meanwhile.
-func TestMissedWritesJoinerDoesNotVouchAfterItsJournalWasAcknowledged(t *testing.T) {
+func TestJoinerDoesNotVouchAfterJournalAck(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.replace(all[0], all[1])
 	joiner := c.join(all[1])
@@ -501,7 +502,7 @@ func TestMissedWritesJoinerDoesNotVouchAfterItsJournalWasAcknowledged(t *testing
 	c.until("it drops its values", 3*term, func() bool { return all[0].Loss() == tenure.LoseAll })
 }
 
-func TestMissedWritesMemberWaitsToMeetTheSuccessorOfThoseThatHaveLeft(t *testing.T) {
+func TestMemberWaitsForSuccessorOfLeavers(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.replace(all[0], all[1])
 	joiner := c.join(all[1])
@@ -519,7 +520,7 @@ func TestMissedWritesMemberWaitsToMeetTheSuccessorOfThoseThatHaveLeft(t *testing
 }
 
 // Two members wake together. The one that was paused longer notices a crash only now.
-func TestMissedWritesCrashBeforeAPauseCostsNothingThoughAnotherMemberReportsItLate(t *testing.T) {
+func TestCrashBeforePauseCostsNothingIfReportedLate(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	first := c.replace(all[0], all[1:]...)
 	c.crash(all[3], all[1:3]...)
@@ -539,7 +540,7 @@ func TestMissedWritesCrashBeforeAPauseCostsNothingThoughAnotherMemberReportsItLa
 	}
 }
 
-func TestMissedWritesValuesAreOnlyHiddenWhileTheirLastOwnerIsUnreached(t *testing.T) {
+func TestUnreachedLastOwnerOnlyHidesValues(t *testing.T) {
 	c, all := doubting(t, func(m *member) { m.stopped = true })
 	all[0].SetView(tenure.View{Self: all[0].Member, Off: []tenure.ID{all[1].ID}}, c.now)
 	c.never("it serves or drops what it holds", time.Minute, func() bool {
@@ -552,7 +553,7 @@ func TestMissedWritesValuesAreOnlyHiddenWhileTheirLastOwnerIsUnreached(t *testin
 	}
 }
 
-func TestMissedWritesJournalThatWasPassedOnCountsThoughItsKeeperWasPausedToo(t *testing.T) {
+func TestPassedJournalCountsIfKeeperAlsoPaused(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	first := c.replace(all[0], all[1:]...)
 	c.leave(all[1], all[2])
@@ -564,7 +565,7 @@ func TestMissedWritesJournalThatWasPassedOnCountsThoughItsKeeperWasPausedToo(t *
 	}
 }
 
-func TestMissedWritesJournalIsPassedOnToAMemberThatIsStillJoining(t *testing.T) {
+func TestJournalIsPassedOnToJoiningMember(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began, joiner := c.now, c.start()
 	all[0].stopped = true
@@ -580,7 +581,7 @@ func TestMissedWritesJournalIsPassedOnToAMemberThatIsStillJoining(t *testing.T) 
 	}
 }
 
-func TestMissedWritesPausesInARowCostOnlyTheStraysOfAnOwnerThatCrashes(t *testing.T) {
+func TestRepeatedPausesCostOnlyCrashedOwnersStrays(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	all[0].AnnounceStrays(all[2].ID, c.now)
 	began := c.replace(all[0], all[1:]...)
@@ -593,7 +594,7 @@ func TestMissedWritesPausesInARowCostOnlyTheStraysOfAnOwnerThatCrashes(t *testin
 	}
 }
 
-func TestMissedWritesJournalIsLostOnlyIfItsMemberLeavesASideAlone(t *testing.T) {
+func TestJournalIsLostOnlyIfLastMemberOfSideLeaves(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	all[1].Wrote, all[2].Wrote = true, true
 	c.split(all[:1], all[1:])
@@ -605,7 +606,7 @@ func TestMissedWritesJournalIsLostOnlyIfItsMemberLeavesASideAlone(t *testing.T) 
 	}
 }
 
-func TestMissedWritesKeeperThatWasUnreachedHasPassedJournalsButDoesNotVouch(t *testing.T) {
+func TestUnreachedKeeperHasJournalsButDoesNotVouch(t *testing.T) {
 	for _, crashes := range []bool{false, true} {
 		c, all := newLendingCluster(t, 4)
 		away, other, keeper := all[0], all[2], all[3]
@@ -624,7 +625,7 @@ func TestMissedWritesKeeperThatWasUnreachedHasPassedJournalsButDoesNotVouch(t *t
 	}
 }
 
-func TestMissedWritesMemberThatMayDropItsValuesIsHandedNone(t *testing.T) {
+func TestMemberThatMayDropValuesGetsNoHandoff(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	began := c.replace(all[0], all[1:]...)
 	all[2].stopped, all[3].stopped = true, true
@@ -639,7 +640,8 @@ func TestMissedWritesMemberThatMayDropItsValuesIsHandedNone(t *testing.T) {
 }
 
 // When the partition heals, the refusal at one address comes before the answer from the other.
-func TestMissedWritesMemberWaitsForASilentOneThatMayHaveTheJournalOfOneThatIsGone(t *testing.T) {
+// The unresponsive member may have the journal of the one that is gone.
+func TestMemberWaitsForPossibleJournalKeeper(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	all[0].AnnounceStrays(all[2].ID, c.now)
 	began := c.replace(all[0], all[1:]...)
@@ -660,7 +662,8 @@ func TestMissedWritesMemberWaitsForASilentOneThatMayHaveTheJournalOfOneThatIsGon
 	}
 }
 
-func TestMissedWritesSilentMemberWithTheJournalsOfLeaversIsAwaitedForMinutes(t *testing.T) {
+// The keeper has the journals of members that have left.
+func TestUnresponsiveKeeperIsAwaitedForMinutes(t *testing.T) {
 	for silence, keeps := range map[time.Duration]bool{4 * time.Minute: true, 6 * time.Minute: false} {
 		c, all := newLendingCluster(t, 4)
 		away, keeper := all[0], all[3]
@@ -680,7 +683,7 @@ func TestMissedWritesSilentMemberWithTheJournalsOfLeaversIsAwaitedForMinutes(t *
 }
 
 // A member that takes itself for absent vouches for nobody, so another one would drop its values.
-func TestMissedWritesQuestionThatWasOvertakenBeginsNoAbsence(t *testing.T) {
+func TestOvertakenQuestionBeginsNoAbsence(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.split(all[:1], all[1:])
 	for len(c.under) > 0 {
@@ -701,7 +704,7 @@ func TestMissedWritesQuestionThatWasOvertakenBeginsNoAbsence(t *testing.T) {
 }
 
 // The member that was away first has not got the journals, and so calls them lost.
-func TestMissedWritesJournalThatWasFetchedIsNotMissingThoughAnotherMemberLacksIt(t *testing.T) {
+func TestFetchedJournalCountsIfPeerLacksIt(t *testing.T) {
 	c, all := newLendingCluster(t, 5)
 	began := c.replace(all[0], all[1:]...)
 	second := c.replace(all[1], all[2:]...)
@@ -725,7 +728,7 @@ func TestMissedWritesJournalThatWasFetchedIsNotMissingThoughAnotherMemberLacksIt
 }
 
 // The first absence never ends, so each member that leaves passes on the journals of earlier ones.
-func TestMissedWritesLeaveBeforeAPauseCostsNothingThoughItsJournalWasPassedOnLater(t *testing.T) {
+func TestLeaveBeforePauseCostsNothingWithLateJournal(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.replace(all[0], all[1:]...)
 	c.leave(all[2], all[1])
@@ -746,7 +749,7 @@ func TestMissedWritesLeaveBeforeAPauseCostsNothingThoughItsJournalWasPassedOnLat
 	}
 }
 
-func TestMissedWritesCrashBeforeAJoinCostsTheJoinerNothingThoughAnotherMemberNoticesItLate(t *testing.T) {
+func TestCrashBeforeJoinCostsNothingIfNoticedLate(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	firstBegan := c.replace(all[0], all[1:]...)
 	c.crash(all[2], all[1])
@@ -761,7 +764,7 @@ func TestMissedWritesCrashBeforeAJoinCostsTheJoinerNothingThoughAnotherMemberNot
 }
 
 // The member is paused again while it waits for a silent one, so both pauses count as one absence.
-func TestMissedWritesJoinerThatHasSeenOnlyTheSecondOfTwoPausesDoesNotVouch(t *testing.T) {
+func TestJoinerThatMissedFirstPauseDoesNotVouch(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.replace(all[0], all[1])
 	joiner := c.join(all[1])
@@ -777,7 +780,7 @@ func TestMissedWritesJoinerThatHasSeenOnlyTheSecondOfTwoPausesDoesNotVouch(t *te
 }
 
 // Gossip may lose an unreached member as it loses any other, and that one then serves alone.
-func TestMissedWritesJournalIsPassedOnForAnUnreachedMemberThatHasDisappeared(t *testing.T) {
+func TestJournalIsPassedOnForVanishedUnreachedMember(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].stopped = true
 	all[0].SetView(tenure.View{Self: all[0].Member, Lends: true, Off: []tenure.ID{all[1].ID}}, c.now)
@@ -797,7 +800,7 @@ func TestMissedWritesJournalIsPassedOnForAnUnreachedMemberThatHasDisappeared(t *
 
 // An unreached member gets no writes, and fetches the journals of those that remain before it hands
 // over.
-func TestMissedWritesJournalIsPassedOnForAMemberThatIsStillUnreached(t *testing.T) {
+func TestJournalIsPassedOnForStillUnreachedMember(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	leaver, keeper, unreached := all[0], all[1], all[2]
 	unreached.stopped = true
@@ -819,7 +822,7 @@ func TestMissedWritesJournalIsPassedOnForAMemberThatIsStillUnreached(t *testing.
 }
 
 // Leaving members that confirm from outside the view are not left out, and no later round comes.
-func TestMissedWritesPauseNeedsNoJournalsOfMembersThatEndedLongBeforeOutsideTheView(t *testing.T) {
+func TestPauseNeedsNoJournalsOfLongGoneMembers(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	all[2].OnRing, all[3].OnRing = false, false
 	c.show(all[:2], all[:2]...)
@@ -835,7 +838,7 @@ func TestMissedWritesPauseNeedsNoJournalsOfMembersThatEndedLongBeforeOutsideTheV
 	}
 }
 
-func TestMissedWritesMemberThatBecomesUnreachedNeedsNoJournalsForAnEarlierPause(t *testing.T) {
+func TestUnreachedMemberNeedsNoJournalsForOldPause(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	c.wake(all[0], c.replace(all[0], all[1:]...))
 	c.heal(all...)
@@ -846,7 +849,7 @@ func TestMissedWritesMemberThatBecomesUnreachedNeedsNoJournalsForAnEarlierPause(
 	c.never("it drops what it holds", 10*term, func() bool { return all[0].Loss() != tenure.NoLoss })
 }
 
-func TestMissedWritesSilentMemberIsAwaitedThoughTheOwnerOfStraysHasCrashed(t *testing.T) {
+func TestUnresponsivePeerIsAwaitedIfStrayOwnerCrashes(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	paused, witness, owner, silent := all[0], all[1], all[2], all[3]
 	paused.AnnounceStrays(owner.ID, c.now)
@@ -862,7 +865,7 @@ func TestMissedWritesSilentMemberIsAwaitedThoughTheOwnerOfStraysHasCrashed(t *te
 	}
 }
 
-func TestQuestionsMemberOutsideTheViewOfAnotherOneAsksItRarely(t *testing.T) {
+func TestQuestionsFromOutsideViewAreRare(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	c.show(nil, all[1])
 	c.run(10 * term)
@@ -874,7 +877,7 @@ func TestQuestionsMemberOutsideTheViewOfAnotherOneAsksItRarely(t *testing.T) {
 
 // The member is paused while it is cut off, so nothing proves that its absence was noticed. That
 // proof comes from a joiner, after the only member that could vouch has done so.
-func TestMissedWritesVouchingCountsThoughTheProofOfTheAbsenceComesLater(t *testing.T) {
+func TestVouchingCountsBeforeAbsenceIsProven(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	away, voucher, crashed := all[0], all[1], all[2]
 	away.deafTo[voucher.ID], away.deafTo[crashed.ID], voucher.deafTo[away.ID] = true, true, true
@@ -898,7 +901,8 @@ func TestMissedWritesVouchingCountsThoughTheProofOfTheAbsenceComesLater(t *testi
 }
 
 // The absent member has closed a group, and its journal arrives before its question does.
-func TestMissedWritesIncompleteJournalKeepsNobodyFromVouchingToItsSender(t *testing.T) {
+// The receiver of the journal must still vouch to it.
+func TestIncompleteJournalDoesNotPreventVouching(t *testing.T) {
 	for sender, keeps := range []bool{true, false} {
 		c, all := newLendingCluster(t, 3)
 		away, crashed, voucher := all[0], all[1], all[2]
@@ -911,7 +915,8 @@ func TestMissedWritesIncompleteJournalKeepsNobodyFromVouchingToItsSender(t *test
 	}
 }
 
-func TestMissedWritesLossSparesLaterValuesIfTheMemberWasGoneBeforeThePause(t *testing.T) {
+// The member whose journal is lost was gone before the pause.
+func TestLossBeforePauseSparesLaterValues(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].dead = true
 	all[0].Miss(all[1].ID, c.now)

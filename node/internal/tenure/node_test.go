@@ -32,7 +32,8 @@ func FuzzAnswer(f *testing.F) {
 }
 
 // The receiver has started after the writer was cut off, so it never asks for the earlier writes.
-func TestUnreachedMemberThatLacksAJournalHandsOffNoLoadedValue(t *testing.T) {
+// The unreached member must hand off no loaded value.
+func TestUnreachedMemberWithoutJournalSkipsHandoff(t *testing.T) {
 	self, writer, receiver := tenure.Member{ID: 1}, tenure.Member{ID: 2, OnRing: true}, tenure.Member{ID: 3, OnRing: true}
 	var n tenure.Node
 	n.Init(tenure.Config{

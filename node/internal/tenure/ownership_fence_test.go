@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-func TestOwnershipKeysOfAMemberThatCrashedWaitForItsLeases(t *testing.T) {
+func TestOwnershipWaitsForCrashedMembersLeases(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	own, gained := c.hashOf(all[0]), c.hashOf(all[1], all[0])
 	all[1].dead = true
@@ -25,7 +25,7 @@ func TestOwnershipLeasesOfAMemberCountFromItsFirstRefusal(t *testing.T) {
 	c.until("its keys are taken over", 4*step, orders(all[0], c.hashOf(all[1])))
 }
 
-func TestOwnershipRoundWaitsForTheLeasesOfAMemberThatCrashed(t *testing.T) {
+func TestOwnershipRoundWaitsForCrashedMembersLeases(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].dead = true
 	joiner := c.start()
@@ -35,7 +35,7 @@ func TestOwnershipRoundWaitsForTheLeasesOfAMemberThatCrashed(t *testing.T) {
 	c.until("it writes them", 4*step, orders(joiner, taken))
 }
 
-func TestOwnershipProcessWhoseAddressAnotherOneHasMayHaveGrantedLeases(t *testing.T) {
+func TestOwnershipWaitsForLeasesDespiteAddressReuse(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].stopped = true
 	next := c.start()
@@ -46,13 +46,14 @@ func TestOwnershipProcessWhoseAddressAnotherOneHasMayHaveGrantedLeases(t *testin
 	c.until("its keys are taken over", step, orders(all[0], gained))
 }
 
-func TestOwnershipNobodyWaitsForTheLeasesOfAMemberThatLeftInOrder(t *testing.T) {
+func TestOwnershipSkipsLeasesOfGracefulLeaver(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.leave(all[1], all[0], all[2])
 	c.never("its keys wait", term, not(orders(all[0], c.hashOf(all[1], all[0]))))
 }
 
-func TestOwnershipLeaverThatDiesBeforeItHasConfirmedMayHaveGrantedLeases(t *testing.T) {
+// The leaver dies before it has confirmed.
+func TestOwnershipWaitsForLeasesOfCrashedLeaver(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].OnRing, all[1].dead = false, true
 	c.show(all, all[0])
@@ -60,7 +61,8 @@ func TestOwnershipLeaverThatDiesBeforeItHasConfirmedMayHaveGrantedLeases(t *test
 	c.never("its keys do not wait", lease-step, orders(all[0], c.hashOf(all[1])))
 }
 
-func TestOwnershipLeasesOfASilentMemberHaveEndedWhenItIsLeftOut(t *testing.T) {
+// The member is unresponsive.
+func TestOwnershipLeasesEndBeforeMemberIsLeftOut(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].stopped = true
 	c.show(nil, all[0])

@@ -4,7 +4,8 @@ import "testing"
 
 func hasLeft() bool { return true }
 
-func TestOwnershipNobodyWaitsForTheLeasesOfAMemberThatHasLeftBeforeItCouldConfirm(t *testing.T) {
+// The member has left before it could confirm.
+func TestOwnershipSkipsLeasesOfUnconfirmedLeaver(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	leaver, hash := all[2], c.hashOf(all[2], all[0])
 	leaver.HasLeft = hasLeft
@@ -14,7 +15,7 @@ func TestOwnershipNobodyWaitsForTheLeasesOfAMemberThatHasLeftBeforeItCouldConfir
 	c.until("its keys are written", 2*step, orders(all[0], hash))
 }
 
-func TestOwnershipJoinerDoesNotWaitForAMemberThatAnotherOneHasSeenLeave(t *testing.T) {
+func TestOwnershipJoinerSkipsLeaverReportedByPeer(t *testing.T) {
 	for _, joinerKnowsIt := range []bool{false, true} {
 		c, all := newLendingCluster(t, 3)
 		informed, late, leaver := all[0], all[1], all[2]
@@ -32,7 +33,7 @@ func TestOwnershipJoinerDoesNotWaitForAMemberThatAnotherOneHasSeenLeave(t *testi
 	}
 }
 
-func TestOwnershipLateMessageOfAMemberThatHasLeftDoesNotBringItBack(t *testing.T) {
+func TestOwnershipLateMessageDoesNotReviveLeaver(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	leaver, hash := all[1], c.hashOf(all[1], all[0])
 	leaver.HasLeft = hasLeft
@@ -42,7 +43,8 @@ func TestOwnershipLateMessageOfAMemberThatHasLeftDoesNotBringItBack(t *testing.T
 	c.never("it is expected back", term, func() bool { return all[0].Audience(c.now).NeedsSecondJournal(hash) })
 }
 
-func TestOwnershipNoHandoffWaitsForTheJournalOfAMemberWhoseAddressIsUnknown(t *testing.T) {
+// No handoff waits for the journal of a member whose address is unknown.
+func TestOwnershipHandoffSkipsJournalWithoutAddress(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	stranger, joiner := all[1], c.start()
 	c.show(c.members, all...)

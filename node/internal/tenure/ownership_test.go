@@ -57,7 +57,7 @@ func TestOwnershipOnlyTheKeysOfADepartedMemberWaitForIt(t *testing.T) {
 	c.until("the keys of a member that leaves are taken over", term/2, orders(all[0], gained))
 }
 
-func TestOwnershipHowLongAMemberIsWaitedFor(t *testing.T) {
+func TestOwnershipWaitDuration(t *testing.T) {
 	for name, test := range map[string]struct {
 		fault       func(*member)
 		least, most time.Duration
@@ -77,7 +77,7 @@ func TestOwnershipHowLongAMemberIsWaitedFor(t *testing.T) {
 	}
 }
 
-func TestOwnershipSilenceCountsOnlyWhileTheAskerRuns(t *testing.T) {
+func TestOwnershipTimeoutExcludesOwnPauses(t *testing.T) {
 	c, all := newCluster(t, 2)
 	all[1].stopped = true
 	c.show(nil, all[0])
@@ -99,7 +99,7 @@ func TestOwnershipAnswerCountsOnlyInItsRound(t *testing.T) {
 	c.never("both members order the writes of a key", 4*term, orders(all[0], 0))
 }
 
-func TestOwnershipMemberThatComesAndGoesDelaysNoOtherKey(t *testing.T) {
+func TestOwnershipFlappingMemberDelaysNoOtherKey(t *testing.T) {
 	c, all := newCluster(t, 3)
 	hash, round := c.hashOf(all[0]), all[0].AddGroup(c.now)
 	for i := 0; !all[0].MayOrder(round, hash); i++ {
@@ -172,7 +172,7 @@ func TestOwnershipMembersThatAreGoneAreForgotten(t *testing.T) {
 	}
 }
 
-func TestOwnershipNobodyWaitsForAProcessWhoseAddressAnotherOneHas(t *testing.T) {
+func TestOwnershipSkipsProcessAfterAddressReuse(t *testing.T) {
 	c, all := newCluster(t, 2)
 	all[1].stopped = true
 	c.show(nil, all[0])
@@ -184,7 +184,7 @@ func TestOwnershipNobodyWaitsForAProcessWhoseAddressAnotherOneHas(t *testing.T) 
 	}
 }
 
-func TestOwnershipMemberThatNobodyReachesWaitsForNobodyToFetchItsJournal(t *testing.T) {
+func TestOwnershipUnreachedMemberAwaitsNoJournalFetch(t *testing.T) {
 	c, all := newCluster(t, 2)
 	c.replace(all[1], all[0])
 	all[1].stopped, all[0].deafTo[all[1].ID] = false, true
@@ -205,7 +205,7 @@ func TestQuestionsBackOff(t *testing.T) {
 	}
 }
 
-func TestQuestionsMemberThatIsPausedAgainAndAgainKeepsItsBudget(t *testing.T) {
+func TestQuestionsStayInBudgetAcrossRepeatedPauses(t *testing.T) {
 	testenv.SkipUnderRace(t, "it has one goroutine")
 	c, all := newCluster(t, testenv.Size(40, 100))
 	pauseFor := func(d time.Duration) {
@@ -276,7 +276,7 @@ func TestOwnershipJoinerLoadsOnceAllHaveConfirmed(t *testing.T) {
 	c.until("it loads", term/2, loads(joiner, 0))
 }
 
-func TestOwnershipHowLongALoadWaitsForTheLastOwner(t *testing.T) {
+func TestOwnershipLoadWaitDuration(t *testing.T) {
 	for name, test := range map[string]struct {
 		fault       func(owner, asker *member)
 		least, most time.Duration
@@ -302,14 +302,14 @@ func TestOwnershipHowLongALoadWaitsForTheLastOwner(t *testing.T) {
 	}
 }
 
-func TestOwnershipNoLoadWaitsForAMemberThatGossipTakesForDead(t *testing.T) {
+func TestOwnershipLoadSkipsMemberDeclaredDead(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].stopped = true
 	c.show(nil, all[0])
 	c.never("a load waits", 3*term, not(loads(all[0], c.hashOf(all[1]))))
 }
 
-func TestOwnershipNoLoadWaitsIfAllAreToldOfAllWrites(t *testing.T) {
+func TestOwnershipLoadDoesNotWaitInBroadcastMode(t *testing.T) {
 	c, _ := newCluster(t, 2)
 	joiner := c.start()
 	if c.show(c.members, c.members...); !joiner.MayLoad(0, 0) {
@@ -318,7 +318,7 @@ func TestOwnershipNoLoadWaitsIfAllAreToldOfAllWrites(t *testing.T) {
 }
 
 // The new process refuses questions for the old one, which therefore only seems silent.
-func TestOwnershipNobodyWaitsForACrashedProcessWhoseAddressAnotherOneHas(t *testing.T) {
+func TestOwnershipSkipsCrashedProcessAtReusedAddress(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[1].dead = true
 	all[0].Miss(all[1].ID, c.now)

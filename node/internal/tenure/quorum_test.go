@@ -66,7 +66,7 @@ func startBypass(t *testing.T) (recipient, writer *voter) {
 	return recipient, writer
 }
 
-func TestQuorumAWriteDoesNotWaitForTheConfirmationThatItDelays(t *testing.T) {
+func TestQuorumWriteSkipsConfirmationItDelays(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		recipient, writer := startBypass(t)
 		began := time.Now()
@@ -86,7 +86,8 @@ func TestQuorumAWriteDoesNotWaitForTheConfirmationThatItDelays(t *testing.T) {
 	})
 }
 
-func TestQuorumAWriteWaitsForABypassedMemberWhoseWritesEndSoon(t *testing.T) {
+// The writes of that member end soon.
+func TestQuorumWriteWaitsBrieflyForBypassedMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		recipient, writer := startBypass(t)
 		time.AfterFunc(quorumTerm/5, writer.Begin().End)

@@ -13,7 +13,7 @@ func (c *cluster) tells(owner, m *member) func() bool {
 
 func not(is func() bool) func() bool { return func() bool { return !is() } }
 
-func TestStraysJoinerTellsTheMembersThatHoldValuesUntilTheirStraysAreGone(t *testing.T) {
+func TestStraysHoldersGetJoinersWritesUntilCleared(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	all[0].Holds = true
 	all[1].Write()()
@@ -31,7 +31,7 @@ func TestStraysJoinerTellsTheMembersThatHoldValuesUntilTheirStraysAreGone(t *tes
 	}
 }
 
-func TestStraysWriteThatIsRunningMayLeaveAStray(t *testing.T) {
+func TestStraysMayResultFromRunningWrite(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	end, joiner := all[0].Write(), c.start()
 	c.show(c.members, c.members...)
@@ -41,7 +41,7 @@ func TestStraysWriteThatIsRunningMayLeaveAStray(t *testing.T) {
 	}
 }
 
-func TestStraysNobodyHasStraysIfAllAreToldOfAllWrites(t *testing.T) {
+func TestStraysDoNotExistInBroadcastMode(t *testing.T) {
 	c, all := newCluster(t, 2)
 	all[0].Holds = true
 	if got := c.join(all...).Audience(c.now).Strays; len(got) > 0 {
@@ -49,7 +49,8 @@ func TestStraysNobodyHasStraysIfAllAreToldOfAllWrites(t *testing.T) {
 	}
 }
 
-func TestStraysMemberIsToldUntilItHasSaidInARoundWhetherItHasStrays(t *testing.T) {
+// It must say in a round whether it has strays.
+func TestStraysMemberGetsWritesUntilItReports(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	all[2].stopped = true
 	c.wake(all[0], c.now.Add(-term))
@@ -60,7 +61,7 @@ func TestStraysMemberIsToldUntilItHasSaidInARoundWhetherItHasStrays(t *testing.T
 }
 
 // The member goes on as the owner of keys that the other one has taken over.
-func TestStraysMemberThatWasTakenForDeadTellsThoseThatActedInItsPlace(t *testing.T) {
+func TestStraysFalselyDeadMemberNotifiesSuccessors(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.show(without(all, all[1]), all[0])
 	c.until("it tells the member", 3*step, c.tells(all[1], all[0]))
@@ -71,7 +72,7 @@ func TestStraysMemberThatWasTakenForDeadTellsThoseThatActedInItsPlace(t *testing
 	c.until("it stops telling", term, not(c.tells(all[1], all[0])))
 }
 
-func TestStraysMemberThatAnnouncesAStrayGetsTheWritesSinceThen(t *testing.T) {
+func TestStraysAnnouncementFetchesLaterWrites(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.now
 	all[1].deafTo[all[0].ID] = true
@@ -85,7 +86,7 @@ func TestStraysMemberThatAnnouncesAStrayGetsTheWritesSinceThen(t *testing.T) {
 	}
 }
 
-func TestStraysWritesSinceAStrayAreSentTogetherWithLaterOnesThatWereMissed(t *testing.T) {
+func TestStraysJournalIncludesLaterMissedWrites(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	began := c.now
 	all[1].deafTo[all[0].ID] = true
@@ -97,7 +98,7 @@ func TestStraysWritesSinceAStrayAreSentTogetherWithLaterOnesThatWereMissed(t *te
 	c.wantJournal(all[0], all[1], began)
 }
 
-func TestStraysSweepClearsNoStrayThatWasAnnouncedMeanwhile(t *testing.T) {
+func TestStraysSweepKeepsConcurrentAnnouncement(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[0].AnnounceStrays(all[1].ID, c.now)
 	c.run(term)
@@ -124,7 +125,7 @@ func TestStraysMessageThatWasOvertakenClearsNoStrays(t *testing.T) {
 	}
 }
 
-func TestStraysThatAreAnnouncedDuringAQuestionNeedAnotherOne(t *testing.T) {
+func TestStraysAnnouncedMidQuestionNeedAnother(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	all[0].AddGroup(c.now)
 	c.step()
@@ -132,7 +133,8 @@ func TestStraysThatAreAnnouncedDuringAQuestionNeedAnotherOne(t *testing.T) {
 	c.until("it is told of writes", term/2, c.tells(all[1], all[0]))
 }
 
-func TestStraysOnlyTheKeysOfAMemberThatMayReturnNeedASecondJournal(t *testing.T) {
+// Only the keys of a member that may return need one.
+func TestStraysSecondJournalIsOnlyForAbsentMembers(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	own, gained := c.hashOf(all[1]), c.hashOf(all[0], all[1])
 	needs := func(hash uint64) bool { return all[1].Audience(c.now).NeedsSecondJournal(hash) }
@@ -159,7 +161,7 @@ func TestStraysJoinerHearsWhoseKeysNeedASecondJournal(t *testing.T) {
 	}
 }
 
-func TestStraysAudienceIsMadeAnewOnlyIfItChanges(t *testing.T) {
+func TestStraysAudienceIsRebuiltOnlyOnChange(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	c.replace(all[0], all[1:]...)
 	before := all[1].Audience(c.now)

@@ -42,7 +42,7 @@ func (s emptyStore) IsEmpty() bool {
 	return true
 }
 
-func TestOwnershipSettledMemberBeginsAWriteWithoutALockOrAnAllocation(t *testing.T) {
+func TestOwnershipSettledWriteNeedsNoLockOrAllocation(t *testing.T) {
 	n, c := settledGroup(t, emptyStore{})
 	defer n.Lock()()
 	allocs := testing.AllocsPerRun(100, func() {

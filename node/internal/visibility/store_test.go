@@ -50,7 +50,7 @@ func uses(s *visibility.Store, key string) string {
 	return fmt.Sprintf("served %v, fresh %v, handed over %v, revalidated %v", served, fresh, v.Visible, revalidated)
 }
 
-func TestAStaleValueIsServedAndHandedOver(t *testing.T) {
+func TestStaleValueIsServedAndHandedOff(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, clock := newStore(t)
 		e := s.Expiry.Outcome(keystate.Answer{Data: []byte("v"), TTL: time.Second}, lru.Owned).Keep
@@ -83,7 +83,7 @@ func TestTheEntriesOfARemovedPrefixAreHidden(t *testing.T) {
 }
 
 // The heartbeat or the journal that ends the hiding skips an entry that has expired meanwhile.
-func TestALongReadFindsNoEntryThatHasExpiredBeforeAReveal(t *testing.T) {
+func TestLongReadSkipsEntriesExpiredBeforeReveal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s, _ := newStore(t)
 		s.Raw.Set("b", lru.Entry{Kind: lru.Hot, TTL: time.Second})

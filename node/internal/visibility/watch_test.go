@@ -83,7 +83,7 @@ func TestAWatchEndsWhenAGetWouldMiss(t *testing.T) {
 	}
 }
 
-func TestAWatchEndsWithAValueThatExpiresSoonerThanTheOneItReplaced(t *testing.T) {
+func TestWatchEndsWithShorterLivedReplacement(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := newWatched(t)
 		s.set("a", "v", 0)

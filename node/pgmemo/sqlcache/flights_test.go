@@ -8,7 +8,7 @@ import (
 	"time"
 )
 
-func TestFewCallersRepeatASlowLoadAndAHungOneStopsNone(t *testing.T) {
+func TestSlowOrHungLoadIsRetriedByFewCallers(t *testing.T) {
 	for _, test := range []struct {
 		first, others time.Duration // the times of the loads
 		loads         int32

@@ -138,7 +138,7 @@ func testUnsplit(t *testing.T, dsn string) {
 	}
 }
 
-func TestALayoutThatDoesNotPayIsSuspendedForAMinute(t *testing.T) {
+func TestUnprofitableLayoutIsSuspendedForMinute(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		paying, losing := sqlcache.BudgetAfter(5000, 5000), sqlcache.BudgetAfter(5000, 0)
 		before := losing()

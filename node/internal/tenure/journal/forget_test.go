@@ -37,7 +37,7 @@ func dropped(drops func(string) bool, name string, count int) (n int) {
 	return n
 }
 
-func TestJournalWhatAMemberDropsGrowsWithWhatItHasMissed(t *testing.T) {
+func TestJournalDropsAreProportionalToMissedWrites(t *testing.T) {
 	const sessions, product = 1000, "product:0000000000:"
 	for missed, most := range map[int]int{12_000: 0, 25_000: 0, 120_000: 50, 400_000: 350, 1_200_000: 870} {
 		if missed > 25_000 && !testenv.IsLong() {
@@ -61,7 +61,7 @@ func TestJournalWhatAMemberDropsGrowsWithWhatItHasMissed(t *testing.T) {
 	}
 }
 
-func TestJournalLongAbsenceOfOneMemberCostsTheNextOneLittle(t *testing.T) {
+func TestJournalLongAbsenceBarelyAffectsNextOne(t *testing.T) {
 	w := writer{Probe: journal.NewProbe(journal.BytesFor(1<<20), born)}
 	w.SetAway(second(1), second(1))
 	w.writeMany("before", 200_000)
@@ -73,7 +73,7 @@ func TestJournalLongAbsenceOfOneMemberCostsTheNextOneLittle(t *testing.T) {
 	}
 }
 
-func TestJournalAnswerWithoutRoomForTheWritesHasTheirKeys(t *testing.T) {
+func TestJournalOversizedReplyFallsBackToKeys(t *testing.T) {
 	w := writer{Probe: journal.NewProbe(1<<20, born)}
 	w.writeMany("missed", 10_000)
 	drops := w.Drops(born, 50_000)

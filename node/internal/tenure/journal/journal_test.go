@@ -35,7 +35,7 @@ func TestJournalReturnsTheWritesFromATimeOn(t *testing.T) {
 	}
 }
 
-func TestJournalTellsWhatItHasLost(t *testing.T) {
+func TestJournalReportsLostWrites(t *testing.T) {
 	const most, count = 100_000, 50_000
 	l := filled(most, count)
 	if l.Bytes() > most {
@@ -52,7 +52,7 @@ func TestJournalTellsWhatItHasLost(t *testing.T) {
 	}
 }
 
-func TestJournalKeysThatAreWrittenAllTheTimeDoNotFillAJournal(t *testing.T) {
+func TestJournalIsNotFilledByHotKeys(t *testing.T) {
 	const keys, count = 1000, 100_000
 	l := journal.NewProbe(1<<20, born)
 	for i := range count {
@@ -65,7 +65,7 @@ func TestJournalKeysThatAreWrittenAllTheTimeDoNotFillAJournal(t *testing.T) {
 	}
 }
 
-func TestJournalReservesWhatItTakesBeyondTheSmallestSize(t *testing.T) {
+func TestJournalReservesMemoryBeyondMinimum(t *testing.T) {
 	smallest := journal.BytesFor(0)
 	for _, most := range []int{smallest, journal.BytesFor(1 << 20), journal.BytesFor(16 << 20)} {
 		l := journal.NewProbe(most, born)

@@ -139,7 +139,7 @@ type looped struct {
 
 func (looped) MarshalJSON() ([]byte, error) { return []byte("{}"), nil }
 
-func TestACycleBehindAnEncodingOfItsOwnEndsTheWalk(t *testing.T) {
+func TestCycleBehindCustomEncodingEndsWalk(t *testing.T) {
 	l := &looped{At: time.Now()}
 	l.Left, l.Right = l, l
 	codec := exactjson.New[*looped]()

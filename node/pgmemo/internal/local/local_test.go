@@ -121,7 +121,7 @@ func TestSteadyHitsShareFewPollsUnlessTheyAreStrict(t *testing.T) {
 	}
 }
 
-func TestAnUnreachableInstanceStopsDelayingWritesAndComesBack(t *testing.T) {
+func TestUnreachableInstanceIsBypassedAndRejoins(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t, 2)
 		writer, reader := w.instances[0], w.instances[1]
@@ -188,7 +188,7 @@ func TestAResultOutlastsAnyNumberOfOtherChanges(t *testing.T) {
 	})
 }
 
-func TestReceivedResultsEvictNoneThatAnInstanceUses(t *testing.T) {
+func TestReceivedResultsEvictNoneInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const maxBytes = 10_000
 		w := newWorld(t, 2, func(cfg *local.Config) { cfg.MaxBytes = maxBytes })

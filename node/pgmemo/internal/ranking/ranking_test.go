@@ -10,7 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/ranking"
 )
 
-func TestAListIsReusedForAHundredTimesAsLongAsItTook(t *testing.T) {
+func TestListIsReusedForHundredTimesItsCost(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var list ranking.List[int]
 		calls := 0
