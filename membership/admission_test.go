@@ -149,7 +149,7 @@ func TestClustersDoNotMergeThroughATunnel(t *testing.T) {
 	})
 }
 
-func TestClustersDoNotMergeThroughACopyOfTheAdvertisedAddress(t *testing.T) {
+func TestClustersDoNotMergeOnDuplicateAdvertise(t *testing.T) {
 	t.Parallel()
 	simulate(t, 0, func(s *simulation) {
 		s.startProduction()
@@ -207,7 +207,7 @@ func TestARestartedMemberThatCannotJoinIsFound(t *testing.T) {
 	}
 }
 
-func TestAPartitionHealsAfterAllMembersOfOneSideHaveRestarted(t *testing.T) {
+func TestPartitionHealsAfterOneSideRestarts(t *testing.T) {
 	t.Parallel()
 	simulate(t, 0, func(s *simulation) {
 		for i := range 5 {
@@ -287,7 +287,8 @@ func TestAMemberOfAnEarlierReleaseGetsNoEnvelopes(t *testing.T) {
 	eventually(t, "it hears of a further member", func() bool { return old.NumMembers() == 3 })
 }
 
-func TestEnvelopesAreForTheLatestRunOfAMemberInAnyOrderOfAnnouncements(t *testing.T) {
+// The announcements may arrive in any order.
+func TestEnvelopesTargetLatestRunOfMember(t *testing.T) {
 	previous := membership.Member{Name: "a", GossipAddr: "10.0.0.1:7946", Boot: 1, Process: 100}
 	present := previous
 	present.Boot, present.Process = 2, 200

@@ -87,7 +87,7 @@ func TestARestartAfterLeaveIsBackAtTheSameAddress(t *testing.T) {
 	agree(t, all[0], all[1], again)
 }
 
-func TestAKilledMembersNameIsGoodAtANewAddress(t *testing.T) {
+func TestKilledMembersNameIsReusableAtNewAddress(t *testing.T) {
 	t.Parallel()
 	all := startJoined(t, "a", "b", "c")
 	closeCluster(t, all[2])
@@ -97,7 +97,7 @@ func TestAKilledMembersNameIsGoodAtANewAddress(t *testing.T) {
 	agree(t, all[0], all[1], again)
 }
 
-func TestALeftMembersNameIsGoodAtANewAddress(t *testing.T) {
+func TestLeftMembersNameIsReusableAtNewAddress(t *testing.T) {
 	t.Parallel()
 	all := startJoined(t, "a", "b", "c")
 	if err := all[2].Leave(deadline(t)); err != nil {
@@ -108,7 +108,7 @@ func TestALeftMembersNameIsGoodAtANewAddress(t *testing.T) {
 	agree(t, all[0], all[1], again)
 }
 
-func TestAnAddressIsGoodForANewName(t *testing.T) {
+func TestAddressIsReusableWithNewName(t *testing.T) {
 	t.Parallel()
 	all := startJoined(t, "a", "b", "c")
 	addr := all[2].Self().GossipAddr
@@ -141,7 +141,7 @@ func TestCallsAfterCloseSayClosed(t *testing.T) {
 	}
 }
 
-func TestCloseMayRunBesideEverything(t *testing.T) {
+func TestCloseIsSafeConcurrently(t *testing.T) {
 	t.Parallel()
 	silent := silentAddr(t)
 	for range 5 {

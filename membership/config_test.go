@@ -66,7 +66,7 @@ func TestStartRefusesBadConfiguration(t *testing.T) {
 	}
 }
 
-func TestStartTakesTheLongestOfEverything(t *testing.T) {
+func TestStartAcceptsMaximumFieldSizes(t *testing.T) {
 	t.Parallel()
 	cfg := config(strings.Repeat("n", membership.MaxNameBytes))
 	cfg.Zone = strings.Repeat("z", membership.MaxZoneBytes)

@@ -161,7 +161,7 @@ func TestForeignHTTPAddressesAreAcceptedWhereAllowed(t *testing.T) {
 	agree(t, a, b)
 }
 
-func TestPacketsThatNoMemberSendsAreDropped(t *testing.T) {
+func TestInvalidPacketsAreDropped(t *testing.T) {
 	t.Parallel()
 	all := startJoined(t, "a", "b")
 	conn, err := net.Dial("udp", all[0].Self().GossipAddr)
@@ -182,7 +182,7 @@ func TestPacketsThatNoMemberSendsAreDropped(t *testing.T) {
 }
 
 // The filter leaves this check to memberlist, which panics in releases before 0.7.
-func TestAnExchangeAboutAMemberWithTooFewVersionsIsIgnored(t *testing.T) {
+func TestExchangeWithTooFewVersionsIsIgnored(t *testing.T) {
 	t.Parallel()
 	all := startJoined(t, "a", "b")
 	conn, err := net.Dial("tcp", all[0].Self().GossipAddr)
@@ -251,7 +251,7 @@ func TestMembersAreLimited(t *testing.T) {
 
 // Without a key, anybody can ask a member to send packets to any address. That must not be of use
 // to flood the address.
-func TestAStrangerCannotHaveAMemberFloodOthers(t *testing.T) {
+func TestOutsiderCannotTriggerPacketFlood(t *testing.T) {
 	t.Parallel()
 	victim := netip.MustParseAddrPort("10.9.0.2:53")
 	addr := victim.Addr().As4()
@@ -294,7 +294,7 @@ func repeated(message []byte, times int) (all [][]byte) {
 }
 
 // Nor may a stranger use a member to keep other members busy.
-func TestAStrangerCannotHaveAMemberConnectToOthersAgainAndAgain(t *testing.T) {
+func TestOutsiderCannotTriggerRepeatedConnections(t *testing.T) {
 	t.Parallel()
 	simulate(t, 0, func(s *simulation) {
 		var connected atomic.Int64

@@ -70,7 +70,7 @@ func TestARaisedEpochIsHeardByAll(t *testing.T) {
 	}
 }
 
-func TestAMemberThatWasAwayHearsOfEpochs(t *testing.T) {
+func TestReturningMemberLearnsEpochs(t *testing.T) {
 	t.Parallel()
 	all := startJoined(t, "a", "b")
 	raise(t, all[0], "users", 3)

@@ -9,7 +9,8 @@ import (
 )
 
 // The name of a headless service does not resolve before its first pod has started.
-func TestIsolationOfAFirstMemberEndsWhenItsSeedResolvesToItself(t *testing.T) {
+// The isolated member is the first of its cluster.
+func TestIsolationEndsWhenSeedResolvesToSelf(t *testing.T) {
 	t.Parallel()
 	const name = "members.isolation.test"
 	c := start(t, memberAt(simnet.New(simnet.Config{}), addrOf(1)))

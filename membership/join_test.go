@@ -31,7 +31,7 @@ func TestJoinTriesAllSeedsAndAddresses(t *testing.T) {
 	agree(t, a, b, c)
 }
 
-func TestASeedThatIsNotThereYetIsJoinedWhenItAppears(t *testing.T) {
+func TestJoinRetriesUntilSeedAppears(t *testing.T) {
 	t.Parallel()
 	addr := freeAddr()
 	a := start(t, config("a"))
@@ -103,7 +103,7 @@ func TestJoinReturnsWhenItsContextEnds(t *testing.T) {
 	}
 }
 
-func TestAttemptsThatNobodyWaitsForHoldUpNoOthers(t *testing.T) {
+func TestAbandonedJoinAttemptsBlockNoOthers(t *testing.T) {
 	t.Parallel()
 	simulate(t, 0, func(s *simulation) {
 		s.listen(0)
@@ -126,7 +126,7 @@ func TestAttemptsThatNobodyWaitsForHoldUpNoOthers(t *testing.T) {
 	})
 }
 
-func TestASeedThatSpeaksHTTPIsToldFromOneThatDoesNotAnswer(t *testing.T) {
+func TestJoinDistinguishesHTTPSeedFromUnresponsive(t *testing.T) {
 	t.Parallel()
 	for name, serve := range map[string]func(http.Handler) *httptest.Server{
 		"HTTP": httptest.NewServer, "HTTPS": httptest.NewTLSServer,
@@ -152,7 +152,7 @@ func TestASeedThatSpeaksHTTPIsToldFromOneThatDoesNotAnswer(t *testing.T) {
 	}
 }
 
-func TestASeedThatSpeaksHTTPIsToldBesideOneThatIsSilent(t *testing.T) {
+func TestJoinReportsHTTPSeedBesideUnresponsiveOne(t *testing.T) {
 	t.Parallel()
 	server := httptest.NewServer(http.NotFoundHandler())
 	defer server.Close()

@@ -38,7 +38,7 @@ func TestAMemberIsSettledOnceAllOthersKnowIt(t *testing.T) {
 	})
 }
 
-func TestAMemberWaitsForNobodyForEver(t *testing.T) {
+func TestWaitForJoinAcksIsBounded(t *testing.T) {
 	t.Parallel()
 	simulate(t, 0, func(s *simulation) {
 		s.start(0)
@@ -67,7 +67,7 @@ func TestAMemberWaitsForNobodyForEver(t *testing.T) {
 // Package node relies on this: whatever a member sends to all, it reaches all that are settled.
 // Either the sender knows them, or another member that knows them, and forwards it to those that
 // joined recently.
-func TestWhoIsSettledIsReachedByAll(t *testing.T) {
+func TestBroadcastReachesSettledMembers(t *testing.T) {
 	t.Parallel()
 	for seed := range uint64(2) {
 		t.Run(fmt.Sprint("seed=", seed), func(t *testing.T) {

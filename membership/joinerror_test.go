@@ -39,7 +39,8 @@ func TestASeedLogsOnlyTheTrueCauseOfARejection(t *testing.T) {
 	}
 }
 
-func TestOtherProtocolsOnTheGossipPortAreNotBlamedOnSettings(t *testing.T) {
+// They arrive at the gossip port.
+func TestForeignProtocolsAreNotBlamedOnSettings(t *testing.T) {
 	t.Parallel()
 	for sent, want := range map[string]string{
 		"GET / HTTP/1.1\r\n\r\n":        "must use the HTTP port",

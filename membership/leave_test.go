@@ -15,7 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 )
 
-func TestALeaveIsSeenAndSaidToBeOne(t *testing.T) {
+func TestLeaveIsReportedAsLeave(t *testing.T) {
 	t.Parallel()
 	cfg, log := logged(steady("a"))
 	a, b := start(t, cfg), start(t, steady("b"))
@@ -34,7 +34,7 @@ func TestALeaveIsSeenAndSaidToBeOne(t *testing.T) {
 	}
 }
 
-func TestAKillIsSeenAndSaidToBeADeath(t *testing.T) {
+func TestKillIsReportedAsDeath(t *testing.T) {
 	t.Parallel()
 	cfg, log := logged(config("a"))
 	a, b, c := start(t, cfg), start(t, config("b")), start(t, config("c"))
@@ -50,7 +50,7 @@ func TestAKillIsSeenAndSaidToBeADeath(t *testing.T) {
 	}
 }
 
-func TestWhoLeavesIsToldFromWhoDiesThoughSnapshotsAreSkipped(t *testing.T) {
+func TestLeaveAndDeathStayDistinctIfSnapshotsSkip(t *testing.T) {
 	t.Parallel()
 	all := startJoined(t, "a", "b", "c", "d")
 	b := all[1].Self()
@@ -64,7 +64,7 @@ func TestWhoLeavesIsToldFromWhoDiesThoughSnapshotsAreSkipped(t *testing.T) {
 	}
 }
 
-func TestADrainIsSeenBeforeItReturnsMuchLater(t *testing.T) {
+func TestDrainIsVisibleBeforeItReturns(t *testing.T) {
 	t.Parallel()
 	all := startJoined(t, "a", "b", "c")
 	if err := all[2].Drain(deadline(t)); err != nil {
@@ -82,7 +82,7 @@ func TestADrainIsSeenBeforeItReturnsMuchLater(t *testing.T) {
 	}
 }
 
-func TestAloneNothingWaits(t *testing.T) {
+func TestLoneMemberDrainsAndLeavesAtOnce(t *testing.T) {
 	t.Parallel()
 	c := start(t, config("a"))
 	ctx, cancel := context.WithCancel(context.Background())
@@ -128,7 +128,7 @@ func TestCloseInterruptsADrain(t *testing.T) {
 }
 
 // Two departures in full packets may overwrite each other in the queue of memberlist.
-func TestNoneOfManyMembersThatLeaveAtOnceHangs(t *testing.T) {
+func TestConcurrentLeavesDoNotHang(t *testing.T) {
 	const size, staying = 24, 4
 	for range testenv.Size(1, 3) {
 		simulate(t, 0, func(s *simulation) {
@@ -159,7 +159,7 @@ func TestNoneOfManyMembersThatLeaveAtOnceHangs(t *testing.T) {
 	}
 }
 
-func TestAMemberThatDiesAfterItsDrainHasNotLeft(t *testing.T) {
+func TestDeathAfterDrainIsNotALeave(t *testing.T) {
 	simulate(t, 0, func(s *simulation) {
 		s.listen(1)
 		s.start(2, 1)

@@ -67,7 +67,7 @@ func (w blockedWriter) Write(p []byte) (int, error) {
 }
 
 // This test uses real time, because simulated time would stand still if a lock were held.
-func TestALogThatNobodyReadsStopsNeitherGossipNorClose(t *testing.T) {
+func TestBlockedLogStopsNeitherGossipNorClose(t *testing.T) {
 	t.Parallel()
 	cfg, blocked := steady("a"), make(blockedWriter)
 	cfg.Logger = zerolog.New(blocked) // with the debug lines of memberlist
@@ -110,7 +110,7 @@ func TestAFloodOfPacketsCausesFewLogLines(t *testing.T) {
 	}
 }
 
-func TestLogLinesThatAreLeftOutAreCounted(t *testing.T) {
+func TestSuppressedLogLinesAreCounted(t *testing.T) {
 	t.Parallel()
 	lines, counted := logsUnder(t, 2, func(i int) []byte { return fmt.Appendf([]byte("\xf4\x08"), "%08d\x00", i%50) })
 	var written, left uint64
@@ -132,7 +132,7 @@ func TestLogLinesThatAreLeftOutAreCounted(t *testing.T) {
 }
 
 // A log may be read on a terminal, which interprets control characters.
-func TestWhatStrangersSendIsLoggedAsShortText(t *testing.T) {
+func TestForeignInputIsLoggedAsShortText(t *testing.T) {
 	t.Parallel()
 	nasty := strings.Repeat("\x1b[2J\n\u202e\x00\xff", 25)
 	for name, packet := range map[string][]byte{

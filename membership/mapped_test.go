@@ -111,7 +111,7 @@ func (c *containers) startCluster() {
 	c.ringIs(3*time.Second, 0, 1, 2)
 }
 
-func TestMappedPortsFormAClusterThatFindsARestartedMember(t *testing.T) {
+func TestMappedPortsClusterFindsRestartedMember(t *testing.T) {
 	onEachLayout(t, func(c *containers) {
 		c.startCluster()
 		if got := c.members[1].Self().GossipAddr; got != c.published(1).String() {
@@ -142,7 +142,7 @@ func TestMappedPortsUseTunnelsOnlyWhileUDPIsNotMapped(t *testing.T) {
 	})
 }
 
-func TestMappedPortsThatAreNotAdvertisedFailJoin(t *testing.T) {
+func TestUnadvertisedMappedPortsFailJoin(t *testing.T) {
 	onEachLayout(t, func(c *containers) {
 		c.start(0)
 		c.start(1)
@@ -152,7 +152,7 @@ func TestMappedPortsThatAreNotAdvertisedFailJoin(t *testing.T) {
 	})
 }
 
-func TestMappedPortsThatAreNotAdvertisedAreLoggedIfTheSeedStartsLater(t *testing.T) {
+func TestUnadvertisedMappedPortsAreLoggedWithLateSeed(t *testing.T) {
 	onEachLayout(t, func(c *containers) {
 		c.start(1)
 		if err := c.join(c.t.Context(), 1, 1, 0); err == nil {
@@ -166,7 +166,7 @@ func TestMappedPortsThatAreNotAdvertisedAreLoggedIfTheSeedStartsLater(t *testing
 	})
 }
 
-func TestMappedPortThatIsNotAdvertisedIsLoggedInACluster(t *testing.T) {
+func TestUnadvertisedMappedPortIsLoggedInCluster(t *testing.T) {
 	onEachLayout(t, func(c *containers) {
 		c.startCluster()
 		c.knowsPort = false
@@ -183,7 +183,7 @@ func TestMappedPortThatIsNotAdvertisedIsLoggedInACluster(t *testing.T) {
 }
 
 // The seed's address is that of a load balancer, and both members advertise the right one.
-func TestJoinThroughAnAddressThatNobodyAdvertisesSucceeds(t *testing.T) {
+func TestJoinThroughUnadvertisedAddressSucceeds(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		r.refuses(func(int, netip.Addr) bool { return true }) // so that no ring forms yet

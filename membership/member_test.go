@@ -48,7 +48,7 @@ func TestMetadataOnTheWire(t *testing.T) {
 	}
 }
 
-func TestMetadataComesBackAsItWent(t *testing.T) {
+func TestMetadataRoundTrips(t *testing.T) {
 	meta, err := membership.EncodeMeta(pinned)
 	if err != nil {
 		t.Fatal(err)
@@ -103,7 +103,7 @@ func TestAMappedHTTPAddressIsTheGossipAddress(t *testing.T) {
 	}
 }
 
-func TestWhatOthersSayIsChecked(t *testing.T) {
+func TestPeerMetadataIsValidated(t *testing.T) {
 	type said struct {
 		name    string
 		ip      []byte

@@ -309,7 +309,7 @@ func TestSlowMembersAgreeAgain(t *testing.T) {
 }
 
 // A member may be taken for dead at its first stop, because nobody knows of any lag yet.
-func TestMembersThatAreStoppedAtRandomStayOnTheRing(t *testing.T) {
+func TestRandomlyPausedMembersStayOnRing(t *testing.T) {
 	t.Parallel()
 	simulateFleet(t, 12, func(c *fleet) {
 		var stopping sync.WaitGroup
@@ -346,7 +346,7 @@ func TestMembersThatAllPauseStayOnTheRing(t *testing.T) {
 	})
 }
 
-func TestAMemberThatHangsIsNoticedSoonAfterTheLagHasEnded(t *testing.T) {
+func TestHungMemberIsDetectedSoonAfterLag(t *testing.T) {
 	t.Parallel()
 	simulateFleet(t, 12, func(c *fleet) {
 		for _, m := range c.machines {
@@ -359,7 +359,7 @@ func TestAMemberThatHangsIsNoticedSoonAfterTheLagHasEnded(t *testing.T) {
 }
 
 // A member gets no answer from half of the others, which still count as alive.
-func TestSilentMembersGetFewTunnelsWhileUDPWorks(t *testing.T) {
+func TestUnresponsiveMembersGetFewTunnelsIfUDPWorks(t *testing.T) {
 	t.Parallel()
 	simulateFleet(t, 20, func(c *fleet) {
 		for i := 10; i < 20; i++ {

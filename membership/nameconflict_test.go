@@ -19,7 +19,7 @@ func holder(c *membership.Cluster) (membership.Member, bool) {
 	return m, c.Snapshot().NameTaken
 }
 
-func TestTheNewerOfTwoLiveMembersOfOneNameLearnsIt(t *testing.T) {
+func TestNameConflictIsReportedToNewerMember(t *testing.T) {
 	t.Parallel()
 	all := startJoinedAs(t, steady, "a", "b", "c")
 	var versions []uint64
@@ -66,7 +66,7 @@ func TestANameIsFreeOnceItsHolderIsGone(t *testing.T) {
 	}
 }
 
-func TestOfTwoMembersAloneTheOlderKeepsTheName(t *testing.T) {
+func TestNameConflictOfTwoMembersKeepsOlder(t *testing.T) {
 	t.Parallel()
 	for name, joins := range map[string]func(older, newer *membership.Cluster) (*membership.Cluster, string){
 		"the newer joins": func(older, newer *membership.Cluster) (*membership.Cluster, string) {
@@ -97,7 +97,7 @@ func TestOfTwoMembersAloneTheOlderKeepsTheName(t *testing.T) {
 
 // Each side of the partition keeps its own member of that name, and the newer one learns that it
 // came second. Neither is settled, because some members do not know it.
-func TestOfOneNameOnBothSidesOfAPartitionTheOlderIsLeftInTheEnd(t *testing.T) {
+func TestNameConflictAcrossPartitionKeepsOlder(t *testing.T) {
 	t.Parallel()
 	simulate(t, 0, func(s *simulation) {
 		for i := range 5 {
@@ -125,7 +125,7 @@ func TestOfOneNameOnBothSidesOfAPartitionTheOlderIsLeftInTheEnd(t *testing.T) {
 	})
 }
 
-func TestAMemberAtAnothersAddressHarmsNobody(t *testing.T) {
+func TestAddressConflictHarmsNoMember(t *testing.T) {
 	t.Parallel()
 	for name, called := range map[string]string{"under its own name": "m9", "under the same name": "m0"} {
 		t.Run(name, func(t *testing.T) {
@@ -160,7 +160,7 @@ func testCopied(t *testing.T, name string) {
 }
 
 // A member finds out who has its address by connecting there. That one may be cut off at first.
-func TestAMemberAtAnothersAddressFindsThatOneOnceItAnswers(t *testing.T) {
+func TestAddressConflictFindsHolderOnceItAnswers(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		for i := range 3 {
@@ -187,7 +187,7 @@ func TestAMemberAtAnothersAddressFindsThatOneOnceItAnswers(t *testing.T) {
 }
 
 // Members that know only the other one must not take it for the one that they look for.
-func TestAMemberIsLookedForThoughAnotherOneAdvertisesItsAddress(t *testing.T) {
+func TestAddressConflictDoesNotStopRejoin(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		r.startWith(1, meets0)
@@ -199,7 +199,8 @@ func TestAMemberIsLookedForThoughAnotherOneAdvertisesItsAddress(t *testing.T) {
 	})
 }
 
-func TestAMemberThatAdvertisesTheAddressOfItsOnlySeedJoinsThroughIt(t *testing.T) {
+// The member advertises the address of its only seed.
+func TestJoinWorksIfSeedAddressIsAlsoAdvertised(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		r.startWith(0, meets0, 0)
@@ -212,7 +213,7 @@ func TestAMemberThatAdvertisesTheAddressOfItsOnlySeedJoinsThroughIt(t *testing.T
 	})
 }
 
-func TestJoinFailsIfTheOnlyOtherMemberHasTheAdvertisedAddress(t *testing.T) {
+func TestJoinFailsIfOnlyPeerHasAdvertisedAddress(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		r.startWith(0, meets0, 0)

@@ -103,7 +103,7 @@ func watchMemory(ctx context.Context, tooMuch func()) (most func() uint64) {
 
 // Strangers that hold more streams than allowed, and send whatever they like, must not take much
 // memory or keep members out.
-func TestMembersExchangeStateWhileStrangersFloodThem(t *testing.T) {
+func TestStateExchangeSurvivesForeignFlood(t *testing.T) {
 	block := make([]byte, 32<<10)
 	node := gossiptest.Message(t, 0, map[string]any{"Name": strings.Repeat("n", 200), "Meta": block[:400]})[1:]
 	for name, test := range testenv.Only(map[string]struct {

@@ -70,7 +70,7 @@ func TestVersionsGrowByOne(t *testing.T) {
 	}
 }
 
-func TestASlowCallbackHoldsUpNobodyAndSkipsToTheNewest(t *testing.T) {
+func TestSlowCallbackBlocksNothingAndSkipsToNewest(t *testing.T) {
 	t.Parallel()
 	r := &recorder{gate: make(chan struct{})}
 	cfg := config("a")
@@ -115,7 +115,7 @@ func TestNoCallbackAfterClose(t *testing.T) {
 	}
 }
 
-func TestChangesAreToldApart(t *testing.T) {
+func TestChangesAreClassified(t *testing.T) {
 	t.Parallel()
 	m := func(name string, boot uint64, draining bool) membership.Member {
 		return membership.Member{Name: name, Boot: boot, Draining: draining}

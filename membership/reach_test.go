@@ -168,7 +168,7 @@ func TestAMemberServesAloneBesideOneAtAWrongAddress(t *testing.T) {
 	})
 }
 
-func TestAMemberWhoseHTTPAddressFailsLeavesTheRingUntilItWorks(t *testing.T) {
+func TestUnreachableHTTPAddressLeavesRingUntilFixed(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		for i := range 4 {
@@ -186,7 +186,7 @@ func TestAMemberWhoseHTTPAddressFailsLeavesTheRingUntilItWorks(t *testing.T) {
 }
 
 // A member that is unreached hides its entries, so it could neither hand them over nor save them.
-func TestACheckThatFailsAfterDrainDoesNotMakeAMemberUnreached(t *testing.T) {
+func TestFailedCheckAfterDrainIsIgnored(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		for i := range 4 {
@@ -223,7 +223,7 @@ func TestAMemberThatReachesNobodyHarmsNobodyElse(t *testing.T) {
 
 // Two pairs that reach only themselves cannot form one cluster. One pair leaves the ring, and the
 // other one stays.
-func TestHalvesThatDoNotReachEachOtherDoNotGiveWayBoth(t *testing.T) {
+func TestOnlyOneUnreachableHalfLeavesRing(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		for i := range 4 {
@@ -266,7 +266,7 @@ func TestMembersSettleWithoutUDP(t *testing.T) {
 	})
 }
 
-func TestAllThatCheckTheirReachStartAtOnce(t *testing.T) {
+func TestReachChecksAllowSimultaneousStart(t *testing.T) {
 	t.Parallel()
 	for round := range 2 {
 		simulateReach(t, func(r *reaching) {
@@ -309,7 +309,7 @@ func TestMembersOfBothReleasesHaveOneRing(t *testing.T) {
 
 // A member hears of some others first, and of the rest a moment later. If the first ones are of an
 // earlier release, they cannot say whether they reach it. It must wait for the rest.
-func TestAMemberAsksThoseItHearsOfLater(t *testing.T) {
+func TestReachCheckIncludesLateDiscoveredMembers(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		for i := range 6 {
@@ -332,7 +332,7 @@ func TestAMemberAsksThoseItHearsOfLater(t *testing.T) {
 
 // If many members started at once on busy machines, and each connected to all others, they would be
 // too busy to answer, and none would enter the ring.
-func TestManyMembersThatStartAtOnceConnectToAFewEach(t *testing.T) {
+func TestMassStartOpensFewConnectionsPerMember(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		const members = 40
@@ -365,7 +365,7 @@ func TestManyMembersThatStartAtOnceConnectToAFewEach(t *testing.T) {
 }
 
 // Some samples of four members have enough that reach it.
-func TestAMemberThatMostCannotReachDoesNotFlap(t *testing.T) {
+func TestMostlyUnreachableMemberDoesNotFlap(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		for i := range 9 {
@@ -382,7 +382,7 @@ func TestAMemberThatMostCannotReachDoesNotFlap(t *testing.T) {
 	})
 }
 
-func TestAMemberWithCutLinksTakesNobodyForDead(t *testing.T) {
+func TestCutLinksCauseNoFalseDeaths(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		for i := range 11 {

@@ -14,7 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership/simnet"
 )
 
-func TestReadyRemembersARejectionWhileTheSeedIsSilent(t *testing.T) {
+func TestReadyRemembersRejectionWhileSeedIsDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(longestProbe) })
 		network := simnet.New(simnet.Config{})
@@ -53,7 +53,8 @@ func (n rejecting) Dial(ctx context.Context, addr netip.AddrPort) (net.Conn, err
 	return n.Network.Dial(ctx, addr)
 }
 
-func TestReadyTakesNoBriefRefusalsForProofThatItIsTheFirst(t *testing.T) {
+// They do not prove that the member is the first of its cluster.
+func TestReadyIgnoresBriefRefusals(t *testing.T) {
 	const seeds = "10.0.0.1:7946,10.0.0.2:7946"
 	for _, isSeedUp := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
@@ -78,7 +79,8 @@ func TestReadyTakesNoBriefRefusalsForProofThatItIsTheFirst(t *testing.T) {
 	}
 }
 
-func TestReadyTakesNoProxyWithoutABackendForAnotherCluster(t *testing.T) {
+// The proxy has no backend, and must not count as another cluster.
+func TestReadyDoesNotMistakeEmptyProxyForCluster(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		t.Cleanup(func() { time.Sleep(longestProbe) })
 		const proxy, self = "10.0.0.1:7946", "10.0.0.2:7946"

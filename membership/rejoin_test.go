@@ -10,7 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 )
 
-func TestMembersFindALostOneThatCameBackAndKnowsNobody(t *testing.T) {
+func TestRejoinFindsRestartedMemberWithoutSeeds(t *testing.T) {
 	testenv.Long(t)
 	t.Parallel()
 	all := startJoined(t, "a", "b", "c")
@@ -56,7 +56,7 @@ func TestMembersThatLeftAreNotLost(t *testing.T) {
 	}
 }
 
-func TestOnlySoManyLostMembersAreRemembered(t *testing.T) {
+func TestLostMemberListIsBounded(t *testing.T) {
 	t.Parallel()
 	now := time.Unix(1e9, 0)
 	lost := membership.NewFailedMembers()

@@ -104,7 +104,7 @@ func TestSeedRecordsAreLookedUpAtEachAttempt(t *testing.T) {
 	agree(t, first, second)
 }
 
-func TestSeedRecordsThatAreTruncatedAreFetchedWhole(t *testing.T) {
+func TestTruncatedSeedRecordsAreFetchedWhole(t *testing.T) {
 	t.Parallel()
 	publishHosts(t, "long.test")
 	var records []net.SRV
@@ -120,7 +120,7 @@ func TestSeedRecordsThatAreTruncatedAreFetchedWhole(t *testing.T) {
 }
 
 // Consul has one port for a service, which need not be that of gossip.
-func TestSeedRecordsOfTheKindWithoutMembersAreLeftOut(t *testing.T) {
+func TestSeedLookupSkipsEmptyRecordTypes(t *testing.T) {
 	t.Parallel()
 	publishHosts(t, "kinds.test")
 	publish(t, "cache.service.kinds.test", dnsName{
@@ -134,7 +134,7 @@ func TestSeedRecordsOfTheKindWithoutMembersAreLeftOut(t *testing.T) {
 	}
 }
 
-func TestSeedLookupsThatGetNoAnswerHoldUpNoOthers(t *testing.T) {
+func TestUnansweredSeedLookupsBlockNoOthers(t *testing.T) {
 	t.Parallel()
 	publishHosts(t, "slow.test")
 	publish(t, "silent.slow.test", dnsName{drops: []uint16{typeA, typeAAAA}})
@@ -155,7 +155,7 @@ func TestSeedLookupsThatGetNoAnswerHoldUpNoOthers(t *testing.T) {
 	}
 }
 
-func TestSeedWhoseOtherTargetsAreUnknownIsNotThisMemberAlone(t *testing.T) {
+func TestSeedWithUnresolvedTargetsIsNotSelfOnly(t *testing.T) {
 	t.Parallel()
 	publishHosts(t, "partly.test")
 	publish(t, "srv.partly.test", dnsName{srv: []net.SRV{{Target: "h1.partly.test.", Port: 1}, {Target: "gone.partly.test.", Port: 1}}})

@@ -286,7 +286,7 @@ var ways = map[string]struct {
 	"new name at the place": {place: func(i int) (int, int) { return 5 + i, 4 }},
 }
 
-func TestMembersThatStartAgainAreThereSoon(t *testing.T) {
+func TestRestartedMembersRejoinQuickly(t *testing.T) {
 	t.Parallel()
 	for name, way := range ways {
 		t.Run(name, func(t *testing.T) {
@@ -322,7 +322,7 @@ func TestMembersThatStartAgainAreThereSoon(t *testing.T) {
 }
 
 // This test uses UDP and TCP, so file descriptors could be left open.
-func TestMembersThatStartAgainLeaveNothing(t *testing.T) {
+func TestRestartedMembersLeakNothing(t *testing.T) {
 	for name, way := range ways {
 		t.Run(name, func(t *testing.T) {
 			ignore, before := goleak.IgnoreCurrent(), descriptors(t)

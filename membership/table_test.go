@@ -10,7 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
 )
 
-func TestWhatMembersSayOfTheirGoing(t *testing.T) {
+func TestDepartureStates(t *testing.T) {
 	now := membership.Member{Name: "b", Boot: 7}
 	drains := now
 	drains.Draining = true
@@ -48,7 +48,7 @@ func TestWhatMembersSayOfTheirGoing(t *testing.T) {
 }
 
 // memberlist keeps a member that has announced its leave until it finds out that it is gone.
-func TestMembersThatLeftTakeRoomUntilTheyAreGone(t *testing.T) {
+func TestLeftMembersCountUntilRemoved(t *testing.T) {
 	t.Parallel()
 	a := membership.NewTable("a", 3)
 	a.Put(membership.Member{Name: "b", Boot: 7})
@@ -71,7 +71,7 @@ func TestMembersThatLeftTakeRoomUntilTheyAreGone(t *testing.T) {
 	}
 }
 
-func TestTheLastThatStartedAtAnAddressIsThere(t *testing.T) {
+func TestNewestMemberAtAddressWins(t *testing.T) {
 	at := func(name string, boot uint64, addr string) membership.Member {
 		return membership.Member{Name: name, Boot: boot, GossipAddr: addr}
 	}

@@ -30,9 +30,9 @@ func everyOp() []transport.Request {
 	}
 }
 
-// TestAServerThatKnowsNoSecretIsBelievedNothing uses a server that reports success for everything.
-// It could have been started at the address of a member that died.
-func TestAServerThatKnowsNoSecretIsBelievedNothing(t *testing.T) {
+// TestClientRejectsUnauthenticatedServer uses a server that reports success for everything. It
+// could have been started at the address of a member that died.
+func TestClientRejectsUnauthenticatedServer(t *testing.T) {
 	var told atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
@@ -61,8 +61,8 @@ func TestAServerThatKnowsNoSecretIsBelievedNothing(t *testing.T) {
 	}
 }
 
-// TestAReplyThatWasChangedIsNotBelieved changes one part of a reply on its way.
-func TestAReplyThatWasChangedIsNotBelieved(t *testing.T) {
+// TestTamperedReplyIsRejected changes one part of a reply on its way.
+func TestTamperedReplyIsRejected(t *testing.T) {
 	h := answer(transport.Response{Value: []byte("value"), TTL: time.Second, Version: 7})
 	target, err := url.Parse("http://" + serve(t, transport.ServerConfig{Handler: h, Key: []byte("k")}))
 	if err != nil {
@@ -96,9 +96,8 @@ func TestAReplyThatWasChangedIsNotBelieved(t *testing.T) {
 	}
 }
 
-// TestARequestIsForTheMemberThatItNames has another member of the cluster answer at the member's
-// address.
-func TestARequestIsForTheMemberThatItNames(t *testing.T) {
+// TestRequestIsBoundToNamedMember has another member of the cluster answer at the member's address.
+func TestRequestIsBoundToNamedMember(t *testing.T) {
 	addr := serve(t, transport.ServerConfig{Handler: &handler{}, Key: []byte("k"), Member: "node é/b"})
 	for _, plain := range []bool{false, true} {
 		for _, name := range []string{"", "node é/b", "a"} {
@@ -141,9 +140,9 @@ func (c renamed) Write(b []byte) (int, error) {
 	return len(b), err
 }
 
-// TestWhatIsMeantForOneMemberIsNotPassedOnToAnother has somebody at a member's address forward
-// everything to another member.
-func TestWhatIsMeantForOneMemberIsNotPassedOnToAnother(t *testing.T) {
+// TestRequestCannotBeRedirectedToOtherMember has somebody at a member's address forward everything
+// to another member.
+func TestRequestCannotBeRedirectedToOtherMember(t *testing.T) {
 	h := &handler{}
 	addr := serve(t, transport.ServerConfig{Handler: h, Key: []byte("k"), Member: "b"})
 	for _, plain := range []bool{false, true} {
@@ -205,7 +204,7 @@ func TestASignedWriteIsForOneMember(t *testing.T) {
 	}
 }
 
-func TestAWriteIsSignedAnewForAMemberThatWasStartedAnew(t *testing.T) {
+func TestWriteIsSignedAgainForRestartedMember(t *testing.T) {
 	var now atomic.Pointer[transport.Server]
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { now.Load().ServeHTTP(w, r) }))
 	defer server.Close()
@@ -224,8 +223,9 @@ func TestAWriteIsSignedAnewForAMemberThatWasStartedAnew(t *testing.T) {
 	}
 }
 
-// TestWritesUnderWayAreSignedAnew has several writes reach a member at once after it has restarted.
-func TestWritesUnderWayAreSignedAnew(t *testing.T) {
+// TestInFlightWritesAreSignedAgain has several writes reach a member at once after it has
+// restarted.
+func TestInFlightWritesAreSignedAgain(t *testing.T) {
 	const writes = 8
 	before := transport.NewServer(transport.ServerConfig{Handler: &handler{}, Key: []byte("k")})
 	after := transport.NewServer(transport.ServerConfig{Handler: &handler{}, Key: []byte("k")})

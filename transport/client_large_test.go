@@ -29,7 +29,7 @@ func (l *lazy) Read(b []byte) (int, error) {
 	return l.Conn.Read(b)
 }
 
-func TestLargeValuesDoNotStandBeforeSmallOnes(t *testing.T) {
+func TestLargeValuesDoNotBlockSmallOnes(t *testing.T) {
 	large := make([]byte, 8<<20)
 	addr := serve(t, transport.ServerConfig{Handler: &handler{serve: func(_ context.Context, r transport.Request) transport.Response {
 		if r.Key == "large" {
@@ -66,7 +66,7 @@ func TestLargeValuesDoNotStandBeforeSmallOnes(t *testing.T) {
 	all.Wait()
 }
 
-func TestALargeValueForWhichThereIsNoConnectionIsAnError(t *testing.T) {
+func TestLargeValueWithoutConnectionFails(t *testing.T) {
 	addr := serve(t, transport.ServerConfig{Handler: answer(transport.Response{Value: make([]byte, 1<<20)})})
 	c := connect(t, transport.ClientConfig{Addr: addr})
 	var dialled atomic.Int32
@@ -86,9 +86,9 @@ func TestALargeValueForWhichThereIsNoConnectionIsAnError(t *testing.T) {
 	}
 }
 
-// TestLargeValuesComeAgainOnceThereAreConnections makes the first session's connections for large
-// frames fail, but no others.
-func TestLargeValuesComeAgainOnceThereAreConnections(t *testing.T) {
+// TestLargeValuesResumeOnceConnectionsDo makes the first session's connections for large frames
+// fail, but no others.
+func TestLargeValuesResumeOnceConnectionsDo(t *testing.T) {
 	c := connect(t, transport.ClientConfig{Addr: serve(t, transport.ServerConfig{Handler: answer(transport.Response{Value: make([]byte, 1<<20)})})})
 	var dialled atomic.Int32
 	c.DialWith(func(ctx context.Context, network, addr string) (net.Conn, error) {
@@ -125,9 +125,9 @@ func (h *halting) Write(b []byte) (int, error) {
 	return n + more, err
 }
 
-// TestALargeValueThatNobodyWaitsForAnyMoreIsNotSet has a caller give up while its value is being
-// sent. Another caller may have set the key before the value arrives.
-func TestALargeValueThatNobodyWaitsForAnyMoreIsNotSet(t *testing.T) {
+// TestAbandonedLargeValueIsNotSet has a caller give up while its value is being sent. Another
+// caller may have set the key before the value arrives.
+func TestAbandonedLargeValueIsNotSet(t *testing.T) {
 	for name, leave := range map[string]func(context.Context) (context.Context, context.CancelFunc){
 		"at its deadline": func(ctx context.Context) (context.Context, context.CancelFunc) {
 			return context.WithTimeout(ctx, time.Second)

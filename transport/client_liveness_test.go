@@ -39,7 +39,7 @@ func swallow(l *pipes) (stop func()) {
 	return func() { l.Close(); all.Wait() }
 }
 
-func TestAMemberThatGivesNoSignOfLifeIsGivenUp(t *testing.T) {
+func TestUnresponsiveMemberTimesOut(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newPipes()
 		defer swallow(l)()
@@ -63,7 +63,7 @@ func TestAMemberThatGivesNoSignOfLifeIsGivenUp(t *testing.T) {
 	})
 }
 
-func TestAMemberThatIsSlowIsWaitedFor(t *testing.T) {
+func TestSlowMemberIsAwaited(t *testing.T) {
 	const origin = time.Minute
 	h := &handler{serve: func(ctx context.Context, _ transport.Request) transport.Response {
 		select {
@@ -82,7 +82,7 @@ func TestAMemberThatIsSlowIsWaitedFor(t *testing.T) {
 	})
 }
 
-func TestAMemberThatStopsBetweenTwoRequestsIsGivenUp(t *testing.T) {
+func TestMemberStoppedBetweenRequestsTimesOut(t *testing.T) {
 	// The kernel accepts connections, but nothing answers.
 	l, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -147,7 +147,7 @@ func TestAHandshakeThatHangsHoldsUpNoLaterRequest(t *testing.T) {
 	}
 }
 
-func TestAMemberIsNotGivenUpForOneHandshakeThatHangs(t *testing.T) {
+func TestOneHungHandshakeDoesNotFailMember(t *testing.T) {
 	besideHanging(t, false, true, answer(tom), 1, func(t *testing.T, c *transport.Client) {
 		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
@@ -160,7 +160,7 @@ func TestAMemberIsNotGivenUpForOneHandshakeThatHangs(t *testing.T) {
 	})
 }
 
-func TestAHangingQuestionForASignOfLifeEndsNoPlainRequest(t *testing.T) {
+func TestHungLivenessProbeEndsNoPlainRequest(t *testing.T) {
 	h := &handler{serve: func(context.Context, transport.Request) transport.Response {
 		time.Sleep(5 * time.Second)
 		return tom
@@ -176,7 +176,7 @@ func TestAHangingQuestionForASignOfLifeEndsNoPlainRequest(t *testing.T) {
 	}
 }
 
-func TestAClientThatNeverShakesHandsIsTurnedAway(t *testing.T) {
+func TestClientWithoutHandshakeIsDisconnected(t *testing.T) {
 	config, _ := certificates(t)
 	synctest.Test(t, func(t *testing.T) {
 		l := newPipes()

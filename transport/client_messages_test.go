@@ -64,7 +64,7 @@ const (
 	lastReply = "Connection: close\r\n"
 )
 
-func TestWhatIsNoMembersReplyIsAnError(t *testing.T) {
+func TestNonMemberReplyIsAnError(t *testing.T) {
 	for name, text := range map[string]string{
 		"a stranger's 404":           "HTTP/1.1 404 Not Found\r\nContent-Length: 0\r\n\r\n",
 		"a stranger's page":          "HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: 2\r\n\r\nhi",
@@ -146,7 +146,7 @@ func hanging() (*handler, chan struct{}) {
 	}}, asked
 }
 
-func TestAMemberOfAnotherAuthorityIsNotBelieved(t *testing.T) {
+func TestMemberWithOtherCAIsRejected(t *testing.T) {
 	server, _ := certificates(t)
 	addr := serve(t, transport.ServerConfig{Handler: answer(tom), TLS: server})
 	_, other := certificates(t)

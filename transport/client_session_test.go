@@ -51,7 +51,7 @@ func deaf(l *pipes, pong bool) (stop func()) {
 	return func() { l.Close(); all.Wait() }
 }
 
-func TestASessionWithAMemberThatGivesNoSignOfLifeEnds(t *testing.T) {
+func TestSessionWithUnresponsiveMemberEnds(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newPipes()
 		defer deaf(l, false)()
@@ -95,7 +95,7 @@ func TestAMemberThatAnswersPingsIsWaitedFor(t *testing.T) {
 	})
 }
 
-func TestMoreSlowRequestsThanMayBeInFlightAreAnswered(t *testing.T) {
+func TestSlowRequestsBeyondInFlightLimitAreAnswered(t *testing.T) {
 	h := &handler{serve: func(context.Context, transport.Request) transport.Response {
 		time.Sleep(10 * time.Second)
 		return tom
@@ -113,7 +113,7 @@ func TestMoreSlowRequestsThanMayBeInFlightAreAnswered(t *testing.T) {
 	})
 }
 
-func TestWhoWaitsForItsTurnLeavesInTime(t *testing.T) {
+func TestQueuedCallerHonorsDeadline(t *testing.T) {
 	h := &handler{serve: func(ctx context.Context, _ transport.Request) transport.Response {
 		<-ctx.Done()
 		return transport.Response{Code: transport.Timeout}
@@ -144,7 +144,7 @@ type late struct {
 // Deadline implements context.Context.
 func (l late) Deadline() (time.Time, bool) { return l.deadline, true }
 
-func TestADeadlineIsKeptThatNoTimerWatches(t *testing.T) {
+func TestDeadlineIsKeptWithoutTimer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newPipes()
 		defer deaf(l, true)()
@@ -176,7 +176,7 @@ func TestADeadlineIsKeptWhileASessionIsOpened(t *testing.T) {
 	})
 }
 
-func TestADeadlineIsKeptWhileOthersTakeAllPlaces(t *testing.T) {
+func TestDeadlineIsKeptWhileAllSlotsAreTaken(t *testing.T) {
 	h := &handler{serve: func(ctx context.Context, _ transport.Request) transport.Response {
 		<-ctx.Done()
 		return transport.Response{Code: transport.Timeout}
@@ -198,7 +198,7 @@ func TestADeadlineIsKeptWhileOthersTakeAllPlaces(t *testing.T) {
 	})
 }
 
-func TestAMemberThatNeverShakesHandsIsSilent(t *testing.T) {
+func TestMemberWithoutHandshakeIsUnresponsive(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newPipes()
 		c := transport.NewClient(transport.ClientConfig{Addr: "pipes:0", TLS: &tls.Config{}})
@@ -256,7 +256,7 @@ func get(t *testing.T, c *transport.Client, key string) {
 	}
 }
 
-func TestACallerThatReadsLeavesWithItsContext(t *testing.T) {
+func TestReadingCallerHonorsContext(t *testing.T) {
 	c, asked, _ := alone(t)
 	for range 20 {
 		ctx, cancel := context.WithCancel(t.Context())
@@ -268,7 +268,7 @@ func TestACallerThatReadsLeavesWithItsContext(t *testing.T) {
 	}
 }
 
-func TestACallerThatReadsLeavesWithItsDeadline(t *testing.T) {
+func TestReadingCallerHonorsDeadline(t *testing.T) {
 	c, _, release := alone(t)
 	defer close(release)
 	_, err := c.Do(late{t.Context(), time.Now().Add(20 * time.Millisecond)}, transport.Request{Group: "g", Key: "deaf"})
@@ -278,7 +278,7 @@ func TestACallerThatReadsLeavesWithItsDeadline(t *testing.T) {
 	get(t, c, "fast")
 }
 
-func TestACallerThatReadsGetsALargeValue(t *testing.T) {
+func TestReadingCallerGetsLargeValue(t *testing.T) {
 	c, _, _ := alone(t)
 	for range 20 {
 		if resp := must(t, c, transport.Request{Group: "g", Key: "large"}); len(resp.Value) != 1<<20 {
@@ -288,7 +288,7 @@ func TestACallerThatReadsGetsALargeValue(t *testing.T) {
 	}
 }
 
-func TestACallerThatReadsServesTheOthers(t *testing.T) {
+func TestReadingCallerServesOthers(t *testing.T) {
 	c, asked, release := alone(t)
 	var slow sync.WaitGroup
 	slow.Go(func() { get(t, c, "slow") })
@@ -309,7 +309,7 @@ func TestACallerThatReadsServesTheOthers(t *testing.T) {
 	slow.Wait()
 }
 
-func TestACallerThatReadsFailsWhenTheClientCloses(t *testing.T) {
+func TestReadingCallerFailsOnClose(t *testing.T) {
 	c, asked, _ := alone(t)
 	go func() { <-asked; c.Close() }()
 	if _, err := c.Do(t.Context(), transport.Request{Group: "g", Key: "slow"}); !errors.Is(err, transport.ErrClosed) {
@@ -387,7 +387,7 @@ func TestAConnectionIsNotIdleWhileARequestWaits(t *testing.T) {
 
 // The pauses are multiples of the client's own timer, so requests come at the very moment at which
 // the connection is closed.
-func TestARequestThatMeetsTheEndOfAnIdleConnectionArrivesOnce(t *testing.T) {
+func TestRequestRacingIdleCloseArrivesOnce(t *testing.T) {
 	const requests = 600
 	h := &handler{}
 	inBubble(t, transport.ServerConfig{Handler: h}, func(t *testing.T, c *transport.Client, l *pipes) {

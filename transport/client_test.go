@@ -60,7 +60,7 @@ func TestALargeValueIsSentWhenItIsWelcome(t *testing.T) {
 	}
 }
 
-func TestAKeptConnectionThatWasClosedIsReplaced(t *testing.T) {
+func TestClosedKeepAliveConnectionIsReplaced(t *testing.T) {
 	for _, key := range []string{"", "k"} {
 		var asked atomic.Int32
 		addr := strange(t, func(r *http.Request) string {
@@ -118,7 +118,7 @@ func TestARequestIsNotRepeatedOnANewConnection(t *testing.T) {
 	}
 }
 
-func TestNobodyListensIsAnErrorAtOnce(t *testing.T) {
+func TestRefusedConnectionFailsAtOnce(t *testing.T) {
 	l := listen(t)
 	l.Close()
 	c := connect(t, transport.ClientConfig{Addr: l.Addr().String()})
@@ -154,9 +154,9 @@ func TestCloseEndsARequestThatHangs(t *testing.T) {
 	}
 }
 
-// TestCloseEndsAConnectionThatIsBeingMade cancels the request that needs the connection. net/http
-// would go on making it.
-func TestCloseEndsAConnectionThatIsBeingMade(t *testing.T) {
+// TestCloseCancelsDial cancels the request that needs the connection. net/http would go on making
+// it.
+func TestCloseCancelsDial(t *testing.T) {
 	l := listen(t) // accepts, but never answers the handshake
 	defer l.Close()
 	ignore := goleak.IgnoreCurrent()
@@ -200,7 +200,7 @@ func TestDoReturnsTheCauseOfItsContextsEnd(t *testing.T) {
 	}
 }
 
-func TestWhoWaitsForASessionIsNotLateForItsOwnDeadline(t *testing.T) {
+func TestWaitForSessionHonorsOwnDeadline(t *testing.T) {
 	silent := listen(t) // accepts, but never answers
 	defer silent.Close()
 	for range 100 {

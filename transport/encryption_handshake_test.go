@@ -85,8 +85,8 @@ func TestTLSIsBoundToItsUpgrade(t *testing.T) {
 	}
 }
 
-// TestAStrangerCannotFinishTheTLSHandshake skips the check of the server's proof.
-func TestAStrangerCannotFinishTheTLSHandshake(t *testing.T) {
+// TestOutsiderCannotFinishTLSHandshake skips the check of the server's proof.
+func TestOutsiderCannotFinishTLSHandshake(t *testing.T) {
 	addr := serve(t, mirror(transport.EncryptionAuto))
 	for _, accepted := range [][]byte{clusterKey, []byte("another")} {
 		conn := dialTCP(t, addr)

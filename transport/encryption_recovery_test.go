@@ -205,7 +205,7 @@ func TestATunnelIsNotUsedAfterItsKeyWasRevoked(t *testing.T) {
 	})
 }
 
-func TestEncryptionBlamesNoProxyAloneForAMemberThatMayBeDown(t *testing.T) {
+func TestEncryptionDoesNotBlameOnlyProxyIfPeerMayBeDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r := newRoute(t, transport.EncryptionRequired, transport.EncryptionAuto)
 		r.blocked.Store(true)

@@ -21,7 +21,8 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestConnectionsAreEncryptedIfBothSidesPreferOrOneRequiresIt(t *testing.T) {
+// Connections are encrypted if both sides prefer it, or one requires it.
+func TestEncryptionIsNegotiatedFromBothSettings(t *testing.T) {
 	const auto, required, off = transport.EncryptionAuto, transport.EncryptionRequired, transport.EncryptionOff
 	for _, test := range []struct {
 		client, server     transport.Encryption

@@ -76,7 +76,7 @@ func writes(peer bool) []transport.Request {
 	}
 }
 
-func TestClientsThatAreNotLocalNeedTheTokenWithOrWithoutAKey(t *testing.T) {
+func TestRemoteClientsNeedTokenWithOrWithoutKey(t *testing.T) {
 	for from, local := range map[string]bool{"127.0.0.1": true, "127.0.0.6": false, "192.0.2.1": false} {
 		for _, key := range []string{"", "k"} {
 			t.Run(from+" "+key, func(t *testing.T) {
@@ -177,7 +177,7 @@ func TestAWrongTokenIsRefusedFromAnywhere(t *testing.T) {
 	}
 }
 
-func TestAWrongTokenIsRefusedToWhoAsksForFrames(t *testing.T) {
+func TestWrongTokenIsRefusedOnUpgrade(t *testing.T) {
 	for _, key := range []string{"", "k"} {
 		addr := serve(t, transport.ServerConfig{Handler: answer(tom), Key: []byte(key), Token: "t0ken"})
 		for token, code := range map[string]transport.Code{"t0ken": transport.OK, "wrong": transport.Unauthorized, "": transport.OK} {
@@ -223,9 +223,8 @@ func TestWhatAProxyHandsOnIsNotLocal(t *testing.T) {
 	}
 }
 
-// TestFramesThatAProxyHandsOnAreNotLocal sends a request on an upgraded connection that a proxy has
-// opened.
-func TestFramesThatAProxyHandsOnAreNotLocal(t *testing.T) {
+// TestProxiedFramesAreNotLocal sends a request on an upgraded connection that a proxy has opened.
+func TestProxiedFramesAreNotLocal(t *testing.T) {
 	addr := serve(t, transport.ServerConfig{Handler: answer(tom), Key: []byte("k")})
 	for line, want := range map[string]string{"": "630", "X-Forwarded-For: 192.0.2.1\r\n": "authentication required"} {
 		conn, err := net.Dial("tcp", addr)
@@ -283,7 +282,7 @@ func TestWithRequireAuthNobodyIsTrustedForBeingLocal(t *testing.T) {
 	}
 }
 
-func TestAPageUnderANameThatWasReboundReadsNothing(t *testing.T) {
+func TestDNSRebindingReadsNothing(t *testing.T) {
 	const browser = "Accept-Language: en"
 	addr := serve(t, transport.ServerConfig{Handler: &held{}, Key: []byte("secret"), Token: "t0ken"})
 	for _, test := range []struct {
@@ -309,7 +308,7 @@ func TestAPageUnderANameThatWasReboundReadsNothing(t *testing.T) {
 	}
 }
 
-func TestAPageOfAnotherSiteWritesNothing(t *testing.T) {
+func TestCrossSiteRequestWritesNothing(t *testing.T) {
 	const node, here, there = "127.0.0.1:9999", "127.0.0.1:4711", "192.0.2.1:4711"
 	for name, test := range map[string]struct {
 		key, method, from, host, origin, token string

@@ -11,7 +11,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestARefusalAdvisesWhatItsSenderLacks(t *testing.T) {
+func TestRefusalNamesMissingCredential(t *testing.T) {
 	for name, test := range map[string]struct {
 		server transport.ServerConfig
 		shown  string

@@ -86,7 +86,7 @@ func TestACapturedWriteIsRefusedByTheServer(t *testing.T) {
 	}
 }
 
-func TestAClientWithAnotherKeyIsToldNothing(t *testing.T) {
+func TestClientWithOtherKeyLearnsNothing(t *testing.T) {
 	h := &handler{}
 	addr := serve(t, transport.ServerConfig{Handler: h, Key: []byte("k")})
 	c := connect(t, transport.ClientConfig{Addr: addr, Key: []byte("K")})
@@ -173,9 +173,9 @@ func TestOutsideClientsShowATokenAndAreNoMembers(t *testing.T) {
 	}
 }
 
-// TestAStrangerDoesNotKeepItsPlace keeps one of the two possible sessions busy with pings.
+// TestUnauthenticatedSessionIsEvicted keeps one of the two possible sessions busy with pings.
 // Meanwhile a member must be served in plain HTTP.
-func TestAStrangerDoesNotKeepItsPlace(t *testing.T) {
+func TestUnauthenticatedSessionIsEvicted(t *testing.T) {
 	cfg := transport.ServerConfig{Handler: answer(tom), Key: []byte("k"), MaxConns: 2}
 	inBubble(t, cfg, func(t *testing.T, c *transport.Client, l *pipes) {
 		began := time.Now()
@@ -220,7 +220,7 @@ func (r *rekeying) SetDeadline(at time.Time) error {
 	return r.Conn.SetDeadline(at)
 }
 
-func TestASessionThatBeginsWhileTheKeyChangesIsLeft(t *testing.T) {
+func TestSessionOpenedDuringKeyRotationIsAbandoned(t *testing.T) {
 	c := connect(t, transport.ClientConfig{Addr: serve(t, transport.ServerConfig{Handler: answer(tom), Key: []byte("old")}), Key: []byte("old")})
 	c.DialWith(func(ctx context.Context, network, addr string) (net.Conn, error) {
 		conn, err := (&net.Dialer{}).DialContext(ctx, network, addr)
@@ -245,9 +245,9 @@ type farConn struct{ net.Conn }
 // RemoteAddr implements net.Conn.
 func (*farConn) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 9} }
 
-// TestLargeValuesOfAClientThatProvesNothing sends and gets large values with a client on this
-// machine, which needs no key.
-func TestLargeValuesOfAClientThatProvesNothing(t *testing.T) {
+// TestLargeValuesOfUnauthenticatedClient sends and gets large values with a client on this machine,
+// which needs no key.
+func TestLargeValuesOfUnauthenticatedClient(t *testing.T) {
 	large := func(key string) []byte { return bytes.Repeat([]byte(key), 50<<10) }
 	h := &handler{serve: func(_ context.Context, r transport.Request) transport.Response {
 		switch {
@@ -276,9 +276,9 @@ func TestLargeValuesOfAClientThatProvesNothing(t *testing.T) {
 	}
 }
 
-// TestLargeFramesOfAStrangerThatProvesNothing sends large frames at once, on a connection whose
-// first frame could have been a proof.
-func TestLargeFramesOfAStrangerThatProvesNothing(t *testing.T) {
+// TestLargeFramesOfUnauthenticatedPeer sends large frames at once, on a connection whose first
+// frame could have been a proof.
+func TestLargeFramesOfUnauthenticatedPeer(t *testing.T) {
 	h := &handler{}
 	addr := serve(t, transport.ServerConfig{Handler: h, Key: []byte("secret")})
 	conn, in, session := framedIn(t, addr, "")

@@ -36,8 +36,8 @@ func signed(t *testing.T, key, body string, change func(http.Header)) string {
 	return head + "\r\n"
 }
 
-// TestAStrangersBodyIsNotRead sends only the headers of requests.
-func TestAStrangersBodyIsNotRead(t *testing.T) {
+// TestUnauthenticatedBodyIsNotRead sends only the headers of requests.
+func TestUnauthenticatedBodyIsNotRead(t *testing.T) {
 	h := &handler{}
 	addr := serve(t, transport.ServerConfig{Handler: h, Key: []byte("k")})
 	same := func(http.Header) {}
@@ -151,9 +151,9 @@ func TestADigestNeedsNoRoom(t *testing.T) {
 	})
 }
 
-// TestABodyMayTakeTimeButNotForNothing sends bodies at several rates. Some take longer than a
-// request without a body may.
-func TestABodyMayTakeTimeButNotForNothing(t *testing.T) {
+// TestBodyTimeoutRequiresMinimumRate sends bodies at several rates. Some take longer than a request
+// without a body may.
+func TestBodyTimeoutRequiresMinimumRate(t *testing.T) {
 	for _, test := range []struct {
 		length, each int // in bytes; each is sent per second
 		status       int

@@ -66,7 +66,7 @@ var crowds = map[string]string{
 	"upgraded, slow": shake.Request(wire.Prefix, "") + "\x00\x00\x00\x10\x01",
 }
 
-func TestACrowdOfStrangersKeepsNobodyFromBeingServed(t *testing.T) {
+func TestUnauthenticatedCrowdBlocksNoClient(t *testing.T) {
 	for what, text := range crowds {
 		addr := serve(t, transport.ServerConfig{Handler: answer(tom)})
 		before := connect(t, transport.ClientConfig{Addr: addr})
@@ -76,7 +76,7 @@ func TestACrowdOfStrangersKeepsNobodyFromBeingServed(t *testing.T) {
 	}
 }
 
-func TestMoreConnectionsThanThereIsRoomFor(t *testing.T) {
+func TestConnectionsBeyondLimit(t *testing.T) {
 	for _, what := range []string{"idle", "slow headers", "kept"} {
 		addr := serve(t, transport.ServerConfig{Handler: answer(tom), MaxConns: 100})
 		before := connect(t, transport.ClientConfig{Addr: addr})

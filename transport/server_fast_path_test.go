@@ -314,7 +314,7 @@ func TestABodyAfterFastRequestsHasItsTime(t *testing.T) {
 	})
 }
 
-func TestAFastReplyThatIsNotReadIsGivenUp(t *testing.T) {
+func TestUnreadFastReplyTimesOut(t *testing.T) {
 	inBubble(t, transport.ServerConfig{Handler: &held{}}, func(t *testing.T, _ *transport.Client, l *pipes) {
 		conn, _ := l.dial(t.Context(), "", "")
 		defer conn.Close()

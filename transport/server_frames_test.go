@@ -222,7 +222,7 @@ func TestAServerKnowsWhichFramesItSpeaks(t *testing.T) {
 	}
 }
 
-func TestOnlyAnUpgradeForTheServerIsOne(t *testing.T) {
+func TestMalformedUpgradeIsRejected(t *testing.T) {
 	addr := serve(t, transport.ServerConfig{Handler: &handler{}})
 	const upgrade = "Upgrade: gocache\r\nGocache-Frames: 1\r\nGocache-Nonce: n\r\n"
 	for text, status := range map[string]int{

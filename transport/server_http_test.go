@@ -44,7 +44,7 @@ func TestGetAnswersWithTheRawValue(t *testing.T) {
 	}
 }
 
-func TestAMemberIsNotToldWhatItDoesNotRead(t *testing.T) {
+func TestMemberReplyOmitsUnusedHeaders(t *testing.T) {
 	addr := serve(t, transport.ServerConfig{Handler: answer(tom)})
 	expect(t, curl(t, addr, "GET", "/_gocache/scores/Tom", "Gocache-Hop: 1"), 200, "630", map[string]string{
 		"Content-Type": "application/octet-stream", "Gocache-Ttl": "90001", "Gocache-Qps": "2.5",
@@ -52,7 +52,7 @@ func TestAMemberIsNotToldWhatItDoesNotRead(t *testing.T) {
 	})
 }
 
-func TestAValueWithoutAnEndHasNoMaxAge(t *testing.T) {
+func TestValueWithoutTTLHasNoMaxAge(t *testing.T) {
 	addr := serve(t, transport.ServerConfig{Handler: answer(transport.Response{Source: "a\r\nX-Bad: 1; b"})})
 	expect(t, curl(t, addr, "GET", "/_gocache/g/k"), 200, "", map[string]string{
 		"Content-Length": "0", "Gocache-Ttl": "", "Gocache-Qps": "", "Cache-Control": "", "X-Bad": "",
@@ -140,7 +140,7 @@ func TestPutStoresAndDeleteRemoves(t *testing.T) {
 	}
 }
 
-func TestPutReadsHowLongAValueMayLive(t *testing.T) {
+func TestPutParsesTTL(t *testing.T) {
 	h := &handler{}
 	addr := serve(t, transport.ServerConfig{Handler: h})
 	for lines, want := range map[string]time.Duration{
@@ -230,7 +230,7 @@ func TestGroupcacheCompat(t *testing.T) {
 	}
 }
 
-func TestGroupcachesRepliesAreReadWhereThatIsAskedFor(t *testing.T) {
+func TestGroupcacheRepliesAreReadIfEnabled(t *testing.T) {
 	body, err := proto.Marshal(&pb.GetResponse{Value: []byte("630"), MinuteQps: 2.5, Expire: math.MaxInt64})
 	if err != nil {
 		t.Fatal(err)

@@ -51,9 +51,9 @@ func upgraded(t *testing.T, l *pipes) (net.Conn, *bufio.Reader) {
 	return conn, in
 }
 
-// TestAStrangerThatReadsNothingIsNotReadFrom sends many pings and reads no pong. In the end its
+// TestUnauthenticatedNonReaderGetsBackpressure sends many pings and reads no pong. In the end its
 // session must make room for another.
-func TestAStrangerThatReadsNothingIsNotReadFrom(t *testing.T) {
+func TestUnauthenticatedNonReaderGetsBackpressure(t *testing.T) {
 	inBubble(t, transport.ServerConfig{Handler: &handler{}, MaxConns: 1}, func(t *testing.T, _ *transport.Client, l *pipes) {
 		conn, _ := upgraded(t, l)
 		defer conn.Close()
@@ -78,8 +78,8 @@ func TestAStrangerThatReadsNothingIsNotReadFrom(t *testing.T) {
 	})
 }
 
-// TestRepliesThatAreNotReadAreBounded sends many requests, and reads no replies.
-func TestRepliesThatAreNotReadAreBounded(t *testing.T) {
+// TestUnreadRepliesAreBounded sends many requests, and reads no replies.
+func TestUnreadRepliesAreBounded(t *testing.T) {
 	h := answer(transport.Response{Value: make([]byte, 30<<10)})
 	inBubble(t, transport.ServerConfig{Handler: h}, func(t *testing.T, _ *transport.Client, l *pipes) {
 		conn, _ := upgraded(t, l)

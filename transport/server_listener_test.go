@@ -90,17 +90,17 @@ func TestTheLimitOfHeadersFollowsTheGroups(t *testing.T) {
 	}
 }
 
-// TestABodyIsNoHeader sends a value that is longer than a header may be.
-func TestABodyIsNoHeader(t *testing.T) {
+// TestHeaderLimitExcludesBody sends a value that is longer than a header may be.
+func TestHeaderLimitExcludesBody(t *testing.T) {
 	addr := serve(t, transport.ServerConfig{Handler: &keyed{}})
 	if got := upload(t, addr, "/_gocache/g/k", strings.Repeat("x", 1<<20)); got.status != 204 {
 		t.Errorf("got %d", got.status)
 	}
 }
 
-// TestWhoAsksNothingMakesRoom opens more connections without a request than are allowed. The oldest
-// ones must be closed, and new clients must be served.
-func TestWhoAsksNothingMakesRoom(t *testing.T) {
+// TestIdleConnectionsAreEvicted opens more connections without a request than are allowed. The
+// oldest ones must be closed, and new clients must be served.
+func TestIdleConnectionsAreEvicted(t *testing.T) {
 	secure, client := certificates(t)
 	client.ServerName = "127.0.0.1"
 	for name, test := range map[string]struct {
@@ -158,7 +158,7 @@ func TestHandlersSeeTheConnectionsTLS(t *testing.T) {
 	}
 }
 
-func TestWhoSpeaksNoTLSIsToldSo(t *testing.T) {
+func TestPlainHTTPOnTLSPortGetsHint(t *testing.T) {
 	secure, _ := certificates(t)
 	addr := serve(t, transport.ServerConfig{Handler: &handler{}, TLS: secure})
 	if got := curl(t, addr, "GET", "/"); got.status != 400 || !strings.Contains(got.body, "HTTPS") {

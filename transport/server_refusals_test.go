@@ -130,9 +130,8 @@ func TestATooLongBodyIsRefusedBeforeItIsRead(t *testing.T) {
 	}
 }
 
-// TestChunksOfAnEarlierHTTPAreNotTakenForNothing sends a chunked body in HTTP/1.0, which net/http
-// ignores.
-func TestChunksOfAnEarlierHTTPAreNotTakenForNothing(t *testing.T) {
+// TestChunkedHTTP10BodyIsRejected sends a chunked body in HTTP/1.0, which net/http ignores.
+func TestChunkedHTTP10BodyIsRejected(t *testing.T) {
 	h := &handler{}
 	addr := serve(t, transport.ServerConfig{Handler: h})
 	const put = "PUT /_gocache/g/k HTTP/1.0\r\nHost: x\r\n"
@@ -224,9 +223,9 @@ func TestAnUnwantedBodyIsNotWaitedFor(t *testing.T) {
 	}
 }
 
-// TestWhoSendsAllBeforeItReadsLearnsWhyItIsRefused sends a body that does not fit into the buffers
-// between client and server.
-func TestWhoSendsAllBeforeItReadsLearnsWhyItIsRefused(t *testing.T) {
+// TestRefusedUploadReceivesReason sends a body that does not fit into the buffers between client
+// and server.
+func TestRefusedUploadReceivesReason(t *testing.T) {
 	secure, client := certificates(t)
 	for name, cfg := range map[string]*tls.Config{"plain": nil, "TLS": secure} {
 		addr := serve(t, transport.ServerConfig{Handler: &handler{}, Token: "t0ken", TLS: cfg})
@@ -290,9 +289,9 @@ func (l *lines) String() string {
 	return l.buf.String()
 }
 
-// TestStrangersDoNotFillTheLog causes each kind of log line 300 times at once, with all levels
+// TestOutsidersDoNotFloodLog causes each kind of log line 300 times at once, with all levels
 // enabled.
-func TestStrangersDoNotFillTheLog(t *testing.T) {
+func TestOutsidersDoNotFloodLog(t *testing.T) {
 	secure, _ := certificates(t)
 	panics := &handler{serve: func(context.Context, transport.Request) transport.Response { panic("\x1b[31mred") }}
 	const get = "GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\n"

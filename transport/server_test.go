@@ -152,7 +152,7 @@ func TestShutdownWaitsForRequests(t *testing.T) {
 	}
 }
 
-func TestShutdownDoesNotWaitForConnectionsThatWereNeverUsed(t *testing.T) {
+func TestShutdownSkipsUnusedConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l := newPipes()
 		s := transport.NewServer(transport.ServerConfig{Handler: &handler{}})

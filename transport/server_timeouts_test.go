@@ -134,7 +134,7 @@ func TestALongRequestOutlastsTheConnectionsTimeouts(t *testing.T) {
 	})
 }
 
-func TestAStalledConnectionIsGivenUp(t *testing.T) {
+func TestStalledConnectionTimesOut(t *testing.T) {
 	for name, sent := range map[string]string{
 		"before a request": "", "in its line": "GET /_go", "in its header": "GET /_gocache/g/k HTTP/1.1\r\nHost: x\r\n",
 		"in its body":          "PUT /_gocache/g/k HTTP/1.1\r\nHost: x\r\nContent-Length: 9\r\n\r\nabc",
@@ -157,7 +157,7 @@ func TestAStalledConnectionIsGivenUp(t *testing.T) {
 	}
 }
 
-func TestAReplyThatIsNotReadIsGivenUp(t *testing.T) {
+func TestUnreadReplyTimesOut(t *testing.T) {
 	h := answer(transport.Response{Value: make([]byte, 1<<20)})
 	inBubble(t, transport.ServerConfig{Handler: h}, func(t *testing.T, _ *transport.Client, l *pipes) {
 		conn, _ := l.dial(t.Context(), "", "")
@@ -170,8 +170,8 @@ func TestAReplyThatIsNotReadIsGivenUp(t *testing.T) {
 	})
 }
 
-// TestWhoseBodyStopsLateIsToldWhy sends a body for longer than a reply may take.
-func TestWhoseBodyStopsLateIsToldWhy(t *testing.T) {
+// TestLateStalledBodyGetsReason sends a body for longer than a reply may take.
+func TestLateStalledBodyGetsReason(t *testing.T) {
 	inBubble(t, transport.ServerConfig{Handler: &handler{}}, func(t *testing.T, _ *transport.Client, l *pipes) {
 		conn, _ := l.dial(t.Context(), "", "")
 		defer conn.Close()
@@ -240,7 +240,7 @@ func TestALargeRequestKeepsItsDeadline(t *testing.T) {
 	})
 }
 
-func TestALargeValueMayComeOverAThinLine(t *testing.T) {
+func TestLargeValueArrivesOverSlowLink(t *testing.T) {
 	h := &handler{}
 	overSlowConns(t, h, 80<<10, func(t *testing.T, c *transport.Client) {
 		value := make([]byte, 10<<20) // takes two minutes

@@ -80,7 +80,7 @@ func status(t *testing.T, conn net.Conn) int {
 	return resp.StatusCode
 }
 
-func TestNoMoreLargeValuesAreLoadedThanThereIsMemoryFor(t *testing.T) {
+func TestLargeLoadsStayWithinTransitBudget(t *testing.T) {
 	h := loads(mebibyte)
 	budgeted(t, h, 8*mebibyte, func(t *testing.T, s *transport.Server, l *pipes) {
 		for i := range 100 {
@@ -94,7 +94,7 @@ func TestNoMoreLargeValuesAreLoadedThanThereIsMemoryFor(t *testing.T) {
 	})
 }
 
-func TestAClientThatReadsNothingMakesRoomForOneThatReads(t *testing.T) {
+func TestStalledClientYieldsToReadingOne(t *testing.T) {
 	h := loads(8 * mebibyte)
 	budgeted(t, h, 8*mebibyte, func(t *testing.T, s *transport.Server, l *pipes) {
 		defer sends(t, l, asks("idle")).Close()
@@ -108,7 +108,7 @@ func TestAClientThatReadsNothingMakesRoomForOneThatReads(t *testing.T) {
 	})
 }
 
-func TestASessionThatReadsNothingMakesRoomForOthers(t *testing.T) {
+func TestStalledSessionYieldsToOthers(t *testing.T) {
 	h := loads(mebibyte)
 	budgeted(t, h, 8*mebibyte, func(t *testing.T, s *transport.Server, l *pipes) {
 		conn, in := upgraded(t, l) // which opens no connection for large frames
@@ -166,7 +166,7 @@ func TestClientsLeaveMemoryForMembers(t *testing.T) {
 	})
 }
 
-func TestValuesOfUnknownLengthWaitForNoMoreThanAMoment(t *testing.T) {
+func TestUnknownLengthValuesWaitOnlyBriefly(t *testing.T) {
 	release := make(chan struct{})
 	h := &sizedHandler{bytes: 4 * mebibyte, unknown: true}
 	h.serve = func(_ context.Context, r transport.Request) transport.Response {
@@ -189,7 +189,7 @@ func TestValuesOfUnknownLengthWaitForNoMoreThanAMoment(t *testing.T) {
 	})
 }
 
-func TestAHerdTakesTheMemoryOfOneValue(t *testing.T) {
+func TestStampedeTakesMemoryOfOneValue(t *testing.T) {
 	value := make([]byte, 4*mebibyte)
 	h := &sizedHandler{bytes: len(value)}
 	h.serve = func(ctx context.Context, r transport.Request) transport.Response {
@@ -219,7 +219,7 @@ func TestAHerdTakesTheMemoryOfOneValue(t *testing.T) {
 	})
 }
 
-func TestWhatTheStoreHoldsTakesNoMemoryInTransit(t *testing.T) {
+func TestStoredValuesTakeNoTransitMemory(t *testing.T) {
 	value := make([]byte, 4*mebibyte)
 	h := answer(transport.Response{Value: value, Hit: true})
 	budgeted(t, h, 8*mebibyte, func(t *testing.T, s *transport.Server, l *pipes) {
@@ -234,7 +234,7 @@ func TestWhatTheStoreHoldsTakesNoMemoryInTransit(t *testing.T) {
 	})
 }
 
-func TestABodyWaitsForMemoryAndIsRefusedIfThatTakesTooLong(t *testing.T) {
+func TestBodyWaitsForMemoryUntilTimeout(t *testing.T) {
 	put := func(key string, sent int) string {
 		head := fmt.Sprintf("PUT /_gocache/g/%s HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n", key, 4*mebibyte)
 		return head + strings.Repeat("v", sent)
@@ -342,7 +342,7 @@ type storingHandler struct {
 // Stores implements transport.StoringHandler.
 func (h *storingHandler) Stores(string, string, []byte) bool { return !h.evicted.Load() }
 
-func TestALoadedValueIsInTransitOnlyAfterTheStoreHasDroppedIt(t *testing.T) {
+func TestLoadedValueIsInTransitOnlyAfterEviction(t *testing.T) {
 	h := &storingHandler{sizedHandler: loads(4 * mebibyte)}
 	budgeted(t, h, 8*mebibyte, func(t *testing.T, s *transport.Server, l *pipes) {
 		want := func(when string, bytes int) {

@@ -79,7 +79,7 @@ func TestOnlyMembersNameASenderInPlainHTTP(t *testing.T) {
 	}
 }
 
-func TestEveryMethodOfAHandlerLearnsWhoBorrows(t *testing.T) {
+func TestEveryHandlerMethodSeesBorrower(t *testing.T) {
 	addr := serve(t, transport.ServerConfig{Handler: &lender{}})
 	for _, plain := range []bool{false, true} {
 		c := connect(t, transport.ClientConfig{Addr: addr, Plain: plain})
@@ -99,7 +99,7 @@ func TestEveryMethodOfAHandlerLearnsWhoBorrows(t *testing.T) {
 	}
 }
 
-func TestABatchOfGetsHasOneSenderAllWantsAndTheLatestTime(t *testing.T) {
+func TestBatchedGetsMergeSenderWantsAndTime(t *testing.T) {
 	gets := []struct {
 		key                               string
 		sender, wants, loan, sent, latest uint64

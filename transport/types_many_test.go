@@ -153,7 +153,7 @@ func TestAReplyToManyKeysHasALimit(t *testing.T) {
 	}
 }
 
-func TestAReplyWithoutAnItemForEachKeyIsNoReply(t *testing.T) {
+func TestReplyWithMissingItemsIsRejected(t *testing.T) {
 	everyWay(t, func(t *testing.T, dial dialer) {
 		c := dial(t, answer(transport.Response{Items: make([]transport.Response, 2)}))
 		for _, keys := range [][]string{{"a"}, {"a", "b", "c"}} {
@@ -251,7 +251,7 @@ func manyOf(count, seed int, kinds ...string) []string {
 	return keys
 }
 
-func TestManyKeysOfWhichSomeAreHeldComeInOrder(t *testing.T) {
+func TestPartlyCachedKeysArriveInOrder(t *testing.T) {
 	h := newHeldMany()
 	c := connect(t, transport.ClientConfig{Addr: serve(t, transport.ServerConfig{Handler: h})})
 	var all sync.WaitGroup
@@ -281,7 +281,7 @@ func TestManyKeysOfWhichSomeAreHeldComeInOrder(t *testing.T) {
 	all.Wait()
 }
 
-func TestAHeldPartOfManyKeysIsNoAnswerToTheRest(t *testing.T) {
+func TestPartlyCachedBatchFailsAsWhole(t *testing.T) {
 	h := newHeldMany()
 	c := connect(t, transport.ClientConfig{Addr: serve(t, transport.ServerConfig{Handler: h})})
 	for what, test := range map[string]struct {

@@ -6,7 +6,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-func TestAMemberIsToldWhetherAValueIsPrivate(t *testing.T) {
+func TestPrivateFlagReachesMembers(t *testing.T) {
 	everyWay(t, func(t *testing.T, dial dialer) {
 		for _, private := range []bool{false, true} {
 			c := dial(t, answer(transport.Response{Value: []byte("630"), Version: 7, NoStore: true, Private: private}))

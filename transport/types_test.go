@@ -246,7 +246,7 @@ func TestAnyTextOfAnErrorArrives(t *testing.T) {
 	}
 }
 
-func TestRefusedLargeValuesAreToldWhy(t *testing.T) {
+func TestRefusedLargeValuesGetReason(t *testing.T) {
 	everyWay(t, func(t *testing.T, dial dialer) {
 		for _, size := range []int{11, 64 << 10, 256<<10 + 1, 8 << 20} {
 			h := &handler{limit: 10}
@@ -267,7 +267,7 @@ func TestRefusedLargeValuesAreToldWhy(t *testing.T) {
 	})
 }
 
-func TestLivesAreRoundedUpToMilliseconds(t *testing.T) {
+func TestTTLsRoundUpToMilliseconds(t *testing.T) {
 	h := &handler{}
 	c := pair(t, h)
 	for ttl, want := range map[time.Duration]time.Duration{
@@ -408,8 +408,8 @@ func TestATraceGoesWithALargeRequest(t *testing.T) {
 	}
 }
 
-// TestATraceThatIsNoneIsIgnored sends a trace with bytes that a header field cannot hold.
-func TestATraceThatIsNoneIsIgnored(t *testing.T) {
+// TestInvalidTraceIsIgnored sends a trace with bytes that a header field cannot hold.
+func TestInvalidTraceIsIgnored(t *testing.T) {
 	_, addr := tracing(t, false)
 	conn, in := framed(t, addr)
 	trace := bytes.Replace(appendRequest(nil, 7, transport.Request{Group: "g", Key: "k", Trace: someTrace}, 0), []byte("-01"), []byte("-\r\n"), 1)

@@ -74,7 +74,7 @@ func compressed(t testing.TB, size int) []byte {
 	return gossiptest.Message(t, 9, map[string]any{"Algo": 0, "Buf": b.Bytes()})
 }
 
-func TestPacketsOfStrangersAreRefused(t *testing.T) {
+func TestForeignPacketsAreRejected(t *testing.T) {
 	ping := gossiptest.Message(t, 0, map[string]any{"SeqNo": 1, "Node": "a"})
 	sealed := append([]byte{1}, make([]byte, 60)...)
 	open, keyed := newFilter(10), newFilter(10, key(1))
@@ -112,7 +112,7 @@ func TestPacketsOfStrangersAreRefused(t *testing.T) {
 	}
 }
 
-func TestStreamsOfStrangersAreRefused(t *testing.T) {
+func TestForeignStreamsAreRejected(t *testing.T) {
 	open, keyed := newFilter(10), newFilter(10, key(1))
 	sealed := []byte{10, 0, 0, 0, 61, 1}
 	for name, test := range map[string]struct {
@@ -152,7 +152,7 @@ func TestStreamsOfStrangersAreRefused(t *testing.T) {
 
 // AES-GCM authenticates a stream only at its end. Not all of a stranger's stream may be read until
 // then.
-func TestAStrangersStreamIsRefusedByItsFirstBytes(t *testing.T) {
+func TestForeignStreamIsRejectedByFirstBytes(t *testing.T) {
 	f := newFilter(1<<14, key(1))
 	var taken bytes.Buffer
 	_, err := incoming(f, io.TeeReader(io.MultiReader(bytes.NewReader(gossiptest.EncryptedHead(vast)), bytes.NewReader([]byte{1}), zeros{}), &taken))
@@ -210,7 +210,7 @@ func TestAStreamThatFailsIsNotMalformed(t *testing.T) {
 }
 
 // Package membership relies on these calls to limit the number and the memory of streams.
-func TestTheSourceIsToldAboutItsProgress(t *testing.T) {
+func TestSourceIsNotifiedOfProgress(t *testing.T) {
 	head := gossiptest.PushPull(t, 3, 5)
 	for name, test := range map[string]struct {
 		f      *filter.Filter
@@ -230,7 +230,7 @@ func TestTheSourceIsToldAboutItsProgress(t *testing.T) {
 	}
 }
 
-func TestStreamsThatAreNotOfMemberlist(t *testing.T) {
+func TestNonMemberlistStreams(t *testing.T) {
 	f := newFilter(10)
 	if _, err := incoming(f, bytes.NewReader(f.TunnelHead())); !errors.Is(err, filter.ErrTunnel) {
 		t.Errorf("a tunnel: %v", err)

@@ -10,7 +10,7 @@ import (
 
 const tolerance = 100 * time.Millisecond
 
-func TestOnlyWhatIsLateExtendsAWait(t *testing.T) {
+func TestOnlyLagExtendsWait(t *testing.T) {
 	late := tolerance + time.Second
 	for name, test := range map[string]struct {
 		happen func(*lag.Meter)

@@ -148,9 +148,9 @@ func heap() int64 {
 	return int64(m.HeapAlloc)
 }
 
-// TestTheOldestSignaturesAreRefusedWhereTooManySign has more signers write than can be remembered.
-// The latest writes must still pass, and no write may pass twice.
-func TestTheOldestSignaturesAreRefusedWhereTooManySign(t *testing.T) {
+// TestOldestSignaturesAreRefusedOnOverflow has more signers write than can be remembered. The
+// latest writes must still pass, and no write may pass twice.
+func TestOldestSignaturesAreRefusedOnOverflow(t *testing.T) {
 	testenv.Long(t)
 	synctest.Test(t, func(t *testing.T) {
 		const signers, perSecond = auth.MaxWrites * 3 / 2, 5000

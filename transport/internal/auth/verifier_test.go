@@ -70,7 +70,7 @@ func TestASignedRequestPasses(t *testing.T) {
 	}
 }
 
-func TestAnUnsignedRequestIsRefusedUnlessALocalClientSentIt(t *testing.T) {
+func TestUnsignedRequestIsRefusedUnlessLocal(t *testing.T) {
 	v := newVerifier("k")
 	for _, test := range []struct {
 		from, hop string

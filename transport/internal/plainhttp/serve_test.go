@@ -57,7 +57,7 @@ func getFrom(t *testing.T, s stream, lines string) *http.Response {
 	return reply
 }
 
-func TestTheTimeThatAStreamWaitsForItsOriginIsNotTheClients(t *testing.T) {
+func TestOriginWaitDoesNotCountAgainstClient(t *testing.T) {
 	const piece = 10 << 10
 	for _, pieces := range []int64{0, 2} {
 		synctest.Test(t, func(t *testing.T) {

@@ -7,7 +7,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
 
-func TestASessionThatHasEndedOpensNoConnectionsForALargeRequest(t *testing.T) {
+func TestEndedSessionOpensNoLargeConnections(t *testing.T) {
 	for _, op := range []wire.Op{wire.Set, wire.Order} {
 		if attempts := session.AttemptsAfterEnd(op); attempts > 0 {
 			t.Errorf("%v: %d attempts", op, attempts)

@@ -105,8 +105,8 @@ func FuzzRequestMessage(f *testing.F) {
 	})
 }
 
-// TestMessagesAreThoseOfTheProtocol compares the hand-written encoding with the generated one.
-func TestMessagesAreThoseOfTheProtocol(t *testing.T) {
+// TestMessagesMatchProtocol compares the hand-written encoding with the generated one.
+func TestMessagesMatchProtocol(t *testing.T) {
 	items := []wire.Response{
 		{Value: []byte("v"), TTL: time.Second, Version: 7, MinuteQPS: 2.5},
 		{Code: wire.Omitted, Text: "why", Hit: true, Source: "local"},
@@ -274,8 +274,8 @@ func BenchmarkReplies(b *testing.B) {
 	})
 }
 
-// TestFramesAreThoseOfTheProtocol compares the hand-written encoding with the generated one.
-func TestFramesAreThoseOfTheProtocol(t *testing.T) {
+// TestFramesMatchProtocol compares the hand-written encoding with the generated one.
+func TestFramesMatchProtocol(t *testing.T) {
 	var request, traced pb.Request
 	var reply pb.Reply
 	var signal pb.Signal
