@@ -133,7 +133,7 @@ func names(r *hashring.Ring, indexes []int) []string {
 	return names
 }
 
-func TestAnyOrderOfJoinsAndLeavesGivesTheModelsRing(t *testing.T) {
+func TestRingMatchesModelInAnyJoinLeaveOrder(t *testing.T) {
 	for seed := range uint64(testenv.Size(2, 10)) {
 		rnd := rand.New(rand.NewPCG(seed, 0))
 		m, r := model{}, hashring.New()
@@ -159,7 +159,7 @@ func TestAnyOrderOfJoinsAndLeavesGivesTheModelsRing(t *testing.T) {
 	}
 }
 
-func TestRingThatGrowsAndShrinksStaysTheModelsRing(t *testing.T) {
+func TestRingMatchesModelWhileResizing(t *testing.T) {
 	testenv.SkipUnderRace(t, "it has one goroutine")
 	rnd := rand.New(rand.NewPCG(1, 2))
 	order := rnd.Perm(80)

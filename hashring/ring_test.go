@@ -77,7 +77,7 @@ func TestWeightsAreClamped(t *testing.T) {
 	}
 }
 
-func TestNothingChangedIsTheSameRing(t *testing.T) {
+func TestNoOpChangeReturnsSameRing(t *testing.T) {
 	r := hashring.New(numbered("node-%d", 3)...)
 	if r.With(hashring.Member{Name: "node-2"}) != r || r.With(hashring.Member{Name: "node-2", Weight: 1}) != r {
 		t.Error("With a member that the ring has is another ring")
@@ -150,7 +150,7 @@ func TestLookupAllocatesNothing(t *testing.T) {
 
 // Some of a heavy member's 102,400 points share a position. If they were not counted when the
 // circle is rebuilt, the count would drift with every join.
-func TestHeavyMembersThatComeAndGoKeepTheCountOfPoints(t *testing.T) {
+func TestHeavyMemberChurnKeepsPointCount(t *testing.T) {
 	testenv.SkipUnderRace(t, "it has one goroutine")
 	r := hashring.New(numbered("node-%d", 3)...)
 	before := r.PointCount()

@@ -20,7 +20,7 @@ func ringOfWeights(zones map[string][]int) *hashring.Ring {
 	return hashring.New(members...)
 }
 
-func TestZoneLoadsAreThoseOfTheOwners(t *testing.T) {
+func TestZoneLoadsMatchOwners(t *testing.T) {
 	testenv.SkipUnderRace(t, "it has one goroutine")
 	const samples = 1 << 14
 	eight := []int{1, 1, 1, 1, 1, 1, 1, 1}

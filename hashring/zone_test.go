@@ -68,7 +68,7 @@ func TestZonesLeaveTheOwnersAsTheyAre(t *testing.T) {
 
 // The second owner may have answered for a dead owner before gossip noticed the death. The member
 // that then takes over finds the values that were loaded meanwhile on its own second owner.
-func TestAnHeirWhoIsNotTheSecondHasTheSameSecond(t *testing.T) {
+func TestSameZoneSuccessorKeepsSecondOwner(t *testing.T) {
 	r := hashring.New(inZones(numbered("node-%d", 20), "a", "b", "c")...)
 	without := map[string]*hashring.Ring{}
 	for _, m := range r.Members() {

@@ -29,7 +29,7 @@ func TestAllYieldsTheBestUsedFirst(t *testing.T) {
 	}
 }
 
-func TestAllYieldsTheMainQueueBeforeNewEntriesUsedAsLittle(t *testing.T) {
+func TestAllYieldsMainQueueFirstAtEqualUse(t *testing.T) {
 	const capacity = 1000
 	c := newCache(t, lru.Config{MaxBytes: budgetFor(capacity, 8, 8)})
 	fill(t, c, 0, 100)

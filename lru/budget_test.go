@@ -39,7 +39,7 @@ func TestConcurrentStoresStayWithinTheBudget(t *testing.T) {
 
 // If each entry has a chunk of its own, the cache runs out of chunk IDs before it runs out of
 // bytes.
-func TestConcurrentStoresEvictWhenThereAreAsManyChunksAsAllowed(t *testing.T) {
+func TestConcurrentStoresEvictAtChunkLimit(t *testing.T) {
 	c := newCache(t, lru.Config{MaxBytes: 64 << 20})
 	const most = 1000
 	c.LimitChunks(most)

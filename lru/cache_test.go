@@ -131,7 +131,7 @@ func TestAnAbsentEntryHasNoValue(t *testing.T) {
 	}
 }
 
-func TestRemoveTellsWhetherTheKeyWasThere(t *testing.T) {
+func TestRemoveReportsWhetherKeyExisted(t *testing.T) {
 	c := newCache(t, lru.Config{})
 	set(c, "key", value("value"))
 	if !remove(c, "key") {
@@ -204,7 +204,7 @@ func TestSetRefusesWhatIsTooLarge(t *testing.T) {
 	}
 }
 
-func TestOneValueMayBeLargerThanAShardsPartOfTheBudget(t *testing.T) {
+func TestValueMayExceedShardBudget(t *testing.T) {
 	testenv.SkipUnderRace(t, "it has one goroutine")
 	c := newCache(t, lru.Config{}) // 64 MiB
 	fill(t, c, 0, 50_000)
@@ -270,7 +270,7 @@ func TestKindsHaveNames(t *testing.T) {
 
 // If the cache kept a slice of a larger value, it would keep all of that value in memory, and the
 // budget would not count it.
-func TestSetKeepsNothingAliveThatTheBudgetDoesNotCount(t *testing.T) {
+func TestSetRetainsNoUncountedMemory(t *testing.T) {
 	before := liveBytes()
 	c := newCache(t, lru.Config{})
 	for i := range 50 {

@@ -13,7 +13,7 @@ import (
 
 // Each goroutine changes keys of its own, so it knows which values they may have. Others read,
 // evict and iterate over these keys.
-func TestConcurrentCallersSeeWhatWasSetOrNothing(t *testing.T) {
+func TestConcurrentGetsSeeSetValueOrMiss(t *testing.T) {
 	c := newCache(t, lru.Config{MaxBytes: budgetFor(300, 8, 64)})
 	var writers, watchers sync.WaitGroup
 	for w := range 6 {

@@ -45,7 +45,7 @@ func fullOfOwned(t *testing.T) *lru.Cache {
 	return c
 }
 
-func TestRemoveCopyTellsWhetherTheCopyWasRead(t *testing.T) {
+func TestRemoveCopyReportsWhetherCopyWasRead(t *testing.T) {
 	c := newCache(t, lru.Config{HotFillsFree: true})
 	c.Set("owned", value("v"))
 	for _, key := range []string{"unread", "read", "replaced"} {
@@ -83,7 +83,7 @@ func TestACopyStaysUsedWhileFrequenciesFade(t *testing.T) {
 	}
 }
 
-func TestAFullCacheWantsOnlyKeysThatComeAgain(t *testing.T) {
+func TestFullCacheAdmitsOnlyRepeatedKeys(t *testing.T) {
 	c := fullOfOwned(t)
 	for i := range 10_000 {
 		if c.WantsCopy(numbered(1_000_000 + i)) {

@@ -13,7 +13,7 @@ func demote(c *lru.Cache, key string, ttl time.Duration) bool {
 	return c.Demote(key, ttl)
 }
 
-func TestADemotedEntryLivesForWhatIsLeftAndNoLongerThanItIsGiven(t *testing.T) {
+func TestDemoteCapsRemainingTTL(t *testing.T) {
 	for _, test := range []struct {
 		name            string
 		had, given, ttl time.Duration
@@ -60,7 +60,7 @@ func TestDemotedEntriesAreEvictedBeforeAllOthers(t *testing.T) {
 	}
 }
 
-func TestToStoreADemotedKeyAnewEndsItsDemotion(t *testing.T) {
+func TestSetEndsDemotion(t *testing.T) {
 	const n = 1000
 	c := newCache(t, lru.Config{MaxBytes: budgetFor(n, 8, 8)})
 	fill(t, c, 0, n)
@@ -74,7 +74,7 @@ func TestToStoreADemotedKeyAnewEndsItsDemotion(t *testing.T) {
 	}
 }
 
-func TestDemoteIsForOwnedEntriesThatAreThere(t *testing.T) {
+func TestDemoteAppliesOnlyToPresentOwnedEntries(t *testing.T) {
 	c := newCache(t, lru.Config{})
 	set(c, "hot", lru.Entry{Kind: lru.Hot})
 	for _, key := range []string{"hot", "none"} {

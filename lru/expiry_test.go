@@ -135,7 +135,7 @@ func TestExpiredEntriesGoBeforeLiveOnes(t *testing.T) {
 	})
 }
 
-func TestALargeEntryTakesTheRoomOfManyThatHaveExpired(t *testing.T) {
+func TestLargeEntryReclaimsManyExpiredOnes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const n = 2000
 		c := newCache(t, lru.Config{MaxBytes: budgetFor(n, 8, 8+7)})

@@ -274,7 +274,7 @@ func TestTheCacheAgreesWithTheModel(t *testing.T) {
 
 // A loop that is longer than the cache makes it evict by frequency. Then one large entry evicts
 // many small ones. That shrinks the tables of index banks, even while the large entry is moved.
-func TestTheCacheAgreesWithTheModelWhenItGoesByFrequency(t *testing.T) {
+func TestCacheMatchesModelWithFrequencyPolicy(t *testing.T) {
 	for seed := range uint64(6) {
 		synctest.Test(t, func(t *testing.T) {
 			m := newModel(t, 64<<10+int64(seed)<<10)

@@ -10,7 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 )
 
-func TestAScanDoesNotFlushWhatIsUsedTwice(t *testing.T) {
+func TestScanKeepsEntriesUsedTwice(t *testing.T) {
 	for _, test := range []struct {
 		name          string
 		capacity, set int
@@ -59,7 +59,7 @@ func TestThePopularKeysStayBesideALoop(t *testing.T) {
 	}
 }
 
-func TestAKeyThatComesBackSoonIsKeptFromScans(t *testing.T) {
+func TestReturningKeyResistsScans(t *testing.T) {
 	// Each cache hashes keys differently, so other ghosts share a bucket.
 	const capacity, caches = 1000, 5
 	stayed := 0
@@ -154,7 +154,7 @@ func TestHotCopiesKeepToTheirShare(t *testing.T) {
 	}
 }
 
-func TestOwnedEntriesTakeRoomFromHotCopiesOnlyWhenNoneOfTheirsIsLeft(t *testing.T) {
+func TestOwnedEntriesEvictHotCopiesLast(t *testing.T) {
 	const n = 80
 	c := newCache(t, lru.Config{MaxBytes: budgetFor(n, 8, 8), HotShare: 1})
 	for i := range n {

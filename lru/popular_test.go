@@ -79,7 +79,8 @@ func TestPopularCopiesDisplaceOwnedEntriesThatAreNotRead(t *testing.T) {
 	}
 }
 
-func TestPopularCopiesTakeAQuarterAtMostAndFollowTheHotKeys(t *testing.T) {
+// The quota is a quarter of the budget.
+func TestPopularCopiesFollowHotKeysWithinQuota(t *testing.T) {
 	b := newBorrower(t, 1<<20, 1000, 1000)
 	b.loop("old", 500, 30)
 	if got := b.Stats().Hot.Bytes; got < b.MaxBytes()/5 || got > b.MaxBytes()/4 {
@@ -130,7 +131,7 @@ func TestPopularCopiesAreNeitherMadeNorEvictedByAScan(t *testing.T) {
 	}
 }
 
-func TestPopularCopiesDisplaceNothingWhileOwnedEntriesCannotBeReloaded(t *testing.T) {
+func TestPopularCopiesSpareUnreloadableEntries(t *testing.T) {
 	b := newBorrower(t, 1<<20, 1000, 1000)
 	b.originFails = true
 	b.loop("hot", 100, 30)
@@ -152,7 +153,7 @@ func TestPopularCopiesDisplaceNoProtectedEntries(t *testing.T) {
 	}
 }
 
-func TestAPopularCopyIsReplacedAtOnceAfterAWriteOrItsExpiry(t *testing.T) {
+func TestPopularCopyIsReplacedAfterWriteOrExpiry(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newBorrower(t, 1<<20, 1000, 50_000) // too large for the other copies
 		b.copied.TTL = time.Minute
@@ -171,7 +172,8 @@ func TestAPopularCopyIsReplacedAtOnceAfterAWriteOrItsExpiry(t *testing.T) {
 	})
 }
 
-func TestPopularCopiesLeaveNothingAfterConcurrentUseAndAPurge(t *testing.T) {
+// The purge follows concurrent use.
+func TestPopularCopiesLeakNothingAfterPurge(t *testing.T) {
 	b := newBorrower(t, 1<<20, 1000, 500)
 	var workers sync.WaitGroup
 	workers.Go(func() { b.load(1000) })

@@ -20,7 +20,7 @@ func readThrough(c *lru.Cache, store func(string, lru.Entry) bool, key string, e
 }
 
 // A crawler's loop makes the cache choose the policy by frequency, which evicts new entries first.
-func TestAProtectedEntryStaysUntilAThirdOfTheBudgetWasStored(t *testing.T) {
+func TestProtectionLastsForThirdOfBudget(t *testing.T) {
 	testenv.SkipUnderRace(t, "it has one goroutine")
 	for _, test := range testenv.First(1, []struct {
 		name              string
@@ -84,7 +84,7 @@ func TestReplacingAProtectedEntryProtectsItAgain(t *testing.T) {
 	}
 }
 
-func TestProtectedEntriesThatNobodyUsesGiveWayToLoadedOnes(t *testing.T) {
+func TestUnusedProtectedEntriesYieldToLoads(t *testing.T) {
 	const capacity = 1000
 	c := newCache(t, lru.Config{MaxBytes: budgetFor(capacity, 8, 8)})
 	for i := range capacity {

@@ -40,7 +40,7 @@ func TestReadManyReadsEachKeyInOrder(t *testing.T) {
 	})
 }
 
-func TestReadManyFindsNothingThatWasRemovedMeanwhile(t *testing.T) {
+func TestReadManySkipsConcurrentlyRemovedKeys(t *testing.T) {
 	c := newCache(t, lru.Config{})
 	fill(t, c, 0, 2)
 	c.ReadMany([]string{numbered(0), numbered(1)}, new(lru.Entry), func(i int, ok bool) {

@@ -41,7 +41,7 @@ func request(from, target string) *http.Request {
 	return r
 }
 
-func TestAllowTellsALocalClientWhyItNeedsAToken(t *testing.T) {
+func TestAllowExplainsTokenNeedToLocalClient(t *testing.T) {
 	err := keys(t, "secret").Allow(request(here, "/"), false)
 	if err == nil || !strings.Contains(err.Error(), "--require-auth is set; send the client token") {
 		t.Errorf("got %v", err)
@@ -62,7 +62,7 @@ func Example() {
 	// true
 }
 
-func TestWhoMaySeeThePages(t *testing.T) {
+func TestPageAccessRules(t *testing.T) {
 	right, wrong := keys(t, "right"), keys(t, "wrong")
 	signed := func(k *access.Keys, from, target string) *http.Request {
 		r := request(from, target)
@@ -131,7 +131,7 @@ func FuzzAllow(f *testing.F) {
 	})
 }
 
-func TestAClientSignsAndFollowsNobody(t *testing.T) {
+func TestClientSignsAndFollowsNoRedirects(t *testing.T) {
 	k := keys(t, "secret")
 	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		r.RemoteAddr = there
@@ -169,9 +169,9 @@ func TestAClientSignsAndFollowsNobody(t *testing.T) {
 	}
 }
 
-// TestAClientWithASecretBelievesNobodyElse asks servers that do not know the secret, or that change
+// TestClientRejectsUnauthenticatedServer asks servers that do not know the secret, or that change
 // the page of a node.
-func TestAClientWithASecretBelievesNobodyElse(t *testing.T) {
+func TestClientRejectsUnauthenticatedServer(t *testing.T) {
 	k := keys(t, "secret")
 	for name, serve := range map[string]http.HandlerFunc{
 		"unsigned": func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "page") },

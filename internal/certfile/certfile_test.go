@@ -31,7 +31,7 @@ func read(t *testing.T, chain, authorities certs) certfile.Set {
 	return set
 }
 
-func TestOnlyCertificatesThatAHandshakeDependsOnCount(t *testing.T) {
+func TestOnlyCertificatesNeededForHandshakeCount(t *testing.T) {
 	issue := func(name string, from, to time.Duration, issuer *certtest.Cert) *certtest.Cert {
 		return certtest.New(t, certtest.Spec{Name: name, From: from * day, To: to * day, CA: name != "leaf", Issuer: issuer})
 	}
@@ -77,7 +77,7 @@ func TestOnlyCertificatesThatAHandshakeDependsOnCount(t *testing.T) {
 	}
 }
 
-func TestTheSearchEndsAmongCertificatesThatSignEachOther(t *testing.T) {
+func TestChainSearchEndsOnCrossSignedCertificates(t *testing.T) {
 	a := certtest.New(t, certtest.Spec{Name: "a", To: day, CA: true})
 	b := certtest.New(t, certtest.Spec{Name: "b", To: day, CA: true})
 	chain := certs{certtest.New(t, certtest.Spec{To: day, Issuer: a})}

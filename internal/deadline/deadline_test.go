@@ -10,7 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/deadline"
 )
 
-func TestItEndsLikeAnOrdinaryContextWhetherOrNotSomebodyWaits(t *testing.T) {
+func TestBehavesLikeContextWithOrWithoutWaiters(t *testing.T) {
 	type key struct{}
 	for _, c := range []struct {
 		end  func(cancel, cancelParent func())

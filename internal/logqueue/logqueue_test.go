@@ -10,7 +10,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/logqueue"
 )
 
-func TestABlockedOutputDropsLinesBeyondTheLimitAndReportsThem(t *testing.T) {
+func TestBlockedOutputDropsAndReportsExcessLines(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		unblock := make(chan struct{})
 		var batches []string

@@ -7,7 +7,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/pages"
 )
 
-func TestTheVersionIsThatOfTheCommandOrOfTheEmbeddedNode(t *testing.T) {
+func TestVersionComesFromCommandOrEmbeddedNode(t *testing.T) {
 	const path = "github.com/p2pcache/p2pcache"
 	own := func(version string, replace *debug.Module) *debug.Module {
 		return &debug.Module{Path: path, Version: version, Replace: replace}

@@ -72,7 +72,7 @@ func patiently(t testing.TB, what string, holds func() bool) {
 	}
 }
 
-func TestOneNodeTellsOfAll(t *testing.T) {
+func TestOneNodeReportsWholeCluster(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
 	g, _ := nodes[0].Group("notes")
 	for _, key := range []string{"a", "b", "c"} {
@@ -102,7 +102,7 @@ func TestOneNodeTellsOfAll(t *testing.T) {
 	}
 }
 
-func TestAMemberThatDoesNotAnswerIsSaidToBeSilent(t *testing.T) {
+func TestUnresponsiveMemberIsReported(t *testing.T) {
 	hang := make(chan struct{})
 	s := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { <-hang }))
 	defer s.Close()
@@ -171,7 +171,8 @@ func TestWhereAKeyIsHeld(t *testing.T) {
 	}
 }
 
-func TestWithASecretStrangersSeeNoMoreThanHealthAndMetrics(t *testing.T) {
+// The cluster has a secret.
+func TestUnauthenticatedSeeOnlyHealthAndMetrics(t *testing.T) {
 	keys, err := access.NewKeys([]byte("secret"))
 	if err != nil {
 		t.Fatal(err)
@@ -220,7 +221,7 @@ func TestTheOperatorsPagesAreOnTheOperatorsAddress(t *testing.T) {
 	}
 }
 
-func TestComingsAndGoingsAreNoted(t *testing.T) {
+func TestMembershipEventsAreRecorded(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
 	leaver := nodes[2].Self().Name
 	if err := nodes[2].Leave(context.Background()); err != nil {

@@ -35,7 +35,7 @@ func withoutRestore(p http.Handler) http.Handler {
 	})
 }
 
-func TestForgetSaysWhoRestoresAndWhoIsTooOldForIt(t *testing.T) {
+func TestForgetReportsRestoringAndOutdatedMembers(t *testing.T) {
 	const older = 2
 	shows, restored := make([]*pages.Pages, 3), &atomic.Int32{}
 	nodes := nodetest.Start(t, 3, func(i int, c *node.Config) {

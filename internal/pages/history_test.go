@@ -57,7 +57,7 @@ func TestANodeRemembersTenMinutes(t *testing.T) {
 	})
 }
 
-func TestTheHistoryIsThatOfAllMembersTogether(t *testing.T) {
+func TestHistoryAggregatesAllMembers(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
 	for _, n := range nodes {
 		set(t, n, "notes", "a", 1)

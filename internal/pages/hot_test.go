@@ -23,7 +23,7 @@ func TestHotKeysAreJSON(t *testing.T) {
 	}
 }
 
-func TestHotKeysAreThoseOfAllMembersTogether(t *testing.T) {
+func TestHotKeysAggregateAllMembers(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
 	for i, n := range nodes {
 		g, _ := n.Group("notes")

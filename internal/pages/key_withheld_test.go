@@ -13,7 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestAKeyInASnapshotThatWaitsIsNotShownAsMissing(t *testing.T) {
+func TestKeyInPendingSnapshotIsNotShownMissing(t *testing.T) {
 	dirs := []string{t.TempDir(), t.TempDir()}
 	withSnapshot := func(i int, c *node.Config) { c.SnapshotDir = dirs[i] }
 	cfg := node.GroupConfig{MaxBytes: 1 << 20, Replicas: 2}

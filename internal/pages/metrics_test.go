@@ -38,7 +38,8 @@ func ours(t testing.TB, p http.Handler) string {
 	return strings.Join(lines, "")
 }
 
-func TestMetricsAreThoseThatScriptsRead(t *testing.T) {
+// Scripts depend on these metrics.
+func TestMetricsMatchGoldenFile(t *testing.T) {
 	golden := filepath.Join("testdata", "metrics.txt")
 	got := ours(t, shown(t))
 	if *update {
@@ -55,7 +56,7 @@ func TestMetricsAreThoseThatScriptsRead(t *testing.T) {
 	}
 }
 
-func TestMetricsTellOfTheProcessAndTheBuild(t *testing.T) {
+func TestMetricsIncludeProcessAndBuild(t *testing.T) {
 	body := ask(shown(t), http.MethodGet, "/metrics").Body.String()
 	for _, want := range []string{"\ngo_goroutines ", "\np2pcache_build_info{goversion=\"go1."} {
 		if !strings.Contains(body, want) {
@@ -109,7 +110,7 @@ func TestMetricsHaveNoSeriesTwice(t *testing.T) {
 	wantLinesOfPrometheusClient(t, show(t, pages.Config{}, n), n) // the client fails on a duplicate
 }
 
-func TestTheMetricsAreThoseOfPrometheusClient(t *testing.T) {
+func TestMetricsMatchPrometheusClient(t *testing.T) {
 	n := fake{peer: "\xff\"\\\n"}
 	own, client := show(t, pages.Config{}, n), showExtended(t, pages.Config{}, n)
 	wantLinesOfPrometheusClient(t, own, n)

@@ -14,7 +14,7 @@ func (refused) Stats() node.Stats {
 	return node.Stats{Groups: []node.GroupStats{{Name: "scores", OriginBroken: true, DelegatedLoads: 7}}}
 }
 
-func TestTheClusterTellsOfABrokenOrigin(t *testing.T) {
+func TestClusterPageReportsBrokenOrigin(t *testing.T) {
 	var doc pages.Cluster
 	read(t, show(t, pages.Config{}, refused{}), pages.ClusterPath, &doc)
 	if got := doc.Members[0].Stats.Groups[0]; !got.OriginBroken || got.DelegatedLoads != 7 {

@@ -22,7 +22,7 @@ func browse(t testing.TB) *httptest.ResponseRecorder {
 	return w
 }
 
-func TestThePagesPolicyLetsRunWhatIsInItAlone(t *testing.T) {
+func TestContentSecurityPolicyAllowsOnlyInlineAssets(t *testing.T) {
 	w := browse(t)
 	policy := w.Header().Get("Content-Security-Policy")
 	for tag, directive := range map[string]string{"script": "script-src", "style": "style-src"} {
@@ -42,7 +42,7 @@ func TestThePagesPolicyLetsRunWhatIsInItAlone(t *testing.T) {
 	}
 }
 
-func TestThePageAsksNobodyElse(t *testing.T) {
+func TestPageLoadsNoExternalResources(t *testing.T) {
 	body := browse(t).Body.String()
 	for _, address := range regexp.MustCompile(`(?:https?:)?//[a-z0-9.-]+`).FindAllString(body, -1) {
 		if address != "http://www.w3.org" { // the name of the SVG namespace, which is never fetched

@@ -185,7 +185,7 @@ func TestOnlyHealthIsAvailableUntilTheNodeIsShown(t *testing.T) {
 	}
 }
 
-func TestReadinessFollowsTheNodesLife(t *testing.T) {
+func TestReadinessFollowsNodeLifecycle(t *testing.T) {
 	p := shown(t)
 	want := func(code int, body string) {
 		t.Helper()

@@ -33,7 +33,7 @@ func TestTheRingIsJSON(t *testing.T) {
 	}
 }
 
-func TestARingQueryThatMakesNoSenseIsRefused(t *testing.T) {
+func TestInvalidRingQueryIsRejected(t *testing.T) {
 	for query, want := range map[string]struct {
 		code int
 		body string

@@ -25,7 +25,7 @@ func blames(doc pages.Safety, n *node.Node, text string) bool {
 	})
 }
 
-func TestItIsNotSafeFromTheMomentThatAMemberDies(t *testing.T) {
+func TestUnsafeAsSoonAsMemberDies(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
 	nodetest.Group(t, nodes, "sessions", node.GroupConfig{Replicas: 2})
 	nodetest.Group(t, nodes[:1], "mixed", node.GroupConfig{Replicas: 2})
@@ -43,13 +43,13 @@ func TestItIsNotSafeFromTheMomentThatAMemberDies(t *testing.T) {
 	patiently(t, "it is safe again", func() bool { doc = safety(t, shows[0]); return doc.Safe && doc.Members == 2 })
 }
 
-func TestItIsNotSafeWhileAnotherMemberIsNotReady(t *testing.T) {
+func TestUnsafeWhileAnotherMemberIsNotReady(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
 	shows[2].SetUnready("starting")
 	patiently(t, "the member is named", func() bool { return blames(safety(t, shows[0]), nodes[2], "is starting") })
 }
 
-func TestItIsNotSafeIfAMemberCannotTell(t *testing.T) {
+func TestUnsafeIfMemberStateIsUnknown(t *testing.T) {
 	nodes, p := nodetest.Start(t, 2), pages.New(pages.Config{})
 	p.Show(nodes[0], zerolog.Nop())
 	defer p.Close()
@@ -57,7 +57,7 @@ func TestItIsNotSafeIfAMemberCannotTell(t *testing.T) {
 	patiently(t, "the member is named", func() bool { return blames(safety(t, p), nodes[1], "earlier release") })
 }
 
-func TestItIsNotSafeWhileAMemberIsTheOnlyRelay(t *testing.T) {
+func TestUnsafeWhileMemberIsOnlyRelay(t *testing.T) {
 	// A cut such as "bca" means that b reaches c through a.
 	for _, test := range []struct{ members, cuts, want string }{
 		{"abc", "", ""},

@@ -17,7 +17,7 @@ type untroubled struct{ fake }
 
 func (untroubled) Stats() node.Stats { return node.Stats{Groups: []node.GroupStats{{Name: "scores"}}} }
 
-func TestANodeWithoutSnapshotsSaysNothingOfThem(t *testing.T) {
+func TestSnapshotsAreOmittedIfDisabled(t *testing.T) {
 	p := show(t, pages.Config{}, untroubled{})
 	stats, metrics := ask(p, http.MethodGet, pages.StatsPath).Body.String(), ours(t, p)
 	if all := stats + metrics; strings.Contains(all, "snapshot") || strings.Contains(all, "slow_writes") {
@@ -28,7 +28,7 @@ func TestANodeWithoutSnapshotsSaysNothingOfThem(t *testing.T) {
 	}
 }
 
-func TestTheClusterTellsOfSnapshotsAndSlowWrites(t *testing.T) {
+func TestClusterPageReportsSnapshotsAndSlowWrites(t *testing.T) {
 	var doc pages.Cluster
 	read(t, show(t, pages.Config{}, alone{fake{peer: "node2"}}), pages.ClusterPath, &doc)
 	if len(doc.Snapshots) != 1 || len(doc.SlowWrites) != 1 {
@@ -95,7 +95,7 @@ func TestTheSumOfManySnapshotsIsShort(t *testing.T) {
 	}
 }
 
-func TestSlowWritesAreSummedUpByTheMemberThatWasWaitedFor(t *testing.T) {
+func TestSlowWritesAreGroupedByAwaitedMember(t *testing.T) {
 	got := pages.SlowWritesOf([]pages.MemberStats{
 		memberWith("a", pages.Stats{SlowWrites: []pages.SlowWrites{
 			{Member: "c", Count: 1, LongestSeconds: 1, AgeSeconds: 20, Reason: "only"},

@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-func TestSQLStatementsAreThoseOfAllMembersTogether(t *testing.T) {
+func TestSQLStatementsAggregateAllMembers(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
 	for i, reason := range []string{"a rare reason", "the common reason", ""} {
 		statements := []node.SQLStatementStats{
@@ -44,7 +44,7 @@ func TestSQLStatementsAreThoseOfAllMembersTogether(t *testing.T) {
 	}
 }
 
-func TestReloadedQueriesAreThoseOfAllMembersTogether(t *testing.T) {
+func TestReloadedQueriesAggregateAllMembers(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
 	for i, n := range nodes {
 		queries := []node.DatabaseQueryStats{{SQL: "SELECT 'common'", Runs: 50, Reloads: 40}}

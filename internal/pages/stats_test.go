@@ -47,7 +47,7 @@ func (uneven) Stats() node.Stats {
 	return node.Stats{Groups: []node.GroupStats{{Name: "scores", SmallZones: []node.SmallZone{{Zone: "b", Load: 8}}}}}
 }
 
-func TestTheClusterTellsOfSmallZones(t *testing.T) {
+func TestClusterPageReportsSmallZones(t *testing.T) {
 	var doc pages.Cluster
 	read(t, show(t, pages.Config{}, uneven{}), pages.ClusterPath, &doc)
 	want := []pages.SmallZone{{Zone: "b", Load: 8}}

@@ -13,7 +13,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestStatsTellOfWrites(t *testing.T) {
+func TestStatsReportWrites(t *testing.T) {
 	body := ask(shown(t), http.MethodGet, pages.StatsPath).Body.String()
 	for _, want := range []string{
 		`"broadcasts":true,"broadcasts_for":["node2"]`,
@@ -38,7 +38,7 @@ func (b broadcaster) Stats() node.Stats {
 	return s
 }
 
-func TestANodeThatLendsSaysThatItDoesNotBroadcast(t *testing.T) {
+func TestLendingNodeReportsNoBroadcast(t *testing.T) {
 	got := ours(t, show(t, pages.Config{}, broadcaster{Node: fake{}}))
 	if !strings.Contains(got, "\np2pcache_broadcasting 0\n") || strings.Contains(got, "broadcasting_for") {
 		t.Errorf("want p2pcache_broadcasting 0 and no peer in\n%s", got)

@@ -7,7 +7,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/setting"
 )
 
-func TestDurationsAreReadAsPeopleWriteThem(t *testing.T) {
+func TestDurationsParseInCommonFormats(t *testing.T) {
 	const day = 24 * time.Hour
 	for text, want := range map[string]time.Duration{
 		"0": 0, "0s": 0, "300": 5 * time.Minute, "0.5": 500 * time.Millisecond, ".5s": 500 * time.Millisecond, "5.": 5 * time.Second,
@@ -31,7 +31,7 @@ func TestAHugeDurationIsVeryLong(t *testing.T) {
 	}
 }
 
-func TestWhatIsNoDurationIsRefused(t *testing.T) {
+func TestInvalidDurationIsRejected(t *testing.T) {
 	for _, text := range []string{
 		"", " ", "-5s", "+5s", "soon", "5 apples", "5M", "1M30", "1,5h", "1:30", "1s30", "30s1h", "1h1h", "1h,30m", "1e3", "..5s", "1 30", "5s!", "\xff",
 	} {

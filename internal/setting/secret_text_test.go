@@ -18,7 +18,7 @@ const (
 	plain = "Zm9vYmFyYmF6cXV4Zm9vYmFyYmF6"
 )
 
-func TestASecretIsTheSameHoweverItsFileWasSaved(t *testing.T) {
+func TestSecretIgnoresFileEncoding(t *testing.T) {
 	for name, text := range map[string]string{
 		"plain":                       plain,
 		"lines of Windows":            plain + "\r\n",
@@ -50,7 +50,7 @@ func in16(order binary.AppendByteOrder, text string) string {
 	return string(b)
 }
 
-func TestWhatWouldBeTakenForASecretByMistakeIsRefused(t *testing.T) {
+func TestAccidentalSecretsAreRejected(t *testing.T) {
 	for text, want := range map[string]string{
 		"":                                 "file is empty",
 		mark + "\r\n":                      "empty",
@@ -86,7 +86,7 @@ func TestWhatWouldBeTakenForASecretByMistakeIsRefused(t *testing.T) {
 	}
 }
 
-func TestWhatToolsPrintIsASecret(t *testing.T) {
+func TestGeneratedSecretsAreAccepted(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	bytes := func(n int) []byte {
 		b := make([]byte, n)

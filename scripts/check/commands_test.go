@@ -80,7 +80,7 @@ func (c clone) run(command ...string) outcome {
 	return run(c.t, c.dir, append([]string{"bash"}, command...)...)
 }
 
-func TestTheTestCommandNamesWhatItLeavesToTheFullCheck(t *testing.T) {
+func TestDefaultCheckNamesStepsLeftToFullCheck(t *testing.T) {
 	c := newClone(t)
 	c.run("scripts/test.sh").want(t, 0, "lru", "DONE 1 tests", "proofs the patches\n")
 	c.run(".ci/run").want(t, 0, "DONE 1 tests", "proofs", "\n1 passed, 0 failed\n")
@@ -116,7 +116,8 @@ func TestTheTestCommandInstallsWithSudo(t *testing.T) {
 	run(t, c.dir, "grep", "^sudo .* install .* postgresql", "apt.log").want(t, 0)
 }
 
-func TestWithoutSudoTheTestCommandListsWhatItSkipsAndTheFullCheckFails(t *testing.T) {
+// The test command lists what it skips.
+func TestMissingSudoSkipsToolsAndFailsFullCheck(t *testing.T) {
 	c := newClone(t)
 	path := c.withoutPostgres("exit 1")
 	c.copy("internal/testenv/testenv.go")
@@ -139,7 +140,7 @@ func TestAFailingTestFailsBothCommands(t *testing.T) {
 	c.run(".ci/run").want(t, 1, "TestSmall", "on purpose")
 }
 
-func TestAPatchThatDoesNotApplyFailsItsStepAndTheFullCheck(t *testing.T) {
+func TestBrokenPatchFailsStepAndFullCheck(t *testing.T) {
 	c := newClone(t)
 	c.write("scripts/proofs/a.patch", "--- a/go.mod\n+++ b/go.mod\n@@ -2 +2 @@\n-go 1.0\n+go 1.27\n")
 	c.run(".ci/run", "proofs").want(t, 1, "a.patch does not apply")
@@ -147,7 +148,7 @@ func TestAPatchThatDoesNotApplyFailsItsStepAndTheFullCheck(t *testing.T) {
 }
 
 // The slow package is the first one, whose result "go test" would print first.
-func TestResultsArePrintedAsTheyArriveWithProgressBetweenThem(t *testing.T) {
+func TestResultsStreamWithProgress(t *testing.T) {
 	c := newClone(t)
 	c.writeTests("lru", `os.WriteFile("../done", nil, 0o600)`, "TestSmall")
 	c.writeTests("memo", `

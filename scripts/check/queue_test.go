@@ -104,7 +104,7 @@ func TestAStepEndsAtItsFirstCommandThatFails(t *testing.T) {
 	got.wantNot(t, "after")
 }
 
-func TestIdleWorkEndsWithItsCommandAndDoesNotChangeTheResult(t *testing.T) {
+func TestIdleWorkEndsWithCommandAndKeepsResult(t *testing.T) {
 	// The work inherits descriptor 3, so the script's output ends only when the work does.
 	const prelude = `exec 3>&1; mkfifo begun; await() { read -r <begun; return "$1"; };`
 	for script, code := range map[string]int{

@@ -26,7 +26,7 @@ func keys() []string {
 
 // Each package can have one pool in a process. Both have default options, as in a program whose
 // processes are replaced one by one.
-func TestAPoolOfGroupcacheAndOneOfOursFetchFromEachOther(t *testing.T) {
+func TestGroupcacheAndOurPoolsInteroperate(t *testing.T) {
 	their, our := httptest.NewUnstartedServer(nil), httptest.NewUnstartedServer(nil)
 	theirURL, ourURL := "http://"+their.Listener.Addr().String(), "http://"+our.Listener.Addr().String()
 	theirPool, ourPool := real.NewHTTPPoolOpts(theirURL, nil), groupcache.NewHTTPPoolOpts(ourURL, nil)

@@ -25,7 +25,7 @@ func TestTheOverlayFitsTheToolchainOfGoMod(t *testing.T) {
 	newTree(t).run("FAKE_GOROOT='"+goroot+"' scripts/simulate/build.sh . binary | grep -x exact", 0)
 }
 
-func TestWithoutTheOverlayTheSimulationRunsAndTheReplayCheckIsSkipped(t *testing.T) {
+func TestMissingOverlaySkipsOnlyReplayCheck(t *testing.T) {
 	otherSources := func(t *testing.T) tree {
 		tr := newTree(t)
 		tr.write("goroot/src/runtime/select.go", "package runtime\n")
@@ -54,13 +54,13 @@ func TestWithoutTheOverlayTheSimulationRunsAndTheReplayCheckIsSkipped(t *testing
 	}
 }
 
-func TestTheReplayCheckFailsIfTheOverlayBreaksOnAGoThatItIsKnownToFit(t *testing.T) {
+func TestReplayCheckFailsIfOverlayBreaksOnKnownGo(t *testing.T) {
 	tr := newTree(t)
 	tr.run("FAKE_GOVERSION=go1.26.8 scripts/simulate.sh --check-replay", 1, "it is broken")
 	tr.run("FAKE_GOVERSION=go1.26.8 scripts/simulate.sh --histories 1", 0, "replay is inexact")
 }
 
-func TestACompileErrorInTheTreeIsNotAnOverlayThatDoesNotFit(t *testing.T) {
+func TestCompileErrorIsNotBlamedOnOverlay(t *testing.T) {
 	// The second error is in a file that is compiled only with the overlay.
 	for _, fail := range []string{"test", "overlay"} {
 		out := newExactTree(t).run("FAIL="+fail+" scripts/simulate.sh --check-replay", 1, "undefined: x")

@@ -24,7 +24,7 @@ func TestTheReplayCheckRunsThreeSeedsTwice(t *testing.T) {
 	tr.wantRan("1", "1", "2", "2", "3", "3")
 }
 
-func TestTheReplayCheckFailsUnlessTheHashesShowAnExactReplay(t *testing.T) {
+func TestReplayCheckRequiresMatchingHashes(t *testing.T) {
 	for trace, want := range map[string]string{
 		"varies":   "the trace hashes differ",
 		"missing":  "no trace hash",

@@ -54,7 +54,7 @@ func TestServersThatShareNothingLoseSessionsAndLocks(t *testing.T) {
 	}
 }
 
-func TestTheLastCheckFindsASessionThatWentBackAndALockThatCameBack(t *testing.T) {
+func TestFinalCheckFindsRevertedSessionAndLock(t *testing.T) {
 	cfg := onMemcached(t, 1)
 	sessions := runSessions(t, cfg, func(f caller.SessionFigures) bool { return f.Requests >= 100 })
 	client := memcache.New(cfg.Servers[0].Memcached)

@@ -34,7 +34,7 @@ func (g *mapGroup) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-func TestASessionStoreUsesOnlyServersThatAreUpAndFindsALostSession(t *testing.T) {
+func TestSessionStoreSkipsDownServersAndFindsLoss(t *testing.T) {
 	var group mapGroup
 	server := httptest.NewServer(&group)
 	defer server.Close()

@@ -65,7 +65,7 @@ func TestOnlyHistoriesThatKeepThePromisesAreValid(t *testing.T) {
 	}
 }
 
-func TestAnOldValueAfterANewOneIsValidOnlyIfOverlappingGetsAreExcepted(t *testing.T) {
+func TestStaleAfterFreshReadNeedsOverlapException(t *testing.T) {
 	set2, old := call{Op: history.Set, Value: "2"}, during(5, 6, call{Op: history.Get, Got: "1"})
 	lostSet2 := call{Op: history.Set, Value: "2", Outcome: history.Unknown}
 	got2 := during(3, 4, call{Op: history.Get, Got: "2"})
@@ -103,7 +103,7 @@ func wantValid(t *testing.T, calls []call, rule history.Rule, want bool) {
 	}
 }
 
-func TestAViolationShowsTheValueAndTheCallThatContradictsIt(t *testing.T) {
+func TestViolationShowsValueAndContradictingCall(t *testing.T) {
 	verdict, _ := history.Check([]call{
 		during(0, 1, call{Op: history.Set, Command: "set", Node: "a", Value: "1"}),
 		during(2, 3, call{Op: history.Get, Command: "GET", Node: "b", Outcome: history.NotFound}),

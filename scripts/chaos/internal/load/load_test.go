@@ -243,7 +243,7 @@ func TestASweepAsksForEachCountedKeyInOneRound(t *testing.T) {
 	}
 }
 
-func TestAHitIsAGetOfACountedKeyThatIsServedWithoutALoad(t *testing.T) {
+func TestHitIsCountedKeyServedWithoutLoad(t *testing.T) {
 	r := newRig(t, func(cfg *load.Config, s *store) { cfg.Loads = func(int) int { return int(s.loads.Load()) } })
 	ratio := func(key int) float64 {
 		from := r.line.Now()

@@ -52,7 +52,8 @@ func TestMemcachedAgreesWithTheModel(t *testing.T) {
 	}
 }
 
-func TestAConflictIsExcusedOnlyForAValueThatWasTouchedBeforeAnUpgradeEnded(t *testing.T) {
+// The value must have been touched before the upgrade ended.
+func TestConflictIsExcusedOnlyAfterTouchInUpgrade(t *testing.T) {
 	to := startMemcached(t)
 	for steps, want := range map[string]bool{
 		"set touch upgrade": true, "set upgrade touch": true, "set upgrade touch end": true,

@@ -34,7 +34,7 @@ func TestNodesHaveAddressesOfTheirOwn(t *testing.T) {
 	}
 }
 
-func TestCtrlCDoesNotReachWhatIsStarted(t *testing.T) {
+func TestCtrlCDoesNotReachChildProcesses(t *testing.T) {
 	n := network.NewLoopback()
 	defer n.Close()
 	cmd := exec.Command(testenv.Program(t, "sleep", "coreutils"), "60")

@@ -8,7 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/oracle"
 )
 
-func TestAReadMayReturnWhatWasValidWhenItBegan(t *testing.T) {
+func TestReadMayReturnValueValidAtItsStart(t *testing.T) {
 	o := oracle.New(3, 100, oracle.NoTTL)
 	first := o.Value(1, o.Newest(1))
 	early := o.BeginRead(1)
