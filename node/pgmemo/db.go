@@ -116,6 +116,9 @@ func newDB(n *node.Node, pool *pgxpool.Pool, cfg Config) *DB {
 // configuration. The node gets two small groups, "pgmemo" and "pgmemo.polls". A [Config.Name] is
 // appended to these names with a hyphen.
 //
+// Follow tests its analysis of queries on the server. So it also fails on a new version of
+// PostgreSQL whose parse trees have changed.
+//
 // Until Close, [node.Node.Stats] has the database's lag, its queries and its problems.
 func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Pool, cfg Config) (*DB, error) {
 	cfg = cfg.withDefaults()

@@ -37,6 +37,9 @@
 // exceptions are those of [node.Group.Remove], such as network partitions, and a few more in the
 // [consistency guarantees].
 //
+// DDL, and the TRUNCATE of a single partition, take effect at the next Sync, or else within about
+// 250 ms. If queries use thousands of tables and partitions, that takes up to 4 s.
+//
 // # Dependencies
 //
 // A query depends on individual rows of a table if it compares a watched column with parameters or
@@ -54,8 +57,10 @@
 // [node.Node.Stats], and so the metrics and the admin dashboard, show the lag, the queries that
 // reload most, and problems such as a database that is down or a table without its triggers.
 //
-// The [PostgreSQL guide] covers schema changes, outages, permissions and overhead.
+// The [PostgreSQL guide] covers refused queries, outages and overhead. The [PostgreSQL reference]
+// covers migrations, permissions, backups and poolers.
 //
 // [consistency guarantees]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/trust.md
 // [PostgreSQL guide]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/postgres.md
+// [PostgreSQL reference]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/postgres-reference.md
 package pgmemo

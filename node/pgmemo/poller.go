@@ -35,7 +35,8 @@ const (
 	// closeGrace is how long Close waits for an invalidation that is under way.
 	closeGrace = 3 * time.Second
 
-	// tidyEvery saves most calls of Sync the work of pruning.
+	// tidyEvery saves most calls of Sync the work of pruning. Only polls and short READ COMMITTED
+	// writes prune p2pcache.changes, so it grows if there are neither.
 	tidyEvery = 500 * time.Millisecond
 )
 

@@ -17,7 +17,7 @@ import (
 // their results. It is safe for concurrent use.
 type reloads struct {
 	// A slot has half of the hash of a query with its arguments, and half of the hash of its result.
-	// A run whose slot another one has taken is not counted.
+	// A run whose slot another one has taken is not counted. The slots take 1 MiB.
 	slots [1 << 17]atomic.Uint64
 
 	total reloadCounts

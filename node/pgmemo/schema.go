@@ -35,7 +35,14 @@ const (
 //	SELECT p2pcache.unwatch('products');
 //	SELECT * FROM p2pcache.watches;
 //
-// If the members connect as another role, grant it USAGE on the schema. Writers need no grant.
+// A watch that creates triggers waits for the table's open writes, and unwatch also for its
+// readers. Both retry short waits until the session's lock_timeout, so that other writers can pass.
+// The triggers lock no row of a watched table, and cause no serialization failure.
+//
+// If the members connect as another role, grant it USAGE on the schema. Writers need no grant. The
+// role of pg_dump needs pg_read_all_data, or USAGE on the schema and SELECT on its tables and
+// sequences.
+//
 // To remove everything, run CALL p2pcache.uninstall(), and then DROP SCHEMA p2pcache CASCADE.
 const Schema = generatedSchema
 

@@ -39,8 +39,10 @@ type Stats struct {
 	// member had no quorum. A batch counts once. The log and [DB.Queries] name the cause.
 	Uncached uint64
 
-	// Analyses counts how often a query was analyzed. If it keeps growing without resets or DDL,
-	// the texts of queries probably contain values, which belong in parameters.
+	// Analyses counts how often a query was analyzed. A member analyzes each text once for each
+	// role and search_path, and again after DDL or a reset. If the count keeps growing without
+	// these, the texts probably contain values, which belong in parameters. With
+	// pg_stat_statements.track = all, each analyzed text also adds an entry there.
 	Analyses uint64
 
 	// Lookups counts the additional queries that have found the keys of joined rows.
@@ -92,11 +94,13 @@ type Dependency struct {
 	Columns []string
 
 	// Joins are the columns, as in "orders.customer", whose values those of Columns must equal. A
-	// load finds these values with an additional query.
+	// load finds these values with an additional query for each table that leads to another. That
+	// query has only the conditions of equality and IS NULL, and ignores LIMIT. If the role may not
+	// read such a table, as behind a view, the join does not narrow the dependency.
 	Joins []string
 
 	// Uses are the columns that the query selects, filters, sorts or joins by. An update that changes
-	// none of them invalidates nothing.
+	// none of them invalidates nothing. All columns that a CTE selects count as used.
 	Uses []string
 
 	// Hint is a SQL statement that would narrow the dependency from the whole table to individual

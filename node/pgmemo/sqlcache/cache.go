@@ -53,7 +53,11 @@ type Config struct {
 	WriteTimeout time.Duration
 
 	// Tags are those of the node, if the program has created them for caches of its own. If nil,
-	// New creates them.
+	// New creates them, with half of MaxBytes.
+	//
+	// A query with the context of a memo loader goes to the database, and the loaded value is
+	// invalidated when the query's rows change. If the query cannot be cached, or depends on now(),
+	// the value is not cached. A write of its tables also waits for the cluster's invalidation.
 	Tags *memo.Tags
 
 	// Follow says how the database is followed. Set its Name if the node has another Cache, or a
@@ -130,7 +134,8 @@ type Cache struct {
 //
 // dsn is a connection string for pgx, with the same role and search_path as the program's
 // connections. The cache opens a few connections of its own. It closes them while the program has
-// none, unless it has [Config.Tags].
+// none, unless it has [Config.Tags]. pool_max_conns in dsn limits those for analyses and lookups.
+// Its default is the number of CPUs, and at least four.
 //
 // New installs nothing. Unlike [sql.Open] it connects, so it fails if the database is down, or
 // lacks [pgmemo.Schema]. It may then be called again.
@@ -304,11 +309,21 @@ func (c *Cache) Open() *sql.DB {
 	return sql.OpenDB(c.Connector(stdlib.GetConnector(*c.pool.Config().ConnConfig)))
 }
 
-// Connector wraps a connector of pgx's package stdlib or of lib/pq, for [sql.OpenDB]. Values and
-// errors keep their types. Put any other wrapper, such as for tracing, around the result.
+// Connector wraps a connector of pgx's package stdlib, lib/pq or bun's pgdriver, for [sql.OpenDB].
+// Values and errors keep their types. Put any other wrapper, such as for tracing, around the
+// result. base may be from stdlib.GetPoolConnector, but statements that use its pool directly count
+// as those of another program.
 //
 // In [sql.Conn.Raw], a connection has the method "Unwrap() driver.Conn", which returns that of the
 // wrapped driver. Until the connection returns to the pool, it counts as one of another program.
+// Closing the [sql.Conn] then waits as a write does, and discards the connection. The same holds
+// for a driver from [Wrap]. With pgx:
+//
+//	err := conn.Raw(func(wrapped any) error {
+//		base := wrapped.(interface{ Unwrap() driver.Conn }).Unwrap()
+//		_, err := base.(*stdlib.Conn).Conn().CopyFrom(ctx, table, columns, rows)
+//		return err
+//	})
 func (c *Cache) Connector(base driver.Connector) driver.Connector { return connector{c, base} }
 
 type connector struct {

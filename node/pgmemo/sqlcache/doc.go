@@ -36,6 +36,61 @@
 // Instances share results, but never arguments, and SQL only to show it on the admin dashboard. A
 // result can thus be in the memory of any instance.
 //
+// # Other uncached statements
+//
+// These also go to the database:
+//
+//   - BEGIN, COMMIT, and queries without a table, which may be health checks.
+//   - The queries of a connection whose search_path is not that of the cache's connection string.
+//   - The queries of a [sql.Conn] that holds an advisory lock, so that they fail once it is lost.
+//   - Queries with an argument that only pgx can encode, or with more than 64 KiB of text besides
+//     the literals and lists that they compare.
+//   - The statements of [sql.DB.Prepare] with bun's pgdriver, or with pgx in the mode exec or
+//     simple_protocol. The other queries of these drivers are cached.
+//   - All queries through PgBouncer in the mode statement.
+//
+// # Times and lists
+//
+// A query such as "token = $1 AND expires > $2" hits although the time differs in each call. On a
+// miss, one more query finds the nearest values of expires below and above that time, and the
+// result is valid between the two. If that query reads far more rows than the program's, the result
+// is not cached this way, so add an index.
+//
+// The time may be an argument, now(), current_timestamp or current_date. Its only use must be a
+// comparison with the columns of one table. Otherwise an argument is part of the key, and a query
+// with now() is not cached. Either side may have an interval added, which may be an argument. Such
+// a result, and one with current_date, lasts for at most 15 minutes. The server's clock decides
+// about now(), and in a transaction its start does. The database answers if that time is within
+// some milliseconds of a compared value, or if the transaction is older than 10 s.
+//
+// If a query only filters one table, and selects the column of its IN or = ANY, its rows are cached
+// for each value. So a new list of known values hits too. The list may have up to 1,000 integers,
+// texts or UUIDs, and the query must have no ORDER BY, LIMIT, DISTINCT or aggregate. For
+// "user_id = $1 AND post_id IN (…)", the cache may keep all rows of the user, and filter them
+// itself. That needs a query of plain columns, a watched user_id with which an index begins, and at
+// most 200 rows for this user. By the table's statistics, no user may have over 1,000.
+//
+// The rows of such lists come by ascending value, with texts sorted by their bytes, and within one
+// value in the database's order. While a query is not cached that way, all its rows have the
+// database's order. So do not rely on either.
+//
+// # Connections
+//
+// A miss runs on the caller's connection, and even a hit takes one from the program's pool. For
+// each driver and connection string, the cache opens two of its own for polls, and up to four for
+// analyses and the lookups of joins. It needs three to start. While one for polls is replaced, the
+// old and the new one overlap for a moment.
+//
+// If the server refuses a connection of the program with too_many_connections, the driver retries
+// for up to 0.8 s. For the next minute, the caches of that process close their connections soon
+// after each use, unless memo values need them. They make no room for other processes.
+//
+// DROP DATABASE and CREATE DATABASE with a TEMPLATE, as in test suites, need a database without
+// connections. [sql.DB.Close] closes those of a driver's cache at once. After SetMaxIdleConns(0)
+// they close within 3 s, for which PostgreSQL waits, unless memo values need them.
+// pg_terminate_backend is not enough: the program's pool still counts its connections, so the cache
+// reconnects within 10 s.
+//
 // # Monitoring
 //
 // The node's statistics, metrics and dashboard have the hits, the time saved and the unconfirmed

@@ -8,6 +8,7 @@ import (
 
 // flights lets concurrent misses of a key wait for the first one. They do not get its result, which
 // may be older than they are, but look in the cache again. The zero value is ready to use.
+// Flights are local, so other instances may run the same query at the same time.
 type flights struct {
 	mu    sync.Mutex // guards byKey, and the times of its flights
 	byKey map[string]*flight

@@ -96,6 +96,8 @@ const (
 
 	// ProblemUnreachable is a warning while this instance and another one on the same database
 	// cannot exchange messages. The one that is not reached polls the database for each hit.
+	// That includes instances that have not joined one cluster, or are more than 200 ms apart. It
+	// is reported after 2 s, or after 13 s if the instances are idle.
 	ProblemUnreachable node.ProblemKind = "sql-instance-unreachable"
 
 	// ProblemWrongResult is critical. It lasts for an hour after [Config.Verify] has found a wrong

@@ -150,6 +150,7 @@ func (cn *conn) mayBlockPolls() bool {
 // pinSession reports whether the next query will run in the session that was last read. Behind a
 // transaction pooler, it may get one in which another client has left a setting, and its result
 // would be cached for all. So it runs in one transaction with a check, until unpinSession.
+// That costs a miss three more round trips.
 func (cn *conn) pinSession(ctx context.Context) (isSame bool, err error) {
 	if !cn.isPooled {
 		return true, nil

@@ -30,7 +30,7 @@ type Statement struct {
 	Passed uint64 // sent to the database without a load
 
 	// Reloads counts the Misses that have found an invalidated result. The others were first uses,
-	// or their results had been evicted.
+	// or their results had been evicted. If most misses are reloads, select fewer columns.
 	Reloads uint64
 
 	// Reason says why the latest of these queries was not cached. It is empty after a hit, and

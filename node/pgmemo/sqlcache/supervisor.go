@@ -28,7 +28,7 @@ import (
 // for the program's connections: see process.connect.
 
 const (
-	// restAfter, and three times superviseEvery, must stay below the 3 s that the guide promises.
+	// restAfter, and three times superviseEvery, must stay below the 3 s in the package comment.
 	restAfter      = 2 * time.Second
 	superviseEvery = 200 * time.Millisecond
 )

@@ -331,6 +331,7 @@ func (s *scanner) paramOf(expr *nodetree.Node, in scope) int {
 
 // literalOf returns the text of a constant. Its datum is as in the memory of the server, which
 // SelfTest proves to be little-endian. A date is left out, because it may depend on DateStyle.
+// A bytea is left out too, so neither kind of literal narrows a query to its rows.
 func (s *scanner) literalOf(expr *nodetree.Node) (string, bool) {
 	if expr.Kind() != "CONST" || expr.Is("constisnull") {
 		return "", false

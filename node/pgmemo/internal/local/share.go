@@ -11,6 +11,8 @@ import (
 // Instances send each other new results, so that only one reloads a result after a write. A result
 // carries the clock of its load, which means the same on all instances, so the receiver validates
 // it like a local result. Results over a size limit, or for a busy receiver, are not sent.
+// The number of messages grows with the square of the instances, which limits the cache to about a
+// dozen of them.
 
 const (
 	// Each receiver gets at most maxSharedBytes per sharePause from one sender, or 12.5 MiB/s.
