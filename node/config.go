@@ -30,7 +30,9 @@ import (
 //
 // All members must agree on Cluster, on Secret, and on whether they use TLS. A member that differs
 // is refused, and the logs say why. The other fields can be changed by a rolling restart, except as
-// noted for BasePath.
+// noted for BasePath. Meanwhile, each member follows its own MinMembers and UncleanRecovery, so the
+// lowest MinMembers decides whether a partition can cause stale reads. See also [GossipProfile] and
+// [GroupConfig].
 type Config struct {
 	// Name identifies the member on the hash ring, and must be unique in the cluster. A node that
 	// restarts with the same name owns the same keys. If empty, it is the advertised HTTP address.
@@ -58,7 +60,8 @@ type Config struct {
 	// if the HTTP port differs from Listen's, for example behind a proxy. If empty, it is the IP
 	// that Listen or Gossip binds. If they bind all interfaces, it is the IP of the route to one of
 	// Seeds, and else that of the default route. Without either, it is the machine's only private
-	// IPv4 address or, if it has none, its only other address.
+	// IPv4 address or, if it has none, its only other address. Set it if the route uses a temporary
+	// IPv6 address, or if the seed is a virtual IP that each machine has.
 	Advertise string
 
 	// AdvertiseGossip is the host:port at which other members reach Gossip, if a container or a NAT
@@ -224,9 +227,16 @@ type Config struct {
 	// Leave preserves a snapshot that has not been restored yet; Close discards it, as a crash
 	// does.
 	//
+	// If one member has crashed or lost its snapshot, or has vanished in the hour before the stop,
+	// no member restores: see Node.RestoreWithout and Node.ForgetLost. Nor is a group restored if
+	// more of its keys were written since the stop than the members remember. TTLs keep running on
+	// disk, and a group that has shrunk restores its hottest entries.
+	//
 	// A snapshot that cannot be saved, is corrupt or is too old is logged, and causes no error. If
 	// New cannot read or rename the snapshot, it fails and leaves the snapshot untouched. Each node
-	// needs its own directory: New fails with ErrSnapshotDirInUse if another node is using it.
+	// needs its own directory: New fails with ErrSnapshotDirInUse if another node is using it. A
+	// node that cannot lock the directory logs a warning, and runs without the lock. A node may
+	// keep its directory when its Name changes.
 	SnapshotDir string
 
 	// SnapshotMaxAge is the age at which a snapshot is too old to restore. If zero, 10 minutes.
@@ -464,9 +474,10 @@ type TLSFiles struct {
 // nil for the zero value.
 func (f TLSFiles) Config() (*tls.Config, error) { return secrets.Files(f).Config() }
 
-// GossipProfile sets how often members probe each other and how fast gossip spreads. If members
-// have different profiles, the slowest one determines how long writes wait for an unresponsive
-// member.
+// GossipProfile sets how often members probe each other and how fast gossip spreads. Most waits for
+// an unresponsive member are multiples of the failure timeout, which is ProbeInterval times
+// SuspicionMult, and at least a second. If members have different profiles, the slowest one
+// determines how long writes wait for an unresponsive member.
 type GossipProfile = membership.Profile
 
 // GossipLAN returns the profile for members in one data centre, which is the default. It detects a

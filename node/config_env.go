@@ -33,7 +33,8 @@ import (
 // free port.
 //
 // The Logger writes to [slog.Default], from the level warn on unless LOG_LEVEL is set. It gets a
-// warning for each other P2PCACHE_* variable, and for a secret that is easy to learn.
+// warning for each other P2PCACHE_* variable, and for a secret that is easy to learn. PEERS is an
+// error. Of the files, only the certificates are read again when they change.
 func ConfigFromEnv() (Config, error) {
 	env := environment{sources: map[string]string{}, logLevel: zerolog.WarnLevel}
 	if err := env.read(); err != nil {

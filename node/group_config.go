@@ -18,9 +18,19 @@ import (
 // value is a cache without an origin, which keeps the values that are Set until they are evicted.
 // Durations above 73 years, such as math.MaxInt64, count as 73 years.
 //
-// Members may differ in every field except Gateway, for example during a rolling restart. The
-// reference says whose setting applies then:
-// https://github.com/p2pcache/p2pcache/blob/HEAD/docs/reference.md.
+// Members may differ in every field except Gateway, for example during a rolling restart. Each
+// member then follows its own settings, and stores nothing beyond its own limits, except for these:
+//
+//   - Replicas: the lowest sets how many crashes a value survives.
+//   - Load, LoadMany, MaxLoads and Errors: those of the member that loads, usually the key's owner.
+//     If the owner has no origin, a member that has one loads on every Get. An error that only
+//     Errors matches must be listed on the caller's member too.
+//   - TTL, Jitter, NegativeTTL, StaleFor and StaleIfError: the owner's at the time of the load or
+//     write. A write has the writer's TTL.
+//   - OriginLag, RefreshAhead and SoftTimeout: the owner's. A member with a longer OriginLag may
+//     reload the key.
+//   - MaxKeyBytes and LoadTimeout: the stricter of the caller's and the owner's.
+//   - MaxValueBytes: the owner's, or for a write the writer's if that is lower.
 type GroupConfig struct {
 	// MaxBytes is the group's memory limit on this node. It covers keys, values, overhead and the
 	// near cache. If zero, 64 MiB. Group.Resize changes it at run time.
@@ -74,6 +84,10 @@ type GroupConfig struct {
 	// again for a second, and Gets return the stale value immediately. ErrNotFound does not count
 	// as a failure, and an invalidated value is never served stale. SetStale and OriginLag override
 	// StaleIfError. If zero, a Get fails if its load fails.
+	//
+	// A panic and ErrOverloaded count as failures too. If a Loader reads another group, the stale
+	// windows of both add up, so set StaleIfError only on the innermost group. Those of caches of
+	// package memo do not add up.
 	StaleIfError time.Duration
 
 	// SoftTimeout is how long a Get waits for a load when StaleIfError allows a stale value. The

@@ -34,7 +34,9 @@ const noQuorumShare = 10
 // [Config.DrainTimeout] and ctx limit the total time. Within it, the handoff is retried as long as
 // gossip shows a member that stays. If time runs out, Leave skips the remaining work and returns an
 // error. It also returns one if entries without an origin are lost, unless no member stays. The
-// node is closed either way. Additional calls wait for the first one, or until their own ctx ends.
+// node is closed either way. A node that is cut off from gossip takes the others for dead, so it
+// only logs a warning for the entries that it drops. Additional calls wait for the first one, or
+// until their own ctx ends.
 func (n *Node) Leave(ctx context.Context) error {
 	ctx, first := cmp.Or(ctx, context.Background()), false
 	n.leaving.Do(func() {

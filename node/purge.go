@@ -16,7 +16,8 @@ import (
 )
 
 // Purge invalidates all keys of the group on every member. It is [Group.RemovePrefix] with an empty
-// prefix.
+// prefix. Gossip also carries a purge to members that are unreachable now, but only for the first
+// 4,096 groups that a cluster purges.
 func (g *Group) Purge(ctx context.Context) error { return g.RemovePrefix(ctx, "") }
 
 // RemovePrefix invalidates all keys that begin with prefix, on every member. It gives the same

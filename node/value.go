@@ -22,7 +22,7 @@ type Value struct {
 	Data []byte
 
 	// TTL is the remaining time to live. 0 means that the value does not expire. In Set and from a
-	// Loader, 0 means the group's TTL.
+	// Loader, 0 means the group's TTL. A value that is served stale has a TTL of 1 ms.
 	TTL time.Duration
 }
 

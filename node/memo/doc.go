@@ -82,7 +82,8 @@
 //
 // An invalidation costs one write per tag. Each affected value is reloaded once, when it is next
 // requested. A Get accepts the result of any load that began after it, so it waits for at most two
-// loads even if its tags change all the time. At most two loads of a key run at a time.
+// loads even if its tags change all the time. Allow for both in the LoadTimeout of a cache whose
+// loader makes that Get. At most two loads of a key run at a time.
 //
 // A value that only one member's loaders need is loaded on that member, under a load lease from its
 // owner. So the reload of a page, its list and its row needs no request between members. If anyone

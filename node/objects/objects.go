@@ -140,7 +140,8 @@ type Config struct {
 	// node.Progress. MaxValueBytes does not limit the size of an object.
 	node.GroupConfig
 
-	// ChunkBytes is the chunk size in bytes, at most 64 MiB. If zero, 2 MiB.
+	// ChunkBytes is the chunk size in bytes, at most 64 MiB. If zero, 2 MiB. Members may differ in
+	// it: an object has the chunk size of the member that loaded its Info.
 	ChunkBytes int
 
 	// Query decides how a query string in a client's URL is treated. If zero, such requests are

@@ -26,6 +26,25 @@
 //     tells the others when that was. None of them saves what was loaded before.
 //   - Between processes that have never met, the higher version wins. So their clocks matter.
 //
+// These faults prevent a restore:
+//
+//   - A member has crashed or lost its snapshot: no member restores, unless RestoreWithout names
+//     that one. A file counts as lost if it is truncated, of a later format or another cluster, or
+//     if its time is in the future.
+//   - A member has vanished in the hour before the stop: the same, unless its port refused
+//     connections, or an operator had it forgotten.
+//   - A file is older than Config.MaxAge, or its entries did not fit on the disk: that member's
+//     entries are lost, but its journal still serves the others.
+//   - A group's section of a file is corrupt, or the group is not created before the file is too
+//     old: that member's entries of the group are lost.
+//   - A group's journal has overflowed since the stop, or a member has closed the group after
+//     writes: that group is not restored. Nor is one that needs a journal beyond maxBefore or
+//     maxBeforeBytes.
+//   - A group's origin has changed: its loaded values are not restored.
+//
+// A restore does not wait for a member that had left before the stop. What that one has saved is
+// missing until it returns.
+//
 // Package tenure/missed solves a similar problem, but the two share only the live journal. Its gaps
 // are between running processes, which answer for themselves and measure ages by their own clocks.
 // Here, all of them may have ended: a successor answers from a file, times must survive a restart,

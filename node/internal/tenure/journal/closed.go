@@ -7,7 +7,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 )
 
-// maxClosed is how many closed groups are remembered by name.
+// maxClosed is how many closed groups are remembered by name. Beyond that, any group that was not
+// open here throughout may be among them, so returning members drop more entries.
 const maxClosed = 4096
 
 // Closed is what remains of the journals of closed groups. They count as lost, also if a group is

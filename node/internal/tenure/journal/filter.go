@@ -14,7 +14,8 @@ const (
 	hashBytes = 4
 
 	// maxLengths bounds the lengths of the prefixes in a filter. Each costs a hash for each key
-	// that is looked up.
+	// that is looked up. With more lengths, the filter has all keys, so its reader drops all its
+	// older entries.
 	maxLengths = 64
 )
 

@@ -2,7 +2,9 @@
 // missed them. It knows nothing of those members, except since when they are away.
 //
 // A journal has a byte limit. If it is full, it keeps less and less about its oldest writes, and a
-// reader then drops more keys than were written, but never fewer: see forget.go.
+// reader then drops more keys than were written, but never fewer: see forget.go. In a group of
+// 8 MiB with 24-byte keys, a reader drops no other keys after 25,000 written ones, up to 5% after
+// 120,000, and up to 87% after 1.2 million.
 package journal
 
 import (

@@ -108,7 +108,8 @@ func (m *Machine) adopt(theirs *pb.Contact, at time.Time) *contact {
 	return c
 }
 
-// ExpireContacts merges the oldest of too many contacts into one time.
+// ExpireContacts merges the oldest of too many contacts into one time. A member that has been away
+// since before that time cannot get all journals, and drops its values that have an origin.
 func (m *Machine) ExpireContacts() {
 	cs := &m.contacts
 	if len(cs.byID) <= len(m.r.View.Others)+roster.MaxAbsent {
