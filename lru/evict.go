@@ -161,6 +161,7 @@ func (sh *shard) countDroppedLocked(r recordRef, off uint32, now int64) {
 }
 
 // reclaimLocked drops a chunk without live records, and compacts one that is more than half dead.
+// So frequent overwrites leave about a quarter of the budget dead.
 func (sh *shard) reclaimLocked(ch *chunk) { sh.reclaimAboveLocked(ch, len(ch.data)/2) }
 
 // reclaimAboveLocked drops a chunk without live records, and compacts one with more than maxDead

@@ -22,7 +22,7 @@ import (
 	"github.com/p2pcache/p2pcache/scripts/chaos/internal/stranger"
 )
 
-// Limits of a node; see docs/reference.md.
+// Limits of a node; see docs/reference.md, and minHeaderLimit in transport/internal/plainhttp.
 const (
 	maxKey     = 4 << 10
 	maxValue   = 1 << 20 // an option of the scenario

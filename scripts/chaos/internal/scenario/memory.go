@@ -22,7 +22,7 @@ const (
 	// overfill is the size of all large values, relative to that of all groups. It is above 1
 	// because nodes do not own equal shares.
 	overfill = 1.4
-	// fullShare is the smallest part of its size that a full group uses; see docs/reference.md.
+	// fullShare is the smallest part of its size that a full group uses.
 	fullShare = 0.7
 	// trafficTimeout limits the time until all kinds of traffic have begun.
 	trafficTimeout = 30 * time.Second
