@@ -202,7 +202,7 @@ func TestASignatureDecidesWhereTheTokenIsWrong(t *testing.T) {
 	}
 }
 
-func TestWhatAProxyHandsOnIsNotLocal(t *testing.T) {
+func TestForwardedRequestsAreNotLocal(t *testing.T) {
 	for _, name := range []string{
 		"Forwarded", "Via", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto", "X-Real-Ip", "True-Client-Ip", "Cf-Connecting-Ip",
 	} {

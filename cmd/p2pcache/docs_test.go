@@ -35,7 +35,7 @@ func without(all, some []string) []string {
 	return slices.DeleteFunc(slices.Clone(all), func(s string) bool { return slices.Contains(some, s) })
 }
 
-func TestTheManualHasTheMetricsThatThereAre(t *testing.T) {
+func TestTheManualListsAllMetrics(t *testing.T) {
 	t.Parallel()
 	nodes := cluster(t, 2)
 	for _, p := range nodes {
@@ -68,7 +68,7 @@ func TestTheManualHasTheMetricsThatThereAre(t *testing.T) {
 	}
 }
 
-func TestTheManualsNameFlagsThatThereAre(t *testing.T) {
+func TestTheManualNamesOnlyExistingFlags(t *testing.T) {
 	t.Parallel()
 	const flag = `(?:^|[^-\w])--([a-z][a-z-]+)`
 	var known []string

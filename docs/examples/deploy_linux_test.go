@@ -162,7 +162,7 @@ func (d *deployment) wantName(id, name string, isTraced bool) {
 
 // The spans count the loads, because a pod's metrics end before it does. Those of the product that
 // keeps changing are not sampled, which holds only if traces reach the member that loads.
-func TestTheShopIsReplacedUnderTrafficWithoutErrorsStaleReadsOrReloads(t *testing.T) {
+func TestShopDeployCausesNoErrorsOrReloads(t *testing.T) {
 	testenv.Program(t, "curl", "curl")
 	const replicas, products = 3, 200
 	d := newDeployment(t)

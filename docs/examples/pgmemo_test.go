@@ -55,7 +55,7 @@ import (
 )
 `
 
-func TestAProgramOutsideTheCloneFollowsAChangeMadeWithPsql(t *testing.T) {
+func TestGuideProgramSeesChangeFromPsql(t *testing.T) {
 	steps := regexp.MustCompile("(?s)```sh\n(.*?)```.*?```go\n(.*?)```").FindStringSubmatch(guide(t, "postgres.md"))
 	if steps == nil {
 		t.Fatal("the guide has no command and no function")

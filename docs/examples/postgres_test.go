@@ -131,7 +131,7 @@ func TestTheGroupIsPurgedIfPostgreSQLCannotNameTheKeys(t *testing.T) {
 	}
 }
 
-func TestAChangeIsNotMissedWhileTheConnectionToPostgreSQLIsLost(t *testing.T) {
+func TestLostConnectionMissesNoChange(t *testing.T) {
 	db := followRecipe(t)
 	db.change(`SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid();
 		INSERT INTO users VALUES ('7')`, "7")

@@ -16,7 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
-func TestGetLoadsAKeyOnceInTheWholeCluster(t *testing.T) {
+func TestGetLoadsOncePerCluster(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(3)
 		o := &origin{answer: func(ctx context.Context, key string) (node.Value, error) {

@@ -141,7 +141,7 @@ func TestWriteWaitsBehindAnEarlierPendingRemoval(t *testing.T) {
 	})
 }
 
-func TestRemoveGoesOnForAllItsKeys(t *testing.T) {
+func TestRemoveRetriesAllItsKeys(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		keys := testKeys(300)
 		groups := outdated(t, s.start(3), 1, keys...)

@@ -106,7 +106,7 @@ func TestSetTTLReplacesTheCachesTTLButNotThatOfAPart(t *testing.T) {
 	})
 }
 
-func TestDependAddsTagsToAValueAndToWhatIsMadeOfIt(t *testing.T) {
+func TestDependTagsAValueAndItsDependents(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		rows := caches(c, "rows", func(int) memo.Config[int, int] {
 			return memo.Config[int, int]{Load: func(ctx context.Context, id int) (int, error) {

@@ -196,7 +196,7 @@ func (l *blogLedger) checkLocked(shown []shownFact, began int64) error {
 	return nil
 }
 
-func TestTheLedgerOfTheBlogAllowsAnOldValueOnlyDuringAWrite(t *testing.T) {
+func TestBlogLedgerAllowsStaleOnlyDuringWrite(t *testing.T) {
 	read := blog.Request{Action: blog.GetArticle, Slug: slugOf(1)}
 	edit := blog.Request{Action: blog.EditArticle, Slug: slugOf(1), Viewer: 1}
 	withRevision := func(revision int64) blog.Response {

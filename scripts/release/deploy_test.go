@@ -299,7 +299,7 @@ func isIgnoredEverywhere(t *testing.T, name string) bool {
 	return false
 }
 
-func TestTheImageContextHasTheRepositoryAndNoSecretOfTheGuides(t *testing.T) {
+func TestImageContextHasSourceButNoSecrets(t *testing.T) {
 	tracked, err := exec.Command("git", "-C", root, "ls-files").Output()
 	if err != nil {
 		t.Skipf("not in a clone: %v", err)

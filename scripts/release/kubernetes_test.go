@@ -50,7 +50,7 @@ func TestEveryPodMeetsTheRestrictedPodSecurityStandard(t *testing.T) {
 	}
 }
 
-func TestNoPatchChangesWhatThePodSecurityStandardRestricts(t *testing.T) {
+func TestPatchesKeepPodSecurityStandard(t *testing.T) {
 	files, err := filepath.Glob(filepath.Join(root, "docs/deploy/kubernetes/patches/*.yaml"))
 	if err != nil || len(files) == 0 {
 		t.Fatal(files, err)
@@ -108,7 +108,7 @@ func violations(pod corev1.PodSpec) []string {
 
 // The StatefulSet controller handles pods in ascending order, and stops at an adopted pod that
 // lacks the volume of a claim. So the recipe must delete every pod itself, in that order.
-func TestTheRecipeForSnapshotsReplacesEachPodInAscendingOrder(t *testing.T) {
+func TestSnapshotRecipeReplacesPodsInOrder(t *testing.T) {
 	sh := testenv.Program(t, "sh", "dash")
 	var set appsv1.StatefulSet
 	if err := strict.Unmarshal(read(t, "docs/deploy/kubernetes/statefulset.yaml"), &set); err != nil {

@@ -85,7 +85,7 @@ func buildPackage(t *testing.T) string {
 	return path
 }
 
-func TestThePackageRestartsOnUpgradeAndLeavesNothingOnPurge(t *testing.T) {
+func TestPackageUpgradesAndPurgesCleanly(t *testing.T) {
 	if _, err := exec.LookPath("dpkg-deb"); err != nil && runtime.GOOS != "linux" {
 		t.Skip("there is no dpkg here")
 	}

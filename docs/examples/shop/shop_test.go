@@ -199,7 +199,7 @@ func loads(replicas []replica) map[string]uint64 {
 	return sums
 }
 
-func TestOnlyWhatHasChangedIsLoadedAgainAndOnceForAllReplicas(t *testing.T) {
+func TestOnlyChangedValuesReloadOnce(t *testing.T) {
 	replicas := open(t, 3)
 	browse := func(want map[string]uint64) {
 		t.Helper()

@@ -36,7 +36,7 @@ const (
 // Three processes with two pools each run transfers under locks, get-or-create, a job queue,
 // related reads, lists and comparisons with the clock, on few rows. Meanwhile they are killed,
 // paused, cut off and left unjoined, another program runs DDL, and the server restarts.
-func TestAConcurrentProgramKeepsItsInvariantsUnderFaults(t *testing.T) {
+func TestInvariantsHoldUnderFaults(t *testing.T) {
 	run := func(t *testing.T, d sqlDriver, port int, options string) {
 		server := startServer(t)
 		if port == pgtest.BouncerPort {

@@ -34,7 +34,7 @@ func TestEveryKindOfFaultIsPlanned(t *testing.T) {
 	}
 }
 
-func TestAStarvedNodeStopsSeveralTimesForUpTo2sWithin10s(t *testing.T) {
+func TestStarvedNodePausesRepeatedly(t *testing.T) {
 	for seed := range uint64(100) {
 		stops, last := scenario.Stops(seed), time.Duration(0)
 		if len(stops) < 2 {
@@ -103,7 +103,7 @@ func TestASlowMachineExcusesNeitherWrongValuesNorPanics(t *testing.T) {
 	}
 }
 
-func TestAFalseDeathOnASlowMachineExcusesOnlyWhatACrashLoses(t *testing.T) {
+func TestFalseDeathExcusesOnlyCrashLosses(t *testing.T) {
 	for name, want := range map[string]bool{
 		"sessions lost": true, "non-linearizable keys": true, "wrong values": false, "panics": false,
 	} {
@@ -160,7 +160,7 @@ func TestEveryScenarioHasAUniqueNameAndADescription(t *testing.T) {
 	}
 }
 
-func TestAnUpgradeRunsForEachReleaseWithTheProtocolsThatItHas(t *testing.T) {
+func TestUpgradeUsesEachReleasesProtocols(t *testing.T) {
 	chosen, err := scenario.Find("upgrade", "upgrade-all", "herd")
 	if err != nil {
 		t.Fatal(err)
@@ -181,7 +181,7 @@ func TestAnUpgradeRunsForEachReleaseWithTheProtocolsThatItHas(t *testing.T) {
 	}
 }
 
-func TestThePromisesNameScenariosThatThereAre(t *testing.T) {
+func TestGuaranteesNameExistingScenarios(t *testing.T) {
 	promises, err := os.ReadFile("../../../../docs/internals/guarantees.md")
 	if err != nil {
 		t.Fatal(err)
