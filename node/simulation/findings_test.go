@@ -277,7 +277,7 @@ func TestModelAllowsStaleValueIfAllWitnessesCrash(t *testing.T) {
 	})
 }
 
-// The writes of one key fill its part of the table of lags: see the limits in docs/reference.md.
+// The writes of one key fill its part of the table of lags: see keystate.lagsDivisor.
 func TestModelAllowsDoubleLagIfLagTableIsFull(t *testing.T) {
 	judged(t, 2401587, 1, func(s *simulation, members []*member) {
 		k, random := s.groups[0].keys[0], s.random(2)
