@@ -40,7 +40,7 @@ type Group struct {
 	options inner.Options
 	made    time.Time
 	space   hashring.Namespace // hashes the group's keys
-	members *peers.Roster      // the members that have the group
+	members *peers.GroupRing   // the members that have the group
 
 	// The components of the read path: see get.go.
 	store    visibility.Store

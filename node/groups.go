@@ -235,7 +235,7 @@ func newGroup(n *Node, name string, cfg GroupConfig) (*Group, error) {
 	g.tasks.Parent = &n.tasks
 	g.tasksCtx, g.cancel = context.WithCancel(n.ctx)
 	g.ctx, g.stop = context.WithCancel(g.tasksCtx)
-	g.members = n.peers.NewRoster(g.ctx, name, cfg.Replicas, func() {
+	g.members = n.peers.NewGroupRing(g.ctx, name, cfg.Replicas, func() {
 		g.noteView()
 		n.handoff.ViewChanged()
 	})

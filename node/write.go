@@ -214,7 +214,7 @@ func (g *Group) dropAfterWrite(hash uint64, key string, version uint64, borrowed
 // owners determines which member orders the writes of each key. It implements order.Cluster.
 type owners struct {
 	node      *Node
-	members   *peers.Roster
+	members   *peers.GroupRing
 	tenure    *tenure.Claim
 	broadcast broadcast.AllMembers
 }

@@ -54,7 +54,7 @@ type Dispatcher struct {
 
 	Origin   *origin.Origin // nil if the group's loads cannot be delegated
 	KeyState *keystate.Table
-	Members  *peers.Roster
+	Members  *peers.GroupRing
 	Space    hashring.Namespace
 
 	MaxKeyBytes int

@@ -105,7 +105,7 @@ func (m *member) start(host membership.Network) {
 		OnChange: m.noteView, OnUp: nothing,
 	})
 	m.t.Cleanup(m.set.Close)
-	rb.Store.Members = m.set.NewRoster(ctx, rb.Store.Name, rb.Store.Replicas, nothing)
+	rb.Store.Members = m.set.NewGroupRing(ctx, rb.Store.Name, rb.Store.Replicas, nothing)
 	rb.Init()
 	m.Add(rb)
 	m.Start(handoff.Config{Context: ctx, Tasks: new(task.Scope), Tenure: rb.Store.Tenure})

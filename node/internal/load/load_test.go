@@ -72,7 +72,7 @@ func newGroup(t *testing.T) *group {
 		OnUp: nothing,
 	})
 	t.Cleanup(g.set.Close)
-	s.Members = g.set.NewRoster(ctx, "g", 1, nothing)
+	s.Members = g.set.NewGroupRing(ctx, "g", 1, nothing)
 	g.Runner = load.Runner{
 		Store: s, MaxLoads: 10, Others: g, Snapshot: new(snapshot.Keeper), Handoff: new(handoff.Manager),
 		Claim: s.Tenure.NewClaim(tenure.ClaimConfig{Name: "g"}),

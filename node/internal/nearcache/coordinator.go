@@ -21,7 +21,7 @@ type CoordinatorConfig struct {
 	Name     string
 	Cache    *lru.Cache
 	KeyState *keystate.Table // has the directory
-	Members  *peers.Roster
+	Members  *peers.GroupRing
 	Tenure   *tenure.Claim
 	Clock    *hlc.Clock
 	Expiry   *expiry.Policy

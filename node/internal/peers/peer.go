@@ -385,7 +385,7 @@ func (p *state) counts(group string) outcomes {
 		c, _ = p.requests.LoadOrStore(group, &groupOutcomes{group, make(outcomes, len(transport.Codes())+1)})
 	}
 	p.recent.Store(c.(*groupOutcomes))
-	if _, open := p.set.groups.Load(group); !open { // checked last: Roster.Close may be running
+	if _, open := p.set.groups.Load(group); !open { // checked last: GroupRing.Close may be running
 		p.forgetCounts(group)
 	}
 	return c.(*groupOutcomes).outcomes

@@ -59,7 +59,7 @@ type Set struct {
 	router  relay.Router
 	offRing offRingLinks
 
-	groups sync.Map // name to *Roster
+	groups sync.Map // name to *GroupRing
 
 	isolationLogged atomic.Bool // it was logged that most peers do not answer
 

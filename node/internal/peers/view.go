@@ -67,10 +67,10 @@ type View struct {
 	previousRings []*hashring.Ring // newest first
 	warmUntil     time.Time        // WarmFor after the ring's last change
 
-	// These are set in the view of a Roster.
+	// These are set in the view of a GroupRing.
 	whole   *View           // the Set's view, from which this view was derived
 	lacking map[*state]bool // the peers that do not have the group
-	changes uint64          // counts the updates of Roster.lacking and Roster.differing
+	changes uint64          // counts the updates of GroupRing.lacking and GroupRing.differing
 
 	differing map[uint64]int // replica counts that differ from this node's, by Process.ID
 	most      int            // the highest of those counts among the peers that have the group
@@ -384,17 +384,18 @@ func (v *View) HasAlwaysHeld(hash uint64, replicas int) bool {
 }
 
 // NoteReplicas records the replica count of the process id, which need not be a member yet.
-func (r *Roster) NoteReplicas(id uint64, replicas int) {
+func (r *GroupRing) NoteReplicas(id uint64, replicas int) {
 	if r.changeReplicas(id, replicas) {
 		r.onChange()
 	}
 }
 
-// maxAbsentDiffering limits the entries in Roster.differing for processes that are not in the view.
+// maxAbsentDiffering limits the entries in GroupRing.differing for processes that are not in the
+// view.
 const maxAbsentDiffering = 256
 
 // changeReplicas records the replica count of a process, and reports whether the count changed.
-func (r *Roster) changeReplicas(id uint64, replicas int) bool {
+func (r *GroupRing) changeReplicas(id uint64, replicas int) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if replicas == cmp.Or(r.differing[id], r.replicas) {

@@ -108,7 +108,7 @@ func (m *member) initGroup(replicas int) {
 	m.Order.Init(order.Config{Store: m.Store})
 	m.Rebalancer = &handoff.Rebalancer{Store: &visibility.Store{
 		Raw: cache, Expiry: m.Store.Expiry, Name: "g", Space: peerstest.Space, KeyState: flights, Replicas: replicas, HasOrigin: true,
-		Members: m.Peers.NewRoster(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, MemberState: new(memberstate.Node),
+		Members: m.Peers.NewGroupRing(m.Context, "g", replicas, nothing), Tenure: m.Tenure, Clock: &m.clock, MemberState: new(memberstate.Node),
 		Near: m.Near,
 	}}
 	m.Entries = m.Rebalancer.Store
@@ -251,7 +251,7 @@ func TestPropagationBroadcastsIfZoneReplicaLacksGroup(t *testing.T) {
 func TestPropagationReplacesReplicaWithStaleRoster(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		m.peers['b'].Answers(transport.Response{Code: transport.UnknownGroup}, 10*time.Millisecond)
-		time.AfterFunc(5*time.Millisecond, func() { m.Peers.NewRoster(t.Context(), "other", 1, nothing).NoteHas("b") })
+		time.AfterFunc(5*time.Millisecond, func() { m.Peers.NewGroupRing(t.Context(), "other", 1, nothing).NoteHas("b") })
 		m.tells(m.set(peerstest.KeyOf(everyone, "abc")))
 		m.hasSent("b:set c:set")
 	})

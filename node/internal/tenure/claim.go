@@ -26,7 +26,7 @@ type ClaimConfig struct {
 	OnMember func(name string)
 
 	// Members is given each peer's replica count before this member orders a write.
-	Members *peers.Roster
+	Members *peers.GroupRing
 
 	// Yield drops the values loaded since version parted, when this member was cut off from the
 	// others (0 if they have never met): see sides.go. It is nil for most groups.

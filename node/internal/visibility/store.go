@@ -53,7 +53,7 @@ type Store struct {
 	// Each of these may hide an entry.
 	Tenure   *tenure.Node           // the member may have missed writes, or has no quorum
 	KeyState *keystate.Table        // the entry's prefix was invalidated
-	Members  *peers.Roster          // the entry was loaded in place of its owner, too long ago
+	Members  *peers.GroupRing       // the entry was loaded in place of its owner, too long ago
 	Near     *nearcache.Coordinator // the entry is a copy without a lease
 
 	// Recheck is signaled by the components above when they may hide more entries than before.

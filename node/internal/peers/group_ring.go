@@ -26,9 +26,9 @@ const (
 	lastProbe  = 5 * time.Second
 )
 
-// Roster tracks which members have a cache group, and gives it its View. Its methods may be called
-// concurrently.
-type Roster struct {
+// GroupRing tracks which members have a cache group, and gives it its View. Its methods may be
+// called concurrently.
+type GroupRing struct {
 	set      *Set
 	name     string
 	replicas int             // this node's replica count for the group
@@ -44,25 +44,25 @@ type Roster struct {
 	probing   bool
 }
 
-// NewRoster returns the Roster for a cache group. ctx ends when the group is closed. onChange is
-// called when a member turns out to lack the group, to have it again, or to have a different
+// NewGroupRing returns the GroupRing for a cache group. ctx ends when the group is closed. onChange
+// is called when a member turns out to lack the group, to have it again, or to have a different
 // replica count.
-func (s *Set) NewRoster(ctx context.Context, name string, replicas int, onChange func()) *Roster {
-	return &Roster{set: s, name: name, replicas: replicas, ctx: ctx, onChange: onChange}
+func (s *Set) NewGroupRing(ctx context.Context, name string, replicas int, onChange func()) *GroupRing {
+	return &GroupRing{set: s, name: name, replicas: replicas, ctx: ctx, onChange: onChange}
 }
 
 // Open registers the group until Close, so that replies update which peers are known to have it.
-func (r *Roster) Open() { r.set.groups.Store(r.name, r) }
+func (r *GroupRing) Open() { r.set.groups.Store(r.name, r) }
 
 // Close undoes Open.
-func (r *Roster) Close() {
+func (r *GroupRing) Close() {
 	if r.set.groups.CompareAndDelete(r.name, r) {
 		r.set.forgetCounts(r.name)
 	}
 }
 
 // View returns what is known of the cluster now, with a ring of the members that have the group.
-func (r *Roster) View() *View {
+func (r *GroupRing) View() *View {
 	whole, v := r.set.View(), r.view.Load()
 	switch {
 	case v == nil:
@@ -76,7 +76,7 @@ func (r *Roster) View() *View {
 }
 
 // updateLocked makes the group's view from the Set's, unless it is up to date.
-func (r *Roster) updateLocked() *View {
+func (r *GroupRing) updateLocked() *View {
 	whole, old := r.set.View(), r.view.Load()
 	if old == nil {
 		old = whole
@@ -111,7 +111,7 @@ func (r *Roster) updateLocked() *View {
 }
 
 // NoteHas records that a member has announced that it has the group.
-func (r *Roster) NoteHas(member string) {
+func (r *GroupRing) NoteHas(member string) {
 	if p := r.set.View().Find(member); p != nil {
 		p.hadGroups.Note()
 		r.note(p.state, false, time.Time{})
@@ -125,20 +125,20 @@ func (s *Set) noteGroup(p *state, name string, resp *transport.Response, sent ti
 	case !ok || s.mayRunGroupcache(): // golang/groupcache answers no probe
 	case resp.Code == transport.UnknownGroup:
 		p.lackedGroup.Store(true)
-		r.(*Roster).note(p, true, sent)
-	case (resp.Code == transport.OK || resp.Code == transport.NotCached) && r.(*Roster).View().lacking[p]:
-		r.(*Roster).note(p, false, sent)
+		r.(*GroupRing).note(p, true, sent)
+	case (resp.Code == transport.OK || resp.Code == transport.NotCached) && r.(*GroupRing).View().lacking[p]:
+		r.(*GroupRing).note(p, false, sent)
 	}
 }
 
-func (r *Roster) note(p *state, lacks bool, sent time.Time) {
+func (r *GroupRing) note(p *state, lacks bool, sent time.Time) {
 	if r.change(p, lacks, sent) {
 		r.onChange()
 	}
 }
 
 // change records whether p lacks the group, and reports whether that is new information.
-func (r *Roster) change(p *state, lacks bool, sent time.Time) bool {
+func (r *GroupRing) change(p *state, lacks bool, sent time.Time) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.lacking[p] == lacks || lacks && sent.Before(p.hadGroups.Time()) {
@@ -163,14 +163,14 @@ func (r *Roster) change(p *state, lacks bool, sent time.Time) bool {
 }
 
 // probe asks the members that lack the group whether they still do, until there are none.
-func (r *Roster) probe() {
+func (r *GroupRing) probe() {
 	for pause := firstProbe; task.Sleep(r.ctx, pause-rand.N(pause/4)) && r.goesOnProbing(); pause = min(2*pause, lastProbe) {
 		r.CheckLacking(r.ctx)
 	}
 }
 
 // goesOnProbing reports whether any peer lacks the group. If none does, probe must end.
-func (r *Roster) goesOnProbing() bool {
+func (r *GroupRing) goesOnProbing() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.probing = slices.ContainsFunc(r.set.View().Others, func(p *Peer) bool { return r.lacking[p.state] })
@@ -178,14 +178,14 @@ func (r *Roster) goesOnProbing() bool {
 }
 
 // CheckLacking calls Check concurrently for all peers that are known to lack the group.
-func (r *Roster) CheckLacking(ctx context.Context) {
+func (r *GroupRing) CheckLacking(ctx context.Context) {
 	v := r.View()
 	lacking := slices.DeleteFunc(slices.Clone(v.Others), func(p *Peer) bool { return !v.Lacks(p) })
 	task.Each(len(lacking), func(i int) { r.Check(ctx, lacking[i]) })
 }
 
 // Check asks a peer whether it has the group. The next View shows the answer, if there is one.
-func (r *Roster) Check(ctx context.Context, p *Peer) {
+func (r *GroupRing) Check(ctx context.Context, p *Peer) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeouts[isDown])
 	defer cancel()
 	_, _ = p.AskAnyway(ctx, PeekRequest(r.name, "", 0)) // Set.noteGroup records the reply
