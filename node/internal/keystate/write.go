@@ -215,7 +215,7 @@ func (t *Table) Invalidate(hash uint64, key string, version uint64, write func(v
 //  4. The load ends, and would store the old row until it expires.
 //
 // Step 2 detaches the load. So B starts another one in step 3, and endLocked stores nothing in step
-// 4. A still gets the old row, which is correct, because A began before the Remove returned.
+// 4. A may still get the old row, which is correct, because it began before the Remove returned.
 func (t *Table) invalidateLocked(
 	s *shard, hash uint64, key string, version uint64, write func(version uint64),
 ) (uint64, bool) {

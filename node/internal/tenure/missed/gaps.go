@@ -24,12 +24,12 @@ const (
 // Gaps has for each other process the part of its journal that this member's entries may lack.
 //
 // The invariant is that the gaps of a member cover all its entries, whichever members have held
-// them before. For each entry e of this member, and each write w of its key that process P has in
-// its journal and has not delivered:
+// them before. For each entry e of this member, and each completed write w of its key that a
+// running process P has in its journal and has not delivered:
 //
 //	w replaces e  ⇒  (gap(P).isOpen() ∧ gap(P).since ≤ time(w)) ∨ P has noted this member's miss
 //
-// Three rules keep it:
+// Static lists and unreached members are exceptions: see areChecked. Three rules keep it:
 //
 //   - A member has a gap for each process that it has lost contact with, and for each one that it
 //     has never heard of. The latter begins at holdsSince, so it is always safe to forget a gap.

@@ -87,10 +87,10 @@ type Machine struct {
 	hasStrays func(roster.ID) bool // this member may have entries of that peer's keys
 
 	// state is changed only by become. Package tenure derives from it the version floor, below
-	// which entries are hidden. With caughtUp as the version at the end of the last absence:
+	// which entries are hidden. With doubted as the version at the end of the last absence:
 	//
 	//	state ∈ {Behind, JoiningBehind}  ⇒  floor = ∞
-	//	state = Doubting                 ⇒  floor ≥ caughtUp
+	//	state = Doubting                 ⇒  floor ≥ doubted
 	//
 	// Gaps and Debts have the invariants on the journals that a member in any state may lack.
 	state State
