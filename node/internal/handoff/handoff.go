@@ -5,7 +5,7 @@
 // not take is remembered as a hint, and sent again later: see hints.go.
 //
 // Entries travel in batches: see batch.go. The most requested ones go first, and stale ones last. A
-// member without batches gets a request for each entry. One without lives gets no stale entry,
+// member without batches gets a request for each entry. One without Life gets no stale entry,
 // which it would serve as fresh. A full member takes stale entries only if its last load has
 // failed.
 //

@@ -24,7 +24,7 @@ type sendResult uint8
 const (
 	taken     sendResult = iota // the peer has it now, or something newer
 	needless                    // it has expired or was removed, so it was not sent
-	unwanted                    // it is stale, and the peer is full or lacks lives
+	unwanted                    // it is stale, and the peer is full or lacks Life
 	declined                    // the peer will not take it, for example because of its limits
 	postponed                   // the peer may take it later
 	unproven                    // the peer needs a newer check: see resendUnproven

@@ -132,7 +132,7 @@
 //     member without them has auth_version 0, and it replies unknown-group to a GET for the group
 //     %00ring.
 //
-// A member without lives serves a value for its own stale-for after the TTL. If the value's Loader
+// A member without Life serves a value for its own stale-for after the TTL. If the value's Loader
 // allows less, shorten the TTL by the difference. If nothing is left, send the value as a stale
 // one. Give no stale-if-error to a loaded value that comes without a life, because its origin may
 // have forbidden that.

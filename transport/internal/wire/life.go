@@ -11,7 +11,7 @@ import (
 // MaxLife limits Request.Life and Response.Life, in bytes. A longer one is not passed on.
 const MaxLife = 64
 
-// Members without lives ignore a Life, and would serve a stale value as fresh. So a Set with Stale
+// Members without Life ignore a Life, and would serve a stale value as fresh. So a Set with Stale
 // has a form that they refuse: another operation in frames, and a TTL that is no number in plain
 // HTTP.
 const (

@@ -97,7 +97,7 @@ type Request struct {
 
 	// Stale says in a member's Set that only Life tells how long the value lives. Members without
 	// lives refuse such a Set as a BadRequest. In a member's Get with CachedOnly, it asks for
-	// Response.Life, and accepts a value after its TTL. Members without lives ignore that.
+	// Response.Life, and accepts a value after its TTL. Members without Life ignore that.
 	Stale bool
 
 	// Version orders what members tell each other about a key. Clients send 0.
