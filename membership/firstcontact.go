@@ -20,12 +20,7 @@ import (
 // contactSeed does a push-pull with an address of a seed. It returns errSelf if only this member
 // itself can have answered, as it does at its own mapped port.
 func contactSeed(ctx context.Context, c *Cluster, addr netip.AddrPort) error {
-	began := time.Now()
-	err := <-c.pushPull(ctx, anyMember, addr)
-	if errors.Is(err, errHungUp) {
-		return cmp.Or(c.explainHangUp(ctx, addr, time.Since(began)), err)
-	}
-	if err != nil {
+	if err := pushPullWithSeed(ctx, c, addr); err != nil {
 		return err
 	}
 	if !hasAnswerOfOther(c) {
@@ -35,6 +30,25 @@ func contactSeed(ctx context.Context, c *Cluster, addr netip.AddrPort) error {
 		c.addressBook.seedIsAsAdvertised.Store(true)
 	}
 	return nil
+}
+
+// pushPullWithSeed also finds out why a seed has closed the stream. A seed that over a hundred
+// members join at once closes streams too, just like one with another secret. So that cause is
+// reported only if a second push-pull confirms it.
+func pushPullWithSeed(ctx context.Context, c *Cluster, addr netip.AddrPort) error {
+	began := time.Now()
+	err := <-c.pushPull(ctx, anyMember, addr)
+	if !errors.Is(err, errHungUp) {
+		return err
+	}
+	cause := c.explainHangUp(ctx, addr, time.Since(began))
+	if errors.Is(cause, errOtherSecret) {
+		err = <-c.pushPull(ctx, anyMember, addr)
+		if err == nil {
+			return nil
+		}
+	}
+	return cmp.Or(cause, err)
 }
 
 // hasAnswerOfOther reports whether c has ever heard of another member, under any name.
