@@ -33,6 +33,7 @@ BenchmarkGet/size=1/peer=otter-2 1 40 ns/op 100 ops/s
 func TestTheShopIsComparedWithItsFasterRueidis(t *testing.T) {
 	s := summary{tables: tablesOf(t, `
 BenchmarkShop/updates=1%/peer=p2pcache-2 1 25000 ops/s 0 stale-reads/million
+BenchmarkShop/updates=1%/peer=p2pcache-shared-2 1 24000 ops/s 0 stale-reads/million
 BenchmarkShop/updates=1%/peer=rueidis-2 1 10000 ops/s 9 stale-reads/million
 BenchmarkShop/updates=1%/peer=rueidis-no-lists-2 1 20000 ops/s 0.2 stale-reads/million
 BenchmarkShop/updates=10%/peer=p2pcache-2 1 30 ops/s
@@ -40,5 +41,5 @@ BenchmarkShop/updates=10%/peer=rueidis-2 1 20 ops/s
 BenchmarkShop/updates=10%/peer=rueidis-no-lists-2 1 10 ops/s
 `)}
 	wantParts(t, s.shop(p2pcache), "| pages, 1% updates | 1.25× |", "| pages, 10% updates | 1.50× |")
-	wantParts(t, s.readme(), "| 25,000 | 0 |\n", "| 20,000 | 1 |\n")
+	wantParts(t, s.readme(), "default settings | 24,000 | 0 |\n", "| 20,000 | 1 |\n")
 }
