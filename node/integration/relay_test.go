@@ -485,7 +485,8 @@ func TestCutLinkToOldReleaseTakesOtherEndOffRing(t *testing.T) {
 				m.wantAllCalls()
 				time.Sleep(2 * cutSettles)
 				m.wantRingChanges(changes, 0)
-				if m.logged("the network link between b and c is down, and c cannot use a relay") != 1 {
+				// The warning of the problem repeats the text, without the field.
+				if m.logged(`"member":"c","message":"the network link between b and c is down, and c cannot use a relay`) != 1 {
 					t.Errorf("b does not log the cause once: %s", m.logs[1])
 				}
 				m.repair()

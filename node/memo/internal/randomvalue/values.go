@@ -116,7 +116,7 @@ func dumpByKind(v reflect.Value) string {
 	var parts []string
 	switch kind := v.Kind(); {
 	case (kind == reflect.Pointer || kind == reflect.Slice || kind == reflect.Map) && v.IsNil():
-		parts = []string{"nil"}
+		return v.Type().String() + "(nil)" // unlike a slice whose only element is nil
 	case kind == reflect.Pointer:
 		parts = []string{"&" + Dump(v.Elem().Interface())}
 	case kind == reflect.Struct:
