@@ -2,6 +2,7 @@ package keystate
 
 import (
 	"time"
+	"unsafe"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
@@ -23,16 +24,21 @@ const (
 
 	// lagBytes is the approximate memory for one write in lags.byKey.
 	lagBytes = 96
+
+	// endBytes is the memory for one time in lags.purges, to which each overflow of byKey adds one.
+	// These are charged up to another 1/lagsDivisor, so that they cannot empty a small group.
+	endBytes = int(unsafe.Sizeof(time.Time{}))
 )
 
 // lags records when the origin will have caught up with each write that this member has seen. It
 // uses this machine's clock, not the versions of the writes, because of clock skew. The shard's
 // lock guards it.
 type lags struct {
-	byKey  map[uint64]ends // by hash
-	purges ends            // for all keys
-	count  int             // the total number of times in byKey
-	extra  int             // memory is reserved for this many times, besides minLags
+	byKey    map[uint64]ends // by hash
+	purges   ends            // for all keys
+	count    int             // the total number of times in byKey
+	extra    int             // byKey has room for this many times, besides minLags
+	reserved int64           // bytes of the store's budget, for extra and for purges
 }
 
 // ends are the times at which the origin catches up with some writes, in ascending order. A value
@@ -85,9 +91,11 @@ func (l *lags) rebuild(store *lru.Cache, maxBytes int64, now, end time.Time) {
 		l.count = 0
 		l.byKey = make(map[uint64]ends)
 	}
-	extra := min(max(2*l.count, minLags), most) - minLags
-	store.Reserve(int64(extra-l.extra) * lagBytes)
-	l.extra = extra
+	l.extra = min(max(2*l.count, minLags), most) - minLags
+	purgeBytes := min(int64(cap(l.purges)*endBytes), maxBytes/lagsDivisor/shards)
+	reserved := int64(l.extra*lagBytes) + purgeBytes
+	store.Reserve(reserved - l.reserved)
+	l.reserved = reserved
 }
 
 // noteLagLocked records a write that this member has just seen. The parameter newest is the highest
