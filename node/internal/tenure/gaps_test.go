@@ -360,3 +360,37 @@ func TestGapInheritedIncludesFrozenClockTime(t *testing.T) {
 	c.heal(holder, writer)
 	c.wantJournal(holder, writer, wroteAt)
 }
+
+// The holder has not heard of the other joiners yet, so the last one inherits a gap for them.
+func TestGapJoinersThatComeTogetherStopNoHandoff(t *testing.T) {
+	c, all := newLendingCluster(t, 1)
+	holder := all[0]
+	holder.Holds = true
+	c.run(time.Minute)
+	joiner, writer := c.start(), c.start()
+	writer.deafTo[joiner.ID] = true
+	c.show([]*member{holder, joiner}, holder)
+	c.show(c.members, joiner)
+	c.run(4 * step)
+	c.show(c.members, holder, writer)
+	c.until("the writer has joined", term, orders(writer, 0))
+	writer.Wrote = true
+	clear(writer.deafTo)
+	c.never("the joiner takes no entries", 5*term, func() bool { return !joiner.MayTakeFrom(holder.ID) })
+	c.wantJournal(joiner, writer, c.now.Add(-time.Minute))
+}
+
+// The writer has joined the other side without a fault of its own, and has never met the holder.
+func TestGapForOrderlyStrangerStopsHandoff(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	holder, receiver := all[0], all[1]
+	seed := c.start()
+	writer := c.join(seed)
+	writer.Wrote = true
+	c.leave(seed, writer)
+	c.run(time.Minute)
+	c.show([]*member{holder, receiver, writer}, receiver)
+	c.show([]*member{receiver, writer}, writer)
+	c.until("it has the journal", 6*term, func() bool { return !receiver.journals[writer.ID].IsZero() })
+	c.never("entries may move", 2*term, func() bool { return receiver.MayTakeFrom(holder.ID) })
+}

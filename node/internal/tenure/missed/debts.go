@@ -94,19 +94,22 @@ func (m *Machine) fill(p *peer, q Question, answer *pb.Message, now time.Time) {
 	// debt for the other peers, it would ask them in turn for ever.
 	isRepeated := q.Unreached && p.answeredUnreached
 	p.answeredUnreached = q.Unreached
-	hasNewDebts := false
+	hasNewDebts, isAnyLost := false, false
 	for _, reported := range answer.Contacts {
 		if isRepeated && reported.InView && m.Debts.isInView(roster.ID(reported.Id)) {
 			continue
 		}
-		hasNewDebts = m.hearOfContact(p.ID, reported, &q, now) || hasNewDebts
+		if m.hearOfContact(p.ID, reported, &q, now) {
+			hasNewDebts = true
+			isAnyLost = isAnyLost || !reported.InView
+		}
 	}
 	wasApart := (q.WantsContacts && answer.Missed != 0) || answer.Replaced
 	if (wasApart && !isRepeated) || hasNewDebts {
 		c.tookOver = answer.Replaced && m.absence.pausedAt.IsZero() // after a pause, it has told the others
 		m.contacts.meet(c, now)
 	}
-	if hasNewDebts {
+	if isAnyLost || (hasNewDebts && !m.Gaps.lackNothing(p, answer, now)) {
 		m.Gaps.inheritAgain(p, now)
 	}
 }

@@ -36,6 +36,7 @@ const (
 //   - An entry moves only to a member that has inherited the sender's gaps. A member that already
 //     holds entries does not inherit a gap that it has filled. The sender must fill that one first.
 //     So a member that fetches the writes from the other side of a partition inherits again.
+//     orderly.go tells those from the writes of a joiner.
 //   - When two members meet, each fills its gap: it fetches the other's journal, and drops the keys
 //     in it. If the journal lacks a part of the gap, it drops all that this part may have replaced.
 type Gaps struct {
@@ -49,6 +50,8 @@ type Gaps struct {
 	byID       map[roster.ID]gap // has all peers in the view
 	began      time.Time         // this process has stored nothing before
 	holdsSince time.Time         // no entry is older, whichever members have held it; not after began
+
+	hasUndelivered bool // its journal has writes from its time alone, or from beyond a partition
 }
 
 // stage says how far this member has come in joining a cluster. It never goes back.
@@ -109,6 +112,7 @@ func (m *Machine) BeginFirstRound(now time.Time) bool {
 	default:
 		gs.stage = joinsEmpty
 		gs.beganEmpty = true
+		gs.hasUndelivered = m.local.HasWritten()
 		gs.began, gs.holdsSince = now, now
 	}
 	return true
@@ -200,7 +204,7 @@ func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
 	if g.number != q.gap || !hasJournal {
 		return
 	}
-	if q.WantsContacts && g.isOpen() && len(answer.Logs) > 0 {
+	if q.WantsContacts && g.isOpen() && len(answer.Logs) > 0 && !gs.lackNothing(p, answer, q.sent) {
 		gs.inheritAgain(p, q.sent)
 	}
 	g.fetched = q.sent
@@ -218,6 +222,7 @@ func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
 // skew, a value that was loaded before a write may have the higher version.
 func (gs *Gaps) inheritAgain(writer *peer, due time.Time) {
 	gs.isBetween = gs.isNew()
+	gs.hasUndelivered = true
 	for _, p := range gs.peers {
 		if p == writer || !p.inherited {
 			continue
@@ -242,6 +247,7 @@ func (gs *Gaps) hear(p *peer, message *pb.Message, now time.Time) {
 		return
 	}
 	p.inherited = true
+	p.wasNew = now
 	if g := gs.of(p.ID); g.state == noted && message.Missed == 0 {
 		gs.byID[p.ID] = gap{state: filled, since: now, number: g.number}
 	}

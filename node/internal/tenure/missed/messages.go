@@ -300,6 +300,7 @@ func (m *Machine) Answer(q, answer *pb.Message, now time.Time) (reply Reply) {
 		answer.InViewMs = pb.Millis(min(now.Sub(p.Arrived), now.Sub(m.absence.to)))
 	}
 	m.vouch(p, answer, now)
+	m.listInformed(q, answer)
 	reply.PassedOn = m.passOn(p, q, answer, now)
 	reply.Requested = m.Misses.windowFor(p, q, now).Join(m.listContacts(p, q, answer, now))
 	return reply

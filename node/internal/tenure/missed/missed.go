@@ -21,6 +21,7 @@
 //	messages.go  what questions and answers say about all that
 //	misses.go    what the peers have missed of this member's journal
 //	gaps.go      what this member's entries may lack, and to whom they may move
+//	orderly.go   which gaps only look like a partition, because many members join at once
 //	contacts.go  which processes this member knows to have run, and to whom it reports them
 //	debts.go     the journals without which this member keeps no value that has an origin
 //	vouch.go     when a member vouches, and how a leaving one passes its journal on
@@ -130,6 +131,7 @@ type peer struct {
 	refuses   bool // its last message said that no entries may go to it
 
 	inheritsUntil time.Time // see Gaps.InheritsUntil
+	wasNew        time.Time // when it has last said that it is in its first round
 
 	toldAt            time.Time // it knows of all that this member has met before then
 	needsVisit        bool      // see Machine.visitNeighbor
@@ -282,7 +284,8 @@ func (m *Machine) Arrived(id roster.ID, wasKnown bool, now time.Time) {
 		m.metLargerSide = now
 	}
 	if wasKnown && p.miss.number != 0 { // it has missed all writes until now
-		m.Misses.Note(id, now)
+		m.Misses.note(p, now)
+		m.Misses.hasAny = m.Misses.hasAny || p.miss.bypassed // else it may be a joiner
 	}
 	m.Gaps.arrived(p)
 }

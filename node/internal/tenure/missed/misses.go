@@ -19,8 +19,9 @@ const (
 
 // Misses records what the peers have missed of this member's journal.
 type Misses struct {
-	r     *roster.Roster
-	peers peers
+	r      *roster.Roster
+	peers  peers
+	hasAny bool // a peer that may still hand off entries has missed a write; never reset
 }
 
 // miss says which writes a peer has missed. The zero value means none.
@@ -68,6 +69,11 @@ func (ms *Misses) Note(id roster.ID, at time.Time) {
 	if p == nil {
 		return
 	}
+	ms.hasAny = ms.hasAny || p.InView() || p.WasCutOff
+	ms.note(p, at)
+}
+
+func (ms *Misses) note(p *peer, at time.Time) {
 	if p.miss.number == 0 {
 		p.miss.began, p.miss.since = at, at
 		p.miss.wasGone = p.IsGone()

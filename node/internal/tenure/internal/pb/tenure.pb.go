@@ -112,6 +112,8 @@ type Message struct {
 	IsNew bool `protobuf:"varint,33,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
 	// The sender may yet drop its older values for a missing log, and with them what it is sent.
 	MayDrop bool `protobuf:"varint,38,opt,name=may_drop,json=mayDrop,proto3" json:"may_drop,omitempty"`
+	// The sender has a member without leases in its view, so it expects all writes without a claim.
+	Broadcasts bool `protobuf:"varint,54,opt,name=broadcasts,proto3" json:"broadcasts,omitempty"`
 	// Processes whose writes the receiver may lack. A question has those that the sender has met
 	// again, and an answer those that it was in contact with while the receiver was away.
 	Contacts []*Contact `protobuf:"bytes,46,rep,name=contacts,proto3" json:"contacts,omitempty"`
@@ -184,6 +186,12 @@ type Message struct {
 	// loaded in place of the sender. Those writes are at least partial_ms old.
 	PartialGroups []uint64 `protobuf:"fixed64,52,rep,packed,name=partial_groups,json=partialGroups,proto3" json:"partial_groups,omitempty"`
 	PartialMs     uint64   `protobuf:"varint,53,opt,name=partial_ms,json=partialMs,proto3" json:"partial_ms,omitempty"`
+	// The sender knows of no process that has missed a write in its logs. It has sent all its writes
+	// to the processes in informed, as far as they needed them. Both answer wants_contacts.
+	IsOrderly bool     `protobuf:"varint,55,opt,name=is_orderly,json=isOrderly,proto3" json:"is_orderly,omitempty"`
+	Informed  []uint64 `protobuf:"fixed64,56,rep,packed,name=informed,proto3" json:"informed,omitempty"`
+	// With vouches: members that have left in order before the receiver has missed any write.
+	LeftBefore    []uint64 `protobuf:"fixed64,57,rep,packed,name=left_before,json=leftBefore,proto3" json:"left_before,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -326,6 +334,13 @@ func (x *Message) GetIsNew() bool {
 func (x *Message) GetMayDrop() bool {
 	if x != nil {
 		return x.MayDrop
+	}
+	return false
+}
+
+func (x *Message) GetBroadcasts() bool {
+	if x != nil {
+		return x.Broadcasts
 	}
 	return false
 }
@@ -573,6 +588,27 @@ func (x *Message) GetPartialMs() uint64 {
 		return x.PartialMs
 	}
 	return 0
+}
+
+func (x *Message) GetIsOrderly() bool {
+	if x != nil {
+		return x.IsOrderly
+	}
+	return false
+}
+
+func (x *Message) GetInformed() []uint64 {
+	if x != nil {
+		return x.Informed
+	}
+	return nil
+}
+
+func (x *Message) GetLeftBefore() []uint64 {
+	if x != nil {
+		return x.LeftBefore
+	}
+	return nil
 }
 
 // Contact is evidence that a process was running, and so may have ordered writes.
@@ -1254,7 +1290,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x9d\r\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x99\x0e\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -1274,7 +1310,10 @@ const file_tenure_proto_rawDesc = "" +
 	"lacks_gaps\x18  \x01(\bR\tlacksGaps\x12)\n" +
 	"\x04gaps\x18# \x01(\v2\x15.p2pcache.tenure.GapsR\x04gaps\x12\x15\n" +
 	"\x06is_new\x18! \x01(\bR\x05isNew\x12\x19\n" +
-	"\bmay_drop\x18& \x01(\bR\amayDrop\x124\n" +
+	"\bmay_drop\x18& \x01(\bR\amayDrop\x12\x1e\n" +
+	"\n" +
+	"broadcasts\x186 \x01(\bR\n" +
+	"broadcasts\x124\n" +
 	"\bcontacts\x18. \x03(\v2\x18.p2pcache.tenure.ContactR\bcontacts\x12\x14\n" +
 	"\x05round\x18\x05 \x01(\x06R\x05round\x12\x19\n" +
 	"\bhas_keys\x18\x06 \x01(\bR\ahasKeys\x12!\n" +
@@ -1315,7 +1354,12 @@ const file_tenure_proto_rawDesc = "" +
 	"\rslowest_clock\x183 \x01(\x06R\fslowestClock\x12%\n" +
 	"\x0epartial_groups\x184 \x03(\x06R\rpartialGroups\x12\x1d\n" +
 	"\n" +
-	"partial_ms\x185 \x01(\x04R\tpartialMs\"\xc0\x01\n" +
+	"partial_ms\x185 \x01(\x04R\tpartialMs\x12\x1d\n" +
+	"\n" +
+	"is_orderly\x187 \x01(\bR\tisOrderly\x12\x1a\n" +
+	"\binformed\x188 \x03(\x06R\binformed\x12\x1f\n" +
+	"\vleft_before\x189 \x03(\x06R\n" +
+	"leftBefore\"\xc0\x01\n" +
 	"\aContact\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
