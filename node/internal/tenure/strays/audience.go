@@ -16,7 +16,7 @@ type Audience struct {
 	// Strays are the members that need the writes of all keys.
 	Strays []string
 
-	answering []string      // the Strays without those that have only not answered in a round
+	answering []string      // the Strays that have claimed all keys, or that object in a round
 	former    []*formerRing // of the members that have told one
 
 	sum    uint64                // changes if the audience does
@@ -133,15 +133,25 @@ type Standing struct {
 // role is all of a peer that the Audience depends on. The zero value means that it has no part.
 type role struct {
 	Standing
-	claim  uint64 // the number of its claim, if it has strays
-	onRing bool   // only with a claim
+	claim      uint64 // the number of its claim, if it has strays
+	onRing     bool   // only with a claim
+	expectsAll bool   // see Tracker.expectsAll
 }
 
-func (p *peer) role(standing Standing) role {
-	if !p.InView() || !p.theirs.some {
-		return role{Standing: standing}
+func (t *Tracker) roleOf(p *peer, standing Standing) role {
+	r := role{Standing: standing, expectsAll: t.expectsAll(p)}
+	if p.InView() && p.theirs.some {
+		r.claim = p.theirs.number
+		r.onRing = p.OnRing
 	}
-	return role{Standing: standing, claim: p.theirs.number, onRing: p.OnRing}
+	return r
+}
+
+// expectsAll reports whether a peer may have strays without a claim, because it counts on a
+// broadcast of all writes. A member that joins just after the crash of an old one never sees that
+// one, and so lends while its peers still broadcast.
+func (t *Tracker) expectsAll(p *peer) bool {
+	return t.r.View.Lends && p.InView() && t.r.Ticked.Sub(p.broadcastAt) < peers.BroadcastFor
 }
 
 // Audience returns the present Audience, which may be the last one.
@@ -152,7 +162,7 @@ func (t *Tracker) Audience(last *Audience, standingOf func(*roster.Peer) Standin
 	}
 	var sum uint64
 	for _, p := range t.peers {
-		if r := p.role(standingOf(p.Peer)); r != (role{}) {
+		if r := t.roleOf(p, standingOf(p.Peer)); r != (role{}) {
 			sum += maphash.Comparable(t.seed, part{p.ID, r})
 		}
 	}
@@ -162,13 +172,13 @@ func (t *Tracker) Audience(last *Audience, standingOf func(*roster.Peer) Standin
 	next := &Audience{sum: sum, self: t.r.View.Self.Name}
 	var absent []hashring.Member
 	for _, p := range t.peers {
-		r := p.role(standingOf(p.Peer))
+		r := t.roleOf(p, standingOf(p.Peer))
 		hasRing := r.onRing && t.isOnOwnFormerRing(p)
 		if hasRing {
 			t.addFormerRing(next, last, p)
 		}
 		claimsAll := r.claim != 0 && (!hasRing || p.theirs.coversAllKeys())
-		if claimsAll || r.Awaited {
+		if claimsAll || r.Awaited || r.expectsAll {
 			next.Strays = append(next.Strays, p.Name)
 		}
 		if claimsAll || r.Objects {

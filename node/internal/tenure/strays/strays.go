@@ -50,6 +50,7 @@ type peer struct {
 	pending      bool      // a question must carry mine
 	since        time.Time // when a stray may have begun to miss writes; zero once the peer has answered
 	probation    probation
+	broadcastAt  time.Time // when it has last said that it broadcasts; zero if it never has
 }
 
 // New returns the tracker of a member that knows no other one.
@@ -88,6 +89,7 @@ func (t *Tracker) Tell(id roster.ID, message *pb.Message) {
 	if p == nil {
 		return
 	}
+	message.Broadcasts = !t.r.View.Lends && !t.r.View.Static
 	c := &p.mine
 	message.StraysNumber = c.number
 	message.HasStrays = c.some
@@ -101,6 +103,9 @@ func (t *Tracker) Tell(id roster.ID, message *pb.Message) {
 
 // Hear takes the claim in a peer's message, unless a later one has come.
 func (t *Tracker) Hear(id roster.ID, message *pb.Message) {
+	if message.Broadcasts {
+		t.peers[id].broadcastAt = t.r.Ticked
+	}
 	c := &t.peers[id].theirs
 	if message.StraysNumber <= c.number {
 		return
