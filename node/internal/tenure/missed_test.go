@@ -930,3 +930,31 @@ func TestLossBeforePauseSparesLaterValues(t *testing.T) {
 		t.Errorf("it spares the values after the version %d, want 100", got)
 	}
 }
+
+// The first member still has the leaver in its view, and names it to the joiner after its pause.
+func TestAbsenceNeedsNoJournalOfMemberThatLeftBefore(t *testing.T) {
+	for name, voucherIsSlow := range map[string]bool{"voucher first": false, "voucher last": true} {
+		t.Run(name, func(t *testing.T) {
+			c, all := newLendingCluster(t, 3)
+			outdated, leaver, voucher := all[0], all[1], all[2]
+			c.replace(outdated, leaver, voucher)
+			c.leave(leaver, voucher)
+			joiner := c.join(voucher)
+			joiner.Holds = true
+			c.run(10 * term)
+			began := c.replace(joiner, voucher)
+
+			c.show(c.members, outdated)
+			c.show(without(c.members, leaver), voucher, joiner)
+			c.wake(joiner, began)
+			outdated.stopped = !voucherIsSlow
+			voucher.stopped = voucherIsSlow
+			c.run(4 * step)
+			outdated.stopped, voucher.stopped = false, false
+			c.never("it doubts its entries", 10*term, joiner.Doubts)
+			if joiner.IsBehind() {
+				t.Error("it still hides its entries")
+			}
+		})
+	}
+}

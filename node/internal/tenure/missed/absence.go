@@ -70,6 +70,8 @@ type absence struct {
 	tooYoung map[roster.ID]bool   // peers that cannot vouch, because they have seen only a part
 	goneAt   map[roster.ID]uint64 // the version at which a peer in needed was found gone
 
+	leftBefore []uint64 // processes that had left before it began, says a peer that vouches
+
 	noticedAt time.Time // when this member noticed the first part
 	pausedAt  time.Time // when its first long pause began; zero if there was none
 	from, to  time.Time // of the last part; equal if this member does not know when it began
@@ -208,6 +210,10 @@ func (m *Machine) HearOfEnded(from roster.ID, answer *pb.Message, now time.Time)
 	if m.peers[from].journalIsHere {
 		m.tookJournal(answer, now)
 	}
+	if answer.Vouches && len(answer.LeftBefore) > 0 {
+		a.leftBefore = answer.LeftBefore
+		maps.DeleteFunc(a.needed, func(id roster.ID, _ need) bool { return m.hasLeftBefore(m.peerOrStranger(id)) })
+	}
 	for _, named := range answer.Members {
 		p := m.peers[roster.ID(named.Id)]
 		if p == nil {
@@ -231,6 +237,12 @@ func (m *Machine) HearOfEnded(from roster.ID, answer *pb.Message, now time.Time)
 			m.needJournal(p, newcomer)
 		}
 	}
+}
+
+// hasLeftBefore reports whether this member knows a peer only from the outdated view of another
+// member. Such a peer has ordered no write during the absence.
+func (m *Machine) hasLeftBefore(p *peer) bool {
+	return p.Ask == nil && slices.Contains(m.absence.leftBefore, uint64(p.ID))
 }
 
 // dateEnd takes the time at which a peer has ended from an answer, because a member that was absent

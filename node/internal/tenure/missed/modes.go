@@ -70,7 +70,7 @@ func (m *Machine) needJournal(p *peer, why need) {
 	needed := m.absence.needed
 	switch {
 	case !m.state.IsBehind() || needed == nil || needed[p.ID] == newcomer:
-	case p.journalCame: // it has left, so it has ordered nothing since
+	case p.journalCame, m.hasLeftBefore(p): // it has left, so it has ordered nothing since
 	case needed[p.ID] == strayOwner && why == inSecondJournal:
 	case m.r.View.Lends:
 		needed[p.ID] = why

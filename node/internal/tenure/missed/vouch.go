@@ -69,6 +69,9 @@ func (m *Machine) passOn(p *peer, q, answer *pb.Message, now time.Time) journal.
 			awaySince = earlier(awaySince, p.miss.since)
 		}
 		answer.Members = append(answer.Members, m.describeEnded(awaySince, !w.From.IsZero(), now)...)
+		if answer.Vouches {
+			answer.LeftBefore = m.leftBefore(m.Misses.windowSince(earlier(awaySince, p.miss.began)).From)
+		}
 	}
 	if isOffRing && m.keepsJournalForUnreached() {
 		return w.Join(m.windowForUnreached(now))
@@ -138,6 +141,18 @@ func (m *Machine) describeEnded(since time.Time, isPassingOn bool, now time.Time
 		}
 	}
 	return named
+}
+
+// leftBefore returns the peers that have shut down gracefully before a time. A member that was
+// paused for longer may still name them, and the asker would take them for newcomers.
+func (m *Machine) leftBefore(at time.Time) (ids []uint64) {
+	for id, p := range m.peers {
+		c := m.contacts.byID[id]
+		if c != nil && c.hasLeft && p.journalIsHere && p.IsGone() && p.LastSeen.Before(at) {
+			ids = append(ids, uint64(id))
+		}
+	}
+	return ids
 }
 
 // MustRememberGone reports whether a peer may still ask what has become of those that are gone.
