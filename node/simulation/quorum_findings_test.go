@@ -367,3 +367,35 @@ func TestSecondLeaseLapseNeedsNoJournalOfOldCrash(t *testing.T) {
 		}
 	})
 }
+
+// The member loses only its lease. It stays on all rings, so no handoff brings its entries back.
+func TestReplicasRefillMemberThatDropsItsEntries(t *testing.T) {
+	if _, canChange := any((*node.Node)(nil)).(minMembersSetter); !canChange {
+		t.Skip("the release has no SetMinMembers")
+	}
+	withQuorum(t, 2, func(q *quorate) {
+		q.cfg.Replicas = 3
+		members := q.growTo(2)
+		dropper := members[0]
+		keys := make([]string, 20)
+		for i := range keys {
+			keys[i] = fmt.Sprint("key/", i)
+			q.set(dropper, keys[i], "kept")
+		}
+		joiner := q.add()
+		time.Sleep(time.Second)
+		q.kill(joiner)
+		q.setMinMembers(dropper, 3)
+		time.Sleep(2 * notice)
+		q.add()
+		time.Sleep(3 * long) // a miss no longer asks the replicas
+		if !q.timeline.has("dropping values that may be stale") {
+			q.t.Fatal("the member has dropped nothing")
+		}
+		for _, key := range keys {
+			if v, err := groupOf(dropper).Get(q.t.Context(), key); v.String() != "kept" {
+				q.t.Errorf("Get(%q) = %q, %v", key, v, err)
+			}
+		}
+	})
+}

@@ -54,6 +54,7 @@ func (n *Node) ask(q question) {
 		return
 	}
 	n.noteReplicas(a, q.Groups)
+	n.noteAnswerGroups(q, a)
 	n.keepFilters(a.EarlierLogs)
 	n.dropLoadedInPlace(q, a)
 	complete := true

@@ -99,7 +99,7 @@ type Node struct {
 	debtFloor uint64          // see unproven.floor
 	givenUp   [][]missed.Debt // the debts of each running call of dropUnproven
 
-	emptied map[uint64]uint64 // by a closed group's hash, the round that announces the close
+	emptied map[uint64]uint64 // by an emptied group's hash, the round that announces that
 }
 
 // Init prepares a Node that knows no other member.
@@ -351,15 +351,26 @@ func (n *Node) drop(loss missed.Loss, unvouched []*Claim) {
 	addNames(n.cfg.Logger.Warn(), "missing_journals", loss.Missing).Stringer("drops", loss.Values).
 		Int("groups_without_journals", len(unvouched)).
 		Msg("cannot sync missed writes from another member; dropping values that may be stale")
+	var emptied []*Claim
 	for c := range n.allClaims {
 		switch {
 		case loss.Values == missed.All, loss.Values == missed.Loaded && c.cfg.HasOrigin, slices.Contains(unvouched, c):
 			c.cfg.Store.Drop(0, loss.UpTo, anyKey)
+			emptied = append(emptied, c)
 		case loss.Values == missed.Strays:
 			c.cfg.Store.Drop(0, loss.UpTo, c.wasStray)
 		}
 	}
-	n.update(func(*state, time.Time) { n.dropping-- })
+	n.update(func(_ *state, now time.Time) {
+		n.dropping--
+		// If this member has stayed on the ring, no handoff is due. Without a refill, it would
+		// report keys as missing that their replicas still have.
+		for _, c := range emptied {
+			if !c.cfg.HasOrigin && c.cfg.Members.View().MostReplicas(c.cfg.Replicas) > 1 {
+				n.tellEmptiedLocked(c, now)
+			}
+		}
+	})
 }
 
 func (n *Node) allClaims(yield func(*Claim) bool) {

@@ -56,6 +56,19 @@ func (n *Node) noteGroups(q *pb.Message) {
 	}
 }
 
+// noteAnswerGroups calls OnMember for each of the question's groups that its receiver has. That may
+// have created a group while this member was away, and its round has then not reached this one.
+func (n *Node) noteAnswerGroups(q question, a *pb.Message) {
+	if q.Round == 0 || len(a.Replicas) != len(q.Groups) {
+		return
+	}
+	for i, hash := range q.Groups {
+		if c, ok := n.group(hash); ok && a.Replicas[i] > 0 {
+			c.cfg.OnMember(q.to.Name)
+		}
+	}
+}
+
 // noteReplicas records the sender's replica counts. message.Replicas[i] belongs to groups[i].
 func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 	n.noting.Lock()
@@ -102,13 +115,15 @@ func (n *Node) unvouchedLocked() (groups []*Claim) {
 // TellClosed notifies all peers that this member has dropped the closed group's entries. Otherwise
 // they would notice only at their next request, or never if the group is recreated before that.
 func (c *Claim) TellClosed() {
-	n := c.node
-	n.update(func(s *state, now time.Time) {
-		if n.emptied == nil {
-			n.emptied = make(map[uint64]uint64)
-		}
-		n.emptied[c.hash] = s.addGroup(now)
-	})
+	c.node.update(func(_ *state, now time.Time) { c.node.tellEmptiedLocked(c, now) })
+}
+
+// tellEmptiedLocked begins a round that asks all peers to send a group's entries again.
+func (n *Node) tellEmptiedLocked(c *Claim, now time.Time) {
+	if n.emptied == nil {
+		n.emptied = make(map[uint64]uint64)
+	}
+	n.emptied[c.hash] = n.state.addGroup(now)
 }
 
 // emptiedGroups returns the groups whose entries the receiver of a question should send again.

@@ -68,7 +68,7 @@ func (m *Machine) State() (_ State, why string) {
 	case m.ended < m.needed:
 		return TakingOverAll, m.cause
 	case m.InRound() || m.again:
-		return TakingOverGroups, "a group was created or closed"
+		return TakingOverGroups, "a group was created, closed or emptied"
 	case roster.Any(m.peers, (*peer).contests):
 		return TakingOverKeys, "a member has left the hash ring"
 	}
