@@ -201,7 +201,8 @@ func (s *simulation) wasCutShort(from, until time.Duration) bool {
 }
 
 // lostJournalWithQuorum is lostJournal for a member whose absence is a time without a quorum. Only
-// a member that has kept its quorum can vouch for a missing journal.
+// a member that has kept its quorum can vouch for a missing journal, and not for that of a member
+// that had just joined.
 func (e evidence) lostJournalWithQuorum(m *member, from, until time.Duration) bool {
 	from = lastBefore(e.settled, from+1)
 	until = min(until, e.s.now())
@@ -214,11 +215,13 @@ func (e evidence) lostJournalWithQuorum(m *member, from, until time.Duration) bo
 		earliest = 0
 	}
 	var disappeared, leftUnseen int
+	lostJoiner := false
 	for _, other := range e.members {
 		switch ended := other.endedAt(); {
 		case other == m || ended < earliest || ended >= until:
 		case e.disappeared(other):
 			disappeared++
+			lostJoiner = lostJoiner || other.from > from-justJoined
 		case e.s.wereApart(m, other, ended, ended): // those that have its journal may stay out of reach
 			leftUnseen++
 		}
@@ -227,7 +230,7 @@ func (e evidence) lostJournalWithQuorum(m *member, from, until time.Duration) bo
 		return w.from < from && w.endedAt() >= until && !e.s.mayLackQuorum(w, from, until)
 	}
 	isVouchedFor := slices.ContainsFunc(e.members, isWitness) && !e.wasOffRing(m, from, until)
-	return disappeared > 1 || (disappeared+leftUnseen > 0 && !isVouchedFor)
+	return disappeared > 1 || lostJoiner || (disappeared+leftUnseen > 0 && !isVouchedFor)
 }
 
 // wasOffRing reports whether a member may have been unreached within a time. Its keys' writes then

@@ -42,11 +42,19 @@ type majorityWrite struct {
 // mayBeUndone reports whether an unclean recovery before a time may have brought back the value
 // that a write has replaced. A member must have been cut off from the write, and a new one must
 // have started before any of the writer's side had met it again. That ends when it meets a holder.
+// If the writer's side has never met that member, all of it is new, and none knows of an exclusion.
 func (s *simulation) mayBeUndone(w majorityWrite, at time.Duration) bool {
 	if !s.quorum.unclean {
 		return false
 	}
 	all := s.everyone()
+	isUnknownToWriter := func(m *member) bool {
+		isInformed := s.hasMetAny(m, w.holders, w.ended, at)
+		return m.from < w.began && m.endedAt() > w.began && !isInformed && s.isInNewCluster(w, m.from)
+	}
+	if slices.ContainsFunc(all, isUnknownToWriter) {
+		return true
+	}
 	first := slices.IndexFunc(all, func(m *member) bool { return m.from > w.began })
 	if first < 0 || all[first].from > at {
 		return false
@@ -105,6 +113,32 @@ func TestUncleanRecoveryExcusesOnlyUnwitnessedWrites(t *testing.T) {
 		writer.until.Store(int64(example.crashes))
 		s.troubles = []*trouble{{members: []netip.Addr{away.process.ip}, apart: true, from: 10 * second, until: example.heals}}
 		w := majorityWrite{by: writer, holders: []*member{writer}, began: 20 * second, ended: 21 * second}
+		if got := s.mayBeUndone(w, 100*second); got != example.want {
+			t.Errorf("%s: a stale value is excused: %v, want %v", name, got, example.want)
+		}
+	}
+}
+
+// The member is cut off at 10 s. Two others start later, and one of them writes at 40 s.
+func TestUncleanRecoveryExcusesWritesOfStrangers(t *testing.T) {
+	const second = time.Second
+	for name, example := range map[string]struct {
+		peerStarts, heals time.Duration
+		want              bool
+	}{
+		"it is still cut off":          {20 * second, ongoing, true},
+		"it has reached the writer":    {20 * second, 50 * second, false},
+		"the writer's peer has met it": {5 * second, ongoing, false},
+	} {
+		away, peer, writer := &member{}, &member{from: example.peerStarts}, &member{from: 30 * second}
+		s := &simulation{notice: notice, settling: settling, members: []*member{away, peer, writer}}
+		s.quorum.unclean = true
+		for i, m := range s.members {
+			m.process = &process{ip: ipOf(i)}
+			m.met.Store(int64(m.from + 1))
+		}
+		s.troubles = []*trouble{{members: []netip.Addr{away.process.ip}, apart: true, from: 10 * second, until: example.heals}}
+		w := majorityWrite{by: writer, holders: []*member{writer}, began: 40 * second, ended: 41 * second}
 		if got := s.mayBeUndone(w, 100*second); got != example.want {
 			t.Errorf("%s: a stale value is excused: %v, want %v", name, got, example.want)
 		}
