@@ -139,7 +139,7 @@ func (p *putter) putAgain(key string, saved *entry) bool {
 		return true
 	}
 	return p.node.cfg.Handoff.Accept(func() {
-		k.Store.KeyState.PutIfNewer(hash, key, e)
+		p.store(hash, key, e)
 		if !p.knowsAllWrites() { // the scan of a drop may have passed the key
 			p.dropVersion(key, e.Version)
 		}

@@ -132,11 +132,28 @@ func (p *putter) put(key string, saved *entry, place float64) bool {
 		return true
 	}
 	return p.node.cfg.Handoff.Accept(func() {
-		if k.Store.KeyState.PutIfNewer(hash, key, e) {
+		if p.store(hash, key, e) {
 			p.stored.Add(1)
 			k.markHot(key, place)
 		}
 	})
+}
+
+// store is PutIfNewer, unless a write has come since the putter asked for them. The store compares
+// only versions, and a write from a slow clock has a lower one than the value that it invalidates.
+func (p *putter) store(hash uint64, key string, e lru.Entry) bool {
+	keys := p.keeper.Store.KeyState
+	isInvalidated := func() bool {
+		return !hlc.IsWrite(e.Version) && !p.written.isApplied(keys.MinVersion(hash, key))
+	}
+	if isInvalidated() || !keys.PutIfNewer(hash, key, e) {
+		return false
+	}
+	if isInvalidated() { // between the check and the put
+		p.dropVersion(key, e.Version)
+		return false
+	}
+	return true
 }
 
 // allows reports whether a saved entry is within the group's limits, and logs it if not.
@@ -194,6 +211,7 @@ func (k *Keeper) markHot(key string, place float64) {
 type writes struct {
 	hash     func(key string) uint64
 	applied  map[write]uint64  // the highest versions that the entries reflect
+	versions map[uint64]bool   // of all writes that the entries reflect
 	keys     map[uint64]uint64 // the highest versions, by the hashes of the keys
 	later    map[uint64]uint64 // by the hashes of the keys: the only version that addLater spares
 	prefixes map[string]uint64
@@ -207,14 +225,19 @@ type write struct {
 
 func newWrites(applied []*pb.Write, hash func(string) uint64) *writes {
 	w := &writes{
-		hash: hash, applied: make(map[write]uint64), keys: make(map[uint64]uint64), later: make(map[uint64]uint64), prefixes: make(map[string]uint64),
+		hash: hash, applied: make(map[write]uint64), versions: make(map[uint64]bool),
+		keys: make(map[uint64]uint64), later: make(map[uint64]uint64), prefixes: make(map[string]uint64),
 	}
 	for _, one := range applied {
 		id := write{string(one.Key), one.Prefix}
 		w.applied[id] = max(w.applied[id], one.Version)
+		w.versions[one.Version] = true
 	}
 	return w
 }
+
+// isApplied reports whether the entries reflect the write with a version, or that is 0.
+func (w *writes) isApplied(version uint64) bool { return version == 0 || w.versions[version] }
 
 func (w *writes) add(some []*pb.Write) {
 	for _, one := range some {
