@@ -394,3 +394,19 @@ func TestGapForOrderlyStrangerStopsHandoff(t *testing.T) {
 	c.until("it has the journal", 6*term, func() bool { return !receiver.journals[writer.ID].IsZero() })
 	c.never("entries may move", 2*term, func() bool { return receiver.MayTakeFrom(holder.ID) })
 }
+
+// The joiner has none of the writes that the unreached member has missed.
+func TestGapUnreachedMemberGivesJoinerNothingWithoutJournal(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	holder, writer := all[0], all[1]
+	holder.Holds = true
+	c.split(all[:1], all[1:])
+	joiner := c.join(writer)
+	holder.OnRing = false
+	others := []tenure.Member{writer.Member, joiner.Member}
+	holder.SetView(tenure.View{Self: holder.Member, Others: others, Unreached: true, Lends: true}, c.now)
+	c.never("entries may move", 5*term, func() bool { return holder.MayGiveTo(joiner.ID) })
+
+	c.reconnect()
+	c.until("entries may move", 6*term, func() bool { return holder.MayGiveTo(joiner.ID) })
+}

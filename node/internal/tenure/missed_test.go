@@ -958,3 +958,43 @@ func TestAbsenceNeedsNoJournalOfMemberThatLeftBefore(t *testing.T) {
 		})
 	}
 }
+
+// The successor has never met the first leaver, and gets it into its view from the old gossip.
+func TestAbsenceGetsJournalOfLeaverThatGossipRevives(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	paused, first, second := all[0], all[1], all[2]
+	paused.Holds = true
+	paused.AnnounceStrays(first.ID, c.now)
+	began := c.replace(paused, first, second)
+	c.leave(first, second)
+	successor := c.join(second)
+	c.leave(second, successor)
+
+	first.OnRing = true
+	c.show([]*member{paused, first, successor}, paused, successor)
+	c.wake(paused, began)
+	c.run(term)
+	c.show([]*member{paused, successor}, paused, successor)
+	c.never("it drops entries", 10*term, func() bool { return paused.Loss() != tenure.NoLoss })
+	if paused.Doubts() || paused.IsBehind() {
+		t.Error("it still hides its entries")
+	}
+}
+
+// A firewall refuses the witness's connections to the joiner, which then reappears.
+func TestAbsenceWaitsBrieflyForJoinerReportedGone(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	paused, witness := all[0], all[1]
+	paused.Holds = true
+	began := c.replace(paused, witness)
+	joiner := c.join(witness)
+	c.crash(joiner, witness)
+
+	c.show(all, all...)
+	c.wake(paused, began)
+	c.until("it doubts its entries", 2*term, func() bool { return !paused.IsBehind() })
+	c.run(term)
+	joiner.dead = false
+	c.show(c.members, c.members...)
+	c.never("it drops entries", 10*term, func() bool { return paused.Loss() != tenure.NoLoss })
+}

@@ -376,8 +376,11 @@ func (m *Machine) mayBeSaved(someAreSilent, timedOut bool, now time.Time) bool {
 		a.hopelessAt = now
 	}
 	hasReachedAny := roster.Any(m.peers, func(p *peer) bool { return p.Presence == roster.Present && p.HasAnswered })
-	isOnlyRefusing := roster.Any(m.peers, func(p *peer) bool { return p.Presence == roster.Refusing && a.needed[p.ID] != notNeeded })
-	if (!hasReachedAny || isOnlyRefusing) && now.Sub(a.hopelessAt) < roster.ObjectingTerms*m.r.Term {
+	mayBeRunning := roster.Any(m.peers, func(p *peer) bool {
+		isHearsay := p.Ask == nil // another member has found it gone
+		return (p.Presence == roster.Refusing || isHearsay) && a.needed[p.ID] != notNeeded
+	})
+	if (!hasReachedAny || mayBeRunning) && now.Sub(a.hopelessAt) < roster.ObjectingTerms*m.r.Term {
 		return true // gossip may bring a peer, or a firewall may stop refusing connections
 	}
 	someAreLeftOut := roster.Any(m.peers, func(p *peer) bool { return p.InView() && p.LeftOut && !p.IsGone() })

@@ -290,12 +290,22 @@ func (gs *Gaps) mayTakeFrom(p *peer) bool {
 // MayGiveTo reports whether a process may store the entries of this member.
 //
 // Nobody inherits the gaps of an unreached member. So it first fetches the journals of the
-// receiver, and of all other peers that answer.
+// receiver, and of all other peers that answer. The receiver was sent the writes of a silent peer,
+// unless it has joined since.
 func (gs *Gaps) MayGiveTo(id roster.ID) bool {
 	if gs.r.View.Unreached {
-		return !roster.Any(gs.peers, func(p *peer) bool { return gs.IsCatchingUp(p.ID) && (p.ID == id || !p.Failed) })
+		return !roster.Any(gs.peers, func(p *peer) bool {
+			return gs.IsCatchingUp(p.ID) && (p.ID == id || !p.Failed || gs.arrivedAfterJournal(id, p))
+		})
 	}
 	return !gs.IsCatchingUp(id) || (!gs.peers[id].refuses && !gs.lacksWrites(gs.of(id)))
+}
+
+// arrivedAfterJournal reports whether a process has come into the view since this member last got
+// the journal of a writer.
+func (gs *Gaps) arrivedAfterJournal(id roster.ID, writer *peer) bool {
+	p, fetched := gs.peers[id], gs.of(writer.ID).fetched
+	return p != nil && !fetched.IsZero() && p.Arrived.After(fetched)
 }
 
 // MayLoseGap reports whether this member is unreached, and has a gap for a peer that it cannot ask.

@@ -134,7 +134,9 @@ func (m *Machine) windowForUnreached(now time.Time) journal.Window {
 // time. If this member passes its journal on, it also names all those whose journals are in it.
 func (m *Machine) describeEnded(since time.Time, isPassingOn bool, now time.Time) (named []*pb.Member) {
 	for id, p := range m.peers {
-		if (!p.InView() && p.absentSince().After(since)) || (isPassingOn && p.journalIsHere) {
+		// The old gossip of a returning member revives a process at those that never saw it leave.
+		isRevived := p.InView() && !p.HasAnswered
+		if (!p.InView() && p.absentSince().After(since)) || (p.journalIsHere && (isPassingOn || isRevived)) {
 			named = append(named, &pb.Member{
 				Id: uint64(id), LogPassed: p.journalIsHere, LogLost: !p.journalIsHere, AbsentMs: p.absentMs(now),
 			})
