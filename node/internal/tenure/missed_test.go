@@ -959,19 +959,20 @@ func TestAbsenceNeedsNoJournalOfMemberThatLeftBefore(t *testing.T) {
 	}
 }
 
-// The successor has never met the first leaver, and gets it into its view from the old gossip.
+// The old gossip brings both leavers into the successor's view, which has met only the second one.
 func TestAbsenceGetsJournalOfLeaverThatGossipRevives(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	paused, first, second := all[0], all[1], all[2]
 	paused.Holds = true
 	paused.AnnounceStrays(first.ID, c.now)
+	paused.AnnounceStrays(second.ID, c.now)
 	began := c.replace(paused, first, second)
 	c.leave(first, second)
 	successor := c.join(second)
 	c.leave(second, successor)
 
-	first.OnRing = true
-	c.show([]*member{paused, first, successor}, paused, successor)
+	first.OnRing, second.OnRing = true, true
+	c.show(c.members, paused, successor)
 	c.wake(paused, began)
 	c.run(term)
 	c.show([]*member{paused, successor}, paused, successor)

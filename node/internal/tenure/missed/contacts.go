@@ -61,6 +61,8 @@ func (cs *contacts) of(id roster.ID) *contact {
 	return cs.byID[id]
 }
 
+func (cs *contacts) hasLeft(id roster.ID) bool { return cs.byID[id] != nil && cs.byID[id].hasLeft }
+
 // saw notes that a peer was running at a time. Once it has passed its journal on, that is no news.
 func (cs *contacts) saw(p *roster.Peer, at time.Time) {
 	c := cs.of(p.ID)

@@ -134,8 +134,8 @@ func (m *Machine) windowForUnreached(now time.Time) journal.Window {
 // time. If this member passes its journal on, it also names all those whose journals are in it.
 func (m *Machine) describeEnded(since time.Time, isPassingOn bool, now time.Time) (named []*pb.Member) {
 	for id, p := range m.peers {
-		// The old gossip of a returning member revives a process at those that never saw it leave.
-		isRevived := p.InView() && !p.HasAnswered
+		// The old gossip of a returning member may bring a process that has left back into the view.
+		isRevived := p.InView() && p.Presence != roster.Present && (!p.HasAnswered || m.contacts.hasLeft(id))
 		if (!p.InView() && p.absentSince().After(since)) || (p.journalIsHere && (isPassingOn || isRevived)) {
 			named = append(named, &pb.Member{
 				Id: uint64(id), LogPassed: p.journalIsHere, LogLost: !p.journalIsHere, AbsentMs: p.absentMs(now),
@@ -149,8 +149,7 @@ func (m *Machine) describeEnded(since time.Time, isPassingOn bool, now time.Time
 // paused for longer may still name them, and the asker would take them for newcomers.
 func (m *Machine) leftBefore(at time.Time) (ids []uint64) {
 	for id, p := range m.peers {
-		c := m.contacts.byID[id]
-		if c != nil && c.hasLeft && p.journalIsHere && p.IsGone() && p.LastSeen.Before(at) {
+		if m.contacts.hasLeft(id) && p.journalIsHere && p.IsGone() && p.LastSeen.Before(at) {
 			ids = append(ids, uint64(id))
 		}
 	}
