@@ -139,8 +139,8 @@ func (p *putter) put(key string, saved *entry, place float64) bool {
 	})
 }
 
-// store is PutIfNewer, unless a write has come since the putter asked for them. The store compares
-// only versions, and a write from a slow clock has a lower one than the value that it invalidates.
+// store is PutIfNewer, but refuses a loaded value if the key's last write is not one that the file
+// reflects. A write from a slow clock has a lower version than the value that it invalidates.
 func (p *putter) store(hash uint64, key string, e lru.Entry) bool {
 	keys := p.keeper.Store.KeyState
 	isInvalidated := func() bool {
@@ -211,7 +211,7 @@ func (k *Keeper) markHot(key string, place float64) {
 type writes struct {
 	hash     func(key string) uint64
 	applied  map[write]uint64  // the highest versions that the entries reflect
-	versions map[uint64]bool   // of all writes that the entries reflect
+	versions map[uint64]bool   // of the last writes before the stop
 	keys     map[uint64]uint64 // the highest versions, by the hashes of the keys
 	later    map[uint64]uint64 // by the hashes of the keys: the only version that addLater spares
 	prefixes map[string]uint64
@@ -236,7 +236,7 @@ func newWrites(applied []*pb.Write, hash func(string) uint64) *writes {
 	return w
 }
 
-// isApplied reports whether the entries reflect the write with a version, or that is 0.
+// isApplied reports whether the entries reflect the write with a version. 0 stands for no write.
 func (w *writes) isApplied(version uint64) bool { return version == 0 || w.versions[version] }
 
 func (w *writes) add(some []*pb.Write) {

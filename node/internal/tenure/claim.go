@@ -22,7 +22,8 @@ type ClaimConfig struct {
 	Store        Store
 	Cache        *lru.Cache // the journal counts towards its budget
 
-	// OnMember is called when a peer reports having the group, before either confirms the other.
+	// OnMember is called when a peer reports having the group, before this member confirms that
+	// peer or counts its confirmation.
 	OnMember func(name string)
 
 	// Members is given each peer's replica count before this member orders a write.

@@ -111,7 +111,11 @@ func (n *Node) learn(from string, parts []*pb.Log, wasAlone bool) (complete bool
 		}
 		if part.Lost != 0 {
 			complete = false
+			hadEntries := !c.cfg.Store.IsEmpty()
 			c.dropLost(part, kept)
+			if hadEntries {
+				n.update(func(_ *state, now time.Time) { n.requestRefillLocked(c, now) })
+			}
 		}
 		writes := make([]Write, 0, len(part.Writes))
 		for _, w := range part.Writes {

@@ -410,3 +410,16 @@ func TestGapUnreachedMemberGivesJoinerNothingWithoutJournal(t *testing.T) {
 	c.reconnect()
 	c.until("entries may move", 6*term, func() bool { return holder.MayGiveTo(joiner.ID) })
 }
+
+// The receiver is back from the partition, and has not joined since.
+func TestGapUnreachedMemberHandsOffDespiteSilentPeer(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	holder, receiver, silent := all[0], all[1], all[2]
+	holder.Holds = true
+	c.split(all[:1], all[1:])
+	holder.deafTo[receiver.ID], receiver.deafTo[holder.ID] = false, false
+	holder.OnRing = false
+	others := []tenure.Member{receiver.Member, silent.Member}
+	holder.SetView(tenure.View{Self: holder.Member, Others: others, Unreached: true, Lends: true}, c.now)
+	c.until("entries may move", 6*term, func() bool { return holder.MayGiveTo(receiver.ID) })
+}

@@ -999,3 +999,26 @@ func TestAbsenceWaitsBrieflyForJoinerReportedGone(t *testing.T) {
 	c.show(c.members, c.members...)
 	c.never("it drops entries", 10*term, func() bool { return paused.Loss() != tenure.NoLoss })
 }
+
+// The witness vouches for a later miss, which has begun after the newcomer has left.
+func TestAbsenceDoubtOutlastsALaterMiss(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	paused, witness := all[0], all[1]
+	paused.Holds = true
+	began := c.replace(paused, witness)
+	newcomer := c.join(witness)
+	c.show(c.members, witness)
+	c.wake(paused, began)
+	c.until("it doubts its entries", 6*term, paused.Doubts)
+
+	newcomer.OnRing = false
+	c.show(c.members, witness, newcomer)
+	c.run(term)
+	newcomer.dead = true
+	c.show(all, witness)
+	c.run(10 * term)
+	witness.Miss(paused.ID, c.now)
+	if c.run(term); !paused.Doubts() && paused.Loss() == tenure.NoLoss {
+		t.Error("it serves its entries without the newcomer's journal")
+	}
+}

@@ -363,12 +363,8 @@ func (n *Node) drop(loss missed.Loss, unvouched []*Claim) {
 	}
 	n.update(func(_ *state, now time.Time) {
 		n.dropping--
-		// If this member has stayed on the ring, no handoff is due. Without a refill, it would
-		// report keys as missing that their replicas still have.
 		for _, c := range emptied {
-			if !c.cfg.HasOrigin && c.cfg.Members.View().MostReplicas(c.cfg.Replicas) > 1 {
-				n.tellEmptiedLocked(c, now)
-			}
+			n.requestRefillLocked(c, now)
 		}
 	})
 }

@@ -56,8 +56,8 @@ func (n *Node) noteGroups(q *pb.Message) {
 	}
 }
 
-// noteAnswerGroups calls OnMember for each of the question's groups that its receiver has. That may
-// have created a group while this member was away, and its round has then not reached this one.
+// noteAnswerGroups calls OnMember for each of the question's groups that its receiver has. The
+// receiver may have created a group while this member was away, without a chance to tell it.
 func (n *Node) noteAnswerGroups(q question, a *pb.Message) {
 	if q.Round == 0 || len(a.Replicas) != len(q.Groups) {
 		return
@@ -116,6 +116,15 @@ func (n *Node) unvouchedLocked() (groups []*Claim) {
 // they would notice only at their next request, or never if the group is recreated before that.
 func (c *Claim) TellClosed() {
 	c.node.update(func(_ *state, now time.Time) { c.node.tellEmptiedLocked(c, now) })
+}
+
+// requestRefillLocked must be called after a group has dropped entries for lack of a journal. If
+// this member has stayed on the ring, no handoff is due. Without an origin, it would then report
+// keys as missing that their replicas still have.
+func (n *Node) requestRefillLocked(c *Claim, now time.Time) {
+	if !c.cfg.HasOrigin && c.cfg.Members.View().MostReplicas(c.cfg.Replicas) > 1 {
+		n.tellEmptiedLocked(c, now)
+	}
 }
 
 // tellEmptiedLocked begins a round that asks all peers to send a group's entries again.

@@ -210,7 +210,8 @@ func (m *Machine) HearOfEnded(from roster.ID, answer *pb.Message, now time.Time)
 	if m.peers[from].journalIsHere {
 		m.tookJournal(answer, now)
 	}
-	if answer.Vouches && len(answer.LeftBefore) > 0 {
+	// Once this member doubts, the peer may vouch for a later miss than the absence.
+	if answer.Vouches && len(answer.LeftBefore) > 0 && m.state.IsBehind() && a.doubtsSince.IsZero() {
 		a.leftBefore = answer.LeftBefore
 		maps.DeleteFunc(a.needed, func(id roster.ID, _ need) bool { return m.hasLeftBefore(m.peerOrStranger(id)) })
 	}
@@ -377,7 +378,7 @@ func (m *Machine) mayBeSaved(someAreSilent, timedOut bool, now time.Time) bool {
 	}
 	hasReachedAny := roster.Any(m.peers, func(p *peer) bool { return p.Presence == roster.Present && p.HasAnswered })
 	mayBeRunning := roster.Any(m.peers, func(p *peer) bool {
-		isHearsay := p.Ask == nil // another member has found it gone
+		isHearsay := p.Ask == nil // only an answer has named it
 		return (p.Presence == roster.Refusing || isHearsay) && a.needed[p.ID] != notNeeded
 	})
 	if (!hasReachedAny || mayBeRunning) && now.Sub(a.hopelessAt) < roster.ObjectingTerms*m.r.Term {

@@ -51,7 +51,9 @@ type Gaps struct {
 	began      time.Time         // this process has stored nothing before
 	holdsSince time.Time         // no entry is older, whichever members have held it; not after began
 
-	hasUndelivered bool // its journal has writes from its time alone, or from beyond a partition
+	// These are for orderly.go.
+	hasUndelivered bool      // its journal has writes that absent or unknown members may lack
+	departedAt     time.Time // when a peer last left the view
 }
 
 // stage says how far this member has come in joining a cluster. It never goes back.
@@ -295,17 +297,17 @@ func (gs *Gaps) mayTakeFrom(p *peer) bool {
 func (gs *Gaps) MayGiveTo(id roster.ID) bool {
 	if gs.r.View.Unreached {
 		return !roster.Any(gs.peers, func(p *peer) bool {
-			return gs.IsCatchingUp(p.ID) && (p.ID == id || !p.Failed || gs.arrivedAfterJournal(id, p))
+			return gs.IsCatchingUp(p.ID) && (p.ID == id || !p.Failed || gs.joinedAfterJournal(id, p))
 		})
 	}
 	return !gs.IsCatchingUp(id) || (!gs.peers[id].refuses && !gs.lacksWrites(gs.of(id)))
 }
 
-// arrivedAfterJournal reports whether a process has come into the view since this member last got
-// the journal of a writer.
-func (gs *Gaps) arrivedAfterJournal(id roster.ID, writer *peer) bool {
+// joinedAfterJournal reports whether a process has joined since this member last got the journal of
+// a writer. It is false if this member has never got one.
+func (gs *Gaps) joinedAfterJournal(id roster.ID, writer *peer) bool {
 	p, fetched := gs.peers[id], gs.of(writer.ID).fetched
-	return p != nil && !fetched.IsZero() && p.Arrived.After(fetched)
+	return p != nil && !p.WasCutOff && !fetched.IsZero() && p.Arrived.After(fetched)
 }
 
 // MayLoseGap reports whether this member is unreached, and has a gap for a peer that it cannot ask.

@@ -236,6 +236,7 @@ func (m *Machine) Inherit(id roster.ID, q Question, answer *pb.Message, now time
 		return askAgain
 	}
 	// The peer is leaving. Those with a gap for it can now fill that only here.
+	m.Gaps.hasUndelivered = true
 	for _, other := range m.peers {
 		if other.InView() && !m.Gaps.mayTakeFrom(other) {
 			m.Misses.Note(other.ID, q.sent)
@@ -286,6 +287,7 @@ func (m *Machine) Answer(q, answer *pb.Message, now time.Time) (reply Reply) {
 		p.fetch = upToDate
 	}
 	// The asker repeats its request until it has an answer, so a join needs no acknowledgement.
+	p.isAsking = q.WasAlone && !q.IsNew && (p.isAsking || p.miss.number != 0)
 	if q.WasAlone && !p.miss.isNoted() {
 		p.miss = miss{}
 	}

@@ -126,6 +126,7 @@ type peer struct {
 	miss     miss   // of this member's journal
 	lastMiss period // the last one that it has acknowledged
 	caughtUp bool   // see Misses.HasCaughtUp
+	isAsking bool   // its miss has ended without an acknowledgement, and it may ask again
 
 	inherited bool // this member has inherited its gaps, and still has them: entries may come from it
 	refuses   bool // its last message said that no entries may go to it
@@ -295,6 +296,7 @@ func (m *Machine) Departed(id roster.ID, now time.Time) {
 	p := m.peers[id]
 	m.viewChangedAt = now
 	p.inherited = false
+	m.Gaps.departedAt = now
 	m.contacts.noteAck(p.Peer, now)
 	m.Debts.informantDeparted(id)
 	m.bypass(p, now)

@@ -27,7 +27,7 @@ func (m *Machine) listInformed(q, answer *pb.Message) {
 	}
 	answer.IsOrderly = true
 	for id, p := range m.peers {
-		if p.InView() && p.miss.number == 0 {
+		if p.InView() && p.miss.number == 0 && !p.isAsking {
 			answer.Informed = append(answer.Informed, uint64(id))
 		}
 	}
@@ -38,7 +38,7 @@ func (m *Machine) listInformed(q, answer *pb.Message) {
 func (gs *Gaps) lackNothing(writer *peer, answer *pb.Message, now time.Time) bool {
 	mayLack := func(p *peer) bool {
 		// The writer may not know a joiner yet, but that has only the entries of other peers.
-		isJoiner := now.Sub(p.wasNew) < roster.SilentTerms*gs.r.Term
+		isJoiner := now.Sub(p.wasNew) < roster.SilentTerms*gs.r.Term && gs.departedAt.Before(p.Arrived)
 		return p != writer && p.inherited && !isJoiner && !slices.Contains(answer.Informed, uint64(p.ID))
 	}
 	return answer.IsOrderly && (answer.IsNew || !roster.Any(gs.peers, mayLack)) // a new one has no writes

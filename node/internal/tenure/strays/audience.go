@@ -38,7 +38,7 @@ func (a *Audience) Told(hash uint64, replicas int) []string {
 }
 
 // FormerHolders returns the members that a miss of the keys with hash must ask. These are the Told
-// without those that a round awaits in vain, and that have said nothing of strays.
+// without those that have said nothing of strays: they broadcast, or a round awaits them in vain.
 func (a *Audience) FormerHolders(hash uint64, replicas int) []string {
 	return a.appendWithinRings(slices.Clip(a.answering), hash, replicas)
 }

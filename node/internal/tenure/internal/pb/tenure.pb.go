@@ -187,7 +187,8 @@ type Message struct {
 	PartialGroups []uint64 `protobuf:"fixed64,52,rep,packed,name=partial_groups,json=partialGroups,proto3" json:"partial_groups,omitempty"`
 	PartialMs     uint64   `protobuf:"varint,53,opt,name=partial_ms,json=partialMs,proto3" json:"partial_ms,omitempty"`
 	// The sender knows of no process that has missed a write in its logs. It has sent all its writes
-	// to the processes in informed, as far as they needed them. Both answer wants_contacts.
+	// to the processes in informed, as far as they needed them. Both fields are set only if the
+	// question has wants_contacts.
 	IsOrderly bool     `protobuf:"varint,55,opt,name=is_orderly,json=isOrderly,proto3" json:"is_orderly,omitempty"`
 	Informed  []uint64 `protobuf:"fixed64,56,rep,packed,name=informed,proto3" json:"informed,omitempty"`
 	// With vouches: members that have left in order before the receiver has missed any write.
