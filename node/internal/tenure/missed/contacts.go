@@ -153,7 +153,11 @@ func (m *Machine) visitNeighbor(lost *peer) {
 // because here the lower age is the safe one.
 func (m *Machine) describe(id roster.ID, now time.Time) *pb.Contact {
 	c, p := m.contacts.byID[id], m.peerOrStranger(id)
-	described := &pb.Contact{Id: uint64(id), Name: []byte(c.name), SeenMs: pb.Millis(now.Sub(c.seen)), InView: p.InView()}
+	described := &pb.Contact{Id: uint64(id), Name: []byte(c.name), SeenMs: pb.Millis(now.Sub(c.seen))}
+	// A joiner's question may overtake its gossip. If that made it count as lost, the receiver
+	// would withhold its entries from peeks.
+	isArriving := p.Presence == roster.Away && p.Arrived.IsZero() && !p.LeftOut && now.Sub(c.seen) < m.r.Term/2
+	described.InView = p.InView() || (isArriving && m.peers[id] != nil)
 	described.Gone = !p.InView() && (p.IsGone() || !c.passedFrom.IsZero())
 	return described
 }

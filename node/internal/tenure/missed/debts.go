@@ -94,22 +94,25 @@ func (m *Machine) fill(p *peer, q Question, answer *pb.Message, now time.Time) {
 	// debt for the other peers, it would ask them in turn for ever.
 	isRepeated := q.Unreached && p.answeredUnreached
 	p.answeredUnreached = q.Unreached
-	hasNewDebts, isAnyLost := false, false
+	hasNewDebts, isAnyGone := false, false
 	for _, reported := range answer.Contacts {
 		if isRepeated && reported.InView && m.Debts.isInView(roster.ID(reported.Id)) {
 			continue
 		}
 		if m.hearOfContact(p.ID, reported, &q, now) {
 			hasNewDebts = true
-			isAnyLost = isAnyLost || !reported.InView
+			isAnyGone = isAnyGone || reported.Gone
 		}
+	}
+	if !isAnyGone && m.Gaps.lackNothing(p, answer, now) {
+		return // a report would make the peers withhold their entries until they have met it too
 	}
 	wasApart := (q.WantsContacts && answer.Missed != 0) || answer.Replaced
 	if (wasApart && !isRepeated) || hasNewDebts {
 		c.tookOver = answer.Replaced && m.absence.pausedAt.IsZero() // after a pause, it has told the others
 		m.contacts.meet(c, now)
 	}
-	if isAnyLost || (hasNewDebts && !m.Gaps.lackNothing(p, answer, now)) {
+	if hasNewDebts {
 		m.Gaps.inheritAgain(p, now)
 	}
 }

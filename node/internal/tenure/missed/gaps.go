@@ -52,7 +52,7 @@ type Gaps struct {
 	holdsSince time.Time         // no entry is older, whichever members have held it; not after began
 
 	// These are for orderly.go.
-	hasUndelivered bool      // its journal has writes that absent or unknown members may lack
+	hasUndelivered bool      // its journal has writes from its time alone, or from a leaver
 	departedAt     time.Time // when a peer last left the view
 }
 
@@ -224,7 +224,6 @@ func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
 // skew, a value that was loaded before a write may have the higher version.
 func (gs *Gaps) inheritAgain(writer *peer, due time.Time) {
 	gs.isBetween = gs.isNew()
-	gs.hasUndelivered = true
 	for _, p := range gs.peers {
 		if p == writer || !p.inherited {
 			continue

@@ -14,8 +14,11 @@ import (
 // each such journal would stop all handoffs and peeks for as long as the joins last.
 //
 // Only the sender of a journal can tell the two cases apart, so its answer says which it is.
+// That does not cover the writes that it has fetched from a third process. The asker needs that
+// process's own journal or has a debt for it, and inherits again then. Otherwise one false alarm
+// would spread to all joiners.
 
-// isOrderly reports whether this member knows of no process that has missed a write in its journal.
+// isOrderly reports whether this member knows of no process that has missed one of its writes.
 func (m *Machine) isOrderly() bool {
 	return m.Gaps.beganEmpty && !m.Gaps.hasUndelivered && !m.Misses.hasAny
 }
@@ -39,7 +42,8 @@ func (gs *Gaps) lackNothing(writer *peer, answer *pb.Message, now time.Time) boo
 	mayLack := func(p *peer) bool {
 		// The writer may not know a joiner yet, but that has only the entries of other peers.
 		isJoiner := now.Sub(p.wasNew) < roster.SilentTerms*gs.r.Term && gs.departedAt.Before(p.Arrived)
-		return p != writer && p.inherited && !isJoiner && !slices.Contains(answer.Informed, uint64(p.ID))
+		mayHandOff := p.inherited || (p.InView() && p.HasAnswered)
+		return p != writer && mayHandOff && !isJoiner && !slices.Contains(answer.Informed, uint64(p.ID))
 	}
 	return answer.IsOrderly && (answer.IsNew || !roster.Any(gs.peers, mayLack)) // a new one has no writes
 }

@@ -186,7 +186,7 @@ type Message struct {
 	// loaded in place of the sender. Those writes are at least partial_ms old.
 	PartialGroups []uint64 `protobuf:"fixed64,52,rep,packed,name=partial_groups,json=partialGroups,proto3" json:"partial_groups,omitempty"`
 	PartialMs     uint64   `protobuf:"varint,53,opt,name=partial_ms,json=partialMs,proto3" json:"partial_ms,omitempty"`
-	// The sender knows of no process that has missed a write in its logs. It has sent all its writes
+	// The sender knows of no process that has missed one of its writes. It has sent all its writes
 	// to the processes in informed, as far as they needed them. Both fields are set only if the
 	// question has wants_contacts.
 	IsOrderly bool     `protobuf:"varint,55,opt,name=is_orderly,json=isOrderly,proto3" json:"is_orderly,omitempty"`
@@ -620,7 +620,8 @@ type Contact struct {
 	Name []byte `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	// How many milliseconds ago it was last known to run.
 	SeenMs uint64 `protobuf:"varint,3,opt,name=seen_ms,json=seenMs,proto3" json:"seen_ms,omitempty"`
-	InView bool   `protobuf:"varint,4,opt,name=in_view,json=inView,proto3" json:"in_view,omitempty"`
+	// It is in the sender's view, or has just asked the sender for the first time.
+	InView bool `protobuf:"varint,4,opt,name=in_view,json=inView,proto3" json:"in_view,omitempty"`
 	// It has left, or its address refuses connections.
 	Gone bool `protobuf:"varint,5,opt,name=gone,proto3" json:"gone,omitempty"`
 	// It may have gone on without the receiver, even if that has noticed nothing.
