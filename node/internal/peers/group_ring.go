@@ -184,9 +184,18 @@ func (r *GroupRing) CheckLacking(ctx context.Context) {
 	task.Each(len(lacking), func(i int) { r.Check(ctx, lacking[i]) })
 }
 
-// Check asks a peer whether it has the group. The next View shows the answer, if there is one.
-func (r *GroupRing) Check(ctx context.Context, p *Peer) {
+// Check asks a peer whether it has the group, and reports whether it denies that. The next View
+// shows the answer, if there is one.
+func (r *GroupRing) Check(ctx context.Context, p *Peer) (denies bool) {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeouts[isDown])
 	defer cancel()
-	_, _ = p.AskAnyway(ctx, PeekRequest(r.name, "", 0)) // Set.noteGroup records the reply
+	resp, err := p.AskAnyway(ctx, PeekRequest(r.name, "", 0)) // Set.noteGroup records the reply
+	return err == nil && resp.Code == transport.UnknownGroup
+}
+
+// StillLacks reports whether a member is known to lack the group, and confirms that when asked.
+func (r *GroupRing) StillLacks(ctx context.Context, member string) bool {
+	v := r.View()
+	p := v.Find(member)
+	return p != nil && v.Lacks(p) && r.Check(ctx, p)
 }

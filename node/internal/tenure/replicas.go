@@ -1,6 +1,7 @@
 package tenure
 
 import (
+	"context"
 	"maps"
 	"slices"
 	"time"
@@ -57,13 +58,17 @@ func (n *Node) noteGroups(q *pb.Message) {
 }
 
 // noteAnswerGroups calls OnMember for each of the question's groups that its receiver has. The
-// receiver may have created a group while this member was away, without a chance to tell it.
+// receiver may have created a group while this member was away, without a chance to tell it. But it
+// may also have closed the group since it answered, and its refusal may have overtaken the answer.
 func (n *Node) noteAnswerGroups(q question, a *pb.Message) {
 	if q.Round == 0 || len(a.Replicas) != len(q.Groups) {
 		return
 	}
+	ctx, cancel := context.WithTimeout(n.cfg.Context, n.Term())
+	defer cancel()
 	for i, hash := range q.Groups {
-		if c, ok := n.group(hash); ok && a.Replicas[i] > 0 {
+		c, ok := n.group(hash)
+		if ok && a.Replicas[i] > 0 && !c.cfg.Members.StillLacks(ctx, q.to.Name) {
 			c.cfg.OnMember(q.to.Name)
 		}
 	}
