@@ -42,7 +42,7 @@ type Sample struct {
 	Resident   int64 // bytes
 }
 
-// maxComplaints limits the failures that are printed. The others are only counted.
+// maxComplaints limits the printed failures of each kind. The others are only counted.
 const maxComplaints = 50
 
 // Timeline is safe for concurrent use.
@@ -54,7 +54,7 @@ type Timeline struct {
 	gets       []get
 	lookups    []lookup
 	samples    []Sample
-	complaints int
+	complaints map[string]int // by format
 }
 
 // Start returns a timeline that begins now, and prints to out.
@@ -70,11 +70,16 @@ func (t *Timeline) Event(format string, args ...any) time.Duration {
 	return t.printLocked(format, args...)
 }
 
-// Complain prints a failure, unless there were too many.
+// Complain prints a failure, unless there were too many with the same format. Expected failures,
+// such as rejected writes, must not hide a stale read.
 func (t *Timeline) Complain(format string, args ...any) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.complaints++; t.complaints <= maxComplaints {
+	if t.complaints == nil {
+		t.complaints = make(map[string]int)
+	}
+	t.complaints[format]++
+	if t.complaints[format] <= maxComplaints {
 		t.printLocked(format, args...)
 	}
 }

@@ -49,14 +49,14 @@ func TestSamplesAreThoseSinceATime(t *testing.T) {
 	})
 }
 
-func TestOnlyTheFirstComplaintsArePrinted(t *testing.T) {
+func TestOnlyTheFirstComplaintsOfAKindArePrinted(t *testing.T) {
 	var out strings.Builder
 	line := timeline.Start(&out)
 	for range 1000 {
 		line.Complain("key %s failed", "a")
 	}
-	line.Event("the end")
-	if n := strings.Count(out.String(), "key a failed\n"); n != 50 || !strings.HasSuffix(out.String(), "s the end\n") {
+	line.Complain("key %s is stale", "b")
+	if n := strings.Count(out.String(), "key a failed\n"); n != 50 || !strings.HasSuffix(out.String(), "s key b is stale\n") {
 		t.Errorf("%d complaints were printed: %q", n, out.String())
 	}
 }
