@@ -267,6 +267,7 @@ func (n *Node) initPeers() {
 		Patience:   timingOf(n.cfg.GossipProfile).Pause,
 		OnChange:   n.onViewChange,
 		OnUp:       n.handoff.PeerAnswers,
+		OnBlocked:  n.dropStandIns,
 		Groupcache: n.cfg.GroupcacheCompat,
 		NoRelays:   machine.Of(&n.cfg).LacksRelays,
 

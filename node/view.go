@@ -80,6 +80,13 @@ func (n *Node) acked(name string) time.Time {
 	return n.cluster.Acked(name)
 }
 
+// dropStandIns drops the values that were loaded in place of a process which has not heard so.
+func (n *Node) dropStandIns(owner uint64) {
+	for _, g := range n.groups.all() {
+		g.store.DropStandIns(tenure.ID(owner))
+	}
+}
+
 // noteView updates the group's components after its view has changed. This node must not confirm
 // another owner between the change and the end of noteView.
 func (g *Group) noteView() {

@@ -576,3 +576,44 @@ func TestARelayServesNoClient(t *testing.T) {
 		}
 	})
 }
+
+// No third member can relay here. b still accepts its own program's writes, and cannot know that a
+// has loaded the key in its place.
+func TestNothingIsCachedInPlaceOfAnOwnerBehindAFirewall(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		m := startMesh(s, 2, nil)
+		groups := nodetest.Group(t, m.nodes, "rows", node.GroupConfig{Load: m.load})
+		keys := ownedBy(m.nodes[1], "rows", 2)
+		time.Sleep(aWhile)
+		m.cut(cutKind{refuses: true}, "ab")
+		for _, key := range keys { // the first is loaded before b has answered the probe
+			mustGet(t, groups[0], key, fmt.Sprint(m.row.Load()))
+			time.Sleep(10 * time.Millisecond)
+			row := m.row.Add(1)
+			m.check(groups[1].Remove(t.Context(), key))
+			mustGet(t, groups[0], key, fmt.Sprint(row))
+		}
+		m.repair()
+	})
+}
+
+func TestALastingFirewallDoesNotDisableCaching(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		m := startMesh(s, 2, nil)
+		o := echo()
+		groups := nodetest.Group(t, m.nodes, "rows", node.GroupConfig{Load: o.load})
+		key := ownedBy(m.nodes[1], "rows", 1)[0]
+		time.Sleep(aWhile)
+		m.cut(cutKind{refuses: true, oneWay: true}, "ab")
+		mustGet(t, groups[0], key, key)
+		time.Sleep(6 * time.Second)
+		before := o.calls.Load()
+		for range 10 {
+			mustGet(t, groups[0], key, key)
+		}
+		if loads := o.calls.Load() - before; loads > 1 {
+			t.Errorf("10 Gets have caused %d loads", loads)
+		}
+		m.repair()
+	})
+}

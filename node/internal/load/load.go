@@ -194,8 +194,8 @@ func (r *Runner) Find(
 		r.Handoff.ExpectStray(r.Store, hash)
 	}
 	out, ok := r.search(ctx, hash, key, kind, holders, waits)
-	if run := keystate.RunOf(ctx); run != nil && waits == nil {
-		r.Store.NoteStandIn(hash, run.Version(0))
+	if run := keystate.RunOf(ctx); run != nil && waits == nil && !r.Store.NoteStandIn(hash, run.Version(0)) {
+		run.MarkUnsafe(hash)
 	}
 	if !ok && !r.SelfValidating {
 		r.Store.Near.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails

@@ -52,6 +52,7 @@ type state struct {
 	left     atomic.Bool             // see HasLeft
 
 	refusing atomic.Pointer[time.Time] // first refused connection: see Refusing
+	blocked  task.Moment               // see WasBlockedWithin
 
 	lackedGroup atomic.Bool // the peer has replied UnknownGroup at least once
 
@@ -255,9 +256,24 @@ func (p *state) noteRefusal(err error) {
 	case err == nil && refusing:
 		p.refusing.Store(nil)
 	case err != nil && !refusing && errors.Is(err, syscall.ECONNREFUSED):
-		p.refusing.Store(new(time.Now()))
+		if p.refusing.CompareAndSwap(nil, new(time.Now())) {
+			p.set.cfg.Tasks.Go(p.checkBlocked)
+		}
 	}
 }
+
+// checkBlocked finds out whether a peer that has begun to refuse connections is still running.
+func (p *state) checkBlocked() {
+	cluster := p.set.cluster.Load()
+	if cluster != nil && cluster.Probe(p.set.cfg.Context, p.name) {
+		p.blocked.Note()
+		p.set.cfg.OnBlocked(p.ID)
+	}
+}
+
+// WasBlockedWithin reports whether the peer was found to be blocked less than d ago: its address
+// began to refuse connections, but it still answered gossip. A firewall or a sidecar causes that.
+func (p *state) WasBlockedWithin(d time.Duration) bool { return p.blocked.IsWithin(d) }
 
 // Observe advances the clock past the version in a reply. It drops a version that is too far ahead.
 // The sender of a GetMany must call it for each item.

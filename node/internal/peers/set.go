@@ -49,6 +49,9 @@ type Config struct {
 
 	// OnUp is called when a peer responds again after it was unresponsive or slow.
 	OnUp func()
+
+	// OnBlocked is called with a process's ID once Peer.WasBlockedWithin has become true for it.
+	OnBlocked func(process uint64)
 }
 
 // Set holds the current View and the connections to peers. Its methods may be called concurrently.

@@ -24,6 +24,10 @@ import (
 // So a stand-in leaves this member, or survives a change of its owner, only with proof that step 2
 // cannot have happened: the owner has answered the announcement with its recent writes, or it was
 // already down when the load began.
+//
+// If the owner is known to run although its port refuses connections, step 2 is likely. Then no
+// stand-in is stored until the owner has answered. To protect the origin, that rule holds only for
+// the life of one stand-in.
 
 // standIns has the owners in whose place this member has loaded values.
 type standIns struct {
@@ -63,18 +67,18 @@ func (in *standIn) add(hash uint64) {
 func (in *standIn) mayHave(hash uint64) bool { return in.keys == nil || in.keys[hash] }
 
 // NoteStandIn must be called between a load's search and its call of the origin. version is that of
-// the load.
-func (s *Store) NoteStandIn(hash, version uint64) {
+// the load. NoteStandIn reports whether the load's value may be stored.
+func (s *Store) NoteStandIn(hash, version uint64) (mayStore bool) {
 	if !s.HasOrigin || !s.MayHaveStrays() {
-		return
+		return true
 	}
 	v := s.Members.View()
 	if !v.IsElsewhere(hash, s.Replicas) {
-		return
+		return true
 	}
 	owner := v.Owner(hash)
 	if s.Tenure.Unheard(tenure.ID(owner.ID)) == 0 {
-		return
+		return true
 	}
 	all := &s.standIns
 	all.mu.Lock()
@@ -94,6 +98,7 @@ func (s *Store) NoteStandIn(hash, version uint64) {
 	if owner.Refusing() == 0 {
 		in.silentUntil = s.Clock.Now()
 	}
+	return !owner.WasBlockedWithin(s.InPlaceFor()) // under the lock, or DropStandIns could miss it
 }
 
 // unheardOf returns for how long an owner has not heard of its stand-ins, or 0 if it has.
@@ -122,7 +127,8 @@ func (s *Store) isUnheardStandIn(key string, version uint64) bool {
 	return in != nil && version >= in.first && s.unheardOf(in) > 0
 }
 
-// DropStandIns drops the stand-ins of an owner that has lost the writes which would prove them.
+// DropStandIns drops the stand-ins that an owner has not heard of. Call it if that owner is blocked,
+// or has lost the writes which would prove them.
 func (s *Store) DropStandIns(owner tenure.ID) {
 	all := &s.standIns
 	all.mu.Lock()
