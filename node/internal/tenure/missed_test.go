@@ -581,6 +581,23 @@ func TestJournalIsPassedOnToJoiningMember(t *testing.T) {
 	}
 }
 
+// The member is back in the leaver's view, but its question waits on a slow connection.
+func TestJournalIsPassedOnForMemberThatHasYetToFetchIt(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	returned, leaver, keeper := all[0], all[1], all[2]
+	began := c.replace(returned, leaver, keeper)
+	c.under = nil
+	c.show(all, leaver, keeper)
+	leaver.OnRing = false
+	c.show(all, leaver, keeper)
+	c.until("the journal is passed on", term, func() bool {
+		return slices.ContainsFunc(c.under, func(e *exchange) bool {
+			from := e.answer.PassedOn()
+			return e.from == keeper && !from.IsZero() && !from.After(began)
+		})
+	})
+}
+
 func TestRepeatedPausesCostOnlyCrashedOwnersStrays(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	all[0].AnnounceStrays(all[2].ID, c.now)

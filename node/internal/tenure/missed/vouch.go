@@ -102,10 +102,11 @@ func (m *Machine) windowForAbsent(q, answer *pb.Message, now time.Time) journal.
 	return w
 }
 
-// wouldMissJournal reports whether an absent peer needs this member's journal.
+// wouldMissJournal reports whether a peer needs this member's journal because of an absence. One
+// that is back in the view may fail to fetch it before this member has left.
 func (m *Machine) wouldMissJournal(p *peer, now time.Time) bool {
 	if m.r.View.Lends {
-		return !p.InView() && p.awaitsJournal(now)
+		return (!p.InView() || p.miss.bypassed) && p.awaitsJournal(now)
 	}
 	return p.mayReturn(now) && m.mayVouch(p, now)
 }
