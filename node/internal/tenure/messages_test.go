@@ -38,6 +38,20 @@ func TestQuestionsBetweenTwoUnreachedMembersBackOff(t *testing.T) {
 	}
 }
 
+// A member on the ring says in each answer that it has replaced an unreached one. If that began a
+// new round each time, the rounds of several unreached members would prompt each other.
+func TestRepeatedReplacementIsNoNewAbsence(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	owner, unreached := all[0], all[1]
+	unreached.OnRing = false
+	owner.SetView(tenure.View{Self: owner.Member, Off: []tenure.ID{unreached.ID}, Lends: true}, c.now)
+	view := tenure.View{Self: unreached.Member, Others: []tenure.Member{owner.Member}, Unreached: true, Lends: true}
+	unreached.SetView(view, c.now)
+	c.run(10 * term)
+	unreached.AddGroup(c.now)
+	c.never("it hides its entries again", 5*term, unreached.IsBehind)
+}
+
 func TestJournalsThatArriveOutOfOrderAreAcknowledged(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	sender, receiver := all[0], all[1]

@@ -95,8 +95,8 @@ func (m *Machine) Hear(id roster.ID, message *pb.Message, isQuestion bool, now t
 	case !message.Replaced:
 	case m.state.IsBehind():
 		m.absence.replaced = true
-	case isRepeated && m.r.View.Unreached && !p.InView():
-		// Two unreached members say so for as long as they are outside each other's views.
+	case isRepeated && m.r.View.Unreached:
+		// Each peer says so for as long as this member is outside its view.
 	case !m.knowsOfPartition(p):
 		m.beginAbsence(now, now, p.Label()+" has taken over the keys of this member")
 		m.absence.replaced = true
