@@ -20,6 +20,8 @@ func NewProbe(most int, now time.Time) *Probe {
 func (l *Probe) Add(w Write, now time.Time) { grown, _ := l.l.Add(w, now); l.Reserved += grown }
 func (l *Probe) Bytes() int                 { return l.l.bytes }
 
+func (l *Probe) EndChunk() { l.l.EndChunk() }
+
 func (l *Probe) Resize(most int) { l.Reserved += l.l.Resize(most) }
 
 // SetAway says when the first and the latest absence began.

@@ -276,11 +276,12 @@ func (j *Journal) Read(w Window, room *Room) (part *pb.Log, skipped bool) {
 	part = new(pb.Log)
 	skipped = lost.reaches(from)
 	var keys Filter
+	var writes [][]*pb.Write // by chunk, the latest first
 	for _, c := range slices.Backward(chunks) {
 		switch {
 		case c.keys.bytes() == 0 && len(c.records) <= room.Records:
 			room.Records -= len(c.records)
-			part.Writes = append(c.writesSince(from), part.Writes...)
+			writes = append(writes, c.writesSince(from))
 		case c.reaches(needed):
 			part.Lost = max(part.Lost, c.highest)
 			keys.join(&c.keys)
@@ -291,6 +292,8 @@ func (j *Journal) Read(w Window, room *Room) (part *pb.Log, skipped bool) {
 			skipped = true
 		}
 	}
+	slices.Reverse(writes)
+	part.Writes = slices.Concat(writes...)
 	switch {
 	case lost.reaches(needed):
 		part.Lost = max(part.Lost, lost.highest)

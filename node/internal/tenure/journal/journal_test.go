@@ -1,6 +1,7 @@
 package journal_test
 
 import (
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -32,6 +33,22 @@ func TestJournalReturnsTheWritesFromATimeOn(t *testing.T) {
 	writes, lost := l.Read(second(5), second(5), 1<<20)
 	if want := append([]journal.Write{{Key: "key5", Version: 5}}, more...); lost != 0 || !slices.Equal(writes, want) {
 		t.Errorf("got %.100v, and the lost version %d", writes, lost)
+	}
+}
+
+func TestReadingManyChunksCopiesEachWriteOnce(t *testing.T) {
+	const count = 2000
+	l := journal.NewProbe(1<<20, born)
+	for i := range count {
+		l.Add(journal.Write{Key: "key", Version: uint64(i)}, second(i))
+		l.EndChunk()
+	}
+	var before, after runtime.MemStats
+	runtime.ReadMemStats(&before)
+	writes, _ := l.Read(born, born, 1<<20)
+	runtime.ReadMemStats(&after)
+	if each := (after.TotalAlloc - before.TotalAlloc) / count; len(writes) != count || each > 2000 {
+		t.Errorf("%d writes, and %d bytes were allocated for each", len(writes), each)
 	}
 }
 
