@@ -447,6 +447,9 @@ func (d RingDiff) MovesKeys() bool {
 // none of them is, every node that has the entry sends it. A node that has the entry, but is a
 // holder neither before nor after the change, sends it to all holders.
 //
+// So does a node that ceases to be a holder while replica counts differ. A member with one replica
+// and an older ring may have sent the entry only here, and kept no copy for the owner.
+//
 // If the group has no origin, every node that has the entry sends it. The first holder may be dead
 // although it is still on the ring, or may never have got the entry.
 func (d RingDiff) NewHolders(hash uint64, replicas int, hasOrigin bool) []*Peer {
@@ -455,7 +458,8 @@ func (d RingDiff) NewHolders(hash uint64, replicas int, hasOrigin bool) []*Peer 
 	now := d.To.appendHolders(few[usualReplicas:usualReplicas], hash, replicas)
 	held := d.From.IsOnRing(Self) && slices.Contains(before, Self)
 	holds := slices.Contains(now, Self)
-	misplaced := !held && !holds
+	countsDiffer := d.From.most > 0
+	misplaced := !holds && (!held || countsDiffer)
 	var owners []*Peer
 	for _, p := range now {
 		if !p.IsSelf() && (misplaced || !slices.ContainsFunc(before, p.isSameAs)) {

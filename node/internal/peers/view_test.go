@@ -46,6 +46,26 @@ func TestWithoutAnOriginEachHolderSendsItsEntryToANewOne(t *testing.T) {
 	}
 }
 
+func TestADisplacedReplicaSendsItsEntryToTheOwnerIfReplicaCountsDiffer(t *testing.T) {
+	for count, want := range map[int]bool{1: true, 2: false} {
+		c := newCluster(t, "a", "b", "c")
+		ring := c.NewGroupRing(t.Context(), "g", 2, func() {})
+		ring.NoteReplicas(c.View().Find("c").ID, count)
+		from := ring.View()
+		c.members = append(c.members, membership.Member{Name: "d", HTTPAddr: "127.0.0.1:9", Weight: 1, Boot: 1})
+		c.see("a", "b", "c", "d")
+		d := peers.RingDiff{From: from, To: ring.View()}
+		owner := d.To.Find("b")
+		var hash uint64
+		for !from.Holds(hash, 2) || d.To.Holds(hash, 2) || d.To.Owner(hash) != owner {
+			hash += ^uint64(0) / 1000
+		}
+		if got := slices.Contains(d.NewHolders(hash, 2, true), owner); got != want {
+			t.Errorf("with a count of %d beside 2, the owner is sent the entry: %v", count, got)
+		}
+	}
+}
+
 // b may have seen c before it got the entry. Then nothing has changed for b, and it sends nothing.
 // That also holds if another member has joined between the two.
 func TestAHolderThatHasJustJoinedIsNotTheOnlySender(t *testing.T) {
