@@ -65,7 +65,7 @@ func (n *Node) tenureView(v *peers.View) tenure.View {
 			Refusing: p.Refusing, HasLeft: p.HasLeft, Entered: p.Entered(),
 		}
 		if !v.Static {
-			other.Acked = func() time.Time { return n.acked(p.Name) }
+			other.Acked = func() time.Time { return n.tenure.ClockAt(n.acked(p.Name)) }
 		}
 		view.Others = append(view.Others, other)
 	}

@@ -40,7 +40,7 @@ func (l localNode) Lacking() (names []string) {
 func (l localNode) Version() uint64      { return l.n.cfg.Clock.Now() }
 func (l localNode) IsDropping() bool     { return l.n.dropping > 0 }
 func (l localNode) Lags() bool           { return l.n.gossip != nil && l.n.gossip.Lags() }
-func (l localNode) Suspected() time.Time { return l.n.clockAt(l.n.gossip.Suspected()) }
+func (l localNode) Suspected() time.Time { return l.n.ClockAt(l.n.gossip.Suspected()) }
 
 func (l localNode) anyGroup(is func(*Claim) bool) bool {
 	for c := range l.n.allClaims {

@@ -176,11 +176,12 @@ func (n *Node) step(longest time.Duration) (due []question, poll *quorum.Poll, w
 	return due, poll, wait
 }
 
-func (n *Node) now() time.Time { return n.clockAt(time.Now()) }
+func (n *Node) now() time.Time { return n.ClockAt(time.Now()) }
 
-// clockAt subtracts the time for which a simulation has suspended the clock of the member.
-func (n *Node) clockAt(t time.Time) time.Time {
-	if n.cfg.Machine.Stood != nil {
+// ClockAt subtracts the time for which a simulation has suspended the clock of the member. A zero
+// time stays zero.
+func (n *Node) ClockAt(t time.Time) time.Time {
+	if n.cfg.Machine.Stood != nil && !t.IsZero() {
 		return t.Add(-n.cfg.Machine.Stood())
 	}
 	return t

@@ -6,7 +6,7 @@ import "time"
 // the current time before serving a request, and before a fetch. Local hits skip this check, which
 // costs more than a hit; they rely on Run, which detects the pause a moment later.
 func (n *Node) CheckPause(now time.Time) {
-	if n.pausedFor(n.clockAt(now)) > 0 {
+	if n.pausedFor(n.ClockAt(now)) > 0 {
 		n.update(func(*state, time.Time) {})
 	}
 }
