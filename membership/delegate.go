@@ -34,6 +34,7 @@ type state struct {
 	epochs       *epochs
 	broadcasts   *broadcasts
 	ackRequests  *ackRequests
+	probes       probes
 	forwards     *forwards
 	reports      *reachReports
 	connectQueue *connectQueue
@@ -235,6 +236,7 @@ func (d *delegate) handleNews(b []byte) error {
 	}
 	for _, ack := range news.Answers {
 		d.table.handleAck(ack)
+		d.probes.handleAck(ack)
 	}
 	for _, r := range news.ReachRequests {
 		if d.ownAddr.handleNonce(r.GetNumber()) {

@@ -2,11 +2,7 @@ package membership
 
 import (
 	"bytes"
-	"context"
 	"log"
-	"net"
-	"net/netip"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -162,31 +158,6 @@ func (c *Cluster) Acked(name string) time.Time {
 		}
 	}
 	return last
-}
-
-// Probe sends the named member one gossip probe, and reports whether it answers within
-// [Profile.ProbeTimeout] and before ctx ends. The outcome does not affect failure detection.
-func (c *Cluster) Probe(ctx context.Context, name string) bool {
-	members := c.Snapshot().Members
-	i := slices.IndexFunc(members, func(m Member) bool { return m.Name == name })
-	if i < 0 {
-		return false
-	}
-	addr, err := netip.ParseAddrPort(members[i].GossipAddr)
-	if err != nil {
-		return false
-	}
-	answered := make(chan bool, 1)
-	go func() { // memberlist cannot cancel a ping
-		_, err := c.list.Ping(name, net.UDPAddrFromAddrPort(addr))
-		answered <- err == nil
-	}()
-	select {
-	case ok := <-answered:
-		return ok
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // gossipLog receives the log lines of memberlist, such as "[WARN] memberlist: text", and logs them

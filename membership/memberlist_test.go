@@ -57,25 +57,6 @@ func TestAckedNeverDatesAMemberAfterItsLastAnswer(t *testing.T) {
 	})
 }
 
-func TestProbeSaysWhetherAMemberAnswers(t *testing.T) {
-	t.Parallel()
-	simulate(t, 0, func(s *simulation) {
-		for i := range 2 {
-			s.start(i, 0)
-		}
-		s.agree(5*time.Second, s.numbers()...)
-		probe := func(name string) bool { return s.members[0].Probe(s.t.Context(), name) }
-		other := s.members[1].Self().Name
-		if !probe(other) || probe("stranger") {
-			t.Error("want an answer from the member, and none from a stranger")
-		}
-		s.net.Cut(func(from, _ netip.Addr) bool { return from == ipOf(1) })
-		if probe(other) {
-			t.Error("a member that is cut off has answered")
-		}
-	})
-}
-
 var slowMembers = flag.Int("slow-members", testenv.Size(12, 30), "number of members for TestSlowMembersAgreeAgain")
 
 const (

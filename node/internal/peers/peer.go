@@ -265,7 +265,7 @@ func (p *state) noteRefusal(err error) {
 // checkBlocked finds out whether a peer that has begun to refuse connections is still running.
 func (p *state) checkBlocked() {
 	cluster := p.set.cluster.Load()
-	if cluster != nil && cluster.Probe(p.set.cfg.Context, p.name) {
+	if cluster != nil && cluster.Probe(p.set.cfg.Context, p.name, p.boot) {
 		p.blocked.Note()
 		p.set.cfg.OnBlocked(p.ID)
 	}
