@@ -169,6 +169,12 @@ func (p *peer) awaitsJournal(now time.Time) bool {
 	return !p.IsGone() && p.miss.number != 0 && now.Sub(p.miss.since) < mayReturnFor
 }
 
+// awaitsAfterAbsence is awaitsJournal for a peer that is absent, or has been. One that is back in
+// the view may still fail to fetch the journal before this member has left.
+func (p *peer) awaitsAfterAbsence(now time.Time) bool {
+	return (!p.InView() || p.miss.bypassed) && p.awaitsJournal(now)
+}
+
 // mayReturn reports whether the peer was left out lately, and is not known to be gone.
 func (p *peer) mayReturn(now time.Time) bool {
 	return p.Presence == roster.Away && p.LeftOut && now.Sub(p.miss.since) < mayReturnFor

@@ -102,11 +102,10 @@ func (m *Machine) windowForAbsent(q, answer *pb.Message, now time.Time) journal.
 	return w
 }
 
-// wouldMissJournal reports whether a peer needs this member's journal because of an absence. One
-// that is back in the view may fail to fetch it before this member has left.
+// wouldMissJournal reports whether a peer needs this member's journal because of an absence.
 func (m *Machine) wouldMissJournal(p *peer, now time.Time) bool {
 	if m.r.View.Lends {
-		return (!p.InView() || p.miss.bypassed) && p.awaitsJournal(now)
+		return p.awaitsAfterAbsence(now)
 	}
 	return p.mayReturn(now) && m.mayVouch(p, now)
 }
@@ -173,7 +172,7 @@ func (m *Machine) HasPassedOn(now time.Time) bool {
 // LosesJournal reports whether a leaving member has writes that an absent peer needs, and that no
 // other peer has taken.
 func (m *Machine) LosesJournal(now time.Time) bool {
-	isNeeded := roster.Any(m.peers, func(p *peer) bool { return !p.InView() && p.awaitsJournal(now) })
+	isNeeded := roster.Any(m.peers, func(p *peer) bool { return p.awaitsAfterAbsence(now) })
 	isTaken := roster.Any(m.peers, func(p *peer) bool { return p.IsOnRing() && p.tookOurJournal })
 	return isNeeded && !isTaken && m.local.HasWritten()
 }
