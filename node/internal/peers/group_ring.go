@@ -37,6 +37,8 @@ type GroupRing struct {
 
 	view atomic.Pointer[View] // nil until a member lacks the group or has another replica count
 
+	lacked task.Moment // when a member last turned out to lack the group
+
 	mu        sync.Mutex      // guards following, and writes to view
 	lacking   map[*state]bool // replaced as a whole, because views share it
 	differing map[uint64]int  // see View.differing; also replaced as a whole
@@ -153,6 +155,9 @@ func (r *GroupRing) change(p *state, lacks bool, sent time.Time) bool {
 	if maps.Equal(lacking, r.lacking) {
 		return false
 	}
+	if lacks {
+		r.lacked.Note()
+	}
 	r.lacking = lacking
 	r.changes++
 	r.updateLocked()
@@ -193,8 +198,12 @@ func (r *GroupRing) Check(ctx context.Context, p *Peer) (denies bool) {
 	return err == nil && resp.Code == transport.UnknownGroup
 }
 
-// StillLacks reports whether a member is known to lack the group, and confirms that when asked.
-func (r *GroupRing) StillLacks(ctx context.Context, member string) bool {
+// HasClosedSince reports whether a member has turned out to lack the group at or after a time, and
+// confirms that when asked.
+func (r *GroupRing) HasClosedSince(ctx context.Context, member string, at time.Time) bool {
+	if r.lacked.Time().Before(at) {
+		return false
+	}
 	v := r.View()
 	p := v.Find(member)
 	return p != nil && v.Lacks(p) && r.Check(ctx, p)

@@ -39,6 +39,7 @@ func (n *Node) ask(q question) {
 	q.TakesFilters = true
 	n.tellGroups(q.Message)
 	q.Logs = n.readJournals(q.Pushed, nil, &journal.Room{Records: maxPushedBytes, Filters: maxPushedBytes}).parts
+	asked := time.Now()
 	answer, err := n.exchange(q)
 	if len(answer) > smallAnswerBytes {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
@@ -54,7 +55,7 @@ func (n *Node) ask(q question) {
 		return
 	}
 	n.noteReplicas(a, q.Groups)
-	n.noteAnswerGroups(q, a)
+	n.noteAnswerGroups(q, a, asked)
 	n.keepFilters(a.EarlierLogs)
 	n.dropLoadedInPlace(q, a)
 	complete := true

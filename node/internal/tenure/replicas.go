@@ -60,7 +60,7 @@ func (n *Node) noteGroups(q *pb.Message) {
 // noteAnswerGroups calls OnMember for each of the question's groups that its receiver has. The
 // receiver may have created a group while this member was away, without a chance to tell it. But it
 // may also have closed the group since it answered, and its refusal may have overtaken the answer.
-func (n *Node) noteAnswerGroups(q question, a *pb.Message) {
+func (n *Node) noteAnswerGroups(q question, a *pb.Message, asked time.Time) {
 	if q.Round == 0 || len(a.Replicas) != len(q.Groups) {
 		return
 	}
@@ -68,7 +68,7 @@ func (n *Node) noteAnswerGroups(q question, a *pb.Message) {
 	defer cancel()
 	for i, hash := range q.Groups {
 		c, ok := n.group(hash)
-		if ok && a.Replicas[i] > 0 && !c.cfg.Members.StillLacks(ctx, q.to.Name) {
+		if ok && a.Replicas[i] > 0 && !c.cfg.Members.HasClosedSince(ctx, q.to.Name, asked) {
 			c.cfg.OnMember(q.to.Name)
 		}
 	}
