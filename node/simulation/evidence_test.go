@@ -126,7 +126,8 @@ func (e evidence) holdersOfWrite(p *probe) (holders []*member, sure bool) {
 	for _, m := range e.members {
 		isOnRing := func(r *ring) bool { return slices.Contains(r.names, m.name) }
 		isHolder := e.mayHold(m, p, p.began, p.ended) || e.heldWhileLeaving(m, p)
-		if isHolder && slices.ContainsFunc(e.during(p.by, p.began, p.ended), isOnRing) {
+		hasTakenName := e.s.any(p.began, p.ended, func(t *trouble) bool { return t.usurper == m.process.ip })
+		if isHolder && (hasTakenName || slices.ContainsFunc(e.during(p.by, p.began, p.ended), isOnRing)) {
 			holders = append(holders, m)
 		}
 	}
@@ -163,6 +164,9 @@ func (e evidence) sureHolders(p *probe, writer *member, from, until time.Duratio
 	for _, m := range e.members {
 		if m.wrong != "" || m.endedAt() <= until || !e.hadJoined(m, from) || e.s.wereApart(writer, m, from-e.s.notice, until) {
 			continue
+		}
+		if e.s.any(from, until, func(t *trouble) bool { return t.usurper.IsValid() && t.concerns(m.process.ip) }) {
+			continue // even its own ring means another process by its name
 		}
 		rings := append(e.during(writer, from, until), e.during(m, from, until)...)
 		if holdsForAll(rings, func(r *ring) bool { return slices.Contains(r.holders(p), m.name) }) {

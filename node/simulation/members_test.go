@@ -361,7 +361,9 @@ func (s *simulation) watchName(ctx context.Context, first *member, second netip.
 			return
 		}
 	}
-	end := s.begin(&trouble{what: first.name + " has lost its name", members: []netip.Addr{first.process.ip}, apart: true})
+	end := s.begin(&trouble{
+		what: first.name + " has lost its name", members: []netip.Addr{first.process.ip}, apart: true, usurper: second,
+	})
 	<-ctx.Done()
 	time.AfterFunc(s.notice, end)
 }
