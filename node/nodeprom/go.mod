@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270104133325-059841db90fb
+	github.com/p2pcache/p2pcache v0.0.0-20270104155650-995f2926b3d4
 	github.com/prometheus/client_golang v1.24.1
 )
 
