@@ -127,8 +127,8 @@ func (s *Store) isUnheardStandIn(key string, version uint64) bool {
 	return in != nil && version >= in.first && s.unheardOf(in) > 0
 }
 
-// DropStandIns drops the stand-ins that an owner has not heard of. Call it if that owner is blocked,
-// or has lost the writes which would prove them.
+// DropStandIns drops the stand-ins that an owner has not heard of. Call it if that owner is
+// blocked, or has lost the writes which would prove them.
 func (s *Store) DropStandIns(owner tenure.ID) {
 	all := &s.standIns
 	all.mu.Lock()
