@@ -250,7 +250,7 @@ func (h *handler) ServeManyCached(r transport.Request, items []transport.Respons
 	}
 	get := newPeerGet(g, &r)
 	get.evictOutdated(r.Keys...)
-	return get.lookUp(r.Keys, missing, func(i int, reply message.GetReply) { reply.Encode(&items[i]) })
+	return get.lookUp(r.Keys, items, missing)
 }
 
 // groupToRead returns a request's group, or false if the group is unknown or the node is closed.

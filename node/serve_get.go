@@ -50,9 +50,9 @@ func (p *peerGet) serveCached(key string, maxReply int, resp *transport.Response
 	return served
 }
 
-// lookUp calls the callback found for each key that the store can answer. It appends the indices of
-// the other keys to the slice missing, and returns that slice.
-func (p *peerGet) lookUp(keys []string, missing []int, found func(i int, reply message.GetReply)) []int {
+// lookUp fills in the item of each key that the store can answer. It appends the indices of the
+// other keys to the slice missing, in ascending order, and returns that slice.
+func (p *peerGet) lookUp(keys []string, items []transport.Response, missing []int) []int {
 	g := p.group
 	if p.NewerThan > 0 {
 		return appendIndices(missing, keys)
@@ -69,9 +69,9 @@ func (p *peerGet) lookUp(keys []string, missing []int, found func(i int, reply m
 		}
 		g.store.ReadManyChecked(some, &v, func(i int, _ bool) {
 			if v.Visible && p.answerEntry(hashes[i], some[i], &v, &reply) {
-				found(first+i, reply)
+				reply.Encode(&items[first+i])
 			} else if leased := (message.GetReply{}); !v.Visible && p.answerWithLease(hashes[i], some[i], &leased) {
-				found(first+i, leased)
+				leased.Encode(&items[first+i])
 			} else {
 				missing = append(missing, first+i)
 			}
@@ -99,7 +99,9 @@ func (p *peerGet) answerEntry(hash uint64, key string, v *visibility.Verdict, re
 		return false
 	}
 	reply.From = v.From
-	reply.Item = message.Item{Data: e.Value, TTL: v.TTL, Version: e.Version}
+	// A composite literal would be built on the stack, and copying it from there stalls the CPU.
+	reply.Data, reply.TTL, reply.Version = e.Value, v.TTL, e.Version
+	reply.Flags, reply.Touched = 0, 0
 	reply.Rate = g.rateFor(hash, p.At)
 	reply.Receipt = 0
 	if v.Stage == expiry.Due || e.Mark != 0 { // rare, so the conversion is off the common path

@@ -18,26 +18,29 @@ import (
 type peerGetMany struct {
 	*peerGet
 	keys    []string
-	replies []message.GetReply // one for each key
+	replies []message.GetReply // one for each key, but only those of missing keys are set
 	room    *meter.Room        // for values in the reply
 }
 
 // serveMany answers each key as a Get of its own.
 func (p *peerGet) serveMany(ctx context.Context, keys []string) transport.Response {
 	ctx = p.contextForLoads(ctx, keys...)
+	items := make([]transport.Response, len(keys))
+	missing := p.lookUp(keys, items, nil)
+	if len(missing) == 0 {
+		return transport.Response{Items: items}
+	}
 	m := peerGetMany{
 		peerGet: p, keys: keys, replies: make([]message.GetReply, len(keys)),
 		room: meter.NewRoom(&p.group.sizes, transport.MaxManyBytes),
 	}
-	missing := p.lookUp(keys, nil, func(i int, reply message.GetReply) {
-		m.replies[i] = reply
-		m.room.Add(len(reply.Data))
-	})
-	if len(missing) > 0 {
-		m.load(ctx, missing)
-	}
-	items := make([]transport.Response, len(keys))
 	for i := range items {
+		if _, isMissing := slices.BinarySearch(missing, i); !isMissing {
+			m.room.Add(len(items[i].Value))
+		}
+	}
+	m.load(ctx, missing)
+	for _, i := range missing {
 		m.replies[i].Encode(&items[i])
 	}
 	return transport.Response{Items: items}

@@ -381,6 +381,11 @@ func (r *Response) parse(b []byte) error {
 				r.Version = binary.LittleEndian.Uint64(b[1:])
 				b = b[9:]
 				continue
+			case replyTTL:
+				if millis, n := binary.Uvarint(b[1:]); n > 0 {
+					r.TTL, b = millisDuration(millis), b[1+n:]
+					continue
+				}
 			case replyLoan:
 				if loan, n := binary.Uvarint(b[1:]); n > 0 {
 					r.Loan, b = loan, b[1+n:]
