@@ -623,6 +623,27 @@ func TestJournalIsLostOnlyIfLastMemberOfSideLeaves(t *testing.T) {
 	}
 }
 
+// The member is back in the leaver's view, but it may not get to ask before the leaver has stopped.
+func TestJournalCountsAsLostUntilReturnedMemberFetchesIt(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	returned, leaver := all[0], all[1]
+	leaver.Wrote = true
+	began := c.replace(returned, leaver)
+	leaver.OnRing = false
+	c.show(all, leaver)
+	c.run(term)
+	if !leaver.LosesJournal(c.now) {
+		t.Error("the journal does not count as lost, although nobody has fetched it")
+	}
+
+	c.wake(returned, began)
+	c.run(6 * term)
+	c.wantJournal(returned, leaver, began.Add(term))
+	if leaver.LosesJournal(c.now) {
+		t.Error("a journal that was fetched counts as lost")
+	}
+}
+
 func TestUnreachedKeeperHasJournalsButDoesNotVouch(t *testing.T) {
 	for _, crashes := range []bool{false, true} {
 		c, all := newLendingCluster(t, 4)
