@@ -214,6 +214,27 @@ func TestDebtsMemberKnownOnlyToPeerIsReported(t *testing.T) {
 	c.wantDrops(all[2], all[0])
 }
 
+// The second joiner's question to the first one overtakes its gossip. If the first one reported it
+// as lost, the holder would withhold its entries until it had the second one's journal.
+func TestDebtsJoinerAheadOfItsGossipWithholdsNoEntries(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	holder, seed := all[0], all[1]
+	holder.Holds = true
+	first, second := c.start(), c.start()
+	holder.deafTo[first.ID] = true // so the holder asks, and gets the first joiner's contacts
+	c.show(c.members, seed, second)
+	c.show(without(c.members, second), holder, first)
+	c.until("the holder has heard of the second joiner", term, func() bool {
+		withhold, _ := holder.Debts()
+		return len(withhold) > 0
+	})
+
+	c.show(c.members, holder)
+	if withhold, _ := holder.Debts(); len(withhold) > 0 {
+		t.Errorf("it withholds entries for %v, although gossip has brought all joiners", withhold)
+	}
+}
+
 func TestDebtsOutlastTheMemoryOfContacts(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
 	c.split(all[:1], all[1:])
