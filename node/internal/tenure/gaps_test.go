@@ -1,6 +1,7 @@
 package tenure_test
 
 import (
+	"context"
 	"slices"
 	"testing"
 	"time"
@@ -393,6 +394,49 @@ func TestGapForOrderlyStrangerStopsHandoff(t *testing.T) {
 	c.show([]*member{receiver, writer}, writer)
 	c.until("it has the journal", 6*term, func() bool { return !receiver.journals[writer.ID].IsZero() })
 	c.never("entries may move", 2*term, func() bool { return receiver.MayTakeFrom(holder.ID) })
+}
+
+// The holder asks twice for the writer's journal. One answer is lost, and the other is delayed. So
+// its entries still lack the writes, and the writer must not tell the receiver otherwise.
+func TestGapStopsHandoffWhileOrderlyJournalIsInTransit(t *testing.T) {
+	c, all := newLendingCluster(t, 1)
+	receiver := all[0]
+	seed := c.start()
+	writer := c.join(seed)
+	writer.Wrote = true
+	c.leave(seed, writer)
+	c.run(time.Minute)
+
+	holder := c.start()
+	holder.Holds = true
+	running := without(c.members, seed)
+	c.show(running, holder)
+	c.show([]*member{holder}, receiver, writer)
+	isJournal := func(e *exchange) bool {
+		return e.from == holder && e.question.To() == writer.ID && e.answered
+	}
+	nextJournal := func() *exchange {
+		c.step()
+		c.until("the writer has answered", term, func() bool {
+			return slices.ContainsFunc(c.under, isJournal)
+		})
+		return c.under[slices.IndexFunc(c.under, isJournal)]
+	}
+	lost := nextJournal()
+	lost.err = context.DeadlineExceeded
+	delayed := nextJournal()
+	c.under = slices.DeleteFunc(c.under, isJournal)
+	mayMove := func() bool { return receiver.MayTakeFrom(holder.ID) }
+	c.until("entries may move at first", term, mayMove)
+
+	c.show(running, receiver, writer)
+	c.until("the receiver has the journal", term, func() bool {
+		return !receiver.journals[writer.ID].IsZero()
+	})
+	c.never("entries may move", term, mayMove)
+
+	c.under = append(c.under, delayed)
+	c.until("entries may move again", 6*term, mayMove)
 }
 
 // The joiner has none of the writes that the unreached member has missed.
