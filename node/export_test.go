@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -16,6 +17,9 @@ func (n *Node) Drain(ctx context.Context) error {
 	n.peers.DrainSelf()
 	return err
 }
+
+// FirstPeerAcked returns when the first peer last answered a probe, as package tenure is told.
+func (n *Node) FirstPeerAcked() time.Time { return n.tenureView(n.peers.View()).Others[0].Acked() }
 
 // KeepsBriefly reports whether a key is kept only briefly if this node loads it because none of
 // its holders in a view has answered.

@@ -31,6 +31,23 @@ func FuzzAnswer(f *testing.F) {
 	})
 }
 
+// A zero time means that gossip has no evidence, so it must not become a date.
+func TestClockAtSubtractsSuspensionExceptFromZero(t *testing.T) {
+	cfg := tenure.Config{Context: t.Context(), Clock: new(hlc.Clock)}
+	cfg.Timing = tenure.Timing{Pause: time.Second, Term: time.Second}
+	cfg.Machine.Stood = func() time.Duration { return time.Hour }
+	var n tenure.Node
+	n.Init(cfg)
+
+	now := time.Now()
+	if got, want := n.ClockAt(now), now.Add(-time.Hour); !got.Equal(want) {
+		t.Errorf("ClockAt(%v) = %v, want %v", now, got, want)
+	}
+	if got := n.ClockAt(time.Time{}); !got.IsZero() {
+		t.Errorf("ClockAt of the zero time = %v, want zero", got)
+	}
+}
+
 // The receiver has started after the writer was cut off, so it never asks for the earlier writes.
 // The unreached member must hand off no loaded value.
 func TestUnreachedMemberWithoutJournalSkipsHandoff(t *testing.T) {
