@@ -887,6 +887,32 @@ func TestUnreachedMemberNeedsNoJournalsForOldPause(t *testing.T) {
 	c.never("it drops what it holds", 10*term, func() bool { return all[0].Loss() != tenure.NoLoss })
 }
 
+// Nobody has noticed the pause, but the member still lacks the journal of the peer that has crashed
+// in it. That of a peer which has crashed afterwards has no write that it lacks.
+func TestUnreachedMemberNeedsNoLaterJournalsForUnnoticedPause(t *testing.T) {
+	c, all := newLendingCluster(t, 4)
+	holder, seed := all[0], all[1]
+	began := c.now
+	for _, m := range all {
+		m.stopped = true
+	}
+	c.run(3 * term)
+	for _, m := range all[:3] {
+		c.wake(m, began)
+	}
+	c.crash(all[3], all[:3]...)
+	c.run(time.Minute)
+	c.crash(all[2], holder, seed)
+	c.run(10 * term)
+
+	seed.SetView(tenure.View{Self: seed.Member, Off: []tenure.ID{holder.ID}, Lends: true}, c.now)
+	others := []tenure.Member{seed.Member}
+	holder.SetView(tenure.View{Self: holder.Member, Others: others, Unreached: true, Lends: true}, c.now)
+	c.never("it doubts or drops what it holds", 10*term, func() bool {
+		return holder.Doubts() || holder.Loss() != tenure.NoLoss
+	})
+}
+
 func TestUnresponsivePeerIsAwaitedIfStrayOwnerCrashes(t *testing.T) {
 	c, all := newLendingCluster(t, 4)
 	paused, witness, owner, silent := all[0], all[1], all[2], all[3]
