@@ -108,7 +108,7 @@ func (c ownEntries[K, V]) Load(ctx context.Context, keys []string, each func(i i
 	for i, l := range loads {
 		key := c.keptKey(l.name, l.key)
 		if l.err != nil {
-			c.noteFailure(key, call.Stale())
+			c.noteFailure(ctx, key)
 			each(i, nil, l.err)
 			continue
 		}
@@ -148,13 +148,15 @@ func (c *Cache[K, V]) keptKey(name string, key K) K {
 	return key
 }
 
-// noteFailure applies a failed load to the own entry of its key, as node.SetStale describes.
-func (c *Cache[K, V]) noteFailure(key K, stale expiry.Mark) {
+// noteFailure applies the failed load with ctx to the own entry of its key, as node.SetStale
+// describes. A load that this member has cancelled to free its slot has not failed.
+func (c *Cache[K, V]) noteFailure(ctx context.Context, key K) {
 	e, now := c.decoded.peek(key), c.store.Now()
-	if e == nil || !e.isOwn {
+	if e == nil || !e.isOwn || keystate.RunOf(ctx).IsDropped() {
 		return
 	}
 	e.failed.Store(int64(now))
+	stale := origin.CallOf(ctx).Stale()
 	servedUntil := e.staleUntil
 	if stale&^expiry.ForPrevious == expiry.NeverStale {
 		servedUntil = e.expires

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -310,6 +311,45 @@ func TestAFailedLoadCanForbidTheStaleValue(t *testing.T) {
 		c.wantRow(rows, 1, 0, 1)
 		if got, err := rows.Get(t.Context(), 1); err == nil {
 			t.Errorf("got %d after the refresh has forbidden it", got)
+		}
+	})
+}
+
+// The error of a preempted refresh is not the origin's, so SetStale must not apply to it.
+func TestPreemptedRefreshKeepsTheLocalStaleValue(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		var preempted atomic.Int64
+		load := func(ctx context.Context, id int) (int, error) {
+			select {
+			case <-time.After(time.Second):
+				return id, nil
+			case <-ctx.Done():
+				preempted.Add(1)
+				node.SetStale(ctx, node.Stale{})
+				return 0, ctx.Err()
+			}
+		}
+		group := node.GroupConfig{MaxLoads: 1, TTL: time.Minute, StaleFor: time.Hour, StaleIfError: time.Hour}
+		config := ints{GroupConfig: group, Local: true, Load: load}
+		rows := caches(c, "rows", func(int) ints { return config })[0]
+		timeToGet := func(id int) time.Duration {
+			began := time.Now()
+			if got, err := rows.Get(t.Context(), id); got != id || err != nil {
+				t.Fatalf("Get(%d) = %d, %v", id, got, err)
+			}
+			return time.Since(began)
+		}
+		timeToGet(1)
+		time.Sleep(2 * time.Minute)
+		timeToGet(1)
+		time.Sleep(time.Millisecond) // the refresh takes the only slot
+
+		timeToGet(2)
+		if n := preempted.Load(); n != 1 {
+			t.Fatalf("%d loads were preempted, want 1", n)
+		}
+		if took := timeToGet(1); took > 0 {
+			t.Errorf("a Get waited %v for a load, instead of returning the stale value", took)
 		}
 	})
 }
