@@ -273,3 +273,28 @@ func TestDebtsUnreachedMemberDropsEntriesOnceAndAsksSeldom(t *testing.T) {
 	}
 	c.wantDrops(holder)
 }
+
+// Each member has seen the second one since the third has last asked that, so each answer causes a
+// debt. To ask about it at once would cause the next one.
+func TestDebtsBetweenMembersThatStayApartPromptFewQuestions(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	owner := all[0]
+	c.show(nil, owner)
+	for _, m := range all[1:] {
+		m.OnRing = false
+		others := []tenure.Member{owner.Member}
+		m.SetView(tenure.View{Self: m.Member, Others: others, Unreached: true, Lends: true}, c.now)
+	}
+	c.run(10 * term)
+
+	const terms = 30
+	c.messages = 0
+	hides := func(m *member) bool {
+		_, hide := m.Debts()
+		return len(hide) > 0
+	}
+	c.never("a member hides its entries", terms*term, func() bool { return slices.ContainsFunc(all, hides) })
+	if c.messages > 25*terms {
+		t.Errorf("there are %d messages in %d terms", c.messages, terms)
+	}
+}

@@ -36,7 +36,8 @@ type contact struct {
 	seen time.Time // it was running then
 	met  time.Time // when this member found that it had gone on with other members; or zero
 
-	bypassedAt time.Time // when writes began to succeed without it; zero while the roster has it
+	bypassedAt    time.Time // when writes began to succeed without it; zero while the roster has it
+	answeredApart time.Time // when it last answered or pushed its journal from outside the view
 
 	tookOver   bool // at that meeting, it had taken over keys of this member
 	hasLeft    bool // it has shut down gracefully while in the view

@@ -162,7 +162,7 @@ func (m *Machine) hearOfContact(from roster.ID, reported *pb.Contact, q *Questio
 	}
 	isNew := d == nil
 	if isNew {
-		d = m.Debts.add(id, now)
+		d = m.Debts.add(id, c, now)
 		d.name = string(reported.Name)
 		d.isOwn = m.Gaps.WasAlone() && !m.Gaps.holdsSince.Before(m.Gaps.began)
 	}
@@ -221,10 +221,19 @@ func (m *Machine) coversGap(reported *pb.Contact, now time.Time) bool {
 	return !g.isOpen() || now.Add(-pb.Duration(reported.PassedMs)).Before(g.since.Add(m.r.Term))
 }
 
-func (ds *Debts) add(id roster.ID, now time.Time) *debt {
-	d := &debt{taken: now, waitsFor: now.Add(min(graceTerms*ds.r.Term, longestGrace))}
+// add takes on a debt, and has its process asked. That is not done at once if the process has
+// answered from outside the view within a term. Otherwise three members that stay apart would
+// prompt each other's questions for ever.
+func (ds *Debts) add(id roster.ID, c *contact, now time.Time) *debt {
+	grace := min(graceTerms*ds.r.Term, longestGrace)
+	d := &debt{taken: now, waitsFor: now.Add(grace)}
 	ds.byID[id] = d
-	if p := ds.r.Peers[id]; p != nil {
+	switch p := ds.r.Peers[id]; {
+	case p == nil:
+	case !p.InView() && now.Sub(c.answeredApart) < ds.r.Term:
+		d.isFetching = true
+		p.AskBy(now.Add(grace / 3))
+	default:
 		p.AskAfresh(now)
 	}
 	return d
@@ -233,6 +242,9 @@ func (ds *Debts) add(id roster.ID, now time.Time) *debt {
 // answered notes a journal of a process. One that this member is not in contact with may order
 // further writes, so the debt stays, but nothing is hidden while its journals keep coming.
 func (ds *Debts) answered(id roster.ID, c *contact, now time.Time) {
+	if !ds.isInView(id) {
+		c.answeredApart = now
+	}
 	d := ds.byID[id]
 	switch {
 	case d == nil:

@@ -214,7 +214,7 @@ func (m *Machine) fallBehind(why string) {
 // again. The caller must begin a round.
 func (m *Machine) ReachabilityChanged(why string) {
 	// Otherwise it would need the journals of all peers that have ended since an earlier pause.
-	// Those that it still lacks for the pause itself stay in needed.
+	// The journals that it still lacks for the pause itself stay in needed.
 	if m.state == Current {
 		m.absence.pausedAt = time.Time{}
 		m.absence.replaced = false

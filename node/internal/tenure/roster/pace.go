@@ -53,6 +53,13 @@ type Pace struct {
 // AskAt ends the present backoff.
 func (p *Pace) AskAt(now time.Time) { p.due = now }
 
+// AskBy shortens the present backoff, so that it ends no later than a time.
+func (p *Pace) AskBy(latest time.Time) {
+	if latest.Before(p.due) {
+		p.due = latest
+	}
+}
+
 // ResetBackoff makes the next backoff the shortest one.
 func (p *Pace) ResetBackoff() { p.backoff = 0 }
 
