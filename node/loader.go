@@ -149,7 +149,7 @@ type Stale struct {
 // If the Loader returns an error, the call applies to the previously cached value. If the effective
 // IfError is zero, that value is not served in place of the error, and it is dropped unless it is
 // still fresh or within its stale-while-revalidate window. Stale{} drops it within that window too.
-// None of that applies if the node has cancelled the load because no caller was waiting for it.
+// The value is kept if the error is [context.Canceled] because the node has cancelled the load.
 func SetStale(ctx context.Context, s Stale) {
 	origin.CallOf(ctx).SetStale(expiry.NewMark(s.WhileRefreshed, s.IfError))
 }

@@ -93,28 +93,35 @@ func TestAWaitingLoadIsDroppedWhenItsLastCallerLeaves(t *testing.T) {
 	})
 }
 
-// The error of a preempted refresh is not the origin's, so SetStale must not apply to it.
-func TestPreemptedRefreshKeepsTheStaleValue(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		o := slow(time.Second)
-		load := func(ctx context.Context, key string) (node.Value, error) {
-			node.SetStale(ctx, node.Stale{})
-			return o.load(ctx, key)
-		}
-		g := single(t, node.GroupConfig{MaxLoads: 1, TTL: time.Minute, StaleFor: time.Hour, Load: load})
-		if err := g.Set(t.Context(), "stale", node.Value{Data: []byte("written")}); err != nil {
-			t.Fatal(err)
-		}
-		time.Sleep(2 * time.Minute)
-		wantGet(t, g, "stale", "written")
-		synctest.Wait()
+// The cancellation of a refresh is no answer of the origin, so SetStale must not apply to it.
+func TestPreemptedRefreshDropsTheStaleValueOnlyIfTheOriginHasAnswered(t *testing.T) {
+	errRefused := errors.New("refused")
+	for failure, want := range map[error]string{context.Canceled: "written", errRefused: "stale"} {
+		synctest.Test(t, func(t *testing.T) {
+			o := slow(time.Second)
+			load := func(ctx context.Context, key string) (node.Value, error) {
+				node.SetStale(ctx, node.Stale{})
+				v, err := o.load(ctx, key)
+				if err != nil {
+					return v, failure
+				}
+				return v, nil
+			}
+			g := single(t, node.GroupConfig{MaxLoads: 1, TTL: time.Minute, StaleFor: time.Hour, Load: load})
+			if err := g.Set(t.Context(), "stale", node.Value{Data: []byte("written")}); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(2 * time.Minute)
+			wantGet(t, g, "stale", "written")
+			synctest.Wait()
 
-		wantGet(t, g, "other", "other")
-		if calls := o.calls.Load(); calls != 2 {
-			t.Fatalf("%d loads, want the refresh and the other key", calls)
-		}
-		wantGet(t, g, "stale", "written")
-	})
+			wantGet(t, g, "other", "other")
+			if calls := o.calls.Load(); calls != 2 {
+				t.Fatalf("%d loads, want the refresh and the other key", calls)
+			}
+			wantGet(t, g, "stale", want)
+		})
+	}
 }
 
 func TestClosingAGroupDoesNotWaitForLoadsWithoutCallers(t *testing.T) {

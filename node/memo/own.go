@@ -108,7 +108,7 @@ func (c ownEntries[K, V]) Load(ctx context.Context, keys []string, each func(i i
 	for i, l := range loads {
 		key := c.keptKey(l.name, l.key)
 		if l.err != nil {
-			c.noteFailure(ctx, key)
+			c.noteFailure(ctx, key, l.err)
 			each(i, nil, l.err)
 			continue
 		}
@@ -149,10 +149,10 @@ func (c *Cache[K, V]) keptKey(name string, key K) K {
 }
 
 // noteFailure applies the failed load with ctx to the own entry of its key, as node.SetStale
-// describes. A load that this member has cancelled to free its slot has not failed.
-func (c *Cache[K, V]) noteFailure(ctx context.Context, key K) {
+// describes.
+func (c *Cache[K, V]) noteFailure(ctx context.Context, key K, err error) {
 	e, now := c.decoded.peek(key), c.store.Now()
-	if e == nil || !e.isOwn || keystate.RunOf(ctx).IsDropped() {
+	if e == nil || !e.isOwn || keystate.RunOf(ctx).HasCaused(err) {
 		return
 	}
 	e.failed.Store(int64(now))

@@ -262,6 +262,10 @@ func (r *Run) Drop() bool {
 // IsDropped reports whether Drop has cancelled the Run.
 func (r *Run) IsDropped() bool { return r != nil && r.waiters.Load() < 0 }
 
+// HasCaused reports whether the error of the Run's Loader is only the result of Drop. Such an error
+// says nothing about the origin. Any other may be an answer that came just before.
+func (r *Run) HasCaused(err error) bool { return r.IsDropped() && errors.Is(err, context.Canceled) }
+
 // A Loader may Get other keys. Such a Get is nested. Three rules keep it from waiting for itself:
 //
 //   - It does not wait for a LoadMany that waits for a Get too, because that Get may be for another

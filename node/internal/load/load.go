@@ -305,26 +305,19 @@ func (r *Runner) outcome(a keystate.Answer, err error, kind lru.Kind) keystate.O
 	return out
 }
 
-// leavesNothing reports whether the origin has answered the load with ctx, but with nothing that
-// the store can serve.
-func (r *Runner) leavesNothing(ctx context.Context, key string, out *keystate.Outcome) bool {
-	switch {
-	case out.Err == nil:
-		isTooLarge := out.Keep != nil && !r.Store.Raw.Fits(key, *out.Keep)
-		return out.From == keystate.FromOrigin && (out.Absent || out.NoStore || isTooLarge)
-	case errors.Is(out.Err, origin.ErrTooLarge):
-		return true
-	case keystate.RunOf(ctx).IsDropped(): // this node has caused the error, to free the load's slot
-		return false
+// leavesNothing reports whether the origin has answered, but with nothing that the store can serve.
+func (r *Runner) leavesNothing(key string, out *keystate.Outcome) bool {
+	if out.Err != nil {
+		return errors.Is(out.Err, origin.ErrTooLarge) || r.forbidsStaleValue(key, expiry.Mark(out.Mark))
 	}
-	return r.forbidsStaleValue(key, expiry.Mark(out.Mark))
+	return out.From == keystate.FromOrigin && (out.Absent || out.NoStore || (out.Keep != nil && !r.Store.Raw.Fits(key, *out.Keep)))
 }
 
 // dropOutdated invalidates a key's older value on all members, if the load's outcome has no value
 // to replace it. It must be called before any caller gets the outcome. i is the key's index in the
 // keystate.Run of ctx.
 func (r *Runner) dropOutdated(ctx context.Context, i int, k keystate.Key, out *keystate.Outcome) {
-	if !r.leavesNothing(ctx, k.Name, out) {
+	if !r.leavesNothing(k.Name, out) {
 		return
 	}
 	var held uint64

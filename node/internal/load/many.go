@@ -21,7 +21,7 @@ func (r *Runner) finishing(
 	var indices []int
 	var outcomes []keystate.Outcome
 	add = func(i int, out keystate.Outcome) {
-		if r.leavesNothing(ctx, keys[i].Name, &out) {
+		if r.leavesNothing(keys[i].Name, &out) {
 			indices = append(indices, i)
 			outcomes = append(outcomes, out)
 		} else {

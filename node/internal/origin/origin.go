@@ -342,6 +342,8 @@ func (o *Origin) answer(ctx context.Context, key string, v Value, set settings, 
 	if errors.Is(cmp.Or(err, tooLarge), ErrTooLarge) {
 		a.Mark = uint64(expiry.NeverStale) // the origin has answered, so no old value may replace the error
 		o.cfg.Refusals.LongValue(key, o.cfg.MaxValueBytes)
+	} else if keystate.RunOf(ctx).HasCaused(err) {
+		a.Mark = 0 // the origin has not answered, so the old value stays
 	}
 	switch {
 	case errors.Is(err, ErrOverloaded):
