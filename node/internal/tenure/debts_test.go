@@ -298,3 +298,34 @@ func TestDebtsBetweenMembersThatStayApartPromptFewQuestions(t *testing.T) {
 		t.Errorf("there are %d messages in %d terms", c.messages, terms)
 	}
 }
+
+// The gaps of an unreached member never close. A peer that inherited them would need the journal of
+// each process that has crashed since that member's start, although it was in contact with it.
+func TestDebtsOfUnreachedMemberCostItsPeersNothing(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	holder, crashed, other := all[0], all[1], all[2]
+	holder.Holds = true
+	unreached := c.start()
+	unreached.OnRing = false
+	unreached.Holds = true // it was used before it joined
+	showRing := func(ring ...*member) {
+		view := tenure.View{Self: unreached.Member, Unreached: true, Lends: true}
+		for _, m := range ring {
+			view.Others = append(view.Others, m.Member)
+		}
+		unreached.SetView(view, c.now)
+		c.talk(unreached)
+		c.run(20 * term)
+	}
+	showRing(all...)
+	c.talk(all...)
+	c.crash(crashed, holder, other)
+	showRing(holder, other)
+	ring := []*member{holder, other}
+	for range 3 { // after each join, it reports the lost journal again
+		ring = append(ring, c.join(ring...))
+		showRing(ring...)
+	}
+
+	c.wantDrops(holder)
+}

@@ -139,7 +139,9 @@ func (m *Machine) Ask(id roster.ID, q *pb.Message, now time.Time) Question {
 	q.WasAlone = m.Gaps.WasAlone() || g.isRequested()
 	q.Inherited = g.state == inherited
 	m.askForContacts(p, g, q, now)
-	if p.refuses { // it does not ask for the gaps if this member is not in its view
+	// The peer does not ask for the gaps if this member is not in its view. Those of an unreached
+	// member never close, so they would cost the peer its entries after any crash: see MayGiveTo.
+	if p.refuses && !m.r.View.Unreached {
 		q.Gaps = m.Gaps.describe(now)
 	}
 	if !m.completeSince.IsZero() {
