@@ -252,14 +252,16 @@ func (c *Cache) evict(hotBytes, now int64, selective bool) int64 {
 
 // evictOldest evicts the next step of the oldest chunk in a queue.
 func (c *Cache) evictOldest(queue int, now int64, selective bool) int64 {
-	sh := c.lockOldest(queue)
+	sh, seq := c.lockOldest(queue)
 	if sh == nil {
 		return 0
 	}
 	defer sh.mu.Unlock()
 	ch := sh.logs[queue].oldest
-	if ch == nil {
-		return 1 // another goroutine evicted it first
+	if ch == nil || ch.seq != seq {
+		// Another goroutine has evicted it, and that may have freed enough. If each goroutine that
+		// had waited for the lock evicted a chunk too, they could empty much of a small cache.
+		return 1
 	}
 	sh.generation++
 	emptied := min(ch.cost(), stepBytes)
@@ -278,19 +280,21 @@ func (c *Cache) evictOldest(queue int, now int64, selective bool) int64 {
 }
 
 // lockOldest locks and returns the shard with the oldest chunk in a queue, or returns nil if the
-// queue is empty. If that shard is locked, it tries the shard with the next oldest chunk: the lock
-// is probably held by a goroutine that evicts too, and waiting would take longer than evicting.
-func (c *Cache) lockOldest(queue int) *shard {
-	oldest, seq := c.oldest(queue, 0)
-	for sh := oldest; sh != nil; sh, seq = c.oldest(queue, seq) {
+// queue is empty. seq is the sequence number of that chunk, which may be gone by now.
+//
+// If that shard is locked, it tries the shard with the next oldest chunk: the lock is probably held
+// by a goroutine that evicts too, and waiting would take longer than evicting.
+func (c *Cache) lockOldest(queue int) (locked *shard, seq uint64) {
+	oldest, oldestSeq := c.oldest(queue, 0)
+	for sh, seq := oldest, oldestSeq; sh != nil; sh, seq = c.oldest(queue, seq) {
 		if sh.mu.TryLock() {
-			return sh
+			return sh, seq
 		}
 	}
 	if oldest != nil {
 		oldest.lock()
 	}
-	return oldest
+	return oldest, oldestSeq
 }
 
 // oldest returns the shard with the oldest chunk in a queue, among chunks with a sequence number

@@ -37,6 +37,30 @@ func TestConcurrentStoresStayWithinTheBudget(t *testing.T) {
 	}
 }
 
+// The first eviction frees enough for all, but holds the shard's lock until the others need room.
+func TestConcurrentEvictionsFreeNoMoreThanIsNeeded(t *testing.T) {
+	const budget, callers = 256 << 10, 32
+	c := newCache(t, lru.Config{MaxBytes: budget})
+	fill(t, c, 0, 10_000)
+	var started, done sync.WaitGroup
+	startOthers := sync.OnceFunc(func() {
+		started.Add(callers)
+		for range callers {
+			done.Go(func() {
+				started.Done()
+				c.Reserve(1)
+			})
+		}
+		started.Wait()
+	})
+	c.OnEvict(func(string, lru.Entry) { startOthers() })
+	c.Reserve(c.FreeBytes() + 1)
+	done.Wait()
+	if free := c.FreeBytes(); free < 0 || free > budget/32 {
+		t.Errorf("%d bytes of %d are free after %d were needed", free, budget, callers+1)
+	}
+}
+
 // If each entry has a chunk of its own, the cache runs out of chunk IDs before it runs out of
 // bytes.
 func TestConcurrentStoresEvictAtChunkLimit(t *testing.T) {
