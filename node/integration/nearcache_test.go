@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"flag"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -536,20 +535,28 @@ func TestGetManyKeepsCopiesOfTheHotKeysAlone(t *testing.T) {
 	})
 }
 
-var scanned = flag.Int("scan", 20_000, "how many keys TestCopyIsRarelyKeptOfAScanInAFullCache reads")
-
+// Owned keys are loaded one at a time. Concurrent stores each make room for a chunk, and share one.
+// In so small a cache, that leaves enough free memory to be worth filling with copies.
 func TestCopyIsRarelyKeptOfAScanInAFullCache(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
-		const maxBytes = 256 << 10
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, MaxBytes: maxBytes})
-		for some := range slices.Chunk(testKeys(*scanned), 500) {
-			if found, err := groups[0].GetMany(t.Context(), some); err != nil || len(found) != len(some) {
-				t.Fatalf("found %d of %d: %v", len(found), len(some), err)
+		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load, MaxBytes: 256 << 10})[0]
+		own, others := ownedBy(nodes[0], "scores", 8000), ownedBy(nodes[1], "scores", 2000)
+		mustEcho(t, g, own[len(others):])
+		if g.Stats().Evictions == 0 {
+			t.Fatal("the cache is not full")
+		}
+		const step = 250
+		for i := 0; i < len(others); i += step {
+			mustEcho(t, g, own[i:i+step])
+			if found, err := g.GetMany(t.Context(), others[i:i+step]); err != nil || len(found) != step {
+				t.Fatalf("found %d of %d: %v", len(found), step, err)
 			}
 		}
-		if held := groups[0].Stats(); held.Hot.Bytes > maxBytes/64 || held.Owned.Bytes < maxBytes/2 {
-			t.Errorf("a scan of %d keys left copies of %d bytes, and own keys of %d", *scanned, held.Hot.Bytes, held.Owned.Bytes)
+		stats := g.Stats()
+		stored := int(stats.Evictions) + stats.Owned.Entries + stats.Hot.Entries
+		if copies := stored - len(own); copies < 0 || copies > len(others)/100 {
+			t.Errorf("a scan of %d keys of another member stored %d copies", len(others), copies)
 		}
 	})
 }
