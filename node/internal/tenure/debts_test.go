@@ -329,3 +329,31 @@ func TestDebtsOfUnreachedMemberCostItsPeersNothing(t *testing.T) {
 
 	c.wantDrops(holder)
 }
+
+// The bound on stale reads after a fault is 10 s, however long the term is.
+func TestDebtsCrashOfAMemberThatAnswersFromOutsideTheViewSoonCostsEntries(t *testing.T) {
+	for _, longest := range []time.Duration{term, 6 * term} {
+		c, all := newLendingCluster(t, 3)
+		holder, informant, writer := all[0], all[1], all[2]
+		for _, m := range all {
+			m.Term = longest
+		}
+		c.split(all[:1], all[1:])
+		c.run(5 * longest)
+		c.talk(all...)
+		for _, m := range all {
+			clear(m.deafTo)
+		}
+		c.show(all[:2], holder)
+		c.show(all, informant)
+		hides := func() bool {
+			_, hide := holder.Debts()
+			return len(hide) > 0 || len(holder.TakeDrops()) > 0
+		}
+		c.never("it hides its entries while the journals keep coming", 20*longest, hides)
+
+		writer.dead = true
+		c.show(all[:2], informant)
+		c.until("it hides its entries", 10*time.Second, hides)
+	}
+}

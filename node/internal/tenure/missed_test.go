@@ -82,6 +82,21 @@ func TestOneMissedWriteFetchesJournal(t *testing.T) {
 	}
 }
 
+// Gossip keeps both members in the view, so no event ends the backoff after the link has healed.
+func TestMissedWriteIsSoonAnnouncedAfterFailuresWhateverTheTerm(t *testing.T) {
+	const longTerm = 30 * term
+	c, all := newCluster(t, 2)
+	writer, holder := all[0], all[1]
+	holder.Term = longTerm
+	c.show(all, all...)
+	holder.deafTo[writer.ID] = true
+	writer.Miss(holder.ID, c.now)
+	c.run(10 * longTerm)
+
+	clear(holder.deafTo)
+	c.until("it has the journal", 6*time.Second, func() bool { return !holder.journals[writer.ID].IsZero() })
+}
+
 func TestStandaloneMemberExchangesJournalsOnJoin(t *testing.T) {
 	c, all := newCluster(t, 2)
 	began, alone := c.now, c.start()

@@ -251,7 +251,7 @@ func (ds *Debts) answered(id roster.ID, c *contact, now time.Time) {
 	case c.isFinal || !c.syncedAt.Before(d.seen):
 		delete(ds.byID, id)
 	default:
-		d.waitsFor = now.Add(refetchTerms * ds.r.Term)
+		d.waitsFor = now.Add(refetchWithin)
 		d.isFetching = true
 	}
 }

@@ -17,8 +17,8 @@ const (
 	// in the views of others.
 	endedFor = time.Minute
 
-	// refetchTerms is longer than the backoff between two questions to a peer outside the view.
-	refetchTerms = 6
+	// refetchWithin is longer than the time between two answers of a peer outside the view.
+	refetchWithin = roster.MaxBackoff + time.Second
 )
 
 // Gaps has for each other process the part of its journal that this member's entries may lack.
@@ -430,7 +430,7 @@ func (gs *Gaps) hasFilledAny(theirs theirGaps) bool {
 // partition, it may fetch them before gossip brings that peer back, while the gap is still open.
 func (gs *Gaps) hasFilled(p *peer) bool {
 	g := gs.of(p.ID)
-	isFetching := g.state != ended && gs.r.Ticked.Sub(g.fetched) < refetchTerms*gs.r.Term
+	isFetching := g.state != ended && gs.r.Ticked.Sub(g.fetched) < refetchWithin
 	return !g.isOpen() || (p.WasCutOff && isFetching)
 }
 

@@ -25,10 +25,13 @@ const (
 	maxOpenLagging = 2
 
 	// The backoff doubles from firstBackoff. It is at most a quarter of a term while keys or
-	// entries wait for the answer, and idleTerms otherwise.
+	// entries wait for the answer.
 	firstBackoff = 4 * time.Millisecond
-	idleTerms    = 5
 )
+
+// MaxBackoff bounds every backoff. It does not grow with the term, because a member may serve stale
+// values until a question or an answer tells it of missed writes.
+const MaxBackoff = 5 * time.Second
 
 // Progress is the state of the question to a peer.
 type Progress uint8
@@ -108,9 +111,9 @@ func (r *Roster) Finish(id ID, failed, isUrgent bool, now time.Time) *Peer {
 	if p == nil {
 		return nil
 	}
-	longest := idleTerms * r.Term
+	longest := MaxBackoff
 	if isUrgent {
-		longest = r.Term / 4
+		longest = min(r.Term/4, MaxBackoff)
 	}
 	p.Progress = Idle
 	p.Failed = failed
