@@ -249,8 +249,17 @@ func TestDecodedValuesStayWithinMaxBytesOfHeap(t *testing.T) {
 	for id := range keys {
 		must(orders.Get(t.Context(), id))(t)
 	}
-	if grown := liveHeap() - before; grown > 2*maxBytes || grown < maxBytes {
-		t.Errorf("the heap has grown by %d bytes, want one to two times %d", grown, maxBytes)
+	full := liveHeap()
+	if grown := full - before; grown > 2*maxBytes {
+		t.Errorf("the heap has grown by %d bytes, want at most two times %d", grown, maxBytes)
+	}
+
+	// The growth gives no lower bound, because the nodes of earlier tests may be freed meanwhile.
+	if err := orders.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if freed := full - liveHeap(); freed < maxBytes {
+		t.Errorf("Close has freed %d bytes, want at least %d", freed, maxBytes)
 	}
 	runtime.KeepAlive(orders)
 }
