@@ -387,7 +387,7 @@ func (s *simulation) tell(random *rand.Rand, keys []*key, states []*state, chang
 		case cancelled && g.origin && !states[0].wasSet:
 			s.closing.Go(func() { s.awaitRemoval(removal{at, made, keys, states, w.began}) })
 			return
-		case cancelled:
+		case cancelled, errors.Is(w.err, node.ErrClosed):
 			time.Sleep(onItsWay)
 		case errors.Is(w.err, context.DeadlineExceeded):
 			time.Sleep(time.Second)

@@ -11,8 +11,8 @@ import (
 // Callers cancel their contexts at any moment. A node cannot foresee that, unlike a deadline.
 
 const (
-	// onItsWay is for how long a write may still take effect after it was cancelled. Its request is
-	// valid for two seconds.
+	// onItsWay is for how long a write may still take effect after it was cancelled, or its
+	// member has ended. Its request is valid for two seconds.
 	onItsWay = 3 * time.Second
 
 	// removalGoesOn is for how long a removal surely goes on without its caller. After

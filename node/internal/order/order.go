@@ -14,8 +14,8 @@
 // a write that succeeds is applied exactly once, and one that fails at most once.
 //
 // A request expires, by the owner's clock, before its writer's deadline. So a write that has timed
-// out cannot overwrite a later write. If the writer's context is cancelled instead, the request
-// stays valid until it expires, normally within 2 s.
+// out cannot overwrite a later write. If the writer's context is cancelled instead, or the writer
+// ends, the request stays valid until it expires, normally within 2 s.
 //
 // A Touch gets the version that directly follows the touched value's version. So it cannot
 // overwrite a later write. The value keeps its CAS number.
