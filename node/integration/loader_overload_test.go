@@ -16,6 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
+	"github.com/p2pcache/p2pcache/transport"
 )
 
 // getWithin is a Get by a caller that waits for so long.
@@ -120,6 +121,45 @@ func TestPreemptedRefreshDropsTheStaleValueOnlyIfTheOriginHasAnswered(t *testing
 				t.Fatalf("%d loads, want the refresh and the other key", calls)
 			}
 			wantGet(t, g, "stale", want)
+		})
+	}
+}
+
+// Each call begins a load, because a write has detached the last one while it asked the replica.
+func TestLoadsThatWereDetachedDuringTheirSearchDoNotFillTheQueue(t *testing.T) {
+	for _, many := range []bool{false, true} {
+		simulate(t, func(t *testing.T, s simulation) {
+			o := slow(time.Second)
+			cfg := node.GroupConfig{Load: o.load, MaxLoads: 1, Replicas: 2}
+			if many {
+				cfg.LoadMany = func(ctx context.Context, keys []string) (map[string]node.Value, error) {
+					v, err := o.load(ctx, keys[0])
+					return map[string]node.Value{keys[0]: v}, err
+				}
+			}
+			replica := s.start(1)[0]
+			newGroup(t, replica, "scores", cfg)
+			owner, g := s.joinWith(cfg, replica)
+			keys := ownedBy(owner, "scores", 1)
+			s.delayRequestsTo(replica, 100*time.Millisecond)
+
+			var all sync.WaitGroup
+			for range 20 {
+				all.Go(func() {
+					if found, err := g.GetMany(t.Context(), keys); err != nil || len(found) != 1 {
+						t.Errorf("LoadMany: %v: found %d keys, %v", many, len(found), err)
+					}
+				})
+				time.Sleep(time.Millisecond)
+				remove := transport.Request{Op: transport.Remove, Key: keys[0], Version: clockOf(replica).NowWrite()}
+				if code := s.send(owner.Self().HTTPAddr, remove); code != transport.OK {
+					t.Errorf("the invalidation has failed with %v", code)
+				}
+			}
+			all.Wait()
+			if loads := o.calls.Load(); loads > 3 {
+				t.Errorf("LoadMany: %v: %d loads for one key", many, loads)
+			}
 		})
 	}
 }

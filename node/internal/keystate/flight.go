@@ -140,6 +140,7 @@ type shared struct {
 	done    chan struct{} // closed when the flight has ended
 	outcome Outcome       // set before done is closed
 	unsafe  atomic.Bool   // see Run.MarkUnsafe
+	insists bool          // the load must not yield: see Run.MayYield; guarded by the shard's mu
 
 	// detached is closed if a load is detached before it ends. awaitDetached creates the channel on
 	// demand. The shard's mu guards the field.

@@ -30,6 +30,8 @@ type Caller struct {
 	// MayRun lets a Get from a Loader run its load on the Loader's goroutine: see mayRunInline. Set
 	// it only if the call has no stale value, because an inline load cannot be left early.
 	MayRun bool
+
+	insists bool // a load has yielded, so the next ones must not: see Run.MayYield
 }
 
 // Do joins the load flight for a key, or starts one that calls the function load. It waits for the
@@ -51,9 +53,12 @@ func (c *Caller) do(
 ) (Answer, error) {
 	mayMissWrites := c.Loads.mayMissWrites()
 	isFirst := true
+	starter := *c // Follow reads c concurrently
 	for ctx.Err() == nil {
-		w := c.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
+		w := starter.start(ctx, []Key{{hash, key}}, 1, true, load.ofMany)[0]
 		switch a, err := await(ctx, w); {
+		case errors.Is(err, ErrYielded):
+			starter.insists = true
 		case errors.Is(err, errPrivate) && ctx.Err() == nil:
 			a, err = c.loadUnshared(ctx, Key{hash, key}, load)
 			if !errors.Is(err, ErrRetryUnshared) { // retry on ErrRetryUnshared, as after Loads.Restart
@@ -129,6 +134,7 @@ func (c *Caller) start(values context.Context, keys []Key, most int, wanted bool
 				r.join()
 			}
 		}
+		f.insists = f.insists || c.insists
 		s.mu.Unlock()
 		waits[i].Flight = f
 		if r != nil && len(r.keys) == most && i < len(keys)-1 {
@@ -320,6 +326,19 @@ func (c *Caller) awaitDropped(ctx context.Context, w loadWait) (Answer, error) {
 	return Answer{From: FromOrigin}, ErrRetryUnshared
 }
 
+// ErrYielded is the outcome of a load that has ended without asking the origin: see Run.MayYield.
+var ErrYielded = fmt.Errorf("%w: the load was detached while the origin was busy", ErrRetryUnshared)
+
+// MayYield reports whether the load of the Run's key with index i may end with ErrYielded, so that
+// its callers share the key's next load. Only a detached load may, whose result is not stored. Each
+// caller starts over at most once, or a key that is written constantly would never be answered.
+func (r *Run) MayYield(i int) bool {
+	f := r.flights[i]
+	s := r.loads.table.lockShard(f.hash)
+	defer s.mu.Unlock()
+	return s.underway[load].find(f.hash, f.key) != f && !f.insists
+}
+
 // errPrivate is the result of a caller that has joined a load with a private answer.
 var errPrivate = fmt.Errorf("%w: the value is private to another caller", ErrRetryUnshared)
 
@@ -329,6 +348,7 @@ func (c *Caller) loadUnshared(ctx context.Context, k Key, run Load) (Answer, err
 	r := c.Loads.newRun(ctx, now, now.Add(c.Loads.table.Timeout()), false)
 	f := &Flight{kind: load, hash: k.Hash, key: k.Name, shared: newShared(r, noCancel)}
 	c.Loads.table.stampUnshared(f, now)
+	f.insists = true // it only seems detached
 	f.run = r
 	r.keys = []Key{k}
 	r.flights = []*Flight{f}

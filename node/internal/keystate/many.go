@@ -34,11 +34,13 @@ func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) 
 		r := &results[i]
 		r.Answer, r.Err = c.awaitLoad(ctx, w)
 		mayHaveMissedWrite := w.joined && r.Err == nil && (mayMissWrites || c.Loads.isUnsafe(&r.Answer))
-		if mayHaveMissedWrite || errors.Is(r.Err, errSuperseded) { // retry once: see Loads.Do
+		mustRetry := errors.Is(r.Err, errSuperseded) || errors.Is(r.Err, ErrYielded)
+		if mayHaveMissedWrite || mustRetry { // retry once: see Loads.Do
 			joined = append(joined, i)
 			second = append(second, keys[i])
 		}
 	}
+	c.insists = true
 	for n, w := range c.start(ctx, second, most, true, run) {
 		results[joined[n]].Answer, results[joined[n]].Err = c.awaitLoad(ctx, w)
 	}

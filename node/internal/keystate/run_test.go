@@ -83,3 +83,34 @@ func TestCycleIsNotReportedForKeysThatNeedTheSameKey(t *testing.T) {
 		})
 	})
 }
+
+func TestRunYieldsOnlyOnceForACallerOfAConstantlyWrittenKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		runs := 0
+		load := func(ctx context.Context) keystate.Outcome {
+			runs++
+			run := keystate.RunOf(ctx)
+			if run.MayYield(0) {
+				t.Error("a load may yield before it is detached")
+			}
+			g.InvalidateAll(0, func() {})
+			if run.MayYield(0) && runs < 10 {
+				return keystate.Outcome{Err: keystate.ErrYielded}
+			}
+			return keystate.Outcome{}
+		}
+		if _, err := g.Loads.Do(t.Context(), hash, key, load); err != nil || runs != 2 {
+			t.Errorf("Do has returned %v after %d loads, want 2", err, runs)
+		}
+
+		runs = 0
+		loadMany := func(ctx context.Context, _ []keystate.Key, finish func(int, keystate.Outcome)) {
+			finish(0, load(ctx))
+		}
+		results := g.caller().DoMany(t.Context(), []keystate.Key{{Hash: hash, Name: key}}, 1, loadMany)
+		if err := results[0].Err; err != nil || runs != 2 {
+			t.Errorf("DoMany has returned %v after %d loads, want 2", err, runs)
+		}
+	})
+}

@@ -132,6 +132,9 @@ func (r *Runner) LoadKey(ctx context.Context, since time.Time, hash uint64, key 
 			}
 			return keystate.Outcome{Answer: a}
 		}
+		if r.shouldYield(ctx, 0) {
+			return yielded()
+		}
 		a, err := r.askOrigin(ctx, hash, key)
 		out := r.outcome(a, err, p.Kind)
 		r.dropOutdated(ctx, 0, keystate.Key{Hash: hash, Name: key}, &out)
@@ -280,6 +283,18 @@ func (r *Runner) journalPatience(hash uint64) time.Duration {
 		return r.Store.Expiry.Times().LoadTimeout / 3
 	}
 	return 0
+}
+
+// shouldYield reports whether a load should end instead of queueing for a busy origin, because it
+// was detached during its search. After a fault, the searches wait for a takeover, and each journal
+// that arrives detaches them. Many loads of each key would then fill the queue at the same moment.
+// i is the key's index in the keystate.Run of ctx.
+func (r *Runner) shouldYield(ctx context.Context, i int) bool {
+	return !r.SelfValidating && keystate.RunOf(ctx).MayYield(i) && !r.Origin.HasSpareSlot()
+}
+
+func yielded() keystate.Outcome {
+	return keystate.Outcome{Answer: keystate.Answer{From: keystate.FromOrigin}, Err: keystate.ErrYielded}
 }
 
 // askOrigin loads a key from the origin, and passes it the stored value, if any, for revalidation.

@@ -149,22 +149,41 @@ func (r *Runner) keysOf(names []string) []keystate.Key {
 // findOrLoad returns the function that searches for a batch of keys, and loads those not found.
 func (r *Runner) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
 	return func(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
-		kinds, found := make([]lru.Kind, len(keys)), make([]bool, len(keys))
+		kinds, done := make([]lru.Kind, len(keys)), make([]bool, len(keys))
 		task.Each(len(keys), func(i int) {
 			p := plan(keys[i].Hash)
 			out, ok := r.findUnlessBackingOff(ctx, keys[i].Hash, keys[i].Name, p)
 			kinds[i] = p.Kind
-			found[i] = ok
+			done[i] = ok
 			if ok {
 				finish(i, out)
 			}
 		})
+		if r.shouldAllYield(ctx, done) {
+			for i := range keys {
+				if !done[i] {
+					finish(i, yielded())
+				}
+			}
+			return
+		}
 		add, flush := r.finishing(ctx, keys, finish)
-		r.askOriginForRest(ctx, keys, found, func(i int, a keystate.Answer, err error) {
+		r.askOriginForRest(ctx, keys, done, func(i int, a keystate.Answer, err error) {
 			add(i, r.outcome(a, err, kinds[i]))
 		})
 		flush()
 	}
+}
+
+// shouldAllYield is shouldYield for the keys of a batch with !done[i]. If one of them needs a call
+// of the origin, the others add nothing to its queue.
+func (r *Runner) shouldAllYield(ctx context.Context, done []bool) bool {
+	for i := range done {
+		if !done[i] && !r.shouldYield(ctx, i) {
+			return false
+		}
+	}
+	return true
 }
 
 // askOriginForRest loads each keys[i] with !done[i] in one batch, and passes the results to each.
