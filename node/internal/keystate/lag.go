@@ -118,11 +118,12 @@ func (t *Table) noteLagLocked(s *shard, hash uint64, version, newest uint64, pur
 // origin has caught up with all writes. Config.OriginLag must not be 0.
 func (t *Table) lagsUntilLocked(s *shard, hash uint64, key string, now time.Time) time.Time {
 	missed := ends{t.cfg.MissedUntil(now).Add(t.cfg.OriginLag)}
-	return first(now, missed, ends{t.lagsLocked(s, hash, key, now)})
+	announced := ends{t.Holds.lagsUntil(key, now)}
+	return first(now, missed, announced, ends{t.lagsLocked(s, hash, key, now)})
 }
 
 // lagsLocked returns when the next lag behind a write of key ends, or zero if none is pending.
-// Unlike lagsUntilLocked, it ignores writes that this member may have missed.
+// Unlike lagsUntilLocked, it ignores writes that this member has not received.
 func (t *Table) lagsLocked(s *shard, hash uint64, key string, now time.Time) time.Time {
 	end := first(now, s.lags.purges, s.lags.byKey[hash])
 	t.Prefixes.each(key, func(r prefixInvalidation) { end = first(now, ends{end}, r.lags) })

@@ -72,6 +72,35 @@ func TestALoadSoonAfterADroppedValueExpiresWithTheLag(t *testing.T) {
 	})
 }
 
+// Such a value is newer than the invalidation that is on its way, which therefore keeps it.
+func TestALoadUnderAHoldExpiresWithTheLag(t *testing.T) {
+	const lag = 2 * keystate.MaxHold
+	for _, c := range []struct {
+		name, prefix string
+		delay, ttl   time.Duration
+	}{
+		{"held", key, time.Millisecond, lag - time.Millisecond},
+		{"the hold has expired", key, keystate.MaxHold + time.Second, lag - keystate.MaxHold - time.Second},
+		{"the origin has caught up", key, lag, 0},
+		{"another prefix", "other", time.Millisecond, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				g := newLagging(t, lag)
+				g.Holds.Add("initiator", c.prefix, 1)
+				time.Sleep(c.delay)
+				g.Holds.Add("initiator", "unrelated", 2) // prunes the holds
+				a, err := g.Loads.Do(t.Context(), hash, key, func(context.Context) keystate.Outcome {
+					return keystate.Outcome{Answer: keystate.Answer{From: keystate.FromOrigin}}
+				})
+				if err != nil || a.TTL != c.ttl {
+					t.Errorf("the value has a TTL of %v (error: %v), want %v", a.TTL, err, c.ttl)
+				}
+			})
+		})
+	}
+}
+
 // A caller on another member may join a fetch that has waited for the load since the lag.
 func TestALoadThatOutlastsTheLagIsNotCurrentAfterIt(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

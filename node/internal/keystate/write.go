@@ -396,16 +396,20 @@ func (s *shard) resumeDue(also Wait) {
 //
 // So the initiating member first asks all members to pause the writes of these keys (a hold). Each
 // replies with a new version. The invalidation gets a higher version, and releases the holds.
+//
+// A value that is loaded under a hold may be newer than the invalidation, and then outlives it. So
+// the origin's lag (see lag.go) counts from the hold, which the write to the origin has preceded.
 
 // MaxHold is how long a hold lasts if its initiator dies. It exceeds the roughly two seconds for
 // which an unresponsive member can delay a live initiator.
 const MaxHold = 5 * time.Second
 
 type hold struct {
-	by     string
-	prefix string
-	id     uint64
-	until  time.Time
+	by        string
+	prefix    string
+	id        uint64
+	until     time.Time // when writes resume
+	lagsUntil time.Time // when the origin has caught up; may be later than until
 }
 
 // Holds has the holds of a Table. Its methods may be called concurrently.
@@ -421,7 +425,8 @@ type Holds struct {
 // member names the requester, or is "" for this member. Blocked writes report it in Write.HeldBy.
 func (h *Holds) Add(member, prefix string, id uint64) uint64 {
 	h.change(func(all []hold) []hold {
-		return append(all, hold{member, prefix, id, time.Now().Add(MaxHold)})
+		now := time.Now()
+		return append(all, hold{member, prefix, id, now.Add(MaxHold), now.Add(h.table.cfg.OriginLag)})
 	})
 	h.table.cfg.Recheck.Announce()
 	h.table.eachShard(func(*shard) {}) // barrier: waits for writes that did not see the hold
@@ -452,7 +457,8 @@ func (h *Holds) change(edit func([]hold) []hold) {
 	var current []hold
 	now := time.Now()
 	if all := h.all.Load(); all != nil {
-		current = slices.DeleteFunc(slices.Clone(*all), func(old hold) bool { return !now.Before(old.until) })
+		isOver := func(old hold) bool { return !now.Before(old.until) && !now.Before(old.lagsUntil) }
+		current = slices.DeleteFunc(slices.Clone(*all), isOver)
 	}
 	h.all.Store(new(edit(current)))
 }
@@ -467,4 +473,16 @@ func (h *Holds) covering(key string) *hold {
 		}
 	}
 	return nil
+}
+
+// lagsUntil returns when the next lag behind a hold of key ends, or zero if none is pending.
+func (h *Holds) lagsUntil(key string, now time.Time) (end time.Time) {
+	if all := h.all.Load(); all != nil {
+		for _, one := range *all {
+			if strings.HasPrefix(key, one.prefix) {
+				end = first(now, ends{end}, ends{one.lagsUntil})
+			}
+		}
+	}
+	return end
 }
