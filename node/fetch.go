@@ -136,6 +136,10 @@ type visit struct {
 	// Otherwise a key that is written continuously could never be fetched.
 	minVersion uint64
 
+	// lagEnd is the version at which the origin had caught up with a write, if the holder is to
+	// replace a value that it loaded earlier. Otherwise it is 0.
+	lagEnd uint64
+
 	request message.Get
 	reply   message.GetReply
 }
@@ -171,6 +175,8 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 				return awaitRing
 			}
 			v.allowNonOwner = true
+		case askForReload:
+			v.lagEnd = x.minVersion + uint64(g.cfg.OriginLag)
 		case askAgain:
 			if x.cutShort && ctx.Err() != nil {
 				return tryNextHolder
@@ -198,7 +204,7 @@ func (f *fetch) prepare(ctx context.Context, v *visit) {
 	}
 	f.asked = true
 	v.request = message.Get{
-		At: now, Waited: now.Sub(f.Since), NewerThan: g.outdatedVersion(ctx, f.Key),
+		At: now, Waited: now.Sub(f.Since), NewerThan: max(g.outdatedVersion(ctx, f.Key), v.lagEnd),
 		Nested: keystate.RunOf(ctx) != nil, Hint: keystate.HintOf(ctx),
 	}
 	v.request.WantsLease = g.leases.IsOffered(ctx)
@@ -249,6 +255,7 @@ func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *e
 		x.writeFailed = f.hasFailed(x.minVersion, holder)
 		x.missed = x.version < v.minVersion && g.node.clock.Since(v.minVersion) > g.node.tenure.Term()/4
 		x.late = f.isLate()
+		x.mayReload = x.toOwner && v.lagEnd == 0 && !g.keyState.Lags(f.Hash, f.Key)
 	}
 }
 
@@ -259,6 +266,7 @@ type step int
 const (
 	accept        step = iota // the reply ends the Get, even if it is an error of the origin
 	askAgain                  // send another request to the same member
+	askForReload              // the same, for a value that is loaded after the origin's lag
 	awaitRing                 // the member denies owning the key: wait for the rings to agree
 	tryNextHolder             // ask the next holder, or load the key here if none is left
 	loadUnstored              // the owner has no Loader: load the key here, without storing it
@@ -280,6 +288,7 @@ type exchange struct {
 	writeFailed bool   // the write never reached the owner, so the reply is correct
 	missed      bool   // two replies have lacked a write that is too old to be in transit
 	late        bool   // at most half the load timeout is left, which a local load needs
+	mayReload   bool   // the origin has caught up, and the owner has not been asked to reload
 }
 
 // nextStep decides what a fetch does after a reply: accept it, retry, wait, or fail over.
@@ -295,6 +304,10 @@ func nextStep(x *exchange) step {
 		return loadUnstored
 	case !x.outdated, x.writeFailed:
 		return accept
+	case x.version >= x.minVersion && x.mayReload && !x.late:
+		// The owner has a shorter OriginLag, or has missed the write. A load here would leave
+		// the members with different values, and for tags that means reloads on every Get.
+		return askForReload
 	case x.version == 0, x.version >= x.minVersion, x.missed, x.late:
 		return tryNextHolder // another request would not help
 	}

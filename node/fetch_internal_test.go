@@ -35,6 +35,7 @@ func TestFetchNextStepFollowsReply(t *testing.T) {
 		"there is no time to ask":      {exchange{outdated: true, version: 4, minVersion: 5, late: true}, tryNextHolder},
 		"the member tells no version":  {exchange{outdated: true, minVersion: 5}, tryNextHolder},
 		"it was loaded within the lag": {exchange{outdated: true, version: 6, minVersion: 5}, tryNextHolder},
+		"the lag is over":              {exchange{outdated: true, version: 6, minVersion: 5, mayReload: true}, askForReload},
 	} {
 		if got := nextStep(&test.exchange); got != test.want {
 			t.Errorf("%s: step %d, want %d", name, got, test.want)

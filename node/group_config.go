@@ -28,7 +28,7 @@ import (
 //   - TTL, Jitter, NegativeTTL, StaleFor and StaleIfError: the owner's at the time of the load or
 //     write. A write has the writer's TTL.
 //   - OriginLag, RefreshAhead and SoftTimeout: the owner's. A member with a longer OriginLag may
-//     reload the key.
+//     have the owner reload the key.
 //   - MaxKeyBytes and LoadTimeout: the stricter of the caller's and the owner's.
 //   - MaxValueBytes: the owner's, or for a write the writer's if that is lower.
 type GroupConfig struct {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -192,6 +193,33 @@ func TestGetFindsSetValueAfterOriginLag(t *testing.T) {
 			time.Sleep(time.Minute)
 		}
 	})
+}
+
+// During a deploy that raises OriginLag, the owner keeps a value that the others must refuse.
+func TestGetWithLongerOriginLagHasOwnerReloadOnce(t *testing.T) {
+	for _, replicas := range []int{1, 2} {
+		t.Run(strconv.Itoa(replicas)+" replicas", func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				const lag = time.Second
+				o, nodes := numbered(), s.start(3)
+				var groups []*node.Group
+				for i, lag := range []time.Duration{0, lag, lag} {
+					cfg := node.GroupConfig{Load: o.load, OriginLag: lag, Replicas: replicas}
+					groups = append(groups, newGroup(t, nodes[i], "users", cfg))
+				}
+				time.Sleep(10 * time.Second)
+				key := ownedInOrder(nodes, "users")
+				mustPurge(t, groups[0])
+				mustGet(t, groups[0], key, "1")
+				for range 10 {
+					time.Sleep(2 * lag)
+					for _, g := range slices.Backward(groups) {
+						mustGet(t, g, key, "2")
+					}
+				}
+			})
+		})
+	}
 }
 
 // For a while after a crash, a load that finds nothing also invalidates the key, because the failed
