@@ -28,6 +28,9 @@ const (
 	keysToNotice = 3
 	manyKeys     = 24
 
+	// queuedPerSlot is how many loads may wait for each one that runs: see GroupConfig.MaxLoads.
+	queuedPerSlot = 10
+
 	// mostProbes is how many values a member may load a second time after a failure.
 	mostProbes = 3
 )
@@ -128,7 +131,7 @@ func (s *simulation) loadAgain(random *rand.Rand, groups []*group, at []*member,
 			s.purge(random, g)
 			c := call{key: oneOf(random, g.keys...), at: oneOf(random, at...), patience: patience, also: also}
 			isMany := random.IntN(2) == 0
-			callers.Go(func() {
+			get := func() {
 				ctx, cancel := context.WithTimeout(s.t.Context(), patience)
 				defer cancel()
 				if isMany {
@@ -136,9 +139,22 @@ func (s *simulation) loadAgain(random *rand.Rand, groups []*group, at []*member,
 				} else {
 					_ = s.callGet(ctx, c)
 				}
-			})
+			}
+			if also != nil && g.mayBeFloodedBy(groups) {
+				callers.Wait()
+				get()
+			} else {
+				callers.Go(get)
+			}
 		}
 	}
+}
+
+// mayBeFloodedBy reports whether the Loaders of other groups can fill the group's load queue, by
+// getting each of its keys at once. Then a Get beside them may be shed, whatever origins work.
+func (g *group) mayBeFloodedBy(groups []*group) bool {
+	needsIt := func(other *group) bool { return other != g && other.needs == g }
+	return slices.ContainsFunc(groups, needsIt) && len(g.keys) > queuedPerSlot*least(g.variants, maxLoadsOf)
 }
 
 // wrongBesideBrokenOrigin says what is wrong with the answer on a member whose origin works.
