@@ -136,9 +136,9 @@ type visit struct {
 	// Otherwise a key that is written continuously could never be fetched.
 	minVersion uint64
 
-	// lagEnd is the version at which the origin had caught up with a write, if the holder is to
-	// replace a value that it loaded earlier. Otherwise it is 0.
-	lagEnd uint64
+	// lagged is the version of a value that the owner has loaded from a lagging origin, and is to
+	// reload. Otherwise it is 0. A higher version would let the reload replace a concurrent Set.
+	lagged uint64
 
 	request message.Get
 	reply   message.GetReply
@@ -153,6 +153,9 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 	for range maxRefetches {
 		f.prepare(ctx, &v)
 		borrowing := g.near.Borrow(holder, v.allowNonOwner, &v.request)
+		if v.lagged > 0 && v.request.IsForOwner() { // so that the reload's version is past the lag
+			v.request.Asked = g.node.clock.Now()
+		}
 		sent := g.instant()
 		f.send(ctx, holder, replica, &v)
 		f.absenceChecks.note(holder, &v.reply)
@@ -176,7 +179,8 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 			}
 			v.allowNonOwner = true
 		case askForReload:
-			v.lagEnd = x.minVersion + uint64(g.cfg.OriginLag)
+			v.lagged = x.version
+			g.node.clock.Observe(x.minVersion + uint64(g.cfg.OriginLag)) // it may run behind
 		case askAgain:
 			if x.cutShort && ctx.Err() != nil {
 				return tryNextHolder
@@ -204,7 +208,7 @@ func (f *fetch) prepare(ctx context.Context, v *visit) {
 	}
 	f.asked = true
 	v.request = message.Get{
-		At: now, Waited: now.Sub(f.Since), NewerThan: max(g.outdatedVersion(ctx, f.Key), v.lagEnd),
+		At: now, Waited: now.Sub(f.Since), NewerThan: max(g.outdatedVersion(ctx, f.Key), v.lagged),
 		Nested: keystate.RunOf(ctx) != nil, Hint: keystate.HintOf(ctx),
 	}
 	v.request.WantsLease = g.leases.IsOffered(ctx)
@@ -255,7 +259,7 @@ func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *e
 		x.writeFailed = f.hasFailed(x.minVersion, holder)
 		x.missed = x.version < v.minVersion && g.node.clock.Since(v.minVersion) > g.node.tenure.Term()/4
 		x.late = f.isLate()
-		x.mayReload = x.toOwner && v.lagEnd == 0 && !g.keyState.Lags(f.Hash, f.Key)
+		x.mayReload = !v.allowNonOwner && v.lagged == 0 && !g.keyState.Lags(f.Hash, f.Key)
 	}
 }
 
@@ -304,7 +308,7 @@ func nextStep(x *exchange) step {
 		return loadUnstored
 	case !x.outdated, x.writeFailed:
 		return accept
-	case x.version >= x.minVersion && x.mayReload && !x.late:
+	case x.version > x.minVersion && x.mayReload && !x.late:
 		// The owner has a shorter OriginLag, or has missed the write. A load here would leave
 		// the members with different values, and for tags that means reloads on every Get.
 		return askForReload

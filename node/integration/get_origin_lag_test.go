@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
-	"slices"
 	"strconv"
 	"sync"
 	"sync/atomic"
@@ -195,31 +194,68 @@ func TestGetFindsSetValueAfterOriginLag(t *testing.T) {
 	})
 }
 
-// During a deploy that raises OriginLag, the owner keeps a value that the others must refuse.
+// raiseOriginLag returns the groups of three nodes in a deploy that raises OriginLag, and a key.
+// Its owner, the first node, has loaded it within the others' lag, which has just ended.
+func raiseOriginLag(t *testing.T, nodes []*node.Node, replicas int) (groups []*node.Group, key string) {
+	t.Helper()
+	const lag = time.Second
+	o := numbered()
+	for i, lag := range []time.Duration{0, lag, lag} {
+		groups = append(groups, newGroup(t, nodes[i], "users", node.GroupConfig{Load: o.load, OriginLag: lag, Replicas: replicas}))
+	}
+	time.Sleep(10 * time.Second)
+	key = ownedInOrder(nodes, "users")
+	mustPurge(t, groups[2])
+	mustGet(t, groups[0], key, "1")
+	time.Sleep(lag + 10*time.Millisecond)
+	return groups, key
+}
+
+func lastClockAhead(i int, cfg *node.Config) {
+	if i == 2 {
+		machineOf(cfg).ClockError = 5 * time.Second
+	}
+}
+
 func TestGetWithLongerOriginLagHasOwnerReloadOnce(t *testing.T) {
-	for _, replicas := range []int{1, 2} {
-		t.Run(strconv.Itoa(replicas)+" replicas", func(t *testing.T) {
+	usual := func(int, *node.Config) {}
+	for name, c := range map[string]struct {
+		replicas  int
+		configure func(int, *node.Config)
+	}{
+		"no replicas": {1, usual},
+		"replicas":    {2, usual},
+		"clock skew":  {2, lastClockAhead},
+		"no leases":   {2, broadcasting},
+	} {
+		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
-				const lag = time.Second
-				o, nodes := numbered(), s.start(3)
-				var groups []*node.Group
-				for i, lag := range []time.Duration{0, lag, lag} {
-					cfg := node.GroupConfig{Load: o.load, OriginLag: lag, Replicas: replicas}
-					groups = append(groups, newGroup(t, nodes[i], "users", cfg))
-				}
-				time.Sleep(10 * time.Second)
-				key := ownedInOrder(nodes, "users")
-				mustPurge(t, groups[0])
-				mustGet(t, groups[0], key, "1")
+				groups, key := raiseOriginLag(t, s.start(3, c.configure), c.replicas)
 				for range 10 {
-					time.Sleep(2 * lag)
-					for _, g := range slices.Backward(groups) {
-						mustGet(t, g, key, "2")
+					for _, i := range []int{1, 2, 0} {
+						mustGet(t, groups[i], key, "2")
 					}
+					time.Sleep(2 * time.Second)
 				}
 			})
 		})
 	}
+}
+
+// The owner's clock is behind, so the Set has a version within the lag.
+func TestReloadForLongerOriginLagKeepsConcurrentSet(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		const delay = 10 * time.Millisecond
+		nodes := s.start(3, lastClockAhead)
+		groups, key := raiseOriginLag(t, nodes, 1)
+		s.delayRequestsTo(nodes[0], delay)
+		var reader sync.WaitGroup
+		reader.Go(func() { wantGet(t, groups[2], key, "set") })
+		time.Sleep(delay + delay/2) // the request for a reload is in transit
+		mustSet(t, groups[0], key, "set")
+		reader.Wait()
+		mustGet(t, groups[0], key, "set")
+	})
 }
 
 // For a while after a crash, a load that finds nothing also invalidates the key, because the failed
