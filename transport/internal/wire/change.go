@@ -27,20 +27,26 @@ type Change struct {
 	Repeated bool
 }
 
-// expiryOfSet returns the Change.Expires of a Set, or 0 if r is none or has none.
-func expiryOfSet(r *Request) uint64 {
-	if r.Op != Set || r.Change == nil {
-		return 0
-	}
-	return r.Change.Expires
+// setChange has the fields of a Change that a member's Set carries.
+type setChange struct {
+	expires uint64
+	ring    uint64 // Change.CAS
 }
 
-// changeOfSet returns the Change of a member's Set, which is nil if expires is 0.
-func changeOfSet(expires uint64) *Change {
-	if expires == 0 {
+// setChangeOf returns the zero value if r is no Set, or has no Change.
+func setChangeOf(r *Request) setChange {
+	if r.Op != Set || r.Change == nil {
+		return setChange{}
+	}
+	return setChange{expires: r.Change.Expires, ring: r.Change.CAS}
+}
+
+// toChange returns nil for the zero value.
+func (c setChange) toChange() *Change {
+	if c == (setChange{}) {
 		return nil
 	}
-	return &Change{Expires: expires}
+	return &Change{Expires: c.expires, CAS: c.ring}
 }
 
 // The fields of the message Update.

@@ -196,6 +196,8 @@
 //   - "Cache-Control: gocache-expires=N" is a reading of the receiver's clock, 30 s after the
 //     sender last checked the value. The receiver answers "conflict" if it cannot rule out a write
 //     since that check. Members without transit checks neither send nor read it.
+//   - "Cache-Control: gocache-ring=N" is the fingerprint of the ring by which the sender gives up
+//     the entry. A receiver with another ring passes the entry on to the key's other holders.
 //   - "Gocache-Ttl: stale" says that only the life tells how long the value lives.
 //
 // # Fields of reads and orders

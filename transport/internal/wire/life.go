@@ -24,6 +24,7 @@ const (
 	lifeDirective    = "gocache-life="
 	staleDirective   = "gocache-stale"
 	expiresDirective = "gocache-expires="
+	ringDirective    = "gocache-ring="
 )
 
 // frameOp returns the number of a request's operation in a frame.
@@ -56,8 +57,12 @@ func SetLife(h http.Header, r *Request) {
 	if validLife(r.Life) != "" {
 		h.Add("Cache-Control", lifeDirective+hex.EncodeToString([]byte(r.Life)))
 	}
-	if expires := expiryOfSet(r); expires != 0 {
-		h.Add("Cache-Control", expiresDirective+strconv.FormatUint(expires, 10))
+	change := setChangeOf(r)
+	if change.expires != 0 {
+		h.Add("Cache-Control", expiresDirective+strconv.FormatUint(change.expires, 10))
+	}
+	if change.ring != 0 {
+		h.Add("Cache-Control", ringDirective+strconv.FormatUint(change.ring, 10))
 	}
 	if r.Stale {
 		h.Set(HeaderTTL, staleTTL)
@@ -73,17 +78,34 @@ func ParseSet(h http.Header, r *Request) (err error) {
 			if text, found := strings.CutPrefix(directive, lifeDirective); found {
 				r.Life = decodeLife(text)
 			}
-			if text, found := strings.CutPrefix(directive, expiresDirective); found {
-				expires, err := strconv.ParseUint(text, 10, 64)
-				if err != nil {
-					return fmt.Errorf("gocache-expires must be an unsigned integer, got %q", text)
-				}
-				r.Change = changeOfSet(expires)
-			}
 		}
+		var change setChange
+		if change.expires, err = parseNumber(h, expiresDirective); err != nil {
+			return err
+		}
+		if change.ring, err = parseNumber(h, ringDirective); err != nil {
+			return err
+		}
+		r.Change = change.toChange()
 	}
 	if !r.Stale {
 		r.TTL, err = ParseTTL(h)
 	}
 	return err
+}
+
+// parseNumber returns the number in the directive that begins with prefix, or 0 if there is none.
+func parseNumber(h http.Header, prefix string) (uint64, error) {
+	for directive := range directives(h) {
+		text, found := strings.CutPrefix(directive, prefix)
+		if !found {
+			continue
+		}
+		n, err := strconv.ParseUint(text, 10, 64)
+		if err != nil {
+			return 0, fmt.Errorf("%s must be an unsigned integer, got %q", strings.TrimSuffix(prefix, "="), text)
+		}
+		return n, nil
+	}
+	return 0, nil
 }

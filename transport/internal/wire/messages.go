@@ -38,6 +38,7 @@ const (
 	requestWaited     = 22<<3 | protofield.Varint
 	requestHint       = 23<<3 | protofield.Varint
 	requestExpires    = 24<<3 | protofield.Fixed64
+	requestRing       = 25<<3 | protofield.Fixed64
 )
 
 var errLateValue = errors.New("malformed binary protocol message: the payload is not the last field, or the fields before it are too long")
@@ -89,7 +90,9 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 		if r.Life != "" {
 			b = appendLife(b, requestLife, r.Life)
 		}
-		b = protofield.AppendWideFixed(b, requestExpires, expiryOfSet(r))
+		change := setChangeOf(r)
+		b = protofield.AppendWideFixed(b, requestExpires, change.expires)
+		b = protofield.AppendWideFixed(b, requestRing, change.ring)
 		if r.Part != nil {
 			b = protofield.AppendWideVarint(b, requestPartFrom, protowire.EncodeZigZag(r.Part.From))
 			b = protofield.AppendWideVarint(b, requestPartBytes, uint64(r.Part.Bytes))
@@ -121,7 +124,7 @@ type RequestFrame struct {
 	touched    uint32
 	Sender     uint64
 	Wants      uint64
-	expires    uint64
+	change     setChange
 	waited     time.Duration
 	nested     bool
 	hint       uint8
@@ -182,7 +185,9 @@ func (in *RequestFrame) set(f *protofield.Field) {
 	case requestWants:
 		in.Wants = f.Number
 	case requestExpires:
-		in.expires = f.Number
+		in.change.expires = f.Number
+	case requestRing:
+		in.change.ring = f.Number
 	case requestNested:
 		in.nested = f.Number != 0
 	case requestWaited:
@@ -230,7 +235,7 @@ func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
 		r.TTL, r.CachedOnly = in.ttl, in.cachedOnly && in.Peer
 		if in.Peer {
 			r.Life, r.Stale = string(validLife(in.life)), in.stale
-			r.Change = changeOfSet(in.expires)
+			r.Change = in.change.toChange()
 		}
 	case Order:
 		if in.Peer {

@@ -65,7 +65,7 @@ type Request struct {
 	Life string
 
 	// Change is what an Update or an Order does. If nil, it reads the key. A member's Set may have
-	// one with only Expires, which earlier releases ignore.
+	// one with only Expires and CAS, which earlier releases ignore.
 	Change *Change
 
 	// Once keeps a Client from sending the request again if its connection ends. If the request
