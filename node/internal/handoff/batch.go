@@ -28,6 +28,7 @@ type offer struct {
 	held
 	checked   time.Time // when isCurrent was set; zero before that
 	isCurrent bool      // the entry is still in the store, and has missed no write
+	ring      uint64    // see message.Handoff.Ring
 	result    sendResult
 	placement // only if the node leaves
 }
@@ -111,6 +112,18 @@ func (rb *Rebalancer) check(ctx context.Context, o *offer, now time.Time) {
 	o.checked = now
 }
 
+// noteRing must be called with the view by which the receivers of an offer are chosen. Static lists
+// may never agree, so their rings are not compared.
+func (rb *Rebalancer) noteRing(o *offer, v *peers.View) {
+	o.ring = 0
+	if v.Static || v.MostReplicas(rb.Store.Replicas) == 1 {
+		return
+	}
+	if !v.Holds(rb.Store.Space.Hash(o.key), rb.Store.Replicas) {
+		o.ring = v.Ring.Fingerprint()
+	}
+}
+
 // routes says which offers go to which members.
 type routes []route
 
@@ -185,7 +198,7 @@ func (rb *Rebalancer) resendUnproven(ctx context.Context, p *peers.Peer, offers 
 		now := time.Now()
 		for i, result := range results {
 			if result == unproven {
-				o := &offer{held: offers[i].held}
+				o := &offer{held: offers[i].held, ring: offers[i].ring}
 				rb.check(ctx, o, now)
 				indices = append(indices, i)
 				again = append(again, o)
@@ -206,11 +219,12 @@ type sent struct {
 	to *peers.Peer
 }
 
-// deliver sends each entry of a batch to some holders of its key, and sets its result to the worst
-// of theirs. If that is postponed, some have a hint, and get the entry later.
-func (m *Manager) deliver(ctx context.Context, rb *Rebalancer, b *batch, holdersOf func(hash uint64) []*peers.Peer) {
+// deliver sends each entry of a batch to some holders of its key in v, and sets its result to the
+// worst of theirs. If that is postponed, some have a hint, and get the entry later.
+func (m *Manager) deliver(ctx context.Context, rb *Rebalancer, b *batch, v *peers.View, holdersOf func(hash uint64) []*peers.Peer) {
 	for i := range b.offers {
 		o := &b.offers[i]
+		rb.noteRing(o, v)
 		for _, p := range holdersOf(rb.Store.Space.Hash(o.key)) {
 			b.routes.add(p, o)
 		}

@@ -18,7 +18,10 @@ func unpack(r *transport.Request) (sets []transport.Request) {
 		return nil
 	}
 	handoff.ServeBatch(context.Background(), message.Payload(r), time.Second, func(_ context.Context, m *message.Handoff) transport.Code {
-		sets = append(sets, transport.Request{Op: transport.Set, Key: m.Key, Value: m.Data, Version: m.Version, TTL: m.TTL, Life: m.Life})
+		sets = append(sets, transport.Request{
+			Op: transport.Set, Key: m.Key, Value: m.Data, Version: m.Version, TTL: m.TTL, Life: m.Life,
+			Change: &transport.Change{CAS: m.Ring},
+		})
 		return transport.OK
 	})
 	return sets

@@ -159,7 +159,7 @@ func (d *distribution) send(ctx context.Context, all ...*batch) {
 func (d *distribution) deliver(ctx context.Context, b *batch) {
 	defer b.release()
 	rb := d.rebalancer
-	d.manager.deliver(ctx, rb, b, d.receivers)
+	d.manager.deliver(ctx, rb, b, rb.Store.Members.View(), d.receivers)
 	d.manager.count(rb, b)
 	for i := range b.offers {
 		if o := &b.offers[i]; o.result != postponed {

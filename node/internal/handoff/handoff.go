@@ -12,6 +12,9 @@
 // Each request says when its entries were last checked, so that a late one cannot undo a write: see
 // keystate.Transit. Entries that a member refuses for that reason are checked and sent again.
 //
+// A sender that gives up an entry cannot serve the holders of a ring that it has yet to see. So it
+// names its ring, and a receiver with another one passes the entry on to the other holders.
+//
 // A holder is sent all its entries if it has closed its group, has restarted on a static list, or
 // may have lost its snapshot. A member is complete while it has nothing to send.
 package handoff

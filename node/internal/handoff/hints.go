@@ -204,7 +204,7 @@ func (m *Manager) replayTo(ctx context.Context, pace *rate.Limiter, rb *Rebalanc
 		before := len(sent)
 		if !rb.hasMovedFrom(v) {
 			waitFor(ctx, pace, b.cost())
-			sent = rb.replay(ctx, p, b, sent)
+			sent = rb.replay(ctx, v, p, b, sent)
 		}
 		for _, h := range sent[before:] {
 			delete(missed.keys, h.key)
@@ -241,9 +241,12 @@ func (rb *Rebalancer) hinted(ctx context.Context, v *peers.View, p *peers.Peer, 
 }
 
 // replay sends a batch to a member, and appends the entries that need no further attempt to sent.
-func (rb *Rebalancer) replay(ctx context.Context, p *peers.Peer, b *batch, sent []held) []held {
+func (rb *Rebalancer) replay(ctx context.Context, v *peers.View, p *peers.Peer, b *batch, sent []held) []held {
 	ctx, cancel := context.WithTimeout(ctx, replayTimeout)
 	defer cancel()
+	for i := range b.offers {
+		rb.noteRing(&b.offers[i], v)
+	}
 	b.routeTo(p)
 	for s, result := range rb.sendRoutes(ctx, b.routes) {
 		if rb.reviewDeclined(result) != postponed {

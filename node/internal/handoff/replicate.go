@@ -203,7 +203,8 @@ func (m *Manager) Replicate(ctx context.Context, rb *Rebalancer, hash uint64, ke
 
 // sendFresh sends an entry that was just read from the store, which counts as its check.
 func (rb *Rebalancer) sendFresh(ctx context.Context, p *peers.Peer, h held) sendResult {
-	results := []sendResult{rb.send(ctx, p, &h, h.read)}
-	rb.resendUnproven(ctx, p, []*offer{{held: h}}, results)
+	o := &offer{held: h, checked: h.read}
+	results := []sendResult{rb.send(ctx, p, o)}
+	rb.resendUnproven(ctx, p, []*offer{o}, results)
 	return results[0]
 }

@@ -62,21 +62,21 @@ func (rb *Rebalancer) sendSingle(ctx context.Context, p *peers.Peer, o offer) se
 	if !o.isCurrent {
 		return postponed
 	}
-	return rb.send(ctx, p, &o.held, o.checked)
+	return rb.send(ctx, p, &o)
 }
 
 // send sends an entry to a peer, in a request of its own.
-func (rb *Rebalancer) send(ctx context.Context, p *peers.Peer, h *held, checked time.Time) sendResult {
-	r, result := rb.handoffOf(p, h)
+func (rb *Rebalancer) send(ctx context.Context, p *peers.Peer, o *offer) sendResult {
+	r, result := rb.handoffOf(p, o)
 	if result != taken {
 		return result
 	}
-	r.Expires = rb.Clocks.ExpiryAt(p, checked)
+	r.Expires = rb.Clocks.ExpiryAt(p, o.checked)
 	code, err := r.Send(ctx, p, rb.Store.Name)
 	if err != nil {
 		return postponed
 	}
-	return rb.resultOf(ctx, p, h, code)
+	return rb.resultOf(ctx, p, &o.held, code)
 }
 
 // sendBatch sends offers in one request, and sets their results. It returns false if the peer does
@@ -92,7 +92,7 @@ func (rb *Rebalancer) sendBatch(ctx context.Context, p *peers.Peer, offers []*of
 			continue
 		}
 		var r message.Handoff
-		r, results[i] = rb.handoffOf(p, &o.held)
+		r, results[i] = rb.handoffOf(p, o)
 		if results[i] == taken {
 			request.add(&r, i)
 			if o.checked.Before(firstCheck) {
@@ -124,16 +124,16 @@ func (rb *Rebalancer) sendBatch(ctx context.Context, p *peers.Peer, offers []*of
 
 // handoffOf returns the request that gives an entry to a peer, with the result taken. Any other
 // result says why none is sent.
-func (rb *Rebalancer) handoffOf(p *peers.Peer, h *held) (message.Handoff, sendResult) {
-	life, lives := rb.lifeOf(h)
-	if !lives || rb.Store.KeyState.Prefixes.HasInvalidated(h.key, h.entry.Version) { // a peer that joined later would not know
+func (rb *Rebalancer) handoffOf(p *peers.Peer, o *offer) (message.Handoff, sendResult) {
+	life, lives := rb.lifeOf(&o.held)
+	if !lives || rb.Store.KeyState.Prefixes.HasInvalidated(o.key, o.entry.Version) { // a peer that joined later would not know
 		return message.Handoff{}, needless
 	}
 	if !rb.Store.Tenure.MayGiveTo(tenure.ID(p.ID)) {
 		return message.Handoff{}, postponed
 	}
-	entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: rb.Store.Expiry.Send(life)}
-	return message.Handoff{Key: h.key, Entry: entry}, taken
+	entry := message.Entry{Data: o.entry.Value, Version: o.entry.Version, Sent: rb.Store.Expiry.Send(life)}
+	return message.Handoff{Key: o.key, Entry: entry, Ring: o.ring}, taken
 }
 
 // resultOf acts on the code with which a peer has answered the handoff of an entry.
@@ -201,6 +201,7 @@ func (e *encoder) add(r *message.Handoff, index int) {
 	e.entry.Life = append(e.entry.Life[:0], r.Life...)
 	e.entry.Value, e.entry.Version, e.entry.TtlNs = r.Data, r.Version, int64(r.TTL)
 	e.entry.Flags, e.entry.Touched = r.Flags, r.Touched
+	e.entry.Ring = r.Ring
 	e.data, _ = proto.MarshalOptions{}.MarshalAppend(e.data, &e.one) // cannot fail: a Batch has no strings
 	e.indices = append(e.indices, index)
 }
@@ -234,7 +235,8 @@ func ServeBatch(ctx context.Context, payload []byte, term time.Duration, serve f
 		if waited := time.Since(arrived); waited >= time.Millisecond {
 			sent = sent.Aged(waited)
 		}
-		m = message.Handoff{Key: string(e.Key), Entry: message.Entry{Data: e.Value, Version: e.Version, Sent: sent}, InBatch: true}
+		entry := message.Entry{Data: e.Value, Version: e.Version, Sent: sent}
+		m = message.Handoff{Key: string(e.Key), Entry: entry, Ring: e.Ring, InBatch: true}
 		codes[i] = byte(serve(ctx, &m))
 	}
 	return transport.Response{Value: codes}

@@ -160,6 +160,7 @@ func (t *transfer) sendToSuccessors(ctx context.Context, v *peers.View, b *batch
 	for i := range b.offers {
 		o := &b.offers[i]
 		o.placement = placement{}
+		rb.noteRing(o, v)
 		if o.result == postponed {
 			o.checked = time.Time{}
 			rb.check(ctx, o, now)

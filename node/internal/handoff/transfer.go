@@ -198,7 +198,7 @@ func (t *transfer) send(ctx context.Context, b *batch) {
 	if t.isLeaving() {
 		t.departure.place(ctx, t, b)
 	} else {
-		t.manager.deliver(ctx, t.rebalancer, b, t.receivers)
+		t.manager.deliver(ctx, t.rebalancer, b, t.change.To, t.receivers)
 	}
 	for i := range b.offers {
 		o := &b.offers[i]

@@ -1,12 +1,14 @@
 package handoff_test
 
 import (
+	"fmt"
 	"testing"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/peerstest"
 	"github.com/p2pcache/p2pcache/transport"
@@ -80,6 +82,55 @@ func TestTheFirstHolderSendsToANewReplicaAndKeepsTheEntry(t *testing.T) {
 			t.Errorf("held: %v, %v, %v; want the first two", m.holds(first), m.holds(second), m.holds(other))
 		}
 	})
+}
+
+func TestSenderNamesItsRingIfItGivesUpTheEntry(t *testing.T) {
+	join := func(m *member) { m.sees("abc") }
+	for name, c := range map[string]struct {
+		order     string // of the key's holders among a, b and c
+		change    func(m *member)
+		namesRing bool
+	}{
+		"it stays a holder": {order: "ca", change: join},
+		"it is displaced":   {order: "cb", change: join, namesRing: true},
+		"it sends a hint": {order: "cb", namesRing: true, change: func(m *member) {
+			m.peers['c'].Answers(refusal, 0)
+			m.sees("abc")
+			m.peers['c'].Requests()
+			m.peers['c'].Answers(transport.Response{}, 0)
+			pass(2 * time.Second)
+		}},
+		"it leaves": {order: "abc", namesRing: true, change: func(m *member) {
+			m.sees("abc")
+			if err := m.leaves(time.Minute); err != nil {
+				m.t.Error(err)
+			}
+		}},
+	} {
+		for _, count := range []int{1, 3} { // alone, and in a batch
+			t.Run(fmt.Sprintf("%s, %d keys", name, count), func(t *testing.T) {
+				asMember(t, func(t *testing.T, m *member) {
+					m.rebalancer.Store.Replicas, m.rebalancer.Store.HasOrigin = 2, false
+					m.sees("ab")
+					m.loads(peerstest.KeysOf("abc", c.order, count)...)
+					c.change(m)
+					var want uint64
+					if c.namesRing {
+						want = m.set.View().Ring.Fingerprint()
+					}
+					got := m.peers['c'].Requests()
+					if len(got) != count {
+						t.Fatalf("%d entries have arrived, want %d", len(got), count)
+					}
+					for _, r := range got {
+						if ring := message.ReadHandoff(&r.Request).Ring; ring != want {
+							t.Errorf("%q names the ring %x, want %x", r.Key, ring, want)
+						}
+					}
+				})
+			})
+		}
+	}
 }
 
 func TestHandoffWithoutOriginSendsEveryLostKey(t *testing.T) {

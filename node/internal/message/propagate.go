@@ -179,18 +179,30 @@ type Handoff struct {
 	Entry
 	Check
 
+	// Ring is the fingerprint of the ring by which the sender has chosen the receivers. It is 0 if
+	// the sender stays a holder, because it then serves the holders of later rings itself.
+	Ring uint64
+
 	InBatch bool // only a Handoff that is not can be a forwarded StoreKey
 }
 
 // ReadHandoff returns the Handoff in a request.
 func ReadHandoff(r *transport.Request) Handoff {
-	return Handoff{Key: r.Key, Entry: readEntry(r), Check: ReadCheck(r)}
+	m := Handoff{Key: r.Key, Entry: readEntry(r), Check: ReadCheck(r)}
+	if r.Change != nil {
+		m.Ring = r.Change.CAS
+	}
+	return m
 }
 
 // Send sends the Handoff through peers.Peer.Offer, and returns the code of the reply.
 func (m *Handoff) Send(ctx context.Context, to *peers.Peer, group string) (transport.Code, error) {
 	store := Propagation{Action: StoreKey, Key: m.Key, Entry: m.Entry, Check: m.Check}
-	resp, err := to.Offer(ctx, store.request(group))
+	r := store.request(group)
+	if m.Ring != 0 {
+		r.Change = &transport.Change{Expires: m.Expires, CAS: m.Ring}
+	}
+	resp, err := to.Offer(ctx, r)
 	return resp.Code, err
 }
 

@@ -99,8 +99,9 @@ func (f *Fanout) ServeHandoff(ctx context.Context, m *message.Handoff) message.A
 	}
 	before := f.Store.KeyState.State(hash, m.Key)
 	err := f.store(ctx, hash, m.Key, func() error { return f.Store.Put(hash, m.Key, &entry, transit) })
-	if before.IsAfter(m.Version) && f.Store.KeyState.State(hash, m.Key) != before {
-		f.replicateLateValue(hash, m.Key)
+	isLate := before.IsAfter(m.Version) && f.Store.KeyState.State(hash, m.Key) != before
+	if now := f.view(); err == nil && mayLackValue(now, m, isLate) {
+		f.passOn(now, hash, m.Key)
 	}
 	return message.Ack{Version: m.Version, Err: err}
 }
@@ -115,12 +116,21 @@ func (f *Fanout) getsWritesSince(hash uint64, checked time.Time) bool {
 	return f.view().Holds(hash, f.Entries.Replicas) && f.RingChanged.Time().Before(checked)
 }
 
-// replicateLateValue queues a hinted handoff to the other holders, for a value whose write this
-// member knew only from a journal. An unreached member may have accepted that write while isolated.
-// That member hands the value off only to the holders that it has reached again, and then drops it.
-func (f *Fanout) replicateLateValue(hash uint64, key string) {
-	v := f.view()
-	if len(v.Unreached) == 0 || !v.Holds(hash, f.Entries.Replicas) {
+// mayLackValue reports whether the other holders in v may never get the value of a handoff from its
+// sender. isLate says that this member knew the value's write only from a journal.
+//
+// A sender with another ring has chosen other receivers. An unreached member may have accepted a
+// write while isolated, and hands the value off only to the holders that it has reached again.
+func mayLackValue(v *peers.View, m *message.Handoff, isLate bool) bool {
+	if m.Ring != 0 && m.Ring != v.Ring.Fingerprint() {
+		return true
+	}
+	return isLate && len(v.Unreached) > 0
+}
+
+// passOn queues a hinted handoff to the other holders of a key, if this member is one of them.
+func (f *Fanout) passOn(v *peers.View, hash uint64, key string) {
+	if !v.Holds(hash, f.Entries.Replicas) {
 		return
 	}
 	for _, p := range peers.WithoutSelf(v.Holders(hash, f.Entries.Replicas)) {

@@ -117,3 +117,28 @@ func TestHandoffFromUnreachedMemberReachesAllHolders(t *testing.T) {
 		})
 	}
 }
+
+func TestHandoffByAnotherRingReachesAllHolders(t *testing.T) {
+	for name, c := range map[string]struct {
+		ring func(own uint64) uint64
+		want string
+	}{
+		"another ring":              {ring: func(own uint64) uint64 { return own + 1 }, want: "b:set c:set"},
+		"the same ring":             {ring: func(own uint64) uint64 { return own }},
+		"the sender stays a holder": {ring: func(uint64) uint64 { return 0 }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			asMember(t, 3, func(t *testing.T, m *member) {
+				m.Handoff.Add(m.Rebalancer)
+				m.Handoff.Start(handoff.Config{Context: t.Context(), Tasks: m.Tasks, Tenure: m.Tenure})
+				w := m.set(peerstest.KeyOf(everyone, "bac"))
+				ring := c.ring(m.Peers.View().Ring.Fingerprint())
+				if ack := m.ServeHandoff(t.Context(), &message.Handoff{Key: w.Key, Entry: w.Entry, Ring: ring}); ack.Err != nil {
+					t.Fatal(ack.Err)
+				}
+				pass(settled)
+				m.hasSent(c.want)
+			})
+		})
+	}
+}

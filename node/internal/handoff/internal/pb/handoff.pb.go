@@ -77,6 +77,7 @@ type Entry struct {
 	Flags         uint32                 `protobuf:"varint,5,opt,name=flags,proto3" json:"flags,omitempty"`
 	Touched       uint32                 `protobuf:"varint,6,opt,name=touched,proto3" json:"touched,omitempty"`
 	Life          []byte                 `protobuf:"bytes,7,opt,name=life,proto3" json:"life,omitempty"`
+	Ring          uint64                 `protobuf:"fixed64,8,opt,name=ring,proto3" json:"ring,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -160,13 +161,20 @@ func (x *Entry) GetLife() []byte {
 	return nil
 }
 
+func (x *Entry) GetRing() uint64 {
+	if x != nil {
+		return x.Ring
+	}
+	return 0
+}
+
 var File_handoff_proto protoreflect.FileDescriptor
 
 const file_handoff_proto_rawDesc = "" +
 	"\n" +
 	"\rhandoff.proto\x12\x10p2pcache.handoff\":\n" +
 	"\x05Batch\x121\n" +
-	"\aentries\x18\x01 \x03(\v2\x17.p2pcache.handoff.EntryR\aentries\"\xa4\x01\n" +
+	"\aentries\x18\x01 \x03(\v2\x17.p2pcache.handoff.EntryR\aentries\"\xb8\x01\n" +
 	"\x05Entry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x18\n" +
@@ -174,7 +182,8 @@ const file_handoff_proto_rawDesc = "" +
 	"\x06ttl_ns\x18\x04 \x01(\x03R\x05ttlNs\x12\x14\n" +
 	"\x05flags\x18\x05 \x01(\rR\x05flags\x12\x18\n" +
 	"\atouched\x18\x06 \x01(\rR\atouched\x12\x12\n" +
-	"\x04life\x18\a \x01(\fR\x04lifeB@Z>github.com/p2pcache/p2pcache/node/internal/handoff/internal/pbb\x06proto3"
+	"\x04life\x18\a \x01(\fR\x04life\x12\x12\n" +
+	"\x04ring\x18\b \x01(\x06R\x04ringB@Z>github.com/p2pcache/p2pcache/node/internal/handoff/internal/pbb\x06proto3"
 
 var (
 	file_handoff_proto_rawDescOnce sync.Once
