@@ -120,7 +120,7 @@ func (rb *Rebalancer) noteRing(o *offer, v *peers.View) {
 		return
 	}
 	if !v.Holds(rb.Store.Space.Hash(o.key), rb.Store.Replicas) {
-		o.ring = v.Ring.Fingerprint()
+		o.ring = v.ClusterRing().Fingerprint()
 	}
 }
 

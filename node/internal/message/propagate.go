@@ -179,8 +179,8 @@ type Handoff struct {
 	Entry
 	Check
 
-	// Ring is the fingerprint of the ring by which the sender has chosen the receivers. It is 0 if
-	// the sender stays a holder, because it then serves the holders of later rings itself.
+	// Ring is the fingerprint of the peers.View.ClusterRing by which the sender has chosen the
+	// receivers. It is 0 if the sender stays a holder, and so serves the holders of later rings.
 	Ring uint64
 
 	InBatch bool // only a Handoff that is not can be a forwarded StoreKey

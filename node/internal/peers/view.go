@@ -82,6 +82,10 @@ func (v *View) HasSameOwners(other *View) bool {
 	return v.Ring == other.Ring && v.changes == other.changes
 }
 
+// ClusterRing returns the ring of all members, with or without the group. Members agree on it
+// sooner than on v.Ring, because gossip does not show who lacks a group.
+func (v *View) ClusterRing() *hashring.Ring { return cmp.Or(v.whole, v).Ring }
+
 // Lacks reports whether a peer is known not to have the group whose view this is.
 func (v *View) Lacks(p *Peer) bool { return v.lacking[p.state] }
 

@@ -99,9 +99,8 @@ func (f *Fanout) ServeHandoff(ctx context.Context, m *message.Handoff) message.A
 	}
 	before := f.Store.KeyState.State(hash, m.Key)
 	err := f.store(ctx, hash, m.Key, func() error { return f.Store.Put(hash, m.Key, &entry, transit) })
-	isLate := before.IsAfter(m.Version) && f.Store.KeyState.State(hash, m.Key) != before
-	if now := f.view(); err == nil && mayLackValue(now, m, isLate) {
-		f.passOn(now, hash, m.Key)
+	if err == nil && f.othersMayLack(hash, m, before) {
+		f.passOn(hash, m.Key)
 	}
 	return message.Ack{Version: m.Version, Err: err}
 }
@@ -116,20 +115,24 @@ func (f *Fanout) getsWritesSince(hash uint64, checked time.Time) bool {
 	return f.view().Holds(hash, f.Entries.Replicas) && f.RingChanged.Time().Before(checked)
 }
 
-// mayLackValue reports whether the other holders in v may never get the value of a handoff from its
-// sender. isLate says that this member knew the value's write only from a journal.
-//
-// A sender with another ring has chosen other receivers. An unreached member may have accepted a
-// write while isolated, and hands the value off only to the holders that it has reached again.
-func mayLackValue(v *peers.View, m *message.Handoff, isLate bool) bool {
-	if m.Ring != 0 && m.Ring != v.Ring.Fingerprint() {
-		return true
+// othersMayLack reports whether the other holders may never get the value of a handoff from its
+// sender. before is the key's state before this member stored the value.
+func (f *Fanout) othersMayLack(hash uint64, m *message.Handoff, before keystate.State) bool {
+	v := f.view()
+	isNew := f.Store.KeyState.State(hash, m.Key) != before
+	if m.Ring != 0 && m.Ring != v.ClusterRing().Fingerprint() {
+		// The sender has chosen other receivers. If the rings keep differing, it sends back what it
+		// is passed, so a known value is passed on only just after a change.
+		return isNew || f.RingChanged.IsWithin(peers.JoinWindow)
 	}
-	return isLate && len(v.Unreached) > 0
+	// An unreached member may have accepted a write while isolated, which this member knows from a
+	// journal. It hands the value off only to the holders that it has reached again.
+	return isNew && before.IsAfter(m.Version) && len(v.Unreached) > 0
 }
 
 // passOn queues a hinted handoff to the other holders of a key, if this member is one of them.
-func (f *Fanout) passOn(v *peers.View, hash uint64, key string) {
+func (f *Fanout) passOn(hash uint64, key string) {
+	v := f.view()
 	if !v.Holds(hash, f.Entries.Replicas) {
 		return
 	}

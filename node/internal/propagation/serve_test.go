@@ -119,13 +119,17 @@ func TestHandoffFromUnreachedMemberReachesAllHolders(t *testing.T) {
 }
 
 func TestHandoffByAnotherRingReachesAllHolders(t *testing.T) {
+	const all = "b:set c:set"
+	another := func(own uint64) uint64 { return own + 1 }
 	for name, c := range map[string]struct {
-		ring func(own uint64) uint64
-		want string
+		ring          func(own uint64) uint64
+		afterChange   bool
+		first, second string // what is sent after each of two handoffs of a value
 	}{
-		"another ring":              {ring: func(own uint64) uint64 { return own + 1 }, want: "b:set c:set"},
-		"the same ring":             {ring: func(own uint64) uint64 { return own }},
-		"the sender stays a holder": {ring: func(uint64) uint64 { return 0 }},
+		"the rings keep differing":  {ring: another, first: all},
+		"the ring has just changed": {ring: another, afterChange: true, first: all, second: all},
+		"the same ring":             {ring: func(own uint64) uint64 { return own }, afterChange: true},
+		"the sender stays a holder": {ring: func(uint64) uint64 { return 0 }, afterChange: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			asMember(t, 3, func(t *testing.T, m *member) {
@@ -133,11 +137,16 @@ func TestHandoffByAnotherRingReachesAllHolders(t *testing.T) {
 				m.Handoff.Start(handoff.Config{Context: t.Context(), Tasks: m.Tasks, Tenure: m.Tenure})
 				w := m.set(peerstest.KeyOf(everyone, "bac"))
 				ring := c.ring(m.Peers.View().Ring.Fingerprint())
-				if ack := m.ServeHandoff(t.Context(), &message.Handoff{Key: w.Key, Entry: w.Entry, Ring: ring}); ack.Err != nil {
-					t.Fatal(ack.Err)
+				for _, want := range []string{c.first, c.second} {
+					if c.afterChange {
+						m.RingChanged.Note()
+					}
+					if ack := m.ServeHandoff(t.Context(), &message.Handoff{Key: w.Key, Entry: w.Entry, Ring: ring}); ack.Err != nil {
+						t.Fatal(ack.Err)
+					}
+					pass(settled)
+					m.hasSent(want)
 				}
-				pass(settled)
-				m.hasSent(c.want)
 			})
 		})
 	}
