@@ -262,6 +262,21 @@ func TestDelegationEndsWhenTheOriginWorksAgain(t *testing.T) {
 	}
 }
 
+// One member gets a new password too early. Then the origin changes to it, and refuses the others.
+func TestDelegationEndsWhenOnlyTheBrokenMemberWorks(t *testing.T) {
+	for _, how := range []access{denied, dropped} {
+		withPods(t, nil, func(t *testing.T, p *pods) {
+			p.breakLast()
+			p.set(granted, 3)
+			p.set(how, 0, 1, 2)
+			p.failures(10, time.Second, 3)
+			if failed := p.failures(10, time.Second, 3); failed > 0 || p.groups[3].Stats().OriginBroken {
+				t.Errorf("%d Gets of its keys still fail, or it is still broken", failed)
+			}
+		})
+	}
+}
+
 func TestDelegationRescuesGetsFromHungOrigin(t *testing.T) {
 	withPods(t, nil, func(t *testing.T, p *pods) {
 		p.set(dropped, 3)

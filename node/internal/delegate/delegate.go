@@ -101,6 +101,7 @@ func (d *Dispatcher) Load(ctx context.Context, job origin.Job) (origin.Output, b
 			<-ctx.Done() // its timer may fire after that of the request
 			if errors.Is(ctx.Err(), context.DeadlineExceeded) {
 				d.helpers.noteState(helper, origin.Failing)
+				d.retryIfBroken(ctx, job)
 			}
 			return job.Failed(ctx.Err()), true
 		case err != nil:
@@ -117,7 +118,11 @@ func (d *Dispatcher) Load(ctx context.Context, job origin.Job) (origin.Output, b
 			out := d.outputOf(&reply)
 			d.delegated.Add(1)
 			d.helpers.noteState(helper, origin.State(reply.State))
-			d.probeIfDue(ctx, job, out, time.Since(began))
+			if slices.ContainsFunc(out.Results, origin.Result.IsAnswer) {
+				d.probeIfDue(ctx, job, out, time.Since(began))
+			} else {
+				d.retryIfBroken(ctx, job)
+			}
 			return out, true
 		}
 	}
@@ -177,15 +182,36 @@ func (d *Dispatcher) outputOf(reply *message.LoadReply) origin.Output {
 // this member too, in the background. A missing key would prove nothing, because a Loader may
 // report that without asking its origin.
 func (d *Dispatcher) probeIfDue(ctx context.Context, job origin.Job, out origin.Output, took time.Duration) {
-	hasValue := func(r origin.Result) bool { return r.Err == nil || errors.Is(r.Err, origin.ErrUnchanged) }
 	i := slices.IndexFunc(out.Results, hasValue)
-	if i < 0 || !d.Origin.Doubts() || !d.beginProbe() {
+	if i < 0 || !d.Origin.Doubts() {
 		return
 	}
 	probe := origin.Job{Keys: []string{job.Keys[i]}, Many: job.Many}
+	d.startProbe(ctx, probe.Keys[0], func(ctx context.Context) bool { return d.Origin.Probe(ctx, probe, took) })
+}
+
+func hasValue(r origin.Result) bool { return r.Err == nil || errors.Is(r.Err, origin.ErrUnchanged) }
+
+// retryIfBroken is probeIfDue for a job that has failed on its helper. The origin may now work only
+// on this member, as after a change of its password, and no helper would ever return a value again.
+// It is an ordinary call, because nothing shows that the key exists.
+func (d *Dispatcher) retryIfBroken(ctx context.Context, job origin.Job) {
+	if d.Origin.State() != origin.Unusable {
+		return
+	}
+	retry := origin.Job{Keys: []string{job.Keys[0]}, Many: job.Many}
+	d.startProbe(ctx, retry.Keys[0], func(ctx context.Context) bool { return hasValue(d.Origin.Run(ctx, retry).Results[0]) })
+}
+
+// startProbe calls the function load in the background, unless a probe runs or has just failed.
+// load reports whether the origin has answered.
+func (d *Dispatcher) startProbe(ctx context.Context, key string, load func(context.Context) bool) {
+	if !d.beginProbe() {
+		return
+	}
 	values := keystate.WithHint(keystate.Detached(ctx), keystate.RunOf(ctx).Hint())
 	d.Tasks.Go(func() {
-		a, _ := d.runUnshared(values, probe.Keys[0], func(ctx context.Context) any { return d.Origin.Probe(ctx, probe, took) })
+		a, _ := d.runUnshared(values, key, func(ctx context.Context) any { return load(ctx) })
 		isAnswered, _ := a.(bool)
 		d.endProbe(isAnswered)
 	})

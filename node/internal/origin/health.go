@@ -21,6 +21,7 @@ import (
 //   - If such a load returns a value, the member loads the same key as a probe. An answer ends the
 //     doubt. After a failure, the member is broken.
 //   - A broken member accepts no loads of others, and keeps probing until it gets answers again.
+//     It does so even if its helpers fail too.
 
 const (
 	// minStreak is how many different keys must fail in a row to cause doubt. If single keys often

@@ -28,7 +28,7 @@ func (j Job) Failed(err error) Output {
 	return Output{Results: slices.Repeat([]Result{{Err: err}}, len(j.Keys))}
 }
 
-// Run runs a Job that another member has delegated, using this member's Loader.
+// Run runs a Job with this member's Loader, even if this member is in doubt or broken.
 func (o *Origin) Run(ctx context.Context, job Job) Output {
 	return o.runJob(ctx, o.newCall(ctx, job.Keys, job.Previous), job)
 }
