@@ -357,3 +357,24 @@ func TestDebtsCrashOfAMemberThatAnswersFromOutsideTheViewSoonCostsEntries(t *tes
 		c.until("it hides its entries", 10*time.Second, hides)
 	}
 }
+
+// Gossip is blocked, so the joiner never learns where to ask for the writer's journal. If each
+// report of the writer hid its entries again, it would cache nothing during the whole partition.
+func TestDebtsForARunningMemberThatOnlyPeersReachHideEntriesOnce(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	writer, peers := all[0], all[1:]
+	c.show(nil, writer)
+	c.show(peers, peers...)
+	c.run(3 * term)
+	joiner := c.start()
+	joiner.Holds = true
+	side := append(slices.Clone(peers), joiner)
+	c.show(side, side...)
+	c.run(time.Minute)
+	if hides := joiner.TakeHides(); len(hides) != 1 {
+		t.Errorf("it has hidden its entries %d times, want once", len(hides))
+	}
+
+	writer.dead = true
+	c.until("it hides what it has loaded since", 10*time.Second, func() bool { return len(joiner.TakeHides()) > 0 })
+}

@@ -113,6 +113,9 @@ func (s *State) Debts() (withhold, hide []string) {
 // TakeDrops returns the members for whose journals entries were given up since the last call.
 func (s *State) TakeDrops() []string { return membersOf(s.s.missed.Debts.TakeDue().Drop) }
 
+// TakeHides returns the members for whose journals all entries were hidden since the last call.
+func (s *State) TakeHides() []string { return membersOf(s.s.missed.Debts.TakeDue().Hide) }
+
 // Restore passes the contacts of a snapshot from another state to this one.
 func (s *State) Restore(from *State, now time.Time) {
 	s.s.missed.RestoreContacts(from.s.missed.LostContacts(now), now)

@@ -168,6 +168,12 @@ func (m *Machine) hearOfContact(from roster.ID, reported *pb.Contact, q *Questio
 	}
 	d.seen = later(d.seen, seen)
 	d.mayGrow = d.mayGrow || seen.After(d.hiddenAt)
+	wasSeenSinceHiding := !d.hiddenAt.IsZero() && seen.After(d.hiddenAt)
+	if wasSeenSinceHiding && !reported.Gone {
+		// The partition lasts. To hide the entries after each report would leave nothing cached, so
+		// they are hidden once more when the reports end.
+		d.waitsFor = later(d.waitsFor, seen.Add(refetchWithin))
+	}
 	d.groups = c.relayed.inverse()
 	d.wasLost = d.wasLost || !reported.InView
 	d.isGone = d.isGone || reported.Gone
