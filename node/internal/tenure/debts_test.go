@@ -376,5 +376,11 @@ func TestDebtsForARunningMemberThatOnlyPeersReachHideEntriesOnce(t *testing.T) {
 	}
 
 	writer.dead = true
-	c.until("it hides what it has loaded since", 10*time.Second, func() bool { return len(joiner.TakeHides()) > 0 })
+	c.until("it hides what it has loaded since", 10*time.Second, func() bool {
+		hides := len(joiner.TakeHides()) > 0
+		if joiner.WithholdsAll() == hides { // they may lack writes that the peers have applied
+			t.Fatalf("it hides those entries: %v; it withholds even newer ones: %v", hides, hides)
+		}
+		return hides
+	})
 }

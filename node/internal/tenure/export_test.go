@@ -1,6 +1,7 @@
 package tenure
 
 import (
+	"math"
 	"time"
 
 	"github.com/rs/zerolog"
@@ -112,6 +113,13 @@ func (s *State) Debts() (withhold, hide []string) {
 
 // TakeDrops returns the members for whose journals entries were given up since the last call.
 func (s *State) TakeDrops() []string { return membersOf(s.s.missed.Debts.TakeDue().Drop) }
+
+// WithholdsAll reports whether a debt keeps even the newest entries from other members.
+func (s *State) WithholdsAll() bool {
+	u := unproven{debts: s.s.missed.Debts.Open()}
+	_, _, until := u.versions(0)
+	return until == math.MaxUint64
+}
 
 // TakeHides returns the members for whose journals all entries were hidden since the last call.
 func (s *State) TakeHides() []string { return membersOf(s.s.missed.Debts.TakeDue().Hide) }

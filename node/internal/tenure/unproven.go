@@ -35,7 +35,8 @@ func (u *unproven) versions(group uint64) (from, hiddenUntil, withheldUntil uint
 		}
 		if d.Hides {
 			hiddenUntil = u.floor
-		} else {
+		}
+		if d.WithholdsAll {
 			withheldUntil = math.MaxUint64
 		}
 	}

@@ -46,6 +46,7 @@ type debt struct {
 
 	hiddenAt time.Time // when the entries were last hidden; zero before the first time
 	mayGrow  bool      // the process may have ordered writes after hiddenAt
+	isPutOff bool      // only the reports of peers put off the next hiding
 }
 
 // groups is a set of groups by the hashes of their names. The zero value is empty.
@@ -173,6 +174,7 @@ func (m *Machine) hearOfContact(from roster.ID, reported *pb.Contact, q *Questio
 		// The partition lasts. To hide the entries after each report would leave nothing cached, so
 		// they are hidden once more when the reports end.
 		d.waitsFor = later(d.waitsFor, seen.Add(refetchWithin))
+		d.isPutOff = true
 	}
 	d.groups = c.relayed.inverse()
 	d.wasLost = d.wasLost || !reported.InView
@@ -259,6 +261,7 @@ func (ds *Debts) answered(id roster.ID, c *contact, now time.Time) {
 	default:
 		d.waitsFor = now.Add(refetchWithin)
 		d.isFetching = true
+		d.isPutOff = false
 	}
 }
 
@@ -325,6 +328,7 @@ func (ds *Debts) advance(cs *contacts, now time.Time) {
 			d.mayGrow = true
 		case d.mayGrow:
 			d.mayGrow = false
+			d.isPutOff = false
 			d.hiddenAt = now
 			ds.due.Hide = append(ds.due.Hide, d.export())
 		case d.isGone || (p != nil && ds.r.HasEnded(p)) || now.Sub(d.hiddenAt) > doubtFor:
@@ -342,6 +346,9 @@ type Debt struct {
 	IsOwn  bool   // it concerns no entry with a version from before this process
 	Hides  bool   // the entries from before the last Due.Hide are hidden
 
+	// WithholdsAll says that no entry may go to another member, not even one that is served.
+	WithholdsAll bool
+
 	groups groups
 }
 
@@ -353,7 +360,8 @@ func (d *debt) export() Debt {
 	if name == "" {
 		name = "(unknown)"
 	}
-	return Debt{Member: name, IsOwn: d.isOwn, Hides: !d.hiddenAt.IsZero(), groups: d.groups}
+	hides := !d.hiddenAt.IsZero()
+	return Debt{Member: name, IsOwn: d.isOwn, Hides: hides, WithholdsAll: !hides || d.isPutOff, groups: d.groups}
 }
 
 // Due is what a member must do about its debts.
