@@ -277,6 +277,30 @@ func TestDelegationEndsWhenOnlyTheBrokenMemberWorks(t *testing.T) {
 	}
 }
 
+func TestDelegationEndsDespiteAHotKeyThatAlwaysFails(t *testing.T) {
+	withPods(t, nil, func(t *testing.T, p *pods) {
+		p.breakLast()
+		p.set(granted, 3)
+		bad := p.newKey(3)
+		p.answer = func(_ context.Context, _ int, key string) (node.Value, error) {
+			if key == bad {
+				return node.Value{}, io.ErrUnexpectedEOF
+			}
+			return node.Value{Data: []byte(key)}, nil
+		}
+		for range 6 {
+			for i := range 20 {
+				_, _ = p.groups[0].Get(t.Context(), bad)
+				time.Sleep(100 * time.Millisecond)
+				if i == 7 { // while the pause after a failed retry lasts
+					p.failures(1, 0, 3)
+				}
+			}
+		}
+		p.wantBroken()
+	})
+}
+
 func TestDelegationRescuesGetsFromHungOrigin(t *testing.T) {
 	withPods(t, nil, func(t *testing.T, p *pods) {
 		p.set(dropped, 3)

@@ -42,6 +42,10 @@ const (
 
 	// probePause is the time from a probe without an answer to the next one.
 	probePause = time.Second
+
+	// retryPause is the same for retries. It is longer, because in an outage of the whole origin
+	// they repeat loads that have failed.
+	retryPause = 5 * time.Second
 )
 
 // Dispatcher delegates the loads of one cache group, and runs those of other members. Set the
@@ -72,12 +76,16 @@ type Dispatcher struct {
 	flights   atomic.Uint64 // counts the flights of runUnshared, to give each a unique key
 	warnings  rate.Sometimes
 
-	mu        sync.Mutex // guards following
-	nextProbe time.Time
+	// These are apart, or the retries of a key that always fails would leave no turn for a probe.
+	probes, retries pacer
 }
 
 // Init must be called after the exported fields are set.
-func (d *Dispatcher) Init() { d.warnings.Interval = time.Minute }
+func (d *Dispatcher) Init() {
+	d.warnings.Interval = time.Minute
+	d.probes.pause = probePause
+	d.retries.pause = retryPause
+}
 
 // Delegated returns how many loads other members have run for this one.
 func (d *Dispatcher) Delegated() uint64 { return d.delegated.Load() }
@@ -187,53 +195,60 @@ func (d *Dispatcher) probeIfDue(ctx context.Context, job origin.Job, out origin.
 		return
 	}
 	probe := origin.Job{Keys: []string{job.Keys[i]}, Many: job.Many}
-	d.startProbe(ctx, probe.Keys[0], func(ctx context.Context) bool { return d.Origin.Probe(ctx, probe, took) })
+	d.startIfDue(ctx, &d.probes, probe.Keys[0], func(ctx context.Context) bool { return d.Origin.Probe(ctx, probe, took) })
 }
 
 func hasValue(r origin.Result) bool { return r.Err == nil || errors.Is(r.Err, origin.ErrUnchanged) }
 
 // retryIfBroken is probeIfDue for a job that has failed on its helper. The origin may now work only
 // on this member, as after a change of its password, and no helper would ever return a value again.
-// It is an ordinary call, because nothing shows that the key exists.
 func (d *Dispatcher) retryIfBroken(ctx context.Context, job origin.Job) {
 	if d.Origin.State() != origin.Unusable {
 		return
 	}
 	retry := origin.Job{Keys: []string{job.Keys[0]}, Many: job.Many}
-	d.startProbe(ctx, retry.Keys[0], func(ctx context.Context) bool { return hasValue(d.Origin.Run(ctx, retry).Results[0]) })
+	d.startIfDue(ctx, &d.retries, retry.Keys[0], func(ctx context.Context) bool { return hasValue(d.Origin.Retry(ctx, retry)) })
 }
 
-// startProbe calls the function load in the background, unless a probe runs or has just failed.
-// load reports whether the origin has answered.
-func (d *Dispatcher) startProbe(ctx context.Context, key string, load func(context.Context) bool) {
-	if !d.beginProbe() {
+// startIfDue calls the function load in the background, if the pacer allows that. load reports
+// whether the origin has answered.
+func (d *Dispatcher) startIfDue(ctx context.Context, p *pacer, key string, load func(context.Context) bool) {
+	if !p.begin() {
 		return
 	}
 	values := keystate.WithHint(keystate.Detached(ctx), keystate.RunOf(ctx).Hint())
 	d.Tasks.Go(func() {
 		a, _ := d.runUnshared(values, key, func(ctx context.Context) any { return load(ctx) })
 		isAnswered, _ := a.(bool)
-		d.endProbe(isAnswered)
+		p.end(isAnswered)
 	})
 }
 
-// beginProbe reports whether a probe may begin. Until endProbe, no other one may.
-func (d *Dispatcher) beginProbe() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
+// pacer allows one call at a time, and pauses after one without an answer.
+type pacer struct {
+	pause time.Duration
+
+	mu   sync.Mutex // guards next
+	next time.Time
+}
+
+// begin reports whether a call may begin. Until end, no other one may.
+func (p *pacer) begin() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
 	now := time.Now()
-	if now.Before(d.nextProbe) {
+	if now.Before(p.next) {
 		return false
 	}
-	d.nextProbe = now.Add(expiry.MaxLife)
+	p.next = now.Add(expiry.MaxLife)
 	return true
 }
 
-func (d *Dispatcher) endProbe(isAnswered bool) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.nextProbe = time.Now()
+func (p *pacer) end(isAnswered bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.next = time.Now()
 	if !isAnswered {
-		d.nextProbe = d.nextProbe.Add(probePause)
+		p.next = p.next.Add(p.pause)
 	}
 }

@@ -67,7 +67,8 @@ type role uint8
 const (
 	unwatched role = iota
 	ordinary
-	probing // another member has just got an answer for the key
+	probing  // another member has just got an answer for the key
+	retrying // the key has just failed on another member
 )
 
 // health detects failed and stalled Loader calls on this member. It is safe for concurrent use.
@@ -200,7 +201,7 @@ func (h *health) note(ctx context.Context, c *Call, err error) {
 		if c.role == probing { // in other calls, the Loader may not have asked the origin
 			h.endStreakLocked(c)
 		}
-	case isCancelled && silence < h.stallTimeLocked(), h.cfg.isExpected(err):
+	case isCancelled && silence < h.stallTimeLocked(), h.cfg.isExpected(err), c.role == retrying:
 	case c.role == probing:
 		h.noteFailedProbeLocked(c, err)
 	case len(h.streak) < maxStreak:
@@ -413,7 +414,7 @@ func (r *outcomes) noteFailedCall(ctx context.Context, c *Call, err error) {
 	case errors.Is(ctx.Err(), context.Canceled):
 	case c.hasValues, errors.Is(err, ErrTooLarge): // the error concerns single keys
 		r.noteAnswer(c.keys)
-	case c.role == probing: // the callers' load was delegated, and has its own outcome
+	case c.role == probing, c.role == retrying: // the callers' load was delegated, and has its outcome
 		text := errorText(err)
 		r.mu.Lock()
 		defer r.mu.Unlock()

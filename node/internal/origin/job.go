@@ -28,7 +28,7 @@ func (j Job) Failed(err error) Output {
 	return Output{Results: slices.Repeat([]Result{{Err: err}}, len(j.Keys))}
 }
 
-// Run runs a Job with this member's Loader, even if this member is in doubt or broken.
+// Run runs a Job that another member has delegated, using this member's Loader.
 func (o *Origin) Run(ctx context.Context, job Job) Output {
 	return o.runJob(ctx, o.newCall(ctx, job.Keys, job.Previous), job)
 }
@@ -42,6 +42,14 @@ func (o *Origin) Probe(ctx context.Context, job Job, took time.Duration) bool {
 	c.queuedAt = time.Now()
 	defer o.health.watchProbe(c, 2*took)()
 	return o.runJob(ctx, c, job).Results[0].IsAnswer()
+}
+
+// Retry calls a broken member's Loader for a key that has just failed on another member. A value
+// counts towards recovery. Any other result proves nothing, because the key may be at fault.
+func (o *Origin) Retry(ctx context.Context, job Job) Result {
+	c := o.newCall(ctx, job.Keys, nil)
+	c.role = retrying
+	return o.runJob(ctx, c, job).Results[0]
 }
 
 func (o *Origin) runJob(ctx context.Context, c *Call, job Job) Output {
