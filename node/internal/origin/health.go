@@ -414,7 +414,7 @@ func (r *outcomes) noteFailedCall(ctx context.Context, c *Call, err error) {
 	case errors.Is(ctx.Err(), context.Canceled):
 	case c.hasValues, errors.Is(err, ErrTooLarge): // the error concerns single keys
 		r.noteAnswer(c.keys)
-	case c.role == probing, c.role == retrying: // the callers' load was delegated, and has its outcome
+	case c.role == probing, c.role == retrying: // the delegated load has its own outcome
 		text := errorText(err)
 		r.mu.Lock()
 		defer r.mu.Unlock()
