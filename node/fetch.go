@@ -259,8 +259,22 @@ func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *e
 		x.writeFailed = f.hasFailed(x.minVersion, holder)
 		x.missed = x.version < v.minVersion && g.node.clock.Since(v.minVersion) > g.node.tenure.Term()/4
 		x.late = f.isLate()
-		x.mayReload = !v.allowNonOwner && v.lagged == 0 && !g.keyState.Lags(f.Hash, f.Key)
+		x.mayReload = f.mayAskForReload(v)
 	}
+}
+
+// quickShare is the part of the load timeout within which a reply counts as quick.
+const quickShare = 10
+
+// mayAskForReload reports whether the owner may be asked to reload a value from within the origin's
+// lag. One that was slow to reply may be slow again, and leave no time for a local load.
+func (f *fetch) mayAskForReload(v *visit) bool {
+	g := f.group
+	if v.allowNonOwner || v.lagged > 0 {
+		return false
+	}
+	isQuick := time.Since(f.Began) < g.loadTimeout()/quickShare
+	return isQuick && !g.keyState.Lags(f.Hash, f.Key)
 }
 
 // step is what a fetch does after a request, as decided by nextStep. Range and batch requests
@@ -292,7 +306,7 @@ type exchange struct {
 	writeFailed bool   // the write never reached the owner, so the reply is correct
 	missed      bool   // two replies have lacked a write that is too old to be in transit
 	late        bool   // at most half the load timeout is left, which a local load needs
-	mayReload   bool   // the origin has caught up, and the owner has not been asked to reload
+	mayReload   bool   // see fetch.mayAskForReload
 }
 
 // nextStep decides what a fetch does after a reply: accept it, retry, wait, or fail over.
@@ -308,7 +322,7 @@ func nextStep(x *exchange) step {
 		return loadUnstored
 	case !x.outdated, x.writeFailed:
 		return accept
-	case x.version > x.minVersion && x.mayReload && !x.late:
+	case x.version > x.minVersion && x.mayReload:
 		// The owner has a shorter OriginLag, or has missed the write. A load here would leave
 		// the members with different values, and for tags that means reloads on every Get.
 		return askForReload

@@ -242,6 +242,21 @@ func TestGetWithLongerOriginLagHasOwnerReloadOnce(t *testing.T) {
 	}
 }
 
+func TestGetAsksNoSlowOwnerToReloadForOriginLag(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		const lag = time.Second
+		nodes := s.start(2)
+		slow := func(ctx context.Context, _ string) (node.Value, error) {
+			return node.Value{Data: []byte("owner")}, sleep(ctx, 2*lag)
+		}
+		newGroup(t, nodes[0], "users", node.GroupConfig{Load: slow, OriginLag: lag})
+		reader := newGroup(t, nodes[1], "users", node.GroupConfig{Load: numbered().load, OriginLag: lag})
+		time.Sleep(10 * time.Second)
+		mustPurge(t, reader)
+		mustGet(t, reader, ownedInOrder(nodes, "users"), "1")
+	})
+}
+
 // The owner's clock is behind, so the Set has a version within the lag.
 func TestReloadForLongerOriginLagKeepsConcurrentSet(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
