@@ -144,8 +144,8 @@ func (c *Client) Close() {
 // does not read r's Value or Change after it returns, with or without an error.
 //
 // Do returns at most 250 ms after ctx's deadline or r.Until, even if ctx has no timer. If the
-// member is unresponsive, Do fails within two seconds, and further calls fail immediately for one
-// more second. If the member is merely slow, Do waits as long as ctx allows.
+// member is unresponsive, Do fails within two seconds, and further calls fail immediately for up to
+// one more second. If the member is merely slow, Do waits as long as ctx allows.
 func (c *Client) Do(ctx context.Context, r Request) (resp Response, err error) {
 	err = c.Exchange(ctx, &r, &resp)
 	return resp, err

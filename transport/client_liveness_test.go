@@ -3,6 +3,7 @@ package transport_test
 import (
 	"context"
 	"crypto/tls"
+	"errors"
 	"io"
 	"net"
 	"strings"
@@ -60,6 +61,38 @@ func TestUnresponsiveMemberTimesOut(t *testing.T) {
 			})
 		}
 		all.Wait()
+	})
+}
+
+// A member that resumes needs the journals of the others at once, because they may crash.
+func TestUnresponsiveMemberGetsRequestsOnceItResponds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		stopped, resumed := newPipes(), newPipes()
+		defer swallow(stopped)()
+		s := transport.NewServer(transport.ServerConfig{Handler: answer(tom)})
+		s.Start(resumed)
+		defer s.Close()
+		var listener atomic.Pointer[pipes]
+		listener.Store(stopped)
+		dial := func(ctx context.Context, network, addr string) (net.Conn, error) {
+			return listener.Load().dial(ctx, network, addr)
+		}
+		c := transport.NewClient(transport.ClientConfig{Addr: "pipes:0", Dial: dial})
+		defer c.Close()
+		request := transport.Request{Group: "g"}
+		if _, err := c.Do(t.Context(), request); !errors.Is(err, endpoint.ErrSilent) {
+			t.Fatalf("request to the stopped member: got %v, want %v", err, endpoint.ErrSilent)
+		}
+		time.Sleep(100 * time.Millisecond) // longer than the back-off after one failed attempt
+
+		listener.Store(resumed)
+		if _, err := c.Do(t.Context(), request); !errors.Is(err, endpoint.ErrSilent) {
+			t.Fatalf("first request after the stop: got %v, want %v", err, endpoint.ErrSilent)
+		}
+		synctest.Wait()
+		if resp, err := c.Do(t.Context(), request); err != nil || string(resp.Value) != "630" {
+			t.Errorf("second request after the stop: got %q, %v", resp.Value, err)
+		}
 	})
 }
 

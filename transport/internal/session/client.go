@@ -73,6 +73,8 @@ func (c *Client) doOnNewSession(ctx context.Context, r *wire.Request, resp *wire
 	ctx, stop := endpoint.WithDeadline(ctx, endpoint.DeadlineOf(ctx, r))
 	defer stop()
 	if err := c.CheckReachable(); err != nil {
+		// r fails at once, but an attempt in the background notices when the member responds again.
+		_, _ = c.getOrOpen()
 		return r.NotSent(err)
 	}
 	drained, err := c.tryNewSession(ctx, &late, resp)
