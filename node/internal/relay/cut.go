@@ -12,6 +12,10 @@ const (
 	// checkEvery is the pause between two checks of a link that has needed a relay.
 	checkEvery = 2 * time.Second
 
+	// recheckAfter is the pause before a check is repeated. It is as long as a transport.Client
+	// refuses requests to a member that was unresponsive.
+	recheckAfter = time.Second
+
 	// A link returns to the direct route once that has worked for minHold. Each further cut doubles
 	// that time, up to maxHold, so that a cut that comes and goes fails few requests. Cuts are
 	// forgotten after forgetAfter without one.
@@ -30,8 +34,9 @@ const (
 // cut is what a link knows about the failures of its direct route.
 //
 // A search may choose a relay by chance, if the target resumes after a pause at that moment. So a
-// cut is reported only after a check has confirmed it: the target has answered through the relay,
-// but not directly at the same time. A dead, paused or overloaded target confirms nothing.
+// cut is reported only after two checks in a row have confirmed it: the target has answered through
+// the relay, but not directly at the same time. A dead, paused or overloaded target confirms
+// nothing.
 type cut struct {
 	since      time.Time // when a relay was first needed; zero if the link is not being checked
 	confirmed  int       // checks that have confirmed the cut
@@ -120,28 +125,54 @@ func (l *Link) setRoute(via *Link) {
 // watchCut checks both routes until the link has returned to the direct one, or is closed.
 func (l *Link) watchCut() {
 	for task.Sleep(l.ctx, checkEvery) {
-		via := l.via.Load()
-		var isOld bool
-		var directErr, relayErr error
-		task.Each(2, func(i int) {
-			if i == 0 {
-				_, directErr = l.probe(l.ctx, nil)
-			} else if via != nil {
-				isOld, relayErr = l.probe(l.ctx, via)
-			}
-		})
+		result := l.checkRoutes()
+		if result.showsCut() && !l.hasConfirmedCut() {
+			// The direct probe may have failed because the target had stalled, while the relayed
+			// one waited until it resumed.
+			task.Sleep(l.ctx, recheckAfter)
+			result = l.checkRoutes()
+		}
 		switch {
-		case directErr == nil && l.endCutAfterHold():
+		case result.directErr == nil && l.endCutAfterHold():
 			return
-		case directErr != nil && via != nil && relayErr == nil:
-			l.confirmCut(via, isOld, directErr)
-		case directErr != nil:
+		case result.showsCut():
+			l.confirmCut(result)
+		case result.directErr != nil:
 			l.restartHold()
 			l.Suspect()
-		case relayErr != nil:
+		case result.relayErr != nil:
 			l.Suspect()
 		}
 	}
+}
+
+// check is the result of probing both routes at the same time.
+type check struct {
+	via       *Link // nil if the link has no relay
+	isOld     bool  // see cut.isOld
+	directErr error
+	relayErr  error
+}
+
+// showsCut reports whether the target has answered only through the relay.
+func (c check) showsCut() bool { return c.directErr != nil && c.via != nil && c.relayErr == nil }
+
+func (l *Link) checkRoutes() check {
+	c := check{via: l.via.Load()}
+	task.Each(2, func(i int) {
+		if i == 0 {
+			_, c.directErr = l.probe(l.ctx, nil)
+		} else if c.via != nil {
+			c.isOld, c.relayErr = l.probe(l.ctx, c.via)
+		}
+	})
+	return c
+}
+
+func (l *Link) hasConfirmedCut() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.cut.confirmed > 0
 }
 
 func (l *Link) restartHold() {
@@ -150,17 +181,17 @@ func (l *Link) restartHold() {
 	l.cut.worksSince = time.Time{}
 }
 
-// confirmCut notes that the target has answered only through a relay. cause is the error of the
-// direct route.
-func (l *Link) confirmCut(via *Link, isOld bool, cause error) {
+// confirmCut notes a check that shows a cut.
+func (l *Link) confirmCut(result check) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	c := &l.cut
 	l.router.cutSeen.Note()
 	c.confirmed++
-	c.isOld = isOld
+	c.isOld = result.isOld
 	c.worksSince = time.Time{}
 	if c.confirmed == 1 {
+		via, cause := result.via, result.directErr
 		advice := cmp.Or(tlsfault.OfMember(cause), "check firewalls, routes and secrets")
 		l.router.Logger.Warn().Str("member", l.target.Name).Str("via", via.target.Name).Err(cause).
 			Msgf("the link from %s to %s is cut; relaying requests through %s; %s",
