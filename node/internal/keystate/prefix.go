@@ -160,10 +160,8 @@ func (p *Prefixes) HasRoomFor(prefix string) bool {
 // too many prefixes were invalidated recently, ok is false and nothing changes.
 func (p *Prefixes) Invalidate(prefix string, version uint64) (first, ok bool) {
 	t := p.table
-	for i := range t.shards {
-		s := t.lockShard(uint64(i))
-		defer s.mu.Unlock() // no shard may store anything until the invalidation is recorded
-	}
+	t.lockAll() // no shard may store anything until the invalidation is recorded
+	defer t.unlockAll()
 	if first, ok = p.add(prefix, version, time.Now(), t.cfg.OriginLag); !first {
 		return first, ok
 	}

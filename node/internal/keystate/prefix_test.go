@@ -53,6 +53,17 @@ func TestPrefixInvalidationIsAWriteOfItsKeys(t *testing.T) {
 	})
 }
 
+// A returning member reads the same invalidations in the journal of every other member.
+func TestKnownPrefixInvalidationAllocatesNothing(t *testing.T) {
+	g := newGroup(t)
+	version := g.clock.NowWrite()
+	g.Prefixes.Invalidate(key, version)
+	allocations := testing.AllocsPerRun(1000, func() { g.Prefixes.Invalidate(key, version) })
+	if allocations != 0 {
+		t.Errorf("got %v allocations, want 0", allocations)
+	}
+}
+
 // While a scan runs, a removal may arrive late. Its version is older than that of the first one.
 func TestPrefixInvalidationArrivingLateIsScanned(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

@@ -253,6 +253,19 @@ func (t *Table) lockShard(hash uint64) *shard {
 	return s
 }
 
+// lockAll locks all shards until unlockAll.
+func (t *Table) lockAll() {
+	for i := range t.shards {
+		t.lockShard(uint64(i))
+	}
+}
+
+func (t *Table) unlockAll() {
+	for s := range t.usedShards {
+		s.mu.Unlock()
+	}
+}
+
 // eachShard calls the function do with each shard in turn, while holding that shard's lock.
 func (t *Table) eachShard(do func(*shard)) {
 	for i := range t.shards {

@@ -150,9 +150,10 @@ func (s *shard) noteWriteLocked(version uint64) {
 // of 0, as on a sealed member, write is always called. With any version, the values that are in
 // transit to this member must be checked again: see Receive.
 func (t *Table) InvalidateAll(version uint64, write func()) (first, overtaken bool) {
+	t.lockAll() // no shard may store anything until the function write has returned
+	defer t.unlockAll()
 	for i := range t.shards {
-		s := t.lockShard(uint64(i))
-		defer s.mu.Unlock() // no shard may store anything until the function write has returned
+		s := t.shard(uint64(i))
 		s.removeFlightsLocked("")
 		s.minVersions.allArrived = t.elapsed()
 		first = first || version > s.minVersions.all
