@@ -16,6 +16,17 @@ func (c *cluster) talk(members ...*member) {
 	c.run(3 * term)
 }
 
+// showUnreached gives an unreached member a view of a ring, and waits until it has settled.
+func (c *cluster) showUnreached(unreached *member, ring ...*member) {
+	view := tenure.View{Self: unreached.Member, Unreached: true, Lends: true}
+	for _, m := range ring {
+		view.Others = append(view.Others, m.Member)
+	}
+	unreached.SetView(view, c.now)
+	c.talk(unreached)
+	c.run(20 * term)
+}
+
 // wantDrops fails unless a member has given up entries for just the journals of some others.
 func (c *cluster) wantDrops(m *member, of ...*member) {
 	c.t.Helper()
@@ -274,6 +285,25 @@ func TestDebtsUnreachedMemberDropsEntriesOnceAndAsksSeldom(t *testing.T) {
 	c.wantDrops(holder)
 }
 
+// It would report each drop, and the peers that have inherited the gap would drop their entries too.
+func TestDebtsUnreachedMemberDropsNoEntriesAgainAfterAJoin(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	crashed, ring := all[0], all[1:]
+	unreached := c.start()
+	unreached.OnRing = false
+	unreached.Holds = true
+	c.showUnreached(unreached, all...)
+	c.talk(all...)
+	c.crash(crashed, ring...)
+	c.showUnreached(unreached, ring...)
+	c.wantDrops(unreached, crashed)
+
+	ring = append(ring, c.join(ring...))
+	c.showUnreached(unreached, ring...)
+
+	c.wantDrops(unreached)
+}
+
 // Each member has seen the second one since the third has last asked that, so each answer causes a
 // debt. To ask about it at once would cause the next one.
 func TestDebtsBetweenMembersThatStayApartPromptFewQuestions(t *testing.T) {
@@ -308,23 +338,14 @@ func TestDebtsOfUnreachedMemberCostItsPeersNothing(t *testing.T) {
 	unreached := c.start()
 	unreached.OnRing = false
 	unreached.Holds = true // it was used before it joined
-	showRing := func(ring ...*member) {
-		view := tenure.View{Self: unreached.Member, Unreached: true, Lends: true}
-		for _, m := range ring {
-			view.Others = append(view.Others, m.Member)
-		}
-		unreached.SetView(view, c.now)
-		c.talk(unreached)
-		c.run(20 * term)
-	}
-	showRing(all...)
+	c.showUnreached(unreached, all...)
 	c.talk(all...)
 	c.crash(crashed, holder, other)
-	showRing(holder, other)
+	c.showUnreached(unreached, holder, other)
 	ring := []*member{holder, other}
 	for range 3 { // after each join, it reports the lost journal again
 		ring = append(ring, c.join(ring...))
-		showRing(ring...)
+		c.showUnreached(unreached, ring...)
 	}
 
 	c.wantDrops(holder)

@@ -106,7 +106,7 @@ type Machine struct {
 	completeSince time.Time  // the journal has all writes from then on; zero before the join
 	incomplete    incomplete // an exception to completeSince
 	lentAt        time.Time  // when the cluster last lent copies
-	viewChangedAt time.Time  // when a peer last arrived or departed
+	viewChangedAt time.Time  // see noteViewChange
 
 	metLargerSide time.Time // when a peer of the larger side of a partition last came back
 	outnumbered   bool      // most peers have left the view together, and no witness has answered
@@ -277,7 +277,7 @@ func (m *Machine) Discovered(id roster.ID, inRound bool, now time.Time) {
 // Arrived notes that a peer has come into the view. wasKnown is false if it was just Discovered.
 func (m *Machine) Arrived(id roster.ID, wasKnown bool, now time.Time) {
 	p := m.peers[id]
-	m.viewChangedAt = now
+	m.noteViewChange(now)
 	p.answeredUnreached = false
 	p.givenUp = false
 	p.ended = time.Time{}
@@ -295,12 +295,20 @@ func (m *Machine) Arrived(id roster.ID, wasKnown bool, now time.Time) {
 // Departed notes that a peer has left the view, so that each misses the writes of the other.
 func (m *Machine) Departed(id roster.ID, now time.Time) {
 	p := m.peers[id]
-	m.viewChangedAt = now
+	m.noteViewChange(now)
 	p.inherited = false
 	m.Gaps.departedAt = now
 	m.contacts.noteAck(p.Peer, now)
 	m.Debts.informantDeparted(id)
 	m.bypass(p, now)
+}
+
+// noteViewChange notes that a peer has arrived or departed, so that entries may be handed off to
+// this member. An unreached member gets none.
+func (m *Machine) noteViewChange(now time.Time) {
+	if !m.r.View.Unreached {
+		m.viewChangedAt = now
+	}
 }
 
 // LeftOut notes that this member has gone on without the confirmation of a peer since a time.
