@@ -285,7 +285,7 @@ func TestDebtsUnreachedMemberDropsEntriesOnceAndAsksSeldom(t *testing.T) {
 	c.wantDrops(holder)
 }
 
-// It would report each drop, and the peers that have inherited the gap would drop their entries too.
+// It would report each drop, and peers that have inherited the gap would drop their entries too.
 func TestDebtsUnreachedMemberDropsNoEntriesAgainAfterAJoin(t *testing.T) {
 	c, all := newLendingCluster(t, 3)
 	crashed, ring := all[0], all[1:]
