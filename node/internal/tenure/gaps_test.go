@@ -467,3 +467,41 @@ func TestGapUnreachedMemberHandsOffDespiteSilentPeer(t *testing.T) {
 	holder.SetView(tenure.View{Self: holder.Member, Others: others, Unreached: true, Lends: true}, c.now)
 	c.until("entries may move", 6*term, func() bool { return holder.MayGiveTo(receiver.ID) })
 }
+
+// An answer adds the absent member to the joiner's roster, as a process whose journal is lost.
+func TestGapIsFilledByJoinerThatHasOnlyHeardOfTheAbsentMember(t *testing.T) {
+	for name, comeBack := range map[string]func(c *cluster, absent *member){
+		"still unreached": func(c *cluster, absent *member) {
+			c.showUnreached(absent, without(c.members, absent)...)
+		},
+		"on the ring": func(c *cluster, absent *member) {
+			absent.OnRing = true
+			c.heal(c.members...)
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			c, all := newLendingCluster(t, 2)
+			absent, owner, joiner := all[0], all[1], c.start()
+			show := func(m, other *member) {
+				view := tenure.View{Self: m.Member, Others: []tenure.Member{other.Member}, Off: []tenure.ID{absent.ID}, Lends: true}
+				m.SetView(view, c.now)
+			}
+			absent.OnRing = false
+			show(owner, joiner)
+			c.run(term)
+			show(joiner, owner)
+			c.until("it has joined", term, orders(joiner, 0))
+			joiner.Wrote = true
+			wroteAt := c.now
+
+			joiner.stopped = true
+			owner.Miss(joiner.ID, c.now)
+			c.showUnreached(absent, owner)
+			joiner.stopped = false
+			c.run(10 * term)
+
+			comeBack(c, absent)
+			c.wantJournal(absent, joiner, wroteAt)
+		})
+	}
+}

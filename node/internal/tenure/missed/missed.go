@@ -263,12 +263,17 @@ func (m *Machine) Discovered(id roster.ID, inRound bool, now time.Time) {
 	if inRound {
 		m.needJournal(p, newcomer)
 	}
+	m.noteUnmet(p, now)
+}
+
+// noteUnmet notes the writes that a peer has missed while this member kept no record for it.
+func (m *Machine) noteUnmet(p *peer, now time.Time) {
 	if m.local.HasWritten() {
 		number := m.r.NextNumber()
 		p.miss = miss{number: number, began: now, since: now, unmet: number}
 	}
-	if c := m.contacts.byID[id]; c != nil && !c.bypassedAt.IsZero() && !c.hasLeft {
-		m.Misses.Note(id, c.bypassedAt)
+	if c := m.contacts.byID[p.ID]; c != nil && !c.bypassedAt.IsZero() && !c.hasLeft {
+		m.Misses.Note(p.ID, c.bypassedAt)
 		p.miss.bypassed = true
 		c.bypassedAt = time.Time{}
 	}
@@ -285,7 +290,11 @@ func (m *Machine) Arrived(id roster.ID, wasKnown bool, now time.Time) {
 		p.ofLargerSide = false
 		m.metLargerSide = now
 	}
-	if wasKnown && p.miss.number != 0 { // it has missed all writes until now
+	switch {
+	case !wasKnown:
+	case p.miss.number == 0: // only answers have named it, so it was sent no write
+		m.noteUnmet(p, now)
+	default: // it has missed all writes until now
 		m.Misses.note(p, now)
 		m.Misses.hasAny = m.Misses.hasAny || p.miss.bypassed // else it may be a joiner
 	}

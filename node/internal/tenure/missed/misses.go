@@ -119,8 +119,9 @@ func (ms *Misses) windowFor(p *peer, q *pb.Message, now time.Time) (w journal.Wi
 	if p.miss.isNoted() {
 		w = ms.windowSince(p.miss.since)
 	}
-	// A member that was unreached all along was sent no write, and no miss was noted for it.
-	neverTold := q.Unreached && p.ID == 0
+	// A member that was unreached all along was sent no write, and no miss was noted for it. It may
+	// still be in the roster, because an answer has named it.
+	neverTold := q.Unreached && !p.InView() && p.miss.number == 0
 	if p.miss.unmet != 0 || q.WasAlone || neverTold {
 		w = w.Join(journal.Window{From: gapBegan, Needed: gapBegan})
 	}
