@@ -38,6 +38,18 @@ func (c *cluster) heal(members ...*member) {
 	c.run(6 * term)
 }
 
+// showOffRing gives the members of a ring a view in which another member is unreached.
+func (c *cluster) showOffRing(unreached *member, ring ...*member) {
+	unreached.OnRing = false
+	for _, m := range ring {
+		view := tenure.View{Self: m.Member, Off: []tenure.ID{unreached.ID}, Lends: true}
+		for _, other := range without(ring, m) {
+			view.Others = append(view.Others, other.Member)
+		}
+		m.SetView(view, c.now)
+	}
+}
+
 // wantJournal fails unless a member has got the journal of another one from a time on.
 func (c *cluster) wantJournal(m, of *member, from time.Time) {
 	c.t.Helper()
@@ -482,14 +494,9 @@ func TestGapIsFilledByJoinerThatHasOnlyHeardOfTheAbsentMember(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			c, all := newLendingCluster(t, 2)
 			absent, owner, joiner := all[0], all[1], c.start()
-			show := func(m, other *member) {
-				view := tenure.View{Self: m.Member, Others: []tenure.Member{other.Member}, Off: []tenure.ID{absent.ID}, Lends: true}
-				m.SetView(view, c.now)
-			}
-			absent.OnRing = false
-			show(owner, joiner)
+			c.showOffRing(absent, owner)
 			c.run(term)
-			show(joiner, owner)
+			c.showOffRing(absent, owner, joiner)
 			c.until("it has joined", term, orders(joiner, 0))
 			joiner.Wrote = true
 			wroteAt := c.now
@@ -500,8 +507,33 @@ func TestGapIsFilledByJoinerThatHasOnlyHeardOfTheAbsentMember(t *testing.T) {
 			joiner.stopped = false
 			c.run(10 * term)
 
+			joiner.Miss(absent.ID, c.now) // the journal must not begin with this write
 			comeBack(c, absent)
 			c.wantJournal(absent, joiner, wroteAt)
 		})
 	}
+}
+
+// The writer waits for a process that only an answer has named, for as long as that one asks.
+func TestGapIsFilledByMemberThatLeftOutAStrangerLongAfterItsWrite(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	writer, between := all[0], all[1]
+	stranger := c.join(c.start()) // a joiner would ask for all writes
+	c.show(c.members, between)
+	c.run(10 * term)
+	writer.AddGroup(c.now)
+	c.run(term)
+	writer.Wrote = true
+	wroteAt := c.now
+
+	c.show(c.members, stranger)
+	for range 10 {
+		stranger.AddGroup(c.now)
+		c.run(term)
+	}
+	stranger.stopped = true
+	c.run(10 * term)
+	stranger.stopped = false
+	c.heal(c.members...)
+	c.wantJournal(stranger, writer, wroteAt)
 }

@@ -273,7 +273,7 @@ func (m *Machine) noteUnmet(p *peer, now time.Time) {
 		p.miss = miss{number: number, began: now, since: now, unmet: number}
 	}
 	if c := m.contacts.byID[p.ID]; c != nil && !c.bypassedAt.IsZero() && !c.hasLeft {
-		m.Misses.Note(p.ID, c.bypassedAt)
+		m.Misses.noteWrite(p, c.bypassedAt)
 		p.miss.bypassed = true
 		c.bypassedAt = time.Time{}
 	}
@@ -292,7 +292,7 @@ func (m *Machine) Arrived(id roster.ID, wasKnown bool, now time.Time) {
 	}
 	switch {
 	case !wasKnown:
-	case p.miss.number == 0: // only answers have named it, so it was sent no write
+	case p.miss.number == 0: // it was a stranger
 		m.noteUnmet(p, now)
 	default: // it has missed all writes until now
 		m.Misses.note(p, now)
@@ -323,6 +323,9 @@ func (m *Machine) noteViewChange(now time.Time) {
 // LeftOut notes that this member has gone on without the confirmation of a peer since a time.
 func (m *Machine) LeftOut(id roster.ID, since time.Time) {
 	p := m.peers[id]
+	if p.isStranger() {
+		m.noteUnmet(p, since)
+	}
 	m.bypass(p, since)
 	if !p.IsOnRing() {
 		p.miss.replaced = true
@@ -331,7 +334,7 @@ func (m *Machine) LeftOut(id roster.ID, since time.Time) {
 
 // bypass notes that writes succeed without a peer from a time on.
 func (m *Machine) bypass(p *peer, since time.Time) {
-	m.Misses.Note(p.ID, since)
+	m.Misses.noteWrite(p, since)
 	m.Gaps.open(p.ID, since)
 	if !p.miss.bypassed {
 		m.visitNeighbor(p)

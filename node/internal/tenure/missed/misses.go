@@ -65,10 +65,16 @@ func (m *miss) isSameParting(gapBegan time.Time, term time.Duration) bool {
 
 // Note notes that a process misses the writes that were journaled at a time, and maybe later ones.
 func (ms *Misses) Note(id roster.ID, at time.Time) {
-	p := ms.peers[id]
-	if p == nil {
-		return
+	if p := ms.peers[id]; p != nil && !p.isStranger() {
+		ms.noteWrite(p, at)
 	}
+}
+
+// isStranger reports whether this member keeps no record of what the peer misses, because only
+// answers have named it. It may lack any write, so its miss must begin with Machine.noteUnmet.
+func (p *peer) isStranger() bool { return !p.InView() && p.miss.number == 0 }
+
+func (ms *Misses) noteWrite(p *peer, at time.Time) {
 	ms.hasAny = ms.hasAny || p.InView() || p.WasCutOff
 	ms.note(p, at)
 }
@@ -119,9 +125,8 @@ func (ms *Misses) windowFor(p *peer, q *pb.Message, now time.Time) (w journal.Wi
 	if p.miss.isNoted() {
 		w = ms.windowSince(p.miss.since)
 	}
-	// A member that was unreached all along was sent no write, and no miss was noted for it. It may
-	// still be in the roster, because an answer has named it.
-	neverTold := q.Unreached && !p.InView() && p.miss.number == 0
+	// A member that was unreached all along was sent no write, and no miss was noted for it.
+	neverTold := q.Unreached && p.isStranger()
 	if p.miss.unmet != 0 || q.WasAlone || neverTold {
 		w = w.Join(journal.Window{From: gapBegan, Needed: gapBegan})
 	}
