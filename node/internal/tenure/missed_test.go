@@ -874,6 +874,39 @@ func TestJournalIsPassedOnForStillUnreachedMember(t *testing.T) {
 	c.until("the journal is passed on", term, func() bool { return leaver.HasPassedOn(c.now) })
 }
 
+// An unreached member is off the ring like a leaving one, and may answer before it learns that it
+// is reached again. Its journal is needed after later pauses all the same.
+func TestUnreachedMemberDoesNotCountAsHavingPassedOnItsJournal(t *testing.T) {
+	c, all := newLendingCluster(t, 5)
+	unreached, owner, paused, second, silent := all[0], all[1], all[2], all[3], all[4]
+	for _, m := range all {
+		unreached.deafTo[m.ID] = true
+	}
+	c.showOffRing(unreached, all[1:]...)
+	c.showUnreached(unreached, all[1:]...)
+	silent.stopped = true
+	c.showOffRing(unreached, owner, paused, second)
+	c.showUnreached(unreached, owner, paused, second)
+	c.reconnect()
+	c.run(6 * term)
+	owner.Miss(paused.ID, c.now) // the answer that follows says what has become of the journal
+	c.talk(unreached)
+	unreached.OnRing = true
+	c.heal(unreached, owner, paused, second)
+	c.run(time.Minute)
+
+	began := c.replace(paused, unreached, owner, second)
+	c.talk(unreached, owner, second)
+	unreached.dead = true
+	c.crash(second, owner)
+	c.wake(paused, began)
+	c.show([]*member{owner, paused}, owner, paused)
+	c.run(20 * term)
+	if got := paused.Loss(); got != tenure.LoseAll {
+		t.Errorf("the loss is %v, although two journals are lost", got)
+	}
+}
+
 // Leaving members that confirm from outside the view are not left out, and no later round comes.
 func TestPauseNeedsNoJournalsOfLongGoneMembers(t *testing.T) {
 	c, all := newLendingCluster(t, 4)

@@ -96,6 +96,9 @@ func (m *Machine) windowForAbsent(q, answer *pb.Message, now time.Time) journal.
 		return journal.Window{}
 	}
 	w := m.Misses.windowSince(since)
+	if m.r.View.Unreached { // it may return, so the asker must not take this for its last journal
+		return w
+	}
 	if m.mayVouch(first, now) && !m.completeSince.After(first.miss.began) { // the asker vouches to all
 		answer.CompleteMs = pb.Millis(now.Sub(w.From))
 	}
