@@ -13,6 +13,10 @@ import (
 //
 // If this member's clock is ahead, a value that it loaded before such a write has a higher version
 // than the write. So a write that is new to this member drops a loaded value of any version.
+//
+// An invalidation by prefix that arrives directly spares such values, and relies on its sender to
+// repeat it with a higher version. That fails if the reply is lost, or if the sender does not wait
+// for it. So its journal also drops the values that were loaded before it first arrived.
 
 // IsEmpty implements tenure.Store.
 func (f *Fanout) IsEmpty() bool {
@@ -30,7 +34,7 @@ func (f *Fanout) Learn(ctx context.Context, writes []tenure.Write) {
 			first = f.Store.Learn(w.Key, w.Version)
 		case w.Key != "":
 			_, first, _ = f.Store.RemovePrefix(ctx, w.Key, w.Version)
-			if first && (oldestPrefix == 0 || w.Version < oldestPrefix) {
+			if f.Store.KeyState.Prefixes.NoteReplay(w.Key) && (oldestPrefix == 0 || w.Version < oldestPrefix) {
 				oldestPrefix = w.Version
 			}
 		case w.Version > f.Store.KeyState.LastPurge():
@@ -42,9 +46,10 @@ func (f *Fanout) Learn(ctx context.Context, writes []tenure.Write) {
 		}
 	}
 	if oldestPrefix > 0 && f.Entries.HasOrigin {
-		f.dropAll(func(key string, version uint64) bool {
-			return !hlc.IsWrite(version) && f.Store.KeyState.Prefixes.HasInvalidated(key, oldestPrefix-1)
+		dropped := f.dropAll(func(key string, version uint64) bool {
+			return !hlc.IsWrite(version) && f.Store.KeyState.Prefixes.ArrivedAfter(key, version, oldestPrefix)
 		})
+		lent = lent || dropped
 	}
 	if lent {
 		f.Near.RevokeAll()()
@@ -94,12 +99,14 @@ func (f *Fanout) Yield(parted uint64) {
 	f.Near.RevokeAll()()
 }
 
-func (f *Fanout) dropAll(shouldDrop func(key string, version uint64) bool) {
+func (f *Fanout) dropAll(shouldDrop func(key string, version uint64) bool) (foundAny bool) {
 	for key, version := range f.Store.Cache.Scan() {
 		if shouldDrop(key, version) {
+			foundAny = true
 			f.Store.KeyState.DropIf(f.Store.Hash(key), key, func(held lru.Entry) bool { return shouldDrop(key, held.Version) })
 		}
 	}
+	return foundAny
 }
 
 // Refill implements tenure.Store.
