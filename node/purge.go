@@ -82,6 +82,7 @@ func (n *Node) gossipPurge(group string, version uint64) {
 // group that is created later catches up by itself.
 func (n *Node) catchUp(group string, epoch uint64) {
 	if g, ok := n.groups.find(group); ok && n.clock.Observe(epoch) && epoch > g.keyState.LastPurge() {
+		g.tenure.KeepApart()
 		g.local.Purge(epoch)
 	}
 }

@@ -23,6 +23,11 @@ func (f *Fanout) IsEmpty() bool {
 	return !f.Store.KeyState.Loads.HasAny(func(uint64) bool { return true }) && f.Store.Cache.Len() == 0
 }
 
+// MinVersion implements tenure.Store.
+func (f *Fanout) MinVersion(key string) uint64 {
+	return f.Store.KeyState.MinVersion(f.Store.Hash(key), key)
+}
+
 // Learn implements tenure.Store.
 func (f *Fanout) Learn(ctx context.Context, writes []tenure.Write) {
 	var oldestPrefix uint64

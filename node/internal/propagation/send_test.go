@@ -56,6 +56,7 @@ type learner struct {
 
 func (learner) IsEmpty() bool                                    { return true }
 func (learner) DropStandIns(tenure.ID)                           {}
+func (learner) MinVersion(string) uint64                         { return 0 }
 func (learner) DetachFlights()                                   {}
 func (learner) Refill(string)                                    {}
 func (learner) DropBetween(_, _ uint64)                          {}

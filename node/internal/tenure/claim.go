@@ -39,6 +39,9 @@ type Store interface {
 	// IsEmpty reports whether the member holds nothing, and is loading nothing.
 	IsEmpty() bool
 
+	// MinVersion returns the version of the last write of a key that the member remembers.
+	MinVersion(key string) uint64
+
 	// Learn applies writes that the member may have missed, and journals the new ones.
 	Learn(ctx context.Context, writes []Write)
 

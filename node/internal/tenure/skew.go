@@ -14,6 +14,9 @@ import (
 // a value that was Set here before a write of the other side has the higher version, and survives
 // that side's journal. So in a group with an origin, such a value must be newer by more than the
 // skew. Otherwise it is dropped, and the origin decides.
+//
+// The same holds for a value that was loaded after such an earlier write of this side, because
+// Store.Learn takes a write with a lower version for one that it knows.
 
 // slowestClock returns pb.Message.SlowestClock.
 func (n *Node) slowestClock() uint64 {
@@ -48,37 +51,60 @@ func (n *Node) dropUnordered(q, a *pb.Message) {
 		if !ok || !c.cfg.HasOrigin {
 			continue
 		}
-		c.journal.EndChunk() // the peer needs this member's own versions for the same rule
+		c.KeepApart()
 		if now > a.SlowestClock {
-			c.dropSetWithin(part, now-a.SlowestClock)
+			c.dropWithin(part, now-a.SlowestClock)
 		}
 	}
 }
 
-// dropSetWithin drops the values that were Set less than skew after a write in a journal. For
-// the writes that the journal has lost, it raises their version instead.
-func (c *Claim) dropSetWithin(part *pb.Log, skew uint64) {
+// KeepApart must be called before writes of another side are applied. The journal would merge them
+// with this member's own, whose versions the other side needs for the same rule.
+func (c *Claim) KeepApart() { c.journal.EndChunk() }
+
+// unordered is the versions that may be newer than a write of a key or prefix only by the skew.
+type unordered struct {
+	key           string
+	after, before uint64
+	hasLoads      bool // false if Store.Learn deals with the loaded values
+}
+
+func (u unordered) has(version uint64) bool {
+	return u.after < version && version < u.before && (u.hasLoads || hlc.IsWrite(version))
+}
+
+// dropWithin drops the values that are newer than a write in a journal by less than skew. For the
+// writes that the journal has lost, it raises their version instead.
+func (c *Claim) dropWithin(part *pb.Log, skew uint64) {
 	if part.Lost != 0 {
 		part.Lost += skew
 	}
-	isUnordered := func(key string, w *pb.Write) bool {
-		held, _ := c.cfg.Cache.Peek(key)
-		return hlc.IsWrite(held.Version) && w.Version < held.Version && held.Version < w.Version+skew
-	}
-	var prefixes []*pb.Write
-	unordered := make(map[string]bool)
+	var prefixes []unordered
+	keys := make(map[string]bool)
 	for _, w := range part.Writes {
+		key := string(w.Key)
+		last := c.cfg.Store.MinVersion(key)
+		u := unordered{key: key, after: w.Version, before: w.Version + skew, hasLoads: last > w.Version}
 		if w.Prefix {
-			prefixes = append(prefixes, w)
-		} else if isUnordered(string(w.Key), w) {
-			unordered[string(w.Key)] = true
+			prefixes = append(prefixes, u)
+			continue
+		}
+		held, _ := c.cfg.Cache.Peek(key)
+		if u.has(max(held.Version, last)) { // without an entry, a load may be running
+			keys[key] = true
 		}
 	}
-	if len(prefixes)+len(unordered) == 0 {
+	if len(prefixes)+len(keys) == 0 {
 		return
 	}
 	c.cfg.Store.Drop(0, math.MaxUint64, func(key string) bool {
-		invalidates := func(w *pb.Write) bool { return strings.HasPrefix(key, string(w.Key)) && isUnordered(key, w) }
-		return unordered[key] || slices.ContainsFunc(prefixes, invalidates)
+		covers := func(u unordered) bool {
+			if !strings.HasPrefix(key, u.key) {
+				return false
+			}
+			held, _ := c.cfg.Cache.Peek(key)
+			return u.has(held.Version)
+		}
+		return keys[key] || slices.ContainsFunc(prefixes, covers)
 	})
 }
