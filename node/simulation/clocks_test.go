@@ -28,8 +28,7 @@ func TestLaterInvalidationOfTheSlowerSideLeavesNoStaleValue(t *testing.T) {
 				playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
 					const fast, slow = 0, 2
 					keys := s.keys[:30]
-					apart := []netip.Addr{ipOf(slow)}
-					heal := s.begin(cutWhere(&trouble{what: "a cut"}, func(p simnet.Path) bool { return crosses(p, apart) }))
+					heal := s.isolate(slow)
 					time.Sleep(long)
 					s.must(first(s.t.Context(), s.group(fast, "loaded"), keys))
 					s.state.Store(1)
@@ -48,4 +47,34 @@ func TestLaterInvalidationOfTheSlowerSideLeavesNoStaleValue(t *testing.T) {
 			})
 		}
 	}
+}
+
+// Once the fast member has left, the versions of its side fall back towards their own clocks. The
+// versions that it has handed off stay ahead.
+func TestSkewOfAMemberThatHasLeftLeavesNoStaleValue(t *testing.T) {
+	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+		const fast, heir, slow = 0, 1, 2
+		keys := s.keys[:30]
+		heal := s.isolate(slow)
+		time.Sleep(5 * time.Minute) // the slow member falls back to its own clock
+		s.must(s.group(fast, "loaded").Remove(s.t.Context(), keys...))
+		s.state.Store(1)
+		s.want(fast, "loaded", keys, "1")
+
+		time.Sleep(time.Second)
+		s.state.Store(2)
+		s.must(s.group(slow, "loaded").Remove(s.t.Context(), keys...))
+		s.leave(s.members[fast])
+		time.Sleep(long)
+		heal()
+		s.agree(time.Minute)
+		time.Sleep(settling)
+		s.want(heir, "loaded", keys, "2")
+	})
+}
+
+// isolate cuts a member off from all others.
+func (s *script) isolate(member int) (heal func()) {
+	apart := []netip.Addr{ipOf(member)}
+	return s.begin(cutWhere(&trouble{what: "a cut"}, func(p simnet.Path) bool { return crosses(p, apart) }))
 }

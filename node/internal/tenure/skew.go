@@ -41,7 +41,7 @@ func (n *Node) dropUnordered(q, a *pb.Message) {
 		n.passedLag.Store(lag)
 	}
 	// The delay of the answer counts as skew, which is the safe side.
-	now := n.cfg.Clock.Now() + uint64(max(-n.clockStep(), 0))
+	now := n.cfg.Clock.Fastest() + uint64(max(-n.clockStep(), 0))
 	wereApart := q.WantsContacts || a.Replaced
 	if !wereApart {
 		return
