@@ -53,7 +53,7 @@ func TestLaterInvalidationOfTheSlowerSideLeavesNoStaleValue(t *testing.T) {
 // versions that it has handed off stay ahead.
 func TestSkewOfAMemberThatHasLeftLeavesNoStaleValue(t *testing.T) {
 	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
-		const fast, heir, slow = 0, 1, 2
+		const fast, receiver, slow = 0, 1, 2
 		keys := s.keys[:30]
 		heal := s.isolate(slow)
 		time.Sleep(5 * time.Minute) // the slow member falls back to its own clock
@@ -69,7 +69,7 @@ func TestSkewOfAMemberThatHasLeftLeavesNoStaleValue(t *testing.T) {
 		heal()
 		s.agree(time.Minute)
 		time.Sleep(settling)
-		s.want(heir, "loaded", keys, "2")
+		s.want(receiver, "loaded", keys, "2")
 	})
 }
 
