@@ -156,6 +156,52 @@ func TestClusterScalesOutAndBackIn(t *testing.T) {
 	}
 }
 
+// A journal with writes that nobody else has received stops all handoffs until each member has it.
+// Gossip brings each joiner the last purge before it has joined, but that is not such a write.
+func TestOnlyAJoinersOwnWritesStopHandoffs(t *testing.T) {
+	tests := map[string]struct {
+		write     func(t *testing.T, atMember, atJoiner *node.Group)
+		wantsStop bool
+	}{
+		"a member has purged": {
+			write: func(t *testing.T, g, _ *node.Group) { mustPurge(t, g) },
+		},
+		"the joiner has purged": {
+			write:     func(t *testing.T, _, g *node.Group) { mustPurge(t, g) },
+			wantsStop: true,
+		},
+		"the joiner has removed a key": {
+			write:     func(t *testing.T, _, g *node.Group) { mustRemove(t, g, "key") },
+			wantsStop: true,
+		},
+		"the joiner has the writes of a snapshot": {
+			write:     func(t *testing.T, _, g *node.Group) { spread(t.Context(), g, "key") },
+			wantsStop: true,
+		},
+	}
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, s simulation) {
+				c := newShop(s, 2, 10, 1, 5*time.Millisecond)
+				sender, receiver, joiner := c.pods()[0], c.pods()[1], c.start()
+				test.write(t, sender.group("rows"), joiner.group("rows"))
+				var hasStopped atomic.Bool
+				stop := every(time.Millisecond, func() {
+					if !takesEntries(receiver.Node, sender.Node) {
+						hasStopped.Store(true)
+					}
+				})
+				c.join(joiner)
+				c.awaitComplete()
+				stop()
+				if got := hasStopped.Load(); got != test.wantsStop {
+					t.Errorf("handoffs have stopped: %v, want %v", got, test.wantsStop)
+				}
+			})
+		})
+	}
+}
+
 func TestWavesOfJoinsAndLeavesOverlap(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {

@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"context"
 	"fmt"
 	"reflect"
 
@@ -78,4 +79,19 @@ func noteMissed(g *node.Group, member *node.Node) {
 	inside := inspect.Of(g)
 	id := tenure.ID(fieldOf[memberstate.Node](member).ID())
 	inside.Propagation.Claim.Missed(id, tenure.Write{Key: "missed", Version: inside.Store.Clock.NowWrite()})
+}
+
+// spread journals an invalidation that no other member knows of, as a restore does.
+func spread(ctx context.Context, g *node.Group, key string) {
+	inside := inspect.Of(g)
+	write := tenure.Write{Key: key, Version: inside.Store.Clock.NowWrite()}
+	inside.Propagation.Claim.Spread(ctx, []tenure.Write{write})
+}
+
+// takesEntries reports whether a member would store the entries of another one at this moment.
+func takesEntries(receiver, sender *node.Node) bool {
+	ended, cancel := context.WithCancel(context.Background())
+	cancel()
+	id := tenure.ID(fieldOf[memberstate.Node](sender).ID())
+	return tenureOf(receiver).MayTakeFrom(ended, id, 0)
 }

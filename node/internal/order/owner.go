@@ -217,7 +217,7 @@ func (j *job) applied() {
 // record gives the item the version with which it was stored, and adds the write to the journal.
 func (j *job) record() {
 	j.item.Version = j.Version
-	j.sequencer.cfg.Store.Record(j.Key, j.Version, false)
+	j.sequencer.cfg.Store.RecordOwn(j.Key, j.Version)
 }
 
 // expire ends a job that has timed out, or was cancelled.

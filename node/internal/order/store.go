@@ -37,9 +37,17 @@ type Store struct {
 // Hash returns the hash of a key.
 func (s *Store) Hash(key string) uint64 { return s.KeyState.Hash(key) }
 
-// Record adds a write to the journal. Call it when the write is first applied. If prefix is true,
+// RecordOwn adds a write of a key to the journal, after this member has ordered and applied it.
+func (s *Store) RecordOwn(key string, version uint64) {
+	if s.Tenure != nil {
+		s.Tenure.NoteOwnWrite()
+	}
+	s.record(key, version, false)
+}
+
+// record adds a write to the journal. Call it when the write is first applied. If prefix is true,
 // the write invalidated all keys that begin with key.
-func (s *Store) Record(key string, version uint64, prefix bool) {
+func (s *Store) record(key string, version uint64, prefix bool) {
 	if s.Tenure != nil {
 		s.Tenure.Record(tenure.Write{Key: key, Version: version, Prefix: prefix})
 	}
@@ -102,7 +110,7 @@ func (s *Store) Set(hash uint64, w *message.Propagation) (version uint64, first 
 			return 0, false, err
 		}
 		if w.FromOwner {
-			s.Record(w.Key, w.Version, false)
+			s.record(w.Key, w.Version, false)
 		}
 		return w.Version, true, nil
 	}
@@ -111,7 +119,7 @@ func (s *Store) Set(hash uint64, w *message.Propagation) (version uint64, first 
 		return 0, false, err
 	}
 	version, first = s.KeyState.Set(hash, w.Key, e)
-	s.Record(w.Key, version, false)
+	s.record(w.Key, version, false)
 	return version, first, nil
 }
 
@@ -128,7 +136,7 @@ func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 		}
 	})
 	if first {
-		s.Record(key, cmp.Or(version, issued), false)
+		s.record(key, cmp.Or(version, issued), false)
 	}
 	return issued, first
 }
@@ -137,7 +145,7 @@ func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 func (s *Store) Learn(key string, version uint64) bool {
 	first := s.KeyState.Learn(s.Hash(key), key, version)
 	if first {
-		s.Record(key, version, false)
+		s.record(key, version, false)
 	}
 	return first
 }
@@ -148,7 +156,7 @@ func (s *Store) Learn(key string, version uint64) bool {
 func (s *Store) Purge(version uint64) (uint64, bool) {
 	first, overtaken := s.KeyState.InvalidateAll(version, s.Cache.Purge)
 	if first {
-		s.Record("", version, true)
+		s.record("", version, true)
 	}
 	if !overtaken {
 		return version, first
@@ -166,7 +174,7 @@ func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64)
 	for {
 		if first, ok := s.KeyState.Prefixes.Invalidate(prefix, version); ok {
 			if first {
-				s.Record(prefix, version, true)
+				s.record(prefix, version, true)
 			}
 			return s.Clock.NowWrite(), first, nil
 		}

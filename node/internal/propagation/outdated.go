@@ -39,7 +39,7 @@ func (f *Fanout) DropOutdated(ctx context.Context, hash uint64, key string, load
 	}
 	if held > 0 || (owns && f.mayBeElsewhere(ctx, hash, &r)) {
 		f.Store.KeyState.DropOlder(hash, key, r.Version)
-		f.Store.Record(key, r.Version, false)
+		f.Store.RecordOwn(key, r.Version)
 		f.propagateOutdated(ctx, hash, r)
 	}
 	f.Near.RevokeIfLent(ctx, key)

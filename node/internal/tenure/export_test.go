@@ -63,6 +63,7 @@ type fakeLocal struct{ *State }
 func (l fakeLocal) HoldsEntries() bool   { return l.Holds }
 func (l fakeLocal) HoldsValues() bool    { return l.Holds }
 func (l fakeLocal) HasWritten() bool     { return l.Wrote }
+func (l fakeLocal) HasOwnWrites() bool   { return l.Wrote }
 func (l fakeLocal) HasReplicas() bool    { return l.Replicates }
 func (l fakeLocal) Version() uint64      { return l.State.Version }
 func (l fakeLocal) IsDropping() bool     { return false }

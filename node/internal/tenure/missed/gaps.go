@@ -52,7 +52,7 @@ type Gaps struct {
 	holdsSince time.Time         // no entry is older, whichever members have held it; not after began
 
 	// These are for orderly.go.
-	hasUndelivered bool      // its journal has writes from its time alone, or from a leaver
+	hasUndelivered bool      // it has made writes during its time alone, or has those of a leaver
 	departedAt     time.Time // when a peer last left the view
 }
 
@@ -114,7 +114,7 @@ func (m *Machine) BeginFirstRound(now time.Time) bool {
 	default:
 		gs.stage = joinsEmpty
 		gs.beganEmpty = true
-		gs.hasUndelivered = m.local.HasWritten()
+		gs.hasUndelivered = m.local.HasOwnWrites()
 		gs.began, gs.holdsSince = now, now
 	}
 	return true
