@@ -202,6 +202,27 @@ func TestOnlyAJoinersOwnWritesStopHandoffs(t *testing.T) {
 	}
 }
 
+// A joiner fails to forward some of the invalidations, so the others must inherit gaps again.
+func TestJoinersReloadNothingDuringPrefixInvalidations(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		c := newShop(s, 3, 200, 1, 5*time.Millisecond)
+		rows := c.pods()[0].group("rows")
+		stopReads := every(time.Millisecond, c.readRow)
+		stopWrites := every(5*time.Millisecond, func() {
+			if err := rows.RemovePrefix(t.Context(), "unused"); err != nil {
+				t.Error(err)
+			}
+		})
+		c.add(6)
+		c.awaitComplete()
+		stopWrites()
+		stopReads()
+		if again := int(c.origin.calls.Load()) - len(c.keys); again > 0 {
+			t.Errorf("%d rows were loaded again", again)
+		}
+	})
+}
+
 func TestWavesOfJoinsAndLeavesOverlap(t *testing.T) {
 	testenv.Long(t)
 	simulate(t, func(t *testing.T, s simulation) {

@@ -223,13 +223,16 @@ func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
 // Tombstones are not enough to refuse stale ones: an incomplete journal leaves none, and with clock
 // skew, a value that was loaded before a write may have the higher version.
 func (gs *Gaps) inheritAgain(writer *peer, due time.Time) {
+	tookFromAll := gs.takesAnyGap()
 	gs.isBetween = gs.isNew()
 	for _, p := range gs.peers {
+		if p.inherited || tookFromAll {
+			p.inheritsUntil = due.Add(gs.r.Term / 2)
+		}
 		if p == writer || !p.inherited {
 			continue
 		}
 		p.inherited = false
-		p.inheritsUntil = due.Add(gs.r.Term / 2)
 		// A peer outside the view sends a journal with each answer, so asking it would never end.
 		if p.InView() {
 			p.AskAfresh(due)
