@@ -185,16 +185,7 @@ func TestOnlyAJoinersOwnWritesStopHandoffs(t *testing.T) {
 				c := newShop(s, 2, 10, 1, 5*time.Millisecond)
 				sender, receiver, joiner := c.pods()[0], c.pods()[1], c.start()
 				test.write(t, sender.group("rows"), joiner.group("rows"))
-				var hasStopped atomic.Bool
-				stop := every(time.Millisecond, func() {
-					if !takesEntries(receiver.Node, sender.Node) {
-						hasStopped.Store(true)
-					}
-				})
-				c.join(joiner)
-				c.awaitComplete()
-				stop()
-				if got := hasStopped.Load(); got != test.wantsStop {
+				if got := c.joinStopsHandoffs(sender, receiver, joiner); got != test.wantsStop {
 					t.Errorf("handoffs have stopped: %v, want %v", got, test.wantsStop)
 				}
 			})
@@ -202,25 +193,36 @@ func TestOnlyAJoinersOwnWritesStopHandoffs(t *testing.T) {
 	}
 }
 
-// A joiner fails to forward some of the invalidations, so the others must inherit gaps again.
-func TestJoinersReloadNothingDuringPrefixInvalidations(t *testing.T) {
+// Some of the invalidations are in flight to a joiner when it enters the ring.
+func TestWritesDuringAJoinStopNoHandoff(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		c := newShop(s, 3, 200, 1, 5*time.Millisecond)
-		rows := c.pods()[0].group("rows")
-		stopReads := every(time.Millisecond, c.readRow)
+		c := newShop(s, 3, 10, 1, 5*time.Millisecond)
+		sender, receiver := c.pods()[0], c.pods()[1]
 		stopWrites := every(5*time.Millisecond, func() {
-			if err := rows.RemovePrefix(t.Context(), "unused"); err != nil {
+			if err := sender.group("rows").RemovePrefix(t.Context(), "unused"); err != nil {
 				t.Error(err)
 			}
 		})
-		c.add(6)
-		c.awaitComplete()
-		stopWrites()
-		stopReads()
-		if again := int(c.origin.calls.Load()) - len(c.keys); again > 0 {
-			t.Errorf("%d rows were loaded again", again)
+		defer stopWrites()
+		if c.joinStopsHandoffs(sender, receiver, c.start()) {
+			t.Error("handoffs have stopped")
 		}
 	})
+}
+
+// joinStopsHandoffs has joiner join, and reports whether receiver has at any time refused the
+// entries of sender.
+func (c *shop) joinStopsHandoffs(sender, receiver, joiner *pod) bool {
+	var hasStopped atomic.Bool
+	stop := every(time.Millisecond, func() {
+		if !takesEntries(receiver.Node, sender.Node) {
+			hasStopped.Store(true)
+		}
+	})
+	c.join(joiner)
+	c.awaitComplete()
+	stop()
+	return hasStopped.Load()
 }
 
 func TestWavesOfJoinsAndLeavesOverlap(t *testing.T) {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 const (
@@ -94,7 +95,7 @@ func (p *Failed) notify(send func(context.Context) error) {
 }
 
 // failedLocked returns v's failed members: old's peers that have gone without draining, plus old's
-// failed members. It omits and closes each entry of old.failed that has returned or expired.
+// failed members. It omits and retires each entry of old.failed that has returned or expired.
 func (s *Set) failedLocked(old, v *View) []*Failed {
 	var failed []*Failed
 	for _, p := range old.Others {
@@ -108,7 +109,7 @@ func (s *Set) failedLocked(old, v *View) []*Failed {
 		if v.Find(p.Name) == nil && time.Now().Before(p.until) {
 			failed = append(failed, p)
 		} else {
-			s.deferred = append(s.deferred, p.close)
+			s.deferred = append(s.deferred, p.retire)
 		}
 	}
 	return failed
@@ -121,6 +122,19 @@ func (s *Set) newFailedLocked(m Member, as Process, until time.Time) *Failed {
 	p := s.newPeerLocked(m, as)
 	expiry := time.AfterFunc(time.Until(until), func() { s.cfg.Tasks.Go(p.link.Close) })
 	return &Failed{Peer: p, until: until, expiry: expiry}
+}
+
+// retire closes the client of a member that is no longer listed as failed. For a joiner, it first
+// lets the writes in flight finish. Otherwise they, and those that the joiner is forwarding, would
+// count as missed, and all members would pause their handoffs as after a partition.
+func (p *Failed) retire() {
+	closeLater := func() {
+		task.Sleep(p.set.cfg.Context, NotifyTimeout)
+		p.close()
+	}
+	if p.WasMember || !p.set.cfg.Tasks.Go(closeLater) {
+		p.close()
+	}
 }
 
 func (p *Failed) close() {

@@ -101,6 +101,8 @@ func (s *State) MayGiveTo(id ID) bool   { return s.s.missed.Gaps.MayGiveTo(id) }
 func (s *State) MayTakeFrom(id ID) bool { return s.s.missed.Gaps.MayTakeFrom(id) }
 func (s *State) Gaps() int              { return s.s.missed.Gaps.Len() }
 
+func (s *State) InheritsUntil(id ID) time.Time { return s.s.missed.Gaps.InheritsUntil(id) }
+
 // Debts returns the members whose journals keep entries from leaving, and those that hide entries.
 func (s *State) Debts() (withhold, hide []string) {
 	for _, d := range s.s.missed.Debts.Open() {

@@ -393,6 +393,27 @@ func TestGapJoinersThatComeTogetherStopNoHandoff(t *testing.T) {
 	c.wantJournal(joiner, writer, c.now.Add(-time.Minute))
 }
 
+// The joiner has yet to inherit from the late holder when the writer's journal comes.
+func TestGapJoinerWaitsForAllHoldersAfterAJournal(t *testing.T) {
+	c, all := newLendingCluster(t, 2)
+	holder, late := all[0], all[1]
+	holder.Holds, late.Holds = true, true
+	c.run(time.Minute)
+	joiner, writer := c.start(), c.start()
+	writer.Wrote = true
+	writer.deafTo[joiner.ID] = true
+	late.deafTo[joiner.ID] = true
+	c.show([]*member{holder, late, joiner}, holder, late)
+	c.show(c.members, joiner)
+	c.run(4 * step)
+	c.show(c.members, writer)
+	clear(writer.deafTo)
+	c.until("it stops taking entries", term, func() bool { return !joiner.MayTakeFrom(late.ID) })
+	if !joiner.InheritsUntil(late.ID).After(c.now) {
+		t.Error("its loads do not wait for the gaps of the late holder")
+	}
+}
+
 // The writer has joined the other side without a fault of its own, and has never met the holder.
 func TestGapForOrderlyStrangerStopsHandoff(t *testing.T) {
 	c, all := newLendingCluster(t, 2)
