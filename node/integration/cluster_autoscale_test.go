@@ -158,7 +158,7 @@ func TestClusterScalesOutAndBackIn(t *testing.T) {
 
 // A journal with writes that nobody else has received stops all handoffs until each member has it.
 // Gossip brings each joiner the last purge before it has joined, but that is not such a write.
-func TestOnlyAJoinersOwnWritesStopHandoffs(t *testing.T) {
+func TestOnlyAJoinersUnsharedWritesStopHandoffs(t *testing.T) {
 	tests := map[string]struct {
 		write     func(t *testing.T, atMember, atJoiner *node.Group)
 		wantsStop bool
@@ -172,6 +172,10 @@ func TestOnlyAJoinersOwnWritesStopHandoffs(t *testing.T) {
 		},
 		"the joiner has removed a key": {
 			write:     func(t *testing.T, _, g *node.Group) { mustRemove(t, g, "key") },
+			wantsStop: true,
+		},
+		"the joiner has a write of the first release": {
+			write:     func(t *testing.T, _, g *node.Group) { removeUnordered(t.Context(), g, "key") },
 			wantsStop: true,
 		},
 		"the joiner has the writes of a snapshot": {

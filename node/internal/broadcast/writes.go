@@ -44,6 +44,7 @@ func (a AllMembers) ServeUnordered(ctx context.Context, m message.OldWrite) mess
 	case late: // this member may not know the newer write
 		w.Version = m.SentAt
 	}
+	a.Claim.NoteUnshared() // the sender keeps no journal
 	version, first, err := a.Apply(ctx, &w)
 	switch {
 	case errors.Is(err, message.ErrSuperseded):

@@ -40,7 +40,7 @@ func (s *Store) Hash(key string) uint64 { return s.KeyState.Hash(key) }
 // RecordOwn adds a write of a key to the journal, after this member has ordered and applied it.
 func (s *Store) RecordOwn(key string, version uint64) {
 	if s.Tenure != nil {
-		s.Tenure.NoteOwnWrite()
+		s.Tenure.NoteUnshared()
 	}
 	s.record(key, version, false)
 }

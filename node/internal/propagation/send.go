@@ -60,7 +60,7 @@ func (f *Fanout) SendOrRemove(ctx context.Context, p *peers.Peer, write message.
 func (f *Fanout) send(ctx context.Context, p *peers.Peer, r message.Propagation) (uint64, error) {
 	if p.IsSelf() {
 		r.Check = message.Check{} // it is not in transit
-		f.Claim.NoteOwnWrite()
+		f.Claim.NoteUnshared()
 		version, _, err := f.Apply(ctx, &r)
 		return version, err
 	}

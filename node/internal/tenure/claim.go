@@ -155,11 +155,11 @@ func (c *Claim) wasStray(key string) bool {
 // Record adds w, which the member has already applied, to the group's journal.
 func (c *Claim) Record(w Write) { c.recordAt(w, c.node.now()) }
 
-// NoteOwnWrite must be called before Record, if the write did not come from a peer. If this member
-// has not joined yet, no other one knows of such a write: see missed/orderly.go.
-func (c *Claim) NoteOwnWrite() {
-	if !c.node.hasOwnWrites.Load() { // a store for each write would contend for the cache line
-		c.node.hasOwnWrites.Store(true)
+// NoteUnshared must be called before a write is applied or recorded, unless it comes from a peer
+// whose journal others can fetch. It matters until this member joins: see missed/orderly.go.
+func (c *Claim) NoteUnshared() {
+	if !c.node.hasUnshared.Load() { // a store for each write would contend for the cache line
+		c.node.hasUnshared.Store(true)
 	}
 }
 
@@ -202,7 +202,7 @@ func (c *Claim) Missed(id ID, w Write) {
 // Spread applies writes that no peer has been sent, and prompts all peers to fetch the journal.
 func (c *Claim) Spread(ctx context.Context, writes []Write) {
 	began := c.node.now()
-	c.NoteOwnWrite()
+	c.NoteUnshared()
 	c.cfg.Store.Learn(ctx, writes)
 	c.node.update(func(s *state, _ time.Time) {
 		for id := range s.roster.Peers {

@@ -91,7 +91,7 @@ func (n *Node) MayGiveTo(id ID) bool {
 
 // MayTakeFrom reports whether entries from member id may be stored, which requires this member to
 // have inherited id's gaps. It blocks until then, for at most patience or until ctx ends. Just
-// after the gaps were asked for again, it waits for up to half a term in any case.
+// after a journal has stopped the entries of id, it waits for up to half a term in any case.
 func (n *Node) MayTakeFrom(ctx context.Context, id ID, patience time.Duration) bool {
 	if !n.catchesUp.Load() {
 		return true

@@ -198,6 +198,9 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 		n.noteGroups(q)
 	}
 	if q.PushesLog {
+		if len(q.Logs) > 0 { // nobody can fetch the sender's journal
+			n.hasUnshared.Store(true)
+		}
 		n.learn("(unreached)", q.Logs, false)
 	}
 	var a draft

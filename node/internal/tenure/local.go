@@ -37,7 +37,7 @@ func (l localNode) Lacking() (names []string) {
 	return slices.Compact(names)
 }
 
-func (l localNode) HasOwnWrites() bool   { return l.n.hasOwnWrites.Load() }
+func (l localNode) HasUnshared() bool    { return l.n.hasUnshared.Load() }
 func (l localNode) Version() uint64      { return l.n.cfg.Clock.Now() }
 func (l localNode) IsDropping() bool     { return l.n.dropping > 0 }
 func (l localNode) Lags() bool           { return l.n.gossip != nil && l.n.gossip.Lags() }

@@ -61,8 +61,8 @@ type Node struct {
 	wake    chan struct{}       // wakes Run when a question may be due
 	resumed chan struct{}       // see Resumed
 
-	closed       journal.Closed
-	hasOwnWrites atomic.Bool // see Claim.NoteOwnWrite
+	closed      journal.Closed
+	hasUnshared atomic.Bool // see Claim.NoteUnshared
 
 	born      time.Time    // when Init was called
 	passedLag atomic.Int64 // in ns: how far the clocks of the journals passed on here were behind

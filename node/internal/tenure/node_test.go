@@ -6,8 +6,11 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 )
 
 // A question comes from the network. Whatever it says, it hides no value unless it is from a
@@ -75,4 +78,41 @@ func TestUnreachedMemberWithoutJournalSkipsHandoff(t *testing.T) {
 			t.Errorf("in a group with an origin (%v), MayHandOff = %v", hasOrigin, may)
 		}
 	}
+}
+
+func TestJoinIsNotOrderlyAfterWritesOfUnreachedMember(t *testing.T) {
+	const member, unreached = 2, 3
+	for _, logs := range [][]*pb.Log{nil, {{Writes: []*pb.Write{{Key: []byte("key"), Version: 1}}}}} {
+		cfg := tenure.Config{Context: t.Context(), Clock: new(hlc.Clock)}
+		cfg.Timing = tenure.Timing{Pause: time.Minute, Term: time.Minute}
+		var n tenure.Node
+		n.Init(cfg)
+		answerOf(t, &n, &pb.Message{From: unreached, Unreached: true, PushesLog: true, Logs: logs})
+		n.SetView(tenure.View{
+			Self:   tenure.Member{ID: 1, OnRing: true},
+			Others: []tenure.Member{{ID: member, OnRing: true}},
+		})
+
+		answer := answerOf(t, &n, &pb.Message{From: member, WantsContacts: true})
+		if want := len(logs) == 0; answer.IsOrderly != want {
+			t.Errorf("after %d pushed journals, IsOrderly = %v, want %v", len(logs), answer.IsOrderly, want)
+		}
+	}
+}
+
+func answerOf(t *testing.T, n *tenure.Node, question *pb.Message) *pb.Message {
+	t.Helper()
+	encoded, err := proto.Marshal(question)
+	if err != nil {
+		t.Fatal(err)
+	}
+	encoded, err = n.Answer(t.Context(), encoded)
+	if err != nil {
+		t.Fatal(err)
+	}
+	answer := new(pb.Message)
+	if err := proto.Unmarshal(encoded, answer); err != nil {
+		t.Fatal(err)
+	}
+	return answer
 }

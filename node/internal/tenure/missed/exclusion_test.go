@@ -14,7 +14,7 @@ type holder struct{}
 
 func (holder) HoldsValues() bool    { return true }
 func (holder) HasWritten() bool     { return false }
-func (holder) HasOwnWrites() bool   { return false }
+func (holder) HasUnshared() bool    { return false }
 func (holder) Version() uint64      { return 1 }
 func (holder) IsDropping() bool     { return false }
 func (holder) Suspected() time.Time { return time.Time{} }

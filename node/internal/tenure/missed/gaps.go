@@ -52,7 +52,7 @@ type Gaps struct {
 	holdsSince time.Time         // no entry is older, whichever members have held it; not after began
 
 	// These are for orderly.go.
-	hasUndelivered bool      // it has made writes during its time alone, or has those of a leaver
+	hasUndelivered bool      // it has unshared writes from its time alone, or those of a leaver
 	departedAt     time.Time // when a peer last left the view
 }
 
@@ -114,7 +114,7 @@ func (m *Machine) BeginFirstRound(now time.Time) bool {
 	default:
 		gs.stage = joinsEmpty
 		gs.beganEmpty = true
-		gs.hasUndelivered = m.local.HasOwnWrites()
+		gs.hasUndelivered = m.local.HasUnshared()
 		gs.began, gs.holdsSince = now, now
 	}
 	return true
@@ -223,7 +223,7 @@ func (gs *Gaps) fill(p *peer, q Question, answer *pb.Message) {
 // Tombstones are not enough to refuse stale ones: an incomplete journal leaves none, and with clock
 // skew, a value that was loaded before a write may have the higher version.
 func (gs *Gaps) inheritAgain(writer *peer, due time.Time) {
-	tookFromAll := gs.takesAnyGap()
+	tookFromAll := gs.takesAnyGap() // also from the peers that have yet to answer its first round
 	gs.isBetween = gs.isNew()
 	for _, p := range gs.peers {
 		if p.inherited || tookFromAll {
@@ -278,7 +278,8 @@ func (gs *Gaps) MayTakeFrom(id roster.ID) bool {
 }
 
 // InheritsUntil returns until when it is worth waiting for MayTakeFrom, because this member has
-// just asked for the gaps of a process again. That also happens if several members join at once.
+// just stopped taking entries from a process, and is asking for its gaps. That may also happen if
+// several members join at once.
 func (gs *Gaps) InheritsUntil(id roster.ID) time.Time {
 	if p := gs.peers[id]; p != nil {
 		return p.inheritsUntil

@@ -68,7 +68,7 @@ type Transition struct {
 type Local interface {
 	HoldsValues() bool    // or is loading some
 	HasWritten() bool     // any journal has or has had a write
-	HasOwnWrites() bool   // one of those writes did not come from a peer
+	HasUnshared() bool    // one of those writes may be in no other journal that can be fetched
 	Version() uint64      // of the moment
 	IsDropping() bool     // a Loss
 	Suspected() time.Time // when gossip last said that a peer suspects this member

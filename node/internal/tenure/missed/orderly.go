@@ -15,8 +15,8 @@ import (
 //
 // Only the sender of a journal can tell the two cases apart, so its answer says which it is.
 // That does not cover the writes that it has got from a third process, in a journal, a request or
-// gossip. The asker needs that process's own journal or has a debt for it, and inherits again then.
-// Otherwise one false alarm would spread to all joiners, and any past purge would raise one.
+// gossip. The asker inherits again when it gets that process's own journal, or learns that it is
+// gone. Otherwise one false alarm would spread to all joiners, and any past purge would raise one.
 
 // isOrderly reports whether this member knows of no process that has missed one of its writes.
 func (m *Machine) isOrderly() bool {
