@@ -26,6 +26,16 @@ type Write struct {
 	Prefix  bool // it has invalidated all keys that begin with Key
 }
 
+// hash identifies the record of w in Journal.newest. It differs for a key and the same prefix.
+// Otherwise their records would displace each other there, and alternating writes would not merge.
+func (w Write) hash() uint64 {
+	hash := xxhash.Sum64String(w.Key)
+	if w.Prefix {
+		return ^hash
+	}
+	return hash
+}
+
 // BytesFor returns the size of the journal for a group with a memory budget.
 func BytesFor(maxBytes int64) int { return int(min(max(maxBytes/16, minBytes), 16<<20)) }
 
@@ -63,7 +73,7 @@ type Journal struct {
 	mu       sync.Mutex        // guards following
 	most     int               // bytes
 	chunks   []chunk           // the oldest first
-	newest   map[uint64]uint32 // offsets of the records in the newest chunk, by the key's hash
+	newest   map[uint64]uint32 // offsets of the records in the newest chunk, by Write.hash
 	offsets  int               // how many offsets newest has room for
 	bytes    int               // of the chunks and of newest
 	reserved int               // its share of the budget
@@ -123,7 +133,7 @@ func (r record) key() []byte       { return r[headBytes : headBytes+binary.Littl
 
 // Add records a write. ok is false if the journal is closed.
 func (j *Journal) Add(w Write, now time.Time) (grown int, ok bool) {
-	hash := xxhash.Sum64String(w.Key)
+	hash := w.hash()
 	j.mu.Lock()
 	defer j.mu.Unlock()
 	if j.closed {

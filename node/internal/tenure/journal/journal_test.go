@@ -82,6 +82,23 @@ func TestJournalIsNotFilledByHotKeys(t *testing.T) {
 	}
 }
 
+// Members that pass their journals on to each other would double such records with each answer.
+func TestJournalMergesWritesOfAKeyThatIsAlsoAPrefix(t *testing.T) {
+	const count = 100
+	l := journal.NewProbe(1<<20, born)
+	for i := 1; i <= count; i++ {
+		l.Add(journal.Write{Key: "user/1", Version: uint64(i), Prefix: i%2 == 0}, second(i))
+	}
+	writes, _ := l.Read(born, born, 1<<20)
+	want := []journal.Write{
+		{Key: "user/1", Version: count - 1},
+		{Key: "user/1", Version: count, Prefix: true},
+	}
+	if !slices.Equal(writes, want) {
+		t.Errorf("the journal has %d writes that begin with %v, want %v", len(writes), writes[:2], want)
+	}
+}
+
 func TestJournalReservesMemoryBeyondMinimum(t *testing.T) {
 	smallest := journal.BytesFor(0)
 	for _, most := range []int{smallest, journal.BytesFor(1 << 20), journal.BytesFor(16 << 20)} {
