@@ -272,7 +272,13 @@ var errSelf = errors.New("cannot join through the seed: its address is this memb
 // checked. If it was copied from the seed's settings, this member would otherwise serve alone.
 func (c *Cluster) otherAddrs(ctx context.Context, addrs []netip.AddrPort) ([]netip.AddrPort, error) {
 	others, advertised := c.withoutOwnAddrs(addrs), c.transport.Advertised()
-	if len(others) > 0 || advertised == c.transport.Bound() || !slices.Contains(addrs, advertised) {
+	if advertised == c.transport.Bound() || !slices.Contains(addrs, advertised) {
+		return others, nil
+	}
+	if c.IsAlone() { // the seed may have been down during the last check; the next attempt will know
+		c.ownAddr.checkAgainIfSilent()
+	}
+	if len(others) > 0 {
 		return others, nil
 	}
 	if _, err := c.ownAddr.await(ctx); err != nil {

@@ -213,6 +213,21 @@ func TestJoinWorksIfSeedAddressIsAlsoAdvertised(t *testing.T) {
 	})
 }
 
+// Nobody answers the first check of its address, so the member takes that seed for itself.
+func TestRejoinFindsLateSeedAtAdvertisedAddress(t *testing.T) {
+	t.Parallel()
+	simulateReach(t, func(r *reaching) {
+		r.startWith(9, copied, 0)
+		time.Sleep(time.Minute)
+		r.startWith(0, meets0, 0)
+		r.startWith(1, meets0, 0)
+		time.Sleep(15 * time.Second)
+		if got := owners(r.members[9]); !slices.Equal(got, []string{"m0", "m1"}) {
+			r.t.Errorf("it has the ring %v", got)
+		}
+	})
+}
+
 func TestJoinFailsIfOnlyPeerHasAdvertisedAddress(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {

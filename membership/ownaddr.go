@@ -132,6 +132,13 @@ func (a *ownAddrCheck) stateFor(m Member) int32 {
 	return state
 }
 
+// checkAgainIfSilent starts a new check if nobody has answered the last one.
+func (a *ownAddrCheck) checkAgainIfSilent() {
+	if a.state.Load() == ownAddrSilent {
+		signal(a.wake)
+	}
+}
+
 // await returns the state once the first check has ended, or ctx's cause.
 func (a *ownAddrCheck) await(ctx context.Context) (state int32, err error) {
 	select {
