@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270105151101-a618d9b05b24
+	github.com/p2pcache/p2pcache v0.0.0-20270105153827-280ac3a230b0
 	github.com/prometheus/client_golang v1.24.1
 )
 
