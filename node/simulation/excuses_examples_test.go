@@ -242,6 +242,24 @@ func TestAnUnreachedMemberIsExcusedOnlyWhileItIsAlone(t *testing.T) {
 	})
 }
 
+func TestUnreachedMemberMustFindClusterWhileItKnowsAMember(t *testing.T) {
+	askModel(t, node.GroupConfig{}, 0, func(e *excuseExample) {
+		silent := netip.AddrPortFrom(silentHost, httpPort).String()
+		how := launch{name: "n3", ip: ipOf(3), advertise: silent, wrong: "at a silent address"}
+		unreached := e.start(how)
+		for _, m := range e.ring {
+			if e.cannotFindCluster(unreached) {
+				t.Errorf("it need not find the cluster, although its seed %s runs", m.name)
+			}
+			e.kill(m)
+		}
+		e.start(launch{name: "n4", ip: ipOf(4)})
+		if !e.cannotFindCluster(unreached) {
+			t.Error("it must find a member that it has never heard of")
+		}
+	})
+}
+
 func TestOriginLagExcusesOnlyLoadsAfterWrite(t *testing.T) {
 	const lag = 3 * time.Second
 	askModel(t, node.GroupConfig{LoadTimeout: loadTimeout, OriginLag: lag}, 0, func(e *excuseExample) {

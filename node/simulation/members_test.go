@@ -323,6 +323,7 @@ func (s *simulation) join(m *member) {
 		s.noteBack(m, 0)
 		return
 	}
+	m.observed.noteSeeds(seeds)
 	ctx, cancel := context.WithTimeout(s.t.Context(), 5*time.Second)
 	defer cancel()
 	var taken *node.NameTakenError

@@ -2,6 +2,7 @@ package simulation_test
 
 import (
 	"cmp"
+	"net/netip"
 	"reflect"
 	"slices"
 	"sync"
@@ -20,6 +21,7 @@ type observedRing struct {
 	since    map[string]time.Duration // guarded by mu; since when each member has been on the ring
 	grew     time.Duration            // guarded by mu; when a member was last added
 	isolated time.Duration            // guarded by mu; when isIsolated last held; 0: never
+	known    []string                 // guarded by mu; the gossip addresses of its seeds and past rings
 }
 
 // settledMoment is a moment at which `p2pcache members --wait` would have returned, and no member
@@ -60,6 +62,9 @@ func (s *simulation) observeRing(m *member) {
 	defer r.mu.Unlock()
 	since := make(map[string]time.Duration, len(members))
 	for _, other := range members {
+		if other.Name != m.name && !slices.Contains(r.known, other.GossipAddr) {
+			r.known = append(r.known, other.GossipAddr)
+		}
 		joined := s.joinedAs(other.Name, m)
 		if other.Draining || joined == ongoing {
 			continue
@@ -119,6 +124,25 @@ func (s *simulation) isIsolated(m *member) bool {
 		return !other.Draining && healthy != nil && healthy.Self().GossipAddr == other.GossipAddr
 	})
 	return m.nameTaken || !m.Self().Unreached || !knowsOne
+}
+
+// noteSeeds notes the gossip addresses through which a member joins.
+func (r *observedRing) noteSeeds(seeds []string) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.known = append(r.known, seeds...)
+}
+
+// cannotFindCluster reports whether nobody can reach a member, and no healthy member runs at an
+// address that it knows. No message can then pass between it and the cluster.
+func (s *simulation) cannotFindCluster(m *member) bool {
+	healthy := s.healthy()
+	m.observed.mu.Lock()
+	defer m.observed.mu.Unlock()
+	return m.wrong != "" && !slices.ContainsFunc(healthy, func(other *member) bool {
+		addr := netip.AddrPortFrom(other.process.ip, gossipPort)
+		return slices.Contains(m.observed.known, addr.String())
+	})
 }
 
 // healthyNamed returns the healthy member with a name, or nil.
