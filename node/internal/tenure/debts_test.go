@@ -405,3 +405,25 @@ func TestDebtsForARunningMemberThatOnlyPeersReachHideEntriesOnce(t *testing.T) {
 		return hides
 	})
 }
+
+// The second joiner reports the same lost journal. The first one has loaded its present entries
+// after the writer was last seen, so they lack none of the reported writes.
+func TestDebtsReportWithoutNewsHidesNothing(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	writer, side := all[0], slices.Clone(all[1:])
+	first, second := c.start(), c.start()
+	first.Holds = true
+	second.Holds = true
+	c.talk(all...)
+	c.split(all[:1], side)
+	side = append(side, first)
+	c.show(side, side...)
+	c.until("it hides its entries", 10*time.Second, func() bool { return len(first.TakeHides()) > 0 })
+
+	side = append(side, second)
+	c.show(side, side...)
+	c.never("it hides them again", 10*time.Second, func() bool { return len(first.TakeHides()) > 0 })
+	if _, hide := second.Debts(); !slices.Equal(hide, []string{writer.Name}) {
+		t.Errorf("the second joiner hides entries for %v, want %s", hide, writer.Name)
+	}
+}

@@ -38,6 +38,7 @@ type debt struct {
 	isOwn  bool      // only the entries that this process has loaded before it joined are concerned
 
 	informant  roster.ID // a peer that has the process in its view, or may have its journal; or 0
+	isWatched  bool      // the informant has the process in its view
 	wasLost    bool      // a peer does not have the process in its view, although this member still may
 	isGone     bool      // the process has ended, says a peer
 	taken      time.Time
@@ -181,6 +182,7 @@ func (m *Machine) hearOfContact(from roster.ID, reported *pb.Contact, q *Questio
 	d.isGone = d.isGone || reported.Gone
 	if reported.InView || q == nil {
 		d.informant = from
+		d.isWatched = reported.InView
 	}
 	return isNew && !m.peerOrStranger(id).InView()
 }
@@ -323,9 +325,11 @@ func (ds *Debts) NeedAnswerOf(id roster.ID, now time.Time) bool {
 func (ds *Debts) advance(cs *contacts, now time.Time) {
 	for id, d := range ds.byID {
 		p := ds.r.Peers[id]
+		hasInformant := ds.isInView(d.informant)
 		switch {
-		case ds.isInView(id) || ds.isInView(d.informant) || now.Before(d.waitsFor):
+		case ds.isInView(id) || (hasInformant && d.isWatched) || now.Before(d.waitsFor):
 			d.mayGrow = true
+		case hasInformant: // its answer has the journal, or says when the process was last seen
 		case d.mayGrow:
 			d.mayGrow = false
 			d.isPutOff = false
