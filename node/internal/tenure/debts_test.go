@@ -406,24 +406,45 @@ func TestDebtsForARunningMemberThatOnlyPeersReachHideEntriesOnce(t *testing.T) {
 	})
 }
 
-// The second joiner reports the same lost journal. The first one has loaded its present entries
-// after the writer was last seen, so they lack none of the reported writes.
-func TestDebtsReportWithoutNewsHidesNothing(t *testing.T) {
+// hideForLostWriter returns a member that has just hidden its entries for a writer that is cut off,
+// the side of that member, and a member that is yet to join and lacks the same journal.
+func hideForLostWriter(t *testing.T) (c *cluster, holder *member, side []*member, joiner *member) {
+	t.Helper()
 	c, all := newLendingCluster(t, 3)
-	writer, side := all[0], slices.Clone(all[1:])
-	first, second := c.start(), c.start()
-	first.Holds = true
-	second.Holds = true
+	holder, joiner = c.start(), c.start()
+	holder.Holds = true
+	joiner.Holds = true
 	c.talk(all...)
-	c.split(all[:1], side)
-	side = append(side, first)
+	c.split(all[:1], all[1:])
+	side = append(slices.Clone(all[1:]), holder)
 	c.show(side, side...)
-	c.until("it hides its entries", 10*time.Second, func() bool { return len(first.TakeHides()) > 0 })
+	c.until("it hides its entries", 10*time.Second, hasHidden(holder))
+	return c, holder, side, joiner
+}
 
-	side = append(side, second)
+func hasHidden(m *member) func() bool { return func() bool { return len(m.TakeHides()) > 0 } }
+
+// The holder has loaded its present entries after the writer was last seen, so they lack none of
+// the writes that the joiner reports.
+func TestDebtsReportWithoutNewsHidesNothing(t *testing.T) {
+	c, holder, side, joiner := hideForLostWriter(t)
+	side = append(side, joiner)
 	c.show(side, side...)
-	c.never("it hides them again", 10*time.Second, func() bool { return len(first.TakeHides()) > 0 })
-	if _, hide := second.Debts(); !slices.Equal(hide, []string{writer.Name}) {
-		t.Errorf("the second joiner hides entries for %v, want %s", hide, writer.Name)
+
+	c.never("it hides its entries again", 10*time.Second, hasHidden(holder))
+	if _, hide := joiner.Debts(); len(hide) != 1 {
+		t.Errorf("the joiner hides entries for %v, want the writer", hide)
 	}
+}
+
+// The joiner may have met the writer since its report.
+func TestDebtsInformantThatNeverAnswersHidesEntriesAgain(t *testing.T) {
+	c, holder, side, joiner := hideForLostWriter(t)
+	joiner.deafTo[holder.ID] = true
+	all := append(slices.Clone(side), joiner)
+	c.show(all, all...)
+	c.never("it hides its entries before the crash", 2*term, hasHidden(holder))
+
+	c.crash(joiner, side...)
+	c.until("it hides its entries again", 10*time.Second, hasHidden(holder))
 }

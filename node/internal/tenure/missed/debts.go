@@ -274,9 +274,13 @@ func (ds *Debts) release(id, informant roster.ID) {
 	}
 }
 
+// informantDeparted notes that an answer will not come. It may have reported later writes.
 func (ds *Debts) informantDeparted(informant roster.ID) {
-	for id := range ds.byID {
-		ds.release(id, informant)
+	for _, d := range ds.byID {
+		if d.informant == informant {
+			d.informant = 0
+			d.mayGrow = true
+		}
 	}
 }
 
