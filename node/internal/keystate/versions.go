@@ -107,13 +107,18 @@ func (t *Table) noteKnownLocked(s *shard, hash uint64) {
 // later.
 //
 // A known write counts as new if a loaded value has since been taken from another member, which may
-// have missed the write. A value that this member has loaded since is current, and stays.
+// have missed the write. A value that this member has loaded since is current, and stays, except as
+// mayLagBehindKnownLocked describes.
 func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
 	s := t.lockShard(hash)
 	defer s.mu.Unlock()
 	held, ok := t.cfg.Cache.Peek(key)
 	isLoaded := ok && !hlc.IsWrite(held.Version)
-	mayPredateWrite := isLoaded && s.minVersions.find(hash).isContested()
+	mayLag := t.mayLagBehindKnownLocked(s, hash, held.Version)
+	mayPredateWrite := isLoaded && (mayLag || s.minVersions.find(hash).isContested())
+	if f := s.underway[load].find(hash, key); f != nil && t.mayLagBehindKnownLocked(s, hash, f.version) {
+		s.underway[load].remove(f)
+	}
 	if version <= t.minVersionLocked(s, hash, key) && !mayPredateWrite {
 		t.raiseLocked(s, hash, version, t.elapsed()) // an older value may be in transit
 		return false
