@@ -292,7 +292,7 @@ func (g *Group) initWrites() {
 	n := g.node
 	g.tenure = n.tenure.NewClaim(tenure.ClaimConfig{
 		Name: g.name, JournalBytes: tenure.JournalBytes(g.cfg.MaxBytes), HasOrigin: g.cfg.Load != nil, Store: &g.propagation, Cache: g.store.Raw,
-		Replicas: g.cfg.Replicas, Members: g.members,
+		Replicas: g.cfg.Replicas, OriginLag: g.cfg.OriginLag, Members: g.members,
 		OnMember: func(name string) {
 			g.members.NoteHas(name)
 			g.noteView()

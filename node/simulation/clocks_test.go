@@ -73,6 +73,57 @@ func TestSkewOfAMemberThatHasLeftLeavesNoStaleValue(t *testing.T) {
 	})
 }
 
+// The fast side loads the keys after the slow side's invalidation, but its replica of the origin
+// does not have that write yet.
+func TestSkewAndOriginLagLeaveNoStaleValue(t *testing.T) {
+	const lag = 2 * time.Second
+	playOnce(t, 2, false, node.GroupConfig{OriginLag: lag}, func(s *script) {
+		const fast, slow = 0, 1
+		keys := s.keys[:30]
+		heal := s.isolate(slow)
+		time.Sleep(5 * time.Minute) // the slow member falls back to its own clock
+		s.must(s.group(fast, "loaded").Remove(s.t.Context(), keys...))
+		time.Sleep(2 * lag)
+
+		s.must(s.group(slow, "loaded").Remove(s.t.Context(), keys...))
+		time.Sleep(lag / 2)
+		s.want(fast, "loaded", keys, "1")
+		s.state.Store(2)
+		heal()
+		s.agree(time.Minute)
+		time.Sleep(settling)
+		s.want(fast, "loaded", keys, "2")
+	})
+}
+
+// While a member is silent, a load that finds nothing invalidates the key. That must not pass for a
+// write after which the origin has caught up with the silent member's write.
+func TestAbsenceFromALaggingOriginDoesNotOutliveAPartition(t *testing.T) {
+	const lag = 2 * time.Second
+	cfg := node.GroupConfig{OriginLag: lag, NegativeTTL: time.Hour}
+	playOnce(t, 1, false, cfg, func(s *script) {
+		const loader, writer = 0, 1
+		s.add(launch{name: "n1", ip: ipOf(writer), clockError: time.Minute}, cfg) // as that of n0
+		s.agree(time.Minute)
+		time.Sleep(time.Minute)
+		keys := s.ownedBy(loader)[:10]
+		heal := s.isolate(writer)
+		time.Sleep(10 * time.Second)
+		s.state.Store(emptyOrigin)
+		s.must(s.group(loader, "loaded").Remove(s.t.Context(), keys...))
+		time.Sleep(2 * lag)
+
+		s.must(s.group(writer, "loaded").Remove(s.t.Context(), keys...))
+		time.Sleep(lag / 4)
+		s.want(loader, "loaded", keys, "")
+		s.state.Store(2)
+		heal()
+		s.agree(time.Minute)
+		time.Sleep(settling)
+		s.want(loader, "loaded", keys, "2")
+	})
+}
+
 // isolate cuts a member off from all others.
 func (s *script) isolate(member int) (heal func()) {
 	apart := []netip.Addr{ipOf(member)}

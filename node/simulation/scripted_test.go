@@ -26,6 +26,9 @@ type script struct {
 	state   atomic.Int64 // what the origin has for all keys
 }
 
+// emptyOrigin is the state of an origin that has no value for any key.
+const emptyOrigin = -1
+
 // play runs a script on members that hold all keys in both groups, with the value "0". The long
 // tier runs it again, with some members that seem to be of an earlier release.
 func play(t *testing.T, size int, cfg node.GroupConfig, run func(*script)) {
@@ -63,7 +66,11 @@ func (s *script) add(how launch, cfg node.GroupConfig) {
 	_, err := m.NewGroup("kept", cfg)
 	s.must(err)
 	cfg.Load = func(context.Context, string) (node.Value, error) {
-		return node.Value{Data: fmt.Append(nil, s.state.Load())}, nil
+		state := s.state.Load()
+		if state == emptyOrigin {
+			return node.Value{}, node.ErrNotFound
+		}
+		return node.Value{Data: fmt.Append(nil, state)}, nil
 	}
 	_, err = m.NewGroup("loaded", cfg)
 	s.must(err)

@@ -19,6 +19,7 @@ type ClaimConfig struct {
 	JournalBytes int
 	Replicas     int
 	HasOrigin    bool
+	OriginLag    time.Duration
 	Store        Store
 	Cache        *lru.Cache // the journal counts towards its budget
 

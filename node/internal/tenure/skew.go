@@ -16,7 +16,8 @@ import (
 // skew. Otherwise it is dropped, and the origin decides.
 //
 // The same holds for a value that was loaded after such an earlier write of this side, because
-// Store.Learn takes a write with a lower version for one that it knows.
+// Store.Learn takes a write with a lower version for one that it knows. Such a value must be newer
+// by the origin's lag too.
 
 // slowestClock returns pb.Message.SlowestClock.
 func (n *Node) slowestClock() uint64 {
@@ -66,11 +67,14 @@ func (c *Claim) KeepApart() { c.journal.EndChunk() }
 type unordered struct {
 	key           string
 	after, before uint64
-	hasLoads      bool // false if Store.Learn deals with the loaded values
+	loadsBefore   uint64 // replaces before for loaded values; 0 if Store.Learn deals with them
 }
 
 func (u unordered) has(version uint64) bool {
-	return u.after < version && version < u.before && (u.hasLoads || hlc.IsWrite(version))
+	if hlc.IsWrite(version) {
+		return u.after < version && version < u.before
+	}
+	return u.after < version && version < u.loadsBefore
 }
 
 // dropWithin drops the values that are newer than a write in a journal by less than skew. For the
@@ -84,7 +88,10 @@ func (c *Claim) dropWithin(part *pb.Log, skew uint64) {
 	for _, w := range part.Writes {
 		key := string(w.Key)
 		last := c.cfg.Store.MinVersion(key)
-		u := unordered{key: key, after: w.Version, before: w.Version + skew, hasLoads: last > w.Version}
+		u := unordered{key: key, after: w.Version, before: w.Version + skew}
+		if last > w.Version {
+			u.loadsBefore = u.before + uint64(c.cfg.OriginLag)
+		}
 		if w.Prefix {
 			prefixes = append(prefixes, u)
 			continue
