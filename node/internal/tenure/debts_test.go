@@ -448,3 +448,22 @@ func TestDebtsInformantThatNeverAnswersHidesEntriesAgain(t *testing.T) {
 	c.crash(joiner, side...)
 	c.until("it hides its entries again", 10*time.Second, hasHidden(holder))
 }
+
+// The peer has replaced the leaving member only because that has announced the end of its shutdown.
+// The holder has seen both shut down, and never got the peer's last journal.
+func TestDebtsReportOfAMemberThatHasLeftCostsNothing(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	leaver, peer, holder := all[0], all[1], all[2]
+	leaver.HasLeft = hasLeft
+	peer.HasLeft = hasLeft
+	c.show(all, all...)
+	c.show(all[1:], peer)
+	c.show(nil, holder)
+	c.run(term)
+
+	c.talk(leaver)
+	leaver.dead = true
+	peer.dead = true
+	c.run(10 * term)
+	c.wantDrops(holder)
+}

@@ -126,6 +126,9 @@ func (m *Machine) hearQuestion(q *pb.Message, now time.Time) {
 	}
 	from := roster.ID(q.From)
 	for _, reported := range q.Contacts {
+		// All peers replace a member that has announced the end of its shutdown. It may still hear
+		// of that, but it is no sign of a partition.
+		reported.Apart = reported.Apart && !m.r.HasLeft(from)
 		m.hearOfContact(from, reported, nil, now)
 	}
 	// Nobody can ask an unreached member. It orders no more writes, and pushes its earlier ones.
