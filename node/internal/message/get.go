@@ -2,6 +2,7 @@ package message
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -73,7 +74,12 @@ type Route struct {
 
 	// Insist sends the Get even if the peer's circuit breaker is open.
 	Insist bool
+
+	// Skip fails the Get without a request, because the peer's reply could not be trusted.
+	Skip bool
 }
+
+var errSkipped = errors.New("request not sent: the member has not synced the writes that it missed")
 
 // encode fills in a zero request, except for its operation and keys.
 func (m *Get) encode(route *Route, r *transport.Request) {
@@ -94,10 +100,14 @@ func (m *Get) encode(route *Route, r *transport.Request) {
 }
 
 func (route *Route) exchange(ctx context.Context, r *transport.Request, resp *transport.Response) error {
-	if route.Insist {
+	switch {
+	case route.Skip:
+		return errSkipped
+	case route.Insist:
 		return route.To.DoInto(ctx, r, resp)
+	default:
+		return route.To.AskInto(ctx, r, resp)
 	}
-	return route.To.AskInto(ctx, r, resp)
 }
 
 // Send requests one key from route.To, and fills in reply. A failed request has StatusNoReply.

@@ -33,6 +33,7 @@
 //	claim.go     a group's journal and round
 //	writes.go    the start and the end of a write
 //	entries.go   when entries may move between members
+//	leftout.go   which peers must catch up before they get requests
 //	replicas.go  which groups each member has
 //	modes.go     what differs if members broadcast, or are on a static list
 package tenure
