@@ -2,6 +2,7 @@ package simulation_test
 
 import (
 	"context"
+	"fmt"
 	"net/netip"
 	"testing"
 	"time"
@@ -11,16 +12,18 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
+// invalidations are the ways to invalidate some keys of a script.
+var invalidations = map[string]func(context.Context, *node.Group, []string) error{
+	"Remove":       func(ctx context.Context, g *node.Group, keys []string) error { return g.Remove(ctx, keys...) },
+	"RemovePrefix": func(ctx context.Context, g *node.Group, _ []string) error { return g.RemovePrefix(ctx, "key/") },
+	"Purge":        func(ctx context.Context, g *node.Group, _ []string) error { return g.Purge(ctx) },
+}
+
 // Both sides of a partition invalidate the same keys. The earlier invalidation has the higher
 // version, because the clock of its side is ahead, and that side has loaded the keys in between.
 func TestLaterInvalidationOfTheSlowerSideLeavesNoStaleValue(t *testing.T) {
-	kinds := map[string]func(context.Context, *node.Group, []string) error{
-		"Remove":       func(ctx context.Context, g *node.Group, keys []string) error { return g.Remove(ctx, keys...) },
-		"RemovePrefix": func(ctx context.Context, g *node.Group, _ []string) error { return g.RemovePrefix(ctx, "key/") },
-		"Purge":        func(ctx context.Context, g *node.Group, _ []string) error { return g.Purge(ctx) },
-	}
-	for firstName, first := range kinds {
-		for secondName, second := range kinds {
+	for firstName, first := range invalidations {
+		for secondName, second := range invalidations {
 			if firstName != secondName && !testenv.IsLong() {
 				continue
 			}
@@ -122,6 +125,71 @@ func TestAbsenceFromALaggingOriginDoesNotOutliveAPartition(t *testing.T) {
 		time.Sleep(settling)
 		s.want(loader, "loaded", keys, "2")
 	})
+}
+
+// The fast member is still sending its invalidation when the partition heals. The slow member must
+// not merge it in its journal with its own, which is later but has the lower version. Whether the
+// invalidation arrives before the journals is a race, so the long tier tries more histories.
+func TestWriteThatArrivesAsAPartitionHealsLeavesNoStaleValue(t *testing.T) {
+	for name, invalidate := range invalidations {
+		for _, seconds := range testenv.First(2, []int{7, 9, 11, 13, 15, 17, 19, 21, 23, 25}) {
+			t.Run(fmt.Sprintf("%s after %d s", name, seconds), func(t *testing.T) {
+				playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+					const fast, slow = 0, 1
+					keys := s.ownedBy(fast)[:1]
+					results := make(chan error, 2)
+					begin := func(member int) {
+						go func() { results <- invalidate(s.t.Context(), s.group(member, "loaded"), keys) }()
+						time.Sleep(10 * time.Millisecond)
+					}
+					heal := s.isolate(slow)
+					time.Sleep(time.Duration(seconds) * time.Second)
+					begin(fast)
+					s.want(fast, "loaded", keys, "1")
+					s.state.Store(2)
+					begin(slow)
+					heal()
+					s.must(<-results)
+					s.must(<-results)
+					s.agree(time.Minute)
+					time.Sleep(settling)
+					s.want(fast, "loaded", keys, "2")
+				})
+			})
+		}
+	}
+}
+
+// The slow member serves alone, and then joins with an address at which nobody reaches it. So it
+// pushes its journal, in which the later invalidation has the lower version.
+func TestPushedJournalOfASlowerMemberLeavesNoStaleValue(t *testing.T) {
+	for name, invalidate := range invalidations {
+		t.Run(name, func(t *testing.T) {
+			playOnce(t, 1, false, node.GroupConfig{}, func(s *script) {
+				const fast, slow = 0, 1
+				keys := s.keys[:10]
+				go s.start(launch{ // it returns only after the join
+					name: "n1", ip: ipOf(slow), alone: 10 * time.Second, wrong: "with a wrong address",
+					advertise: netip.AddrPortFrom(refusesHost, httpPort).String(),
+				})
+				time.Sleep(time.Second)
+				s.mu.Lock()
+				unreached := s.simulation.members[slow]
+				s.mu.Unlock()
+				load := func(context.Context, string) (node.Value, error) { return node.Value{}, node.ErrNotFound }
+				alone, err := unreached.NewGroup("loaded", node.GroupConfig{Load: load})
+				s.must(err)
+
+				s.must(invalidate(s.t.Context(), s.group(fast, "loaded"), keys))
+				s.want(fast, "loaded", keys, "1")
+				time.Sleep(time.Second)
+				s.state.Store(2)
+				s.must(invalidate(s.t.Context(), alone, keys))
+				time.Sleep(2 * time.Minute)
+				s.want(fast, "loaded", keys, "2")
+			})
+		})
+	}
 }
 
 // isolate cuts a member off from all others.

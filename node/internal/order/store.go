@@ -41,8 +41,8 @@ func (s *Store) Hash(key string) uint64 { return s.KeyState.Hash(key) }
 func (s *Store) RecordOwn(key string, version uint64) {
 	if s.Tenure != nil {
 		s.Tenure.NoteUnshared()
+		s.Tenure.Record(tenure.Write{Key: key, Version: version, IsOwn: true})
 	}
-	s.record(key, version, false)
 }
 
 // record adds a write to the journal. Call it when the write is first applied. If prefix is true,

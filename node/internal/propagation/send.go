@@ -61,7 +61,10 @@ func (f *Fanout) send(ctx context.Context, p *peers.Peer, r message.Propagation)
 	if p.IsSelf() {
 		r.Check = message.Check{} // it is not in transit
 		f.Claim.NoteUnshared()
-		version, _, err := f.Apply(ctx, &r)
+		version, first, err := f.Apply(ctx, &r)
+		if first && !r.Action.IsOfOneKey() { // the record of Apply may be merged with another side's
+			f.Claim.Record(tenure.Write{Key: r.Key, Version: r.Version, Prefix: true, IsOwn: true})
+		}
 		return version, err
 	}
 	version, err := f.sendToPeer(ctx, p, r)

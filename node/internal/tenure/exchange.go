@@ -39,6 +39,9 @@ func (n *Node) ask(q question) {
 	q.TakesFilters = true
 	n.tellGroups(q.Message)
 	q.Logs = n.readJournals(q.Pushed, nil, &journal.Room{Records: maxPushedBytes, Filters: maxPushedBytes}).parts
+	if len(q.Logs) > 0 {
+		q.SlowestClock = n.slowestClock()
+	}
 	asked := time.Now()
 	answer, err := n.exchange(q)
 	if len(answer) > smallAnswerBytes {
@@ -61,7 +64,10 @@ func (n *Node) ask(q question) {
 	complete := true
 	if parts := append(a.Logs, a.EarlierLogs...); len(parts) > 0 {
 		n.change(func(s *state, _ time.Time) { s.reading(q) })
-		n.dropUnordered(q.Message, a)
+		n.notePassedLag(a)
+		if q.WantsContacts || a.Replaced {
+			n.dropUnordered(a)
+		}
 		complete = n.learn(q.to.Name, parts, q.WasAlone && !q.Inherited)
 		n.keepWrites(a.EarlierLogs)
 	}
@@ -201,6 +207,7 @@ func (n *Node) Answer(ctx context.Context, question []byte) ([]byte, error) {
 		if len(q.Logs) > 0 { // nobody can fetch the sender's journal
 			n.hasUnshared.Store(true)
 		}
+		n.dropUnordered(q)
 		n.learn("(unreached)", q.Logs, false)
 	}
 	var a draft

@@ -31,30 +31,33 @@ func (n *Node) clockStep() time.Duration {
 	return now.Round(0).Sub(n.born) - now.Sub(n.born)
 }
 
-// dropUnordered applies that rule to the journals in the answer a to the question q. Call it before
-// they are applied.
-func (n *Node) dropUnordered(q, a *pb.Message) {
-	if a.SlowestClock == 0 { // the peer does not report the slowest clock
+// notePassedLag notes how far the clocks of the journals that an answer passes on are behind.
+func (n *Node) notePassedLag(a *pb.Message) {
+	if a.SlowestClock == 0 || len(a.EarlierLogs) == 0 {
 		return
 	}
 	lag := int64(n.cfg.Clock.Wall() - a.SlowestClock)
-	if len(a.EarlierLogs) > 0 && lag > n.passedLag.Load() {
+	if lag > n.passedLag.Load() {
 		n.passedLag.Store(lag)
 	}
-	// The delay of the answer counts as skew, which is the safe side.
-	now := n.cfg.Clock.Fastest() + uint64(max(-n.clockStep(), 0))
-	wereApart := q.WantsContacts || a.Replaced
-	if !wereApart {
+}
+
+// dropUnordered applies that rule to the journals in a message from a member that was apart from
+// this one. Call it before they are applied.
+func (n *Node) dropUnordered(m *pb.Message) {
+	if m.SlowestClock == 0 { // the peer does not report the slowest clock
 		return
 	}
-	for _, part := range a.Logs {
+	// The delay of the message counts as skew, which is the safe side.
+	now := n.cfg.Clock.Fastest() + uint64(max(-n.clockStep(), 0))
+	for _, part := range m.Logs {
 		c, ok := n.group(part.Group)
 		if !ok || !c.cfg.HasOrigin {
 			continue
 		}
 		c.KeepApart()
-		if now > a.SlowestClock {
-			c.dropWithin(part, now-a.SlowestClock)
+		if now > m.SlowestClock {
+			c.dropWithin(part, now-m.SlowestClock)
 		}
 	}
 }

@@ -32,7 +32,7 @@ func (l *Probe) SetAway(first, latest time.Time) {
 func (l *Probe) Read(from, needed time.Time, bytes int) (writes []Write, lost uint64) {
 	part, _ := l.l.Read(Window{from, needed}, &Room{bytes, bytes})
 	for _, w := range part.GetWrites() {
-		writes = append(writes, Write{string(w.Key), w.Version, w.Prefix})
+		writes = append(writes, Write{Key: string(w.Key), Version: w.Version, Prefix: w.Prefix})
 	}
 	return writes, part.GetLost()
 }

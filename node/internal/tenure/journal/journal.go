@@ -24,12 +24,21 @@ type Write struct {
 	Key     string
 	Version uint64
 	Prefix  bool // it has invalidated all keys that begin with Key
+
+	// IsOwn says that this member has ordered it. It is not merged with a write of another member,
+	// which may be from the other side of a partition. That side needs this version, even if it is
+	// the lower one: see tenure/skew.go.
+	IsOwn bool
 }
 
 // hash identifies the record of w in Journal.newest. It differs for a key and the same prefix.
 // Otherwise their records would displace each other there, and alternating writes would not merge.
+// Only the hash tells the records of own and other writes apart.
 func (w Write) hash() uint64 {
 	hash := xxhash.Sum64String(w.Key)
+	if w.IsOwn {
+		hash++
+	}
 	if w.Prefix {
 		return ^hash
 	}

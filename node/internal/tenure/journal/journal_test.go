@@ -99,6 +99,18 @@ func TestJournalMergesWritesOfAKeyThatIsAlsoAPrefix(t *testing.T) {
 	}
 }
 
+func TestJournalKeepsOwnWritesApart(t *testing.T) {
+	l := journal.NewProbe(1<<20, born)
+	l.Add(journal.Write{Key: "key", Version: 1, IsOwn: true}, second(1))
+	l.Add(journal.Write{Key: "key", Version: 8}, second(2))
+	l.Add(journal.Write{Key: "key", Version: 3, IsOwn: true}, second(3))
+	l.Add(journal.Write{Key: "key", Version: 9}, second(4))
+	writes, _ := l.Read(born, born, 1<<20)
+	if want := []journal.Write{{Key: "key", Version: 3}, {Key: "key", Version: 9}}; !slices.Equal(writes, want) {
+		t.Errorf("the journal has %v, want %v", writes, want)
+	}
+}
+
 func TestJournalReservesMemoryBeyondMinimum(t *testing.T) {
 	smallest := journal.BytesFor(0)
 	for _, most := range []int{smallest, journal.BytesFor(1 << 20), journal.BytesFor(16 << 20)} {
