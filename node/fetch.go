@@ -227,7 +227,7 @@ func (g *Group) wantsCopy(ctx context.Context, v *peers.View, hash uint64, key s
 func (f *fetch) send(ctx context.Context, holder, replica *peers.Peer, v *visit) {
 	g, hash, key := f.group, f.Hash, f.Key
 	route := g.routeTo(ctx, holder, v.deadline)
-	if replica == nil || route.Skip || g.node.tenure.MustCatchUp(tenure.ID(replica.ID)) {
+	if replica == nil || route.Skip || g.node.tenure.IsUnsynced(tenure.ID(replica.ID)) {
 		v.request.Send(ctx, &route, key, &v.reply)
 		return
 	}
@@ -240,7 +240,7 @@ func (f *fetch) send(ctx context.Context, holder, replica *peers.Peer, v *visit)
 // from a partition, routeTo waits for it to catch up.
 func (g *Group) routeTo(ctx context.Context, p *peers.Peer, deadline time.Time) message.Route {
 	route := message.Route{To: p, Group: g.name, Deadline: deadline, Insist: g.cfg.Load == nil}
-	route.Skip = !g.node.tenure.AwaitCaughtUp(ctx, tenure.ID(p.ID), deadline)
+	route.Skip = !g.node.tenure.MayAsk(ctx, tenure.ID(p.ID), g.cfg.Load != nil, deadline)
 	if traceParent := g.node.cfg.TraceParent; traceParent != nil {
 		route.Trace = traceParent(ctx)
 	}

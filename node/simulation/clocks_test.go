@@ -192,8 +192,11 @@ func TestPushedJournalOfASlowerMemberLeavesNoStaleValue(t *testing.T) {
 	}
 }
 
-// isolate cuts a member off from all others.
-func (s *script) isolate(member int) (heal func()) {
-	apart := []netip.Addr{ipOf(member)}
+// isolate cuts some members off from all others.
+func (s *script) isolate(members ...int) (heal func()) {
+	var apart []netip.Addr
+	for _, member := range members {
+		apart = append(apart, ipOf(member))
+	}
 	return s.begin(cutWhere(&trouble{what: "a cut"}, func(p simnet.Path) bool { return crosses(p, apart) }))
 }

@@ -1,8 +1,11 @@
 package simulation_test
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -24,10 +27,7 @@ func TestWriterReadsItsWritesAsAPartitionHeals(t *testing.T) {
 		"the tombstones have expired": func(s *script, keys []string) {
 			s.state.Store(2)
 			s.must(s.group(writer, "loaded").Remove(s.t.Context(), keys...))
-			time.Sleep(2 * time.Minute)
-			for i := range 1000 {
-				s.must(s.group(writer, "loaded").Remove(s.t.Context(), fmt.Sprint("other/", i)))
-			}
+			s.expireTombstones(writer, "loaded")
 		},
 	}
 	for name, write := range histories {
@@ -49,6 +49,122 @@ func TestWriterReadsItsWritesAsAPartitionHeals(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The owner has joined the other side during the partition, so the writer has never replaced it.
+func TestWriterReadsItsWritesFromAnOwnerThatItHasNeverMet(t *testing.T) {
+	const writer, owner = 2, 3
+	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+		keys := append(s.ownedBy(0), s.ownedBy(1)...)
+		heal := s.isolate(writer)
+		time.Sleep(long)
+		s.add(launch{name: "n3", ip: ipOf(owner), clockError: 3 * time.Minute}, node.GroupConfig{})
+		time.Sleep(long)
+		taken := s.ownedBy(owner)
+		keys = slices.DeleteFunc(keys, func(key string) bool { return !slices.Contains(taken, key) })
+		s.must(s.group(owner, "loaded").Remove(s.t.Context(), keys...))
+		s.want(owner, "loaded", keys, "1")
+		s.state.Store(2)
+		s.must(s.group(writer, "loaded").Remove(s.t.Context(), keys...))
+
+		s.delayHTTP(owner, writer, 20*time.Millisecond)
+		heal()
+		s.awaitOwner(writer, keys[0], owner)
+		s.want(writer, "loaded", keys, "2")
+	})
+}
+
+// The reader has seen a write of its side. The owner fetches the reader's journal, which lacks that
+// write, before those of the writer and of the member that has ordered it.
+func TestWritersSideDoesNotGoBackAsAPartitionHeals(t *testing.T) {
+	const owner, reader, third, writer = 0, 4, 5, 6
+	playOnce(t, 7, false, node.GroupConfig{}, func(s *script) {
+		keys := s.ownedBy(owner)
+		heal := s.isolate(reader, third, writer)
+		time.Sleep(long)
+		s.must(s.group(owner, "loaded").Remove(s.t.Context(), keys...))
+		s.want(owner, "loaded", keys, "1")
+		s.state.Store(2)
+		s.must(s.group(writer, "loaded").Remove(s.t.Context(), keys...))
+		s.want(reader, "loaded", keys, "2")
+
+		s.delayHTTP(owner, third, 20*time.Millisecond)
+		s.delayHTTP(owner, writer, 20*time.Millisecond)
+		heal()
+		s.awaitOwner(reader, keys[0], owner)
+		s.wantEvery(3*time.Millisecond, reader, "loaded", keys, "2")
+	})
+}
+
+// The owner catches up and then stalls, so the Get would be hedged. The replica is on a slow link,
+// and still has the value. About half of the runs reach that state.
+func TestGetIsNotHedgedToAReplicaThatMustCatchUp(t *testing.T) {
+	const owner, replica, writer = 0, 1, 2
+	playOnce(t, 3, false, node.GroupConfig{Replicas: 2}, func(s *script) {
+		keys, ofReplica := s.replicatedOn(owner, replica, "kept"), s.ownedBy(replica)[0]
+		heal := s.isolate(writer)
+		time.Sleep(long)
+		s.must(s.group(writer, "kept").Remove(s.t.Context(), keys...))
+		s.expireTombstones(writer, "kept")
+
+		s.delayHTTP(replica, writer, 300*time.Millisecond)
+		s.delayHTTP(owner, replica, 5*time.Second)
+		heal()
+		s.awaitOwner(writer, keys[0], owner)
+		s.awaitOwner(writer, ofReplica, replica)
+		time.Sleep(20 * time.Millisecond)
+		s.delayHTTP(owner, writer, 5*time.Second)
+		s.wantEvery(time.Millisecond, writer, "kept", keys, "")
+	})
+}
+
+// The deadline is too short for the owner to catch up. The Get may time out, but not report a miss.
+func TestShortDeadlineCausesNoMissAsAPartitionHeals(t *testing.T) {
+	const owner, reader = 0, 2
+	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+		key := s.ownedBy(owner)[0]
+		heal := s.isolate(reader)
+		time.Sleep(long)
+		s.delayHTTP(owner, reader, 30*time.Millisecond)
+		heal()
+		s.awaitOwner(reader, key, owner)
+
+		ctx, cancel := context.WithTimeout(s.t.Context(), 50*time.Millisecond)
+		defer cancel()
+		v, err := s.group(reader, "kept").Get(ctx, key)
+		if v.String() != "0" && !errors.Is(err, context.DeadlineExceeded) {
+			s.t.Errorf("Get = %q, %v; want 0 or a timeout", v, err)
+		}
+	})
+}
+
+// The owner answers each request, but needs over a term to catch up.
+func TestSlowCatchUpCausesNoFalseMiss(t *testing.T) {
+	const owner, reader = 0, 2
+	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+		keys := s.ownedBy(owner)[:30]
+		heal := s.isolate(reader)
+		time.Sleep(long)
+		s.delayHTTP(owner, reader, 400*time.Millisecond)
+		heal()
+		s.awaitOwner(reader, keys[0], owner)
+		s.wantEvery(100*time.Millisecond, reader, "kept", keys, "0")
+	})
+}
+
+// expireTombstones makes a member forget the versions of its removals.
+func (s *script) expireTombstones(member int, group string) {
+	time.Sleep(2 * time.Minute)
+	for i := range 1000 {
+		s.must(s.group(member, group).Remove(s.t.Context(), fmt.Sprint("other/", i)))
+	}
+}
+
+// replicatedOn returns the keys of an owner whose next holder in a group is the given member.
+func (s *script) replicatedOn(owner, next int, group string) []string {
+	return slices.DeleteFunc(s.ownedBy(owner), func(key string) bool {
+		return s.members[owner].Owners(group, key, 2)[1].Name != s.members[next].name
+	})
 }
 
 // delayHTTP delays the requests and the replies that one member sends to another.
@@ -80,5 +196,19 @@ func (s *script) wantMany(member int, group string, keys []string, want string) 
 	s.must(err)
 	if i := slices.IndexFunc(keys, func(key string) bool { return values[key].String() != want }); i >= 0 {
 		s.t.Fatalf("GetMany(%s) at n%d has %q for %q; want %q", group, member, values[keys[i]], keys[i], want)
+	}
+}
+
+// wantEvery is like want, but starts a Get at each interval, without waiting for the earlier ones.
+func (s *script) wantEvery(interval time.Duration, member int, group string, keys []string, want string) {
+	var gets sync.WaitGroup
+	defer gets.Wait()
+	for _, key := range keys {
+		gets.Go(func() {
+			if v, err := s.group(member, group).Get(s.t.Context(), key); v.String() != want {
+				s.t.Errorf("Get(%s %q) at n%d = %q, %v; want %q", group, key, member, v, err, want)
+			}
+		})
+		time.Sleep(interval)
 	}
 }

@@ -78,10 +78,11 @@ type Node struct {
 	joined    task.Moment // when Joining last became false
 	audience  atomic.Pointer[Audience]
 	newcomers atomic.Pointer[Newcomers]
-	leftOut   atomic.Pointer[idSet]
+	unsynced  atomic.Pointer[idSet]
 	settledAt task.Moment   // when settled last left 0
 	settled   atomic.Uint64 // the serial of the view, if state.isSettled; else 0
 	admits    atomic.Uint64 // state.admitted, but 0 during an event: see TryBegin
+	leftOut   atomic.Bool   // state.isLeftOut is true for some member
 	anyStrays atomic.Bool   // see AnyMayHaveStrays
 	catchesUp atomic.Bool   // missed.Gaps.IsCatchingUp is true for some member
 	term      atomic.Int64  // roster.Roster.Term
@@ -122,7 +123,7 @@ func (n *Node) Init(cfg Config) {
 	n.term.Store(int64(cfg.Timing.Term))
 	n.audience.Store(new(Audience))
 	n.newcomers.Store(new(Newcomers))
-	n.leftOut.Store(new(idSet))
+	n.unsynced.Store(new(idSet))
 }
 
 // Run sends questions and polls, and detects pauses, until the member is closed. gossip is nil if
@@ -224,7 +225,8 @@ func (n *Node) publishPeersLocked(now time.Time) {
 	n.expects.Store(s.missed.ExpectsJournal(now) || s.sides.yielding > 0)
 	n.audience.Store(s.audience(n.audience.Load(), now))
 	n.newcomers.Store(s.strays.Newcomers(n.newcomers.Load()))
-	n.leftOut.Store(s.leftOutIDs(n.leftOut.Load()))
+	n.leftOut.Store(roster.Any(s.roster.Peers, s.isLeftOut))
+	n.unsynced.Store(s.unsyncedIDs(n.unsynced.Load()))
 	n.anyStrays.Store(roster.Any(s.roster.Peers, s.mayHaveStrays))
 	catchesUp := roster.Any(s.roster.Peers, func(p *roster.Peer) bool { return s.missed.Gaps.IsCatchingUp(p.ID) })
 	if n.catchesUp.Swap(catchesUp) && !catchesUp {
@@ -470,6 +472,17 @@ func (n *Node) Forget(name string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.state.missed.Misses.GiveUp(name)
+}
+
+// IsLeftOut reports whether this member has stopped waiting for member id, and id has not confirmed
+// or caught up since. Its entries may then be stale, and a write that it orders may reach nobody.
+func (n *Node) IsLeftOut(id ID) bool {
+	if !n.leftOut.Load() {
+		return false
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.state.isLeftOut(n.state.roster.Peers[id])
 }
 
 // AwaitJournals waits until IsBehind and IsJoining are false, or the quorum is lost. It returns

@@ -123,6 +123,12 @@ func (s *state) giveUpOn(p *roster.Peer, why string, now time.Time) {
 	s.leaveOut(p, now)
 }
 
+// isLeftOut implements Node.IsLeftOut. Writes that p has missed do not count while this member is
+// unreachable, because p cannot fetch this member's journal then.
+func (s *state) isLeftOut(p *roster.Peer) bool {
+	return p != nil && (p.LeftOut || (s.missed.Misses.IsReplaced(p.ID) && !s.roster.View.Unreached))
+}
+
 // isSettled reports whether this member may order the writes of all its keys.
 func (s *state) isSettled() bool {
 	present, _ := s.ownership.State()

@@ -141,6 +141,7 @@ type peer struct {
 
 	ifExcluded need // of its journal, should this member turn out to be excluded
 
+	cameInCut    bool      // it last arrived while a replaced peer was cut off, or was that peer
 	ofLargerSide bool      // it has left the view together with most peers, and is not back
 	givenUp      bool      // an operator has said that it is gone, and it is not back
 	ended        time.Time // as another peer has reported it; zero if none has
@@ -284,6 +285,7 @@ func (m *Machine) noteUnmet(p *peer, now time.Time) {
 func (m *Machine) Arrived(id roster.ID, wasKnown bool, now time.Time) {
 	p := m.peers[id]
 	m.noteViewChange(now)
+	p.cameInCut = roster.Any(m.peers, (*peer).isReplacedInCut)
 	p.answeredUnreached = false
 	p.givenUp = false
 	p.ended = time.Time{}
@@ -380,6 +382,17 @@ func (m *Machine) Expected(now time.Time) (names []string) {
 func (m *Machine) AwaitsLargerSide(now time.Time) bool {
 	return now.Sub(m.metLargerSide) < roster.ObjectingTerms*m.r.Term && m.ExpectsJournal(now)
 }
+
+// IsUnsynced reports whether a peer may be from the other side of a partition, and have values that
+// this side has overwritten. That includes a peer that has joined the other side meanwhile. This
+// member inherits a peer's gaps only once that has the journals of all members of this side.
+func (m *Machine) IsUnsynced(id roster.ID) bool {
+	p := m.peers[id]
+	return m.Gaps.areChecked() && (p.miss.replaced || (p.cameInCut && !m.Gaps.MayTakeFrom(id)))
+}
+
+// isReplacedInCut reports whether the peer was replaced, and may be on the other side of a cut.
+func (p *peer) isReplacedInCut() bool { return p.miss.replaced && p.WasCutOff && !p.IsGone() }
 
 // HasHadJournal reports whether the writes that a process has taken before it met this member have
 // come, or whether it has said that this member has missed none.

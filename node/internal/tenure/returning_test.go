@@ -11,14 +11,18 @@ import (
 
 func TestWaitForAMemberThatDoesNotCatchUpIsBounded(t *testing.T) {
 	const term = time.Second
+	const timeout = term / 2
 	tests := map[string]struct {
-		isBack      bool
+		hasOrigin   bool
+		isAway      bool
 		sinceReturn time.Duration
 		wantWait    time.Duration
 	}{
-		"it is away":             {},
-		"it has just returned":   {isBack: true, wantWait: term / 4},
-		"it returned a term ago": {isBack: true, sinceReturn: term + time.Millisecond},
+		"away":                              {hasOrigin: true, isAway: true},
+		"just back":                         {hasOrigin: true, wantWait: timeout / 2},
+		"back for two terms":                {hasOrigin: true, sinceReturn: 2 * term},
+		"back for two terms, but no origin": {sinceReturn: 2 * term, wantWait: timeout},
+		"back for six terms, and no origin": {sinceReturn: 6 * term},
 	}
 	for name, test := range tests {
 		t.Run(name, func(t *testing.T) {
@@ -31,21 +35,21 @@ func TestWaitForAMemberThatDoesNotCatchUpIsBounded(t *testing.T) {
 				})
 				n.SetView(view)
 				n.SkipRound()
-				if !n.AwaitCaughtUp(t.Context(), 2, time.Now()) {
-					t.Fatal("a member that was never away has not caught up")
+				if n.IsUnsynced(2) {
+					t.Fatal("a member that was never away is unsynced")
 				}
 
 				view = tenure.View{Serial: 2, Lends: true, Self: view.Self, Off: []tenure.ID{2}}
 				n.SetView(view)
-				if test.isBack {
+				if !test.isAway {
 					view = viewOfTwo(3)
 					n.SetView(view)
 				}
 				time.Sleep(test.sinceReturn)
 				began := time.Now()
-				caughtUp := n.AwaitCaughtUp(t.Context(), 2, began.Add(term/2))
-				if waited := time.Since(began); caughtUp || waited != test.wantWait {
-					t.Errorf("AwaitCaughtUp = %v after %v, want false after %v", caughtUp, waited, test.wantWait)
+				mayAsk := n.MayAsk(t.Context(), 2, test.hasOrigin, began.Add(timeout))
+				if waited := time.Since(began); mayAsk == test.hasOrigin || waited != test.wantWait {
+					t.Errorf("MayAsk = %v after %v, want %v after %v", mayAsk, waited, !test.hasOrigin, test.wantWait)
 				}
 			})
 		})

@@ -1,0 +1,76 @@
+package tenure
+
+import (
+	"context"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
+)
+
+// When a partition heals, this member may have a peer on its ring before that peer knows of the
+// writes that it has missed. Versions do not show that the peer's values are stale, because
+// tombstones expire and clocks differ. So Gets wait until the peer has fetched the journals of this
+// side, which normally takes a few round trips.
+
+// IsUnsynced reports whether member id may lack writes of its keys that were made on this side of a
+// partition. It takes no lock.
+func (n *Node) IsUnsynced(id ID) bool { return (*n.unsynced.Load())[id] }
+
+// MayAsk waits while IsUnsynced is true, and reports whether a Get may then be sent to member id.
+//
+// With an origin, it waits until a term after the member's return, and for at most half of the time
+// until deadline. If the member still lacks this member's own journal, the caller must load the key
+// elsewhere. Without an origin, that would report a key as missing which may exist. So MayAsk then
+// waits longer, and always returns true.
+func (n *Node) MayAsk(ctx context.Context, id ID, hasOrigin bool, deadline time.Time) bool {
+	if !n.IsUnsynced(id) {
+		return true
+	}
+	patience, timeout := roster.ObjectingTerms*n.Term(), time.Until(deadline)
+	if hasOrigin {
+		patience, timeout = n.Term(), timeout/2
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var isReplaced bool
+	n.await(ctx, func(s *state) bool {
+		p := s.roster.Peers[id]
+		isUnsynced := p != nil && s.missed.IsUnsynced(id)
+		isReplaced = isUnsynced && s.missed.Misses.IsReplaced(id)
+		switch {
+		case !isUnsynced:
+			return true
+		case !p.InView(): // a newer view may have it
+			return s.roster.View.Serial == n.cfg.Serial()
+		default:
+			return p.Failed || n.now().Sub(p.Arrived) > patience
+		}
+	})
+	return !hasOrigin || !isReplaced
+}
+
+// idSet is an immutable set of processes.
+type idSet map[ID]bool
+
+// unsyncedIDs returns the peers for which IsUnsynced is true. It reuses the argument last if
+// nothing has changed.
+func (s *state) unsyncedIDs(last *idSet) *idSet {
+	count := 0
+	hasAll := true
+	for id := range s.roster.Peers {
+		if s.missed.IsUnsynced(id) {
+			count++
+			hasAll = hasAll && (*last)[id]
+		}
+	}
+	if hasAll && count == len(*last) {
+		return last
+	}
+	ids := make(idSet, count)
+	for id := range s.roster.Peers {
+		if s.missed.IsUnsynced(id) {
+			ids[id] = true
+		}
+	}
+	return &ids
+}
