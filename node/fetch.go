@@ -227,7 +227,7 @@ func (g *Group) wantsCopy(ctx context.Context, v *peers.View, hash uint64, key s
 func (f *fetch) send(ctx context.Context, holder, replica *peers.Peer, v *visit) {
 	g, hash, key := f.group, f.Hash, f.Key
 	route := g.routeTo(ctx, holder, v.deadline)
-	if replica == nil || route.Skip || g.node.tenure.IsUnsynced(tenure.ID(replica.ID)) {
+	if replica == nil || g.node.tenure.IsUnsynced(tenure.ID(replica.ID)) {
 		v.request.Send(ctx, &route, key, &v.reply)
 		return
 	}
@@ -237,10 +237,14 @@ func (f *fetch) send(ctx context.Context, holder, replica *peers.Peer, v *visit)
 
 // routeTo returns the route for a Get. Without an origin, even an owner whose circuit breaker is
 // open is asked, because its keys would otherwise be reported as absent. If the peer is just back
-// from a partition, routeTo waits for it to catch up.
+// from a partition, the Get waits for it to catch up.
 func (g *Group) routeTo(ctx context.Context, p *peers.Peer, deadline time.Time) message.Route {
 	route := message.Route{To: p, Group: g.name, Deadline: deadline, Insist: g.cfg.Load == nil}
-	route.Skip = !g.node.tenure.MayAsk(ctx, tenure.ID(p.ID), g.cfg.Load != nil, deadline)
+	if id := tenure.ID(p.ID); g.node.tenure.IsUnsynced(id) {
+		route.AwaitSync = func(ctx context.Context) bool {
+			return g.node.tenure.MayAsk(ctx, id, g.cfg.Load != nil, deadline)
+		}
+	}
 	if traceParent := g.node.cfg.TraceParent; traceParent != nil {
 		route.Trace = traceParent(ctx)
 	}

@@ -152,6 +152,59 @@ func TestSlowCatchUpCausesNoFalseMiss(t *testing.T) {
 	})
 }
 
+// The owner returns from a pause on a slow link. The replica has been with the reader all along.
+func TestGetIsHedgedWhileTheOwnerCatchesUp(t *testing.T) {
+	const owner, replica, reader = 0, 1, 2
+	playOnce(t, 3, false, node.GroupConfig{Replicas: 2}, func(s *script) {
+		key := s.replicatedOn(owner, replica, "kept")[0]
+		s.pause(s.members[owner], pause{lasts: long, deaf: true})
+		time.Sleep(long - time.Millisecond)
+		s.delayHTTP(owner, reader, 700*time.Millisecond)
+		s.awaitOwner(reader, key, owner)
+
+		began := time.Now()
+		s.want(reader, "kept", []string{key}, "0")
+		if took := time.Since(began); took > 100*time.Millisecond {
+			s.t.Errorf("Get took %v; want the replica's value within 100ms", took)
+		}
+	})
+}
+
+// The origin hangs, so the owner serves its stale value shortly before the timeout of the request.
+// That timeout must exclude the time for which the reader has waited for the owner to catch up.
+func TestStaleValueArrivesInTimeAsAPartitionHeals(t *testing.T) {
+	const owner, reader, originIsDown = 0, 2, 2
+	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+		load := func(ctx context.Context, _ string) (node.Value, error) {
+			if s.state.Load() == originIsDown {
+				<-ctx.Done()
+			}
+			return node.Value{Data: []byte("0")}, ctx.Err()
+		}
+		for _, m := range s.members {
+			_, err := m.NewGroup("stale", node.GroupConfig{TTL: long / 2, StaleIfError: time.Hour, Load: load})
+			s.must(err)
+		}
+		time.Sleep(long)
+		key := slices.DeleteFunc(s.ownedBy(owner), func(key string) bool {
+			return s.members[owner].Owners("stale", key, 1)[0].Name != s.members[owner].name
+		})[0]
+		s.want(owner, "stale", []string{key}, "0")
+		heal := s.isolate(reader)
+		time.Sleep(long)
+		s.state.Store(originIsDown)
+		s.delayHTTP(owner, reader, 70*time.Millisecond)
+		heal()
+		s.awaitOwner(reader, key, owner)
+
+		ctx, cancel := context.WithTimeout(s.t.Context(), time.Second)
+		defer cancel()
+		if v, err := s.group(reader, "stale").Get(ctx, key); v.String() != "0" {
+			s.t.Errorf("Get = %q, %v; want the stale value", v, err)
+		}
+	})
+}
+
 // expireTombstones makes a member forget the versions of its removals.
 func (s *script) expireTombstones(member int, group string) {
 	time.Sleep(2 * time.Minute)

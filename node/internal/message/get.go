@@ -75,11 +75,12 @@ type Route struct {
 	// Insist sends the Get even if the peer's circuit breaker is open.
 	Insist bool
 
-	// Skip fails the Get without a request, because the peer's reply could not be trusted.
-	Skip bool
+	// AwaitSync, unless nil, waits until the peer's reply can be trusted. If it returns false, the
+	// Get fails without a request.
+	AwaitSync func(context.Context) bool
 }
 
-var errSkipped = errors.New("request not sent: the member has not synced the writes that it missed")
+var errUnsynced = errors.New("request not sent: the member has not synced the writes that it missed")
 
 // encode fills in a zero request, except for its operation and keys.
 func (m *Get) encode(route *Route, r *transport.Request) {
@@ -100,14 +101,25 @@ func (m *Get) encode(route *Route, r *transport.Request) {
 }
 
 func (route *Route) exchange(ctx context.Context, r *transport.Request, resp *transport.Response) error {
-	switch {
-	case route.Skip:
-		return errSkipped
-	case route.Insist:
-		return route.To.DoInto(ctx, r, resp)
-	default:
-		return route.To.AskInto(ctx, r, resp)
+	if err := route.await(ctx, r); err != nil {
+		return err
 	}
+	if route.Insist {
+		return route.To.DoInto(ctx, r, resp)
+	}
+	return route.To.AskInto(ctx, r, resp)
+}
+
+// await returns nil once r may be sent.
+func (route *Route) await(ctx context.Context, r *transport.Request) error {
+	if route.AwaitSync == nil {
+		return nil
+	}
+	if !route.AwaitSync(ctx) {
+		return errUnsynced
+	}
+	r.At = time.Time{} // otherwise the peer's timeout would be too long by the time of the wait
+	return ctx.Err()
 }
 
 // Send requests one key from route.To, and fills in reply. A failed request has StatusNoReply.
@@ -137,13 +149,20 @@ func (m *Get) SendPart(
 }
 
 // SendHedged is like Send, but also peeks at replica if the owner is slow. It uses the replica's
-// value if that arrives first, and isCurrent returns true for its version.
+// value if that arrives first, and isCurrent returns true for its version. The time in
+// Route.AwaitSync counts as slowness.
 func (m *Get) SendHedged(
 	ctx context.Context, route *Route, key string, replica *peers.Peer, isCurrent func(version uint64) bool, reply *GetReply,
 ) {
 	r := transport.Request{Op: transport.Get, Key: key}
 	m.encode(route, &r)
-	resp, err := route.To.AskHedged(ctx, r, func(ctx context.Context) (transport.Response, bool) {
+	askOwner := func(ctx context.Context, r *transport.Request) (transport.Response, error) {
+		if err := route.await(ctx, r); err != nil {
+			return transport.Response{}, err
+		}
+		return route.To.Ask(ctx, r)
+	}
+	resp, err := route.To.AskHedged(ctx, r, askOwner, func(ctx context.Context) (transport.Response, bool) {
 		peek := peers.PeekRequest(r.Group, r.Key, r.MaxReply)
 		peek.Until = r.Until
 		held, err := replica.Ask(ctx, peek)
