@@ -37,12 +37,21 @@ func (f *Fanout) DropOutdated(ctx context.Context, hash uint64, key string, load
 	if !owns {
 		r.Version = min(r.Version, hlc.NextWrite(held))
 	}
-	if held > 0 || (owns && f.mayBeElsewhere(ctx, hash, &r)) {
+	mayHaveValues := held > 0 || (owns && f.mayBeElsewhere(ctx, hash, &r))
+	if mayHaveValues && !f.isReplaced(key, loaded) {
 		f.Store.KeyState.DropOlder(hash, key, r.Version)
 		f.Store.RecordOwn(key, r.Version)
 		f.propagateOutdated(ctx, hash, r)
 	}
 	f.Near.RevokeIfLent(ctx, key)
+}
+
+// isReplaced reports whether the store has a newer result than that of a load. The load must not
+// invalidate the key then. A replica with that result would take it for one from a fast clock, and
+// raise the key's minimum version above it. It would then reject the owner's value.
+func (f *Fanout) isReplaced(key string, loaded uint64) bool {
+	e, ok := f.Entries.Raw.Peek(key)
+	return ok && e.Version > loaded
 }
 
 // mayBeElsewhere reports whether a snapshot or another member may have a value that invalidation
