@@ -205,6 +205,31 @@ func TestStaleValueArrivesInTimeAsAPartitionHeals(t *testing.T) {
 	})
 }
 
+// The writer has joined during the partition, so its journal lacks the first writes of its side. It
+// must still pass that journal on, also if a member of an earlier release makes it broadcast.
+func TestBroadcastingMemberPassesOnAnIncompleteJournal(t *testing.T) {
+	const absent, first, writer, successor = 0, 1, 2, 3
+	playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+		keys := s.ownedBy(absent)
+		heal := s.isolate(absent)
+		time.Sleep(long)
+		s.add(launch{name: "n2", ip: ipOf(writer)}, node.GroupConfig{})
+		time.Sleep(10 * time.Second)
+		s.kill(s.members[first])
+		time.Sleep(10 * time.Second)
+		s.must(s.group(writer, "kept").Remove(s.t.Context(), keys...))
+		time.Sleep(10 * time.Second)
+		s.add(launch{name: "n3", ip: ipOf(successor), seemsOld: true}, node.GroupConfig{})
+		time.Sleep(10 * time.Second)
+		s.leave(s.members[writer])
+
+		heal()
+		s.join(s.members[successor])
+		time.Sleep(long)
+		s.want(absent, "kept", keys, "")
+	})
+}
+
 // expireTombstones makes a member forget the versions of its removals.
 func (s *script) expireTombstones(member int, group string) {
 	time.Sleep(2 * time.Minute)

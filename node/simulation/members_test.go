@@ -143,6 +143,7 @@ type launch struct {
 	without     []*sharedGroup // the groups that it does not make
 	lacksProbes bool           // it does not make the probes' groups that only some members have
 	inWave      bool           // others start with it, so it is no seed until it has joined
+	seemsOld    bool           // it passes for a member of an earlier release
 }
 
 func (l launch) String() string {
@@ -190,7 +191,7 @@ func (s *simulation) start(how launch) *member {
 	}
 	s.drawConfig(&cfg)
 	s.requireQuorum(&cfg)
-	if m.process.seemsOld = s.drawOld(); m.process.seemsOld {
+	if m.process.seemsOld = how.seemsOld || s.drawOld(); m.process.seemsOld {
 		s.timeline.add(s, "%s seems to be of an earlier release", name)
 	}
 	if s.snapshots != "" {

@@ -105,12 +105,13 @@ func (m *Machine) windowForAbsent(q, answer *pb.Message, now time.Time) journal.
 	return w
 }
 
-// wouldMissJournal reports whether a peer needs this member's journal because of an absence.
+// wouldMissJournal reports whether a peer needs this member's journal because of an absence. It
+// needs even an incomplete one: without an origin, it keeps the values that no journal names.
 func (m *Machine) wouldMissJournal(p *peer, now time.Time) bool {
 	if m.r.View.Lends {
 		return p.awaitsAfterAbsence(now)
 	}
-	return p.mayReturn(now) && m.mayVouch(p, now)
+	return p.mayReturn(now)
 }
 
 // keepsJournalForUnreached reports whether an unreached peer may hold entries. It counts as gone,
