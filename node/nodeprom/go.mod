@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270108110919-f318abf2710f
+	github.com/p2pcache/p2pcache v0.0.0-20270108113041-bfbaff6eb581
 	github.com/prometheus/client_golang v1.24.1
 )
 
