@@ -230,6 +230,41 @@ func TestBroadcastingMemberPassesOnAnIncompleteJournal(t *testing.T) {
 	})
 }
 
+// The writer has joined between the absences of two members, so its journal is complete only for
+// the later one. Its successor must still vouch to that member.
+func TestSuccessorVouchesToTheLaterOfTwoAbsentMembers(t *testing.T) {
+	const earlier, later, writer, successor = 0, 1, 2, 3
+	for name, seemsOld := range map[string]bool{"lending": false, "broadcasting": true} {
+		t.Run(name, func(t *testing.T) {
+			playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+				s.isolate(earlier)
+				time.Sleep(long)
+				s.add(launch{name: "n2", ip: ipOf(writer)}, node.GroupConfig{})
+				time.Sleep(long)
+				keys := s.ownedBy(later)
+				removed, untouched := keys[:10], keys[10:]
+				for _, key := range keys {
+					s.must(s.group(later, "kept").Set(s.t.Context(), key, node.Value{Data: []byte("0")}))
+				}
+				time.Sleep(long)
+
+				s.pause(s.members[later], pause{lasts: 2 * long, deaf: true})
+				woke := time.After(2*long + time.Millisecond)
+				time.Sleep(long)
+				s.must(s.group(writer, "kept").Remove(s.t.Context(), removed...))
+				s.add(launch{name: "n3", ip: ipOf(successor), seemsOld: seemsOld}, node.GroupConfig{})
+				time.Sleep(10 * time.Second)
+				s.leave(s.members[writer])
+
+				<-woke
+				time.Sleep(long)
+				s.want(later, "kept", removed, "")
+				s.want(later, "kept", untouched, "0")
+			})
+		})
+	}
+}
+
 // expireTombstones makes a member forget the versions of its removals.
 func (s *script) expireTombstones(member int, group string) {
 	time.Sleep(2 * time.Minute)

@@ -80,27 +80,32 @@ func (m *Machine) passOn(p *peer, q, answer *pb.Message, now time.Time) journal.
 }
 
 // windowForAbsent returns the writes that absent peers need. Where members broadcast, the asker has
-// those from its own join on. If it can vouch with the window, the answer says so.
+// those from its own join on. The answer says how far back the asker can vouch with the window.
 func (m *Machine) windowForAbsent(q, answer *pb.Message, now time.Time) journal.Window {
 	since := now
 	if !m.r.View.Lends {
 		since = now.Add(-pb.Duration(q.CompleteMs))
 	}
-	var first *peer
+	isNeeded := false
 	for _, p := range m.peers {
 		if m.wouldMissJournal(p, now) && p.miss.since.Before(since) {
-			first, since = p, p.miss.since
+			isNeeded, since = true, p.miss.since
 		}
 	}
-	if first == nil {
+	if !isNeeded {
 		return journal.Window{}
 	}
 	w := m.Misses.windowSince(since)
 	if m.r.View.Unreached { // it may return, so the asker must not take this for its last journal
 		return w
 	}
-	if m.mayVouch(first, now) && !m.completeSince.After(first.miss.began) { // the asker vouches to all
-		answer.CompleteMs = pb.Millis(now.Sub(w.From))
+	// The window may be complete only for the peers that went away after this member had joined.
+	// The asker vouches to all peers, so the exception in completeFor does not apply.
+	isCovered := func(p *peer) bool {
+		return m.wouldMissJournal(p, now) && m.mayVouch(p, now) && !m.completeSince.After(p.miss.began)
+	}
+	if roster.Any(m.peers, isCovered) {
+		answer.CompleteMs = pb.Millis(now.Sub(later(w.From, m.completeSince)))
 	}
 	return w
 }
