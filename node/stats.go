@@ -389,7 +389,7 @@ func (g *Group) largest(limit int) []lru.KeySize {
 //
 // The node also calls add about once a second, without [Stats.Groups], to log the problems.
 // add must be quick and safe for concurrent use, and must not call Node.Stats. A call may still be
-// running when remove returns. remove is idempotent. Programs do not need AddStats.
+// running when remove returns. remove is idempotent.
 func AddStats(n *Node, add func(*Stats)) (remove func()) {
 	sources := &n.statsSources
 	sources.mu.Lock()
