@@ -223,6 +223,56 @@ func TestLostJournalSparesSetsAfterPause(t *testing.T) {
 	})
 }
 
+// The owner lacks two journals for its first pause. Those members stay away, so a second pause must
+// not cost what was set in between: neither while the owner waits, nor when it gives up.
+func TestSecondPauseSparesSetsDuringADoubt(t *testing.T) {
+	playOnce(t, 4, false, node.GroupConfig{}, func(s *script) {
+		old, set, removed := s.setDuringDoubt(time.Hour)
+		s.pause(s.members[0], pause{lasts: 10 * time.Second, deaf: true})
+		time.Sleep(8 * time.Second)
+		s.must(s.group(1, "kept").Remove(s.t.Context(), removed...))
+		for _, wait := range []time.Duration{10 * time.Second, 6 * time.Minute} {
+			time.Sleep(wait)
+			s.want(0, "kept", set, "set")
+			s.want(0, "kept", removed, "")
+			s.want(0, "kept", old, "")
+		}
+	})
+}
+
+// In the second pause, the two members return, take a write, and disappear again.
+func TestSecondPauseHidesSetsIfTheLostMembersWereBack(t *testing.T) {
+	playOnce(t, 4, false, node.GroupConfig{}, func(s *script) {
+		_, _, removed := s.setDuringDoubt(2 * long)
+		s.pause(s.members[0], pause{lasts: 3 * long, deaf: true})
+		time.Sleep(2 * long)
+		s.must(s.group(2, "kept").Remove(s.t.Context(), removed...))
+		for _, m := range s.members[2:] {
+			s.pause(m, pause{lasts: time.Hour, deaf: true})
+		}
+		time.Sleep(2 * long)
+		s.want(0, "kept", removed, "")
+	})
+}
+
+// setDuringDoubt makes n0 doubt its values, because n2 and n3 go away for some time during its
+// pause. It returns keys of n0: the old ones, and two lists of those that it has set since.
+func (s *script) setDuringDoubt(away time.Duration) (old, set, alsoSet []string) {
+	own := s.ownedBy(0)
+	s.pause(s.members[0], pause{lasts: 10 * time.Second, deaf: true})
+	time.Sleep(5 * time.Second)
+	for _, m := range s.members[2:] {
+		s.pause(m, pause{lasts: away, deaf: true})
+	}
+	time.Sleep(long)
+	old, set = own[:2], own[2:]
+	for _, key := range set {
+		s.must(s.group(0, "kept").Set(s.t.Context(), key, node.Value{Data: []byte("set")}))
+	}
+	s.want(0, "kept", old, "")
+	return old, set[:2], set[2:]
+}
+
 func TestAPauseOfAllCostsNoLoad(t *testing.T) {
 	play(t, 5, node.GroupConfig{}, func(s *script) {
 		for i, m := range s.members {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/tenure/missed"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
@@ -74,8 +73,7 @@ func (n *Node) mayPassOnAtOnce(version uint64) bool {
 func (n *Node) mayPassOnLocked(version uint64) (may, isKnown bool) {
 	s := n.state
 	hasJournals := !s.missed.State().IsBehind() && !n.expects.Load()
-	doubtsOlder := s.missed.State() == missed.Doubting || n.dropping > 0
-	may = hasJournals && (version >= n.doubted || !doubtsOlder)
+	may = hasJournals && version >= n.doubtedLocked()
 	return may, hasJournals || s.isLeavingWithoutQuorum()
 }
 

@@ -92,10 +92,11 @@ type Node struct {
 	state       *state
 	changed     chan struct{} // closed when the state changes; nil if nobody is waiting
 	reporter    reporter
-	doubted     uint64       // clock at the last catch-up; Doubting hides lower versions
+	caughtUpAt  uint64       // clock at the last catch-up; Doubting hides no higher version
 	lastState   missed.State // as last published
 	lastAbsence time.Time    // when the last published absence was noticed
 	dropping    int          // the number of running calls of drop
+	dropsUpTo   uint64       // the highest Loss.UpTo of any call of drop
 	hiddenSince time.Time    // see noteHiddenLocked
 
 	debtFloor uint64          // see unproven.floor
@@ -240,12 +241,9 @@ func (n *Node) publishLocked(now time.Time) {
 	n.applyLossLocked()
 	n.applyDebtsLocked()
 	awaitsJournals := present.IsBehind() || s.missed.AwaitsLargerSide(now) || s.quorum.State() != quorum.Serving
-	floor := uint64(0)
-	switch {
-	case awaitsJournals || s.roster.View.Unreached:
+	floor := n.doubtedLocked()
+	if awaitsJournals || s.roster.View.Unreached {
 		floor = hidesAll
-	case present == missed.Doubting || n.dropping > 0:
-		floor = n.doubted
 	}
 	was := n.floor.Load()
 	if floor < was {
@@ -268,6 +266,17 @@ func (n *Node) publishLocked(now time.Time) {
 		task.Signal(n.resumed)
 	}
 	n.broadcastLocked()
+}
+
+// doubtedLocked returns the version below which a missing journal hides entries, or 0.
+func (n *Node) doubtedLocked() (version uint64) {
+	if m := n.state.missed; m.State() == missed.Doubting {
+		version = min(n.caughtUpAt, m.DoubtedBelow())
+	}
+	if n.dropping > 0 {
+		version = max(version, n.dropsUpTo)
+	}
+	return version
 }
 
 func (n *Node) publishSettledLocked() {
@@ -312,15 +321,15 @@ func (n *Node) await(ctx context.Context, done func(*state) bool) bool {
 	}
 }
 
-// applyLossLocked sets n.doubted when the member catches up after an absence, and starts dropping
-// older entries if a journal is lost. Entries stored while Doubting are newer, and so are kept.
+// applyLossLocked notes when the member catches up after an absence, and starts dropping older
+// entries if a journal is lost. Entries stored while Doubting are newer, and so are kept.
 func (n *Node) applyLossLocked() {
 	m := n.state.missed
 	loss, unvouched := m.Loss(), n.unvouchedLocked()
 	isLost := loss.Values != 0 || len(unvouched) > 0
 	caughtUp := n.lastState.IsBehind() && !m.State().IsBehind()
 	if caughtUp || (loss.Values != 0 && n.lastState != missed.Doubting) {
-		n.doubted = n.cfg.Clock.Now()
+		n.caughtUpAt = n.cfg.Clock.Now()
 		if m.State() == missed.Doubting || isLost {
 			n.detachFlights()
 		}
@@ -335,11 +344,12 @@ func (n *Node) applyLossLocked() {
 	if !isLost {
 		return
 	}
-	if loss.UpTo == 0 || loss.UpTo > n.doubted {
-		loss.UpTo = n.doubted
+	if loss.UpTo == 0 || loss.UpTo > n.caughtUpAt {
+		loss.UpTo = n.caughtUpAt
 	}
 	m.ClearLoss()
 	n.dropping++
+	n.dropsUpTo = max(n.dropsUpTo, loss.UpTo)
 	n.cfg.Tasks.Go(func() { n.drop(loss, unvouched) })
 }
 

@@ -1,8 +1,10 @@
 package missed
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -70,6 +72,10 @@ type absence struct {
 	tooYoung map[roster.ID]bool   // peers that cannot vouch, because they have seen only a part
 	goneAt   map[roster.ID]uint64 // the version at which a peer in needed was found gone
 
+	// doubts has the peers in needed that no part has needed since this member began to doubt. They
+	// were left out, so a member without a doubt would not need their journals for a later part.
+	doubts map[roster.ID]doubt
+
 	leftBefore []uint64 // processes that had left before it began, says a peer that vouches
 
 	noticedAt time.Time // when this member noticed the first part
@@ -88,6 +94,12 @@ type absence struct {
 
 	doubtsSince time.Time // when it last became Doubting; zero once the doubt is resolved
 	hopelessAt  time.Time // when it found that a journal which it cannot do without is gone
+}
+
+// doubt is the moment at which this member went on without the journal of a peer.
+type doubt struct {
+	version uint64
+	at      time.Time
 }
 
 // Paused notes that the process did not run from a time until now, and reports whether that was
@@ -124,6 +136,7 @@ func (m *Machine) beginAbsence(from, now time.Time, why string) {
 		a.needed = make(map[roster.ID]need)
 		a.tooYoung = make(map[roster.ID]bool)
 		a.goneAt = make(map[roster.ID]uint64)
+		a.doubts = make(map[roster.ID]doubt)
 	}
 	m.fallBehind(why)
 	for _, p := range m.peers {
@@ -172,6 +185,42 @@ func (m *Machine) Doubt(now time.Time) (names []string, left time.Duration) {
 		names = append(names, m.peerOrStranger(id).Label())
 	}
 	return names, max(doubtFor-now.Sub(m.absence.doubtsSince), time.Second)
+}
+
+// DoubtedBelow returns the version below which the entries of a Doubting member may lack the writes
+// of a missing journal. So a further absence costs no entry that was stored during the doubt, once
+// its own journals have come.
+func (m *Machine) DoubtedBelow() (version uint64) {
+	a := &m.absence
+	if a.indirect { // some groups may lack those journals: see TakeIndirect
+		return math.MaxUint64
+	}
+	for id := range a.needed {
+		d, ok := a.doubts[id]
+		if !ok {
+			return math.MaxUint64
+		}
+		version = max(version, d.version)
+	}
+	return version
+}
+
+// beginDoubt makes this member Doubting, after the first part of an absence or a later one.
+func (m *Machine) beginDoubt(why string, now time.Time) {
+	a := &m.absence
+	for id := range a.needed {
+		if _, ok := a.doubts[id]; !ok {
+			a.doubts[id] = doubt{version: m.local.Version(), at: now}
+		}
+	}
+	m.become(Doubting, why)
+}
+
+// hasRunSinceDoubt reports whether an answer allows that a peer has run since this member began to
+// doubt because of it.
+func (a *absence) hasRunSinceDoubt(named *pb.Member, now time.Time) bool {
+	d, ok := a.doubts[roster.ID(named.Id)]
+	return ok && now.Add(-pb.Duration(named.AbsentMs)).After(d.at)
 }
 
 // NeedsNoJournal notes that a peer has ordered no write that this member lacks.
@@ -231,7 +280,11 @@ func (m *Machine) HearOfEnded(from roster.ID, answer *pb.Message, now time.Time)
 			}
 		case p.journalCame: // only the sender lacks it
 		case p.HasAnswered && p.IsGone() && p.LastSeen.Before(a.from): // the sender has noticed late
-		case !named.LogLost || p.InView() || !p.LeftOut || a.needed[p.ID] != notNeeded:
+		case !named.LogLost || p.InView() || !p.LeftOut:
+		case a.needed[p.ID] != notNeeded:
+			if m.state.IsBehind() && a.hasRunSinceDoubt(named, now) {
+				delete(a.doubts, p.ID)
+			}
 		case p.HasAnswered:
 			m.needJournal(p, inSecondJournal)
 		default:
@@ -334,7 +387,7 @@ func (m *Machine) catchUp(now time.Time) bool {
 	if a.doubtsSince.IsZero() {
 		m.become(Current, why)
 	} else { // a doubt outlasts further absences
-		m.become(Doubting, why)
+		m.beginDoubt(why, now)
 	}
 	return true
 }
@@ -392,7 +445,7 @@ func (m *Machine) endDoubt(lost Values, why string, now time.Time) {
 	a := &m.absence
 	if lost != 0 {
 		if m.loss.Values == 0 {
-			m.loss.UpTo = a.lastVersion()
+			m.loss.UpTo = min(cmp.Or(a.lastVersion(), math.MaxUint64), m.DoubtedBelow())
 		}
 		m.loss.Values |= lost
 		m.loss.Missing = m.Missing()

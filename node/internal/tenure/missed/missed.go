@@ -89,7 +89,8 @@ type Machine struct {
 	hasStrays func(roster.ID) bool // this member may have entries of that peer's keys
 
 	// state is changed only by become. Package tenure derives from it the version floor, below
-	// which entries are hidden. With doubted as the version at the end of the last absence:
+	// which entries are hidden. With doubted as the version at the end of the last absence whose
+	// journals have not all come:
 	//
 	//	state ∈ {Behind, JoiningBehind}  ⇒  floor = ∞
 	//	state = Doubting                 ⇒  floor ≥ doubted

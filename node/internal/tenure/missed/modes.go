@@ -68,8 +68,12 @@ func (m *Machine) CutOff(now time.Time) {
 // weaker need does not replace a stronger one.
 func (m *Machine) needJournal(p *peer, why need) {
 	needed := m.absence.needed
+	if !m.state.IsBehind() || needed == nil {
+		return
+	}
+	delete(m.absence.doubts, p.ID)
 	switch {
-	case !m.state.IsBehind() || needed == nil || needed[p.ID] == newcomer:
+	case needed[p.ID] == newcomer:
 	case p.journalCame, m.hasLeftBefore(p): // it has left, so it has ordered nothing since
 	case needed[p.ID] == strayOwner && why == inSecondJournal:
 	case m.r.View.Lends:
