@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -390,6 +391,56 @@ func TestInterruptedRejoinLosesNoRemoval(t *testing.T) {
 				time.Sleep(snapshotWait)
 				s.want(2, "kept", []string{"removed"}, "")
 				s.want(2, "kept", []string{"kept"}, "0")
+			})
+		})
+	}
+}
+
+// Both sides of a partition stop, long after one of them has removed keys of the other. A restore
+// must apply the writes since the sides parted, and keep the other values.
+func TestRestartOfAllDuringAPartitionUndoesNoRemoval(t *testing.T) {
+	if !hasSnapshots() {
+		t.Skip("the release has no snapshots")
+	}
+	const holder, writer, successor = 0, 1, 2
+	for name, order := range map[string][]int{
+		"the holder stops first":  {holder, writer},
+		"the writer stops first":  {writer, holder},
+		"the holder was replaced": {holder, writer, successor},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				s := &script{simulation: newSimulation(t, 1)}
+				s.groups, s.mixed, s.snapshots = nil, false, t.TempDir()
+				how := []launch{{name: "n0", ip: ipOf(holder)}, {name: "n1", ip: ipOf(writer)}}
+				defer s.stopAll()
+				s.add(how[holder], node.GroupConfig{})
+				s.add(how[writer], node.GroupConfig{})
+				s.fill()
+				own := s.ownedBy(holder)
+				removed, untouched := own[:10], own[10:]
+
+				heal := s.isolate(writer)
+				time.Sleep(long)
+				s.both(writer, func(g *node.Group) error { return g.Remove(t.Context(), removed...) })
+				if slices.Contains(order, successor) {
+					how[holder] = launch{name: "n2", ip: ipOf(successor)}
+					s.add(how[holder], node.GroupConfig{})
+				}
+				for _, member := range order {
+					time.Sleep(20 * time.Second)
+					s.leave(s.members[member])
+				}
+				heal()
+
+				restarted := len(s.members)
+				s.add(how[holder], node.GroupConfig{})
+				s.add(how[writer], node.GroupConfig{})
+				time.Sleep(snapshotWait)
+				s.want(restarted, "kept", removed, "")
+				s.want(restarted, "loaded", removed, "1")
+				s.want(restarted, "kept", untouched, "0")
+				s.want(restarted, "loaded", untouched, "0")
 			})
 		})
 	}

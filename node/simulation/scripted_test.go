@@ -47,17 +47,22 @@ func playOnce(t *testing.T, size int, mixed bool, cfg node.GroupConfig, run func
 		for i := range size {
 			s.add(launch{name: fmt.Sprint("n", i), ip: ipOf(i), clockError: time.Duration(size-i) * time.Minute}, cfg)
 		}
-		s.agree(30 * time.Second)
-		time.Sleep(time.Minute) // nobody asks previous owners any more
-		for i := range 300 {
-			s.keys = append(s.keys, fmt.Sprintf("key/%03d", i))
-			s.must(s.group(0, "kept").Set(s.t.Context(), s.keys[i], node.Value{Data: []byte("0")}))
-		}
-		s.want(0, "loaded", s.keys, "0")
-		s.state.Store(1)
+		s.fill()
 		defer s.stopAll()
 		run(s)
 	})
+}
+
+// fill gives all keys the value "0" in both groups. The origin has "1" afterwards.
+func (s *script) fill() {
+	s.agree(30 * time.Second)
+	time.Sleep(time.Minute) // nobody asks previous owners any more
+	for i := range 300 {
+		s.keys = append(s.keys, fmt.Sprintf("key/%03d", i))
+		s.must(s.group(0, "kept").Set(s.t.Context(), s.keys[i], node.Value{Data: []byte("0")}))
+	}
+	s.want(0, "loaded", s.keys, "0")
+	s.state.Store(1)
 }
 
 func (s *script) add(how launch, cfg node.GroupConfig) {

@@ -213,9 +213,11 @@ func (n *Node) processes(version uint64) []*pb.Process {
 	unsure := n.cfg.Tenure.MayBeRunning()
 	own.Self = &pb.Member{Id: own.Self.GetId(), Name: own.Self.GetName(), Until: now()}
 	own.Version = version
-	for i, m := range own.Met {
-		if unsure[m.Id] {
-			own.Met[i] = &pb.Member{Id: m.Id, Name: m.Name, Until: present}
+	own.Met = append(own.Met, unmetOf(own, unsure)...)
+	n.noteSynced(own.Met)
+	for _, m := range own.Met {
+		if _, isUnsure := unsure[m.Id]; isUnsure {
+			m.Until = present
 		}
 	}
 	for _, k := range groups {
@@ -230,6 +232,29 @@ func (n *Node) processes(version uint64) []*pb.Process {
 		all = append(all, within(p, &room))
 	}
 	return all
+}
+
+// unmetOf returns those of some processes that p has never met, because it has joined during a
+// partition. It has taken over entries that may lack their writes. A process has ended if another
+// one of its name has appeared.
+func unmetOf(p *pb.Process, names map[uint64]string) (unmet []*pb.Member) {
+	for _, id := range slices.Sorted(maps.Keys(names)) {
+		hasName := func(m *pb.Member) bool { return string(m.Name) == names[id] }
+		if names[id] != "" && !hasName(p.Self) && !slices.ContainsFunc(p.Met, hasName) {
+			unmet = append(unmet, &pb.Member{Id: id, Name: []byte(names[id]), Until: present})
+		}
+	}
+	return unmet
+}
+
+// noteSynced replaces each of some members by a copy that has SyncedUntil. A member that stays in
+// the view may miss writes too.
+func (n *Node) noteSynced(met []*pb.Member) {
+	missedFor, at := n.cfg.Tenure.MissedFor(), now()
+	for i, m := range met {
+		synced := min(m.Until, at-int64(missedFor[m.Id]))
+		met[i] = &pb.Member{Id: m.Id, Name: m.Name, Until: m.Until, SyncedUntil: synced}
+	}
 }
 
 // within returns a process without the journals for which there is no room. These count as lost.

@@ -8,6 +8,8 @@
 //   - The next processes of the member answer for it, from the snapshot.
 //   - A member needs an answer for each process on its own list, and for each one that those have
 //     met since. If one has crashed, nobody answers for it, and nothing is restored.
+//   - An answer has the writes since the stop, or since the asker began to miss them if that was
+//     earlier, as in a partition.
 //
 // From the answers on, writes reach the member as usual. So it stores the entries like those that
 // another member hands off.
@@ -31,8 +33,8 @@
 //   - A member has crashed or lost its snapshot: no member restores, unless RestoreWithout names
 //     that one. A file counts as lost if it is truncated, of a later format or another cluster, or
 //     if its time is in the future.
-//   - A member has vanished in the hour before the stop: the same, unless its port refused
-//     connections, or an operator had it forgotten.
+//   - A member has vanished in the hour before the stop, and does not return with its snapshot: the
+//     same, unless its port refused connections, or an operator had it forgotten.
 //   - A file is older than Config.MaxAge, or its entries did not fit on the disk: that member's
 //     entries are lost, but its journal still serves the others.
 //   - A group's section of a file is corrupt, or the group is not created before the file is too

@@ -461,12 +461,19 @@ func (n *Node) TookOver(now time.Time) time.Time {
 	return now
 }
 
-// MayBeRunning returns the IDs of the members that have recently left the view, and are not known
-// to have exited.
-func (n *Node) MayBeRunning() map[uint64]bool {
+// MayBeRunning returns, by their IDs, the names of the members that have recently left the view,
+// and are not known to have exited. This member may know some only from the answers of others.
+func (n *Node) MayBeRunning() map[uint64]string {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.state.missed.Misses.MayBeRunning(n.now())
+}
+
+// MissedFor returns, by their IDs, for how long members have been missing this member's writes.
+func (n *Node) MissedFor() map[uint64]time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.state.missed.Misses.Ages(n.now())
 }
 
 // HasHadJournal reports whether this member has received the writes that member id applied before

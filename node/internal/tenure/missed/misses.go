@@ -218,15 +218,27 @@ func (p *peer) absentSince() time.Time {
 // not fetched those writes.
 func (ms *Misses) IsReplaced(id roster.ID) bool { return ms.peers[id].miss.replaced }
 
-// MayBeRunning returns the peers that have left the view lately, and are not known to have ended.
-func (ms *Misses) MayBeRunning(now time.Time) map[uint64]bool {
-	ids := make(map[uint64]bool)
+// MayBeRunning returns the names of the peers that have left the view lately, and are not known to
+// have ended.
+func (ms *Misses) MayBeRunning(now time.Time) map[uint64]string {
+	names := make(map[uint64]string)
 	for id, p := range ms.peers {
 		if !p.InView() && !p.givenUp && p.awaitsJournal(now) {
-			ids[uint64(id)] = true
+			names[uint64(id)] = p.Name
 		}
 	}
-	return ids
+	return names
+}
+
+// Ages returns for how long each peer has lacked some of this member's writes, if it does.
+func (ms *Misses) Ages(now time.Time) map[uint64]time.Duration {
+	ages := make(map[uint64]time.Duration)
+	for id, p := range ms.peers {
+		if p.miss.isNoted() {
+			ages[uint64(id)] = now.Sub(p.miss.since)
+		}
+	}
+	return ages
 }
 
 // GiveUp makes MayBeRunning leave out the absent peers of a name.

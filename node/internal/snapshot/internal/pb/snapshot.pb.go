@@ -497,10 +497,13 @@ func (x *Process) GetVersion() uint64 {
 }
 
 type Member struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // as in package tenure
-	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Until         int64                  `protobuf:"fixed64,3,opt,name=until,proto3" json:"until,omitempty"` // when it was last seen, or has ended
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // as in package tenure
+	Name  []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Until int64                  `protobuf:"fixed64,3,opt,name=until,proto3" json:"until,omitempty"` // when it was last seen, or has ended
+	// In Process.met, until when it has had the writes of that process and of those before it. It is
+	// 0 in the files of earlier releases.
+	SyncedUntil   int64 `protobuf:"fixed64,4,opt,name=synced_until,json=syncedUntil,proto3" json:"synced_until,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -552,6 +555,13 @@ func (x *Member) GetName() []byte {
 func (x *Member) GetUntil() int64 {
 	if x != nil {
 		return x.Until
+	}
+	return 0
+}
+
+func (x *Member) GetSyncedUntil() int64 {
+	if x != nil {
+		return x.SyncedUntil
 	}
 	return 0
 }
@@ -710,8 +720,10 @@ type Question struct {
 	WantsWrites  bool                   `protobuf:"varint,5,opt,name=wants_writes,json=wantsWrites,proto3" json:"wants_writes,omitempty"`
 	// If this is set, the question is about processes that the asker has never met instead. Without a
 	// group, it is about all groups.
-	Meeting       *Meeting `protobuf:"bytes,6,opt,name=meeting,proto3" json:"meeting,omitempty"`
-	Sending       bool     `protobuf:"varint,7,opt,name=sending,proto3" json:"sending,omitempty"` // the asker sends entries of the group from its snapshot, or is about to
+	Meeting *Meeting `protobuf:"bytes,6,opt,name=meeting,proto3" json:"meeting,omitempty"`
+	Sending bool     `protobuf:"varint,7,opt,name=sending,proto3" json:"sending,omitempty"` // the asker sends entries of the group from its snapshot, or is about to
+	// The processes that the asker took for running when it stopped. They may have ended long before.
+	Awaited       []*Awaited `protobuf:"bytes,8,rep,name=awaited,proto3" json:"awaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -795,6 +807,65 @@ func (x *Question) GetSending() bool {
 	return false
 }
 
+func (x *Question) GetAwaited() []*Awaited {
+	if x != nil {
+		return x.Awaited
+	}
+	return nil
+}
+
+type Awaited struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	SyncedNsAgo   int64                  `protobuf:"varint,2,opt,name=synced_ns_ago,json=syncedNsAgo,proto3" json:"synced_ns_ago,omitempty"` // see Member.synced_until; 0 if that is unknown
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Awaited) Reset() {
+	*x = Awaited{}
+	mi := &file_snapshot_proto_msgTypes[10]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Awaited) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Awaited) ProtoMessage() {}
+
+func (x *Awaited) ProtoReflect() protoreflect.Message {
+	mi := &file_snapshot_proto_msgTypes[10]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Awaited.ProtoReflect.Descriptor instead.
+func (*Awaited) Descriptor() ([]byte, []int) {
+	return file_snapshot_proto_rawDescGZIP(), []int{10}
+}
+
+func (x *Awaited) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Awaited) GetSyncedNsAgo() int64 {
+	if x != nil {
+		return x.SyncedNsAgo
+	}
+	return 0
+}
+
 type Meeting struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Past    *Past                  `protobuf:"bytes,1,opt,name=past,proto3" json:"past,omitempty"`
@@ -809,7 +880,7 @@ type Meeting struct {
 
 func (x *Meeting) Reset() {
 	*x = Meeting{}
-	mi := &file_snapshot_proto_msgTypes[10]
+	mi := &file_snapshot_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -821,7 +892,7 @@ func (x *Meeting) String() string {
 func (*Meeting) ProtoMessage() {}
 
 func (x *Meeting) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[10]
+	mi := &file_snapshot_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -834,7 +905,7 @@ func (x *Meeting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Meeting.ProtoReflect.Descriptor instead.
 func (*Meeting) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{10}
+	return file_snapshot_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Meeting) GetPast() *Past {
@@ -876,7 +947,7 @@ type OriginChange struct {
 
 func (x *OriginChange) Reset() {
 	*x = OriginChange{}
-	mi := &file_snapshot_proto_msgTypes[11]
+	mi := &file_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -888,7 +959,7 @@ func (x *OriginChange) String() string {
 func (*OriginChange) ProtoMessage() {}
 
 func (x *OriginChange) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[11]
+	mi := &file_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -901,7 +972,7 @@ func (x *OriginChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use OriginChange.ProtoReflect.Descriptor instead.
 func (*OriginChange) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{11}
+	return file_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *OriginChange) GetGroup() []byte {
@@ -939,7 +1010,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_snapshot_proto_msgTypes[12]
+	mi := &file_snapshot_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -951,7 +1022,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[12]
+	mi := &file_snapshot_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -964,7 +1035,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_snapshot_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Answer) GetCovered() []uint64 {
@@ -1087,11 +1158,12 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x03met\x18\x03 \x03(\v2\x19.p2pcache.snapshot.MemberR\x03met\x12*\n" +
 	"\x04logs\x18\x04 \x03(\v2\x16.p2pcache.snapshot.LogR\x04logs\x12%\n" +
 	"\x0ecomplete_after\x18\x05 \x01(\x10R\rcompleteAfter\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\x06R\aversion\"B\n" +
+	"\aversion\x18\x06 \x01(\x06R\aversion\"e\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x14\n" +
-	"\x05until\x18\x03 \x01(\x10R\x05until\"\x8c\x01\n" +
+	"\x05until\x18\x03 \x01(\x10R\x05until\x12!\n" +
+	"\fsynced_until\x18\x04 \x01(\x10R\vsyncedUntil\"\x8c\x01\n" +
 	"\x03Log\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x120\n" +
 	"\x06writes\x18\x02 \x03(\v2\x18.p2pcache.snapshot.WriteR\x06writes\x12%\n" +
@@ -1102,7 +1174,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\x06R\aversion\x12\x16\n" +
 	"\x06prefix\x18\x03 \x01(\bR\x06prefix\x12\x0e\n" +
 	"\x02at\x18\x04 \x01(\x10R\x02at\x12\x18\n" +
-	"\alearned\x18\x05 \x01(\bR\alearned\"\xf0\x01\n" +
+	"\alearned\x18\x05 \x01(\bR\alearned\"\xa6\x02\n" +
 	"\bQuestion\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x12\x1d\n" +
 	"\n" +
@@ -1111,7 +1183,11 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x06static\x18\x04 \x01(\bR\x06static\x12!\n" +
 	"\fwants_writes\x18\x05 \x01(\bR\vwantsWrites\x124\n" +
 	"\ameeting\x18\x06 \x01(\v2\x1a.p2pcache.snapshot.MeetingR\ameeting\x12\x18\n" +
-	"\asending\x18\a \x01(\bR\asending\"\xcc\x01\n" +
+	"\asending\x18\a \x01(\bR\asending\x124\n" +
+	"\aawaited\x18\b \x03(\v2\x1a.p2pcache.snapshot.AwaitedR\aawaited\"=\n" +
+	"\aAwaited\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\"\n" +
+	"\rsynced_ns_ago\x18\x02 \x01(\x03R\vsyncedNsAgo\"\xcc\x01\n" +
 	"\aMeeting\x12+\n" +
 	"\x04past\x18\x01 \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x12\x19\n" +
 	"\basker_id\x18\x02 \x01(\x06R\aaskerId\x121\n" +
@@ -1148,7 +1224,7 @@ func file_snapshot_proto_rawDescGZIP() []byte {
 	return file_snapshot_proto_rawDescData
 }
 
-var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_snapshot_proto_goTypes = []any{
 	(*Index)(nil),        // 0: p2pcache.snapshot.Index
 	(*Kept)(nil),         // 1: p2pcache.snapshot.Kept
@@ -1160,9 +1236,10 @@ var file_snapshot_proto_goTypes = []any{
 	(*Log)(nil),          // 7: p2pcache.snapshot.Log
 	(*Write)(nil),        // 8: p2pcache.snapshot.Write
 	(*Question)(nil),     // 9: p2pcache.snapshot.Question
-	(*Meeting)(nil),      // 10: p2pcache.snapshot.Meeting
-	(*OriginChange)(nil), // 11: p2pcache.snapshot.OriginChange
-	(*Answer)(nil),       // 12: p2pcache.snapshot.Answer
+	(*Awaited)(nil),      // 10: p2pcache.snapshot.Awaited
+	(*Meeting)(nil),      // 11: p2pcache.snapshot.Meeting
+	(*OriginChange)(nil), // 12: p2pcache.snapshot.OriginChange
+	(*Answer)(nil),       // 13: p2pcache.snapshot.Answer
 }
 var file_snapshot_proto_depIdxs = []int32{
 	4,  // 0: p2pcache.snapshot.Index.sections:type_name -> p2pcache.snapshot.Section
@@ -1175,19 +1252,20 @@ var file_snapshot_proto_depIdxs = []int32{
 	6,  // 7: p2pcache.snapshot.Process.met:type_name -> p2pcache.snapshot.Member
 	7,  // 8: p2pcache.snapshot.Process.logs:type_name -> p2pcache.snapshot.Log
 	8,  // 9: p2pcache.snapshot.Log.writes:type_name -> p2pcache.snapshot.Write
-	10, // 10: p2pcache.snapshot.Question.meeting:type_name -> p2pcache.snapshot.Meeting
-	2,  // 11: p2pcache.snapshot.Meeting.past:type_name -> p2pcache.snapshot.Past
-	11, // 12: p2pcache.snapshot.Meeting.origin_changes:type_name -> p2pcache.snapshot.OriginChange
-	6,  // 13: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
-	8,  // 14: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
-	2,  // 15: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
-	3,  // 16: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
-	7,  // 17: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
-	18, // [18:18] is the sub-list for method output_type
-	18, // [18:18] is the sub-list for method input_type
-	18, // [18:18] is the sub-list for extension type_name
-	18, // [18:18] is the sub-list for extension extendee
-	0,  // [0:18] is the sub-list for field type_name
+	11, // 10: p2pcache.snapshot.Question.meeting:type_name -> p2pcache.snapshot.Meeting
+	10, // 11: p2pcache.snapshot.Question.awaited:type_name -> p2pcache.snapshot.Awaited
+	2,  // 12: p2pcache.snapshot.Meeting.past:type_name -> p2pcache.snapshot.Past
+	12, // 13: p2pcache.snapshot.Meeting.origin_changes:type_name -> p2pcache.snapshot.OriginChange
+	6,  // 14: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
+	8,  // 15: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
+	2,  // 16: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
+	3,  // 17: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
+	7,  // 18: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
+	19, // [19:19] is the sub-list for method output_type
+	19, // [19:19] is the sub-list for method input_type
+	19, // [19:19] is the sub-list for extension type_name
+	19, // [19:19] is the sub-list for extension extendee
+	0,  // [0:19] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
@@ -1201,7 +1279,7 @@ func file_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshot_proto_rawDesc), len(file_snapshot_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
