@@ -225,17 +225,22 @@ func (n *Node) findNewHolders(ctx context.Context) {
 
 const problemDrainTimeout ProblemKind = "drain-timeout-short"
 
-// drainProblems warns if a handoff would take over three quarters of the drain timeout. The rest is
-// for the other steps of Leave, and for growth until an operator has reacted.
+// drainProblems warns if a handoff would take over three quarters of its time. The rest is for the
+// other steps of Leave, and for growth until an operator has reacted.
 func (n *Node) drainProblems() []Problem {
-	needed := n.handoff.DrainTime()
+	handoffTime := n.handoff.DrainTime()
+	needed, limit := handoffTime, fmt.Sprint(n.cfg.DrainTimeout)
+	if n.cfg.SnapshotDir != "" { // see handOffAll; nobody restores the rest after a scale-in
+		needed *= 2
+		limit += ", of which half is reserved for the snapshot"
+	}
 	if needed <= n.cfg.DrainTimeout/4*3 || n.handoff.IsLeaving() {
 		return nil
 	}
 	return []Problem{{
 		Kind: problemDrainTimeout,
-		Message: fmt.Sprintf("a shutdown may drop entries: their handoff would take about %v at 1 Gbit/s, and the drain timeout is %v",
-			roundUp(needed), n.cfg.DrainTimeout),
+		Message: fmt.Sprintf("a shutdown may drop entries: their handoff would take about %v at 1 Gbit/s, and the drain timeout is %s",
+			roundUp(handoffTime), limit),
 		Remedy: fmt.Sprintf("raise %s to at least %v, and the supervisor's grace period above that; or add members",
 			n.cfg.nameOf("DrainTimeout"), roundUp(2*needed)),
 	}}

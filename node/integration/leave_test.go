@@ -538,6 +538,25 @@ func TestLeaveSendsBatchesThatExceedTheLimitForValues(t *testing.T) {
 	})
 }
 
+// A handoff of 1 MiB takes about 8 ms. That fits in the drain timeout, but not in half of it.
+func TestLeavePredictsThatASnapshotShortensItsHandoff(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		const kind = "drain-timeout-short"
+		nodes := s.start(2, func(i int, cfg *node.Config) {
+			cfg.DrainTimeout = 16 * time.Millisecond
+			if i == 0 {
+				cfg.SnapshotDir = t.TempDir()
+			}
+		})
+		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{})[0]
+		for _, n := range nodes {
+			mustSet(t, g, ownedBy(n, "scores", 1)[0], strings.Repeat("x", 1<<20))
+		}
+		wantListed(t, nodes[0], node.Problem{Kind: kind, Message: "half is reserved for the snapshot"})
+		wantNotListed(t, nodes[1], kind)
+	})
+}
+
 func TestLeavePredictsThatItWillTimeOut(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		const kind = "drain-timeout-short"
