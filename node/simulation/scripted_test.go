@@ -245,7 +245,8 @@ func TestSecondPauseSparesSetsDuringADoubt(t *testing.T) {
 	})
 }
 
-// In the second pause, the two members return, take a write, and disappear again.
+// In the second pause, the two members return, take a write, and crash. The owner may find them
+// gone before it hears that they were back.
 func TestSecondPauseHidesSetsIfTheLostMembersWereBack(t *testing.T) {
 	playOnce(t, 4, false, node.GroupConfig{}, func(s *script) {
 		_, _, removed := s.setDuringDoubt(2 * long)
@@ -253,7 +254,7 @@ func TestSecondPauseHidesSetsIfTheLostMembersWereBack(t *testing.T) {
 		time.Sleep(2 * long)
 		s.must(s.group(2, "kept").Remove(s.t.Context(), removed...))
 		for _, m := range s.members[2:] {
-			s.pause(m, pause{lasts: time.Hour, deaf: true})
+			s.kill(m)
 		}
 		time.Sleep(2 * long)
 		s.want(0, "kept", removed, "")

@@ -270,6 +270,9 @@ func (m *Machine) HearOfEnded(from roster.ID, answer *pb.Message, now time.Time)
 			continue
 		}
 		m.dateEnd(p, named, now)
+		if named.LogLost && m.state.IsBehind() && a.hasRunSinceDoubt(named, now) {
+			delete(a.doubts, p.ID)
+		}
 		switch {
 		case named.LogPassed:
 			p.journalIsHere = p.journalIsHere || answer.PassesLog
@@ -280,11 +283,7 @@ func (m *Machine) HearOfEnded(from roster.ID, answer *pb.Message, now time.Time)
 			}
 		case p.journalCame: // only the sender lacks it
 		case p.HasAnswered && p.IsGone() && p.LastSeen.Before(a.from): // the sender has noticed late
-		case !named.LogLost || p.InView() || !p.LeftOut:
-		case a.needed[p.ID] != notNeeded:
-			if m.state.IsBehind() && a.hasRunSinceDoubt(named, now) {
-				delete(a.doubts, p.ID)
-			}
+		case !named.LogLost || p.InView() || !p.LeftOut || a.needed[p.ID] != notNeeded:
 		case p.HasAnswered:
 			m.needJournal(p, inSecondJournal)
 		default:
