@@ -1,7 +1,6 @@
 package snapshot
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,17 +56,13 @@ func (r *restore) askAll(ctx context.Context, wantsWrites bool) ([]*pb.Answer, e
 	return answers, r.checkCover(v, answers)
 }
 
-// awaited returns the processes that the writer of the file took for running when it stopped.
-func (r *restore) awaited() (all []*pb.Awaited) {
-	for _, m := range r.writer.Met {
-		if m.Until < r.index.Stopped {
-			continue
+// awaited returns the processes that the writer of the file took for running when it stopped. It is
+// empty for a file of an earlier release.
+func (r *restore) awaited() (all []*pb.Synced) {
+	for _, m := range r.writer.Synced {
+		if until, _ := untilOf(r.writer.Met, m.Id); until >= r.index.Stopped {
+			all = append(all, &pb.Synced{Id: m.Id, NsAgo: int64(since(m.Until))})
 		}
-		one := &pb.Awaited{Id: m.Id}
-		if m.SyncedUntil != 0 {
-			one.SyncedNsAgo = int64(since(m.SyncedUntil))
-		}
-		all = append(all, one)
 	}
 	return all
 }
@@ -187,14 +182,14 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 		k.Zones.PreferOwned(preferOwnedFor)
 	}
 	own, before := n.current()
-	n.noteSynced(own.Met)
-	stopped := now() - q.StoppedNsAgo
+	own.Synced = n.synced(own.Met)
+	stopped, awaited := now()-q.StoppedNsAgo, decodeSynced(q.Awaited)
 	restores := n.restores[string(q.Group)]
 	a := &pb.Answer{
 		Restoring: slices.ContainsFunc(restores, (*restore).isUnderWay), WentOn: own.Born < stopped,
 		Moving: slices.ContainsFunc(restores, (*restore).isMoving) || n.cfg.Handoff.MayBeBusy(),
 	}
-	from, _ := n.relevantFrom(own, q, stopped)
+	from, _ := relevantFrom(own, q, stopped, awaited)
 	if k != nil && q.WantsWrites {
 		own.Logs = append(own.Logs, n.journalSince(k, from-n.slack()))
 		sortJournals(own)
@@ -203,12 +198,12 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 	for _, p := range append([]*pb.Process{own}, before...) {
 		// On a static list, a process that has ended counts as present until the next one starts.
 		endedEarlier := !q.Static && p.Self.GetUntil() < stopped-n.slack()
-		// The asker still waits for it if gossip had not reported its end, or across a partition. A
-		// file of an earlier release does not say which writes the asker lacks then.
-		if endedEarlier && awaitedBy(q, p).GetSyncedNsAgo() == 0 {
+		// The asker still waits for it if gossip had not reported its end, or across a partition.
+		_, isAwaited := untilOf(awaited, p.Self.GetId())
+		if endedEarlier && !isAwaited {
 			continue
 		}
-		from, wasThere := n.relevantFrom(p, q, stopped)
+		from, wasThere := relevantFrom(p, q, stopped, awaited)
 		if !wasThere && p.Self.GetUntil() < stopped { // the past of the entries says whether its writes matter
 			a.Ended = append(a.Ended, p.Self.GetId())
 			continue
@@ -225,36 +220,28 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 	return a
 }
 
-// awaitedBy returns what a question says about a process, or nil if its asker does not wait for it.
-func awaitedBy(q *pb.Question, p *pb.Process) *pb.Awaited {
-	i := slices.IndexFunc(q.Awaited, func(a *pb.Awaited) bool { return a.Id == p.Self.GetId() })
-	if i < 0 {
-		return nil
-	}
-	return q.Awaited[i]
-}
-
 // relevantFrom returns from when on the journal of a process matters for a question, and whether
-// the process was there when the asker stopped, if only on the other side of a partition. The wall
-// clock may have jumped during a restart. So this relies on it only if it must, and errs towards an
-// earlier time.
-func (n *Node) relevantFrom(p *pb.Process, q *pb.Question, stopped int64) (from int64, wasThere bool) {
-	i := slices.IndexFunc(p.Met, func(m *pb.Member) bool { return m.Id == q.StoppedId })
-	parted := stopped
-	if ago := awaitedBy(q, p).GetSyncedNsAgo(); ago != 0 {
-		parted = min(stopped, now()-ago)
-	}
+// the process was there when the asker stopped. The wall clock may have jumped during a restart. So
+// this relies on it only if it must, and errs towards an earlier time.
+func relevantFrom(p *pb.Process, q *pb.Question, stopped int64, awaited []*pb.Member) (from int64, wasThere bool) {
+	seenUntil, hasMet := untilOf(p.Met, q.StoppedId)
 	switch {
 	case q.Static:
 		return max(stopped, p.Born), p.Born < stopped
 	case p.Self.GetId() == q.StoppedId:
 		return stopped, true
-	case i >= 0:
-		return min(parted, p.Self.GetUntil(), cmp.Or(p.Met[i].SyncedUntil, p.Met[i].Until)), true
-	case parted < min(stopped, p.Self.GetUntil())-n.slack(): // the asker has joined during a partition
-		return parted, true
+	case !hasMet:
+		return p.Born, false
 	}
-	return p.Born, false
+	from = min(stopped, seenUntil, p.Self.GetUntil())
+	// Either of the two may have noticed a partition first.
+	if parted, ok := untilOf(p.Synced, q.StoppedId); ok {
+		from = min(from, parted)
+	}
+	if parted, ok := untilOf(awaited, p.Self.GetId()); ok {
+		from = min(from, parted)
+	}
+	return from, true
 }
 
 // report adds to an answer what a process has seen from a time on.

@@ -213,11 +213,10 @@ func (n *Node) processes(version uint64) []*pb.Process {
 	unsure := n.cfg.Tenure.MayBeRunning()
 	own.Self = &pb.Member{Id: own.Self.GetId(), Name: own.Self.GetName(), Until: now()}
 	own.Version = version
-	own.Met = append(own.Met, unmetOf(own, unsure)...)
-	n.noteSynced(own.Met)
-	for _, m := range own.Met {
-		if _, isUnsure := unsure[m.Id]; isUnsure {
-			m.Until = present
+	own.Synced = n.synced(own.Met)
+	for i, m := range own.Met {
+		if unsure[m.Id] {
+			own.Met[i] = &pb.Member{Id: m.Id, Name: m.Name, Until: present}
 		}
 	}
 	for _, k := range groups {
@@ -234,32 +233,40 @@ func (n *Node) processes(version uint64) []*pb.Process {
 	return all
 }
 
-// unmetOf returns those of some processes that p has never met, because it has joined during a
-// partition. It has taken over entries that may lack their writes. A process has ended if another
-// one of its name has appeared.
-func unmetOf(p *pb.Process, names map[uint64]string) (unmet []*pb.Member) {
-	for _, id := range slices.Sorted(maps.Keys(names)) {
-		hasName := func(m *pb.Member) bool { return string(m.Name) == names[id] }
-		if names[id] != "" && !hasName(p.Self) && !slices.ContainsFunc(p.Met, hasName) {
-			unmet = append(unmet, &pb.Member{Id: id, Name: []byte(names[id]), Until: present})
+// synced returns Process.Synced for this process, which has met some others.
+func (n *Node) synced(met []*pb.Member) (all []*pb.Member) {
+	missedFor, at := n.cfg.Tenure.MissedFor(), now()
+	for id, age := range missedFor {
+		all = append(all, &pb.Member{Id: id, Until: at - int64(age)})
+	}
+	for _, m := range met {
+		if _, hasMissed := missedFor[m.Id]; !hasMissed && m.Until == present {
+			all = append(all, &pb.Member{Id: m.Id, Until: at})
 		}
 	}
-	return unmet
+	return all
 }
 
-// noteSynced replaces each of some members by a copy that has SyncedUntil. A member that stays in
-// the view may miss writes too.
-func (n *Node) noteSynced(met []*pb.Member) {
-	missedFor, at := n.cfg.Tenure.MissedFor(), now()
-	for i, m := range met {
-		synced := min(m.Until, at-int64(missedFor[m.Id]))
-		met[i] = &pb.Member{Id: m.Id, Name: m.Name, Until: m.Until, SyncedUntil: synced}
+// untilOf returns the Until of a process in a list, and whether it is there.
+func untilOf(list []*pb.Member, id uint64) (until int64, ok bool) {
+	i := slices.IndexFunc(list, func(m *pb.Member) bool { return m.Id == id })
+	if i < 0 {
+		return 0, false
 	}
+	return list[i].Until, true
+}
+
+// decodeSynced returns a list from a question with the times of this member's clock.
+func decodeSynced(list []*pb.Synced) (all []*pb.Member) {
+	for _, s := range list {
+		all = append(all, &pb.Member{Id: s.Id, Until: now() - s.NsAgo})
+	}
+	return all
 }
 
 // within returns a process without the journals for which there is no room. These count as lost.
 func within(p *pb.Process, room *int) *pb.Process {
-	short := &pb.Process{Self: p.Self, Born: p.Born, Met: p.Met, CompleteAfter: p.CompleteAfter, Version: p.Version}
+	short := &pb.Process{Self: p.Self, Born: p.Born, Met: p.Met, Synced: p.Synced, CompleteAfter: p.CompleteAfter, Version: p.Version}
 	for _, journal := range p.Logs {
 		if len(journal.Packed) > *room {
 			journal = &pb.Log{Group: journal.Group, CompleteAfter: p.Self.GetUntil()}

@@ -219,7 +219,7 @@ func (s *Saver) keepSpills() (entries int64) {
 	for _, spill := range s.node.takeSpills() {
 		index := &pb.Index{
 			Cluster: s.index.Cluster, Version: s.index.Version, Past: s.node.pastAsOf(spill.began),
-			Processes: []*pb.Process{{Self: own.Self, Born: own.Born, Met: own.Met}},
+			Processes: []*pb.Process{{Self: own.Self, Born: own.Born, Met: own.Met, Synced: own.Synced}},
 		}
 		if spill.end(index) {
 			s.index.Kept = append(s.index.Kept, &pb.Kept{Name: []byte(spill.file.name), Groups: [][]byte{spill.section.Group}})

@@ -293,7 +293,7 @@ func (n *Node) openSource(name string) (*source, error) {
 		return nil, err
 	}
 	p := r.index.Processes[0]
-	writer := &pb.Process{Self: p.Self, Born: p.Born, Met: p.Met, CompleteAfter: p.CompleteAfter}
+	writer := &pb.Process{Self: p.Self, Born: p.Born, Met: p.Met, Synced: p.Synced, CompleteAfter: p.CompleteAfter}
 	return &source{reader: r, node: n, name: name, file: file, writer: writer}, nil
 }
 

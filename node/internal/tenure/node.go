@@ -461,9 +461,9 @@ func (n *Node) TookOver(now time.Time) time.Time {
 	return now
 }
 
-// MayBeRunning returns, by their IDs, the names of the members that have recently left the view,
-// and are not known to have exited. This member may know some only from the answers of others.
-func (n *Node) MayBeRunning() map[uint64]string {
+// MayBeRunning returns the IDs of the members that have recently left the view, and are not known
+// to have exited.
+func (n *Node) MayBeRunning() map[uint64]bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	return n.state.missed.Misses.MayBeRunning(n.now())

@@ -218,16 +218,15 @@ func (p *peer) absentSince() time.Time {
 // not fetched those writes.
 func (ms *Misses) IsReplaced(id roster.ID) bool { return ms.peers[id].miss.replaced }
 
-// MayBeRunning returns the names of the peers that have left the view lately, and are not known to
-// have ended.
-func (ms *Misses) MayBeRunning(now time.Time) map[uint64]string {
-	names := make(map[uint64]string)
+// MayBeRunning returns the peers that have left the view lately, and are not known to have ended.
+func (ms *Misses) MayBeRunning(now time.Time) map[uint64]bool {
+	ids := make(map[uint64]bool)
 	for id, p := range ms.peers {
 		if !p.InView() && !p.givenUp && p.awaitsJournal(now) {
-			names[uint64(id)] = p.Name
+			ids[uint64(id)] = true
 		}
 	}
-	return names
+	return ids
 }
 
 // Ages returns for how long each peer has lacked some of this member's writes, if it does.

@@ -420,6 +420,9 @@ type Process struct {
 	Logs          []*Log                 `protobuf:"bytes,4,rep,name=logs,proto3" json:"logs,omitempty"`
 	CompleteAfter int64                  `protobuf:"fixed64,5,opt,name=complete_after,json=completeAfter,proto3" json:"complete_after,omitempty"` // it has forgotten members and writes up to then
 	Version       uint64                 `protobuf:"fixed64,6,opt,name=version,proto3" json:"version,omitempty"`                                  // above those of its writes
+	// Until when it and each of these processes had each other's writes. It may know some only from
+	// others, as after a join during a partition. Earlier releases list none.
+	Synced        []*Member `protobuf:"bytes,7,rep,name=synced,proto3" json:"synced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -496,14 +499,18 @@ func (x *Process) GetVersion() uint64 {
 	return 0
 }
 
+func (x *Process) GetSynced() []*Member {
+	if x != nil {
+		return x.Synced
+	}
+	return nil
+}
+
 type Member struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // as in package tenure
-	Name  []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Until int64                  `protobuf:"fixed64,3,opt,name=until,proto3" json:"until,omitempty"` // when it was last seen, or has ended
-	// In Process.met, until when it has had the writes of that process and of those before it. It is
-	// 0 in the files of earlier releases.
-	SyncedUntil   int64 `protobuf:"fixed64,4,opt,name=synced_until,json=syncedUntil,proto3" json:"synced_until,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // as in package tenure
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Until         int64                  `protobuf:"fixed64,3,opt,name=until,proto3" json:"until,omitempty"` // when it was last seen, or has ended
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -555,13 +562,6 @@ func (x *Member) GetName() []byte {
 func (x *Member) GetUntil() int64 {
 	if x != nil {
 		return x.Until
-	}
-	return 0
-}
-
-func (x *Member) GetSyncedUntil() int64 {
-	if x != nil {
-		return x.SyncedUntil
 	}
 	return 0
 }
@@ -723,7 +723,7 @@ type Question struct {
 	Meeting *Meeting `protobuf:"bytes,6,opt,name=meeting,proto3" json:"meeting,omitempty"`
 	Sending bool     `protobuf:"varint,7,opt,name=sending,proto3" json:"sending,omitempty"` // the asker sends entries of the group from its snapshot, or is about to
 	// The processes that the asker took for running when it stopped. They may have ended long before.
-	Awaited       []*Awaited `protobuf:"bytes,8,rep,name=awaited,proto3" json:"awaited,omitempty"`
+	Awaited       []*Synced `protobuf:"bytes,8,rep,name=awaited,proto3" json:"awaited,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -807,35 +807,36 @@ func (x *Question) GetSending() bool {
 	return false
 }
 
-func (x *Question) GetAwaited() []*Awaited {
+func (x *Question) GetAwaited() []*Synced {
 	if x != nil {
 		return x.Awaited
 	}
 	return nil
 }
 
-type Awaited struct {
+// Synced is an element of Process.synced in a question.
+type Synced struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
-	SyncedNsAgo   int64                  `protobuf:"varint,2,opt,name=synced_ns_ago,json=syncedNsAgo,proto3" json:"synced_ns_ago,omitempty"` // see Member.synced_until; 0 if that is unknown
+	NsAgo         int64                  `protobuf:"varint,2,opt,name=ns_ago,json=nsAgo,proto3" json:"ns_ago,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
-func (x *Awaited) Reset() {
-	*x = Awaited{}
+func (x *Synced) Reset() {
+	*x = Synced{}
 	mi := &file_snapshot_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
 
-func (x *Awaited) String() string {
+func (x *Synced) String() string {
 	return protoimpl.X.MessageStringOf(x)
 }
 
-func (*Awaited) ProtoMessage() {}
+func (*Synced) ProtoMessage() {}
 
-func (x *Awaited) ProtoReflect() protoreflect.Message {
+func (x *Synced) ProtoReflect() protoreflect.Message {
 	mi := &file_snapshot_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
@@ -847,21 +848,21 @@ func (x *Awaited) ProtoReflect() protoreflect.Message {
 	return mi.MessageOf(x)
 }
 
-// Deprecated: Use Awaited.ProtoReflect.Descriptor instead.
-func (*Awaited) Descriptor() ([]byte, []int) {
+// Deprecated: Use Synced.ProtoReflect.Descriptor instead.
+func (*Synced) Descriptor() ([]byte, []int) {
 	return file_snapshot_proto_rawDescGZIP(), []int{10}
 }
 
-func (x *Awaited) GetId() uint64 {
+func (x *Synced) GetId() uint64 {
 	if x != nil {
 		return x.Id
 	}
 	return 0
 }
 
-func (x *Awaited) GetSyncedNsAgo() int64 {
+func (x *Synced) GetNsAgo() int64 {
 	if x != nil {
-		return x.SyncedNsAgo
+		return x.NsAgo
 	}
 	return 0
 }
@@ -874,8 +875,10 @@ type Meeting struct {
 	// without what the asker has heard since the two have met.
 	StrangerSinceNsAgo int64           `protobuf:"varint,3,opt,name=stranger_since_ns_ago,json=strangerSinceNsAgo,proto3" json:"stranger_since_ns_ago,omitempty"`
 	OriginChanges      []*OriginChange `protobuf:"bytes,4,rep,name=origin_changes,json=originChanges,proto3" json:"origin_changes,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	// The processes whose later writes the asker may lack, although its past knows them.
+	Parted        []*Synced `protobuf:"bytes,5,rep,name=parted,proto3" json:"parted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Meeting) Reset() {
@@ -932,6 +935,13 @@ func (x *Meeting) GetStrangerSinceNsAgo() int64 {
 func (x *Meeting) GetOriginChanges() []*OriginChange {
 	if x != nil {
 		return x.OriginChanges
+	}
+	return nil
+}
+
+func (x *Meeting) GetParted() []*Synced {
+	if x != nil {
+		return x.Parted
 	}
 	return nil
 }
@@ -1151,19 +1161,19 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aapplied\x18\x05 \x03(\v2\x18.p2pcache.snapshot.WriteR\aapplied\x12\x1b\n" +
 	"\tmax_bytes\x18\x06 \x01(\x03R\bmaxBytes\x12\x1a\n" +
 	"\breplicas\x18\a \x01(\x05R\breplicas\x12\x16\n" +
-	"\x06origin\x18\b \x01(\x06R\x06origin\"\xe6\x01\n" +
+	"\x06origin\x18\b \x01(\x06R\x06origin\"\x99\x02\n" +
 	"\aProcess\x12-\n" +
 	"\x04self\x18\x01 \x01(\v2\x19.p2pcache.snapshot.MemberR\x04self\x12\x12\n" +
 	"\x04born\x18\x02 \x01(\x10R\x04born\x12+\n" +
 	"\x03met\x18\x03 \x03(\v2\x19.p2pcache.snapshot.MemberR\x03met\x12*\n" +
 	"\x04logs\x18\x04 \x03(\v2\x16.p2pcache.snapshot.LogR\x04logs\x12%\n" +
 	"\x0ecomplete_after\x18\x05 \x01(\x10R\rcompleteAfter\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\x06R\aversion\"e\n" +
+	"\aversion\x18\x06 \x01(\x06R\aversion\x121\n" +
+	"\x06synced\x18\a \x03(\v2\x19.p2pcache.snapshot.MemberR\x06synced\"B\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x14\n" +
-	"\x05until\x18\x03 \x01(\x10R\x05until\x12!\n" +
-	"\fsynced_until\x18\x04 \x01(\x10R\vsyncedUntil\"\x8c\x01\n" +
+	"\x05until\x18\x03 \x01(\x10R\x05until\"\x8c\x01\n" +
 	"\x03Log\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x120\n" +
 	"\x06writes\x18\x02 \x03(\v2\x18.p2pcache.snapshot.WriteR\x06writes\x12%\n" +
@@ -1174,7 +1184,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aversion\x18\x02 \x01(\x06R\aversion\x12\x16\n" +
 	"\x06prefix\x18\x03 \x01(\bR\x06prefix\x12\x0e\n" +
 	"\x02at\x18\x04 \x01(\x10R\x02at\x12\x18\n" +
-	"\alearned\x18\x05 \x01(\bR\alearned\"\xa6\x02\n" +
+	"\alearned\x18\x05 \x01(\bR\alearned\"\xa5\x02\n" +
 	"\bQuestion\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x12\x1d\n" +
 	"\n" +
@@ -1183,16 +1193,17 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x06static\x18\x04 \x01(\bR\x06static\x12!\n" +
 	"\fwants_writes\x18\x05 \x01(\bR\vwantsWrites\x124\n" +
 	"\ameeting\x18\x06 \x01(\v2\x1a.p2pcache.snapshot.MeetingR\ameeting\x12\x18\n" +
-	"\asending\x18\a \x01(\bR\asending\x124\n" +
-	"\aawaited\x18\b \x03(\v2\x1a.p2pcache.snapshot.AwaitedR\aawaited\"=\n" +
-	"\aAwaited\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x06R\x02id\x12\"\n" +
-	"\rsynced_ns_ago\x18\x02 \x01(\x03R\vsyncedNsAgo\"\xcc\x01\n" +
+	"\asending\x18\a \x01(\bR\asending\x123\n" +
+	"\aawaited\x18\b \x03(\v2\x19.p2pcache.snapshot.SyncedR\aawaited\"/\n" +
+	"\x06Synced\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x15\n" +
+	"\x06ns_ago\x18\x02 \x01(\x03R\x05nsAgo\"\xff\x01\n" +
 	"\aMeeting\x12+\n" +
 	"\x04past\x18\x01 \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x12\x19\n" +
 	"\basker_id\x18\x02 \x01(\x06R\aaskerId\x121\n" +
 	"\x15stranger_since_ns_ago\x18\x03 \x01(\x03R\x12strangerSinceNsAgo\x12F\n" +
-	"\x0eorigin_changes\x18\x04 \x03(\v2\x1f.p2pcache.snapshot.OriginChangeR\roriginChanges\">\n" +
+	"\x0eorigin_changes\x18\x04 \x03(\v2\x1f.p2pcache.snapshot.OriginChangeR\roriginChanges\x121\n" +
+	"\x06parted\x18\x05 \x03(\v2\x19.p2pcache.snapshot.SyncedR\x06parted\">\n" +
 	"\fOriginChange\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\"\x95\x03\n" +
@@ -1236,7 +1247,7 @@ var file_snapshot_proto_goTypes = []any{
 	(*Log)(nil),          // 7: p2pcache.snapshot.Log
 	(*Write)(nil),        // 8: p2pcache.snapshot.Write
 	(*Question)(nil),     // 9: p2pcache.snapshot.Question
-	(*Awaited)(nil),      // 10: p2pcache.snapshot.Awaited
+	(*Synced)(nil),       // 10: p2pcache.snapshot.Synced
 	(*Meeting)(nil),      // 11: p2pcache.snapshot.Meeting
 	(*OriginChange)(nil), // 12: p2pcache.snapshot.OriginChange
 	(*Answer)(nil),       // 13: p2pcache.snapshot.Answer
@@ -1251,21 +1262,23 @@ var file_snapshot_proto_depIdxs = []int32{
 	6,  // 6: p2pcache.snapshot.Process.self:type_name -> p2pcache.snapshot.Member
 	6,  // 7: p2pcache.snapshot.Process.met:type_name -> p2pcache.snapshot.Member
 	7,  // 8: p2pcache.snapshot.Process.logs:type_name -> p2pcache.snapshot.Log
-	8,  // 9: p2pcache.snapshot.Log.writes:type_name -> p2pcache.snapshot.Write
-	11, // 10: p2pcache.snapshot.Question.meeting:type_name -> p2pcache.snapshot.Meeting
-	10, // 11: p2pcache.snapshot.Question.awaited:type_name -> p2pcache.snapshot.Awaited
-	2,  // 12: p2pcache.snapshot.Meeting.past:type_name -> p2pcache.snapshot.Past
-	12, // 13: p2pcache.snapshot.Meeting.origin_changes:type_name -> p2pcache.snapshot.OriginChange
-	6,  // 14: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
-	8,  // 15: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
-	2,  // 16: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
-	3,  // 17: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
-	7,  // 18: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
-	19, // [19:19] is the sub-list for method output_type
-	19, // [19:19] is the sub-list for method input_type
-	19, // [19:19] is the sub-list for extension type_name
-	19, // [19:19] is the sub-list for extension extendee
-	0,  // [0:19] is the sub-list for field type_name
+	6,  // 9: p2pcache.snapshot.Process.synced:type_name -> p2pcache.snapshot.Member
+	8,  // 10: p2pcache.snapshot.Log.writes:type_name -> p2pcache.snapshot.Write
+	11, // 11: p2pcache.snapshot.Question.meeting:type_name -> p2pcache.snapshot.Meeting
+	10, // 12: p2pcache.snapshot.Question.awaited:type_name -> p2pcache.snapshot.Synced
+	2,  // 13: p2pcache.snapshot.Meeting.past:type_name -> p2pcache.snapshot.Past
+	12, // 14: p2pcache.snapshot.Meeting.origin_changes:type_name -> p2pcache.snapshot.OriginChange
+	10, // 15: p2pcache.snapshot.Meeting.parted:type_name -> p2pcache.snapshot.Synced
+	6,  // 16: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
+	8,  // 17: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
+	2,  // 18: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
+	3,  // 19: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
+	7,  // 20: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
+	21, // [21:21] is the sub-list for method output_type
+	21, // [21:21] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
