@@ -197,9 +197,10 @@ func (n *Node) LackedQuorum(since time.Time) bool { return n.state.LackedQuorum(
 
 // Members returns the members that this node knows, itself included, sorted by name.
 func (n *Node) Members() []Member {
-	var members []Member
-	for _, m := range n.peers.View().Members {
-		members = append(members, Member(m))
+	known := n.peers.View().Members
+	members := make([]Member, len(known))
+	for i, m := range known {
+		members[i] = Member(m)
 	}
 	return members
 }

@@ -396,10 +396,15 @@ func (e evidence) awaySince(m *member, from, until time.Duration) time.Duration 
 }
 
 // troublesDuring returns the troubles that went on at any moment of a time.
-func (e evidence) troublesDuring(from, until time.Duration) []*trouble {
+func (e evidence) troublesDuring(from, until time.Duration) (during []*trouble) {
 	e.s.mu.Lock()
 	defer e.s.mu.Unlock()
-	return slices.DeleteFunc(slices.Clone(e.s.troubles), func(t *trouble) bool { return !t.during(from, until) })
+	for _, t := range e.s.troubles {
+		if t.during(from, until) {
+			during = append(during, t)
+		}
+	}
+	return during
 }
 
 func (e evidence) wasPaused(m *member, from, until time.Duration) bool {

@@ -56,7 +56,8 @@ func (s *simulation) observeRings() {
 }
 
 func (s *simulation) observeRing(m *member) {
-	now, members, isolated := s.now(), m.Members(), s.isIsolated(m)
+	now, members := s.now(), m.Members()
+	isolated := s.isIsolatedAmong(m, members)
 	r := &m.observed
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -116,10 +117,15 @@ func (r *observedRing) wasIsolatedSince(from time.Duration) bool {
 // isIsolated reports whether a member that others cannot reach may serve alone now, and not through
 // the others.
 func (s *simulation) isIsolated(m *member) bool {
+	return m.wrong != "" && s.isIsolatedAmong(m, m.Members())
+}
+
+// isIsolatedAmong is isIsolated for a caller that has the member's list of members.
+func (s *simulation) isIsolatedAmong(m *member, members []node.Member) bool {
 	if m.wrong == "" {
 		return false
 	}
-	knowsOne := slices.ContainsFunc(m.Members(), func(other node.Member) bool {
+	knowsOne := slices.ContainsFunc(members, func(other node.Member) bool {
 		healthy := s.healthyNamed(other.Name) // may be a successor at an address that m does not know
 		return !other.Draining && healthy != nil && healthy.Self().GossipAddr == other.GossipAddr
 	})
@@ -162,8 +168,15 @@ func (s *simulation) healthyNamed(name string) *member {
 // cut may go unnoticed, and lasts five terms longer.
 func (s *simulation) observeHealing() {
 	now := s.now()
-	for _, t := range s.openCuts(now, now).all {
-		if s.isOverAndSeen(t) && s.isOnAllRings(t) {
+	over := slices.DeleteFunc(s.openCuts(now, now).all, func(t *trouble) bool { return !s.isOverAndSeen(t) })
+	if len(over) == 0 {
+		return
+	}
+	for _, m := range s.running() {
+		s.observeRing(m)
+	}
+	for _, t := range over {
+		if s.isOnAllRings(t) {
 			s.mu.Lock()
 			t.healed = now
 			s.mu.Unlock()
@@ -194,12 +207,9 @@ func (s *simulation) isOverAndSeen(t *trouble) bool {
 }
 
 // isOnAllRings reports whether the members of a trouble have joined, and they and all members
-// within their reach are on each other's rings.
+// within their reach are on each other's rings. The rings must have just been observed.
 func (s *simulation) isOnAllRings(t *trouble) bool {
 	now, running := s.now(), s.running()
-	for _, m := range running {
-		s.observeRing(m)
-	}
 	cuts := s.cuts(now, now)
 	return !slices.ContainsFunc(running, func(m *member) bool {
 		return t.concerns(m.process.ip) && (s.isAlone(m, now) || s.isIsolated(m) || s.isSplit(m, now, cuts))
