@@ -165,6 +165,24 @@ func TestQuorumLossLoadsPerGetAndKeepsCachedValues(t *testing.T) {
 	})
 }
 
+// No owner in a minority stores a stamp, so asking it would only multiply the requests of a Get.
+func TestQuorumLossSendsNoRequestForTags(t *testing.T) {
+	withQuorum(t, quorateSize, func(t *testing.T, q *quorate) {
+		q.cutOff()
+		time.Sleep(10 * time.Second)
+		owner, _ := q.nodes[minority[1]].Group(memo.TagsGroup)
+		before := owner.Stats().Served
+		for id := range quorateRows {
+			if got, err := q.pages[minority[0]].Get(t.Context(), id); err != nil || got != q.present(id) {
+				t.Fatalf("Get(%d) = %d, %v", id, got, err)
+			}
+		}
+		if served := owner.Stats().Served - before; served > 0 {
+			t.Errorf("the other member was asked for %d tags", served)
+		}
+	})
+}
+
 func TestQuorumNotYetReachedCachesNothing(t *testing.T) {
 	withQuorum(t, 2, func(t *testing.T, q *quorate) {
 		q.wantNoCaching(0, 1)

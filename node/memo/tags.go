@@ -270,6 +270,10 @@ func (t *Tags) read(ctx context.Context, tags []string) (r readings) {
 
 // fetch fills in the readings of the tags that this member lacks, and returns the first error.
 func (t *Tags) fetch(ctx context.Context, missing []string, into readings) (err error) {
+	if t.isInMinority() {
+		t.inventStamps(missing, into)
+		return nil
+	}
 	t.inner.ReadMany(ctx, time.Time{}, missing, func(n int, r *keystate.Outcome) {
 		i, _ := slices.BinarySearch(into.tags, missing[n])
 		switch {
@@ -280,6 +284,23 @@ func (t *Tags) fetch(ctx context.Context, missing []string, into readings) (err 
 		}
 	})
 	return err
+}
+
+// isInMinority reports whether this member sees too few members for a quorum. One that only lacks a
+// lease, such as a joiner, may still get current stamps from their owners.
+func (t *Tags) isInMinority() bool {
+	seen := 1 + len(t.store.Members.View().Others)
+	return t.store.MemberState.LacksQuorum() && seen < t.store.Tenure.Quorum.Size()
+}
+
+// inventStamps gives some tags stamps that are never current. Their owners would do no better
+// without a quorum, and each level of a nested load would ask them several times.
+func (t *Tags) inventStamps(missing []string, into readings) {
+	version := t.store.Clock.Now()
+	for _, tag := range missing {
+		i, _ := slices.BinarySearch(into.tags, tag)
+		into.now[i] = reading{stamp: string(newStamp(0)), version: version, isKnown: true, isNew: true}
+	}
 }
 
 // fillIn sets the values of some stamps. If one has none, it returns why.
