@@ -8,7 +8,6 @@ import (
 	"os"
 	"path/filepath"
 	"reflect"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -399,11 +398,10 @@ func TestInterruptedRejoinLosesNoRemoval(t *testing.T) {
 // Both sides of a partition stop, long after one of them has removed keys of the other. A restore
 // must apply the writes since the sides parted, and keep the other values.
 func TestRestartOfAllDuringAPartitionUndoesNoRemoval(t *testing.T) {
-	const holder, writer, successor = 0, 1, 2
+	const holder, writer = 0, 1
 	for name, order := range map[string][]int{
-		"the holder stops first":  {holder, writer},
-		"the writer stops first":  {writer, holder},
-		"the holder was replaced": {holder, writer, successor},
+		"the holder stops first": {holder, writer},
+		"the writer stops first": {writer, holder},
 	} {
 		t.Run(name, func(t *testing.T) {
 			playWithSnapshots(t, 2, func(s *script) {
@@ -412,17 +410,13 @@ func TestRestartOfAllDuringAPartitionUndoesNoRemoval(t *testing.T) {
 				heal := s.isolate(writer)
 				time.Sleep(long)
 				s.both(writer, func(g *node.Group) error { return g.Remove(s.t.Context(), removed...) })
-				lastHolder := holder
-				if slices.Contains(order, successor) {
-					lastHolder = s.startHosts(successor)
-				}
 				for _, member := range order {
 					time.Sleep(20 * time.Second)
 					s.leave(s.members[member])
 				}
 				heal()
 
-				last := s.startHosts(lastHolder, writer)
+				last := s.startHosts(holder, writer)
 				time.Sleep(snapshotWait)
 				s.want(last, "kept", removed, "")
 				s.want(last, "loaded", removed, "1")
@@ -457,69 +451,6 @@ func (s *script) startHosts(hosts ...int) (last int) {
 		s.add(launch{name: fmt.Sprint("n", host), ip: ipOf(host)}, node.GroupConfig{})
 	}
 	return len(s.members) - 1
-}
-
-// The partition heals while the writer is down, so the holder takes it for ended, and no restore
-// waits for it. Its next process must still deliver its writes.
-func TestRestartedWriterDeliversItsWritesOfAPartition(t *testing.T) {
-	const holder, writer = 0, 1
-	for name, restartsAll := range map[string]bool{"the writer restarts": false, "all restart": true} {
-		t.Run(name, func(t *testing.T) {
-			playWithSnapshots(t, 2, func(s *script) {
-				own := s.ownedBy(holder)
-				removed, set, untouched := own[:10], own[10:12], own[12:]
-				heal := s.isolate(writer)
-				time.Sleep(long)
-				s.both(writer, func(g *node.Group) error { return g.Remove(s.t.Context(), removed...) })
-				for _, key := range set {
-					s.must(s.group(writer, "kept").Set(s.t.Context(), key, node.Value{Data: []byte("set")}))
-				}
-				s.leave(s.members[writer])
-				heal()
-				if restartsAll {
-					time.Sleep(long)
-					s.leave(s.members[holder])
-					s.startHosts(holder)
-					time.Sleep(restoring)
-				}
-				last := s.startHosts(writer)
-				time.Sleep(long)
-				s.want(last, "loaded", removed, "1")
-				s.want(last, "kept", removed, "")
-				s.want(last, "kept", set, "set")
-				s.want(last, "kept", untouched, "0")
-			})
-		})
-	}
-}
-
-// n3 joins after the host of n2 has vanished, and so knows n2 only from the others. It never learns
-// that n2 has ended.
-func TestRestoreIgnoresAMemberThatOnlyAJoinerExpects(t *testing.T) {
-	for name, isForgotten := range map[string]bool{"it was forgotten": true, "its port refuses connections": false} {
-		t.Run(name, func(t *testing.T) {
-			playWithSnapshots(t, 3, func(s *script) {
-				keys := s.ownedBy(0)
-				heal := s.isolate(2)
-				s.kill(s.members[2])
-				time.Sleep(20 * time.Second)
-				if isForgotten {
-					s.members[0].ForgetLost("n2")
-					s.members[1].ForgetLost("n2")
-				}
-				s.startHosts(3)
-				time.Sleep(5 * time.Second)
-				if !isForgotten {
-					heal()
-				}
-				time.Sleep(2 * long)
-				s.leaveTogether()
-				last := s.startHosts(0, 1, 3)
-				time.Sleep(snapshotWait)
-				s.want(last, "kept", keys, "0")
-			})
-		})
-	}
 }
 
 // The member joins only after it has made its groups, so these must not wait for the others.

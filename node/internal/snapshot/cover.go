@@ -60,9 +60,7 @@ func (r *restore) askAll(ctx context.Context, wantsWrites bool) ([]*pb.Answer, e
 // empty for a file of an earlier release.
 func (r *restore) awaited() (all []*pb.Synced) {
 	for _, m := range r.writer.Synced {
-		if until, _ := untilOf(r.writer.Met, m.Id); until >= r.index.Stopped {
-			all = append(all, &pb.Synced{Id: m.Id, NsAgo: int64(since(m.Until))})
-		}
+		all = append(all, &pb.Synced{Id: m.Id, NsAgo: int64(since(m.Until))})
 	}
 	return all
 }
@@ -182,7 +180,6 @@ func (n *Node) answer(q *pb.Question) *pb.Answer {
 		k.Zones.PreferOwned(preferOwnedFor)
 	}
 	own, before := n.current()
-	own.Synced = n.synced(own.Met)
 	stopped, awaited := now()-q.StoppedNsAgo, decodeSynced(q.Awaited)
 	restores := n.restores[string(q.Group)]
 	a := &pb.Answer{

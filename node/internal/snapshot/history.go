@@ -213,12 +213,12 @@ func (n *Node) processes(version uint64) []*pb.Process {
 	unsure := n.cfg.Tenure.MayBeRunning()
 	own.Self = &pb.Member{Id: own.Self.GetId(), Name: own.Self.GetName(), Until: now()}
 	own.Version = version
-	own.Synced = n.synced(own.Met)
 	for i, m := range own.Met {
 		if unsure[m.Id] {
 			own.Met[i] = &pb.Member{Id: m.Id, Name: m.Name, Until: present}
 		}
 	}
+	own.Synced = n.synced(own.Met)
 	for _, k := range groups {
 		own.Logs = append(own.Logs, pack(n.journalSince(k, own.Born)))
 	}
@@ -236,12 +236,9 @@ func (n *Node) processes(version uint64) []*pb.Process {
 // synced returns Process.Synced for this process, which has met some others.
 func (n *Node) synced(met []*pb.Member) (all []*pb.Member) {
 	missedFor, at := n.cfg.Tenure.MissedFor(), now()
-	for id, age := range missedFor {
-		all = append(all, &pb.Member{Id: id, Until: at - int64(age)})
-	}
 	for _, m := range met {
-		if _, hasMissed := missedFor[m.Id]; !hasMissed && m.Until == present {
-			all = append(all, &pb.Member{Id: m.Id, Until: at})
+		if m.Until == present {
+			all = append(all, &pb.Member{Id: m.Id, Until: at - int64(missedFor[m.Id])})
 		}
 	}
 	return all

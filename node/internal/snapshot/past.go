@@ -24,9 +24,6 @@ import (
 //
 // A process is not known as soon as it is in the view, because it may end before its journal has
 // come. Its next process must send that journal then.
-//
-// A known process may have gone on behind a partition, and stopped there. So a question also names
-// the processes from which the asker has parted, and the answer has their writes since then.
 
 const (
 	// A past forgets the processes that it has known for longer than knownFor, and those beyond
@@ -305,7 +302,6 @@ func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
 	n.mu.Lock()
 	meeting := &pb.Meeting{Past: n.pastLocked().encode(now()), AskerId: n.history.self.Id, OriginChanges: n.originChangesLocked()}
 	n.mu.Unlock()
-	meeting.Parted = n.parted()
 	if strangerSince != 0 {
 		meeting.StrangerSinceNsAgo = int64(since(strangerSince))
 	}
@@ -363,7 +359,7 @@ func (n *Node) spread(k *Keeper, unmet []*pb.Write, from string) {
 // adds their processes to the past of the entries.
 func (r *restore) unmetWrites(ctx context.Context, keeper *Keeper, p past) (writes []*pb.Write, err error) {
 	n, others := r.node, r.node.cfg.Peers.View().Others
-	q := &pb.Question{Group: r.section.Group, Meeting: &pb.Meeting{Past: p.encode(now()), Parted: n.parted()}}
+	q := &pb.Question{Group: r.section.Group, Meeting: &pb.Meeting{Past: p.encode(now())}}
 	answers, errs := make([]*pb.Answer, len(others)), make([]error, len(others))
 	task.Each(len(others), func(i int) {
 		answers[i], errs[i] = n.ask(ctx, others[i], q)
@@ -385,15 +381,13 @@ func (r *restore) unmetWrites(ctx context.Context, keeper *Keeper, p past) (writ
 
 // answerMeeting returns this process's past, and the journals that the asker's past lacks.
 func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
-	theirs, parted := decodePast(q.Meeting.Past, now()), decodeSynced(q.Meeting.Parted)
+	theirs := decodePast(q.Meeting.Past, now())
 	own, before := n.current()
 	a := new(pb.Answer)
 	for _, p := range before {
 		a.Earlier = append(a.Earlier, &pb.Known{Id: p.Self.GetId(), AgeNs: int64(since(p.Born))})
 		if theirs.lacks(p.Self.GetId(), p.Born) {
 			a.Unmet = append(a.Unmet, unmetJournals(p, q.Group, present)...)
-		} else if from, ok := untilOf(parted, p.Self.GetId()); ok {
-			a.Unmet = append(a.Unmet, n.journalsApart(p, q.Group, from)...)
 		}
 	}
 	if len(q.Group) > 0 {
@@ -476,39 +470,6 @@ func unmetJournals(p *pb.Process, group []byte, until int64) (journals []*pb.Log
 		if journal.CompleteAfter == 0 {
 			writes = slices.DeleteFunc(unpack(journal), func(w *pb.Write) bool { return w.At > until })
 		}
-		journals = append(journals, &pb.Log{Group: journal.Group, Writes: writes})
-	}
-	return journals
-}
-
-// parted returns the processes from which this one or an earlier one has parted. A process that is
-// listed twice has its earlier time first.
-func (n *Node) parted() (all []*pb.Synced) {
-	own, before := n.current()
-	own.Synced = n.synced(own.Met)
-	for _, p := range slices.Backward(append([]*pb.Process{own}, before...)) {
-		for _, m := range p.Synced {
-			if m.Until < min(p.Self.GetUntil(), now())-n.slack() {
-				all = append(all, &pb.Synced{Id: m.Id, NsAgo: int64(since(m.Until))})
-			}
-		}
-	}
-	return all
-}
-
-// journalsApart returns the writes that an earlier process took after the asker had parted from it,
-// for one group or for all. No purge stands for forgotten writes: the asker would spread it to
-// members that have had them.
-func (n *Node) journalsApart(p *pb.Process, group []byte, parted int64) (journals []*pb.Log) {
-	if parted > p.Self.GetUntil()-n.slack() { // the asker has only seen it leave
-		return nil
-	}
-	wanted := p.Logs
-	if len(group) > 0 {
-		wanted = journalsOf(p, group)
-	}
-	for _, journal := range wanted {
-		writes := slices.DeleteFunc(unpack(journal), func(w *pb.Write) bool { return w.At < parted-n.slack() })
 		journals = append(journals, &pb.Log{Group: journal.Group, Writes: writes})
 	}
 	return journals

@@ -420,8 +420,8 @@ type Process struct {
 	Logs          []*Log                 `protobuf:"bytes,4,rep,name=logs,proto3" json:"logs,omitempty"`
 	CompleteAfter int64                  `protobuf:"fixed64,5,opt,name=complete_after,json=completeAfter,proto3" json:"complete_after,omitempty"` // it has forgotten members and writes up to then
 	Version       uint64                 `protobuf:"fixed64,6,opt,name=version,proto3" json:"version,omitempty"`                                  // above those of its writes
-	// Until when it and each of these processes had each other's writes. It may know some only from
-	// others, as after a join during a partition. Earlier releases list none.
+	// Until when it and each member that it took for running had each other's writes. Earlier
+	// releases list none.
 	Synced        []*Member `protobuf:"bytes,7,rep,name=synced,proto3" json:"synced,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -875,10 +875,8 @@ type Meeting struct {
 	// without what the asker has heard since the two have met.
 	StrangerSinceNsAgo int64           `protobuf:"varint,3,opt,name=stranger_since_ns_ago,json=strangerSinceNsAgo,proto3" json:"stranger_since_ns_ago,omitempty"`
 	OriginChanges      []*OriginChange `protobuf:"bytes,4,rep,name=origin_changes,json=originChanges,proto3" json:"origin_changes,omitempty"`
-	// The processes whose later writes the asker may lack, although its past knows them.
-	Parted        []*Synced `protobuf:"bytes,5,rep,name=parted,proto3" json:"parted,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *Meeting) Reset() {
@@ -935,13 +933,6 @@ func (x *Meeting) GetStrangerSinceNsAgo() int64 {
 func (x *Meeting) GetOriginChanges() []*OriginChange {
 	if x != nil {
 		return x.OriginChanges
-	}
-	return nil
-}
-
-func (x *Meeting) GetParted() []*Synced {
-	if x != nil {
-		return x.Parted
 	}
 	return nil
 }
@@ -1197,13 +1188,12 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aawaited\x18\b \x03(\v2\x19.p2pcache.snapshot.SyncedR\aawaited\"/\n" +
 	"\x06Synced\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x15\n" +
-	"\x06ns_ago\x18\x02 \x01(\x03R\x05nsAgo\"\xff\x01\n" +
+	"\x06ns_ago\x18\x02 \x01(\x03R\x05nsAgo\"\xcc\x01\n" +
 	"\aMeeting\x12+\n" +
 	"\x04past\x18\x01 \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x12\x19\n" +
 	"\basker_id\x18\x02 \x01(\x06R\aaskerId\x121\n" +
 	"\x15stranger_since_ns_ago\x18\x03 \x01(\x03R\x12strangerSinceNsAgo\x12F\n" +
-	"\x0eorigin_changes\x18\x04 \x03(\v2\x1f.p2pcache.snapshot.OriginChangeR\roriginChanges\x121\n" +
-	"\x06parted\x18\x05 \x03(\v2\x19.p2pcache.snapshot.SyncedR\x06parted\">\n" +
+	"\x0eorigin_changes\x18\x04 \x03(\v2\x1f.p2pcache.snapshot.OriginChangeR\roriginChanges\">\n" +
 	"\fOriginChange\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x04R\aversion\"\x95\x03\n" +
@@ -1268,17 +1258,16 @@ var file_snapshot_proto_depIdxs = []int32{
 	10, // 12: p2pcache.snapshot.Question.awaited:type_name -> p2pcache.snapshot.Synced
 	2,  // 13: p2pcache.snapshot.Meeting.past:type_name -> p2pcache.snapshot.Past
 	12, // 14: p2pcache.snapshot.Meeting.origin_changes:type_name -> p2pcache.snapshot.OriginChange
-	10, // 15: p2pcache.snapshot.Meeting.parted:type_name -> p2pcache.snapshot.Synced
-	6,  // 16: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
-	8,  // 17: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
-	2,  // 18: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
-	3,  // 19: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
-	7,  // 20: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
-	21, // [21:21] is the sub-list for method output_type
-	21, // [21:21] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	6,  // 15: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
+	8,  // 16: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
+	2,  // 17: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
+	3,  // 18: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
+	7,  // 19: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
