@@ -144,6 +144,7 @@ type launch struct {
 	lacksProbes bool           // it does not make the probes' groups that only some members have
 	inWave      bool           // others start with it, so it is no seed until it has joined
 	seemsOld    bool           // it passes for a member of an earlier release
+	weight      int            // if not 0, it replaces the drawn one
 }
 
 func (l launch) String() string {
@@ -190,6 +191,7 @@ func (s *simulation) start(how launch) *member {
 		Logger: zerolog.New(memberLog{s, name}).Level(zerolog.WarnLevel),
 	}
 	s.drawConfig(&cfg)
+	cfg.Weight = cmp.Or(how.weight, cfg.Weight)
 	s.requireQuorum(&cfg)
 	if m.process.seemsOld = how.seemsOld || s.drawOld(); m.process.seemsOld {
 		s.timeline.add(s, "%s seems to be of an earlier release", name)

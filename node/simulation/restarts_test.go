@@ -404,7 +404,9 @@ func TestRestartOfAllDuringAPartitionUndoesNoRemoval(t *testing.T) {
 		"the writer stops first": {writer, holder},
 	} {
 		t.Run(name, func(t *testing.T) {
-			playWithSnapshots(t, 2, func(s *script) {
+			playWithSnapshots(t, func(s *script) {
+				s.startHosts(holder, writer)
+				s.fill()
 				own := s.ownedBy(holder)
 				removed, untouched := own[:10], own[10:]
 				heal := s.isolate(writer)
@@ -427,8 +429,8 @@ func TestRestartOfAllDuringAPartitionUndoesNoRemoval(t *testing.T) {
 	}
 }
 
-// playWithSnapshots is playOnce for members that have snapshots.
-func playWithSnapshots(t *testing.T, size int, run func(*script)) {
+// playWithSnapshots runs a script whose members have snapshots. It begins without any member.
+func playWithSnapshots(t *testing.T, run func(*script)) {
 	t.Helper()
 	if !hasSnapshots() {
 		t.Skip("the release has no snapshots")
@@ -437,10 +439,6 @@ func playWithSnapshots(t *testing.T, size int, run func(*script)) {
 		s := &script{simulation: newSimulation(t, 1)}
 		s.groups, s.mixed, s.snapshots = nil, false, t.TempDir()
 		defer s.stopAll()
-		for host := range size {
-			s.startHosts(host)
-		}
-		s.fill()
 		run(s)
 	})
 }
@@ -451,6 +449,29 @@ func (s *script) startHosts(hosts ...int) (last int) {
 		s.add(launch{name: fmt.Sprint("n", host), ip: ipOf(host)}, node.GroupConfig{})
 	}
 	return len(s.members) - 1
+}
+
+// n1 returns with a higher weight, and owns keys that only n0 has saved. n0 still holds all keys,
+// so none is a stray. It must send them before Gets stop waiting for the restore.
+func TestRestoreSendsEntriesAtOnceAfterAChangeOfWeight(t *testing.T) {
+	playWithSnapshots(t, func(s *script) {
+		start := func(weight int) {
+			s.add(launch{name: "n1", ip: ipOf(1), weight: weight}, node.GroupConfig{})
+			s.add(launch{name: "n0", ip: ipOf(0)}, node.GroupConfig{Replicas: 2})
+		}
+		start(1)
+		s.fill()
+		s.leaveTogether()
+
+		start(5)
+		s.want(2, "kept", s.keys[:1], "0") // it waits for the restore
+		time.Sleep(500 * time.Millisecond)
+		for _, key := range s.ownedBy(2) {
+			if _, ok := s.group(2, "loaded").Held(key); !ok {
+				s.t.Fatalf("the owner lacks %q", key)
+			}
+		}
+	})
 }
 
 // The member joins only after it has made its groups, so these must not wait for the others.

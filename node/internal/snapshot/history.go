@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -56,19 +57,19 @@ func (n *Node) SetView(self uint64, v *peers.View) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	h, inView := &n.history, make(map[uint64]bool, len(v.Others))
-	h.self = &pb.Member{Id: cmp.Or(self, h.self.Id), Name: []byte(v.Me.Name), Until: present}
+	h.self = &pb.Member{Id: cmp.Or(self, h.self.Id), Name: []byte(v.Me.Name), Until: present, Placement: placementOf(&v.Me)}
 	n.pastLocked() // package tenure forgets the members that have gone
 	arrived := n.arrivalsLocked(v)
 	for _, p := range v.Others {
 		inView[p.ID] = true
 		if h.met[p.ID].GetUntil() != present {
-			h.met[p.ID] = &pb.Member{Id: p.ID, Name: []byte(p.Name), Until: present}
+			h.met[p.ID] = &pb.Member{Id: p.ID, Name: []byte(p.Name), Until: present, Placement: placementOf(&p.Member)}
 		}
 	}
 	var oldest *pb.Member
 	for id, m := range h.met {
 		if m.Until == present && !inView[id] {
-			h.met[id] = &pb.Member{Id: id, Name: m.Name, Until: now()}
+			h.met[id] = withUntil(m, now())
 		} else if oldest == nil || m.Until < oldest.Until {
 			oldest = m
 		}
@@ -85,6 +86,14 @@ func (n *Node) SetView(self uint64, v *peers.View) {
 		}
 	}
 	n.noteLeaversLocked(v)
+}
+
+// placementOf returns Member.Placement, which decides with the name which keys a member holds.
+func placementOf(m *peers.Member) uint64 { return xxhash.Sum64String(m.Zone) + uint64(m.Weight) }
+
+// withUntil returns a copy of m with another Until.
+func withUntil(m *pb.Member, until int64) *pb.Member {
+	return &pb.Member{Id: m.GetId(), Name: m.GetName(), Until: until, Placement: m.GetPlacement()}
 }
 
 // Add must be called before a group takes writes.
@@ -211,11 +220,11 @@ func (n *Node) processes(version uint64) []*pb.Process {
 	groups := n.allKeepers()
 	own, before := n.current()
 	unsure := n.cfg.Tenure.MayBeRunning()
-	own.Self = &pb.Member{Id: own.Self.GetId(), Name: own.Self.GetName(), Until: now()}
+	own.Self = withUntil(own.Self, now())
 	own.Version = version
 	for i, m := range own.Met {
 		if unsure[m.Id] {
-			own.Met[i] = &pb.Member{Id: m.Id, Name: m.Name, Until: present}
+			own.Met[i] = withUntil(m, present)
 		}
 	}
 	own.Synced = n.synced(own.Met)

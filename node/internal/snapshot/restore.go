@@ -344,16 +344,21 @@ func (r *restore) check(ctx context.Context) error {
 	return cmp.Or(err, ctx.Err())
 }
 
-// hasSameMembers reports whether the members are those that have stopped together. Then each has
-// saved the keys that it holds now.
+// hasSameMembers reports whether the members are those that have stopped together, with the same
+// weights and zones. Then each has saved the keys that it holds now.
 func (r *restore) hasSameMembers(v *peers.View) bool {
 	same := 0
 	for _, m := range r.writer.Met {
-		if m.Until >= r.index.Stopped && v.Find(string(m.Name)) != nil {
+		if p := v.Find(string(m.Name)); p != nil && m.Until >= r.index.Stopped && isSameMember(m, &p.Member) {
 			same++
 		}
 	}
-	return same == len(v.Others) && string(r.writer.Self.GetName()) == v.Me.Name
+	return same == len(v.Others) && isSameMember(r.writer.Self, &v.Me)
+}
+
+func isSameMember(saved *pb.Member, m *peers.Member) bool {
+	hasMoved := saved.GetPlacement() != 0 && saved.GetPlacement() != placementOf(m)
+	return string(saved.GetName()) == m.Name && !hasMoved
 }
 
 // backOff waits for a time or a change of the cluster, and returns the next time.

@@ -507,10 +507,12 @@ func (x *Process) GetSynced() []*Member {
 }
 
 type Member struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // as in package tenure
-	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Until         int64                  `protobuf:"fixed64,3,opt,name=until,proto3" json:"until,omitempty"` // when it was last seen, or has ended
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Id    uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // as in package tenure
+	Name  []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Until int64                  `protobuf:"fixed64,3,opt,name=until,proto3" json:"until,omitempty"` // when it was last seen, or has ended
+	// The hash of its weight and its zone. It is 0 in the files of earlier releases.
+	Placement     uint64 `protobuf:"fixed64,4,opt,name=placement,proto3" json:"placement,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -562,6 +564,13 @@ func (x *Member) GetName() []byte {
 func (x *Member) GetUntil() int64 {
 	if x != nil {
 		return x.Until
+	}
+	return 0
+}
+
+func (x *Member) GetPlacement() uint64 {
+	if x != nil {
+		return x.Placement
 	}
 	return 0
 }
@@ -1160,11 +1169,12 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x04logs\x18\x04 \x03(\v2\x16.p2pcache.snapshot.LogR\x04logs\x12%\n" +
 	"\x0ecomplete_after\x18\x05 \x01(\x10R\rcompleteAfter\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\x06R\aversion\x121\n" +
-	"\x06synced\x18\a \x03(\v2\x19.p2pcache.snapshot.MemberR\x06synced\"B\n" +
+	"\x06synced\x18\a \x03(\v2\x19.p2pcache.snapshot.MemberR\x06synced\"`\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x14\n" +
-	"\x05until\x18\x03 \x01(\x10R\x05until\"\x8c\x01\n" +
+	"\x05until\x18\x03 \x01(\x10R\x05until\x12\x1c\n" +
+	"\tplacement\x18\x04 \x01(\x06R\tplacement\"\x8c\x01\n" +
 	"\x03Log\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x120\n" +
 	"\x06writes\x18\x02 \x03(\v2\x18.p2pcache.snapshot.WriteR\x06writes\x12%\n" +
