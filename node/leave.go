@@ -198,7 +198,9 @@ func (n *Node) releaseOthers(ctx context.Context, saver *snapshot.Saver) {
 	ctx, cancel := withoutShare(ctx, 2)
 	defer cancel()
 	n.near.Leave(ctx)
-	if n.tenure.Leave(ctx) && saver == nil { // a snapshot has the journal
+	losesJournal := n.tenure.Leave(ctx)
+	saver.NoteJournal(losesJournal)
+	if losesJournal && saver == nil { // a snapshot has the journal
 		n.log.Warn().Msg("shutting down before unreachable members received recent writes; " +
 			"if they are still running, purge their groups to avoid stale reads")
 	}

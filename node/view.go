@@ -36,6 +36,7 @@ func (n *Node) onViewChange(v *peers.View) {
 	view := n.tenureView(v)
 	n.snapshots.SetView(uint64(view.Self.ID), v) // must know members before tenure does
 	n.tenure.SetView(view)
+	n.snapshots.NotePartings()
 	n.handoff.ViewChanged()
 	if n.state.SetOffRing(v.OffRing) {
 		n.tasks.Go(n.dropOffRing)

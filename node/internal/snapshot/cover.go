@@ -277,6 +277,9 @@ func (p *putter) askForWrites(ctx context.Context) error {
 	past := p.past()
 	for _, a := range answers {
 		p.written.add(a.Writes)
+		for _, id := range a.Covered { // the answer begins at the parting, if there was one
+			delete(past.parted, id)
+		}
 	}
 	p.written.addLater(answers)
 	if n.cfg.Peers.View().Static {

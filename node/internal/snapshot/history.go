@@ -183,6 +183,9 @@ func (n *Node) inherit(index *pb.Index) {
 	n.cfg.Tenure.RestoreContacts(index.Contacts, since(index.Saved))
 	n.mu.Lock()
 	n.history.before = index.Processes
+	for _, p := range index.Processes { // members that have parted from them will ask this one
+		n.meetings.delivered[p.Self.GetId()] = now()
+	}
 	n.mu.Unlock()
 	n.cfg.Tasks.Go(func() {
 		if task.Sleep(n.cfg.Context, n.answersFor()) { // otherwise Commit still needs them
@@ -272,7 +275,10 @@ func decodeSynced(list []*pb.Synced) (all []*pb.Member) {
 
 // within returns a process without the journals for which there is no room. These count as lost.
 func within(p *pb.Process, room *int) *pb.Process {
-	short := &pb.Process{Self: p.Self, Born: p.Born, Met: p.Met, Synced: p.Synced, CompleteAfter: p.CompleteAfter, Version: p.Version}
+	short := &pb.Process{
+		Self: p.Self, Born: p.Born, Met: p.Met, Synced: p.Synced,
+		CompleteAfter: p.CompleteAfter, Version: p.Version, KeptJournal: p.KeptJournal,
+	}
 	for _, journal := range p.Logs {
 		if len(journal.Packed) > *room {
 			journal = &pb.Log{Group: journal.Group, CompleteAfter: p.Self.GetUntil()}

@@ -36,10 +36,11 @@ const (
 )
 
 // past says which processes may have taken writes that some values do not reflect: all that were
-// born after since, and are not known.
+// born after since and are not known, and all that are in parted.
 type past struct {
-	since int64
-	known map[uint64]known // by ID
+	since  int64
+	known  map[uint64]known // by ID
+	parted map[uint64]int64 // by ID: the values may lack its writes from then on
 }
 
 // known has the times of a process whose writes are reflected.
@@ -48,7 +49,9 @@ type known struct {
 	seen int64 // when it became known
 }
 
-func newPast(since int64) past { return past{since, make(map[uint64]known)} }
+func newPast(since int64) past {
+	return past{since: since, known: make(map[uint64]known), parted: make(map[uint64]int64)}
+}
 
 func (p past) knows(id uint64) bool { _, ok := p.known[id]; return ok }
 
@@ -75,6 +78,9 @@ func (p *past) merge(other past, reachBoth map[uint64]int64) {
 			p.known[id] = k
 		}
 	}
+	for id, at := range other.parted {
+		p.part(id, at)
+	}
 	p.since = min(p.since, other.since)
 }
 
@@ -86,6 +92,7 @@ func (p *past) trim() {
 		p.since = max(p.since, byAge[over-1].seen+clocksWithin+1)
 	}
 	maps.DeleteFunc(p.known, func(_ uint64, k known) bool { return k.seen < p.since-clocksWithin })
+	trimTimes(p.parted)
 }
 
 // encode returns p with its times counted back from one.
@@ -94,6 +101,9 @@ func (p past) encode(at int64) *pb.Past {
 	for id, k := range p.known {
 		encoded.Known = append(encoded.Known, &pb.Known{Id: id, SeenNsAgo: at - k.seen, AgeNs: k.seen - k.born})
 	}
+	for id, parted := range p.parted {
+		encoded.Parted = append(encoded.Parted, &pb.Synced{Id: id, NsAgo: at - parted})
+	}
 	return encoded
 }
 
@@ -101,6 +111,9 @@ func decodePast(encoded *pb.Past, at int64) past {
 	p := newPast(at - encoded.GetSinceNsAgo())
 	for _, k := range encoded.GetKnown() {
 		p.known[k.Id] = decodeKnown(k, at)
+	}
+	for _, parted := range encoded.GetParted() {
+		p.parted[parted.Id] = at - parted.NsAgo
 	}
 	return p
 }
@@ -134,6 +147,10 @@ type meetings struct {
 
 	// again has the IDs of the processes that are being asked, and whether to ask them once more.
 	again map[uint64]bool
+
+	// These are for parted.go.
+	gaps      map[uint64]time.Duration // the last result of tenure.Node.Gaps
+	delivered map[uint64]int64         // by ID: when a successor last answered for the process
 }
 
 // arrival is the first meeting with a process.
@@ -163,10 +180,11 @@ func (m *meetings) merge(other past) {
 func (m *meetings) trim() {
 	m.past.trim()
 	maps.DeleteFunc(m.own, func(_ uint64, seen int64) bool { return seen < now()-int64(knownFor) })
+	trimTimes(m.delivered)
 }
 
 // pastLocked returns the past of the member's values. It first adds the processes whose journals
-// have come.
+// have come, and those that were cut off.
 func (n *Node) pastLocked() past {
 	m := &n.meetings
 	for id, a := range m.pending {
@@ -181,6 +199,7 @@ func (n *Node) pastLocked() past {
 			delete(m.pending, id)
 		}
 	}
+	n.notePartingsLocked()
 	return m.past
 }
 
@@ -235,7 +254,7 @@ func (n *Node) adopt(restored past) {
 	n.beginPastLocked()
 	wasKnown, was := len(n.pastLocked().known), m.past.since
 	m.merge(restored)
-	if m.past.since < was || len(m.past.known) < wasKnown {
+	if m.past.since < was || len(m.past.known) < wasKnown || len(restored.parted) > 0 {
 		n.meetAgainLocked(others)
 	}
 }
@@ -318,8 +337,9 @@ func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
 	defer n.mu.Unlock()
 	for _, k := range a.Earlier {
 		n.meetings.learn(k.Id, decodeKnown(k, now()).born)
+		n.meetings.noteDelivered(k.Id, meeting.Past)
 	}
-	n.meetings.merge(theirs)
+	n.meetings.mergePeer(theirs)
 	return true
 }
 
@@ -334,7 +354,10 @@ func writesByGroup(journals []*pb.Log) groupWrites {
 	return writes
 }
 
-func (w groupWrites) of(k *Keeper) []*pb.Write { return slices.Concat(w[""], w[k.Name]) }
+func (w groupWrites) of(k *Keeper) []*pb.Write {
+	all := slices.Concat(w[""], w[k.Name])
+	return slices.DeleteFunc(all, func(w *pb.Write) bool { return w.NeedsOrigin && !k.Store.HasOrigin })
+}
 
 func (n *Node) spread(k *Keeper, unmet []*pb.Write, from string) {
 	var writes []tenure.Write
@@ -374,6 +397,7 @@ func (r *restore) unmetWrites(ctx context.Context, keeper *Keeper, p past) (writ
 		writes = append(writes, writesByGroup(a.Unmet).of(keeper)...)
 		for _, k := range a.Earlier {
 			p.learn(k.Id, decodeKnown(k, now()).born)
+			delete(p.parted, k.Id)
 		}
 	}
 	return writes, nil
@@ -388,6 +412,8 @@ func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
 		a.Earlier = append(a.Earlier, &pb.Known{Id: p.Self.GetId(), AgeNs: int64(since(p.Born))})
 		if theirs.lacks(p.Self.GetId(), p.Born) {
 			a.Unmet = append(a.Unmet, unmetJournals(p, q.Group, present)...)
+		} else if parted, ok := theirs.parted[p.Self.GetId()]; ok && p.KeptJournal {
+			a.Unmet = append(a.Unmet, n.journalsSinceParting(p, q.Group, parted)...)
 		}
 	}
 	if len(q.Group) > 0 {
@@ -406,7 +432,7 @@ func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
 	n.beginPastLocked()
 	n.learnOriginChangesLocked(q.Meeting.OriginChanges)
 	a.Past = n.pastLocked().encode(now())
-	m.merge(theirs)
+	m.mergePeer(theirs)
 	if !m.asks {
 		m.asks = true
 		n.meetAgainLocked(others)

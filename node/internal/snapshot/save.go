@@ -17,6 +17,8 @@ type Saver struct {
 	w     *writer
 	left  int64 // entries for which there was no time
 	took  time.Duration
+
+	keepsJournal bool // see pb.Process.KeptJournal
 }
 
 // BeginLeave must be called before the member announces that it leaves. It returns nil if there is
@@ -184,6 +186,7 @@ func (s *Saver) commit(keepsOthers bool) (entries counts, err error) {
 	}
 	s.index.Version = n.cfg.Clock.NowWrite()
 	s.index.Processes, s.index.Past = n.processes(s.index.Version), n.pastAsOf(s.index.Saved)
+	s.index.Processes[0].KeptJournal = s.keepsJournal
 	for _, section := range s.index.Sections {
 		entries.saved += section.Entries
 	}

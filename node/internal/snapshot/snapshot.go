@@ -15,7 +15,8 @@
 // another member hands off.
 //
 // A process that none of them has met was like the other side of a partition. Its writes are
-// applied once its member is back: see past.go.
+// applied once its member is back: see past.go. So are the last writes of a process that has
+// stopped behind a partition, if no restore waits for it: see parted.go.
 //
 // These rules make the order of stops and starts irrelevant:
 //
@@ -63,6 +64,7 @@
 //	spill.go       what a member evicts for the entries of one that leaves
 //	history.go     what a process answers
 //	past.go        the writes of processes that a cluster has never met
+//	parted.go      the writes of processes that have stopped behind a partition
 //	origin.go      which values may be of a former origin
 //	restore.go     when a group is restored, and which Gets wait for that
 //	cover.go       whose journals a restore needs
@@ -170,6 +172,7 @@ func (n *Node) Init(cfg Config) {
 	}
 	n.meetings = meetings{
 		past: newPast(now()), own: make(map[uint64]int64), pending: make(map[uint64]arrival), again: make(map[uint64]bool), asks: cfg.Dir != "",
+		delivered: make(map[uint64]int64),
 	}
 }
 

@@ -476,6 +476,15 @@ func (n *Node) MissedFor() map[uint64]time.Duration {
 	return n.state.missed.Misses.Ages(n.now())
 }
 
+// Gaps returns, by their IDs, for how long this member may have missed the writes of processes that
+// it has lost contact with. The time is 0 for a member whose writes have all come. Other processes
+// are left out, such as those that have shut down gracefully.
+func (n *Node) Gaps() map[uint64]time.Duration {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.state.missed.GapAges(n.now())
+}
+
 // HasHadJournal reports whether this member has received the writes that member id applied before
 // the two met, or id has reported that this member missed none.
 func (n *Node) HasHadJournal(id ID) bool {

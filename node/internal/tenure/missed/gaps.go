@@ -144,6 +144,26 @@ func (gs *Gaps) of(id roster.ID) gap {
 // Len returns the number of gaps that are remembered.
 func (gs *Gaps) Len() int { return len(gs.byID) }
 
+// GapAges implements tenure.Node.Gaps.
+func (m *Machine) GapAges(now time.Time) map[uint64]time.Duration {
+	ages := make(map[uint64]time.Duration)
+	for id, g := range m.Gaps.byID {
+		p := m.peerOrStranger(id)
+		isInContact := p.InView() && !p.miss.bypassed
+		switch {
+		case !g.isOpen():
+			ages[uint64(id)] = 0
+		case g.state != ended && !isInContact:
+			since := g.since
+			if c := m.contacts.byID[id]; c != nil && !c.seen.IsZero() {
+				since = earlier(since, c.seen) // the process may have noticed the partition first
+			}
+			ages[uint64(id)] = max(now.Sub(since), 1)
+		}
+	}
+	return ages
+}
+
 // lacksWrites reports whether a gap matters to those who take entries from this member. A process
 // that does not know this member leaves the gap open with each answer. That is harmless shortly
 // after a fetch, because the holders of a key remember its latest writes, and refuse what is older.

@@ -196,11 +196,12 @@ func (x *Kept) GetGroups() [][]byte {
 }
 
 // Past says which processes may have taken writes that some values do not reflect: all that were
-// born after a time, and are not known.
+// born after a time and are not known, and those that were cut off from them.
 type Past struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	SinceNsAgo    int64                  `protobuf:"varint,1,opt,name=since_ns_ago,json=sinceNsAgo,proto3" json:"since_ns_ago,omitempty"`
 	Known         []*Known               `protobuf:"bytes,2,rep,name=known,proto3" json:"known,omitempty"`
+	Parted        []*Synced              `protobuf:"bytes,3,rep,name=parted,proto3" json:"parted,omitempty"` // the values may lack the writes of each from its time on
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -245,6 +246,13 @@ func (x *Past) GetSinceNsAgo() int64 {
 func (x *Past) GetKnown() []*Known {
 	if x != nil {
 		return x.Known
+	}
+	return nil
+}
+
+func (x *Past) GetParted() []*Synced {
+	if x != nil {
+		return x.Parted
 	}
 	return nil
 }
@@ -423,6 +431,7 @@ type Process struct {
 	// Until when it and each member that it took for running had each other's writes. Earlier
 	// releases list none.
 	Synced        []*Member `protobuf:"bytes,7,rep,name=synced,proto3" json:"synced,omitempty"`
+	KeptJournal   bool      `protobuf:"varint,8,opt,name=kept_journal,json=keptJournal,proto3" json:"kept_journal,omitempty"` // no member that stayed was there to take its journal
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -504,6 +513,13 @@ func (x *Process) GetSynced() []*Member {
 		return x.Synced
 	}
 	return nil
+}
+
+func (x *Process) GetKeptJournal() bool {
+	if x != nil {
+		return x.KeptJournal
+	}
+	return false
 }
 
 type Member struct {
@@ -648,8 +664,9 @@ type Write struct {
 	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
 	Version       uint64                 `protobuf:"fixed64,2,opt,name=version,proto3" json:"version,omitempty"`
 	Prefix        bool                   `protobuf:"varint,3,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	At            int64                  `protobuf:"fixed64,4,opt,name=at,proto3" json:"at,omitempty"`          // in an Answer, only if the process was not there at the stop
-	Learned       bool                   `protobuf:"varint,5,opt,name=learned,proto3" json:"learned,omitempty"` // its version is from before the process, so another process has issued it
+	At            int64                  `protobuf:"fixed64,4,opt,name=at,proto3" json:"at,omitempty"`                                     // in an Answer, only if the process was not there at the stop
+	Learned       bool                   `protobuf:"varint,5,opt,name=learned,proto3" json:"learned,omitempty"`                            // its version is from before the process, so another process has issued it
+	NeedsOrigin   bool                   `protobuf:"varint,6,opt,name=needs_origin,json=needsOrigin,proto3" json:"needs_origin,omitempty"` // it stands for forgotten writes, and applies only to a group with an origin
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -715,6 +732,13 @@ func (x *Write) GetAt() int64 {
 func (x *Write) GetLearned() bool {
 	if x != nil {
 		return x.Learned
+	}
+	return false
+}
+
+func (x *Write) GetNeedsOrigin() bool {
+	if x != nil {
+		return x.NeedsOrigin
 	}
 	return false
 }
@@ -823,7 +847,7 @@ func (x *Question) GetAwaited() []*Synced {
 	return nil
 }
 
-// Synced is an element of Process.synced in a question.
+// Synced says until when the writes of a process have come.
 type Synced struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1144,11 +1168,12 @@ const file_snapshot_proto_rawDesc = "" +
 	" \x01(\fR\bcontacts\"2\n" +
 	"\x04Kept\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x16\n" +
-	"\x06groups\x18\x02 \x03(\fR\x06groups\"X\n" +
+	"\x06groups\x18\x02 \x03(\fR\x06groups\"\x8b\x01\n" +
 	"\x04Past\x12 \n" +
 	"\fsince_ns_ago\x18\x01 \x01(\x03R\n" +
 	"sinceNsAgo\x12.\n" +
-	"\x05known\x18\x02 \x03(\v2\x18.p2pcache.snapshot.KnownR\x05known\"N\n" +
+	"\x05known\x18\x02 \x03(\v2\x18.p2pcache.snapshot.KnownR\x05known\x121\n" +
+	"\x06parted\x18\x03 \x03(\v2\x19.p2pcache.snapshot.SyncedR\x06parted\"N\n" +
 	"\x05Known\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1e\n" +
 	"\vseen_ns_ago\x18\x02 \x01(\x03R\tseenNsAgo\x12\x15\n" +
@@ -1161,7 +1186,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aapplied\x18\x05 \x03(\v2\x18.p2pcache.snapshot.WriteR\aapplied\x12\x1b\n" +
 	"\tmax_bytes\x18\x06 \x01(\x03R\bmaxBytes\x12\x1a\n" +
 	"\breplicas\x18\a \x01(\x05R\breplicas\x12\x16\n" +
-	"\x06origin\x18\b \x01(\x06R\x06origin\"\x99\x02\n" +
+	"\x06origin\x18\b \x01(\x06R\x06origin\"\xbc\x02\n" +
 	"\aProcess\x12-\n" +
 	"\x04self\x18\x01 \x01(\v2\x19.p2pcache.snapshot.MemberR\x04self\x12\x12\n" +
 	"\x04born\x18\x02 \x01(\x10R\x04born\x12+\n" +
@@ -1169,7 +1194,8 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x04logs\x18\x04 \x03(\v2\x16.p2pcache.snapshot.LogR\x04logs\x12%\n" +
 	"\x0ecomplete_after\x18\x05 \x01(\x10R\rcompleteAfter\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\x06R\aversion\x121\n" +
-	"\x06synced\x18\a \x03(\v2\x19.p2pcache.snapshot.MemberR\x06synced\"`\n" +
+	"\x06synced\x18\a \x03(\v2\x19.p2pcache.snapshot.MemberR\x06synced\x12!\n" +
+	"\fkept_journal\x18\b \x01(\bR\vkeptJournal\"`\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x14\n" +
@@ -1179,13 +1205,14 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x120\n" +
 	"\x06writes\x18\x02 \x03(\v2\x18.p2pcache.snapshot.WriteR\x06writes\x12%\n" +
 	"\x0ecomplete_after\x18\x03 \x01(\x10R\rcompleteAfter\x12\x16\n" +
-	"\x06packed\x18\x04 \x01(\fR\x06packed\"u\n" +
+	"\x06packed\x18\x04 \x01(\fR\x06packed\"\x98\x01\n" +
 	"\x05Write\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x06R\aversion\x12\x16\n" +
 	"\x06prefix\x18\x03 \x01(\bR\x06prefix\x12\x0e\n" +
 	"\x02at\x18\x04 \x01(\x10R\x02at\x12\x18\n" +
-	"\alearned\x18\x05 \x01(\bR\alearned\"\xa5\x02\n" +
+	"\alearned\x18\x05 \x01(\bR\alearned\x12!\n" +
+	"\fneeds_origin\x18\x06 \x01(\bR\vneedsOrigin\"\xa5\x02\n" +
 	"\bQuestion\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x12\x1d\n" +
 	"\n" +
@@ -1258,26 +1285,27 @@ var file_snapshot_proto_depIdxs = []int32{
 	1,  // 2: p2pcache.snapshot.Index.kept:type_name -> p2pcache.snapshot.Kept
 	2,  // 3: p2pcache.snapshot.Index.past:type_name -> p2pcache.snapshot.Past
 	3,  // 4: p2pcache.snapshot.Past.known:type_name -> p2pcache.snapshot.Known
-	8,  // 5: p2pcache.snapshot.Section.applied:type_name -> p2pcache.snapshot.Write
-	6,  // 6: p2pcache.snapshot.Process.self:type_name -> p2pcache.snapshot.Member
-	6,  // 7: p2pcache.snapshot.Process.met:type_name -> p2pcache.snapshot.Member
-	7,  // 8: p2pcache.snapshot.Process.logs:type_name -> p2pcache.snapshot.Log
-	6,  // 9: p2pcache.snapshot.Process.synced:type_name -> p2pcache.snapshot.Member
-	8,  // 10: p2pcache.snapshot.Log.writes:type_name -> p2pcache.snapshot.Write
-	11, // 11: p2pcache.snapshot.Question.meeting:type_name -> p2pcache.snapshot.Meeting
-	10, // 12: p2pcache.snapshot.Question.awaited:type_name -> p2pcache.snapshot.Synced
-	2,  // 13: p2pcache.snapshot.Meeting.past:type_name -> p2pcache.snapshot.Past
-	12, // 14: p2pcache.snapshot.Meeting.origin_changes:type_name -> p2pcache.snapshot.OriginChange
-	6,  // 15: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
-	8,  // 16: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
-	2,  // 17: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
-	3,  // 18: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
-	7,  // 19: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	10, // 5: p2pcache.snapshot.Past.parted:type_name -> p2pcache.snapshot.Synced
+	8,  // 6: p2pcache.snapshot.Section.applied:type_name -> p2pcache.snapshot.Write
+	6,  // 7: p2pcache.snapshot.Process.self:type_name -> p2pcache.snapshot.Member
+	6,  // 8: p2pcache.snapshot.Process.met:type_name -> p2pcache.snapshot.Member
+	7,  // 9: p2pcache.snapshot.Process.logs:type_name -> p2pcache.snapshot.Log
+	6,  // 10: p2pcache.snapshot.Process.synced:type_name -> p2pcache.snapshot.Member
+	8,  // 11: p2pcache.snapshot.Log.writes:type_name -> p2pcache.snapshot.Write
+	11, // 12: p2pcache.snapshot.Question.meeting:type_name -> p2pcache.snapshot.Meeting
+	10, // 13: p2pcache.snapshot.Question.awaited:type_name -> p2pcache.snapshot.Synced
+	2,  // 14: p2pcache.snapshot.Meeting.past:type_name -> p2pcache.snapshot.Past
+	12, // 15: p2pcache.snapshot.Meeting.origin_changes:type_name -> p2pcache.snapshot.OriginChange
+	6,  // 16: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
+	8,  // 17: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
+	2,  // 18: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
+	3,  // 19: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
+	7,  // 20: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
+	21, // [21:21] is the sub-list for method output_type
+	21, // [21:21] is the sub-list for method input_type
+	21, // [21:21] is the sub-list for extension type_name
+	21, // [21:21] is the sub-list for extension extendee
+	0,  // [0:21] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
