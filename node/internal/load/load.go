@@ -244,7 +244,6 @@ func (r *Runner) search(
 ) (keystate.Outcome, bool) {
 	for searches := 0; searches < maxSearches; {
 		r.Store.AwaitJournals(ctx, key, r.journalPatience(hash))
-		v := r.Store.Members.View()
 		minVersion := r.Store.KeyState.MinVersion(hash, key)
 		if a, ok := r.Store.Fresh(key); ok {
 			return keystate.Outcome{Answer: a}, true
@@ -252,8 +251,9 @@ func (r *Runner) search(
 		if out, ok := r.peekAt(ctx, hash, key, kind, holders); ok {
 			return out, true
 		}
-		if now := r.Store.Members.View(); !now.HasSameOwners(v) && slices.ContainsFunc(holders, now.Lacks) {
-			holders = r.HoldersElsewhere(now, hash)
+		// The view may have changed before this search began, through the peek of another load.
+		if v := r.Store.Members.View(); slices.ContainsFunc(holders, v.Lacks) {
+			holders = r.HoldersElsewhere(v, hash)
 			continue
 		}
 		if out, ok := r.peekEverywhere(ctx, hash, key, kind, holders, waits); ok {

@@ -149,6 +149,32 @@ func TestBatchHasOnlyTheKeysThatNoPeerHolds(t *testing.T) {
 	})
 }
 
+// The plan names an owner that has since turned out to lack the group. The next one has the key.
+func TestSearchReplacesAHolderThatLacksTheGroup(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		g := newGroup(t)
+		self := peerstest.Listen(t, g.host, 'a')
+		lacking, next := peerstest.Listen(t, g.host, 'b'), peerstest.Listen(t, g.host, 'c')
+		lacking.Answers(transport.Response{Code: transport.UnknownGroup}, 0)
+		next.Answers(transport.Response{Value: []byte("held"), Version: g.Store.Clock.Now()}, 0)
+		g.set.SetStatic("a", []membership.Member{self.Member, lacking.Member, next.Member})
+		ring := g.Store.Members
+		ring.Open()
+		b := ring.View().Find("b")
+		ring.Check(t.Context(), b)
+
+		key := "k"
+		for ring.View().Owner(g.Store.Space.Hash(key)).Name != "c" {
+			key += "k"
+		}
+		outdated := load.Plan{Kind: lru.Hot, Holders: []*peers.Peer{b}}
+		a, err := g.LoadKey(t.Context(), time.Now(), g.Store.Space.Hash(key), key, outdated)
+		if string(a.Data) != "held" || err != nil {
+			t.Errorf("got %q, %v; want the next owner's value", a.Data, err)
+		}
+	})
+}
+
 func TestLoadInPlaceOfTheOwnerGetsAShortTTL(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		g := newGroup(t)
