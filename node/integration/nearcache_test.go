@@ -479,8 +479,15 @@ func TestCopyingHardlyLowersTheHitRatioOfAFullCluster(t *testing.T) {
 		})
 		return percent
 	}
-	with, without := hitRatio(0), hitRatio(-1)
-	if t.Logf("the hit ratio is %.1f %% with copies, and %.1f %% without", with, without); with < without-1 {
+	// The cost of one pair of clusters varies, with a standard deviation of about 0.12 points.
+	const pairs = 5
+	var with, without float64
+	for range pairs {
+		with += hitRatio(0) / pairs
+		without += hitRatio(-1) / pairs
+	}
+	t.Logf("the hit ratio is %.1f %% with copies, and %.1f %% without", with, without)
+	if with < without-1 {
 		t.Error("copies cost more than a point")
 	}
 }
