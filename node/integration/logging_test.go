@@ -194,6 +194,16 @@ func wantInLog(t *testing.T, log *logBuffer, text string, times int) {
 	}
 }
 
+func TestShutdownOfALoneMemberLogsNoFault(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		var logged logBuffer
+		nodes := s.start(1, func(_ int, cfg *node.Config) { cfg.Logger = zerolog.New(&logged).Level(zerolog.InfoLevel) })
+		mustLeave(t, nodes[0])
+		wantInLog(t, &logged, "hash ring changed", 1)
+		wantInLog(t, &logged, "cannot reach", 0)
+	})
+}
+
 // The members have just joined, so they also forward each purge to each other.
 func TestPurgeIsLoggedOnceOnEachMember(t *testing.T) {
 	const purges = 100

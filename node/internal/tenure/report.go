@@ -115,7 +115,11 @@ func (r *reporter) noteChange(now time.Time) {
 }
 
 func (r *reporter) reportMissed(s *state, now time.Time) {
-	r.transitions = append(r.transitions, s.missed.TakeTransitions()...)
+	taken := s.missed.TakeTransitions()
+	if len(s.roster.Peers) == 0 && s.roster.View.Unreached {
+		taken = nil // a standalone member counts as unreached once it leaves, but that is no fault
+	}
+	r.transitions = append(r.transitions, taken...)
 	r.transitions = r.transitions[max(len(r.transitions)-burstLines, 0):]
 	for len(r.transitions) > 0 && r.missedLines.AllowN(now, 1) {
 		t := r.transitions[0]
