@@ -35,7 +35,9 @@
 //     that one. A file counts as lost if it is truncated, of a later format or another cluster, or
 //     if its time is in the future.
 //   - A member has vanished in the hour before the stop, and does not return with its snapshot: the
-//     same, unless its port refused connections, or an operator had it forgotten.
+//     same, unless its port refused connections, or an operator had it forgotten. Members that
+//     have started since do not wait for it. But they pass on the writes that it has missed when
+//     they leave, so those count as written since the stop, and may overflow a journal.
 //   - A file is older than Config.MaxAge, or its entries did not fit on the disk: that member's
 //     entries are lost, but its journal still serves the others.
 //   - A group's section of a file is corrupt, or the group is not created before the file is too
