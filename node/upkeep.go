@@ -32,6 +32,7 @@ func (n *Node) upkeep(ctx context.Context) {
 			for _, g := range groups {
 				g.sweep()
 			}
+			n.snapshots.NotePartings()
 			drain = n.drainProblems()
 			nextSweep = time.Now().Add(sweepEvery)
 			nextCheck = time.Time{}

@@ -2,9 +2,12 @@ package simulation_test
 
 import (
 	"fmt"
+	"maps"
+	"slices"
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -162,6 +165,30 @@ func TestOverflowBehindAPartitionCostsOnlyLoadedValues(t *testing.T) {
 	})
 }
 
+// Both members of the other side stop. After an hour, the first one passes no journal on.
+func TestASideThatStopsInTurnLeavesNoStaleLoad(t *testing.T) {
+	for _, lasts := range testenv.First(1, []time.Duration{long, 61 * time.Minute}) {
+		t.Run(lasts.String(), func(t *testing.T) {
+			playOnHosts(t, 3, func(h hosts) {
+				own := h.ownedBy(0)
+				removed := own[:len(own)/2]
+				heal := h.isolate(1, 2)
+				time.Sleep(lasts)
+				h.remove(1, removed)
+				h.down(1)
+				h.down(2)
+				heal()
+				h.up(1, 2)
+				h.want(0, "loaded", removed, "1")
+				if lasts < time.Hour {
+					h.want(0, "kept", removed, "")
+					h.want(0, "loaded", own[len(removed):], "0")
+				}
+			})
+		})
+	}
+}
+
 // The writes around a parting are applied once at most, so later restarts cost no value.
 func TestRestartsAfterAPartingCostNoValue(t *testing.T) {
 	for name, part := range map[string]func(hosts){
@@ -180,19 +207,27 @@ func TestRestartsAfterAPartingCostNoValue(t *testing.T) {
 			heal()
 			h.up(2)
 		},
+		"a join as the partition heals": func(h hosts) {
+			heal := h.isolate(2)
+			time.Sleep(long)
+			h.remove(2, h.keys)
+			h.restart(2)
+			heal()
+			h.up(3)
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			playOnHosts(t, 3, func(h hosts) {
 				part(h)
 				time.Sleep(long)
-				for _, host := range []int{1, 2, 0} {
+				for _, host := range []int{2, 1, 0} {
 					h.overflow(0)
 					h.remove(0, h.keys[:100])
 					h.wantNoLoss(fmt.Sprint("a restart of n", host), func() { h.restart(host) })
 				}
 				h.wantNoLoss("a restart of all", func() {
 					h.leaveTogether()
-					h.up(0, 1, 2)
+					h.up(slices.Sorted(maps.Keys(h.latest))...)
 				})
 			})
 		})

@@ -277,7 +277,7 @@ func decodeSynced(list []*pb.Synced) (all []*pb.Member) {
 func within(p *pb.Process, room *int) *pb.Process {
 	short := &pb.Process{
 		Self: p.Self, Born: p.Born, Met: p.Met, Synced: p.Synced,
-		CompleteAfter: p.CompleteAfter, Version: p.Version, KeptJournal: p.KeptJournal,
+		CompleteAfter: p.CompleteAfter, Version: p.Version, KeptJournal: p.KeptJournal, LastUnpassed: p.LastUnpassed,
 	}
 	for _, journal := range p.Logs {
 		if len(journal.Packed) > *room {

@@ -15,8 +15,7 @@ import (
 //
 // A write that is applied again costs a reload. So the writes are sent only if both of these hold:
 //
-//   - The process has kept its journal. Otherwise a member that stayed has it, and package tenure
-//     delivers it, or finds it lost.
+//   - The process has kept its journal. Otherwise the members that stayed answer for its side.
 //   - The asker's values have parted from the process. A graceful shutdown is no parting, and a
 //     parting ends when the journal has come, from the process itself or from its successor.
 
@@ -32,7 +31,8 @@ func trimTimes(times map[uint64]int64) {
 	maps.DeleteFunc(times, func(_ uint64, at int64) bool { return at < oldest })
 }
 
-// NotePartings must be called after package tenure has got a view.
+// NotePartings must be called after package tenure has got a view, and also periodically, because a
+// parting ends only after the view has changed.
 func (n *Node) NotePartings() {
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -65,12 +65,14 @@ func (n *Node) notePartingsLocked() {
 	}
 }
 
-// noteDelivered notes that a successor has answered for a process. A parting that has begun since
-// the question was sent stays for the next question.
-func (m *meetings) noteDelivered(id uint64, sent *pb.Past) {
+// noteDelivered notes that a successor has answered for a process. The successor is asked again if
+// the question did not have the parting yet.
+func (m *meetings) noteDelivered(id, successor uint64, sent *pb.Past) {
 	m.delivered[id] = now()
 	if slices.ContainsFunc(sent.Parted, func(parted *pb.Synced) bool { return parted.Id == id }) {
 		delete(m.past.parted, id)
+	} else if m.past.parted[id] != 0 {
+		m.again[successor] = true
 	}
 }
 
@@ -92,11 +94,11 @@ func (s *Saver) NoteJournal(isLost bool) {
 }
 
 // journalsSinceParting returns the writes of an earlier process since the asker parted from it, for
-// one group or for all. A purge stands for those that it has forgotten. The asker spreads that to
-// all members, so it is only for groups that can reload their values.
+// one group or for all. A purge stands for the writes of its side that it has forgotten or never
+// got. The asker spreads that to all members, so it is only for groups that can reload values.
 func (n *Node) journalsSinceParting(p *pb.Process, group []byte, parted int64) (journals []*pb.Log) {
 	purge := &pb.Write{Prefix: true, Version: p.Version, NeedsOrigin: true}
-	if p.CompleteAfter >= parted {
+	if max(p.CompleteAfter, p.LastUnpassed) >= parted {
 		journals = append(journals, &pb.Log{Writes: []*pb.Write{purge}})
 	}
 	wanted := p.Logs

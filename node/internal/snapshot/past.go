@@ -337,7 +337,7 @@ func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
 	defer n.mu.Unlock()
 	for _, k := range a.Earlier {
 		n.meetings.learn(k.Id, decodeKnown(k, now()).born)
-		n.meetings.noteDelivered(k.Id, meeting.Past)
+		n.meetings.noteDelivered(k.Id, p.ID, meeting.Past)
 	}
 	n.meetings.mergePeer(theirs)
 	return true

@@ -18,7 +18,9 @@ type Saver struct {
 	left  int64 // entries for which there was no time
 	took  time.Duration
 
-	keepsJournal bool // see pb.Process.KeptJournal
+	// These are for parted.go: see pb.Process.
+	keepsJournal bool
+	lastUnpassed int64
 }
 
 // BeginLeave must be called before the member announces that it leaves. It returns nil if there is
@@ -31,7 +33,11 @@ func (n *Node) BeginLeave(ctx context.Context) *Saver {
 	if !n.saving {
 		return nil
 	}
-	return &Saver{node: n, index: &pb.Index{Cluster: []byte(n.cfg.Cluster), Stopped: now()}}
+	s := &Saver{node: n, index: &pb.Index{Cluster: []byte(n.cfg.Cluster), Stopped: now()}}
+	if age, ok := n.cfg.Tenure.LastUnpassed(); ok { // members that leave from now on keep their journals
+		s.lastUnpassed = now() - int64(age)
+	}
+	return s
 }
 
 // Save writes the entries that were not handed off, the hottest of each group first. It stops at
@@ -186,7 +192,8 @@ func (s *Saver) commit(keepsOthers bool) (entries counts, err error) {
 	}
 	s.index.Version = n.cfg.Clock.NowWrite()
 	s.index.Processes, s.index.Past = n.processes(s.index.Version), n.pastAsOf(s.index.Saved)
-	s.index.Processes[0].KeptJournal = s.keepsJournal
+	own := s.index.Processes[0]
+	own.KeptJournal, own.LastUnpassed = s.keepsJournal, s.lastUnpassed
 	for _, section := range s.index.Sections {
 		entries.saved += section.Entries
 	}

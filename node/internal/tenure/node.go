@@ -485,6 +485,15 @@ func (n *Node) Gaps() map[uint64]time.Duration {
 	return n.state.missed.GapAges(n.now())
 }
 
+// LastUnpassed returns how long ago a member was last seen that has shut down gracefully without
+// passing its journal on to this one. ok is false if there was none.
+func (n *Node) LastUnpassed() (age time.Duration, ok bool) {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	seen := n.state.missed.LastUnpassed()
+	return n.now().Sub(seen), !seen.IsZero()
+}
+
 // HasHadJournal reports whether this member has received the writes that member id applied before
 // the two met, or id has reported that this member missed none.
 func (n *Node) HasHadJournal(id ID) bool {

@@ -301,6 +301,17 @@ func (m *Machine) LostContacts(now time.Time) (lost []*pb.Contact) {
 
 func (c *contact) isLost() bool { return !c.hasLeft && !c.isFinal && c.passedFrom.IsZero() }
 
+// LastUnpassed implements tenure.Node.LastUnpassed. A member passes its journal on only while it
+// expects an absent peer back, so not after an hour, or if that peer's port refuses connections.
+func (m *Machine) LastUnpassed() (seen time.Time) {
+	for _, c := range m.contacts.byID {
+		if c.hasLeft && c.passedFrom.IsZero() {
+			seen = later(seen, c.seen)
+		}
+	}
+	return seen
+}
+
 // RestoreContacts adds the result of LostContacts, which an earlier process has got at a time.
 func (m *Machine) RestoreContacts(lost []*pb.Contact, at time.Time) {
 	for _, theirs := range lost {

@@ -431,7 +431,8 @@ type Process struct {
 	// Until when it and each member that it took for running had each other's writes. Earlier
 	// releases list none.
 	Synced        []*Member `protobuf:"bytes,7,rep,name=synced,proto3" json:"synced,omitempty"`
-	KeptJournal   bool      `protobuf:"varint,8,opt,name=kept_journal,json=keptJournal,proto3" json:"kept_journal,omitempty"` // no member that stayed was there to take its journal
+	KeptJournal   bool      `protobuf:"varint,8,opt,name=kept_journal,json=keptJournal,proto3" json:"kept_journal,omitempty"`     // no member that stayed was there to take its journal
+	LastUnpassed  int64     `protobuf:"fixed64,9,opt,name=last_unpassed,json=lastUnpassed,proto3" json:"last_unpassed,omitempty"` // when a member last left before it, and passed no journal on to it
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -520,6 +521,13 @@ func (x *Process) GetKeptJournal() bool {
 		return x.KeptJournal
 	}
 	return false
+}
+
+func (x *Process) GetLastUnpassed() int64 {
+	if x != nil {
+		return x.LastUnpassed
+	}
+	return 0
 }
 
 type Member struct {
@@ -1186,7 +1194,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aapplied\x18\x05 \x03(\v2\x18.p2pcache.snapshot.WriteR\aapplied\x12\x1b\n" +
 	"\tmax_bytes\x18\x06 \x01(\x03R\bmaxBytes\x12\x1a\n" +
 	"\breplicas\x18\a \x01(\x05R\breplicas\x12\x16\n" +
-	"\x06origin\x18\b \x01(\x06R\x06origin\"\xbc\x02\n" +
+	"\x06origin\x18\b \x01(\x06R\x06origin\"\xe1\x02\n" +
 	"\aProcess\x12-\n" +
 	"\x04self\x18\x01 \x01(\v2\x19.p2pcache.snapshot.MemberR\x04self\x12\x12\n" +
 	"\x04born\x18\x02 \x01(\x10R\x04born\x12+\n" +
@@ -1195,7 +1203,8 @@ const file_snapshot_proto_rawDesc = "" +
 	"\x0ecomplete_after\x18\x05 \x01(\x10R\rcompleteAfter\x12\x18\n" +
 	"\aversion\x18\x06 \x01(\x06R\aversion\x121\n" +
 	"\x06synced\x18\a \x03(\v2\x19.p2pcache.snapshot.MemberR\x06synced\x12!\n" +
-	"\fkept_journal\x18\b \x01(\bR\vkeptJournal\"`\n" +
+	"\fkept_journal\x18\b \x01(\bR\vkeptJournal\x12#\n" +
+	"\rlast_unpassed\x18\t \x01(\x10R\flastUnpassed\"`\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x14\n" +
