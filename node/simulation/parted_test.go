@@ -207,6 +207,16 @@ func TestRestartsAfterAPartingCostNoValue(t *testing.T) {
 			heal()
 			h.up(2)
 		},
+		"a stop behind a partition during a deploy": func(h hosts) {
+			heal := h.isolate(2)
+			time.Sleep(long)
+			h.remove(2, h.keys)
+			h.down(2)
+			h.restart(0)
+			h.restart(1)
+			heal()
+			h.up(2)
+		},
 		"a join as the partition heals": func(h hosts) {
 			heal := h.isolate(2)
 			time.Sleep(long)

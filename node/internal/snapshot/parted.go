@@ -32,11 +32,16 @@ func trimTimes(times map[uint64]int64) {
 }
 
 // NotePartings must be called after package tenure has got a view, and also periodically, because a
-// parting ends only after the view has changed.
+// parting ends only after the view has changed. It also tells that package which processes have
+// successors. A joiner has no address for them, and would pass journals on for them for an hour.
 func (n *Node) NotePartings() {
 	n.mu.Lock()
-	defer n.mu.Unlock()
 	n.notePartingsLocked()
+	ended := slices.Collect(maps.Keys(n.meetings.delivered))
+	n.mu.Unlock()
+	if len(ended) > 0 {
+		n.cfg.Tenure.NoteEnded(ended)
+	}
 }
 
 // notePartingsLocked begins and ends the partings in the member's past. The others must hear of a

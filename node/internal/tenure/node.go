@@ -494,6 +494,17 @@ func (n *Node) LastUnpassed() (age time.Duration, ok bool) {
 	return n.now().Sub(seen), !seen.IsZero()
 }
 
+// NoteEnded makes this member stop expecting some absent processes back.
+func (n *Node) NoteEnded(ids []uint64) {
+	n.update(func(s *state, now time.Time) {
+		for _, id := range ids {
+			if p := s.roster.Peers[ID(id)]; p != nil && p.Presence == roster.Away && p.LeftOut {
+				s.noteGone(p, now)
+			}
+		}
+	})
+}
+
 // HasHadJournal reports whether this member has received the writes that member id applied before
 // the two met, or id has reported that this member missed none.
 func (n *Node) HasHadJournal(id ID) bool {
