@@ -152,6 +152,31 @@ func TestMembersWithoutAQuorumDoNotVouchForEachOther(t *testing.T) {
 	})
 }
 
+// The holder has excluded the writer, and its other peer shuts down gracefully. The writer then
+// forms a quorum with a new member, and both crash.
+func TestExcludedMemberMayWriteOnceTheOthersHaveLeft(t *testing.T) {
+	withQuorum(t, 2, func(q *quorate) {
+		members := q.growTo(3)
+		holder, leaver, writer := members[0], members[1], members[2]
+		key := keyOf(holder)
+		q.set(holder, key, oldValue)
+		healWriter := q.cutOff(writer)
+		time.Sleep(notice)
+		q.leave(leaver)
+		healHolder := q.cutOff(holder)
+		healWriter()
+		time.Sleep(notice)
+		joined := q.add()
+		time.Sleep(2 * notice)
+		q.set(writer, key, newValue)
+		q.kill(writer)
+		q.kill(joined)
+		healHolder()
+		q.add()
+		q.wantNoOldValue(key)
+	})
+}
+
 // No second journal has the writes of the keys of a member that is off the ring.
 // The owner replaces the value, and then crashes.
 func TestUnreachedMemberResurrectsNoReplacedValue(t *testing.T) {

@@ -37,7 +37,7 @@ func (s *state) decide(poll *quorum.Poll, now time.Time) {
 	if d.IsNewLease {
 		s.discoverGrantees(d.Grantees, now)
 		if last > 0 || s.local.HoldsEntries() { // loads before the first lease store nothing
-			s.missed.Excluded(lapsed, now)
+			s.missed.Excluded(s.quorum.Size(), lapsed, now)
 		}
 		s.ownership.TakeOverAll("this member has a quorum", now)
 	}
@@ -65,7 +65,7 @@ func (s *state) hearOfExclusion(message *pb.Message, now time.Time) {
 	if !hasLapsed || !message.Replaced || s.missed.IsExcluded() {
 		return
 	}
-	s.missed.Excluded(lapsed, now)
+	s.missed.Excluded(s.quorum.Size(), lapsed, now)
 	if s.missed.IsExcluded() {
 		s.ownership.TakeOverAll("other members have excluded this member from the quorum", now)
 	}

@@ -13,6 +13,10 @@ import (
 // The survivor of a crash that has ended the quorum cannot tell that from a partition whose other
 // side has written, and then crashed. So it drops its entries. With UncleanRecovery, it assumes the
 // former unless a peer says otherwise, and drops only what an origin can load again.
+//
+// A peer that was excluded before the lapse can write only in a quorum with one that was not, whose
+// journal is needed. That no longer holds once too many of those have shut down: new processes may
+// have taken their places beside the excluded peer. Then its own journal is needed too.
 
 // evidence says why this member believes that writes have missed it, until it is Current again.
 type evidence struct {
@@ -50,7 +54,21 @@ func (m *Machine) LeaseLapsed(mayWrite func(roster.ID) bool, now time.Time) {
 		default:
 			p.ifExcluded = inSecondJournal
 		}
+		p.mayRejoin = p.ifExcluded == notNeeded && p.awaitsJournal(now) && !p.givenUp
 	}
+}
+
+// remainingMembers returns how many of the members that had a lease at the lapse, including this
+// one, have not shut down gracefully.
+func (m *Machine) remainingMembers() int {
+	count := 1
+	for id, p := range m.peers {
+		wasIncluded := p.ifExcluded == inSecondJournal || p.ifExcluded == strayOwner
+		if wasIncluded && !m.contacts.hasLeft(id) {
+			count++
+		}
+	}
+	return count
 }
 
 // MayHaveWritten notes that a peer has had a lease while this member had none.
@@ -67,9 +85,9 @@ func (m *Machine) HeardOfAbsent(id roster.ID) {
 	m.peers[id].ifExcluded = notNeeded
 }
 
-// Excluded notes that others may have excluded this member since its lease lapsed at a time. The
-// caller must begin a round.
-func (m *Machine) Excluded(lapsed, now time.Time) {
+// Excluded notes that others may have excluded this member since its lease lapsed at a time. size
+// is that of a quorum. The caller must begin a round.
+func (m *Machine) Excluded(size int, lapsed, now time.Time) {
 	if m.Gaps.isNew() || !m.local.HoldsValues() {
 		return
 	}
@@ -83,9 +101,12 @@ func (m *Machine) Excluded(lapsed, now time.Time) {
 	if a.pausedAt.IsZero() || lapsed.Before(a.pausedAt) {
 		a.pausedAt = lapsed
 	}
+	isQuorumGone := m.remainingMembers() < size
 	for id, p := range m.peers {
 		if p.ifExcluded != notNeeded {
 			m.needJournal(p, p.ifExcluded)
+		} else if p.mayRejoin && isQuorumGone {
+			m.needJournal(p, newcomer)
 		}
 		if p.IsGone() && a.goneAt[id] == 0 {
 			m.FoundGone(id)

@@ -31,7 +31,7 @@ func TestWitnessDoesNotCountForALaterLapseOfTheLease(t *testing.T) {
 	exclude := func() {
 		m.LeaseLapsed(func(roster.ID) bool { return true }, now)
 		now = now.Add(time.Minute)
-		m.Excluded(now.Add(-time.Minute), now)
+		m.Excluded(2, now.Add(-time.Minute), now)
 	}
 	exclude()
 	m.Answered(witness, m.Ask(witness, new(pb.Message), now), &pb.Message{Vouches: true, Witness: true}, true, now)
