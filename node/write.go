@@ -225,7 +225,8 @@ var errNobody = &message.UnreachableError{Err: errors.New("no member is availabl
 func (o *owners) Owner(hash uint64) (order.Member, error) {
 	v := o.members.View()
 	if p := v.Owner(hash); !p.IsSelf() {
-		leftOut := o.node.tenure.MustCatchUp(tenure.ID(p.ID))
+		id := tenure.ID(p.ID)
+		leftOut := o.node.tenure.MustCatchUp(id) || o.node.tenure.MayLackOurSide(id)
 		return order.Member{Name: p.Name, Boot: p.Boot(), Link: p, LeftOut: leftOut}, nil
 	}
 	isLastToLeave := v.Ring.Len() == 0 && v.Me.Draining && !v.OffRing

@@ -101,6 +101,35 @@ func TestRemoveAppliesOnceDuringGroupCreation(t *testing.T) {
 	})
 }
 
+// After a partition, the owner and the writer see each other sooner than the owner and the reader.
+func TestWriteWaitsUntilAReturningOwnerKnowsTheWritersSide(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		nodes := s.start(3)
+		writer, reader, owner := nodes[0], nodes[1], nodes[2]
+		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Replicas: 3})
+		keys := ownedBy(owner, "scores", 50)
+		key := keys[slices.IndexFunc(keys, func(key string) bool {
+			return owner.Owners("scores", key, 2)[1].Name == reader.Self().Name
+		})]
+		time.Sleep(time.Minute)
+		seeFailed(writer, owner)
+		seeFailed(reader, owner)
+		seeFailed(owner, reader)
+		time.Sleep(2 * time.Minute) // failed members are sent no writes any more
+		mustSet(t, groups[0], key, "old")
+
+		seeAll(writer)
+		var gossip sync.WaitGroup
+		defer gossip.Wait()
+		gossip.Go(func() {
+			time.Sleep(time.Second)
+			seeAll(owner)
+		})
+		mustSet(t, groups[0], key, "new")
+		mustGet(t, groups[1], key, "new")
+	})
+}
+
 // Nobody replaces a member of a static list, and the lists may differ for ever.
 func TestSetAndRemoveReachAllThoughStaticListsDiffer(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {

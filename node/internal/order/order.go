@@ -114,7 +114,8 @@ type Member struct {
 	Boot uint64 // differs for each process
 	Link message.Link
 
-	// LeftOut says that the others stopped waiting for the member, and it has not caught up yet.
+	// LeftOut says that the others stopped waiting for the member, and it has not caught up yet: on
+	// their writes, or on who they are.
 	LeftOut bool
 }
 

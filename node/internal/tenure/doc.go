@@ -33,7 +33,7 @@
 //	claim.go     a group's journal and round
 //	writes.go    the start and the end of a write
 //	entries.go   when entries may move between members
-//	returning.go Gets wait for a peer that returns from a partition
+//	returning.go Gets and writes wait for a peer that returns from a partition
 //	replicas.go  which groups each member has
 //	modes.go     what differs if members broadcast, or are on a static list
 package tenure

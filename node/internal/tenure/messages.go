@@ -36,7 +36,7 @@ func (s *state) questions(now time.Time) (all []question, next time.Time) {
 		case p.Ask == nil || p.Progress != roster.Idle:
 		case s.isAwaited(id):
 			awaited = append(awaited, p)
-		case s.strays.NeedsQuestion(id) || s.missed.NeedsQuestion(id, now):
+		case s.strays.NeedsQuestion(id) || s.missed.NeedsQuestion(id, now) || s.mayLackOurSide(p, now):
 			others = append(others, p)
 		}
 	}
@@ -55,7 +55,6 @@ func (s *state) isAwaited(id ID) bool {
 func (s *state) newQuestion(p *roster.Peer, now time.Time) question {
 	q := s.newMessage(p.ID)
 	q.Unreached = s.roster.View.Unreached
-	q.ViewSum = s.roster.Sum
 	if since := s.strays.UnheardSince(p.ID); !since.IsZero() {
 		q.StraysMs = pb.Age(since.Add(-s.roster.Term), now) // one more term for transit
 	}
@@ -67,7 +66,7 @@ func (s *state) newQuestion(p *roster.Peer, now time.Time) question {
 
 // newMessage returns a message with the fields that questions and answers share.
 func (s *state) newMessage(to ID) *pb.Message {
-	message := &pb.Message{From: uint64(s.roster.View.Self.ID)}
+	message := &pb.Message{From: uint64(s.roster.View.Self.ID), ViewSum: s.roster.Sum}
 	message.MayDrop = s.tellsSidesApart() && s.sides.mayYieldTo(to)
 	s.strays.Tell(to, message)
 	return message
@@ -79,6 +78,9 @@ func (s *state) hear(p *roster.Peer, message *pb.Message, isQuestion bool, now t
 		return
 	}
 	p.Hear(now)
+	if message.ViewSum == s.roster.Sum || message.ViewSum == 0 { // 0: an earlier release
+		p.HadSameView = true
+	}
 	s.ownership.Heard(p.ID)
 	s.strays.Hear(p.ID, message)
 	s.hearOfExclusion(message, now)
@@ -149,7 +151,7 @@ func (s *state) reading(q question) {
 
 // finish ends the question q. It returns the asked peer, or nil if the roster has dropped it.
 func (s *state) finish(q question, failed bool, now time.Time) *roster.Peer {
-	isSyncing := s.missed.Gaps.IsCatchingUp(q.to.ID) || len(q.Owed) > 0
+	isSyncing := s.missed.Gaps.IsCatchingUp(q.to.ID) || len(q.Owed) > 0 || s.mayLackOurSide(s.roster.Peers[q.to.ID], now)
 	isUrgent := s.isAwaited(q.to.ID) || (!failed && isSyncing)
 	return s.roster.Finish(q.to.ID, failed, isUrgent, now)
 }

@@ -88,6 +88,8 @@ type Node struct {
 	term      atomic.Int64  // roster.Roster.Term
 	lastTick  atomic.Int64  // Unix ns of the last event; 0 disables pause detection
 
+	anyMayLack atomic.Bool // state.mayLackOurSide is true for some member
+
 	mu          sync.Mutex // guards following
 	state       *state
 	changed     chan struct{} // closed when the state changes; nil if nobody is waiting
@@ -227,6 +229,7 @@ func (n *Node) publishPeersLocked(now time.Time) {
 	n.audience.Store(s.audience(n.audience.Load(), now))
 	n.newcomers.Store(s.strays.Newcomers(n.newcomers.Load()))
 	n.leftOut.Store(roster.Any(s.roster.Peers, s.isLeftOut))
+	n.anyMayLack.Store(roster.Any(s.roster.Peers, func(p *roster.Peer) bool { return s.mayLackOurSide(p, now) }))
 	n.unsynced.Store(s.unsyncedIDs(n.unsynced.Load()))
 	n.anyStrays.Store(roster.Any(s.roster.Peers, s.mayHaveStrays))
 	catchesUp := roster.Any(s.roster.Peers, func(p *roster.Peer) bool { return s.missed.Gaps.IsCatchingUp(p.ID) })

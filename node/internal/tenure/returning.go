@@ -11,6 +11,9 @@ import (
 // writes that it has missed. Versions do not show that the peer's values are stale, because
 // tombstones expire and clocks differ. So Gets wait until the peer has fetched the journals of this
 // side, which normally takes a few round trips.
+//
+// Gossip also brings the members of this side back to that peer one by one. A write that it orders
+// meanwhile would miss the others. So writes wait until it has had the same view as this member.
 
 // IsUnsynced reports whether member id may lack writes of its keys that were made on this side of a
 // partition. It takes no lock.
@@ -47,6 +50,26 @@ func (n *Node) MayAsk(ctx context.Context, id ID, hasOrigin bool, deadline time.
 		}
 	})
 	return !hasOrigin || !isReplaced
+}
+
+// MayLackOurSide reports whether member id is just back from a partition, and may not know all
+// members of this side yet. It must be sent no write to order then.
+func (n *Node) MayLackOurSide(id ID) bool {
+	if !n.anyMayLack.Load() {
+		return false
+	}
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.state.mayLackOurSide(n.state.roster.Peers[id], n.now())
+}
+
+// mayLackOurSide holds for SilentTerms at most, because other faults may keep the views apart.
+func (s *state) mayLackOurSide(p *roster.Peer, now time.Time) bool {
+	if p == nil || !p.InView() || !p.WasCutOff || p.HadSameView {
+		return false
+	}
+	hasSide := len(s.roster.View.Others) > 1 && !s.roster.View.Static
+	return hasSide && now.Sub(p.Arrived) < roster.SilentTerms*s.roster.Term
 }
 
 // idSet is an immutable set of processes.

@@ -61,6 +61,7 @@ type Peer struct {
 
 	WasCutOff   bool // its last departure from the view was no graceful shutdown
 	HasAnswered bool // it has answered a question of this member; never reset
+	HadSameView bool // as this member, in a message since it arrived
 
 	// LeftOut is true from when this member stops waiting for its confirmation until that comes.
 	// Only package ownership changes it.
@@ -93,6 +94,7 @@ func (p *Peer) Label() string {
 func (p *Peer) Arrive(now time.Time) {
 	p.Presence = Unheard
 	p.Arrived = now
+	p.HadSameView = false
 	p.Failed = false
 	p.AskAfresh(now)
 }

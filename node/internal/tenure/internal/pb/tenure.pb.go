@@ -127,7 +127,8 @@ type Message struct {
 	Unreached bool `protobuf:"varint,8,opt,name=unreached,proto3" json:"unreached,omitempty"`
 	// The xxHashes of the names of the sender's groups. Earlier releases send them only with a round.
 	Groups []uint64 `protobuf:"fixed64,9,rep,packed,name=groups,proto3" json:"groups,omitempty"`
-	// The sum of the IDs in the sender's view, its own included.
+	// The sum of the IDs in the sender's view, its own included. Earlier releases send it only in
+	// questions.
 	ViewSum uint64 `protobuf:"fixed64,10,opt,name=view_sum,json=viewSum,proto3" json:"view_sum,omitempty"`
 	// For how many milliseconds the sender's entries may lack the writes in the receiver's log.
 	AgeMs uint64 `protobuf:"varint,11,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
