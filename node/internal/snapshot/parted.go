@@ -8,7 +8,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
 )
 
-// A process that is cut off goes on accepting writes. If it is the last one of its side to stop,
+// A partitioned process continues to accept writes. If it is the last one of its side to stop,
 // only its snapshot has them. The other side knows the process, and may take it for crashed, so no
 // restore waits for it. A past therefore also says when its values have parted from each process,
 // and the next process answers a meeting with the writes since then.
