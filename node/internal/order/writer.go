@@ -112,7 +112,7 @@ func (w *write) attempt(ctx context.Context) (Member, message.Result) {
 	case owner.isSelf():
 		return owner, s.order(ctx, w.newJob(), w.until)
 	case owner.LeftOut:
-		err = &message.Refusal{Code: message.NotNow, Text: owner.Name + " was unreachable and has not responded since"}
+		err = &message.Refusal{Code: message.NotNow, Text: owner.Name + " was unreachable and has not caught up yet"}
 		return owner, message.Result{Err: err}
 	}
 	offset, err := w.clockOffset(ctx, &owner)

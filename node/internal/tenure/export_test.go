@@ -91,6 +91,10 @@ func (s *State) Members() int { return len(s.s.roster.Peers) }
 
 func (s *State) AwaitsLargerSide(now time.Time) bool { return s.s.missed.AwaitsLargerSide(now) }
 
+func (s *State) MayLackOurSide(id ID, now time.Time) bool {
+	return s.s.mayLackOurSide(s.s.roster.Peers[id], now)
+}
+
 func (s *State) ExpectsJournal(now time.Time) bool { return s.s.missed.ExpectsJournal(now) }
 
 func (s *State) MayLoad(round, hash uint64) bool { return s.s.mayLoad(round, hash) }

@@ -78,8 +78,8 @@ func (s *state) hear(p *roster.Peer, message *pb.Message, isQuestion bool, now t
 		return
 	}
 	p.Hear(now)
-	if message.ViewSum == s.roster.Sum || message.ViewSum == 0 { // 0: an earlier release
-		p.HadSameView = true
+	if s.knowsOurSide(message) {
+		p.MayLackPeers = false
 	}
 	s.ownership.Heard(p.ID)
 	s.strays.Hear(p.ID, message)
@@ -256,6 +256,7 @@ func (s *state) failed(q question, err error, now time.Time) {
 func (s *state) answeredByOld(p *roster.Peer, q question, confirms bool, now time.Time) {
 	p.Hear(now)
 	p.HasAnswered = true
+	p.MayLackPeers = p.MayLackPeers && !confirms
 	s.ownership.Heard(p.ID)
 	if s.ownership.Counts(p.ID, q.Message) {
 		verdict := pb.Verdict_OBJECTS

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
@@ -52,8 +53,8 @@ func (n *Node) MayAsk(ctx context.Context, id ID, hasOrigin bool, deadline time.
 	return !hasOrigin || !isReplaced
 }
 
-// MayLackOurSide reports whether member id is just back from a partition, and may not know all
-// members of this side yet. It must be sent no write to order then.
+// MayLackOurSide reports whether member id has just come from the other side of a partition, and
+// may not know all members of this side yet. It must be sent no write to order then.
 func (n *Node) MayLackOurSide(id ID) bool {
 	if !n.anyMayLack.Load() {
 		return false
@@ -65,11 +66,18 @@ func (n *Node) MayLackOurSide(id ID) bool {
 
 // mayLackOurSide holds for SilentTerms at most, because other faults may keep the views apart.
 func (s *state) mayLackOurSide(p *roster.Peer, now time.Time) bool {
-	if p == nil || !p.InView() || !p.WasCutOff || p.HadSameView {
+	if p == nil || !p.InView() || !p.MayLackPeers {
 		return false
 	}
 	hasSide := len(s.roster.View.Others) > 1 && !s.roster.View.Static
 	return hasSide && now.Sub(p.Arrived) < roster.SilentTerms*s.roster.Term
+}
+
+// knowsOurSide reports whether the writes that the sender of a message orders reach all members of
+// this side. A new member orders none before its round has found them. Earlier releases do not tell
+// their view in answers, so it is pointless to wait for that.
+func (s *state) knowsOurSide(message *pb.Message) bool {
+	return message.ViewSum == s.roster.Sum || message.ViewSum == 0 || message.IsNew
 }
 
 // idSet is an immutable set of processes.

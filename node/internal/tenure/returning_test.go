@@ -1,6 +1,7 @@
 package tenure_test
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -52,6 +53,60 @@ func TestWaitForAMemberThatDoesNotCatchUpIsBounded(t *testing.T) {
 					t.Errorf("MayAsk = %v after %v, want %v after %v", mayAsk, waited, !test.hasOrigin, test.wantWait)
 				}
 			})
+		})
+	}
+}
+
+// Gossip brings the writer to the owner sooner than it brings the reader.
+func TestWritesWaitUntilAnOwnerFromTheOtherSideHasTheSameView(t *testing.T) {
+	tests := map[string]struct{ ownerJoins, writerJoins bool }{
+		"both were members before":       {},
+		"the owner has joined since":     {ownerJoins: true},
+		"the writer has joined since":    {writerJoins: true},
+		"both of them have joined since": {ownerJoins: true, writerJoins: true},
+	}
+	for name, test := range tests {
+		t.Run(name, func(t *testing.T) {
+			c, all := newLendingCluster(t, 3)
+			owner, writer, reader := all[0], all[1], all[2]
+			here, there := []*member{writer, reader}, []*member{owner}
+			c.split(here, there)
+			if test.ownerJoins {
+				owner = c.join(there...)
+				there = append(there, owner)
+			}
+			if test.writerJoins {
+				writer = c.join(here...)
+				here = append(here, writer)
+			}
+			c.run(3 * term)
+			c.reconnect()
+
+			mayWrite := func() bool { return !writer.MayLackOurSide(owner.ID, c.now) }
+			c.show(append(slices.Clone(here), owner), writer)
+			c.show(append(slices.Clone(there), writer), owner)
+			c.never("the writer goes on", term/2, mayWrite)
+			c.show(c.members, c.members...)
+			c.until("the writer goes on", term, mayWrite)
+		})
+	}
+}
+
+// Neither of them tells the same view: the joiner's lacks a member, and the old release tells none.
+func TestWritesWaitForNoViewOfAJoinerOrAnOldRelease(t *testing.T) {
+	for name, isOld := range map[string]bool{"joiner": false, "old release": true} {
+		t.Run(name, func(t *testing.T) {
+			c, all := newCluster(t, 3)
+			writer, owner := all[0], all[2]
+			c.replace(owner, all[:2]...)
+			if isOld {
+				owner.old = true
+			} else {
+				owner = c.start()
+			}
+			c.show([]*member{all[1], owner}, writer)
+			c.show([]*member{writer}, owner)
+			c.until("the writer goes on", term/2, func() bool { return !writer.MayLackOurSide(owner.ID, c.now) })
 		})
 	}
 }

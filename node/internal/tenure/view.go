@@ -74,6 +74,7 @@ func (s *state) list(m Member, now time.Time) (p *roster.Peer, arrived bool) {
 		p.Arrive(now)
 		s.ownership.Arrived(m.ID)
 		s.missed.Arrived(m.ID, known, now)
+		p.MayLackPeers = s.missed.MayBePartitioned()
 	}
 	if wasOnRing && !m.OnRing {
 		s.ownership.LeftRing(m.ID, now)

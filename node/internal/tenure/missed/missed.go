@@ -396,6 +396,12 @@ func (m *Machine) IsUnsynced(id roster.ID) bool {
 // isReplacedInCut reports whether the peer was replaced, and may be on the other side of a cut.
 func (p *peer) isReplacedInCut() bool { return p.miss.replaced && p.WasCutOff && !p.IsGone() }
 
+// MayBePartitioned reports whether writes have gone on without a peer that may be running, and
+// that has not caught up.
+func (m *Machine) MayBePartitioned() bool {
+	return roster.Any(m.peers, func(p *peer) bool { return p.miss.bypassed && !p.IsGone() })
+}
+
 // HasHadJournal reports whether the writes that a process has taken before it met this member have
 // come, or whether it has said that this member has missed none.
 func (m *Machine) HasHadJournal(id roster.ID) bool {

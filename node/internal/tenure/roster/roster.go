@@ -61,7 +61,10 @@ type Peer struct {
 
 	WasCutOff   bool // its last departure from the view was no graceful shutdown
 	HasAnswered bool // it has answered a question of this member; never reset
-	HadSameView bool // as this member, in a message since it arrived
+
+	// MayLackPeers is true if it may have arrived from the other side of a partition, until a
+	// message shows that it knows all members of this side.
+	MayLackPeers bool
 
 	// LeftOut is true from when this member stops waiting for its confirmation until that comes.
 	// Only package ownership changes it.
@@ -94,7 +97,6 @@ func (p *Peer) Label() string {
 func (p *Peer) Arrive(now time.Time) {
 	p.Presence = Unheard
 	p.Arrived = now
-	p.HadSameView = false
 	p.Failed = false
 	p.AskAfresh(now)
 }
