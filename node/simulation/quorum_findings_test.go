@@ -99,6 +99,13 @@ func (q *quorate) wantNoOldValue(key string) {
 	}
 }
 
+func (q *quorate) wantNewValue(at *member, key string) {
+	q.t.Helper()
+	if v, err := groupOf(at).Get(q.t.Context(), key); err != nil || v.String() != newValue {
+		q.t.Errorf("Get = %q, %v; want %q", v, err, newValue)
+	}
+}
+
 func (q *quorate) cut(isCut func(simnet.Path) bool) (heal func()) {
 	return q.begin(cutWhere(&trouble{what: "a cut"}, isCut))
 }
@@ -174,6 +181,77 @@ func TestExcludedMemberMayWriteOnceTheOthersHaveLeft(t *testing.T) {
 		healHolder()
 		q.add()
 		q.wantNoOldValue(key)
+	})
+}
+
+// The holder is cut off from the member that shuts down, so only an answer tells it of that.
+func TestExcludedMembersMayWriteAfterAnUnseenShutdown(t *testing.T) {
+	withQuorum(t, 3, func(q *quorate) {
+		members := q.growTo(5)
+		holder, other, leaver, writers := members[0], members[1], members[2], members[3:]
+		key := keyOf(holder)
+		q.set(holder, key, oldValue)
+		healWriters := q.cutOff(writers...)
+		time.Sleep(2 * notice)
+		healHolder := q.cutOff(holder)
+		time.Sleep(notice)
+		q.leave(leaver)
+		healOther := q.cutOff(other)
+		healWriters()
+		time.Sleep(notice)
+		joined := q.add()
+		time.Sleep(2 * notice)
+		q.set(joined, key, newValue)
+		for _, m := range []*member{writers[0], writers[1], joined} {
+			q.kill(m)
+		}
+		healHolder()
+		healOther()
+		time.Sleep(2 * notice)
+		q.add()
+		q.wantNoOldValue(key)
+	})
+}
+
+// The member that gets all entries has started after the operator's command.
+func TestForgottenMemberCostsNoEntryInARollingRestart(t *testing.T) {
+	withQuorum(t, 2, func(q *quorate) {
+		members := q.growTo(3)
+		first, second, lost := members[0], members[1], members[2]
+		key := keyOf(first)
+		q.set(first, key, newValue)
+		q.cutOff(lost)
+		q.kill(lost)
+		time.Sleep(long)
+		for _, m := range q.running() { // the first releases lack the method
+			any(m.Node).(interface{ ForgetLost(string) bool }).ForgetLost(lost.name)
+		}
+		for _, m := range []*member{second, first} {
+			q.leave(m)
+			time.Sleep(notice)
+			q.growTo(2)
+		}
+		q.wantNewValue(q.running()[0], key)
+	})
+}
+
+func TestRaisingTheQuorumBesideALostMemberCostsNoEntry(t *testing.T) {
+	if _, canChange := any((*node.Node)(nil)).(minMembersSetter); !canChange {
+		t.Skip("the release has no SetMinMembers")
+	}
+	withQuorum(t, 2, func(q *quorate) {
+		members := q.growTo(3)
+		holder, other, lost := members[0], members[1], members[2]
+		key := keyOf(holder)
+		q.set(holder, key, newValue)
+		q.cutOff(lost)
+		q.kill(lost)
+		time.Sleep(long)
+		q.setMinMembers(holder, 3)
+		q.setMinMembers(other, 3)
+		time.Sleep(notice)
+		q.growTo(3)
+		q.wantNewValue(holder, key)
 	})
 }
 
@@ -276,9 +354,7 @@ func TestMemberSavesEntriesRightAfterRegainingQuorum(t *testing.T) {
 		restart(other)
 		holder = restart(holder)
 		time.Sleep(notice)
-		if v, err := groupOf(holder).Get(t.Context(), key); v.String() != newValue {
-			t.Errorf("Get = %q, %v; want %q", v, err, newValue)
-		}
+		q.wantNewValue(holder, key)
 	})
 }
 
@@ -341,9 +417,7 @@ func TestAShutdownThatTimesOutCostsTheSurvivorNoEntry(t *testing.T) {
 		q.leaveInHaste(leaver, leaver, key, func() {})
 		time.Sleep(notice)
 		q.growTo(2)
-		if v, err := groupOf(survivor).Get(q.t.Context(), key); err != nil || v.String() != newValue {
-			q.t.Errorf("Get = %q, %v; want %q", v, err, newValue)
-		}
+		q.wantNewValue(survivor, key)
 		if q.mayHaveDroppedAll(0, q.now()) {
 			q.t.Error("the model would have excused a loss")
 		}
@@ -387,9 +461,7 @@ func TestSecondLeaseLapseNeedsNoJournalOfOldCrash(t *testing.T) {
 		time.Sleep(notice) // so that the next lease is a new one
 		healJoined()
 		time.Sleep(long)
-		if v, err := groupOf(holder).Get(q.t.Context(), key); v.String() != newValue {
-			q.t.Errorf("Get = %q, %v; want %q", v, err, newValue)
-		}
+		q.wantNewValue(holder, key)
 	})
 }
 

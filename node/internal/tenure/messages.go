@@ -205,7 +205,7 @@ func (s *state) hearOfOthers(named []*pb.Member, now time.Time) {
 			p.Name = string(other.Name)
 			p.Weight = int(other.Weight)
 			p.LastSeen = now.Add(-pb.Duration(other.AbsentMs))
-			s.missed.HeardOfAbsent(id)
+			s.missed.HeardOfAbsent(other)
 			s.leaveOut(p, now.Add(-pb.Duration(other.MissedMs)))
 		}
 	}

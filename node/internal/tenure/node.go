@@ -516,7 +516,8 @@ func (n *Node) HasHadJournal(id ID) bool {
 	return n.state.missed.HasHadJournal(id)
 }
 
-// Forget excludes the absent members with the given name from the result of MayBeRunning.
+// Forget notes that the absent members with the given name have ended, as an operator says. They
+// are not in the result of MayBeRunning, and cannot be part of a later quorum.
 func (n *Node) Forget(name string) {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -30,6 +30,7 @@ func (s *state) setMinMembers(size int, now time.Time) {
 // decide acts on the replies to a poll.
 func (s *state) decide(poll *quorum.Poll, now time.Time) {
 	last, lapsed := s.quorum.Lease()
+	size := s.quorum.LeaseSize()
 	d := s.quorum.Decide(poll, now)
 	for _, p := range d.Excluded {
 		s.excluded = append(s.excluded, p.Label())
@@ -37,7 +38,7 @@ func (s *state) decide(poll *quorum.Poll, now time.Time) {
 	if d.IsNewLease {
 		s.discoverGrantees(d.Grantees, now)
 		if last > 0 || s.local.HoldsEntries() { // loads before the first lease store nothing
-			s.missed.Excluded(s.quorum.Size(), lapsed, now)
+			s.missed.Excluded(size, lapsed, now)
 		}
 		s.ownership.TakeOverAll("this member has a quorum", now)
 	}
@@ -65,7 +66,7 @@ func (s *state) hearOfExclusion(message *pb.Message, now time.Time) {
 	if !hasLapsed || !message.Replaced || s.missed.IsExcluded() {
 		return
 	}
-	s.missed.Excluded(s.quorum.Size(), lapsed, now)
+	s.missed.Excluded(s.quorum.LeaseSize(), lapsed, now)
 	if s.missed.IsExcluded() {
 		s.ownership.TakeOverAll("other members have excluded this member from the quorum", now)
 	}

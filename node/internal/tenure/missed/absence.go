@@ -87,6 +87,8 @@ type absence struct {
 	indirect bool // it does without a journal, because other journals have the same writes
 	evidence evidence
 
+	quorumSize int // at the last call of Machine.Excluded
+
 	// These are names of peers, or empty. With a voucher, one journal may be missing. With a
 	// witness, any number may: it has all writes, or has had this member in its view throughout.
 	voucher string // for the last part
@@ -150,9 +152,7 @@ func (m *Machine) beginAbsence(from, now time.Time, why string) {
 		default:
 			m.needJournal(p, strayOwner)
 		}
-		if p.IsGone() && a.goneAt[p.ID] == 0 { // it was found gone before its journal was needed
-			m.FoundGone(p.ID)
-		}
+		m.noteIfGone(p)
 	}
 }
 
@@ -231,6 +231,13 @@ func (m *Machine) FoundGone(id roster.ID) {
 	m.peers[id].miss.wasGone = true
 	if m.absence.needed[id] != notNeeded {
 		m.absence.goneAt[id] = m.local.Version()
+	}
+}
+
+// noteIfGone is FoundGone for a peer that may have been found gone before its journal was needed.
+func (m *Machine) noteIfGone(p *peer) {
+	if p.IsGone() && m.absence.goneAt[p.ID] == 0 {
+		m.FoundGone(p.ID)
 	}
 }
 
@@ -360,6 +367,9 @@ func (a *absence) lastVersion() (last uint64) {
 // or are left out. It returns false if it is too early to tell whether the absence was noticed.
 func (m *Machine) catchUp(now time.Time) bool {
 	a := &m.absence
+	if a.excluded {
+		m.needJournalsOfExcluded()
+	}
 	wasPaused := !a.pausedAt.IsZero()
 	why := "missed writes were synced from all responsive members"
 	switch {

@@ -3,6 +3,7 @@ package missed
 import (
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
@@ -46,8 +47,9 @@ func (m *Machine) LeaseLapsed(mayWrite func(roster.ID) bool, now time.Time) {
 	m.absence.witness = ""
 	for id, p := range m.peers {
 		isStillAbsent := p.ifExcluded == notNeeded && !p.InView() && p.LastSeen.Before(previous)
+		hasEnded := p.Ask == nil && p.IsGone() // before this member heard of it
 		switch {
-		case !mayWrite(id) || isStillAbsent:
+		case !mayWrite(id) || isStillAbsent || hasEnded:
 			p.ifExcluded = notNeeded
 		case p.InView() && m.hasStrays(id):
 			p.ifExcluded = strayOwner
@@ -59,16 +61,31 @@ func (m *Machine) LeaseLapsed(mayWrite func(roster.ID) bool, now time.Time) {
 }
 
 // remainingMembers returns how many of the members that had a lease at the lapse, including this
-// one, have not shut down gracefully.
+// one, have not shut down gracefully. A member that was cut off learns of a shutdown only when
+// another one passes the journal on.
 func (m *Machine) remainingMembers() int {
 	count := 1
 	for id, p := range m.peers {
 		wasIncluded := p.ifExcluded == inSecondJournal || p.ifExcluded == strayOwner
-		if wasIncluded && !m.contacts.hasLeft(id) {
+		if wasIncluded && !m.contacts.hasLeft(id) && !p.journalCame {
 			count++
 		}
 	}
 	return count
+}
+
+// needJournalsOfExcluded adds the peers that were excluded before the lapse and have not answered,
+// if they may have written. Call it at the end of the round that follows Excluded.
+func (m *Machine) needJournalsOfExcluded() {
+	if m.remainingMembers() >= m.absence.quorumSize {
+		return
+	}
+	for _, p := range m.peers {
+		if p.mayRejoin && p.LeftOut {
+			m.needJournal(p, newcomer)
+			m.noteIfGone(p)
+		}
+	}
 }
 
 // MayHaveWritten notes that a peer has had a lease while this member had none.
@@ -80,13 +97,15 @@ func (m *Machine) MayHaveWritten(id roster.ID) {
 
 // HeardOfAbsent notes that a new peer is one that another has left out. Its journal is needed only
 // if an answer says that it has disappeared during an absence: see HearOfEnded.
-func (m *Machine) HeardOfAbsent(id roster.ID) {
-	m.NeedsNoJournal(id)
-	m.peers[id].ifExcluded = notNeeded
+func (m *Machine) HeardOfAbsent(named *pb.Member) {
+	p := m.peers[roster.ID(named.Id)]
+	m.NeedsNoJournal(p.ID)
+	p.ifExcluded = notNeeded
+	p.givenUp = named.GivenUp
 }
 
 // Excluded notes that others may have excluded this member since its lease lapsed at a time. size
-// is that of a quorum. The caller must begin a round.
+// is that of the quorum which had granted the lease. The caller must begin a round.
 func (m *Machine) Excluded(size int, lapsed, now time.Time) {
 	if m.Gaps.isNew() || !m.local.HoldsValues() {
 		return
@@ -96,21 +115,17 @@ func (m *Machine) Excluded(size int, lapsed, now time.Time) {
 		m.beginAbsence(lapsed, now, "this member had no quorum, and other members may have taken over its keys")
 	}
 	a.excluded = true
+	a.quorumSize = size
 	a.replaced = true
 	a.evidence.lostQuorum = true
 	if a.pausedAt.IsZero() || lapsed.Before(a.pausedAt) {
 		a.pausedAt = lapsed
 	}
-	isQuorumGone := m.remainingMembers() < size
-	for id, p := range m.peers {
+	for _, p := range m.peers {
 		if p.ifExcluded != notNeeded {
 			m.needJournal(p, p.ifExcluded)
-		} else if p.mayRejoin && isQuorumGone {
-			m.needJournal(p, newcomer)
 		}
-		if p.IsGone() && a.goneAt[id] == 0 {
-			m.FoundGone(id)
-		}
+		m.noteIfGone(p)
 	}
 }
 

@@ -193,7 +193,7 @@ func (ms *Misses) MayReturn(id roster.ID, now time.Time) bool { return ms.peers[
 func (ms *Misses) Describe(id roster.ID, now time.Time) *pb.Member {
 	p := ms.peers[id]
 	return &pb.Member{
-		Id: uint64(id), Name: []byte(p.Name), Weight: uint32(p.Weight),
+		Id: uint64(id), Name: []byte(p.Name), Weight: uint32(p.Weight), GivenUp: p.givenUp,
 		MissedMs: 1 + pb.Millis(now.Sub(p.miss.since)), AbsentMs: p.absentMs(now),
 	}
 }
@@ -240,7 +240,7 @@ func (ms *Misses) Ages(now time.Time) map[uint64]time.Duration {
 	return ages
 }
 
-// GiveUp makes MayBeRunning leave out the absent peers of a name.
+// GiveUp notes that the absent peers of a name have ended. Joiners learn that from Describe.
 func (ms *Misses) GiveUp(name string) {
 	for _, p := range ms.peers {
 		if p.Name == name && !p.InView() {

@@ -29,6 +29,7 @@ type lease struct {
 	number  uint64 // counts the leases that have begun
 	until   time.Time
 	streaks map[roster.ID]uint64 // of the processes that have granted this lease
+	size    int                  // of the quorum that has last granted it; 0 if none was required
 
 	voidBefore time.Time // no poll counts that was sent before
 	undecided  *Poll     // a quorum has granted it, and late replies may still continue streaks
@@ -64,6 +65,10 @@ type Poll struct {
 
 // Lease returns the number of the last lease, which is 0 before the first one, and its end.
 func (m *Machine) Lease() (number uint64, until time.Time) { return m.lease.number, m.lease.until }
+
+// LeaseSize returns the size of the quorum that the last lease rests on. After a raise, that is the
+// earlier size until the larger quorum has granted a lease.
+func (m *Machine) LeaseSize() int { return min(m.lease.size, m.size) }
 
 // EndLease ends the lease early. Call it after a pause, in which the clock may have been suspended.
 func (m *Machine) EndLease(now time.Time) {
@@ -239,6 +244,7 @@ func (m *Machine) Decide(poll *Poll, now time.Time) (d Decision) {
 
 func (m *Machine) extend(poll *Poll, until time.Time) {
 	poll.lease = m.lease.number
+	m.lease.size = m.size
 	if until.After(m.lease.until) {
 		m.lease.until = until
 	}

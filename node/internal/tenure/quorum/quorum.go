@@ -90,6 +90,7 @@ func (m *Machine) waive() {
 	m.state = Serving
 	m.isRejoining = false
 	m.lease.number = max(m.lease.number, 1)
+	m.lease.size = 0
 	m.excludeUnconsented()
 }
 

@@ -863,7 +863,9 @@ type Member struct {
 	TermMs uint32 `protobuf:"varint,7,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`
 	// For how many milliseconds the sender has not heard it, if missed_ms, log_passed or log_lost
 	// is set. Earlier releases send 0.
-	AbsentMs      uint64 `protobuf:"varint,8,opt,name=absent_ms,json=absentMs,proto3" json:"absent_ms,omitempty"`
+	AbsentMs uint64 `protobuf:"varint,8,opt,name=absent_ms,json=absentMs,proto3" json:"absent_ms,omitempty"`
+	// An operator has said that it has ended. This is set only with missed_ms.
+	GivenUp       bool `protobuf:"varint,9,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -952,6 +954,13 @@ func (x *Member) GetAbsentMs() uint64 {
 		return x.AbsentMs
 	}
 	return 0
+}
+
+func (x *Member) GetGivenUp() bool {
+	if x != nil {
+		return x.GivenUp
+	}
+	return false
 }
 
 // Log has the writes of a group that a member may have missed, in any order.
@@ -1379,7 +1388,7 @@ const file_tenure_proto_rawDesc = "" +
 	"\x06missed\x18\x04 \x03(\v2\x14.p2pcache.tenure.GapR\x06missed\"%\n" +
 	"\x03Gap\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x0e\n" +
-	"\x02ms\x18\x02 \x01(\x04R\x02ms\"\xd1\x01\n" +
+	"\x02ms\x18\x02 \x01(\x04R\x02ms\"\xec\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1b\n" +
 	"\tmissed_ms\x18\x02 \x01(\x04R\bmissedMs\x12\x12\n" +
@@ -1389,7 +1398,8 @@ const file_tenure_proto_rawDesc = "" +
 	"log_passed\x18\x05 \x01(\bR\tlogPassed\x12\x19\n" +
 	"\blog_lost\x18\x06 \x01(\bR\alogLost\x12\x17\n" +
 	"\aterm_ms\x18\a \x01(\rR\x06termMs\x12\x1b\n" +
-	"\tabsent_ms\x18\b \x01(\x04R\babsentMs\"\x90\x01\n" +
+	"\tabsent_ms\x18\b \x01(\x04R\babsentMs\x12\x19\n" +
+	"\bgiven_up\x18\t \x01(\bR\agivenUp\"\x90\x01\n" +
 	"\x03Log\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x06R\x05group\x12\x12\n" +
 	"\x04lost\x18\x02 \x01(\x06R\x04lost\x12.\n" +
