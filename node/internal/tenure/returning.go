@@ -74,10 +74,11 @@ func (s *state) mayLackOurSide(p *roster.Peer, now time.Time) bool {
 }
 
 // knowsOurSide reports whether the writes that the sender of a message orders reach all members of
-// this side. A new member orders none before its round has found them. Earlier releases do not tell
-// their view in answers, so it is pointless to wait for that.
+// this side. If a joiner's first round asks this member, the answer adds them to that round.
+// Earlier releases do not tell their view in answers, so it is pointless to wait for that.
 func (s *state) knowsOurSide(message *pb.Message) bool {
-	return message.ViewSum == s.roster.Sum || message.ViewSum == 0 || message.IsNew
+	isJoiningHere := message.IsNew && message.Round != 0
+	return message.ViewSum == s.roster.Sum || message.ViewSum == 0 || isJoiningHere
 }
 
 // idSet is an immutable set of processes.

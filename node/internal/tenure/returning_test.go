@@ -110,3 +110,15 @@ func TestWritesWaitForNoViewOfAJoinerOrAnOldRelease(t *testing.T) {
 		})
 	}
 }
+
+// The owner is in its first round, which waits for a member of the other side.
+func TestWritesWaitForAnOwnerThatIsJoiningTheOtherSide(t *testing.T) {
+	c, all := newLendingCluster(t, 3)
+	there, here := all[:1], all[1:]
+	c.split(here, there)
+	writer, owner := here[0], c.start()
+	there[0].stopped = true
+	c.show(there, owner)
+	c.show(append(slices.Clone(here), owner), writer)
+	c.never("the writer goes on", term, func() bool { return !writer.MayLackOurSide(owner.ID, c.now) })
+}
