@@ -282,8 +282,8 @@ func (n *Node) Lost() []LostMember {
 
 // ForgetLost removes a member from the list that [Node.Lost] returns, on this node only, and
 // reports whether it was listed. If the member returns and fails again, it is listed again.
-// Snapshot restores do not wait for a forgotten member, nor does a member that regains its quorum
-// after graceful shutdowns.
+// Snapshot restores do not wait for a forgotten member. If graceful shutdowns end the quorum later,
+// neither this node nor those that join it drop their entries because of that member.
 func (n *Node) ForgetLost(name string) bool {
 	n.tenure.Forget(name)
 	return n.peers.ForgetLost(name)

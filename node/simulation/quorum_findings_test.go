@@ -162,26 +162,36 @@ func TestMembersWithoutAQuorumDoNotVouchForEachOther(t *testing.T) {
 // The holder has excluded the writer, and its other peer shuts down gracefully. The writer then
 // forms a quorum with a new member, and both crash.
 func TestExcludedMemberMayWriteOnceTheOthersHaveLeft(t *testing.T) {
-	withQuorum(t, 2, func(q *quorate) {
-		members := q.growTo(3)
-		holder, leaver, writer := members[0], members[1], members[2]
-		key := keyOf(holder)
-		q.set(holder, key, oldValue)
-		healWriter := q.cutOff(writer)
-		time.Sleep(notice)
-		q.leave(leaver)
-		healHolder := q.cutOff(holder)
-		healWriter()
-		time.Sleep(notice)
-		joined := q.add()
-		time.Sleep(2 * notice)
-		q.set(writer, key, newValue)
-		q.kill(writer)
-		q.kill(joined)
-		healHolder()
-		q.add()
-		q.wantNoOldValue(key)
-	})
+	for name, lapsesAgain := range map[string]bool{"one lapse": false, "a second lapse in the round": true} {
+		t.Run(name, func(t *testing.T) {
+			withQuorum(t, 2, func(q *quorate) {
+				members := q.growTo(3)
+				holder, leaver, writer := members[0], members[1], members[2]
+				key := keyOf(holder)
+				q.set(holder, key, oldValue)
+				healWriter := q.cutOff(writer)
+				time.Sleep(notice)
+				q.leave(leaver)
+				healHolder := q.cutOff(holder)
+				healWriter()
+				time.Sleep(notice)
+				joined := q.add()
+				time.Sleep(2 * notice)
+				q.set(writer, key, newValue)
+				q.kill(writer)
+				q.kill(joined)
+				healHolder()
+				last := q.add()
+				if lapsesAgain {
+					time.Sleep(300 * time.Millisecond)
+					healLast := q.cutOff(last)
+					time.Sleep(notice)
+					healLast()
+				}
+				q.wantNoOldValue(key)
+			})
+		})
+	}
 }
 
 // The holder is cut off from the member that shuts down, so only an answer tells it of that.
@@ -210,6 +220,29 @@ func TestExcludedMembersMayWriteAfterAnUnseenShutdown(t *testing.T) {
 		time.Sleep(2 * notice)
 		q.add()
 		q.wantNoOldValue(key)
+	})
+}
+
+// The others have kept a quorum throughout, so the lost member cannot have been in another one.
+func TestDeployDuringAnExclusionNeedsNoJournalOfALostMember(t *testing.T) {
+	withQuorum(t, 3, func(q *quorate) {
+		members := q.growTo(5)
+		holder, lost := members[0], members[4]
+		key := keyOf(holder)
+		q.set(holder, key, newValue)
+		q.cutOff(lost)
+		q.kill(lost)
+		time.Sleep(long)
+		heal := q.cutOff(holder)
+		time.Sleep(notice)
+		for _, m := range members[2:4] {
+			q.add()
+			time.Sleep(notice)
+			q.leave(m)
+		}
+		heal()
+		time.Sleep(long)
+		q.wantNewValue(holder, key)
 	})
 }
 

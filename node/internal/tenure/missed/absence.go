@@ -366,10 +366,8 @@ func (a *absence) lastVersion() (last uint64) {
 // catchUp is the transition out of Joining, JoiningBehind and Behind, once all peers have answered
 // or are left out. It returns false if it is too early to tell whether the absence was noticed.
 func (m *Machine) catchUp(now time.Time) bool {
+	m.noteUnseenShutdowns()
 	a := &m.absence
-	if a.excluded {
-		m.needJournalsOfExcluded()
-	}
 	wasPaused := !a.pausedAt.IsZero()
 	why := "missed writes were synced from all responsive members"
 	switch {

@@ -60,31 +60,33 @@ func (m *Machine) LeaseLapsed(mayWrite func(roster.ID) bool, now time.Time) {
 	}
 }
 
-// remainingMembers returns how many of the members that had a lease at the lapse, including this
-// one, have not shut down gracefully. A member that was cut off learns of a shutdown only when
-// another one passes the journal on.
-func (m *Machine) remainingMembers() int {
-	count := 1
-	for id, p := range m.peers {
+// needJournalsOfExcluded adds the peers that were excluded before the lapse, if fewer than a quorum
+// of the members that had a lease then remain. hasLeft reports a graceful shutdown.
+func (m *Machine) needJournalsOfExcluded(hasLeft func(*peer) bool) {
+	remaining := 1
+	for _, p := range m.peers {
 		wasIncluded := p.ifExcluded == inSecondJournal || p.ifExcluded == strayOwner
-		if wasIncluded && !m.contacts.hasLeft(id) && !p.journalCame {
-			count++
+		if wasIncluded && !hasLeft(p) {
+			remaining++
 		}
 	}
-	return count
-}
-
-// needJournalsOfExcluded adds the peers that were excluded before the lapse and have not answered,
-// if they may have written. Call it at the end of the round that follows Excluded.
-func (m *Machine) needJournalsOfExcluded() {
-	if m.remainingMembers() >= m.absence.quorumSize {
+	if remaining >= m.absence.quorumSize {
 		return
 	}
 	for _, p := range m.peers {
-		if p.mayRejoin && p.LeftOut {
+		if p.mayRejoin {
 			m.needJournal(p, newcomer)
 			m.noteIfGone(p)
 		}
+	}
+}
+
+// noteUnseenShutdowns counts the remaining members again at the end of the round, whose answers may
+// have passed on the journals of those that left while this member was cut off. Such shutdowns do
+// not matter if a peer vouches for that time.
+func (m *Machine) noteUnseenShutdowns() {
+	if m.IsExcluded() && !m.absence.isVouchedFor() {
+		m.needJournalsOfExcluded(func(p *peer) bool { return m.contacts.hasLeft(p.ID) || p.journalCame })
 	}
 }
 
@@ -127,6 +129,7 @@ func (m *Machine) Excluded(size int, lapsed, now time.Time) {
 		}
 		m.noteIfGone(p)
 	}
+	m.needJournalsOfExcluded(func(p *peer) bool { return m.contacts.hasLeft(p.ID) })
 }
 
 // IsExcluded reports whether this member has yet to catch up after a call of Excluded.

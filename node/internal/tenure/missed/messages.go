@@ -193,6 +193,9 @@ func (m *Machine) Answered(id roster.ID, q Question, answer *pb.Message, inRound
 	}
 	if inRound || answer.Witness { // a witness does not send this journal again
 		m.NeedsNoJournal(id)
+		if a.excluded { // before that, it may still join another quorum
+			p.mayRejoin = false
+		}
 	}
 	// If any member had declared this one dead during its pause, gossip would have told the peer.
 	wasNeverDead := !a.replaced && !a.pausedAt.IsZero() && pb.Duration(answer.InViewMs) > now.Sub(a.pausedAt)

@@ -141,7 +141,7 @@ type peer struct {
 	answeredUnreached bool      // this member was unreached at its last answered question
 
 	ifExcluded need // of its journal, should this member turn out to be excluded
-	mayRejoin  bool // it was excluded when this member's lease lapsed, but may be running
+	mayRejoin  bool // it was excluded when this member's lease lapsed, but may write unnoticed
 
 	cameInCut    bool      // it last arrived while a replaced peer was cut off, or was that peer
 	ofLargerSide bool      // it has left the view together with most peers, and is not back
