@@ -135,7 +135,7 @@ func (w *reachWatcher) stayOffRing(self Member, blocked string) {
 }
 
 // sleep waits for d, which the lag extends. A member off the ring wakes up early when it hears of
-// another member. It returns false if the cluster is closed.
+// another member, or when the ring has become empty. It returns false if the cluster is closed.
 func (w *reachWatcher) sleep(d time.Duration) bool {
 	began := time.Now()
 	end := began.Add(d)
@@ -168,7 +168,8 @@ func (w *reachWatcher) tryEnterRing(self Member) time.Duration {
 		}
 		return maxReachRetry // it is alone
 	}
-	if off := time.Until(w.offUntil); off > 0 {
+	// Without a ring, each member serves alone and misses the writes of the others.
+	if off := time.Until(w.offUntil); off > 0 && ring > 0 {
 		return off
 	}
 	if w.timesOffRing == 0 { // else a small sample would soon let it in by chance, and it would flap

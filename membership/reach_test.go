@@ -185,6 +185,27 @@ func TestUnreachableHTTPAddressLeavesRingUntilFixed(t *testing.T) {
 	})
 }
 
+// Without a ring, each of them serves alone. At first they would stay off the ring so that it does
+// not flap, and later they would pause for seconds between two attempts.
+func TestUnreachedMembersFormARingWhenAllOthersAreGone(t *testing.T) {
+	t.Parallel()
+	for _, offFor := range []time.Duration{0, time.Minute, time.Minute + 2*time.Second} {
+		simulateReach(t, func(r *reaching) {
+			for i := range 5 {
+				r.start(i, 0)
+			}
+			r.ringIs(time.Second, r.numbers()...)
+			r.refuses(func(from int, to netip.Addr) bool { return from < 3 && !to.Less(ipOf(3)) })
+			r.ringIs(time.Minute, 0, 1, 2)
+			time.Sleep(offFor)
+			for i := range 3 {
+				r.leave(i)
+			}
+			r.ringIs(time.Second/2, 3, 4)
+		})
+	}
+}
+
 // A member that is unreached hides its entries, so it could neither hand them over nor save them.
 func TestFailedCheckAfterDrainIsIgnored(t *testing.T) {
 	t.Parallel()

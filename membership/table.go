@@ -21,7 +21,8 @@ type table struct {
 	// acked has an element if a member has acknowledged this one, or is gone.
 	acked chan struct{}
 
-	// memberSeen has an element if a member was added or changed. It is for reachLoop.
+	// memberSeen has an element if a member was added or changed, or if the last other one on the
+	// ring is gone. It is for reachLoop.
 	memberSeen chan struct{}
 
 	// standing is what Cluster.Standing returns.
@@ -137,6 +138,9 @@ func (t *table) dropLocked(m Member) {
 		t.gone[m.Name] = m
 	}
 	signal(t.acked)
+	if m.onRing() && t.othersOnRing == 0 {
+		signal(t.memberSeen)
+	}
 }
 
 // countOnRingLocked adds n to othersOnRing if m is on the ring. m may be the zero Member.
