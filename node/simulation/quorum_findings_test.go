@@ -246,6 +246,50 @@ func TestDeployDuringAnExclusionNeedsNoJournalOfALostMember(t *testing.T) {
 	})
 }
 
+// The next process of the crashed member hears of that one's lease, but never gets its address. So
+// unlike the others, it cannot see that the process is gone.
+func TestQuicklyRestartedMemberNeedsNoJournalOfItsEarlierProcess(t *testing.T) {
+	withQuorum(t, 2, func(q *quorate) {
+		members := q.growTo(3)
+		crashed := members[0]
+		q.kill(crashed)
+		holder := q.add(func(how *launch) { *how = launch{name: crashed.name, ip: crashed.process.ip} })
+		time.Sleep(long)
+		key := keyOf(holder)
+		q.set(holder, key, newValue)
+		q.leave(members[1])
+		q.leave(members[2])
+		time.Sleep(notice)
+		q.growTo(2)
+		q.wantNewValue(holder, key)
+	})
+}
+
+// The holder has heard of the writer only through its lease, until the last peer leaves.
+func TestMemberThatWasCutOffDuringAJoinMayWriteOnceTheOthersHaveLeft(t *testing.T) {
+	withQuorum(t, 2, func(q *quorate) {
+		members := q.growTo(3)
+		leavers, writer := members[:2], members[2]
+		healWriter := q.cutOff(writer)
+		q.leave(leavers[0])
+		holder := q.add()
+		time.Sleep(long)
+		key := keyOf(holder)
+		q.set(holder, key, oldValue)
+		q.leave(leavers[1])
+		healHolder := q.cutOff(holder)
+		healWriter()
+		joined := q.add()
+		time.Sleep(2 * notice)
+		q.set(writer, key, newValue)
+		q.kill(writer)
+		q.kill(joined)
+		healHolder()
+		q.add()
+		q.wantNoOldValue(key)
+	})
+}
+
 // The member that gets all entries has started after the operator's command.
 func TestForgottenMemberCostsNoEntryInARollingRestart(t *testing.T) {
 	withQuorum(t, 2, func(q *quorate) {

@@ -174,6 +174,7 @@ func (s *state) noteAnswer(p *roster.Peer, q question, a *pb.Message, now time.T
 		s.hearOfOthers(a.Members, now)
 		s.ownership.Answered(p.ID, a.Verdict)
 	}
+	s.missed.Misses.HearNames(a.Members)
 	s.addEnded(a.Members, now)
 	s.missed.HearOfEnded(p.ID, a, now)
 	s.askAgain(s.missed.Inherit(p.ID, q.Question, a, now), now)
@@ -202,10 +203,8 @@ func (s *state) hearOfOthers(named []*pb.Member, now time.Time) {
 		p := s.discover(id, now)
 		p.Term = pb.Duration(uint64(other.TermMs))
 		if other.MissedMs > 0 {
-			p.Name = string(other.Name)
-			p.Weight = int(other.Weight)
 			p.LastSeen = now.Add(-pb.Duration(other.AbsentMs))
-			s.missed.HeardOfAbsent(other)
+			s.missed.HeardOfAbsent(id)
 			s.leaveOut(p, now.Add(-pb.Duration(other.MissedMs)))
 		}
 	}

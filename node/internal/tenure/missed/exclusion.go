@@ -3,7 +3,6 @@ package missed
 import (
 	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
 )
 
@@ -56,8 +55,14 @@ func (m *Machine) LeaseLapsed(mayWrite func(roster.ID) bool, now time.Time) {
 		default:
 			p.ifExcluded = inSecondJournal
 		}
-		p.mayRejoin = p.ifExcluded == notNeeded && p.awaitsJournal(now) && !p.givenUp
+		p.mayRejoin = p.ifExcluded == notNeeded && p.isSilent(now)
 	}
+}
+
+// isSilent reports whether an absent peer may be running. One without a name is known only by its
+// lease: the members that have had it in their views would name it, unless they have found it gone.
+func (p *peer) isSilent(now time.Time) bool {
+	return p.Name != "" && p.awaitsJournal(now) && !p.givenUp
 }
 
 // needJournalsOfExcluded adds the peers that were excluded before the lapse, if fewer than a quorum
@@ -99,11 +104,9 @@ func (m *Machine) MayHaveWritten(id roster.ID) {
 
 // HeardOfAbsent notes that a new peer is one that another has left out. Its journal is needed only
 // if an answer says that it has disappeared during an absence: see HearOfEnded.
-func (m *Machine) HeardOfAbsent(named *pb.Member) {
-	p := m.peers[roster.ID(named.Id)]
-	m.NeedsNoJournal(p.ID)
-	p.ifExcluded = notNeeded
-	p.givenUp = named.GivenUp
+func (m *Machine) HeardOfAbsent(id roster.ID) {
+	m.NeedsNoJournal(id)
+	m.peers[id].ifExcluded = notNeeded
 }
 
 // Excluded notes that others may have excluded this member since its lease lapsed at a time. size

@@ -198,6 +198,17 @@ func (ms *Misses) Describe(id roster.ID, now time.Time) *pb.Member {
 	}
 }
 
+// HearNames takes what Describe has said of the peers that this member knows only by their IDs.
+func (ms *Misses) HearNames(described []*pb.Member) {
+	for _, named := range described {
+		if p := ms.peers[roster.ID(named.Id)]; p != nil && p.Name == "" && named.MissedMs > 0 {
+			p.Name = string(named.Name)
+			p.Weight = int(named.Weight)
+			p.givenUp = named.GivenUp
+		}
+	}
+}
+
 // absentMs dates the departure of the peer for an answer. Otherwise the asker would take it for
 // recent, and tell members that were away only afterwards that they lack its journal.
 func (p *peer) absentMs(now time.Time) uint64 {
