@@ -71,7 +71,6 @@ func TestMalformedRequestsAreRefused(t *testing.T) {
 		{"GET", "/_gocache/%4/k", "", 400, ""},
 		{"GET", "/_gocache/g/k\x00", "", 400, ""},
 		{"GET", "/_gocache/g/k", "Content-Length: 1", 400, ""},
-		{"GET", "/_gocache/g/k", "Transfer-Encoding: chunked", 400, ""},
 		{"DELETE", "/_gocache/g", "Content-Length: 1", 400, ""},
 		{"GET", "/_gocache/g/k", "Gocache-Timeout: x", 400, ""},
 		{"DELETE", "/_gocache/g/k", `If-Match: "x"`, 400, ""},
@@ -127,6 +126,25 @@ func TestATooLongBodyIsRefusedBeforeItIsRead(t *testing.T) {
 	}
 	if _, n := h.last(); n != 0 {
 		t.Error("it reached the Handler")
+	}
+}
+
+func TestAnEmptyChunkedBodyIsNoBody(t *testing.T) {
+	h := &handler{}
+	addr := serve(t, transport.ServerConfig{Handler: h})
+	const chunked = " HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\n"
+	for request, status := range map[string]int{
+		"GET /_gocache/g/k": 200, "DELETE /_gocache/g/k": 204, "DELETE /_gocache/g": 204, "DELETE /_gocache/g?prefix=a": 204,
+	} {
+		if got := raw(t, addr, request+chunked+"0\r\n\r\n")[0]; got.status != status || got.last {
+			t.Errorf("%s: got %d, last %v; want %d and an open connection", request, got.status, got.last, status)
+		}
+		if got := raw(t, addr, request+chunked+"1\r\nx\r\n0\r\n\r\n")[0]; got.status != 400 {
+			t.Errorf("%s with content: got %d, want 400", request, got.status)
+		}
+	}
+	if _, n := h.last(); n != 4 {
+		t.Errorf("%d requests reached the Handler, want 4", n)
 	}
 }
 
@@ -209,10 +227,14 @@ func TestAnUnwantedBodyIsNotWaitedFor(t *testing.T) {
 				conn, _ := l.dial(t.Context(), "", "")
 				defer conn.Close()
 				began := time.Now()
+				var wait time.Duration // only the first chunk tells whether a GET has a body
+				if status == 400 && strings.HasPrefix(head, "GET") && strings.HasSuffix(rest, "chunked\r\n\r\n") {
+					wait = 5 * time.Second
+				}
 				io.WriteString(conn, head+"Host: x\r\n"+rest)
 				got := readReply(t, bufio.NewReader(conn), head)
-				if took := time.Since(began); got.status != status || !got.last || took > 0 {
-					t.Errorf("%q: got %d after %v, last %v, want %d at once", head+rest, got.status, took, got.last, status)
+				if took := time.Since(began); got.status != status || !got.last || took > wait {
+					t.Errorf("%q: got %d after %v, last %v, want %d within %v", head+rest, got.status, took, got.last, status, wait)
 				}
 				io.Copy(io.Discard, conn)
 				if took := time.Since(began); took > 10*time.Second {
