@@ -10,7 +10,8 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/memcached"
 )
 
-// FuzzConversation sends the same bytes at once and in pieces. The replies must be the same.
+// FuzzConversation sends the same bytes at once and in pieces. The replies must be the same, except
+// that an unknown line which arrives together with a key ends the connection.
 func FuzzConversation(f *testing.F) {
 	for line := range strings.Lines(conversation) {
 		send, _, _ := strings.Cut(strings.TrimPrefix(line, "!"), " -> ")
@@ -44,7 +45,9 @@ func FuzzBinaryConversation(f *testing.F) {
 
 func compare(t *testing.T, sent string) {
 	whole := converse(t, strings.NewReader(sent))
-	if pieces := converse(t, iotest.OneByteReader(strings.NewReader(sent))); pieces != whole {
+	pieces := converse(t, iotest.OneByteReader(strings.NewReader(sent)))
+	hasEndedAtTail := sent[0] != 0x80 && strings.HasPrefix(pieces, whole+"ERROR\r\n")
+	if pieces != whole && !hasEndedAtTail {
 		t.Errorf("at once: %q\nin pieces: %q", whole, pieces)
 	}
 }

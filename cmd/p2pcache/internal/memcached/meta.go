@@ -157,6 +157,7 @@ func (c *conn) metaSet(args [][]byte) {
 	}
 	if length < 0 {
 		c.say(errBadFormat.line())
+		c.abandon()
 		return
 	}
 	cmd, mode := c.beginMeta(verbStore, args[0], args[2:], setFlags)

@@ -195,9 +195,11 @@ delete e noreply ->
 set noreply 0 0 1 | x -> STORED
 delete noreply -> DELETED
 delete noreply noreply -> 
-set a 0 0 | x -> ERROR | ERROR
+!set a b 0 0 1 | x -> CLIENT_ERROR bad command line format
+!cas a b 0 0 1 4 | x -> CLIENT_ERROR bad command line format
+!set  0 0 1 | x -> CLIENT_ERROR bad command line format
+!set a b 0 0 1 noreply | x -> 
 !set a x 0 1 | x -> CLIENT_ERROR bad command line format
-set a 0 0 3 | get a -> CLIENT_ERROR bad data chunk | ERROR
 get -> ERROR
 nonsense -> ERROR
  -> ERROR
@@ -223,7 +225,6 @@ ms a 1 MX | z -> CLIENT_ERROR invalid mode for ms M token
 ms a 1 C1 k | w -> EX ka
 ms zz 1 C1 k | w -> NF kzz
 ms zz 1 MR | w -> NS
-ms zz x -> CLIENT_ERROR bad command line format
 md a C1 -> EX
 md a q -> 
 md a q -> NF
@@ -251,6 +252,32 @@ get b -> END
 flush_all -> OK
 get m -> END
 `
+
+// A second reply to one command would make each later call get the reply to the one before.
+func TestACommandWithAnUnknownEndGetsOneReply(t *testing.T) {
+	const badFormat = "CLIENT_ERROR bad command line format\r\n"
+	for sent, want := range map[string]string{
+		"set a 0 0 x\r\nvalue\r\n":         badFormat,
+		"set a\nb 0 0 5\r\nvalue\r\n":      badFormat,
+		"set a x 0 2\r\nvalue\r\n":         badFormat,
+		"set a 0 0 3\r\nvalue\r\n":         "CLIENT_ERROR bad data chunk\r\n",
+		"set a 0 0 3 noreply\r\nvalue\r\n": "",
+		"ms a b 5\r\nvalue\r\n":            badFormat,
+		"ms a 1 5\r\nvalue\r\n":            "CLIENT_ERROR invalid flag\r\n",
+		"get a\n\r\n":                      "END\r\n",
+		"get a\r\nb\r\n":                   "END\r\n",
+		"incr a\nb 1\r\n":                  "ERROR\r\n",
+	} {
+		if got := converse(t, strings.NewReader(sent+"version\r\n")); got != want {
+			t.Errorf("%q was answered with %q, want %q and the end of the connection", sent, got, want)
+		}
+	}
+	_, addr := start(t, memcached.Config{})
+	c := dial(t, addr)
+	c.wants("get a\r\n", "END\r\n")
+	c.wants("config get cluster\r\n", "ERROR\r\n") // a command of its own
+	c.wants("mn\r\n", "MN\r\n")
+}
 
 func TestAnEndlessLineIsRefused(t *testing.T) {
 	_, addr := start(t, memcached.Config{})

@@ -20,12 +20,12 @@ var textCommands = map[string]textCommand{
 	"gat":  {func(c *conn, args [][]byte) { c.getAndTouch(args, false) }, 2},
 	"gats": {func(c *conn, args [][]byte) { c.getAndTouch(args, true) }, 2},
 
-	"set":     {storage(node.Put, false), 4},
-	"add":     {storage(node.Add, false), 4},
-	"replace": {storage(node.Replace, false), 4},
-	"append":  {storage(node.Append, false), 4},
-	"prepend": {storage(node.Prepend, false), 4},
-	"cas":     {storage(node.Put, true), 5},
+	"set":     {storage(node.Put, false), 1},
+	"add":     {storage(node.Add, false), 1},
+	"replace": {storage(node.Replace, false), 1},
+	"append":  {storage(node.Append, false), 1},
+	"prepend": {storage(node.Prepend, false), 1},
+	"cas":     {storage(node.Put, true), 1},
 
 	"touch":  {(*conn).touch, 2},
 	"delete": {(*conn).delete, 1},
@@ -56,29 +56,45 @@ var textCommands = map[string]textCommand{
 }
 
 // decodeText reads a command of the text protocol, and submits it.
+//
+// Clients match replies to commands by their order, and some do not check keys or lengths. So a
+// malformed command must get one reply, or later calls would get the values of other keys. If its
+// end is not known, the connection ends.
 func (c *conn) decodeText() error {
 	line, err := c.readLine()
-	if err != nil {
-		if errors.Is(err, errLineTooLong) {
-			return c.decodeLongLine()
-		}
+	if errors.Is(err, errLineTooLong) {
+		err = c.decodeLongLine()
+		c.mayBeTail = c.next < c.end
 		return err
 	}
-	fields := c.split(line)
-	if len(fields) == 0 {
-		c.say(errUnknownCommand.line())
-		return nil
+	if err != nil {
+		return err
 	}
-	cmd, known := textCommands[string(fields[0])]
-	switch args := fields[1:]; {
+	var name []byte
+	args := c.split(line)
+	if len(args) > 0 {
+		name, args = args[0], args[1:]
+	}
+	cmd, known := textCommands[string(name)]
+	isTail := !known && c.mayBeTail
+	c.mayBeTail = known && len(line) > len(name) && c.next < c.end
+	switch {
 	case !known && isHTTP(line):
 		return c.refuse("received HTTP on the memcached port; use the member's HTTP port")
+	case isTail:
+		c.abandon()
 	case !known || len(args) < cmd.leastArgs:
 		c.say(errUnknownCommand.line())
 	default:
 		cmd.decode(c, args)
 	}
 	return nil
+}
+
+// abandon ends the connection after a command whose end is not known.
+func (c *conn) abandon() {
+	c.logRefusal("cannot find the end of a malformed command; check that keys have no whitespace, and that lengths are in bytes")
+	c.quit()
 }
 
 // split returns the fields of a line, which are valid until the next line is read.
@@ -241,25 +257,26 @@ func storage(op node.UpdateOp, cas bool) func(*conn, [][]byte) {
 		} else {
 			cmd.err = errBadFormat
 		}
-		if length < 0 {
-			c.submit(cmd)
-		} else {
-			c.submitWithValue(cmd, length, lineEnd)
-		}
+		c.submitWithValue(cmd, length, lineEnd)
 	}
 }
 
 // parseStorage parses the arguments KEY FLAGS EXPTIME BYTES, and for cas also CAS. The length is
-// valid, or -1, even if something else is wrong.
+// valid, or -1, even if something else is wrong. It is found from the end of the line, because a
+// key with spaces has several fields, and an empty one has none.
 func parseStorage(cmd *command, cas bool, args [][]byte) (length int, ok bool) {
 	want := 4
 	if cas {
 		want = 5
 	}
-	if len(args) != want {
+	keyFields := 1 + len(args) - want
+	if keyFields < 0 {
 		return -1, false
 	}
-	length = parseLength(args[3])
+	length = parseLength(args[keyFields+2])
+	if keyFields != 1 {
+		return length, false
+	}
 	flags, flagsOK := parseUint(args[1], maxFlags)
 	cmd.update.Flags = uint32(flags)
 	cmd.expires, ok = parseExpiry(args[2])

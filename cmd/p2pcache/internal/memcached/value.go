@@ -10,18 +10,22 @@ import (
 )
 
 // submitWithValue reads the value of a command and the end that follows it, and submits the
-// command. It skips the value of a command that is refused, which would otherwise be taken for
-// commands.
+// command.
 func (c *conn) submitWithValue(cmd *command, length int, end string) {
+	c.mayBeTail = false // the end of the value shows where the command ends
 	var data []byte
 	var err error
 	unread := length + len(end)
 	switch {
 	case cmd.err != nil:
+		c.submitRefused(cmd, length, end)
+		return
 	case length > c.server.cfg.MaxValueBytes:
 		cmd.err = node.ErrTooLarge
 		c.server.tooLargeLog.Warn().Stringer("client", c.RemoteAddr()).Int("bytes", length).Int("limit", c.server.cfg.MaxValueBytes).
 			Msg("rejected a memcached value: too large; raise the group's max-value")
+		c.submitRefused(cmd, length, end)
+		return
 	case length > readBytes:
 		data, unread, err = c.readLong(unread)
 	default:
@@ -40,12 +44,33 @@ func (c *conn) submitWithValue(cmd *command, length int, end string) {
 	case cmd.err != nil:
 	case string(data[length:]) != end:
 		cmd.err = errBadChunk
+		c.submit(cmd)
+		c.abandon()
+		return
 	case end == lineEnd && c.logInAgain(cmd, data[:length]):
 		return
 	default:
 		cmd.update.Data = data[:length:length]
 	}
 	c.submit(cmd)
+}
+
+// submitRefused submits a command that has an error. It skips the value, which would otherwise be
+// taken for commands. A negative length is unknown.
+func (c *conn) submitRefused(cmd *command, length int, end string) {
+	isSkipped := false
+	if length >= 0 {
+		if c.skip(length) != nil {
+			c.quit()
+			return
+		}
+		found, err := c.readInPlace(len(end))
+		isSkipped = err == nil && string(found) == end
+	}
+	c.submit(cmd)
+	if !isSkipped {
+		c.abandon()
+	}
 }
 
 // readShort reads length bytes, which are too few to count for the server's budget.
