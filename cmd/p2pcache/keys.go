@@ -16,6 +16,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 	"github.com/spf13/cobra"
 
+	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/keylist"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/keymerge"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
@@ -26,7 +27,8 @@ import (
 
 const keysHelp = `List the keys that have an unexpired value on any member, sorted and without duplicates. In an object group, list the objects.
 
-Control characters and invalid UTF-8 are escaped, such as \n and \xff. -0 prints keys unescaped, unless the output is a terminal.
+Control characters and invalid UTF-8 are escaped, such as \n and \xff. A key that warm and rm would misread is quoted as in CSV.
+-0 prints keys as they are, unless the output is a terminal.
 --json prints one JSON object per line, with key or key_base64.
 
 The scan is throttled so that it does not slow down Gets. Each member has one minute per page of its list, or --timeout if that is
@@ -144,6 +146,7 @@ type keyPrinter struct {
 	group string
 	json  *json.Encoder // nil without --json
 	raw   bool          // keys are printed as they are, each with a zero byte
+	lines keylist.Formatter
 
 	inexact int // keys that cannot be read back from their lines
 	omitted int // keys with a zero byte, which a reader would take for two other keys
@@ -168,10 +171,10 @@ func (p *keyPrinter) print(bytes []byte) (err error) {
 		_, err = p.WriteString(key + "\x00")
 	default:
 		line := sanitize.Line(key)
-		if line != key || strings.TrimSpace(key) == "" {
+		if line != key || key == "" {
 			p.inexact++
 		}
-		_, err = p.WriteString(line + "\n")
+		_, err = p.WriteString(p.lines.Line(line) + "\n")
 	}
 	return err
 }
@@ -179,7 +182,7 @@ func (p *keyPrinter) print(bytes []byte) (err error) {
 // finish tells of the keys that the format could not hold.
 func (p *keyPrinter) finish(s *session) error {
 	if p.inexact > 0 {
-		printWarnings(s.cmd, []string{fmt.Sprintf("keys: %s escaped or blank, so warm and rm cannot read this list exactly; use -0 or --json",
+		printWarnings(s.cmd, []string{fmt.Sprintf("keys: %s escaped or empty, so warm and rm cannot read this list exactly; use -0 or --json",
 			english.Plural(p.inexact, "key is", "keys are"))})
 	}
 	if p.omitted > 0 {

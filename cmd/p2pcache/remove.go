@@ -19,8 +19,7 @@ without an origin, this deletes the key. A key that is not cached counts as remo
 --file reads the keys from FILE, or from standard input for "-", one per line. Each key is invalidated as soon as it is read, so
 the input can be an endless stream. If a key fails, it is reported immediately, the command continues, and the exit code is 1.
 
-Blank lines are skipped. Quotes, surrounding whitespace and invalid UTF-8 are part of the key. The first few keys with surrounding
-whitespace or invalid UTF-8 cause a warning, except with --null.`
+` + listHelp
 
 func newRemoveCommand() *cobra.Command {
 	var list, prefix string

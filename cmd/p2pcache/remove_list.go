@@ -29,16 +29,20 @@ func removeList(ctx context.Context, s *session, path string, null bool) error {
 	defer list.Close()
 	var progress keylist.Progress
 	var printing sync.Mutex // guards standard error
-	warn := func(message string) {
+	refuse := func(err error) {
 		printing.Lock()
 		defer printing.Unlock()
-		printWarnings(s.cmd, []string{"rm: " + message})
+		printProblems(s.cmd.ErrOrStderr(), fmt.Errorf("rm %s: %w", s.args[0], err))
 	}
 	inFlight, abort := context.WithCancel(context.WithoutCancel(ctx))
 	defer abort()
 	stop := context.AfterFunc(ctx, func() { time.AfterFunc(removeGrace, abort) })
 	defer stop()
-	err = keylist.Run(ctx, keylist.Config{Do: s.removeAndName(inFlight, &printing), Warn: warn, Keys: list, Null: null, Callers: removeCallers}, &progress)
+	cfg := keylist.Config{
+		Do: s.removeAndName(inFlight, &printing), Refuse: refuse,
+		Keys: list, Name: path, Null: null, Callers: removeCallers,
+	}
+	err = keylist.Run(ctx, cfg, &progress)
 	done := removed{Group: s.args[0], Removed: progress.Done.Load(), Failed: progress.Failed.Load()}
 	switch {
 	case err != nil && ctx.Err() != nil:

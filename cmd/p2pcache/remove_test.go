@@ -15,9 +15,12 @@ func TestAListOfKeysIsRemoved(t *testing.T) {
 		}
 		want(t, p2p(list, "rm", "notes", "--file", from, "--json"), 0, `{"group":"notes","removed":3}`+"\n")
 		wantError(t, p2p("", "get", "notes", "a"), 4, "not found")
-		wantError(t, p2p("", "get", "notes", `"b"`), 4, "not found")
-		want(t, p2p("", "get", "notes", "b"), 0, "v")
+		wantError(t, p2p("", "get", "notes", "b"), 4, "not found")
+		want(t, p2p("", "get", "notes", `"b"`), 0, "v")
 	}
+	want(t, p2p(p2p("", "keys", "notes").out, "rm", "notes", "--file", "-"), 0, "")
+	wantError(t, p2p("", "get", "notes", `"b"`), 4, "not found")
+	wantError(t, p2p("", "rm", "notes", "--file", file(t, "ids.csv", "Prices\n1,2\n")), 1, "rm notes: line 2: found several columns")
 	want(t, p2p("", "rm", "notes", "--file", "-"), 0, "")
 }
 

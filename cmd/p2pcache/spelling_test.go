@@ -192,11 +192,14 @@ func TestKeyListsLoadInCommonEncodings(t *testing.T) {
 	}
 	for name, says := range map[string]string{
 		"bom": "2 keys warmed, 0 not found", "utf16": "2 keys warmed, 0 not found", "blank": "2 keys warmed, 0 not found", "cr": "3 keys warmed, 0 not found",
-		"quoted": `first keys not found: ["\"home\"" "\"a/b\""]`, "csv": `first keys not found: ["home,1" "a/b,2"]`,
+		"quoted": "2 keys warmed, 0 not found",
 	} {
 		if r := p2p("", "warm", "notes", filepath.Join("testdata/keys", name), "--callers", "1"); r.code != 0 || !strings.Contains(r.out, says) {
 			t.Errorf("%s: exit %d, %s%s; want %s", name, r.code, r.out, r.err, says)
 		}
+	}
+	if r := p2p("", "warm", "notes", "testdata/keys/csv"); r.code != 1 || !strings.Contains(r.err, "warm: line 1: found several columns") {
+		t.Errorf("two columns: exit %d, %s", r.code, r.err)
 	}
 }
 

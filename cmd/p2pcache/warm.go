@@ -22,10 +22,13 @@ import (
 	"github.com/p2pcache/p2pcache/node/objects"
 )
 
+const listHelp = `The list is read as a CSV file of one column, in which a header counts as a key. Blank lines and whitespace around a key are
+skipped, and a key may be in double quotes. A line that has several columns, JSON, other quotes or invalid UTF-8 is reported, and
+the exit code is 1. So put a key that has a comma, semicolon, tab or bar in quotes. --null takes each key exactly as it is.`
+
 const warmHelp = `Warm the cache by getting a list of keys from FILE, or from standard input for "-", one per line.
 
-Blank lines are skipped. Quotes, surrounding whitespace and invalid UTF-8 are part of the key. The first few keys with surrounding
-whitespace or invalid UTF-8 cause a warning, except with --null.
+` + listHelp + `
 
 --resume saves the progress in a checkpoint file, so that the same command continues where it stopped. The file is kept after
 Ctrl-C, and deleted when the whole list has succeeded. Without --resume, an interrupted run prints how to continue.
@@ -71,7 +74,8 @@ func (f *warmFlags) run(ctx context.Context, s *session) error {
 	}
 	f.cfg.Keys = list
 	f.cfg.Do = s.warm
-	f.cfg.Warn = func(message string) { printWarnings(s.cmd, []string{"warm: " + message}) }
+	f.cfg.Name = s.args[1]
+	f.cfg.Refuse = func(err error) { printProblems(s.cmd.ErrOrStderr(), warmError(err)) }
 	if f.resume != "" {
 		if f.cfg.Skip, err = keylist.State(f.resume).Load(); err != nil {
 			return mistake.Errorf("--resume %s: %w", f.resume, err)

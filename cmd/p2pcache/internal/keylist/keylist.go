@@ -11,11 +11,10 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"sync"
 	"sync/atomic"
-	"unicode/utf8"
 
+	"github.com/dustin/go-humanize/english"
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/textfile"
@@ -28,21 +27,25 @@ var ErrAbsent = errors.New("no such key")
 // maxKeyBytes limits the length of a key in the list. No group accepts longer keys.
 const maxKeyBytes = 1 << 20
 
+var errTooLong = fmt.Errorf("a key must be shorter than %d bytes", maxKeyBytes)
+
 // Config says what to do with which keys, and how fast.
 type Config struct {
 	// Do is called for each key. It must be safe for concurrent use.
 	Do func(ctx context.Context, key string) error
 
-	// Keys has one key on each line, as people save such lists: a blank line is no key, a byte
-	// order mark is not part of one, and the text may be UTF-16. Quotes are part of a key.
+	// Keys has one key on each line, as people save and export such lists: see column.
 	Keys io.Reader
+
+	// Name is the name of the list's file, if it has one.
+	Name string
 
 	// Null means that a zero byte ends each key, not a line end. Keys are then taken as they are.
 	Null bool
 
-	// Warn is called for the first few keys that have blanks around them or are not UTF-8, unless
-	// Null is set. It may be nil.
-	Warn func(message string)
+	// Refuse is called at once for a line that cannot be read as a key, because a list may be an
+	// endless stream. Of consecutive lines with the same fault, it gets only the first.
+	Refuse func(error)
 
 	Skip    int64   // how many keys at the beginning to skip; blank lines count
 	Callers int     // calls of Do at a time, at least 1
@@ -53,7 +56,7 @@ type Config struct {
 type Progress struct {
 	Done   atomic.Int64 // keys that are done, whether they exist or not
 	Absent atomic.Int64 // of Done, those that do not exist
-	Failed atomic.Int64 // keys for which Do failed, or that are too long
+	Failed atomic.Int64 // keys for which Do failed, and refused lines
 	Bytes  atomic.Int64 // bytes of the list that were read
 
 	watermark watermark
@@ -137,54 +140,59 @@ func send(ctx context.Context, cfg Config, to chan<- numberedKey, p *Progress) e
 	if cfg.Rate > 0 {
 		limit = rate.NewLimiter(rate.Limit(cfg.Rate), 1)
 	}
-	text, suspects := cfg.Keys, checker{}
+	text := cfg.Keys
 	if !cfg.Null {
-		text, suspects.warn = textfile.NewReader(text), cfg.Warn
+		text = textfile.NewReader(text)
 	}
 	list := bufio.NewScanner(text)
 	list.Buffer(make([]byte, 0, 64<<10), maxKeyBytes)
 	keys := &skipper{split: splitter(cfg.Null)}
 	list.Split(p.counting(keys.next))
-	var tooLong error
+	column := newColumn(cfg.Name)
+	var refused int64
+	var previous error
 	for number := int64(0); list.Scan(); number++ {
 		if ctx.Err() != nil { // the line may be incomplete, and must not count as done
 			return context.Cause(ctx)
 		}
-		if number < cfg.Skip {
-			continue
-		}
-		if keys.skipped {
-			tooLong = cmp.Or(tooLong, fmt.Errorf("skipped key %d of the list: a key must be shorter than %d bytes", number+1, maxKeyBytes))
-			p.Failed.Add(1)
-			p.watermark.done(number) // it would fail again
-			continue
-		}
 		key := list.Text()
-		if !cfg.Null {
-			key = strings.TrimPrefix(key, byteOrderMark)
+		var err error
+		if keys.skipped {
+			err = errTooLong
+		} else if !cfg.Null {
+			key, err = column.parse(key)
 		}
-		if strings.TrimSpace(key) == "" && !cfg.Null {
+		switch {
+		case number < cfg.Skip:
+		case err != nil:
+			if !errors.Is(err, previous) { // in a wrong file, every line has the same cause
+				cfg.Refuse(fmt.Errorf("line %d: %w", number+1, err))
+			}
+			refused++
+			p.Failed.Add(1)
+			p.watermark.fail(number)
+		case key == "" && !cfg.Null:
 			p.watermark.done(number)
-			continue
+		default:
+			if err := limit.Wait(ctx); err != nil {
+				return err
+			}
+			select {
+			case to <- numberedKey{key, number}:
+			case <-ctx.Done():
+				return context.Cause(ctx)
+			}
 		}
-		suspects.check(key, number+1)
-		if err := limit.Wait(ctx); err != nil {
-			return err
-		}
-		select {
-		case to <- numberedKey{key, number}:
-		case <-ctx.Done():
-			return context.Cause(ctx)
-		}
+		previous = err
 	}
 	if err := list.Err(); err != nil {
 		return fmt.Errorf("failed to read the list of keys: %w", err)
 	}
-	return tooLong
+	if refused > 0 {
+		return fmt.Errorf("cannot read %s of the list", english.Plural(int(refused), "line", ""))
+	}
+	return nil
 }
-
-// byteOrderMark begins some lists. A list that was joined from several has it on several lines.
-const byteOrderMark = "\ufeff"
 
 func splitter(null bool) bufio.SplitFunc {
 	if null {
@@ -230,36 +238,5 @@ func (p *Progress) counting(split bufio.SplitFunc) bufio.SplitFunc {
 		advance, token, err := split(data, atEnd)
 		p.Bytes.Add(int64(advance))
 		return advance, token, err
-	}
-}
-
-// maxWarnings limits how many keys are named for each kind of mistake.
-const maxWarnings = 3
-
-// checker warns of keys that are probably not the ones that were meant. They are valid keys, so
-// they are used as they are.
-type checker struct {
-	warn            func(string) // nil if nothing is checked
-	blanks, notUTF8 int          // how many keys of each kind there were
-}
-
-func (c *checker) check(key string, line int64) {
-	if c.warn == nil {
-		return
-	}
-	if strings.TrimSpace(key) != key {
-		c.found(&c.blanks, key, line, "has leading or trailing whitespace, which is part of the key")
-	}
-	if !utf8.ValidString(key) {
-		c.found(&c.notUTF8, key, line, "is not valid UTF-8, and is used as it is; check the encoding of the list")
-	}
-}
-
-func (c *checker) found(count *int, key string, line int64, what string) {
-	switch *count++; {
-	case *count < maxWarnings:
-		c.warn(fmt.Sprintf("line %d: key %.80q %s", line, key, what))
-	case *count == maxWarnings:
-		c.warn(fmt.Sprintf("line %d: key %.80q %s (further warnings of this kind are suppressed)", line, key, what))
 	}
 }

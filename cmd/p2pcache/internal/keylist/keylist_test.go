@@ -14,6 +14,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/keylist"
 )
@@ -47,8 +49,8 @@ func TestEveryKeyIsAskedForOnce(t *testing.T) {
 		"":                  nil,
 		"a":                 {"a"},
 		"a\nb\n":            {"a", "b"},
-		"a\r\nb c\n\"d\"\n": {"\"d\"", "a", "b c"},
-		"\xff\nabsent\n":    {"absent", "\xff"},
+		"a\r\nb c\n\"d\"\n": {"a", "b c", "d"},
+		"é\nabsent\n":       {"absent", "é"},
 	} {
 		var a asked
 		var p keylist.Progress
@@ -117,12 +119,14 @@ func TestInvalidKeyIsSkippedAndReported(t *testing.T) {
 	} {
 		var a asked
 		var p keylist.Progress
-		err := keylist.Run(context.Background(), keylist.Config{Do: a.get, Keys: strings.NewReader(test.list), Null: test.null, Callers: 2}, &p)
-		if got := a.sorted(); err == nil || !strings.Contains(err.Error(), "key 2 of the list: a key must be shorter than 1048576 bytes") || !slices.Equal(got, test.want) {
+		var cause error
+		refuse := func(err error) { cause = err }
+		err := keylist.Run(context.Background(), keylist.Config{Do: a.get, Refuse: refuse, Keys: strings.NewReader(test.list), Null: test.null, Callers: 2}, &p)
+		if got := a.sorted(); err == nil || fmt.Sprint(cause) != "line 2: a key must be shorter than 1048576 bytes" || !slices.Equal(got, test.want) {
 			t.Errorf("%d bytes: asked for %.80q, error %v; want %q and that the second key was left out", len(test.list), got, err, test.want)
 		}
-		if p.Failed.Load() != 1 || p.Resume() != int64(len(test.want)+1) || p.Bytes.Load() != int64(len(test.list)) {
-			t.Errorf("%d failed, resume at %d, %d bytes read; want 1 and all", p.Failed.Load(), p.Resume(), p.Bytes.Load())
+		if p.Failed.Load() != 1 || p.Resume() != 1 || p.Bytes.Load() != int64(len(test.list)) {
+			t.Errorf("%d failed, resume at %d, %d bytes read; want 1, 1 and all", p.Failed.Load(), p.Resume(), p.Bytes.Load())
 		}
 	}
 	var a asked
@@ -253,24 +257,58 @@ func TestFirstMissingKeysAreRecorded(t *testing.T) {
 	}
 }
 
-func TestTheFirstSuspectKeysGetAWarning(t *testing.T) {
+// read returns the keys of a list in their order, and the reasons for which lines were refused.
+func read(t *testing.T, name, list string) (keys, causes []string) {
+	t.Helper()
+	var a asked
+	refuse := func(err error) { causes = append(causes, err.Error()) }
+	cfg := keylist.Config{Do: a.get, Refuse: refuse, Name: name, Keys: strings.NewReader(list), Callers: 1}
+	if err := keylist.Run(t.Context(), cfg, new(keylist.Progress)); (err != nil) != (causes != nil) {
+		t.Errorf("%q: error %v after the refusals %q", list, err, causes)
+	}
+	return a.keys, causes
+}
+
+func TestAnExportedListIsReadAsMeantOrRefused(t *testing.T) {
 	for _, c := range []struct {
-		list, first string
-		null        bool
-		count       int
+		name, list, cause string
+		keys              []string
 	}{
-		{list: "a b\r\nCafé\r\n \r\n"},
-		{list: " a\x00\xe9\x00", null: true},
-		{list: "a\n\nb\u00a0\n", first: "line 3: ", count: 1},
-		{list: strings.Repeat("a\t\n", 9) + strings.Repeat("Caf\xe9\n", 9), first: `line 1: key "a\t" has leading or trailing whitespace`, count: 6},
+		{list: "\"1\"\r\n\"a,\"\"b\"\"\"\r\n\" c\"\r\n", keys: []string{"1", `a,"b"`, " c"}},
+		{list: " 1\n 2\u00a0\n", keys: []string{"1", "2"}},
+		{list: "a\nb,c\nd|e\n5\" disk\n{f}\n", keys: []string{"a", "b,c", "d|e", `5" disk`, "{f}"}},
+		{name: "ids.CSV", list: "1;;\n;;\n\"2\",\n", keys: []string{"1", "2"}},
+		{name: "ids.csv", list: "Prices\n1;2\n3;4\n", keys: []string{"Prices"}, cause: "line 2: found several columns"},
+		{list: "id,price\n1,2\n", cause: "line 1: found several columns"},
+		{list: "1\t2\n", cause: "line 1: found several columns"},
+		{list: "+---+\n| 1 |\n", keys: []string{"+---+"}, cause: "line 2: found several columns"},
+		{list: "a\n\"1\",\"2\"\n", keys: []string{"a"}, cause: "line 2: found several columns"},
+		{list: "\"1\";\"2\"\n\"3\n'4'\n=\"05\"\n", cause: "line 1: the quotes"},
+		{list: "[1]\n{\"id\": 2}\n[\n", cause: "line 1: found JSON"},
+		{list: "Caf\xe9\na\x00b\x00\nc\n", keys: []string{"c"}, cause: "line 1: the text is not UTF-8"},
 	} {
-		var got []string
-		err := keylist.Run(t.Context(), keylist.Config{
-			Keys: strings.NewReader(c.list), Null: c.null, Callers: 1,
-			Do: func(context.Context, string) error { return nil }, Warn: func(m string) { got = append(got, m) },
-		}, new(keylist.Progress))
-		if err != nil || len(got) != c.count || !strings.HasPrefix(strings.Join(got, ""), c.first) {
-			t.Errorf("%q: warnings %q, error %v", c.list, got, err)
+		keys, causes := read(t, c.name, c.list)
+		isRefusedOnce := len(causes) == 1 && strings.HasPrefix(causes[0], c.cause)
+		if !slices.Equal(keys, c.keys) || isRefusedOnce != (c.cause != "") {
+			t.Errorf("%q: keys %q, refusals %q; want %q and %q", c.list, keys, causes, c.keys, c.cause)
 		}
 	}
+}
+
+func FuzzFormattedKeysAreReadBack(f *testing.F) {
+	f.Add("a,b", "plain", "c,d")
+	f.Add(` "a"`, "'b'", "[1]")
+	f.Fuzz(func(t *testing.T, a, b, c string) {
+		var lines keylist.Formatter
+		want, list := []string{a, b, c}, ""
+		for _, key := range want {
+			if key == "" || strings.HasPrefix(key, "broken") || !utf8.ValidString(key) || strings.ContainsFunc(key, unicode.IsControl) {
+				return
+			}
+			list += lines.Line(key) + "\n"
+		}
+		if got, causes := read(t, "", list); !slices.Equal(got, want) {
+			t.Errorf("%q was read as %q, with the refusals %q", list, got, causes)
+		}
+	})
 }
