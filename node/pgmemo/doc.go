@@ -28,12 +28,13 @@
 //
 // # Consistency
 //
-// A commit usually invalidates the affected values within milliseconds. To read your own writes,
-// call [DB.Sync] after the commit: once it has returned nil, every value that any member serves
-// reflects all commits from before the call.
+// A write through the [DB], or the commit of a transaction from [DB.Begin], is seen by every later
+// Get on any member. Other commits usually invalidate the affected values within milliseconds.
+// [DB.Sync] waits for those: once it has returned nil, every value that any member serves reflects
+// all commits from before the call.
 //
-// Without Sync, staleness is bounded by [Config.MaxLag]. On a member that lags further behind the
-// database, Gets of tracked values fail with [ErrBehind] instead of returning stale data. The
+// Without Sync, their staleness is bounded by [Config.MaxLag]. On a member that lags further behind
+// the database, Gets of tracked values fail with [ErrBehind] instead of returning stale data. The
 // exceptions are those of [node.Group.Remove], such as network partitions, and a few more in the
 // [consistency guarantees].
 //

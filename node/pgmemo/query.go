@@ -30,8 +30,8 @@ func untracked(format string, args ...any) error {
 	return &tracking.UntrackedError{Reason: fmt.Sprintf(format, args...)}
 }
 
-// Query runs a query. Outside of a Load, and in a Get that bypasses the cache, it is the pool's
-// Query. As there, the rows have the error too.
+// Query runs a query. As with the pool's Query, the rows have the error too. Outside of a Load, and
+// in a Get that bypasses the cache, a query that writes waits when its rows are closed: see [DB].
 //
 // With the context of a Load, it makes the value depend on what the query reads, or fails with
 // [ErrUntracked] or [ErrBehind]. The arguments may be [pgx.NamedArgs], but no other options. If the
@@ -39,12 +39,18 @@ func untracked(format string, args ...any) error {
 // table has lost its triggers, or if the query has run on another server than the polls. On a
 // member without a quorum, nothing is cached, so the query is neither analyzed nor refused.
 func (db *DB) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, error) {
-	results, isLoad := db.sendInLoad(ctx, &pgx.QueuedQuery{SQL: sql, Arguments: args})
-	if !isLoad {
-		return db.pool.Query(ctx, sql, args...)
+	var err error
+	r := new(closingRows)
+	if results, s := db.sendAsBatch(ctx, sql, args); results != nil {
+		r.Rows, err = results.Query()
+		r.finish = results.Close
+	} else {
+		r.Rows, err = db.pool.Query(ctx, sql, args...)
+		r.finish = func() error {
+			db.settle(ctx, s, r.Rows.Err())
+			return nil
+		}
 	}
-	rows, err := results.Query()
-	r := &batchRows{Rows: rows, results: results}
 	if err != nil {
 		r.Close()
 	}
@@ -53,63 +59,102 @@ func (db *DB) Query(ctx context.Context, sql string, args ...any) (pgx.Rows, err
 
 // QueryRow is [DB.Query] for at most one row.
 func (db *DB) QueryRow(ctx context.Context, sql string, args ...any) pgx.Row {
-	results, isLoad := db.sendInLoad(ctx, &pgx.QueuedQuery{SQL: sql, Arguments: args})
-	if !isLoad {
-		return db.pool.QueryRow(ctx, sql, args...)
+	results, s := db.sendAsBatch(ctx, sql, args)
+	if results != nil {
+		return batchRow{results}
 	}
-	return batchRow{results}
+	row := db.pool.QueryRow(ctx, sql, args...)
+	return rowFunc(func(dest ...any) error {
+		err := row.Scan(dest...)
+		if errors.Is(err, pgx.ErrNoRows) { // the statement has succeeded
+			db.settle(ctx, s, nil)
+		} else {
+			db.settle(ctx, s, err)
+		}
+		return err
+	})
 }
 
 // Exec is [DB.Query] without rows. In a Load, a write fails with [ErrUntracked].
 func (db *DB) Exec(ctx context.Context, sql string, args ...any) (pgconn.CommandTag, error) {
-	results, isLoad := db.sendInLoad(ctx, &pgx.QueuedQuery{SQL: sql, Arguments: args})
-	if !isLoad {
-		return db.pool.Exec(ctx, sql, args...)
+	results, s := db.sendAsBatch(ctx, sql, args)
+	if results != nil {
+		tag, err := results.Exec()
+		return tag, cmp.Or(err, results.Close())
 	}
-	tag, err := results.Exec()
-	return tag, cmp.Or(err, results.Close())
+	tag, err := db.pool.Exec(ctx, sql, args...)
+	db.settle(ctx, s, err)
+	return tag, err
 }
 
-// SendBatch is [DB.Query] for many queries in one round trip.
+// sendAsBatch sends or refuses one query. It returns no results if the caller must send the query
+// through the pool, and then settle it. Some statements, such as VACUUM, cannot be part of a batch.
+func (db *DB) sendAsBatch(ctx context.Context, sql string, args []any) (_ pgx.BatchResults, s statements) {
+	query := &pgx.QueuedQuery{SQL: sql, Arguments: args}
+	if results, isLoad := db.sendInLoad(ctx, query); isLoad {
+		return results, s
+	}
+	s = db.describe(query)
+	if s.canProbe {
+		return db.sendOutsideLoad(ctx, s, &pgx.Batch{QueuedQueries: []*pgx.QueuedQuery{query}}), s
+	}
+	if err := db.admit(s); err != nil {
+		return failedBatch{err: err}, s
+	}
+	return nil, s
+}
+
+// SendBatch is [DB.Query] for many queries in one round trip. A batch that writes waits when its
+// results are closed, or at the Commit of the transaction that it has begun.
 func (db *DB) SendBatch(ctx context.Context, b *pgx.Batch) pgx.BatchResults {
-	results, isLoad := db.sendInLoad(ctx, b.QueuedQueries...)
-	if !isLoad {
-		return db.pool.SendBatch(ctx, b)
+	if results, isLoad := db.sendInLoad(ctx, b.QueuedQueries...); isLoad {
+		return results
 	}
-	return results
+	return db.sendOutsideLoad(ctx, db.describe(b.QueuedQueries...), b)
 }
 
-// CopyFrom is that of the pool. In a Load, it fails with [ErrUntracked], like any write.
+// CopyFrom is that of the pool, and waits like any write through the [DB]. In a Load, it fails with
+// [ErrUntracked].
 func (db *DB) CopyFrom(ctx context.Context, table pgx.Identifier, columns []string, rows pgx.CopyFromSource) (int64, error) {
-	if _, err := memo.Stamp(ctx, db.names.all()); errors.Is(err, memo.ErrNoLoad) {
-		return db.pool.CopyFrom(ctx, table, columns, rows)
+	if db.isInLoad(ctx) {
+		return 0, fmt.Errorf("pgmemo: %w", untracked("COPY writes to %s; run it outside the Load function", table.Sanitize()))
 	}
-	return 0, fmt.Errorf("pgmemo: %w", untracked("COPY writes to %s; run it outside the Load function", table.Sanitize()))
+	if err := db.admit(knownWrite); err != nil {
+		return 0, err
+	}
+	count, err := db.pool.CopyFrom(ctx, table, columns, rows)
+	db.settle(ctx, knownWrite, err)
+	return count, err
 }
 
-// In a Load, each query is part of a batch. These types make its results behave like those of the
-// pool's Query and QueryRow. They embed pgx's interfaces, to which pgx may add methods.
+func (db *DB) isInLoad(ctx context.Context) bool {
+	_, err := memo.Stamp(ctx, db.names.all())
+	return !errors.Is(err, memo.ErrNoLoad)
+}
 
-// batchRows frees the connection when its rows are closed.
-type batchRows struct {
+// Most queries are part of a batch. These types make its results behave like those of the pool's
+// Query and QueryRow. They embed pgx's interfaces, to which pgx may add methods.
+
+// closingRows calls finish once, when its rows are closed.
+type closingRows struct {
 	pgx.Rows
-	results  pgx.BatchResults
+	finish   func() error
 	isClosed bool
 	closeErr error
 }
 
-func (r *batchRows) Close() {
+func (r *closingRows) Close() {
 	if r.isClosed {
 		return
 	}
 	r.isClosed = true
 	r.Rows.Close()
-	r.closeErr = r.results.Close()
+	r.closeErr = r.finish()
 }
 
-func (r *batchRows) Err() error { return cmp.Or(r.Rows.Err(), r.closeErr) }
+func (r *closingRows) Err() error { return cmp.Or(r.Rows.Err(), r.closeErr) }
 
-func (r *batchRows) Next() bool {
+func (r *closingRows) Next() bool {
 	if r.Rows.Next() {
 		return true
 	}
@@ -117,7 +162,7 @@ func (r *batchRows) Next() bool {
 	return false
 }
 
-func (r *batchRows) Scan(dest ...any) error {
+func (r *closingRows) Scan(dest ...any) error {
 	err := r.Rows.Scan(dest...)
 	if err != nil {
 		r.Close()
@@ -125,7 +170,7 @@ func (r *batchRows) Scan(dest ...any) error {
 	return err
 }
 
-func (r *batchRows) Values() ([]any, error) {
+func (r *closingRows) Values() ([]any, error) {
 	values, err := r.Rows.Values()
 	if err != nil {
 		r.Close()
@@ -136,10 +181,20 @@ func (r *batchRows) Values() ([]any, error) {
 // batchRow frees the connection after Scan.
 type batchRow struct{ results pgx.BatchResults }
 
-func (r batchRow) Scan(dest ...any) error {
-	err := r.results.QueryRow().Scan(dest...)
-	return cmp.Or(err, r.results.Close())
+func (r batchRow) Scan(dest ...any) (err error) {
+	defer func() { // a Scanner may panic
+		closeErr := r.results.Close()
+		if closeErr != nil && (err == nil || errors.Is(err, pgx.ErrNoRows)) { // the commit may fail
+			err = closeErr
+		}
+	}()
+	return r.results.QueryRow().Scan(dest...)
 }
+
+// rowFunc implements pgx.Row.
+type rowFunc func(dest ...any) error
+
+func (f rowFunc) Scan(dest ...any) error { return f(dest...) }
 
 // observedBatch reports a failure of any of its queries when it is closed.
 type observedBatch struct {

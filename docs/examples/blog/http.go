@@ -1,7 +1,6 @@
 package main
 
 import (
-	"context"
 	"encoding/json"
 	"errors"
 	"io"
@@ -9,15 +8,11 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
-	"time"
 
 	"github.com/p2pcache/p2pcache/docs/examples/blog/store"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
-
-// writeTimeout bounds a write and its Sync, which would retry for as long as the database is down.
-const writeTimeout = 30 * time.Second
 
 func (b *blog) forReaders() http.Handler {
 	mux := http.NewServeMux()
@@ -54,7 +49,8 @@ func (b *blog) showPost(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// updatePost answers 204 once no member serves a page with the old post.
+// updatePost answers 204 once no member serves a page with the old post, because its queries run
+// through pgmemo's DB.
 func (b *blog) updatePost(w http.ResponseWriter, r *http.Request) {
 	id, err := strconv.ParseInt(r.PathValue("id"), 10, 64)
 	if err != nil {
@@ -67,22 +63,13 @@ func (b *blog) updatePost(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	ctx, cancel := context.WithTimeout(r.Context(), writeTimeout)
-	defer cancel()
-	rows, err := b.queries.UpdatePost(ctx, store.UpdatePostParams{ID: id, Title: d.Title, Body: d.Body})
+	rows, err := b.queries.UpdatePost(r.Context(), store.UpdatePostParams{ID: id, Title: d.Title, Body: d.Body})
 	if err != nil {
 		fail(w, err)
 		return
 	}
 	if rows == 0 {
 		http.NotFound(w, r)
-		return
-	}
-	// The pages are invalidated in any case. Sync waits for that, so that the writer's next request
-	// sees the change on any member.
-	if err := b.db.Sync(ctx); err != nil {
-		slog.Warn("a post is saved, but its old pages may still be served", "error", err)
-		w.WriteHeader(http.StatusAccepted)
 		return
 	}
 	w.WriteHeader(http.StatusNoContent)

@@ -23,8 +23,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/ranking"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/sqltext"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
-	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
 
 // Config configures a [Cache]. Its zero value works.

@@ -11,8 +11,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/sqltext"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
-	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
 
 // baseConn is a connection of pgx or lib/pq.

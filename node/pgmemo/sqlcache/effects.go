@@ -9,7 +9,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
-	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/sqltext"
 )
 
 // After a query that may have written, the cache must poll and reread the session. The SQL text

@@ -19,8 +19,8 @@ import (
 	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/sqltext"
 	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache"
-	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
 
 // runCases runs each case on a database of its own.

@@ -16,8 +16,8 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/sqltext"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
-	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
 
 // Lists rarely repeat, but their values do. Both layouts in this file are for an analysis.List, and

@@ -14,8 +14,8 @@ import (
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/sqltext"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
-	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
 )
 
 // call is one call of QueryContext.

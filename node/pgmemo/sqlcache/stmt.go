@@ -5,7 +5,7 @@ import (
 	"database/sql/driver"
 	"errors"
 
-	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/sqltext"
 )
 
 // PrepareContext implements driver.ConnPrepareContext. The server prepares the statement at once,

@@ -6,7 +6,7 @@ import (
 	"testing"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
-	"github.com/p2pcache/p2pcache/node/pgmemo/sqlcache/internal/sqltext"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/sqltext"
 )
 
 func TestEffects(t *testing.T) {
