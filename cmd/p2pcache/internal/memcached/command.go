@@ -166,7 +166,8 @@ func (s *Server) store(cmd *command) (node.Item, error) {
 // removeOutdated removes the value that a write was meant to replace, if there was no room for the
 // new one.
 func (s *Server) removeOutdated(cmd *command) {
-	if !cmd.outdates || cmd.err == nil || ignore(cmd.err, node.ErrTooLarge, node.ErrOverloaded, errNoMemory) != nil {
+	outdates := cmd.outdates || (cmd.verb == verbStore && s.cfg.HasOrigin)
+	if !outdates || cmd.err == nil || ignore(cmd.err, node.ErrTooLarge, node.ErrOverloaded, errNoMemory) != nil {
 		return
 	}
 	_, err := s.change(cmd.key, node.Update{Op: node.Delete, CAS: cmd.update.CAS})
@@ -229,22 +230,20 @@ func (s *Server) update(key string, u node.Update, expires expiry) (node.Item, e
 // change makes an update. It never repeats one whose outcome is unknown: the second one could undo
 // what another client has written since the first.
 func (s *Server) change(key string, u node.Update) (node.Item, error) {
-	return forClient(s.cfg.Cache.Update(s.ctx, key, u))
+	item, err := s.cfg.Cache.Update(s.ctx, key, u)
+	return item, writeFailure(err)
 }
 
-// forClient returns the outcome of an update as a client gets it. memcached's clients do not expect
-// that some other member is dead. So it is no error if only that member was not told, which is so
-// until the others have noticed its death.
-func forClient(item node.Item, err error) (node.Item, error) {
+// writeFailure returns the error of a write as a client gets it. A write that was applied but has
+// missed a member has failed too, because that member may still serve the old value.
+func writeFailure(err error) error {
 	switch {
-	case !isUnanswered(err):
-		return item, err
-	case errors.Is(err, node.ErrNoQuorum): // even if it was made here, the majority may not have it
-		return node.Item{}, errWriteWithoutQuorum
-	case item.CAS != 0: // the update was made
-		return item, nil
+	case errors.Is(err, node.ErrNoQuorum):
+		return errWriteWithoutQuorum
+	case isUnanswered(err):
+		return errUnknownOutcome
 	}
-	return item, errUnknownOutcome
+	return err
 }
 
 // knownCAS returns a CAS number that an update can have. No item has the number 0, and an update

@@ -2,14 +2,11 @@ package memcached
 
 import (
 	"context"
-	"errors"
 	"net"
 	"sync"
-	"syscall"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/clientaddr"
-	"github.com/p2pcache/p2pcache/node"
 )
 
 // delayedFlush is the flush that a client has asked for with a delay. As in memcached, there is
@@ -64,18 +61,4 @@ func (s *Server) purgeUnasked(ctx context.Context) {
 	}
 }
 
-// purge empties the cache. As in change, it is no error if only a dead member was not told. A
-// member that is merely silent may still serve the keys that it owns.
-func (s *Server) purge(ctx context.Context) error {
-	err := s.cfg.Cache.Purge(ctx)
-	missed, ok := errors.AsType[*node.UnreachableError](err)
-	switch {
-	case errors.Is(err, node.ErrNoQuorum):
-		return errWriteWithoutQuorum
-	case ok && len(missed.Members) == 1 && errors.Is(missed, syscall.ECONNREFUSED): // it has only one cause
-		return nil
-	case isUnanswered(err):
-		return errUnknownOutcome
-	}
-	return err
-}
+func (s *Server) purge(ctx context.Context) error { return writeFailure(s.cfg.Cache.Purge(ctx)) }

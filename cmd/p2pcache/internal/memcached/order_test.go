@@ -14,16 +14,17 @@ import (
 
 const unknownOutcome = "SERVER_ERROR the outcome is unknown: the change may have been made\r\n"
 
-// failingCache answers all writes with the same error, and counts the updates.
+// failingCache answers all writes with the same result, and counts the updates.
 type failingCache struct {
 	*cache
+	item    node.Item
 	err     error
 	updates atomic.Int64
 }
 
 func (c *failingCache) Update(context.Context, string, node.Update) (node.Item, error) {
 	c.updates.Add(1)
-	return node.Item{}, c.err
+	return c.item, c.err
 }
 
 func (c *failingCache) UpdateMany(ctx context.Context, updates []node.KeyUpdate) {
@@ -49,15 +50,31 @@ func TestWriteWithUnknownOutcomeIsNotRetried(t *testing.T) {
 	}
 }
 
-func TestFlushAllSucceedsOnlyIfMissedMemberIsDead(t *testing.T) {
-	for err, want := range map[error]string{
-		&node.UnreachableError{Members: []string{"a"}, Err: syscall.ECONNREFUSED}:      "OK\r\n",
-		&node.UnreachableError{Members: []string{"a"}, Err: context.DeadlineExceeded}:  unknownOutcome,
-		&node.UnreachableError{Members: []string{"a", "b"}, Err: syscall.ECONNREFUSED}: unknownOutcome,
-	} {
-		_, addr := start(t, memcached.Config{Cache: &failingCache{cache: newCache(), err: err}})
-		if got := dial(t, addr).ask("flush_all"); got != want {
-			t.Errorf("%v: %q, want %q", err, got, want)
+func TestWriteThatMissesAMemberIsNotAcknowledged(t *testing.T) {
+	for _, cause := range []error{syscall.ECONNREFUSED, context.DeadlineExceeded} {
+		missed := &node.UnreachableError{Members: []string{"a"}, Err: cause}
+		applied := &failingCache{cache: newCache(), item: node.Item{Data: []byte("1"), CAS: 7}, err: missed}
+		_, addr := start(t, memcached.Config{Cache: applied})
+		c := dial(t, addr)
+		for _, command := range []string{
+			"set a 0 0 1\r\nx", "add a 0 0 1\r\nx", "touch a 5", "gat 5 a", "delete a", "incr a 1", "flush_all",
+			"ms a 1 q\r\nx", "md a q", "ma a",
+		} {
+			c.wants(command+"\r\n", unknownOutcome)
+		}
+		c.wants("delete a\r\ndelete b\r\n", unknownOutcome+unknownOutcome)
+	}
+}
+
+func TestRefusedValueRemovesReloadableKey(t *testing.T) {
+	for _, command := range []string{"replace a 0 0 2", "append a 0 0 2", "cas a 0 0 2 7"} {
+		for hasOrigin, want := range map[bool]string{true: "EN\r\n", false: "HD\r\n"} {
+			cached := newCache()
+			cached.items["a"] = node.Item{Data: []byte("1"), CAS: 7}
+			_, addr := start(t, memcached.Config{Cache: cached, MaxValueBytes: 1, HasOrigin: hasOrigin})
+			c := dial(t, addr)
+			c.wants(command+"\r\nxx\r\n", "SERVER_ERROR object too large for cache\r\n")
+			c.wants("mg a\r\n", want)
 		}
 	}
 }

@@ -122,7 +122,7 @@ func (c *conn) runWrites(writes []command) {
 	c.awaitCache(func() {
 		c.server.cfg.Cache.UpdateMany(c.server.ctx, updates)
 		for i := range writes {
-			writes[i].item, writes[i].err = forClient(updates[i].Item, updates[i].Err)
+			writes[i].item, writes[i].err = updates[i].Item, writeFailure(updates[i].Err)
 			c.server.removeOutdated(&writes[i])
 		}
 	})

@@ -40,6 +40,10 @@ type Cache interface {
 type Config struct {
 	Cache Cache
 
+	// HasOrigin says that the Cache can reload a key. Then each storage command whose value is
+	// refused removes the old value, and not only a set.
+	HasOrigin bool
+
 	// MaxConns is how many connections may be open. One more closes the one that has been idle for
 	// the longest. If zero, DefaultMaxConns.
 	MaxConns int

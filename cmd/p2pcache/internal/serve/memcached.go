@@ -74,7 +74,7 @@ func (s *server) newMemcached(allowsPlain bool, maxConns int) *memcached.Server 
 	group, _ := s.node.Group(name) // the plan has checked that it exists
 	cfg := memcached.Config{
 		Cache: group, MaxConns: maxConns, MaxValueBytes: s.plan.GroupConfig(name).MaxValueBytes, Log: s.log,
-		Tokens: s.plan.Tokens, NeedsToken: s.plan.MemcachedNeedsToken(allowsPlain),
+		Tokens: s.plan.Tokens, NeedsToken: s.plan.MemcachedNeedsToken(allowsPlain), HasOrigin: s.groups[name].plan.Load().Load != nil,
 	}
 	if s.node.TLS() != nil {
 		cfg.TLS = &tls.Config{MinVersion: tls.VersionTLS12, GetConfigForClient: func(*tls.ClientHelloInfo) (*tls.Config, error) {
