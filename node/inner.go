@@ -96,12 +96,13 @@ func (i backend) Go(f func(context.Context)) bool {
 // pgmemo does for its polls. The group's Gets and loads are left out of [GroupStats], where they
 // would distort the hit ratio, and its keys out of [Node.MostRequested] and [Node.Largest]. Its
 // failed loads are not reported as a [Problem], and tools do not warn that it has no replicas.
-// Programs do not need it.
+// Loaders may Set its keys. Programs do not need it.
 func (c GroupConfig) AsAuxiliary() GroupConfig {
 	options := inner.OptionsOf(&c)
 	options.Hidden.Gets = true
 	options.Hidden.Keys = true
 	options.Hidden.Loss = true
+	options.OwnWrites = true
 	inner.Use(&c, options)
 	return c
 }

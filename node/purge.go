@@ -3,6 +3,7 @@ package node
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net/http"
 	"sync/atomic"
 	"time"
@@ -11,19 +12,24 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/internal/clientaddr"
+	"github.com/p2pcache/p2pcache/node/internal/groupcachehook"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Purge invalidates all keys of the group on every member. It is [Group.RemovePrefix] with an empty
-// prefix. Gossip also carries a purge to members that are unreachable now, but only for the first
-// 4,096 groups that a cluster purges.
-func (g *Group) Purge(ctx context.Context) error { return g.RemovePrefix(ctx, "") }
+// Purge invalidates all keys of the group on every member. It waits and fails like
+// [Group.RemovePrefix]. Gossip also carries a purge to members that are unreachable now, but only
+// for the first 4,096 groups that a cluster purges.
+func (g *Group) Purge(ctx context.Context) error { return g.removeAndLog(ctx, "") }
+
+var errEmptyPrefix = errors.New("remove prefix: the prefix must not be empty; use Purge to remove all keys")
 
 // RemovePrefix invalidates all keys that begin with prefix, on every member. It gives the same
 // guarantee as [Group.Remove], and takes effect once for each key. Writes of those keys wait until
 // it finishes. An [*UnreachableError] names the members that it did not reach. In a group with an
 // origin, it continues in the background after ctx ends, like Remove.
+//
+// An empty prefix is an error, and removes nothing. Use [Group.Purge] to remove all keys.
 //
 // Members remember each prefix for a minute, and have capacity for about 60,000 short ones. Beyond
 // that, RemovePrefix blocks until there is capacity.
@@ -33,6 +39,14 @@ func (g *Group) Purge(ctx context.Context) error { return g.RemovePrefix(ctx, ""
 //
 // Each call is logged at level Info, subject to a rate limit.
 func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {
+	if prefix == "" {
+		return errEmptyPrefix
+	}
+	return g.removeAndLog(ctx, prefix)
+}
+
+// removeAndLog invalidates the keys with a prefix, or all keys if it is empty.
+func (g *Group) removeAndLog(ctx context.Context, prefix string) error {
 	ctx = cmp.Or(ctx, context.Background())
 	err := g.removePrefix(context.WithValue(ctx, nestedPurge{}, true), prefix)
 	g.node.purgeLog.logCall(ctx, g, prefix, err)
@@ -130,7 +144,7 @@ func (l *purgeLog) line(lines *limitedLines, group string) *zerolog.Event {
 // purge or an invalidation by prefix, which has its own line.
 type nestedPurge struct{}
 
-// logCall logs a call of RemovePrefix on this member, which has returned err.
+// logCall logs a call of RemovePrefix or Purge on this member, which has returned err.
 func (l *purgeLog) logCall(ctx context.Context, g *Group, prefix string, err error) {
 	if ctx.Value(nestedPurge{}) != nil {
 		return
@@ -164,7 +178,11 @@ func (g *Group) servePropagation(ctx context.Context, w message.Propagation) tra
 		purges := &g.node.purgeLog
 		purges.line(&purges.others, g.name).Msg("purging the group at the request of another member")
 	}
-	return g.propagation.Serve(ctx, w).Encode()
+	ack := g.propagation.Serve(ctx, w)
+	if err := groupcachehook.CheckCopies(&g.node.cfg); err != nil {
+		return responseTo(err, true)
+	}
+	return ack.Encode()
 }
 
 // withClientAddress wraps Config.RequestContext, which may be nil, for the purgeLog.

@@ -23,6 +23,9 @@ import (
 
 func (h *handler) serveClient(ctx context.Context, r *transport.Request) transport.Response {
 	if err := h.awaitServing(ctx); err != nil && !h.keepsInvalidation(r) {
+		if r.Op == transport.Set {
+			h.RefusedWrite(ctx, r.Group, r.Key)
+		}
 		return responseTo(err, false)
 	}
 	h.tenure.CheckPause(time.Now())
@@ -31,6 +34,18 @@ func (h *handler) serveClient(ctx context.Context, r *transport.Request) transpo
 		return responseTo(unknownGroup(r.Group), false)
 	}
 	return clientRequest{g, r}.serve(ctx)
+}
+
+// RefusedWrite invalidates a key whose new value was refused before it reached the group. Package
+// transport calls it too.
+func (h *handler) RefusedWrite(ctx context.Context, group, key string) {
+	h.serveClient(ctx, new(outdateRequest(group, key)))
+}
+
+// outdateRequest returns the request that follows a client's failure to store a value.
+func outdateRequest(group, key string) transport.Request {
+	change := message.Change{Op: message.Outdate}
+	return transport.Request{Op: transport.Update, Group: group, Key: key, Change: new(change.Encode(message.NewID()))}
 }
 
 // holdsClients reports whether requests of clients must wait: see Config.HoldClients.
@@ -92,7 +107,7 @@ func removesMany(r *transport.Request) bool {
 func isInvalidation(r *transport.Request) bool {
 	if r.Op == transport.Update {
 		m := message.ReadUpdate(r)
-		return m.IsInvalidation()
+		return m.IsInvalidation() || m.Op == message.Outdate
 	}
 	return r.Op == transport.Remove || removesMany(r)
 }
@@ -173,6 +188,9 @@ func (r clientRequest) serve(ctx context.Context) transport.Response {
 		return r.peek(ctx, r.Key)
 	case r.Op == transport.Get:
 		return r.get(ctx)
+	case r.Op == transport.Update && message.Op(r.Change.Op) == message.Outdate:
+		g.outdate(ctx, r.Key)
+		return transport.Response{}
 	case r.Op == transport.Update:
 		return r.update(ctx)
 	}

@@ -140,9 +140,11 @@ func (t Typed[T]) GetMany(ctx context.Context, keys []string) (map[string]T, err
 }
 
 // Set encodes v and stores it with [Group.Set]. life is the value's TTL; 0 means the group's TTL.
+// If v cannot be encoded, the key is invalidated as after any other failure of Set.
 func (t Typed[T]) Set(ctx context.Context, key string, v T, life time.Duration) error {
 	data, err := t.Codec.Marshal(v)
 	if err != nil {
+		t.Group.outdate(ctx, key)
 		return t.codecError("marshal", key, err)
 	}
 	return t.Group.Set(ctx, key, Value{Data: data, TTL: life})

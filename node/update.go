@@ -71,8 +71,13 @@ func (u *Update) change() message.Change {
 // number is then retried in the background, like [Group.Remove]. Where [Group.Get] would fail with
 // an UnreachableError, an update that depends on the old value waits for up to LoadTimeout, and
 // then fails with one too.
+//
+// All operations except Touch and Delete store a value, so two rules of [Group.Set] apply to them.
+// In a group with an origin, a failure invalidates the key, unless it is ErrExists, ErrConflict,
+// ErrNotNumber or ErrNotFound. With the context of a [Loader], they fail and have no effect, except
+// for Increment and Decrement in a group without an origin.
 func (g *Group) Update(ctx context.Context, key string, u Update) (Item, error) {
-	c, err := u.changeFor(g, key)
+	c, err := u.changeFor(ctx, g, key)
 	if err != nil {
 		return Item{}, err
 	}
@@ -80,19 +85,14 @@ func (g *Group) Update(ctx context.Context, key string, u Update) (Item, error) 
 	return itemAfter(item), err
 }
 
-// changeFor checks an update of a key, and returns it with the group's TTL.
-func (u *Update) changeFor(g *Group, key string) (c message.Change, _ error) {
-	switch err := cmp.Or(g.checkWrite(key, u.Data), g.closed()); {
-	case err != nil:
-		return c, err
-	case !message.Op(u.Op).IsUpdate():
+// changeFor checks an update of a key like Group.prepare, and returns it with the group's TTL.
+func (u *Update) changeFor(ctx context.Context, g *Group, key string) (message.Change, error) {
+	c := u.change()
+	if !c.Op.IsUpdate() {
 		return c, fmt.Errorf("update: unknown operation %d", u.Op)
-	case u.TTL < 0:
-		return c, fmt.Errorf("update: TTL must not be negative, got %v", u.TTL)
 	}
-	c = u.change()
-	c.TTL = g.expiry.TTLOrDefault(u.TTL)
-	return c, nil
+	err := g.prepare(ctx, key, &c)
+	return c, cmp.Or(err, g.closed())
 }
 
 // KeyUpdate is one update for [Group.UpdateMany], with its result.
@@ -113,7 +113,7 @@ func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
 	valid := make([]*KeyUpdate, 0, len(updates)) // one for each write
 	for i := range updates {
 		u := &updates[i]
-		c, err := u.changeFor(g, u.Key)
+		c, err := u.changeFor(ctx, g, u.Key)
 		u.Item = Item{}
 		u.Err = err
 		if err == nil {

@@ -119,7 +119,11 @@ func TestARemovalOfManyTagsEndsHits(t *testing.T) {
 			}
 			c.db.rows.Store(1, 2)
 			tags, _ := c.nodes[0].Group(memo.TagsGroup)
-			c.check(tags.RemovePrefix(t.Context(), prefix))
+			if prefix == "" {
+				c.check(tags.Purge(t.Context()))
+			} else {
+				c.check(tags.RemovePrefix(t.Context(), prefix))
+			}
 			s.wantPage(span{0, 9}, "10")
 		})
 	}

@@ -50,7 +50,7 @@ func wantRemovedBy[K comparable](t *testing.T, key K, removals ...removal) {
 		}
 	}
 	wantFresh("Remove", func() error { return rows.Remove(t.Context(), key) })
-	wantFresh("a purge", func() error { return client.RemovePrefix(t.Context(), "rows", "") })
+	wantFresh("a purge", func() error { return client.Purge(t.Context(), "rows") })
 	for _, r := range removals {
 		group, _ := n.Group(r.group)
 		wantFresh(r, func() error { return group.Remove(t.Context(), r.key) })

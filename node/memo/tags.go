@@ -149,6 +149,9 @@ func (t *Tags) remove(ctx context.Context, names []string) (err error) {
 		return t.group.Remove(ctx, names...)
 	}
 	for _, prefix := range invalidation.Cover(names, maxPrefixes) {
+		if prefix == "" { // the tags have nothing in common
+			return t.group.Purge(ctx)
+		}
 		err = cmp.Or(err, t.group.RemovePrefix(ctx, prefix))
 	}
 	return err

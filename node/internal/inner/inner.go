@@ -58,6 +58,10 @@ type Options struct {
 	// LoadsHere keeps the group's loads from being delegated to other members.
 	LoadsHere bool
 
+	// OwnWrites is for a group that only its package writes, with values that cannot become stale.
+	// Loaders may store them, and a failed write invalidates nothing.
+	OwnWrites bool
+
 	// Subject returns what the origin takes for one key, if the group has several keys for that.
 	// Their failures count as those of one key. It is called concurrently, with locks held.
 	Subject func(key string) string
@@ -88,6 +92,10 @@ type Options struct {
 	// as made-up values. When members meet that have run apart, the smaller side drops those.
 	Yields bool
 }
+
+// LoadKey is the key under which package memo keeps the state of a load in its context. Some of
+// those loads run outside of any group, so this is how package node recognizes them.
+type LoadKey struct{}
 
 // Hidden says what the statistics leave out of a group, because it would mislead operators.
 type Hidden struct {

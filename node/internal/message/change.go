@@ -25,6 +25,10 @@ const (
 	Delete
 )
 
+// Outdate is a client's report that its write of a key has failed. It is a Remove in a group with
+// an origin, and has no effect in others.
+const Outdate Op = 25
+
 // Only members send these.
 const (
 	Set    Op = 16 // Put without flags, which members of every release can store
@@ -47,6 +51,12 @@ func (op Op) IsPlain() bool { return op == Set || op == Remove }
 
 // ReplacesData reports whether the data of a Change are the key's whole new value.
 func (op Op) ReplacesData() bool { return op == Set || op == Put || op == Add || op == Replace }
+
+// Counts reports whether op is Increment or Decrement.
+func (op Op) Counts() bool { return op == Increment || op == Decrement }
+
+// Stores reports whether op gives the key a new value.
+func (op Op) Stores() bool { return op.ReplacesData() || op == Append || op == Prepend || op.Counts() }
 
 // Removes reports whether op leaves the key without a value.
 func (op Op) Removes() bool { return op == Remove || op == Delete }
