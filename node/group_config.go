@@ -183,6 +183,9 @@ type GroupConfig struct {
 	// out of its hot keys and largest values, and writes xxxxx for them in errors and logs. That
 	// includes the text of a Loader's error or panic, if the key has at least six bytes. Set it on
 	// all members. Group.HeldKeys and "p2pcache keys" still list the keys, and snapshots have them.
+	//
+	// A group without an origin does not need it: errors and logs always have xxxxx for its keys,
+	// and the dashboard masks them.
 	OpaqueKeys bool
 
 	// Gateway handles requests from external clients in place of the group. If nil, clients read

@@ -55,7 +55,7 @@ func itemOf(a keystate.Answer) Item {
 
 // collector gathers the results of a GetMany or GetItems.
 type collector[T any] struct {
-	keys   *redact.Keys
+	keys   *redact.Keys // nil in a Client, which does not know the group
 	values map[string]T
 	errs   []error
 }
@@ -65,8 +65,17 @@ func (f *collector[T]) add(key string, v T, err error) {
 	case err == nil:
 		f.values[key] = v
 	case !errors.Is(err, ErrNotFound):
-		f.errs = append(f.errs, &keyError{key, f.keys.ForError(key), err})
+		f.errs = append(f.errs, &keyError{key, f.shown(key, err), err})
 	}
+}
+
+// shown returns a key as its error may name it. Only an OriginError proves to a Client that the
+// group has an origin.
+func (f *collector[T]) shown(key string, err error) string {
+	if _, hasOrigin := errors.AsType[*OriginError](err); f.keys == nil && !hasOrigin {
+		return redact.Hidden
+	}
+	return f.keys.ForError(key)
 }
 
 // keyError is the error of one key of many.

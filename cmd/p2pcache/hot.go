@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"net/url"
 	"strings"
 	"time"
 
@@ -18,6 +19,8 @@ const hotHelp = `Print the hot keys (the most requested ones) and the keys with 
 
 Get counts are estimates for the last ten minutes. Long keys are truncated, except with --json.
 
+The keys of a group without an origin are often session tokens. They are masked, unless you may also run "p2pcache keys".
+
 An object is listed under its own key, with its full size. Each download counts as one Get.`
 
 func newHotCommand() *cobra.Command {
@@ -30,7 +33,7 @@ func newHotCommand() *cobra.Command {
 
 func printHot(ctx context.Context, s *session) error {
 	var doc pages.Hot
-	if err := s.page(ctx, pages.HotPath, nil, &doc); err != nil {
+	if err := s.page(ctx, pages.HotPath, url.Values{pages.Unmasked: {""}}, &doc); err != nil {
 		return fmt.Errorf("hot: %w", err)
 	}
 	if s.json {

@@ -2,7 +2,11 @@ package pages
 
 import (
 	"cmp"
+	"crypto/hmac"
+	"crypto/sha256"
+	"encoding/hex"
 	"net/http"
+	"net/url"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +18,10 @@ const (
 	// HotPath is the path of the page with a Hot as JSON.
 	HotPath = "/debug/hot"
 
+	// Unmasked is the URL parameter with which HotPath has the secret keys themselves. It has an
+	// effect only for those who may read KeysPath.
+	Unmasked = "unmasked"
+
 	// ownHotPath is the path of the page with the Hot of a single member.
 	ownHotPath = "/debug/hot/own"
 
@@ -21,6 +29,9 @@ const (
 	// key that is requested through many members may be on none of the first places.
 	maxHotKeys = 100
 	hotKeys    = 20
+
+	// maskBytes is how much of its HMAC stands for a secret key.
+	maskBytes = 4
 )
 
 // Hot is the JSON document with the keys that are requested most and those with the longest values.
@@ -42,6 +53,9 @@ type HotKey struct {
 	// Key is the key as text. If it is not valid UTF-8, KeyBase64 has its bytes.
 	Key       string `json:"key"`
 	KeyBase64 []byte `json:"key_base64,omitempty"`
+
+	// Secret says that the group has no origin. Key is then a mask, except with Unmasked.
+	Secret bool `json:"secret,omitempty"`
 
 	Gets  uint64 `json:"gets,omitempty"`  // in Requested
 	Bytes int    `json:"bytes,omitempty"` // in Largest: the length of the value or object
@@ -75,7 +89,7 @@ func ownHot(n Node) func() Hot {
 		doc := Hot{Seconds: Seconds(counted), Requested: []HotKey{}}
 		for _, k := range requested {
 			hot := hotKey(k.Group, k.Key)
-			hot.Gets = k.Gets
+			hot.Gets, hot.Secret = k.Gets, k.Secret
 			doc.Requested = append(doc.Requested, hot)
 		}
 		mu.Lock()
@@ -93,18 +107,59 @@ func largestKeys(n Node) []HotKey {
 	keys := []HotKey{}
 	for _, k := range n.Largest(maxHotKeys) {
 		large := hotKey(k.Group, k.Key)
-		large.Bytes = k.Bytes
+		large.Bytes, large.Secret = k.Bytes, k.Secret
 		keys = append(keys, large)
 	}
 	return keys
 }
 
-// serveHot adds up what all members tell.
+// serveHot adds up what all members tell. It asks them for unmasked keys, because each member has
+// masks of its own.
 func (c *cluster) serveHot(w http.ResponseWriter, r *http.Request) {
-	docs, silent := gather(r.Context(), c, ownHotPath, c.shown.ownHot)
+	docs, silent := gather(r.Context(), c, ownHotPath, url.Values{Unmasked: {""}}, c.shown.ownHot)
+	if !r.URL.Query().Has(Unmasked) || !c.pages.isOperator(r, false) {
+		docs = masked(c.shown.maskKey, docs...) // before the merge, whose order would betray keys
+	}
 	sum := mergeHot(docs)
 	sum.Silent = silent
 	writeJSON(w, sum)
+}
+
+func (c *cluster) serveOwnHot(w http.ResponseWriter, r *http.Request) {
+	doc := c.shown.ownHot()
+	if !r.URL.Query().Has(Unmasked) || !c.pages.isOperator(r, true) {
+		doc = masked(c.shown.maskKey, doc)[0]
+	}
+	writeJSON(w, doc)
+}
+
+// masked returns copies of docs with masks for the keys of each group that is secret on any member.
+// A mask tells keys apart. It is an HMAC with a random key, because a short cache key could be
+// found from a plain hash by trying all candidates.
+func masked(hmacKey []byte, docs ...Hot) []Hot {
+	isSecret := map[string]bool{}
+	for _, doc := range docs {
+		for _, k := range slices.Concat(doc.Requested, doc.Largest) {
+			isSecret[k.Group] = isSecret[k.Group] || k.Secret
+		}
+	}
+	mask := func(keys []HotKey) []HotKey {
+		keys = slices.Clone(keys)
+		for i, k := range keys {
+			if isSecret[k.Group] {
+				mac := hmac.New(sha256.New, hmacKey)
+				mac.Write([]byte(k.id()[1]))
+				text := "xxxxx-" + hex.EncodeToString(mac.Sum(nil)[:maskBytes])
+				keys[i] = HotKey{Group: k.Group, Key: text, Secret: true, Gets: k.Gets, Bytes: k.Bytes}
+			}
+		}
+		return keys
+	}
+	docs = slices.Clone(docs)
+	for i, doc := range docs {
+		docs[i].Requested, docs[i].Largest = mask(doc.Requested), mask(doc.Largest)
+	}
+	return docs
 }
 
 // mergeHot returns the first keys of all members together. Members that hold copies of a value may

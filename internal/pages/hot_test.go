@@ -4,10 +4,13 @@ import (
 	"context"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/objects"
@@ -37,7 +40,7 @@ func TestHotKeysAggregateAllMembers(t *testing.T) {
 	var doc pages.Hot
 	patiently(t, "all members answer", func() bool {
 		doc = pages.Hot{}
-		read(t, shows[1], pages.HotPath, &doc)
+		read(t, shows[1], pages.HotPath+"?"+pages.Unmasked, &doc)
 		return doc.Silent == nil
 	})
 	var requested []string
@@ -52,6 +55,65 @@ func TestHotKeysAggregateAllMembers(t *testing.T) {
 	}
 	if doc.Seconds <= 0 || doc.Seconds > time.Hour.Seconds() {
 		t.Errorf("counted for %v s", doc.Seconds)
+	}
+}
+
+func TestHotKeysWithoutAnOriginAreMaskedExceptForOperators(t *testing.T) {
+	nodes, shows := cluster(t, pages.Config{})
+	for _, n := range nodes {
+		g, _ := n.Group("notes")
+		for _, key := range []string{"Zq7", "Zq7\xff"} {
+			set(t, n, "notes", key, 10)
+			_, _ = g.Get(t.Context(), key)
+		}
+	}
+	var doc pages.Hot
+	patiently(t, "all members answer", func() bool {
+		doc = pages.Hot{}
+		read(t, shows[0], pages.HotPath, &doc)
+		return doc.Silent == nil
+	})
+	if keys := doc.Requested; len(keys) != 2 || keys[0].Key == keys[1].Key || !keys[0].Secret || keys[0].Gets != 3 {
+		t.Errorf("%+v; want two masks, each with the Gets of all members", keys)
+	}
+	for _, path := range []string{pages.HotPath, pages.HotPath + "/own"} {
+		fromBrowser := httptest.NewRequest(http.MethodGet, path+"?"+pages.Unmasked, nil)
+		fromBrowser.Header.Set("Sec-Fetch-Site", "same-origin")
+		for _, r := range []*http.Request{httptest.NewRequest(http.MethodGet, path, nil), fromBrowser} {
+			w := httptest.NewRecorder()
+			shows[0].ServeHTTP(w, r)
+			if page := w.Body.String(); !strings.Contains(page, "xxxxx-") || strings.Contains(page, "Zq7") || strings.Contains(page, "base64") {
+				t.Errorf("%s: %s; want only masks", r.URL, page)
+			}
+		}
+	}
+}
+
+// withToken is a node whose only key is secret, and whose clients need a token.
+type withToken struct{ fake }
+
+func (withToken) MostRequested(int) ([]node.KeyGets, time.Duration) {
+	return []node.KeyGets{{Group: "sessions", Key: "Zq7", Gets: 1, Secret: true}}, time.Second
+}
+
+func (withToken) Members() []node.Member { return []node.Member{one} }
+
+func (withToken) CheckClient(r *http.Request) error {
+	if r.Header.Get("Authorization") != "Bearer token" {
+		return access.ErrNoToken
+	}
+	return nil
+}
+
+func TestTheClientTokenUnmasksNoHotKeys(t *testing.T) {
+	p := show(t, pages.Config{}, withToken{})
+	for _, path := range []string{pages.HotPath, pages.HotPath + "/own"} {
+		w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, path+"?"+pages.Unmasked, nil)
+		r.Header.Set("Authorization", "Bearer token")
+		p.ServeHTTP(w, r)
+		if page := w.Body.String(); !strings.Contains(page, "xxxxx-") || strings.Contains(page, "Zq7") {
+			t.Errorf("%s: %s; want only a mask", path, page)
+		}
 	}
 }
 

@@ -99,7 +99,7 @@ func (s *shownNode) ownSQL() SQL {
 
 // serveSQL adds up the statements and queries of all members.
 func (c *cluster) serveSQL(w http.ResponseWriter, r *http.Request) {
-	docs, silent := gather(r.Context(), c, ownSQLPath, c.shown.ownSQL)
+	docs, silent := gather(r.Context(), c, ownSQLPath, nil, c.shown.ownSQL)
 	doc := SQL{Silent: silent}
 	for _, own := range docs {
 		doc.Statements = append(doc.Statements, own.Statements...)

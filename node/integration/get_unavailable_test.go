@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"slices"
-	"strings"
 	"testing"
 	"time"
 
@@ -123,7 +122,7 @@ func TestGetFailsWhileAllHoldersAreUnresponsive(t *testing.T) {
 		}
 		values, err := g.GetMany(ctx, []string{own, key})
 		wantUnknown(t, "GetMany", err)
-		if len(values) != 1 || !strings.Contains(fmt.Sprint(err), key) {
+		if len(values) != 1 || !slices.Equal(failedKeys(t, err), []string{key}) {
 			t.Errorf("GetMany = %v, %v, want one value, and an error for %s", values, err, key)
 		}
 		wantUnknown(t, "GetItem", second(g.GetItem(ctx, key)))

@@ -128,6 +128,44 @@ func TestOpaqueKeysAppearInNoStatisticsErrorsOrLogs(t *testing.T) {
 	}
 }
 
+func TestKeysWithoutAnOriginAppearInNoErrorsOrLogs(t *testing.T) {
+	const token = "Zq7" // too short to be filtered out of a text
+	simulate(t, func(t *testing.T, s simulation) {
+		var logged logBuffer
+		nodes := s.start(3, func(_ int, cfg *node.Config) { cfg.Logger = zerolog.New(&logged) })
+		groups := nodetest.Group(t, nodes, "sessions", node.GroupConfig{MaxBytes: 1 << 20, MaxKeyBytes: 10})
+		ctx, tooLong := t.Context(), strings.Repeat(token, 4)
+		var errs []error
+		for i, g := range groups {
+			mustSet(t, g, token, "not a number")
+			typed := node.NewTyped(g, node.JSON[int]())
+			client := s.client(node.ClientConfig{Server: nodes[i].Self().HTTPAddr})
+			errs = append(errs,
+				second(typed.Get(ctx, token)),
+				second(typed.GetMany(ctx, []string{token})),
+				second(g.Update(ctx, token, node.Update{Op: node.Increment})),
+				second(g.GetMany(ctx, []string{tooLong})),
+				second(g.GetItems(ctx, []string{tooLong})),
+				second(client.GetMany(ctx, "sessions", []string{tooLong})),
+				g.Set(ctx, token, node.Value{Data: make([]byte, 600<<10)}),
+				client.Set(ctx, "sessions", tooLong, node.Value{}),
+			)
+			if err := g.RemovePrefix(ctx, token); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for i, err := range errs {
+			if err == nil || strings.Contains(err.Error(), token) {
+				t.Errorf("call %d: got %v, want an error without the key", i, err)
+			}
+		}
+		wantInLog(t, &logged, `"prefix":"xxxxx"`, len(groups))
+		if text := logged.String(); strings.Contains(text, token) || !strings.Contains(text, `"key":"xxxxx"`) {
+			t.Errorf("want refusals without the key, got %s", text)
+		}
+	})
+}
+
 // loggingGroup returns a group on a node of its own, with the node's log.
 func loggingGroup(t *testing.T, cfg node.GroupConfig) (*node.Group, *logBuffer) {
 	log := new(logBuffer)
@@ -148,11 +186,11 @@ func TestOversizedValueLogIsRateLimited(t *testing.T) {
 		raise string
 	}{
 		"a load over half of the size": {node.GroupConfig{MaxBytes: 1 << 20, Load: load}, get, "size"},
-		"a Set over half of the size":  {node.GroupConfig{MaxBytes: 1 << 20}, set, "size"},
+		"a Set over half of the size":  {node.GroupConfig{MaxBytes: 1 << 20, Load: load}, set, "size"},
 		"a load over the limit":        {node.GroupConfig{MaxValueBytes: 100, Load: load}, get, `option \"max-value`},
 		"a Loader that gives up":       {node.GroupConfig{Load: refuse}, get, `option \"max-value`},
-		"a Set over the limit":         {node.GroupConfig{MaxValueBytes: 100}, set, `option \"max-value`},
-		"a long key":                   {node.GroupConfig{MaxKeyBytes: 2}, get, `option \"max-key`},
+		"a Set over the limit":         {node.GroupConfig{MaxValueBytes: 100, Load: load}, set, `option \"max-value`},
+		"a long key":                   {node.GroupConfig{MaxKeyBytes: 2, Load: load}, get, `option \"max-key`},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			g, log := loggingGroup(t, test.cfg)
@@ -230,7 +268,7 @@ func TestPurgeLogNamesClientAmongPrefixInvalidations(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var log logBuffer
 		n := newNode(t, node.Config{Logger: zerolog.New(&log)})
-		g := newGroup(t, n, "scores", node.GroupConfig{})
+		g := newGroup(t, n, "scores", node.GroupConfig{Load: loadAsNamed})
 		for range 100 {
 			g.RemovePrefix(t.Context(), querykey.Join("a", "secret"))
 		}

@@ -112,9 +112,9 @@ func TestTheLargestValuesOfAllGroupsAreKnown(t *testing.T) {
 		}
 		got := n.Largest(3)
 		want := []node.KeySize{
-			{Group: "b", Key: "user:000019", Bytes: 39},
-			{Group: "a", Key: "user:000019", Bytes: 38},
-			{Group: "b", Key: "user:000018", Bytes: 37},
+			{Group: "b", Key: "user:000019", Bytes: 39, Secret: true},
+			{Group: "a", Key: "user:000019", Bytes: 38, Secret: true},
+			{Group: "b", Key: "user:000018", Bytes: 37, Secret: true},
 		}
 		for i := range want {
 			if len(got) != len(want) || got[i] != want[i] {

@@ -226,11 +226,11 @@ func TestUndecodableValueWithoutOriginIsAnError(t *testing.T) {
 		g := node.NewTyped(single(t, node.GroupConfig{}), release("1"))
 		mustSet(t, g.Group, "Tom", "damaged")
 		for range 2 {
-			if _, err := g.Get(t.Context(), "Tom"); err == nil || !strings.Contains(err.Error(), `"Tom"`) {
-				t.Errorf("got %v, want an error that names the key", err)
+			if _, err := g.Get(t.Context(), "Tom"); err == nil || !strings.Contains(err.Error(), `unmarshal the value of "xxxxx"`) {
+				t.Errorf("got %v, want an error that hides the key", err)
 			}
-			if found, err := g.GetMany(t.Context(), []string{"Tom"}); len(found) > 0 || err == nil || !strings.Contains(err.Error(), `"Tom"`) {
-				t.Errorf("got %v, %v, want an error that names the key", found, err)
+			if found, err := g.GetMany(t.Context(), []string{"Tom"}); len(found) > 0 || !slices.Equal(failedKeys(t, err), []string{"Tom"}) {
+				t.Errorf("got %v, %v, want an error for the key", found, err)
 			}
 			mustGet(t, g.Group, "Tom", "damaged")
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -177,7 +176,7 @@ func errorFor(name string, err error) error {
 		return cmp.Or(err, node.ErrNotFound)
 	}
 	for _, one := range joined.Unwrap() {
-		if strings.HasPrefix(one.Error(), fmt.Sprintf("key %q", name)) {
+		if named, ok := one.(interface{ Key() string }); ok && named.Key() == name {
 			return one
 		}
 	}

@@ -23,8 +23,9 @@ const (
 	minSecretBytes = 6
 )
 
-// Keys decides how errors and logs show the keys of one group: see node.GroupConfig.OpaqueKeys. The
-// zero value shows them, and so does nil. It is safe for concurrent use.
+// Keys decides how errors and logs show the keys of one group. They are opaque if the group has no
+// origin, or has node.GroupConfig.OpaqueKeys. The zero value shows them, and so does nil. It is safe
+// for concurrent use.
 type Keys struct{ areOpaque atomic.Bool }
 
 // Hide makes the keys opaque.
@@ -36,7 +37,7 @@ func (k *Keys) AreOpaque() bool { return k != nil && k.areOpaque.Load() }
 // ForError returns a key as an error may name it.
 func (k *Keys) ForError(key string) string {
 	if k.AreOpaque() {
-		return hidden
+		return Hidden
 	}
 	return key
 }
@@ -70,7 +71,7 @@ func replacerOf(keys []string) *strings.Replacer {
 	slices.SortFunc(forms, func(a, b string) int { return len(b) - len(a) }) // the first match wins
 	var pairs []string
 	for _, form := range forms {
-		pairs = append(pairs, form, hidden)
+		pairs = append(pairs, form, Hidden)
 	}
 	return strings.NewReplacer(pairs...)
 }

@@ -8,7 +8,8 @@ import (
 	"strings"
 )
 
-const hidden = "xxxxx"
+// Hidden replaces a secret.
+const Hidden = "xxxxx"
 
 const (
 	scheme = `[a-zA-Z][a-zA-Z0-9+.-]*://`
@@ -35,9 +36,9 @@ var (
 // Secrets returns a text without the users, passwords and queries of its URLs, and without the
 // values of settings such as "password=".
 func Secrets(text string) string {
-	text = invalidURL.ReplaceAllString(text, "${1}"+hidden)
+	text = invalidURL.ReplaceAllString(text, "${1}"+Hidden)
 	text = word.ReplaceAllStringFunc(text, inWord)
-	return setting.ReplaceAllString(text, "${1}"+hidden)
+	return setting.ReplaceAllString(text, "${1}"+Hidden)
 }
 
 // inWord is inURL for a word that may be in quotes.
@@ -57,12 +58,12 @@ func inURL(word string) string {
 	at := strings.LastIndexByte(word, '@')
 	if at >= start && strings.Contains(word[:at], ":") {
 		if query := strings.IndexByte(word, '?'); query >= 0 && query < at { // either may be in a secret
-			return word[:min(start, query)] + hidden
+			return word[:min(start, query)] + Hidden
 		}
-		word = word[:start] + hidden + word[at:]
+		word = word[:start] + Hidden + word[at:]
 	}
 	if path, query, _ := strings.Cut(word, "?"); query != "" {
-		return path + "?" + hidden
+		return path + "?" + Hidden
 	}
 	return word
 }
