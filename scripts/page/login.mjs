@@ -30,8 +30,8 @@ async function usesTheDashboard(page) {
   await says(page, '#found', /value of home/);
   await page.evaluate(() => document.getElementById('form').requestSubmit());
   await says(page, '#found', /Cached onpod owner/);
-  await page.evaluate(() => { document.getElementById('remove').click(); document.getElementById('remove').click(); });
-  await says(page, '#found', /^Removed/);
+  await page.evaluate(() => { document.getElementById('remove').click(); document.getElementById('confirm').click(); });
+  await says(page, '#found .result', /^Removed/);
 }
 
 // attempts run in a page of another origin. Each gets the URL of a group, and ends with the reply.

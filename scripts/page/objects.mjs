@@ -75,8 +75,8 @@ async function previewsALargeObject(page, node, dir) {
   await page.select('#group', 'site');
   await page.type('#key', 'large');
   await page.$eval('#get', button => button.click());
-  await page.waitForSelector('#found > *');
-  assert.match(await page.$eval('#found', e => e.textContent), /^Value64.0 GiB0000 .*begins here/);
+  await page.waitForSelector('#found :is(dl, .say)');
+  assert.match(await page.$eval('#found .result', e => e.textContent), /^Value64.0 GiB0000 .*begins here/);
 }
 
 // startOrigin serves objects of 50 chunks. Other sites may read "open", and "broken" always fails.

@@ -15,6 +15,7 @@ import {openBrowser, patience} from './browser.mjs';
 import {startCallers, startFailingOrigin, startNode, startOrigin, startProxy} from './cluster.mjs';
 import {checkLayout} from './layout.mjs';
 import {logsIn} from './login.mjs';
+import {bindsActionsToTheirKeys} from './lookup.mjs';
 
 const [, , binary, screenshots] = process.argv;
 if (!screenshots) throw new Error('usage: node test.mjs BINARY SCREENSHOTS');
@@ -246,22 +247,12 @@ async function asksForNoOtherKey() {
   await withElement('#encoded', box => { box.checked = false; });
 }
 
-// asksBeforeItRemoves presses Remove twice, and again where more than the seconds have passed for
-// which it waits to be told so.
 async function asksBeforeItRemoves() {
-  const removed = () => page.evaluate(() => Boolean(document.querySelector('#found .say.good')));
-  let asked = false;
-  for (let i = 0; i < 10 && !await removed(); i++) {
-    await page.keyboard.press('Enter');
-    if (await text('#remove') === 'Confirm remove') {
-      if (!asked) assert.equal(await removed(), false, 'removed as it asked');
-      asked = true;
-      await page.keyboard.press('Enter');
-    }
-    await pause(200 << i); // for the answer
-  }
-  assert.ok(asked, 'never asked whether to remove');
-  assert.ok(await removed(), 'not removed');
+  await page.keyboard.press('Enter');
+  await page.keyboard.press('Tab');
+  assert.equal(await page.evaluate(() => document.activeElement.textContent), 'Confirm remove');
+  await page.keyboard.press('Enter');
+  await until(() => document.querySelector('#found .say.good'));
 }
 
 // everythingIsReached tabs once around and compares with what can be used.
@@ -683,6 +674,7 @@ try {
   await showsGroupsThatDiffer();
   await showsFailures();
   await showsEncryption();
+  await bindsActionsToTheirKeys(page.browser(), binary, closing, screenshots);
   await logsIn(page.browser(), binary, closing);
   assert.deepEqual(problems, [], 'what the browser complained of');
   console.log(`ok: screenshots are in ${screenshots}`);

@@ -23,12 +23,11 @@ const typedGroup = () => [...new TextEncoder().encode($('group').value)].map(inP
 
 // valuePath is where the key's value is; '' where a browser would ask for another, because it
 // resolves one or two dots, encoded or not.
-function valuePath() {
-  const names = [typedGroup(), typedKey()];
+function valuePath(task) {
+  const names = [task.group, task.key];
   return names.some(name => /^(\.|%2E){1,2}$/i.test(name)) ? '' : '_gocache/' + names.join('/');
 }
 
-const found = (...children) => $('found').replaceChildren(...children);
 const say = (kind, text) => make('p', 'say ' + kind, text);
 const fact = (list, name, ...values) => list.append(make('dt', '', name), make('dd', '', null, ...values));
 const member = (name, note) => make('span', 'holder', null, make('b', '', name), ...(note ? [make('span', 'muted', ' ' + note)] : []));
@@ -36,10 +35,11 @@ const member = (name, note) => make('span', 'holder', null, make('b', '', name),
 const lifeLeft = s => s > 0 ? 'expires in ' + (s < 120 ? s.toFixed(1) + ' s' : duration(s)) : 'never expires';
 const heldText = {local: 'owner or replica', hot: 'near-cache copy', stale: 'stale'};
 
-async function lookUp() {
-  const reply = await fetch(`debug/key?group=${typedGroup()}&key=${typedKey()}`, {cache: 'no-store'});
-  if (!reply.ok) { found(say('bad', (await reply.text()).slice(0, 300))); return; }
+async function lookUp(task) {
+  const reply = await fetch(`debug/key?group=${task.group}&key=${task.key}`, {cache: 'no-store'});
+  if (!reply.ok) { task.show(say('bad', (await reply.text()).slice(0, 300))); return; }
   const doc = await reply.json(), list = make('dl'), [owner, ...next] = doc.owners;
+  if (!task.box.isConnected) return; // the ring is no longer about this key
   Object.assign(ringView, {needle: doc.position, owners: doc.owners.map(m => m.name)});
   showRing();
   fact(list, 'Owner', owner ? member(owner.name, owner.http_addr) : 'none');
@@ -49,7 +49,7 @@ async function lookUp() {
   const withheld = doc.withheld || [], silent = (doc.silent || []).filter(name => !withheld.includes(name));
   if (withheld.length) fact(list, 'Unavailable on', ...withheld.map(name => member(name, 'may have missed writes, or has not restored its snapshot yet')));
   if (silent.length) fact(list, 'No response', ...silent.map(name => member(name)));
-  found(list);
+  task.show(list);
 }
 
 // lookUpKey looks up one of the hot keys. The box cannot hold all characters, so it gets the bytes
@@ -57,6 +57,7 @@ async function lookUp() {
 function lookUpKey(k) {
   const unusual = k.key_base64 || plain(k.key) !== k.key;
   const bytes = k.key_base64 ? [...atob(k.key_base64)].map(c => c.charCodeAt(0)) : [...new TextEncoder().encode(k.key)];
+  clearLookup();
   $('encoded').checked = Boolean(unusual);
   $('group').value = k.group;
   $('key').value = unusual ? bytes.map(inPath).join('') : k.key;
@@ -88,12 +89,12 @@ async function beginningOf(reply) {
   return {data: new Uint8Array(await new Blob(parts).arrayBuffer()), length: Number(length)};
 }
 
-async function getValue() {
-  const path = valuePath();
-  if (!path) { found(say('bad', 'A browser cannot request this key. Use: p2pcache get')); return; }
+async function getValue(task) {
+  const path = valuePath(task);
+  if (!path) { task.show(say('bad', 'A browser cannot request this key. Use: p2pcache get')); return; }
   const began = performance.now(), reply = await fetch(path, {cache: 'no-store', redirect: 'error'});
   const {data, length} = await beginningOf(reply), took = performance.now() - began;
-  if (!reply.ok) { found(say('bad', `${reply.status}: ${new TextDecoder().decode(data.slice(0, 300))}`)); return; }
+  if (!reply.ok) { task.show(say('bad', `${reply.status}: ${new TextDecoder().decode(data.slice(0, 300))}`)); return; }
   const list = make('dl'), from = /;\s*detail="?([a-z]+)/.exec(reply.headers.get('Cache-Status') || '');
   // The reply for an object tells neither its source nor its life.
   if (from) fact(list, 'Source', originText[from[1]] || from[1], make('span', 'muted', ` in ${seconds(took / 1e3)}, measured in the browser`));
@@ -102,7 +103,7 @@ async function getValue() {
   const shown = make('pre');
   shown.textContent = asText(data.slice(0, preview)) + (length > preview ? `\n… ${bytes(length - preview)} more` : '');
   shown.tabIndex = 0;
-  found(list, shown);
+  task.show(list, shown);
 }
 
 // asText shows bytes as text where they are, and as a dump where not.
@@ -119,31 +120,57 @@ function asText(data) {
   return lines.join('\n');
 }
 
-async function removeKey() {
-  const path = valuePath();
-  if (!path) { found(say('bad', 'A browser cannot request this key. Use: p2pcache rm')); return; }
-  const reply = await fetch(path, {method: 'DELETE', redirect: 'error'});
-  const text = (await reply.text()).slice(0, 300);
-  found(reply.ok ? say('good', 'Removed from all members.') : say('bad', `Failed to remove the key: HTTP status ${reply.status}: ${text}`));
+// askRemove asks with a button of its own, which neither a double click nor a held key can reach.
+function askRemove(task) {
+  if (!valuePath(task)) { task.show(say('bad', 'A browser cannot request this key. Use: p2pcache rm')); return; }
+  const confirm = make('button', 'danger sure', 'Confirm remove'), cancel = make('button', '', 'Cancel');
+  const answer = action => () => { $('remove').focus(); action(); };
+  confirm.id = 'confirm';
+  cancel.id = 'cancel';
+  confirm.addEventListener('click', answer(() => removeKey(task)));
+  cancel.addEventListener('click', answer(clearLookup));
+  task.show(say('', 'Remove this key from all members?'), make('div', 'buttons', null, confirm, cancel));
+}
+
+async function removeKey(task) {
+  task.show(make('p', 'muted', 'Removing…'));
+  try {
+    const reply = await fetch(valuePath(task), {method: 'DELETE', redirect: 'error'});
+    const text = (await reply.text()).slice(0, 300);
+    task.show(reply.ok ? say('good', 'Removed from all members.') : say('bad', `Failed to remove the key: HTTP status ${reply.status}: ${text}`));
+  } catch {
+    task.show(say('bad', 'This member is not responding. The key may not have been removed.'));
+  }
+  // Unlike the result of a read, this one matters even if the user has moved on.
+  if (!task.box.isConnected) $('found').append(task.box);
+}
+
+// newTask binds an action to the group and the key that the form has now. All that the action shows
+// goes into a box that names them, so a late reply cannot appear under another key.
+function newTask() {
+  const key = $('key').value, body = make('div', 'result');
+  const named = key ? ['Key ', make('b', '', key), $('encoded').checked ? ' (percent-encoded)' : ''] : ['The empty key'];
+  const subject = make('p', 'subject', null, ...named, ' in group ', make('b', '', $('group').value));
+  return {group: typedGroup(), key: typedKey(), box: make('div', '', null, subject, body), show: (...children) => body.replaceChildren(...children)};
 }
 
 // act runs what a button asks for, and tells of a node that does not answer.
 async function act(what) {
-  if (!$('group').value) { found(say('bad', 'This member has no groups yet.')); return; }
-  try { await what(); } catch { found(say('bad', 'This member is not responding.')); }
+  if (!$('group').value) { $('found').replaceChildren(say('bad', 'This member has no groups yet.')); return; }
+  const task = newTask();
+  $('found').replaceChildren(task.box);
+  task.show(make('p', 'muted', 'Waiting for the reply…'));
+  try { await what(task); } catch { task.show(say('bad', 'This member is not responding.')); }
 }
 
-// armed makes Remove ask once more, for some seconds.
-let armed = 0;
-function disarm() { clearTimeout(armed); armed = 0; $('remove').textContent = 'Remove'; $('remove').classList.remove('sure'); }
-function askRemove() {
-  if (armed) { disarm(); act(removeKey); return; }
-  $('remove').textContent = 'Confirm remove';
-  $('remove').classList.add('sure');
-  armed = setTimeout(disarm, 4000);
+// clearLookup withdraws the confirmation or the result, and the key's mark on the ring.
+function clearLookup() {
+  $('found').replaceChildren();
+  Object.assign(ringView, {needle: null, owners: []});
+  showRing();
 }
 
-$('form').addEventListener('submit', e => { e.preventDefault(); disarm(); act(lookUp); });
-$('get').addEventListener('click', () => { disarm(); act(getValue); });
-$('remove').addEventListener('click', askRemove);
-$('key').addEventListener('input', () => { disarm(); Object.assign(ringView, {needle: null, owners: []}); showRing(); });
+$('form').addEventListener('submit', e => { e.preventDefault(); act(lookUp); });
+$('form').addEventListener('input', clearLookup);
+$('get').addEventListener('click', () => act(getValue));
+$('remove').addEventListener('click', () => act(askRemove));

@@ -137,6 +137,7 @@ function showSelf(doc) {
   const chosen = select.value;
   select.replaceChildren(...names.map(name => { const o = make('option', '', name); o.value = name; return o; }));
   if (names.includes(chosen)) select.value = chosen;
+  else if (chosen) clearLookup();
 }
 
 const eventState = {joined: 'good', draining: 'warn', left: 'wait', lost: 'bad'};

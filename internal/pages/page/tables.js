@@ -131,14 +131,26 @@ function nothing(columns, text) {
 
 const keysShown = 8;
 
-// showHot lists hot keys. A click on one looks it up.
+// hotKeyOf returns a button that looks a hot key up. A mask is no key, so it is no button.
+function hotKeyOf(k) {
+  if (k.secret) {
+    const mask = make('span', 'key masked', k.key);
+    mask.title = 'Masked, because the group has no origin. To see the key, run: p2pcache hot';
+    mask.addEventListener('click', clearLookup);
+    return mask;
+  }
+  const button = make('button', 'key', k.key || '(empty)');
+  button.type = 'button';
+  button.title = plain(k.key);
+  button.addEventListener('click', () => lookUpKey(k));
+  return button;
+}
+
+// showHot lists hot keys.
 function showHot(doc) {
   const rows = (keys, value) => keys.slice(0, keysShown).map(k => {
-    const row = make('tr'), button = make('button', 'key', k.key || '(empty)');
-    button.type = 'button';
-    button.title = plain(k.key);
-    button.addEventListener('click', () => lookUpKey(k));
-    cell(row, '', button);
+    const row = make('tr');
+    cell(row, '', hotKeyOf(k));
     cell(row, 'muted', make('span', 'name', k.group));
     cell(row, 'num', value(k));
     return row;
