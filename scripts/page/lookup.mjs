@@ -19,7 +19,10 @@ const shoot = name => page.screenshot({path: join(screenshots, name + '.png'), f
 
 async function choose(group, key) {
   await page.select('#group', group);
-  await page.evaluate(() => document.getElementById('key').select());
+  await page.evaluate(() => {
+    document.getElementById('encoded').checked = false;
+    document.getElementById('key').select();
+  });
   await page.keyboard.type(key);
 }
 
