@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -80,6 +81,10 @@ func (p *Pages) ownSafety() ownSafety {
 	own.OwnProblems = ownProblems(stats)
 	if state := p.state(); state != "ready" && own.Incomplete == "" {
 		own.Incomplete = "is " + state
+	}
+	// A member that has not joined knows nothing of the others' entries.
+	if err := checkReady(n); err != nil && own.Incomplete == "" {
+		own.Incomplete = "is " + strings.TrimPrefix(err.Error(), "node: ")
 	}
 	for _, g := range n.GroupSettings() {
 		if g.Replicas == 1 && !g.IsAuxiliary && len(own.Unreplicated) < maxUnreplicated {

@@ -1,9 +1,12 @@
 package pages_test
 
 import (
+	"context"
+	"net"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -47,6 +50,29 @@ func TestUnsafeWhileAnotherMemberIsNotReady(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
 	shows[2].SetUnready("starting")
 	patiently(t, "the member is named", func() bool { return blames(safety(t, shows[0]), nodes[2], "is starting") })
+}
+
+func TestUnsafeWhileMemberLooksForItsSeeds(t *testing.T) {
+	seed, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	seed.Close()
+	n, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer n.Close()
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond) // it retries in the background
+	defer cancel()
+	_ = n.Join(ctx, n.Self().GossipAddr, seed.Addr().String()) // so it may be the first member
+	p := pages.New(pages.Config{})
+	p.Show(n, zerolog.Nop())
+	defer p.Close()
+	p.SetReady()
+	if doc := safety(t, p); doc.Safe && n.Ready() != nil {
+		t.Errorf("it is safe to stop a member, although %v", n.Ready())
+	}
 }
 
 func TestUnsafeIfMemberStateIsUnknown(t *testing.T) {
