@@ -23,7 +23,7 @@ func BenchmarkGetHit(b *testing.B) {
 	}
 	ctx := context.Background()
 	get := func(i int) {
-		if _, err := g.Get(ctx, keys[i%len(keys)]); err != nil {
+		if _, err := g.GetString(ctx, keys[i%len(keys)]); err != nil {
 			b.Error(err)
 		}
 	}
@@ -44,6 +44,34 @@ func BenchmarkGetHit(b *testing.B) {
 			}
 		})
 	})
+}
+
+// BenchmarkCopy shows the cost of the copy that Get makes of a hit, and GetString does not.
+func BenchmarkCopy(b *testing.B) {
+	g := single(b, node.GroupConfig{})
+	ctx := context.Background()
+	for _, bytes := range []int{100, 10_000, 1_000_000} {
+		key := strconv.Itoa(bytes)
+		if err := g.Set(ctx, key, node.Value{Data: make([]byte, bytes)}); err != nil {
+			b.Fatal(err)
+		}
+		b.Run("bytes="+key+"/read=Get", func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				if _, err := g.Get(ctx, key); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+		b.Run("bytes="+key+"/read=GetString", func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				if _, err := g.GetString(ctx, key); err != nil {
+					b.Fatal(err)
+				}
+			}
+		})
+	}
 }
 
 // BenchmarkGetManyHit gets 100 keys at once that the node holds. There are so many keys that most

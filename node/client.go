@@ -136,6 +136,8 @@ func (c *Client) GetItem(ctx context.Context, group, key string) (Item, error) {
 }
 
 // GetMany reads a batch of keys, like [Group.GetMany]. It sends one request for every 1,024 keys.
+// Values from the same reply are parts of one buffer of up to 16 MiB. Use [Value.Clone] to retain
+// one of them for long.
 func (c *Client) GetMany(ctx context.Context, group string, keys []string) (map[string]Value, error) {
 	all := collector[Value]{values: make(map[string]Value, len(keys))}
 	for some := range slices.Chunk(keys, transport.MaxKeys) {

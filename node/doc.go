@@ -83,7 +83,7 @@
 // which calls the Loader on a miss. If the owner does not respond, Get asks the next member on the
 // ring, and finally loads the key itself.
 //
-//	v, err := users.Get(ctx, "42") // v.Data is shared: do not modify it
+//	v, err := users.Get(ctx, "42")
 //
 // [Group.GetMany] reads a batch of keys, and [GroupConfig.LoadMany] lets each owner load its share
 // in one query. [GroupConfig.MaxLoads] limits the concurrency that the origin sees, and sheds

@@ -56,6 +56,9 @@ func (d *Download) Get(ctx context.Context, key string) (Part, error) {
 	if err != nil {
 		return Part{Loaded: loaded}, err
 	}
+	if !d.group.options.SharesLoads {
+		a.Data = keystate.Clone(a.Data)
+	}
 	return Part{
 		Value: valueOf(&a), Age: max(0, d.group.node.clock.Since(a.Version)),
 		Loaded: loaded, Stale: a.From == keystate.FromStale,

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/nocopy"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -30,7 +31,8 @@ import (
 
 // Get returns a key's value: from local memory if possible, and otherwise from the key's owner,
 // which loads it from the origin on a miss. Concurrent Gets of a key share one load across the
-// cluster (singleflight). The caller must not modify the returned Data.
+// cluster (singleflight). The returned Data is a copy that belongs to the caller; [Group.GetString]
+// avoids that copy.
 //
 // Get fails with [ErrNotFound], [ErrTooLarge], [ErrOverloaded], [ErrClosed] or an [*OriginError].
 // If ctx ends first, Get returns its error, and a load that has started continues for the benefit
@@ -40,6 +42,25 @@ import (
 // In a group with replicas and without an origin, Get fails with an [*UnreachableError] instead of
 // ErrNotFound if the key may exist but cannot be read at the moment.
 func (g *Group) Get(ctx context.Context, key string) (Value, error) {
+	v, err := g.getShared(ctx, key)
+	if err != nil {
+		return Value{}, err
+	}
+	v.Data = g.forCaller(v.Data)
+	return v, nil
+}
+
+// GetString is like [Group.Get], but returns the value as a string that shares the cache's memory.
+// So a hit copies and allocates nothing, whatever the value's size. The string stays valid after
+// the key is written or evicted. It may pin a larger buffer, so use [strings.Clone] to retain it for
+// long.
+func (g *Group) GetString(ctx context.Context, key string) (string, error) {
+	v, err := g.getShared(ctx, key)
+	return nocopy.String(v.Data), err
+}
+
+// getShared is Get without the copy.
+func (g *Group) getShared(ctx context.Context, key string) (Value, error) {
 	var v visibility.Verdict
 	found := g.store.ReadChecked(key, &v)
 	if found && v.IsPlainHit() {
@@ -55,6 +76,16 @@ func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 
 // GetItem is like [Group.Get], but also returns the value's flags and CAS number.
 func (g *Group) GetItem(ctx context.Context, key string) (Item, error) {
+	item, err := g.getSharedItem(ctx, key)
+	if err != nil {
+		return Item{}, err
+	}
+	item.Data = g.forCaller(item.Data)
+	return item, nil
+}
+
+// getSharedItem is GetItem without the copy.
+func (g *Group) getSharedItem(ctx context.Context, key string) (Item, error) {
 	var a keystate.Answer
 	if err := g.get(ctx, key, &a); err != nil {
 		return Item{}, err

@@ -30,13 +30,13 @@ import (
 //
 // Concurrent calls share the fetch of a key if its value is large or may enter the near cache. They
 // always share its load.
-//
-// Values from the same reply share a buffer of up to 16 MiB. Use [Value.Clone] to retain one of
-// them for long.
 func (g *Group) GetMany(ctx context.Context, keys []string) (map[string]Value, error) {
 	found := collector[Value]{keys: &g.keys, values: make(map[string]Value, len(keys))}
+	copier := batchCopier{group: g}
 	g.getMany(cmp.Or(ctx, context.Background()), &manyCall{}, keys, func(i int, r *keystate.Outcome) {
-		found.add(keys[i], valueOf(&r.Answer), r.Err)
+		v := valueOf(&r.Answer)
+		v.Data = copier.forCaller(v.Data, len(keys)-i)
+		found.add(keys[i], v, r.Err)
 	})
 	return found.values, errors.Join(found.errs...)
 }
@@ -44,8 +44,11 @@ func (g *Group) GetMany(ctx context.Context, keys []string) (map[string]Value, e
 // GetItems is like [Group.GetMany], but also returns each value's flags and CAS number.
 func (g *Group) GetItems(ctx context.Context, keys []string) (map[string]Item, error) {
 	found := collector[Item]{keys: &g.keys, values: make(map[string]Item, len(keys))}
+	copier := batchCopier{group: g}
 	g.getMany(cmp.Or(ctx, context.Background()), &manyCall{}, keys, func(i int, r *keystate.Outcome) {
-		found.add(keys[i], itemOf(r.Answer), r.Err)
+		item := itemOf(r.Answer)
+		item.Data = copier.forCaller(item.Data, len(keys)-i)
+		found.add(keys[i], item, r.Err)
 	})
 	return found.values, errors.Join(found.errs...)
 }

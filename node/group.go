@@ -74,9 +74,8 @@ type Group struct {
 		view *peers.View
 	}
 
-	refusals   meter.Refusals
-	keys       redact.Keys
-	callerKeys sync.Map // the types of context keys that noteCallerValue has dealt with
+	refusals meter.Refusals
+	keys     redact.Keys
 
 	meter meter.Counters
 	rates meter.Rates

@@ -64,14 +64,15 @@ func TestPgmemoImportsOnlyExportedAPI(t *testing.T) {
 	}
 }
 
-// The command can do no more than any program that embeds a node. It shares the pages for operators
-// with package nodeadmin. The other shared packages know nothing of a node.
+// The command can do no more than any program that embeds a node, except that it saves the copies
+// of values. It shares the pages for operators with package nodeadmin. The other shared packages
+// know nothing of a node.
 func TestTheCommandUsesNodeAlone(t *testing.T) {
 	testenv.SkipUnderRace(t, "it only runs the Go command")
 	shared := []string{
 		"node", "node/nodeadmin", "node/nodeprom", "node/objects",
 		"internal/access", "internal/certfile", "internal/clientaddr", "internal/logqueue", "internal/pages", "internal/pages/command",
-		"internal/seedfault", "internal/setting", "internal/tlsfault",
+		"internal/nocopy", "internal/seedfault", "internal/setting", "internal/tlsfault",
 	}
 	for _, line := range goList(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "../cmd/p2pcache/...") {
 		for _, imported := range strings.Fields(line)[1:] {

@@ -112,13 +112,16 @@ func (c GroupConfig) AsAuxiliary() GroupConfig {
 // groups, such a request means that the value cannot be decoded: see typed.go.
 
 // outdatedKey is the context key of the versions that were passed to a group's WantNewer.
-type outdatedKey struct{ group *Group }
+type outdatedKey struct {
+	keystate.Inherited
+	group *Group
+}
 
 func (i backend) WantNewer(ctx context.Context, versions map[string]uint64) context.Context {
 	for key, version := range versions {
 		i.group.evictUpTo(key, version)
 	}
-	return context.WithValue(ctx, outdatedKey(i), versions)
+	return context.WithValue(ctx, outdatedKey{group: i.group}, versions)
 }
 
 // reloadHint marks a Get with a version whose owner keeps the old value during the load, as an
@@ -142,7 +145,7 @@ func (g *Group) outdatedVersion(ctx context.Context, keys ...string) (highest ui
 	if !g.options.SelfValidating {
 		return 0
 	}
-	versions, _ := ctx.Value(outdatedKey{g}).(map[string]uint64)
+	versions, _ := ctx.Value(outdatedKey{group: g}).(map[string]uint64)
 	for _, key := range keys {
 		highest = max(highest, versions[key])
 	}
@@ -174,7 +177,7 @@ func (p *peerGet) takeOutdated(ctx context.Context, keys []string) context.Conte
 	for _, key := range keys {
 		versions[key] = version
 	}
-	return context.WithValue(ctx, outdatedKey{p.group}, versions)
+	return context.WithValue(ctx, outdatedKey{group: p.group}, versions)
 }
 
 // evictUpTo evicts a key's entry unless it is newer than a version. Its borrowers stay in the

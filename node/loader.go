@@ -20,8 +20,8 @@ import (
 )
 
 // A Loader reads a key's value from the origin. It returns [ErrNotFound], possibly wrapped, if the
-// origin does not have the key. It must return promptly after ctx ends, and must not modify the
-// Value's Data after returning it.
+// origin does not have the key. It must return promptly after ctx ends. The node copies the Value's
+// Data as soon as the Loader has returned.
 //
 // If the Value's TTL is 0, the group's TTL applies. If it is negative, the value is returned to the
 // callers but not cached. A TTL that is returned with ErrNotFound overrides
@@ -52,10 +52,9 @@ import (
 // [GroupStats.OriginBroken]. If the origin throttles a request, return [ErrOverloaded]. Neither
 // that nor the errors in [GroupConfig.Errors] count as such failures.
 //
-// ctx carries the values of the context of the Get that triggered the load or refresh, such as its
-// trace, but not its deadline or cancellation. If that Get came from another process, or the load
-// runs for another member, the values are those from [Config.RequestContext]. So the result must
-// not depend on them. The node logs a warning if a Loader reads one that is not for tracing.
+// A load serves all callers of its key, so ctx has none of their values, deadlines or
+// cancellations, on any member. Put what the result depends on, such as a tenant, into the key. To
+// continue the trace of the Get that triggered the load or refresh, see [Config.RequestContext].
 type Loader func(ctx context.Context, key string) (Value, error)
 
 // KeyErrors is an error with which [GroupConfig.LoadMany] fails individual keys. The values that it
@@ -188,6 +187,7 @@ func (load manyLoader) loadOne(ctx context.Context, key string) (Value, error) {
 // group's loads on other members while the origin is failing on this member.
 func (g *Group) newOrigin(cfg origin.Config) *origin.Origin {
 	cfg.Subject = g.options.Subject
+	cfg.SharesLoads = g.options.SharesLoads
 	cfg.Expected = slices.DeleteFunc(slices.Clone(g.cfg.Errors), func(err error) bool { return errors.Is(err, g.options.Denial) })
 	if g.options.Local || g.options.LoadsHere {
 		return origin.New(cfg)

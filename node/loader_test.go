@@ -3,10 +3,6 @@ package node_test
 import (
 	"context"
 	"fmt"
-	"net/http"
-	"net/http/httptest"
-	"net/http/httptrace"
-	"runtime/pprof"
 	"slices"
 	"strconv"
 	"strings"
@@ -17,7 +13,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/memo"
 )
 
 // hangingOrigin ignores the contexts of its calls. While it hangs, they never return.
@@ -191,73 +186,5 @@ func TestTheResultOfAnAbandonedLoadIsNotCached(t *testing.T) {
 		if v, err := users.Get(t.Context(), "ann"); string(v.Data) != "630" {
 			t.Errorf("got %q, %v", v.Data, err)
 		}
-	})
-}
-
-type (
-	tenantKey struct{}
-	spanKey   struct{ isOther bool }
-)
-
-func readTenant(ctx context.Context, _ string) (node.Value, error) {
-	tenant, _ := ctx.Value(tenantKey{}).(string)
-	return node.Value{Data: []byte(tenant)}, nil
-}
-
-func TestLoaderReadingCallerContextWarnsOnce(t *testing.T) {
-	withLog(t, node.Config{}, func(t *testing.T, n *logged) {
-		orders := n.group("orders", node.GroupConfig{Load: readTenant})
-		missAtOnce(t.Context(), orders, 5)
-		n.want()
-		missAtOnce(context.WithValue(t.Context(), tenantKey{}, "acme"), orders, 5)
-		n.want("orders node_test.tenantKey")
-	})
-}
-
-func TestOnlyASharedMemoCacheWarnsOfItsCallersValue(t *testing.T) {
-	withLog(t, node.Config{}, func(t *testing.T, n *logged) {
-		tags, err := memo.NewTags(n.Node, node.GroupConfig{})
-		if err != nil {
-			t.Fatal(err)
-		}
-		for _, name := range []string{"local", "shared"} {
-			cache, err := memo.New(tags, name, memo.Config[string, node.Value]{Local: name == "local", Load: readTenant})
-			if err == nil {
-				_, err = cache.Get(context.WithValue(t.Context(), tenantKey{}, "acme"), "17")
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-		}
-		n.want("shared node_test.tenantKey")
-	})
-}
-
-func TestTracingAndValuesOfRequestsCauseNoWarning(t *testing.T) {
-	cfg := node.Config{
-		TraceParent: func(ctx context.Context) string {
-			span, _ := ctx.Value(spanKey{}).(string)
-			return span
-		},
-		RequestContext: func(r *http.Request) context.Context { return context.WithValue(r.Context(), tenantKey{}, "acme") },
-	}
-	withLog(t, cfg, func(t *testing.T, n *logged) {
-		orders := n.group("orders", node.GroupConfig{Load: func(ctx context.Context, key string) (node.Value, error) {
-			pprof.Label(ctx, "handler")
-			httptrace.ContextClientTrace(ctx)
-			ctx.Value(spanKey{})
-			ctx.Value(spanKey{isOther: true})
-			return readTenant(ctx, key)
-		}})
-		ctx := httptrace.WithClientTrace(pprof.WithLabels(t.Context(), pprof.Labels("handler", "buy")), new(httptrace.ClientTrace))
-		missAtOnce(node.WithHint(context.WithValue(ctx, spanKey{}, "span"), 1), orders, 1)
-		reply := httptest.NewRecorder()
-		n.Handler().ServeHTTP(reply, httptest.NewRequestWithContext(t.Context(), http.MethodGet, "http://localhost/_gocache/orders/a", nil))
-		if reply.Body.String() != "acme" {
-			t.Errorf("the reply is %d %q", reply.Code, reply.Body)
-		}
-		n.want()
-		missAtOnce(context.WithValue(ctx, spanKey{isOther: true}, "acme"), orders, 1)
-		n.want("node_test.spanKey")
 	})
 }

@@ -313,7 +313,7 @@ func (r clientRequest) write(ctx context.Context) transport.Response {
 func (r clientRequest) update(ctx context.Context) transport.Response {
 	g := r.group
 	if r.Change.Op == 0 { // a read that needs the CAS number
-		item, err := g.GetItem(ctx, r.Key)
+		item, err := g.getSharedItem(ctx, r.Key)
 		result := r.resultOf(item, err)
 		return result.Encode()
 	}

@@ -91,7 +91,7 @@ func (t Typed[T]) getAgain(ctx context.Context, keys []string) ([]T, []error) {
 }
 
 func (t Typed[T]) decode(key string, v Value) (T, error) {
-	decoded, err := t.Codec.Unmarshal(v.Data)
+	decoded, err := t.Codec.Unmarshal(t.Group.forCaller(v.Data))
 	if err != nil {
 		var none T
 		return none, t.codecError("unmarshal", key, err)
@@ -196,7 +196,7 @@ func typedLoadMany[T any](codec Codec[T], load func(context.Context, []string) (
 // protobuf.
 type Codec[T any] struct {
 	Marshal   func(T) ([]byte, error)
-	Unmarshal func([]byte) (T, error) // must not modify or retain its argument
+	Unmarshal func([]byte) (T, error) // gets its own copy from Typed, but shared bytes from memo
 }
 
 // JSON returns a [Codec] that uses [encoding/json].

@@ -82,7 +82,7 @@ func (g *Group) Update(ctx context.Context, key string, u Update) (Item, error) 
 		return Item{}, err
 	}
 	item, err := g.write(ctx, key, &c, g.loadTimeout())
-	return itemAfter(item), err
+	return g.updatedForCaller(itemAfter(item), u.Data), err
 }
 
 // changeFor checks an update of a key like Group.prepare, and returns it with the group's TTL.
@@ -124,7 +124,8 @@ func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
 	g.writeAll(ctx, writes, g.loadTimeout())
 	for i, u := range valid {
 		result := &writes[i].Result
-		u.Item, u.Err = itemAfter(result.Item), g.writeError(result.Err)
+		u.Item = g.updatedForCaller(itemAfter(result.Item), u.Data)
+		u.Err = g.writeError(result.Err)
 	}
 }
 

@@ -12,13 +12,9 @@ import (
 
 // Value is a cached value with its time to live. The zero Value is empty and does not expire.
 type Value struct {
-	// Data is shared with the cache and with other callers. Do not modify it after receiving it
-	// from a group or returning it from a Loader. Appending is safe, because it copies. The Data of
-	// a value that was found is never nil, even if it is empty. It may pin a larger buffer, so use
-	// Clone if you retain it for long.
-	//
-	// Once Set has returned, with or without an error, the caller may reuse the Data that it
-	// passed.
+	// Data belongs to the caller that has received it. The Data of a value that was found is never
+	// nil, even if it is empty. The cache keeps a copy of the Data that is passed to Set or returned
+	// by a Loader.
 	Data []byte
 
 	// TTL is the remaining time to live. 0 means that the value does not expire. In Set and from a
@@ -26,7 +22,7 @@ type Value struct {
 	TTL time.Duration
 }
 
-// Clone returns a Value with a copy of the Data, which the caller may modify and retain.
+// Clone returns a Value with a copy of the Data.
 func (v Value) Clone() Value {
 	return Value{Data: bytes.Clone(v.Data), TTL: v.TTL}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/p2pcache/p2pcache/internal/nocopy"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -52,9 +53,15 @@ func (g *Group) get(ctx context.Context, key string) (node.Value, error) {
 // getFromMain has the pool's node get a value, or the Getter if the group has no pool.
 func (g *Group) getFromMain(ctx context.Context, key string) (node.Value, error) {
 	if pooled := g.pooled.Load(); pooled != nil {
-		return pooled.Get(ctx, key)
+		return getShared(ctx, pooled, key)
 	}
 	return g.alone.get(ctx, key, g.aloneConfig)
+}
+
+// getShared gets a value without copying it. Only a Sink that hands out a slice needs a copy.
+func getShared(ctx context.Context, store *node.Group, key string) (node.Value, error) {
+	s, err := store.GetString(ctx, key)
+	return node.Value{Data: nocopy.Bytes(s)}, err
 }
 
 // lookup returns what this process holds.
@@ -71,7 +78,7 @@ func (g *Group) lookup(ctx context.Context, key string) (node.Value, bool) {
 		if held.From == node.SourceHot || store == fetched {
 			g.hotHits.Add(1)
 		}
-		v, err := store.Get(ctx, key)
+		v, err := getShared(ctx, store, key)
 		return v, err == nil
 	}
 	return node.Value{}, false

@@ -94,7 +94,7 @@ func (p *privateGroup) get(ctx context.Context, key string, config func() node.G
 		name := strconv.FormatInt(privateNames.Add(1), 10)
 		p.made.Store(must(privateNode().NewGroup(name, config())))
 	})
-	return p.made.Load().Get(ctx, key)
+	return getShared(ctx, p.made.Load(), key)
 }
 
 func (g *Group) aloneConfig() node.GroupConfig { return g.config(g.cacheBytes, g.loadAlone) }
@@ -130,7 +130,11 @@ func (g *Group) config(bytes int64, load node.Loader) node.GroupConfig {
 	if !g.keeps {
 		cfg.HotTTL = -1
 	}
-	inner.Use(&cfg, inner.Options{LoadsHere: true}) // a caller asks its own Getter if the owner's fails
+	inner.Use(&cfg, inner.Options{
+		LoadsHere:        true, // a caller asks its own Getter if the owner's fails
+		SeesCallerValues: true,
+		SharesLoads:      true, // a Sink has copied the bytes
+	})
 	return cfg
 }
 

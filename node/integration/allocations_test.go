@@ -13,8 +13,26 @@ import (
 func TestAHitAllocatesNothing(t *testing.T) {
 	g := single(t, node.GroupConfig{})
 	mustSet(t, g, "Tom", "630")
-	if n := testing.AllocsPerRun(1000, func() { mustGet(t, g, "Tom", "630") }); n != 0 {
-		t.Errorf("%v allocations", n)
+	ctx := t.Context()
+	n := testing.AllocsPerRun(1000, func() {
+		if s, err := g.GetString(ctx, "Tom"); s != "630" {
+			t.Fatalf("got %q, %v", s, err)
+		}
+	})
+	if n != 0 {
+		t.Errorf("GetString makes %v allocations", n)
+	}
+	if n := testing.AllocsPerRun(1000, func() { mustGet(t, g, "Tom", "630") }); n > 1 {
+		t.Errorf("Get makes %v allocations, want only that of the copy", n)
+	}
+}
+
+func TestGetManyCopiesSmallValuesTogether(t *testing.T) {
+	testenv.SkipUnderRace(t, "it counts allocations")
+	g := single(t, node.GroupConfig{Load: echo().load})
+	ctx, keys := t.Context(), testKeys(100)
+	if n := testing.AllocsPerRun(100, func() { _, _ = g.GetMany(ctx, keys) }); n > 10 {
+		t.Errorf("%v allocations for %d keys", n, len(keys))
 	}
 }
 
@@ -25,7 +43,7 @@ func TestAGetFromAPeerAllocatesLittle(t *testing.T) {
 	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1, Load: o.load})
 	key := ownedBy(nodes[1], "scores", 1)[0]
 	get := func() {
-		if _, err := groups[0].Get(context.Background(), key); err != nil {
+		if _, err := groups[0].GetString(context.Background(), key); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -61,8 +79,8 @@ func TestWriteOrGetOfAPeersKeyAllocatesLittleOnBothNodes(t *testing.T) {
 			last, err = g.Update(ctx, keys[0], node.Update{Op: node.Put, Data: value, CAS: last.CAS})
 			return err
 		}},
-		{"Get", 1, func() error {
-			_, err := g.Get(ctx, keys[0])
+		{"GetString", 1, func() error {
+			_, err := g.GetString(ctx, keys[0])
 			return err
 		}},
 		{"Remove", 3, func() error { return g.Remove(ctx, keys[1]) }},

@@ -261,10 +261,12 @@ func TestLoadQueueTimeoutIsOverloadOnEveryNode(t *testing.T) {
 }
 
 // The first caller gives up while its load runs.
-func TestLoaderSeesCallersContextValues(t *testing.T) {
+func TestALoadStaysInTheTraceOfItsFirstCaller(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		release := make(chan struct{})
-		g := single(t, node.GroupConfig{Load: func(ctx context.Context, _ string) (node.Value, error) {
+		var cfg node.Config
+		tracing(0, &cfg)
+		g := newGroup(t, newNode(t, cfg), "scores", node.GroupConfig{Load: func(ctx context.Context, _ string) (node.Value, error) {
 			<-release
 			name, _ := ctx.Value(traceKey{}).(string)
 			return node.Value{Data: []byte(name)}, ctx.Err()
@@ -278,7 +280,7 @@ func TestLoaderSeesCallersContextValues(t *testing.T) {
 		synctest.Wait()
 		go func() {
 			if v, err := g.Get(traced(t.Context(), "second"), "k"); err != nil || v.String() != "first" {
-				t.Errorf("%q, %v; want the values of who began the load, which goes on", v, err)
+				t.Errorf("%q, %v; want the trace of who began the load, which goes on", v, err)
 			}
 		}()
 		synctest.Wait()

@@ -246,7 +246,7 @@ func TestCopyIsServedWithoutAllocating(t *testing.T) {
 		key, ctx := ownedBy(nodes[0], "scores", 1)[0], t.Context()
 		mustBorrow(t, groups[1], key, key)
 		// The first hits are all sampled, and reported to the owner.
-		if n := testing.AllocsPerRun(100_000, func() { _, _ = groups[1].Get(ctx, key) }); n != 0 || groups[0].Stats().Served != 1 {
+		if n := testing.AllocsPerRun(100_000, func() { _, _ = groups[1].GetString(ctx, key) }); n != 0 || groups[0].Stats().Served != 1 {
 			t.Errorf("%v allocations a hit, and %d fetches", n, groups[0].Stats().Served)
 		}
 	})

@@ -255,12 +255,12 @@ func TestFailedGetsIncludeValuesThatCannotBeDecoded(t *testing.T) {
 	}
 }
 
-func TestTypedHitsAllocateNothingBesidesTheCodec(t *testing.T) {
+func TestTypedHitsAllocateOnlyTheCodecsInput(t *testing.T) {
 	lengths := node.NewTyped(single(t, node.GroupConfig{Load: loadAsNamed}), node.Codec[int]{
 		Unmarshal: func(data []byte) (int, error) { return len(data), nil },
 	})
 	ctx := t.Context()
-	if allocs := testing.AllocsPerRun(1000, func() { lengths.Get(ctx, "1") }); allocs > 0 {
+	if allocs := testing.AllocsPerRun(1000, func() { lengths.Get(ctx, "1") }); allocs > 1 {
 		t.Errorf("a hit makes %v allocations", allocs)
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/nocopy"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -195,11 +196,11 @@ func (a *Aside[V]) check(ctx context.Context, e *entry[V]) error {
 // as missing, so that the next Load replaces it.
 func (a *Aside[V]) fetch(ctx context.Context, key string) (*entry[V], error) {
 	began := a.own.store.KeyState.Now()
-	encoded, err := a.shared.Get(ctx, key)
+	encoded, err := a.shared.GetString(ctx, key)
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), node.ErrNotFound)
 	}
-	h, data, err := cutHead(encoded.Data)
+	h, data, err := cutHead(nocopy.Bytes(encoded))
 	if err != nil || h.shape != a.own.shape || len(h.stamps) == 0 {
 		return nil, node.ErrNotFound
 	}

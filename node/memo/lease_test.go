@@ -448,7 +448,7 @@ func TestACycleThroughLeasedKeysFails(t *testing.T) {
 	})
 }
 
-func TestLeasedLoadReadingCallerContextIsLogged(t *testing.T) {
+func TestNestedLoadSeesNoValueOfItsCaller(t *testing.T) {
 	type tenantKey struct{}
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		rows := caches(c, "rows", func(int) memo.Config[int, bool] {
@@ -462,9 +462,10 @@ func TestLeasedLoadReadingCallerContextIsLogged(t *testing.T) {
 			}}
 		})
 		endProbation()
-		must(pages[0].Get(t.Context(), 1))(t)
-		if !c.log.has("reads a value from its caller's context") {
-			t.Error("there is no warning")
+		for id := range 20 {
+			if must(pages[0].Get(t.Context(), id))(t) {
+				t.Errorf("the load of row %d has seen the tenant", id)
+			}
 		}
 	})
 }

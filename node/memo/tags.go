@@ -71,6 +71,7 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	options := inner.Options{Made: t.attach, Watched: true, Generator: stampGenerator{}, BeforeRemoval: t.removeShortened}
 	options.Yields = true    // a stamp that was made apart would replace the cluster's
 	options.LoadsHere = true // the Loader has no origin, and answers questions about this member
+	options.SharesLoads = true
 	options.Hidden = inner.Hidden{Gets: true, Keys: true}
 	inner.Use(&cfg, options)
 	if _, err := n.NewGroup(TagsGroup, cfg); err != nil {

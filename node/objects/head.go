@@ -7,6 +7,7 @@ import (
 	"slices"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // maxHead is how many bytes of an object are kept with its Info.
@@ -48,6 +49,7 @@ func SetHead(ctx context.Context, head []byte) {
 
 // firstChunkKey is the key of a context's value that has the bytes of a chunk.
 type firstChunkKey struct {
+	keystate.Inherited
 	group  *Group
 	object string
 	chunk  chunk
@@ -74,7 +76,8 @@ func (s *stat) keepFirst(ctx context.Context) {
 	if !isLocal {
 		return
 	}
-	if _, err := g.Parts().Get(context.WithValue(ctx, firstChunkKey{g, s.key, c}, s.first), key); err == nil {
+	ctx = context.WithValue(ctx, firstChunkKey{group: g, object: s.key, chunk: c}, s.first)
+	if _, err := g.Parts().GetString(ctx, key); err == nil {
 		r.firstMark, r.head = c.mark, nil
 	}
 }

@@ -139,7 +139,7 @@ func Previous(ctx context.Context) (Info, bool) {
 func SetTTL(ctx context.Context, ttl time.Duration) { statOf(ctx).made.life = ttl }
 
 func (g *Group) loadChunk(ctx context.Context, key string, c chunk) (v node.Value, err error) {
-	if data, ok := ctx.Value(firstChunkKey{g, key, c}).([]byte); ok {
+	if data, ok := ctx.Value(firstChunkKey{group: g, object: key, chunk: c}).([]byte); ok {
 		origin.CallOf(ctx).SetInconclusive()
 		return node.Value{Data: data}, nil
 	}

@@ -234,6 +234,7 @@ func NewGroup(n *node.Node, name string, cfg Config) (_ *Group, err error) {
 	options := inner.OptionsOf(&parts)
 	options.Subject = pathOf
 	options.Denial = ErrRefused
+	options.SharesLoads = true
 	options.OwnWrites = true
 	inner.Use(&parts, options)
 	if g.parts, err = n.NewGroup(name, parts); err != nil {

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // Concurrent readers share one load of an Info, and only its result shows that it is private. So a
@@ -31,7 +32,7 @@ func (g *Group) unshare(ctx context.Context, object string, shared node.Value) (
 	// The key is local if possible, because only a local Loader finds the previous Info in ctx.
 	key, _ := g.localKey(func() string { return object + ownInfoInfix + rand.Text() })
 	if r.life >= 0 {
-		ctx = context.WithValue(ctx, sharedInfoKey{g, key}, r)
+		ctx = context.WithValue(ctx, sharedInfoKey{group: g, key: key}, r)
 	}
 	return g.getNoted(ctx, key)
 }
@@ -44,6 +45,7 @@ func (g *Group) claim(ctx context.Context, ticket string) bool {
 
 // sharedInfoKey is the key of a context's value that has the *record which another reader claimed.
 type sharedInfoKey struct {
+	keystate.Inherited
 	group *Group
 	key   string
 }
@@ -60,7 +62,7 @@ func parseOwnInfoKey(key string) (object string, ok bool) {
 // loadOwnInfo loads the Info of one reader. It is never stored, because nobody else knows its key.
 func (g *Group) loadOwnInfo(ctx context.Context, object, key string) (node.Value, error) {
 	s := g.newStat(object)
-	s.previous, _ = ctx.Value(sharedInfoKey{g, key}).(*record)
+	s.previous, _ = ctx.Value(sharedInfoKey{group: g, key: key}).(*record)
 	v, err := s.load(ctx)
 	v.TTL = -1
 	return v, err

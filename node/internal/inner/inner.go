@@ -62,6 +62,16 @@ type Options struct {
 	// Loaders may store them, and a failed write invalidates nothing.
 	OwnWrites bool
 
+	// SeesCallerValues gives a load all context values of the caller that began it.
+	SeesCallerValues bool
+
+	// SharesLoads promises that the Loader modifies neither the bytes that it has returned nor those
+	// of node.Previous, and that no Download modifies its parts. The group does not copy them.
+	SharesLoads bool
+
+	// SharesReads promises the same of all results of the group's methods.
+	SharesReads bool
+
 	// Subject returns what the origin takes for one key, if the group has several keys for that.
 	// Their failures count as those of one key. It is called concurrently, with locks held.
 	Subject func(key string) string

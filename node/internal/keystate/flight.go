@@ -56,6 +56,13 @@ func Share(data []byte) []byte {
 	return slices.Clip(data)
 }
 
+// Clone is like Share, but copies the data.
+func Clone(data []byte) []byte {
+	copied := make([]byte, len(data))
+	copy(copied, data)
+	return copied
+}
+
 // Source is where an Answer came from.
 type Source uint8
 

@@ -47,8 +47,8 @@ func (c Caller) DoMany(ctx context.Context, keys []Key, most int, run LoadMany) 
 	return results
 }
 
-// Start begins load flights like Caller.DoMany, but does not wait for them. The loads inherit the
-// values of the context argument, but not its cancellation.
+// Start begins load flights like Caller.DoMany, but does not wait for them. The context argument
+// is that of their caller: see Run.
 func (ls *Loads) Start(values context.Context, keys []Key, most int, run LoadMany) {
 	c := Caller{Loads: ls}
 	c.start(values, keys, most, false, run)

@@ -15,18 +15,20 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/redact"
 )
 
-// Run is one call of a Load or a LoadMany, and the context of that call. It inherits the context
-// values of the caller that began it, such as the trace, but not that caller's cancellation. It
-// ends after Config.Timeout. For longer Runs, see idleTimeout.
+// Run is one call of a Load or a LoadMany, and the context of that call. It has neither the
+// cancellation nor the values of the caller that began it, except as Config.Values and Inherited
+// say. It ends after Config.Timeout. For longer Runs, see idleTimeout.
 //
 // IsWanted returns true for a nil *Run. The methods may be called concurrently.
 type Run struct {
 	context.Context
-	values context.Context
+	caller context.Context
 	cancel context.CancelFunc
 	idle   *idleTimeout // nil unless the Run may take longer than Config.Timeout
 
-	onValue func(values context.Context, key any) // see Config.OnCallerValue
+	// Config.Values runs a user's code, so it is called on first use: newRun may hold a lock.
+	valuesOnce sync.Once
+	values     context.Context // set by valuesOnce; may be nil
 
 	began   time.Time
 	loads   *Loads
@@ -62,6 +64,12 @@ type Run struct {
 // runKey is the context key of the innermost *Run.
 type runKey struct{}
 
+// Inherited is embedded in a context key whose value passes from a caller to the loads that it
+// begins on this member. Such a value may save work, but must not decide a load's result.
+type Inherited struct{}
+
+func (Inherited) inherited() {}
+
 // RunOf returns the Run that a Loader's context belongs to, or nil.
 func RunOf(ctx context.Context) *Run {
 	r, _ := ctx.Value(runKey{}).(*Run)
@@ -93,19 +101,19 @@ func HintOf(ctx context.Context) uint8 {
 
 // Hint returns the hint of the Get that has begun the Run, or 0.
 func (r *Run) Hint() uint8 {
-	if r == nil || r.values == nil {
+	if r == nil || r.caller == nil {
 		return 0
 	}
-	return HintOf(r.values)
+	return HintOf(r.caller)
 }
 
 // newRun returns a Run that ends at deadline. If Config.MaxTime exceeds the timeout, the Run has an
 // idleTimeout instead, and ends after MaxTime at the latest.
-func (ls *Loads) newRun(values context.Context, now, deadline time.Time, many bool) *Run {
+func (ls *Loads) newRun(caller context.Context, now, deadline time.Time, many bool) *Run {
 	t := ls.table
 	r := &Run{
-		values: values, began: now, loads: ls, group: t.cfg.Name, shown: t.cfg.Keys,
-		parent: RunOf(values), onValue: t.cfg.OnCallerValue,
+		caller: caller, began: now, loads: ls, group: t.cfg.Name, shown: t.cfg.Keys,
+		parent: RunOf(caller),
 	}
 	if many {
 		r.nesting = make(chan struct{})
@@ -157,7 +165,7 @@ func (ls *Loads) runInline(r *Run, run LoadMany) {
 	}
 }
 
-// Value implements context.Context. It checks r.Context before the caller's values, because package
+// Value implements context.Context. It checks r.Context before the other values, because package
 // context uses Value to find the parent that cancels a derived context.
 func (r *Run) Value(key any) any {
 	switch key.(type) {
@@ -165,15 +173,23 @@ func (r *Run) Value(key any) any {
 		return r
 	case hintKey: // the Loader's own Gets must not inherit the hint
 		return nil
+	case interface{ inherited() }:
+		return r.caller.Value(key)
 	}
 	if v := r.Context.Value(key); v != nil {
 		return v
 	}
-	v := r.values.Value(key)
-	if v != nil && r.onValue != nil {
-		r.onValue(r.values, key)
+	r.valuesOnce.Do(r.deriveValues)
+	if r.values == nil {
+		return nil
 	}
-	return v
+	return r.values.Value(key)
+}
+
+func (r *Run) deriveValues() {
+	if derive := r.loads.table.cfg.Values; derive != nil {
+		r.values = derive(r.caller)
+	}
 }
 
 // Version returns the version that the loaded value of the Run's i-th key gets.

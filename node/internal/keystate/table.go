@@ -94,9 +94,9 @@ type Config struct {
 	// It may be nil.
 	NoRoom func(key string, bytes int, size int64)
 
-	// OnCallerValue is called when a load finds a value for key in the context of the caller that
-	// began it. It may be nil.
-	OnCallerValue func(caller context.Context, key any)
+	// Values returns the context whose values a Run has, given that of the caller that began it. If
+	// nil, a Run has only the values with an Inherited key.
+	Values func(caller context.Context) context.Context
 
 	// Error converts an error of the flight itself, such as ErrClosed, for the flight's waiters.
 	Error func(error) error

@@ -20,7 +20,7 @@ func (r *Runner) NeedsRefresh(hash uint64, key string, a *keystate.Answer, rate 
 
 // Refresh starts to load keys in the background, in shared origin calls. The parameter values is a
 // Get's context, of which only the values are used. Keys from different Gets never share a call,
-// because the Loader may depend on those values.
+// because a call has one hint and one trace.
 func (r *Runner) Refresh(values context.Context, keys ...string) {
 	r.Store.KeyState.Loads.Start(values, r.keysOf(keys), max(r.MaxKeys(), 1), r.refresh)
 }

@@ -58,8 +58,9 @@ type Config struct {
 	LoadMany                func(ctx context.Context, keys []string) []Result // see Split
 	MaxLoads, MaxValueBytes int
 
-	ExactTTLs bool                    // see inner.Options
-	Subject   func(key string) string // see inner.Options; may be nil
+	SharesLoads bool                    // see inner.Options
+	ExactTTLs   bool                    // see inner.Options
+	Subject     func(key string) string // see inner.Options; may be nil
 
 	// Expected are errors that cause no delegation, and never make the origin count as down.
 	Expected []error
@@ -192,9 +193,18 @@ func (o *Origin) loadOne(ctx context.Context, key string, previous *Previous) (R
 func (o *Origin) callOne(ctx context.Context, c *Call) (r Result, set settings) {
 	set, r.Err = o.call(ctx, c, func(ctx context.Context) (err error) {
 		r.Value, err = o.cfg.Load(ctx, c.keys[0])
+		o.takeData(&r.Value, err)
 		return o.cfg.Keys.Filter(c.keys...).Error(err)
 	})
 	return r, set
+}
+
+// takeData replaces the data that a Loader has returned by a copy, because the Loader may reuse its
+// buffer while callers and peers still read the value.
+func (o *Origin) takeData(v *Value, err error) {
+	if err == nil && !o.cfg.SharesLoads {
+		v.Data = keystate.Clone(v.Data)
+	}
 }
 
 // loadMany calls Config.LoadMany, on this member or, if Doubts is true, on another one.
@@ -213,6 +223,7 @@ func (o *Origin) callMany(ctx context.Context, c *Call) ([]Result, settings) {
 		results = o.cfg.LoadMany(ctx, c.keys)
 		filter := o.cfg.Keys.Filter(c.keys...)
 		for i := range results {
+			o.takeData(&results[i].Value, results[i].Err)
 			results[i].Err = filter.Error(results[i].Err)
 		}
 		return o.summarize(c, results)
@@ -287,6 +298,7 @@ type OwnLoader func(ctx context.Context, keys []string, each func(i int, value a
 
 func (o *Origin) newCall(ctx context.Context, keys []string, previous *Previous) *Call {
 	c := &Call{slots: &o.limiter, run: keystate.RunOf(ctx), keys: keys, failedKeys: keys, previous: previous, server: o.cfg.Server}
+	c.sharesPrevious = o.cfg.SharesLoads
 	if o.cfg.Delegate != nil {
 		c.role = ordinary
 	}
@@ -391,6 +403,8 @@ type Call struct {
 	mark     atomic.Uint64 // an expiry.Mark
 	private  atomic.Bool
 
+	sharesPrevious bool // the Loader gets previous.Data itself, and not a copy
+
 	// These fields are used to track the origin's health.
 	role         role
 	keys         []string
@@ -434,7 +448,10 @@ func (c *Call) Previous() (data []byte, ok bool) {
 	if c == nil || c.previous == nil {
 		return nil, false
 	}
-	return c.previous.Data, true
+	if c.sharesPrevious {
+		return c.previous.Data, true
+	}
+	return keystate.Clone(c.previous.Data), true
 }
 
 // SetStale sets for how long the value may be served after its TTL.

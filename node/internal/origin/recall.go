@@ -21,8 +21,7 @@ type Recalled struct {
 // recall returns the result of Config.Recall, and when that was called.
 func (o *Origin) recall(ctx context.Context, keys []string) ([]Recalled, keystate.Instant) {
 	began := o.cfg.KeyState.Now()
-	// The values of a load's context are its caller's, whose Call may have ended.
-	return o.cfg.Recall(context.WithValue(ctx, callKey{}, nil), keys), began
+	return o.cfg.Recall(ctx, keys), began
 }
 
 // recallOne returns false unless a lessee has answered.

@@ -1,0 +1,16 @@
+// Package nocopy lets this project's own packages read a cache's memory without copying it. They
+// must never modify those bytes, nor pass them to code that may.
+package nocopy
+
+import "unsafe"
+
+// Use changes a *node.GroupConfig so that its group copies neither the results of its methods nor
+// those of its Loader. It is for the command, whose groups no other code can reach. Package node
+// sets it.
+var Use func(groupConfig any)
+
+// Bytes returns the memory of a string, such as one from node.Group.GetString.
+func Bytes(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }
+
+// String returns a string with the memory of data, which must never change.
+func String(data []byte) string { return unsafe.String(unsafe.SliceData(data), len(data)) }
