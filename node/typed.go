@@ -196,7 +196,7 @@ func typedLoadMany[T any](codec Codec[T], load func(context.Context, []string) (
 // protobuf.
 type Codec[T any] struct {
 	Marshal   func(T) ([]byte, error)
-	Unmarshal func([]byte) (T, error) // gets its own copy from Typed, but shared bytes from memo
+	Unmarshal func([]byte) (T, error) // owns its argument in Typed; in memo, must not modify it
 }
 
 // JSON returns a [Codec] that uses [encoding/json].

@@ -19,8 +19,8 @@ import (
 // turns bypassing off.
 //
 // If your contexts can carry a database transaction, bypass the cache inside the transaction, and
-// invalidate after the commit. Otherwise a row that is later rolled back could be cached, and the
-// transaction might not see its own writes. To disable the cache, always return true.
+// invalidate after the commit. Otherwise the loader runs outside the transaction, which then does
+// not see its own writes. To disable the cache, always return true.
 //
 // skip is called on every Get, so it must be fast. If a nested Get inside a loader bypasses the
 // cache, the loader's dependencies are unknown, and its value is not cached.

@@ -53,7 +53,7 @@
 // # Transactions
 //
 // Commit first, and then invalidate. Inside a transaction, bypass the cache with [Tags.SetBypass],
-// so that the transaction sees its own writes and uncommitted rows are never cached.
+// so that the transaction sees its own writes.
 //
 // # Expiry
 //

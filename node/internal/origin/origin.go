@@ -202,7 +202,7 @@ func (o *Origin) callOne(ctx context.Context, c *Call) (r Result, set settings) 
 // takeData replaces the data that a Loader has returned by a copy, because the Loader may reuse its
 // buffer while callers and peers still read the value.
 func (o *Origin) takeData(v *Value, err error) {
-	if err == nil && !o.cfg.SharesLoads {
+	if err == nil && !o.cfg.SharesLoads && len(v.Data) <= o.cfg.MaxValueBytes {
 		v.Data = keystate.Clone(v.Data)
 	}
 }
