@@ -30,8 +30,8 @@ import (
 //
 // A Loader may use ctx to Get other keys, including keys of its own group. If those depend on the
 // key that is being loaded, the Get fails with [ErrCycle]. If the cycle spans several members, the
-// loads instead time out after LoadTimeout, or after MaxLoadTime if that is longer. A Loader must
-// not Set other keys: such a Set may arrive after an invalidation, and restore a stale value.
+// loads instead time out after LoadTimeout, or after MaxLoadTime if that is longer. [Group.Set]
+// fails with ctx, because it could arrive after an invalidation, and restore a stale value.
 //
 // A load continues even if all its callers stop waiting, and its result is cached. Its ctx ends
 // after [GroupConfig.LoadTimeout], or earlier if no caller is waiting and another load needs its
