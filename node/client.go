@@ -27,12 +27,11 @@ type ClientConfig struct {
 	Server string
 
 	// Secret is the cluster's secret, which authenticates both ends and encrypts the connections.
-	// If empty, members with a secret accept requests only from their own machine or with a Token,
-	// and only TLS encrypts them.
+	// If empty, the client needs the members' Token. Members with a secret and no token serve it
+	// only on their own machine. Without the secret, only TLS encrypts the connections.
 	Secret []byte
 
-	// Encryption says when connections are encrypted with the Secret. If zero, EncryptionAuto: see
-	// Client.Unencrypted.
+	// Encryption says when connections are encrypted with the Secret. If zero, EncryptionAuto.
 	Encryption Encryption
 
 	// AcceptSecrets are additional secrets with which members may sign their replies during a

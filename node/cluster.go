@@ -14,6 +14,7 @@ import (
 	"github.com/p2pcache/p2pcache/hashring"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
+	"github.com/p2pcache/p2pcache/node/internal/groupcachehook"
 )
 
 // Member describes a member of the cluster, as this node sees it.
@@ -83,6 +84,9 @@ func (n *Node) join(attempt func() error) error {
 	if n.cluster == nil {
 		return fmt.Errorf("node: cannot join the cluster: gossip is disabled; set %s", n.cfg.nameOf("Config.Gossip"))
 	}
+	if n.cfg.hasOnlyToken() {
+		return fmt.Errorf("node: cannot join the cluster: %w", n.cfg.onlyTokenError())
+	}
 	err := attempt()
 	n.peers.Apply(n.cluster.Snapshot())
 	if err == nil {
@@ -135,6 +139,9 @@ func (n *Node) SetPeers(urls ...string) error {
 	}
 	self := advertise.FindSelf(n.ctx, slices.Sorted(maps.Keys(all)), n.httpAddr, addrOf(n.cfg.Listener))
 	all[self] = membership.Member{Name: self, HTTPAddr: self, Weight: DefaultWeight}
+	if len(all) > 1 && n.cfg.hasOnlyToken() && groupcachehook.Hosts(&n.cfg) == nil {
+		return fmt.Errorf("node: cannot set the member list: %w", n.cfg.onlyTokenError())
+	}
 	members := slices.SortedFunc(maps.Values(all), func(a, b membership.Member) int { return cmp.Compare(a.Name, b.Name) })
 	if !n.peers.SetStatic(self, members) {
 		return fmt.Errorf("node: cannot set the member list: %w", ErrClosed)

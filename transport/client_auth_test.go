@@ -3,6 +3,7 @@ package transport_test
 import (
 	"bytes"
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
@@ -51,7 +52,7 @@ func TestClientRejectsUnauthenticatedServer(t *testing.T) {
 		c := connect(t, transport.ClientConfig{Addr: server.Listener.Addr().String(), Key: []byte("k"), Plain: plain})
 		for _, r := range everyOp() {
 			resp, err := c.Do(within(t), r)
-			if err == nil || !strings.Contains(err.Error(), "failed to authenticate") {
+			if want := map[bool]error{false: transport.ErrNotEncrypted, true: transport.ErrUnproven}[plain]; !errors.Is(err, want) {
 				t.Errorf("plain %v, op %d: got %v %q, %v", plain, r.Op, resp.Code, resp.Value, err)
 			}
 		}

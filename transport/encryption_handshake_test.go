@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"net"
 	"net/http"
@@ -184,7 +185,8 @@ func TestAClientThatRefusesAMemberSendsNoProof(t *testing.T) {
 		cfg     transport.ClientConfig
 		refuses bool
 	}{
-		"auto":               {},
+		"auto":               {refuses: true},
+		"off":                {cfg: transport.ClientConfig{Encryption: transport.EncryptionOff}},
 		"required":           {cfg: transport.ClientConfig{Encryption: transport.EncryptionRequired}, refuses: true},
 		"contrary to gossip": {cfg: transport.ClientConfig{MemberEncrypts: true}, refuses: true},
 	} {
@@ -198,7 +200,7 @@ func TestAClientThatRefusesAMemberSendsNoProof(t *testing.T) {
 		if kind := <-firstFrames; (kind == byte(wire.KindProof)) == test.refuses {
 			t.Errorf("%s: the first frame is of kind %d", name, kind)
 		}
-		if cause := c.Unencrypted(); cause == nil || !strings.Contains(cause.Error(), "release") {
+		if cause := c.Unencrypted(); test.refuses && !strings.Contains(fmt.Sprint(cause), "release") {
 			t.Errorf("%s: Unencrypted returns %v", name, cause)
 		}
 	}
@@ -214,9 +216,9 @@ func TestRequiredGivesAnEarlierClientNoProof(t *testing.T) {
 		line   string
 		status string
 	}{
-		"a member":        {"Gocache-Member: p2pcache", "401"},
-		"a remote client": {"X-Forwarded-For: 10.0.0.1", "401"},
-		"a local client":  {"X-Other: 1", "101"},
+		"a member":                {"Gocache-Member: p2pcache", "401"},
+		"a remote client":         {"X-Forwarded-For: 10.0.0.1", "401"},
+		"a client with the token": {"Authorization: Bearer token", "101"},
 	} {
 		conn := dialTCP(t, addr)
 		h := auth.Handshake{Host: "x", ClientNonce: "nonce"}

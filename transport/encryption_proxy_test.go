@@ -30,8 +30,8 @@ func TestAProxyWithoutItsMemberIsNotBlamedOnTheSecret(t *testing.T) {
 	defer proxy.Close()
 	c := connect(t, transport.ClientConfig{Addr: proxy.Listener.Addr().String(), Key: clusterKey})
 	err := getKey(within(t), c, marker)
-	if err == nil || errors.Is(err, transport.ErrUnproven) || !strings.Contains(err.Error(), "502") || c.Unencrypted() != nil {
-		t.Errorf("got %v, and Unencrypted returns %v", err, c.Unencrypted())
+	if err == nil || errors.Is(err, transport.ErrUnproven) || !strings.Contains(err.Error(), "502") {
+		t.Errorf("got %v", err)
 	}
 }
 

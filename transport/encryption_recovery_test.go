@@ -25,7 +25,6 @@ type route struct {
 
 	blocked atomic.Bool // a proxy answers upgrades with 502
 	release chan struct{}
-	stalled atomic.Bool // the next dial waits for release
 
 	pipes atomic.Pointer[pipes]
 	stop  func()
@@ -38,9 +37,6 @@ func newRoute(t *testing.T, client, member transport.Encryption) *route {
 	r := &route{release: make(chan struct{})}
 	r.Client = transport.NewClient(transport.ClientConfig{Addr: "pipes:0", Key: clusterKey, Encryption: client})
 	r.DialWith(func(ctx context.Context, network, addr string) (net.Conn, error) {
-		if r.stalled.CompareAndSwap(true, false) {
-			<-r.release
-		}
 		conn, err := r.pipes.Load().dial(ctx, network, addr)
 		return tappedConn{conn, &r.seen}, err
 	})
@@ -125,33 +121,12 @@ func TestEncryptionResumesInATunnelThatWasKept(t *testing.T) {
 	}
 }
 
-func TestEncryptionIsNotSuspendedAgainByAnOlderRequest(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		r := newRoute(t, transport.EncryptionAuto, transport.EncryptionAuto)
-		r.blocked.Store(true)
-		r.getLong(t)
-		r.blocked.Store(false)
-		r.stalled.Store(true)
-		var older sync.WaitGroup
-		older.Go(func() { getPage(within(t), r.Client) })
-		synctest.Wait()
-		if err := getKey(within(t), r.Client, marker); err != nil { // it opens an encrypted session
-			t.Error(err)
-		}
-		close(r.release)
-		older.Wait()
-		if r.getLong(t) {
-			t.Errorf("the key is visible, because of %v", r.Unencrypted())
-		}
-	})
-}
-
 func TestEncryptionResumesAtOnceAfterAnOutage(t *testing.T) {
 	for failures := 1; failures <= 2; failures++ {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRoute(t, transport.EncryptionAuto, transport.EncryptionAuto)
 			r.blocked.Store(true)
-			r.getLong(t)
+			getKey(within(t), r.Client, longKey)
 			r.blocked.Store(false)
 			r.stop()
 			for range failures {
@@ -167,7 +142,7 @@ func TestEncryptionResumesAtOnceAfterAnOutage(t *testing.T) {
 
 func TestEncryptionResumesOnceAPageIsRefused(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRoute(t, transport.EncryptionAuto, transport.EncryptionRequired)
+		r := newRoute(t, transport.EncryptionOff, transport.EncryptionRequired)
 		r.blocked.Store(true)
 		getSignedPage(within(t), r.Client)
 		r.blocked.Store(false)
@@ -207,7 +182,7 @@ func TestATunnelIsNotUsedAfterItsKeyWasRevoked(t *testing.T) {
 
 func TestEncryptionDoesNotBlameOnlyProxyIfPeerMayBeDown(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		r := newRoute(t, transport.EncryptionRequired, transport.EncryptionAuto)
+		r := newRoute(t, transport.EncryptionAuto, transport.EncryptionAuto)
 		r.blocked.Store(true)
 		if err := getKey(within(t), r.Client, marker); err == nil || !strings.Contains(err.Error(), "member is running") {
 			t.Errorf("got %v", err)

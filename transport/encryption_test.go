@@ -131,27 +131,29 @@ func TestTLSIsNotEncryptedAgain(t *testing.T) {
 // withoutHijack is the ResponseWriter of middleware that blocks upgrades.
 type withoutHijack struct{ http.ResponseWriter }
 
-func TestBlockedUpgradesAreNamedOrRefused(t *testing.T) {
-	const auto, required = transport.EncryptionAuto, transport.EncryptionRequired
+func TestBlockedUpgradesAreRefusedUnlessEncryptionIsOff(t *testing.T) {
+	const auto, required, off = transport.EncryptionAuto, transport.EncryptionRequired, transport.EncryptionOff
 	for _, test := range []struct {
 		client, server transport.Encryption
 		wantErr        string
 	}{
-		{auto, auto, ""},
-		{required, auto, "allow HTTP upgrades"},
-		{auto, required, "requires encryption"},
+		{off, auto, ""},
+		{auto, auto, "blocked by middleware around the member's handler; add an Unwrap method"},
+		{auto, off, "--encryption off"},
+		{required, auto, "add an Unwrap method"},
+		{off, required, "requires encryption"},
 	} {
 		s := transport.NewServer(mirror(test.server))
 		defer s.Close()
 		mounted := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { s.ServeHTTP(withoutHijack{w}, r) }))
 		defer mounted.Close()
 		for _, way := range []string{"small", "long key", "large"} {
-			c := connect(t, transport.ClientConfig{Addr: mounted.Listener.Addr().String(), Key: clusterKey, Encryption: test.client, MemberEncrypts: true})
+			c := connect(t, transport.ClientConfig{Addr: mounted.Listener.Addr().String(), Key: clusterKey, Encryption: test.client})
 			seen := tap(c)
 			err := exchanges[way](within(t), c)
 			if test.wantErr == "" {
-				if err != nil || c.Unencrypted() == nil {
-					t.Errorf("%s: got %v, and Unencrypted returns %v", way, err, c.Unencrypted())
+				if err != nil {
+					t.Errorf("%s: got %v", way, err)
 				}
 				continue
 			}
@@ -185,16 +187,19 @@ func TestEncryptionResumesOnceUpgradesPass(t *testing.T) {
 		})
 		blocked.Store(true)
 		for range 3 {
-			exchangeAll(t, c)
 			time.Sleep(11 * time.Second)
+			for way, exchange := range exchanges {
+				if err := exchange(within(t), c); !errors.Is(err, transport.ErrNotEncrypted) {
+					t.Errorf("%s: got %v", way, err)
+				}
+			}
 		}
 		blocked.Store(false)
-		before := seen.count(marker)
 		exchangeAll(t, c)
-		if more := seen.count(marker) - before; more > 0 || c.Unencrypted() != nil {
-			t.Errorf("%d more markers are visible, and Unencrypted returns %v", more, c.Unencrypted())
+		if seen.count(marker) > 0 || c.Unencrypted() != nil {
+			t.Errorf("%d markers are visible, and Unencrypted returns %v", seen.count(marker), c.Unencrypted())
 		}
-		if warned, ended := log.count("is not encrypted"), log.count("encrypted again"); warned != 1 || ended != 1 {
+		if warned, ended := log.count("refusing to send unencrypted"), log.count("encrypted again"); warned != 1 || ended != 1 {
 			t.Errorf("the log warns %d times and tells of the end %d times, want once each", warned, ended)
 		}
 	})
@@ -215,7 +220,7 @@ func TestAServerWithTooManySessionsStillEncrypts(t *testing.T) {
 
 func TestAClientWithTheKeyDoesNotShowItsToken(t *testing.T) {
 	cfg := mirror(transport.EncryptionAuto)
-	cfg.Token, cfg.RequireAuth = marker, true
+	cfg.Token = marker
 	c := connect(t, transport.ClientConfig{Addr: serve(t, cfg), Key: clusterKey, Token: marker})
 	seen := tap(c)
 	exchangeAll(t, c)

@@ -45,18 +45,22 @@ type ServerConfig struct {
 	// served unencrypted.
 	Encryption Encryption
 
-	// Token is a bearer token that clients outside the cluster may send instead of a signature.
-	// Without a Key, clients on other machines must send it, but anyone can impersonate a member.
+	// Token is a bearer token that clients outside the cluster must send, also from this machine,
+	// unless they sign their requests. Without a Key, members are recognized only by IsMemberHost.
 	// If empty, there is no token.
 	Token string
 
 	// AcceptTokens are additional tokens that are accepted like Token, for rotation. May be empty.
 	AcceptTokens []string
 
-	// RequireAuth demands the Token or a signature from clients on this machine too. If false, they
-	// need neither. With RequireAuth and no Key, only clients with the Token are served, because
-	// nobody can sign.
+	// RequireAuth demands a signature from clients on this machine even if there is no Token. With
+	// RequireAuth and no Key, only clients with the Token are served, because nobody can sign.
 	RequireAuth bool
+
+	// LocalOnly makes a server without a Key and a Token refuse other machines, and proxies, in
+	// [Server.ServeHTTP] and [Server.CheckClient]. It does not apply to the Server's own listeners,
+	// to the Fallback or, with GuardWrites, to members' hosts. If false, such a server serves all.
+	LocalOnly bool
 
 	// Process returns the ID of this member's process. Requests for another process are rejected,
 	// because they may come from another cluster that had a member with this name and address. If
@@ -118,7 +122,7 @@ func NewServer(cfg ServerConfig) *Server {
 	v.SetTokens(append([]string{cfg.Token}, cfg.AcceptTokens...))
 	v.RequireAuth, v.Member = cfg.RequireAuth, auth.EscapedName(cfg.Member)
 	v.Process, v.IsMemberHost, v.GuardWrites, v.Groupcached = cfg.Process, cfg.IsMemberHost, cfg.GuardWrites, cfg.GroupcacheCompat
-	v.Encryption = cfg.Encryption
+	v.Encryption, v.LocalOnly = cfg.Encryption, cfg.LocalOnly
 	ctx, end := context.WithCancel(context.Background())
 	s := &Server{cfg: cfg, end: end, service: service.New(cfg.Handler, v, cfg.RequestContext, cfg.Logger), conns: limits.NewConns(cfg.MaxConns, service.OncePerSecond(cfg.Logger))}
 	s.sessions = session.NewServer(ctx, s.service, s.conns, cmp.Or(cfg.Rounds, new(Rounds)))
@@ -229,9 +233,9 @@ func (s *Server) Close() error {
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.plain.ServeHTTP(w, r) }
 
 // IsLocal reports whether r comes directly from a program on this machine, without a proxy in
-// between. With RequireAuth, r must also carry the Token. An error means that r must be rejected
-// whoever sent it: it has a wrong token, or it is a cross-site request from a browser on this
-// machine.
+// between. With a Token or RequireAuth, r must also carry the Token. An error means that r must be
+// rejected whoever sent it: it has a wrong token, or it is a cross-site request from a browser on
+// this machine.
 func (s *Server) IsLocal(r *http.Request) (bool, error) {
 	c, err := auth.Identify(r, s.service.Verifier.Tokens())
 	return c.Local && s.service.Verifier.Admits(c), err
@@ -241,7 +245,7 @@ func (s *Server) IsLocal(r *http.Request) (bool, error) {
 // refuse it.
 func (s *Server) CheckClient(r *http.Request) error {
 	v := s.service.Verifier
-	c, err := auth.Identify(r, v.Tokens())
+	c, err := v.Identify(r)
 	if err != nil || v.AdmitsAll() || v.Admits(c) {
 		return err
 	}
@@ -249,11 +253,11 @@ func (s *Server) CheckClient(r *http.Request) error {
 }
 
 // MayBeMember reports whether a server without a Key treats the sender of r as a member, because it
-// claims to be one or connects from a member's host. This is not authentication. With a Key,
-// MayBeMember returns false.
+// connects from a member's host or, if there is no Token, claims to be one. This is not
+// authentication. With a Key, MayBeMember returns false.
 func (s *Server) MayBeMember(r *http.Request) bool {
 	v := s.service.Verifier
-	c, err := auth.Identify(r, v.Tokens())
+	c, err := v.Identify(r)
 	return err == nil && !v.Keyring.Current().Required() && v.MayBeMember(r, c)
 }
 

@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"net/netip"
+	"slices"
 	"strings"
 	"testing"
 
@@ -76,19 +77,20 @@ func writes(peer bool) []transport.Request {
 	}
 }
 
-func TestRemoteClientsNeedTokenWithOrWithoutKey(t *testing.T) {
-	for from, local := range map[string]bool{"127.0.0.1": true, "127.0.0.6": false, "192.0.2.1": false} {
+func TestAllClientsNeedTokenWithOrWithoutKey(t *testing.T) {
+	for _, from := range []string{"127.0.0.1", "127.0.0.6", "192.0.2.1"} {
 		for _, key := range []string{"", "k"} {
 			t.Run(from+" "+key, func(t *testing.T) {
 				cfg := transport.ServerConfig{Handler: answer(oneItem), Key: []byte(key), Token: "t0ken"}
 				addr := serveFrom(t, from, cfg)
 				all := append(reads(false), writes(false)...)
-				expectAdmitted(t, local, transport.ClientConfig{Addr: addr}, all...)
+				asMember := append(reads(true), writes(true)...)
+				expectAdmitted(t, false, transport.ClientConfig{Addr: addr}, append(asMember, all...)...)
 				expectAdmitted(t, true, transport.ClientConfig{Addr: addr, Token: "t0ken"}, all...)
-				expectAdmitted(t, true, transport.ClientConfig{Addr: addr, Key: []byte(key)}, append(reads(true), writes(true)...)...)
+				expectAdmitted(t, key != "", transport.ClientConfig{Addr: addr, Key: []byte(key)}, append(asMember, all...)...)
 
 				cfg.Handler = &held{} // for the fast path
-				if got := curl(t, serveFrom(t, from, cfg), "GET", "/_gocache/g/k"); (got.status != 401) != local {
+				if got := curl(t, serveFrom(t, from, cfg), "GET", "/_gocache/g/k"); got.status != 401 {
 					t.Errorf("the simplest GET: got %d", got.status)
 				}
 			})
@@ -109,6 +111,7 @@ func TestGuardedWritesComeFromMembersHosts(t *testing.T) {
 
 			cfg.Token = "t0ken"
 			expectAdmitted(t, true, transport.ClientConfig{Addr: serveFrom(t, from, cfg), Token: "t0ken"}, writes(false)...)
+			expectAdmitted(t, member, transport.ClientConfig{Addr: serveFrom(t, from, cfg)}, append(reads(true), writes(true)...)...)
 			cfg.Key = []byte("k")
 			expectAdmitted(t, true, transport.ClientConfig{Addr: serveFrom(t, from, cfg), Key: cfg.Key}, writes(true)...)
 		})
@@ -146,6 +149,22 @@ func asked(t *testing.T, cfg transport.ServerConfig, from, name, value string) i
 
 const here, there = "127.0.0.1:4711", "192.0.2.1:4711"
 
+func TestLocalOnlyAppliesToOtherServers(t *testing.T) {
+	for from, local := range map[string]bool{"127.0.0.1": true, "127.0.0.6": false, "192.0.2.1": false} {
+		cfg := transport.ServerConfig{Handler: answer(oneItem), LocalOnly: true, IsMemberHost: isMemberHost}
+		all := slices.Concat(reads(false), reads(true), writes(false), writes(true))
+		expectAdmitted(t, true, transport.ClientConfig{Addr: serveFrom(t, from, cfg)}, all...)
+
+		s := transport.NewServer(cfg)
+		defer s.Close()
+		mounted := httptest.NewUnstartedServer(s)
+		mounted.Listener = listenerFrom{mounted.Listener, from}
+		mounted.Start()
+		defer mounted.Close()
+		expectAdmitted(t, local, transport.ClientConfig{Addr: mounted.Listener.Addr().String()}, all...)
+	}
+}
+
 func TestAWrongTokenIsRefusedFromAnywhere(t *testing.T) {
 	both, tokenAlone := transport.ServerConfig{Key: []byte("k"), Token: "t0ken"}, transport.ServerConfig{Token: "t0ken"}
 	keyAlone := transport.ServerConfig{Key: []byte("k")}
@@ -163,7 +182,8 @@ func TestAWrongTokenIsRefusedFromAnywhere(t *testing.T) {
 		{both, here, "Bearer", 401}, // such as from an unset variable
 		{both, there, "Bearer wrong", 401},
 		{both, there, "Bearert0ken", 401},
-		{both, here, "Basic Ym9iOnNlY3JldA==", 200}, // for another server
+		{keyAlone, here, "Basic Ym9iOnNlY3JldA==", 200}, // for another server
+		{both, here, "Basic Ym9iOnNlY3JldA==", 401},
 		{both, there, "Basic Ym9iOnNlY3JldA==", 401},
 		{tokenAlone, here, "Bearer wrong", 401},
 		{tokenAlone, there, "Bearer wrong", 401},
@@ -180,7 +200,7 @@ func TestAWrongTokenIsRefusedFromAnywhere(t *testing.T) {
 func TestWrongTokenIsRefusedOnUpgrade(t *testing.T) {
 	for _, key := range []string{"", "k"} {
 		addr := serve(t, transport.ServerConfig{Handler: answer(tom), Key: []byte(key), Token: "t0ken"})
-		for token, code := range map[string]transport.Code{"t0ken": transport.OK, "wrong": transport.Unauthorized, "": transport.OK} {
+		for token, code := range map[string]transport.Code{"t0ken": transport.OK, "wrong": transport.Unauthorized, "": transport.Unauthorized} {
 			c := connect(t, transport.ClientConfig{Addr: addr, Token: token})
 			if resp := must(t, c, transport.Request{Group: "g"}); resp.Code != code {
 				t.Errorf("key %q, token %q: got %v %q, want %v", key, token, resp.Code, resp.Text, code)
@@ -284,7 +304,8 @@ func TestWithRequireAuthNobodyIsTrustedForBeingLocal(t *testing.T) {
 
 func TestDNSRebindingReadsNothing(t *testing.T) {
 	const browser = "Accept-Language: en"
-	addr := serve(t, transport.ServerConfig{Handler: &held{}, Key: []byte("secret"), Token: "t0ken"})
+	open := serve(t, transport.ServerConfig{Handler: &held{}, Key: []byte("secret")})
+	guarded := serve(t, transport.ServerConfig{Handler: &held{}, Key: []byte("secret"), Token: "t0ken"})
 	for _, test := range []struct {
 		host   string
 		lines  []string
@@ -301,6 +322,10 @@ func TestDNSRebindingReadsNothing(t *testing.T) {
 	} {
 		for _, method := range []string{"GET", "HEAD"} {
 			text := method + " /_gocache/g/k HTTP/1.1\r\nHost: " + test.host + "\r\n" + strings.Join(append(test.lines, "\r\n"), "\r\n")
+			addr := open
+			if strings.Contains(text, "Bearer") {
+				addr = guarded
+			}
 			if got := raw(t, addr, text)[0]; got.status != test.status {
 				t.Errorf("%q: got %d %s", text, got.status, got.body)
 			}
@@ -329,7 +354,7 @@ func TestCrossSiteRequestWritesNothing(t *testing.T) {
 		"from another machine":              {"", "PUT", there, "cache.example:9999", "http://cache.example:9999", "", false},
 	} {
 		cfg := transport.ServerConfig{Handler: &handler{}, Key: []byte(test.key)}
-		if test.from == here { // another machine would be refused for want of the token
+		if test.token != "" {
 			cfg.Token = "t0ken"
 		}
 		s := transport.NewServer(cfg)

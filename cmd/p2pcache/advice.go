@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -58,9 +59,9 @@ func (c clientFlags) withRemedy(err error) error {
 	case errors.Is(err, node.ErrUnproven):
 		return fmt.Errorf("cannot authenticate %s: the secrets differ, or the server has no secret; check --secret-file", server)
 	case errors.Is(err, node.ErrNotEncrypted):
-		return fmt.Errorf("%w (--encryption is set to required)", err)
+		return err // it has its remedy
 	case isUnauthorized(err):
-		return c.unauthorizedError()
+		return c.unauthorizedError(rootCause(err).Error())
 	case ofNetwork && op.Op == "dial":
 		return fmt.Errorf("cannot connect to %s: %w; %s", server, op.Err, dialRemedy(op))
 	case errors.Is(err, context.DeadlineExceeded):
@@ -92,13 +93,16 @@ func isUnauthorized(err error) bool {
 	return strings.HasPrefix(rootCause(err).Error(), "unauthorized: ")
 }
 
-// unauthorizedError explains a rejected request for keys, for which a token is enough. It returns
-// nil for a command with the secret, because only the member's reply has the cause then.
-func (c clientFlags) unauthorizedError() error {
+// unauthorizedError explains a rejected request for keys, for which a token is enough. reply is the
+// member's text. It returns nil if only that text has the cause.
+func (c clientFlags) unauthorizedError(reply string) error {
 	server := sanitize.URL(c.server)
 	switch {
-	case c.secretFile != "":
+	case c.secretFile != "", strings.Contains(reply, access.ErrLocalOnly.Error()):
 		return nil
+	case strings.Contains(reply, access.ErrTokenNotSet.Error()):
+		return fmt.Errorf("unauthorized: %s requires authentication, and has no client token; set --secret-file, "+
+			"or give all members a --client-token-file and set --token-file", server)
 	case c.tokenFile != "":
 		return fmt.Errorf("unauthorized: %s rejected the token in --token-file; check that it is in the member's --client-token-file", server)
 	}

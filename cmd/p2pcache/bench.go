@@ -110,6 +110,12 @@ func (f *benchFlags) report(s *session, result bench.Result) error {
 	return nil
 }
 
+// connection is a client of one member.
+type connection struct {
+	server string
+	client *node.Client
+}
+
 // benchTarget sends requests to members in turn. Each request has the time limit of the command.
 type benchTarget struct {
 	group   string

@@ -97,7 +97,7 @@ func (c *clientFlags) flags() *pflag.FlagSet {
 	config.AddText(flags, &c.server, "server", "`HOST[:PORT]` or URL of any cluster member [$P2PCACHE_SERVER]")
 	config.AddText(flags, &c.secretFile, "secret-file", "`FILE` with the cluster secret [$P2PCACHE_SECRET_FILE]")
 	config.AddText(flags, &c.tokenFile, "token-file", "`FILE` with the client token, for clients without the cluster secret [$P2PCACHE_TOKEN_FILE]")
-	config.AddEncryptionFlag(flags, &c.encryption, "encrypt with the secret: auto, which warns if it cannot; required; or off [$P2PCACHE_ENCRYPTION]")
+	config.AddEncryptionFlag(flags, &c.encryption, "encrypt with the secret: auto, unless the member has off; required, always; off, only if the member requires it [$P2PCACHE_ENCRYPTION]")
 	config.AddTLSFlags(flags, &c.tls)
 	flags.Var(config.ParsedVar(&c.timeout, defaultTimeout.String(), "DURATION", setting.ParsePositiveDuration), "timeout", "how long to wait for a response [$P2PCACHE_TIMEOUT]")
 	return flags
@@ -113,9 +113,6 @@ type session struct {
 	client  *node.Client
 	pages   *access.Client
 	keys    *access.Keys // sign the requests for pages, which then go through client
-
-	connections       []connection // all that connect has made
-	warnedUnencrypted bool
 }
 
 func (c clientFlags) run(cmd *cobra.Command, args []string, ask func(context.Context, *session) error) error {
@@ -141,7 +138,6 @@ func (c clientFlags) run(cmd *cobra.Command, args []string, ask func(context.Con
 		return err
 	}
 	defer s.client.Close()
-	defer s.warnIfUnencrypted()
 	if s.keys, err = access.NewKeys(secrets.All...); err != nil {
 		return err
 	}
@@ -170,7 +166,6 @@ func (s *session) connect(server string) (*node.Client, error) {
 	if err != nil {
 		return nil, mistake.Errorf("--server %q: %w", server, err)
 	}
-	s.connections = append(s.connections, connection{server, client})
 	return client, nil
 }
 

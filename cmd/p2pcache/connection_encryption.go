@@ -4,17 +4,10 @@ import (
 	"fmt"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
-	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
-
-// connection is a client that a command has made.
-type connection struct {
-	server string
-	client *node.Client
-}
 
 // checkEncryption refuses --encryption required if there is nothing to encrypt with.
 func (c clientFlags) checkEncryption(secrets setting.Secrets) error {
@@ -22,20 +15,6 @@ func (c clientFlags) checkEncryption(secrets setting.Secrets) error {
 		return mistake.Errorf("--encryption required needs a secret or TLS; set --secret-file, or --tls-ca for a member with TLS")
 	}
 	return nil
-}
-
-// warnIfUnencrypted names the first connection that was used without encryption, once per command.
-func (s *session) warnIfUnencrypted() {
-	if s.warnedUnencrypted || s.encryption != node.EncryptionAuto {
-		return
-	}
-	for _, c := range s.connections {
-		if cause := c.client.Unencrypted(); cause != nil {
-			s.warnedUnencrypted = true
-			printWarnings(s.cmd, []string{fmt.Sprintf("warning: traffic to %s is not encrypted: %v", sanitize.URL(c.server), cause)})
-			return
-		}
-	}
 }
 
 // unencryptedLines describes the first members to which others cannot encrypt.

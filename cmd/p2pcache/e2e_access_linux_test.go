@@ -30,9 +30,13 @@ func firstLine(t *testing.T, from, addr, text string) string {
 func TestTheSidecarOfAMeshIsNotLocal(t *testing.T) {
 	t.Parallel()
 	const local, sidecar = "127.0.0.1", "127.0.0.6"
-	for _, flag := range []string{"--secret-file", "--client-token-file"} {
+	for flag, trustsLocal := range map[string]bool{"--secret-file": true, "--client-token-file": false} {
 		p := serve(t, flag, file(t, "text", "one text for either flag\n"), memcached, "--admin", "127.0.0.1:0")
-		for from, want := range map[string]string{local: "HTTP/1.1 200 OK", sidecar: "HTTP/1.1 401 Unauthorized"} {
+		for from, admitted := range map[string]bool{local: trustsLocal, sidecar: false} {
+			want, wantOfMemcached := "HTTP/1.1 401 Unauthorized", "CLIENT_ERROR"
+			if admitted {
+				want, wantOfMemcached = "HTTP/1.1 200 OK", "MN"
+			}
 			for addr, paths := range map[string][]string{
 				p.listen:                                 protectedPaths,
 				p.address("serving the admin dashboard"): {value("scores", "Tom"), "/", "/debug/pprof/", "/debug/pprof/cmdline", "/debug/pprof/heap"},
@@ -43,9 +47,7 @@ func TestTheSidecarOfAMeshIsNotLocal(t *testing.T) {
 					}
 				}
 			}
-		}
-		for from, want := range map[string]string{local: "MN", sidecar: "CLIENT_ERROR"} {
-			if got := firstLine(t, from, p.memcachedAddr(), "mn\r\n"); !strings.HasPrefix(got, want) {
+			if got := firstLine(t, from, p.memcachedAddr(), "mn\r\n"); !strings.HasPrefix(got, wantOfMemcached) {
 				t.Errorf("%s, memcached's client from %s: got %q", flag, from, got)
 			}
 		}

@@ -68,9 +68,9 @@ func TestAWrongTokenIsRefusedOnTheNodesMachineToo(t *testing.T) {
 	t.Parallel()
 	p := serve(t, "--secret-file", file(t, "secret", "one secret of the cluster\n"), "--client-token-file", file(t, "token", "t0ken\n"))
 	for _, path := range protectedPaths {
-		p.expect(http.StatusOK, path)
+		p.expect(http.StatusUnauthorized, path)
 		for shown, status := range map[string]int{
-			"Bearer t0ken": 200, "bearer   t0ken": 200, "Bearer wrong": 401, "BEARER": 401, "Basic Ym9iOnNlY3JldA==": 200,
+			"Bearer t0ken": 200, "bearer   t0ken": 200, "Bearer wrong": 401, "BEARER": 401, "Basic Ym9iOnNlY3JldA==": 401,
 		} {
 			p.expect(status, path, "Authorization: "+shown)
 		}
@@ -102,18 +102,26 @@ func TestProxiedRequestsAreNotLocal(t *testing.T) {
 func TestATokenIsEnforcedWithoutASecret(t *testing.T) {
 	t.Parallel()
 	const proxy = "Via: 1.1 proxy"
-	nodes := cluster(t, 2, "--client-token-file", file(t, "token", "t0ken\n"))
-	for _, p := range nodes {
-		for _, path := range append(protectedPaths, "/", "/debug/stats", "/debug/cluster", "/debug/hot", "/debug/sql", "/debug/sql/own") {
-			p.expect(http.StatusUnauthorized, path, proxy)
-			p.expect(http.StatusOK, path, proxy, "Authorization: Bearer t0ken")
-			p.expect(http.StatusOK, path)
-		}
-		for _, path := range openPaths {
-			p.expect(http.StatusOK, path, proxy)
-		}
-		p.expect(http.StatusOK, "/debug/stats", proxy, "Gocache-Hop: 1")
-		p.expect(http.StatusUnauthorized, "/debug/ring", proxy, "Gocache-Hop: 1") // no member asks for it
+	p := serve(t, "--client-token-file", file(t, "token", "t0ken\n"))
+	for _, path := range append(protectedPaths, "/", "/debug/stats", "/debug/cluster", "/debug/hot", "/debug/sql", "/debug/sql/own") {
+		p.expect(http.StatusUnauthorized, path)
+		p.expect(http.StatusUnauthorized, path, proxy)
+		p.expect(http.StatusUnauthorized, path, "Gocache-Hop: 1")
+		p.expect(http.StatusOK, path, proxy, "Authorization: Bearer t0ken")
+	}
+	for _, path := range openPaths {
+		p.expect(http.StatusOK, path, proxy)
+	}
+}
+
+// The server has checked its addresses, so a proxy in front of them is the operator's choice.
+func TestAServerWithoutCredentialsServesALocalProxy(t *testing.T) {
+	t.Parallel()
+	p := serve(t, "--admin", "127.0.0.1:0")
+	admin := &process{t: t, listen: p.address("serving the admin dashboard"), logs: p.logs}
+	for _, path := range protectedPaths {
+		p.expect(http.StatusOK, path, "Via: 1.1 proxy")
+		admin.expect(http.StatusOK, path, "Via: 1.1 proxy")
 	}
 }
 
@@ -128,13 +136,13 @@ func TestBrowserIsDetectedWithEmptyAcceptLanguage(t *testing.T) {
 	}
 }
 
-func TestRequireAuthAppliesToLocalClients(t *testing.T) {
+func TestATokenOrRequireAuthAppliesToLocalClients(t *testing.T) {
 	t.Parallel()
 	secret, token := file(t, "secret", "one secret of the cluster\n"), file(t, "token", "t0ken\n")
 	for name, args := range map[string][]string{
-		"both": {"--secret-file", secret, "--client-token-file", token}, "a token": {"--client-token-file", token}, "a secret": {"--secret-file", secret},
+		"both": {"--secret-file", secret, "--client-token-file", token}, "a token": {"--client-token-file", token}, "a secret": {"--secret-file", secret, "--require-auth"},
 	} {
-		p := serve(t, append(args, "--require-auth")...)
+		p := serve(t, args...)
 		for _, path := range protectedPaths {
 			p.expect(http.StatusUnauthorized, path)
 			if name != "a secret" {
@@ -145,6 +153,11 @@ func TestRequireAuthAppliesToLocalClients(t *testing.T) {
 			p.expect(http.StatusOK, path)
 		}
 		wantError(t, tool(t, "get", "scores", "Tom", "--server", p.listen), 1, "requires authentication")
+		needed := map[string]string{"both": "--token-file", "a token": "--token-file", "a secret": "--secret-file"}[name]
+		for _, command := range []string{"get scores Tom", "members", "stats", "top --count 1"} {
+			wantError(t, tool(t, append(strings.Fields(command), "--server", p.listen)...), 1, needed)
+		}
+		wantError(t, tool(t, "keys", "scores", "--server", p.listen, "--token-file", token), 1, "--secret-file")
 		if name != "a token" {
 			want(t, tool(t, "get", "scores", "Tom", "--server", p.listen, "--secret-file", secret), 0, "630")
 			if r := tool(t, "members", "--server", p.listen, "--secret-file", secret); r.code != 0 {
@@ -164,11 +177,12 @@ func TestRequireAuthAppliesToLocalClients(t *testing.T) {
 	}
 }
 
-func TestRequireAuthNeedsSecretOrToken(t *testing.T) {
+func TestAuthenticationThatCannotWorkFailsTheStart(t *testing.T) {
 	token := file(t, "token", "t0ken\n")
 	wrongCalls{
 		{"serve --require-auth", "--require-auth needs a secret or a token to authenticate clients; set --secret-file FILE or --client-token-file FILE"},
-		{fmt.Sprintf("serve --require-auth --client-token-file %s --join 127.0.0.1:1", token), "--require-auth: members need the cluster secret"},
+		{fmt.Sprintf("serve --client-token-file %s --join 127.0.0.1:1", token), "--client-token-file: members need the cluster secret"},
+		{fmt.Sprintf("serve --client-token-file %s --peers http://127.0.0.1:1", token), "--client-token-file: members need the cluster secret"},
 	}.check(t)
 }
 
@@ -177,12 +191,13 @@ func TestAnUnwantedUploadIsRefusedAtOnce(t *testing.T) {
 	t.Parallel()
 	p := serve(t, "--group", "notes=64MiB,max-value=1MiB", "--secret-file", file(t, "secret", "one secret of the cluster\n"), "--client-token-file", file(t, "token", "t0ken\n"))
 	const mostTime = 30 * time.Second // a node waits a minute for a missing body
+	const token = "Authorization: Bearer t0ken\r\n"
 	for head, status := range map[string]int{
 		"PUT " + value("notes", "k") + " HTTP/1.1\r\nGocache-Hop: 1\r\n":              401,
 		"PUT " + value("notes", "k") + " HTTP/1.1\r\nVia: 1.1 proxy\r\n":              401,
 		"PUT " + value("notes", "k") + " HTTP/1.1\r\nAuthorization: Bearer wrong\r\n": 401,
-		"PUT " + value("none", "k") + " HTTP/1.1\r\n":                                 404,
-		"PUT " + value("notes", "k") + " HTTP/1.1\r\nGocache-Ttl: x\r\n":              400,
+		"PUT " + value("none", "k") + " HTTP/1.1\r\n" + token:                         404,
+		"PUT " + value("notes", "k") + " HTTP/1.1\r\nGocache-Ttl: x\r\n" + token:      400,
 		"PUT /healthz HTTP/1.1\r\n":                                                   405,
 	} {
 		for _, length := range []string{"Content-Length: 9", "Content-Length: 9\r\nExpect: 100-continue", "Transfer-Encoding: chunked", "Content-Length: 200000"} {

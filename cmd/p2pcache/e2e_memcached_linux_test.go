@@ -86,7 +86,7 @@ func TestMemcachedTextLoginFromOtherNetworkNamespace(t *testing.T) {
 func TestMemcachedsClientsMayUseAUnixSocket(t *testing.T) {
 	t.Parallel()
 	socket := filepath.Join(t.TempDir(), "cache.sock")
-	args := []string{"--memcached", socket, "--group", "pages=1MiB", "--client-token-file", file(t, "token", clientToken)}
+	args := []string{"--memcached", socket, "--group", "pages=1MiB"}
 	wantSocket := func(mode fs.FileMode, reply string) {
 		t.Helper()
 		if file, err := os.Stat(socket); err != nil || file.Mode().Perm() != mode {
@@ -109,7 +109,7 @@ func TestMemcachedsClientsMayUseAUnixSocket(t *testing.T) {
 	p.signal(syscall.SIGKILL)
 	<-p.exited
 
-	p = serve(t, append(args, "--memcached-socket-mode", "770", "--require-auth")...)
+	p = serve(t, append(args, "--memcached-socket-mode", "770", "--client-token-file", file(t, "token", clientToken))...)
 	wantSocket(0o770, "CLIENT_ERROR unauthenticated")
 	p.terminate()
 	if _, err := os.Stat(socket); !errors.Is(err, fs.ErrNotExist) {

@@ -125,24 +125,34 @@ func TestForgetIsClusterWideAndNeedsOperator(t *testing.T) {
 func TestTokensAndWebPagesLackOperatorRights(t *testing.T) {
 	t.Parallel()
 	token := []string{"--client-token-file", file(t, "token", "t0ken\n")}
-	for _, args := range [][]string{token, append(token, "--secret-file", file(t, "secret", "one secret of the cluster\n"))} {
+	secret := []string{"--secret-file", file(t, "secret", "one secret of the cluster\n")}
+	for _, args := range [][]string{token, secret, append(token, secret...)} {
+		local := http.StatusOK
+		if args[0] == token[0] {
+			local = http.StatusUnauthorized
+		}
 		p := serve(t, append(args, "--admin", "127.0.0.1:0")...)
 		for _, addr := range []string{p.listen, p.address("serving the admin dashboard")} {
 			for _, request := range []string{"POST /debug/forget", "POST /debug/forget/own", "GET /debug/keys", "GET /debug/keys/own"} {
 				method, path, _ := strings.Cut(request, " ")
-				for status, header := range map[int]http.Header{
-					http.StatusOK:           {},
-					http.StatusUnauthorized: {"Authorization": {"Bearer t0ken"}, "X-Forwarded-For": {"192.0.2.1"}},
-					http.StatusForbidden:    {"Origin": {"https://example.com"}},
+				for _, c := range []struct {
+					status int
+					header http.Header
+				}{
+					{local, http.Header{}},
+					{local, http.Header{"Authorization": {"Bearer t0ken"}}},
+					{http.StatusUnauthorized, http.Header{"Authorization": {"Bearer t0ken"}, "X-Forwarded-For": {"192.0.2.1"}}},
+					{http.StatusUnauthorized, http.Header{"Gocache-Hop": {"1"}, "X-Forwarded-For": {"192.0.2.1"}}},
+					{http.StatusForbidden, http.Header{"Origin": {"https://example.com"}}},
 				} {
 					req, _ := http.NewRequest(method, "http://"+addr+path, nil)
-					req.Header = header
+					req.Header = c.header
 					got, err := httpClient.Do(req)
 					if err != nil {
 						t.Fatal(err)
 					}
-					if got.Body.Close(); got.StatusCode != status {
-						t.Errorf("%q, %s with %v: got %d, want %d", args, request, header, got.StatusCode, status)
+					if got.Body.Close(); got.StatusCode != c.status {
+						t.Errorf("%q, %s with %v: got %d, want %d", args, request, c.header, got.StatusCode, c.status)
 					}
 				}
 			}

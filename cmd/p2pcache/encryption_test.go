@@ -107,7 +107,7 @@ func TestEncryptionCoversThePagesAtEachPort(t *testing.T) {
 	}
 }
 
-func TestEncryptionFailureWarnsOrRefuses(t *testing.T) {
+func TestCommandsSendNothingUnencryptedUnlessToldTo(t *testing.T) {
 	useSecret(t)
 	nodes := nodetest.Start(t, 1, func(_ int, cfg *node.Config) { cfg.Secret = []byte(sharedSecret) })
 	nodetest.Group(t, nodes, "notes", node.GroupConfig{})
@@ -117,17 +117,16 @@ func TestEncryptionFailureWarnsOrRefuses(t *testing.T) {
 	const cause = `the HTTP upgrade was answered with "403 Forbidden"`
 	for _, line := range []string{"put notes k v", "get notes k", "members", "warm notes " + file(t, "keys", "k\n")} {
 		args := strings.Fields(line)
-		r := p2p("", args...)
-		if r.code != 0 || strings.Count(r.err, "is not encrypted") != 1 || !strings.Contains(r.err, cause) {
-			t.Errorf("%s: exit %d, %q; want one warning with the cause", line, r.code, r.err)
-		}
-		r = p2p("", append(args, "--encryption", "off")...)
+		r := p2p("", append(args, "--encryption", "off")...)
 		if r.code != 0 || strings.Contains(r.err, "encrypt") {
 			t.Errorf("%s with off: exit %d, %q; want no warning", line, r.code, r.err)
 		}
-		r = p2p("", append(args, "--encryption", "required")...)
-		if r.code != 1 || !strings.Contains(r.err, cause) || strings.Contains(r.err, "gossip") {
-			t.Errorf("%s with required: exit %d, %q; want an error with the cause", line, r.code, r.err)
+		for _, setting := range []string{"auto", "required"} {
+			r = p2p("", append(args, "--encryption", setting)...)
+			namesBoth := strings.Contains(r.err, cause) && strings.Contains(r.err, "--encryption off")
+			if r.code != 1 || !namesBoth || strings.Contains(r.err, "gossip") {
+				t.Errorf("%s with %s: exit %d, %q; want an error with the cause and the remedy", line, setting, r.code, r.err)
+			}
 		}
 	}
 	other := file(t, "other", "another secret of others")
@@ -141,10 +140,7 @@ func TestEncryptionFailureWarnsOrRefuses(t *testing.T) {
 
 func TestEncryptionFailureBetweenMembersIsReported(t *testing.T) {
 	useSecret(t)
-	for setting, want := range map[node.Encryption]struct{ line, traffic string }{
-		node.EncryptionAuto:     {"Not encrypted", "sent"},
-		node.EncryptionRequired: {"Refused for lack of encryption", "refused"},
-	} {
+	for _, setting := range []node.Encryption{node.EncryptionAuto, node.EncryptionRequired} {
 		t.Run(setting.String(), func(t *testing.T) {
 			start := func(cfg node.Config) (*node.Node, http.Handler) {
 				cfg.Listen, cfg.Gossip, cfg.Secret = "127.0.0.1:0", "127.0.0.1:0", []byte(sharedSecret)
@@ -163,13 +159,13 @@ func TestEncryptionFailureBetweenMembersIsReported(t *testing.T) {
 			mux.Handle("/", hidden.Handler())
 			_ = hidden.Join(t.Context(), open.Self().GossipAddr) // a refused member may never be confirmed
 
-			line := want.line + `: traffic to hidden from open: the HTTP upgrade was answered with "403 Forbidden"`
+			line := `Refused for lack of encryption: traffic to hidden from open: the HTTP upgrade was answered with "403 Forbidden"`
 			eventually(t, waitTimeout, line, func() bool {
 				return strings.Contains(p2p("", "members", "--server", open.Self().HTTPAddr).err, line)
 			})
 			metrics := httptest.NewRecorder()
 			admin.ServeHTTP(metrics, httptest.NewRequest(http.MethodGet, "/metrics", nil))
-			series := fmt.Sprintf(`p2pcache_unencrypted_peer{peer="hidden",traffic=%q} 1`, want.traffic)
+			const series = `p2pcache_unencrypted_peer{peer="hidden",traffic="refused"} 1`
 			if !strings.Contains(metrics.Body.String(), series) {
 				t.Errorf("the metrics lack %s", series)
 			}

@@ -35,7 +35,8 @@ The scan is throttled so that it does not slow down Gets. Each member has one mi
 longer. Keys that are written during the scan may be missing. If a member does not respond, the listing continues without it, and
 the exit code is 1.
 
-This command needs the cluster secret, unless it runs on the member's machine. The client token is not sufficient.`
+This command needs the cluster secret, unless it runs on the machine of a member without a client token. The token is not
+sufficient.`
 
 const (
 	// keysBytes is the size of one page of all members together. A member's page has at least

@@ -34,7 +34,8 @@ back, start all other members and then use --restore to let them restore without
 invalidated, deleted or overwritten, because NAME may be the only member that recorded the change. With --restore, the exit code is
 1 if no snapshot is waiting for NAME, or if a member does not respond or runs a release that is too old.
 
-This command needs the cluster secret, unless it runs on the member's machine. The client token is not sufficient.`
+This command needs the cluster secret, unless it runs on the machine of a member without a client token. The token is not
+sufficient.`
 
 func newForgetCommand() *cobra.Command {
 	restore := false

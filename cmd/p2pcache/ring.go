@@ -44,7 +44,6 @@ func (s *session) page(ctx context.Context, path string, query url.Values, to an
 func (s *session) checkGroup(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, s.timeout)
 	defer cancel()
-	defer s.warnIfUnencrypted() // before a long command sends its keys
 	var stats pages.Stats
 	if err := s.page(ctx, pages.StatsPath, nil, &stats); err != nil {
 		return nil

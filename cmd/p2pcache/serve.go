@@ -39,9 +39,8 @@ it as /, set the origin option "slashes: keep" in the configuration file. There 
 See "p2pcache help origins" for the rules of each origin, and "p2pcache help memcached" for --memcached.
 
 With --secret-file, the traffic between members, and that of commands with the secret, is encrypted with TLS 1.3 and needs no
-certificates. If it cannot be, because a member runs an earlier release or a proxy blocks HTTP upgrades, --encryption auto sends it
-unencrypted and logs a warning, and --encryption required refuses. Only --tls-cert encrypts the traffic of clients without the
-secret. Browsers and Prometheus always reach --admin unencrypted.
+certificates. If a proxy blocks HTTP upgrades, nothing is sent, unless you set --encryption off. Only --tls-cert encrypts the
+traffic of clients without the secret. Browsers and Prometheus always reach --admin unencrypted.
 
 When the member is ready, it prints one line to standard output: ready name=NAME listen=HOST:PORT gossip=IP:PORT. A NAME with
 spaces is quoted. If no seed has responded by then, the member serves alone and keeps trying to join. Logs go to standard error.

@@ -23,13 +23,11 @@ func main() {
 }
 `
 
-// The members have a secret and require the token, as they would of a job on another machine.
 func TestTheCronJobOfTheGuideInvalidatesWhatItNames(t *testing.T) {
 	const token = "the token of the cron job"
 	nodes := nodetest.Start(t, 3, func(_ int, cfg *node.Config) {
 		cfg.Secret = []byte("the secret of the members")
 		cfg.ClientToken = token
-		cfg.RequireAuth = true
 	})
 	var revision atomic.Int64 // is each value in the database
 	var services []service

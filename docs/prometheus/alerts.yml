@@ -226,7 +226,7 @@ groups:
           description: Run p2pcache members for the problems that cause this. The cause "behind" means that a change feed, such as that of PostgreSQL, lags.
 
       - alert: P2pcacheTrafficUnencrypted
-        # It also happens for a while during an upgrade from a release without encryption.
+        # The peer has --encryption off. It also happens for a while during a rolling restart that changes the setting.
         expr: |
           count by (job, cluster, namespace, kubernetes_namespace, app, app_kubernetes_io_name, app_kubernetes_io_instance, peer) (
             p2pcache_unencrypted_peer{traffic="sent"}

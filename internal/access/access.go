@@ -44,7 +44,7 @@ const (
 var (
 	errUnsigned = errors.New("admin endpoints require authentication for remote requests; run p2pcache with --secret-file, " +
 		"or connect from the member's machine without a proxy, for example through ssh -L")
-	errLocalUnsigned = errors.New("admin endpoints require authentication, because --require-auth is set; " +
+	errLocalUnsigned = errors.New("admin endpoints require authentication; " +
 		"send the client token, or run p2pcache with --token-file or --secret-file")
 	errSignature = errors.New("invalid request signature: the secrets differ, or a proxy has altered the request")
 	errClock     = errors.New("request signature has expired or is dated in the future; check for clock skew")

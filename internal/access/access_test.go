@@ -43,7 +43,7 @@ func request(from, target string) *http.Request {
 
 func TestAllowExplainsTokenNeedToLocalClient(t *testing.T) {
 	err := keys(t, "secret").Allow(request(here, "/"), false)
-	if err == nil || !strings.Contains(err.Error(), "--require-auth is set; send the client token") {
+	if err == nil || !strings.Contains(err.Error(), "authentication; send the client token") {
 		t.Errorf("got %v", err)
 	}
 }

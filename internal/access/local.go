@@ -1,11 +1,38 @@
 package access
 
 import (
+	"context"
+	"errors"
 	"net"
 	"net/http"
 	"net/netip"
 	"strings"
 )
+
+// ErrLocalOnly means that a request from another machine has reached the handler of a member that
+// authenticates nobody.
+var ErrLocalOnly = errors.New("this member has neither a secret nor a client token, so it serves only its own machine, " +
+	"and not through a proxy; give it a secret or a token, or set Config.Insecure on a trusted network")
+
+// exposureAllowed is the key of a context value.
+type exposureAllowed struct{}
+
+// AllowExposure returns the context for requests to which [ErrLocalOnly] does not apply. They
+// arrive at an address that was checked when the member started, or at a groupcache pool.
+func AllowExposure(ctx context.Context) context.Context {
+	return context.WithValue(ctx, exposureAllowed{}, true)
+}
+
+// IsExposed reports whether r may come from another machine, and [AllowExposure] does not cover it.
+func IsExposed(r *http.Request) bool {
+	if r.Context().Value(exposureAllowed{}) != nil {
+		return false
+	}
+	_, isUnixSocket := r.Context().Value(http.LocalAddrContextKey).(*net.UnixAddr)
+	isInProcess := r.RemoteAddr == ""
+	isOnMachine := isUnixSocket || isInProcess || IsLocal(Ends(r))
+	return !isOnMachine || IsForwarded(r.Header)
+}
 
 // IsLocal reports whether a connection from one address to another was made by a program on this
 // machine. That is so if it comes from 127.0.0.1, from ::1, or from the loopback address that it

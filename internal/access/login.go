@@ -14,6 +14,10 @@ const LoginChallenge = `Basic realm="p2pcache: the password is the client token"
 // ErrNoToken means that a request lacks the client token, and that the member has one.
 var ErrNoToken = errors.New(`authentication required; send the client token in the header "Authorization: Bearer TOKEN"`)
 
+// ErrTokenNotSet means that a client must authenticate, but that the member has no client token.
+var ErrTokenNotSet = errors.New("authentication required, but this member has no client token; " +
+	"configure a client token on all members, and send it with each request")
+
 // MayLogIn reports whether a password in r may count as the client token. Unlike a bearer token, a
 // browser adds the password to the requests of any web site. So r must come from this machine, be
 // addressed to loopback, and be sent by the user or by a page of the same origin.

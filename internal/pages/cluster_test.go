@@ -28,7 +28,7 @@ func cluster(t testing.TB, cfg pages.Config) ([]*node.Node, []*pages.Pages) {
 	shows := make([]*pages.Pages, 3)
 	nodes := nodetest.Start(t, 3, func(i int, c *node.Config) {
 		shows[i] = pages.New(cfg)
-		c.Fallback = shows[i]
+		c.Fallback, c.Insecure = shows[i], true // httptest's requests come from another machine
 	})
 	nodetest.Group(t, nodes, "notes", node.GroupConfig{MaxBytes: 1 << 20, TTL: time.Hour})
 	for i, p := range shows {
@@ -108,7 +108,7 @@ func TestUnresponsiveMemberIsReported(t *testing.T) {
 	defer s.Close()
 	defer close(hang)
 	p := pages.New(pages.Config{})
-	n, err := node.New(node.Config{Listen: "127.0.0.1:0", Fallback: p})
+	n, err := node.New(node.Config{Listen: "127.0.0.1:0", Fallback: p, Insecure: true})
 	if err != nil {
 		t.Fatal(err)
 	}

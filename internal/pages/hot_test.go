@@ -118,7 +118,7 @@ func TestTheClientTokenUnmasksNoHotKeys(t *testing.T) {
 }
 
 func TestAnObjectIsListedOnceUnderItsName(t *testing.T) {
-	n, err := node.New(node.Config{})
+	n, err := node.New(node.Config{Insecure: true})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func TestKeyInPendingSnapshotIsNotShownMissing(t *testing.T) {
 
 	// The members return apart. The one that has left first waits for the other.
 	for _, dir := range dirs {
-		n := nodetest.Start(t, 1, func(_ int, c *node.Config) { c.SnapshotDir = dir })[0]
+		n := nodetest.Start(t, 1, func(_ int, c *node.Config) { c.SnapshotDir, c.Insecure = dir, true })[0]
 		if held, _ := nodetest.Group(t, []*node.Node{n}, "notes", cfg)[0].Held("a"); !held.Withheld {
 			continue
 		}

@@ -58,7 +58,7 @@ func TestUnsafeWhileMemberLooksForItsSeeds(t *testing.T) {
 		t.Fatal(err)
 	}
 	seed.Close()
-	n, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0"})
+	n, err := node.New(node.Config{Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", Insecure: true})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func TestUnsafeWhileMemberLooksForItsSeeds(t *testing.T) {
 }
 
 func TestUnsafeIfMemberStateIsUnknown(t *testing.T) {
-	nodes, p := nodetest.Start(t, 2), pages.New(pages.Config{})
+	nodes, p := nodetest.Start(t, 2, func(_ int, c *node.Config) { c.Insecure = true }), pages.New(pages.Config{})
 	p.Show(nodes[0], zerolog.Nop())
 	defer p.Close()
 	p.SetReady()

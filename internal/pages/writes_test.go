@@ -56,7 +56,7 @@ func TestAClusterBroadcastsIfAnyMemberDoes(t *testing.T) {
 		shows := make([]*pages.Pages, 3)
 		nodes := nodetest.Start(t, 3, func(i int, c *node.Config) {
 			shows[i] = pages.New(pages.Config{})
-			c.Fallback = shows[i]
+			c.Fallback, c.Insecure = shows[i], true
 		})
 		for i, p := range shows {
 			p.Show(broadcaster{nodes[i], test.peers[i]}, zerolog.Nop())

@@ -72,18 +72,18 @@ func (m Member) CheckSeeds() error {
 	return errors.Join(errs...)
 }
 
-// CheckAuth refuses require-auth if nobody could pass the check. That is so without a secret or a
-// token. Other members can prove themselves only with a secret.
+// CheckAuth refuses require-auth without a secret or a token, because nobody could pass the check.
+// It also refuses a token for a cluster without a secret, because anybody could bypass the token as
+// a member.
 func (m Member) CheckAuth() error {
 	switch {
-	case !m.RequireAuth || m.SecretFile != "":
-		return nil
-	case m.ClientTokenFile == "":
+	case m.SecretFile != "":
+	case m.RequireAuth && m.ClientTokenFile == "":
 		return fmt.Errorf("%s needs a secret or a token to authenticate clients; set %s or %s",
 			m.Source("require-auth"), m.file("secret-file"), m.file("client-token-file"))
-	case len(m.Join) > 0 || m.HasPeers:
-		return fmt.Errorf("%s: members need the cluster secret to authenticate to each other; set %s",
-			m.Source("require-auth"), m.file("secret-file"))
+	case m.ClientTokenFile != "" && (len(m.Join) > 0 || m.HasPeers):
+		return fmt.Errorf("%s: members need the cluster secret to authenticate to each other; set %s on all members",
+			m.Source("client-token-file"), m.file("secret-file"))
 	}
 	return nil
 }

@@ -26,12 +26,18 @@ var faults = []fault{
 		"the secrets of {self} and {other} differ, or the traffic was altered in transit; check both secrets and any proxy in between",
 	},
 	{
+		[]string{"cannot encrypt the connection: the HTTP upgrade is blocked by middleware"},
+		"{self} requires encryption, but middleware of {other} blocks the HTTP upgrade; " +
+			"add an Unwrap method to the middleware's http.ResponseWriter, or set encryption to off",
+	},
+	{
 		[]string{"cannot encrypt the connection: the HTTP upgrade"},
-		"{self} requires encryption, but the HTTP upgrade to {other} is blocked; allow HTTP upgrades in the proxy or middleware",
+		"{self} requires encryption, but the HTTP upgrade to {other} is blocked; " +
+			"allow HTTP upgrades in the proxy or middleware, or set encryption to off",
 	},
 	{
 		[]string{"cannot encrypt the connection"},
-		"{self} requires encryption, but {other} does not encrypt; upgrade it and give it the secret, or set encryption to auto",
+		"{self} requires encryption, but {other} does not encrypt; upgrade it and give it the secret, or set encryption to off",
 	},
 	{
 		[]string{"this member requires encryption"},

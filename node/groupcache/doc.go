@@ -42,15 +42,15 @@
 //   - the peer URLs use https, and [HTTPPoolOptions.Node] has no TLS configuration; or
 //   - the process is not in its own list of peers.
 //
-// A Secret does not encrypt groupcache's protocol. With EncryptionRequired, the pool does not use
-// it for http URLs, and loads the key in this process instead.
+// A Secret does not encrypt groupcache's protocol. A pool with a Secret therefore does not use it
+// for http URLs, and loads the key in this process instead, unless it has EncryptionOff.
 //
 // # Access control
 //
 // As with golang/groupcache, anyone who can reach the pool can read from it. Peers also write to
 // each other, to invalidate keys and to hand off values. Without a Secret in
 // [HTTPPoolOptions.Node], the pool accepts a write only if it carries the ClientToken, or comes
-// from a peer's address and not through a proxy.
+// from a peer's address and not through a proxy. With a ClientToken, that applies to reads too.
 //
 // Other programs on a peer's machine can therefore write, and so can a proxy on that machine that
 // adds no header such as X-Forwarded-For. Set a Secret if that is a concern, or if peers connect

@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/groupcachehook"
 	"github.com/p2pcache/p2pcache/transport"
@@ -150,6 +151,9 @@ func (p *HTTPPool) owns(group, key string) bool {
 // never forwards a request. The package documentation says who may write.
 func (p *HTTPPool) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path, ok := strings.CutPrefix(r.URL.EscapedPath(), p.opts.BasePath)
+	if ok || strings.HasPrefix(path, transport.Prefix) { // anyone may read values, but not the admin pages
+		r = r.WithContext(access.AllowExposure(r.Context()))
+	}
 	if !ok || !isGet(r) {
 		p.node.Handler().ServeHTTP(w, r)
 		return

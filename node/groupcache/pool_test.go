@@ -68,7 +68,7 @@ func TestProcessesLoadEachKeyOnce(t *testing.T) {
 	}
 }
 
-func TestRequiredEncryptionDisablesGroupcacheProtocol(t *testing.T) {
+func TestASecretDisablesGroupcacheProtocol(t *testing.T) {
 	processes := startAll(t, 2, program{Mount: "/cache/", Sender: "me", Secret: "the secret"})
 	getAll(t, processes)
 	for _, p := range processes {

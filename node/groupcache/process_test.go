@@ -32,7 +32,7 @@ type program struct {
 	Gossip bool     // find the peers by Join, and not by Set
 	Seed   string   // the gossip address of a peer
 	Token  string   // the pool's ClientToken, if it is mounted at a path of its own
-	Secret string   // likewise its Secret, with which it then requires encryption
+	Secret string   // likewise its Secret
 }
 
 const environment = "GROUPCACHE_PROGRAM"
@@ -137,7 +137,7 @@ func (p program) serve() (*groupcache.HTTPPool, http.Handler) {
 	}
 	options.Node.ClientToken = p.Token
 	if p.Secret != "" {
-		options.Node.Secret, options.Node.Encryption = []byte(p.Secret), node.EncryptionRequired
+		options.Node.Secret = []byte(p.Secret)
 	}
 	pool := groupcache.NewHTTPPoolOpts(p.Self, options)
 	mux := http.NewServeMux()

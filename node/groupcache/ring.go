@@ -82,22 +82,20 @@ func (p *HTTPPool) pickPeer(group, key string) (ProtoGetter, bool) {
 }
 
 // checkUnencrypted fails if the peer at a URL must not be asked in groupcache's protocol, which a
-// secret does not encrypt. If the pool has a secret, it logs the first such request.
+// secret does not encrypt. It logs the first such request.
 func (p *HTTPPool) checkUnencrypted(peer string) error {
 	cfg := &p.opts.Node
 	expectsEncryption := cfg.Encryption == node.EncryptionRequired || (len(cfg.Secret) > 0 && cfg.Encryption == node.EncryptionAuto)
 	if !expectsEncryption || strings.HasPrefix(peer, "https://") {
 		return nil
 	}
-	p.warnUnencrypted.Do(func() {
+	err := fmt.Errorf("groupcache: cannot send a request to %s: %w: the pool uses groupcache's protocol, which a secret does not encrypt; "+
+		`see "Peer protocol" in the package's documentation, or set EncryptionOff on a trusted network`, peer, node.ErrNotEncrypted)
+	p.warnUnencrypted.Do(func() { // a Get loads the key instead, so its caller does not see the error
 		log := p.node.Logger()
-		log.Warn().Str("addr", peer).Bool("refused", cfg.Encryption == node.EncryptionRequired).
-			Msg("cannot encrypt groupcache-protocol requests with the secret; see \"Peer protocol\" in the documentation of package groupcache")
+		log.Error().Err(err).Msg("refusing to send unencrypted traffic to peers; loading their keys in this process")
 	})
-	if cfg.Encryption == node.EncryptionRequired {
-		return fmt.Errorf("groupcache: cannot send a request to %s over the groupcache protocol: %w", peer, node.ErrNotEncrypted)
-	}
-	return nil
+	return err
 }
 
 // refusedPeer is a peer to which no request is sent.

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
@@ -126,7 +125,7 @@ func swapTunnel(header []byte) []byte {
 	return rewrite(`;tls=\w+`, "$0;http")(header)
 }
 
-// blockades are the attacks that make EncryptionAuto fall back to plain HTTP.
+// blockades are the attacks that prevent an upgrade.
 var blockades = []attack{
 	{name: "remove the Upgrade field", applies: upgradeRequest, change: rewrite(`Upgrade: gocache\r\n`, "")},
 	{name: "answer 403", applies: upgradeReply, change: rewrite(`(?s).+`, "HTTP/1.1 403 Forbidden\r\nContent-Length: 0\r\n\r\n")},
@@ -228,38 +227,14 @@ func TestEncryptionOffAcceptsTamperedValue(t *testing.T) {
 	})
 }
 
-func TestEncryptionAutoReportsBlockedUpgrades(t *testing.T) {
-	for _, static := range []bool{false, true} {
-		for _, blockade := range blockades {
-			proxiedSetup{setting: node.EncryptionAuto, static: static}.run(t, 2, func(t *testing.T, c *proxiedCluster) {
-				sender, owner := c.members[0], c.members[1]
-				c.setAlteration(blockade.alter)
-				time.Sleep(time.Second)
-				c.check(errors.Join(c.exchange(sender.single, owner, time.Second)...))
-				synctest.Wait()
-				if c.count(valueMarker) == 0 || !sender.hasLogged(logsUnencrypted, owner) {
-					t.Errorf("%s: want plain HTTP, and a log that names the member:\n%s", blockade.name, sender.log)
-				}
-				c.wantEncryptionToReturn()
-				c.wantPlainHTTPToBeSigned(blockade)
-			})
-		}
-	}
-}
-
-// wantEncryptionToReturn ends a blockade, but leaves the connections in plain HTTP open.
-func (c *proxiedCluster) wantEncryptionToReturn() {
-	sender, owner := c.members[0], c.members[1]
-	c.mu.Lock()
-	c.alter = nil
-	c.mu.Unlock()
-	time.Sleep(11 * time.Second)
-	c.exchange(sender.single, owner, time.Second) // one of these requests finds that tunnels work
-	before := c.count(keyMarker)
-	c.check(errors.Join(c.exchange(sender.single, owner, time.Second)...))
-	synctest.Wait()
-	if c.count(keyMarker) > before || !sender.hasLogged("is encrypted again", owner) {
-		c.t.Errorf("want encryption after the blockade, and a log that says so:\n%s", sender.log)
+func TestEncryptionOffPassesBlockedUpgrades(t *testing.T) {
+	for _, blockade := range blockades {
+		proxiedSetup{setting: node.EncryptionOff}.run(t, 2, func(t *testing.T, c *proxiedCluster) {
+			c.setAlteration(blockade.alter)
+			time.Sleep(time.Second)
+			c.check(errors.Join(c.exchange(c.members[0].single, c.members[1], time.Second)...))
+			c.wantPlainHTTPToBeSigned(blockade)
+		})
 	}
 }
 
@@ -273,28 +248,31 @@ func (c *proxiedCluster) wantPlainHTTPToBeSigned(blockade attack) {
 			return blockade.alter(p)
 		})
 		owner := c.members[1]
-		g := clientGroup{c.client(owner, node.EncryptionAuto), owner.single.Name()}
+		g := clientGroup{c.client(owner, node.EncryptionOff), owner.single.Name()}
 		if errs := c.exchange(g, owner, time.Second); len(errs) < len(requestShapes) {
 			c.t.Errorf("%s: altered plain HTTP fails only with %v", blockade.name, errs)
 		}
 	}
 }
 
-func TestEncryptionRequiredSendsNothingWithoutUpgrade(t *testing.T) {
-	for _, static := range []bool{false, true} {
-		proxiedSetup{setting: node.EncryptionRequired, static: static}.run(t, 2, func(t *testing.T, c *proxiedCluster) {
+func TestEncryptionSendsNothingWithoutUpgrade(t *testing.T) {
+	for _, setup := range []proxiedSetup{{}, {static: true}, {setting: node.EncryptionRequired, static: true}} {
+		setup.run(t, 2, func(t *testing.T, c *proxiedCluster) {
 			sender, owner := c.members[0], c.members[1]
 			for _, blockade := range blockades {
 				blockade.refused = true
 				c.endure(blockade)
 				c.storeLocally(sender, 1)
 
+				if c.setting != node.EncryptionRequired {
+					continue
+				}
 				// A client that would fall back learns of the refusal before it sends a key.
 				c.setAlteration(blockade.alter)
-				g := clientGroup{c.client(owner, node.EncryptionAuto), owner.single.Name()}
+				g := clientGroup{c.client(owner, node.EncryptionOff), owner.single.Name()}
 				errs := c.exchange(g, owner, time.Second)
 				if len(errs) < len(requestShapes) || !strings.Contains(errs[0].Error(), "requires encryption") {
-					t.Errorf("%s: a client with EncryptionAuto fails with %v", blockade.name, errs)
+					t.Errorf("%s: a client with EncryptionOff fails with %v", blockade.name, errs)
 				}
 				c.wantNothingVisible()
 				c.setAlteration(nil)
@@ -311,8 +289,8 @@ func TestEncryptionRequiredSendsNothingWithoutUpgrade(t *testing.T) {
 	}
 }
 
-// A flipped bit may block the upgrade, as in the name of the protocol. The client must say so then.
-func TestEncryptionHasNoSilentDowngradeOnBitFlip(t *testing.T) {
+// A flipped bit may block the upgrade, as in the name of the protocol.
+func TestEncryptionHasNoDowngradeOnBitFlip(t *testing.T) {
 	const longestHeader = 300
 	proxiedSetup{setting: node.EncryptionAuto, static: true}.run(t, 1, func(t *testing.T, c *proxiedCluster) {
 		m := c.members[0]
@@ -323,7 +301,7 @@ func TestEncryptionHasNoSilentDowngradeOnBitFlip(t *testing.T) {
 				c.forget()
 				client := c.client(m, node.EncryptionAuto)
 				_, _ = client.Get(t.Context(), m.single.Name(), keyMarker)
-				if c.count(keyMarker) > 0 && !errors.Is(client.Unencrypted(), node.ErrNotEncrypted) {
+				if c.count(keyMarker) > 0 {
 					t.Errorf("byte %d: the key is visible, and the client reports %v", at, client.Unencrypted())
 				}
 				client.Close()

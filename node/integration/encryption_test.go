@@ -352,6 +352,7 @@ func TestEncryptionRequiredHoldsOnTheSecondHopOfARelay(t *testing.T) {
 		{name: "the target encrypts", sender: node.EncryptionRequired, target: node.EncryptionAuto, works: true},
 		{name: "the target has off", sender: node.EncryptionRequired, target: node.EncryptionOff},
 		{name: "upgrades are blocked", sender: node.EncryptionRequired, target: node.EncryptionAuto, blocked: true},
+		{name: "upgrades are blocked, with auto", sender: node.EncryptionAuto, target: node.EncryptionAuto, blocked: true},
 		{name: "control", sender: node.EncryptionAuto, target: node.EncryptionOff, works: true, visible: true},
 	} {
 		proxiedSetup{setting: node.EncryptionAuto}.run(t, 1, func(t *testing.T, c *proxiedCluster) {

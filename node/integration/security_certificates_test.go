@@ -262,7 +262,7 @@ func TestHandshakeEncryptionFailuresLogCause(t *testing.T) {
 		proxy, l := &http.Server{Handler: http.NotFoundHandler()}, s.listen()
 		go proxy.Serve(l)
 		defer proxy.Close()
-		n, logs := s.logged(node.Config{Secret: []byte("secret"), Encryption: node.EncryptionRequired})
+		n, logs := s.logged(node.Config{Secret: []byte("secret")})
 		if err := n.SetPeers("http://"+n.Self().HTTPAddr, "http://"+l.Addr().String()); err != nil {
 			t.Fatal(err)
 		}

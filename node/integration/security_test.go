@@ -15,8 +15,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/rs/zerolog"
-
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -36,23 +34,30 @@ func TestRequireAuthTakesASecretOrAToken(t *testing.T) {
 	}
 }
 
-func TestTheLogWarnsOfATokenWithoutASecret(t *testing.T) {
-	for secret, want := range map[string]bool{"": true, "secret": false} {
-		var log strings.Builder
-		n, err := node.New(node.Config{Secret: []byte(secret), ClientToken: "t0ken", Logger: zerolog.New(zerolog.SyncWriter(&log))})
-		if err != nil {
-			t.Fatal(err)
+// Anybody could otherwise bypass the token as a member.
+func TestANodeWithATokenAndNoSecretHasNoOtherMembers(t *testing.T) {
+	simulate(t, func(t *testing.T, s simulation) {
+		guarded := s.start(1, func(_ int, cfg *node.Config) { cfg.ClientToken = "t0ken" })[0]
+		stranger := s.start(1)[0]
+		for name, err := range map[string]error{
+			"Seeds":      node.Config{ClientToken: "t0ken", Gossip: "127.0.0.1:0", Seeds: []string{"127.0.0.1:1"}}.Check(),
+			"MinMembers": node.Config{ClientToken: "t0ken", Gossip: "127.0.0.1:0", MinMembers: 2}.Check(),
+			"Join":       guarded.Join(t.Context(), stranger.Self().GossipAddr),
+			"SetPeers":   guarded.SetPeers("http://" + stranger.Self().HTTPAddr),
+		} {
+			if err == nil || !strings.Contains(err.Error(), "set Secret on all members") {
+				t.Errorf("%s: got %v", name, err)
+			}
 		}
-		n.Close()
-		if got := strings.Contains(log.String(), "by posing as a member"); got != want {
-			t.Errorf("with the secret %q, the log says %q", secret, log.String())
+		if err := stranger.Join(t.Context(), guarded.Self().GossipAddr); err == nil || len(guarded.Members()) != 1 {
+			t.Errorf("a stranger's Join returned %v, and the node has %d members", err, len(guarded.Members()))
 		}
-	}
+	})
 }
 
 // Members of earlier releases ask for pages like any client.
 func TestMemberHostsAreRecognized(t *testing.T) {
-	n := newNode(t, node.Config{Listen: "127.0.0.1:0", ClientToken: "t0ken"})
+	n := newNode(t, node.Config{Listen: "127.0.0.1:0"})
 	r := httptest.NewRequest("GET", "/", nil)
 	r.RemoteAddr = "127.0.0.6:4711"
 	if n.CheckClient(r) == nil || n.MayBeMember(r) {
@@ -76,7 +81,7 @@ func TestIsLocalDecidesWhoNeedsNoSignature(t *testing.T) {
 			from, name, value string
 			local, refused    bool
 		}{
-			{here, "X-Other", "", !strict, false},
+			{here, "X-Other", "", false, false},
 			{here, "Authorization", "Bearer t0ken", true, false},
 			{here, "Authorization", "Bearer wrong", false, true},
 			{here, "Via", "1.1 proxy", false, false},

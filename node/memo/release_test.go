@@ -57,8 +57,8 @@ func (p *process) ask(t *testing.T, command string, number int) string {
 }
 
 func TestMembersOfEachReleaseShareValuesAndRemovals(t *testing.T) {
-	const firstWithMemo = 4
-	releases := testenv.Releases(t, firstWithMemo)
+	const firstWithEncryption = 6
+	releases := testenv.Releases(t, firstWithEncryption)
 	current := buildMember(t, "../..")
 	for _, release := range releases {
 		t.Run(release.String(), func(t *testing.T) {

@@ -14,8 +14,8 @@ import (
 
 func TestALoginIsOfferedOnlyWhereItCanSucceed(t *testing.T) {
 	secret := []byte("one secret of the cluster")
-	both := nodeadmin.Handler(start(t, node.Config{RequireAuth: true, Secret: secret, ClientToken: "t0ken"}))
-	onlyToken := nodeadmin.Handler(start(t, node.Config{RequireAuth: true, ClientToken: "t0ken"}))
+	both := nodeadmin.Handler(start(t, node.Config{Secret: secret, ClientToken: "t0ken"}))
+	onlyToken := nodeadmin.Handler(start(t, node.Config{ClientToken: "t0ken"}))
 	onlySecret := nodeadmin.Handler(start(t, node.Config{RequireAuth: true, Secret: secret}))
 	const here, browser = "127.0.0.1:4711", "text/html,*/*"
 	for name, c := range map[string]struct {

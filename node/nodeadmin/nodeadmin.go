@@ -46,12 +46,12 @@ import (
 //   - With a Secret, it is limited to programs on the same machine and to requests signed with the
 //     secret, which the tools send with --secret-file. They encrypt their requests, for which
 //     /_gocache/ must be mounted and allow HTTP upgrades. Browsers and Prometheus do not.
-//   - With a ClientToken and no Secret, programs on other machines need the token.
-//   - With RequireAuth, programs on the same machine need the ClientToken too. A browser that opens
-//     the dashboard at localhost or a loopback address asks for it as the password, with any user
-//     name.
-//   - With neither a Secret nor a ClientToken, anyone who can reach the handler can read and modify
-//     the cache.
+//   - With a ClientToken and no Secret, it is limited to requests with the token.
+//   - With a ClientToken or RequireAuth, programs on the same machine must authenticate too. A
+//     browser that opens the dashboard at localhost or a loopback address asks for the token as the
+//     password, with any user name.
+//   - With neither a Secret nor a ClientToken, it is limited to programs on the same machine,
+//     without a proxy in between. With Insecure, anyone can read and modify the cache.
 //
 // The ClientToken never grants access to /debug/keys, which lists keys, or to /debug/forget, which
 // removes a member.

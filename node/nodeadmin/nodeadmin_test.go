@@ -98,7 +98,7 @@ func TestAllPagesAreServed(t *testing.T) {
 		"/": "p2pcache member shop1", "/healthz": "ok", "/readyz": "ready", "/metrics": "p2pcache_members 1", "/debug/ring": `"self":"shop1"`,
 		"/debug/stats": `"name":"shop1"`, "/debug/cluster": `"self":"shop1"`,
 	} {
-		if code, text := ask(h, path); code != http.StatusOK || !strings.Contains(text, want) {
+		if code, text := ask(h, path, fromHere); code != http.StatusOK || !strings.Contains(text, want) {
 			t.Errorf("%s: %d %.200s, want %s", path, code, text, want)
 		}
 	}
@@ -170,8 +170,35 @@ func TestTheImportRegistersNothingOnTheDefaultMux(t *testing.T) {
 	}
 }
 
-func TestWithRequireAuthThePagesNeedTheToken(t *testing.T) {
-	h := nodeadmin.Handler(start(t, node.Config{RequireAuth: true, ClientToken: "t0ken"}))
+func TestWithoutCredentialsOtherMachinesGetOnlyProbesAndMetrics(t *testing.T) {
+	asMember := func(r *http.Request) { r.Header.Set("Gocache-Hop", "1") }
+	throughProxy := func(r *http.Request) { fromHere(r); r.Header.Set("X-Forwarded-For", "192.0.2.1") }
+	for _, insecure := range []bool{false, true} {
+		n := start(t, node.Config{Insecure: insecure})
+		admin := nodeadmin.Handler(n)
+		for _, path := range []string{"/healthz", "/readyz?strict", "/metrics"} {
+			if code, text := ask(admin, path); code != http.StatusOK {
+				t.Errorf("%s: %d %s", path, code, text)
+			}
+		}
+		for _, h := range []http.Handler{admin, n.Handler()} {
+			for _, path := range []string{"/debug/hot", "/debug/stats", "/debug/keys", "/debug/keys/own", "/_gocache/g/k"} {
+				for _, edit := range [][]func(*http.Request){nil, {asMember}, {throughProxy}} {
+					code, text := ask(h, path, edit...)
+					if refused := code == http.StatusUnauthorized && strings.Contains(text, "Insecure"); refused == insecure {
+						t.Errorf("%s, Insecure %v: %d %.200s", path, insecure, code, text)
+					}
+				}
+				if code, text := ask(h, path, fromHere); code == http.StatusUnauthorized {
+					t.Errorf("%s from this machine: %s", path, text)
+				}
+			}
+		}
+	}
+}
+
+func TestWithATokenLocalProgramsNeedItForThePages(t *testing.T) {
+	h := nodeadmin.Handler(start(t, node.Config{ClientToken: "t0ken"}))
 	if code, _ := ask(h, "/debug/ring", fromHere); code != http.StatusUnauthorized {
 		t.Errorf("without the token: %d, want 401", code)
 	}
@@ -193,7 +220,7 @@ func TestNodeAddressServesMemberRequests(t *testing.T) {
 		n := start(t, node.Config{Fallback: c.fallback})
 		_, before := ask(n.Handler(), "/debug/stats")
 		nodeadmin.Handler(n)
-		_, stats := ask(n.Handler(), "/debug/stats")
+		_, stats := ask(n.Handler(), "/debug/stats", fromHere)
 		_, page := ask(n.Handler(), "/metrics")
 		if before != c.before || !strings.HasPrefix(stats, c.stats) || page != c.page {
 			t.Errorf("%q, then %.20q and %q; want %+v", before, stats, page, c)

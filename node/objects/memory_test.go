@@ -78,6 +78,7 @@ func (c *crowd) serve(w http.ResponseWriter, path string, header ...string) {
 	ctx, cancel := context.WithTimeout(c.Context(), time.Minute)
 	defer cancel()
 	r := httptest.NewRequestWithContext(ctx, http.MethodGet, "/_gocache/"+path, nil)
+	r.RemoteAddr = "127.0.0.1:4711"
 	for i := 0; i < len(header); i += 2 {
 		r.Header.Set(header[i], header[i+1])
 	}
@@ -168,6 +169,7 @@ func TestAfterClientsHaveLeftADownloadWritesWholeChunks(t *testing.T) {
 		ctx, leave := context.WithCancel(c.Context())
 		for i := range 60 {
 			r := httptest.NewRequestWithContext(ctx, http.MethodGet, fmt.Sprint("/_gocache/files/", i), nil)
+			r.RemoteAddr = "127.0.0.1:4711"
 			c.clients.Go(func() { c.node.Handler().ServeHTTP(&stalling{httptest.NewRecorder(), ctx.Done(), nil}, r) })
 		}
 		time.Sleep(100 * time.Millisecond) // some still wait for memory

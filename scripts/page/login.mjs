@@ -87,7 +87,7 @@ export async function logsIn(browser, binary, closing) {
   await once(site.listen(0, '127.0.0.1'), 'listening');
   for (const server of [origin, site]) closing.push(() => { server.close(); server.closeAllConnections(); });
   const member = await startNode(binary, 'pod', [
-    '--require-auth', '--secret-file', secretFile, '--client-token-file', tokenFile,
+    '--secret-file', secretFile, '--client-token-file', tokenFile,
     '--group', 'pages=1MiB', '--origin', `http://127.0.0.1:${origin.address().port}/{key}`,
   ]);
   closing.push(() => member.child.kill('SIGKILL'));

@@ -223,10 +223,8 @@ func checkMember(t *testing.T, pod corev1.PodSpec) {
 		env = append(env, variable.Name)
 	}
 	checkSettings(t, env)
-	for _, want := range []corev1.EnvVar{{Name: "P2PCACHE_REQUIRE_AUTH", Value: "true"}, {Name: "P2PCACHE_CLUSTER", Value: defaultCluster}} {
-		if !slices.Contains(member.Env, want) {
-			t.Errorf("%s is not %q", want.Name, want.Value)
-		}
+	if want := (corev1.EnvVar{Name: "P2PCACHE_CLUSTER", Value: defaultCluster}); !slices.Contains(member.Env, want) {
+		t.Errorf("%s is not %q", want.Name, want.Value)
 	}
 	if grace := *pod.TerminationGracePeriodSeconds; grace < 5+40+5 {
 		t.Errorf("%d s do not suffice for preStop and the drain", grace)

@@ -66,12 +66,10 @@ spec:
               value: http://origin.default.svc/{group}/{key}
             - name: P2PCACHE_SECRET_FILE
               value: /run/secrets/p2pcache/secret
-            - name: P2PCACHE_CLIENT_TOKEN_FILE # clients authenticate with this token, not with the secret
+            # Clients authenticate with this token, not with the secret. Probes and metrics need no token. Commands in the pod need
+            # --secret-file, which P2PCACHE_SECRET_FILE provides.
+            - name: P2PCACHE_CLIENT_TOKEN_FILE
               value: /run/secrets/p2pcache/client-token
-            # A service mesh sidecar may connect from 127.0.0.1, which would make every client look local. Probes and metrics need
-            # no token. Commands in the pod need --secret-file, which P2PCACHE_SECRET_FILE provides.
-            - name: P2PCACHE_REQUIRE_AUTH
-              value: "true"
             - name: P2PCACHE_DRAIN_TIMEOUT
               value: 40s
             - name: P2PCACHE_LOG_FORMAT

@@ -42,8 +42,6 @@ spec:
           env:
             - name: P2PCACHE_SECRET_FILE
               value: /run/secrets/shop/p2pcache
-            - name: P2PCACHE_ENCRYPTION
-              value: required
             - name: P2PCACHE_JOIN
               value: shop-members
             - name: P2PCACHE_ADVERTISE # needed only if the pod has several addresses

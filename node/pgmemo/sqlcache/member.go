@@ -115,6 +115,7 @@ func (p *sharedMember) leave(name string) {
 func startNode(ctx context.Context, cfg node.Config, toDatabase net.Addr) (n *node.Node, err error) {
 	host, _ := os.Hostname() // the name is only for messages
 	portless := node.Config{Name: cmp.Or(cfg.Name, fmt.Sprint(host, "-", os.Getpid())), Logger: cfg.Logger}
+	portless.ClientToken, portless.AcceptClientTokens = cfg.ClientToken, cfg.AcceptClientTokens // for the dashboard
 	if len(cfg.Secret) == 0 {
 		return node.New(portless)
 	}

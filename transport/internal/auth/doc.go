@@ -97,10 +97,13 @@
 //
 // # Without a signature
 //
-// A member answers clients that have the token. It answers clients on its own machine if no proxy
-// is in between and --require-auth is not set. A member without a secret also answers all who say
-// that they are members. If it has no token either, it answers everybody. A wrong token is
-// unauthorized everywhere. An address for outside clients serves no members.
+// A member answers clients that have the token. If it has no token, it answers clients on its own
+// machine, unless a proxy is in between or --require-auth is set. A wrong token is unauthorized
+// everywhere. An address for outside clients serves no members.
+//
+// With a token and no secret, a claim to be a member counts only from a member's host. With
+// neither, a member answers everybody who reaches its listeners. In another server, it answers only
+// its own machine, unless it is configured as insecure.
 //
 // A browser on loopback must use an address or "localhost" as the host name. Any other name could
 // belong to a web site that made it point to this machine. The member recognizes a browser by

@@ -39,8 +39,6 @@ var (
 
 	errToken       = errors.New("invalid client token")
 	errForwarded   = errors.New("authentication required for requests through a proxy; " + sendToken)
-	errTokenNotSet = errors.New("authentication required, but this member has no client token; " +
-		"configure a client token on all members, and send it with each request")
 	errForeignPage = errors.New("cross-site browser request rejected; use an IP address or localhost in the URL " +
 		"and in any proxy's Host header, or send the client token")
 )
@@ -150,8 +148,8 @@ func parseSignature(field string) (*Signature, error) {
 	return &Signature{stamp: stamp, at: time.UnixMilli(ms), session: parts[1], number: number, mac: sum}, nil
 }
 
-// Verifier checks signatures that were made with one of its keys. Without a key, everybody who
-// claims to be a member passes. Clients then pass as well, unless there is a token.
+// Verifier checks signatures that were made with one of its keys. Without a key and a token,
+// everybody passes, unless LocalOnly is set. With only a token, members pass by their hosts.
 //
 // A signed write passes once, and only if it does not name another verifier as its receiver. A
 // signed read may pass again: an attacker who recorded it has seen its reply as well. A write that
@@ -161,7 +159,8 @@ type Verifier struct {
 	Keyring     *Keyring
 	receiver    string // this verifier's name, new with each start
 	Member      string // this server's member name, escaped as in Gocache-Member
-	RequireAuth bool   // clients on this machine need a signature or the token too
+	RequireAuth bool   // clients on this machine need a signature, even if there is no token
+	LocalOnly   bool   // see transport.ServerConfig
 	Encryption  Encryption
 	replays     *replays
 	tokens      atomic.Pointer[access.Tokens] // for outside clients
@@ -201,12 +200,24 @@ func (v *Verifier) IsRevoked(c Caller) bool {
 	return c.token != "" && !slices.Contains(v.Tokens(), c.token)
 }
 
+// Identify is the function Identify with the Verifier's tokens. It also applies LocalOnly.
+func (v *Verifier) Identify(r *http.Request) (Caller, error) {
+	c, err := Identify(r, v.Tokens())
+	if err != nil || !v.LocalOnly || !v.AdmitsAll() || !access.IsExposed(r) {
+		return c, err
+	}
+	if v.GuardWrites && v.isAtMemberHost(c) {
+		return c, nil
+	}
+	return Caller{refusal: access.ErrLocalOnly}, access.ErrLocalOnly
+}
+
 // Check decides whether a request may go on before its body is read. It returns the signature to
-// verify later, or nil if the request needs none. Local clients need none. Members always do.
+// verify later, or nil if the request needs none.
 func (v *Verifier) Check(r *http.Request) (*Signature, error) {
 	field := wire.FirstValue(r.Header, wire.HeaderAuth)
 	peer := wire.FirstValue(r.Header, wire.HeaderPeer) != ""
-	sender, err := Identify(r, v.Tokens())
+	sender, err := v.Identify(r)
 	switch {
 	case peer && IsClientsOnly(r):
 		return nil, ErrClientsOnly
@@ -236,7 +247,10 @@ func (v *Verifier) Check(r *http.Request) (*Signature, error) {
 }
 
 // Admits reports whether a client needs no signature.
-func (v *Verifier) Admits(c Caller) bool { return c.token != "" || (c.Local && !v.RequireAuth) }
+func (v *Verifier) Admits(c Caller) bool { return c.token != "" || (c.Local && v.TrustsLocal()) }
+
+// TrustsLocal reports whether clients on this machine need neither a signature nor a token.
+func (v *Verifier) TrustsLocal() bool { return !v.RequireAuth && !v.HasToken() }
 
 // ClientError returns why a client that needs a token is refused.
 func (v *Verifier) ClientError(c Caller) error {
@@ -244,7 +258,7 @@ func (v *Verifier) ClientError(c Caller) error {
 	case c.refusal != nil:
 		return c.refusal
 	case !v.HasToken():
-		return errTokenNotSet
+		return access.ErrTokenNotSet
 	case c.forwarded && c.from.IsLoopback():
 		return errForwarded
 	}
@@ -257,7 +271,9 @@ func (v *Verifier) AdmitsAll() bool { return !v.HasToken() && !v.Keyring.Current
 // checkUnsigned is Check for a server without a key.
 func (v *Verifier) checkUnsigned(r *http.Request, sender Caller) error {
 	switch {
-	case !v.HasToken(), v.Admits(sender), wire.FirstValue(r.Header, wire.HeaderPeer) != "":
+	case wire.FirstValue(r.Header, wire.HeaderPeer) != "":
+		return v.CheckUnsignedMember(sender)
+	case !v.HasToken(), v.Admits(sender):
 		return nil
 	case v.Groupcached && r.Method == http.MethodGet && v.MayBeMember(r, sender):
 		return nil
@@ -265,10 +281,20 @@ func (v *Verifier) checkUnsigned(r *http.Request, sender Caller) error {
 	return v.ClientError(sender)
 }
 
-// MayBeMember reports whether a server without a key takes the sender of r for a member: it says
-// that it is one, or comes from the host of one.
+// CheckUnsignedMember returns why a server without a key refuses a caller that claims to be a
+// member, or nil. The claim alone must not replace the token, because anybody can make it.
+func (v *Verifier) CheckUnsignedMember(c Caller) error {
+	if v.HasToken() && !v.isAtMemberHost(c) {
+		return ErrUnsigned
+	}
+	return nil
+}
+
+// MayBeMember reports whether a server without a key takes the sender of r for a member: it comes
+// from the host of one or, if there is no token, says that it is one.
 func (v *Verifier) MayBeMember(r *http.Request, sender Caller) bool {
-	return !IsClientsOnly(r) && (wire.FirstValue(r.Header, wire.HeaderPeer) != "" || v.isAtMemberHost(sender))
+	isBelieved := wire.FirstValue(r.Header, wire.HeaderPeer) != "" && !v.HasToken()
+	return !IsClientsOnly(r) && (isBelieved || v.isAtMemberHost(sender))
 }
 
 func (v *Verifier) isAtMemberHost(c Caller) bool {

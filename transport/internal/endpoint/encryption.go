@@ -14,31 +14,40 @@ import (
 // ErrNotEncrypted means that the member was reached, but the connection could not be encrypted.
 var ErrNotEncrypted = errors.New("transport: cannot encrypt the connection")
 
-// notEncrypted is ErrNotEncrypted with its cause. Exactly one field is set.
+// notEncrypted is ErrNotEncrypted with its cause. It has either text or blockedWith.
 type notEncrypted struct {
 	text string
 
 	// blockedWith is the status of the reply to the upgrade. Unlike the member's answer to an
 	// offer, it can come from anybody on the way.
 	blockedWith string
+
+	byMiddleware bool // the member got the upgrade, but could not take over the connection
 }
 
+const orTurnOff = "or set --encryption off (EncryptionOff in Go) on a trusted network"
+
 var (
-	errNoKey          = &notEncrypted{text: "no cluster secret is configured"}
-	errEarlierRelease = &notEncrypted{text: "the member runs a release without encryption; upgrade it"}
-	errTurnedOff      = &notEncrypted{text: "the member has encryption turned off"}
-	errGroupcache     = &notEncrypted{text: "the member appears to run golang/groupcache"}
+	errNoKey      = &notEncrypted{text: "no cluster secret is configured"}
+	errNoAnswer   = &notEncrypted{text: "the member runs a release without encryption; upgrade it, " + orTurnOff}
+	errTurnedOff  = &notEncrypted{text: "the member has encryption turned off"}
+	errGroupcache = &notEncrypted{text: "the member appears to run golang/groupcache"}
 )
 
 func (n *notEncrypted) Error() string {
 	if n.blockedWith == "" {
 		return "cannot encrypt the connection: " + n.text
 	}
-	remedy := "allow HTTP upgrades in the proxy or middleware in front of the member"
-	if IsGatewayError(n.blockedWith) {
+	cause := fmt.Sprintf("was answered with %.100q", n.blockedWith)
+	remedy := "allow HTTP upgrades in the proxy or middleware in front of the member, " + orTurnOff
+	switch {
+	case n.byMiddleware:
+		cause = "is blocked by middleware around the member's handler"
+		remedy = "add an Unwrap method to the middleware's http.ResponseWriter, " + orTurnOff
+	case IsGatewayError(n.blockedWith):
 		remedy = "check that the member is running, and that its proxy allows HTTP upgrades"
 	}
-	return fmt.Sprintf("cannot encrypt the connection: the HTTP upgrade was answered with %.100q; %s", n.blockedWith, remedy)
+	return fmt.Sprintf("cannot encrypt the connection: the HTTP upgrade %s; %s", cause, remedy)
 }
 
 // IsGatewayError reports whether a proxy also replies with a status if it cannot reach the member.
@@ -83,7 +92,8 @@ func (e *Endpoint) offer() auth.Encryption {
 }
 
 // MaySendUnencrypted reports whether requests may use a connection that is not encrypted with the
-// key, for some cause.
+// key, for some cause. With a key, one side must have chosen Off. The member's proof covers its
+// choice, so nobody on the way can force a downgrade.
 func (e *Endpoint) MaySendUnencrypted(cause error) bool {
 	switch e.offer() {
 	case auth.Required:
@@ -91,17 +101,16 @@ func (e *Endpoint) MaySendUnencrypted(cause error) bool {
 	case auth.Off:
 		return true
 	}
-	return !e.memberEncrypts || isBlocked(cause) || errors.Is(cause, errGroupcache)
+	return errors.Is(cause, errNoKey) || (errors.Is(cause, errTurnedOff) && !e.memberEncrypts)
 }
 
 // TunnelObstacle returns why a request in HTTP should not try a tunnel, or nil. When it is time to
 // try again, only one caller gets nil. isRetry tells that caller to pass its result to EndRetry.
 func (e *Endpoint) TunnelObstacle() (isRetry bool, cause error) {
-	isRequired := e.offer() == auth.Required
 	switch {
 	case !e.Keys.Current().Required():
 		return false, errNoKey
-	case e.IsGroupcache.Load() && !isRequired:
+	case e.IsGroupcache.Load() && e.offer() == auth.Off:
 		return false, errGroupcache
 	}
 	s := &e.state
@@ -111,7 +120,7 @@ func (e *Endpoint) TunnelObstacle() (isRetry bool, cause error) {
 	case s.cause != nil && !time.Now().Before(s.retryAt):
 		s.retryAt = time.Now().Add(retryTunnelAfter)
 		return true, nil
-	case isRequired:
+	case !e.MaySendUnencrypted(s.cause):
 		return false, nil
 	}
 	return false, s.cause
@@ -156,13 +165,6 @@ func (e *Endpoint) NoteEncryption(cause error) {
 	default:
 		e.log.Error().Err(cause).Msg("refusing to send unencrypted traffic to the member")
 	}
-}
-
-// HasNoted reports whether NoteEncryption was last called with cause.
-func (e *Endpoint) HasNoted(cause error) bool {
-	e.state.mu.Lock()
-	defer e.state.mu.Unlock()
-	return errors.Is(cause, e.state.cause)
 }
 
 // isSameCause takes all blocked upgrades for the same, because anybody can choose their status.

@@ -28,6 +28,8 @@ var ErrNoUpgrade = errors.New("transport: the member did not accept the upgrade 
 type refusedUpgrade struct {
 	status string
 	reason string // why the member itself refuses this client; empty for any other reply
+
+	byMiddleware bool // see service.Hijack
 }
 
 func (r *refusedUpgrade) Error() string { return fmt.Sprintf("%v: %.100q", ErrNoUpgrade, r.status) }
@@ -144,7 +146,7 @@ func (e *Endpoint) DialTunnel(ctx context.Context, _, _ string) (net.Conn, error
 			if refused.reason != "" {
 				return nil, fmt.Errorf("the member rejected the connection: %.300s", refused.reason)
 			}
-			return nil, &notEncrypted{blockedWith: refused.status}
+			return nil, &notEncrypted{blockedWith: refused.status, byMiddleware: refused.byMiddleware}
 		}
 		if err != nil {
 			return nil, err
@@ -243,6 +245,7 @@ func (e *Endpoint) readUpgradeReply(conn net.Conn) (_ http.Header, early []byte,
 	e.IsGroupcache.Store(!upgraded && e.GroupcacheCompat && code == "")
 	if !upgraded {
 		refused := &refusedUpgrade{status: reply.Status}
+		refused.byMiddleware = reply.StatusCode == http.StatusNotImplemented && code == wire.Unavailable.String()
 		if code == wire.Unauthorized.String() {
 			refused.reason = firstLine(reply)
 		}
@@ -265,7 +268,7 @@ func (e *Endpoint) authenticate(u *Upgraded, h *auth.Handshake, proof string) er
 		return auth.ErrUnproven
 	case !h.Encrypts():
 		u.FirstFrame = wire.AppendProof(nil, h.Proof(keys.Use, auth.SideClient))
-		u.NotEncrypted = errEarlierRelease
+		u.NotEncrypted = errNoAnswer
 		if h.IsAnswered() {
 			u.NotEncrypted = errTurnedOff
 		}

@@ -180,7 +180,8 @@ func (c *fastConn) CloseWrite() error {
 // signature or the token, or the Handler cannot answer at once.
 func (s *Server) answerFast(head fastRequest, local bool) (wire.Request, wire.Response, bool) {
 	t, err := wire.ParsePath(string(head.path), false)
-	if err != nil || !t.HasKey || !local && !s.Verifier.AdmitsAll() || s.isHeld() {
+	isAdmitted := (local && s.Verifier.TrustsLocal()) || s.Verifier.AdmitsAll()
+	if err != nil || !t.HasKey || !isAdmitted || s.isHeld() {
 		return wire.Request{}, wire.Response{}, false
 	}
 	req := wire.Request{Op: wire.Get, Group: t.Group, Key: t.Key, MaxReply: maxFastValue, At: time.Now()}

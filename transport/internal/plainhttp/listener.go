@@ -35,7 +35,7 @@ func (l serverListener) Accept() (net.Conn, error) {
 		return conn, nil // another kind of TLS connection: net/http asks it for its state
 	}
 	c := &fastConn{Conn: conn, server: s, counter: headerCounter{server: s}}
-	c.local = access.IsLocalConn(conn) && !s.Verifier.RequireAuth
+	c.local = access.IsLocalConn(conn)
 	if s.Cached == nil || s.Groupcached { // an absent Accept means protobuf then
 		c.state = handedOver
 	}

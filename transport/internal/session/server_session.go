@@ -246,6 +246,8 @@ func (s *serverSession) checkSender(in *wire.RequestFrame) error {
 	switch {
 	case in.Peer && lacksKey:
 		return auth.ErrUnsigned
+	case in.Peer && lacksToken && v.CheckUnsignedMember(s.access.sender) != nil:
+		return auth.ErrUnsigned
 	case !in.Peer && !s.access.local && (lacksKey || lacksToken):
 		return v.ClientError(s.access.sender)
 	case !v.GuardWrites:

@@ -42,8 +42,8 @@ func (ss *Server) Upgrade(w http.ResponseWriter, r *http.Request) *wire.Response
 	conn, early, err := service.Hijack(w)
 	if err != nil {
 		if errors.Is(err, http.ErrNotSupported) { // otherwise the connection is closed
-			ss.Refused.Warn().Err(err).Msg("cannot upgrade the connection, so members fall back to plain HTTP, which is slow and " +
-				"not encrypted; add an Unwrap method to the middleware's http.ResponseWriter")
+			ss.Refused.Warn().Err(err).Msg("cannot upgrade the connection, which the binary protocol and encryption need; " +
+				"add an Unwrap method to the middleware's http.ResponseWriter")
 		}
 		ss.conns.EndUpgrade()
 		return nil

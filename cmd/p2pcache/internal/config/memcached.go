@@ -41,7 +41,7 @@ func (m *memcachedSettings) addFlags(flags *pflag.FlagSet) {
 	flags.Var(ParsedVar(&m.SocketMode, fmt.Sprintf("%#o", m.SocketMode), "string", parseSocketMode),
 		"memcached-socket-mode", "octal permission `MODE` of the memcached Unix socket")
 	AddText(flags, &m.group, "memcached-group", "`NAME` of the group served to memcached clients (default: the only one)")
-	AddSwitch(flags, &m.insecure, "memcached-insecure", "serve remote memcached clients without authentication")
+	AddSwitch(flags, &m.insecure, "memcached-insecure", "serve all memcached clients without authentication")
 }
 
 // checkMemcached refuses addresses that cannot be bound, or that let in clients whom nobody has
@@ -129,15 +129,17 @@ func (s Settings) isMemcachedOpen(allowsPlain bool) bool {
 }
 
 // MemcachedNeedsToken returns what tells whether a client of memcached must show the client token,
-// at the addresses for which HasPlainMemcached returns allowsPlain. To bind loopback is not enough:
-// the sidecar of a service mesh connects there for clients on other machines. For a Unix socket,
-// the mode of the file has decided who is local.
+// at the addresses for which HasPlainMemcached returns allowsPlain. If there is no token, such a
+// client is refused. To bind loopback is not enough then: the sidecar of a service mesh connects
+// there for clients on other machines. For a Unix socket, the mode of the file has decided who is
+// local.
 func (s Settings) MemcachedNeedsToken(allowsPlain bool) func(net.Conn) bool {
 	isOpen := s.isMemcachedOpen(allowsPlain)
+	trustsLocal := !s.RequireAuth && s.clientTokenFile == ""
 	return func(c net.Conn) bool {
 		_, isSocket := c.(*net.UnixConn)
 		isLocal := isSocket || access.IsLocalConn(c)
-		return !isOpen && (s.RequireAuth || !isLocal)
+		return !isOpen && (!trustsLocal || !isLocal)
 	}
 }
 

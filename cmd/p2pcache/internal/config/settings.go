@@ -132,11 +132,11 @@ func (s *Settings) addGroupFlags(flags *pflag.FlagSet) {
 
 func (s *Settings) addSecurityFlags(flags *pflag.FlagSet) {
 	AddText(flags, &s.secretFile, "secret-file", "`FILE` with the cluster secret, for authentication and encryption; secrets on further lines are also accepted, for rotation; reloaded on SIGHUP")
-	AddEncryptionFlag(flags, &s.Encryption, "encrypt connections with the secret: auto, wherever possible; required, or else refuse them; off, unless the other end requires it")
+	AddEncryptionFlag(flags, &s.Encryption, "encrypt connections with the secret: auto, unless the other end has off; required, always; off, only if the other end requires it")
 	AddText(flags, &s.ClientListen, "client-listen", "separate `HOST:PORT` for clients only, which requires no client certificate (default: on --listen)")
-	AddText(flags, &s.clientTokenFile, "client-token-file", "`FILE` with the token that remote clients need unless they have the secret; tokens on further lines are also accepted")
+	AddText(flags, &s.clientTokenFile, "client-token-file", "`FILE` with the token that all clients need, also local ones, unless they have the secret; tokens on further lines are also accepted")
 	AddTLSFlags(flags, &s.TLSFiles)
-	AddSwitch(flags, &s.RequireAuth, "require-auth", "require the secret or the token from local clients and operators too")
+	AddSwitch(flags, &s.RequireAuth, "require-auth", "require the secret from local clients and operators even if there is no client token")
 	AddSwitch(flags, &s.Insecure, "insecure", "allow listening on non-loopback addresses without a secret")
 	AddSwitch(flags, &s.AllowForeignHTTP, "allow-foreign-http", "accept members whose HTTP address is a host name or differs from their gossip IP")
 	AddSwitch(flags, &s.GroupcacheCompat, "groupcache-compat", "also speak the golang/groupcache protocol")

@@ -70,8 +70,8 @@ func (c *conn) logIn(cmd *command, length int) error {
 }
 
 // logInAgain reports whether a set is the login of a client that is allowed already, and accepts it
-// if so. The client may be local, or have taken the connection from a pool. If its value were
-// stored, other clients could read the token.
+// if so. The client may have taken the connection from a pool. If its value were stored, other
+// clients could read the token.
 func (c *conn) logInAgain(cmd *command, value []byte) bool {
 	s := c.server
 	if !s.hasLogin() || cmd.update.Op != node.Put || cmd.update.CAS != 0 || len(value) > s.maxLogin() {

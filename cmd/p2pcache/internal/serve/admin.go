@@ -16,6 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/descriptors"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
+	"github.com/p2pcache/p2pcache/internal/access"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/internal/pages/command"
 	"github.com/p2pcache/p2pcache/node"
@@ -46,6 +47,8 @@ func (s *server) startAdmin() error {
 	a := &adminServer{listener: l, http: http.Server{
 		Handler: s.holdUpgrades(s.pages.Operator()), ReadTimeout: adminReadTimeout, MaxHeaderBytes: maxHeaderBytes(s.plan), ErrorLog: adminLog(s.log),
 		ConnState: newAdminConns(descriptors.Operators(), s.log).note,
+		// The plan has checked the address.
+		BaseContext: func(net.Listener) context.Context { return access.AllowExposure(context.Background()) },
 	}}
 	a.done.Go(func() {
 		if err := a.http.Serve(l); !errors.Is(err, http.ErrServerClosed) {
@@ -58,7 +61,7 @@ func (s *server) startAdmin() error {
 }
 
 // holdUpgrades delays HTTP upgrades until the node has started. A command would take a 503 for a
-// proxy that blocks them, and send its requests unencrypted.
+// proxy that blocks them, and fail.
 func (s *server) holdUpgrades(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.Header.Get("Upgrade") != "" && !pages.IsProbe(r) {

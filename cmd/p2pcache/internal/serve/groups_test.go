@@ -54,7 +54,9 @@ func TestAReloadedTTLAppliesToTheTargetOfARedirect(t *testing.T) {
 		for _, ttl := range []time.Duration{time.Hour, 10 * time.Minute} {
 			apply(plannedGroups(t, fmt.Sprintf("groups: {g: {%s, ttl: %v, origin: '%s/{key}'}}", options, ttl, service.URL)))
 			reply := httptest.NewRecorder()
-			n.Handler().ServeHTTP(reply, httptest.NewRequest(http.MethodGet, "/_gocache/g/"+ttl.String(), nil))
+			request := httptest.NewRequest(http.MethodGet, "/_gocache/g/"+ttl.String(), nil)
+			request.RemoteAddr = "127.0.0.1:4711"
+			n.Handler().ServeHTTP(reply, request)
 			var seconds float64
 			control := reply.Header().Get("Cache-Control")
 			fmt.Sscanf(control, "max-age=%f", &seconds)

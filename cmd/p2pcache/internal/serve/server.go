@@ -196,7 +196,7 @@ func (s *server) warn() {
 	if len(s.plan.Groups) == 0 {
 		s.log.Warn().Str("file", s.plan.ConfigFile).Msg("no cache groups are configured, so this member caches nothing; add one to the configuration file, such as groups: {pages: 64MiB}")
 	}
-	if s.plan.Insecure && s.plan.Secrets.Current() == nil {
+	if s.plan.Insecure && s.plan.Secrets.Current() == nil && len(s.plan.Tokens) == 0 {
 		s.log.Warn().Msg("running without a cluster secret: anyone who can reach this member can read and modify the cache; set --secret-file on all members")
 	}
 	s.warnAboutEncryption()

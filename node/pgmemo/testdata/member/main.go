@@ -63,7 +63,7 @@ func main() {
 	ctx := context.Background()
 	m := &member{pool: must(pgxpool.New(ctx, *database))}
 	m.node = must(node.New(node.Config{
-		Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", SnapshotDir: *snapshots, Secret: []byte("the secret of all releases"),
+		Listen: "127.0.0.1:0", Gossip: "127.0.0.1:0", SnapshotDir: *snapshots,
 	}))
 	defer m.node.Close()
 	if *seed != "" {

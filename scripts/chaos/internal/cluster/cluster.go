@@ -42,6 +42,7 @@ type Config struct {
 	Flags   []string // of every node
 	Network *network.Network
 	TLS     *tls.Config // to connect to the nodes; if nil, they speak plain HTTP
+	Token   string      // to read their pages; if empty, none is sent
 
 	MemcachedGroup string // is also served by memcached's protocol; if empty, no group is
 }

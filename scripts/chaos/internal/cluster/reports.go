@@ -37,6 +37,9 @@ func (n *Node) page(ctx context.Context, path string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
+	if token := n.cluster.cfg.Token; token != "" {
+		req.Header.Set("Authorization", "Bearer "+token)
+	}
 	reply, err := n.cluster.client.Do(req)
 	if err != nil {
 		return nil, err

@@ -67,6 +67,7 @@ type Config struct {
 	TTL      time.Duration // of written values, in whole seconds; if zero, they do not expire
 	Deadline time.Duration // of a Get
 	TLS      *tls.Config   // if nil, plain HTTP
+	Token    string        // for HTTP; if empty, none is sent
 	NoOrigin bool          // the group has no origin, so only Rewrite removes keys
 	Overload bool          // it is no error if a Get is refused as overloaded, or misses its deadline
 
@@ -322,6 +323,9 @@ func (l *Load) doHTTP(ctx context.Context, method, url string, body []byte) ([]b
 	}
 	if method == http.MethodPut && l.cfg.TTL > 0 {
 		req.Header.Set("Cache-Control", fmt.Sprintf("max-age=%d", int(l.cfg.TTL.Seconds())))
+	}
+	if l.cfg.Token != "" {
+		req.Header.Set("Authorization", "Bearer "+l.cfg.Token)
 	}
 	reply, err := l.client.Do(req)
 	if err != nil {

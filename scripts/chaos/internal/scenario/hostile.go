@@ -63,7 +63,7 @@ func clientFaults() []Scenario {
 		{Name: "hostile", About: "keys, values, headers and lists of keys at and beyond their limits, rejected uploads that continue or stall, invalid paths, and random bytes to every port: correct statuses, no panic, at most 64MiB more memory, and 128MiB for 200 clients that read nothing; no failed Gets",
 			secret: true, manifest: true, options: fmt.Sprintf(",max-value=%d", maxValue), run: hostile},
 		{Name: "strangers", About: "members with another secret or cluster name, forged and proxied requests, a server at a dead member's address, all connections taken, and thousands of packets: none is admitted, served or acknowledged; at most 50 log lines per second; a member joins meanwhile, and 70000 clients with the secret are served; no failed Gets",
-			nodes: 3, secret: true, noOrigin: true, noOriginIdle: true, files: 2048, run: strangers},
+			nodes: 3, secret: true, token: token, noOrigin: true, noOriginIdle: true, files: 2048, run: strangers},
 		{Name: "memory", About: "a full member with the sizes of the Kubernetes manifest gets unsigned uploads, slow headers and readers, long gossip messages, requests for many large values, and handshakes, all at once: below its memory limit; no failed Gets; p99 at most 2 × the baseline",
 			nodes: 3, secret: true, manifest: true, after: 20 * time.Second, steady: longSteady, prepare: fillGroups, run: memory},
 		{Name: "authority", About: "a member joins with a certificate of another CA: it is not on the others' ring, and neither side serves a request of the other; no failed Gets; both sides log the cause",

@@ -198,6 +198,7 @@ func (r *Run) newCluster() (err error) {
 	}
 	cfg := cluster.Config{
 		Binary: cmp.Or(s.release.Binary, r.Binary), Label: r.label(), Logs: r.Logs, Group: group, Flags: flags, Network: r.net, TLS: clientTLS,
+		Token: s.token,
 	}
 	if s.memcached || s.relayed {
 		cfg.MemcachedGroup = noOriginGroup
@@ -225,7 +226,7 @@ func (r *Run) newLoads(clientTLS *tls.Config) {
 	cfg := load.Config{
 		Targets: func() []load.Target { return r.cluster.Targets(group) },
 		Oracle:  r.values, Timeline: r.timeline, Seed: r.Seed, Rate: r.Rate, Writes: s.writes, Counted: r.Keys, Written: s.written,
-		Share: s.share, TTL: s.ttl, Deadline: cmp.Or(s.patience, getTimeout), Overload: s.patience > 0, TLS: clientTLS,
+		Share: s.share, TTL: s.ttl, Deadline: cmp.Or(s.patience, getTimeout), Overload: s.patience > 0, TLS: clientTLS, Token: s.token,
 	}
 	if s.sweep {
 		cfg.Sweep, cfg.Loads = true, r.origin.Loads
@@ -275,8 +276,12 @@ func (r *Run) nodeFlags() (flags []string, clientTLS *tls.Config, err error) {
 	}
 	flags = append(flags, r.scenario.flags...)
 	if r.scenario.secret {
-		flags = append(flags, "--secret-file", r.path("secret.txt"), "--client-token-file", r.path("token.txt"))
-		err = errors.Join(r.writeFile("secret.txt", secret), r.writeFile("token.txt", token))
+		flags = append(flags, "--secret-file", r.path("secret.txt"))
+		err = r.writeFile("secret.txt", secret)
+	}
+	if r.scenario.token != "" {
+		flags = append(flags, "--client-token-file", r.path("token.txt"))
+		err = errors.Join(err, r.writeFile("token.txt", r.scenario.token))
 	}
 	if r.scenario.tls {
 		flags = append(flags, r.tlsFlags(certificate)...)

@@ -40,7 +40,8 @@ type Scenario struct {
 	flags        []string // further flags of each node
 	snapshots    bool     // each node has a directory for them
 	weight       int      // of the first node; if zero, 1
-	secret       bool     // the nodes share a secret, and clients have a token
+	secret       bool     // the nodes share a secret
+	token        string   // that clients must send; if empty, there is none
 	tls          bool     // for members and clients
 	manifest     bool     // nodes have the memory sizes of the Kubernetes manifest
 	files        int      // limits the file descriptors of each node; if zero, there is no limit

@@ -295,6 +295,8 @@ func (r *Run) send(method, url string, header http.Header, body []byte) (head re
 	}
 	if header != nil {
 		req.Header = header
+	} else if r.scenario.token != "" {
+		req.Header.Set("Authorization", "Bearer "+r.scenario.token)
 	}
 	reply, err := r.client.Do(req)
 	if err != nil {

@@ -84,7 +84,6 @@ func (r *Run) strangerTarget(n *cluster.Node) stranger.Target {
 func (r *Run) checkForgedRequests(n *cluster.Node) {
 	path := "/_gocache/" + group + "/" + oracle.Key(r.coldKey(0))
 	signed, forged := signedRemoval("chaos", path, secret), signedRemoval("stranger", path, otherSecret)
-	// Clients on loopback need no token. But a proxy on loopback may forward anybody's requests.
 	proxied := http.Header{"X-Forwarded-For": {"192.0.2.1"}}
 	wrong := 0
 	for _, request := range []struct {
@@ -97,6 +96,7 @@ func (r *Run) checkForgedRequests(n *cluster.Node) {
 		{"a signed invalidation", http.MethodDelete, signed, http.StatusNoContent},
 		{"a replayed invalidation", http.MethodDelete, signed, http.StatusUnauthorized},
 		{"a Get with the token", http.MethodGet, http.Header{"Authorization": {"Bearer " + token}}, http.StatusOK},
+		{"a local Get without the token", http.MethodGet, http.Header{}, http.StatusUnauthorized},
 		{"a Get with a wrong token", http.MethodGet, http.Header{"Authorization": {"Bearer wrong"}}, http.StatusUnauthorized},
 		{"a Get through a proxy", http.MethodGet, proxied, http.StatusUnauthorized},
 		{"a Get through a proxy that sends Forwarded", http.MethodGet, http.Header{"Forwarded": {"for=192.0.2.1"}}, http.StatusUnauthorized},

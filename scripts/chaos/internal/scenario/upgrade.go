@@ -3,6 +3,7 @@
 package scenario
 
 import (
+	"slices"
 	"strings"
 	"time"
 )
@@ -38,6 +39,11 @@ func (r Release) hasSnapshots() bool {
 	return !r.isFirst() && !strings.HasPrefix(r.Commit, secondRelease)
 }
 
+// encrypts reports whether the release can share a secret with this tree's nodes.
+func (r Release) encrypts() bool {
+	return !slices.Contains([]string{firstRelease, secondRelease, "465fd8f", "21ef5e2", "b7f46a9"}, r.name())
+}
+
 // ForReleases returns the scenarios, and those that need a release once for each release that has
 // what they use.
 func ForReleases(scenarios []Scenario, releases []Release) (all []Scenario) {
@@ -52,6 +58,7 @@ func ForReleases(scenarios []Scenario, releases []Release) (all []Scenario) {
 			}
 			one := s
 			one.release, one.memcached = release, s.memcached && !release.isFirst()
+			one.secret = s.secret && release.encrypts()
 			all = append(all, one)
 		}
 	}
