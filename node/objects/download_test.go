@@ -146,7 +146,7 @@ func TestADownloadIsOneGetAndAHitOnAnyMember(t *testing.T) {
 			t.Fatal(err)
 		}
 		keys, _ := nodes[i].MostRequested(10)
-		if got := reply.Header().Get("Cache-Status"); got != "p2pcache; "+status || fmt.Sprint(keys) != "[{files a 1}]" {
+		if got := reply.Header().Get("Cache-Status"); got != "p2pcache; "+status || fmt.Sprint(keys) != "[{files a 1 false}]" {
 			t.Errorf("member %d: %s, want %s; most requested: %v", i, got, status, keys)
 		}
 	}

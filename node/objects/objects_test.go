@@ -261,7 +261,13 @@ func TestNoReaderGetsTwoVersionsOrOneThatWasRemoved(t *testing.T) {
 	for version := 1; version <= versions; version++ {
 		write(version)
 		g := groups[version%3]
-		if err := errors.Join(g.Remove(t.Context(), "a"), g.Parts().RemovePrefix(t.Context(), "ab"[:version%3])); err != nil {
+		err := g.Remove(t.Context(), "a")
+		if prefix := "ab"[:version%3]; prefix == "" {
+			err = errors.Join(err, g.Parts().Purge(t.Context()))
+		} else {
+			err = errors.Join(err, g.Parts().RemovePrefix(t.Context(), prefix))
+		}
+		if err != nil {
 			t.Error(err)
 		}
 		mu.Lock()
