@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/p2pcache/p2pcache/node/internal/cause"
+	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
@@ -62,6 +63,10 @@ var (
 // ErrSnapshotDirInUse is wrapped by the error from [New] if another node, in this or another
 // process, is using [Config.SnapshotDir].
 var ErrSnapshotDirInUse = snapshot.ErrInUse
+
+// ErrEntriesLost is wrapped by the error from [Node.Leave] if entries of a group without an origin
+// are lost, because their handoff to a remaining member or their snapshot has failed.
+var ErrEntriesLost = handoff.ErrLost
 
 // ErrUnknownGroup is returned by a [Client] if its member has no group of that name. [Group.Get]
 // never returns it: if no other member serves the group, the node loads the key itself.

@@ -97,8 +97,11 @@ type GroupConfig struct {
 	SoftTimeout time.Duration
 
 	// OriginID identifies the origin, for example by a database address without its password.
-	// Values that were loaded under a different OriginID are not restored from a snapshot. Only a
-	// hash of the ID is saved. An empty OriginID matches any other. Group.SetOriginID changes it at
+	// Change it whenever the Loader gets another origin, so that no value of the previous one is
+	// served. While members have different IDs, as in a rolling deploy, they serve values of both
+	// origins, and save no loaded values in snapshots. They purge the group once they agree again.
+	// Values that were loaded under a different ID are not restored from a snapshot. Only a hash of
+	// the ID is sent or saved. An empty OriginID matches any other. Group.SetOriginID changes it at
 	// run time.
 	OriginID string
 

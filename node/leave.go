@@ -33,10 +33,10 @@ const noQuorumShare = 10
 //
 // [Config.DrainTimeout] and ctx limit the total time. Within it, the handoff is retried as long as
 // gossip shows a member that stays. If time runs out, Leave skips the remaining work and returns an
-// error. It also returns one if entries without an origin are lost, unless no member stays. The
-// node is closed either way. A node that is cut off from gossip takes the others for dead, so it
-// only logs a warning for the entries that it drops. Additional calls wait for the first one, or
-// until their own ctx ends.
+// error. It fails with [ErrEntriesLost] if entries without an origin are lost, unless there is
+// neither a member that stays nor a SnapshotDir. The node is closed either way. A node that is cut
+// off from gossip takes the others for dead, so it only logs a warning for the entries that it
+// drops. Additional calls wait for the first one, or until their own ctx ends.
 func (n *Node) Leave(ctx context.Context) error {
 	ctx, first := cmp.Or(ctx, context.Background()), false
 	n.leaving.Do(func() {
@@ -100,7 +100,7 @@ func (n *Node) leave(ctx context.Context) error {
 	}
 	closed := n.ctx.Err() != nil // Close was called before Leave was done
 	errs = append(errs, n.Close())
-	saver.Commit()
+	saveErr := saver.Commit()
 	n.cfg.logs.Flush()
 	err := errors.Join(errs...)
 	switch {
@@ -110,10 +110,11 @@ func (n *Node) leave(ctx context.Context) error {
 		err = handoffErr // it says what was lost
 	case ctx.Err() != nil:
 		err = errors.Join(handoffErr, ctx.Err())
-	case err == nil:
+	}
+	if err == nil && saveErr == nil {
 		return nil
 	}
-	return fmt.Errorf("node: leave: %w", err)
+	return fmt.Errorf("node: leave: %w", errors.Join(err, saveErr))
 }
 
 // findSuccessorWithin bounds findSuccessor, in case a seed is silent.

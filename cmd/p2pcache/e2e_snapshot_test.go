@@ -9,6 +9,7 @@ import (
 	"os"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"testing"
 	"time"
 
@@ -55,15 +56,18 @@ func TestObjectsSurviveARestart(t *testing.T) {
 	}
 }
 
-func TestFullDiskLogsOnceAndStartsCold(t *testing.T) {
+func TestFullDiskExitsWith1AndStartsCold(t *testing.T) {
 	t.Parallel()
 	dir := t.TempDir()
 	p := serveUnder(t, "ulimit -f 8", snapshotArgs(dir)...) // a write beyond a few KiB fails
 	if got := p.ask(http.MethodPut, value("kept", "k"), strings.Repeat("x", 512<<10)); got.code != http.StatusNoContent {
 		t.Fatalf("PUT gives %v", got)
 	}
-	p.terminate()
-	if logs := p.wholeLog(); strings.Count(logs, "cannot save") != 1 || strings.Contains(logs, "saved a snapshot") {
+	p.signal(syscall.SIGTERM)
+	if code := p.exitCode(); code != 1 || !strings.Contains(p.wholeLog(), "entries without an origin were lost") {
+		t.Errorf("exit code %d, want 1 and the loss:\n%s", code, p.logs)
+	}
+	if logs := p.wholeLog(); strings.Count(logs, "cannot save entries") != 1 || strings.Contains(logs, "saved a snapshot") {
 		t.Errorf("want one line that says that the entries were not saved:\n%s", logs)
 	}
 	if files, err := os.ReadDir(dir); err != nil || len(files) != 1 {
@@ -120,7 +124,7 @@ func textOrigin(t *testing.T, text *atomic.Value) string {
 	return s.Listener.Addr().String()
 }
 
-func TestOnlyValuesOfTheSameOriginAreRestored(t *testing.T) {
+func TestOnlyValuesOfTheSameOriginAreServedOrRestored(t *testing.T) {
 	t.Parallel()
 	var text atomic.Value
 	host, dir, path := textOrigin(t, &text), t.TempDir(), file(t, "conf.yaml", "")
@@ -154,8 +158,13 @@ func TestOnlyValuesOfTheSameOriginAreRestored(t *testing.T) {
 	p.reload("origin of group kept")
 	text.Store("fourth")
 	p.want(value("kept", "later"), reply{http.StatusOK, "fourth"})
-	restart("http://"+host+"/c/{key}", "fifth")
-	p.want(value("kept", "loaded"), reply{http.StatusOK, "fifth"})
+	p.want(value("kept", "loaded"), reply{http.StatusOK, "fourth"})
+	p.ask(http.MethodPut, value("kept", "set"), "v")
+	restart("http://u:old@"+host+"/c/{key}", "fifth")
+	p.want(value("kept", "later"), reply{http.StatusOK, "fourth"})
+
+	configure("http://u:new@" + host + "/c/{key}")
+	p.reload("origin of group kept")
 	p.want(value("kept", "later"), reply{http.StatusOK, "fourth"})
 
 	restart("none", "")
@@ -231,4 +240,31 @@ func TestRestoreProceedsWithoutLostMember(t *testing.T) {
 		t.Errorf("got %+v, want %s and a warning", r, want)
 	}
 	eventually(t, waitTimeout, "the value is back", func() bool { return stays.ask(http.MethodGet, value("both", "k"), "").body == "v" })
+}
+
+func TestRefusedHandoffOfEntriesWithoutOriginEndsWith1(t *testing.T) {
+	t.Parallel()
+	old := serve(t, "--group", "kept=8MiB")
+	if got := old.ask(http.MethodPut, value("kept", "k"), strings.Repeat("x", 2000)); got.code != http.StatusNoContent {
+		t.Fatalf("PUT gives %v", got)
+	}
+	strict := serve(t, "--group", "kept=8MiB,max-value=1KiB", "--join", old.gossip)
+	eventually(t, waitTimeout, "both are on the ring", func() bool {
+		return strings.Count(p2p("", "members", "--server", old.listen).out, "serving") == 2
+	})
+	old.signal(syscall.SIGTERM)
+	if code := old.exitCode(); code != 1 || !strings.Contains(old.wholeLog(), "entries without an origin were lost") {
+		t.Errorf("exit code %d, want 1 and the loss:\n%s", code, old.logs)
+	}
+	strict.ask(http.MethodPut, value("kept", "short"), "v")
+	strict.terminate() // the last member cannot keep its entries
+}
+
+func TestMovedLinkOfAnOriginEndsTheHits(t *testing.T) {
+	t.Parallel()
+	r := newReleases(t, "k")
+	p := serve(t, "--group", "site=16MiB", "--origin", "file:"+r.current)
+	p.want(value("site", "k"), reply{http.StatusOK, "v1"})
+	r.deploy("v2")
+	eventually(t, waitTimeout, "the new release is served", func() bool { return p.ask(http.MethodGet, value("site", "k"), "").body == "v2" })
 }

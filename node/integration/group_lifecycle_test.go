@@ -298,7 +298,7 @@ func TestGroupCostIsIndependentOfGroupCount(t *testing.T) {
 }
 
 func TestOriginChangeOfManyGroupsTakesFewMessages(t *testing.T) {
-	const count, mostBytes = 1000, 10_000 // a message about all of them allocates over 100,000
+	const count, mostBytes = 1000, 50_000 // a purge allocates 35,000, a message about all groups over 100,000
 	simulate(t, func(t *testing.T, s simulation) {
 		cfg := node.GroupConfig{MaxBytes: 1 << 20, Load: echo().load, OriginID: "old"}
 		all := s.machines(2, cfg)
@@ -312,7 +312,7 @@ func TestOriginChangeOfManyGroupsTakesFewMessages(t *testing.T) {
 
 		// The first handoff may allocate the shards of all groups meanwhile, so the least counts.
 		bytes := uint64(math.MaxUint64)
-		for try := range 4 {
+		for try := range 2 {
 			took := allocatedBy(func() {
 				for _, g := range append(groups, all[0].g) {
 					g.SetOriginID("new" + strconv.Itoa(try))
@@ -324,7 +324,8 @@ func TestOriginChangeOfManyGroupsTakesFewMessages(t *testing.T) {
 		if bytes > count*mostBytes {
 			t.Errorf("%d bytes were allocated for each group, want at most %d", bytes/count, mostBytes)
 		}
+		all[1].found(testKeys(20))
 		stopInTurn(all...)
-		all[1].wantLogged("previous origin out of the snapshot") // it has heard of the last change too
+		all[1].wantLogged("because its origin has changed") // it has heard of the last change too
 	})
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"slices"
 	"strings"
@@ -113,7 +112,8 @@ func TestLeaveOutlastsAPortThatRefusesConnections(t *testing.T) {
 			began := time.Now()
 			err := nodes[0].Leave(t.Context())
 			if test.during > node.DefaultDrainTimeout {
-				if !strings.Contains(fmt.Sprint(err), "100 of them have no origin") || !strings.Contains(logs.String(), `"without_origin":100`) {
+				isReported := errors.Is(err, node.ErrEntriesLost) && strings.Contains(err.Error(), "100 of them have no origin")
+				if !isReported || !strings.Contains(logs.String(), `"without_origin":100`) {
 					t.Errorf("%+v: got %v, and the log %s", test, err, logs.String())
 				}
 				return

@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"errors"
 	"os"
 	"syscall"
 	"testing"
@@ -25,15 +26,23 @@ func (m *machine) limitDisk(t *testing.T, size string) {
 
 func TestAFullDiskCostsOnlyTheValuesThatDoNotFit(t *testing.T) {
 	for _, c := range []struct {
-		disk string
-		stop func(...*machine)
-		says string
-	}{{"1200k", stopInTurn, "cannot save evicted entries"}, {"200k", stopAll, "cannot save entries in the snapshot"}} {
+		disk   string
+		inTurn bool
+		says   string
+	}{{"1200k", true, "cannot save evicted entries"}, {"200k", false, "cannot save entries in the snapshot"}} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(2, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1}), testKeys(700)
 			all[1].limitDisk(t, c.disk)
 			all[0].fillWith(keys, 2000)
-			c.stop(all...)
+			errs := make(chan error, 1)
+			if c.inTurn {
+				stopAll(all[0])
+			}
+			go func() { errs <- all[1].Leave(t.Context()) }()
+			stopAll(all[0])
+			if err := <-errs; !errors.Is(err, node.ErrEntriesLost) {
+				t.Errorf("Leave returns %v with a disk of %s, want ErrEntriesLost", err, c.disk)
+			}
 			all[1].wantLogged(c.says)
 			startAll(all...)
 			time.Sleep(10 * time.Second)

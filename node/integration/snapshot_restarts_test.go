@@ -207,7 +207,7 @@ func TestSnapshotUnrestoredIsKeptOnlyOnCleanStop(t *testing.T) {
 				all[0].fill([]string{fmt.Sprint("new", i)})
 				if crashes && i == 5 {
 					all[0].Close()
-					all[0].wantFiles(0)
+					all[0].wantFiles(len(all[0].wantUnrestored(1)))
 				}
 				stopAll(all[:2]...)
 			}
@@ -217,7 +217,9 @@ func TestSnapshotUnrestoredIsKeptOnlyOnCleanStop(t *testing.T) {
 			if all[2].wantFound(keys, want); !crashes {
 				all[2].wantFound(strings.Fields("new0 new1 new2 new3 new4 new5"), 6)
 			}
-			all[0].wantFiles(0)
+			if !crashes {
+				all[0].wantFiles(0)
+			}
 		})
 	}
 }
@@ -365,8 +367,8 @@ func TestSnapshotLoadedValuesAreRestoredOnlyForTheirOrigin(t *testing.T) {
 			o := echo()
 			m := s.machines(1, node.GroupConfig{Load: o.load, OriginID: c.loaded})[0]
 			m.found([]string{"loaded"})
-			m.fill([]string{"set"})
 			m.g.SetOriginID(c.stopped)
+			m.fill([]string{"set"})
 			stopAll(m)
 			m.group.OriginID = c.started
 			m.start(nil)
@@ -394,7 +396,6 @@ func TestSnapshotSkipsValuesOfFormerOrigin(t *testing.T) {
 			}
 			all[0].found(keys[40:])
 			stopInTurn(all...)
-			all[1].wantLogged("previous origin out of the snapshot")
 			startAll(all...)
 			time.Sleep(2 * time.Second)
 			if all[0].wantFound(keys, 60); o.calls.Load() != 100 {

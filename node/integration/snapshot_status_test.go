@@ -91,8 +91,9 @@ func TestSnapshotShowsWhyItIsNotRestored(t *testing.T) {
 			stuck := node.Problem{Kind: node.ProblemSnapshotStuck, Subject: m.g.Name(), Message: "m1 restarted without its snapshot"}
 			wantListed(m.s.t, m.Node, stuck)
 			other.wantSnapshot("", "")
-			time.Sleep(15 * time.Minute)
+			time.Sleep(time.Hour)
 			m.wantSnapshot(node.SnapshotDropped, "while waiting for m1")
+			m.wantUnrestored(1)
 			wantNotListed(m.s.t, m.Node, stuck.Kind)
 		},
 		"a member stays away": func(m, _ *machine) {
@@ -138,9 +139,10 @@ func TestSnapshotShowsWhyItIsNotRestored(t *testing.T) {
 				m.s.t.Fatal(err)
 			}
 			defer n.Close()
-			time.Sleep(time.Hour)
+			time.Sleep(time.Hour + time.Second)
 			m.g = newGroup(m.s.t, n, "g", m.group)
-			m.wantSnapshot(node.SnapshotDropped, "before the group was created")
+			m.wantSnapshot(node.SnapshotDropped, "not created in time")
+			m.wantUnrestored(1)
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

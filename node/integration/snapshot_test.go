@@ -175,14 +175,15 @@ func TestSnapshotUnusableLogsOnceAndStartsCold(t *testing.T) {
 	}
 	for _, c := range []struct {
 		says  string
+		stays int // files
 		spoil func(*machine, *node.Config)
 	}{
-		{"truncated", edit(func(b []byte) []byte { return b[:len(b)-1] })},
-		{"truncated", edit(func([]byte) []byte { return nil })},
-		{"corrupt", edit(func(b []byte) []byte { b[100]++; return b })},
-		{"format version 3", edit(func(b []byte) []byte { b[18]++; return b })},
-		{"too old", func(_ *machine, cfg *node.Config) { cfg.SnapshotMaxAge = time.Second / 2 }},
-		{"different cluster", func(_ *machine, cfg *node.Config) { cfg.Cluster = "other" }},
+		{"truncated", 0, edit(func(b []byte) []byte { return b[:len(b)-1] })},
+		{"truncated", 0, edit(func([]byte) []byte { return nil })},
+		{"corrupt", 1, edit(func(b []byte) []byte { b[100]++; return b })},
+		{"format version 3", 1, edit(func(b []byte) []byte { b[18]++; return b })},
+		{"too old", 0, func(_ *machine, cfg *node.Config) { cfg.SnapshotMaxAge = time.Second / 2 }},
+		{"different cluster", 1, func(_ *machine, cfg *node.Config) { cfg.Cluster = "other" }},
 	} {
 		simulate(t, func(t *testing.T, s simulation) {
 			m, keys := s.machines(1, node.GroupConfig{})[0], testKeys(100)
@@ -192,7 +193,8 @@ func TestSnapshotUnusableLogsOnceAndStartsCold(t *testing.T) {
 			m.wantFound(keys, 0)
 			m.wantLogged(c.says)
 			m.wantSnapshot(node.SnapshotDropped, c.says)
-			m.wantFiles(0)
+			m.wantFiles(c.stays)
+			m.wantUnrestored(c.stays)
 		})
 	}
 }
@@ -207,7 +209,7 @@ func TestSnapshotSaveFailureLogsOnce(t *testing.T) {
 	})
 }
 
-func TestSnapshotDirectoryErrorShowsAtStart(t *testing.T) {
+func TestSnapshotDirectoryErrorFailsTheStart(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		m := s.machines(1, node.GroupConfig{})[0]
 		stopAll(m)
@@ -215,8 +217,10 @@ func TestSnapshotDirectoryErrorShowsAtStart(t *testing.T) {
 		if err := errors.Join(os.RemoveAll(m.dir), os.Symlink("nothing", m.dir)); err != nil {
 			t.Fatal(err)
 		}
-		m.start(nil)
-		m.wantLogged("cannot write to the snapshot directory")
+		_, err := node.New(node.Config{SnapshotDir: m.dir})
+		if !strings.Contains(fmt.Sprint(err), "cannot write to the snapshot directory") {
+			t.Errorf("New returns %v", err)
+		}
 	})
 }
 

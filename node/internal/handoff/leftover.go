@@ -1,6 +1,8 @@
 package handoff
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -8,6 +10,9 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
+
+// ErrLost means that a member has left without passing on or saving irreplaceable entries.
+var ErrLost = errors.New("entries without an origin were lost")
 
 // leftover counts the entries of a leaving node that no member has taken.
 type leftover struct {
@@ -93,14 +98,13 @@ func (m *Manager) report(left leftover, saves bool, late error) error {
 		return nil
 	}
 	text = fmt.Sprintf("handoff incomplete: %d of %d entries were not transferred", left.entries, s.Entries)
-	if left.lost > 0 {
-		text += fmt.Sprintf(", and %d of them have no origin", left.lost)
+	if left.lost == 0 {
+		return fmt.Errorf("%s: %w", text, late)
 	}
-	if late == nil {
-		return fmt.Errorf("%s: the remaining members did not accept them, or lack their group", text)
-	}
-	return fmt.Errorf("%s: %w", text, late)
+	return fmt.Errorf("%w: %s, and %d of them have no origin: %w", ErrLost, text, left.lost, cmp.Or(late, errDeclined))
 }
+
+var errDeclined = errors.New("the remaining members did not accept them, or lack their group")
 
 func (l *leftover) addTo(line *zerolog.Event) *zerolog.Event {
 	line.Int64("left", l.entries)

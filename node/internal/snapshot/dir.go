@@ -27,6 +27,9 @@ const (
 
 	// partPrefix begins the names of all other files.
 	partPrefix = FileName + "."
+
+	// UnrestoredSuffix ends the name of a file that is set aside.
+	UnrestoredSuffix = ".unrestored"
 )
 
 // dir is the directory of a member. Its methods may be called concurrently, between lock and
@@ -153,31 +156,57 @@ func (d *dir) remove(name string) {
 	}
 }
 
-// removeOthers removes the files in use, but for some. It leaves those that this package has not
-// named, such as an operator's p2pcache.snapshot.bak. It returns how many it has found.
-func (d *dir) removeOthers(names []string) (found int) {
+// others returns the names of the files in use, but for some. It omits those that this package has
+// not named, such as an operator's p2pcache.snapshot.bak, and those that are set aside.
+func (d *dir) others(names []string) (found []string) {
 	files, _ := os.ReadDir(d.path)
 	for _, f := range files {
 		rest, isPart := strings.CutPrefix(f.Name(), partPrefix)
 		isOurs := len(rest) == 16 && strings.Trim(rest, "0123456789abcdef") == "" || rest == "unfinished" // of format 1
 		if isPart && isOurs && !slices.Contains(names, f.Name()) {
-			d.remove(f.Name())
-			found++
+			found = append(found, f.Name())
 		}
 	}
 	return found
 }
 
-// warnIfUnwritable tells of a wrong directory while the operator can still correct it. At the stop,
-// that would be too late.
-func (d *dir) warnIfUnwritable() {
-	file, err := d.create()
-	if err == nil {
-		err = errors.Join(file.Close(), os.Remove(file.Name()))
+// removeOthers removes the files in use, but for some.
+func (d *dir) removeOthers(names []string) {
+	for _, name := range d.others(names) {
+		d.remove(name)
+	}
+}
+
+// setAside gives a file in use another name, under which no process restores, replaces or removes
+// it. The first name stays if the file system has hard links, because other groups may need it.
+func (d *dir) setAside(name string) {
+	from, to := d.join(name), d.join(name+UnrestoredSuffix)
+	if _, err := os.Lstat(to); err == nil || !d.locked.Load() {
+		return
+	}
+	err := os.Link(from, to)
+	if err != nil {
+		err = os.Rename(from, to)
 	}
 	if err != nil {
-		d.log.Warn().Err(err).Msg("cannot write to the snapshot directory; no snapshot will be saved at shutdown")
+		d.log.Error().Err(err).Str("file", from).Msg("cannot keep a snapshot file whose entries were not restored")
+		return
 	}
+	d.log.Warn().Str("file", to).
+		Msg("keeping a snapshot file with entries that were not restored and may have no origin; delete it if you do not need them")
+}
+
+// checkWritable finds a wrong directory while the operator can still correct it. At the stop, that
+// would be too late. A disk that is full with a snapshot is no error: the restore frees space.
+func (d *dir) checkWritable() error {
+	file, err := d.create()
+	if err == nil {
+		return errors.Join(file.Close(), os.Remove(file.Name()))
+	}
+	if _, missing := os.Lstat(d.join(FileName)); missing == nil && errors.Is(err, syscall.ENOSPC) {
+		return nil
+	}
+	return err
 }
 
 // syncBytes is how much may be written before the disk must begin with it. So the disk works while
@@ -211,7 +240,7 @@ func (d *dir) create() (*syncingFile, error) {
 func (d *dir) newFile() (*syncingFile, *writer) {
 	file, err := d.create()
 	if err != nil {
-		return nil, &writer{err: err}
+		return nil, &writer{block: make([]byte, headBytes), err: err}
 	}
 	return file, newWriter(file)
 }

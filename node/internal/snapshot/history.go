@@ -39,12 +39,13 @@ const (
 
 // history is what a process knows besides its journals.
 type history struct {
-	self          *pb.Member
-	born          int64
-	bornVersion   uint64                // below all versions that it issues; never changes
-	met           map[uint64]*pb.Member // by ID; a Member is replaced, never changed
-	completeAfter int64                 // of met
-	before        []*pb.Process         // from the snapshot, the latest first
+	self           *pb.Member
+	born           int64
+	bornVersion    uint64                // below all versions that it issues; never changes
+	met            map[uint64]*pb.Member // by ID; a Member is replaced, never changed
+	completeAfter  int64                 // of met
+	before         []*pb.Process         // from the snapshot, the latest first
+	forgottenUntil int64                 // see pb.Process
 }
 
 // slack is how long before a member began to leave it may have missed a write, in ns. That is as in
@@ -100,7 +101,6 @@ func withUntil(m *pb.Member, until int64) *pb.Member {
 func (n *Node) Add(k *Keeper) {
 	n.mu.Lock()
 	n.groups[k.Name] = k
-	k.outdated.Store(n.outdated[k.Name])
 	n.mu.Unlock()
 	k.expect(n.restores[k.Name])
 }
@@ -183,6 +183,8 @@ func (n *Node) inherit(index *pb.Index) {
 	n.cfg.Tenure.RestoreContacts(index.Contacts, since(index.Saved))
 	n.mu.Lock()
 	n.history.before = index.Processes
+	last := index.Processes[0]
+	n.history.forgottenUntil = last.ForgottenUntil
 	for _, p := range index.Processes { // members that have parted from them will ask this one
 		n.meetings.delivered[p.Self.GetId()] = now()
 	}
@@ -192,6 +194,7 @@ func (n *Node) inherit(index *pb.Index) {
 			n.mu.Lock()
 			defer n.mu.Unlock()
 			n.history.before = nil
+			n.history.forgottenUntil = last.Self.GetUntil()
 		}
 	})
 }
@@ -206,6 +209,7 @@ func (n *Node) current() (own *pb.Process, before []*pb.Process) {
 	defer n.mu.Unlock()
 	h := &n.history
 	own = &pb.Process{Self: h.self, Born: h.born, Met: slices.Collect(maps.Values(h.met)), CompleteAfter: h.completeAfter}
+	own.ForgottenUntil = h.forgottenUntil
 	at := now()
 	for name, ago := range n.cfg.Tenure.ClosedJournals() {
 		if name == "" {
@@ -237,6 +241,9 @@ func (n *Node) processes(version uint64) []*pb.Process {
 	all, room := []*pb.Process{own}, maxBeforeBytes
 	for _, p := range before {
 		isTooOld := len(all) > 1 && since(p.Self.GetUntil()) > n.answersFor()
+		if isTooOld {
+			own.ForgottenUntil = p.Self.GetUntil()
+		}
 		if len(all) == maxBefore || isTooOld {
 			break
 		}

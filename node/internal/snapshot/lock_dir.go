@@ -24,7 +24,7 @@ const lockWithin = time.Second
 // lock makes and locks the directory. It fails only with ErrInUse, because some file systems have
 // no locks.
 func (d *dir) lock() error {
-	_ = os.MkdirAll(d.path, 0o700) // see warnIfUnwritable
+	_ = os.MkdirAll(d.path, 0o700) // see checkWritable
 	deadline := time.Now().Add(lockWithin)
 	err := d.tryLocks()
 	for errors.Is(err, ErrInUse) && time.Now().Before(deadline) {

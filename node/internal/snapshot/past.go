@@ -260,7 +260,7 @@ func (n *Node) adopt(restored past) {
 }
 
 // meetAgainLocked has some processes hear what this one knows now. One question stands for all
-// calls during the previous one, because thousands of groups may get another origin at once.
+// calls during the previous one, because thousands of groups may be restored at once.
 func (n *Node) meetAgainLocked(others []*peers.Peer) {
 	for _, p := range others {
 		if _, isAsked := n.meetings.again[p.ID]; isAsked {
@@ -319,7 +319,7 @@ func (n *Node) awaitMeetings(ctx context.Context) {
 // reports whether that is done.
 func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
 	n.mu.Lock()
-	meeting := &pb.Meeting{Past: n.pastLocked().encode(now()), AskerId: n.history.self.Id, OriginChanges: n.originChangesLocked()}
+	meeting := &pb.Meeting{Past: n.pastLocked().encode(now()), AskerId: n.history.self.Id}
 	n.mu.Unlock()
 	if strangerSince != 0 {
 		meeting.StrangerSinceNsAgo = int64(since(strangerSince))
@@ -430,7 +430,6 @@ func (n *Node) answerMeeting(q *pb.Question) *pb.Answer {
 	defer n.mu.Unlock()
 	m := &n.meetings
 	n.beginPastLocked()
-	n.learnOriginChangesLocked(q.Meeting.OriginChanges)
 	a.Past = n.pastLocked().encode(now())
 	m.mergePeer(theirs)
 	if !m.asks {

@@ -43,6 +43,8 @@ type restore struct {
 	finished  atomic.Bool  // the entries are stored or dropped, so no snapshot needs the section
 	inPlace   atomic.Bool  // they are at their holders, too
 
+	isReplaceable atomic.Bool // its group was made, without Keeper.IsIrreplaceable
+
 	status atomic.Pointer[Status] // without the numbers
 	stored atomic.Int64           // entries
 }
@@ -84,9 +86,12 @@ func (r *restore) isMoving() bool {
 func (r *restore) isAwaited() bool { return now() < r.waitUntil.Load() }
 
 // wasAlone reports whether the process that has saved the file had no other member lately.
-func (r *restore) wasAlone() bool {
-	isRecent := func(m *pb.Member) bool { return since(m.Until) < r.node.cfg.MaxAge }
-	return !slices.ContainsFunc(r.writer.Met, isRecent)
+func (r *restore) wasAlone() bool { return !slices.ContainsFunc(r.writer.Met, r.mayBeBack) }
+
+// mayBeBack reports whether the member of a process that the file's writer has met is worth a short
+// wait. Any is if the file is old, because it has had much time to return and take writes.
+func (r *restore) mayBeBack(m *pb.Member) bool {
+	return since(m.Until) < r.node.cfg.MaxAge || since(r.index.Saved) > r.node.cfg.MaxAge
 }
 
 // finish notes that the entries are stored or dropped.
@@ -108,12 +113,18 @@ type restores struct {
 func (k *Keeper) expect(all []*restore) {
 	rs := &restores{storing: make(chan struct{}, 1)}
 	for _, r := range all {
-		if r.begun.CompareAndSwap(false, true) {
-			r.waitUntil.Store(now() + int64(patience))
-			rs.all = append(rs.all, r)
-			if !r.wasAlone() {
-				k.saved.Store(max(k.saved.Load(), r.index.Saved))
-			}
+		if !r.begun.CompareAndSwap(false, true) {
+			continue
+		}
+		r.isReplaceable.Store(!k.IsIrreplaceable)
+		if r.dropIfTooOld(k) {
+			r.waitUntil.Store(0)
+			continue
+		}
+		r.waitUntil.Store(now() + int64(patience))
+		rs.all = append(rs.all, r)
+		if !r.wasAlone() {
+			k.saved.Store(max(k.saved.Load(), r.index.Saved))
 		}
 	}
 	if len(rs.all) > 0 {
@@ -221,7 +232,7 @@ var errStopped = errors.New("stopped")
 
 func (r *restore) run(k *Keeper) {
 	n := r.node
-	ctx, cancel := context.WithDeadline(k.Context, r.deadline())
+	ctx, cancel := context.WithDeadline(k.Context, r.deadline(k.IsIrreplaceable))
 	defer cancel()
 	switch err := r.restore(ctx, k); {
 	case err == nil:
@@ -229,7 +240,8 @@ func (r *restore) run(k *Keeper) {
 		r.showStop()
 		return // an orderly stop keeps the section
 	default:
-		r.showFailure(ctx, err)
+		r.showFailure(ctx, k, err)
+		r.keepFile()
 		r.finish()
 		if r.section.Entries > 0 {
 			n.cfg.Logger.Warn().Err(err).Str("group", k.Name).Int64("entries", r.section.Entries).Msg("discarded the snapshot because its values may be stale")
@@ -291,6 +303,9 @@ func (r *restore) restore(ctx context.Context, k *Keeper) error {
 		return err
 	}
 	p.showResult()
+	if p.leftOut.unfit > 0 {
+		r.keepFile()
+	}
 	r.finished.Store(true)
 	sendRest := func() {
 		// The other holders usually restore the same entries, so no Get waits for this. But their
@@ -377,7 +392,7 @@ func (n *Node) backOff(ctx context.Context, d time.Duration) time.Duration {
 func (r *restore) awaitMembers(ctx context.Context, k *Keeper) (err error) {
 	n, began, told, toldLost := r.node, time.Now(), false, false
 	expects := slices.ContainsFunc(r.writer.Met, func(m *pb.Member) bool {
-		return m.Until < r.index.Stopped && since(m.Until) < n.cfg.MaxAge
+		return m.Until < r.index.Stopped && r.mayBeBack(m)
 	})
 	for pause := firstPause; ; pause = n.backOff(ctx, pause) {
 		v := n.cfg.Peers.View()

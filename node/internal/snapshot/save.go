@@ -3,9 +3,11 @@ package snapshot
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
 )
 
@@ -17,6 +19,12 @@ type Saver struct {
 	w     *writer
 	left  int64 // entries for which there was no time
 	took  time.Duration
+
+	// These count irreplaceable entries.
+	written, unwritten int64 // of the file
+	unspilled          int64 // of the spills that have failed
+
+	spillErr error // why the last of those has failed
 
 	// These are for parted.go: see pb.Process.
 	keepsJournal bool
@@ -49,36 +57,43 @@ func (s *Saver) Save(ctx context.Context) {
 	s.index.Saved = now()
 	s.index.Contacts = s.node.cfg.Tenure.LostContacts()
 	s.saveGroups(ctx)
-	if s.w.err != nil && s.dropSpills() {
+	if s.w.err != nil && s.dropSpills(s.w.err) {
 		s.saveGroups(ctx)
 	}
 	s.took = since(s.index.Saved)
 }
 
-// beginFile begins the file, in place of one that has failed. It reports whether it could.
-func (s *Saver) beginFile() bool {
+// beginFile begins the file, in place of one that has failed.
+func (s *Saver) beginFile() {
 	if s.file != nil {
 		s.file.abandon()
 		s.node.dir.remove(s.file.name)
 	}
 	s.index.Sections, s.index.Kept, s.left = nil, nil, 0
+	s.written, s.unwritten = 0, 0
 	s.file, s.w = s.node.dir.newFile()
-	return s.file != nil
 }
 
-// dropSpills makes room on the disk, and reports whether there were spills.
-func (s *Saver) dropSpills() bool {
+// dropSpills makes room on the disk after an error, and reports whether there were spills.
+func (s *Saver) dropSpills(cause error) bool {
 	spills := s.node.takeSpills()
 	for _, spill := range spills {
-		spill.drop(s.w.err)
+		spill.drop(cause)
+		s.noteFailed(spill, cause)
 	}
 	return len(spills) > 0
 }
 
-func (s *Saver) saveGroups(ctx context.Context) {
-	if !s.beginFile() {
-		return
+// noteFailed counts the entries of a spill that has ended with an error.
+func (s *Saver) noteFailed(spill *spill, err error) {
+	if spill.isIrreplaceable {
+		s.unspilled += spill.section.Entries
+		s.spillErr = err
 	}
+}
+
+func (s *Saver) saveGroups(ctx context.Context) {
+	s.beginFile() // after an error, the loop still counts what is lost
 	groups, left := s.node.allKeepers(), float64(1)
 	for _, k := range groups {
 		left += float64(k.Store.Raw.Bytes())
@@ -97,6 +112,7 @@ const minShare = 0.1
 
 func (s *Saver) saveGroup(ctx context.Context, k *Keeper) *pb.Section {
 	section, unseen, outdated := k.newSection(s.w), int64(k.Store.Raw.Len()), 0
+	var left int64
 	// First: a write that comes during the loop may have missed its entry.
 	section.Applied = s.node.journalSince(k, s.index.Stopped-2*s.node.slack()).Writes
 	for key, e := range k.Store.Raw.All() {
@@ -104,23 +120,28 @@ func (s *Saver) saveGroup(ctx context.Context, k *Keeper) *pb.Section {
 		unseen--
 		switch {
 		case !isOwnValue(&e) || k.Handoff.WasHandedOver(key, e.Version):
-		case k.mayBeOfFormerOrigin(&e):
+		case k.mayBeOfOtherOrigin(&e):
 			outdated++
 		case k.Store.MaySave(ctx, key, e.Version):
 			section.Entries++
 			blockEnded = s.w.add(key, k.entryOf(&e, s.index.Saved))
 		case ctx.Err() != nil: // the journals that would show whether it is current have not come
-			s.left++
+			left++
 		}
 		if blockEnded && (ctx.Err() != nil || s.w.err != nil) {
-			s.left += max(unseen, 0)
+			left += max(unseen, 0)
 			break
 		}
 	}
 	section.End = s.w.endBlock(nil)
+	s.left += left
+	if k.IsIrreplaceable {
+		s.written += section.Entries
+		s.unwritten += left
+	}
 	k.spillEvicted()
 	if outdated > 0 {
-		s.node.cfg.Logger.Warn().Str("group", k.Name).Int("entries", outdated).Msg("the group's origin changed on a member; leaving values from the previous origin out of the snapshot")
+		s.node.cfg.Logger.Warn().Str("group", k.Name).Int("entries", outdated).Msg("another member has a different origin for the group; leaving loaded values out of the snapshot")
 	}
 	return section
 }
@@ -146,19 +167,21 @@ func (k *Keeper) entryOf(e *lru.Entry, saved int64) *entry {
 
 // Commit adds the journal, puts the file in place, and gives up the directory. The member must be
 // closed, so that the journal has all of its writes. If Save was not called, there is no snapshot.
-func (s *Saver) Commit() {
+// Commit fails with handoff.ErrLost if the snapshot lacks irreplaceable entries.
+func (s *Saver) Commit() error {
 	if s == nil {
-		return
+		return nil
 	}
 	n, began := s.node, time.Now()
 	if s.index.Saved == 0 {
 		n.release(nil)
-		return
+		return nil
 	}
 	entries, err := s.commit(true)
 	if err != nil {
+		lost := s.written + s.unwritten
 		s.commitJournalOnly(err)
-		return
+		return lossError(lost+s.unspilled, err)
 	}
 	n.release(s.index.Kept)
 	n.cfg.Logger.Info().Str("file", n.dir.join(FileName)).Int64("entries", entries.saved).Int64("bytes", s.w.offset).
@@ -166,13 +189,25 @@ func (s *Saver) Commit() {
 	if s.left > 0 {
 		n.cfg.Logger.Warn().Int64("entries", s.left).Msg("ran out of time to save the snapshot, so the least used entries were left out; raise the drain timeout")
 	}
+	return errors.Join(lossError(s.unwritten, errNoTime), lossError(s.unspilled, s.spillErr))
+}
+
+var errNoTime = errors.New("ran out of time; raise the drain timeout")
+
+// lossError returns the error for irreplaceable entries that were not saved, or nil for none.
+func lossError(entries int64, cause error) error {
+	if entries == 0 {
+		return nil
+	}
+	return fmt.Errorf("%w: cannot save up to %d of them in the snapshot: %w", handoff.ErrLost, entries, cause)
 }
 
 // commitJournalOnly is Commit after an error. The other members need only the journal for their
 // snapshots.
 func (s *Saver) commitJournalOnly(cause error) {
 	n, says := s.node, "cannot save entries in the snapshot; this member will restart with an empty cache"
-	s.dropSpills()
+	s.dropSpills(cause)
+	n.keepUnfinished(nil)
 	n.dir.removeOthers(nil)
 	s.beginFile()
 	if _, err := s.commit(false); err != nil {
@@ -231,7 +266,11 @@ func (s *Saver) keepSpills() (entries int64) {
 			Cluster: s.index.Cluster, Version: s.index.Version, Past: s.node.pastAsOf(spill.began),
 			Processes: []*pb.Process{{Self: own.Self, Born: own.Born, Met: own.Met, Synced: own.Synced}},
 		}
-		if spill.end(index) {
+		isComplete, err := spill.end(index)
+		if err != nil {
+			s.noteFailed(spill, err)
+		}
+		if isComplete {
 			s.index.Kept = append(s.index.Kept, &pb.Kept{Name: []byte(spill.file.name), Groups: [][]byte{spill.section.Group}})
 			entries += spill.section.Entries
 		}

@@ -25,8 +25,8 @@
 //     disk.
 //   - A member that leaves cannot know that the others will stop too, so it hands off everything.
 //     What they evict for that goes into a file, which becomes a part of their snapshot.
-//   - A file has a hash of each group's origin. Entries move, so a member that gets another origin
-//     tells the others when that was. None of them saves what was loaded before.
+//   - A file has a hash of each group's origin. Entries move, so a member saves no loaded values
+//     while a peer has another origin.
 //   - Between processes that have never met, the higher version wins. So their clocks matter.
 //
 // These faults prevent a restore:
@@ -38,7 +38,7 @@
 //     same, unless its port refused connections, or an operator had it forgotten. Members that
 //     have started since do not wait for it. But they pass on the writes that it has missed when
 //     they leave, so those count as written since the stop, and may overflow a journal.
-//   - A file is older than Config.MaxAge, or its entries did not fit on the disk: that member's
+//   - A file is too old (see Config.MaxAge), or its entries did not fit on the disk: that member's
 //     entries are lost, but its journal still serves the others.
 //   - A group's section of a file is corrupt, or the group is not created before the file is too
 //     old: that member's entries of the group are lost.
@@ -46,6 +46,8 @@
 //     writes: that group is not restored. Nor is one that needs a journal beyond maxBefore or
 //     maxBeforeBytes.
 //   - A group's origin has changed: its loaded values are not restored.
+//
+// If such a fault hits entries that no origin can replace, their file stays: see unrestored.go.
 //
 // A restore does not wait for a member that had left before the stop. What that one has saved is
 // missing until it returns.
@@ -67,7 +69,8 @@
 //	history.go     what a process answers
 //	past.go        the writes of processes that a cluster has never met
 //	parted.go      the writes of processes that have stopped behind a partition
-//	origin.go      which values may be of a former origin
+//	origin.go      which values may be of another origin
+//	unrestored.go  how long a restore may wait, and which files stay if it fails
 //	restore.go     when a group is restored, and which Gets wait for that
 //	cover.go       whose journals a restore needs
 //	put.go         which entries it stores
@@ -101,7 +104,11 @@ import (
 // Config is what a Node needs of its member. The first fields are those of node.Config.
 type Config struct {
 	Dir, Cluster string
-	MaxAge       time.Duration
+
+	// MaxAge is the age at which a file is too old. It applies to irreplaceable entries only if
+	// LimitsAll is set.
+	MaxAge    time.Duration
+	LimitsAll bool
 
 	Context context.Context // ends when the member is closed
 	Tasks   *task.Scope
@@ -128,9 +135,8 @@ type Node struct {
 	meetings meetings
 	groups   map[string]*Keeper
 	spills   []*spill
-	outdated map[string]uint64 // by group: values that were loaded with a lower version may be of a former origin
-	without  map[string]bool   // the names of the members that no restore waits for
-	saving   bool              // a Saver will release the directory
+	without  map[string]bool // the names of the members that no restore waits for
+	saving   bool            // a Saver will release the directory
 	closed   bool
 
 	watchesLeavers bool      // the task of noteLeaversLocked is running
@@ -149,6 +155,8 @@ type Keeper struct {
 	Zones   *visibility.Zones
 	Dropped *task.Moment // when entries were last dropped because a journal was missing
 
+	IsIrreplaceable bool // the group has a program's entries, and no origin
+
 	MaxKeyBytes, MaxValueBytes int // they may be lower than when the snapshot was saved
 	Refusals                   *meter.Refusals
 
@@ -156,7 +164,6 @@ type Keeper struct {
 	TTLOf func(key string) time.Duration
 
 	origin   atomic.Uint64            // the hash of the origin's ID; 0 matches any
-	outdated atomic.Uint64            // see Node.outdated
 	saved    atomic.Int64             // see SavedByCluster
 	restores atomic.Pointer[restores] // nil unless some are under way
 	evicted  evicted
@@ -167,7 +174,6 @@ func (n *Node) Init(cfg Config) {
 	n.cfg = cfg
 	n.dir = dir{path: cfg.Dir, log: cfg.Logger, sync: syncDir}
 	n.groups = make(map[string]*Keeper)
-	n.outdated = make(map[string]uint64)
 	n.without = make(map[string]bool)
 	n.history = history{
 		self: &pb.Member{Id: rand.Uint64(), Until: present}, born: now(), bornVersion: cfg.Clock.Now(), met: make(map[uint64]*pb.Member),
@@ -186,9 +192,9 @@ func since(t int64) time.Duration { return time.Duration(now() - t) }
 // Open locks the directory, and marks its snapshot as in use. It must be called before the member
 // serves. A snapshot with wrong content costs a line in the log.
 //
-// Open fails with ErrInUse, or if the system refuses to read or rename the snapshot. The files then
-// stay as they are. The member must not serve, because a later process would restore them without
-// knowing its writes.
+// Open fails with ErrInUse, or if the system refuses to write to the directory, or to read or
+// rename the snapshot. The files then stay as they are. The member must not serve, because a later
+// process would restore them without knowing its writes.
 func (n *Node) Open(name string) error {
 	if n.cfg.Dir == "" {
 		return nil
@@ -196,9 +202,14 @@ func (n *Node) Open(name string) error {
 	if err := n.dir.lock(); err != nil {
 		return err
 	}
+	if err := n.dir.checkWritable(); err != nil {
+		n.dir.unlock() // so that Close removes nothing
+		return fmt.Errorf("cannot write to the snapshot directory %s: %w; "+
+			"check that its volume is mounted, and that this user may write there", n.cfg.Dir, err)
+	}
 	claimed, err := n.dir.claim()
 	if err != nil {
-		n.dir.unlock() // so that Close removes nothing
+		n.dir.unlock()
 		return fmt.Errorf("cannot open the snapshot: %w; give this user access to the file and "+
 			"its directory, or delete the file to start with an empty cache", err)
 	}
@@ -218,15 +229,14 @@ func (n *Node) Open(name string) error {
 		used = append(used, s.name)
 		n.cfg.Tasks.Go(s.expire)
 	}
-	n.dir.removeOthers(used)
+	n.giveUpOthers(used)
 	return nil
 }
 
 // startCold is Open for a directory without a snapshot.
 func (n *Node) startCold() {
 	n.cfg.Logger.Info().Str("file", n.dir.join(FileName)).Msg("no snapshot found; starting with an empty cache")
-	n.dir.warnIfUnwritable()
-	if n.dir.removeOthers(nil) > 0 {
+	if n.giveUpOthers(nil) > 0 {
 		n.unused.whole = droppedFor(errCrashed, 0)
 	}
 }
@@ -302,14 +312,11 @@ func (n *Node) openSource(name string) (*source, error) {
 	return &source{reader: r, node: n, name: name, file: file, writer: writer}, nil
 }
 
-var errTooOld = errors.New("the snapshot is too old")
-
 // add prepares the restores of some sections of a file, unless that is too old.
 func (n *Node) add(s *source, wanted func(*pb.Section) bool) error {
 	s.index.Processes = nil // their journals may be large
-	if age := since(s.index.Saved); age > n.cfg.MaxAge {
+	if err := n.checkAge(s.index); err != nil && n.cfg.LimitsAll {
 		s.file.Close()
-		err := fmt.Errorf("%w: its age of %v exceeds the limit of %v", errTooOld, age.Truncate(time.Second)+time.Second, n.cfg.MaxAge)
 		for _, section := range s.index.Sections {
 			if wanted(section) && section.Entries > 0 {
 				n.unused.add(section.Group, section.Entries, err)
@@ -333,17 +340,15 @@ func (n *Node) add(s *source, wanted func(*pb.Section) bool) error {
 	return nil
 }
 
-// deadline returns when a file is too old.
-func (s *source) deadline() time.Time { return time.Unix(0, s.index.Saved).Add(s.node.cfg.MaxAge) }
-
-// expire gives up the sections whose groups were not made before the file is too old.
+// expire gives up the sections whose groups were not made in time.
 func (s *source) expire() {
-	if !task.Sleep(s.node.cfg.Context, time.Until(s.deadline())) {
+	if !task.Sleep(s.node.cfg.Context, time.Until(s.deadline(true))) {
 		return
 	}
 	for _, r := range s.restores {
 		if r.begun.CompareAndSwap(false, true) {
 			r.show(Dropped, errLateMade.Error())
+			r.keepFile()
 			r.finish()
 		}
 	}
@@ -370,6 +375,7 @@ func (n *Node) Close() {
 
 // release closes all files, removes those in use but for some, and unlocks the directory.
 func (n *Node) release(kept []*pb.Kept) {
+	n.keepUnfinished(kept)
 	for _, s := range n.sources {
 		s.file.Close()
 	}

@@ -41,9 +41,10 @@ type evictedEntry struct {
 
 // spill is a file with evicted entries of one group.
 type spill struct {
-	node  *Node
-	began int64
-	stop  context.CancelFunc // ends the wait for its expiry
+	node            *Node
+	began           int64
+	isIrreplaceable bool               // see Keeper.IsIrreplaceable
+	stop            context.CancelFunc // ends the wait for its expiry
 
 	mu      sync.Mutex // guards following
 	file    *syncingFile
@@ -135,7 +136,7 @@ func (k *Keeper) unwatchEvictions() {
 func (k *Keeper) noteEvicted(key string, held lru.Entry) {
 	// By the time of the spill, the member may have dropped doubted entries, and trust all again.
 	isCurrent := k.Store.Tenure.Trusts(held.Version) && k.Store.Tenure.Proves(k.Name, held.Version)
-	if !isOwnValue(&held) || k.mayBeOfFormerOrigin(&held) || !isCurrent {
+	if !isOwnValue(&held) || k.mayBeOfOtherOrigin(&held) || !isCurrent {
 		return
 	}
 	e := &k.evicted
@@ -184,7 +185,7 @@ func (n *Node) spill(k *Keeper, entries []evictedEntry) {
 // newSpill begins a spill. If the file cannot be made, the spill drops all that it gets.
 func (n *Node) newSpill(k *Keeper, began int64) *spill {
 	ctx, cancel := context.WithTimeout(n.cfg.Context, n.cfg.MaxAge)
-	s := &spill{node: n, began: began, stop: cancel}
+	s := &spill{node: n, began: began, isIrreplaceable: k.IsIrreplaceable, stop: cancel}
 	s.file, s.w = n.dir.newFile()
 	s.section = k.newSection(s.w)
 	n.mu.Lock()
@@ -225,14 +226,15 @@ func (s *spill) add(entries []evictedEntry) bool {
 	return true
 }
 
-// end completes the file with an index, and reports whether it can be restored.
-func (s *spill) end(index *pb.Index) bool {
+// end completes the file with an index, and reports whether it can be restored. It returns no error
+// if the spill has ended before.
+func (s *spill) end(index *pb.Index) (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	w := s.w
 	s.w = nil
 	if w == nil {
-		return false
+		return false, nil
 	}
 	err := w.err
 	if s.file != nil {
@@ -245,7 +247,7 @@ func (s *spill) end(index *pb.Index) bool {
 	if err != nil {
 		s.warn(err)
 	}
-	return err == nil
+	return err == nil, err
 }
 
 func (s *spill) warn(err error) {

@@ -39,7 +39,7 @@ const startLasts = time.Minute
 
 var (
 	errCrashed  = errors.New("the previous process did not shut down cleanly, so its snapshot files may contain stale values")
-	errLateMade = errors.New("the snapshot exceeded its maximum age before the group was created")
+	errLateMade = errors.New("the group was not created in time to restore its snapshot")
 )
 
 // unused are the files that Open has given up.
@@ -152,13 +152,16 @@ func (r *restore) showAnswers(ctx context.Context, err error) {
 	}
 }
 
-// showFailure shows why a restore is given up. ctx ends when the file is too old.
-func (r *restore) showFailure(ctx context.Context, err error) {
+// showFailure shows why a restore is given up. ctx ends at its deadline.
+func (r *restore) showFailure(ctx context.Context, k *Keeper, err error) {
 	if ctx.Err() == nil || errors.Is(err, errUnknown) || errors.Is(err, errCorrupt) {
 		r.show(Dropped, err.Error())
 		return
 	}
 	was, reason := r.status.Load(), fmt.Sprintf("the snapshot exceeded its maximum age of %v", r.node.cfg.MaxAge)
+	if !k.hasMaxAge() {
+		reason = fmt.Sprintf("the restore timed out after %v", r.node.answersFor())
+	}
 	if names := slices.Compact(slices.Sorted(slices.Values(was.WaitingFor))); len(names) > 0 {
 		reason += " while waiting for " + strings.Join(names, ", ")
 	}

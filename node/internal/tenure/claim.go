@@ -33,6 +33,11 @@ type ClaimConfig struct {
 	// Yield drops the values loaded since version parted, when this member was cut off from the
 	// others (0 if they have never met): see sides.go. It is nil for most groups.
 	Yield func(parted uint64)
+
+	// OriginID is node.GroupConfig.OriginID. PurgeHere and PurgeAll purge the group on this member
+	// and on all members: see origins.go. PurgeHere must not block.
+	OriginID            string
+	PurgeHere, PurgeAll func()
 }
 
 // Store gives access to a group's entries on this member. Its methods are called concurrently.
@@ -80,6 +85,8 @@ type Claim struct {
 	passedFor time.Time   // see Node.markLackingLocked; Node.mu guards it
 	vouchedAt time.Time   // see Node.noteVouchingLocked; Node.mu guards it
 
+	origins origins
+
 	view          atomic.Pointer[peers.View] // see NoteView
 	beforeAbsence atomic.Pointer[peers.View] // the view field when the last absence began
 }
@@ -92,10 +99,14 @@ func (n *Node) NewClaim(cfg ClaimConfig) *Claim {
 		defer n.mu.Unlock()
 		return n.state.missed.Absences(born, n.now())
 	}
-	return &Claim{
+	c := &Claim{
 		cfg: cfg, node: n, hash: hashOf(cfg.Name), vouchedAt: born, passedFor: born,
 		journal: journal.New(cfg.JournalBytes, born, away),
 	}
+	if cfg.HasOrigin {
+		c.origins.own.Store(uint64(tagOf(cfg.OriginID)))
+	}
+	return c
 }
 
 func hashOf(group string) uint64 { return xxhash.Sum64String(group) }

@@ -35,6 +35,7 @@
 //	entries.go   when entries may move between members
 //	returning.go Gets and writes wait for a peer that returns from a partition
 //	replicas.go  which groups each member has
+//	origins.go   which origins the members have, and when a group is purged for that
 //	modes.go     what differs if members broadcast, or are on a static list
 package tenure
 

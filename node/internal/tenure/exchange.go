@@ -14,7 +14,7 @@ import (
 )
 
 const (
-	// MaxQuestionBytes bounds a question. That is enough for 100,000 groups.
+	// MaxQuestionBytes bounds a question. That is enough for 60,000 groups.
 	MaxQuestionBytes = 1 << 20
 
 	// These bound the writes and the filters in one answer.

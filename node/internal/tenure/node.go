@@ -105,6 +105,8 @@ type Node struct {
 	givenUp   [][]missed.Debt // the debts of each running call of dropUnproven
 
 	emptied map[uint64]uint64 // by an emptied group's hash, the round that announces that
+
+	willTellOrigins atomic.Bool // see exchangeOrigins
 }
 
 // Init prepares a Node that knows no other member.

@@ -22,19 +22,31 @@ func (n *Node) tellGroups(q *pb.Message) {
 	for c := range n.allClaims {
 		q.Groups = append(q.Groups, c.hash)
 		q.Replicas = append(q.Replicas, byte(c.cfg.Replicas))
+		q.Origins = append(q.Origins, c.origins.own.Load())
 	}
+	q.Origins = unlessAllZero(q.Origins)
 	q.Emptied = n.emptiedGroups(q)
 }
 
-// tellReplicas adds this member's replica count for each of the asker's groups to the answer a.
+// tellReplicas adds this member's replica count and origin for each of the asker's groups to a.
 func (n *Node) tellReplicas(a *pb.Message, groups []uint64) {
 	a.GroupsAt = n.cfg.Clock.Now()
 	a.Replicas = make([]byte, len(groups))
+	a.Origins = make([]uint64, len(groups))
 	for i, hash := range groups {
 		if c, ok := n.group(hash); ok {
 			a.Replicas[i] = byte(c.cfg.Replicas)
+			a.Origins[i] = c.origins.own.Load()
 		}
 	}
+	a.Origins = unlessAllZero(a.Origins)
+}
+
+func unlessAllZero(numbers []uint64) []uint64 {
+	if slices.ContainsFunc(numbers, func(n uint64) bool { return n != 0 }) {
+		return numbers
+	}
+	return nil
 }
 
 // noteGroups calls OnMember for each group listed in q, and Refill for each one q reports emptied.
@@ -74,7 +86,7 @@ func (n *Node) noteAnswerGroups(q question, a *pb.Message, asked time.Time) {
 	}
 }
 
-// noteReplicas records the sender's replica counts. message.Replicas[i] belongs to groups[i].
+// noteReplicas records the sender's replica counts and origins, which are in the order of groups.
 func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 	n.noting.Lock()
 	defer n.noting.Unlock()
@@ -85,7 +97,12 @@ func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 		return
 	}
 	for i, hash := range groups {
-		if c, ok := n.group(hash); ok && message.Replicas[i] > 0 {
+		c, ok := n.group(hash)
+		if !ok {
+			continue
+		}
+		c.noteOrigin(message, i)
+		if message.Replicas[i] > 0 {
 			c.cfg.Members.NoteReplicas(message.From, int(message.Replicas[i]))
 			c.shared.Store(true)
 		}

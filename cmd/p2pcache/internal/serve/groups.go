@@ -8,6 +8,7 @@ import (
 	"maps"
 	"reflect"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -25,6 +26,9 @@ type group struct {
 	held     atomic.Pointer[node.Group] // in a group of objects, its parts; nil until it is made
 	setTimes func(node.Times) error
 	setQuery func(objects.Query) error // nil unless it is a group of objects
+
+	originID       atomic.Pointer[string] // the ID that the node has
+	changingOrigin sync.Mutex             // held while the node gets another one
 }
 
 func (g *group) load(ctx context.Context, key string) (node.Value, error) {
@@ -65,6 +69,7 @@ func (s *server) makeGroups() error {
 func (s *server) makeGroup(plan config.PlannedGroup) error {
 	g, cfg := &group{}, plan.Config
 	g.plan.Store(&plan)
+	g.originID.Store(&plan.Config.OriginID)
 	if plan.Load != nil {
 		cfg.Load = s.traces.Loader(plan.Name, g.load)
 	}

@@ -134,7 +134,8 @@ func (s *server) reloadUntilStopped(reloads <-chan os.Signal) (reason string, wr
 	}
 }
 
-// leave hands over all entries and leaves the cluster. A second signal interrupts it.
+// leave hands over all entries and leaves the cluster. A second signal interrupts it. Other than
+// that, only the loss of entries without an origin is an error, which should stop a deploy.
 func (s *server) leave() error {
 	s.pages.SetUnready("draining")
 	s.notify(stateStopping, "handing off entries and leaving the cluster")
@@ -147,6 +148,9 @@ func (s *server) leave() error {
 	go func() { left <- s.node.Leave(ctx) }()
 	select {
 	case err := <-left:
+		if errors.Is(err, node.ErrEntriesLost) {
+			return err
+		}
 		s.logLeft(err)
 		return nil
 	case <-s.stop.forced:

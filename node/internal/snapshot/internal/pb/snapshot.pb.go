@@ -430,11 +430,13 @@ type Process struct {
 	Version       uint64                 `protobuf:"fixed64,6,opt,name=version,proto3" json:"version,omitempty"`                                  // above those of its writes
 	// Until when it and each member that it took for running had each other's writes. Earlier
 	// releases list none.
-	Synced        []*Member `protobuf:"bytes,7,rep,name=synced,proto3" json:"synced,omitempty"`
-	KeptJournal   bool      `protobuf:"varint,8,opt,name=kept_journal,json=keptJournal,proto3" json:"kept_journal,omitempty"`     // no member that stayed was there to take its journal
-	LastUnpassed  int64     `protobuf:"fixed64,9,opt,name=last_unpassed,json=lastUnpassed,proto3" json:"last_unpassed,omitempty"` // when a member last left before it, and passed no journal on to it
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Synced       []*Member `protobuf:"bytes,7,rep,name=synced,proto3" json:"synced,omitempty"`
+	KeptJournal  bool      `protobuf:"varint,8,opt,name=kept_journal,json=keptJournal,proto3" json:"kept_journal,omitempty"`     // no member that stayed was there to take its journal
+	LastUnpassed int64     `protobuf:"fixed64,9,opt,name=last_unpassed,json=lastUnpassed,proto3" json:"last_unpassed,omitempty"` // when a member last left before it, and passed no journal on to it
+	// When the last process of its member ended that it no longer answers for because of its age.
+	ForgottenUntil int64 `protobuf:"fixed64,10,opt,name=forgotten_until,json=forgottenUntil,proto3" json:"forgotten_until,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Process) Reset() {
@@ -526,6 +528,13 @@ func (x *Process) GetKeptJournal() bool {
 func (x *Process) GetLastUnpassed() int64 {
 	if x != nil {
 		return x.LastUnpassed
+	}
+	return 0
+}
+
+func (x *Process) GetForgottenUntil() int64 {
+	if x != nil {
+		return x.ForgottenUntil
 	}
 	return 0
 }
@@ -914,8 +923,7 @@ type Meeting struct {
 	AskerId uint64                 `protobuf:"fixed64,2,opt,name=asker_id,json=askerId,proto3" json:"asker_id,omitempty"`
 	// Not 0 if the asker was in a cluster that did not know the receiver. It is Past.since_ns_ago
 	// without what the asker has heard since the two have met.
-	StrangerSinceNsAgo int64           `protobuf:"varint,3,opt,name=stranger_since_ns_ago,json=strangerSinceNsAgo,proto3" json:"stranger_since_ns_ago,omitempty"`
-	OriginChanges      []*OriginChange `protobuf:"bytes,4,rep,name=origin_changes,json=originChanges,proto3" json:"origin_changes,omitempty"`
+	StrangerSinceNsAgo int64 `protobuf:"varint,3,opt,name=stranger_since_ns_ago,json=strangerSinceNsAgo,proto3" json:"stranger_since_ns_ago,omitempty"`
 	unknownFields      protoimpl.UnknownFields
 	sizeCache          protoimpl.SizeCache
 }
@@ -971,66 +979,6 @@ func (x *Meeting) GetStrangerSinceNsAgo() int64 {
 	return 0
 }
 
-func (x *Meeting) GetOriginChanges() []*OriginChange {
-	if x != nil {
-		return x.OriginChanges
-	}
-	return nil
-}
-
-// OriginChange says when a member last got another origin for a group.
-type OriginChange struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         []byte                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	Version       uint64                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *OriginChange) Reset() {
-	*x = OriginChange{}
-	mi := &file_snapshot_proto_msgTypes[12]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *OriginChange) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*OriginChange) ProtoMessage() {}
-
-func (x *OriginChange) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[12]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use OriginChange.ProtoReflect.Descriptor instead.
-func (*OriginChange) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{12}
-}
-
-func (x *OriginChange) GetGroup() []byte {
-	if x != nil {
-		return x.Group
-	}
-	return nil
-}
-
-func (x *OriginChange) GetVersion() uint64 {
-	if x != nil {
-		return x.Version
-	}
-	return 0
-}
-
 // Answer is about the answering process, and those before it whose snapshots it has got.
 type Answer struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
@@ -1052,7 +1000,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_snapshot_proto_msgTypes[13]
+	mi := &file_snapshot_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1064,7 +1012,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[13]
+	mi := &file_snapshot_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1077,7 +1025,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{13}
+	return file_snapshot_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Answer) GetCovered() []uint64 {
@@ -1194,7 +1142,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aapplied\x18\x05 \x03(\v2\x18.p2pcache.snapshot.WriteR\aapplied\x12\x1b\n" +
 	"\tmax_bytes\x18\x06 \x01(\x03R\bmaxBytes\x12\x1a\n" +
 	"\breplicas\x18\a \x01(\x05R\breplicas\x12\x16\n" +
-	"\x06origin\x18\b \x01(\x06R\x06origin\"\xe1\x02\n" +
+	"\x06origin\x18\b \x01(\x06R\x06origin\"\x8a\x03\n" +
 	"\aProcess\x12-\n" +
 	"\x04self\x18\x01 \x01(\v2\x19.p2pcache.snapshot.MemberR\x04self\x12\x12\n" +
 	"\x04born\x18\x02 \x01(\x10R\x04born\x12+\n" +
@@ -1204,7 +1152,9 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aversion\x18\x06 \x01(\x06R\aversion\x121\n" +
 	"\x06synced\x18\a \x03(\v2\x19.p2pcache.snapshot.MemberR\x06synced\x12!\n" +
 	"\fkept_journal\x18\b \x01(\bR\vkeptJournal\x12#\n" +
-	"\rlast_unpassed\x18\t \x01(\x10R\flastUnpassed\"`\n" +
+	"\rlast_unpassed\x18\t \x01(\x10R\flastUnpassed\x12'\n" +
+	"\x0fforgotten_until\x18\n" +
+	" \x01(\x10R\x0eforgottenUntil\"`\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x14\n" +
@@ -1234,15 +1184,11 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aawaited\x18\b \x03(\v2\x19.p2pcache.snapshot.SyncedR\aawaited\"/\n" +
 	"\x06Synced\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x15\n" +
-	"\x06ns_ago\x18\x02 \x01(\x03R\x05nsAgo\"\xcc\x01\n" +
+	"\x06ns_ago\x18\x02 \x01(\x03R\x05nsAgo\"\x8a\x01\n" +
 	"\aMeeting\x12+\n" +
 	"\x04past\x18\x01 \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x12\x19\n" +
 	"\basker_id\x18\x02 \x01(\x06R\aaskerId\x121\n" +
-	"\x15stranger_since_ns_ago\x18\x03 \x01(\x03R\x12strangerSinceNsAgo\x12F\n" +
-	"\x0eorigin_changes\x18\x04 \x03(\v2\x1f.p2pcache.snapshot.OriginChangeR\roriginChanges\">\n" +
-	"\fOriginChange\x12\x14\n" +
-	"\x05group\x18\x01 \x01(\fR\x05group\x12\x18\n" +
-	"\aversion\x18\x02 \x01(\x04R\aversion\"\x95\x03\n" +
+	"\x15stranger_since_ns_ago\x18\x03 \x01(\x03R\x12strangerSinceNsAgoJ\x04\b\x04\x10\x05\"\x95\x03\n" +
 	"\x06Answer\x12\x18\n" +
 	"\acovered\x18\x01 \x03(\x06R\acovered\x12+\n" +
 	"\x03met\x18\x02 \x03(\v2\x19.p2pcache.snapshot.MemberR\x03met\x120\n" +
@@ -1271,22 +1217,21 @@ func file_snapshot_proto_rawDescGZIP() []byte {
 	return file_snapshot_proto_rawDescData
 }
 
-var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
+var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
 var file_snapshot_proto_goTypes = []any{
-	(*Index)(nil),        // 0: p2pcache.snapshot.Index
-	(*Kept)(nil),         // 1: p2pcache.snapshot.Kept
-	(*Past)(nil),         // 2: p2pcache.snapshot.Past
-	(*Known)(nil),        // 3: p2pcache.snapshot.Known
-	(*Section)(nil),      // 4: p2pcache.snapshot.Section
-	(*Process)(nil),      // 5: p2pcache.snapshot.Process
-	(*Member)(nil),       // 6: p2pcache.snapshot.Member
-	(*Log)(nil),          // 7: p2pcache.snapshot.Log
-	(*Write)(nil),        // 8: p2pcache.snapshot.Write
-	(*Question)(nil),     // 9: p2pcache.snapshot.Question
-	(*Synced)(nil),       // 10: p2pcache.snapshot.Synced
-	(*Meeting)(nil),      // 11: p2pcache.snapshot.Meeting
-	(*OriginChange)(nil), // 12: p2pcache.snapshot.OriginChange
-	(*Answer)(nil),       // 13: p2pcache.snapshot.Answer
+	(*Index)(nil),    // 0: p2pcache.snapshot.Index
+	(*Kept)(nil),     // 1: p2pcache.snapshot.Kept
+	(*Past)(nil),     // 2: p2pcache.snapshot.Past
+	(*Known)(nil),    // 3: p2pcache.snapshot.Known
+	(*Section)(nil),  // 4: p2pcache.snapshot.Section
+	(*Process)(nil),  // 5: p2pcache.snapshot.Process
+	(*Member)(nil),   // 6: p2pcache.snapshot.Member
+	(*Log)(nil),      // 7: p2pcache.snapshot.Log
+	(*Write)(nil),    // 8: p2pcache.snapshot.Write
+	(*Question)(nil), // 9: p2pcache.snapshot.Question
+	(*Synced)(nil),   // 10: p2pcache.snapshot.Synced
+	(*Meeting)(nil),  // 11: p2pcache.snapshot.Meeting
+	(*Answer)(nil),   // 12: p2pcache.snapshot.Answer
 }
 var file_snapshot_proto_depIdxs = []int32{
 	4,  // 0: p2pcache.snapshot.Index.sections:type_name -> p2pcache.snapshot.Section
@@ -1304,17 +1249,16 @@ var file_snapshot_proto_depIdxs = []int32{
 	11, // 12: p2pcache.snapshot.Question.meeting:type_name -> p2pcache.snapshot.Meeting
 	10, // 13: p2pcache.snapshot.Question.awaited:type_name -> p2pcache.snapshot.Synced
 	2,  // 14: p2pcache.snapshot.Meeting.past:type_name -> p2pcache.snapshot.Past
-	12, // 15: p2pcache.snapshot.Meeting.origin_changes:type_name -> p2pcache.snapshot.OriginChange
-	6,  // 16: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
-	8,  // 17: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
-	2,  // 18: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
-	3,  // 19: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
-	7,  // 20: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
-	21, // [21:21] is the sub-list for method output_type
-	21, // [21:21] is the sub-list for method input_type
-	21, // [21:21] is the sub-list for extension type_name
-	21, // [21:21] is the sub-list for extension extendee
-	0,  // [0:21] is the sub-list for field type_name
+	6,  // 15: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
+	8,  // 16: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
+	2,  // 17: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
+	3,  // 18: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
+	7,  // 19: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
+	20, // [20:20] is the sub-list for method output_type
+	20, // [20:20] is the sub-list for method input_type
+	20, // [20:20] is the sub-list for extension type_name
+	20, // [20:20] is the sub-list for extension extendee
+	0,  // [0:20] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
@@ -1328,7 +1272,7 @@ func file_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshot_proto_rawDesc), len(file_snapshot_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   14,
+			NumMessages:   13,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

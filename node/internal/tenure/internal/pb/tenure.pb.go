@@ -103,6 +103,10 @@ type Message struct {
 	// groups_at, which is a version from before the sender has looked at its groups.
 	Replicas []byte `protobuf:"bytes,26,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	GroupsAt uint64 `protobuf:"fixed64,27,opt,name=groups_at,json=groupsAt,proto3" json:"groups_at,omitempty"`
+	// The sender's origin for each of the question's groups: the xxHash of its ID, or 0 if it has
+	// none. The lowest bit instead says whether the sender has purged the group when it got that
+	// origin. This is empty if all are 0, and it counts whenever replicas does.
+	Origins []uint64 `protobuf:"fixed64,58,rep,packed,name=origins,proto3" json:"origins,omitempty"`
 	// The sender has not inherited the receiver's gaps. Unless it is new, it takes no entries from the
 	// receiver.
 	LacksGaps bool `protobuf:"varint,32,opt,name=lacks_gaps,json=lacksGaps,proto3" json:"lacks_gaps,omitempty"`
@@ -310,6 +314,13 @@ func (x *Message) GetGroupsAt() uint64 {
 		return x.GroupsAt
 	}
 	return 0
+}
+
+func (x *Message) GetOrigins() []uint64 {
+	if x != nil {
+		return x.Origins
+	}
+	return nil
 }
 
 func (x *Message) GetLacksGaps() bool {
@@ -1302,7 +1313,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x99\x0e\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xb3\x0e\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -1317,7 +1328,8 @@ const file_tenure_proto_rawDesc = "" +
 	"\rkeeps_backups\x18) \x01(\bR\fkeepsBackups\x12!\n" +
 	"\fonly_backups\x18+ \x01(\bR\vonlyBackups\x12\x1a\n" +
 	"\breplicas\x18\x1a \x01(\fR\breplicas\x12\x1b\n" +
-	"\tgroups_at\x18\x1b \x01(\x06R\bgroupsAt\x12\x1d\n" +
+	"\tgroups_at\x18\x1b \x01(\x06R\bgroupsAt\x12\x18\n" +
+	"\aorigins\x18: \x03(\x06R\aorigins\x12\x1d\n" +
 	"\n" +
 	"lacks_gaps\x18  \x01(\bR\tlacksGaps\x12)\n" +
 	"\x04gaps\x18# \x01(\v2\x15.p2pcache.tenure.GapsR\x04gaps\x12\x15\n" +
