@@ -55,7 +55,8 @@ listed among the member's problems until a reload succeeds. With --reload-socket
 and reports the outcome. "p2pcache help config" shows an example file.
 
 SIGTERM or SIGINT starts a graceful shutdown: the member hands off its entries, leaves the cluster within --drain-timeout, and
-exits with 0. A second signal makes it exit immediately with 1, unless it arrives within 100 ms and so counts as a duplicate.`
+exits with 0. It exits with 1 if it has lost entries without an origin, because their handoff to a remaining member or their snapshot
+has failed. A second signal makes it exit immediately with 1, unless it arrives within 100 ms and so counts as a duplicate.`
 
 const serveExample = `  p2pcache serve
   p2pcache serve --listen 127.0.0.1:9998 --gossip 127.0.0.1:7947 --join 127.0.0.1:7946

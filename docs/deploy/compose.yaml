@@ -25,7 +25,7 @@
 #     cache2:
 #
 # Give "cache" its own name, directory and volume in the same way. A snapshot is saved within --drain-timeout, so keep
-# stop_grace_period above that. It is restored only if the member restarts within --snapshot-max-age (10 minutes by default).
+# stop_grace_period above that.
 name: p2pcache
 
 services:

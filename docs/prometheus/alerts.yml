@@ -306,7 +306,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: 'Snapshots cannot be restored without {{ $labels.peer }}'
-          description: Start that member. If it or its snapshot is lost, run p2pcache members forget --restore NAME before --snapshot-max-age has passed. Invalidated or overwritten values may then reappear.
+          description: Start that member. If it or its snapshot is lost, run p2pcache members forget --restore NAME before the restore times out. Invalidated or overwritten values may then reappear.
 
       - alert: P2pcacheSnapshotDropped
         # The state stays until the member stops. The alert ends an hour after the drop.

@@ -109,7 +109,7 @@ tests:
           - exp_labels: {severity: critical, job: p2pcache, peer: d}
             exp_annotations:
               summary: 'Snapshots cannot be restored without d'
-              description: Start that member. If it or its snapshot is lost, run p2pcache members forget --restore NAME before --snapshot-max-age has passed. Invalidated or overwritten values may then reappear.
+              description: Start that member. If it or its snapshot is lost, run p2pcache members forget --restore NAME before the restore times out. Invalidated or overwritten values may then reappear.
       - eval_time: 11m
         alertname: P2pcacheSnapshotWaits
       - eval_time: 9m

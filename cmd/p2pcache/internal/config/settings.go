@@ -121,8 +121,8 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 	flags.Var(ParsedVar(&s.DrainTimeout, node.DefaultDrainTimeout.String(), "DURATION", setting.ParsePositiveDuration), "drain-timeout",
 		"time limit for a graceful shutdown: handoff, snapshot and leaving the cluster")
 	AddText(flags, &s.SnapshotDir, "snapshot-dir", "`DIR` in which a stopping member saves the entries that it cannot hand off; one per member (default: none)")
-	flags.Var(ParsedVar(&s.SnapshotMaxAge, node.DefaultSnapshotMaxAge.String(), "DURATION", setting.ParsePositiveDuration), "snapshot-max-age",
-		"do not restore a snapshot older than this")
+	flags.Var(ParsedVar(&s.SnapshotMaxAge, "", "DURATION", setting.ParsePositiveDuration), "snapshot-max-age",
+		"delete a snapshot older than this (default: "+node.DefaultSnapshotMaxAge.String()+" for groups with an origin, no limit for others)")
 }
 
 func (s *Settings) addGroupFlags(flags *pflag.FlagSet) {

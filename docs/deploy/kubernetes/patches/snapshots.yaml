@@ -1,7 +1,6 @@
 # A patch that enables snapshots: see ../kustomization.yaml.
 #
-# A snapshot is saved within --drain-timeout, so keep terminationGracePeriodSeconds above that plus preStop. It is restored only
-# if the member restarts within --snapshot-max-age (10 minutes by default).
+# A snapshot is saved within --drain-timeout, so keep terminationGracePeriodSeconds above that plus preStop.
 #
 # If one member loses its volume, the others restore nothing. "p2pcache members forget --restore NAME" lets them restore without a
 # member that will not return, but invalidated values may then reappear.
