@@ -155,13 +155,20 @@ func TestLocalOnlyAppliesToOtherServers(t *testing.T) {
 		all := slices.Concat(reads(false), reads(true), writes(false), writes(true))
 		expectAdmitted(t, true, transport.ClientConfig{Addr: serveFrom(t, from, cfg)}, all...)
 
-		s := transport.NewServer(cfg)
-		defer s.Close()
-		mounted := httptest.NewUnstartedServer(s)
-		mounted.Listener = listenerFrom{mounted.Listener, from}
-		mounted.Start()
-		defer mounted.Close()
-		expectAdmitted(t, local, transport.ClientConfig{Addr: mounted.Listener.Addr().String()}, all...)
+		for _, cfg.GuardWrites = range []bool{false, true} {
+			s := transport.NewServer(cfg)
+			defer s.Close()
+			mounted := httptest.NewUnstartedServer(s)
+			mounted.Listener = listenerFrom{mounted.Listener, from}
+			mounted.Start()
+			defer mounted.Close()
+			client := transport.ClientConfig{Addr: mounted.Listener.Addr().String()}
+			if cfg.GuardWrites {
+				expectAdmitted(t, local || from == "192.0.2.1", client, reads(true)...)
+			} else {
+				expectAdmitted(t, local, client, all...)
+			}
+		}
 	}
 }
 

@@ -25,7 +25,8 @@ type notEncrypted struct {
 	byMiddleware bool // the member got the upgrade, but could not take over the connection
 }
 
-const orTurnOff = "or set --encryption off (EncryptionOff in Go) on a trusted network"
+// orTurnOff is short, because gossip carries only the first 200 bytes of an error.
+const orTurnOff = "or set --encryption off (EncryptionOff)"
 
 var (
 	errNoKey      = &notEncrypted{text: "no cluster secret is configured"}
@@ -39,11 +40,11 @@ func (n *notEncrypted) Error() string {
 		return "cannot encrypt the connection: " + n.text
 	}
 	cause := fmt.Sprintf("was answered with %.100q", n.blockedWith)
-	remedy := "allow HTTP upgrades in the proxy or middleware in front of the member, " + orTurnOff
+	remedy := "allow HTTP upgrades in the proxy or middleware, " + orTurnOff
 	switch {
 	case n.byMiddleware:
 		cause = "is blocked by middleware around the member's handler"
-		remedy = "add an Unwrap method to the middleware's http.ResponseWriter, " + orTurnOff
+		remedy = "add an Unwrap method to its http.ResponseWriter, " + orTurnOff
 	case IsGatewayError(n.blockedWith):
 		remedy = "check that the member is running, and that its proxy allows HTTP upgrades"
 	}
