@@ -122,7 +122,7 @@ func (s *Settings) addNodeFlags(flags *pflag.FlagSet) {
 		"time limit for a graceful shutdown: handoff, snapshot and leaving the cluster")
 	AddText(flags, &s.SnapshotDir, "snapshot-dir", "`DIR` in which a stopping member saves the entries that it cannot hand off; one per member (default: none)")
 	flags.Var(ParsedVar(&s.SnapshotMaxAge, "", "DURATION", setting.ParsePositiveDuration), "snapshot-max-age",
-		"delete a snapshot older than this (default: "+node.DefaultSnapshotMaxAge.String()+" for groups with an origin, no limit for others)")
+		"delete a snapshot older than this (default: "+node.DefaultSnapshotMaxAge.String()+", which applies only to groups with an origin)")
 }
 
 func (s *Settings) addGroupFlags(flags *pflag.FlagSet) {
