@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"time"
+	"unsafe"
 
 	"github.com/bradfitz/gomemcache/memcache"
 	"github.com/golang/groupcache"
@@ -69,8 +70,28 @@ func newNodeClient(s Setup) (*nodeClient, error) {
 }
 
 func (c *nodeClient) get(ctx context.Context, key string) ([]byte, error) {
-	v, err := c.group.Get(ctx, key)
-	return v.Data, except(err, node.ErrNotFound)
+	value, err := getWithoutCopy(ctx, c.group, key)
+	return value, except(err, node.ErrNotFound)
+}
+
+// stringGetter is a *node.Group. Baselines may lack the method, and their Get does not copy.
+type stringGetter interface {
+	GetString(ctx context.Context, key string) (string, error)
+}
+
+// getWithoutCopy returns the cache's own memory, as rueidis' AsBytes and groupcache's ByteViewSink
+// do. It returns nil with an error.
+func getWithoutCopy(ctx context.Context, g *node.Group, key string) ([]byte, error) {
+	getter, ok := any(g).(stringGetter)
+	if !ok {
+		v, err := g.Get(ctx, key)
+		return v.Data, err
+	}
+	value, err := getter.GetString(ctx, key)
+	if err != nil {
+		return nil, err
+	}
+	return unsafe.Slice(unsafe.StringData(value), len(value)), nil
 }
 
 func (c *nodeClient) set(ctx context.Context, key string, value []byte, ttl time.Duration) error {
@@ -252,7 +273,20 @@ func newGroupcacheClient(s Setup, load func(i int) []byte) (*groupcacheClient, e
 	return c, nil
 }
 
-func (c *groupcacheClient) get(ctx context.Context, key string) (value []byte, err error) {
-	err = c.group.Get(ctx, key, groupcache.AllocatingByteSliceSink(&value))
+func (c *groupcacheClient) get(ctx context.Context, key string) ([]byte, error) {
+	var view groupcache.ByteView
+	if err := c.group.Get(ctx, key, groupcache.ByteViewSink(&view)); err != nil {
+		return nil, err
+	}
+	var value viewBytes
+	_, err := view.WriteTo(&value)
 	return value, err
+}
+
+// viewBytes keeps the slice that a ByteView writes, so that groupcache pays for no copy either.
+type viewBytes []byte
+
+func (v *viewBytes) Write(b []byte) (int, error) {
+	*v = b
+	return len(b), nil
 }

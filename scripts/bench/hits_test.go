@@ -114,7 +114,7 @@ func (m *hitMember) groupHits(b *testing.B) []hitCase {
 	ctx := context.Background()
 	from := func(keys []string) func(int) error {
 		return func(i int) error {
-			_, err := m.group.Get(ctx, keys[i])
+			_, err := getWithoutCopy(ctx, m.group, keys[i])
 			return err
 		}
 	}

@@ -98,8 +98,8 @@ func (p nodePeer) join(ctx context.Context, address string) error {
 }
 
 func (p nodePeer) get(ctx context.Context, key string) (int, error) {
-	v, err := p.group.Get(ctx, key)
-	return len(v.Data), err
+	value, err := getWithoutCopy(ctx, p.group, key)
+	return len(value), err
 }
 
 func (p nodePeer) getMany(ctx context.Context, keys []string) (int, error) {
