@@ -38,7 +38,7 @@ func (g *Group) loadValues(caller context.Context) context.Context {
 			trace.parent = parent
 		}
 	}
-	return markingRequests(cfg.RequestContext)(trace.request())
+	return keepingTrace(cfg.RequestContext)(trace.request())
 }
 
 // request returns a request with no other header than those of the trace.
@@ -56,9 +56,9 @@ func (t requestTrace) request() *http.Request {
 	return r
 }
 
-// markingRequests wraps Config.RequestContext, which may be nil. It keeps a request's trace headers
+// keepingTrace wraps Config.RequestContext, which may be nil. It keeps a request's trace headers
 // for its loads, because Config.TraceParent may be nil too, and returns no Tracestate.
-func markingRequests(derive func(*http.Request) context.Context) func(*http.Request) context.Context {
+func keepingTrace(derive func(*http.Request) context.Context) func(*http.Request) context.Context {
 	if derive == nil {
 		return nil
 	}
