@@ -321,11 +321,13 @@ func (r clientRequest) update(ctx context.Context) transport.Response {
 	if invalid != nil {
 		return *invalid
 	}
+	if err := g.checkTagged(m.Key, &m.Change); err != nil {
+		return responseTo(err, false)
+	}
 	result := g.order.ServeUpdate(ctx, &m, func() message.Result {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), g.loadTimeout())
 		defer cancel()
-		item, err := g.write(ctx, m.Key, &m.Change, g.loadTimeout())
-		return r.resultOf(itemAfter(item), err)
+		return r.resultOf(g.update(ctx, m.Key, &m.Change))
 	})
 	return result.Encode()
 }

@@ -81,8 +81,19 @@ func (g *Group) Update(ctx context.Context, key string, u Update) (Item, error) 
 	if err != nil {
 		return Item{}, err
 	}
-	item, err := g.write(ctx, key, &c, g.loadTimeout())
-	return g.updatedForCaller(itemAfter(item), u.Data), err
+	item, err := g.update(ctx, key, &c)
+	return g.updatedForCaller(item, u.Data), err
+}
+
+// update applies a valid update. A Delete is a removal also if the key is missing: values that were
+// built from the key may outlast it.
+func (g *Group) update(ctx context.Context, key string, c *message.Change) (Item, error) {
+	var before error
+	if c.Op.Removes() {
+		before = g.beforeRemoval(ctx, []string{key}, false)
+	}
+	item, err := g.write(ctx, key, c, g.loadTimeout())
+	return itemAfter(item), cmp.Or(before, err)
 }
 
 // changeFor checks an update of a key like Group.prepare, and returns it with the group's TTL.
@@ -111,6 +122,7 @@ type KeyUpdate struct {
 func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
 	writes := make([]order.One, 0, len(updates))
 	valid := make([]*KeyUpdate, 0, len(updates)) // one for each write
+	var deleted []string
 	for i := range updates {
 		u := &updates[i]
 		c, err := u.changeFor(ctx, g, u.Key)
@@ -120,12 +132,19 @@ func (g *Group) UpdateMany(ctx context.Context, updates []KeyUpdate) {
 			writes = append(writes, order.One{Key: u.Key, Change: c})
 			valid = append(valid, u)
 		}
+		if err == nil && u.Op == Delete && g.options.BeforeRemoval != nil {
+			deleted = append(deleted, u.Key)
+		}
 	}
+	before := g.beforeRemoval(ctx, deleted, false)
 	g.writeAll(ctx, writes, g.loadTimeout())
 	for i, u := range valid {
 		result := &writes[i].Result
 		u.Item = g.updatedForCaller(itemAfter(result.Item), u.Data)
 		u.Err = g.writeError(result.Err)
+		if u.Op == Delete {
+			u.Err = cmp.Or(before, u.Err)
+		}
 	}
 }
 

@@ -62,7 +62,8 @@ var ErrInvalidated = fmt.Errorf("memo: the value was invalidated: %w", node.ErrN
 var errAside = errors.New("memo: an Aside has no loader; call Aside.Load to fill it")
 
 // NewAside creates an Aside on the node that tags belongs to. It appears in metrics and tools as a
-// group called name, and with a Codec also as "name.shared".
+// group called name, and with a Codec also as "name.shared". These groups can be purged, but
+// refuse to remove single keys.
 func NewAside[V any](tags *Tags, name string, cfg AsideConfig[V]) (*Aside[V], error) {
 	cfg.Timeout = cmp.Or(cfg.Timeout, 50*time.Millisecond)
 	// A Load does not know why its key has missed.
@@ -72,7 +73,7 @@ func NewAside[V any](tags *Tags, name string, cfg AsideConfig[V]) (*Aside[V], er
 		Local:       true,
 		Size:        cfg.Size,
 		Load:        func(context.Context, string) (none V, _ error) { return none, errAside },
-	}, hidden)
+	}, hidden, true)
 	if err != nil {
 		return nil, err
 	}
@@ -82,6 +83,7 @@ func NewAside[V any](tags *Tags, name string, cfg AsideConfig[V]) (*Aside[V], er
 	}
 	// A copy needs no near cache, and no order among its writes: it has its stamps.
 	shared := node.GroupConfig{MaxBytes: cfg.MaxBytes, HotTTL: -1, OpaqueKeys: cfg.OpaqueKeys}
+	inner.Use(&shared, inner.Options{BeforeRemoval: own.removeByText})
 	a.shared, err = tags.node.NewGroup(name+".shared", shared.AsAuxiliary()) // own counts the Gets
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("memo: %w", err), own.Close())

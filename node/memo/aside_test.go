@@ -108,6 +108,12 @@ func TestAsideValuesAreInvalidatedOnAllMembers(t *testing.T) {
 			a.want("1", "", node.ErrNotFound, 0, 1, 2)
 		}
 		a.want("other", "kept", nil, 0, 1, 2)
+		for _, name := range []string{"rows", "rows.shared"} {
+			group, _ := a.nodes[0].Group(name)
+			if err := group.Remove(t.Context(), "other"); !errors.Is(err, errors.ErrUnsupported) {
+				t.Errorf("the removal of a key from %s, which leaves its value, has returned %v", name, err)
+			}
+		}
 		a.check(a.on[1].Purge(t.Context()))
 		a.want("other", "", node.ErrNotFound, 0, 1, 2)
 	})

@@ -103,7 +103,7 @@ func (d *decoded[K, V]) keyOf(name string) (key K, ok bool) {
 // put replaces the entry of a key, unless that is from a later load. If the new entry may not be
 // kept or is too large, the key has none afterwards.
 func (d *decoded[K, V]) put(key K, e *entry[V]) {
-	maxBytes := d.maxBytes()
+	maxBytes, fits := d.maxBytes(), d.fits(e)
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	oldKey, isIndexed := d.keys[e.name]
@@ -114,7 +114,7 @@ func (d *decoded[K, V]) put(key K, e *entry[V]) {
 	if d.isClosed || old.isLaterThan(e) {
 		return
 	}
-	if e.is(unkept) || e.bytes > maxBytes-maxBytes/4 {
+	if e.is(unkept) || !fits {
 		d.replaceLocked(oldKey, nil)
 		return
 	}
@@ -130,6 +130,12 @@ func (d *decoded[K, V]) put(key K, e *entry[V]) {
 	}
 	d.replaceLocked(key, e)
 	d.evictLocked(maxBytes, e)
+}
+
+// fits reports whether an entry is small enough to be kept.
+func (d *decoded[K, V]) fits(e *entry[V]) bool {
+	maxBytes := d.maxBytes()
+	return e.bytes <= maxBytes-maxBytes/4
 }
 
 // drop removes an entry, unless it was replaced.

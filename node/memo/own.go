@@ -176,6 +176,9 @@ func (c *Cache[K, V]) entryOf(l *load[K, V]) *entry[V] {
 		if c.cfg.Size == nil { // the estimate leaves out structs with a lock
 			e.bytes = max(e.bytes, int64(len(l.value.Data)))
 		}
+		if !e.is(unkept) && !c.decoded.fits(e) {
+			e.flags |= oversized
+		}
 		c.audit(e)
 		return e
 	}

@@ -229,7 +229,7 @@ func TestNewRefusesWhatALocalCacheCannotHonor(t *testing.T) {
 		MaxValueBytes: 1, IgnoreOverhead: true, Replicas: 2, HotTTL: time.Second, HandOverFirst: true, OriginID: "db", ExposeErrors: true,
 	}
 	err := errorOf(alone(t), "a", ints{GroupConfig: group, Local: true, Strict: true, Codec: node.JSON[int]()})
-	const want = "remove Codec, ExposeErrors, HandOverFirst, HotTTL, IgnoreOverhead, MaxValueBytes, OriginID, Replicas, Strict"
+	const want = "remove Codec, ExposeErrors, HandOverFirst, HotTTL, IgnoreOverhead, MaxValueBytes, OriginID, Replicas"
 	if !strings.HasSuffix(fmt.Sprint(err), want) {
 		t.Errorf("got %v, want %q", err, want)
 	}

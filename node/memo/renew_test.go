@@ -268,9 +268,17 @@ func TestAValueThatCannotBeDecodedIsReplaced(t *testing.T) {
 		}
 		isBroken.Store(false)
 		c.check(rows[1].Remove(t.Context(), 1))
-		group, _ := c.nodes[0].Group("rows")
-		c.check(group.Set(t.Context(), "2", node.Value{Data: []byte("of a plain group")}))
-		if got := must(rows[0].GetMany(t.Context(), []int{1, 2}))(t); got[1] != 1 || got[2] != 1 {
+		c.check(rows[2].Close())
+		plain := must(c.nodes[2].NewGroup("rows", defaults))(t)
+		time.Sleep(5 * time.Second)
+		id := 2
+		for c.nodes[0].Owners("rows", textOf(id), 1)[0].Name == c.nodes[2].Self().Name {
+			id++
+		}
+		c.check(plain.Set(t.Context(), textOf(id), node.Value{Data: []byte("of a plain group")}))
+		c.check(plain.Close())
+		time.Sleep(5 * time.Second)
+		if got := must(rows[0].GetMany(t.Context(), []int{1, id}))(t); got[1] != 1 || got[id] != 1 {
 			t.Errorf("got %v", got)
 		}
 	})

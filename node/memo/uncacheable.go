@@ -17,7 +17,8 @@ import (
 //     only one load.
 //   - A key that is too long is never sent to its owner.
 //
-// None of them is kept, nor is any value that is built from them.
+// None of them is kept, nor is any value that is built from them. One that is only too large
+// for MaxBytes is sent like any other, and the store refuses it.
 
 // notSent is no value of any format. Members that do not know it take it for an error.
 const notSent = "\x00unsent"
@@ -46,11 +47,23 @@ func (c *Cache[K, V]) tolerate(h *head, why obstacle, err error) error {
 	if c.cfg.Strict {
 		return err
 	}
-	h.flags |= uncached | unkept
+	h.flags |= uncached | unkept | obstructed
 	c.obstacles[why].Do(func() {
 		log := c.tags.node.Logger()
 		log.Warn().Str("group", c.group.Name()).Err(err).Msg("cannot cache a value, so each Get loads it; " + remedies[why])
 	})
+	return nil
+}
+
+// checkCached returns the error of a Strict cache for a value whose load has succeeded, but which
+// is not cached. The load may have run on a member that is not Strict.
+func (c *Cache[K, V]) checkCached(h *head) error {
+	switch {
+	case h.is(obstructed):
+		return fmt.Errorf("memo: cache %q: cannot cache a value, or one that it is built from; see the warning \"cannot cache a value\" in the members' logs", c.name)
+	case h.is(oversized):
+		return fmt.Errorf("memo: cache %q: %w: the value needs a larger share of MaxBytes than one value may have; cache it in parts, or raise MaxBytes", c.name, node.ErrTooLarge)
+	}
 	return nil
 }
 

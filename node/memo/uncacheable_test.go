@@ -2,6 +2,7 @@ package memo_test
 
 import (
 	"context"
+	"errors"
 	"math"
 	"strings"
 	"sync"
@@ -124,6 +125,74 @@ func TestCallerLoadsValueOverStrictOwnersLimits(t *testing.T) {
 			for i, reports := range c.reports(key, isOwner) {
 				if _, err := reports.Get(t.Context(), key); (err != nil) != isOwner(i) {
 					t.Errorf("%s, on member %d: %v", key, i, err)
+				}
+			}
+		}
+	})
+}
+
+func TestStrictReportsAValueForWhichMaxBytesHasNoRoom(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		const fits, tooLarge = 20 << 10, 52 << 10
+		text := func(_ context.Context, bytes int) (string, error) {
+			c.db.queries.Add(1)
+			return strings.Repeat("x", bytes), nil
+		}
+		texts := func(ctx context.Context, keys []int) (map[int]string, error) {
+			found := map[int]string{}
+			for _, key := range keys {
+				found[key], _ = text(ctx, key)
+			}
+			return found, nil
+		}
+		for name, cfg := range map[string]memo.Config[int, string]{"one": {Load: text}, "many": {LoadMany: texts}, "local": {Load: text, Local: true}} {
+			cfg.MaxBytes, cfg.Strict = 64<<10, true
+			lists := caches(c, name, func(int) memo.Config[int, string] { return cfg })
+			pages := caches(c, name+"-pages", func(i int) memo.Config[int, string] {
+				return memo.Config[int, string]{Local: true, Load: lists[i].Get}
+			})
+			for i := range 6 {
+				_, err := lists[i%3].Get(t.Context(), tooLarge)
+				_, nestedErr := pages[i%3].Get(t.Context(), tooLarge+1)
+				found, manyErr := lists[i%3].GetMany(t.Context(), []int{fits, tooLarge})
+				if !errors.Is(err, node.ErrTooLarge) || !errors.Is(manyErr, node.ErrTooLarge) || len(found) != 1 {
+					t.Errorf("%s, round %d: Get: %v; GetMany: %v, and %d values", name, i, err, manyErr, len(found))
+				}
+				if nestedErr == nil || !strings.Contains(nestedErr.Error(), "raise MaxBytes") {
+					t.Errorf("%s, round %d: a nested Get has returned %v", name, i, nestedErr)
+				}
+			}
+			c.db.queries.Store(0)
+			for _, list := range lists {
+				must(list.Get(t.Context(), fits))(t)
+			}
+			if loads := c.db.queries.Load(); loads > 0 {
+				t.Errorf("%s: %d loads of a value that fits", name, loads)
+			}
+		}
+	})
+}
+
+func TestStrictReportsAValueThatIsBuiltFromAnUncacheableOne(t *testing.T) {
+	inCluster(t, defaults, func(t *testing.T, c *cluster) {
+		reports := c.reports("reports", nil)
+		for name, isLocal := range map[string]bool{"shared": false, "local": true} {
+			pages := caches(c, name, func(i int) memo.Config[string, int] {
+				return memo.Config[string, int]{Strict: true, Local: isLocal, Load: func(ctx context.Context, key string) (int, error) {
+					if key == "" {
+						memo.SetTTL(ctx, -1)
+						return 0, nil
+					}
+					r, err := reports[i].Get(ctx, key)
+					return r.Row, err
+				}}
+			})
+			for i, page := range pages {
+				must(page.Get(t.Context(), ""))(t) // the loader has asked for that
+				for key := range obstacles {
+					if _, err := page.Get(t.Context(), key); err == nil || !strings.Contains(err.Error(), "cannot cache") {
+						t.Errorf("%s, %s, on member %d: %v", name, key, i, err)
+					}
 				}
 			}
 		}

@@ -42,7 +42,8 @@ type Options struct {
 
 	// SelfValidating promises that a reader can tell from a value whether it is outdated. It allows
 	// Backend.WantNewer, and answers have their Began. A load then revokes no copies of the key,
-	// and can be superseded: see keystate.Review.
+	// and can be superseded: see keystate.Review. Callers may only invalidate its keys, except for
+	// those with Hidden.KeyPrefix.
 	SelfValidating bool
 
 	// Own allows Backend.LoadOwn and Backend.RefreshOwn.
@@ -89,9 +90,9 @@ type Options struct {
 
 	Hidden Hidden
 
-	// BeforeRemoval is called by Remove, RemovePrefix and Purge, also for clients outside the
-	// cluster. The last two pass one prefix. The removal goes on after an error, and then returns
-	// it.
+	// BeforeRemoval is called by Remove, Delete updates, RemovePrefix and Purge, also for clients
+	// outside the cluster. The last two pass one prefix. The removal goes on after an error, and
+	// then returns it.
 	BeforeRemoval func(ctx context.Context, keys []string, isPrefix bool) error
 
 	// Generator is for a group whose Loader makes up its values. If it is not nil, an owner that
