@@ -3,6 +3,8 @@ package groupcache
 import (
 	"cmp"
 	"context"
+	"errors"
+	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
@@ -38,6 +40,7 @@ type HTTPPool struct {
 	setting  sync.Mutex // held by Set
 	peers    atomic.Pointer[peerRing]
 	nodeAsks atomic.Bool // the node can ask the peers, so that no httpPeer has to
+	unlisted atomic.Bool // the list of peers lacks this process, so no write reaches it
 
 	warnUnencrypted sync.Once
 }
@@ -108,7 +111,29 @@ func (p *HTTPPool) nodeConfig(self string, reachable bool) node.Config {
 	cfg.BasePath = p.opts.BasePath
 	own := []string{hostOf(self)}
 	groupcachehook.Use(&cfg, func() []string { return slices.Concat(own, p.peers.Load().hosts) })
+	groupcachehook.UseCopiesCheck(&cfg, p.checkCopies)
 	return cfg
+}
+
+// checkCopies fails while the pool fetches from other processes in groupcache's protocol. Its node
+// does not know the copies that result.
+func (p *HTTPPool) checkCopies() error {
+	var cause string
+	switch ring := p.peers.Load(); {
+	case p.unlisted.Load():
+		cause = "this process is not in its own list of peers"
+	case len(ring.urls) < 2:
+		return nil
+	case p.Context != nil:
+		cause = "HTTPPool.Context is set"
+	case p.nodeAsks.Load():
+		return nil
+	case !ring.nodes:
+		cause = "a peer URL is not http://host:port, or https://host:port with TLS in HTTPPoolOptions.Node"
+	default:
+		cause = "HTTPPool.Transport is set"
+	}
+	return fmt.Errorf("groupcache: %w: a write cannot reach all copies, because %s", errors.ErrUnsupported, cause)
 }
 
 func (p *HTTPPool) requestContext(r *http.Request) context.Context {
@@ -122,19 +147,26 @@ func (p *HTTPPool) requestContext(r *http.Request) context.Context {
 func (p *HTTPPool) Node() *node.Node { return p.node }
 
 // Set replaces the list of peer URLs. All processes must use the same list, in which each one's URL
-// is spelled as it was passed to [NewHTTPPool]. A process that is not in the list owns no keys, and
-// fetches from the others.
+// is spelled as it was passed to [NewHTTPPool]. A process that is not in the list owns no keys,
+// fetches from the others, and caches nothing, because their invalidations do not reach it.
 func (p *HTTPPool) Set(peers ...string) {
 	p.setting.Lock()
 	defer p.setting.Unlock()
 	ring := p.newPeerRing(peers)
 	p.peers.Store(ring)
 	var members []string // of the node's cluster; if empty, the node is alone
-	if _, listed := ring.urls[p.self]; listed && ring.nodes && p.Transport == nil {
+	_, listed := ring.urls[p.self]
+	if listed && ring.nodes && p.Transport == nil {
 		members = slices.Collect(maps.Keys(ring.urls))
 	}
 	err := p.node.SetPeers(members...)
 	p.nodeAsks.Store(len(members) > 0 && err == nil)
+	unlisted := len(peers) > 0 && !listed
+	if was := p.unlisted.Swap(unlisted); unlisted && !was && err == nil {
+		for _, g := range allGroups() {
+			g.dropUnreached()
+		}
+	}
 }
 
 // PickPeer implements [PeerPicker]. Ownership also depends on the group's name, so a [Group] may

@@ -3,6 +3,7 @@ package groupcache_test
 import (
 	"context"
 	"net/http"
+	"net/http/httptest"
 	"net/url"
 	"strconv"
 	"strings"
@@ -104,6 +105,9 @@ func TestAProcessOutsideOfTheListOnlyAsks(t *testing.T) {
 	if s := processes[2].state(t); s.Stats.LocalLoads != 1 { // before it had a pool
 		t.Errorf("the third process has loaded %d keys itself", s.Stats.LocalLoads)
 	}
+	if s := processes[2].state(t); s.Hot.Items != 0 {
+		t.Errorf("the third process has %d copies, which no invalidation reaches", s.Hot.Items)
+	}
 }
 
 func TestGetterErrorIsReturnedForAnyOwner(t *testing.T) {
@@ -130,10 +134,45 @@ func TestTheNodeRemovesKeysEverywhere(t *testing.T) {
 	processes := startAll(t, 2, program{Mount: "default"})
 	getAll(t, processes)
 	for i, p := range processes {
-		p.page(t, "/remove?key="+url.QueryEscape("key "+strconv.Itoa(i)))
+		if got := p.page(t, "/remove?key="+url.QueryEscape("key "+strconv.Itoa(i))); got != "<nil>" {
+			t.Error(got)
+		}
 	}
 	if n := getAll(t, processes); n != 2 {
 		t.Errorf("%d loads after 2 keys were removed", n)
+	}
+}
+
+func TestWritesFailIfTheyMissCopies(t *testing.T) {
+	for name, edit := range map[string]func(writer, other *program){
+		"Transport":             func(writer, _ *program) { writer.Sender = "me" },
+		"Context":               func(writer, _ *program) { writer.Context = true },
+		"Transport of the peer": func(_, other *program) { other.Sender = "me" },
+		"Context of the peer":   func(_, other *program) { other.Context = true },
+		"https":                 func(writer, _ *program) { writer.Peers = []string{writer.Self, "https://127.0.0.1:1"} },
+		"not listed":            func(writer, other *program) { writer.Peers = []string{other.Self} },
+	} {
+		t.Run(name, func(t *testing.T) {
+			listeners, urls := listen(t, 2)
+			writer, other := program{Self: urls[0], Peers: urls, Mount: "default"}, program{Self: urls[1], Peers: urls, Mount: "default"}
+			edit(&writer, &other)
+			start(t, listeners[1], other)
+			if got := start(t, listeners[0], writer).page(t, "/write"); got != "null\n" {
+				t.Errorf("these have succeeded: %s", got)
+			}
+		})
+	}
+}
+
+func TestRemoveFailsWithAPeerThatRunsGroupcache(t *testing.T) {
+	old := httptest.NewServer(http.NotFoundHandler()) // it knows no other protocol either
+	defer old.Close()
+	listeners, urls := listen(t, 1)
+	p := start(t, listeners[0], program{Self: urls[0], Peers: []string{urls[0], old.URL}, Mount: "default"})
+	for i := range 12 {
+		if got := p.page(t, "/remove?key="+strconv.Itoa(i)); !strings.Contains(got, "golang/groupcache") {
+			t.Errorf("got %s, want an error that names the cause", got)
+		}
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/groupcache"
@@ -33,6 +34,8 @@ type program struct {
 	Seed   string   // the gossip address of a peer
 	Token  string   // the pool's ClientToken, if it is mounted at a path of its own
 	Secret string   // likewise its Secret
+
+	Context bool // set HTTPPool.Context
 }
 
 const environment = "GROUPCACHE_PROGRAM"
@@ -73,6 +76,9 @@ func (p program) run() error {
 	if p.Sender != "" {
 		pool.Transport = func(context.Context) http.RoundTripper { return sender(p.Sender) }
 	}
+	if p.Context {
+		pool.Context = (*http.Request).Context
+	}
 	if p.Seed != "" {
 		err = pool.Node().Join(context.Background(), p.Seed)
 	}
@@ -87,11 +93,13 @@ func (p program) run() error {
 		}
 		io.WriteString(w, value)
 	})
-	http.HandleFunc("/remove", func(_ http.ResponseWriter, r *http.Request) {
+	http.HandleFunc("/remove", func(w http.ResponseWriter, r *http.Request) {
 		g, _ := pool.Node().Group(group.Name())
-		if err := g.Remove(r.Context(), r.FormValue("key")); err != nil {
-			log.Print(err)
-		}
+		fmt.Fprint(w, g.Remove(r.Context(), r.FormValue("key")))
+	})
+	http.HandleFunc("/write", func(w http.ResponseWriter, r *http.Request) {
+		g, _ := pool.Node().Group(group.Name())
+		json.NewEncoder(w).Encode(writesThatSucceed(r.Context(), g))
 	})
 	http.HandleFunc("/set", func(_ http.ResponseWriter, r *http.Request) { pool.Set(r.URL.Query()["peer"]...) })
 	http.HandleFunc("/leave", func(_ http.ResponseWriter, r *http.Request) {
@@ -104,6 +112,24 @@ func (p program) run() error {
 		json.NewEncoder(w).Encode(state{group.Stats, group.CacheStats(groupcache.HotCache), pool.Node().Stats(), pool.Node().Self().GossipAddr})
 	})
 	return errors.Join(err, http.Serve(listener, handler))
+}
+
+// writesThatSucceed makes each kind of write, for keys of all owners.
+func writesThatSucceed(ctx context.Context, g *node.Group) (names []string) {
+	errs := map[string]error{"Purge": g.Purge(ctx), "RemovePrefix": g.RemovePrefix(ctx, "key")}
+	for _, key := range strings.Split("abcdefghijkl", "") {
+		errs["Remove "+key] = g.Remove(ctx, key)
+		errs["Set "+key] = g.Set(ctx, key, node.Value{})
+	}
+	ctx, cancel := context.WithTimeout(ctx, time.Second) // an update waits while the rings differ
+	defer cancel()
+	_, errs["Update"] = g.Update(ctx, "a", node.Update{Op: node.Put})
+	for name, err := range errs {
+		if err == nil {
+			names = append(names, name)
+		}
+	}
+	return names
 }
 
 // state is what a process tells of itself.
