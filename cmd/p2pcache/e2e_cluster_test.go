@@ -177,14 +177,8 @@ func TestStaticPeersFormClusterWithoutGossip(t *testing.T) {
 		}
 		p.want(value("scores", "Tom"), reply{http.StatusOK, "630"})
 	}
-	const missing = "--peers does not list this member"
-	other := serve(t, "--listen", freePorts(t, 1)[0], "--peers", peers)
-	other.awaitLogged(missing + "; add " + other.listen)
 	logs := terminateAll(nodes...)
 	if times := strings.Count(logs, "search Tom"); times != 1 {
 		t.Errorf("Tom was searched %d times, want once", times)
-	}
-	if strings.Contains(logs, missing) {
-		t.Error("a node that is listed says that it is not")
 	}
 }

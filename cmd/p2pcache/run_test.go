@@ -120,6 +120,7 @@ func TestInvalidSettingsExitWith2AndRemedy(t *testing.T) {
 		{"serve --listen 127.0.0.1:0 --gossip 0.0.0.0:0", "--gossip 0.0.0.0:0 can be reached"},
 		{"serve --listen 127.0.0.1:0 --secret-file /absent", "--secret-file /absent: no such file"},
 		{"serve --listen 127.0.0.1:0 --gossip 127.0.0.1:0 --peers nonsense", "--peers:"},
+		{"serve --listen 127.0.0.1:0 --peers http://127.0.0.1:1", "--peers does not list this member; add 127.0.0.1:"},
 		{"serve --listen 127.0.0.1:0 --gossip 127.0.0.1:0 --name " + strings.Repeat("n", 256), "name is 256 bytes long, the limit is 255"},
 		{"serve --listen 127.0.0.1:0 --gossip 127.0.0.1:0 --zone " + strings.Repeat("z", 65), "zone is 65 bytes long, the limit is 64"},
 		{"serve --listen 127.0.0.1:0 --admin nowhere", `--admin "nowhere": must be HOST:PORT`},

@@ -9,11 +9,8 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// The kinds of problems that only the command can have, besides node.ProblemReloadFailed.
-const (
-	problemRestartRequired node.ProblemKind = "restart-required"
-	problemNotInPeers      node.ProblemKind = "not-in-peers"
-)
+// problemRestartRequired is a problem that only the command can have, like node.ProblemReloadFailed.
+const problemRestartRequired node.ProblemKind = "restart-required"
 
 // maxListBytes limits a list of errors or settings in a problem. The log has all of it.
 const maxListBytes = 1000

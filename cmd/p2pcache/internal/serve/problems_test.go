@@ -125,8 +125,3 @@ func TestGroupsAboveTheMemoryLimitAreAProblem(t *testing.T) {
 	save(t, path, oneGroup)
 	wantProblem(t, reload(), "memory-overcommitted", "")
 }
-
-func TestMemberMissingFromPeersIsAProblem(t *testing.T) {
-	reload := serve.ReloadProblems(t, "--peers", "http://"+silentPort(t))
-	wantProblem(t, reload(), "not-in-peers", "--peers does not list this member")
-}

@@ -320,8 +320,7 @@ func (s *server) join() error {
 			return mistake.Errorf("--peers: %w", err)
 		}
 		s.logs.name.set(s.node.Self().Name)
-		s.warnAboutPeers()
-		return nil
+		return s.checkListed()
 	}
 	if len(s.plan.Join) == 0 {
 		return nil
@@ -367,20 +366,17 @@ func (s *server) seeds() []string {
 	return all[:node.MaxSeeds]
 }
 
-// warnAboutPeers reports a problem if --peers does not list this node. The others would then not
-// tell it about writes, and never ask it for keys.
-func (s *server) warnAboutPeers() {
+// checkListed fails if --peers does not list this member. The others would not send it their
+// writes, so it would serve stale values after they have reported success.
+func (s *server) checkListed() error {
 	self := s.node.Self().Name
 	for _, peer := range s.plan.Peers {
 		if addr := strings.TrimSuffix(peer, "/"); addr[strings.LastIndexByte(addr, '/')+1:] == self {
-			return
+			return nil
 		}
 	}
-	s.problems.set(node.Problem{
-		Kind:    problemNotInPeers,
-		Message: "--peers does not list this member",
-		Remedy:  "add " + self + " to --peers on all members, or set --advertise to the address that is listed",
-	})
+	return mistake.Errorf("--peers does not list this member; add %s to --peers on all members, "+
+		"or set --advertise to the address that is listed", self)
 }
 
 // warnAboutSeeds logs why no seed answered in time. If there are other members, the node joined
