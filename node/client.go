@@ -11,6 +11,8 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync"
+	"time"
 
 	"github.com/rs/zerolog"
 
@@ -18,6 +20,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/secrets"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
@@ -60,7 +63,11 @@ type ClientConfig struct {
 // Client accesses a cluster from outside, through one of its members. It owns no keys and has no
 // near cache, so every call is a network request. It does not retry writes: a write that gets no
 // reply may or may not have been applied. It is safe for concurrent use.
-type Client struct{ transport *transport.Client }
+type Client struct {
+	transport *transport.Client
+	outdating task.Scope // the requests of outdateAfter
+	closing   sync.Once
+}
 
 // NewClient returns a Client, which connects on first use. Call [Client.Close] when it is no longer
 // needed.
@@ -89,7 +96,7 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 		BasePath: cfg.BasePath, Encryption: cfg.Encryption,
 	})
 	keys.GiveHTTP(client)
-	return &Client{client}, nil
+	return &Client{transport: client}, nil
 }
 
 func serverAddress(cfg ClientConfig) (string, *tls.Config, error) {
@@ -156,28 +163,71 @@ func (c *Client) GetMany(ctx context.Context, group string, keys []string) (map[
 	return all.values, errors.Join(all.errs...)
 }
 
-// Set stores a value, like [Group.Set].
+// Set stores a value, like [Group.Set]. If it fails, the client asks the member to invalidate the
+// key, which has an effect only in a group with an origin. That request continues for up to two
+// seconds after ctx has ended. If it cannot reach the member either, the old value stays.
 func (c *Client) Set(ctx context.Context, group, key string, v Value) error {
-	if v.TTL < 0 { // a request cannot express that
-		return fmt.Errorf("set: TTL must not be negative, got %v", v.TTL)
+	if isOfLoader(ctx) {
+		return errInLoader
 	}
-	_, err := c.do(ctx, transport.Request{Op: transport.Set, Group: group, Key: key, Value: v.Data, TTL: v.TTL, Once: true})
+	err := checkTTL(&message.Change{Op: message.Set, TTL: v.TTL}) // a request has no negative TTL
+	if err == nil {
+		_, err = c.do(ctx, transport.Request{Op: transport.Set, Group: group, Key: key, Value: v.Data, TTL: v.TTL, Once: true})
+	}
+	c.outdateAfter(ctx, group, key, err)
 	return err
 }
 
-// Update atomically modifies a key, like [Group.Update].
+// Update atomically modifies a key, like [Group.Update]. A failure to store a value is handled as
+// in [Client.Set].
 func (c *Client) Update(ctx context.Context, group, key string, u Update) (Item, error) {
-	if u.TTL < 0 { // a request cannot express that
-		return Item{}, fmt.Errorf("update: TTL must not be negative, got %v", u.TTL)
-	}
 	change := u.change()
+	if change.Op.Stores() && isOfLoader(ctx) {
+		return Item{}, errInLoader
+	}
+	item, err := c.update(ctx, group, key, &change)
+	if change.Op.Stores() {
+		c.outdateAfter(ctx, group, key, err)
+	}
+	return item, err
+}
+
+func (c *Client) update(ctx context.Context, group, key string, change *message.Change) (Item, error) {
+	if err := checkTTL(change); err != nil { // a request has no negative TTL
+		return Item{}, err
+	}
 	encoded := change.Encode(message.NewID())
 	resp, err := c.do(ctx, transport.Request{Op: transport.Update, Group: group, Key: key, Change: &encoded, Once: true})
 	if err != nil {
 		return Item{}, err
 	}
-	result := message.DecodeResult(&change, &resp)
+	result := message.DecodeResult(change, &resp)
 	return itemAfter(result.Item), result.Err
+}
+
+// outdateTimeout limits the request that follows a failed write.
+const outdateTimeout = 2 * time.Second
+
+// outdateAfter has the member invalidate a key if storing its value has failed with err, because
+// the write may never have reached the group. It waits for the reply until ctx ends.
+func (c *Client) outdateAfter(ctx context.Context, group, key string, err error) {
+	_, isHandled := errors.AsType[*UnreachableError](err) // the member retries the invalidation
+	if err == nil || isHandled || isUnmet(err) || errors.Is(err, ErrUnknownGroup) {
+		return
+	}
+	ctx = cmp.Or(ctx, context.Background())
+	detached, cancel := context.WithTimeout(context.WithoutCancel(ctx), outdateTimeout)
+	isRunning := c.outdating.Go(func() {
+		defer cancel()
+		_, _ = c.do(detached, outdateRequest(group, key)) // the caller has the write's error
+	})
+	if !isRunning {
+		cancel()
+	}
+	select {
+	case <-detached.Done():
+	case <-ctx.Done():
+	}
 }
 
 // Remove invalidates a key on every member, like [Group.Remove]. However, the invalidation is
@@ -190,10 +240,10 @@ func (c *Client) Remove(ctx context.Context, group, key string) error {
 }
 
 // RemovePrefix invalidates all keys that begin with prefix, like [Group.RemovePrefix]. See
-// [Client.Remove] for advice on ctx.
+// [Client.Remove] for advice on ctx. An empty prefix is an error.
 func (c *Client) RemovePrefix(ctx context.Context, group, prefix string) error {
 	if prefix == "" {
-		return c.Purge(ctx, group)
+		return errEmptyPrefix
 	}
 	_, err := c.do(ctx, transport.Request{Op: transport.RemovePrefix, Group: group, Key: prefix, Once: true})
 	return err
@@ -223,8 +273,12 @@ func (c *Client) RoundTrip(r *http.Request) (*http.Response, error) { return c.t
 // and for a client with TLS, with [EncryptionOff] or without a secret.
 func (c *Client) Unencrypted() error { return c.transport.Unencrypted() }
 
-// Close closes the client's connections.
-func (c *Client) Close() { c.transport.Close() }
+// Close closes the client's connections. It first waits for the invalidations that follow failed
+// writes: see [Client.Set].
+func (c *Client) Close() {
+	c.closing.Do(func() { c.outdating.Close(outdateTimeout) })
+	c.transport.Close()
+}
 
 // SetSecrets replaces [ClientConfig.Secret] and [ClientConfig.AcceptSecrets]. It fails, and changes
 // nothing, if a secret is empty or there are more than [MaxSecrets]. It is safe to call while
