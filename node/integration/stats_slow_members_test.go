@@ -154,11 +154,11 @@ func TestNextOwnerNamesUnconfirmedOwner(t *testing.T) {
 
 // The purge names the unresponsive member, and the writes that it holds name the remover.
 func TestPurgeWaitsNameUnresponsiveMemberAndRemover(t *testing.T) {
-	for _, prefix := range []string{"", "key"} {
+	for _, kind := range []string{"Purge", "RemovePrefix"} {
 		simulate(t, func(t *testing.T, s simulation) {
 			c := s.trio(node.GroupConfig{})
 			c.third.stopFor(time.Second)
-			go c.writer.g.RemovePrefix(t.Context(), prefix)
+			go removals[kind](t.Context(), c.writer.g, c.key)
 			synctest.Wait()
 			mustSet(t, c.owner.g, c.key, "2")
 			c.wantBlame(c.writer, c.third, waits.RemoveAll)

@@ -31,7 +31,7 @@ func TestRemovePrefixTakesEffectEverywhere(t *testing.T) {
 		return o.calls.Load() - before
 	}
 	load()
-	for prefix, want := range map[string]int64{"user:1": 11, "user:1:": 1, "user:": 50, "user:12:name": 1, "nobody": 0, "": 50} {
+	for prefix, want := range map[string]int64{"user:1": 11, "user:1:": 1, "user:": 50, "user:12:name": 1, "nobody": 0} {
 		if err := groups[1].RemovePrefix(t.Context(), prefix); err != nil {
 			t.Fatal(err)
 		}
