@@ -372,7 +372,7 @@ func TestSnapshotNothingIsRestoredIfWritesMayBeUnknown(t *testing.T) {
 
 func TestSnapshotWaitsForAMemberThatComesLate(t *testing.T) {
 	testenv.Long(t)
-	for late, want := range map[time.Duration]int{5 * time.Minute: 99, 15 * time.Minute: 0} {
+	for late, want := range map[time.Duration]int{15 * time.Minute: 99, 61 * time.Minute: 0} {
 		simulate(t, func(t *testing.T, s simulation) {
 			all, keys := s.machines(3, node.GroupConfig{}), testKeys(100)
 			all[0].fill(keys)
