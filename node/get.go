@@ -52,8 +52,8 @@ func (g *Group) Get(ctx context.Context, key string) (Value, error) {
 
 // GetString is like [Group.Get], but returns the value as a string that shares the cache's memory.
 // So a hit copies and allocates nothing, whatever the value's size. The string stays valid after
-// the key is written or evicted. It may pin a larger buffer, so use [strings.Clone] to retain it for
-// long.
+// the key is written or evicted. It may pin a larger buffer, so use [strings.Clone] to retain it
+// for long.
 func (g *Group) GetString(ctx context.Context, key string) (string, error) {
 	v, err := g.getShared(ctx, key)
 	return nocopy.String(v.Data), err
