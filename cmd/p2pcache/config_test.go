@@ -215,7 +215,7 @@ func TestHUPReadsTheFileAgain(t *testing.T) {
 	get("c", "old/c")
 	reload(config("debug", "new", "1MiB"), `reloaded=["log-level","origin of group pages"]`)
 	get("d", "new/d")
-	get("a", "old/a") // still cached
+	get("a", "new/a") // the group was purged
 	p.signal(syscall.SIGTERM)
 	if code := p.exitCode(); code != 0 {
 		t.Errorf("exit %d, want 0", code)
