@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
 	"runtime"
 	"slices"
@@ -177,6 +178,9 @@ func errorFor(name string, err error) error {
 	}
 	for _, one := range joined.Unwrap() {
 		if named, ok := one.(interface{ Key() string }); ok && named.Key() == name {
+			return one
+		}
+		if strings.HasPrefix(one.Error(), fmt.Sprintf("key %q", name)) { // as in package memo
 			return one
 		}
 	}
