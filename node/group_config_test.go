@@ -75,7 +75,7 @@ func TestLimitsOfKeysAndValues(t *testing.T) {
 		{"a key beyond", g.Set(ctx, "abcde", node.Value{}), false},
 		{"removing a key beyond", g.Remove(ctx, "abcde"), false},
 		{"a value at the limit", g.Set(ctx, "k", node.Value{Data: make([]byte, 8)}), true},
-		{"a value beyond", g.Set(ctx, "k", node.Value{Data: make([]byte, 9)}), false},
+		{"a value beyond", g.Set(ctx, "l", node.Value{Data: make([]byte, 9)}), false},
 		{"loading a value at the limit", second(g.Get(ctx, "8")), true},
 		{"loading a value beyond", second(g.Get(ctx, "9")), false},
 	} {

@@ -58,7 +58,11 @@ func TestGroupcachesServersAreOnlySentGets(t *testing.T) {
 	peek, set, remove := get, get, get
 	peek.CachedOnly, set.Op, remove.Op = true, transport.Set, transport.Remove
 	for _, r := range []transport.Request{peek, set, remove} {
-		if resp := must(t, c, r); resp.Code != transport.Unavailable || !strings.Contains(resp.Text, "groupcache") {
+		want := transport.Unavailable
+		if r.Op == transport.Remove { // its sender would take Unavailable for success
+			want = transport.Unsupported
+		}
+		if resp := must(t, c, r); resp.Code != want || !strings.Contains(resp.Text, "groupcache") {
 			t.Errorf("operation %v: got %v %q", r.Op, resp.Code, resp.Text)
 		}
 	}
