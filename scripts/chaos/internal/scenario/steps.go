@@ -293,11 +293,10 @@ func (r *Run) send(method, url string, header http.Header, body []byte) (head re
 	if err != nil {
 		return head, nil, err
 	}
-	if header != nil {
-		req.Header = header
-	} else if r.scenario.token != "" {
-		req.Header.Set("Authorization", "Bearer "+r.scenario.token)
+	if header == nil {
+		header = r.clientHeader()
 	}
+	req.Header = header
 	reply, err := r.client.Do(req)
 	if err != nil {
 		return head, nil, err
@@ -307,12 +306,20 @@ func (r *Run) send(method, url string, header http.Header, body []byte) (head re
 	return replyHead{reply.StatusCode, reply.Header}, text, err
 }
 
+// clientHeader returns the header of a client's request, with the token if there is one.
+func (r *Run) clientHeader() http.Header {
+	if r.scenario.token == "" {
+		return http.Header{}
+	}
+	return http.Header{"Authorization": {"Bearer " + r.scenario.token}}
+}
+
 // put sets a value, and returns an error unless the node confirms it.
 func (r *Run) put(url string, value []byte) error { return r.putFor(url, value, 0) }
 
 // putFor is like put, with a life in whole seconds. If it is zero, the group decides.
 func (r *Run) putFor(url string, value []byte, life time.Duration) error {
-	header := http.Header{}
+	header := r.clientHeader()
 	if life > 0 {
 		header.Set("Cache-Control", fmt.Sprintf("max-age=%d", int(life.Seconds())))
 	}
