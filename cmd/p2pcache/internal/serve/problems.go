@@ -9,7 +9,7 @@ import (
 	"github.com/p2pcache/p2pcache/node"
 )
 
-// problemRestartRequired is a problem that only the command can have, like node.ProblemReloadFailed.
+// problemRestartRequired is a problem that only the command has, like node.ProblemReloadFailed.
 const problemRestartRequired node.ProblemKind = "restart-required"
 
 // maxListBytes limits a list of errors or settings in a problem. The log has all of it.
