@@ -31,6 +31,8 @@ var onlyForEmbedders = []string{
 	// The command or the node has refused that before.
 	"config: TLSFiles.Cert", "ChunkBytes must", "lru: MaxBytes must be",
 
+	"and not through a proxy;", // the command has checked the addresses of its servers
+
 	"NotFound", // a code of S3
 }
 
