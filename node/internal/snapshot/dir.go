@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"syscall"
 
@@ -40,6 +41,8 @@ type dir struct {
 	sync   func(path string) error // syncDir, unless a test replaces it
 	locked atomic.Bool             // also if the file system has no locks
 	warned atomic.Bool             // about sync
+
+	unlinked sync.Map // the names of files that are set aside, but have no second name yet
 
 	dirLock, fileLock *os.File // each is nil if it could not be locked
 }
@@ -150,10 +153,16 @@ func openRegular(path string) (*os.File, int64, error) {
 	return file, info.Size(), err
 }
 
+// remove removes a file, unless that would lose one that is set aside.
 func (d *dir) remove(name string) {
-	if d.locked.Load() {
-		os.Remove(d.join(name))
+	if !d.locked.Load() {
+		return
 	}
+	if _, isOnlyName := d.unlinked.Load(name); isOnlyName {
+		_ = os.Rename(d.join(name), d.join(name+UnrestoredSuffix)) // the next start tries again
+		return
+	}
+	os.Remove(d.join(name))
 }
 
 // others returns the names of the files in use, but for some. It omits those that this package has
@@ -178,32 +187,30 @@ func (d *dir) removeOthers(names []string) {
 }
 
 // setAside gives a file in use another name, under which no process restores, replaces or removes
-// it. The first name stays if the file system has hard links, because other groups may need it.
+// it. The first name stays until remove is called, because other groups may need it.
 func (d *dir) setAside(name string) {
-	from, to := d.join(name), d.join(name+UnrestoredSuffix)
+	to := d.join(name + UnrestoredSuffix)
 	if _, err := os.Lstat(to); err == nil || !d.locked.Load() {
 		return
 	}
-	err := os.Link(from, to)
-	if err != nil {
-		err = os.Rename(from, to)
-	}
-	if err != nil {
-		d.log.Error().Err(err).Str("file", from).Msg("cannot keep a snapshot file whose entries were not restored")
-		return
+	if os.Link(d.join(name), to) != nil { // the disk is full, or has no hard links
+		d.unlinked.Store(name, nil)
 	}
 	d.log.Warn().Str("file", to).
 		Msg("keeping a snapshot file with entries that were not restored and may have no origin; delete it if you do not need them")
 }
 
 // checkWritable finds a wrong directory while the operator can still correct it. At the stop, that
-// would be too late. A disk that is full with a snapshot is no error: the restore frees space.
+// would be too late. A disk that is full with our files is no error: the start frees space.
 func (d *dir) checkWritable() error {
 	file, err := d.create()
 	if err == nil {
 		return errors.Join(file.Close(), os.Remove(file.Name()))
 	}
-	if _, missing := os.Lstat(d.join(FileName)); missing == nil && errors.Is(err, syscall.ENOSPC) {
+	_, missing := os.Lstat(d.join(FileName))
+	hasFiles := missing == nil || len(d.others(nil)) > 0
+	isFull := errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT)
+	if isFull && hasFiles {
 		return nil
 	}
 	return err

@@ -47,6 +47,23 @@ func TestSnapshotIsKeptIfMarkingInUseFails(t *testing.T) {
 	}
 }
 
+func TestAFileThatIsSetAsideSurvivesAFailedLink(t *testing.T) {
+	d := &dir{path: t.TempDir()}
+	d.locked.Store(true)
+	name := newName()
+	if err := os.Mkdir(d.join(name), 0o700); err != nil { // a directory can have no hard link
+		t.Fatal(err)
+	}
+	d.setAside(name)
+	if _, err := os.Stat(d.join(name)); err != nil {
+		t.Errorf("other groups cannot use the file: %v", err)
+	}
+	d.remove(name)
+	if _, err := os.Stat(d.join(name + UnrestoredSuffix)); err != nil {
+		t.Errorf("the file is lost: %v", err)
+	}
+}
+
 // failingDisk fails each read.
 type failingDisk struct{}
 

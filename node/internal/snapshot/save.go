@@ -179,7 +179,7 @@ func (s *Saver) Commit() error {
 	}
 	entries, err := s.commit(true)
 	if err != nil {
-		lost := s.written + s.unwritten
+		lost := s.written + s.unwritten + n.unfinishedEntries()
 		s.commitJournalOnly(err)
 		return lossError(lost+s.unspilled, err)
 	}

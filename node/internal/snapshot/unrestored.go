@@ -3,6 +3,7 @@ package snapshot
 import (
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 	"time"
 
@@ -92,6 +93,18 @@ func (n *Node) keepUnfinished(kept []*pb.Kept) {
 	}
 }
 
+// unfinishedEntries counts the entries that wait for their restore, and may be irreplaceable.
+func (n *Node) unfinishedEntries() (entries int64) {
+	for _, s := range n.sources {
+		for _, r := range s.restores {
+			if !r.finished.Load() && !r.isReplaceable.Load() {
+				entries += r.section.Entries
+			}
+		}
+	}
+	return entries
+}
+
 // giveUpOthers removes the files in use that Open has found, but for some. It sets those aside that
 // may have irreplaceable entries, and returns how many it has found.
 func (n *Node) giveUpOthers(names []string) int {
@@ -108,7 +121,7 @@ func (n *Node) giveUpOthers(names []string) int {
 func (n *Node) isFileWorthKeeping(name string) bool {
 	file, size, err := n.dir.open(name)
 	if err != nil {
-		return false
+		return !errors.Is(err, fs.ErrNotExist) // another user may be able to read it
 	}
 	defer file.Close()
 	r, err := newReader(file, size)
