@@ -147,7 +147,6 @@ type keyPrinter struct {
 	group string
 	json  *json.Encoder // nil without --json
 	raw   bool          // keys are printed as they are, each with a zero byte
-	lines keylist.Formatter
 
 	inexact int // keys that cannot be read back from their lines
 	omitted int // keys with a zero byte, which a reader would take for two other keys
@@ -175,7 +174,7 @@ func (p *keyPrinter) print(bytes []byte) (err error) {
 		if line != key || key == "" {
 			p.inexact++
 		}
-		_, err = p.WriteString(p.lines.Line(line) + "\n")
+		_, err = p.WriteString(keylist.Line(line) + "\n")
 	}
 	return err
 }

@@ -10,13 +10,13 @@ import (
 	"unicode/utf8"
 )
 
-const remedy = "export one column of keys as CSV, or use --null to pass keys as they are"
+const remedy = "export one column of keys as CSV, or end each key with a NUL byte and use --null"
 
 var (
 	errColumns  = errors.New("found several columns, or a comma, semicolon, tab or bar outside quotes; " + remedy)
 	errQuotes   = errors.New("the quotes are not those of a CSV field; " + remedy)
 	errJSON     = errors.New("found JSON instead of a key; " + remedy)
-	errEncoding = errors.New("the text is not UTF-8; save the list as UTF-8, or use --null to pass keys as they are")
+	errEncoding = errors.New("the text is not UTF-8; save the list as UTF-8, or use --null if its keys end with NUL bytes")
 )
 
 // separators are the characters that exporters put between columns.
@@ -85,13 +85,11 @@ func isJSON(line string) bool {
 // isRule reports whether a line is a border of a table, as SQL shells print it.
 func isRule(line string) bool { return strings.Trim(line, "+-") == "" }
 
-// Formatter writes a list that Run reads back. The zero value is ready to use.
-type Formatter struct{ reader column }
-
-// Line returns the next line of the list, without its end. It quotes the key only if necessary. The
-// key must be UTF-8 without control characters.
-func (f *Formatter) Line(key string) string {
-	if read, err := f.reader.parse(key); err == nil && read == key {
+// Line returns a line, without its end, from which Run reads a key in any list. It quotes the key
+// only if necessary. The key must be UTF-8 without control characters.
+func Line(key string) string {
+	var first column
+	if read, err := first.parse(key); err == nil && read == key {
 		return key
 	}
 	return `"` + strings.ReplaceAll(key, `"`, `""`) + `"`

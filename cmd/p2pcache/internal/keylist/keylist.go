@@ -205,11 +205,16 @@ func splitAtZero(data []byte, atEnd bool) (advance int, token []byte, err error)
 	if end := bytes.IndexByte(data, 0); end >= 0 {
 		return end + 1, data[:end], nil
 	}
+	if atEnd && bytes.ContainsRune(data, '\n') {
+		return 0, nil, errNoZero
+	}
 	if atEnd && len(data) > 0 {
 		return len(data), data, nil
 	}
 	return 0, nil, nil
 }
+
+var errNoZero = errors.New("found lines, but --null needs a NUL byte after each key")
 
 // lines splits a text at line ends of all systems: LF, CR LF, and CR alone.
 type lines struct{ afterCR bool } // a line feed that follows belongs to the last line end

@@ -295,19 +295,26 @@ func TestAnExportedListIsReadAsMeantOrRefused(t *testing.T) {
 	}
 }
 
+func TestLinesAreNotTakenForOneKeyWithNull(t *testing.T) {
+	var a asked
+	cfg := keylist.Config{Do: a.get, Keys: strings.NewReader("a\nb\n"), Null: true, Callers: 1}
+	if err := keylist.Run(t.Context(), cfg, new(keylist.Progress)); err == nil || a.keys != nil {
+		t.Errorf("asked for %q, error %v", a.keys, err)
+	}
+}
+
 func FuzzFormattedKeysAreReadBack(f *testing.F) {
 	f.Add("a,b", "plain", "c,d")
 	f.Add(` "a"`, "'b'", "[1]")
 	f.Fuzz(func(t *testing.T, a, b, c string) {
-		var lines keylist.Formatter
 		want, list := []string{a, b, c}, ""
 		for _, key := range want {
 			if key == "" || strings.HasPrefix(key, "broken") || !utf8.ValidString(key) || strings.ContainsFunc(key, unicode.IsControl) {
 				return
 			}
-			list += lines.Line(key) + "\n"
+			list += keylist.Line(key) + "\n"
 		}
-		if got, causes := read(t, "", list); !slices.Equal(got, want) {
+		if got, causes := read(t, "keys.csv", list); !slices.Equal(got, want) {
 			t.Errorf("%q was read as %q, with the refusals %q", list, got, causes)
 		}
 	})
