@@ -50,10 +50,10 @@ var ErrSeedSpeaksHTTP = membership.ErrSpeaksHTTP
 // members. A seed is a host:port, or a DNS name that may resolve to several addresses. Each
 // argument may list any number of seeds, separated by commas, semicolons or white space.
 //
-// Join returns an error if it has reached no seed by the time ctx ends, and immediately if
-// [Config.Gossip] is empty. It also fails if a seed answers, but no member is reachable at the
-// address that it advertises: see [Config.AdvertiseGossip]. If a seed is malformed, Join uses the
-// others, and returns an error even if it has joined. That seed stays listed in [Stats.Problems].
+// Join returns an error if it reaches no seed, which is normal for the first member of a cluster,
+// and if [Config.Gossip] is empty. It also fails if a seed answers, but no member is reachable at
+// the address that it advertises: see [Config.AdvertiseGossip]. If a seed is malformed, Join uses
+// the others, and returns an error even if it has joined. That seed stays in [Stats.Problems].
 //
 // A name may have SRV records, which give each member its own port: _gossip._tcp.example.com,
 // Consul's cache.service.consul, or any name after the prefix dnssrv+. The rules are those of

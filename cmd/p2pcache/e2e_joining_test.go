@@ -110,16 +110,17 @@ func TestMutualSeedsStartingTogetherServeClients(t *testing.T) {
 	}
 }
 
-func TestFlushAllSucceedsWhileAMemberIsDead(t *testing.T) {
+// A port that refuses connections does not prove that its member has stopped serving.
+func TestFlushAllFailsWhileAMemberIsUnreachable(t *testing.T) {
 	t.Parallel()
 	nodes := cluster(t, 2, memcached, "--group", "pages=1MiB")
 	nodes[1].signal(syscall.SIGKILL)
 	nodes[1].exitCode()
 	c := nodes[0].memcachedClient()
-	// The first attempt may still use a connection to the dead member.
-	eventually(t, 10*time.Second, "flush_all succeeds", func() bool {
+	for range 2 { // the first attempt may still use a connection to the dead member
 		io.WriteString(c, "flush_all\r\n")
-		line, _ := c.replies.ReadString('\n')
-		return line == "OK\r\n"
-	})
+		if line, err := c.replies.ReadString('\n'); !strings.HasPrefix(line, "SERVER_ERROR the outcome is unknown") {
+			t.Errorf("got %q, %v", line, err)
+		}
+	}
 }

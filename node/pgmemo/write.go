@@ -58,9 +58,9 @@ func (db *DB) describe(queries ...*pgx.QueuedQuery) statements {
 	return s
 }
 
-// admit refuses a write that a closed DB could not invalidate.
+// admit refuses what may be a write that a closed DB could not invalidate.
 func (db *DB) admit(s statements) error {
-	if s.showsEffect && !s.canProbe && db.follower.life.Err() != nil {
+	if s.mayWrite && !s.canProbe && db.follower.life.Err() != nil {
 		return fmt.Errorf("pgmemo: cannot write through the DB: %w", node.ErrClosed)
 	}
 	return nil

@@ -45,6 +45,8 @@ func (n *notEncrypted) Error() string {
 	case n.byMiddleware:
 		cause = "is blocked by middleware around the member's handler"
 		remedy = "add an Unwrap method to its http.ResponseWriter, " + orTurnOff
+	case strings.HasPrefix(n.blockedWith, "2"): // a member refuses a request that lost its upgrade
+		remedy = "check that this is the address of a member with the secret"
 	case IsGatewayError(n.blockedWith):
 		remedy = "check that the member is running, and that its proxy allows HTTP upgrades"
 	}

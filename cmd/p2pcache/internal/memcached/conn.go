@@ -81,7 +81,7 @@ type conn struct {
 	next, end      int   // in[next:end] has arrived, and is yet to be decoded
 	borrowed       int   // bytes of the server's budget that the buffer takes
 	isMidLine      bool  // a long get is being answered, and the end of its line is yet to arrive
-	mayBeTail      bool  // the next line arrived with a key, which may contain a line end
+	mayBeTail      bool  // the next line arrived with a key or value, and may be a part of it
 	over           bool  // no more commands are run or answered
 	writeErr       error // of the write that failed; nothing is written after it
 	mustWriteUntil time.Time

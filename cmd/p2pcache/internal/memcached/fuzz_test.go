@@ -11,7 +11,7 @@ import (
 )
 
 // FuzzConversation sends the same bytes at once and in pieces. The replies must be the same, except
-// that an unknown line which arrives together with a key ends the connection.
+// that an unknown line which arrives together with a key or value ends the connection.
 func FuzzConversation(f *testing.F) {
 	for line := range strings.Lines(conversation) {
 		send, _, _ := strings.Cut(strings.TrimPrefix(line, "!"), " -> ")

@@ -54,7 +54,7 @@ func TestPipelineBatchesOnlyIndependentCommands(t *testing.T) {
 		"sets, then gets": {sets.String() + gets.String(), strings.Repeat("STORED\r\n", 200) + values.String(), 2},
 		"one key twice":   {"set a 0 0 4\r\nslow\r\nset a 0 0 1\r\nx\r\nmg a v\r\n", "STORED\r\nSTORED\r\nVA 1\r\nx\r\n", 5},
 		"replies in order": {
-			"ms a 4 Oa\r\nslow\r\nms b 1 Ob\r\nx\r\nnonsense\r\n", "HD Oa\r\nHD Ob\r\nERROR\r\n", 3,
+			"ms a 4 Oa\r\nslow\r\nms b 1 Ob\r\nx\r\nget\r\n", "HD Oa\r\nHD Ob\r\nERROR\r\n", 3,
 		},
 		"a lock is released after the data is stored": {"set data 0 0 4 noreply\r\nslow\r\ndelete lock\r\n", "NOT_FOUND\r\n", 4},
 		"sets, deletes, gets": {

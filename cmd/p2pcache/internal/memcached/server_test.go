@@ -262,6 +262,7 @@ func TestACommandWithAnUnknownEndGetsOneReply(t *testing.T) {
 		"set a x 0 2\r\nvalue\r\n":         badFormat,
 		"set a 0 0 3\r\nvalue\r\n":         "CLIENT_ERROR bad data chunk\r\n",
 		"set a 0 0 3 noreply\r\nvalue\r\n": "",
+		"set a 0 0 4\r\néé\r\n\r\n":        "STORED\r\n",
 		"ms a b 5\r\nvalue\r\n":            badFormat,
 		"ms a 1 5\r\nvalue\r\n":            "CLIENT_ERROR invalid flag\r\n",
 		"get a\n\r\n":                      "END\r\n",

@@ -12,7 +12,7 @@ import (
 // submitWithValue reads the value of a command and the end that follows it, and submits the
 // command.
 func (c *conn) submitWithValue(cmd *command, length int, end string) {
-	c.mayBeTail = false // the end of the value shows where the command ends
+	defer func() { c.mayBeTail = c.next < c.end }() // the value may be longer, and have a line end
 	var data []byte
 	var err error
 	unread := length + len(end)
