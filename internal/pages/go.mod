@@ -5,8 +5,8 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270109013529-ccf0b5625a09
-	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20270109013529-ccf0b5625a09
+	github.com/p2pcache/p2pcache v0.0.0-20270109154626-9302ef201c53
+	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20270109154626-9302ef201c53
 	github.com/prometheus/client_golang v1.24.1
 	github.com/prometheus/client_model v0.6.3
 	github.com/prometheus/common v0.71.0

@@ -5,8 +5,8 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270109013529-ccf0b5625a09
-	github.com/p2pcache/p2pcache/internal/pages v0.0.0-20270109013529-ccf0b5625a09
+	github.com/p2pcache/p2pcache v0.0.0-20270109154626-9302ef201c53
+	github.com/p2pcache/p2pcache/internal/pages v0.0.0-20270109154626-9302ef201c53
 	go.uber.org/goleak v1.3.0
 )
 
@@ -32,7 +32,7 @@ require (
 	github.com/mattn/go-colorable v0.1.16 // indirect
 	github.com/mattn/go-isatty v0.0.24 // indirect
 	github.com/miekg/dns v1.1.74 // indirect
-	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20270109013529-ccf0b5625a09 // indirect
+	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20270109154626-9302ef201c53 // indirect
 	github.com/prometheus/procfs v0.21.1 // indirect
 	github.com/rs/zerolog v1.35.1 // indirect
 	github.com/sean-/seed v0.0.0-20170313163322-e2103e2c3529 // indirect

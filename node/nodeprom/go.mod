@@ -5,7 +5,7 @@ go 1.26.0
 toolchain go1.27.3
 
 require (
-	github.com/p2pcache/p2pcache v0.0.0-20270109013529-ccf0b5625a09
+	github.com/p2pcache/p2pcache v0.0.0-20270109154626-9302ef201c53
 	github.com/prometheus/client_golang v1.24.1
 )
 

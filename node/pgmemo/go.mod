@@ -9,7 +9,7 @@ require (
 	github.com/hashicorp/golang-lru/v2 v2.0.7
 	github.com/jackc/pgx/v5 v5.13.0
 	github.com/lib/pq v1.12.3
-	github.com/p2pcache/p2pcache v0.0.0-20270109013529-ccf0b5625a09
+	github.com/p2pcache/p2pcache v0.0.0-20270109154626-9302ef201c53
 	github.com/rs/zerolog v1.35.1
 	golang.org/x/time v0.16.0
 )
