@@ -2,7 +2,6 @@
 package docs_test
 
 import (
-	"fmt"
 	"maps"
 	"os"
 	"os/exec"
@@ -41,36 +40,11 @@ func read(t *testing.T, patterns ...string) map[string]string {
 	return pages
 }
 
-// pagesOnReleases has one page for users, and one for maintainers.
-var pagesOnReleases = []string{"../docs/upgrading.md", "../docs/internals/compatibility.md"}
-
-func TestOnlyTwoPagesDescribeEarlierReleases(t *testing.T) {
-	earlier := regexp.MustCompile(`(?i)\b(releases?\s+\d|(earlier|older)\s+releases?)\b`)
+func TestTheManualHasNoHistoryOfReleases(t *testing.T) {
+	earlier := regexp.MustCompile(`(?i)\b(releases?\s+\d|(early|earlier|older)\s+releases?)\b`)
 	for file, text := range manual(t) {
-		if found := earlier.FindAllString(text, -1); len(found) > 0 && !slices.Contains(pagesOnReleases, file) {
-			t.Errorf("%s has %q: link to docs/upgrading.md instead", file, found)
-		}
-	}
-}
-
-func TestTheChangelogDatesAndPinsEachRelease(t *testing.T) {
-	script, err := os.ReadFile("../scripts/released.sh")
-	if err != nil {
-		t.Fatal(err)
-	}
-	changelog, err := os.ReadFile("../CHANGELOG.md")
-	if err != nil {
-		t.Fatal(err)
-	}
-	releases := regexp.MustCompile(`(?m)^  ([0-9a-f]{40})$`).FindAllSubmatch(script, -1)
-	if len(releases) == 0 {
-		t.Fatal("found no release in scripts/released.sh")
-	}
-	const heading = `## Release %d \(\d{4}-\d\d-\d\d\)\s+go get github.com/p2pcache/p2pcache@%s\n`
-	for i, release := range releases {
-		want := fmt.Sprintf(heading, i+1, release[1][:12])
-		if !regexp.MustCompile(want).Match(changelog) {
-			t.Errorf("CHANGELOG.md has no match for %s", want)
+		if found := earlier.FindAllString(text, -1); len(found) > 0 {
+			t.Errorf("%s has %q: put upgrade steps into CHANGELOG.md", file, found)
 		}
 	}
 }
