@@ -7,8 +7,6 @@ package dbtest
 import (
 	"context"
 	"fmt"
-	"os/exec"
-	"path/filepath"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -117,16 +115,4 @@ func NewDatabase(t testing.TB, admin string, scripts ...string) string {
 		Exec(t, admin+" user=app dbname="+name, sql)
 	}
 	return name
-}
-
-// Build compiles a main file with the modules in a source tree, and returns the program's path.
-func Build(t testing.TB, main, source string) string {
-	t.Helper()
-	path := filepath.Join(t.TempDir(), "program")
-	cmd := exec.CommandContext(t.Context(), "go", "build", "-o", path, Must(filepath.Abs(main))(t))
-	cmd.Dir = source
-	if out, err := cmd.CombinedOutput(); err != nil {
-		t.Fatalf("build in %s: %v\n%s", source, err, out)
-	}
-	return path
 }
