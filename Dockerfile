@@ -7,10 +7,6 @@ FROM golang:1.27 AS build
 WORKDIR /src
 COPY go.work go.work.sum go.mod go.sum ./
 COPY cmd/p2pcache/go.mod cmd/p2pcache/go.sum cmd/p2pcache/
-COPY internal/pages/go.mod internal/pages/go.sum internal/pages/
-COPY node/nodeadmin/go.mod node/nodeadmin/go.sum node/nodeadmin/
-COPY node/nodeprom/go.mod node/nodeprom/go.sum node/nodeprom/
-COPY node/pgmemo/go.mod node/pgmemo/go.sum node/pgmemo/
 RUN go mod download
 COPY . .
 # The build context includes .git, so the binary reports its tag or commit as its version.

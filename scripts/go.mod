@@ -23,7 +23,6 @@ require (
 	github.com/maypok86/otter/v2 v2.4.0
 	github.com/moby/buildkit v0.34.2
 	github.com/p2pcache/p2pcache v0.0.0
-	github.com/p2pcache/p2pcache/node/pgmemo v0.0.0
 	github.com/prometheus/client_model v0.6.3
 	github.com/prometheus/common v0.71.0
 	github.com/prometheus/procfs v0.21.1
@@ -114,5 +113,3 @@ require (
 )
 
 replace github.com/p2pcache/p2pcache => ..
-
-replace github.com/p2pcache/p2pcache/node/pgmemo => ../node/pgmemo

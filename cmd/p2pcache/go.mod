@@ -20,8 +20,6 @@ require (
 	github.com/go-logr/logr v1.4.4
 	github.com/mattn/go-isatty v0.0.24
 	github.com/p2pcache/p2pcache v0.0.0-20270109154626-9302ef201c53
-	github.com/p2pcache/p2pcache/internal/pages v0.0.0-20270109154626-9302ef201c53
-	github.com/p2pcache/p2pcache/node/nodeadmin v0.0.0-20270109154626-9302ef201c53
 	github.com/rs/zerolog v1.35.1
 	github.com/schollz/progressbar/v3 v3.19.1
 	github.com/spf13/cobra v1.10.2
@@ -82,7 +80,6 @@ require (
 	github.com/mitchellh/colorstring v0.0.0-20190213212951-d06e56a500db // indirect
 	github.com/muesli/cancelreader v0.2.2 // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
-	github.com/p2pcache/p2pcache/node/nodeprom v0.0.0-20270109154626-9302ef201c53 // indirect
 	github.com/pbnjay/memory v0.0.0-20210728143218-7b4eea64cf58 // indirect
 	github.com/prometheus/client_golang v1.24.1 // indirect
 	github.com/prometheus/client_model v0.6.3 // indirect

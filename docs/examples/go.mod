@@ -10,8 +10,6 @@ require (
 	github.com/jmoiron/sqlx v1.4.0
 	github.com/lib/pq v1.12.3
 	github.com/p2pcache/p2pcache v0.0.0
-	github.com/p2pcache/p2pcache/node/nodeadmin v0.0.0-00010101000000-000000000000
-	github.com/p2pcache/p2pcache/node/pgmemo v0.0.0-00010101000000-000000000000
 	github.com/uptrace/bun v1.3.0
 	github.com/uptrace/bun/dialect/pgdialect v1.3.0
 	github.com/uptrace/bun/driver/pgdriver v1.3.0
@@ -61,7 +59,6 @@ require (
 	github.com/mitchellh/go-wordwrap v1.0.1 // indirect
 	github.com/munnerz/goautoneg v0.0.0-20191010083416-a7dc8b61c822 // indirect
 	github.com/ncruces/go-strftime v1.0.0 // indirect
-	github.com/p2pcache/p2pcache/internal/pages v0.0.0-20270103111404-fc67b641ae03 // indirect
 	github.com/pbnjay/memory v0.0.0-20210728143218-7b4eea64cf58 // indirect
 	github.com/prometheus/client_model v0.6.3 // indirect
 	github.com/prometheus/common v0.71.0 // indirect
@@ -101,11 +98,3 @@ require (
 )
 
 replace github.com/p2pcache/p2pcache => ../..
-
-replace github.com/p2pcache/p2pcache/internal/pages => ../../internal/pages
-
-replace github.com/p2pcache/p2pcache/node/nodeadmin => ../../node/nodeadmin
-
-replace github.com/p2pcache/p2pcache/node/nodeprom => ../../node/nodeprom
-
-replace github.com/p2pcache/p2pcache/node/pgmemo => ../../node/pgmemo
