@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/sqltext"
+	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
 
 // Config says how closely a database is followed.
@@ -75,6 +76,8 @@ func (cfg Config) qualified(word string) string {
 // that returns an error may have committed, so it waits too, but for at most a second. A member
 // that lacks its quorum does not wait: see [DB.Sync].
 type DB struct {
+	trackerHolder
+
 	pool           *pgxpool.Pool
 	database       string
 	hasSessionHook bool // the pool may prepare a connection for the context that acquires it
@@ -121,10 +124,9 @@ func newDB(n *node.Node, pool *pgxpool.Pool, cfg Config) *DB {
 // and catches up when there is one. Until then, each Get queries the database.
 //
 // It fails if the server is a standby or is older than version 15, or if the database lacks
-// [Schema]. If that is of an earlier release, Follow upgrades it if its role may. Otherwise it
-// fails, unless the schema is that of release 6. It opens one more connection with the pool's
-// configuration. The node gets two small groups, "pgmemo" and "pgmemo.polls". A [Config.Name] is
-// appended to these names with a hyphen.
+// [Schema]. It upgrades an earlier revision of that, and fails if its role may not. It opens one
+// more connection with the pool's configuration. The node gets two small groups, "pgmemo" and
+// "pgmemo.polls". A [Config.Name] is appended to these names with a hyphen.
 //
 // Follow tests its analysis of queries on the server. So it also fails on a new version of
 // PostgreSQL whose parse trees have changed.
@@ -142,6 +144,7 @@ func Follow(ctx context.Context, n *node.Node, tags *memo.Tags, pool *pgxpool.Po
 		return nil, fmt.Errorf("pgmemo: group %q already exists; close the other DB, or set a different Config.Name", cfg.group())
 	}
 	db := newDB(n, pool, cfg)
+	tracking.Attach(db, tracker{db})
 	tags.Require(db.names.all(), time.Now()) // the node may have values from a snapshot or from others
 
 	var session analysis.Session

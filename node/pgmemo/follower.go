@@ -45,7 +45,7 @@ type follower struct {
 	startedAt time.Time
 
 	// isForDriver says that the program has no DB. So it needs quick polls only for Loads that use
-	// sqlcache, and for the members of earlier releases.
+	// sqlcache.
 	isForDriver atomic.Bool
 	suspension  suspension
 

@@ -19,7 +19,7 @@ import (
 )
 
 const (
-	// retirePause is the delay after each attempt to retire the cluster tags of earlier releases.
+	// retirePause is the delay after each attempt to retire tables with cluster tags.
 	retirePause = time.Second
 
 	// instanceComparisonPause is the minimum interval between the periodic catalog comparisons,
@@ -39,7 +39,7 @@ type instance struct {
 
 	polled    atomic.Pointer[polledEpoch]
 	hadTagged atomic.Bool   // some poll has seen a table with cluster tags
-	canRetire chan struct{} // signals that an earlier release's cluster tags can be retired
+	canRetire chan struct{} // signals that some table with cluster tags can be retired
 
 	isDisconnectDue atomic.Bool // see setResting
 
@@ -108,7 +108,7 @@ func (i *instance) Poll(ctx context.Context, since xact.Snapshot, kind local.Kin
 	if err != nil {
 		i.conn.suspect()
 		i.known = knownState{}
-		p.revision.noteError(err)
+		p.failures.Add(1)
 		suspension.isPollDue.Store(true) // the follower reports the problem
 		return local.News{}, err
 	}
@@ -241,7 +241,8 @@ func (i *instance) confirmInCluster(ctx context.Context, server string) error {
 	return errWriteElsewhere
 }
 
-// retireOnDemand retires earlier releases' cluster tags, so that writes can skip confirmInCluster.
+// retireOnDemand takes tables off p2pcache.tagged whose values are outdated, as after a reset. Until
+// a Load reads such a table again, its writes can skip confirmInCluster.
 func (i *instance) retireOnDemand(ctx context.Context) {
 	for {
 		select {
@@ -257,7 +258,7 @@ func (i *instance) retireOnDemand(ctx context.Context) {
 		}
 		if err := i.retire(ctx); err != nil && ctx.Err() == nil {
 			log := i.db.follower.node.Logger()
-			log.Debug().Err(err).Msg("failed to retire the cluster tags of an earlier release; retrying")
+			log.Debug().Err(err).Msg("failed to update the list of tables that loaders read; retrying")
 		}
 		select {
 		case <-ctx.Done():

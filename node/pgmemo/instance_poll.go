@@ -57,10 +57,9 @@ func (i *instance) query(ctx context.Context, since xact.Snapshot, kind local.Ki
 		p.kind = local.Read
 	}
 
-	newsSQL := func(since string) string { return i.db.follower.poller.revision.newsSQL(since, readsForInstance) }
 	for range maxEpochTries {
 		began := time.Now()
-		found, err := p.read(ctx, newsSQL)
+		found, err := p.read(ctx, instanceNewsSQL)
 		n := &news{circumstances: p.circumstances}
 		if err == nil && found != nil {
 			err = json.Unmarshal(found, n)
@@ -68,9 +67,6 @@ func (i *instance) query(ctx context.Context, since xact.Snapshot, kind local.Ki
 		switch {
 		case err != nil:
 			return nil, err
-		case n.Reader == readsForCluster: // schema just upgraded: n omits untagged tables
-			p.kind = max(p.kind, local.Maintain)
-			continue
 		case n.Epoch != "":
 			i.known.remember(n, began)
 			return n, nil
@@ -81,6 +77,8 @@ func (i *instance) query(ctx context.Context, since xact.Snapshot, kind local.Ki
 	}
 	return nil, errNoEpoch
 }
+
+func instanceNewsSQL(since string) string { return newsSQL(since, readsForInstance) }
 
 func (i *instance) connect(ctx context.Context) (*pgx.Conn, error) {
 	conn, err := i.conn.get(ctx, false)
@@ -108,7 +106,7 @@ func (p *instancePoll) read(ctx context.Context, call func(since string) string)
 		return listOfPoll(mustRead+" OR pg_catalog.pg_current_snapshot()::text <> "+since, call, since)
 	}
 	mustRead := p.kind > local.Check
-	if p.isSerializable || !p.db.follower.poller.revision.isCurrent.Load() { // read_changes may write
+	if p.isSerializable {
 		row, err := selectRow(ctx, p.pg, list(analysis.Literal(p.since.String()), fmt.Sprint(mustRead)))
 		if err != nil {
 			return nil, err
@@ -134,19 +132,12 @@ func (p *instancePoll) parseCircumstances(row [][]byte) error {
 }
 
 // maintainAndRead runs p2pcache.maintain, and then reads in the same transaction. It returns nil if
-// the read needs a new transaction, because maintain has written or the schema may have changed.
+// the read needs a new transaction, because maintain has written.
 func (p *instancePoll) maintainAndRead(ctx context.Context, call func(since string) string) (found []byte, err error) {
 	poller, began := p.db.follower.poller, time.Now()
 	var maxAge time.Duration
 	if p.kind == local.Maintain {
 		maxAge = min(p.comparisonPause(), poller.maxComparisonAge/2)
-	}
-	if !poller.revision.isCurrent.Load() {
-		p.comparisonAge, err = callMaintain(ctx, p.pg, maxAge, p.mustTidy)
-		if err != nil {
-			return nil, err
-		}
-		return nil, poller.revision.refresh(ctx, p.pg)
 	}
 
 	const isReadOnly = "pg_catalog.pg_current_xact_id_if_assigned() IS NULL"
@@ -202,10 +193,9 @@ func (k *knownState) remember(n *news, began time.Time) {
 	maps.Copy(k.tables, n.Tables)
 }
 
-// allowsShortPolls reports whether the last full poll is recent enough to reuse. It is false while
-// members of earlier releases poll, because each of their polls changes p2pcache.current_state.
+// allowsShortPolls reports whether the last full poll is recent enough to reuse.
 func (k *knownState) allowsShortPolls() bool {
-	return k.last != nil && k.last.State != "" && k.last.AllowsLeases && time.Since(k.began) < maxKnownAge
+	return k.last != nil && k.last.State != "" && time.Since(k.began) < maxKnownAge
 }
 
 // newsOf returns the news for a result of p2pcache.rows_after, unless a full poll is needed.

@@ -91,7 +91,7 @@ func (l *leader) ask(ctx context.Context, isSync bool, want progress) (_ cursor,
 	return got.Cursor, true
 }
 
-// newKey finds none if the leader lacks the group, as one without shared polls does.
+// newKey finds none if the leader lacks the group, as while it opens or closes its DB.
 func (l *leader) newKey(prefix string) (_ string, ok bool) {
 	const triesPerMember = 20
 	name := l.cursors.owner()

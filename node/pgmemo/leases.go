@@ -3,9 +3,9 @@ package pgmemo
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"strings"
+	"sync/atomic"
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
@@ -15,10 +15,10 @@ import (
 )
 
 // startLeases connects a leases.List to the database and to the cluster.
-func startLeases(n *node.Node, pool *pgxpool.Pool, r *revision) *leases.List {
+func startLeases(n *node.Node, pool *pgxpool.Pool, failures *atomic.Uint64) *leases.List {
 	return leases.Start(leases.Config{
 		Member: n.Self().Name, Address: n.Self().GossipAddr,
-		Database: instanceTable{pool, r}, Log: n.Logger(), Send: senderFor(n),
+		Database: instanceTable{pool, failures}, Log: n.Logger(), Send: senderFor(n),
 	})
 }
 
@@ -31,19 +31,14 @@ func senderFor(n *node.Node) func(context.Context, leases.Instance, []byte) erro
 // instanceTable implements leases.Database on the table p2pcache.instances.
 type instanceTable struct {
 	pool     *pgxpool.Pool
-	revision *revision
+	failures *atomic.Uint64 // see poller.failures
 }
 
-var errNoList = errors.New("the schema p2pcache has no list of instances yet")
-
 func (t instanceTable) Renew(ctx context.Context, r leases.Renewal) (all []leases.Instance, _ error) {
-	if !t.revision.isCurrent.Load() {
-		return nil, errNoList
-	}
 	list, err := selectValue(ctx, t.pool, fmt.Sprintf("p2pcache.renew_instance(%s, %s, %t, %s::text[], %s::uuid[], %s)",
 		analysis.Literal(r.ID), analysis.Literal(r.Member), r.WantsLease, arrayOf(r.Unreachable), arrayOf(r.WaitedOut), analysis.Literal(r.Address)))
 	if err != nil {
-		t.revision.noteError(err)
+		t.failures.Add(1)
 		return nil, err
 	}
 	err = json.Unmarshal(list, &all)
@@ -51,9 +46,6 @@ func (t instanceTable) Renew(ctx context.Context, r leases.Renewal) (all []lease
 }
 
 func (t instanceTable) Remove(ctx context.Context, id string) error {
-	if !t.revision.isCurrent.Load() {
-		return errNoList
-	}
 	_, err := selectValue(ctx, t.pool, fmt.Sprintf("p2pcache.remove_instance(%s)", analysis.Literal(id)))
 	return err
 }

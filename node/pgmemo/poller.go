@@ -61,8 +61,8 @@ type poller struct {
 	server  polledServer
 
 	triggers *triggerCheck
-	revision revision
 	leases   *leases.List
+	failures atomic.Uint64 // of polls and of renewals of the lease; after each, the schema may be gone
 
 	epoch     atomic.Pointer[string] // of the last poll that has succeeded
 	hasTagged bool                   // see news.HasTagged
@@ -93,7 +93,7 @@ func newPoller(n *node.Node, tags *memo.Tags, pool *pgxpool.Pool, names tagNames
 		queryTimeout: max(cfg.MaxLag/3, minQueryTimeout), maxComparisonAge: cfg.maxComparisonAge(),
 	}
 	p.epoch.Store(new(""))
-	p.leases = startLeases(n, pool, &p.revision)
+	p.leases = startLeases(n, pool, &p.failures)
 	return p, nil
 }
 
@@ -144,7 +144,6 @@ type news struct {
 	ChangesTagged bool // on one that has changed
 	CanRetire     bool // see p2pcache.retire_tagged
 
-	Reader string                    // empty with an older schema, which has the same news for all readers
 	State  string                    // see p2pcache.current_state; empty if short polls cannot be used
 	Tables map[string]describedTable // some of those that have changed, by OID
 
@@ -174,7 +173,7 @@ func (p *poller) poll(ctx context.Context, kind pollKind) (outcome, error) {
 	}
 	if err != nil {
 		p.conn.suspect()
-		p.revision.noteError(err)
+		p.failures.Add(1)
 		return outcome{}, err
 	}
 
@@ -276,6 +275,17 @@ const maxEpochTries = 3
 
 var errNoEpoch = errors.New("cannot read database changes: the tables in schema p2pcache were reset repeatedly during one poll")
 
+// The readers of p2pcache.news_after.
+const (
+	readsForCluster  = "cluster"
+	readsForSync     = "sync"
+	readsForInstance = "instance"
+)
+
+func newsSQL(since, reader string) string {
+	return fmt.Sprintf("p2pcache.news_after(%s, '%s')", since, reader)
+}
+
 // readChanges calls p2pcache.news_after. Most quick polls find that no transaction has ended, and
 // save that call. Snapshots and servers have only numbers, so they need no quoting.
 func (p *poller) readChanges(ctx context.Context, conn *pgx.Conn, since cursor, kind pollKind, n *news) error {
@@ -283,7 +293,7 @@ func (p *poller) readChanges(ctx context.Context, conn *pgx.Conn, since cursor, 
 	if kind == syncPoll {
 		reader = readsForSync
 	}
-	call := p.revision.newsSQL(fmt.Sprintf("'%s'", since.Snapshot), reader)
+	call := newsSQL(fmt.Sprintf("'%s'", since.Snapshot), reader)
 	server := p.server.current()
 	maySkip := kind == quickPoll && server != "" && since.Epoch == p.cursors.own.Epoch
 	if maySkip {
@@ -312,29 +322,23 @@ func (p *poller) maintain(ctx context.Context, conn *pgx.Conn, kind pollKind, n 
 	}
 	began := time.Now()
 	mustTidy := began.Sub(p.tidiedAt) >= tidyEvery
-	age, err := callMaintain(ctx, conn, maxAge, mustTidy)
+	row, err := selectRow(ctx, conn, maintainSQL(maxAge, mustTidy))
+	if err != nil {
+		return err
+	}
+	age, err := strconv.ParseInt(string(row[0]), 10, 64)
 	if err != nil {
 		return err
 	}
 	if mustTidy {
 		p.tidiedAt = began
 	}
-	n.comparisonAge, n.comparisonTook = age, time.Since(began)
-	return p.revision.refresh(ctx, conn)
+	n.comparisonAge, n.comparisonTook = time.Duration(age)*time.Microsecond, time.Since(began)
+	return nil
 }
 
 func maintainSQL(maxAge time.Duration, mustTidy bool) string {
 	return fmt.Sprintf("p2pcache.maintain(%d, %t)", maxAge.Microseconds(), mustTidy)
-}
-
-// callMaintain returns the age of the comparison on which p2pcache.maintain has relied.
-func callMaintain(ctx context.Context, conn *pgx.Conn, maxAge time.Duration, mustTidy bool) (time.Duration, error) {
-	row, err := selectRow(ctx, conn, maintainSQL(maxAge, mustTidy))
-	if err != nil {
-		return 0, err
-	}
-	age, err := strconv.ParseInt(string(row[0]), 10, 64)
-	return time.Duration(age) * time.Microsecond, err
 }
 
 // selectRow returns the values of some select lists as texts. These share a transaction and a round

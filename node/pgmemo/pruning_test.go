@@ -63,7 +63,7 @@ func TestPruningNeedsNoResetAndBlocksNoWriter(t *testing.T) {
 	c := startCluster(t, newDatabase(t, startServer(t), shop+counters), 1, syncOnly)
 	q := c.query(stockOfTea)
 	q.is(t, "5")
-	pruner := c.begin(t, "app", "UPDATE p2pcache.pruning SET marked_at = '-infinity'; SELECT p2pcache.prune(1)")
+	pruner := c.begin(t, "app", "UPDATE p2pcache.pruning SET marked_at = '-infinity'; SELECT p2pcache.prune_changes(1)")
 	c.exec(t, fmt.Sprintf(writeOften, 2000))
 	c.sync(t)
 	must(pruner.Exec(within(t), "COMMIT"))(t)

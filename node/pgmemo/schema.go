@@ -4,10 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 
 	"github.com/jackc/pgx/v5"
-	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
@@ -16,16 +14,14 @@ import (
 // Schema was released as a constant, which go:embed cannot fill. So its text is generated as Go.
 //go:generate go test -run TestSchemaIsGeneratedFromTheSQLFiles -update
 
-// These are the p2pcache.version() and the p2pcache.revision() of Schema. This package also works
-// with oldestRevision, but sqlcache then gets no leases.
+// These are the p2pcache.version() and the p2pcache.revision() of Schema.
 const (
 	schemaVersion  = 1
 	schemaRevision = 3
-	oldestRevision = 2
 )
 
 // Schema is the SQL that installs or upgrades the schema p2pcache, which [Follow] needs. Run it as
-// the owner of the database, at each start or in a migration. The file schema.sql of this module
+// the owner of the database, at each start or in a migration. The file schema.sql of this package
 // has the same text, for psql, goose and golang-migrate. It keeps the watches, and neither changes
 // nor waits for anything if the schema is up to date. Then watch each table that cached queries
 // read:
@@ -80,15 +76,15 @@ func checkServer(ctx context.Context, conn *pgx.Conn, log zerolog.Logger) (analy
 	if oldest := oldestMinorVersions[major]; minor < oldest {
 		log.Warn().Msgf("PostgreSQL %d.%d has a trigger bug that causes stale reads if a MERGE and its WITH clause write to the same table; upgrade to %[1]d.%[3]d or later", major, minor, oldest)
 	}
-	if err := upgradeSchema(ctx, conn, log); err != nil {
+	if err := upgradeSchema(ctx, conn); err != nil {
 		return s, err
 	}
 	return s, analysis.SelfTest(ctx, conn)
 }
 
-// upgradeSchema runs Schema if the database has that of an earlier release. A program that has
+// upgradeSchema runs Schema if the database has an earlier revision. A program that has
 // installed it in a migration would otherwise not start after an upgrade of this module.
-func upgradeSchema(ctx context.Context, conn *pgx.Conn, log zerolog.Logger) error {
+func upgradeSchema(ctx context.Context, conn *pgx.Conn) error {
 	var (
 		version     int
 		hasRevision bool
@@ -109,56 +105,8 @@ func upgradeSchema(ctx context.Context, conn *pgx.Conn, log zerolog.Logger) erro
 	if revision >= schemaRevision {
 		return nil
 	}
-	_, err := conn.Exec(ctx, Schema)
-	if err == nil {
-		return nil
+	if _, err := conn.Exec(ctx, Schema); err != nil {
+		return fmt.Errorf("failed to upgrade schema p2pcache from revision %d to %d: %w; run pgmemo.Schema as the schema's owner", revision, schemaRevision, err)
 	}
-	err = fmt.Errorf("failed to upgrade schema p2pcache from revision %d to %d: %w; run pgmemo.Schema as the schema's owner", revision, schemaRevision, err)
-	if revision < oldestRevision || conn.IsClosed() {
-		return err
-	}
-	log.Warn().Err(err).Msg("continuing with an older schema; sqlcache polls the database for each hit")
 	return nil
 }
-
-// revision tracks whether the database has the schemaRevision. A migration may install that at any
-// time, and a rollback may install an older one. It is safe for concurrent use.
-type revision struct {
-	isCurrent atomic.Bool
-	failures  atomic.Uint64 // calls of noteError; after each, the schema may be gone
-}
-
-// refresh looks for an upgrade.
-func (r *revision) refresh(ctx context.Context, conn *pgx.Conn) error {
-	if r.isCurrent.Load() {
-		return nil
-	}
-	row, err := selectRow(ctx, conn, fmt.Sprintf("p2pcache.revision() >= %d", schemaRevision))
-	if err == nil {
-		r.isCurrent.Store(string(row[0]) == "t")
-	}
-	return err
-}
-
-// noteError takes that of a poll, or of the renewal of a lease.
-func (r *revision) noteError(err error) {
-	r.failures.Add(1)
-	if pgErr, ok := errors.AsType[*pgconn.PgError](err); ok && pgErr.Code == "42883" { // undefined_function
-		r.isCurrent.Store(false)
-	}
-}
-
-// newsSQL returns the call of p2pcache.news_after, or of what an older schema has in its place.
-func (r *revision) newsSQL(since, reader string) string {
-	if r.isCurrent.Load() {
-		return fmt.Sprintf("p2pcache.news_after(%s, '%s')", since, reader)
-	}
-	return fmt.Sprintf(`p2pcache.read_changes(%s, %t) || '{"hasTagged": true, "changesTagged": true}'`, since, reader == readsForSync)
-}
-
-// The readers of p2pcache.news_after.
-const (
-	readsForCluster  = "cluster"
-	readsForSync     = "sync"
-	readsForInstance = "instance"
-)

@@ -19,10 +19,9 @@ const generatedSchema = `-- Code generated from the files in node/pgmemo/sql. DO
 DO $install$
 DECLARE
   revision constant int := 3;
-  source constant text := '68c9ee5789972014c79074f50b836981';
+  source constant text := 'c14f4cf3d3652a85ecc1aa82d9dd5510';
   installed jsonb; -- see p2pcache.mark_installed
   old_tables oid[];
-  had_release5_polls bool;
   routine regprocedure;
 BEGIN
   IF pg_catalog.to_regprocedure('p2pcache.installation()') IS NOT NULL
@@ -55,10 +54,6 @@ BEGIN
     END IF;
   END IF;
 
-  -- Unlike a query, this sees the last commit in any isolation level.
-  had_release5_polls := pg_catalog.strpos(pg_catalog.pg_get_functiondef(
-    pg_catalog.to_regprocedure('p2pcache.poll(pg_catalog.pg_snapshot, boolean)')), 'note_ddl') > 0;
-
 -- Tables
 --
 -- All are unlogged, so they add no WAL and are in no publication. None has a unique constraint, so
@@ -74,8 +69,8 @@ END IF;
 --
 -- keys is null for all rows. Otherwise keys[i][k] is a value of the key with the number k in an old
 -- or a new row, such as "id=7". It is "*" for all values of that key, or empty. An update begins
--- with one more element, in which keys[1][1] is the mask of the changed columns. Release 5 does not
--- know "*", so each row that has one is followed by a row whose keys are null.
+-- with one more element, in which keys[1][1] is the mask of the changed columns. Each row that has
+-- a "*" is followed by a row whose keys are null, which p2pcache.tags_of_rows skips.
 --
 -- If rel is 0, everything is invalidated, and keys has the reason. If it is 1, keys has the reason
 -- and then the ids of outdated analyses, or is null for all of them. The row with xid 0 is the
@@ -86,8 +81,8 @@ IF pg_catalog.to_regclass('p2pcache.changes') IS NULL THEN
   CREATE INDEX ON p2pcache.changes (xid);
 END IF;
 
--- One row. The changes in the snapshot pruned may be gone, and those in mark go next. Only release
--- 5 uses next_xid.
+-- One row. The changes in the snapshot pruned may be gone, and those in mark go next. next_xid is
+-- unused, but dumps have it.
 IF pg_catalog.to_regclass('p2pcache.pruning') IS NULL THEN
   CREATE UNLOGGED TABLE p2pcache.pruning (
     server text, pruned pg_snapshot, next_xid xid8, mark pg_snapshot, marked_at timestamptz);
@@ -125,8 +120,7 @@ END IF;
 
 -- The ways in which cached queries read tables: by the key with a number, or by none if that is 0,
 -- and with a mask of columns. scope is another key, or 0, which takes the place of the first if a
--- write has too many values of that. The id is part of their tags. A row whose rel is 0 says that
--- values may have the tags of release 5.
+-- write has too many values of that. The id is part of their tags.
 IF pg_catalog.to_regclass('p2pcache.shapes') IS NULL THEN
   CREATE UNLOGGED TABLE p2pcache.shapes (rel oid, id text, key int, scope int, mask int8);
   CREATE INDEX ON p2pcache.shapes (rel);
@@ -166,8 +160,7 @@ IF pg_catalog.to_regclass('p2pcache.instances') IS NULL THEN
     address text);
 END IF;
 
--- Since when members of earlier releases have polled without a long pause, and when one last did,
--- in microseconds since 1970.
+-- These are unused, but dumps of revision 3 set them.
 IF pg_catalog.to_regclass('p2pcache.earlier_since') IS NULL THEN
   CREATE UNLOGGED SEQUENCE p2pcache.earlier_since;
 END IF;
@@ -185,12 +178,12 @@ END IF;
 
 -- Versions
 
--- It changes only if members of an earlier release cannot work with the schema.
+-- It changes only if running members cannot work with the new schema.
 CREATE OR REPLACE FUNCTION p2pcache.version() RETURNS int
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT 1';
 
--- It grows with each release whose members need more of the schema. Release 5 has revision 1,
--- which lacks this function, and release 6 has revision 2.
+-- It grows when members need more of the schema. Revision 1 lacks this function. Scripts of one
+-- revision replace each other during a deploy, so each must serve the members of the others.
 CREATE OR REPLACE FUNCTION p2pcache.revision() RETURNS int
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT 3';
 
@@ -943,8 +936,7 @@ BEGIN
 END $$;
 
 -- The spec that a table has after a watch of more keys. Each of these is an array of columns, which
--- are also watched singly. For an ordinary table with keys of the types that it knows, release 5
--- computes the same spec, and so leaves the triggers alone.
+-- are also watched singly.
 CREATE OR REPLACE FUNCTION p2pcache.spec_with(root oid, more jsonb) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   RETURN (
@@ -990,7 +982,7 @@ BEGIN
 END $$;
 
 -- Remembers the watches of some tables that have triggers under a new name: they were renamed,
--- copied with their schema, or watched by release 5. Analyses call it, so it never waits or fails.
+-- copied with their schema, or watched in revision 1. Analyses call it, so it never waits or fails.
 CREATE OR REPLACE FUNCTION p2pcache.remember_new_names(rels oid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $$
 DECLARE rel oid;
@@ -1126,7 +1118,7 @@ BEGIN
   PERFORM p2pcache.watch_keys(root, jsonb_build_array(coalesce(columns, '{}')));
 END $$;
 
--- The body of unwatch, under a name that release 5 does not replace.
+-- Drops the triggers of a family, and what remembers its watch.
 CREATE OR REPLACE FUNCTION p2pcache.drop_watch(rel oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
@@ -1284,7 +1276,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
 END $$;
 
 -- Writes the marker of the epoch into changes, so that it is lost or duplicated with their rows.
--- The list of instances is no part of storage, because the markers of release 6 must stay valid.
+-- The list of instances is no part of storage, because the markers of revision 2 must stay valid.
 CREATE OR REPLACE FUNCTION p2pcache.mark_epoch(began timestamptz) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   DELETE FROM p2pcache.changes WHERE xid = '0';
@@ -1489,7 +1481,7 @@ END $$;
 -- That includes a new object with the same name in the search path. It takes no lock on the object.
 -- TRUNCATE and VACUUM FULL also change the xmin of a row of pg_class, so that is kept apart.
 --
--- Release 5 compares the same rows of p2pcache.objects, so the text must be the one that it makes.
+-- The rows of p2pcache.objects outlast an upgrade, so a change of the text counts as DDL.
 -- The function has no SET clause, so that the planner inlines it. Its callers fix the search_path.
 -- Each OFFSET 0 keeps a lookup by index, whatever the statistics of the catalog say.
 CREATE OR REPLACE FUNCTION p2pcache.current_definition(kind text, id oid, path name[])
@@ -1559,9 +1551,8 @@ DECLARE
     FROM unnest(redefined) ORDER BY kind, id LIMIT 1);
   outdated text[];
 BEGIN
-  -- Any query may use an operator. Release 5 analyzes its queries again only after a reset.
-  IF p2pcache.may_have_release5_values()
-    OR EXISTS (SELECT FROM unnest(redefined) WHERE kind = 'operators') THEN
+  -- Any query may use an operator.
+  IF EXISTS (SELECT FROM unnest(redefined) WHERE kind = 'operators') THEN
     PERFORM p2pcache.note_reset('DDL on ' || example);
     RETURN;
   END IF;
@@ -1623,9 +1614,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   suspects constant p2pcache.objects[] := ARRAY(
     SELECT o FROM p2pcache.objects o, p2pcache.current_definition(o.kind, o.id, o.path) d
-    WHERE (o.definition IS DISTINCT FROM d.definition OR o.class_xmin <> d.class_xmin)
-      AND NOT (o.kind = 'function' AND o.id = 0)); -- see p2pcache.set_tripwire
-  reason text := coalesce(p2pcache.lost_exemption(), p2pcache.why_tripped());
+    WHERE o.definition IS DISTINCT FROM d.definition OR o.class_xmin <> d.class_xmin);
+  reason text := p2pcache.lost_exemption();
 BEGIN
   IF cardinality(suspects) = 0 AND reason IS NULL THEN
     RETURN;
@@ -1633,7 +1623,7 @@ BEGIN
   PERFORM p2pcache.lock_objects();
   PERFORM p2pcache.note_ddl_on(suspects);
   -- Another member may have noted it meanwhile.
-  reason := coalesce(p2pcache.lost_exemption(), p2pcache.why_tripped());
+  reason := p2pcache.lost_exemption();
   IF reason IS NOT NULL THEN
     PERFORM p2pcache.note_reset(reason);
   END IF;
@@ -1727,12 +1717,8 @@ DECLARE
     p2pcache.objects_of(relations, functions, roles, types, path);
   used constant p2pcache.shapes[] :=
     ARRAY(SELECT s FROM jsonb_populate_recordset(NULL::p2pcache.shapes, shapes) s);
-  has_new_tags constant bool := EXISTS (SELECT FROM unnest(used) WHERE rel <> 0);
 BEGIN
-  IF has_new_tags AND p2pcache.has_release5_polls() THEN
-    RETURN false;
-  END IF;
-  IF (p2pcache.has_tripwire() OR NOT has_new_tags) AND NOT EXISTS (
+  IF NOT EXISTS (
     SELECT FROM unnest(needed) n, p2pcache.current_definition(n.kind, n.id, n.path) d
     WHERE NOT EXISTS (
       SELECT FROM p2pcache.objects o
@@ -1762,9 +1748,6 @@ BEGIN
   INSERT INTO p2pcache.shapes SELECT DISTINCT * FROM p2pcache.unrecorded_shapes(used);
   PERFORM p2pcache.record_tagged(shapes);
   PERFORM p2pcache.note_new_state();
-  IF has_new_tags THEN
-    PERFORM p2pcache.set_tripwire();
-  END IF;
   INSERT INTO p2pcache.exemptions
   SELECT g, r FROM unnest(guarded) g, unnest(roles) r
   WHERE NOT EXISTS (SELECT FROM p2pcache.exemptions WHERE rel = g AND role = r OFFSET 0);
@@ -1796,11 +1779,11 @@ LANGUAGE sql SET search_path = pg_temp AS 'SELECT pg_catalog.current_schema()';
 
 -- Tables with cluster tags
 --
--- The values of memo, and the results of release 6's sqlcache, have tags that the cluster keeps.
--- Only the changes of their tables are invalidated there, and only these make a write through
--- sqlcache wait for the cluster. A row of p2pcache.tagged has one of these states:
---   current  a Load of this release has read the table
---   earlier  only members of earlier releases have
+-- The values of memo have tags that the cluster keeps. Only the changes of their tables are
+-- invalidated there, and only these make a write through sqlcache wait for the cluster. A row of
+-- p2pcache.tagged has one of these states:
+--   current  a Load has read the table
+--   earlier  one may have: the table was analyzed before the list was complete
 --   retired  its values are outdated, but the cluster may not have invalidated them yet
 --
 -- A row whose rel is 0 says that the list is complete. Without it, all tables count as tagged.
@@ -1826,15 +1809,13 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   PERFORM p2pcache.note_new_state();
 END $$;
 
--- The rows that the shapes of an analysis need. Each shape has the field isTagged, unless it comes
--- from an earlier release.
+-- The rows that the shapes of an analysis need. Each shape has the field isTagged.
 CREATE OR REPLACE FUNCTION p2pcache.unrecorded_tagged(shapes jsonb) RETURNS SETOF p2pcache.tagged
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN QUERY SELECT DISTINCT s.rel, wanted
-  FROM jsonb_to_recordset(shapes) s(rel oid, "isTagged" bool),
-    LATERAL (SELECT CASE WHEN "isTagged" THEN 'current' ELSE 'earlier' END) states(wanted)
-  WHERE s.rel <> 0 AND "isTagged" IS NOT FALSE AND NOT EXISTS (
-    SELECT FROM p2pcache.tagged t WHERE t.rel = s.rel AND state IN ('current', wanted) OFFSET 0);
+  RETURN QUERY SELECT DISTINCT s.rel, 'current'::text
+  FROM jsonb_to_recordset(shapes) s(rel oid, "isTagged" bool)
+  WHERE "isTagged" AND NOT EXISTS (
+    SELECT FROM p2pcache.tagged t WHERE t.rel = s.rel AND state = 'current' OFFSET 0);
 END $$;
 
 -- The caller holds lock 3.
@@ -1845,23 +1826,18 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   INSERT INTO p2pcache.tagged SELECT * FROM needed;
 END $$;
 
--- Outdates the values and analyses that earlier releases have left, unless their members still
--- poll. It returns the retired tables. The caller has the cluster poll, and then forgets them.
+-- Outdates the values and analyses of the tables in the state earlier, and returns the retired
+-- tables. The caller has the cluster poll, and then forgets them.
 CREATE OR REPLACE FUNCTION p2pcache.retire_tagged() RETURNS oid[]
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET lock_timeout = '500ms' AS $$
 DECLARE used p2pcache.objects[];
 BEGIN
   PERFORM p2pcache.lock_objects();
-  IF p2pcache.has_earlier_members() OR p2pcache.has_release5_polls() THEN
-    RETURN '{}';
-  END IF;
   used := ARRAY(
     SELECT o FROM p2pcache.objects o JOIN p2pcache.tagged ON rel = id
     WHERE kind = 'relation' AND state = 'earlier');
-  IF p2pcache.may_have_release5_values() THEN
-    PERFORM p2pcache.note_reset('the members of release 5 have left');
-  ELSIF cardinality(used) > 0 THEN
+  IF cardinality(used) > 0 THEN
     PERFORM p2pcache.note_redefinition(used);
   END IF;
   UPDATE p2pcache.tagged SET state = 'retired' WHERE state = 'earlier';
@@ -1963,32 +1939,6 @@ SET lock_timeout = '500ms' AS $$ BEGIN
   PERFORM p2pcache.note_new_state();
 END $$;
 
--- Whether a member of an earlier release has polled in the last 10 s. Each does so every 2 s, and
--- before it confirms a write after a longer pause. No poll extends a lease meanwhile.
-CREATE OR REPLACE FUNCTION p2pcache.has_earlier_members() RETURNS bool
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN (SELECT date_part('epoch', clock_timestamp()) - last_value / 1e6::float8 < 10
-    FROM p2pcache.earlier_seen_at);
-END $$;
-
--- Notes such a poll, and waits until all leases have run out. The notes are sequences, because
--- other sessions must see them before this transaction ends.
-CREATE OR REPLACE FUNCTION p2pcache.suspend_leases() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-  now constant int8 := extract(epoch FROM clock_timestamp()) * 1000000;
-  suspended_for int8;
-BEGIN
-  IF (SELECT now - last_value > 8000000 FROM p2pcache.earlier_seen_at) THEN
-    PERFORM setval('p2pcache.earlier_since', now);
-  END IF;
-  PERFORM setval('p2pcache.earlier_seen_at', now);
-  suspended_for := (SELECT now - last_value FROM p2pcache.earlier_since);
-  IF abs(suspended_for) < 250000 THEN
-    PERFORM pg_sleep((250000 - greatest(suspended_for, 0)) / 1e6);
-  END IF;
-END $$;
-
 -- Polls
 --
 -- A full poll calls maintain, and then news_after. If the first has written something, the second
@@ -2039,9 +1989,6 @@ BEGIN
 
   began := extract(epoch FROM clock_timestamp()) * 1000000;
   PERFORM p2pcache.compare_catalog();
-  IF p2pcache.has_release5_polls() THEN
-    PERFORM p2pcache.restore_row_triggers();
-  END IF;
   IF has_turn AND pg_current_xact_id_if_assigned() IS NULL THEN
     PERFORM setval('p2pcache.comparisons', last_value + 1) FROM p2pcache.comparisons;
     PERFORM setval('p2pcache.compared_at', began);
@@ -2203,20 +2150,18 @@ END $$;
 --
 -- The reader is "cluster" or "sync" for a poll that invalidates cluster tags, and "instance" for
 -- one of sqlcache. For Sync, the tag "OID" of each untracked table counts too. Its values are not
--- cached, but a later Get could otherwise share a load that has begun before the Sync. Release 5
--- does cache them if the table still has its triggers, so then "OID/*" counts as well.
+-- cached, but a later Get could otherwise share a load that has begun before the Sync.
 --
--- state and tables are for rows_after. The state has a sequence, so it is read before that decides
--- about the leases.
+-- state and tables are for rows_after. Some members of revision 3 use no lease without
+-- allowsLeases.
 CREATE OR REPLACE FUNCTION p2pcache.news_after(since pg_snapshot, reader text) RETURNS jsonb
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET lock_timeout = '500ms' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
 SET jit = off AS $$
 DECLARE
   current constant pg_snapshot := pg_current_snapshot();
-  has_release5_values constant bool := p2pcache.may_have_release5_values();
   tagged constant record := p2pcache.tagged_tables();
-  is_all_tagged constant bool := has_release5_values OR NOT tagged.is_complete;
+  is_all_tagged constant bool := NOT tagged.is_complete;
   has_tagged constant bool := is_all_tagged OR tagged.rels <> '{}';
   missed pg_snapshot; -- what was pruned, unless the member has read all of that
   news p2pcache.changes[] := '{}';
@@ -2228,7 +2173,6 @@ DECLARE
   reset text;
   ddl text;
   instances jsonb;
-  allows_leases bool;
   state text;
   tables jsonb;
 BEGIN
@@ -2242,8 +2186,8 @@ BEGIN
   END IF;
 
   IF missed IS NOT NULL THEN
-    -- Release 5 prunes without a trace, and the ids of outdated analyses leave none.
-    IF has_release5_values OR EXISTS (SELECT FROM unnest(news) WHERE rel <= 1 AND keys IS NULL) THEN
+    -- Pruning leaves no trace of the ids of outdated analyses.
+    IF EXISTS (SELECT FROM unnest(news) WHERE rel <= 1 AND keys IS NULL) THEN
       reset := 'changes were pruned before a member has read them';
     END IF;
   END IF;
@@ -2272,13 +2216,9 @@ BEGIN
     IF ddl IS NOT NULL THEN
       tags := tags || p2pcache.tags_of_analyses(news);
     END IF;
-    IF has_release5_values THEN
-      tags := tags || p2pcache.tags_of_release5(news);
-    END IF;
   END IF;
   IF reader = 'sync' THEN
-    tags := tags || ARRAY(SELECT rel::text FROM p2pcache.untracked
-      UNION ALL SELECT rel || '/*' FROM p2pcache.untracked WHERE has_release5_values);
+    tags := tags || ARRAY(SELECT rel::text FROM p2pcache.untracked);
   END IF;
   IF reader = 'instance' AND NOT is_all_tagged THEN
     state := (SELECT * FROM p2pcache.current_state());
@@ -2286,26 +2226,15 @@ BEGIN
   END IF;
   IF reader <> 'cluster' THEN
     instances := p2pcache.list_instances();
-    allows_leases := NOT p2pcache.has_earlier_members();
-    IF has_release5_values THEN
-      allows_leases := allows_leases AND NOT p2pcache.has_release5_polls();
-    END IF;
   END IF;
 
   -- This comes last, because a table may be truncated until this transaction has read it.
   epoch := p2pcache.current_epoch();
   RETURN jsonb_build_object('snapshot', current::text, 'tags', tags, 'reset', reset, 'ddl', ddl,
     'epoch', epoch.id, 'epochAge', epoch.age_seconds,
-    'reader', reader, 'state', state, 'tables', tables, 'instances', instances, 'allowsLeases', allows_leases,
+    'state', state, 'tables', tables, 'instances', instances, 'allowsLeases', true,
     'hasTagged', has_tagged, 'changesTagged', cardinality(tagged_news) > 0,
-    'canRetire', allows_leases AND (tagged.has_outdated OR has_release5_values));
-END $$;
-
--- What members of release 6 call. Their writes and their Sync do not know the leases.
-CREATE OR REPLACE FUNCTION p2pcache.read_changes(since pg_snapshot, is_sync bool) RETURNS jsonb
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  PERFORM p2pcache.suspend_leases();
-  RETURN p2pcache.news_after(since, CASE WHEN is_sync THEN 'sync' ELSE 'cluster' END);
+    'canRetire', tagged.has_outdated);
 END $$;
 
 -- Short polls
@@ -2320,8 +2249,8 @@ END $$;
 CREATE OR REPLACE FUNCTION p2pcache.current_state() RETURNS TABLE (state text)
 LANGUAGE sql STABLE AS $$
   SELECT concat_ws(' ', ARRAY(SELECT xmin FROM p2pcache.changes WHERE xid = '0'),
-    ARRAY(SELECT xmin FROM p2pcache.pruning), (SELECT last_value FROM p2pcache.earlier_seen_at),
-    p2pcache.storage(), pg_relation_filenode('p2pcache.instances'))
+    ARRAY(SELECT xmin FROM p2pcache.pruning), p2pcache.storage(),
+    pg_relation_filenode('p2pcache.instances'))
 $$;
 
 -- Changes the state. With the lock, no new epoch can replace the marker before the commit.
@@ -2489,186 +2418,34 @@ EXCEPTION WHEN OTHERS THEN
     USING HINT = 'Run pgmemo.Schema as a member of both the former and the new owner.';
 END $$;
 
--- Release 5
+-- The upgrade of earlier revisions
+
+-- Invalidates all values if some may have the tags of revision 1, which no poll produces. These
+-- exist if its function poll is installed, or if a row of shapes has the rel 0.
 --
--- A member of release 5 may start at any time during a deploy or a rollback, and run its own
--- script. That replaces watch, unwatch, list_watches and the first functions below, and adds its
--- helpers. So polls, analyses and triggers call none of these, and no other function has the name
--- of such a helper. Only server is the same in both scripts, and must stay so.
---
--- Both releases have the same definitions in objects, and can read each other's changes. But its
--- tags have no shapes, and its values have no tag for their analysis:
---
--- - While values may have its tags, polls invalidate these too, and DDL causes a reset. That ends
---   with the first reset after which none of its members analyzes a query.
--- - Its own function poll knows no other tags. So while that is installed, all analyses use its
---   tags. A tripwire causes a reset if earlier ones have not.
-
--- Whether its script has run after this one.
-CREATE OR REPLACE FUNCTION p2pcache.has_release5_polls() RETURNS bool
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN EXISTS (
-    SELECT FROM pg_proc WHERE proname = 'poll' AND pronamespace = 'p2pcache'::regnamespace
-      AND strpos(prosrc, 'note_ddl') > 0);
-END $$;
-
-CREATE OR REPLACE FUNCTION p2pcache.may_have_release5_values() RETURNS bool
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN EXISTS (SELECT FROM p2pcache.shapes WHERE rel = 0) OR p2pcache.has_release5_polls();
-END $$;
-
-CREATE OR REPLACE FUNCTION p2pcache.has_tripwire() RETURNS bool
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN EXISTS (SELECT FROM p2pcache.objects WHERE kind = 'function' AND id = 0);
-END $$;
-
--- Records an object that does not exist. Its comparison of the catalog takes that for DDL, and ours
--- skips it. The caller holds lock 3.
-CREATE OR REPLACE FUNCTION p2pcache.set_tripwire() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  INSERT INTO p2pcache.objects SELECT 'function', 0, '{}', 'values have tags with shapes'
-  WHERE NOT p2pcache.has_tripwire();
-END $$;
-
--- Its quick polls may advance the cursor before any of its comparisons, so ours check too.
-CREATE OR REPLACE FUNCTION p2pcache.why_tripped() RETURNS text
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  IF p2pcache.has_release5_polls() THEN
-    RETURN CASE WHEN p2pcache.has_tripwire() THEN 'a member of release 5 has run its Schema' END;
-  END IF;
-  RETURN NULL;
-END $$;
-
--- Its tags: "OID" for any change of a table, "OID/*" for all its rows, and "OID/HASH" for a key.
-CREATE OR REPLACE FUNCTION p2pcache.tags_of_release5(news p2pcache.changes[]) RETURNS text[]
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN ARRAY(
-    WITH tables AS (
-      SELECT rel, bool_or(keys IS NULL) OR sum(cardinality(keys)) > 20000 AS is_whole
-      FROM unnest(news) WHERE rel > 1 GROUP BY rel)
-    SELECT rel::text FROM tables
-    UNION SELECT rel || '/*' FROM tables WHERE is_whole
-    UNION SELECT rel || '/' || left(encode(sha256(convert_to(key, getdatabaseencoding())), 'hex'), 16)
-    FROM unnest(news), unnest(keys) key
-    WHERE strpos(key, '=') > 0 AND rel IN (SELECT rel FROM tables WHERE NOT is_whole));
-END $$;
-
--- The partitioned tables to which its watch has given statement triggers.
-CREATE OR REPLACE FUNCTION p2pcache.outdated_roots() RETURNS oid[]
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN ARRAY(
-    SELECT tgrelid FROM pg_trigger WHERE tgname = 'p2pcache_update' AND tgenabled = 'A'
-      AND (SELECT relkind = 'p' AND NOT relispartition FROM pg_class WHERE oid = tgrelid));
-END $$;
-
--- Whether the triggers from its watch of a partitioned table still fire for all writes. Each leaf
--- needs a row trigger, or else four statement triggers on itself and on each of its ancestors.
-CREATE OR REPLACE FUNCTION p2pcache.has_release5_triggers(root oid) RETURNS bool
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN root = ANY (p2pcache.outdated_roots()) AND NOT EXISTS (
-    WITH firing AS (
-      SELECT rel, array_agg(op) AS ops FROM p2pcache.triggers_on(p2pcache.family_of(root))
-      WHERE is_always AND spec = p2pcache.active_spec(root) GROUP BY rel)
-    SELECT FROM pg_class leaf, pg_partition_ancestors(leaf.oid) target
-    WHERE leaf.oid = ANY (p2pcache.family_of(root)) AND relkind = 'r'
-      AND leaf.oid NOT IN (SELECT rel FROM firing WHERE ops @> '{row}')
-      AND target NOT IN (SELECT rel FROM firing WHERE ops @> '{insert,update,delete,truncate}'));
-END $$;
-
--- What programs of release 5 call if their script has not run since this one.
-
-CREATE OR REPLACE FUNCTION p2pcache.family(rel oid) RETURNS SETOF oid
-LANGUAGE sql STABLE ROWS 1 SET search_path = pg_catalog, pg_temp AS $$
-  SELECT unnest(p2pcache.family_of(rel))
-$$;
-
-CREATE OR REPLACE FUNCTION p2pcache.watchable_columns(rel oid)
-RETURNS TABLE (number int2, name text, kind text)
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT number, name, kind FROM p2pcache.key_columns(rel)
-  WHERE kind IN ('integer', 'text', 'uuid') AND form IS NULL
-$$;
-
-CREATE OR REPLACE FUNCTION p2pcache.spec(rel oid) RETURNS jsonb
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT p2pcache.active_spec(rel)';
-
-CREATE OR REPLACE FUNCTION p2pcache.obstacle(rel oid) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT p2pcache.why_unwatchable(rel)';
-
--- Release 5 fails a load that has a problem, so its own triggers must count. A busy table keeps
--- these after the upgrade, and a statement that has waited for the upgrade still sees them.
-CREATE OR REPLACE FUNCTION p2pcache.problem(rel oid) RETURNS text
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT CASE
-    WHEN relrowsecurity THEN rel::regclass || ' has row security: query it outside of a Load'
-    WHEN p2pcache.has_release5_triggers(p2pcache.root_of(rel)) THEN p2pcache.why_unwatchable(rel)
-    ELSE p2pcache.why_untracked(rel) END
-  FROM pg_class WHERE oid = rel
-$$;
-
--- A table with the triggers of release 5 counts as untracked, because they may miss a MERGE.
-CREATE OR REPLACE FUNCTION p2pcache.register(kinds text[], ids oid[], path name[]) RETURNS bool
-LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-  SELECT NOT p2pcache.record_analysis(pg_current_snapshot(),
-    coalesce(array_agg(id) FILTER (WHERE kind = 'relation'), '{}'),
-    coalesce(array_agg(id) FILTER (WHERE kind = 'function'), '{}'),
-    coalesce(array_agg(id) FILTER (WHERE kind = 'role'), '{}'),
-    coalesce(array_agg(id) FILTER (WHERE kind = 'type'), '{}'), path, '{}',
-    ARRAY(SELECT root FROM unnest(p2pcache.outdated_roots()) root
-      WHERE root = ANY (ids) AND p2pcache.why_untracked(root) IS NOT NULL),
-    NULL, '[{"rel": 0, "id": "", "key": 0, "scope": 0, "mask": 0}]')
-  FROM unnest(kinds, ids) given(kind, id)
-$$;
-
--- If it has written anything, it returns null, and the member polls again.
-CREATE OR REPLACE FUNCTION p2pcache.poll(since pg_snapshot, is_full bool) RETURNS jsonb
+-- It also drops the polls of revisions 1 and 2. Members that call them would miss changes or ignore
+-- leases, so they must fail.
+CREATE OR REPLACE FUNCTION p2pcache.upgrade_polls() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE result jsonb;
+DECLARE
+  poll constant regprocedure := to_regprocedure('p2pcache.poll(pg_snapshot, boolean)');
+  read_changes constant regprocedure :=
+    to_regprocedure('p2pcache.read_changes(pg_snapshot, boolean)');
 BEGIN
-  IF is_full THEN
-    PERFORM p2pcache.maintain(0);
+  DELETE FROM p2pcache.shapes WHERE rel = 0;
+  IF FOUND OR strpos(pg_get_functiondef(poll), 'note_ddl') > 0 THEN
+    INSERT INTO p2pcache.changes (rel, keys) VALUES (0, '{"the schema p2pcache was upgraded"}');
   END IF;
-  result := p2pcache.read_changes(since, is_full);
-  IF result->>'epoch' IS NULL THEN
-    PERFORM p2pcache.maintain(0);
-    RETURN NULL;
+  IF poll IS NOT NULL THEN
+    DROP FUNCTION p2pcache.poll(pg_snapshot, boolean);
   END IF;
-  RETURN CASE WHEN pg_current_xact_id_if_assigned() IS NULL THEN result END;
-END $$;
-
--- A call of its own poll that is still running then ends with all tags.
-CREATE OR REPLACE FUNCTION p2pcache.changes_since(since pg_snapshot) RETURNS jsonb
-LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS $$
-  SELECT p2pcache.read_changes(since, false)
-$$;
-
-CREATE OR REPLACE FUNCTION p2pcache.prune(most int) RETURNS bool
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  PERFORM p2pcache.prune_changes(most);
-  RETURN pg_current_xact_id_if_assigned() IS NOT NULL;
-END $$;
-
--- The upgrade of what release 5 has installed.
-
--- Keeps its epoch, which has no marker, so that the upgrade invalidates nothing.
-CREATE OR REPLACE FUNCTION p2pcache.upgrade_epoch(old_tables oid[]) RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  IF old_tables @> '{p2pcache.changes,p2pcache.pruning,p2pcache.objects}'::regclass[]::oid[]
-    AND 'p2pcache.pruning_page'::regclass <> ALL (old_tables) THEN
-    PERFORM p2pcache.mark_epoch(pg_postmaster_start_time());
+  IF read_changes IS NOT NULL THEN
+    DROP FUNCTION p2pcache.read_changes(pg_snapshot, boolean);
   END IF;
 END $$;
 
--- Notes that values may have its tags. It also outdates all analyses of later members: these have
--- its tags, or else its polls may have skipped their changes.
-CREATE OR REPLACE FUNCTION p2pcache.upgrade_tags() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  INSERT INTO p2pcache.shapes VALUES (0, '', 0, 0, 0);
-  INSERT INTO p2pcache.changes (rel) VALUES (1);
-END $$;
-
--- Replaces the primary key of objects, which fails the restore of a dump, by an index. Polls call
--- it, because its lock would stop them for as long as the transaction of a migration lasts.
+-- Replaces revision 1's primary key of objects, which fails the restore of a dump, by an index.
+-- Polls call it, because its lock would stop them for as long as a migration's transaction lasts.
 CREATE OR REPLACE FUNCTION p2pcache.upgrade_objects() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   IF to_regclass('p2pcache.objects_pkey') IS NOT NULL THEN
@@ -2680,27 +2457,16 @@ EXCEPTION WHEN lock_not_available OR insufficient_privilege THEN
   RETURN;
 END $$;
 
--- If it has started last, its watch has disabled the row triggers again, and it caches values that
--- a MERGE may not invalidate. So polls invalidate such tables until they can restore the triggers.
-CREATE OR REPLACE FUNCTION p2pcache.restore_row_triggers() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '10ms' AS $$
-DECLARE root oid;
-BEGIN
-  FOREACH root IN ARRAY p2pcache.outdated_roots() LOOP
-    INSERT INTO p2pcache.changes (rel) VALUES (root);
-    BEGIN
-      -- Release 5 refuses a table with both kinds of triggers, so the drop must get its lock too.
-      PERFORM p2pcache.lock_family(root, 'ACCESS EXCLUSIVE', may_fail => true);
-      PERFORM p2pcache.set_triggers(root, '[]', may_fail => true);
-      PERFORM p2pcache.drop_surplus_triggers(root);
-    EXCEPTION WHEN OTHERS THEN
-      NULL; -- the next poll tries again
-    END;
-  END LOOP;
+-- The partitioned tables that still have the statement triggers of revision 1.
+CREATE OR REPLACE FUNCTION p2pcache.outdated_roots() RETURNS oid[]
+LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
+  RETURN ARRAY(
+    SELECT tgrelid FROM pg_trigger WHERE tgname = 'p2pcache_update' AND tgenabled = 'A'
+      AND (SELECT relkind = 'p' AND NOT relispartition FROM pg_class WHERE oid = tgrelid));
 END $$;
 
--- Remembers its watches, and updates their trigger functions, which locks no table. Partitioned
--- tables need other triggers. If one is busy, it is left to the next watch.
+-- Remembers the watches, and updates their trigger functions, which locks no table. Partitioned
+-- tables may need other triggers. If one is busy, it is left to the next watch.
 CREATE OR REPLACE FUNCTION p2pcache.upgrade_watches() RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '500ms' AS $$
 DECLARE
@@ -2717,6 +2483,10 @@ BEGIN
   PERFORM p2pcache.drop_surplus_triggers(root) FROM unnest(partitioned) root;
 END $$;
 
+-- Part of revision 3: the analyses of some of its members call it.
+CREATE OR REPLACE FUNCTION p2pcache.has_release5_polls() RETURNS bool
+LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT false';
+
   -- Default privileges may deny the functions even to their creator.
   FOR routine IN
     SELECT oid FROM pg_catalog.pg_proc WHERE pronamespace = 'p2pcache'::pg_catalog.regnamespace
@@ -2727,10 +2497,7 @@ END $$;
   PERFORM p2pcache.set_initial_owner(old_tables);
   PERFORM p2pcache.repair_privileges();
   PERFORM p2pcache.set_initial_privileges(old_tables);
-  PERFORM p2pcache.upgrade_epoch(old_tables);
-  IF had_release5_polls THEN
-    PERFORM p2pcache.upgrade_tags();
-  END IF;
+  PERFORM p2pcache.upgrade_polls();
   PERFORM p2pcache.upgrade_watches();
   PERFORM p2pcache.mark_installed(source);
 END $install$;

@@ -5,6 +5,7 @@ package pgmemo_test
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -72,7 +73,7 @@ func TestMembersNeedOnlyUsageAndWritersNothing(t *testing.T) {
 		wantError(t, d.try(t, "member", "SELECT FROM p2pcache."+table), "permission denied")
 	}
 	wantError(t, d.try(t, "member", "BEGIN READ WRITE; SELECT p2pcache.watch('unwatched')"), "GRANT app TO member")
-	wantError(t, d.try(t, "writer", "SELECT p2pcache.poll('1:1:', false)"), "permission denied")
+	wantError(t, d.try(t, "writer", "SELECT p2pcache.news_after('1:1:', 'cluster')"), "permission denied")
 	const loose = `SELECT proname FROM pg_proc WHERE pronamespace = 'p2pcache'::regnamespace
 		AND proname NOT IN ('current_definition', 'temp_schema', 'repair', 'uninstall', 'watch_all',
 			'written_after', 'if_changed', 'texts_differ', 'values_differ', 'layout_of', 'current_state') -- their comments say why
@@ -115,8 +116,16 @@ func (d database) psql(t testing.TB, role string, script []byte) {
 	d.client(t, role, script, "psql", "--no-psqlrc", "--set=ON_ERROR_STOP=1")
 }
 
-func schemaOfRelease5(t testing.TB) string {
-	return string(must(os.ReadFile("testdata/b7f46a99/schema.sql"))(t))
+// storedSchemas has a script of each revision. They stand for the databases that users have, so they
+// must never be written again.
+var storedSchemas = map[int]string{
+	1: "testdata/b7f46a99/schema.sql",
+	2: "testdata/1a7ad3c8/schema.sql",
+	3: "testdata/0209462c/schema.sql",
+}
+
+func schemaOf(t testing.TB, revision int) string {
+	return string(must(os.ReadFile(storedSchemas[revision]))(t))
 }
 
 const oneProduct = `CREATE TABLE products AS SELECT 1 AS id, 5 AS stock; SELECT p2pcache.watch('products', 'id');`
@@ -207,87 +216,78 @@ func TestHardenedPrivilegesAndOtherOwnersFailNoWriter(t *testing.T) {
 	c.followsWrites(t)
 }
 
-func TestUpgradeKeepsValuesWatchesAndBackupRights(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t), "DROP SCHEMA p2pcache CASCADE;"+schemaOfRelease5(t)+shop+events)
-	d.execAs(t, "postgres", `CREATE ROLE backup LOGIN; GRANT USAGE ON SCHEMA p2pcache TO backup;
-		GRANT SELECT ON ALL TABLES IN SCHEMA public, p2pcache TO backup;
-		CREATE FUNCTION upper(int) RETURNS int RETURN 1`)
-	d.exec(t, `SELECT p2pcache.poll('1:1:', false);
-		SELECT p2pcache.register(array_agg(kind), array_agg(id), '{public,pg_catalog,app}') FROM (
-			SELECT 'relation', unnest('{products,named}'::regclass[])::oid
-			UNION SELECT 'function', oid FROM pg_proc WHERE proname = 'upper'
-			UNION SELECT 'type', 'state'::regtype UNION SELECT 'role', oid FROM pg_roles
-			UNION SELECT 'operators', 0) objects(kind, id)`)
-	const state = "SELECT (SELECT id::text FROM p2pcache.epoch), count(*) FROM p2pcache.objects"
-	before := d.ask(t, state)
-
-	d.execAs(t, "postgres", pgmemo.Schema)
-	d.exec(t, "SELECT p2pcache.maintain(0)")
-	if after := d.ask(t, state); after != before {
-		t.Errorf("the epoch and the number of recorded objects were %s, and are %s", before, after)
-	}
-	d.client(t, "backup", nil, "pg_dump")
-	if got := d.ask(t, "SELECT count(*), max(problem) FROM p2pcache.watches"); got != "5,<nil>" {
-		t.Errorf("the watches and their problems are %s", got)
-	}
-}
-
-// Each member runs its own Schema when it starts, so during a deploy the two scripts take turns.
-// The other script is that of release 6 or a later one.
-func TestSchemaAlternatesWithRelease6WithoutReset(t *testing.T) {
+func TestEachRevisionIsUpgradedInPlaceAndKeepsItsWatches(t *testing.T) {
 	t.Parallel()
 	server := startServer(t)
-	schemas := map[string]string{
-		"release 6": "testdata/1a7ad3c8/schema.sql", // revision 2
-		"release 7": "testdata/0209462c/schema.sql", // revision 3
-	}
-	for release, file := range schemas {
-		t.Run(release, func(t *testing.T) {
-			released := string(must(os.ReadFile(file))(t))
-			d := newDatabase(t, server, "DROP SCHEMA p2pcache CASCADE;"+released+oneProduct)
-			const state = "SELECT (SELECT id::text FROM p2pcache.epoch), count(*), max(problem) FROM p2pcache.watches"
-			before := d.ask(t, state)
-			for _, script := range []string{pgmemo.Schema, released} {
-				d.exec(t, script)
-				if after := d.ask(t, state); after != before {
-					t.Errorf("the epoch, the watches and their problems were %s, and are %s", before, after)
-				}
+	database{server, "postgres"}.execAs(t, "postgres", "CREATE ROLE backup LOGIN")
+	for revision := range storedSchemas {
+		t.Run(fmt.Sprint("revision ", revision), func(t *testing.T) {
+			d := newPlainDatabase(t, server, schemaOf(t, revision), shop+events)
+			d.exec(t, `GRANT USAGE ON SCHEMA p2pcache TO backup; GRANT SELECT ON ALL TABLES IN SCHEMA public, p2pcache TO backup;
+				GRANT SELECT ON ALL SEQUENCES IN SCHEMA p2pcache TO backup`)
+			const watches = "SELECT rel::text, columns, problem FROM p2pcache.watches ORDER BY 1"
+			before := d.ask(t, watches)
+
+			d.execAs(t, "postgres", pgmemo.Schema)
+			if after := d.ask(t, watches); after != before {
+				t.Errorf("the watches were %s, and are %s", before, after)
 			}
-			startCluster(t, d, 1, syncOnly).followsWrites(t)
+			d.client(t, "backup", nil, "pg_dump")
+			wantError(t, d.try(t, "app", "SELECT p2pcache.poll('1:1:', false)"), "does not exist")
+			wantError(t, d.try(t, "app", "SELECT p2pcache.read_changes('1:1:', false)"), "does not exist")
+
+			c := startCluster(t, d, 1, syncOnly)
+			const merge = "MERGE INTO events USING (SELECT 1 AS i) s ON id = i WHEN MATCHED THEN UPDATE SET kind = 2"
+			change{query: "SELECT kind FROM events WHERE id = 1", role: "app", sql: merge}.run(t, c)
+			change{query: stockOfTea, role: "app", sql: "UPDATE products SET stock = 6"}.run(t, c)
 		})
 	}
 }
 
-func TestPollsRestoreTheRowTriggersThatRelease5HasDisabled(t *testing.T) {
+func TestFollowUpgradesAnEarlierRevisionOrNamesTheRemedy(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t, "autovacuum=off"), events), 1, syncOnly)
-	c.exec(t, schemaOfRelease5(t)+"SELECT p2pcache.watch('events')")
+	server := startServer(t)
+	database{server, "postgres"}.execAs(t, "postgres", "CREATE ROLE reader LOGIN")
+	for _, revision := range []int{1, 2} {
+		d := newPlainDatabase(t, server, schemaOf(t, revision), oneProduct+"GRANT USAGE ON SCHEMA p2pcache TO reader")
+		n := nodetest.Start(t, 1)[0]
+		tags := must(memo.NewTags(n, node.GroupConfig{}))(t)
+		_, err := pgmemo.Follow(within(t), n, tags, openPool(t, d.address("reader")), syncOnly)
+		wantError(t, err, "run pgmemo.Schema as the schema's owner")
 
-	// This value has the tags that a member of release 5 would give it.
-	const kind = "SELECT kind FROM events WHERE id = 1"
-	allRows := "pg/" + c.ask(t, "SELECT 'events'::regclass::oid") + "/*"
-	old := c.function(func(ctx context.Context, m *member) (string, error) {
-		if err := memo.Depend(ctx, allRows); err != nil {
-			return "", err
-		}
-		return format(m.pool.Query(ctx, kind))
-	})
-	old.is(t, "1")
-	busy := c.begin(t, "app", "INSERT INTO events VALUES (3, 1, 0)")
-	c.change(t, "MERGE INTO events USING (SELECT 1 AS i) s ON id = i WHEN MATCHED THEN UPDATE SET kind = 2")
-	old.is(t, "2")
+		startCluster(t, d, 1, syncOnly).followsWrites(t)
+	}
+}
 
-	// During a backup, polls can create triggers but not drop any. Release 5 refuses such a mix.
-	backup := c.begin(t, "app", "LOCK events IN ACCESS SHARE MODE")
-	must(busy.Exec(within(t), "COMMIT"))(t)
-	c.sync(t)
-	c.exec(t, acceptedByRelease5("events"))
-
-	must(backup.Exec(within(t), "COMMIT"))(t)
-	eventually(t, "the table is tracked", func() bool {
+// Members of revision 1 may have left such a value in a database of any revision.
+func TestUpgradeInvalidatesValuesWithTheTagsOfRevision1(t *testing.T) {
+	t.Parallel()
+	d := newPlainDatabase(t, startServer(t), schemaOf(t, 3), oneProduct)
+	c := startCluster(t, d, 1, syncOnly)
+	for _, trace := range []string{"SELECT p2pcache.register('{}', '{}', '{}')", schemaOf(t, 1)} {
+		d.exec(t, trace)
 		c.sync(t)
-		return c.ask(t, "SELECT p2pcache.why_untracked('events'::regclass) IS NULL") == "true"
-	})
-	change{query: kind, role: "app", sql: "UPDATE events SET kind = 1"}.run(t, c)
+		old := c.function(func(ctx context.Context, m *member) (string, error) {
+			if err := memo.Depend(ctx, "pg/all"); err != nil {
+				return "", err
+			}
+			return format(m.pool.Query(ctx, stockOfTea))
+		})
+		old.is(t, d.ask(t, stockOfTea))
+		c.change(t, pgmemo.Schema+"UPDATE products SET stock = stock + 1")
+		old.is(t, d.ask(t, stockOfTea))
+	}
+}
+
+// Each member runs its own Schema when it starts, so during a deploy two scripts take turns.
+func TestScriptsOfOneRevisionAlternateWithoutInvalidation(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, newPlainDatabase(t, startServer(t), schemaOf(t, 3), oneProduct), 1, syncOnly)
+	for _, script := range []string{pgmemo.Schema, schemaOf(t, 3), pgmemo.Schema} {
+		q, stock := c.query(stockOfTea), c.ask(t, stockOfTea)
+		q.is(t, stock)
+		c.change(t, script+"SELECT p2pcache.watch('products', 'id')")
+		q.stays(t, stock)
+		c.followsWrites(t)
+	}
 }

@@ -18,10 +18,10 @@ import (
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
 
-// Tracker returns the part of a DB that package sqlcache is built on. Programs do not need it. Its
-// type is internal, and may change with any release.
-func (db *DB) Tracker() tracking.Tracker { return tracker{db} }
+// trackerHolder is embedded in DB under an unexported name.
+type trackerHolder = tracking.Holder
 
+// tracker is the part of a DB that package sqlcache is built on.
 type tracker struct{ db *DB }
 
 func (t tracker) Start(ctx context.Context, cfg local.Config, hasLoads bool) (_ *local.Cache, err error) {
@@ -36,7 +36,7 @@ func (t tracker) Leases() *leases.List { return t.db.follower.poller.leases }
 
 func (t tracker) SetResting(isResting bool) { t.db.instance.setResting(isResting) }
 
-func (t tracker) Failures() uint64 { return t.db.follower.poller.revision.failures.Load() }
+func (t tracker) Failures() uint64 { return t.db.follower.poller.failures.Load() }
 
 func (t tracker) Confirm(ctx context.Context, w tracking.Write) error {
 	return t.db.instance.confirm(ctx, w)

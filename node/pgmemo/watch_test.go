@@ -30,7 +30,6 @@ func TestInstallingHarmsNoOtherSession(t *testing.T) {
 		"uninstall fails no writer":         uninstallFailsNoWriter,
 		"an upgrade waits for no backup":    upgradeWaitsForNoBackup,
 		"an upgrade yields to a writer":     upgradeYieldsToAWriter,
-		"an upgrade fails no older reader":  upgradeFailsNoOlderReader,
 		"members upgrade at once":           membersUpgradeAtOnce,
 	} {
 		t.Run(name, func(t *testing.T) { test(t, newDatabase(t, server, shop+events)) })
@@ -113,10 +112,10 @@ func uninstallFailsNoWriter(t *testing.T, d database) {
 	d.exec(t, "DROP SCHEMA p2pcache CASCADE")
 }
 
-// installRelease5 replaces the schema by that of release 5.
-func (d database) installRelease5(t testing.TB) {
+// installRevision1 replaces the schema by its first revision.
+func (d database) installRevision1(t testing.TB) {
 	t.Helper()
-	d.exec(t, "DROP SCHEMA p2pcache CASCADE;"+schemaOfRelease5(t)+`
+	d.exec(t, "DROP SCHEMA p2pcache CASCADE;"+schemaOf(t, 1)+`
 		CREATE TABLE logs (id int) PARTITION BY HASH (id);
 		CREATE TABLE all_logs PARTITION OF logs FOR VALUES WITH (MODULUS 1, REMAINDER 0);
 		SELECT p2pcache.watch('events'), p2pcache.watch('logs'), p2pcache.watch('products')`)
@@ -128,7 +127,7 @@ const (
 )
 
 func upgradeWaitsForNoBackup(t *testing.T, d database) {
-	d.installRelease5(t)
+	d.installRevision1(t)
 	backup := d.begin(t, "app", "LOCK events, products, p2pcache.changes, p2pcache.objects, p2pcache.watches IN ACCESS SHARE MODE")
 	d.exec(t, upgrade)
 	d.exec(t, "SELECT p2pcache.maintain(0)")
@@ -146,7 +145,7 @@ func upgradeWaitsForNoBackup(t *testing.T, d database) {
 }
 
 func upgradeYieldsToAWriter(t *testing.T, d database) {
-	d.installRelease5(t)
+	d.installRevision1(t)
 	writer := d.begin(t, "app", "INSERT INTO logs VALUES (1)")
 	upgraded := d.execLater(t, upgrade)
 	d.awaitWait(t)
@@ -156,40 +155,10 @@ func upgradeYieldsToAWriter(t *testing.T, d database) {
 		t.Errorf("these tables have problems: %s", got)
 	}
 	must(writer.Exec(within(t), "COMMIT"))(t)
-
-	// Release 5 keeps using the triggers that are left, for as long as they fire.
-	d.exec(t, acceptedByRelease5("logs"))
-	d.exec(t, "SELECT p2pcache.register('{relation}', ARRAY['logs'::regclass::oid], '{}')")
-	const syncInvalidatesAllRows = `SELECT p2pcache.news_after(pg_current_snapshot(), 'sync')->'tags'
-		@> to_jsonb('logs'::regclass::oid || '/*')`
-	if d.ask(t, syncInvalidatesAllRows) != "true" {
-		t.Error("Sync keeps values whose triggers may have missed a MERGE")
-	}
-	d.exec(t, "ALTER TABLE all_logs DISABLE TRIGGER p2pcache_delete")
-	wantError(t, d.try(t, "app", acceptedByRelease5("logs")), "has a trigger that was disabled")
-}
-
-// acceptedByRelease5 returns SQL that fails if release 5 would refuse the queries of a table. As in
-// its analysis, a single statement locks the partitions and then checks the triggers.
-func acceptedByRelease5(table string) string {
-	return `DO $$ DECLARE reason text; BEGIN
-		SELECT p2pcache.problem(min(part)) INTO reason FROM p2pcache.family('` + table + `'::regclass) part;
-		ASSERT reason IS NULL, reason;
-		END $$`
-}
-
-// A statement that waits for the upgrade calls the new functions, but still sees the old triggers.
-func upgradeFailsNoOlderReader(t *testing.T, d database) {
-	d.installRelease5(t)
-	upgrader := d.begin(t, "app", upgrade+"; LOCK events")
-	analyzed := d.execLater(t, acceptedByRelease5("events"))
-	d.awaitWait(t)
-	must(upgrader.Exec(within(t), "COMMIT"))(t)
-	check(t, <-analyzed)
 }
 
 func membersUpgradeAtOnce(t *testing.T, d database) {
-	d.installRelease5(t)
+	d.installRevision1(t)
 	const begin = "BEGIN ISOLATION LEVEL REPEATABLE READ;"
 	first := d.begin(t, "app", upgrade)
 	second := d.execLater(t, begin+upgrade+"; COMMIT")

@@ -86,12 +86,8 @@ DECLARE
     p2pcache.objects_of(relations, functions, roles, types, path);
   used constant p2pcache.shapes[] :=
     ARRAY(SELECT s FROM jsonb_populate_recordset(NULL::p2pcache.shapes, shapes) s);
-  has_new_tags constant bool := EXISTS (SELECT FROM unnest(used) WHERE rel <> 0);
 BEGIN
-  IF has_new_tags AND p2pcache.has_release5_polls() THEN
-    RETURN false;
-  END IF;
-  IF (p2pcache.has_tripwire() OR NOT has_new_tags) AND NOT EXISTS (
+  IF NOT EXISTS (
     SELECT FROM unnest(needed) n, p2pcache.current_definition(n.kind, n.id, n.path) d
     WHERE NOT EXISTS (
       SELECT FROM p2pcache.objects o
@@ -121,9 +117,6 @@ BEGIN
   INSERT INTO p2pcache.shapes SELECT DISTINCT * FROM p2pcache.unrecorded_shapes(used);
   PERFORM p2pcache.record_tagged(shapes);
   PERFORM p2pcache.note_new_state();
-  IF has_new_tags THEN
-    PERFORM p2pcache.set_tripwire();
-  END IF;
   INSERT INTO p2pcache.exemptions
   SELECT g, r FROM unnest(guarded) g, unnest(roles) r
   WHERE NOT EXISTS (SELECT FROM p2pcache.exemptions WHERE rel = g AND role = r OFFSET 0);

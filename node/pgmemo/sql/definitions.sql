@@ -8,7 +8,7 @@
 -- That includes a new object with the same name in the search path. It takes no lock on the object.
 -- TRUNCATE and VACUUM FULL also change the xmin of a row of pg_class, so that is kept apart.
 --
--- Release 5 compares the same rows of p2pcache.objects, so the text must be the one that it makes.
+-- The rows of p2pcache.objects outlast an upgrade, so a change of the text counts as DDL.
 -- The function has no SET clause, so that the planner inlines it. Its callers fix the search_path.
 -- Each OFFSET 0 keeps a lookup by index, whatever the statistics of the catalog say.
 CREATE OR REPLACE FUNCTION p2pcache.current_definition(kind text, id oid, path name[])
@@ -78,9 +78,8 @@ DECLARE
     FROM unnest(redefined) ORDER BY kind, id LIMIT 1);
   outdated text[];
 BEGIN
-  -- Any query may use an operator. Release 5 analyzes its queries again only after a reset.
-  IF p2pcache.may_have_release5_values()
-    OR EXISTS (SELECT FROM unnest(redefined) WHERE kind = 'operators') THEN
+  -- Any query may use an operator.
+  IF EXISTS (SELECT FROM unnest(redefined) WHERE kind = 'operators') THEN
     PERFORM p2pcache.note_reset('DDL on ' || example);
     RETURN;
   END IF;
@@ -142,9 +141,8 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE
   suspects constant p2pcache.objects[] := ARRAY(
     SELECT o FROM p2pcache.objects o, p2pcache.current_definition(o.kind, o.id, o.path) d
-    WHERE (o.definition IS DISTINCT FROM d.definition OR o.class_xmin <> d.class_xmin)
-      AND NOT (o.kind = 'function' AND o.id = 0)); -- see p2pcache.set_tripwire
-  reason text := coalesce(p2pcache.lost_exemption(), p2pcache.why_tripped());
+    WHERE o.definition IS DISTINCT FROM d.definition OR o.class_xmin <> d.class_xmin);
+  reason text := p2pcache.lost_exemption();
 BEGIN
   IF cardinality(suspects) = 0 AND reason IS NULL THEN
     RETURN;
@@ -152,7 +150,7 @@ BEGIN
   PERFORM p2pcache.lock_objects();
   PERFORM p2pcache.note_ddl_on(suspects);
   -- Another member may have noted it meanwhile.
-  reason := coalesce(p2pcache.lost_exemption(), p2pcache.why_tripped());
+  reason := p2pcache.lost_exemption();
   IF reason IS NOT NULL THEN
     PERFORM p2pcache.note_reset(reason);
   END IF;

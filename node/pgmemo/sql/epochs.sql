@@ -24,7 +24,7 @@ LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
 END $$;
 
 -- Writes the marker of the epoch into changes, so that it is lost or duplicated with their rows.
--- The list of instances is no part of storage, because the markers of release 6 must stay valid.
+-- The list of instances is no part of storage, because the markers of revision 2 must stay valid.
 CREATE OR REPLACE FUNCTION p2pcache.mark_epoch(began timestamptz) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   DELETE FROM p2pcache.changes WHERE xid = '0';

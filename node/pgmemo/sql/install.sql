@@ -16,7 +16,6 @@ DECLARE
   source constant text := :'checksum';
   installed jsonb; -- see p2pcache.mark_installed
   old_tables oid[];
-  had_release5_polls bool;
   routine regprocedure;
 BEGIN
   IF pg_catalog.to_regprocedure('p2pcache.installation()') IS NOT NULL
@@ -48,10 +47,6 @@ BEGIN
       RAISE 'the schema p2pcache has version %, which is newer than this one', p2pcache.version();
     END IF;
   END IF;
-
-  -- Unlike a query, this sees the last commit in any isolation level.
-  had_release5_polls := pg_catalog.strpos(pg_catalog.pg_get_functiondef(
-    pg_catalog.to_regprocedure('p2pcache.poll(pg_catalog.pg_snapshot, boolean)')), 'note_ddl') > 0;
 
 \ir tables.sql
 
@@ -87,7 +82,7 @@ BEGIN
 
 \ir privileges.sql
 
-\ir release5.sql
+\ir upgrade.sql
 
   -- Default privileges may deny the functions even to their creator.
   FOR routine IN
@@ -99,10 +94,7 @@ BEGIN
   PERFORM p2pcache.set_initial_owner(old_tables);
   PERFORM p2pcache.repair_privileges();
   PERFORM p2pcache.set_initial_privileges(old_tables);
-  PERFORM p2pcache.upgrade_epoch(old_tables);
-  IF had_release5_polls THEN
-    PERFORM p2pcache.upgrade_tags();
-  END IF;
+  PERFORM p2pcache.upgrade_polls();
   PERFORM p2pcache.upgrade_watches();
   PERFORM p2pcache.mark_installed(source);
 END $install$;

@@ -84,29 +84,3 @@ SET lock_timeout = '500ms' AS $$ BEGIN
   DELETE FROM p2pcache.instances WHERE id = own_id;
   PERFORM p2pcache.note_new_state();
 END $$;
-
--- Whether a member of an earlier release has polled in the last 10 s. Each does so every 2 s, and
--- before it confirms a write after a longer pause. No poll extends a lease meanwhile.
-CREATE OR REPLACE FUNCTION p2pcache.has_earlier_members() RETURNS bool
-LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN (SELECT date_part('epoch', clock_timestamp()) - last_value / 1e6::float8 < 10
-    FROM p2pcache.earlier_seen_at);
-END $$;
-
--- Notes such a poll, and waits until all leases have run out. The notes are sequences, because
--- other sessions must see them before this transaction ends.
-CREATE OR REPLACE FUNCTION p2pcache.suspend_leases() RETURNS void
-LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
-DECLARE
-  now constant int8 := extract(epoch FROM clock_timestamp()) * 1000000;
-  suspended_for int8;
-BEGIN
-  IF (SELECT now - last_value > 8000000 FROM p2pcache.earlier_seen_at) THEN
-    PERFORM setval('p2pcache.earlier_since', now);
-  END IF;
-  PERFORM setval('p2pcache.earlier_seen_at', now);
-  suspended_for := (SELECT now - last_value FROM p2pcache.earlier_since);
-  IF abs(suspended_for) < 250000 THEN
-    PERFORM pg_sleep((250000 - greatest(suspended_for, 0)) / 1e6);
-  END IF;
-END $$;

@@ -48,9 +48,6 @@ BEGIN
 
   began := extract(epoch FROM clock_timestamp()) * 1000000;
   PERFORM p2pcache.compare_catalog();
-  IF p2pcache.has_release5_polls() THEN
-    PERFORM p2pcache.restore_row_triggers();
-  END IF;
   IF has_turn AND pg_current_xact_id_if_assigned() IS NULL THEN
     PERFORM setval('p2pcache.comparisons', last_value + 1) FROM p2pcache.comparisons;
     PERFORM setval('p2pcache.compared_at', began);
@@ -212,20 +209,18 @@ END $$;
 --
 -- The reader is "cluster" or "sync" for a poll that invalidates cluster tags, and "instance" for
 -- one of sqlcache. For Sync, the tag "OID" of each untracked table counts too. Its values are not
--- cached, but a later Get could otherwise share a load that has begun before the Sync. Release 5
--- does cache them if the table still has its triggers, so then "OID/*" counts as well.
+-- cached, but a later Get could otherwise share a load that has begun before the Sync.
 --
--- state and tables are for rows_after. The state has a sequence, so it is read before that decides
--- about the leases.
+-- state and tables are for rows_after. Some members of revision 3 use no lease without
+-- allowsLeases.
 CREATE OR REPLACE FUNCTION p2pcache.news_after(since pg_snapshot, reader text) RETURNS jsonb
 LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET lock_timeout = '500ms' SET plan_cache_mode = force_generic_plan SET enable_seqscan = off
 SET jit = off AS $$
 DECLARE
   current constant pg_snapshot := pg_current_snapshot();
-  has_release5_values constant bool := p2pcache.may_have_release5_values();
   tagged constant record := p2pcache.tagged_tables();
-  is_all_tagged constant bool := has_release5_values OR NOT tagged.is_complete;
+  is_all_tagged constant bool := NOT tagged.is_complete;
   has_tagged constant bool := is_all_tagged OR tagged.rels <> '{}';
   missed pg_snapshot; -- what was pruned, unless the member has read all of that
   news p2pcache.changes[] := '{}';
@@ -237,7 +232,6 @@ DECLARE
   reset text;
   ddl text;
   instances jsonb;
-  allows_leases bool;
   state text;
   tables jsonb;
 BEGIN
@@ -251,8 +245,8 @@ BEGIN
   END IF;
 
   IF missed IS NOT NULL THEN
-    -- Release 5 prunes without a trace, and the ids of outdated analyses leave none.
-    IF has_release5_values OR EXISTS (SELECT FROM unnest(news) WHERE rel <= 1 AND keys IS NULL) THEN
+    -- Pruning leaves no trace of the ids of outdated analyses.
+    IF EXISTS (SELECT FROM unnest(news) WHERE rel <= 1 AND keys IS NULL) THEN
       reset := 'changes were pruned before a member has read them';
     END IF;
   END IF;
@@ -281,13 +275,9 @@ BEGIN
     IF ddl IS NOT NULL THEN
       tags := tags || p2pcache.tags_of_analyses(news);
     END IF;
-    IF has_release5_values THEN
-      tags := tags || p2pcache.tags_of_release5(news);
-    END IF;
   END IF;
   IF reader = 'sync' THEN
-    tags := tags || ARRAY(SELECT rel::text FROM p2pcache.untracked
-      UNION ALL SELECT rel || '/*' FROM p2pcache.untracked WHERE has_release5_values);
+    tags := tags || ARRAY(SELECT rel::text FROM p2pcache.untracked);
   END IF;
   IF reader = 'instance' AND NOT is_all_tagged THEN
     state := (SELECT * FROM p2pcache.current_state());
@@ -295,24 +285,13 @@ BEGIN
   END IF;
   IF reader <> 'cluster' THEN
     instances := p2pcache.list_instances();
-    allows_leases := NOT p2pcache.has_earlier_members();
-    IF has_release5_values THEN
-      allows_leases := allows_leases AND NOT p2pcache.has_release5_polls();
-    END IF;
   END IF;
 
   -- This comes last, because a table may be truncated until this transaction has read it.
   epoch := p2pcache.current_epoch();
   RETURN jsonb_build_object('snapshot', current::text, 'tags', tags, 'reset', reset, 'ddl', ddl,
     'epoch', epoch.id, 'epochAge', epoch.age_seconds,
-    'reader', reader, 'state', state, 'tables', tables, 'instances', instances, 'allowsLeases', allows_leases,
+    'state', state, 'tables', tables, 'instances', instances, 'allowsLeases', true,
     'hasTagged', has_tagged, 'changesTagged', cardinality(tagged_news) > 0,
-    'canRetire', allows_leases AND (tagged.has_outdated OR has_release5_values));
-END $$;
-
--- What members of release 6 call. Their writes and their Sync do not know the leases.
-CREATE OR REPLACE FUNCTION p2pcache.read_changes(since pg_snapshot, is_sync bool) RETURNS jsonb
-LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  PERFORM p2pcache.suspend_leases();
-  RETURN p2pcache.news_after(since, CASE WHEN is_sync THEN 'sync' ELSE 'cluster' END);
+    'canRetire', tagged.has_outdated);
 END $$;

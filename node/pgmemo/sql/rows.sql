@@ -10,8 +10,8 @@
 CREATE OR REPLACE FUNCTION p2pcache.current_state() RETURNS TABLE (state text)
 LANGUAGE sql STABLE AS $$
   SELECT concat_ws(' ', ARRAY(SELECT xmin FROM p2pcache.changes WHERE xid = '0'),
-    ARRAY(SELECT xmin FROM p2pcache.pruning), (SELECT last_value FROM p2pcache.earlier_seen_at),
-    p2pcache.storage(), pg_relation_filenode('p2pcache.instances'))
+    ARRAY(SELECT xmin FROM p2pcache.pruning), p2pcache.storage(),
+    pg_relation_filenode('p2pcache.instances'))
 $$;
 
 -- Changes the state. With the lock, no new epoch can replace the marker before the commit.

@@ -13,8 +13,8 @@ END IF;
 --
 -- keys is null for all rows. Otherwise keys[i][k] is a value of the key with the number k in an old
 -- or a new row, such as "id=7". It is "*" for all values of that key, or empty. An update begins
--- with one more element, in which keys[1][1] is the mask of the changed columns. Release 5 does not
--- know "*", so each row that has one is followed by a row whose keys are null.
+-- with one more element, in which keys[1][1] is the mask of the changed columns. Each row that has
+-- a "*" is followed by a row whose keys are null, which p2pcache.tags_of_rows skips.
 --
 -- If rel is 0, everything is invalidated, and keys has the reason. If it is 1, keys has the reason
 -- and then the ids of outdated analyses, or is null for all of them. The row with xid 0 is the
@@ -25,8 +25,8 @@ IF pg_catalog.to_regclass('p2pcache.changes') IS NULL THEN
   CREATE INDEX ON p2pcache.changes (xid);
 END IF;
 
--- One row. The changes in the snapshot pruned may be gone, and those in mark go next. Only release
--- 5 uses next_xid.
+-- One row. The changes in the snapshot pruned may be gone, and those in mark go next. next_xid is
+-- unused, but dumps have it.
 IF pg_catalog.to_regclass('p2pcache.pruning') IS NULL THEN
   CREATE UNLOGGED TABLE p2pcache.pruning (
     server text, pruned pg_snapshot, next_xid xid8, mark pg_snapshot, marked_at timestamptz);
@@ -64,8 +64,7 @@ END IF;
 
 -- The ways in which cached queries read tables: by the key with a number, or by none if that is 0,
 -- and with a mask of columns. scope is another key, or 0, which takes the place of the first if a
--- write has too many values of that. The id is part of their tags. A row whose rel is 0 says that
--- values may have the tags of release 5.
+-- write has too many values of that. The id is part of their tags.
 IF pg_catalog.to_regclass('p2pcache.shapes') IS NULL THEN
   CREATE UNLOGGED TABLE p2pcache.shapes (rel oid, id text, key int, scope int, mask int8);
   CREATE INDEX ON p2pcache.shapes (rel);
@@ -105,8 +104,7 @@ IF pg_catalog.to_regclass('p2pcache.instances') IS NULL THEN
     address text);
 END IF;
 
--- Since when members of earlier releases have polled without a long pause, and when one last did,
--- in microseconds since 1970.
+-- These are unused, but dumps of revision 3 set them.
 IF pg_catalog.to_regclass('p2pcache.earlier_since') IS NULL THEN
   CREATE UNLOGGED SEQUENCE p2pcache.earlier_since;
 END IF;

@@ -1,10 +1,10 @@
 -- Tables with cluster tags
 --
--- The values of memo, and the results of release 6's sqlcache, have tags that the cluster keeps.
--- Only the changes of their tables are invalidated there, and only these make a write through
--- sqlcache wait for the cluster. A row of p2pcache.tagged has one of these states:
---   current  a Load of this release has read the table
---   earlier  only members of earlier releases have
+-- The values of memo have tags that the cluster keeps. Only the changes of their tables are
+-- invalidated there, and only these make a write through sqlcache wait for the cluster. A row of
+-- p2pcache.tagged has one of these states:
+--   current  a Load has read the table
+--   earlier  one may have: the table was analyzed before the list was complete
 --   retired  its values are outdated, but the cluster may not have invalidated them yet
 --
 -- A row whose rel is 0 says that the list is complete. Without it, all tables count as tagged.
@@ -30,15 +30,13 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   PERFORM p2pcache.note_new_state();
 END $$;
 
--- The rows that the shapes of an analysis need. Each shape has the field isTagged, unless it comes
--- from an earlier release.
+-- The rows that the shapes of an analysis need. Each shape has the field isTagged.
 CREATE OR REPLACE FUNCTION p2pcache.unrecorded_tagged(shapes jsonb) RETURNS SETOF p2pcache.tagged
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
-  RETURN QUERY SELECT DISTINCT s.rel, wanted
-  FROM jsonb_to_recordset(shapes) s(rel oid, "isTagged" bool),
-    LATERAL (SELECT CASE WHEN "isTagged" THEN 'current' ELSE 'earlier' END) states(wanted)
-  WHERE s.rel <> 0 AND "isTagged" IS NOT FALSE AND NOT EXISTS (
-    SELECT FROM p2pcache.tagged t WHERE t.rel = s.rel AND state IN ('current', wanted) OFFSET 0);
+  RETURN QUERY SELECT DISTINCT s.rel, 'current'::text
+  FROM jsonb_to_recordset(shapes) s(rel oid, "isTagged" bool)
+  WHERE "isTagged" AND NOT EXISTS (
+    SELECT FROM p2pcache.tagged t WHERE t.rel = s.rel AND state = 'current' OFFSET 0);
 END $$;
 
 -- The caller holds lock 3.
@@ -49,23 +47,18 @@ LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   INSERT INTO p2pcache.tagged SELECT * FROM needed;
 END $$;
 
--- Outdates the values and analyses that earlier releases have left, unless their members still
--- poll. It returns the retired tables. The caller has the cluster poll, and then forgets them.
+-- Outdates the values and analyses of the tables in the state earlier, and returns the retired
+-- tables. The caller has the cluster poll, and then forgets them.
 CREATE OR REPLACE FUNCTION p2pcache.retire_tagged() RETURNS oid[]
 LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET lock_timeout = '500ms' AS $$
 DECLARE used p2pcache.objects[];
 BEGIN
   PERFORM p2pcache.lock_objects();
-  IF p2pcache.has_earlier_members() OR p2pcache.has_release5_polls() THEN
-    RETURN '{}';
-  END IF;
   used := ARRAY(
     SELECT o FROM p2pcache.objects o JOIN p2pcache.tagged ON rel = id
     WHERE kind = 'relation' AND state = 'earlier');
-  IF p2pcache.may_have_release5_values() THEN
-    PERFORM p2pcache.note_reset('the members of release 5 have left');
-  ELSIF cardinality(used) > 0 THEN
+  IF cardinality(used) > 0 THEN
     PERFORM p2pcache.note_redefinition(used);
   END IF;
   UPDATE p2pcache.tagged SET state = 'retired' WHERE state = 'earlier';

@@ -1,11 +1,11 @@
 -- Versions
 
--- It changes only if members of an earlier release cannot work with the schema.
+-- It changes only if running members cannot work with the new schema.
 CREATE OR REPLACE FUNCTION p2pcache.version() RETURNS int
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT 1';
 
--- It grows with each release whose members need more of the schema. Release 5 has revision 1,
--- which lacks this function, and release 6 has revision 2.
+-- It grows when members need more of the schema. Revision 1 lacks this function. Scripts of one
+-- revision replace each other during a deploy, so each must serve the members of the others.
 CREATE OR REPLACE FUNCTION p2pcache.revision() RETURNS int
 LANGUAGE sql STABLE SET search_path = pg_catalog, pg_temp AS 'SELECT 3';
 

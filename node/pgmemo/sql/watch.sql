@@ -53,8 +53,7 @@ BEGIN
 END $$;
 
 -- The spec that a table has after a watch of more keys. Each of these is an array of columns, which
--- are also watched singly. For an ordinary table with keys of the types that it knows, release 5
--- computes the same spec, and so leaves the triggers alone.
+-- are also watched singly.
 CREATE OR REPLACE FUNCTION p2pcache.spec_with(root oid, more jsonb) RETURNS jsonb
 LANGUAGE plpgsql STABLE SET search_path = pg_catalog, pg_temp AS $$ BEGIN
   RETURN (
@@ -100,7 +99,7 @@ BEGIN
 END $$;
 
 -- Remembers the watches of some tables that have triggers under a new name: they were renamed,
--- copied with their schema, or watched by release 5. Analyses call it, so it never waits or fails.
+-- copied with their schema, or watched in revision 1. Analyses call it, so it never waits or fails.
 CREATE OR REPLACE FUNCTION p2pcache.remember_new_names(rels oid[]) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp SET lock_timeout = '1ms' AS $$
 DECLARE rel oid;
@@ -236,7 +235,7 @@ BEGIN
   PERFORM p2pcache.watch_keys(root, jsonb_build_array(coalesce(columns, '{}')));
 END $$;
 
--- The body of unwatch, under a name that release 5 does not replace.
+-- Drops the triggers of a family, and what remembers its watch.
 CREATE OR REPLACE FUNCTION p2pcache.drop_watch(rel oid) RETURNS void
 LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 DECLARE

@@ -214,7 +214,7 @@ func (c *Cache) start(ctx context.Context, n *node.Node, tags *memo.Tags, poolCo
 		return err
 	}
 	opened.add(db.Close)
-	c.tracker = db.Tracker()
+	c.tracker = tracking.Of(db)
 	if err := c.openResults(ctx, tags, &opened); err != nil {
 		return err
 	}

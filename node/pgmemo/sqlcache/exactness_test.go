@@ -41,7 +41,7 @@ func TestCacheChangesNoResult(t *testing.T) {
 		"a row's tag is that of the value which is sent":    testArguments,
 		"a load uses no statement from before DDL":          testPreparedBeforeDDL,
 		"a connection behaves as if it had sent each query": testConnections,
-		"the triggers of release 5 work":                    testRelease5,
+		"the watches of revision 1 work":                    testRevision1,
 		"a write is confirmed before its rows are closed":   testReturning,
 		"a write is seen after DDL that no poll has shown":  testShiftedLayout,
 		"an analysis does not wait for a migration":         testAnalysisBesideMigration,
@@ -390,17 +390,13 @@ func reasonOf(i *instance, template string) string {
 	return ""
 }
 
-// testRelease5 also installs that release again, as one of its members does when it starts.
-func testRelease5(t *testing.T, dsn string) {
+func testRevision1(t *testing.T, dsn string) {
 	install := string(must(os.ReadFile("../testdata/b7f46a99/schema.sql"))(t)) + "; SELECT p2pcache.watch('users')"
 	execAt(t, dsn, "DROP SCHEMA p2pcache CASCADE")
 	execAt(t, dsn, install)
 	all := startInstances(t, 2, withPq, dsn)
-	for _, name := range []string{"first", "second", "third"} {
+	for _, name := range []string{"first", "second"} {
 		all[1].warm(t, nameOf, 1)
-		if name == "second" {
-			execAt(t, dsn, install)
-		}
 		must(all[0].ExecContext(t.Context(), "UPDATE users SET name = $1 WHERE id = 1", name))(t)
 		wantName(t, all[1], 1, name)
 	}

@@ -6,7 +6,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"os"
 	"strings"
 	"testing"
 	"time"
@@ -24,14 +23,13 @@ import (
 
 func TestInstancesSeeEachOthersWrites(t *testing.T) {
 	runCases(t, map[string]func(*testing.T, string){
-		"without a join, which is a problem until it comes":  testUnjoined,
-		"a write keeps its deadline beside a hung member":    testDeadline,
-		"Strict also sees those of other programs":           testStrict,
-		"Sync covers the hits of all instances":              testSync,
-		"only tables with Loads wait for the cluster":        testTaggedTables,
-		"after a poll has taken the schema for an older one": testMistakenRevision,
-		"after a tool has emptied the list":                  testEmptiedList,
-		"a purge reaches all instances":                      testPurge,
+		"without a join, which is a problem until it comes": testUnjoined,
+		"a write keeps its deadline beside a hung member":   testDeadline,
+		"Strict also sees those of other programs":          testStrict,
+		"Sync covers the hits of all instances":             testSync,
+		"only tables with Loads wait for the cluster":       testTaggedTables,
+		"after a tool has emptied the list":                 testEmptiedList,
+		"a purge reaches all instances":                     testPurge,
 	})
 }
 
@@ -156,17 +154,6 @@ func testTaggedTables(t *testing.T, dsn string) {
 	}
 }
 
-// The function of older schemas has only the changes of tables with cluster tags.
-func testMistakenRevision(t *testing.T, dsn string) {
-	i := startInstances(t, 1, withPgx, dsn)[0]
-	wantFresh(t, i, func(sql string) {
-		execAt(t, dsn, "ALTER FUNCTION p2pcache.rows_after RENAME TO missing")
-		i.cache.Poll(t.Context())
-		execAt(t, dsn, "ALTER FUNCTION p2pcache.missing RENAME TO rows_after")
-		i.writer(t)(sql)
-	})
-}
-
 func testEmptiedList(t *testing.T, dsn string) {
 	all := startInstances(t, 2, withPgx, dsn)
 	other := must(pgx.Connect(t.Context(), dsn))(t)
@@ -200,24 +187,15 @@ func testPurge(t *testing.T, dsn string) {
 	eventually(t, "the group shrinks", func() bool { return all[0].group().Evictions > 0 && all[0].group().Owned.Bytes <= 16<<10 })
 }
 
-// The role member may not upgrade the schema, which a migration does later.
-func TestAnOlderSchemaMakesEachHitPoll(t *testing.T) {
+func TestAnInstanceNeedsOnlyUsageOfTheSchemaToEnlist(t *testing.T) {
 	t.Parallel()
 	server := startServer(t)
 	execAt(t, server.Address(pgtest.Port, "postgres", "postgres"), "CREATE ROLE member LOGIN")
-	database := newDatabase(t, server, "DROP SCHEMA p2pcache CASCADE")
+	database := newDatabase(t, server, users+"; GRANT ALL ON users TO member; GRANT USAGE ON SCHEMA p2pcache TO member")
 	owner, dsn := server.Address(pgtest.Port, "app", database), server.Address(pgtest.Port, "member", database)
-	execAt(t, owner, string(must(os.ReadFile("../testdata/1a7ad3c8/schema.sql"))(t))+";"+users+"; GRANT ALL ON users TO member")
-
-	execAt(t, owner, "GRANT USAGE ON SCHEMA p2pcache TO member")
 	all := startInstances(t, 2, withPgx, dsn)
-	wantFresh(t, all[0], all[1].writer(t))
 	other := must(pgx.Connect(t.Context(), owner))(t)
 	defer other.Close(context.Background())
-	wantFresh(t, all[0], func(sql string) { must(other.Exec(t.Context(), sql))(t) })
-
-	execAt(t, owner, pgmemo.Schema)
-	wantFresh(t, all[0], all[1].writer(t))
 	eventually(t, "the instances enlist", func() bool {
 		var listed int
 		check(t, other.QueryRow(t.Context(), "SELECT count(*) FROM p2pcache.instances WHERE lease = 'held'").Scan(&listed))

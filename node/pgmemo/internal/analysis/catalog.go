@@ -31,7 +31,6 @@ type catalog struct {
 	types      map[uint32]dataType
 	collations map[uint32]bool // whether it is deterministic
 
-	hasRelease5Polls bool // see p2pcache.has_release5_polls
 }
 
 type relation struct {
@@ -189,8 +188,6 @@ func (c *catalog) add(ctx context.Context, conn *pgx.Conn, refs references) erro
 		Functions  map[uint32]*function
 		Types      map[uint32]dataType
 		Collations map[uint32]bool
-
-		HasRelease5Polls bool
 	}
 	if err := json.Unmarshal(text, &found); err != nil {
 		return err
@@ -202,7 +199,6 @@ func (c *catalog) add(ctx context.Context, conn *pgx.Conn, refs references) erro
 	maps.Copy(c.functions, found.Functions)
 	maps.Copy(c.types, found.Types)
 	maps.Copy(c.collations, found.Collations)
-	c.hasRelease5Polls = found.HasRelease5Polls
 
 	for _, oid := range refs.relations {
 		r := c.relations[oid]

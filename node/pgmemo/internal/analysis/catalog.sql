@@ -66,6 +66,5 @@ SELECT jsonb_build_object(
     WHERE e.oid = t.typelem AND e.typarray = t.oid AND e.typtype <> 'd')),
   'labels', (SELECT jsonb_object_agg(oid, enumlabel) FROM pg_enum WHERE enumtypid = t.oid)))
   FROM pg_type t WHERE oid = ANY ($3::oid[])),
-'hasRelease5Polls', p2pcache.has_release5_polls(),
 'collations', (SELECT jsonb_object_agg(oid, collisdeterministic)
   FROM pg_collation WHERE oid = ANY ($4::oid[])))::text

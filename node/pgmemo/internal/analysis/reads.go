@@ -55,8 +55,8 @@ type Column struct {
 }
 
 // Shape is a key, or none, with the columns that a query uses. Each shape has tags of its own, so
-// that an update invalidates only those whose columns it has changed. The zero Shape stands for the
-// tags of members without column masks, which each write of a row invalidates.
+// that an update invalidates only those whose columns it has changed. An untracked table has the
+// zero Shape.
 type Shape struct {
 	ID string
 
@@ -86,23 +86,20 @@ func (c *catalog) read(s scan) Read {
 	if len(r.KnownMasks) >= maxMasks && !slices.Contains(r.KnownMasks, mask) {
 		mask = -1
 	}
-	read.Whole = c.named(Shape{mask: mask})
+	read.Whole = named(Shape{mask: mask})
 	for i, key := range read.Keys {
 		shape := Shape{key: key.number, mask: mask}
-		if scope := r.scopeOf(key, s.allowed); scope != nil && !c.hasRelease5Polls {
+		if scope := r.scopeOf(key, s.allowed); scope != nil {
 			read.Keys[i].Scope = scope
 			shape.scope = slices.Index(r.Spec.Columns, scope.Name) + 1
 		}
-		read.Keys[i].Shape = c.named(shape)
+		read.Keys[i].Shape = named(shape)
 	}
 	return read
 }
 
 // named may give two shapes the same ID. That only lets each invalidate the other.
-func (c *catalog) named(shape Shape) Shape {
-	if c.hasRelease5Polls {
-		return Shape{}
-	}
+func named(shape Shape) Shape {
 	sum := sha256.Sum256(fmt.Append(nil, shape))
 	shape.ID = hex.EncodeToString(sum[:3])
 	return shape

@@ -81,11 +81,7 @@ type shapeRow struct {
 func shapeRows(q *Query, isTagged bool) []shapeRow {
 	rows := []shapeRow{}
 	add := func(read Read, shape Shape) {
-		if shape == (Shape{}) {
-			rows = append(rows, shapeRow{})
-		} else {
-			rows = append(rows, shapeRow{Rel: read.Root, ID: shape.ID, Key: shape.key, Scope: shape.scope, Mask: shape.mask, IsTagged: isTagged})
-		}
+		rows = append(rows, shapeRow{Rel: read.Root, ID: shape.ID, Key: shape.key, Scope: shape.scope, Mask: shape.mask, IsTagged: isTagged})
 	}
 	for _, read := range q.Reads {
 		if read.Untracked != "" {

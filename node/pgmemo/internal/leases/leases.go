@@ -77,9 +77,8 @@ func (i Instance) isNewerThan(age time.Duration) bool { return i.Age < age.Secon
 
 // Listing is what a poll has read of the list.
 type Listing struct {
-	Instances    []Instance
-	AllowsLeases bool    // no member of an earlier release is polling
-	EpochAge     float64 // seconds; below WaitOut, the previous epoch may have unlisted leases
+	Instances []Instance
+	EpochAge  float64 // seconds; below WaitOut, the previous epoch may have unlisted leases
 }
 
 // Renewal has the arguments of p2pcache.renew_instance.
@@ -198,7 +197,7 @@ func (l *List) Observe(listing Listing) (hasLease bool) {
 	defer l.mu.Unlock()
 	l.observeLocked(listing.Instances)
 	own, _ := l.findLocked(l.id)
-	isAllowed := listing.AllowsLeases && listing.EpochAge >= FirstAfter.Seconds()
+	isAllowed := listing.EpochAge >= FirstAfter.Seconds()
 	return isAllowed && own.Lease == Held && own.isNewerThan(maxHolderAge)
 }
 

@@ -7,7 +7,7 @@ import (
 )
 
 // A message begins with one of these bytes. Numbers are varints. Strings and tag lists are prefixed
-// with their length in bytes. A tag is 8 bytes, little endian. All releases share this format. An
+// with their length in bytes. A tag is 8 bytes, little endian. Members depend on this format. An
 // instance that cannot parse a change, or gets an unknown type, polls instead.
 const (
 	changeMessage  = 1 // epoch, from, to (as text), flags, tags

@@ -5,7 +5,7 @@ import (
 	"testing"
 )
 
-// Instances of all releases depend on these bytes.
+// During a deploy, other instances depend on these bytes.
 const (
 	goldenChange  = "\x01\x01e\x03\x055:7:5\x03\x08\x02\x01\x00\x00\x00\x00\x00\x00"
 	goldenResults = "\x02\x01e\x01p\x06\x01k\x08\x02\x01\x00\x00\x00\x00\x00\x00\x01v"

@@ -153,7 +153,7 @@ func (w *world) Poll(_ context.Context, since xact.Snapshot, kind local.Kind) (n
 		n.Epoch = fmt.Sprint("epoch ", w.epoch)
 		err = n.Snapshot.UnmarshalText(fmt.Appendf(nil, "%d:%[1]d:", len(w.commits)+1))
 		n.Tags = slices.Clone(w.commits[read:])
-		n.Listing = leases.Listing{Instances: w.listLocked(), AllowsLeases: true, EpochAge: time.Since(w.epochBegan).Seconds()}
+		n.Listing = leases.Listing{Instances: w.listLocked(), EpochAge: time.Since(w.epochBegan).Seconds()}
 	})
 	return n, err
 }

@@ -94,6 +94,20 @@ type Write struct {
 	TaggedChanges uint64 // see local.Cache.TaggedChanges; from before the commit
 }
 
+// Holder is embedded in pgmemo.DB. It has no exported name, so it adds nothing to that API.
+type Holder struct{ tracker Tracker }
+
+func (h *Holder) holder() *Holder { return h }
+
+// DB is a *pgmemo.DB.
+type DB interface{ holder() *Holder }
+
+// Attach sets what Of returns.
+func Attach(db DB, t Tracker) { db.holder().tracker = t }
+
+// Of returns the Tracker of a DB.
+func Of(db DB) Tracker { return db.holder().tracker }
+
 // Tracker makes values depend on queries that its caller runs. It is safe for concurrent use.
 type Tracker interface {
 	// Start starts this instance's polls, and adds it to the list of instances. It sets Database,
