@@ -51,11 +51,9 @@ var badSettings = map[string]string{
 	"groups: {a: {size: 1MiB, max-key: 1MiB}}\n":                 "at most 262144",
 	"groups: {" + strings.Repeat("g", 256) + ": {size: 1MiB}}\n": "1 to 255 bytes",
 	"secret-file: DIR/absent\n":                                  "no such file",
-	"secret-file: DIR/commented\n":                               "line 1 is a comment",
 	"secret-file: DIR/five\n":                                    "at most 4 secrets, one per line with the active one first, got 5",
 	"secret-file: DIR/nul\n":                                     "NUL bytes",
 	"client-token-file: DIR/five\n":                              "at most 4 tokens, one per line, got 5",
-	"client-token-file: DIR/quoted\n":                            "in quotes",
 	"tls-ca: DIR/ca.pem\n":                                       "requires a server certificate",
 	"tls-cert: DIR/cert.pem\n":                                   "must be set together",
 	"tls-cert: DIR/cert.pem\ntls-key: DIR/nul\n":                 "not in PEM",
@@ -94,7 +92,7 @@ func filesOfSettings(t *testing.T) string {
 	certstest.NewAuthority(t).Issue(t, dir, 1)
 	certstest.NewAuthority(t).Issue(t, other, 1)
 	for name, content := range map[string]string{
-		"commented": "# a comment\n" + longSecret, "five": "1\n2\n3\n4\n5\n", "nul": "\x00\n", "quoted": `"` + longSecret + `"`,
+		"five": "1\n2\n3\n4\n5\n", "nul": "\x00\n",
 	} {
 		if err := os.WriteFile(filepath.Join(dir, name), []byte(content), 0o600); err != nil {
 			t.Fatal(err)

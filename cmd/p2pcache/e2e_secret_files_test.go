@@ -19,7 +19,7 @@ func TestServeWarnsOfReadableSecretFiles(t *testing.T) {
 	t.Parallel()
 	all := []string{
 		"the secret file is readable by all users", "the token file is readable by all users", "the private key file is readable by all users",
-		"the secret is short enough", "the token is short enough", "has a byte order mark",
+		"the secret is short enough", "the token is short enough",
 	}
 	for _, test := range []struct {
 		secret, token string
@@ -28,9 +28,8 @@ func TestServeWarnsOfReadableSecretFiles(t *testing.T) {
 	}{
 		{longSecret, longSecret, 0o640, nil},
 		{longSecret, longSecret, 0o444, all[:3]},
-		{"fifteen-letters", "t0ken", 0o600, all[3:5]},
-		{"\ufeff" + longSecret, "\ufeff" + longSecret, 0o600, all[5:]},
-		{longSecret + "\n\ufeffold", longSecret, 0o600, nil},
+		{"fifteen-letters", "t0ken", 0o600, all[3:]},
+		{"\ufeff" + longSecret + "\n\ufeffold", "\ufeff" + longSecret, 0o600, nil},
 	} {
 		files := certstest.NewAuthority(t).Issue(t, t.TempDir(), 1)
 		secret, token := file(t, "secret", test.secret+"\n"), file(t, "token", test.token+"\n")

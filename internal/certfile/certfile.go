@@ -6,8 +6,6 @@
 //
 // Only certificates that a handshake depends on count. It is normal for a CA bundle to have an
 // expired CA among valid ones, and for a chain to have an obsolete cross-signed certificate.
-//
-// The command imports this package, so it is API: only add to it.
 package certfile
 
 import (
@@ -24,7 +22,7 @@ const maxBytes = 16 << 20
 // ReadPEM returns the text of a PEM file, without byte order marks. Package pem would skip a block
 // after such a mark without an error, and one of several authorities would be missing.
 //
-// It fails if the file has more than 16 MiB, or is a pipe that does not end within five seconds.
+// It fails if the file has more than 16 MiB. It blocks until a pipe ends.
 func ReadPEM(path string) ([]byte, error) {
 	raw, err := textfile.Read(path, maxBytes)
 	if err != nil {

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"regexp"
@@ -12,6 +11,8 @@ import (
 	"slices"
 
 	"github.com/rs/zerolog"
+
+	"github.com/p2pcache/p2pcache/internal/textfile"
 )
 
 // MaxSecrets is node.MaxSecrets.
@@ -26,10 +27,6 @@ const maxSecretBytes = 64 << 10
 // use the next one.
 type Secrets struct {
 	All [][]byte
-
-	// recoded reports whether the file is in UTF-16 or begins with a byte order mark. A member that
-	// does not decode secret files reads another secret from such a file.
-	recoded bool
 }
 
 // Current returns the secret in use, or nil if there is none.
@@ -105,37 +102,37 @@ func fileError(place, path string, err error) error {
 }
 
 func readSecretFile(path string) (Secrets, error) {
-	file, err := os.Open(path)
+	raw, err := textfile.Read(path, maxSecretBytes)
 	if err != nil {
 		return Secrets{}, errors.Unwrap(err) // the caller adds the path
 	}
-	defer file.Close()
-	text, err := io.ReadAll(io.LimitReader(file, maxSecretBytes+1))
-	if err != nil {
-		return Secrets{}, err
-	}
-	if len(text) > maxSecretBytes {
-		return Secrets{}, fmt.Errorf("the file exceeds the size limit of %d bytes; check that the path is correct", maxSecretBytes)
-	}
-	all, err := ParseSecrets(text)
-	if err != nil {
-		return Secrets{}, err
-	}
-	return Secrets{All: all, recoded: !bytes.Equal(firstLine(text), all[0])}, nil
+	all, err := ParseSecrets(raw)
+	return Secrets{All: all}, err
 }
 
-// firstLine returns the secret that a member reads from text if it does not decode secret files.
-func firstLine(text []byte) []byte {
-	line, _, _ := bytes.Cut(bytes.TrimSpace(text), []byte("\n"))
-	return bytes.TrimSpace(line)
+// ParseSecrets is node.ParseSecrets.
+func ParseSecrets(raw []byte) ([][]byte, error) {
+	text, err := textfile.Decode(raw)
+	if err != nil {
+		return nil, err
+	}
+	var secrets [][]byte
+	for line := range bytes.Lines(text) {
+		if secret := bytes.TrimSpace(line); len(secret) > 0 {
+			secrets = append(secrets, secret)
+		}
+	}
+	if len(secrets) == 0 {
+		return nil, errors.New("file is empty; generate a value with: openssl rand -base64 32")
+	}
+	return secrets, nil
 }
 
 // shortSecret is the length in bytes below which a secret or token causes a warning. An attacker
 // who has recorded a signed request can quickly test guesses against it.
 const shortSecret = 16
 
-// WarnAboutSecrets logs a warning for secrets that are easy to learn, and for files that other
-// releases read differently.
+// WarnAboutSecrets logs a warning for secrets that are easy to learn.
 func (m Member) WarnAboutSecrets(log zerolog.Logger, secrets Secrets, tokens []string) {
 	files := []struct{ what, path, text string }{
 		{"secret", m.SecretFile, string(secrets.Current())},
@@ -150,11 +147,6 @@ func (m Member) WarnAboutSecrets(log zerolog.Logger, secrets Secrets, tokens []s
 			log.Warn().Str("file", f.path).
 				Msgf("the %s is short enough to be guessed; generate a new one with openssl rand -base64 32", f.what)
 		}
-	}
-	if secrets.recoded {
-		log.Warn().Str("file", m.SecretFile).
-			Msg("the secret file has a byte order mark or is in UTF-16, so members of release 1 read a different " +
-				"secret from it and reject this member; save the file as plain UTF-8")
 	}
 }
 

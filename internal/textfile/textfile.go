@@ -1,54 +1,71 @@
-// Package textfile reads small text files, and decodes the encodings in which editors save them.
+// Package textfile reads text files in the encodings in which editors and shells save them: UTF-8,
+// and UTF-16 with a byte order mark.
 package textfile
 
 import (
 	"bytes"
 	"errors"
-	"unicode"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
 
-	utf "golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/encoding/unicode"
+	"golang.org/x/text/transform"
 )
 
-// Decode returns the text of a file as UTF-8, without byte order marks. Editors on Windows
-// write them, and they may be in the middle if files were joined.
-func Decode(raw []byte) (text []byte, err error) {
-	switch {
-	case bytes.HasPrefix(raw, []byte{0xff, 0xfe}), isASCIIIn16(raw, 0):
-		raw, err = fromUTF16(raw, utf.LittleEndian)
-	case bytes.HasPrefix(raw, []byte{0xfe, 0xff}), isASCIIIn16(raw, 1):
-		raw, err = fromUTF16(raw, utf.BigEndian)
-	}
-	if bytes.IndexByte(raw, 0) >= 0 {
-		return nil, errors.New("file contains NUL bytes; save it as UTF-8 text")
-	}
-	return bytes.ReplaceAll(raw, []byte("\uFEFF"), nil), err
+// NewReader returns a reader of the text in r. If that begins with a byte order mark, it is decoded
+// to UTF-8 and the mark is left out. Other bytes stay as they are. Each line can be read as soon as
+// it has arrived.
+func NewReader(r io.Reader) io.Reader {
+	return transform.NewReader(r, &lineDecoder{Transformer: unicode.BOMOverride(transform.Nop)})
 }
 
-func fromUTF16(raw []byte, order utf.Endianness) ([]byte, error) {
-	text, err := utf.UTF16(order, utf.IgnoreBOM).NewDecoder().Bytes(raw)
-	switch {
-	case len(raw)%2 != 0:
-		return nil, errors.New("file contains truncated UTF-16; save it as UTF-8 text")
-	case err != nil || bytes.ContainsRune(text, unicode.ReplacementChar):
+// lineDecoder passes on a first line of two bytes, such as "1\n". BOMOverride alone would wait for
+// a third byte.
+type lineDecoder struct {
+	transform.Transformer
+	started bool // some input has been consumed
+}
+
+// Transform implements transform.Transformer.
+func (d *lineDecoder) Transform(dst, src []byte, atEOF bool) (nDst, nSrc int, err error) {
+	isShortLine := !d.started && len(src) == 2 && (src[1] == '\n' || src[1] == '\r')
+	nDst, nSrc, err = d.Transformer.Transform(dst, src, atEOF || isShortLine)
+	d.started = d.started || nSrc > 0
+	return nDst, nSrc, err
+}
+
+// Decode returns the text of a file as [NewReader] does, but without any byte order mark: files
+// that were joined have them in the middle. It fails rather than return other text than was saved,
+// because keys are derived from the result.
+func Decode(raw []byte) ([]byte, error) {
+	text, err := io.ReadAll(NewReader(bytes.NewReader(raw)))
+	if err != nil {
+		return nil, err
+	}
+	if bytes.IndexByte(text, 0) >= 0 {
+		return nil, errors.New("file contains NUL bytes; save it as UTF-8 text, or as UTF-16 with a byte order mark")
+	}
+	replacement := []byte("\uFFFD") // the decoder's output for invalid UTF-16
+	if bytes.Count(text, replacement) > bytes.Count(raw, replacement) {
 		return nil, errors.New("file contains invalid UTF-16; save it as UTF-8 text")
 	}
-	return text, nil
+	return bytes.ReplaceAll(text, []byte("\uFEFF"), nil), nil
 }
 
-// isASCIIIn16 reports whether raw is ASCII text in UTF-16 without a byte order mark. at is 0 if the
-// letters are at even offsets, and 1 if they are at odd ones. All other bytes are 0.
-func isASCIIIn16(raw []byte, at int) bool {
-	if len(raw) < surelyUTF16 || len(raw)%2 != 0 {
-		return false
+// Read is [os.ReadFile], but fails if there are more than maxBytes, as in /dev/zero. Errors are a
+// [*fs.PathError].
+func Read(path string, maxBytes int64) ([]byte, error) {
+	file, err := os.Open(path)
+	if err != nil {
+		return nil, err
 	}
-	for i := 0; i < len(raw); i += 2 {
-		if raw[i+at] == 0 || raw[i+at] > 127 || raw[i+1-at] != 0 {
-			return false
-		}
+	defer file.Close()
+	raw, err := io.ReadAll(io.LimitReader(file, maxBytes+1))
+	if int64(len(raw)) > maxBytes {
+		cause := fmt.Errorf("the file exceeds the size limit of %d bytes", maxBytes)
+		return nil, &fs.PathError{Op: "read", Path: path, Err: cause}
 	}
-	return true
+	return raw, err
 }
-
-// surelyUTF16 is how many bytes a text without a byte order mark must have to be taken for UTF-16.
-// In a shorter one, there may be a NUL byte by accident.
-const surelyUTF16 = 8

@@ -243,7 +243,7 @@ func (c *Certificates) Reload() error {
 }
 
 // readChangedLocked is readLocked if the files have changed. It reads only regular files, because
-// a connection is waiting, and a pipe may take seconds to fail.
+// a connection is waiting, and a pipe may block forever.
 func (c *Certificates) readChangedLocked() error {
 	found, err := c.files.stamps()
 	if err != nil || found == c.read {

@@ -57,8 +57,8 @@ func TestCertificatesLoadInCommonEncodings(t *testing.T) {
 		"lines of Windows": func(s string) string { return strings.ReplaceAll(s, "\n", "\r\n") },
 		"a mark":           func(s string) string { return mark + s },
 		"a mark, twice":    func(s string) string { return mark + s + mark + s },
-		"UTF-16":           func(s string) string { return in16(unicode.LittleEndian, mark+s) },
-		"UTF-16, unmarked": func(s string) string { return in16(unicode.BigEndian, s) },
+		"UTF-16LE":         func(s string) string { return in16(unicode.LittleEndian, mark+s) },
+		"UTF-16BE":         func(s string) string { return in16(unicode.BigEndian, mark+s) },
 	} {
 		files := writeFiles(t, t.TempDir())
 		for _, path := range []string{files.Cert, files.Key, files.CA} {

@@ -14,10 +14,10 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
-	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/textfile"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/variables"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/yamldoc"
 	"github.com/p2pcache/p2pcache/internal/setting"
+	"github.com/p2pcache/p2pcache/internal/textfile"
 )
 
 const (
@@ -148,9 +148,6 @@ func (s *Settings) fill(f *pflag.Flag, e entry) error {
 	case f.Changed:
 		return nil
 	case value.Kind == yaml.ScalarNode:
-		if err := yamldoc.CheckEscapes(value); err != nil {
-			return err
-		}
 		v, err := expand(value.Value)
 		if err != nil {
 			return err

@@ -13,7 +13,6 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
-	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/yamldoc"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/internal/setting"
 )
@@ -137,10 +136,6 @@ func (r *fileReader) scalar(e entry) (string, bool) {
 	value := resolveAlias(e.value)
 	if value.Kind != yaml.ScalarNode || value.Tag == "!!null" {
 		r.fail(e, errors.New("must be a single value"))
-		return "", false
-	}
-	if err := yamldoc.CheckEscapes(value); err != nil {
-		r.fail(e, err)
 		return "", false
 	}
 	r.record(e, value.Value)

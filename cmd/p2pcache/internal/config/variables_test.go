@@ -40,7 +40,7 @@ func TestVariableErrorShowsLineButNotValue(t *testing.T) {
 		"\nname: ${P2P_UNSET}":                       "c.yaml:2: name: the variable P2P_UNSET is not set",
 		"groups:\n g:\n  size: ${P2P_UNSET}":         "c.yaml:3: groups.g.size: the variable P2P_UNSET is not set",
 		"tls-cert: ${EMPTY}":                         "${EMPTY} is empty",
-		"join: [${TOKEN}]":                           "in quotes",
+		"join: [${TOKEN}]":                           "line 1: did not find expected",
 		"weight: ${TOKEN}":                           "${TOKEN}",
 		"group: ['g=${TOKEN}']":                      "${TOKEN}",
 		"secret-file: ${TOKEN}":                      "${TOKEN}",

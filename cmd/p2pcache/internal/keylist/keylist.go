@@ -17,7 +17,7 @@ import (
 	"github.com/dustin/go-humanize/english"
 	"golang.org/x/time/rate"
 
-	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/textfile"
+	"github.com/p2pcache/p2pcache/internal/textfile"
 )
 
 // ErrAbsent must be returned by Config.Do for a key that does not exist. Such keys are counted

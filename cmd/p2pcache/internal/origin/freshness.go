@@ -97,7 +97,7 @@ func (e exchange) lifetime(names ...string) (time.Duration, bool) {
 	if _, ok := e.header["Expires"]; !ok {
 		return 0, false
 	}
-	expires, ok := parseDate(strings.Join(e.header.Values("Expires"), ", "), e.read)
+	expires, ok := parseDate(strings.Join(e.header.Values("Expires"), ", "))
 	if !ok {
 		return 0, true
 	}
@@ -115,11 +115,17 @@ func (e exchange) guessedLifetime(part float64) (time.Duration, bool) {
 	return time.Duration(min(part*float64(age), float64(maxHeuristic))), true
 }
 
+// parseDate parses an HTTP date. Caches ignore its letter case (RFC 9111, section 4.2).
+func parseDate(text string) (time.Time, bool) {
+	date, err := http.ParseTime(strings.ToUpper(text))
+	return date.UTC(), err == nil
+}
+
 // lastModified returns when the value was last changed. It also accepts the dates of e-mail, such
 // as those that end with UTC or +0000, because a change must not go unnoticed for its spelling.
 func (e exchange) lastModified() (time.Time, bool) {
 	text := e.header.Get("Last-Modified")
-	if changed, ok := parseDate(text, e.read); ok {
+	if changed, ok := parseDate(text); ok {
 		return changed, true
 	}
 	changed, err := mail.ParseDate(text)
@@ -128,7 +134,7 @@ func (e exchange) lastModified() (time.Time, bool) {
 
 // date returns when the reply was made. Without a valid Date, that is when it arrived.
 func (e exchange) date() time.Time {
-	if date, ok := parseDate(e.header.Get("Date"), e.read); ok {
+	if date, ok := parseDate(e.header.Get("Date")); ok {
 		return date
 	}
 	return e.read

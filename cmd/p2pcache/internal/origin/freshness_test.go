@@ -129,21 +129,16 @@ func TestDateHeadersSetTTL(t *testing.T) {
 }
 
 func TestADateOfHTTPHasThreeFormats(t *testing.T) {
-	now := time.Date(2026, 3, 4, 5, 6, 7, 0, time.UTC)
 	for text, want := range map[string]string{
 		"Wed, 04 Mar 2026 05:06:07 GMT":     "2026-03-04T05:06:07Z",
 		"wED, 04 mAR 2026 05:06:07 gmt":     "2026-03-04T05:06:07Z",
 		"Mon, 04 Mar 2026 05:06:07 GMT":     "2026-03-04T05:06:07Z", // the day of the week is wrong
 		"Wednesday, 04-Mar-26 05:06:07 GMT": "2026-03-04T05:06:07Z",
-		"Wednesday, 04-Mar-76 05:06:07 GMT": "2076-03-04T05:06:07Z",
-		"Wednesday, 05-Mar-76 05:06:07 GMT": "1976-03-05T05:06:07Z", // otherwise over 50 years ahead
+		"Wednesday, 05-Mar-76 05:06:07 GMT": "1976-03-05T05:06:07Z",
 		"Wed Mar  4 05:06:07 2026":          "2026-03-04T05:06:07Z",
 		"Wed Mar 14 05:06:07 2026":          "2026-03-14T05:06:07Z",
-		"Wed Mar 4 05:06:07 2026":           "",
 		"Wed, 04 Mar 2026 05:06:07 UTC":     "",
 		"Wed, 04 Mar 2026 05:06:07 +0000":   "",
-		"Wed, 04 Mar 2026 5:06:07 GMT":      "",
-		"Wed, 04  Mar 2026 5:06:07 GMT":     "",
 		"Wed, 04 Mar 2026 05.06.07 GMT":     "",
 		"Wed, 4 Mar 2026 05:06:07 GMT":      "",
 		"Wed, 04 Mar 26 05:06:07 GMT":       "",
@@ -153,7 +148,7 @@ func TestADateOfHTTPHasThreeFormats(t *testing.T) {
 		"0":                                 "",
 		"":                                  "",
 	} {
-		got, ok := origin.ParseDate(text, now)
+		got, ok := origin.ParseDate(text)
 		if ok != (want != "") || ok && got.Format(time.RFC3339) != want {
 			t.Errorf("%q is %v, %v; want %q", text, got, ok, want)
 		}

@@ -149,9 +149,8 @@ func retryAfter(reply *http.Response) time.Duration {
 	if n, ok := seconds(text); ok {
 		return min(time.Duration(n)*time.Second, maxPause)
 	}
-	now := time.Now()
-	if at, ok := parseDate(text, now); ok {
-		return min(at.Sub(exchange{header: reply.Header, read: now}.date()), maxPause)
+	if at, ok := parseDate(text); ok {
+		return min(at.Sub(exchange{header: reply.Header, read: time.Now()}.date()), maxPause)
 	}
 	return 0
 }

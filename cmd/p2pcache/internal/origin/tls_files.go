@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"os"
 	"regexp"
 	"slices"
 	"sync"
@@ -138,6 +139,12 @@ func (f *TLSFiles) reloadLocked() (changed bool) {
 
 // replaceLocked compares texts, because a renewal may keep the size and the time of a file.
 func (f *TLSFiles) replaceLocked() (changed bool, _ error) {
+	for _, path := range []string{f.paths.CA, f.paths.Cert, f.paths.Key} {
+		// A request may be waiting, and a pipe may block forever.
+		if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+			return false, f.ofKey.HideError(fmt.Errorf("%s is not a regular file, so it is not reloaded", path))
+		}
+	}
 	previous := f.current.Load()
 	texts, err := f.read()
 	if err != nil || texts.equal(previous.texts) {

@@ -121,7 +121,8 @@ func TestTLSFilesAreFollowedUnlessTheyAreInvalid(t *testing.T) {
 		{func() { ca.Issue(t, dir, 3) }, "3", "reloaded the origin's TLS files"},
 		{func() { savePEM(t, files.Cert, textOf(t, ca.Issue(t, t.TempDir(), 4).Cert)) }, "3", "does not match"},
 		{func() { os.Remove(files.Key) }, "3", "tls-key: open"},
-		{func() { ca.Issue(t, dir, 5, notYetValid) }, "3", "not yet valid"},
+		{func() { os.Mkdir(files.Key, 0o700) }, "3", "not a regular file"},
+		{func() { os.Remove(files.Key); ca.Issue(t, dir, 5, notYetValid) }, "3", "not yet valid"},
 		{func() { ca.Issue(t, dir, 6) }, "6", "reloaded the origin's TLS files"},
 	} {
 		logged.Reset()

@@ -50,7 +50,7 @@ func (e exchange) keptFields() (v validators) {
 // next change may get the same time. That is not so if the time is far in the future.
 func (e exchange) justChanged() bool {
 	margin := minAgeOfChange
-	if _, dated := parseDate(e.header.Get("Date"), e.read); !dated {
+	if _, dated := parseDate(e.header.Get("Date")); !dated {
 		margin = maxClockSkew
 	}
 	changed, ok := e.lastModified()

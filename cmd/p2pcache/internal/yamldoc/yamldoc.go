@@ -1,4 +1,4 @@
-// Package yamldoc parses the YAML files that people write, and says where a mistake is.
+// Package yamldoc parses a YAML file, expands its merge keys, and names the line of an error.
 package yamldoc
 
 import (
@@ -7,9 +7,8 @@ import (
 	"fmt"
 	"io"
 	"regexp"
+	"sort"
 	"strings"
-	"unicode"
-	"unicode/utf8"
 
 	"go.yaml.in/yaml/v3"
 )
@@ -18,17 +17,10 @@ import (
 // is none. Merge keys are replaced by what they stand for. Errors begin with the line of the
 // mistake if it has one.
 func Parse(text []byte) (*yaml.Node, error) {
-	if err := checkCharacters(text); err != nil {
-		return nil, err
-	}
 	docs, err := decode(text)
-	if err != nil {
-		return nil, explainVariable(explain(err, text), text)
-	}
-	if err := checkSpaces(docs, text); err != nil {
-		return nil, err
-	}
 	switch {
+	case err != nil:
+		return nil, fmt.Errorf("line %d: %s", lineOf(err, text), causeOf(err))
 	case len(docs) == 0:
 		return nil, nil
 	case len(docs) > 1:
@@ -56,41 +48,24 @@ func decode(text []byte) (docs []*yaml.Node, err error) {
 	return docs, nil
 }
 
-// bareVariable matches a line with a ${NAME} without quotes inside [ ] or { }.
-var bareVariable = regexp.MustCompile(`(?m)^[^#'"\n]*\s[\[{][^#'"\n]*\$\{`)
-
-// explainVariable adds a hint to err if the parser has taken the brace of a variable for YAML.
-func explainVariable(err error, text []byte) error {
-	at := bareVariable.FindIndex(text)
-	if at == nil {
-		return err
-	}
-	line := 1 + bytes.Count(text[:at[1]], []byte("\n"))
-	return fmt.Errorf("%w (line %d: inside [ ] or { }, write '${NAME}' in quotes)", err, line)
+// lineOf returns how many lines of text it takes to cause err. The parser itself names no line for
+// invalid characters and unknown anchors, and often names the start of the enclosing mapping.
+func lineOf(err error, text []byte) int {
+	lines := bytes.SplitAfter(text, []byte("\n"))
+	return sort.Search(len(lines), func(n int) bool {
+		_, prefixErr := decode(bytes.Join(lines[:n], nil))
+		return prefixErr != nil && prefixErr.Error() == err.Error()
+	})
 }
 
-// checkCharacters refuses what is no text in UTF-8.
-func checkCharacters(text []byte) error {
-	for line := 1; len(text) > 0; {
-		r, size := utf8.DecodeRune(text)
-		switch {
-		case r == utf8.RuneError && size == 1:
-			return fmt.Errorf("line %d: invalid UTF-8 byte 0x%X; save the file as UTF-8", line, text[0])
-		case r == '\n':
-			line++
-		case r != '\t' && r != '\r' && r != '\u0085' && unicode.IsControl(r):
-			return fmt.Errorf("line %d: found the control character %U; remove it", line, r)
-		}
-		text = text[size:]
-	}
-	return nil
-}
+// position matches what the parser says before the cause.
+var position = regexp.MustCompile(`^yaml: (line \d+: )?`)
 
-// CheckEscapes refuses a text in double quotes whose escapes give control characters. It was
-// probably a path such as "C:\temp".
-func CheckEscapes(n *yaml.Node) error {
-	if n.Style&yaml.DoubleQuotedStyle != 0 && strings.ContainsFunc(strings.TrimSpace(n.Value), unicode.IsControl) {
-		return errors.New(`the YAML string contains control characters: in double quotes, \t is a tab and \n a newline; use single quotes, as in 'C:\temp'`)
+// causeOf returns an error of the parser without its position.
+func causeOf(err error) string {
+	cause := position.ReplaceAllString(err.Error(), "")
+	if strings.HasPrefix(cause, "unknown anchor") {
+		return "unknown anchor" // its name may be a password that begins with *
 	}
-	return nil
+	return cause
 }

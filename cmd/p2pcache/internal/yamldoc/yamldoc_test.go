@@ -29,15 +29,15 @@ func TestMergeKeysAddWhatIsNotThere(t *testing.T) {
 	}
 }
 
-func TestErrorHasLineAndRemedy(t *testing.T) {
+func TestErrorNamesTheLine(t *testing.T) {
 	for text, want := range map[string]string{
-		"a: b\nc:\n\td: e\n":          "line 3: YAML does not allow tabs for indentation; use spaces",
-		"a: 1\nb:\u00a02\nc: 3\n":     "line 2: found a no-break space; replace it with a regular space",
-		"```yaml\na: 1\n```\n":        "line 1: found a Markdown code fence",
-		"a: 1\nname: R\xfcm\n":        "line 2: invalid UTF-8 byte 0xFC; save the file as UTF-8",
-		"a: \x00":                     "line 1: found the control character U+0000; remove it",
-		`file: "C:\secrets"`:          "line 1: found unknown escape character; a backslash in double quotes",
-		"a: 1\nfile: \"C:\\secrets\"": "line 2: found unknown escape character; a backslash in double quotes",
+		"a: b\nc:\n\td: e\n":          "line 3: found character that cannot start any token",
+		"a: 1\nb:\u00a02\nc: 3\n":     "line 2: could not find expected",
+		"```yaml\na: 1\n```\n":        "line 1: found character that cannot start any token",
+		"a: 1\nname: R\xfcm\n":        "line 2: invalid leading UTF-8 octet",
+		"a: \x00":                     "line 1: control characters are not allowed",
+		`file: "C:\secrets"`:          "line 1: found unknown escape character",
+		"a: 1\nfile: \"C:\\secrets\"": "line 2: found unknown escape character",
 		"a: [1\n":                     "line 1: did not find expected",
 		"a: b: c\n":                   "line 1: mapping values are not allowed in this context",
 		"a: 1\n---\nb: 2\n":           "line 2: found a second YAML document",
@@ -46,31 +46,11 @@ func TestErrorHasLineAndRemedy(t *testing.T) {
 		"groups:\n  pages:\n    size: 1\n   ttl: 5m\nx: 1\n": "line 4: did not find expected key",
 		"a: {\n  b: 1,\n  c: 2\n}\nb: 1\n}\nc: {}\n":         "line 6: did not find expected",
 		"a: 1\nb: {url: http://h/{key}}\nc: 2\n":             "line 2: did not find expected",
-		"a: *b\n":                                            "line 1: a YAML alias refers to an undefined anchor",
+		"a: 1\nb: *hunter2\nc: 2\n":                          "line 2: unknown anchor",
+		"a: 1\nb: R\xebm\nc: 2\n":                            "line 2: invalid trailing UTF-8 octet",
 	} {
-		if _, err := yamldoc.Parse([]byte(text)); err == nil || !strings.HasPrefix(err.Error(), want) {
+		if _, err := yamldoc.Parse([]byte(text)); err == nil || !strings.HasPrefix(err.Error(), want) || strings.Contains(err.Error(), "hunter2") {
 			t.Errorf("%q: error %v, want %s", text, err, want)
-		}
-	}
-}
-
-func TestAnUnusualSpaceIsNamedOnlyIfItIsTheCause(t *testing.T) {
-	for text, want := range map[string]string{
-		"a:\u00a01\n# comment\nb: 2\n":                  "line 1: found a no-break space",
-		"a:\u00a01\n":                                   "line 1: found a no-break space",
-		"a: 1\nb: {c:\u202f2}\n":                        "line 2: found a no-break space",
-		"a:\n  -\u00a0b\n":                              "line 2: found a no-break space",
-		"a: 1\nb: c\u00a0# comment\n":                   "line 2: found a no-break space",
-		"a: 1\nb:\u30002\nc: 3\n":                       "line 2: found the Unicode space U+3000",
-		"a: 8\u00a0MiB\nb:\n  c: 1\n\u00a0\u00a0d: 2\n": "line 4: found a no-break space",
-		"  a: 1\nb: 2\n":                                "line 2: did not find expected",
-		"a: 'x\u00a0y'\nb: c: d\n":                      "line 2: mapping values are not allowed",
-		"a: 8\u00a0MiB\u00a0\n":                         "<nil>",
-		"a: 'b:\u00a0c' # d:\u00a0# e\n":                "<nil>",
-	} {
-		_, err := yamldoc.Parse([]byte(text))
-		if !strings.HasPrefix(fmt.Sprint(err), want) {
-			t.Errorf("%+q: error %v, want %s", text, err, want)
 		}
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/textfile"
+	"github.com/p2pcache/p2pcache/internal/textfile"
 )
 
 func TestTextWithAByteOrderMarkIsDecoded(t *testing.T) {
@@ -29,12 +29,22 @@ func TestTextWithAByteOrderMarkIsDecoded(t *testing.T) {
 	}
 }
 
-func TestTextCanBeReadAsItArrives(t *testing.T) {
-	out, in := io.Pipe()
-	defer in.Close()
-	go func() { _, _ = in.Write([]byte("a\n")) }()
-	buf := make([]byte, 10)
-	if n, err := textfile.NewReader(out).Read(buf); err != nil || string(buf[:n]) != "a\n" {
-		t.Errorf("%q, error %v; want the first line", buf[:n], err)
+func TestEachLineCanBeReadAsItArrives(t *testing.T) {
+	for raw, want := range map[string]string{
+		"a\n": "a\n", "a\r": "a\r", "ab\n": "ab\n", "\ufeffa\n": "a\n", "\xff\xfea\x00\n\x00": "a\n",
+	} {
+		// Any read past the first line fails.
+		stream := io.MultiReader(iotest.OneByteReader(strings.NewReader(raw)), readerFunc(func([]byte) (int, error) {
+			t.Errorf("%q: waited for more input", raw)
+			return 0, io.EOF
+		}))
+		got := make([]byte, len(want))
+		if _, err := io.ReadFull(textfile.NewReader(stream), got); err != nil || string(got) != want {
+			t.Errorf("%q: %q, error %v; want %q", raw, got, err, want)
+		}
 	}
 }
+
+type readerFunc func([]byte) (int, error)
+
+func (f readerFunc) Read(p []byte) (int, error) { return f(p) }
