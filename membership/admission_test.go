@@ -3,13 +3,10 @@ package membership_test
 import (
 	"context"
 	"fmt"
-	"io"
 	"net/netip"
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/hashicorp/memberlist"
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership"
@@ -253,38 +250,6 @@ func TestAnEnvelopeNamesItsReceiver(t *testing.T) {
 			}
 		})
 	}
-}
-
-// earlierRelease is the delegate of a member that knows no envelopes. It only has metadata.
-type earlierRelease []byte
-
-func (meta earlierRelease) NodeMeta(int) []byte        { return meta }
-func (earlierRelease) NotifyMsg([]byte)                {}
-func (earlierRelease) GetBroadcasts(int, int) [][]byte { return nil }
-func (earlierRelease) LocalState(bool) []byte          { return nil }
-func (earlierRelease) MergeRemoteState([]byte, bool)   {}
-
-func TestAMemberOfAnEarlierReleaseGetsNoEnvelopes(t *testing.T) {
-	t.Parallel()
-	a := start(t, steady("a"))
-	meta, err := membership.EncodeMeta(membership.Member{HTTPAddr: loopback() + ":9999", Weight: 1, Boot: 7})
-	if err != nil {
-		t.Fatal(err)
-	}
-	addr := netip.MustParseAddrPort(freeAddr())
-	cfg := memberlist.DefaultLANConfig()
-	cfg.Name, cfg.Label, cfg.Delegate, cfg.LogOutput = "old", membership.DefaultLabel, earlierRelease(meta), io.Discard
-	cfg.BindAddr, cfg.BindPort, cfg.AdvertisePort = addr.Addr().String(), int(addr.Port()), int(addr.Port())
-	cfg.EnableCompression, cfg.PushPullInterval = false, 0
-	old, err := memberlist.Create(cfg)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = old.Shutdown() })
-	eventually(t, "it joins", func() bool { _, err := old.Join([]string{a.Self().GossipAddr}); return err == nil })
-
-	join(t, start(t, steady("b")), a)
-	eventually(t, "it hears of a further member", func() bool { return old.NumMembers() == 3 })
 }
 
 // The announcements may arrive in any order.

@@ -61,24 +61,21 @@ func TestALargeValueIsSentWhenItIsWelcome(t *testing.T) {
 }
 
 func TestClosedKeepAliveConnectionIsReplaced(t *testing.T) {
-	for _, key := range []string{"", "k"} {
-		var asked atomic.Int32
-		addr := strange(t, func(r *http.Request) string {
-			if asked.Add(1)%2 == 0 {
-				return "" // the connection ends after its second request
-			}
-			if r.Method == http.MethodGet {
-				return "HTTP/1.1 200 OK\r\n" + rawType + "Content-Length: 0\r\n\r\n"
-			}
-			return "HTTP/1.1 204 No Content\r\n\r\n"
-		})
-		c := connect(t, transport.ClientConfig{Addr: addr, Key: []byte(key), Plain: true, Unsigned: true})
-		for _, op := range []transport.Op{transport.Set, transport.Set, transport.Remove, transport.Purge, transport.Get} {
-			if resp := must(t, c, transport.Request{Op: op, Group: "g", Key: "k", Value: []byte("v")}); resp.Code != transport.OK {
-				t.Errorf("op %d: %v", op, resp.Code)
-			}
+	var asked atomic.Int32
+	addr := strange(t, func(r *http.Request) string {
+		if asked.Add(1)%2 == 0 {
+			return "" // the connection ends after its second request
 		}
-		c.Close()
+		if r.Method == http.MethodGet {
+			return "HTTP/1.1 200 OK\r\n" + rawType + "Content-Length: 0\r\n\r\n"
+		}
+		return "HTTP/1.1 204 No Content\r\n\r\n"
+	})
+	c := connect(t, transport.ClientConfig{Addr: addr, Plain: true})
+	for _, op := range []transport.Op{transport.Set, transport.Set, transport.Remove, transport.Purge, transport.Get} {
+		if resp := must(t, c, transport.Request{Op: op, Group: "g", Key: "k", Value: []byte("v")}); resp.Code != transport.OK {
+			t.Errorf("op %d: %v", op, resp.Code)
+		}
 	}
 }
 

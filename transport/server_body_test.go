@@ -3,19 +3,14 @@ package transport_test
 import (
 	"bufio"
 	"fmt"
-	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/transport"
-	"github.com/p2pcache/p2pcache/transport/internal/plainhttp"
 )
 
 // signed returns the header of a member's signed PUT, as it is sent.
@@ -46,6 +41,8 @@ func TestUnauthenticatedBodyIsNotRead(t *testing.T) {
 	for name, head := range map[string]string{
 		"another key":    signed(t, "K", large, same),
 		"another digest": signed(t, "k", large, func(h http.Header) { h.Set("Content-Digest", "sha-256=:"+b64+":") }),
+		"no digest":      signed(t, "k", large, func(h http.Header) { h.Del("Content-Digest") }),
+		"short digest":   signed(t, "k", large, func(h http.Header) { h.Set("Content-Digest", "sha-256=:AA==:") }),
 		"another life":   signed(t, "k", large, func(h http.Header) { h.Set("Gocache-Ttl", "9") }),
 	} {
 		if got := raw(t, addr, head)[0]; got.status != 401 {
@@ -63,10 +60,8 @@ func TestUnauthenticatedBodyIsNotRead(t *testing.T) {
 		t.Error("one reached the Handler")
 	}
 	for name, change := range map[string]func(http.Header){
-		"as it is":        same,
-		"others as well":  func(h http.Header) { h.Set("Content-Digest", "md5=:AA==:, "+h.Get("Content-Digest")) },
-		"not understood":  func(h http.Header) { h.Set("Content-Digest", "sha-256=:AA==:") },
-		"earlier release": func(h http.Header) { h.Del("Content-Digest") },
+		"as it is":       same,
+		"others as well": func(h http.Header) { h.Set("Content-Digest", "md5=:AA==:, "+h.Get("Content-Digest")) },
 	} {
 		if got := raw(t, addr, signed(t, "k", "value", change)+"value")[0]; got.status != 204 {
 			t.Errorf("%s: got %d %s", name, got.status, got.body)
@@ -75,81 +70,6 @@ func TestUnauthenticatedBodyIsNotRead(t *testing.T) {
 }
 
 const b64 = "AAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA="
-
-// quiet removes the digest, because members of earlier releases send none.
-func quiet(h http.Header) { h.Del("Content-Digest") }
-
-// TestBodiesWithoutADigestWaitForRoom has a stranger take all room for unverified bodies, and then
-// send nothing, or only a few bytes at a time.
-func TestBodiesWithoutADigestWaitForRoom(t *testing.T) {
-	for name, rate := range map[string]int{"nothing": 0, "slowly": 100 << 10} {
-		t.Run(name, func(t *testing.T) {
-			inBubble(t, transport.ServerConfig{Handler: &handler{}, Key: []byte("k")}, func(t *testing.T, _ *transport.Client, l *pipes) {
-				stranger, _ := l.dial(t.Context(), "", "")
-				var sending sync.WaitGroup
-				defer sending.Wait()
-				defer stranger.Close()
-				io.WriteString(stranger, signed(t, "K", string(make([]byte, plainhttp.MaxUnverified)), quiet))
-				sending.Go(func() {
-					for err := error(nil); err == nil; time.Sleep(time.Second) { // fake time
-						_, err = stranger.Write(make([]byte, rate))
-					}
-				})
-				time.Sleep(3 * time.Second)
-				began := time.Now()
-				conn, _ := l.dial(t.Context(), "", "")
-				defer conn.Close()
-				go io.WriteString(conn, signed(t, "k", "value", quiet)+"value")
-				got := readReply(t, bufio.NewReader(conn), "PUT ")
-				if took := time.Since(began); got.status != 204 || took == 0 || took > 10*time.Second {
-					t.Errorf("got %d %s after %v", got.status, got.body, took)
-				}
-				got = readReply(t, bufio.NewReader(stranger), "PUT ")
-				if got.status != 503 && got.status != 400 {
-					t.Errorf("the stranger got %d %s", got.status, got.body)
-				}
-			})
-		})
-	}
-}
-
-// TestBodiesWithoutADigestComeOneAfterTheOther sends several bodies at once, of which no two fit
-// together.
-func TestBodiesWithoutADigestComeOneAfterTheOther(t *testing.T) {
-	addr := serve(t, transport.ServerConfig{Handler: &handler{}, Key: []byte("k")})
-	large := string(make([]byte, plainhttp.MaxUnverified+1))
-	var sending sync.WaitGroup
-	for range testenv.Size(2, 4) {
-		text := signed(t, "k", large, quiet) + large
-		sending.Go(func() {
-			if got := raw(t, addr, text)[0]; got.status != 204 {
-				t.Errorf("got %d %s", got.status, got.body)
-			}
-		})
-	}
-	sending.Wait()
-}
-
-// TestADigestNeedsNoRoom sends a body with a digest while strangers take all room for unverified
-// bodies.
-func TestADigestNeedsNoRoom(t *testing.T) {
-	inBubble(t, transport.ServerConfig{Handler: &handler{}, Key: []byte("k")}, func(t *testing.T, _ *transport.Client, l *pipes) {
-		send := func(text string) net.Conn {
-			conn, _ := l.dial(t.Context(), "", "")
-			go io.WriteString(conn, text)
-			return conn
-		}
-		for range 2 {
-			defer send(signed(t, "K", string(make([]byte, plainhttp.MaxUnverified)), quiet)).Close()
-		}
-		synctest.Wait()
-		began, conn := time.Now(), send(signed(t, "k", "value", func(http.Header) {})+"value")
-		defer conn.Close()
-		if got := readReply(t, bufio.NewReader(conn), "PUT "); got.status != 204 || time.Since(began) > 0 {
-			t.Errorf("got %d %s after %v", got.status, got.body, time.Since(began))
-		}
-	})
-}
 
 // TestBodyTimeoutRequiresMinimumRate sends bodies at several rates. Some take longer than a request
 // without a body may.

@@ -51,7 +51,6 @@ func TestTheManualListsAllMetrics(t *testing.T) {
 		t.Errorf("the references do not explain %q", missing)
 	}
 	served = append(served, "p2pcache_unencrypted_peer")  // needs a member that cannot encrypt
-	served = append(served, "p2pcache_broadcasting_for")  // needs a member of an earlier release
 	served = append(served, "p2pcache_memo_misses_total") // needs a program that embeds a node
 	// These need package sqlcache.
 	served = append(served, "p2pcache_sql_queries_total", "p2pcache_sql_uncached_total", "p2pcache_sql_saved_seconds_total",

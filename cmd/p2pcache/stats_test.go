@@ -88,14 +88,9 @@ func TestStatsSaysWhyAClusterBroadcasts(t *testing.T) {
 	const notice = "\n\nEvery write is broadcast to all members, and near-cache leases are disabled.\n"
 	doc := pages.Cluster{Broadcasting: pages.Broadcasting{Broadcasts: true}}
 	if got := statsOf(t, doc); !strings.Contains(got, notice+"The member list is static") {
-		t.Errorf("without names: got\n%s", got)
+		t.Errorf("got\n%s", got)
 	}
-	doc.BroadcastsFor = []string{"old-1", "old-2"}
-	const names = "This is required by these members, which run an earlier release:\n  old-1\n  old-2\n"
-	if got := statsOf(t, doc); !strings.HasSuffix(got, notice+names) {
-		t.Errorf("with names: got\n%s", got)
-	}
-	const fields = `"broadcasts":true,"broadcasts_for":["old-1","old-2"]`
+	const fields = `"broadcasts":true`
 	if got := statsOf(t, doc, "--json"); !strings.Contains(got, fields) {
 		t.Errorf("no %s in %s", fields, got)
 	}

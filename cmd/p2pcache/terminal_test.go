@@ -41,7 +41,7 @@ func hostileNode(t *testing.T) (url string) {
 			asked++
 			doc = pages.Cluster{
 				Self: hostile, UnixMilli: asked, Members: []pages.MemberStats{{Member: member, Stats: stats, Error: hostile}},
-				Broadcasting: pages.Broadcasting{Broadcasts: true, BroadcastsFor: []string{hostile}},
+				Broadcasting: pages.Broadcasting{Broadcasts: true},
 			}
 		case pages.SafePath:
 			doc = pages.Safety{Reasons: []pages.Reason{{Member: hostile, Text: hostile}}}

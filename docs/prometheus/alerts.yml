@@ -389,17 +389,6 @@ groups:
           summary: 'Writes of group {{ $labels.group }} keep waiting for leases to expire'
           description: A member with near-cache copies is unresponsive. Look for one that is paused, CPU-starved or partitioned.
 
-      - alert: P2pcacheUpgradeUnfinished
-        expr: |
-          count by (job, cluster, namespace, kubernetes_namespace, app, app_kubernetes_io_name, app_kubernetes_io_instance, peer) (
-            p2pcache_broadcasting_for
-          )
-        for: 1h
-        labels: {severity: warning}
-        annotations:
-          summary: '{{ $labels.peer }} runs an earlier release, so the cluster broadcasts'
-          description: Upgrade that member. Until then, each write goes to all members, and near-cache leases are off.
-
       - alert: P2pcacheStrangers
         expr: |
           sum by (job, cluster, namespace, kubernetes_namespace, app, app_kubernetes_io_name, app_kubernetes_io_instance, instance) (

@@ -63,8 +63,6 @@ tests:
       - {series: 'p2pcache_writes_total{job="p2pcache", group="g", instance="a"}', values: '0+600x70'}
       - {series: 'p2pcache_write_errors_total{job="p2pcache", group="g", instance="a"}', values: '0+60x70'}
       - {series: 'p2pcache_lease_waits_total{job="p2pcache", group="g", instance="a"}', values: '0+1x70'}
-      - {series: 'p2pcache_broadcasting_for{job="p2pcache", instance="a", peer="c"}', values: '1x70'}
-      - {series: 'p2pcache_broadcasting_for{job="p2pcache", instance="b", peer="c"}', values: '1x70'}
     alert_rule_test:
       - eval_time: 10m
         alertname: P2pcacheWritesFail
@@ -80,15 +78,6 @@ tests:
             exp_annotations:
               summary: Writes of group g keep waiting for leases to expire
               description: A member with near-cache copies is unresponsive. Look for one that is paused, CPU-starved or partitioned.
-      - eval_time: 50m
-        alertname: P2pcacheUpgradeUnfinished
-      - eval_time: 65m
-        alertname: P2pcacheUpgradeUnfinished
-        exp_alerts:
-          - exp_labels: {severity: warning, job: p2pcache, peer: c}
-            exp_annotations:
-              summary: c runs an earlier release, so the cluster broadcasts
-              description: Upgrade that member. Until then, each write goes to all members, and near-cache leases are off.
   - interval: 1m
     name: a member does not come back
     input_series:
@@ -415,7 +404,6 @@ tests:
       - {eval_time: 80m, alertname: P2pcacheSnapshotDropped}
       - {eval_time: 80m, alertname: P2pcacheWritesFail}
       - {eval_time: 80m, alertname: P2pcacheWaitsForLeases}
-      - {eval_time: 80m, alertname: P2pcacheUpgradeUnfinished}
       - {eval_time: 80m, alertname: P2pcacheDown}
       - {eval_time: 80m, alertname: P2pcacheRingsDiffer}
       - {eval_time: 80m, alertname: P2pcacheMembersMissing}

@@ -187,9 +187,6 @@ func TestClientRejectsUnauthenticatedServer(t *testing.T) {
 		if p, err := c.Get(t.Context(), s.URL, "/", nil); err == nil {
 			t.Errorf("%s: %q is believed", name, p.Body)
 		}
-		if p, err := c.GetUnsigned(t.Context(), s.URL, "/", nil); err != nil || !strings.EqualFold(string(p.Body), "page") {
-			t.Errorf("%s, of the first release: %q, %v", name, p.Body, err)
-		}
 		c.Close()
 		s.Close()
 	}

@@ -101,7 +101,6 @@ func TestMetricsHaveNoSeriesTwice(t *testing.T) {
 	n := edited{fake{peer: "\xff"}, func(s *node.Stats) {
 		s.Problems, s.Databases = append(s.Problems, s.Problems...), append(s.Databases, s.Databases...)
 		s.SQLCaches = append(s.SQLCaches, s.SQLCaches...)
-		s.BroadcastsFor = append(s.BroadcastsFor, "\xfe", "\uFFFD")
 		for _, name := range []string{"\xff", "\xfe"} {
 			s.Groups = append(s.Groups, s.Groups[0])
 			s.Groups[len(s.Groups)-1].Name = name

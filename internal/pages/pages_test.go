@@ -61,9 +61,6 @@ func (fake) GroupSettings() []node.GroupSettings { return nil }
 
 func (fake) Position(string, string) float64 { return 0.25 }
 
-// SignsReplies implements pages.Node.
-func (fake) SignsReplies(string) bool { return true }
-
 func (fake) Handler() http.Handler { return http.NotFoundHandler() }
 
 func (fake) IsLocal(r *http.Request) (bool, error) {
@@ -87,8 +84,8 @@ func (f fake) Stats() node.Stats {
 			By: "secret", Unencrypted: []node.UnencryptedLink{{Member: f.peer}, {Member: "node3", Refused: true}},
 		},
 		GossipRefused: node.GossipRefused{Strangers: 5, Invalid: 1, NameTaken: 2, Excessive: 3},
-		Broadcasts:    true, BroadcastsFor: []string{f.peer},
-		Incomplete: "hands over entries",
+		Broadcasts:    true,
+		Incomplete:    "hands over entries",
 		Certificates: []node.CertificateStats{
 			{Kind: "leaf", NotAfter: time.Unix(2000, 0)},
 			{Kind: "intermediate", NotAfter: time.Unix(4000, 0), Expiring: true}, {Kind: "intermediate", NotAfter: time.Unix(3000, 0)},

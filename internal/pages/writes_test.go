@@ -16,7 +16,7 @@ import (
 func TestStatsReportWrites(t *testing.T) {
 	body := ask(shown(t), http.MethodGet, pages.StatsPath).Body.String()
 	for _, want := range []string{
-		`"broadcasts":true,"broadcasts_for":["node2"]`,
+		`"broadcasts":true`,
 		`"writes":9,"write_errors":2,"write_seconds":{"sum":4,"buckets":[8,1]}`,
 		`"revocations":11,"lease_waits":3`,
 	} {
@@ -26,40 +26,34 @@ func TestStatsReportWrites(t *testing.T) {
 	}
 }
 
-// broadcaster is a node that broadcasts for some members, or not at all if there are none.
+// broadcaster is a node that broadcasts or not.
 type broadcaster struct {
 	pages.Node
-	peers []string
+	broadcasts bool
 }
 
 func (b broadcaster) Stats() node.Stats {
 	s := b.Node.Stats()
-	s.Broadcasts, s.BroadcastsFor = len(b.peers) > 0, b.peers
+	s.Broadcasts = b.broadcasts
 	return s
 }
 
 func TestLendingNodeReportsNoBroadcast(t *testing.T) {
 	got := ours(t, show(t, pages.Config{}, broadcaster{Node: fake{}}))
-	if !strings.Contains(got, "\np2pcache_broadcasting 0\n") || strings.Contains(got, "broadcasting_for") {
-		t.Errorf("want p2pcache_broadcasting 0 and no peer in\n%s", got)
+	if !strings.Contains(got, "\np2pcache_broadcasting 0\n") {
+		t.Errorf("want p2pcache_broadcasting 0 in\n%s", got)
 	}
 }
 
 func TestAClusterBroadcastsIfAnyMemberDoes(t *testing.T) {
-	for _, test := range []struct {
-		peers [3][]string // of each member
-		want  []string
-	}{
-		{},
-		{[3][]string{nil, {"b", "c"}, {"a", "b"}}, []string{"a", "b", "c"}},
-	} {
+	for _, want := range []bool{false, true} {
 		shows := make([]*pages.Pages, 3)
 		nodes := nodetest.Start(t, 3, func(i int, c *node.Config) {
 			shows[i] = pages.New(pages.Config{})
 			c.Fallback, c.Insecure = shows[i], true
 		})
 		for i, p := range shows {
-			p.Show(broadcaster{nodes[i], test.peers[i]}, zerolog.Nop())
+			p.Show(broadcaster{nodes[i], want && i > 0}, zerolog.Nop())
 			t.Cleanup(p.Close)
 		}
 		var doc pages.Cluster
@@ -68,8 +62,8 @@ func TestAClusterBroadcastsIfAnyMemberDoes(t *testing.T) {
 			read(t, shows[0], pages.ClusterPath, &doc)
 			return !slices.ContainsFunc(doc.Members, func(m pages.MemberStats) bool { return m.Stats == nil })
 		})
-		if doc.Broadcasts != (test.want != nil) || !slices.Equal(doc.BroadcastsFor, test.want) {
-			t.Errorf("members broadcast for %q: got %+v", test.peers, doc.Broadcasting)
+		if doc.Broadcasts != want {
+			t.Errorf("the cluster broadcasts: %v, want %v", doc.Broadcasts, want)
 		}
 	}
 }

@@ -174,10 +174,6 @@ func TestOnlyAJoinersUnsharedWritesStopHandoffs(t *testing.T) {
 			write:     func(t *testing.T, _, g *node.Group) { mustRemove(t, g, "key") },
 			wantsStop: true,
 		},
-		"the joiner has a write of the first release": {
-			write:     func(t *testing.T, _, g *node.Group) { removeUnordered(t.Context(), g, "key") },
-			wantsStop: true,
-		},
 		"the joiner has the writes of a snapshot": {
 			write:     func(t *testing.T, _, g *node.Group) { spread(t.Context(), g, "key") },
 			wantsStop: true,

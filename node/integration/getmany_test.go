@@ -15,7 +15,6 @@ import (
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 func TestGetManyReportsSameTTLAsOtherReads(t *testing.T) {
@@ -363,37 +362,5 @@ func TestLacksReportsTheKeysOfAStoppedOwnerAfterASecond(t *testing.T) {
 		if wantLacks(t, g, keys, keys[:3]); time.Since(began) > time.Second {
 			t.Errorf("it took %v", time.Since(began))
 		}
-	})
-}
-
-// holdsOneKey is a member of an earlier release, which knows no request for which keys it holds.
-type holdsOneKey struct{ key *string }
-
-func (holdsOneKey) MaxValueBytes(string) (int, bool) { return node.DefaultMaxValueBytes, true }
-
-func (h holdsOneKey) Serve(_ context.Context, r transport.Request) transport.Response {
-	switch {
-	case r.Version > 0:
-		return transport.Response{Code: transport.BadRequest}
-	case r.Key == *h.key && r.CachedOnly && r.Part != nil:
-		return transport.Response{Value: make([]byte, transport.MinCutValue)}
-	}
-	return transport.Response{Code: transport.NotCached}
-}
-
-func TestLacksAsksAnOwnerOfAnEarlierReleaseForEmptyParts(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, _ := s.fixedPeers(1)
-		old, l := holdsOneKey{new(string)}, s.listen()
-		server := transport.NewServer(transport.ServerConfig{Handler: old})
-		defer server.Close()
-		if err := nodes[0].SetPeers("http://"+nodes[0].Self().HTTPAddr, "http://"+l.Addr().String()); err != nil {
-			t.Fatal(err)
-		}
-		g := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: echo().load})[0]
-		keys := slices.DeleteFunc(testKeys(50), func(key string) bool { return nodes[0].Owners("scores", key, 1)[0].Name == nodes[0].Self().Name })
-		*old.key = keys[0]
-		server.Start(l)
-		wantLacks(t, g, keys, keys[1:])
 	})
 }

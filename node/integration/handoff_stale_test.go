@@ -86,14 +86,12 @@ func (s simulation) joinWith(cfg node.GroupConfig, others ...*node.Node) (*node.
 // them, and lets them age.
 type move func(t *testing.T, s simulation, first, second node.GroupConfig, fill func(*node.Group)) *node.Group
 
-func byLeave(edit ...func(int, *node.Config)) move {
-	return func(t *testing.T, s simulation, first, second node.GroupConfig, fill func(*node.Group)) *node.Group {
-		nodes := s.start(1, edit...)
-		fill(nodetest.Group(t, nodes, "scores", first)[0])
-		_, g := s.joinWith(second, nodes...)
-		mustLeave(t, nodes[0])
-		return g
-	}
+func byLeave(t *testing.T, s simulation, first, second node.GroupConfig, fill func(*node.Group)) *node.Group {
+	nodes := s.start(1)
+	fill(nodetest.Group(t, nodes, "scores", first)[0])
+	_, g := s.joinWith(second, nodes...)
+	mustLeave(t, nodes[0])
+	return g
 }
 
 func byHints(t *testing.T, s simulation, first, second node.GroupConfig, fill func(*node.Group)) *node.Group {
@@ -118,7 +116,7 @@ func byPeeks(t *testing.T, s simulation, first, second node.GroupConfig, fill fu
 
 func TestAnEntryTravelsWithItsStaleTimesAndMarks(t *testing.T) {
 	standIns, others := keysOfKind("plain", "marked", "set"), keysOfKind("strict", "previous", "removed")
-	for name, move := range map[string]move{"leave": byLeave(), "broadcast": byLeave(broadcasting), "hints": byHints, "peeks": byPeeks} {
+	for name, move := range map[string]move{"leave": byLeave, "hints": byHints, "peeks": byPeeks} {
 		for _, age := range []time.Duration{0, 11 * time.Second} {
 			t.Run(fmt.Sprint(name, " after ", age), func(t *testing.T) {
 				simulate(t, func(t *testing.T, s simulation) {

@@ -161,7 +161,7 @@ func TestLeaveWaitsForJournalOfUnreachedMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var fromLeaver, toLeaver atomic.Bool
 		nodes := nodetest.Start(t, 2, s.over, func(i int, cfg *node.Config) {
-			machineOf(cfg).LacksRelays = true
+			machineOf(cfg).NoRelays = true
 			if i == 0 {
 				machineOf(cfg).Dial = refusing(s.dial, &fromLeaver)
 			}
@@ -174,7 +174,7 @@ func TestLeaveWaitsForJournalOfUnreachedMember(t *testing.T) {
 
 		newcomer := node.Config{Gossip: "127.0.0.1:0"}
 		s.over(0, &newcomer)
-		machineOf(&newcomer).LacksRelays = true
+		machineOf(&newcomer).NoRelays = true
 		machineOf(&newcomer).Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			if addr == leaverAddr {
 				return refusing(s.dial, &toLeaver)(ctx, network, addr)

@@ -2,10 +2,7 @@ package integration_test
 
 import (
 	"context"
-	"errors"
-	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -15,7 +12,6 @@ import (
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 func TestMissedWritesPausedNodeHandsOffNoRemovedKey(t *testing.T) {
@@ -145,30 +141,6 @@ func TestMissedWritesAreRepairedFromJournal(t *testing.T) {
 	})
 }
 
-func TestWriteIsBroadcastInMixedVersionCluster(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(4, func(i int, cfg *node.Config) { machineOf(cfg).SeemsOld = i == 3 })
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		key := ownedBy(nodes[0], "scores", 1)[0]
-		want := func(told uint64, because ...string) {
-			t.Helper()
-			before := requests(groups[0])
-			mustSet(t, groups[0], key, "v")
-			stats := nodes[0].Stats()
-			if n := requests(groups[0]) - before; n != told || stats.Broadcasts != (told > 0) || !slices.Equal(stats.BroadcastsFor, because) {
-				t.Errorf("%d members were told, want %d; it broadcasts: %v, for %q", n, told, stats.Broadcasts, stats.BroadcastsFor)
-			}
-		}
-		want(3, nodes[3].Self().Name)
-		mustLeave(t, nodes[3])
-		time.Sleep(25 * time.Second)
-		want(2)
-		time.Sleep(10 * time.Second)
-		want(0)
-		mustBorrow(t, groups[1], key, "v")
-	})
-}
-
 // Here the owner stands still, and the others go on without it. When it continues, it still takes
 // itself for the owner.
 func TestOwnershipPausedOwnerIsFenced(t *testing.T) {
@@ -198,75 +170,3 @@ func TestOwnershipPausedOwnerIsFenced(t *testing.T) {
 		}
 	})
 }
-
-// TestUpdatesFailWhileAMemberWouldLoseTheFlags lets a member of an earlier release join. Such a
-// member knows neither updates nor the question for its ring.
-func TestUpdatesFailWhileAMemberWouldLoseTheFlags(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		keys := testKeys(30)
-		for _, key := range keys {
-			increment(t, groups, key, 2)
-		}
-		leave := s.oldMember(nodes[0].Self().GossipAddr)
-		waitFor(t, "the old member is known", func() bool { return len(nodes[0].Members()) == 3 && len(nodes[1].Members()) == 3 })
-		for _, g := range groups {
-			for _, key := range keys {
-				_, err := g.Update(t.Context(), key, count(1))
-				if !errors.Is(err, errors.ErrUnsupported) || !strings.Contains(err.Error(), "earlier release") {
-					t.Fatalf("with an old member: %v", err)
-				}
-			}
-			mustSet(t, g, "Tom", "630")
-			mustGet(t, g, "Tom", "630")
-		}
-		leave()
-		waitFor(t, "the old member has left", func() bool { return len(nodes[0].Members()) == 2 && len(nodes[1].Members()) == 2 })
-		for _, key := range keys {
-			increment(t, groups, key, 2)
-		}
-	})
-}
-
-// oldMember starts a member that answers requests as earlier releases do, and lets it join.
-func (s simulation) oldMember(seed string) (leave func()) {
-	s.t.Helper()
-	l := s.listen()
-	server := transport.NewServer(transport.ServerConfig{Handler: oldHandler{}, Member: "old"})
-	server.Start(l)
-	s.t.Cleanup(func() { server.Close() })
-	old, err := membership.Start(membership.Config{Name: "old", HTTPAddr: l.Addr().String(), Bind: "127.0.0.1:0", Network: s.net.Host(loopback)})
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { old.Close() })
-	if err := old.Join(s.t.Context(), seed); err != nil {
-		s.t.Fatal(err)
-	}
-	return func() {
-		if err := old.Leave(s.t.Context()); err != nil {
-			s.t.Error(err)
-		}
-		old.Close()
-	}
-}
-
-// oldHandler holds nothing, and refuses what the first release did not know.
-type oldHandler struct{}
-
-// Serve implements transport.Handler.
-func (oldHandler) Serve(_ context.Context, r transport.Request) transport.Response {
-	switch {
-	case r.Op == transport.Update, r.Op == transport.Order:
-		return transport.Response{Code: transport.BadRequest, Text: "no such operation"}
-	case r.Group != "scores":
-		return transport.Response{Code: transport.UnknownGroup}
-	case r.Op == transport.Get:
-		return transport.Response{Code: transport.NotCached}
-	}
-	return transport.Response{Version: max(r.Version, r.Sent, 1)}
-}
-
-// MaxValueBytes implements transport.Handler.
-func (oldHandler) MaxValueBytes(string) (int, bool) { return 1 << 20, true }

@@ -470,39 +470,10 @@ func TestACutLinkCarriesLargeValuesAndLongKeys(t *testing.T) {
 	})
 }
 
-func lacksRelays(i int, cfg *node.Config) { machineOf(cfg).LacksRelays = i == 2 }
-
-func TestCutLinkToOldReleaseTakesOtherEndOffRing(t *testing.T) {
-	testenv.Long(t)
-	for _, kind := range []cutKind{dropsAll, {name: "refused", refuses: true}} {
-		t.Run(kind.name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, s simulation) {
-				m := startMesh(s, 3, lacksRelays)
-				m.cut(kind, "bc")
-				time.Sleep(cutSettles)
-				m.wantOffRing("b")
-				changes := m.logged("ring changed")
-				m.wantAllCalls()
-				time.Sleep(2 * cutSettles)
-				m.wantRingChanges(changes, 0)
-				// The warning of the problem repeats the text, without the field.
-				if m.logged(`"member":"c","message":"the network link between b and c is down, and c cannot use a relay`) != 1 {
-					t.Errorf("b does not log the cause once: %s", m.logs[1])
-				}
-				m.repair()
-				time.Sleep(cutSettles)
-				m.wantOffRing("")
-				m.wantAllCalls()
-			})
-		})
-	}
-}
-
 func TestACutLinkIsNotReportedForAMemberThatStalls(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var stalling *stopper
 		m := startMesh(s, 3, func(i int, cfg *node.Config) {
-			lacksRelays(i, cfg)
 			if i == 2 {
 				stalling = stoppable(cfg.Listener)
 				cfg.Listener = stalling

@@ -8,14 +8,12 @@ import (
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/internal/broadcast"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	nodemachine "github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/memberstate"
-	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
@@ -88,12 +86,6 @@ func spread(ctx context.Context, g *node.Group, key string) {
 	inside := inspect.Of(g)
 	write := tenure.Write{Key: key, Version: inside.Store.Clock.NowWrite()}
 	inside.Propagation.Claim.Spread(ctx, []tenure.Write{write})
-}
-
-// removeUnordered has a member apply an invalidation from a release that does not order writes.
-func removeUnordered(ctx context.Context, g *node.Group, key string) {
-	write := message.OldWrite{Propagation: message.Propagation{Action: message.RemoveKey, Key: key}}
-	fieldOf[broadcast.AllMembers](g).ServeUnordered(ctx, write)
 }
 
 // takesEntries reports whether a member would store the entries of another one at this moment.

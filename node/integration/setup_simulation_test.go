@@ -42,12 +42,34 @@ func simulate(t *testing.T, test func(*testing.T, simulation)) {
 // start starts a cluster of n nodes.
 func (s simulation) start(n int, edit ...func(int, *node.Config)) []*node.Node {
 	s.t.Helper()
-	return nodetest.Start(s.t, n, append(edit, s.over)...)
+	isStatic := false
+	noteMode := func(_ int, cfg *node.Config) { isStatic = cfg.Cluster == staticCluster }
+	nodes := nodetest.Start(s.t, n, append(edit, s.over, noteMode)...)
+	if isStatic {
+		setPeers(s.t, nodes)
+	}
+	return nodes
 }
 
-// broadcasting has nodes take each other for members of an earlier release. They lend nothing, and
+// broadcasting has simulation.start give the nodes a static member list. They lend nothing, and
 // tell each other of all writes.
-func broadcasting(_ int, cfg *node.Config) { machineOf(cfg).SeemsOld = true }
+func broadcasting(_ int, cfg *node.Config) { cfg.Cluster = staticCluster }
+
+const staticCluster = "static"
+
+// setPeers gives all nodes a static list of each other.
+func setPeers(t testing.TB, nodes []*node.Node) {
+	t.Helper()
+	var urls []string
+	for _, n := range nodes {
+		urls = append(urls, "http://"+n.Self().HTTPAddr)
+	}
+	for _, n := range nodes {
+		if err := n.SetPeers(urls...); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
 
 // loaded starts nodes with a group that has loaded some keys from an origin. It also returns the
 // group's configuration, for further nodes.
@@ -146,7 +168,14 @@ func seeEdited(n *node.Node, edit func(*membership.Snapshot)) {
 	snapshot.Version = 1<<32 + snapshots.Add(1)
 	snapshot.Members, snapshot.Left = slices.Clone(snapshot.Members), slices.Clone(snapshot.Left)
 	edit(&snapshot)
-	peersOf(n).Apply(snapshot)
+	if !peersOf(n).View().Static {
+		peersOf(n).Apply(snapshot)
+		return
+	}
+	for i, m := range snapshot.Members {
+		snapshot.Members[i] = membership.Member{Name: m.Name, HTTPAddr: m.HTTPAddr, Weight: m.Weight}
+	}
+	peersOf(n).SetStatic(n.Self().Name, snapshot.Members)
 }
 
 // seeAll gives a node the view that gossip has told it so far.
@@ -263,20 +292,15 @@ func (s simulation) stoppablePeers(n int) ([]*node.Node, []*stopper) {
 	s.t.Helper()
 	var nodes []*node.Node
 	var stoppers []*stopper
-	var urls []string
 	for range n {
 		l := stoppable(s.listen())
 		cfg := node.Config{Listener: l}
 		s.over(0, &cfg)
 		started := newNode(s.t, cfg)
 		s.t.Cleanup(l.resume) // runs before Close, which waits for open requests
-		nodes, stoppers, urls = append(nodes, started), append(stoppers, l), append(urls, "http://"+started.Self().HTTPAddr)
+		nodes, stoppers = append(nodes, started), append(stoppers, l)
 	}
-	for _, n := range nodes {
-		if err := n.SetPeers(urls...); err != nil {
-			s.t.Fatal(err)
-		}
-	}
+	setPeers(s.t, nodes)
 	return nodes, stoppers
 }
 

@@ -324,11 +324,17 @@ func TestUpdateIsNotRetriedIfPossiblyForgotten(t *testing.T) {
 		nodes := s.start(2)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
 		key := ownedBy(nodes[1], "scores", 1)[0]
+		client := transport.NewClient(transport.ClientConfig{Addr: nodes[1].Self().HTTPAddr, Dial: s.dial})
+		defer client.Close()
 		appendAs := func(id uint64) transport.Code {
-			return s.send(nodes[1].Self().HTTPAddr, transport.Request{
-				Op: transport.Update, Key: key, Sent: uint64(time.Now().UnixNano()),
+			resp, err := client.Do(t.Context(), transport.Request{
+				Op: transport.Update, Group: "scores", Key: key, Sent: uint64(time.Now().UnixNano()),
 				Change: &transport.Change{Op: uint8(node.Append), ID: id, Data: []byte("+")},
 			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			return resp.Code
 		}
 		long := strings.Repeat("x", 200<<10)
 		mustSet(t, groups[0], key, long)

@@ -116,7 +116,7 @@ func TestSetDelayedPastRemovalSkipsLaterJoiner(t *testing.T) {
 func TestWriteWithShortDeadlineDoesNotBlameMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		third := stoppable(s.listen())
-		nodes := s.start(3, broadcasting, func(i int, cfg *node.Config) {
+		nodes := s.start(3, func(i int, cfg *node.Config) {
 			if i == 2 {
 				cfg.Listener = third
 			}
@@ -154,13 +154,13 @@ func TestWriteWithShortDeadlineDoesNotBlameMember(t *testing.T) {
 func TestWriteKeepsNoConnectionToALostMemberForLong(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		third := &countingListener{Listener: s.listen()}
-		nodes := s.start(3, broadcasting, func(i int, cfg *node.Config) {
+		nodes := s.start(3, func(i int, cfg *node.Config) {
 			if i == 2 {
 				cfg.Listener = third
 			}
 		})
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		key := ownedBy(nodes[0], "scores", 1)[0]
+		key := ownedInOrder([]*node.Node{nodes[2], nodes[0], nodes[1]}, "scores")
 		remove := func() {
 			t.Helper()
 			mustRemove(t, groups[0], key)

@@ -50,7 +50,7 @@ func TestWriteIsFinalThoughAClockIsAhead(t *testing.T) {
 func (c crossing) test(t *testing.T, s simulation) {
 	var second atomic.Value // the write to the second owner, until it is sent
 	var between func()
-	nodes := nodetest.Start(t, 3, s.over, broadcasting, func(_ int, cfg *node.Config) {
+	nodes := nodetest.Start(t, 3, s.over, func(_ int, cfg *node.Config) {
 		machineOf(cfg).Gossip = s.net.Host(loopback)
 		machineOf(cfg).Dial = func(ctx context.Context, network, addr string) (net.Conn, error) {
 			conn, err := s.dial(ctx, network, addr)
@@ -61,6 +61,7 @@ func (c crossing) test(t *testing.T, s simulation) {
 			}}, err
 		}
 	})
+	setPeers(t, nodes)
 	pauseFor(c.met)
 	var origin atomic.Value
 	origin.Store("old")
@@ -131,7 +132,11 @@ func TestPurgeArrivingLateKeepsNewerSets(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				// If a clock is ahead, only the replies to a broadcast tell the third node in time.
-				nodes := s.start(3, func(_ int, cfg *node.Config) { machineOf(cfg).SeemsOld = ahead > 0 })
+				nodes := s.start(3, func(i int, cfg *node.Config) {
+					if ahead > 0 {
+						broadcasting(i, cfg)
+					}
+				})
 				groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
 				key := ownedBy(nodes[2], "scores", 1)[0]
 				mustSet(t, groups[2], key, "old")

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -12,7 +11,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 func TestRemovePrefixTakesEffectEverywhere(t *testing.T) {
@@ -93,49 +91,6 @@ func TestRemovePrefixThrottlesWithoutWidening(t *testing.T) {
 		}
 		mustGetAll(t, groups[1], keys, "kept")
 	})
-}
-
-// earlier is a member of a release that does not know the operation.
-type earlier struct{ purged atomic.Int64 }
-
-func (e *earlier) MaxValueBytes(string) (int, bool) { return 1 << 20, true }
-
-func (e *earlier) Serve(_ context.Context, r transport.Request) transport.Response {
-	switch r.Op {
-	case transport.RemovePrefix:
-		return transport.Response{Code: transport.BadRequest, Text: "no such operation"}
-	case transport.Purge:
-		e.purged.Add(1)
-	}
-	return transport.Response{Version: r.Version}
-}
-
-func TestRemovePrefixOnOldMembersPurgesOnlyReloadable(t *testing.T) {
-	l, err := net.Listen("tcp", "127.0.0.1:0")
-	if err != nil {
-		t.Fatal(err)
-	}
-	e := &earlier{}
-	s := transport.NewServer(transport.ServerConfig{Handler: e})
-	s.Start(l)
-	defer s.Close()
-	n := nodetest.Start(t, 1)[0]
-	if err := n.SetPeers("http://" + l.Addr().String()); err != nil {
-		t.Fatal(err)
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-	defer cancel()
-	sessions := newGroup(t, n, "sessions", node.GroupConfig{})
-	if err := sessions.RemovePrefix(ctx, "user:"); !errors.Is(err, errors.ErrUnsupported) || e.purged.Load() > 0 {
-		t.Fatalf("without an origin: %d purges, %v", e.purged.Load(), err)
-	}
-	g := newGroup(t, n, "users", node.GroupConfig{Load: nothing})
-	if err := g.RemovePrefix(ctx, "user:"); err != nil {
-		t.Fatal(err)
-	}
-	if e.purged.Load() == 0 {
-		t.Error("the earlier member keeps what it holds")
-	}
 }
 
 func TestRemovePrefixWorksForClients(t *testing.T) {

@@ -1,5 +1,3 @@
-//go:build !release
-
 package simulation_test
 
 import (
@@ -11,9 +9,6 @@ import (
 )
 
 // This file has the names that package node lacks in some releases: see api_release_test.go.
-
-// isRelease says that the nodes are those of a release, which promises less about loads.
-const isRelease = false
 
 var errCycle = node.ErrCycle
 

@@ -206,7 +206,7 @@ func (s *simulation) startCold(random *rand.Rand) {
 	}
 	time.Sleep(time.Second)
 	for _, mood := range []int32{healthy, slow, partial} {
-		if s.t.Failed() || mood == partial && isRelease {
+		if s.t.Failed() {
 			return
 		}
 		var lag time.Duration

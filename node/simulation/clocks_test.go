@@ -28,7 +28,7 @@ func TestLaterInvalidationOfTheSlowerSideLeavesNoStaleValue(t *testing.T) {
 				continue
 			}
 			t.Run(firstName+" and "+secondName, func(t *testing.T) {
-				playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+				play(t, 3, node.GroupConfig{}, func(s *script) {
 					const fast, slow = 0, 2
 					keys := s.keys[:30]
 					heal := s.isolate(slow)
@@ -55,7 +55,7 @@ func TestLaterInvalidationOfTheSlowerSideLeavesNoStaleValue(t *testing.T) {
 // Once the fast member has left, the versions of its side fall back towards their own clocks. The
 // versions that it has handed off stay ahead.
 func TestSkewOfAMemberThatHasLeftLeavesNoStaleValue(t *testing.T) {
-	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+	play(t, 3, node.GroupConfig{}, func(s *script) {
 		const fast, receiver, slow = 0, 1, 2
 		keys := s.keys[:30]
 		heal := s.isolate(slow)
@@ -80,7 +80,7 @@ func TestSkewOfAMemberThatHasLeftLeavesNoStaleValue(t *testing.T) {
 // does not have that write yet.
 func TestSkewAndOriginLagLeaveNoStaleValue(t *testing.T) {
 	const lag = 2 * time.Second
-	playOnce(t, 2, false, node.GroupConfig{OriginLag: lag}, func(s *script) {
+	play(t, 2, node.GroupConfig{OriginLag: lag}, func(s *script) {
 		const fast, slow = 0, 1
 		keys := s.keys[:30]
 		heal := s.isolate(slow)
@@ -104,7 +104,7 @@ func TestSkewAndOriginLagLeaveNoStaleValue(t *testing.T) {
 func TestAbsenceFromALaggingOriginDoesNotOutliveAPartition(t *testing.T) {
 	const lag = 2 * time.Second
 	cfg := node.GroupConfig{OriginLag: lag, NegativeTTL: time.Hour}
-	playOnce(t, 1, false, cfg, func(s *script) {
+	play(t, 1, cfg, func(s *script) {
 		const loader, writer = 0, 1
 		s.add(launch{name: "n1", ip: ipOf(writer), clockError: time.Minute}, cfg) // as that of n0
 		s.agree(time.Minute)
@@ -134,7 +134,7 @@ func TestWriteThatArrivesAsAPartitionHealsLeavesNoStaleValue(t *testing.T) {
 	for name, invalidate := range invalidations {
 		for _, seconds := range testenv.First(2, []int{7, 9, 11, 13, 15, 17, 19, 21, 23, 25}) {
 			t.Run(fmt.Sprintf("%s after %d s", name, seconds), func(t *testing.T) {
-				playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+				play(t, 2, node.GroupConfig{}, func(s *script) {
 					const fast, slow = 0, 1
 					keys := s.ownedBy(fast)[:1]
 					results := make(chan error, 2)
@@ -165,7 +165,7 @@ func TestWriteThatArrivesAsAPartitionHealsLeavesNoStaleValue(t *testing.T) {
 func TestPushedJournalOfASlowerMemberLeavesNoStaleValue(t *testing.T) {
 	for name, invalidate := range invalidations {
 		t.Run(name, func(t *testing.T) {
-			playOnce(t, 1, false, node.GroupConfig{}, func(s *script) {
+			play(t, 1, node.GroupConfig{}, func(s *script) {
 				const fast, slow = 0, 1
 				keys := s.keys[:10]
 				go s.start(launch{ // it returns only after the join

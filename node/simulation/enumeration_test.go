@@ -165,7 +165,6 @@ type caseRun struct {
 func startCase(s *simulation, c smallCase) *caseRun {
 	s.useDefaults()
 	s.clocks = s.clocks && c.varies()
-	s.mixed = s.mixed && c.varies() && c.isBasic() // earlier releases do not survive the other steps
 	r := &caseRun{
 		simulation: s, choices: s.random(2201), varies: c.varies(), ahead: make(map[int]time.Duration),
 		layout: make(layout, c.size), resume: make(map[int]func()),

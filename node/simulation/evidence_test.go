@@ -41,7 +41,7 @@ func (e evidence) excusesStale(p *probe) bool {
 		return false
 	case p.group.partial:
 		return e.knowersGone(p)
-	case p.group.origin && !e.s.mixed:
+	case p.group.origin:
 		return e.holdersDied(p) && e.knowersGone(p)
 	default:
 		return e.holdersDied(p) || e.clockWasBehind(p) || e.journalWasGivenUp(p)

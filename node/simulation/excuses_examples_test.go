@@ -33,7 +33,7 @@ func askModel(t *testing.T, cfg node.GroupConfig, skew time.Duration, run func(*
 		cfg.Replicas = max(cfg.Replicas, 1)
 		g := &group{s: s, name: "g", cfg: cfg, variants: variants{cfg}, origin: cfg.LoadTimeout > 0, random: s.random(1)}
 		g.makeKeys()
-		s.groups, s.mixed, s.clocks = []*group{g}, false, skew > 0
+		s.groups, s.clocks = []*group{g}, skew > 0
 		defer (&script{simulation: s}).stopAll()
 		for i := range 3 {
 			s.start(launch{name: fmt.Sprint("n", i), ip: ipOf(i), clockError: time.Duration(i) * skew / 2})

@@ -35,7 +35,7 @@ func (s *script) keyOf(group string, owners ...string) string {
 // the Touch, and serves its value. The Set is large, and reaches it later. The Put is refused
 // because of the Set.
 func TestNoGetIsOlderThanARefusalOfAnOwnerThatLeaves(t *testing.T) {
-	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+	play(t, 3, node.GroupConfig{}, func(s *script) {
 		ctx, key, g := s.t.Context(), s.keyOf("kept", "n0", "n1"), s.group(0, "kept")
 		read, err := s.group(2, "kept").GetItem(ctx, key)
 		s.must(err)
@@ -68,7 +68,7 @@ func TestNoGetIsOlderThanARefusalOfAnOwnerThatLeaves(t *testing.T) {
 // Nobody can reach n1, so the new process of n0 does not know that it misses writes. What n1 has
 // loaded has a higher version than the write, because its clock is ahead.
 func TestUnreachedMemberHandsOffNothingStale(t *testing.T) {
-	playOnce(t, 1, false, node.GroupConfig{}, func(s *script) {
+	play(t, 1, node.GroupConfig{}, func(s *script) {
 		refusing := netip.AddrPortFrom(refusesHost, httpPort).String()
 		s.add(launch{name: "n1", ip: ipOf(1), clockError: 3 * time.Minute, advertise: refusing, wrong: "unreached"}, node.GroupConfig{})
 		time.Sleep(10 * time.Second)
@@ -88,7 +88,7 @@ func TestUnreachedMemberHandsOffNothingStale(t *testing.T) {
 // at once. n1 has loaded a key in place of n0, and n0 is back from a pause. If n0 left n1 out
 // before it could send one more question, it would not learn that n1 needs its writes.
 func TestUnresponsiveMemberIsRetriedBeforeExclusion(t *testing.T) {
-	playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+	play(t, 2, node.GroupConfig{}, func(s *script) {
 		key := s.ownedBy(0)[:1]
 		s.must(s.group(0, "loaded").Remove(s.t.Context(), s.ownedBy(1)[0])) // n0 has a copy
 		heal := s.begin(&trouble{what: "no HTTP", link: func(p simnet.Path) simnet.Link { return simnet.Link{Cut: p.Port == httpPort} }})
@@ -124,7 +124,7 @@ func (s *script) invalidate(member int, keys ...string) {
 // Two members go off the ring together. Each may have ordered writes that only it has logged, so
 // each hides what it holds until the other one is back.
 func TestMembersOffRingWaitForEachOthersLogs(t *testing.T) {
-	playOnce(t, 5, false, node.GroupConfig{}, func(s *script) {
+	play(t, 5, node.GroupConfig{}, func(s *script) {
 		written, kept, off := s.ownedBy(0)[:1], s.ownedBy(2), []netip.Addr{ipOf(0), ipOf(1)}
 		for round := range testenv.Size(1, 5) { // the order of the messages differs
 			heal := s.begin(&trouble{what: "no HTTP", link: func(p simnet.Path) simnet.Link {
@@ -164,7 +164,7 @@ func (p *process) jump(by time.Duration) {
 
 // n1 makes the group late, and takes the place of n2 as a replica. The owner hears of that first.
 func TestReplicaDisplacedByLateGroupMissesNoWrite(t *testing.T) {
-	playOnce(t, 3, false, node.GroupConfig{Replicas: 2}, func(s *script) {
+	play(t, 3, node.GroupConfig{Replicas: 2}, func(s *script) {
 		key := []string{s.keyOf("kept", "n0", "n1", "n2")}
 		s.must(s.group(1, "kept").Close())
 		s.must(s.group(0, "kept").Set(s.t.Context(), key[0], node.Value{Data: []byte("1")}))
@@ -189,7 +189,7 @@ func TestReplicaDisplacedByLateGroupMissesNoWrite(t *testing.T) {
 // n0 reads its clock during a pause, and so sees many short ones. n1 takes over meanwhile, and dies
 // with its log.
 func TestShortPausesInARowCountAsAnAbsence(t *testing.T) {
-	playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+	play(t, 2, node.GroupConfig{}, func(s *script) {
 		key, other := s.ownedBy(0)[:1], s.ownedBy(1)[0]
 		const short, pauses = time.Second, 8
 		s.pause(s.members[0], pause{lasts: pauses*short + short/2})

@@ -55,7 +55,7 @@ func (s *simulation) runGraceful() {
 func (s *simulation) newDeploy() *deploy {
 	d := &deploy{simulation: s, random: s.random(3300)}
 	s.graceful, s.groups, s.tally = true, nil, gracefulTallies
-	s.mixed, s.cancels = false, false // both have exceptions of their own
+	s.cancels = false // cancellations have exceptions of their own
 	d.kept = d.addGroup("kept", false)
 	d.warm = d.addGroup("warm", true)
 	d.cold = d.addGroup("cold", true)
@@ -261,7 +261,7 @@ func TestAJoinExcusesARunningLoadOnlyIfItsMemberIsLeftAlone(t *testing.T) {
 	for _, leaves := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			s := newSimulation(t, 1)
-			s.groups, s.mixed, s.graceful = nil, false, true
+			s.groups, s.graceful = nil, true
 			s.distance = 10 * time.Millisecond
 			defer s.stopAll()
 			stays := s.start(launch{name: "n0", ip: ipOf(0)})
@@ -286,9 +286,6 @@ func TestAJoinExcusesARunningLoadOnlyIfItsMemberIsLeftAlone(t *testing.T) {
 
 // A purge behind the model's back stands for a handoff that loses entries.
 func TestAGracefulHistoryExcusesNeitherALossNorASecondLoad(t *testing.T) {
-	if isRelease {
-		t.Skip("the release promises less about loads")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		d := newSimulation(t, 1).newDeploy()
 		defer d.stopAll()
@@ -315,7 +312,7 @@ func TestTheFirstJoinReloadsNoValue(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := &deploy{simulation: newSimulation(t, 1)}
 		d.random, d.distance = d.simulation.random(1), 10*time.Millisecond
-		d.groups, d.mixed, d.graceful = nil, false, true
+		d.groups, d.graceful = nil, true
 		keys := d.addGroup("warm", true).keys
 		defer d.stopAll()
 		d.start(launch{name: "n0", ip: ipOf(0)})

@@ -110,7 +110,7 @@ func newGroup(s *simulation, index int, random *rand.Rand) *group {
 		g.cfg.StaleFor = time.Minute // so long that the model notices if it counts
 		g.stale = &[]node.Stale{{}, {WhileRefreshed: time.Second}, {IfError: 2 * time.Second}}[own]
 	}
-	if g.loading = s.random(uint64(300 + index)); g.origin && !isRelease {
+	if g.loading = s.random(uint64(300 + index)); g.origin {
 		g.drawLoader(g.loading)
 	}
 	g.drawStale(s.random(uint64(800 + index)))

@@ -32,7 +32,7 @@ func TestWriterReadsItsWritesAsAPartitionHeals(t *testing.T) {
 	}
 	for name, write := range histories {
 		t.Run(name, func(t *testing.T) {
-			playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+			play(t, 3, node.GroupConfig{}, func(s *script) {
 				keys := s.ownedBy(owner)
 				written, untouched := keys[:20], keys[20:]
 				heal := s.isolate(writer)
@@ -54,7 +54,7 @@ func TestWriterReadsItsWritesAsAPartitionHeals(t *testing.T) {
 // The owner has joined the other side during the partition, so the writer has never replaced it.
 func TestWriterReadsItsWritesFromAnOwnerThatItHasNeverMet(t *testing.T) {
 	const writer, owner = 2, 3
-	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+	play(t, 3, node.GroupConfig{}, func(s *script) {
 		keys := append(s.ownedBy(0), s.ownedBy(1)...)
 		heal := s.isolate(writer)
 		time.Sleep(long)
@@ -78,7 +78,7 @@ func TestWriterReadsItsWritesFromAnOwnerThatItHasNeverMet(t *testing.T) {
 // write, before those of the writer and of the member that has ordered it.
 func TestWritersSideDoesNotGoBackAsAPartitionHeals(t *testing.T) {
 	const owner, reader, third, writer = 0, 4, 5, 6
-	playOnce(t, 7, false, node.GroupConfig{}, func(s *script) {
+	play(t, 7, node.GroupConfig{}, func(s *script) {
 		keys := s.ownedBy(owner)
 		heal := s.isolate(reader, third, writer)
 		time.Sleep(long)
@@ -100,7 +100,7 @@ func TestWritersSideDoesNotGoBackAsAPartitionHeals(t *testing.T) {
 // and still has the value. About half of the runs reach that state.
 func TestGetIsNotHedgedToAReplicaThatMustCatchUp(t *testing.T) {
 	const owner, replica, writer = 0, 1, 2
-	playOnce(t, 3, false, node.GroupConfig{Replicas: 2}, func(s *script) {
+	play(t, 3, node.GroupConfig{Replicas: 2}, func(s *script) {
 		keys, ofReplica := s.replicatedOn(owner, replica, "kept"), s.ownedBy(replica)[0]
 		heal := s.isolate(writer)
 		time.Sleep(long)
@@ -121,7 +121,7 @@ func TestGetIsNotHedgedToAReplicaThatMustCatchUp(t *testing.T) {
 // The deadline is too short for the owner to catch up. The Get may time out, but not report a miss.
 func TestShortDeadlineCausesNoMissAsAPartitionHeals(t *testing.T) {
 	const owner, reader = 0, 2
-	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+	play(t, 3, node.GroupConfig{}, func(s *script) {
 		key := s.ownedBy(owner)[0]
 		heal := s.isolate(reader)
 		time.Sleep(long)
@@ -141,7 +141,7 @@ func TestShortDeadlineCausesNoMissAsAPartitionHeals(t *testing.T) {
 // The owner answers each request, but needs over a term to catch up.
 func TestSlowCatchUpCausesNoFalseMiss(t *testing.T) {
 	const owner, reader = 0, 2
-	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+	play(t, 3, node.GroupConfig{}, func(s *script) {
 		keys := s.ownedBy(owner)[:30]
 		heal := s.isolate(reader)
 		time.Sleep(long)
@@ -155,7 +155,7 @@ func TestSlowCatchUpCausesNoFalseMiss(t *testing.T) {
 // The owner returns from a pause on a slow link. The replica has been with the reader all along.
 func TestGetIsHedgedWhileTheOwnerCatchesUp(t *testing.T) {
 	const owner, replica, reader = 0, 1, 2
-	playOnce(t, 3, false, node.GroupConfig{Replicas: 2}, func(s *script) {
+	play(t, 3, node.GroupConfig{Replicas: 2}, func(s *script) {
 		key := s.replicatedOn(owner, replica, "kept")[0]
 		s.pause(s.members[owner], pause{lasts: long, deaf: true})
 		time.Sleep(long - time.Millisecond)
@@ -174,7 +174,7 @@ func TestGetIsHedgedWhileTheOwnerCatchesUp(t *testing.T) {
 // That timeout must exclude the time for which the reader has waited for the owner to catch up.
 func TestStaleValueArrivesInTimeAsAPartitionHeals(t *testing.T) {
 	const owner, reader, originIsDown = 0, 2, 2
-	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+	play(t, 3, node.GroupConfig{}, func(s *script) {
 		load := func(ctx context.Context, _ string) (node.Value, error) {
 			if s.state.Load() == originIsDown {
 				<-ctx.Done()
@@ -206,10 +206,10 @@ func TestStaleValueArrivesInTimeAsAPartitionHeals(t *testing.T) {
 }
 
 // The writer has joined during the partition, so its journal lacks the first writes of its side. It
-// must still pass that journal on, also if a member of an earlier release makes it broadcast.
-func TestBroadcastingMemberPassesOnAnIncompleteJournal(t *testing.T) {
+// must still pass that journal on.
+func TestAMemberPassesOnAnIncompleteJournal(t *testing.T) {
 	const absent, first, writer, successor = 0, 1, 2, 3
-	playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+	play(t, 2, node.GroupConfig{}, func(s *script) {
 		keys := s.ownedBy(absent)
 		heal := s.isolate(absent)
 		time.Sleep(long)
@@ -219,7 +219,7 @@ func TestBroadcastingMemberPassesOnAnIncompleteJournal(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		s.must(s.group(writer, "kept").Remove(s.t.Context(), keys...))
 		time.Sleep(10 * time.Second)
-		s.add(launch{name: "n3", ip: ipOf(successor), seemsOld: true}, node.GroupConfig{})
+		s.add(launch{name: "n3", ip: ipOf(successor)}, node.GroupConfig{})
 		time.Sleep(10 * time.Second)
 		s.leave(s.members[writer])
 
@@ -234,35 +234,31 @@ func TestBroadcastingMemberPassesOnAnIncompleteJournal(t *testing.T) {
 // the later one. Its successor must still vouch to that member.
 func TestSuccessorVouchesToTheLaterOfTwoAbsentMembers(t *testing.T) {
 	const earlier, later, writer, successor = 0, 1, 2, 3
-	for name, seemsOld := range map[string]bool{"lending": false, "broadcasting": true} {
-		t.Run(name, func(t *testing.T) {
-			playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
-				s.isolate(earlier)
-				time.Sleep(long)
-				s.add(launch{name: "n2", ip: ipOf(writer)}, node.GroupConfig{})
-				time.Sleep(long)
-				keys := s.ownedBy(later)
-				removed, untouched := keys[:10], keys[10:]
-				for _, key := range keys {
-					s.must(s.group(later, "kept").Set(s.t.Context(), key, node.Value{Data: []byte("0")}))
-				}
-				time.Sleep(long)
+	play(t, 2, node.GroupConfig{}, func(s *script) {
+		s.isolate(earlier)
+		time.Sleep(long)
+		s.add(launch{name: "n2", ip: ipOf(writer)}, node.GroupConfig{})
+		time.Sleep(long)
+		keys := s.ownedBy(later)
+		removed, untouched := keys[:10], keys[10:]
+		for _, key := range keys {
+			s.must(s.group(later, "kept").Set(s.t.Context(), key, node.Value{Data: []byte("0")}))
+		}
+		time.Sleep(long)
 
-				s.pause(s.members[later], pause{lasts: 2 * long, deaf: true})
-				woke := time.After(2*long + time.Millisecond)
-				time.Sleep(long)
-				s.must(s.group(writer, "kept").Remove(s.t.Context(), removed...))
-				s.add(launch{name: "n3", ip: ipOf(successor), seemsOld: seemsOld}, node.GroupConfig{})
-				time.Sleep(10 * time.Second)
-				s.leave(s.members[writer])
+		s.pause(s.members[later], pause{lasts: 2 * long, deaf: true})
+		woke := time.After(2*long + time.Millisecond)
+		time.Sleep(long)
+		s.must(s.group(writer, "kept").Remove(s.t.Context(), removed...))
+		s.add(launch{name: "n3", ip: ipOf(successor)}, node.GroupConfig{})
+		time.Sleep(10 * time.Second)
+		s.leave(s.members[writer])
 
-				<-woke
-				time.Sleep(long)
-				s.want(later, "kept", removed, "")
-				s.want(later, "kept", untouched, "0")
-			})
-		})
-	}
+		<-woke
+		time.Sleep(long)
+		s.want(later, "kept", removed, "")
+		s.want(later, "kept", untouched, "0")
+	})
 }
 
 // expireTombstones makes a member forget the versions of its removals.

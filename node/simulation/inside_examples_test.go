@@ -1,5 +1,3 @@
-//go:build !noprobe
-
 package simulation_test
 
 import (
@@ -32,7 +30,7 @@ const lentKey = "key"
 func lendKey(t *testing.T, first int) *lent {
 	t.Helper()
 	s := &script{simulation: newSimulation(t, 1)}
-	s.groups, s.mixed = nil, false
+	s.groups = nil
 	for i := first; i < first+3; i++ {
 		s.add(launch{name: fmt.Sprint("n", i), ip: ipOf(i)}, node.GroupConfig{})
 		m := s.members[i-first]
@@ -110,7 +108,7 @@ func TestAKeyMustHaveOneOwnerWhoKnowsAllCopies(t *testing.T) {
 // The owner has not asked the second member yet, so it does not know that this one lacks the group.
 // A write finds that out, and goes to the third member.
 func TestAWriteReachesAReplicaBehindAMemberWithoutTheGroup(t *testing.T) {
-	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+	play(t, 3, node.GroupConfig{}, func(s *script) {
 		const name = "partial"
 		key := s.keyOf(name, "n0", "n1", "n2")
 		for _, m := range []*member{s.members[0], s.members[2]} {

@@ -1,5 +1,3 @@
-//go:build !noinspect
-
 package simulation_test
 
 import (
@@ -26,7 +24,7 @@ const inspectEvery = 200 * time.Millisecond
 
 // inside is a group on one member.
 type inside struct {
-	groupProbe
+	inspect.Probe
 	*member
 }
 

@@ -16,7 +16,7 @@ import (
 // row itself. With a quorum it may not cache that, so each of its Gets would query the origin.
 func TestLateAbsenceCausesNoReloads(t *testing.T) {
 	const owner, replica = 0, 1
-	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+	play(t, 3, node.GroupConfig{}, func(s *script) {
 		var loads atomic.Int64
 		key := s.addRows(owner, func(context.Context, string) (node.Value, error) {
 			if loads.Add(1) > 1 {

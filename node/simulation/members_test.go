@@ -143,7 +143,6 @@ type launch struct {
 	without     []*sharedGroup // the groups that it does not make
 	lacksProbes bool           // it does not make the probes' groups that only some members have
 	inWave      bool           // others start with it, so it is no seed until it has joined
-	seemsOld    bool           // it passes for a member of an earlier release
 	weight      int            // if not 0, it replaces the drawn one
 }
 
@@ -159,14 +158,6 @@ func (l launch) String() string {
 		what += ", " + l.wrong
 	}
 	return what
-}
-
-// drawOld draws whether the next member seems to be of an earlier release. As such members come and
-// go, the cluster switches between lending and broadcasting.
-func (s *simulation) drawOld() bool {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.mixed && s.random(uint64(1000+len(s.members))).IntN(3) == 0
 }
 
 // start starts a member and has it join the others.
@@ -193,9 +184,6 @@ func (s *simulation) start(how launch) *member {
 	s.drawConfig(&cfg)
 	cfg.Weight = cmp.Or(how.weight, cfg.Weight)
 	s.requireQuorum(&cfg)
-	if m.process.seemsOld = how.seemsOld || s.drawOld(); m.process.seemsOld {
-		s.timeline.add(s, "%s seems to be of an earlier release", name)
-	}
 	if s.snapshots != "" {
 		snapshotDirOf(&cfg).SetString(filepath.Join(s.snapshots, dir))
 	}

@@ -1,10 +1,6 @@
-//go:build !nomemo && !nolocal
-
 package simulation_test
 
 import "github.com/p2pcache/p2pcache/node/memo"
-
-const hasLocal = true
 
 func localIf[V any](isLocal bool, cfg memo.Config[string, V]) memo.Config[string, V] {
 	if isLocal {

@@ -1,5 +1,3 @@
-//go:build !nomemo
-
 package simulation_test
 
 import (

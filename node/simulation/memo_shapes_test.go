@@ -1,5 +1,3 @@
-//go:build !nomemo && !noshapes
-
 package simulation_test
 
 import (
@@ -7,8 +5,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/memo"
 )
-
-const hasShapes = true
 
 func depend(ctx context.Context, tags []string) error { return memo.Depend(ctx, tags...) }
 

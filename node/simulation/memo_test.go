@@ -1,5 +1,3 @@
-//go:build !nomemo
-
 package simulation_test
 
 import (
@@ -19,8 +17,6 @@ import (
 // In this part of a history, callers use three caches of package memo: rows, lists of rows, and
 // pages of lists. The history's only group is that of the tags. Its keys are the rows of the
 // origin, so a removal is judged like the write of a key.
-
-const hasMemo = true
 
 // The levels of the caches. The Load of each gets values of the one before.
 const (
@@ -97,7 +93,7 @@ func (s *simulation) runMemo() {
 
 func newNest(g *group, random *rand.Rand) *nest {
 	n := &nest{s: g.s, g: g, lenient: random.IntN(3) == 0, made: make(map[*node.Group]*caches)}
-	n.dice.random, n.depends = fork(random), hasShapes && random.IntN(2) == 0
+	n.dice.random, n.depends = fork(random), random.IntN(2) == 0
 	for level := range levels {
 		cfg := node.GroupConfig{
 			Replicas: 1 + random.IntN(2), LoadTimeout: loadTimeout, MaxBytes: 1 << 20,
@@ -133,9 +129,9 @@ func (n *nest) String() (text string) {
 // open makes the tags and the caches of a member, in one of two versions and of two shapes.
 func (n *nest) open(m *member, cfg node.GroupConfig) (_ *node.Group, err error) {
 	c := &caches{nest: n, at: m, version: []string{"", "2"}[n.dice.below(2)]}
-	c.isWider = hasShapes && n.dice.below(3) == 0
+	c.isWider = n.dice.below(3) == 0
 	for level := range levels {
-		c.isLocal[level] = hasLocal && n.dice.below(3) < n.local[level]
+		c.isLocal[level] = n.dice.below(3) < n.local[level]
 	}
 	n.s.timeline.add(n.s, "%s has the version %q, wider values: %v, Local caches: %v", m.name, c.version, c.isWider, c.isLocal)
 	cfg.LoadMany = nil

@@ -137,9 +137,7 @@ func (o *outage) getCached(ctx context.Context, random *rand.Rand) {
 			continue
 		}
 		c := call{key: oneOf(random, o.cached...), at: oneOf(random, usable...), patience: patience}
-		if !o.mixed {
-			c.also = o.wrongAnswer
-		}
+		c.also = o.wrongAnswer
 		ctx, cancel := context.WithTimeout(o.t.Context(), patience)
 		if random.IntN(5) == 0 {
 			o.callGetMany(ctx, c, o.cached)
@@ -170,7 +168,7 @@ func (o *outage) countLoads(d time.Duration) {
 		k.mu.Lock()
 		loads := len(slices.DeleteFunc(slices.Clone(k.reads), func(r *read) bool { return r.began < from }))
 		k.mu.Unlock()
-		if loads > int(d/retryAfter)+2 && !o.mixed {
+		if loads > int(d/retryAfter)+2 {
 			o.broken("%q has a stale value, and was loaded %d times from %.4f to %.4f\n%s", k.name, loads, from.Seconds(), o.now().Seconds(),
 				k.history())
 		}

@@ -7,7 +7,6 @@ import (
 	"maps"
 	"net"
 	"net/netip"
-	"reflect"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -33,7 +32,6 @@ type process struct {
 	host       membership.Network
 	ip         netip.Addr
 	clockError time.Duration
-	seemsOld   bool // its node passes for one of an earlier release, so the cluster broadcasts
 
 	refusing *atomic.Pointer[func(simnet.Path) bool] // that of the simulation; nil: no firewall
 
@@ -56,19 +54,13 @@ func newProcess(n *simnet.Network, ip netip.Addr, clockError time.Duration) *pro
 
 // machine is what the process has its node run on.
 func (p *process) machine() machine.Machine {
-	m := machine.Machine{
-		Gossip: p, Dial: p.dialHTTP, ClockError: p.clockError, Running: p.running,
+	return machine.Machine{
+		Gossip: p, Dial: p.dialHTTP, ClockError: p.clockError, Running: p.running, Stood: p.stoodStill,
 		Addrs: func() ([]net.Addr, error) {
 			return []net.Addr{&net.IPNet{IP: p.ip.AsSlice(), Mask: net.CIDRMask(24, 32)}}, nil
 		},
 	}
-	// The simulation also runs with the nodes of releases, whose Machine has no such fields.
-	for name, value := range map[string]any{"Stood": p.stoodStill, "SeemsOld": p.seemsOld} {
-		if field := reflect.ValueOf(&m).Elem().FieldByName(name); field.IsValid() {
-			field.Set(reflect.ValueOf(value))
-		}
-	}
-	return m
+
 }
 
 // freeze stops the clock of a paused process until it goes on, as in a virtual machine. Only the

@@ -79,7 +79,6 @@ func (s *simulation) useQuorum(size int) {
 	s.quorum.size = size
 	s.quorum.random = s.random(3201)
 	s.plan.members = s.quorum.most()
-	s.mixed = false
 }
 
 // requireQuorum sets MinMembers for a process that is about to start.

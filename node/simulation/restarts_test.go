@@ -55,7 +55,7 @@ func (s *simulation) runRestarts() {
 	s.drawQuorum()
 	// A member that draws another weight may get more keys than fit. With a quorum, the last
 	// members to stop take no writes.
-	s.fills = !s.differs && !s.mixed && s.quorum.size == 0 && random.IntN(4) > 0
+	s.fills = !s.differs && s.quorum.size == 0 && random.IntN(4) > 0
 	stopMute := s.openMuteHost()
 	for i := range s.quorum.fit(1 + max(random.IntN(min(s.plan.members, 5)), random.IntN(3))) {
 		s.start(launch{name: fmt.Sprintf("n%d", i), ip: ipOf(i), clockError: s.clockError(random)})
@@ -159,7 +159,7 @@ func (s *simulation) restart(random *rand.Rand, faulty bool) {
 
 // newRestart returns a restart of all members, in a random order.
 func (s *simulation) newRestart(random *rand.Rand, faulty bool) *restart {
-	r := &restart{simulation: s, random: random, stopped: s.healthy(), faulty: faulty, unsure: faulty || s.mixed}
+	r := &restart{simulation: s, random: random, stopped: s.healthy(), faulty: faulty, unsure: faulty}
 	r.shuffle()
 	return r
 }
@@ -323,7 +323,7 @@ func TestARemovalWithASlowClockOutlastsASnapshot(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{simulation: newSimulation(t, 1)}
-		s.groups, s.mixed, s.snapshots = nil, false, t.TempDir()
+		s.groups, s.snapshots = nil, t.TempDir()
 		slow, fast := launch{name: "n0", ip: ipOf(0)}, launch{name: "n1", ip: ipOf(1), clockError: 5 * time.Minute}
 		s.add(slow, node.GroupConfig{})
 		s.add(fast, node.GroupConfig{})
@@ -355,7 +355,7 @@ func TestInterruptedRejoinLosesNoRemoval(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				s := &script{simulation: newSimulation(t, 1)}
-				s.groups, s.mixed, s.snapshots = nil, false, t.TempDir()
+				s.groups, s.snapshots = nil, t.TempDir()
 				how := []launch{{name: "n0", ip: ipOf(0)}, {name: "n1", ip: ipOf(1)}}
 				defer s.stopAll()
 				s.add(how[0], node.GroupConfig{})
@@ -437,7 +437,7 @@ func playWithSnapshots(t *testing.T, run func(*script)) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{simulation: newSimulation(t, 1)}
-		s.groups, s.mixed, s.snapshots = nil, false, t.TempDir()
+		s.groups, s.snapshots = nil, t.TempDir()
 		defer s.stopAll()
 		run(s)
 	})
@@ -481,7 +481,7 @@ func TestAFileThatWaitsForOthersDoesNotDelayTheStart(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{simulation: newSimulation(t, 1)}
-		s.groups, s.mixed, s.snapshots = nil, false, t.TempDir()
+		s.groups, s.snapshots = nil, t.TempDir()
 		first := launch{name: "n0", ip: ipOf(0)}
 		defer s.stopAll()
 		s.add(first, node.GroupConfig{Replicas: 2})
@@ -505,7 +505,7 @@ func TestASetDoesNotReplaceItsOwnValueInASnapshot(t *testing.T) {
 	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{simulation: newSimulation(t, 1)}
-		s.groups, s.mixed, s.snapshots = nil, false, t.TempDir()
+		s.groups, s.snapshots = nil, t.TempDir()
 		fast, slow := launch{name: "n0", ip: ipOf(0), clockError: 5 * time.Minute}, launch{name: "n1", ip: ipOf(1)}
 		defer s.stopAll()
 		for i, how := range []launch{slow, fast} {

@@ -29,21 +29,12 @@ type script struct {
 // emptyOrigin is the state of an origin that has no value for any key.
 const emptyOrigin = -1
 
-// play runs a script on members that hold all keys in both groups, with the value "0". The long
-// tier runs it again, with some members that seem to be of an earlier release.
+// play runs a script on members that hold all keys in both groups, with the value "0".
 func play(t *testing.T, size int, cfg node.GroupConfig, run func(*script)) {
-	t.Helper()
-	t.Run("current", func(t *testing.T) { playOnce(t, size, false, cfg, run) })
-	if testenv.IsLong() {
-		t.Run("mixed", func(t *testing.T) { playOnce(t, size, true, cfg, run) })
-	}
-}
-
-func playOnce(t *testing.T, size int, mixed bool, cfg node.GroupConfig, run func(*script)) {
 	t.Helper()
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{simulation: newSimulation(t, 1)}
-		s.groups, s.mixed = nil, mixed
+		s.groups = nil
 		for i := range size {
 			s.add(launch{name: fmt.Sprint("n", i), ip: ipOf(i), clockError: time.Duration(size-i) * time.Minute}, cfg)
 		}
@@ -194,7 +185,7 @@ func TestAGetAfterAPauseKeepsTimeForTheOrigin(t *testing.T) {
 
 // Two logs are missing, so the owner hides its values for minutes. Its replica was there all along.
 func TestAnOwnerThatHidesAValueAsksItsReplica(t *testing.T) {
-	playOnce(t, 4, false, node.GroupConfig{Replicas: 2}, func(s *script) {
+	play(t, 4, node.GroupConfig{Replicas: 2}, func(s *script) {
 		own := slices.DeleteFunc(s.ownedBy(0), func(key string) bool {
 			return s.members[0].Owners("kept", key, 2)[1].Name != "n1"
 		})
@@ -213,7 +204,7 @@ func TestAnOwnerThatHidesAValueAsksItsReplica(t *testing.T) {
 
 // The member doubts its older values while the other one is silent, and drops them when that dies.
 func TestLostJournalSparesSetsAfterPause(t *testing.T) {
-	playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+	play(t, 2, node.GroupConfig{}, func(s *script) {
 		own := s.ownedBy(0)
 		s.pause(s.members[0], pause{lasts: 10 * time.Second})
 		time.Sleep(9 * time.Second)
@@ -231,7 +222,7 @@ func TestLostJournalSparesSetsAfterPause(t *testing.T) {
 // The owner lacks two journals for its first pause. Those members stay away, so a second pause must
 // not cost what was set in between: neither while the owner waits, nor when it gives up.
 func TestSecondPauseSparesSetsDuringADoubt(t *testing.T) {
-	playOnce(t, 4, false, node.GroupConfig{}, func(s *script) {
+	play(t, 4, node.GroupConfig{}, func(s *script) {
 		old, set, removed := s.setDuringDoubt(time.Hour)
 		s.pause(s.members[0], pause{lasts: 10 * time.Second, deaf: true})
 		time.Sleep(8 * time.Second)
@@ -248,7 +239,7 @@ func TestSecondPauseSparesSetsDuringADoubt(t *testing.T) {
 // In the second pause, the two members return, take a write, and crash. The owner may find them
 // gone before it hears that they were back.
 func TestSecondPauseHidesSetsIfTheLostMembersWereBack(t *testing.T) {
-	playOnce(t, 4, false, node.GroupConfig{}, func(s *script) {
+	play(t, 4, node.GroupConfig{}, func(s *script) {
 		_, _, removed := s.setDuringDoubt(2 * long)
 		s.pause(s.members[0], pause{lasts: 3 * long, deaf: true})
 		time.Sleep(2 * long)
@@ -335,7 +326,7 @@ func TestTheLogOutlivesARollingRestartDuringAPause(t *testing.T) {
 func TestAMemberDoesNotVouchForAGroupThatItLacks(t *testing.T) {
 	for name, stop := range map[string]func(*simulation, *member){"leave": (*simulation).leave, "kill": (*simulation).kill} {
 		t.Run(name, func(t *testing.T) {
-			playOnce(t, 2, false, node.GroupConfig{}, func(s *script) {
+			play(t, 2, node.GroupConfig{}, func(s *script) {
 				own := s.ownedBy(0)
 				s.start(launch{name: "n2", ip: ipOf(2)})
 				private, err := s.members[0].NewGroup("private", node.GroupConfig{})

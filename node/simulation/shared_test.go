@@ -219,7 +219,7 @@ func (g *sharedGroup) casOf(key string) uint64 {
 func (s *simulation) judgeOrder() {
 	for _, g := range s.shared {
 		for _, key := range sharedKeys {
-			if err := checkOrder(g.calls[key], leeway{evicts: g.full, replicated: most(g.variants, replicasOf) > 1 || s.mixed}, mostSteps); err != nil {
+			if err := checkOrder(g.calls[key], leeway{evicts: g.full, replicated: most(g.variants, replicasOf) > 1}, mostSteps); err != nil {
 				s.broken("%s %q, seed %d: %v", g.name, key, s.seed, err)
 				return
 			}
@@ -237,7 +237,7 @@ func (s *simulation) changeMembers(random *rand.Rand) {
 	members := s.healthy()
 	m, g := members[random.IntN(len(members))], s.shared[sharedGroups-1]
 	switch n := random.IntN(8); {
-	case !s.mixed && random.IntN(3) == 0: // members of early releases do not say what they still hold
+	case random.IntN(3) == 0:
 		s.scale(random, 6)
 	case n < 4 && m.shared[g.index].Load() == nil:
 		s.makeShared(m, g)

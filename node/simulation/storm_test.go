@@ -122,7 +122,7 @@ func TestALoopOfRequestsIsAMessageStorm(t *testing.T) {
 
 // Members that are outside each other's views send their recent writes with every answer.
 func TestMembersThatLoseOnlyGossipPaceTheirQuestions(t *testing.T) {
-	playOnce(t, 3, false, node.GroupConfig{}, func(s *script) {
+	play(t, 3, node.GroupConfig{}, func(s *script) {
 		s.begin(cutWhere(&trouble{what: "no gossip"}, func(p simnet.Path) bool {
 			return p.Port != httpPort && crosses(p, hostsOf(s.members[:1]))
 		}))

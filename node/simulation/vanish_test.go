@@ -59,10 +59,8 @@ func (s *simulation) judgeVanished(c call, oldest *state) error {
 	if oldest.wasSet && c.ended < oldest.told+least(k.group.variants, ttlOf) && !k.failedSince(oldest.told-removalEnds) {
 		return fmt.Errorf("state %d was Set at %.4f, and its TTL is not over", oldest.number, oldest.told.Seconds())
 	}
-	if !s.mixed { // in a cluster that broadcasts, copies may stay until they expire
-		gone.by, gone.told, gone.acked = c.at, gone.since, c.ended
-		gone.route = unknownRoute(c.at)
-	}
+	gone.by, gone.told, gone.acked = c.at, gone.since, c.ended
+	gone.route = unknownRoute(c.at)
 	return nil
 }
 

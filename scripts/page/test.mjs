@@ -148,10 +148,10 @@ async function showsSQLCaches() {
   await until(() => document.getElementById('sql').hidden);
 }
 
-// showsWritesInTrouble adds to what the node answers: members of an earlier release, writes with an
+// showsWritesInTrouble adds to what the node answers: a static member list, writes with an
 // unknown outcome, revocations, lease waits, and the misses of a cache of package memo.
 async function showsWritesInTrouble() {
-  await page.evaluate(names => {
+  await page.evaluate(() => {
     const real = window.fetch;
     window.stopPretending = () => { window.fetch = real; };
     window.fetch = async (path, options) => {
@@ -162,11 +162,11 @@ async function showsWritesInTrouble() {
         Object.assign(g, {write_errors: g.writes, revocations: 3 * g.writes, lease_waits: g.writes});
         g.misses = {'first-use': 1, 'lost-tag': 2, expiry: 0};
       }
-      return Response.json({...doc, broadcasts: true, broadcasts_for: names});
+      return Response.json({...doc, broadcasts: true});
     };
-  }, [hostile, unruly]);
+  });
   await until(() => !document.getElementById('broadcasts').hidden);
-  assert.ok((await text('#broadcasts')).endsWith(`an earlier release: ${hostile}, bell\\x07\\x0a\\u202eline.`));
+  assert.ok((await text('#broadcasts')).endsWith('a static member list.'));
   await until(() => document.querySelector('#unknownNow.failing') && document.querySelector('#leaseWaitsNow.failing'));
   await until(() => /Writes are failing: .* unknown outcome/.test(document.getElementById('problems').textContent));
   await until(() => !document.getElementById('causes').hidden);

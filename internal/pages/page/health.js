@@ -151,15 +151,10 @@ function showHealth(doc, cluster, report, silent, differing, now) {
   document.title = (state === 'good' ? '' : `${serving}/${all} · `) + plain(doc.self) + ' · p2pcache';
 }
 
-// showBroadcasts says whether each write goes to all members, and why. That is normal during an
-// upgrade, so it is not among the problems.
+// showBroadcasts says whether each write goes to all members. That is normal with a static member
+// list, so it is not among the problems.
 function showBroadcasts(doc) {
-  const names = (doc.broadcasts_for || []).toSorted(byName), most = 5;
-  const more = names.length > most ? ` and ${names.length - most} more` : '';
-  const why = names.length
-    ? `These members run an earlier release: ${names.slice(0, most).join(', ')}${more}.`
-    : 'The cluster has a static member list, or a member of an earlier release has just left.';
-  const text = plain('Every write is broadcast to all members, and no near-cache leases are granted. ' + why);
+  const text = 'Every write is broadcast to all members, and no near-cache leases are granted. The cluster has a static member list.';
   $('broadcasts').hidden = !doc.broadcasts;
   if ($('broadcasts').textContent !== text) $('broadcasts').textContent = text; // keeps a selection
 }

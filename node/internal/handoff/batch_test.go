@@ -12,7 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// unpack is peerstest.Peer.Unpack for a member of this release.
+// unpack implements peerstest.Peer.Unpack.
 func unpack(r *transport.Request) (sets []transport.Request) {
 	if message.KindOf(r) != message.KindHandoffBatch {
 		return nil
@@ -79,19 +79,6 @@ func TestAHandoffTakesFewRoundTrips(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestOldReleaseGetsOneRequestPerEntry(t *testing.T) {
-	asMember(t, func(t *testing.T, m *member) {
-		keys := peerstest.KeysOf("ab", "b", 100)
-		m.peers['b'].Unpack = nil
-		m.loads(keys...)
-		m.sees("ab")
-		m.hasSent('b', append(keys, "")...) // the batch has no key
-		if p := m.Progress(); p.Given != 100 || p.Refused != 0 {
-			t.Errorf("the progress is %+v", p)
-		}
-	})
 }
 
 // It is not sent, and does not count as lost.

@@ -39,19 +39,6 @@ func TestStaleEntriesFollowTheFreshOnes(t *testing.T) {
 	})
 }
 
-func TestAStaleEntryIsNotOfferedAgainToAnOlderMember(t *testing.T) {
-	asMember(t, func(t *testing.T, m *member) {
-		m.loadsWith(-time.Second, peerstest.KeysOf("ab", "b", 100)...)
-		m.peers['b'].Unpack = nil
-		m.peers['b'].Answers(transport.Response{Code: transport.BadRequest}, 0)
-		m.sees("ab")
-		pass(time.Minute)
-		if p, sent := m.Progress(), len(m.peers['b'].Keys()); sent > 50 || p.Given != 0 || p.Refused != 100 || m.rebalancer.Store.Raw.Len() > 0 {
-			t.Errorf("%d were sent, %d are left; the progress is %+v", sent, m.rebalancer.Store.Raw.Len(), p)
-		}
-	})
-}
-
 func TestALeavingMemberCountsNoEntryThatItsHolderRefuses(t *testing.T) {
 	asMember(t, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf("abc", "abc")

@@ -67,17 +67,3 @@ func TestAClockThatIsAheadSlowsDown(t *testing.T) {
 		}
 	})
 }
-
-func TestAWriteIsLateAfterAWhile(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		var c hlc.Clock
-		sent := c.NowWrite()
-		if c.IsLate(sent) || c.IsLate(0) {
-			t.Error("it is late at once, or without a time")
-		}
-		time.Sleep(20 * time.Millisecond)
-		if !c.IsLate(sent) {
-			t.Error("it is not late after 20 ms")
-		}
-	})
-}

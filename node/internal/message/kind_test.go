@@ -29,10 +29,6 @@ func read(r *transport.Request) any {
 		return message.ReadHandoff(r)
 	case message.KindHold:
 		return message.ReadHold(r)
-	case message.KindOldWrite:
-		return message.ReadOldWrite(r)
-	case message.KindOldUpdate:
-		return message.ReadUpdate(r)
 	case message.KindConfirmation:
 		return message.ReadConfirmation(r)
 	case message.KindHandoffBatch, message.KindSnapshot, message.KindLease:
@@ -152,20 +148,13 @@ func writeCases() []requestCase {
 		wire: transport.Request{Op: transport.Order, Group: "g", Change: &transport.Change{Op: 20}},
 		kind: message.KindClock,
 	}, {
-		name: "Update of an earlier release",
+		name: "Update from a member",
 		wire: transport.Request{Op: transport.Update, Group: "g", Key: "k", Sent: 7, Change: new(change.Encode(35))},
-		kind: message.KindOldUpdate, read: message.Update{Change: change, Key: "k", ID: 35, Stamp: 7},
+		kind: message.KindUnknown,
 	}, {
-		name: "Set of an earlier release",
+		name: "Set without a version",
 		wire: transport.Request{Op: transport.Set, Group: "g", Key: "k", Value: data, Sent: 7},
-		kind: message.KindOldWrite,
-		read: message.OldWrite{SentAt: 7, Propagation: message.Propagation{
-			Action: message.StoreKey, FromOwner: true, Key: "k", Entry: message.Entry{Data: data},
-		}},
-	}, {
-		name: "Purge of an earlier release",
-		wire: transport.Request{Op: transport.Purge, Group: "g"},
-		kind: message.KindOldWrite, read: message.OldWrite{Propagation: message.Propagation{Action: message.Purge}},
+		kind: message.KindUnknown,
 	}}
 }
 
@@ -266,10 +255,6 @@ func serviceCases() []requestCase {
 		send: func(ctx context.Context, to *member) { _, _ = message.SendLease(ctx, to.peer, "g", data) },
 		wire: transport.Request{Op: transport.Order, Group: "\x00lend", Change: &transport.Change{Op: 22, Data: data}},
 		kind: message.KindLease, read: data,
-	}, {
-		name: "question for the ring",
-		wire: transport.Request{Op: transport.Get, Group: "\x00ring"},
-		kind: message.KindOldRing,
 	}, {
 		name: "Get for a service",
 		wire: transport.Request{Op: transport.Get, Group: "\x00tenure", Key: "k"},

@@ -63,23 +63,3 @@ func TestWhichHeldHasAResultForEachKey(t *testing.T) {
 		wantEqual(t, "without the group", message.WhichHeld(t.Context(), m.peer, "g", keys), []bool{false, false})
 	})
 }
-
-func TestWhichHeldAsksAnEarlierReleaseForEachKey(t *testing.T) {
-	overBoth(t, func(t *testing.T, m *member) {
-		m.answerWith(func(r *transport.Request) transport.Response {
-			switch {
-			case r.Op == transport.GetMany:
-				return transport.Response{Code: transport.BadRequest}
-			case r.Key == "l":
-				return transport.Response{Value: data}
-			}
-			return message.NotHeld()
-		})
-		wantEqual(t, "held", message.WhichHeld(t.Context(), m.peer, "g", keys), []bool{false, true})
-		for _, r := range m.requests()[1:] {
-			wantEqual(t, "request", r, transport.Request{
-				Op: transport.Get, Group: "g", Key: r.Key, Peer: true, CachedOnly: true, Part: &transport.Part{},
-			})
-		}
-	})
-}

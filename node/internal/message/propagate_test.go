@@ -38,9 +38,7 @@ func TestPropagationHasAnAckForEachCode(t *testing.T) {
 		for _, action := range []message.Action{message.StoreKey, message.RemoveKey, message.RemovePrefix} {
 			for _, code := range transport.Codes() {
 				want, ok := special[code]
-				if code == transport.BadRequest && action == message.RemovePrefix {
-					want.Err = message.ErrOldRelease
-				} else if !ok {
+				if !ok {
 					want.Err = &message.UnreachableError{Members: []string{"b"}, Err: fmt.Errorf("%s: why", code)}
 				}
 				m.replyWith(transport.Response{Code: code, Text: "why", Version: 7})

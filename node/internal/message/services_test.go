@@ -42,23 +42,17 @@ func TestServicesReturnTheirAnswers(t *testing.T) {
 	})
 }
 
-func TestServicesDistinguishOldReleaseFromFailure(t *testing.T) {
+func TestServicesFailWithTheCodeOfTheReply(t *testing.T) {
 	overBoth(t, func(t *testing.T, m *member) {
 		for _, code := range errorCodes() {
-			want := func(isOld bool) error {
-				if isOld {
-					return message.ErrOldRelease
-				}
-				return fmt.Errorf("%s: why", code)
-			}
+			want := fmt.Errorf("%s: why", code)
 			m.failWith(code)
-			isUnknown := code == transport.UnknownGroup || code == transport.BadRequest
 			_, err := message.Confirmation{From: "a"}.Send(t.Context(), m.peer)
-			wantEqual(t, "confirmation", err, want(isUnknown))
+			wantEqual(t, "confirmation", err, want)
 			_, err = message.AskAboutSnapshot(t.Context(), m.peer, nil, 1)
-			wantEqual(t, "snapshot", err, want(isUnknown || code == transport.TooLarge))
+			wantEqual(t, "snapshot", err, want)
 			_, err = message.SendLease(t.Context(), m.peer, "g", nil)
-			wantEqual(t, "lease", err, want(false))
+			wantEqual(t, "lease", err, want)
 		}
 	})
 }

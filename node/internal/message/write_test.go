@@ -104,7 +104,7 @@ func TestWriteHasAnErrorForEachCodeWithoutAClock(t *testing.T) {
 	}
 	overBoth(t, func(t *testing.T, m *member) {
 		for _, code := range transport.Codes() {
-			want := message.WriteReply{Result: message.Result{Err: special[code]}, IsOldRelease: code == transport.BadRequest}
+			want := message.WriteReply{Result: message.Result{Err: special[code]}}
 			if want.Err == nil {
 				want.Err = &message.Refusal{Code: transport.Superseded, Text: "b: why"}
 			}

@@ -110,16 +110,11 @@ func TestCopyIsNotServedIfLoanEndsDuringRead(t *testing.T) {
 	})
 }
 
-// Its end also ends all its copies.
 func TestLoanWithoutLeaseNeedsNoHeartbeat(t *testing.T) {
 	inPair(t, func(c *cluster, _, b *member) {
 		b.store.Set("k", lru.Entry{Kind: lru.Hot, Tag: uint64(b.Unleased().Tag(0, 0))})
 		if !b.keepsServing("k", 3*lease) || c.requests(pb.Kind_RENEW) != 0 {
 			t.Error("the copy needs a lease")
-		}
-		b.EndUnleased()
-		if b.Unleased(); b.serves("k") {
-			t.Error("the copy is served after its loan has ended")
 		}
 	})
 }

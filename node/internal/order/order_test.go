@@ -43,7 +43,6 @@ type member struct {
 	refuse error                                             // what Begin returns
 	tell   func(applied message.Propagation) (newest uint64) // nil: nobody knows anything newer
 	told   []message.Propagation
-	atOld  int // how many writes were sent as to an earlier release
 
 	borrows int // how many attempts have not ended
 }
@@ -96,10 +95,6 @@ func newMember(t *testing.T, name string, configure ...func(*order.Config)) *mem
 		Propagate: m.tellOthers, MustPropagate: func(uint64) bool { return m.mustTell == nil || m.mustTell() },
 		Post:   func(uint64, message.Propagation, func(bool)) bool { return false },
 		Copies: m, Near: loans, Wrote: func(hash uint64, key string, version uint64, _ bool) { m.store.Remove(hash, key, version) },
-		WriteAtOld: func(context.Context, order.Member, string, message.Change) message.Result {
-			m.set(func() { m.atOld++ })
-			return message.Result{}
-		},
 	}
 	for _, change := range configure {
 		change(&cfg)

@@ -227,24 +227,6 @@ func TestOnlyOwnerTurnsRemoveIntoGeneratedSet(t *testing.T) {
 	})
 }
 
-// It sends one order, and from then on the old requests.
-func TestWriterFallsBackForOwnerWithoutOrders(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		writer, _ := pair(t)
-		orders := 0
-		writer.link = func(context.Context, *transport.Request, func() transport.Response) (transport.Response, error) {
-			orders++
-			return transport.Response{Code: transport.BadRequest}, nil
-		}
-		for range 3 {
-			writer.must(t, set("v"))
-		}
-		if orders != 1 || writer.atOld != 3 {
-			t.Errorf("%d orders, and %d old requests", orders, writer.atOld)
-		}
-	})
-}
-
 // flood has so many answers forgotten that none from before is left.
 func flood(ctx context.Context, t *testing.T, writer *member) {
 	t.Helper()

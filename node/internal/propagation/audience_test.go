@@ -91,20 +91,12 @@ func TestAudienceAddsSecondJournalForAbsentMember(t *testing.T) {
 	})
 }
 
-// It stays so for a while after the last old member has gone.
-func TestAudienceIsEveryoneInMixedVersionCluster(t *testing.T) {
+func TestAudienceIsEveryoneOnAStaticList(t *testing.T) {
 	asMember(t, 2, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "ac")
-		m.seesOldMember()
+		m.seesStaticList()
 		m.tells(m.set(key))
 		m.hasSent("b:remove c:set d:remove e:remove")
-		m.peers['e'].Protocol = uint32(peers.Current)
-		m.sees(everyone)
-		m.tells(m.set(key))
-		m.hasSent("b:remove c:set d:remove e:remove")
-		pass(peers.BroadcastFor)
-		m.tells(m.set(key))
-		m.hasSent("c:set")
 	})
 }
 
@@ -152,7 +144,7 @@ func TestForwardInABroadcastReachesRecentJoiners(t *testing.T) {
 	asMember(t, 1, func(t *testing.T, m *member) {
 		key := peerstest.KeyOf(everyone, "b")
 		m.peers['d'].Boot++
-		m.seesOldMember()
+		m.seesStaticList()
 		m.serves(m.remove(key))
 		m.hasSent("d:remove")
 		pass(settled)

@@ -147,10 +147,14 @@ func (m *member) sees(names string) {
 	pass(time.Second)
 }
 
-// seesOldMember makes e a member of an earlier release, so that the cluster broadcasts.
-func (m *member) seesOldMember() {
-	m.peers['e'].Protocol = 0
-	m.sees(everyone)
+// seesStaticList gives the member a static list of everyone, so that it broadcasts.
+func (m *member) seesStaticList() {
+	var members []membership.Member
+	for _, name := range everyone {
+		members = append(members, m.peers[name].Member)
+	}
+	m.Peers.SetStatic("a", members)
+	pass(time.Second)
 }
 
 // set returns a Set as its owner sends it.
@@ -211,7 +215,7 @@ func (m *member) hasSent(want string) {
 func TestPropagationReachesHoldersFirstInRingOrder(t *testing.T) {
 	asMember(t, 3, func(t *testing.T, m *member) {
 		const delay = 10 * time.Millisecond
-		m.seesOldMember()
+		m.seesStaticList()
 		for _, p := range m.peers {
 			p.Answers(transport.Response{}, delay)
 		}

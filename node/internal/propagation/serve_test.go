@@ -64,12 +64,12 @@ func TestServeOnALeavingMemberTakesInvalidationsButNoValues(t *testing.T) {
 
 func TestHandoffValueAgesWhileItWaits(t *testing.T) {
 	for _, ttl := range []time.Duration{time.Minute, time.Second / 2} {
-		for _, fromOldMember := range []bool{false, true} {
+		for _, hasLife := range []bool{false, true} {
 			asMember(t, 1, func(t *testing.T, m *member) {
 				m.Claim = m.Tenure.NewClaim(tenure.ClaimConfig{Name: "not open", JournalBytes: tenure.JournalBytes(0), Cache: m.Store.Cache})
 				r, began := m.set(peerstest.KeyOf(everyone, "a")), time.Now()
 				r.TTL = ttl
-				if !fromOldMember {
+				if hasLife {
 					r.Life = m.Store.Expiry.Send(m.Store.Expiry.NewLife(ttl, 0)).Life
 				}
 				m.ServeHandoff(t.Context(), &message.Handoff{Key: r.Key, Entry: r.Entry})

@@ -206,13 +206,6 @@ func TestValuesAreNotHiddenForever(t *testing.T) {
 	c.until("it drops them", 6*time.Minute, func() bool { return all[0].Loss() == tenure.LoseAll && !all[0].Doubts() })
 }
 
-func TestOldReleaseMemberCostsReloadableValues(t *testing.T) {
-	_, all := doubting(t, func(m *member) { m.old = true })
-	if all[0].Loss() != tenure.LoseLoaded {
-		t.Errorf("the loss is %v", all[0].Loss())
-	}
-}
-
 func TestWitnessCompensatesForLostJournal(t *testing.T) {
 	c, all := newCluster(t, 3)
 	began := c.replace(all[0], all[1:]...)
@@ -267,24 +260,6 @@ func TestProofOfAbsenceMayComeLate(t *testing.T) {
 	c.until("it drops what it holds", term, func() bool { return all[0].Loss() == tenure.LoseAll })
 	if got := all[0].Spared(); got != 100 {
 		t.Errorf("it spares the values after the version %d, want all since it found the other one gone", got)
-	}
-}
-
-func TestOnlyMinorityDropsValuesAmongOldReleases(t *testing.T) {
-	for away, want := range map[int]any{1: tenure.NoLoss, 3: tenure.LoseLoaded} {
-		c, all := newCluster(t, 4)
-		for _, m := range all[1:] {
-			m.old, m.deafTo[all[0].ID] = true, true
-		}
-		c.show(all[:4-away], all[0])
-		c.run(time.Minute)
-		for _, m := range all {
-			clear(m.deafTo)
-		}
-		c.show(all, all[0])
-		if c.run(6 * term); any(all[0].Loss()) != want {
-			t.Errorf("%d of 3 others were away: the loss is %v, want %v", away, all[0].Loss(), want)
-		}
 	}
 }
 

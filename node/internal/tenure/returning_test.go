@@ -92,23 +92,15 @@ func TestWritesWaitUntilAnOwnerFromTheOtherSideHasTheSameView(t *testing.T) {
 	}
 }
 
-// Neither of them tells the same view: the joiner's lacks a member, and the old release tells none.
-func TestWritesWaitForNoViewOfAJoinerOrAnOldRelease(t *testing.T) {
-	for name, isOld := range map[string]bool{"joiner": false, "old release": true} {
-		t.Run(name, func(t *testing.T) {
-			c, all := newCluster(t, 3)
-			writer, owner := all[0], all[2]
-			c.replace(owner, all[:2]...)
-			if isOld {
-				owner.old = true
-			} else {
-				owner = c.start()
-			}
-			c.show([]*member{all[1], owner}, writer)
-			c.show([]*member{writer}, owner)
-			c.until("the writer goes on", term/2, func() bool { return !writer.MayLackOurSide(owner.ID, c.now) })
-		})
-	}
+// The joiner's view lacks a member, so the two do not tell the same view.
+func TestWritesWaitForNoViewOfAJoiner(t *testing.T) {
+	c, all := newCluster(t, 3)
+	writer := all[0]
+	c.replace(all[2], all[:2]...)
+	owner := c.start()
+	c.show([]*member{all[1], owner}, writer)
+	c.show([]*member{writer}, owner)
+	c.until("the writer goes on", term/2, func() bool { return !writer.MayLackOurSide(owner.ID, c.now) })
 }
 
 // The owner is in its first round, which waits for a member of the other side.

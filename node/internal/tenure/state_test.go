@@ -40,7 +40,6 @@ type member struct {
 	stopped  bool                    // it runs nothing, and questions wait for it
 	stood    time.Duration           // for how long its clock has stood still
 	dead     bool                    // it refuses connections
-	old      bool                    // it is of an earlier release
 	deafTo   map[tenure.ID]bool      // their questions fail
 	journals map[tenure.ID]time.Time // from when on it has got the journal of each member
 }
@@ -121,7 +120,7 @@ func (c *cluster) step() {
 	c.now = c.now.Add(step)
 	c.under = slices.DeleteFunc(c.under, c.deliver)
 	for _, m := range c.members {
-		if m.stopped || m.dead || m.old {
+		if m.stopped || m.dead {
 			continue
 		}
 		for _, q := range m.Step(c.clockOf(m)) {
@@ -147,8 +146,6 @@ func (c *cluster) deliver(e *exchange) bool {
 		e.answered, e.err = true, tenure.ErrGone
 	case to.deafTo[e.from.ID]:
 		e.answered, e.err = true, context.DeadlineExceeded
-	case to.old:
-		e.answered, e.err = true, &tenure.OldError{Confirms: true}
 	case !to.stopped:
 		c.messages++
 		to.gotJournal(e.from, e.question.Pushed())

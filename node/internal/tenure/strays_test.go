@@ -169,19 +169,3 @@ func TestStraysAudienceIsRebuiltOnlyOnChange(t *testing.T) {
 		t.Error("each tick builds a ring")
 	}
 }
-
-// The joiner has never seen the member of an earlier release, which has just crashed.
-func TestStraysJoinerSendsAllWritesToBroadcastingMember(t *testing.T) {
-	c, all := newCluster(t, 1)
-	all[0].Holds = true
-	joiner := c.start()
-	c.show(c.members, all[0])
-	c.lends = true
-	c.show(c.members, joiner)
-	if c.until("it has joined", term, orders(joiner, 0)); !c.tells(joiner, all[0])() {
-		t.Fatal("the joiner does not tell the member that broadcasts")
-	}
-	c.show(c.members, all[0])
-	c.never("it stops telling before the strays are cleared", 20*term, not(c.tells(joiner, all[0])))
-	c.until("it stops telling", time.Minute, not(c.tells(joiner, all[0])))
-}

@@ -12,7 +12,7 @@ import (
 const headerDigest = "Content-Digest"
 
 // ErrDigest means that the body is not the one that its sender signed.
-var ErrDigest = errors.New("request body does not match the Content-Digest header")
+var ErrDigest = errors.New("the Content-Digest header is missing, or does not match the request body")
 
 // Digest is the SHA-256 of a body.
 type Digest = [sha256.Size]byte

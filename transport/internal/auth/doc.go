@@ -30,9 +30,8 @@
 // A member accepts a time that differs from its own by up to five minutes. It accepts each write of
 // a session once, and no later than ten minutes after its time.
 //
-// A request with a body should have "Content-Digest: sha-256=:BASE64:", as in RFC 9530. The member
-// can then verify the signature before it reads the body. Bodies without it share 32 MiB of memory,
-// and may have to wait for 30 s before they are refused as overloaded.
+// A request with a body must have "Content-Digest: sha-256=:BASE64:", as in RFC 9530, so that the
+// member can verify the signature before it reads the body.
 //
 // # Receivers
 //

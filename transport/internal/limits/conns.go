@@ -215,8 +215,7 @@ func maxConnFiles() int { return max(4, (openFiles()-reservedFiles)/2) }
 
 const (
 	// maxPending limits the memory of connections on which a header is arriving, in bytes. It is
-	// the limit for strangers that send headers. For those that send bodies see
-	// plainhttp.MaxUnverified.
+	// the limit for strangers that send headers.
 	maxPending = 16 << 20
 
 	// ConnBytes is the memory of a connection itself, in bytes. It is the same in a TLS handshake.

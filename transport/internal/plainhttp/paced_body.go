@@ -6,7 +6,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/p2pcache/p2pcache/transport/internal/endpoint"
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
 )
@@ -20,7 +19,6 @@ type pacedBody struct {
 	control  *http.ResponseController
 	began    time.Time // when the first byte was awaited, plus the waits for memory
 	received atomic.Int64
-	abortErr atomic.Pointer[error] // why reading was aborted; nil if it was not
 	reserve  func(bytes int) error // waits for memory for the next bytes; if nil, none is needed
 }
 
@@ -45,14 +43,8 @@ func (p *pacedBody) Read(b []byte) (int, error) {
 	}
 	// A ResponseWriter without deadlines belongs to another server, which has its own limits.
 	_ = p.control.SetReadDeadline(p.began.Add(limits.TimeAllowed(bodyGrace, p.received.Load())))
-	if why := p.abortErr.Load(); why != nil { // abort may have set its deadline before this one
-		return 0, *why
-	}
 	n, err := p.body.Read(b)
 	p.received.Add(int64(n))
-	if why := p.abortErr.Load(); why != nil {
-		return n, *why
-	}
 	return n, err
 }
 
@@ -64,10 +56,4 @@ func (p *pacedBody) reserveTime(bytes int) error {
 	began := time.Now()
 	defer func() { p.began = p.began.Add(time.Since(began)) }()
 	return p.reserve(bytes)
-}
-
-// abort ends the reading with an error. It may be called concurrently with Read.
-func (p *pacedBody) abort(why error) {
-	p.abortErr.Store(&why)
-	_ = p.control.SetReadDeadline(endpoint.LongAgo)
 }

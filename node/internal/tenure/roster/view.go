@@ -21,7 +21,7 @@ type Member struct {
 	Entered time.Time     // when it entered the ring, by its own clock
 
 	// Ask sends a question and returns the answer. It must still work after the member has left
-	// the View. It may fail with tenure.ErrGone or a *tenure.OldError.
+	// the View. It may fail with tenure.ErrGone.
 	Ask func(ctx context.Context, question []byte) (answer []byte, err error)
 
 	// Poll sends a request of package quorum, and returns the reply.
