@@ -6,10 +6,10 @@ usage() {
   cat <<'EOF_USAGE'
 usage: scripts/test.sh
 
-Runs the tests of every package of the workspace, with real processes, and prints each package's
-result as it arrives. It needs Go. On Debian or Ubuntu, it installs memcached, PostgreSQL and
-PgBouncer, with sudo unless it runs as root. If it cannot, it skips the tests that need them, and
-lists what to install. With REQUIRE_TEST_TOOLS=1, as in the full check, it fails instead.
+Tests each package of the workspace once, at a small size, and prints each package's result as it
+arrives. It needs Go. On Debian or Ubuntu, it installs memcached, PostgreSQL and PgBouncer, with
+sudo unless it runs as root. If it cannot, it skips the tests that need them, and lists what to
+install. With REQUIRE_TEST_TOOLS=1, as in the full check, it fails instead.
 At the end it lists the steps that only the full check, .ci/run, has.
 EOF_USAGE
 }
@@ -42,15 +42,25 @@ report_skipped() {
   fi
 }
 
+# prepare downloads and compiles what the tests need.
+prepare() {
+  download .
+  need_tool gotestsum
+  go list -export work >/dev/null
+}
+
 enter tests
 report_progress running_packages
 compile_faster
+prepare & # apt-get leaves a core idle
+preparing=$!
 if need "${memcached_programs[@]}" "${postgres_programs[@]}"; then
   export REQUIRE_TEST_TOOLS=1 # a test that lacks a program fails: see internal/testenv
 elif [ -n "${REQUIRE_TEST_TOOLS:-}" ]; then
+  wait "$preparing"
   exit 1
 fi
-download .
+wait "$preparing"
 heading tests
 # shellcheck disable=SC2119 # it needs no flags
 test_workspace

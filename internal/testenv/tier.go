@@ -22,8 +22,8 @@ func tier() string {
 	return name
 }
 
-// Check skips a test in the default tier. Use it if the test builds a release, or needs a program
-// that scripts/test.sh does not install.
+// Check skips a test in the default tier. Use it if the test needs a program that scripts/test.sh
+// does not install. Call it in the test's own function, where the step race of .ci/run looks for it.
 func Check(t testing.TB) {
 	t.Helper()
 	if tier() == tierDefault {
@@ -31,8 +31,8 @@ func Check(t testing.TB) {
 	}
 }
 
-// Long skips a test except in the long tier. Use it for a sweep or a large size, if a cheaper test
-// checks the same promise.
+// Long skips a test except in the long tier. Use it for a sweep, a large size or a slow case, if a
+// cheaper test checks the same promise.
 func Long(t testing.TB) {
 	t.Helper()
 	if !IsLong() {

@@ -95,6 +95,26 @@ func TestOnlyTheLongCheckSelectsTheLongTier(t *testing.T) {
 	run(t, c.dir, "env", "TEST_TIER=long", "bash", ".ci/run", "tests").want(t, 0, "tier=.")
 }
 
+func TestRaceStepSelectsConcurrentTests(t *testing.T) {
+	c := newClone(t)
+	c.write("node/p_test.go", `package p
+import ("sync"; "testing")
+func TestGoStatement(t *testing.T) {
+	go func() {}()
+}
+func TestSequential(t *testing.T) {
+	// go on
+}
+func helper() {
+	go func() {}()
+}
+func TestWaitGroup(t *testing.T) { new(sync.WaitGroup).Go(helper) }
+`)
+	got := c.run("-c", "for part in install queue gotest; do source scripts/check/$part.sh; done; enter race; test_concurrent")
+	got.want(t, 0, "node", "DONE 2 tests")
+	got.wantNot(t, "lru")
+}
+
 // withoutPostgres makes the clone need a package that is missing, for a user who is not root. Only
 // a fake apt-get can run. sudo is a script with the given body. It returns the setting of PATH.
 func (c clone) withoutPostgres(sudo string) string {

@@ -2,13 +2,13 @@
 # shellcheck disable=SC2154 # the variables of the files that are sourced first
 # Runs tests. Source it after install.sh and queue.sh.
 
-# No test of a package waits this long, however slow the machine is.
-readonly hang_limit=40m
+# hang_limit prints a time that the tests of no package take, however slow the machine is.
+hang_limit() { if [ "${TEST_TIER:-}" = long ]; then echo 4h; else echo 40m; fi; }
 
 # slowest_first prints the packages of the workspace. At the end of a run, few tests are left, and
 # long ones would leave processors idle, above all those that wait for real time.
 slowest_first() {
-  local -r slow='/(integration|memo|pgmemo|differential|sqlcache|cmd/p2pcache|membership|simulation|transport)$'
+  local -r slow='/(integration|memo|pgmemo|differential|sqlcache|cmd/p2pcache|membership|origin|groupcache|pages|simulation|transport)$'
   local all
   all=$(go list work)
   grep -E "$slow" <<<"$all" || true
@@ -24,7 +24,7 @@ gotest() {
   need_tool gotestsum
   events=$(mktemp "$logs/$step.json.XXXX")
   "$tools/gotestsum" --format pkgname --format-icons text --format-hide-empty-pkg \
-    --hide-summary skipped --jsonfile "$events" -- -vet=off -count=1 -p 4 -timeout "$hang_limit" "$@"
+    --hide-summary skipped --jsonfile "$events" -- -vet=off -count=1 -p 4 -timeout "$(hang_limit)" "$@"
 }
 
 # test_workspace FLAG... runs the tests of the tier that TEST_TIER names: see internal/testenv.
@@ -33,6 +33,30 @@ test_workspace() {
   packages=$(slowest_first)
   # shellcheck disable=SC2086 # one argument for each package
   gotest -parallel 4 "$@" $packages
+}
+
+# concurrent_tests prints the package and the name of each test whose function starts a goroutine,
+# or calls testenv.Check.
+concurrent_tests() {
+  local -r format='{{if or .TestGoFiles .XTestGoFiles}}{{.ImportPath}} {{.Dir}}{{end}}'
+  local package dir
+  slowest_first | xargs go list -f "$format" | while read -r package dir; do
+    awk -v package="$package" '
+      /^func / { name = "" }
+      /^func Test.*testing\.T\)/ { name = substr($2, 1, index($2, "(") - 1) }
+      name && /^\t+go |\.Go\(|testenv\.Check\(/ { print package, name; name = "" }
+    ' "$dir"/*_test.go
+  done
+}
+
+# test_concurrent FLAG... runs the tests that concurrent_tests prints. Other packages are not linked.
+test_concurrent() {
+  local tests names packages
+  tests=$(concurrent_tests)
+  names=$(cut -d ' ' -f 2 <<<"$tests" | paste -s -d '|' -)
+  packages=$(cut -d ' ' -f 1 <<<"$tests" | uniq)
+  # shellcheck disable=SC2086 # one argument for each package
+  gotest -run "^($names)\$" "$@" $packages
 }
 
 # running_packages prints the packages whose tests this step has started, and that have no result.
