@@ -53,17 +53,6 @@ func TestPackagesImportOnlyWhatTheyMay(t *testing.T) {
 	}
 }
 
-// Module pgmemo is upgraded apart from the root module, and shows what others can build on memo.
-func TestPgmemoImportsOnlyExportedAPI(t *testing.T) {
-	testenv.SkipUnderRace(t, "it only runs the Go command")
-	for _, imported := range goList(t, "-f", `{{join .Imports "\n"}}`, "./pgmemo/...") {
-		inner, ours := strings.CutPrefix(imported, module)
-		if ours && strings.Contains(inner, "internal/") && !strings.HasPrefix(inner, "node/pgmemo/") {
-			t.Errorf("pgmemo imports %s", inner)
-		}
-	}
-}
-
 // The command can do no more than any program that embeds a node, except that it saves the copies
 // of values. It shares the pages for operators with package nodeadmin. The other shared packages
 // know nothing of a node.

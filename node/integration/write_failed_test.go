@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/transport"
@@ -133,11 +134,11 @@ func TestLoaderCannotStoreValues(t *testing.T) {
 		t.Fatal(err)
 	}
 	shared, errShared := memo.New(tags, "shared", memo.Config[string, int]{Load: memoLoad})
-	aside, errAside := memo.NewAside(tags, "aside", memo.AsideConfig[int]{})
+	aside, errAside := memohook.NewAside(tags, memohook.AsideConfig{Name: "aside", Timeout: time.Minute})
 	if err := errors.Join(errShared, errAside, second(own.GetMany(t.Context(), []string{"a", "b"}))); err != nil {
 		t.Fatal(err)
 	}
-	_, errAside = aside.Load(t.Context(), "k", func(ctx context.Context) (int, error) { return memoLoad(ctx, "") })
+	_, errAside = aside.Load(t.Context(), "k", func(ctx context.Context) (string, error) { return "", second(load(ctx, "")) })
 	if err := errors.Join(errAside, second(shared.Get(t.Context(), "k"))); err != nil {
 		t.Fatal(err)
 	}

@@ -5,47 +5,44 @@ import (
 	"errors"
 	"net/netip"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/memo"
 )
 
 const asideTimeout = 30 * time.Millisecond
 
+var asideConfig = memohook.AsideConfig{Name: "rows", Timeout: asideTimeout}
+
 // asides has an Aside called "rows" on each member. Each value has its key as a tag.
 type asides struct {
 	*cluster
-	on []*memo.Aside[string]
+	on []memohook.Aside
 }
 
-func withAsides(t *testing.T, cfg memo.AsideConfig[string], test func(t *testing.T, a asides)) {
+func withAsides(t *testing.T, test func(t *testing.T, a asides)) {
 	t.Helper()
-	cfg.Timeout = asideTimeout
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		a := asides{cluster: c}
 		for _, tags := range c.tags {
-			a.on = append(a.on, must(memo.NewAside(tags, "rows", cfg))(t))
+			a.on = append(a.on, must(memohook.NewAside(tags, asideConfig))(t))
 		}
 		time.Sleep(5 * time.Second) // until the members know of the groups
 		test(t, a)
 	})
 }
 
-var sharedAsJSON = memo.AsideConfig[string]{Codec: node.JSON[string]()}
-
 func loaderOf(key, value string) func(context.Context) (string, error) {
 	return func(ctx context.Context) (string, error) { return value, memo.Depend(ctx, key) }
 }
 
-// load loads a value on a member, and waits until it is shared.
 func (a asides) load(member int, key, value string) {
 	a.t.Helper()
 	if got := must(a.on[member].Load(a.t.Context(), key, loaderOf(key, value)))(a.t); got != value {
 		a.t.Errorf("Load has returned %q, want %q", got, value)
 	}
-	time.Sleep(time.Second)
 }
 
 func (a asides) want(key, value string, wantErr error, members ...int) {
@@ -57,71 +54,30 @@ func (a asides) want(key, value string, wantErr error, members ...int) {
 	}
 }
 
-// keyOwnedBy returns a key whose shared value and whose tag belong to some members.
-func (a asides) keyOwnedBy(ofValue, ofTag int) string {
-	isOwner := func(member int, group, key string) bool {
-		return a.nodes[0].Owners(group, key, 1)[0].Name == a.nodes[member].Self().Name
-	}
-	for id := 0; ; id++ {
-		key := textOf(id)
-		if isOwner(ofValue, "rows.shared", key) && isOwner(ofTag, memo.TagsGroup, "tag "+key) {
-			return key
-		}
-	}
-}
-
-func TestAsideSharesAValueThroughItsOwner(t *testing.T) {
-	withAsides(t, sharedAsJSON, func(t *testing.T, a asides) {
-		key := a.keyOwnedBy(1, 2)
-		a.want(key, "", node.ErrNotFound, 0, 1, 2)
-		a.load(0, key, "first")
-		if _, err := a.on[2].GetLocal(t.Context(), key); !errors.Is(err, node.ErrNotFound) {
-			t.Errorf("GetLocal has asked the owner: %v", err)
-		}
-		a.want(key, "first", nil, 0, 1, 2)
-		if got := must(a.on[2].GetLocal(t.Context(), key))(t); got != "first" {
-			t.Errorf("the member has kept %q of the owner's value", got)
-		}
-	})
-}
-
-func TestAsideSharesNothingThatItCannotEncodeOrDecode(t *testing.T) {
-	noMarshal, noUnmarshal := sharedAsJSON, sharedAsJSON
-	noMarshal.Codec.Marshal = func(string) ([]byte, error) { return nil, errDown }
-	noUnmarshal.Codec.Unmarshal = func([]byte) (string, error) { return "", errDown }
-	for _, cfg := range []memo.AsideConfig[string]{{}, noMarshal, noUnmarshal} {
-		withAsides(t, cfg, func(_ *testing.T, a asides) {
-			a.load(0, "1", "first")
-			a.want("1", "first", nil, 0)
-			a.want("1", "", node.ErrNotFound, 1, 2)
-		})
-	}
-}
-
 func TestAsideValuesAreInvalidatedOnAllMembers(t *testing.T) {
-	withAsides(t, sharedAsJSON, func(t *testing.T, a asides) {
+	withAsides(t, func(t *testing.T, a asides) {
 		a.load(0, "other", "kept")
+		a.want("other", "", node.ErrNotFound, 1, 2)
 		for i := range a.on {
 			a.load(i, "1", textOf(i))
-			a.want("1", textOf(i), nil, 0, 1, 2, 0, 1, 2) // the later Gets are local hits
+			a.want("1", textOf(i), nil, i, i) // the second Get needs no lookup
 			a.check(a.tags[(i+1)%3].Remove(t.Context(), "1"))
-			a.want("1", "", node.ErrNotFound, 0, 1, 2)
+			a.want("1", "", memo.ErrInvalidated, i)
+			a.want("1", "", node.ErrNotFound, i)
 		}
-		a.want("other", "kept", nil, 0, 1, 2)
-		for _, name := range []string{"rows", "rows.shared"} {
-			group, _ := a.nodes[0].Group(name)
-			if err := group.Remove(t.Context(), "other"); !errors.Is(err, errors.ErrUnsupported) {
-				t.Errorf("the removal of a key from %s, which leaves its value, has returned %v", name, err)
-			}
+		a.want("other", "kept", nil, 0)
+		group, _ := a.nodes[1].Group("rows")
+		if err := group.Remove(t.Context(), "other"); !errors.Is(err, errors.ErrUnsupported) {
+			t.Errorf("the removal of a key, which leaves its value, has returned %v", err)
 		}
-		a.check(a.on[1].Purge(t.Context()))
-		a.want("other", "", node.ErrNotFound, 0, 1, 2)
+		a.check(group.Purge(t.Context()))
+		a.want("other", "", node.ErrNotFound, 0)
 	})
 }
 
 // The invalidation comes during the load.
 func TestAsideServesNoFailedExpiredOrInvalidatedValue(t *testing.T) {
-	withAsides(t, sharedAsJSON, func(t *testing.T, a asides) {
+	withAsides(t, func(t *testing.T, a asides) {
 		for key, end := range map[string]func(context.Context) error{
 			"failed":      func(context.Context) error { return errDown },
 			"invalidated": func(context.Context) error { return a.tags[1].Remove(t.Context(), "invalidated") },
@@ -137,8 +93,7 @@ func TestAsideServesNoFailedExpiredOrInvalidatedValue(t *testing.T) {
 			if got != "read" || errors.Is(err, errDown) != (key == "failed") {
 				t.Errorf("%s: Load has returned %q, %v", key, got, err)
 			}
-			time.Sleep(time.Second)
-			a.want(key, "", node.ErrNotFound, 0, 1, 2)
+			a.want(key, "", node.ErrNotFound, 0)
 		}
 	})
 }
@@ -149,23 +104,24 @@ func (a asides) stop(member int) {
 }
 
 func TestAsideWaitsForAStoppedMemberOnlyUntilItsTimeout(t *testing.T) {
-	withAsides(t, sharedAsJSON, func(t *testing.T, a asides) {
-		withoutValue, withoutTag := a.keyOwnedBy(2, 1), a.keyOwnedBy(1, 2)
-		a.load(1, withoutValue, "first")
-		a.load(1, withoutTag, "first")
+	withAsides(t, func(t *testing.T, a asides) {
+		id := 0
+		for a.nodes[0].Owners(memo.TagsGroup, "tag "+textOf(id), 1)[0].Name != a.nodes[2].Self().Name {
+			id++
+		}
+		a.load(0, textOf(id), "first")
 		a.stop(2)
-		for _, key := range []string{withoutValue, withoutTag} {
-			began := time.Now()
-			a.want(key, "", context.DeadlineExceeded, 0)
-			if took := time.Since(began); took != asideTimeout {
-				t.Errorf("a Get took %v, want %v", took, asideTimeout)
-			}
+		time.Sleep(time.Second) // until the lease of its copy of the tag has ended
+		began := time.Now()
+		a.want(textOf(id), "", context.DeadlineExceeded, 0)
+		if took := time.Since(began); took != asideTimeout {
+			t.Errorf("a Get took %v, want %v", took, asideTimeout)
 		}
 	})
 }
 
 func TestAsideDoesNotLoadIfItsOwnTagIsOnAStoppedMember(t *testing.T) {
-	withAsides(t, sharedAsJSON, func(t *testing.T, a asides) {
+	withAsides(t, func(t *testing.T, a asides) {
 		owner := 0
 		for a.nodes[owner].Self().Name != a.nodes[0].Owners(memo.TagsGroup, "cache rows", 1)[0].Name {
 			owner++
@@ -183,7 +139,7 @@ func TestAsideDoesNotLoadIfItsOwnTagIsOnAStoppedMember(t *testing.T) {
 }
 
 func TestAsideGivesItsTagsToTheLoadThatUsesIt(t *testing.T) {
-	withAsides(t, sharedAsJSON, func(t *testing.T, a asides) {
+	withAsides(t, func(t *testing.T, a asides) {
 		loads, row, rowErr := 0, "first", error(nil)
 		pages := must(memo.New(a.tags[0], "pages", memo.Config[string, string]{
 			Local: true,
@@ -211,8 +167,7 @@ func TestAsideGivesItsTagsToTheLoadThatUsesIt(t *testing.T) {
 			}
 		}
 		a.load(0, "own", "first")
-		a.load(1, "shared", "first")
-		for _, key := range []string{"own", "shared", "missing"} {
+		for _, key := range []string{"own", "missing"} {
 			row = "first"
 			wantPage(key, "first", 1)
 			row = "second"
@@ -225,73 +180,41 @@ func TestAsideGivesItsTagsToTheLoadThatUsesIt(t *testing.T) {
 }
 
 func TestAsideFailsOnAMemberThatIsBehind(t *testing.T) {
-	withAsides(t, sharedAsJSON, func(_ *testing.T, a asides) {
+	withAsides(t, func(_ *testing.T, a asides) {
 		a.load(0, "own", "first")
-		a.load(1, "shared", "first")
 		a.load(0, "other", "first")
-		for _, key := range []string{"own", "shared"} {
-			a.tags[0].Require(key, time.Now().Add(time.Second))
-			time.Sleep(time.Second)
-			a.want(key, "", memo.ErrBehind, 0, 0, 0) // the later Gets need no lookup
-			a.want(key, "first", nil, 1, 2)
-			a.want("other", "first", nil, 0)
-			a.tags[0].Require(key, time.Now().Add(time.Hour))
-			a.want(key, "first", nil, 0)
-		}
+		a.tags[0].Require("own", time.Now().Add(time.Second))
+		time.Sleep(time.Second)
+		a.want("own", "", memo.ErrBehind, 0, 0) // the second Get needs no lookup
+		a.want("other", "first", nil, 0)
+		a.tags[0].Require("own", time.Now().Add(time.Hour))
+		a.want("own", "first", nil, 0)
 	})
 }
 
-func TestAsideCloseReleasesItsValuesAndNames(t *testing.T) {
-	withAsides(t, sharedAsJSON, func(t *testing.T, a asides) {
-		key := a.keyOwnedBy(1, 1)
-		a.load(0, key, "first")
-		must(a.on[0].Load(t.Context(), "being shared", loaderOf("being shared", "first")))(t)
+func TestAsideCloseReleasesItsValuesAndItsName(t *testing.T) {
+	withAsides(t, func(t *testing.T, a asides) {
+		a.load(0, "1", "first")
 		a.check(a.on[0].Close())
 		a.check(a.on[0].Close())
-		synctest.Wait()
-		_, _ = a.on[0].Load(t.Context(), key, loaderOf(key, "after Close"))
-		if got, err := a.on[0].Get(t.Context(), key); err == nil {
+		_, _ = a.on[0].Load(t.Context(), "1", loaderOf("1", "after Close"))
+		if got, err := a.on[0].Get(t.Context(), "1"); err == nil {
 			t.Errorf("a closed cache has served %q", got)
 		}
-		a.on[0] = must(memo.NewAside(a.tags[0], "rows", sharedAsJSON))(t)
-		time.Sleep(5 * time.Second)
-		a.want(key, "first", nil, 0, 1, 2)
+		must(memohook.NewAside(a.tags[0], asideConfig))(t)
 	})
 }
 
-func TestAsideCountsEachGetOnceAndOnlyInItsOwnGroup(t *testing.T) {
-	opaque, auxiliary := sharedAsJSON, sharedAsJSON
-	opaque.OpaqueKeys = true
-	auxiliary.Auxiliary = true
-	type counts struct{ local, peer, origin, loads, causes, hotKeys, largest uint64 }
-	for name, test := range map[string]struct {
-		cfg  memo.AsideConfig[string]
-		want counts
-	}{
-		"plain":     {sharedAsJSON, counts{local: 4, peer: 2, origin: 1, loads: 1, hotKeys: 3}},
-		"opaque":    {opaque, counts{local: 4, peer: 2, origin: 1, loads: 1}},
-		"auxiliary": {auxiliary, counts{}},
-	} {
-		withAsides(t, test.cfg, func(t *testing.T, a asides) {
-			a.want("1", "", node.ErrNotFound, 0)
-			a.load(0, "1", "first")
-			a.want("1", "first", nil, 0, 1, 2, 0, 1, 2)
-			var got counts
-			for _, s := range append(a.statsOf("rows"), a.statsOf("rows.shared")...) {
-				got.local += s.Gets[node.SourceLocal]
-				got.peer += s.Gets[node.SourcePeer]
-				got.origin += s.Gets[node.SourceOrigin]
-				got.loads += s.OriginLoads
-				got.causes += uint64(len(s.Misses))
-			}
-			for _, n := range a.nodes {
-				hot, _ := n.MostRequested(100)
-				got.hotKeys += uint64(len(hot))
-				got.largest += uint64(len(n.Largest(100)))
-			}
-			if got != test.want {
-				t.Errorf("%s: got %+v, want %+v", name, got, test.want)
-			}
-		})
-	}
+func TestAsideIsLeftOutOfTheStatistics(t *testing.T) {
+	withAsides(t, func(t *testing.T, a asides) {
+		a.want("1", "", node.ErrNotFound, 0)
+		a.load(0, "1", "first")
+		a.want("1", "first", nil, 0, 0)
+		a.wantGets("rows", 0, nil)
+		s := a.statsOf("rows")[0]
+		hot, _ := a.nodes[0].MostRequested(100)
+		if largest := a.nodes[0].Largest(100); s.OriginLoads > 0 || len(s.Misses)+len(hot)+len(largest) > 0 {
+			t.Errorf("got %d loads, the misses %v, the hot keys %v and the largest %v", s.OriginLoads, s.Misses, hot, largest)
+		}
+	})
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
@@ -22,23 +21,17 @@ import (
 // several seconds.
 const sharePatience = time.Second
 
-// typedName returns the name under which the members of one shape share a key. A member without
-// typed names takes it for an alias of a name that begins with aliasMark, and refuses that with
-// errKey.
+// typedName returns the name under which the members of one shape share a key.
 func typedName(name string, shape uint32) string {
-	return fmt.Sprintf("%s%016x%s%s", aliasMark, shape, aliasMark, name)
+	return fmt.Sprintf("%s%016x%s%s", typedMark, shape, typedMark, name)
 }
 
-// isRefused reports whether an error says that the owner cannot load the key that was asked for. It
-// compares texts, because an owner that does not list errKey in its Errors sends only the text.
+// isRefused reports whether an error says that the owner cannot load the key that was asked for.
 func (l *lookup[K, V]) isRefused(err error) bool {
-	switch {
-	case err == nil:
-		return false
-	case l.source == fromType && errors.Is(err, node.ErrTooLarge): // a typed name is longer
+	if l.source == fromType && errors.Is(err, node.ErrTooLarge) { // a typed name is longer
 		return true
 	}
-	return strings.Contains(err.Error(), errKey.Error())
+	return errors.Is(err, errKey)
 }
 
 // passOver moves a lookup on from a value that it cannot use, although that is not outdated.

@@ -2,8 +2,6 @@ package memo_test
 
 import (
 	"context"
-	"errors"
-	"strings"
 	"testing"
 	"time"
 
@@ -93,22 +91,6 @@ func TestMembersMayDifferInLocal(t *testing.T) {
 		}
 		if s := c.statsOf("rows")[0]; s.Served != 0 || s.Owned.Entries != keys {
 			t.Errorf("the Local member has served %d Gets of others, and holds %d entries", s.Served, s.Owned.Entries)
-		}
-	})
-}
-
-func TestAnOwnerOfRelease4RefusesATypedNameByItsText(t *testing.T) {
-	inCluster(t, defaults, func(t *testing.T, c *cluster) {
-		must(c.nodes[0].NewGroup("rows", node.GroupConfig{Load: func(_ context.Context, key string) (node.Value, error) {
-			if strings.HasPrefix(key, "!") {
-				return node.Value{}, errors.New("the key is of another type: give each type of key its own Version")
-			}
-			return node.Value{Data: []byte("\x00m1\x00\x00\x00\"no number\"")}, nil
-		}}))(t)
-		rows := must(memo.New(c.tags[1], "rows", ints{Load: c.db.row}))(t)
-		time.Sleep(5 * time.Second)
-		if got := must(rows.GetMany(t.Context(), sequence(0, 40)))(t); len(got) != 40 {
-			t.Errorf("got %d of 40 rows", len(got))
 		}
 	})
 }

@@ -96,10 +96,10 @@
 // cache is enabled. If a value's tags do not fit, every Get reloads it, although concurrent Gets
 // still share one load. [node.GroupStats.Misses] counts the misses by cause.
 //
-// Sometimes the owner cannot give a value that the caller may use: it has another Go type, its
-// release does not report when a load began and the tags keep changing, or the two disagree about a
-// tag. The caller's member then loads the value itself. Members of one type share such values.
-// Expect a few extra loads during failures and deploys, and with a static member list.
+// Sometimes the owner cannot give a value that the caller may use: it has another Go type, or the
+// two disagree about a tag. The caller's member then loads the value itself. Members of one type
+// share such values. Expect a few extra loads during failures and deploys, and with a static member
+// list.
 //
 // # Invalidating from outside the cluster
 //
@@ -152,7 +152,7 @@ package memo
 //	lease.go         parts that a member loads in place of their owners
 //	uncacheable.go   values that are returned, although they cannot be cached
 //	inexact.go       values that the default codec would change
-//	aside.go         Aside, whose callers load the values
+//	aside.go         the cache-aside store of package sqlcache
 //	deploy.go        how members of different types share one group
 //	stats.go         how a Get is counted
 //	load.go          how a value is loaded

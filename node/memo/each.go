@@ -43,14 +43,8 @@ func DependEach(ctx context.Context, tagsByKey map[string][]string) error {
 	return err
 }
 
-// IsBatch reports whether keys is the slice that the [Config.LoadMany] of ctx was called with, or a
-// non-empty part of it. The loader may have reordered the slice, but not replaced its elements.
-//
-// It is for packages that call [DependEach] on behalf of a loader; programs do not need it. A copy
-// does not count, because it cannot be told from other IDs that happen to be equal, such as those
-// of the keys' parents.
-func IsBatch[K any](ctx context.Context, keys []K) bool {
-	d := dependenciesOf(ctx)
+// IsBatch implements memohook.Load.
+func (d *dependencies) IsBatch(keys any) bool {
 	return d != nil && d.batch != nil && d.batch.hasPart(keys)
 }
 

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/memo"
 )
 
@@ -124,15 +125,15 @@ func TestIsBatchAcceptsOnlyTheSliceOfTheLoader(t *testing.T) {
 				t.Errorf("%s: got %t, want %t", what, got, want)
 			}
 		}
-		check("the slice", memo.IsBatch(ctx, ids), true)
-		check("its end", memo.IsBatch(ctx, ids[len(ids)-1:]), true)
-		check("a copy", memo.IsBatch(ctx, slices.Clone(ids)), false)
-		check("another type", memo.IsBatch(ctx, []string{"1"}), false)
-		check("another context", memo.IsBatch(t.Context(), ids), false)
+		check("the slice", memohook.IsBatch(ctx, ids), true)
+		check("its end", memohook.IsBatch(ctx, ids[len(ids)-1:]), true)
+		check("a copy", memohook.IsBatch(ctx, slices.Clone(ids)), false)
+		check("another type", memohook.IsBatch(ctx, []string{"1"}), false)
+		check("another context", memohook.IsBatch(t.Context(), ids), false)
 		slices.Reverse(ids)
-		check("reordered", memo.IsBatch(ctx, ids), true)
+		check("reordered", memohook.IsBatch(ctx, ids), true)
 		ids[0] = 9
-		check("overwritten", memo.IsBatch(ctx, ids), false)
+		check("overwritten", memohook.IsBatch(ctx, ids), false)
 		return nil
 	})
 }

@@ -13,8 +13,7 @@ import (
 // a value for itself and keeps it as an own entry, as in a Local cache.
 //
 // The owner still stores the encoding with the flag inexact, so that others need not ask it for a
-// load. Earlier releases ignore the flag, and get what they always have. A member that has an
-// inexact entry skips the owner at the next load of that key.
+// load. A member that has an inexact entry skips the owner at the next load of that key.
 
 // marshalExactly encodes a value with the default codec, and reports whether it would come back
 // unchanged. A value that cannot be encoded is inexact, and has no data.

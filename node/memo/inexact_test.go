@@ -112,7 +112,7 @@ func TestAHiddenFieldReachesNoOtherMember(t *testing.T) {
 		group, _ := c.nodes[1].Group("accounts")
 		stored := string(must(group.Get(t.Context(), "1"))(t).Data)
 		if !strings.HasSuffix(stored, `{"Name":"ann"}`) || strings.Contains(stored, "c0ffee") {
-			t.Errorf("the group has %q, want what an earlier release would store", stored)
+			t.Errorf("the group has %q, want only what JSON encodes", stored)
 		}
 	})
 }
@@ -145,7 +145,7 @@ func TestAnInexactValueKeepsItsStaleWindows(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		records := caches(c, "records", func(int) memo.Config[int, record] {
 			return memo.Config[int, record]{
-				GroupConfig: node.GroupConfig{TTL: time.Minute, StaleFor: time.Minute, StaleIfError: time.Hour},
+				GroupConfig: node.GroupConfig{TTL: 10 * time.Second, StaleFor: 10 * time.Second, StaleIfError: time.Hour},
 				Load: func(ctx context.Context, id int) (r record, err error) {
 					r.balance, err = c.db.row(ctx, id)
 					return r, err
@@ -162,12 +162,12 @@ func TestAnInexactValueKeepsItsStaleWindows(t *testing.T) {
 		}
 		want(1)
 		c.db.rows.Store(1, 2)
-		time.Sleep(90 * time.Second)
+		time.Sleep(15 * time.Second)
 		want(1) // while it is refreshed
 		time.Sleep(time.Second)
 		want(2)
 		c.db.isDown.Store(true)
-		time.Sleep(30 * time.Minute)
+		time.Sleep(testenv.Size(30*time.Second, 30*time.Minute))
 		want(2)
 	})
 }

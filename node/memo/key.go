@@ -21,10 +21,10 @@ import (
 // field, or moves one, encodes the old keys alike. JSON would not do: it replaces bytes that are no
 // UTF-8.
 //
-// A name uses MarshalText only for a struct with unexported fields, because all members must agree
-// on names, and those without textTags list a UUID by its 16 elements. A key also has a readable
-// text, which uses MarshalText wherever it can, and has times in UTC. A value has a tag for each of
-// the two.
+// A name uses MarshalText only for a struct with unexported fields, so it lists a UUID by its 16
+// elements. Snapshots and other members depend on these names. A key also has a readable text,
+// which uses MarshalText wherever it can, and has times in UTC. A value has a tag for each of the
+// two.
 
 const queryMark = "?"
 
@@ -141,7 +141,7 @@ func scalarName[K comparable](key K) (string, error) {
 }
 
 func standsForItself(text string) bool {
-	return text != "" && !strings.ContainsAny(text[:1], queryMark+aliasMark)
+	return text != "" && !strings.ContainsAny(text[:1], queryMark+typedMark)
 }
 
 // readable returns the readable text of a key, and false if the type has none besides its name.
@@ -325,15 +325,12 @@ type form uint8
 const (
 	plainForm form = iota
 	typedForm      // see deploy.go
-
-	// aliasForm is aliasMark, 16 digits and the name. Members that do not use a reply's LoadAge
-	// make up such keys to get a load that began after their Get. Nothing is kept under them.
-	aliasForm
 )
 
+// A typed name is typedMark, the 16 digits of a shape, typedMark, and the name.
 const (
-	aliasMark  = "!"
-	aliasBytes = len(aliasMark) + 16
+	typedMark  = "!"
+	shapeBytes = len(typedMark) + 16
 )
 
 // nameIn is cutName without the form.
@@ -344,11 +341,11 @@ func nameIn(key string) string {
 
 // cutName returns the name in a key of the group.
 func cutName(key string) (string, form) {
-	if len(key) <= aliasBytes || !strings.HasPrefix(key, aliasMark) {
+	if len(key) <= shapeBytes || !strings.HasPrefix(key, typedMark) {
 		return key, plainForm
 	}
-	if name, isTyped := strings.CutPrefix(key[aliasBytes:], aliasMark); isTyped {
+	if name, isTyped := strings.CutPrefix(key[shapeBytes:], typedMark); isTyped {
 		return name, typedForm
 	}
-	return key[aliasBytes:], aliasForm
+	return key, plainForm
 }

@@ -50,7 +50,7 @@ func wantBack[K comparable](t *testing.T, key K) {
 	t.Helper()
 	text, _ := keyText(key)
 	if name, form := cutName(text); form != plainForm {
-		t.Errorf("%s passes for an alias of %s", text, name)
+		t.Errorf("%s passes for a typed name of %s", text, name)
 	}
 	name, _ := cutName(typedName(text, 1))
 	if got, err := parseKey[K](name); got != key || err != nil {

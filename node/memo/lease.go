@@ -97,7 +97,7 @@ func (c *Cache[K, V]) lastEntry(key K, name string) *entry[V] {
 // lessee implements loadlease.Lessee.
 type lessee[K comparable, V any] struct{ *Cache[K, V] }
 
-func (lessee[K, V]) MayLease(key string) bool { return !strings.HasPrefix(key, aliasMark) }
+func (lessee[K, V]) MayLease(key string) bool { return !strings.HasPrefix(key, typedMark) }
 
 func (c lessee[K, V]) Encode(value any) []byte {
 	e := value.(*entry[V])

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -195,7 +196,7 @@ func TestOptionalTagsAreCappedAtHalfOfLimit(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		const perCall = memo.MaxTags / 4
 		part := must(memo.New(c.tags[0], "part", memo.Config[int, int]{Load: func(ctx context.Context, key int) (count int, err error) {
-			for err == nil && memo.AllowOptionalTags(ctx) {
+			for err == nil && memohook.AllowOptionalTags(ctx) {
 				tags := make([]string, perCall)
 				for i := range tags {
 					tags[i] = fmt.Sprint(key, "/", count+i)

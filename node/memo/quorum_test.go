@@ -39,10 +39,15 @@ const (
 // minority is the members that cutOff takes the quorum from.
 var minority = []int{3, 4}
 
-// withQuorum runs a test with shared caches and with Local ones.
+// withQuorum runs a test with shared caches and with Local ones. Partitions of quorateSize members
+// are slow, so only the long tier runs them with both.
 func withQuorum(t *testing.T, size int, test func(t *testing.T, q *quorate)) {
 	t.Helper()
-	for _, isLocal := range []bool{false, true} {
+	locals := []bool{false, true}
+	if size == quorateSize {
+		locals = testenv.First(1, locals)
+	}
+	for _, isLocal := range locals {
 		t.Run(fmt.Sprint("Local ", isLocal), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				t.Cleanup(func() { time.Sleep(10 * time.Second) }) // gossip's goroutines end after Close

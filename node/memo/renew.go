@@ -27,10 +27,6 @@ import (
 // and invalidated again within each round trip needs that many, and such a load is cheap.
 const maxRejections = 5
 
-// untimedRejections is how many rejections a load counts for if the reply does not say when it
-// began. Owners without LoadAge never do, so a Get gives up on them after two loads.
-const untimedRejections = 3
-
 // source is where a lookup reads next.
 type source uint8
 
@@ -219,9 +215,6 @@ func (l *lookup[K, V]) reject(changed uint64) {
 	}
 	l.hadLease = e.isLeased
 	l.rejections++
-	if isLoad(l.from) && l.loadBegan == 0 {
-		l.rejections += untimedRejections - 1
-	}
 	if l.rejections >= maxRejections {
 		l.source = fromHere
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/memo"
 )
 
@@ -58,7 +59,7 @@ func TestAStampChangesWithEachInvalidationOfItsTag(t *testing.T) {
 		c.bypassTransactions()
 		stamps := caches(c, "stamps", func(int) memo.Config[int, []byte] {
 			return memo.Config[int, []byte]{Load: func(ctx context.Context, _ int) ([]byte, error) {
-				stamp, err := memo.Stamp(ctx, "schema")
+				stamp, err := memohook.Stamp(ctx, "schema")
 				return []byte(stamp), err
 			}}
 		})

@@ -84,16 +84,6 @@ func TestFailedGetsCountBadKeysAndBypassedLoads(t *testing.T) {
 	})
 }
 
-func TestFailedGetsOfAnAsideAreNoHits(t *testing.T) {
-	withAsides(t, sharedAsJSON, func(t *testing.T, a asides) {
-		a.load(1, "1", "first")
-		a.tags[0].Require("1", time.Now())
-		a.want("1", "", memo.ErrBehind, 0, 0, 0) // from the owner, after a lookup, and without one
-		a.want("2", "", node.ErrNotFound, 0)
-		a.wantGets("rows", 0, failures{node.FailureBehind: 3})
-	})
-}
-
 func TestTagsAreLeftOutOfHitRatiosAndHotKeys(t *testing.T) {
 	inCluster(t, defaults, func(t *testing.T, c *cluster) {
 		must(c.shop(defaults, defaults).rows[0].Get(t.Context(), 1))(t)

@@ -20,6 +20,7 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/invalidation"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
@@ -30,6 +31,8 @@ const TagsGroup = "memo-tags"
 // Tags tracks invalidations for all caches of a node. Create one per node with [NewTags], and pass
 // it to [New]. It is safe for concurrent use, and is closed with its node.
 type Tags struct {
+	asideHolder
+
 	node  *node.Node
 	group *node.Group
 	inner inner.Backend
@@ -64,6 +67,7 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 		return nil, errors.New("memo: NewTags: Load, LoadMany and Gateway must be nil")
 	}
 	t := &Tags{node: n, lag: cfg.OriginLag, users: new(users), evictionCheck: rate.Sometimes{Interval: warnEvery}}
+	memohook.Attach(t, asideFactory{t})
 	cfg.LoadMany = t.loadStamps
 	cfg.RefreshAhead = -1    // a refresh would be an invalidation
 	cfg.HandOverFirst = true // a lost tag invalidates each value that depends on it

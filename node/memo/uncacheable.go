@@ -20,7 +20,7 @@ import (
 // None of them is kept, nor is any value that is built from them. One that is only too large
 // for MaxBytes is sent like any other, and the store refuses it.
 
-// notSent is no value of any format. Members that do not know it take it for an error.
+// notSent is no value of any format.
 const notSent = "\x00unsent"
 
 // obstacle is why a value cannot be cached.
@@ -69,7 +69,7 @@ func (c *Cache[K, V]) checkCached(h *head) error {
 
 // checkLength returns node.ErrTooLarge for the name of a key that is too long.
 func (c *Cache[K, V]) checkLength(name string) error {
-	return origin.CheckSize("key", len(name), min(c.cfg.MaxKeyBytes, node.MaxMaxKeyBytes-aliasBytes))
+	return origin.CheckSize("key", len(name), min(c.cfg.MaxKeyBytes, node.MaxMaxKeyBytes-shapeBytes))
 }
 
 // checkTags returns ErrTooManyTags for a value with more tags than its limit.
@@ -94,7 +94,7 @@ func (c *Cache[K, V]) withhold(l *load[K, V], why obstacle, err error) error {
 }
 
 // isUnsent reports whether an owner's answer leaves the load to this member. The owner may have
-// lower limits, be Strict, or run an earlier release.
+// lower limits, or be Strict.
 func (c *Cache[K, V]) isUnsent(data []byte, err error) bool {
 	if err == nil {
 		return string(data) == notSent

@@ -8,6 +8,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
@@ -28,7 +29,7 @@ var errUnknownSession = errors.New("the PostgreSQL connection's settings, such a
 
 // sendInLoad sends some queries if ctx is that of a Load.
 func (db *DB) sendInLoad(ctx context.Context, queries ...*pgx.QueuedQuery) (_ pgx.BatchResults, isLoad bool) {
-	stamp, err := memo.Stamp(ctx, db.names.all())
+	stamp, err := memohook.Stamp(ctx, db.names.all())
 	if errors.Is(err, memo.ErrNoLoad) {
 		return nil, false
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/tracking"
 )
@@ -128,7 +129,7 @@ func (db *DB) CopyFrom(ctx context.Context, table pgx.Identifier, columns []stri
 }
 
 func (db *DB) isInLoad(ctx context.Context) bool {
-	_, err := memo.Stamp(ctx, db.names.all())
+	_, err := memohook.Stamp(ctx, db.names.all())
 	return !errors.Is(err, memo.ErrNoLoad)
 }
 

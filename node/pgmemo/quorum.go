@@ -8,7 +8,7 @@ import (
 	"github.com/jackc/pgx/v5"
 
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/memo"
+	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 )
 
@@ -49,7 +49,7 @@ func (db *DB) cannotCache(ctx context.Context, stamp string) bool {
 	if !db.follower.node.LackedQuorum(time.Now()) {
 		return false
 	}
-	again, err := memo.Stamp(ctx, db.names.all())
+	again, err := memohook.Stamp(ctx, db.names.all())
 	return err == nil && again != stamp
 }
 

@@ -11,7 +11,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgtype"
 
-	"github.com/p2pcache/p2pcache/node/memo"
+	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
@@ -105,14 +105,14 @@ func (l *localLoad) depend(tags []string) {
 func stampOf(ctx context.Context, tag string) (string, error) {
 	l := localLoadOf(ctx)
 	if l == nil {
-		return memo.Stamp(ctx, tag)
+		return memohook.Stamp(ctx, tag)
 	}
 	stamp := l.Stamp(strings.TrimPrefix(tag, l.names.prefix))
 	return string(binary.BigEndian.AppendUint32(nil, uint32(stamp))), nil
 }
 
 func allowsOptionalTags(ctx context.Context) bool {
-	return localLoadOf(ctx) != nil || memo.AllowOptionalTags(ctx)
+	return localLoadOf(ctx) != nil || memohook.AllowOptionalTags(ctx)
 }
 
 func (t tracker) Analysis(ctx context.Context, load *local.Load, sql string) *analysis.Query {

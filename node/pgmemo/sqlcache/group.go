@@ -8,12 +8,13 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/memo"
 )
 
 // Operators know the cache as a group of the node, which they purge, resize and monitor. That group
-// is a memo.Aside whose only value is the stamp of its purges. A hit checks the stamp, mostly in
-// the near cache. If the cluster does not answer, hits continue without that.
+// is a memohook.Aside whose only value is the stamp of its purges. A hit checks the stamp, mostly
+// in the near cache. If the cluster does not answer, hits continue without that.
 
 const (
 	purgeKey = "purge"
@@ -25,7 +26,7 @@ const (
 // group is safe for concurrent use.
 type group struct {
 	cache *Cache
-	aside *memo.Aside[string]
+	aside memohook.Aside
 	own   *node.Group // of aside
 	tags  *node.Group
 
@@ -39,8 +40,8 @@ type group struct {
 
 func (g *group) open(ctx context.Context, c *Cache, tags *memo.Tags) (err error) {
 	g.cache, g.bounds = c, nil // an earlier attempt may have failed
-	g.aside, err = memo.NewAside(tags, groupName(c.cfg), memo.AsideConfig[string]{
-		MaxBytes: c.cfg.MaxBytes, Timeout: c.cfg.LookupTimeout, Auxiliary: true,
+	g.aside, err = memohook.NewAside(tags, memohook.AsideConfig{
+		Name: groupName(c.cfg), MaxBytes: c.cfg.MaxBytes, Timeout: c.cfg.LookupTimeout,
 	})
 	if err != nil {
 		return err
@@ -88,7 +89,7 @@ func (g *group) check(ctx context.Context) (wasPurged bool) {
 // readStamp returns the stamp of the tag that a purge invalidates. It is the same on all members.
 // If ctx is that of a loader, its value depends on that tag.
 func (g *group) readStamp(ctx context.Context) (string, error) {
-	stamp, err := g.aside.GetLocal(ctx, purgeKey)
+	stamp, err := g.aside.Get(ctx, purgeKey)
 	if !errors.Is(err, node.ErrNotFound) {
 		return stamp, err
 	}

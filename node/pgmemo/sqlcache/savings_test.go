@@ -18,6 +18,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -163,7 +164,7 @@ func testResumedLeader(t *testing.T, dsn string) {
 	cfg := patient
 	cfg.Tags = must(memo.NewTags(nodes[1], node.GroupConfig{Replicas: 2}))(t)
 	other, _ := startSpied(t, nodes[1], dsn, cfg)
-	names := must(memo.NewAside(cfg.Tags, "names", memo.AsideConfig[string]{Timeout: patience}))(t)
+	names := must(memohook.NewAside(cfg.Tags, memohook.AsideConfig{Name: "names", Timeout: patience}))(t)
 	time.Sleep(500 * time.Millisecond) // for the leader's last poll
 	must(names.Load(t.Context(), "1", func(ctx context.Context) (string, error) { return ask(ctx, t, other, nameOf, 1), nil }))(t)
 

@@ -16,8 +16,7 @@ import (
 // name with its length, by 1 if it is fixed or else 0, and by its offset in zigzag encoding.
 //
 // Each byte of the notes is written as four characters of white space, which JSON allows after a
-// value. So earlier releases decode the value as they always have. Snapshots and other members
-// depend on this format.
+// value. So the encoding is still JSON. Snapshots and other members depend on this format.
 const (
 	asDecoded = iota // UTC, or a zone that cannot be restored
 	inLocal
