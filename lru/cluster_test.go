@@ -147,6 +147,7 @@ func TestCopiesCompeteByUseIfOnlyOwnedKeysFit(t *testing.T) {
 
 // Even the owned keys do not fit. Copies may cost less than one percentage point.
 func TestCopiesBarelyLowerHitRatioInFullCache(t *testing.T) {
+	testenv.Long(t)
 	testenv.SkipUnderRace(t, "it has one goroutine")
 	for _, excess := range []float64{1.1, 4} {
 		for _, skew := range skews() {

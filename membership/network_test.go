@@ -120,7 +120,7 @@ func TestStateExchangeSurvivesForeignFlood(t *testing.T) {
 		"no secret, silent after a head": {nil, flood{begins: append([]byte(gossiptest.Label), gossiptest.PushPull(t, 0, 9)...)}},
 		"no secret, many members":        {nil, flood{begins: append([]byte(gossiptest.Label), gossiptest.PushPull(t, 32<<10, 0)...), part: bytes.Repeat(node, 50), pause: sendPause}},
 		"no secret, much news at once":   {nil, flood{begins: append([]byte(gossiptest.Label), gossiptest.PushPull(t, 0, 2<<20)...)}},
-	}, "a byte now and then", "after a head overheard", "a tunnel", "no secret, many members") {
+	}, "after a head overheard", "no secret, many members") {
 		t.Run(name, func(t *testing.T) { floodMembers(t, test.key, test.flood) })
 	}
 }

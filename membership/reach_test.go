@@ -189,7 +189,7 @@ func TestUnreachableHTTPAddressLeavesRingUntilFixed(t *testing.T) {
 // not flap, and later they would pause for seconds between two attempts.
 func TestUnreachedMembersFormARingWhenAllOthersAreGone(t *testing.T) {
 	t.Parallel()
-	for _, offFor := range []time.Duration{0, time.Minute, time.Minute + 2*time.Second} {
+	for _, offFor := range testenv.First(2, []time.Duration{0, time.Minute, time.Minute + 2*time.Second}) {
 		simulateReach(t, func(r *reaching) {
 			for i := range 5 {
 				r.start(i, 0)
@@ -354,6 +354,7 @@ func TestReachCheckIncludesLateDiscoveredMembers(t *testing.T) {
 // If many members started at once on busy machines, and each connected to all others, they would be
 // too busy to answer, and none would enter the ring.
 func TestMassStartOpensFewConnectionsPerMember(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
 		const members = 40

@@ -330,7 +330,7 @@ func TestRestartedMembersLeakNothing(t *testing.T) {
 			join(t, all[1], all[0])
 			join(t, all[2], all[0])
 			addrs := map[int]string{}
-			for i := range min(5, *restarts) {
+			for i := range min(testenv.Size(2, 5), *restarts) {
 				name, addr := way.place(i)
 				cfg := config(fmt.Sprint("m", name))
 				if addrs[addr] != "" {

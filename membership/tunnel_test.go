@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership"
 )
 
@@ -77,7 +78,7 @@ func TestTunnelsLastAsLongAsUDPIsBlocked(t *testing.T) {
 // that living members are dead.
 func TestATunnelCarriesNoOldNews(t *testing.T) {
 	t.Parallel()
-	for range 8 {
+	for range testenv.Size(2, 8) {
 		simulateReach(t, func(r *reaching) {
 			for i := range 5 {
 				r.start(i, 0)

@@ -77,7 +77,7 @@ func TestUnauthenticatedCrowdBlocksNoClient(t *testing.T) {
 }
 
 func TestConnectionsBeyondLimit(t *testing.T) {
-	for _, what := range []string{"idle", "slow headers", "kept"} {
+	for _, what := range testenv.First(1, []string{"idle", "slow headers", "kept"}) {
 		addr := serve(t, transport.ServerConfig{Handler: answer(tom), MaxConns: 100})
 		before := connect(t, transport.ClientConfig{Addr: addr})
 		must(t, before, transport.Request{Group: "g"})

@@ -19,6 +19,7 @@ func groupsFile(n int, options string) string {
 }
 
 func TestAFileHasRoomForTenThousandGroups(t *testing.T) {
+	testenv.Long(t)
 	testenv.SkipUnderRace(t, "it has one goroutine")
 	const options = "size: 1MiB, ttl: 5m, stale-for: 1h, replicas: 2, " +
 		"origin: {url: 'http://127.0.0.1:1/{group}/{key}', headers: {Authorization: Bearer token}, timeout: 2s}"

@@ -54,6 +54,7 @@ func (p *process) bytesRead() (n int) {
 }
 
 func TestColdLargeValuesAreAllServedInBoundedMemory(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	const length, clients, limit = 15 * mebibyte, 24, 200 * mebibyte
 	// GOMEMLIMIT is soft: a load goes on allocating while the garbage is collected. It allocates
@@ -82,7 +83,7 @@ func TestColdLargeValuesAreAllServedInBoundedMemory(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "short"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	for _, origin := range testenv.First(1, []string{slow.URL + "/chunked/{key}", slow.URL + "/sized/{key}", "file:" + dir}) {
+	for _, origin := range []string{slow.URL + "/chunked/{key}", slow.URL + "/sized/{key}", "file:" + dir} {
 		p := serveMeasured(t, fmt.Sprint("export GOMEMLIMIT=", limit), "--origin", origin, "--group", "files=128MiB,load-timeout=2m")
 		// Now the node expects short values, so it admits all requests, and only the loads wait.
 		p.open(http.MethodGet, "short")

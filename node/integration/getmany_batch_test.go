@@ -253,7 +253,7 @@ func TestGetManySplitsLargeValuesIntoSeveralRequests(t *testing.T) {
 		}
 		return values, ctx.Err()
 	}
-	for name, c := range map[string]struct {
+	for name, c := range testenv.Only(map[string]struct {
 		cfg      node.GroupConfig
 		callers  int
 		requests uint64
@@ -264,7 +264,7 @@ func TestGetManySplitsLargeValuesIntoSeveralRequests(t *testing.T) {
 		"several callers":  {node.GroupConfig{Load: large}, 3, 4 + 1 + 1},
 		"few loads":        {node.GroupConfig{Load: large, MaxLoads: 8}, 1, 1},
 		"one load for all": {node.GroupConfig{LoadMany: largeTogether}, 1, 1},
-	} {
+	}, "small values", "5 MiB", "one load for all") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				nodes := s.start(2)

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -161,10 +162,10 @@ func TestReadyNeedsAQuorum(t *testing.T) {
 }
 
 func TestReadyFailsOnlyOnTheMemberThatIsCutOff(t *testing.T) {
-	for name, breaks := range map[string]func(from, to netip.Addr) bool{
+	for name, breaks := range testenv.Only(map[string]func(from, to netip.Addr) bool{
 		"both ways": func(from, to netip.Addr) bool { return from == hostIP(3) || to == hostIP(3) },
 		"outbound":  func(from, _ netip.Addr) bool { return from == hostIP(3) },
-	} {
+	}, "outbound") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				fault := &requestFault{breaks: breaks}

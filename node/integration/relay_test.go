@@ -481,7 +481,7 @@ func TestACutLinkIsNotReportedForAMemberThatStalls(t *testing.T) {
 		})
 		key := ownedBy(m.nodes[2], "single", 1)[0]
 		stop := every(100*time.Millisecond, func() { _, _ = m.single[1].Update(t.Context(), key, count(1)) })
-		for i := range 100 { // the stalls end at all stages of the probes
+		for i := 0; i < 100; i += testenv.Size(10, 1) { // the stalls end at all stages of the probes
 			stalling.stop()
 			time.Sleep(time.Second + time.Duration(i)*25*time.Millisecond)
 			stalling.resume()

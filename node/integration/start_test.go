@@ -226,7 +226,7 @@ func TestNodeMountsInCustomServer(t *testing.T) {
 }
 
 func TestGroupsCreatedAfterStartSurviveDeploy(t *testing.T) {
-	for _, setUp := range testenv.First(2, []time.Duration{0, time.Second, 10 * time.Millisecond, 10 * time.Second, 2 * time.Minute}) {
+	for _, setUp := range testenv.First(1, []time.Duration{time.Second, 0, 10 * time.Millisecond, 10 * time.Second, 2 * time.Minute}) {
 		for _, size := range testenv.First(2, []struct{ members, replicas int }{{3, 2}, {1, 1}, {3, 1}, {2, 2}}) {
 			t.Run(fmt.Sprint(setUp, size), func(t *testing.T) {
 				simulate(t, func(t *testing.T, s simulation) {

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/objects"
@@ -26,7 +27,7 @@ func TestChunksOutliveTheirInfoOnlyIfTheyHaveAVersion(t *testing.T) {
 			wantContent(t, g, "a", data)
 			wantContent(t, g, "a", data)
 			b.wantAsked(t, 1, len(data))
-			time.Sleep(48 * time.Hour)
+			time.Sleep(testenv.Size(2*time.Hour, 48*time.Hour))
 			wantContent(t, g, "a", data)
 			b.wantAsked(t, 1, loaded)
 		})

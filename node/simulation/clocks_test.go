@@ -22,6 +22,7 @@ var invalidations = map[string]func(context.Context, *node.Group, []string) erro
 // Both sides of a partition invalidate the same keys. The earlier invalidation has the higher
 // version, because the clock of its side is ahead, and that side has loaded the keys in between.
 func TestLaterInvalidationOfTheSlowerSideLeavesNoStaleValue(t *testing.T) {
+	testenv.Long(t)
 	for firstName, first := range invalidations {
 		for secondName, second := range invalidations {
 			if firstName != secondName && !testenv.IsLong() {
@@ -55,6 +56,7 @@ func TestLaterInvalidationOfTheSlowerSideLeavesNoStaleValue(t *testing.T) {
 // Once the fast member has left, the versions of its side fall back towards their own clocks. The
 // versions that it has handed off stay ahead.
 func TestSkewOfAMemberThatHasLeftLeavesNoStaleValue(t *testing.T) {
+	testenv.Long(t)
 	play(t, 3, node.GroupConfig{}, func(s *script) {
 		const fast, receiver, slow = 0, 1, 2
 		keys := s.keys[:30]
@@ -163,6 +165,7 @@ func TestWriteThatArrivesAsAPartitionHealsLeavesNoStaleValue(t *testing.T) {
 // The slow member serves alone, and then joins with an address at which nobody reaches it. So it
 // pushes its journal, in which the later invalidation has the lower version.
 func TestPushedJournalOfASlowerMemberLeavesNoStaleValue(t *testing.T) {
+	testenv.Long(t)
 	for name, invalidate := range invalidations {
 		t.Run(name, func(t *testing.T) {
 			play(t, 1, node.GroupConfig{}, func(s *script) {

@@ -45,6 +45,7 @@ func TestStaleExcuseNeedsHolderCrashInPartition(t *testing.T) {
 }
 
 func TestClockSkewExcusesOnlySetsWithinSkew(t *testing.T) {
+	testenv.Long(t)
 	setThroughB := func(_ *caseRun, p *probe) bool { return p.by.name == "b" && !p.group.origin }
 	for _, d := range []damaged{
 		{name: "2.partition-a", ahead: time.Minute, excused: setThroughB},

@@ -7,6 +7,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -318,6 +319,7 @@ func TestOnlyTheCrashOfItsHolderExcusesALostValue(t *testing.T) {
 }
 
 func TestCrashesCountTogetherOnlyUntilTheClusterSettles(t *testing.T) {
+	testenv.Long(t)
 	for want, between := range map[excuse]func(*excuseExample){"crashes": func(*excuseExample) {}, none: (*excuseExample).settle} {
 		askModel(t, node.GroupConfig{Replicas: 2}, 0, func(e *excuseExample) {
 			e.kill(e.ring[0])

@@ -124,9 +124,10 @@ func (s *script) invalidate(member int, keys ...string) {
 // Two members go off the ring together. Each may have ordered writes that only it has logged, so
 // each hides what it holds until the other one is back.
 func TestMembersOffRingWaitForEachOthersLogs(t *testing.T) {
+	testenv.Long(t)
 	play(t, 5, node.GroupConfig{}, func(s *script) {
 		written, kept, off := s.ownedBy(0)[:1], s.ownedBy(2), []netip.Addr{ipOf(0), ipOf(1)}
-		for round := range testenv.Size(1, 5) { // the order of the messages differs
+		for round := range 5 { // the order of the messages differs
 			heal := s.begin(&trouble{what: "no HTTP", link: func(p simnet.Path) simnet.Link {
 				return simnet.Link{Cut: p.Port == httpPort && slices.Contains(off, p.From) != slices.Contains(off, p.To)}
 			}})
@@ -164,6 +165,7 @@ func (p *process) jump(by time.Duration) {
 
 // n1 makes the group late, and takes the place of n2 as a replica. The owner hears of that first.
 func TestReplicaDisplacedByLateGroupMissesNoWrite(t *testing.T) {
+	testenv.Long(t)
 	play(t, 3, node.GroupConfig{Replicas: 2}, func(s *script) {
 		key := []string{s.keyOf("kept", "n0", "n1", "n2")}
 		s.must(s.group(1, "kept").Close())
@@ -251,6 +253,7 @@ func (s *simulation) writeThrough(m *member, k *key, remove bool) {
 // other side then returns, even at the member that has removed it: see "Split brain" in
 // docs/trust.md.
 func TestModelAllowsStaleValueIfAllWitnessesCrash(t *testing.T) {
+	testenv.Long(t)
 	judged(t, 7700240, 3, func(s *simulation, members []*member) {
 		k := s.groups[1].keys[0]
 		var ring []*member

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -30,7 +31,7 @@ func TestWriterReadsItsWritesAsAPartitionHeals(t *testing.T) {
 			s.expireTombstones(writer, "loaded")
 		},
 	}
-	for name, write := range histories {
+	for name, write := range testenv.Only(histories, "the tombstones have expired") {
 		t.Run(name, func(t *testing.T) {
 			play(t, 3, node.GroupConfig{}, func(s *script) {
 				keys := s.ownedBy(owner)
@@ -53,6 +54,7 @@ func TestWriterReadsItsWritesAsAPartitionHeals(t *testing.T) {
 
 // The owner has joined the other side during the partition, so the writer has never replaced it.
 func TestWriterReadsItsWritesFromAnOwnerThatItHasNeverMet(t *testing.T) {
+	testenv.Long(t)
 	const writer, owner = 2, 3
 	play(t, 3, node.GroupConfig{}, func(s *script) {
 		keys := append(s.ownedBy(0), s.ownedBy(1)...)
@@ -77,6 +79,7 @@ func TestWriterReadsItsWritesFromAnOwnerThatItHasNeverMet(t *testing.T) {
 // The reader has seen a write of its side. The owner fetches the reader's journal, which lacks that
 // write, before those of the writer and of the member that has ordered it.
 func TestWritersSideDoesNotGoBackAsAPartitionHeals(t *testing.T) {
+	testenv.Long(t)
 	const owner, reader, third, writer = 0, 4, 5, 6
 	play(t, 7, node.GroupConfig{}, func(s *script) {
 		keys := s.ownedBy(owner)
@@ -99,6 +102,7 @@ func TestWritersSideDoesNotGoBackAsAPartitionHeals(t *testing.T) {
 // The owner catches up and then stalls, so the Get would be hedged. The replica is on a slow link,
 // and still has the value. About half of the runs reach that state.
 func TestGetIsNotHedgedToAReplicaThatMustCatchUp(t *testing.T) {
+	testenv.Long(t)
 	const owner, replica, writer = 0, 1, 2
 	play(t, 3, node.GroupConfig{Replicas: 2}, func(s *script) {
 		keys, ofReplica := s.replicatedOn(owner, replica, "kept"), s.ownedBy(replica)[0]
@@ -233,6 +237,7 @@ func TestAMemberPassesOnAnIncompleteJournal(t *testing.T) {
 // The writer has joined between the absences of two members, so its journal is complete only for
 // the later one. Its successor must still vouch to that member.
 func TestSuccessorVouchesToTheLaterOfTwoAbsentMembers(t *testing.T) {
+	testenv.Long(t)
 	const earlier, later, writer, successor = 0, 1, 2, 3
 	play(t, 2, node.GroupConfig{}, func(s *script) {
 		s.isolate(earlier)

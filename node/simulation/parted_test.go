@@ -93,7 +93,7 @@ func (h hosts) values() (all []string) {
 // these restarts.
 func TestRestartsAroundAPartitionUndoNoRemoval(t *testing.T) {
 	const holder, writer, successor = 0, 1, 2
-	for name, restart := range map[string]func(h hosts, heal func()){
+	for name, restart := range testenv.Only(map[string]func(h hosts, heal func()){
 		"the writer restarts behind the partition": func(h hosts, heal func()) {
 			h.restart(writer)
 			heal()
@@ -125,7 +125,7 @@ func TestRestartsAroundAPartitionUndoNoRemoval(t *testing.T) {
 			heal()
 			h.up(holder, writer)
 		},
-	} {
+	}, "the writer restarts behind the partition") {
 		t.Run(name, func(t *testing.T) {
 			playOnHosts(t, 2, func(h hosts) {
 				own := h.ownedBy(holder)
@@ -167,6 +167,7 @@ func TestOverflowBehindAPartitionCostsOnlyLoadedValues(t *testing.T) {
 
 // Both members of the other side stop. After an hour, the first one passes no journal on.
 func TestASideThatStopsInTurnLeavesNoStaleLoad(t *testing.T) {
+	testenv.Long(t)
 	for _, lasts := range testenv.First(1, []time.Duration{long, 61 * time.Minute}) {
 		t.Run(lasts.String(), func(t *testing.T) {
 			playOnHosts(t, 3, func(h hosts) {
@@ -191,6 +192,7 @@ func TestASideThatStopsInTurnLeavesNoStaleLoad(t *testing.T) {
 
 // The writes around a parting are applied once at most, so later restarts cost no value.
 func TestRestartsAfterAPartingCostNoValue(t *testing.T) {
+	testenv.Long(t)
 	for name, part := range map[string]func(hosts){
 		"a restart while another member is cut off": func(h hosts) {
 			heal := h.isolate(1)

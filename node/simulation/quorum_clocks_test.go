@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // Versions order two writes whatever the clocks say, if a message has passed between them. A quorum
@@ -76,6 +78,7 @@ func TestClusterIsNewOnlyWithoutEarlierContacts(t *testing.T) {
 }
 
 func TestWriteOfNewMembersWinsBeyondClockSkew(t *testing.T) {
+	testenv.Long(t)
 	for name, unclean := range map[string]bool{"after a shutdown": false, "after an unclean recovery": true} {
 		t.Run(name, func(t *testing.T) {
 			if unclean && !hasUncleanRecovery() {

@@ -162,6 +162,7 @@ func TestMembersWithoutAQuorumDoNotVouchForEachOther(t *testing.T) {
 // The holder has excluded the writer, and its other peer shuts down gracefully. The writer then
 // forms a quorum with a new member, and both crash.
 func TestExcludedMemberMayWriteOnceTheOthersHaveLeft(t *testing.T) {
+	testenv.Long(t)
 	for name, lapsesAgain := range map[string]bool{"one lapse": false, "a second lapse in the round": true} {
 		t.Run(name, func(t *testing.T) {
 			withQuorum(t, 2, func(q *quorate) {
@@ -196,6 +197,7 @@ func TestExcludedMemberMayWriteOnceTheOthersHaveLeft(t *testing.T) {
 
 // The holder is cut off from the member that shuts down, so only an answer tells it of that.
 func TestExcludedMembersMayWriteAfterAnUnseenShutdown(t *testing.T) {
+	testenv.Long(t)
 	withQuorum(t, 3, func(q *quorate) {
 		members := q.growTo(5)
 		holder, other, leaver, writers := members[0], members[1], members[2], members[3:]
@@ -225,6 +227,7 @@ func TestExcludedMembersMayWriteAfterAnUnseenShutdown(t *testing.T) {
 
 // The others have kept a quorum throughout, so the lost member cannot have been in another one.
 func TestDeployDuringAnExclusionNeedsNoJournalOfALostMember(t *testing.T) {
+	testenv.Long(t)
 	withQuorum(t, 3, func(q *quorate) {
 		members := q.growTo(5)
 		holder, lost := members[0], members[4]
@@ -249,6 +252,7 @@ func TestDeployDuringAnExclusionNeedsNoJournalOfALostMember(t *testing.T) {
 // The next process of the crashed member hears of that one's lease, but never gets its address. So
 // unlike the others, it cannot see that the process is gone.
 func TestQuicklyRestartedMemberNeedsNoJournalOfItsEarlierProcess(t *testing.T) {
+	testenv.Long(t)
 	withQuorum(t, 2, func(q *quorate) {
 		members := q.growTo(3)
 		crashed := members[0]
@@ -267,6 +271,7 @@ func TestQuicklyRestartedMemberNeedsNoJournalOfItsEarlierProcess(t *testing.T) {
 
 // The holder has heard of the writer only through its lease, until the last peer leaves.
 func TestMemberThatWasCutOffDuringAJoinMayWriteOnceTheOthersHaveLeft(t *testing.T) {
+	testenv.Long(t)
 	withQuorum(t, 2, func(q *quorate) {
 		members := q.growTo(3)
 		leavers, writer := members[:2], members[2]
@@ -292,6 +297,7 @@ func TestMemberThatWasCutOffDuringAJoinMayWriteOnceTheOthersHaveLeft(t *testing.
 
 // The member that gets all entries has started after the operator's command.
 func TestForgottenMemberCostsNoEntryInARollingRestart(t *testing.T) {
+	testenv.Long(t)
 	withQuorum(t, 2, func(q *quorate) {
 		members := q.growTo(3)
 		first, second, lost := members[0], members[1], members[2]
@@ -313,6 +319,7 @@ func TestForgottenMemberCostsNoEntryInARollingRestart(t *testing.T) {
 }
 
 func TestRaisingTheQuorumBesideALostMemberCostsNoEntry(t *testing.T) {
+	testenv.Long(t)
 	if _, canChange := any((*node.Node)(nil)).(minMembersSetter); !canChange {
 		t.Skip("the release has no SetMinMembers")
 	}
@@ -335,7 +342,8 @@ func TestRaisingTheQuorumBesideALostMemberCostsNoEntry(t *testing.T) {
 // No second journal has the writes of the keys of a member that is off the ring.
 // The owner replaces the value, and then crashes.
 func TestUnreachedMemberResurrectsNoReplacedValue(t *testing.T) {
-	for name, lasts := range testenv.Only(map[string]time.Duration{"it hands off": 3 * time.Second, "it returns": long}, "it hands off") {
+	testenv.Long(t)
+	for name, lasts := range map[string]time.Duration{"it hands off": 3 * time.Second, "it returns": long} {
 		t.Run(name, func(t *testing.T) {
 			withQuorum(t, 3, func(q *quorate) {
 				members := q.growTo(5)
@@ -359,6 +367,7 @@ func TestUnreachedMemberResurrectsNoReplacedValue(t *testing.T) {
 // Two members are silent, so the owner doubts its entries. It has begun the load before its
 // exclusion.
 func TestAGetDoesNotJoinALoadFromBeforeAnExclusion(t *testing.T) {
+	testenv.Long(t)
 	withQuorum(t, 3, func(q *quorate) {
 		var isLoading atomic.Bool
 		q.cfg.LoadTimeout = time.Minute
@@ -386,6 +395,7 @@ func TestAGetDoesNotJoinALoadFromBeforeAnExclusion(t *testing.T) {
 
 // The newcomer has only a load under way, so it does not need the journal of the lost member.
 func TestMemberUsedBeforeJoinDoubtsNothing(t *testing.T) {
+	testenv.Long(t)
 	withQuorum(t, 3, func(q *quorate) {
 		q.cfg.LoadTimeout = time.Minute
 		q.cfg.Load = func(ctx context.Context, _ string) (node.Value, error) {
@@ -411,6 +421,7 @@ func TestMemberUsedBeforeJoinDoubtsNothing(t *testing.T) {
 // With its new lease, the holder must exclude the crashed member again. A member that has just
 // started does not consent to that, and both stop before it would.
 func TestMemberSavesEntriesRightAfterRegainingQuorum(t *testing.T) {
+	testenv.Long(t)
 	withQuorum(t, 2, func(q *quorate) {
 		q.snapshots = t.TempDir()
 		members := q.growTo(3)
@@ -437,6 +448,7 @@ func TestMemberSavesEntriesRightAfterRegainingQuorum(t *testing.T) {
 
 // Only the absent member takes itself for a replica, as while the setting is being raised.
 func TestAbsentMemberLearnsWritesOfCrashedOwner(t *testing.T) {
+	testenv.Long(t)
 	for _, away := range []time.Duration{notice, long} {
 		withQuorum(t, 2, func(q *quorate) {
 			owner := q.add()
@@ -519,6 +531,7 @@ func TestShutdownTimeoutDuringWriteWarnsOfCrash(t *testing.T) {
 // With their new lease, the survivors must exclude the crashed members again. The member that has
 // just started does not consent to that yet, and is cut off before it would.
 func TestSecondLeaseLapseNeedsNoJournalOfOldCrash(t *testing.T) {
+	testenv.Long(t)
 	withQuorum(t, 3, func(q *quorate) {
 		members := q.growTo(5)
 		holder, absent := members[0], members[2]
@@ -544,6 +557,7 @@ func TestSecondLeaseLapseNeedsNoJournalOfOldCrash(t *testing.T) {
 
 // The member loses only its lease. It stays on all rings, so no handoff brings its entries back.
 func TestReplicasRefillMemberThatDropsItsEntries(t *testing.T) {
+	testenv.Long(t)
 	if _, canChange := any((*node.Node)(nil)).(minMembersSetter); !canChange {
 		t.Skip("the release has no SetMinMembers")
 	}

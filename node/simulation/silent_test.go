@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -31,6 +32,7 @@ func (s *simulation) waitsForPaused(st *state, c call) bool {
 
 // The holders are still on the ring.
 func TestPausedHoldersExcuseMissOnlyWithoutReplicas(t *testing.T) {
+	testenv.Long(t)
 	for replicas, want := range map[int]excuse{1: "pause", 2: none} {
 		askModel(t, node.GroupConfig{Replicas: replicas}, 0, func(e *excuseExample) {
 			holders := []netip.Addr{e.ring[0].process.ip, e.ring[1].process.ip}

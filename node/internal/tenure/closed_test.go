@@ -10,12 +10,14 @@ import (
 	"github.com/cespare/xxhash/v2"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 )
 
 func TestJournalClosedCountsAsLostAfterNameExpires(t *testing.T) {
+	testenv.Long(t)
 	const maxClosed = 4096
 	synctest.Test(t, func(t *testing.T) {
 		var n tenure.Node

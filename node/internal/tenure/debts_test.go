@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
@@ -247,6 +248,7 @@ func TestDebtsJoinerAheadOfItsGossipWithholdsNoEntries(t *testing.T) {
 }
 
 func TestDebtsOutlastTheMemoryOfContacts(t *testing.T) {
+	testenv.Long(t)
 	c, all := newLendingCluster(t, 2)
 	c.split(all[:1], all[1:])
 	view := tenure.View{Self: all[1].Member, Lends: true}

@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
@@ -281,6 +282,7 @@ func TestGapUnreachedMemberGetsJournalsBeforeHandoff(t *testing.T) {
 }
 
 func TestGapsAreBounded(t *testing.T) {
+	testenv.Long(t)
 	c, all := newLendingCluster(t, 1)
 	for i := range 2 * tenure.MaxAbsent {
 		other := all[0].Member

@@ -206,8 +206,9 @@ func TestQuestionsBackOff(t *testing.T) {
 }
 
 func TestQuestionsStayInBudgetAcrossRepeatedPauses(t *testing.T) {
+	testenv.Long(t)
 	testenv.SkipUnderRace(t, "it has one goroutine")
-	c, all := newCluster(t, testenv.Size(40, 100))
+	c, all := newCluster(t, 100)
 	pauseFor := func(d time.Duration) {
 		for range d / term {
 			all[0].Paused(c.now.Add(-term), c.now)

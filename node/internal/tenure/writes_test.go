@@ -10,6 +10,7 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
@@ -58,6 +59,7 @@ func TestOwnershipSettledWriteNeedsNoLockOrAllocation(t *testing.T) {
 
 // With one processor, the writer is preempted at any instruction, and the whole wait runs there.
 func TestOwnershipNoWaitOverlooksARunningWrite(t *testing.T) {
+	testenv.Long(t)
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	question, _ := proto.Marshal(&pb.Message{From: 2, Round: 1, HasKeys: true, HasReceiver: true})
 	waits := map[string]func(context.Context, *tenure.Node, *tenure.Claim) bool{

@@ -37,6 +37,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestIdleConnectionMemoryMatchesDocs(t *testing.T) {
+	testenv.Long(t)
 	testenv.SkipUnderRace(t, "it measures memory")
 	const documented = 8 << 10 // in docs/reference.md, of a connection
 	conns := 10_000

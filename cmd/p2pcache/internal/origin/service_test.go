@@ -14,6 +14,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -166,6 +167,7 @@ func TestRevalidationSkipsUnchangedBody(t *testing.T) {
 }
 
 func TestEveryCachedValueCanBeRevalidated(t *testing.T) {
+	testenv.Long(t)
 	const keys = 2000
 	sent, value := 0, strings.Repeat("x", 1000)
 	s := service(t, func(w http.ResponseWriter, r *http.Request) {

@@ -85,7 +85,7 @@ func TestJournalOversizedReplyFallsBackToKeys(t *testing.T) {
 // Whatever a journal takes for the absences, and however it is resized, a member drops each key
 // that was written or removed since it went away.
 func FuzzJournalForgetsNoWrite(f *testing.F) {
-	for seed := range uint64(30) {
+	for seed := range testenv.Size[uint64](5, 30) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {

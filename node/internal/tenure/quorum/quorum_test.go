@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/quorum"
 	"github.com/p2pcache/p2pcache/node/internal/tenure/roster"
@@ -208,7 +209,7 @@ func (c *cluster) run(d time.Duration, each func()) {
 }
 
 func FuzzNobodyIsExcludedWithALeaseOrExtendsItAfterwards(f *testing.F) {
-	for seed := range uint64(40) {
+	for seed := range testenv.Size[uint64](8, 40) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, seed uint64) {
