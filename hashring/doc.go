@@ -1,6 +1,8 @@
 // Package hashring implements consistent hashing with weighted virtual nodes and zone-aware replica
 // placement.
 //
+// The API of this package may change in any release.
+//
 // Create a [Ring] with [New], hash a key with [Hash], and look up its owner with [Ring.Owner], or
 // its owner and replicas with [Ring.Owners]:
 //

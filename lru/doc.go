@@ -2,6 +2,8 @@
 // and scan-resistant eviction. It is the local store of a p2pcache member, and can be used on its
 // own.
 //
+// The API of this package may change in any release.
+//
 // Create a [Cache] with [New], and use [Cache.Set], [Cache.Get] and [Cache.Remove]:
 //
 //	cache, err := lru.New(lru.Config{MaxBytes: 64 << 20})

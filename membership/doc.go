@@ -2,6 +2,8 @@
 // protocol, on top of hashicorp/memberlist, and publishes the member list as ordered snapshots.
 // There is no leader and no consensus: the members' views are eventually consistent.
 //
+// The API of this package may change in any release.
+//
 // Package [github.com/p2pcache/p2pcache/node] runs it for you. To use it directly, call [Start] on
 // every member, and [Cluster.Join] with the gossip addresses of a few other members, the seeds:
 //

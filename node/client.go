@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net"
-	"net/http"
 	"net/url"
 	"slices"
 	"strings"
@@ -16,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
 	"github.com/p2pcache/p2pcache/node/internal/message"
@@ -67,6 +67,8 @@ type Client struct {
 	transport *transport.Client
 	outdating task.Scope // the requests of outdateAfter
 	closing   sync.Once
+
+	withClientHooks //nolint:unused // read through hook.Of
 }
 
 // NewClient returns a Client, which connects on first use. Call [Client.Close] when it is no longer
@@ -96,7 +98,9 @@ func NewClient(cfg ClientConfig) (*Client, error) {
 		BasePath: cfg.BasePath, Encryption: cfg.Encryption,
 	})
 	keys.GiveHTTP(client)
-	return &Client{transport: client}, nil
+	c := &Client{transport: client}
+	hook.Set[hook.Client](c, client)
+	return c, nil
 }
 
 func serverAddress(cfg ClientConfig) (string, *tls.Config, error) {
@@ -141,9 +145,8 @@ func (c *Client) GetItem(ctx context.Context, group, key string) (Item, error) {
 	}), nil
 }
 
-// GetMany reads a batch of keys, like [Group.GetMany]. It sends one request for every 1,024 keys.
-// Values from the same reply are parts of one buffer of up to 16 MiB. Use [Value.Clone] to retain
-// one of them for long.
+// GetMany reads a batch of keys, like [Group.GetMany]. Its values may share a buffer of up to 16
+// MiB. Use [Value.Clone] to retain one of them for long.
 func (c *Client) GetMany(ctx context.Context, group string, keys []string) (map[string]Value, error) {
 	all := collector[Value]{values: make(map[string]Value, len(keys))}
 	for some := range slices.Chunk(keys, transport.MaxKeys) {
@@ -164,8 +167,8 @@ func (c *Client) GetMany(ctx context.Context, group string, keys []string) (map[
 }
 
 // Set stores a value, like [Group.Set]. If it fails, the client asks the member to invalidate the
-// key, which has an effect only in a group with an origin. That request continues for up to two
-// seconds after ctx has ended. If it cannot reach the member either, the old value stays.
+// key, which has an effect only in a group with an origin. If that request fails too, the old value
+// stays.
 func (c *Client) Set(ctx context.Context, group, key string, v Value) error {
 	if isOfLoader(ctx) {
 		return errInLoader
@@ -262,16 +265,6 @@ func (c *Client) do(ctx context.Context, r transport.Request) (transport.Respons
 	}
 	return resp, errorOf(message.FailureOf(&resp))
 }
-
-// RoundTrip implements [net/http.RoundTripper] for the member's other pages, such as those of its
-// [Config.Fallback]. It encrypts a request like the client's own, and sends it as it is to
-// [ClientConfig.Server], whichever host its URL names. The request must have no body.
-func (c *Client) RoundTrip(r *http.Request) (*http.Response, error) { return c.transport.RoundTrip(r) }
-
-// Unencrypted returns why the client's latest connection could not be encrypted with its secret, as
-// an error that wraps [ErrNotEncrypted]. It returns nil if it was encrypted or there has been none,
-// and for a client with TLS, with [EncryptionOff] or without a secret.
-func (c *Client) Unencrypted() error { return c.transport.Unencrypted() }
 
 // Close closes the client's connections. It first waits for the invalidations that follow failed
 // writes: see [Client.Set].

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node/internal/advertise"
 	"github.com/p2pcache/p2pcache/node/internal/groupcachehook"
@@ -116,8 +117,7 @@ func CheckPeer(url string, tls bool) error {
 //
 // Every node must be given the same URLs, because a member's name on the ring is the host:port of
 // its URL. A node's own URL may be omitted if its host:port is the HTTPAddr that [Node.Self]
-// returns. A node also recognizes itself by host name; that lookup takes at most five seconds.
-// Every member has weight 1.
+// returns. A node also recognizes itself by host name. Every member has weight 1.
 //
 // With a static list, each write is sent to all members, and only hot keys are kept in the near
 // cache: see [GroupConfig.HotTTL]. SetPeers fails if [Config.MinMembers] is set.
@@ -174,8 +174,7 @@ func memberAt(peer string, tls bool) (membership.Member, error) {
 }
 
 // SetMinMembers changes [Config.MinMembers] on this node, which keeps its entries. Call it on each
-// member; they may differ meanwhile. After a raise, calls wait until the larger quorum has granted
-// a lease, usually for milliseconds. A member that is cut off serves its possibly stale entries
+// member; they may differ meanwhile. A member that is cut off serves its possibly stale entries
 // again if count is lowered to the size of its side.
 //
 // It fails for a count that [New] would refuse, for a quorum after [Node.SetPeers], and with
@@ -197,10 +196,8 @@ func (n *Node) SetMinMembers(count int) error {
 	return fmt.Errorf("node: cannot change the quorum: %w", err)
 }
 
-// LackedQuorum reports whether the node has lacked its quorum at any time from since until now: see
-// [Config.MinMembers]. It is for package pgmemo; programs do not need it, and read
-// [Stats.NoQuorum].
-func (n *Node) LackedQuorum(since time.Time) bool { return n.state.LackedQuorum(since) }
+// LackedQuorum implements hook.Node.
+func (n nodeHooks) LackedQuorum(since time.Time) bool { return n.state.LackedQuorum(since) }
 
 // Members returns the members that this node knows, itself included, sorted by name.
 func (n *Node) Members() []Member {
@@ -237,10 +234,8 @@ func (n *Node) Owners(group, key string, count int) []Member {
 	return owners
 }
 
-// Arcs samples the ring at the given number of evenly spaced points, starting at 0, and returns the
-// name of the member that owns each point. Use it to draw the ring, or to estimate each member's
-// share of the keys. It returns nil if the ring is empty.
-func (n *Node) Arcs(points int) []string {
+// Arcs implements hook.Node.
+func (n nodeHooks) Arcs(points int) []string {
 	v := n.peers.View()
 	if v.Ring.Len() == 0 || points < 1 {
 		return nil
@@ -253,8 +248,8 @@ func (n *Node) Arcs(points int) []string {
 	return owners
 }
 
-// Position returns a key's position on the ring, from 0 to 1. The ring wraps around at 1.
-func (n *Node) Position(group, key string) float64 {
+// Position implements hook.Node.
+func (n nodeHooks) Position(group, key string) float64 {
 	return float64(n.hashOf(group, key)) / (1 << 64)
 }
 
@@ -277,8 +272,8 @@ type LostMember struct {
 }
 
 // Lost returns the members that this node has declared dead within the last hour and that have not
-// returned, most recent first. It remembers about a thousand. Members that left gracefully are not
-// listed, nor are those of a static member list.
+// returned, most recent first. Members that left gracefully are not listed, nor are those of a
+// static member list.
 func (n *Node) Lost() []LostMember {
 	var lost []LostMember
 	for _, m := range n.peers.Lost() {
@@ -302,23 +297,12 @@ func (n *Node) ForgetLost(name string) bool {
 // members.
 func (n *Node) RestoreWithout(name string) bool { return n.snapshots.RestoreWithout(name) }
 
-// GroupSettings are the settings of a group that are compared across members, so that operators can
-// find mismatches.
-type GroupSettings struct {
-	Name          string
-	TTL           time.Duration
-	Replicas      int
-	MaxValueBytes int
-	HasGateway    bool // true for a group of package objects
-	IsAuxiliary   bool // see [GroupConfig.AsAuxiliary]
-}
-
-// GroupSettings returns the current settings of this node's groups, sorted by name.
-func (n *Node) GroupSettings() []GroupSettings {
+// GroupSettings implements hook.Node.
+func (n nodeHooks) GroupSettings() []hook.GroupSettings {
 	groups := n.groups.all()
-	all := make([]GroupSettings, len(groups))
+	all := make([]hook.GroupSettings, len(groups))
 	for i, g := range groups {
-		all[i] = GroupSettings{
+		all[i] = hook.GroupSettings{
 			Name:          g.name,
 			TTL:           g.shownTimes().TTL,
 			Replicas:      g.cfg.Replicas,

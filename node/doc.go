@@ -21,8 +21,7 @@
 //
 //   - Statistics: [Stats], [GroupStats], [Problem], and the types of their fields.
 //   - The client: [Client] and [ClientConfig], for jobs that are not members.
-//   - Hooks for the server and our other packages, such as [Gateway], [Download], [WithHint],
-//     [SendMessage], [CheckGroup] and [Node.RoundTrip].
+//   - Hooks for servers, such as [Gateway], [WithHint] and [CheckGroup].
 //
 // # Choosing a package
 //
@@ -131,11 +130,10 @@
 // While all members are responsive, the calls on a key are linearizable, including reads from the
 // near cache. However, Gets that overlap a write may see the old and the new value in any order if
 // the origin has changed, or if [GroupConfig.Replicas] is above 1. The same applies with a static
-// member list, and during some [upgrades], where each write is sent to all members.
+// member list.
 //
-// A member serves near-cache copies only while it holds a lease from their owner, which lasts half
-// a second with the default gossip profile. If a member does not acknowledge a revocation, the
-// write waits for its lease to expire.
+// If a member with a near-cache copy does not respond, a write waits until that copy's lease
+// expires: half a second with the default gossip profile.
 //
 // # Failures
 //
@@ -168,6 +166,5 @@
 // [Config.SnapshotDir] to keep entries across a restart of the whole cluster. [Node.Close] stops
 // the node immediately, which the other members treat as a crash.
 //
-// [upgrades]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/upgrading.md#mixed-version-clusters
 // [guarantees]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/trust.md
 package node

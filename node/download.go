@@ -6,14 +6,13 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/querykey"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
-// Download tracks one request for a large value whose parts are keys of a group. Package
-// [github.com/p2pcache/p2pcache/node/objects] uses it; most programs do not need it. If the group
-// has [Gateway.CountsDownloads], a Download counts as one Get. It is safe for concurrent use.
-type Download struct {
+// download implements hook.Download.
+type download struct {
 	group *Group
 	key   string
 	began time.Time
@@ -24,17 +23,9 @@ type Download struct {
 	bytes  int64
 }
 
-// Part is a value returned by [Download.Get].
-type Part struct {
-	Value
-	Loaded bool          // it was not cached on any member
-	Stale  bool          // it has expired
-	Age    time.Duration // since it was loaded or written, subject to clock skew
-}
-
-// NewDownload starts a download. key identifies it in the log and in [Node.MostRequested].
-func NewDownload(g *Group, key string) *Download {
-	return &Download{group: g, key: querykey.Path(key), began: time.Now()}
+// NewDownload implements hook.Group.
+func (g groupHooks) NewDownload(key string) hook.Download {
+	return &download{group: g.Group, key: querykey.Path(key), began: time.Now()}
 }
 
 // distance orders the sources of parts. A download is a hit only if all of its parts are.
@@ -42,8 +33,8 @@ var distance = [keystate.NumSources]int{
 	keystate.FromCopy: 1, keystate.FromPeer: 2, keystate.FromStale: 3, keystate.FromPeerLoad: 4, keystate.FromOrigin: 5,
 }
 
-// Get is like [Group.Get] for one of the download's parts. On error, only Loaded is set.
-func (d *Download) Get(ctx context.Context, key string) (Part, error) {
+// Get implements hook.Download.
+func (d *download) Get(ctx context.Context, key string) (hook.Part, error) {
 	var a keystate.Answer
 	err := d.group.get(ctx, key, &a)
 	d.mu.Lock()
@@ -54,19 +45,20 @@ func (d *Download) Get(ctx context.Context, key string) (Part, error) {
 	}
 	loaded := a.From == keystate.FromOrigin || a.From == keystate.FromPeerLoad
 	if err != nil {
-		return Part{Loaded: loaded}, err
+		return hook.Part{Loaded: loaded}, err
 	}
 	if !d.group.options.SharesLoads {
 		a.Data = keystate.Clone(a.Data)
 	}
-	return Part{
-		Value: valueOf(&a), Age: max(0, d.group.node.clock.Since(a.Version)),
+	v := valueOf(&a)
+	return hook.Part{
+		Data: v.Data, TTL: v.TTL, Age: max(0, d.group.node.clock.Since(a.Version)),
 		Loaded: loaded, Stale: a.From == keystate.FromStale,
 	}, nil
 }
 
-// Sent records bytes that were sent to the client.
-func (d *Download) Sent(bytes int) {
+// Sent implements hook.Download.
+func (d *download) Sent(bytes int) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if d.bytes == 0 {
@@ -76,11 +68,8 @@ func (d *Download) Sent(bytes int) {
 	d.group.downloads.Send(bytes)
 }
 
-// End records the download as a Get whose latency is the time to its first byte. Call it at most
-// once. If failure is neither nil nor [ErrNotFound], End counts a failed Get instead, and logs it,
-// subject to a rate limit. A cancellation is not logged, and is a failure only before the first
-// byte, because clients often need just the beginning of an object.
-func (d *Download) End(failure error) {
+// End implements hook.Download.
+func (d *download) End(failure error) {
 	d.mu.Lock()
 	from, waited, bytes := d.from, d.waited, d.bytes
 	d.mu.Unlock()

@@ -81,10 +81,10 @@ var ErrUnchanged = origin.ErrUnchanged
 // [GroupConfig.LoadTimeout]. After a timeout, it wraps [context.DeadlineExceeded].
 //
 // [errors.Is] matches the errors that the Loader's error wraps, such as sql.ErrNoRows, wherever the
-// load has run. Other members compare the type and the text of the 32 innermost ones, so two errors
-// from [errors.New] with equal texts match each other there. The errors of p2pcache and of package
-// context never match by text. [errors.As] finds a Loader's types only on the member that ran it:
-// call it in the Loader, and return a sentinel or a value.
+// load has run. Other members compare types and texts, so two errors from [errors.New] with equal
+// texts match each other there. The errors of p2pcache and of package context never match by text.
+// [errors.As] finds a Loader's types only on the member that ran it: call it in the Loader, and
+// return a sentinel or a value.
 type OriginError struct {
 	// Err is the Loader's error. On members other than the one that ran the Loader, it is an error
 	// with the same text, which only errors.Is can look into.
@@ -110,10 +110,9 @@ func (e *OriginError) Unwrap() error { return e.Err }
 // retry the call. In a group with an origin, a failed invalidation is retried automatically: see
 // [Group.Remove].
 //
-// A Get fails with it only in a group with replicas and without an origin, if the key may exist:
-// the members that may have it are on the ring but do not respond, or one hides its entry because
-// it may have missed writes, or has yet to restore it from a snapshot. Retry later. Once these
-// members have left the ring, the key is reported as not found.
+// A Get fails with it only in a group with replicas and without an origin, if the key may exist,
+// but no member that may have it can serve it now. Retry later. Once these members have left the
+// ring, the key is reported as not found.
 type UnreachableError struct {
 	// Members are the sorted names of the members that did not respond. It may be empty, for
 	// example if no member could accept the write. In an error from a Client, or of a Get that

@@ -18,18 +18,13 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// GetMany reads a batch of keys, with one request to each owner for every 1,024 keys. It returns
-// the values that were found, and the joined errors of the keys that failed. Each of those errors
-// has a method Key() string. A key that is not found is omitted from the map, and is not an error.
-// For ctx and the possible errors, see [Group.Get].
+// GetMany reads a batch of keys, with few requests to each owner. It returns the values that were
+// found, and the joined errors of the keys that failed. Each of those errors has a method Key()
+// string. A key that is not found is omitted from the map, and is not an error. For ctx and the
+// possible errors, see [Group.Get].
 //
-// If an owner's values are expected to total several MiB, its request may be split into up to four
-// concurrent ones, unless the group has a LoadMany. GetMany starts no more concurrent loads than
-// each owner allows. Each load has its own LoadTimeout, so only ctx limits the total time.
-// SoftTimeout applies once to the whole call.
-//
-// Concurrent calls share the fetch of a key if its value is large or may enter the near cache. They
-// always share its load.
+// GetMany starts no more concurrent loads than each owner allows. Each load has its own
+// LoadTimeout, so only ctx limits the total time. SoftTimeout applies once to the whole call.
 func (g *Group) GetMany(ctx context.Context, keys []string) (map[string]Value, error) {
 	found := collector[Value]{keys: &g.keys, values: make(map[string]Value, len(keys))}
 	copier := batchCopier{group: g}

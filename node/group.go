@@ -94,6 +94,7 @@ type Group struct {
 	closeErr error
 
 	withInside
+	withGroupHooks //nolint:unused // read through hook.Of
 }
 
 // Name returns the group's name.
@@ -101,9 +102,8 @@ func (g *Group) Name() string { return g.name }
 
 // Close removes the group from this node, and frees its memory and its name. Once the writes in
 // progress have finished, its methods fail with [ErrClosed], and its keys move to the next members
-// that have the group. Entries are not handed off. If this node accepted writes while another
-// member was unreachable, that member drops its older values of the group when it returns. Pending
-// invalidations are abandoned: see [Group.Remove].
+// that have the group. Entries are not handed off. Pending invalidations are abandoned: see
+// [Group.Remove].
 //
 // Close then waits for the loads that still have callers, and cancels the others. The error reports
 // how many loads ignored the cancellation of their context. Close may be called repeatedly and

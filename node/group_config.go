@@ -46,15 +46,13 @@ type GroupConfig struct {
 	Load Loader
 
 	// LoadMany reads a batch of keys from the origin, and omits those that the origin does not have
-	// from its result. Each owner calls it once for all the keys that one GetMany needs to load.
-	// The keys of a GetMany that need a refresh share a call too. If only LoadMany is set, Get
-	// calls it with one key. If only Load is set, GetMany calls Load for each key. The rules for a
-	// Loader also apply to LoadMany, and one call counts as one load.
+	// from its result. Each owner calls it once for all the keys that one GetMany needs to load. If
+	// only LoadMany is set, Get calls it with one key. If only Load is set, GetMany calls Load for
+	// each key. The rules for a Loader also apply to LoadMany, and one call counts as one load.
 	//
 	// An error fails all keys of the call, unless it is a KeyErrors or wraps ErrNotFound. In those
-	// cases the values returned with it are used. If more keys are missing than the number of times
-	// that the error wraps ErrNotFound, they are reloaded one by one, because LoadMany may have
-	// stopped at the first missing key.
+	// cases the values returned with it are used. After ErrNotFound, the missing keys may be
+	// reloaded one by one, so omit them instead.
 	LoadMany func(ctx context.Context, keys []string) (map[string]Value, error)
 
 	// MaxLoadKeys is the maximum number of keys in one call of LoadMany. Larger batches are split
@@ -107,8 +105,7 @@ type GroupConfig struct {
 
 	// OriginLag is the maximum replication lag of the origin's read replicas, up to MaxOriginLag. A
 	// value that is loaded within this time after a Set, Remove or Purge may be outdated, so it
-	// expires at the end of that time and is not served stale. With clock skew between members,
-	// some keys are loaded once or twice more after a write. If zero, a load is assumed to see
+	// expires at the end of that time and is not served stale. If zero, a load is assumed to see
 	// every earlier write.
 	OriginLag time.Duration
 
@@ -121,12 +118,12 @@ type GroupConfig struct {
 	// members own. If zero, a copy lives as long as its value, because a write revokes it. A
 	// negative value disables the near cache.
 	//
-	// With a static member list, or while the cluster has members whose release lacks near-cache
-	// leases, only hot keys (ten Gets a second) are copied, and zero means DefaultHotTTL.
+	// With a static member list, only hot keys (ten Gets a second) are copied, and zero means
+	// DefaultHotTTL.
 	HotTTL time.Duration
 
-	// Replicas is the number of members that store each key, including its owner. The others are
-	// the next members on the ring. If zero, 1; at most MaxReplicas.
+	// Replicas is the number of members that store each key, including its owner. If zero, 1; at
+	// most MaxReplicas.
 	Replicas int
 
 	// HandOverFirst makes Node.Leave hand off this group before other groups with an origin. Set it
@@ -139,26 +136,20 @@ type GroupConfig struct {
 
 	// MaxLoadTime allows long loads, as long as the Loader keeps calling Progress. It limits their
 	// total duration, and so how long Gets wait for them, while LoadTimeout becomes an idle
-	// timeout. Other limits that derive from LoadTimeout, such as the wait in the load queue, are
-	// unchanged. A Get waits at most an hour for another member. If MaxLoadTime is zero or less
-	// than LoadTimeout, LoadTimeout limits the whole load.
+	// timeout. A Get waits at most an hour for another member. If MaxLoadTime is zero or less than
+	// LoadTimeout, LoadTimeout limits the whole load.
 	MaxLoadTime time.Duration
 
 	// MaxLoads limits the group's concurrent loads on this node. Set it to the origin's sustainable
 	// concurrency divided by the number of members. A load does not count while its Loader waits
 	// for a Get. If zero, 256.
 	//
-	// Up to ten times as many loads may queue for a slot, as long as callers are waiting for them.
-	// Beyond that, the node sheds load: a Get that needs a load fails with ErrOverloaded. So does a
-	// Get that has queued for 90% of LoadTimeout. If callers keep giving up in the queue, it
-	// switches to newest first, and loads that have queued for 100 ms fail. If running loads time
-	// out as well, concurrency is reduced, to no less than 16. Background refreshes never queue,
-	// and yield their slots to other loads.
+	// Up to ten times as many loads may queue for a slot. Beyond that, or if the queue moves too
+	// slowly for the callers, the node sheds load: a Get that needs a load fails with
+	// ErrOverloaded.
 	//
-	// A load that outlives its context by a LoadTimeout, and at least 5 s, is abandoned: it
-	// loses its slot, and is reported as a Problem. Once more than MaxLoads abandoned loads are
-	// running, their slots stay blocked until any other load returns. Meanwhile one load at a time
-	// probes the origin, after pauses that grow to a minute.
+	// Loads that keep running after their context has ended are reported as a Problem. More than
+	// MaxLoads of them block further loads.
 	MaxLoads int
 
 	// MaxKeyBytes is the maximum length of a key. If zero, 4 KiB; at most MaxMaxKeyBytes.
@@ -174,8 +165,8 @@ type GroupConfig struct {
 	// not list the error of a wrong password.
 	//
 	// errors.Is matches most errors on every member without this list: see OriginError. A listed
-	// one also matches if only a method Is finds it, and on members whose release matches only
-	// listed errors. The texts must be distinct. One load can propagate up to eight of them.
+	// one also matches if only a method Is finds it. The texts must be distinct. One load can
+	// propagate up to eight of them.
 	Errors []error
 
 	// ExposeErrors sends the text of Loader errors to external clients as well as to members. That
@@ -185,7 +176,7 @@ type GroupConfig struct {
 	// OpaqueKeys is for keys that are secrets, such as session tokens. This member then leaves them
 	// out of its hot keys and largest values, and writes xxxxx for them in errors and logs. That
 	// includes the text of a Loader's error or panic, if the key has at least six bytes. Set it on
-	// all members. Group.HeldKeys and "p2pcache keys" still list the keys, and snapshots have them.
+	// all members. "p2pcache keys" still lists the keys, and snapshots have them.
 	//
 	// A group without an origin does not need it: errors and logs always have xxxxx for its keys,
 	// and the dashboard masks them.
@@ -199,7 +190,8 @@ type GroupConfig struct {
 	// "size". An error from another member uses that member's names.
 	FieldNames map[string]string
 
-	withOptions //nolint:unused // read through inner.OptionsOf
+	withOptions     //nolint:unused // read through inner.OptionsOf
+	withConfigHooks //nolint:unused // read through hook.Of
 }
 
 // Times holds the fields of [GroupConfig] that [Group.SetTimes] can change at run time. Zero values
@@ -242,24 +234,23 @@ type Gateway struct {
 	// it must not have written anything. Requests that need a signed reply go to Get instead.
 	ServeHTTP func(w http.ResponseWriter, r *http.Request, key string) error
 
-	// HeldAs maps a client's key to the group's key that Group.Held and Node.Owners look up.
+	// HeldAs maps a client's key to the group's key that Node.Owners and the dashboard look up.
 	HeldAs func(key string) string
 
 	// PartOf returns the client's key that one of the group's entries belongs to, and a lower bound
-	// on the size of the whole value, or 0. Node.Largest lists these keys. If PartOf is nil,
-	// Node.Largest skips the group.
+	// on the size of the whole value, or 0. The dashboard lists the largest of these. If PartOf is
+	// nil, it skips the group.
 	PartOf func(key string, value []byte) (whole string, bytes int64)
 
-	// TTL returns the TTL that Node.GroupSettings and Group.Stats report in place of the group's
-	// own.
+	// TTL returns the TTL that Group.Stats and the dashboard report in place of the group's own.
 	TTL func() time.Duration
 
 	// HasTTL reports whether that TTL applies to one of the group's keys. If so, a value that is
 	// restored from a snapshot without an expiry gets that TTL. HasTTL may be nil.
 	HasTTL func(key string) bool
 
-	// CountsDownloads makes Group.Stats and Node.MostRequested count each Download as one Get, and
-	// leave out the Gets of the group's own keys.
+	// CountsDownloads is for package objects. The statistics then count each of its downloads as
+	// one Get, and leave out the Gets of the group's own keys.
 	CountsDownloads bool
 
 	// KeyWithQuery returns the key for a URL path and its encoded query, which may be empty. The

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node/internal/keyscan"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
@@ -19,30 +20,17 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// Held describes this node's local entry for a key, and returns false if there is none. It contacts
-// no other member, and does not count as a Get.
-func (g *Group) Held(key string) (Held, bool) {
+// Held implements hook.Group.
+func (g groupHooks) Held(key string) (hook.Held, bool) {
 	if g.cfg.Gateway != nil {
 		key = g.cfg.Gateway.HeldAs(key)
 	}
 	a, ok := g.store.Lookup(key)
 	if !ok {
 		withheld := g.loads.ReportsUnknown() && g.loads.Withheld(g.space.Hash(key), key) != nil
-		return Held{Withheld: withheld}, false
+		return hook.Held{Withheld: withheld}, false
 	}
-	return Held{From: sources[a.From], Absent: a.Absent, Bytes: len(a.Data), TTL: a.TTL}, true
-}
-
-// Held describes a node's local entry for a key. See [Group.Held].
-type Held struct {
-	From   Source        // SourceLocal, SourceHot or SourceStale
-	Absent bool          // a negative entry: the origin does not have the key
-	Bytes  int           // the length of the value
-	TTL    time.Duration // the remaining time to live; 0: it does not expire
-
-	// Withheld is set only if Group.Held returns false, in a group with replicas and without an
-	// origin. The node may have an entry, but cannot serve it yet: see UnreachableError.
-	Withheld bool
+	return hook.Held{From: string(sources[a.From]), Absent: a.Absent, Bytes: len(a.Data), TTL: a.TTL}, true
 }
 
 // lacksTimeout is how long Lacks waits for owners.
@@ -52,10 +40,8 @@ const lacksTimeout = time.Second
 // nor the key's owner has a value to serve. It preserves their order.
 //
 // Lacks loads nothing and transfers no values, and counts neither as a Get nor as an access for
-// eviction. It queries all owners concurrently, with one request for every 1,024 keys. If an owner
-// does not respond within a second or before ctx ends, its keys are reported as lacking. An owner
-// that runs an older release is queried key by key, counts that as an access, and may send the
-// value.
+// eviction. If an owner does not respond within a second or before ctx ends, its keys are reported
+// as lacking.
 func (g *Group) Lacks(ctx context.Context, keys []string) (lacking []string) {
 	v, held := g.members.View(), make([]bool, len(keys))
 	byOwner := make(map[*peers.Peer][]int)
@@ -91,15 +77,8 @@ func (g *Group) holds(key string) bool {
 	return ok && !a.Absent
 }
 
-// HeldKeys returns one page of the keys for which this node holds a fresh value, in sorted order
-// and excluding near-cache copies. The keys begin with prefix, are not less than from, and total
-// about maxBytes. Pass next as from to get the following page; next is empty after the last page.
-// Earlier pages may be empty.
-//
-// Each call scans all entries of the group, using at most a quarter of a CPU core. The scan does
-// not count as an access for eviction. If the group has a [Gateway], the keys are those that its
-// clients use, and they are found only if [Gateway.HeldAs] appends a fixed suffix.
-func (g *Group) HeldKeys(ctx context.Context, prefix, from string, maxBytes int) (keys []string, next string, err error) {
+// HeldKeys implements hook.Group.
+func (g groupHooks) HeldKeys(ctx context.Context, prefix, from string, maxBytes int) (keys []string, next string, err error) {
 	suffix := ""
 	if g.cfg.Gateway != nil {
 		suffix = g.cfg.Gateway.HeldAs("")

@@ -6,7 +6,6 @@ import (
 	"os/exec"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"strings"
 	"testing"
 
@@ -27,6 +26,7 @@ var mustNotReach = map[string]string{
 	"node":             `^internal/(pages|metrics)|prometheus|spf13`,
 	"node/memo":        `jackc`,
 	"node/nodeadmin":   `^internal/pages/command`,
+	"internal/hook":    `^node`,
 	"internal/setting": `^node`,
 
 	// The state machines of package tenure know nothing of each other.
@@ -48,26 +48,6 @@ func TestPackagesImportOnlyWhatTheyMay(t *testing.T) {
 		for dep := range strings.FieldsSeq(deps) {
 			if forbidden.MatchString(dep) {
 				t.Errorf("%s reaches %s", pkg, dep)
-			}
-		}
-	}
-}
-
-// The command can do no more than any program that embeds a node, except that it saves the copies
-// of values. It shares the pages for operators with package nodeadmin. The other shared packages
-// know nothing of a node.
-func TestTheCommandUsesNodeAlone(t *testing.T) {
-	testenv.SkipUnderRace(t, "it only runs the Go command")
-	shared := []string{
-		"node", "node/nodeadmin", "node/nodeprom", "node/objects",
-		"internal/access", "internal/certfile", "internal/clientaddr", "internal/logqueue", "internal/pages", "internal/pages/command",
-		"internal/nocopy", "internal/seedfault", "internal/setting", "internal/tlsfault",
-	}
-	for _, line := range goList(t, "-f", `{{.ImportPath}} {{join .Imports " "}}`, "../cmd/p2pcache/...") {
-		for _, imported := range strings.Fields(line)[1:] {
-			inner, ours := strings.CutPrefix(imported, module)
-			if ours && !slices.Contains(shared, inner) && !strings.HasPrefix(inner, "cmd/p2pcache/internal/") {
-				t.Errorf("%s imports %s", strings.Fields(line)[0], inner)
 			}
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/audit"
 	"github.com/p2pcache/p2pcache/node/internal/groupcachehook"
@@ -32,6 +33,18 @@ type (
 	withPool    = groupcachehook.Setting // in Config: see groupcachehook.Use
 	withOptions = inner.Setting          // in GroupConfig: see inner.Use
 	withInside  = inspect.Handle         // in Group: see inspect.Of
+
+	withNodeHooks   = hook.Handle[hook.Node]
+	withGroupHooks  = hook.Handle[hook.Group]
+	withClientHooks = hook.Handle[hook.Client]
+	withConfigHooks = hook.Handle[hook.GroupConfig]
+	withStatsHooks  = hook.Handle[hook.Stats]
+)
+
+// These implement hook.Node and hook.Group. Their methods would otherwise be exported.
+type (
+	nodeHooks  struct{ *Node }
+	groupHooks struct{ *Group }
 )
 
 func (g *Group) inside() inspect.Probe {
@@ -92,19 +105,21 @@ func (i backend) Go(f func(context.Context)) bool {
 	return i.group.tasks.Go(func() { f(i.group.ctx) })
 }
 
-// AsAuxiliary returns a copy of c for a group in which a package keeps records of its own, as
-// pgmemo does for its polls. The group's Gets and loads are left out of [GroupStats], where they
-// would distort the hit ratio, and its keys out of [Node.MostRequested] and [Node.Largest]. Its
-// failed loads are not reported as a [Problem], and tools do not warn that it has no replicas.
-// Loaders may Set its keys. Programs do not need it.
-func (c GroupConfig) AsAuxiliary() GroupConfig {
-	options := inner.OptionsOf(&c)
-	options.Hidden.Gets = true
-	options.Hidden.Keys = true
-	options.Hidden.Loss = true
-	options.OwnWrites = true
-	inner.Use(&c, options)
-	return c
+// innerOptions returns the options of inner.Use, with those that the hook.GroupConfig implies.
+func (c *GroupConfig) innerOptions() inner.Options {
+	options := inner.OptionsOf(c)
+	hooks := hook.Of(c)
+	if hooks.IsAuxiliary {
+		options.Hidden.Gets = true
+		options.Hidden.Keys = true
+		options.Hidden.Loss = true
+		options.OwnWrites = true
+	}
+	if hooks.NoCopy {
+		options.SharesLoads = true
+		options.SharesReads = true
+	}
+	return options
 }
 
 // With inner.Options.SelfValidating, a reader can tell from a value's content that it is outdated,

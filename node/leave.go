@@ -28,15 +28,13 @@ const noQuorumShare = 10
 // Leave shuts the node down gracefully. The node announces its departure, hands off its entries to
 // their next owners, leaves the cluster, waits for open requests, and closes. With
 // [Config.SnapshotDir], it saves the entries that no member accepted. It waits for pending
-// invalidations both before the handoff and before it closes: see [Group.Remove]. Without a
-// quorum, it waits for them only briefly.
+// invalidations, but only briefly without a quorum: see [Group.Remove].
 //
-// [Config.DrainTimeout] and ctx limit the total time. Within it, the handoff is retried as long as
-// gossip shows a member that stays. If time runs out, Leave skips the remaining work and returns an
-// error. It fails with [ErrEntriesLost] if entries without an origin are lost, unless there is
-// neither a member that stays nor a SnapshotDir. The node is closed either way. A node that is cut
-// off from gossip takes the others for dead, so it only logs a warning for the entries that it
-// drops. Additional calls wait for the first one, or until their own ctx ends.
+// [Config.DrainTimeout] and ctx limit the total time. If time runs out, Leave skips the remaining
+// work and returns an error. It fails with [ErrEntriesLost] if entries without an origin are lost,
+// unless there is neither a member that stays nor a SnapshotDir. The node is closed either way. A
+// node that is cut off from gossip takes the others for dead, so it only logs a warning for the
+// entries that it drops. Additional calls wait for the first one, or until their own ctx ends.
 func (n *Node) Leave(ctx context.Context) error {
 	ctx, first := cmp.Or(ctx, context.Background()), false
 	n.leaving.Do(func() {

@@ -35,22 +35,16 @@ import (
 //
 // A load continues even if all its callers stop waiting, and its result is cached. Its ctx ends
 // after [GroupConfig.LoadTimeout], or earlier if no caller is waiting and another load needs its
-// slot: see [GroupConfig.MaxLoads]. A load keeps its slot if a stale value can be served in its
-// place: see [GroupConfig.SoftTimeout]. For loads that need more time, see [Progress].
+// slot. For loads that need more time, see [Progress].
 //
-// A Loader is called concurrently, but normally only once at a time for each key (singleflight). A
-// node starts a second call for the same key only if the key was written during the first, if the
-// first has timed out, if a Loader Gets a key of a LoadMany that is itself waiting for a Get, or
-// after [SetPrivate].
+// A Loader is called concurrently, but normally only once at a time for each key (singleflight).
+// Calls for one key may overlap, for example after a write, a timeout or [SetPrivate].
 //
 // If a member's loads of different keys keep failing or hanging, as with a wrong password, other
-// members call their Loaders for it. It stays the owner of its keys. A load that has failed is not
-// repeated, so the first few Gets fail. A load that hangs is cancelled and repeated on another
-// member, and so is one whose member stops responding. To find out whether its own origin works,
-// the member also calls its Loader for a key that another member has just loaded, at most once a
-// second while that fails, and discards the result. So a Loader must be safe to repeat. See
-// [GroupStats.OriginBroken]. If the origin throttles a request, return [ErrOverloaded]. Neither
-// that nor the errors in [GroupConfig.Errors] count as such failures.
+// members call their Loaders for it. The first few Gets still fail. Loads may then be repeated and
+// their results discarded, so a Loader must be safe to repeat. See [GroupStats.OriginBroken]. If
+// the origin throttles a request, return [ErrOverloaded]. Neither that nor the errors in
+// [GroupConfig.Errors] count as such failures.
 //
 // A load serves all callers of its key, so ctx has none of their values, deadlines or
 // cancellations, on any member. Put what the result depends on, such as a tenant, into the key. To
@@ -99,12 +93,11 @@ func KeepForPrevious(ctx context.Context) { origin.CallOf(ctx).KeepForPrevious()
 // Loader's context, or derived from it. In a LoadMany, bytes is the total length of all values.
 //
 // If the length is unknown, call Reserve with the new size each time before the buffer grows. The
-// reservation lasts until the load ends or the Loader waits for a Get. Reservations below 32 KiB
-// never block.
+// reservation lasts until the load ends or the Loader waits for a Get. Values below 32 KiB need
+// none.
 //
-// Reserve waits for at most three quarters of the time until ctx's deadline; with a MaxLoadTime,
-// that time counts as at most LoadTimeout. It then fails with [ErrOverloaded], which the Loader
-// should return.
+// If no memory becomes free in time for the load, Reserve fails with [ErrOverloaded], which the
+// Loader should return.
 func Reserve(ctx context.Context, bytes int) error { return origin.CallOf(ctx).Reserve(ctx, bytes) }
 
 // Progress reports that a [Loader] is making progress, which resets its idle timeout. It is cheap
@@ -114,13 +107,12 @@ func Reserve(ctx context.Context, bytes int) error { return origin.CallOf(ctx).R
 //
 // In such a group, the deadline of ctx is set by MaxLoadTime. But ctx ends earlier, also with
 // [context.DeadlineExceeded], once LoadTimeout has passed since the Loader started or last called
-// Progress. Time spent waiting in [Reserve] or for a Get does not count. After [Group.Close],
-// Progress does not extend a load.
+// Progress. Time spent waiting in [Reserve] or for a Get does not count.
 func Progress(ctx context.Context) { keystate.RunOf(ctx).Progress() }
 
 // WithHint returns a context whose Gets pass a hint to the Loaders that they trigger, on any
 // member: see [Hint]. The program defines what a hint means. Hints are advisory, because Gets with
-// different hints share a load and its result, and members of older releases do not forward them.
+// different hints share a load and its result.
 func WithHint(ctx context.Context, hint uint8) context.Context { return keystate.WithHint(ctx, hint) }
 
 // Hint returns the hint that [WithHint] attached to the Get that triggered a load or refresh, or 0
@@ -148,16 +140,14 @@ type Stale struct {
 // If the Loader returns an error, the call applies to the previously cached value. If the effective
 // IfError is zero, that value is not served in place of the error, and it is dropped unless it is
 // still fresh or within its stale-while-revalidate window. Stale{} drops it within that window too.
-// The value is kept if the error is [context.Canceled] because the node has cancelled the load.
 func SetStale(ctx context.Context, s Stale) {
 	origin.CallOf(ctx).SetStale(expiry.NewMark(s.WhileRefreshed, s.IfError))
 }
 
 // SetPrivate restricts the value that a [Loader] is about to return to the Get that started the
 // load. The value is not cached, whatever its TTL. Every other Get that was waiting for the load,
-// on any member, then runs its own load. These loads run in parallel, subject to MaxLoads. A Get on
-// a member other than the key's owner has a single LoadTimeout for both the wait and its own load.
-// Members of older releases may still share the value among their own callers.
+// on any member, then runs its own load. These loads run in parallel, subject to MaxLoads. One
+// LoadTimeout may have to cover both the wait and the second load.
 //
 // ctx must be the Loader's context. In a LoadMany, the call applies to all values. It has no effect
 // on an error or a missing key, nor on another Loader that Gets the value.

@@ -8,21 +8,14 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/message"
 )
 
-// HandleMessages passes each message that a member sends to an address of this node to receive,
-// until stop is called. It is for packages that build on a node, such as sqlcache; programs do not
-// need it. Clients outside the cluster cannot send messages.
-//
-// receive must not block or keep the message, and must be safe for concurrent use. The sender gets
-// the text of its error. A later call with the same address replaces receive.
-func HandleMessages(n *Node, address string, receive func(message []byte) error) (stop func()) {
+// HandleMessages implements hook.Node.
+func (n nodeHooks) HandleMessages(address string, receive func(message []byte) error) (stop func()) {
 	n.mailboxes.Store(address, &receive)
 	return func() { n.mailboxes.CompareAndDelete(address, &receive) }
 }
 
-// SendMessage sends up to 1 MiB to an address of a member, which may be n itself. It returns nil
-// once the function of [HandleMessages] has returned nil there. It does not retry, and concurrent
-// messages may arrive in any order. Programs do not need it.
-func SendMessage(ctx context.Context, n *Node, member, address string, data []byte) error {
+// SendMessage implements hook.Node.
+func (n nodeHooks) SendMessage(ctx context.Context, member, address string, data []byte) error {
 	if err := n.send(ctx, member, message.Mail{Address: address, Data: data}); err != nil {
 		return fmt.Errorf("cannot send a message to member %q: %w", member, err)
 	}

@@ -18,8 +18,8 @@ import (
 )
 
 // Purge invalidates all keys of the group on every member. It waits and fails like
-// [Group.RemovePrefix]. Gossip also carries a purge to members that are unreachable now, but only
-// for the first 4,096 groups that a cluster purges.
+// [Group.RemovePrefix]. Members that are unreachable now learn of it later, but only for the first
+// 4,096 groups that a cluster purges.
 func (g *Group) Purge(ctx context.Context) error { return g.removeAndLog(ctx, "") }
 
 var errEmptyPrefix = errors.New("remove prefix: the prefix must not be empty; use Purge to remove all keys")
@@ -31,11 +31,7 @@ var errEmptyPrefix = errors.New("remove prefix: the prefix must not be empty; us
 //
 // An empty prefix is an error, and removes nothing. Use [Group.Purge] to remove all keys.
 //
-// Members remember each prefix for a minute, and have capacity for about 60,000 short ones. Beyond
-// that, RemovePrefix blocks until there is capacity.
-//
-// A member whose release cannot invalidate by prefix drops all its keys instead, if the group has
-// an origin. Otherwise it keeps them, and RemovePrefix fails with [errors.ErrUnsupported].
+// Beyond about 60,000 short prefixes a minute, RemovePrefix blocks.
 //
 // Each call is logged at level Info, subject to a rate limit.
 func (g *Group) RemovePrefix(ctx context.Context, prefix string) error {

@@ -11,10 +11,9 @@ import (
 // still serves calls as well as it can.
 //
 // A member is ready once it has joined, or has reason to believe that it is the first: it has no
-// seeds, or it is one of them and all others have refused connections for 5 s. A seed that is
-// silent or invalid, or a name that does not resolve, is no such reason. A member that is one of
-// its seeds waits for those for at most 30 s. Its seeds are [Config.Seeds] and those of
-// [Node.Join].
+// seeds, or it is one of them and all others have refused connections for 5 s. A member that is one
+// of its seeds waits at most 30 s for those that are silent or do not resolve. Its seeds are
+// [Config.Seeds] and those of [Node.Join].
 //
 // A member that is not known to be one of its seeds, or that a seed has rejected for its Secret or
 // Cluster, is ready only once it joins. One that is its own only seed is ready at once. After a
@@ -28,8 +27,7 @@ import (
 //   - if it sees live members by gossip, but has been unable to send a request to any of them for
 //     a few seconds. Its writes then fail at once, with an [*UnreachableError].
 //
-// A member that has lost all others stays ready, unless it needs a quorum. If no member can reach
-// any other although gossip works, one of them stays ready and serves alone.
+// A member that has lost all others stays ready, unless it needs a quorum.
 func (n *Node) Ready() error {
 	err := n.checkReady()
 	n.wasReady.Store(err == nil)

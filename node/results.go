@@ -3,23 +3,11 @@ package node
 import (
 	"unsafe"
 
-	"github.com/p2pcache/p2pcache/internal/nocopy"
-	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 )
 
 // Inside a node, the bytes of a value never change, so the store, flights and replies share them.
 // They are copied where a program gets them as a slice, and where its Loader returns them.
-
-func init() {
-	nocopy.Use = func(groupConfig any) {
-		cfg := groupConfig.(*GroupConfig)
-		options := inner.OptionsOf(cfg)
-		options.SharesLoads = true
-		options.SharesReads = true
-		inner.Use(cfg, options)
-	}
-}
 
 // forCaller returns a value's bytes as a caller may modify them.
 func (g *Group) forCaller(data []byte) []byte {

@@ -40,7 +40,7 @@ type GroupStats struct {
 	Misses map[MissCause]uint64
 
 	// Downloads is nil unless the group has Gateway.CountsDownloads, as groups of package objects
-	// do. Each Download then counts as one Get, with the most distant source of any of its parts.
+	// do. Each download then counts as one Get, with the most distant source of any of its parts.
 	// Served and the counts of loads and entries still refer to parts.
 	Downloads *DownloadStats
 
@@ -198,7 +198,7 @@ func (g *Group) smallZones() (zones []SmallZone) {
 	return zones
 }
 
-// DownloadStats counts the Downloads of a group on one node.
+// DownloadStats counts the downloads of a group on one node.
 type DownloadStats struct {
 	Bytes    uint64 // bytes sent to clients
 	Failures uint64 // downloads that failed, before or after their first byte
@@ -243,9 +243,7 @@ type PeerRequests struct {
 // caches of package [github.com/p2pcache/p2pcache/node/memo].
 type MissCause string
 
-// The causes of a miss. If the caller's member no longer has the previous value, it estimates
-// whether the value was evicted or expired from the age of the key's tag and from whether the cache
-// is full.
+// The causes of a miss. Whether a value was evicted or has expired may be an estimate.
 const (
 	MissFirstUse     MissCause = "first-use"    // no earlier load of the key is known
 	MissExpiry       MissCause = "expiry"       // the value, or a part of it, expired

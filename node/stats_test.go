@@ -4,6 +4,7 @@ import (
 	"slices"
 	"testing"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -14,12 +15,12 @@ func TestStatsIncludeAddedSourceUntilRemoved(t *testing.T) {
 	}
 	defer n.Close()
 	add := func(group string) (remove func()) {
-		return node.AddStats(n, func(s *node.Stats) { s.SQLCaches = append(s.SQLCaches, node.SQLCacheStats{Group: group}) })
+		return node.AddStats(n, func(s *node.Stats) { hook.AddSQLCache(s, hook.SQLCacheStats{Group: group}) })
 	}
 	want := func(groups ...string) {
 		t.Helper()
 		var got []string
-		for _, c := range n.Stats().SQLCaches {
+		for _, c := range hook.Of(n.Stats()).SQLCaches {
 			got = append(got, c.Group)
 		}
 		if !slices.Equal(got, groups) {

@@ -60,11 +60,10 @@ func NewTypedGroup[T any](n *Node, name string, cfg GroupConfig, codec Codec[T],
 
 // Get is like [Group.Get], and decodes the value.
 //
-// A cached value that cannot be decoded is reloaded from the origin, even if it was Set. The key's
-// owner reloads it first. If that result cannot be decoded either, for example because the owner
-// runs a build with a different codec, this node loads the value for itself. Each of them reuses
-// its result for a second or until the key is written, memory permitting. Get fails if the origin's
-// value cannot be decoded, or if the undecodable value was Set and no origin has its key.
+// A cached value that cannot be decoded is reloaded from the origin, even if it was Set. If the
+// key's owner runs a build with a different codec, this node loads the value for itself, and reuses
+// it for up to a second. Get fails if the origin's value cannot be decoded, or if the undecodable
+// value was Set and no origin has its key.
 func (t Typed[T]) Get(ctx context.Context, key string) (T, error) {
 	var a keystate.Answer
 	var decoded T

@@ -57,13 +57,11 @@ func (u *Update) change() message.Change {
 // holds is missing. It waits up to [GroupConfig.LoadTimeout] for an owner to accept the update.
 //
 // The key's owner serializes updates with the key's other writes. Once Update has returned nil, no
-// member serves the previous value, as after [Group.Set]. When ownership changes, the new owner
-// waits for the previous one to finish its writes. If the previous owner has crashed or is
-// partitioned, an Add may succeed twice, and a counter may lose increments.
+// member serves the previous value, as after [Group.Set]. If the key's previous owner has crashed
+// or is partitioned, an Add may succeed twice, and a counter may lose increments.
 //
 // Update fails with [ErrExists], [ErrConflict], [ErrNotNumber], [ErrNotFound], [ErrTooLarge] or
-// [ErrClosed]. While the cluster has members whose release lacks Update, and would lose the flags,
-// it fails with [errors.ErrUnsupported].
+// [ErrClosed].
 //
 // An [*UnreachableError] has one of two meanings. If the update was applied but did not reach every
 // member, the Item is returned with the error. If the owner did not report the outcome, the Item is

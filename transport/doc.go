@@ -1,6 +1,8 @@
 // Package transport is the RPC layer of p2pcache: the client and server for the HTTP-based protocol
 // under /_gocache/.
 //
+// The API of this package may change in any release.
+//
 // Most programs do not use it directly. Use package [github.com/p2pcache/p2pcache/node] to run a
 // member, and [github.com/p2pcache/p2pcache/node.Client] to call a cluster from outside. This
 // package only sends a request to a given address: it knows nothing about membership or key

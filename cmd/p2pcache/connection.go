@@ -15,6 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
 	"github.com/p2pcache/p2pcache/internal/access"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -141,7 +142,7 @@ func (c clientFlags) run(cmd *cobra.Command, args []string, ask func(context.Con
 	if s.keys, err = access.NewKeys(secrets.All...); err != nil {
 		return err
 	}
-	s.keys.SendThrough(s.client)
+	s.keys.SendThrough(hook.Of(s.client))
 	s.pages = access.NewClient(s.keys, useTLS)
 	s.pages.Token = token
 	defer s.pages.Close()

@@ -19,6 +19,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodeadmin"
@@ -170,7 +171,7 @@ func startEmbedded(t testing.TB) string {
 	t.Cleanup(func() { n.Close() })
 	node.AddStats(n, func(s *node.Stats) {
 		s.Problems = append(s.Problems, node.Problem{Kind: node.ProblemTriggersLost})
-		s.Databases = append(s.Databases, node.DatabaseStats{Name: "shop"})
+		hook.AddDatabase(s, hook.DatabaseStats{Name: "shop"})
 		s.Groups = append(s.Groups, node.GroupStats{Name: "prices", Misses: map[node.MissCause]uint64{node.MissInvalidation: 1}})
 	})
 	admin := httptest.NewServer(nodeadmin.Handler(n))

@@ -28,7 +28,7 @@ func startNode(t testing.TB) *node.Node {
 	if _, err := n.NewGroup("notes", node.GroupConfig{MaxValueBytes: 1 << 10}); err != nil {
 		t.Fatal(err)
 	}
-	p.Show(n, zerolog.Nop())
+	p.Show(pages.Of(n), zerolog.Nop())
 	p.SetReady()
 	t.Setenv("P2PCACHE_SERVER", n.Self().HTTPAddr)
 	t.Setenv("P2PCACHE_TIMEOUT", waitTimeout.String())

@@ -4,7 +4,7 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/internal/hook"
 )
 
 var (
@@ -25,7 +25,7 @@ var (
 )
 
 // sqlCaches reports no statements. Their number has no bound, and their texts may be personal data.
-func (m *reporter) sqlCaches(all []node.SQLCacheStats) {
+func (m *reporter) sqlCaches(all []hook.SQLCacheStats) {
 	for _, c := range all {
 		m.counter(sqlQueriesTotal, c.Hits, c.Group, "hit")
 		m.counter(sqlQueriesTotal, c.Misses, c.Group, "miss")

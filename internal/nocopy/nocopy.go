@@ -4,11 +4,6 @@ package nocopy
 
 import "unsafe"
 
-// Use changes a *node.GroupConfig so that its group copies neither the results of its methods nor
-// those of its Loader. It is for the command, whose groups no other code can reach. Package node
-// sets it.
-var Use func(groupConfig any)
-
 // Bytes returns the memory of a string, such as one from node.Group.GetString.
 func Bytes(s string) []byte { return unsafe.Slice(unsafe.StringData(s), len(s)) }
 

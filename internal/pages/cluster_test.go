@@ -17,6 +17,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/access"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -32,7 +33,7 @@ func cluster(t testing.TB, cfg pages.Config) ([]*node.Node, []*pages.Pages) {
 	})
 	nodetest.Group(t, nodes, "notes", node.GroupConfig{MaxBytes: 1 << 20, TTL: time.Hour})
 	for i, p := range shows {
-		p.Show(nodes[i], zerolog.Nop())
+		p.Show(pages.Of(nodes[i]), zerolog.Nop())
 		t.Cleanup(p.Close)
 		p.SetReady()
 	}
@@ -116,7 +117,7 @@ func TestUnresponsiveMemberIsReported(t *testing.T) {
 	if err := n.SetPeers(s.URL); err != nil {
 		t.Fatal(err)
 	}
-	p.Show(n, zerolog.Nop())
+	p.Show(pages.Of(n), zerolog.Nop())
 	defer p.Close()
 	var docs [4]pages.Cluster
 	var callers sync.WaitGroup
@@ -146,7 +147,7 @@ func TestWhereAKeyIsHeld(t *testing.T) {
 		})
 	}
 	look()
-	if len(doc.Held) != 0 || len(doc.Owners) != 3 || doc.Position != nodes[0].Position("notes", key) {
+	if len(doc.Held) != 0 || len(doc.Owners) != 3 || doc.Position != hook.Of(nodes[0]).Position("notes", key) {
 		t.Errorf("%+v; want three owners, and that nobody holds it", doc)
 	}
 	g, _ := nodes[2].Group("notes")

@@ -5,13 +5,13 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/internal/hook"
 )
 
 // reloadedQueries is how many queries of the cluster are shown. Each member reports more.
 const reloadedQueries = 10
 
-// Database has the fields of node.DatabaseStats, without the queries.
+// Database has the fields of hook.DatabaseStats, without the queries.
 type Database struct {
 	Name          string  `json:"name"`
 	LagSeconds    float64 `json:"lag_seconds"`
@@ -19,7 +19,7 @@ type Database struct {
 	Resets        uint64  `json:"resets"`
 }
 
-// DatabaseQuery has the fields of node.DatabaseQueryStats, and the name of its database.
+// DatabaseQuery has the fields of hook.DatabaseQueryStats, and the name of its database.
 type DatabaseQuery struct {
 	Database string `json:"database"`
 	SQL      string `json:"sql"`
@@ -27,14 +27,14 @@ type DatabaseQuery struct {
 	Reloads  uint64 `json:"reloads"`
 }
 
-func databases(stats []node.DatabaseStats) (all []Database) {
+func databases(stats []hook.DatabaseStats) (all []Database) {
 	for _, d := range stats {
 		all = append(all, Database{Name: d.Name, LagSeconds: Seconds(d.Lag), MaxLagSeconds: Seconds(d.MaxLag), Resets: d.Resets})
 	}
 	return all
 }
 
-func databaseQueries(stats []node.DatabaseStats) (all []DatabaseQuery) {
+func databaseQueries(stats []hook.DatabaseStats) (all []DatabaseQuery) {
 	for _, d := range stats {
 		for _, q := range d.Queries {
 			all = append(all, DatabaseQuery{Database: d.Name, SQL: q.SQL, Runs: q.Runs, Reloads: q.Reloads})

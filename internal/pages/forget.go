@@ -83,7 +83,7 @@ func postForget(ctx context.Context, keys *access.Keys, config *tls.Config, to s
 		return doc, err
 	}
 	if req.URL.Path == ownForgetPath {
-		req.Header.Set("Gocache-Hop", "1") // see Node.MayBeMember
+		req.Header.Set("Gocache-Hop", "1") // see hook.Inspector.MayBeMember
 	}
 	keys.Sign(req)
 	req.Header["Idempotency-Key"] = nil // net/http may retry if an idle connection turns out closed

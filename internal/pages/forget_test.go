@@ -45,7 +45,7 @@ func TestForgetReportsRestoringAndOutdatedMembers(t *testing.T) {
 		}
 	})
 	for i, p := range shows {
-		p.Show(waiting{nodes[i], restored}, zerolog.Nop())
+		p.Show(waiting{pages.Of(nodes[i]), restored}, zerolog.Nop())
 		t.Cleanup(p.Close)
 	}
 	forget := func(at int, f pages.Forgetting) (pages.Forgotten, error) {

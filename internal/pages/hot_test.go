@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/access"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/objects"
@@ -92,8 +93,8 @@ func TestHotKeysWithoutAnOriginAreMaskedExceptForOperators(t *testing.T) {
 // withToken is a node whose only key is secret, and whose clients need a token.
 type withToken struct{ fake }
 
-func (withToken) MostRequested(int) ([]node.KeyGets, time.Duration) {
-	return []node.KeyGets{{Group: "sessions", Key: "Zq7", Gets: 1, Secret: true}}, time.Second
+func (withToken) MostRequested(int) ([]hook.KeyGets, time.Duration) {
+	return []hook.KeyGets{{Group: "sessions", Key: "Zq7", Gets: 1, Secret: true}}, time.Second
 }
 
 func (withToken) Members() []node.Member { return []node.Member{one} }
@@ -144,7 +145,7 @@ func TestAnObjectIsListedOnceUnderItsName(t *testing.T) {
 		}
 		object.Close()
 	}
-	doc := pages.OwnHot(n)()
+	doc := pages.OwnHot(pages.Of(n))()
 	if keys := doc.Requested; len(keys) != 1 || keys[0].Key != "film" || len(doc.Largest) != 1 || doc.Largest[0].Key != "film" {
 		t.Errorf("%+v; want only film in both lists, and no chunk", doc)
 	}

@@ -12,6 +12,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -66,14 +67,14 @@ func heldHere(n Node, group, key string) (*Held, error) {
 	if !ok {
 		return nil, fmt.Errorf("%w %q", node.ErrUnknownGroup, group)
 	}
-	h, ok := g.Held(key)
+	h, ok := hook.Of(g).Held(key)
 	if h.Withheld {
 		return nil, errWithheld
 	}
 	if !ok {
 		return nil, nil
 	}
-	return &Held{From: h.From, Absent: h.Absent, Bytes: h.Bytes, TTLSeconds: Seconds(h.TTL)}, nil
+	return &Held{From: node.Source(h.From), Absent: h.Absent, Bytes: h.Bytes, TTLSeconds: Seconds(h.TTL)}, nil
 }
 
 // groupAndKey returns the group and the key in the query of r.

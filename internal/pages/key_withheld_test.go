@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -33,11 +34,11 @@ func TestKeyInPendingSnapshotIsNotShownMissing(t *testing.T) {
 	// The members return apart. The one that has left first waits for the other.
 	for _, dir := range dirs {
 		n := nodetest.Start(t, 1, func(_ int, c *node.Config) { c.SnapshotDir, c.Insecure = dir, true })[0]
-		if held, _ := nodetest.Group(t, []*node.Node{n}, "notes", cfg)[0].Held("a"); !held.Withheld {
+		if held, _ := hook.Of(nodetest.Group(t, []*node.Node{n}, "notes", cfg)[0]).Held("a"); !held.Withheld {
 			continue
 		}
 		p := pages.New(pages.Config{})
-		p.Show(n, zerolog.Nop())
+		p.Show(pages.Of(n), zerolog.Nop())
 		t.Cleanup(p.Close)
 		p.SetReady()
 		var doc pages.Key

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strconv"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -74,7 +75,7 @@ func (s *shownNode) ownKeys(ctx context.Context, query url.Values) Keys {
 		maxBytes = MaxKeysBytes
 	}
 	prefix := query.Get("prefix")
-	keys, next, err := g.HeldKeys(ctx, prefix, prefix+query.Get("from"), min(maxBytes, MaxKeysBytes))
+	keys, next, err := hook.Of(g).HeldKeys(ctx, prefix, prefix+query.Get("from"), min(maxBytes, MaxKeysBytes))
 	if err != nil {
 		return Keys{Error: err.Error()}
 	}

@@ -114,7 +114,7 @@ func TestMetricsAreCompressedOnRequest(t *testing.T) {
 }
 
 func BenchmarkScrapeOf10000Groups(b *testing.B) {
-	p := showExtended(b, pages.Config{}, withGroups(b, 10_000))
+	p := showExtended(b, pages.Config{}, pages.Of(withGroups(b, 10_000)))
 	p.Close()
 	b.ReportAllocs()
 	for b.Loop() {

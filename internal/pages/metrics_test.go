@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 	"github.com/prometheus/client_golang/prometheus/testutil/promlint"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/internal/pages/command"
 	"github.com/p2pcache/p2pcache/node"
@@ -99,8 +100,9 @@ func wantLinesOfPrometheusClient(t *testing.T, p *pages.Pages, n pages.Node) {
 
 func TestMetricsHaveNoSeriesTwice(t *testing.T) {
 	n := edited{fake{peer: "\xff"}, func(s *node.Stats) {
-		s.Problems, s.Databases = append(s.Problems, s.Problems...), append(s.Databases, s.Databases...)
-		s.SQLCaches = append(s.SQLCaches, s.SQLCaches...)
+		s.Problems = append(s.Problems, s.Problems...)
+		hook.AddDatabase(s, hook.Of(s).Databases[0])
+		hook.AddSQLCache(s, hook.Of(s).SQLCaches[0])
 		for _, name := range []string{"\xff", "\xfe"} {
 			s.Groups = append(s.Groups, s.Groups[0])
 			s.Groups[len(s.Groups)-1].Name = name

@@ -11,6 +11,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/internal/pages/command"
 	"github.com/p2pcache/p2pcache/node"
@@ -32,12 +33,12 @@ func (fake) Lost() []node.LostMember {
 	return []node.LostMember{{Name: "node3", Addr: "127.0.0.1:10001", Since: time.Unix(1e9, 1_234_567), Reason: "connection refused"}}
 }
 
-func (fake) MostRequested(int) ([]node.KeyGets, time.Duration) {
-	return []node.KeyGets{{Group: "scores", Key: "Tom", Gets: 5}, {Group: "scores", Key: "T/m&\xff", Gets: 3}}, 90 * time.Second
+func (fake) MostRequested(int) ([]hook.KeyGets, time.Duration) {
+	return []hook.KeyGets{{Group: "scores", Key: "Tom", Gets: 5}, {Group: "scores", Key: "T/m&\xff", Gets: 3}}, 90 * time.Second
 }
 
-func (fake) Largest(int) []node.KeySize {
-	return []node.KeySize{{Group: "scores", Key: "<Ann>", Bytes: 90}}
+func (fake) Largest(int) []hook.KeySize {
+	return []hook.KeySize{{Group: "scores", Key: "<Ann>", Bytes: 90}}
 }
 
 func (fake) Owners(group, key string, n int) []node.Member {
@@ -57,7 +58,7 @@ func (fake) Arcs(points int) []string {
 
 func (fake) ForgetLost(string) bool              { return false }
 func (fake) RestoreWithout(string) bool          { return false }
-func (fake) GroupSettings() []node.GroupSettings { return nil }
+func (fake) GroupSettings() []hook.GroupSettings { return nil }
 
 func (fake) Position(string, string) float64 { return 0.25 }
 
@@ -73,13 +74,12 @@ func (fake) MayBeMember(*http.Request) bool  { return false }
 func (fake) Group(name string) (*node.Group, bool) { return nil, name == "scores" }
 
 func (f fake) Stats() node.Stats {
-	return node.Stats{
+	s := node.Stats{
 		Members: 2, RingHash: 1<<53 - 1,
 		Problems: []node.Problem{
 			{Kind: node.ProblemOriginFailing, Critical: true, Subject: "scores"}, {Kind: node.ProblemOriginFailing, Critical: true},
 			{Kind: node.ProblemReloadFailed}, {Kind: "queue-full"}, {Kind: "free text: \xff"},
 		},
-		Databases: []node.DatabaseStats{{Name: "shop", Lag: 250 * time.Millisecond, MaxLag: 15 * time.Second, Resets: 2}},
 		Encryption: node.EncryptionStats{
 			By: "secret", Unencrypted: []node.UnencryptedLink{{Member: f.peer}, {Member: "node3", Refused: true}},
 		},
@@ -92,11 +92,6 @@ func (f fake) Stats() node.Stats {
 		},
 		SlowWrites: []node.SlowWrites{{
 			Member: f.peer, Count: 2, Longest: 1500 * time.Millisecond, Last: time.Now(), Reason: "it owns the key",
-		}},
-		SQLCaches: []node.SQLCacheStats{{
-			Group: "sql", SQLCounts: node.SQLCounts{Hits: 90, Misses: 6, Passed: 4, Saved: 1500 * time.Millisecond},
-			Uncached:     map[string]uint64{"transaction": 4, "too-large": 1},
-			EqualResults: 7, Races: 2, WrongResults: 1, UnconfirmedWrites: 3, IsBypassing: true,
 		}},
 		Groups: []node.GroupStats{{
 			Name:   "scores",
@@ -127,6 +122,13 @@ func (f fake) Stats() node.Stats {
 			},
 		}},
 	}
+	hook.AddDatabase(&s, hook.DatabaseStats{Name: "shop", Lag: 250 * time.Millisecond, MaxLag: 15 * time.Second, Resets: 2})
+	hook.AddSQLCache(&s, hook.SQLCacheStats{
+		Group: "sql", SQLCounts: hook.SQLCounts{Hits: 90, Misses: 6, Passed: 4, Saved: 1500 * time.Millisecond},
+		Uncached:     map[string]uint64{"transaction": 4, "too-large": 1},
+		EqualResults: 7, Races: 2, WrongResults: 1, UnconfirmedWrites: 3, IsBypassing: true,
+	})
+	return s
 }
 
 // shown returns pages that show a fake node.

@@ -27,7 +27,7 @@ func TestPagesWorkUnderAPathPrefix(t *testing.T) {
 	set(t, n, "notes", "a//b", 3)
 	p := pages.New(pages.Config{Operator: true, CommandLine: []string{"p2pcache"}})
 	command.Extend(p)
-	p.Show(n, zerolog.Nop())
+	p.Show(pages.Of(n), zerolog.Nop())
 	defer p.Close()
 
 	for _, stripped := range []string{"/admin/cache", "/admin/cache/"} {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -33,7 +34,9 @@ func TestUnsafeAsSoonAsMemberDies(t *testing.T) {
 	nodetest.Group(t, nodes, "sessions", node.GroupConfig{Replicas: 2})
 	nodetest.Group(t, nodes[:1], "mixed", node.GroupConfig{Replicas: 2})
 	nodetest.Group(t, nodes[1:], "mixed", node.GroupConfig{})
-	nodetest.Group(t, nodes, "records", node.GroupConfig{}.AsAuxiliary())
+	var records node.GroupConfig
+	hook.Set(&records, hook.GroupConfig{IsAuxiliary: true})
+	nodetest.Group(t, nodes, "records", records)
 	var doc pages.Safety
 	patiently(t, "it is safe", func() bool { doc = safety(t, shows[0]); return doc.Safe })
 	if doc.Members != 3 || len(doc.Reasons) > 0 || !slices.Equal(doc.Unreplicated, []string{"mixed", "notes"}) {
@@ -67,7 +70,7 @@ func TestUnsafeWhileMemberLooksForItsSeeds(t *testing.T) {
 	defer cancel()
 	_ = n.Join(ctx, n.Self().GossipAddr, seed.Addr().String()) // so it may be the first member
 	p := pages.New(pages.Config{})
-	p.Show(n, zerolog.Nop())
+	p.Show(pages.Of(n), zerolog.Nop())
 	defer p.Close()
 	p.SetReady()
 	if doc := safety(t, p); doc.Safe && n.Ready() != nil {
@@ -77,7 +80,7 @@ func TestUnsafeWhileMemberLooksForItsSeeds(t *testing.T) {
 
 func TestUnsafeIfMemberStateIsUnknown(t *testing.T) {
 	nodes, p := nodetest.Start(t, 2, func(_ int, c *node.Config) { c.Insecure = true }), pages.New(pages.Config{})
-	p.Show(nodes[0], zerolog.Nop())
+	p.Show(pages.Of(nodes[0]), zerolog.Nop())
 	defer p.Close()
 	p.SetReady()
 	patiently(t, "the member is named", func() bool { return blames(safety(t, p), nodes[1], "earlier release") })

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/internal/hook"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 type SQL struct {
 	Statements []SQLStatement `json:"statements"` // the most frequent first
 
-	// Hints are those of node.SQLCacheStats.
+	// Hints are those of hook.SQLCacheStats.
 	Hints []string `json:"hints,omitempty"`
 
 	// Queries are those that the databases of package pgmemo have run, the most reloaded first.
@@ -36,7 +36,7 @@ type SQL struct {
 	Silent []string `json:"silent,omitempty"`
 }
 
-// SQLStatement has the fields of node.SQLStatementStats, and the group of its cache.
+// SQLStatement has the fields of hook.SQLStatementStats, and the group of its cache.
 type SQLStatement struct {
 	Group string `json:"group"`
 	SQL   string `json:"sql"`
@@ -44,7 +44,7 @@ type SQLStatement struct {
 	Reason string `json:"reason,omitempty"`
 }
 
-// SQLCounts has the fields of node.SQLCounts.
+// SQLCounts has the fields of hook.SQLCounts.
 type SQLCounts struct {
 	Hits         uint64  `json:"hits"`
 	Misses       uint64  `json:"misses"`
@@ -52,7 +52,7 @@ type SQLCounts struct {
 	SavedSeconds float64 `json:"saved_seconds"`
 }
 
-func sqlCounts(c node.SQLCounts) SQLCounts {
+func sqlCounts(c hook.SQLCounts) SQLCounts {
 	return SQLCounts{Hits: c.Hits, Misses: c.Misses, Passed: c.Passed, SavedSeconds: c.Saved.Seconds()}
 }
 
@@ -62,7 +62,7 @@ func (c SQLCounts) plus(other SQLCounts) SQLCounts {
 	return SQLCounts{c.Hits + other.Hits, c.Misses + other.Misses, c.Passed + other.Passed, c.SavedSeconds + other.SavedSeconds}
 }
 
-// SQLCache has the fields of node.SQLCacheStats, without the statements.
+// SQLCache has the fields of hook.SQLCacheStats, without the statements.
 type SQLCache struct {
 	Group string `json:"group"`
 	SQLCounts
@@ -74,7 +74,7 @@ type SQLCache struct {
 	IsBypassing       bool              `json:"bypassing,omitempty"`
 }
 
-func sqlCaches(all []node.SQLCacheStats) (caches []SQLCache) {
+func sqlCaches(all []hook.SQLCacheStats) (caches []SQLCache) {
 	for _, c := range all {
 		caches = append(caches, SQLCache{
 			Group: c.Group, SQLCounts: sqlCounts(c.SQLCounts), Uncached: c.Uncached,
@@ -87,8 +87,8 @@ func sqlCaches(all []node.SQLCacheStats) (caches []SQLCache) {
 
 func (s *shownNode) ownSQL() SQL {
 	stats := s.node.Stats()
-	doc := SQL{Statements: []SQLStatement{}, Queries: databaseQueries(stats.Databases)}
-	for _, c := range stats.SQLCaches {
+	doc := SQL{Statements: []SQLStatement{}, Queries: databaseQueries(hook.Of(stats).Databases)}
+	for _, c := range hook.Of(stats).SQLCaches {
 		doc.Hints = append(doc.Hints, c.Hints...)
 		for _, one := range c.Statements {
 			doc.Statements = append(doc.Statements, SQLStatement{Group: c.Group, SQL: one.SQL, SQLCounts: sqlCounts(one.SQLCounts), Reason: one.Reason})

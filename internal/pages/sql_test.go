@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -15,14 +16,14 @@ import (
 func TestSQLStatementsAggregateAllMembers(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
 	for i, reason := range []string{"a rare reason", "the common reason", ""} {
-		statements := []node.SQLStatementStats{
-			{SQL: "SELECT 'common'", SQLCounts: node.SQLCounts{Hits: 40, Passed: uint64(i), Saved: time.Second}, Reason: reason},
+		statements := []hook.SQLStatementStats{
+			{SQL: "SELECT 'common'", SQLCounts: hook.SQLCounts{Hits: 40, Passed: uint64(i), Saved: time.Second}, Reason: reason},
 		}
 		for n := range 30 { // on each member, these are more frequent
-			statements = append(statements, node.SQLStatementStats{SQL: fmt.Sprint("SELECT ", i, n), SQLCounts: node.SQLCounts{Misses: 50}})
+			statements = append(statements, hook.SQLStatementStats{SQL: fmt.Sprint("SELECT ", i, n), SQLCounts: hook.SQLCounts{Misses: 50}})
 		}
 		node.AddStats(nodes[i], func(s *node.Stats) {
-			s.SQLCaches = append(s.SQLCaches, node.SQLCacheStats{Group: "sql", IsBypassing: true, Statements: statements})
+			hook.AddSQLCache(s, hook.SQLCacheStats{Group: "sql", IsBypassing: true, Statements: statements})
 		})
 	}
 	var doc pages.SQL
@@ -47,12 +48,12 @@ func TestSQLStatementsAggregateAllMembers(t *testing.T) {
 func TestReloadedQueriesAggregateAllMembers(t *testing.T) {
 	nodes, shows := cluster(t, pages.Config{})
 	for i, n := range nodes {
-		queries := []node.DatabaseQueryStats{{SQL: "SELECT 'common'", Runs: 50, Reloads: 40}}
+		queries := []hook.DatabaseQueryStats{{SQL: "SELECT 'common'", Runs: 50, Reloads: 40}}
 		for j := range 5 { // on each member, these reload more
-			queries = append(queries, node.DatabaseQueryStats{SQL: fmt.Sprint("SELECT ", i, j), Runs: 500, Reloads: 60})
+			queries = append(queries, hook.DatabaseQueryStats{SQL: fmt.Sprint("SELECT ", i, j), Runs: 500, Reloads: 60})
 		}
 		node.AddStats(n, func(s *node.Stats) {
-			s.Databases = append(s.Databases, node.DatabaseStats{Name: "shop", Lag: time.Second, MaxLag: time.Minute, Resets: 2, Queries: queries})
+			hook.AddDatabase(s, hook.DatabaseStats{Name: "shop", Lag: time.Second, MaxLag: time.Minute, Resets: 2, Queries: queries})
 		})
 	}
 	var doc pages.SQL

@@ -53,7 +53,7 @@ func TestAClusterBroadcastsIfAnyMemberDoes(t *testing.T) {
 			c.Fallback, c.Insecure = shows[i], true
 		})
 		for i, p := range shows {
-			p.Show(broadcaster{nodes[i], want && i > 0}, zerolog.Nop())
+			p.Show(broadcaster{pages.Of(nodes[i]), want && i > 0}, zerolog.Nop())
 			t.Cleanup(p.Close)
 		}
 		var doc pages.Cluster

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/nocopy"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -71,11 +72,11 @@ func (g *Group) lookup(ctx context.Context, key string) (node.Value, bool) {
 		if store == nil {
 			continue
 		}
-		held, ok := store.Held(key)
+		held, ok := hook.Of(store).Held(key)
 		if !ok {
 			continue
 		}
-		if held.From == node.SourceHot || store == fetched {
+		if node.Source(held.From) == node.SourceHot || store == fetched {
 			g.hotHits.Add(1)
 		}
 		v, err := getShared(ctx, store, key)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node"
@@ -138,7 +139,7 @@ func TestUnreachableNodeHarmsNoMember(t *testing.T) {
 				mustGet(t, kept[0], "written", "by the stray")
 				mustSet(t, kept[0], "written", "last")
 				mustGet(t, strays, "written", "last")
-				if held, ok := strays.Held("written"); ok {
+				if held, ok := hook.Of(strays).Held("written"); ok {
 					t.Errorf("it holds %+v", held)
 				}
 				if self := stray.Self(); !self.Unreached {
@@ -164,7 +165,7 @@ func TestNodeOffRingHandsOffEntries(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		for _, key := range keys {
 			mustGet(t, groups[0], key, "alone")
-			if held, ok := alone.Held(key); ok {
+			if held, ok := hook.Of(alone).Held(key); ok {
 				t.Fatalf("it still holds %+v of %s", held, key)
 			}
 		}
@@ -363,7 +364,7 @@ func TestJoinerGetsNoValuesBeforeEnteringRing(t *testing.T) {
 		keys := testKeys(30)
 		for _, key := range keys {
 			mustSet(t, here, key, "630")
-			if _, held := there.Held(key); held {
+			if _, held := hook.Of(there).Held(key); held {
 				t.Errorf("the member off the ring has taken %s", key)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -138,7 +139,7 @@ func (c *proxiedCluster) exchange(g getSetter, owner *proxiedMember, within time
 	inParallel(requestShapes, func(shape requestShape) {
 		key := owner.newKey(owner.single, shape.keyPadding)
 		err := c.setAndGet(g, key, shape.valueBytes, within)
-		if _, held := owner.single.Held(key); held {
+		if _, held := hook.Of(owner.single).Held(key); held {
 			stored, err := owner.single.Get(c.t.Context(), key)
 			if err == nil && !bytes.Equal(stored.Data, markedValue(key, shape.valueBytes).Data) {
 				c.t.Errorf("the owner has stored an altered value for %.40q", key)
@@ -302,7 +303,7 @@ func TestEncryptionHasNoDowngradeOnBitFlip(t *testing.T) {
 				client := c.client(m, node.EncryptionAuto)
 				_, _ = client.Get(t.Context(), m.single.Name(), keyMarker)
 				if c.count(keyMarker) > 0 {
-					t.Errorf("byte %d: the key is visible, and the client reports %v", at, client.Unencrypted())
+					t.Errorf("byte %d: the key is visible, and the client reports %v", at, hook.Of(client).Unencrypted())
 				}
 				client.Close()
 			}

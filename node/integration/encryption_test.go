@@ -17,6 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
@@ -66,8 +67,8 @@ var trafficKinds = []trafficKind{
 	{name: "revocation", shows: keyMarker, needsGossip: true, run: revokeCopies},
 	{name: "client", shows: valueMarker, run: useClient},
 	{name: "pages", shows: url.QueryEscape(keyMarker + "/ü "), run: func(c *proxiedCluster, a, b *proxiedMember) {
-		c.readPage(a.Node, b)
-		c.readPage(c.client(b, c.setting), b)
+		c.readPage(hook.Of(a.Node), b)
+		c.readPage(hook.Of(c.client(b, c.setting)), b)
 	}},
 	{name: "handoff", shows: valueMarker, run: joinAndLeaveWithEntries},
 	{name: "snapshots", shows: groupMarker, needsGossip: true, run: restartFromSnapshots},
@@ -81,7 +82,7 @@ func (c *proxiedCluster) store(g *node.Group, key string, size int) {
 func awaitHeld(t *testing.T, g *node.Group, key string) {
 	t.Helper()
 	waitFor(t, "the member holds the key", func() bool {
-		_, held := g.Held(key)
+		_, held := hook.Of(g).Held(key)
 		return held
 	})
 }
@@ -100,8 +101,8 @@ func revokeCopies(c *proxiedCluster, a, b *proxiedMember) {
 	key := b.newKey(b.loaded, 0)
 	waitFor(c.t, "the key is borrowed", func() bool {
 		c.check(second(a.loaded.Get(c.t.Context(), key)))
-		held, _ := a.loaded.Held(key)
-		return held.From == node.SourceHot
+		held, _ := hook.Of(a.loaded).Held(key)
+		return node.Source(held.From) == node.SourceHot
 	})
 	mustSet(c.t, b.loaded, key, valueMarker)
 	mustGet(c.t, a.loaded, key, valueMarker)
@@ -121,7 +122,7 @@ func useClient(c *proxiedCluster, _, b *proxiedMember) {
 		c.check(client.RemovePrefix(ctx, group, key))
 	}
 	c.check(client.Purge(ctx, b.loaded.Name()))
-	c.check(client.Unencrypted())
+	c.check(hook.Of(client).Unencrypted())
 }
 
 func (c *proxiedCluster) readPage(through http.RoundTripper, m *proxiedMember) {

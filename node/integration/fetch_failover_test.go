@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -133,7 +134,7 @@ func TestFetchHandsOffValuesToRecoveredPeer(t *testing.T) {
 				others = others[1:]
 			}
 			return !slices.ContainsFunc(keys, func(key string) bool {
-				_, held := groups[2].Held(key)
+				_, held := hook.Of(groups[2]).Held(key)
 				return !held
 			})
 		})

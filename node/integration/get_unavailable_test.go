@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -262,7 +263,7 @@ func TestGetAndUpdateFailWhileTheOwnerHidesTheOnlyEntry(t *testing.T) {
 		seeAll(nodes[1])
 		seeAll(nodes[2])
 		waitFor(t, "the owner doubts its entries", func() bool { return !tenureOf(nodes[0]).IsBehind() })
-		if held, ok := groups[0].Held(key); ok || !held.Withheld {
+		if held, ok := hook.Of(groups[0]).Held(key); ok || !held.Withheld {
 			t.Fatalf("Held = %+v, %v, want a withheld entry", held, ok)
 		}
 		inParallel(groups[:3], func(g *node.Group) {

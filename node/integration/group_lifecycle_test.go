@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -43,7 +44,7 @@ func TestClosingGroupServesNothingStale(t *testing.T) {
 		if err := groups[1].Remove(t.Context(), keys...); err != nil || time.Since(began) > 100*time.Millisecond {
 			t.Errorf("Remove returned %v after %v", err, time.Since(began))
 		}
-		if _, held := groups[0].Held(quick); held {
+		if _, held := hook.Of(groups[0]).Held(quick); held {
 			t.Error("it has stored a load")
 		}
 		for what, err := range map[string]error{
@@ -145,7 +146,7 @@ func (a away) heal() *node.Group {
 
 func countHeld(g *node.Group, keys []string) (n int) {
 	for _, key := range keys {
-		if _, held := g.Held(key); held {
+		if _, held := hook.Of(g).Held(key); held {
 			n++
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"time"
 	"weak"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -179,7 +180,7 @@ func wantHeld(t *testing.T, keys []string, groups ...*node.Group) {
 	t.Helper()
 	for i, g := range groups {
 		for _, key := range keys {
-			if _, ok := g.Held(key); !ok {
+			if _, ok := hook.Of(g).Held(key); !ok {
 				t.Fatalf("member %d has evicted %q", i, key)
 			}
 		}
@@ -397,7 +398,7 @@ func TestNewStaleForAppliesToLaterEntries(t *testing.T) {
 		time.Sleep(2 * time.Minute)
 		for name, want := range map[string]node.Source{"before": "", "between": node.SourceStale, "after": ""} {
 			for _, key := range []string{"loaded " + name, "set " + name} {
-				if held, _ := g.Held(key); held.From != want {
+				if held, _ := hook.Of(g).Held(key); node.Source(held.From) != want {
 					t.Errorf("%q is held as %q, want %q", key, held.From, want)
 				}
 			}
@@ -437,7 +438,7 @@ func TestANewHotTTLEndsTheCopies(t *testing.T) {
 		mustBorrow(t, groups[1], key, "v")
 		mustSetTimes(t, groups[1], node.Times{HotTTL: -1})
 		mustGet(t, groups[1], key, "v")
-		if held, ok := groups[1].Held(key); ok {
+		if held, ok := hook.Of(groups[1]).Held(key); ok {
 			t.Errorf("without copies, the member holds %+v", held)
 		}
 		mustSetTimes(t, groups[1], node.Times{HotTTL: time.Second})

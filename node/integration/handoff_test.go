@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
@@ -30,10 +31,10 @@ func TestHandoffRepairsReplicaOnceItAnswers(t *testing.T) {
 		mustRemove(t, first, keys[0])
 		second := nodetest.Group(t, nodes[1:], "scores", cfg)[0] // until now it refused all copies
 		for _, key := range keys[1:] {
-			waitFor(t, "the replica has what it missed", func() bool { _, held := second.Held(key); return held })
+			waitFor(t, "the replica has what it missed", func() bool { _, held := hook.Of(second).Held(key); return held })
 		}
 		pauseFor(3 * hintPause)
-		if _, held := second.Held(keys[0]); held {
+		if _, held := hook.Of(second).Held(keys[0]); held {
 			t.Error("it was given what was removed meanwhile")
 		}
 		asked := requests(first)
@@ -318,7 +319,7 @@ func TestHandoffDoesNotExtendTTL(t *testing.T) {
 		for _, key := range keys {
 			const rounded = 10 * time.Millisecond
 			left := time.Until(end)
-			if h, held := owner.Held(key); held && h.TTL > left+rounded {
+			if h, held := hook.Of(owner).Held(key); held && h.TTL > left+rounded {
 				t.Errorf("%q lives %v longer than it did", key, h.TTL-left)
 			}
 		}
@@ -358,7 +359,7 @@ func TestHandoffMovesSetsAfterRingReverts(t *testing.T) {
 		}
 		setPeers(urls)
 		for _, key := range keys {
-			waitFor(t, "the owner has it", func() bool { _, has := groups[2].Held(key); return has })
+			waitFor(t, "the owner has it", func() bool { _, has := hook.Of(groups[2]).Held(key); return has })
 		}
 	})
 }
@@ -445,7 +446,7 @@ func TestLeaveShortOfTimeHandsOffBestEntries(t *testing.T) {
 		}
 		for name, keys := range wanted {
 			lost := slices.DeleteFunc(keys, func(key string) bool {
-				_, ok := stayer.group(name).Held(key)
+				_, ok := hook.Of(stayer.group(name)).Held(key)
 				return ok
 			})
 			if len(lost) > 0 {

@@ -16,6 +16,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -223,8 +224,9 @@ func TestPendingHandoffsOutliveFailoverValues(t *testing.T) {
 }
 
 func TestLeaveFailsIfPeersLackSessionGroup(t *testing.T) {
-	sessions := node.GroupConfig{}
-	for isLoss, cfg := range map[bool]node.GroupConfig{true: sessions, false: sessions.AsAuxiliary()} {
+	var sessions, auxiliary node.GroupConfig
+	hook.Set(&auxiliary, hook.GroupConfig{IsAuxiliary: true})
+	for isLoss, cfg := range map[bool]node.GroupConfig{true: sessions, false: auxiliary} {
 		simulate(t, func(t *testing.T, s simulation) {
 			n := s.start(2)[0]
 			mustSetAll(t, newGroup(t, n, "own", cfg), testKeys(10), "v")
@@ -360,7 +362,7 @@ func TestSetOnLeavingNodeIsNotLost(t *testing.T) {
 				mustSet(t, groups[i%2], key, "set") // here and from afar
 			}
 			for _, key := range keys {
-				if _, has := groups[1].Held(key); !has {
+				if _, has := hook.Of(groups[1]).Held(key); !has {
 					t.Errorf("%q is kept by the one that leaves alone", key)
 				}
 			}

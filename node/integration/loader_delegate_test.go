@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -456,7 +457,7 @@ func TestDelegatedLoadsKeepWhatALoaderSets(t *testing.T) {
 			node.SetPrivate(ctx)
 			return node.Value{}, nil
 		})
-		if _, isHeld := p.groups[3].Held(key); isHeld || err != nil {
+		if _, isHeld := hook.Of(p.groups[3]).Held(key); isHeld || err != nil {
 			t.Errorf("a private value is held: %v, %v", isHeld, err)
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -70,8 +71,8 @@ func TestAbandonedLoadYieldsItsSlot(t *testing.T) {
 		if err := getWithin(t, g, "wanted", time.Second+1); err != nil {
 			t.Error(err)
 		}
-		_, older := g.Held("older")
-		if _, newer := g.Held("newer"); !older || newer || g.Stats().OriginErrors != 0 {
+		_, older := hook.Of(g).Held("older")
+		if _, newer := hook.Of(g).Held("newer"); !older || newer || g.Stats().OriginErrors != 0 {
 			t.Errorf("held are the older load: %v, the newer one: %v; %d errors", older, newer, g.Stats().OriginErrors)
 		}
 	})

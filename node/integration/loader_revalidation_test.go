@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -217,7 +218,7 @@ func wantNoneHeld(t *testing.T, groups []*node.Group, keys []string) {
 	t.Helper()
 	for i, g := range groups {
 		for _, key := range keys {
-			if held, ok := g.Held(key); ok && held.Bytes == len("old") {
+			if held, ok := hook.Of(g).Held(key); ok && held.Bytes == len("old") {
 				t.Errorf("member %d still has the old value of %q", i, key)
 			}
 		}

@@ -16,6 +16,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/querykey"
 	"github.com/p2pcache/p2pcache/internal/setting"
 	"github.com/p2pcache/p2pcache/node"
@@ -106,8 +107,8 @@ func TestOpaqueKeysAppearInNoStatisticsErrorsOrLogs(t *testing.T) {
 			for range 5000 {
 				mustGet(t, g, token, "x")
 			}
-			hot, _ := nodes[0].MostRequested(10)
-			shown := []any{hot, append(nodes[0].Largest(10), nodes[1].Largest(10)...)}
+			hot, _ := hook.Of(nodes[0]).MostRequested(10)
+			shown := []any{hot, append(hook.Of(nodes[0]).Largest(10), hook.Of(nodes[1]).Largest(10)...)}
 			codec := node.Codec[string]{Marshal: func(v string) ([]byte, error) { return nil, errors.New(v) }}
 			shown = append(shown, node.Typed[string]{Group: g, Codec: codec}.Set(ctx, token, token, 0))
 			for _, kind := range append([]string{"cycle", "panic"}, testKeys(10)...) {

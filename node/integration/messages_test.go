@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -14,7 +15,7 @@ func TestAMessageReachesItsAddressOrFails(t *testing.T) {
 		nodes := s.start(2)
 		receiver := nodes[1].Self().Name
 		lengths := make(chan int, 1)
-		stop := node.HandleMessages(nodes[1], "inbox", func(message []byte) error {
+		stop := hook.Of(nodes[1]).HandleMessages("inbox", func(message []byte) error {
 			if string(message) == "invalid" {
 				return errors.New("not understood")
 			}
@@ -23,14 +24,14 @@ func TestAMessageReachesItsAddressOrFails(t *testing.T) {
 		})
 		wantError := func(from *node.Node, member, address, message, want string) {
 			t.Helper()
-			err := node.SendMessage(t.Context(), from, member, address, []byte(message))
+			err := hook.Of(from).SendMessage(t.Context(), member, address, []byte(message))
 			if err == nil || !strings.Contains(err.Error(), want) {
 				t.Errorf("got %v, want %q", err, want)
 			}
 		}
 		for _, from := range nodes {
 			for _, length := range []int{0, 10, 1 << 20} {
-				if err := node.SendMessage(t.Context(), from, receiver, "inbox", make([]byte, length)); err != nil {
+				if err := hook.Of(from).SendMessage(t.Context(), receiver, "inbox", make([]byte, length)); err != nil {
 					t.Fatal(err)
 				}
 				if got := <-lengths; got != length {
@@ -51,7 +52,7 @@ func TestAClientCannotSendAMessage(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(2)
 		received := 0
-		node.HandleMessages(nodes[1], "inbox", func([]byte) error {
+		hook.Of(nodes[1]).HandleMessages("inbox", func([]byte) error {
 			received++
 			return nil
 		})

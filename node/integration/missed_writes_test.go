@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
@@ -43,7 +44,7 @@ func TestMissedWritesPausedNodeHandsOffNoRemovedKey(t *testing.T) {
 				for i, owner := range newOwners {
 					for _, key := range kept {
 						if owner.Owners("scores", key, 1)[0].Name == owner.Self().Name {
-							waitFor(t, "what was kept is handed over", func() bool { _, held := served[i].Held(key); return held })
+							waitFor(t, "what was kept is handed over", func() bool { _, held := hook.Of(served[i]).Held(key); return held })
 							mustGet(t, served[i], key, "0")
 						}
 					}
@@ -111,7 +112,7 @@ func TestMissedWritesReachStaticListMember(t *testing.T) {
 		stopped.resume()
 		time.Sleep(10 * time.Second)
 		mustMiss(t, groups[1], keys[0])
-		if _, held := groups[1].Held(keys[1]); !held {
+		if _, held := hook.Of(groups[1]).Held(keys[1]); !held {
 			t.Error("it has dropped a key that was not written")
 		}
 	})

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -51,7 +52,7 @@ func TestCopyOfAWriterIsReplacedWithTheReply(t *testing.T) {
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{})
 		key, owner, writer := ownedBy(nodes[0], "scores", 1)[0], groups[0], groups[1]
 		mustSet(t, writer, key, "1")
-		if _, held := writer.Held(key); held {
+		if _, held := hook.Of(writer).Held(key); held {
 			t.Error("a member has borrowed a key that it has never read")
 		}
 		mustBorrow(t, writer, key, "1")
@@ -183,8 +184,8 @@ func TestCopyFromASlowReplyEndsWithItsValue(t *testing.T) {
 		mustMiss(t, groups[1], short)
 		for key, want := range map[string]time.Duration{long: time.Minute - loadTime, slow: time.Minute} {
 			v, err := groups[1].Get(t.Context(), key)
-			held, _ := groups[1].Held(key)
-			if err != nil || held.From != node.SourceHot || (v.TTL-want).Abs() > 10*time.Millisecond {
+			held, _ := hook.Of(groups[1]).Held(key)
+			if err != nil || node.Source(held.From) != node.SourceHot || (v.TTL-want).Abs() > 10*time.Millisecond {
 				t.Errorf("%q is held as %q with a TTL of %v, %v; want a copy with %v", key, held.From, v.TTL, err, want)
 			}
 		}
@@ -393,8 +394,8 @@ func TestCopyHitsMakeTheOwnerEvictOtherKeys(t *testing.T) {
 			mustGet(t, groups[1], read, read)
 			time.Sleep(100 * time.Millisecond)
 		}
-		_, keepsRead := groups[0].Held(read)
-		if _, keepsUnread := groups[0].Held(unread); !keepsRead || keepsUnread {
+		_, keepsRead := hook.Of(groups[0]).Held(read)
+		if _, keepsUnread := hook.Of(groups[0]).Held(unread); !keepsRead || keepsUnread {
 			t.Errorf("the owner keeps the key that is read: %v, and the other one: %v", keepsRead, keepsUnread)
 		}
 	})
@@ -427,7 +428,7 @@ func TestCopyIsNotServedOnceItsOwnerHasMadeAPurge(t *testing.T) {
 		s.delayRequestsTo(nodes[1], 30*time.Millisecond)
 		purged := make(chan error)
 		go func() { purged <- groups[0].RemovePrefix(t.Context(), key) }()
-		waitFor(t, "the owner has removed the key", func() bool { _, held := groups[0].Held(key); return !held })
+		waitFor(t, "the owner has removed the key", func() bool { _, held := hook.Of(groups[0]).Held(key); return !held })
 		mustMiss(t, groups[1], key)
 		if err := <-purged; err != nil {
 			t.Error(err)

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
@@ -164,7 +165,7 @@ func TestReplicasOfAValueAllExistThoughAnOwnerLacksTheGroup(t *testing.T) {
 		}
 		mustSet(t, groups[3], key, "v")
 		for i, want := range []bool{false, true, true, false} {
-			if _, held := groups[i].Held(key); held != want {
+			if _, held := hook.Of(groups[i]).Held(key); held != want {
 				t.Errorf("member %d holds it: %v, want %v", i, held, want)
 			}
 		}
@@ -194,7 +195,7 @@ func TestOwnershipSetWithOutdatedRingWaitsForOwner(t *testing.T) {
 		seeRing(nodes[0], nodes[1])
 		time.AfterFunc(time.Second, func() { seeAll(nodes[0]) })
 		mustSet(t, groups[0], key, "set")
-		if _, has := groups[2].Held(key); !has {
+		if _, has := hook.Of(groups[2]).Held(key); !has {
 			t.Error("the owner does not have it")
 		}
 	})
@@ -336,10 +337,10 @@ func groupsWith(t *testing.T, nodes []*node.Node, cfgs ...node.GroupConfig) (gro
 func wantHeldByOwnReplicas(t *testing.T, nodes []*node.Node, groups []*node.Group, keys []string) {
 	t.Helper()
 	for i, n := range nodes {
-		replicas := n.GroupSettings()[0].Replicas
+		replicas := hook.Of(n).GroupSettings()[0].Replicas
 		for _, key := range keys {
-			held, _ := groups[i].Held(key)
-			if want := slices.Contains(n.Owners("scores", key, replicas), n.Self()); (held.From == node.SourceLocal) != want {
+			held, _ := hook.Of(groups[i]).Held(key)
+			if want := slices.Contains(n.Owners("scores", key, replicas), n.Self()); (node.Source(held.From) == node.SourceLocal) != want {
 				t.Fatalf("%s with %d replicas holds %q: %v", n.Self().Name, replicas, key, !want)
 			}
 		}

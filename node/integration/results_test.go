@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/p2pcache/p2pcache/internal/nocopy"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -24,7 +24,7 @@ func byteReads(ctx context.Context, g *node.Group, client *node.Client) map[stri
 		"GetItems":      func(key string) []byte { return orZero(g.GetItems(ctx, []string{key}))[key].Data },
 		"Typed.Get":     func(key string) []byte { return orZero(raw.Get(ctx, key)) },
 		"Typed.GetMany": func(key string) []byte { return orZero(raw.GetMany(ctx, []string{key}))[key] },
-		"Download.Get":  func(key string) []byte { return orZero(node.NewDownload(g, key).Get(ctx, key)).Data },
+		"Download.Get":  func(key string) []byte { return orZero(hook.Of(g).NewDownload(key).Get(ctx, key)).Data },
 		"Client.Get":    func(key string) []byte { return orZero(client.Get(ctx, g.Name(), key)).Data },
 		"Update":        func(key string) []byte { return orZero(g.Update(ctx, key, touch)).Data },
 		"UpdateMany": func(key string) []byte {
@@ -133,7 +133,7 @@ func TestLoaderMayModifyThePreviousValue(t *testing.T) {
 
 func TestTheCommandsGroupsCopyNoResult(t *testing.T) {
 	var cfg node.GroupConfig
-	nocopy.Use(&cfg)
+	hook.Set(&cfg, hook.GroupConfig{NoCopy: true})
 	g := single(t, cfg)
 	mustSet(t, g, "Tom", "630")
 	one := orZero(g.GetItem(t.Context(), "Tom"))

@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -60,15 +61,15 @@ func TestMemberHostsAreRecognized(t *testing.T) {
 	n := newNode(t, node.Config{Listen: "127.0.0.1:0"})
 	r := httptest.NewRequest("GET", "/", nil)
 	r.RemoteAddr = "127.0.0.6:4711"
-	if n.CheckClient(r) == nil || n.MayBeMember(r) {
+	if n.CheckClient(r) == nil || hook.Of(n).MayBeMember(r) {
 		t.Error("a stranger is let in")
 	}
 	other := newNode(t, node.Config{Listen: "127.0.0.1:0"})
 	r.RemoteAddr = "127.0.0.1:4711"
-	if n.MayBeMember(r) {
+	if hook.Of(n).MayBeMember(r) {
 		t.Error("the node's own host counts")
 	}
-	if err := n.SetPeers("http://" + other.Self().HTTPAddr); err != nil || !n.MayBeMember(r) {
+	if err := n.SetPeers("http://" + other.Self().HTTPAddr); err != nil || !hook.Of(n).MayBeMember(r) {
 		t.Errorf("the host of a member does not count: %v", err)
 	}
 }
@@ -92,7 +93,7 @@ func TestIsLocalDecidesWhoNeedsNoSignature(t *testing.T) {
 			r := httptest.NewRequest("GET", "/", nil)
 			r.RemoteAddr = test.from
 			r.Header.Set(test.name, test.value)
-			if local, err := n.IsLocal(r); local != test.local || (err != nil) != test.refused {
+			if local, err := hook.Of(n).IsLocal(r); local != test.local || (err != nil) != test.refused {
 				t.Errorf("RequireAuth %v, from %s, %s %q: %v, %v", strict, test.from, test.name, test.value, local, err)
 			}
 		}
@@ -102,8 +103,8 @@ func TestIsLocalDecidesWhoNeedsNoSignature(t *testing.T) {
 func TestArcsMatchRing(t *testing.T) {
 	nodes := nodetest.Start(t, 3)
 	const points = 1 << 12
-	arcs, count := nodes[0].Arcs(points), map[string]int{}
-	for i, name := range nodes[2].Arcs(points) {
+	arcs, count := hook.Of(nodes[0]).Arcs(points), map[string]int{}
+	for i, name := range hook.Of(nodes[2]).Arcs(points) {
 		count[name]++
 		if arcs[i] != name {
 			t.Fatalf("point %d belongs to %s on one node, to %s on another", i, arcs[i], name)
@@ -114,15 +115,15 @@ func TestArcsMatchRing(t *testing.T) {
 			t.Errorf("%s owns %d of %d points, want about a third", n.Self().Name, got, points)
 		}
 	}
-	if got := nodes[0].Arcs(0); len(got) != 0 {
+	if got := hook.Of(nodes[0]).Arcs(0); len(got) != 0 {
 		t.Errorf("%d owners of no point", len(got))
 	}
 }
 
 func TestAKeyIsAtOnePositionOnAllNodes(t *testing.T) {
 	nodes := nodetest.Start(t, 2)
-	at := nodes[0].Position("scores", "Tom")
-	if at != nodes[1].Position("scores", "Tom") || at == nodes[0].Position("scores", "Jack") || at < 0 || at > 1 {
+	at := hook.Of(nodes[0]).Position("scores", "Tom")
+	if at != hook.Of(nodes[1]).Position("scores", "Tom") || at == hook.Of(nodes[0]).Position("scores", "Jack") || at < 0 || at > 1 {
 		t.Errorf("at %v, want one place from 0 to 1 that is Tom's", at)
 	}
 }
@@ -130,14 +131,14 @@ func TestAKeyIsAtOnePositionOnAllNodes(t *testing.T) {
 func TestHeldDescribesEntryWithoutCountingGet(t *testing.T) {
 	nodes := nodetest.Start(t, 1)
 	g := nodetest.Group(t, nodes, "notes", node.GroupConfig{})[0]
-	if _, ok := g.Held("k"); ok {
+	if _, ok := hook.Of(g).Held("k"); ok {
 		t.Error("holds what nobody put")
 	}
 	if err := g.Set(context.Background(), "k", node.Value{Data: []byte("text"), TTL: time.Hour}); err != nil {
 		t.Fatal(err)
 	}
-	held, ok := g.Held("k")
-	if !ok || held.From != node.SourceLocal || held.Bytes != 4 || held.TTL <= 0 || held.TTL > time.Hour || held.Absent {
+	held, ok := hook.Of(g).Held("k")
+	if !ok || node.Source(held.From) != node.SourceLocal || held.Bytes != 4 || held.TTL <= 0 || held.TTL > time.Hour || held.Absent {
 		t.Errorf("holds %+v, %v; want 4 bytes for an hour", held, ok)
 	}
 	if gets := g.Stats().Gets[node.SourceLocal]; gets != 0 {

@@ -17,6 +17,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -214,7 +215,7 @@ func mustBorrow(t *testing.T, g *node.Group, key, want string) {
 	t.Helper()
 	synctest.Wait() // the members confirm a new group
 	mustGet(t, g, key, want)
-	if held, _ := g.Held(key); held.From != node.SourceHot {
+	if held, _ := hook.Of(g).Held(key); node.Source(held.From) != node.SourceHot {
 		t.Fatalf("there is no copy of %q", key)
 	}
 }
@@ -242,7 +243,7 @@ func wantLoads(t testing.TB, o *origin, before int64, most int, g *node.Group, k
 func wantOwnedHeld(t testing.TB, n *node.Node, g *node.Group, keys []string) {
 	t.Helper()
 	for _, key := range keys {
-		if _, held := g.Held(key); !held && n.Owners(g.Name(), key, 1)[0].Name == n.Self().Name {
+		if _, held := hook.Of(g).Held(key); !held && n.Owners(g.Name(), key, 1)[0].Name == n.Self().Name {
 			t.Fatalf("%s owns %q, and does not hold it", n.Self().Name, key)
 		}
 	}

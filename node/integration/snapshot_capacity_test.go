@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -14,7 +15,7 @@ func heldKeys(all []*machine, keys []string, copies int) (held []string) {
 	for _, key := range keys {
 		count := 0
 		for _, m := range all {
-			if _, ok := m.g.Held(key); ok {
+			if _, ok := hook.Of(m.g).Held(key); ok {
 				count++
 			}
 		}

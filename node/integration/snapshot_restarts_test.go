@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
@@ -417,7 +418,7 @@ func TestSnapshotAppliesCurrentTTLOnlyIfNoExpiry(t *testing.T) {
 		m.group.TTL = time.Minute
 		m.start(nil)
 		for key, want := range map[string]time.Duration{"loaded": time.Minute, "own": time.Hour - time.Second, "set": 0} {
-			if held, ok := m.g.Held(key); !ok || held.TTL != want {
+			if held, ok := hook.Of(m.g).Held(key); !ok || held.TTL != want {
 				t.Errorf("%s: %+v, %v; want the TTL %v", key, held, ok, want)
 			}
 		}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -74,7 +75,7 @@ func TestSnapshotIsRestoringUntilHandoffCompletes(t *testing.T) {
 			time.Sleep(10 * time.Millisecond)
 		}
 		for _, key := range ownedBy(all[0].Node, "g", 10) {
-			if _, held := all[1].g.Held(key); !held || !wasRestoring {
+			if _, held := hook.Of(all[1].g).Held(key); !held || !wasRestoring {
 				t.Fatalf("the replica has %s: %v; it was restoring: %v", key, held, wasRestoring)
 			}
 		}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/inspect"
@@ -135,13 +136,13 @@ func TestSnapshotNodeAloneRestoresItsItemsOnce(t *testing.T) {
 		}
 		m.start(nil)
 		before.TTL -= time.Second
-		_, brief := m.g.Held("brief")
+		_, brief := hook.Of(m.g).Held("brief")
 		if after, err := m.g.GetItem(t.Context(), "item"); brief || fmt.Sprint(after) != fmt.Sprint(before) {
 			t.Errorf("%v, %v, want %v; an expired value is back: %v", after, err, before, brief)
 		}
 		m.Close()
 		m.start(nil)
-		if _, held := m.g.Held("item"); held {
+		if _, held := hook.Of(m.g).Held("item"); held {
 			t.Error("the snapshot was used again after a crash")
 		}
 	})
@@ -546,14 +547,14 @@ func TestSnapshotRestoreUndoesNoWriteOfASlowClock(t *testing.T) {
 		startAll(all...)
 		time.Sleep(200 * time.Millisecond)
 		for _, m := range all {
-			if _, held := m.g.Held("key"); !held {
+			if _, held := hook.Of(m.g).Held("key"); !held {
 				t.Fatalf("%s has not restored the value", m.name)
 			}
 		}
 		inspect.Of(all[0].g).Propagation.Claim.Spread(t.Context(), []tenure.Write{{Key: "key", Version: slow}})
 		time.Sleep(3 * time.Second)
 		for _, m := range all {
-			if _, held := m.g.Held("key"); held {
+			if _, held := hook.Of(m.g).Held("key"); held {
 				t.Errorf("%s has the invalidated value again", m.name)
 			}
 		}

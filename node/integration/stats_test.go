@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -63,7 +64,7 @@ func TestHotKeysCountGetsFromEverySource(t *testing.T) {
 			mustGet(t, g, here[i], here[i])
 			mustGet(t, g, there[i], there[i])
 		}
-		top, _ := nodes[0].MostRequested(3)
+		top, _ := hook.Of(nodes[0]).MostRequested(3)
 		if len(top) != 3 || top[0].Key != there[0] {
 			t.Fatalf("most requested: %+v; want %s, then %s and %s", top, there[0], here[0], there[1])
 		}
@@ -72,7 +73,7 @@ func TestHotKeysCountGetsFromEverySource(t *testing.T) {
 				t.Errorf("%+v; want about %d Gets in scores", top[i], want)
 			}
 		}
-		if theirs, _ := nodes[1].MostRequested(3); len(theirs) > 0 {
+		if theirs, _ := hook.Of(nodes[1]).MostRequested(3); len(theirs) > 0 {
 			t.Errorf("the peer counts %+v, although nobody has asked it", theirs)
 		}
 	})
@@ -89,7 +90,7 @@ func TestHotKeysRequestedTogetherCountAlike(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		top, _ := nodes[0].MostRequested(2 * keys)
+		top, _ := hook.Of(nodes[0]).MostRequested(2 * keys)
 		if len(top) != keys {
 			t.Errorf("%d keys were counted, want %d", len(top), keys)
 		}
@@ -110,8 +111,8 @@ func TestTheLargestValuesOfAllGroupsAreKnown(t *testing.T) {
 				mustSet(t, g, testKeys(20)[size], string(make([]byte, 2*size+i)))
 			}
 		}
-		got := n.Largest(3)
-		want := []node.KeySize{
+		got := hook.Of(n).Largest(3)
+		want := []hook.KeySize{
 			{Group: "b", Key: "user:000019", Bytes: 39, Secret: true},
 			{Group: "a", Key: "user:000019", Bytes: 38, Secret: true},
 			{Group: "b", Key: "user:000018", Bytes: 37, Secret: true},
@@ -139,8 +140,8 @@ func TestSamplingCoversEveryGetAtLowRate(t *testing.T) {
 		if timed < 190_000 || timed > 210_000 {
 			t.Errorf("%d of 200,000 hits were timed, or stood for", timed)
 		}
-		top, _ := n.MostRequested(10)
-		if len(top) != 2 || top[0].Gets < 190_000 || top[0].Gets > 210_000 || top[1] != (node.KeyGets{Group: "scores", Key: "rare", Gets: 37}) {
+		top, _ := hook.Of(n).MostRequested(10)
+		if len(top) != 2 || top[0].Gets < 190_000 || top[0].Gets > 210_000 || top[1] != (hook.KeyGets{Group: "scores", Key: "rare", Gets: 37}) {
 			t.Errorf("%+v; want about 200,000 Gets of frequent, and 37 of rare", top)
 		}
 	})

@@ -13,6 +13,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -401,7 +402,7 @@ func TestUpdateDropsWritersCopyWithoutRevocation(t *testing.T) {
 		for range 50 {
 			mustGet(t, groups[2], key, "old")
 		}
-		if _, ok := groups[2].Held(key); !ok {
+		if _, ok := hook.Of(groups[2]).Held(key); !ok {
 			t.Fatal("it has no copy: the test shows nothing")
 		}
 		seeGone(nodes[0], nodes[2])

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -24,7 +25,7 @@ func TestWriteIsForwardedToRecentJoiners(t *testing.T) {
 		for range 50 {
 			mustGet(t, groups[2], key, "old")
 		}
-		if _, held := groups[2].Held(key); !held {
+		if _, held := hook.Of(groups[2]).Held(key); !held {
 			t.Fatal("it has no copy: the test shows nothing")
 		}
 		seeGone(nodes[0], nodes[2])

@@ -9,6 +9,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -139,7 +140,7 @@ func TestAFullClusterKeepsReplicasOfTheNewestValues(t *testing.T) {
 				for _, key := range newest {
 					holders := 0
 					for _, g := range z.groups {
-						if _, held := g.Held(key); held {
+						if _, held := hook.Of(g).Held(key); held {
 							holders++
 						}
 					}

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -212,8 +213,8 @@ func TestAsideIsLeftOutOfTheStatistics(t *testing.T) {
 		a.want("1", "first", nil, 0, 0)
 		a.wantGets("rows", 0, nil)
 		s := a.statsOf("rows")[0]
-		hot, _ := a.nodes[0].MostRequested(100)
-		if largest := a.nodes[0].Largest(100); s.OriginLoads > 0 || len(s.Misses)+len(hot)+len(largest) > 0 {
+		hot, _ := hook.Of(a.nodes[0]).MostRequested(100)
+		if largest := hook.Of(a.nodes[0]).Largest(100); s.OriginLoads > 0 || len(s.Misses)+len(hot)+len(largest) > 0 {
 			t.Errorf("got %d loads, the misses %v, the hot keys %v and the largest %v", s.OriginLoads, s.Misses, hot, largest)
 		}
 	})

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
@@ -185,7 +186,7 @@ func TestColdKeysShareRequests(t *testing.T) {
 		for id := 0; id < keys; id += 97 {
 			tag := fmt.Sprint("key rows@", id)
 			for _, holder := range c.nodes[0].Owners(memo.TagsGroup, tag, 2) {
-				if held, _ := c.tagsAt(holder.Name).Held(tag); held.From != node.SourceLocal {
+				if held, _ := hook.Of(c.tagsAt(holder.Name)).Held(tag); node.Source(held.From) != node.SourceLocal {
 					t.Fatalf("%s is no replica of %q", holder.Name, tag)
 				}
 			}

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 )
@@ -95,11 +96,11 @@ func TestTagsAreLeftOutOfHitRatiosAndHotKeys(t *testing.T) {
 			if loads := c.statsOf(memo.TagsGroup)[i].OriginLoads; loads > 0 {
 				t.Errorf("the tags have %d loads", loads)
 			}
-			hot, _ := n.MostRequested(10)
+			hot, _ := hook.Of(n).MostRequested(10)
 			for _, k := range hot {
 				listed = append(listed, k.Group+" "+k.Key)
 			}
-			for _, k := range n.Largest(10) {
+			for _, k := range hook.Of(n).Largest(10) {
 				listed = append(listed, k.Group+" "+k.Key)
 			}
 		}

@@ -14,9 +14,9 @@ package nodeadmin
 import (
 	"net/http"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/internal/operator"
 )
 
 // Handler returns the admin handler of a node. Call it once per node. It serves:
@@ -62,17 +62,13 @@ import (
 // groups with those of the next member, and logs each difference once. It logs when a kind of
 // [node.Problem] has ended.
 func Handler(n *node.Node) http.Handler {
-	inner := operator.Of(n)
-	p := pages.New(pages.Config{Keys: inner.Keys, Operator: true})
-	p.Show(n, inner.Logger)
+	hooks := hook.Of(n)
+	p := pages.New(pages.Config{Keys: hooks.PageKeys(), Operator: true})
+	p.Show(pages.Of(n), n.Logger())
 	p.SetReady()
-	inner.Pages.Store(new(http.Handler(p)))
-	stop := func() {
+	hooks.ServePages(p, func() {
 		p.SetUnready("closed")
 		p.Close()
-	}
-	if !inner.Tasks.Go(func() { <-inner.Context.Done(); stop() }) {
-		stop()
-	}
+	})
 	return p.Operator()
 }

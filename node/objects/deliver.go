@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/cause"
 )
@@ -121,7 +122,7 @@ func (s *stat) keepAsHead(ctx context.Context, content io.Reader, expected int64
 	return int64(len(data)), nil
 }
 
-func (g *Group) lacksQuorum() bool { return g.node.LackedQuorum(time.Now()) }
+func (g *Group) lacksQuorum() bool { return hook.Of(g.node).LackedQuorum(time.Now()) }
 
 // readUpTo appends to b until it has a length, or r ends. Unlike io.ReadFull, it tells the end from
 // a reader that fails with io.ErrUnexpectedEOF, and allocates little for a small object.

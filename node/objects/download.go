@@ -9,13 +9,14 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 )
 
 // download is one request for an object. It travels in the request's context, so that it sees each
 // part that is got for the request.
 type download struct {
-	*node.Download
+	hook.Download
 	key   string
 	ended sync.Once
 
@@ -40,7 +41,7 @@ const (
 type downloadKey struct{ group *Group }
 
 func (g *Group) beginDownload(ctx context.Context, key string) (context.Context, *download) {
-	d := &download{Download: node.NewDownload(g.Parts(), key), key: key}
+	d := &download{Download: hook.Of(g.Parts()).NewDownload(key), key: key}
 	return context.WithValue(ctx, downloadKey{g}, d), d
 }
 
@@ -57,10 +58,10 @@ func (g *Group) getNoted(ctx context.Context, key string) (node.Value, error) {
 	case err == nil && p.Loaded:
 		d.forward(forPartial)
 	}
-	return p.Value, err
+	return node.Value{Data: p.Data, TTL: p.TTL}, err
 }
 
-func (d *download) noteInfo(p node.Part) {
+func (d *download) noteInfo(p hook.Part) {
 	if p.Loaded {
 		why := forMiss
 		if r, _ := decodeRecord(p.Data); r != nil && r.renewed {

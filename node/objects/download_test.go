@@ -17,6 +17,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/objects"
@@ -145,7 +146,7 @@ func TestADownloadIsOneGetAndAHitOnAnyMember(t *testing.T) {
 		if err := groups[i].Serve(reply, httptest.NewRequest(http.MethodGet, "/", nil), "a"); err != nil {
 			t.Fatal(err)
 		}
-		keys, _ := nodes[i].MostRequested(10)
+		keys, _ := hook.Of(nodes[i]).MostRequested(10)
 		if got := reply.Header().Get("Cache-Status"); got != "p2pcache; "+status || fmt.Sprint(keys) != "[{files a 1 false}]" {
 			t.Errorf("member %d: %s, want %s; most requested: %v", i, got, status, keys)
 		}
@@ -282,7 +283,7 @@ func TestCanceledDownloadFailsGetOnlyBeforeFirstByte(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := watch(t, new(bucket).config())
 		for _, sent := range []int{0, 1} {
-			d := node.NewDownload(w.Parts(), "a")
+			d := hook.Of(w.Parts()).NewDownload("a")
 			d.Sent(sent)
 			d.End(context.Canceled)
 		}

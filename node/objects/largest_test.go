@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/objects"
 )
@@ -34,9 +34,9 @@ func TestTheLargestListsEachObjectOnceWithItsSize(t *testing.T) {
 	if _, err := g.Open(t.Context(), "missing"); err == nil {
 		t.Fatal("a missing object was opened")
 	}
-	want := []node.KeySize{{Group: "files", Key: "film", Bytes: 90*chunk + 1}, {Group: "files", Key: "song", Bytes: 5 * chunk}, {Group: "files", Key: "note", Bytes: 7}}
+	want := []hook.KeySize{{Group: "files", Key: "film", Bytes: 90*chunk + 1}, {Group: "files", Key: "song", Bytes: 5 * chunk}, {Group: "files", Key: "note", Bytes: 7}}
 	for limit := range 5 {
-		if got := nodes[0].Largest(limit); !slices.Equal(got, want[:min(limit, len(want))]) {
+		if got := hook.Of(nodes[0]).Largest(limit); !slices.Equal(got, want[:min(limit, len(want))]) {
 			t.Errorf("the largest %d: %+v, want the first of %+v", limit, got, want)
 		}
 	}
@@ -50,7 +50,7 @@ func TestAMemberListsAnObjectWhoseInfoIsElsewhere(t *testing.T) {
 	readUpTo(t, groupOn(t, b.config(), nodes...)[0], "film", size)
 	most := 0
 	for _, n := range nodes {
-		got := n.Largest(10)
+		got := hook.Of(n).Largest(10)
 		if len(got) != 1 || got[0].Key != "film" {
 			t.Fatalf("the largest of %s: %+v, want only film", n.Self().Name, got)
 		}

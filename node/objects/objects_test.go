@@ -17,6 +17,7 @@ import (
 
 	"go.uber.org/goleak"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -175,8 +176,8 @@ func TestChunksSpreadOverAllMembersAndAreLoadedOnce(t *testing.T) {
 	all.Wait()
 	b.wantAsked(t, 1, len(data))
 	for i, g := range groups {
-		held, _ := g.Parts().Held("film")
-		if owns := nodes[i].Owners("files", "film", 1)[0] == nodes[i].Self(); owns != (held.From == node.SourceLocal) {
+		held, _ := hook.Of(g.Parts()).Held("film")
+		if owns := nodes[i].Owners("files", "film", 1)[0] == nodes[i].Self(); owns != (node.Source(held.From) == node.SourceLocal) {
 			t.Errorf("a member is the owner: %v, and holds %+v", owns, held)
 		}
 		if owned := g.Parts().Stats().Owned.Entries; owned < 30 {
@@ -326,13 +327,13 @@ func TestMembersCompareTheTTLOfAnInfo(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if got := n.GroupSettings()[0].TTL; got != time.Hour {
+	if got := hook.Of(n).GroupSettings()[0].TTL; got != time.Hour {
 		t.Errorf("the TTL is %v, want 1h", got)
 	}
 	if got := g.Parts().Stats().Times.TTL; got != time.Hour {
 		t.Errorf("Stats has the TTL %v, want 1h", got)
 	}
-	if err := g.SetTimes(node.Times{TTL: time.Minute}); err != nil || n.GroupSettings()[0].TTL != time.Minute {
-		t.Errorf("after SetTimes: %v, %v; want a TTL of 1m", n.GroupSettings(), err)
+	if err := g.SetTimes(node.Times{TTL: time.Minute}); err != nil || hook.Of(n).GroupSettings()[0].TTL != time.Minute {
+		t.Errorf("after SetTimes: %v, %v; want a TTL of 1m", hook.Of(n).GroupSettings(), err)
 	}
 }

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/xact"
 )
@@ -54,7 +55,9 @@ type cursors struct {
 }
 
 func newCursors(n *node.Node, group string) (*cursors, error) {
-	g, err := n.NewGroup(group, node.GroupConfig{MaxBytes: 1 << 20, Replicas: 2}.AsAuxiliary())
+	cfg := node.GroupConfig{MaxBytes: 1 << 20, Replicas: 2}
+	hook.Set(&cfg, hook.GroupConfig{IsAuxiliary: true})
+	g, err := n.NewGroup(group, cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -13,6 +13,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/time/rate"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 )
@@ -219,7 +220,7 @@ func (f *follower) run() {
 			s.isSuspended = true
 			continue
 		}
-		if f.node.LackedQuorum(time.Now()) {
+		if hook.Of(f.node).LackedQuorum(time.Now()) {
 			f.skipPoll()
 			continue
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -80,7 +81,7 @@ func TestLaggingMemberFailsOnlyDatabaseValues(t *testing.T) {
 	c.awaitNoLag(t)
 	var resets uint64
 	for _, m := range c.members {
-		resets += m.node.Stats().Databases[0].Resets
+		resets += hook.Of(m.node.Stats()).Databases[0].Resets
 	}
 	if resets < 2 {
 		t.Errorf("got %d resets, want those of the start and of the restart", resets)
@@ -261,7 +262,7 @@ func TestAClusterFollowsSeveralDatabasesByTheirNames(t *testing.T) {
 	check(t, db.Sync(within(t)))
 	ofSecond.is(t, "6")
 	ofFirst.stays(t, "5")
-	if got := m.node.Stats().Databases; len(got) != 2 || got[0].Name != c.name || got[1].Name != second.name+"/second" {
+	if got := hook.Of(m.node.Stats()).Databases; len(got) != 2 || got[0].Name != c.name || got[1].Name != second.name+"/second" {
 		t.Errorf("the node has the databases %+v", got)
 	}
 }

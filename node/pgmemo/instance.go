@@ -10,7 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
-	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/local"
@@ -68,7 +68,7 @@ func startInstance(ctx context.Context, db *DB, cfg local.Config, hasLoads bool)
 	i.polled.Store(new(polledEpoch))
 	cfg.Database, cfg.Leases, cfg.Send, cfg.MaxLag = i, list, senderFor(f.node), f.cfg.MaxLag
 	i.results = local.Start(cfg)
-	stopReceiving := node.HandleMessages(f.node, list.ID(), i.results.Receive)
+	stopReceiving := hook.Of(f.node).HandleMessages(list.ID(), i.results.Receive)
 
 	life, stop := context.WithCancel(context.Background())
 	var retiring sync.WaitGroup

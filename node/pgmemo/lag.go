@@ -11,6 +11,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/ranking"
 )
@@ -22,7 +23,7 @@ const lagMargin = 3 * time.Second
 // lagProblem reports whether the lag in some Stats of the follower is abnormal. remedy is that for
 // their LastError.
 func (f *follower) lagProblem(database string, s Stats, remedy string) (_ node.Problem, ok bool) {
-	if s.Lag < f.abnormalLag() || f.node.LackedQuorum(time.Now()) { // the node reports the latter
+	if s.Lag < f.abnormalLag() || hook.Of(f.node).LackedQuorum(time.Now()) { // the node reports the latter
 		return node.Problem{}, false
 	}
 	p := node.Problem{Kind: node.ProblemDatabaseLag, Subject: database, Critical: f.isBehind(s.Lag)}

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
@@ -33,7 +34,7 @@ func (c *cluster) awaitLag(t *testing.T, message, remedy string) {
 				return p.Critical && p.Subject == c.name && strings.Contains(p.Message, message) && strings.Contains(p.Remedy, remedy)
 			})
 		})
-		if d := m.node.Stats().Databases[0]; d.Lag < d.MaxLag {
+		if d := hook.Of(m.node.Stats()).Databases[0]; d.Lag < d.MaxLag {
 			t.Errorf("got %+v with a critical problem", d)
 		}
 	}

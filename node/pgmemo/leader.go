@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -57,7 +58,9 @@ func newLeader(n *node.Node, name string, c *cursors, poll func(context.Context,
 		data, err := json.Marshal(done)
 		return node.Value{Data: data, TTL: -1}, err
 	}
-	g, err := n.NewGroup(name, node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1, Load: load}.AsAuxiliary())
+	cfg := node.GroupConfig{MaxBytes: 1 << 20, HotTTL: -1, Load: load}
+	hook.Set(&cfg, hook.GroupConfig{IsAuxiliary: true})
+	g, err := n.NewGroup(name, cfg)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
@@ -58,11 +59,11 @@ func TestConcurrentSyncsInvalidateACommitOnce(t *testing.T) {
 func wantPollsHidden(t *testing.T, n *node.Node) {
 	t.Helper()
 	isOwn := func(group string) bool { return strings.HasPrefix(group, "pgmemo") }
-	hot, _ := n.MostRequested(1000)
-	if slices.ContainsFunc(hot, func(k node.KeyGets) bool { return isOwn(k.Group) }) {
+	hot, _ := hook.Of(n).MostRequested(1000)
+	if slices.ContainsFunc(hot, func(k hook.KeyGets) bool { return isOwn(k.Group) }) {
 		t.Errorf("the hot keys are %v", hot)
 	}
-	if largest := n.Largest(1000); slices.ContainsFunc(largest, func(k node.KeySize) bool { return isOwn(k.Group) }) {
+	if largest := hook.Of(n).Largest(1000); slices.ContainsFunc(largest, func(k hook.KeySize) bool { return isOwn(k.Group) }) {
 		t.Errorf("the largest keys are %v", largest)
 	}
 	for _, g := range n.Stats().Groups {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
@@ -24,7 +25,7 @@ func startLeases(n *node.Node, pool *pgxpool.Pool, failures *atomic.Uint64) *lea
 
 func senderFor(n *node.Node) func(context.Context, leases.Instance, []byte) error {
 	return func(ctx context.Context, to leases.Instance, message []byte) error {
-		return node.SendMessage(ctx, n, to.Member, to.ID, message)
+		return hook.Of(n).SendMessage(ctx, to.Member, to.ID, message)
 	}
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
@@ -281,7 +282,7 @@ func TestLostTriggersAreAProblemOnAllMembersWithoutTraffic(t *testing.T) {
 
 	m := c.members[0]
 	check(t, m.db.Close())
-	if s := m.node.Stats(); len(s.Databases) > 0 || len(m.problems(node.ProblemTriggersLost)) > 0 {
-		t.Errorf("a closed DB still reports %+v and %+v", s.Databases, s.Problems)
+	if s := m.node.Stats(); len(hook.Of(s).Databases) > 0 || len(m.problems(node.ProblemTriggersLost)) > 0 {
+		t.Errorf("a closed DB still reports %+v and %+v", hook.Of(s).Databases, s.Problems)
 	}
 }

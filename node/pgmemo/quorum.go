@@ -7,6 +7,7 @@ import (
 
 	"github.com/jackc/pgx/v5"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
@@ -36,7 +37,7 @@ func (f *follower) skipPoll() {
 func (f *follower) lackedQuorum() bool {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	return f.node.LackedQuorum(f.caughtUp)
+	return hook.Of(f.node).LackedQuorum(f.caughtUp)
 }
 
 // cannotCache reports whether the value of a Load is outdated already, for lack of a quorum. stamp
@@ -46,7 +47,7 @@ func (f *follower) lackedQuorum() bool {
 // only to Gets that began before its load, even if the quorum returns meanwhile. So it needs no
 // other tags, and its queries need no analysis, which would be repeated for each load.
 func (db *DB) cannotCache(ctx context.Context, stamp string) bool {
-	if !db.follower.node.LackedQuorum(time.Now()) {
+	if !hook.Of(db.follower.node).LackedQuorum(time.Now()) {
 		return false
 	}
 	again, err := memohook.Stamp(ctx, db.names.all())

@@ -16,6 +16,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
@@ -142,7 +143,7 @@ func TestQuorumIsNotNeededToFollowAndToLoad(t *testing.T) {
 	if s := first.db.Stats(); s.Polls > 0 || !strings.Contains(s.LastError, "quorum") {
 		t.Errorf("got %+v, want no poll, and the reason", s)
 	}
-	if lag := first.node.Stats().Databases[0].Lag; lag > time.Hour {
+	if lag := hook.Of(first.node.Stats()).Databases[0].Lag; lag > time.Hour {
 		t.Errorf("a member that has never caught up has a lag of %v", lag)
 	}
 

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/ranking"
@@ -209,7 +210,7 @@ func appendJoins(joins []string, column analysis.Column) []string {
 
 // report is the state of a DB's part of node.Stats. DB has it by pointer to stay comparable.
 type report struct {
-	mostReloaded ranking.List[node.DatabaseQueryStats]
+	mostReloaded ranking.List[hook.DatabaseQueryStats]
 	remove       func()
 }
 
@@ -222,7 +223,7 @@ func (db *DB) addStats(to *node.Stats) {
 		name += "/" + f.cfg.Name
 	}
 	s, remedy := f.readStatsAndRemedy()
-	to.Databases = append(to.Databases, node.DatabaseStats{
+	hook.AddDatabase(to, hook.DatabaseStats{
 		Name: name, Lag: s.Lag, MaxLag: f.cfg.MaxLag, Resets: s.Resets,
 		Queries: db.report.mostReloaded.Get(db.analyses.mostReloaded),
 	})
@@ -233,7 +234,7 @@ func (db *DB) addStats(to *node.Stats) {
 }
 
 // mostReloaded ranks the queries that have run. It sums the counts of all tenants.
-func (a *analyses) mostReloaded() []node.DatabaseQueryStats {
+func (a *analyses) mostReloaded() []hook.DatabaseQueryStats {
 	type sum struct {
 		text          ranking.Excerpt
 		sql           string // one of the queries with that text
@@ -264,9 +265,9 @@ func (a *analyses) mostReloaded() []node.DatabaseQueryStats {
 		return strings.Compare(a.sql, b.sql)
 	})
 
-	var first []node.DatabaseQueryStats
+	var first []hook.DatabaseQueryStats
 	for _, s := range sums[:min(len(sums), ranking.MaxLength)] {
-		first = append(first, node.DatabaseQueryStats{SQL: s.text.String(), Runs: s.runs, Reloads: s.reloads})
+		first = append(first, hook.DatabaseQueryStats{SQL: s.text.String(), Runs: s.runs, Reloads: s.reloads})
 	}
 	return first
 }

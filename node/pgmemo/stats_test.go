@@ -12,7 +12,7 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
@@ -92,12 +92,12 @@ func TestQueriesCountReloadsWithAnUnchangedResult(t *testing.T) {
 	for id := range 50 {
 		c.query(fmt.Sprint("SELECT ", id)).is(t, fmt.Sprint(id))
 	}
-	var got []node.DatabaseQueryStats
+	var got []hook.DatabaseQueryStats
 	eventually(t, "the queries are ranked", func() bool {
-		got = c.members[0].node.Stats().Databases[0].Queries
+		got = hook.Of(c.members[0].node.Stats()).Databases[0].Queries
 		return len(got) == 50
 	})
-	if got[0] != (node.DatabaseQueryStats{SQL: sql, Runs: 8, Reloads: 6}) || got[1].Runs != 9 {
+	if got[0] != (hook.DatabaseQueryStats{SQL: sql, Runs: 8, Reloads: 6}) || got[1].Runs != 9 {
 		t.Errorf("the first queries are %+v", got[:2])
 	}
 }

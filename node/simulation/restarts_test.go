@@ -14,6 +14,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -467,7 +468,7 @@ func TestRestoreSendsEntriesAtOnceAfterAChangeOfWeight(t *testing.T) {
 		s.want(2, "kept", s.keys[:1], "0") // it waits for the restore
 		time.Sleep(500 * time.Millisecond)
 		for _, key := range s.ownedBy(2) {
-			if _, ok := s.group(2, "loaded").Held(key); !ok {
+			if _, ok := hook.Of(s.group(2, "loaded")).Held(key); !ok {
 				s.t.Fatalf("the owner lacks %q", key)
 			}
 		}

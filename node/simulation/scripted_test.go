@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
@@ -195,7 +196,7 @@ func TestAnOwnerThatHidesAValueAsksItsReplica(t *testing.T) {
 			s.pause(m, pause{lasts: 4 * long, deaf: true})
 		}
 		time.Sleep(2 * long)
-		if _, served := s.group(0, "kept").Held(own[0]); served {
+		if _, served := hook.Of(s.group(0, "kept")).Held(own[0]); served {
 			s.t.Fatal("the owner hides nothing")
 		}
 		s.want(0, "kept", own, "0")

@@ -17,6 +17,7 @@ import (
 	"github.com/rs/zerolog"
 	"golang.org/x/time/rate"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
@@ -116,7 +117,7 @@ type Cache struct {
 	warnedAt      sync.Map // the local.Cache.Definitions of the last warning, by the OID of a table
 	knownHints    sync.Map
 	hints         ranking.List[string]
-	mostFrequent  ranking.List[node.SQLStatementStats]
+	mostFrequent  ranking.List[hook.SQLStatementStats]
 	wrongResultAt atomic.Pointer[time.Time] // when Verify last found one, or nil
 	hasPooler     atomic.Bool               // some connection has gone through one
 	cannotPin     atomic.Bool               // see pinSession

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/internal/memohook"
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -73,7 +74,7 @@ func (g *group) wasPurged(ctx context.Context) bool {
 }
 
 func (g *group) check(ctx context.Context) (wasPurged bool) {
-	if g.cache.node.LackedQuorum(time.Now()) { // each read would give another stamp
+	if hook.Of(g.cache.node).LackedQuorum(time.Now()) { // each read would give another stamp
 		return false
 	}
 	if patience := patienceOf(ctx, g.cache.cfg.LookupTimeout); patience < g.cache.cfg.LookupTimeout {
@@ -116,7 +117,7 @@ func (g *group) countLoad(took time.Duration) {
 }
 
 // addStats puts the results in place of the group's own value.
-func (g *group) addStats(to *node.Stats, counts node.SQLCounts) {
+func (g *group) addStats(to *node.Stats, counts hook.SQLCounts) {
 	i := slices.IndexFunc(to.Groups, func(s node.GroupStats) bool { return s.Name == g.own.Name() })
 	if i < 0 {
 		return

@@ -10,6 +10,7 @@ import (
 
 	"github.com/jackc/pgx/v5/pgconn"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/analysis"
@@ -268,7 +269,7 @@ func (q *call) loadForMemo(ctx context.Context) (driver.Rows, error) {
 	if q.verdict.query.UsesServerTime() {
 		return q.pass(ctx, reason{refused, "a value of package memo cannot depend on the current time"})
 	}
-	if c.node.LackedQuorum(time.Now()) { // no analysis would be kept
+	if hook.Of(c.node).LackedQuorum(time.Now()) { // no analysis would be kept
 		return q.pass(ctx, reasonOf(node.ErrNoQuorum))
 	}
 	soon, cancel := context.WithTimeout(ctx, patienceOf(ctx, c.cfg.LookupTimeout))

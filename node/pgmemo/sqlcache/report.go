@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/leases"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/ranking"
@@ -46,9 +47,9 @@ func (t *totals) countVerified(isEqual, isWrong bool) {
 // addStats is the function for [node.AddStats].
 func (c *Cache) addStats(to *node.Stats) {
 	t, writes := &c.statements.totals, c.Stats()
-	s := node.SQLCacheStats{
+	s := hook.SQLCacheStats{
 		Group: groupName(c.cfg),
-		SQLCounts: node.SQLCounts{
+		SQLCounts: hook.SQLCounts{
 			Hits: t.hits.Load(), Misses: t.misses.Load(), Passed: t.passed.Load(), Saved: time.Duration(t.saved.Load()),
 		},
 		Uncached:     make(map[string]uint64, numReasonKinds),
@@ -60,19 +61,19 @@ func (c *Cache) addStats(to *node.Stats) {
 		s.Uncached[label] = t.uncached[kind].Load()
 	}
 	c.group.addStats(to, s.SQLCounts)
-	to.SQLCaches = append(to.SQLCaches, s)
+	hook.AddSQLCache(to, s)
 	to.Problems = append(to.Problems, c.problems(writes.IsBypassing)...)
 }
 
-func (c *Cache) rankStatements() (first []node.SQLStatementStats) {
+func (c *Cache) rankStatements() (first []hook.SQLStatementStats) {
 	sorted := c.Statements()
 	for _, s := range sorted[:min(len(sorted), ranking.MaxLength)] {
 		if s.Hits+s.Misses+s.Passed == 0 { // its first query is still running
 			break
 		}
-		first = append(first, node.SQLStatementStats{
+		first = append(first, hook.SQLStatementStats{
 			SQL: ranking.ExcerptOf(s.SQL).String(), Reason: ranking.ExcerptOf(s.Reason).String(),
-			SQLCounts: node.SQLCounts{Hits: s.Hits, Misses: s.Misses, Passed: s.Passed, Saved: s.Saved},
+			SQLCounts: hook.SQLCounts{Hits: s.Hits, Misses: s.Misses, Passed: s.Passed, Saved: s.Saved},
 		})
 	}
 	return first

@@ -14,6 +14,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
@@ -37,7 +38,7 @@ func TestNodeStats(t *testing.T) {
 	}
 }
 
-func (i *instance) reported() node.SQLCacheStats { return i.node.Stats().SQLCaches[0] }
+func (i *instance) reported() hook.SQLCacheStats { return hook.Of(i.node.Stats()).SQLCaches[0] }
 
 func (i *instance) group() node.GroupStats {
 	groups := i.node.Stats().Groups
@@ -53,10 +54,10 @@ func testDatabaseStats(t *testing.T, dsn string) {
 	i.warm(t, nameOf, 1)
 	must(i.ExecContext(t.Context(), "UPDATE users SET name = 'new'"))(t)
 	wantName(t, i, 1, "new")
-	want := []node.DatabaseQueryStats{{SQL: nameOf, Runs: 2, Reloads: 1}}
-	eventually(t, "the reload is listed", func() bool { return slices.Equal(i.node.Stats().Databases[0].Queries, want) })
+	want := []hook.DatabaseQueryStats{{SQL: nameOf, Runs: 2, Reloads: 1}}
+	eventually(t, "the reload is listed", func() bool { return slices.Equal(hook.Of(i.node.Stats()).Databases[0].Queries, want) })
 	check(t, i.cache.Close())
-	if left := i.node.Stats().Databases; len(left) > 0 {
+	if left := hook.Of(i.node.Stats()).Databases; len(left) > 0 {
 		t.Errorf("a closed cache still reports %+v", left)
 	}
 }
@@ -121,12 +122,12 @@ func testCountsOnce(t *testing.T, dsn string) {
 	if gets != want.Hits+want.Misses+want.Passed || loads != want.Misses {
 		t.Errorf("the groups have %d Gets and %d loads, and the statements %+v", gets, loads, want)
 	}
-	hot, _ := i.node.MostRequested(100)
-	if slices.ContainsFunc(hot, func(k node.KeyGets) bool { return strings.HasPrefix(k.Group, "sql") }) {
+	hot, _ := hook.Of(i.node).MostRequested(100)
+	if slices.ContainsFunc(hot, func(k hook.KeyGets) bool { return strings.HasPrefix(k.Group, "sql") }) {
 		t.Errorf("the hot keys are %v", hot)
 	}
 	check(t, i.cache.Close())
-	if left := i.node.Stats().SQLCaches; len(left) > 0 {
+	if left := hook.Of(i.node.Stats()).SQLCaches; len(left) > 0 {
 		t.Errorf("a closed cache still reports %+v", left)
 	}
 }
@@ -155,7 +156,7 @@ func testReasons(t *testing.T, dsn string) {
 			if test.label != "not-analyzed" || i.reported().Passed == 0 { // a second use would analyze it
 				ask(t.Context(), t, test.on, test.sql, test.args...)
 			}
-			return slices.ContainsFunc(i.reported().Statements, func(s node.SQLStatementStats) bool {
+			return slices.ContainsFunc(i.reported().Statements, func(s hook.SQLStatementStats) bool {
 				return s.SQL == test.sql && strings.HasSuffix(s.Reason, test.text)
 			})
 		})
@@ -209,7 +210,7 @@ func testTotalsOutlast(t *testing.T, dsn string) {
 		t.Errorf("got %+v after %+v, and %+v for the statements", got.SQLCounts, before.SQLCounts, totals(i))
 	}
 	// The node's check for problems may have cached a ranking from before the eviction.
-	isEvicted := func(s node.SQLStatementStats) bool { return s.Hits > 0 }
+	isEvicted := func(s hook.SQLStatementStats) bool { return s.Hits > 0 }
 	eventually(t, "the statements are ranked", func() bool {
 		ranked := i.reported().Statements
 		return len(ranked) == 50 && !slices.ContainsFunc(ranked, isEvicted)

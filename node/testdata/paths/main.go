@@ -11,6 +11,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 )
@@ -37,7 +38,7 @@ func main() {
 			_, err := group.Get(ctx, key)
 			return err
 		})
-		for _, held := borrower.Held(key); !held; _, held = borrower.Held(key) {
+		for _, held := hook.Of(borrower).Held(key); !held; _, held = hook.Of(borrower).Held(key) {
 			_, err := borrower.Get(ctx, key)
 			check(err)
 		}

@@ -15,7 +15,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/origin"
-	"github.com/p2pcache/p2pcache/internal/nocopy"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/objects"
 )
@@ -69,7 +69,7 @@ func (s *server) makeGroups() error {
 
 func (s *server) makeGroup(plan config.PlannedGroup) error {
 	g, cfg := &group{}, plan.Config
-	nocopy.Use(&cfg) // the origins and the memcached server never modify a value
+	hook.Set(&cfg, hook.GroupConfig{NoCopy: true}) // the origins and the memcached server never modify a value
 	g.plan.Store(&plan)
 	g.originID.Store(&plan.Config.OriginID)
 	if plan.Load != nil {

@@ -25,6 +25,7 @@ import (
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/mistake"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/traces"
 	"github.com/p2pcache/p2pcache/internal/access"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/internal/seedfault"
 	"github.com/p2pcache/p2pcache/internal/setting"
@@ -159,7 +160,7 @@ func (s *server) startCache(forMemcached []memcachedListener) error {
 		return err
 	}
 	close(s.hasGroups)
-	s.pages.Show(s.node, s.log)
+	s.pages.Show(pages.Of(s.node), s.log)
 	return nil
 }
 
@@ -230,7 +231,7 @@ func (s *server) startNode() (err error) {
 		return s.nodeError(err)
 	}
 	if s.plan.Secrets.Current() != nil {
-		s.keys.SendThrough(s.node)
+		s.keys.SendThrough(hook.Of(s.node))
 	}
 	if addr := s.node.ClientAddr(); addr != "" {
 		s.log.Info().Str("addr", addr).Msg("listening for clients")
