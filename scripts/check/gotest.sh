@@ -6,13 +6,18 @@
 hang_limit() { if [ "${TEST_TIER:-}" = long ]; then echo 4h; else echo 40m; fi; }
 
 # slowest_first prints the packages of the workspace. At the end of a run, few tests are left, and
-# long ones would leave processors idle, above all those that wait for real time.
+# long ones would leave processors idle. Packages that mostly wait for real time alternate with those
+# that compute, for the same reason.
 slowest_first() {
-  local -r slow='/(integration|memo|pgmemo|differential|sqlcache|cmd/p2pcache|membership|origin|groupcache|pages|simulation|transport)$'
-  local all
+  local all name
   all=$(go list work)
-  grep -E "$slow" <<<"$all" || true
-  grep -vE "$slow" <<<"$all"
+  {
+    for name in cmd/p2pcache integration pgmemo memo membership sqlcache simulation \
+      cmd/p2pcache/internal/origin differential transport groupcache lru pages; do
+      grep "/$name\$" <<<"$all" || true
+    done
+    echo "$all"
+  } | awk '!seen[$0]++'
 }
 
 # gotest ARGUMENT... is "go test" that prints each package's result as it arrives, and the output of
