@@ -2,7 +2,6 @@ package main
 
 import (
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -37,7 +36,10 @@ func (c clientFlags) handshakeError(err error) error {
 	isPlainServer := isBadRecord && record.Conn != nil // without Conn, the first record was valid
 	switch {
 	case isUnverified:
-		return fmt.Errorf("cannot verify the TLS certificate of %s: %w; %s", server, unverified.Err, verificationRemedy(unverified.Err))
+		remedy := tlsfault.VerificationRemedy(unverified.Err,
+			"use a name from the certificate in --server, or add this address to the certificate",
+			"set --tls-ca to a file with the CA that issued it")
+		return fmt.Errorf("cannot verify the TLS certificate of %s: %w; %s", server, unverified.Err, remedy)
 	case usesTLS && (isPlainServer || errors.Is(err, http.ErrSchemeMismatch)):
 		return fmt.Errorf("%s does not use TLS; connect without https://, --tls-ca, --tls-cert and --tls-key", server)
 	case usesTLS && isAlert:
@@ -48,20 +50,6 @@ func (c clientFlags) handshakeError(err error) error {
 		return fmt.Errorf("%s requires TLS; set --tls-ca, or use https:// in --server", server)
 	}
 	return nil
-}
-
-func verificationRemedy(err error) string {
-	_, hasOtherName := errors.AsType[x509.HostnameError](err)
-	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
-	switch {
-	case hasOtherName:
-		return "use a name from the certificate in --server, or add this address to the certificate"
-	case isInvalid && invalid.Reason == x509.Expired:
-		return "renew the member's certificate or its CA, or check for clock skew"
-	case isInvalid:
-		return "replace the member's certificate"
-	}
-	return "set --tls-ca to a file with the CA that issued it"
 }
 
 // Alerts of RFC 8446, section 6.

@@ -63,7 +63,7 @@ func TestAnExpiredCertificateIsNamedUntilItIsRenewed(t *testing.T) {
 		}
 	}
 	p.logs.await(t, "cert.pem expired")
-	wantFailure(tlsFlags(good), "renew the member's certificate or its CA")
+	wantFailure(tlsFlags(good), "renew the server's certificate or its CA")
 	wantFailure(nil, "requires TLS")
 
 	datedFiles(t, dir, ca, -1, 8)

@@ -23,9 +23,8 @@ import (
 // memcached serves memcached's clients of a process on a free port.
 const memcached = "--memcached=127.0.0.1:0"
 
-// memcachedAddr also knows the line of the releases.
 func (p *process) memcachedAddr() string {
-	return p.address("serving (?:the memcached protocol|memcached's clients)")
+	return p.address("serving the memcached protocol")
 }
 
 // memcachedClient is a connection that speaks memcached's protocol.

@@ -51,7 +51,7 @@ func TestMembersListsEachProblemOnceWithItsRemedy(t *testing.T) {
 func TestMembersNamesTheMembersWhoseProblemsAreUnknown(t *testing.T) {
 	t.Parallel()
 	for safety, want := range map[string][2]string{
-		`{"safe":true}`: {"Cannot list problems: the queried member runs an earlier release", `"problems_unknown":["a","b"]`},
+		`no JSON`: {"Cannot check for problems", `"problems_unknown":["a","b"]`},
 		`{"safe":true,"problems":[],"problems_unknown":["b"]}`: {"Cannot list the problems of b: ", `"problems_unknown":["b"]`},
 	} {
 		documents := map[string]string{pages.RingPath: `{"members":[{"name":"a"},{"name":"b"}]}`, pages.VersionsPath: `{}`, pages.SafePath: safety}

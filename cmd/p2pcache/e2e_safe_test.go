@@ -36,7 +36,7 @@ func TestWaitRetriesDuringStartButNotOnRefusal(t *testing.T) {
 	if r.code != 0 || strings.Count(r.err, "waiting: ") != 1 || !strings.Contains(r.err, "without replicas: pages") {
 		t.Errorf("exit %d: %s", r.code, r.err)
 	}
-	for status, text := range map[int]string{http.StatusNotFound: "earlier release", http.StatusUnauthorized: "401"} {
+	for status, text := range map[int]string{http.StatusNotFound: "does not serve the admin API", http.StatusUnauthorized: "401"} {
 		refusing := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(status) }))
 		wantError(t, p2p("", "members", "--wait", "--server", refusing.URL), 1, text)
 		refusing.Close()

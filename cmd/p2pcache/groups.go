@@ -14,7 +14,7 @@ import (
 const groupsHelp = `List the groups of all members, with the settings that should be the same on every member.
 
 If members disagree, a group gets one row per combination of settings, and one row for the members that lack the group. DIFFERS
-lists the settings that differ. Members that are unresponsive or run an earlier release are reported on standard error.
+lists the settings that differ. Unresponsive members are reported on standard error.
 
 With --json, the field differs is omitted for a group that is the same on all members.`
 

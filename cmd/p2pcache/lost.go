@@ -32,7 +32,7 @@ The exit code is 1 if no member lists NAME as lost, or if a member does not resp
 After a full cluster shutdown, snapshots are restored only once all members are back with their snapshots. If NAME will not come
 back, start all other members and then use --restore to let them restore without it. This can bring back values that were
 invalidated, deleted or overwritten, because NAME may be the only member that recorded the change. With --restore, the exit code is
-1 if no snapshot is waiting for NAME, or if a member does not respond or runs a release that is too old.
+1 if no snapshot is waiting for NAME, or if a member does not respond.
 
 This command needs the cluster secret, unless it runs on the machine of a member without a client token. The token is not
 sufficient.`

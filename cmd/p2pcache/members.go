@@ -22,7 +22,7 @@ partitioned) in the last hour, with the time and the reason. A member that left 
 unresponsive member.
 
 The members' current problems follow, each with its remedy: a failed join or reload, an expiring certificate, a lost quorum, a failing
-origin, a lagging database and more. They do not change the exit code. Members of earlier releases do not report problems.
+origin, a lagging database and more. They do not change the exit code.
 
 A line on standard error reports whether it is safe to stop the next member. It is safe if all members respond, agree on the ring,
 and have every entry on its owner and all its replicas, and none is the only relay of a cut link. Groups with replicas then also survive
@@ -170,7 +170,7 @@ func membersJSONOf(ring pages.Ring, versions map[string]string, safety *pages.Sa
 	doc.Problems, doc.OmittedProblems, doc.ProblemsUnknown = problems.Problems, problems.OmittedProblems, problems.ProblemsUnknown
 	for _, m := range ring.Members {
 		doc.Members = append(doc.Members, versionedMember{m, versions[m.Name]})
-		if problems.Problems == nil {
+		if safety == nil {
 			doc.ProblemsUnknown = append(doc.ProblemsUnknown, m.Name)
 		}
 	}
@@ -181,16 +181,7 @@ func membersJSONOf(ring pages.Ring, versions map[string]string, safety *pages.Sa
 // the list of members is needed most if members fail.
 func (s *session) versions(ctx context.Context) map[string]string {
 	versions := map[string]string{}
-	if s.page(ctx, pages.VersionsPath, nil, &versions) == nil {
-		return versions
-	}
-	if doc, err := s.cluster(ctx); err == nil { // a node of an earlier release has only this page
-		for _, m := range doc.Members {
-			if m.Stats != nil {
-				versions[m.Name] = m.Stats.Version
-			}
-		}
-	}
+	_ = s.page(ctx, pages.VersionsPath, nil, &versions)
 	return versions
 }
 

@@ -42,13 +42,10 @@ func (s *session) printProblems(doc pages.ClusterProblems) {
 // unknownProblemsLines names the members whose problems are not listed. Otherwise they would seem
 // healthy.
 func unknownProblemsLines(doc pages.ClusterProblems) []string {
-	switch {
-	case doc.Problems == nil:
-		return []string{"Cannot list problems: the queried member runs an earlier release. Pass an upgraded member as --server."}
-	case len(doc.ProblemsUnknown) > 0:
-		return []string{"Cannot list the problems of " + firstOf(doc.ProblemsUnknown, ", ") + ": no response, or an earlier release."}
+	if len(doc.ProblemsUnknown) == 0 {
+		return nil
 	}
-	return nil
+	return []string{"Cannot list the problems of " + firstOf(doc.ProblemsUnknown, ", ") + ": no response."}
 }
 
 func hasProblem(doc pages.ClusterProblems, member string, kind node.ProblemKind) bool {

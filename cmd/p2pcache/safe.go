@@ -45,7 +45,7 @@ func (s *session) safety(ctx context.Context, expected int) (doc pages.Safety, e
 	case err != nil:
 		return doc, err
 	case page.Code == http.StatusNotFound:
-		return doc, finalError{fmt.Errorf("cannot check whether it is safe to stop a member: %s runs an earlier release, or is not a p2pcache member", page.Host)}
+		return doc, finalError{fmt.Errorf("cannot check whether it is safe to stop a member: %s is not a p2pcache member, or does not serve the admin API", page.Host)}
 	case page.Code == http.StatusUnauthorized:
 		return doc, finalError{page.Err()}
 	case page.Code != http.StatusOK:
@@ -120,7 +120,7 @@ func (s *session) printSafety(doc *pages.Safety) {
 	lines := []string{"Safe to stop a member: all entries are on their owners and replicas."}
 	switch {
 	case doc == nil:
-		lines[0] = "Cannot check for problems, or whether it is safe to stop a member: the request failed, or the queried member runs an earlier release."
+		lines[0] = "Cannot check for problems, or whether it is safe to stop a member: the request failed."
 	case !doc.Safe:
 		lines[0] = "Not safe to stop a member: " + reasonsOf(*doc) + "."
 	case len(doc.Unreplicated) > 0:

@@ -1,8 +1,6 @@
 // Package access tells where a connection comes from: this machine, a proxy, or a member's host. It
 // also decides who may see a node's pages: programs on the same machine, and clients that prove
 // that they know the cluster's secret.
-//
-// Released versions of the module internal/pages import this package, so it is API: only add to it.
 package access
 
 import (

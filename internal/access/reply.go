@@ -15,8 +15,8 @@ import (
 // cannot answer in place of the node.
 const headerProof = "P2pcache-Proof"
 
-var errUnproven = errors.New("the response is not signed with the cluster secret: the server has no secret, " +
-	"is not a member of this cluster, or runs release 1")
+var errUnproven = errors.New("the response is not signed with the cluster secret: the server has no secret " +
+	"or is not a member of this cluster")
 
 // replyMAC covers the signature of the request, and the status and body of the reply.
 func replyMAC(key []byte, r *http.Request, status int, body []byte) []byte {

@@ -5,8 +5,8 @@ import "net/http"
 // SendThrough makes all requests that are signed with k go through t, which encrypts them. It does
 // nothing if k is nil.
 //
-// The transport belongs to the Keys and not to a [Client], because released modules get only Keys
-// from a node, and their requests must be encrypted too.
+// The transport belongs to the Keys and not to a [Client], so that no holder of the Keys can send
+// a signed request unencrypted by mistake.
 func (k *Keys) SendThrough(t http.RoundTripper) {
 	if k != nil {
 		k.transport.Store(&t)

@@ -8,7 +8,7 @@ import "strings"
 
 // separator begins with the zero byte that ends an object's key in the keys of its parts, so the
 // removal of a path reaches all its queries. It is too long to be in a binary key by chance.
-// Members of different releases share it.
+// Snapshots store keys with it, so it must not change.
 const separator = "\x00,query?"
 
 // Join returns the key for a decoded path and an encoded query, which may be empty.

@@ -2,8 +2,6 @@
 //
 // It reads the text of an error and not its type, because members report such errors to each other
 // as text, and so does net/http to its log.
-//
-// The command imports this package, so it is API: only add to it.
 package tlsfault
 
 import "strings"
@@ -37,12 +35,12 @@ var faults = []fault{
 	},
 	{
 		[]string{"cannot encrypt the connection"},
-		"{self} requires encryption, but {other} does not encrypt; upgrade it and give it the secret, or set encryption to off",
+		"{self} requires encryption, but {other} does not encrypt; give it the secret, or set encryption to off",
 	},
 	{
 		[]string{"this member requires encryption"},
 		"{other} requires encryption, but the request of {self} was not encrypted; " +
-			"upgrade the sender and allow HTTP upgrades in any proxy, or set encryption to auto",
+			"give the sender the secret and allow HTTP upgrades in any proxy, or set encryption to auto",
 	},
 
 	{

@@ -11,6 +11,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // Answer is the value of a key or its absence, with its metadata and its source.
@@ -321,17 +322,7 @@ func (f *Flight) publish(out *Outcome) {
 	f.cancel()
 }
 
-func (f *Flight) isDone() bool { return isClosed(f.done) }
-
-// isClosed is false for a nil channel.
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
-}
+func (f *Flight) isDone() bool { return task.IsClosed(f.done) }
 
 // detach closes f to new callers, who begin another flight instead. The result of f is not stored.
 func (t *Table) detach(f *Flight) {

@@ -269,7 +269,7 @@ func (c *Caller) awaitJoined(ctx context.Context, w loadWait) (Answer, error) {
 		return w.outcome.Answer, w.outcome.Err
 	case ctx.Err() != nil:
 		return Answer{From: FromOrigin}, ctx.Err()
-	case isClosed(w.outdated):
+	case task.IsClosed(w.outdated):
 		return Answer{From: FromOrigin}, errSuperseded
 	}
 	return c.Loads.table.awaitGrace(ctx, w.Flight)

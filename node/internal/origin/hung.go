@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // Go cannot stop a Loader that ignores its context. A call is hung once it has outlived its context
@@ -122,7 +124,7 @@ func (h *hangs) takeHung(now time.Time, grace time.Duration) (hung []*Call) {
 	for at := h.started.Front(); at != nil; at = at.Next() {
 		c := at.Value.(*Call)
 		switch {
-		case c.gets > 0 || !isClosed(c.ended):
+		case c.gets > 0 || !task.IsClosed(c.ended):
 		case c.endedAt.IsZero():
 			c.endedAt = now
 		case now.Sub(c.endedAt) >= grace:
@@ -163,15 +165,6 @@ func (h *hangs) unblockProbe(now time.Time) {
 func (h *hangs) scheduleProbe(now time.Time) {
 	h.pause = min(h.pause+patrolEvery, longestProbePause)
 	h.probeAt = now.Add(h.pause)
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // noteHung counts a hung call as a failed load. Its Loader still runs, and may change c.failedKeys.

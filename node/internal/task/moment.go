@@ -21,3 +21,14 @@ func (m *Moment) Time() time.Time {
 
 // IsWithin reports whether Note was called less than d ago.
 func (m *Moment) IsWithin(d time.Duration) bool { return time.Since(m.Time()) < d }
+
+// IsClosed reports whether c is closed, without blocking. Nothing may be sent on c. It is false for
+// a nil channel.
+func IsClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

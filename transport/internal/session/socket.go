@@ -8,6 +8,8 @@ import (
 	"net"
 	"os"
 	"syscall"
+
+	"github.com/p2pcache/p2pcache/internal/rawsocket"
 )
 
 // socketOf returns the socket of a plain TCP connection, and nil for any other connection.
@@ -34,7 +36,7 @@ func tryWriter(conn net.Conn) func([]byte) int {
 	var wrote int
 	attempt := func(fd uintptr) bool {
 		var err error
-		if wrote, err = writeSocket(fd, b); err != nil {
+		if wrote, err = rawsocket.Write(fd, b); err != nil {
 			wrote = 0 // the write of the rest returns the error
 		}
 		return true
@@ -82,7 +84,7 @@ func (r *socketReader) read(fd uintptr) bool {
 // readNow reads what has arrived, and reports whether there was anything.
 func (r *socketReader) readNow(fd uintptr) bool {
 	for r.err = syscall.EINTR; errors.Is(r.err, syscall.EINTR); {
-		r.n, r.err = readSocket(fd, r.b)
+		r.n, r.err = rawsocket.Read(fd, r.b)
 	}
 	return !errors.Is(r.err, syscall.EAGAIN)
 }

@@ -73,7 +73,7 @@ func failureOf(err error) *failure {
 	case ofOrigin:
 		return &failure{statusInternal, "the origin failed"}
 	case errors.Is(err, errors.ErrUnsupported):
-		return &failure{statusNotSupported, "command not supported by members that run an earlier release; upgrade them"}
+		return &failure{statusNotSupported, "command not supported by this group"}
 	}
 	return &failure{statusInternal, "internal error"}
 }

@@ -6,6 +6,8 @@ import (
 	"errors"
 	"os"
 	"syscall"
+
+	"github.com/p2pcache/p2pcache/internal/rawsocket"
 )
 
 // socket is a connection without TLS. It is read and written without blocking, so that a
@@ -44,7 +46,7 @@ func (c *conn) tryRead(fd uintptr) bool {
 	c.acquire()
 	n, err := 0, error(syscall.EINTR)
 	for errors.Is(err, syscall.EINTR) {
-		n, err = readSocket(fd, c.in)
+		n, err = rawsocket.Read(fd, c.in)
 	}
 	if errors.Is(err, syscall.EAGAIN) {
 		c.release()
@@ -58,7 +60,7 @@ func (c *conn) tryRead(fd uintptr) bool {
 // read. The next read that waits returns any error.
 func (c *conn) readNow() (n int) {
 	_ = c.socket.raw.Read(func(fd uintptr) bool {
-		if read, err := readSocket(fd, c.in[c.end:]); err == nil {
+		if read, err := rawsocket.Read(fd, c.in[c.end:]); err == nil {
 			n = read
 		}
 		return true
@@ -75,7 +77,7 @@ func (c *conn) writeNow() int {
 }
 
 func (c *conn) tryWrite(fd uintptr) bool {
-	if n, err := writeSocket(fd, c.out); err == nil {
+	if n, err := rawsocket.Write(fd, c.out); err == nil {
 		c.socket.wrote = n
 	}
 	return true

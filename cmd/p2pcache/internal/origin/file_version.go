@@ -65,7 +65,7 @@ func stampOf(info fs.FileInfo) uint64 {
 	return xxhash.Sum64(fmt.Appendln(nil, timeAndSize(info), inode(info), changeTime(info).UnixNano()))
 }
 
-// digestOf returns the digest of a file of some size. Members of all releases must agree on it.
+// digestOf returns the digest of a file of some size. Snapshots store it, so it must not change.
 func digestOf(ctx context.Context, file io.ReaderAt, size int64) (uint64, error) {
 	const blockBytes = 128 << 10
 	length, step := min(size, blockBytes), int64(blockBytes)

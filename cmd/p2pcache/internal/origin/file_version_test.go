@@ -167,7 +167,7 @@ func TestAFileKeepsItsVersionUntilItIsReplaced(t *testing.T) {
 	})
 }
 
-func TestVersionsOfFilesSuitRelease465fd8f4(t *testing.T) {
+func TestStoredVersionsOfFilesStayValid(t *testing.T) {
 	from := member(t, release(t, t.TempDir(), digestedBytes, 'o'))
 	released := fmt.Sprintf(`"%x-%x"`, longAgo.UnixNano(), digestedBytes)
 	if got := statOf(t, from).Version; !strings.HasPrefix(got, released+"\n") {

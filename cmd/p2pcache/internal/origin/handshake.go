@@ -3,7 +3,6 @@ package origin
 import (
 	"cmp"
 	"crypto/tls"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"net"
@@ -13,6 +12,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/sanitize"
+	"github.com/p2pcache/p2pcache/internal/tlsfault"
 )
 
 // This file explains failed TLS handshakes: with whom, why, and which option helps.
@@ -121,24 +121,16 @@ func (p *pool) remedy(err error, with peer) string {
 
 // verificationRemedy returns what helps if the peer's certificate was rejected with err.
 func (p *pool) verificationRemedy(err error, with peer) string {
-	isOrigin := with == originPeer || with == returningPeer
-	_, hasOtherName := errors.AsType[x509.HostnameError](err)
-	invalid, isInvalid := errors.AsType[x509.CertificateInvalidError](err)
-	switch {
-	case hasOtherName && isOrigin:
-		return "set the origin's tls-server-name to a subject alternative name of its certificate"
-	case hasOtherName:
-		return "the host in the URL must be a subject alternative name of the server's certificate"
-	case isInvalid && invalid.Reason == x509.Expired:
-		return "renew the server's certificate or its CA, or check this member's clock"
-	case isInvalid:
-		return "replace the server's certificate"
-	case p.content.authorities != nil:
-		return "add the server's CA, and any missing intermediate certificate, to the origin's tls-ca"
-	case isOrigin:
-		return "set the origin's tls-ca to a file with its CA"
+	ifOtherName := "the host in the URL must be a subject alternative name of the server's certificate"
+	ifUnknownCA := "add the server's CA to the system's trust store, or to the file in SSL_CERT_FILE"
+	if with == originPeer || with == returningPeer {
+		ifOtherName = "set the origin's tls-server-name to a subject alternative name of its certificate"
+		ifUnknownCA = "set the origin's tls-ca to a file with its CA"
 	}
-	return "add the server's CA to the system's trust store, or to the file in SSL_CERT_FILE"
+	if p.content.authorities != nil {
+		ifUnknownCA = "add the server's CA, and any missing intermediate certificate, to the origin's tls-ca"
+	}
+	return tlsfault.VerificationRemedy(err, ifOtherName, ifUnknownCA)
 }
 
 // certificateRemedy returns what helps if a peer has rejected the client certificate, or its

@@ -99,7 +99,7 @@ func TestADirectoryKeepsItsIDUnderAnyPath(t *testing.T) {
 	wantIDs(t, specs("file:g", "file:./{group}/", "file:link", "file:"+filepath.Join(dir, "g")), specs("file:.", "file:"+dir))
 }
 
-// Snapshots of earlier releases have hashes of these.
+// Stored snapshots have hashes of these.
 func TestIDsKeepTheirForm(t *testing.T) {
 	for want, c := range map[string]origin.Config{
 		"none": {Spec: "none"},

@@ -537,7 +537,7 @@ func TestNewOversizedObjectWaitsForStrongValidator(t *testing.T) {
 }
 
 // Members of commit 465fd8f4 compare the first line of a version with these.
-func TestMembersOfAllReleasesShareVersions(t *testing.T) {
+func TestStoredVersionsOfObjectsStayValid(t *testing.T) {
 	_, g := startStore(t, func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path == "/moved" {
 			http.Redirect(w, r, "/k", http.StatusFound)

@@ -120,15 +120,15 @@ func TestASignedObjectIsConfirmedWithOneByte(t *testing.T) {
 	}
 }
 
-// Release 21ef5e2d writes the path on the first line, and compares the first or the last line.
-func TestVersionsOfRedirectsAreSharedWithRelease4(t *testing.T) {
+// A stored version may have the path on its first line, and no pin.
+func TestStoredVersionsOfRedirectsStayValid(t *testing.T) {
 	line := func(hashed string) string { return fmt.Sprintf("%016x-%d", xxhash.Sum64String(hashed), objectBytes) }
 	released := line(`"1" /old `) + "\n" + line(`"1" `)
 	signed := func() string { return "/" + rand.Text() }
 	for name, c := range map[string]struct {
 		location   func() string
 		read       error // of a chunk of the released version
-		ignorePath bool  // a member of that release would, with today's version
+		ignorePath bool  // a new version ends with the identity alone
 	}{"stable": {inTurn("/old"), nil, false}, "moved": {inTurn("/moved"), objects.ErrChanged, false}, "signed": {signed, nil, true}} {
 		_, g := startStore(t, redirecting(c.location))
 		if err := g.from.Read(t.Context(), "k", released, make([]byte, 1), 5); !errors.Is(err, c.read) {
@@ -175,7 +175,7 @@ func TestClientsGetTheStrictestLimitsOfARedirect(t *testing.T) {
 	}
 }
 
-func TestRelease4InfoKeepsChunksUnlessRedirectMoved(t *testing.T) {
+func TestInfoWithoutPinKeepsChunksUnlessRedirectMoved(t *testing.T) {
 	line := func(hashed string) string { return fmt.Sprintf("%016x-%d", xxhash.Sum64String(hashed), objectBytes) }
 	released := objects.Info{Size: objectBytes, Version: line(`"1" /old `) + "\n" + line(`"1" `)}
 	for name, location := range map[string]func() string{

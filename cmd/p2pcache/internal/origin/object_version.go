@@ -19,11 +19,11 @@ import (
 //	PATH-IDENTITY \n PIN \n IDENTITY  a redirect whose path changes
 //
 // An identity covers the validator and the size. A pin covers the identity and the stable parts of
-// the redirect's target, and is the only line that this release compares. The others are for
-// members without pins, which write none. Some of those compare only the first line, and some the
-// first or the last.
+// the redirect's target, and is the only line that is compared. Snapshots store versions, so their
+// form must not change. A stored version may have no pin: then its first line is compared, or its
+// last one if the redirect is signed.
 
-// pinPrefix tells a pin from the lines that members without pins write.
+// pinPrefix tells a pin from the other lines of a version.
 const pinPrefix = "at "
 
 func (a answer) hasStrongETag() bool {
@@ -129,9 +129,8 @@ func (a answer) scopeIn(version string) (scope redirectTarget, ok bool) {
 	return redirectTarget{}, false
 }
 
-// hasUnpinned reports whether version is the one that a member without pins may give the answer's
-// validator after any redirect. Such a version does not tell whether the path of the redirect is
-// stable.
+// hasUnpinned reports whether version is a stored one without a pin, for the answer's validator
+// after any redirect. Such a version does not tell whether the path of the redirect is stable.
 func (a answer) hasUnpinned(version string) bool {
 	_, rest, _ := strings.Cut(version, "\n")
 	return wasRedirected(a.Response) && rest != "" && rest == a.identity()

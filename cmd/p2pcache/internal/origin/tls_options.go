@@ -86,7 +86,7 @@ type tlsClient struct {
 	serverName string
 
 	// fromHeader is true if serverName is that of a Host header. A certificate for the IP address
-	// of home is then valid too, as it is in releases that do not use the header.
+	// of home is then valid too.
 	fromHeader bool
 
 	// id is what serverName adds to the origin's ID. A server may choose the site by SNI.

@@ -1,0 +1,3 @@
+// Package rawsocket reads and writes non-blocking sockets on Unix, inside the callbacks of a
+// [syscall.RawConn].
+package rawsocket
