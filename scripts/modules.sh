@@ -9,26 +9,31 @@ usage: scripts/modules.sh [--update [VERSION] | --tags VERSION]
 
 Installs and embeds the commit that is checked out, as people do, but from a local copy of the repository. It fails if
 
-  - a module does not build with the versions that its go.mod requires, or the tests in a clone run with other versions
+  - a go.mod is not tidy, or the tests in a clone run with other versions than it requires
   - a clone does not build without the repository's address
+  - the command from the README's "go install" line does not run a cluster
+  - one "go get" does not build docs/examples/shop
+  - the changelog's step does not upgrade a program that requires the nested modules of the release
+
+With TEST_TIER=long, it compiles everything again with the oldest Go that go.mod allows. Then it also fails if
+
+  - the tests of a module do not compile with the versions that its go.mod requires
   - the README's "go install" line, or its "go get" line and its program, do not work with the versions of Go that it names
-  - a package cannot be imported, or an upgrade from a release takes more than "go mod tidy" and the changelog's "go get" line
-  - a library module of release 4 or later does not build with today's version of a module that it requires
+  - a package cannot be imported
   - the command cannot be installed from the tags that scripts/release.sh makes
 
-It upgrades programs and modules of the oldest and the newest release, and with TEST_TIER=long of all.
-
-  --update           let all modules require the commit that is checked out. Commit what this changes.
-  --update VERSION   let them require a version that has no tags yet. scripts/release.sh --tag does that.
-  --tags VERSION     print the names of the tags that a version needs, one for each module.
+  --update           let the command require the library of the commit that is checked out. Commit what this changes.
+  --update VERSION   let it require a version that has no tags yet. scripts/release.sh --tag does that.
+  --tags VERSION     print the names of the two tags that a version needs.
 EOF_USAGE
 }
 
 readonly module=github.com/p2pcache/p2pcache
-readonly trial=v0.999.0 # a version that no release has
+readonly command=cmd/p2pcache # the folder of the other module
+readonly trial=v0.999.0       # a version that no release has
 
-# Each may require those before it.
-readonly nested=(node/pgmemo node/nodeprom internal/pages node/nodeadmin cmd/p2pcache)
+# In this commit, nodeadmin, nodeprom, pgmemo and internal/pages are modules of their own.
+readonly nested_release=e3c5c39d7203
 
 say() { printf 'modules: %s\n' "$*"; }
 
@@ -40,6 +45,7 @@ complain() {
 # offer makes Go find the commit that is checked out where it looks for the newest one.
 offer() {
   git init --quiet --bare --initial-branch main "$work/repository"
+  git rev-parse --path-format=absolute --git-path objects >"$work/repository/objects/info/alternates" # saves a copy
   git push --quiet --tags "$work/repository" HEAD:refs/heads/main
   export GIT_CONFIG_COUNT=1 GIT_CONFIG_KEY_0="url.file://$work/repository.insteadOf" GIT_CONFIG_VALUE_0="https://$module"
   export GONOPROXY=$module GONOSUMDB=$module GOWORK=off GOTOOLCHAIN=auto GOFLAGS="${GOFLAGS:-} -modcacherw" GOBIN=$work/bin
@@ -55,50 +61,35 @@ isolate() {
 }
 
 # tags VERSION prints the tags of a version. Go finds a nested module only by a tag that begins with its folder.
-tags() { printf '%s\n' "$1" "${nested[@]/%//$1}"; }
+tags() { printf '%s\n' "$1" "$command/$1"; }
 
-# require DIR VERSION lets a nested module require that version of the modules before it.
+# require VERSION lets the command require that version of the library.
 require() {
-  local other
-  go -C "$1" mod edit -require "$module@$2"
-  for other in "${nested[@]}"; do
-    if [ "$other" = "$1" ]; then break; fi
-    go -C "$1" mod edit -require "$module/$other@$2"
-  done
-  go -C "$1" mod tidy
+  go -C "$command" mod edit -require "$module@$1"
+  go -C "$command" mod tidy
+  say "the command requires $1"
 }
 
-# replace VERSION lets the workspace take that version of each module from its folder.
+# replace VERSION lets the workspace take that version of the library from its folder.
 replace() { sed -i -E "s/ v[^ ]+ => / $1 => /" go.work; }
 
-# update lets the nested modules require the commit that is checked out.
+# update lets the command require the commit that is checked out.
 update() {
-  local version dir
+  local version
   version=$(go list -m -f '{{.Version}}' "$module@main")
   replace "$version"
-  for dir in "${nested[@]}"; do require "$dir" "$version"; done
-  say "all modules require $version"
+  require "$version"
 }
 
-# offer_files TAG offers the files as they are now, committed or not, under a tag that only the copy has.
-offer_files() {
+# update_to VERSION lets the command require a version that has no tags yet. The copy gets the files as they are now under that
+# tag. The library's checksum does not cover the command's files, so it also holds if both tags are put on a later commit.
+update_to() {
   local commit
+  isolate auto
+  replace "$1" # go.work is a file of the library
   commit=$(git stash create)
   git push --quiet "$work/repository" "${commit:-HEAD}:refs/tags/$1"
-}
-
-# update_to VERSION lets the nested modules require a version that has no tags yet. A module's checksum covers only its own files,
-# and each module is offered after its last change. So the checksums also hold if all tags are put on one later commit.
-update_to() {
-  local dir
-  isolate auto
-  replace "$1" # go.work is a file of the root module
-  offer_files "$1"
-  for dir in "${nested[@]}"; do
-    require "$dir" "$1"
-    offer_files "$dir/$1"
-  done
-  say "all modules require $1"
+  require "$1"
 }
 
 # program DIR IMPORT... begins a program that imports packages.
@@ -165,55 +156,32 @@ import_all() {
   go -C "$work/all" build -o /dev/null . || complain "not all packages can be imported"
 }
 
-# upgrade COMMIT checks that a program of that release needs nothing but "go mod tidy".
-upgrade() {
-  local dir=$work/upgrade-$1 used=("$module/node" "$module/node/nodeprom" "$module/node/protocodec")
-  program "$dir" "${used[@]}"
-  go -C "$dir" get "${used[@]/%/@$1}"
-  go -C "$dir" mod tidy
-  go -C "$dir" get "$module@main"
-  go -C "$dir" mod tidy
-  go -C "$dir" build -o /dev/null . || complain "a program that embeds commit $1 cannot be upgraded"
+# shop builds docs/examples/shop after one "go get". It begins with the examples' versions of OpenTelemetry, because the newest
+# ones would change the result over time.
+shop() {
+  local dir=$work/shop version
+  cp -R docs/examples/shop "$dir"
+  go -C "$dir" mod init example.com/shop
+  for version in $(awk '$1 ~ /^(go.opentelemetry.io|google.golang.org)\// { print $1 "@" $2 }' docs/examples/go.mod); do
+    go -C "$dir" mod edit -require "$version"
+  done
+  go -C "$dir" get "$module@main" .
+  go -C "$dir" build -o /dev/null . || complain "docs/examples/shop does not build after one \"go get\""
 }
 
-# upgrade_nodeadmin COMMIT checks the "go get" line of docs/upgrading.md for a program of release 2 or 3 that imports nodeadmin.
+# upgrade checks the changelog's step for a program that requires the nested modules.
 # shellcheck disable=SC2016 # the backquotes are Markdown
-upgrade_nodeadmin() {
-  local dir=$work/nodeadmin-$1 used=("$module/node" "$module/node/nodeadmin") line
-  line=$(sed -n '/^## From release 3/,/^## /p' docs/upgrading.md | grep -oE '`go get [^`]*`' | tr -d '`') || true
-  program "$dir" "${used[@]}"
-  go -C "$dir" get "${used[@]/%/@$1}"
+upgrade() {
+  local dir=$work/upgrade step used=("$module"/node{,/nodeadmin,/nodeprom,/pgmemo})
+  if ! step=$(grep -oE '`go get [^`]*@none[^`]*`' CHANGELOG.md | tr -d '`'); then
+    complain "CHANGELOG.md has no \"go get\" line that drops the nested modules"
+    return
+  fi
+  program "$dir" "${used[@]}" "$module/node/pgmemo/sqlcache"
+  go -C "$dir" get "${used[@]/%/@$nested_release}"
   go -C "$dir" mod tidy
-  (cd "$dir" && sh -c "${line//@latest/@main}") # once there are tags, @latest is not this commit
-  go -C "$dir" mod tidy
-  go -C "$dir" build -o /dev/null . || complain "docs/upgrading.md does not upgrade a program with nodeadmin of commit $1"
-}
-
-# libraries COMMIT prints the paths of the nested modules that a release has, without the command.
-libraries() {
-  local dir
-  for dir in "${nested[@]}"; do
-    if [[ $dir != cmd/* && -n $(git ls-tree "$1" -- "$dir/go.mod") ]]; then echo "$module/$dir"; fi
-  done
-}
-
-# build_released COMMIT upgrades the modules of a release one at a time, beginning with the root. After each step, all packages
-# of the modules that are still the release's must build. "go get" upgrades what a module requires, but not what requires it.
-build_released() {
-  local dir=$work/released-$1 upgraded=$module old
-  mapfile -t old < <(libraries "$1")
-  mkdir "$dir"
-  go -C "$dir" mod init example.com/program
-  go -C "$dir" get "${old[@]/%/@$1}"
-  while [ "${#old[@]}" -gt 0 ]; do
-    go -C "$dir" get "$upgraded@main"
-    if ! go -C "$dir" build -mod=mod "${old[@]/%//...}"; then
-      complain "the modules of commit $1 do not build with today's $upgraded: see docs/internals/compatibility.md"
-      return
-    fi
-    upgraded=${old[0]}
-    old=("${old[@]:1}")
-  done
+  (cd "$dir" && sh -c "${step//@latest/@main}") # once there are tags, @latest is not this commit
+  go -C "$dir" build -o /dev/null . || complain "after \"$step\", a program of commit $nested_release does not build"
 }
 
 # install runs the README's "go install" line.
@@ -221,12 +189,39 @@ install() {
   if (cd "$work" && sh -c "$install_line"); then
     say "$("$GOBIN/p2pcache" version)"
   else
-    complain "\"$install_line\" fails"
+    complain "\"$install_line\" fails. If the library has changed: scripts/modules.sh --update"
+    return 1
   fi
 }
 
-# release makes a release in a copy of the repository. The command must then be installed by its version, with that version of all
-# our modules. It comes last, because @latest means this release from then on.
+# run_cluster starts three members of the installed command, and reads a value through another one than it was written to.
+run_cluster() {
+  local -r p2pcache=$GOBIN/p2pcache
+  local i listen gossip servers=() join=()
+  for i in 0 1 2; do
+    mkfifo "$work/ready$i"
+    "$p2pcache" serve --listen 127.0.0.1:0 --gossip 127.0.0.1:0 --group notes=1MiB ${join[@]+"${join[@]}"} >"$work/ready$i" &
+    members+=($!)
+    read -r _ _ listen gossip <"$work/ready$i"
+    servers+=("${listen#listen=}")
+    join=(--join "${gossip#gossip=}")
+  done
+  export P2PCACHE_TIMEOUT=1m
+  "$p2pcache" members --wait --expect 3 --server "${servers[0]}" >&2
+  "$p2pcache" put notes greeting hello --server "${servers[1]}" >&2
+  [ "$("$p2pcache" get notes greeting --server "${servers[2]}")" = hello ] || complain "the cluster has lost a value"
+  stop_members
+}
+
+stop_members() {
+  if ((${#members[@]} == 0)); then return; fi
+  kill -KILL "${members[@]}" || true
+  wait
+  members=()
+}
+
+# release makes a release in a copy of the repository. The command must then be installed by its version, with that version of the
+# library. It comes last, because @latest means this release from then on.
 release() {
   local copy=$work/release others
   git clone --quiet --branch main "$work/repository" "$copy"
@@ -235,20 +230,20 @@ release() {
   git -C "$copy" config commit.gpgSign false
   "$copy/scripts/release.sh" --tag "$trial" >&2
   git -C "$copy" push --quiet --tags origin main
-  if ! go install "$module/cmd/p2pcache@$trial"; then
+  if ! go install "$module/$command@$trial"; then
     complain "the command cannot be installed from the tags of scripts/release.sh"
     return
   fi
   others=$(go version -m "$GOBIN/p2pcache" | awk -v m="$module" -v v="$trial" '$1 ~ /^(mod|dep)$/ && index($2, m) == 1 && $3 != v')
   if [ -n "$others" ]; then complain "the command of $trial is built from:"$'\n'"$others"; fi
   [[ $("$GOBIN/p2pcache" version) == "p2pcache $trial "* ]] || complain "the command of $trial tells another version"
-  go -C "$copy/cmd/p2pcache" mod tidy -diff || complain "the checksums that scripts/release.sh commits are not those of its tags"
+  go -C "$copy/$command" mod tidy -diff || complain "the checksums that scripts/release.sh commits are not those of its tags"
 }
 
 # lag says so if the command that people install has an older node than this commit.
 lag() {
   local required
-  required=$(go -C cmd/p2pcache list -m -f '{{.Version}}' "$module")
+  required=$(go -C "$command" list -m -f '{{.Version}}' "$module")
   if ! git diff --quiet "${required##*-}" HEAD -- '*.go' ':!*_test.go' ':!cmd' ':!docs' ':!scripts'; then
     say "the command requires ${required##*-}, and packages have changed since: scripts/modules.sh --update"
   fi
@@ -260,19 +255,23 @@ work_alone() {
   local cache
   cache=$(go env GOMODCACHE)/cache/download
   GOWORK='' GOTOOLCHAIN=local GOMODCACHE=$work/modules GOPROXY=file://$cache GOVCS=$module:off "$(go env GOROOT)/bin/go" list -m all >/dev/null ||
-    complain "go.work has to replace the versions that the modules require: scripts/modules.sh --update"
+    complain "go.work has to replace the version that the command requires: scripts/modules.sh --update"
 }
 
-# build_alone checks that each module builds with what its go.mod requires, and has no other
-# requirements. "go list -export" compiles the packages and their tests, and links nothing. The
-# build cache has only the root module already, so the others are not optimized.
+# tidy checks that each module has no other requirements than it needs.
+tidy() {
+  local dir
+  for dir in . "$command"; do
+    go -C "$dir" mod tidy -diff >&2 || complain "$dir/go.mod has to change: see CONTRIBUTING.md"
+  done
+}
+
+# build_alone checks that each module builds with what its go.mod requires. "go list -export"
+# compiles the packages and their tests, and links nothing.
 build_alone() {
-  local dir list=(list -export -test)
-  for dir in . "${nested[@]}"; do
-    if ! { go -C "$dir" mod tidy -diff && go -C "$dir" "${list[@]}" ./... >/dev/null; }; then
-      complain "$dir/go.mod has to change: see CONTRIBUTING.md"
-    fi
-    list=(list -export -test "-gcflags=$module/...=-N -l -dwarf=false")
+  local dir
+  for dir in . "$command"; do
+    go -C "$dir" list -export -test ./... >/dev/null || complain "$dir/go.mod has to change: see CONTRIBUTING.md"
   done
 }
 
@@ -285,7 +284,7 @@ versions() {
 # other code than people get.
 same_versions() {
   local dir
-  for dir in . "${nested[@]}"; do
+  for dir in . "$command"; do
     versions "$dir" >"$work/alone"
     GOWORK='' versions "$dir" >"$work/together"
     if ! cmp --silent "$work/alone" "$work/together"; then
@@ -297,21 +296,34 @@ same_versions() {
 # finish shows what the Go command said, but only after a failure.
 finish() {
   local status=$?
+  stop_members
   if [ "$status" != 0 ]; then cat "$work/log"; fi
   rm -rf "$work"
 }
 
 check() {
-  local commits commit
   read_readme
-  mapfile -t commits < <(scripts/released.sh --commits)
-  say "each module builds with what it requires"
-  build_alone
-  say "the tests run with these versions"
+  say "each go.mod is tidy, and the tests run with its versions"
+  tidy
   same_versions
-  say "a clone has all modules"
+  say "a clone has both modules"
   work_alone
   lag
+  GOFLAGS+=" '-gcflags=$module/...=-N -l -dwarf=false'" # the build cache has only the packages of others
+  say "the installed command runs a cluster"
+  install
+  run_cluster
+  say "one \"go get\" builds the shop"
+  shop
+  say "the changelog's step upgrades a program that requires the nested modules"
+  upgrade
+  if [ "${TEST_TIER:-}" = long ]; then check_long; fi
+  return "$failed"
+}
+
+check_long() {
+  say "the tests of each module compile with what it requires"
+  build_alone
   say "$oldest_go downloads a newer Go"
   switch_go
   isolate "$needed_go"
@@ -322,24 +334,8 @@ check() {
   install
   say "each package can be imported"
   import_all
-  say "a program of the oldest release, and one of the newest, can be upgraded"
-  upgrade "${commits[0]}"
-  upgrade "${commits[${#commits[@]} - 1]}"
-  if [ "${TEST_TIER:-}" = long ]; then
-    say "so can those of the other releases"
-    for commit in "${commits[@]:1:${#commits[@]}-2}"; do upgrade "$commit"; done
-    for commit in "${commits[@]:1:2}"; do upgrade_nodeadmin "$commit"; done # releases 2 and 3
-  fi
-  say "the modules of release 4, and those of the newest, build with today's"
-  build_released "${commits[3]}"
-  build_released "${commits[${#commits[@]} - 1]}"
-  if [ "${TEST_TIER:-}" = long ]; then
-    say "so do those of the releases in between"
-    for commit in "${commits[@]:4:${#commits[@]}-5}"; do build_released "$commit"; done
-  fi
   say "the command can be installed from the tags of a release"
   release
-  return "$failed"
 }
 
 main() {
@@ -360,4 +356,5 @@ main() {
 }
 
 failed=0
+members=() # the processes of run_cluster
 main "$@"

@@ -15,19 +15,18 @@ usage: scripts/release.sh [--tag VERSION]
 Builds the tag or commit that is checked out: static binaries as archives, Debian packages, a CycloneDX bill of materials
 for each binary, and checksums of them all. Two builds of one commit are the same, byte for byte. It needs GNU tar.
 
-  --tag VERSION   commit that the modules require each other in this version, and make all tags; build and push nothing
+  --tag VERSION   commit that the command requires this version of the library, and make both tags; build and push nothing
   DIST            the folder for the files (default: dist)
   PLATFORMS       what to build for, such as "linux/amd64 darwin/arm64" (default: Linux and macOS, on amd64 and arm64)
 
-Go finds each module by a tag of its own, such as cmd/p2pcache/v0.2.0. So do not make a release with "git tag". Instead:
+Go finds the command by a tag of its own, such as cmd/p2pcache/v0.2.0. So do not make a release with "git tag". Instead:
 
   1. Run scripts/release.sh --tag v0.2.0.
   2. Run the "git push" command that it prints.
   3. Run scripts/release.sh for the archives and packages.
-  4. Add the release's commit to scripts/released.sh, its date and "go get" line to CHANGELOG.md, and its upgrade steps to
-     docs/upgrading.md. The API is compared with each release in that script. scripts/modules.sh builds its modules with
-     today's, and the tests of mixed clusters run against it.
-  5. If the release stores data in a new way, add files that it has written to testdata: see docs/internals/compatibility.md.
+  4. Add the release's date and "go get" line to CHANGELOG.md.
+  5. Add the names that its docs show to docs/released, and record their types: go test ./docs/released -record "$PWD"
+  6. If the release stores data in a new way, add files that it has written to testdata: see docs/internals/compatibility.md.
 EOF_USAGE
 }
 
@@ -36,7 +35,7 @@ fail() {
   exit 2
 }
 
-# tag VERSION commits that the modules require each other in that version, and gives the commit the tags of all modules.
+# tag VERSION commits that the command requires that version of the library, and gives the commit the tags of both.
 tag() {
   local -r number='(0|[1-9][0-9]*)'
   local names name

@@ -2,7 +2,7 @@
 //
 //	prometheus.MustRegister(nodeprom.NewCollector(n))
 //
-// It is a separate module, so that package node does not depend on the Prometheus client.
+// It is a separate package, so that package node does not depend on the Prometheus client.
 //
 // The Prometheus client imports [expvar], which registers /debug/vars on
 // [net/http.DefaultServeMux]. That page reveals the program's command line, so do not expose the
