@@ -33,8 +33,7 @@ Run nothing else on the machine.
   --length T    how long each system is measured for a figure, in each round (default 300ms to 3s)
   --only NAMES  runs only these Go benchmarks, as in 'Shop|SharedRows'
   --baseline B  adds other builds of p2pcache to shop, local, remote, handoff and the embedded mode of production.
-                B is a list of releases and of copies of bin/bench.test, as in release-6,old.test.
-                The shop needs release 7 or later
+                B is a list of commits and of copies of bin/bench.test, as in e3c5c39d,old.test
   --profile     leaves CPU profiles of the last round in bin/benchmarks. For one instance in shop, production and
                 blog, there is also NAME.allocs.pprof; subtract the set-up with "-base NAME.allocs-base.pprof"
   --docs        leaves the results in docs/benchmarks, and then does what --pages does. It ignores GOFLAGS
@@ -43,7 +42,7 @@ Run nothing else on the machine.
 Other flags go to the benchmarks. "bin/bench.test -help" lists them.
 
   scripts/bench.sh shop --only Shop --writes 1 --against rueidis --rate 0 --length 5s
-  scripts/bench.sh production --modes embedded --members 3 --delayed none --against rueidis --baseline release-6
+  scripts/bench.sh production --modes embedded --members 3 --delayed none --against rueidis --baseline e3c5c39d
   scripts/bench.sh production --workloads 52,29 --modes embedded --keys 1000000 --encrypt true
   scripts/bench.sh blog --only Blog --rate 0 --requests 10000 --statements=true --runs 1
   scripts/bench.sh handoff --events join,crash,pause --entries 100000 --runs 1
@@ -124,28 +123,29 @@ build() {
   if is_chosen hitratio; then go -C scripts test -c -o ../bin/hitratio.test ./bench/hitratio; fi
 }
 
-# build_release NUMBER builds this tree's benchmarks against that release, as bin/release-NUMBER.test.
-# The release's own benchmarks would do other work.
-build_release() {
-  local -r root=$PWD workspace=$PWD/bin/release-$1.work
-  local source tags=release
-  if (($1 >= 7)); then tags=''; fi # it has all that the benchmarks use
-  source=$(scripts/released.sh --source "$1")
-  cp scripts/go.work "$workspace"
-  go work edit -dropuse . -use "$root/scripts" -replace "github.com/p2pcache/p2pcache=$(realpath "$source")" "$workspace"
-  GOWORK=$workspace go -C scripts test -c -vet=off -tags "$tags" -o "$root/bin/release-$1.test" ./bench
+# build_baseline COMMIT builds this tree's benchmarks against the library of that commit, as bin/COMMIT.test.
+# The commit's own benchmarks would do other work.
+build_baseline() {
+  local -r root=$PWD source=$PWD/bin/baseline/$1
+  rm -rf "$source"
+  mkdir -p "$source"
+  git archive "$1" | tar -x -f - -C "$source"
+  rm -f "$source"/{node/*,internal/pages}/go.mod # the benchmarks take these packages from the library
+  cp scripts/go.work scripts/go.work.sum "$source"
+  go work edit -dropuse . -use "$root/scripts" -replace "github.com/p2pcache/p2pcache=$source" "$source/go.work"
+  GOWORK=$source/go.work go -C scripts test -c -vet=off -o "$root/bin/$1.test" ./bench
 }
 
-# add_baselines builds the releases among the baselines, and passes all baselines to the benchmarks.
+# add_baselines builds the commits among the baselines, and passes all baselines to the benchmarks.
 add_baselines() {
-  local program programs=''
+  local program commit programs=''
   for program in ${baselines[@]+"${baselines[@]}"}; do
-    if [[ $program =~ ^release-([0-9]+)$ ]]; then
-      build_release "${BASH_REMATCH[1]}"
-      program=bin/$program.test
-    fi
-    if ! [ -x "$program" ]; then
-      echo "bench.sh: --baseline $program is neither a program nor a release, as in release-5" >&2 && exit 2
+    if ! [[ -f $program && -x $program ]]; then
+      if ! commit=$(git rev-parse --quiet --verify --short "$program^{commit}"); then
+        echo "bench.sh: --baseline $program is neither a program nor a commit of this clone" >&2 && exit 2
+      fi
+      build_baseline "$commit"
+      program=bin/$commit.test
     fi
     programs+=,$(realpath "$program")
   done

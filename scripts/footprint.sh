@@ -10,8 +10,7 @@ usage: scripts/footprint.sh [--size MIB]
 Runs three embedded members on loopback, whose caches are full and keep evicting rows of 1 kB. It
 prints their peak memory beside the formula of docs/production.md, and fails if the peak is higher.
 It does that for a group, a memo cache and a Local one, each with and without GOMEMLIMIT. Then it
-prints the CPU time of an idle member beside that of the last release. It needs Linux, and takes
-about three minutes.
+prints the CPU time of an idle member. It needs Linux, and takes about three minutes.
 
   --size MIB   the size of each cache (default: 32)
 EOF_USAGE
@@ -20,10 +19,7 @@ EOF_USAGE
 if [[ ${1:-} == -h || ${1:-} == --help ]]; then usage && exit 0; fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
-member=$PWD/scripts/footprint/member/main.go
-release=$(scripts/released.sh --source "$(scripts/released.sh --commits | wc -l)")
 
 go -C scripts build -o "$work/" ./footprint ./footprint/member
-go -C "$release" build -o "$work/released" "$member"
 echo "commit: $(git describe --always --dirty)"
-"$work/footprint" -member "$work/member" -released "$work/released" "$@"
+"$work/footprint" -member "$work/member" "$@"

@@ -79,7 +79,7 @@ compile() {
     fail "the patch does not compile"
 }
 
-# copy_tree includes uncommitted changes, and the history from which some checks build a release.
+# copy_tree includes uncommitted changes, and the history, which some checks read.
 copy_tree() {
   rm -rf "$work/tree"
   git clone --quiet --shared --no-checkout . "$work/tree" || return

@@ -55,9 +55,7 @@ type nodeClient struct {
 
 func newNodeClient(s Setup) (*nodeClient, error) {
 	config := node.Config{Name: s.Name, Listen: s.IP + ":0", Gossip: s.IP + ":0", Insecure: true}
-	if err := setSecret(&config, s.Secret, s.Encrypt); err != nil {
-		return nil, err
-	}
+	setSecret(&config, s.Secret, s.Encrypt)
 	n, err := node.New(config)
 	if err != nil {
 		return nil, err

@@ -1,5 +1,3 @@
-//go:build !release
-
 package bench
 
 import (
@@ -83,10 +81,10 @@ func newCertificate(t testing.TB, ip string) node.TLSFiles {
 	}
 }
 
-func (s pairSetup) peerConfig() (peerConfig, error) {
+func (s pairSetup) peerConfig() peerConfig {
 	config := peerConfig{group: remoteGroup, load: valueOf, node: node.Config{TLSFiles: s.TLSFiles}}
-	err := setSecret(&config.node, s.Secret, s.Encrypt)
-	return config, err
+	setSecret(&config.node, s.Secret, s.Encrypt)
+	return config
 }
 
 // serveSecured is serve for the member of a securedPair that holds the values. It takes a pairSetup
@@ -96,14 +94,13 @@ func serveSecured(text string) error {
 	if err := json.Unmarshal([]byte(text), &setup); err != nil {
 		return err
 	}
-	config, err := setup.peerConfig()
-	if err != nil {
-		return err
-	}
+	config := setup.peerConfig()
 	if setup.Recording != "" {
-		if config.node.Listener, err = listenAndRecord(setup.Recording); err != nil {
+		listener, err := listenAndRecord(setup.Recording)
+		if err != nil {
 			return err
 		}
+		config.node.Listener = listener
 	}
 	return servePeer(p2pcache, config, setup.Join)
 }
@@ -117,8 +114,7 @@ type securedPair struct {
 
 // startSecuredPair returns a pair that is stopped at the end of t, unless stop is called before.
 func startSecuredPair(t testing.TB, setup pairSetup) securedPair {
-	config, err := setup.peerConfig()
-	must(t, err)
+	config := setup.peerConfig()
 	here, err := newNodePeer(config)
 	must(t, err)
 	others := len(started)

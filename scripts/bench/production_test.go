@@ -240,7 +240,7 @@ func (d *deployment) checkBaseline(b *testing.B, s Setup) {
 	var known Setup
 	err := d.apps[0].Call("App.Echo", s, &known)
 	if err != nil || known.Name != s.Name || known.Encrypt != s.Encrypt {
-		b.Fatalf("-baseline %s was built from an older benchmark; use bench.sh --baseline release-N", d.baseline)
+		b.Fatalf("-baseline %s was built from an older benchmark; use bench.sh --baseline COMMIT", d.baseline)
 	}
 }
 

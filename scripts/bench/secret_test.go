@@ -1,28 +1,13 @@
 package bench
 
-import (
-	"encoding"
-	"errors"
-	"reflect"
+import "github.com/p2pcache/p2pcache/node"
 
-	"github.com/p2pcache/p2pcache/node"
-)
-
-// setSecret gives a node a secret, and never leaves encryption to the default, which differs
-// between releases. With encrypt, a request fails if it cannot be encrypted.
-func setSecret(config *node.Config, secret string, encrypt bool) error {
+// setSecret gives a node a secret, with which it would encrypt by default. With encrypt, a request
+// fails if it cannot be encrypted.
+func setSecret(config *node.Config, secret string, encrypt bool) {
 	config.Secret = []byte(secret)
-	setting := "off"
+	config.Encryption = node.EncryptionOff
 	if encrypt {
-		setting = "required"
+		config.Encryption = node.EncryptionRequired
 	}
-	// This file is also built against releases that lack the field.
-	field := reflect.ValueOf(config).Elem().FieldByName("Encryption")
-	switch {
-	case field.IsValid():
-		return field.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(setting))
-	case encrypt:
-		return errors.New("this release of p2pcache cannot encrypt with a secret")
-	}
-	return nil
 }

@@ -29,7 +29,7 @@ var (
 // baseline is another build of this program, whose p2pcache takes part too.
 type baseline struct{ name, program string }
 
-// baselines names each build after its file: bin/release-5.test is baseline-release-5.
+// baselines names each build after its file: bin/old.test is baseline-old.
 func baselines() (all []baseline) {
 	if *baselineFlag == "" {
 		return nil

@@ -11,11 +11,8 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"os/signal"
 	"path/filepath"
-	"slices"
-	"strings"
 	"syscall"
 	"text/tabwriter"
 
@@ -68,8 +65,7 @@ The comments in scripts/chaos/internal/scenario say how each scenario works.`
 
 const examples = `  scripts/chaos.sh --list
   scripts/chaos.sh kill9 rolling
-  scripts/chaos.sh stop30 --seed 7 --keep
-  scripts/chaos.sh order lock --binary bin/released/COMMIT/p2pcache    after scripts/released.sh --all`
+  scripts/chaos.sh stop30 --seed 7 --keep`
 
 func main() {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
@@ -108,8 +104,6 @@ type options struct {
 	tries  int
 	proof  string // name of the figure that must be beyond its limit; if empty, none may be
 
-	releases []string // as scripts/released.sh names them; if empty, all
-
 	out io.Writer // for results
 }
 
@@ -127,12 +121,8 @@ func newRootCommand() *cobra.Command {
 			if err := errors.Join(err, o.Validate()); err != nil {
 				return usageError{err}
 			}
-			releases, err := o.findReleases(cmd.Context(), chosen)
-			if err != nil {
-				return err
-			}
 			network.Isolate()
-			return o.run(cmd.Context(), scenario.ForReleases(chosen, releases))
+			return o.run(cmd.Context(), chosen)
 		},
 	}
 	cmd.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
@@ -148,7 +138,6 @@ func newRootCommand() *cobra.Command {
 	flags.IntVar(&o.Keys, "keys", 10000, "number of keys whose loads are counted")
 	flags.IntVar(&o.Rate, "rate", 500, "Gets per second")
 	flags.IntVar(&o.MaxLoads, "max-loads", 0, "max-loads of each member in the scenario overload (default: the scenario's own)")
-	flags.StringSliceVar(&o.releases, "releases", nil, "`NUMBERS` of the releases that upgrades begin with, such as 1,last (default: all)")
 	flags.BoolVar(&o.keep, "keep", false, "keep the members' logs even if all scenarios pass")
 	flags.BoolVar(&o.json, "json", false, "print a JSON object for each scenario instead of a line")
 	flags.StringVar(&o.proof, "must-fall-short", "", "succeed only if a check whose name begins with `PREFIX` fails")
@@ -179,28 +168,6 @@ func list(out io.Writer) error {
 		fmt.Fprintf(w, "%s\t%s\n", s.Name, s.About)
 	}
 	return w.Flush()
-}
-
-// findReleases builds the nodes of the releases, if a scenario needs them. That may take a
-// download, which is impossible in a network namespace.
-func (o *options) findReleases(ctx context.Context, chosen []scenario.Scenario) (releases []scenario.Release, err error) {
-	if !slices.ContainsFunc(chosen, func(s scenario.Scenario) bool { return s.Released }) {
-		return nil, nil
-	}
-	names := o.releases
-	if len(names) == 0 {
-		names = []string{"--all"}
-	}
-	cmd := exec.CommandContext(ctx, "scripts/released.sh", names...)
-	cmd.Stderr = o.Out
-	dirs, err := cmd.Output()
-	if err != nil {
-		return nil, fmt.Errorf("failed to build the earlier releases: %w", err)
-	}
-	for dir := range strings.FieldsSeq(string(dirs)) {
-		releases = append(releases, scenario.Release{Commit: filepath.Base(dir), Binary: filepath.Join(dir, "p2pcache")})
-	}
-	return releases, nil
 }
 
 // run runs scenarios one after another, and prints their results.

@@ -24,7 +24,7 @@ func TestEveryScenarioIsListed(t *testing.T) {
 		t.Fatalf("exit code %d", code)
 	}
 	for _, name := range []string{
-		"kill9", "kill9-replicas", "stop3", "stop3-replicas", "stop30", "stop30-replicas", "rolling", "rolling-replicas", "rolling-kept", "rolling-refused", "rolling-dns", "upgrade",
+		"kill9", "kill9-replicas", "stop3", "stop3-replicas", "stop30", "stop30-replicas", "rolling", "rolling-replicas", "rolling-kept", "rolling-refused", "rolling-dns", "rolling-memcached",
 		"join", "join-replicas", "scalein", "scalein-replicas", "partition10", "partition60", "oneway", "gossip5", "gossip30", "noudp", "unreachable",
 		"unreachable-silent", "unreachable-gossip", "unreachable-http", "readdress", "blackout", "seed", "restart", "herd", "hotkey", "remove-loading",
 		"remove-flapping", "remove-lost", "hostile", "strangers", "memory", "authority", "disagree", "handover", "random",

@@ -56,7 +56,7 @@ func (v *verdict) writeSection(out io.Writer, title string, results []scenario.R
 	}
 	fmt.Fprintf(out, "\n%s:\n", title)
 	for _, r := range results {
-		fmt.Fprintf(out, "  %s: %s\n", r.Title(), r.About)
+		fmt.Fprintf(out, "  %s: %s\n", r.Scenario, r.About)
 		if r.Passed(v.countsOnly) {
 			continue
 		}
@@ -90,7 +90,7 @@ func (v *verdict) count() string {
 func titles(results []scenario.Result) string {
 	var all []string
 	for _, r := range results {
-		all = append(all, r.Title())
+		all = append(all, r.Scenario)
 	}
 	return strings.Join(all, ", ")
 }

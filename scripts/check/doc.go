@@ -4,6 +4,5 @@
 //	install.sh  installs programs, and sets up the Go command
 //	gotest.sh   runs tests
 //	lint.sh     checks the format, and runs the linters
-//	api.sh      compares the API with that of each release
 //	queue.sh    runs steps side by side, and reports their progress
 package check

@@ -13,7 +13,6 @@ readonly tools=$PWD/bin/tools
 # associative arrays.
 tool_package() {
   case $1 in
-    apidiff) echo golang.org/x/exp/cmd/apidiff@v0.0.0-20260908205506-85c1c2202aba ;;
     golangci-lint) echo github.com/golangci/golangci-lint/v2/cmd/golangci-lint@v2.15.0 ;;
     gotestsum) echo gotest.tools/gotestsum@v1.13.0 ;;
     govulncheck) echo golang.org/x/vuln/cmd/govulncheck@v1.8.0 ;;
@@ -28,7 +27,7 @@ readonly not_inlined=(ariga.io charm.land entgo.io go.opentelemetry.io google.go
 
 # compile_faster saves CPU time of the compiler, which is half of a check with empty caches. It
 # leaves out the debug information, and has the compiler collect garbage less often. An exported
-# GOGC would also reach the tests. With -trimpath, clones and releases share compiled packages.
+# GOGC would also reach the tests. With -trimpath, clones share compiled packages.
 compile_faster() {
   local given path faster="-trimpath -ldflags=-w '-toolexec=env GOGC=400' -gcflags=all=-dwarf=false"
   given=$(GOTOOLCHAIN=local go env GOFLAGS)

@@ -2,7 +2,7 @@
 # shellcheck disable=SC2154 # the variables of the files that are sourced first
 # Checks the source without running it. Source this file after install.sh.
 
-# format checks all Go files but those in bin, which has the sources of the releases.
+# format checks all Go files but those in bin, which has the sources of baselines.
 format() {
   local dir dirs=() unformatted
   for dir in */; do

@@ -15,9 +15,8 @@ import (
 )
 
 var (
-	current  = flag.String("member", "", "the program in the folder member")
-	released = flag.String("released", "", "the same, built with a release")
-	sizeMiB  = flag.Int64("size", 32, "of each cache, in MiB")
+	program = flag.String("member", "", "the program in the folder member")
+	sizeMiB = flag.Int64("size", 32, "of each cache, in MiB")
 )
 
 // These are from "How much memory do I need?" in docs/production.md.
@@ -43,7 +42,7 @@ func main() {
 		fits = checkPeak(kind, "off", heap*withoutLimit) && fits
 		fits = checkPeak(kind, fmt.Sprintf("%.0fMiB", heap*limitPerHeap), heap*limitPerHeap*memoryPerLimit) && fits
 	}
-	compareIdle()
+	measureIdle()
 	if !fits {
 		log.Fatal("a member has needed more memory than the formula gives")
 	}
@@ -67,27 +66,23 @@ func cacheFlags(kind string) []string {
 
 // checkPeak prints a row of the table, and reports whether the peak is within the formula.
 func checkPeak(kind, limit string, formulaMiB float64) bool {
-	cluster := startCluster(*current, members, limit, append(cacheFlags(kind), "-turnover", "3")...)
+	cluster := startCluster(members, limit, append(cacheFlags(kind), "-turnover", "3")...)
 	cluster.begin()
 	_, peakMiB := cluster.wait()
 	fmt.Printf("%-6s %10s %7.0fMiB %7.0fMiB\n", kind, limit, peakMiB, formulaMiB)
 	return peakMiB <= formulaMiB
 }
 
-// compareIdle runs both builds at the same time, so that other work on the machine affects both.
-func compareIdle() {
+func measureIdle() {
 	const idle = 30 * time.Second
 	fmt.Printf("\nCPU time of an idle member with a memo cache, per second\n\n")
-	fmt.Printf("%-7s %10s %10s %6s\n", "members", "this tree", "release", "ratio")
+	fmt.Printf("%-7s %10s\n", "members", "CPU time")
 	for _, count := range []int{1, members} {
-		args := append(cacheFlags("memo"), "-idle", idle.String())
-		ours, theirs := startCluster(*current, count, "off", args...), startCluster(*released, count, "off", args...)
+		cluster := startCluster(count, "off", append(cacheFlags("memo"), "-idle", idle.String())...)
 		time.Sleep(5 * time.Second) // gossip about the joins ends
-		ours.begin()
-		theirs.begin()
-		now, _ := ours.wait()
-		before, _ := theirs.wait()
-		fmt.Printf("%-7d %10v %10v %6.2f\n", count, perSecond(now, idle), perSecond(before, idle), now.Seconds()/before.Seconds())
+		cluster.begin()
+		cpu, _ := cluster.wait()
+		fmt.Printf("%-7d %10v\n", count, perSecond(cpu, idle))
 	}
 }
 
@@ -104,10 +99,10 @@ type member struct {
 type cluster []member
 
 // startCluster starts members, which end with this process because their input does.
-func startCluster(program string, count int, limit string, args ...string) (c cluster) {
+func startCluster(count int, limit string, args ...string) (c cluster) {
 	seed := ""
 	for range count {
-		cmd := exec.Command(program, append([]string{"-seed", seed}, args...)...)
+		cmd := exec.Command(*program, append([]string{"-seed", seed}, args...)...)
 		cmd.Env = append(os.Environ(), "GOMEMLIMIT="+limit, "GOGC=100")
 		cmd.Stderr = os.Stderr
 		m := member{cmd, must(cmd.StdinPipe()), bufio.NewReader(must(cmd.StdoutPipe()))}

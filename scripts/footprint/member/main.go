@@ -1,5 +1,4 @@
-// Command member is an embedded member for command footprint. It uses only the API of release 7, so
-// that it can be built with that release too.
+// Command member is an embedded member for command footprint.
 //
 // It prints its gossip address, and then waits for a line on standard input. Then it gets random
 // rows, idles, prints the CPU time of that in ns, and ends when standard input does.

@@ -137,14 +137,10 @@ func (c *Cluster) command(n *Node) *exec.Cmd {
 		args = append(args, "--memcached", n.MemcachedAddr(), "--memcached-group", group, "--memcached-insecure")
 	}
 	args = slices.Concat(args, c.cfg.Flags, n.Flags)
-	binary := c.cfg.Binary
-	if n.Binary != "" {
-		binary = n.Binary
-	}
-	cmd := exec.Command(binary, args...)
+	cmd := exec.Command(c.cfg.Binary, args...)
 	if n.MaxFiles > 0 {
 		limit := fmt.Sprintf(`ulimit -n %d && exec "$0" "$@"`, n.MaxFiles)
-		cmd = exec.Command("sh", append([]string{"-c", limit, binary}, args...)...)
+		cmd = exec.Command("sh", append([]string{"-c", limit, c.cfg.Binary}, args...)...)
 	}
 	if n.ResolvConf != "" { // the mount exists only in the namespace of the process
 		const script = `mount --bind "$0" /etc/resolv.conf && exec "$@"`

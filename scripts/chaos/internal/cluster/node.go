@@ -51,7 +51,6 @@ const leaveGrace = 50 * time.Millisecond
 // exported fields take effect with the next start.
 type Node struct {
 	Name     string
-	Binary   string   // if empty, the cluster's
 	Flags    []string // added to the cluster's
 	Env      []string // further variables, as NAME=VALUE
 	Seeds    []string // gossip addresses; if nil, those of all other nodes

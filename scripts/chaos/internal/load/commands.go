@@ -36,9 +36,6 @@ type model struct {
 	flags   uint32
 	casID   uint64 // from the last gets; 0 if there was none
 	changed bool   // the value was written after the last gets
-
-	touched          bool // since the value was written
-	touchedInUpgrade bool // ExcuseNewCASOnTouch was in force then
 }
 
 // command sends a command for a key to a node, checks the reply, and updates the model.
@@ -57,10 +54,6 @@ var (
 
 // Commands returns the number of commands that were answered, and how many replies were wrong.
 func (l *Load) Commands() (answered, wrong int64) { return l.answered.Load(), l.wrongReplies.Load() }
-
-// ExcuseNewCASOnTouch says whether nodes run that have another cas number for a touched value. At
-// first there are none. A cas may be refused if its value was touched before the last of them left.
-func (l *Load) ExcuseNewCASOnTouch(yes bool) { l.newCASOnTouch.Store(yes) }
 
 // sendCommands sends commands until ctx ends.
 func (l *Load) sendCommands(ctx context.Context) {
@@ -166,7 +159,6 @@ func (m *model) store(send func(*memcache.Item) error, want error) error {
 	item := m.next()
 	if want == nil {
 		m.present, m.changed, m.number, m.flags = true, true, m.number+1, item.Flags
-		m.touched, m.touchedInUpgrade = false, false
 	}
 	return expect(send(item), want)
 }
@@ -190,20 +182,7 @@ func (m *model) cas(l *Load, to Target) error {
 		m.casID = 0
 		return err
 	}
-	before := *m
-	return m.store(func(item *memcache.Item) error {
-		err := to.Memcached.CompareAndSwap(item)
-		if errors.Is(err, memcache.ErrCASConflict) && before.mayHaveAnotherCAS(l) {
-			*m, err = before, nil // the value must still be the old one
-			m.casID = 0
-		}
-		return err
-	}, m.found())
-}
-
-// mayHaveAnotherCAS reports whether nodes may disagree on the cas number: see ExcuseNewCASOnTouch.
-func (m *model) mayHaveAnotherCAS(l *Load) bool {
-	return m.present && (m.touchedInUpgrade || m.touched && l.newCASOnTouch.Load())
+	return m.store(to.Memcached.CompareAndSwap, m.found())
 }
 
 func (m *model) gets(_ *Load, to Target) error {
@@ -223,12 +202,11 @@ func (m *model) incr(_ *Load, to Target) error {
 	if err := expect(err, m.found()); err != nil || !m.present {
 		return err
 	}
-	m.number, m.changed, m.touched, m.touchedInUpgrade = m.number+1, true, false, false
+	m.number, m.changed = m.number+1, true
 	return m.checkValue(strconv.AppendUint(nil, number, 10))
 }
 
-func (m *model) touch(l *Load, to Target) error {
-	m.touched, m.touchedInUpgrade = true, m.touchedInUpgrade || l.newCASOnTouch.Load()
+func (m *model) touch(_ *Load, to Target) error {
 	return expect(to.Memcached.Touch(m.key, touchSeconds), m.found())
 }
 

@@ -95,9 +95,8 @@ type Load struct {
 	skipped   atomic.Int64  // Gets
 	refused   atomic.Int64  // writes and commands
 
-	answered      atomic.Int64 // commands
-	wrongReplies  atomic.Int64 // to commands
-	newCASOnTouch atomic.Bool  // whether touch may change the cas number
+	answered     atomic.Int64 // commands
+	wrongReplies atomic.Int64 // to commands
 
 	slots  chan struct{} // one for each Get in flight
 	cancel context.CancelFunc

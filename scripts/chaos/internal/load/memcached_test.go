@@ -5,7 +5,6 @@ import (
 	"net"
 	"os/exec"
 	"path/filepath"
-	"strings"
 	"testing"
 	"time"
 
@@ -49,21 +48,6 @@ func TestMemcachedAgreesWithTheModel(t *testing.T) {
 	l.SendCommands(2000)
 	if answered, wrong := l.Commands(); answered != 2000 || wrong != 0 || l.Refused() != 0 {
 		t.Errorf("%d commands were answered, %d wrongly, and %d refused; want 2000, 0 and 0", answered, wrong, l.Refused())
-	}
-}
-
-// The value must have been touched before the upgrade ended.
-func TestConflictIsExcusedOnlyAfterTouchInUpgrade(t *testing.T) {
-	to := startMemcached(t)
-	for steps, want := range map[string]bool{
-		"set touch upgrade": true, "set upgrade touch": true, "set upgrade touch end": true,
-		"set touch": false, "set upgrade": false, "set upgrade end touch": false,
-		"set upgrade touch set": false, "set upgrade touch incr": false,
-	} {
-		l, _ := newLoadOn(t, to)
-		if got := l.ExcusesConflict(to, "k", strings.Fields(steps)...); got != want {
-			t.Errorf("after %q, a conflict is excused: %v", steps, got)
-		}
 	}
 }
 

@@ -29,10 +29,9 @@ func deploys() []Scenario {
 				noOrigin: true, writes: 20, steady: longSteady, run: rollingKept},
 			rollingRefused(),
 			rollingDNS(),
-			{Name: "upgrade", About: "this tree's members replace those of each release one by one, and the other way round, during writes, also by memcached's protocol if the release has it, with replicas=2 and a group without an origin: no failed Gets; no write rejected; no value lost; no wrong reply to a command; one ring after each step",
-				Released: true, nodes: 3, secret: true, replicas: 2, noOrigin: true, memcached: true, writes: 20, run: upgrade},
+			{Name: "rolling-memcached", About: "a rolling restart during writes, also by memcached's protocol, with a secret, replicas=2 and a group without an origin: no failed Gets; no write rejected; no value lost; no wrong reply to a command",
+				nodes: 3, secret: true, replicas: 2, noOrigin: true, memcached: true, writes: 20, run: rollingMemcached},
 			restartOfAll(),
-			upgradeOfAll(),
 		},
 		withReplicas(Scenario{Name: "join", About: "one more member joins: no failed Gets; at most 0.02 loads per key that moved", run: join}),
 		withReplicas(Scenario{Name: "scalein", About: "half of six members leave at once by SIGTERM: no failed Gets; at most 0.02 loads per key that moved",
@@ -62,6 +61,16 @@ func rollingKept(r *Run) error {
 	if err := rolling(r); err != nil {
 		return err
 	}
+	r.none("values lost", r.lost())
+	r.none("writes rejected", r.refused())
+	return nil
+}
+
+func rollingMemcached(r *Run) error {
+	if err := r.restartEach(); err != nil {
+		return err
+	}
+	r.runLoad()
 	r.none("values lost", r.lost())
 	r.none("writes rejected", r.refused())
 	return nil

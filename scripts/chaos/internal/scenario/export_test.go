@@ -12,11 +12,6 @@ func Plan(seed uint64, length time.Duration) string {
 	return fmt.Sprint(planFaults(newRandom("random", seed), length))
 }
 
-// Protocols returns the scenario's name, its release, and whether it uses memcached's protocol.
-func (s Scenario) Protocols() string {
-	return fmt.Sprintf("%s %s memcached=%v", s.Name, s.release.name(), s.memcached)
-}
-
 // Stops returns when a node of the scenario "starve" is stopped, and when it continues.
 func Stops(seed uint64) (stops [][2]time.Duration) {
 	for _, s := range planStops(newRandom("starve", seed)) {

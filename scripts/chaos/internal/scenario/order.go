@@ -40,8 +40,7 @@ var delays = []time.Duration{0, 2 * time.Millisecond, 20 * time.Millisecond}
 // an unknown outcome.
 //
 // Like "sessions", they delay the requests between members with a TCP relay, and need no
-// privileges. They fail if a node lacks the binary protocol. They then go on with the other
-// protocols, so they also show the faults of release 2.
+// privileges. They fail if a node lacks the binary protocol.
 func concurrentWrites() []Scenario {
 	base := Scenario{nodes: 3, noOrigin: true, noOriginIdle: true, quiet: true, relayed: true, after: 5 * time.Second}
 	order, lock := base, base
@@ -85,7 +84,7 @@ func (r *Run) setDelay(d time.Duration) {
 }
 
 // callerConfig also checks that the nodes speak binary. If they do not, the scenario fails, but it
-// goes on with the other protocols. So it still shows the faults of an earlier release.
+// goes on with the other protocols. So it still shows the other faults of a --binary.
 func (r *Run) callerConfig() caller.Config {
 	cfg := caller.Config{History: &history.History{}, Now: r.timeline.Now, Seed: r.Seed}
 	textOnly := 0

@@ -62,7 +62,6 @@ type Note struct {
 // Result is the result of a scenario.
 type Result struct {
 	Scenario string           `json:"scenario"`
-	Release  string           `json:"release,omitempty"` // that the nodes started with
 	About    string           `json:"about"`
 	Seed     uint64           `json:"seed"`
 	Nodes    int              `json:"nodes"`
@@ -131,9 +130,6 @@ func (r Result) Exceeds(name string) bool {
 	return slices.ContainsFunc(r.Checks, func(c Check) bool { return !c.OK && strings.HasPrefix(c.Name, name) })
 }
 
-// Title returns the name of the scenario, with the release if it has one.
-func (r Result) Title() string { return strings.TrimSpace(r.Scenario + " " + r.Release) }
-
 // Line formats the result as one line.
 func (r Result) Line(countsOnly bool) string {
 	verdict := "ok  "
@@ -142,7 +138,7 @@ func (r Result) Line(countsOnly bool) string {
 	}
 	f := r.Faulty
 	line := fmt.Sprintf("%s %-18s failed Gets %d of %d, wrong values %d, origin loads %d, p50 %s, p99 %s (baseline %s), max %s",
-		verdict, r.Title(), f.Errors, f.Gets, f.Wrong, r.Loads, Brief(f.P50), Brief(f.P99), Brief(r.Steady.P99), Brief(f.Longest))
+		verdict, r.Scenario, f.Errors, f.Gets, f.Wrong, r.Loads, Brief(f.P50), Brief(f.P99), Brief(r.Steady.P99), Brief(f.Longest))
 	if r.Agree > 0 {
 		line += ", ring converged in " + Brief(r.Agree)
 	}

@@ -92,12 +92,12 @@ type loadedGroup struct {
 func Execute(ctx context.Context, s Scenario, set Settings) Result {
 	began := time.Now()
 	s, set = s.withDefaults(set)
-	set.Logs = filepath.Join(set.Logs, s.Name, s.release.name())
+	set.Logs = filepath.Join(set.Logs, s.Name)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	r := &Run{Settings: set, scenario: s, ctx: ctx, random: newRandom(s.Name, set.Seed), timeline: timeline.Start(set.Out)}
 	r.client = &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: signersAtOnce}}
-	r.result = Result{Scenario: s.Name, Release: s.release.name(), About: s.About, Seed: set.Seed, Nodes: set.Nodes, Logs: set.Logs}
+	r.result = Result{Scenario: s.Name, About: s.About, Seed: set.Seed, Nodes: set.Nodes, Logs: set.Logs}
 	err := r.setUp()
 	if err == nil {
 		err = s.run(r)
@@ -197,7 +197,7 @@ func (r *Run) newCluster() (err error) {
 		return err
 	}
 	cfg := cluster.Config{
-		Binary: cmp.Or(s.release.Binary, r.Binary), Label: r.label(), Logs: r.Logs, Group: group, Flags: flags, Network: r.net, TLS: clientTLS,
+		Binary: r.Binary, Label: r.label(), Logs: r.Logs, Group: group, Flags: flags, Network: r.net, TLS: clientTLS,
 		Token: s.token,
 	}
 	if s.memcached || s.relayed {
@@ -250,7 +250,6 @@ func (r *Run) newLoads(clientTLS *tls.Config) {
 			cfg.Commands = commandRate
 		}
 		r.noOrigin = load.New(cfg)
-		r.noOrigin.ExcuseNewCASOnTouch(s.release.touchChangesCAS())
 	}
 }
 

@@ -14,11 +14,8 @@ import (
 
 // Scenario is a fault, and the figures that the cluster must reach in spite of it.
 type Scenario struct {
-	Name     string
-	About    string // what happens, and what must be reached
-	Released bool   // it runs once for each release, and the nodes start with that program
-
-	release Release // set by ForReleases
+	Name  string
+	About string // what happens, and what must be reached
 
 	prepare func(*Run) error // runs before the steady state; may be nil
 	run     func(*Run) error // breaks the cluster and checks the figures

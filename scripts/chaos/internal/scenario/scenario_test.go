@@ -160,27 +160,6 @@ func TestEveryScenarioHasAUniqueNameAndADescription(t *testing.T) {
 	}
 }
 
-func TestUpgradeUsesEachReleasesProtocols(t *testing.T) {
-	chosen, err := scenario.Find("upgrade", "upgrade-all", "herd")
-	if err != nil {
-		t.Fatal(err)
-	}
-	releases := []scenario.Release{
-		{Commit: "dce5e7b4b4"}, {Commit: "1f4231c813"}, {Commit: "465fd8f488"}, {Commit: "21ef5e2d12"}, {Commit: "b7f46a99"},
-	}
-	var got []string
-	for _, s := range scenario.ForReleases(chosen, releases) {
-		got = append(got, s.Protocols())
-	}
-	want := "upgrade dce5e7b memcached=false, upgrade 1f4231c memcached=true, upgrade 465fd8f memcached=true, " +
-		"upgrade 21ef5e2 memcached=true, upgrade b7f46a9 memcached=true, " +
-		"upgrade-all 465fd8f memcached=true, upgrade-all 21ef5e2 memcached=true, upgrade-all b7f46a9 memcached=true, " +
-		"herd  memcached=false"
-	if strings.Join(got, ", ") != want {
-		t.Errorf("%q, want %s", got, want)
-	}
-}
-
 func TestGuaranteesNameExistingScenarios(t *testing.T) {
 	promises, err := os.ReadFile("../../../../docs/internals/guarantees.md")
 	if err != nil {

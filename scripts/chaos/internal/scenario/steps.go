@@ -144,11 +144,8 @@ func (r *Run) sinceFault() timeline.Summary {
 func (r *Run) randomNode() *cluster.Node { return r.shuffledNodes()[0] }
 
 // shuffledNodes returns the nodes that are up in random order.
-func (r *Run) shuffledNodes() []*cluster.Node { return r.shuffled(r.cluster.Up()) }
-
-// shuffled returns some nodes in random order.
-func (r *Run) shuffled(nodes []*cluster.Node) []*cluster.Node {
-	nodes = slices.Clone(nodes)
+func (r *Run) shuffledNodes() []*cluster.Node {
+	nodes := slices.Clone(r.cluster.Up())
 	r.random.Shuffle(len(nodes), func(i, j int) { nodes[i], nodes[j] = nodes[j], nodes[i] })
 	return nodes
 }
@@ -277,21 +274,9 @@ func (r *Run) target(n *cluster.Node) load.Target {
 
 // request sends a request that is not recorded. Without a reply, the status is 0.
 func (r *Run) request(method, url string, header http.Header, body []byte) (status int, text []byte, err error) {
-	reply, text, err := r.send(method, url, header, body)
-	return reply.status, text, err
-}
-
-// replyHead is what precedes the body of a reply.
-type replyHead struct {
-	status int
-	header http.Header
-}
-
-// send is like request, but also returns the reply's header.
-func (r *Run) send(method, url string, header http.Header, body []byte) (head replyHead, text []byte, err error) {
 	req, err := http.NewRequestWithContext(r.ctx, method, url, bytes.NewReader(body))
 	if err != nil {
-		return head, nil, err
+		return 0, nil, err
 	}
 	if header == nil {
 		header = r.clientHeader()
@@ -299,11 +284,11 @@ func (r *Run) send(method, url string, header http.Header, body []byte) (head re
 	req.Header = header
 	reply, err := r.client.Do(req)
 	if err != nil {
-		return head, nil, err
+		return 0, nil, err
 	}
 	defer reply.Body.Close()
 	text, err = io.ReadAll(reply.Body)
-	return replyHead{reply.StatusCode, reply.Header}, text, err
+	return reply.StatusCode, text, err
 }
 
 // clientHeader returns the header of a client's request, with the token if there is one.
@@ -315,15 +300,8 @@ func (r *Run) clientHeader() http.Header {
 }
 
 // put sets a value, and returns an error unless the node confirms it.
-func (r *Run) put(url string, value []byte) error { return r.putFor(url, value, 0) }
-
-// putFor is like put, with a life in whole seconds. If it is zero, the group decides.
-func (r *Run) putFor(url string, value []byte, life time.Duration) error {
-	header := r.clientHeader()
-	if life > 0 {
-		header.Set("Cache-Control", fmt.Sprintf("max-age=%d", int(life.Seconds())))
-	}
-	status, text, err := r.request(http.MethodPut, url, header, value)
+func (r *Run) put(url string, value []byte) error {
+	status, text, err := r.request(http.MethodPut, url, nil, value)
 	if err == nil && status != http.StatusNoContent {
 		err = fmt.Errorf("PUT %s: status %d: %s", url, status, text)
 	}

@@ -19,7 +19,7 @@ import (
 const (
 	uploadBytes      = 60 << 20  // below the default max-value
 	headerBytes      = 50 << 10  // below the limit for keys of the default length
-	longHeaderBytes  = 900 << 10 // below the limit of every release
+	longHeaderBytes  = 900 << 10 // below a member's limit
 	gossipBytes      = 16 << 20  // a message between members may have this size by default
 	maxKeysInRequest = 1024
 )
