@@ -53,6 +53,26 @@ func TestPackagesImportOnlyWhatTheyMay(t *testing.T) {
 	}
 }
 
+// The library's module also requires pgx and Prometheus' client. A program that imports only node
+// must not link these, nor any module that is added later.
+func TestNodeLinksOnlyItsOwnDependencies(t *testing.T) {
+	testenv.SkipUnderRace(t, "it only runs the Go command")
+	allowed := strings.Fields(`
+		github.com/KimMachineGun/automemlimit github.com/pbnjay/memory github.com/cespare/xxhash/v2
+		github.com/hashicorp/memberlist github.com/hashicorp/errwrap github.com/hashicorp/go-immutable-radix
+		github.com/hashicorp/go-metrics github.com/hashicorp/go-msgpack/v2 github.com/hashicorp/go-multierror
+		github.com/hashicorp/go-sockaddr github.com/hashicorp/golang-lru github.com/google/btree
+		github.com/miekg/dns github.com/sean-/seed
+		github.com/rs/zerolog github.com/mattn/go-colorable github.com/mattn/go-isatty
+		golang.org/x/net golang.org/x/sync golang.org/x/sys golang.org/x/text golang.org/x/time
+		google.golang.org/protobuf github.com/p2pcache/p2pcache`)
+	for _, line := range goList(t, "-deps", "-f", `{{with .Module}}{{.Path}} {{$.ImportPath}}{{end}}`, module+"node") {
+		if path, pkg, _ := strings.Cut(line, " "); !slices.Contains(allowed, path) {
+			t.Errorf("node links %s", pkg)
+		}
+	}
+}
+
 // muxProgram imports some packages, and prints whether http.DefaultServeMux is still empty.
 const muxProgram = `package main
 
@@ -76,7 +96,7 @@ func TestImportsRegisterNothingOnTheDefaultMux(t *testing.T) {
 		}
 	}
 	if !strings.Contains(imports.String(), "node/nodeadmin") {
-		t.Fatalf("the packages of other modules are missing:\n%s", &imports)
+		t.Fatalf("nodeadmin is missing:\n%s", &imports)
 	}
 	file := filepath.Join(t.TempDir(), "main.go")
 	if err := os.WriteFile(file, fmt.Appendf(nil, muxProgram, &imports), 0o600); err != nil {

@@ -309,9 +309,8 @@ check() {
   say "a clone has both modules"
   work_alone
   lag
-  GOFLAGS+=" '-gcflags=$module/...=-N -l -dwarf=false'" # the build cache has only the packages of others
   say "the installed command runs a cluster"
-  install
+  GOFLAGS="$GOFLAGS '-gcflags=$module/...=-N -l -dwarf=false'" install # nothing else compiles the commit that it requires
   run_cluster
   say "one \"go get\" builds the shop"
   shop
