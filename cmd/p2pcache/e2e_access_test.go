@@ -14,6 +14,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // dial opens a connection to the node. It is closed when the test ends.
@@ -219,6 +221,7 @@ func TestAnUnwantedUploadIsRefusedAtOnce(t *testing.T) {
 
 // TestRefusedUploadReceivesReason sends all of a large value before it reads the reply.
 func TestRefusedUploadReceivesReason(t *testing.T) {
+	testenv.Long(t)
 	t.Parallel()
 	p := serve(t, "--group", "notes=64MiB", "--client-token-file", file(t, "token", "t0ken\n"))
 	const length = 32 << 20

@@ -299,6 +299,7 @@ func TestGroupCostIsIndependentOfGroupCount(t *testing.T) {
 }
 
 func TestOriginChangeOfManyGroupsTakesFewMessages(t *testing.T) {
+	testenv.Long(t)
 	const count, mostBytes = 1000, 50_000 // a purge allocates 35,000, a message about all groups over 100,000
 	simulate(t, func(t *testing.T, s simulation) {
 		cfg := node.GroupConfig{MaxBytes: 1 << 20, Load: echo().load, OriginID: "old"}

@@ -189,14 +189,14 @@ func wantHeld(t *testing.T, keys []string, groups ...*node.Group) {
 
 func TestFullGroupKeepsWritesOnAllReplicas(t *testing.T) {
 	session := bytes.Repeat([]byte("s"), pageBytes)
-	for name, write := range map[string]func(context.Context, *node.Group, string) error{
+	for name, write := range testenv.Only(map[string]func(context.Context, *node.Group, string) error{
 		"Set": func(ctx context.Context, g *node.Group, key string) error {
 			return g.Set(ctx, key, node.Value{Data: session})
 		},
 		"Update": func(ctx context.Context, g *node.Group, key string) error {
 			return second(g.Update(ctx, key, node.Update{Op: node.Add, Data: session}))
 		},
-	} {
+	}, "Set") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) {
 				cfg := pages

@@ -86,7 +86,7 @@ func TestHandoffMovesKeysToJoiner(t *testing.T) {
 }
 
 func TestHandoffFillsGroupCreatedLate(t *testing.T) {
-	for _, replicas := range []int{1, 2} {
+	for _, replicas := range testenv.First(1, []int{2, 1}) {
 		simulate(t, func(t *testing.T, s simulation) {
 			nodes := s.start(2)
 			cfg := node.GroupConfig{HotTTL: 100 * time.Millisecond, Replicas: replicas}

@@ -137,7 +137,7 @@ func TestALoaderCannotKeepAValueThatItDidNotGet(t *testing.T) {
 }
 
 func TestAnExpiredValueIsKeptForItsLoader(t *testing.T) {
-	for name, c := range map[string]struct {
+	for name, c := range testenv.Only(map[string]struct {
 		ttl   time.Duration
 		lag   time.Duration
 		after time.Duration // between the Gets
@@ -147,7 +147,7 @@ func TestAnExpiredValueIsKeptForItsLoader(t *testing.T) {
 		"after a day":              {ttl: time.Second, after: 25 * time.Hour},
 		"though it is not served":  {ttl: -1, kept: true},
 		"unless the origin lagged": {ttl: -1, lag: time.Second},
-	} {
+	}, "after its life", "though it is not served", "unless the origin lagged") {
 		synctest.Test(t, func(t *testing.T) {
 			loads, checks := 0, 0
 			g := single(t, node.GroupConfig{OriginLag: c.lag, Load: func(ctx context.Context, _ string) (node.Value, error) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -83,7 +84,7 @@ func TestSnapshotIsRestoringUntilHandoffCompletes(t *testing.T) {
 }
 
 func TestSnapshotShowsWhyItIsNotRestored(t *testing.T) {
-	for name, test := range map[string]func(m, other *machine){
+	for name, test := range testenv.Only(map[string]func(m, other *machine){
 		"a member is back empty, and time runs out": func(m, other *machine) {
 			os.RemoveAll(other.dir)
 			startAll(m, other)
@@ -145,7 +146,7 @@ func TestSnapshotShowsWhyItIsNotRestored(t *testing.T) {
 			m.wantSnapshot(node.SnapshotDropped, "not created in time")
 			m.wantUnrestored(1)
 		},
-	} {
+	}, "a member stays away", "a log is lost", "a crash", "one of two files is missing") {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(_ *testing.T, s simulation) {
 				all := s.stopped(2)

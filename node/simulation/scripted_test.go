@@ -186,6 +186,7 @@ func TestAGetAfterAPauseKeepsTimeForTheOrigin(t *testing.T) {
 
 // Two logs are missing, so the owner hides its values for minutes. Its replica was there all along.
 func TestAnOwnerThatHidesAValueAsksItsReplica(t *testing.T) {
+	testenv.Long(t)
 	play(t, 4, node.GroupConfig{Replicas: 2}, func(s *script) {
 		own := slices.DeleteFunc(s.ownedBy(0), func(key string) bool {
 			return s.members[0].Owners("kept", key, 2)[1].Name != "n1"
@@ -223,6 +224,7 @@ func TestLostJournalSparesSetsAfterPause(t *testing.T) {
 // The owner lacks two journals for its first pause. Those members stay away, so a second pause must
 // not cost what was set in between: neither while the owner waits, nor when it gives up.
 func TestSecondPauseSparesSetsDuringADoubt(t *testing.T) {
+	testenv.Long(t)
 	play(t, 4, node.GroupConfig{}, func(s *script) {
 		old, set, removed := s.setDuringDoubt(time.Hour)
 		s.pause(s.members[0], pause{lasts: 10 * time.Second, deaf: true})
@@ -240,6 +242,7 @@ func TestSecondPauseSparesSetsDuringADoubt(t *testing.T) {
 // In the second pause, the two members return, take a write, and crash. The owner may find them
 // gone before it hears that they were back.
 func TestSecondPauseHidesSetsIfTheLostMembersWereBack(t *testing.T) {
+	testenv.Long(t)
 	play(t, 4, node.GroupConfig{}, func(s *script) {
 		_, _, removed := s.setDuringDoubt(2 * long)
 		s.pause(s.members[0], pause{lasts: 3 * long, deaf: true})
@@ -325,6 +328,7 @@ func TestTheLogOutlivesARollingRestartDuringAPause(t *testing.T) {
 
 // The third member belongs to another service, so its journals have no writes of these groups.
 func TestAMemberDoesNotVouchForAGroupThatItLacks(t *testing.T) {
+	testenv.Long(t)
 	for name, stop := range map[string]func(*simulation, *member){"leave": (*simulation).leave, "kill": (*simulation).kill} {
 		t.Run(name, func(t *testing.T) {
 			play(t, 2, node.GroupConfig{}, func(s *script) {
