@@ -44,6 +44,32 @@ func (s *Server) initData(t testing.TB) {
 	template.files = files
 }
 
+// Image is the data of a server, from which others start. That is cheaper than to run the same SQL
+// on each. It is safe for concurrent use.
+type Image struct{ files []templateFile }
+
+// Save stops a server, and returns its data.
+func (s *Server) Save(t testing.TB) *Image {
+	t.Helper()
+	s.Stop()
+	files, err := readFiles(os.DirFS(s.Dir), "data")
+	if err != nil {
+		t.Fatal(err)
+	}
+	return &Image{files}
+}
+
+// Start is like the function Start, for a server with a copy of the data.
+func (im *Image) Start(t testing.TB, settings ...string) *Server {
+	t.Helper()
+	s := newServer(t, settings)
+	if err := s.writeFiles(im.files); err != nil {
+		t.Fatal(err)
+	}
+	s.Resume(t)
+	return s
+}
+
 func readFiles(from fs.FS, dir string) (files []templateFile, _ error) {
 	err := fs.WalkDir(from, dir, func(path string, entry fs.DirEntry, err error) error {
 		if err != nil {

@@ -31,7 +31,7 @@ func (h *hostName) use(cfg *pgxpool.Config) {
 // startSwitchover returns a cluster whose members each have a name for the server, and a promoted
 // standby to which none leads yet. The former primary keeps running.
 func startSwitchover(t *testing.T, size int) (*cluster, []*hostName, database) {
-	d := newDatabase(t, startServer(t), shop)
+	d := startDatabase(t, shop)
 	var names []*hostName
 	c := startCluster(t, d, size, syncOnly, func(cfg *pgxpool.Config) {
 		name := new(hostName)
@@ -107,7 +107,7 @@ func TestPollsDoNotWaitForAFormerPrimaryThatDropsPackets(t *testing.T) {
 	t.Parallel()
 	var dropsPackets atomic.Bool
 	var attempts atomic.Int64
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, pgmemo.Config{}, func(cfg *pgxpool.Config) {
+	c := startCluster(t, startDatabase(t, shop), 1, pgmemo.Config{}, func(cfg *pgxpool.Config) {
 		cfg.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 			if dropsPackets.Load() {
 				attempts.Add(1)
@@ -128,7 +128,7 @@ func TestPollsDoNotWaitForAFormerPrimaryThatDropsPackets(t *testing.T) {
 
 func TestPollsSurviveARotationOfRolesAndAFullServer(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, startServer(t), shop+"DROP SCHEMA p2pcache CASCADE")
+	d := startDatabase(t, shop+"DROP SCHEMA p2pcache CASCADE")
 	d.execAs(t, "postgres", "CREATE ROLE first LOGIN IN ROLE app; CREATE ROLE second LOGIN IN ROLE app")
 	const atEachStart = pgmemo.Schema + "SELECT p2pcache.watch('products')"
 	d.execAs(t, "first", atEachStart)

@@ -18,8 +18,8 @@ import (
 )
 
 func TestDDLOnWhatAQueryUsesInvalidates(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop+events), 3, syncOnly)
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, shop+events), testenv.Size(1, 3), syncOnly)
 	const stock = "SELECT stock FROM products WHERE id = 1"
 	for _, test := range []change{
 		{"rewrite", stock, "", "app", "ALTER TABLE products ALTER stock TYPE int USING stock + 1"},
@@ -49,7 +49,7 @@ func TestDDLOnWhatAQueryUsesInvalidates(t *testing.T) {
 
 func TestDDLKeepsTheValuesAndAnalysesOfOtherQueries(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop+events+`
+	c := startCluster(t, startDatabase(t, shop+events+`
 		CREATE FUNCTION f() RETURNS int RETURN 1;
 		ALTER TABLE lines ENABLE ROW LEVEL SECURITY`), 1, syncOnly)
 	db := c.members[0].db
@@ -81,8 +81,8 @@ func TestDDLKeepsTheValuesAndAnalysesOfOtherQueries(t *testing.T) {
 }
 
 func TestOtherDDLInvalidatesNothing(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, syncOnly)
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, shop), testenv.Size(1, 3), syncOnly)
 	q := c.query("SELECT name FROM named WHERE id = 1")
 	q.is(t, "tea")
 	c.query("SELECT count(*) FROM lines").is(t, "3")
@@ -109,7 +109,7 @@ func TestOtherDDLInvalidatesNothing(t *testing.T) {
 
 func TestAValueIsNotServedOnceItsPrivilegeIsRevoked(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), "SELECT"), 1, syncOnly)
+	c := startCluster(t, startDatabase(t, "SELECT"), 1, syncOnly)
 	c.execAs(t, "postgres", "CREATE ROLE readers; CREATE TABLE t (id int); SELECT p2pcache.watch('t')")
 	q := c.query("SELECT count(*) FROM t")
 	for _, revoke := range []string{"REVOKE readers FROM app", "REVOKE SELECT ON t FROM readers"} {
@@ -141,7 +141,7 @@ func (c interruptedConn) Write(message []byte) (int, error) {
 func TestAnalysisSurvivesRacingDDLAtAnyMessage(t *testing.T) {
 	t.Parallel()
 	var beforeWrite atomic.Pointer[func()]
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly, func(cfg *pgxpool.Config) {
+	c := startCluster(t, startDatabase(t, shop), 1, syncOnly, func(cfg *pgxpool.Config) {
 		cfg.ConnConfig.DialFunc = func(ctx context.Context, network, address string) (net.Conn, error) {
 			conn, err := new(net.Dialer).DialContext(ctx, network, address)
 			return interruptedConn{conn, &beforeWrite}, err
@@ -176,8 +176,8 @@ func TestAnalysisSurvivesRacingDDLAtAnyMessage(t *testing.T) {
 }
 
 func TestTheComparisonOfTheCatalogIsLinearInTheTenants(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), "SELECT"), 1, syncOnly, useSchemaOfContext)
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, "SELECT"), 1, syncOnly, useSchemaOfContext)
 	rowsRead := func(first, last int) int {
 		c.exec(t, tenants(first, last))
 		for tenant := first; tenant <= last; tenant++ {
@@ -200,7 +200,7 @@ func TestTheComparisonOfTheCatalogIsLinearInTheTenants(t *testing.T) {
 }
 
 func TestMembersShareTheComparisonOfTheCatalog(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	d := newDatabase(t, startServer(t, "track_functions=pl"), shop)
 	c := startCluster(t, d, 6, pgmemo.Config{Poll: 3 * time.Second, MaxLag: time.Minute})
 	const calls = "SELECT coalesce(sum(calls), 0)::int FROM pg_stat_user_functions WHERE funcname = "
@@ -212,7 +212,7 @@ func TestMembersShareTheComparisonOfTheCatalog(t *testing.T) {
 
 func TestMembersThatWaitForAComparisonShareTheNextOne(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, startServer(t), shop)
+	d := startDatabase(t, shop)
 	d.exec(t, "SELECT p2pcache.maintain(0)")
 	const comparisons, waiting = "SELECT last_value FROM p2pcache.comparisons", "SELECT count(*) FROM pg_locks WHERE NOT granted"
 	d.exec(t, "ALTER FUNCTION p2pcache.await_turn SET lock_timeout = 0") // the machine may be slow

@@ -80,8 +80,8 @@ func touchProduct(id int) string {
 
 // The rows of one key must not be able to affect another key.
 func TestEachAppliesOnlyToIndependentKeys(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, shop), 1, syncOnly)
 	const byID = " FROM products WHERE id = ANY ($1)"
 	const byCategory = " FROM products WHERE category = ANY ($1)"
 	const pairs = " FROM products a JOIN products b ON "
@@ -134,7 +134,7 @@ func TestEachAppliesOnlyToIndependentKeys(t *testing.T) {
 
 func TestEachKeepsTheOtherDependenciesOfAValue(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 1, syncOnly)
 	const joined = "SELECT * FROM named WHERE id = ANY ($1)"
 	b := newBatchCache(t, c, []int{1, 2, 9}, withEach[int](joined))
 	b.reloads(t, touchProduct(3))
@@ -158,7 +158,7 @@ func TestEachKeepsTheOtherDependenciesOfAValue(t *testing.T) {
 
 func TestEachNeedsTheKeysOfTheBatch(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 1, syncOnly)
 	const sql = "SELECT id FROM products WHERE id = ANY ($1)"
 	keys := []int{1, 2}
 
@@ -192,7 +192,7 @@ func TestEachNeedsTheKeysOfTheBatch(t *testing.T) {
 
 func TestAKeyOfEachNeedNotPrintLikeItsColumn(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 1, syncOnly)
 	by := func(column string) string {
 		return fmt.Sprintf("SELECT %[1]s FROM products WHERE %[1]s = ANY ($1)", column)
 	}
@@ -223,7 +223,7 @@ func TestAKeyOfEachNeedNotPrintLikeItsColumn(t *testing.T) {
 
 func TestEachIsAnOrdinaryArgumentInAllModes(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, startServer(t), shop)
+	d := startDatabase(t, shop)
 	const sql = "SELECT id FROM products WHERE id = ANY ($1) ORDER BY id"
 	const want = "1;3"
 	ids, ctx := pgmemo.Each([]int{1, 3}), within(t)

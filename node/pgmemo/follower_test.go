@@ -44,7 +44,7 @@ func (c *cluster) resetPools() {
 func TestLaggingMemberFailsOnlyDatabaseValues(t *testing.T) {
 	t.Parallel()
 	const maxLag = time.Second
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, pgmemo.Config{MaxLag: maxLag})
+	c := startCluster(t, startDatabase(t, shop), 3, pgmemo.Config{MaxLag: maxLag})
 	row := c.query(stockOfTea)
 	page := c.function(func(ctx context.Context, m *member) (string, error) { return m.cache.Get(ctx, row.number) })
 	other := c.function(func(context.Context, *member) (string, error) { return "other", nil })
@@ -90,7 +90,7 @@ func TestLaggingMemberFailsOnlyDatabaseValues(t *testing.T) {
 
 func TestSyncRetriesUntilItsContextEndsOrTheDBIsClosed(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 1, syncOnly)
 	m := c.members[0]
 	c.server.Stop()
 	ctx, cancel := context.WithCancel(within(t))
@@ -123,7 +123,7 @@ func TestSyncRetriesUntilItsContextEndsOrTheDBIsClosed(t *testing.T) {
 
 func TestChangesLostInServerCrashInvalidate(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 3, syncOnly)
 	committed, prepared := c.query(stockOfTea), c.query("SELECT name FROM categories WHERE id = 1")
 	committed.is(t, "5")
 	c.exec(t, "BEGIN; UPDATE categories SET name = 'tea'; PREPARE TRANSACTION 'x'")
@@ -140,7 +140,7 @@ func TestChangesLostInServerCrashInvalidate(t *testing.T) {
 
 func TestRestoreOfOldDatabaseCopyInvalidates(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 1, syncOnly)
 	admin := database{c.server, "postgres"}
 	disconnect := func() {
 		admin.execAs(t, "postgres", "SELECT pg_terminate_backend(pid, 60000) FROM pg_stat_activity WHERE datname = '"+c.name+"'")
@@ -160,7 +160,7 @@ func TestRestoreOfOldDatabaseCopyInvalidates(t *testing.T) {
 
 func TestANewMemberContinuesWhereTheOthersAre(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 2, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 2, syncOnly)
 	changed, unchanged := c.query(stockOfTea), c.query("SELECT count(*) FROM lines")
 	changed.is(t, "5")
 	unchanged.is(t, "3")
@@ -174,7 +174,7 @@ func TestANewMemberContinuesWhereTheOthersAre(t *testing.T) {
 
 func TestAMemberThatFollowsBeforeItJoinsHidesNoChange(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 2, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 2, syncOnly)
 	var queries []*cached
 	for range 20 {
 		queries = append(queries, c.query(stockOfTea))
@@ -269,7 +269,7 @@ func TestAClusterFollowsSeveralDatabasesByTheirNames(t *testing.T) {
 
 func TestPollsDoNotWaitForThePoolOrForLocksOnTables(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop+events), 1, syncOnly, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	c := startCluster(t, startDatabase(t, shop+events), 1, syncOnly, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	c.query("SELECT count(*) FROM named, events").is(t, "6")
 	c.exec(t, "UPDATE products SET stock = 6")
 	tx := must(c.members[0].pool.Begin(within(t)))(t)
@@ -280,7 +280,7 @@ func TestPollsDoNotWaitForThePoolOrForLocksOnTables(t *testing.T) {
 
 func TestTheOrderOfCommitsDoesNotMatter(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 3, syncOnly)
 	first, second := c.query("SELECT stock FROM products WHERE id = 1"), c.query("SELECT stock FROM products WHERE id = 2")
 	slow := c.begin(t, "app", "UPDATE products SET stock = 6 WHERE id = 1")
 	first.is(t, "5")
@@ -296,7 +296,7 @@ func TestTheOrderOfCommitsDoesNotMatter(t *testing.T) {
 
 func TestACommitInvalidatesWithoutSync(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 3, pgmemo.Config{MaxLag: patience})
+	c := startCluster(t, startDatabase(t, shop), 3, pgmemo.Config{MaxLag: patience})
 	q := c.query("SELECT stock FROM products WHERE id = 1")
 	q.is(t, "5")
 	for sql, want := range map[string]string{"UPDATE products SET stock = 6": "6", "ALTER TABLE products ALTER stock TYPE int USING 7": "7"} {

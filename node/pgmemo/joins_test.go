@@ -10,6 +10,8 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 const helpDesk = `
@@ -28,9 +30,9 @@ SELECT p2pcache.watch_all(), p2pcache.watch('tickets', 'tenant');
 `
 
 func TestAJoinDependsOnlyOnTheJoinedRows(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	server := startServer(t)
-	for _, hasHook := range []bool{false, true} {
+	for _, hasHook := range testenv.First(1, []bool{false, true}) {
 		qs := newNamedQueries(startCluster(t, newDatabase(t, server, helpDesk), 1, syncOnly, func(cfg *pgxpool.Config) {
 			cfg.MaxConns = 1
 			if hasHook {
@@ -71,8 +73,8 @@ func TestAJoinDependsOnlyOnTheJoinedRows(t *testing.T) {
 }
 
 func TestALookupRunsOnlyWhereItCanPay(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), helpDesk+`
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, helpDesk+`
 		INSERT INTO labeled SELECT 3, generate_series(1, 201);
 		INSERT INTO tickets SELECT i, 2, 1, 1, true FROM generate_series(10, 1010) i`), 1, syncOnly)
 	db, qs := c.members[0].db, newNamedQueries(c)
@@ -111,8 +113,8 @@ func TestALookupRunsOnlyWhereItCanPay(t *testing.T) {
 }
 
 func TestLookupDoesNotScanIndexedTable(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), helpDesk+`
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, helpDesk+`
 		CREATE TABLE logins (name text, team int, deleted date, level int);
 		INSERT INTO logins SELECT i, 1, NULL, 5 FROM generate_series(1, 80000) i;
 		CREATE UNIQUE INDEX ON logins (name) WHERE deleted IS NULL;
@@ -136,8 +138,8 @@ func TestLookupDoesNotScanIndexedTable(t *testing.T) {
 }
 
 func TestALoadWithManyJoinsFallsBackToTheTable(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), helpDesk+`
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, helpDesk+`
 		INSERT INTO labeled SELECT 100 + i / 190, i FROM generate_series(190, 56 * 190) i`), 1, syncOnly)
 	const sql = "SELECT max(name) FROM labeled JOIN labels ON id = label WHERE ticket = $1"
 	page := c.function(func(ctx context.Context, m *member) (last string, err error) {
@@ -156,8 +158,8 @@ func TestALoadWithManyJoinsFallsBackToTheTable(t *testing.T) {
 
 // Most tenants have few users, so that an estimate would prefer the key of the tenant.
 func TestAJoinWithinATenantDoesNotDependOnStatistics(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), helpDesk+`
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, helpDesk+`
 		INSERT INTO users SELECT generate_series(2, 200), 1;
 		INSERT INTO tickets SELECT generate_series(10, 100), 1, 1;
 		ANALYZE users, tickets`), 1, syncOnly)
@@ -168,12 +170,13 @@ func TestAJoinWithinATenantDoesNotDependOnStatistics(t *testing.T) {
 }
 
 func TestLongChainsOfJoinsAreAnalyzedInBoundedTime(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), helpDesk), 1, syncOnly)
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, helpDesk), 1, syncOnly)
 	sql := "SELECT FROM users t0"
-	for i := 1; i <= 24; i++ {
+	longest := testenv.Size(12, 24)
+	for i := 1; i <= longest; i++ {
 		sql += fmt.Sprintf(" LEFT JOIN users t%d ON (t%[1]d.tenant, t%[1]d.id) = (t%[2]d.team, t%[2]d.team)", i, i-1)
-		if i != 4 && i != 24 {
+		if i != 4 && i != longest {
 			continue
 		}
 		got := describe(must(c.members[0].db.Explain(within(t), sql+" WHERE t0.id = $1"))(t))
@@ -185,8 +188,8 @@ func TestLongChainsOfJoinsAreAnalyzedInBoundedTime(t *testing.T) {
 }
 
 func TestAJoinInAViewNeedsNoPrivilegeOnItsTables(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t), helpDesk+`
+	mostlySQL(t)
+	d := startDatabase(t, helpDesk+`
 		CREATE VIEW ticket_labels AS SELECT ticket, name FROM labeled JOIN labels ON id = label`)
 	d.execAs(t, "postgres", `CREATE ROLE reader LOGIN;
 		GRANT USAGE ON SCHEMA p2pcache TO reader; GRANT SELECT ON ticket_labels TO reader`)

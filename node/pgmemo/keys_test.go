@@ -8,15 +8,17 @@ import (
 
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/pgxpool"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 type plan string
 
 func TestKeysOfTheUsualTypesHaveOneFormInAllSettings(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	server := startServer(t)
 	day := time.Date(1999, time.February, 3, 0, 0, 0, 0, time.UTC)
-	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec} {
+	for _, mode := range testenv.First(1, []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec}) {
 		d := newDatabase(t, server, `
 			CREATE EXTENSION citext;
 			CREATE TYPE plan AS ENUM ('free', 'paid');
@@ -65,8 +67,8 @@ func TestKeysOfTheUsualTypesHaveOneFormInAllSettings(t *testing.T) {
 
 // The writer has recorded its key before the label was renamed, and commits after a load.
 func TestTheKeyOfAnEnumSurvivesTheRenamingOfItsLabel(t *testing.T) {
-	t.Parallel()
-	qs := newNamedQueries(startCluster(t, newDatabase(t, startServer(t), `
+	mostlySQL(t)
+	qs := newNamedQueries(startCluster(t, startDatabase(t, `
 		CREATE TYPE state AS ENUM ('new', 'done');
 		CREATE TABLE jobs (id int, state state);
 		CREATE TABLE limits (state state PRIMARY KEY, queue int);

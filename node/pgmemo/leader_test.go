@@ -15,13 +15,14 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
 func TestConcurrentSyncsInvalidateACommitOnce(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), helpDesk), 3, pgmemo.Config{})
+	c := startCluster(t, startDatabase(t, helpDesk), 3, pgmemo.Config{})
 	q := c.query("SELECT name FROM teams WHERE id = 1")
 	q.is(t, "1")
 	invalidations := func() (sum uint64) {
@@ -78,7 +79,7 @@ func wantPollsHidden(t *testing.T, n *node.Node) {
 func TestSyncWorksIfThePollsOfTheLeaderFail(t *testing.T) {
 	t.Parallel()
 	count := 0
-	c := startCluster(t, newDatabase(t, startServer(t), helpDesk), 2, syncOnly, func(cfg *pgxpool.Config) {
+	c := startCluster(t, startDatabase(t, helpDesk), 2, syncOnly, func(cfg *pgxpool.Config) {
 		cfg.ConnConfig.RuntimeParams["application_name"] = fmt.Sprint("member", count)
 		count++
 	})
@@ -104,7 +105,7 @@ func TestSyncWorksIfThePollsOfTheLeaderFail(t *testing.T) {
 
 func TestOnlyOneMemberPollsOften(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 4, pgmemo.Config{})
+	c := startCluster(t, startDatabase(t, shop), 4, pgmemo.Config{})
 	var before []uint64
 	for _, m := range c.members {
 		before = append(before, m.db.Stats().Polls)
@@ -113,7 +114,7 @@ func TestOnlyOneMemberPollsOften(t *testing.T) {
 	leader := c.members[0].node.Owners("pgmemo", "cursor", 1)[0].Name
 	for i, m := range c.members {
 		if m.node.Self().Name == leader {
-			eventually(t, "the leader polls", func() bool { return m.db.Stats().Polls > before[i]+100 })
+			eventually(t, "the leader polls", func() bool { return m.db.Stats().Polls > before[i]+testenv.Size[uint64](30, 100) })
 		}
 	}
 	for i, m := range c.members {
@@ -126,7 +127,7 @@ func TestOnlyOneMemberPollsOften(t *testing.T) {
 
 // The member that owns the cursor can open no connection any more, as after a new password.
 func TestDisconnectedLeaderFailsNoOtherMembersGets(t *testing.T) {
-	d := newDatabase(t, startServer(t), `
+	d := startDatabase(t, `
 		CREATE TABLE counters (id int PRIMARY KEY, n int);
 		INSERT INTO counters SELECT generate_series(0, 99), 0;
 		SELECT p2pcache.watch('counters')`)

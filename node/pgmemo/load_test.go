@@ -66,7 +66,7 @@ func TestALoadRunsItsQueryOnceWithTheTagsOfItsTenant(t *testing.T) {
 
 func TestAQueryIsTrackedIfTheProgramHasChangedItsConnection(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), tenants(0, 1)), 1, syncOnly, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	c := startCluster(t, startDatabase(t, tenants(0, 1)), 1, syncOnly, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	pool := c.members[0].pool
 	must(pool.Exec(within(t), "SET search_path = tenant_0"))(t)
 	c.query("SELECT n FROM t").is(t, "0")

@@ -16,6 +16,7 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
@@ -48,8 +49,8 @@ const swapLines = `CREATE TABLE copy (LIKE lines INCLUDING ALL); INSERT INTO cop
 	DROP TABLE lines; ALTER TABLE copy RENAME TO lines;`
 
 func TestTableWithoutTriggersIsUncachedUntilWatch(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop+events), 3, syncOnly)
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, shop+events), testenv.Size(1, 3), syncOnly)
 	for _, test := range []struct{ table, column, sql string }{
 		{"events", "size", "ALTER TABLE events_2 DISABLE TRIGGER USER"},
 		{"events", "size", "ALTER TABLE events DISABLE TRIGGER USER; ALTER TABLE events ENABLE TRIGGER USER"},
@@ -93,7 +94,7 @@ func TestTableWithoutTriggersIsUncachedUntilWatch(t *testing.T) {
 
 func TestAnUncachedTableCausesOneWarningAndIsCounted(t *testing.T) {
 	t.Parallel()
-	c := &cluster{database: newDatabase(t, startServer(t), shop)}
+	c := &cluster{database: startDatabase(t, shop)}
 	// The node also logs the problem triggers-lost, but only if a scan comes before the repair.
 	warnings := &lineCounter{text: "cannot track writes"}
 	n := must(node.New(node.Config{Logger: zerolog.New(warnings)}))(t)
@@ -126,7 +127,7 @@ func TestAnUncachedTableCausesOneWarningAndIsCounted(t *testing.T) {
 
 func TestAGetAfterSyncSharesNoEarlierLoadOfAnUncachedTable(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop+"DROP TRIGGER p2pcache_update ON products"), 1, syncOnly)
+	c := startCluster(t, startDatabase(t, shop+"DROP TRIGGER p2pcache_update ON products"), 1, syncOnly)
 	m := c.members[0]
 	hasRead, mayReturn := make(chan struct{}), make(chan struct{})
 	var first sync.Once
@@ -183,7 +184,7 @@ func TestTableWrittenWithoutTriggersIsUncached(t *testing.T) {
 
 func TestRoleCachesTableWhileExemptFromRowSecurity(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, startServer(t), `CREATE TABLE drafts AS SELECT 1 AS id;
+	d := startDatabase(t, `CREATE TABLE drafts AS SELECT 1 AS id;
 		ALTER TABLE drafts ENABLE ROW LEVEL SECURITY; GRANT SELECT ON drafts TO PUBLIC;
 		SELECT p2pcache.watch('drafts'); GRANT USAGE ON SCHEMA p2pcache TO PUBLIC`)
 	d.execAs(t, "postgres", `CREATE ROLE service LOGIN BYPASSRLS; CREATE ROLE browser;
@@ -240,7 +241,7 @@ func (c *cluster) awaitLost(t *testing.T, want ...string) (problems []node.Probl
 func TestLostTriggersAreAProblemOnAllMembersWithoutTraffic(t *testing.T) {
 	t.Parallel()
 	const odd = `public."odd ""name"" %s's"`
-	d := newDatabase(t, startServer(t), shop+events+`CREATE TABLE early (id int); CREATE TABLE parent (id int);
+	d := startDatabase(t, shop+events+`CREATE TABLE early (id int); CREATE TABLE parent (id int);
 		SELECT p2pcache.watch('early'), p2pcache.watch('parent'); DROP TRIGGER p2pcache_insert ON early`)
 	c := startCluster(t, d, 3, pgmemo.Config{MaxLag: 3 * time.Second})
 	c.awaitLost(t, "public.early")

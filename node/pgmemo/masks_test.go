@@ -9,7 +9,7 @@ import (
 )
 
 func TestUpdateInvalidatesOnlyQueriesOfItsColumns(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	const columns = "(id int, tenant int, name text, rank int, price numeric, extra json, mask int, loop int, PRIMARY KEY (id))"
 	server := startServer(t)
 	for kind, create := range map[string]string{
@@ -52,8 +52,8 @@ func TestUpdateInvalidatesOnlyQueriesOfItsColumns(t *testing.T) {
 }
 
 func TestViewsAndSubqueriesUseOnlyRelevantColumns(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), `
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, `
 		CREATE TABLE t (a int, b int, c int);
 		CREATE VIEW v AS SELECT * FROM t;
 		CREATE VIEW filtered AS SELECT a, b FROM v WHERE c > 0;
@@ -84,12 +84,12 @@ func TestViewsAndSubqueriesUseOnlyRelevantColumns(t *testing.T) {
 }
 
 func TestLargeValuesAndColumnsBeyond61CountAsChanged(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	var columns []string
 	for i := 3; i <= 70; i++ {
 		columns = append(columns, fmt.Sprintf("c%d int DEFAULT 0", i))
 	}
-	qs := newNamedQueries(startCluster(t, newDatabase(t, startServer(t), `
+	qs := newNamedQueries(startCluster(t, startDatabase(t, `
 		CREATE TABLE wide (id int PRIMARY KEY, body text, `+strings.Join(columns, ", ")+`);
 		INSERT INTO wide (id, body) VALUES (1, repeat('a', 60000)), (2, repeat('a', 70000));
 		SELECT p2pcache.watch('wide')`), 1, syncOnly))
@@ -107,8 +107,8 @@ func TestLargeValuesAndColumnsBeyond61CountAsChanged(t *testing.T) {
 }
 
 func TestTheShapesOfATableAreBounded(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), `
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, `
 		CREATE TABLE t (a int, b int, c int, d int, e int, f int); INSERT INTO t DEFAULT VALUES;
 		SELECT p2pcache.watch('t')`), 1, syncOnly)
 	for set := 1; set <= 35; set++ {

@@ -19,7 +19,7 @@ const counters = `CREATE TABLE counters (id int PRIMARY KEY, n int);
 const writeOften = "DO $$ BEGIN FOR i IN 1..%d LOOP UPDATE counters SET n = i WHERE id = i %% 100; COMMIT; END LOOP; END $$"
 
 func TestWritersBoundTheChangesIfNoMemberPolls(t *testing.T) {
-	testenv.SkipUnderRace(t, "its work is in the database")
+	testenv.Long(t)
 	t.Parallel()
 	c := startCluster(t, newDatabase(t, startServer(t, "synchronous_commit=off"), shop+counters), 1, syncOnly)
 	early, open := c.query(stockOfTea), c.query("SELECT count(*) FROM lines")
@@ -49,8 +49,8 @@ func TestWritersBoundTheChangesIfNoMemberPolls(t *testing.T) {
 }
 
 func TestOneLargeTransactionCausesNoReset(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop+counters), 1, syncOnly)
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, shop+counters), 1, syncOnly)
 	q := c.query(stockOfTea)
 	q.is(t, "5")
 	c.exec(t, "DELETE FROM lines")
@@ -59,8 +59,8 @@ func TestOneLargeTransactionCausesNoReset(t *testing.T) {
 }
 
 func TestPruningNeedsNoResetAndBlocksNoWriter(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop+counters), 1, syncOnly)
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, shop+counters), 1, syncOnly)
 	q := c.query(stockOfTea)
 	q.is(t, "5")
 	pruner := c.begin(t, "app", "UPDATE p2pcache.pruning SET marked_at = '-infinity'; SELECT p2pcache.prune_changes(1)")
@@ -75,7 +75,7 @@ func TestPruningNeedsNoResetAndBlocksNoWriter(t *testing.T) {
 }
 
 func TestSerializableWritersOfOtherRowsDoNotConflict(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	d := newDatabase(t, startServer(t, "default_transaction_isolation=serializable"), counters)
 	c := startCluster(t, d, 1, syncOnly)
 	writers := []*pgx.Conn{d.connect(t, "app"), d.connect(t, "app")}
@@ -93,7 +93,7 @@ func TestSerializableWritersOfOtherRowsDoNotConflict(t *testing.T) {
 }
 
 func TestTheWorkOfPruningIsBoundedBesideAnOldTransaction(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	d := newDatabase(t, startServer(t, "synchronous_commit=off"), oneProduct)
 	d.begin(t, "app", "SELECT pg_current_xact_id()")
 	writer := d.connect(t, "app")

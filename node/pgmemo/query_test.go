@@ -56,8 +56,8 @@ func describe(info pgmemo.QueryInfo) string {
 
 // It is safe if no other rows can affect the result.
 func TestQueryDependsOnRowsOnlyIfSafe(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop+`
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, shop+`
 		CREATE FUNCTION stock_of(id int) RETURNS int RETURN (SELECT stock FROM products p WHERE p.id = $1)`), 1, syncOnly)
 	const join = "SELECT FROM categories c %s JOIN products p ON p.category = c.id "
 	const correlated = `SELECT (SELECT (SELECT amount FROM lines WHERE id = c.id)%s
@@ -137,7 +137,7 @@ func TestQueryDependsOnRowsOnlyIfSafe(t *testing.T) {
 
 func TestUntrackableQueriesAreRefusedOnAllMembers(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop+`
+	c := startCluster(t, startDatabase(t, shop+`
 		CREATE FUNCTION lies(int) RETURNS int IMMUTABLE LANGUAGE sql AS 'SELECT count(*)::int FROM unwatched';
 		CREATE FUNCTION hides() RETURNS int RETURN (SELECT count(*) FROM unwatched);
 		CREATE FUNCTION age_of(at timestamptz DEFAULT now()) RETURNS timestamptz RETURN at;
@@ -193,7 +193,7 @@ func TestUntrackableQueriesAreRefusedOnAllMembers(t *testing.T) {
 // The table is missing only between the two steps of the first analysis, as during a migration.
 func TestAQueryIsNotRefusedBecauseDDLOvertookItsAnalysis(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 1, syncOnly)
 	c.exec(t, `CREATE SEQUENCE attempts;
 		ALTER FUNCTION p2pcache.parse_query RENAME TO parse_now;
 		CREATE FUNCTION p2pcache.parse_query(text, text, text) RETURNS text LANGUAGE plpgsql AS $$ BEGIN
@@ -210,7 +210,7 @@ func TestAQueryIsNotRefusedBecauseDDLOvertookItsAnalysis(t *testing.T) {
 type sku string
 
 func TestAWriteInvalidatesOnlyTheQueriesOfItsRows(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	server := startServer(t)
 	ref := pgtype.UUID{Bytes: [16]byte{0xa0, 15: 1}, Valid: true}
 	const other = "UPDATE products SET stock = stock + 1 WHERE id = 3"
@@ -278,7 +278,7 @@ func (l level) String() string               { return fmt.Sprint(int(l) + 1) }
 
 func TestAnArgumentMeansTheSameInALoadAsOnThePool(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 1, syncOnly)
 	id := ulid{0xa0, 15: 1}
 	for _, test := range []struct {
 		condition string
@@ -329,7 +329,7 @@ var _ dbtx = (*pgmemo.DB)(nil)
 
 func TestEachWayToQueryIsTrackedAndFreesItsConnection(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
+	c := startCluster(t, startDatabase(t, shop), 1, syncOnly, func(cfg *pgxpool.Config) { cfg.MaxConns = 1 })
 	const byID = "SELECT name FROM products WHERE id = $1"
 	f := c.function(func(ctx context.Context, m *member) (string, error) {
 		var first, second string
@@ -365,7 +365,7 @@ func TestEachWayToQueryIsTrackedAndFreesItsConnection(t *testing.T) {
 
 func TestAValueIsNotCachedIfItsLoadHasIgnoredAnError(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 1, syncOnly)
 	for _, sql := range []string{"SELECT FROM unwatched", "SELECT FROM missing", "SELECT 1 / stock FROM products"} {
 		f := c.function(func(ctx context.Context, m *member) (string, error) {
 			_, err := format(m.db.Query(ctx, sql))
@@ -381,7 +381,7 @@ func TestAValueIsNotCachedIfItsLoadHasIgnoredAnError(t *testing.T) {
 
 func TestABypassingGetRunsAnyQueryEvenIfTheMemberIsBehind(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, pgmemo.Config{MaxLag: 100 * time.Millisecond})
+	c := startCluster(t, startDatabase(t, shop), 1, pgmemo.Config{MaxLag: 100 * time.Millisecond})
 	m := c.members[0]
 	check(t, m.db.Close())
 	eventually(t, "the member is behind", func() bool { return m.db.Stats().Lag > 100*time.Millisecond })
@@ -391,7 +391,7 @@ func TestABypassingGetRunsAnyQueryEvenIfTheMemberIsBehind(t *testing.T) {
 
 func TestAUserFindsTheQueryThatDependsOnAWholeTable(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop), 1, syncOnly)
+	c := startCluster(t, startDatabase(t, shop), 1, syncOnly)
 	const byStock, byIDs = "SELECT name FROM products WHERE stock = $1", "SELECT count(*) FROM products WHERE id = ANY ($1)"
 	c.query(byStock, 5).is(t, "tea")
 	c.query(byStock, 7).is(t, "bread")
@@ -422,7 +422,7 @@ func TestAUserFindsTheQueryThatDependsOnAWholeTable(t *testing.T) {
 // The kinds of nodes in a parse tree differ between versions of the server.
 func TestOrdinarySQLIsNotRefused(t *testing.T) {
 	t.Parallel()
-	d := newDatabase(t, startServer(t), shop+"CREATE EXTENSION citext; CREATE EXTENSION pg_trgm; CREATE EXTENSION unaccent")
+	d := startDatabase(t, shop+"CREATE EXTENSION citext; CREATE EXTENSION pg_trgm; CREATE EXTENSION unaccent")
 	db := startCluster(t, d, 1, syncOnly).members[0].db
 	expressions := []string{
 		"name % 'tee', unaccent(name), (SELECT max(name::citext) FROM categories)",

@@ -36,7 +36,7 @@ type quorate struct {
 const shortLag = 3 * time.Second
 
 func newQuorate(t *testing.T) *quorate {
-	return &quorate{cluster: &cluster{database: newDatabase(t, startServer(t), helpDesk)}, net: simnet.New(simnet.Config{})}
+	return &quorate{cluster: &cluster{database: startDatabase(t, helpDesk)}, net: simnet.New(simnet.Config{})}
 }
 
 func (q *quorate) Write(line []byte) (int, error) {

@@ -23,8 +23,8 @@ import (
 )
 
 func TestFollowReportsIncompleteInstallation(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t), shop)
+	mostlySQL(t)
+	d := startDatabase(t, shop)
 	n := nodetest.Start(t, 1)[0]
 	tags := must(memo.NewTags(n, node.GroupConfig{}))(t)
 	follow := func(address string, cfg pgmemo.Config) error {
@@ -54,7 +54,7 @@ func TestFollowReportsIncompleteInstallation(t *testing.T) {
 }
 
 func TestMembersNeedOnlyUsageAndWritersNothing(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	d := newPlainDatabase(t, startServer(t))
 	d.execAs(t, "postgres", "CREATE ROLE member LOGIN; CREATE ROLE writer LOGIN")
 	d.exec(t, `ALTER DEFAULT PRIVILEGES GRANT ALL ON TABLES TO member, writer;
@@ -84,8 +84,8 @@ func TestMembersNeedOnlyUsageAndWritersNothing(t *testing.T) {
 }
 
 func TestItWorksThroughPgBouncerInTransactionMode(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t), shop)
+	mostlySQL(t)
+	d := startDatabase(t, shop)
 	d.server.StartBouncer(t, "app", "postgres")
 	c := startCluster(t, d, 3, syncOnly, func(cfg *pgxpool.Config) {
 		cfg.ConnConfig.Port, cfg.ConnConfig.DefaultQueryExecMode = pgtest.BouncerPort, pgx.QueryExecModeExec
@@ -144,8 +144,8 @@ func (c *cluster) followsWrites(t testing.TB) {
 }
 
 func TestTheSchemaRepairsItselfIfItsTablesAreEmptied(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), oneProduct), 1, syncOnly)
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, oneProduct), 1, syncOnly)
 	const write, ddl = "UPDATE products SET stock = stock + 1;", "ALTER TABLE products ALTER stock TYPE int USING stock + 1;"
 	for _, sql := range []string{
 		write + "TRUNCATE p2pcache.changes",
@@ -163,8 +163,8 @@ func TestTheSchemaRepairsItselfIfItsTablesAreEmptied(t *testing.T) {
 }
 
 func TestARestoreSucceedsAndInvalidates(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), oneProduct), 1, syncOnly)
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, oneProduct), 1, syncOnly)
 	for option, before := range map[string]string{"--data-only": "TRUNCATE products", "--clean": "SELECT"} {
 		q, dumped := c.query(stockOfTea), c.ask(t, stockOfTea)
 		q.is(t, dumped)
@@ -184,7 +184,7 @@ func TestARestoreSucceedsAndInvalidates(t *testing.T) {
 }
 
 func TestHardenedPrivilegesAndOtherOwnersFailNoWriter(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	d := newPlainDatabase(t, startServer(t))
 	d.execAs(t, "postgres", "CREATE ROLE service LOGIN; CREATE ROLE successor LOGIN")
 	d.exec(t, `GRANT CREATE ON SCHEMA public TO PUBLIC;
@@ -217,7 +217,7 @@ func TestHardenedPrivilegesAndOtherOwnersFailNoWriter(t *testing.T) {
 }
 
 func TestEachRevisionIsUpgradedInPlaceAndKeepsItsWatches(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	server := startServer(t)
 	database{server, "postgres"}.execAs(t, "postgres", "CREATE ROLE backup LOGIN")
 	for revision := range storedSchemas {
@@ -245,7 +245,7 @@ func TestEachRevisionIsUpgradedInPlaceAndKeepsItsWatches(t *testing.T) {
 }
 
 func TestFollowUpgradesAnEarlierRevisionOrNamesTheRemedy(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	server := startServer(t)
 	database{server, "postgres"}.execAs(t, "postgres", "CREATE ROLE reader LOGIN")
 	for _, revision := range []int{1, 2} {
@@ -261,7 +261,7 @@ func TestFollowUpgradesAnEarlierRevisionOrNamesTheRemedy(t *testing.T) {
 
 // Members of revision 1 may have left such a value in a database of any revision.
 func TestUpgradeInvalidatesValuesWithTheTagsOfRevision1(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	d := newPlainDatabase(t, startServer(t), schemaOf(t, 3), oneProduct)
 	c := startCluster(t, d, 1, syncOnly)
 	for _, trace := range []string{"SELECT p2pcache.register('{}', '{}', '{}')", schemaOf(t, 1)} {
@@ -281,7 +281,7 @@ func TestUpgradeInvalidatesValuesWithTheTagsOfRevision1(t *testing.T) {
 
 // Each member runs its own Schema when it starts, so during a deploy two scripts take turns.
 func TestScriptsOfOneRevisionAlternateWithoutInvalidation(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	c := startCluster(t, newPlainDatabase(t, startServer(t), schemaOf(t, 3), oneProduct), 1, syncOnly)
 	for _, script := range []string{pgmemo.Schema, schemaOf(t, 3), pgmemo.Schema} {
 		q, stock := c.query(stockOfTea), c.ask(t, stockOfTea)

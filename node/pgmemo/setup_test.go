@@ -5,6 +5,7 @@ package pgmemo_test
 import (
 	"context"
 	"errors"
+	"slices"
 	"strconv"
 	"strings"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -44,11 +46,58 @@ type database struct {
 	name   string
 }
 
+// mostlySQL replaces t.Parallel in a test whose work is in the database. The race detector can find
+// little there, so it runs such a test only in the long tier.
+func mostlySQL(t *testing.T) {
+	t.Helper()
+	if testenv.Race {
+		testenv.Long(t)
+	}
+	t.Parallel()
+}
+
+const preparedTransactions = "max_prepared_transactions=20"
+
 func startServer(t testing.TB, settings ...string) *pgtest.Server {
 	t.Helper()
-	server := pgtest.Start(t, append(settings, "max_prepared_transactions=20")...)
+	server := pgtest.Start(t, append(settings, preparedTransactions)...)
 	database{server, "postgres"}.execAs(t, "postgres", "CREATE ROLE app LOGIN")
 	return server
+}
+
+// preset is a server on which newDatabase has run some SQL that many tests begin with.
+type preset struct {
+	sql string
+
+	mu       sync.Mutex // guards following
+	image    *pgtest.Image
+	database string
+}
+
+// presets has each SQL text before its prefixes.
+var presets = []*preset{{sql: shop + events}, {sql: shop}, {sql: helpDesk}, {sql: ""}}
+
+func (p *preset) load(t testing.TB) (_ *pgtest.Image, database string) {
+	t.Helper()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.image == nil {
+		d := newDatabase(t, startServer(t), p.sql)
+		p.image, p.database = d.server.Save(t), d.name
+	}
+	return p.image, p.database
+}
+
+// startDatabase is a faster newDatabase, on a server of its own.
+func startDatabase(t testing.TB, sql string) database {
+	t.Helper()
+	p := presets[slices.IndexFunc(presets, func(p *preset) bool { return strings.HasPrefix(sql, p.sql) })]
+	image, name := p.load(t)
+	d := database{image.Start(t, preparedTransactions), name}
+	if rest := sql[len(p.sql):]; rest != "" {
+		d.exec(t, rest)
+	}
+	return d
 }
 
 // newDatabase makes a database with Schema, and runs some SQL in it.
@@ -100,6 +149,55 @@ type cluster struct {
 	members   []*member
 	functions sync.Map // by number, a *cached
 	count     atomic.Int64
+
+	idle chan *pgx.Conn // see withConn; nil if connections are not reused
+}
+
+// withConn calls f with a connection of the role app in a new session state. It reuses the last
+// one, because a new backend takes longer to fill its caches than most statements take.
+func (c *cluster) withConn(t testing.TB, f func(*pgx.Conn)) {
+	t.Helper()
+	conn := c.takeIdle()
+	if conn != nil && (conn.Config().Host != c.server.Dir || conn.Ping(within(t)) != nil) {
+		conn.Close(context.Background())
+		conn = nil
+	}
+	if conn == nil {
+		conn = must(pgx.Connect(within(t), c.address("app")+" default_query_exec_mode=describe_exec"))(t)
+	}
+	f(conn)
+	if _, err := conn.Exec(within(t), "DISCARD ALL"); err == nil { // it fails in a transaction
+		select {
+		case c.idle <- conn:
+			return
+		default:
+		}
+	}
+	conn.Close(context.Background())
+}
+
+func (c *cluster) takeIdle() *pgx.Conn {
+	select {
+	case conn := <-c.idle:
+		return conn
+	default:
+		return nil
+	}
+}
+
+func (c *cluster) exec(t testing.TB, sql string) {
+	t.Helper()
+	c.withConn(t, func(conn *pgx.Conn) {
+		if _, err := conn.Exec(within(t), sql); err != nil {
+			t.Fatalf("%.300s: %v", sql, err)
+		}
+	})
+}
+
+func (c *cluster) ask(t testing.TB, sql string, args ...any) (result string) {
+	t.Helper()
+	c.withConn(t, func(conn *pgx.Conn) { result = must(format(conn.Query(within(t), sql, args...)))(t) })
+	return result
 }
 
 type member struct {
@@ -116,7 +214,12 @@ var syncOnly = pgmemo.Config{Poll: time.Hour, MaxLag: 3 * time.Hour}
 
 func startCluster(t testing.TB, d database, size int, cfg pgmemo.Config, edit ...func(*pgxpool.Config)) *cluster {
 	t.Helper()
-	c := &cluster{database: d}
+	c := &cluster{database: d, idle: make(chan *pgx.Conn, 1)}
+	t.Cleanup(func() {
+		if conn := c.takeIdle(); conn != nil {
+			conn.Close(context.Background())
+		}
+	})
 	nodes := nodetest.Start(t, size)
 	for _, n := range nodes {
 		c.members = append(c.members, c.newMember(t, n, edit...))

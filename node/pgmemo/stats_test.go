@@ -62,7 +62,7 @@ func (qs namedQueries) reloads(t *testing.T, write, want string) {
 
 func TestQueriesCountReloadsWithAnUnchangedResult(t *testing.T) {
 	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), helpDesk), 1, syncOnly)
+	c := startCluster(t, startDatabase(t, helpDesk), 1, syncOnly)
 	const sql = "SELECT max(name) FROM users WHERE team >= $1"
 	byRow := c.function(func(ctx context.Context, m *member) (name string, err error) {
 		team := 1

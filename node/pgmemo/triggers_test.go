@@ -5,6 +5,8 @@ package pgmemo_test
 import (
 	"fmt"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 const events = `
@@ -36,8 +38,8 @@ func (test change) run(t *testing.T, c *cluster) {
 }
 
 func TestEveryKindOfWriteInvalidates(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), shop+events), 3, syncOnly)
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, shop+events), testenv.Size(1, 3), syncOnly)
 	const stock, ofKind = "SELECT stock FROM products WHERE id = 1", "SELECT sum(size) FROM events_2 WHERE kind = 2"
 	for _, test := range []change{
 		{"upsert", stock, "", "app", "INSERT INTO products (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET stock = 6"},
@@ -61,8 +63,8 @@ func TestEveryKindOfWriteInvalidates(t *testing.T) {
 }
 
 func TestNewPartitionsAreFollowedWithoutAnotherWatch(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), events+`
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, events+`
 		CREATE TABLE events_3 PARTITION OF events FOR VALUES IN (3) PARTITION BY HASH (id);
 		CREATE TABLE events_3_0 PARTITION OF events_3 FOR VALUES WITH (MODULUS 1, REMAINDER 0);
 		CREATE TABLE events_4 (LIKE events INCLUDING ALL) PARTITION BY HASH (id);
@@ -99,8 +101,8 @@ func TestNewPartitionsAreFollowedWithoutAnotherWatch(t *testing.T) {
 }
 
 func TestManyStatementsOnAPartitionInvalidateOnlyTheirRows(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), events), 1, syncOnly)
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, events), 1, syncOnly)
 	other, last := c.query("SELECT size FROM events WHERE id = 1"), c.query("SELECT size FROM events WHERE id = 300")
 	other.is(t, "10")
 	last.is(t, "")
@@ -115,8 +117,8 @@ func TestManyStatementsOnAPartitionInvalidateOnlyTheirRows(t *testing.T) {
 }
 
 func TestWritesAreFollowedIfAWatchedColumnChanges(t *testing.T) {
-	t.Parallel()
-	c := startCluster(t, newDatabase(t, startServer(t), `CREATE TABLE t (id int PRIMARY KEY, a text, b int, n int);
+	mostlySQL(t)
+	c := startCluster(t, startDatabase(t, `CREATE TABLE t (id int PRIMARY KEY, a text, b int, n int);
 		INSERT INTO t VALUES (1, '2', 3, 0); SELECT p2pcache.watch('t', 'a', 'b')`), 1, syncOnly)
 	const write = "UPDATE t SET n = n + 1"
 	for _, test := range []change{
@@ -133,7 +135,7 @@ func TestWritesAreFollowedIfAWatchedColumnChanges(t *testing.T) {
 }
 
 func TestABulkWriteInvalidatesOnlyTheKeysWithFewValues(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	const columns = "(id int PRIMARY KEY, tenant int, cents int, views int)"
 	server := startServer(t)
 	for kind, create := range map[string]string{
@@ -165,8 +167,8 @@ func TestABulkWriteInvalidatesOnlyTheKeysWithFewValues(t *testing.T) {
 }
 
 func TestABulkWriteOfOneTenantKeepsTheRowsOfOthers(t *testing.T) {
-	t.Parallel()
-	qs := newNamedQueries(startCluster(t, newDatabase(t, startServer(t), helpDesk+`
+	mostlySQL(t)
+	qs := newNamedQueries(startCluster(t, startDatabase(t, helpDesk+`
 		INSERT INTO tickets VALUES (3, 2, 1, 1, true); INSERT INTO users VALUES (2, 1, 1, 'other')`), 1, syncOnly))
 	const joined = `SELECT name FROM tickets t JOIN users u ON (u.tenant, u.id) = (t.tenant, t.requester) WHERE t.id = $1`
 	for tenant, ticket := range map[int]int{1: 1, 2: 3} {
@@ -181,8 +183,8 @@ func TestABulkWriteOfOneTenantKeepsTheRowsOfOthers(t *testing.T) {
 }
 
 func TestPollQueriesForFewAndManyRowsAgree(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t), `
+	mostlySQL(t)
+	d := startDatabase(t, `
 		CREATE TABLE t (id int PRIMARY KEY, tenant int, a int, b int);
 		CREATE TABLE keyless (a int);
 		SELECT p2pcache.watch('t', 'tenant'), p2pcache.watch('keyless')`)
@@ -219,7 +221,7 @@ func TestPollQueriesForFewAndManyRowsAgree(t *testing.T) {
 
 // A poll that exceeded its timeout would fail again and again, and with it the Gets of all tables.
 func TestAPollOfABatchedImportIsBounded(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	d := newDatabase(t, startServer(t, "array_nulls=off"), `
 		CREATE TABLE t (id int PRIMARY KEY, tenant int, a int, b int, c int);
 		SELECT p2pcache.watch('t', 'tenant')`)
@@ -238,8 +240,8 @@ func TestAPollOfABatchedImportIsBounded(t *testing.T) {
 }
 
 func TestIncomparableUpdateInvalidatesAllColumns(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t), `CREATE TABLE t (tenant int, a int, b int);
+	mostlySQL(t)
+	d := startDatabase(t, `CREATE TABLE t (tenant int, a int, b int);
 		INSERT INTO t SELECT least(i, 3), 0, 0 FROM generate_series(1, 100003) i;
 		SELECT p2pcache.watch('t', 'tenant')`)
 	qs := newNamedQueries(startCluster(t, d, 1, syncOnly))
@@ -258,7 +260,7 @@ func TestIncomparableUpdateInvalidatesAllColumns(t *testing.T) {
 
 // A session keeps the plans that the trigger has made for its first update.
 func TestAnUpdateAfterABulkUpdateUsesNoJIT(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	d := startWithStatistics(t, counters+"INSERT INTO counters SELECT generate_series(101, 5000), 0")
 	d.execAs(t, "postgres", `SET pg_stat_statements.track = 'all';
 		UPDATE counters SET n = 1; UPDATE counters SET n = 2 WHERE id = 1`)
@@ -290,13 +292,13 @@ const goldenHeader = `-- Code generated by "go test -run TestTriggersMatchTheGol
 `
 
 func TestTriggersMatchTheGoldenFile(t *testing.T) {
-	t.Parallel()
+	mostlySQL(t)
 	const (
 		create      = "CREATE TABLE products (id int PRIMARY KEY, category int, name text);"
 		watch       = "SELECT p2pcache.watch('products', 'category');"
 		definitions = `SELECT string_agg(pg_get_triggerdef(oid) || E';\n\n' || pg_get_functiondef(tgfoid), E'\n' ORDER BY tgname)
 			FROM pg_trigger WHERE tgrelid = 'products'::regclass AND tgenabled = 'A'`
 	)
-	d := newDatabase(t, startServer(t), create+watch)
+	d := startDatabase(t, create+watch)
 	wantFile(t, "testdata/triggers.golden.sql", fmt.Sprintf(goldenHeader, create, watch)+d.ask(t, definitions))
 }

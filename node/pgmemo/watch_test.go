@@ -8,6 +8,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
@@ -20,8 +21,7 @@ func (d database) awaitWait(t testing.TB) {
 }
 
 func TestInstallingHarmsNoOtherSession(t *testing.T) {
-	t.Parallel()
-	server := startServer(t)
+	mostlySQL(t)
 	for name, test := range map[string]func(*testing.T, database){
 		"a start waits for nothing":         startWaitsForNothing,
 		"writers pass a watch that waits":   writersPassAWatch,
@@ -32,7 +32,7 @@ func TestInstallingHarmsNoOtherSession(t *testing.T) {
 		"an upgrade yields to a writer":     upgradeYieldsToAWriter,
 		"members upgrade at once":           membersUpgradeAtOnce,
 	} {
-		t.Run(name, func(t *testing.T) { test(t, newDatabase(t, server, shop+events)) })
+		t.Run(name, func(t *testing.T) { test(t, startDatabase(t, shop+events)) })
 	}
 }
 
@@ -53,7 +53,7 @@ func writersPassAWatch(t *testing.T, d database) {
 
 	watches := []<-chan error{d.execLater(t, watch), d.execLater(t, watch), d.execLater(t, watch)}
 	d.awaitWait(t)
-	for range 20 {
+	for range testenv.Size(5, 20) {
 		d.exec(t, "UPDATE products SET stock = 2 WHERE id = 2")
 	}
 	must(long.Exec(within(t), "COMMIT"))(t)
@@ -168,8 +168,8 @@ func membersUpgradeAtOnce(t *testing.T, d database) {
 }
 
 func TestMembersMayInstallAndWatchAtTheSameTime(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t), "DROP SCHEMA p2pcache CASCADE; CREATE TABLE t (id int PRIMARY KEY, a int, b int)")
+	mostlySQL(t)
+	d := startDatabase(t, "DROP SCHEMA p2pcache CASCADE; CREATE TABLE t (id int PRIMARY KEY, a int, b int)")
 	var running sync.WaitGroup
 	for _, column := range []string{"a", "b", "a", "b"} {
 		conn := d.connect(t, "app")
@@ -188,8 +188,8 @@ func TestMembersMayInstallAndWatchAtTheSameTime(t *testing.T) {
 }
 
 func TestWatchExplainsBadArgumentsAndLeavesNothingBehind(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t), shop+events)
+	mostlySQL(t)
+	d := startDatabase(t, shop+events)
 	wantError(t, d.try(t, "app", "SELECT p2pcache.watch('products', 'colour')"), "no column 'colour'")
 	wantError(t, d.try(t, "app", "SELECT p2pcache.watch('named')"), "is a view")
 	wantError(t, d.try(t, "app", "SELECT p2pcache.watch(NULL)"), "null")
@@ -207,8 +207,8 @@ func TestWatchExplainsBadArgumentsAndLeavesNothingBehind(t *testing.T) {
 }
 
 func TestWatchAllWatchesIndexedColumnsAndSaysWhatItSkips(t *testing.T) {
-	t.Parallel()
-	d := newDatabase(t, startServer(t), `
+	mostlySQL(t)
+	d := startDatabase(t, `
 		CREATE TABLE users (tenant int, id int, "E-Mail" varchar, score numeric, bio text, PRIMARY KEY (tenant, id));
 		CREATE UNIQUE INDEX ON users (lower("E-Mail")) INCLUDE (bio);
 		CREATE INDEX ON users (score);

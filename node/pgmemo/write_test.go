@@ -146,7 +146,7 @@ func (cancelAtEnd) TraceQueryEnd(ctx context.Context, _ *pgx.Conn, _ pgx.TraceQu
 func TestACommittedWriteSucceedsAndIsNotMissedWhilePollsFail(t *testing.T) {
 	t.Parallel()
 	cfg := pgmemo.Config{MaxLag: shortLag}
-	c := startCluster(t, newDatabase(t, startServer(t), increments), 2, cfg, func(cfg *pgxpool.Config) { cfg.ConnConfig.Tracer = cancelAtEnd{} })
+	c := startCluster(t, startDatabase(t, increments), 2, cfg, func(cfg *pgxpool.Config) { cfg.ConnConfig.Tracer = cancelAtEnd{} })
 	counter, db := c.query(countCounter, 1), c.members[0].db
 	counter.is(t, "0")
 	c.exec(t, "ALTER FUNCTION p2pcache.news_after RENAME TO broken")

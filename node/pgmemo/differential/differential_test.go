@@ -32,11 +32,14 @@ import (
 // "scripts/proof.sh postgresql" shows that the test finds a stale read.
 var (
 	seedFlag        = flag.Uint64("seed", 1, "the seed of the differential test")
-	comparisonsFlag = flag.Int("comparisons", testenv.Size(500, 3_000), "how many Gets the differential test compares at least")
+	comparisonsFlag = flag.Int("comparisons", testenv.Size(300, 3_000), "how many Gets the differential test compares at least")
 	bouncerFlag     = flag.Bool("bouncer", false, "connect the members of the differential test through PgBouncer")
 )
 
 func TestCachedResultsMatchTheDatabase(t *testing.T) {
+	if testenv.Race {
+		testenv.Long(t)
+	}
 	t.Parallel()
 	d := startDifferential(t, pgmemo.Schema)
 	defer func() { t.Log(d.summary()) }()

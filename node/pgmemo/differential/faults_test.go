@@ -24,7 +24,7 @@ type scheduledFault struct {
 var faultCycle = []scheduledFault{
 	{0, (*differential).writeDuringJoins},
 	{0, (*differential).changeDesk},
-	{6, (*differential).killMember},
+	{testenv.Size(2, 6), (*differential).killMember},
 	{1, duringWrites((*differential).addMember)},
 	{2, duringWrites((*differential).crashServer)},
 	{1, duringWrites((*differential).commitAfterCrash)},
@@ -47,7 +47,7 @@ func faultAt(i int) scheduledFault {
 }
 
 // minFaults is how many faults each run has at least.
-var minFaults = testenv.Size(4, len(faultCycle))
+var minFaults = testenv.Size(3, len(faultCycle))
 
 // duringWrites injects a fault while the writers and the readers of a round are running.
 func duringWrites(inject func(*differential)) func(*differential) {

@@ -15,7 +15,6 @@ import (
 	"github.com/jackc/pgx/v5"
 	"github.com/jackc/pgx/v5/stdlib"
 
-	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -32,7 +31,8 @@ const (
 
 // TestCache runs each case on a database of its own.
 func TestCache(t *testing.T) {
-	server := startServer(t)
+	t.Parallel()
+	newDSN := usersDatabases(t)
 	for name, test := range map[string]func(*testing.T, string){
 		"a result is loaded once for all instances":      testSharing,
 		"concurrent misses share a query":                testSingleflight,
@@ -51,7 +51,7 @@ func TestCache(t *testing.T) {
 		"a Load does not wait for a slow analysis":       testSlowAnalysis,
 		"a plan from before DDL fails no later hit":      testOutdatedPlan,
 	} {
-		t.Run(name, func(t *testing.T) { test(t, server.Address(pgtest.Port, "app", newDatabase(t, server, users))) })
+		t.Run(name, func(t *testing.T) { test(t, newDSN(t)) })
 	}
 }
 

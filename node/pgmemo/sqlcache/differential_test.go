@@ -174,8 +174,12 @@ func (r *twinRun) transaction(s *twinSession) {
 }
 
 func TestResultsAndErrorsEqualThoseOfATwinDatabase(t *testing.T) {
+	if testenv.Race {
+		testenv.Long(t)
+	}
+	t.Parallel()
 	server := startServer(t)
-	for _, d := range drivers {
+	for _, d := range testenv.First(1, drivers) {
 		t.Run(d.name, func(t *testing.T) { compareWithTwin(t, server, d, pgtest.Port) })
 	}
 	t.Run("PgBouncer", func(t *testing.T) {

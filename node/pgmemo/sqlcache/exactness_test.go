@@ -26,11 +26,11 @@ import (
 // runCases runs each case on a database of its own.
 func runCases(t *testing.T, cases map[string]func(*testing.T, string)) {
 	t.Parallel()
-	server := startServer(t)
+	newDSN := usersDatabases(t)
 	for name, test := range cases {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
-			test(t, server.Address(pgtest.Port, "app", newDatabase(t, server, users)))
+			test(t, newDSN(t))
 		})
 	}
 }

@@ -37,6 +37,10 @@ const (
 // related reads, lists and comparisons with the clock, on few rows. Meanwhile they are killed,
 // paused, cut off and left unjoined, another program runs DDL, and the server restarts.
 func TestInvariantsHoldUnderFaults(t *testing.T) {
+	if testenv.Race {
+		testenv.Long(t)
+	}
+	t.Parallel()
 	run := func(t *testing.T, d sqlDriver, port int, options string) {
 		server := startServer(t)
 		if port == pgtest.BouncerPort {

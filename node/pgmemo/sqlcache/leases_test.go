@@ -14,6 +14,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -36,7 +37,7 @@ func TestInstancesSeeEachOthersWrites(t *testing.T) {
 // wantFresh has each of some writes follow a hit of the reader.
 func wantFresh(t *testing.T, reader *instance, write func(sql string)) {
 	t.Helper()
-	for range 5 {
+	for range testenv.Size(2, 5) {
 		reader.warm(t, nameOf, 1)
 		reader.warm(t, nameOf, 1) // the first hit has polled
 		name := fmt.Sprint(time.Now().UnixNano())

@@ -15,7 +15,6 @@ import (
 	"github.com/rs/zerolog"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
-	"github.com/p2pcache/p2pcache/internal/pgtest"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -24,7 +23,8 @@ import (
 
 // TestNodeStats runs each case on a database of its own.
 func TestNodeStats(t *testing.T) {
-	server := startServer(t)
+	t.Parallel()
+	newDSN := usersDatabases(t)
 	for name, test := range map[string]func(*testing.T, string){
 		"a query counts once, and has no hot key":     testCountsOnce,
 		"each reason has a label and a text":          testReasons,
@@ -34,7 +34,7 @@ func TestNodeStats(t *testing.T) {
 		"the database has the reloads of its queries": testDatabaseStats,
 		"a healthy start and Close log nothing":       testQuietLog,
 	} {
-		t.Run(name, func(t *testing.T) { test(t, server.Address(pgtest.Port, "app", newDatabase(t, server, users))) })
+		t.Run(name, func(t *testing.T) { test(t, newDSN(t)) })
 	}
 }
 

@@ -66,6 +66,18 @@ func newDatabase(t testing.TB, server *pgtest.Server, sql string) string {
 	return dbtest.NewDatabase(t, server.Address(pgtest.Port, "postgres", "postgres"), pgmemo.Schema, sql)
 }
 
+// usersDatabases starts a server. Each call of the result returns the DSN of a new database on it,
+// in which the SQL users has run.
+func usersDatabases(t testing.TB) func(testing.TB) string {
+	t.Helper()
+	server := startServer(t)
+	admin, template := server.Address(pgtest.Port, "postgres", "postgres"), newDatabase(t, server, users)
+	return func(t testing.TB) string {
+		t.Helper()
+		return server.Address(pgtest.Port, "app", dbtest.CopyDatabase(t, admin, template))
+	}
+}
+
 // instance is one of a program.
 type instance struct {
 	*sql.DB

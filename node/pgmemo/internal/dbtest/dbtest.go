@@ -1,7 +1,4 @@
-// Package dbtest has what the tests of this module share: assertions, and clients of a database.
-//
-// It takes connection strings and not the servers of package pgtest, because only test files may
-// import the internal packages of another module.
+// Package dbtest has what the tests of pgmemo and sqlcache share: assertions, and clients of a database.
 package dbtest
 
 import (
@@ -114,5 +111,13 @@ func NewDatabase(t testing.TB, admin string, scripts ...string) string {
 	for _, sql := range scripts {
 		Exec(t, admin+" user=app dbname="+name, sql)
 	}
+	return name
+}
+
+// CopyDatabase is a faster NewDatabase, with the content of a database that has no connection.
+func CopyDatabase(t testing.TB, admin, template string) string {
+	t.Helper()
+	name := fmt.Sprint("test", databases.Add(1))
+	Exec(t, admin, "CREATE DATABASE "+name+" OWNER app TEMPLATE "+template)
 	return name
 }
