@@ -126,7 +126,7 @@ func (n *Node) SetPeers(urls ...string) error {
 		return fmt.Errorf("node: cannot set the member list: this member has no HTTP address; set %s or %s",
 			n.cfg.nameOf("Config.Listen"), n.cfg.nameOf("Config.Advertise"))
 	}
-	if n.tenure.Quorum.IsRequired() {
+	if n.tenure.Quorum.Configured() > 1 {
 		return fmt.Errorf("node: cannot set the member list: %s requires gossip, not a static member list", n.cfg.nameOf("Config.MinMembers"))
 	}
 	all := map[string]membership.Member{}

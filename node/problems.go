@@ -147,7 +147,7 @@ const problemEntriesHidden ProblemKind = "entries-hidden"
 
 // clusterProblems returns the problems of this member's place in the cluster.
 func (n *Node) clusterProblems(s *Stats) (problems []Problem) {
-	problems = n.joinProblems()
+	problems = append(n.joinProblems(), n.wireProblems()...)
 	if s.NoQuorum {
 		problems = append(problems, quorumProblem(s, n.cfg.nameOf("Config.MinMembers")))
 	}
@@ -210,7 +210,7 @@ func quorumProblem(s *Stats, setting string) Problem {
 	}
 	p.Message = fmt.Sprintf(effect+"the cluster has %d members, but fewer than the required %d have granted this member a lease",
 		s.Members, s.MinMembers)
-	p.Remedy = "check that the other members are responsive, can be reached at their HTTP addresses, and run a release that supports " + setting
+	p.Remedy = "check that the other members are responsive, and can be reached at their HTTP addresses"
 	return p
 }
 

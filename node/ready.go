@@ -48,6 +48,9 @@ func (n *Node) checkReady() error {
 			return err
 		}
 	}
+	if n.tenure.Quorum.IsSuspended() { // a rolling upgrade stops the old members only once it is ready
+		return nil
+	}
 	// A member that waits for a lease does not lack a quorum yet. That keeps it ready through a
 	// short lapse, but must not make it ready.
 	quorum := &n.tenure.Quorum

@@ -67,6 +67,10 @@ type ServerConfig struct {
 	// nil, there is no such check.
 	Process func() uint64
 
+	// WireVersion is the version of the protocol between members: see ClientConfig.WireVersion. If
+	// zero, it is 1.
+	WireVersion uint32
+
 	// IsMemberHost reports whether a connection between two addresses comes from a member's host.
 	// It is called concurrently, and only if there is no Key. If nil, no connection does.
 	IsMemberHost func(from, to netip.Addr) bool
@@ -121,6 +125,7 @@ func NewServer(cfg ServerConfig) *Server {
 	v := auth.NewVerifier(auth.NewKeyring(cfg.requiredKey(cfg.Key)))
 	v.SetTokens(append([]string{cfg.Token}, cfg.AcceptTokens...))
 	v.RequireAuth, v.Member = cfg.RequireAuth, auth.EscapedName(cfg.Member)
+	v.WireVersion = cfg.WireVersion
 	v.Process, v.IsMemberHost, v.GuardWrites, v.Groupcached = cfg.Process, cfg.IsMemberHost, cfg.GuardWrites, cfg.GroupcacheCompat
 	v.Encryption, v.LocalOnly = cfg.Encryption, cfg.LocalOnly
 	ctx, end := context.WithCancel(context.Background())

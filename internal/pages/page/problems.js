@@ -6,6 +6,7 @@ const problemClauses = new Map(Object.entries({
   'invalid-seed': 'a seed is invalid',
   'gossip-rejected': 'another process may be failing to join',
   'no-quorum': 'the quorum is lost',
+  'wire-version': 'members have different wire versions',
   'entries-hidden': 'some entries are hidden',
   'certificate-expiring': 'a certificate needs attention',
   'origin-failing': 'the origin is failing',

@@ -44,7 +44,7 @@ func TestALeavingMemberCountsNoEntryThatItsHolderRefuses(t *testing.T) {
 		key := peerstest.KeyOf("abc", "abc")
 		m.sees("abc")
 		m.loadsWith(-time.Second, key)
-		m.peers['b'].Answers(transport.Response{Code: transport.BadRequest}, 0)
+		m.peers['b'].Answers(transport.Response{Code: transport.NotCached}, 0)
 		m.Stop()
 		m.sees("bc")
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)

@@ -70,7 +70,7 @@ func (n *Node) IsJoining() bool {
 	}
 	v := n.Peers.View()
 	// Membership snapshots list no other member while this node is about to enter the ring.
-	return v.OffRing || n.Phase.Joining.Load() || len(v.Others) == 0 && !c.IsSettled()
+	return v.OffRing || n.Phase.Joining.Load() || v.KnowsNobody() && !c.IsSettled()
 }
 
 // IsOffRing reports whether this node is missing from the other members' rings. If a writer still
@@ -81,7 +81,7 @@ func (n *Node) IsOffRing() bool {
 		return false
 	}
 	v := n.Peers.View()
-	return v.OffRing || len(v.Others) == 0 && !c.IsAlone()
+	return v.OffRing || v.KnowsNobody() && !c.IsAlone()
 }
 
 // SetOffRing notes whether this node is off the ring, and reports whether it has just left it.

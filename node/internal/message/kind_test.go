@@ -342,7 +342,7 @@ func TestIsRemovalMatchesOnlyInvalidations(t *testing.T) {
 // FuzzKindOf builds the requests that a server can deliver: their operation is known, and they have
 // a Change if and only if it needs one.
 func FuzzKindOf(f *testing.F) {
-	for _, group := range []string{"g", "\x00", "\x00member", "\x00tenure", "\x00snapshot", "\x00lend", "\x00ring"} {
+	for _, group := range []string{"g", "\x00", "\x00member", "\x00tenure", "\x00snapshot", "\x00lend"} {
 		for op := range uint8(transport.Order) {
 			f.Add(op, group, uint8(0), false, uint64(0), uint64(0))
 			f.Add(op, group, uint8(1), true, uint64(math.MaxUint64), uint64(1))
@@ -362,7 +362,9 @@ func FuzzKindOf(f *testing.F) {
 			r.Change = &transport.Change{Op: changeOp}
 		}
 		kind := message.KindOf(&r)
-		if kind.IsForGroup() == message.IsService(group) {
+		isPropagated := r.IsWrite() && !r.Op.HasChange()
+		isOfClients := r.Op == transport.Update || (isPropagated && version == 0)
+		if want := !message.IsService(group) && !isOfClients; kind.IsForGroup() != want {
 			t.Errorf("a request for the group %q has the kind %d", group, kind)
 		}
 		read(&r)

@@ -90,7 +90,7 @@ func TestHandoffBatchHasNoCodesIfItIsRefused(t *testing.T) {
 
 		m.replyWith(transport.Response{Code: transport.Unsupported, Value: []byte{0, 4}})
 		codes, err = message.SendHandoffBatch(t.Context(), m.peer, "g", data, 0)
-		wantEqual(t, "error after a refusal", err, nil)
+		wantEqual(t, "error after a refusal", err, errors.New("unsupported: "))
 		wantEqual(t, "codes after a refusal", codes, []byte(nil))
 	})
 }

@@ -11,7 +11,7 @@ import (
 )
 
 func TestServicesReserveOnlyTheirOwnNames(t *testing.T) {
-	for _, group := range []string{"\x00member", "\x00tenure", "\x00snapshot", "\x00lend", "\x00load", "\x00mail", "\x00ring"} {
+	for _, group := range []string{"\x00member", "\x00tenure", "\x00snapshot", "\x00lend", "\x00load", "\x00mail"} {
 		wantEqual(t, group, message.IsService(group), true)
 		wantEqual(t, group[1:], message.IsService(group[1:]), false)
 		wantEqual(t, group+"s", message.IsService(group+"s"), false)

@@ -60,7 +60,8 @@ func newReporter(logger zerolog.Logger) reporter {
 // report logs what has changed since the last call.
 func (r *reporter) report(s *state, now time.Time) {
 	present, why := s.ownership.State()
-	isWaiting := present != ownership.Settled || s.missed.State() != missed.Current || !s.quorum.MayAct()
+	awaitsQuorum := !s.quorum.MayAct() && s.suspension == nil
+	isWaiting := present != ownership.Settled || s.missed.State() != missed.Current || awaitsQuorum
 	if isWaiting && !r.isWaiting {
 		r.noteChange(now)
 	}
@@ -164,7 +165,7 @@ func (r *reporter) reportQuorum(s *state, now time.Time) {
 	}
 	s.excluded = nil
 	present := s.quorum.State()
-	if present == r.quorum || !r.quorumLines.AllowN(now, 1) {
+	if present == r.quorum || s.suspension != nil || !r.quorumLines.AllowN(now, 1) {
 		return
 	}
 	level := zerolog.InfoLevel
@@ -178,7 +179,7 @@ func (r *reporter) reportQuorum(s *state, now time.Time) {
 
 // addQuorum adds the state of the quorum to a line, if this member needs one.
 func addQuorum(line *zerolog.Event, s *state) *zerolog.Event {
-	if !s.quorum.IsRequired() {
+	if !s.quorum.IsRequired() || s.suspension != nil {
 		return line
 	}
 	line = line.Stringer("quorum", s.quorum.State()).Int("min_members", s.quorum.Size())

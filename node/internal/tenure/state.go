@@ -40,6 +40,8 @@ type state struct {
 	// These fields queue peers for reporter to log, and are empty between events.
 	leftOut  []leftOut
 	excluded []string
+
+	suspension error // see Quorum.Suspend
 }
 
 // local is the state machines' interface to their member's stores and gossip.

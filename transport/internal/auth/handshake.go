@@ -36,9 +36,11 @@ type Handshake struct {
 	Session                  string
 	ClientNonce, ServerNonce string
 
-	// Process is the run of the member; 0: any. No proof covers it, because earlier releases do not
-	// know it.
+	// Process is the run of the member; 0: any. No proof covers it.
 	Process uint64
+
+	// WireVersion is the server's. No proof covers it.
+	WireVersion uint32
 }
 
 // HandshakeOf returns the client's part of a handshake, from its request for an upgrade.
@@ -118,6 +120,9 @@ func (h *Handshake) Reply(k *Keys) []byte {
 	lines := []string{
 		"HTTP/1.1 101 Switching Protocols", "Connection: Upgrade", "Upgrade: " + wire.UpgradeName,
 		wire.HeaderFrames + ": " + wire.FramesVersion, wire.HeaderSession + ": " + h.Session, wire.HeaderNonce + ": " + h.ServerNonce,
+	}
+	if h.WireVersion > 1 {
+		lines = append(lines, wire.HeaderWire+": "+strconv.FormatUint(uint64(h.WireVersion), 10))
 	}
 	if k.Required() {
 		lines = append(lines, wire.HeaderProof+": "+hex.EncodeToString(h.Proof(k.Use, SideServer)))

@@ -165,6 +165,9 @@ type Verifier struct {
 	replays     *replays
 	tokens      atomic.Pointer[access.Tokens] // for outside clients
 
+	// WireVersion is what handshakes tell clients.
+	WireVersion uint32
+
 	// Process returns the ID of this run of the member. If nil, requests for any run pass.
 	Process func() uint64
 

@@ -57,6 +57,8 @@ type Config struct {
 	TLS     func() *tls.Config // for a new connection; if nil, there is no TLS
 	Dial    DialFunc           // if nil, TCP is used
 
+	WireVersion uint32 // that the member must have; if zero, any is accepted
+
 	MayUsePrefix     bool // the member may be served under wire.Prefix instead of Path
 	GroupcacheCompat bool // the member may run golang/groupcache
 
@@ -83,6 +85,9 @@ type Endpoint struct {
 	GroupcacheCompat bool
 	IsGroupcache     atomic.Bool // the member runs golang/groupcache, as far as is known
 
+	wireVersion      uint32
+	OtherWireVersion atomic.Uint32 // the member's, if the latest upgrade has failed for it; else 0
+
 	encryption     auth.Encryption
 	memberEncrypts bool
 	state          encryptionState
@@ -95,7 +100,7 @@ func New(ctx context.Context, cfg Config) *Endpoint {
 	e := &Endpoint{
 		Base: url.URL{Scheme: "http", Host: cfg.Addr, Path: cfg.Path}, Member: auth.EscapedName(cfg.Member), Token: cfg.Token, Keys: cfg.Keys,
 		Process: cfg.Process, Dial: cfg.Dial, Ctx: ctx, MayUsePrefix: cfg.MayUsePrefix, GroupcacheCompat: cfg.GroupcacheCompat,
-		encryption: cfg.Encryption, memberEncrypts: cfg.MemberEncrypts,
+		encryption: cfg.Encryption, memberEncrypts: cfg.MemberEncrypts, wireVersion: cfg.WireVersion,
 		log: cfg.Logger, corrupt: cfg.Logger.Sample(&zerolog.BurstSampler{Burst: 1, Period: time.Second}),
 	}
 	if cfg.TLS != nil {

@@ -47,6 +47,8 @@ type Upgraded struct {
 	// NotEncrypted says why the connection is not encrypted with the key. It is nil if it is.
 	NotEncrypted error
 
+	wireVersion uint32 // the server's
+
 	// If these are set, the TLS handshake has yet to be made.
 	handshake *auth.Handshake
 	keys      *auth.Keys
@@ -178,6 +180,8 @@ func (e *Endpoint) findAndUpgrade(ctx context.Context, p purpose) (*Upgraded, er
 
 // upgradeAt connects to the member, and upgrades the connection.
 func (e *Endpoint) upgradeAt(ctx context.Context, path string, p purpose) (*Upgraded, error) {
+	var other uint32
+	defer func() { e.OtherWireVersion.Store(other) }()
 	conn, err := e.Dial(ctx, "tcp", e.Base.Host)
 	if err != nil {
 		return nil, SilentIfTimeout(err)
@@ -187,6 +191,13 @@ func (e *Endpoint) upgradeAt(ctx context.Context, path string, p purpose) (*Upgr
 		u, err = e.upgrade(ctx, conn, path, p)
 		return err
 	})
+	if err == nil && e.wireVersion != 0 && u.wireVersion != e.wireVersion {
+		other = u.wireVersion
+		if e.encrypt(ctx, u) == nil { // or the member would log a failed handshake
+			u.abandon()
+		}
+		return nil, fmt.Errorf("the member has wire version %d, but this one has %d", other, e.wireVersion)
+	}
 	return u, err
 }
 
@@ -216,7 +227,7 @@ func (e *Endpoint) upgrade(ctx context.Context, conn net.Conn, path string, p pu
 		h.Session = header.Get(wire.HeaderSession)
 	}
 	h.ServerNonce = header.Get(wire.HeaderNonce)
-	u := &Upgraded{Conn: conn, Early: early, Session: h.Session}
+	u := &Upgraded{Conn: conn, Early: early, Session: h.Session, wireVersion: wire.VersionOf(header)}
 	proof := header.Get(wire.HeaderProof)
 	if hasKey {
 		return u, e.authenticate(u, h, proof)

@@ -21,6 +21,7 @@ func (s *Service) ReadHandshake(r *http.Request) (*auth.Handshake, *wire.Respons
 		return nil, s.Unauthorized(r, auth.ErrOtherMember)
 	}
 	h := auth.HandshakeOf(r)
+	h.WireVersion = s.Verifier.WireVersion
 	if h.ClientNonce == "" || len(h.ClientNonce) > auth.MaxNonce {
 		return nil, wire.Refusal(wire.BadRequest, errNoNonce)
 	}

@@ -2,6 +2,7 @@ package wire
 
 import (
 	"net/http"
+	"strconv"
 	"strings"
 
 	"github.com/p2pcache/p2pcache/internal/protofield"
@@ -15,6 +16,7 @@ const (
 	HeaderNonce   = "Gocache-Nonce"   // a word that this side has never used before
 	HeaderHost    = "Gocache-Host"    // repeats Host, which proofs cover and proxies often replace
 	HeaderProof   = "Gocache-Proof"   // the server's proof, or a reply's signature
+	HeaderWire    = "Gocache-Wire"    // the server's wire version; absent if that is 1
 )
 
 // FramesVersion is the only version of frames so far. Within a version, unknown kinds and fields
@@ -23,6 +25,12 @@ const FramesVersion = "1"
 
 // proofMAC is the field of the message Proof.
 const proofMAC = 1<<3 | protofield.Delimited
+
+// VersionOf returns the wire version in the header of a reply that upgrades a connection.
+func VersionOf(h http.Header) uint32 {
+	version, _ := strconv.ParseUint(h.Get(HeaderWire), 10, 32) // 0 if the field is absent
+	return max(uint32(version), 1)
+}
 
 // WantsUpgrade reports whether a client asks this server to upgrade the connection to frames. It
 // ignores an Upgrade field from an HTTP/1.0 client, and one that Connection does not name, because
