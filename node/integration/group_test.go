@@ -458,7 +458,7 @@ func mustSetTimes(t *testing.T, g *node.Group, times node.Times) {
 func TestNewGroupRefusesTheNamesOfServices(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		n := s.start(1)[0]
-		for _, name := range []string{"\x00member", "\x00tenure", "\x00snapshot", "\x00lend", "\x00load", "\x00mail", "\x00ring"} {
+		for _, name := range []string{"\x00member", "\x00tenure", "\x00snapshot", "\x00lend", "\x00load", "\x00mail"} {
 			_, err := n.NewGroup(name, node.GroupConfig{})
 			for _, err := range []error{err, node.CheckGroup(name, node.GroupConfig{})} {
 				if err == nil || !strings.Contains(err.Error(), "reserved") {

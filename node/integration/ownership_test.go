@@ -176,10 +176,8 @@ func TestReplicasOfAValueAllExistThoughAnOwnerLacksTheGroup(t *testing.T) {
 // members broadcast, because otherwise a former owner without strays is not told of the write.
 func TestGetOnFormerOwnerFindsSetMadeDuringJoin(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2, broadcasting)
-		nodes = append(nodes, s.restart("third", nodes[1].Self().GossipAddr))
+		nodes := s.start(3, broadcasting)
 		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-		waitFor(t, "all know each other", func() bool { return len(nodes[0].Members()) == 3 && len(nodes[1].Members()) == 3 })
 		key := ownedInOrder([]*node.Node{nodes[2], nodes[0], nodes[1]}, "scores")
 		seeGone(nodes[0], nodes[2])
 		mustSet(t, groups[1], key, "new")

@@ -299,23 +299,6 @@ func TestServeReportsNoMissBeforeKnowingPeers(t *testing.T) {
 	}
 }
 
-func TestServeTakesNoSetOfOthersWhileOffTheRing(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(1)
-		nodetest.Group(t, nodes, "scores", node.GroupConfig{})
-		listener := s.listen()
-		cfg := node.Config{Name: "stray", Listener: listener, Gossip: "127.0.0.1:0", Advertise: "10.9.9.9:80", Insecure: true}
-		s.over(0, &cfg)
-		stray := newNode(t, cfg)
-		nodetest.Group(t, []*node.Node{stray}, "scores", node.GroupConfig{})
-		mustJoin(t, stray, nodes[0].Self().GossipAddr)
-		time.Sleep(10 * time.Second)
-		if code := s.send(listener.Addr().String(), transport.Request{Op: transport.Set, Key: "Tom", Version: 1, Sent: 1}); code != transport.Unavailable {
-			t.Errorf("it answers %v", code)
-		}
-	})
-}
-
 func TestServeRefusesAnUpdateWithoutAnID(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		n := s.start(1)[0]

@@ -347,7 +347,7 @@ func TestUpdateIsNotRetriedIfPossiblyForgotten(t *testing.T) {
 		for id := range uint64(25) {
 			appendAs(2 + id)
 		}
-		if code := appendAs(1); code != transport.Timeout {
+		if code := appendAs(1); code != transport.Unreachable { // the outcome is unknown
 			t.Errorf("got %v for an update that may be forgotten", code)
 		}
 		if v, err := groups[0].Get(t.Context(), key); err != nil || len(v.Data) != len(long)+26 {

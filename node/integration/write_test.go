@@ -74,7 +74,7 @@ func TestRemoveNamesUnreachedMembers(t *testing.T) {
 				t.Errorf("%s: %q says %d times whom it could not reach, want once", what, err, said)
 			}
 		}
-		nodetest.WaitAgreed(t, nodes[:2]...)
+		setPeers(t, nodes[:2])
 		if err := groups[0].Remove(t.Context(), "Tom"); err != nil {
 			t.Errorf("once the dead member is gone: %v", err)
 		}
