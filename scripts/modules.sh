@@ -309,8 +309,9 @@ check() {
   say "a clone has both modules"
   work_alone
   lag
+  GOFLAGS+=" '-gcflags=$module/...=-N -l -dwarf=false'" # the build cache has only the packages of others
   say "the installed command runs a cluster"
-  GOFLAGS="$GOFLAGS '-gcflags=$module/...=-N -l -dwarf=false'" install # nothing else compiles the commit that it requires
+  install
   run_cluster
   say "one \"go get\" builds the shop"
   shop

@@ -163,6 +163,7 @@ func (d *deployment) wantName(id, name string, isTraced bool) {
 // The spans count the loads, because a pod's metrics end before it does. Those of the product that
 // keeps changing are not sampled, which holds only if traces reach the member that loads.
 func TestShopDeployCausesNoErrorsOrReloads(t *testing.T) {
+	testenv.Long(t)
 	testenv.Program(t, "curl", "curl")
 	const replicas, products = 3, 200
 	d := newDeployment(t)

@@ -38,6 +38,7 @@ func command(t *testing.T, dir string, words ...string) string {
 
 // The guide is followed to the letter, but for the ports: they are free ones here.
 func TestTheGuideToEmbeddingCanBeFollowed(t *testing.T) {
+	testenv.Long(t)
 	testenv.Program(t, "sh", "dash")
 	testenv.Program(t, "curl", "curl")
 	if exec.Command(testenv.Program(t, "git", "git"), "rev-parse", "HEAD").Run() != nil {

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"testing"
+
+	"github.com/p2pcache/p2pcache/internal/testenv"
 )
 
 // printChanges goes with the function of the guide. It prints each name that user 1 has.
@@ -56,6 +58,7 @@ import (
 `
 
 func TestGuideProgramSeesChangeFromPsql(t *testing.T) {
+	testenv.Long(t)
 	steps := regexp.MustCompile("(?s)```sh\n(.*?)```.*?```go\n(.*?)```").FindStringSubmatch(guide(t, "postgres.md"))
 	if steps == nil {
 		t.Fatal("the guide has no command and no function")
