@@ -63,3 +63,23 @@ func TestErrDoesNotWaitForTheTimer(t *testing.T) {
 		}
 	})
 }
+
+// BenchmarkWith compares With and context.WithDeadline for a call that never waits.
+func BenchmarkWith(b *testing.B) {
+	for name, with := range map[string]func(context.Context, time.Time) (context.Context, context.CancelFunc){
+		"deadline": deadline.With,
+		"context":  context.WithDeadline,
+	} {
+		b.Run(name, func(b *testing.B) {
+			parent, at := b.Context(), time.Now().Add(time.Hour)
+			b.ReportAllocs()
+			for b.Loop() {
+				ctx, cancel := with(parent, at)
+				if err := ctx.Err(); err != nil {
+					b.Fatal(err)
+				}
+				cancel()
+			}
+		})
+	}
+}

@@ -2,7 +2,8 @@
 // that nobody reads, and a goroutine that holds a lock or a load slot must not block with it.
 //
 // zerolog's diode writer does not fit: it cannot flush with a timeout, it limits lines rather than
-// bytes, and it needs an io.Writer, which an embedder's zerolog.Logger does not expose.
+// bytes, it counts dropped lines only once the output moves again, and it needs an io.Writer, which
+// an embedder's zerolog.Logger does not expose.
 package logqueue
 
 import (

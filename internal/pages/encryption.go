@@ -10,7 +10,7 @@ import (
 // maxUnencrypted is how many members without encryption one member names on a page.
 const maxUnencrypted = 100
 
-// Encryption has the fields of node.EncryptionStats. Members of earlier releases do not report it.
+// Encryption has the fields of node.EncryptionStats.
 type Encryption struct {
 	By          string            `json:"by,omitempty"`
 	Setting     string            `json:"setting"`

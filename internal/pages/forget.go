@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/tls"
 	"encoding/json"
-	"errors"
 	"io"
 	"net/http"
 	"net/url"
@@ -23,9 +22,6 @@ const (
 
 	maxForgottenBytes = 1 << 20
 )
-
-// errNoRestore is the error for a member whose answer shows that it does not know of Restore.
-var errNoRestore = errors.New("the member runs an earlier release that does not support --restore, so it only updated its list of lost members")
 
 // Forgetting is a request to forget a member.
 type Forgetting struct {
@@ -63,7 +59,7 @@ type Forgotten struct {
 	NotTold []Failure `json:"not_told,omitempty"`
 
 	// Restoring has the members whose snapshots were waiting for it. It is nil unless Restore was
-	// asked for and understood. Earlier releases ignore that parameter.
+	// asked for.
 	Restoring []string `json:"restoring,omitzero"`
 }
 
@@ -101,9 +97,7 @@ func postForget(ctx context.Context, keys *access.Keys, config *tls.Config, to s
 	case reply.StatusCode != http.StatusOK:
 		err = access.Page{Host: req.URL.Host, Code: reply.StatusCode, Status: reply.Status, Body: body}.Err()
 	default:
-		if err = json.Unmarshal(body, &doc); err == nil && f.Restore && doc.Restoring == nil {
-			err = errNoRestore
-		}
+		err = json.Unmarshal(body, &doc)
 	}
 	return doc, err
 }

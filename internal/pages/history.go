@@ -170,7 +170,7 @@ func (c *cluster) serveHistory(w http.ResponseWriter, r *http.Request) {
 	c.askMembers(r.Context(), n.Members(), ownHistoryPath, nil, func(_ int, page []byte, err error) {
 		var theirs []Step
 		if err != nil || json.Unmarshal(page, &theirs) != nil {
-			return // this node itself, a silent member, or one of an older release
+			return // this node itself, or a silent member
 		}
 		mu.Lock()
 		defer mu.Unlock()

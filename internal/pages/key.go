@@ -58,7 +58,7 @@ type HeldBy struct {
 // Seconds returns d in seconds for JSON, rounded to milliseconds.
 func Seconds(d time.Duration) float64 { return math.Round(d.Seconds()*1e3) / 1e3 }
 
-// errWithheld is sent with the status 503, so earlier releases list its member as silent.
+// errWithheld is sent with the status 503.
 var errWithheld = errors.New("the member may have an entry, but cannot serve it yet")
 
 // heldHere returns what n itself holds of a key, or nil if it holds nothing.

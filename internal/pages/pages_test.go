@@ -62,6 +62,8 @@ func (fake) GroupSettings() []hook.GroupSettings { return nil }
 
 func (fake) Position(string, string) float64 { return 0.25 }
 
+func (fake) Ready() error { return nil }
+
 func (fake) Handler() http.Handler { return http.NotFoundHandler() }
 
 func (fake) IsLocal(r *http.Request) (bool, error) {

@@ -34,7 +34,7 @@ func (p *Pages) serveReady(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	if s := p.shown.Load(); s != nil && isStrict(r) {
-		if err := checkReady(s.node); err != nil {
+		if err := s.node.Ready(); err != nil {
 			http.Error(w, publicReason(err), http.StatusServiceUnavailable)
 			return
 		}
@@ -68,16 +68,7 @@ func (p *Pages) state() string {
 
 func isLeaving(m node.Member) bool { return m.Draining && !m.Unreached }
 
-// checkReady calls node.Node.Ready. Released modules use the interface Node, so it cannot get
-// another method.
-func checkReady(n Node) error {
-	if n, ok := n.(interface{ Ready() error }); ok {
-		return n.Ready()
-	}
-	return nil
-}
-
-// publicReason returns one word for an error of checkReady. Its text may name addresses, which are
+// publicReason returns one word for an error of Node.Ready. Its text may name addresses, which are
 // not public.
 func publicReason(err error) string {
 	var cause interface{ Kind() node.ProblemKind }

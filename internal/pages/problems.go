@@ -34,7 +34,7 @@ type Problem struct {
 
 // OwnProblems are the current problems of one member.
 type OwnProblems struct {
-	// Problems is empty on a healthy member, and absent on one of an earlier release.
+	// Problems is empty on a healthy member, and nil for one that did not answer.
 	Problems []Problem `json:"problems,omitzero"`
 
 	// OmittedProblems is how many more there are.
@@ -43,14 +43,13 @@ type OwnProblems struct {
 
 // ClusterProblems are the current problems of all members.
 type ClusterProblems struct {
-	// Problems has the critical ones first. It is absent if the member that answers runs an earlier
-	// release.
+	// Problems has the critical ones first.
 	Problems []ClusterProblem `json:"problems,omitzero"`
 
 	// OmittedProblems is how many more there are, counted on each member.
 	OmittedProblems int `json:"omitted_problems,omitempty"`
 
-	// ProblemsUnknown names the members that did not answer, or that run an earlier release.
+	// ProblemsUnknown names the members that did not answer.
 	ProblemsUnknown []string `json:"problems_unknown,omitempty"`
 }
 

@@ -58,12 +58,12 @@ func TestProblemsOfAllMembersAreListedOnce(t *testing.T) {
 	}
 }
 
-func TestProblemsOfAnEarlierReleaseAreUnknown(t *testing.T) {
+func TestProblemsOfASilentMemberAreUnknown(t *testing.T) {
 	var healthy pages.Stats
 	read(t, show(t, pages.Config{}, edited{edit: func(s *node.Stats) { s.Problems = nil }}), pages.StatsPath, &healthy)
-	got := pages.ProblemsOf(map[string]pages.OwnProblems{"new": healthy.OwnProblems, "old": {}})
-	if got.Problems == nil || len(got.Problems) > 0 || !slices.Equal(got.ProblemsUnknown, []string{"old"}) {
-		t.Errorf("got %+v, want an empty list, and only old as unknown", got)
+	got := pages.ProblemsOf(map[string]pages.OwnProblems{"healthy": healthy.OwnProblems, "silent": {}})
+	if got.Problems == nil || len(got.Problems) > 0 || !slices.Equal(got.ProblemsUnknown, []string{"silent"}) {
+		t.Errorf("got %+v, want an empty list, and only silent as unknown", got)
 	}
 }
 

@@ -83,7 +83,7 @@ func (p *Pages) ownSafety() ownSafety {
 		own.Incomplete = "is " + state
 	}
 	// A member that has not joined knows nothing of the others' entries.
-	if err := checkReady(n); err != nil && own.Incomplete == "" {
+	if err := n.Ready(); err != nil && own.Incomplete == "" {
 		own.Incomplete = "is " + strings.TrimPrefix(err.Error(), "node: ")
 	}
 	for _, g := range n.GroupSettings() {

@@ -83,7 +83,7 @@ func TestUnsafeIfMemberStateIsUnknown(t *testing.T) {
 	p.Show(pages.Of(nodes[0]), zerolog.Nop())
 	defer p.Close()
 	p.SetReady()
-	patiently(t, "the member is named", func() bool { return blames(safety(t, p), nodes[1], "earlier release") })
+	patiently(t, "the member is named", func() bool { return blames(safety(t, p), nodes[1], "does not serve the admin API") })
 }
 
 func TestUnsafeWhileMemberIsOnlyRelay(t *testing.T) {

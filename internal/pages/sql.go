@@ -32,7 +32,7 @@ type SQL struct {
 	// Queries are those that the databases of package pgmemo have run, the most reloaded first.
 	Queries []DatabaseQuery `json:"queries,omitempty"`
 
-	// Silent lists the members that did not answer, such as those of earlier releases.
+	// Silent lists the members that did not answer.
 	Silent []string `json:"silent,omitempty"`
 }
 

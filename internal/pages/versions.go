@@ -9,8 +9,7 @@ import (
 // VersionsPath is the path of the page with the version of each member that answers, by name.
 const VersionsPath = "/debug/versions"
 
-// serveStats serves the node's Stats, or with ?version only its version. Members of earlier
-// releases ignore the query, so they tell their version too.
+// serveStats serves the node's Stats, or with ?version only its version.
 func (p *Pages) serveStats(w http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Has("version") {
 		version, _ := Build()

@@ -1,8 +1,9 @@
 // Package workers runs many short functions concurrently, on few goroutines.
 //
-// A goroutine for each request is simple, but its stack begins small. A write between members then
-// spends a third of its time in growing and freeing stacks. The usual pools wake one worker for
-// each function, so a burst still needs as many stacks as it has functions.
+// A goroutine for each request is simple, but its stack begins small. Growing and freeing stacks
+// then makes concurrent replicated writes cost a fifth more CPU time; BenchmarkBurst isolates that
+// cost. The usual pools wake one worker for each function, so a burst still needs as many stacks as
+// it has functions.
 package workers
 
 import (

@@ -2,6 +2,7 @@ package workers_test
 
 import (
 	"runtime"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -47,4 +48,43 @@ func TestCloseWaitsForAllFunctionsAndRefusesMore(t *testing.T) {
 			t.Errorf("%d of 100 have ended, or one more was taken", ended.Load())
 		}
 	})
+}
+
+// useStack needs about a KiB of stack for each level.
+//
+//go:noinline
+func useStack(levels int) byte {
+	var frame [1 << 10]byte
+	frame[levels] = 1
+	if levels > 0 {
+		frame[0] = useStack(levels - 1)
+	}
+	return frame[levels/2]
+}
+
+// BenchmarkBurst compares a Pool with the go statement. An operation is a burst of 64 functions
+// that each need 8 KiB of stack. With -cpu=1, the time is CPU time.
+func BenchmarkBurst(b *testing.B) {
+	const burst = 64
+	pool := workers.Pool{MaxIdle: burst}
+	defer pool.Close()
+	for name, start := range map[string]func(func()){
+		"pool": func(f func()) { pool.Go(f) },
+		"go":   func(f func()) { go f() },
+	} {
+		b.Run(name, func(b *testing.B) {
+			var running sync.WaitGroup
+			work := func() {
+				defer running.Done()
+				useStack(8)
+			}
+			for b.Loop() {
+				running.Add(burst)
+				for range burst {
+					start(work)
+				}
+				running.Wait()
+			}
+		})
+	}
 }

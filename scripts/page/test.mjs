@@ -571,21 +571,6 @@ async function showsProblemsAsText() {
   assert.equal(await page.evaluate(() => window.harmed), undefined);
 }
 
-// showsEarlierReleases has members that send no problems, but only counters.
-async function showsEarlierReleases() {
-  await pretend({
-    'debug/cluster': doc => {
-      for (const {stats} of doc.members.filter(m => m.stats)) {
-        delete stats.problems;
-        for (const g of stats.groups) Object.assign(g, {origin_loads: g.gets.local, origin_errors: g.gets.local, small_zones: [{zone: 'east', load: 2}]});
-      }
-    },
-  }, null);
-  await says('#problems', /The origin is failing: .* of loads failed.*Zone east is too small for the replicas of profiles, sessions/);
-  await page.reload();
-  await showsTheCluster();
-}
-
 // worksUnderAPrefix visits the first member through a proxy, without the slash after the prefix.
 async function worksUnderAPrefix() {
   const member = first, proxy = await startProxy('/admin/cache', member.listen);
@@ -656,7 +641,6 @@ try {
   await showsSQLCaches();
   await showsADatabaseOutage();
   await showsProblemsAsText();
-  await showsEarlierReleases();
   await worksUnderAPrefix();
   await looksKeysUp();
   await looksAnUnrulyKeyUp();

@@ -4,8 +4,7 @@
 // encryption of the member that serves the page.
 function encryptionOf(cluster, own) {
   if (own.by === 'tls') return 'encrypted with TLS';
-  // A member of an earlier release reports no setting, and does not encrypt.
-  const settings = cluster.members.filter(m => m.stats).map(m => m.stats.encryption?.setting || 'off');
+  const settings = cluster.members.filter(m => m.stats).map(m => m.stats.encryption.setting);
   if (!own.by || settings.every(s => s === 'off')) return 'not encrypted';
   // A connection to or from a member with "off" is encrypted only if the other end requires that.
   const someDecline = settings.includes('off') && settings.filter(s => s !== 'required').length > 1;

@@ -54,28 +54,6 @@ function differenceOf(g) {
   return {state: 'warn', name: 'Group ' + g.name, text: texts.filter(Boolean).join(', and ')};
 }
 
-// earlierReleasesOf lists the members that answer, but send no list of problems.
-const earlierReleasesOf = cluster => (cluster?.members || []).filter(m => m.stats && !m.stats.problems);
-
-// smallZonesOf lists the zones that members of earlier releases find too small for the replicas of a
-// group. Other members report that as a problem.
-function smallZonesOf(cluster) {
-  const zones = new Map();
-  for (const group of earlierReleasesOf(cluster).flatMap(m => m.stats.groups)) {
-    for (const {zone, load} of group.small_zones || []) {
-      const known = zones.get(zone) || {groups: new Set(), load};
-      zones.set(zone, {groups: known.groups.add(group.name), load: Math.max(known.load, load)});
-    }
-  }
-  return [...zones].map(([zone, {groups, load}]) => {
-    const names = [...groups].toSorted(byName), most = 3;
-    const more = names.length > most ? ` and ${names.length - most} more` : '';
-    const text = `is too small for the replicas of ${names.slice(0, most).join(', ')}${more}: its members get ${load} times as many entries ` +
-      'as others, and evict replicas early. Add members to it, or balance the zones';
-    return {state: 'warn', name: 'Zone ' + zone, text};
-  });
-}
-
 // failedGetsOf lists a problem if many Gets have failed. A caller that cancels is no fault of the
 // cache.
 function failedGetsOf(counted) {
@@ -114,9 +92,8 @@ function observedProblemsOf(doc, cluster, report, silent, now) {
   // A member that is rejected for lack of encryption also seems unreachable, which is misleading.
   const rejected = (cluster?.unencrypted || []).filter(m => m.refused).map(m => m.member);
   const ofMembers = problemsOf(doc, silent, now).filter(p => !rejected.includes(p.name) && !isReported(p.kind, ownProblemsOf(report, p.name)));
-  const allReport = !earlierReleasesOf(cluster).length;
-  const failures = failedRequestsOf(lately()).filter(p => !(allReport && isReported(p.kind, report.problems)));
-  return [...ofMembers, ...failures, ...slowWritesProblem(cluster), ...smallZonesOf(cluster)];
+  const failures = failedRequestsOf(lately()).filter(p => !isReported(p.kind, report.problems));
+  return [...ofMembers, ...failures, ...slowWritesProblem(cluster)];
 }
 
 // headlineOf counts the members that are up, and names the first problems.

@@ -85,7 +85,7 @@ const failureTexts = new Map(Object.entries({
   'too-large': 'value too large', 'canceled': 'canceled by caller', 'other': 'other error',
 }));
 
-// failuresOf reads the failed Gets of a group or a step. Earlier releases count them among the Gets.
+// failuresOf reads the failed Gets of a group or a step.
 function failuresOf(doc) {
   const failures = new Map();
   for (const [cause, n] of Object.entries(doc.failed_gets || {})) addCounts(failures, [[failureTexts.has(cause) ? cause : 'other', n]], 1);
@@ -95,10 +95,10 @@ function failuresOf(doc) {
 // tallies are the fields of Counters that are numbers and only grow.
 const tallies = ['loads', 'errors', 'evictions', 'writes', 'unknown', 'revocations', 'leaseWaits', 'sent', 'failedDownloads'];
 
-// writesOf reads what a group or a step says of writes. Earlier releases say nothing.
+// writesOf reads what a group or a step says of writes.
 const writesOf = (doc, buckets) => ({
-  writes: doc.writes || 0, unknown: doc.write_errors || 0, writeBuckets: buckets || [],
-  revocations: doc.revocations || 0, leaseWaits: doc.lease_waits || 0,
+  writes: doc.writes, unknown: doc.write_errors, writeBuckets: buckets || [],
+  revocations: doc.revocations, leaseWaits: doc.lease_waits,
 });
 
 // Counters are what one or several groups have counted, on one or several members.
