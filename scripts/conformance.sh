@@ -10,8 +10,8 @@ cases pass. The objects are cold, warm, partly cached, just published or replace
 folder, nginx, apache, rclone and seaweedfs; the default is all. It needs Linux, and uses only loopback.
 
 If an object was replaced before a download began, no client may succeed with a file that the origin
-never had. If it is replaced meanwhile, no reply may mix versions. .ci/run runs the cases of
-nginx and the folder.
+never had. If it is replaced meanwhile, no reply may mix versions. ".ci/run long" runs the cases
+of nginx and the folder, and .ci/run a sample of them.
 
 As root on Debian, it installs the programs that it needs. It installs rclone and SeaweedFS with
 micromamba, into bin. The whole output of the test is left in bin/conformance.txt.

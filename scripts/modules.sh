@@ -159,12 +159,11 @@ import_all() {
 # shop builds docs/examples/shop after one "go get". It begins with the examples' versions of OpenTelemetry, because the newest
 # ones would change the result over time.
 shop() {
-  local dir=$work/shop version
+  local dir=$work/shop
   cp -R docs/examples/shop "$dir"
   go -C "$dir" mod init example.com/shop
-  for version in $(awk '$1 ~ /^(go.opentelemetry.io|google.golang.org)\// { print $1 "@" $2 }' docs/examples/go.mod); do
-    go -C "$dir" mod edit -require "$version"
-  done
+  awk '$1 ~ /^(go.opentelemetry.io|google.golang.org)\// { print "-require=" $1 "@" $2 }' docs/examples/go.mod |
+    xargs go -C "$dir" mod edit
   go -C "$dir" get "$module@main" .
   go -C "$dir" build -o /dev/null . || complain "docs/examples/shop does not build after one \"go get\""
 }

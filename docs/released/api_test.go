@@ -100,12 +100,12 @@ type api struct {
 // load reads the compiler's export data, which the build cache has already.
 func load(t *testing.T, tree string, names []string) *api {
 	t.Helper()
-	list := exec.Command("go", "-C", tree, "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}")
+	cmd := exec.Command("go", "-C", tree, "list", "-export", "-deps", "-f", "{{.ImportPath}} {{.Export}}")
 	for _, path := range paths {
-		list.Args = append(list.Args, module+path)
+		cmd.Args = append(cmd.Args, module+path)
 	}
-	list.Stderr = t.Output()
-	out, err := list.Output()
+	cmd.Stderr = t.Output()
+	out, err := cmd.Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}
@@ -175,10 +175,7 @@ func (a *api) member(of types.Type, name string) string {
 
 func (a *api) definition(t types.Type) string {
 	named, ok := t.(*types.Named)
-	if !ok {
-		return " = " + a.text(t)
-	}
-	if a.documented[named.Obj()] == "" {
+	if !ok || a.documented[named.Obj()] == "" {
 		return " = " + a.text(t)
 	}
 	return a.typeParameters(named.TypeParams()) + " " + a.text(named.Underlying())

@@ -2,10 +2,11 @@
 // killed and one drains, and against one that stops and restores its snapshots.
 //
 //   npm --prefix scripts/page ci && go build -o bin/p2pcache ./cmd/p2pcache
-//   node scripts/page/test.mjs bin/p2pcache bin/page
+//   TEST_TIER=long node scripts/page/test.mjs bin/p2pcache bin/page
 //
 // The first argument is the command. The second is the directory for the screenshots, of which
-// page-light.png and page-dark.png are those of docs/images.
+// page-light.png and page-dark.png are those of docs/images. Without TEST_TIER=long, no member of
+// the first cluster ends, and these two are not taken.
 import {mkdirSync, mkdtempSync, readFileSync, rmSync, writeFileSync} from 'node:fs';
 import {createRequire} from 'node:module';
 import {tmpdir} from 'node:os';
@@ -630,6 +631,20 @@ async function noticesThatTheNodeIsGone() {
   await shoot('no-answer');
 }
 
+// showsFaults waits for real deaths and outages, which takes minutes.
+async function showsFaults(nodes) {
+  await pause(8000); // for lines to draw
+  await looks();
+  await seesADeathAndALeave(nodes);
+  assert.ok(await withElement('#differing', e => !e.checkVisibility()), 'equal groups are not listed');
+  await noticesThatTheNodeIsGone();
+  await page.goto('about:blank');
+  await showsTotalsWithoutTraffic();
+  await showsGroupsThatDiffer();
+  await showsFailures();
+  await showsEncryption();
+}
+
 try {
   const nodes = await start();
   const problems = await openPage();
@@ -648,16 +663,7 @@ try {
   await asksForNoOtherKey();
   await everythingIsReached();
   await byKeyboard('user:1');
-  await pause(8000); // for lines to draw
-  await looks();
-  await seesADeathAndALeave(nodes);
-  assert.ok(await withElement('#differing', e => !e.checkVisibility()), 'equal groups are not listed');
-  await noticesThatTheNodeIsGone();
-  await page.goto('about:blank');
-  await showsTotalsWithoutTraffic();
-  await showsGroupsThatDiffer();
-  await showsFailures();
-  await showsEncryption();
+  if (process.env.TEST_TIER === 'long') await showsFaults(nodes);
   await bindsActionsToTheirKeys(page.browser(), binary, closing, screenshots);
   await logsIn(page.browser(), binary, closing);
   assert.deepEqual(problems, [], 'what the browser complained of');
