@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 )
@@ -13,7 +14,7 @@ import (
 // The last member has a wrong password. Its rows are Local in one case, so that only the lists that
 // it owns can be loaded elsewhere.
 func TestDatabaseFailureOnOneMemberSparesOthers(t *testing.T) {
-	for _, isLocal := range []bool{false, true} {
+	for _, isLocal := range testenv.First(1, []bool{false, true}) {
 		inCluster(t, node.GroupConfig{Replicas: 2}, func(t *testing.T, c *cluster) {
 			const broken, rowsOfList = 2, 20
 			rows := caches(c, "rows", func(i int) memo.Config[int, int] {

@@ -131,6 +131,7 @@ func TestARemovalOfManyTagsEndsHits(t *testing.T) {
 }
 
 func TestAnUpdateCostsFewRequests(t *testing.T) {
+	longUnderRace(t)
 	inCluster(t, replicated, func(t *testing.T, c *cluster) {
 		const rows, perPage = 300, 10
 		s, groups := c.shop(defaults, defaults), []string{memo.TagsGroup, "rows", "sums", "pages"}
@@ -153,6 +154,7 @@ func TestAnUpdateCostsFewRequests(t *testing.T) {
 }
 
 func TestColdKeysShareRequests(t *testing.T) {
+	longUnderRace(t)
 	inCluster(t, replicated, func(t *testing.T, c *cluster) {
 		const perCall = 1000
 		keys := testenv.Size(4000, 20_000)

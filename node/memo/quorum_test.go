@@ -145,6 +145,7 @@ func (q *quorate) wantNoCaching(members ...int) {
 }
 
 func TestQuorumLossLoadsPerGetAndKeepsCachedValues(t *testing.T) {
+	longUnderRace(t)
 	withQuorum(t, quorateSize, func(t *testing.T, q *quorate) {
 		all := sequence(0, quorateSize)
 		time.Sleep(time.Minute) // longer than the probation of new members
@@ -172,6 +173,7 @@ func TestQuorumLossLoadsPerGetAndKeepsCachedValues(t *testing.T) {
 
 // No owner in a minority stores a stamp, so asking it would only multiply the requests of a Get.
 func TestQuorumLossSendsNoRequestForTags(t *testing.T) {
+	longUnderRace(t)
 	withQuorum(t, quorateSize, func(t *testing.T, q *quorate) {
 		q.cutOff()
 		time.Sleep(10 * time.Second)

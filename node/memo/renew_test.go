@@ -19,7 +19,7 @@ import (
 
 func TestPagesAreFreshUnderConstantUpdates(t *testing.T) {
 	brief := node.GroupConfig{TTL: 30 * time.Millisecond, StaleFor: time.Second}
-	for _, cfg := range []node.GroupConfig{{}, {Replicas: 2}, {HotTTL: -1}, brief} {
+	for _, cfg := range testenv.First(2, []node.GroupConfig{{}, brief, {Replicas: 2}, {HotTTL: -1}}) {
 		inCluster(t, node.GroupConfig{Replicas: 2}, func(t *testing.T, c *cluster) {
 			s := c.shop(cfg, cfg)
 			c.db.delay.Store(int64(5 * time.Millisecond))
@@ -71,11 +71,11 @@ func TestRefreshOlderThanRemovalIsNotServed(t *testing.T) {
 func TestStaleValueIsServedUnlessRemoved(t *testing.T) {
 	for _, cfg := range []node.GroupConfig{{StaleFor: time.Hour}, {StaleIfError: time.Hour}} {
 		inCluster(t, defaults, func(t *testing.T, c *cluster) {
-			cfg.TTL, cfg.Errors = time.Minute, []error{errDown}
+			cfg.TTL, cfg.Errors = 10*time.Second, []error{errDown}
 			s := c.shop(cfg, cfg)
 			s.wantPage(span{0, 5}, "5")
 			c.db.isDown.Store(true)
-			time.Sleep(2 * time.Minute)
+			time.Sleep(20 * time.Second)
 			s.wantPage(span{0, 5}, "5")
 			s.update(3, 2)
 			for _, pages := range s.pages {

@@ -50,6 +50,14 @@ func inCluster(t *testing.T, tags node.GroupConfig, test func(t *testing.T, c *c
 	})
 }
 
+// longUnderRace is for a test with much simulated time, which the race detector makes slow.
+func longUnderRace(t *testing.T) {
+	t.Helper()
+	if testenv.Race {
+		testenv.Long(t)
+	}
+}
+
 func addressOf(i int) netip.Addr { return netip.AddrFrom4([4]byte{127, 0, 0, byte(1 + i)}) }
 
 func (c *cluster) configure(i int, cfg *node.Config) {

@@ -136,7 +136,7 @@ func (s *sides) update(member int, ids ...int) {
 }
 
 func TestStandaloneReadsCostClusterNoStamp(t *testing.T) {
-	for _, tags := range tagConfigs {
+	for _, tags := range testenv.First(1, tagConfigs) {
 		for _, cluster := range [][]int{{0}, {0, 1, 2}} {
 			withSides(t, fmt.Sprint(len(cluster), " members"), tags, func(s *sides) {
 				s.start(cluster...)
@@ -230,7 +230,7 @@ func TestAHealedPartitionCostsTheLargerOrOlderSideNoStamp(t *testing.T) {
 func TestInvalidationsOfBothSidesHoldAfterAPartition(t *testing.T) {
 	// These tags are so small that journals and tombstones forget most removals.
 	forgetful := node.GroupConfig{Replicas: 2, MaxBytes: 256 << 10}
-	for _, tags := range []node.GroupConfig{tagConfigs[0], tagConfigs[2], forgetful} {
+	for _, tags := range testenv.First(2, []node.GroupConfig{tagConfigs[0], forgetful, tagConfigs[2]}) {
 		withSides(t, fmt.Sprint(tags.MaxBytes, " bytes"), tags, func(s *sides) {
 			s.start(0, 1, 2)
 			s.join(0, 1, 2)

@@ -112,6 +112,7 @@ func (c *catalog) wantLoads(want string) {
 const allLoads = "{0 2}, 0, 1, 7, 1000"
 
 func TestStoredValuesAreRestoredWithTheirTagsAndTTLs(t *testing.T) {
+	longUnderRace(t)
 	today := *saveTo
 	if today == "" {
 		today = t.TempDir()

@@ -22,11 +22,11 @@ type kind struct {
 	replicas    int
 }
 
-var kinds = []kind{{}, {replicas: 2}, {many: true}, {local: true}, {local: true, many: true}}
+var kinds = []kind{{}, {many: true}, {local: true}, {replicas: 2}, {local: true, many: true}}
 
 func inEachKind(t *testing.T, test func(t *testing.T, c *cluster, k kind)) {
 	t.Helper()
-	for _, k := range kinds {
+	for _, k := range testenv.First(3, kinds) {
 		t.Run(fmt.Sprintf("%+v", k), func(t *testing.T) {
 			inCluster(t, node.GroupConfig{Replicas: 2}, func(t *testing.T, c *cluster) {
 				c.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{Delay: time.Millisecond} })
@@ -273,8 +273,9 @@ func TestGetsThatArriveDuringASlowLoadShareIt(t *testing.T) {
 }
 
 func TestStaleTimesOfNestedCachesDoNotAddUp(t *testing.T) {
+	longUnderRace(t)
 	const ttl, long, short = 2 * time.Second, 12 * time.Second, 4 * time.Second
-	for name, test := range map[string]struct {
+	for name, test := range testenv.Only(map[string]struct {
 		windows [3]time.Duration // from the innermost cache to the outermost
 		local   [3]bool
 	}{
@@ -282,7 +283,7 @@ func TestStaleTimesOfNestedCachesDoNotAddUp(t *testing.T) {
 		"inner":       {windows: [...]time.Duration{long, short, 0}, local: [...]bool{true, false, true}},
 		"outer":       {windows: [...]time.Duration{short, 0, long}, local: [...]bool{false, true, false}},
 		"local outer": {windows: [...]time.Duration{short, short, long}, local: [...]bool{false, false, true}},
-	} {
+	}, "inner", "outer") {
 		t.Run(name, func(t *testing.T) {
 			inCluster(t, defaults, func(t *testing.T, c *cluster) {
 				var inner []*memo.Cache[int, int]
