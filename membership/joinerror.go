@@ -123,8 +123,8 @@ func speaksHTTP(ctx context.Context, network Network, addr netip.AddrPort) bool 
 	return reply != "" && filter.IsHTTP(reply[0])
 }
 
-// Members of all releases refuse memberRequest, because its path names no group. Their reply has
-// memberHeader, with or without a secret. One with TLS cannot be told from any other Go server.
+// Members refuse memberRequest, because its path names no group. Their reply has memberHeader, with
+// or without a secret. One with TLS cannot be told from any other Go server.
 const (
 	memberRequest = "GET /_gocache/ HTTP/1.1\r\nHost: %s\r\nConnection: close\r\n\r\n"
 	memberHeader  = "\r\ngocache-error:"
@@ -177,11 +177,11 @@ const (
 // explainHangUp finds out why a seed has closed a stream, which has taken some time to do so. It
 // returns nil if it cannot tell.
 //
-// Members of all releases refuse a stream without a word, as soon as they find a fault in it. So it
-// sends only the label, and its last byte after a pause. A proxy without a backend hangs up before
-// that, even if it waits for some bytes to detect the protocol. A member of another cluster hangs
-// up after it. A member that still waits has the same label, so it has refused what follows, which
-// depends on the key.
+// Members refuse a stream without a word, as soon as they find a fault in it. So it sends only the
+// label, and its last byte after a pause. A proxy without a backend hangs up before that, even if
+// it waits for some bytes to detect the protocol. A member of another cluster hangs up after it. A
+// member that still waits has the same label, so it has refused what follows, which depends on the
+// key.
 func (c *Cluster) explainHangUp(ctx context.Context, addr netip.AddrPort, took time.Duration) error {
 	wait := min(max(2*took, minHangUpWait), maxHangUpWait)
 	conn, err := c.cfg.Network.Dial(ctx, addr)

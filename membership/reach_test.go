@@ -306,30 +306,30 @@ func TestReachChecksAllowSimultaneousStart(t *testing.T) {
 	}
 }
 
-// Members of earlier releases cannot connect on request. They are on the ring, and so is each
+// Members without Config.Connect cannot connect on request. They are on the ring, and so is each
 // member that joins them.
-func TestMembersOfBothReleasesHaveOneRing(t *testing.T) {
+func TestMembersWithAndWithoutChecksHaveOneRing(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {
-		earlier := func(cfg *membership.Config) { cfg.Connect = nil }
-		r.startWith(0, earlier)
-		r.startWith(1, earlier, 0)
+		unchecked := func(cfg *membership.Config) { cfg.Connect = nil }
+		r.startWith(0, unchecked)
+		r.startWith(1, unchecked, 0)
 		r.start(2, 0)
 		r.start(3, 1)
-		r.startWith(4, earlier, 3)
+		r.startWith(4, unchecked, 3)
 		r.t.Logf("one ring after %v", r.ringIs(time.Second, 0, 1, 2, 3, 4))
 		r.agree(time.Second, r.numbers()...)
 		r.kill(0)
 		r.kill(1)
 		r.kill(4)
 		r.ringIs(4*time.Second, 2, 3)
-		r.startWith(0, earlier, 2)
+		r.startWith(0, unchecked, 2)
 		r.ringIs(time.Second, 0, 2, 3)
 	})
 }
 
-// A member hears of some others first, and of the rest a moment later. If the first ones are of an
-// earlier release, they cannot say whether they reach it. It must wait for the rest.
+// A member hears of some others first, and of the rest a moment later. If the first ones lack
+// Config.Connect, they cannot say whether they reach it. It must wait for the rest.
 func TestReachCheckIncludesLateDiscoveredMembers(t *testing.T) {
 	t.Parallel()
 	simulateReach(t, func(r *reaching) {

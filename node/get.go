@@ -304,8 +304,7 @@ func restoreMayHelp(err error) bool {
 }
 
 // In a replicated group without an origin, a Get fails if its key may exist but cannot be read: see
-// load/unknown.go. A peer's Get then gets the reply transport.Unreachable. Members of earlier
-// releases treat that reply like any other that is not final, and ask the next holder.
+// load/unknown.go. A peer's Get then gets the reply transport.Unreachable.
 
 // suspendLoader releases the MaxLoads slot of the Loader that makes a Get, if there is one.
 func (g *Group) suspendLoader(ctx context.Context) *origin.Call {

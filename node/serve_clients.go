@@ -332,8 +332,8 @@ func (r clientRequest) update(ctx context.Context) transport.Response {
 	return result.Encode()
 }
 
-// readUpdate returns the update in a request of a client or of a member that cannot order writes,
-// with the group's TTL. If the update is invalid, it returns the reply instead.
+// readUpdate returns the update in a client's request, with the group's TTL. If the update is
+// invalid, it returns the reply instead.
 func (g *Group) readUpdate(r *transport.Request) (m message.Update, invalid *transport.Response) {
 	m = message.ReadUpdate(r)
 	switch {

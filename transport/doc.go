@@ -41,6 +41,5 @@
 // [protocol specification]: https://github.com/p2pcache/p2pcache/blob/HEAD/docs/protocol.md
 package transport
 
-// The comment of package internal/wire describes the messages that only members send, and how
-// members of older releases are treated. Those of internal/session and internal/auth describe
-// frames, signatures and encryption.
+// The comment of package internal/wire describes the messages that only members send. Those of
+// internal/session and internal/auth describe frames, signatures and encryption.

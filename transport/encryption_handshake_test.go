@@ -206,9 +206,9 @@ func TestAClientThatRefusesAMemberSendsNoProof(t *testing.T) {
 	}
 }
 
-// TestRequiredGivesAnEarlierClientNoProof matters because such a client sends its first requests
+// TestRequiredGivesAClientWithoutEncryptionNoProof matters because such a client sends its first requests
 // along with its own proof, before the server could refuse that.
-func TestRequiredGivesAnEarlierClientNoProof(t *testing.T) {
+func TestRequiredGivesAClientWithoutEncryptionNoProof(t *testing.T) {
 	cfg := mirror(transport.EncryptionRequired)
 	cfg.Token = "token"
 	addr := serve(t, cfg)

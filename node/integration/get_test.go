@@ -161,7 +161,7 @@ func TestGetWithoutOriginFindsValueOnPreviousOwner(t *testing.T) {
 	})
 }
 
-// A member needs minutes to hand over gigabytes, and those of early releases do not say when they
+// A member needs minutes to hand over gigabytes, and those of a static list do not say when they
 // are done.
 func TestGetAsksPreviousOwnersDuringHandoff(t *testing.T) {
 	for size, asked := range map[int64]bool{64 << 20: false, 4 << 30: true} {

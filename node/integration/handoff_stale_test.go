@@ -224,8 +224,8 @@ func TestAFullMemberTakesStaleValuesOnlyWhileItsOriginFails(t *testing.T) {
 	}
 }
 
-// An older member does not tell whether the origin has forbidden to serve a value stale.
-func TestOnlyAWrittenValueOfAnOlderMemberGetsStaleIfError(t *testing.T) {
+// Only a life tells whether the origin has forbidden to serve a value stale.
+func TestOnlyAWrittenValueWithoutALifeGetsStaleIfError(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		var o mortalOrigin
 		nodes := s.start(1)
@@ -239,7 +239,7 @@ func TestOnlyAWrittenValueOfAnOlderMemberGetsStaleIfError(t *testing.T) {
 			t.Error("the loaded value stands in")
 		}
 		if code := s.send(addr, transport.Request{Key: "written", CachedOnly: true}); code != transport.NotCached {
-			t.Errorf("an older member's peek at a stale value: %v", code)
+			t.Errorf("a peek that accepts no stale value: %v", code)
 		}
 		for _, life := range []string{"", "\xff", "\x01\x01"} {
 			r := transport.Request{Op: transport.Set, Key: "invalid", Version: clock.Now(), Stale: true, Life: life}

@@ -56,7 +56,6 @@ func TestANodeWithATokenAndNoSecretHasNoOtherMembers(t *testing.T) {
 	})
 }
 
-// Members of earlier releases ask for pages like any client.
 func TestMemberHostsAreRecognized(t *testing.T) {
 	n := newNode(t, node.Config{Listen: "127.0.0.1:0"})
 	r := httptest.NewRequest("GET", "/", nil)

@@ -24,7 +24,7 @@ import (
 // A client that asks for the key of an Info or a chunk gets that part: see OpenThrough. So no
 // suffix may be so short that a binary key has it by chance.
 //
-// Members of different releases share these keys and the format of a record.
+// Members and snapshots share these keys and the format of a record.
 
 // maxSuffix is the length of the longest suffix. Escaping triples a version at most.
 const maxSuffix = 3*MaxVersionBytes + 128

@@ -8,7 +8,7 @@ import (
 
 const goldenRecord = "\x01\xb8\x17\xd0\x0f\x00\x06v 1\x1e\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\xff\xff\x00\x00\x00\x02\x08Etag\x02x\x00"
 
-func TestMembersOfAllReleasesShareTheseParts(t *testing.T) {
+func TestMembersAndSnapshotsShareTheseParts(t *testing.T) {
 	var b bucket
 	data, g := b.put("a", "v 1", content(1, 1500), "Etag", "x"), alone(t, b.config())
 	wantContent(t, g, "a", data)

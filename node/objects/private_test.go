@@ -71,7 +71,7 @@ func TestReadersOfAPrivateObjectDoNotWaitInLine(t *testing.T) {
 	})
 }
 
-// A member of an earlier release could not load it, and no other member has the previous Info.
+// No other member has the previous Info.
 func TestPrivateInfoLoadsLocallyAndSharesChunks(t *testing.T) {
 	const readers = 12
 	var b bucket

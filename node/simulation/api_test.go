@@ -2,29 +2,10 @@ package simulation_test
 
 import (
 	"context"
-	"reflect"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node"
 )
-
-// This file has the names that package node lacks in some releases: see api_release_test.go.
-
-var errCycle = node.ErrCycle
-
-func keyErrors(errs map[string]error) error { return node.KeyErrors(errs) }
-
-func listErrors(cfg *node.GroupConfig, errs ...error) { cfg.Errors = errs }
-
-func keepForPrevious(ctx context.Context) { node.KeepForPrevious(ctx) }
-
-// isOriginBroken uses reflection, because this file is also built with release 5.
-func isOriginBroken(g *node.Group) bool {
-	field := reflect.ValueOf(g.Stats()).FieldByName("OriginBroken")
-	return field.IsValid() && field.Bool()
-}
-
-func resize(g *node.Group, maxBytes int64) error { return g.Resize(maxBytes) }
 
 func setHotTTL(g *node.Group, ttl time.Duration) error {
 	times := g.Stats().Times

@@ -175,7 +175,7 @@ func (s *simulation) checkRecovered(groups []*group) {
 	for _, m := range s.running() {
 		for _, g := range groups {
 			owns := func(k *key) bool { return m.Owners(g.name, k.name, 1)[0].Name == m.name }
-			if slices.ContainsFunc(g.keys, owns) && isOriginBroken(m.groups[g.index].Load()) {
+			if slices.ContainsFunc(g.keys, owns) && m.groups[g.index].Load().Stats().OriginBroken {
 				s.broken("the origin of %s works again, and %s still has others load for it", g.name, m.name)
 			}
 		}

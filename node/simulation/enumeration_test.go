@@ -14,7 +14,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
-	"github.com/p2pcache/p2pcache/node"
 )
 
 var (
@@ -74,9 +73,6 @@ func TestEnumeration(t *testing.T) {
 
 func TestCasesThatHaveFailedWithAQuorum(t *testing.T) {
 	testenv.Long(t)
-	if !minMembersOf(&node.Config{}).IsValid() {
-		t.Skip("the release has no MinMembers")
-	}
 	for _, name := range []string{
 		"3.partition-a.join-b.partition-bc", // a took the newcomer for gone, and dropped its entries
 		"3.pause-a.partition-ab.heal",       // an old circuit breaker failed the Get of a missing key

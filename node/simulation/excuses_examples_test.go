@@ -26,9 +26,6 @@ type excuseExample struct {
 // an origin if cfg has a LoadTimeout. If skew is not 0, the members' clocks are that far apart.
 func askModel(t *testing.T, cfg node.GroupConfig, skew time.Duration, run func(*excuseExample)) {
 	t.Helper()
-	if !isComplete(node.Stats{}) {
-		t.Skip("the release does not report that it has settled")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		s := newSimulation(t, 1)
 		cfg.Replicas = max(cfg.Replicas, 1)

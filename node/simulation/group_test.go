@@ -142,7 +142,7 @@ func (g *group) drawLoader(random *rand.Rand) {
 	}
 	g.cfg.MaxLoads = []int{1, 2, 4, node.DefaultMaxLoads, node.DefaultMaxLoads, node.DefaultMaxLoads}[random.IntN(6)]
 	if g.listed = random.IntN(3) > 0; g.listed {
-		listErrors(&g.cfg, errOrigin, errRow)
+		g.cfg.Errors = []error{errOrigin, errRow}
 	}
 }
 

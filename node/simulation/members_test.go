@@ -185,7 +185,7 @@ func (s *simulation) start(how launch) *member {
 	cfg.Weight = cmp.Or(how.weight, cfg.Weight)
 	s.requireQuorum(&cfg)
 	if s.snapshots != "" {
-		snapshotDirOf(&cfg).SetString(filepath.Join(s.snapshots, dir))
+		cfg.SnapshotDir = filepath.Join(s.snapshots, dir)
 	}
 	useMachine(&cfg, m.process.machine())
 	if m.Node, err = node.New(cfg); err != nil {

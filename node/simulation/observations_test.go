@@ -3,7 +3,6 @@ package simulation_test
 import (
 	"cmp"
 	"net/netip"
-	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -239,10 +238,8 @@ func (s *simulation) isSettled() bool {
 	})
 }
 
-// isComplete reports whether Stats.Incomplete is empty. It is false if a release lacks the field.
 func isComplete(stats node.Stats) bool {
-	field := reflect.ValueOf(stats).FieldByName("Incomplete")
-	return field.IsValid() && field.String() == ""
+	return stats.Incomplete == ""
 }
 
 // settledWithin returns the settled moments of a time, in their order.

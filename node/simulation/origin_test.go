@@ -47,7 +47,7 @@ func (g *group) loadMany(ctx context.Context, m *member, names []string) (map[st
 		node.SetStale(ctx, *g.stale)
 	}
 	if g.keeps {
-		keepForPrevious(ctx)
+		node.KeepForPrevious(ctx)
 	}
 	g.s.counts.loads.Add(int64(len(names)))
 	b := &batch{g: g, at: m, names: names, loads: make([]load, len(names)), mood: g.moodFor(m)}
@@ -209,7 +209,7 @@ func (b *batch) wrapRows(way int) error {
 	errs := b.failRows()
 	switch way {
 	case 1:
-		return fmt.Errorf("the query: %w", keyErrors(errs))
+		return fmt.Errorf("the query: %w", node.KeyErrors(errs))
 	case 2:
 		for i, name := range b.names {
 			if b.loads[i].absent && errs[name] == nil {
@@ -217,5 +217,5 @@ func (b *batch) wrapRows(way int) error {
 			}
 		}
 	}
-	return keyErrors(errs)
+	return node.KeyErrors(errs)
 }

@@ -128,8 +128,7 @@ func (o *outage) restartTogether() {
 	o.allBack.Store(int64(o.now()))
 }
 
-// getCached has a caller get cached keys until ctx ends. Stale values do not move to members of an
-// earlier release, so in such a cluster only the usual rules hold.
+// getCached has a caller get cached keys until ctx ends.
 func (o *outage) getCached(ctx context.Context, random *rand.Rand) {
 	for ; ctx.Err() == nil && !o.t.Failed(); time.Sleep(time.Duration(random.IntN(150)) * time.Millisecond) {
 		usable := o.usable()

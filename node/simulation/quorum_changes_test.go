@@ -5,28 +5,22 @@ import (
 	"math/rand/v2"
 	"slices"
 	"time"
-
-	"github.com/p2pcache/p2pcache/node"
 )
 
 // This file changes MinMembers on members that run. No change leaves less than a majority while
 // anything is wrong, so none excuses a stale value, and none by itself a lost one.
 
-// minMembersSetter is a node that has SetMinMembers. Releases lack it.
-type minMembersSetter interface{ SetMinMembers(count int) error }
-
 // drawQuorumChanges lets MinMembers change in half of the histories with a quorum.
 func (s *simulation) drawQuorumChanges() {
 	random := s.random(3202)
-	_, canChange := any((*node.Node)(nil)).(minMembersSetter)
-	if random.IntN(2) == 0 && canChange {
+	if random.IntN(2) == 0 {
 		s.quorum.changes = random
 	}
 }
 
 func (s *simulation) setMinMembers(m *member, count int) {
 	m.process.running()
-	err := any(m.Node).(minMembersSetter).SetMinMembers(count)
+	err := m.SetMinMembers(count)
 	if err != nil && !m.ending.Load() {
 		s.broken("%s sets MinMembers to %d: %v", m.name, count, err)
 	}

@@ -81,9 +81,6 @@ func TestWriteOfNewMembersWinsBeyondClockSkew(t *testing.T) {
 	testenv.Long(t)
 	for name, unclean := range map[string]bool{"after a shutdown": false, "after an unclean recovery": true} {
 		t.Run(name, func(t *testing.T) {
-			if unclean && !hasUncleanRecovery() {
-				t.Skip("the release has no UncleanRecovery")
-			}
 			withQuorum(t, 2, func(q *quorate) {
 				q.quorum.unclean = unclean
 				fast := q.add(func(how *launch) { how.clockError = notice })

@@ -25,9 +25,6 @@ type quorate struct {
 
 func withQuorum(t *testing.T, size int, run func(*quorate)) {
 	t.Helper()
-	if !minMembersOf(&node.Config{}).IsValid() {
-		t.Skip("the release has no MinMembers")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		q := &quorate{simulation: newSimulation(t, 1)}
 		q.useDefaults()
@@ -306,8 +303,8 @@ func TestForgottenMemberCostsNoEntryInARollingRestart(t *testing.T) {
 		q.cutOff(lost)
 		q.kill(lost)
 		time.Sleep(long)
-		for _, m := range q.running() { // the first releases lack the method
-			any(m.Node).(interface{ ForgetLost(string) bool }).ForgetLost(lost.name)
+		for _, m := range q.running() {
+			m.Node.ForgetLost(lost.name)
 		}
 		for _, m := range []*member{second, first} {
 			q.leave(m)
@@ -320,9 +317,6 @@ func TestForgottenMemberCostsNoEntryInARollingRestart(t *testing.T) {
 
 func TestRaisingTheQuorumBesideALostMemberCostsNoEntry(t *testing.T) {
 	testenv.Long(t)
-	if _, canChange := any((*node.Node)(nil)).(minMembersSetter); !canChange {
-		t.Skip("the release has no SetMinMembers")
-	}
 	withQuorum(t, 2, func(q *quorate) {
 		members := q.growTo(3)
 		holder, other, lost := members[0], members[1], members[2]
@@ -558,9 +552,6 @@ func TestSecondLeaseLapseNeedsNoJournalOfOldCrash(t *testing.T) {
 // The member loses only its lease. It stays on all rings, so no handoff brings its entries back.
 func TestReplicasRefillMemberThatDropsItsEntries(t *testing.T) {
 	testenv.Long(t)
-	if _, canChange := any((*node.Node)(nil)).(minMembersSetter); !canChange {
-		t.Skip("the release has no SetMinMembers")
-	}
 	withQuorum(t, 2, func(q *quorate) {
 		q.cfg.Replicas = 3
 		members := q.growTo(2)

@@ -5,7 +5,6 @@ import (
 	"context"
 	"flag"
 	"math/rand/v2"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -42,18 +41,12 @@ func (q *quorum) most() int {
 // fit returns the size of a cluster that is closest to a drawn one, and fits the quorum.
 func (q *quorum) fit(members int) int { return min(max(members, q.size), q.most()) }
 
-// minMembersOf returns Config.MinMembers. It is not valid with a release that lacks it.
-func minMembersOf(cfg *node.Config) reflect.Value {
-	return reflect.ValueOf(cfg).Elem().FieldByName("MinMembers")
-}
-
-// isNoQuorum is errors.Is(err, node.ErrNoQuorum), which no release has.
 func isNoQuorum(err error) bool { return strings.Contains(err.Error(), "no quorum") }
 
 // drawQuorum gives a quarter of the histories a quorum. Call it before a member starts.
 func (s *simulation) drawQuorum() {
 	random := s.random(3200)
-	isDrawn := random.IntN(4) == 0 && !hasFailedOnce(s.seed) && minMembersOf(&node.Config{}).IsValid()
+	isDrawn := random.IntN(4) == 0 && !hasFailedOnce(s.seed)
 	if isDrawn || *forcesQuorum {
 		s.useQuorum(oneOf(random, 2, 2, 3))
 		s.drawQuorumChanges()
@@ -71,11 +64,8 @@ func hasFailedOnce(seed uint64) bool {
 	return false
 }
 
-// useQuorum gives all members a quorum. Members of earlier releases would grant no leases.
+// useQuorum gives all members a quorum.
 func (s *simulation) useQuorum(size int) {
-	if !minMembersOf(&node.Config{}).IsValid() {
-		s.t.Fatal("the release has no MinMembers")
-	}
 	s.quorum.size = size
 	s.quorum.random = s.random(3201)
 	s.plan.members = s.quorum.most()
@@ -89,9 +79,9 @@ func (s *simulation) requireQuorum(cfg *node.Config) {
 	if len(s.running()) >= s.quorum.most() {
 		s.broken("the history starts %s, and so has too many processes for its quorum", cfg.Name)
 	}
-	minMembersOf(cfg).SetInt(int64(s.quorum.size))
+	cfg.MinMembers = s.quorum.size
 	if s.quorum.unclean {
-		uncleanRecoveryOf(cfg).SetBool(true)
+		cfg.UncleanRecovery = true
 	}
 }
 

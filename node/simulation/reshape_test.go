@@ -44,7 +44,7 @@ func (s *simulation) resizeGroup(m *member, g *group, maxBytes int64) {
 		return
 	}
 	s.timeline.add(s, "%s resizes %s to %d bytes", m.name, g.name, maxBytes)
-	if err := resize(made, maxBytes); err != nil && !errors.Is(err, node.ErrClosed) {
+	if err := made.Resize(maxBytes); err != nil && !errors.Is(err, node.ErrClosed) {
 		s.broken("%s resizes a group: %v", m.name, err)
 	}
 }

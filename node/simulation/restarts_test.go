@@ -7,7 +7,6 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
-	"reflect"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -30,14 +29,6 @@ const (
 	// restoring is how long it may take to restore the values once all members are back.
 	restoring = 2 * time.Second
 )
-
-// snapshotDirOf returns Config.SnapshotDir. It is not valid with the nodes of a release that lacks
-// it.
-func snapshotDirOf(cfg *node.Config) reflect.Value {
-	return reflect.ValueOf(cfg).Elem().FieldByName("SnapshotDir")
-}
-
-func hasSnapshots() bool { return snapshotDirOf(&node.Config{}).IsValid() }
 
 // awaitDirectory waits until the killed nodes that had a directory are closed. A real process loses
 // its lock at once.
@@ -319,9 +310,6 @@ func (s *simulation) newHost() launch {
 
 // The member has not seen the last versions of the other one, so its removal has a lower version.
 func TestARemovalWithASlowClockOutlastsASnapshot(t *testing.T) {
-	if !hasSnapshots() {
-		t.Skip("the release has no snapshots")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{simulation: newSimulation(t, 1)}
 		s.groups, s.snapshots = nil, t.TempDir()
@@ -349,9 +337,6 @@ func TestARemovalWithASlowClockOutlastsASnapshot(t *testing.T) {
 // n0 has a value that n1 has removed. They see each other, but one of them leaves before
 // n1 has sent its log.
 func TestInterruptedRejoinLosesNoRemoval(t *testing.T) {
-	if !hasSnapshots() {
-		t.Skip("the release has no snapshots")
-	}
 	for name, leavers := range map[string][]int{"the writer leaves": {1}, "the holder leaves": {0}, "both leave": {1, 0}} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -433,9 +418,6 @@ func TestRestartOfAllDuringAPartitionUndoesNoRemoval(t *testing.T) {
 // playWithSnapshots runs a script whose members have snapshots. It begins without any member.
 func playWithSnapshots(t *testing.T, run func(*script)) {
 	t.Helper()
-	if !hasSnapshots() {
-		t.Skip("the release has no snapshots")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{simulation: newSimulation(t, 1)}
 		s.groups, s.snapshots = nil, t.TempDir()
@@ -477,9 +459,6 @@ func TestRestoreSendsEntriesAtOnceAfterAChangeOfWeight(t *testing.T) {
 
 // The member joins only after it has made its groups, so these must not wait for the others.
 func TestAFileThatWaitsForOthersDoesNotDelayTheStart(t *testing.T) {
-	if !hasSnapshots() {
-		t.Skip("the release has no snapshots")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{simulation: newSimulation(t, 1)}
 		s.groups, s.snapshots = nil, t.TempDir()
@@ -501,9 +480,6 @@ func TestAFileThatWaitsForOthersDoesNotDelayTheStart(t *testing.T) {
 
 // n1 learns of the Set from the log of n0. By its slow clock, that is a write after its start.
 func TestASetDoesNotReplaceItsOwnValueInASnapshot(t *testing.T) {
-	if !hasSnapshots() {
-		t.Skip("the release has no snapshots")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{simulation: newSimulation(t, 1)}
 		s.groups, s.snapshots = nil, t.TempDir()
@@ -527,9 +503,6 @@ func TestASetDoesNotReplaceItsOwnValueInASnapshot(t *testing.T) {
 }
 
 func TestASnapshotThatCannotBeRestoredFailsNoGet(t *testing.T) {
-	if !hasSnapshots() {
-		t.Skip("the release has no snapshots")
-	}
 	synctest.Test(t, func(t *testing.T) {
 		s := &script{simulation: newSimulation(t, 1)}
 		s.useDefaults()

@@ -1,7 +1,6 @@
 package simulation_test
 
 import (
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -142,12 +141,11 @@ func (c *convergence) noteAgreement() {
 }
 
 // incomplete says why a member's entries may not be at all their holders, as `members --wait` does.
-// A member that is alone can do no more. Earlier releases tell only of their handoff.
+// A member that is alone can do no more.
 func incomplete(stats node.Stats) string {
-	field := reflect.ValueOf(&stats).Elem().FieldByName("Incomplete")
 	switch {
-	case field.IsValid() && !strings.HasPrefix(field.String(), "is the only member with"):
-		return field.String()
+	case !strings.HasPrefix(stats.Incomplete, "is the only member with"):
+		return stats.Incomplete
 	case stats.HandOver.Running:
 		return "hands off entries"
 	}

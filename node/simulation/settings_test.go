@@ -2,10 +2,8 @@ package simulation_test
 
 import (
 	"cmp"
-	"encoding"
 	"fmt"
 	"math/rand/v2"
-	"reflect"
 	"slices"
 	"sync"
 	"time"
@@ -88,13 +86,11 @@ func (s *simulation) drawConfig(cfg *node.Config) {
 	s.drawEncryption(cfg)
 }
 
-// drawEncryption uses reflection, because releases lack Config.Encryption.
 func (s *simulation) drawEncryption(cfg *node.Config) {
-	field := reflect.ValueOf(cfg).Elem().FieldByName("Encryption")
-	if s.secret == nil || s.encryption == "" || !field.IsValid() || s.encrypting.below(2) == 0 {
+	if s.secret == nil || s.encryption == "" || s.encrypting.below(2) == 0 {
 		return
 	}
-	if err := field.Addr().Interface().(encoding.TextUnmarshaler).UnmarshalText([]byte(s.encryption)); err != nil {
+	if err := cfg.Encryption.UnmarshalText([]byte(s.encryption)); err != nil {
 		s.broken("%s sets its encryption: %v", cfg.Name, err)
 	}
 	s.timeline.add(s, "%s has the encryption %s", cfg.Name, s.encryption)

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"reflect"
 	"slices"
 	"time"
 
@@ -25,36 +24,22 @@ const (
 	failureLasts = 2 * time.Second
 )
 
-// timeOf returns a field of a GroupConfig. It is not valid with the nodes of a release that lacks
-// it.
-func timeOf(cfg *node.GroupConfig, name string) reflect.Value {
-	return reflect.ValueOf(cfg).Elem().FieldByName(name)
-}
-
-func hasStaleIfError() bool { return timeOf(&node.GroupConfig{}, "StaleIfError").IsValid() }
-
 func setStaleTimes(cfg *node.GroupConfig, ifError, softTimeout time.Duration) {
-	timeOf(cfg, "StaleIfError").SetInt(int64(ifError))
-	timeOf(cfg, "SoftTimeout").SetInt(int64(softTimeout))
+	cfg.StaleIfError = ifError
+	cfg.SoftTimeout = softTimeout
 }
 
 func staleIfErrorOf(c node.GroupConfig) time.Duration {
-	if !hasStaleIfError() {
-		return 0
-	}
-	return time.Duration(timeOf(&c, "StaleIfError").Int())
+	return c.StaleIfError
 }
 
 func softTimeoutOf(c node.GroupConfig) time.Duration {
-	if !hasStaleIfError() {
-		return c.LoadTimeout
-	}
-	return cmp.Or(time.Duration(timeOf(&c, "SoftTimeout").Int()), c.LoadTimeout/2)
+	return cmp.Or(c.SoftTimeout, c.LoadTimeout/2)
 }
 
 // drawStale draws what a group does with its expired values.
 func (g *group) drawStale(random *rand.Rand) {
-	if g.cfg.TTL == 0 || !hasStaleIfError() {
+	if g.cfg.TTL == 0 {
 		return
 	}
 	drawStaleTimes(random, &g.cfg)
@@ -65,7 +50,7 @@ func (g *group) drawStale(random *rand.Rand) {
 
 // varyStale gives the other variants of a group their own StaleIfError and SoftTimeout.
 func (g *group) varyStale(random *rand.Rand) {
-	for i := 1; i < len(g.variants) && g.cfg.TTL > 0 && hasStaleIfError(); i++ {
+	for i := 1; i < len(g.variants) && g.cfg.TTL > 0; i++ {
 		drawStaleTimes(random, &g.variants[i])
 	}
 }

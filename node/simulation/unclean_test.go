@@ -2,27 +2,17 @@ package simulation_test
 
 import (
 	"net/netip"
-	"reflect"
 	"slices"
 	"testing"
 	"time"
-
-	"github.com/p2pcache/p2pcache/node"
 )
 
 // This part of the model has the rules of "Unclean recovery" in docs/trust.md. They concern only
 // groups without an origin.
 
-// uncleanRecoveryOf returns Config.UncleanRecovery. It is not valid with a release that lacks it.
-func uncleanRecoveryOf(cfg *node.Config) reflect.Value {
-	return reflect.ValueOf(cfg).Elem().FieldByName("UncleanRecovery")
-}
-
-func hasUncleanRecovery() bool { return uncleanRecoveryOf(&node.Config{}).IsValid() }
-
 // drawUnclean gives all members UncleanRecovery in half of the histories with a quorum.
 func (s *simulation) drawUnclean() {
-	s.quorum.unclean = s.random(3203).IntN(2) == 0 && hasUncleanRecovery()
+	s.quorum.unclean = s.random(3203).IntN(2) == 0
 }
 
 // recoversEntries reports whether members must keep their entries although they have lost their
@@ -147,9 +137,6 @@ func TestUncleanRecoveryExcusesWritesOfStrangers(t *testing.T) {
 
 // A crash ends the quorum.
 func TestUncleanRecoveryExcusesNoReplicaLoss(t *testing.T) {
-	if !hasUncleanRecovery() {
-		t.Skip("the release has no UncleanRecovery")
-	}
 	c := mustParseCase(t, "3.leave-a.crash-b")
 	runPart(t, c.seed(), func(s *simulation) {
 		defer s.stopAll()

@@ -49,8 +49,8 @@ var (
 	errHTTPRequest = errors.New("received HTTP or TLS on the gossip port; clients, commands and health checks must use the HTTP port")
 )
 
-// HTTPProbe is what members of all releases send to a port that has hung up on their gossip, to
-// find out whether it belongs to an HTTP server.
+// HTTPProbe is what members send to a port that has hung up on their gossip, to find out whether it
+// belongs to an HTTP server.
 const HTTPProbe = "HEAD / HTTP/1.0\r\n\r\n"
 
 // Filter accepts only what a member of this cluster may have sent: with its label, encrypted with

@@ -23,8 +23,8 @@ import (
 //
 // A tunnel is a stream. It begins with a TunnelHead of package filter and the gossip address of the
 // sender. Each packet has a header: a byte that is 1 if the sender receives nothing over UDP, the
-// milliseconds since the stream was opened in four bytes, and the length of the packet in two.
-// Members without reachability checks refuse tunnels, so none is opened to them.
+// milliseconds since the stream was opened in four bytes, and the length of the packet in two. None
+// is opened to a member that makes no reachability checks.
 //
 // If the network fails for a while, TCP keeps what was sent and delivers it later. Old gossip could
 // then say that living members are dead. So packets older than maxPacketAge are dropped.

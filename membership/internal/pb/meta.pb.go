@@ -27,7 +27,7 @@ const (
 type Reach int32
 
 const (
-	// It did not ask, as in earlier releases. It counts as reached.
+	// It did not ask. It counts as reached.
 	Reach_UNCHECKED Reach = 0
 	// At least half of the members that it asked have reached it.
 	Reach_REACHED Reach = 1
@@ -92,22 +92,19 @@ type Meta struct {
 	Weight uint32 `protobuf:"varint,4,opt,name=weight,proto3" json:"weight,omitempty"`
 	// Different at each start of the member. A later start has a larger one if the clock is right.
 	Boot uint64 `protobuf:"fixed64,5,opt,name=boot,proto3" json:"boot,omitempty"`
-	// Set if the member is about to leave, and while it is UNREACHED. Old members, which do not
-	// know reach, take it off the ring then.
+	// Set if the member is about to leave, and while it is UNREACHED.
 	Draining bool `protobuf:"varint,6,opt,name=draining,proto3" json:"draining,omitempty"`
 	// Whether other members can reach this one.
 	Reach Reach `protobuf:"varint,7,opt,name=reach,proto3,enum=p2pcache.membership.Reach" json:"reach,omitempty"`
-	// What the member signs and checks over HTTP: 0 in the first release; 1 if it signs its replies
-	// and knows requests that name their receiver; 2 if it also encrypts with its secret.
+	// What the member signs and checks over HTTP: 1 if it signs its replies and knows requests that
+	// name their receiver; 2 if it also encrypts with its secret.
 	AuthVersion uint32 `protobuf:"varint,8,opt,name=auth_version,json=authVersion,proto3" json:"auth_version,omitempty"`
 	// The process, as others name it in envelopes. The upper half is the FNV-1a hash of the name.
-	// It is 0 in earlier releases, which refuse envelopes.
 	Process uint64 `protobuf:"fixed64,9,opt,name=process,proto3" json:"process,omitempty"`
-	// The version of the protocol between members that the member speaks; 0 in releases that do not
-	// tell.
+	// The wire version. Members with different ones exchange only gossip.
 	Protocol uint32 `protobuf:"varint,10,opt,name=protocol,proto3" json:"protocol,omitempty"`
-	// The member's term in milliseconds; 0 in releases that do not tell. Its leases last half of
-	// that, and it may not notice a shorter pause of its process.
+	// The member's term in milliseconds. Its leases last half of that, and it may not notice a
+	// shorter pause of its process.
 	TermMs        uint32 `protobuf:"varint,11,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

@@ -9,12 +9,11 @@
 package pb
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -36,7 +35,7 @@ type News struct {
 	ReachRequests []*ReachRequest `protobuf:"bytes,5,rep,name=reach_requests,json=reachRequests,proto3" json:"reach_requests,omitempty"`
 	ReachReports  []*ReachReport  `protobuf:"bytes,6,rep,name=reach_reports,json=reachReports,proto3" json:"reach_reports,omitempty"`
 	// The ID of the sender's cluster; only in the full state. The receiver keeps the smaller one of
-	// this and its own. It is 0 in earlier releases.
+	// this and its own.
 	Cluster uint64 `protobuf:"fixed64,7,opt,name=cluster,proto3" json:"cluster,omitempty"`
 	// These are for one member, which passes their content on to another one.
 	Forwards      []*Forward `protobuf:"bytes,8,rep,name=forwards,proto3" json:"forwards,omitempty"`

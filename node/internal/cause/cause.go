@@ -5,9 +5,9 @@
 //	causes = listed... [ "." chained... ]
 //
 // A listed hash stands for an error of node.GroupConfig.Errors, and is the low 32 bits of the XXH64
-// of its text. Members without chained hashes know only these, and find none of them in the rest. A
-// chained hash stands for any error in the chain. It is the first 64 bits of the SHA-256 of its
-// type and its text, so that no key in a text can be chosen to make it match another error.
+// of its text. A chained hash stands for any error in the chain. It is the first 64 bits of the
+// SHA-256 of its type and its text, so that no key in a text can be chosen to make it match another
+// error.
 package cause
 
 import (

@@ -278,15 +278,14 @@ func (p *Policy) Forbids(failed Mark) bool {
 	return failed&^ForPrevious != 0 && failed.ifError(p.Times().StaleIfError) == 0
 }
 
-// Members send an entry's Life in addition to its TTL and flags, because members without Life read
-// only the TTL and flags.
+// Members send an entry's Life in addition to its TTL and flags, which count if it is unreadable.
 
 // Sent is an entry's metadata as it appears in a request or a reply.
 type Sent struct {
 	TTL            time.Duration
 	Flags, Touched uint32
-	Life           string // empty if the value never expires, or the sender lacks Life
-	Stale          bool   // TTL is a placeholder, so members without Life must not get the value
+	Life           string // empty if the value never expires
+	Stale          bool   // TTL is a placeholder, so only Life counts
 }
 
 // Send converts a Life into the form that is sent to another member.

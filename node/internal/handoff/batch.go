@@ -95,8 +95,7 @@ func inBatches(entries iter.Seq[held]) iter.Seq[*batch] {
 	}
 }
 
-// checkValidFor is for how long a check is reused. An older one would more often be refused, and a
-// member without transit checks would not even notice its age.
+// checkValidFor is for how long a check is reused. An older one would more often be refused.
 const checkValidFor = time.Second
 
 // check sets isCurrent, unless that was done lately. now may be a little in the past. It may wait

@@ -5,9 +5,7 @@
 // not take is remembered as a hint, and sent again later: see hints.go.
 //
 // Entries travel in batches: see batch.go. The most requested ones go first, and stale ones last. A
-// member without batches gets a request for each entry. One without Life gets no stale entry,
-// which it would serve as fresh. A full member takes stale entries only if its last load has
-// failed.
+// full member takes stale entries only if its last load has failed.
 //
 // Each request says when its entries were last checked, so that a late one cannot undo a write: see
 // keystate.Transit. Entries that a member refuses for that reason are checked and sent again.
@@ -29,7 +27,6 @@ import (
 	"time"
 
 	"github.com/rs/zerolog"
-	"golang.org/x/sync/semaphore"
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/node/internal/order"
@@ -50,8 +47,6 @@ type Rebalancer struct {
 	changed  time.Time    // when run last began a hand-over for a change of the ring
 	declined atomic.Int64 // entries since the last line in the log: see reviewDeclined
 
-	singles *semaphore.Weighted // see maxSingles
-
 	straysHeld atomic.Int64 // counts the callers of HoldStrays
 	hasDemoted atomic.Bool  // the store may have backups
 	hints      hints
@@ -70,7 +65,6 @@ func (rb *Rebalancer) Init() {
 	rb.pending = []*peers.View{rb.Store.Members.View()}
 	rb.completed.Store(rb.pending[0])
 	rb.changed, rb.swept = time.Now(), new(tenure.Newcomers)
-	rb.singles = semaphore.NewWeighted(maxSingles)
 	rb.hints.byPeer = make(map[string]*missed)
 }
 

@@ -10,8 +10,8 @@ import (
 
 const (
 	// MinVersionFor is how long after its arrival a node remembers that a key was written. An older
-	// value that arrives later than that is accepted as new, if it is from a previous owner or from
-	// a member without transit checks. Previous owners are asked for half as long: see peers.View.
+	// value that arrives later than that is accepted as new, if it is from a previous owner.
+	// Previous owners are asked for half as long: see peers.View.
 	MinVersionFor = time.Minute
 
 	// A group has one hash table slot (place) for each bytesPerPlace of its MaxBytes, but between

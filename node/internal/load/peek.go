@@ -276,8 +276,8 @@ func (r *Runner) mayPeek(v *peers.View, hash uint64) bool {
 	return r.isWarming(v) && len(r.worthAsking(v, hash, append(nearby(v, hash), v.PreviousOwners(hash)...))) > 0
 }
 
-// formerHolders returns the peers that may have yet to hand off the keys with hash. Members of
-// releases without leases do not announce pending handoffs, so PreviousOwners guesses for them.
+// formerHolders returns the peers that may have yet to hand off the keys with hash. The members of
+// a static list do not announce pending handoffs, so PreviousOwners guesses for them.
 func (r *Runner) formerHolders(v *peers.View, hash uint64) []*peers.Peer {
 	names := r.Store.Tenure.Audience().FormerHolders(hash, v.MostReplicas(r.Store.Replicas))
 	for _, p := range v.Leaving() {

@@ -31,7 +31,7 @@ const Outdate Op = 25
 
 // Only members send these.
 const (
-	Set    Op = 16 // Put without flags, which members of every release can store
+	Set    Op = 16 // Put without flags
 	Remove Op = 17 // Delete that succeeds for a missing key too
 
 	// These codes are not writes, but share the Op field on the wire. No release sends 19.
@@ -177,8 +177,7 @@ func DecodeResult(c *Change, resp *transport.Response) (r Result) {
 	return r
 }
 
-// Update is a Change from a client, or from a member that cannot order writes. Unlike a Write, it
-// does not expire.
+// Update is a Change from a client. Unlike a Write, it does not expire.
 type Update struct {
 	Change
 	Key   string

@@ -51,7 +51,7 @@ type Get struct {
 	WantsLease bool
 }
 
-// wantsLease is a bit in the Flags of a Get, which a peer without load leases ignores.
+// wantsLease is a bit in the Flags of a Get.
 const wantsLease = 1
 
 // IsForOwner reports whether only the key's owner may answer. Others reply with StatusNotOwner.

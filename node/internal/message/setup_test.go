@@ -16,7 +16,7 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// The requests and responses in these tests are those that release b7f46a99 sends, with literal
+// The requests and responses in these tests are those of wire version 1, with literal
 // numbers and names. Only LoadAge is newer. If one must change, clusters break during an upgrade.
 
 // member is a real server with the name "b", and the connection to it. It records the requests.

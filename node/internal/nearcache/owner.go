@@ -18,7 +18,7 @@ type Request struct {
 }
 
 // ActsAsOwner reports whether all writes of the keys with hash go through this member now. It is
-// false in a cluster with members of early releases, which write at any holder.
+// false on a static list, where members may disagree about the owner.
 func (c *Coordinator) ActsAsOwner(hash uint64) bool {
 	v := c.cfg.Members.View()
 	return v.Lends() && v.Owns(hash) && c.cfg.Tenure.MayLend(v.Serial, hash)

@@ -16,7 +16,7 @@ func rebuilt(parsed keys, t protofield.Tag) (ks keys) {
 	return ks
 }
 
-// Members of earlier releases use the generated code.
+// The generated code is the reference for the hand-written codec.
 func FuzzMessagesAreThoseOfTheGeneratedCode(f *testing.F) {
 	some := []*pb.Key{
 		{Group: 7, Key: bytes.Repeat([]byte("k"), 300)}, {Group: 1 << 63, All: true}, {},

@@ -12,10 +12,6 @@ import (
 	"github.com/p2pcache/p2pcache/transport"
 )
 
-// hasCAS reports whether cas matches the item. The item's Version matches too, because members of
-// earlier releases give it to their clients as the CAS number.
-func hasCAS(i *message.Item, cas uint64) bool { return cas == i.CAS() || cas == i.Version }
-
 // readsOld reports whether the result of a change depends on the key's current item.
 func readsOld(c *message.Change) bool {
 	return !c.Op.IsPlain() && (c.Op != message.Put || c.CAS != 0)
@@ -37,7 +33,7 @@ func decide(c *message.Change, old message.Item, found bool) (message.Item, erro
 	switch {
 	case found && op == message.Add:
 		return message.Item{}, errExists
-	case found && c.CAS != 0 && !hasCAS(&old, c.CAS):
+	case found && c.CAS != 0 && c.CAS != old.CAS():
 		return message.Item{}, errConflict
 	case !found && counts && c.Create && c.CAS == 0:
 		return message.Item{Data: strconv.AppendUint(nil, c.Initial, 10), TTL: c.TTL}, nil

@@ -16,8 +16,8 @@ import (
 // The owner of a key is the first member in the order of the ring that has the key's group.
 //
 // Every member is assumed to have every group until it replies UnknownGroup. So members need not
-// announce their groups, which also suits earlier releases. A member that lacks a group is probed
-// periodically. Once it creates the group, it also notifies the others before it orders a write.
+// announce their groups. A member that lacks a group is probed periodically. Once it creates the
+// group, it also notifies the others before it orders a write.
 
 // The interval between probes of a member that lacks a group doubles from firstProbe to lastProbe.
 // lastProbe must be much shorter than WarmFor, so that a new owner gets its keys in time.

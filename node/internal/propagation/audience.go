@@ -58,7 +58,7 @@ func (f *Fanout) MustPropagate(hash uint64) bool {
 	return !v.IsAlone() && f.audience(v).HasOthers(v, hash)
 }
 
-// leaseAudience is the Audience if all members run a release with leases.
+// leaseAudience is the Audience in a cluster with gossip.
 type leaseAudience struct{ *Fanout }
 
 func (a leaseAudience) HasOthers(v *peers.View, hash uint64) bool {

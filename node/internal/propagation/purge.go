@@ -125,7 +125,7 @@ func (f *Fanout) hasReadableJournal() bool {
 // removeAll asks all members to pause writes to the keys with prefix (see message.Hold), and then
 // sends them the invalidation, with a version higher than any that they have issued.
 //
-// A member that cannot order writes pauses none, and does not report its version in advance. It may
+// A member whose hold has failed pauses none, and does not report its version in advance. It may
 // have entries with a higher version, and may fetch an old value from a member that lacks the
 // invalidation. So if there is such a member, all members get the invalidation a second time.
 //

@@ -12,11 +12,10 @@ import (
 )
 
 // A relayed request is the request itself, with an envelope in place of its group. It keeps its
-// operation, because package transport chooses connections and memory budgets by that. To a release
-// without relays, it is a request for an unknown group.
+// operation, because package transport chooses connections and memory budgets by that.
 //
 // The relay decodes the request and sends it on with its own secret, so each hop is authenticated
-// like any other request between members. It drops fields that its release does not know.
+// like any other request between members. It drops fields that it does not know.
 const (
 	probeGroup     = "\x00relay"
 	envelopePrefix = probeGroup + separator

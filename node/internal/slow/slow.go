@@ -58,7 +58,7 @@ const (
 	Lender        Reason = "the member is down, and the near-cache leases that it granted had to expire"
 	OldValue      Reason = "the member may have the current value, which the update needs"
 	Snapshot      Reason = "the restore of the group's snapshot is waiting for the member"
-	Question      Reason = "the member was slow to report its groups or its release"
+	Question      Reason = "the member was slow to report its groups"
 )
 
 // Time is a reading of the clock of a Watch.

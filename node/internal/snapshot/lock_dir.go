@@ -9,8 +9,8 @@ import (
 )
 
 // A node holds two locks, which the system releases if the process dies. The lock of a file
-// excludes other hosts on NFS, where that of a directory is local. The lock of the directory
-// excludes members that do not lock the file, and holds even if somebody removes the file.
+// excludes other hosts on NFS, where that of a directory is local. The lock of the directory holds
+// even if somebody removes the file.
 
 // LockName is the name of the lock file. It is removed when the node gives up the directory.
 const LockName = "p2pcache.lock"

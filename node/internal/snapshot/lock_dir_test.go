@@ -15,7 +15,6 @@ import (
 func TestEitherLockKeepsANodeOut(t *testing.T) {
 	for holder, loseOtherLock := range map[string]func(*dir) error{
 		"another host on NFS":           func(d *dir) error { return d.dirLock.Close() },
-		"an earlier release":            func(d *dir) error { return d.fileLock.Close() },
 		"a node whose file was removed": func(d *dir) error { return os.Remove(d.join(LockName)) },
 	} {
 		synctest.Test(t, func(t *testing.T) {

@@ -326,7 +326,7 @@ func (n *Node) meet(p *peers.Peer, strangerSince int64) bool {
 	}
 	a, err := n.ask(n.cfg.Context, p, &pb.Question{Meeting: meeting})
 	if err != nil || a.Past == nil {
-		return err == nil || errors.Is(err, errors.ErrUnsupported) // it is of an earlier release
+		return err == nil
 	}
 	theirs := decodePast(a.Past, now())
 	unmet := writesByGroup(a.Unmet)
@@ -384,12 +384,7 @@ func (r *restore) unmetWrites(ctx context.Context, keeper *Keeper, p past) (writ
 	n, others := r.node, r.node.cfg.Peers.View().Others
 	q := &pb.Question{Group: r.section.Group, Meeting: &pb.Meeting{Past: p.encode(now())}}
 	answers, errs := make([]*pb.Answer, len(others)), make([]error, len(others))
-	task.Each(len(others), func(i int) {
-		answers[i], errs[i] = n.ask(ctx, others[i], q)
-		if errors.Is(errs[i], errors.ErrUnsupported) {
-			errs[i] = nil
-		}
-	})
+	task.Each(len(others), func(i int) { answers[i], errs[i] = n.ask(ctx, others[i], q) })
 	if err := errors.Join(errs...); err != nil {
 		return nil, err
 	}

@@ -55,8 +55,8 @@
 // Package tenure/missed solves a similar problem, but the two share only the live journal. Its gaps
 // are between running processes, which answer for themselves and measure ages by their own clocks.
 // Here, all of them may have ended: a successor answers from a file, times must survive a restart,
-// and no missing journal can be vouched for, because nobody has run throughout. Releases also fix
-// both formats. Only the last step is shared: tenure.Claim.Spread applies what past.go finds.
+// and no missing journal can be vouched for, because nobody has run throughout. Stored files also
+// fix the format. Only the last step is shared: tenure.Claim.Spread applies what past.go finds.
 //
 // A snapshot is one or more files, and each of them is restored by these rules.
 //

@@ -82,7 +82,7 @@ func (n *Node) ask(q question) {
 }
 
 // awaitYield blocks while a yield (see sides.go) is dropping entries. It precedes each question and
-// answer, because a peer of an earlier release may start a handoff after any message.
+// answer, because a peer may start a handoff after any message.
 func (n *Node) awaitYield(ctx context.Context) {
 	n.await(ctx, func(s *state) bool { return s.sides.yielding == 0 })
 }

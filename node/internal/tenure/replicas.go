@@ -110,7 +110,7 @@ func (n *Node) noteReplicas(message *pb.Message, groups []uint64) {
 }
 
 // noteVouchingLocked records the groups for which the answer a replaces the journals of members
-// that are gone. Its sender has no writes of a group that it lacks. Early releases list no groups.
+// that are gone. Its sender has no writes of a group that it lacks.
 func (n *Node) noteVouchingLocked(a *pb.Message, groups []uint64, now time.Time) {
 	vouches := a.Vouches || a.HasPassedLogs || a.KeptPassedLogs
 	for i, hash := range groups {

@@ -75,10 +75,9 @@ func (s *state) mayLackOurSide(p *roster.Peer, now time.Time) bool {
 
 // knowsOurSide reports whether the writes that the sender of a message orders reach all members of
 // this side. If a joiner's first round asks this member, the answer adds them to that round.
-// Earlier releases do not tell their view in answers, so it is pointless to wait for that.
 func (s *state) knowsOurSide(message *pb.Message) bool {
 	isJoiningHere := message.IsNew && message.Round != 0
-	return message.ViewSum == s.roster.Sum || message.ViewSum == 0 || isJoiningHere
+	return message.ViewSum == s.roster.Sum || isJoiningHere
 }
 
 // idSet is an immutable set of processes.

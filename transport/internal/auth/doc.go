@@ -46,9 +46,9 @@
 //
 // # Signed replies
 //
-// The reply to a signed request is signed in Gocache-Proof, unless the request has a body without
-// Content-Digest. A sender that has the secret trusts no other reply. Before a member sends keys or
-// values in plain HTTP, it checks the proof in the reply to a signed request for /_gocache/. The
+// The reply to a signed request is signed in Gocache-Proof, unless the request is refused for lack
+// of Content-Digest. A sender that has the secret trusts no other reply. Before a member sends keys
+// or values in plain HTTP, it checks the proof in the reply to a signed request for /_gocache/. The
 // HMAC covers these parts, each followed by a line feed, except the last:
 //  1. "gocache reply"
 //  2. the request's Gocache-Auth

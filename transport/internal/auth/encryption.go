@@ -47,9 +47,8 @@ func (e *Encryption) UnmarshalText(text []byte) error {
 	return nil
 }
 
-// The offer and its answer are parameters of the nonces, because the proofs of all releases cover
-// those. So whoever removes an offer invalidates the server's proof, even that of a server that
-// does not know offers.
+// The offer and its answer are parameters of the nonces, because the proofs cover those. So whoever
+// removes an offer invalidates the server's proof, even that of a server that does not know offers.
 const (
 	paramTLS    = "tls="
 	paramTunnel = "http"
@@ -113,7 +112,7 @@ func (h *Handshake) Encrypts() bool {
 	return answer == answerOn
 }
 
-// IsAnswered reports whether the server has understood the offer. One without encryption does not.
+// IsAnswered reports whether the server has understood the offer.
 func (h *Handshake) IsAnswered() bool {
 	_, ok := param(h.ServerNonce, paramTLS)
 	return ok

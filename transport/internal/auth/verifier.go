@@ -82,8 +82,7 @@ func isRead(r *http.Request) bool {
 
 // mac returns the MAC of a request. It covers the method, the escaped path, the fields that change
 // the request's meaning, and the body's digest. Each part ends with a line feed, which no part can
-// contain. Fields of later releases count only if they are there, so that members of all releases
-// agree on a request without them.
+// contain. Optional fields count only if they are there.
 func mac(key []byte, stamp string, r *http.Request, sum Digest) []byte {
 	h := hmac.New(sha256.New, key)
 	for _, part := range []string{

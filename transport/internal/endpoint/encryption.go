@@ -30,7 +30,7 @@ const orTurnOff = "or set --encryption off (EncryptionOff)"
 
 var (
 	errNoKey      = &notEncrypted{text: "no cluster secret is configured"}
-	errNoAnswer   = &notEncrypted{text: "the member runs a release without encryption; upgrade it, " + orTurnOff}
+	errNoAnswer   = &notEncrypted{text: "the member ignored the offer to encrypt; upgrade it, " + orTurnOff}
 	errTurnedOff  = &notEncrypted{text: "the member has encryption turned off"}
 	errGroupcache = &notEncrypted{text: "the member appears to run golang/groupcache"}
 )

@@ -134,7 +134,7 @@ const (
 	Op_REMOVE_PREFIX Op = 5 // removes all keys that begin with key
 	Op_UPDATE        Op = 6
 	Op_ORDER         Op = 7 // between members only
-	Op_SET_STALE     Op = 8 // a member's SET in which life replaces ttl_ms; older members refuse it
+	Op_SET_STALE     Op = 8 // a member's SET in which life replaces ttl_ms
 )
 
 // Enum value maps for Op.

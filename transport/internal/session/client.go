@@ -14,7 +14,7 @@ import (
 
 const (
 	// upgradeRetryAfter is how long a member that does not speak frames gets plain HTTP only. After
-	// that the client tries again, because the member may run a later release by then.
+	// that the client tries again, because a proxy may let upgrades pass by then.
 	upgradeRetryAfter = time.Minute
 
 	// minRetryPause and maxRetryPause bound the back-off after a failed attempt to connect. It

@@ -24,7 +24,7 @@
 //   - Only some values are there after nine tenths of the request's time.
 //
 // If a reply has the field private, or in plain HTTP the directive private, give its value to one
-// caller only. Send a request for each other caller that has waited. Older members ignore this.
+// caller only. Send a request for each other caller that has waited.
 //
 // Only members get the text of an origin's error. If a group has no origin, a member's not-found to
 // other members has the text "no origin". Members do not trust a reply that has an unexpected
@@ -46,17 +46,14 @@
 //   - ORDER_CONFIRM for the group %00snapshot asks for the members and writes since a process
 //     stopped, before its snapshot is restored. The field data is a Question of snapshot.proto, of
 //     at most 1 MiB, and the reply's value is an Answer. With a Meeting, it asks for the journals
-//     of processes that the sender has never met, and tells of changed origins. If an older member
-//     replies unknown-group or bad-request, nothing is restored.
+//     of processes that the sender has never met, and tells of changed origins.
 //   - ORDER_LEND for the group %00lend carries a revocation or a lease. The field data and the
 //     reply's value are a Message of package nearcache.
 //   - ORDER_LOAD for the group %00load asks a member to call its loader for one whose origin fails.
-//     The field data and the reply's value are described in node/internal/message/load.go. An older
-//     member replies unknown-group or bad-request. With the field recall, it asks for the values of
-//     a load lease: see Copies.
+//     The field data and the reply's value are described in node/internal/message/load.go. With the
+//     field recall, it asks for the values of a load lease: see Copies.
 //   - ORDER_BATCH hands off or replicates many entries. The field data is a handoff Batch of up to
-//     256 KiB. Members without large batches apply the group's limit for values to it. After any
-//     other code than ok, unknown-group and overloaded, the sender makes a SET for each entry.
+//     256 KiB.
 //
 // The field expires is the owner's last clock, plus the time since that reply, plus how long the
 // request is valid, which is at most an hour. The field repeated is set if the id may have been
@@ -72,9 +69,9 @@
 //
 // # Copies
 //
-// Members whose gossip has protocol 1 lend each other values. A GET with Gocache-Sender and
-// Gocache-Wants asks for a loan, and a reply with Gocache-Loan grants it. In a POST, each item has
-// a loan of its own. ORDER_LEND has three kinds:
+// Members that gossip lend each other values. A GET with Gocache-Sender and Gocache-Wants asks for
+// a loan, and a reply with Gocache-Loan grants it. In a POST, each item has a loan of its own.
+// ORDER_LEND has three kinds:
 //   - REVOKE comes from the owner. The borrower drops these copies, keeps fetches that are under
 //     way from storing them, and then replies. If a key has a next_value, the borrower may keep
 //     that in place of its copy.
@@ -96,7 +93,6 @@
 //
 // In frames, a member's read with bit 0 in its flags offers to load the keys that the owner lacks.
 // The private value "\0leased" accepts that, and grants a load lease: see package loadlease.
-// Members without load leases ignore the bit and next_value.
 //
 // # Parts of objects
 //
@@ -118,55 +114,15 @@
 // such a request itself and asks no other member, because two rings may name each other's members
 // as the owner of a key.
 //
-// # Older members
+// # Wire version
 //
-// Members of all releases work in one cluster. Their replies, or their metadata in gossip
-// (meta.proto), tell what they lack. A member that lacks an item of this list also lacks those
-// above it. The releases are in docs/internals/compatibility.md.
-//   - Encryption with the secret. A member without it has auth_version 1 or less. One that has it
-//     turned off has 1, and members that encrypt have 2.
-//   - Lives, which are described below. A member without them replies bad-request to a stale value.
-//   - Copies on lease, confirmations, journals, orders, and envelopes in gossip. A member without
-//     them has protocol 0 and process 0, and it replies bad-request to an order.
-//   - Updates, removal by prefix, signed replies, Gocache-Member, and checks of reachability. A
-//     member without them has auth_version 0, and it replies unknown-group to a GET for the group
-//     %00ring.
+// One number, peers.WireVersion in package node, stands for all messages between members. A member
+// gossips it as protocol (meta.proto), and sends it in Gocache-Wire in the reply that upgrades a
+// connection. That field is absent for version 1. Send no request to a member with another version.
 //
-// A member without Life serves a value for its own stale-for after the TTL. If the value's Loader
-// allows less, shorten the TTL by the difference. If nothing is left, send the value as a stale
-// one. Give no stale-if-error to a loaded value that comes without a life, because its origin may
-// have forbidden that.
+// # Static lists
 //
-// If a member has no copies on lease, send each write to all members, until 30 s after the last
-// such member has gone. Do the same on a static list, which has no metadata. Send these members no
-// Gocache-Sender or Gocache-Wants: they ignore them in frames, and take the signature for wrong in
-// plain HTTP. Give a reply of not-cached no version.
-//
-// If a member has no confirmations, ask for its ring instead: send a GET for the group %00ring,
-// with Gocache-Hop. The value is the ring's fingerprint, in hex. Equal fingerprints count as a
-// confirmation. These members ask in the same way. A member that tells no ring counts as confirming
-// once gossip has settled.
-//
-// If a member has no orders:
-//   - If it owns the key, send it the write as a client would. It tells all others.
-//   - It sends its own writes to the key's first holder without a version, and to all others with
-//     the version in the reply. Gocache-Sent is the time at which it sent the write. If the write
-//     arrives late and the key was written since, reply superseded.
-//   - It sends its updates to the key's owner as a PATCH with Gocache-Hop.
-//   - It holds no writes back. So send a removal of many keys to all members a second time, with
-//     the highest version in the replies.
-//
-// A member without envelopes refuses gossip that has one (see membership/internal/gossipnet). Send
-// no envelope to anybody while it is alive, and accept its gossip without one.
-//
-// If a member has no updates, and so none of the listed capabilities:
-//   - Reply unsupported to all updates, because it would lose the flags.
-//   - It refuses the removal of a prefix with a 400. If the group has an origin, send it a purge
-//     instead. Otherwise it keeps its keys, and the removal fails as unsupported.
-//   - Send it no Gocache-Member. Do not ask it to check whether a member can be reached: that
-//     member counts as reached.
-//   - It proves nothing in plain HTTP. Trust its replies only if its encrypted gossip has
-//     auth_version 0, so never on a static list.
+// Members of a static list lend no copies. Send each write to all of them.
 //
 // # Fields of all requests
 //
@@ -195,7 +151,7 @@
 //     Gocache-Ttl and the flags.
 //   - "Cache-Control: gocache-expires=N" is a reading of the receiver's clock, 30 s after the
 //     sender last checked the value. The receiver answers "conflict" if it cannot rule out a write
-//     since that check. Members without transit checks neither send nor read it.
+//     since that check.
 //   - "Cache-Control: gocache-ring=N" is the fingerprint of the ring by which the sender gives up
 //     the entry. A receiver with another ring passes the entry on to the key's other holders.
 //   - "Gocache-Ttl: stale" says that only the life tells how long the value lives.
@@ -215,18 +171,17 @@
 //   - "Gocache-Nested: 1" says that a load of the sender waits for the answer. The receiver must
 //     not wait for a call of LoadMany that waits for a Get. The field is not signed.
 //   - Gocache-Waited says for how many microseconds the caller has waited already. That counts
-//     towards SoftTimeout. The field is not signed, and older members ignore it.
+//     towards SoftTimeout. The field is not signed.
 //   - "Cache-Control: gocache-hint=N" is advice from 1 to 255 for the loader. It is the field hint
-//     in frames. Older members ignore it.
+//     in frames.
 //
 // With only-if-cached, these fields ask for something else:
 //   - "Cache-Control: gocache-stale" in a GET asks for the value with its life, also if its TTL is
 //     over.
 //   - Gocache-Version in a GET asks for a 200 without a body if the receiver has any value of the
-//     key, even an expired one. Older members reply as without the field.
+//     key, even an expired one.
 //   - "Gocache-Version: 18446744073709551615" in a POST asks only which keys the receiver can
-//     serve. Each item of the reply is empty or not-cached. Older members refuse this with a 400,
-//     and are then asked for an empty part of each key.
+//     serve. Each item of the reply is empty or not-cached.
 //
 // # Fields of replies
 //
@@ -235,8 +190,8 @@
 //   - Gocache-Touched is as in a request.
 //   - Gocache-Life answers gocache-stale. It is the life of a value that expires, in hex, and
 //     replaces Gocache-Ttl and the flags.
-//   - Gocache-Qps says how often members ask for the key, per second. In a cluster that broadcasts
-//     its writes, the asker keeps a copy for a moment if this is 10 or more.
+//   - Gocache-Qps says how often members ask for the key, per second. On a static list, the asker
+//     keeps a copy for a moment if this is 10 or more.
 //   - Gocache-Loan says that the value is lent. It is twice the epoch, plus 1 if the reply renews
 //     the lease.
 //   - Gocache-Waited says for how many microseconds after the request's arrival the answer was
@@ -257,8 +212,8 @@
 // Gocache-Digest has its XXH64, both in decimal. In frames, the fields are part_from and part_bytes
 // in the request, and whole and digest in the reply.
 //
-// Values below 32 KiB are sent whole, and older members send all values whole. If an owner ignores
-// the request for a part, the group fetches whole values for a minute.
+// Values below 32 KiB are sent whole. If an owner ignores the request for a part, the group fetches
+// whole values for a minute.
 //
 // # Lives
 //
@@ -279,9 +234,11 @@
 //
 // A life has at most 64 bytes, and no time of more than 73 years. If a member cannot read the life
 // in a PUT, Gocache-Ttl counts. If it cannot read the life in a reply, the reply counts as
-// not-cached. A copy on lease does not know its stale times, so it is sent without any.
+// not-cached. A loaded value that comes without a life gets no stale-if-error, because its origin
+// may have forbidden that. A copy on lease does not know its stale times, so it is sent without
+// any.
 //
-// A stale value is sent with "Gocache-Ttl: stale", or in frames as the operation SET_STALE. Older
-// members refuse both as bad-request. A member whose group is full replies not-cached, unless its
-// last load has failed or it has the key. After either reply, the value is not sent again.
+// A stale value is sent with "Gocache-Ttl: stale", or in frames as the operation SET_STALE. A
+// member whose group is full replies not-cached, unless its last load has failed or it has the key.
+// After that reply, the value is not sent again.
 package wire

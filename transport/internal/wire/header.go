@@ -48,8 +48,7 @@ const (
 	TypeRaw      = "application/octet-stream"
 	TypeProtobuf = "application/x-protobuf"
 
-	// TypeOrder is that of an Order and of its reply. Members without orders refuse a PATCH with
-	// it.
+	// TypeOrder is that of an Order and of its reply.
 	TypeOrder = "application/x-gocache-order"
 )
 

@@ -11,15 +11,14 @@ import (
 // MaxLife limits Request.Life and Response.Life, in bytes. A longer one is not passed on.
 const MaxLife = 64
 
-// Members without Life ignore a Life, and would serve a stale value as fresh. So a Set with Stale
-// has a form that they refuse: another operation in frames, and a TTL that is no number in plain
-// HTTP.
+// A Set with Stale has no usable TTL, so it has a form of its own: another operation in frames, and
+// a TTL that is no number in plain HTTP.
 const (
 	opSetStale = 8
 	staleTTL   = "stale"
 )
 
-// These are directives of Cache-Control, which all releases sign: see partDirective.
+// These are directives of Cache-Control, which is signed: see partDirective.
 const (
 	lifeDirective    = "gocache-life="
 	staleDirective   = "gocache-stale"

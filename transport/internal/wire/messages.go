@@ -49,8 +49,7 @@ const MaxErrorText = 4 << 10
 // MaxCauses limits Response.Causes, in bytes.
 const MaxCauses = 640
 
-// maxFailure limits the text and the causes of an error together. Members without chained causes
-// have no room for more in a reply.
+// maxFailure limits the text and the causes of an error together.
 const maxFailure = MaxErrorText + 64
 
 func cutCauses[T string | []byte](causes T) T { return causes[:min(len(causes), MaxCauses)] }
@@ -478,8 +477,7 @@ func (r *Response) set(f *protofield.Field) {
 	}
 }
 
-// codeNumber returns the code with a number. An unknown one may come from a later release, and
-// becomes Internal.
+// codeNumber returns the code with a number. An unknown one becomes Internal.
 func codeNumber(n uint64) Code {
 	if n >= uint64(numCodes) {
 		return Internal

@@ -51,8 +51,8 @@ func (r *Response) whole() *Whole {
 	return r.Whole
 }
 
-// partDirective begins the directive of Cache-Control with a Part. A new header field would either
-// be unsigned, or make earlier releases take the signature for wrong.
+// partDirective begins the directive of Cache-Control with a Part. Unlike a new header field, it is
+// signed.
 const partDirective = "gocache-part="
 
 // setPart adds a Part to the header of a request.

@@ -49,8 +49,7 @@ func RequestPath(base string, r Request) string {
 	return string(p)
 }
 
-// prefixQuery begins the query of a RemovePrefix. Members without that operation refuse all
-// queries, so they never take it for a Purge.
+// prefixQuery begins the query of a RemovePrefix.
 const prefixQuery = "prefix="
 
 // RequestQuery returns the escaped query for a request, which is mostly empty.

@@ -24,7 +24,7 @@ const (
 	numOps                 // frames use this number too: see opSetStale
 )
 
-// IsKnown reports whether this release knows the operation.
+// IsKnown reports whether the operation exists.
 func (op Op) IsKnown() bool { return op < numOps }
 
 // HasChange reports whether a request for the operation carries a Change.
@@ -60,12 +60,11 @@ type Request struct {
 	Touched uint32
 
 	// Life is all that is known of the value in a member's Set, such as for how long it may be
-	// served after its TTL. This package only passes it on, if it has at most 64 bytes. Earlier
-	// releases ignore it.
+	// served after its TTL. This package only passes it on, if it has at most 64 bytes.
 	Life string
 
 	// Change is what an Update or an Order does. If nil, it reads the key. A member's Set may have
-	// one with only Expires and CAS, which earlier releases ignore.
+	// one with only Expires and CAS.
 	Change *Change
 
 	// Once keeps a Client from sending the request again if its connection ends. If the request
@@ -95,21 +94,17 @@ type Request struct {
 	// does not own the key any more, but may not know that yet: if it knows, it forgets the key.
 	CachedOnly bool
 
-	// Stale says in a member's Set that only Life tells how long the value lives. Members without
-	// lives refuse such a Set as a BadRequest. In a member's Get with CachedOnly, it asks for
-	// Response.Life, and accepts a value after its TTL. Members without Life ignore that.
+	// Stale says in a member's Set that only Life tells how long the value lives. In a member's Get
+	// with CachedOnly, it asks for Response.Life, and accepts a value after its TTL.
 	Stale bool
 
 	// Version orders what members tell each other about a key. Clients send 0.
 	//
 	// A Set with a Version is refused as Superseded if the member knows a version of the key that
-	// is as new or newer. If a write has no Version, its receiver issues one. A Get with a Version
-	// asks for a newer value, which may have to be loaded.
+	// is as new or newer. A Get with a Version asks for a newer value, which may have to be loaded.
 	Version uint64
 
-	// Sent is when a member's write without a Version was sent, as a version. If the write arrives
-	// late, the receiver orders it by that time. If zero, it is ordered by its arrival. Only
-	// members without orders send such writes. In a write of a key with a Version, it asks for the
+	// Sent is a reading of the sender's clock. In a write of a key with a Version, it asks for the
 	// version of a newer write, if the receiver knows one. In a Purge or RemovePrefix, it names the
 	// hold that ends. In a Get, GetMany or Order, it tells the time.
 	Sent uint64
@@ -117,9 +112,6 @@ type Request struct {
 	// Sender is the ID of the member that sends the request, or 0. In a Get or GetMany, it asks the
 	// receiver to answer only as the key's owner. In an Order, it says that the member keeps no copy
 	// of the key that it has asked for before Sent. Clients send 0.
-	//
-	// Sender and Wants are not for members without copies on lease. In frames, those ignore them.
-	// In plain HTTP, they take the signature for wrong.
 	Sender uint64
 
 	// Wants says of which keys the sender of a Get, GetMany or Order wants to borrow a copy. It is a
@@ -129,17 +121,17 @@ type Request struct {
 	// Nested says that a load of the member that sends a Get or GetMany waits for the answer.
 	Nested bool
 
-	// Hint is advice for the load that a member's Get or GetMany causes. This package only passes it
-	// on. Earlier releases ignore it.
+	// Hint is advice for the load that a member's Get or GetMany causes. This package only passes
+	// it on.
 	Hint uint8
 
 	// Waited is for how long the caller of a member's Get or GetMany had waited when the request
-	// was sent. It is rounded down to microseconds. Earlier releases ignore it.
+	// was sent. It is rounded down to microseconds.
 	Waited time.Duration
 
 	// Part says that a Get needs only some bytes of the value. The reply may have the whole value
-	// all the same: see Response.Whole. Only members send it, and earlier releases ignore it. A
-	// Server also sets it for a client's Range or HEAD. A Handler may ignore it.
+	// all the same: see Response.Whole. Only members send it. A Server also sets it for a client's
+	// Range or HEAD. A Handler may ignore it.
 	Part *Part
 
 	// Trace is the traceparent of W3C Trace Context for a Get or GetMany. If empty, there is none.
@@ -177,8 +169,7 @@ type Response struct {
 	// NoStore says that the origin forbids to keep the value.
 	NoStore bool
 
-	// Private tells a member that the value is for one of its callers only. Clients are not told,
-	// and earlier releases ignore it.
+	// Private tells a member that the value is for one of its callers only. Clients are not told.
 	Private bool
 
 	// Text says what went wrong, for people. It is empty if Code is OK. More than 4 KiB are cut
@@ -227,7 +218,7 @@ type Response struct {
 	// LoadAge says that the member has just loaded the value, and when that load began: less than
 	// LoadAge before the request's arrival. MinLoadAge means that it began after the arrival, and 0
 	// that the time is unknown. It is in the same replies as Waited, and is rounded up to
-	// microseconds. Earlier releases ignore it.
+	// microseconds.
 	LoadAge time.Duration
 
 	// Causes tells a member which of a program's own errors the origin has failed with. This

@@ -37,7 +37,6 @@ func (m *Machine) coversMiss(p *peer, now time.Time) bool {
 // tookJournal notes that a leaving member has passed its journal on. That stays complete for the
 // absent peers, even if this member is still joining, or misses other writes later.
 func (m *Machine) tookJournal(answer *pb.Message, now time.Time) {
-	// Earlier releases claim to pass a joiner their journal, but send none.
 	hasOthers := roster.Any(m.peers, func(p *peer) bool { return p.journalIsHere && uint64(p.ID) != answer.From })
 	for _, p := range m.peers {
 		isNamed := slices.ContainsFunc(answer.Members, func(named *pb.Member) bool {

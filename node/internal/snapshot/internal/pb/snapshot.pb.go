@@ -428,8 +428,8 @@ type Process struct {
 	Logs          []*Log                 `protobuf:"bytes,4,rep,name=logs,proto3" json:"logs,omitempty"`
 	CompleteAfter int64                  `protobuf:"fixed64,5,opt,name=complete_after,json=completeAfter,proto3" json:"complete_after,omitempty"` // it has forgotten members and writes up to then
 	Version       uint64                 `protobuf:"fixed64,6,opt,name=version,proto3" json:"version,omitempty"`                                  // above those of its writes
-	// Until when it and each member that it took for running had each other's writes. Earlier
-	// releases list none.
+	// Until when it and each member that it took for running had each other's writes. A file may list
+	// none.
 	Synced       []*Member `protobuf:"bytes,7,rep,name=synced,proto3" json:"synced,omitempty"`
 	KeptJournal  bool      `protobuf:"varint,8,opt,name=kept_journal,json=keptJournal,proto3" json:"kept_journal,omitempty"`     // no member that stayed was there to take its journal
 	LastUnpassed int64     `protobuf:"fixed64,9,opt,name=last_unpassed,json=lastUnpassed,proto3" json:"last_unpassed,omitempty"` // when a member last left before it, and passed no journal on to it
@@ -544,7 +544,7 @@ type Member struct {
 	Id    uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // as in package tenure
 	Name  []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
 	Until int64                  `protobuf:"fixed64,3,opt,name=until,proto3" json:"until,omitempty"` // when it was last seen, or has ended
-	// The hash of its weight and its zone. It is 0 in the files of earlier releases.
+	// The hash of its weight and its zone. It is 0 if the file does not tell.
 	Placement     uint64 `protobuf:"fixed64,4,opt,name=placement,proto3" json:"placement,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache

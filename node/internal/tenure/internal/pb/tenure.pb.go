@@ -99,8 +99,8 @@ type Message struct {
 	// The sender has handed over all its strays, and has none in groups with one replica.
 	OnlyBackups bool `protobuf:"varint,43,opt,name=only_backups,json=onlyBackups,proto3" json:"only_backups,omitempty"`
 	// The sender's number of replicas in each of the question's groups, one byte for each; 0 if it
-	// lacks the group. Earlier releases do not tell. This counts unless the receiver has got a higher
-	// groups_at, which is a version from before the sender has looked at its groups.
+	// lacks the group. This counts unless the receiver has got a higher groups_at, which is a version
+	// from before the sender has looked at its groups.
 	Replicas []byte `protobuf:"bytes,26,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	GroupsAt uint64 `protobuf:"fixed64,27,opt,name=groups_at,json=groupsAt,proto3" json:"groups_at,omitempty"`
 	// The sender's origin for each of the question's groups: the xxHash of its ID, or 0 if it has
@@ -110,14 +110,12 @@ type Message struct {
 	// The sender has not inherited the receiver's gaps. Unless it is new, it takes no entries from the
 	// receiver.
 	LacksGaps bool `protobuf:"varint,32,opt,name=lacks_gaps,json=lacksGaps,proto3" json:"lacks_gaps,omitempty"`
-	// The sender's gaps, if the receiver lacks them. New members and earlier releases send none.
+	// The sender's gaps, if the receiver lacks them. New members send none.
 	Gaps *Gaps `protobuf:"bytes,35,opt,name=gaps,proto3" json:"gaps,omitempty"`
 	// The sender is in its first round, and held nothing when that began.
 	IsNew bool `protobuf:"varint,33,opt,name=is_new,json=isNew,proto3" json:"is_new,omitempty"`
 	// The sender may yet drop its older values for a missing log, and with them what it is sent.
 	MayDrop bool `protobuf:"varint,38,opt,name=may_drop,json=mayDrop,proto3" json:"may_drop,omitempty"`
-	// The sender has a member without leases in its view, so it expects all writes without a claim.
-	Broadcasts bool `protobuf:"varint,54,opt,name=broadcasts,proto3" json:"broadcasts,omitempty"`
 	// Processes whose writes the receiver may lack. A question has those that the sender has met
 	// again, and an answer those that it was in contact with while the receiver was away.
 	Contacts []*Contact `protobuf:"bytes,46,rep,name=contacts,proto3" json:"contacts,omitempty"`
@@ -129,10 +127,9 @@ type Message struct {
 	HasReceiver bool `protobuf:"varint,7,opt,name=has_receiver,json=hasReceiver,proto3" json:"has_receiver,omitempty"`
 	// The sender gets no writes, because others cannot reach it.
 	Unreached bool `protobuf:"varint,8,opt,name=unreached,proto3" json:"unreached,omitempty"`
-	// The xxHashes of the names of the sender's groups. Earlier releases send them only with a round.
+	// The xxHashes of the names of the sender's groups.
 	Groups []uint64 `protobuf:"fixed64,9,rep,packed,name=groups,proto3" json:"groups,omitempty"`
-	// The sum of the IDs in the sender's view, its own included. Earlier releases send it only in
-	// questions.
+	// The sum of the IDs in the sender's view, its own included.
 	ViewSum uint64 `protobuf:"fixed64,10,opt,name=view_sum,json=viewSum,proto3" json:"view_sum,omitempty"`
 	// For how many milliseconds the sender's entries may lack the writes in the receiver's log.
 	AgeMs uint64 `protobuf:"varint,11,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`
@@ -347,13 +344,6 @@ func (x *Message) GetIsNew() bool {
 func (x *Message) GetMayDrop() bool {
 	if x != nil {
 		return x.MayDrop
-	}
-	return false
-}
-
-func (x *Message) GetBroadcasts() bool {
-	if x != nil {
-		return x.Broadcasts
 	}
 	return false
 }
@@ -872,8 +862,8 @@ type Member struct {
 	LogLost bool `protobuf:"varint,6,opt,name=log_lost,json=logLost,proto3" json:"log_lost,omitempty"`
 	// Its term in milliseconds, if the receiver must wait for it; 0 if that is not known.
 	TermMs uint32 `protobuf:"varint,7,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`
-	// For how many milliseconds the sender has not heard it, if missed_ms, log_passed or log_lost
-	// is set. Earlier releases send 0.
+	// For how many milliseconds the sender has not heard it, if missed_ms, log_passed or log_lost is
+	// set.
 	AbsentMs uint64 `protobuf:"varint,8,opt,name=absent_ms,json=absentMs,proto3" json:"absent_ms,omitempty"`
 	// An operator has said that it has ended. This is set only with missed_ms.
 	GivenUp       bool `protobuf:"varint,9,opt,name=given_up,json=givenUp,proto3" json:"given_up,omitempty"`
@@ -1313,7 +1303,7 @@ var File_tenure_proto protoreflect.FileDescriptor
 
 const file_tenure_proto_rawDesc = "" +
 	"\n" +
-	"\ftenure.proto\x12\x0fp2pcache.tenure\"\xb3\x0e\n" +
+	"\ftenure.proto\x12\x0fp2pcache.tenure\"\x99\x0e\n" +
 	"\aMessage\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\x06R\x04from\x12\x16\n" +
 	"\x06missed\x18\x02 \x01(\x06R\x06missed\x12\x1a\n" +
@@ -1334,10 +1324,7 @@ const file_tenure_proto_rawDesc = "" +
 	"lacks_gaps\x18  \x01(\bR\tlacksGaps\x12)\n" +
 	"\x04gaps\x18# \x01(\v2\x15.p2pcache.tenure.GapsR\x04gaps\x12\x15\n" +
 	"\x06is_new\x18! \x01(\bR\x05isNew\x12\x19\n" +
-	"\bmay_drop\x18& \x01(\bR\amayDrop\x12\x1e\n" +
-	"\n" +
-	"broadcasts\x186 \x01(\bR\n" +
-	"broadcasts\x124\n" +
+	"\bmay_drop\x18& \x01(\bR\amayDrop\x124\n" +
 	"\bcontacts\x18. \x03(\v2\x18.p2pcache.tenure.ContactR\bcontacts\x12\x14\n" +
 	"\x05round\x18\x05 \x01(\x06R\x05round\x12\x19\n" +
 	"\bhas_keys\x18\x06 \x01(\bR\ahasKeys\x12!\n" +
@@ -1383,7 +1370,7 @@ const file_tenure_proto_rawDesc = "" +
 	"is_orderly\x187 \x01(\bR\tisOrderly\x12\x1a\n" +
 	"\binformed\x188 \x03(\x06R\binformed\x12\x1f\n" +
 	"\vleft_before\x189 \x03(\x06R\n" +
-	"leftBefore\"\xc0\x01\n" +
+	"leftBeforeJ\x04\b6\x107\"\xc0\x01\n" +
 	"\aContact\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x17\n" +
