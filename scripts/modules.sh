@@ -308,6 +308,7 @@ check() {
   say "a clone has both modules"
   work_alone
   lag
+  GOTOOLCHAIN=$(go env GOVERSION) # outside the clone, the installed Go would compile everything again
   GOFLAGS+=" '-gcflags=$module/...=-N -l -dwarf=false'" # the build cache has only the packages of others
   say "the installed command runs a cluster"
   install
