@@ -34,11 +34,12 @@ type (
 	withOptions = inner.Setting          // in GroupConfig: see inner.Use
 	withInside  = inspect.Handle         // in Group: see inspect.Of
 
-	withNodeHooks   = hook.Handle[hook.Node]
-	withGroupHooks  = hook.Handle[hook.Group]
-	withClientHooks = hook.Handle[hook.Client]
-	withConfigHooks = hook.Handle[hook.GroupConfig]
-	withStatsHooks  = hook.Handle[hook.Stats]
+	withNodeHooks       = hook.Handle[hook.Node]
+	withGroupHooks      = hook.Handle[hook.Group]
+	withClientHooks     = hook.Handle[hook.Client]
+	withConfigHooks     = hook.Handle[hook.GroupConfig]
+	withStatsHooks      = hook.Handle[hook.Stats]
+	withGroupStatsHooks = hook.Handle[hook.GroupStats]
 )
 
 // These implement hook.Node and hook.Group. Their methods would otherwise be exported.

@@ -11,6 +11,7 @@ import (
 	"time"
 	"unicode"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/redact"
 	"github.com/p2pcache/p2pcache/node/internal/tenure"
@@ -51,9 +52,9 @@ const (
 	ProblemDatabaseLag   ProblemKind = "database-lagging"     // pgmemo cannot keep up, or connect
 	ProblemTriggersLost  ProblemKind = "triggers-lost"        // writes to a watched table go unseen
 
-	ProblemLinkCut              ProblemKind = "link-cut"              // see Stats.CutLinks
+	ProblemLinkCut              ProblemKind = "link-cut"              // a member is reached through a relay
 	ProblemUnencrypted          ProblemKind = "unencrypted"           // see EncryptionStats.Unencrypted
-	ProblemZoneTooSmall         ProblemKind = "zone-too-small"        // see GroupStats.SmallZones
+	ProblemZoneTooSmall         ProblemKind = "zone-too-small"        // a zone has too many of the replicas
 	ProblemSnapshotStuck        ProblemKind = "snapshot-stuck"        // a restore needs intervention
 	ProblemInvalidationsFailing ProblemKind = "invalidations-failing" // see GroupStats.PendingRemovals
 	ProblemUnreachable          ProblemKind = "unreachable"           // other members cannot connect to it
@@ -348,7 +349,7 @@ func describeCertificate(c CertificateStats) string {
 func inUTC(t time.Time) string { return t.UTC().Format("2006-01-02 15:04 MST") }
 
 func linkProblems(s *Stats) (problems []Problem) {
-	for _, link := range s.CutLinks {
+	for _, link := range hook.Of(s).CutLinks {
 		problems = append(problems, Problem{
 			Kind:    ProblemLinkCut,
 			Subject: link.Member,
@@ -380,7 +381,7 @@ func linkProblems(s *Stats) (problems []Problem) {
 func zoneProblems(groups []GroupStats) (problems []Problem) {
 	names, loads := make(map[string][]string), make(map[string]float64)
 	for i := range groups {
-		for _, z := range groups[i].SmallZones {
+		for _, z := range hook.Of(groups[i]).SmallZones {
 			names[z.Zone] = append(names[z.Zone], groups[i].Name)
 			loads[z.Zone] = max(loads[z.Zone], z.Load)
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node/internal/inner"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
@@ -38,11 +39,6 @@ type GroupStats struct {
 	// Misses counts the Gets that needed a load, by cause, including those that then failed. It is
 	// nil unless the group is a cache of package memo.
 	Misses map[MissCause]uint64
-
-	// Downloads is nil unless the group has Gateway.CountsDownloads, as groups of package objects
-	// do. Each download then counts as one Get, with the most distant source of any of its parts.
-	// Served and the counts of loads and entries still refer to parts.
-	Downloads *DownloadStats
 
 	// Served is the number of Gets that this node answered for other members.
 	Served uint64
@@ -84,10 +80,6 @@ type GroupStats struct {
 	// MaxBytes is the group's memory budget on this node, in bytes.
 	MaxBytes int64
 
-	// SmallZones lists the zones that are too small for the group's replicas, sorted by name. A
-	// zone is listed only after the ring has been stable for a minute.
-	SmallZones []SmallZone
-
 	// Times are the group's current TTLs and timeouts on this node.
 	Times Times
 
@@ -103,6 +95,8 @@ type GroupStats struct {
 
 	// WriteSeconds has the latency of the Writes.
 	WriteSeconds Histogram
+
+	withGroupStatsHooks //nolint:unused // read through hook.Of
 }
 
 // Stats returns a snapshot of the group's counters on this node.
@@ -136,7 +130,7 @@ func (g *Group) Stats() GroupStats {
 		s.Snapshot = g.snapshotStatus()
 	}
 	s.Misses = g.misses()
-	s.SmallZones = g.smallZones()
+	hook.Edit(&s).SmallZones = g.smallZones()
 	s.OriginLoads, s.Writes = s.OriginLoadSeconds.Count, s.WriteSeconds.Count
 	s.Revocations, s.LeaseWaits = g.near.Stats()
 	s.PendingRemovals, s.AbandonedRemovals = g.retries.Stats()
@@ -145,7 +139,7 @@ func (g *Group) Stats() GroupStats {
 	}
 	if d := g.downloads; d != nil {
 		gets = &d.Gets
-		s.Downloads = &DownloadStats{Bytes: d.Bytes.Load(), Failures: d.Failures.Load()}
+		hook.Edit(&s).Downloads = &hook.DownloadStats{Bytes: d.Bytes.Load(), Failures: d.Failures.Load()}
 	}
 	s.FailedGets = failedGets(gets)
 	s.PeerLoads = gets.Gets(keystate.FromPeerLoad)
@@ -181,27 +175,11 @@ func (g *Group) initMeters() {
 	g.meter.Init(g.name, top, g.store.SampleHit)
 }
 
-// SmallZone is a zone whose members are assigned far more replicas than those of another zone. They
-// evict replicas while other members still have free memory, so a crash may lose values.
-type SmallZone struct {
-	Zone string
-
-	// Load is the ratio of the entries assigned to this zone's members to those assigned in the
-	// least loaded zone, per unit of weight. It is above 1.5.
-	Load float64
-}
-
-func (g *Group) smallZones() (zones []SmallZone) {
+func (g *Group) smallZones() (zones []hook.SmallZone) {
 	for _, zone := range g.zones.Small() {
-		zones = append(zones, SmallZone(zone))
+		zones = append(zones, hook.SmallZone(zone))
 	}
 	return zones
-}
-
-// DownloadStats counts the downloads of a group on one node.
-type DownloadStats struct {
-	Bytes    uint64 // bytes sent to clients
-	Failures uint64 // downloads that failed, before or after their first byte
 }
 
 // Holding is the number and the total size of a set of entries.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
@@ -68,11 +69,13 @@ func (g *Group) sweep() {
 func (n *Node) checkProblems(groups []*Group, drain []Problem) []Problem {
 	s := n.memberStats(n.peers.View())
 	s.Problems = append(s.Problems, drain...)
-	s.CutLinks = n.cutLinks()
+	hook.Edit(&s).CutLinks = n.cutLinks()
 	n.statsSources.addTo(&s)
 	for _, g := range groups {
 		if zones := g.smallZones(); zones != nil {
-			s.Groups = append(s.Groups, GroupStats{Name: g.name, SmallZones: zones})
+			stats := GroupStats{Name: g.name}
+			hook.Edit(&stats).SmallZones = zones
+			s.Groups = append(s.Groups, stats)
 		}
 	}
 	return n.allProblems(&s, groups)

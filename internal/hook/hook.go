@@ -1,7 +1,8 @@
 // Package hook has what this project's own packages need of package node, and programs do not.
 //
-// A node.Node, Group, Client, GroupConfig and Stats each embed a [Handle] under an unexported name,
-// which adds nothing to their API. [Of] returns the type of the same name in this package:
+// A node.Node, Group, Client, GroupConfig, Stats and GroupStats each embed a [Handle] under an
+// unexported name, which adds nothing to their API. [Of] returns the type of the same name in this
+// package:
 //
 //	keys, _ := hook.Of(n).MostRequested(10)
 //
@@ -23,3 +24,6 @@ func Of[T any](owner interface{ get() T }) T { return owner.get() }
 
 // Set sets what [Of] returns. It must be called before other goroutines use owner.
 func Set[T any](owner Owner[T], hooks T) { owner.handle().value = hooks }
+
+// Edit is like [Set], for a change of some fields.
+func Edit[T any](owner Owner[T]) *T { return &owner.handle().value }

@@ -2,106 +2,112 @@ package hook
 
 import "time"
 
-// Stats is the hidden part of a node.Stats. Programs get these figures from pgmemo and sqlcache.
+// Stats is the part of a node.Stats that only the pages for operators and the metrics show.
 type Stats struct {
+	// Broadcasts is true if this node sends each write to all members, instead of revoking
+	// near-cache copies under leases. That is so with a static member list.
+	Broadcasts bool
+
+	// GossipRefused counts the gossip messages that this node has refused.
+	GossipRefused GossipRefused
+
+	// HandOver is the progress of the current or last handoff.
+	HandOver HandOver
+
+	// SlowWrites lists the members that have delayed writes on this node in the last five minutes,
+	// sorted by name. The length of the list is bounded.
+	SlowWrites []SlowWrites
+
+	// CutLinks lists the members that this node reaches only through another one, sorted by name.
+	CutLinks []CutLink
+
 	SQLCaches []SQLCacheStats // in the order of their creation
 	Databases []DatabaseStats // in the order in which they were opened
 }
 
-// AddSQLCache adds a cache to a *node.Stats, in a function of node.AddStats.
-func AddSQLCache(to Owner[Stats], cache SQLCacheStats) {
-	s := &to.handle().value
-	s.SQLCaches = append(s.SQLCaches, cache)
+// GroupStats is that part of a node.GroupStats.
+type GroupStats struct {
+	// Downloads is nil unless the group has Gateway.CountsDownloads, as groups of package objects
+	// do. Each download then counts as one Get, with the most distant source of any of its parts.
+	// Served and the counts of loads and entries still refer to parts.
+	Downloads *DownloadStats
+
+	// SmallZones lists the zones that are too small for the group's replicas, sorted by name. A
+	// zone is listed only after the ring has been stable for a minute.
+	SmallZones []SmallZone
 }
 
-// AddDatabase adds a database to a *node.Stats, in a function of node.AddStats.
-func AddDatabase(to Owner[Stats], database DatabaseStats) {
-	s := &to.handle().value
-	s.Databases = append(s.Databases, database)
+// CutLink is a member that this node cannot reach directly, although other members can. One of
+// those relays its requests until the link works again.
+type CutLink struct {
+	Member string    // the name of the member at the other end
+	Via    string    // the name of the member that relays the requests
+	Since  time.Time // when the node began to use a relay
 }
 
-// SQLCacheStats describes a cache of package
-// [github.com/p2pcache/p2pcache/node/pgmemo/sqlcache] on one node. Its counters start at zero when
-// the cache is created, and never decrease.
-type SQLCacheStats struct {
-	// Group is the name of the group that holds its results. It is unique on a node.
-	Group string
+// SlowWrites summarizes the writes that waited more than about 250 ms for one member in the last
+// five minutes. It covers the node's own writes and those that it applies for other members. To
+// find the cause, follow the chain: the writer names the key's owner, and the owner names the
+// member that it waited for.
+type SlowWrites struct {
+	// Member is the name of the member that caused the waits.
+	Member string
 
-	SQLCounts
+	// Count is the number of such waits. Longest is the duration of the longest, to within about
+	// 100 ms. Last is when the most recent one ended.
+	Count   int
+	Longest time.Duration
+	Last    time.Time
 
-	// Uncached counts the Passed queries, and the Misses whose results were not cached, by reason.
-	// The reasons are a small, fixed set of words, such as "transaction" or "too-large".
-	Uncached map[string]uint64
-
-	// These count the hits that were compared with the database. Races have differed because of a
-	// concurrent write, and WrongResults without one.
-	EqualResults, Races, WrongResults uint64
-
-	// UnconfirmedWrites counts the writes that have returned before their invalidation. IsBypassing
-	// is true while one of them is still not confirmed. All queries then go to the database.
-	UnconfirmedWrites uint64
-	IsBypassing       bool
-
-	// Statements are the most frequent ones, in descending order. The list and its texts have a
-	// bounded length. It may be slightly older than the counters.
-	Statements []SQLStatementStats
-
-	// Hints say what would make the cache save more, each with the SQL to run. They are
-	// human-readable text that may change between releases.
-	Hints []string
-}
-
-// SQLCounts says how some queries were answered.
-type SQLCounts struct {
-	Hits   uint64 // from the cache
-	Misses uint64 // by the database, in order to cache the result
-	Passed uint64 // by the database, without an attempt to cache the result
-
-	// Saved estimates the time for which the hits would have waited for the database.
-	Saved time.Duration
-}
-
-// SQLStatementStats describes the queries of one node that have the same text.
-type SQLStatementStats struct {
-	// SQL has parameters in place of most literals. The others may be personal data.
-	SQL string
-
-	SQLCounts
-
-	// Reason says why the latest of these queries was not cached, or is empty. It is human-readable
-	// text that may change between releases.
+	// Reason explains why the last write needed that member, for example because it owns the key.
+	// It is human-readable text that may change between releases.
 	Reason string
 }
 
-// DatabaseStats describes a database of package [github.com/p2pcache/p2pcache/node/pgmemo] on one
-// node.
-type DatabaseStats struct {
-	// Name is that of the database, followed by a slash and pgmemo's Config.Name if that is set. It
-	// is unique on a node, the same on all members, and contains no credentials.
-	Name string
-
-	// Lag is the age of the last moment up to which this node knows all commits to be invalidated.
-	// A few seconds are normal. It keeps growing while polls fail or hang. Once it has reached
-	// MaxLag, Gets of values that depend on the database fail.
-	Lag, MaxLag time.Duration
-
-	// Resets counts how often this node has invalidated all values that depend on the database,
-	// since it was opened. The first member of a cluster does that once when it starts.
-	Resets uint64
-
-	// Queries are those that have been reloaded most often on this node, in descending order of
-	// Reloads and then of Runs. The list and its texts have a bounded length. It may be a few
-	// seconds old.
-	Queries []DatabaseQueryStats
+// GossipRefused counts the gossip messages that a node has refused since it started. It is zero on
+// a node that does not gossip.
+type GossipRefused struct {
+	Strangers uint64 // packets and streams with another cluster label or secret, or malformed
+	Invalid   uint64 // member announcements and other messages with invalid content
+	NameTaken uint64 // announcements of a name that another live member has
+	Excessive uint64 // oversized packets, and streams above the limit
 }
 
-// DatabaseQueryStats describes the queries of one node that have the same text. Its counts restart
-// at zero if the node evicts the query's analysis, of which it keeps about 30,000.
-type DatabaseQueryStats struct {
-	// SQL may contain literals, which may be personal data. A long text lacks its middle.
-	SQL string
+// HandOver is the progress of a handoff, in which a node transfers entries to their new owners. A
+// node hands off entries when the ring changes (rebalancing), and when it leaves. If no handoff is
+// running, HandOver describes the last one. The zero value means that there has been none.
+type HandOver struct {
+	// Running means that a handoff is in progress. Leaving means that the node is leaving or has
+	// left.
+	Running, Leaving bool
 
-	// Runs counts its executions in loads. Reloads is how many of these have repeated an earlier
-	// one with the same arguments, usually after an invalidation.
-	Runs, Reloads uint64
+	// Entries is how many entries the node held at the start, and Seen is how many of them it has
+	// examined.
+	Entries, Seen int64
+
+	// Given is how many entries were handed off. Refused is how many were not accepted by every
+	// member that should hold them.
+	Given, Refused int64
+
+	// Bytes is the total size of the keys and values that were handed off.
+	Bytes int64
+
+	// Took is the time elapsed so far or, once the handoff has finished, its duration.
+	Took time.Duration
+}
+
+// SmallZone is a zone whose members are assigned far more replicas than those of another zone. They
+// evict replicas while other members still have free memory, so a crash may lose values.
+type SmallZone struct {
+	Zone string
+
+	// Load is the ratio of the entries assigned to this zone's members to those assigned in the
+	// least loaded zone, per unit of weight. It is above 1.5.
+	Load float64
+}
+
+// DownloadStats counts the downloads of a group on one node.
+type DownloadStats struct {
+	Bytes    uint64 // bytes sent to clients
+	Failures uint64 // downloads that failed, before or after their first byte
 }

@@ -4,6 +4,7 @@ import (
 	"maps"
 	"slices"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -56,13 +57,13 @@ var groupMetrics = [...]func(*reporter, *node.GroupStats){
 		}
 	},
 	func(m *reporter, g *node.GroupStats) {
-		if g.Downloads != nil {
-			m.counter(downloadBytesTotal, g.Downloads.Bytes, g.Name)
+		if d := hook.Of(g).Downloads; d != nil {
+			m.counter(downloadBytesTotal, d.Bytes, g.Name)
 		}
 	},
 	func(m *reporter, g *node.GroupStats) {
-		if g.Downloads != nil {
-			m.counter(downloadErrorsTotal, g.Downloads.Failures, g.Name)
+		if d := hook.Of(g).Downloads; d != nil {
+			m.counter(downloadErrorsTotal, d.Failures, g.Name)
 		}
 	},
 	func(m *reporter, g *node.GroupStats) { m.counter(unavailableGetsTotal, g.UnavailableGets, g.Name) },

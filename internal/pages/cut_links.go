@@ -5,17 +5,17 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/internal/hook"
 )
 
-// CutLink is a member that another one reaches only through a relay, as in node.CutLink.
+// CutLink is a member that another one reaches only through a relay, as in hook.CutLink.
 type CutLink struct {
 	Member     string  `json:"member"`
 	Via        string  `json:"via"`
 	AgeSeconds float64 `json:"age_seconds"`
 }
 
-func cutLinks(links []node.CutLink) (all []CutLink) {
+func cutLinks(links []hook.CutLink) (all []CutLink) {
 	for _, l := range links {
 		all = append(all, CutLink{Member: l.Member, Via: l.Via, AgeSeconds: secondsSince(l.Since)})
 	}

@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -117,8 +118,8 @@ func countersOf(s node.Stats) (total Step) {
 			Revocations: g.Revocations, LeaseWaits: g.LeaseWaits,
 			WriteSeconds: histogram(g.WriteSeconds).Buckets,
 		}
-		if g.Downloads != nil {
-			one.DownloadErrors = g.Downloads.Failures
+		if d := hook.Of(g).Downloads; d != nil {
+			one.DownloadErrors = d.Failures
 		}
 		for _, h := range g.GetSeconds {
 			one.add(Step{GetSeconds: histogram(h).Buckets})

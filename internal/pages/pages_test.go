@@ -85,16 +85,11 @@ func (f fake) Stats() node.Stats {
 		Encryption: node.EncryptionStats{
 			By: "secret", Unencrypted: []node.UnencryptedLink{{Member: f.peer}, {Member: "node3", Refused: true}},
 		},
-		GossipRefused: node.GossipRefused{Strangers: 5, Invalid: 1, NameTaken: 2, Excessive: 3},
-		Broadcasts:    true,
-		Incomplete:    "hands over entries",
+		Incomplete: "hands over entries",
 		Certificates: []node.CertificateStats{
 			{Kind: "leaf", NotAfter: time.Unix(2000, 0)},
 			{Kind: "intermediate", NotAfter: time.Unix(4000, 0), Expiring: true}, {Kind: "intermediate", NotAfter: time.Unix(3000, 0)},
 		},
-		SlowWrites: []node.SlowWrites{{
-			Member: f.peer, Count: 2, Longest: 1500 * time.Millisecond, Last: time.Now(), Reason: "it owns the key",
-		}},
 		Groups: []node.GroupStats{{
 			Name:   "scores",
 			Gets:   map[node.Source]uint64{node.SourceLocal: 5, node.SourcePeer: 3},
@@ -118,12 +113,19 @@ func (f fake) Stats() node.Stats {
 			},
 
 			Writes: 9, WriteErrors: 2, Revocations: 11, LeaseWaits: 3,
-			Downloads: &node.DownloadStats{Bytes: 5000, Failures: 1},
 			WriteSeconds: node.Histogram{
 				Count: 9, Sum: 4 * time.Second, Buckets: []node.Bucket{{UpTo: time.Second, Count: 8}},
 			},
 		}},
 	}
+	hook.Set(&s, hook.Stats{
+		GossipRefused: hook.GossipRefused{Strangers: 5, Invalid: 1, NameTaken: 2, Excessive: 3},
+		Broadcasts:    true,
+		SlowWrites: []hook.SlowWrites{{
+			Member: f.peer, Count: 2, Longest: 1500 * time.Millisecond, Last: time.Now(), Reason: "it owns the key",
+		}},
+	})
+	hook.Edit(&s.Groups[0]).Downloads = &hook.DownloadStats{Bytes: 5000, Failures: 1}
 	hook.AddDatabase(&s, hook.DatabaseStats{Name: "shop", Lag: 250 * time.Millisecond, MaxLag: 15 * time.Second, Resets: 2})
 	hook.AddSQLCache(&s, hook.SQLCacheStats{
 		Group: "sql", SQLCounts: hook.SQLCounts{Hits: 90, Misses: 6, Passed: 4, Saved: 1500 * time.Millisecond},

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -77,7 +78,7 @@ func (p *Pages) ownSafety() ownSafety {
 	own := ownSafety{Name: n.Self().Name, RingHash: stats.RingHash, Incomplete: stats.Incomplete}
 	own.MinMembers, own.NoQuorum = stats.MinMembers, stats.NoQuorum
 	own.Unencrypted = unencryptedLinks(stats.Encryption.Unencrypted)
-	own.CutLinks = cutLinks(stats.CutLinks)
+	own.CutLinks = cutLinks(hook.Of(stats).CutLinks)
 	own.OwnProblems = ownProblems(stats)
 	if state := p.state(); state != "ready" && own.Incomplete == "" {
 		own.Incomplete = "is " + state

@@ -5,10 +5,10 @@ import (
 	"maps"
 	"slices"
 
-	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/internal/hook"
 )
 
-// SlowWrites tells of the writes that have lately waited long for one member, as node.SlowWrites
+// SlowWrites tells of the writes that have lately waited long for one member, as hook.SlowWrites
 // does.
 type SlowWrites struct {
 	Member         string  `json:"member"`
@@ -18,7 +18,7 @@ type SlowWrites struct {
 	Reason         string  `json:"reason"`      // of the last wait
 }
 
-func slowWrites(waits []node.SlowWrites) (all []SlowWrites) {
+func slowWrites(waits []hook.SlowWrites) (all []SlowWrites) {
 	for _, w := range waits {
 		all = append(all, SlowWrites{
 			Member: w.Member, Count: w.Count, LongestSeconds: w.Longest.Seconds(),

@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
 )
@@ -44,7 +45,9 @@ func TestHistoryHasTheFailedGetsOfEachStep(t *testing.T) {
 type uneven struct{ alone }
 
 func (uneven) Stats() node.Stats {
-	return node.Stats{Groups: []node.GroupStats{{Name: "scores", SmallZones: []node.SmallZone{{Zone: "b", Load: 8}}}}}
+	g := node.GroupStats{Name: "scores"}
+	hook.Edit(&g).SmallZones = []hook.SmallZone{{Zone: "b", Load: 8}}
+	return node.Stats{Groups: []node.GroupStats{g}}
 }
 
 func TestClusterPageReportsSmallZones(t *testing.T) {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/pages"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -34,7 +35,7 @@ type broadcaster struct {
 
 func (b broadcaster) Stats() node.Stats {
 	s := b.Node.Stats()
-	s.Broadcasts = b.broadcasts
+	hook.Edit(&s).Broadcasts = b.broadcasts
 	return s
 }
 

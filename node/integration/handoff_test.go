@@ -120,7 +120,7 @@ func TestHandoffExceedsRefusedKeyLimit(t *testing.T) {
 		joined := s.start(1, func(_ int, cfg *node.Config) { cfg.Weight = 30 })[0] // it owns nearly all keys
 		refuses := newGroup(t, joined, "scores", node.GroupConfig{MaxValueBytes: 1})
 		mustJoin(t, joined, nodes[0].Self().GossipAddr)
-		waitFor(t, "more is refused than is remembered", func() bool { return nodes[0].Stats().HandOver.Refused > remembered })
+		waitFor(t, "more is refused than is remembered", func() bool { return hook.Of(nodes[0].Stats()).HandOver.Refused > remembered })
 		refuses.Close()
 		groups = append(groups, nodetest.Group(t, []*node.Node{joined}, "scores", cfg)...)
 		moved := ownedOf(joined, keys)
@@ -142,13 +142,13 @@ func TestHandoffRefusedCountIsNeverNegative(t *testing.T) {
 		refuses := newGroup(t, joined, "scores", node.GroupConfig{MaxValueBytes: 1})
 		mustJoin(t, joined, nodes[0].Self().GossipAddr)
 		waitFor(t, "both groups are refused, and left alone for a while", func() bool {
-			s := nodes[0].Stats().HandOver
+			s := hook.Of(nodes[0].Stats()).HandOver
 			return s.Refused > 30 && !s.Running
 		})
 		refuses.Close()
 		nodetest.Group(t, []*node.Node{joined}, "scores", node.GroupConfig{})
 		for range 6000 { // for a minute, in which the other group is offered again
-			if refused := nodes[0].Stats().HandOver.Refused; refused < 0 {
+			if refused := hook.Of(nodes[0].Stats()).HandOver.Refused; refused < 0 {
 				t.Fatalf("%d entries were refused", refused)
 			}
 			time.Sleep(10 * time.Millisecond)
@@ -352,9 +352,9 @@ func TestHandoffMovesSetsAfterRingReverts(t *testing.T) {
 		}
 		keys := ownedBy(nodes[2], "scores", 20)
 		setPeers(urls[:2])
-		waitFor(t, "the large values are on their way", func() bool { return nodes[0].Stats().HandOver.Running })
+		waitFor(t, "the large values are on their way", func() bool { return hook.Of(nodes[0].Stats()).HandOver.Running })
 		mustSetAll(t, groups[0], keys, "new")
-		if !nodes[0].Stats().HandOver.Running {
+		if !hook.Of(nodes[0].Stats()).HandOver.Running {
 			t.Log("the large values have gone already: nothing is cut short")
 		}
 		setPeers(urls)

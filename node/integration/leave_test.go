@@ -251,7 +251,7 @@ func TestInterruptedLeaveLeavesNothingHalfDone(t *testing.T) {
 		if err := nodes[0].Leave(ctx); err == nil {
 			t.Error("it left its entries to a node that takes none, and says nothing")
 		}
-		if s := nodes[0].Stats().HandOver; s.Running || !s.Leaving || s.Given != 0 {
+		if s := hook.Of(nodes[0].Stats()).HandOver; s.Running || !s.Leaving || s.Given != 0 {
 			t.Errorf("it tells of %+v", s)
 		}
 		stopped.resume()

@@ -17,6 +17,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -139,7 +140,9 @@ func TestProblemsFollowFromWhatAddStatsAppends(t *testing.T) {
 	}
 	smallZone := func(s *node.Stats) {
 		for _, name := range []string{"a", "b", "c", "d", "e"} {
-			s.Groups = append(s.Groups, node.GroupStats{Name: name, SmallZones: []node.SmallZone{{Zone: "east", Load: 2}}})
+			g := node.GroupStats{Name: name}
+			hook.Edit(&g).SmallZones = []hook.SmallZone{{Zone: "east", Load: 2}}
+			s.Groups = append(s.Groups, g)
 		}
 	}
 	for want, add := range map[node.Problem]func(*node.Stats){
@@ -150,7 +153,7 @@ func TestProblemsFollowFromWhatAddStatsAppends(t *testing.T) {
 		{Kind: node.ProblemCertificate, Critical: true, Subject: "origin.pem", Message: "not valid until"}: certificate(
 			node.CertificateStats{NotBefore: now.Add(time.Hour), NotAfter: now.Add(2 * time.Hour)}),
 		{Kind: node.ProblemLinkCut, Subject: "b", Message: "member b directly; relaying requests through c"}: func(s *node.Stats) {
-			s.CutLinks = []node.CutLink{{Member: "b", Via: "c"}}
+			hook.Edit(s).CutLinks = []hook.CutLink{{Member: "b", Via: "c"}}
 		},
 		{Kind: node.ProblemUnencrypted, Subject: "b", Message: "member b is not encrypted: why"}: unencrypted(false),
 		{Kind: node.ProblemUnencrypted, Critical: true, Subject: "b", Message: "refusing"}:       unencrypted(true),

@@ -16,6 +16,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
@@ -234,7 +235,7 @@ func (m *mesh) logged(text string) (count int) {
 // relayed returns the links that Stats lists.
 func (m *mesh) relayed() (links []string) {
 	for _, n := range m.nodes {
-		for _, l := range n.Stats().CutLinks {
+		for _, l := range hook.Of(n.Stats()).CutLinks {
 			links = append(links, n.Self().Name+l.Member)
 		}
 	}
@@ -292,13 +293,13 @@ func TestACutLinkIsShownFromItsFirstRelayedRequest(t *testing.T) {
 			mustGet(t, m.single[1], "old"+key, key)
 		}
 		for range 30 {
-			if s := m.nodes[1].Stats(); s.Incomplete == "" && len(s.CutLinks) == 0 {
+			if s := m.nodes[1].Stats(); s.Incomplete == "" && len(hook.Of(s).CutLinks) == 0 {
 				t.Fatal("the member reports neither a cut link nor a check")
 			}
 			time.Sleep(100 * time.Millisecond)
 		}
-		if s := m.nodes[1].Stats(); s.Incomplete != "" || len(s.CutLinks) != 1 {
-			t.Errorf("the member %s, and has the cut links %v", s.Incomplete, s.CutLinks)
+		if s := m.nodes[1].Stats(); s.Incomplete != "" || len(hook.Of(s).CutLinks) != 1 {
+			t.Errorf("the member %s, and has the cut links %v", s.Incomplete, hook.Of(s).CutLinks)
 		}
 	})
 }
@@ -430,7 +431,7 @@ func TestACutLinkAppliesEachUpdateOnceWhileItsRelayCrashes(t *testing.T) {
 		m.cut(cutKind{refuses: true}, "bc")
 		time.Sleep(cutSettles)
 		key := ownedBy(m.nodes[2], "single", 1)[0]
-		via := m.nodes[m.nodes[1].Stats().CutLinks[0].Via[0]-'a']
+		via := m.nodes[hook.Of(m.nodes[1].Stats()).CutLinks[0].Via[0]-'a']
 		var all sync.WaitGroup
 		all.Go(func() {
 			time.Sleep(50 * time.Millisecond)

@@ -397,7 +397,7 @@ func TestASecretProtectsTheCluster(t *testing.T) {
 	if err := stranger.Join(ctx, nodes[0].Self().GossipAddr); err == nil {
 		t.Error("a node with another secret joined")
 	}
-	waitFor(t, "the stranger, who goes on trying, is counted", func() bool { return nodes[0].Stats().GossipRefused.Strangers > 0 })
+	waitFor(t, "the stranger, who goes on trying, is counted", func() bool { return hook.Of(nodes[0].Stats()).GossipRefused.Strangers > 0 })
 	// Clients on loopback need no secret.
 	for secret, ok := range map[string]bool{"open sesame": true, "wrong": false, "": true} {
 		client, err := node.NewClient(node.ClientConfig{Server: nodes[0].Self().HTTPAddr, Secret: []byte(secret)})

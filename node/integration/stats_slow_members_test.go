@@ -10,6 +10,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	waits "github.com/p2pcache/p2pcache/node/internal/slow"
@@ -57,7 +58,7 @@ func (c *trio) set() { _ = c.writer.g.Set(c.t.Context(), c.key, node.Value{}) }
 func (c *trio) wantBlame(by, of *stoppableMember, why waits.Reason) {
 	c.t.Helper()
 	synctest.Wait()
-	got, name := by.Stats().SlowWrites, of.Self().Name
+	got, name := hook.Of(by.Stats()).SlowWrites, of.Self().Name
 	if len(got) != 1 || got[0].Member != name || got[0].Reason != string(why) || got[0].Longest <= waits.Long {
 		c.t.Errorf("%s has waited for %+v, want %s: %s", by.Self().Name, got, name, why)
 	}
@@ -69,7 +70,7 @@ func (c *trio) wantBlame(by, of *stoppableMember, why waits.Reason) {
 func (c *trio) wantNoBlame(members ...*stoppableMember) {
 	c.t.Helper()
 	for _, m := range members {
-		if got := m.Stats().SlowWrites; len(got) > 0 {
+		if got := hook.Of(m.Stats()).SlowWrites; len(got) > 0 {
 			c.t.Errorf("%s has waited for %+v", m.Self().Name, got)
 		}
 	}

@@ -153,9 +153,9 @@ func TestAFullClusterKeepsReplicasOfTheNewestValues(t *testing.T) {
 	}
 }
 
-func (z *zoned) wantWarning(lines int, want ...node.SmallZone) {
+func (z *zoned) wantWarning(lines int, want ...hook.SmallZone) {
 	z.t.Helper()
-	if got := z.groups[0].Stats().SmallZones; !slices.Equal(got, want) {
+	if got := hook.Of(z.groups[0].Stats()).SmallZones; !slices.Equal(got, want) {
 		z.t.Errorf("the small zones are %v, want %v", got, want)
 	}
 	if log := z.log.String(); strings.Count(log, "has too few members") != lines {
@@ -168,13 +168,13 @@ func TestASmallZoneIsReportedOnce(t *testing.T) {
 		z := &zoned{simulation: s, replicas: 2}
 		z.add("aab")
 		time.Sleep(62 * time.Second)
-		z.wantWarning(1, node.SmallZone{Zone: "b", Load: 2})
+		z.wantWarning(1, hook.SmallZone{Zone: "b", Load: 2})
 		if log := z.log.String(); !strings.Contains(log, `"subject":"b"`) || !strings.Contains(log, "(groups: scores)") {
 			t.Errorf("want the group and the zone in\n%s", log)
 		}
 		z.add("a")
 		time.Sleep(62 * time.Second)
-		z.wantWarning(1, node.SmallZone{Zone: "b", Load: 3})
+		z.wantWarning(1, hook.SmallZone{Zone: "b", Load: 3})
 		z.add("b")
 		z.wantWarning(1)
 	})

@@ -57,7 +57,7 @@ func (w *watched) wantFailures(t *testing.T, failures int, texts ...string) {
 	t.Helper()
 	synctest.Wait()
 	log := w.log.String()
-	if got := w.Parts().Stats().Downloads.Failures; got != uint64(failures) || strings.Count(log, "\n") != min(failures, 10) {
+	if got := hook.Of(w.Parts().Stats()).Downloads.Failures; got != uint64(failures) || strings.Count(log, "\n") != min(failures, 10) {
 		t.Errorf("%d failures, want %d; the log:\n%s", got, failures, log)
 	}
 	for _, text := range texts {
@@ -76,7 +76,7 @@ func counted(groups ...*objects.Group) string {
 			gets += n
 		}
 		misses += s.Gets[node.SourceOrigin] + s.PeerLoads
-		writes, sent = writes+s.Writes, sent+s.Downloads.Bytes
+		writes, sent = writes+s.Writes, sent+hook.Of(s).Downloads.Bytes
 	}
 	return fmt.Sprintf("%d gets, %d misses, %d writes, %d bytes", gets, misses, writes, sent)
 }

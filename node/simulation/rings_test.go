@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -146,7 +147,7 @@ func incomplete(stats node.Stats) string {
 	switch {
 	case !strings.HasPrefix(stats.Incomplete, "is the only member with"):
 		return stats.Incomplete
-	case stats.HandOver.Running:
+	case hook.Of(stats).HandOver.Running:
 		return "hands off entries"
 	}
 	return ""

@@ -167,7 +167,7 @@ func (w *Watch) memberLocked(name string) *member {
 	return w.members[name]
 }
 
-// Summary describes the recent long waits for one member. See node.SlowWrites for the fields.
+// Summary describes the recent long waits for one member. See hook.SlowWrites for the fields.
 type Summary struct {
 	Member  string
 	Count   int

@@ -38,7 +38,7 @@ const (
 	reportAfter = time.Minute
 )
 
-// SmallZone is node.SmallZone.
+// SmallZone is hook.SmallZone.
 type SmallZone struct {
 	Zone string
 	Load float64

@@ -16,6 +16,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/config"
 	"github.com/p2pcache/p2pcache/cmd/p2pcache/internal/terminal"
+	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 )
 
@@ -185,7 +186,7 @@ func showHandOver(out io.Writer, n interface{ Stats() node.Stats }) (stop func()
 				return
 			case <-tick.C:
 			}
-			if h := n.Stats().HandOver; h.Running && h.Leaving && h.Entries > 0 {
+			if h := hook.Of(n.Stats()).HandOver; h.Running && h.Leaving && h.Entries > 0 {
 				bar.ChangeMax64(max(h.Entries, h.Seen))
 				_ = bar.Set64(h.Seen) // a bar that cannot be drawn is no reason to stop
 			}
