@@ -119,8 +119,8 @@ func (s *Server) run(t testing.TB, program string, args ...string) {
 	}
 }
 
-// start starts a program, and waits until the server answers at a port.
-func (s *Server) start(t testing.TB, cmd *exec.Cmd, port int) {
+// start starts a program, and waits until it is ready.
+func (s *Server) start(t testing.TB, cmd *exec.Cmd, isReady func() bool) {
 	t.Helper()
 	log, err := os.OpenFile(filepath.Join(s.Dir, "log"), os.O_CREATE|os.O_APPEND|os.O_WRONLY, 0o600)
 	if err != nil {
@@ -131,13 +131,29 @@ func (s *Server) start(t testing.TB, cmd *exec.Cmd, port int) {
 	if err := cmd.Start(); err != nil {
 		t.Fatal(err)
 	}
-	args := []string{"--host=" + s.Dir, "--port=" + strconv.Itoa(port), "--username=postgres"}
-	for began := time.Now(); s.command(filepath.Join(s.bin, "pg_isready"), args...).Run() != nil; {
+	for began := time.Now(); !isReady(); {
 		if time.Since(began) > startWithin {
 			t.Fatalf("%s does not answer:\n%s", cmd.Path, s.Log(t))
 		}
-		time.Sleep(20 * time.Millisecond)
+		time.Sleep(10 * time.Millisecond)
 	}
+}
+
+// acceptsConnections reads the status in postmaster.pid, as pg_ctl does. pg_isready would start two
+// processes for each attempt.
+func (s *Server) acceptsConnections() bool {
+	const statusLine = 7
+	text, _ := os.ReadFile(filepath.Join(s.Dir, "data", "postmaster.pid")) // it may not exist yet
+	lines := strings.Split(string(text), "\n")
+	if len(lines) <= statusLine || lines[0] != strconv.Itoa(s.running.Process.Pid) {
+		return false
+	}
+	return strings.TrimSpace(lines[statusLine]) == "ready"
+}
+
+func (s *Server) bouncerAnswers() bool {
+	args := []string{"--host=" + s.Dir, "--port=" + strconv.Itoa(BouncerPort), "--username=postgres"}
+	return s.command(filepath.Join(s.bin, "pg_isready"), args...).Run() == nil
 }
 
 // Resume starts a server that has stopped or crashed.
@@ -148,7 +164,7 @@ func (s *Server) Resume(t testing.TB) {
 		args = append(args, "-c", setting)
 	}
 	s.running = s.command(filepath.Join(s.bin, "postgres"), args...)
-	s.start(t, s.running, Port)
+	s.start(t, s.running, s.acceptsConnections)
 }
 
 // Stop shuts the server down in order.
@@ -221,7 +237,7 @@ server_login_retry = 1
 			_ = cmd.Wait()
 		}
 	})
-	s.start(t, cmd, BouncerPort)
+	s.start(t, cmd, s.bouncerAnswers)
 }
 
 // Address returns a connection string.

@@ -149,7 +149,7 @@ func TestAnalysisSurvivesRacingDDLAtAnyMessage(t *testing.T) {
 	})
 	m := c.members[0]
 	c.query("SELECT amount FROM lines WHERE false").is(t, "")
-	for turn := int64(1); ; turn++ {
+	for turn := int64(1); ; turn += testenv.Size[int64](3, 1) {
 		view := fmt.Sprint("v", turn)
 		c.exec(t, "CREATE VIEW "+view+" AS SELECT amount AS n FROM lines WHERE false")
 		var messages atomic.Int64
@@ -176,7 +176,8 @@ func TestAnalysisSurvivesRacingDDLAtAnyMessage(t *testing.T) {
 }
 
 func TestTheComparisonOfTheCatalogIsLinearInTheTenants(t *testing.T) {
-	mostlySQL(t)
+	testenv.Long(t)
+	t.Parallel()
 	c := startCluster(t, startDatabase(t, "SELECT"), 1, syncOnly, useSchemaOfContext)
 	rowsRead := func(first, last int) int {
 		c.exec(t, tenants(first, last))
@@ -192,7 +193,7 @@ func TestTheComparisonOfTheCatalogIsLinearInTheTenants(t *testing.T) {
 		check(t, conn.QueryRow(within(t), sum).Scan(&after))
 		return after - before
 	}
-	count := testenv.Size(5, 20)
+	const count = 20
 	few, many := rowsRead(1, count), rowsRead(count+1, 4*count)
 	if many > 4*few {
 		t.Errorf("it reads %d rows of the catalog for %d tenants, and %d for %d", few, count, many, 4*count)

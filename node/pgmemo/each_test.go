@@ -15,6 +15,7 @@ import (
 	"github.com/jackc/pgx/v5/pgtype"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
@@ -227,10 +228,10 @@ func TestEachIsAnOrdinaryArgumentInAllModes(t *testing.T) {
 	const sql = "SELECT id FROM products WHERE id = ANY ($1) ORDER BY id"
 	const want = "1;3"
 	ids, ctx := pgmemo.Each([]int{1, 3}), within(t)
-	for _, mode := range []pgx.QueryExecMode{
+	for _, mode := range testenv.First(2, []pgx.QueryExecMode{
 		pgx.QueryExecModeCacheStatement, pgx.QueryExecModeCacheDescribe, pgx.QueryExecModeDescribeExec,
 		pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol,
-	} {
+	}) {
 		t.Run(mode.String(), func(t *testing.T) {
 			c := startCluster(t, d, 1, syncOnly, func(cfg *pgxpool.Config) { cfg.ConnConfig.DefaultQueryExecMode = mode })
 			m := c.members[0]

@@ -93,7 +93,8 @@ func TestSerializableWritersOfOtherRowsDoNotConflict(t *testing.T) {
 }
 
 func TestTheWorkOfPruningIsBoundedBesideAnOldTransaction(t *testing.T) {
-	mostlySQL(t)
+	testenv.Long(t)
+	t.Parallel()
 	d := newDatabase(t, startServer(t, "synchronous_commit=off"), oneProduct)
 	d.begin(t, "app", "SELECT pg_current_xact_id()")
 	writer := d.connect(t, "app")

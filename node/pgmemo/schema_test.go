@@ -16,6 +16,7 @@ import (
 	"github.com/jackc/pgx/v5/pgxpool"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/memo"
 	"github.com/p2pcache/p2pcache/node/nodetest"
@@ -248,7 +249,7 @@ func TestFollowUpgradesAnEarlierRevisionOrNamesTheRemedy(t *testing.T) {
 	mostlySQL(t)
 	server := startServer(t)
 	database{server, "postgres"}.execAs(t, "postgres", "CREATE ROLE reader LOGIN")
-	for _, revision := range []int{1, 2} {
+	for _, revision := range testenv.First(1, []int{2, 1}) {
 		d := newPlainDatabase(t, server, schemaOf(t, revision), oneProduct+"GRANT USAGE ON SCHEMA p2pcache TO reader")
 		n := nodetest.Start(t, 1)[0]
 		tags := must(memo.NewTags(n, node.GroupConfig{}))(t)

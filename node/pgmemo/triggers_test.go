@@ -221,7 +221,8 @@ func TestPollQueriesForFewAndManyRowsAgree(t *testing.T) {
 
 // A poll that exceeded its timeout would fail again and again, and with it the Gets of all tables.
 func TestAPollOfABatchedImportIsBounded(t *testing.T) {
-	mostlySQL(t)
+	testenv.Long(t)
+	t.Parallel()
 	d := newDatabase(t, startServer(t, "array_nulls=off"), `
 		CREATE TABLE t (id int PRIMARY KEY, tenant int, a int, b int, c int);
 		SELECT p2pcache.watch('t', 'tenant')`)

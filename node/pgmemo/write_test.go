@@ -13,6 +13,7 @@ import (
 	"github.com/jackc/pgx/v5/pgconn"
 	"github.com/jackc/pgx/v5/pgxpool"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
@@ -91,7 +92,7 @@ func writes(ctx context.Context, db *pgmemo.DB) map[string]func() error {
 func TestEveryMemberSeesAWriteThroughTheDBAndReadsDoNotWait(t *testing.T) {
 	t.Parallel()
 	server := startServer(t)
-	for _, mode := range []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol} {
+	for _, mode := range testenv.First(1, []pgx.QueryExecMode{pgx.QueryExecModeCacheStatement, pgx.QueryExecModeExec, pgx.QueryExecModeSimpleProtocol}) {
 		c := startCluster(t, newDatabase(t, server, increments), 2, syncOnly, func(cfg *pgxpool.Config) { cfg.ConnConfig.DefaultQueryExecMode = mode })
 		changed, unchanged := c.query(countCounter, 1), c.query(countCounter, 2)
 		changed.is(t, "0")

@@ -19,6 +19,7 @@ import (
 	"github.com/jackc/pgx/v5/stdlib"
 
 	"github.com/p2pcache/p2pcache/internal/pgtest"
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/node/pgmemo/internal/dbtest"
@@ -163,6 +164,7 @@ var ticketQueries = []string{
 
 // The statistics predate the large tenant, so only a measurement shows what its queries cost.
 func testAddedQueries(t *testing.T, dsn string) {
+	testenv.Long(t)
 	execAt(t, dsn, tickets+smallTenants+"ANALYZE tickets;"+largeTenant)
 	for _, query := range ticketQueries {
 		wantScans(t, dsn, query, 2, reloads/2)

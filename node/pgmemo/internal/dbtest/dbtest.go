@@ -40,13 +40,17 @@ func Within(t testing.TB) context.Context {
 	return ctx
 }
 
-// Eventually waits for a condition, and ends the test after Patience.
+// Eventually waits for a condition, and ends the test after Patience. Its pauses grow, because many
+// conditions open a connection.
 func Eventually(t testing.TB, what string, holds func() bool) {
 	t.Helper()
-	for began := time.Now(); !holds(); time.Sleep(5 * time.Millisecond) {
-		if time.Since(began) > Patience {
+	const shortestPause, longestPause = 5 * time.Millisecond, 50 * time.Millisecond
+	for began := time.Now(); !holds(); {
+		waited := time.Since(began)
+		if waited > Patience {
 			t.Fatalf("it never held that %s", what)
 		}
+		time.Sleep(min(max(waited/10, shortestPause), longestPause))
 	}
 }
 
