@@ -12,7 +12,6 @@ import (
 
 	"github.com/rs/zerolog"
 
-	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/transport/internal/auth"
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
@@ -188,7 +187,7 @@ func WithTimeLeft(ctx context.Context, left time.Duration) (context.Context, con
 	if left == 0 {
 		left = MaxTimeout
 	}
-	return deadline.With(ctx, time.Now().Add(min(left, MaxTimeout)))
+	return context.WithTimeout(ctx, min(left, MaxTimeout))
 }
 
 // RateLimited returns logger with a limit, for lines that strangers can cause.

@@ -7,6 +7,7 @@ import (
 	"runtime"
 	"slices"
 
+	"github.com/p2pcache/p2pcache/internal/deadline"
 	"github.com/p2pcache/p2pcache/transport/internal/limits"
 	"github.com/p2pcache/p2pcache/transport/internal/service"
 	"github.com/p2pcache/p2pcache/transport/internal/wire"
@@ -167,7 +168,7 @@ func (s *serverSession) answer(ctx context.Context, id uint64, r wire.Request) {
 	if r.Op != wire.Order {
 		runtime.Gosched()
 	}
-	if ctx.Err() != nil {
+	if deadline.Err(ctx) != nil {
 		s.unregister(ctx, id)
 		return
 	}
@@ -288,7 +289,7 @@ func (m partialMany) missingKeys(keys []string) []string {
 
 // answerRest gets the missing items from the Handler, and replies to the whole GetMany.
 func (s *serverSession) answerRest(ctx context.Context, id uint64, r wire.Request, rest partialMany) {
-	if runtime.Gosched(); ctx.Err() != nil { // see answer
+	if runtime.Gosched(); deadline.Err(ctx) != nil { // see answer
 		s.unregister(ctx, id)
 		return
 	}
