@@ -50,7 +50,7 @@ groups:
         expr: p2pcache:up{namespace!=""} or p2pcache:up{kubernetes_namespace!=""}
 
       - record: p2pcache:gets:rate5m
-        # All Gets, including failed ones. Earlier releases count those in p2pcache_gets_total.
+        # All Gets, including failed ones.
         expr: |
           sum by (job, cluster, namespace, kubernetes_namespace, app, app_kubernetes_io_name, app_kubernetes_io_instance, group) (
             rate(p2pcache_gets_total[5m]) or rate(p2pcache_get_errors_total[5m])

@@ -118,8 +118,10 @@ func ParseSecrets(raw []byte) ([][]byte, error) {
 	}
 	var secrets [][]byte
 	for line := range bytes.Lines(text) {
-		if secret := bytes.TrimSpace(line); len(secret) > 0 {
-			secrets = append(secrets, secret)
+		// A comment would be a secret that anybody can guess. Passwords may begin with a bare "#".
+		words := bytes.Fields(line)
+		if len(words) > 0 && string(words[0]) != "#" {
+			secrets = append(secrets, bytes.TrimSpace(line))
 		}
 	}
 	if len(secrets) == 0 {
