@@ -159,9 +159,9 @@ func TestAnAlteredRecordIsLoggedAndItsRequestRepeated(t *testing.T) {
 	}
 }
 
-// earlierServer proves that it has the key, and ignores the offer. It reports the kind of the first
+// serverThatIgnoresOffers proves that it has the key, and ignores the offer. It reports the kind of the first
 // frame on each connection.
-func earlierServer(t *testing.T) (addr string, firstFrames <-chan byte) {
+func serverThatIgnoresOffers(t *testing.T) (addr string, firstFrames <-chan byte) {
 	kinds := make(chan byte, 100)
 	return relayTo(t, listen(t), func(conn net.Conn) {
 		in := bufio.NewReader(conn)
@@ -190,7 +190,7 @@ func TestAClientThatRefusesAMemberSendsNoProof(t *testing.T) {
 		"required":           {cfg: transport.ClientConfig{Encryption: transport.EncryptionRequired}, refuses: true},
 		"contrary to gossip": {cfg: transport.ClientConfig{MemberEncrypts: true}, refuses: true},
 	} {
-		addr, firstFrames := earlierServer(t)
+		addr, firstFrames := serverThatIgnoresOffers(t)
 		test.cfg.Addr, test.cfg.Key = addr, clusterKey
 		c := connect(t, test.cfg)
 		err := getKey(within(t), c, marker)
@@ -200,7 +200,7 @@ func TestAClientThatRefusesAMemberSendsNoProof(t *testing.T) {
 		if kind := <-firstFrames; (kind == byte(wire.KindProof)) == test.refuses {
 			t.Errorf("%s: the first frame is of kind %d", name, kind)
 		}
-		if cause := c.Unencrypted(); test.refuses && !strings.Contains(fmt.Sprint(cause), "release") {
+		if cause := c.Unencrypted(); test.refuses && !strings.Contains(fmt.Sprint(cause), "ignored the offer") {
 			t.Errorf("%s: Unencrypted returns %v", name, cause)
 		}
 	}

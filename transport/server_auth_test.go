@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"sync"
@@ -25,19 +26,26 @@ func TestAServerWithAKeyRefusesTheUnsigned(t *testing.T) {
 	var log strings.Builder
 	s := transport.NewServer(transport.ServerConfig{Handler: h, Key: []byte("k"), Logger: zerolog.New(&log)})
 	addr := start(t, s)
-	for _, key := range []string{"", "K"} {
-		c := connect(t, transport.ClientConfig{Addr: addr, Key: []byte(key), Plain: true})
-		for _, size := range []int{1, 8 << 20} {
-			set := transport.Request{Op: transport.Set, Group: "none", Peer: true, Value: make([]byte, size)}
-			if resp := must(t, c, set); key == "" && resp.Code != transport.Unauthorized {
-				t.Errorf("a Set of %d bytes with key %q got %v %q", size, key, resp.Code, resp.Text)
-			}
+	c := connect(t, transport.ClientConfig{Addr: addr, Plain: true})
+	for _, size := range []int{1, 8 << 20} {
+		set := transport.Request{Op: transport.Set, Group: "none", Peer: true, Value: make([]byte, size)}
+		if resp := must(t, c, set); resp.Code != transport.Unauthorized {
+			t.Errorf("a Set of %d bytes got %v %q", size, resp.Code, resp.Text)
 		}
-		for _, op := range []transport.Op{transport.Get, transport.Set, transport.Remove, transport.Purge} {
-			resp := must(t, c, transport.Request{Op: op, Group: "g", Key: "k", Peer: true})
-			if resp.Code != transport.Unauthorized {
-				t.Errorf("op %d with key %q got %v %q", op, key, resp.Code, resp.Text)
-			}
+	}
+	for _, op := range []transport.Op{transport.Get, transport.Set, transport.Remove, transport.Purge} {
+		resp := must(t, c, transport.Request{Op: op, Group: "g", Key: "k", Peer: true})
+		if resp.Code != transport.Unauthorized {
+			t.Errorf("op %d got %v %q", op, resp.Code, resp.Text)
+		}
+	}
+	for _, target := range []string{"GET /_gocache/g/k", "PUT /_gocache/g/k", "DELETE /_gocache/g/k", "DELETE /_gocache/g/"} {
+		method, path, _ := strings.Cut(target, " ")
+		r, reply := httptest.NewRequest(method, path, nil), httptest.NewRecorder()
+		r.Header.Set("Gocache-Hop", "1")
+		sign(r, "K", "")
+		if s.ServeHTTP(reply, r); reply.Code != http.StatusUnauthorized {
+			t.Errorf("%s with another key got %d %s", target, reply.Code, reply.Body)
 		}
 	}
 	if _, n := h.last(); n != 0 {
