@@ -31,7 +31,7 @@ const TagsGroup = "memo-tags"
 // Tags tracks invalidations for all caches of a node. Create one per node with [NewTags], and pass
 // it to [New]. It is safe for concurrent use, and is closed with its node.
 type Tags struct {
-	asideHolder
+	asideHolder //nolint:unused // read through memohook.NewAside
 
 	node  *node.Node
 	group *node.Group

@@ -76,7 +76,7 @@ func (cfg Config) qualified(word string) string {
 // that returns an error may have committed, so it waits too, but for at most a second. A member
 // that lacks its quorum does not wait: see [DB.Sync].
 type DB struct {
-	trackerHolder
+	trackerHolder //nolint:unused // read through tracking.Of
 
 	pool           *pgxpool.Pool
 	database       string

@@ -83,7 +83,7 @@ func checkServer(ctx context.Context, conn *pgx.Conn, log zerolog.Logger) (analy
 }
 
 // upgradeSchema runs Schema if the database has an earlier revision. A program that has
-// installed it in a migration would otherwise not start after an upgrade of this module.
+// installed it in a migration would otherwise not start after an upgrade of the library.
 func upgradeSchema(ctx context.Context, conn *pgx.Conn) error {
 	var (
 		version     int
