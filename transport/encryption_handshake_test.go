@@ -159,8 +159,8 @@ func TestAnAlteredRecordIsLoggedAndItsRequestRepeated(t *testing.T) {
 	}
 }
 
-// serverThatIgnoresOffers proves that it has the key, and ignores the offer. It reports the kind of the first
-// frame on each connection.
+// serverThatIgnoresOffers proves that it has the key, and ignores the offer. It reports the kind of
+// the first frame on each connection.
 func serverThatIgnoresOffers(t *testing.T) (addr string, firstFrames <-chan byte) {
 	kinds := make(chan byte, 100)
 	return relayTo(t, listen(t), func(conn net.Conn) {

@@ -47,7 +47,6 @@ func (a Answer) Vouches() bool { return a.a.Vouches }
 // The values of State.Loss.
 const (
 	NoLoss     = missed.Values(0)
-	LoseLoaded = missed.Loaded
 	LoseStrays = missed.Strays
 	LoseAll    = missed.All
 )
