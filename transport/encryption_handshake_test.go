@@ -206,8 +206,8 @@ func TestAClientThatRefusesAMemberSendsNoProof(t *testing.T) {
 	}
 }
 
-// TestRequiredGivesAClientWithoutEncryptionNoProof matters because such a client sends its first requests
-// along with its own proof, before the server could refuse that.
+// TestRequiredGivesAClientWithoutEncryptionNoProof matters because such a client sends its first
+// requests along with its own proof, before the server could refuse that.
 func TestRequiredGivesAClientWithoutEncryptionNoProof(t *testing.T) {
 	cfg := mirror(transport.EncryptionRequired)
 	cfg.Token = "token"
