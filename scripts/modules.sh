@@ -156,13 +156,13 @@ import_all() {
   go -C "$work/all" build -o /dev/null . || complain "not all packages can be imported"
 }
 
-# shop builds docs/examples/shop after one "go get". It begins with the examples' versions of OpenTelemetry, because the newest
-# ones would change the result over time.
+# shop builds docs/examples/shop after one "go get". It begins with the examples' versions of SQLite and OpenTelemetry,
+# because the newest ones would change the result over time.
 shop() {
   local dir=$work/shop
   cp -R docs/examples/shop "$dir"
   go -C "$dir" mod init example.com/shop
-  awk '$1 ~ /^(go.opentelemetry.io|google.golang.org)\// { print "-require=" $1 "@" $2 }' docs/examples/go.mod |
+  awk -v ours="$module" '$1 != ours && $2 ~ /^v[0-9]/ { print "-require=" $1 "@" $2 }' docs/examples/go.mod |
     xargs go -C "$dir" mod edit
   go -C "$dir" get "$module@main" .
   go -C "$dir" build -o /dev/null . || complain "docs/examples/shop does not build after one \"go get\""

@@ -261,8 +261,9 @@ func startNginx(b *testing.B, origin *objectOrigin) string {
 //
 // For an object of 2 GiB:
 //
-//	go -C scripts test ./bench -run TestObjects -v -object 2048
+//	TEST_TIER=long go -C scripts test ./bench -run TestObjects -v -object 2048
 func TestObjects(t *testing.T) {
+	testenv.Long(t)
 	if testing.Short() {
 		t.Skip("starts clusters")
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node/pgmemo"
 )
 
@@ -177,6 +178,7 @@ func (c *tenantCluster) measureSync() map[string]float64 {
 }
 
 func TestThePollsOfTenantsAreMeasured(t *testing.T) {
+	testenv.Long(t)
 	program := filepath.Join(t.TempDir(), "pgmembers")
 	if out, err := exec.Command("go", "build", "-o", program, "./pgmembers").CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, out)
