@@ -18,7 +18,7 @@ var ErrInvalidated = fmt.Errorf("memo: the value was invalidated: %w", node.ErrN
 var errAside = errors.New("memo: the cache has no loader")
 
 // asideHolder is embedded in Tags under an unexported name.
-type asideHolder = memohook.Holder
+type asideHolder = memohook.Holder //nolint:unused // read through memohook.NewAside
 
 // asideFactory implements memohook.Factory.
 type asideFactory struct{ tags *Tags }

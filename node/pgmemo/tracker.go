@@ -19,7 +19,7 @@ import (
 )
 
 // trackerHolder is embedded in DB under an unexported name.
-type trackerHolder = tracking.Holder
+type trackerHolder = tracking.Holder //nolint:unused // read through tracking.Of
 
 // tracker is the part of a DB that package sqlcache is built on.
 type tracker struct{ db *DB }

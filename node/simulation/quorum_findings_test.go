@@ -304,7 +304,7 @@ func TestForgottenMemberCostsNoEntryInARollingRestart(t *testing.T) {
 		q.kill(lost)
 		time.Sleep(long)
 		for _, m := range q.running() {
-			m.Node.ForgetLost(lost.name)
+			m.ForgetLost(lost.name)
 		}
 		for _, m := range []*member{second, first} {
 			q.leave(m)
