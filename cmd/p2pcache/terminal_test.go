@@ -43,6 +43,8 @@ func hostileNode(t *testing.T) (url string) {
 				Self: hostile, UnixMilli: asked, Members: []pages.MemberStats{{Member: member, Stats: stats, Error: hostile}},
 				Broadcasting: pages.Broadcasting{Broadcasts: true},
 			}
+		case pages.VersionsPath:
+			doc = map[string]string{hostile: hostile}
 		case pages.SafePath:
 			doc = pages.Safety{Reasons: []pages.Reason{{Member: hostile, Text: hostile}}}
 		case pages.StatsPath:

@@ -110,6 +110,10 @@ func readSecretFile(path string) (Secrets, error) {
 	return Secrets{All: all}, err
 }
 
+// comment matches a remark, or a generated secret that is commented out. Either would be a secret
+// that others know. Passwords with other signs may begin with "#".
+var comment = regexp.MustCompile(`^#(.*\s|[\w+/=.-]*$)`)
+
 // ParseSecrets is node.ParseSecrets.
 func ParseSecrets(raw []byte) ([][]byte, error) {
 	text, err := textfile.Decode(raw)
@@ -118,11 +122,13 @@ func ParseSecrets(raw []byte) ([][]byte, error) {
 	}
 	var secrets [][]byte
 	for line := range bytes.Lines(text) {
-		// A comment would be a secret that anybody can guess. Passwords may begin with a bare "#".
-		words := bytes.Fields(line)
-		if len(words) > 0 && string(words[0]) != "#" {
-			secrets = append(secrets, bytes.TrimSpace(line))
+		if secret := bytes.TrimSpace(line); len(secret) > 0 {
+			secrets = append(secrets, secret)
 		}
+	}
+	isOneWord := len(bytes.Fields(text)) == 1 // a password, even if it begins with "#"
+	if !isOneWord {
+		secrets = slices.DeleteFunc(secrets, comment.Match)
 	}
 	if len(secrets) == 0 {
 		return nil, errors.New("file is empty; generate a value with: openssl rand -base64 32")

@@ -12,6 +12,7 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
@@ -71,7 +72,7 @@ func startDeaf(t testing.TB, s simulation, group, seed string) (listen func()) {
 	listen = sync.OnceFunc(func() { close(deaf) })
 	c, err := membership.Start(membership.Config{
 		Name: "deaf", HTTPAddr: serves.Self().HTTPAddr, Bind: "127.0.0.1:0", OnSnapshot: func(membership.Snapshot) { <-deaf },
-		Network: s.net.Host(loopback),
+		Network: s.net.Host(loopback), Protocol: peers.WireVersion,
 	})
 	if err != nil {
 		t.Fatal(err)

@@ -115,10 +115,12 @@ func TestSetsOfLargeValuesDoNotDeadlockOnMemory(t *testing.T) {
 }
 
 func TestWriteDiscardsResultOfEarlierLoad(t *testing.T) {
-	for name, write := range map[string]func(*node.Group) error{
-		"Remove": func(g *node.Group) error { return g.Remove(t.Context(), "Tom") },
-		"Purge":  func(g *node.Group) error { return g.Purge(t.Context()) },
-		"Set":    func(g *node.Group) error { return g.Set(t.Context(), "Tom", node.Value{Data: []byte("2")}) },
+	for name, write := range map[string]func(context.Context, *node.Group) error{
+		"Remove": func(ctx context.Context, g *node.Group) error { return g.Remove(ctx, "Tom") },
+		"Purge":  func(ctx context.Context, g *node.Group) error { return g.Purge(ctx) },
+		"Set": func(ctx context.Context, g *node.Group) error {
+			return g.Set(ctx, "Tom", node.Value{Data: []byte("2")})
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -131,7 +133,7 @@ func TestWriteDiscardsResultOfEarlierLoad(t *testing.T) {
 				var all sync.WaitGroup
 				all.Go(func() { wantGet(t, g, "Tom", "1") })
 				time.Sleep(time.Second / 2)
-				if err := write(g); err != nil {
+				if err := write(t.Context(), g); err != nil {
 					t.Fatal(err)
 				}
 				mustGet(t, g, "Tom", "2")

@@ -280,6 +280,17 @@ func TestUpgradeInvalidatesValuesWithTheTagsOfRevision1(t *testing.T) {
 	}
 }
 
+// The members of the release use these parts of revision 3, although today's code does not.
+func TestTheSchemaHasAllOfItsRevision(t *testing.T) {
+	mostlySQL(t)
+	c := startCluster(t, newPlainDatabase(t, startServer(t), pgmemo.Schema, oneProduct), 1, syncOnly)
+	got := c.ask(t, `SELECT NOT p2pcache.has_release5_polls()
+		AND (p2pcache.news_after(pg_current_snapshot(), 'instance')->'allowsLeases')::bool`)
+	if want := c.ask(t, "SELECT true"); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
 // Each member runs its own Schema when it starts, so during a deploy two scripts take turns.
 func TestScriptsOfOneRevisionAlternateWithoutInvalidation(t *testing.T) {
 	mostlySQL(t)

@@ -231,7 +231,7 @@ const tlsCheckEvery = time.Second
 func (c *Certificates) Reload() error {
 	c.look.Lock()
 	defer c.look.Unlock()
-	if err := c.readLocked(); err != nil {
+	if err := c.rereadLocked(); err != nil {
 		return err
 	}
 	err := c.pending.certs.Check(time.Now())
@@ -242,16 +242,24 @@ func (c *Certificates) Reload() error {
 	return fmt.Errorf("%w; keeping the previous certificates", err)
 }
 
-// readChangedLocked is readLocked if the files have changed. It reads only regular files, because
-// a connection is waiting, and a pipe may block forever.
+// readChangedLocked is rereadLocked if the files have changed.
 func (c *Certificates) readChangedLocked() error {
 	found, err := c.files.stamps()
 	if err != nil || found == c.read {
 		return err
 	}
+	return c.rereadLocked()
+}
+
+// rereadLocked is readLocked for regular files. A pipe could block forever with the lock held.
+func (c *Certificates) rereadLocked() error {
+	found, err := c.files.stamps()
+	if err != nil {
+		return err
+	}
 	for _, stamp := range found {
 		if stamp.special != "" {
-			return fmt.Errorf("%s is not a regular file, so it is not reloaded automatically", stamp.special)
+			return fmt.Errorf("%s is not a regular file, so it is not reloaded", stamp.special)
 		}
 	}
 	return c.readLocked()

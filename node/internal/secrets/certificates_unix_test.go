@@ -39,5 +39,8 @@ func TestCertificatesStayInUseIfAFileBecomesAPipe(t *testing.T) {
 		if certs.Now() != before || time.Since(began) > 0 || !strings.Contains(log.String(), "not a regular file") {
 			t.Errorf("a connection has waited for %v, and the log says %s", time.Since(began), &log)
 		}
+		if err := certs.Reload(); err == nil || !strings.Contains(err.Error(), "not a regular file") {
+			t.Errorf("Reload: %v", err)
+		}
 	})
 }

@@ -70,7 +70,7 @@ func TestSecretFilesKeepTheirKeys(t *testing.T) {
 		"4d179b235eda62e2498697f276d5e94641af30223e1c75e7ccca19fb2b126033": {
 			"correct horse\n",
 			"correct horse\r\n",
-			"# the cluster's secret\n#\ncorrect horse\n",
+			"## the cluster's secret\n#\n#bGVha2Vk+/8=\ncorrect horse\n",
 			"\ufeffcorrect horse\r\n",
 			"\ufeff\r\n\ufeffcorrect horse\r\n",
 			"\xff\xfec\x00o\x00r\x00r\x00e\x00c\x00t\x00 \x00h\x00o\x00r\x00s\x00e\x00\r\x00\n\x00",

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"time"
 
@@ -190,6 +191,9 @@ func (s *server) applyCertificates(ctx context.Context, fresh loadedConfig) (cha
 func contentOf(files node.TLSFiles) (sum [sha256.Size]byte) {
 	h := sha256.New()
 	for _, name := range []string{files.Cert, files.Key, files.CA} {
+		if info, err := os.Stat(name); err == nil && !info.Mode().IsRegular() {
+			continue // a pipe can be read only once
+		}
 		data, err := certfile.ReadPEM(name)
 		fmt.Fprintln(h, len(data), err != nil)
 		h.Write(data)
