@@ -43,7 +43,7 @@
 //   - the process is not in its own list of peers.
 //
 // Writes through the pool's node, such as Remove, then cannot reach all copies, and fail with
-// [errors.ErrUnsupported]. A process that is not in its own list caches nothing.
+// [errors.ErrUnsupported].
 //
 // A Secret does not encrypt groupcache's protocol. A pool with a Secret therefore does not use it
 // for http URLs, and loads the key in this process instead, unless it has EncryptionOff.

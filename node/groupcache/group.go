@@ -39,7 +39,6 @@ type Group struct {
 	// pooled is a group of the pool's node, which also asks the peers. It is nil before there is a
 	// pool.
 	pooled atomic.Pointer[node.Group]
-	pool   atomic.Pointer[HTTPPool] // set before pooled
 
 	alone   privateGroup // loads, and asks nobody
 	fetched privateGroup // gets values from peers that a PeerPicker names
@@ -146,20 +145,9 @@ func (g *Group) joinPool(p *HTTPPool) {
 	if err != nil {
 		return
 	}
-	g.pool.Store(p)
 	g.pooled.Store(pooled)
 	if alone := g.alone.made.Load(); alone != nil {
 		_ = alone.Purge(context.Background()) // it only fails if a peer does
-	}
-}
-
-// dropUnreached drops what the group holds, once the invalidations of its peers do not reach it.
-// The pool's node must be alone, so that the peers keep their values.
-func (g *Group) dropUnreached() {
-	for _, store := range []*node.Group{g.pooled.Load(), g.fetched.made.Load()} {
-		if store != nil {
-			_ = store.Purge(context.Background()) // the error is that of HTTPPool.checkCopies
-		}
 	}
 }
 

@@ -71,7 +71,7 @@ func (g *Group) loadAlone(ctx context.Context, key string) (node.Value, error) {
 const notKept = -1
 
 func (g *Group) value(data []byte, keep bool) node.Value {
-	if p := g.pool.Load(); !keep || (p != nil && p.unlisted.Load()) {
+	if !keep {
 		return node.Value{Data: data, TTL: notKept}
 	}
 	return node.Value{Data: data}

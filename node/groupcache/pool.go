@@ -147,8 +147,8 @@ func (p *HTTPPool) requestContext(r *http.Request) context.Context {
 func (p *HTTPPool) Node() *node.Node { return p.node }
 
 // Set replaces the list of peer URLs. All processes must use the same list, in which each one's URL
-// is spelled as it was passed to [NewHTTPPool]. A process that is not in the list owns no keys,
-// fetches from the others, and caches nothing, because their invalidations do not reach it.
+// is spelled as it was passed to [NewHTTPPool]. A process that is not in the list owns no keys, and
+// fetches from the others. Their invalidations do not reach its copies.
 func (p *HTTPPool) Set(peers ...string) {
 	p.setting.Lock()
 	defer p.setting.Unlock()
@@ -161,12 +161,7 @@ func (p *HTTPPool) Set(peers ...string) {
 	}
 	err := p.node.SetPeers(members...)
 	p.nodeAsks.Store(len(members) > 0 && err == nil)
-	unlisted := len(peers) > 0 && !listed
-	if was := p.unlisted.Swap(unlisted); unlisted && !was && err == nil {
-		for _, g := range allGroups() {
-			g.dropUnreached()
-		}
-	}
+	p.unlisted.Store(len(peers) > 0 && !listed)
 }
 
 // PickPeer implements [PeerPicker]. Ownership also depends on the group's name, so a [Group] may

@@ -105,9 +105,6 @@ func TestAProcessOutsideOfTheListOnlyAsks(t *testing.T) {
 	if s := processes[2].state(t); s.Stats.LocalLoads != 1 { // before it had a pool
 		t.Errorf("the third process has loaded %d keys itself", s.Stats.LocalLoads)
 	}
-	if s := processes[2].state(t); s.Hot.Items != 0 {
-		t.Errorf("the third process has %d copies, which no invalidation reaches", s.Hot.Items)
-	}
 }
 
 func TestGetterErrorIsReturnedForAnyOwner(t *testing.T) {
