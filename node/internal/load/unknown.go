@@ -132,6 +132,7 @@ func (r *Runner) witnesses(v *peers.View, hash uint64) []*peers.Peer {
 		switch {
 		case r.Store.Tenure.Audience().MayHaveAnyKey(p.Name):
 		case isNewcomer && r.Store.Tenure.MustCatchUp(id): // p has not announced its entries
+		case isNewcomer && slices.Contains(r.Claim.Unaware(), p.Name): // nor has it yet
 		case mayLack && !v.IsOnRing(p) && v.HeldBefore(hash, p, r.Store.Replicas):
 		default:
 			continue
