@@ -9,10 +9,8 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/hook"
-	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
@@ -60,30 +58,6 @@ func TestMissedWritesPausedNodeHandsOffNoRemovedKey(t *testing.T) {
 	}
 }
 
-// startDeaf starts a member with an empty group. The others know it, but it knows no other member
-// until listen is called.
-func startDeaf(t testing.TB, s simulation, group, seed string) (listen func()) {
-	t.Helper()
-	serves := s.node("")
-	if _, err := serves.NewGroup(group, node.GroupConfig{}); err != nil {
-		t.Fatal(err)
-	}
-	deaf := make(chan struct{})
-	listen = sync.OnceFunc(func() { close(deaf) })
-	c, err := membership.Start(membership.Config{
-		Name: "deaf", HTTPAddr: serves.Self().HTTPAddr, Bind: "127.0.0.1:0", OnSnapshot: func(membership.Snapshot) { <-deaf },
-		Network: s.net.Host(loopback), Protocol: peers.WireVersion,
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { listen(); c.Close() })
-	if err := c.Join(t.Context(), seed); err != nil {
-		t.Fatal(err)
-	}
-	return listen
-}
-
 // The owner never receives the write.
 func TestMissedWritesLostWriteHidesValueTemporarily(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
@@ -122,7 +96,10 @@ func TestMissedWritesReachStaticListMember(t *testing.T) {
 func TestOwnershipJoinerSkipsUnawareMember(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		seed := s.start(1)[0].Self().GossipAddr
-		startDeaf(t, s, "scores", seed)
+		deaf := s.restart("deaf", seed)
+		newGroup(t, deaf, "scores", node.GroupConfig{})
+		time.Sleep(aWhile)
+		seeAll(deaf) // it ignores later gossip
 		n := s.restart("third", seed)
 		if time.Sleep(4 * time.Second); !isJoining(n) {
 			t.Error("it stores values, and not all know it")

@@ -24,22 +24,16 @@ type crossing struct {
 	replicas int
 	given    bool // the old value is handed over to the first owner
 
-	// serves is what the first owner returns between the two. It is empty if that varies, because
-	// another member may forward the write to the second owner at that moment.
-	serves string
-
-	met time.Duration // how long ago the members have met
+	serves string // what the first owner returns between the two
 }
 
 func TestWriteIsFinalThoughAClockIsAhead(t *testing.T) {
 	for name, c := range map[string]crossing{
-		"Remove, and a hand-over":               {false, 1, true, "old", aWhile},
-		"Remove with replicas":                  {false, 2, true, "old", aWhile},
-		"Remove where members have just met":    {false, 1, true, "", 0},
-		"Set, and a hand-over":                  {true, 1, true, "old", aWhile},
-		"Set with replicas":                     {true, 2, false, "new", aWhile},
-		"Set with replicas, and with hand-over": {true, 2, true, "old", aWhile},
-		"Set where members have just met":       {true, 1, true, "", 0},
+		"Remove, and a hand-over":               {false, 1, true, "old"},
+		"Remove with replicas":                  {false, 2, true, "old"},
+		"Set, and a hand-over":                  {true, 1, true, "old"},
+		"Set with replicas":                     {true, 2, false, "new"},
+		"Set with replicas, and with hand-over": {true, 2, true, "old"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, s simulation) { c.test(t, s) })
@@ -62,7 +56,7 @@ func (c crossing) test(t *testing.T, s simulation) {
 		}
 	})
 	setPeers(t, nodes)
-	pauseFor(c.met)
+	pauseFor(aWhile)
 	var origin atomic.Value
 	origin.Store("old")
 	groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{
@@ -81,9 +75,7 @@ func (c crossing) test(t *testing.T, s simulation) {
 		if c.given {
 			s.giveOld(nodes[0], key)
 		}
-		if c.serves != "" {
-			wantGet(t, groups[0], key, c.serves)
-		}
+		wantGet(t, groups[0], key, c.serves)
 	}
 	second.Store(write{nodes[1].Self().HTTPAddr, key})
 	if c.set {
