@@ -92,7 +92,12 @@ func TestCallersOfOneLoadAndItsLoaderShareNoBytes(t *testing.T) {
 			return node.Value{Data: buffer}
 		}
 		for name, cfg := range map[string]node.GroupConfig{
-			"Load": {Load: func(context.Context, string) (node.Value, error) { return fill(), nil }},
+			"Load": {Load: func(_ context.Context, key string) (node.Value, error) {
+				if key != "Tom" { // its load runs at the same time, so it must not use the buffer
+					return node.Value{}, node.ErrNotFound
+				}
+				return fill(), nil
+			}},
 			"LoadMany": {LoadMany: func(context.Context, []string) (map[string]node.Value, error) {
 				return map[string]node.Value{"Tom": fill()}, nil
 			}},
