@@ -110,9 +110,12 @@ func readSecretFile(path string) (Secrets, error) {
 	return Secrets{All: all}, err
 }
 
-// comment matches a remark, or a generated secret that is commented out. Either would be a secret
-// that others know. Passwords with other signs may begin with "#".
-var comment = regexp.MustCompile(`^#(.*\s|[\w+/=.-]*$)`)
+// Others know the text of a comment, so it must never count as a secret. A word after "#" may be a
+// password, or a leaked secret that is commented out.
+var (
+	comment      = regexp.MustCompile(`^(#|//|;)($|.*\s)`)
+	commentedOut = regexp.MustCompile(`^#[\w+/=.-]+$`)
+)
 
 // ParseSecrets is node.ParseSecrets.
 func ParseSecrets(raw []byte) ([][]byte, error) {
@@ -122,13 +125,12 @@ func ParseSecrets(raw []byte) ([][]byte, error) {
 	}
 	var secrets [][]byte
 	for line := range bytes.Lines(text) {
-		if secret := bytes.TrimSpace(line); len(secret) > 0 {
+		if secret := bytes.TrimSpace(line); len(secret) > 0 && !comment.Match(secret) {
 			secrets = append(secrets, secret)
 		}
 	}
-	isOneWord := len(bytes.Fields(text)) == 1 // a password, even if it begins with "#"
-	if !isOneWord {
-		secrets = slices.DeleteFunc(secrets, comment.Match)
+	if len(secrets) > 1 && slices.ContainsFunc(secrets, commentedOut.Match) {
+		return nil, errors.New(`a line has one word after "#", which would be accepted; remove the line`)
 	}
 	if len(secrets) == 0 {
 		return nil, errors.New("file is empty; generate a value with: openssl rand -base64 32")

@@ -23,7 +23,8 @@ func tier() string {
 }
 
 // Check skips a test in the default tier. Use it if the test needs a program that scripts/test.sh
-// does not install. Call it in the test's own function, where the step race of .ci/run looks for it.
+// does not install. Call it in the test's own function, where the step race of .ci/run looks for
+// it.
 func Check(t testing.TB) {
 	t.Helper()
 	if tier() == tierDefault {

@@ -241,8 +241,8 @@ func (i *instance) confirmInCluster(ctx context.Context, server string) error {
 	return errWriteElsewhere
 }
 
-// retireOnDemand takes tables off p2pcache.tagged whose values are outdated, as after a reset. Until
-// a Load reads such a table again, its writes can skip confirmInCluster.
+// retireOnDemand takes tables off p2pcache.tagged whose values are outdated, as after a reset.
+// Until a Load reads such a table again, its writes can skip confirmInCluster.
 func (i *instance) retireOnDemand(ctx context.Context) {
 	for {
 		select {

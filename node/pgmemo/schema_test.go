@@ -117,8 +117,8 @@ func (d database) psql(t testing.TB, role string, script []byte) {
 	d.client(t, role, script, "psql", "--no-psqlrc", "--set=ON_ERROR_STOP=1")
 }
 
-// storedSchemas has a script of each revision. They stand for the databases that users have, so they
-// must never be written again.
+// storedSchemas has a script of each revision. They stand for the databases that users have, so
+// they must never be written again.
 var storedSchemas = map[int]string{
 	1: "testdata/b7f46a99/schema.sql",
 	2: "testdata/1a7ad3c8/schema.sql",

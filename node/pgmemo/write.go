@@ -153,7 +153,8 @@ func (db *DB) BeginTx(ctx context.Context, options pgx.TxOptions) (pgx.Tx, error
 	return &settlingTx{Tx: tx, db: db, commit: commit}, nil
 }
 
-// settlingTx settles after its commit. Its nested transactions are savepoints, which commit nothing.
+// settlingTx settles after its commit. Its nested transactions are savepoints, which commit
+// nothing.
 type settlingTx struct {
 	pgx.Tx
 	db     *DB

@@ -91,7 +91,7 @@ type Options struct {
 	Hidden Hidden
 
 	// BeforeRemoval is called by Remove, Delete updates, RemovePrefix and Purge, also for clients
-	// outside the cluster. The last two pass one prefix. The removal goes on after an error, and
+	// outside the cluster. The last two pass one prefix. The removal continues after an error, and
 	// then returns it.
 	BeforeRemoval func(ctx context.Context, keys []string, isPrefix bool) error
 

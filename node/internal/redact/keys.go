@@ -24,8 +24,8 @@ const (
 )
 
 // Keys decides how errors and logs show the keys of one group. They are opaque if the group has no
-// origin, or has node.GroupConfig.OpaqueKeys. The zero value shows them, and so does nil. It is safe
-// for concurrent use.
+// origin, or has node.GroupConfig.OpaqueKeys. The zero value shows them, and so does nil. It is
+// safe for concurrent use.
 type Keys struct{ areOpaque atomic.Bool }
 
 // Hide makes the keys opaque.

@@ -70,7 +70,7 @@ func TestSecretFilesKeepTheirKeys(t *testing.T) {
 		"4d179b235eda62e2498697f276d5e94641af30223e1c75e7ccca19fb2b126033": {
 			"correct horse\n",
 			"correct horse\r\n",
-			"## the cluster's secret\n#\n#bGVha2Vk+/8=\ncorrect horse\n",
+			"## the cluster's secret\n#\n// for production\ncorrect horse\n",
 			"\ufeffcorrect horse\r\n",
 			"\ufeff\r\n\ufeffcorrect horse\r\n",
 			"\xff\xfec\x00o\x00r\x00r\x00e\x00c\x00t\x00 \x00h\x00o\x00r\x00s\x00e\x00\r\x00\n\x00",
@@ -97,5 +97,14 @@ func TestSecretFilesKeepTheirKeys(t *testing.T) {
 				t.Errorf("%+q has the gossip key %s, want %s", file, got, want)
 			}
 		}
+	}
+}
+
+func TestASecretThatIsCommentedOutIsRefused(t *testing.T) {
+	if all, err := setting.ParseSecrets([]byte("#bGVha2Vk+/8=\ncorrect horse\n")); err == nil {
+		t.Errorf("got the secrets %q", all)
+	}
+	if _, err := setting.ParseSecrets([]byte("#password\n")); err != nil {
+		t.Errorf("a password that begins with #: %v", err)
 	}
 }

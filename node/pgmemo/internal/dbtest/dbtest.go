@@ -1,4 +1,5 @@
-// Package dbtest has what the tests of pgmemo and sqlcache share: assertions, and clients of a database.
+// Package dbtest has what the tests of pgmemo and sqlcache share: assertions, and clients of a
+// database.
 package dbtest
 
 import (
