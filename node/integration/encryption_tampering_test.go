@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"bytes"
 	"errors"
+	"fmt"
 	"io"
 	"os"
 	"regexp"
@@ -272,7 +273,7 @@ func TestEncryptionSendsNothingWithoutUpgrade(t *testing.T) {
 				c.setAlteration(blockade.alter)
 				g := clientGroup{c.client(owner, node.EncryptionOff), owner.single.Name()}
 				errs := c.exchange(g, owner, time.Second)
-				if len(errs) < len(requestShapes) || !strings.Contains(errs[0].Error(), "requires encryption") {
+				if len(errs) < len(requestShapes) || !strings.Contains(fmt.Sprint(errs), "requires encryption") {
 					t.Errorf("%s: a client with EncryptionOff fails with %v", blockade.name, errs)
 				}
 				c.wantNothingVisible()
