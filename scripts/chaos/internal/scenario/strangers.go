@@ -109,7 +109,7 @@ func (r *Run) checkForgedRequests(n *cluster.Node) {
 	r.none("wrong authentication results", wrong)
 }
 
-// signedRemoval returns the header of a member's first request in a session, which removes a key.
+// signedRemoval returns the header of a client's first request in a session, which removes a key.
 // The signature is described in transport/internal/auth/doc.go.
 func signedRemoval(session, path, secret string) http.Header {
 	key, err := hkdf.Key(sha256.New, []byte(secret), nil, "p2pcache http 1", sha256.Size)
@@ -118,12 +118,12 @@ func signedRemoval(session, path, secret string) http.Header {
 	}
 	head := fmt.Sprintf("%d %s 1", time.Now().UnixMilli(), session)
 	mac := hmac.New(sha256.New, key)
-	for _, part := range []string{head, http.MethodDelete, path, "1", "", "", ""} {
+	for _, part := range []string{head, http.MethodDelete, path, "", "", "", ""} {
 		io.WriteString(mac, part+"\n")
 	}
 	body := sha256.Sum256(nil)
 	mac.Write(body[:])
-	return http.Header{"Gocache-Hop": {"1"}, "Gocache-Auth": {head + " " + hex.EncodeToString(mac.Sum(nil))}}
+	return http.Header{"Gocache-Auth": {head + " " + hex.EncodeToString(mac.Sum(nil))}}
 }
 
 // impersonate kills a node, and starts another server at its address. The other nodes must neither
