@@ -24,7 +24,7 @@ func run(t *testing.T, dir string, command ...string) outcome {
 	t.Helper()
 	cmd := exec.CommandContext(t.Context(), command[0], command[1:]...)
 	cmd.Dir = dir
-	cmd.Env = append(cmd.Environ(), "REPORT_EVERY=1", "GOWORK=", "FUZZTIME=")
+	cmd.Env = append(cmd.Environ(), "REPORT_EVERY=1", "GOWORK=", "FUZZTIME=", "TEST_TIER=")
 	text, err := cmd.CombinedOutput()
 	if _, exited := errors.AsType[*exec.ExitError](err); err != nil && !exited {
 		t.Fatal(err)
