@@ -99,6 +99,7 @@ type ServerConfig struct {
 	// MaxConns limits the number of plain HTTP connections, and separately the number of
 	// connections with frames. If zero, it is 16,384, or three eighths of the process's file
 	// descriptor limit if that is less. All connections together use at most half of that limit.
+	// Lifelines do not count, and use at most another eighth: see [Client.AwaitExit].
 	MaxConns int
 
 	// Rounds is shared with the process's clients. If nil, the Server has its own.
@@ -111,12 +112,13 @@ type ServerConfig struct {
 
 // Server serves the protocol. It is safe for concurrent use.
 type Server struct {
-	cfg      ServerConfig
-	service  *service.Service
-	plain    *plainhttp.Server
-	sessions *session.Server
-	conns    *limits.Conns
-	end      context.CancelFunc // of all requests
+	cfg       ServerConfig
+	service   *service.Service
+	plain     *plainhttp.Server
+	sessions  *session.Server
+	lifelines *session.Lifelines
+	conns     *limits.Conns
+	end       context.CancelFunc // of all requests
 }
 
 // NewServer returns a [Server] that is not listening yet. The caller must close it.
@@ -131,9 +133,10 @@ func NewServer(cfg ServerConfig) *Server {
 	ctx, end := context.WithCancel(context.Background())
 	s := &Server{cfg: cfg, end: end, service: service.New(cfg.Handler, v, cfg.RequestContext, cfg.Logger), conns: limits.NewConns(cfg.MaxConns, service.OncePerSecond(cfg.Logger))}
 	s.sessions = session.NewServer(ctx, s.service, s.conns, cmp.Or(cfg.Rounds, new(Rounds)))
+	s.lifelines = session.NewLifelines(s.sessions, limits.MaxLifelines())
 	s.plain = plainhttp.NewServer(ctx, s.service, s.conns, plainhttp.ServerConfig{
 		Fallback: cfg.Fallback, Member: cfg.Member, BasePath: cfg.BasePath, Groupcached: cfg.GroupcacheCompat, Upgrade: s.sessions.Upgrade,
-		Hold: cfg.Hold, Logger: cfg.Logger,
+		Lifeline: s.lifelines.Upgrade, Hold: cfg.Hold, Logger: cfg.Logger,
 	})
 	return s
 }
@@ -212,6 +215,7 @@ func (s *Server) SetTokens(token string, accept ...string) {
 // Shutdown stops accepting connections, and waits for the requests in flight. It returns ctx's
 // error if ctx ends first.
 func (s *Server) Shutdown(ctx context.Context) error {
+	defer s.lifelines.Close()
 	s.conns.Close()
 	s.sessions.Drain()
 	if err := s.plain.Shutdown(ctx); err != nil {
@@ -229,6 +233,7 @@ func (s *Server) Close() error {
 	s.end()
 	err := s.plain.Close()
 	s.sessions.Close()
+	s.lifelines.Close()
 	return err
 }
 

@@ -24,7 +24,7 @@
 //  6. only if the request has Gocache-Member: "member", a space, and its value
 //  7. only if the request has Gocache-Flags: "flags", a space, and its value
 //  8. only if the request has Gocache-Sender: "sender", a space, and its value; then the same for
-//     Gocache-Wants, with "wants"
+//     Gocache-Wants, with "wants", and for Gocache-View, with "view"
 //  9. the 32 bytes of the body's SHA-256
 //
 // A member accepts a time that differs from its own by up to five minutes. It accepts each write of

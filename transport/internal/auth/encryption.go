@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/p2pcache/p2pcache/internal/access"
@@ -50,8 +51,10 @@ func (e *Encryption) UnmarshalText(text []byte) error {
 // The offer and its answer are parameters of the nonces, because the proofs cover those. So whoever
 // removes an offer invalidates the server's proof, even that of a server that does not know offers.
 const (
-	paramTLS    = "tls="
-	paramTunnel = "http"
+	paramTLS      = "tls="
+	paramTunnel   = "http"
+	paramLifeline = "lifeline"
+	paramProcess  = "process="
 
 	answerOn  = "on"
 	answerOff = "off"
@@ -87,6 +90,34 @@ func (h *Handshake) offered() (Encryption, bool) {
 func (h *Handshake) WantsTunnel() bool {
 	value, ok := param(h.ClientNonce, paramTunnel)
 	return ok && value == ""
+}
+
+// AskForLifeline adds to the client's nonce that it wants a lifeline instead of frames. The
+// handshake then names no member, so that whichever process has the address answers.
+func (h *Handshake) AskForLifeline() {
+	h.ClientNonce += ";" + paramLifeline
+	h.Member, h.Process = "", 0
+}
+
+// WantsLifeline reports whether the client asks for a lifeline.
+func (h *Handshake) WantsLifeline() bool {
+	value, ok := param(h.ClientNonce, paramLifeline)
+	return ok && value == ""
+}
+
+// TellProcess adds the ID of the server's process to its nonce, after Answer.
+func (h *Handshake) TellProcess(id uint64) {
+	h.ServerNonce += ";" + paramProcess + strconv.FormatUint(id, 10)
+}
+
+// ToldProcess returns the ID from TellProcess, or 0 if there is none.
+func (h *Handshake) ToldProcess() uint64 {
+	text, _ := param(h.ServerNonce, paramProcess)
+	id, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		return 0
+	}
+	return id
 }
 
 // Answer sets a new server nonce, which answers the client's offer if there is one. setting is the

@@ -106,6 +106,9 @@ func mac(key []byte, stamp string, r *http.Request, sum Digest) []byte {
 	if wants := wire.FirstValue(r.Header, wire.HeaderWants); wants != "" {
 		io.WriteString(h, "wants "+wants+"\n")
 	}
+	if view := wire.FirstValue(r.Header, wire.HeaderView); view != "" {
+		io.WriteString(h, "view "+view+"\n")
+	}
 	h.Write(sum[:])
 	return h.Sum(nil)
 }

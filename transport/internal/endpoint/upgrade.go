@@ -48,6 +48,7 @@ type Upgraded struct {
 	NotEncrypted error
 
 	wireVersion uint32 // the server's
+	process     uint64 // the server's, on a lifeline; 0 if it has not told it
 
 	// If these are set, the TLS handshake has yet to be made.
 	handshake *auth.Handshake
@@ -56,8 +57,9 @@ type Upgraded struct {
 
 // purpose says what a connection is upgraded for.
 type purpose struct {
-	session string // the session that it joins; if empty, it begins one
-	tunnel  bool   // it carries HTTP, and belongs to no session
+	session  string // the session that it joins; if empty, it begins one
+	tunnel   bool   // it carries HTTP, and belongs to no session
+	lifeline bool   // it carries nothing: see AwaitExit
 }
 
 // OpenSession opens the first connection of a new session. work counts the goroutines of its
@@ -216,6 +218,9 @@ func (e *Endpoint) upgrade(ctx context.Context, conn net.Conn, path string, p pu
 		h.Offer(e.offer(), p.tunnel)
 		token = "" // the key grants more, and this request is not encrypted
 	}
+	if p.lifeline {
+		h.AskForLifeline()
+	}
 	if _, err := io.WriteString(conn, h.Request(path, token)); err != nil {
 		return nil, tlsfault.AlertOr(conn, err)
 	}
@@ -227,7 +232,7 @@ func (e *Endpoint) upgrade(ctx context.Context, conn net.Conn, path string, p pu
 		h.Session = header.Get(wire.HeaderSession)
 	}
 	h.ServerNonce = header.Get(wire.HeaderNonce)
-	u := &Upgraded{Conn: conn, Early: early, Session: h.Session, wireVersion: wire.VersionOf(header)}
+	u := &Upgraded{Conn: conn, Early: early, Session: h.Session, wireVersion: wire.VersionOf(header), process: h.ToldProcess()}
 	proof := header.Get(wire.HeaderProof)
 	if hasKey {
 		return u, e.authenticate(u, h, proof)

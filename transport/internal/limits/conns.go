@@ -209,6 +209,9 @@ const reservedFiles = 16
 // sessions.
 func defaultMaxConns() int { return min(maxPlainConns, openFiles()/8*3) }
 
+// MaxLifelines is how many lifelines a server keeps open, in addition to its other connections.
+func MaxLifelines() int { return min(maxPlainConns, openFiles()/8) }
+
 // maxConnFiles limits the files that all connections to a server take together. The process needs
 // others to reach members and its origin.
 func maxConnFiles() int { return max(4, (openFiles()-reservedFiles)/2) }

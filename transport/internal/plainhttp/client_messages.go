@@ -91,6 +91,7 @@ func requestHeader(ctx context.Context, r wire.Request, token string) http.Heade
 		h.Set(wire.HeaderPeer, "1")
 		wire.SetVersion(h, wire.HeaderVersion, r.Version)
 		wire.SetVersion(h, wire.HeaderSent, r.Sent)
+		wire.SetVersion(h, wire.HeaderView, r.View)
 		if !r.IsWrite() || r.Op == wire.Order {
 			wire.SetRead(h, &r)
 		}

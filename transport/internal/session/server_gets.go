@@ -33,9 +33,10 @@ func (s *serverSession) batchGet(in *wire.RequestFrame) bool {
 	return s.answerGets()
 }
 
-// sameBatch reports whether two Gets can be keys of one GetMany, which has one group and sender.
+// sameBatch reports whether two Gets can be keys of one GetMany, which has one group, sender and
+// view.
 func sameBatch(a, b *wire.RequestFrame) bool {
-	return a.Sender == b.Sender && bytes.Equal(a.Group, b.Group)
+	return a.Sender == b.Sender && a.View == b.View && bytes.Equal(a.Group, b.Group)
 }
 
 // answerGets answers the Gets of the batch, if there are any. It returns false if the session has
@@ -46,7 +47,7 @@ func (s *serverSession) answerGets() bool {
 		return true
 	}
 	s.gets, m.keys = gets[:0], m.keys[:0]
-	r := wire.Request{Op: wire.GetMany, Peer: true, At: s.receivedAt}
+	r := wire.Request{Op: wire.GetMany, Peer: true, View: gets[0].View, At: s.receivedAt}
 	r.Group, r.Sender = s.internGroup(gets[0].Group), gets[0].Sender
 	for i := range gets {
 		m.keys = append(m.keys, borrow(gets[i].Key))

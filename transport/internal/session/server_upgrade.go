@@ -145,6 +145,9 @@ func (c *upgradedConn) accept(isFirst bool) (err error) {
 	}
 	h, conn := c.handshake, c.socket
 	h.Answer(c.encryption, c.keys)
+	if process := c.server.Verifier.Process; process != nil && h.WantsLifeline() {
+		h.TellProcess(process())
+	}
 	if _, err := conn.Write(h.Reply(c.keys)); err != nil {
 		return err
 	}

@@ -159,6 +159,7 @@
 // # Fields of reads and orders
 //
 //   - Gocache-Sent is the sender's clock, as a version. It orders the sender's loans and writes.
+//   - Gocache-View is the tag of the sender's view.
 //   - Gocache-Sender is the number of the sender's process. In a read, the receiver answers only as
 //     the key's owner, and otherwise with not-cached. In an order, it says that the sender has
 //     returned its copy.

@@ -19,6 +19,7 @@ const (
 	HeaderTTL     = "Gocache-Ttl"     // the time until the value expires, in ms; absent: never
 	HeaderVersion = "Gocache-Version" // orders the writes of a key
 	HeaderSent    = "Gocache-Sent"    // when a request was sent, as a version
+	HeaderView    = "Gocache-View"    // Request.View; absent: 0
 	HeaderFlags   = "Gocache-Flags"   // the flags of a value; absent: 0
 	HeaderTouched = "Gocache-Touched" // how far the version is above the CAS number; absent: 0
 	HeaderQPS     = "Gocache-Qps"     // how often members ask for the key, per second

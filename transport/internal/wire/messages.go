@@ -39,6 +39,7 @@ const (
 	requestHint       = 23<<3 | protofield.Varint
 	requestExpires    = 24<<3 | protofield.Fixed64
 	requestRing       = 25<<3 | protofield.Fixed64
+	requestView       = 26<<3 | protofield.Fixed64
 )
 
 var errLateValue = errors.New("malformed binary protocol message: the payload is not the last field, or the fields before it are too long")
@@ -74,6 +75,7 @@ func AppendRequest(b []byte, id uint64, r *Request, timeout time.Duration, value
 		b = protofield.AppendNumber(b, requestTouched, uint64(r.Touched))
 		b = protofield.AppendFixed(b, requestSender, r.Sender)
 		b = protofield.AppendWideFixed(b, requestWants, r.Wants)
+		b = protofield.AppendWideFixed(b, requestView, r.View)
 		if r.Nested {
 			b = append(protowire.AppendVarint(b, uint64(requestNested)), 1)
 		}
@@ -123,6 +125,7 @@ type RequestFrame struct {
 	touched    uint32
 	Sender     uint64
 	Wants      uint64
+	View       uint64
 	change     setChange
 	waited     time.Duration
 	nested     bool
@@ -183,6 +186,8 @@ func (in *RequestFrame) set(f *protofield.Field) {
 		in.Sender = f.Number
 	case requestWants:
 		in.Wants = f.Number
+	case requestView:
+		in.View = f.Number
 	case requestExpires:
 		in.change.expires = f.Number
 	case requestRing:
@@ -211,7 +216,7 @@ func (in *RequestFrame) set(f *protofield.Field) {
 }
 
 // IsPlainPeerGet reports whether in is a member's Get that tells a Handler only group, key, Sender,
-// Wants and Sent.
+// Wants, Sent and View.
 func (in *RequestFrame) IsPlainPeerGet() bool {
 	return in.Op == Get && in.Peer && !in.cachedOnly && !in.hasPart && in.version == 0 && in.flags == 0 && len(in.trace) == 0
 }
@@ -243,6 +248,7 @@ func (in *RequestFrame) ToRequest(at time.Time, group, key string) Request {
 	}
 	if in.Peer {
 		r.Version, r.Sent, r.Flags, r.Touched = in.version, in.Sent, in.flags, in.touched
+		r.View = in.View
 	}
 	if len(in.trace) > 0 {
 		r.Trace = ValidTrace(string(in.trace))

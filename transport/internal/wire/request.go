@@ -109,6 +109,10 @@ type Request struct {
 	// hold that ends. In a Get, GetMany or Order, it tells the time.
 	Sent uint64
 
+	// View is the tag of the sender's view, in any request of a member. This package only passes it
+	// on. Clients send 0.
+	View uint64
+
 	// Sender is the ID of the member that sends the request, or 0. In a Get or GetMany, it asks the
 	// receiver to answer only as the key's owner. In an Order, it says that the member keeps no copy
 	// of the key that it has asked for before Sent. Clients send 0.

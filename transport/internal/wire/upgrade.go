@@ -23,6 +23,9 @@ const (
 // are skipped.
 const FramesVersion = "1"
 
+// LifelineAccepted is all that a server sends on a lifeline after the handshake.
+const LifelineAccepted = "\n"
+
 // proofMAC is the field of the message Proof.
 const proofMAC = 1<<3 | protofield.Delimited
 
