@@ -31,6 +31,7 @@ var ErrClosed = errors.New("membership: closed")
 //   - announceLoop asks the other members to acknowledge this one: see Standing. ackLoop
 //     acknowledges others, and forwardLoop passes both on for members whose link is cut.
 //   - rejoinLoop contacts seeds and failed members.
+//   - With Config.OnSeeds, a lookupLoop lists the addresses of each seed, and seedsLoop reports them.
 //   - With Config.Connect, reachLoop asks others to connect to this member, and puts it on the ring
 //     or takes it off: see Reach. connectLoop connects to others on request. ownAddrLoop finds out
 //     whether the advertised gossip address leads to this member.
@@ -49,6 +50,7 @@ type Cluster struct {
 	*state
 	keys        *keyring
 	addressBook *addressBook
+	seedLists   *seedLists
 	transport   *gossipnet.Transport
 	gossipLog   *gossipLog
 	acks        acks
@@ -122,6 +124,9 @@ func start(cfg Config) (*Cluster, error) {
 	if cfg.OnSnapshot != nil {
 		c.wg.Go(c.notifyLoop)
 	}
+	if cfg.OnSeeds != nil {
+		c.wg.Go(c.seedsLoop)
+	}
 	if cfg.OnEpoch != nil {
 		c.wg.Go(c.epochLoop)
 	}
@@ -140,6 +145,7 @@ func newCluster(cfg Config, t *gossipnet.Transport) *Cluster {
 		state:         s,
 		keys:          newKeyring(cfg.Key),
 		addressBook:   newAddressBook(),
+		seedLists:     newSeedLists(),
 		transport:     t,
 		gossipLog:     &gossipLog{log: s.log},
 		published:     make(chan struct{}, 1),

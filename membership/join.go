@@ -77,8 +77,10 @@ func (c *Cluster) join(ctx context.Context, lists []string) error {
 	}
 	seeds, invalid := parseSeeds(lists...)
 	if err := c.addressBook.addSeeds(seeds, invalid); err != nil {
+		c.listSeeds(ctx, nil, []string{err.Error()}) // together they count as one invalid seed
 		return err
 	}
+	c.listSeeds(ctx, seeds, invalidSeeds(lists))
 	err := c.joinBy(ctx, len(seeds), func(ctx context.Context, i int) error { return c.joinSeed(ctx, seeds[i]) })
 	if err != nil && invalid != nil {
 		return fmt.Errorf("%w; %w", invalid, err)

@@ -72,6 +72,7 @@ func (c *Cluster) publishSnapshot() {
 			c.ackRequests.setSeen(next.Members)
 		}
 		signal(c.published)
+		signal(c.seedLists.changed)
 	}
 	for _, ch := range diff {
 		// Changes of this member's own name and reach are logged elsewhere.

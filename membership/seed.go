@@ -90,6 +90,15 @@ func parseSeeds(lists ...string) (seeds []seed, invalid error) {
 	return seeds, invalid
 }
 
+// invalidSeeds returns the text of each invalid seed in some lists.
+func invalidSeeds(lists []string) []string {
+	texts := strings.FieldsFunc(strings.Join(lists, ","), isSeedSeparator)
+	return slices.DeleteFunc(texts, func(text string) bool {
+		_, err := parseSeed(text)
+		return err == nil
+	})
+}
+
 func isSeedSeparator(r rune) bool { return r == ',' || r == ';' || unicode.IsSpace(r) }
 
 var errInvalidSeed = errors.New("invalid seed")
