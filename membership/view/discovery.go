@@ -87,7 +87,7 @@ func (n *Node) Known() (h History, until Time) {
 
 // Answers reports whether a process at an address has lately sent a greeting, or answered one.
 func (n *Node) Answers(addr string) bool {
-	rounds := Time(len(n.strangers())+len(n.shared().Last().Members)) / maxGreeted
+	rounds := Time(len(n.seeds)+len(n.contacts)+len(n.shared().Last().Members)) / maxGreeted
 	at := n.answered[addr]
 	return addr == n.profile.Addr || (at != 0 && n.now <= at+newsTerms*n.profile.Term+2*rounds*greetInterval)
 }
@@ -157,11 +157,12 @@ func (n *Node) shouldGiveUp() bool {
 // strangers returns the seeds and contacts that are not in the view.
 func (n *Node) strangers() (addrs []string) {
 	for _, addr := range slices.Concat(n.seeds, n.contacts) {
-		if addr != "" && addr != n.profile.Addr && !n.view.hasAddr(addr) && !slices.Contains(addrs, addr) {
+		if addr != "" && addr != n.profile.Addr && !n.addrs[addr] {
 			addrs = append(addrs, addr)
 		}
 	}
-	return addrs
+	slices.Sort(addrs)
+	return slices.Compact(addrs)
 }
 
 // targets returns whom to greet: to find a cluster to join, a second cluster, or a later view.
@@ -265,7 +266,7 @@ func (n *Node) onHello(from Peer, h *Hello) {
 	answer.Answers, answer.Hops = true, h.Hops
 	n.send(from, Message{Hello: answer})
 	mine := n.standing()
-	if n.leads() && mine.Working && mine.outranks(h.Standing) && !n.view.hasAddr(from.Addr) && !n.view.omits(from.Addr) {
+	if n.leads() && mine.Working && mine.outranks(h.Standing) && !n.addrs[from.Addr] && !n.view.omits(from.Addr) {
 		n.send(from, Message{Invite: &mine})
 	}
 }

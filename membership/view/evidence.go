@@ -72,11 +72,12 @@ func (n *Node) bury(id ID) {
 	switch {
 	case id == n.self:
 		n.renew()
-	case n.matters(id.Process):
+	case !n.exited[id] && n.matters(id.Process):
 		if n.exited == nil {
 			n.exited = make(map[ID]bool)
 		}
 		n.exited[id] = true
+		n.retryIfOutnumbered()
 	}
 }
 
@@ -87,11 +88,22 @@ func (n *Node) noteRun(id ID) {
 			n.runs = make(map[uint64]uint32)
 		}
 		n.runs[id.Process] = id.Run
+		n.retryIfOutnumbered()
+	}
+}
+
+// retryIfOutnumbered ends the wait between two attempts, if a death may have completed a quorum.
+func (n *Node) retryIfOutnumbered() {
+	if 2*n.view.count(n.isDead) >= len(n.view.Members) {
+		n.proposeAt = 0
 	}
 }
 
 // isDead reports whether an identity will never act again.
-func (n *Node) isDead(id ID) bool { return n.exited[id] || id.Run < n.runs[id.Process] }
+func (n *Node) isDead(id ID) bool { return n.exited[id] || n.isRenewed(id) }
+
+// isRenewed reports whether a process has itself shown that it has given up an identity.
+func (n *Node) isRenewed(id ID) bool { return id.Run < n.runs[id.Process] }
 
 func (n *Node) haveMostExited() bool {
 	return len(n.exited) > 0 && n.view.isMajority(n.view.count(func(id ID) bool { return n.exited[id] }))

@@ -125,7 +125,7 @@ func (n *Node) awaitsFormer() bool {
 func (n *Node) awaitsContacts() bool {
 	present, absent := 1, 0
 	for _, addr := range n.contacts {
-		if n.view.hasAddr(addr) {
+		if n.addrs[addr] {
 			present++
 		} else {
 			absent++
@@ -138,7 +138,7 @@ func (n *Node) awaitsContacts() bool {
 func (n *Node) hasSeeds() bool {
 	present := 0
 	for _, addr := range n.seeds {
-		if addr != "" && n.view.hasAddr(addr) {
+		if n.addrs[addr] {
 			present++
 		}
 	}

@@ -117,6 +117,9 @@ func (n *Node) beginLeading(previous *View) {
 		return
 	}
 	n.leader = leader{followers: make(map[ID]*follower), cutOff: old.cutOff, joiners: old.joiners}
+	if previous != nil && previous.Leader != n.self && n.now >= n.until {
+		n.cutOff = n.now
+	}
 	for _, m := range n.view.Members {
 		f := &follower{peer: m.peer(), heard: n.now}
 		if was := old.followers[m.ID]; was != nil {

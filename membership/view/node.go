@@ -42,8 +42,9 @@ type Node struct {
 
 	term         time.Duration // the longest of the members
 	beatInterval time.Duration
-	isOmitting   bool   // some member omits an address
-	serial       uint64 // of the last Status
+	addrs        map[string]bool // of the members
+	isOmitting   bool            // some member omits an address
+	serial       uint64          // of the last Status
 
 	leaving  bool // Leave was called
 	departed bool // it has left a view, and the leader of the next one knows that
@@ -233,7 +234,9 @@ func (n *Node) install(v *View, isLast bool) {
 	n.history = append(slices.Clip(n.history), v)
 	shortest := v.Members[0].Term
 	n.term, n.isOmitting = 0, false
+	n.addrs = make(map[string]bool, len(v.Members))
 	for _, m := range v.Members {
+		n.addrs[m.Addr] = true
 		shortest, n.term = min(shortest, m.Term), max(n.term, m.Term)
 		n.isOmitting = n.isOmitting || m.Omits != ""
 	}

@@ -98,7 +98,7 @@ func (n *Node) successor(promises map[ID]*Promise) *Change {
 	for _, m := range v.Members {
 		isSilent := n.isSilent(m.ID) && promises[m.ID] == nil
 		switch updated := n.updated(m); {
-		case n.mayRemove(m):
+		case n.mayRemove(m), !n.IsFounded() && n.isRenewed(m.ID): // neither has a lease
 			c.Remove = append(c.Remove, m.ID)
 		case m.ID != n.self && (n.isDead(m.ID) || isSilent):
 			c.Remove = append(c.Remove, m.ID)
@@ -115,7 +115,7 @@ func (n *Node) successor(promises map[ID]*Promise) *Change {
 		c.Cluster = n.newTag()
 	}
 	c.OfSurvivors = 2*len(promises) < len(v.Members)
-	c.Drop = dropAfter(promises, excluded, c.OfSurvivors)
+	c.Drop = n.dropAfter(promises, excluded, c.OfSurvivors)
 	c.Leader = n.nextLeader(staying)
 	n.admit(c)
 	return c
@@ -126,8 +126,8 @@ func (n *Node) successor(promises map[ID]*Promise) *Change {
 // If most members are dead, they may have excluded the rest and acknowledged writes. One witness
 // rules that out for all: a view with the witness lacks its seal, and one without it waits for the
 // end of its lease.
-func dropAfter(promises map[ID]*Promise, excluded int, isMinority bool) Drop {
-	isWitnessed, isStranded := false, false
+func (n *Node) dropAfter(promises map[ID]*Promise, excluded int, isMinority bool) Drop {
+	isWitnessed, isStranded := n.witnessed, false // its own promise may be older than the evidence
 	for _, p := range promises {
 		isWitnessed, isStranded = isWitnessed || p.Witnessed, isStranded || p.Stranded
 	}

@@ -111,10 +111,6 @@ func (v *View) Member(id ID) *Member {
 // Has reports whether an identity is a member.
 func (v *View) Has(id ID) bool { return v.Member(id) != nil }
 
-func (v *View) hasAddr(addr string) bool {
-	return slices.ContainsFunc(v.Members, func(m Member) bool { return m.Addr == addr })
-}
-
 func (v *View) hasProcess(process uint64) bool {
 	return slices.ContainsFunc(v.Members, func(m Member) bool { return m.ID.Process == process })
 }
