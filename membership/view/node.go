@@ -97,7 +97,7 @@ func (n *Node) Tick(now Time) {
 // IsIdle reports whether the node needs no Tick before its next input: it is alone, serves, and
 // knows no other process.
 func (n *Node) IsIdle() bool {
-	return len(n.view.Members) == 1 && n.IsFounded() && len(n.strangers()) == 0
+	return len(n.view.Members) == 1 && n.isOpen() && len(n.strangers()) == 0
 }
 
 // Step handles a message.
@@ -126,10 +126,11 @@ func (n *Node) Leave(now Time) {
 	n.settle()
 }
 
-// HasLeft reports whether the process may exit after Leave, without costing a cluster a vote.
+// HasLeft reports whether the process may exit after Leave, without costing a cluster a vote. The
+// host should first deliver what Drain has returned, or the others may take the exit for a crash.
 func (n *Node) HasLeft() bool {
 	isNeeded := n.IsFounded() && len(n.view.Members) > 1
-	isAwaited := n.former != nil && n.known != nil && !n.departed
+	isAwaited := n.former != nil && n.known != nil && !n.departed && n.hasRecent(n.renewed)
 	return n.leaving && !isNeeded && !isAwaited
 }
 

@@ -132,8 +132,13 @@ func (s Status) equal(other *Status) bool {
 
 func (n *Node) onStatus(from Peer, s *Status) {
 	f := n.followers[from.ID]
-	if f.beat == 0 && f.status.Serial == 0 { // the first Beat may have come before the view
-		n.sendInView(from, Message{Beat: n.newBeat()})
+	if f.status.Serial == 0 { // the first requests may have come before the view
+		if f.beat == 0 {
+			n.sendInView(from, Message{Beat: n.newBeat()})
+		}
+		if a := n.attempt; a != nil && a.change == nil {
+			n.sendInView(from, Message{Prepare: new(a.ballot)})
+		}
 	}
 	if s.Serial > f.status.Serial && (s.Profile == nil || s.Profile.Term > 0) {
 		f.status = *s
