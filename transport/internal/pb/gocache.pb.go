@@ -741,6 +741,7 @@ type Request struct {
 	Hint          uint32                 `protobuf:"varint,23,opt,name=hint,proto3" json:"hint,omitempty"`                                  // of a member's GET or GET_MANY: advice for the loader, up to 255
 	Expires       uint64                 `protobuf:"fixed64,24,opt,name=expires,proto3" json:"expires,omitempty"`                           // of a member's SET: the receiver's clock, 30 s after the sender checked the value
 	Ring          uint64                 `protobuf:"fixed64,25,opt,name=ring,proto3" json:"ring,omitempty"`                                 // of a member's SET: the fingerprint of the ring by which the sender gives up the entry
+	View          uint64                 `protobuf:"fixed64,26,opt,name=view,proto3" json:"view,omitempty"`                                 // of a member's request: the tag of its view
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -946,6 +947,13 @@ func (x *Request) GetExpires() uint64 {
 func (x *Request) GetRing() uint64 {
 	if x != nil {
 		return x.Ring
+	}
+	return 0
+}
+
+func (x *Request) GetView() uint64 {
+	if x != nil {
+		return x.View
 	}
 	return 0
 }
@@ -1202,7 +1210,7 @@ const file_gocache_proto_rawDesc = "" +
 	"\bno_store\x18\x12 \x01(\bR\anoStore\x12\x12\n" +
 	"\x04life\x18\x13 \x01(\fR\x04life\x12\x18\n" +
 	"\aprivate\x18\x14 \x01(\bR\aprivate\x12\x1e\n" +
-	"\vload_age_us\x18\x15 \x01(\x04R\tloadAgeUs\"\xe5\x04\n" +
+	"\vload_age_us\x18\x15 \x01(\x04R\tloadAgeUs\"\xf9\x04\n" +
 	"\aRequest\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x0e\n" +
 	"\x02op\x18\x02 \x01(\rR\x02op\x12\x14\n" +
@@ -1232,7 +1240,8 @@ const file_gocache_proto_rawDesc = "" +
 	"\twaited_us\x18\x16 \x01(\x04R\bwaitedUs\x12\x12\n" +
 	"\x04hint\x18\x17 \x01(\rR\x04hint\x12\x18\n" +
 	"\aexpires\x18\x18 \x01(\x06R\aexpires\x12\x12\n" +
-	"\x04ring\x18\x19 \x01(\x06R\x04ringB\r\n" +
+	"\x04ring\x18\x19 \x01(\x06R\x04ring\x12\x12\n" +
+	"\x04view\x18\x1a \x01(\x06R\x04viewB\r\n" +
 	"\v_part_bytes\"\xf9\x01\n" +
 	"\x06Update\x12\x0e\n" +
 	"\x02op\x18\x01 \x01(\rR\x02op\x12\x0e\n" +

@@ -20,7 +20,7 @@ const (
 	// minRetryPause and maxRetryPause bound the back-off after a failed attempt to connect. It
 	// doubles each time.
 	minRetryPause = 5 * time.Millisecond
-	maxRetryPause = 250 * time.Millisecond
+	maxRetryPause = 200 * time.Millisecond
 
 	// maxSessionTries limits the sessions that a request tries in a row. A session may be drained
 	// before it answers, because the keys have changed.

@@ -26,6 +26,11 @@
 //     If group and key are longer than 16 KiB together, the client uses HTTP: see
 //     plainhttp.Sender.
 //
+// # Urgent requests
+//
+// A member sends the requests for wire.ViewGroup in a second session, which has its own slots and
+// buffers.
+//
 // # Pings
 //
 // If a request waits and nothing arrives for half a second, the client sends a ping. A member that

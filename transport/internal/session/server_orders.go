@@ -43,7 +43,7 @@ func (p *parsedOrder) recycle() {
 // startOrder offers an Order to the Handler. If it returns false, the Order takes the usual way,
 // which also refuses it if it is invalid or the session is busy.
 func (s *serverSession) startOrder(in *wire.RequestFrame) bool {
-	if len(in.Value) >= wire.MinLargeValue || s.ctx.Err() != nil || s.checkRoom() != nil {
+	if len(in.Value) >= wire.MinLargeValue || s.ctx.Err() != nil || s.checkRoom(false) != nil {
 		return false
 	}
 	both := append(append(make([]byte, 0, len(in.Key)+len(in.Value)), in.Key...), in.Value...)

@@ -38,7 +38,7 @@ func (s *serverSession) admit(in *wire.RequestFrame, r wire.Request, length int)
 		return nil, refused
 	}
 	ctx, cancel := service.WithTimeLeft(s.ctx, in.Timeout)
-	if refused := s.register(in.ID, runningRequest{ctx, cancel}); refused != nil {
+	if refused := s.register(in.ID, r.IsUrgent(), runningRequest{ctx, cancel}); refused != nil {
 		cancel()
 		return nil, refused
 	}
@@ -106,21 +106,23 @@ func (s *serverSession) checkLength(r wire.Request, length int) *wire.Response {
 // checkRoom returns the reply that refuses one more request, or nil. If the client reads nothing,
 // replies wait for room, so the goroutines are limited as well. Their limit is twice as high: a
 // client may send its next request before the goroutine of its last one has ended.
-func (s *serverSession) checkRoom() *wire.Response {
+//
+// An urgent request is exempt from the memory limit, or overload would cost the sender its lease.
+func (s *serverSession) checkRoom(isUrgent bool) *wire.Response {
 	switch {
 	case s.inFlight.Load() >= maxInFlight || s.answering.Load() >= 2*maxInFlight:
 		return wire.Refusal(wire.Overloaded, errTooManyRequests)
-	case s.usage.Full():
+	case !isUrgent && s.usage.Full():
 		return wire.Refusal(wire.Overloaded, errBusy)
 	}
 	return nil
 }
 
 // register adds a running request, or returns the reply that refuses it.
-func (s *serverSession) register(id uint64, r runningRequest) *wire.Response {
+func (s *serverSession) register(id uint64, isUrgent bool, r runningRequest) *wire.Response {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if refused := s.checkRoom(); refused != nil {
+	if refused := s.checkRoom(isUrgent); refused != nil {
 		return refused
 	}
 	if _, repeated := s.running[id]; repeated {

@@ -2,11 +2,18 @@ package wire
 
 import (
 	"errors"
+	"strings"
 	"time"
 )
 
 // Prefix is the path prefix of the protocol.
 const Prefix = "/_gocache/"
+
+// ViewGroup is the reserved group of the requests by which members agree on views and renew leases.
+const ViewGroup = "\x00view"
+
+// IsUrgent reports whether a member's request is for ViewGroup. A relayed one has a prefix.
+func (r *Request) IsUrgent() bool { return r.Peer && strings.HasSuffix(r.Group, ViewGroup) }
 
 // Op is the operation that a Request asks for.
 type Op uint8
