@@ -100,7 +100,7 @@ func start(cfg Config) (*Cluster, error) {
 		Lag:         c.lag,
 		OnRefused:   c.noteStranger,
 		OnDrop:      c.logDroppedStream,
-		EnvelopeFor: c.envelopeFor, Admit: c.admit,
+		EnvelopeFor: c.envelopeFor, Admit: c.admit, Identify: c.id.identify,
 		IsMember: c.table.isMemberAddr, CanTunnel: c.table.canTunnel,
 		OnDial: c.noteTunnelDial, OnUDPChange: c.logUDPChange,
 	})

@@ -23,6 +23,7 @@ func contactSeed(ctx context.Context, c *Cluster, addr netip.AddrPort) error {
 	if err := pushPullWithSeed(ctx, c, addr); err != nil {
 		return err
 	}
+	c.identifySeed(addr)
 	if !hasAnswerOfOther(c) {
 		return errSelf
 	}

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"context"
+	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -31,6 +32,9 @@ type Seed struct {
 // maxDropped limits the dropped addresses of one seed. The oldest are forgotten.
 const maxDropped = 1024
 
+// maxRemembered limits the addresses whose last member is remembered while no seed lists them.
+const maxRemembered = 4096
+
 // seedLists has the addresses of the seeds, if there is a Config.OnSeeds.
 type seedLists struct {
 	changed chan struct{}      // has an element if seedsLoop must run
@@ -39,6 +43,9 @@ type seedLists struct {
 	mu      sync.Mutex // guards the fields below, and those of each watchedSeed
 	watched []*watchedSeed
 	invalid []string // the text of each invalid seed
+
+	// processes has the process that last answered at each address that no member advertises.
+	processes map[netip.AddrPort]uint64
 }
 
 // watchedSeed is a seed with a lookupLoop.
@@ -53,7 +60,10 @@ type watchedSeed struct {
 }
 
 func newSeedLists() *seedLists {
-	return &seedLists{changed: make(chan struct{}, 1), flushes: make(chan chan struct{})}
+	return &seedLists{
+		changed: make(chan struct{}, 1), flushes: make(chan chan struct{}),
+		processes: make(map[netip.AddrPort]uint64),
+	}
 }
 
 // listSeeds starts the lookups of new seeds, and returns once OnSeeds has been told of them.
@@ -134,6 +144,37 @@ func (l *seedLists) set(w *watchedSeed, found seedList) {
 	signal(l.changed)
 }
 
+// identifySeed finds out which member has just answered at addr, if none advertises that address.
+// It may be a mapped port, another interface or a load balancer, and may lead to this member.
+func (c *Cluster) identifySeed(addr netip.AddrPort) {
+	if c.cfg.OnSeeds == nil || c.table.isMemberAddr(addr) {
+		return
+	}
+	_ = c.spawn(func() { // after Close, nobody needs the result
+		process, err := c.transport.AskProcess(addr, c.id.cluster.Load())
+		if err == nil { // otherwise the next attempt to rejoin asks again
+			c.seedLists.setProcess(addr, process)
+		}
+	})
+}
+
+func (l *seedLists) setProcess(addr netip.AddrPort, process uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if len(l.processes) > MaxSeeds {
+		clear(l.processes)
+	}
+	l.processes[addr] = process
+	signal(l.changed)
+}
+
+// processAt returns the process that last answered at addr, or 0.
+func (l *seedLists) processAt(addr netip.AddrPort) uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.processes[addr]
+}
+
 // without returns a copy of addrs without duplicates, and without those in omit.
 func without(addrs, omit []netip.AddrPort) (rest []netip.AddrPort) {
 	seen := make(map[netip.AddrPort]bool, len(omit))
@@ -193,20 +234,27 @@ func (c *Cluster) seedsLoop() {
 // describeSeeds returns what is known of each address in lists. before is its previous result.
 func (c *Cluster) describeSeeds(lists []seedList, before map[netip.AddrPort]Seed) map[netip.AddrPort]Seed {
 	self := c.Self()
-	others := make(map[string]Member) // by gossip address
+	byAddr, byProcess := make(map[string]Member), make(map[uint64]Member)
 	for _, m := range c.Snapshot().Members {
 		if m.Process != self.Process && m.GossipAddr != self.GossipAddr {
-			others[m.GossipAddr] = m
+			byAddr[m.GossipAddr], byProcess[m.Process] = m, m
 		}
 	}
 	seeds := make(map[netip.AddrPort]Seed)
+	if len(before) <= maxRemembered { // a failed lookup omits addresses for a while
+		maps.Copy(seeds, before)
+	}
 	for _, l := range lists {
 		for _, addr := range l.addrs() {
-			s := Seed{Addr: addr.String()}
-			switch m, isAlive := others[s.Addr]; {
+			s, process := Seed{Addr: addr.String()}, c.seedLists.processAt(addr)
+			m, isAlive := byAddr[s.Addr]
+			if !isAlive && process != 0 {
+				m, isAlive = byProcess[process]
+			}
+			switch {
 			case isAlive:
 				s.HTTPAddr, s.IsAlive = m.HTTPAddr, true
-			case c.isOwnAddr(addr):
+			case process == self.Process, c.isOwnAddr(addr):
 				s.HTTPAddr, s.IsAlive, s.IsSelf = self.HTTPAddr, true, true
 			case !before[addr].IsSelf:
 				s.HTTPAddr = before[addr].HTTPAddr

@@ -90,6 +90,9 @@ func (t *Transport) filterStream(st *stream) (io.Reader, error) {
 	if err != nil {
 		return nil, err
 	}
+	if e.Process == whichProcess {
+		return nil, t.tellProcess(st, e.Cluster)
+	}
 	r, err := t.cfg.Filter.Stream(src, st.incoming)
 	if err != nil || t.cfg.Admit(ipOf(st.RemoteAddr()), *e) {
 		return r, err

@@ -73,6 +73,9 @@ type Config struct {
 	// Admit reports whether an envelope is for this member. Filter has accepted its content.
 	Admit func(from netip.Addr, e Envelope) bool
 
+	// Identify returns the ID of this process, and false if cluster is not the ID of its cluster.
+	Identify func(cluster uint64) (process uint64, ok bool)
+
 	IsMember    func(netip.AddrPort) bool             // a member gossips there
 	CanTunnel   func(netip.AddrPort) bool             // that member accepts tunnels
 	OnDial      func(to netip.AddrPort, err error)    // called after each attempt to open a tunnel
