@@ -3,6 +3,7 @@ package transport_test
 import (
 	"context"
 	"net/netip"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -65,6 +66,26 @@ func TestVotesDoNotWaitBehindData(t *testing.T) {
 		if !vote(c) {
 			t.Error("the vote was not answered")
 		}
+	})
+}
+
+func TestVotesAreNotShed(t *testing.T) {
+	inSimulation(t, "no memory for requests", func(t *testing.T, r *remote) {
+		s := r.start(1, transport.ServerConfig{Handler: &handler{serve: func(context.Context, transport.Request) transport.Response {
+			time.Sleep(100 * time.Millisecond)
+			return transport.Response{}
+		}}})
+		s.LimitRequests(1)
+		c := r.client(transport.ClientConfig{})
+		var votes sync.WaitGroup
+		for range 4 {
+			votes.Go(func() {
+				if !vote(c) {
+					t.Error("a vote was refused")
+				}
+			})
+		}
+		votes.Wait()
 	})
 }
 

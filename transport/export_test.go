@@ -20,6 +20,9 @@ func (c *Client) WaitFor(d time.Duration) {
 // LimitTransit sets the budget for values in transit, in bytes.
 func (s *Server) LimitTransit(bytes int) { s.service.LimitMemory(bytes) }
 
+// LimitRequests sets the budget for running requests, in bytes.
+func (s *Server) LimitRequests(bytes int64) { s.service.Requests.Max = bytes }
+
 // InTransit returns the memory that values in transit take, and that of requests, in bytes.
 func (s *Server) InTransit() (values, requests int) {
 	return s.service.Transit.Used(), s.service.Requests.Used()
