@@ -1,6 +1,7 @@
 package view_test
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -42,6 +43,8 @@ type observed struct {
 	hasEntries  bool    // it has had a lease with this identity
 	served      *record // the last view in which it had a lease beside others
 	servedAt    time.Duration
+	committed   *record  // the last view of another cluster to whose founding it has committed
+	commits     *record  // likewise, of this identity
 	missed      *lineage // that of a write which its entries have missed
 	dropped     view.Drop
 
@@ -69,6 +72,7 @@ func (p *process) countLapse() {
 // check tests the invariants after an input to a process.
 func (w *world) check(p *process) {
 	if self := p.node.Self(); self != p.self {
+		p.committed, p.commits = cmp.Or(p.commits, p.committed), nil
 		p.self, p.record, p.hasEntries, p.missed = self, nil, false, nil
 	}
 	if p.record == nil || p.record.Tag != p.view().Tag || p.cleared != p.node.Cleared {
@@ -104,6 +108,11 @@ func (w *world) checkHistory(p *process) {
 	if !parent.Has(p.self) {
 		w.fatalf("%v is not in its own view", p)
 	}
+	for r := parent; p.hasEntries && r != p.record; r = r.parent {
+		if r == nil || !r.Has(p.self) {
+			w.fatalf("%v has kept its identity and entries outside one unbroken run of views", p)
+		}
+	}
 	p.record = parent
 }
 
@@ -116,12 +125,12 @@ func (w *world) checkSuccessor(p *process, parent, r *record) {
 		return
 	}
 	r.parent, parent.children = parent, append(parent.children, r)
-	names := make(map[string]bool)
+	taken := make(map[any]bool)
 	for _, m := range r.Members {
-		if names[m.Name] || (!parent.Has(m.ID) && w.wasMember(parent, m.ID) && parent.line() != nil && w.all[m.ID.Process-1].hasEntries && w.all[m.ID.Process-1].self == m.ID) {
-			w.fatalf("view %d admits %v twice", r.Number, m.ID)
+		if taken[m.Name] || taken[m.ID.Process] {
+			w.fatalf("view %d has %v twice", r.Number, m.ID)
 		}
-		names[m.Name] = true
+		taken[m.Name], taken[m.ID.Process] = true, true
 	}
 	if len(parent.children) == 1 {
 		return
@@ -132,10 +141,6 @@ func (w *world) checkSuccessor(p *process, parent, r *record) {
 	if parent.line() != nil {
 		w.beginLineage(r, parent.line(), w.hiddenSuccessor(parent, r))
 	}
-}
-
-func (w *world) wasMember(r *record, id view.ID) bool {
-	return r != nil && (r.Has(id) || w.wasMember(r.parent, id))
 }
 
 func (w *world) countLive(members view.Members) (count int) {
@@ -194,6 +199,11 @@ func (w *world) noteFounding(r *record) {
 	if last != nil {
 		from, excuse = last.served.line(), w.hiddenSuccessor(last.served, r)
 	}
+	for _, m := range r.Members {
+		if committed := w.all[m.ID.Process-1].committed; committed != nil && excuse == "" {
+			excuse = w.hiddenSuccessor(committed, r)
+		}
+	}
 	if w.config.FoundAfter > 0 && w.now > w.config.FoundAfter {
 		excuse = "FoundAfter"
 	}
@@ -250,7 +260,7 @@ func (w *world) checkLease(p *process) {
 	if p.missed != nil && !w.isExcused(p.missed, line) {
 		w.fatalf("%v serves entries that have missed writes", p)
 	}
-	p.hasEntries = true
+	p.hasEntries, p.committed, p.commits = true, nil, nil
 	if len(r.Members) > 1 || len(p.seeds) > 0 || p.served != nil {
 		p.served, p.servedAt = r, w.now
 	}

@@ -108,14 +108,6 @@ func (n *Node) shared() History {
 	return n.history
 }
 
-// remember notes the history of an established cluster that this process is not a member of.
-func (n *Node) remember(h History) {
-	n.known = h
-	if n.former != nil || n.isEstablished() {
-		n.former = h
-	}
-}
-
 func (n *Node) tickDiscovery() {
 	if n.shouldGiveUp() {
 		n.renew()
@@ -150,8 +142,9 @@ func (n *Node) shouldGiveUp() bool {
 	if !n.IsFounded() {
 		return n.now > n.granted+newsTerms*n.term
 	}
-	haveMostGone := n.view.isMajority(n.view.count(n.isDead)) && !n.haveMostExited()
-	return haveMostGone || n.hasGivenUp()
+	dead := n.view.count(n.isDead)
+	hasNoQuorum := n.view.isMajority(dead) && dead > len(n.exitedIn(n.view.Members))
+	return hasNoQuorum || n.hasGivenUp()
 }
 
 // strangers returns the seeds and contacts that are not in the view.
@@ -217,8 +210,7 @@ func (s Standing) outranks(other Standing) bool {
 }
 
 func (n *Node) hello() *Hello {
-	v := n.shared().Last()
-	return &Hello{Standing: n.standing(), Knows: v.Tag, Exited: n.exitedIn(v)}
+	return &Hello{Standing: n.standing(), Knows: n.shared().Last().Tag, Exited: n.exitedIn(n.relevant())}
 }
 
 // greet asks a process for a Hello.
@@ -282,6 +274,7 @@ func (n *Node) onLog(from Peer, h *Hello) {
 		return
 	}
 	last := views.Last()
+	isSameCluster := last.Cluster == n.view.Cluster || (h.Standing.Established && n.view.Has(from.ID))
 	switch at := views.index(n.view.Tag); {
 	case at >= 0:
 		n.advance(views[at+1:])
@@ -289,7 +282,7 @@ func (n *Node) onLog(from Peer, h *Hello) {
 		return
 	case n.isApplying() && last.Has(n.self):
 		n.restart(views)
-	case last.Cluster == n.view.Cluster && last.Number >= n.view.Number:
+	case isSameCluster && last.Number >= n.view.Number:
 		n.renew() // it was excluded so long ago that the views between are forgotten
 	}
 	switch {
@@ -311,7 +304,7 @@ func (n *Node) rememberIfNewer(views History, theirs Standing) {
 		}
 	}
 	if isNewer {
-		n.remember(views)
+		n.known = views
 	}
 }
 

@@ -47,10 +47,27 @@ func (n *Node) SetFailed(now Time, processes map[uint64]bool) {
 	n.settle()
 }
 
-// Watched returns the other members whose death would be news: those of the current view, or of the
-// last known one while the cluster is provisional.
+// relevant returns the members of the last known view, and of the last that this process was in.
+//
+// The latter matter even if they have been excluded since. Two excluded processes may know the same
+// last view, and would each found a cluster once its members have exited.
+func (n *Node) relevant() Members {
+	last := n.shared().Last()
+	members := slices.Clip(last.Members)
+	if n.known != nil && n.former != nil {
+		for _, m := range n.former.Last().Members {
+			if !last.hasProcess(m.ID.Process) {
+				members = append(members, m)
+			}
+		}
+	}
+	return members
+}
+
+// Watched returns the other members whose death would be news: those of the current view or, while
+// the cluster is provisional, of the last known view and of the last that this process was in.
 func (n *Node) Watched() (watched []Member) {
-	for _, m := range n.shared().Last().Members {
+	for _, m := range n.relevant() {
 		if m.ID.Process != n.self.Process && !n.exited[m.ID] {
 			watched = append(watched, m)
 		}
@@ -113,12 +130,12 @@ func (n *Node) noteWitnessed() {
 	n.witnessed = n.haveMostExited() && (n.witnessed || n.now < n.until)
 }
 
-// exitedIn returns the members of a view that are known to have exited.
-func (n *Node) exitedIn(v *View) (ids []ID) {
+// exitedIn returns those of some members that are known to have exited.
+func (n *Node) exitedIn(members Members) (ids []ID) {
 	if len(n.exited) == 0 {
 		return nil
 	}
-	for _, m := range v.Members {
+	for _, m := range members {
 		if n.exited[m.ID] {
 			ids = append(ids, m.ID)
 		}

@@ -33,8 +33,8 @@ const contactTerms = 2
 
 // founding is what a process needs to decide whether a cluster may be founded.
 type founding struct {
-	// former has the last view of a cluster in which this process may have served, or of its
-	// successor. It is nil if there is none, and while the current cluster is founded.
+	// former has the last view in which this process may have served. It is nil if there is none,
+	// and while the current cluster is founded.
 	former History
 
 	// wroteIn is a cluster that has acknowledged writes, and that this process has given up since it
@@ -96,7 +96,7 @@ func (n *Node) stance() Stance {
 		return Claim
 	case n.hasRecent(n.establishedAt), n.awaitsFormer(), n.awaitsContacts():
 		return Veto
-	case n.former != nil && n.former.Last().Cluster != n.view.Cluster:
+	case n.former != nil && n.hasSurvivors(n.former.Last().Members):
 		return Claim
 	case hasWaited && n.hasSeeds():
 		return Claim
@@ -112,10 +112,12 @@ func (n *Node) hasGivenUp() bool {
 
 // awaitsFormer reports whether a process of the former view may still be in another cluster.
 func (n *Node) awaitsFormer() bool {
-	if n.former == nil || n.former.Last().Cluster == n.view.Cluster {
-		return false
-	}
-	return slices.ContainsFunc(n.former.Last().Members, func(m Member) bool {
+	return n.former != nil && n.former.Last().Cluster != n.view.Cluster && !n.hasSurvivors(n.relevant())
+}
+
+// hasSurvivors reports whether the view has the processes of all of some members that still run.
+func (n *Node) hasSurvivors(members Members) bool {
+	return !slices.ContainsFunc(members, func(m Member) bool {
 		return !n.exited[m.ID] && !n.view.hasProcess(m.ID.Process) && !n.profile.omits(m.Addr)
 	})
 }

@@ -28,6 +28,8 @@ func TestRandomHistories(t *testing.T) {
 			h := newHistory(t, seed)
 			h.injectFaults()
 			h.converge()
+			h.run(6 * term) // the last duplicates arrive
+			h.converge()
 			for excuse := range h.excused {
 				excused[excuse]++
 			}
@@ -106,7 +108,20 @@ func (h *history) injectFaults() {
 // injectFault does something to one process, or to some.
 func (h *history) injectFault(p *process, some []*process) {
 	other := h.addrs[h.rand.IntN(len(h.addrs))]
-	switch h.rand.IntN(16) {
+	switch h.rand.IntN(19) {
+	case 16: // it learns of its exclusion, but cannot return
+		h.tracef("nobody can dial %s", p.addr)
+		for _, addr := range h.addrs {
+			h.noDial[link{addr, p.addr}] = true
+		}
+	case 17:
+		h.partition(p)
+	case 18:
+		h.tracef("heal %s", p.addr)
+		for _, q := range some {
+			delete(h.cuts, link{p.addr, q.addr})
+			delete(h.cuts, link{q.addr, p.addr})
+		}
 	case 0:
 		p.kill()
 	case 1:
@@ -153,7 +168,7 @@ func (h *history) injectFault(p *process, some []*process) {
 func (h *history) converge() {
 	h.heal()
 	h.loss, h.duplicates, h.jitter = 0, 0, 0
-	h.run(8 * term) // pauses end
+	h.reaches(8*term, func() bool { return !slices.ContainsFunc(h.live(), func(p *process) bool { return p.isPaused }) })
 	isOneCluster := func() bool {
 		for _, addr := range h.seedList {
 			h.startAt(addr)
@@ -169,6 +184,4 @@ func (h *history) converge() {
 		}
 	}
 	h.expect(h.reaches(6*term, isOneCluster), "all form one cluster")
-	h.run(2 * term)
-	h.settles(6*term, h.live()...)
 }

@@ -220,7 +220,7 @@ func (n *Node) advance(later History) {
 			known, wasServing := slices.Concat(n.history, later), n.isEstablished()
 			n.renew()
 			if wasServing {
-				n.remember(known)
+				n.known = known
 			}
 			return
 		}
@@ -263,7 +263,7 @@ func (n *Node) renew() {
 		n.wroteIn = n.view.Cluster
 	}
 	if n.view != nil && n.isEstablished() {
-		n.remember(n.history)
+		n.former, n.known = n.history, n.history
 	}
 	n.self.Run++
 	n.renewed = n.now

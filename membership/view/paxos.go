@@ -30,14 +30,16 @@ func (b Ballot) isBelow(other Ballot) bool {
 //
 // Any two quorums of half the view or more intersect: a half meets every majority, and two halves
 // cannot each have outlived the other. A minority of survivors meets no majority, so the dead may
-// have decided another successor: see Node.successor.
+// have decided another successor: see Node.dropAfter. Their processes must have ended, or they
+// could found a cluster after that successor.
 func (n *Node) quorum(hasVoted func(ID) bool) bool {
 	votes := n.view.count(hasVoted)
 	if n.view.isMajority(votes) {
 		return true
 	}
-	isAwaited := func(id ID) bool { return !hasVoted(id) && !n.isDead(id) }
-	return n.view.count(isAwaited) == 0 && (2*votes == len(n.view.Members) || n.haveMostExited())
+	isHalf := 2*votes == len(n.view.Members)
+	isAwaited := func(id ID) bool { return !hasVoted(id) && !n.exited[id] && (!isHalf || !n.isRenewed(id)) }
+	return n.view.count(isAwaited) == 0
 }
 
 // maybePropose begins an attempt if the view should change. Members later in the view wait longer,

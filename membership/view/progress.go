@@ -99,7 +99,7 @@ func (n *Node) isOpen() bool { return n.Cleared == n.view.Number }
 func (n *Node) status() Status {
 	s := Status{
 		Sealed: n.sealed, Transferred: n.transferred, Leaving: n.leaving, Drained: n.drained,
-		Stance: n.stance(), Committed: n.committed, Exited: n.exitedIn(n.view),
+		Stance: n.stance(), Committed: n.committed, Exited: n.exitedIn(n.view.Members),
 	}
 	if n.view.Member(n.self).Profile != n.profile {
 		s.Profile = new(n.profile)

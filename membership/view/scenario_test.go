@@ -42,12 +42,16 @@ func (w *world) cluster(size int) []*process {
 	}
 	w.settles(5*term, w.live()...)
 	w.run(4*term + w.upTo(term))
-	ps := w.live()
-	leader := ps[0].view().Leader.Process - 1
-	ps[0], ps[leader] = ps[leader], ps[0]
-	for _, p := range ps {
+	for _, p := range w.all {
 		p.lapse = 0
 	}
+	return w.leaderFirst()
+}
+
+func (w *world) leaderFirst() []*process {
+	ps := slices.Clone(w.all)
+	leader := ps[0].view().Leader.Process - 1
+	ps[0], ps[leader] = ps[leader], ps[0]
 	return ps
 }
 

@@ -48,6 +48,9 @@ type world struct {
 	jitter     time.Duration // the longest extra delay of a message, Seal or Transferred
 	encodes    bool          // messages pass through Encode and Decode
 
+	// intercept, unless nil, sees each message first, and reports whether it has taken it.
+	intercept func(from *process, m view.Message) bool
+
 	checker
 }
 
@@ -126,7 +129,7 @@ func (w *world) run(d time.Duration) {
 
 // reaches reports whether a condition holds within some time, and runs until it does.
 func (w *world) reaches(limit time.Duration, holds func() bool) bool {
-	for end := w.now + limit; !holds(); w.run(max(ms, limit/500)) {
+	for end := w.now + limit; !holds(); w.run(max(ms, limit/200)) {
 		if w.now >= end {
 			return false
 		}
@@ -140,6 +143,16 @@ func (w *world) live() []*process {
 
 func (w *world) transmit(from *process, m view.Message) {
 	from.sent++
+	if m.Ack != nil && m.Ack.Status.Committed || m.Beat != nil && m.Beat.Founding {
+		from.commits = from.record
+	}
+	if w.intercept != nil && w.intercept(from, m) {
+		return
+	}
+	w.forward(from, m)
+}
+
+func (w *world) forward(from *process, m view.Message) {
 	if w.encodes {
 		data := m.Encode()
 		from.sentBytes += len(data)
