@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -136,6 +137,7 @@ func start(cfg Config) (*Cluster, error) {
 func newCluster(cfg Config, t *gossipnet.Transport) *Cluster {
 	self := cfg.member(t.Advertised())
 	id := newIdentity(self.Name)
+	id.process = cmp.Or(cfg.Process, id.process)
 	self.Boot, self.Process = newBootID(), id.process
 	if cfg.Connect != nil {
 		self.Reach, self.Draining = Unreached, true

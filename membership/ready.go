@@ -111,3 +111,7 @@ func (t *table) isOldest() bool {
 	}
 	return true
 }
+
+// IsRejected reports whether the last attempt to join has failed because a seed rejected this member,
+// for example for its key or its label.
+func (c *Cluster) IsRejected() bool { return isRejection(c.addressBook.joinState().err) }

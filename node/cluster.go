@@ -67,10 +67,11 @@ var ErrSeedSpeaksHTTP = membership.ErrSpeaksHTTP
 // If a live member already has this node's name, Join returns a [*NameTakenError]. The node then
 // serves through the other members, and owns no keys until that member is gone.
 func (n *Node) Join(ctx context.Context, seeds ...string) error {
-	return n.join(func() error {
+	ctx = cmp.Or(ctx, context.Background())
+	return n.join(ctx, func() error {
 		n.invalidSeeds.note(seeds)
 		n.lastSeeds.Store(new(slices.Clone(seeds)))
-		return n.cluster.Join(cmp.Or(ctx, context.Background()), seeds...)
+		return n.cluster.Join(ctx, seeds...)
 	})
 }
 
@@ -78,10 +79,11 @@ func (n *Node) Join(ctx context.Context, seeds ...string) error {
 // and do not count for [Node.Ready]. Each must be an IP address with a port. Use it with your own
 // discovery, if members get new addresses all the time.
 func (n *Node) JoinOnce(ctx context.Context, addrs ...string) error {
-	return n.join(func() error { return n.cluster.JoinOnce(cmp.Or(ctx, context.Background()), addrs...) })
+	ctx = cmp.Or(ctx, context.Background())
+	return n.join(ctx, func() error { return n.cluster.JoinOnce(ctx, addrs...) })
 }
 
-func (n *Node) join(attempt func() error) error {
+func (n *Node) join(ctx context.Context, attempt func() error) error {
 	if n.cluster == nil {
 		return fmt.Errorf("node: cannot join the cluster: gossip is disabled; set %s", n.cfg.nameOf("Config.Gossip"))
 	}
@@ -89,8 +91,9 @@ func (n *Node) join(attempt func() error) error {
 		return fmt.Errorf("node: cannot join the cluster: %w", n.cfg.onlyTokenError())
 	}
 	err := attempt()
-	n.peers.Apply(n.cluster.Snapshot())
+	n.applyGossip(n.cluster.Snapshot())
 	if err == nil {
+		n.awaitMembers(ctx)
 		return nil
 	}
 	cause := cmp.Or(errors.Unwrap(err), err) // without the prefix of package membership
@@ -119,15 +122,13 @@ func CheckPeer(url string, tls bool) error {
 // its URL. A node's own URL may be omitted if its host:port is the HTTPAddr that [Node.Self]
 // returns. A node also recognizes itself by host name. Every member has weight 1.
 //
-// With a static list, each write is sent to all members, and only hot keys are kept in the near
-// cache: see [GroupConfig.HotTTL]. SetPeers fails if [Config.MinMembers] is set.
+// The listed members are the seeds, and agree on views like members that gossip. So a first start
+// needs more than half of them. A member leaves once most of the others have removed it from their
+// lists.
 func (n *Node) SetPeers(urls ...string) error {
 	if n.httpAddr == "" {
 		return fmt.Errorf("node: cannot set the member list: this member has no HTTP address; set %s or %s",
 			n.cfg.nameOf("Config.Listen"), n.cfg.nameOf("Config.Advertise"))
-	}
-	if n.tenure.Quorum.Configured() > 1 {
-		return fmt.Errorf("node: cannot set the member list: %s requires gossip, not a static member list", n.cfg.nameOf("Config.MinMembers"))
 	}
 	all := map[string]membership.Member{}
 	for _, u := range urls {
@@ -146,6 +147,7 @@ func (n *Node) SetPeers(urls ...string) error {
 	if !n.peers.SetStatic(self, members) {
 		return fmt.Errorf("node: cannot set the member list: %w", ErrClosed)
 	}
+	n.authority.SetList(self, slices.Sorted(maps.Keys(all)))
 	return nil
 }
 
@@ -174,11 +176,9 @@ func memberAt(peer string, tls bool) (membership.Member, error) {
 }
 
 // SetMinMembers changes [Config.MinMembers] on this node, which keeps its entries. Call it on each
-// member; they may differ meanwhile. A member that is cut off serves its possibly stale entries
-// again if count is lowered to the size of its side.
+// member; they may differ meanwhile.
 //
-// It fails for a count that [New] would refuse, for a quorum after [Node.SetPeers], and with
-// [ErrClosed]. It is safe for concurrent use.
+// It fails for a count that [New] would refuse, and with [ErrClosed]. It is safe for concurrent use.
 func (n *Node) SetMinMembers(count int) error {
 	cfg := n.cfg
 	cfg.MinMembers = count
@@ -187,17 +187,15 @@ func (n *Node) SetMinMembers(count int) error {
 	case err != nil:
 	case n.ctx.Err() != nil:
 		err = ErrClosed
-	case count > 1 && n.peers.View().Static:
-		err = fmt.Errorf("%s requires gossip, not a static member list", cfg.nameOf("MinMembers"))
 	default:
-		n.tenure.Quorum.SetSize(count)
+		n.authority.SetMinMembers(count)
 		return nil
 	}
 	return fmt.Errorf("node: cannot change the quorum: %w", err)
 }
 
 // LackedQuorum implements hook.Node.
-func (n nodeHooks) LackedQuorum(since time.Time) bool { return n.state.LackedQuorum(since) }
+func (n nodeHooks) LackedQuorum(since time.Time) bool { return n.authority.LackedQuorum(since) }
 
 // Members returns the members that this node knows, itself included, sorted by name.
 func (n *Node) Members() []Member {
@@ -214,11 +212,14 @@ func (n *Node) Self() Member { return Member(n.peers.View().Me) }
 
 // Owners returns up to count members in the order in which they would own a key: first the owner,
 // then the member that takes over if the owner is gone, and so on. This node does not need to have
-// the group. If it does, members that are known to lack the group are omitted.
+// the group. Members that lack it are omitted, unless all do.
 func (n *Node) Owners(group, key string, count int) []Member {
-	v := n.peers.View()
+	v := n.peers.NewGroupRing(group, 0).View()
 	if g, ok := n.groups.find(group); ok {
 		v = g.members.View()
+	}
+	if v.Ring.Len() == 0 {
+		v = n.peers.View()
 	}
 	owners := []Member{}
 	if v.Ring.Len() == 0 {
@@ -272,23 +273,33 @@ type LostMember struct {
 }
 
 // Lost returns the members that this node has declared dead within the last hour and that have not
-// returned, most recent first. Members that left gracefully are not listed, nor are those of a
-// static member list.
+// returned, most recent first. Members that left gracefully are not listed. Those of a static
+// member list are listed only while this node lacks a majority without them.
 func (n *Node) Lost() []LostMember {
 	var lost []LostMember
 	for _, m := range n.peers.Lost() {
 		lost = append(lost, LostMember(m))
 	}
+	if !n.authority.LacksQuorum() {
+		return lost
+	}
+	s := n.authority.Status()
+	for _, m := range s.WaitingFor {
+		if !slices.ContainsFunc(lost, func(l LostMember) bool { return l.Name == m.Name }) {
+			lost = append(lost, LostMember{Name: m.Name, Addr: m.Addr, Since: s.Since, Reason: "no response"})
+		}
+	}
 	return lost
 }
 
-// ForgetLost removes a member from the list that [Node.Lost] returns, on this node only, and
-// reports whether it was listed. If the member returns and fails again, it is listed again.
-// Snapshot restores do not wait for a forgotten member. If graceful shutdowns end the quorum later,
-// neither this node nor those that join it drop their entries because of that member.
+// ForgetLost tells this node that a member is dead for good, and reports whether [Node.Lost] listed
+// it. The member is no longer listed, and snapshot restores do not wait for it. If this node lacks a
+// majority, it stops waiting for that member too, and tells the others.
+//
+// Make sure that the member does not run. Otherwise both may serve, and reads may be stale.
 func (n *Node) ForgetLost(name string) bool {
-	n.tenure.Forget(name)
-	return n.peers.ForgetLost(name)
+	wasMissing := n.authority.Forget(name)
+	return n.peers.ForgetLost(name) || wasMissing
 }
 
 // RestoreWithout lets this node restore its snapshot without waiting for a member that has not come

@@ -1,15 +1,12 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -17,8 +14,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/propagation"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -34,26 +29,28 @@ type fetch struct {
 	*keystate.Fetch
 	group *Group
 
-	view          *peers.View // the view from which the holders are chosen
-	passed        int         // number of holders already tried without success
-	asked         bool        // a request was sent, so Began is no longer the present time
-	absenceChecks absenceChecks
+	view     *peers.View // the view from which the holders are chosen
+	passed   int         // number of holders already tried without success
+	asked    bool        // a request was sent, so Began is no longer the present time
+	withheld error       // a reply that the key may exist, but cannot be read
 }
 
-// fetch asks the key's owner, then the next holders on the ring, until one answers. If none does,
-// or this node is the next holder, it loads the key itself. A peer whose circuit breaker is open is
-// skipped without a request: see peers.Peer.Ask.
+// fetch asks the key's owner, and then its replicas, which answer only from their stores. If none
+// has a value, it waits for a moment for the next owner. At last it reads through. A peer whose circuit
+// breaker is open is skipped without a request: see peers.Peer.Ask.
 func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
 	f := fetch{Fetch: of, group: g}
-	defer f.rejectMiss()
 	if f.findCopy(ctx) {
 		return
 	}
 	f.view = g.members.View()
 	for {
 		holder, replica := f.nextHolder()
-		if holder.IsSelf() {
+		if holder.IsSelf() && !f.startOver(ctx) {
 			break
+		}
+		if holder.IsSelf() {
+			continue
 		}
 		next := f.askHolder(ctx, holder, replica)
 		if next == accept {
@@ -63,9 +60,12 @@ func (g *Group) fetch(ctx context.Context, of *keystate.Fetch) {
 			f.From, f.Err = keystate.FromPeerLoad, g.loadError(err)
 			return
 		}
-		f.passOver(holder, next)
+		f.passOver(next)
 	}
-	g.loadHere(ctx, of, g.fallbackPlan(f.view, f.Hash, f.passed))
+	g.loadHere(ctx, of)
+	if message.IsUnreachable(f.Err) && f.withheld != nil {
+		f.Err = f.withheld
+	}
 }
 
 // findCopy answers the fetch from the local store, and reports whether it could. Another fetch may
@@ -77,7 +77,7 @@ func (f *fetch) findCopy(ctx context.Context) bool {
 	}
 	read := time.Now()
 	var v visibility.Verdict
-	if !g.store.PeekChecked(f.Key, &v) || v.Stage == expiry.Stale || v.Stray {
+	if !g.store.PeekChecked(f.Key, &v) || v.Stage == expiry.Stale || v.Moved {
 		return false
 	}
 	v.Answer(&f.Answer)
@@ -85,42 +85,88 @@ func (f *fetch) findCopy(ctx context.Context) bool {
 	return true
 }
 
-// nextHolder returns the next holder to ask, or peers.Self if this node is next or none is left.
-// If the holder after that is a replica on another member, it is returned too, for hedging.
+// nextHolder returns the next holder to ask, or peers.Self if this node is the owner or none is left.
+// If the holder after that is on another member, it is returned too, for hedging.
 func (f *fetch) nextHolder() (holder, replica *peers.Peer) {
-	count := f.view.MostReplicas(f.group.cfg.Replicas)
-	if f.passed > 0 { // only after a failure, because looking up just the owner is faster
-		count = max(count, propagation.MinFetchHolders)
-	}
-	var few [propagation.MinFetchHolders]*peers.Peer
-	holders := f.view.AppendFirst(few[:0], f.Hash, count)
-	if f.passed >= len(holders) {
+	var few [4]*peers.Peer
+	holders := holdersToAsk(f.view, few[:0], f.Hash)
+	switch holders = holders[min(f.passed, len(holders)):]; len(holders) {
+	case 0:
 		return peers.Self, nil
+	case 1:
+		return holders[0], nil
 	}
-	holders = holders[f.passed:]
-	if len(holders) > 1 && !holders[1].IsSelf() && f.group.members.View().ReplicasOf(holders[1], f.group.cfg.Replicas) > 1 {
-		return holders[0], holders[1]
-	}
-	return holders[0], nil
+	return holders[0], holders[1]
 }
 
-// passOver advances past a holder that gave no usable reply. If that member does not own the key or
-// lacks the group, the fetch restarts on the current view. In a group with an origin, it skips the
-// remaining holders once isLate is true, so that the local load has enough time.
-func (f *fetch) passOver(holder *peers.Peer, why step) {
+// holdersToAsk appends the members that a fetch of a key with this hash asks, in order.
+func holdersToAsk(v *peers.View, dst []*peers.Peer, hash uint64) []*peers.Peer {
+	holders := v.AppendHolders(dst, hash)
+	if len(holders) == 0 || holders[0].IsSelf() {
+		return nil
+	}
+	return peers.WithoutSelf(holders)
+}
+
+// passOver advances past a holder that gave no usable reply. If the keys have moved, the fetch
+// restarts on the current view. In a group with an origin, it skips the remaining holders once isLate
+// is true, so that the local load has enough time.
+func (f *fetch) passOver(why step) {
 	g := f.group
 	f.passed++
-	if later := g.members.View(); why == awaitRing || later.Lacks(holder) {
+	if later := g.members.View(); why == awaitRing || !later.HasSamePlacement(f.view) {
 		f.view, f.passed = later, 0
 	}
-	if g.cfg.Load != nil && f.isLate() {
-		f.passed = len(g.holdersToAsk(f.view, f.Hash))
+	if (g.cfg.Load != nil && f.isLate()) || !g.node.authority.IsInCluster() {
+		f.passed = f.view.Replicas
 	}
 }
 
-// holdersToAsk returns the members that a fetch of a key with this hash asks, in order.
-func (g *Group) holdersToAsk(v *peers.View, hash uint64) []*peers.Peer {
-	return v.First(hash, max(propagation.MinFetchHolders, v.MostReplicas(g.cfg.Replicas)))
+// startOver reports whether the fetch must restart, because the key has another owner now.
+func (f *fetch) startOver(ctx context.Context) bool {
+	g := f.group
+	if f.withheld != nil || !g.awaitNextOwner(ctx, f.Since, f.view, f.Hash) {
+		return false
+	}
+	f.view, f.passed = g.members.View(), 0
+	return true
+}
+
+const (
+	// excludedWithin is how many terms after its first failure an owner is usually excluded.
+	excludedWithin = 3
+
+	// nextOwnerPoll is how often awaitNextOwner looks whether the owner answers again.
+	nextOwnerPoll = 50 * time.Millisecond
+)
+
+// awaitNextOwner is called after the holders of the keys with hash in v have not answered a call,
+// which began at the time since. It waits while another owner is about to come, and reports whether
+// the call should ask again. Otherwise each member would read the keys through meanwhile.
+func (g *Group) awaitNextOwner(ctx context.Context, since time.Time, v *peers.View, hash uint64) bool {
+	auth, owner := &g.node.authority, v.Owner(hash)
+	ctx, cancel := g.loads.Patience(ctx, since)
+	defer cancel()
+	wasFailing := !owner.IsSelf() && owner.FailingFor() > 0
+	for began := time.Now(); ctx.Err() == nil; {
+		changed := auth.Changes()
+		switch {
+		case owner.IsSelf():
+			return !g.loads.AwaitActing(ctx, since, hash) && g.isElsewhere(hash)
+		case !auth.AwaitCluster(ctx):
+			return false
+		case !g.members.View().HasSamePlacement(v), wasFailing && owner.FailingFor() == 0:
+			return true
+		case owner.FailingFor() > excludedWithin*auth.Term(), !wasFailing && time.Since(began) > auth.Term()/4:
+			return false
+		}
+		select {
+		case <-changed:
+		case <-time.After(nextOwnerPoll):
+		case <-ctx.Done():
+		}
+	}
+	return false
 }
 
 // isLate reports whether at most half the load timeout is left, which a local load would need.
@@ -158,7 +204,9 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 		}
 		sent := g.instant()
 		f.send(ctx, holder, replica, &v)
-		f.absenceChecks.note(holder, &v.reply)
+		if d := v.reply.Declined; d != nil && d.Code == transport.Unreachable {
+			f.withheld = errorOf(d.Failure)
+		}
 		var x exchange
 		f.describe(ctx, holder, &v, &x)
 		switch nextStep(&x) {
@@ -167,17 +215,13 @@ func (f *fetch) askHolder(ctx context.Context, holder, replica *peers.Peer) step
 			f.Answer.Began = loadBegan(sent, &v.reply)
 			g.takeReply(&borrowing, f.Key, &v.reply, &f.Outcome)
 			return accept
-		case loadUnstored:
-			f.Answer, f.Err = f.loadOnce(ctx)
-			g.near.TakeReply(&borrowing, f.Key, &v.reply, &f.Outcome)
-			return accept
 		case tryNextHolder:
 			return tryNextHolder
 		case awaitRing:
-			if f.awaitSameRing(ctx, v.reply.Declined.RingAge) {
+			if f.awaitSameRing(ctx) {
 				return awaitRing
 			}
-			v.allowNonOwner = true
+			return tryNextHolder
 		case askForReload:
 			v.lagged = x.version
 			g.node.clock.Observe(x.minVersion + uint64(g.cfg.OriginLag)) // it may run behind
@@ -227,7 +271,7 @@ func (g *Group) wantsCopy(ctx context.Context, v *peers.View, hash uint64, key s
 func (f *fetch) send(ctx context.Context, holder, replica *peers.Peer, v *visit) {
 	g, hash, key := f.group, f.Hash, f.Key
 	route := g.routeTo(ctx, holder, v.deadline)
-	if replica == nil || g.node.tenure.IsUnsynced(tenure.ID(replica.ID)) {
+	if replica == nil {
 		v.request.Send(ctx, &route, key, &v.reply)
 		return
 	}
@@ -236,15 +280,9 @@ func (f *fetch) send(ctx context.Context, holder, replica *peers.Peer, v *visit)
 }
 
 // routeTo returns the route for a Get. Without an origin, even an owner whose circuit breaker is
-// open is asked, because its keys would otherwise be reported as absent. If the peer is just back
-// from a partition, the Get waits for it to catch up.
+// open is asked, because its keys would otherwise be reported as absent.
 func (g *Group) routeTo(ctx context.Context, p *peers.Peer, deadline time.Time) message.Route {
 	route := message.Route{To: p, Group: g.name, Deadline: deadline, Insist: g.cfg.Load == nil}
-	if id := tenure.ID(p.ID); g.node.tenure.IsUnsynced(id) {
-		route.AwaitSync = func(ctx context.Context) bool {
-			return g.node.tenure.MayAsk(ctx, id, g.cfg.Load != nil, deadline)
-		}
-	}
 	if traceParent := g.node.cfg.TraceParent; traceParent != nil {
 		route.Trace = traceParent(ctx)
 	}
@@ -263,7 +301,7 @@ func (f *fetch) describe(ctx context.Context, holder *peers.Peer, v *visit, x *e
 	if x.outdated {
 		x.minVersion = g.keyState.MinVersion(f.Hash, f.Key)
 		x.writeFailed = f.hasFailed(x.minVersion, holder)
-		x.missed = x.version < v.minVersion && g.node.clock.Since(v.minVersion) > g.node.tenure.Term()/4
+		x.missed = x.version < v.minVersion && g.node.clock.Since(v.minVersion) > g.node.authority.Term()/4
 		x.late = f.isLate()
 		x.mayReload = f.mayAskForReload(v)
 	}
@@ -293,7 +331,6 @@ const (
 	askForReload              // the same, for a value that is loaded after the origin's lag
 	awaitRing                 // the member denies owning the key: wait for the rings to agree
 	tryNextHolder             // ask the next holder, or load the key here if none is left
-	loadUnstored              // the owner has no Loader: load the key here, without storing it
 )
 
 // exchange summarizes one request and its reply. It is the only input of nextStep.
@@ -322,10 +359,8 @@ func nextStep(x *exchange) step {
 		return askAgain
 	case x.status == message.StatusNotOwner && x.toOwner:
 		return awaitRing
-	case !x.status.IsFinal():
+	case !x.status.IsFinal(), x.status == message.StatusNoOrigin && x.hasLoader:
 		return tryNextHolder
-	case x.status == message.StatusNoOrigin && x.hasLoader:
-		return loadUnstored
 	case !x.outdated, x.writeFailed:
 		return accept
 	case x.version > x.minVersion && x.mayReload:
@@ -388,39 +423,21 @@ func (g *Group) takeReply(b *nearcache.Borrowing, key string, reply *message.Get
 	}
 }
 
-// awaitSameRing is called after a member has declined a Get because, on its ring, it does not own
-// the key. Rings converge quickly after a join or a leave, so awaitSameRing waits briefly and
-// returns true, and the fetch restarts. If the rings have differed for too long, it returns false,
-// and the caller asks that member to answer in place of the owner.
-func (f *fetch) awaitSameRing(ctx context.Context, ageOfItsRing time.Duration) bool {
+// awaitSameRing is called after a member has declined a Get because, in its view, it does not own the
+// key. All members soon have the same view, so awaitSameRing waits briefly and returns true, and the
+// fetch restarts. It returns false if that has taken too long.
+func (f *fetch) awaitSameRing(ctx context.Context) bool {
 	g := f.group
-	patience, waited := min(g.node.tenure.Term(), g.loadTimeout()/4), time.Since(f.Began)
-	if waited > patience || min(ageOfItsRing, time.Since(g.members.View().Since)) > patience {
+	waited := time.Since(f.Began)
+	if waited > min(excludedWithin*g.node.authority.Term(), g.loadTimeout()/2) {
 		return false
 	}
 	select {
 	case <-g.node.peers.Changes():
-	case <-time.After(time.Millisecond + waited/2):
+	case <-time.After(min(time.Millisecond+waited/2, nextOwnerPoll)):
 	case <-ctx.Done():
 	}
 	return true
-}
-
-// askNewOwner implements load.Runner.AskOwner: it gets a key from its new owner, and stores no
-// copy.
-func (g *Group) askNewOwner(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool) {
-	now := time.Now()
-	f := fetch{Fetch: new(g.keyState.Fetches.New(hash, key, now, now)), group: g}
-	for owner := g.newOwner(hash); !owner.IsSelf(); owner = g.newOwner(hash) {
-		next := f.askHolder(ctx, owner, nil)
-		if next != awaitRing {
-			f.Keep = nil
-			f.Until = time.Time{}
-			f.Err = cmp.Or(f.Err, f.absenceChecks.replied)
-			return f.Outcome, next == accept || f.absenceChecks.replied != nil
-		}
-	}
-	return keystate.Outcome{}, false
 }
 
 // callerEnd returns the earlier of the parameter until and the deadline of ctx. The owner needs the
@@ -450,11 +467,11 @@ func (f *fetch) wasCutShort(ctx context.Context, v *visit) bool {
 }
 
 // hasFailed reports whether the write with this version, which p's reply lacks, must have failed,
-// so that the reply is correct. An owner receives each successful write, if only from a journal.
+// so that the reply is correct. An owner receives each successful write.
 // But if an owner dies during propagation, some members may have a write that the next owner lacks.
 func (f *fetch) hasFailed(version uint64, p *peers.Peer) bool {
 	n := f.group.node
-	isOwner := f.group.members.View().Owner(f.Hash) == p && !n.tenure.IsLeftOut(tenure.ID(p.ID))
+	isOwner := f.group.members.View().Owner(f.Hash) == p
 	return isOwner && n.clock.Since(version) > keystate.MinVersionFor
 }
 
@@ -472,47 +489,26 @@ func expired(ctx context.Context, until time.Time) error {
 
 var errOwnerLate = fmt.Errorf("%w: the origin is slow, or loaders on several members are waiting for each other in a cycle", context.DeadlineExceeded)
 
-// As its last resort, a fetch loads the key on this member, although a peer owns it.
-
-// fallbackPlan returns the plan for loading a key here. The silent parameter is the number of
-// holders that the fetch gave up on. If this node is the next holder, it stores the value as an
-// owned entry. Otherwise it keeps the value briefly, for its own callers only. It also does so if
-// most peers are unresponsive, because it is then probably partitioned itself. If it has become the
-// owner since the fetch took the view v, it always stores an owned entry.
-func (g *Group) fallbackPlan(v *peers.View, hash uint64, silent int) load.Plan {
-	p, holders := g.asOwner(v, hash), g.holdersToAsk(v, hash)
-	isStandIn := silent >= len(holders) || (silent > 0 && g.node.peers.IsIsolated())
-	if isStandIn && !g.members.View().Owns(hash) {
-		p.Kind = lru.Hot
-	}
-	p.Holders = peers.Without(p.Holders, holders[:min(silent, len(holders))])
-	return p
-}
-
-// loadHere completes a fetch that no holder has answered, by joining or starting a local load.
-func (g *Group) loadHere(ctx context.Context, f *keystate.Fetch, p load.Plan) {
+// loadHere completes a fetch that no holder has answered, by joining or starting a local load. That
+// reads through, unless this node has become the key's owner.
+func (g *Group) loadHere(ctx context.Context, f *keystate.Fetch) {
 	ctx, cancel := context.WithDeadline(ctx, f.Deadline)
 	defer cancel()
-	a, err := g.loads.LoadKey(ctx, f.Since, f.Hash, f.Key, p)
+	a, err := g.loads.LoadKey(ctx, f.Since, f.Hash, f.Key, false)
 	f.Answer, f.Err = a, g.errorHere(ctx, err)
+	if !errors.Is(err, load.ErrNotActing) {
+		return
+	}
+	var names []string
+	for _, p := range holdersToAsk(g.members.View(), nil, f.Hash) {
+		names = append(names, p.Name)
+	}
+	if len(names) > 0 {
+		f.Err = &message.UnreachableError{Members: slices.Sorted(slices.Values(names)), Err: errNoHolder}
+	}
 }
 
-// loadOnce loads the key for this fetch alone. This node is not notified of the key's writes, so it
-// stores nothing, and gives the load flight a unique name, which keeps later fetches from joining.
-func (f *fetch) loadOnce(ctx context.Context) (keystate.Answer, error) {
-	g, key := f.group, f.Key
-	ctx, cancel := context.WithDeadline(ctx, f.Deadline)
-	defer cancel()
-	name := key + "@" + strconv.FormatUint(g.node.clock.Now(), 10)
-	a, err := g.keyState.Loads.Do(ctx, f.Hash, name, func(ctx context.Context) keystate.Outcome {
-		a, err := g.loads.Origin.Load(ctx, key, nil)
-		if err != nil {
-			return keystate.Outcome{Answer: a, Err: err}
-		}
-		return keystate.Outcome{Answer: g.expiry.Outcome(a, lru.Owned).Answer}
-	})
-	return a, g.errorHere(ctx, err)
-}
+var errNoHolder = errors.New("the key's owner did not respond, and no replica has a value")
 
 // errorHere converts the error of a local load within a fetch. It wraps an error of ctx, so that
 // the fetch's other waiters do not mistake it for the end of their own context.
@@ -521,47 +517,4 @@ func (g *Group) errorHere(ctx context.Context, err error) error {
 		return g.loadError(err)
 	}
 	return err
-}
-
-// absenceChecks records why a fetch must not trust a later reply that the key is absent.
-type absenceChecks struct {
-	replied error         // the first reply saying that the key may exist but cannot be read
-	silent  []*peers.Peer // the holders that have not replied
-}
-
-// note records that a holder did not reply, or could not determine whether the key exists.
-func (d *absenceChecks) note(holder *peers.Peer, reply *message.GetReply) {
-	switch {
-	case reply.Status == message.StatusNoReply && !holder.HasLeft():
-		d.silent = append(d.silent, holder)
-	case d.replied == nil && reply.Declined != nil && reply.Declined.Code == transport.Unreachable:
-		d.replied = errorOf(reply.Declined.Failure)
-	}
-}
-
-// rejectMiss turns "absent" into an error if a holder could not tell whether the key exists, or if
-// no holder replied. Holders that left the ring while the fetch waited for them still count.
-func (f *fetch) rejectMiss() {
-	if f.Err != nil || !f.Absent {
-		return
-	}
-	err := f.absenceChecks.replied
-	if err == nil && len(f.absenceChecks.silent) > 0 && f.group.loads.ReportsUnknown() {
-		err = f.errorIfAllAreSilent()
-	}
-	if err != nil {
-		f.Outcome = keystate.Outcome{Answer: keystate.Answer{From: keystate.FromPeerLoad}, Err: err}
-	}
-}
-
-func (f *fetch) errorIfAllAreSilent() error {
-	var names []string
-	for _, holder := range f.view.Holders(f.Hash, f.group.cfg.Replicas) {
-		if !slices.Contains(f.absenceChecks.silent, holder) {
-			return nil
-		}
-		names = append(names, holder.Name)
-	}
-	slices.Sort(names)
-	return &message.UnreachableError{Members: names, Err: errors.New("neither the key's owner nor any of its replicas responded")}
 }

@@ -8,13 +8,11 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/nocopy"
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
-	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
@@ -23,7 +21,7 @@ import (
 //	Get      answers from the store, if package visibility allows that
 //	miss     asks the ring who owns the key
 //	LoadKey  for this node's key: asks peers that may hold it, then the Loader (package load)
-//	fetch    for a peer's key: asks the owner, then the next holder, then loads it (fetch.go)
+//	fetch    for a peer's key: asks the owner, then its replicas, then reads through (fetch.go)
 //
 // Concurrent misses of a key share one load and one fetch: see package keystate. GetMany does the
 // same for many keys at once: see getmany.go. The table under "A miss" in
@@ -137,7 +135,7 @@ func (g *Group) answerMiss(ctx context.Context, since, now time.Time, key string
 	} else {
 		err = g.miss(ctx, since, now, g.space.Hash(key), key, a)
 	}
-	err = g.checkMiss(ctx, since, key, a, err)
+	err = g.checkMiss(a, err)
 	if err != nil {
 		return err
 	}
@@ -164,7 +162,7 @@ func (g *Group) serveHit(ctx context.Context, key string, v *visibility.Verdict,
 // takeHit is like serveHit, but only reports whether a refresh is needed, and does not start it.
 // Only the owner of a key refreshes its value, or serves the value stale.
 func (g *Group) takeHit(key string, v *visibility.Verdict, a *keystate.Answer) (hit, refresh bool) {
-	if v.Stray {
+	if v.Moved {
 		return false, false
 	}
 	v.Answer(a)
@@ -199,37 +197,54 @@ func (g *Group) miss(ctx context.Context, since, now time.Time, hash uint64, key
 		return err
 	}
 	defer g.suspendLoader(ctx).Resume(ctx)
-	g.node.tenure.CheckPause(now)
-	g.node.awaitJoined(ctx)
-	if g.cfg.Load == nil && g.node.state.LacksQuorum() {
+	if !g.awaitCluster(ctx, since) && g.cfg.Load == nil {
 		*a = keystate.Answer{From: keystate.FromLocal}
-		return g.writeError(g.node.tenure.Quorum.Err())
+		return cmp.Or(ctx.Err(), error(message.NoQuorum(g.node.authority.Err())))
 	}
-	if v := g.members.View(); v.Owns(hash) {
+	for {
+		v := g.members.View()
+		if !v.Owns(hash) && g.node.authority.IsInCluster() {
+			return g.keyState.Fetches.Do(ctx, since, now, hash, key, a)
+		}
 		if missing, ok := g.loads.CertainlyAbsent(hash, key); ok {
 			*a = missing
 			return nil
 		}
-		*a, err = g.loads.LoadKey(ctx, since, hash, key, g.asOwner(v, hash))
-		return err
+		if !g.loads.AwaitActing(ctx, since, hash) && g.isElsewhere(hash) {
+			now = time.Now()
+			continue
+		}
+		*a, err = g.loads.LoadKey(ctx, since, hash, key, false)
+		if !errors.Is(err, load.ErrNotActing) || g.members.View().HasSamePlacement(v) {
+			return err
+		}
+		now = time.Now()
 	}
-	return g.keyState.Fetches.Do(ctx, since, now, hash, key, a)
 }
 
-// asOwner returns the plan for loading a key as an owned entry. fallbackPlan also starts from it.
-func (g *Group) asOwner(v *peers.View, hash uint64) load.Plan {
-	return load.Plan{Kind: lru.Owned, Holders: g.loads.PreviousOwners(v, hash), AsOwner: v.Owns(hash)}
+// isElsewhere reports whether another member owns the keys with hash, and this one can ask it.
+func (g *Group) isElsewhere(hash uint64) bool {
+	return !g.members.View().Owns(hash) && g.node.authority.IsInCluster()
+}
+
+// awaitCluster waits while this member is about to get a lease, for a call that began at the time
+// since. It reports whether the member can ask the owners of keys.
+func (g *Group) awaitCluster(ctx context.Context, since time.Time) bool {
+	if g.node.authority.IsInCluster() {
+		return true
+	}
+	ctx, cancel := g.loads.Patience(ctx, since)
+	defer cancel()
+	return g.node.authority.AwaitCluster(ctx)
 }
 
 // unsure returns an error if a key that a load did not find may still exist (load.Runner.Unsure).
 func (g *Group) unsure(ctx context.Context) error {
 	switch {
-	case g.node.state.IsSealed(), g.closed() != nil: // other members hold the keys now
+	case g.node.authority.IsStopped(), g.closed() != nil: // other members hold the keys now
 		return ErrClosed
 	case ctx.Err() != nil: // some possible holders of the key have not answered
 		return g.loadError(ctx.Err())
-	case g.node.tenure.Quorum.IsRequired() && g.node.tenure.Quorum.ServesFor() <= 0:
-		return g.writeError(g.node.tenure.Quorum.Err())
 	}
 	return nil
 }
@@ -303,9 +318,6 @@ func restoreMayHelp(err error) bool {
 	return ofOrigin || errors.Is(err, ErrOverloaded) || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, context.Canceled)
 }
 
-// In a replicated group without an origin, a Get fails if its key may exist but cannot be read: see
-// load/unknown.go. A peer's Get then gets the reply transport.Unreachable.
-
 // suspendLoader releases the MaxLoads slot of the Loader that makes a Get, if there is one.
 func (g *Group) suspendLoader(ctx context.Context) *origin.Call {
 	if g.options.Generator != nil {
@@ -314,16 +326,18 @@ func (g *Group) suspendLoader(ctx context.Context) *origin.Call {
 	return origin.CallOf(ctx).Suspend()
 }
 
-// checkMiss returns the error for a Get whose load or fetch returned the answer a and err. Without
-// an origin, it first verifies an "absent" answer. The since parameter is when the Get began.
-func (g *Group) checkMiss(ctx context.Context, since time.Time, key string, a *keystate.Answer, err error) error {
-	if g.cfg.Load != nil { // the origin knows whether the key exists
+// checkMiss returns the error for a Get whose load or fetch has failed with err. Without an origin and
+// without replicas, a key whose owner cannot be asked counts as absent.
+func (g *Group) checkMiss(a *keystate.Answer, err error) error {
+	if err == nil || g.cfg.Load != nil {
 		return err
 	}
-	if err == nil && a.Absent {
-		err = g.loads.CheckMiss(cmp.Or(ctx, context.Background()), since, key, a)
+	err = g.unknownError(err)
+	if isUnknown(err) && !errors.Is(err, ErrNoQuorum) && !g.loads.ReportsUnknown() {
+		*a = keystate.Answer{Absent: true, From: keystate.FromOrigin}
+		return nil
 	}
-	return g.unknownError(err)
+	return err
 }
 
 // unknownError converts the error of a load or fetch for the callers of Get.
@@ -332,6 +346,9 @@ func (g *Group) unknownError(err error) error {
 		return err
 	}
 	if missed, ok := errors.AsType[*message.UnreachableError](err); ok {
+		if errors.Is(err, ErrNoQuorum) || !g.node.authority.IsInCluster() {
+			return &UnreachableError{Err: message.NoQuorum(g.node.authority.Err()).Err}
+		}
 		return &UnreachableError{Members: missed.Members, Err: fmt.Errorf("cannot determine whether the key exists: %w", missed.Err)}
 	}
 	_, ofOrigin := errors.AsType[*OriginError](err)

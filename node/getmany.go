@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -96,7 +95,7 @@ func (g *Group) getChunk(ctx context.Context, call *manyCall, keys []string, eac
 	}
 	for _, i := range l.missing {
 		r := &l.results[i]
-		r.Err = g.checkMiss(ctx, l.now, keys[i], &r.Answer, r.Err)
+		r.Err = g.checkMiss(&r.Answer, r.Err)
 	}
 	l.countMisses()
 	for i := range l.results {
@@ -158,14 +157,12 @@ func (l *multiGet) run(ctx context.Context) {
 		return
 	}
 	defer g.suspendLoader(ctx).Resume(ctx)
-	g.node.tenure.CheckPause(l.now)
-	g.node.awaitJoined(ctx)
-	if g.cfg.Load == nil && g.node.state.LacksQuorum() {
-		l.failMissing(g.writeError(g.node.tenure.Quorum.Err()))
+	if !g.awaitCluster(ctx, l.since) && g.cfg.Load == nil {
+		l.failMissing(g.writeError(message.NoQuorum(g.node.authority.Err())))
 		return
 	}
-	again := g.node.state.MayMissWrites()
-	l.view = g.members.View()
+	again := !g.node.authority.Serves()
+	l.view = g.viewForReads(ctx, l.since)
 	l.mode |= keystate.InBatch | keystate.ModeOf(ctx)
 	l.begin(ctx)
 	if l.splitBatches() {
@@ -173,6 +170,24 @@ func (l *multiGet) run(ctx context.Context) {
 	}
 	l.fetchAndLoad(ctx)
 	l.awaitOthers(ctx, again)
+}
+
+// viewForReads returns the view by which a call, which began at the time since, divides many keys. It
+// waits while that is about to be cleared. If this node is in no cluster, the view gives it all keys.
+func (g *Group) viewForReads(ctx context.Context, since time.Time) *peers.View {
+	v := g.members.View()
+	if v.IsMember && (!v.IsListed() || v.HasUnclearedPlacements()) {
+		ctx, cancel := g.loads.Patience(ctx, since)
+		defer cancel()
+		g.node.authority.AwaitView(ctx, func(*peers.View) bool {
+			v = g.members.View()
+			return !v.IsMember || (v.IsListed() && !v.HasUnclearedPlacements())
+		})
+	}
+	if !g.node.authority.IsInCluster() {
+		return v.WithoutOwners()
+	}
+	return v
 }
 
 // awaitOthers waits for the flights of other callers. If one of them may have missed a write, or is
@@ -263,8 +278,8 @@ func (l *multiGet) load(ctx context.Context) {
 
 func (l *multiGet) loadTogether(ctx context.Context) {
 	g := l.group
-	keys, v := pick(l.keys, l.local), l.view // the load may outlast the release of l
-	for n, r := range g.loads.LoadKeys(ctx, l.since, keys, func(hash uint64) load.Plan { return g.asOwner(v, hash) }) {
+	keys := pick(l.keys, l.local) // the load may outlast the release of l
+	for n, r := range g.loads.LoadKeys(ctx, l.since, keys) {
 		out := &l.results[l.local[n]]
 		out.Answer, out.Err = r.Answer, r.Err
 		l.takeRoom(out)
@@ -391,7 +406,6 @@ func (l *multiGet) modeWithoutCopy() keystate.Mode {
 	bytes, known := g.sizes.Bytes()
 	switch {
 	case !known || bytes > maxUnsharedBytes:
-	case !l.view.Lends(): // the owner decides about copies
 	case g.cfg.OriginLag > 0: // the flight limits the TTL
 	case g.options.SelfValidating: // an invalidation makes all callers miss at once
 	default:

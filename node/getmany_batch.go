@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
@@ -197,12 +196,16 @@ func (b *batch) takeLeft() (left *batch) {
 func (l *multiGet) askNext(ctx context.Context, b *batch) {
 	var next []batch
 	v, tried := cmp.Or(b.view, l.view), b.tried+1
-	if later := l.group.members.View(); later.Lacks(b.owner) { // so it is no owner
-		v, tried = later, 0
+	if g := l.group; len(b.items) > 0 {
+		first := b.items[0].flight.Hash()
+		isExhausted := tried >= len(holdersToAsk(v, nil, first))
+		if !g.members.View().HasSamePlacement(v) || (isExhausted && g.awaitNextOwner(ctx, l.since, v, first)) {
+			v, tried = g.viewForReads(ctx, l.since), 0
+		}
 	}
 	for i := range b.items {
 		owner := peers.Self
-		if holders := l.group.holdersToAsk(v, b.items[i].flight.Hash()); tried < len(holders) {
+		if holders := holdersToAsk(v, nil, b.items[i].flight.Hash()); tried < len(holders) {
 			owner = holders[tried]
 		}
 		to := batchTo(&next, owner)
@@ -221,15 +224,12 @@ func (l *multiGet) askNext(ctx context.Context, b *batch) {
 // loadBatch loads the keys of a batch on this node, because their owners do not answer.
 func (l *multiGet) loadBatch(ctx context.Context, b *batch) {
 	defer l.abandon(b)
-	// A load may continue after l is released, because others wait for it or because its end takes
-	// a moment. So plan must use neither l nor b.
-	g, v, tried := l.group, b.view, b.tried
-	plan := func(hash uint64) load.Plan { return g.fallbackPlan(v, hash, tried) }
+	g := l.group
 	if g.cfg.LoadMany == nil {
-		l.getEach(ctx, b, func(f *keystate.Fetch) { g.loadHere(ctx, f, plan(f.Hash)) })
+		l.getEach(ctx, b, func(f *keystate.Fetch) { g.loadHere(ctx, f) })
 		return
 	}
-	for i, r := range g.loads.LoadKeys(ctx, l.since, b.keys, plan) {
+	for i, r := range g.loads.LoadKeys(ctx, l.since, b.keys) {
 		l.finish(ctx, &b.items[i], &keystate.Outcome{Answer: r.Answer, Err: r.Err})
 		l.takeRoom(&l.results[b.items[i].result])
 	}

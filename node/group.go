@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/hashring"
-	"github.com/p2pcache/p2pcache/node/internal/broadcast"
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/delegate"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
@@ -27,7 +27,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/redact"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
@@ -59,15 +58,15 @@ type Group struct {
 	wholeUntil atomic.Int64 // no range requests are sent before this Unix time in ns: see wholeFor
 
 	// The components of the write path: see write.go.
-	tenure      *tenure.Claim
+	claim       *authority.Claim
 	order       order.Sequencer
 	local       order.Store
 	propagation propagation.Fanout
-	broadcast   broadcast.AllMembers
 	handoff     handoff.Rebalancer
 	retries     invalidation.Retries
 
 	snapshot snapshot.Keeper
+	moved    task.Moment // when the placement last changed, or all entries were dropped
 
 	lastView struct { // the last view that noteView has processed
 		mu   sync.Mutex // guards view
@@ -124,22 +123,19 @@ func (g *Group) close() error {
 	g.near.Close() // first: it may block for one lease period, and writes continue meanwhile
 	ctx, cancel := context.WithTimeout(n.ctx, closeGrace)
 	defer cancel()
-	g.tenure.Resign(ctx)
+	g.claim.Resign(ctx)
 
 	// Writes stop reaching this group once other members own its keys. By then its store must be
 	// empty, and its loads must be closed to new callers.
 	g.stop()
 	g.local.Purge(0)
 
-	g.tenure.Close()
+	g.claim.Close()
 	n.snapshots.Remove(&g.snapshot)
 	g.members.Close()
 	n.topKeys.Forget(g.name)
 	n.handoff.Remove(&g.handoff)
 	n.groups.byName.CompareAndDelete(g.name, g) // peers take over its keys; the name is free
-	if g.members.View().MostReplicas(g.cfg.Replicas) > 1 {
-		g.tenure.TellClosed()
-	}
 	return g.awaitLoads()
 }
 

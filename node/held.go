@@ -93,7 +93,6 @@ func (g groupHooks) HeldKeys(ctx context.Context, prefix, from string, maxBytes 
 	}
 	live := func(key string) bool {
 		var v visibility.Verdict
-		g.node.tenure.CheckPause(time.Now())
 		if e, ok := g.store.Raw.Peek(key + suffix); !ok || nearcache.IsCopy(&e) { // a check would renew its lease
 			return false
 		}

@@ -49,7 +49,7 @@ type (
 )
 
 func (g *Group) inside() inspect.Probe {
-	return inspect.Probe{Process: g.node.state.ID(), Store: &g.store, Propagation: &g.propagation}
+	return inspect.Probe{ID: g.node.authority.ID(), Claim: g.claim, Store: &g.store, Propagation: &g.propagation}
 }
 
 // backend implements inner.Backend.
@@ -222,7 +222,7 @@ func (p *peerGet) loadAge(arrived keystate.Instant, a *keystate.Answer) time.Dur
 		return 0
 	case a.Began > arrived:
 		return transport.MinLoadAge
-	case p.group.node.state.MayMissWrites(): // its clock may have stood still during a pause
+	case !p.group.node.authority.Serves(): // its clock may have stood still during a pause
 		return 0
 	}
 	age := time.Duration(arrived - a.Began)

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
-	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
 // 1/finalShare of the drain timeout is reserved for notifying the other members and finishing open
@@ -32,9 +31,7 @@ const noQuorumShare = 10
 //
 // [Config.DrainTimeout] and ctx limit the total time. If time runs out, Leave skips the remaining
 // work and returns an error. It fails with [ErrEntriesLost] if entries without an origin are lost,
-// unless there is neither a member that stays nor a SnapshotDir. The node is closed either way. A
-// node that is cut off from gossip takes the others for dead, so it only logs a warning for the
-// entries that it drops. Additional calls wait for the first one, or until their own ctx ends.
+// unless there is neither a member that stays nor a SnapshotDir. The node is closed either way. Additional calls wait for the first one, or until their own ctx ends.
 func (n *Node) Leave(ctx context.Context) error {
 	ctx, first := cmp.Or(ctx, context.Background()), false
 	n.leaving.Do(func() {
@@ -64,7 +61,7 @@ func (n *Node) leave(ctx context.Context) error {
 	early, cancelEarly := context.WithTimeout(ctx, time.Until(end)/invalidationShare)
 	defer cancelEarly()
 	n.findSuccessor(early)
-	lacksQuorum := n.state.LacksQuorum()
+	lacksQuorum := n.authority.LacksQuorum()
 	if lacksQuorum {
 		brief, cancelBrief := context.WithTimeout(early, time.Until(end)/noQuorumShare)
 		n.awaitInvalidations(brief)
@@ -75,16 +72,10 @@ func (n *Node) leave(ctx context.Context) error {
 	for _, g := range n.groups.all() {
 		g.leases.Leave(early)
 	}
-	saver := n.snapshots.BeginLeave(early)
-	n.handoff.Stop()
-	n.saveIfAlone(ctx, saver)
-	n.drain(ctx)
-	if !n.tenure.AwaitRunning(ctx) {
-		n.log.Warn().Msg("shutdown timed out while writes were running; other members treat it as a crash; raise the drain timeout")
-	}
+	saver := n.snapshots.BeginLeave()
 	handoffErr := n.handOffAll(ctx, saver)
 	errs := []error{handoffErr}
-	n.releaseOthers(ctx, saver)
+	n.leaveView(ctx)
 	if n.cluster != nil {
 		errs = append(errs, n.cluster.Leave(ctx))
 	}
@@ -131,19 +122,6 @@ func (n *Node) findSuccessor(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, findSuccessorWithin)
 	defer cancel()
 	_ = n.Join(ctx, *seeds...) // usually it fails, because the whole cluster stops
-	n.awaitJoined(ctx)
-}
-
-// drain takes the node off the ring. The announcement goes to each member at once, and gossip
-// repeats it during the handoff if there is no time to wait for that.
-func (n *Node) drain(ctx context.Context) {
-	if n.cluster != nil {
-		end, _ := ctx.Deadline()
-		ctx, cancel := context.WithTimeout(ctx, time.Until(end)/finalShare)
-		defer cancel()
-		_ = n.cluster.Drain(ctx) // leave reports that the node was closed, or has timed out
-	}
-	n.peers.DrainSelf()
 }
 
 // awaitInvalidations waits for the invalidations that are pending now, or until ctx ends.
@@ -153,75 +131,56 @@ func (n *Node) awaitInvalidations(ctx context.Context) {
 	}
 }
 
-// saveIfAlone saves the entries of a node without other members. That must come before it drains:
-// if no member has ever reached it, it would count as unreached then, and hide them.
-func (n *Node) saveIfAlone(ctx context.Context, saver *snapshot.Saver) {
-	if saver == nil || len(n.peers.View().Others) > 0 {
-		return
-	}
-	ctx, cancel := withoutShare(ctx, finalShare)
-	defer cancel()
-	n.handoff.StopAccepting()
-	saver.Save(ctx)
-}
-
-// handOffAll hands off or saves everything that this node holds, and drops it. It reserves some of
-// ctx's time for the later steps. If there is a saver, it gets at least half of the rest.
+// handOffAll hands off or saves everything that this node holds. It reserves some of ctx's time for
+// the later steps. If there is a saver, it gets at least half of the rest.
 func (n *Node) handOffAll(ctx context.Context, saver *snapshot.Saver) error {
-	n.handoff.StopAccepting()
 	ctx, cancel := withoutShare(ctx, finalShare)
 	defer cancel()
-	switch v := n.peers.View(); {
-	case len(v.Others) == 0 && saver != nil:
-		saver.Save(ctx)
-		return nil
-	case len(v.Others) == 0 && len(v.Unreached) == 0:
-		n.handoff.LeaveAlone()
-		return nil
-	}
-	defer n.seal()
 	handing := ctx
 	if saver != nil {
 		defer saver.Save(ctx)
 		handing, cancel = withoutShare(ctx, 2)
 		defer cancel()
 	}
-	n.findNewHolders(handing)
-	return n.handoff.Leave(handing, saver != nil)
+	end, _ := handing.Deadline()
+	n.handoff.BeginLeave(end)
+	n.authority.BeginLeave()
+	if n.cluster != nil { // for the others' lists of members
+		n.tasks.Go(func() { _ = n.cluster.Drain(n.ctx) })
+	}
+	defer n.resign(ctx)
+	if len(n.peers.View().Others) > 0 {
+		return n.handoff.Leave(handing, saver != nil)
+	}
+	if saver == nil {
+		n.handoff.LeaveAlone()
+	}
+	return nil
 }
 
-// releaseOthers returns this node's near-cache leases, and passes its journal on. It leaves half of
-// ctx's time for the announcement that follows. Without that, the others would take the shutdown
-// for a crash, and drop all their entries if it ends their quorum.
-func (n *Node) releaseOthers(ctx context.Context, saver *snapshot.Saver) {
+// resign ends the writes of this node, which is still an owner if it is the last member or cut off.
+func (n *Node) resign(ctx context.Context) {
+	for _, g := range n.groups.all() {
+		g.claim.Resign(ctx)
+	}
+}
+
+// leaveView returns this node's near-cache leases, and gives up its vote. It leaves half of ctx's time
+// for the steps that follow.
+func (n *Node) leaveView(ctx context.Context) {
 	ctx, cancel := withoutShare(ctx, 2)
 	defer cancel()
 	n.near.Leave(ctx)
-	losesJournal := n.tenure.Leave(ctx)
-	saver.NoteJournal(losesJournal)
-	if losesJournal && saver == nil { // a snapshot has the journal
-		n.log.Warn().Msg("shutting down before unreachable members received recent writes; " +
-			"if they are still running, purge their groups to avoid stale reads")
+	if !n.authority.AwaitLeft(ctx) && n.ctx.Err() == nil {
+		n.log.Warn().Msg("shutting down before the other members have agreed to that; they treat it as a crash")
 	}
+	n.stopStoring()
 }
 
 // withoutShare returns a context that ends earlier than ctx, by 1/share of its remaining time.
 func withoutShare(ctx context.Context, share time.Duration) (context.Context, context.CancelFunc) {
 	end, _ := ctx.Deadline()
 	return context.WithDeadline(ctx, end.Add(-time.Until(end)/share))
-}
-
-// findHoldersWithin bounds findNewHolders, so that an unresponsive member leaves time for the
-// handoff.
-const findHoldersWithin = time.Second
-
-// findNewHolders asks the members that lacked a group whether they have created it since. They may
-// be the only ones that can take its entries.
-func (n *Node) findNewHolders(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, findHoldersWithin)
-	defer cancel()
-	groups := n.groups.all()
-	task.Each(len(groups), func(i int) { groups[i].members.CheckLacking(ctx) })
 }
 
 const problemDrainTimeout ProblemKind = "drain-timeout-short"

@@ -34,7 +34,7 @@ func (n *Node) send(ctx context.Context, member string, m message.Mail) error {
 	if member == n.name {
 		return n.deliver(m)
 	}
-	peer := n.peers.View().Find(member)
+	peer := n.peers.View().FindAny(member)
 	if peer == nil {
 		return errNoMember
 	}

@@ -14,21 +14,17 @@ const originPurgeWait = time.Second
 // purges the group on all members, so that no value of the previous origin is served. It waits at
 // most a second for that; the purge then continues in the background, like [Group.Purge].
 func (g *Group) SetOriginID(id string) {
-	hasChanged := g.closed() == nil && g.tenure.ChangeOrigin(id)
-	g.snapshot.SetOriginID(id)
+	hasChanged := g.closed() == nil && g.claim.ChangeOrigin(id)
 	if hasChanged {
-		g.purgeFormerOrigin()
+		g.dropAll() // at once, even without a quorum
 	}
-}
-
-// purgeHere purges the group on this member at once, even without a quorum.
-func (g *Group) purgeHere() { g.local.Purge(g.node.clock.NowWrite()) }
-
-// purgeFormerOrigin purges the group on all members, after one of them has stopped using an origin.
-func (g *Group) purgeFormerOrigin() {
+	g.snapshot.SetOriginID(id)
+	if !hasChanged {
+		return
+	}
 	lines := &g.node.purgeLog
 	lines.line(&lines.purges, g.name).Msg("purging the group because its origin has changed")
 	ctx, cancel := context.WithTimeout(g.ctx, originPurgeWait)
 	defer cancel()
-	_ = g.removeAll(ctx, "") // it is retried, or logged as abandoned
+	g.claim.AwaitAnnounced(ctx) // each member drops its entries when it learns of the change
 }

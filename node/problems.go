@@ -14,7 +14,6 @@ import (
 	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/redact"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
 // Problem is a condition of a member that needs an operator's attention. It is listed in
@@ -143,17 +142,11 @@ func sortProblems(problems []Problem) {
 	})
 }
 
-// problemEntriesHidden is listed while a member hides entries that may have missed writes.
-const problemEntriesHidden ProblemKind = "entries-hidden"
-
 // clusterProblems returns the problems of this member's place in the cluster.
 func (n *Node) clusterProblems(s *Stats) (problems []Problem) {
 	problems = append(n.joinProblems(), n.wireProblems()...)
 	if s.NoQuorum {
-		problems = append(problems, quorumProblem(s, n.cfg.nameOf("Config.MinMembers")))
-	}
-	if hidden, ok := n.tenure.Hidden(); ok {
-		problems = append(problems, hiddenProblem(hidden))
+		problems = append(problems, n.quorumProblem())
 	}
 	return append(problems, n.rejectionProblems()...)
 }
@@ -199,37 +192,21 @@ func (n *Node) isolationProblem() (Problem, bool) {
 	return p, isolated
 }
 
-// quorumProblem describes the lack of a quorum. setting is the name of Config.MinMembers.
-func quorumProblem(s *Stats, setting string) Problem {
-	const effect = "no quorum, so writes fail and nothing is cached: "
-	p := Problem{Kind: ProblemNoQuorum, Critical: true}
-	if s.Members < s.MinMembers {
-		p.Message = fmt.Sprintf(effect+"the cluster has %d of the required %d members", s.Members, s.MinMembers)
-		p.Remedy = "start the missing members, or repair the network between them; if the cluster was scaled down, lower " + setting +
-			" by a configuration reload or Node.SetMinMembers; do not restart members until the quorum is back, because their entries would be lost"
-		return p
-	}
-	p.Message = fmt.Sprintf(effect+"the cluster has %d members, but fewer than the required %d have granted this member a lease",
-		s.Members, s.MinMembers)
-	p.Remedy = "check that the other members are responsive, and can be reached at their HTTP addresses"
-	return p
-}
-
-// hiddenProblem is critical if Gets fail, because no origin can replace the hidden entries.
-func hiddenProblem(h tenure.Hidden) Problem {
-	effect := "Gets of them fail or miss"
-	if h.HasOrigin {
-		effect = "they are reloaded"
-	}
-	whom := cmp.Or(strings.Join(h.WaitsFor, ", "), "other members")
-	p := Problem{
-		Kind:     problemEntriesHidden,
-		Critical: !h.HasOrigin,
-		Message:  fmt.Sprintf("entries that may have missed writes are hidden, so %s: waiting for %s", effect, whom),
-		Remedy:   "check that those members are responsive, and repair the network to them",
-	}
-	if h.DropsIn > 0 {
-		p.Remedy += fmt.Sprintf("; otherwise the hidden entries are dropped within %v", h.DropsIn.Round(time.Second))
+// quorumProblem describes the lack of a quorum.
+func (n *Node) quorumProblem() Problem {
+	s := n.authority.Status()
+	p := Problem{Kind: ProblemNoQuorum, Critical: true, Message: "no quorum, so writes fail and nothing is cached: " + n.authority.Err().Error()}
+	switch {
+	case len(s.WaitingFor) > 0:
+		p.Remedy = "restart those members, or repair the network to them; if they are gone for good, " +
+			"run p2pcache members forget NAME for each, or call Node.ForgetLost"
+	case s.MinMembers > 1:
+		p.Remedy = "start the missing members, or repair the network between them; if the cluster was scaled down, lower " +
+			n.cfg.nameOf("Config.MinMembers") + " by a configuration reload or Node.SetMinMembers"
+	case s.Seeds > 0 && !s.HadLease:
+		p.Remedy = "start more than half of the seeds, or repair the network to them"
+	default:
+		p.Remedy = "check that the other members are responsive, and can be reached at their HTTP addresses"
 	}
 	return p
 }

@@ -18,8 +18,7 @@ import (
 )
 
 // Purge invalidates all keys of the group on every member. It waits and fails like
-// [Group.RemovePrefix]. Members that are unreachable now learn of it later, but only for the first
-// 4,096 groups that a cluster purges.
+// [Group.RemovePrefix].
 func (g *Group) Purge(ctx context.Context) error { return g.removeAndLog(ctx, "") }
 
 var errEmptyPrefix = errors.New("remove prefix: the prefix must not be empty; use Purge to remove all keys")
@@ -58,43 +57,9 @@ func (g *Group) removePrefix(ctx context.Context, prefix string) error {
 	}
 	before := g.beforeRemoval(ctx, []string{prefix}, true)
 	started := time.Now()
-	err := g.removeAll(ctx, prefix)
+	err := g.retries.RemoveAll(ctx, prefix)
 	g.meter.Write(time.Since(started), message.IsUnreachable(err))
 	return cmp.Or(before, g.writeError(err))
-}
-
-// removeAll invalidates a prefix on all members. A member that is cut off does not wait for them.
-func (g *Group) removeAll(ctx context.Context, prefix string) error {
-	cutOff := g.node.checkContact()
-	if cutOff == nil {
-		return g.retries.RemoveAll(ctx, prefix)
-	}
-	if g.cfg.Load != nil {
-		ended, cancel := context.WithCancel(ctx)
-		cancel()
-		_ = g.retries.RemoveAll(ended, prefix) // the invalidation is pending now, or logged as abandoned
-	}
-	return cutOff
-}
-
-// gossipPurge gossips the version of a purge, as the group's epoch. So a member that the purge did
-// not reach learns of it later, even if it was away.
-func (n *Node) gossipPurge(group string, version uint64) {
-	if n.cluster == nil {
-		return
-	}
-	if err := n.cluster.RaiseEpoch(group, version); err != nil && n.ctx.Err() == nil {
-		n.log.Warn().Err(err).Str("group", group).Msg("failed to gossip the purge; members that are unreachable now may miss it")
-	}
-}
-
-// catchUp applies the purge whose version is a gossiped epoch, unless this node has applied it. A
-// group that is created later catches up by itself.
-func (n *Node) catchUp(group string, epoch uint64) {
-	if g, ok := n.groups.find(group); ok && n.clock.Observe(epoch) && epoch > g.keyState.LastPurge() {
-		g.tenure.KeepApart()
-		g.local.Purge(epoch)
-	}
 }
 
 // After a burst of so many lines, a node logs one line of that kind in a second. Each kind has its
@@ -166,11 +131,9 @@ func (l *purgeLog) logCall(ctx context.Context, g *Group, prefix string, err err
 	line.Msg(action + " complete")
 }
 
-// servePropagation applies another member's write, and logs it if it is a purge. Only the
-// initiator's request counts, which has a Hold. Forwarded ones may overtake it, and may even reach
-// the initiator before that has applied its own purge.
+// servePropagation applies another member's write, and logs it if it is a purge.
 func (g *Group) servePropagation(ctx context.Context, w message.Propagation) transport.Response {
-	if w.Action == message.Purge && w.Hold != 0 {
+	if w.Action == message.Purge {
 		purges := &g.node.purgeLog
 		purges.line(&purges.others, g.name).Msg("purging the group at the request of another member")
 	}

@@ -4,33 +4,28 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"time"
+
+	"github.com/p2pcache/p2pcache/node/internal/authority"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 )
 
 // Ready returns nil if the member should get traffic, and otherwise the reason why not. It is the
 // check behind /readyz?strict. It is fast, and does not use the network. A member that is not ready
 // still serves calls as well as it can.
 //
-// A member is ready once it has joined, or has reason to believe that it is the first: it has no
-// seeds, or it is one of them and all others have refused connections for 5 s. A member that is one
-// of its seeds waits at most 30 s for those that are silent or do not resolve. Its seeds are
-// [Config.Seeds] and those of [Node.Join].
-//
-// A member that is not known to be one of its seeds, or that a seed has rejected for its Secret or
-// Cluster, is ready only once it joins. One that is its own only seed is ready at once. After a
-// restart, it misses the others' values for up to 4 s, until they have found it.
-//
-// Ready also fails
+// A new member is ready once it is in a cluster, or after 15 s without one. A member without a
+// majority is ready, because it reads through. Ready fails
 //
 //   - from the start of [Node.Leave], and with [ErrClosed] once the node is closed;
-//   - while the member lacks the quorum that [Config.MinMembers] requires;
+//   - if the member has never been in a cluster, and a seed rejects its Secret or Cluster, or does
+//     not resolve;
+//   - while the cluster has fewer members than [Config.MinMembers];
 //   - if the member has lost its name or its address;
 //   - if it sees live members by gossip, but has been unable to send a request to any of them for
-//     a few seconds. Its writes then fail at once, with an [*UnreachableError].
-//
-// A member that has lost all others stays ready, unless it needs a quorum.
+//     a few seconds.
 func (n *Node) Ready() error {
 	err := n.checkReady()
-	n.wasReady.Store(err == nil)
 	if err != nil {
 		return fmt.Errorf("node: not ready: %w", err)
 	}
@@ -43,47 +38,57 @@ func (n *Node) checkReady() error {
 		return unready{"closed", ErrClosed}
 	case n.isLeaving.Load():
 		return unready{"draining", errors.New("this member is shutting down")}
-	case n.cluster != nil && n.Self().GossipAddr != "": // after SetPeers, gossip does not matter
-		if err := n.checkJoined(); err != nil {
-			return err
-		}
 	}
-	if n.tenure.Quorum.IsSuspended() { // a rolling upgrade stops the old members only once it is ready
+	if err := n.checkMistakes(); err != nil {
+		return err
+	}
+	s := n.authority.Status()
+	switch {
+	case s.Suspension != nil: // a rolling upgrade stops the old members only once this one is ready
+		return nil
+	case n.authority.IsInCluster():
+		return nil
+	case s.MinMembers > 1 && (!s.HadLease || n.authority.LacksQuorum()):
+		return unready{ProblemNoQuorum, message.NoQuorum(n.authority.Err()).Err}
+	case s.HadLease:
 		return nil
 	}
-	// A member that waits for a lease does not lack a quorum yet. That keeps it ready through a
-	// short lapse, but must not make it ready.
-	quorum := &n.tenure.Quorum
-	awaitsLease := quorum.IsRequired() && quorum.ServesFor() <= 0 && !n.state.IsOffRing()
-	if n.state.LacksQuorum() || (awaitsLease && !n.wasReady.Load()) {
-		return unready{ProblemNoQuorum, quorum.Err()}
+	return n.checkNew(s)
+}
+
+// readyAfter is how long a new member waits for a cluster before it is ready to read through.
+const readyAfter = 15 * time.Second
+
+// checkMistakes returns an error if the member cannot take part in any cluster.
+func (n *Node) checkMistakes() error {
+	if n.cluster == nil || n.Self().GossipAddr == "" { // after SetPeers, gossip does not matter
+		return nil
+	}
+	p, _ := n.isolationProblem()
+	v := n.peers.View()
+	if p.Kind == ProblemAddressLost || v.NameTaken {
+		return unready{cmp.Or(p.Kind, ProblemNotJoined), errors.New(p.Message + "; " + p.Remedy)}
+	}
+	if err := n.contact.err(v); err != nil {
+		return unready{ProblemUnreachable, err}
+	}
+	if len(n.cfg.Seeds) > 0 && n.lastSeeds.Load() == nil {
+		return unready{ProblemNotJoined, errors.New("this member has not tried its seeds; use node.Start, or call Node.Join")}
 	}
 	return nil
 }
 
-// checkJoined returns an error unless the member is part of its cluster, or is the first.
-func (n *Node) checkJoined() error {
-	p, _ := n.isolationProblem()
-	if p.Kind == ProblemAddressLost {
+// checkNew is Ready for a member that has never been in a cluster.
+func (n *Node) checkNew(s authority.Status) error {
+	p, isIsolated := n.isolationProblem()
+	isMistake := s.HasUnresolvedSeed || (n.cluster != nil && n.cluster.IsRejected())
+	switch {
+	case !isMistake && time.Since(n.started) >= readyAfter:
+		return nil
+	case isIsolated:
 		return unready{p.Kind, errors.New(p.Message + "; " + p.Remedy)}
 	}
-	if err := n.contact.err(n.peers.View()); err != nil {
-		return unready{ProblemUnreachable, err}
-	}
-	kind := cmp.Or(p.Kind, ProblemNotJoined)
-	if len(n.cfg.Seeds) > 0 && n.lastSeeds.Load() == nil {
-		return unready{kind, errors.New("this member has not tried its seeds; use node.Start, or call Node.Join")}
-	}
-	if err := n.cluster.Ready(); err != nil {
-		return unready{kind, err}
-	}
-	n.peers.Apply(n.cluster.Snapshot()) // or calls might not see the ring that it has joined
-	// A member off the ring depends on the others. One that is ready stays so while that is
-	// checked, because even the first member is off the ring for a moment when it meets others.
-	if n.state.IsOffRing() && !n.contact.works.Load() && !n.wasReady.Load() {
-		return unready{kind, errors.New("this member is not on the hash ring yet")}
-	}
-	return nil
+	return unready{ProblemNotJoined, fmt.Errorf("this member has not joined the cluster yet: %w", n.authority.Err())}
 }
 
 // unready is the cause of an error of Ready.

@@ -8,10 +8,8 @@ import (
 	"slices"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/invalidation"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
-	"github.com/p2pcache/p2pcache/node/internal/load"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
@@ -28,7 +26,6 @@ func (h *handler) serveClient(ctx context.Context, r *transport.Request) transpo
 		}
 		return responseTo(err, false)
 	}
-	h.tenure.CheckPause(time.Now())
 	g, ok := h.groups.findAny(r.Group)
 	if !ok {
 		return responseTo(unknownGroup(r.Group), false)
@@ -87,7 +84,7 @@ func (h *handler) keepsInvalidation(r *transport.Request) bool {
 	if g, ok := h.groups.findAny(r.Group); !isInvalidation(r) || (ok && g.cfg.Load == nil) {
 		return false
 	}
-	ctx, cancel := context.WithTimeout(h.ctx, invalidation.Patience(h.tenure.Term()))
+	ctx, cancel := context.WithTimeout(h.ctx, invalidation.Patience(h.authority.Term()))
 	defer cancel()
 	err := h.awaitServing(ctx)
 	g, ok := h.groups.findAny(r.Group) // it may have been created meanwhile
@@ -229,7 +226,6 @@ func (r clientRequest) serveCached(resp *transport.Response) bool {
 
 // peek answers from the store alone, and never with a stale value.
 func (r clientRequest) peek(ctx context.Context, key string) transport.Response {
-	r.group.awaitHidden(ctx, key)
 	a, ok := r.group.store.Fresh(key)
 	if !ok || a.Absent {
 		return message.NotHeld()
@@ -261,7 +257,8 @@ func (r clientRequest) getHere(ctx context.Context) (a keystate.Answer, err erro
 		return a, nil
 	}
 	started := time.Now()
-	a, err = g.loads.LoadKey(ctx, started, g.space.Hash(key), key, load.Plan{Kind: lru.Owned})
+	g.loads.AwaitActing(ctx, started, g.space.Hash(key))
+	a, err = g.loads.LoadKey(ctx, started, g.space.Hash(key), key, false)
 	err = g.unknownError(err)
 	g.countMiss(a.From, key, time.Since(started), err)
 	return a, err
@@ -429,7 +426,7 @@ func (r clientRequest) fetchPart(ctx context.Context) (transport.Response, bool)
 			g.wholeUntil.Store(now.Add(wholeFor).UnixNano())
 		}
 	}
-	out.Err = g.checkMiss(ctx, now, r.Key, &out.Answer, out.Err)
+	out.Err = g.checkMiss(&out.Answer, out.Err)
 	g.countMiss(out.From, r.Key, time.Since(now), out.Err)
 	resp := r.response(out.Answer, out.Err)
 	if resp.Code == transport.OK {

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/cause"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
@@ -14,7 +13,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/loadlease"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
-	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -65,7 +63,6 @@ func (p *peerGet) lookUp(keys []string, items []transport.Response, missing []in
 		some := keys[first:min(first+prefetchKeys, len(keys))]
 		for i, key := range some {
 			hashes[i] = g.space.Hash(key)
-			g.rates.Prefetch(hashes[i])
 		}
 		g.store.ReadManyChecked(some, &v, func(i int, _ bool) {
 			if v.Visible && p.answerEntry(hashes[i], some[i], &v, &reply) {
@@ -95,22 +92,21 @@ func (p *peerGet) answerEntry(hash uint64, key string, v *visibility.Verdict, re
 	if e.Absent || v.Stage >= expiry.Stale {
 		return false
 	}
-	if v.Stray && p.IsForOwner() { // only a member that cannot reach the owner may get a stray
+	if v.Moved {
 		return false
 	}
 	reply.From = v.From
 	// A composite literal would be built on the stack, and copying it from there stalls the CPU.
 	reply.Data, reply.TTL, reply.Version = e.Value, v.TTL, e.Version
 	reply.Flags, reply.Touched = 0, 0
-	reply.Rate = g.rateFor(hash, p.At)
 	reply.Receipt = 0
 	if v.Stage == expiry.Due || e.Mark != 0 { // rare, so the conversion is off the common path
 		var a keystate.Answer
 		v.Answer(&a)
-		if a.Due && g.needsRefresh(hash, key, &a, reply.Rate) { // refreshing needs Serve's context
+		if a.Due && g.needsRefresh(hash, key, &a, 0) { // refreshing needs Serve's context
 			return false
 		}
-		reply.TTL = p.ttlOf(&a)
+		reply.TTL = a.TTL
 		reply.Flags, reply.Touched = a.Flags, a.Touched
 	}
 	if v.Stage == expiry.Fresh {
@@ -119,21 +115,11 @@ func (p *peerGet) answerEntry(hash uint64, key string, v *visibility.Verdict, re
 	return true
 }
 
-// ttlOf returns the TTL for the reply. After an owner-only request, the sender keeps at most a
-// copy. Otherwise it may store the value as a holder and serve it stale, so TTLForPeer applies.
-func (p *peerGet) ttlOf(a *keystate.Answer) time.Duration {
-	if p.IsForOwner() {
-		return a.TTL
-	}
-	ttl, _ := p.group.expiry.TTLForPeer(a)
-	return ttl
-}
-
 // answerMissing fills in reply if the group has no origin and the key is certainly absent, and
-// reports whether it did. A member that knows no peers yet cannot be certain: see peerGet.answer.
+// reports whether it did.
 func (p *peerGet) answerMissing(hash uint64, key string, reply *message.GetReply) bool {
 	g := p.group
-	if g.cfg.Load != nil || len(key) > g.cfg.MaxKeyBytes || len(g.members.View().Others) == 0 {
+	if g.cfg.Load != nil || len(key) > g.cfg.MaxKeyBytes {
 		return false
 	}
 	a, ok := g.loads.CertainlyAbsent(hash, key)
@@ -183,57 +169,39 @@ func (p *peerGet) answer(ctx context.Context, key string) message.GetReply {
 	g.meter.CountServed(1)
 	arrived := g.instant()
 	hash := g.space.Hash(key)
-	rate := g.rateFor(hash, p.At)
+	g.loads.AwaitActing(ctx, p.waitingSince(), hash)
 	if leased := (message.GetReply{}); p.answerWithLease(hash, key, &leased) {
 		return leased
 	}
-	knowsOthers := len(g.members.View().Others) > 0
 	a, held := g.store.Lookup(key)
-	if !held && knowsOthers {
-		g.node.awaitJoined(ctx)
-	}
 	var err error
 	switch {
 	case p.isMisdirected(hash):
-		return message.DeclineAsNotOwner(g.node.name, time.Since(g.members.View().Since))
-	case !held && !knowsOthers && !g.store.Has(key):
-		// The sender knows this node, but this node's view has no other members yet. A member that
-		// it does not know may hold the key.
-		return message.Decline(message.Failure{Code: transport.Unavailable, Text: "this member has not joined the cluster yet"})
+		return message.DeclineAsNotOwner(g.node.name)
 	case !held:
-		a, err = g.loads.LoadKey(ctx, p.waitingSince(), hash, key, g.forPeer(g.members.View(), hash))
+		a, err = g.loads.LoadKey(ctx, p.waitingSince(), hash, key, true)
+		if errors.Is(err, load.ErrNotActing) {
+			return message.DeclineAsNotOwner(g.node.name)
+		}
 	case p.NewerThan > 0 && a.Version <= p.NewerThan && g.cfg.Load != nil:
 		// The peer cannot decode the stored value, so load a newer one.
 		newer := g.loads.Reload(ctx, []load.Unusable{{Key: key, Version: p.NewerThan, Keep: true}})[0]
 		if !errors.Is(newer.Err, load.ErrReloaded) {
 			a, err = newer.Answer, newer.Err
 		}
-	case a.MayNeedRefresh() && g.needsRefresh(hash, key, &a, rate):
+	case a.MayNeedRefresh() && g.needsRefresh(hash, key, &a, 0):
 		g.loads.Refresh(ctx, key)
 	}
-	reply := p.replyWith(hash, key, rate, &a, err)
+	reply := p.replyWith(hash, key, &a, err)
 	reply.LoadAge = p.loadAge(arrived, &a)
 	return reply
 }
 
-// forPeer returns the plan for loading a key that a peer has requested from this node.
-func (g *Group) forPeer(v *peers.View, hash uint64) load.Plan {
-	return load.Plan{Kind: lru.Owned, Holders: g.loads.HoldersElsewhere(v, hash), AsOwner: v.Owns(hash), ForPeer: v.Lends()}
-}
-
-// rateFor records a peer's Get, and returns the key's request rate. With leases, it records nothing
-// and returns 0: a high rate would make the peer keep an unleased copy, which misses writes.
-func (g *Group) rateFor(hash uint64, at time.Time) float64 {
-	if v := g.node.peers.View(); v.Lends() && len(v.Others) > 0 {
-		return 0
-	}
-	return g.rates.Observe(hash, at)
-}
-
-// isMisdirected reports whether the Get is owner-only, but this node does not own the key.
+// isMisdirected reports whether this node does not own a key. As a replica, it answers only what
+// answerEntry can.
 func (p *peerGet) isMisdirected(hash uint64) bool {
 	v := p.group.members.View()
-	return p.IsForOwner() && v.Lends() && !v.Owns(hash)
+	return !v.IsMember || v.Ring.Len() == 0 || !v.Owns(hash)
 }
 
 // waitingSince returns when the Get began to wait on the sending member, ignoring network latency.
@@ -244,9 +212,8 @@ func (p *peerGet) waitingSince() time.Time {
 	return p.At.Add(-p.Waited)
 }
 
-// replyWith builds the reply from the answer a and the error of a key's lookup or load. The rate
-// parameter is the result of rateFor.
-func (p *peerGet) replyWith(hash uint64, key string, rate float64, a *keystate.Answer, err error) message.GetReply {
+// replyWith builds the reply from the answer a and the error of a key's lookup or load.
+func (p *peerGet) replyWith(hash uint64, key string, a *keystate.Answer, err error) message.GetReply {
 	g := p.group
 	reply := message.GetReply{From: a.From, Item: message.Item{Version: a.Version}}
 	switch {
@@ -259,14 +226,11 @@ func (p *peerGet) replyWith(hash uint64, key string, rate float64, a *keystate.A
 	case a.Absent:
 		reply.Status = message.StatusAbsent
 	default:
-		reply.Item = message.Item{Data: a.Data, TTL: p.ttlOf(a), Flags: a.Flags, Touched: a.Touched, Version: a.Version}
+		reply.Item = message.Item{Data: a.Data, TTL: a.TTL, Flags: a.Flags, Touched: a.Touched, Version: a.Version}
 		reply.NoStore, reply.Private = a.NoStore, a.Private
 	}
-	if a.Until.After(p.At) && !p.At.IsZero() && g.near.ActsAsOwner(hash) {
+	if a.Until.After(p.At) && !p.At.IsZero() && g.claim.Acts(hash) {
 		reply.CurrentFor = a.Until.Sub(p.At)
-	}
-	if a.From != keystate.FromStale { // a high rate would make the peer cache the stale value
-		reply.Rate = rate
 	}
 	if reply.Status == message.StatusFound && !a.MayNeedRefresh() {
 		reply.Receipt = uint64(g.near.LendValue(p.Borrow, hash, key, a.Version))
@@ -291,7 +255,6 @@ type peerPeek struct {
 // serveCached answers a Peek without blocking if the store has the key, and reports whether it did.
 func (p peerPeek) serveCached(key string, maxReply int, resp *transport.Response) bool {
 	var v visibility.Verdict
-	p.group.store.ReadChecked(key, &v)
 	e, found := p.entryOf(key, &v)
 	if !found || isTooLong(&v, maxReply) {
 		return false
@@ -300,18 +263,26 @@ func (p peerPeek) serveCached(key string, maxReply int, resp *transport.Response
 	return true
 }
 
-func (p peerPeek) serve(ctx context.Context, key string) transport.Response {
-	p.group.awaitHidden(ctx, key)
+func (p peerPeek) serve(_ context.Context, key string) transport.Response {
 	wasWithheld := p.isWithheld(key) // the entry may become visible just after the lookup
+	wasInView := p.isInView()
 	var v visibility.Verdict
-	p.group.store.PeekChecked(key, &v)
-	if e, found := p.entryOf(key, &v); found {
+	e, found := p.entryOf(key, &v)
+	switch {
+	case found:
 		return e.PeekReply()
-	}
-	if wasWithheld || p.isWithheld(key) {
+	case !wasInView || !p.isInView():
+		return message.Ack{Err: message.ErrOtherView}.Encode()
+	case wasWithheld || p.isWithheld(key):
 		return message.Withheld()
 	}
 	return message.NotHeld()
+}
+
+// isInView reports whether this node is in the view that the Peek requires, if any.
+func (p peerPeek) isInView() bool {
+	v := p.group.members.View()
+	return p.View == 0 || (v.Tag == p.View && p.group.node.authority.IsClean(v))
 }
 
 func (p peerPeek) isWithheld(key string) bool {
@@ -319,10 +290,17 @@ func (p peerPeek) isWithheld(key string) bool {
 	return g.cfg.Load == nil && g.loads.Withheld(g.space.Hash(key), key) != nil
 }
 
-// entryOf converts the entry in v for a Peek reply. It returns false if the peer must not get it.
+// entryOf looks up a key for a Peek reply. It returns false if the peer must not get an entry.
 func (p peerPeek) entryOf(key string, v *visibility.Verdict) (e message.Entry, ok bool) {
 	g := p.group
-	if !v.Visible || v.Entry.Absent || !g.store.IsProven(key, v.Entry.Version) {
+	switch {
+	case p.View == 0:
+		g.store.PeekChecked(key, v)
+		v.Visible = v.Visible && !v.Moved
+	case p.isInView():
+		g.store.PeekInView(key, v)
+	}
+	if !v.Visible || v.Entry.Absent {
 		return e, false
 	}
 	var a keystate.Answer
@@ -350,28 +328,10 @@ func (p peerPeek) isProvisional(key string, a *keystate.Answer) bool {
 	return g.cfg.OriginLag > 0 && isLoadedCopy && g.keyState.Lags(g.space.Hash(key), key)
 }
 
-// peekPatience returns how long a peek waits for a hidden entry to become visible. After a much
-// slower reply, the peer would consider this member paused. In a group with an origin, the peer
-// gives up after 250 ms, and may have other members to ask.
-func (g *Group) peekPatience() time.Duration {
-	if g.cfg.Load != nil {
-		return 100 * time.Millisecond
-	}
-	return 400 * time.Millisecond
-}
-
-// awaitHidden waits briefly for a hidden entry to become visible, because no other member may have
-// the key. A standalone member hides all its entries for a few round trips when a peer joins.
-func (g *Group) awaitHidden(ctx context.Context, key string) {
-	g.store.AwaitJournals(ctx, key, g.peekPatience())
-}
-
-// peekEach answers a Peek of many keys. All keys share one timeout, peekPatience.
+// peekEach answers a Peek of many keys.
 func (g *Group) peekEach(
 	ctx context.Context, keys []string, peek func(context.Context, string) transport.Response,
 ) transport.Response {
-	ctx, cancel := context.WithTimeout(ctx, g.peekPatience())
-	defer cancel()
 	items := make([]transport.Response, len(keys))
 	for i, key := range keys {
 		if err := g.checkKey(key); err != nil {

@@ -87,7 +87,6 @@ func (m *peerGetMany) loadAlone(ctx context.Context, i int) {
 		*reply = m.decline(err)
 		return
 	}
-	g.node.tenure.CheckPause(time.Now()) // the key may have waited for others
 	*reply = m.answer(ctx, m.keys[i])
 }
 
@@ -140,10 +139,10 @@ func (g *Group) beforeDeadline(ctx context.Context, keys []string) (_ context.Co
 // It starts one refresh for all that need it.
 func (m *peerGetMany) sortMissing(ctx context.Context, missing []int) (cold, others []int) {
 	g := m.group
-	g.node.awaitJoined(ctx)
 	var due []string
 	for _, i := range missing {
 		key, hash := m.keys[i], g.space.Hash(m.keys[i])
+		g.loads.AwaitActing(ctx, m.waitingSince(), hash)
 		a, held := g.store.Lookup(key)
 		switch {
 		case len(key) > g.cfg.MaxKeyBytes || m.isMisdirected(hash):
@@ -172,13 +171,12 @@ func (m *peerGetMany) loadTogether(ctx context.Context, cold []int) (alone []int
 		}
 		g.meter.CountServed(1)
 		hash := g.space.Hash(keys[n])
-		rate := g.rateFor(hash, m.At)
 		if !m.room.Take(len(result.Data)) {
 			m.omit(cold[n])
 			continue
 		}
 		reply := &m.replies[cold[n]]
-		*reply = m.replyWith(hash, keys[n], rate, &result.Answer, result.Err)
+		*reply = m.replyWith(hash, keys[n], &result.Answer, result.Err)
 		reply.LoadAge = m.loadAge(arrived, &result.Answer)
 	}
 	return alone
@@ -187,8 +185,7 @@ func (m *peerGetMany) loadTogether(ctx context.Context, cold []int) (alone []int
 // loadNewer loads keys together. It reloads those whose values the peer cannot decode.
 func (m *peerGetMany) loadNewer(ctx context.Context, keys []string) []keystate.Result {
 	g := m.group
-	v := g.members.View()
-	results := g.loads.Together(ctx, m.waitingSince(), keys, func(hash uint64) load.Plan { return g.forPeer(v, hash) })
+	results := g.loads.Together(ctx, m.waitingSince(), keys)
 	var indices []int
 	var unusable []load.Unusable
 	for i, r := range results {

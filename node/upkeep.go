@@ -25,7 +25,6 @@ func (n *Node) upkeep(ctx context.Context) {
 	var nextCheck time.Time
 	var drain []Problem // it reads the size of each group, which is too much for each check
 	for task.Sleep(ctx, meter.RelaxEvery) {
-		n.checkWireVersions() // on a static list, a handshake may have shown one
 		groups := n.groups.allWithLocal()
 		for _, g := range groups {
 			g.relaxSampling()
@@ -34,7 +33,7 @@ func (n *Node) upkeep(ctx context.Context) {
 			for _, g := range groups {
 				g.sweep()
 			}
-			n.snapshots.NotePartings()
+			n.peers.CloseIdle()
 			drain = n.drainProblems()
 			nextSweep = time.Now().Add(sweepEvery)
 			nextCheck = time.Time{}

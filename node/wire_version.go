@@ -2,20 +2,17 @@ package node
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"math"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/machine"
-	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
-// Members with different wire versions cannot tell each other of their writes. So while this node
-// knows such a member, its quorum is suspended: it hides its entries, caches nothing, reads through
-// to the origin and fails writes. Unlike a member that has lost its quorum, it stays ready.
+// Members with different wire versions cannot agree on a view. So while this node knows such a
+// member, its authority is suspended: it caches nothing, reads through to the origin and fails writes.
+// It stays ready.
 //
 // The other member may have been asked to invalidate any key, so entries with an origin are
 // dropped. Those without one are only hidden: they are the only copies, and a failed write of the
@@ -37,7 +34,7 @@ func (n *Node) describeIncompatible(m peers.Incompatible) string {
 }
 
 func (n *Node) wireProblems() (problems []Problem) {
-	for _, m := range n.peers.View().Incompatible() {
+	for _, m := range n.peers.Incompatible() {
 		problems = append(problems, Problem{
 			Kind:     problemWireVersion,
 			Critical: true,
@@ -49,66 +46,40 @@ func (n *Node) wireProblems() (problems []Problem) {
 	return problems
 }
 
-// checkWireVersions suspends the quorum if the node knows an incompatible member.
+// checkWireVersions suspends the authority if the node knows an incompatible member.
 func (n *Node) checkWireVersions() {
-	n.suspension.Lock()
-	defer n.suspension.Unlock()
-	found := n.peers.View().Incompatible()
-	if len(found) == 0 || n.tenure.Quorum.IsSuspended() {
-		return
+	if found := n.peers.Incompatible(); len(found) > 0 && !n.isSuspended.Swap(true) {
+		n.suspendFor(found[0])
+		n.tasks.Go(n.awaitCompatible)
 	}
-	n.suspendFor(found[0])
-	n.tasks.Go(n.awaitCompatible)
 }
 
-// suspendFor suspends the quorum. Its error wraps ErrNoQuorum, so that failed invalidations are
-// retried for as long as that lasts.
 func (n *Node) suspendFor(m peers.Incompatible) {
-	n.tenure.Quorum.Suspend(fmt.Errorf("%w: %s; %s", ErrNoQuorum, n.describeIncompatible(m), wireRemedy))
+	n.authority.Suspend(fmt.Errorf("%s; %s", n.describeIncompatible(m), wireRemedy))
 }
 
-// awaitCompatible resumes the quorum once no incompatible member is left.
+// awaitCompatible resumes the authority once no incompatible member is left.
 func (n *Node) awaitCompatible() {
 	n.dropReloadable() // so that no snapshot gets them
 	for task.Sleep(n.ctx, wirePoll) {
-		v := n.peers.View()
-		if found := v.Incompatible(); len(found) > 0 {
+		if found := n.peers.Incompatible(); len(found) > 0 {
 			n.suspendFor(found[0]) // the one that the error names may have gone
-			n.probeIncompatible(v, found[0])
 			continue
 		}
 		n.dropReloadable() // a handoff or a restore may have been under way at the first call
-		if n.tryResume() {
-			return
-		}
+		n.authority.Suspend(nil)
+		n.isSuspended.Store(false)
+		n.checkWireVersions()
+		return
 	}
-}
-
-// probeIncompatible tries to connect to a member of a static list, because nothing else shows that
-// it has stopped or was replaced.
-func (n *Node) probeIncompatible(v *peers.View, m peers.Incompatible) {
-	if p := v.Find(m.Name); p != nil {
-		ctx, cancel := context.WithTimeout(n.ctx, n.tenure.Term())
-		defer cancel()
-		_ = message.Identify(ctx, p.Direct(), p.Name, &n.clock) // the client notes the result
-	}
-}
-
-func (n *Node) tryResume() bool {
-	n.suspension.Lock()
-	defer n.suspension.Unlock()
-	if len(n.peers.View().Incompatible()) > 0 {
-		return false
-	}
-	n.tenure.Quorum.Suspend(nil)
-	return true
 }
 
 // dropReloadable drops the entries of all groups with an origin.
 func (n *Node) dropReloadable() {
 	for _, g := range n.groups.all() {
 		if g.cfg.Load != nil {
-			g.propagation.Drop(0, math.MaxUint64, func(string) bool { return true })
+			g.dropAll()
+			g.near.RevokeAll()()
 		}
 	}
 }

@@ -25,6 +25,13 @@ type Node interface {
 	// with the secret. stop is called once the node closes, and Close waits for it.
 	ServePages(pages http.Handler, stop func())
 
+	// View describes the view that the members have agreed on.
+	View() View
+
+	// AwaitLease waits, as a Get does, for a lease that is about to come. It reports whether the node
+	// has one.
+	AwaitLease(ctx context.Context) bool
+
 	// LackedQuorum reports whether the node has lacked its quorum at any time from since until now.
 	LackedQuorum(since time.Time) bool
 

@@ -4,9 +4,8 @@ import "time"
 
 // Stats is the part of a node.Stats that only the pages for operators and the metrics show.
 type Stats struct {
-	// Broadcasts is true if this node sends each write to all members, instead of revoking
-	// near-cache copies under leases. That is so with a static member list.
-	Broadcasts bool
+	// View is the view that the members have agreed on.
+	View View
 
 	// GossipRefused counts the gossip messages that this node has refused.
 	GossipRefused GossipRefused
@@ -110,4 +109,19 @@ type SmallZone struct {
 type DownloadStats struct {
 	Bytes    uint64 // bytes sent to clients
 	Failures uint64 // downloads that failed, before or after their first byte
+}
+
+// View describes the view that the members have agreed on, and a node's place in it.
+type View struct {
+	Number  uint64   // 0 if the node knows no founded cluster
+	Leader  string   // the member that grants leases
+	Members []string // sorted; they lack the node if it is only their client
+
+	HasLease bool // the node serves from memory
+	HadLease bool // it has done so at some time
+	IsOpen   bool // no member acts on an earlier view
+
+	// WaitingFor has the members of the node's last view that neither answer nor are known to be dead.
+	// It is empty while the node has a lease.
+	WaitingFor []string
 }

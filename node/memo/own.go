@@ -135,7 +135,7 @@ func (c *Cache[K, V]) keepOwn(key K, e *entry[V]) {
 	if e.isUnsendable {
 		e = e.reminder()
 	}
-	if !c.store.MemberState.LacksQuorum() {
+	if !c.store.Authority.LacksQuorum() {
 		c.decoded.put(key, e)
 	}
 }

@@ -83,7 +83,7 @@ func (c *Cache[K, V]) read(ctx context.Context, by *caller, all []*lookup[K, V])
 
 // wantNewer returns a context for the reads of some lookups that have rejected a value.
 func (c *Cache[K, V]) wantNewer(ctx context.Context, all []*lookup[K, V]) context.Context {
-	if len(all) == 0 || c.store.MemberState.LacksQuorum() { // it would evict only a hidden value
+	if len(all) == 0 || c.store.Authority.LacksQuorum() { // it would evict only a hidden value
 		return ctx
 	}
 	outdated := make(map[string]uint64, len(all))

@@ -94,7 +94,7 @@ func (c *Cache[K, V]) isBehind(e *entry[V], by *caller) bool {
 // quorum. The Get may then return only a value whose load began after it.
 func (c *Cache[K, V]) isBehindForQuorum(e *entry[V], by *caller) bool {
 	for _, d := range by.passed {
-		if c.store.MemberState.LackedQuorum(d.called) && c.forbids(d, e, by) {
+		if c.store.Authority.LackedQuorum(d.called) && c.forbids(d, e, by) {
 			return true
 		}
 	}

@@ -49,7 +49,7 @@ type sweeps struct {
 
 // noteNewTags starts a sweep in the background if one may be needed.
 func (t *Tags) noteNewTags(tags []string) {
-	if t.store.MemberState.LacksQuorum() { // they are not stored, and most members could not be asked
+	if t.store.Authority.LacksQuorum() { // they are not stored, and most members could not be asked
 		return
 	}
 	size := 0
@@ -57,7 +57,7 @@ func (t *Tags) noteNewTags(tags []string) {
 		size += len(tag) + tagOverhead
 	}
 	s := &t.sweeps
-	made := s.madeBytes.Add(int64(size * t.store.Replicas)) // it gets as many from other owners
+	made := s.madeBytes.Add(int64(size * t.store.Members.View().Replicas)) // it gets as many from other owners
 	if made < t.store.Raw.MaxBytes()/checksPerBudget || !s.isRunning.CompareAndSwap(false, true) {
 		return
 	}
@@ -211,7 +211,7 @@ func (u *users) scan(tags *visibility.Store) (byHolder map[string][]uint32) {
 	view := tags.Members.View()
 	byHolder = make(map[string][]uint32)
 	for hash := range hashes {
-		for _, holder := range view.First(hash, view.MostReplicas(tags.Replicas)) {
+		for _, holder := range view.First(hash, view.Replicas) {
 			name := view.Me.Name
 			if !holder.IsSelf() {
 				name = holder.Name

@@ -73,7 +73,6 @@ func NewTags(n *node.Node, cfg node.GroupConfig) (*Tags, error) {
 	cfg.HandOverFirst = true // a lost tag invalidates each value that depends on it
 	cfg.MaxKeyBytes = max(cfg.MaxKeyBytes, maxClientTagBytes)
 	options := inner.Options{Made: t.attach, Watched: true, Generator: stampGenerator{}, BeforeRemoval: t.removeShortened}
-	options.Yields = true    // a stamp that was made apart would replace the cluster's
 	options.LoadsHere = true // the Loader has no origin, and answers questions about this member
 	options.SharesLoads = true
 	options.Hidden = inner.Hidden{Gets: true, Keys: true}
@@ -278,7 +277,7 @@ func (t *Tags) read(ctx context.Context, tags []string) (r readings) {
 
 // fetch fills in the readings of the tags that this member lacks, and returns the first error.
 func (t *Tags) fetch(ctx context.Context, missing []string, into readings) (err error) {
-	if t.isInMinority() {
+	if t.store.Authority.LacksQuorum() {
 		t.inventStamps(missing, into)
 		return nil
 	}
@@ -292,13 +291,6 @@ func (t *Tags) fetch(ctx context.Context, missing []string, into readings) (err 
 		}
 	})
 	return err
-}
-
-// isInMinority reports whether this member sees too few members for a quorum. One that only lacks a
-// lease, such as a joiner, may still get current stamps from their owners.
-func (t *Tags) isInMinority() bool {
-	seen := 1 + len(t.store.Members.View().Others)
-	return t.store.MemberState.LacksQuorum() && seen < t.store.Tenure.Quorum.Size()
 }
 
 // inventStamps gives some tags stamps that are never current. Their owners would do no better

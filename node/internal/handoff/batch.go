@@ -28,9 +28,7 @@ type offer struct {
 	held
 	checked   time.Time // when isCurrent was set; zero before that
 	isCurrent bool      // the entry is still in the store, and has missed no write
-	ring      uint64    // see message.Handoff.Ring
 	result    sendResult
-	placement // only if the node leaves
 }
 
 // batch has entries of one group that are sent together, with one request for each receiver. So a
@@ -98,28 +96,10 @@ func inBatches(entries iter.Seq[held]) iter.Seq[*batch] {
 // checkValidFor is for how long a check is reused. An older one would more often be refused.
 const checkValidFor = time.Second
 
-// check sets isCurrent, unless that was done lately. now may be a little in the past. It may wait
-// for the journals of other members. A write that comes later finds IsHandingOff true.
-func (rb *Rebalancer) check(ctx context.Context, o *offer, now time.Time) {
-	if now.Sub(o.checked) <= checkValidFor {
-		return
-	}
-	if rb.offered.Time().Before(now) {
-		rb.offered.Note()
-	}
-	o.isCurrent = rb.Store.MayHandOff(ctx, o.key, o.entry.Version)
-	o.checked = now
-}
-
-// noteRing must be called with the view by which the receivers of an offer are chosen. Static lists
-// may never agree, so their rings are not compared.
-func (rb *Rebalancer) noteRing(o *offer, v *peers.View) {
-	o.ring = 0
-	if v.Static || v.MostReplicas(rb.Store.Replicas) == 1 {
-		return
-	}
-	if !v.Holds(rb.Store.Space.Hash(o.key), rb.Store.Replicas) {
-		o.ring = v.ClusterRing().Fingerprint()
+// check sets isCurrent, unless that was done lately. now may be a little in the past.
+func (rb *Rebalancer) check(o *offer, now time.Time) {
+	if now.Sub(o.checked) > checkValidFor {
+		o.isCurrent, o.checked = rb.Store.MayHandOff(o.key, o.entry.Version), now
 	}
 }
 
@@ -152,27 +132,21 @@ func (rs *routes) clear() {
 	*rs = (*rs)[:0]
 }
 
-// routeTo routes a whole batch to one member.
-func (b *batch) routeTo(to *peers.Peer) {
-	for i := range b.offers {
-		b.routes.add(to, &b.offers[i])
-	}
-}
-
-// sendRoutes sends all members their offers at the same time, and returns the result of each.
-func (rb *Rebalancer) sendRoutes(ctx context.Context, rs routes) iter.Seq2[sent, sendResult] {
-	for range 2 { // a check that has waited outdates the ones before it
-		now := time.Now()
-		for _, r := range rs {
-			for _, o := range r.offers {
-				rb.check(ctx, o, now)
-			}
+// sendRoutes sends all members their offers at the same time, in the view with a tag, and returns the
+// result of each.
+func (rb *Rebalancer) sendRoutes(ctx context.Context, tag uint64, rs routes) iter.Seq2[sent, sendResult] {
+	task.Each(len(rs), func(i int) { rb.Clocks.KnowClock(ctx, rs[i].to, rb.Store.Name) })
+	now := time.Now()
+	for _, r := range rs {
+		for _, o := range r.offers {
+			rb.check(o, now)
 		}
 	}
 	task.Each(len(rs), func(i int) {
 		r := &rs[i]
-		r.results = rb.sendMany(ctx, r.to, r.offers)
-		rb.resendUnproven(ctx, r.to, r.offers, r.results)
+		to := receiver{r.to, tag}
+		r.results = rb.sendMany(ctx, to, r.offers)
+		rb.resendUnproven(ctx, to, r.offers, r.results)
 	})
 	return func(yield func(sent, sendResult) bool) {
 		for _, r := range rs {
@@ -187,9 +161,9 @@ func (rb *Rebalancer) sendRoutes(ctx context.Context, rs routes) iter.Seq2[sent,
 
 // resendUnproven checks the offers whose result is unproven again, resends them at once, and
 // updates their results. After order.MaxSends attempts, they are postponed.
-func (rb *Rebalancer) resendUnproven(ctx context.Context, p *peers.Peer, offers []*offer, results []sendResult) {
+func (rb *Rebalancer) resendUnproven(ctx context.Context, p receiver, offers []*offer, results []sendResult) {
 	for sends := 1; sends < order.MaxSends; sends++ {
-		if !slices.Contains(results, unproven) || !rb.Clocks.ReadClock(ctx, p, rb.Store.Name) {
+		if !slices.Contains(results, unproven) || !rb.Clocks.ReadClock(ctx, p.Peer, rb.Store.Name) {
 			break
 		}
 		var indices []int
@@ -197,8 +171,8 @@ func (rb *Rebalancer) resendUnproven(ctx context.Context, p *peers.Peer, offers 
 		now := time.Now()
 		for i, result := range results {
 			if result == unproven {
-				o := &offer{held: offers[i].held, ring: offers[i].ring}
-				rb.check(ctx, o, now)
+				o := &offer{held: offers[i].held}
+				rb.check(o, now)
 				indices = append(indices, i)
 				again = append(again, o)
 			}
@@ -218,41 +192,48 @@ type sent struct {
 	to *peers.Peer
 }
 
-// deliver sends each entry of a batch to some holders of its key in v, and sets its result to the
-// worst of theirs. If that is postponed, some have a hint, and get the entry later.
-func (m *Manager) deliver(ctx context.Context, rb *Rebalancer, b *batch, v *peers.View, holdersOf func(hash uint64) []*peers.Peer) {
+// The pause before a batch is sent again doubles from firstPause to longestPause.
+const (
+	firstPause   = 2 * time.Millisecond
+	longestPause = 250 * time.Millisecond
+)
+
+// deliver sends each entry of a batch to its receivers, until they have answered, and sets its result
+// to the worst of theirs. It returns false if ctx ends first, or the placement is no longer that of v.
+func (rb *Rebalancer) deliver(ctx context.Context, b *batch, v *peers.View, receiversOf func(hash uint64) []*peers.Peer) bool {
+	var waiting []sent
 	for i := range b.offers {
 		o := &b.offers[i]
-		rb.noteRing(o, v)
-		for _, p := range holdersOf(rb.Store.Space.Hash(o.key)) {
-			b.routes.add(p, o)
+		for _, p := range receiversOf(rb.Store.Space.Hash(o.key)) {
+			waiting = append(waiting, sent{o, p})
 		}
 	}
-	for s, result := range rb.sendRoutes(ctx, b.routes) {
-		result = rb.reviewDeclined(result)
-		s.result = max(s.result, result)
-		if result == postponed {
-			m.hint(rb, s.to, s.key)
+	for pause := firstPause; len(waiting) > 0; pause = min(2*pause, longestPause) {
+		now := rb.Store.Members.View()
+		if !now.HasSamePlacement(v) || (pause > firstPause && !task.Sleep(ctx, pause/2)) {
+			break
+		}
+		b.routes.clear()
+		for _, s := range waiting {
+			b.routes.add(s.to, s.offer)
+		}
+		waiting = waiting[:0]
+		for s, result := range rb.sendRoutes(ctx, now.Tag, b.routes) {
+			switch result {
+			case postponed:
+				waiting = append(waiting, s)
+				continue
+			case declined:
+				rb.declined.Add(1)
+			default:
+			}
+			s.result = max(s.result, result)
 		}
 	}
-}
-
-// declineFor is for how long after a change of the ring entries are sent again that their holders
-// decline. An operator may correct a limit meanwhile.
-const declineFor = 2 * time.Minute
-
-// reviewDeclined returns postponed if an entry needs a further attempt. After declineFor, an entry
-// that its holder declines counts as evicted there. Otherwise it would stay here as a stray, and be
-// sent again for ever.
-func (rb *Rebalancer) reviewDeclined(result sendResult) sendResult {
-	if result != declined {
-		return result
+	for _, s := range waiting {
+		s.result = postponed
 	}
-	if time.Since(rb.changed) <= declineFor {
-		return postponed
-	}
-	rb.declined.Add(1)
-	return declined
+	return len(waiting) == 0
 }
 
 func (m *Manager) logDeclined(rb *Rebalancer) {

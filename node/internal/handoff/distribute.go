@@ -3,18 +3,15 @@ package handoff
 import (
 	"context"
 	"iter"
-	"sync"
+	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/errgroup"
 	"golang.org/x/time/rate"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/task"
 )
-
-// turnTime is for how long a distribution keeps other handoffs waiting.
-const turnTime = time.Second
 
 // A batch of a distribution takes at most 1/storeShare of the store. Its entries stay there until
 // they are delivered, and must not evict many others.
@@ -32,138 +29,115 @@ type Source struct {
 	Entries, Bytes int64
 }
 
-// Distribute sends each entry of a source to all other holders of its key, and demotes it if this
-// node is none of them. It returns false if ctx ends, or Stop is called, before the source ends.
+// Distribute sends each entry of a source to all other holders of its key, and drops it if this node
+// is none of them. This node must be restoring: see authority.Claim.HoldAnyKey. Distribute returns
+// false if ctx ends, or the node loses its identity or stops, before the source ends.
 func (m *Manager) Distribute(ctx context.Context, rb *Rebalancer, source Source) bool {
 	bytes := max(m.heldBytes(), float64(source.Bytes+source.Entries*entryCost))
-	d := &distribution{
-		manager: m, rebalancer: rb, rate: newRate(rateFor(bytes, shareTime)),
-		workers:  make(chan struct{}, servingWorkers),
-		progress: Progress{Entries: source.Len},
-	}
-	if !d.beginTurn(ctx) {
-		return false
-	}
+	d := &distribution{manager: m, rebalancer: rb, id: m.cfg.Authority.ID(), rate: newRate(rateFor(bytes, shareTime))}
+	d.sending.SetLimit(servingWorkers)
+	rb.distributions.Add(1)
+	m.progress.resume(Progress{Entries: source.Len})
+	defer m.progress.end()
+	most := int(min(rb.Store.Raw.MaxBytes()/storeShare, maxBatchBytes))
+	b := newBatch()
 	for key := range source.Keys {
-		d.offer(d.turn.ctx, key)
-		if d.turn.ctx.Err() == nil && time.Since(d.turn.began) < turnTime {
-			continue
+		m.progress.update(func(p *progress) { p.Seen++ })
+		e, ok := rb.Store.Raw.Peek(key)
+		if ok && e.Kind == lru.Owned && !e.Absent && len(d.receivers(rb.Store.Members.View(), rb.Store.Space.Hash(key))) > 0 {
+			h := held{key, e, time.Now()}
+			rb.check(b.add(h), h.read) // now, because it could be evicted during a wait
 		}
-		d.endTurn()
-		if !d.beginTurn(ctx) {
-			return false
+		if b.bytes >= most {
+			d.send(ctx, b)
+			b = newBatch()
+		}
+		if d.hasFailed.Load() || ctx.Err() != nil {
+			break
 		}
 	}
-	d.endTurn()
-	return true
+	d.send(ctx, b)
+	_ = d.sending.Wait() // no call fails
+	rb.distributions.Add(-1)
+	d.sweep(ctx)
+	return !d.hasFailed.Load() && ctx.Err() == nil
 }
 
-// distribution is a call of Distribute. It works in turns, during which Manager.run waits.
+// distribution is a call of Distribute.
 type distribution struct {
 	manager    *Manager
 	rebalancer *Rebalancer
+	id         uint64 // this node's identity
 	rate       *rate.Limiter
-	workers    chan struct{} // holds an element for each batch that is being sent or filled
-	sending    sync.WaitGroup
-	filling    *batch
-	progress   Progress // as of the end of the last turn
-	turn       turn
+	sending    errgroup.Group
+	hasFailed  atomic.Bool
 }
 
-// turn is a time in which a distribution may use the fields that are otherwise for run alone.
-type turn struct {
-	ctx   context.Context // that of run
-	began time.Time
-	ended chan struct{}
+func (d *distribution) receivers(v *peers.View, hash uint64) []*peers.Peer {
+	return peers.WithoutSelf(v.Holders(hash))
 }
 
-// beginTurn waits for a turn, and reports whether it has got one.
-func (d *distribution) beginTurn(ctx context.Context) bool {
-	m := d.manager
-	granted := make(chan turn)
-	grant := func(running context.Context) {
-		ended := make(chan struct{})
-		granted <- turn{ctx: running, began: time.Now(), ended: ended}
-		<-ended
-	}
-	select {
-	case m.asked <- grant:
-		d.turn = <-granted
-	case <-m.done:
-		return false
-	case <-ctx.Done():
-		return false
-	}
-	if d.turn.ctx.Err() != nil {
-		close(d.turn.ended)
-		return false
-	}
-	m.progress.resume(d.progress)
-	d.rebalancer.Store.KeyState.BeginHandoff()
-	d.beginBatch()
-	return true
-}
-
-func (d *distribution) endTurn() {
-	d.send(d.turn.ctx, d.filling)
-	d.sending.Wait()
-	d.rebalancer.Store.KeyState.EndHandoff()
-	d.manager.progress.end()
-	d.progress = d.manager.Progress()
-	close(d.turn.ended)
-}
-
-// offer adds the store's entry of a key to the batch, and sends that if it is full. Only then does
-// it wait for the rate and for a free worker: during a wait, the entry could be evicted.
-func (d *distribution) offer(ctx context.Context, key string) {
-	rb := d.rebalancer
-	d.manager.progress.update(func(p *progress) { p.Seen++ })
-	e, ok := rb.Store.Raw.Peek(key)
-	if !ok || e.Kind != lru.Owned || e.Absent || len(d.receivers(rb.Store.Space.Hash(key))) == 0 {
-		return
-	}
-	h := held{key, e, time.Now()}
-	if d.filling.hasRoomFor(&h, int(min(rb.Store.Raw.MaxBytes()/storeShare, maxBatchBytes))) {
-		rb.check(ctx, d.filling.add(h), h.read)
-		return
-	}
-	rest := newBatch()
-	rb.check(ctx, rest.add(h), h.read)
-	d.send(ctx, d.filling, rest)
-	d.beginBatch()
-}
-
-func (d *distribution) receivers(hash uint64) []*peers.Peer {
-	return peers.WithoutSelf(d.rebalancer.Store.Members.View().Holders(hash, d.rebalancer.Store.Replicas))
-}
-
-// beginBatch waits for a free worker.
-func (d *distribution) beginBatch() {
-	d.workers <- struct{}{}
-	d.filling = newBatch()
-}
-
-// send has the worker of beginBatch send some batches, and then waits for the rate.
-func (d *distribution) send(ctx context.Context, all ...*batch) {
-	cost := 0
-	for _, b := range all {
-		cost += b.cost()
-	}
-	d.sending.Go(func() {
-		defer func() { <-d.workers }()
-		task.Each(len(all), func(i int) { d.deliver(ctx, all[i]) })
+// send has a worker send and release a batch, and then waits for the rate.
+func (d *distribution) send(ctx context.Context, b *batch) {
+	cost := b.cost()
+	d.sending.Go(func() error {
+		defer b.release()
+		d.deliver(ctx, b)
+		return nil
 	})
 	waitFor(ctx, d.rate, cost)
 }
 
+// deliver sends a batch again after each change of the placement, until it has arrived.
 func (d *distribution) deliver(ctx context.Context, b *batch) {
-	defer b.release()
 	rb := d.rebalancer
-	d.manager.deliver(ctx, rb, b, rb.Store.Members.View(), d.receivers)
-	d.manager.count(rb, b)
-	for i := range b.offers {
-		if o := &b.offers[i]; o.result != postponed {
-			rb.demoteIfDelivered(o.key, o.entry.Version)
+	for {
+		v, ok := d.awaitOpen(ctx)
+		if !ok {
+			return
 		}
+		for i := range b.offers {
+			b.offers[i].result = taken
+		}
+		if !rb.deliver(ctx, b, v, func(hash uint64) []*peers.Peer { return d.receivers(v, hash) }) {
+			continue
+		}
+		d.manager.count(rb, b)
+		t := transfer{rebalancer: rb}
+		for i := range b.offers {
+			if o := &b.offers[i]; v.Ring.Len() > 0 {
+				t.drop(rb.Store.Space.Hash(o.key), o.key, o.entry.Version)
+			}
+		}
+		return
+	}
+}
+
+func (d *distribution) awaitOpen(ctx context.Context) (*peers.View, bool) {
+	for ctx.Err() == nil {
+		open, ok := d.manager.cfg.Authority.AwaitOpen(ctx)
+		if !ok || open.ID != d.id || d.manager.cfg.Authority.IsStopped() {
+			break
+		}
+		if v := d.rebalancer.Store.Members.View(); v.IsOpen {
+			return v, true
+		}
+	}
+	d.hasFailed.Store(true)
+	return nil, false
+}
+
+// sweep drops the entries that are left of keys which this node does not hold, because their writes
+// will no longer reach it. It first lets a running transfer send those that it needs.
+func (d *distribution) sweep(ctx context.Context) {
+	rb := d.rebalancer
+	t := transfer{rebalancer: rb}
+	isSettled := func(*peers.View) bool { return !rb.Store.Members.View().HasEarlierPlacements() }
+	if d.manager.IsLeaving() || rb.distributions.Load() > 0 {
+		return // Leave hands off or saves them
+	}
+	d.manager.cfg.Authority.AwaitView(ctx, isSettled)
+	for key, version := range rb.Store.Raw.Scan() {
+		t.drop(rb.Store.Space.Hash(key), key, version)
 	}
 }

@@ -3,51 +3,61 @@ package handoff
 import (
 	"context"
 	"iter"
-	"slices"
 	"time"
 
 	"github.com/p2pcache/p2pcache/internal/deadline"
-	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
-// Stop ends the hand-overs for changes of the ring.
-func (m *Manager) Stop() {
-	m.cancel()
-	<-m.done
+// departure is the shutdown of a node.
+type departure struct {
+	end time.Time // when the time for its handoff is over
 }
 
-// Leave hands over everything that this node holds to the next owners, in the order of urgency. The
-// stale entries of all groups come last. ctx must have a deadline. Call Stop and StopAccepting
-// before. saves says that a snapshot takes what is left. Leave also waits for Gets that need a
-// stand-in. It fails if ctx ends, or if entries without an origin are lost although members stay.
+// IsLeaving reports whether BeginLeave was called.
+func (m *Manager) IsLeaving() bool { return m.departure.Load() != nil }
+
+// BeginLeave says that the node shuts down, and has until end for its handoff. Call it before the
+// node asks to leave the view.
+func (m *Manager) BeginLeave(end time.Time) { m.departure.Store(&departure{end}) }
+
+// Leave waits until this node has handed over its entries, or cannot. Those that no member has taken
+// stay in the store. saves says that a snapshot takes them. Leave fails if ctx ends, or if entries
+// without an origin are lost although members stay.
 func (m *Manager) Leave(ctx context.Context, saves bool) error {
-	m.progress.begin(m.all(), true)
-	defer m.progress.end()
 	logged := make(chan struct{})
 	defer close(logged)
 	m.cfg.Tasks.Go(func() { m.logProgress(logged) })
-	pace := m.leavingRate(ctx)
-	d := newDeparture(ctx, m, saves)
-	var transfers []*transfer
-	for _, rb := range m.all() {
-		transfers = append(transfers, &transfer{
-			manager: m, rebalancer: rb, change: peers.RingDiff{From: rb.completed.Load(), To: rb.Store.Members.View()},
-			current: func() bool { return ctx.Err() == nil && hasSuccessor(rb.Store.Members.View()) },
-			rate:    pace, departure: d,
-		})
+	isDrained := m.awaitDrained(ctx)
+	m.Stop()
+	var late error
+	if !isDrained {
+		late = deadline.Err(ctx)
 	}
-	for level := range numUrgencies {
-		urgent := slices.DeleteFunc(slices.Clone(transfers), func(t *transfer) bool { return t.rebalancer.urgency() != level })
-		sendAll(ctx, leaveWorkers, inTurns(urgent, (*transfer).fresh))
+	return m.report(m.leftover(), saves, late)
+}
+
+// awaitDrained returns false if ctx ends first, or no view will come in which this node is leaving.
+func (m *Manager) awaitDrained(ctx context.Context) bool {
+	a := m.cfg.Authority
+	for {
+		changed := a.Changes()
+		if v := a.View(); !v.IsMember || a.IsStuck() || (len(v.Others) == 0 && !v.IsLeaving()) {
+			return false
+		}
+		select {
+		case <-changed:
+		case <-m.done:
+			return true
+		case <-ctx.Done():
+			return false
+		}
 	}
-	sendAll(ctx, leaveWorkers, inTurns(transfers, (*transfer).leftStale))
-	for _, t := range transfers {
-		slices.Sort(t.moved)
-		t.rebalancer.given = t.moved
-	}
-	err := m.report(leftoverOf(transfers), saves, deadline.Err(ctx))
-	m.awaitCallers(ctx)
-	return err
+}
+
+// Stop ends the handoffs.
+func (m *Manager) Stop() {
+	m.cancel()
+	<-m.done
 }
 
 // urgency says which groups a leaving node hands over first, because its time may run out.
@@ -97,30 +107,6 @@ func inTurns(transfers []*transfer, entriesOf func(*transfer) entries) entries {
 	}
 }
 
-// awaitCallers lets the Gets that wait for loads here take their stand-ins, because the node drops
-// its entries next. It takes at most half of the time until ctx ends.
-func (m *Manager) awaitCallers(ctx context.Context) {
-	end, _ := ctx.Deadline()
-	ctx, cancel := context.WithTimeout(ctx, time.Until(end)/2)
-	defer cancel()
-	for _, rb := range m.all() {
-		rb.Store.KeyState.Loads.AwaitCallers(ctx, func(key string) bool {
-			e, ok := rb.Store.Raw.Peek(key)
-			return ok && rb.Store.HasOrigin && rb.Store.Expiry.MayReplaceError(&e, 0)
-		})
-	}
-}
-
-// WasHandedOver reports whether another member has taken an entry. Call it after Leave has
-// returned.
-func (rb *Rebalancer) WasHandedOver(key string, version uint64) bool {
-	if len(rb.given) == 0 {
-		return false
-	}
-	_, found := slices.BinarySearch(rb.given, rb.idOf(key, version))
-	return found
-}
-
 // Even if replies are slow, everything should be handed over within lateTimes as long as the rate
 // needs, and within lateShare of the time to leave. On a busy machine all replies are slow, and one
 // batch at a time would take all the time that the schedule allows.
@@ -130,8 +116,7 @@ const (
 )
 
 // behind returns a func that reports whether the hand-over is behind schedule, at its pace so far.
-func (m *Manager) behind(ctx context.Context) func() bool {
-	end, _ := ctx.Deadline()
+func (m *Manager) behind(end time.Time) func() bool {
 	began := time.Now()
 	needed := max(leaveTime.Seconds(), m.heldBytes()/maxRate)
 	most := min(lateTimes*needed, lateShare*time.Until(end).Seconds())

@@ -8,6 +8,7 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
@@ -23,19 +24,30 @@ type leftover struct {
 	isRefused     bool     // one of the groups has members that did not take them
 }
 
-func leftoverOf(transfers []*transfer) (all leftover) {
-	for _, t := range transfers {
-		left, v := t.left(), t.rebalancer.Store.Members.View()
+// leftover counts what the stores still have.
+func (m *Manager) leftover() (all leftover) {
+	for _, rb := range m.all() {
+		left, v := rb.countValues(), rb.Store.Members.View()
 		if left == 0 {
 			continue
 		}
-		all.add(t.rebalancer, left)
-		all.isRefused = all.isRefused || hasSuccessor(v)
-		if t.rebalancer.isIrreplaceable() && t.hasSurvivors(v) {
+		all.add(rb, left)
+		all.isRefused = all.isRefused || slices.ContainsFunc(v.Others, v.IsOnRing)
+		stays := func(p *peers.Peer) bool { return !p.Draining }
+		if rb.isIrreplaceable() && slices.ContainsFunc(v.Others, stays) {
 			all.lost += left
 		}
 	}
 	return all
+}
+
+func (rb *Rebalancer) countValues() (count int64) {
+	for key, e := range rb.Store.Raw.All() {
+		if e.Kind == lru.Owned && !e.Absent && rb.Store.MaySave(key, e.Version) {
+			count++
+		}
+	}
+	return count
 }
 
 func (l *leftover) add(rb *Rebalancer, entries int64) {
@@ -47,24 +59,6 @@ func (l *leftover) add(rb *Rebalancer, entries int64) {
 }
 
 func (rb *Rebalancer) isIrreplaceable() bool { return !rb.Store.HasOrigin && !rb.IsAuxiliary }
-
-// left returns how many entries of a finished transfer no member has taken.
-func (t *transfer) left() int64 {
-	left := t.refused.Load()
-	if t.stopped { // else, what was not seen was removed or replaced meanwhile
-		left += max(int64(t.rebalancer.Store.Raw.Stats().Owned.Entries)-t.seen, 0)
-	}
-	return left
-}
-
-// hasSurvivors reports whether any member is known to stay, with or without the group. A static
-// member list does not show that, but a member that declines an entry is not shutting down.
-func (t *transfer) hasSurvivors(v *peers.View) bool {
-	if v.Static {
-		return t.hasDeclined.Load()
-	}
-	return hasSuccessor(v) || slices.ContainsFunc(v.Others, isOnRing)
-}
 
 // maxLoggedGroups bounds the names in a line of the log.
 const maxLoggedGroups = 10
@@ -86,7 +80,7 @@ func (m *Manager) report(left leftover, saves bool, late error) error {
 			"check that the other members are reachable, or raise the drain timeout"
 	case left.isRefused:
 		text = "handoff finished with entries left that other members did not accept; dropping them; " +
-			"check that the members are reachable, have the same limits, and have a quorum if one is set"
+			"check that the members are reachable, have the same limits, and have a quorum"
 	default:
 		text = "handoff finished with entries left that no remaining member can take; dropping them"
 	}
@@ -97,7 +91,7 @@ func (m *Manager) report(left leftover, saves bool, late error) error {
 	if saves || (late == nil && left.lost == 0) {
 		return nil
 	}
-	text = fmt.Sprintf("handoff incomplete: %d of %d entries were not transferred", left.entries, s.Entries)
+	text = fmt.Sprintf("handoff incomplete: %d of %d entries were not transferred", left.entries, left.entries+s.Given)
 	if left.lost == 0 {
 		return fmt.Errorf("%s: %w", text, late)
 	}
@@ -118,6 +112,7 @@ func (l *leftover) addTo(line *zerolog.Event) *zerolog.Event {
 // LeaveAlone takes the place of Leave if there is no other member, and no snapshot. Such a node
 // cannot keep its entries, so only those that a program has stored are worth a warning.
 func (m *Manager) LeaveAlone() {
+	m.Stop()
 	var left leftover
 	for _, rb := range m.all() {
 		if entries := rb.Store.Raw.Stats().Owned.Entries; entries > 0 && rb.isIrreplaceable() {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/message"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
 // Loose is a loaded entry that is not in the store. No write reaches it, so it must be of a group
@@ -17,12 +18,12 @@ type Loose struct {
 }
 
 // HandOverLoose sends entries to the owners of their keys. It passes those to keep that this member
-// owns, or that their owners cannot take now. If sends is false, it passes all to keep.
+// owns. The others are lost if sends is false, or their owners cannot take them now.
 func (rb *Rebalancer) HandOverLoose(ctx context.Context, entries []Loose, sends bool, keep func(*message.Handoff)) {
-	keepHere := func(h *held) {
+	keepHere := func(v *peers.View, h *held) {
 		if life, lives := rb.lifeOf(h); lives {
 			entry := message.Entry{Data: h.entry.Value, Version: h.entry.Version, Sent: rb.Store.Expiry.Send(life)}
-			keep(&message.Handoff{Key: h.key, Entry: entry, InBatch: true})
+			keep(&message.Handoff{View: v.Tag, Key: h.key, Entry: entry})
 		}
 	}
 	all := func(yield func(held) bool) {
@@ -38,17 +39,13 @@ func (rb *Rebalancer) HandOverLoose(ctx context.Context, entries []Loose, sends 
 			o := &b.offers[i]
 			o.isCurrent = true
 			o.checked = now
-			if owner := v.Owner(rb.Store.Space.Hash(o.key)); sends && !owner.IsSelf() {
+			if owner := v.Owner(rb.Store.Space.Hash(o.key)); owner.IsSelf() {
+				keepHere(v, &o.held)
+			} else if sends {
 				b.routes.add(owner, o)
-			} else {
-				keepHere(&o.held)
 			}
 		}
-		for s, result := range rb.sendRoutes(ctx, b.routes) {
-			if result == postponed {
-				keepHere(&s.held)
-			}
-		}
+		rb.sendRoutes(ctx, v.Tag, b.routes)
 		b.release()
 	}
 }

@@ -58,29 +58,26 @@ func (m *Manager) NewReplicator(rb *Rebalancer, most int) *Replicator {
 	}
 }
 
-// Stored must be called after a load has stored a key. If this node is leaving, the entry goes to
-// the next owners. If the key's holders did not answer, they get it later.
+// Stored must be called after a load has stored a key.
 func (r *Replicator) Stored(hash uint64, key string) {
-	m, rb := r.manager, r.rebalancer
+	rb := r.rebalancer
 	v := rb.Store.Members.View()
+	if v.Replicas == 1 || !v.Owns(hash) {
+		return
+	}
 	e, ok := rb.Store.Raw.Peek(key)
 	switch size := len(key) + len(e.Value); {
-	case !ok || e.Kind != lru.Owned:
-	case m.IsLeaving():
-		r.sendAlone(hash, key)
-	case !v.Holds(hash, rb.Store.Replicas):
-		m.Misplaced(rb, hash, key)
-	case v.MostReplicas(rb.Store.Replicas) == 1 || !v.Owns(hash) || e.Absent:
+	case !ok || e.Kind != lru.Owned || e.Absent:
 	case size > smallBytes:
-		r.sendAlone(hash, key)
+		r.sendAlone(key)
 	default:
-		for _, p := range peers.WithoutSelf(v.Holders(hash, rb.Store.Replicas)) {
+		for _, p := range peers.WithoutSelf(v.Holders(hash)) {
 			r.enqueue(p, queued{key, size + entryBytes})
 		}
 	}
 }
 
-func (r *Replicator) sendAlone(hash uint64, key string) {
+func (r *Replicator) sendAlone(key string) {
 	m := r.manager
 	if !r.begun.TryAcquire(1) {
 		return
@@ -93,20 +90,18 @@ func (r *Replicator) sendAlone(hash uint64, key string) {
 			return
 		}
 		defer r.sending.Release(1)
-		if _, ok := r.read(ctx, key); ok {
-			m.Replicate(ctx, r.rebalancer, hash, key)
-		}
+		r.send(ctx, []queued{{key: key}}, func(*peers.Peer) bool { return true })
 	})
 }
 
 // read returns the entry of a key if that is worth a copy. A value that is never served is loaded
 // for each Get, and would be sent each time.
-func (r *Replicator) read(ctx context.Context, key string) (held, bool) {
+func (r *Replicator) read(key string) (held, bool) {
 	rb := r.rebalancer
 	e, ok := rb.Store.Raw.Peek(key)
 	h := held{key, e, time.Now()}
 	isValue := ok && e.Kind == lru.Owned && !e.Absent
-	return h, isValue && !rb.Store.Expiry.LifeOf(&e).IsOnlyForPrevious() && rb.Store.MayHandOff(ctx, key, e.Version)
+	return h, isValue && !rb.Store.Expiry.LifeOf(&e).IsOnlyForPrevious() && rb.Store.MayHandOff(key, e.Version)
 }
 
 func (r *Replicator) enqueue(p *peers.Peer, e queued) {
@@ -153,58 +148,26 @@ func (r *Replicator) nextBatch(p *peers.Peer) (batch []queued) {
 	return batch
 }
 
-// sendQueued leaves out the keys that have moved since they were queued. A transfer has those.
 func (r *Replicator) sendQueued(p *peers.Peer, keys []queued) {
-	m, rb := r.manager, r.rebalancer
-	ctx, cancel := context.WithTimeout(m.cfg.Context, replicateTimeout)
+	ctx, cancel := context.WithTimeout(r.manager.cfg.Context, replicateTimeout)
 	defer cancel()
-	isReceiver := func(holder *peers.Peer) bool { return !holder.IsSelf() && holder.ID == p.ID }
+	r.send(ctx, keys, func(holder *peers.Peer) bool { return holder.ID == p.ID })
+}
+
+// send sends the entries of some keys to those of their replicas that are wanted. It leaves out the
+// keys that have moved since they were queued: a transfer has those.
+func (r *Replicator) send(ctx context.Context, keys []queued, isWanted func(*peers.Peer) bool) {
+	rb := r.rebalancer
+	v := rb.Store.Members.View()
 	b := newBatch()
 	defer b.release()
 	for _, e := range keys {
-		h, ok := r.read(ctx, e.key)
-		v, hash := rb.Store.Members.View(), rb.Store.Space.Hash(e.key)
-		if ok && (v.Owns(hash) || m.IsLeaving()) && slices.ContainsFunc(v.Holders(hash, rb.Store.Replicas), isReceiver) {
+		if h, ok := r.read(e.key); ok && v.Acts(rb.Store.Space.Hash(e.key)) {
 			o := b.add(h)
 			o.isCurrent, o.checked = true, h.read
 		}
 	}
-	b.routeTo(p)
-	for s, result := range rb.sendRoutes(ctx, b.routes) {
-		if result == postponed {
-			m.hint(rb, p, s.key)
-		}
-	}
-}
-
-// Replicate sends what the store holds of a key to its other holders, and reports whether any of
-// them has it. A node does so if it owns the key or is leaving.
-func (m *Manager) Replicate(ctx context.Context, rb *Rebalancer, hash uint64, key string) (has bool) {
-	v := rb.Store.Members.View()
-	if !v.Owns(hash) && !m.IsLeaving() {
-		return false
-	}
-	for _, p := range v.Holders(hash, rb.Store.Replicas) {
-		checked := time.Now()
-		switch e, ok := rb.Store.Raw.Peek(key); {
-		case !ok || e.Kind != lru.Owned || e.Absent:
-			return has
-		case p.IsSelf():
-		default:
-			result := rb.sendFresh(ctx, p, held{key, e, checked})
-			has = has || result == taken || result == needless
-			if result == postponed {
-				m.hint(rb, p, key)
-			}
-		}
-	}
-	return has
-}
-
-// sendFresh sends an entry that was just read from the store, which counts as its check.
-func (rb *Rebalancer) sendFresh(ctx context.Context, p *peers.Peer, h held) sendResult {
-	o := &offer{held: h, checked: h.read}
-	results := []sendResult{rb.send(ctx, p, o)}
-	rb.resendUnproven(ctx, p, []*offer{o}, results)
-	return results[0]
+	rb.deliver(ctx, b, v, func(hash uint64) []*peers.Peer {
+		return slices.DeleteFunc(v.Holders(hash), func(p *peers.Peer) bool { return p.IsSelf() || !isWanted(p) })
+	})
 }

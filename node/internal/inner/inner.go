@@ -98,10 +98,6 @@ type Options struct {
 	// Generator is for a group whose Loader makes up its values. If it is not nil, an owner that
 	// holds a key makes its removal by storing the next value. That saves its readers a load.
 	Generator Generator
-
-	// Yields is for a group whose loads are of no use outside the members that have made them, such
-	// as made-up values. When members meet that have run apart, the smaller side drops those.
-	Yields bool
 }
 
 // LoadKey is the key under which package memo keeps the state of a load in its context. Some of

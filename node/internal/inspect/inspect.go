@@ -6,10 +6,10 @@ package inspect
 
 import (
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/nearcache"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/propagation"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
@@ -26,7 +26,8 @@ func Of(group interface{ inspectHandle() *Handle }) Probe { return group.inspect
 
 // Probe reads the state of one group on one member.
 type Probe struct {
-	Process     uint64 // the ID of the member's process
+	ID          uint64 // the member's identity
+	Claim       *authority.Claim
 	Store       *visibility.Store
 	Propagation *propagation.Fanout
 }
@@ -36,10 +37,10 @@ type Entry int
 
 // The kinds of entries.
 const (
-	None     Entry = iota // it has no entry, or hides it
-	Held                  // it is the key's owner or a replica, by its own ring and settings
-	Leased                // it has a copy, and a lease for that
-	Unleased              // it has a stray, or a copy that needs no lease
+	None   Entry = iota // it has no entry, or hides it
+	Held                // it is the key's owner or a replica, by its own ring and settings
+	Leased              // it has a copy, and a lease for that
+	Moved               // it has yet to hand it off
 )
 
 // Entry returns as what the member may serve a key. If that is Leased, it also returns the lender.
@@ -54,45 +55,33 @@ func (p Probe) Entry(key string) (kind Entry, lender uint64) {
 	switch _, served := p.Store.Lookup(key); {
 	case !served:
 		return None, 0
-	case p.view().Holds(p.hash(key), p.Store.Replicas):
+	case p.view().Holds(p.hash(key)):
 		return Held, 0
 	}
-	return Unleased, 0
+	return Moved, 0
 }
 
 func (p Probe) copyOf(key string, e *lru.Entry) (kind Entry, lender uint64) {
-	switch from, holds := p.Store.Near.LeaseOf(nearcache.Tag(e.Tag)); {
-	case !holds || p.Propagation.Store.KeyState.Holds.Covers(key):
+	from, holds := p.Store.Near.LeaseOf(nearcache.Tag(e.Tag))
+	if !holds || p.Propagation.Store.KeyState.Holds.Covers(key) {
 		return None, 0
-	case from != 0:
-		return Leased, uint64(from)
 	}
-	return Unleased, 0
+	return Leased, uint64(from)
 }
 
 // Orders reports whether the member would order a write of a key now.
-func (p Probe) Orders(key string) bool {
-	b, v := p.Propagation, p.view()
-	return b.Context.Err() == nil && !b.MemberState.IsSealed() && !b.MemberState.IsOffRing() && !b.Handoff.IsLeaving() && v.Ring.Len() > 0 &&
-		v.Owns(p.hash(key)) && b.Claim.MayLend(v.Serial, p.hash(key))
-}
+func (p Probe) Orders(key string) bool { return p.Claim.Acts(p.hash(key)) }
 
 // Revokes reports whether the member would revoke the copy of a key that another process has.
 func (p Probe) Revokes(key string, borrower uint64) bool {
 	return p.Store.Near.IsLentTo(key, nearcache.ID(borrower))
 }
 
-// Tells returns the names of the members that this one would tell of a write that it orders. has
-// reports whether a member has the group.
-func (p Probe) Tells(key string, has func(member string) bool) []string {
-	return p.Propagation.WouldPropagate(p.hash(key), has)
-}
+// Tells returns the names of the members that this one would tell of a write that it orders.
+func (p Probe) Tells(key string) []string { return p.Propagation.Audience(p.hash(key)) }
 
-// PassesOn returns the names of the members to which this one would pass on a write of a key.
-func (p Probe) PassesOn(key string) []string { return p.Propagation.WouldPassOn(key) }
-
-// HasLeftOut reports whether the member goes on without another process.
-func (p Probe) HasLeftOut(other uint64) bool { return p.Store.Tenure.IsLeftOut(tenure.ID(other)) }
+// View returns the member's view of the group.
+func (p Probe) View() *peers.View { return p.view() }
 
 // IsAlone reports whether the member sees no other one.
 func (p Probe) IsAlone() bool { return len(p.view().Others) == 0 }

@@ -88,7 +88,7 @@ func (g *Retries) add(r *retry) (*retry, error) {
 	return pending, nil
 }
 
-func (g *Retries) patience() time.Duration { return Patience(g.writes.Tenure.Term()) }
+func (g *Retries) patience() time.Duration { return Patience(g.writes.Authority.Term()) }
 
 // work finishes the invalidations of a lane until none waits.
 func (g *Retries) work(l lane) {

@@ -2,13 +2,8 @@
 // changed the origin, so nobody else would remove the old value.
 //
 // The caller makes the first attempt itself, so a successful invalidation costs nothing here. After
-// a failure, one of two things happens:
-//
-//   - If the invalidation was applied, but some members have missed it, they get it from this
-//     member's journal. It keeps its version, so it removes no later write. This needs a member
-//     that the others can reach.
-//   - Otherwise it is pending. It is retried until it was applied, and later writes of its keys
-//     through this member wait for that: see pending.go. If too many are pending, see widen.go.
+// a failure, it is pending. It is retried until it succeeds, and later writes of its keys through this
+// member wait for that: see pending.go. If too many are pending, see widen.go.
 //
 // In a group without an origin, a retry could remove the only copy of a later value, such as a
 // lock. So nothing is pending there.
@@ -46,7 +41,7 @@ var (
 )
 
 // Patience returns for how long an invalidation is pending while there is a quorum. With slow
-// gossip, a dead member is replaced later, so the time grows with the term of package tenure.
+// gossip, a dead member is replaced later, so the time grows with the term.
 func Patience(term time.Duration) time.Duration { return max(time.Minute, 30*term) }
 
 // Retries has the pending invalidations of one cache group. Its methods may be called concurrently.
@@ -54,7 +49,6 @@ type Retries struct {
 	writes    *propagation.Fanout
 	tasks     *task.Scope
 	log       *zerolog.Logger
-	purged    func(version uint64)
 	logLines  zerolog.BurstSampler
 	pending   table
 	abandoned atomic.Uint64
@@ -64,12 +58,11 @@ type Retries struct {
 }
 
 // Init prepares Retries. Call it before any other method. The group's Close must not wait for
-// tasks before it has ended the context of writes. purged is called after each purge.
-func (g *Retries) Init(writes *propagation.Fanout, tasks *task.Scope, log *zerolog.Logger, purged func(version uint64)) {
+// tasks before it has ended the context of writes.
+func (g *Retries) Init(writes *propagation.Fanout, tasks *task.Scope, log *zerolog.Logger) {
 	g.writes = writes
 	g.tasks = tasks
 	g.log = log
-	g.purged = purged
 	g.pending.queues = make(map[lane]*queue)
 	g.logLines = zerolog.BurstSampler{Burst: maxLogLines, Period: time.Second}
 }
@@ -112,9 +105,6 @@ func (g *Retries) Retry(ctx context.Context, key string, started time.Time, resu
 	if !g.writes.Entries.HasOrigin || !message.IsUnreachable(err) {
 		return err
 	}
-	if g.leaveToJournal(key, result) {
-		return errorFor(ctx, started, err, nil)
-	}
 	owner, ok := g.writes.Order.OwnerOf(key)
 	if !ok {
 		g.Abandon(key, false, errNoOwner)
@@ -140,22 +130,7 @@ func (g *Retries) removeKey(ctx context.Context, key string) error {
 	if _, ok := g.writes.Order.OwnerOf(key); !ok {
 		return errNoOwner
 	}
-	result := g.writes.Order.Write(ctx, key, &message.Change{Op: message.Remove}, time.Now(), keyPatience)
-	if g.leaveToJournal(key, result) {
-		return nil
-	}
-	return result.Err
-}
-
-// leaveToJournal reports whether the invalidation of a key was applied, and all members that have
-// missed it will get it from this member's journal. The owner's journal has it too, but the owner
-// may die.
-func (g *Retries) leaveToJournal(key string, result message.Result) bool {
-	missed, ok := errors.AsType[*message.UnreachableError](result.Err)
-	if !ok || result.Version == 0 || len(missed.Members) == 0 {
-		return false
-	}
-	return g.writes.RecordMissed(key, result.Version, missed.Members)
+	return g.writes.Order.Write(ctx, key, &message.Change{Op: message.Remove}, time.Now(), keyPatience).Err
 }
 
 // RemoveAll invalidates the keys with a prefix on all members. If ctx ends first, the invalidation
@@ -165,46 +140,36 @@ func (g *Retries) RemoveAll(ctx context.Context, prefix string) error {
 	hasOrigin := g.writes.Entries.HasOrigin
 	var begun *propagation.Invalidation
 	err := ctx.Err()
-	if err == nil || !hasOrigin || g.writes.Entries.Members.View().IsAlone() { // else it waits for a worker
-		if begun, err = g.beginRemoveAll(ctx, prefix); err == nil {
+	if err == nil || !hasOrigin || len(g.writes.Entries.Members.View().Others) == 0 { // else it waits for a worker
+		if begun, err = g.writes.BeginRemoveAll(ctx, prefix); err == nil {
 			err = begun.Wait(ctx)
 		}
 	}
 	switch {
 	case err == nil || !hasOrigin:
 		return err
-	case begun != nil && begun.IsApplied():
-		return errorFor(ctx, started, err, nil)
 	case deadline.Err(ctx) == nil && !message.IsUnreachable(err):
 		g.Abandon(prefix, true, err)
 		return err
 	}
 	r := g.retryOfPrefix(prefix)
 	if begun != nil {
-		r.open = append(r.open, begun.AwaitApplied)
+		r.open = append(r.open, begun.Wait)
 		r.repeat = false
 	}
 	_, abandoned := g.add(r)
 	return errorFor(ctx, started, err, abandoned)
 }
 
-func (g *Retries) beginRemoveAll(ctx context.Context, prefix string) (*propagation.Invalidation, error) {
-	return g.writes.BeginRemoveAll(ctx, prefix, func(version uint64) {
-		if prefix == "" {
-			g.purged(version)
-		}
-	})
-}
-
 // retryOfPrefix returns an invalidation of a prefix that has not been attempted.
 func (g *Retries) retryOfPrefix(prefix string) *retry {
 	r := &retry{target: target{strings.Clone(prefix), true}, lane: lane{prefixes: true}, repeat: true}
 	r.attempt = func(ctx context.Context) error {
-		begun, err := g.beginRemoveAll(ctx, r.key)
+		begun, err := g.writes.BeginRemoveAll(ctx, r.key)
 		if err != nil {
 			return err
 		}
-		return begun.AwaitApplied(ctx)
+		return begun.Wait(ctx)
 	}
 	return r
 }

@@ -35,7 +35,7 @@ func (fs *Fetches) New(hash uint64, key string, since, now time.Time) Fetch {
 // when the Get began, and now is the current time.
 func (fs *Fetches) Do(ctx context.Context, since, now time.Time, hash uint64, key string, a *Answer) (err error) {
 	t := fs.table
-	mayMissWrites := t.cfg.MemberState.MayMissWrites()
+	mayMissWrites := !t.cfg.Authority.Serves()
 	own := fs.unused.Get().(*fetchMemory)
 	defer fs.recycle(own)
 	f := &own.flight

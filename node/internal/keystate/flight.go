@@ -192,7 +192,7 @@ type Stamp struct {
 
 // StampAt returns the Stamp for flights that begin now.
 func (t *Table) StampAt(now time.Time) Stamp {
-	return Stamp{t.cfg.Clock.NowAt(now), t.cfg.MemberState.StoresNothing()}
+	return Stamp{t.cfg.Clock.NowAt(now), !t.cfg.Authority.Serves()}
 }
 
 // beginLocked registers f as its key's flight. The key must have none, and the caller must run f.
@@ -405,7 +405,7 @@ func (t *Table) storeOutcomeLocked(s *shard, f *Flight, out *Outcome) bool {
 		return false
 	case t.IsSealed():
 		return false // the group was closed, and its store is empty
-	case f.unstorable || t.cfg.MemberState.StoresNothing():
+	case f.unstorable || !t.cfg.Authority.Serves():
 		return false // writes may not be reaching this member
 	case out.Keep != nil:
 		stored := t.storeLocked(s, f.hash, f.key, *out.Keep)

@@ -77,7 +77,7 @@ func (c *Caller) do(
 // mayMissWrites reports whether writes may not be reaching this member. It is always false in a
 // self-validating group, whose readers detect stale values themselves.
 func (ls *Loads) mayMissWrites() bool {
-	return ls.table.cfg.MemberState.MayMissWrites() && !ls.table.cfg.SelfValidating
+	return !ls.table.cfg.Authority.Serves() && !ls.table.cfg.SelfValidating
 }
 
 func (ls *Loads) isUnsafe(a *Answer) bool { return a.Unsafe && !ls.table.cfg.SelfValidating }
@@ -177,6 +177,11 @@ func (ls *Loads) Has(hash uint64, key string) bool {
 // HasAny reports whether the hash of any key being loaded satisfies the predicate.
 func (ls *Loads) HasAny(is func(hash uint64) bool) bool {
 	return slices.ContainsFunc(ls.all(), func(f *Flight) bool { return is(f.hash) })
+}
+
+// HasCaching is like HasAny, but leaves out the loads whose outcome will not be stored.
+func (ls *Loads) HasCaching(is func(hash uint64) bool) bool {
+	return slices.ContainsFunc(ls.all(), func(f *Flight) bool { return is(f.hash) && !f.unsafe.Load() })
 }
 
 // all returns the load flights that can be joined.

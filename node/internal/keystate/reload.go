@@ -51,7 +51,7 @@ func (t *Table) noteReloadLocked(s *shard, f *Flight, out *Outcome) {
 	r := &Result{out.Answer, out.Err}
 	m.remove(key)
 	switch {
-	case f.unstorable || t.cfg.MemberState.StoresNothing():
+	case f.unstorable || !t.cfg.Authority.Serves():
 		return // writes may not be reaching this member
 	case m.bytes >= t.resultBytes():
 		return

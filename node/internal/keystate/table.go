@@ -47,8 +47,8 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/cpu"
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
-	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/redact"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -56,18 +56,18 @@ import (
 
 // Config has the settings and dependencies of a Table, which its node and group provide.
 type Config struct {
-	Name        string          // of the group
-	Context     context.Context // ends when the group is closed
-	Tasks       *task.Scope
-	Logger      zerolog.Logger
-	Keys        *redact.Keys
-	MemberState *memberstate.Node
-	Recheck     *recheck.Signal // notifies readers of holds and prefix invalidations
-	Clock       *hlc.Clock
-	Timeout     time.Duration // the initial timeout of a flight: see SetTimeout
-	MaxTime     time.Duration // limits a flight that makes progress, if above Timeout
-	Cache       *lru.Cache
-	Hash        func(key string) uint64
+	Name      string          // of the group
+	Context   context.Context // ends when the group is closed
+	Tasks     *task.Scope
+	Logger    zerolog.Logger
+	Keys      *redact.Keys
+	Authority *authority.Node
+	Recheck   *recheck.Signal // notifies readers of holds and prefix invalidations
+	Clock     *hlc.Clock
+	Timeout   time.Duration // the initial timeout of a flight: see SetTimeout
+	MaxTime   time.Duration // limits a flight that makes progress, if above Timeout
+	Cache     *lru.Cache
+	Hash      func(key string) uint64
 
 	// SelfValidating is set if readers detect outdated values themselves. No write then detaches a
 	// load whose inputs have changed: see supersede.go.
@@ -225,11 +225,6 @@ type shard struct {
 	reloads  reloads  // has no result from before the last write of its key
 	failures failures // each applies only to the entry that its load failed to replace
 	lags     lags     // empty unless Config.OriginLag is set
-
-	// received has the stored keys that other members have sent again during this member's handoff,
-	// and is nil at other times. Two members whose rings differ may hand a key off to each other,
-	// and then neither may drop it. A false positive only keeps a key until the next handoff.
-	received filter
 
 	// known includes each key for which this member has ever stored an owned value, or applied a
 	// single-key write. It is allocated on first use.

@@ -21,7 +21,7 @@ import (
 // replaces the value. A write replaces a written value by its version, and any loaded value.
 //
 // A refusal says nothing about the value, only that the proof is missing. A checks the value again
-// and resends it. By then step 2 has reached A too, or else A forwards the write once it does.
+// and resends it. By then step 2 has reached A too, or else the owner repeats it at B once it does.
 
 // MaxTransit is how long after its sender's check a value may be stored. It is part of the
 // protocol. It is below MinVersionFor, so no write that matters is forgotten for its age.

@@ -24,7 +24,7 @@ import (
 
 // IsSealed reports whether the table stores nothing any more: the node is sealed, or Config.Storing
 // has ended.
-func (t *Table) IsSealed() bool { return t.cfg.MemberState.IsSealed() || t.cfg.Storing.Err() != nil }
+func (t *Table) IsSealed() bool { return t.cfg.Authority.IsStopped() || t.cfg.Storing.Err() != nil }
 
 // replaces reports whether e may overwrite the owned entry held. A copy of the same value may not:
 // a copy expires with its lease, and the owned entry may be the key's last backup.
@@ -102,34 +102,6 @@ func (t *Table) noteKnownLocked(s *shard, hash uint64) {
 	s.known.add(hash)
 }
 
-// Learn applies a write from a peer's journal, and reports whether it is new to this member. If so,
-// it detaches the key's flights, and removes the entry unless that was Set with this version or
-// later.
-//
-// A known write counts as new if a loaded value has since been taken from another member, which may
-// have missed the write. A value that this member has loaded since is current, and stays, except as
-// mayLagBehindKnownLocked describes.
-func (t *Table) Learn(hash uint64, key string, version uint64) (first bool) {
-	s := t.lockShard(hash)
-	defer s.mu.Unlock()
-	held, ok := t.cfg.Cache.Peek(key)
-	isLoaded := ok && !hlc.IsWrite(held.Version)
-	mayLag := t.mayLagBehindKnownLocked(s, hash, held.Version)
-	mayPredateWrite := isLoaded && (mayLag || s.minVersions.find(hash).isContested())
-	if f := s.underway[load].find(hash, key); f != nil && t.mayLagBehindKnownLocked(s, hash, f.version) {
-		s.underway[load].remove(f)
-	}
-	if version <= t.minVersionLocked(s, hash, key) && !mayPredateWrite {
-		t.raiseLocked(s, hash, version, t.elapsed()) // an older value may be in transit
-		return false
-	}
-	if isLoaded || (ok && held.Version < version) {
-		t.cfg.Cache.Remove(key)
-	}
-	t.invalidateLocked(s, hash, key, version, func(uint64) {})
-	return true
-}
-
 // holdsNewerLoadLocked reports whether the key's entry was loaded, not Set, and is above version.
 func (t *Table) holdsNewerLoadLocked(key string, version uint64) bool {
 	held, ok := t.cfg.Cache.Peek(key)
@@ -184,11 +156,6 @@ func (t *Table) PutIfNewer(hash uint64, key string, e lru.Entry) bool {
 
 // putLocked is PutIfNewer for an entry that needs no further proof.
 func (t *Table) putLocked(s *shard, hash uint64, key string, e lru.Entry, transit Transit) bool {
-	if s.received != nil {
-		if _, held := t.cfg.Cache.Peek(key); held {
-			s.received.add(hash)
-		}
-	}
 	kept := !t.laggedLocked(s, hash, key, e.Version) && t.storeLocked(s, hash, key, e)
 	// If a newer loaded value has blocked the entry, do not record the write. Its invalidation,
 	// which follows, would otherwise look like a duplicate, and not get a higher version.
@@ -279,40 +246,17 @@ func FlagsOf(e *lru.Entry) (flags, touched uint32) {
 	return uint32(e.Mark), uint32(e.Mark >> 32)
 }
 
-// BeginHandoff begins to record which keys other members send here. Call EndHandoff after the last
-// Demote.
-func (t *Table) BeginHandoff() {
-	t.eachShard(func(s *shard) { s.received = newFilter(t.cfg.Cache.MaxBytes()) })
-}
-
-// EndHandoff stops the recording that BeginHandoff started, and discards the recorded keys.
-func (t *Table) EndHandoff() {
-	t.eachShard(func(s *shard) { s.received = nil })
-}
-
-// Demote makes an entry that was handed off the first to be evicted here. The function linger
-// shortens the entry's TTL, and returns false to have it removed. Demote does nothing if another
-// member may have sent the key since BeginHandoff, or if a running load may need the entry as a
-// stale value.
-func (t *Table) Demote(hash uint64, key string, version uint64, linger func(*lru.Entry) bool) {
-	s := t.lockShard(hash)
-	defer s.mu.Unlock()
-	held, ok := t.cfg.Cache.Peek(key)
-	if !ok || held.Version != version || held.Kind != lru.Owned || s.received.mayHave(hash) {
-		return
+// DetachLoads closes the running loads of some keys to new callers. Their results are not stored.
+func (t *Table) DetachLoads(matches func(hash uint64) bool) {
+	for s := range t.usedShards {
+		s.mu.Lock()
+		for f := range s.underway[load].all {
+			if matches(f.hash) {
+				s.underway[load].remove(f)
+			}
+		}
+		s.mu.Unlock()
 	}
-	if f := s.underway[load].find(hash, key); f != nil && f.run.timeLeft() > 0 {
-		return
-	}
-	rest := held
-	if !linger(&rest) {
-		t.cfg.Cache.Remove(key)
-		return
-	}
-	if rest.Mark != held.Mark || rest.Tag != held.Tag {
-		t.cfg.Cache.Set(key, rest)
-	}
-	t.cfg.Cache.Demote(key, rest.TTL)
 }
 
 // Shrink releases the memory that exceeds the table's share of maxBytes. Call it before the store

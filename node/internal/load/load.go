@@ -3,20 +3,17 @@
 // outcome.
 //
 //	load.go     one key: where to look, when to ask the origin, and when to serve a stale value
-//	peek.go     which peers to ask for their cached value, and whether that is worthwhile
-//	unknown.go  when a key that was not found may still exist
+//	peek.go     the search for an entry that has yet to be handed off
 //	many.go     loads of many keys that share calls of the origin
 //	refresh.go  background loads of keys that the store has
 //	reload.go   loads of keys whose values a reader cannot decode
 //	own.go      loads whose values stay on this member, outside of the store
 //
-// # After a change of the ring
+// # Without authority
 //
-// A key is neither reported as absent nor loaded while a former holder has yet to hand it off.
-// Former holders announce that when they confirm the new owner: see tenure.Audience. From then on
-// they send entries only to that owner, or to a member that precedes it on the ring. So a search is
-// complete if the owner has asked them and the leaving members, has then read its own store, and
-// still owns the key.
+// Only the acting owner of a key caches its load: see package authority. A call waits while this
+// member is about to act. Otherwise it reads through: the result is not stored, and a caller that
+// arrives during the load waits for the next one. Without an origin, the call fails instead.
 //
 // # Batches
 //
@@ -45,29 +42,25 @@
 //     origin fails.
 //   - The owner decides when to serve a stale value, also for the Gets of other members. A request
 //     says for how long its caller has waited, so SoftTimeout does not start over at a new owner.
-//   - A Get looks for its stale value only when it stops waiting. So a member keeps an entry that
-//     has moved away while it loads the key. A leaving member waits for such Gets, for at most half
-//     of its remaining time.
+//   - A Get looks for its stale value only when it stops waiting. So a member keeps such an entry
+//     for a moment after it has handed it off.
 package load
 
 import (
 	"cmp"
 	"context"
 	"errors"
-	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
-	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
+	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
-	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
-	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
@@ -82,12 +75,10 @@ type Runner struct {
 	Store    *visibility.Store
 	Origin   *origin.Origin // nil if the group has none
 	MaxLoads int
-	Made     time.Time // when the group was created
 
-	Claim    *tenure.Claim // reports when a key's previous owner has stopped writing it
+	Claim    *authority.Claim
 	Snapshot *snapshot.Keeper
 	Slow     *slow.Watch
-	Handoff  *handoff.Manager
 	Others   Others
 
 	SelfValidating bool // see inner.Options
@@ -95,52 +86,55 @@ type Runner struct {
 	// Outdated returns the highest version of keys that the caller with ctx cannot use, or 0.
 	Outdated func(ctx context.Context, keys ...string) uint64
 
-	// Unsure returns an error if a key may exist although Find, called with ctx, did not find it.
+	// Unsure returns an error if the group is closed, or ctx has ended.
 	Unsure func(ctx context.Context) error
 
-	// AskOwner gets a key from the member that has taken it over from this node. It returns false
-	// if this node is still the owner, or if the new owner does not answer.
-	AskOwner func(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool)
-
-	maxKeys    atomic.Int64 // the most keys per origin call; 0 if the origin has no LoadMany
-	peekBudget peekBudget
-	LostMember task.Moment // when a member last left the group's ring
+	maxKeys atomic.Int64 // the most keys per origin call; 0 if the origin has no LoadMany
 }
 
-// Plan says how a key is loaded.
-type Plan struct {
-	Kind    lru.Kind      // the kind of entry to store
-	Holders []*peers.Peer // the peers to peek at first
-	AsOwner bool          // this node owned the key when the Plan was made
-	ForPeer bool          // the load answers a peer's fetch: see keystate.Caller.Follow
+// Patience returns a context for the waits of a call, which began at the time since, for a lease or
+// a view. With an origin, it leaves half of the time for the load.
+func (r *Runner) Patience(ctx context.Context, since time.Time) (context.Context, context.CancelFunc) {
+	end := since.Add(r.Store.Expiry.Times().LoadTimeout)
+	if limit, ok := ctx.Deadline(); ok && limit.Before(end) {
+		end = limit
+	}
+	if r.Store.HasOrigin {
+		end = since.Add(end.Sub(since) / 2)
+	}
+	return context.WithDeadline(ctx, end)
+}
+
+// AwaitActing waits, within Patience, while this member is about to act on the keys with hash.
+func (r *Runner) AwaitActing(ctx context.Context, since time.Time, hash uint64) bool {
+	if r.Claim.Acts(hash) {
+		return true
+	}
+	ctx, cancel := r.Patience(ctx, since)
+	defer cancel()
+	return r.Claim.AwaitActing(ctx, hash)
 }
 
 // LoadKey joins or starts the load flight for a key, and returns its result or a stale value. The
-// parameter since is the time when the Get began.
-func (r *Runner) LoadKey(ctx context.Context, since time.Time, hash uint64, key string, p Plan) (keystate.Answer, error) {
+// parameter since is the time when the Get began. forPeer says that the load answers a peer's
+// fetch: see keystate.Caller.Follow.
+func (r *Runner) LoadKey(ctx context.Context, since time.Time, hash uint64, key string, forPeer bool) (keystate.Answer, error) {
 	if a, ok := r.WithoutLoad(ctx, since, hash, key); ok {
 		return a, nil
 	}
 	load := func(ctx context.Context) keystate.Outcome {
-		if out, ok := r.findUnlessBackingOff(ctx, hash, key, p); ok {
+		if out, ok := r.findUnlessBackingOff(ctx, hash, key); ok {
 			return out
-		}
-		if r.Origin == nil { // a hidden entry stays: a journal may still show that it is current
-			a, unknown := r.confirmAbsence(ctx, hash, key)
-			if err := cmp.Or(r.Unsure(ctx), unknown); err != nil {
-				return keystate.Outcome{Answer: keystate.Answer{From: keystate.FromOrigin}, Err: err}
-			}
-			return keystate.Outcome{Answer: a}
 		}
 		if r.shouldYield(ctx, 0) {
 			return yielded()
 		}
 		a, err := r.askOrigin(ctx, hash, key)
-		out := r.outcome(a, err, p.Kind)
+		out := r.outcome(a, err)
 		r.dropOutdated(ctx, 0, keystate.Key{Hash: hash, Name: key}, &out)
 		return out
 	}
-	if p.ForPeer && r.Origin != nil && !r.SelfValidating {
+	if forPeer && r.Origin != nil && !r.SelfValidating {
 		return r.caller(since).Follow(ctx, hash, key, load)
 	}
 	c := r.caller(since)
@@ -151,8 +145,8 @@ func (r *Runner) LoadKey(ctx context.Context, since time.Time, hash uint64, key 
 }
 
 // CertainlyAbsent returns an Absent answer, without a flight or a wait, if a key is certainly
-// absent. It returns false unless the group has no origin, this member owns the key, and Find asks
-// no peer.
+// absent. It returns false unless the group has no origin, this member owns the key, and no peer
+// may have it.
 func (r *Runner) CertainlyAbsent(hash uint64, key string) (keystate.Answer, bool) {
 	if r.Store.HasOrigin {
 		return keystate.Answer{}, false
@@ -165,129 +159,62 @@ func (r *Runner) CertainlyAbsent(hash uint64, key string) (keystate.Answer, bool
 	return keystate.Answer{Absent: true, From: keystate.FromOrigin, Version: version}, true
 }
 
-// IsNowhere reports whether this member owns a key, lacks it, and would ask no peer for it.
+// IsNowhere reports whether this member acts on a key, lacks it, and would ask no peer for it.
 func (r *Runner) IsNowhere(hash uint64, key string) bool {
 	v := r.Store.Members.View()
-	isSure := r.Claim.IsSettled(v.Serial) && r.Store.Near.ActsAsOwner(hash) && !r.Store.MemberState.MayMissWrites() &&
-		!r.Snapshot.IsRestoring() && !r.mayPeek(v, hash)
+	isSure := r.Claim.Acts(hash) && !r.Snapshot.IsRestoring() && len(v.Sources(hash)) == 0
 	// Read the store after these checks. Otherwise a peer could hand off the entry and drop it in
 	// between, and the key would seem absent. Recheck the view last, because this member also drops
 	// entries when the view changes.
 	return isSure && !r.Store.Has(key) && !r.Store.KeyState.IsSealed() && r.Store.Members.View() == v
 }
 
-// Find looks for a key in the store and then at peers, starting with holders. If the key is
-// missing, Find revokes its copies, unless the group is SelfValidating. The parameter waits records
-// which members delay a write; it is nil for a read.
-func (r *Runner) Find(
-	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
-) (keystate.Outcome, bool) {
+// find is the part of a load before the origin. It returns false if the origin must be asked.
+func (r *Runner) find(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool) {
 	if r.Snapshot.IsRestoring() {
-		r.awaitSnapshot(ctx, key, waits)
+		r.Snapshot.Await(ctx, key)
 	}
-	if !r.Store.HasOrigin {
-		_ = r.Store.Tenure.Quorum.AwaitServing(ctx) // Unsure reports that there is no quorum
+	acts := r.checkCaching(ctx, hash)
+	var unknown error
+	if acts {
+		var out keystate.Outcome
+		var ok bool
+		if out, ok, unknown = r.search(ctx, hash, key, nil); ok {
+			return out, true
+		}
 	}
-	if v := r.Store.Members.View(); v.Holds(hash, r.Store.Replicas) {
-		r.Claim.AwaitTakeover(ctx, v.Serial, hash)
-	}
-	if waits == nil && !r.checkCaching(ctx, hash) {
-		kind = lru.Hot // so that the search stores no stale value either
-	} else if !r.Store.MemberState.StoresNothing() { // a member that stores nothing creates no stray
-		r.Handoff.ExpectStray(r.Store, hash)
-	}
-	out, ok := r.search(ctx, hash, key, kind, holders, waits)
-	if run := keystate.RunOf(ctx); run != nil && waits == nil && !r.Store.NoteStandIn(hash, run.Version(0)) {
-		run.MarkUnsafe(hash)
-	}
-	if !ok && !r.SelfValidating {
+	if acts && !r.SelfValidating {
 		r.Store.Near.RevokeIfLent(ctx, key) // if ctx has ended, the caller fails
 	}
-	if !ok && !r.Store.HasOrigin { // no load follows that could use a stale value
-		out.Answer, ok = r.Store.Lookup(key)
+	if r.Store.HasOrigin {
+		return keystate.Outcome{}, false
 	}
-	return out, ok
+	if a, ok := r.Store.Lookup(key); ok && acts { // no load follows that could use a stale value
+		return keystate.Outcome{Answer: a}, true
+	}
+	if !acts || !r.Claim.Acts(hash) {
+		unknown = ErrNotActing
+	}
+	err := cmp.Or(r.Unsure(ctx), unknown)
+	return keystate.Outcome{Answer: keystate.Answer{Absent: err == nil, From: keystate.FromOrigin}, Err: err}, true
 }
 
-// checkCaching reports whether the load with ctx may cache its result, and otherwise marks it
-// unsafe. With a quorum, only the key's acting owner may cache. Call it before querying the origin
-// or a peer.
+// checkCaching reports whether the load with ctx may cache its result, and otherwise marks it unsafe.
+// Call it before querying the origin or a peer.
 func (r *Runner) checkCaching(ctx context.Context, hash uint64) bool {
-	if !r.Store.Tenure.Quorum.IsRequired() {
-		return true
+	acts := r.Claim.Acts(hash)
+	if !acts {
+		keystate.RunOf(ctx).MarkUnsafe(hash)
 	}
-	if v := r.Store.Members.View(); v.Owns(hash) && r.Claim.MayLend(v.Serial, hash) {
-		return true
-	}
-	keystate.RunOf(ctx).MarkUnsafe(hash)
-	return false
+	return acts
 }
 
-// awaitSnapshot waits while a snapshot that is being restored may still contain the key.
-func (r *Runner) awaitSnapshot(ctx context.Context, key string, waits *slow.Watch) {
-	if waits != nil {
-		for _, name := range r.Snapshot.Status().WaitingFor {
-			defer waits.Waited(name, slow.Snapshot, waits.Now())
-		}
-	}
-	r.Snapshot.Await(ctx, key)
-}
-
-// maxSearches limits the retries of Runner.search when writes keep overtaking the peers' replies.
-const maxSearches = 8
-
-// search looks for a key in the store, and then at peers. It retries with new holders if a holder
-// turns out not to have the group. Without an origin, it also retries after a concurrent write: the
-// peers' older values are then rejected, but the key may still exist.
-func (r *Runner) search(
-	ctx context.Context, hash uint64, key string, kind lru.Kind, holders []*peers.Peer, waits *slow.Watch,
-) (keystate.Outcome, bool) {
-	for searches := 0; searches < maxSearches; {
-		r.Store.AwaitJournals(ctx, key, r.journalPatience(hash))
-		minVersion := r.Store.KeyState.MinVersion(hash, key)
-		if a, ok := r.Store.Fresh(key); ok {
-			return keystate.Outcome{Answer: a}, true
-		}
-		if out, ok := r.peekAt(ctx, hash, key, kind, holders); ok {
-			return out, true
-		}
-		// The view may have changed before this search began, through the peek of another load.
-		if v := r.Store.Members.View(); slices.ContainsFunc(holders, v.Lacks) {
-			holders = r.HoldersElsewhere(v, hash)
-			continue
-		}
-		if out, ok := r.peekEverywhere(ctx, hash, key, kind, holders, waits); ok {
-			return out, true
-		}
-		// A peer may have handed the key off to this node, and dropped it, before it was asked.
-		if a, ok := r.Store.Fresh(key); ok {
-			return keystate.Outcome{Answer: a}, true
-		}
-		// A write that arrived as an invalidation may have been a Set, so the key may exist.
-		if r.Store.HasOrigin || r.Store.KeyState.MinVersion(hash, key) == minVersion {
-			break
-		}
-		searches++
-	}
-	return keystate.Outcome{}, false
-}
-
-// journalPatience returns how long a load waits for other members' journals. With an origin, the
-// owner reserves most of LoadTimeout for the Loader. A non-owner does not wait at all, because its
-// caller has already waited for the owner.
-func (r *Runner) journalPatience(hash uint64) time.Duration {
-	switch {
-	case !r.Store.HasOrigin:
-		return expiry.MaxLife
-	case r.Store.Members.View().Owns(hash):
-		return r.Store.Expiry.Times().LoadTimeout / 3
-	}
-	return 0
-}
+// ErrNotActing is the error of a load in a group without an origin, if this member is not the acting
+// owner of the key. The caller may look for the owner again.
+var ErrNotActing = &message.UnreachableError{Err: errors.New("no member is ready to serve the key")}
 
 // shouldYield reports whether a load should end instead of queueing for a busy origin, because it
-// was detached during its search. After a fault, the searches wait for a takeover, and each journal
-// that arrives detaches them. Many loads of each key would then fill the queue at the same moment.
+// was detached during its search. Many loads of one key would otherwise fill the queue.
 // i is the key's index in the keystate.Run of ctx.
 func (r *Runner) shouldYield(ctx context.Context, i int) bool {
 	return !r.SelfValidating && keystate.RunOf(ctx).MayYield(i) && !r.Origin.HasSpareSlot()
@@ -307,17 +234,12 @@ func (r *Runner) askOrigin(ctx context.Context, hash uint64, key string) (keysta
 	return r.Origin.Load(ctx, key, previous)
 }
 
-// outcome decides what to store for a load's answer. An lru.Hot entry was loaded by a member that
-// does not own the key, so it gets a short TTL.
-func (r *Runner) outcome(a keystate.Answer, err error, kind lru.Kind) keystate.Outcome {
+// outcome decides what to store for a load's answer.
+func (r *Runner) outcome(a keystate.Answer, err error) keystate.Outcome {
 	if err != nil {
 		return keystate.Outcome{Answer: a, Err: err}
 	}
-	out := r.Store.Expiry.Outcome(a, kind)
-	if kind == lru.Hot && out.Keep != nil {
-		out.Keep.TTL = keystate.Shorter(out.Keep.TTL, r.Store.InPlaceFor())
-	}
-	return out
+	return r.Store.Expiry.Outcome(a, lru.Owned)
 }
 
 // leavesNothing reports whether the origin has answered, but with nothing that the store can serve.
@@ -332,7 +254,7 @@ func (r *Runner) leavesNothing(key string, out *keystate.Outcome) bool {
 // to replace it. It must be called before any caller gets the outcome. i is the key's index in the
 // keystate.Run of ctx.
 func (r *Runner) dropOutdated(ctx context.Context, i int, k keystate.Key, out *keystate.Outcome) {
-	if !r.leavesNothing(k.Name, out) {
+	if !r.leavesNothing(k.Name, out) || !r.Claim.Acts(k.Hash) {
 		return
 	}
 	var held uint64
@@ -408,33 +330,16 @@ func (r *Runner) WithoutLoad(ctx context.Context, since time.Time, hash uint64, 
 
 // findUnlessBackingOff is the first step of a load. It checks the backoff again, because the
 // previous load may have failed since the call of WithoutLoad.
-func (r *Runner) findUnlessBackingOff(ctx context.Context, hash uint64, key string, p Plan) (keystate.Outcome, bool) {
+func (r *Runner) findUnlessBackingOff(ctx context.Context, hash uint64, key string) (keystate.Outcome, bool) {
 	if failure := r.Store.KeyState.Loads.Failure(hash, key); failure.IsBackingOff() {
 		if a, ok := r.StaleValue(key, failure.Mark()); ok {
 			return keystate.Outcome{Answer: a}, true
 		}
 	}
-	if r.Origin != nil { // without an origin, r.Unsure must see a timeout of Find on the same ctx
+	if r.Origin != nil { // without an origin, r.Unsure must see a timeout of find on the same ctx
 		var cancel context.CancelFunc
 		ctx, cancel = keystate.RunOf(ctx).Limit(ctx)
 		defer cancel()
 	}
-	out, ok := r.Find(ctx, hash, key, p.Kind, p.Holders, nil)
-	if ok || !p.AsOwner {
-		return out, ok
-	}
-	return r.findAtNewOwner(ctx, hash, key, p.Kind)
-}
-
-// findAtNewOwner asks the key's new owner, if a joining member took over the key and its entry
-// during the search. With an origin, it only peeks, to leave the remaining time for the Loader.
-func (r *Runner) findAtNewOwner(ctx context.Context, hash uint64, key string, kind lru.Kind) (keystate.Outcome, bool) {
-	owner := r.Store.Members.View().Owner(hash)
-	switch {
-	case owner.IsSelf():
-		return keystate.Outcome{}, false
-	case r.Store.HasOrigin:
-		return r.peekAt(ctx, hash, key, kind, []*peers.Peer{owner})
-	}
-	return r.AskOwner(ctx, hash, key)
+	return r.find(ctx, hash, key)
 }

@@ -7,7 +7,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -73,13 +72,13 @@ func (r *Runner) KeysAtOnce() int {
 }
 
 // LoadKeys is LoadKey for many keys. The flights that it starts share calls of the origin.
-func (r *Runner) LoadKeys(ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan) []keystate.Result {
-	results := r.Together(ctx, since, names, plan)
+func (r *Runner) LoadKeys(ctx context.Context, since time.Time, names []string) []keystate.Result {
+	results := r.Together(ctx, since, names)
 	r.Each(ctx, names, mustBeAlone(results), func(i int) {
 		result := &results[i]
 		key := names[i]
 		hash := r.Store.Space.Hash(key)
-		result.Answer, result.Err = r.LoadKey(ctx, since, hash, key, plan(hash))
+		result.Answer, result.Err = r.LoadKey(ctx, since, hash, key, false)
 	})
 	return results
 }
@@ -97,18 +96,18 @@ func mustBeAlone(results []keystate.Result) (indices []int) {
 // Together loads keys in batches, as the first step of LoadKeys. A key that must be loaded by
 // itself fails with keystate.ErrRetryUnshared.
 func (r *Runner) Together(
-	ctx context.Context, since time.Time, names []string, plan func(hash uint64) Plan,
+	ctx context.Context, since time.Time, names []string,
 ) []keystate.Result {
 	var results []keystate.Result
 	for some := range slices.Chunk(r.keysOf(names), r.KeysAtOnce()) {
-		results = append(results, r.together(ctx, since, some, plan)...)
+		results = append(results, r.together(ctx, since, some)...)
 	}
 	return results
 }
 
 // together implements Together for at most KeysAtOnce keys. It overwrites the slice keys.
 func (r *Runner) together(
-	ctx context.Context, since time.Time, keys []keystate.Key, plan func(hash uint64) Plan,
+	ctx context.Context, since time.Time, keys []keystate.Key,
 ) []keystate.Result {
 	var results []keystate.Result // nil as long as all keys need a load
 	var needed []bool
@@ -126,7 +125,7 @@ func (r *Runner) together(
 		results[i].Answer = a
 		needed[i] = false
 	}
-	loaded := r.caller(since).DoMany(ctx, rest, r.MaxKeys(), r.findOrLoad(plan))
+	loaded := r.caller(since).DoMany(ctx, rest, r.MaxKeys(), r.findOrLoad())
 	if results == nil {
 		return loaded
 	}
@@ -147,13 +146,11 @@ func (r *Runner) keysOf(names []string) []keystate.Key {
 }
 
 // findOrLoad returns the function that searches for a batch of keys, and loads those not found.
-func (r *Runner) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
+func (r *Runner) findOrLoad() keystate.LoadMany {
 	return func(ctx context.Context, keys []keystate.Key, finish func(int, keystate.Outcome)) {
-		kinds, done := make([]lru.Kind, len(keys)), make([]bool, len(keys))
+		done := make([]bool, len(keys))
 		task.Each(len(keys), func(i int) {
-			p := plan(keys[i].Hash)
-			out, ok := r.findUnlessBackingOff(ctx, keys[i].Hash, keys[i].Name, p)
-			kinds[i] = p.Kind
+			out, ok := r.findUnlessBackingOff(ctx, keys[i].Hash, keys[i].Name)
 			done[i] = ok
 			if ok {
 				finish(i, out)
@@ -169,7 +166,7 @@ func (r *Runner) findOrLoad(plan func(hash uint64) Plan) keystate.LoadMany {
 		}
 		add, flush := r.finishing(ctx, keys, finish)
 		r.askOriginForRest(ctx, keys, done, func(i int, a keystate.Answer, err error) {
-			add(i, r.outcome(a, err, kinds[i]))
+			add(i, r.outcome(a, err))
 		})
 		flush()
 	}

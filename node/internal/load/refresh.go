@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 
-	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 )
@@ -36,7 +35,7 @@ func (r *Runner) refresh(ctx context.Context, keys []keystate.Key, finish func(i
 	}
 	add, flush := r.finishing(ctx, keys, finish)
 	answer := func(i int, a keystate.Answer, err error) {
-		add(i, r.outcome(a, err, lru.Owned))
+		add(i, r.outcome(a, err))
 		if errors.Is(err, keystate.ErrRetryUnshared) {
 			r.Refresh(ctx, keys[i].Name)
 		}

@@ -127,8 +127,8 @@ func (reg *Registry) maxRecords() int {
 func (reg *Registry) isFit() bool {
 	loads := reg.Loads
 	v := loads.Store.Members.View()
-	isMember := v.Lends() && !v.OffRing && !reg.IsLeaving() && !loads.Store.MemberState.MayMissWrites()
-	return isMember && v.MostReplicas(loads.Store.Replicas) == 1 && !loads.Origin.Fails() && !loads.Origin.Doubts()
+	isMember := !reg.IsLeaving() && loads.Store.Authority.Serves()
+	return isMember && v.Replicas == 1 && !loads.Origin.Fails() && !loads.Origin.Doubts()
 }
 
 // hasRoomLocked reports whether this member has the memory for more leases.
@@ -180,7 +180,7 @@ func (reg *Registry) IsOffered(ctx context.Context) bool {
 // Grant gives a process the lease of a key, and reports whether it could. It does not block, and
 // does not keep the key.
 func (reg *Registry) Grant(lessee, hash uint64, key string) bool {
-	if reg == nil || !reg.Lessee.MayLease(key) || reg.Loads.Store.Members.View().MostReplicas(reg.Loads.Store.Replicas) > 1 {
+	if reg == nil || !reg.Lessee.MayLease(key) || reg.Loads.Store.Members.View().Replicas > 1 {
 		return false
 	}
 	reg.mu.Lock()
@@ -214,7 +214,7 @@ func (reg *Registry) find(id uint64) *peers.Peer {
 	switch id {
 	case 0: // a member that gossips no process ID
 		return nil
-	case reg.Loads.Store.MemberState.ID():
+	case reg.Loads.Store.Authority.ID():
 		return peers.Self
 	}
 	others := reg.Loads.Store.Members.View().Others
@@ -228,7 +228,7 @@ func (reg *Registry) find(id uint64) *peers.Peer {
 // only if the Get has made an offer.
 func (reg *Registry) TakeOwn(key string) bool {
 	hash, asked := reg.Loads.Store.Space.Hash(key), reg.now()
-	if !reg.Loads.Store.Members.View().Owns(hash) || !reg.Grant(reg.Loads.Store.MemberState.ID(), hash, key) {
+	if !reg.Loads.Store.Members.View().Owns(hash) || !reg.Grant(reg.Loads.Store.Authority.ID(), hash, key) {
 		return false
 	}
 	reg.Take(key, asked)

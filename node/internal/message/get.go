@@ -2,7 +2,6 @@ package message
 
 import (
 	"context"
-	"errors"
 	"time"
 
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -74,13 +73,7 @@ type Route struct {
 
 	// Insist sends the Get even if the peer's circuit breaker is open.
 	Insist bool
-
-	// AwaitSync, unless nil, waits until the peer's reply can be trusted. If it returns false, the
-	// Get fails without a request.
-	AwaitSync func(context.Context) bool
 }
-
-var errUnsynced = errors.New("request not sent: the member has not synced the writes that it missed")
 
 // encode fills in a zero request, except for its operation and keys.
 func (m *Get) encode(route *Route, r *transport.Request) {
@@ -101,25 +94,10 @@ func (m *Get) encode(route *Route, r *transport.Request) {
 }
 
 func (route *Route) exchange(ctx context.Context, r *transport.Request, resp *transport.Response) error {
-	if err := route.await(ctx, r); err != nil {
-		return err
-	}
 	if route.Insist {
 		return route.To.DoInto(ctx, r, resp)
 	}
 	return route.To.AskInto(ctx, r, resp)
-}
-
-// await returns nil once r may be sent.
-func (route *Route) await(ctx context.Context, r *transport.Request) error {
-	if route.AwaitSync == nil {
-		return nil
-	}
-	if !route.AwaitSync(ctx) {
-		return errUnsynced
-	}
-	r.At = time.Time{} // otherwise the peer's timeout would be too long by the time of the wait
-	return ctx.Err()
 }
 
 // Send requests one key from route.To, and fills in reply. A failed request has StatusNoReply.
@@ -149,17 +127,13 @@ func (m *Get) SendPart(
 }
 
 // SendHedged is like Send, but also peeks at replica if the owner is slow. It uses the replica's
-// value if that arrives first, and isCurrent returns true for its version. The time in
-// Route.AwaitSync counts as slowness.
+// value if that arrives first, and isCurrent returns true for its version.
 func (m *Get) SendHedged(
 	ctx context.Context, route *Route, key string, replica *peers.Peer, isCurrent func(version uint64) bool, reply *GetReply,
 ) {
 	r := transport.Request{Op: transport.Get, Key: key}
 	m.encode(route, &r)
 	askOwner := func(ctx context.Context, r *transport.Request) (transport.Response, error) {
-		if err := route.await(ctx, r); err != nil {
-			return transport.Response{}, err
-		}
 		return route.To.Ask(ctx, r)
 	}
 	resp, err := route.To.AskHedged(ctx, r, askOwner, func(ctx context.Context) (transport.Response, bool) {
@@ -261,9 +235,6 @@ type GetReply struct {
 	// LoadAge is transport.Response.LoadAge.
 	LoadAge time.Duration
 
-	// Rate is the key's Gets per second. It is 0 in a cluster whose copies have leases.
-	Rate float64
-
 	// Declined is nil unless the Status is StatusFailed, StatusNotOwner or StatusDeclined.
 	Declined *Declined
 }
@@ -271,7 +242,6 @@ type GetReply struct {
 // Declined says why a GetReply has no answer.
 type Declined struct {
 	Failure
-	RingAge time.Duration // with StatusNotOwner: for how long the member has had its ring
 }
 
 // Decline returns the reply for a Get that has failed.
@@ -281,16 +251,15 @@ func Decline(f Failure) GetReply {
 }
 
 // DeclineAsNotOwner returns the reply of a member that does not own the key.
-func DeclineAsNotOwner(member string, ringAge time.Duration) GetReply {
+func DeclineAsNotOwner(member string) GetReply {
 	f := Failure{Code: transport.NotCached, Text: member + " does not own the key"}
-	return GetReply{Status: StatusNotOwner, Declined: &Declined{Failure: f, RingAge: ringAge}}
+	return GetReply{Status: StatusNotOwner, Declined: &Declined{Failure: f}}
 }
 
 // Encode writes the reply to resp, which must be zero.
 func (m *GetReply) Encode(resp *transport.Response) {
 	resp.Waited = m.CurrentFor
 	resp.LoadAge = m.LoadAge
-	resp.MinuteQPS = m.Rate
 	switch m.Status {
 	case StatusFound:
 		m.encodeItem(resp)
@@ -306,9 +275,6 @@ func (m *GetReply) Encode(resp *transport.Response) {
 		resp.Code = m.Declined.Code
 		resp.Text = m.Declined.Text
 		resp.Causes = m.Declined.Causes
-		if m.Status == StatusNotOwner {
-			resp.Waited = m.Declined.RingAge
-		}
 		return
 	}
 	resp.Version = m.Version
@@ -328,13 +294,9 @@ func (m *GetReply) decode(resp *transport.Response, err error) {
 	m.Receipt = resp.Loan
 	m.CurrentFor = resp.Waited
 	m.LoadAge = resp.LoadAge
-	m.Rate = resp.MinuteQPS
 	m.Declined = nil
 	if m.Status >= StatusFailed {
 		m.Declined = &Declined{Failure: FailureOf(resp)}
-	}
-	if m.Status == StatusNotOwner {
-		m.Declined.RingAge = resp.Waited
 	}
 }
 

@@ -8,12 +8,12 @@ import (
 	"github.com/cespare/xxhash/v2"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
 
 // CoordinatorConfig is what a Coordinator needs of a cache group.
@@ -22,16 +22,14 @@ type CoordinatorConfig struct {
 	Cache    *lru.Cache
 	KeyState *keystate.Table // has the directory
 	Members  *peers.GroupRing
-	Tenure   *tenure.Claim
+	Claim    *authority.Claim
 	Clock    *hlc.Clock
 	Expiry   *expiry.Policy
 	Recheck  *recheck.Signal // announces the end of loans
 
 	IsHidden func(key string, version uint64) bool // whether the entry may have missed a write
 
-	Replicas  int
 	HasOrigin bool
-	HotQPS    float64 // without leases, the minimum request rate at which a key is copied
 
 	MinDirectoryBytes int64 // the directory may use this much, however small the store is
 }

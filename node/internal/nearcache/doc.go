@@ -34,8 +34,7 @@
 //   - An idle borrower has no lease, so a write sends it nothing. It gets the revocations with its
 //     next lease.
 //   - An invalidation of many keys revokes nothing. Each member stops serving these copies when the
-//     invalidation is announced. If the initiating member's ring differs from an owner's, that
-//     owner revokes all copies.
+//     invalidation is announced.
 //
 // # Which keys are borrowed
 //

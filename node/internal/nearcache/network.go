@@ -6,16 +6,18 @@ import (
 
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
+
+// LeaseFor returns the duration of the leases that a member with a term grants.
+func LeaseFor(term time.Duration) time.Duration { return term / 2 }
 
 // Members returns the members of a view for SetMembers.
 func Members(v *peers.View) (members []Member) {
-	if !v.Lends() || v.OffRing {
+	if !v.IsMember {
 		return nil
 	}
 	for _, p := range v.Others {
-		members = append(members, Member{ID: ID(p.ID), Name: p.Name, Lease: tenure.LeaseOf(p.Term), Link: link{p}})
+		members = append(members, Member{ID: ID(p.ID), Name: p.Name, Lease: LeaseFor(p.Term), Link: link{p}})
 	}
 	return members
 }

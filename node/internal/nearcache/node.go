@@ -9,8 +9,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/machine"
-	"github.com/p2pcache/p2pcache/node/internal/memberstate"
 	"github.com/p2pcache/p2pcache/node/internal/recheck"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
@@ -19,7 +19,7 @@ import (
 // MaxMessageBytes is the maximum size of a near-cache request.
 const MaxMessageBytes = 1 << 20
 
-// ID identifies a process of a member. It is never 0.
+// ID is the identity of a member. It is never 0.
 type ID uint64
 
 // Member is another member.
@@ -35,13 +35,13 @@ type Member struct {
 
 // Config is what a Node needs of its member.
 type Config struct {
-	Context     context.Context // ends when the member is closed
-	Tasks       *task.Scope
-	Lease       time.Duration // the duration of the leases that this member grants
-	MemberState *memberstate.Node
-	Recheck     *recheck.Signal // announces leases that end early, or are renewed after expiry
-	Machine     machine.Machine
-	Slow        *slow.Watch
+	Context   context.Context // ends when the member is closed
+	Tasks     *task.Scope
+	Lease     time.Duration // the duration of the leases that this member grants
+	Authority *authority.Node
+	Recheck   *recheck.Signal // announces leases that end early, or are renewed after expiry
+	Machine   machine.Machine
+	Slow      *slow.Watch
 }
 
 // Node has the leases of a member. Call Init before any other method. The methods may be called
@@ -93,7 +93,9 @@ func (n *Node) SetMembers(self ID, others []Member) {
 	old := n.members.Load()
 	next := &members{self: self, lenders: make(map[ID]*remoteLender, len(others)), borrowers: make(map[ID]*remoteBorrower, len(others))}
 	for _, m := range others {
-		next.lenders[m.ID], next.borrowers[m.ID] = old.lenders[m.ID], old.borrowers[m.ID]
+		if self == old.self { // a new identity has no leases, and has granted none
+			next.lenders[m.ID], next.borrowers[m.ID] = old.lenders[m.ID], old.borrowers[m.ID]
+		}
 	}
 	next.bySlot = slices.Clone(old.bySlot)
 	for slot, b := range next.bySlot {
@@ -127,15 +129,6 @@ func (all *members) add(n *Node, m Member) {
 	all.lenders[m.ID] = &remoteLender{Member: m, node: n}
 	all.borrowers[m.ID] = b
 	all.bySlot[slot] = b
-}
-
-// EndLeases ends the leases that this member has. Call it after the process was paused: the
-// monotonic clock stops while a machine is suspended.
-func (n *Node) EndLeases() {
-	for _, l := range n.members.Load().lenders {
-		l.endLease()
-	}
-	n.cfg.Recheck.Announce()
 }
 
 // Leave drops all copies, rejects new ones, and returns the leases to their owners, so that no

@@ -17,13 +17,6 @@ type Request struct {
 	Sent uint64 // from that member's clock, which is strictly increasing
 }
 
-// ActsAsOwner reports whether all writes of the keys with hash go through this member now. It is
-// false on a static list, where members may disagree about the owner.
-func (c *Coordinator) ActsAsOwner(hash uint64) bool {
-	v := c.cfg.Members.View()
-	return v.Lends() && v.Owns(hash) && c.cfg.Tenure.MayLend(v.Serial, hash)
-}
-
 // LendValue lends the given version of a key to the member that sent b, if b requests a copy. It
 // returns the Receipt for the reply, or 0 if the key is not lent.
 func (c *Coordinator) LendValue(b message.Borrow, hash uint64, key string, version uint64) Receipt {
@@ -31,7 +24,7 @@ func (c *Coordinator) LendValue(b message.Borrow, hash uint64, key string, versi
 		return 0
 	}
 	return c.Lend(Request{From: ID(b.From), Sent: b.Asked}, key, func() bool {
-		if !c.ActsAsOwner(hash) {
+		if !c.cfg.Claim.Acts(hash) {
 			return false
 		}
 		e, held := c.cfg.Cache.Peek(key)
@@ -205,7 +198,7 @@ func (b *remoteBorrower) grant(sent uint64) Receipt {
 // revocation is overdue, even before b.bar is called, since each renewal would delay another write.
 func (b *remoteBorrower) mayBorrowLocked(now time.Duration) bool {
 	isSlow := now < b.barredUntil || (b.sending && b.isOverdue(now))
-	return !b.dismissed && !isSlow && b.node.cfg.MemberState.IsCurrent()
+	return !b.dismissed && !isSlow && b.node.cfg.Authority.Serves()
 }
 
 // isOverdue reports whether the last request with revocations should have been answered by now.

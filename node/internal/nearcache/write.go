@@ -42,18 +42,15 @@ type Reborrow struct {
 // request fields that report the drop. The caller must pass the Reborrow to EndReborrow once.
 func (c *Coordinator) ReturnCopy(write Writing) (message.Borrow, Reborrow) {
 	v := c.cfg.Members.View()
-	if !v.Lends() {
-		return message.Borrow{}, Reborrow{}
-	}
 	own := c.cfg.KeyState.BeginWrite(write.Hash, write.Key, write.At)
-	b := message.Borrow{From: c.node.cfg.MemberState.ID(), Asked: own.Sent}
+	b := message.Borrow{From: c.node.cfg.Authority.ID(), Asked: own.Sent}
 	if own.Flight == nil { // this member had no copy
 		return b, Reborrow{}
 	}
 	c.NoteDropped(write.Key, own.Read)
 	wants := c.Wants(v, write.Hash, write.Key)
 	var loan *Loan
-	if p := v.Find(write.Owner); wants != 0 && write.LeavesData && p != nil && p.Boot() == write.OwnerBoot {
+	if p := v.Find(write.Owner); wants != 0 && write.LeavesData && p != nil && p.Process == write.OwnerBoot {
 		loan = c.From(ID(p.ID))
 	}
 	if loan == nil {

@@ -71,7 +71,7 @@ func (j *job) confirm() bool {
 	switch {
 	case progress == keystate.Waits:
 		return false
-	case progress == keystate.Done && j.running.MayComplete():
+	case progress == keystate.Done && j.running.MayComplete(j.Hash):
 		j.end()
 	default:
 		j.step = stepPropagate

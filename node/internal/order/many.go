@@ -68,7 +68,7 @@ func (m *manyWrites) spawn(f func()) {
 // is another member whose clock offset is already known.
 func (s *Sequencer) batchFor(batches map[string]*batch, hash uint64) *batch {
 	owner, err := s.cfg.Cluster.Owner(hash)
-	if err != nil || owner.isSelf() || owner.LeftOut || s.cfg.Cluster.CheckWritable() != nil {
+	if err != nil || owner.isSelf() || !s.cfg.Store.Authority.IsInCluster() {
 		return nil
 	}
 	b := batches[owner.Name]

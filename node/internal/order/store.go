@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/expiry"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/keystate"
@@ -14,20 +15,23 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/origin"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/transport"
 )
 
 // Store applies writes to one member's entries of a group. Its methods may be called concurrently.
 // A bool result reports whether the member sees the write for the first time.
 type Store struct {
-	Cache    *lru.Cache
-	KeyState *keystate.Table
-	Clock    *hlc.Clock
-	Expiry   *expiry.Policy
-	Sizes    *meter.Sizes
-	Origin   *origin.Origin // nil if the group has none
-	Tenure   *tenure.Claim  // has the journal; nil if no member will ever read it
+	Cache     *lru.Cache
+	KeyState  *keystate.Table
+	Clock     *hlc.Clock
+	Expiry    *expiry.Policy
+	Sizes     *meter.Sizes
+	Origin    *origin.Origin // nil if the group has none
+	Authority *authority.Node
+
+	// Record adds a write to the journal. If isPrefix is true, it has invalidated all keys that begin
+	// with key.
+	Record func(key string, version uint64, isPrefix bool)
 
 	Refusals      *meter.Refusals
 	MaxValueBytes int
@@ -36,22 +40,6 @@ type Store struct {
 
 // Hash returns the hash of a key.
 func (s *Store) Hash(key string) uint64 { return s.KeyState.Hash(key) }
-
-// RecordOwn adds a write of a key to the journal, after this member has ordered and applied it.
-func (s *Store) RecordOwn(key string, version uint64) {
-	if s.Tenure != nil {
-		s.Tenure.NoteUnshared()
-		s.Tenure.Record(tenure.Write{Key: key, Version: version, IsOwn: true})
-	}
-}
-
-// record adds a write to the journal. Call it when the write is first applied. If prefix is true,
-// the write invalidated all keys that begin with key.
-func (s *Store) record(key string, version uint64, prefix bool) {
-	if s.Tenure != nil {
-		s.Tenure.Record(tenure.Write{Key: key, Version: version, Prefix: prefix})
-	}
-}
 
 // entry converts a value to a cache entry. It returns a *message.Refusal if it cannot be stored.
 func (s *Store) entry(hash uint64, key string, value *message.Entry) (lru.Entry, error) {
@@ -102,25 +90,10 @@ func (s *Store) Put(hash uint64, key string, value *message.Entry, transit keyst
 	}
 }
 
-// Set applies another member's write of a value, and returns its version. If w.Version is 0, this
-// member issues a version. Otherwise Set may fail like Put.
-func (s *Store) Set(hash uint64, w *message.Propagation) (version uint64, first bool, err error) {
-	if w.Version != 0 {
-		if err := s.Put(hash, w.Key, &w.Entry, keystate.Transit{Checked: w.Checked}); err != nil {
-			return 0, false, err
-		}
-		if w.FromOwner {
-			s.record(w.Key, w.Version, false)
-		}
-		return w.Version, true, nil
-	}
-	e, err := s.entry(hash, w.Key, &w.Entry)
-	if err != nil {
-		return 0, false, err
-	}
-	version, first = s.KeyState.Set(hash, w.Key, e)
-	s.record(w.Key, version, false)
-	return version, first, nil
+// Set applies another member's write of a value. It fails like Put.
+func (s *Store) Set(hash uint64, w *message.Propagation) error {
+	s.Record(w.Key, w.Version, false) // even a write that is refused has replaced the older values
+	return s.Put(hash, w.Key, &w.Entry, keystate.Transit{Checked: w.Checked})
 }
 
 // Remove invalidates a key as of a version, unless this member owns a value that is at least as
@@ -136,18 +109,9 @@ func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 		}
 	})
 	if first {
-		s.record(key, cmp.Or(version, issued), false)
+		s.Record(key, cmp.Or(version, issued), false)
 	}
 	return issued, first
-}
-
-// Learn applies a write from another member's journal: see keystate.Table.Learn.
-func (s *Store) Learn(key string, version uint64) bool {
-	first := s.KeyState.Learn(s.Hash(key), key, version)
-	if first {
-		s.record(key, version, false)
-	}
-	return first
 }
 
 // Purge invalidates all keys. It keeps values that were Set with a newer version, because a purge
@@ -156,7 +120,7 @@ func (s *Store) Learn(key string, version uint64) bool {
 func (s *Store) Purge(version uint64) (uint64, bool) {
 	first, overtaken := s.KeyState.InvalidateAll(version, s.Cache.Purge)
 	if first {
-		s.record("", version, true)
+		s.Record("", version, true)
 	}
 	if !overtaken {
 		return version, first
@@ -174,7 +138,7 @@ func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64)
 	for {
 		if first, ok := s.KeyState.Prefixes.Invalidate(prefix, version); ok {
 			if first {
-				s.record(prefix, version, true)
+				s.Record(prefix, version, true)
 			}
 			return s.Clock.NowWrite(), first, nil
 		}

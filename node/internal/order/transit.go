@@ -25,9 +25,9 @@ const (
 )
 
 // ExpiryAt returns the message.Check.Expires for a value that was checked at the given time, and is
-// sent to p. If p's clock is unknown, p will refuse the value, unless it lacks transit checks.
+// sent to p. If p's clock is unknown, p will refuse the value.
 func (n *Node) ExpiryAt(p *peers.Peer, checked time.Time) uint64 {
-	known := n.owners.find(Member{Name: p.Name, Boot: p.Boot()})
+	known := n.owners.find(Member{Name: p.Name, Boot: p.Process})
 	if known == nil {
 		return unknownReading
 	}
@@ -55,6 +55,13 @@ func (n *Node) CheckedAt(expires uint64) time.Time {
 	return checked
 }
 
+// KnowClock reads p's clock, unless this member has a reading.
+func (n *Node) KnowClock(ctx context.Context, p *peers.Peer, group string) {
+	if n.ExpiryAt(p, time.Now()) == unknownReading {
+		n.ReadClock(ctx, p, group)
+	}
+}
+
 // ReadClock asks p for a new reading of its clock, after p has answered message.ErrUnproven. It
 // reports whether it got one.
 func (n *Node) ReadClock(ctx context.Context, p *peers.Peer, group string) bool {
@@ -62,6 +69,6 @@ func (n *Node) ReadClock(ctx context.Context, p *peers.Peer, group string) bool 
 	if err != nil || reply.Clock == 0 {
 		return false
 	}
-	n.NoteClock(Member{Name: p.Name, Boot: p.Boot()}, reply.Clock)
+	n.NoteClock(Member{Name: p.Name, Boot: p.Process}, reply.Clock)
 	return true
 }

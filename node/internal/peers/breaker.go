@@ -112,27 +112,24 @@ func (b *breaker) failed(took time.Duration) bool {
 		b.window = 0
 	}
 	b.retries = 0
-	b.extendLocked(true)
+	b.extendLocked()
 	b.open.Store(true)
 	return true
 }
 
 // probed records a failed probe and schedules the next one, unless the breaker has closed
-// meanwhile. If grow is true, the wait doubles.
-func (b *breaker) probed(grow bool) {
+// meanwhile.
+func (b *breaker) probed() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	if !b.probing {
 		return
 	}
 	b.probing = false
-	b.extendLocked(grow)
+	b.extendLocked()
 }
 
-func (b *breaker) extendLocked(grow bool) {
-	if grow {
-		b.window *= 2
-	}
-	b.window = min(max(b.window, firstWindow), longestWindow)
+func (b *breaker) extendLocked() {
+	b.window = min(max(2*b.window, firstWindow), longestWindow)
 	b.until = time.Now().Add(b.window*3/4 + rand.N(b.window/2))
 }

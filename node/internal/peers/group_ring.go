@@ -1,59 +1,57 @@
 package peers
 
 import (
-	"context"
-	"maps"
-	"math/rand/v2"
+	"cmp"
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
-	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/transport"
+	"github.com/cespare/xxhash/v2"
+
+	"github.com/p2pcache/p2pcache/hashring"
+	"github.com/p2pcache/p2pcache/membership/view"
 )
 
-// The owner of a key is the first member in the order of the ring that has the key's group.
-//
-// Every member is assumed to have every group until it replies UnknownGroup. So members need not
-// announce their groups. A member that lacks a group is probed periodically. Once it creates the
-// group, it also notifies the others before it orders a write.
-
-// The interval between probes of a member that lacks a group doubles from firstProbe to lastProbe.
-// lastProbe must be much shorter than WarmFor, so that a new owner gets its keys in time.
-const (
-	firstProbe = 50 * time.Millisecond
-	lastProbe  = 5 * time.Second
-)
-
-// GroupRing tracks which members have a cache group, and gives it its View. Its methods may be
-// called concurrently.
+// GroupRing gives a cache group its View. Its methods may be called concurrently.
 type GroupRing struct {
 	set      *Set
 	name     string
-	replicas int             // this node's replica count for the group
-	ctx      context.Context // ends when the group is closed
-	onChange func()
+	hash     uint64 // of the name
+	instance uint32 // see view.Group
 
-	view atomic.Pointer[View] // nil until a member lacks the group or has another replica count
-
-	lacked task.Moment // when a member last turned out to lack the group
-
-	mu        sync.Mutex      // guards following, and writes to view
-	lacking   map[*state]bool // replaced as a whole, because views share it
-	differing map[uint64]int  // see View.differing; also replaced as a whole
-	changes   uint64          // counts the changes of lacking and differing
-	probing   bool
+	view atomic.Pointer[View]
+	mu   sync.Mutex // held while view is replaced
 }
 
-// NewGroupRing returns the GroupRing for a cache group. ctx ends when the group is closed. onChange
-// is called when a member turns out to lack the group, to have it again, or to have a different
-// replica count.
-func (s *Set) NewGroupRing(ctx context.Context, name string, replicas int, onChange func()) *GroupRing {
-	return &GroupRing{set: s, name: name, replicas: replicas, ctx: ctx, onChange: onChange}
+// group is the part of a View that is about one group.
+type group struct {
+	whole *View // the Set's view, from which this view was derived
+
+	// periods has the placements since the last settled view, oldest first. Members may have entries
+	// by each of them, and act by those that are not cleared.
+	periods []period
+
+	restoring     []*Peer // the members that may have an entry of any key; Self may be one
+	isListed      bool    // the view lists this instance of the group
+	isMixed       bool    // see HasMixedOrigins
+	actsOnAllKeys bool    // see Acts
 }
 
-// Open registers the group until Close, so that replies update which peers are known to have it.
+// period is a run of views with the same placement, in which no member was excluded.
+type period struct {
+	*placement
+	last uint64 // the number of its last view
+}
+
+// NewGroupRing returns the GroupRing for a cache group. instance is as in view.Group.
+func (s *Set) NewGroupRing(name string, instance uint32) *GroupRing {
+	return &GroupRing{set: s, name: name, hash: xxhash.Sum64String(name), instance: instance}
+}
+
+// Group returns the group's name and instance as a view has them.
+func (r *GroupRing) Group() view.Group { return view.Group{Name: r.hash, Instance: r.instance} }
+
+// Open makes peers count the group's requests, until Close.
 func (r *GroupRing) Open() { r.set.groups.Store(r.name, r) }
 
 // Close undoes Open.
@@ -63,148 +61,235 @@ func (r *GroupRing) Close() {
 	}
 }
 
-// View returns what is known of the cluster now, with a ring of the members that have the group.
+// View returns what is known of the cluster now, with the group's ring.
 func (r *GroupRing) View() *View {
-	whole, v := r.set.View(), r.view.Load()
-	switch {
-	case v == nil:
-		return whole
-	case v.whole == whole:
+	if v := r.view.Load(); v != nil && v.whole == r.set.View() {
 		return v
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.updateLocked()
-}
-
-// updateLocked makes the group's view from the Set's, unless it is up to date.
-func (r *GroupRing) updateLocked() *View {
 	whole, old := r.set.View(), r.view.Load()
-	if old == nil {
-		old = whole
-	}
-	if old.whole == whole && old.changes == r.changes {
+	if old != nil && old.whole == whole {
 		return old
 	}
-	v := *whole
-	v.whole, v.lacking, v.differing, v.changes = whole, r.lacking, r.differing, r.changes
-	for _, p := range v.Others {
-		if !v.Lacks(p) {
-			v.most = max(v.most, v.differing[p.ID])
+	v := new(*whole)
+	v.group = group{whole: whole, periods: r.periodsOf(whole, old)}
+	v.place(v.current())
+	var origin uint64
+	for m, g := range groupsIn(v.Agreed.Last(), r.hash) {
+		v.isListed = v.isListed || (IDOf(m.ID) == v.ID && g.Instance == r.instance)
+		v.isMixed = v.isMixed || (origin != 0 && g.Origin != 0 && g.Origin != origin)
+		origin = cmp.Or(origin, g.Origin)
+		if g.Restoring {
+			v.restoring = append(v.restoring, v.peer(IDOf(m.ID)))
 		}
 	}
-	var members []Member
-	self := ""
-	for i, m := range whole.Ring.Members() {
-		if i == whole.self {
-			self = m.Name
+	v.actsOnAllKeys = len(v.uncleared()) == 0
+	r.view.Store(v)
+	return v
+}
+
+// periodsOf returns the periods of a view. It reuses those of old, which may be nil.
+func (r *GroupRing) periodsOf(whole, old *View) (periods []period) {
+	later := whole.Agreed
+	if old != nil && old.Agreed[0].Number <= later[0].Number {
+		if i := slices.IndexFunc(later, func(v *view.View) bool { return v.Tag == old.Tag }); i >= 0 {
+			periods, later = slices.Clone(old.periods), later[i+1:]
 		}
-		if !v.Lacks(whole.owners[i]) {
-			members = append(members, Member{Name: m.Name, Weight: m.Weight, Zone: m.Zone})
+	}
+	for _, v := range later {
+		p := r.set.rings.ofGroup(v, r.hash)
+		if last := len(periods) - 1; last >= 0 && v.Fence == 0 && p.equals(periods[last].placement) {
+			periods[last].last = v.Number
+		} else {
+			periods = append(periods, period{p, v.Number})
 		}
 	}
-	if len(members) < whole.Ring.Len() {
-		v.Ring = ringOf(old.Ring, members)
-	}
-	v.findOwners(self)
-	v.keepPrevious(old)
-	r.view.Store(&v)
-	return &v
+	return slices.DeleteFunc(periods, func(p period) bool { return p.last < whole.Agreed[0].Number })
 }
 
-// NoteHas records that a member has announced that it has the group.
-func (r *GroupRing) NoteHas(member string) {
-	if p := r.set.View().Find(member); p != nil {
-		p.hadGroups.Note()
-		r.note(p.state, false, time.Time{})
+// ChangesOrigin reports whether the group's values may be from an origin that is no longer in use
+// after a change of the view. An entry does not say from which origin it was loaded.
+func (r *GroupRing) ChangesOrigin(from, to *view.View) bool {
+	now, inUse := make(map[view.ID]uint64), make(map[uint64]bool)
+	for m, g := range groupsIn(to, r.hash) {
+		if g.Origin != 0 {
+			now[m.ID], inUse[g.Origin] = g.Origin, true
+		}
 	}
+	for m, g := range groupsIn(from, r.hash) {
+		hasSwitched := now[m.ID] != 0 && now[m.ID] != g.Origin
+		if g.Origin != 0 && len(inUse) > 0 && (hasSwitched || !inUse[g.Origin]) {
+			return true
+		}
+	}
+	return false
 }
 
-// noteGroup records whether resp shows that p has the named group. sent is the request's send time.
-func (s *Set) noteGroup(p *state, name string, resp *transport.Response, sent time.Time) {
-	r, ok := s.groups.Load(name)
-	switch {
-	case !ok || s.mayRunGroupcache(): // golang/groupcache answers no probe
-	case resp.Code == transport.UnknownGroup:
-		p.lackedGroup.Store(true)
-		r.(*GroupRing).note(p, true, sent)
-	case (resp.Code == transport.OK || resp.Code == transport.NotCached) && r.(*GroupRing).View().lacking[p]:
-		r.(*GroupRing).note(p, false, sent)
+func (v *View) current() *placement { return v.periods[len(v.periods)-1].placement }
+
+func (v *View) earlier() []period { return v.periods[:len(v.periods)-1] }
+
+// uncleared returns the earlier periods on which some process may still act.
+func (v *View) uncleared() []period {
+	periods := v.earlier()
+	for len(periods) > 0 && periods[0].last < v.cleared {
+		periods = periods[1:]
 	}
+	return periods
 }
 
-func (r *GroupRing) note(p *state, lacks bool, sent time.Time) {
-	if r.change(p, lacks, sent) {
-		r.onChange()
-	}
+// IsListed reports whether the other members know that this node has the group.
+func (v *View) IsListed() bool { return v.isListed }
+
+// HasMixedOrigins reports whether members have different origins for the group.
+func (v *View) HasMixedOrigins() bool { return v.isMixed }
+
+// HasSamePlacement reports whether the keys have had the same holders from one view to the other,
+// and no member was excluded.
+func (v *View) HasSamePlacement(other *View) bool {
+	return v.ID == other.ID && v.current() == other.current()
 }
 
-// change records whether p lacks the group, and reports whether that is new information.
-func (r *GroupRing) change(p *state, lacks bool, sent time.Time) bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	if r.lacking[p] == lacks || lacks && sent.Before(p.hadGroups.Time()) {
+// IsMoving reports whether members may have entries of keys that they do not hold.
+func (v *View) IsMoving() bool { return len(v.periods) > 1 || len(v.restoring) > 0 }
+
+// HasEarlierPlacements reports whether keys have moved since the last settled view.
+func (v *View) HasEarlierPlacements() bool { return len(v.periods) > 1 }
+
+// HasRestoringMember reports whether any member may have an entry of any key.
+func (v *View) HasRestoringMember() bool { return len(v.restoring) > 0 }
+
+// IsRestoring reports whether this node may have an entry of any key.
+func (v *View) IsRestoring() bool { return slices.Contains(v.restoring, Self) }
+
+// Acts reports whether this node owns the keys with hash in all views since the last cleared one.
+// While it has a lease, no other process then acts as their owner.
+func (v *View) Acts(hash uint64) bool {
+	if !v.IsMember || !v.isListed || v.self < 0 || v.Ring.Owner(hash) != v.self {
 		return false
 	}
-	lacking := make(map[*state]bool)
-	for _, other := range r.set.View().Others { // drops the peers that are no longer members
-		if other.state == p && lacks || other.state != p && r.lacking[other.state] {
-			lacking[other.state] = true
+	if v.actsOnAllKeys {
+		return true
+	}
+	me := v.current().holders[v.self]
+	return !slices.ContainsFunc(v.uncleared(), func(p period) bool { return p.ring.Len() > 0 && p.owner(hash) != me })
+}
+
+// HasLostKeys reports whether a key that this node owns in the view from may have another owner now.
+func (v *View) HasLostKeys(from *View) bool {
+	if from.self < 0 || v.HasSamePlacement(from) {
+		return false
+	}
+	isNew := func(p period) bool {
+		return p.last > from.Number && (!slices.Contains(p.holders, from.current().holders[from.self]) ||
+			len(difference(p.ring.Members(), from.Ring.Members())) > 0)
+	}
+	return slices.ContainsFunc(v.periods, isNew)
+}
+
+// IsUnmoved reports whether only the holders of the keys with hash may have entries of them, and
+// they have all that they should.
+func (v *View) IsUnmoved(hash uint64) bool {
+	if !v.IsMoving() {
+		return true
+	}
+	var now, before [usualReplicas]holder
+	holders := v.current().appendHolders(now[:0], hash)
+	return len(v.restoring) == 0 && !slices.ContainsFunc(v.earlier(), func(p period) bool {
+		return p.ring.Len() > 0 && !slices.Equal(p.appendHolders(before[:0], hash), holders)
+	})
+}
+
+// FormerHolders returns the other members that may have an entry of the keys with hash, but do not
+// hold them.
+func (v *View) FormerHolders(hash uint64) (former []*Peer) {
+	if !v.IsMoving() {
+		return nil
+	}
+	var now [usualReplicas]*Peer
+	var before [usualReplicas]holder
+	holders := v.AppendHolders(now[:0], hash)
+	add := func(p *Peer) {
+		if p != nil && !p.IsSelf() && !slices.Contains(holders, p) && !slices.Contains(former, p) {
+			former = append(former, p)
 		}
 	}
-	if maps.Equal(lacking, r.lacking) {
-		return false
+	for _, p := range v.earlier() {
+		for _, h := range p.appendHolders(before[:0], hash) {
+			add(v.peer(h.id))
+		}
 	}
-	if lacks {
-		r.lacked.Note()
+	for _, p := range v.restoring {
+		add(p)
 	}
-	r.lacking = lacking
-	r.changes++
-	r.updateLocked()
-	if lacks && !r.probing {
-		r.probing = r.set.cfg.Tasks.Go(r.probe)
-	}
-	return true
+	return former
 }
 
-// probe asks the members that lack the group whether they still do, until there are none.
-func (r *GroupRing) probe() {
-	for pause := firstProbe; task.Sleep(r.ctx, pause-rand.N(pause/4)) && r.goesOnProbing(); pause = min(2*pause, lastProbe) {
-		r.CheckLacking(r.ctx)
+// Sources returns the other members that may have an entry of the keys with hash which their owner
+// has yet to get.
+func (v *View) Sources(hash uint64) []*Peer {
+	if !v.IsMoving() {
+		return nil
 	}
-}
-
-// goesOnProbing reports whether any peer lacks the group. If none does, probe must end.
-func (r *GroupRing) goesOnProbing() bool {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	r.probing = slices.ContainsFunc(r.set.View().Others, func(p *Peer) bool { return r.lacking[p.state] })
-	return r.probing
-}
-
-// CheckLacking calls Check concurrently for all peers that are known to lack the group.
-func (r *GroupRing) CheckLacking(ctx context.Context) {
-	v := r.View()
-	lacking := slices.DeleteFunc(slices.Clone(v.Others), func(p *Peer) bool { return !v.Lacks(p) })
-	task.Each(len(lacking), func(i int) { r.Check(ctx, lacking[i]) })
-}
-
-// Check asks a peer whether it has the group, and reports whether it denies that. The next View
-// shows the answer, if there is one.
-func (r *GroupRing) Check(ctx context.Context, p *Peer) (denies bool) {
-	ctx, cancel := context.WithTimeout(ctx, checkTimeouts[isDown])
-	defer cancel()
-	resp, err := p.AskAnyway(ctx, PeekRequest(r.name, "", 0)) // Set.noteGroup records the reply
-	return err == nil && resp.Code == transport.UnknownGroup
-}
-
-// HasClosedSince reports whether a member has turned out to lack the group at or after a time, and
-// confirms that when asked.
-func (r *GroupRing) HasClosedSince(ctx context.Context, member string, at time.Time) bool {
-	if r.lacked.Time().Before(at) {
-		return false
+	owner := v.current().owner(hash)
+	if !slices.ContainsFunc(v.earlier(), func(p period) bool { return p.owner(hash) != owner }) {
+		return WithoutSelf(slices.Clone(v.restoring))
 	}
-	v := r.View()
-	p := v.Find(member)
-	return p != nil && v.Lacks(p) && r.Check(ctx, p)
+	return append(v.FormerHolders(hash), WithoutSelf(v.Holders(hash))...)
+}
+
+// HasLeasedOutsider reports whether a process that is no longer a member may still serve the keys
+// with hash.
+func (v *View) HasLeasedOutsider(hash uint64) bool {
+	var few [usualReplicas]holder
+	return slices.ContainsFunc(v.uncleared(), func(p period) bool {
+		return slices.ContainsFunc(p.appendHolders(few[:0], hash), func(h holder) bool { return v.peer(h.id) == nil })
+	})
+}
+
+// Receivers returns the holders of the keys with hash to which this node must send its entry.
+//
+// A node that gives up an entry sends it to the new holders. One that keeps it does so too, unless
+// the placement has changed only once, and a member that gives it up is there to do that.
+func (v *View) Receivers(hash uint64) (receivers []*Peer) {
+	var now, before [usualReplicas]holder
+	holders := v.current().appendHolders(now[:0], hash)
+	holds := slices.ContainsFunc(holders, func(h holder) bool { return h.id == v.ID })
+	if holds && len(v.periods) == 2 && v.hasOtherSender(hash, holders) {
+		return nil
+	}
+	for i, h := range holders {
+		mayLack := func(p period) bool {
+			had := p.appendHolders(before[:0], hash)
+			wasOwnedHere := len(had) > 0 && had[0].id == v.ID // its replicas get loaded values late
+			return !slices.Contains(had, h) || (i == 0 && wasOwnedHere)
+		}
+		if h.id != v.ID && ((!holds && v.IsRestoring()) || slices.ContainsFunc(v.earlier(), mayLack)) {
+			receivers = append(receivers, v.byID[h.id])
+		}
+	}
+	return receivers
+}
+
+// hasOtherSender reports whether, after one change, this node is a new holder of the keys with hash,
+// or another member has ceased to be one.
+func (v *View) hasOtherSender(hash uint64, holders []holder) bool {
+	var few [usualReplicas]holder
+	had := v.periods[0].appendHolders(few[:0], hash)
+	givesUp := func(h holder) bool {
+		p := v.byID[h.id]
+		return p != nil && !slices.Contains(holders, h) && (p.Draining || slices.Contains(v.current().holders, h))
+	}
+	return !slices.ContainsFunc(had, func(h holder) bool { return h.id == v.ID }) || slices.ContainsFunc(had, givesUp)
+}
+
+// HasUnclearedPlacements reports whether the owners of some keys may not act yet.
+func (v *View) HasUnclearedPlacements() bool { return !v.actsOnAllKeys }
+
+// WithoutOwners returns a view with an empty ring, in which this node reads all keys through.
+func (v *View) WithoutOwners() *View {
+	alone := new(*v)
+	alone.place(&placement{ring: hashring.New(), replicas: 1})
+	return alone
 }

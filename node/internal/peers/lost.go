@@ -11,6 +11,8 @@ import (
 	"strings"
 	"time"
 	"unicode"
+
+	"github.com/p2pcache/p2pcache/membership"
 )
 
 // LostFor is how long a member that failed is listed as lost.
@@ -31,23 +33,26 @@ type Lost struct {
 // maxRemembered limits Set.failures. Beyond it, the oldest failures are forgotten.
 const maxRemembered = 1024
 
-// failure records when and why a member failed, and the boot ID of its process.
+// failure records when and why a member failed, and the ID of its process.
 type failure struct {
-	boot         uint64
+	process      uint64
 	since        time.Time
 	addr, reason string
 }
 
-// noteFailuresLocked remembers the members of the old view that have failed in v.
-func (s *Set) noteFailuresLocked(old, v *View) {
-	for _, p := range v.failed {
-		if p.WasMember && !slices.Contains(old.failed, p) {
-			s.failures[p.Name] = failure{p.boot, time.Now(), p.HTTPAddr, noAnswerFor(s.cfg.Patience)}
-			s.explainLocked(p)
-		}
+// noteFailuresLocked remembers the members that the next snapshot lacks, unless they have left.
+func (s *Set) noteFailuresLocked(next membership.Snapshot) {
+	present := make(map[string]bool, len(next.Members))
+	for _, m := range next.Members {
+		present[m.Name] = true
+		delete(s.failures, m.Name)
 	}
-	for _, p := range v.Others {
-		delete(s.failures, p.Name)
+	for _, m := range s.listed.Members {
+		hasLeft := func(left membership.Member) bool { return left.Process == m.Process }
+		if !present[m.Name] && !m.Draining && m.Protocol == s.cfg.WireVersion && !slices.ContainsFunc(next.Left, hasLeft) {
+			s.failures[m.Name] = failure{m.Process, time.Now(), m.HTTPAddr, noAnswerFor(s.cfg.Patience)}
+			s.explainLocked(listedTarget(m))
+		}
 	}
 	if over := len(s.failures) - maxRemembered; over > 0 {
 		byAge := slices.SortedFunc(maps.Keys(s.failures), func(a, b string) int {
@@ -85,32 +90,37 @@ func (s *Set) ForgetLost(name string) bool {
 	return true
 }
 
+// explainTimeout limits the request of explainLocked.
+const explainTimeout = 500 * time.Millisecond
+
 // explainLocked sends a request to p after mu is unlocked, to find out why p failed. Gossip only
 // shows that p is unresponsive. The request's error distinguishes a dead process from a dead host.
 //
 // It does nothing while gossip lags: many live members are then declared dead, and these requests
 // would add to the load.
-func (s *Set) explainLocked(p *Failed) {
+func (s *Set) explainLocked(p Target) {
 	if c := s.cluster.Load(); c != nil && c.Lags() {
 		return
 	}
 	s.deferred = append(s.deferred, func() {
 		s.cfg.Tasks.Go(func() {
-			ctx, cancel := context.WithTimeout(s.cfg.Context, NotifyTimeout)
+			ctx, cancel := context.WithTimeout(s.cfg.Context, explainTimeout)
 			defer cancel()
 			r := PeekRequest("", p.Name, 0)
 			r.Rare = true
-			_, err := p.link.Direct().Do(ctx, *r)
+			client := s.connect(p)
+			defer client.Close()
+			_, err := client.Do(ctx, *r)
 			s.noteReason(p, err)
 		})
 	})
 }
 
 // noteReason sets the reason for p's failure from err, the result of explainLocked's request.
-func (s *Set) noteReason(p *Failed, err error) {
+func (s *Set) noteReason(p Target, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if f, ok := s.failures[p.Name]; ok && f.boot == p.boot {
+	if f, ok := s.failures[p.Name]; ok && f.process == p.Process {
 		f.reason = reasonOf(err, time.Since(f.since)+s.cfg.Patience)
 		s.failures[p.Name] = f
 	}

@@ -30,7 +30,7 @@ func (s *Set) RoundTrip(r *http.Request) (*http.Response, error) {
 func (s *Set) memberAt(addr string) (found membership.Member, ok bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, m := range s.members {
+	for _, m := range s.listed.Members {
 		if m.HTTPAddr == addr && m.Boot >= found.Boot {
 			found, ok = m, true
 		}

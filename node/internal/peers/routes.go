@@ -1,6 +1,10 @@
 package peers
 
-import "github.com/p2pcache/p2pcache/node/internal/relay"
+import (
+	"slices"
+
+	"github.com/p2pcache/p2pcache/node/internal/relay"
+)
 
 // Router returns the router that relays requests around cut links.
 func (s *Set) Router() *relay.Router { return &s.router }
@@ -13,17 +17,17 @@ func (s *Set) initRouter() {
 }
 
 func (s *Set) links() []*relay.Link {
-	others := s.View().Others
+	others := slices.DeleteFunc(s.View().all(), func(p *Peer) bool { return p.Unreached || p.Process == 0 })
 	links := make([]*relay.Link, len(others))
 	for i, p := range others {
-		links[i] = p.link
+		links[i] = p.link()
 	}
 	return links
 }
 
 func (s *Set) linkTo(name string) *relay.Link {
-	if p := s.View().Find(name); p != nil && !s.cfg.NoRelays {
-		return p.link
+	if p := s.View().FindAny(name); p != nil && !s.cfg.NoRelays {
+		return p.link()
 	}
 	return nil
 }
@@ -38,7 +42,7 @@ func (s *Set) SuspectLink(name string) {
 // onRoute records that the peer has answered over a new route. It closes the breaker, because the
 // failures were on the old route.
 func (p *state) onRoute() {
-	p.noteRefusal(nil)
+	p.noteContact(nil)
 	if p.breaker.succeeded() {
 		p.set.onUp(p.name)
 	}

@@ -72,17 +72,20 @@ func (v *View) listsOffRing(name string) bool {
 func (s *Set) Unencrypted() []UnencryptedLink {
 	v := s.View()
 	links := s.offRing.appendTo(nil, v)
-	add := func(p *Peer) {
-		if link, ok := unencryptedLink(p.Name, p.link.Direct()); ok {
+	for _, p := range v.all() {
+		if link, ok := unencryptedLink(p.Name, p.Direct()); ok {
 			links = append(links, link)
 		}
 	}
-	for _, p := range v.Others {
-		add(p)
+	s.mu.Lock()
+	for _, p := range v.contacts {
+		if g := s.greeters[p.HTTPAddr]; g != nil {
+			if link, ok := unencryptedLink(p.Name, g.client); ok {
+				links = append(links, link)
+			}
+		}
 	}
-	for _, f := range v.RecentlyFailed() { // these are still sent writes
-		add(f.Peer)
-	}
+	s.mu.Unlock()
 	slices.SortStableFunc(links, func(a, b UnencryptedLink) int { return cmp.Compare(a.Member, b.Member) })
 	return slices.CompactFunc(links, func(a, b UnencryptedLink) bool { return a.Member == b.Member })
 }

@@ -2,16 +2,13 @@ package peers
 
 import (
 	"slices"
-
-	"github.com/p2pcache/p2pcache/membership"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // WireVersion numbers the protocol between members. Members with the same number work in one
 // cluster. Raise it for any change that a member with the current number cannot safely ignore.
 //
 // Gossip and the handshake of a connection carry the number, so they must stay compatible.
-const WireVersion = 1
+const WireVersion = 2
 
 // Incompatible is a live member with another wire version. It is sent no request.
 type Incompatible struct {
@@ -19,29 +16,17 @@ type Incompatible struct {
 	WireVersion uint32
 }
 
-// Incompatible returns the members with another wire version. Those that gossip it are in no other
-// list of the view. Those of a static list stay peers, but their clients refuse to connect.
-func (v *View) Incompatible() []Incompatible {
-	if !v.Static {
-		return slices.Clip(v.incompatible)
-	}
-	var found []Incompatible
-	for _, p := range v.Others {
-		if version := p.Direct().OtherWireVersion(); version != 0 {
-			found = append(found, Incompatible{p.Name, version})
+// Incompatible returns the members with another wire version, which are in no view of this node.
+// Those of a static list show their version when they are greeted.
+func (s *Set) Incompatible() []Incompatible {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	v := s.View()
+	found := slices.Clone(v.incompatible)
+	for _, p := range v.contacts {
+		if g := s.greeters[p.HTTPAddr]; s.isStatic && g != nil && g.client.OtherWireVersion() != 0 {
+			found = append(found, Incompatible{p.Name, g.client.OtherWireVersion()})
 		}
 	}
 	return found
-}
-
-// KnowsNobody reports whether gossip has shown no other member on the ring, not even an
-// incompatible one.
-func (v *View) KnowsNobody() bool { return len(v.Others) == 0 && len(v.incompatible) == 0 }
-
-// Direct returns the client that connects to the peer without a relay.
-func (p *Peer) Direct() *transport.Client { return p.link.Direct() }
-
-// isIncompatibleLocked reports whether a member gossips another wire version.
-func (s *Set) isIncompatibleLocked(m membership.Member) bool {
-	return !s.static && m.Protocol != s.cfg.WireVersion
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
-	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/task"
 )
 
@@ -27,20 +26,13 @@ const outdatedPatience = 250 * time.Millisecond
 
 // DropOutdated makes all members drop their values of key that are older than a load. loaded is the
 // load's version, and held is the version of this member's value, or 0 if it has none. Members that
-// do not answer in time get the invalidation later, like any write.
-//
-// If this member is not the owner, it invalidates only versions up to held. The owner may have a
-// newer, written value that the origin does not know.
+// do not answer in time get the invalidation later. This member must act on the key.
 func (f *Fanout) DropOutdated(ctx context.Context, hash uint64, key string, loaded, held uint64) {
 	r := message.Propagation{Action: message.RemoveKey, Key: key, Entry: message.Entry{Version: hlc.PreviousWrite(loaded)}}
-	owns := f.view().Owns(hash)
-	if !owns {
-		r.Version = min(r.Version, hlc.NextWrite(held))
-	}
-	mayHaveValues := held > 0 || (owns && f.mayBeElsewhere(ctx, hash, &r))
+	mayHaveValues := held > 0 || f.mayBeElsewhere(ctx, hash, &r)
 	if mayHaveValues && !f.isReplaced(key, loaded) {
 		f.Store.KeyState.DropOlder(hash, key, r.Version)
-		f.Store.RecordOwn(key, r.Version)
+		f.Store.Record(key, r.Version, false)
 		f.propagateOutdated(ctx, hash, r)
 	}
 	f.Near.RevokeIfLent(ctx, key)
@@ -66,8 +58,7 @@ func (f *Fanout) mayBeElsewhere(ctx context.Context, hash uint64, invalidation *
 	if !f.MustPropagate(hash) {
 		return false
 	}
-	v := f.view()
-	members := peers.WithoutSelf(f.audience(v).Lasting(v, hash))
+	members := f.audience(f.view(), hash)
 	ctx, cancel := context.WithTimeout(ctx, outdatedPatience)
 	defer cancel()
 	var found, unresponsive atomic.Bool
@@ -79,9 +70,8 @@ func (f *Fanout) mayBeElsewhere(ctx context.Context, hash uint64, invalidation *
 			unresponsive.Store(true)
 		}
 	})
-	isUnsure := unresponsive.Load() || len(f.failedHolders(v, hash)) > 0
 	state := f.Store.KeyState
-	return found.Load() || (isUnsure && state.MayHaveHeld(hash) && !state.Lags(hash, invalidation.Key))
+	return found.Load() || (unresponsive.Load() && state.MayHaveHeld(hash) && !state.Lags(hash, invalidation.Key))
 }
 
 // propagateOutdated sends an invalidation to all members that need it, concurrently. It continues
@@ -90,14 +80,12 @@ func (f *Fanout) propagateOutdated(ctx context.Context, hash uint64, invalidatio
 	if !f.MustPropagate(hash) {
 		return
 	}
-	done := make(chan struct{})
+	v, done := f.view(), make(chan struct{})
 	propagate := func() {
 		defer close(done)
 		ctx, cancel := context.WithTimeout(f.Context, order.PropagationTimeout)
 		defer cancel()
-		v := f.view()
-		members := peers.WithoutSelf(f.audience(v).Others(v, hash))
-		_, _ = f.sendToOthers(ctx, v, members, invalidation) // the journal covers any that miss it
+		_ = f.deliverEach(ctx, v.ID, f.audience(v, hash), invalidation) // no caller waits for an outcome
 	}
 	if !f.Tasks.Go(propagate) {
 		return

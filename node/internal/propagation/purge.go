@@ -1,31 +1,34 @@
 package propagation
 
 import (
+	"cmp"
 	"context"
+	"errors"
 	"slices"
-	"sync/atomic"
 
-	"github.com/p2pcache/p2pcache/node/internal/keystate"
 	"github.com/p2pcache/p2pcache/node/internal/message"
 	"github.com/p2pcache/p2pcache/node/internal/order"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/internal/slow"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 )
+
+// Purge and RemovePrefix first ask all members to pause writes to the affected keys (a hold). The
+// invalidation gets a version above all that they have issued, and ends the holds.
+//
+// It is complete once all members of one open view have applied it in that view. No other process
+// has a lease then, and the members of later views get their entries from these.
 
 // Invalidation is a running invalidation of many keys. It continues whether or not a caller waits,
 // because members hold back writes for it.
 type Invalidation struct {
-	done    chan struct{}
-	err     error // set before done is closed
-	applied bool  // set before done is closed; see IsApplied
+	done chan struct{}
+	err  error // set before done is closed
 }
 
 // BeginRemoveAll starts to invalidate the keys with prefix on all members, or all keys if prefix is
-// empty. When the invalidation finishes, it calls the function ended with its version. It fails if
-// ctx ends, or the group closes, before the invalidation can begin.
-func (f *Fanout) BeginRemoveAll(ctx context.Context, prefix string, ended func(version uint64)) (*Invalidation, error) {
+// empty. It fails if ctx ends, or there is no quorum, before the invalidation can begin.
+func (f *Fanout) BeginRemoveAll(ctx context.Context, prefix string) (*Invalidation, error) {
 	if prefix != "" {
 		// Wait for room before any writes are paused. All members remember roughly the same
 		// prefixes, so the others probably have room too.
@@ -33,39 +36,34 @@ func (f *Fanout) BeginRemoveAll(ctx context.Context, prefix string, ended func(v
 			return nil, err
 		}
 	}
-	if !f.Tenure.AwaitMembers(ctx) {
-		if f.Context.Err() != nil {
-			return nil, &message.Refusal{Code: message.NotNow, Text: "the group is closed"}
-		}
-		return nil, &message.UnreachableError{Err: ctx.Err()}
-	}
-	if err := f.awaitQuorum(ctx); err != nil {
+	if _, err := f.awaitOpen(ctx); err != nil {
 		return nil, err
 	}
-	// A member that joins later gets no hold, so it must not become an owner before the
-	// invalidation finishes. Tenure.Begin delays its takeover until running.End.
 	r := &Invalidation{done: make(chan struct{})}
-	running := f.Tenure.Begin()
-	run := func(ctx context.Context) {
+	run := func() {
 		defer close(r.done)
-		version, isConfirmed, err := f.removeAll(ctx, prefix)
-		if err == nil {
-			err = f.checkRemovedAll(ctx, running, isConfirmed)
-		}
-		running.End()
-		ended(version)
-		r.err = err
-		r.applied = err == nil || (message.IsUnreachable(err) && f.hasReadableJournal())
-	}
-	detached := func() {
 		ctx, cancel := context.WithTimeout(f.Context, order.PropagationTimeout)
 		defer cancel()
-		run(ctx)
+		r.err = f.removeAll(ctx, prefix)
 	}
-	if f.view().IsAlone() || !f.Tasks.Go(detached) {
-		run(ctx)
+	if len(f.view().Others) == 0 || !f.Tasks.Go(run) {
+		run()
 	}
 	return r, nil
+}
+
+// awaitOpen returns an open view, or the latest one of the cluster whose client this member is.
+func (f *Fanout) awaitOpen(ctx context.Context) (*peers.View, error) {
+	isReady := func(v *peers.View) bool { return f.Authority.IsInCluster() && (v.IsOpen || !v.IsMember) }
+	switch {
+	case f.Authority.AwaitView(ctx, isReady):
+		return f.view(), nil
+	case f.Context.Err() != nil:
+		return nil, &message.Refusal{Code: message.NotNow, Text: "the group is closed"}
+	case f.Authority.LacksQuorum():
+		return nil, message.NoQuorum(f.Authority.Err())
+	}
+	return nil, &message.UnreachableError{Err: ctx.Err()}
 }
 
 // Wait returns the outcome of the invalidation, or a *message.UnreachableError if ctx ends first.
@@ -81,18 +79,6 @@ func (r *Invalidation) Wait(ctx context.Context) error {
 	}
 }
 
-// IsApplied reports whether each member has the invalidation, or gets it from a journal.
-func (r *Invalidation) IsApplied() bool { return r.isOver() && r.applied }
-
-// AwaitApplied is Wait, but it returns nil if IsApplied is true.
-func (r *Invalidation) AwaitApplied(ctx context.Context) error {
-	err := r.Wait(ctx)
-	if !r.IsApplied() {
-		return err
-	}
-	return nil
-}
-
 func (r *Invalidation) isOver() bool {
 	select {
 	case <-r.done:
@@ -102,107 +88,107 @@ func (r *Invalidation) isOver() bool {
 	}
 }
 
-// RecordMissed records in this member's journal that the members named in missed lack an
-// invalidation of key, so that they fetch it later. It returns false if one of them is not in the
-// view, or if the journal cannot be fetched.
-func (f *Fanout) RecordMissed(key string, version uint64, missed []string) bool {
-	for _, name := range missed {
-		p := f.view().Find(name)
-		if p == nil || !f.hasReadableJournal() {
-			return false
-		}
-		f.Claim.Missed(tenure.ID(p.ID), tenure.Write{Key: key, Version: version})
-	}
-	return true
-}
-
-// hasReadableJournal reports whether other members can ask this one for the writes that they
-// missed.
-func (f *Fanout) hasReadableJournal() bool {
-	return f.Context.Err() == nil && !f.MemberState.IsSealed() && !f.MemberState.IsOffRing()
-}
-
-// removeAll asks all members to pause writes to the keys with prefix (see message.Hold), and then
-// sends them the invalidation, with a version higher than any that they have issued.
+// removeAll pauses the writes to the keys with prefix, and then invalidates them on all members.
 //
-// A member whose hold has failed pauses none, and does not report its version in advance. It may
-// have entries with a higher version, and may fetch an old value from a member that lacks the
-// invalidation. So if there is such a member, all members get the invalidation a second time.
-//
-// isConfirmed says that another member has acknowledged both the hold and the invalidation.
-func (f *Fanout) removeAll(ctx context.Context, prefix string) (version uint64, isConfirmed bool, err error) {
+// A member whose hold has failed does not report its version in advance, and may have entries with a
+// higher one. So if it reports such a version, all members get the invalidation again.
+func (f *Fanout) removeAll(ctx context.Context, prefix string) error {
 	r := message.Propagation{Action: message.RemovePrefix, Key: prefix, Hold: f.Store.Clock.NowWrite()}
 	if prefix == "" {
 		r.Action = message.Purge
 	}
-	v := f.view()
-	holding := f.hold(ctx, v, prefix, r.Hold)
+	isSure := f.hold(ctx, f.view(), prefix, r.Hold)
 	r.Version = f.Store.Clock.NowWrite()
-	var confirmed atomic.Bool
-	again, err := f.sendEach(v.Everyone(), slow.RemoveAll, func(p *peers.Peer) (uint64, error) {
-		version, err := f.send(ctx, p, r)
-		if !slices.Contains(holding, p) {
-			return version, err
+	for pause := firstPause; ; pause = min(2*pause, longestPause) {
+		v, err := f.awaitOpen(ctx)
+		if err != nil {
+			return err
 		}
-		if err == nil && !p.IsSelf() {
-			confirmed.Store(true)
+		r.View = v.Tag
+		newest, err := f.sendToAll(ctx, v, r, isSure)
+		switch {
+		case err == nil && newest == 0:
+			return nil
+		case err == nil:
+			r.Version = max(r.Version, newest)
+			for _, p := range v.Others {
+				isSure[p.ID] = true
+			}
+		case !task.Sleep(ctx, pause):
+			return err
 		}
-		return 0, err
-	})
-	rest := f.JoinedSince(v)
-	if again > 0 {
-		r.Version = max(r.Version, again)
-		rest = f.view().Everyone()
 	}
-	_, missed := f.sendEach(rest, slow.RemoveAll, func(p *peers.Peer) (uint64, error) { return f.send(ctx, p, r) })
-	f.notifyFailed(ctx, r)
-	return r.Version, confirmed.Load(), message.Merge(err, missed)
+}
+
+// sendToAll sends an invalidation to all members of a view. It returns the highest version in the
+// replies of those for which isSure is not true, or 0.
+func (f *Fanout) sendToAll(ctx context.Context, v *peers.View, r message.Propagation, isSure map[uint64]bool) (uint64, error) {
+	versions, errs := make([]uint64, len(v.Others)+1), make([]error, len(v.Others)+1)
+	_, errs[len(v.Others)] = f.applyRemoveAll(ctx, &r)
+	if f.view().Tag != v.Tag {
+		errs[len(v.Others)] = &message.UnreachableError{Err: message.ErrOtherView}
+	}
+	task.Each(len(v.Others), func(i int) {
+		p := v.Others[i]
+		defer f.Slow.Waited(p.Name, slow.RemoveAll, f.Slow.Now())
+		ack, err := r.Send(ctx, p, f.Entries.Name)
+		if err = cmp.Or(err, ack.Err); err != nil && !errors.Is(err, message.ErrNoGroup) {
+			errs[i] = &message.UnreachableError{Members: []string{p.Name}, Err: err}
+		}
+		if !isSure[p.ID] {
+			versions[i] = ack.Version
+		}
+	})
+	return slices.Max(versions), message.Merge(errs...)
+}
+
+// serveRemoveAll applies another member's invalidation of many keys. It does so in any view, because
+// writes wait for it, but acknowledges it only in the sender's.
+func (f *Fanout) serveRemoveAll(ctx context.Context, r *message.Propagation) message.Ack {
+	version, err := f.applyRemoveAll(ctx, r)
+	if v := f.view(); err == nil && (v.Tag != r.View || !v.IsOpen) {
+		err = message.ErrOtherView
+	}
+	return message.Ack{Version: version, Err: err}
+}
+
+// applyRemoveAll returns the version of the invalidation, or a newer one that this member knows.
+func (f *Fanout) applyRemoveAll(ctx context.Context, r *message.Propagation) (version uint64, err error) {
+	defer f.Store.KeyState.Holds.Release(r.Key, r.Hold)
+	if r.Action == message.Purge {
+		version, _ = f.Store.Purge(r.Version)
+	} else {
+		version, _, err = f.Store.RemovePrefix(ctx, r.Key, r.Version)
+	}
+	if f.view().IsMember {
+		f.Authority.NoteWrite()
+	}
+	return version, err
 }
 
 // ServeHold handles another member's request to pause the writes to a prefix.
 func (f *Fanout) ServeHold(m message.Hold) message.Ack {
-	v := f.Peers.View()
-	if m.Ring != v.Ring.Fingerprint() {
-		f.otherRing.Note()
-	}
 	var initiator string
-	if i := slices.IndexFunc(v.Others, func(p *peers.Peer) bool { return p.ID == m.From }); i >= 0 {
-		initiator = v.Others[i].Name
-	} else if m.Ring != v.Ring.Fingerprint() {
-		f.otherRingOffRing.Note()
+	for _, p := range f.view().Others {
+		if p.ID == m.From {
+			initiator = p.Name
+		}
 	}
 	return message.Ack{Version: f.Store.KeyState.Holds.Add(initiator, m.Prefix, m.ID)}
 }
 
-// revokeUnreached is called after an invalidation of many keys. If the initiating member has a
-// different ring, it may not know a member that has copies from this one. Then all copies are
-// revoked.
-func (f *Fanout) revokeUnreached() {
-	if f.otherRing.IsWithin(keystate.MaxHold) {
-		f.Near.RevokeAll()()
-	}
-}
-
-// hold asks all members to pause writes to the keys with prefix, and returns the members that did.
-// This member's clock advances past the version in each reply.
-//
-// The result includes members that lack the group. If such a member creates the group meanwhile, it
-// has no older entries, and orders no write until the invalidation finishes.
-func (f *Fanout) hold(ctx context.Context, v *peers.View, prefix string, id uint64) (holding []*peers.Peer) {
+// hold asks all members to pause writes to the keys with prefix, and returns the identities of those
+// that did. This member's clock advances past the version in each reply.
+func (f *Fanout) hold(ctx context.Context, v *peers.View, prefix string, id uint64) map[uint64]bool {
 	f.Store.KeyState.Holds.Add("", prefix, id)
-	// A recipient requires the sender's ring to match its own only if From is not in its view. A
-	// sender without a quorum lease may still be in that view, so it sends 0 to force the check.
-	from := f.MemberState.ID()
-	if f.Tenure.Quorum.IsRequired() && !f.needsLease() {
-		from = 0
-	}
-	holding = make([]*peers.Peer, len(v.Others)) // nil where the hold failed
+	holds := make([]bool, len(v.Others))
 	task.Each(len(v.Others), func(i int) {
-		defer f.waited(v.Others[i], slow.RemoveAll, f.Slow.Now())
-		hold := message.Hold{Prefix: prefix, ID: id, From: from, Ring: f.Peers.View().Ring.Fingerprint()}
-		if hold.Send(ctx, v.Others[i], f.Entries.Name) {
-			holding[i] = v.Others[i]
-		}
+		defer f.Slow.Waited(v.Others[i].Name, slow.RemoveAll, f.Slow.Now())
+		holds[i] = message.Hold{Prefix: prefix, ID: id, From: v.ID}.Send(ctx, v.Others[i], f.Entries.Name)
 	})
-	return append(holding, peers.Self)
+	holding := make(map[uint64]bool)
+	for i, p := range v.Others {
+		holding[p.ID] = holds[i]
+	}
+	return holding
 }

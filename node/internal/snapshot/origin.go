@@ -25,5 +25,5 @@ func (r *restore) isOfOtherOrigin(k *Keeper) bool {
 
 // mayBeOfOtherOrigin reports whether an entry may have been loaded by a member with another origin.
 func (k *Keeper) mayBeOfOtherOrigin(e *lru.Entry) bool {
-	return !hlc.IsWrite(e.Version) && k.Tenure.MayHaveOtherOrigin()
+	return !hlc.IsWrite(e.Version) && k.Store.Members.View().HasMixedOrigins()
 }

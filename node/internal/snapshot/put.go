@@ -2,20 +2,19 @@ package snapshot
 
 import (
 	"cmp"
-	"math"
+	"context"
+	"errors"
+	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/p2pcache/p2pcache/lru"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
-	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
+	"github.com/p2pcache/p2pcache/node/internal/peers"
 )
 
 const (
-	// relearnEvery is how often a member looks at its own journal while it stores entries. It
-	// forgets tombstones sooner than that journal.
-	relearnEvery = time.Second
-
 	// checkBytes is after how many bytes of entries a member reads the clock again.
 	checkBytes = 32 << 10
 
@@ -23,16 +22,23 @@ const (
 	spareShare = 16
 )
 
-// putter stores the entries of a restore whose keys were not written.
+var (
+	// errInterrupted means that writes may have missed the member while it stored entries.
+	errInterrupted = errors.New("the member has dropped its entries")
+
+	errUnreadable = errors.New("cannot read the snapshot")
+)
+
+// putter is one attempt to store the entries of a restore whose keys were not written.
 type putter struct {
 	*restore
 	keeper *Keeper
-	began  time.Time     // before it asked for the writes
+	waited time.Duration // for the other members
 	age    time.Duration // of the file
+	drops  uint64        // Node.drops when it began
 
-	written       *writes
-	learned       int64 // when written last got the member's own journal
-	hasLostWrites bool  // that journal had forgotten some by then
+	written writes
+	placed  *peers.View // from before the first entry was stored
 
 	strays     []int64 // the offsets of the entries that only other members hold, ascending
 	hasReadAll bool    // strays is complete
@@ -42,6 +48,67 @@ type putter struct {
 
 // leftOut counts the entries that are not stored, by the cause.
 type leftOut struct{ ofOtherOrigin, expired, unfit int64 }
+
+// run sets restore.finished unless it fails.
+func (p *putter) run(ctx context.Context) error {
+	k := p.keeper
+	select {
+	case k.storing <- struct{}{}:
+		defer func() { <-k.storing }()
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	p.drops = p.node.drops.Load()
+	release, err := k.Claim.HoldAnyKey(ctx)
+	if err != nil {
+		return err
+	}
+	defer release()
+
+	// The journals have all writes up to here, and Keeper.Record gets all later ones.
+	p.written = writes{isWanted: p.mayList, hash: k.Store.Space.Hash, keys: make(map[uint64]uint64), prefixes: make(map[string]uint64)}
+	k.written.Store(&p.written)
+	defer k.written.Store(nil)
+	answers, err := p.askAll(ctx, true)
+	p.showAnswers(ctx, err)
+	if err != nil {
+		return err
+	}
+	for _, a := range answers {
+		for _, w := range a.Writes {
+			p.written.add(string(w.Key), w.Version, w.Prefix)
+		}
+	}
+
+	began := time.Now()
+	p.stored.Store(0)
+	p.placed = k.Store.Members.View()
+	if err := p.putAll(); err != nil {
+		return err
+	}
+	p.logResult(time.Since(began))
+	if p.leftOut.unfit > 0 {
+		p.keepFile()
+	}
+	p.finished.Store(true)
+	_ = p.sendHeld() // after a failure, some entries only lack replicas
+	p.showResult()
+	p.doneReading()
+	return nil
+}
+
+func (p *putter) logResult(took time.Duration) {
+	log, stored, says := p.node.cfg.Logger, p.stored.Load(), "restored the snapshot"
+	if p.isParked() {
+		says = "restored the entries that were not written during this member's exclusion"
+	}
+	log.Info().Str("group", p.keeper.Name).Int64("entries", stored).Int64("dropped", p.section.Entries-stored).
+		Dur("waited_ms", p.waited).Dur("took_ms", took).Msg(says)
+	if p.leftOut.ofOtherOrigin > 0 {
+		log.Warn().Str("group", p.keeper.Name).Int64("entries", p.leftOut.ofOtherOrigin).
+			Msg("the group's origin has changed; not restoring values that were loaded from the previous origin")
+	}
+}
 
 // putAll stores the entries that this member holds, and sends the others to their holders. A spill
 // may have more than fits, so its strays pass through the store while that still has room.
@@ -85,8 +152,8 @@ func (p *putter) hasRoomFor(key string, e *entry) bool {
 	return store.Raw.Bytes()+int64(len(key)+len(e.value)) <= store.Raw.MaxBytes()-store.Raw.MaxBytes()/spareShare
 }
 
-// each calls do with the entries, and with how many bytes of entries are read. It fails with
-// errStopped if do returns false, or the group closes.
+// each calls do with the entries, and with how many bytes of entries are read. It fails if do
+// returns false, or the group closes.
 func (p *putter) each(do func(key string, e *entry, offset int64) bool) error {
 	var offset, checkAt int64
 	goesOn := true
@@ -99,61 +166,70 @@ func (p *putter) each(do func(key string, e *entry, offset int64) bool) error {
 		goesOn = p.keeper.Context.Err() == nil && do(string(key), e, offset)
 		return goesOn
 	})
-	if !goesOn {
+	switch {
+	case p.isInterrupted():
+		return errInterrupted
+	case !goesOn:
 		return errStopped
+	case err != nil:
+		return fmt.Errorf("%w: %w", errUnreadable, err)
 	}
 	p.hasReadAll = true
-	return err
+	return nil
 }
 
-// noteTime updates the age of the file, and adds the writes that have come meanwhile.
+func (p *putter) isInterrupted() bool { return p.node.drops.Load() != p.drops }
+
 func (p *putter) noteTime() {
 	p.age = max(since(p.index.Saved), 0)
-	if since(p.learned) < relearnEvery {
-		return
-	}
-	from := p.learned - int64(relearnEvery)
-	p.learned = now()
-	journal := p.node.journalSince(p.keeper, from)
-	p.written.add(journal.Writes)
-	p.hasLostWrites = p.hasLostWrites || journal.CompleteAfter >= from
+	p.keeper.preferOwned()
 }
 
 // put stores an entry, unless it has expired or may have been replaced. Its place in the file is
-// from 0 to 1. put returns false if the member is leaving.
+// from 0 to 1. put returns false if the attempt must end.
 func (p *putter) put(key string, saved *entry, place float64) bool {
-	k, hash := p.keeper, p.keeper.Store.Space.Hash(key)
+	k := p.keeper
 	e, ok := p.revive(key, saved, &p.leftOut)
-	if !ok || p.written.replace(hash, key, e.Version) {
+	if !ok {
 		return true
 	}
 	if !k.allows(key, e.Value) {
 		p.leftOut.unfit++
 		return true
 	}
-	return p.node.cfg.Handoff.Accept(func() {
-		if p.store(hash, key, e) {
-			p.stored.Add(1)
-			k.markHot(key, place)
-		}
-	})
+	isStored, goesOn := p.store(key, e)
+	if isStored {
+		p.stored.Add(1)
+		k.markHot(key, place)
+	}
+	return goesOn
 }
 
-// store is PutIfNewer, but refuses a loaded value if the key's last write is not one that the file
-// reflects. A write from a slow clock has a lower version than the value that it invalidates.
-func (p *putter) store(hash uint64, key string, e lru.Entry) bool {
-	keys := p.keeper.Store.KeyState
-	isInvalidated := func() bool {
-		return !hlc.IsWrite(e.Version) && !p.written.isApplied(keys.MinVersion(hash, key))
+// store stores an entry unless its key was written. A write that comes after the check here has a
+// higher version, because the seal of HoldAnyKey has passed on this member's clock.
+func (p *putter) store(key string, e lru.Entry) (isStored, goesOn bool) {
+	k, hash := p.keeper, p.keeper.Store.Space.Hash(key)
+	put := func() {
+		isStored = !p.written.replace(hash, key, e.Version) && k.Store.KeyState.PutIfNewer(hash, key, e)
 	}
-	if isInvalidated() || !keys.PutIfNewer(hash, key, e) {
-		return false
+	for v := k.Store.Members.View(); !p.node.cfg.Handoff.Accept(k.Handoff, v.Tag, put); {
+		tried := v.Tag
+		if v = k.Store.Members.View(); v.Tag == tried {
+			return false, false
+		}
 	}
-	if isInvalidated() { // between the check and the put
+	if p.isInterrupted() { // the drop may have passed the key
 		p.dropVersion(key, e.Version)
-		return false
+		return false, false
 	}
-	return true
+	return isStored, true
+}
+
+func (p *putter) dropVersion(key string, version uint64) {
+	store := p.keeper.Store
+	store.KeyState.DropIf(store.Space.Hash(key), key, func(held lru.Entry) bool {
+		return held.Kind == lru.Owned && held.Version == version
+	})
 }
 
 // allows reports whether a saved entry is within the group's limits, and logs it if not.
@@ -207,95 +283,42 @@ func (k *Keeper) markHot(key string, place float64) {
 	}
 }
 
-// writes are the writes that a snapshot's entries do not reflect.
+// writes are the writes that the entries of a restore may not reflect. Its methods may be called
+// concurrently.
 type writes struct {
+	isWanted func(key string) bool // bounds the memory by the number of entries
 	hash     func(key string) uint64
-	applied  map[write]uint64  // the highest versions that the entries reflect
-	versions map[uint64]bool   // of the last writes before the stop
+
+	mu       sync.Mutex        // guards following
 	keys     map[uint64]uint64 // the highest versions, by the hashes of the keys
-	later    map[uint64]uint64 // by the hashes of the keys: the only version that addLater spares
 	prefixes map[string]uint64
 	lengths  []int // of the prefixes
 }
 
-type write struct {
-	key    string
-	prefix bool
-}
-
-func newWrites(applied []*pb.Write, hash func(string) uint64) *writes {
-	w := &writes{
-		hash: hash, applied: make(map[write]uint64), versions: make(map[uint64]bool),
-		keys: make(map[uint64]uint64), later: make(map[uint64]uint64), prefixes: make(map[string]uint64),
-	}
-	for _, one := range applied {
-		id := write{string(one.Key), one.Prefix}
-		w.applied[id] = max(w.applied[id], one.Version)
-		w.versions[one.Version] = true
-	}
-	return w
-}
-
-// isApplied reports whether the entries reflect the write with a version. 0 stands for no write.
-func (w *writes) isApplied(version uint64) bool { return version == 0 || w.versions[version] }
-
-func (w *writes) add(some []*pb.Write) {
-	for _, one := range some {
-		switch key := string(one.Key); {
-		case one.Version <= w.applied[write{key, one.Prefix}]:
-		case !one.Prefix:
-			w.keys[w.hash(key)] = max(w.keys[w.hash(key)], one.Version)
-		default:
-			w.prefixes[key] = max(w.prefixes[key], one.Version)
-			if !slices.Contains(w.lengths, len(key)) {
-				w.lengths = append(w.lengths, len(key))
-			}
+func (w *writes) add(key string, version uint64, isPrefix bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	switch {
+	case isPrefix:
+		w.prefixes[key] = max(w.prefixes[key], version)
+		if !slices.Contains(w.lengths, len(key)) {
+			w.lengths = append(w.lengths, len(key))
 		}
+	case w.isWanted(key):
+		hash := w.hash(key)
+		w.keys[hash] = max(w.keys[hash], version)
 	}
 }
 
-// addLater has the writes that only processes after the stop know replace entries of any version.
-// The clock of such a process may be behind the versions in the snapshot. It may also have learned
-// an earlier write. Then that is older than the process, or one that was there at the stop knows
-// it, or it is the write that has made the entry.
-func (w *writes) addLater(answers []*pb.Answer) {
-	type versioned struct {
-		write
-		version uint64
-	}
-	onlyLater := make(map[versioned]bool)
-	for _, a := range answers {
-		for _, one := range a.Writes {
-			if one.Learned && one.At != 0 {
-				continue
-			}
-			id := versioned{write{string(one.Key), one.Prefix}, one.Version}
-			only, seen := onlyLater[id]
-			onlyLater[id] = one.At != 0 && (only || !seen)
-		}
-	}
-	for id, only := range onlyLater {
-		switch hash := w.hash(id.key); {
-		case !only:
-		case !id.prefix && w.later[hash] == 0:
-			w.later[hash] = id.version
-		default:
-			w.add([]*pb.Write{{Key: []byte(id.key), Prefix: id.prefix, Version: math.MaxUint64}})
-		}
-	}
-}
-
-// replace reports whether a write may have replaced an entry. If a clock was ahead, a value that
-// was loaded before a write has a higher version than the write.
+// replace reports whether a write has replaced an entry.
 func (w *writes) replace(hash uint64, key string, version uint64) bool {
-	if spared, ok := w.later[hash]; ok && spared != version {
-		return true
-	}
+	w.mu.Lock()
+	defer w.mu.Unlock()
 	last := w.keys[hash]
 	for _, length := range w.lengths {
 		if length <= len(key) {
 			last = max(last, w.prefixes[key[:length]])
 		}
 	}
-	return last > version || last > 0 && !hlc.IsWrite(version)
+	return last > version
 }

@@ -22,30 +22,21 @@ type Saver struct {
 
 	// These count irreplaceable entries.
 	written, unwritten int64 // of the file
-	unspilled          int64 // of the spills that have failed
+	unspilled          int64 // of the spills and the parked entries that were not written
 
 	spillErr error // why the last of those has failed
-
-	// These are for parted.go: see pb.Process.
-	keepsJournal bool
-	lastUnpassed int64
 }
 
 // BeginLeave must be called before the member announces that it leaves. It returns nil if there is
 // no directory. Otherwise the caller must call Commit.
-func (n *Node) BeginLeave(ctx context.Context) *Saver {
-	n.awaitMeetings(ctx)
+func (n *Node) BeginLeave() *Saver {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	n.saving = n.cfg.Dir != "" && !n.closed
 	if !n.saving {
 		return nil
 	}
-	s := &Saver{node: n, index: &pb.Index{Cluster: []byte(n.cfg.Cluster), Stopped: now()}}
-	if age, ok := n.cfg.Tenure.LastUnpassed(); ok { // members that leave from now on keep their journals
-		s.lastUnpassed = now() - int64(age)
-	}
-	return s
+	return &Saver{node: n, index: &pb.Index{Cluster: []byte(n.cfg.Cluster), Stopped: now()}}
 }
 
 // Save writes the entries that were not handed off, the hottest of each group first. It stops at
@@ -55,7 +46,6 @@ func (s *Saver) Save(ctx context.Context) {
 		return
 	}
 	s.index.Saved = now()
-	s.index.Contacts = s.node.cfg.Tenure.LostContacts()
 	s.saveGroups(ctx)
 	if s.w.err != nil && s.dropSpills(s.w.err) {
 		s.saveGroups(ctx)
@@ -113,20 +103,16 @@ const minShare = 0.1
 func (s *Saver) saveGroup(ctx context.Context, k *Keeper) *pb.Section {
 	section, unseen, outdated := k.newSection(s.w), int64(k.Store.Raw.Len()), 0
 	var left int64
-	// First: a write that comes during the loop may have missed its entry.
-	section.Applied = s.node.journalSince(k, s.index.Stopped-2*s.node.slack()).Writes
 	for key, e := range k.Store.Raw.All() {
 		blockEnded := false
 		unseen--
 		switch {
-		case !isOwnValue(&e) || k.Handoff.WasHandedOver(key, e.Version):
+		case !isOwnValue(&e):
 		case k.mayBeOfOtherOrigin(&e):
 			outdated++
-		case k.Store.MaySave(ctx, key, e.Version):
+		case k.Store.MaySave(key, e.Version):
 			section.Entries++
 			blockEnded = s.w.add(key, k.entryOf(&e, s.index.Saved))
-		case ctx.Err() != nil: // the journals that would show whether it is current have not come
-			left++
 		}
 		if blockEnded && (ctx.Err() != nil || s.w.err != nil) {
 			left += max(unseen, 0)
@@ -150,7 +136,7 @@ func (s *Saver) saveGroup(ctx context.Context, k *Keeper) *pb.Section {
 func (k *Keeper) newSection(w *writer) *pb.Section {
 	return &pb.Section{
 		Group: []byte(k.Name), Begin: w.offset,
-		MaxBytes: k.Store.Raw.MaxBytes(), Replicas: int32(k.Store.Replicas), Origin: k.origin.Load(),
+		MaxBytes: k.Store.Raw.MaxBytes(), Origin: k.origin.Load(),
 	}
 }
 
@@ -226,14 +212,14 @@ func (s *Saver) commit(keepsOthers bool) (entries counts, err error) {
 		return entries, s.w.err
 	}
 	s.index.Version = n.cfg.Clock.NowWrite()
-	s.index.Processes, s.index.Past = n.processes(s.index.Version), n.pastAsOf(s.index.Saved)
+	s.index.Processes = n.processes()
 	own := s.index.Processes[0]
-	own.KeptJournal, own.LastUnpassed = s.keepsJournal, s.lastUnpassed
+	s.index.Stopped = stopOf(own, own.Self.Identity, s.index.Stopped)
 	for _, section := range s.index.Sections {
 		entries.saved += section.Entries
 	}
 	if keepsOthers {
-		entries.unrestored, entries.spilled = s.keepUnrestored(), s.keepSpills()
+		entries.unrestored, entries.spilled = s.keepUnrestored()+s.keepParked(), s.keepSpills()
 	}
 	if err := errors.Join(s.w.end(s.index), s.file.close()); err != nil {
 		return entries, err
@@ -262,10 +248,8 @@ func (s *Saver) keepUnrestored() (entries int64) {
 func (s *Saver) keepSpills() (entries int64) {
 	own := s.index.Processes[0]
 	for _, spill := range s.node.takeSpills() {
-		index := &pb.Index{
-			Cluster: s.index.Cluster, Version: s.index.Version, Past: s.node.pastAsOf(spill.began),
-			Processes: []*pb.Process{{Self: own.Self, Born: own.Born, Met: own.Met, Synced: own.Synced}},
-		}
+		index := &pb.Index{Cluster: s.index.Cluster, Version: s.index.Version, Stopped: spill.began}
+		setWriter(index, own, spill.identity)
 		isComplete, err := spill.end(index)
 		if err != nil {
 			s.noteFailed(spill, err)

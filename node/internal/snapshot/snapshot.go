@@ -1,22 +1,17 @@
-// Package snapshot saves what a member holds when it leaves, and restores it in the next process.
+// Package snapshot returns entries to the cluster that were outside of it for a while: those that a
+// member has saved when it left, and those without an origin that it has parked when it was
+// excluded. One rule applies to both:
 //
-// An entry may be restored only if its key was not written since. Any process that has run since
-// may have ordered such a write. So the entries stay on disk until the member has the journals of
-// all of them:
+// The entries of an identity return if the write journals of all processes that have been members
+// since are at hand, except for the keys in those journals.
 //
-//   - Each process remembers whom it has met. A snapshot has that list and the process's journal.
-//   - The next processes of the member answer for it, from the snapshot.
-//   - A member needs an answer for each process on its own list, and for each one that those have
-//     met since. If one has crashed, nobody answers for it, and nothing is restored.
-//   - An answer has the writes since the stop, or since the asker began to miss them if that was
-//     earlier, as in a partition.
-//
-// From the answers on, writes reach the member as usual. So it stores the entries like those that
-// another member hands off.
-//
-// A process that none of them has met was like the other side of a partition. Its writes are
-// applied once its member is back: see past.go. So are the last writes of a process that has
-// stopped behind a partition, if no restore waits for it: see parted.go.
+//   - Each process remembers who has been in a view with it, and until when. A snapshot has that
+//     list and the process's journals, so that the member's next processes can answer for it.
+//   - The restoring member asks all members. Each names whom it has seen since it last saw the
+//     identity. Consecutive views overlap, so the answers name all who may have ordered a write. If
+//     one of these has crashed, nobody answers for it, and nothing is restored.
+//   - Before it asks, the member announces in a view that it is restoring the group. So each write
+//     is either in a journal, or reaches the member.
 //
 // These rules make the order of stops and starts irrelevant:
 //
@@ -27,17 +22,14 @@
 //     What they evict for that goes into a file, which becomes a part of their snapshot.
 //   - A file has a hash of each group's origin. Entries move, so a member saves no loaded values
 //     while a peer has another origin.
-//   - Between processes that have never met, the higher version wins. So their clocks matter.
+//   - A restore does not wait for a member that had left before the stop. If that one has founded a
+//     cluster of its own meanwhile, and comes back only after the restore, the two clusters merge.
 //
 // These faults prevent a restore:
 //
 //   - A member has crashed or lost its snapshot: no member restores, unless RestoreWithout names
 //     that one. A file counts as lost if it is truncated, of a later format or another cluster, or
 //     if its time is in the future.
-//   - A member has vanished in the hour before the stop, and does not return with its snapshot: the
-//     same, unless its port refused connections, or an operator had it forgotten. Members that
-//     have started since do not wait for it. But they pass on the writes that it has missed when
-//     they leave, so those count as written since the stop, and may overflow a journal.
 //   - A file is too old (see Config.MaxAge), or its entries did not fit on the disk: that member's
 //     entries are lost, but its journal still serves the others.
 //   - A group's section of a file is corrupt, or the group is not created before the file is too
@@ -47,18 +39,7 @@
 //     maxBeforeBytes.
 //   - A group's origin has changed: its loaded values are not restored.
 //
-// If such a fault hits entries that no origin can replace, their file stays: see unrestored.go.
-//
-// A restore does not wait for a member that had left before the stop. What that one has saved is
-// missing until it returns.
-//
-// Package tenure/missed solves a similar problem, but the two share only the live journal. Its gaps
-// are between running processes, which answer for themselves and measure ages by their own clocks.
-// Here, all of them may have ended: a successor answers from a file, times must survive a restart,
-// and no missing journal can be vouched for, because nobody has run throughout. Stored files also
-// fix the format. Only the last step is shared: tenure.Claim.Spread applies what past.go finds.
-//
-// A snapshot is one or more files, and each of them is restored by these rules.
+// If such a fault hits a file with entries that no origin can replace, it stays: see unrestored.go.
 //
 //	snapshot.go    a process's start and end
 //	dir.go         the files of the directory, and why a crash voids them
@@ -66,15 +47,16 @@
 //	file.go        the format
 //	save.go        what a member that leaves writes
 //	spill.go       what a member evicts for the entries of one that leaves
-//	history.go     what a process answers
-//	past.go        the writes of processes that a cluster has never met
-//	parted.go      the writes of processes that have stopped behind a partition
-//	origin.go      which values may be of another origin
-//	unrestored.go  how long a restore may wait, and which files stay if it fails
-//	restore.go     when a group is restored, and which Gets wait for that
+//	park.go        what a member keeps when it is excluded
+//	history.go     what a process remembers of members and writes
+//	answer.go      which part of that matters to a restore
 //	cover.go       whose journals a restore needs
+//	restore.go     when a group is restored
+//	await.go       which Gets wait for that
 //	put.go         which entries it stores
 //	distribute.go  how they reach their holders, even if those are full
+//	origin.go      which values may be of another origin
+//	unrestored.go  how long a restore may wait, and which files stay if it fails
 //	status.go      what an operator is told of all that
 package snapshot
 
@@ -82,7 +64,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"os"
 	"slices"
 	"sync"
@@ -91,13 +72,14 @@ import (
 
 	"github.com/rs/zerolog"
 
+	"github.com/p2pcache/p2pcache/node/internal/authority"
 	"github.com/p2pcache/p2pcache/node/internal/handoff"
 	"github.com/p2pcache/p2pcache/node/internal/hlc"
 	"github.com/p2pcache/p2pcache/node/internal/meter"
 	"github.com/p2pcache/p2pcache/node/internal/peers"
+	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/journal"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pb"
 	"github.com/p2pcache/p2pcache/node/internal/task"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/internal/visibility"
 )
 
@@ -110,34 +92,42 @@ type Config struct {
 	MaxAge    time.Duration
 	LimitsAll bool
 
-	Context context.Context // ends when the member is closed
-	Tasks   *task.Scope
-	Logger  zerolog.Logger
-	Clock   *hlc.Clock
-	Peers   *peers.Set
-	Tenure  *tenure.Node
-	Handoff *handoff.Manager
+	// UncleanRecovery lets parked entries return to a new cluster without the journals of the dead.
+	UncleanRecovery bool
+
+	Process   uint64          // see view.ID
+	Context   context.Context // ends when the member is closed
+	Tasks     *task.Scope
+	Logger    zerolog.Logger
+	Clock     *hlc.Clock
+	Peers     *peers.Set
+	Authority *authority.Node
+	Handoff   *handoff.Manager
 }
 
 // Node has the snapshots of one process. Even without a directory, it answers the questions of
 // other members. Call Init before any other method. The methods may be called concurrently.
 type Node struct {
-	cfg Config
-	dir dir
+	cfg  Config
+	dir  dir
+	born time.Time
+
+	// drops counts the times that the member has had to drop its entries, because writes may have
+	// missed it. It grows before the store is purged.
+	drops atomic.Uint64
 
 	// These are set by Open.
 	sources  []*source
 	restores map[string][]*restore // by the names of the groups
 	unused   unused
 
-	mu       sync.Mutex // guards following
-	history  history
-	meetings meetings
-	groups   map[string]*Keeper
-	spills   []*spill
-	without  map[string]bool // the names of the members that no restore waits for
-	saving   bool            // a Saver will release the directory
-	closed   bool
+	mu      sync.Mutex // guards following
+	history history
+	groups  map[string]*Keeper
+	spills  []*spill
+	without map[string]bool // the names of the members that no restore waits for
+	saving  bool            // a Saver will release the directory
+	closed  bool
 
 	watchesLeavers bool      // the task of noteLeaversLocked is running
 	sawLeaver      time.Time // when the view last had a member that leaves
@@ -151,9 +141,8 @@ type Keeper struct {
 	Context context.Context // ends when the group is closed
 	Store   *visibility.Store
 	Handoff *handoff.Rebalancer
-	Tenure  *tenure.Claim
+	Claim   *authority.Claim
 	Zones   *visibility.Zones
-	Dropped *task.Moment // when entries were last dropped because a journal was missing
 
 	IsIrreplaceable bool // the group has a program's entries, and no origin
 
@@ -163,10 +152,16 @@ type Keeper struct {
 	// TTLOf returns the TTL for a key whose loaded value has none, or 0.
 	TTLOf func(key string) time.Duration
 
-	origin   atomic.Uint64            // the hash of the origin's ID; 0 matches any
-	saved    atomic.Int64             // see SavedByCluster
+	origin  atomic.Uint64 // the hash of the origin's ID; 0 matches any
+	opened  time.Time
+	journal atomic.Pointer[journal.Journal] // nil before Node.Add
+	evicted evicted
+
+	mu       sync.Mutex               // guards parked, and is held while restores is replaced
+	parked   []*restore               // those that have stopped stay, for Saver.Commit
 	restores atomic.Pointer[restores] // nil unless some are under way
-	evicted  evicted
+	storing  chan struct{}            // full while one of them stores entries
+	written  atomic.Pointer[writes]   // of that one, or nil
 }
 
 // Init prepares a Node.
@@ -175,13 +170,8 @@ func (n *Node) Init(cfg Config) {
 	n.dir = dir{path: cfg.Dir, log: cfg.Logger, sync: syncDir}
 	n.groups = make(map[string]*Keeper)
 	n.without = make(map[string]bool)
-	n.history = history{
-		self: &pb.Member{Id: rand.Uint64(), Until: present}, born: now(), bornVersion: cfg.Clock.Now(), met: make(map[uint64]*pb.Member),
-	}
-	n.meetings = meetings{
-		past: newPast(now()), own: make(map[uint64]int64), pending: make(map[uint64]arrival), again: make(map[uint64]bool), asks: cfg.Dir != "",
-		delivered: make(map[uint64]int64),
-	}
+	n.born = time.Now()
+	n.history = history{self: member{process: cfg.Process, until: present}, met: make(map[uint64]member), closed: make(map[string]int64)}
 }
 
 // now returns the wall clock, because only that is comparable between two processes.
@@ -275,12 +265,13 @@ func (n *Node) open(file, name string) error {
 	return nil
 }
 
-// source is a file whose sections wait to be restored.
+// source is a file whose sections wait to be restored, or parked entries.
 type source struct {
 	*reader
+	parking
 	node     *Node
 	name     string
-	file     *os.File
+	file     *os.File    // nil for parked entries
 	writer   *pb.Process // without its journals
 	restores []*restore
 	unread   atomic.Int64 // restores that still need the file
@@ -308,7 +299,7 @@ func (n *Node) openSource(name string) (*source, error) {
 		return nil, err
 	}
 	p := r.index.Processes[0]
-	writer := &pb.Process{Self: p.Self, Born: p.Born, Met: p.Met, Synced: p.Synced, CompleteAfter: p.CompleteAfter}
+	writer := &pb.Process{Self: p.Self, Born: p.Born, Met: p.Met}
 	return &source{reader: r, node: n, name: name, file: file, writer: writer}, nil
 }
 
@@ -356,7 +347,7 @@ func (s *source) expire() {
 
 // doneReading removes a file after its last use.
 func (s *source) doneReading() {
-	if s.unread.Add(-1) == 0 {
+	if !s.isParked() && s.unread.Add(-1) == 0 {
 		s.file.Close()
 		s.node.dir.remove(s.name)
 	}

@@ -34,8 +34,9 @@ type evicted struct {
 }
 
 type evictedEntry struct {
-	key string
-	at  int64 // when it was evicted; its life counts from then
+	key      string
+	at       int64 // when it was evicted; its life counts from then
+	identity uint64
 	*entry
 }
 
@@ -43,6 +44,7 @@ type evictedEntry struct {
 type spill struct {
 	node            *Node
 	began           int64
+	identity        uint64             // that has evicted the entries
 	isIrreplaceable bool               // see Keeper.IsIrreplaceable
 	stop            context.CancelFunc // ends the wait for its expiry
 
@@ -52,14 +54,13 @@ type spill struct {
 	section *pb.Section
 }
 
-// lingerTerms is how long evictions are still spilled after the last member has left. The others
-// exchange journals then, which need room too.
+// lingerTerms is how long evictions are still spilled after the last member has left.
 const lingerTerms = 2
 
 // noteLeaversLocked spills all evictions while the view has a member that leaves, and shortly
-// afterwards. Its journal and tombstones need room too, and not only its entries.
+// afterwards. Its tombstones need room too, and not only its entries.
 func (n *Node) noteLeaversLocked(v *peers.View) {
-	if n.cfg.Dir == "" || len(v.Leaving()) == 0 {
+	if n.cfg.Dir == "" || !hasLeaver(v) {
 		return
 	}
 	n.sawLeaver = time.Now()
@@ -87,28 +88,31 @@ func (n *Node) noteLeaversLocked(v *peers.View) {
 func (n *Node) hasLeavers() bool {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if len(n.cfg.Peers.View().Leaving()) > 0 {
+	if hasLeaver(n.cfg.Peers.View()) {
 		n.sawLeaver = time.Now()
 	}
-	n.watchesLeavers = time.Since(n.sawLeaver) < lingerTerms*n.cfg.Tenure.Term()
+	n.watchesLeavers = time.Since(n.sawLeaver) < lingerTerms*n.cfg.Authority.Term()
 	return n.watchesLeavers
 }
 
-// Receive calls store, which stores an entry with a hash that another member hands off. If that
-// member may be leaving, it spills what the group evicts meanwhile.
-func (k *Keeper) Receive(hash uint64, store func()) {
-	if k.Node.cfg.Dir == "" || !k.mayBeFromLeaver(hash) {
+func hasLeaver(v *peers.View) bool {
+	return slices.ContainsFunc(v.Others, func(p *peers.Peer) bool { return p.Draining })
+}
+
+// Receive calls store, which stores an entry that another member hands off. If that member may be
+// leaving, it spills what the group evicts meanwhile.
+func (k *Keeper) Receive(store func()) {
+	v := k.Store.Members.View()
+	if v.HasRestoringMember() {
+		k.preferOwned()
+	}
+	if k.Node.cfg.Dir == "" || !hasLeaver(v) {
 		store()
 		return
 	}
 	k.watchEvictions()
 	store()
 	k.unwatchEvictions() // before the reply, so that the sender waits for a slow disk
-}
-
-func (k *Keeper) mayBeFromLeaver(hash uint64) bool {
-	v := k.Store.Members.View()
-	return len(v.Leaving()) > 0 || !v.Holds(hash, k.Store.Replicas)
 }
 
 func (k *Keeper) watchEvictions() {
@@ -134,9 +138,8 @@ func (k *Keeper) unwatchEvictions() {
 }
 
 func (k *Keeper) noteEvicted(key string, held lru.Entry) {
-	// By the time of the spill, the member may have dropped doubted entries, and trust all again.
-	isCurrent := k.Store.Tenure.Trusts(held.Version) && k.Store.Tenure.Proves(k.Name, held.Version)
-	if !isOwnValue(&held) || k.mayBeOfOtherOrigin(&held) || !isCurrent {
+	v := k.Store.Members.View()
+	if !isOwnValue(&held) || k.mayBeOfOtherOrigin(&held) || !k.Node.cfg.Authority.IsClean(v) {
 		return
 	}
 	e := &k.evicted
@@ -145,7 +148,7 @@ func (k *Keeper) noteEvicted(key string, held lru.Entry) {
 	// Loads and writes do not wait for a slow disk, so what they evict needs a bound.
 	if e.watchers > 0 && e.bytes < k.Store.Raw.MaxBytes()/2 {
 		saved := &entry{held.Value, held.Version, k.Store.Expiry.LifeOf(&held)}
-		e.entries = append(e.entries, evictedEntry{key: key, at: now(), entry: saved})
+		e.entries = append(e.entries, evictedEntry{key: key, at: now(), identity: v.ID, entry: saved})
 		e.bytes += int64(len(key) + len(held.Value))
 	}
 }
@@ -169,23 +172,26 @@ const spillShare = 4
 
 // spill writes entries that were evicted a moment ago.
 func (n *Node) spill(k *Keeper, entries []evictedEntry) {
+	identity := n.cfg.Authority.ID()
 	began := entries[0].at // the restore needs the writes from then on
 	entries = slices.DeleteFunc(entries, func(e evictedEntry) bool {
-		return k.Store.IsHidden(e.key, e.version) || k.Store.MemberState.IsLongOffRing()
+		return e.identity != identity || !k.Store.MaySave(e.key, e.version)
 	})
 	e := &k.evicted
 	e.writing.Lock()
 	defer e.writing.Unlock()
-	if s := e.spill; s == nil || since(s.began) > n.cfg.MaxAge/spillShare || s.section.Origin != k.origin.Load() || !s.add(entries) {
-		e.spill = n.newSpill(k, began)
+	s := e.spill
+	isCurrent := s != nil && s.identity == identity && since(s.began) <= n.cfg.MaxAge/spillShare && s.section.Origin == k.origin.Load()
+	if !isCurrent || !s.add(entries) {
+		e.spill = n.newSpill(k, identity, began)
 		e.spill.add(entries)
 	}
 }
 
 // newSpill begins a spill. If the file cannot be made, the spill drops all that it gets.
-func (n *Node) newSpill(k *Keeper, began int64) *spill {
+func (n *Node) newSpill(k *Keeper, identity uint64, began int64) *spill {
 	ctx, cancel := context.WithTimeout(n.cfg.Context, n.cfg.MaxAge)
-	s := &spill{node: n, began: began, isIrreplaceable: k.IsIrreplaceable, stop: cancel}
+	s := &spill{node: n, began: began, identity: identity, isIrreplaceable: k.IsIrreplaceable, stop: cancel}
 	s.file, s.w = n.dir.newFile()
 	s.section = k.newSection(s.w)
 	n.mu.Lock()
@@ -239,7 +245,7 @@ func (s *spill) end(index *pb.Index) (bool, error) {
 	err := w.err
 	if s.file != nil {
 		s.section.End = w.endBlock(nil)
-		index.Stopped, index.Saved, index.Spilled, index.Sections = s.began, s.began, true, []*pb.Section{s.section}
+		index.Saved, index.Spilled, index.Sections = s.began, true, []*pb.Section{s.section}
 		if err = errors.Join(w.end(index), s.file.close()); err != nil {
 			s.node.dir.remove(s.file.name) // the snapshot's index needs the room
 		}

@@ -69,7 +69,7 @@ func (u *unused) addKept(groups [][]byte, why error) {
 // Status returns what has become of the entries that the group had on disk.
 func (k *Keeper) Status() Status {
 	n := k.Node
-	if whole := n.unused.whole; whole.State != "" && k.Tenure.Opened().Sub(whole.Since) < startLasts {
+	if whole := n.unused.whole; whole.State != "" && k.opened.Sub(whole.Since) < startLasts {
 		return whole
 	}
 	parts := slices.Clone(n.unused.byGroup[k.Name])

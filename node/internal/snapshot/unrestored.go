@@ -33,8 +33,11 @@ func (k *Keeper) hasMaxAge() bool { return !k.IsIrreplaceable || k.Node.cfg.Limi
 // the member stops answering for the process that has saved it.
 func (s *source) deadline(isIrreplaceable bool) time.Time {
 	n := s.node
-	if isIrreplaceable && !n.cfg.LimitsAll {
-		return time.Unix(0, n.history.born).Add(n.answersFor())
+	switch {
+	case s.isParked():
+		return time.Now().Add(apartFor)
+	case isIrreplaceable && !n.cfg.LimitsAll:
+		return n.born.Add(n.answersFor())
 	}
 	return time.Unix(0, s.index.Saved).Add(n.cfg.MaxAge)
 }
@@ -58,7 +61,7 @@ func (r *restore) dropIfTooOld(k *Keeper) bool {
 // keepFile sets the file aside if the section may have irreplaceable entries. It must be called
 // before a restore is given up, while the file is open.
 func (r *restore) keepFile() {
-	if !r.isReplaceable.Load() && r.node.isWorthKeeping(r.reader, r.section) {
+	if !r.isParked() && !r.isReplaceable.Load() && r.node.isWorthKeeping(r.reader, r.section) {
 		r.node.dir.setAside(r.name)
 	}
 }

@@ -53,7 +53,7 @@ type Watch struct {
 func (s *Store) EnableWatches() { s.changes = changes.Track(s.Raw) }
 
 // Now returns the time since the node started, which is the clock of all its watches.
-func (s *Store) Now() time.Duration { return time.Since(s.Started) }
+func (s *Store) Now() time.Duration { return s.Authority.Since(s.Started) }
 
 // Watch returns a watch on the given values, which the caller must not modify afterwards. The
 // values that are not plain hits are returned in unconfirmed. The Watch is nil if there are any, or

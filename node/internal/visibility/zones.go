@@ -69,7 +69,7 @@ func (z *Zones) NoteView(v *peers.View) {
 		return
 	}
 	z.ring, z.changed = v.Ring.Fingerprint(), time.Now()
-	loads := v.Ring.ZoneLoads(z.Store.Replicas)
+	loads := v.Ring.ZoneLoads(v.Replicas)
 	z.limitReplicasLocked(v, loads)
 	z.small = smallZones(loads)
 	if !z.waiting && len(z.small)+len(z.reported) > 0 {
@@ -103,7 +103,7 @@ func (z *Zones) endPreference(wait time.Duration) {
 
 func (z *Zones) renewLimitLocked() {
 	v := z.Store.Members.View()
-	z.limitReplicasLocked(v, v.Ring.ZoneLoads(z.Store.Replicas))
+	z.limitReplicasLocked(v, v.Ring.ZoneLoads(v.Replicas))
 }
 
 // limitReplicasLocked limits the memory for replicas during PreferOwned, or if this member's zone

@@ -10,11 +10,12 @@
 package pb
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -28,16 +29,14 @@ const (
 type Index struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Cluster  []byte                 `protobuf:"bytes,1,opt,name=cluster,proto3" json:"cluster,omitempty"`
-	Stopped  int64                  `protobuf:"fixed64,2,opt,name=stopped,proto3" json:"stopped,omitempty"` // when the process began to leave
+	Stopped  int64                  `protobuf:"fixed64,2,opt,name=stopped,proto3" json:"stopped,omitempty"` // the entries may lack the writes from then on
 	Saved    int64                  `protobuf:"fixed64,3,opt,name=saved,proto3" json:"saved,omitempty"`     // when it began to write entries; their TTLs count from then
 	Version  uint64                 `protobuf:"fixed64,4,opt,name=version,proto3" json:"version,omitempty"` // above all that the process has seen
 	Sections []*Section             `protobuf:"bytes,5,rep,name=sections,proto3" json:"sections,omitempty"`
 	// The process that has written the file, and then those before it.
 	Processes     []*Process `protobuf:"bytes,6,rep,name=processes,proto3" json:"processes,omitempty"`
-	Kept          []*Kept    `protobuf:"bytes,7,rep,name=kept,proto3" json:"kept,omitempty"`          // other files of the directory that belong to the snapshot
-	Past          *Past      `protobuf:"bytes,8,opt,name=past,proto3" json:"past,omitempty"`          // of the entries, as of saved
-	Spilled       bool       `protobuf:"varint,9,opt,name=spilled,proto3" json:"spilled,omitempty"`   // the entries were evicted, so they may not fit beside the others
-	Contacts      []byte     `protobuf:"bytes,10,opt,name=contacts,proto3" json:"contacts,omitempty"` // see tenure.Node.LostContacts; as of saved
+	Kept          []*Kept    `protobuf:"bytes,7,rep,name=kept,proto3" json:"kept,omitempty"`        // other files of the directory that belong to the snapshot
+	Spilled       bool       `protobuf:"varint,9,opt,name=spilled,proto3" json:"spilled,omitempty"` // the entries were evicted, so they may not fit beside the others
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -121,25 +120,11 @@ func (x *Index) GetKept() []*Kept {
 	return nil
 }
 
-func (x *Index) GetPast() *Past {
-	if x != nil {
-		return x.Past
-	}
-	return nil
-}
-
 func (x *Index) GetSpilled() bool {
 	if x != nil {
 		return x.Spilled
 	}
 	return false
-}
-
-func (x *Index) GetContacts() []byte {
-	if x != nil {
-		return x.Contacts
-	}
-	return nil
 }
 
 // Kept is a file that is not restored yet. It has an Index of its own.
@@ -195,128 +180,6 @@ func (x *Kept) GetGroups() [][]byte {
 	return nil
 }
 
-// Past says which processes may have taken writes that some values do not reflect: all that were
-// born after a time and are not known, and those that were cut off from them.
-type Past struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	SinceNsAgo    int64                  `protobuf:"varint,1,opt,name=since_ns_ago,json=sinceNsAgo,proto3" json:"since_ns_ago,omitempty"`
-	Known         []*Known               `protobuf:"bytes,2,rep,name=known,proto3" json:"known,omitempty"`
-	Parted        []*Synced              `protobuf:"bytes,3,rep,name=parted,proto3" json:"parted,omitempty"` // the values may lack the writes of each from its time on
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Past) Reset() {
-	*x = Past{}
-	mi := &file_snapshot_proto_msgTypes[2]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Past) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Past) ProtoMessage() {}
-
-func (x *Past) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[2]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Past.ProtoReflect.Descriptor instead.
-func (*Past) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{2}
-}
-
-func (x *Past) GetSinceNsAgo() int64 {
-	if x != nil {
-		return x.SinceNsAgo
-	}
-	return 0
-}
-
-func (x *Past) GetKnown() []*Known {
-	if x != nil {
-		return x.Known
-	}
-	return nil
-}
-
-func (x *Past) GetParted() []*Synced {
-	if x != nil {
-		return x.Parted
-	}
-	return nil
-}
-
-type Known struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
-	SeenNsAgo     int64                  `protobuf:"varint,2,opt,name=seen_ns_ago,json=seenNsAgo,proto3" json:"seen_ns_ago,omitempty"` // when it became known
-	AgeNs         int64                  `protobuf:"varint,3,opt,name=age_ns,json=ageNs,proto3" json:"age_ns,omitempty"`               // how old it was then, at least
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Known) Reset() {
-	*x = Known{}
-	mi := &file_snapshot_proto_msgTypes[3]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Known) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Known) ProtoMessage() {}
-
-func (x *Known) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[3]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Known.ProtoReflect.Descriptor instead.
-func (*Known) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{3}
-}
-
-func (x *Known) GetId() uint64 {
-	if x != nil {
-		return x.Id
-	}
-	return 0
-}
-
-func (x *Known) GetSeenNsAgo() int64 {
-	if x != nil {
-		return x.SeenNsAgo
-	}
-	return 0
-}
-
-func (x *Known) GetAgeNs() int64 {
-	if x != nil {
-		return x.AgeNs
-	}
-	return 0
-}
-
 // Section is the blocks with the entries of one group.
 type Section struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -324,10 +187,8 @@ type Section struct {
 	Begin   int64                  `protobuf:"varint,2,opt,name=begin,proto3" json:"begin,omitempty"` // offsets in the file
 	End     int64                  `protobuf:"varint,3,opt,name=end,proto3" json:"end,omitempty"`
 	Entries int64                  `protobuf:"varint,4,opt,name=entries,proto3" json:"entries,omitempty"`
-	Applied []*Write               `protobuf:"bytes,5,rep,name=applied,proto3" json:"applied,omitempty"` // the last writes that the entries are known to reflect
 	// The group's settings; 0 if they are not known.
 	MaxBytes      int64  `protobuf:"varint,6,opt,name=max_bytes,json=maxBytes,proto3" json:"max_bytes,omitempty"`
-	Replicas      int32  `protobuf:"varint,7,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Origin        uint64 `protobuf:"fixed64,8,opt,name=origin,proto3" json:"origin,omitempty"` // the hash of its OriginID
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -335,7 +196,7 @@ type Section struct {
 
 func (x *Section) Reset() {
 	*x = Section{}
-	mi := &file_snapshot_proto_msgTypes[4]
+	mi := &file_snapshot_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -347,7 +208,7 @@ func (x *Section) String() string {
 func (*Section) ProtoMessage() {}
 
 func (x *Section) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[4]
+	mi := &file_snapshot_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -360,7 +221,7 @@ func (x *Section) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Section.ProtoReflect.Descriptor instead.
 func (*Section) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{4}
+	return file_snapshot_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Section) GetGroup() []byte {
@@ -391,23 +252,9 @@ func (x *Section) GetEntries() int64 {
 	return 0
 }
 
-func (x *Section) GetApplied() []*Write {
-	if x != nil {
-		return x.Applied
-	}
-	return nil
-}
-
 func (x *Section) GetMaxBytes() int64 {
 	if x != nil {
 		return x.MaxBytes
-	}
-	return 0
-}
-
-func (x *Section) GetReplicas() int32 {
-	if x != nil {
-		return x.Replicas
 	}
 	return 0
 }
@@ -422,18 +269,12 @@ func (x *Section) GetOrigin() uint64 {
 // Process is what one process has known when it ended.
 type Process struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
-	Self          *Member                `protobuf:"bytes,1,opt,name=self,proto3" json:"self,omitempty"`
+	Self          *Member                `protobuf:"bytes,1,opt,name=self,proto3" json:"self,omitempty"` // with the identity that has had the entries of the file
 	Born          int64                  `protobuf:"fixed64,2,opt,name=born,proto3" json:"born,omitempty"`
-	Met           []*Member              `protobuf:"bytes,3,rep,name=met,proto3" json:"met,omitempty"`
+	Met           []*Member              `protobuf:"bytes,3,rep,name=met,proto3" json:"met,omitempty"` // the identities that have been in a view with it, and its own
 	Logs          []*Log                 `protobuf:"bytes,4,rep,name=logs,proto3" json:"logs,omitempty"`
 	CompleteAfter int64                  `protobuf:"fixed64,5,opt,name=complete_after,json=completeAfter,proto3" json:"complete_after,omitempty"` // it has forgotten members and writes up to then
-	Version       uint64                 `protobuf:"fixed64,6,opt,name=version,proto3" json:"version,omitempty"`                                  // above those of its writes
-	// Until when it and each member that it took for running had each other's writes. A file may list
-	// none.
-	Synced       []*Member `protobuf:"bytes,7,rep,name=synced,proto3" json:"synced,omitempty"`
-	KeptJournal  bool      `protobuf:"varint,8,opt,name=kept_journal,json=keptJournal,proto3" json:"kept_journal,omitempty"`     // no member that stayed was there to take its journal
-	LastUnpassed int64     `protobuf:"fixed64,9,opt,name=last_unpassed,json=lastUnpassed,proto3" json:"last_unpassed,omitempty"` // when a member last left before it, and passed no journal on to it
-	// When the last process of its member ended that it no longer answers for because of its age.
+	// When the last process of its member ended that it no longer answers for.
 	ForgottenUntil int64 `protobuf:"fixed64,10,opt,name=forgotten_until,json=forgottenUntil,proto3" json:"forgotten_until,omitempty"`
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
@@ -441,7 +282,7 @@ type Process struct {
 
 func (x *Process) Reset() {
 	*x = Process{}
-	mi := &file_snapshot_proto_msgTypes[5]
+	mi := &file_snapshot_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -453,7 +294,7 @@ func (x *Process) String() string {
 func (*Process) ProtoMessage() {}
 
 func (x *Process) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[5]
+	mi := &file_snapshot_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -466,7 +307,7 @@ func (x *Process) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Process.ProtoReflect.Descriptor instead.
 func (*Process) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{5}
+	return file_snapshot_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Process) GetSelf() *Member {
@@ -504,34 +345,6 @@ func (x *Process) GetCompleteAfter() int64 {
 	return 0
 }
 
-func (x *Process) GetVersion() uint64 {
-	if x != nil {
-		return x.Version
-	}
-	return 0
-}
-
-func (x *Process) GetSynced() []*Member {
-	if x != nil {
-		return x.Synced
-	}
-	return nil
-}
-
-func (x *Process) GetKeptJournal() bool {
-	if x != nil {
-		return x.KeptJournal
-	}
-	return false
-}
-
-func (x *Process) GetLastUnpassed() int64 {
-	if x != nil {
-		return x.LastUnpassed
-	}
-	return 0
-}
-
 func (x *Process) GetForgottenUntil() int64 {
 	if x != nil {
 		return x.ForgottenUntil
@@ -540,19 +353,18 @@ func (x *Process) GetForgottenUntil() int64 {
 }
 
 type Member struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	Id    uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // as in package tenure
-	Name  []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
-	Until int64                  `protobuf:"fixed64,3,opt,name=until,proto3" json:"until,omitempty"` // when it was last seen, or has ended
-	// The hash of its weight and its zone. It is 0 if the file does not tell.
-	Placement     uint64 `protobuf:"fixed64,4,opt,name=placement,proto3" json:"placement,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // of the process
+	Name          []byte                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	Until         int64                  `protobuf:"fixed64,3,opt,name=until,proto3" json:"until,omitempty"`       // when it was last in the view, or has ended
+	Identity      uint64                 `protobuf:"fixed64,5,opt,name=identity,proto3" json:"identity,omitempty"` // 0 in the files of releases without views
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_snapshot_proto_msgTypes[6]
+	mi := &file_snapshot_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -564,7 +376,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[6]
+	mi := &file_snapshot_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -577,7 +389,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{6}
+	return file_snapshot_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Member) GetId() uint64 {
@@ -601,9 +413,9 @@ func (x *Member) GetUntil() int64 {
 	return 0
 }
 
-func (x *Member) GetPlacement() uint64 {
+func (x *Member) GetIdentity() uint64 {
 	if x != nil {
-		return x.Placement
+		return x.Identity
 	}
 	return 0
 }
@@ -620,7 +432,7 @@ type Log struct {
 
 func (x *Log) Reset() {
 	*x = Log{}
-	mi := &file_snapshot_proto_msgTypes[7]
+	mi := &file_snapshot_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -632,7 +444,7 @@ func (x *Log) String() string {
 func (*Log) ProtoMessage() {}
 
 func (x *Log) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[7]
+	mi := &file_snapshot_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -645,7 +457,7 @@ func (x *Log) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Log.ProtoReflect.Descriptor instead.
 func (*Log) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{7}
+	return file_snapshot_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Log) GetGroup() []byte {
@@ -679,18 +491,16 @@ func (x *Log) GetPacked() []byte {
 type Write struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Key           []byte                 `protobuf:"bytes,1,opt,name=key,proto3" json:"key,omitempty"`
-	Version       uint64                 `protobuf:"fixed64,2,opt,name=version,proto3" json:"version,omitempty"`
+	Version       uint64                 `protobuf:"fixed64,2,opt,name=version,proto3" json:"version,omitempty"` // it replaces the entries with lower versions
 	Prefix        bool                   `protobuf:"varint,3,opt,name=prefix,proto3" json:"prefix,omitempty"`
-	At            int64                  `protobuf:"fixed64,4,opt,name=at,proto3" json:"at,omitempty"`                                     // in an Answer, only if the process was not there at the stop
-	Learned       bool                   `protobuf:"varint,5,opt,name=learned,proto3" json:"learned,omitempty"`                            // its version is from before the process, so another process has issued it
-	NeedsOrigin   bool                   `protobuf:"varint,6,opt,name=needs_origin,json=needsOrigin,proto3" json:"needs_origin,omitempty"` // it stands for forgotten writes, and applies only to a group with an origin
+	At            int64                  `protobuf:"fixed64,4,opt,name=at,proto3" json:"at,omitempty"` // not in an Answer
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Write) Reset() {
 	*x = Write{}
-	mi := &file_snapshot_proto_msgTypes[8]
+	mi := &file_snapshot_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -702,7 +512,7 @@ func (x *Write) String() string {
 func (*Write) ProtoMessage() {}
 
 func (x *Write) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[8]
+	mi := &file_snapshot_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -715,7 +525,7 @@ func (x *Write) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Write.ProtoReflect.Descriptor instead.
 func (*Write) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{8}
+	return file_snapshot_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Write) GetKey() []byte {
@@ -746,41 +556,21 @@ func (x *Write) GetAt() int64 {
 	return 0
 }
 
-func (x *Write) GetLearned() bool {
-	if x != nil {
-		return x.Learned
-	}
-	return false
-}
-
-func (x *Write) GetNeedsOrigin() bool {
-	if x != nil {
-		return x.NeedsOrigin
-	}
-	return false
-}
-
-// Question asks what has happened to a group since a process began to leave.
+// Question asks what has happened to a group since an identity set some entries aside.
 type Question struct {
-	state        protoimpl.MessageState `protogen:"open.v1"`
-	Group        []byte                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
-	StoppedId    uint64                 `protobuf:"fixed64,2,opt,name=stopped_id,json=stoppedId,proto3" json:"stopped_id,omitempty"`
-	StoppedNsAgo int64                  `protobuf:"varint,3,opt,name=stopped_ns_ago,json=stoppedNsAgo,proto3" json:"stopped_ns_ago,omitempty"`
-	Static       bool                   `protobuf:"varint,4,opt,name=static,proto3" json:"static,omitempty"` // on a static list, all processes of a member have the same ID
-	WantsWrites  bool                   `protobuf:"varint,5,opt,name=wants_writes,json=wantsWrites,proto3" json:"wants_writes,omitempty"`
-	// If this is set, the question is about processes that the asker has never met instead. Without a
-	// group, it is about all groups.
-	Meeting *Meeting `protobuf:"bytes,6,opt,name=meeting,proto3" json:"meeting,omitempty"`
-	Sending bool     `protobuf:"varint,7,opt,name=sending,proto3" json:"sending,omitempty"` // the asker sends entries of the group from its snapshot, or is about to
-	// The processes that the asker took for running when it stopped. They may have ended long before.
-	Awaited       []*Synced `protobuf:"bytes,8,rep,name=awaited,proto3" json:"awaited,omitempty"`
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         []byte                 `protobuf:"bytes,1,opt,name=group,proto3" json:"group,omitempty"`
+	Identity      uint64                 `protobuf:"fixed64,2,opt,name=identity,proto3" json:"identity,omitempty"`
+	StoppedNsAgo  int64                  `protobuf:"varint,3,opt,name=stopped_ns_ago,json=stoppedNsAgo,proto3" json:"stopped_ns_ago,omitempty"` // see Index.stopped
+	BornNsAgo     int64                  `protobuf:"varint,4,opt,name=born_ns_ago,json=bornNsAgo,proto3" json:"born_ns_ago,omitempty"`          // when the process of the identity started
+	WantsWrites   bool                   `protobuf:"varint,5,opt,name=wants_writes,json=wantsWrites,proto3" json:"wants_writes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Question) Reset() {
 	*x = Question{}
-	mi := &file_snapshot_proto_msgTypes[9]
+	mi := &file_snapshot_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -792,7 +582,7 @@ func (x *Question) String() string {
 func (*Question) ProtoMessage() {}
 
 func (x *Question) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[9]
+	mi := &file_snapshot_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -805,7 +595,7 @@ func (x *Question) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Question.ProtoReflect.Descriptor instead.
 func (*Question) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{9}
+	return file_snapshot_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Question) GetGroup() []byte {
@@ -815,9 +605,9 @@ func (x *Question) GetGroup() []byte {
 	return nil
 }
 
-func (x *Question) GetStoppedId() uint64 {
+func (x *Question) GetIdentity() uint64 {
 	if x != nil {
-		return x.StoppedId
+		return x.Identity
 	}
 	return 0
 }
@@ -829,11 +619,11 @@ func (x *Question) GetStoppedNsAgo() int64 {
 	return 0
 }
 
-func (x *Question) GetStatic() bool {
+func (x *Question) GetBornNsAgo() int64 {
 	if x != nil {
-		return x.Static
+		return x.BornNsAgo
 	}
-	return false
+	return 0
 }
 
 func (x *Question) GetWantsWrites() bool {
@@ -843,164 +633,23 @@ func (x *Question) GetWantsWrites() bool {
 	return false
 }
 
-func (x *Question) GetMeeting() *Meeting {
-	if x != nil {
-		return x.Meeting
-	}
-	return nil
-}
-
-func (x *Question) GetSending() bool {
-	if x != nil {
-		return x.Sending
-	}
-	return false
-}
-
-func (x *Question) GetAwaited() []*Synced {
-	if x != nil {
-		return x.Awaited
-	}
-	return nil
-}
-
-// Synced says until when the writes of a process have come.
-type Synced struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
-	NsAgo         int64                  `protobuf:"varint,2,opt,name=ns_ago,json=nsAgo,proto3" json:"ns_ago,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Synced) Reset() {
-	*x = Synced{}
-	mi := &file_snapshot_proto_msgTypes[10]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Synced) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Synced) ProtoMessage() {}
-
-func (x *Synced) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[10]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Synced.ProtoReflect.Descriptor instead.
-func (*Synced) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{10}
-}
-
-func (x *Synced) GetId() uint64 {
-	if x != nil {
-		return x.Id
-	}
-	return 0
-}
-
-func (x *Synced) GetNsAgo() int64 {
-	if x != nil {
-		return x.NsAgo
-	}
-	return 0
-}
-
-type Meeting struct {
-	state   protoimpl.MessageState `protogen:"open.v1"`
-	Past    *Past                  `protobuf:"bytes,1,opt,name=past,proto3" json:"past,omitempty"`
-	AskerId uint64                 `protobuf:"fixed64,2,opt,name=asker_id,json=askerId,proto3" json:"asker_id,omitempty"`
-	// Not 0 if the asker was in a cluster that did not know the receiver. It is Past.since_ns_ago
-	// without what the asker has heard since the two have met.
-	StrangerSinceNsAgo int64 `protobuf:"varint,3,opt,name=stranger_since_ns_ago,json=strangerSinceNsAgo,proto3" json:"stranger_since_ns_ago,omitempty"`
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
-}
-
-func (x *Meeting) Reset() {
-	*x = Meeting{}
-	mi := &file_snapshot_proto_msgTypes[11]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Meeting) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Meeting) ProtoMessage() {}
-
-func (x *Meeting) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[11]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Meeting.ProtoReflect.Descriptor instead.
-func (*Meeting) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{11}
-}
-
-func (x *Meeting) GetPast() *Past {
-	if x != nil {
-		return x.Past
-	}
-	return nil
-}
-
-func (x *Meeting) GetAskerId() uint64 {
-	if x != nil {
-		return x.AskerId
-	}
-	return 0
-}
-
-func (x *Meeting) GetStrangerSinceNsAgo() int64 {
-	if x != nil {
-		return x.StrangerSinceNsAgo
-	}
-	return 0
-}
-
 // Answer is about the answering process, and those before it whose snapshots it has got.
 type Answer struct {
-	state      protoimpl.MessageState `protogen:"open.v1"`
-	Covered    []uint64               `protobuf:"fixed64,1,rep,packed,name=covered,proto3" json:"covered,omitempty"` // of these processes, the answer has all writes since the stop
-	Met        []*Member              `protobuf:"bytes,2,rep,name=met,proto3" json:"met,omitempty"`                  // whom they have seen since
-	Writes     []*Write               `protobuf:"bytes,3,rep,name=writes,proto3" json:"writes,omitempty"`
-	Incomplete bool                   `protobuf:"varint,4,opt,name=incomplete,proto3" json:"incomplete,omitempty"`       // writes or members since the stop are forgotten
-	Restoring  bool                   `protobuf:"varint,5,opt,name=restoring,proto3" json:"restoring,omitempty"`         // it has entries of the group that are not in place yet
-	WentOn     bool                   `protobuf:"varint,6,opt,name=went_on,json=wentOn,proto3" json:"went_on,omitempty"` // it was running at the stop
-	Moving     bool                   `protobuf:"varint,7,opt,name=moving,proto3" json:"moving,omitempty"`               // it has entries of the group that others should hold, in memory or soon
-	Ended      []uint64               `protobuf:"fixed64,11,rep,packed,name=ended,proto3" json:"ended,omitempty"`        // these had ended before the stop, and had never met the asker
-	// These answer a Meeting.
-	Past          *Past    `protobuf:"bytes,8,opt,name=past,proto3" json:"past,omitempty"`
-	Earlier       []*Known `protobuf:"bytes,9,rep,name=earlier,proto3" json:"earlier,omitempty"` // its earlier processes
-	Unmet         []*Log   `protobuf:"bytes,10,rep,name=unmet,proto3" json:"unmet,omitempty"`    // of those that the asker lacks; one without a group is for all
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Covered       []uint64               `protobuf:"fixed64,1,rep,packed,name=covered,proto3" json:"covered,omitempty"` // these processes
+	Met           []*Member              `protobuf:"bytes,2,rep,name=met,proto3" json:"met,omitempty"`                  // whom they have seen since the stop
+	Writes        []*Write               `protobuf:"bytes,3,rep,name=writes,proto3" json:"writes,omitempty"`
+	Incomplete    bool                   `protobuf:"varint,4,opt,name=incomplete,proto3" json:"incomplete,omitempty"`       // writes or members since the stop are forgotten
+	Restoring     bool                   `protobuf:"varint,5,opt,name=restoring,proto3" json:"restoring,omitempty"`         // it has entries of the group that are not in place yet
+	WentOn        bool                   `protobuf:"varint,6,opt,name=went_on,json=wentOn,proto3" json:"went_on,omitempty"` // it was running at the stop
+	Moving        bool                   `protobuf:"varint,7,opt,name=moving,proto3" json:"moving,omitempty"`               // it has entries of the group that others should hold, in memory or soon
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_snapshot_proto_msgTypes[12]
+	mi := &file_snapshot_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1012,7 +661,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_snapshot_proto_msgTypes[12]
+	mi := &file_snapshot_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1025,7 +674,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_snapshot_proto_rawDescGZIP(), []int{12}
+	return file_snapshot_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Answer) GetCovered() []uint64 {
@@ -1077,39 +726,11 @@ func (x *Answer) GetMoving() bool {
 	return false
 }
 
-func (x *Answer) GetEnded() []uint64 {
-	if x != nil {
-		return x.Ended
-	}
-	return nil
-}
-
-func (x *Answer) GetPast() *Past {
-	if x != nil {
-		return x.Past
-	}
-	return nil
-}
-
-func (x *Answer) GetEarlier() []*Known {
-	if x != nil {
-		return x.Earlier
-	}
-	return nil
-}
-
-func (x *Answer) GetUnmet() []*Log {
-	if x != nil {
-		return x.Unmet
-	}
-	return nil
-}
-
 var File_snapshot_proto protoreflect.FileDescriptor
 
 const file_snapshot_proto_rawDesc = "" +
 	"\n" +
-	"\x0esnapshot.proto\x12\x11p2pcache.snapshot\"\xed\x02\n" +
+	"\x0esnapshot.proto\x12\x11p2pcache.snapshot\"\xb0\x02\n" +
 	"\x05Index\x12\x18\n" +
 	"\acluster\x18\x01 \x01(\fR\acluster\x12\x18\n" +
 	"\astopped\x18\x02 \x01(\x10R\astopped\x12\x14\n" +
@@ -1117,78 +738,49 @@ const file_snapshot_proto_rawDesc = "" +
 	"\aversion\x18\x04 \x01(\x06R\aversion\x126\n" +
 	"\bsections\x18\x05 \x03(\v2\x1a.p2pcache.snapshot.SectionR\bsections\x128\n" +
 	"\tprocesses\x18\x06 \x03(\v2\x1a.p2pcache.snapshot.ProcessR\tprocesses\x12+\n" +
-	"\x04kept\x18\a \x03(\v2\x17.p2pcache.snapshot.KeptR\x04kept\x12+\n" +
-	"\x04past\x18\b \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x12\x18\n" +
-	"\aspilled\x18\t \x01(\bR\aspilled\x12\x1a\n" +
-	"\bcontacts\x18\n" +
-	" \x01(\fR\bcontacts\"2\n" +
+	"\x04kept\x18\a \x03(\v2\x17.p2pcache.snapshot.KeptR\x04kept\x12\x18\n" +
+	"\aspilled\x18\t \x01(\bR\aspilledJ\x04\b\b\x10\tJ\x04\b\n" +
+	"\x10\v\"2\n" +
 	"\x04Kept\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x16\n" +
-	"\x06groups\x18\x02 \x03(\fR\x06groups\"\x8b\x01\n" +
-	"\x04Past\x12 \n" +
-	"\fsince_ns_ago\x18\x01 \x01(\x03R\n" +
-	"sinceNsAgo\x12.\n" +
-	"\x05known\x18\x02 \x03(\v2\x18.p2pcache.snapshot.KnownR\x05known\x121\n" +
-	"\x06parted\x18\x03 \x03(\v2\x19.p2pcache.snapshot.SyncedR\x06parted\"N\n" +
-	"\x05Known\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x1e\n" +
-	"\vseen_ns_ago\x18\x02 \x01(\x03R\tseenNsAgo\x12\x15\n" +
-	"\x06age_ns\x18\x03 \x01(\x03R\x05ageNs\"\xe6\x01\n" +
+	"\x06groups\x18\x02 \x03(\fR\x06groups\"\xa2\x01\n" +
 	"\aSection\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x12\x14\n" +
 	"\x05begin\x18\x02 \x01(\x03R\x05begin\x12\x10\n" +
 	"\x03end\x18\x03 \x01(\x03R\x03end\x12\x18\n" +
-	"\aentries\x18\x04 \x01(\x03R\aentries\x122\n" +
-	"\aapplied\x18\x05 \x03(\v2\x18.p2pcache.snapshot.WriteR\aapplied\x12\x1b\n" +
-	"\tmax_bytes\x18\x06 \x01(\x03R\bmaxBytes\x12\x1a\n" +
-	"\breplicas\x18\a \x01(\x05R\breplicas\x12\x16\n" +
-	"\x06origin\x18\b \x01(\x06R\x06origin\"\x8a\x03\n" +
+	"\aentries\x18\x04 \x01(\x03R\aentries\x12\x1b\n" +
+	"\tmax_bytes\x18\x06 \x01(\x03R\bmaxBytes\x12\x16\n" +
+	"\x06origin\x18\b \x01(\x06R\x06originJ\x04\b\x05\x10\x06J\x04\b\a\x10\b\"\xfb\x01\n" +
 	"\aProcess\x12-\n" +
 	"\x04self\x18\x01 \x01(\v2\x19.p2pcache.snapshot.MemberR\x04self\x12\x12\n" +
 	"\x04born\x18\x02 \x01(\x10R\x04born\x12+\n" +
 	"\x03met\x18\x03 \x03(\v2\x19.p2pcache.snapshot.MemberR\x03met\x12*\n" +
 	"\x04logs\x18\x04 \x03(\v2\x16.p2pcache.snapshot.LogR\x04logs\x12%\n" +
-	"\x0ecomplete_after\x18\x05 \x01(\x10R\rcompleteAfter\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\x06R\aversion\x121\n" +
-	"\x06synced\x18\a \x03(\v2\x19.p2pcache.snapshot.MemberR\x06synced\x12!\n" +
-	"\fkept_journal\x18\b \x01(\bR\vkeptJournal\x12#\n" +
-	"\rlast_unpassed\x18\t \x01(\x10R\flastUnpassed\x12'\n" +
+	"\x0ecomplete_after\x18\x05 \x01(\x10R\rcompleteAfter\x12'\n" +
 	"\x0fforgotten_until\x18\n" +
-	" \x01(\x10R\x0eforgottenUntil\"`\n" +
+	" \x01(\x10R\x0eforgottenUntilJ\x04\b\x06\x10\n" +
+	"\"d\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\fR\x04name\x12\x14\n" +
-	"\x05until\x18\x03 \x01(\x10R\x05until\x12\x1c\n" +
-	"\tplacement\x18\x04 \x01(\x06R\tplacement\"\x8c\x01\n" +
+	"\x05until\x18\x03 \x01(\x10R\x05until\x12\x1a\n" +
+	"\bidentity\x18\x05 \x01(\x06R\bidentityJ\x04\b\x04\x10\x05\"\x8c\x01\n" +
 	"\x03Log\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\fR\x05group\x120\n" +
 	"\x06writes\x18\x02 \x03(\v2\x18.p2pcache.snapshot.WriteR\x06writes\x12%\n" +
 	"\x0ecomplete_after\x18\x03 \x01(\x10R\rcompleteAfter\x12\x16\n" +
-	"\x06packed\x18\x04 \x01(\fR\x06packed\"\x98\x01\n" +
+	"\x06packed\x18\x04 \x01(\fR\x06packed\"g\n" +
 	"\x05Write\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\x06R\aversion\x12\x16\n" +
 	"\x06prefix\x18\x03 \x01(\bR\x06prefix\x12\x0e\n" +
-	"\x02at\x18\x04 \x01(\x10R\x02at\x12\x18\n" +
-	"\alearned\x18\x05 \x01(\bR\alearned\x12!\n" +
-	"\fneeds_origin\x18\x06 \x01(\bR\vneedsOrigin\"\xa5\x02\n" +
+	"\x02at\x18\x04 \x01(\x10R\x02atJ\x04\b\x05\x10\x06J\x04\b\x06\x10\a\"\xa5\x01\n" +
 	"\bQuestion\x12\x14\n" +
-	"\x05group\x18\x01 \x01(\fR\x05group\x12\x1d\n" +
-	"\n" +
-	"stopped_id\x18\x02 \x01(\x06R\tstoppedId\x12$\n" +
-	"\x0estopped_ns_ago\x18\x03 \x01(\x03R\fstoppedNsAgo\x12\x16\n" +
-	"\x06static\x18\x04 \x01(\bR\x06static\x12!\n" +
-	"\fwants_writes\x18\x05 \x01(\bR\vwantsWrites\x124\n" +
-	"\ameeting\x18\x06 \x01(\v2\x1a.p2pcache.snapshot.MeetingR\ameeting\x12\x18\n" +
-	"\asending\x18\a \x01(\bR\asending\x123\n" +
-	"\aawaited\x18\b \x03(\v2\x19.p2pcache.snapshot.SyncedR\aawaited\"/\n" +
-	"\x06Synced\x12\x0e\n" +
-	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x15\n" +
-	"\x06ns_ago\x18\x02 \x01(\x03R\x05nsAgo\"\x8a\x01\n" +
-	"\aMeeting\x12+\n" +
-	"\x04past\x18\x01 \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x12\x19\n" +
-	"\basker_id\x18\x02 \x01(\x06R\aaskerId\x121\n" +
-	"\x15stranger_since_ns_ago\x18\x03 \x01(\x03R\x12strangerSinceNsAgoJ\x04\b\x04\x10\x05\"\x95\x03\n" +
+	"\x05group\x18\x01 \x01(\fR\x05group\x12\x1a\n" +
+	"\bidentity\x18\x02 \x01(\x06R\bidentity\x12$\n" +
+	"\x0estopped_ns_ago\x18\x03 \x01(\x03R\fstoppedNsAgo\x12\x1e\n" +
+	"\vborn_ns_ago\x18\x04 \x01(\x03R\tbornNsAgo\x12!\n" +
+	"\fwants_writes\x18\x05 \x01(\bR\vwantsWrites\"\xf0\x01\n" +
 	"\x06Answer\x12\x18\n" +
 	"\acovered\x18\x01 \x03(\x06R\acovered\x12+\n" +
 	"\x03met\x18\x02 \x03(\v2\x19.p2pcache.snapshot.MemberR\x03met\x120\n" +
@@ -1198,12 +790,7 @@ const file_snapshot_proto_rawDesc = "" +
 	"incomplete\x12\x1c\n" +
 	"\trestoring\x18\x05 \x01(\bR\trestoring\x12\x17\n" +
 	"\awent_on\x18\x06 \x01(\bR\x06wentOn\x12\x16\n" +
-	"\x06moving\x18\a \x01(\bR\x06moving\x12\x14\n" +
-	"\x05ended\x18\v \x03(\x06R\x05ended\x12+\n" +
-	"\x04past\x18\b \x01(\v2\x17.p2pcache.snapshot.PastR\x04past\x122\n" +
-	"\aearlier\x18\t \x03(\v2\x18.p2pcache.snapshot.KnownR\aearlier\x12,\n" +
-	"\x05unmet\x18\n" +
-	" \x03(\v2\x16.p2pcache.snapshot.LogR\x05unmetBAZ?github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pbb\x06proto3"
+	"\x06moving\x18\a \x01(\bR\x06movingBAZ?github.com/p2pcache/p2pcache/node/internal/snapshot/internal/pbb\x06proto3"
 
 var (
 	file_snapshot_proto_rawDescOnce sync.Once
@@ -1217,48 +804,33 @@ func file_snapshot_proto_rawDescGZIP() []byte {
 	return file_snapshot_proto_rawDescData
 }
 
-var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_snapshot_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_snapshot_proto_goTypes = []any{
 	(*Index)(nil),    // 0: p2pcache.snapshot.Index
 	(*Kept)(nil),     // 1: p2pcache.snapshot.Kept
-	(*Past)(nil),     // 2: p2pcache.snapshot.Past
-	(*Known)(nil),    // 3: p2pcache.snapshot.Known
-	(*Section)(nil),  // 4: p2pcache.snapshot.Section
-	(*Process)(nil),  // 5: p2pcache.snapshot.Process
-	(*Member)(nil),   // 6: p2pcache.snapshot.Member
-	(*Log)(nil),      // 7: p2pcache.snapshot.Log
-	(*Write)(nil),    // 8: p2pcache.snapshot.Write
-	(*Question)(nil), // 9: p2pcache.snapshot.Question
-	(*Synced)(nil),   // 10: p2pcache.snapshot.Synced
-	(*Meeting)(nil),  // 11: p2pcache.snapshot.Meeting
-	(*Answer)(nil),   // 12: p2pcache.snapshot.Answer
+	(*Section)(nil),  // 2: p2pcache.snapshot.Section
+	(*Process)(nil),  // 3: p2pcache.snapshot.Process
+	(*Member)(nil),   // 4: p2pcache.snapshot.Member
+	(*Log)(nil),      // 5: p2pcache.snapshot.Log
+	(*Write)(nil),    // 6: p2pcache.snapshot.Write
+	(*Question)(nil), // 7: p2pcache.snapshot.Question
+	(*Answer)(nil),   // 8: p2pcache.snapshot.Answer
 }
 var file_snapshot_proto_depIdxs = []int32{
-	4,  // 0: p2pcache.snapshot.Index.sections:type_name -> p2pcache.snapshot.Section
-	5,  // 1: p2pcache.snapshot.Index.processes:type_name -> p2pcache.snapshot.Process
-	1,  // 2: p2pcache.snapshot.Index.kept:type_name -> p2pcache.snapshot.Kept
-	2,  // 3: p2pcache.snapshot.Index.past:type_name -> p2pcache.snapshot.Past
-	3,  // 4: p2pcache.snapshot.Past.known:type_name -> p2pcache.snapshot.Known
-	10, // 5: p2pcache.snapshot.Past.parted:type_name -> p2pcache.snapshot.Synced
-	8,  // 6: p2pcache.snapshot.Section.applied:type_name -> p2pcache.snapshot.Write
-	6,  // 7: p2pcache.snapshot.Process.self:type_name -> p2pcache.snapshot.Member
-	6,  // 8: p2pcache.snapshot.Process.met:type_name -> p2pcache.snapshot.Member
-	7,  // 9: p2pcache.snapshot.Process.logs:type_name -> p2pcache.snapshot.Log
-	6,  // 10: p2pcache.snapshot.Process.synced:type_name -> p2pcache.snapshot.Member
-	8,  // 11: p2pcache.snapshot.Log.writes:type_name -> p2pcache.snapshot.Write
-	11, // 12: p2pcache.snapshot.Question.meeting:type_name -> p2pcache.snapshot.Meeting
-	10, // 13: p2pcache.snapshot.Question.awaited:type_name -> p2pcache.snapshot.Synced
-	2,  // 14: p2pcache.snapshot.Meeting.past:type_name -> p2pcache.snapshot.Past
-	6,  // 15: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
-	8,  // 16: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
-	2,  // 17: p2pcache.snapshot.Answer.past:type_name -> p2pcache.snapshot.Past
-	3,  // 18: p2pcache.snapshot.Answer.earlier:type_name -> p2pcache.snapshot.Known
-	7,  // 19: p2pcache.snapshot.Answer.unmet:type_name -> p2pcache.snapshot.Log
-	20, // [20:20] is the sub-list for method output_type
-	20, // [20:20] is the sub-list for method input_type
-	20, // [20:20] is the sub-list for extension type_name
-	20, // [20:20] is the sub-list for extension extendee
-	0,  // [0:20] is the sub-list for field type_name
+	2, // 0: p2pcache.snapshot.Index.sections:type_name -> p2pcache.snapshot.Section
+	3, // 1: p2pcache.snapshot.Index.processes:type_name -> p2pcache.snapshot.Process
+	1, // 2: p2pcache.snapshot.Index.kept:type_name -> p2pcache.snapshot.Kept
+	4, // 3: p2pcache.snapshot.Process.self:type_name -> p2pcache.snapshot.Member
+	4, // 4: p2pcache.snapshot.Process.met:type_name -> p2pcache.snapshot.Member
+	5, // 5: p2pcache.snapshot.Process.logs:type_name -> p2pcache.snapshot.Log
+	6, // 6: p2pcache.snapshot.Log.writes:type_name -> p2pcache.snapshot.Write
+	4, // 7: p2pcache.snapshot.Answer.met:type_name -> p2pcache.snapshot.Member
+	6, // 8: p2pcache.snapshot.Answer.writes:type_name -> p2pcache.snapshot.Write
+	9, // [9:9] is the sub-list for method output_type
+	9, // [9:9] is the sub-list for method input_type
+	9, // [9:9] is the sub-list for extension type_name
+	9, // [9:9] is the sub-list for extension extendee
+	0, // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_snapshot_proto_init() }
@@ -1272,7 +844,7 @@ func file_snapshot_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_snapshot_proto_rawDesc), len(file_snapshot_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,6 @@
+package view
+
+import "time"
+
+// SetFoundAfter changes [Config.FoundAfter].
+func (n *Node) SetFoundAfter(d time.Duration) { n.cfg.FoundAfter = d }

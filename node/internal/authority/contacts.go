@@ -1,0 +1,204 @@
+package authority
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/p2pcache/p2pcache/membership"
+	"github.com/p2pcache/p2pcache/membership/view"
+)
+
+const (
+	// maxWatched is how many members each process watches for their exit.
+	maxWatched = 32
+
+	// maxOmitted is how many addresses are remembered after their removal from a static list.
+	maxOmitted = 64
+)
+
+// contacts is what a member knows of other processes, apart from the state machine.
+type contacts struct {
+	seeds        membership.Seeds // of a static list, they have only HTTP addresses
+	expectsSeeds bool             // there are seeds, but they are not resolved yet
+	gossip       membership.Snapshot
+	isStatic     bool
+
+	seen     map[uint64]bool // the processes that gossip has listed, and that may still matter
+	watchers map[view.ID]context.CancelFunc
+}
+
+// seedAddrs returns the seeds for view.Node.SetContacts. self is this member's address.
+func (c *contacts) seedAddrs(self string) (addrs []string) {
+	if c.expectsSeeds && len(c.seeds.All) == 0 {
+		return []string{""}
+	}
+	for _, seed := range c.seeds.All {
+		if seed.IsSelf {
+			addrs = append(addrs, self)
+		} else {
+			addrs = append(addrs, seed.HTTPAddr)
+		}
+	}
+	return addrs
+}
+
+// editContacts changes the contacts, also before Start.
+func (n *Node) editContacts(edit func(*contacts)) {
+	n.mu.Lock()
+	edit(&n.contacts)
+	n.mu.Unlock()
+	n.input(n.applyContactsLocked)
+}
+
+// SetSeeds reports the seeds of gossip.
+func (n *Node) SetSeeds(seeds membership.Seeds) {
+	n.editContacts(func(c *contacts) {
+		if !c.isStatic {
+			c.seeds = seeds
+		}
+	})
+}
+
+// SetGossip reports a snapshot of gossip.
+func (n *Node) SetGossip(s membership.Snapshot) {
+	n.editContacts(func(c *contacts) {
+		if !c.isStatic && s.Version > c.gossip.Version {
+			c.gossip = s
+		}
+	})
+}
+
+// SetList replaces gossip by a static list of addresses, of which self is this member's. They are
+// its seeds, and its name. Members that the list no longer has must leave.
+func (n *Node) SetList(self string, addrs []string) {
+	n.input(func(now view.Time) {
+		c := &n.contacts
+		var dropped []string
+		if c.isStatic {
+			dropped = c.seeds.Dropped
+			for _, seed := range c.seeds.All {
+				dropped = append(dropped, seed.Addr)
+			}
+		}
+		dropped = slices.DeleteFunc(dropped, func(addr string) bool { return slices.Contains(addrs, addr) })
+		c.seeds = membership.Seeds{Dropped: dropped[max(len(dropped)-maxOmitted, 0):]}
+		for _, addr := range addrs {
+			c.seeds.All = append(c.seeds.All, membership.Seed{Addr: addr, HTTPAddr: addr, IsSelf: addr == self})
+		}
+		c.isStatic, c.gossip, c.seen = true, membership.Snapshot{}, nil
+		p := &n.profile
+		p.Name, p.Addr, p.GossipAddr, p.Omits = self, self, "", strings.Join(c.seeds.Dropped, " ")
+		n.machine.SetProfile(now, *p)
+		n.applyContactsLocked(now)
+	})
+}
+
+// applyContactsLocked passes the contacts to the state machine.
+func (n *Node) applyContactsLocked(now view.Time) {
+	c, self := &n.contacts, n.machine.Self().Process
+	var running []string
+	for _, m := range c.gossip.Members {
+		if m.Process != self && !m.Draining {
+			running = append(running, m.HTTPAddr)
+		}
+	}
+	for _, seed := range c.seeds.All {
+		if c.isStatic && !seed.IsSelf {
+			running = append(running, seed.HTTPAddr)
+		}
+	}
+	n.machine.Hold(now, n.suspension != nil || c.gossip.NameTaken)
+	n.machine.SetContacts(now, c.seedAddrs(n.profile.Addr), running)
+	n.compareGossipLocked(now)
+}
+
+// compareGossipLocked finds the members that gossip has lost. One has exited if it said so, or if
+// another process has got its name.
+func (n *Node) compareGossipLocked(now view.Time) {
+	c := &n.contacts
+	listed, named := make(map[uint64]bool), make(map[string]bool)
+	for _, m := range c.gossip.Members {
+		listed[m.Process], named[m.Name] = true, true
+	}
+	seen, failed := maps.Clone(listed), make(map[uint64]bool)
+	for _, m := range n.machine.Watched() {
+		process := m.ID.Process
+		if !c.seen[process] || listed[process] {
+			continue
+		}
+		seen[process], failed[process] = true, true
+		hasLeft := func(left membership.Member) bool { return left.Process == process && left.HasLeft }
+		if named[m.Name] || slices.ContainsFunc(c.gossip.Left, hasLeft) {
+			n.machine.Exited(now, m.ID)
+		}
+	}
+	c.seen = seen
+	n.machine.SetFailed(now, failed)
+}
+
+// findEvidenceLocked buries the silent members that the seeds no longer list. A list that lacks this
+// member, or has a silent one, says nothing: this member may be the one that is cut off.
+func (n *Node) findEvidenceLocked(now view.Time) {
+	seeds := n.contacts.seeds
+	if len(seeds.Dropped) == 0 || now < n.standing.Load().stuckFrom {
+		return
+	}
+	isSelf := func(s membership.Seed) bool { return s.IsSelf }
+	isSilent := func(s membership.Seed) bool { return !s.IsSelf && !n.machine.Answers(s.HTTPAddr) }
+	if !slices.ContainsFunc(seeds.All, isSelf) || slices.ContainsFunc(seeds.All, isSilent) {
+		return
+	}
+	for _, m := range n.machine.Missing() {
+		if slices.Contains(seeds.Dropped, cmp.Or(m.GossipAddr, m.Addr)) {
+			n.cfg.Logger.Warn().Str("member", m.Name).Msg("no longer waiting for a silent member, because the seeds no longer list it")
+			n.machine.Exited(now, m.ID)
+		}
+	}
+}
+
+// Forget takes an operator's word that a member is dead. It reports whether this one was waiting for
+// that member.
+func (n *Node) Forget(name string) (wasMissing bool) {
+	n.input(func(now view.Time) {
+		for _, m := range n.machine.Missing() {
+			if m.Name == name {
+				wasMissing = true
+				n.machine.Exited(now, m.ID)
+			}
+		}
+	})
+	return wasMissing
+}
+
+// watchLocked watches the members that follow this one by name, and no others, for their exit.
+func (n *Node) watchLocked() {
+	members := n.machine.Watched()
+	first, _ := slices.BinarySearchFunc(members, n.profile.Name, func(m view.Member, name string) int { return cmp.Compare(m.Name, name) })
+	old := n.contacts.watchers
+	n.contacts.watchers = make(map[view.ID]context.CancelFunc)
+	for i := range min(len(members), maxWatched) {
+		m := members[(first+i)%len(members)]
+		stop := old[m.ID]
+		if stop == nil {
+			stop = n.watch(m)
+		}
+		n.contacts.watchers[m.ID] = stop
+		delete(old, m.ID)
+	}
+	for _, stop := range old {
+		stop()
+	}
+}
+
+func (n *Node) watch(m view.Member) (stop context.CancelFunc) {
+	ctx, stop := context.WithCancel(n.cfg.Context)
+	n.cfg.Tasks.Go(func() {
+		if n.cfg.Peers.AwaitExit(ctx, m) == nil {
+			n.input(func(now view.Time) { n.machine.Exited(now, m.ID) })
+		}
+	})
+	return stop
+}
