@@ -2,7 +2,6 @@ package membership
 
 import (
 	"sync"
-	"time"
 
 	"github.com/hashicorp/memberlist"
 
@@ -17,10 +16,7 @@ func (c *Cluster) ackLoop() {
 	for c.await(c.ackRequests.wake) {
 		self := c.Self()
 		for _, m := range c.ackRequests.takeAnswerable() {
-			answer := &pb.Answer{
-				Name: []byte(self.Name), Boot: self.Boot, Knows: m.Boot, ForMs: uint64(time.Since(m.since).Milliseconds()),
-				Number: m.request.round,
-			}
+			answer := &pb.Answer{Name: []byte(self.Name), Boot: self.Boot, Knows: m.Boot, Number: m.request.round}
 			c.sendNews(m.Member, &pb.News{Answers: []*pb.Answer{answer}})
 			c.answerIndirectly(m.Member, answer, m.request.via)
 		}
@@ -48,10 +44,9 @@ type ackRequests struct {
 	// wake has an element if there may be a request to answer.
 	wake chan struct{}
 
-	mu         sync.Mutex            // guards the fields below
-	pending    map[string]ackRequest // by name of the member that asks
-	seen       map[string]seenMember // members that OnSnapshot has seen, by name
-	seenOthers bool                  // OnSnapshot has seen other members
+	mu      sync.Mutex            // guards the fields below
+	pending map[string]ackRequest // by name of the member that asks
+	seen    map[string]Member     // members that OnSnapshot has seen, by name
 }
 
 // ackRequest is the request of another member.
@@ -61,13 +56,10 @@ type ackRequest struct {
 	via   string // the member that has forwarded the request; empty if none has
 }
 
-// seenMember is a member that OnSnapshot has seen, and since when. For the first others that it
-// saw, since is zero: this member has not told anybody anything before, so they have missed
-// nothing.
-type seenMember struct {
+// answerable is the request of a member that OnSnapshot has seen.
+type answerable struct {
 	Member
-	since   time.Time
-	request ackRequest // the one to answer
+	request ackRequest
 }
 
 func newAckRequests() *ackRequests {
@@ -88,31 +80,23 @@ func (r *ackRequests) add(name string, request ackRequest) {
 func (r *ackRequests) setSeen(members []Member) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	seen := make(map[string]seenMember, len(members))
+	r.seen = make(map[string]Member, len(members))
 	for _, m := range members {
-		s := seenMember{Member: m}
-		if was, ok := r.seen[m.Name]; ok && was.Boot == m.Boot {
-			s.since = was.since
-		} else if r.seenOthers {
-			s.since = time.Now()
-		}
-		seen[m.Name] = s
+		r.seen[m.Name] = m
 	}
-	r.seen, r.seenOthers = seen, r.seenOthers || len(seen) > 1
 	if len(r.pending) > 0 {
 		signal(r.wake)
 	}
 }
 
 // takeAnswerable removes and returns the requests of members that OnSnapshot has seen.
-func (r *ackRequests) takeAnswerable() []seenMember {
+func (r *ackRequests) takeAnswerable() []answerable {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	var answerable []seenMember
+	var taken []answerable
 	for name, request := range r.pending {
-		if a, ok := r.seen[name]; ok && a.Boot == request.boot {
-			a.request = request
-			answerable = append(answerable, a)
+		if m, ok := r.seen[name]; ok && m.Boot == request.boot {
+			taken = append(taken, answerable{m, request})
 			delete(r.pending, name)
 		}
 	}
@@ -121,5 +105,5 @@ func (r *ackRequests) takeAnswerable() []seenMember {
 	if len(r.pending) == maxAckRequests {
 		clear(r.pending)
 	}
-	return answerable
+	return taken
 }

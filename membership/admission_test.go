@@ -44,27 +44,19 @@ func (s *simulation) agreeOnRing(numbers ...int) {
 // stayApart checks for half a minute that no member of one cluster hears of one of the other.
 func (s *simulation) stayApart(one, other []int) {
 	s.t.Helper()
-	for i, name := range map[int]string{one[0]: "one", other[0]: "other"} {
-		if err := s.members[i].RaiseEpoch(name, 1); err != nil {
-			s.t.Fatal(err)
-		}
-	}
 	for range 300 {
 		time.Sleep(100 * time.Millisecond)
-		s.checkUnknown(one, other, "other")
-		s.checkUnknown(other, one, "one")
+		s.checkUnknown(one, other)
+		s.checkUnknown(other, one)
 	}
 	if !s.agreed(one...) || !s.agreed(other...) {
 		s.t.Error("a cluster does not consist of its live members")
 	}
 }
 
-func (s *simulation) checkUnknown(members, strangers []int, epoch string) {
+func (s *simulation) checkUnknown(members, strangers []int) {
 	s.t.Helper()
 	for _, i := range members {
-		if s.members[i].Epoch(epoch) != 0 {
-			s.t.Fatalf("%d has an epoch of the other cluster", i)
-		}
 		for _, j := range strangers {
 			if slices.Contains(s.members[i].Snapshot().Members, s.members[j].Self()) {
 				s.t.Fatalf("%d knows %d of the other cluster", i, j)

@@ -29,7 +29,7 @@ var ErrClosed = errors.New("membership: closed")
 //   - memberlist reports members to the delegate, which copies them into the table. memberlist
 //     holds its lock meanwhile, so the delegate must not call memberlist or wait.
 //   - publishLoop turns the table into snapshots, and notifyLoop passes them to Config.OnSnapshot.
-//   - announceLoop asks the other members to acknowledge this one: see Standing. ackLoop
+//   - announceLoop asks the other members to acknowledge this one: see joinack.go. ackLoop
 //     acknowledges others, and forwardLoop passes both on for members whose link is cut.
 //   - rejoinLoop contacts seeds and failed members.
 //   - With Config.OnSeeds, a lookupLoop lists the addresses of each seed, and seedsLoop reports them.
@@ -37,13 +37,11 @@ var ErrClosed = errors.New("membership: closed")
 //     or takes it off: see Reach. connectLoop connects to others on request. ownAddrLoop finds out
 //     whether the advertised gossip address leads to this member.
 //   - While answers are late, all of these wait longer and ask less: see package lag.
-//   - epochLoop calls Config.OnEpoch.
 //   - boundedLog.writeLoop calls Config.Logger. No other goroutine does.
 //
 // Locks are taken in this order: Cluster.lifecycle, memberlist's lock, table.mu. Another order is
-// epochs.mu, the lock of the broadcast queue, table.mu; memberlist's lock is not held then. All
-// other mutexes are leaves: while one is held, no other lock is taken, nothing is sent and no
-// callback is called.
+// the lock of the broadcast queue, table.mu; memberlist's lock is not held then. All other mutexes
+// are leaves: while one is held, no other lock is taken, nothing is sent and no callback is called.
 
 // Cluster is the local member of a cluster, together with its view of the other members. Create one
 // with [Start]. It is safe for concurrent use.
@@ -54,7 +52,6 @@ type Cluster struct {
 	seedLists   *seedLists
 	transport   *gossipnet.Transport
 	gossipLog   *gossipLog
-	acks        acks
 	list        *memberlist.Memberlist
 
 	snapshot      atomic.Pointer[Snapshot]
@@ -127,9 +124,6 @@ func start(cfg Config) (*Cluster, error) {
 	}
 	if cfg.OnSeeds != nil {
 		c.wg.Go(c.seedsLoop)
-	}
-	if cfg.OnEpoch != nil {
-		c.wg.Go(c.epochLoop)
 	}
 	return c, nil
 }

@@ -31,10 +31,8 @@ type state struct {
 	cfg          Config
 	log          *boundedLog
 	table        *table
-	epochs       *epochs
 	broadcasts   *broadcasts
 	ackRequests  *ackRequests
-	probes       probes
 	forwards     *forwards
 	reports      *reachReports
 	connectQueue *connectQueue
@@ -67,7 +65,6 @@ func newState(cfg Config, self Member, id *identity) *state {
 		lag:          lag.NewMeter(cfg.Profile.ProbeTimeout),
 	}
 	s.broadcasts = &broadcasts{memberlist.TransmitLimitedQueue{NumNodes: s.table.size, RetransmitMult: cfg.Profile.RetransmitMult}}
-	s.epochs = newEpochs(s.broadcasts)
 	return s
 }
 
@@ -190,7 +187,7 @@ func nodeAddr(n *memberlist.Node) string {
 
 // LocalState returns what this member sends in a push-pull, besides the list of members.
 func (d *delegate) LocalState(joins bool) []byte {
-	state := append(d.epochs.encode(), encodeNews(&pb.News{Cluster: d.id.cluster.Load(), Departures: d.table.departures()})...)
+	state := encodeNews(&pb.News{Cluster: d.id.cluster.Load(), Departures: d.table.departures()})
 	if joins {
 		return append(append(state, d.ownAddr.nonceMessage()...), httpLineEnd...)
 	}
@@ -213,8 +210,7 @@ func (d *delegate) NotifyMsg(b []byte) {
 	}
 }
 
-// handleNews handles a message of another member, which may be forged. It returns the first error,
-// but handles the rest all the same.
+// handleNews handles a message of another member, which may be forged.
 func (d *delegate) handleNews(b []byte) error {
 	var news pb.News
 	// Otherwise, unknown fields of any length would be queued and passed on.
@@ -236,7 +232,6 @@ func (d *delegate) handleNews(b []byte) error {
 	}
 	for _, ack := range news.Answers {
 		d.table.handleAck(ack)
-		d.probes.handleAck(ack)
 	}
 	for _, r := range news.ReachRequests {
 		if d.ownAddr.handleNonce(r.GetNumber()) {
@@ -253,7 +248,7 @@ func (d *delegate) handleNews(b []byte) error {
 		}
 		d.reports.add(r)
 	}
-	return d.epochs.merge(news.Epochs)
+	return nil
 }
 
 func encodeNews(news *pb.News) []byte {

@@ -39,11 +39,6 @@
 // a failed member, it ignores messages meant for that member, even if it has the same label, key
 // and name.
 //
-// # Shared counters
-//
-// Members also share named counters that only increase, called epochs. They converge regardless of
-// reordered, duplicated or delayed messages. See [Cluster.RaiseEpoch].
-//
 // # Cluster size
 //
 // Prefer clusters of up to 200 members, the largest size at which the whole cache was simulated.

@@ -3,7 +3,6 @@ package membership
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"math"
 	"net/netip"
 	"reflect"
@@ -22,7 +21,6 @@ const (
 	FailedMemberTTL  = failedMemberTTL
 	MaxIncoming      = gossipnet.MaxIncoming
 	MaxPacket        = gossipnet.MaxPacketBytes
-	MaxEpochs        = maxEpochs
 	MaxKeys          = maxKeys
 )
 
@@ -110,28 +108,21 @@ func newDelegate(maxMembers int) *delegate {
 	return &delegate{state: newState(Config{MaxMembers: maxMembers}.withDefaults(), Member{Name: "self"}, newIdentity("self"))}
 }
 
-// Epochs are the epochs of a member without a cluster.
-type Epochs struct{ d *delegate }
+// Standing says whether the others have acknowledged a member.
+type Standing struct{ Known, Settled bool }
 
-// NewEpochs returns an empty Epochs.
-func NewEpochs() Epochs { return Epochs{newDelegate(1)} }
-
-// Raise raises an epoch.
-func (e Epochs) Raise(name string, number uint64) error { return e.d.epochs.raise(name, number) }
-
-// Merge handles a message of another member.
-func (e Epochs) Merge(b []byte) error {
-	return e.d.handleNews(b)
+// Standing returns that of the current round.
+func (c *Cluster) Standing() Standing {
+	s := c.table.standing()
+	return Standing{Known: s.isKnown, Settled: s.isSettled}
 }
 
-// Encode returns what a member sends in a push-pull.
-func (e Epochs) Encode() []byte { return e.d.epochs.encode() }
-
-// Numbers returns all epochs.
-func (e Epochs) Numbers() map[string]uint64 { return maps.Clone(e.d.epochs.numbers) }
-
-// Broadcasts returns the queued broadcasts.
-func (e Epochs) Broadcasts() [][]byte { return e.d.epochs.broadcasts.queue.GetBroadcasts(2, 1<<30) }
+// Ask starts a new round of acknowledgements.
+func (c *Cluster) Ask() {
+	c.table.mu.Lock()
+	defer c.table.mu.Unlock()
+	c.table.startRoundLocked()
+}
 
 // Memory returns how many bytes a member that knows m keeps of a message.
 func Memory(m Member, news []byte) (bytes int, err error) {

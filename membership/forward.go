@@ -82,8 +82,8 @@ func (t *table) anyAcker() (Member, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	var acked []Member
-	for name, a := range t.acks.ackers {
-		if m, there := t.others[name]; there && m.Boot == a.boot {
+	for name, boot := range t.acks.ackers {
+		if m, there := t.others[name]; there && m.Boot == boot {
 			acked = append(acked, m)
 		}
 	}

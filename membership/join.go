@@ -25,7 +25,7 @@ const (
 
 // Join contacts the seeds, and returns nil as soon as one member has answered. The snapshot then
 // contains the members that this one knew, unless ctx expired in the meantime. Join also waits up
-// to a second for them to acknowledge c, which usually suffices: see [Standing].
+// to a second for them to acknowledge c, which usually takes a few round trips.
 //
 // A seed is a host:port or IP:port; the port defaults to [DefaultPort]. Each argument may list any
 // number of seeds, separated by commas, semicolons or white space. DNS names are resolved on each
@@ -126,7 +126,7 @@ func (c *Cluster) awaitSettled(ctx context.Context) {
 		limit = maxConflictWait
 	}
 	select {
-	case <-c.Settled():
+	case <-c.table.settled():
 	case <-time.After(limit):
 	case <-ctx.Done():
 	}

@@ -9,58 +9,31 @@ import (
 	"github.com/p2pcache/p2pcache/membership/internal/pb"
 )
 
-// Standing describes whether the other members have acknowledged this one.
-type Standing struct {
-	// Times is the number of the current round of acknowledgements. It increases with each round.
-	Times uint64
+// Gossip alone spreads a new member slowly, and never tells a member that the others reject its
+// name. So a member asks the others to acknowledge it. Each does once its Config.OnSnapshot has
+// returned for a snapshot that contains the member.
 
-	// Opened is when the current round started. It is zero if this member has always been alone.
-	Opened time.Time
+// standing describes whether the other members have acknowledged this one.
+type standing struct {
+	round   uint64 // the number of the current round of acknowledgements
+	isKnown bool   // another member knows this one
 
-	// Known is set once another member knows this one.
-	Known bool
-
-	// Settled is set once all other members on the ring have acknowledged this one, or if there are
-	// no others. In a larger cluster, 64 random members suffice, because the rest learn of this one
-	// at about the same time.
-	//
-	// Until it is set, other members may omit this one from their broadcasts, even if it already
-	// knows all of them.
-	Settled bool
-
-	// Since is set only in calls of OnSettled. The others have known this member continuously since
-	// at least that time. It is zero if there were no others to ask.
-	Since time.Time
+	// isSettled is set once all members asked have acknowledged this one, or if there are no others.
+	// Members that do not answer within maxUnackedTime are skipped.
+	isSettled bool
 }
 
-// Standing reports whether the others have acknowledged this member. A member acknowledges another
-// once its [Config.OnSnapshot] has returned for a snapshot that contains it, which is normally just
-// after Join. It takes longer after a restart at another address, because the others ignore the new
-// process until they detect that the old one is dead. Members that do not answer within 30 s are
-// skipped.
-func (c *Cluster) Standing() Standing { return *c.table.standing.Load() }
-
-// IsSettled is a faster equivalent of c.Standing().Settled.
-func (c *Cluster) IsSettled() bool { return c.table.standing.Load().Settled }
-
-// Settled returns a channel that is closed once [Standing.Settled] is set. A round that starts
-// after that has a new channel.
-func (c *Cluster) Settled() <-chan struct{} {
-	c.table.mu.Lock()
-	defer c.table.mu.Unlock()
-	return c.table.acks.settled
-}
-
-// Ask starts a new round of acknowledgements, and returns its number. Call it when the others may
-// have declared this member dead. When the round settles, [Config.OnSettled] is called with that
-// number as Times, and with the time since which the others have known this member continuously. If
-// there are no other members, the round settles immediately.
-func (c *Cluster) Ask() (times uint64) {
-	t := c.table
+func (t *table) standing() standing {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.startRoundLocked()
-	return t.acks.Times
+	return t.acks.standing
+}
+
+// settled returns a channel that is closed once the current round is settled.
+func (t *table) settled() <-chan struct{} {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.acks.settled
 }
 
 // Patience returns the minimum time that a member must be unresponsive before the others declare it
@@ -134,10 +107,10 @@ type announcement struct {
 }
 
 func (a announcement) run() {
-	current := a.c.Standing().Times
+	current := a.c.table.standing().round
 	var due time.Time // of the next attempt, without the lag
-	for attempt, pause, wait := 0, minAckPause, minAckPause; a.awaitAcks(wait); {
-		round, unacked := a.c.Standing().Times, a.c.table.unacked()
+	for attempt, pause, wait := 0, minAckPause, time.Duration(0); a.awaitAcks(wait); {
+		round, unacked := a.c.table.standing().round, a.c.table.unacked()
 		if round != current { // a new round has started
 			current, a.startedAt, attempt, pause = round, time.Now(), 0, minAckPause
 			clear(a.asked)
@@ -153,7 +126,7 @@ func (a announcement) run() {
 		a.askAll(unacked, round, attempt)
 		a.pushPullUnacked(unacked, attempt)
 		if attempt >= quickAttempts {
-			_ = a.c.yieldName(attempt >= yieldAttempts && !a.c.Standing().Known)
+			_ = a.c.yieldName(attempt >= yieldAttempts && !a.c.table.standing().isKnown)
 		}
 		pause = a.nextPause(pause, attempt)
 		wait = jitter(pause)
@@ -235,19 +208,16 @@ func (a announcement) isDone(unacked []Member) bool {
 	case a.c.IsAlone():
 		return !open || !a.c.isNewerThan(claimant) || !a.c.isAlive(claimant)
 	}
-	return len(unacked) == 0 || (!taken && a.c.Standing().Known && time.Since(a.startedAt) >= maxUnackedTime)
+	return len(unacked) == 0 || (!taken && a.c.table.standing().isKnown && time.Since(a.startedAt) >= maxUnackedTime)
 }
 
-// finish calls OnSettled and settles the round: the name is this member's. It returns false if a
-// new round has started meanwhile.
+// finish settles the round: the name is this member's. It returns false if a new round has started
+// meanwhile.
 func (a announcement) finish(round uint64) bool {
 	if a.c.flush(a.c.ctx) != nil { // once the round is settled, the snapshot must have the others
 		return false
 	}
 	_, _, taken := a.c.table.nameConflict()
-	if a.c.cfg.OnSettled != nil {
-		a.c.cfg.OnSettled(Standing{Times: round, Known: true, Settled: true, Since: a.c.table.knownSince()})
-	}
 	settled := a.c.table.settle(round)
 	if taken && settled {
 		const text = "name conflict resolved: the other member with this name has left or failed"
@@ -290,7 +260,7 @@ func (a announcement) pushPullCount(attempt int) int {
 	switch {
 	case isSmall && attempt < quickAttempts:
 		return pushPullsPerAttempt
-	case isSmall, contested, !a.c.Standing().Known, attempt%10 == 9:
+	case isSmall, contested, !a.c.table.standing().isKnown, attempt%10 == 9:
 		return 1
 	}
 	return 0
@@ -302,22 +272,19 @@ const maxAckers = 64
 
 // joinAcks records which other members have acknowledged this one, which means that they know it.
 // This takes place in rounds. A new round starts when this member meets others, when another member
-// is announced under its name, when it enters or leaves the ring, and by Ask. Guarded by table.mu.
+// is announced under its name, and when it enters or leaves the ring. Guarded by table.mu.
 type joinAcks struct {
-	Standing                  // of the current round, without Since
-	settled  chan struct{}    // closed once Settled is set
-	ackers   map[string]acker // members that are asked, by name
-}
+	standing               // of the current round
+	settled  chan struct{} // closed once isSettled is set
 
-// acker is another member that is asked for an acknowledgement.
-type acker struct {
-	boot       uint64    // boot ID of the run that has acknowledged this member; 0 if none has
-	knownSince time.Time // it has known this member at least since then
+	// ackers has the members that are asked, by name. The value is the boot ID of the run that has
+	// acknowledged this member, or 0.
+	ackers map[string]uint64
 }
 
 // newJoinAcks returns the state of a member alone, which is settled.
 func newJoinAcks() joinAcks {
-	a := joinAcks{Standing: Standing{Known: true, Settled: true}, settled: make(chan struct{}), ackers: make(map[string]acker)}
+	a := joinAcks{standing: standing{isKnown: true, isSettled: true}, settled: make(chan struct{}), ackers: make(map[string]uint64)}
 	close(a.settled)
 	return a
 }
@@ -325,12 +292,11 @@ func newJoinAcks() joinAcks {
 // startRoundLocked forgets all acknowledgements and makes announceLoop ask for new ones.
 func (t *table) startRoundLocked() {
 	a := &t.acks
-	if a.Settled {
+	if a.isSettled {
 		a.settled = make(chan struct{})
 	}
-	a.Standing = Standing{Times: a.Times + 1, Opened: time.Now()}
+	a.standing = standing{round: a.round + 1}
 	clear(a.ackers)
-	t.updateStandingLocked()
 	signal(t.newRound)
 }
 
@@ -350,12 +316,12 @@ func (t *table) unacked() []Member {
 			break
 		}
 		if _, asked := ackers[name]; !asked && t.needsAckLocked(m) {
-			ackers[name] = acker{}
+			ackers[name] = 0
 		}
 	}
 	var unacked []Member
-	for name, a := range ackers {
-		if m := t.others[name]; m.Boot != a.boot {
+	for name, boot := range ackers {
+		if m := t.others[name]; m.Boot != boot {
 			unacked = append(unacked, m)
 		}
 	}
@@ -366,20 +332,16 @@ func (t *table) unacked() []Member {
 // because it may own keys then. Members off the ring send their writes to those on the ring.
 func (t *table) needsAckLocked(m Member) bool { return m.onRing() && !t.isSupersededLocked(m) }
 
-// maxKnownForMs limits the time for which another member can claim to have known this one: a year.
-const maxKnownForMs = 365 * 24 * 60 * 60 * 1000
-
 // handleAck handles an acknowledgement. Those of earlier rounds and runs are ignored.
 func (t *table) handleAck(ack *pb.Answer) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	name := string(ack.GetName())
-	if _, asked := t.acks.ackers[name]; !asked || ack.GetKnows() != t.self.Boot || ack.GetNumber() != t.acks.Times {
+	if _, asked := t.acks.ackers[name]; !asked || ack.GetKnows() != t.self.Boot || ack.GetNumber() != t.acks.round {
 		return
 	}
-	knownFor := time.Duration(min(ack.GetForMs(), maxKnownForMs)) * time.Millisecond
-	t.acks.ackers[name] = acker{ack.GetBoot(), time.Now().Add(-knownFor)}
-	t.noteKnownLocked()
+	t.acks.ackers[name] = ack.GetBoot()
+	t.acks.isKnown = true
 	signal(t.acked)
 }
 
@@ -387,31 +349,7 @@ func (t *table) handleAck(ack *pb.Answer) {
 func (t *table) noteKnown() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.noteKnownLocked()
-}
-
-func (t *table) noteKnownLocked() {
-	if !t.acks.Known {
-		t.acks.Known = true
-		t.updateStandingLocked()
-	}
-}
-
-// knownSince returns the time since which all members asked have known this one. It is zero if none
-// was asked, and now if one has not answered.
-func (t *table) knownSince() time.Time {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	var since time.Time
-	for _, a := range t.acks.ackers {
-		if a.boot == 0 {
-			return time.Now()
-		}
-		if a.knownSince.After(since) {
-			since = a.knownSince
-		}
-	}
-	return since
+	t.acks.isKnown = true
 }
 
 // settle ends the round: the others know this member, and the name is its own. It does nothing and
@@ -419,21 +357,16 @@ func (t *table) knownSince() time.Time {
 func (t *table) settle(round uint64) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if t.acks.Times != round {
+	if t.acks.round != round {
 		return false
 	}
 	if t.nameTaken {
 		signal(t.changed)
 	}
 	t.claimant, t.nameTaken = Member{}, false
-	if !t.acks.Settled {
-		t.acks.Settled = true
-		// Those that wait for settled read the standing next, so it must be current.
-		t.updateStandingLocked()
+	if !t.acks.isSettled {
+		t.acks.isSettled = true
 		close(t.acks.settled)
 	}
 	return true
 }
-
-// updateStandingLocked updates what Cluster.Standing returns.
-func (t *table) updateStandingLocked() { t.standing.Store(new(t.acks.Standing)) }

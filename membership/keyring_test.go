@@ -110,7 +110,6 @@ func TestKeysChangeBesideGossip(t *testing.T) {
 		wg.Go(func() {
 			for range 20 {
 				_ = b.Join(deadline(t), a.Self().GossipAddr)
-				raise(t, a, "x", a.Epoch("x")+1)
 			}
 		})
 	}

@@ -9,7 +9,6 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 	"unicode/utf8"
 
 	"github.com/p2pcache/p2pcache/membership"
@@ -61,15 +60,15 @@ func TestMetadataRoundTrips(t *testing.T) {
 	}
 }
 
-func TestTheProtocolAndTheTermAreAddedToTheMetadata(t *testing.T) {
+func TestTheProtocolIsAddedToTheMetadata(t *testing.T) {
 	without, err := membership.EncodeMeta(pinned)
 	if err != nil {
 		t.Fatal(err)
 	}
 	m := pinned
-	m.Protocol, m.Term = 3, time.Second
+	m.Protocol = 3
 	meta, err := membership.EncodeMeta(m)
-	if want := append(without, 0x50, 3, 0x58, 0xe8, 0x07); err != nil || !bytes.Equal(meta, want) {
+	if want := append(without, 0x50, 3); err != nil || !bytes.Equal(meta, want) {
 		t.Errorf("metadata is %x, %v; want %x", meta, err, want)
 	}
 	got, err := membership.DecodeMember(m.Name, net.IP{10, 0, 0, 1}, 7946, meta, false)

@@ -1,10 +1,8 @@
 package membership
 
 import (
-	"bytes"
 	"log"
 	"strings"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -66,7 +64,7 @@ func (c *Cluster) memberlistConfig() *memberlist.Config {
 	l.BindAddr, l.BindPort = t.Bound().Addr().String(), int(t.Bound().Port())
 	l.ProtocolVersion = protocolVersion
 	l.Delegate, l.Events, l.Alive, l.Conflict = d, d, d, d
-	probes := probeWatcher{l, d.lag, &c.acks, c.cfg.HasCutLinks}
+	probes := probeWatcher{l, d.lag, c.cfg.HasCutLinks}
 	l.Ping, l.DisableTcpPingsForNode = probes, probes.onLateProbe
 	l.Logger = log.New(c.gossipLog, "", 0)
 	// MetricLabels must stay nil: memberlist appends to it from many goroutines at once.
@@ -95,7 +93,6 @@ func (c *Cluster) memberlistConfig() *memberlist.Config {
 type probeWatcher struct {
 	config      *memberlist.Config
 	lag         *lag.Meter
-	acks        *acks
 	hasCutLinks func() bool // may be nil
 }
 
@@ -103,8 +100,7 @@ type probeWatcher struct {
 func (probeWatcher) AckPayload() []byte { return nil }
 
 // NotifyPingComplete is called when a member has answered a probe in time.
-func (w probeWatcher) NotifyPingComplete(n *memberlist.Node, took time.Duration, _ []byte) {
-	w.acks.add(ack{n.Name, time.Now().Add(-took)})
+func (w probeWatcher) NotifyPingComplete(_ *memberlist.Node, took time.Duration, _ []byte) {
 	w.lag.Answered(took)
 	w.adaptNextProbe()
 }
@@ -126,71 +122,19 @@ func (w probeWatcher) adaptNextProbe() {
 	}
 }
 
-// acks has the latest probes that were answered. The zero value is empty.
-type acks struct {
-	mu     sync.Mutex // guards following
-	latest [64]ack    // a ring buffer
-	next   int
-}
-
-type ack struct {
-	member string
-	probed time.Time
-}
-
-func (a *acks) add(latest ack) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	a.latest[a.next] = latest
-	a.next = (a.next + 1) % len(a.latest)
-}
-
-// Acked returns when this member sent the last probe that the named member has answered, so that
-// member was still running then. It returns the zero time if none of the last 64 answers is from
-// that member.
-func (c *Cluster) Acked(name string) time.Time {
-	c.acks.mu.Lock()
-	defer c.acks.mu.Unlock()
-	var last time.Time
-	for _, a := range c.acks.latest {
-		if a.member == name && a.probed.After(last) {
-			last = a.probed
-		}
-	}
-	return last
-}
-
 // gossipLog receives the log lines of memberlist, such as "[WARN] memberlist: text", and logs them
 // at debug level. This package has its own log lines about members and strangers.
 type gossipLog struct {
 	log    *boundedLog
 	silent atomic.Bool // set at Close, after which a timer of memberlist may still log
-
-	// suspected is when this member last heard that another one took it for dead, or nearly so.
-	// memberlist tells that only in its log.
-	suspected atomic.Pointer[time.Time]
 }
 
 // Lags reports whether this member's timers or its peers' responses are so delayed that healthy
 // members could be declared dead. Callers should postpone background work while it returns true.
 func (c *Cluster) Lags() bool { return c.lag.IsHigh() }
 
-// Suspected returns when this member last learned that another one suspected it or declared it
-// dead. It returns the zero time if that has never happened.
-func (c *Cluster) Suspected() time.Time {
-	if at := c.gossipLog.suspected.Load(); at != nil {
-		return *at
-	}
-	return time.Time{}
-}
-
 // Write logs one line. memberlist may hold its lock.
 func (g *gossipLog) Write(line []byte) (int, error) {
-	for _, refutation := range []string{"[WARN] memberlist: Refuting a suspect", "[WARN] memberlist: Refuting a dead"} {
-		if bytes.HasPrefix(line, []byte(refutation)) {
-			g.suspected.Store(new(time.Now()))
-		}
-	}
 	if !g.silent.Load() {
 		text := printable(string(line), maxLoggedError)
 		g.log.line(zerolog.DebugLevel, gossipEvent, manyLines, func(e *zerolog.Event) { e.Str("gossip", text).Msg(summarize(text)) })

@@ -16,47 +16,6 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 )
 
-// Suspected depends on the text of memberlist's log lines, which a new version may change.
-func TestAMemberHearsThatItWasSuspected(t *testing.T) {
-	t.Parallel()
-	simulate(t, 0, func(s *simulation) {
-		for i := range 3 {
-			s.start(i, 0)
-		}
-		s.agree(5*time.Second, s.numbers()...)
-		time.Sleep(5 * time.Second)
-		if at := s.members[2].Suspected(); !at.IsZero() {
-			t.Fatalf("a member that always answered was suspected at %v", at)
-		}
-		cut := time.Now()
-		s.net.Cut(func(from, to netip.Addr) bool { return from == ipOf(2) })
-		time.Sleep(3 * time.Second)
-		if at := s.members[2].Suspected(); at.Before(cut) {
-			t.Errorf("a member that has been silent since %v was last suspected at %v", cut, at)
-		}
-	})
-}
-
-func TestAckedNeverDatesAMemberAfterItsLastAnswer(t *testing.T) {
-	t.Parallel()
-	simulate(t, 0, func(s *simulation) {
-		for i := range 2 {
-			s.start(i, 0)
-		}
-		s.agree(5*time.Second, s.numbers()...)
-		time.Sleep(time.Second)
-		cut := time.Now()
-		s.net.Cut(func(from, _ netip.Addr) bool { return from == ipOf(1) })
-		time.Sleep(5 * time.Second)
-		if at := s.members[0].Acked(s.members[1].Self().Name); at.After(cut) || cut.Sub(at) > time.Second {
-			t.Errorf("a member that answered until %v has last acked at %v", cut, at)
-		}
-		if at := s.members[0].Acked("stranger"); !at.IsZero() {
-			t.Errorf("an unknown member has last acked at %v", at)
-		}
-	})
-}
-
 var slowMembers = flag.Int("slow-members", testenv.Size(12, 30), "number of members for TestSlowMembersAgreeAgain")
 
 const (

@@ -8,17 +8,13 @@ import (
 	"github.com/rs/zerolog"
 )
 
-// A change waits for minCoalesce before it is published, so that others can join it. memberlist
-// reports members that it learns in one push-pull one by one. In a ring with only some of them,
-// this member would own many keys that it does not own.
-//
-// With thousands of members, a snapshot takes milliseconds to build. The next one then waits
-// publishPauseMult times as long, up to maxCoalesce. So snapshots take about a twentieth of a core,
-// however much changes.
+// A change waits before it is published, so that others can join it: memberlist reports the members
+// that it learns in one push-pull one by one. The wait is coalescePerMember for each member, up to
+// maxCoalesce. So snapshots take a small share of a core however much changes, and a small cluster
+// gets them at once.
 const (
-	minCoalesce      = 10 * time.Millisecond
-	maxCoalesce      = 100 * time.Millisecond
-	publishPauseMult = 20
+	coalescePerMember = 100 * time.Microsecond
+	maxCoalesce       = 100 * time.Millisecond
 )
 
 // maxLeft limits Snapshot.Left. If OnSnapshot skips snapshots in which more members left, it takes
@@ -29,28 +25,28 @@ const maxLeft = 256
 // does so at once. It waits while this member is entering the ring.
 func (c *Cluster) publishLoop() {
 	var due <-chan time.Time
+	var isHeld bool             // due is the limit for entering the ring
 	var flushes []chan struct{} // to be closed after the next snapshot
-	pause := minCoalesce
 	for {
 		select {
 		case <-c.ctx.Done():
 			return
 		case <-c.table.changed:
-			if due == nil {
-				due = time.After(pause)
+			if due == nil || isHeld {
+				due, isHeld = time.After(min(time.Duration(c.table.size())*coalescePerMember, maxCoalesce)), false
 			}
 		case done := <-c.flushRequests:
 			flushes = append(flushes, done)
 			due = time.After(0)
 		case <-due:
-			if c.table.isEnteringRing() {
-				due = time.After(minCoalesce)
+			wait := c.table.whileEnteringRing()
+			isHeld = wait > 0
+			if isHeld {
+				due = time.After(wait)
 				continue
 			}
 			due = nil
-			began := time.Now()
 			c.publishSnapshot()
-			pause = min(max(minCoalesce, publishPauseMult*time.Since(began)), maxCoalesce)
 			for _, done := range flushes {
 				close(done)
 			}

@@ -432,3 +432,25 @@ func TestCutLinksCauseNoFalseDeaths(t *testing.T) {
 		}
 	})
 }
+
+func TestJoinDoesNotWaitForGossip(t *testing.T) {
+	t.Parallel()
+	simulateReach(t, func(r *reaching) {
+		r.net.Shape(func(simnet.Path) simnet.Link { return simnet.Link{} })
+		connectAtOnce := func(cfg *membership.Config) {
+			cfg.Profile.GossipInterval = time.Second
+			cfg.Connect = func(context.Context, membership.Member) error { return nil }
+		}
+		for i := range 8 {
+			time.Sleep(time.Millisecond) // so that boot IDs differ
+			began := time.Now()
+			r.startWith(i, connectAtOnce, 0)
+			took := time.Since(began)
+			t.Logf("Join of %d took %v", i, took)
+			if took > 200*time.Millisecond {
+				t.Error("that is more than a few repeated requests take")
+			}
+			r.ringIs(0, r.numbers()...)
+		}
+	})
+}

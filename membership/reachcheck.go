@@ -14,7 +14,7 @@ const (
 	// Requests to connect are repeated, because packets get lost: first after minReachPause, and
 	// then after twice as long each time, up to maxAckPause. A member on the ring is in no hurry,
 	// and repeats them after confirmPause. After udpTimeout, they are also sent through a tunnel.
-	minReachPause = 20 * time.Millisecond
+	minReachPause = 5 * time.Millisecond
 	confirmPause  = 200 * time.Millisecond
 	udpTimeout    = 400 * time.Millisecond
 

@@ -5,7 +5,6 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 )
 
@@ -24,9 +23,6 @@ type table struct {
 	// memberSeen has an element if a member was added or changed, or if the last other one on the
 	// ring is gone. It is for reachLoop.
 	memberSeen chan struct{}
-
-	// standing is what Cluster.Standing returns.
-	standing atomic.Pointer[Standing]
 
 	// maxMembers limits the memory that announcements of new names can fill.
 	maxMembers int
@@ -51,12 +47,10 @@ type table struct {
 	acks      joinAcks
 	claimant  Member // last other member announced under this one's name, while that is a conflict
 	nameTaken bool   // the claimant has the name
-
-	timesJoined uint64 // see Snapshot.TimesJoined
 }
 
 func newTable(self Member, maxMembers int) *table {
-	t := &table{
+	return &table{
 		changed:    make(chan struct{}, 1),
 		newRound:   make(chan struct{}, 1),
 		acked:      make(chan struct{}, 1),
@@ -69,8 +63,6 @@ func newTable(self Member, maxMembers int) *table {
 		leftBoots:  make(map[string]uint64),
 		acks:       newJoinAcks(),
 	}
-	t.updateStandingLocked()
-	return t
 }
 
 // signal puts an element into a channel with room for one, unless it is full.
@@ -89,9 +81,6 @@ func (t *table) put(m Member) {
 		return
 	}
 	t.startFirstRoundLocked(m)
-	if _, known := t.others[m.Name]; !known && t.self.Reach == Unreached && m.Boot < t.self.Boot {
-		t.timesJoined++ // m enters the ring first: see olderFirstWait
-	}
 	t.putLocked(m)
 	signal(t.changed)
 	signal(t.memberSeen)
@@ -165,7 +154,7 @@ func (t *table) takeUpdate() (next Snapshot, gone map[string]Member) {
 			members = append(members, m)
 		}
 	}
-	next = Snapshot{Members: members, NameTaken: t.nameTaken, TimesJoined: t.timesJoined}
+	next = Snapshot{Members: members, NameTaken: t.nameTaken}
 	gone, t.gone = t.gone, make(map[string]Member)
 	t.mu.Unlock()
 

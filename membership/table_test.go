@@ -176,3 +176,19 @@ func check(t *testing.T, members []membership.Member, limit int) {
 		t.Fatalf("members are %v", members)
 	}
 }
+
+func FuzzNews(f *testing.F) {
+	news, err := proto.Marshal(&pb.News{
+		Departures: []*pb.Departure{{Name: []byte("b"), Boot: 7}}, Greetings: []*pb.Greeting{{Name: []byte("b")}},
+	})
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(news)
+	f.Fuzz(func(t *testing.T, news []byte) {
+		kept, err := membership.Memory(membership.Member{Name: "b", Boot: 7}, news)
+		if err == nil && kept > len(news)+64 {
+			t.Errorf("a member keeps %d bytes of a message of %d", kept, len(news))
+		}
+	})
+}

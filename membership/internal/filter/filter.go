@@ -20,7 +20,7 @@ const (
 	// maxMemberBytes is the most that one member takes in a push-pull.
 	maxMemberBytes = 1 << 10
 
-	// maxNewsBytes is the most that all other state takes in a push-pull: the maximum of epochs.
+	// maxNewsBytes is the most that all other state takes in a push-pull.
 	maxNewsBytes = 2 << 20
 
 	// nodeBytes is what memberlist allocates for each member that a push-pull announces in its

@@ -102,10 +102,7 @@ type Meta struct {
 	// The process, as others name it in envelopes. The upper half is the FNV-1a hash of the name.
 	Process uint64 `protobuf:"fixed64,9,opt,name=process,proto3" json:"process,omitempty"`
 	// The wire version. Members with different ones exchange only gossip.
-	Protocol uint32 `protobuf:"varint,10,opt,name=protocol,proto3" json:"protocol,omitempty"`
-	// The member's term in milliseconds. Its leases last half of that, and it may not notice a
-	// shorter pause of its process.
-	TermMs        uint32 `protobuf:"varint,11,opt,name=term_ms,json=termMs,proto3" json:"term_ms,omitempty"`
+	Protocol      uint32 `protobuf:"varint,10,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -210,19 +207,12 @@ func (x *Meta) GetProtocol() uint32 {
 	return 0
 }
 
-func (x *Meta) GetTermMs() uint32 {
-	if x != nil {
-		return x.TermMs
-	}
-	return 0
-}
-
 var File_meta_proto protoreflect.FileDescriptor
 
 const file_meta_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"meta.proto\x12\x13p2pcache.membership\"\xbd\x02\n" +
+	"meta.proto\x12\x13p2pcache.membership\"\xaa\x02\n" +
 	"\x04Meta\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\rR\aversion\x12\x1b\n" +
 	"\thttp_addr\x18\x02 \x01(\tR\bhttpAddr\x12\x12\n" +
@@ -234,8 +224,7 @@ const file_meta_proto_rawDesc = "" +
 	"\fauth_version\x18\b \x01(\rR\vauthVersion\x12\x18\n" +
 	"\aprocess\x18\t \x01(\x06R\aprocess\x12\x1a\n" +
 	"\bprotocol\x18\n" +
-	" \x01(\rR\bprotocol\x12\x17\n" +
-	"\aterm_ms\x18\v \x01(\rR\x06termMs*2\n" +
+	" \x01(\rR\bprotocolJ\x04\b\v\x10\f*2\n" +
 	"\x05Reach\x12\r\n" +
 	"\tUNCHECKED\x10\x00\x12\v\n" +
 	"\aREACHED\x10\x01\x12\r\n" +

@@ -23,11 +23,10 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
-// News is sent with gossip. Epochs and departures are also part of the full state that two members
-// exchange now and then. Members ignore fields that they do not know.
+// News is sent with gossip. Departures are also part of the full state that two members exchange
+// now and then. Members ignore fields that they do not know.
 type News struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
-	Epochs     []*Epoch               `protobuf:"bytes,1,rep,name=epochs,proto3" json:"epochs,omitempty"`
 	Departures []*Departure           `protobuf:"bytes,2,rep,name=departures,proto3" json:"departures,omitempty"`
 	// These are for one member, which does not pass them on.
 	Greetings     []*Greeting     `protobuf:"bytes,3,rep,name=greetings,proto3" json:"greetings,omitempty"`
@@ -71,13 +70,6 @@ func (x *News) ProtoReflect() protoreflect.Message {
 // Deprecated: Use News.ProtoReflect.Descriptor instead.
 func (*News) Descriptor() ([]byte, []int) {
 	return file_news_proto_rawDescGZIP(), []int{0}
-}
-
-func (x *News) GetEpochs() []*Epoch {
-	if x != nil {
-		return x.Epochs
-	}
-	return nil
 }
 
 func (x *News) GetDepartures() []*Departure {
@@ -129,61 +121,6 @@ func (x *News) GetForwards() []*Forward {
 	return nil
 }
 
-// Epoch is a number that only grows.
-type Epoch struct {
-	state protoimpl.MessageState `protogen:"open.v1"`
-	// What is counted; any bytes, 255 at most.
-	Name []byte `protobuf:"bytes,1,opt,name=name,proto3" json:"name,omitempty"`
-	// 1 or more.
-	Number        uint64 `protobuf:"varint,2,opt,name=number,proto3" json:"number,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Epoch) Reset() {
-	*x = Epoch{}
-	mi := &file_news_proto_msgTypes[1]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Epoch) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Epoch) ProtoMessage() {}
-
-func (x *Epoch) ProtoReflect() protoreflect.Message {
-	mi := &file_news_proto_msgTypes[1]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Epoch.ProtoReflect.Descriptor instead.
-func (*Epoch) Descriptor() ([]byte, []int) {
-	return file_news_proto_rawDescGZIP(), []int{1}
-}
-
-func (x *Epoch) GetName() []byte {
-	if x != nil {
-		return x.Name
-	}
-	return nil
-}
-
-func (x *Epoch) GetNumber() uint64 {
-	if x != nil {
-		return x.Number
-	}
-	return 0
-}
-
 // Departure tells that a member leaves, or has left.
 type Departure struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -199,7 +136,7 @@ type Departure struct {
 
 func (x *Departure) Reset() {
 	*x = Departure{}
-	mi := &file_news_proto_msgTypes[2]
+	mi := &file_news_proto_msgTypes[1]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -211,7 +148,7 @@ func (x *Departure) String() string {
 func (*Departure) ProtoMessage() {}
 
 func (x *Departure) ProtoReflect() protoreflect.Message {
-	mi := &file_news_proto_msgTypes[2]
+	mi := &file_news_proto_msgTypes[1]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -224,7 +161,7 @@ func (x *Departure) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Departure.ProtoReflect.Descriptor instead.
 func (*Departure) Descriptor() ([]byte, []int) {
-	return file_news_proto_rawDescGZIP(), []int{2}
+	return file_news_proto_rawDescGZIP(), []int{1}
 }
 
 func (x *Departure) GetName() []byte {
@@ -264,7 +201,7 @@ type Greeting struct {
 
 func (x *Greeting) Reset() {
 	*x = Greeting{}
-	mi := &file_news_proto_msgTypes[3]
+	mi := &file_news_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -276,7 +213,7 @@ func (x *Greeting) String() string {
 func (*Greeting) ProtoMessage() {}
 
 func (x *Greeting) ProtoReflect() protoreflect.Message {
-	mi := &file_news_proto_msgTypes[3]
+	mi := &file_news_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -289,7 +226,7 @@ func (x *Greeting) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Greeting.ProtoReflect.Descriptor instead.
 func (*Greeting) Descriptor() ([]byte, []int) {
-	return file_news_proto_rawDescGZIP(), []int{3}
+	return file_news_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *Greeting) GetName() []byte {
@@ -328,8 +265,6 @@ type Answer struct {
 	Boot uint64 `protobuf:"fixed64,2,opt,name=boot,proto3" json:"boot,omitempty"`
 	// The boot id of the member that is known.
 	Knows uint64 `protobuf:"fixed64,3,opt,name=knows,proto3" json:"knows,omitempty"`
-	// For how many milliseconds it has been known without a break.
-	ForMs uint64 `protobuf:"varint,4,opt,name=for_ms,json=forMs,proto3" json:"for_ms,omitempty"`
 	// The number of the greeting.
 	Number        uint64 `protobuf:"varint,5,opt,name=number,proto3" json:"number,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -338,7 +273,7 @@ type Answer struct {
 
 func (x *Answer) Reset() {
 	*x = Answer{}
-	mi := &file_news_proto_msgTypes[4]
+	mi := &file_news_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -350,7 +285,7 @@ func (x *Answer) String() string {
 func (*Answer) ProtoMessage() {}
 
 func (x *Answer) ProtoReflect() protoreflect.Message {
-	mi := &file_news_proto_msgTypes[4]
+	mi := &file_news_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -363,7 +298,7 @@ func (x *Answer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Answer.ProtoReflect.Descriptor instead.
 func (*Answer) Descriptor() ([]byte, []int) {
-	return file_news_proto_rawDescGZIP(), []int{4}
+	return file_news_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Answer) GetName() []byte {
@@ -383,13 +318,6 @@ func (x *Answer) GetBoot() uint64 {
 func (x *Answer) GetKnows() uint64 {
 	if x != nil {
 		return x.Knows
-	}
-	return 0
-}
-
-func (x *Answer) GetForMs() uint64 {
-	if x != nil {
-		return x.ForMs
 	}
 	return 0
 }
@@ -415,7 +343,7 @@ type Forward struct {
 
 func (x *Forward) Reset() {
 	*x = Forward{}
-	mi := &file_news_proto_msgTypes[5]
+	mi := &file_news_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -427,7 +355,7 @@ func (x *Forward) String() string {
 func (*Forward) ProtoMessage() {}
 
 func (x *Forward) ProtoReflect() protoreflect.Message {
-	mi := &file_news_proto_msgTypes[5]
+	mi := &file_news_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -440,7 +368,7 @@ func (x *Forward) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Forward.ProtoReflect.Descriptor instead.
 func (*Forward) Descriptor() ([]byte, []int) {
-	return file_news_proto_rawDescGZIP(), []int{5}
+	return file_news_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Forward) GetTo() []byte {
@@ -480,7 +408,7 @@ type ReachRequest struct {
 
 func (x *ReachRequest) Reset() {
 	*x = ReachRequest{}
-	mi := &file_news_proto_msgTypes[6]
+	mi := &file_news_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -492,7 +420,7 @@ func (x *ReachRequest) String() string {
 func (*ReachRequest) ProtoMessage() {}
 
 func (x *ReachRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_news_proto_msgTypes[6]
+	mi := &file_news_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -505,7 +433,7 @@ func (x *ReachRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReachRequest.ProtoReflect.Descriptor instead.
 func (*ReachRequest) Descriptor() ([]byte, []int) {
-	return file_news_proto_rawDescGZIP(), []int{6}
+	return file_news_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *ReachRequest) GetName() []byte {
@@ -554,7 +482,7 @@ type ReachReport struct {
 
 func (x *ReachReport) Reset() {
 	*x = ReachReport{}
-	mi := &file_news_proto_msgTypes[7]
+	mi := &file_news_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -566,7 +494,7 @@ func (x *ReachReport) String() string {
 func (*ReachReport) ProtoMessage() {}
 
 func (x *ReachReport) ProtoReflect() protoreflect.Message {
-	mi := &file_news_proto_msgTypes[7]
+	mi := &file_news_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -579,7 +507,7 @@ func (x *ReachReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReachReport.ProtoReflect.Descriptor instead.
 func (*ReachReport) Descriptor() ([]byte, []int) {
-	return file_news_proto_rawDescGZIP(), []int{7}
+	return file_news_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *ReachReport) GetName() []byte {
@@ -615,9 +543,8 @@ var File_news_proto protoreflect.FileDescriptor
 const file_news_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"news.proto\x12\x13p2pcache.membership\"\xd3\x03\n" +
-	"\x04News\x122\n" +
-	"\x06epochs\x18\x01 \x03(\v2\x1a.p2pcache.membership.EpochR\x06epochs\x12>\n" +
+	"news.proto\x12\x13p2pcache.membership\"\xa5\x03\n" +
+	"\x04News\x12>\n" +
 	"\n" +
 	"departures\x18\x02 \x03(\v2\x1e.p2pcache.membership.DepartureR\n" +
 	"departures\x12;\n" +
@@ -626,10 +553,7 @@ const file_news_proto_rawDesc = "" +
 	"\x0ereach_requests\x18\x05 \x03(\v2!.p2pcache.membership.ReachRequestR\rreachRequests\x12E\n" +
 	"\rreach_reports\x18\x06 \x03(\v2 .p2pcache.membership.ReachReportR\freachReports\x12\x18\n" +
 	"\acluster\x18\a \x01(\x06R\acluster\x128\n" +
-	"\bforwards\x18\b \x03(\v2\x1c.p2pcache.membership.ForwardR\bforwards\"3\n" +
-	"\x05Epoch\x12\x12\n" +
-	"\x04name\x18\x01 \x01(\fR\x04name\x12\x16\n" +
-	"\x06number\x18\x02 \x01(\x04R\x06number\"G\n" +
+	"\bforwards\x18\b \x03(\v2\x1c.p2pcache.membership.ForwardR\bforwardsJ\x04\b\x01\x10\x02\"G\n" +
 	"\tDeparture\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\x06R\x04boot\x12\x12\n" +
@@ -638,13 +562,12 @@ const file_news_proto_rawDesc = "" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\x06R\x04boot\x12\x16\n" +
 	"\x06number\x18\x03 \x01(\x04R\x06number\x12\x10\n" +
-	"\x03via\x18\x04 \x01(\fR\x03via\"u\n" +
+	"\x03via\x18\x04 \x01(\fR\x03via\"d\n" +
 	"\x06Answer\x12\x12\n" +
 	"\x04name\x18\x01 \x01(\fR\x04name\x12\x12\n" +
 	"\x04boot\x18\x02 \x01(\x06R\x04boot\x12\x14\n" +
-	"\x05knows\x18\x03 \x01(\x06R\x05knows\x12\x15\n" +
-	"\x06for_ms\x18\x04 \x01(\x04R\x05forMs\x12\x16\n" +
-	"\x06number\x18\x05 \x01(\x04R\x06number\"\x89\x01\n" +
+	"\x05knows\x18\x03 \x01(\x06R\x05knows\x12\x16\n" +
+	"\x06number\x18\x05 \x01(\x04R\x06numberJ\x04\b\x04\x10\x05\"\x89\x01\n" +
 	"\aForward\x12\x0e\n" +
 	"\x02to\x18\x01 \x01(\fR\x02to\x129\n" +
 	"\bgreeting\x18\x02 \x01(\v2\x1d.p2pcache.membership.GreetingR\bgreeting\x123\n" +
@@ -674,32 +597,30 @@ func file_news_proto_rawDescGZIP() []byte {
 	return file_news_proto_rawDescData
 }
 
-var file_news_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
+var file_news_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_news_proto_goTypes = []any{
 	(*News)(nil),         // 0: p2pcache.membership.News
-	(*Epoch)(nil),        // 1: p2pcache.membership.Epoch
-	(*Departure)(nil),    // 2: p2pcache.membership.Departure
-	(*Greeting)(nil),     // 3: p2pcache.membership.Greeting
-	(*Answer)(nil),       // 4: p2pcache.membership.Answer
-	(*Forward)(nil),      // 5: p2pcache.membership.Forward
-	(*ReachRequest)(nil), // 6: p2pcache.membership.ReachRequest
-	(*ReachReport)(nil),  // 7: p2pcache.membership.ReachReport
+	(*Departure)(nil),    // 1: p2pcache.membership.Departure
+	(*Greeting)(nil),     // 2: p2pcache.membership.Greeting
+	(*Answer)(nil),       // 3: p2pcache.membership.Answer
+	(*Forward)(nil),      // 4: p2pcache.membership.Forward
+	(*ReachRequest)(nil), // 5: p2pcache.membership.ReachRequest
+	(*ReachReport)(nil),  // 6: p2pcache.membership.ReachReport
 }
 var file_news_proto_depIdxs = []int32{
-	1, // 0: p2pcache.membership.News.epochs:type_name -> p2pcache.membership.Epoch
-	2, // 1: p2pcache.membership.News.departures:type_name -> p2pcache.membership.Departure
-	3, // 2: p2pcache.membership.News.greetings:type_name -> p2pcache.membership.Greeting
-	4, // 3: p2pcache.membership.News.answers:type_name -> p2pcache.membership.Answer
-	6, // 4: p2pcache.membership.News.reach_requests:type_name -> p2pcache.membership.ReachRequest
-	7, // 5: p2pcache.membership.News.reach_reports:type_name -> p2pcache.membership.ReachReport
-	5, // 6: p2pcache.membership.News.forwards:type_name -> p2pcache.membership.Forward
-	3, // 7: p2pcache.membership.Forward.greeting:type_name -> p2pcache.membership.Greeting
-	4, // 8: p2pcache.membership.Forward.answer:type_name -> p2pcache.membership.Answer
-	9, // [9:9] is the sub-list for method output_type
-	9, // [9:9] is the sub-list for method input_type
-	9, // [9:9] is the sub-list for extension type_name
-	9, // [9:9] is the sub-list for extension extendee
-	0, // [0:9] is the sub-list for field type_name
+	1, // 0: p2pcache.membership.News.departures:type_name -> p2pcache.membership.Departure
+	2, // 1: p2pcache.membership.News.greetings:type_name -> p2pcache.membership.Greeting
+	3, // 2: p2pcache.membership.News.answers:type_name -> p2pcache.membership.Answer
+	5, // 3: p2pcache.membership.News.reach_requests:type_name -> p2pcache.membership.ReachRequest
+	6, // 4: p2pcache.membership.News.reach_reports:type_name -> p2pcache.membership.ReachReport
+	4, // 5: p2pcache.membership.News.forwards:type_name -> p2pcache.membership.Forward
+	2, // 6: p2pcache.membership.Forward.greeting:type_name -> p2pcache.membership.Greeting
+	3, // 7: p2pcache.membership.Forward.answer:type_name -> p2pcache.membership.Answer
+	8, // [8:8] is the sub-list for method output_type
+	8, // [8:8] is the sub-list for method input_type
+	8, // [8:8] is the sub-list for extension type_name
+	8, // [8:8] is the sub-list for extension extendee
+	0, // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_news_proto_init() }
@@ -713,7 +634,7 @@ func file_news_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_news_proto_rawDesc), len(file_news_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   8,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
