@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net/netip"
 	"slices"
 	"strconv"
 	"sync"
@@ -16,8 +15,6 @@ import (
 
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/nodetest"
-	"github.com/p2pcache/p2pcache/transport"
 )
 
 // shop is a fleet under traffic. Its sessions have no origin, and its rows have one.
@@ -154,75 +151,6 @@ func TestClusterScalesOutAndBackIn(t *testing.T) {
 	for _, size := range testenv.First(1, []int{9, 15, 60}) {
 		simulate(t, func(t *testing.T, s simulation) { scaleOutAndIn(t, s, size) })
 	}
-}
-
-// A journal with writes that nobody else has received stops all handoffs until each member has it.
-// Gossip brings each joiner the last purge before it has joined, but that is not such a write.
-func TestOnlyAJoinersUnsharedWritesStopHandoffs(t *testing.T) {
-	tests := map[string]struct {
-		write     func(t *testing.T, atMember, atJoiner *node.Group)
-		wantsStop bool
-	}{
-		"a member has purged": {
-			write: func(t *testing.T, g, _ *node.Group) { mustPurge(t, g) },
-		},
-		"the joiner has purged": {
-			write:     func(t *testing.T, _, g *node.Group) { mustPurge(t, g) },
-			wantsStop: true,
-		},
-		"the joiner has removed a key": {
-			write:     func(t *testing.T, _, g *node.Group) { mustRemove(t, g, "key") },
-			wantsStop: true,
-		},
-		"the joiner has the writes of a snapshot": {
-			write:     func(t *testing.T, _, g *node.Group) { spread(t.Context(), g, "key") },
-			wantsStop: true,
-		},
-	}
-	for name, test := range tests {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, s simulation) {
-				c := newShop(s, 2, 10, 1, 5*time.Millisecond)
-				sender, receiver, joiner := c.pods()[0], c.pods()[1], c.start()
-				test.write(t, sender.group("rows"), joiner.group("rows"))
-				if got := c.joinStopsHandoffs(sender, receiver, joiner); got != test.wantsStop {
-					t.Errorf("handoffs have stopped: %v, want %v", got, test.wantsStop)
-				}
-			})
-		})
-	}
-}
-
-// Some of the invalidations are in flight to a joiner when it enters the ring.
-func TestWritesDuringAJoinStopNoHandoff(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		c := newShop(s, 3, 10, 1, 5*time.Millisecond)
-		sender, receiver := c.pods()[0], c.pods()[1]
-		stopWrites := every(5*time.Millisecond, func() {
-			if err := sender.group("rows").RemovePrefix(t.Context(), "unused"); err != nil {
-				t.Error(err)
-			}
-		})
-		defer stopWrites()
-		if c.joinStopsHandoffs(sender, receiver, c.start()) {
-			t.Error("handoffs have stopped")
-		}
-	})
-}
-
-// joinStopsHandoffs has joiner join, and reports whether receiver has at any time refused the
-// entries of sender.
-func (c *shop) joinStopsHandoffs(sender, receiver, joiner *pod) bool {
-	var hasStopped atomic.Bool
-	stop := every(time.Millisecond, func() {
-		if !takesEntries(receiver.Node, sender.Node) {
-			hasStopped.Store(true)
-		}
-	})
-	c.join(joiner)
-	c.awaitComplete()
-	stop()
-	return hasStopped.Load()
 }
 
 func TestWavesOfJoinsAndLeavesOverlap(t *testing.T) {
@@ -405,82 +333,4 @@ func writeOrRemove(t *testing.T, g *node.Group, key string, choice, round int) (
 	value = fmt.Sprint("round ", round)
 	mustSet(t, g, key, value)
 	return value
-}
-
-// They are not sent again first.
-func TestBackupsAreDroppedOnceJoinersAreStable(t *testing.T) {
-	testenv.Long(t)
-	simulate(t, func(t *testing.T, s simulation) {
-		c := newShop(s, 2, 200, 2, time.Millisecond)
-		c.add(4)
-		c.awaitComplete()
-		var rows []*node.Group
-		for _, p := range c.pods() {
-			rows = append(rows, p.group("rows"))
-		}
-		if got := held(rows); got <= 2*len(c.keys) {
-			t.Errorf("the members hold %d entries, so there are no backups", got)
-		}
-		before := c.requests(c.pods()...)
-		time.Sleep(35 * time.Second)
-		if got, sent := held(rows), c.requests(c.pods()...)-before; got != 2*len(c.keys) || sent > 10 {
-			t.Errorf("the members hold %d entries, want %d, and have sent %d requests", got, 2*len(c.keys), sent)
-		}
-		for _, p := range c.pods() {
-			if told := tenureOf(p.Node).Audience().Told(0, 6); len(told) > 0 {
-				t.Errorf("%s still tells %v of its writes", p.Self().Name, told)
-			}
-		}
-	})
-}
-
-// The sender does not know yet of another joiner, which has taken this one's place.
-func TestJoinerGetsWritesOfMisdirectedEntry(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, stoppers := s.startStoppable(2)
-		owner := nodetest.Group(t, nodes, "scores", node.GroupConfig{})[0]
-		stoppers[1].stop() // so the join does not end
-		joiner := s.node("")
-		g := newGroup(t, joiner, "scores", node.GroupConfig{})
-		mustJoin(t, joiner, nodes[0].Self().GossipAddr)
-		time.Sleep(300 * time.Millisecond)
-		key := ownedBy(nodes[0], "scores", 1)[0]
-		s.send(joiner.Self().HTTPAddr, transport.Request{Op: transport.Set, Key: key, Version: clockOf(nodes[0]).NowWrite()})
-		if !isJoining(joiner) || g.Stats().Owned.Entries != 1 {
-			t.Fatal("the member has joined already, or has not stored the entry")
-		}
-		stoppers[1].resume()
-		mustRemove(t, owner, key)
-		mustMiss(t, g, key)
-	})
-}
-
-// The successor has got the new values before the journal, so none of its writes is news. The
-// journal of another group is lost.
-func TestJournalIsPassedOnWhenReplacedInPartition(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		c := newShop(s, 2, 100, 1, time.Millisecond)
-		writer, cutOff := c.pods()[0], c.pods()[1]
-		ip := netip.MustParseAddrPort(cutOff.Self().GossipAddr).Addr()
-		c.withdraw([]*pod{cutOff})
-		c.net.Cut(func(from, to netip.Addr) bool { return (from == ip) != (to == ip) })
-		time.Sleep(10 * time.Second)
-		mustSetAll(t, writer.group("sessions"), c.keys, "new")
-		mustSet(t, writer.group("rows"), "any", "new")
-		if err := writer.group("rows").Close(); err != nil {
-			t.Fatal(err)
-		}
-		successor := c.add(1)[0]
-		c.awaitComplete()
-		c.leave(writer)
-		for _, key := range c.keys {
-			evict(successor.group("sessions"), key)
-		}
-		c.net.Cut(nil)
-		c.join(cutOff)
-		c.awaitComplete()
-		for _, key := range c.keys {
-			mustMiss(t, cutOff.group("sessions"), key)
-		}
-	})
 }

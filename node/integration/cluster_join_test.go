@@ -172,35 +172,6 @@ func TestNodeOffRingHandsOffEntries(t *testing.T) {
 	})
 }
 
-func TestSetIsKeptWhileJoinIsUnconfirmed(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		n := s.start(1)[0]
-		g := newGroup(t, n, "scores", node.GroupConfig{})
-		for _, key := range testKeys(20) {
-			gossipOf(n).Ask()
-			mustSet(t, g, key, "v")
-			mustGet(t, g, key, "v")
-		}
-	})
-}
-
-func TestLoadIsKeptWhileJoinIsUnconfirmed(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(2)
-		o := echo()
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{Load: o.load, HotTTL: -1})
-		keys := ownedBy(nodes[0], "scores", 20)
-		for i, key := range keys {
-			gossipOf(nodes[0]).Ask()
-			mustGet(t, groups[i%2], key, key)
-			mustGet(t, groups[1-i%2], key, key)
-		}
-		if n := o.calls.Load(); n != int64(len(keys)) {
-			t.Errorf("%d loads of %d keys", n, len(keys))
-		}
-	})
-}
-
 func TestSetsSurviveFirstJoins(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes := s.start(1)

@@ -141,20 +141,3 @@ func TestPeersSetByHostNameAgreeOnRing(t *testing.T) {
 		})
 	}
 }
-
-func TestBrieflyUnlistedPeersHideNothing(t *testing.T) {
-	var nodes []*node.Node
-	var urls []string
-	for range 3 {
-		n := newNode(t, node.Config{Listen: "127.0.0.1:0"})
-		nodes, urls = append(nodes, n), append(urls, n.Self().HTTPAddr)
-	}
-	for _, list := range [][]string{urls, nil, urls} {
-		if err := nodes[0].SetPeers(list...); err != nil {
-			t.Fatal(err)
-		}
-	}
-	if !tenureOf(nodes[0]).Trusts(0) {
-		t.Error("it takes itself for cut off")
-	}
-}

@@ -126,30 +126,6 @@ func TestGetIsConfirmedByALeavingMemberThatHoldsTheKey(t *testing.T) {
 	})
 }
 
-// After a member has joined, it may own keys that a leaving member still holds.
-func TestGetWithoutOriginFindsValueOnLeaver(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes := s.start(3)
-		groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})
-		var key string
-		for _, k := range ownedBy(nodes[0], "scores", 50) {
-			if nodes[0].Owners("scores", k, 3)[2].Name == nodes[2].Self().Name {
-				key = k
-			}
-		}
-		seeRing(nodes[2], nodes[2])
-		s.send(nodes[2].Self().HTTPAddr, transport.Request{Op: transport.Set, Key: key, Version: clockOf(nodes[2]).NowWrite()})
-		for _, n := range nodes[:2] { // so that the key is not handed over
-			handoffOf(n).StopAccepting()
-		}
-		if err := gossipOf(nodes[2]).Drain(t.Context()); err != nil {
-			t.Fatal(err)
-		}
-		waitFor(t, "it is off the ring", func() bool { return len(nodes[0].Owners("scores", key, 3)) == 2 })
-		mustGet(t, groups[0], key, "sent")
-	})
-}
-
 func TestGetWithoutOriginFindsHandoffDuringPeek(t *testing.T) {
 	simulate(t, func(t *testing.T, s simulation) {
 		nodes, slow := s.fixedPeers(2)

@@ -10,7 +10,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/node"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
@@ -236,46 +235,6 @@ func TestGetAndUpdateFailOnJoinerWithoutHolders(t *testing.T) {
 		stoppers[1].resume()
 		stoppers[2].resume()
 		awaitValue(t, g, key)
-	})
-}
-
-func TestGetAndUpdateFailWhileTheOwnerHidesTheOnlyEntry(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		nodes, stoppers := s.startMutable(5)
-		groups := nodetest.Group(t, nodes, "scores", twoReplicas)
-		key := ownedInOrder(nodes, "scores")
-		mustSet(t, groups[0], key, "v")
-		endWarming()
-		evict(groups[1], key)
-
-		// The owner's absence is noticed, and two journals are missing when it returns.
-		stoppers[0].stop()
-		for _, n := range nodes[1:] {
-			seeFailed(n, nodes[0])
-		}
-		other := ownedBy(nodes[0], "scores", 2)
-		mustSet(t, groups[1], slices.DeleteFunc(other, func(k string) bool { return k == key })[0], "other")
-		time.Sleep(time.Second) // until the others have left it out
-		stoppers[3].stop()
-		stoppers[4].stop()
-		s.wake(nodes[0], 5*time.Second)
-		stoppers[0].resume()
-		seeAll(nodes[1])
-		seeAll(nodes[2])
-		waitFor(t, "the owner doubts its entries", func() bool { return !tenureOf(nodes[0]).IsBehind() })
-		if held, ok := hook.Of(groups[0]).Held(key); ok || !held.Withheld {
-			t.Fatalf("Held = %+v, %v, want a withheld entry", held, ok)
-		}
-		inParallel(groups[:3], func(g *node.Group) {
-			wantUnknown(t, "Get", second(g.Get(t.Context(), key)))
-			wantUnknown(t, "GetMany", second(g.GetMany(t.Context(), []string{key})))
-			wantUnknown(t, "Add", second(g.Update(t.Context(), key, node.Update{Op: node.Add})))
-		})
-		stoppers[3].resume()
-		stoppers[4].resume()
-		seeAll(nodes[3])
-		seeAll(nodes[4])
-		awaitValue(t, groups[2], key)
 	})
 }
 

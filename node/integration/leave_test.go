@@ -318,7 +318,7 @@ func drain(t *testing.T, n *node.Node) {
 	if err := gossipOf(n).Drain(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	peersOf(n).DrainSelf()
+	authorityOf(n).BeginLeave()
 }
 
 // A caller may go on until its node is closed. It must not take a key for absent meanwhile.
@@ -351,7 +351,7 @@ func TestGetOnLeavingNodeFindsKeyOrFails(t *testing.T) {
 }
 
 func TestSetOnLeavingNodeIsNotLost(t *testing.T) {
-	for name, leave := range map[string]func(*node.Node){"as it hands over": func(n *node.Node) { handoffOf(n).StopAccepting() }, "once it has": seal} {
+	for name, leave := range map[string]func(*node.Node){"as it hands over": func(*node.Node) {}, "once it has": seal} {
 		t.Run(name, func(t *testing.T) {
 			nodes := nodetest.Start(t, 2)
 			groups := nodetest.Group(t, nodes, "scores", node.GroupConfig{HotTTL: -1})

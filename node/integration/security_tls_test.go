@@ -226,21 +226,21 @@ func reached(t *testing.T, n *node.Node, files node.TLSFiles) error {
 	return c.Set(ctx, "g", "k", node.Value{Data: []byte("v")})
 }
 
-// authority is a certificate authority for tests.
-type authority struct {
+// certAuthority is a certificate authority for tests.
+type certAuthority struct {
 	cert *x509.Certificate
 	key  *ecdsa.PrivateKey
 }
 
-func newAuthority(t *testing.T) *authority {
+func newAuthority(t *testing.T) *certAuthority {
 	t.Helper()
-	a := &authority{}
+	a := &certAuthority{}
 	a.cert, a.key = a.sign(t, &x509.Certificate{IsCA: true, BasicConstraintsValid: true, KeyUsage: x509.KeyUsageCertSign})
 	return a
 }
 
 // sign makes a certificate. If the authority has none yet, it is self-signed.
-func (a *authority) sign(t *testing.T, template *x509.Certificate) (*x509.Certificate, *ecdsa.PrivateKey) {
+func (a *certAuthority) sign(t *testing.T, template *x509.Certificate) (*x509.Certificate, *ecdsa.PrivateKey) {
 	t.Helper()
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
@@ -265,7 +265,7 @@ func (a *authority) sign(t *testing.T, template *x509.Certificate) (*x509.Certif
 }
 
 // write writes the files of a node on 127.0.0.1 to a directory.
-func (a *authority) write(t *testing.T, dir string) node.TLSFiles {
+func (a *certAuthority) write(t *testing.T, dir string) node.TLSFiles {
 	t.Helper()
 	cert, key := a.sign(t, &x509.Certificate{
 		IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, KeyUsage: x509.KeyUsageDigitalSignature,

@@ -15,8 +15,6 @@ import (
 	"github.com/p2pcache/p2pcache/membership"
 	"github.com/p2pcache/p2pcache/membership/simnet"
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/internal/handoff"
-	"github.com/p2pcache/p2pcache/node/internal/peers"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 	"github.com/p2pcache/p2pcache/transport"
 )
@@ -51,8 +49,7 @@ func (s simulation) start(n int, edit ...func(int, *node.Config)) []*node.Node {
 	return nodes
 }
 
-// broadcasting has simulation.start give the nodes a static member list. They lend nothing, and
-// tell each other of all writes.
+// broadcasting has simulation.start give the nodes a static member list. It supplies their seeds.
 func broadcasting(_ int, cfg *node.Config) { cfg.Cluster = staticCluster }
 
 const staticCluster = "static"
@@ -132,7 +129,6 @@ func (s simulation) over(_ int, cfg *node.Config) {
 func (s simulation) wake(n *node.Node, d time.Duration) {
 	jumped, _ := s.jumps.Load(n.Self().HTTPAddr)
 	jumped.(*atomic.Int64).Add(int64(d))
-	tenureOf(n).CheckPause(time.Now())
 }
 
 func (s simulation) dial(ctx context.Context, _, addr string) (net.Conn, error) {
@@ -168,14 +164,7 @@ func seeEdited(n *node.Node, edit func(*membership.Snapshot)) {
 	snapshot.Version = 1<<32 + snapshots.Add(1)
 	snapshot.Members, snapshot.Left = slices.Clone(snapshot.Members), slices.Clone(snapshot.Left)
 	edit(&snapshot)
-	if !peersOf(n).View().Static {
-		peersOf(n).Apply(snapshot)
-		return
-	}
-	for i, m := range snapshot.Members {
-		snapshot.Members[i] = membership.Member{Name: m.Name, HTTPAddr: m.HTTPAddr, Weight: m.Weight}
-	}
-	peersOf(n).SetStatic(n.Self().Name, snapshot.Members)
+	peersOf(n).Apply(snapshot)
 }
 
 // seeAll gives a node the view that gossip has told it so far.
@@ -189,15 +178,7 @@ func seeRing(n *node.Node, ring ...*node.Node) {
 		}
 		return members
 	}
-	if !peersOf(n).View().Static {
-		seeEdited(n, func(s *membership.Snapshot) { drain(s.Members) })
-		return
-	}
-	var members []membership.Member
-	for _, m := range n.Members() {
-		members = append(members, membership.Member{Name: m.Name, HTTPAddr: m.HTTPAddr, Weight: m.Weight})
-	}
-	peersOf(n).SetStatic(n.Self().Name, drain(members))
+	seeEdited(n, func(s *membership.Snapshot) { drain(s.Members) })
 }
 
 // seeHeavy makes a node see some members with the largest weight, so that they own nearly all keys.
@@ -234,7 +215,7 @@ func takeOut(s *membership.Snapshot, member *node.Node) membership.Member {
 }
 
 // endWarming waits until nodes that have just met load keys without asking previous owners.
-func endWarming() { time.Sleep(peers.WarmFor + handoff.TimeFor(node.DefaultMaxBytes) + time.Second) }
+func endWarming() { time.Sleep(2 * time.Second) }
 
 // removeAt starts three nodes that have all got a key that the third one owns. It calls forget,
 // changes the value at the origin, and removes the key through the first node.

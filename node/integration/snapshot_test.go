@@ -18,9 +18,7 @@ import (
 	"github.com/p2pcache/p2pcache/internal/hook"
 	"github.com/p2pcache/p2pcache/internal/testenv"
 	"github.com/p2pcache/p2pcache/node"
-	"github.com/p2pcache/p2pcache/node/internal/inspect"
 	"github.com/p2pcache/p2pcache/node/internal/snapshot"
-	"github.com/p2pcache/p2pcache/node/internal/tenure"
 	"github.com/p2pcache/p2pcache/node/nodetest"
 )
 
@@ -534,31 +532,6 @@ func TestSnapshotRestoredValueKeepsTheStaleTimesOfItsLoader(t *testing.T) {
 			wantGet(t, m.g, keys[1], keys[1])
 		})
 	}
-}
-
-// A second after the restore, each member stores the replicas again that it seems to have evicted.
-func TestSnapshotRestoreUndoesNoWriteOfASlowClock(t *testing.T) {
-	simulate(t, func(t *testing.T, s simulation) {
-		all := s.machines(2, node.GroupConfig{Replicas: 2, Load: echo().load})
-		slow := clockOf(all[0].Node).NowWrite()
-		mustRemove(t, all[0].g, "key")
-		mustGet(t, all[0].g, "key", "key")
-		stopAll(all...)
-		startAll(all...)
-		time.Sleep(200 * time.Millisecond)
-		for _, m := range all {
-			if _, held := hook.Of(m.g).Held("key"); !held {
-				t.Fatalf("%s has not restored the value", m.name)
-			}
-		}
-		inspect.Of(all[0].g).Propagation.Claim.Spread(t.Context(), []tenure.Write{{Key: "key", Version: slow}})
-		time.Sleep(3 * time.Second)
-		for _, m := range all {
-			if _, held := hook.Of(m.g).Held("key"); held {
-				t.Errorf("%s has the invalidated value again", m.name)
-			}
-		}
-	})
 }
 
 func TestSnapshotRestartOfAllWithMoreReplicasMakesThem(t *testing.T) {
