@@ -119,7 +119,7 @@ func (s *Store) Remove(hash uint64, key string, version uint64) (uint64, bool) {
 // writes. If version is 0, it drops all values.
 func (s *Store) Purge(version uint64) (uint64, bool) {
 	first, overtaken := s.KeyState.InvalidateAll(version, s.Cache.Purge)
-	if first {
+	if version != 0 { // also if it is repeated: a member may have been excluded without it
 		s.Record("", version, true)
 	}
 	if !overtaken {
@@ -137,9 +137,7 @@ func (s *Store) Purge(version uint64) (uint64, bool) {
 func (s *Store) RemovePrefix(ctx context.Context, prefix string, version uint64) (uint64, bool, error) {
 	for {
 		if first, ok := s.KeyState.Prefixes.Invalidate(prefix, version); ok {
-			if first {
-				s.Record(prefix, version, true)
-			}
+			s.Record(prefix, version, true) // also if it is repeated, as in Purge
 			return s.Clock.NowWrite(), first, nil
 		}
 		if err := s.AwaitRoom(ctx, prefix); err != nil {

@@ -77,7 +77,7 @@ func (p *putter) distribute(entries int64, pick func(key string, offset int64) b
 	}
 	source := handoff.Source{Keys: keys, Len: entries, Entries: p.section.Entries, Bytes: p.section.End - p.section.Begin}
 	if !p.node.cfg.Handoff.Distribute(p.keeper.Context, p.keeper.Handoff, source) {
-		return errStopped
+		return p.whyEnded()
 	}
 	return err
 }

@@ -167,15 +167,21 @@ func (p *putter) each(do func(key string, e *entry, offset int64) bool) error {
 		return goesOn
 	})
 	switch {
-	case p.isInterrupted():
-		return errInterrupted
-	case !goesOn:
-		return errStopped
+	case !goesOn || p.isInterrupted():
+		return p.whyEnded()
 	case err != nil:
 		return fmt.Errorf("%w: %w", errUnreadable, err)
 	}
 	p.hasReadAll = true
 	return nil
+}
+
+// whyEnded returns the error of an attempt that cannot continue.
+func (p *putter) whyEnded() error {
+	if cfg := &p.node.cfg; p.keeper.Context.Err() != nil || cfg.Handoff.IsLeaving() || cfg.Authority.IsStopped() {
+		return errStopped
+	}
+	return errInterrupted
 }
 
 func (p *putter) isInterrupted() bool { return p.node.drops.Load() != p.drops }
@@ -222,7 +228,7 @@ func (p *putter) store(key string, e lru.Entry) (isStored, goesOn bool) {
 		p.dropVersion(key, e.Version)
 		return false, false
 	}
-	return isStored, true
+	return isStored, !p.node.cfg.Handoff.IsLeaving() // or Saver.Save may have missed the entry
 }
 
 func (p *putter) dropVersion(key string, version uint64) {
